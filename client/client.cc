@@ -220,14 +220,14 @@ std::shared_ptr<grpc::Channel> OpenChannel(const Options& options, const Target&
 }  // namespace
 
 Verdict Judge(Kind kind, Code code, std::string_view text) {
-  if (code == Code::kOk) return {.fate = Fate::kDone, .retry = false};
+  if (code == Code::kOk) return {.fate = WriteOutcome::kDone, .retry = false};
   // An overloaded server refuses the request before it does anything. etcd sends code Unknown.
   bool overload = text == api::Error::kTooManyRequests.text;
   if (kind == Kind::kRead) {
     bool retry = overload || code == Code::kUnavailable || code == Code::kDeadlineExceeded;
-    return {.fate = Fate::kNotDone, .retry = retry};
+    return {.fate = WriteOutcome::kNotDone, .retry = retry};
   }
-  if (overload) return {.fate = Fate::kNotDone, .retry = true};
+  if (overload) return {.fate = WriteOutcome::kNotDone, .retry = true};
   switch (code) {
     case Code::kInvalidArgument:
     case Code::kNotFound:
@@ -239,21 +239,23 @@ Verdict Judge(Kind kind, Code code, std::string_view text) {
     case Code::kOutOfRange:
     case Code::kUnimplemented:
     case Code::kDataLoss:  // "corrupt cluster": the CORRUPT alarm rejects all writes.
-      return {.fate = Fate::kNotDone, .retry = false};
+      return {.fate = WriteOutcome::kNotDone, .retry = false};
     case Code::kUnavailable:
       // Refused before anything was appended to the log.
-      if (text == api::Error::kNoLeader.text) return {.fate = Fate::kNotDone, .retry = true};
-      if (text.starts_with(kNoMemberHere)) return {.fate = Fate::kNotDone, .retry = true};
+      if (text == api::Error::kNoLeader.text)
+        return {.fate = WriteOutcome::kNotDone, .retry = true};
+      if (text.starts_with(kNoMemberHere)) return {.fate = WriteOutcome::kNotDone, .retry = true};
       if (text == api::Error::kNotSupportedForLearner.text ||
           text == api::Error::kDamagedMember.text) {
-        return {.fate = Fate::kNotDone, .retry = true};
+        return {.fate = WriteOutcome::kNotDone, .retry = true};
       }
       // gRPC found no connection to send it on: the server closed the last one a moment before.
-      if (text.starts_with(kNoConnection)) return {.fate = Fate::kNotDone, .retry = true};
-      if (text == api::Error::kUnhealthy.text) return {.fate = Fate::kNotDone, .retry = false};
+      if (text.starts_with(kNoConnection)) return {.fate = WriteOutcome::kNotDone, .retry = true};
+      if (text == api::Error::kUnhealthy.text)
+        return {.fate = WriteOutcome::kNotDone, .retry = false};
       [[fallthrough]];
     default:
-      return {.fate = Fate::kUnknown, .retry = false};
+      return {.fate = WriteOutcome::kUnknown, .retry = false};
   }
 }
 
@@ -404,7 +406,7 @@ class Client::Attempts : public std::enable_shared_from_this<Client::Attempts> {
           pb::AuthenticateResponse response;
           if (status.ok() && response.ParseFromString(ToString(sent_->response))) {
             if (absl::Status valid = CheckToken(response.token()); !valid.ok()) {
-              return Finish(std::move(valid), Fate::kNotDone);
+              return Finish(std::move(valid), WriteOutcome::kNotDone);
             }
             std::lock_guard lock(state_->mutex);
             state_->token = response.token();
@@ -420,7 +422,7 @@ class Client::Attempts : public std::enable_shared_from_this<Client::Attempts> {
                          .retry) {
             return NotConnected(status);
           } else {
-            return Finish(ToStatus(status), Fate::kNotDone);
+            return Finish(ToStatus(status), WriteOutcome::kNotDone);
           }
           Try();
         });
@@ -431,14 +433,14 @@ class Client::Attempts : public std::enable_shared_from_this<Client::Attempts> {
       if (status.ok()) {
         state_->current.store(at_);
         endpoint().SetWorked();
-        return Finish(absl::OkStatus(), Fate::kDone);
+        return Finish(absl::OkStatus(), WriteOutcome::kDone);
       }
       Verdict verdict = Judge(kind_, state_->StatusFrom(status).code(), status.error_message());
       // Either the server rejected our request as too large, or we rejected its response. The
       // second is possible only if we have a limit, and then the write was carried out.
       if (kind_ == Kind::kWrite && state_->options.receive_bytes_max > 0 &&
           Contains(status.error_message(), "eceived message larger")) {
-        verdict.fate = Fate::kUnknown;
+        verdict.fate = WriteOutcome::kUnknown;
       }
       if (state_->TokenIsStale(status.error_message()) && !renewed_token_) {
         renewed_token_ = true;
@@ -454,7 +456,7 @@ class Client::Attempts : public std::enable_shared_from_this<Client::Attempts> {
         NoteFailure(status);
         return Next();
       }
-      if (verdict.fate == Fate::kUnknown) state_->Failed(at_);
+      if (verdict.fate == WriteOutcome::kUnknown) state_->Failed(at_);
       Finish(ToStatus(status), verdict.fate);
     });
   }
@@ -500,7 +502,7 @@ class Client::Attempts : public std::enable_shared_from_this<Client::Attempts> {
     bool all_tried = tried_ + 1 >= state_->endpoints.size();
     if (refused && all_tried && Clock::now() >= connect_until_) {
       state_->Failed(at_);
-      return Finish(Unreachable(), Fate::kNotDone);
+      return Finish(Unreachable(), WriteOutcome::kNotDone);
     }
     Next();
   }
@@ -541,7 +543,7 @@ class Client::Attempts : public std::enable_shared_from_this<Client::Attempts> {
     Finish(absl::Status(Code::kDeadlineExceeded,
                         last.empty() ? "context deadline exceeded"
                                      : "context deadline exceeded; last error: " + last),
-           Fate::kNotDone);
+           WriteOutcome::kNotDone);
   }
 
   template <typename Then>
@@ -560,7 +562,7 @@ class Client::Attempts : public std::enable_shared_from_this<Client::Attempts> {
         [self = shared_from_this(), then](grpc::Status status) { then(status); });
   }
 
-  void Finish(absl::Status status, Fate fate) {
+  void Finish(absl::Status status, WriteOutcome fate) {
     Answer<std::string> answer;
     const std::string& why = state_->options.why_no_login;
     const bool explain = !why.empty() && Message(status) == api::Error::kUserEmpty.text;
@@ -760,7 +762,7 @@ Answer<std::string> Client::StreamBytesAndWait(
     if (absl::IsDeadlineExceeded(status) && !last_error.empty()) {
       status = absl::DeadlineExceededError("context deadline exceeded; last error: " + last_error);
     }
-    const Fate fate = status.ok() ? Fate::kDone : Fate::kNotDone;
+    const WriteOutcome fate = status.ok() ? WriteOutcome::kDone : WriteOutcome::kNotDone;
     return Answer<std::string>{.status = std::move(status), .fate = fate, .endpoint = endpoint};
   };
   for (Clock::duration backoff = kBackoffMin;;

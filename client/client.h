@@ -2,8 +2,8 @@
 //
 // All calls use the same endpoint. When it fails, all of them switch to the next one in the list.
 // Reads are retried until their timeout. A write is retried only if it was certainly not carried
-// out. If that is unknown, the caller gets Fate::kUnknown and decides. Writes are sent only over an
-// established connection, so an unreachable server never leads to an unknown outcome.
+// out. If that is unknown, the caller gets WriteOutcome::kUnknown and decides. Writes are sent only
+// over an established connection, so an unreachable server never leads to an unknown outcome.
 //
 // Thread-safe. Only the functions named ...AndWait, OpenStream, Stream::Read and Stream::Finish
 // block. Every `done` callback runs exactly once, on a gRPC thread. It must not destroy the client.
@@ -63,7 +63,7 @@ struct Options {
 };
 
 // Whether a call was carried out.
-enum class Fate {
+enum class WriteOutcome {
   kDone,     // Carried out; the response is valid.
   kNotDone,  // Certainly not carried out.
   kUnknown,  // It may have been carried out, or may still be.
@@ -72,7 +72,7 @@ enum class Fate {
 template <typename Response>
 struct Answer {
   absl::Status status = {};
-  Fate fate = Fate::kUnknown;
+  WriteOutcome fate = WriteOutcome::kUnknown;
   Response response = {};
   std::string endpoint = {};  // The one that answered or failed last; may be empty if diagnosed.
 
@@ -165,7 +165,7 @@ inline constexpr Method<pb::AuthenticateRequest, pb::AuthenticateResponse> kAuth
 
 // The meaning of the error of a sent call.
 struct Verdict {
-  Fate fate = Fate::kUnknown;
+  WriteOutcome fate = WriteOutcome::kUnknown;
   bool retry = false;  // A retry is safe and may succeed.
 };
 // The rules for retries. `text` is the status message.
@@ -279,7 +279,7 @@ class Client {
     if (const std::optional<std::string> cause = CauseOf(answer.status)) {
       answer.status = absl::Status(answer.status.code(), *cause);
       // The cause is not at this endpoint, but a write may still be there.
-      if (answer.fate != Fate::kUnknown) answer.endpoint.clear();
+      if (answer.fate != WriteOutcome::kUnknown) answer.endpoint.clear();
     }
     return answer;
   }

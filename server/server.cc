@@ -386,10 +386,10 @@ void Server::Reload(const Config& now) {
 void Server::Stop(std::function<void()> stopped) {
   NotifySystemd("STOPPING=1");
   if (!config_.stop.waits() || !platform_.status.ok()) return ShutDown(std::move(stopped));
-  cluster::StoppingDriver::Parts parts{
+  cluster::ShutdownDriver::Parts parts{
       .runtime = &runtime_,
       .desired = config_.stop.slot ? platform_.desired.get() : nullptr,
-      .facts = [this]() -> cluster::Stopping::Facts {
+      .facts = [this]() -> cluster::ShutdownPolicy::Facts {
         if (!serving_ || removed_) return {};
         return {.member = true, .leaderless = node_.replica().leaderless()};
       },
@@ -403,7 +403,7 @@ void Server::Stop(std::function<void()> stopped) {
             });
           },
       .shut_down = [this, stopped] { ShutDown(stopped); }};
-  stopping_driver_ = std::make_unique<cluster::StoppingDriver>(std::move(parts), config_.stop);
+  stopping_driver_ = std::make_unique<cluster::ShutdownDriver>(std::move(parts), config_.stop);
   phase_ = Phase::kWaiting;
   stopping_driver_->Start();
 }

@@ -15,7 +15,7 @@
 #include "absl/status/status.h"
 #include "server/admin/admin_server.h"
 #include "server/admin/metrics.h"
-#include "server/cluster/stopping_driver.h"
+#include "server/cluster/shutdown_driver.h"
 #include "server/config/config.h"
 #include "server/node/node.h"
 #include "server/peers/peer_network.h"
@@ -105,7 +105,7 @@ class Server {
   std::unique_ptr<api::WaitingPort> waiting_port_;
 
   std::unique_ptr<Loop> loop_;
-  std::unique_ptr<cluster::StoppingDriver> stopping_driver_;  // Set before Phase::kWaiting.
+  std::unique_ptr<cluster::ShutdownDriver> stopping_driver_;  // Set before Phase::kWaiting.
 };
 
 }  // namespace kv

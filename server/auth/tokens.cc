@@ -31,7 +31,7 @@ struct OwnToken {
   std::string signature;
   std::string body;  // The bytes of what follows.
   absl::Time first_end;
-  Login login;
+  Principal principal;
 };
 
 std::optional<OwnToken> Split(const std::string& token) {
@@ -40,10 +40,10 @@ std::optional<OwnToken> Split(const std::string& token) {
   OwnToken parts;
   parts.signature = in.Take(kSecretBytes);
   parts.body = in.rest();
-  parts.login.revision = in.U64();
+  parts.principal.revision = in.U64();
   parts.first_end = absl::FromUnixMillis(static_cast<int64_t>(in.U64()));
   in.Take(kNonceBytes);
-  parts.login.user = in.rest();
+  parts.principal.user = in.rest();
   if (!in.ok()) return std::nullopt;
   return parts;
 }
@@ -101,15 +101,15 @@ absl::Time Tokens::EndAfterUse(absl::Time now) const {
          settings_.token_ttl;
 }
 
-std::string Tokens::IssueOwn(const Login& login, absl::Time now) {
+std::string Tokens::IssueOwn(const Principal& principal, absl::Time now) {
   const int64_t end = absl::ToUnixMillis(EndAfterUse(now));
   std::string body;
-  PutU64(body, login.revision);
+  PutU64(body, principal.revision);
   PutU64(body, static_cast<uint64_t>(end));
-  body += Hmac(nonce_key_, body + login.user).substr(0, kNonceBytes) + login.user;
+  body += Hmac(nonce_key_, body + principal.user).substr(0, kNonceBytes) + principal.user;
   // Without a key, only its record makes the token valid.
   const std::string signature =
-      Signature(*parts_.machine->users(), parts_.cluster_id, login.user, body)
+      Signature(*parts_.machine->users(), parts_.cluster_id, principal.user, body)
           .value_or(std::string(kSecretBytes, '\0'));
   std::string token = absl::WebSafeBase64Escape(signature + body);
   const TokenId id = IdOf(token);
@@ -122,9 +122,9 @@ bool Tokens::NeedsRecord(const std::string& token) const {
   return parts_.jwt == nullptr && !parts_.machine->token_ends()->contains(IdOf(token));
 }
 
-absl::StatusOr<std::string> Tokens::Issue(const Login& login, absl::Time now) {
-  if (parts_.jwt == nullptr) return IssueOwn(login, now);
-  const std::pair who(login.user, login.revision);
+absl::StatusOr<std::string> Tokens::Issue(const Principal& principal, absl::Time now) {
+  if (parts_.jwt == nullptr) return IssueOwn(principal, now);
+  const std::pair who(principal.user, principal.revision);
   {
     const MutexLock lock(mutex_);
     const int64_t second = absl::ToUnixSeconds(now);
@@ -132,13 +132,13 @@ absl::StatusOr<std::string> Tokens::Issue(const Login& login, absl::Time now) {
     if (const auto token = signed_.find(who); token != signed_.end()) return token->second;
   }
   ASSIGN_OR_RETURN(const std::string token,
-                   parts_.jwt->Sign({login.user, login.revision, now + settings_.jwt->ttl,
+                   parts_.jwt->Sign({principal.user, principal.revision, now + settings_.jwt->ttl,
                                      ClusterClaim(parts_.cluster_id)}));
   const MutexLock lock(mutex_);
   return signed_[who] = token;
 }
 
-Login Tokens::Use(const std::string& token, absl::Time now) {
+Principal Tokens::Use(const std::string& token, absl::Time now) {
   {
     const MutexLock lock(mutex_);
     const auto known = known_.find(token);
@@ -155,12 +155,12 @@ Login Tokens::Use(const std::string& token, absl::Time now) {
   return Extend(known_[token] = *std::move(verified), now);
 }
 
-Login Tokens::Extend(Known& known, absl::Time now) {
+Principal Tokens::Extend(Known& known, absl::Time now) {
   if (known.id && known.end < now + settings_.token_ttl) {
     known.end = EndAfterUse(now);
     unshared_[*known.id] = absl::ToUnixMillis(known.end);
   }
-  return known.login;
+  return known.principal;
 }
 
 std::optional<Tokens::Known> Tokens::FindRecorded(const std::string& token) {
@@ -176,31 +176,32 @@ std::optional<Tokens::Known> Tokens::FindRecorded(const std::string& token) {
     const MutexLock lock(mutex_);
     end = end_in(unshared_);
   }
-  return Known{std::move(parts->login), std::max(end, end_in(*parts_.machine->token_ends())), id};
+  return Known{std::move(parts->principal), std::max(end, end_in(*parts_.machine->token_ends())),
+               id};
 }
 
 // The result is not remembered, because it ends with the key.
-Login Tokens::VerifySignature(const std::string& token, absl::Time now) const {
+Principal Tokens::VerifySignature(const std::string& token, absl::Time now) const {
   std::optional<OwnToken> parts = Split(token);
-  if (!parts || parts_.jwt != nullptr || now >= parts->first_end) return Login::Invalid();
+  if (!parts || parts_.jwt != nullptr || now >= parts->first_end) return Principal::Invalid();
   const std::shared_ptr<const Users> users = parts_.machine->users();
   const std::optional<std::string> signature =
-      Signature(*users, parts_.cluster_id, parts->login.user, parts->body);
+      Signature(*users, parts_.cluster_id, parts->principal.user, parts->body);
   // A login with a future revision would outlive the next change of the password. A removal ends
   // the key at once, before the leader has replaced it.
   if (!signature || !SameSecret(parts->signature, *signature) ||
-      parts->login.revision > users->revision ||
+      parts->principal.revision > users->revision ||
       users->signing_key.removed_members != SumOfRemoved(parts_.machine->members())) {
-    return Login::Invalid();
+    return Principal::Invalid();
   }
-  return {std::move(parts->login.user), parts->login.revision, /*ends_with_token=*/true};
+  return {std::move(parts->principal.user), parts->principal.revision, /*ends_with_token=*/true};
 }
 
 std::optional<Tokens::Known> Tokens::VerifyJwt(const std::string& token, absl::Time now) const {
   const std::optional<Claims> claims = PeekClaims(token);
   if (!claims || claims->not_before > now + kIssuerClockAhead) return std::nullopt;
   if (parts_.service_accounts != nullptr && parts_.service_accounts->Verify(token, *claims)) {
-    return Known{{claims->subject, Login::kByServiceAccount, /*ends_with_token=*/true},
+    return Known{{claims->subject, Principal::kByServiceAccount, /*ends_with_token=*/true},
                  std::min(claims->expires, now + kVerifyAgain)};
   }
   // A restored cluster has the same key, but counts revisions again from those of its backup. A
@@ -215,7 +216,7 @@ std::optional<Tokens::Known> Tokens::VerifyJwt(const std::string& token, absl::T
 
 uint64_t Tokens::RevisionOf(const std::string& token) {
   if (IsJwt(token)) return PeekClaims(token).value_or(Claims()).revision;
-  return Split(token).value_or(OwnToken()).login.revision;
+  return Split(token).value_or(OwnToken()).principal.revision;
 }
 
 std::optional<std::string> Tokens::RecordCommand(absl::Time now) {

@@ -33,8 +33,8 @@
 
 #include "absl/status/statusor.h"
 #include "absl/time/time.h"
-#include "base/login.h"
 #include "base/mutex.h"
+#include "base/principal.h"
 #include "server/auth/jwt.h"
 #include "server/auth/secrets.h"
 #include "server/auth/service_accounts.h"
@@ -60,13 +60,13 @@ class Tokens {
   Tokens(Settings settings, const Parts& parts) : settings_(std::move(settings)), parts_(parts) {}
 
   // May take milliseconds.
-  absl::StatusOr<std::string> Issue(const Login& login, absl::Time now);
+  absl::StatusOr<std::string> Issue(const Principal& principal, absl::Time now);
   // Whether a token from Issue is not in the state yet. The next RecordCommand contains it.
   bool NeedsRecord(const std::string& token) const;
 
-  // Counts as a use. Returns Login::Invalid() if the token is not genuine or has ended by time.
+  // Counts as a use. Returns Principal::Invalid() if the token is not genuine or has ended by time.
   // Rights checks whether the user still has the same password.
-  Login Use(const std::string& token, absl::Time now);
+  Principal Use(const std::string& token, absl::Time now);
   // The revision of users and roles that the token names, whether or not it is genuine. 0: none.
   static uint64_t RevisionOf(const std::string& token);
 
@@ -77,17 +77,17 @@ class Tokens {
 
  private:
   struct Known {
-    Login login;
+    Principal principal;
     absl::Time end;
     std::optional<TokenId> id = {};  // Of a recorded token. A use extends no other token.
   };
   absl::Duration period() const { return settings_.token_ttl / 20; }
   absl::Time EndAfterUse(absl::Time now) const;
-  Login Extend(Known& known, absl::Time now) ABSL_EXCLUSIVE_LOCKS_REQUIRED(mutex_);
+  Principal Extend(Known& known, absl::Time now) ABSL_EXCLUSIVE_LOCKS_REQUIRED(mutex_);
   TokenId IdOf(const std::string& token) const;
-  std::string IssueOwn(const Login& login, absl::Time now);
+  std::string IssueOwn(const Principal& principal, absl::Time now);
   std::optional<Known> FindRecorded(const std::string& token);
-  Login VerifySignature(const std::string& token, absl::Time now) const;
+  Principal VerifySignature(const std::string& token, absl::Time now) const;
   std::optional<Known> VerifyJwt(const std::string& token, absl::Time now) const;
 
   const Settings settings_;

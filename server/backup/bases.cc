@@ -97,7 +97,7 @@ bool Bases::NeedsCheck() const {
 }
 
 // A checkpoint keeps the files that the database has replaced, and a verification makes a copy.
-std::function<bool()> Bases::WhileHarmless() const {
+std::function<bool()> Bases::CancelIfDiskIsLow() const {
   return [this, least = parts_.options.spare_bytes() / 8] {
     return IsOurTurn() && parts_.options.spare_bytes() > least;
   };
@@ -264,13 +264,13 @@ std::string Bases::WhyNewBase(const Repository& repository, const Inventory& inv
 
 absl::Status Bases::BeginBase(const Repository& repository, std::vector<Base> usable) {
   const std::string path = CheckpointPath(parts_);
-  upload_wanted_ = WhileHarmless();
+  upload_wanted_ = CancelIfDiskIsLow();
   // A checkpoint flushes the state. On a full disk, that would end the member.
   if (!upload_wanted_()) return NoSpaceError();
   upload_begun_ = parts_.runtime.Uptime();
   RETURN_IF_ERROR(RemoveDirectory(parts_.env, path));
   ASSIGN_OR_RETURN(const View view, parts_.machine.Checkpoint(path));
-  Point at = parts_.PointOf(view.head());
+  Point at = parts_.PointOf(view.applied_state());
   if (MUTANT("backup.base_has_time_of_upload")) at.time = parts_.Now();
   ASSIGN_OR_RETURN(const uint32_t hash,
                    view.WithCancel([this] { return IsOurTurn(); }).HashState());
@@ -278,11 +278,12 @@ absl::Status Bases::BeginBase(const Repository& repository, std::vector<Base> us
   std::erase_if(usable, [this](const Base& base) {
     return damaged_ || absl::AbsDuration(parts_.Now() - base.created) >= parts_.options.retention;
   });
-  ASSIGN_OR_RETURN(upload_, BaseUpload::Begin(
-                                repository,
-                                {parts_.env, path, at, hash, parts_.Now(), view.head().applied.term,
-                                 parts_.machine.Ancestors(), lineage.LandmarkAt(at.index)},
-                                usable));
+  ASSIGN_OR_RETURN(upload_,
+                   BaseUpload::Begin(
+                       repository,
+                       {parts_.env, path, at, hash, parts_.Now(), view.applied_state().applied.term,
+                        parts_.machine.Ancestors(), lineage.LandmarkAt(at.index)},
+                       usable));
   return absl::OkStatus();
 }
 
@@ -312,7 +313,7 @@ absl::Status Bases::ContinueBase() {
 absl::Status Bases::RecordHash() {
   const absl::Duration begun = parts_.runtime.Uptime();
   const View view = parts_.machine.Latest().WithCancel([this] { return IsOurTurn(); });
-  const Index index = view.head().applied.index;
+  const Index index = view.applied_state().applied.index;
   if (index == findings().hash.index) return absl::OkStatus();
   ASSIGN_OR_RETURN(const uint32_t hash, view.HashState());
   Report([&](Findings& found) { found.hash = {index, hash}; });
@@ -331,7 +332,7 @@ absl::Status Bases::Verify(const Repository& repository) {
         "verify\" regularly on another machine");
   }
   // No base is made during a verification. So a gap or the time limit cancels the verification.
-  const auto wanted = [&, harmless = WhileHarmless()] {
+  const auto wanted = [&, harmless = CancelIfDiskIsLow()] {
     return harmless() && !NeedsCheck() && parts_.runtime.Uptime() - begun < kVerificationMax;
   };
   const std::string path = parts_.directory + "/verification";

@@ -48,7 +48,7 @@ class Bases {
   bool NeedsCheck() const;
   void Report(const std::function<void(Findings&)>& change);
   // Returns false once the member stops, its turn ends, or most of the spare disk space is gone.
-  std::function<bool()> WhileHarmless() const;
+  std::function<bool()> CancelIfDiskIsLow() const;
 
   // On the loop.
   void Work();

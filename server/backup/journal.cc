@@ -31,7 +31,7 @@ std::string Journal::PathOf(Index last) const {
   return fmt::format("{}/journal-{}", parts_.directory, last);
 }
 
-void Journal::Append(const Head& before, std::span<const AppliedEntry> entries) {
+void Journal::Append(const AppliedState& before, std::span<const AppliedEntry> entries) {
   Point at{before.applied.index, before.revision};
   uint64_t digest = before.digest;
   const MutexLock lock(mutex_);

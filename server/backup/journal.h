@@ -21,7 +21,8 @@ class Journal {
  public:
   explicit Journal(const Parts& parts);
 
-  void Append(const Head& before, std::span<const AppliedEntry> entries);  // On the apply loop.
+  void Append(const AppliedState& before,
+              std::span<const AppliedEntry> entries);  // On the apply loop.
 
   struct Entries {
     Segment segment;

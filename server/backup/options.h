@@ -51,11 +51,11 @@ struct Parts {
   std::string directory;  // For temporary files. It exists, and is emptied at each start.
 
   absl::Time Now() const { return absl::FromUnixMillis(options.NowMillis()); }
-  // For Head::time_ms, which a leader of 0.1.0 without --backup-url does not set.
+  // For AppliedState::time_ms, which a leader of 0.1.0 without --backup-url does not set.
   absl::Time TimeOrNow(int64_t time_ms) const {
     return time_ms != 0 ? absl::FromUnixMillis(time_ms) : Now();
   }
-  Point PointOf(const Head& state) const {
+  Point PointOf(const AppliedState& state) const {
     return {state.applied.index, state.revision, TimeOrNow(state.time_ms)};
   }
   absl::StatusOr<Repository> OpenRepository(uint64_t timeline) const {

@@ -75,7 +75,7 @@ absl::Status Replay::Make() {
   for (const Segment& segment : plan_.segments) {
     RETURN_IF_ERROR(planner_.Avoid(segment.Name(), ApplySegment(segment)));
   }
-  if (machine_->head().revision != plan_.end.revision) {
+  if (machine_->applied_state().revision != plan_.end.revision) {
     return MakeStatus(
         absl::StatusCode::kDataLoss,
         "a forged name under {} claims revision {}; \"kvctl backup list\" with the key finds it",
@@ -179,7 +179,7 @@ absl::Status Replay::ApplySegment(const Segment& segment) {
       changes_->points.clear();
       RETURN_IF_ERROR(changes_->status);
     }
-    if (machine_->head().digest != entry.digest) return mismatch(at.index);
+    if (machine_->applied_state().digest != entry.digest) return mismatch(at.index);
     if (has_hash) RETURN_IF_ERROR(CompareHash(plan_.hash.value, segment.Name()));
     for (; !work_.empty(); work_.pop_front()) std::move(work_.front())();
     RETURN_IF_ERROR(
@@ -205,13 +205,13 @@ absl::Status Replay::CompareHash(uint32_t recorded, const std::string& object) {
 absl::Status Replay::ReadValues() {
   constexpr uint64_t kKeysPerReport = 1024;
   const View view = machine_->Latest();
-  const auto keys = static_cast<uint64_t>(view.head().keys);
-  Walk walk = view.NewWalk(KeyRange::Everything(), Direction::kAscending);
-  for (uint64_t done = 0; walk.Next() && walk.ReadValue(); ++done) {
+  const auto keys = static_cast<uint64_t>(view.applied_state().keys);
+  KeyIterator iterator = view.NewIterator(KeyRange::Everything(), Direction::kAscending);
+  for (uint64_t done = 0; iterator.Next() && iterator.ReadValue(); ++done) {
     if (done % kKeysPerReport != 0) continue;
     RETURN_IF_ERROR(options_.progress("reading the values", done, keys));
   }
-  return walk.status();
+  return iterator.status();
 }
 
 absl::Status Replay::RecordVerification(absl::Time now) const {

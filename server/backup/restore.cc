@@ -25,7 +25,7 @@ absl::Status RaiseToEndOf(const Repository& repository, Revision& highest) {
 
 }  // namespace
 
-absl::Status BeginAboveClusters(ObjectStore& store, RestoreOrder& order) {
+absl::Status BeginAboveClusters(ObjectStore& store, RestoreOptions& order) {
   const absl::StatusOr<std::vector<uint64_t>> clusters = ListClusters(store);
   absl::Status status = absl::IsNotFound(clusters.status()) ? absl::OkStatus() : clusters.status();
   for (const uint64_t id : clusters.value_or(std::vector<uint64_t>())) {

@@ -14,9 +14,9 @@ namespace kv::backup {
 // a cluster together.
 SnapshotExtractor ReadRepository(Planner& planner, ReplayOptions options);
 
-// Raises RestoreOrder::above to the highest revision of all clusters in the store. It needs no key.
-// If it cannot read a cluster, it still counts the others, and returns an error that names it.
-absl::Status BeginAboveClusters(ObjectStore& store, RestoreOrder& order);
+// Raises RestoreOptions::above to the highest revision of all clusters in the store. It needs no
+// key. If it cannot read a cluster, it still counts the others, and returns an error that names it.
+absl::Status BeginAboveClusters(ObjectStore& store, RestoreOptions& order);
 
 // Like `read`, but refuses a backup whose machine version this release does not support.
 SnapshotExtractor WithVersionCheck(SnapshotExtractor read, uint32_t newest = kMachineVersion);

@@ -23,7 +23,7 @@ constexpr absl::Duration kQuorumDeadline = absl::Seconds(5);
 // The rest of the interval is for the upload.
 absl::Duration RoundPeriod(const Options& options) { return options.interval * 4 / 5; }
 
-bool IsRestorable(const Head& state, const BackupHead& head) {
+bool IsRestorable(const AppliedState& state, const BackupHead& head) {
   return state.applied.index == head.restorable.index && state.digest == head.digest;
 }
 
@@ -67,7 +67,7 @@ void Uploader::Tick() {
 }
 
 void Uploader::Round() {
-  GiveStateATime();
+  ProposeTimestamp();
   const absl::Status status = TryRound();
   const absl::Duration now = parts_.runtime.Uptime();
   if (!status.ok()) {
@@ -77,7 +77,7 @@ void Uploader::Round() {
   }
   // Bases works even after a failed upload, because its retention frees space in a full store.
   bases_.Follow(uploads_ ? std::optional(head_) : std::nullopt, TimelineId());
-  const bool complete = IsRestorable(parts_.machine.head(), stored_);
+  const bool complete = IsRestorable(parts_.machine.applied_state(), stored_);
   const MutexLock lock(mutex_);
   const std::string error(Message(status.ok() ? authentic_ : status));
   if (error.empty() && !published_.error.empty()) spdlog::info("backup: the store works again");
@@ -87,8 +87,8 @@ void Uploader::Round() {
 
 // An idle cluster may have no command with a time. The leader then proposes one without an effect:
 // it raises the cluster version to at least 0.
-void Uploader::GiveStateATime() {
-  if (!parts_.replica.leading() || parts_.machine.head().time_ms != 0) return;
+void Uploader::ProposeTimestamp() {
+  if (!parts_.replica.leading() || parts_.machine.applied_state().time_ms != 0) return;
   parts_.replica.Propose(EncodeCommand(kvd::internal::CLUSTER_VERSION, ""), kQuorumDeadline,
                          [this](const ProposalResult& result) {
                            if (result.error == ReplicaError::kNone) Wake();
@@ -250,7 +250,7 @@ void Uploader::LearnHead(const TimelineEnd& end) {
   head_.first = read.first;
 }
 
-bool Uploader::SignOfLifeIsDue() const {
+bool Uploader::HeartbeatIsDue() const {
   return parts_.runtime.Uptime() - stored_since_ >= parts_.options.sign_of_life_interval;
 }
 
@@ -259,14 +259,15 @@ bool Uploader::IsOurTurn() {
   if (uploads_ && stored_.uploader == parts_.replica.id()) return true;
   const Index applied = parts_.machine.applied().index;
   const absl::Duration now = parts_.runtime.Uptime();
-  const bool can_begin = parts_.replica.leader() != 0 && parts_.machine.head().time_ms != 0;
+  const bool can_begin =
+      parts_.replica.leader() != 0 && parts_.machine.applied_state().time_ms != 0;
   // A member that lags or has just started has nothing to add.
   if (applied < head_.last.index || (head_.last.index == 0 && !can_begin)) {
     waiting_since_ = now;
     return false;
   }
   if (parts_.replica.leading() || stored_.uploader == parts_.replica.id()) return true;
-  const bool lacks_sign_of_life = SignOfLifeIsDue() && parts_.replica.leader() != 0;
+  const bool lacks_sign_of_life = HeartbeatIsDue() && parts_.replica.leader() != 0;
   if (applied == stored_.last.index && !lacks_sign_of_life) waiting_since_ = now;
   if (now - waiting_since_ < kTakeOverIntervals * parts_.options.interval) return false;
   MARK("backup.follower_takes_over");
@@ -288,7 +289,8 @@ absl::Status Uploader::FillGap(const Repository& repository) {
 }
 
 absl::Status Uploader::Upload(const Repository& repository) {
-  const Head applied = parts_.machine.head();  // The journal gets entries before the machine does.
+  const AppliedState applied =
+      parts_.machine.applied_state();  // The journal gets entries before the machine does.
   const Point state = parts_.PointOf(applied);
   // No restore needs the entries before the first base, and they may have no time.
   if (head_.last.index == 0) RETURN_IF_ERROR(MoveHead(repository, state, applied.digest));
@@ -306,13 +308,13 @@ absl::Status Uploader::Upload(const Repository& repository) {
   }
   if (head_.last.index <= state.index) RETURN_IF_ERROR(MoveHead(repository, state, applied.digest));
   RETURN_IF_ERROR(WriteHead(repository));
-  if (!SignOfLifeIsDue()) return absl::OkStatus();
+  if (!HeartbeatIsDue()) return absl::OkStatus();
   // Only a quorum knows that the cluster is idle. This member may be cut off.
   parts_.replica.Read(kQuorumDeadline, [this, state, now = parts_.Now()](const ReadResult& result) {
     if (result.error != ReplicaError::kNone && !MUTANT("backup.idle_without_quorum")) return;
     loop_->Post([this, state, now] {
       if (head_.last.index != state.index || parts_.machine.applied().index != state.index) return;
-      if (!SignOfLifeIsDue()) return;  // An earlier read has already caused a sign of life.
+      if (!HeartbeatIsDue()) return;  // An earlier read has already caused a sign of life.
       head_.last.time = now;
       Round();
     });
@@ -369,7 +371,7 @@ absl::Status Uploader::WriteHead(const Repository& repository) {
 }
 
 void Uploader::Describe(kvd::v1::ContinuousBackup& status) const {
-  const Head state = parts_.machine.head();
+  const AppliedState state = parts_.machine.applied_state();
   const std::string error_of_bases = bases_.findings().error;
   const MutexLock lock(mutex_);
   const Point& restorable = published_.head.restorable;

@@ -40,7 +40,7 @@ class Uploader {
   // On the loop.
   void Tick();
   void Round();
-  void GiveStateATime();
+  void ProposeTimestamp();
   bool StepsAside() const;
   absl::Status TryRound();
   uint64_t TimelineId() const { return kv::TimelineId(parts_.replica.cluster_id(), timeline_); }
@@ -55,7 +55,7 @@ class Uploader {
   absl::Status Upload(const Repository& repository);
   absl::Status MoveHead(const Repository& repository, const Point& to, uint64_t digest);
   absl::Status WriteHead(const Repository& repository);
-  bool SignOfLifeIsDue() const;
+  bool HeartbeatIsDue() const;
 
   const Parts parts_;
   Journal journal_;

@@ -62,12 +62,12 @@ std::vector<Founder> ChooseFounders(std::vector<Founder> disks, size_t count) {
 
 }  // namespace
 
-Listed Discovery::Slot(const std::string& name) const {
+ListedMember Discovery::Slot(const std::string& name) const {
   return {.name = name, .peer_urls = slot_urls(name)};
 }
 
-std::vector<Listed> Discovery::Slots(uint64_t first, uint64_t count) const {
-  std::vector<Listed> counted;
+std::vector<ListedMember> Discovery::Slots(uint64_t first, uint64_t count) const {
+  std::vector<ListedMember> counted;
   for (uint64_t ordinal = first; ordinal < first + count; ++ordinal) {
     counted.push_back(Slot(fmt::format("{}-{}", slot_prefix, ordinal)));
   }
@@ -100,19 +100,20 @@ std::unique_ptr<Bootstrap> Bootstrap::Make(BootstrapOptions options, Identity id
 Bootstrap::Bootstrap(BootstrapOptions options, Identity identity, uint64_t seed)
     : options_(std::move(options)), identity_(std::move(identity)), random_(seed) {
   if (options_.discovery) return;
-  KV_CHECK(std::ranges::is_sorted(options_.list, {}, &Listed::name));
-  KV_CHECK(std::ranges::find(options_.list, options_.name, &Listed::name) != options_.list.end());
+  KV_CHECK(std::ranges::is_sorted(options_.list, {}, &ListedMember::name));
+  KV_CHECK(std::ranges::find(options_.list, options_.name, &ListedMember::name) !=
+           options_.list.end());
   SetRequired(options_.list, options_.list.size(), options_.config_hash, options_.list);
 }
 
-void Bootstrap::SetRequired(std::vector<Listed> required, size_t founders, std::string config_hash,
-                            const std::vector<Listed>& candidates) {
+void Bootstrap::SetRequired(std::vector<ListedMember> required, size_t founders,
+                            std::string config_hash, const std::vector<ListedMember>& candidates) {
   required_ = std::move(required);
   founders_ = founders;
   config_hash_ = std::move(config_hash);
   // Earlier answers were about other slots. A member stays a member.
   std::map<std::string, Peer, std::less<>> known = std::exchange(peers_, {});
-  for (const Listed& listed : candidates) {
+  for (const ListedMember& listed : candidates) {
     if (listed.name == options_.name || peers_.contains(listed.name)) continue;
     Peer& peer = peers_[listed.name];
     if (const auto at = known.find(listed.name); at != known.end()) peer = std::move(at->second);
@@ -124,11 +125,11 @@ void Bootstrap::SetRequired(std::vector<Listed> required, size_t founders, std::
 }
 
 bool Bootstrap::IsRequired(std::string_view name) const {
-  return std::ranges::find(required_, name, &Listed::name) != required_.end();
+  return std::ranges::find(required_, name, &ListedMember::name) != required_.end();
 }
 
 bool Bootstrap::IsFounder(std::string_view name) const {
-  const auto at = std::ranges::find(required_, name, &Listed::name);
+  const auto at = std::ranges::find(required_, name, &ListedMember::name);
   return static_cast<size_t>(at - required_.begin()) < founders_;
 }
 
@@ -140,7 +141,8 @@ std::string_view Bootstrap::Source() const {
 // A crash after the admission and before the first files leaves a member that does not know the
 // other members. It asks to join again.
 bool Bootstrap::IsMember() const {
-  return identity_.state == State::kMember && (identity_.record || identity_.data_laid || joined_);
+  return identity_.state == State::kMember &&
+         (identity_.record || identity_.initialized || joined_);
 }
 
 bool Bootstrap::JoinsAsAdded() const {
@@ -148,13 +150,13 @@ bool Bootstrap::JoinsAsAdded() const {
          (options_.cluster_exists || identity_.state == State::kMember);
 }
 
-const Listed* Bootstrap::FindPeer(const std::string& name) const {
+const ListedMember* Bootstrap::FindPeer(const std::string& name) const {
   const auto at = peers_.find(name);
   return at == peers_.end() ? nullptr : &at->second.listed;
 }
 
-std::vector<Listed> Bootstrap::peers() const {
-  std::vector<Listed> peers;
+std::vector<ListedMember> Bootstrap::peers() const {
+  std::vector<ListedMember> peers;
   for (const auto& [name, peer] : peers_) peers.push_back(peer.listed);
   return peers;
 }
@@ -405,7 +407,7 @@ std::optional<std::vector<Founder>> Bootstrap::AnsweringFounders() const {
     if (!good || required_.empty()) continue;
     std::vector<Founder> founders;
     std::set<std::string> uuids;
-    for (const Listed& listed : required_) {
+    for (const ListedMember& listed : required_) {
       const bool self = listed.name == options_.name;
       const Peer* peer = self ? nullptr : &peers_.at(listed.name);
       if (peer != nullptr && !peer->answers.contains(round)) continue;
@@ -587,7 +589,7 @@ void Bootstrap::BecomeFounder(const FoundingRecord& record, Output& output) {
   identity_.cluster_id = record.cluster_id;
   identity_.member_id = self->member_id;
   identity_.name = options_.name;
-  identity_.data_laid = false;
+  identity_.initialized = false;
   identity_.record = record;
   output.persist = identity_;
   output.requests.clear();
@@ -662,7 +664,7 @@ std::string Bootstrap::FaultOf(const FoundingRecord& record) const {
 // This process is a founder, and it would have chosen the same founders from the same disks.
 bool Bootstrap::HasExpectedFounders(const FoundingRecord& record) const {
   std::vector<Founder> disks;
-  for (const Listed& listed : required_) {
+  for (const ListedMember& listed : required_) {
     const Founder* founder = record.Find(listed.name);
     Founder& disk = disks.emplace_back(founder == nullptr ? Founder() : *founder);
     disk.name = listed.name;

@@ -57,7 +57,7 @@ namespace kv::cluster {
 struct Discovery {
   // --join, in the order given. A process that is not among them never founds. Empty: a
   // StatefulSet, whose slot n is named `<slot_prefix>-<n>`; the platform says how many there are.
-  std::vector<Listed> slots;
+  std::vector<ListedMember> slots;
   std::string slot_prefix;
   std::function<std::vector<std::string>(const std::string& name)> slot_urls;
   size_t founders_max = 3;  // --bootstrap-max-founders
@@ -70,13 +70,13 @@ struct Discovery {
 
   bool counts_slots() const { return slots.empty(); }
   // Of a StatefulSet: the slot of that name, and `count` slots from number `first` on.
-  Listed Slot(const std::string& name) const;
-  std::vector<Listed> Slots(uint64_t first, uint64_t count) const;
+  ListedMember Slot(const std::string& name) const;
+  std::vector<ListedMember> Slots(uint64_t first, uint64_t count) const;
 };
 
 struct BootstrapOptions {
   std::string name;
-  std::vector<Listed> list;              // Sorted by name; holds `name`. Empty under discovery.
+  std::vector<ListedMember> list;        // Sorted by name; holds `name`. Empty under discovery.
   std::optional<Discovery> discovery{};  // Instead of the list.
   std::vector<std::string> peer_urls{};
   std::vector<std::string> client_urls;
@@ -164,8 +164,8 @@ class Bootstrap {
   const std::optional<raft::Members>& joined() const { return joined_; }
   JoinRequest MakeJoinRequest() const;
   // The processes that this one sends requests to.
-  std::vector<Listed> peers() const;
-  const Listed* FindPeer(const std::string& name) const;  // Null: none of them.
+  std::vector<ListedMember> peers() const;
+  const ListedMember* FindPeer(const std::string& name) const;  // Null: none of them.
 
   // The processes and facts that this disk waits for, each with the reason, for example
   // `m2 (http://10.0.0.2:2380): connection refused`.
@@ -173,7 +173,7 @@ class Bootstrap {
 
  protected:
   struct Peer {
-    Listed listed;
+    ListedMember listed;
     bool required = false;  // A founder or a wanted slot: founding needs its responses.
     bool named = false;     // The platform knows a process of that name: founding needs them, too.
     std::map<uint64_t, NodeStatus> answers;  // Good responses of the last rounds, by round.
@@ -210,8 +210,8 @@ class Bootstrap {
   bool KeepsBackupFrom(const NodeStatus& member) const;
   // Sets the processes to ask, `candidates`. A cluster is founded only if all of `required`
   // respond. The first `founders` of them become its members.
-  void SetRequired(std::vector<Listed> required, size_t founders, std::string config_hash,
-                   const std::vector<Listed>& candidates);
+  void SetRequired(std::vector<ListedMember> required, size_t founders, std::string config_hash,
+                   const std::vector<ListedMember>& candidates);
   bool IsRequired(std::string_view name) const;
   bool IsFounder(std::string_view name) const;
   bool IsCoordinator() const {
@@ -237,7 +237,7 @@ class Bootstrap {
   Identity identity_;
   uint64_t round_ = 0;
   // The list, or the wanted slots in their order; empty while those are not known.
-  std::vector<Listed> required_;
+  std::vector<ListedMember> required_;
   size_t founders_ = 0;  // The first ones of required_.
   std::map<std::string, Peer, std::less<>> peers_;
   std::optional<Proposal> proposal_;  // Of the coordinator.

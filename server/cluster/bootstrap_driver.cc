@@ -53,7 +53,7 @@ void BootstrapDriver::Start(Done done) {
   if (bootstrap_->IsMember() && bootstrap_->halted().empty()) return Finish(absl::OkStatus());
   if (!bootstrap_->halted().empty()) return Tick();
   std::vector<std::string> others;
-  for (const Listed& peer : peers()) others.push_back(peer.name);
+  for (const ListedMember& peer : peers()) others.push_back(peer.name);
   if (options_.discovery) {
     parts_.log("not a member yet; looking for the others");
   } else if (options_.cluster_exists && options_.backup.empty()) {

@@ -72,7 +72,7 @@ class BootstrapDriver {
   const Identity& identity() const { return bootstrap_->identity(); }
   // The response to Hello.
   NodeStatus node_status() const;
-  std::vector<Listed> peers() const { return bootstrap_->peers(); }
+  std::vector<ListedMember> peers() const { return bootstrap_->peers(); }
   const std::optional<raft::Members>& joined() const { return bootstrap_->joined(); }
 
  private:

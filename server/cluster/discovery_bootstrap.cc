@@ -63,7 +63,8 @@ DiscoveryBootstrap::DiscoveryBootstrap(BootstrapOptions options, Identity identi
                                  : discovery_.slots);
 }
 
-void DiscoveryBootstrap::SetSlots(std::vector<Listed> required, std::vector<Listed> candidates) {
+void DiscoveryBootstrap::SetSlots(std::vector<ListedMember> required,
+                                  std::vector<ListedMember> candidates) {
   const size_t founders = std::min(required.size(), discovery_.founders_max);
   std::string hash = required.empty() ? "" : HashSlots(options_.token_hash, required, founders);
   for (const std::string& name : names_.value_or(std::vector<std::string>())) {
@@ -104,7 +105,7 @@ Bootstrap::Output DiscoveryBootstrap::OnDesiredCount(const DesiredCount& desired
   if (IsMember() || !discovery_.counts_slots()) return {};
   waits_.desired = CountFaultOf(desired);
   const bool counted = waits_.desired.empty();
-  std::vector<Listed> required;
+  std::vector<ListedMember> required;
   if (counted) required = discovery_.Slots(desired.first, desired.count);
   if (required == required_) return {};
   const uint64_t asked = std::max<uint64_t>(desired.count, discovery_.founders_max);

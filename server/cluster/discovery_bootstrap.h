@@ -51,7 +51,7 @@ class DiscoveryBootstrap final : public Bootstrap {
     std::string alone;
   };
 
-  void SetSlots(std::vector<Listed> required, std::vector<Listed> candidates);
+  void SetSlots(std::vector<ListedMember> required, std::vector<ListedMember> candidates);
   void ReadPlatform(Output& output);
   bool IsNamed(std::string_view name) const;
   bool MustKnowNames() const;

@@ -171,9 +171,9 @@ absl::Status Malformed(std::string_view what) {
   return MakeStatus(absl::StatusCode::kInvalidArgument, "malformed {}", what);
 }
 
-std::string Text(const std::vector<Listed>& list) {
+std::string Text(const std::vector<ListedMember>& list) {
   std::string text;
-  for (const Listed& listed : list) {
+  for (const ListedMember& listed : list) {
     PutBytes(text, listed.name);
     PutU32(text, static_cast<uint32_t>(listed.peer_urls.size()));
     for (const std::string& url : listed.peer_urls) PutBytes(text, url);
@@ -249,11 +249,11 @@ absl::StatusOr<std::string> DecodeRefusal(std::string_view bytes) {
 
 std::string HashToken(std::string_view token) { return Hmac(token, "kvd initial cluster token"); }
 
-std::string HashConfiguration(std::string_view token, const std::vector<Listed>& list) {
+std::string HashConfiguration(std::string_view token, const std::vector<ListedMember>& list) {
   return Hmac(token, "kvd founding 1" + Text(list));
 }
 
-std::string HashSlots(std::string_view token_hash, const std::vector<Listed>& slots,
+std::string HashSlots(std::string_view token_hash, const std::vector<ListedMember>& slots,
                       size_t founders) {
   return Hmac(token_hash, fmt::format("kvd survey 1 {}", founders) + Text(slots));
 }

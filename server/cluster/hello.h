@@ -39,9 +39,9 @@ absl::StatusOr<std::string> DecodeRefusal(std::string_view bytes);
 // HMAC-SHA256 with the token as the key, because the token itself is never sent.
 std::string HashToken(std::string_view token);
 // Of everything that founders must have in common: token, protocol and list.
-std::string HashConfiguration(std::string_view token, const std::vector<Listed>& list);
+std::string HashConfiguration(std::string_view token, const std::vector<ListedMember>& list);
 // The same under discovery: the wanted slots in their order, and the number of founders.
-std::string HashSlots(std::string_view token_hash, const std::vector<Listed>& slots,
+std::string HashSlots(std::string_view token_hash, const std::vector<ListedMember>& slots,
                       size_t founders);
 
 }  // namespace kv::cluster

@@ -35,9 +35,9 @@ std::string_view FaultOf(const Identity& identity) {
   }
   switch (identity.state) {
     case State::kBlank:
-      return no_ids && !identity.record && !identity.data_laid ? "" : "a blank disk has no ids";
+      return no_ids && !identity.record && !identity.initialized ? "" : "a blank disk has no ids";
     case State::kPromised:
-      return no_ids && identity.record && !identity.data_laid ? "" : "a promise without a record";
+      return no_ids && identity.record && !identity.initialized ? "" : "a promise without a record";
     case State::kMember:
       return has_ids ? "" : "a member without ids";
     case State::kRemoved:
@@ -91,7 +91,7 @@ std::string EncodeIdentity(const Identity& identity) {
   PutU64(body, identity.cluster_id);
   PutU64(body, identity.member_id);
   PutBytes(body, identity.name);
-  PutU8(body, identity.data_laid ? 1 : 0);
+  PutU8(body, identity.initialized ? 1 : 0);
   PutBytes(body, identity.record ? EncodeRecordRequest(*identity.record) : "");
   PutU8(body, identity.formed ? 1 : 0);
   PutBytes(body, identity.next_uuid);
@@ -112,7 +112,7 @@ absl::StatusOr<Identity> DecodeIdentity(std::string_view bytes, std::string_view
   identity.cluster_id = reader.U64();
   identity.member_id = reader.U64();
   identity.name = std::string(reader.Bytes());
-  identity.data_laid = reader.U8() != 0;
+  identity.initialized = reader.U8() != 0;
   if (const std::string_view founding = reader.Bytes(); !founding.empty()) {
     // FaultOf refuses the empty record.
     identity.record = DecodeRecordRequest(founding).value_or(FoundingRecord());

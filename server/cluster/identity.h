@@ -54,7 +54,7 @@ struct Founder {
   MemberId member_id = 0;
   std::vector<std::string> peer_urls;
   std::vector<std::string> client_urls;
-  std::string backup{};  // The backup that its disk holds (RestoreOrder::Describe). Empty: none.
+  std::string backup{};  // The backup that its disk holds (RestoreOptions::Describe). Empty: none.
   bool learner = false;  // It begins without a vote, and is promoted when it has caught up.
   friend bool operator==(const Founder&, const Founder&) = default;
 };
@@ -81,7 +81,7 @@ struct Identity {
   std::string name;         // Of the process when the disk promised or became a member.
   // MEMBER: log and state were created. From then on a missing log means lost data. Before, the
   // member has sent no Raft message, and a start creates them again.
-  bool data_laid = false;
+  bool initialized = false;
   std::optional<FoundingRecord> record;  // PROMISED, and a MEMBER that founded.
   // MEMBER: the marker said that this cluster is formed, so clients may be served.
   bool formed = false;

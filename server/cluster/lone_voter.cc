@@ -44,16 +44,16 @@ Others FindOthers(const Discovery& discovery, const std::string& name,
                   const std::optional<DesiredCount>& desired,
                   const absl::StatusOr<std::vector<std::string>>& names) {
   Others others;
-  const auto add = [&](const Listed& listed, bool exists) {
+  const auto add = [&](const ListedMember& listed, bool exists) {
     if (listed.name == name ||
-        std::ranges::find(others.listed, listed.name, &Listed::name) != others.listed.end()) {
+        std::ranges::find(others.listed, listed.name, &ListedMember::name) != others.listed.end()) {
       return;
     }
     others.listed.push_back(listed);
     if (!exists) others.doubtful.insert(listed.name);
   };
   if (!discovery.counts_slots()) {
-    for (const Listed& slot : discovery.slots) add(slot, false);
+    for (const ListedMember& slot : discovery.slots) add(slot, false);
     return others;
   }
   // Names without this process are from before its start, or from another place.
@@ -64,7 +64,8 @@ Others FindOthers(const Discovery& discovery, const std::string& name,
     for (const std::string& each : *names) add(discovery.Slot(each), true);
   }
   if (counted) {
-    for (const Listed& slot : discovery.Slots(desired->first, desired->count)) add(slot, !named);
+    for (const ListedMember& slot : discovery.Slots(desired->first, desired->count))
+      add(slot, !named);
   }
   if (counted) return others;
   const std::string reason = desired && !desired->reason.empty() ? ": " + desired->reason : "";

@@ -36,7 +36,7 @@ struct LoneVoter {
 
 // The processes that could be other members.
 struct Others {
-  std::vector<Listed> listed;
+  std::vector<ListedMember> listed;
   std::set<std::string> doubtful;  // Of `listed`: the platform knows no such process.
   std::string unknown;             // Why the processes are not known at all; empty: they are.
   std::string uncounted;           // Why there may be more than have a name; empty: no reason.

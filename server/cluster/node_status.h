@@ -25,7 +25,7 @@ struct Holding {
   Index commit = 0;
   int64_t revision = 0;     // 0: not known, because the committed log is not applied yet.
   raft::Members members{};  // The newest configuration in the log.
-  int64_t time_ms = 0;      // The time of the applied state (Head::time_ms).
+  int64_t time_ms = 0;      // The time of the applied state (AppliedState::time_ms).
   bool stale = false;       // The disk is State::kStale.
   bool state_damaged = false;
   bool log_damaged = false;  // Or the identity.
@@ -64,10 +64,10 @@ struct NodeStatus {
 };
 
 // A process and its addresses: one entry of --initial-cluster or --join, or one pod.
-struct Listed {
+struct ListedMember {
   std::string name;
   std::vector<std::string> peer_urls;
-  friend bool operator==(const Listed&, const Listed&) = default;
+  friend bool operator==(const ListedMember&, const ListedMember&) = default;
 };
 
 }  // namespace kv::cluster

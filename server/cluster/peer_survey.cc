@@ -30,12 +30,12 @@ struct Survey {
 }  // namespace
 
 void SurveyPeers(Network* network, const std::shared_ptr<LoopHandle>& handle,
-                 const NodeStatus& self, const std::vector<Listed>& others, absl::Duration deadline,
-                 PeersSurveyed done) {
+                 const NodeStatus& self, const std::vector<ListedMember>& others,
+                 absl::Duration deadline, PeersSurveyed done) {
   const auto survey = std::make_shared<Survey>();
   survey->done = std::move(done);
   survey->awaited = 1;  // For the Post at the end, which completes a survey of nobody.
-  for (const Listed& other : others) {
+  for (const ListedMember& other : others) {
     survey->awaited += other.peer_urls.size();
     survey->peers.push_back(
         {.who = other,
@@ -53,8 +53,8 @@ void SurveyPeers(Network* network, const std::shared_ptr<LoopHandle>& handle,
   handle->Post([survey] { survey->Count(); });
 }
 
-std::vector<Listed> OthersOf(const raft::Members& members, MemberId self) {
-  std::vector<Listed> others;
+std::vector<ListedMember> OthersOf(const raft::Members& members, MemberId self) {
+  std::vector<ListedMember> others;
   for (const MemberId id : members.All()) {
     if (id == self) continue;
     std::optional<MemberRecord> record = RecordOf(members, id);

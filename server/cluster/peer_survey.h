@@ -14,7 +14,7 @@
 namespace kv::cluster {
 
 struct PeerStatus {
-  Listed who;
+  ListedMember who;
   absl::StatusOr<NodeStatus> node_status;  // Or why there was no answer.
 };
 
@@ -25,11 +25,11 @@ inline constexpr absl::Duration kSurveyTimeout = absl::Seconds(2);
 // `deadline` has passed, and never after the handle was closed.
 using PeersSurveyed = absl::AnyInvocable<void(std::vector<PeerStatus>) &&>;
 void SurveyPeers(Network* network, const std::shared_ptr<LoopHandle>& handle,
-                 const NodeStatus& self, const std::vector<Listed>& others, absl::Duration deadline,
-                 PeersSurveyed done);
+                 const NodeStatus& self, const std::vector<ListedMember>& others,
+                 absl::Duration deadline, PeersSurveyed done);
 
 // The members without `self`, with the addresses in their records.
-std::vector<Listed> OthersOf(const raft::Members& members, MemberId self);
+std::vector<ListedMember> OthersOf(const raft::Members& members, MemberId self);
 
 // The processes that have reported the log of a member, whether they run or have halted. A disk
 // that has been given up for a successor counts only if there is no other one.

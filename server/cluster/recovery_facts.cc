@@ -12,7 +12,7 @@ namespace {
 
 // Whether `answer` comes from the process that did not answer as `silent`, perhaps at an old
 // address.
-bool AnswersFor(const PeerStatus& answer, const Listed& silent) {
+bool AnswersFor(const PeerStatus& answer, const ListedMember& silent) {
   const NodeStatus& status = *answer.node_status;
   if (!status.holds)
     return status.name == silent.name && ShareAny(status.peer_urls, silent.peer_urls);

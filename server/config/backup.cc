@@ -11,7 +11,7 @@ constexpr std::string_view kBackupGroup = "Continuous backup";
 absl::Status ReadRestoreTime(std::string_view text, std::optional<absl::Time>& target) {
   target = backup::ParseTargetTime(std::string(text), absl::UnixEpoch());
   if (target && !text.ends_with("ago")) return absl::OkStatus();
-  return Wrong("must be a time such as 2026-01-31T12:00:00Z (RFC 3339)");
+  return InvalidArgument("must be a time such as 2026-01-31T12:00:00Z (RFC 3339)");
 }
 
 absl::Status ReadRestoreRevision(std::string_view text, std::optional<Revision>& target) {
@@ -20,14 +20,15 @@ absl::Status ReadRestoreRevision(std::string_view text, std::optional<Revision>&
 
 absl::Status ReadClusterId(std::string_view text, uint64_t& target) {
   target = ParseNumber<uint64_t>(text, 16).value_or(0);
-  return target != 0 ? absl::OkStatus() : Wrong("must be an id that \"kvctl backup list\" prints");
+  return target != 0 ? absl::OkStatus()
+                     : InvalidArgument("must be an id that \"kvctl backup list\" prints");
 }
 
 // The error does not quote the URL, because a wrong one may contain a password.
 absl::Status CheckStoreUrl(std::string_view flag, const std::string& url,
                            const ConfigSources& sources) {
   const absl::Status status = OpenObjectStore(url, sources.environment, nullptr).status();
-  return status.ok() ? status : Wrong(fmt::format("{}: {}", flag, Message(status)));
+  return status.ok() ? status : InvalidArgument(fmt::format("{}: {}", flag, Message(status)));
 }
 
 }  // namespace
@@ -67,16 +68,18 @@ absl::Status CheckBackup(const ConfigSources& sources, Config& config) {
   if (restores) {
     RETURN_IF_ERROR(CheckStoreUrl("--restore-from", config.node.restore_from, sources));
   } else if (target.time || target.revision || backup.restore_cluster_id != 0) {
-    return Wrong(
+    return InvalidArgument(
         "--restore-to-time, --restore-to-revision and --restore-cluster-id need the URL of a "
         "continuous backup in --restore-from; add it, or remove them");
   }
   if (target.time && target.revision) {
-    return Wrong("--restore-to-time and --restore-to-revision both choose a state; remove one");
+    return InvalidArgument(
+        "--restore-to-time and --restore-to-revision both choose a state; remove one");
   }
   if (backup.url.empty()) {
     if (backup.key_file.empty() || restores) return absl::OkStatus();
-    return Wrong("--backup-key-file is set, but there is no backup without --backup-url; add it");
+    return InvalidArgument(
+        "--backup-key-file is set, but there is no backup without --backup-url; add it");
   }
   if (backup.key_file.empty()) {
     config.warnings.emplace_back(

@@ -47,16 +47,16 @@ bool IsEtcdDefault(const Flag& flag, std::string_view value) {
   return std::ranges::count(SplitList(flag.fallback), value) > 0;
 }
 
-absl::Status Apply(const Flag& flag, const Given& given, Config& config) {
+absl::Status Apply(const Flag& flag, const Setting& given, Config& config) {
   const bool secret = flag.name == "discovery-user" || flag.name == "discovery-password";
   const std::string setting =
       secret ? given.origin : fmt::format("{}=\"{}\"", given.origin, given.value);
   if (flag.kind == FlagKind::kSwitch && !ParseBool(given.value)) {
-    return Wrong(setting + ": must be true or false");
+    return InvalidArgument(setting + ": must be true or false");
   }
   if (flag.stance == FlagStance::kRefused) {
     if (IsEtcdDefault(flag, given.value)) return absl::OkStatus();
-    return Wrong(fmt::format("{}: not supported; remove it and {}", setting, flag.help));
+    return InvalidArgument(fmt::format("{}: not supported; remove it and {}", setting, flag.help));
   }
   if (flag.stance == FlagStance::kIgnored) {
     config.warnings.push_back(fmt::format("{} is ignored: {}", given.origin, flag.help));
@@ -66,8 +66,8 @@ absl::Status Apply(const Flag& flag, const Given& given, Config& config) {
   if (absl::IsOutOfRange(status)) {
     config.warnings.push_back(fmt::format("{}: {}", setting, Message(status)));
   } else if (!status.ok()) {
-    return Wrong(fmt::format("{}: {}; correct it, or remove it to use the default ({})", setting,
-                             Message(status), flag.fallback));
+    return InvalidArgument(fmt::format("{}: {}; correct it, or remove it to use the default ({})",
+                                       setting, Message(status), flag.fallback));
   }
   return absl::OkStatus();
 }
@@ -180,7 +180,7 @@ absl::Status RefuseDefaultDirOfEtcd(const ConfigSources& sources, const Config& 
   node.peer_urls = Texts(config.initial_advertise_peer_urls);
   node.data_dir = node.name + ".etcd";
   if (!sources.exists(node.data_dir)) return absl::OkStatus();
-  return Wrong(
+  return InvalidArgument(
       fmt::format("{0}.etcd exists, and --data-dir is not set. To start without that data, set "
                   "--data-dir={0}.kvd.\n{1}",
                   node.name, HowToMoveFromEtcd(node)));
@@ -199,8 +199,8 @@ absl::Status FillRestoredList(const ConfigSources& sources, Config& config) {
   if (!text.ok()) return absl::OkStatus();
   std::vector<ListedMember> restored;
   if (const absl::Status read = ReadMemberList(*text, restored); !read.ok()) {
-    return Wrong(fmt::format("{}, the --initial-cluster of the restore: {}; correct the file", path,
-                             Message(read)));
+    return InvalidArgument(fmt::format(
+        "{}, the --initial-cluster of the restore: {}; correct the file", path, Message(read)));
   }
   if (restored.size() < 2) return absl::OkStatus();
   const bool is_member = HasMemberData(sources, config);
@@ -215,7 +215,7 @@ absl::Status FillRestoredList(const ConfigSources& sources, Config& config) {
   const auto self = std::ranges::find(restored, config.name, &ListedMember::name);
   if (self == restored.end()) {
     if (is_member) return absl::OkStatus();
-    return Wrong(
+    return InvalidArgument(
         fmt::format("the backup in {} was restored for the members {}, but --name={}; set "
                     "--name to one of them, or set --initial-cluster",
                     config.data_dir, Trim(*text), config.name));
@@ -273,7 +273,7 @@ void WarnAboutWildcards(Config& config) {
 }
 
 absl::StatusOr<Settings> ReadSettingsFile(const Flags& flags, const ConfigSources& sources,
-                                          const std::optional<Given>& named,
+                                          const std::optional<Setting>& named,
                                           std::vector<std::string>& warnings) {
   if (!named) return Settings();
   const absl::StatusOr<std::string> text = sources.read_file(named->value);
@@ -289,7 +289,7 @@ absl::Status CheckReloads(const Flags& flags, const Settings& runtime) {
     for (const Flag& flag : flags) {
       if (flag.reloads) reload.push_back(flag.name);
     }
-    return Wrong(
+    return InvalidArgument(
         fmt::format("{} cannot change while kvd runs; --runtime-config-file may only contain {}; "
                     "move this one to --config-file",
                     given.origin, fmt::join(reload, ", ")));
@@ -304,7 +304,7 @@ absl::Status MatchListed(const ConfigSources& sources, Config& config) {
   if (self == config.initial_cluster.end()) {
     std::vector<std::string_view> names;
     for (const ListedMember& listed : config.initial_cluster) names.push_back(listed.name);
-    return Wrong(
+    return InvalidArgument(
         fmt::format("--name={} is not in --initial-cluster, which lists {}; correct one of them",
                     config.name, fmt::join(names, ", ")));
   }
@@ -315,7 +315,7 @@ absl::Status MatchListed(const ConfigSources& sources, Config& config) {
     advertised = self->peer_urls;
     return absl::OkStatus();
   }
-  return Wrong(
+  return InvalidArgument(
       fmt::format("--initial-cluster lists {} with the URLs {}, but "
                   "--initial-advertise-peer-urls={}; make them equal",
                   config.name, JoinUrls(self->peer_urls), JoinUrls(advertised)));
@@ -347,13 +347,13 @@ absl::Status ApplySources(const Flags& flags, const ConfigSources& sources, Sett
                    ReadEnvironment(flags, sources.environment, "KVD", config.warnings));
   ASSIGN_OR_RETURN(Settings etcd,
                    ReadEnvironment(flags, sources.environment, "ETCD", config.warnings));
-  const auto note_etcd = [&config](const Given& used, const Given& of_etcd) {
+  const auto note_etcd = [&config](const Setting& used, const Setting& of_etcd) {
     if (used.origin == of_etcd.origin) config.etcd_variables.push_back(used.origin);
     if (used.value != of_etcd.value) config.warnings.push_back(Overridden(of_etcd, used));
   };
   // Takes the flag that names a file out of the settings.
   const auto choose = [&](const std::string& flag) {
-    std::optional<Given> named;
+    std::optional<Setting> named;
     for (Settings* settings : {&arguments, &own, &etcd}) {
       const auto given = settings->extract(flag);
       if (!given || given.mapped().value.empty()) continue;
@@ -362,8 +362,8 @@ absl::Status ApplySources(const Flags& flags, const ConfigSources& sources, Sett
     }
     return named;
   };
-  const std::optional<Given> config_file = choose("config-file");
-  const std::optional<Given> runtime_file = choose("runtime-config-file");
+  const std::optional<Setting> config_file = choose("config-file");
+  const std::optional<Setting> runtime_file = choose("runtime-config-file");
   ASSIGN_OR_RETURN(Settings file, ReadSettingsFile(flags, sources, config_file, config.warnings));
   ASSIGN_OR_RETURN(Settings runtime,
                    ReadSettingsFile(flags, sources, runtime_file, config.warnings));
@@ -396,7 +396,7 @@ absl::Status ApplySources(const Flags& flags, const ConfigSources& sources, Sett
 // Checks rules between several settings.
 absl::Status Validate(const Config& config) {
   if (config.services.election_timeout < 5 * config.node.tick) {
-    return Wrong(
+    return InvalidArgument(
         fmt::format("--election-timeout={} must be at least 5 times --heartbeat-interval={}; raise "
                     "the timeout to {} or more, or lower the interval",
                     absl::ToInt64Milliseconds(config.services.election_timeout),
@@ -413,14 +413,14 @@ absl::Status Validate(const Config& config) {
       if (url.port == 0 && !url.is_unix()) continue;  // The system chooses a free port.
       // One flag may list an address with and without TLS.
       if (const auto other = bound.emplace(url.WithTls(false), flag).first; other->second != flag) {
-        return Wrong(fmt::format("{} and {} both listen on {}; use different ports", other->second,
-                                 flag, url.Text()));
+        return InvalidArgument(fmt::format("{} and {} both listen on {}; use different ports",
+                                           other->second, flag, url.Text()));
       }
     }
   }
   const uint64_t log_bytes = config.node.raft.max_log_bytes;
   if (log_bytes < 4 * config.services.request_bytes_max) {
-    return Wrong(fmt::format(
+    return InvalidArgument(fmt::format(
         "--max-request-bytes={} is too large for --memory-bytes={}: the log gets {} bytes of it "
         "and must hold 4 requests; raise --memory-bytes or lower --max-request-bytes",
         config.services.request_bytes_max, config.memory_bytes, log_bytes));

@@ -23,7 +23,7 @@
 #include "base/member_list.h"
 #include "base/text.h"
 #include "base/url.h"
-#include "server/cluster/stopping.h"
+#include "server/cluster/shutdown_policy.h"
 #include "server/node/node.h"
 #include "server/services/services.h"
 #include "server/tls/settings.h"
@@ -82,7 +82,7 @@ struct Config {
   // derives the other values from the fields below. The server only adds objects and callbacks.
   NodeConfig node;
   api::Options services;
-  cluster::StoppingOptions stop;
+  cluster::ShutdownOptions stop;
   absl::Duration drain_timeout = absl::Seconds(5);  // For requests in flight, at the shutdown.
 
   // Member.

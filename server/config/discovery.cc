@@ -49,20 +49,21 @@ absl::Status ReadJoin(std::string_view text, Url::Scheme scheme,
     if (const size_t equals = entry.find('='); equals != std::string_view::npos) {
       listed.name = entry.substr(0, equals);
       if (const absl::Status status = CheckName(listed.name); !status.ok()) {
-        return Wrong(fmt::format("the name \"{}\" {}", listed.name, Message(status)));
+        return InvalidArgument(fmt::format("the name \"{}\" {}", listed.name, Message(status)));
       }
       entry.remove_prefix(equals + 1);
     }
     const absl::StatusOr<Url> url = ReadPeer(entry, scheme);
     if (!url.ok()) {
-      return Wrong(fmt::format(
+      return InvalidArgument(fmt::format(
           "\"{}\" must be host, host:port or http://host:port, with or without a name= before it",
           entry));
     }
     if (IsWildcard(*url)) {
-      return Wrong(NotReachable(*url));
+      return InvalidArgument(NotReachable(*url));
     }
-    if (!urls.insert(*url).second) return Wrong(fmt::format("{} is listed twice", url->Text()));
+    if (!urls.insert(*url).second)
+      return InvalidArgument(fmt::format("{} is listed twice", url->Text()));
     listed.peer_urls = {*url};
     ++hosts[url->host];
   }
@@ -71,11 +72,11 @@ absl::Status ReadJoin(std::string_view text, Url::Scheme scheme,
     const Url& url = listed.peer_urls.front();
     if (listed.name.empty()) listed.name = hosts[url.host] > 1 ? url.HostPort() : url.host;
     if (!names.insert(listed.name).second) {
-      return Wrong(fmt::format("the name \"{}\" is listed twice", listed.name));
+      return InvalidArgument(fmt::format("the name \"{}\" is listed twice", listed.name));
     }
   }
   if (list.size() > raft::kVotersMax) {
-    return Wrong(
+    return InvalidArgument(
         fmt::format("must list at most {} members; others can join them", raft::kVotersMax));
   }
   target = std::move(list);
@@ -86,7 +87,7 @@ absl::Status ReadEither(std::string_view text, std::string_view yes, std::string
                         bool& target) {
   target = text == yes;
   return text == yes || text == no ? absl::OkStatus()
-                                   : Wrong(fmt::format("must be {} or {}", yes, no));
+                                   : InvalidArgument(fmt::format("must be {} or {}", yes, no));
 }
 
 absl::Status ReadDesiredFrom(std::string_view text, DiscoveryConfig::DesiredFrom& target) {
@@ -94,7 +95,7 @@ absl::Status ReadDesiredFrom(std::string_view text, DiscoveryConfig::DesiredFrom
   static const std::map<std::string_view, DiscoveryConfig::DesiredFrom> known = {
       {"apiserver", kApiServer}, {"file", kFile}, {"none", kNone}};
   const auto at = known.find(text);
-  if (at == known.end()) return Wrong("must be apiserver, file or none");
+  if (at == known.end()) return InvalidArgument("must be apiserver, file or none");
   target = at->second;
   return absl::OkStatus();
 }
@@ -105,14 +106,15 @@ absl::Status ReadKubernetesName(std::string_view text, std::string& target) {
                     text.back() != '-' && std::ranges::all_of(text, [](char c) {
                       return (c >= 'a' && c <= 'z') || (c >= '0' && c <= '9') || c == '-';
                     });
-  if (!good) return Wrong("must be a Kubernetes name: 1 to 63 characters of a-z, 0-9 and -");
+  if (!good)
+    return InvalidArgument("must be a Kubernetes name: 1 to 63 characters of a-z, 0-9 and -");
   target = text;
   return absl::OkStatus();
 }
 
 absl::Status ReadPath(std::string_view text, std::string& target) {
   target = text;
-  return text.empty() ? Wrong("must name a file") : absl::OkStatus();
+  return text.empty() ? InvalidArgument("must name a file") : absl::OkStatus();
 }
 
 // Reads NAME=CLUSTER, which "kvctl recover plan" prints.
@@ -124,7 +126,7 @@ absl::Status ReadForce(std::string_view text, Config& config) {
   const std::string_view id = equals == std::string_view::npos ? "" : text.substr(equals + 1);
   config.force_cluster_id = ParseNumber<uint64_t>(id, 16).value_or(0);
   if (config.force_cluster_id == 0) {
-    return Wrong(
+    return InvalidArgument(
         "must be NAME=CLUSTER: the surviving member and the id of the lost cluster; \"kvctl "
         "recover plan\" prints both");
   }
@@ -184,7 +186,7 @@ absl::Status FillJoin(const ConfigSources& sources, Config& config) {
     config.name = slot->name;
     if (config.initial_advertise_peer_urls.empty()) config.initial_advertise_peer_urls = {url};
     if (config.initial_advertise_peer_urls != slot->peer_urls) {
-      return Wrong(
+      return InvalidArgument(
           fmt::format("--join lists {} with the address {}, but --initial-advertise-peer-urls={}; "
                       "make them equal",
                       config.name, url.Text(), config.initial_advertise_peer_urls.front().Text()));
@@ -193,7 +195,7 @@ absl::Status FillJoin(const ConfigSources& sources, Config& config) {
     if (config.initial_advertise_peer_urls.empty()) {
       const std::string host = all_local ? "localhost" : sources.host_name;
       if (host.empty()) {
-        return Wrong(
+        return InvalidArgument(
             "--join does not list this member, and the machine has no host name; set "
             "--initial-advertise-peer-urls");
       }
@@ -220,15 +222,15 @@ std::string PodHost(const DiscoveryConfig& discovery, std::string_view pod) {
 absl::Status FillStatefulSet(const ConfigSources& sources, Config& config) {
   DiscoveryConfig& discovery = config.discovery;
   if (cluster::SlotNumber(discovery.statefulset, config.name).value_or(UINT64_MAX) > UINT32_MAX) {
-    return Wrong(fmt::format(
+    return InvalidArgument(fmt::format(
         "--name=\"{}\" must be the name of the pod, {}-N; set KVD_NAME from metadata.name",
         config.name, discovery.statefulset));
   }
   if (discovery.kubernetes_namespace.empty()) {
     const absl::StatusOr<std::string> text = sources.read_file(kNamespaceFile);
     if (!text.ok()) {
-      return Wrong(fmt::format("cannot read {} ({}); set --kubernetes-namespace", kNamespaceFile,
-                               Message(text.status())));
+      return InvalidArgument(fmt::format("cannot read {} ({}); set --kubernetes-namespace",
+                                         kNamespaceFile, Message(text.status())));
     }
     RETURN_IF_ERROR(ReadKubernetesName(Trim(*text), discovery.kubernetes_namespace));
   }
@@ -348,29 +350,31 @@ absl::Status FillDiscovery(const ConfigSources& sources, Config& config) {
   const DiscoveryConfig& discovery = config.discovery;
   if (!discovery.on()) {
     if (config.node.restore_from.empty()) return absl::OkStatus();
-    return Wrong(
+    return InvalidArgument(
         fmt::format("--restore-from={} needs --join or --kubernetes-statefulset; without them, "
                     "prepare the data directory with \"kvctl {} restore\"",
                     config.node.restore_from,
                     IsObjectStoreUrl(config.node.restore_from) ? "backup" : "snapshot"));
   }
   if (!discovery.join.empty() && !discovery.statefulset.empty()) {
-    return Wrong("--join and --kubernetes-statefulset both define the members; remove one of them");
+    return InvalidArgument(
+        "--join and --kubernetes-statefulset both define the members; remove one of them");
   }
   const std::string_view flag = discovery.join.empty() ? "--kubernetes-statefulset" : "--join";
   if (!config.initial_cluster.empty()) {
-    return Wrong(
+    return InvalidArgument(
         fmt::format("--initial-cluster and {} both define the members; remove one of them", flag));
   }
   if (config.node.initial_cluster_exists) {
-    return Wrong(
+    return InvalidArgument(
         fmt::format("--initial-cluster-state=existing needs --initial-cluster; remove it, because "
                     "{} detects an existing cluster",
                     flag));
   }
   for (const Url& url : config.initial_advertise_peer_urls) {
     if (!url.is_unix() && !IsWildcard(url)) continue;
-    return Wrong(fmt::format("--initial-advertise-peer-urls with {}: {}", flag, NotReachable(url)));
+    return InvalidArgument(
+        fmt::format("--initial-advertise-peer-urls with {}: {}", flag, NotReachable(url)));
   }
   return discovery.join.empty() ? FillStatefulSet(sources, config) : FillJoin(sources, config);
 }

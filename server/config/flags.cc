@@ -28,7 +28,7 @@ absl::Status ReadLogLevel(std::string_view text, spdlog::level::level_enum& targ
       {"debug", debug}, {"info", info}, {"warn", warn},    {"error", err}, {"dpanic", err},
       {"panic", err},   {"fatal", err}, {"warning", warn}, {"", info}};
   const auto at = levels.find(absl::AsciiStrToLower(std::string(text)));
-  if (at == levels.end()) return Wrong("must be debug, info, warn or error");
+  if (at == levels.end()) return InvalidArgument("must be debug, info, warn or error");
   target = at->second;
   return absl::OkStatus();
 }
@@ -36,7 +36,8 @@ absl::Status ReadLogLevel(std::string_view text, spdlog::level::level_enum& targ
 absl::Status ReadLogFormat(std::string_view text, LogFormat& target) {
   target = text == "json" ? LogFormat::kJson : LogFormat::kText;
   const bool known = text.empty() || text == "json" || text == "text" || text == "console";
-  return known ? absl::OkStatus() : Wrong("must be text or json");  // etcd calls text "console".
+  return known ? absl::OkStatus()
+               : InvalidArgument("must be text or json");  // etcd calls text "console".
 }
 
 absl::Status ReadLogOutputs(std::string_view text, Config& config) {
@@ -65,7 +66,7 @@ absl::Status ReadLogRotation(std::string_view text, Config& config) {
   std::vector<std::string> ignored;
   try {
     const YAML::Node options = YAML::Load(std::string(text));  // JSON is YAML.
-    if (!options.IsMap()) return Wrong(kForm);
+    if (!options.IsMap()) return InvalidArgument(kForm);
     for (const auto& option : options) {
       const std::string key = absl::AsciiStrToLower(option.first.Scalar());
       const std::string& value = option.second.Scalar();
@@ -79,7 +80,7 @@ absl::Status ReadLogRotation(std::string_view text, Config& config) {
       }
     }
   } catch (const YAML::Exception&) {
-    return Wrong(kForm);
+    return InvalidArgument(kForm);
   }
   if (ignored.empty()) return absl::OkStatus();
   return Adjusted(fmt::format("kvd uses only maxsize and maxbackups, and ignores {}",
@@ -112,8 +113,9 @@ absl::Status ReadAutoCompaction(Config& config) {
       fmt::format("--auto-compaction-retention={} with --auto-compaction-mode={}", text,
                   config.auto_compaction_mode);
   if (!number && !duration) {
-    return Wrong(fmt::format("{}: must be a whole number of {}", settings,
-                             periodic ? "hours, or a duration such as 30m" : "revisions"));
+    return InvalidArgument(
+        fmt::format("{}: must be a whole number of {}", settings,
+                    periodic ? "hours, or a duration such as 30m" : "revisions"));
   }
   if (periodic) {
     config.services.auto_compaction.period = number ? absl::Hours(*number) : *duration;
@@ -177,7 +179,8 @@ Flags UsedFlags(Config& config) {
        "identifies the new cluster; must be the same on all its members", kCluster, "kvd-cluster",
        [&config](std::string_view text) {
          if (!text.empty()) config.node.initial_cluster_token = text;
-         return text.size() > 1024 ? Wrong("must have at most 1024 characters") : absl::OkStatus();
+         return text.size() > 1024 ? InvalidArgument("must have at most 1024 characters")
+                                   : absl::OkStatus();
        }},
       {"initial-cluster-state", kUsed, kValue,
        "new: create a cluster; existing: join a cluster after \"kvctl member add\"", kCluster,
@@ -186,7 +189,7 @@ Flags UsedFlags(Config& config) {
          config.node.initial_cluster_exists = text == "existing";
          config.initial_cluster_is_new = text == "new";
          return text == "new" || text == "existing" ? absl::OkStatus()
-                                                    : Wrong("must be new or existing");
+                                                    : InvalidArgument("must be new or existing");
        }},
       {"heartbeat-interval", kUsed, kValue,
        "milliseconds between heartbeats of the leader; up to twice as many while it is idle",
@@ -213,8 +216,9 @@ Flags UsedFlags(Config& config) {
        [&config](std::string_view text) {
          if (text.empty()) return absl::OkStatus();
          config.auto_compaction_mode = text;
-         return text == "periodic" || text == "revision" ? absl::OkStatus()
-                                                         : Wrong("must be periodic or revision");
+         return text == "periodic" || text == "revision"
+                    ? absl::OkStatus()
+                    : InvalidArgument("must be periodic or revision");
        }},
       {"auto-compaction-retention", kUsed, kValue,
        "history to keep: hours, a duration such as 30m, or a number of revisions; 0: everything",
@@ -284,8 +288,9 @@ Flags UsedFlags(Config& config) {
        "none",
        [&config](std::string_view text) {
          config.services.audit.read_prefixes = SplitList(text);
-         return text.empty() || !config.logging.audit_output.empty() ? absl::OkStatus()
-                                                                     : Wrong("needs --audit-log");
+         return text.empty() || !config.logging.audit_output.empty()
+                    ? absl::OkStatus()
+                    : InvalidArgument("needs --audit-log");
        }},
   };
 }

@@ -17,7 +17,7 @@ constexpr std::string_view kUsers = "Users";
 
 absl::Status ReadTlsVersion(std::string_view text, tls::Version& target) {
   if (text.empty()) return absl::OkStatus();
-  if (text != "TLS1.2" && text != "TLS1.3") return Wrong("must be TLS1.2 or TLS1.3");
+  if (text != "TLS1.2" && text != "TLS1.3") return InvalidArgument("must be TLS1.2 or TLS1.3");
   target = text == "TLS1.2" ? tls::Version::kTls12 : tls::Version::kTls13;
   return absl::OkStatus();
 }
@@ -33,7 +33,7 @@ absl::Status ReadCipherSuites(std::string_view text, Config& config) {
   const std::vector<std::string> suites = SplitList(text);
   if (suites.empty()) return absl::OkStatus();
   if (protocol.min == tls::Version::kTls13) {
-    return Wrong("has no effect with --tls-min-version=TLS1.3");
+    return InvalidArgument("has no effect with --tls-min-version=TLS1.3");
   }
   std::vector<std::string> weak;
   bool for_tls12 = false;
@@ -52,7 +52,8 @@ absl::Status ReadCipherSuites(std::string_view text, Config& config) {
   }
   if (for_tls12) return absl::OkStatus();
   // The default suites must not replace a list that excludes them.
-  if (protocol.max == tls::Version::kTls12) return Wrong("has no usable suite for TLS 1.2");
+  if (protocol.max == tls::Version::kTls12)
+    return InvalidArgument("has no usable suite for TLS 1.2");
   protocol.min = tls::Version::kTls13;
   return Adjusted("no usable suite is for TLS 1.2, so kvd accepts only TLS 1.3");
 }
@@ -60,7 +61,7 @@ absl::Status ReadCipherSuites(std::string_view text, Config& config) {
 // `prefix` begins the flags of the port.
 absl::Status CheckPort(std::string_view prefix, const tls::Settings& port) {
   const auto wrong = [prefix](std::string_view rule) {
-    return Wrong(fmt::format(fmt::runtime(rule), prefix));
+    return InvalidArgument(fmt::format(fmt::runtime(rule), prefix));
   };
   if (port.cert_file.empty() != port.key_file.empty()) {
     return wrong("{0}cert-file and {0}key-file belong together; set both");
@@ -79,7 +80,7 @@ absl::Status CheckPort(std::string_view prefix, const tls::Settings& port) {
     return wrong("{0}trusted-ca-file needs a certificate; set {0}cert-file and {0}key-file");
   }
   if (!port.allowed_common_names.empty() && !port.allowed_hostnames.empty()) {
-    return Wrong(fmt::format(
+    return InvalidArgument(fmt::format(
         "{0}cert-allowed-cn and {0}cert-allowed-hostname exclude each other; remove one",
         prefix == "--" ? "--client-" : prefix));
   }
@@ -90,7 +91,8 @@ absl::Status CheckSchemes(Config& config) {
   const auto needs = [](const std::vector<Url>& urls, bool has, std::string_view flags) {
     const Url* https = FindWithTls(urls, true);
     if (https == nullptr || has) return absl::OkStatus();
-    return Wrong(fmt::format("cannot listen on {} without keys; set {}", https->Text(), flags));
+    return InvalidArgument(
+        fmt::format("cannot listen on {} without keys; set {}", https->Text(), flags));
   };
   const bool for_clients = config.client_tls.has_certificate();
   const bool for_peers = config.peer_tls.has_certificate();
@@ -116,7 +118,8 @@ absl::Status CheckSchemes(Config& config) {
 // Reads "simple" or "jwt,OPTION=VALUE,…".
 absl::Status ReadTokenKind(std::string_view text, Config& config) {
   if (text.empty() || text == "simple" || text.starts_with("simple,")) return absl::OkStatus();
-  if (!text.starts_with("jwt,")) return Wrong("must be simple or jwt,sign-method=…,priv-key=FILE");
+  if (!text.starts_with("jwt,"))
+    return InvalidArgument("must be simple or jwt,sign-method=…,priv-key=FILE");
   auth::JwtSettings& jwt = config.services.auth.jwt.emplace();
   absl::Status adjusted;
   for (const std::string& option : Split(text.substr(4), ',')) {
@@ -135,31 +138,33 @@ absl::Status ReadTokenKind(std::string_view text, Config& config) {
     } else if (value != option) {
       adjusted.Update(Adjusted(fmt::format("the unknown option \"{}\" is ignored", option)));
     } else {
-      return Wrong(fmt::format("\"{}\" must be sign-method=, priv-key=, pub-key= or ttl=", option));
+      return InvalidArgument(
+          fmt::format("\"{}\" must be sign-method=, priv-key=, pub-key= or ttl=", option));
     }
   }
   constexpr std::string_view kMethods =
       "RS256 RS384 RS512 PS256 PS384 PS512 ES256 ES384 ES512 HS256 HS384 HS512";
   if (std::ranges::count(Split(kMethods, ' '), jwt.sign_method) == 0) {
-    return Wrong(fmt::format("sign-method must be one of {}", kMethods));
+    return InvalidArgument(fmt::format("sign-method must be one of {}", kMethods));
   }
   const bool has_key = !jwt.private_key_file.empty() || !jwt.public_key_files.empty();
-  return has_key ? adjusted : Wrong("must have priv-key=FILE or pub-key=FILE");
+  return has_key ? adjusted : InvalidArgument("must have priv-key=FILE or pub-key=FILE");
 }
 
 absl::Status CheckUsers(const Config& config) {
   const bool in_pod = !config.discovery.statefulset.empty();
   if (!config.discovery.auth_secret_name.empty() &&
       (!in_pod || config.services.auth.root_password_file.empty())) {
-    return Wrong("--auth-secret-name needs --kubernetes-statefulset and --auth-root-password-file");
+    return InvalidArgument(
+        "--auth-secret-name needs --kubernetes-statefulset and --auth-root-password-file");
   }
   if (config.services.auth.kubernetes_audience.empty()) return absl::OkStatus();
-  if (!in_pod) return Wrong("--auth-kubernetes needs --kubernetes-statefulset");
+  if (!in_pod) return InvalidArgument("--auth-kubernetes needs --kubernetes-statefulset");
   for (const std::vector<Url>* urls :
        {&config.listen_client_urls, &config.listen_client_http_urls}) {
     const auto http = std::ranges::find(*urls, Url::Scheme::kHttp, &Url::scheme);
     if (http == urls->end()) continue;
-    return Wrong(
+    return InvalidArgument(
         fmt::format("--auth-kubernetes needs TLS, or others could read the tokens of pods on {}; "
                     "set --cert-file and write https://",
                     http->Text()));
@@ -277,14 +282,17 @@ absl::Status CheckSecurity(Config& config) {
   }
   const tls::Protocol& protocol = config.tls_protocol;
   if (protocol.min > protocol.max) {
-    return Wrong("--tls-min-version=TLS1.3 is newer than --tls-max-version=TLS1.2; correct one");
+    return InvalidArgument(
+        "--tls-min-version=TLS1.3 is newer than --tls-max-version=TLS1.2; correct one");
   }
   if (!config.discovery.peer_secret_name.empty()) {
     if (config.discovery.statefulset.empty()) {
-      return Wrong("--peer-secret-name needs --kubernetes-statefulset; use --peer-secret-file");
+      return InvalidArgument(
+          "--peer-secret-name needs --kubernetes-statefulset; use --peer-secret-file");
     }
     if (!config.peer_tls.secret_file.empty()) {
-      return Wrong("--peer-secret-name and --peer-secret-file exclude each other; remove one");
+      return InvalidArgument(
+          "--peer-secret-name and --peer-secret-file exclude each other; remove one");
     }
   }
   if (config.HasPeerSecret() && !config.peer_tls.trusted_ca_file.empty()) {

@@ -75,7 +75,7 @@ std::string_view MisspelledSecurityFlag(const Flags& flags, std::string_view nam
 }
 
 absl::Status RefuseMisspelled(std::string_view setting, std::string_view meant) {
-  return Wrong(
+  return InvalidArgument(
       fmt::format("{} is unknown; did you mean {}? kvd does not ignore a security setting, so "
                   "correct the name or remove it",
                   setting, meant));
@@ -143,7 +143,8 @@ absl::Status CheckValues(const Flags& flags, const std::vector<std::string>& arg
     if (flag == nullptr || OptionOf(*flag).takes != cli::Takes::kValue) continue;
     const std::string_view next = at + 1 == arguments.end() ? flag->name : FlagName(at[1]);
     if (next != "version" && FindFlag(flags, next) == nullptr) continue;
-    return Wrong(fmt::format("flag {0} needs a value; write {0}=VALUE, or see kvd --help", *at));
+    return InvalidArgument(
+        fmt::format("flag {0} needs a value; write {0}=VALUE, or see kvd --help", *at));
   }
   return absl::OkStatus();
 }
@@ -160,7 +161,7 @@ class FileReader {
     for (const auto& entry : map) {
       // With aliases, a small file can have endless entries.
       if (++entries_ > kEntriesMax) {
-        return Wrong(fmt::format("{}: has more than {} keys", path_, kEntriesMax));
+        return InvalidArgument(fmt::format("{}: has more than {} keys", path_, kEntriesMax));
       }
       RETURN_IF_ERROR(ReadEntry(entry.first, entry.second, section));
     }
@@ -194,8 +195,8 @@ class FileReader {
     if (value.IsNull()) {
       // yaml-cpp reads a last line such as "client-cert-auth:true" as a key without a value.
       if (name.find_first_of(":= ") == std::string::npos) return absl::OkStatus();
-      return Wrong(Where(key) +
-                   ": must have the form \"flag: value\", with a space after the colon");
+      return InvalidArgument(Where(key) +
+                             ": must have the form \"flag: value\", with a space after the colon");
     }
     if (name == "<<" && value.IsSequence()) {
       // Of several merged maps the first wins, so it is read last.
@@ -211,8 +212,9 @@ class FileReader {
     }
     // etcd also reads some settings under the names of its Go fields. These restrict access.
     if (name == "clienttlsinfo" || name == "peertlsinfo" || name == "hostwhitelist") {
-      return Wrong(fmt::format("{}: the key \"{}\" is not supported; use the flags of kvd --help",
-                               Where(key), key.Scalar()));
+      return InvalidArgument(
+          fmt::format("{}: the key \"{}\" is not supported; use the flags of kvd --help",
+                      Where(key), key.Scalar()));
     }
     const std::string flag_name = FlagOf(name, section);
     const Flag* flag = FindFlag(*flags_, flag_name);
@@ -250,7 +252,8 @@ class FileReader {
   absl::Status ReadSection(const YAML::Node& key, const YAML::Node& value,
                            const std::string& section) {
     if (value.IsMap()) return ReadMap(value, section);
-    return Wrong(fmt::format("{}: the key \"{}\" must be a map", Where(key), key.Scalar()));
+    return InvalidArgument(
+        fmt::format("{}: the key \"{}\" must be a map", Where(key), key.Scalar()));
   }
 
   // Returns the value as a flag would have it.
@@ -266,23 +269,25 @@ class FileReader {
       return flag.kind == kDuration && number ? fmt::format("{}ns", *number) : value.Scalar();
     }
     if (!value.IsSequence() || flag.kind != kList) {
-      return Wrong(fmt::format("{}: the key \"{}\" must be {}, not {}", Where(key), key.Scalar(),
-                               flag.kind == kList     ? "one value or a list of them"
-                               : flag.kind == kSwitch ? "true or false"
-                                                      : "one value",
-                               value.IsMap() ? "a map" : "a list"));
+      return InvalidArgument(fmt::format("{}: the key \"{}\" must be {}, not {}", Where(key),
+                                         key.Scalar(),
+                                         flag.kind == kList     ? "one value or a list of them"
+                                         : flag.kind == kSwitch ? "true or false"
+                                                                : "one value",
+                                         value.IsMap() ? "a map" : "a list"));
     }
     std::string text;
     for (const YAML::Node& item : value) {
       if (!item.IsScalar()) {
-        return Wrong(fmt::format("{}: the key \"{}\" must be a list of plain values", Where(item),
-                                 key.Scalar()));
+        return InvalidArgument(fmt::format("{}: the key \"{}\" must be a list of plain values",
+                                           Where(item), key.Scalar()));
       }
       // The items are joined by commas, and split again. That would allow other names.
       const bool restricts = flag.name.find("-allowed-") != std::string_view::npos;
       if (restricts && (item.Scalar().empty() || item.Scalar().find(',') != std::string::npos)) {
-        return Wrong(fmt::format("{}: a name in the list \"{}\" must not be empty or have a comma",
-                                 Where(item), key.Scalar()));
+        return InvalidArgument(
+            fmt::format("{}: a name in the list \"{}\" must not be empty or have a comma",
+                        Where(item), key.Scalar()));
       }
       text += (text.empty() ? "" : ",") + item.Scalar();
     }
@@ -290,7 +295,7 @@ class FileReader {
   }
 
   // Of two keys for one flag, the higher rank wins, and then the later key.
-  void Put(const Flag& flag, Given given, int rank) {
+  void Put(const Flag& flag, Setting given, int rank) {
     const auto [at, added] = settings_.try_emplace(std::string(flag.name), given);
     int& best = ranks_[flag.name];
     if (rank >= best) std::swap(at->second, given);
@@ -310,7 +315,7 @@ class FileReader {
 
 }  // namespace
 
-std::string Overridden(const Given& loser, const Given& winner) {
+std::string Overridden(const Setting& loser, const Setting& winner) {
   return fmt::format("{} is ignored, because {} overrides it", loser.origin, winner.origin);
 }
 
@@ -355,7 +360,7 @@ absl::StatusOr<Settings> ReadEnvironment(const Flags& flags, const Variables& en
     if (value.empty() || !variable.starts_with(start)) continue;
     std::string name = absl::AsciiStrToLower(variable.substr(start.size()));
     std::ranges::replace(name, '_', '-');
-    Given given{.value = value, .origin = variable};
+    Setting given{.value = value, .origin = variable};
     if (const Flag* flag = FindFlag(flags, name)) {
       const auto [at, added] = result.try_emplace(std::string(flag->name), given);
       if (name == flag->name) std::swap(at->second, given);  // It wins over an old name.

@@ -14,15 +14,15 @@
 namespace kv {
 
 // The text of a value, and where it was given.
-struct Given {
+struct Setting {
   std::string value;
   std::string origin;  // For errors, for example "--name", "KVD_NAME" or "kvd.yaml:3: name".
 };
 // By the current name of the flag.
-using Settings = std::map<std::string, Given, std::less<>>;
+using Settings = std::map<std::string, Setting, std::less<>>;
 
 // The warning about a setting that is given twice, with different values.
-std::string Overridden(const Given& loser, const Given& winner);
+std::string Overridden(const Setting& loser, const Setting& winner);
 
 struct Arguments {
   Settings settings;

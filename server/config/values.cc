@@ -26,7 +26,7 @@ bool IsIp(const std::string& host) {
 
 }  // namespace
 
-absl::Status Wrong(std::string_view rule) {
+absl::Status InvalidArgument(std::string_view rule) {
   return MakeStatus(absl::StatusCode::kInvalidArgument, "{}", rule);
 }
 
@@ -83,8 +83,8 @@ absl::Status ReadMilliseconds(std::string_view text, int64_t high, absl::Duratio
 absl::Status ReadDuration(std::string_view text, absl::Duration low, absl::Duration& target) {
   const std::optional<absl::Duration> duration = ParseGoDuration(text);
   if (!duration || *duration < low || *duration > kOneYear) {
-    return Wrong(fmt::format("must be a duration such as 5s or 2h, from {} to one year",
-                             absl::FormatDuration(low)));
+    return InvalidArgument(fmt::format("must be a duration such as 5s or 2h, from {} to one year",
+                                       absl::FormatDuration(low)));
   }
   target = *duration;
   return absl::OkStatus();
@@ -113,7 +113,7 @@ absl::Status ReadAllowed(std::string_view text, std::vector<std::string>& target
   target = SplitList(text);
   if (!target.empty()) return absl::OkStatus();
   if (text.empty()) return Adjusted("the list is empty, so kvd allows everything");
-  return Wrong("has only empty entries");
+  return InvalidArgument("has only empty entries");
 }
 
 bool IsWildcard(const Url& url) { return url.host == "0.0.0.0" || url.host == "::"; }
@@ -142,7 +142,7 @@ absl::Status ReadListenUrls(std::string_view text, std::vector<Url>& target) {
   RETURN_IF_ERROR(ReadUrls(text, urls));
   for (const Url& url : urls) {
     if (!url.is_unix() && url.host != "localhost" && !IsIp(url.host)) {
-      return Wrong(
+      return InvalidArgument(
           fmt::format("\"{}\" must be localhost or an IP address of this machine, for example "
                       "http://127.0.0.1:{} or http://0.0.0.0:{}",
                       url.host, url.port, url.port));
@@ -157,7 +157,7 @@ absl::Status ReadFraction(std::string_view text, uint64_t& percent) {
   int64_t digits = shaped ? ParseDecimal(text.substr(2)).value_or(0) : 0;
   if (text.size() == 3) digits *= 10;
   if (digits < 5 || digits > 90) {
-    return Wrong("must be a number from 0.05 to 0.9 with at most two decimals");
+    return InvalidArgument("must be a number from 0.05 to 0.9 with at most two decimals");
   }
   percent = static_cast<uint64_t>(digits);
   return absl::OkStatus();
@@ -166,8 +166,8 @@ absl::Status ReadFraction(std::string_view text, uint64_t& percent) {
 absl::Status ReadLongDuration(std::string_view text, absl::Duration low, absl::Duration& target) {
   const std::optional<absl::Duration> duration = ParseDurationOrDays(text);
   if (!duration || *duration < low) {
-    return Wrong(fmt::format("must be a duration such as 12h or 7d, of at least {}",
-                             absl::FormatDuration(low)));
+    return InvalidArgument(fmt::format("must be a duration such as 12h or 7d, of at least {}",
+                                       absl::FormatDuration(low)));
   }
   target = *duration;
   return absl::OkStatus();

@@ -19,7 +19,7 @@
 
 namespace kv {
 
-absl::Status Wrong(std::string_view rule);  // InvalidArgument.
+absl::Status InvalidArgument(std::string_view rule);  // InvalidArgument.
 // OutOfRange: the value is valid for etcd, and kvd has used another. It becomes a warning.
 absl::Status Adjusted(std::string_view how);
 
@@ -36,8 +36,8 @@ absl::Status ReadNumber(std::string_view text, Number low, Number high, std::str
                         Number& target) {
   const std::optional<int64_t> number = ParseInteger(text);
   if (!number || std::cmp_less(*number, low) || std::cmp_greater(*number, high)) {
-    return Wrong(fmt::format("must be a whole number{}{} from {} to {}", unit.empty() ? "" : " of ",
-                             unit, low, high));
+    return InvalidArgument(fmt::format("must be a whole number{}{} from {} to {}",
+                                       unit.empty() ? "" : " of ", unit, low, high));
   }
   target = static_cast<Number>(*number);
   return absl::OkStatus();

@@ -10,7 +10,7 @@
 #include <utility>
 
 #include "absl/time/time.h"
-#include "base/login.h"
+#include "base/principal.h"
 #include "server/runtime/fair_queue.h"
 #include "server/runtime/phases.h"
 
@@ -44,7 +44,7 @@ struct ClientName {
 };
 
 struct Call {
-  ClientName client() const { return {address, port, login.user}; }
+  ClientName client() const { return {address, port, principal.user}; }
 
   absl::Duration deadline = absl::InfiniteDuration();  // Time left when the call arrived.
   std::string token;            // Metadata `token`, or else `authorization` without "Bearer ".
@@ -54,7 +54,8 @@ struct Call {
   bool require_leader = false;  // Metadata `hasleader: true`.
   bool local = false;           // From this machine, over its loopback interface.
   bool api_version_ok = true;   // Metadata `client-api-version` is absent or UTF-8.
-  Login login;  // Set before the service starts (server/services/middleware/authenticator.h).
+  Principal
+      principal;  // Set before the service starts (server/services/middleware/authenticator.h).
   size_t fields_max = SIZE_MAX;  // Of one protobuf message from the client, with all nested ones.
   size_t response_bytes_max = SIZE_MAX;  // Of one encoded response that the transport can send.
   ClientWaits client_waits;

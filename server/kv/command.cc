@@ -49,10 +49,10 @@ std::string EncodeCommand(kvd::internal::Kind kind, std::string body, uint32_t m
   return command.SerializeAsString();
 }
 
-std::string WithLogin(std::string_view command, const Login& login) {
+std::string WithLogin(std::string_view command, const Principal& principal) {
   kvd::internal::Command more;
-  more.set_user(login.user);
-  more.set_login_revision(login.revision);
+  more.set_user(principal.user);
+  more.set_login_revision(principal.revision);
   std::string joined;
   // The log keeps the whole capacity. The leader appends the command's time.
   constexpr size_t kTimeBytes = 7;

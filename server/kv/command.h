@@ -8,7 +8,7 @@
 #include <string_view>
 
 #include "absl/status/statusor.h"
-#include "base/login.h"
+#include "base/principal.h"
 #include "server/kv/errors.h"
 
 namespace kvd::internal {
@@ -21,7 +21,7 @@ namespace kv {
 std::string EncodeCommand(kvd::internal::Kind kind, std::string body, uint32_t min_version = 1);
 
 // Marks an encoded command as the request of a client, whose rights the machine must check.
-std::string WithLogin(std::string_view command, const Login& login);
+std::string WithLogin(std::string_view command, const Principal& principal);
 
 // The bytes that set the time of an encoded command if they are appended to it.
 std::string EncodeCommandTime(int64_t unix_millis);

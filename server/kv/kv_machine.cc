@@ -16,7 +16,7 @@
 #include "proto/internal/parse.h"
 #include "server/kv/errors.h"
 #include "server/kv/txn.h"
-#include "server/runtime/caller.h"
+#include "server/runtime/completion.h"
 #include "storage/disk/disk_error.h"
 #include "storage/disk/files.h"
 
@@ -250,7 +250,7 @@ class KvMachine::Compactions : public std::enable_shared_from_this<Compactions> 
   }
 
  private:
-  using Waiter = Caller<absl::Status>;  // Its destructor reports the shutdown.
+  using Waiter = Completion<absl::Status>;  // Its destructor reports the shutdown.
 
   void PostStep(bool rests) {
     auto step = [weak = weak_from_this()] {
@@ -486,7 +486,7 @@ absl::Status KvMachine::DryRun(std::string_view bytes) {
   if (!command || std::ranges::count(kReading, command->kind) == 0) return absl::OkStatus();
   const std::shared_ptr<Mvcc> store = this->store();
   Batch batch(*store);
-  const Position at = batch.head().applied;
+  const Position at = batch.applied_state().applied;
   std::vector<LeaseChange> unused;
   Execute(batch, *command,
           {.entry = MakeEntry(at.index + 1, at.term, EntryKind::kCommand, ""), .wants_reply = true},
@@ -512,7 +512,7 @@ const std::string& LandmarkCommand() {
 std::vector<Reply> KvMachine::Apply(std::span<const Committed> run) {
   if (health() == raft::Health::kStalled) return {};
   const std::shared_ptr<Mvcc> store = this->store();
-  const Head head = store->head();
+  const AppliedState head = store->applied_state();
   Position applied = head.applied;
   uint64_t digest = head.digest;
   std::vector<LeaseChange> lease_changes;
@@ -550,7 +550,8 @@ std::vector<Reply> KvMachine::Apply(std::span<const Committed> run) {
     if (pending_.lineage.Advance(entry, digest, entry.data.starts_with(LandmarkCommand()))) {
       batch.SetMetadata(kLineageRow, pending_.lineage.Encode());
     }
-    if (record_) recorded.push_back({&entry, batch.revision(), digest, batch.head().time_ms});
+    if (record_)
+      recorded.push_back({&entry, batch.revision(), digest, batch.applied_state().time_ms});
   }
   if (record_) record_(head, recorded);
   const bool changes_metadata = batch.changes_metadata();
@@ -567,7 +568,7 @@ std::vector<Reply> KvMachine::Apply(std::span<const Committed> run) {
   // After a crash the state may lack the last entries until a leader is heard, and serializable
   // reads are served meanwhile. Rights that have ended must not be back then.
   const bool ends_rights =
-      pending_.users != users_before && !OnlyAddsRights(*users_before, *pending_.users);
+      pending_.users != users_before && !OnlyAddsPermissions(*users_before, *pending_.users);
   // Nor must the old machine version be back, because the next release may not support it.
   if (ends_rights || pending_.cluster_version != version_before) Require(store->Flush());
   if (changes_metadata) {
@@ -667,7 +668,7 @@ absl::Status KvMachine::Authorize(const Batch& batch, const CommandView& command
     if (keys.empty()) return std::nullopt;
     return std::move(keys.front());
   };
-  return Rights(pending_.users, {std::string(*command.user), command.login_revision}, find)
+  return Permissions(pending_.users, {std::string(*command.user), command.login_revision}, find)
       .Check(command);
 }
 
@@ -759,11 +760,11 @@ Reply KvMachine::ExecuteMaintenance(Batch& batch, const CommandView& command,
   return reply;
 }
 
-Position KvMachine::applied() const { return store()->head().applied; }
+Position KvMachine::applied() const { return store()->applied_state().applied; }
 
 absl::StatusOr<Position> KvMachine::Durable() const {
   const std::shared_ptr<Mvcc> used = store();
-  const absl::StatusOr<Head> head = used->DurableHead();
+  const absl::StatusOr<AppliedState> head = used->DurableHead();
   RETURN_IF_ERROR(Explain(used, head.status()));
   return head->applied;
 }
@@ -796,15 +797,15 @@ absl::StatusOr<Snapshot> KvMachine::Take(const std::string& path) {
 absl::StatusOr<KvMachine::Copied> KvMachine::Copy(const std::string& path) {
   ASSIGN_OR_RETURN(const View view, Checkpoint(path));
   ASSIGN_OR_RETURN(const Metadata metadata, ReadMetadata(view, options_.machine_version));
-  absl::StatusOr<Snapshot> snapshot =
-      WriteManifest(options_.env, path, view.head().applied, raft::Encode(metadata.members));
+  absl::StatusOr<Snapshot> snapshot = WriteManifest(
+      options_.env, path, view.applied_state().applied, raft::Encode(metadata.members));
   CheckOriginals(snapshot.status());
   RETURN_IF_ERROR(snapshot.status());
   snapshot->on_read_error = [weak = std::weak_ptr(store())](const absl::Status& error) {
     if (const auto original = weak.lock()) original->CheckOriginals(error);
   };
   return Copied{.snapshot = *std::move(snapshot),
-                .head = view.head(),
+                .head = view.applied_state(),
                 .cluster_version = metadata.cluster_version};
 }
 
@@ -834,7 +835,7 @@ absl::StatusOr<KvMachine::Copied> KvMachine::CopyWith(std::span<const EntryPtr> 
 absl::Status KvMachine::Adopt(const Snapshot& snapshot) {
   ASSIGN_OR_RETURN(std::shared_ptr<Database> database, directory_.Place(snapshot));
   ASSIGN_OR_RETURN(std::shared_ptr<Mvcc> next, OpenStore(options_, std::move(database)));
-  const Position applied = next->head().applied;
+  const Position applied = next->applied_state().applied;
   if (applied != snapshot.manifest.position) {
     return MakeStatus(absl::StatusCode::kDataLoss,
                       "the snapshot is damaged: its manifest names entry {} of term {}, but its "
@@ -851,7 +852,7 @@ absl::Status KvMachine::Adopt(const Snapshot& snapshot) {
   if (MUTANT("rights.adopted_users_forgotten")) metadata.users = pending_.users;
   const Metadata before = std::exchange(pending_, metadata);
   if (MUTANT("kv.adopted_alarms_forgotten")) pending_.maintenance = before.maintenance;
-  const Revision revision = next->head().revision;
+  const Revision revision = next->applied_state().revision;
   {
     const MutexLock lock(mutex_);
     store_.swap(next);
@@ -875,7 +876,7 @@ std::optional<absl::StatusOr<etcdserverpb::RangeResponse>> KvMachine::RangeAtOnc
 }
 
 absl::StatusOr<etcdserverpb::RangeResponse> KvMachine::Range(
-    const etcdserverpb::RangeRequest& request, uint64_t bytes_max, Wanted wanted) const {
+    const etcdserverpb::RangeRequest& request, uint64_t bytes_max, ShouldContinue wanted) const {
   const std::shared_ptr<Mvcc> store = this->store();
   if (ReadsOneCurrentKey(request)) {
     ASSIGN_OR_RETURN(const Mvcc::Current current, store->GetCurrent(request.key()));
@@ -884,14 +885,15 @@ absl::StatusOr<etcdserverpb::RangeResponse> KvMachine::Range(
   etcdserverpb::RangeResponse response;
   const KeyRange range = KeyRange::FromRequest(request.key(), request.range_end());
   ASSIGN_OR_RETURN(const View view, store->At(request.revision(), &range));
-  response.mutable_header()->set_revision(view.head().revision);
+  response.mutable_header()->set_revision(view.applied_state().revision);
   const View read = view.WithCancel(std::move(wanted));
   RETURN_IF_ERROR(AnswerRange(ReadSource(read), request, bytes_max, response));
   return response;
 }
 
 absl::StatusOr<std::unique_ptr<RangePages>> KvMachine::OpenRange(etcdserverpb::RangeRequest request,
-                                                                 uint64_t page_bytes, Wanted wanted,
+                                                                 uint64_t page_bytes,
+                                                                 ShouldContinue wanted,
                                                                  uint64_t sort_bytes_max) const {
   const KeyRange range = KeyRange::FromRequest(request.key(), request.range_end());
   ASSIGN_OR_RETURN(const View view, store()->At(request.revision(), &range));
@@ -900,7 +902,7 @@ absl::StatusOr<std::unique_ptr<RangePages>> KvMachine::OpenRange(etcdserverpb::R
 }
 
 absl::StatusOr<etcdserverpb::TxnResponse> KvMachine::ReadTxn(
-    const etcdserverpb::TxnRequest& request, uint64_t bytes_max, Wanted wanted) const {
+    const etcdserverpb::TxnRequest& request, uint64_t bytes_max, ShouldContinue wanted) const {
   etcdserverpb::TxnResponse response;
   const View view = store()->Latest().WithCancel(std::move(wanted));
   RETURN_IF_ERROR(AnswerTxn(view, request, bytes_max, response));
@@ -908,14 +910,14 @@ absl::StatusOr<etcdserverpb::TxnResponse> KvMachine::ReadTxn(
 }
 
 absl::StatusOr<etcdserverpb::HashKVResponse> KvMachine::HashKv(Revision revision,
-                                                               Wanted wanted) const {
+                                                               ShouldContinue wanted) const {
   ASSIGN_OR_RETURN(const View view, At(revision));
   etcdserverpb::HashKVResponse response;
   ASSIGN_OR_RETURN(const uint32_t hash, view.WithCancel(std::move(wanted)).HashKeys());
   response.set_hash(hash);
-  response.set_compact_revision(view.head().compacted);
+  response.set_compact_revision(view.applied_state().compacted);
   response.set_hash_revision(view.revision());
-  response.mutable_header()->set_revision(view.head().revision);
+  response.mutable_header()->set_revision(view.applied_state().revision);
   return response;
 }
 
@@ -947,11 +949,11 @@ std::shared_ptr<const TokenEnds> KvMachine::token_ends() const {
   return metadata_.token_ends;
 }
 
-Rights KvMachine::RightsWithLeases(const Login& login) const {
-  return {users(), login, std::bind_front(&View::FindAttached, Latest())};
+Permissions KvMachine::PermissionsWithLeases(const Principal& principal) const {
+  return {users(), principal, std::bind_front(&View::FindAttached, Latest())};
 }
 
-Head KvMachine::head() const { return store()->head(); }
+AppliedState KvMachine::applied_state() const { return store()->applied_state(); }
 
 uint32_t KvMachine::cluster_version() const {
   const MutexLock lock(mutex_);

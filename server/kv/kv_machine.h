@@ -24,12 +24,12 @@
 #include "server/kv/lease_commands.h"
 #include "server/kv/machine_version.h"
 #include "server/kv/maintenance.h"
+#include "server/kv/permissions.h"
 #include "server/kv/range.h"
-#include "server/kv/rights.h"
 #include "server/kv/state_damage.h"
 #include "server/kv/state_directory.h"
 #include "server/raft/members.h"
-#include "server/replica/machine.h"
+#include "server/replica/state_machine.h"
 #include "storage/mvcc/lineage.h"
 #include "storage/mvcc/mvcc.h"
 
@@ -81,7 +81,7 @@ struct KvMachineOptions {
   std::string damaged_dir = {};  // With `damage`: where Adopt leaves the files of a damaged state.
 };
 
-class KvMachine : public Machine {
+class KvMachine : public StateMachine {
  public:
   // Creates the durable state of a new member: position `at`, `members` and no keys. Fails if there
   // is a state.
@@ -126,7 +126,7 @@ class KvMachine : public Machine {
   // Like Take, but also describes the state in the snapshot. Any thread.
   struct Copied {
     Snapshot snapshot;
-    Head head;
+    AppliedState head;
     uint32_t cluster_version = 1;
   };
   absl::StatusOr<Copied> Copy(const std::string& path);
@@ -143,24 +143,25 @@ class KvMachine : public Machine {
   // Answers a request from the applied state. It is linearizable if the caller waited for a read
   // index. Fails if the key-values take more than `bytes_max`. Long reads stop when `wanted`
   // returns false.
-  using Wanted = std::function<bool()>;
+  using ShouldContinue = std::function<bool()>;
   absl::StatusOr<etcdserverpb::RangeResponse> Range(const etcdserverpb::RangeRequest& request,
                                                     uint64_t bytes_max = kResponseBytesMax,
-                                                    Wanted wanted = {}) const;
+                                                    ShouldContinue wanted = {}) const;
   // The same for a single key, if its record is in memory. Never waits for the disk.
   std::optional<absl::StatusOr<etcdserverpb::RangeResponse>> RangeAtOnce(
       const etcdserverpb::RangeRequest& request, uint64_t bytes_max) const;
   // The same response in pages with at most `page_bytes` of key-values each, or with one key-value.
   absl::StatusOr<std::unique_ptr<RangePages>> OpenRange(
-      etcdserverpb::RangeRequest request, uint64_t page_bytes, Wanted wanted = {},
+      etcdserverpb::RangeRequest request, uint64_t page_bytes, ShouldContinue wanted = {},
       uint64_t sort_bytes_max = kResponseBytesMax) const;
   // Answers a transaction that contains only ranges.
   absl::StatusOr<etcdserverpb::TxnResponse> ReadTxn(const etcdserverpb::TxnRequest& request,
                                                     uint64_t bytes_max = kResponseBytesMax,
-                                                    Wanted wanted = {}) const;
+                                                    ShouldContinue wanted = {}) const;
   // Computes a hash of the keys at `revision`; 0 means the current one. It is the same before and
   // after a compaction.
-  absl::StatusOr<etcdserverpb::HashKVResponse> HashKv(Revision revision, Wanted wanted = {}) const;
+  absl::StatusOr<etcdserverpb::HashKVResponse> HashKv(Revision revision,
+                                                      ShouldContinue wanted = {}) const;
 
   int64_t CountAtLeast(const KeyRange& range) const;               // See Mvcc.
   absl::StatusOr<Footprint> Measure(const KeyRange& range) const;  // Likewise.
@@ -179,9 +180,10 @@ class KvMachine : public Machine {
   std::shared_ptr<const Users> users() const;
   std::shared_ptr<const TokenEnds> token_ends() const;
   // Its checks of leases read from the disk.
-  Rights RightsWithLeases(const Login& login) const;
+  Permissions PermissionsWithLeases(const Principal& principal) const;
 
-  Head head() const;  // Applied position, revision, compacted revision, keys, digest.
+  AppliedState applied_state()
+      const;  // Applied position, revision, compacted revision, keys, digest.
   // The machine version of the cluster, as of applied(). Only a command raises it.
   uint32_t cluster_version() const;
   Maintenance maintenance() const;       // Alarms and downgrade, as of applied().
@@ -205,7 +207,7 @@ class KvMachine : public Machine {
   void SetApplyListener(std::shared_ptr<ApplyListener> listener);
   // `record` gets the entries of each batch on the apply loop, before their result is readable.
   // Call this before the first Apply.
-  using Recorder = std::function<void(const Head& before, std::span<const AppliedEntry>)>;
+  using Recorder = std::function<void(const AppliedState& before, std::span<const AppliedEntry>)>;
   void SetRecorder(Recorder record) { record_ = std::move(record); }
 
  private:

@@ -10,7 +10,7 @@
 #include <vector>
 
 #include "server/kv/command.h"
-#include "server/replica/machine.h"
+#include "server/replica/state_machine.h"
 #include "storage/mvcc/mvcc.h"
 
 namespace kv {

@@ -306,7 +306,7 @@ void LeaseManager::Begin(RequestKind kind, std::vector<int64_t> ids, absl::Durat
       .ids = std::move(ids),
       .deadline = Now() + deadline,
       .forwarded = forwarded,
-      .caller = Caller<LeaseAnswer>(std::move(counted), {.error = ReplicaError::kStopped})};
+      .caller = Completion<LeaseAnswer>(std::move(counted), {.error = ReplicaError::kStopped})};
   handle_->Post([this, request = std::move(request)]() mutable {
     loop_->AssertCurrent();
     Handle(std::move(request));
@@ -421,7 +421,7 @@ void LeaseManager::OnForwarded(Request request, absl::StatusOr<std::string> answ
 }
 
 void LeaseManager::InOrder(absl::AnyInvocable<void(std::vector<int64_t>) &&> done) {
-  handle_->Post([this, caller = Caller<std::vector<int64_t>>(std::move(done), {})]() mutable {
+  handle_->Post([this, caller = Completion<std::vector<int64_t>>(std::move(done), {})]() mutable {
     loop_->AssertCurrent();
     std::vector<int64_t> ids;
     if (established_ && LeadsIn(term_)) {

@@ -24,7 +24,7 @@
 #include "server/kv/lessor.h"
 #include "server/replica/network.h"
 #include "server/replica/result.h"
-#include "server/runtime/caller.h"
+#include "server/runtime/completion.h"
 #include "server/runtime/loop_handle.h"
 #include "server/runtime/runtime.h"
 
@@ -84,7 +84,7 @@ class LeaseManager {
     std::vector<int64_t> ids;
     absl::Duration deadline;  // As Runtime::Uptime.
     bool forwarded = false;   // Another member sent it; do not forward it again.
-    Caller<LeaseAnswer> caller;
+    Completion<LeaseAnswer> caller;
   };
   // Answers a forwarded Renew or TimeLeft of another member.
   void Serve(const std::string& request, absl::Duration deadline, PeerCaller caller);

@@ -12,7 +12,7 @@
 #include "absl/status/status.h"
 #include "base/entry.h"
 #include "server/kv/command.h"
-#include "server/replica/machine.h"
+#include "server/replica/state_machine.h"
 #include "storage/mvcc/mvcc.h"
 
 namespace etcdserverpb {

@@ -102,23 +102,23 @@ absl::Status AnswerByKey(const ReadSource& source, const RangeRequest& request,
                          const KeyRange& range, ResponseBuilder builder, RangeResponse& response) {
   const bool filtered = IsFiltered(request);
   const int64_t limit = request.limit();
-  Walk walk =
-      source.NewWalk(range, request.sort_order() == RangeRequest::DESCEND ? Direction::kDescending
-                                                                          : Direction::kAscending);
+  KeyIterator iterator = source.NewIterator(range, request.sort_order() == RangeRequest::DESCEND
+                                                       ? Direction::kDescending
+                                                       : Direction::kAscending);
   int64_t passed = 0;
   int64_t taken = 0;
-  while (walk.Next()) {
+  while (iterator.Next()) {
     ++passed;
-    if (filtered && !Passes(request, walk.record())) continue;
+    if (filtered && !Passes(request, iterator.record())) continue;
     if (limit > 0 && taken == limit) {
       response.set_more(true);
       break;
     }
-    if (!request.keys_only() && !walk.ReadValue()) break;
-    RETURN_IF_ERROR(builder.Add(walk.key(), walk.record()));
+    if (!request.keys_only() && !iterator.ReadValue()) break;
+    RETURN_IF_ERROR(builder.Add(iterator.key(), iterator.record()));
     ++taken;
   }
-  RETURN_IF_ERROR(walk.status());
+  RETURN_IF_ERROR(iterator.status());
   if (response.more()) {
     ASSIGN_OR_RETURN(passed, source.Count(range));
   }
@@ -143,16 +143,16 @@ absl::Status AnswerSorted(const ReadSource& source, const RangeRequest& request,
     return each.key.size() + each.value.size() + kKeyValueFrameBytes;
   };
 
-  Walk walk = source.NewWalk(range, Direction::kAscending);
-  while (walk.Next()) {
+  KeyIterator iterator = source.NewIterator(range, Direction::kAscending);
+  while (iterator.Next()) {
     ++passed;
-    if (filtered && !Passes(request, walk.record())) continue;
+    if (filtered && !Passes(request, iterator.record())) continue;
     ++matching;
-    SortEntry next{.key = std::string(walk.key()), .record = walk.record(), .value = {}};
+    SortEntry next{.key = std::string(iterator.key()), .record = iterator.record(), .value = {}};
     next.record.value = {};
     if (with_value) {
-      if (!walk.ReadValue()) break;
-      next.value = walk.record().value;
+      if (!iterator.ReadValue()) break;
+      next.value = iterator.record().value;
     }
     bytes += cost(next);
     entries.push_back(std::move(next));
@@ -167,7 +167,7 @@ absl::Status AnswerSorted(const ReadSource& source, const RangeRequest& request,
     RETURN_IF_ERROR(builder.CheckRoomFor(bytes));
     if (cut_first && matching > limit) break;
   }
-  RETURN_IF_ERROR(walk.status());
+  RETURN_IF_ERROR(iterator.status());
   if (cut_first && matching > limit) {
     ASSIGN_OR_RETURN(passed, source.Count(range));
   }
@@ -191,15 +191,15 @@ absl::StatusOr<KeyRecordPtr> ReadSource::Get(std::string_view key) const {
   if (view_ != nullptr) return view_->Get(key);
   if (at_ == 0) return batch_->Get(key);
   KeyRange single = KeyRange::FromRequest(key, {});
-  Walk walk = batch_->NewWalk(single, Direction::kAscending, at_);
-  if (walk.Next()) return CopyKeyRecord(walk.record());
-  RETURN_IF_ERROR(walk.status());
+  KeyIterator iterator = batch_->NewIterator(single, Direction::kAscending, at_);
+  if (iterator.Next()) return CopyKeyRecord(iterator.record());
+  RETURN_IF_ERROR(iterator.status());
   return nullptr;
 }
 
-Walk ReadSource::NewWalk(const KeyRange& range, Direction direction) const {
-  if (view_ != nullptr) return view_->NewWalk(range, direction);
-  return batch_->NewWalk(range, direction, at_ == 0 ? batch_->read_revision() : at_);
+KeyIterator ReadSource::NewIterator(const KeyRange& range, Direction direction) const {
+  if (view_ != nullptr) return view_->NewIterator(range, direction);
+  return batch_->NewIterator(range, direction, at_ == 0 ? batch_->read_revision() : at_);
 }
 
 absl::StatusOr<int64_t> ReadSource::Count(const KeyRange& range) const {
@@ -265,16 +265,17 @@ absl::StatusOr<RangeSize> MeasureRange(const View& view, const RangeRequest& req
   const int64_t limit = request.limit() > 0 ? request.limit() : INT64_MAX;
   // Only a sort would tell which keys are within the limit, so their bytes do not count.
   const bool picked_by_sort = sorted && request.limit() > 0 && !CutsBeforeSort(request);
-  Walk walk = view.NewWalk(KeyRange::FromRequest(request.key(), request.range_end()),
-                           descending && !sorted ? Direction::kDescending : Direction::kAscending);
-  for (int64_t taken = 0; taken < limit && walk.Next();) {
+  KeyIterator iterator =
+      view.NewIterator(KeyRange::FromRequest(request.key(), request.range_end()),
+                       descending && !sorted ? Direction::kDescending : Direction::kAscending);
+  for (int64_t taken = 0; taken < limit && iterator.Next();) {
     if (++size.keys > most.keys) break;
-    if (picked_by_sort || !Passes(request, walk.record())) continue;
+    if (picked_by_sort || !Passes(request, iterator.record())) continue;
     ++taken;
-    size.bytes += BytesInResponse(request, walk.key(), walk.record());
+    size.bytes += BytesInResponse(request, iterator.key(), iterator.record());
     if (size.bytes > most.bytes) break;
   }
-  RETURN_IF_ERROR(walk.status());
+  RETURN_IF_ERROR(iterator.status());
   return size;
 }
 
@@ -324,7 +325,7 @@ absl::StatusOr<bool> RangePages::NextSorted(RangeResponse& page) {
   }
   page.set_more(sorted_->more());
   page.set_count(sorted_->count());
-  page.mutable_header()->set_revision(view_.head().revision);
+  page.mutable_header()->set_revision(view_.applied_state().revision);
   return true;
 }
 
@@ -333,23 +334,24 @@ absl::StatusOr<bool> RangePages::FillPage(RangeResponse& page, std::string* enco
   const bool keys_only = request_->keys_only();
   ResponseBuilder builder(*request_, kResponseBytesMax, page, encoded);
   ValueReader values = view_.NewValueReader(std::bind_front(&ResponseBuilder::Add, &builder));
-  Walk walk = view_.NewWalk(rest_, Direction::kAscending);
+  KeyIterator iterator = view_.NewIterator(rest_, Direction::kAscending);
   bool last = true;
-  for (uint64_t bytes = 0; walk.Next(); ++sent_) {
+  for (uint64_t bytes = 0; iterator.Next(); ++sent_) {
     if (limit > 0 && sent_ == limit) {
       page.set_more(true);
       break;
     }
     if (bytes >= page_bytes_) {
-      rest_.first = walk.key();
+      rest_.first = iterator.key();
       last = false;
       break;
     }
-    const RecordView& record = walk.record();
-    bytes += BytesInResponse(*request_, walk.key(), record);
-    RETURN_IF_ERROR(keys_only ? builder.Add(walk.key(), record) : values.Add(walk.key(), record));
+    const RecordView& record = iterator.record();
+    bytes += BytesInResponse(*request_, iterator.key(), record);
+    RETURN_IF_ERROR(keys_only ? builder.Add(iterator.key(), record)
+                              : values.Add(iterator.key(), record));
   }
-  RETURN_IF_ERROR(walk.status());
+  RETURN_IF_ERROR(iterator.status());
   RETURN_IF_ERROR(values.Flush());
   return last;
 }
@@ -365,7 +367,7 @@ absl::StatusOr<bool> RangePages::Next(RangeResponse& page, std::string* encoded)
     ASSIGN_OR_RETURN(count, view_.Count(range_));
   }
   page.set_count(count);
-  page.mutable_header()->set_revision(view_.head().revision);
+  page.mutable_header()->set_revision(view_.applied_state().revision);
   return true;
 }
 

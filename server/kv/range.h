@@ -35,7 +35,7 @@ class ReadSource {
   // The record may lack a value that is stored apart.
   absl::StatusOr<KeyRecordPtr> Get(std::string_view key) const;
   KeyRecordPtr WithValue(KeyRecordPtr record) const;  // Returns the record with its value.
-  Walk NewWalk(const KeyRange& range, Direction direction) const;
+  KeyIterator NewIterator(const KeyRange& range, Direction direction) const;
   absl::StatusOr<int64_t> Count(const KeyRange& range) const;
   // Only needed for puts, so not implemented for views.
   bool HasLease(int64_t id) const { return batch_ != nullptr && batch_->FindLease(id); }

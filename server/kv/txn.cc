@@ -134,20 +134,20 @@ absl::StatusOr<bool> Holds(const ReadSource& source, const Compare& compare, Com
     }
     return Holds(compare, ViewOf(*record));
   }
-  Walk walk = source.NewWalk(KeyRange::FromRequest(compare.key(), compare.range_end()),
-                             Direction::kAscending);
+  KeyIterator iterator = source.NewIterator(
+      KeyRange::FromRequest(compare.key(), compare.range_end()), Direction::kAscending);
   RETURN_IF_ERROR(work.AddKeys(kRangeKeys));
   bool any = false;
-  while (walk.Next()) {
+  while (iterator.Next()) {
     any = true;
     RETURN_IF_ERROR(work.AddKeys(1));
-    if (NeedsValue(compare, walk.record())) {
-      RETURN_IF_ERROR(work.CompareValue(walk.record().value_bytes()));
-      if (!walk.ReadValue()) break;
+    if (NeedsValue(compare, iterator.record())) {
+      RETURN_IF_ERROR(work.CompareValue(iterator.record().value_bytes()));
+      if (!iterator.ReadValue()) break;
     }
-    if (!Holds(compare, walk.record())) return false;
+    if (!Holds(compare, iterator.record())) return false;
   }
-  RETURN_IF_ERROR(walk.status());
+  RETURN_IF_ERROR(iterator.status());
   return any || HoldsForMissingKey(compare);
 }
 
@@ -174,7 +174,7 @@ absl::Status EvaluateCompares(const ReadSource& source, const TxnRequest& reques
 using PathReader = Path::const_iterator;
 
 // As in etcd, a negative revision means the newest one, unless the history was compacted up to it.
-absl::Status CheckRead(const RangeRequest& request, const Head& head) {
+absl::Status CheckRead(const RangeRequest& request, const AppliedState& head) {
   if (request.revision() == 0) return absl::OkStatus();
   if (request.revision() > head.revision) return FutureRevisionError();
   if (request.revision() < head.compacted) return CompactedError();
@@ -207,7 +207,7 @@ PutView ViewOf(const etcdserverpb::PutRequest& put) {
 }
 
 // Checks the operations in order and returns the first error.
-absl::Status Check(const ReadSource& source, const Head& head, const TxnRequest& request,
+absl::Status Check(const ReadSource& source, const AppliedState& head, const TxnRequest& request,
                    PathReader& path, CommandWork& work) {
   for (const RequestOp& op : *path++ ? request.success() : request.failure()) {
     switch (op.request_case()) {
@@ -379,7 +379,8 @@ class ReplyEstimate {
   absl::Status Add(const RangeRequest& request) {
     // The machine refuses a revision that it does not have.
     const Revision at = request.revision();
-    if (at > view_.revision() || (at > 0 && at < view_.head().compacted)) return absl::OkStatus();
+    if (at > view_.revision() || (at > 0 && at < view_.applied_state().compacted))
+      return absl::OkStatus();
     // The view still has the keys that the command has deleted by now. They must not count.
     const KeyRange range = KeyRange::FromRequest(request.key(), request.range_end());
     const auto overlaps = [&range](const KeyRange& gone) {
@@ -462,7 +463,7 @@ Reply DoTxn(Batch& batch, const TxnRequest& request, bool wants_reply) {
   if (!work.exceeded()) batch.Require(status);
   if (status.ok()) {
     PathReader checked = path.begin();
-    status = Check(source, batch.head(), request, checked, work);
+    status = Check(source, batch.applied_state(), request, checked, work);
   }
   batch.AddCost(work.cost());
   if (!status.ok()) {
@@ -486,7 +487,7 @@ absl::Status AnswerTxn(const View& view, const TxnRequest& request, uint64_t byt
   Path path;
   RETURN_IF_ERROR(EvaluateCompares(now, request, work, path));
   PathReader checked = path.begin();
-  RETURN_IF_ERROR(Check(now, view.head(), request, checked, work));
+  RETURN_IF_ERROR(Check(now, view.applied_state(), request, checked, work));
   response.set_succeeded(path.front());
   response.mutable_header()->set_revision(view.revision());
   for (const RequestOp& op : path.front() ? request.success() : request.failure()) {

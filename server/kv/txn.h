@@ -16,7 +16,7 @@
 #include "absl/status/statusor.h"
 #include "server/kv/command.h"
 #include "server/kv/range.h"
-#include "server/replica/machine.h"
+#include "server/replica/state_machine.h"
 #include "storage/mvcc/mvcc.h"
 
 namespace etcdserverpb {

@@ -161,7 +161,7 @@ absl::Status Extend(TokenEnds& ends, const kvd::internal::TokenExtension& reques
 
 }  // namespace
 
-bool OnlyAddsRights(const Users& before, const Users& after) {
+bool OnlyAddsPermissions(const Users& before, const Users& after) {
   if (!after.enabled) return true;
   const auto user_stays = [&after](const auto& old) {
     const User* user = after.Find(old.first);

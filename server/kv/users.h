@@ -17,7 +17,7 @@
 namespace kv {
 
 // Whether `after` allows every login and request that `before` allows, with the same signing key.
-bool OnlyAddsRights(const Users& before, const Users& after);
+bool OnlyAddsPermissions(const Users& before, const Users& after);
 
 bool ChangesUsers(uint32_t kind);
 // Applies such a command. After an error, `state` must be dropped.

@@ -19,12 +19,12 @@ constexpr uint64_t kDeletedCopies = 5;
 absl::StatusOr<uint64_t> MemoryAfter(const View& view,
                                      const etcdserverpb::DeleteRangeRequest& request, uint64_t left,
                                      uint64_t bytes_max) {
-  Walk walk = view.NewWalk(KeyRange::FromRequest(request.key(), request.range_end()),
-                           Direction::kAscending);
+  KeyIterator iterator = view.NewIterator(KeyRange::FromRequest(request.key(), request.range_end()),
+                                          Direction::kAscending);
   // The machine refuses more keys than this.
-  for (int64_t keys = 0; keys < kCommandKeysMax && walk.Next(); ++keys) {
-    const uint64_t bytes =
-        kDeletedKeyBytes + kDeletedCopies * (walk.key().size() + walk.record().value.size());
+  for (int64_t keys = 0; keys < kCommandKeysMax && iterator.Next(); ++keys) {
+    const uint64_t bytes = kDeletedKeyBytes + kDeletedCopies * (iterator.key().size() +
+                                                                iterator.record().value.size());
     if (bytes > left) {
       return MakeStatus(absl::StatusCode::kResourceExhausted,
                         "to delete these keys takes more than {} bytes of memory, the limit of "
@@ -34,7 +34,7 @@ absl::StatusOr<uint64_t> MemoryAfter(const View& view,
     }
     left -= bytes;
   }
-  if (!walk.status().ok()) return OfRead(walk.status());
+  if (!iterator.status().ok()) return OfRead(iterator.status());
   return left;
 }
 

@@ -24,7 +24,7 @@
 #include "base/mutex.h"
 #include "server/http/call_context.h"
 #include "server/rpc/errors.h"
-#include "server/runtime/caller.h"
+#include "server/runtime/completion.h"
 #include "server/runtime/fair_queue.h"
 #include "server/runtime/runtime.h"
 
@@ -32,7 +32,7 @@ namespace kv::api {
 
 // A long read calls this every few milliseconds, on its own thread. The call blocks while the read
 // is paused. If it returns false, the read must end.
-using Wanted = std::function<bool()>;
+using ShouldContinue = std::function<bool()>;
 
 // Thread-safe. Call Stop, then stop both pools, then destroy the scheduler.
 class ReadScheduler {
@@ -62,14 +62,14 @@ class ReadScheduler {
     return {Kind::kLong, call.connection, call.client_waits, call.phases};
   }
 
-  // Calls `read(const Wanted&)` on a reading thread, and passes its Status or StatusOr to `done`.
-  // Passes an error instead if the client has left or the queue has shed the read.
-  template <typename Read, typename Result = std::invoke_result_t<Read&, const Wanted&>>
-  void Run(Request request, Read read, typename Caller<Result>::Done done) {
+  // Calls `read(const ShouldContinue&)` on a reading thread, and passes its Status or StatusOr to
+  // `done`. Passes an error instead if the client has left or the queue has shed the read.
+  template <typename Read, typename Result = std::invoke_result_t<Read&, const ShouldContinue&>>
+  void Run(Request request, Read read, typename Completion<Result>::Done done) {
     Task task = [runtime = parts_.runtime, phases = request.phases,
                  client_waits = request.client_waits, read = std::move(read),
-                 caller =
-                     Caller<Result>(std::move(done), shed_error_)](const Wanted& wanted) mutable {
+                 caller = Completion<Result>(std::move(done), shed_error_)](
+                    const ShouldContinue& wanted) mutable {
       const absl::Duration began = runtime->Uptime();
       Result result = client_waits() ? read(wanted) : Result(CanceledError());
       if (phases != nullptr) phases->read_ms += Millis(runtime->Uptime() - began);
@@ -90,7 +90,7 @@ class ReadScheduler {
 
  private:
   struct LongRead;
-  using Task = absl::AnyInvocable<void(const Wanted&) &&>;
+  using Task = absl::AnyInvocable<void(const ShouldContinue&) &&>;
   struct Waiting {
     Request request;
     Task task = nullptr;         // Either a new read,

@@ -192,7 +192,7 @@ void Monitor::MeasureShare(std::function<void()> then) {
 
 void Monitor::DiagnoseAndAnswer(const raft::Members& members,
                                 kvd::v1::ClusterStatusResponse cluster) {
-  share_.compacted = parts_.machine->head().compacted;
+  share_.compacted = parts_.machine->applied_state().compacted;
   Diagnose(members, cluster, share_);
   if (!DiagnoseUpgrade(cluster, parts_.machine->cluster_version(), false).in_progress()) {
     return AnswerStatus(std::move(cluster), /*confirmed=*/false);
@@ -253,7 +253,7 @@ void Monitor::ReportTo(PeerCaller caller, bool activity) {
 
 MemberStatus Monitor::OwnStatus() const {
   const ReplicaStatus replica = parts_.replica->Status();
-  const Head head = parts_.machine->head();
+  const AppliedState head = parts_.machine->applied_state();
   const MemberId id = parts_.replica->id();
   MemberStatus status;
   status.set_role(replica.core.leader == id            ? MemberStatus::LEADER

@@ -108,7 +108,7 @@ void BackupSurvey::ReadStore(const std::shared_ptr<Request>& request, uint64_t f
       if (end.ok() && backup::NeedsOtherKey(end->head)) add(ToBackupEnd(options, 0, end->head));
     }
   }
-  RestoreOrder order;
+  RestoreOptions order;
   if (ids.ok()) backup::BeginAboveClusters(*options.store, order).IgnoreError();
   context_.handle->Post([request, highest = order.above] {
     request->highest = highest;

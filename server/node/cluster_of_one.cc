@@ -16,8 +16,8 @@ namespace {
 // After a crash, acknowledged writes may be only in the log.
 bool WasWrittenTo(const MemberData& data) {
   const std::shared_ptr<const Users> users = data.machine->users();
-  return data.machine->head().revision > Head().revision || data.machine->lease_count() > 0 ||
-         !users->users.empty() || !users->roles.empty() ||
+  return data.machine->applied_state().revision > AppliedState().revision ||
+         data.machine->lease_count() > 0 || !users->users.empty() || !users->roles.empty() ||
          std::ranges::any_of(data.stored.entries, [&data](const EntryPtr& entry) {
            return entry->index > data.stored.applied && cluster::MayWriteData(*entry);
          });
@@ -62,11 +62,11 @@ bool IsFoundedAloneButListsOthers(const NodeConfig& config, const cluster::Ident
   const bool renamed = founder.name != config.name;
   if (config.discovery) {
     // Without a state, only the name shows that the cluster was not created with this --join.
-    return !config.discovery->counts_slots() && (identity.data_laid || renamed);
+    return !config.discovery->counts_slots() && (identity.initialized || renamed);
   }
   if (config.initial_cluster.size() < 2) return false;
   const auto listed =
-      std::ranges::find(config.initial_cluster, founder.name, &cluster::Listed::name);
+      std::ranges::find(config.initial_cluster, founder.name, &cluster::ListedMember::name);
   if (listed == config.initial_cluster.end()) return true;
   if (renamed) return false;  // The disk of another listed member, which DataDirectory refuses.
   // An operator may restore a backup on one listed member, and then add the others.

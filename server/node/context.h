@@ -41,8 +41,8 @@ struct DiskHealth {
 
 struct NodeConfig {
   std::string name = "default";
-  std::string data_dir;                          // Without a trailing slash.
-  std::vector<cluster::Listed> initial_cluster;  // Sorted by name; holds `name`.
+  std::string data_dir;                                // Without a trailing slash.
+  std::vector<cluster::ListedMember> initial_cluster;  // Sorted by name; holds `name`.
   // The error if --initial-cluster does not list this member correctly; else empty. It matters only
   // if the disk becomes blank, because a member does not need that list.
   std::string initial_cluster_fault;
@@ -69,9 +69,9 @@ struct NodeConfig {
   // Under discovery: a backup that a cluster of one founder begins with. Empty: no data.
   // kRestoreFromKvctl: the founder waits until kvctl has restored one into its data directory.
   std::string restore_from;
-  RestoreOrder restore_order;
+  RestoreOptions restore_order;
   // Set if `restore_from` is the URL of a continuous backup. Does what AddRestore does for a file.
-  std::function<absl::StatusOr<SnapshotInfo>(rocksdb::Env*, RestoreOrder)> restore_archive;
+  std::function<absl::StatusOr<SnapshotInfo>(rocksdb::Env*, RestoreOptions)> restore_archive;
   backup::Options backup;
 
   absl::Duration tick = absl::Milliseconds(100);

@@ -54,7 +54,7 @@ raft::StoredState Salvage(LogStore::Contents log, const KvMachine& machine) {
           .applied = applied.index};
 }
 
-absl::Status Refuse(std::string_view message) {
+absl::Status FailedPrecondition(std::string_view message) {
   return MakeStatus(absl::StatusCode::kFailedPrecondition, "{}", message);
 }
 
@@ -161,7 +161,7 @@ absl::Status DataDirectory::Load() {
   LoadHistory();
   RETURN_IF_ERROR(LoadIdentity());
   // A member with a damaged log must not answer as a member. Open reports all other errors.
-  if (identity_.state == cluster::State::kMember && identity_.data_laid) {
+  if (identity_.state == cluster::State::kMember && identity_.initialized) {
     if (!opened_) {
       if (absl::StatusOr<MemberData> data = OpenLogAndState(); data.ok())
         opened_ = *std::move(data);
@@ -210,8 +210,8 @@ absl::Status DataDirectory::LoadWithoutIdentity(const absl::Status& damage) {
   OnLogDamage(damage);
   const absl::StatusOr<Floor::Owner> owner = Floor::ReadOwner(env_, Path(kFloorFile));
   if (!owner.ok()) {
-    return Refuse(fmt::format("{}, and the log does not name its member either; {}",
-                              Message(damage), kReplaceMemberStep));
+    return FailedPrecondition(fmt::format("{}, and the log does not name its member either; {}",
+                                          Message(damage), kReplaceMemberStep));
   }
   identity_.state = cluster::State::kStale;
   identity_.node_uuid = NewUuid();
@@ -220,7 +220,7 @@ absl::Status DataDirectory::LoadWithoutIdentity(const absl::Status& damage) {
   identity_.cluster_id = owner->cluster_id;
   identity_.member_id = owner->member_id;
   identity_.name = config_.name;
-  identity_.data_laid = true;
+  identity_.initialized = true;
   return absl::OkStatus();
 }
 
@@ -232,7 +232,7 @@ absl::StatusOr<bool> DataDirectory::ShouldGiveUpCluster(bool has_member) {
     if (moved) return true;
   }
   if (!IsFoundedAloneButListsOthers(config_, identity_)) return false;
-  if (identity_.data_laid) {
+  if (identity_.initialized) {
     ASSIGN_OR_RETURN(opened_, OpenLogAndState());
   }
   if (history_.damaged()) return false;  // Damaged data may look as if nobody had written to it.
@@ -254,43 +254,44 @@ absl::Status DataDirectory::CheckIdentity(bool has_member) const {
   const cluster::State state = identity_.state;
   const bool renamed = state != cluster::State::kBlank && identity_.name != config_.name;
   const auto& list = config_.discovery ? config_.discovery->slots : config_.initial_cluster;
-  const bool listed = std::ranges::count(list, identity_.name, &cluster::Listed::name) > 0;
+  const bool listed = std::ranges::count(list, identity_.name, &cluster::ListedMember::name) > 0;
   // With --join, a member's name is its host by default. So it changes when the member moves.
-  const bool has_moved = identity_.data_laid && !list.empty() && !listed;
+  const bool has_moved = identity_.initialized && !list.empty() && !listed;
   if (config_.discovery && renamed && !has_moved) {
-    return Refuse(fmt::format(
+    return FailedPrecondition(fmt::format(
         "{} holds the data of \"{}\", and this is \"{}\"; start each member with its own volume",
         config_.data_dir, identity_.name, config_.name));
   }
   if (state == cluster::State::kRemoved && !config_.discovery) {
-    return Refuse(
+    return FailedPrecondition(
         fmt::format("this member was removed from its cluster and cannot come back: member={:x} "
                     "cluster={:x}; empty {} and add it as a new one with \"kvctl member add {}\"",
                     identity_.member_id, identity_.cluster_id, config_.data_dir, config_.name));
   }
   if (state == cluster::State::kStale && !config_.discovery && !log_damaged()) {
     if (identity_.superseded_by != 0) {
-      return Refuse(fmt::format("cluster {:x} was given up, and cluster {:x} replaces it; {}",
-                                identity_.cluster_id, identity_.superseded_by, StaleNextStep()));
+      return FailedPrecondition(
+          fmt::format("cluster {:x} was given up, and cluster {:x} replaces it; {}",
+                      identity_.cluster_id, identity_.superseded_by, StaleNextStep()));
     }
-    return Refuse(fmt::format("{} is older than what its member {:x} acknowledged: {}",
-                              config_.data_dir, identity_.member_id, StaleNextStep()));
+    return FailedPrecondition(fmt::format("{} is older than what its member {:x} acknowledged: {}",
+                                          config_.data_dir, identity_.member_id, StaleNextStep()));
   }
   if ((state == cluster::State::kBlank || state == cluster::State::kPromised) && has_member) {
-    return Refuse(fmt::format(
+    return FailedPrecondition(fmt::format(
         "{} says that this disk is {}, but {} exists; one of them is from another disk: restore "
         "the right one, or start with an empty data directory",
         Path("identity"), ToString(state), Path("member")));
   }
   if (state == cluster::State::kPromised && config_.initial_cluster_exists &&
       !HoldsBackup(identity_.record->founders)) {
-    return Refuse(fmt::format(
+    return FailedPrecondition(fmt::format(
         "{} has promised to found a cluster, and the founding has not finished; finish it with "
         "--initial-cluster-state=new, or empty the data directory to join another cluster",
         Path("identity")));
   }
   if (state == cluster::State::kMember && renamed && listed) {
-    return Refuse(fmt::format(
+    return FailedPrecondition(fmt::format(
         "{} holds the data of member \"{}\", which --initial-cluster lists beside this one, "
         "\"{}\"; correct --data-dir or --name",
         config_.data_dir, identity_.name, config_.name));
@@ -301,7 +302,7 @@ absl::Status DataDirectory::CheckIdentity(bool has_member) const {
 // The backup stays until the state made from it is durable. After a crash before that, the next
 // start makes the state again.
 absl::Status DataDirectory::LoadBackup() {
-  if (identity_.data_laid) return RemoveRestore(env_, config_.data_dir);
+  if (identity_.initialized) return RemoveRestore(env_, config_.data_dir);
   // FirstBackup makes an interrupted attempt again.
   if (!config_.restore_from.empty()) RETURN_IF_ERROR(AbandonRestore(env_, config_.data_dir));
   ASSIGN_OR_RETURN(const std::optional<PendingRestore> restore,
@@ -310,7 +311,7 @@ absl::Status DataDirectory::LoadBackup() {
   RETURN_IF_ERROR(CheckPromisedBackup());
   if (!restore) return absl::OkStatus();
   if (RestoresFromFile() && identity_.state == cluster::State::kBlank) {
-    return Refuse(fmt::format(
+    return FailedPrecondition(fmt::format(
         "there are two backups: --restore-from={}, and one that was restored into {} ({}). To use "
         "the restored one, remove the --restore-* flags on all members. To discard it, empty the "
         "data directory",
@@ -331,7 +332,7 @@ absl::Status DataDirectory::CheckPromisedBackup() const {
   const std::string promised = self == nullptr ? "" : self->backup;
   if (promised == backup_) return absl::OkStatus();
   if (!promised.empty()) {
-    return Refuse(fmt::format(
+    return FailedPrecondition(fmt::format(
         "{} has promised to found a cluster with a backup ({}), but {} does not hold it "
         "any more; empty the data directory and restore the backup again",
         config_.data_dir, promised, Path("restore")));
@@ -342,7 +343,7 @@ absl::Status DataDirectory::CheckPromisedBackup() const {
       (!identity_.record || identity_.record->founders.size() == 1)) {
     return absl::OkStatus();
   }
-  return Refuse(fmt::format(
+  return FailedPrecondition(fmt::format(
       "{} holds a backup to be restored, and a disk that is {} already; restore into an "
       "empty data directory",
       config_.data_dir, ToString(identity_.state)));
@@ -354,7 +355,7 @@ bool DataDirectory::RestoresFromFile() const {
 
 absl::StatusOr<bool> DataDirectory::AwaitsBackup() {
   const bool only_founder = identity_.record && identity_.record->founders.size() == 1;
-  if (config_.restore_from != kRestoreFromKvctl || !only_founder || identity_.data_laid) {
+  if (config_.restore_from != kRestoreFromKvctl || !only_founder || identity_.initialized) {
     return false;
   }
   ASSIGN_OR_RETURN(const bool prepared, RequestRestore(env_, config_.data_dir));
@@ -364,7 +365,7 @@ absl::StatusOr<bool> DataDirectory::AwaitsBackup() {
 // Log and state.
 
 absl::StatusOr<MemberData> DataDirectory::Open(const std::optional<raft::Members>& joined) {
-  if (!identity_.data_laid) {
+  if (!identity_.initialized) {
     MARK("node.lay_down");
     // A member that joined begins with the members that admitted it. The log brings the current
     // ones before it has a vote.
@@ -398,7 +399,7 @@ absl::StatusOr<MemberData> DataDirectory::OpenLogAndState() {
   // older ones, and may have been stopped while it did.
   if (identity_.record && data.machine->IsTrusted() && !members.IsMember(identity_.member_id) &&
       !members.IsRemoved(identity_.member_id)) {
-    return Refuse(
+    return FailedPrecondition(
         fmt::format("{} holds the state of a cluster that does not know member {:x}; it "
                     "is from another disk: restore the right one, or replace the member",
                     Path("member"), identity_.member_id));
@@ -451,7 +452,7 @@ absl::Status DataDirectory::Inspect() {
 
 void DataDirectory::Remember(const MemberData& data) {
   const raft::StoredState& stored = data.stored;
-  const Head head = data.machine->head();
+  const AppliedState head = data.machine->applied_state();
   const bool is_applied = head.applied.index >= stored.commit;
   holding_ = {.term = stored.hard_state.term,
               .last = stored.entries.empty() ? stored.base : stored.entries.back()->position(),
@@ -466,7 +467,7 @@ void DataDirectory::Remember(const MemberData& data) {
 void DataDirectory::Describe(cluster::NodeStatus& status) const {
   status.superseded_by = identity_.superseded_by;
   // A disk that is about to get other data holds nothing yet.
-  if (!identity_.data_laid) return;
+  if (!identity_.initialized) return;
   if (!status.holds) {
     status.holds = holding_;
     status.ancestors = ancestors_;
@@ -476,8 +477,8 @@ void DataDirectory::Describe(cluster::NodeStatus& status) const {
   status.holds->log_damaged = log_damaged();
 }
 
-// Until data_laid is durable, this member has sent nothing, so data that a crash left incomplete is
-// made again. After that, a missing log or state is lost data and an error.
+// Until initialized is durable, this member has sent nothing, so data that a crash left incomplete
+// is made again. After that, a missing log or state is lost data and an error.
 absl::Status DataDirectory::CreateData(const raft::Members& members) {
   ASSIGN_OR_RETURN(const std::optional<PendingRestore> restore, FirstBackup());
   const Position at = restore ? cluster::kRestoredPosition : cluster::kFoundingPosition;
@@ -498,7 +499,7 @@ absl::Status DataDirectory::CreateData(const raft::Members& members) {
   FAILPOINT("member.state_laid", true);
   const std::optional<MemberRecord> record = RecordOf(members, identity_.member_id);
   if (record) identity_.published_urls = record->peer_urls;
-  identity_.data_laid = true;
+  identity_.initialized = true;
   RETURN_IF_ERROR(Write(identity_));
   FAILPOINT("member.data_laid", true);
   return RemoveRestore(env_, config_.data_dir);
@@ -510,7 +511,7 @@ absl::StatusOr<std::optional<PendingRestore>> DataDirectory::FirstBackup() {
   if (!identity_.record) return std::optional<PendingRestore>();
   ASSIGN_OR_RETURN(std::optional<PendingRestore> restore, FindRestore(env_, config_.data_dir));
   if (restore || !RestoresFromFile() || identity_.record->founders.size() > 1) return restore;
-  RestoreOrder order = config_.restore_order;
+  RestoreOptions order = config_.restore_order;
   context_.Report(identity_.state, {"the restore of the backup " + config_.restore_from});
   // An earlier restore with the same settings has left its cluster under --backup-url.
   if (config_.backup.store != nullptr) {

@@ -197,7 +197,7 @@ void Membership::TickMarker() {
   context_.After(forming_->formed() ? kMembershipTick : kFormingTick, [this] { TickMarker(); });
 }
 
-void Membership::CarryOut(const cluster::Forming::Output& output) {
+void Membership::CarryOut(const cluster::MarkerProtocol::Output& output) {
   if (!context_.active) return;
   if (!output.halt.empty())
     return formed_(MakeStatus(absl::StatusCode::kFailedPrecondition, "{}", output.halt));

@@ -13,7 +13,7 @@
 #include "absl/functional/any_invocable.h"
 #include "absl/status/statusor.h"
 #include "base/log_limit.h"
-#include "server/cluster/forming.h"
+#include "server/cluster/marker_protocol.h"
 #include "server/node/data_directory.h"
 #include "server/node/membership_leader.h"
 
@@ -26,7 +26,7 @@ class Membership {
              const cluster::NodeStatus& self);
 
   // Calls `formed` with OK when clients may be served: at once, or when the marker says so
-  // (server/cluster/forming.h). FAILED_PRECONDITION: the marker names another cluster.
+  // (server/cluster/marker_protocol.h). FAILED_PRECONDITION: the marker names another cluster.
   // Calls `superseded` with the id of a cluster that has replaced this one.
   void Start(std::function<void(absl::Status)> formed, std::function<void(uint64_t)> superseded);
 
@@ -45,7 +45,7 @@ class Membership {
   void AskWhetherRemoved(MemberId other);
   void ReturnOwnPermit();
   void TickMarker();
-  void CarryOut(const cluster::Forming::Output& output);
+  void CarryOut(const cluster::MarkerProtocol::Output& output);
 
   NodeContext& context_;
   DataDirectory& disk_;
@@ -59,7 +59,7 @@ class Membership {
   size_t asked_ = 0;      // AskWhetherRemoved: the number of requests, and the time of the last.
   absl::Duration asked_at_;
   LogLimit leaderless_log_limit_;
-  std::optional<cluster::Forming> forming_;  // If there is a marker.
+  std::optional<cluster::MarkerProtocol> forming_;  // If there is a marker.
   std::function<void(absl::Status)> formed_;
   std::function<void(uint64_t)> superseded_;
   LogLimit marker_log_limit_;

@@ -108,7 +108,7 @@ void MembershipLeader::OnJoin(const std::string& bytes, absl::Duration deadline,
 // Checks whether the members that the new disk would replace still answer. They may run although
 // the leader has no Raft connection to them.
 void MembershipLeader::ProbeSlotHolders(const std::shared_ptr<PendingJoin>& join) {
-  std::vector<cluster::Listed> holders;
+  std::vector<cluster::ListedMember> holders;
   for (MemberRecord& holder : cluster::HoldersToReplace(machine_.members(), join->request)) {
     holders.push_back({.name = std::move(holder.name), .peer_urls = std::move(holder.peer_urls)});
   }

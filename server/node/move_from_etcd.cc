@@ -24,7 +24,7 @@ std::string StepsWithList(const NodeConfig& config, const std::string& new_dir) 
       "4. Add the other members, one after the other. Each needs an empty data directory. Give "
       "kvctl the flags for TLS and users that etcdctl needed.",
       new_dir, ShellQuotedList(list));
-  for (const cluster::Listed& other : config.initial_cluster) {
+  for (const cluster::ListedMember& other : config.initial_cluster) {
     if (other.name == config.name) continue;
     AddToList(list, other.name, other.peer_urls);
     text += fmt::format(

@@ -144,7 +144,7 @@ void Node::OnStarted(absl::Status status) {
   auto started = std::exchange(started_, nullptr);
   const bool contradiction = absl::IsFailedPrecondition(status) || absl::IsDataLoss(status);
   const bool is_damaged =
-      absl::IsDataLoss(status) && disk_.identity().data_laid && disk_.log_damaged();
+      absl::IsDataLoss(status) && disk_.identity().initialized && disk_.log_damaged();
   if (is_damaged || (contradiction && context_.config.discovery))
     return Halt(std::string(Message(status)));
   if (status.ok()) context_.Report(cluster::State::kMember, {});
@@ -248,9 +248,9 @@ void Node::AddRunningStatus(cluster::NodeStatus& node_status) const {
   node_status.holds = cluster::Holding{.term = status.core.term,
                                        .last = status.last,
                                        .commit = status.commit,
-                                       .revision = machine_->head().revision,
+                                       .revision = machine_->applied_state().revision,
                                        .members = status.core.members,
-                                       .time_ms = machine_->head().time_ms};
+                                       .time_ms = machine_->applied_state().time_ms};
   disk_.Describe(node_status);
 }
 
@@ -263,7 +263,7 @@ void Node::GatherFacts(absl::Duration backup_timeout, FactsGathered done) {
   context_.handle->Post([this, backup_timeout, done = std::move(done)]() mutable {
     const cluster::NodeStatus self = startup_.node_status();
     const auto* bootstrap = self.holds ? nullptr : startup_.bootstrap();
-    SurveyAll(context_, self, bootstrap ? bootstrap->peers() : std::vector<cluster::Listed>(),
+    SurveyAll(context_, self, bootstrap ? bootstrap->peers() : std::vector<cluster::ListedMember>(),
               [=, this, done = std::move(done)](std::vector<cluster::PeerStatus> seen) mutable {
                 seen.insert(seen.begin(), {.who = {.name = self.name, .peer_urls = self.peer_urls},
                                            .node_status = startup_.node_status()});

@@ -10,22 +10,23 @@
 namespace kv {
 namespace {
 
-using cluster::Listed;
+using cluster::ListedMember;
 using cluster::PeerStatus;
 
 constexpr absl::Duration kWatchInterval = absl::Seconds(5);
 constexpr absl::Duration kWatchIntervalLeaderless = absl::Seconds(1);
 
-void AddMembers(const raft::Members& members, std::vector<Listed>& list) {
+void AddMembers(const raft::Members& members, std::vector<ListedMember>& list) {
   std::ranges::move(cluster::OthersOf(members, 0), std::back_inserter(list));
 }
 
 // Asks those of `wanted` that are not in `seen` yet, and adds their answers to it.
-void SurveyRest(NodeContext& context, const Listed& self, const std::vector<Listed>& wanted,
-                std::vector<PeerStatus> seen, cluster::PeersSurveyed done) {
-  std::vector<Listed> rest;
-  for (const Listed& listed : wanted) {
-    const auto is_same = [&listed](const Listed& other) {
+void SurveyRest(NodeContext& context, const ListedMember& self,
+                const std::vector<ListedMember>& wanted, std::vector<PeerStatus> seen,
+                cluster::PeersSurveyed done) {
+  std::vector<ListedMember> rest;
+  for (const ListedMember& listed : wanted) {
+    const auto is_same = [&listed](const ListedMember& other) {
       return other.name == listed.name && cluster::ShareAny(other.peer_urls, listed.peer_urls);
     };
     if (is_same(self) || std::ranges::any_of(rest, is_same)) continue;
@@ -42,8 +43,8 @@ void SurveyRest(NodeContext& context, const Listed& self, const std::vector<List
 
 }  // namespace
 
-void SurveyAll(NodeContext& context, const cluster::NodeStatus& self, std::vector<Listed> more,
-               cluster::PeersSurveyed done) {
+void SurveyAll(NodeContext& context, const cluster::NodeStatus& self,
+               std::vector<ListedMember> more, cluster::PeersSurveyed done) {
   const NodeConfig& config = context.config;
   if (!MUTANT("recovery.listed_addresses_unheeded")) {
     std::ranges::copy(config.discovery ? config.discovery->slots : config.initial_cluster,
@@ -52,15 +53,15 @@ void SurveyAll(NodeContext& context, const cluster::NodeStatus& self, std::vecto
   if (self.holds) AddMembers(self.holds->members, more);
   for (const cluster::Ancestor& ancestor : self.ancestors) AddMembers(ancestor.members, more);
   if (config.discovery && config.discovery->counts_slots()) {
-    for (const Listed& pod : std::vector(more)) {
+    for (const ListedMember& pod : std::vector(more)) {
       if (!cluster::SlotNumber(config.discovery->slot_prefix, pod.name)) continue;
       more.push_back(config.discovery->Slot(pod.name));  // The namespace may be another one now.
     }
   }
-  const Listed own{.name = self.name, .peer_urls = self.peer_urls};
+  const ListedMember own{.name = self.name, .peer_urls = self.peer_urls};
   SurveyRest(context, own, more, {},
              [&context, own, done = std::move(done)](std::vector<PeerStatus> seen) mutable {
-               std::vector<Listed> named;
+               std::vector<ListedMember> named;
                for (const auto* disk : DisksAmong(seen)) AddMembers(disk->holds->members, named);
                SurveyRest(context, own, named, std::move(seen), std::move(done));
              });

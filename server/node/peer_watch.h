@@ -16,7 +16,7 @@ namespace kv {
 // former members that `self` knows. It then asks the members that the answers name. The result may
 // have a process twice, at two addresses. `done` is called unless the node is destroyed first.
 void SurveyAll(NodeContext& context, const cluster::NodeStatus& self,
-               std::vector<cluster::Listed> more, cluster::PeersSurveyed done);
+               std::vector<cluster::ListedMember> more, cluster::PeersSurveyed done);
 
 // PeerWatch surveys the other processes every few seconds, while the node is active. It tells the
 // replica of members that have moved, reports forks (server/cluster/fork.h), and notices that the

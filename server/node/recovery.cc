@@ -98,7 +98,7 @@ void ForcedRecovery::ReadBackups() {
 
 // The whole log is applied to the backup: entries that only this member still has may have been
 // acknowledged.
-absl::StatusOr<RestoreOrder> ForcedRecovery::BackUpOwnData() {
+absl::StatusOr<RestoreOptions> ForcedRecovery::BackUpOwnData() {
   ASSIGN_OR_RETURN(const MemberData data, disk_.Open(std::nullopt));
   std::vector<EntryPtr> rest;
   std::ranges::copy_if(
@@ -107,12 +107,12 @@ absl::StatusOr<RestoreOrder> ForcedRecovery::BackUpOwnData() {
   ASSIGN_OR_RETURN(const std::string path, BeginRestore(context_.env, context_.config.data_dir));
   ASSIGN_OR_RETURN(const KvMachine::Copied copied, data.machine->CopyWith(rest, path));
   RETURN_IF_ERROR(VerifySnapshot(context_.env, path).status());
-  RestoreOrder order{.cluster_id = self_.cluster_id,
-                     .revision = copied.head.revision,
-                     .machine_version = copied.cluster_version,
-                     .bump = kRevisionBump,
-                     .mark_compacted = true,
-                     .above = highest_in_backups_};
+  RestoreOptions order{.cluster_id = self_.cluster_id,
+                       .revision = copied.head.revision,
+                       .machine_version = copied.cluster_version,
+                       .bump = kRevisionBump,
+                       .mark_compacted = true,
+                       .above = highest_in_backups_};
   // Clients may have seen the revisions of any other history. A successor that does not answer has
   // begun about one bump above this disk.
   if (self_.superseded_by != 0) {
@@ -128,7 +128,7 @@ absl::StatusOr<RestoreOrder> ForcedRecovery::BackUpOwnData() {
 // The other members are lost, so no agreement is possible. Until the identity is written nothing
 // has changed. After that, the next start continues the restore.
 absl::Status ForcedRecovery::CreateCluster() {
-  ASSIGN_OR_RETURN(const RestoreOrder order, BackUpOwnData());
+  ASSIGN_OR_RETURN(const RestoreOptions order, BackUpOwnData());
   RETURN_IF_ERROR(FinishRestore(context_.env, context_.config.data_dir, order));
   const auto draw = [this] { return std::max<uint64_t>(context_.runtime.Random(), 1); };
   cluster::Identity identity;

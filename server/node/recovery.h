@@ -32,7 +32,7 @@ class ForcedRecovery {
   void Survey();
   void Decide();
   void ReadBackups();
-  absl::StatusOr<RestoreOrder> BackUpOwnData();
+  absl::StatusOr<RestoreOptions> BackUpOwnData();
   absl::Status CreateCluster();
 
   NodeContext& context_;

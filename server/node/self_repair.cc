@@ -142,7 +142,7 @@ void SelfRepair::Publish() {
   health_.damage = history.log_damage + (both ? "; " : "") + history.state_damage;
   if (IsRunning() && disk_.state_damage().kind() == StateDamage::Kind::kStalled) {
     health_.damage += fmt::format("; the member cannot apply any write after revision {}",
-                                  machine_->head().revision);
+                                  machine_->applied_state().revision);
   }
   health_.last_repair = history.last_repair;
   context_.SetDiskHealth(health_);

@@ -32,8 +32,8 @@ void Startup::LoadDisk() {
   if (status.ok()) status = OpenPorts();
   if (!status.ok()) return done_(status);
   const cluster::Identity& identity = disk_.identity();
-  const bool holds_data = identity.data_laid && (identity.state == cluster::State::kMember ||
-                                                 identity.state == cluster::State::kStale);
+  const bool holds_data = identity.initialized && (identity.state == cluster::State::kMember ||
+                                                   identity.state == cluster::State::kStale);
   // After a fork, only a new decision counts: the flag must name the successor.
   const uint64_t replaceable =
       identity.superseded_by != 0 ? identity.superseded_by : identity.cluster_id;
@@ -136,7 +136,7 @@ void Startup::AwaitBackup() {
 void Startup::OpenData() {
   const cluster::Identity& identity = disk_.identity();
   const bool may_be_old =
-      context_.config.discovery && identity.data_laid && identity.superseded_by == 0;
+      context_.config.discovery && identity.initialized && identity.superseded_by == 0;
   absl::StatusOr<MemberData> data = disk_.Open(bootstrap_->joined());
   if (!data.ok() || !may_be_old) return done_(std::move(data));
   const raft::StoredState& stored = data->stored;

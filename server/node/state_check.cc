@@ -96,7 +96,7 @@ void StateCheck::Serve(const std::string& request, absl::Duration /*deadline*/, 
     hash.ok() ? caller.Answer(ToMessage(*hash).SerializeAsString()) : caller.Answer(hash.status());
   };
   const Revision revision = message.revision();
-  if (revision <= machine_.head().revision) return Hash(revision, std::move(answer));
+  if (revision <= machine_.applied_state().revision) return Hash(revision, std::move(answer));
   // Under load, a follower is always a moment behind.
   replica_.Read(kCatchUpMax,
                 OnLoop(context_.handle, [=, this, answer = std::move(answer)](ReadResult) mutable {
@@ -110,7 +110,8 @@ void StateCheck::Hash(Revision revision,
   if (machine_.health() != raft::Health::kSound) return std::move(done)(DamagedMemberError());
   absl::StatusOr<View> view = machine_.At(revision);
   if (!view.ok()) return std::move(done)(view.status());
-  const StateHash result{view->revision(), view->head().compacted, 0, context_.config.version};
+  const StateHash result{view->revision(), view->applied_state().compacted, 0,
+                         context_.config.version};
   auto hashed = [=, this, done = std::move(done)](const absl::StatusOr<uint32_t>& hash) mutable {
     if (!hash.ok()) return std::move(done)(hash.status());
     hashed_ = state;

@@ -7,7 +7,7 @@
 #include "proto/internal/parse.h"
 #include "proto/internal/peer.pb.h"
 #include "server/replica/forward.h"
-#include "server/runtime/caller.h"
+#include "server/runtime/completion.h"
 
 namespace kv {
 namespace {
@@ -205,7 +205,7 @@ void CallTable::Session::OnMessage(std::string bytes) {
     if (open->fetch_sub(1) == kOpenCallsMax) connection->Resume();
   };
   // If the function drops the call, the outcome is unknown.
-  Caller<absl::StatusOr<std::string>> caller(
+  Completion<absl::StatusOr<std::string>> caller(
       std::move(answer), absl::UnknownError("the call was dropped without an answer"));
   const std::shared_ptr<const Network::Serve> serve = table_->Find(call.method());
   if (serve == nullptr) {

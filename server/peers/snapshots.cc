@@ -11,7 +11,7 @@
 #include "proto/internal/peer.pb.h"
 #include "server/replica/peer_codec.h"
 #include "server/replica/snapshot_transfer.h"
-#include "server/runtime/caller.h"
+#include "server/runtime/completion.h"
 
 namespace kv {
 namespace {
@@ -21,7 +21,7 @@ namespace pb = kvd::internal;
 // Reads a piece on a disk thread and sends it, then the next when there is room.
 class Upload final : public Connection::Handler, public std::enable_shared_from_this<Upload> {
  public:
-  Upload(std::shared_ptr<PeerPort> port, MemberId to, Snapshot snapshot, Caller<bool> caller)
+  Upload(std::shared_ptr<PeerPort> port, MemberId to, Snapshot snapshot, Completion<bool> caller)
       : port_(std::move(port)),
         to_(to),
         caller_(std::move(caller)),
@@ -74,7 +74,7 @@ class Upload final : public Connection::Handler, public std::enable_shared_from_
   const std::shared_ptr<PeerPort> port_;
   const MemberId to_;
   std::weak_ptr<Connection> connection_;  // Owns this.
-  Caller<bool> caller_;
+  Completion<bool> caller_;
   std::optional<std::string> refusal_;  // The receiver's answer. Empty: it has the snapshot.
   SnapshotReader reader_;
   std::atomic<bool> reading_ = false;  // A disk thread has `reader_`.
@@ -85,7 +85,7 @@ class Upload final : public Connection::Handler, public std::enable_shared_from_
 void SendSnapshot(const std::shared_ptr<PeerPort>& port, const PeerAddress& to,
                   const std::string& url, const raft::Envelope& offer, Snapshot snapshot,
                   Network::SnapshotDone done) {
-  Caller<bool> caller(std::move(done), false);
+  Completion<bool> caller(std::move(done), false);
   const absl::StatusOr<std::string> target = DialTarget(url);
   if (!target.ok() || port->stopping()) return;
   pb::SnapshotChunk first;

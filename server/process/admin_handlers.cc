@@ -9,7 +9,7 @@
 #include "absl/time/clock.h"
 #include "base/status.h"
 #include "server/cluster/hello.h"
-#include "server/runtime/caller.h"
+#include "server/runtime/completion.h"
 #include "storage/disk/disk_watch.h"
 
 namespace kv {
@@ -165,7 +165,7 @@ void DescribeProcess(const Node* node, const PortSecurity* security,
 
 // Also answers a call that the node drops while it stops.
 template <typename Response>
-Caller<absl::StatusOr<Response>> Answered(api::Done<Response> done) {
+Completion<absl::StatusOr<Response>> Answered(api::Done<Response> done) {
   return {std::move(done), MakeStatus(absl::StatusCode::kUnavailable, "the process is stopping")};
 }
 

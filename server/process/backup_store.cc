@@ -143,7 +143,7 @@ absl::Status BackupStore::CheckKeys() const {
   return backup::Keyring::Read(rocksdb::Env::Default(), config_.backup.key_file).status();
 }
 
-absl::StatusOr<SnapshotInfo> BackupStore::Restore(rocksdb::Env* env, RestoreOrder order) const {
+absl::StatusOr<SnapshotInfo> BackupStore::Restore(rocksdb::Env* env, RestoreOptions order) const {
   ASSIGN_OR_RETURN(const auto store,
                    OpenObjectStore(config_.node.restore_from, ProcessVariables(), &cancelled_));
   ASSIGN_OR_RETURN(backup::Planner planner, OpenPlanner(store.get(), config_.backup.key_file,

@@ -21,7 +21,7 @@ class BackupStore {
   void Cancel() { cancelled_ = true; }  // All calls to the stores fail from now on. Any thread.
 
  private:
-  absl::StatusOr<SnapshotInfo> Restore(rocksdb::Env* env, RestoreOrder order) const;
+  absl::StatusOr<SnapshotInfo> Restore(rocksdb::Env* env, RestoreOptions order) const;
 
   const Config& config_;
   std::atomic<bool> cancelled_ = false;

@@ -90,11 +90,11 @@ template <typename Matched>
 Index QuorumIndex(const Members& members, const Matched& matched);
 
 // The role of one member after a change.
-enum class MemberFate { kVoter, kLearner, kRemoved };
+enum class TargetRole { kVoter, kLearner, kRemoved };
 
 struct MemberTarget {
   MemberId id = 0;
-  MemberFate fate = MemberFate::kVoter;
+  TargetRole fate = TargetRole::kVoter;
   std::optional<std::string> record;  // Empty: the member keeps its record.
 };
 

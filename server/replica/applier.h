@@ -14,7 +14,7 @@
 #include "absl/base/thread_annotations.h"
 #include "server/replica/replica_parts.h"
 #include "server/replica/result.h"
-#include "server/runtime/caller.h"
+#include "server/runtime/completion.h"
 #include "server/runtime/runtime.h"
 
 namespace kv {
@@ -23,8 +23,8 @@ class Applier {
  public:
   struct Work {
     EntryPtr entry;
-    Caller<ProposalResult> caller;  // May be empty.
-    Phases phases{};                // Of the caller, until `committed_at`.
+    Completion<ProposalResult> caller;  // May be empty.
+    Phases phases{};                    // Of the caller, until `committed_at`.
     absl::Duration committed_at{};
   };
   // Called when the machine has applied everything up to a position. Runs on the apply loop, before
@@ -35,7 +35,7 @@ class Applier {
 
   // Entries must come in the order of the log. Any thread may call it; only the raft loop does.
   void Submit(std::vector<Work> work);
-  // Calls `done` on the apply loop with the result of Machine::DryRun.
+  // Calls `done` on the apply loop with the result of StateMachine::DryRun.
   void DryRun(std::string command, absl::AnyInvocable<void(absl::Status) &&> done);
   // After applying all submitted entries, replaces the machine's state by the verified snapshot and
   // calls `adopted`.

@@ -108,8 +108,8 @@ std::optional<raft::MemberChange> DecodeChange(const pb::ChangeMembersRequest& i
   for (const pb::ChangeMembersRequest::Target& target : in.targets()) {
     raft::MemberTarget& to = change.targets.emplace_back();
     to.id = target.id();
-    if (target.fate() > static_cast<uint32_t>(raft::MemberFate::kRemoved)) return std::nullopt;
-    to.fate = static_cast<raft::MemberFate>(target.fate());
+    if (target.fate() > static_cast<uint32_t>(raft::TargetRole::kRemoved)) return std::nullopt;
+    to.fate = static_cast<raft::TargetRole>(target.fate());
     if (target.has_record()) to.record = target.record();
   }
   return change;

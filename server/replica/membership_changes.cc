@@ -43,7 +43,7 @@ raft::ChangeRefusal CheckGuard(const raft::MemberChange& change, const raft::Cor
       const Index enough = core.log().last_index() - core.log().last_index() / 10;
       for (const raft::MemberTarget& target : change.targets) {
         const auto follower = std::ranges::find(followers, target.id, &raft::FollowerStatus::id);
-        if (target.fate != raft::MemberFate::kVoter || follower == followers.end()) continue;
+        if (target.fate != raft::TargetRole::kVoter || follower == followers.end()) continue;
         if (!follower->active || follower->match < enough) return raft::ChangeRefusal::kNotCaughtUp;
       }
   }

@@ -11,10 +11,10 @@
 #include <span>
 #include <string>
 
-#include "server/replica/machine.h"
 #include "server/replica/peer_directory.h"
 #include "server/replica/raft_loop.h"
 #include "server/replica/result.h"
+#include "server/replica/state_machine.h"
 
 namespace kv {
 
@@ -25,10 +25,11 @@ class MembershipChanges {
     std::optional<MemberId> transfer_to{};  // If set, this is a transfer, and `change` is empty.
     absl::Duration deadline;
     bool forwarded = false;  // From another member: refused, not forwarded, if this is no leader.
-    Caller<MembersResult> caller;
+    Completion<MembersResult> caller;
   };
 
-  MembershipChanges(const Machine& machine, RaftLoop& loop, raft::Core& core, PeerDirectory& peers)
+  MembershipChanges(const StateMachine& machine, RaftLoop& loop, raft::Core& core,
+                    PeerDirectory& peers)
       : machine_(machine), loop_(loop), core_(core), peers_(peers) {}
 
   void Add(Request request);  // Answers kOverloaded if too many wait.
@@ -59,7 +60,7 @@ class MembershipChanges {
   void Forward(Open& request);
   void OnForwardAnswered(Open& request, const absl::StatusOr<std::string>& answer);
 
-  const Machine& machine_;
+  const StateMachine& machine_;
   RaftLoop& loop_;
   raft::Core& core_;
   PeerDirectory& peers_;

@@ -15,7 +15,7 @@
 #include "absl/status/statusor.h"
 #include "absl/time/time.h"
 #include "server/raft/message.h"
-#include "server/runtime/caller.h"
+#include "server/runtime/completion.h"
 #include "storage/snapshot/snapshot.h"
 
 namespace kv {
@@ -23,7 +23,7 @@ namespace kv {
 class LoopHandle;
 
 // Waits for the answer to a call between members.
-using PeerCaller = Caller<absl::StatusOr<std::string>>;
+using PeerCaller = Completion<absl::StatusOr<std::string>>;
 
 // Where a member can be reached.
 struct PeerAddress {

@@ -90,7 +90,7 @@ PeerAddress PeerDirectory::AddressOf(MemberId member) const {
 
 // Also asks at the URLs of the handshake, because a member that was away may learn the new address
 // of the sender only from this snapshot.
-void PeerDirectory::VerifySnapshot(MemberId member, Caller<bool> caller) {
+void PeerDirectory::VerifySnapshot(MemberId member, Completion<bool> caller) {
   Verify(member, AddressOf(member).AllUrls(),
          [caller = std::move(caller)](const pb::VerifyResponse& response) mutable {
            caller.Answer(response.sends_snapshot());

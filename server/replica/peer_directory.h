@@ -34,7 +34,7 @@ class PeerDirectory {
   const LocalIdentity& self() const { return self_; }
 
   // Finds out whether `member` itself sends the snapshot that arrives in its name.
-  void VerifySnapshot(MemberId member, Caller<bool> caller);
+  void VerifySnapshot(MemberId member, Completion<bool> caller);
   // Passes the message raft::Removed to the core if its sender confirms it.
   void VerifyRemoval(raft::Envelope envelope);
 

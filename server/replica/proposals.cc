@@ -100,7 +100,7 @@ void Proposals::Serve(pb::ProposeRequest& request, PeerCaller caller, Inflight& 
     Proposal proposal{.command = std::move(*forwarded.mutable_command()),
                       .deadline = loop_.Now() + DecodeDeadline(forwarded.deadline_ms()),
                       .forwarded = true};
-    proposal.caller = Caller<ProposalResult>(
+    proposal.caller = Completion<ProposalResult>(
         [together, slot](ProposalResult result) { together->Answer(slot, std::move(result)); },
         {.error = ReplicaError::kStopped});
     ++slot;
@@ -113,7 +113,7 @@ void Proposals::Serve(pb::ProposeRequest& request, PeerCaller caller, Inflight& 
   }
 }
 
-void Proposals::Fail(Caller<ProposalResult>& caller, ReplicaError error, const Phases& phases) {
+void Proposals::Fail(Completion<ProposalResult>& caller, ReplicaError error, const Phases& phases) {
   if (caller && parts_.metrics.proposal_failed) parts_.metrics.proposal_failed();
   loop_.Answer(caller, {.error = error, .phases = phases});
 }

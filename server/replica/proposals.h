@@ -28,7 +28,7 @@ class Proposals {
     std::string command;
     absl::Duration deadline;
     bool forwarded = false;  // From another member: refused, not forwarded, if this is no leader.
-    Caller<ProposalResult> caller{};
+    Completion<ProposalResult> caller{};
   };
   // Counts the proposal in `inflight` until it is answered. If that would exceed the limit, answers
   // it with kOverloaded and returns false. Any thread.
@@ -74,7 +74,7 @@ class Proposals {
   struct Appended {  // Waits for its entry, which was appended in `term`, to commit.
     Term term = 0;
     absl::Duration deadline;
-    Caller<ProposalResult> caller;
+    Completion<ProposalResult> caller;
     absl::Duration appended_at;
     absl::Duration synced_at = absl::InfiniteDuration();
 
@@ -90,7 +90,7 @@ class Proposals {
   void AppendGathered();
   void ForwardGathered(MemberId leader);
   void OnForwardAnswered(Forward& forward, std::optional<std::vector<ProposalResult>> results);
-  void Fail(Caller<ProposalResult>& caller, ReplicaError error, const Phases& phases = {});
+  void Fail(Completion<ProposalResult>& caller, ReplicaError error, const Phases& phases = {});
 
   const ReplicaOptions& options_;
   const ReplicaParts& parts_;

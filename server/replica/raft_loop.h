@@ -15,7 +15,7 @@
 
 #include "base/mark.h"
 #include "server/raft/core.h"
-#include "server/runtime/caller.h"
+#include "server/runtime/completion.h"
 #include "server/runtime/loop_handle.h"
 #include "server/runtime/phases.h"
 #include "server/runtime/runtime.h"
@@ -51,12 +51,12 @@ class ABSL_LOCKABLE RaftLoop {
   void WakeUpAt(absl::Duration due);
 
   template <typename Result>
-  void Answer(Caller<Result>& caller, Result result) {
+  void Answer(Completion<Result>& caller, Result result) {
     if (caller) answers_.push_back(AnswerTask(caller, std::move(result)));
   }
   // Parks a leader's answer until this member has applied `index` too, or until the deadline.
   template <typename Result>
-  void AnswerWhenApplied(Index index, absl::Duration deadline, Caller<Result>& caller,
+  void AnswerWhenApplied(Index index, absl::Duration deadline, Completion<Result>& caller,
                          Result result) {
     if (!caller || index <= core_.applied()) return Answer(caller, std::move(result));
     MARK("replica.answer_waits_for_own_apply");
@@ -86,7 +86,7 @@ class ABSL_LOCKABLE RaftLoop {
     };
   }
   template <typename Result>
-  static Loop::Task AnswerTask(Caller<Result>& caller, Result result) {
+  static Loop::Task AnswerTask(Completion<Result>& caller, Result result) {
     return [waiting = std::move(caller), answer = std::move(result)]() mutable {
       waiting.Answer(std::move(answer));
     };

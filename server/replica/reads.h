@@ -19,7 +19,7 @@ class Reads {
  public:
   struct Read {
     absl::Duration deadline;
-    Caller<ReadResult> caller;
+    Completion<ReadResult> caller;
   };
 
   Reads(const ReplicaMetrics& metrics, RaftLoop& loop, raft::Core& core)

@@ -10,7 +10,7 @@
 namespace kv {
 
 absl::StatusOr<raft::StoredState> Recover(LogStore::Contents contents, LogStore& store,
-                                          Floor& floor, const Machine& machine) {
+                                          Floor& floor, const StateMachine& machine) {
   Position applied = machine.applied();
   if (contents.hard_state.term < applied.term) {
     return MakeStatus(absl::StatusCode::kDataLoss,

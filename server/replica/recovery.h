@@ -7,7 +7,7 @@
 
 #include "absl/status/statusor.h"
 #include "server/raft/core.h"
-#include "server/replica/machine.h"
+#include "server/replica/state_machine.h"
 #include "storage/log/floor.h"
 #include "storage/log/log_store.h"
 
@@ -19,7 +19,7 @@ namespace kv {
 // Otherwise returns an error with both positions. Call it before the loops start. `contents` comes
 // from `store` and has passed Floor::Open.
 absl::StatusOr<raft::StoredState> Recover(LogStore::Contents contents, LogStore& store,
-                                          Floor& floor, const Machine& machine);
+                                          Floor& floor, const StateMachine& machine);
 
 // Returns the newest configuration in the log, committed or not.
 raft::Members NewestMembers(const raft::StoredState& stored);

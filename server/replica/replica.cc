@@ -121,12 +121,12 @@ void Replica::Start() {
     loop_->AssertCurrent();
     snapshots_->OnReceived(std::move(offer), std::move(snapshot));
   });
-  auto verify = loop_->Bind([this](MemberId from, Caller<bool> caller) {
+  auto verify = loop_->Bind([this](MemberId from, Completion<bool> caller) {
     loop_->AssertCurrent();
     peers_->VerifySnapshot(from, std::move(caller));
   });
   handlers.verify_snapshot = [verify](MemberId from, auto done) mutable {
-    verify(from, Caller<bool>(std::move(done), false));
+    verify(from, Completion<bool>(std::move(done), false));
   };
   handlers.peer_lost = loop_->Bind([this](MemberId peer) {
     loop_->AssertCurrent();

@@ -1,5 +1,5 @@
 // One member of the replicated log. Owns the Raft core, syncs its writes to disk, sends its
-// messages, applies committed entries to the Machine, and answers requests.
+// messages, applies committed entries to the StateMachine, and answers requests.
 //
 // Thread-safe; no public function blocks. Each `done` is called exactly once: with the result, with
 // an error that is certain, or with kUnknown when its deadline has passed (checked once per tick).
@@ -25,7 +25,7 @@
 #include "server/replica/replica_parts.h"
 #include "server/replica/result.h"
 #include "server/replica/status_board.h"
-#include "server/runtime/caller.h"
+#include "server/runtime/completion.h"
 
 namespace kv {
 

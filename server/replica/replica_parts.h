@@ -10,8 +10,8 @@
 
 #include "absl/time/time.h"
 #include "server/raft/core.h"
-#include "server/replica/machine.h"
 #include "server/replica/network.h"
+#include "server/replica/state_machine.h"
 #include "server/runtime/runtime.h"
 #include "storage/log/floor.h"
 #include "storage/log/log_store.h"
@@ -50,7 +50,7 @@ struct ReplicaMetrics {
 struct ReplicaParts {
   Runtime* runtime = nullptr;
   Network* network = nullptr;
-  Machine* machine = nullptr;
+  StateMachine* machine = nullptr;
   rocksdb::Env* env = nullptr;          // The file system of ReplicaOptions::data_dir.
   std::unique_ptr<LogStore> log_store;  // The replica's LogWriter takes these two.
   std::unique_ptr<Floor> floor;

@@ -7,7 +7,7 @@
 
 #include "base/entry.h"
 #include "server/raft/members.h"
-#include "server/replica/machine.h"
+#include "server/replica/state_machine.h"
 #include "server/runtime/phases.h"
 
 namespace kv {

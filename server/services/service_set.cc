@@ -182,7 +182,7 @@ void ServiceSet::FollowReplica() {
   context_.space().KeepAlarm();
   if (auto users = parts_.machine->users(); users != users_) {
     users_ = std::move(users);
-    hub_.CheckRights();
+    hub_.CheckPermissions();
     if (users_->enabled) auth_.StartKeepingTokens();
   }
   const bool serving =
@@ -196,7 +196,7 @@ void ServiceSet::FollowReplica() {
 // compaction includes it.
 void ServiceSet::Compact() {
   using Role = AutoCompactor::Role;
-  const Head head = parts_.machine->head();
+  const AppliedState head = parts_.machine->applied_state();
   const auto revision = compactor_.Next(parts_.runtime->Uptime(),
                                         parts_.replica->leading() ? Role::kLeader : Role::kOther,
                                         head.revision, head.compacted);

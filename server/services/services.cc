@@ -129,7 +129,7 @@ class Services::Running {
   }
 
   Gauges ReadGauges() {
-    const Head head = parts_.machine->head();
+    const AppliedState head = parts_.machine->applied_state();
     const Maintenance maintenance = parts_.machine->maintenance();
     kvd::v1::MemberStatus described;
     if (parts_.admin.describe) parts_.admin.describe(described);

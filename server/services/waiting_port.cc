@@ -71,7 +71,7 @@ RpcMethod WaitingPort::Guard(const Method& rule, RpcMetrics* metrics, RpcMethod 
                      const std::shared_ptr<RpcCall>& call, std::string message) {
     auto decide = [=, this, message = std::move(message)](absl::Status status) mutable {
       if (status.ok()) {
-        call->call().login.user = kRoot;
+        call->call().principal.user = kRoot;
         return start(call, std::move(message));
       }
       // A wrong password has its own line.

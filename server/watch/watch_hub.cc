@@ -64,7 +64,7 @@ struct WatchStream {
   WatchHub::StreamId id = 0;
   std::shared_ptr<WatchSink> sink;
   absl::Duration report_every;
-  std::optional<Login> login;
+  std::optional<Principal> principal;
   bool reports = false;  // Whether the timer for progress notifications runs.
   int64_t next_id = 0;
   // The newest revision in a response header. Only a response with events may have an older one.
@@ -182,18 +182,19 @@ Revision HeaderRevision(WatchStream& stream, Revision revision) {
 }  // namespace
 
 WatchHub::StreamId WatchHub::Open(std::shared_ptr<WatchSink> sink, absl::Duration report_every,
-                                  std::optional<Login> login) {
+                                  std::optional<Principal> principal) {
   const StreamId id = ++last_stream_;
-  Post([this, id, sink = std::move(sink), report_every, login = std::move(login)]() mutable {
-    loop_->AssertCurrent();
-    auto stream = std::make_unique<WatchStream>();
-    stream->id = id;
-    stream->sink = std::move(sink);
-    stream->report_every = report_every;
-    stream->login = std::move(login);
-    streams_.emplace(id, std::move(stream));
-    streams_open_ = streams_.size();
-  });
+  Post(
+      [this, id, sink = std::move(sink), report_every, principal = std::move(principal)]() mutable {
+        loop_->AssertCurrent();
+        auto stream = std::make_unique<WatchStream>();
+        stream->id = id;
+        stream->sink = std::move(sink);
+        stream->report_every = report_every;
+        stream->principal = std::move(principal);
+        streams_.emplace(id, std::move(stream));
+        streams_open_ = streams_.size();
+      });
   return id;
 }
 
@@ -220,12 +221,12 @@ std::optional<WatchRefusal> WatchHub::CheckSpec(const WatchStream& stream,
                                                 const WatchSpec& spec) const {
   if (spec.start < 0) return WatchRefusal::kCompacted;
   if (spec.token_ended) return WatchRefusal::kInvalidToken;
-  if (stream.login) {
-    const Rights rights(users_, *stream.login);
-    if (!rights.CheckLogin().ok()) {
-      return stream.login->anonymous() ? WatchRefusal::kNoLogin : WatchRefusal::kInvalidToken;
+  if (stream.principal) {
+    const Permissions permissions(users_, *stream.principal);
+    if (!permissions.CheckLogin().ok()) {
+      return stream.principal->anonymous() ? WatchRefusal::kNoLogin : WatchRefusal::kInvalidToken;
     }
-    if (!rights.CheckRead(spec.range).ok()) return WatchRefusal::kPermissionDenied;
+    if (!permissions.CheckRead(spec.range).ok()) return WatchRefusal::kPermissionDenied;
   }
   if (spec.range.empty()) return WatchRefusal::kEmptyRange;
   if (spec.id != 0 && stream.watchers.contains(spec.id)) return WatchRefusal::kDuplicateId;
@@ -235,7 +236,7 @@ std::optional<WatchRefusal> WatchHub::CheckSpec(const WatchStream& stream,
   return std::nullopt;
 }
 
-void WatchHub::CheckRights() {
+void WatchHub::CheckPermissions() {
   Post([this] {
     loop_->AssertCurrent();
     EndForbidden();
@@ -249,14 +250,15 @@ void WatchHub::EndForbidden() {
   users_ = std::move(newest);
   if (MUTANT("rights.watchers_keep_them")) return;
   for (const auto& [id, stream] : streams_) {
-    if (!stream->login) continue;
-    const Rights rights(users_, *stream->login);
-    if (rights.unlimited()) continue;
+    if (!stream->principal) continue;
+    const Permissions permissions(users_, *stream->principal);
+    if (permissions.unlimited()) continue;
     for (auto next = stream->watchers.begin(); next != stream->watchers.end();) {
       Watcher& watcher = *next++->second;
       const absl::Status allowed =
-          watcher.one_key ? rights.CheckKeys(Rights::Access::kRead, watcher.range.first, {})
-                          : rights.CheckRead(watcher.range);
+          watcher.one_key
+              ? permissions.CheckKeys(Permissions::Access::kRead, watcher.range.first, {})
+              : permissions.CheckRead(watcher.range);
       if (allowed.ok()) continue;
       stream->sink->Failed(watcher.id, PermissionDeniedError());
       Erase(watcher);
@@ -268,7 +270,7 @@ void WatchHub::OnCreateWatcher(WatchStream& stream, WatchSpec spec) {
   EndForbidden();
   // Before head() is read, so that the hub is notified of every later revision.
   SetWantsEvents(true);
-  const Head head = machine_->head();
+  const AppliedState head = machine_->applied_state();
   if (watchers_open_ == 0 && head.revision > revision_) {
     // There were no synced watchers, so no events were missed. Start at the current revision.
     SkipTo(head.revision);
@@ -329,7 +331,7 @@ void WatchHub::Cancel(StreamId stream, int64_t id) {
     loop_->AssertCurrent();
     if (const auto at = found.watchers.find(id); at != found.watchers.end()) {
       Erase(*at->second);
-      found.sink->Canceled(id, HeaderRevision(found, machine_->head().revision));
+      found.sink->Canceled(id, HeaderRevision(found, machine_->applied_state().revision));
     }
     found.sink->Handled();
   });
@@ -698,8 +700,8 @@ void WatchHub::ReadPage(KeyRange keys, Revision first, Revision last, WithPage t
               .through = last,
               .revisions = {}};
     View view = machine->Latest();
-    if (first < view.head().compacted) {
-      page.compacted = view.head().compacted;
+    if (first < view.applied_state().compacted) {
+      page.compacted = view.applied_state().compacted;
     } else {
       if (last < view.revision()) view = view.AtRevision(last);
       auto history = view.History(first, options.page_events, options.page_bytes, page.keys);

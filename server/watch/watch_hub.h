@@ -126,7 +126,7 @@ class WatchHub {
   // had events. With a `login`, a watcher needs the right to read its keys, and fails when it loses
   // it.
   StreamId Open(std::shared_ptr<WatchSink> sink, absl::Duration report_every,
-                std::optional<Login> login = std::nullopt);
+                std::optional<Principal> principal = std::nullopt);
   void CreateWatcher(StreamId stream, WatchSpec spec);
   void Cancel(StreamId stream, int64_t id);
   void AskProgress(StreamId stream);
@@ -136,7 +136,7 @@ class WatchHub {
 
   // Ends watchers that have lost their right, even if no event arrives. Call it after the users
   // have changed.
-  void CheckRights();
+  void CheckPermissions();
 
   // Stops all notifications. A page of the history may still be read in the background.
   void Stop();

@@ -21,27 +21,28 @@ constexpr size_t kStepEvents = 4096;
 absl::Status SortOldVersions(const View& compacted, Database& sorted, const OnProgress& progress) {
   WriteSet writes;
   uint64_t done = 0;
-  Walk walk = compacted.NewWalk(KeyRange::Everything(), Direction::kAscending);
-  while (walk.Next()) {
+  KeyIterator iterator = compacted.NewIterator(KeyRange::Everything(), Direction::kAscending);
+  while (iterator.Next()) {
     ++done;
-    if (walk.record().mod == compacted.revision()) continue;  // The history has it.
-    if (!walk.ReadValue()) break;
-    RecordView record = walk.record();
+    if (iterator.record().mod == compacted.revision()) continue;  // The history has it.
+    if (!iterator.ReadValue()) break;
+    RecordView record = iterator.record();
     record.apart = {};
     std::string row;
-    PutBytes(row, walk.key());
+    PutBytes(row, iterator.key());
     AppendKeyRecord(row, record);
     writes.Put(HistoryKey(record.mod, record.sub), row);
     if (writes.bytes() < kStepBytes) continue;
     RETURN_IF_ERROR(sorted.Write(writes, Sync::kNo));
     writes.Clear();
-    RETURN_IF_ERROR(progress("sorting", done, static_cast<uint64_t>(compacted.head().keys)));
+    RETURN_IF_ERROR(
+        progress("sorting", done, static_cast<uint64_t>(compacted.applied_state().keys)));
   }
-  RETURN_IF_ERROR(walk.status());
+  RETURN_IF_ERROR(iterator.status());
   return sorted.Write(writes, Sync::kNo);
 }
 
-absl::Status WriteOldVersions(const Database& sorted, const Head& head, EtcdWriter& writer,
+absl::Status WriteOldVersions(const Database& sorted, const AppliedState& head, EtcdWriter& writer,
                               const OnProgress& progress) {
   uint64_t done = 0;
   const auto rows = sorted.View()->Scan(HistoryLower(0), HistoryUpper(head.compacted));
@@ -58,7 +59,7 @@ absl::Status WriteOldVersions(const Database& sorted, const Head& head, EtcdWrit
 }
 
 absl::Status WriteHistory(const View& view, EtcdWriter& writer, const OnProgress& progress) {
-  const Revision first = std::max<Revision>(view.head().compacted, 1);
+  const Revision first = std::max<Revision>(view.applied_state().compacted, 1);
   for (Revision next = first;;) {
     ASSIGN_OR_RETURN(const std::vector<RevisionEvents> revisions,
                      view.History(next, kStepEvents, kStepBytes));
@@ -80,7 +81,7 @@ absl::Status WriteEtcdFile(rocksdb::Env* env, const std::string& scratch,
   ASSIGN_OR_RETURN(StateBuilder state, StateBuilder::Open(env, scratch + "/state"));
   ASSIGN_OR_RETURN(const Mvcc* store, state.Read());
   const View view = store->Latest();
-  const Head& head = view.head();
+  const AppliedState& head = view.applied_state();
   ASSIGN_OR_RETURN(EtcdWriter writer, EtcdWriter::Create(env, scratch + "/etcd"));
   if (head.compacted > 1) {
     DatabaseOptions options;

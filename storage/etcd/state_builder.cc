@@ -47,7 +47,7 @@ absl::StatusOr<StateBuilder> StateBuilder::Start(rocksdb::Env* env, const std::s
 }
 
 absl::Status StateBuilder::Commit() {
-  const Head head = batch_->head();
+  const AppliedState head = batch_->applied_state();
   RETURN_IF_ERROR(store_->Commit(std::move(*batch_), head.applied, head.digest));
   batch_ = std::make_unique<Batch>(*store_);
   return absl::OkStatus();
@@ -102,7 +102,7 @@ void StateBuilder::SetUsers(const Users& users) { batch_->SetMetadata(kUsersRow,
 absl::StatusOr<SnapshotFileHeader> StateBuilder::Finish(Checksums checksums) {
   RETURN_IF_ERROR(Commit());
   RETURN_IF_ERROR(store_->Flush());
-  const Head head = store_->head();
+  const AppliedState head = store_->applied_state();
   batch_.reset();
   store_.reset();  // Closes the database, so its files stay as they are.
   RETURN_IF_ERROR(RemoveFile(env_, path_ + "/LOCK"));  // A snapshot has none.

@@ -92,20 +92,20 @@ PendingKeys::value_type& Batch::PendingFor(std::string_view key) {
                                 PendingKey{.base = std::move(base), .versions = {}});
 }
 
-Walk Batch::NewWalk(const KeyRange& range, Direction direction, Revision at) const {
-  Walk walk(base_, range, direction, at, base_revision_, &pending_);
-  walk.rows_left_ = rows_left_;
-  return walk;
+KeyIterator Batch::NewIterator(const KeyRange& range, Direction direction, Revision at) const {
+  KeyIterator iterator(base_, range, direction, at, base_revision_, &pending_);
+  iterator.rows_left_ = rows_left_;
+  return iterator;
 }
 
 int64_t Batch::Count(const KeyRange& range, Revision at) const {
   int64_t count = 0;
   if (range.empty()) return count;
   if (at < base_revision_) {
-    Walk walk = NewWalk(range, Direction::kAscending, at);
-    while (walk.Next()) ++count;
+    KeyIterator iterator = NewIterator(range, Direction::kAscending, at);
+    while (iterator.Next()) ++count;
     const bool limited = rows_left_ != nullptr && *rows_left_ == 0;
-    if (!limited) Require(walk.status());
+    if (!limited) Require(iterator.status());
     return count;
   }
   Counts::Sum sum;
@@ -164,11 +164,12 @@ std::vector<Batch::Deleted> Batch::DeleteRange(const KeyRange& range) {
     return deleted;
   }
   {
-    Walk walk = NewWalk(range, Direction::kAscending, read_revision());
-    while (walk.Next()) {
-      deleted.push_back({.key = std::string(walk.key()), .record = CopyKeyRecord(walk.record())});
+    KeyIterator iterator = NewIterator(range, Direction::kAscending, read_revision());
+    while (iterator.Next()) {
+      deleted.push_back(
+          {.key = std::string(iterator.key()), .record = CopyKeyRecord(iterator.record())});
     }
-    Require(walk.status());
+    Require(iterator.status());
   }
   for (const Deleted& each : deleted) {
     // For a key that is not pending, the walk returned the record in the database.

@@ -15,8 +15,9 @@ constexpr uint64_t kPastRows = 25;
 
 }  // namespace
 
-Walk::Walk(std::shared_ptr<const DatabaseView> view, KeyRange range, Direction direction,
-           Revision at, Revision head, const PendingKeys* pending)
+KeyIterator::KeyIterator(std::shared_ptr<const DatabaseView> view, KeyRange range,
+                         Direction direction, Revision at, Revision head,
+                         const PendingKeys* pending)
     : view_(std::move(view)), range_(std::move(range)), direction_(direction), at_(at) {
   if (range_.empty()) return;
   current_ = view_->NewCursor(CurrentLower(range_), CurrentUpper(range_));
@@ -28,11 +29,11 @@ Walk::Walk(std::shared_ptr<const DatabaseView> view, KeyRange range, Direction d
   }
 }
 
-bool Walk::Ahead(std::string_view a, std::string_view b) const {
+bool KeyIterator::Ahead(std::string_view a, std::string_view b) const {
   return direction_ == Direction::kAscending ? a < b : a > b;
 }
 
-void Walk::Start() {
+void KeyIterator::Start() {
   if (direction_ == Direction::kAscending) {
     current_->Seek(CurrentLower(range_));
     if (milestones_ != nullptr) milestones_->Seek(MilestoneLower(range_));
@@ -46,16 +47,16 @@ void Walk::Start() {
 
 // After an error a cursor looks as if it were at its end. Without this check the walk would go on
 // with the rows of the other cursor only.
-void Walk::CheckError(const Cursor& cursor) {
+void KeyIterator::CheckError(const Cursor& cursor) {
   if (status_.ok() && !cursor.Valid()) status_ = cursor.status();
 }
 
-const PendingKeys::value_type* Walk::PendingKeyHere() const {
+const PendingKeys::value_type* KeyIterator::PendingKeyHere() const {
   if (pending_begin_ == pending_end_) return nullptr;
   return direction_ == Direction::kAscending ? &*pending_begin_ : &*std::prev(pending_end_);
 }
 
-void Walk::ReadMilestone() {
+void KeyIterator::ReadMilestone() {
   if (milestones_ == nullptr) return;
   CheckError(*milestones_);
   if (!milestones_->Valid()) return;
@@ -67,7 +68,7 @@ void Walk::ReadMilestone() {
   milestone_ = *std::move(milestone);
 }
 
-bool Walk::Next() {
+bool KeyIterator::Next() {
   if (current_ == nullptr || !status_.ok()) return false;
   if (started_) {
     SkipKey();
@@ -93,7 +94,7 @@ bool Walk::Next() {
   return false;
 }
 
-bool Walk::ReadValue() {
+bool KeyIterator::ReadValue() {
   if (record_.has_value()) return true;
   constexpr uint64_t kBytesPerRow = 256;
   if (!TakeRows(record_.apart.bytes / kBytesPerRow)) return false;
@@ -108,7 +109,7 @@ bool Walk::ReadValue() {
 }
 
 // Returns false after an error, too.
-bool Walk::TakeRows(uint64_t rows) {
+bool KeyIterator::TakeRows(uint64_t rows) {
   if (rows_left_ == nullptr || !status_.ok()) return status_.ok();
   *rows_left_ -= std::min(*rows_left_, rows);
   if (*rows_left_ > 0) return true;
@@ -116,7 +117,7 @@ bool Walk::TakeRows(uint64_t rows) {
   return false;
 }
 
-void Walk::SkipKey() {
+void KeyIterator::SkipKey() {
   const bool ascending = direction_ == Direction::kAscending;
   if (current_->Valid() && KeyOfCurrent(current_->key()) == key_) {
     ascending ? current_->Next() : current_->Prev();
@@ -141,7 +142,7 @@ void Walk::SkipKey() {
   }
 }
 
-bool Walk::Resolve(bool in_current, const PendingKey* pending) {
+bool KeyIterator::Resolve(bool in_current, const PendingKey* pending) {
   if (pending != nullptr) {
     for (auto at = pending->versions.rbegin(); at != pending->versions.rend(); ++at) {
       const KeyRecord& version = **at;
@@ -164,7 +165,7 @@ bool Walk::Resolve(bool in_current, const PendingKey* pending) {
   return !gone && ResolvePast(std::nullopt);
 }
 
-bool Walk::ResolvePast(std::optional<ChangeId> latest) {
+bool KeyIterator::ResolvePast(std::optional<ChangeId> latest) {
   if (!TakeRows(kPastRows)) return false;
   absl::StatusOr<KeyRecordPtr> found = ReadPast(*view_, key_, latest, at_);
   if (!found.ok()) {

@@ -11,8 +11,8 @@ namespace kv {
 absl::StatusOr<Lineage> Lineage::Read(const View& view) {
   ASSIGN_OR_RETURN(const auto row, view.GetMetadata(kLineageRow));
   Lineage lineage;
-  lineage.applied_ = view.head().applied;
-  lineage.digest_ = view.head().digest;
+  lineage.applied_ = view.applied_state().applied;
+  lineage.digest_ = view.applied_state().digest;
   ByteReader reader(row ? std::string_view(*row) : "");
   Landmark last;
   while (reader.ok() && !reader.AtEnd()) {

@@ -8,14 +8,14 @@ namespace kv {
 
 absl::StatusOr<uint64_t> LiveBytes(const View& view, size_t leases) {
   uint64_t bytes = kLeaseBytes * leases;
-  Walk walk = view.NewWalk(KeyRange::Everything(), Direction::kAscending);
-  while (walk.Next()) {
-    const RecordView& record = walk.record();
-    bytes += CurrentKey(walk.key()).size() + EncodedBytes(record);
+  KeyIterator iterator = view.NewIterator(KeyRange::Everything(), Direction::kAscending);
+  while (iterator.Next()) {
+    const RecordView& record = iterator.record();
+    bytes += CurrentKey(iterator.key()).size() + EncodedBytes(record);
     if (record.apart) bytes += ValueKey(record.mod, record.sub).size() + record.apart.bytes;
-    if (record.lease != 0) bytes += AttachedKey(record.lease, walk.key()).size();
+    if (record.lease != 0) bytes += AttachedKey(record.lease, iterator.key()).size();
   }
-  RETURN_IF_ERROR(walk.status());
+  RETURN_IF_ERROR(iterator.status());
   return bytes;
 }
 

@@ -41,7 +41,7 @@ absl::Status FutureRevisionError() {
                     "etcdserver: mvcc: required revision is a future revision");
 }
 
-std::string EncodeHead(const Head& head) {
+std::string EncodeHead(const AppliedState& head) {
   std::string out;
   out.reserve(7 * sizeof(uint64_t));
   PutU64(out, head.applied.index);
@@ -54,9 +54,9 @@ std::string EncodeHead(const Head& head) {
   return out;
 }
 
-absl::StatusOr<Head> DecodeHead(std::string_view bytes) {
+absl::StatusOr<AppliedState> DecodeHead(std::string_view bytes) {
   ByteReader reader(bytes);
-  Head head;
+  AppliedState head;
   head.applied.index = reader.U64();
   head.applied.term = reader.U64();
   head.revision = static_cast<Revision>(reader.U64());
@@ -70,7 +70,7 @@ absl::StatusOr<Head> DecodeHead(std::string_view bytes) {
   return head;
 }
 
-absl::StatusOr<Head> ReadHead(const DatabaseView& data) {
+absl::StatusOr<AppliedState> ReadHead(const DatabaseView& data) {
   ASSIGN_OR_RETURN(const std::optional<std::string> head, data.Get(MetadataKey(kHeadRow)));
   if (!head) return DamagedStateError("does not contain its applied position");
   return DecodeHead(*head);
@@ -101,7 +101,7 @@ absl::Status Mvcc::Create(Database& database, Position applied,
   WriteSet writes;
   writes.Put(MetadataKey(kFormatRow), EncodeRecord({.kind = kStateKind}));
   writes.Put(MetadataKey(kSizeRow), EncodeU64(0));
-  Head head;
+  AppliedState head;
   head.applied = applied;
   writes.Put(MetadataKey(kHeadRow), EncodeHead(head));
   writes.Put(MetadataKey(kCompactionRow), EncodeCompaction({}));
@@ -246,13 +246,13 @@ absl::StatusOr<Footprint> Mvcc::Measure(const KeyRange& range) const {
   double bytes = 0;
   for (size_t i = 0; i < strata.size(); ++i) {
     const KeyRange part{strata[i].first, i + 1 < strata.size() ? strata[i + 1].first : range.end};
-    Walk walk = view.NewWalk(part, Direction::kAscending);
+    KeyIterator iterator = view.NewIterator(part, Direction::kAscending);
     int64_t rows = 0;
     uint64_t row_bytes = 0;
-    for (; rows < kRowsMax / std::ssize(strata) && walk.Next(); ++rows) {
-      row_bytes += walk.key().size() + walk.record().value_bytes();
+    for (; rows < kRowsMax / std::ssize(strata) && iterator.Next(); ++rows) {
+      row_bytes += iterator.key().size() + iterator.record().value_bytes();
     }
-    RETURN_IF_ERROR(walk.status());
+    RETURN_IF_ERROR(iterator.status());
     if (rows == 0) continue;
     const auto weight = static_cast<double>(strata[i].keys);
     keys += weight;
@@ -268,7 +268,7 @@ size_t Mvcc::lease_count() const {
   return leases_.size();
 }
 
-Head Mvcc::head() const {
+AppliedState Mvcc::applied_state() const {
   const MutexLock lock(state_mutex_);
   return head_;
 }
@@ -330,7 +330,7 @@ absl::StatusOr<Mvcc::Current> Mvcc::GetCurrent(std::string_view key) const {
   return Current{.record = std::move(record), .revision = view.revision()};
 }
 
-absl::StatusOr<Head> Mvcc::DurableHead() const {
+absl::StatusOr<AppliedState> Mvcc::DurableHead() const {
   ASSIGN_OR_RETURN(const std::optional<std::string> head,
                    database_->GetPersisted(MetadataKey(kHeadRow)));
   if (!head) return DamagedStateError("has no durable head");
@@ -363,7 +363,7 @@ absl::Status Mvcc::Commit(Batch batch, Position applied, uint64_t digest) {
   writes.Put(MetadataKey(kSizeRow), EncodeU64(row_bytes));
   RETURN_IF_ERROR(database_->Write(writes, Sync::kNo));
   row_bytes_ = row_bytes;
-  const bool compacts = head().compacted != batch.head_.compacted;
+  const bool compacts = applied_state().compacted != batch.head_.compacted;
   Publish(batch);
   changes_since_persisted_ += batch.changes_.size();
   RETURN_IF_ERROR(SplitOversized());
@@ -471,7 +471,7 @@ absl::StatusOr<View> Mvcc::Checkpoint(const std::string& path) {
   RETURN_IF_ERROR(Flush());
   ASSIGN_OR_RETURN(std::shared_ptr<const DatabaseView> copy, database_->Checkpoint(path));
   // The database may have flushed more by itself meanwhile, so read the position from the copy.
-  ASSIGN_OR_RETURN(const Head head, ReadHead(*copy));
+  ASSIGN_OR_RETURN(const AppliedState head, ReadHead(*copy));
   return View(shared_from_this(), std::move(copy), head, head.revision);
 }
 

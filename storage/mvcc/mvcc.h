@@ -43,7 +43,7 @@ absl::Status FutureRevisionError();
 absl::Status DamagedStateError(std::string_view what);
 
 // The position of the map. It is written in the same batch as the changes that led to it.
-struct Head {
+struct AppliedState {
   Position applied;
   Revision revision = 1;    // Of the last command that changed a key.
   Revision compacted = -1;  // Reads below it are refused. -1: never compacted.
@@ -51,16 +51,16 @@ struct Head {
   uint64_t digest = 0;      // Checksum chain over all applied entries, computed by KvMachine.
   int64_t time_ms = 0;      // Command.time_ms of the last command. 0: unknown.
 
-  friend bool operator==(const Head&, const Head&) = default;
+  friend bool operator==(const AppliedState&, const AppliedState&) = default;
 };
 // The metadata rows (keys.h) of Mvcc itself.
 inline constexpr std::string_view kHeadRow = "head";
 inline constexpr std::string_view kCountsRow = "counts";  // The revision of the persisted counts.
 inline constexpr std::string_view kCompactionRow = "compaction";
 inline constexpr std::string_view kSizeRow = "size";
-std::string EncodeHead(const Head& head);
-absl::StatusOr<Head> DecodeHead(std::string_view bytes);
-absl::StatusOr<Head> ReadHead(const DatabaseView& data);
+std::string EncodeHead(const AppliedState& head);
+absl::StatusOr<AppliedState> DecodeHead(std::string_view bytes);
+absl::StatusOr<AppliedState> ReadHead(const DatabaseView& data);
 
 enum class Direction { kAscending, kDescending };
 
@@ -73,7 +73,7 @@ using PendingKeys = std::map<std::string, PendingKey, std::less<>>;
 
 // Iterates over the live keys of a range, in order. The cost depends on the keys passed, not on the
 // size of the range.
-class Walk {
+class KeyIterator {
  public:
   // Moves to the first or next key. Returns false at the end and after an error.
   bool Next();
@@ -87,8 +87,8 @@ class Walk {
   friend class Batch;
   // `view` shows the database at revision `head`; the walk returns the keys that were live at `at`.
   // If `pending` is given, its changes are applied on top. It must outlive the walk.
-  Walk(std::shared_ptr<const DatabaseView> view, KeyRange range, Direction direction, Revision at,
-       Revision head, const PendingKeys* pending);
+  KeyIterator(std::shared_ptr<const DatabaseView> view, KeyRange range, Direction direction,
+              Revision at, Revision head, const PendingKeys* pending);
 
   bool Ahead(std::string_view a, std::string_view b) const;  // Whether the walk meets a before b.
   void CheckError(const Cursor& cursor);
@@ -146,7 +146,9 @@ struct KeySearch;
 class View {
  public:
   Revision revision() const { return revision_; }  // The revision that it reads at.
-  const Head& head() const { return head_; }       // The newest state when the view was made.
+  const AppliedState& applied_state() const {
+    return head_;
+  }  // The newest state when the view was made.
 
   // A view of the same moment at an earlier revision, which must not be compacted.
   View AtRevision(Revision revision) const;
@@ -156,7 +158,7 @@ class View {
 
   absl::StatusOr<KeyRecordPtr> Get(std::string_view key) const;  // Null: the key does not exist.
   // The view must outlive the walk.
-  Walk NewWalk(const KeyRange& range, Direction direction) const;
+  KeyIterator NewIterator(const KeyRange& range, Direction direction) const;
   ValueReader NewValueReader(ValueReader::Visit visit) const;  // Likewise.
   absl::StatusOr<int64_t> Count(const KeyRange& range) const;
   // Finds the names of the first keys in `range`, even if files are damaged (key_search.h).
@@ -194,8 +196,8 @@ class View {
 
  private:
   friend class Mvcc;
-  View(std::shared_ptr<const Mvcc> store, std::shared_ptr<const DatabaseView> data, Head head,
-       Revision revision)
+  View(std::shared_ptr<const Mvcc> store, std::shared_ptr<const DatabaseView> data,
+       AppliedState head, Revision revision)
       : store_(std::move(store)), data_(std::move(data)), head_(head), revision_(revision) {}
 
   // Adds the new versions to events from the history. The last revision must be complete.
@@ -211,7 +213,7 @@ class View {
 
   std::shared_ptr<const Mvcc> store_;
   std::shared_ptr<const DatabaseView> data_;
-  Head head_;
+  AppliedState head_;
   Revision revision_;
   std::optional<PreparedCount> prepared_;
 };
@@ -231,7 +233,7 @@ class Batch {
 
   Revision revision() const { return head_.revision; }  // Of the last command that changed a key.
   Revision compacted() const { return head_.compacted; }
-  const Head& head() const { return head_; }
+  const AppliedState& applied_state() const { return head_; }
   size_t changes() const { return changes_.size(); }  // Of keys, by all commands so far.
   bool changed() const { return sub_ > 0; }  // Whether the current command has changed a key.
   // Loads the records of these keys into the processor's cache, because the next commands use them.
@@ -248,7 +250,7 @@ class Batch {
   // apart.
   KeyRecordPtr Get(std::string_view key);
   KeyRecordPtr WithValue(KeyRecordPtr record) const;  // Returns the record with its value.
-  Walk NewWalk(const KeyRange& range, Direction direction, Revision at) const;
+  KeyIterator NewIterator(const KeyRange& range, Direction direction, Revision at) const;
   int64_t Count(const KeyRange& range, Revision at) const;
   // Limits the rows of the database that reads may pass from now on, also those of keys that are
   // not live. A large value that a walk reads counts as many rows. When `*left` is 0, walks fail
@@ -319,7 +321,7 @@ class Batch {
   mutable absl::Status status_;
   std::shared_ptr<const DatabaseView> base_;
   Revision base_revision_ = 0;
-  Head head_;
+  AppliedState head_;
   uint32_t sub_ = 0;
   uint64_t cost_ = 0;
   uint64_t* rows_left_ = nullptr;
@@ -366,7 +368,7 @@ class Mvcc : public std::enable_shared_from_this<Mvcc> {
                                                     const MvccOptions& options);
 
   // These functions may be called from any thread.
-  Head head() const;
+  AppliedState applied_state() const;
   // The newest state. If `counted` is given, the view can count that range without iterating over
   // it.
   View Latest(const KeyRange* counted = nullptr) const;
@@ -389,8 +391,9 @@ class Mvcc : public std::enable_shared_from_this<Mvcc> {
   std::vector<Lease> Leases(int64_t from = INT64_MIN, size_t most = SIZE_MAX) const;
   size_t lease_count() const;
 
-  absl::StatusOr<Head> DurableHead() const;  // The head that would remain after a power loss now.
-  absl::Status Flush();                      // Makes everything committed before durable.
+  absl::StatusOr<AppliedState> DurableHead()
+      const;             // The head that would remain after a power loss now.
+  absl::Status Flush();  // Makes everything committed before durable.
   // Copies the database to the new directory `path` and returns a view of the copy. It includes at
   // least everything committed before. Commits continue meanwhile.
   absl::StatusOr<View> Checkpoint(const std::string& path);
@@ -432,7 +435,7 @@ class Mvcc : public std::enable_shared_from_this<Mvcc> {
   // The content of the database when it was opened.
   struct Found {
     std::shared_ptr<const DatabaseView> data;
-    Head head;
+    AppliedState head;
     Compaction compaction;
     Counts counts;
     std::map<int64_t, Lease> leases;
@@ -481,7 +484,7 @@ class Mvcc : public std::enable_shared_from_this<Mvcc> {
   // position.
   mutable Mutex state_mutex_;
   std::shared_ptr<const DatabaseView> data_ ABSL_GUARDED_BY(state_mutex_);
-  Head head_ ABSL_GUARDED_BY(state_mutex_);
+  AppliedState head_ ABSL_GUARDED_BY(state_mutex_);
   Counts counts_ ABSL_GUARDED_BY(state_mutex_);
   std::map<int64_t, Lease> leases_ ABSL_GUARDED_BY(state_mutex_);
   Compaction compaction_ ABSL_GUARDED_BY(state_mutex_);

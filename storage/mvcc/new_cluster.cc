@@ -7,7 +7,7 @@ namespace kv {
 
 absl::Status Mvcc::ConvertForNewCluster(Database& database, const NewCluster& cluster) {
   const std::shared_ptr<const DatabaseView> data = database.View();
-  ASSIGN_OR_RETURN(Head head, ReadHead(*data));
+  ASSIGN_OR_RETURN(AppliedState head, ReadHead(*data));
   const Revision before = head.revision;
   head.applied = cluster.applied;
   head.digest = 0;

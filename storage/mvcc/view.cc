@@ -170,8 +170,8 @@ absl::StatusOr<std::optional<std::string>> View::GetMetadata(std::string_view na
   return data_->Get(MetadataKey(name));
 }
 
-Walk View::NewWalk(const KeyRange& range, Direction direction) const {
-  return Walk(data_, range, direction, revision_, head_.revision, nullptr);
+KeyIterator View::NewIterator(const KeyRange& range, Direction direction) const {
+  return KeyIterator(data_, range, direction, revision_, head_.revision, nullptr);
 }
 
 ValueReader View::NewValueReader(ValueReader::Visit visit) const {
@@ -189,9 +189,9 @@ absl::StatusOr<int64_t> View::CountByIteration(const KeyRange& range, int64_t mo
     RETURN_IF_ERROR(keys->status());
     return count;
   }
-  Walk walk = NewWalk(range, Direction::kAscending);
-  while (count < most && walk.Next()) ++count;
-  RETURN_IF_ERROR(walk.status());
+  KeyIterator iterator = NewIterator(range, Direction::kAscending);
+  while (count < most && iterator.Next()) ++count;
+  RETURN_IF_ERROR(iterator.status());
   return count;
 }
 
@@ -361,9 +361,9 @@ absl::Status View::FillNewRecords(std::vector<RevisionEvents>& revisions) const 
 
 absl::StatusOr<uint32_t> View::HashKeys() const {
   VersionHash hash;
-  Walk walk = NewWalk(KeyRange::Everything(), Direction::kAscending);
-  while (walk.Next()) hash.Add(walk.key(), walk.record());
-  RETURN_IF_ERROR(walk.status());
+  KeyIterator iterator = NewIterator(KeyRange::Everything(), Direction::kAscending);
+  while (iterator.Next()) hash.Add(iterator.key(), iterator.record());
+  RETURN_IF_ERROR(iterator.status());
   return hash.value();
 }
 

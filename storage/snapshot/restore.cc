@@ -28,7 +28,7 @@ std::string WantedIn(const std::string& data_dir) {
 std::string OrderIn(const std::string& restore) { return restore + "/ORDER"; }
 std::string SnapshotIn(const std::string& restore) { return restore + "/snapshot"; }
 
-Record Encode(const RestoreOrder& order) {
+Record Encode(const RestoreOptions& order) {
   Record record{.kind = std::string(kRestoreKind)};
   PutU64(record.body, order.cluster_id);
   PutU64(record.body, static_cast<uint64_t>(order.revision));
@@ -40,9 +40,9 @@ Record Encode(const RestoreOrder& order) {
   return record;
 }
 
-absl::StatusOr<RestoreOrder> Decode(const Record& record, const std::string& path) {
+absl::StatusOr<RestoreOptions> Decode(const Record& record, const std::string& path) {
   ByteReader reader(record.body);
-  RestoreOrder order;
+  RestoreOptions order;
   order.cluster_id = reader.U64();
   order.revision = static_cast<Revision>(reader.U64());
   order.bump = reader.U64();
@@ -75,7 +75,7 @@ absl::Status CheckFreeSpace(rocksdb::Env* env, const std::string& data_dir, uint
 
 // Verifies the backup and unpacks it into restore.part. Completes `order`.
 absl::StatusOr<SnapshotInfo> Unpack(rocksdb::Env* env, const SnapshotExtractor& read,
-                                    const std::string& data_dir, RestoreOrder& order) {
+                                    const std::string& data_dir, RestoreOptions& order) {
   ASSIGN_OR_RETURN(const SnapshotInfo verified, read({}));
   const Revision revision = verified.header.revision;
   if (order.BumpFor(revision) >
@@ -104,13 +104,13 @@ absl::StatusOr<SnapshotInfo> Unpack(rocksdb::Env* env, const SnapshotExtractor& 
 
 }  // namespace
 
-uint64_t RestoreOrder::BumpFor(Revision restored) const {
+uint64_t RestoreOptions::BumpFor(Revision restored) const {
   const Revision highest = std::min(above, kRevisionMax);
   if (bump == 0 || highest <= restored) return bump;
   return ((static_cast<uint64_t>(highest - restored) + bump / 2) / bump + 1) * bump;
 }
 
-std::string RestoreOrder::Describe() const {
+std::string RestoreOptions::Describe() const {
   return fmt::format("SHA-256 {}, revision {}, bump {}{}", sha256, revision, bump,
                      mark_compacted ? "" : ", with history");
 }
@@ -162,7 +162,7 @@ absl::StatusOr<bool> IsRestoreRequested(rocksdb::Env* env, const std::string& da
 }
 
 absl::StatusOr<SnapshotInfo> PrepareRestore(rocksdb::Env* env, const SnapshotExtractor& read,
-                                            const std::string& data_dir, RestoreOrder order,
+                                            const std::string& data_dir, RestoreOptions order,
                                             std::string_view initial_cluster) {
   RETURN_IF_ERROR(CheckRestoreTarget(env, data_dir));
   ASSIGN_OR_RETURN(SnapshotInfo backup, Unpack(env, read, data_dir, order));
@@ -177,7 +177,7 @@ absl::StatusOr<SnapshotInfo> PrepareRestore(rocksdb::Env* env, const SnapshotExt
 }
 
 absl::StatusOr<SnapshotInfo> AddRestore(rocksdb::Env* env, const SnapshotExtractor& read,
-                                        const std::string& data_dir, RestoreOrder order) {
+                                        const std::string& data_dir, RestoreOptions order) {
   ASSIGN_OR_RETURN(SnapshotInfo backup, Unpack(env, read, data_dir, order));
   RETURN_IF_ERROR(FinishRestore(env, data_dir, order));
   return backup;
@@ -196,7 +196,7 @@ absl::Status AbandonRestore(rocksdb::Env* env, const std::string& data_dir) {
 }
 
 absl::Status FinishRestore(rocksdb::Env* env, const std::string& data_dir,
-                           const RestoreOrder& order) {
+                           const RestoreOptions& order) {
   const std::string unfinished = UnfinishedIn(data_dir);
   const std::string restore = DirectoryIn(data_dir);
   RETURN_IF_ERROR(WriteRecord(env, OrderIn(unfinished), Encode(order)));
@@ -225,7 +225,7 @@ absl::StatusOr<std::optional<PendingRestore>> FindRestore(rocksdb::Env* env,
         absl::StatusCode::kDataLoss,
         "{} is missing; empty the data directory and run \"kvctl snapshot restore\" again", path);
   }
-  ASSIGN_OR_RETURN(const RestoreOrder order, Decode(*record, path));
+  ASSIGN_OR_RETURN(const RestoreOptions order, Decode(*record, path));
   return PendingRestore{.order = order, .snapshot = SnapshotIn(restore)};
 }
 

@@ -36,7 +36,7 @@ inline constexpr std::string_view kUnfinishedRestore = "restore.part";
 // Far more than any cluster reaches, and far below the maximum of the type.
 inline constexpr Revision kRevisionMax = Revision{1} << 62;
 
-struct RestoreOrder {
+struct RestoreOptions {
   // Of the backup. The functions that read a backup file set them.
   uint64_t cluster_id = 0;
   Revision revision = 1;
@@ -74,12 +74,12 @@ absl::Status CheckRestoreTarget(rocksdb::Env* env, const std::string& data_dir);
 // backup and the free space before it writes anything. `initial_cluster` is stored unless it is
 // empty. Returns the description of the backup.
 absl::StatusOr<SnapshotInfo> PrepareRestore(rocksdb::Env* env, const SnapshotExtractor& read,
-                                            const std::string& data_dir, RestoreOrder order,
+                                            const std::string& data_dir, RestoreOptions order,
                                             std::string_view initial_cluster = {});
 
 // The same for a member that already uses the directory but has no data yet.
 absl::StatusOr<SnapshotInfo> AddRestore(rocksdb::Env* env, const SnapshotExtractor& read,
-                                        const std::string& data_dir, RestoreOrder order);
+                                        const std::string& data_dir, RestoreOptions order);
 
 // For such a member: whether another process has prepared a restore. Until one has, the directory
 // is marked, so that CheckRestoreTarget accepts it.
@@ -91,13 +91,13 @@ absl::StatusOr<bool> IsRestoreRequested(rocksdb::Env* env, const std::string& da
 // to start there.
 absl::StatusOr<std::string> BeginRestore(rocksdb::Env* env, const std::string& data_dir);
 absl::Status FinishRestore(rocksdb::Env* env, const std::string& data_dir,
-                           const RestoreOrder& order);
+                           const RestoreOptions& order);
 
 // Removes the remains of an interrupted restore.
 absl::Status AbandonRestore(rocksdb::Env* env, const std::string& data_dir);
 
 struct PendingRestore {
-  RestoreOrder order;
+  RestoreOptions order;
   std::string snapshot;  // Path of the snapshot's directory; not verified yet.
 };
 // Returns the prepared restore, or nothing. Fails if a restore was interrupted: starting with an

@@ -141,13 +141,13 @@ class Bench {
     time("range, limit 1000", 200, request);
     request.set_limit(1);
     time("range, limit 1", 200, request);
-    request.set_revision(machine_->head().revision - 1000);
+    request.set_revision(machine_->applied_state().revision - 1000);
     time("range, limit 1, 1000 back", 5, request);
   }
 
   void Compaction() {
     etcdserverpb::CompactionRequest request;
-    request.set_revision(machine_->head().revision);
+    request.set_revision(machine_->applied_state().revision);
     machine_->Apply(std::vector<Committed>{
         {.entry = NextEntry(kvd::internal::COMPACT, request), .wants_reply = true}});
     const double before = Micros();

@@ -317,7 +317,7 @@ void BackupChecker::Restore(backup::Planner planner, const backup::Target& targe
     FailRun("a listed state cannot be restored: " + error);
   }
   const KvMachine& machine = (*replay)->machine();
-  const Head head = machine.head();
+  const AppliedState head = machine.applied_state();
   if (!target.time && !target.revision && head.applied.index < head_.last.index) {
     FailRun("a restore of the newest state ends before the head");
   }
@@ -359,7 +359,8 @@ void BackupChecker::CompareWithLog() {
       if (!equal) FailRun(fmt::format("the backup has the wrong {} after entry {}", what, at));
     };
     for (const Revision each : revisions_[at]) require(each == model.revision(), "revision");
-    for (const uint64_t each : digests_[at]) require(each == machine->head().digest, "digest");
+    for (const uint64_t each : digests_[at])
+      require(each == machine->applied_state().digest, "digest");
     for (const Restored& state : restored_[at]) {
       require(state.rows == model.Rows(), "keys");
       require(state.hash == OrFailRun(machine->Latest().HashState()), "history, leases or users");

@@ -385,7 +385,7 @@ raft::Members MembersOf(std::vector<MemberId> voters, std::vector<MemberId> lear
   return members;
 }
 
-Listed ListedAs(MemberId id, bool learner = false) {
+ListedMember ListedAs(MemberId id, bool learner = false) {
   return {
       .id = id, .learner = learner, .started = true, .urls = {fmt::format("http://m{}:2380", id)}};
 }

@@ -264,7 +264,7 @@ OperationId History::Issue(Host& host, Request request, absl::Duration deadline,
   }
   api::Call call;
   call.deadline = deadline;
-  call.login = LoginFor(id);
+  call.principal = LoginFor(id);
   auto [path, message] = Encode(operation(id).request);
   const auto response = std::make_shared<std::string>();
   host.port().Open(path, std::move(call), std::move(message),

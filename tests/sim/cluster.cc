@@ -175,7 +175,7 @@ NodeConfig Cluster::ConfigOf(const Host& host, Process* process) {
       process->listed.push_back(listed.number);
     }
   }
-  std::ranges::sort(config.initial_cluster, {}, &cluster::Listed::name);
+  std::ranges::sort(config.initial_cluster, {}, &cluster::ListedMember::name);
   if (options_.join) {
     config.discovery.emplace();
     config.discovery->slots = std::exchange(config.initial_cluster, {});
@@ -379,17 +379,17 @@ void Cluster::Terminate(Host& host, std::function<void(std::string_view line)> s
   Process* const process = host.process.get();
   if (process->terminating) return;
   if (tracing()) Note(&host, "gets SIGTERM");
-  cluster::StoppingOptions options{.slot = cluster::SlotNumber(kSlotPrefix, host.name),
+  cluster::ShutdownOptions options{.slot = cluster::SlotNumber(kSlotPrefix, host.name),
                                    .delay = kServeOn,
                                    .guard_max_wait = kGuardMaxWait,
                                    .leave_timeout = kLeaveTimeout,
                                    .grace_period = kGracePeriod,
                                    .leaderless_max = absl::Nanoseconds(10 * election_timeout())};
-  cluster::StoppingDriver::Parts parts;
+  cluster::ShutdownDriver::Parts parts;
   parts.runtime = process->runtime.get();
   parts.desired = platform_.desired();
   parts.facts = [process] {
-    cluster::Stopping::Facts facts;
+    cluster::ShutdownPolicy::Facts facts;
     facts.member = process->serving() && process->host->refusal.empty();
     if (facts.member) facts.leaderless = process->node->replica().leaderless();
     return facts;
@@ -409,7 +409,7 @@ void Cluster::Terminate(Host& host, std::function<void(std::string_view line)> s
       if (ending.up() && ending.process->number == life) Stop(ending, kDrain);
     });
   };
-  process->terminating = std::make_unique<cluster::StoppingDriver>(std::move(parts), options);
+  process->terminating = std::make_unique<cluster::ShutdownDriver>(std::move(parts), options);
   process->terminating->Start();
 }
 
@@ -567,9 +567,9 @@ Host& Cluster::AddJoiner() {
   return host;
 }
 
-raft::MemberTarget Cluster::TargetFor(const Host& host, raft::MemberFate fate) const {
+raft::MemberTarget Cluster::TargetFor(const Host& host, raft::TargetRole fate) const {
   raft::MemberTarget target{.id = host.id, .fate = fate, .record = {}};
-  if (fate != raft::MemberFate::kRemoved) {
+  if (fate != raft::TargetRole::kRemoved) {
     target.record = Encode(MemberRecord{.name = host.name,
                                         .peer_urls = {host.url},
                                         .client_urls = {"http://" + host.name + ":2379"},
@@ -594,7 +594,7 @@ void Cluster::MakeMember(Host& host) {
     members.learners.insert(
         std::lower_bound(members.learners.begin(), members.learners.end(), host.id), host.id);
   }
-  members.records[host.id] = *TargetFor(host, raft::MemberFate::kLearner).record;
+  members.records[host.id] = *TargetFor(host, raft::TargetRole::kLearner).record;
   std::erase_if(members.records,
                 [&members](const auto& record) { return !members.IsMember(record.first); });
 
@@ -629,7 +629,7 @@ void Cluster::MakeMember(Host& host) {
                                .cluster_id = cluster_id_,
                                .member_id = host.id,
                                .name = host.name,
-                               .data_laid = true,
+                               .initialized = true,
                                .record = std::nullopt,
                                .next_uuid = {}}));
 }
@@ -725,7 +725,7 @@ void Cluster::Recognize(Process& process) {
   if (process.host->process.get() != &process) return;
   const cluster::Identity& identity = process.node->identity();
   const bool member = identity.state == cluster::State::kMember;
-  process.host->id = member && identity.data_laid ? identity.member_id : 0;
+  process.host->id = member && identity.initialized ? identity.member_id : 0;
   if (!member) process.host->rotten = false;  // The cluster does not count on this disk any more.
 }
 

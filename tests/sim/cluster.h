@@ -15,7 +15,7 @@
 #include <string_view>
 #include <vector>
 
-#include "server/cluster/stopping_driver.h"
+#include "server/cluster/shutdown_driver.h"
 #include "server/node/node.h"
 #include "server/watch/watch_hub.h"
 #include "tests/sim/invariants.h"
@@ -65,7 +65,7 @@ struct Host;
 // One run of a member on a host.
 struct Process {
   uint64_t number = 0;  // Unique within the run.
-  std::unique_ptr<cluster::StoppingDriver> terminating;
+  std::unique_ptr<cluster::ShutdownDriver> terminating;
   Host* host = nullptr;
   std::unique_ptr<SimRuntime> runtime;
   std::unique_ptr<Network> network;
@@ -166,7 +166,7 @@ class Cluster {
   Host& AddJoiner();
   // Writes the files of a new member to the disk of `host`. The cluster need not know it yet.
   void MakeMember(Host& host);
-  raft::MemberTarget TargetFor(const Host& host, raft::MemberFate fate) const;
+  raft::MemberTarget TargetFor(const Host& host, raft::TargetRole fate) const;
 
   // Ends the random stalls of all loops.
   void CalmLoops();

@@ -69,7 +69,7 @@ struct Twin final : ObjectStore {
     for (const auto& [name, bytes] : store->objects) names += name + "\n";
     CAPTURE(names, status.timeline(), status.first_revision(), host.machine().applied().index);
     REQUIRE(status.error().empty());
-    REQUIRE(status.restorable_revision() == host.machine().head().revision);
+    REQUIRE(status.restorable_revision() == host.machine().applied_state().revision);
     REQUIRE(status.other_timelines_size() >= 2);
     for (Revision at = status.first_revision(); at <= status.restorable_revision(); ++at) {
       backup::Planner planner = backup::Planner::Open({store, status.timeline(), {}}).value();

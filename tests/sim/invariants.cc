@@ -47,7 +47,7 @@ void FailRun(std::string_view violation) {
   FailCheck("tests/sim", 0, "invariant violated", violation);
 }
 
-Login LoginFor(OperationId id) { return {.user = "root", .revision = kFirstTag + id}; }
+Principal LoginFor(OperationId id) { return {.user = "root", .revision = kFirstTag + id}; }
 
 OperationId OperationOf(std::string_view command) {
   const uint64_t tag = ReadCommand(command).value_or(CommandView()).login_revision;
@@ -246,7 +246,7 @@ bool InvariantChecker::IsDurable(const raft::Members& members, const Entry& entr
 }
 
 void InvariantChecker::AfterApply(Life& life, MemberId id, const KvMachine& machine, Time now) {
-  const Head head = machine.head();
+  const AppliedState head = machine.applied_state();
   const Index applied = head.applied.index;
   if (applied == life.applied) return;
   if (applied < life.applied) FailRun("a member's applied index went back");

@@ -36,8 +36,8 @@ bool IsAdd(MemberKind kind) {
   return kind == MemberKind::kAddLearner || kind == MemberKind::kAddVoter;
 }
 
-std::vector<Listed> ListedIn(const raft::Members& members) {
-  std::vector<Listed> listed;
+std::vector<ListedMember> ListedIn(const raft::Members& members) {
+  std::vector<ListedMember> listed;
   for (const MemberId id : members.All()) {
     const MemberRecord record = RecordOf(members, id).value_or(MemberRecord());
     listed.push_back({.id = id,
@@ -48,19 +48,20 @@ std::vector<Listed> ListedIn(const raft::Members& members) {
   return listed;
 }
 
-const Listed* Find(const std::vector<Listed>& members, MemberId id) {
-  const auto at = std::ranges::find(members, id, &Listed::id);
+const ListedMember* Find(const std::vector<ListedMember>& members, MemberId id) {
+  const auto at = std::ranges::find(members, id, &ListedMember::id);
   return at == members.end() ? nullptr : &*at;
 }
 
-bool ListensAtAny(const Listed& member, const std::vector<std::string>& urls) {
+bool ListensAtAny(const ListedMember& member, const std::vector<std::string>& urls) {
   return std::ranges::find_first_of(member.urls, urls) != member.urls.end();
 }
 
 // Whether a majority of the voters after the change has been started at least once.
-bool EnoughStarted(const std::vector<Listed>& members, MemberId without, int more, int started) {
+bool EnoughStarted(const std::vector<ListedMember>& members, MemberId without, int more,
+                   int started) {
   int all = more;
-  for (const Listed& member : members) {
+  for (const ListedMember& member : members) {
     if (member.learner || member.id == without) continue;
     ++all;
     started += member.started ? 1 : 0;
@@ -69,24 +70,24 @@ bool EnoughStarted(const std::vector<Listed>& members, MemberId without, int mor
 }
 
 // The errors that these members justify, no matter which of them respond.
-std::set<std::string_view> ReasonsIn(const std::vector<Listed>& members,
+std::set<std::string_view> ReasonsIn(const std::vector<ListedMember>& members,
                                      const MemberRequest& request) {
   std::set<std::string_view> reasons;
-  const Listed* member = Find(members, request.member);
+  const ListedMember* member = Find(members, request.member);
   if (!IsAdd(request.kind) && member == nullptr) return {kNotFound};
-  const bool taken = std::ranges::any_of(members, [&](const Listed& other) {
+  const bool taken = std::ranges::any_of(members, [&](const ListedMember& other) {
     return other.id != request.member && ListensAtAny(other, request.urls);
   });
   switch (request.kind) {
     case MemberKind::kAddLearner: {
-      const auto learners = std::ranges::count_if(members, &Listed::learner);
+      const auto learners = std::ranges::count_if(members, &ListedMember::learner);
       if (static_cast<size_t>(learners) >= kLearnersMax) reasons.insert(kTooManyLearners);
       if (taken) reasons.insert(kUrlExists);
       break;
     }
     case MemberKind::kAddVoter: {
       // A single voter may always be joined by a second one.
-      const auto voters = std::ranges::count(members, false, &Listed::learner);
+      const auto voters = std::ranges::count(members, false, &ListedMember::learner);
       if (voters != 1 && !EnoughStarted(members, 0, 1, 0)) reasons.insert(kNotEnough);
       if (taken) reasons.insert(kUrlExists);
       break;
@@ -113,9 +114,10 @@ bool DependsOnWhoAnswers(const MemberRequest& request, std::string_view refusal)
   return refusal == kUnhealthy && (IsAdd(request.kind) || request.kind == MemberKind::kRemove);
 }
 
-bool HoldsIn(const std::vector<Listed>& members, const MemberOperation& operation) {
+bool HoldsIn(const std::vector<ListedMember>& members, const MemberOperation& operation) {
   const MemberRequest& request = operation.request;
-  const Listed* member = Find(members, IsAdd(request.kind) ? operation.added : request.member);
+  const ListedMember* member =
+      Find(members, IsAdd(request.kind) ? operation.added : request.member);
   if (request.kind == MemberKind::kRemove) return member == nullptr;
   if (member == nullptr) return false;
   if (request.kind == MemberKind::kPromote) return !member->learner;
@@ -132,7 +134,7 @@ class MemberChecker {
       const raft::Members& members = configuration.members;
       if (members.IsJoint()) continue;
       known_.push_back({configuration.since, ListedIn(members)});
-      for (const Listed& member : known_.back().members) {
+      for (const ListedMember& member : known_.back().members) {
         if (members.IsVoter(member.id) && !member.started) votes_unstarted_ = member.id;
       }
     }
@@ -156,11 +158,11 @@ class MemberChecker {
       return fmt::format("member {:x} is a voter but was never started", votes_unstarted_);
     }
     for (size_t i = 0; i < known_.size(); ++i) {
-      const std::vector<Listed>& members = known_[i].members;
-      const auto learners = std::ranges::count_if(members, &Listed::learner);
+      const std::vector<ListedMember>& members = known_[i].members;
+      const auto learners = std::ranges::count_if(members, &ListedMember::learner);
       if (static_cast<size_t>(learners) > kLearnersMax) return "the cluster has too many learners";
       std::set<std::string> urls;
-      for (const Listed& member : members) {
+      for (const ListedMember& member : members) {
         for (const std::string& url : member.urls) {
           if (!urls.insert(url).second) return "two members have the peer URL " + url;
         }
@@ -176,7 +178,7 @@ class MemberChecker {
  private:
   struct Known {
     Time since = 0;
-    std::vector<Listed> members;
+    std::vector<ListedMember> members;
   };
 
   static std::string Where(const MemberOperation& operation) {
@@ -195,13 +197,13 @@ class MemberChecker {
   }
 
   bool WasDone(const MemberOperation& operation) const {
-    const bool allowed = AnyMeanwhile(operation, [&](const std::vector<Listed>& members) {
+    const bool allowed = AnyMeanwhile(operation, [&](const std::vector<ListedMember>& members) {
       return ReasonsIn(members, operation.request).empty();
     });
     // The response may list later members, if there was another change in between, but no earlier
     // ones.
     bool held = false;
-    return allowed && AnyMeanwhile(operation, [&](const std::vector<Listed>& members) {
+    return allowed && AnyMeanwhile(operation, [&](const std::vector<ListedMember>& members) {
              held = held || HoldsIn(members, operation);
              return held && members == operation.members;
            });
@@ -210,7 +212,7 @@ class MemberChecker {
   bool WasRefusable(const MemberOperation& operation) const {
     if (operation.refusal == kOfALearner) return true;  // The learner may not know better.
     return DependsOnWhoAnswers(operation.request, operation.refusal) ||
-           AnyMeanwhile(operation, [&](const std::vector<Listed>& members) {
+           AnyMeanwhile(operation, [&](const std::vector<ListedMember>& members) {
              return ReasonsIn(members, operation.request).contains(operation.refusal);
            });
   }
@@ -221,14 +223,14 @@ class MemberChecker {
     });
   }
 
-  std::optional<std::string> CheckStep(const std::vector<Listed>& before,
-                                       const std::vector<Listed>& after, Time at) const {
+  std::optional<std::string> CheckStep(const std::vector<ListedMember>& before,
+                                       const std::vector<ListedMember>& after, Time at) const {
     const auto unexplained = [at](MemberId id, std::string_view what) {
       return fmt::format("member {:x} {} at {} ms, but nobody asked for that", id, what,
                          at / kMillisecond);
     };
-    for (const Listed& member : after) {
-      const Listed* was = Find(before, member.id);
+    for (const ListedMember& member : after) {
+      const ListedMember* was = Find(before, member.id);
       if (was == nullptr) {
         const bool asked = WasAsked(at, [&](const MemberOperation& operation) {
           return IsAdd(operation.request.kind) &&
@@ -250,7 +252,7 @@ class MemberChecker {
         return unexplained(member.id, "got other peer URLs");
       }
     }
-    for (const Listed& member : before) {
+    for (const ListedMember& member : before) {
       if (Find(after, member.id) != nullptr) continue;
       const bool asked = WasAsked(at, [&](const MemberOperation& operation) {
         return operation.request.kind == MemberKind::kRemove &&
@@ -274,7 +276,7 @@ void Take(const Response& response, MemberOperation& operation) {
                                  .started = !member.name().empty(),
                                  .urls = {member.peerurls().begin(), member.peerurls().end()}});
   }
-  std::ranges::sort(operation.members, {}, &Listed::id);
+  std::ranges::sort(operation.members, {}, &ListedMember::id);
   if constexpr (requires { response.member(); }) operation.added = response.member().id();
 }
 

@@ -29,12 +29,12 @@ struct MemberRequest {
 std::string Describe(const MemberRequest& request);
 
 // A member as MemberList shows it.
-struct Listed {
+struct ListedMember {
   MemberId id = 0;
   bool learner = false;
   bool started = false;
   std::vector<std::string> urls{};
-  friend bool operator==(const Listed&, const Listed&) = default;
+  friend bool operator==(const ListedMember&, const ListedMember&) = default;
 };
 
 // A request with its response.
@@ -42,9 +42,9 @@ struct MemberOperation {
   MemberRequest request;
   Time invoked = 0;
   std::optional<Time> returned{};
-  std::string refusal{};          // The error. Empty: it succeeded.
-  MemberId added = 0;             // The id of the new member.
-  std::vector<Listed> members{};  // The members in the response, by id.
+  std::string refusal{};                // The error. Empty: it succeeded.
+  MemberId added = 0;                   // The id of the new member.
+  std::vector<ListedMember> members{};  // The members in the response, by id.
 
   bool done() const { return returned && refusal.empty(); }
   // Whether the change was certainly not made. After any other error the outcome is unknown.

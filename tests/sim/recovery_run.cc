@@ -297,7 +297,7 @@ bool RecoveryRun::FollowCommands(const cluster::RecoveryPlan& plan, const Keys& 
   const KvMachine& machine = Leader()->machine();
   writes_[current_].inherited = Acknowledged(machine);
   for (const auto& [key, position] : writes_[current_].own) writes_[current_].inherited.erase(key);
-  if (!flag.empty() && machine.head().revision <= seen)
+  if (!flag.empty() && machine.applied_state().revision <= seen)
     FailRun("a recovery has lowered the revision");
   CheckHas(wanted);
   return true;
@@ -335,7 +335,7 @@ void RecoveryRun::Restore(uint64_t cluster_id, const backup::Target& target) {
                                       .target = target,
                                       .machine_version = cluster_.options().machine_version,
                                       .open_database = first.disk->opener()};
-  RestoreOrder order{.bump = kRevisionBump, .mark_compacted = true};
+  RestoreOptions order{.bump = kRevisionBump, .mark_compacted = true};
   KV_CHECK(backup::BeginAboveClusters(store_, order).ok());
   const auto restored =
       PrepareRestore(options.env, backup::ReadRepository(planner, options), "/data", order);
@@ -446,7 +446,7 @@ void RecoveryRun::AddOrRemoveMember(Host& leader) {
   std::set<std::string> added;
   for (const MemberId id : members.All()) {
     if (lost_members_.contains(id))
-      return change({.id = id, .fate = raft::MemberFate::kRemoved, .record = {}});
+      return change({.id = id, .fate = raft::TargetRole::kRemoved, .record = {}});
     added.insert(RecordOf(members, id)->peer_urls[0]);
   }
   for (Host& host : cluster_.hosts()) {
@@ -457,7 +457,7 @@ void RecoveryRun::AddOrRemoveMember(Host& leader) {
     record.peer_urls = {host.url};
     record.joins_as_voter = true;
     return change({.id = scheduler_.Draw() | 1,
-                   .fate = raft::MemberFate::kLearner,
+                   .fate = raft::TargetRole::kLearner,
                    .record = Encode(record)});
   }
 }

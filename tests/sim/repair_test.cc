@@ -77,12 +77,12 @@ TEST_CASE("if all states are damaged, the members keep them and go on") {
 TEST_CASE("a sound learner repairs the only voter after its promotion") {
   Story story(1);
   Host& voter = story.Leader();
-  Host& learner = story.Join(raft::MemberFate::kLearner);
+  Host& learner = story.Join(raft::TargetRole::kLearner);
   Damage(voter, /*log=*/false, Rot::kMissing);
   AwaitFinding(story, voter);
   CHECK(DiskHealthOf(voter).next_step.find(fmt::format("member promote {:x}", learner.id)) !=
         std::string::npos);
-  story.Change(voter, {{.id = learner.id, .fate = raft::MemberFate::kVoter, .record = {}}});
+  story.Change(voter, {{.id = learner.id, .fate = raft::TargetRole::kVoter, .record = {}}});
   AwaitRepair(story, voter);
 }
 

@@ -363,10 +363,10 @@ Model Run::CheckContents() {
   for (const MemberId id : leader->core().members().All()) {
     Host* host = cluster_.HostOf(id);
     if (host == nullptr || !host->serving()) continue;
-    if (host->machine().head().revision != model.revision()) {
+    if (host->machine().applied_state().revision != model.revision()) {
       if (host->machine().applied().index < cluster_.invariants().last_committed()) continue;
       FailRun(fmt::format("{} has revision {} at the end instead of {}", host->name,
-                          host->machine().head().revision, model.revision()));
+                          host->machine().applied_state().revision, model.revision()));
     }
     if (RowsIn(host->machine()) != rows)
       FailRun(host->name + " has other keys than the log produces");

@@ -371,7 +371,8 @@ void Run::EmptyQuota(Host& bounded, const std::function<bool()>& gone) {
   for (int tries = 0; !gone(); ++tries) {
     if (tries == 30) FailRun(bounded.name + " stays full after a deletion and a compaction");
     if (succeeds({.kind = sim::Kind::kDelete, .key = "full"})) {
-      succeeds({.kind = sim::Kind::kCompact, .revision = bounded.machine().head().revision});
+      succeeds(
+          {.kind = sim::Kind::kCompact, .revision = bounded.machine().applied_state().revision});
     }
     scheduler_.RunFor(500 * kMillisecond);
     LiftAlarms();

@@ -284,7 +284,7 @@ void Run::LeaveWriterAlone() {
     std::optional<MemberRecord> record = DecodeMemberRecord(change.from->records.at(leader->id));
     record->client_urls.emplace_back("http://elsewhere:2379");
     change.targets.push_back(
-        {.id = leader->id, .fate = raft::MemberFate::kVoter, .record = Encode(*record)});
+        {.id = leader->id, .fate = raft::TargetRole::kVoter, .record = Encode(*record)});
     leader->replica().ChangeMembers(std::move(change), absl::Seconds(3), [](MembersResult) {});
   }
   const Time timeout = cluster_.election_timeout();
@@ -465,7 +465,7 @@ void Run::AddMember() {
   const bool as_voter = scheduler_.Below(4) == 0;
   raft::MemberChange change;
   change.targets.push_back(
-      cluster_.TargetFor(host, as_voter ? raft::MemberFate::kVoter : raft::MemberFate::kLearner));
+      cluster_.TargetFor(host, as_voter ? raft::TargetRole::kVoter : raft::TargetRole::kLearner));
   // One more learner never affects the quorum.
   if (as_voter && !KeepsQuorum(change)) return;
   Change(std::move(change), {});
@@ -483,12 +483,12 @@ void Run::ChangeMember() {
     const MemberId id = all[scheduler_.Below(all.size())];
     if (!named.insert(id).second) continue;
     const uint64_t fate = scheduler_.Below(4);
-    raft::MemberTarget target{.id = id, .fate = raft::MemberFate::kVoter, .record = {}};
-    if (fate == 0) target.fate = raft::MemberFate::kRemoved;
-    if (fate == 1) target.fate = raft::MemberFate::kLearner;
+    raft::MemberTarget target{.id = id, .fate = raft::TargetRole::kVoter, .record = {}};
+    if (fate == 0) target.fate = raft::TargetRole::kRemoved;
+    if (fate == 1) target.fate = raft::TargetRole::kLearner;
     // Do not promote a member that is down: the quorum would count on it.
     const Host* host = cluster_.HostOf(id);
-    if (target.fate == raft::MemberFate::kVoter && (host == nullptr || !host->serving())) continue;
+    if (target.fate == raft::TargetRole::kVoter && (host == nullptr || !host->serving())) continue;
     change.targets.push_back(target);
   }
   if (change.targets.empty() || !KeepsQuorum(change)) return;
@@ -506,8 +506,8 @@ void Run::Replace() {
   cluster_.MakeMember(host);
   cluster_.Start(host);
   raft::MemberChange change;
-  change.targets.push_back({.id = leaves, .fate = raft::MemberFate::kRemoved, .record = {}});
-  change.targets.push_back(cluster_.TargetFor(host, raft::MemberFate::kVoter));
+  change.targets.push_back({.id = leaves, .fate = raft::TargetRole::kRemoved, .record = {}});
+  change.targets.push_back(cluster_.TargetFor(host, raft::TargetRole::kVoter));
   if (!KeepsQuorum(change)) return;
   Change(std::move(change), {});
 }
@@ -530,8 +530,8 @@ void Run::Wipe() {
   cluster_.MakeMember(host);
   cluster_.Start(host);
   raft::MemberChange change;
-  change.targets.push_back({.id = victim->id, .fate = raft::MemberFate::kRemoved, .record = {}});
-  change.targets.push_back(cluster_.TargetFor(host, raft::MemberFate::kLearner));
+  change.targets.push_back({.id = victim->id, .fate = raft::TargetRole::kRemoved, .record = {}});
+  change.targets.push_back(cluster_.TargetFor(host, raft::TargetRole::kLearner));
   if (!KeepsQuorum(change)) return;
   Change(std::move(change), {});
 }

@@ -11,8 +11,8 @@
 namespace kv::sim {
 namespace {
 
-constexpr auto kVoter = raft::MemberFate::kVoter;
-constexpr auto kLearner = raft::MemberFate::kLearner;
+constexpr auto kVoter = raft::TargetRole::kVoter;
+constexpr auto kLearner = raft::TargetRole::kLearner;
 
 // A log so short that a lagging follower soon needs a snapshot.
 void TinyLog(ClusterOptions& options) {
@@ -667,8 +667,8 @@ TEST_CASE("a follower with the smallest disk stops all writes until there is spa
       story.RunFor(100 * kMillisecond);
     }
     CHECK(small.machine().data_bytes() > kDiskBytes / 4);
-    story.Outcome(
-        story.Ask(leader, {.kind = Kind::kCompact, .revision = leader.machine().head().revision}));
+    story.Outcome(story.Ask(
+        leader, {.kind = Kind::kCompact, .revision = leader.machine().applied_state().revision}));
     story.cluster().Await(
         "the alarm to end", [&] { return leader.machine().maintenance().alarms.empty(); },
         10 * kSecond);
@@ -1209,7 +1209,7 @@ TEST_CASE(
         story.Outcome(story.Ask(story.Leader(), {.kind = Kind::kDelete, .key = "k", .end = "l"}))));
     CHECK(small.machine().SizeOnDisk() < 100'000);
     Request compact{.kind = Kind::kCompact};
-    compact.revision = story.Leader().machine().head().revision;
+    compact.revision = story.Leader().machine().applied_state().revision;
     REQUIRE(Story::IsDone(story.Outcome(story.Ask(story.Leader(), compact))));
     story.cluster().Await("the alarm to end", [&] { return !raised(); }, 30 * kSecond);
   }
@@ -1268,7 +1268,7 @@ TEST_CASE("the alarm of a removed member ends") {
   REQUIRE(Story::IsDone(story.Outcome(story.Ask(story.Leader(), raise))));
   REQUIRE(story
               .Change(story.Leader(),
-                      {{.id = removed.id, .fate = raft::MemberFate::kRemoved, .record = {}}})
+                      {{.id = removed.id, .fate = raft::TargetRole::kRemoved, .record = {}}})
               .error == ReplicaError::kNone);
   story.cluster().Await(
       "the alarm to end", [&] { return story.Leader().machine().maintenance().alarms.empty(); },

@@ -110,7 +110,7 @@ class Story {
     return *result;
   }
   // Adds a member of this role on a new host and waits until it has caught up.
-  Host& Join(raft::MemberFate fate, Host* at = nullptr) {
+  Host& Join(raft::TargetRole fate, Host* at = nullptr) {
     Host& host = cluster_.AddHost(at);
     cluster_.MakeMember(host);
     cluster_.Start(host);
@@ -119,7 +119,7 @@ class Story {
     return host;
   }
   raft::MemberTarget Remove(const Host& host) {
-    return {.id = host.id, .fate = raft::MemberFate::kRemoved, .record = {}};
+    return {.id = host.id, .fate = raft::TargetRole::kRemoved, .record = {}};
   }
   ReplicaError Transfer(Host& from, const Host& to) {
     std::optional<ReplicaError> result;

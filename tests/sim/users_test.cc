@@ -11,7 +11,7 @@
 #include "storage/disk/files.h"
 #include "tests/sim/story.h"
 #include "tests/support/seed.h"
-#include "tests/unit/kv/rights_oracle.h"
+#include "tests/unit/kv/permissions_oracle.h"
 
 namespace kv::sim {
 namespace {
@@ -36,8 +36,8 @@ OperationId TagOf(const Entry& entry) {
 }
 
 struct Action {
-  std::function<void(test::RightsOracle&)> effect = {};  // Of a change of the users.
-  std::string user = {};                                 // Of a request.
+  std::function<void(test::PermissionsOracle&)> effect = {};  // Of a change of the users.
+  std::string user = {};                                      // Of a request.
   test::Needs needs = {};
   std::optional<absl::Status> reply = {};
 };
@@ -79,7 +79,7 @@ class UsersRun {
           options.raft.max_log_bytes = 16 << 10;  // A member that was away needs a snapshot.
           options.flush_log_bytes = 2 << 10;
         }) {
-    for (const std::string& command : test::RightsDice::Setup()) {
+    for (const std::string& command : test::PermissionsDice::Setup()) {
       Propose(story_.Leader(), command, {});
       cluster_.Await("a reply", [this] { return actions_.back().reply.has_value(); }, 30 * kSecond);
     }
@@ -97,28 +97,28 @@ class UsersRun {
       return Propose(host, choice < 3 ? RaiseAlarmCommand(alarm) : EndAlarmCommand(alarm), {});
     }
     if (choice < 160) {
-      const test::RightsDice::Change change = draw_.DrawChange();
+      const test::PermissionsDice::Change change = draw_.DrawChange();
       return Propose(host, change.command, {.effect = change.effect});
     }
-    const Login login{draw_.Name(), Login::kByCertificate};
+    const Principal principal{draw_.Name(), Principal::kByCertificate};
     if (choice < 180) {
       WatchHub& hub = host.port().services().hub();
       const test::Keys keys = draw_.Range();
-      const auto sink = std::make_shared<UserWatch>(login.user, &host.machine(), &seen_);
-      return hub.CreateWatcher(hub.Open(sink, absl::InfiniteDuration(), login),
+      const auto sink = std::make_shared<UserWatch>(principal.user, &host.machine(), &seen_);
+      return hub.CreateWatcher(hub.Open(sink, absl::InfiniteDuration(), principal),
                                {.range = KeyRange::FromRequest(keys.key, keys.end)});
     }
-    Action action{.user = login.user};
+    Action action{.user = principal.user};
     const std::string command = draw_.Command(kvd::internal::TXN, draw_.DrawTxn(action.needs, 0));
-    Propose(host, WithLogin(command, login), std::move(action));
+    Propose(host, WithLogin(command, principal), std::move(action));
   }
 
   // Replays the log on the oracle. Returns the number of events that watchers have got.
   size_t Check() {
-    std::vector<test::RightsOracle> at_index(2);
+    std::vector<test::PermissionsOracle> at_index(2);
     const InvariantChecker& log = cluster_.invariants();
     for (Index index = at_index.size(); index <= log.last_committed(); ++index) {
-      test::RightsOracle& oracle = at_index.emplace_back(at_index.back());
+      test::PermissionsOracle& oracle = at_index.emplace_back(at_index.back());
       const Action& action = actions_.at(TagOf(*log.Committed(index)));
       if (action.effect) action.effect(oracle);
       if (action.user.empty() || !action.reply) continue;
@@ -147,7 +147,7 @@ class UsersRun {
   std::vector<SeenEvent> seen_;
   Story story_;
   Cluster& cluster_ = story_.cluster();
-  test::RightsDice draw_{[this](uint64_t bound) { return Below(bound); }};
+  test::PermissionsDice draw_{[this](uint64_t bound) { return Below(bound); }};
 };
 
 TEST_CASE("nobody reads or changes what the roles forbid") {

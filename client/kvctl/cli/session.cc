@@ -373,9 +373,10 @@ bool IsCompactedError(const absl::Status& status) {
   return Message(status).starts_with(api::Error::kCompacted.text);
 }
 
-std::string ErrorText(const absl::Status& status, client::Fate fate, const std::string& endpoint) {
+std::string ErrorText(const absl::Status& status, client::WriteOutcome fate,
+                      const std::string& endpoint) {
   std::string text = Text(status);
-  if (fate == client::Fate::kUnknown) {
+  if (fate == client::WriteOutcome::kUnknown) {
     text += " (" + endpoint + "; the write may have been carried out: check before you repeat it)";
   } else if (text.starts_with("no endpoint can be reached") &&
              text.find("certificate") == std::string::npos) {

@@ -203,11 +203,11 @@ class Import {
       return Acknowledge(put->line);
     }
     std::string text = Text(answer.status);
-    if (answer.fate == client::Fate::kUnknown) {
+    if (answer.fate == client::WriteOutcome::kUnknown) {
       unanswered_[std::hash<std::string>()(put->key)] = put->line;
     }
     // A put with an unknown outcome can be repeated, because it writes the same value.
-    bool again = answer.fate == client::Fate::kUnknown ||
+    bool again = answer.fate == client::WriteOutcome::kUnknown ||
                  answer.status.code() == absl::StatusCode::kUnavailable ||
                  answer.status.code() == absl::StatusCode::kDeadlineExceeded ||
                  text == api::Error::kTooManyRequests.text;

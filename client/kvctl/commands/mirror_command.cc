@@ -84,7 +84,7 @@ class OrderedWriter {
         if (may_read_) UpdateGuard(changes, /*replace=*/search);
         return absl::OkStatus();
       }
-      if (answer.fate == client::Fate::kUnknown && !guard_.empty()) {
+      if (answer.fate == client::WriteOutcome::kUnknown && !guard_.empty()) {
         RETURN_IF_ERROR(RewriteGuard());
       } else if (!answer.ok()) {
         return Failure(answer);
@@ -102,7 +102,7 @@ class OrderedWriter {
     return MakeStatus(
         absl::StatusCode::kUnknown, "the destination {} failed: {}{}", answer.endpoint,
         Message(answer.status),
-        answer.fate == client::Fate::kUnknown
+        answer.fate == client::WriteOutcome::kUnknown
             ? "; the last write may still arrive, so wait until that member answers or is stopped"
             : "");
   }
@@ -114,7 +114,7 @@ class OrderedWriter {
     for (;;) {
       auto answer = to_->CallAndWait(method, request, call_);
       const bool again =
-          answer.fate == client::Fate::kUnknown
+          answer.fate == client::WriteOutcome::kUnknown
               ? idempotent
               : absl::IsUnavailable(answer.status) || absl::IsDeadlineExceeded(answer.status);
       if (!again || Clock::now() >= until_) return answer;

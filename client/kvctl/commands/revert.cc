@@ -190,13 +190,13 @@ class Revert {
       return IsCompactedError(status) ? CompactedAway() : status;
     }
     const View view = backup_->Latest();
-    Walk walk = view.NewWalk(KeyRange::FromRequest(range_.key(), range_.range_end()),
-                             Direction::kAscending);
+    KeyIterator iterator = view.NewIterator(KeyRange::FromRequest(range_.key(), range_.range_end()),
+                                            Direction::kAscending);
     mvccpb::KeyValue pair;
     const auto next_old = [&]() -> absl::StatusOr<const mvccpb::KeyValue*> {
-      const bool found = walk.Next() && walk.ReadValue();
-      RETURN_IF_ERROR(walk.status());
-      if (found) FillKeyValue(walk.key(), walk.record(), pair);
+      const bool found = iterator.Next() && iterator.ReadValue();
+      RETURN_IF_ERROR(iterator.status());
+      if (found) FillKeyValue(iterator.key(), iterator.record(), pair);
       return found ? &pair : nullptr;
     };
     pb::RangeRequest now = range_;
@@ -291,7 +291,7 @@ class Revert {
     const auto answer = client_->CallAndWait(client::kTxn, request, session_.call_options());
     const absl::Status& status = answer.status;
     // The transaction exceeds a limit, or one of its leases has just expired.
-    if (writes.size() > 1 && answer.fate == client::Fate::kNotDone &&
+    if (writes.size() > 1 && answer.fate == client::WriteOutcome::kNotDone &&
         (absl::IsInvalidArgument(status) || absl::IsResourceExhausted(status) ||
          absl::IsNotFound(status))) {
       RETURN_IF_ERROR(Send(writes.first(writes.size() / 2)));

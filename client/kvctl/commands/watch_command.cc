@@ -19,12 +19,12 @@ namespace kv::kvctl {
 namespace {
 
 // The keys to watch, and the program to run for each event.
-struct WatchOrder {
+struct WatchOptions {
   pb::WatchCreateRequest request;
   std::vector<std::string> program;  // Empty: none.
 };
 
-absl::StatusOr<WatchOrder> OrderFrom(Arguments arguments) {
+absl::StatusOr<WatchOptions> OrderFrom(Arguments arguments) {
   const bool own =
       !EnvironmentVariable("KVCTL_WATCH_KEY", EnvironmentVariable("KVCTL_WATCH_RANGE_END")).empty();
   const std::string prefix = own ? "KVCTL" : "ETCDCTL";
@@ -34,7 +34,7 @@ absl::StatusOr<WatchOrder> OrderFrom(Arguments arguments) {
     return Refused(fmt::format("{0}_WATCH_KEY is empty but got {0}_WATCH_RANGE_END={1}", prefix,
                                GoQuoted(range_end)));
   }
-  WatchOrder order;
+  WatchOptions order;
   std::vector<std::string>& rest = arguments.rest;
   const size_t keys = arguments.separator.value_or(rest.size());
   order.program.assign(rest.begin() + static_cast<std::ptrdiff_t>(keys), rest.end());
@@ -73,8 +73,8 @@ void PrintLine(const std::string& line) {
 }
 
 // Prints a response and runs the program for each event. Returns false if the program fails.
-bool PrintResponse(const pb::WatchResponse& news, const WatchOrder& order, const absl::Status& why,
-                   WatchOutput& output) {
+bool PrintResponse(const pb::WatchResponse& news, const WatchOptions& order,
+                   const absl::Status& why, WatchOutput& output) {
   const std::lock_guard lock(output.mutex);
   const int64_t revision = news.header().revision();
   if (news.canceled()) {
@@ -94,7 +94,7 @@ bool PrintResponse(const pb::WatchResponse& news, const WatchOrder& order, const
   return true;
 }
 
-bool PrintEvents(client::Watcher& watcher, const WatchOrder& order, WatchOutput& output) {
+bool PrintEvents(client::Watcher& watcher, const WatchOptions& order, WatchOutput& output) {
   watcher.OnOutage(output.session.OutageWarning());
   while (const auto news = watcher.Next()) {
     if (!PrintResponse(*news, order, watcher.status(), output)) return false;
@@ -104,7 +104,7 @@ bool PrintEvents(client::Watcher& watcher, const WatchOrder& order, WatchOutput&
 
 // One of the watches that `watch -i` reads from standard input.
 struct RunningWatch {
-  RunningWatch(client::Client* client, WatchOrder entered, WatchOutput* output)
+  RunningWatch(client::Client* client, WatchOptions entered, WatchOutput* output)
       : order(std::move(entered)), watcher(client, order.request), thread([this, output] {
           if (PrintEvents(watcher, order, *output)) return;
           FlushOutput().IgnoreError();
@@ -115,7 +115,7 @@ struct RunningWatch {
     thread.join();
   }
 
-  const WatchOrder order;
+  const WatchOptions order;
   client::Watcher watcher;
   std::thread thread;
 };
@@ -136,7 +136,7 @@ Outcome WatchLines(client::Client* client, WatchOutput* output) {
       continue;
     }
     ASSIGN_OR_RETURN(Arguments arguments, Parse(commands, {}, words));
-    ASSIGN_OR_RETURN(WatchOrder order, OrderFrom(std::move(arguments)));
+    ASSIGN_OR_RETURN(WatchOptions order, OrderFrom(std::move(arguments)));
     watches.emplace_back(client, std::move(order), output);
   }
   return Fail(kInvalidInput, "error reading watch request line: EOF");
@@ -147,8 +147,8 @@ Outcome RunWatch(const Arguments& arguments) {
   RETURN_IF_ERROR(session.CanShow(pb::WatchResponse()));
   WatchOutput output{.session = session, .mutex = {}};
   const bool lines = arguments.Bool("interactive");
-  ASSIGN_OR_RETURN(WatchOrder order,
-                   lines ? absl::StatusOr<WatchOrder>(WatchOrder()) : OrderFrom(arguments));
+  ASSIGN_OR_RETURN(WatchOptions order,
+                   lines ? absl::StatusOr<WatchOptions>(WatchOptions()) : OrderFrom(arguments));
 
   // A watcher retries forever, so check first that the cluster can be reached.
   const std::unique_ptr<client::Client> client = session.Connect();

@@ -29,9 +29,9 @@ Outcome VerifyBackup(ReplayJob& job) {
         job.arguments,
         fmt::format("Verified: {} keys, {} leases and {} users at {}.\nThe digest matches the "
                     "cluster's. The hash of keys, leases and users matches at revision {}.\n",
-                    state.head().keys, state.lease_count(), state.users()->users.size(),
+                    state.applied_state().keys, state.lease_count(), state.users()->users.size(),
                     PointText(replay.plan().end), replay.hashed_revision()),
-        {{"keys", state.head().keys},
+        {{"keys", state.applied_state().keys},
          {"leases", state.lease_count()},
          {"users", state.users()->users.size()},
          {"revision", replay.plan().end.revision},
@@ -56,16 +56,16 @@ Outcome ExportBackup(ReplayJob& job) {
   const KeyRange range = KeyRange::FromRequest(prefix, PrefixEnd(prefix));
   return WithScratchState(job, [&range](backup::Replay& replay) -> Outcome {
     const View view = replay.machine().Latest();
-    Walk walk = view.NewWalk(range, Direction::kAscending);
+    KeyIterator iterator = view.NewIterator(range, Direction::kAscending);
     int64_t keys = 0;
-    for (; walk.Next() && walk.ReadValue(); ++keys) {
+    for (; iterator.Next() && iterator.ReadValue(); ++keys) {
       mvccpb::KeyValue pair;
-      FillKeyValue(walk.key(), walk.record(), pair);
+      FillKeyValue(iterator.key(), iterator.record(), pair);
       Print(FormatLine(pair));
       if (std::ferror(stdout) != 0) return kInputOutput;  // main() reports the error.
       if (Interrupted()) return Fail(kInterrupted, "interrupted; the export is incomplete");
     }
-    if (!walk.status().ok()) return ExitWith(walk.status());
+    if (!iterator.status().ok()) return ExitWith(iterator.status());
     if (FlushOutput().ok()) fmt::print(stderr, "Exported {} keys.\n", keys);
     return kOk;
   });
@@ -73,7 +73,7 @@ Outcome ExportBackup(ReplayJob& job) {
 
 Outcome RestoreBackup(ReplayJob& job) {
   const auto restore = [&job](const std::string& data_dir,
-                              RestoreOrder& order) -> absl::StatusOr<SnapshotInfo> {
+                              RestoreOptions& order) -> absl::StatusOr<SnapshotInfo> {
     if (const absl::Status read = backup::BeginAboveClusters(job.store, order); !read.ok()) {
       if (!job.arguments.Given("bump-revision")) {
         return Refused(

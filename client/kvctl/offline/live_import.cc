@@ -52,15 +52,15 @@ absl::Status NothingRestored(const absl::Status& why) {
 }
 
 // One attempt. It fails with Aborted if it has missed changes; another attempt may then succeed.
-class Follower {
+class LiveImport {
  public:
-  Follower(const Session& session, client::Client* client, const std::string& data_dir)
+  LiveImport(const Session& session, client::Client* client, const std::string& data_dir)
       : client_(client),
         source_(client, session.call_options()),
         download_(fmt::format("{}/{}", data_dir, kRestoreDownloadFile)) {}
-  ~Follower() { RemoveFile(env_, download_).IgnoreError(); }
-  Follower(const Follower&) = delete;
-  Follower& operator=(const Follower&) = delete;
+  ~LiveImport() { RemoveFile(env_, download_).IgnoreError(); }
+  LiveImport(const LiveImport&) = delete;
+  LiveImport& operator=(const LiveImport&) = delete;
 
   absl::StatusOr<SnapshotInfo> Read(const std::string& target) {  // A SnapshotExtractor.
     return target.empty() ? Download() : Follow(target);
@@ -107,11 +107,11 @@ class Follower {
 
     ending_ = true;
     Say("Finishing.");
-    RETURN_IF_ERROR(Patiently(&Follower::CatchUpWithLeases));
-    RETURN_IF_ERROR(Patiently(&Follower::CheckUsers));
-    RETURN_IF_ERROR(Patiently(&Follower::RepeatCompaction));
+    RETURN_IF_ERROR(Patiently(&LiveImport::CatchUpWithLeases));
+    RETURN_IF_ERROR(Patiently(&LiveImport::CheckUsers));
+    RETURN_IF_ERROR(Patiently(&LiveImport::RepeatCompaction));
     Revision latest = 0;
-    RETURN_IF_ERROR(Patiently([&latest](Follower& self) {
+    RETURN_IF_ERROR(Patiently([&latest](LiveImport& self) {
       ASSIGN_OR_RETURN(latest, self.source_.LatestRevision());
       return absl::OkStatus();
     }));
@@ -133,7 +133,7 @@ class Follower {
   }
 
   // Repeats a step of the end while the source is slow, because a failure discards all the work.
-  absl::Status Patiently(const std::function<absl::Status(Follower&)>& step) {
+  absl::Status Patiently(const std::function<absl::Status(LiveImport&)>& step) {
     const Clock::time_point until = Clock::now() + kStallMax;
     for (;;) {
       absl::Status status = step(*this);
@@ -322,9 +322,9 @@ absl::StatusOr<SnapshotInfo> FollowIntoRestore(const Session& session, const std
     const absl::StatusOr<std::unique_ptr<client::Client>> client = ConnectToOne(session);
     absl::Status why = client.status();
     if (client.ok()) {
-      Follower follower(session, client->get(), data_dir);
+      LiveImport follower(session, client->get(), data_dir);
       absl::StatusOr<SnapshotInfo> backup = PrepareRestore(
-          OwnerEnv(), std::bind_front(&Follower::Read, &follower), data_dir, {}, initial_cluster);
+          OwnerEnv(), std::bind_front(&LiveImport::Read, &follower), data_dir, {}, initial_cluster);
       if (backup.ok()) return backup;
       why = backup.status();
     } else if (attempt == 1) {

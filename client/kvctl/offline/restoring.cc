@@ -20,7 +20,7 @@ namespace {
 
 constexpr std::string_view kBumpDefault = "1000000000";
 
-absl::StatusOr<RestoreOrder> OrderOf(const Arguments& arguments, bool follows) {
+absl::StatusOr<RestoreOptions> OrderOf(const Arguments& arguments, bool follows) {
   const int64_t bump =
       follows && !arguments.Given("bump-revision") ? 0 : arguments.Int("bump-revision");
   const bool mark = arguments.Given("mark-compacted") ? arguments.Bool("mark-compacted") : bump > 0;
@@ -33,7 +33,7 @@ absl::StatusOr<RestoreOrder> OrderOf(const Arguments& arguments, bool follows) {
         "--mark-compacted and --bump-revision must be used together; to keep the revisions, "
         "use only --bump-revision=0");
   }
-  return RestoreOrder{.bump = static_cast<uint64_t>(bump), .mark_compacted = mark};
+  return RestoreOptions{.bump = static_cast<uint64_t>(bump), .mark_compacted = mark};
 }
 
 // The default is the directory that kvd would use.
@@ -94,7 +94,7 @@ std::vector<Flag> RestoreFlags(std::vector<Flag> further) {
 
 Outcome RunRestore(const Arguments& arguments, RestoreSource source, const Restore& restore) {
   const bool follows = source == RestoreSource::kRunningEtcd;
-  ASSIGN_OR_RETURN(RestoreOrder order, OrderOf(arguments, follows));
+  ASSIGN_OR_RETURN(RestoreOptions order, OrderOf(arguments, follows));
   const std::string& list = arguments.String("initial-cluster");
   std::vector<ListedMember> members;
   if (const absl::Status read = ReadMemberList(list, members); !list.empty() && !read.ok()) {

@@ -143,7 +143,7 @@ absl::Status SpoolStandardInput(const std::string& path, ProgressLine& line) {
 }
 
 absl::StatusOr<SnapshotInfo> RestoreFile(const Arguments& arguments, const std::string& data_dir,
-                                         const RestoreOrder& order) {
+                                         const RestoreOptions& order) {
   rocksdb::Env* const env = OwnerEnv();
   ProgressLine line;
   const auto restore = [&](const std::string& path) {
@@ -193,7 +193,7 @@ Outcome RestoreSnapshot(const Arguments& arguments) {
   }
   if (follows) {
     return RunRestore(arguments, RestoreSource::kRunningEtcd,
-                      [&](const std::string& data_dir, const RestoreOrder&) {
+                      [&](const std::string& data_dir, const RestoreOptions&) {
                         return RestoreFollowing(arguments, data_dir);
                       });
   }

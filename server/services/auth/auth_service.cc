@@ -33,8 +33,8 @@ absl::Status ManagedByFlag(std::string_view rule) {
 // The answers to the methods that only read.
 struct Asker {
   const Users& state;
-  const Login& login;
-  const Rights& rights;
+  const Principal& principal;
+  const Permissions& permissions;
 
   absl::Status Fill(const pb::AuthStatusRequest&, pb::AuthStatusResponse& response) const {
     response.set_enabled(state.enabled);
@@ -43,15 +43,16 @@ struct Asker {
   }
   absl::Status Fill(const pb::AuthUserListRequest&, pb::AuthUserListResponse& response) const {
     for (const auto& [name, user] : state.users) response.add_users(name);
-    return rights.CheckRoot();
+    return permissions.CheckRoot();
   }
   absl::Status Fill(const pb::AuthRoleListRequest&, pb::AuthRoleListResponse& response) const {
     for (const auto& [name, role] : state.roles) response.add_roles(name);
-    return rights.CheckRoot();
+    return permissions.CheckRoot();
   }
   absl::Status Fill(const pb::AuthUserGetRequest& request,
                     pb::AuthUserGetResponse& response) const {
-    RETURN_IF_ERROR(request.name() == login.user ? rights.CheckLogin() : rights.CheckRoot());
+    RETURN_IF_ERROR(request.name() == principal.user ? permissions.CheckLogin()
+                                                     : permissions.CheckRoot());
     const User* user = state.Find(request.name());
     if (user == nullptr) return ToStatus(Error::kUserNotFound);
     for (const std::string& role : user->roles) response.add_roles(role);
@@ -59,7 +60,7 @@ struct Asker {
   }
   absl::Status Fill(const pb::AuthRoleGetRequest& request,
                     pb::AuthRoleGetResponse& response) const {
-    if (!rights.HasRole(request.role())) RETURN_IF_ERROR(rights.CheckRoot());
+    if (!permissions.HasRole(request.role())) RETURN_IF_ERROR(permissions.CheckRoot());
     const auto role = state.roles.find(request.role());
     if (role == state.roles.end()) return ToStatus(Error::kRoleNotFound);
     const std::vector<Permission> all = {{authpb::Permission::READWRITE, "", std::string(1, '\0')}};
@@ -143,19 +144,20 @@ void AuthService::VerifyPassword(const Call& call, pb::AuthenticateRequest reque
         absl::UnknownError("auth: authentication failed, password was given for no password user"));
   }
   auto verified = [this, call, has_quorum, exists = user != nullptr,
-                   login = Login{request.name(), state->revision},
+                   principal = Principal{request.name(), state->revision},
                    done = std::move(done)](const absl::StatusOr<std::string>& hash) mutable {
-    if (hash.ok()) return IssueToken(login, has_quorum, std::move(done));
+    if (hash.ok()) return IssueToken(principal, has_quorum, std::move(done));
     if (!absl::IsUnauthenticated(hash.status())) return std::move(done)(hash.status());
-    audit_->LoginFailed(call, login.user, exists ? "wrong password" : "the user does not exist");
+    audit_->LoginFailed(call, principal.user,
+                        exists ? "wrong password" : "the user does not exist");
     std::move(done)(ToStatus(Error::kAuthFailed));
   };
   passwords_.Verify(call, request.name(), std::move(*request.mutable_password()),
                     user == nullptr ? "" : user->password_hash, std::move(verified));
 }
 
-void AuthService::IssueToken(const Login& login, bool has_quorum, LoggedIn done) {
-  absl::StatusOr<std::string> token = tokens_->Issue(login, context_->sources().now());
+void AuthService::IssueToken(const Principal& principal, bool has_quorum, LoggedIn done) {
+  absl::StatusOr<std::string> token = tokens_->Issue(principal, context_->sources().now());
   if (!token.ok()) return std::move(done)(token.status());
   // Without its record, the other members would refuse the token after the next change of the key.
   const bool waits = has_quorum && tokens_->NeedsRecord(*token);
@@ -227,16 +229,17 @@ void AuthService::Change(const Call& call, Kind kind, std::string body, Changed 
 
 template <typename Request, typename Response>
 void AuthService::Describe(const Call& call, Request request, Done<Response> done) {
-  context_->Read(call, OnLoop(handle_, [this, login = call.login, request = std::move(request),
-                                        done = std::move(done)](absl::Status status) mutable {
-                   const std::shared_ptr<const Users> state = context_->machine().users();
-                   Response response;
-                   if (status.ok())
-                     status = Asker{*state, login, Rights(state, login)}.Fill(request, response);
-                   if (!status.ok()) return std::move(done)(std::move(status));
-                   context_->FillCurrentHeader(response.mutable_header());
-                   std::move(done)(std::move(response));
-                 }));
+  context_->Read(
+      call, OnLoop(handle_, [this, principal = call.principal, request = std::move(request),
+                             done = std::move(done)](absl::Status status) mutable {
+        const std::shared_ptr<const Users> state = context_->machine().users();
+        Response response;
+        if (status.ok())
+          status = Asker{*state, principal, Permissions(state, principal)}.Fill(request, response);
+        if (!status.ok()) return std::move(done)(std::move(status));
+        context_->FillCurrentHeader(response.mutable_header());
+        std::move(done)(std::move(response));
+      }));
 }
 
 void AuthService::After(absl::Duration delay, void (AuthService::*step)()) {

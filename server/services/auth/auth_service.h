@@ -46,7 +46,7 @@ class AuthService {
   void Authenticate(const Call& call, etcdserverpb::AuthenticateRequest request, LoggedIn done);
   void VerifyPassword(const Call& call, etcdserverpb::AuthenticateRequest request, bool has_quorum,
                       LoggedIn done);
-  void IssueToken(const Login& login, bool has_quorum, LoggedIn done);
+  void IssueToken(const Principal& principal, bool has_quorum, LoggedIn done);
 
   template <kvd::internal::Kind kKind, typename Request>
   void Pass(const Call& call, Request request, Changed done);

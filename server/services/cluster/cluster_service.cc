@@ -98,7 +98,7 @@ class MembersCall : public std::enable_shared_from_this<MembersCall> {
  private:
   void Propose() {
     // This member may have been behind when it admitted the call.
-    absl::Status allowed = context_->RightsOf(call_.login).CheckRoot();
+    absl::Status allowed = context_->PermissionsOf(call_.principal).CheckRoot();
     if (!allowed.ok()) return std::move(done_)(std::move(allowed));
     const raft::Members members = context_->machine().members();
     if (members.IsJoint()) {

@@ -24,7 +24,7 @@ template <typename Response>
 void Propose(ServiceContext* context, const Call& call, std::string command,
              Done<Encoded<Response>> done) {
   context->replica().Propose(
-      WithLogin(command, call.login), context->TimeFor(call),
+      WithLogin(command, call.principal), context->TimeFor(call),
       [context, phases = call.phases, done = std::move(done)](ProposalResult result) mutable {
         if (phases != nullptr) phases->Add(result.phases);
         if (result.error != ReplicaError::kNone) {

@@ -44,7 +44,9 @@ absl::Status ServiceContext::Admit(const Call& call, ServedBy served_by, bool ta
   return absl::OkStatus();
 }
 
-Rights ServiceContext::RightsOf(const Login& login) const { return {machine().users(), login}; }
+Permissions ServiceContext::PermissionsOf(const Principal& principal) const {
+  return {machine().users(), principal};
+}
 
 absl::Status ServiceContext::CheckUsersReady() const {
   if (!users_required() || machine().users()->enabled) return absl::OkStatus();
@@ -72,7 +74,7 @@ void ServiceContext::FillHeader(etcdserverpb::ResponseHeader* header) const {
 
 void ServiceContext::FillCurrentHeader(etcdserverpb::ResponseHeader* header) const {
   FillHeader(header);
-  header->set_revision(machine().head().revision);
+  header->set_revision(machine().applied_state().revision);
 }
 
 std::string ServiceContext::WithHeader(std::string response) const {
@@ -97,7 +99,7 @@ size_t ServiceContext::ExpectedBytes(const etcdserverpb::RangeRequest& request) 
   if (request.range_end().empty() || request.count_only()) return 0;
   const int64_t keys =
       machine().CountAtLeast(KeyRange::FromRequest(request.key(), request.range_end()));
-  const auto all = static_cast<uint64_t>(std::max<int64_t>(machine().head().keys, 1));
+  const auto all = static_cast<uint64_t>(std::max<int64_t>(machine().applied_state().keys, 1));
   return std::min<uint64_t>(UnpagedBytesMax(),
                             static_cast<uint64_t>(keys) * (machine().data_bytes() / all));
 }

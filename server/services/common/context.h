@@ -12,7 +12,7 @@
 #include "absl/functional/any_invocable.h"
 #include "absl/status/status.h"
 #include "absl/time/time.h"
-#include "server/kv/rights.h"
+#include "server/kv/permissions.h"
 #include "server/limits/read_scheduler.h"
 #include "server/limits/space_guard.h"
 #include "server/monitor/activity.h"
@@ -53,7 +53,7 @@ class ServiceContext {
   absl::Status Admit(const Call& call, ServedBy served_by, bool takes_stream) const;
 
   // By the users that this member has applied. The keys of leases are not checked.
-  Rights RightsOf(const Login& login) const;
+  Permissions PermissionsOf(const Principal& principal) const;
   bool users_required() const { return !options_.auth.root_password_file.empty(); }
   // Fails while users are required and about to be enabled, so that no stranger comes first.
   absl::Status CheckUsersReady() const;

@@ -52,27 +52,28 @@ KeyRange Intersection(const KeyRange& a, const KeyRange& b) {
 // One request on a reading thread.
 class Browser {
  public:
-  Browser(const ServiceContext& context, const Login& login, const Wanted& wanted)
+  Browser(const ServiceContext& context, const Principal& principal, const ShouldContinue& wanted)
       : machine_(context.machine()),
-        login_(login),
+        principal_(principal),
         wanted_(wanted),
         view_(machine_.Latest().WithCancel(wanted)),
-        rights_(machine_.RightsWithLeases(login)) {}
+        permissions_(machine_.PermissionsWithLeases(principal)) {}
 
   absl::StatusOr<ChildrenResponse> Read(const ChildrenRequest& request) const {
-    RETURN_IF_ERROR(rights_.CheckLogin());
+    RETURN_IF_ERROR(permissions_.CheckLogin());
     ChildrenResponse response;
     response.set_revision(view_.revision());
-    const std::vector<KeyRange> readable = rights_.Readable(RangeBelow(request.prefix()));
+    const std::vector<KeyRange> readable = permissions_.Readable(RangeBelow(request.prefix()));
     for (const KeyRange& range : readable) {
       if (!response.next().empty()) break;
       RETURN_IF_ERROR(AddChildren(request.prefix().size(),
                                   Intersection(range, {request.from(), ""}), response));
     }
-    const Rights rights(machine_.users(), login_);  // Measure has read newer data than the view's.
+    const Permissions permissions(machine_.users(),
+                                  principal_);  // Measure has read newer data than the view's.
     const std::string least(1, '\0');
     for (const KeyRange& range : readable) {
-      RETURN_IF_ERROR(rights.CheckRead(range));
+      RETURN_IF_ERROR(permissions.CheckRead(range));
       if (response.readable_size() == kChildrenMax) continue;
       ChildrenResponse::Range& wire = *response.add_readable();
       wire.set_key(std::max(range.first, least));
@@ -82,7 +83,7 @@ class Browser {
   }
 
   absl::StatusOr<ValueResponse> Read(const ValueRequest& request) const {
-    RETURN_IF_ERROR(rights_.CheckKeys(Rights::Access::kRead, request.key(), {}));
+    RETURN_IF_ERROR(permissions_.CheckKeys(Permissions::Access::kRead, request.key(), {}));
     ASSIGN_OR_RETURN(const View view, ViewAt(request.revision()));
     ASSIGN_OR_RETURN(const KeyRecordPtr record, view.Get(request.key()));
     if (record == nullptr) {
@@ -102,7 +103,7 @@ class Browser {
   }
 
   absl::StatusOr<LeasesResponse> Read(const LeasesRequest& request) const {
-    RETURN_IF_ERROR(rights_.CheckLogin());
+    RETURN_IF_ERROR(permissions_.CheckLogin());
     LeasesResponse response;
     size_t scanned = 0;
     for (const Lease& lease :
@@ -112,7 +113,7 @@ class Browser {
         break;
       }
       if (!wanted_()) return CanceledError();
-      if (!rights_.CheckLease(Rights::Access::kRead, lease.id).ok()) continue;
+      if (!permissions_.CheckLease(Permissions::Access::kRead, lease.id).ok()) continue;
       LeaseInfo info = Describe(lease.id);
       ASSIGN_OR_RETURN(const int64_t keys, VisitKeys(lease.id, [&info](std::string_view key) {
                          info.set_key_count(info.key_count() + 1);
@@ -120,13 +121,13 @@ class Browser {
                            info.add_keys(std::string(key.substr(0, kShownBytesMax)));
                        }));
       // Any user who knows the ID of a lease without keys could revoke it.
-      if (keys > 0 || rights_.unlimited()) *response.add_leases() = std::move(info);
+      if (keys > 0 || permissions_.unlimited()) *response.add_leases() = std::move(info);
     }
     return response;
   }
 
   absl::StatusOr<LocksResponse> Read(const LocksRequest&) const {
-    RETURN_IF_ERROR(rights_.CheckLogin());
+    RETURN_IF_ERROR(permissions_.CheckLogin());
     LocksResponse response;
     response.set_incomplete(machine_.lease_count() > kScannedLeasesMax);
     std::set<std::string> names;
@@ -137,7 +138,7 @@ class Browser {
                          if (!key.ends_with(suffix)) return;
                          if (key.size() > kShownBytesMax) return response.set_incomplete(true);
                          std::string name(key.substr(0, key.size() - suffix.size()));
-                         if (rights_.CheckRead(RangeBelow(PrefixOf(name))).ok())
+                         if (permissions_.CheckRead(RangeBelow(PrefixOf(name))).ok())
                            names.insert(std::move(name));
                          if (names.size() <= kLeasesOrLocksMax) return;
                          names.erase(std::prev(names.end()));
@@ -152,7 +153,8 @@ class Browser {
   }
 
   absl::StatusOr<SalvageResponse> Read(const SalvageRequest& request) const {
-    RETURN_IF_ERROR(rights_.CheckKeys(Rights::Access::kRead, request.key(), request.range_end()));
+    RETURN_IF_ERROR(
+        permissions_.CheckKeys(Permissions::Access::kRead, request.key(), request.range_end()));
     ASSIGN_OR_RETURN(const View view, ViewAt(request.revision()));
     const KeyRange range = KeyRange::FromRequest(request.key(), request.range_end());
     ASSIGN_OR_RETURN(KeySearch found, view.SearchKeys(range));
@@ -187,7 +189,7 @@ class Browser {
   absl::StatusOr<View> ViewAt(Revision revision) const {
     if (revision <= 0) return view_;
     if (revision > view_.revision()) return FutureRevisionError();
-    if (revision < view_.head().compacted) return CompactedError();
+    if (revision < view_.applied_state().compacted) return CompactedError();
     return view_.AtRevision(revision);
   }
 
@@ -196,11 +198,11 @@ class Browser {
     auto& children = *response.mutable_children();
     while (!range.empty()) {
       if (!wanted_()) return CanceledError();
-      Walk walk = view_.NewWalk(range, Direction::kAscending);
-      if (!walk.Next()) return walk.status();
-      const size_t slash = walk.key().find('/', prefix_bytes);
+      KeyIterator iterator = view_.NewIterator(range, Direction::kAscending);
+      if (!iterator.Next()) return iterator.status();
+      const size_t slash = iterator.key().find('/', prefix_bytes);
       const bool directory = slash != std::string_view::npos;
-      const std::string key(directory ? walk.key().substr(0, slash + 1) : walk.key());
+      const std::string key(directory ? iterator.key().substr(0, slash + 1) : iterator.key());
       // Several readable ranges may lie in one directory.
       if (children.empty() || children.rbegin()->key() != key) {
         if (children.size() == kChildrenMax || response.ByteSizeLong() > kChildrenBytesMax) {
@@ -209,7 +211,7 @@ class Browser {
         }
         children.Add()->set_key(key);
       }
-      Footprint size{.keys = 1, .bytes = key.size() + walk.record().value_bytes()};
+      Footprint size{.keys = 1, .bytes = key.size() + iterator.record().value_bytes()};
       if (directory) {
         ASSIGN_OR_RETURN(size, machine_.Measure(Intersection(range, RangeBelow(key))));
       }
@@ -229,7 +231,7 @@ class Browser {
   absl::StatusOr<int64_t> VisitKeys(int64_t lease, Visit visit) const {
     int64_t keys = 0;
     const absl::Status status = view_.VisitAttached(lease, [&](std::string_view key) {
-      if (rights_.CheckKeys(Rights::Access::kRead, key, {}).ok()) visit(key);
+      if (permissions_.CheckKeys(Permissions::Access::kRead, key, {}).ok()) visit(key);
       return ++keys < kKeysOfLeaseMax ? absl::OkStatus() : absl::AbortedError("enough");
     });
     if (keys < kKeysOfLeaseMax) RETURN_IF_ERROR(status);
@@ -246,10 +248,10 @@ class Browser {
     LocksResponse::Lock& lock = *response.add_locks();
     lock.set_name(name);
     std::multimap<Revision, std::string> oldest;
-    Walk walk = view_.NewWalk(range, Direction::kAscending);
-    while (walk.Next()) {
+    KeyIterator iterator = view_.NewIterator(range, Direction::kAscending);
+    while (iterator.Next()) {
       lock.set_candidate_count(lock.candidate_count() + 1);
-      oldest.emplace(walk.record().create, walk.key());
+      oldest.emplace(iterator.record().create, iterator.key());
       if (oldest.size() > kShownKeysMax) oldest.erase(std::prev(oldest.end()));
     }
     for (const auto& [created, key] : oldest) {
@@ -260,7 +262,7 @@ class Browser {
       candidate.set_create_revision(created);
       *candidate.mutable_lease() = Describe(record->lease);
     }
-    return walk.status();
+    return iterator.status();
   }
 
   LeaseInfo Describe(int64_t lease) const {
@@ -271,17 +273,17 @@ class Browser {
   }
 
   const KvMachine& machine_;
-  const Login& login_;
-  const Wanted& wanted_;
+  const Principal& principal_;
+  const ShouldContinue& wanted_;
   const View view_;
-  const Rights rights_;  // Taken after the view (KvMachine::users).
+  const Permissions permissions_;  // Taken after the view (KvMachine::users).
 };
 
 template <typename Request, typename Response>
 void Browse(const ServiceContext* context, const Call& call, Request request, Done<Response> done) {
-  auto read = [context, login = call.login,
-               request = std::move(request)](const Wanted& wanted) -> absl::StatusOr<Response> {
-    absl::StatusOr<Response> response = Browser(*context, login, wanted).Read(request);
+  auto read = [context, principal = call.principal, request = std::move(request)](
+                  const ShouldContinue& wanted) -> absl::StatusOr<Response> {
+    absl::StatusOr<Response> response = Browser(*context, principal, wanted).Read(request);
     RETURN_IF_ERROR(OfRead(response.status()));
     return response;
   };

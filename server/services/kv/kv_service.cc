@@ -72,7 +72,8 @@ struct ReadBudget {
 // Encodes one page after the other, so that a long list is in memory only once.
 absl::StatusOr<Encoded<RangeResponse>> ReadPages(const ServiceContext& context,
                                                  const RangeRequest& request,
-                                                 const ReadBudget& budget, const Wanted& wanted) {
+                                                 const ReadBudget& budget,
+                                                 const ShouldContinue& wanted) {
   const size_t bytes_max = context.options().range_bytes_max;
   HeldMemory held(budget.memory);
   ASSIGN_OR_RETURN(const std::unique_ptr<RangePages> pages,
@@ -93,7 +94,7 @@ absl::StatusOr<Encoded<RangeResponse>> ReadPages(const ServiceContext& context,
 absl::StatusOr<Encoded<RangeResponse>> ReadFromDisk(const ServiceContext& context,
                                                     const RangeRequest& request,
                                                     const ReadBudget& budget,
-                                                    const Wanted& wanted) {
+                                                    const ShouldContinue& wanted) {
   // Pages have the order of the keys and no filters.
   const bool in_pages = !request.range_end().empty() && !request.count_only() &&
                         request.sort_target() == RangeRequest::KEY &&
@@ -105,7 +106,8 @@ absl::StatusOr<Encoded<RangeResponse>> ReadFromDisk(const ServiceContext& contex
 
 absl::StatusOr<Encoded<TxnResponse>> ReadFromDisk(const ServiceContext& context,
                                                   const TxnRequest& request,
-                                                  const ReadBudget& budget, const Wanted& wanted) {
+                                                  const ReadBudget& budget,
+                                                  const ShouldContinue& wanted) {
   const size_t bytes_max = std::min(context.UnpagedBytesMax(), budget.response_bytes_max);
   size_t bytes = 0;
   for (const auto* ops : {&request.success(), &request.failure()}) {
@@ -131,7 +133,7 @@ void Answer(ServiceContext* context, const Call& call, bool serializable, Reques
             Done<Encoded<Response>> done) {
   using Kind = ReadScheduler::Kind;
   auto answer = [=, connection = call.connection, client_waits = call.client_waits,
-                 phases = call.phases, login = call.login,
+                 phases = call.phases, principal = call.principal,
                  budget = ReadBudget{call.memory, call.response_bytes_max},
                  request = std::move(request),
                  done = std::move(done)](absl::Status status) mutable {
@@ -144,16 +146,16 @@ void Answer(ServiceContext* context, const Call& call, bool serializable, Reques
       known =
           context->machine().RangeAtOnce(request, burst ? kBurstAtOnceBytesMax : kAtOnceBytesMax);
     }
-    status = context->RightsOf(login).Check(request);
+    status = context->PermissionsOf(principal).Check(request);
     if (!status.ok()) return std::move(done)(std::move(status));
     if (known && known->ok()) return std::move(done)(EncodeAnswer(*context, *std::move(known)));
     ReadScheduler::Request from{IsPointRead(request) ? Kind::kPoint : Kind::kLong, connection,
                                 std::move(client_waits), phases};
     if (burst) from.must_wait = std::bind_front(ClientIsBusy, budget.memory);
-    auto read = [context, budget, login = std::move(login), request = std::move(request)](
-                    const Wanted& wanted) -> absl::StatusOr<Encoded<Response>> {
+    auto read = [context, budget, principal = std::move(principal), request = std::move(request)](
+                    const ShouldContinue& wanted) -> absl::StatusOr<Encoded<Response>> {
       auto response = ReadFromDisk(*context, request, budget, wanted);
-      RETURN_IF_ERROR(context->RightsOf(login).Check(request));
+      RETURN_IF_ERROR(context->PermissionsOf(principal).Check(request));
       RETURN_IF_ERROR(OfRead(response.status()));
       return response;
     };
@@ -249,7 +251,8 @@ void ProposeChecked(ServiceContext* context, Throttle& throttle, const Call& cal
     return ProposeThrottled(context, throttle, call, cost.bytes, std::move(command),
                             std::move(done));
   }
-  auto check = [=, message = std::move(request.message)](const Wanted& wanted) -> absl::Status {
+  auto check = [=, message =
+                       std::move(request.message)](const ShouldContinue& wanted) -> absl::Status {
     const View view = context->machine().Latest().WithCancel(wanted);
     RETURN_IF_ERROR(CheckDeletions(view, message, context->options().deletion_bytes_max));
     return returns_much ? OfRead(CheckReply(view, message, reply_max)) : absl::OkStatus();
@@ -334,22 +337,22 @@ template <typename Request, typename Response>
 void KvService::RefuseOrRepeat(void (KvService::*method)(const Call&, Received<Request>,
                                                          Done<Response>),
                                const Call& call, Received<Request> request, Done<Response> done) {
-  context_->CatchUp([=, this, request = std::move(request),
-                     done = std::move(done)](const absl::Status&) mutable {
-    // Not on the raft loop, because the request may be large.
-    context_->After(absl::ZeroDuration(),
-                    [=, this, request = std::move(request), done = std::move(done)]() mutable {
-                      absl::Status status = context_->RightsOf(call.login).Check(request.message);
-                      if (!status.ok()) return std::move(done)(std::move(status));
-                      (this->*method)(call, std::move(request), std::move(done));
-                    });
-  });
+  context_->CatchUp(
+      [=, this, request = std::move(request), done = std::move(done)](const absl::Status&) mutable {
+        // Not on the raft loop, because the request may be large.
+        context_->After(absl::ZeroDuration(), [=, this, request = std::move(request),
+                                               done = std::move(done)]() mutable {
+          absl::Status status = context_->PermissionsOf(call.principal).Check(request.message);
+          if (!status.ok()) return std::move(done)(std::move(status));
+          (this->*method)(call, std::move(request), std::move(done));
+        });
+      });
 }
 
 void KvService::Put(const Call& call, Received<PutRequest> request,
                     Done<Encoded<PutResponse>> done) {
   absl::Status status = CheckPut(request.message);
-  if (status.ok() && !context_->RightsOf(call.login).Check(request.message).ok()) {
+  if (status.ok() && !context_->PermissionsOf(call.principal).Check(request.message).ok()) {
     return RefuseOrRepeat(&KvService::Put, call, std::move(request), std::move(done));
   }
   status.Update(CheckEntryBytes(request.bytes.size(), context_->options().request_bytes_max));
@@ -365,7 +368,7 @@ void KvService::Put(const Call& call, Received<PutRequest> request,
 void KvService::DeleteRange(const Call& call, Received<DeleteRangeRequest> request,
                             Done<Encoded<DeleteRangeResponse>> done) {
   absl::Status status = CheckDeleteRange(request.message);
-  if (status.ok() && !context_->RightsOf(call.login).Check(request.message).ok()) {
+  if (status.ok() && !context_->PermissionsOf(call.principal).Check(request.message).ok()) {
     return RefuseOrRepeat(&KvService::DeleteRange, call, std::move(request), std::move(done));
   }
   status.Update(CheckEntryBytes(request.bytes.size(), context_->options().request_bytes_max));
@@ -378,7 +381,7 @@ void KvService::DeleteRange(const Call& call, Received<DeleteRangeRequest> reque
 void KvService::Txn(const Call& call, Received<TxnRequest> request,
                     Done<Encoded<TxnResponse>> done) {
   absl::Status status = CheckTxn(request.message, context_->options().txn_ops_max);
-  if (status.ok() && !context_->RightsOf(call.login).Check(request.message).ok()) {
+  if (status.ok() && !context_->PermissionsOf(call.principal).Check(request.message).ok()) {
     return RefuseOrRepeat(&KvService::Txn, call, std::move(request), std::move(done));
   }
   const bool only_reads = OnlyReads(request.message);

@@ -52,7 +52,7 @@ class PageStream {
     PageStream& stream = *self;
     stream.context_->reads().Run(
         ReadScheduler::Long(stream.call_),
-        [self = std::move(self)](const Wanted& wanted) mutable {
+        [self = std::move(self)](const ShouldContinue& wanted) mutable {
           self->wanted_ = &wanted;
           return OfRead(self->SendPage(self));
         },
@@ -73,7 +73,7 @@ class PageStream {
       if (sorts) held_.Resize(context_->ExpectedBytes(request_));
     }
     // After the view was made (KvMachine::users).
-    RETURN_IF_ERROR(context_->RightsOf(call_.login).Check(request_));
+    RETURN_IF_ERROR(context_->PermissionsOf(call_.principal).Check(request_));
     ASSIGN_OR_RETURN(pages_, std::move(opened));
     etcdserverpb::RangeResponse page;
     ASSIGN_OR_RETURN(const bool last, pages_->Next(page));
@@ -97,7 +97,7 @@ class PageStream {
   const etcdserverpb::RangeRequest request_;
   const Shape shape_;
   Writer<Response>* const writer_;
-  const Wanted* wanted_ = nullptr;  // Of the current page. Each page is a read of its own.
+  const ShouldContinue* wanted_ = nullptr;  // Of the current page. Each page is a read of its own.
   std::unique_ptr<RangePages> pages_;
   HeldMemory held_{call_.memory};
 };

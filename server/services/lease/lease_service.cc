@@ -43,8 +43,8 @@ constexpr size_t kPendingRenewalsMax = 4096;
 // The memory of such a request, in its stream and in the LeaseManager.
 constexpr size_t kPendingRenewalBytes = 128;
 // One task checks the rights for at most so many renewals, and for about so long.
-constexpr size_t kRightsChecksMax = 256;
-constexpr absl::Duration kRightsCheckSlice = absl::Milliseconds(1);
+constexpr size_t kPermissionChecksMax = 256;
+constexpr absl::Duration kPermissionCheckSlice = absl::Milliseconds(1);
 
 // One LeaseKeepAlive stream. Responses and errors have the order of the requests. The client, an
 // error, the loss of the leader, or a shutdown ends it.
@@ -59,7 +59,7 @@ class KeepAliveStream final : public WaitingCall,
                   Reader<LeaseKeepAliveRequest>* reader, Writer<LeaseKeepAliveResponse>* writer)
       : WaitingCall(call.require_leader),
         context_(context),
-        login_(call.login),
+        principal_(call.principal),
         address_(call.address),
         port_(call.port),
         token_ended_(std::move(token_ended)),
@@ -121,11 +121,12 @@ class KeepAliveStream final : public WaitingCall,
   }
 
   void OnRequest(int64_t id) {
-    context_->activity().Count(Activity::Kind::kRead, {address_, port_, login_.user}, /*key=*/{},
+    context_->activity().Count(Activity::Kind::kRead, {address_, port_, principal_.user},
+                               /*key=*/{},
                                /*count=*/1, /*bytes=*/0);
     if (token_ended_()) return EndAfterResponses(ToStatus(Error::kInvalidAuthToken));
-    const bool unlimited = context_->RightsOf(login_).unlimited();
-    const Revision revision = context_->machine().head().revision;
+    const bool unlimited = context_->PermissionsOf(principal_).unlimited();
+    const Revision revision = context_->machine().applied_state().revision;
     {
       const MutexLock lock(mutex_);
       reading_ = false;
@@ -138,7 +139,7 @@ class KeepAliveStream final : public WaitingCall,
 
   void AuthorizeNext() ABSL_EXCLUSIVE_LOCKS_REQUIRED(mutex_) {
     authorizing_ = true;
-    std::vector<int64_t> ids(std::min(pending_.size() - authorized_, kRightsChecksMax));
+    std::vector<int64_t> ids(std::min(pending_.size() - authorized_, kPermissionChecksMax));
     for (size_t i = 0; i < ids.size(); ++i) ids[i] = pending_[authorized_ + i].id;
     context_->After(absl::ZeroDuration(),
                     [self = shared_from_this(), ids = std::move(ids)] { self->Authorize(ids); });
@@ -146,12 +147,12 @@ class KeepAliveStream final : public WaitingCall,
 
   // Runs on a reading thread, because the keys of the leases are on the disk.
   void Authorize(const std::vector<int64_t>& ids) {
-    const Rights rights = context_->machine().RightsWithLeases(login_);
-    const absl::Duration until = context_->runtime().Uptime() + kRightsCheckSlice;
+    const Permissions permissions = context_->machine().PermissionsWithLeases(principal_);
+    const absl::Duration until = context_->runtime().Uptime() + kPermissionCheckSlice;
     size_t allowed = 0;
     absl::Status status;
     for (const int64_t id : ids) {
-      status = rights.CheckLease(Rights::Access::kWrite, id);
+      status = permissions.CheckLease(Permissions::Access::kWrite, id);
       if (status.ok()) ++allowed;
       if (!status.ok() || context_->runtime().Uptime() > until) break;
     }
@@ -216,7 +217,7 @@ class KeepAliveStream final : public WaitingCall,
   }
 
   ServiceContext* const context_;
-  const Login login_;
+  const Principal principal_;
   const std::string address_;
   const uint16_t port_;
   const std::function<bool()> token_ended_;
@@ -255,17 +256,18 @@ Done<Encoded<LeaseRevokeResponse>> AfterFirstPart(Done<Encoded<LeaseRevokeRespon
 
 // Appends the keys of a lease to an encoded LeaseTimeToLiveResponse. A long read.
 absl::Status AppendKeysOfLease(const ServiceContext& context, const Call& call, int64_t lease,
-                               const Wanted& wanted, std::string& response) {
+                               const ShouldContinue& wanted, std::string& response) {
   constexpr size_t kStepBytes = size_t{64} << 10;
   const size_t bytes_max = context.options().range_bytes_max;
   const View view = context.machine().Latest();
-  const Rights rights = context.RightsOf(call.login);  // After the view (KvMachine::users).
+  const Permissions permissions =
+      context.PermissionsOf(call.principal);  // After the view (KvMachine::users).
   HeldMemory held(call.memory);
   size_t counted = 0;
   LeaseTimeToLiveResponse one;
   one.add_keys();
   return view.VisitAttached(lease, [&](std::string_view key) -> absl::Status {
-    RETURN_IF_ERROR(rights.CheckKeys(Rights::Access::kRead, key, {}));
+    RETURN_IF_ERROR(permissions.CheckKeys(Permissions::Access::kRead, key, {}));
     one.mutable_keys(0)->assign(key);
     one.AppendToString(&response);
     if (response.size() > bytes_max) return TooLargeError(bytes_max);
@@ -279,9 +281,9 @@ absl::Status AppendKeysOfLease(const ServiceContext& context, const Call& call, 
 // `seconds`: the TTL that the leader has reported. Nothing: it does not know the lease.
 absl::StatusOr<Encoded<LeaseTimeToLiveResponse>> DescribeLease(
     const ServiceContext& context, const Call& call, const LeaseTimeToLiveRequest& request,
-    std::optional<int64_t> seconds, const Wanted& wanted) {
+    std::optional<int64_t> seconds, const ShouldContinue& wanted) {
   LeaseTimeToLiveResponse response;
-  response.mutable_header()->set_revision(context.machine().head().revision);
+  response.mutable_header()->set_revision(context.machine().applied_state().revision);
   response.set_id(request.id());
   const std::optional<Lease> lease =
       seconds ? context.machine().FindLease(request.id()) : std::nullopt;
@@ -296,15 +298,15 @@ absl::StatusOr<Encoded<LeaseTimeToLiveResponse>> DescribeLease(
 
 // Fails unless the client may read the keys of all these leases. A long read.
 absl::StatusOr<Encoded<LeaseLeasesResponse>> ListLeases(const ServiceContext& context,
-                                                        const Login& login,
+                                                        const Principal& principal,
                                                         const std::vector<int64_t>& ids,
-                                                        const Wanted& wanted) {
+                                                        const ShouldContinue& wanted) {
   LeaseLeasesResponse response;
-  response.mutable_header()->set_revision(context.machine().head().revision);
-  const Rights rights = context.machine().RightsWithLeases(login);
+  response.mutable_header()->set_revision(context.machine().applied_state().revision);
+  const Permissions permissions = context.machine().PermissionsWithLeases(principal);
   for (const int64_t id : ids) {
-    if (!rights.unlimited() && !wanted()) return OfRead(CanceledError());
-    RETURN_IF_ERROR(rights.CheckLease(Rights::Access::kRead, id));
+    if (!permissions.unlimited() && !wanted()) return OfRead(CanceledError());
+    RETURN_IF_ERROR(permissions.CheckLease(Permissions::Access::kRead, id));
     response.add_leases()->set_id(id);
   }
   return EncodeAnswer<LeaseLeasesResponse>(context, std::move(response));
@@ -321,7 +323,7 @@ LeaseService::LeaseService(ServiceContext* context, const Authenticator* authent
 void LeaseService::Grant(const Call& call, const LeaseGrantRequest& request,
                          Done<Encoded<LeaseGrantResponse>> done) {
   if (context_->machine().lease_count() >= kLeasesForReadersMax &&
-      !context_->RightsOf(call.login).MayWriteAnyKey()) {
+      !context_->PermissionsOf(call.principal).MayWriteAnyKey()) {
     return std::move(done)(ToStatus(Error::kTooManyRequests));
   }
   if (!context_->space().HasRoom(kLeaseCost))
@@ -384,7 +386,7 @@ void LeaseService::TimeToLive(const Call& call, const LeaseTimeToLiveRequest& re
     const std::optional<int64_t> seconds = left.seconds.front();
     ReadScheduler::Request from = ReadScheduler::Long(call);
     if (!request.keys() || !seconds) from.kind = ReadScheduler::Kind::kPoint;
-    auto read = [=](const Wanted& wanted) {
+    auto read = [=](const ShouldContinue& wanted) {
       return DescribeLease(*context, call, request, seconds, wanted);
     };
     context->reads().Run(std::move(from), std::move(read), std::move(done));
@@ -417,8 +419,10 @@ void LeaseService::SortAndList(const Call& call, Done<Encoded<LeaseLeasesRespons
                               done = std::move(done)](std::vector<int64_t> ids) mutable {
     ticket.reset();  // Before the response, after which the service may be destroyed.
     auto held = std::make_unique<HeldMemory>(call.memory, ids.size() * sizeof(int64_t));
-    auto list = [context, login = call.login, ids = std::move(ids), held = std::move(held)](
-                    const Wanted& wanted) { return ListLeases(*context, login, ids, wanted); };
+    auto list = [context, principal = call.principal, ids = std::move(ids),
+                 held = std::move(held)](const ShouldContinue& wanted) {
+      return ListLeases(*context, principal, ids, wanted);
+    };
     context->reads().DropAbandoned();
     context->reads().Run(ReadScheduler::Long(call), std::move(list), std::move(done));
   });

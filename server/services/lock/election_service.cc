@@ -145,7 +145,7 @@ class ElectionService::Observer final : public WaitingCall,
   void Watch(WatchSpec order) {
     const MutexLock lock(mutex_);
     if (writer_ == nullptr) return;
-    watch_ = WatchKeys(service_->hub_, call_.login, std::move(order), shared_from_this());
+    watch_ = WatchKeys(service_->hub_, call_.principal, std::move(order), shared_from_this());
   }
 
   void Tell(Revision revision, mvccpb::KeyValue kv) {

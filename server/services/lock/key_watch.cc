@@ -55,10 +55,10 @@ class KeyWatch final : public WatchSink {
 
 }  // namespace
 
-WatchHub::StreamId WatchKeys(WatchHub* hub, const Login& login, WatchSpec order,
+WatchHub::StreamId WatchKeys(WatchHub* hub, const Principal& principal, WatchSpec order,
                              std::shared_ptr<KeyListener> listener) {
   const auto watch = std::make_shared<KeyWatch>(hub, std::move(listener));
-  const WatchHub::StreamId id = hub->Open(watch, absl::InfiniteDuration(), login);
+  const WatchHub::StreamId id = hub->Open(watch, absl::InfiniteDuration(), principal);
   watch->OpenedAs(id);
   hub->CreateWatcher(id, std::move(order));
   return id;

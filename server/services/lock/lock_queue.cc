@@ -131,7 +131,7 @@ class LockQueue::Waiter final : public WaitingCall,
     order.puts = false;
     const MutexLock lock(mutex_);
     if (done_ == nullptr) return;
-    watch_ = WatchKeys(queue_->hub_, call_.login, std::move(order), shared_from_this());
+    watch_ = WatchKeys(queue_->hub_, call_.principal, std::move(order), shared_from_this());
   }
 
   // There is no older key. Checks that our own key still exists, because its lease may have
@@ -200,7 +200,7 @@ class LockQueue::Waiter final : public WaitingCall,
     TxnRequest txn = IfCreatedAt(place_.key, place_.revision);
     txn.add_success()->mutable_request_delete_range()->set_key(place_.key);
     Call call;
-    call.login = call_.login;
+    call.principal = call_.principal;
     inner()->Txn(call, std::move(txn), [](const absl::StatusOr<TxnResponse>&) {});
   }
 

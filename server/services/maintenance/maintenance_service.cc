@@ -93,7 +93,7 @@ MaintenanceService::MaintenanceService(ServiceContext* context)
 
 void MaintenanceService::Status(const Call&, StatusRequest, Done<StatusResponse> done) {
   const ReplicaStatus replica = context_->replica().Status();
-  const Head head = context_->machine().head();
+  const AppliedState head = context_->machine().applied_state();
   // The size is never 0, because etcdctl divides by it.
   const auto bytes = std::max<int64_t>(static_cast<int64_t>(context_->machine().data_bytes()), 1);
   StatusResponse response;
@@ -131,7 +131,7 @@ void MaintenanceService::Alarm(const Call& call, Received<AlarmRequest> request,
   if (request.message.action() == AlarmRequest::GET) {
     return ListAlarms(call, request.message.alarm(), std::move(done));
   }
-  status = context_->RightsOf(call.login).CheckRoot();
+  status = context_->PermissionsOf(call.principal).CheckRoot();
   if (!status.ok()) return std::move(done)(std::move(status));
   Propose(context_, call, EncodeCommand(kvd::internal::ALARM, std::move(request.bytes)),
           std::move(done));
@@ -159,7 +159,7 @@ void MaintenanceService::ListAlarms(const Call& call, int32_t type,
 void MaintenanceService::HashKv(const Call& call, HashKVRequest request,
                                 Done<HashKVResponse> done) {
   auto hash = [context = context_, revision = request.revision()](
-                  const Wanted& wanted) -> absl::StatusOr<HashKVResponse> {
+                  const ShouldContinue& wanted) -> absl::StatusOr<HashKVResponse> {
     absl::StatusOr<HashKVResponse> response =
         context->machine().HashKv(revision, [&] { return !context->stopping() && wanted(); });
     if (!response.ok())
@@ -184,8 +184,8 @@ void MaintenanceService::Defragment(const Call&, DefragmentRequest, Done<Defragm
 
 void MaintenanceService::Snapshot(const Call& call, SnapshotRequest,
                                   Writer<SnapshotResponse>* writer) {
-  snapshot_streams_.Send(writer, [context = context_, login = call.login] {
-    return context->RightsOf(login).CheckRoot();
+  snapshot_streams_.Send(writer, [context = context_, principal = call.principal] {
+    return context->PermissionsOf(principal).CheckRoot();
   });
 }
 

@@ -12,11 +12,11 @@ namespace kv::api {
 enum class Need {
   kNothing,
   kLogin,  // Any user.
-  // Any user may call it, and the service checks the keys or names of the request with Rights
-  // (server/kv/rights.h).
-  kRights,
-  kRightsForEachMessage,  // The same, but the stream itself is never refused.
-  kRoot,                  // The role root.
+  // Any user may call it, and the service checks the keys or names of the request with Permissions
+  // (server/kv/permissions.h).
+  kPermissions,
+  kPermissionsForEachMessage,  // The same, but the stream itself is never refused.
+  kRoot,                       // The role root.
 };
 
 enum class ServedBy {
@@ -35,37 +35,41 @@ struct AccessRule {
 };
 
 inline constexpr auto kAccessRules = std::to_array<AccessRule>({
-    {"KV/Range", Need::kRights, {}, ServedBy::kMembers},  // Learners serve only serializable reads.
-    {"KV/RangeStream", Need::kRights},
-    {"KV/Put", Need::kRights},  // Of etcdserverpb and of kvd.v1.
-    {"KV/DeleteRange", Need::kRights},
-    {"KV/Txn", Need::kRights},
+    {"KV/Range",
+     Need::kPermissions,
+     {},
+     ServedBy::kMembers},  // Learners serve only serializable reads.
+    {"KV/RangeStream", Need::kPermissions},
+    {"KV/Put", Need::kPermissions},  // Of etcdserverpb and of kvd.v1.
+    {"KV/DeleteRange", Need::kPermissions},
+    {"KV/Txn", Need::kPermissions},
     {"KV/Compact", Need::kRoot, "compact the history up to revision {revision}"},
-    {"KV/Get", Need::kRights, {}, ServedBy::kMembers},
-    {"KV/Delete", Need::kRights},
-    {"KV/Scan", Need::kRights, {}, ServedBy::kMembers},
-    {"Watch/Watch", Need::kRightsForEachMessage},
+    {"KV/Get", Need::kPermissions, {}, ServedBy::kMembers},
+    {"KV/Delete", Need::kPermissions},
+    {"KV/Scan", Need::kPermissions, {}, ServedBy::kMembers},
+    {"Watch/Watch", Need::kPermissionsForEachMessage},
 
     {"Lease/LeaseGrant", Need::kLogin},
-    {"Lease/LeaseRevoke", Need::kRights},      // To write all its keys.
-    {"Lease/LeaseKeepAlive", Need::kRights},   // Likewise.
-    {"Lease/LeaseTimeToLive", Need::kRights},  // To read its keys, if the request asks for them.
-    {"Lease/LeaseLeases", Need::kRights},      // To read the keys of all leases.
+    {"Lease/LeaseRevoke", Need::kPermissions},     // To write all its keys.
+    {"Lease/LeaseKeepAlive", Need::kPermissions},  // Likewise.
+    {"Lease/LeaseTimeToLive",
+     Need::kPermissions},                       // To read its keys, if the request asks for them.
+    {"Lease/LeaseLeases", Need::kPermissions},  // To read the keys of all leases.
 
     // These call the methods above in the name of their client.
-    {"Lock/Lock", Need::kRights},
-    {"Lock/Unlock", Need::kRights},
-    {"Election/Campaign", Need::kRights},
-    {"Election/Proclaim", Need::kRights},
-    {"Election/Leader", Need::kRights},
-    {"Election/Observe", Need::kRights},
-    {"Election/Resign", Need::kRights},
+    {"Lock/Lock", Need::kPermissions},
+    {"Lock/Unlock", Need::kPermissions},
+    {"Election/Campaign", Need::kPermissions},
+    {"Election/Proclaim", Need::kPermissions},
+    {"Election/Leader", Need::kPermissions},
+    {"Election/Observe", Need::kPermissions},
+    {"Election/Resign", Need::kPermissions},
 
-    {"Browse/Children", Need::kRights, {}, ServedBy::kMembers},
-    {"Browse/Value", Need::kRights, {}, ServedBy::kMembers},
-    {"Browse/Leases", Need::kRights, {}, ServedBy::kMembers},
-    {"Browse/Locks", Need::kRights, {}, ServedBy::kMembers},
-    {"Browse/Salvage", Need::kRights, {}, ServedBy::kMembers},
+    {"Browse/Children", Need::kPermissions, {}, ServedBy::kMembers},
+    {"Browse/Value", Need::kPermissions, {}, ServedBy::kMembers},
+    {"Browse/Leases", Need::kPermissions, {}, ServedBy::kMembers},
+    {"Browse/Locks", Need::kPermissions, {}, ServedBy::kMembers},
+    {"Browse/Salvage", Need::kPermissions, {}, ServedBy::kMembers},
 
     {"Cluster/MemberList", Need::kLogin},
     {"Cluster/MemberAdd", Need::kRoot, "add a member at {peerURLs} (learner: {isLearner})"},
@@ -75,7 +79,7 @@ inline constexpr auto kAccessRules = std::to_array<AccessRule>({
 
     {"Maintenance/Status", Need::kLogin, {}, ServedBy::kMembers},
     // Root, except to list the alarms.
-    {"Maintenance/Alarm", Need::kRights, "{action} the alarm {alarm} of member {memberID}"},
+    {"Maintenance/Alarm", Need::kPermissions, "{action} the alarm {alarm} of member {memberID}"},
     {"Maintenance/Defragment", Need::kRoot},
     {"Maintenance/Hash", Need::kRoot},
     {"Maintenance/HashKV", Need::kRoot},
@@ -88,14 +92,14 @@ inline constexpr auto kAccessRules = std::to_array<AccessRule>({
     {"Auth/AuthEnable", Need::kRoot, "enable authentication"},
     {"Auth/AuthDisable", Need::kRoot, "disable authentication"},
     {"Auth/UserAdd", Need::kRoot, "add user {name}"},
-    {"Auth/UserGet", Need::kRights},  // Root, or that user.
+    {"Auth/UserGet", Need::kPermissions},  // Root, or that user.
     {"Auth/UserList", Need::kRoot},
     {"Auth/UserDelete", Need::kRoot, "delete user {name}"},
     {"Auth/UserChangePassword", Need::kRoot, "change the password of user {name}"},
     {"Auth/UserGrantRole", Need::kRoot, "grant role {role} to user {user}"},
     {"Auth/UserRevokeRole", Need::kRoot, "revoke role {role} from user {name}"},
     {"Auth/RoleAdd", Need::kRoot, "add role {name}"},
-    {"Auth/RoleGet", Need::kRights},  // Root, or a user with that role.
+    {"Auth/RoleGet", Need::kPermissions},  // Root, or a user with that role.
     {"Auth/RoleList", Need::kRoot},
     {"Auth/RoleDelete", Need::kRoot, "delete role {role}"},
     {"Auth/RoleGrantPermission", Need::kRoot,

@@ -17,7 +17,7 @@ struct AcceptedToken {
   ConnectionId connection;  // So that the time of a comparison tells nothing about the token of
                             // another client.
   std::string token;
-  Login login;
+  Principal principal;
 };
 thread_local AcceptedToken last_accepted;
 
@@ -31,32 +31,32 @@ Authenticator::Verdict Authenticator::Identify(Call& call, Need need) const {
     time = context_->sources().now();
     if (need != Need::kRoot && last_accepted.users == users && last_accepted.time == time &&
         last_accepted.connection == call.connection && last_accepted.token == call.token) {
-      call.login = last_accepted.login;
+      call.principal = last_accepted.principal;
       return {};
     }
-    call.login = tokens_->Use(call.token, time);
-    const uint64_t named =
-        call.login.user.empty() ? auth::Tokens::RevisionOf(call.token) : call.login.revision;
+    call.principal = tokens_->Use(call.token, time);
+    const uint64_t named = call.principal.user.empty() ? auth::Tokens::RevisionOf(call.token)
+                                                       : call.principal.revision;
     // AuthEnable does not count as a revision, but tokens exist only after it.
-    behind = named != Login::kByServiceAccount &&
+    behind = named != Principal::kByServiceAccount &&
              (users->enabled ? named > users->revision : named >= users->revision);
   } else if (context_->options().certificates_name_users && !call.common_name.empty()) {
-    call.login = {call.common_name, Login::kByCertificate};
+    call.principal = {call.common_name, Principal::kByCertificate};
   }
   if (!users->enabled) return {context_->CheckUsersReady(), behind};
-  const Rights rights(users, call.login);
-  if (!call.token.empty() && !behind && rights.CheckLogin().ok()) {
+  const Permissions permissions(users, call.principal);
+  if (!call.token.empty() && !behind && permissions.CheckLogin().ok()) {
     last_accepted.users = std::move(users);
     last_accepted.time = time;
     last_accepted.connection = call.connection;
     last_accepted.token = call.token;
-    last_accepted.login = call.login;
+    last_accepted.principal = call.principal;
   }
-  return {need == Need::kRoot ? rights.CheckRoot() : rights.CheckLogin(), behind};
+  return {need == Need::kRoot ? permissions.CheckRoot() : permissions.CheckLogin(), behind};
 }
 
 std::function<bool()> Authenticator::TokenEnded(const Call& call) const {
-  if (!call.login.ends_with_token) return [] { return false; };
+  if (!call.principal.ends_with_token) return [] { return false; };
   return [this, token = call.token] {
     return tokens_->Use(token, context_->sources().now()).user.empty() &&
            context_->machine().users()->enabled;
@@ -68,7 +68,7 @@ RpcMethod Authenticator::Guard(const Method& rule, RpcMetrics* metrics, RpcMetho
   const bool takes_stream = method.takes_stream;
   method.start = [=, this, start = std::move(method.start)](auto call, std::string message) {
     absl::Status status = context_->Admit(call->call(), rule.served_by(), takes_stream);
-    const bool uses_keys = need == Need::kRights || need == Need::kRightsForEachMessage;
+    const bool uses_keys = need == Need::kPermissions || need == Need::kPermissionsForEachMessage;
     if (uses_keys && !context_->machine().IsTrusted()) status.Update(DamagedMemberError());
     if (status.ok()) return start(std::move(call), std::move(message));
     audit_->Refused(call->call(), rule, status);
@@ -81,7 +81,7 @@ RpcMethod Authenticator::Guard(const Method& rule, RpcMetrics* metrics, RpcMetho
     if (first.status.ok() && !first.behind) return (*start)(std::move(call), std::move(message));
     auto decide = [=, this, message = std::move(message)](const absl::Status& caught_up) mutable {
       auto [status, behind] = Identify(call->call(), need);
-      if (need == Need::kRightsForEachMessage) status = context_->CheckUsersReady();
+      if (need == Need::kPermissionsForEachMessage) status = context_->CheckUsersReady();
       if (behind && !caught_up.ok()) status = caught_up;
       if (status.ok()) return (*start)(std::move(call), std::move(message));
       audit_->Refused(call->call(), rule, status);

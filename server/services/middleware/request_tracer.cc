@@ -61,7 +61,7 @@ class RequestTracer::Trace final : public CallTrace {
         total_ms - phases.log_ms - phases.followers_ms - phases.apply_ms - phases.read_ms, 0.0F);
     std::string text = fmt::format(
         "slow request: method={} key={} user={} address={} port={} result={}", method,
-        QuoteForLog(key_), QuoteForLog(call_.login.user), call_.address, call_.port, result);
+        QuoteForLog(key_), QuoteForLog(call_.principal.user), call_.address, call_.port, result);
     std::string fields = fmt::format(R"("result":"{}"{}{})", result,
                                      CallerFields(call_.client(), method), BytesField("key", key_));
     for (const auto& [name, time] : {std::pair{"total", total_ms},

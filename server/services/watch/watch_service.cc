@@ -96,7 +96,7 @@ class WatchService::Stream final : public WaitingCall,
   Stream(WatchService* service, const Call& call, Reader<Request>* reader, Writer<Response>* writer)
       : WaitingCall(call.require_leader),
         service_(service),
-        login_(call.login),
+        principal_(call.principal),
         address_(call.address),
         port_(call.port),
         token_ended_(service->authenticator_->TokenEnded(call)),
@@ -108,7 +108,7 @@ class WatchService::Stream final : public WaitingCall,
 
   // Must be called first, after the constructor.
   void Open() {
-    id_ = service_->hub_->Open(shared_from_this(), service_->ProgressInterval(), login_);
+    id_ = service_->hub_->Open(shared_from_this(), service_->ProgressInterval(), principal_);
   }
 
   void Begin() {
@@ -213,7 +213,7 @@ class WatchService::Stream final : public WaitingCall,
   void NameClient(LaggingWatcher& watcher) const override {
     watcher.address = address_;
     watcher.port = port_;
-    watcher.user = login_.user;
+    watcher.user = principal_.user;
   }
 
   void Handled() override {
@@ -228,12 +228,12 @@ class WatchService::Stream final : public WaitingCall,
   }
 
  private:
-  ClientName client() const { return {address_, port_, login_.user}; }
+  ClientName client() const { return {address_, port_, principal_.user}; }
 
   void CreateWatcher(WatchSpec spec, const AuditLog::Entry* entry) {
-    const absl::Status allowed = spec.token_ended
-                                     ? ToStatus(Error::kInvalidAuthToken)
-                                     : service_->context_->RightsOf(login_).CheckRead(spec.range);
+    const absl::Status allowed =
+        spec.token_ended ? ToStatus(Error::kInvalidAuthToken)
+                         : service_->context_->PermissionsOf(principal_).CheckRead(spec.range);
     if (entry != nullptr) service_->audit_->Finish(*entry, allowed, {});
     service_->hub_->CreateWatcher(id_, std::move(spec));
   }
@@ -259,7 +259,7 @@ class WatchService::Stream final : public WaitingCall,
         auto entry = service_->audit_->Begin(
             client(), "Watch/Watch", create,
             {Operation{.key = create.key(), .range_end = create.range_end()}});
-        if (service_->context_->RightsOf(login_).CheckRead(spec.range).ok()) {
+        if (service_->context_->PermissionsOf(principal_).CheckRead(spec.range).ok()) {
           return CreateWatcher(std::move(spec), entry.get());
         }
         return service_->context_->CatchUp([self = shared_from_this(), entry = std::move(entry),
@@ -334,7 +334,7 @@ class WatchService::Stream final : public WaitingCall,
   }
 
   WatchService* const service_;
-  const Login login_;
+  const Principal principal_;
   const std::string address_;
   const uint16_t port_;
   const std::function<bool()> token_ended_;

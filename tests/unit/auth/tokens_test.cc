@@ -47,7 +47,7 @@ struct TokenCluster : MachineFixture {
     return Member().Issue({user, revision() + ahead}, now).value();
   }
   bool Accepts(const std::string& token, absl::Time now) {
-    return Rights(machine().users(), Member().Use(token, now)).CheckLogin().ok();
+    return Permissions(machine().users(), Member().Use(token, now)).CheckLogin().ok();
   }
 };
 

@@ -180,40 +180,40 @@ TEST_CASE("a write is retried only if it was certainly not carried out") {
   struct Case {
     Code code;
     const char* text;
-    Fate fate;
+    WriteOutcome fate;
     bool retry;
   };
   const Case cases[] = {
-      {Code::kOk, "", Fate::kDone, false},
-      {Code::kUnavailable, "etcdserver: no leader", Fate::kNotDone, true},
-      {Code::kUnavailable, "etcdserver: leader changed", Fate::kUnknown, false},
-      {Code::kUnavailable, "etcdserver: request timed out", Fate::kUnknown, false},
-      {Code::kUnavailable, "etcdserver: server stopped", Fate::kUnknown, false},
-      {Code::kUnavailable, "Socket closed", Fate::kUnknown, false},
+      {Code::kOk, "", WriteOutcome::kDone, false},
+      {Code::kUnavailable, "etcdserver: no leader", WriteOutcome::kNotDone, true},
+      {Code::kUnavailable, "etcdserver: leader changed", WriteOutcome::kUnknown, false},
+      {Code::kUnavailable, "etcdserver: request timed out", WriteOutcome::kUnknown, false},
+      {Code::kUnavailable, "etcdserver: server stopped", WriteOutcome::kUnknown, false},
+      {Code::kUnavailable, "Socket closed", WriteOutcome::kUnknown, false},
       {Code::kUnavailable, "failed to connect to all addresses; last error: Connection refused",
-       Fate::kNotDone, true},
-      {Code::kDeadlineExceeded, "Deadline Exceeded", Fate::kUnknown, false},
-      {Code::kCancelled, "", Fate::kUnknown, false},
-      {Code::kInternal, "Received RST_STREAM", Fate::kUnknown, false},
-      {Code::kUnknown, "anything", Fate::kUnknown, false},
-      {Code::kUnknown, "etcdserver: too many requests", Fate::kNotDone, true},
-      {Code::kResourceExhausted, "etcdserver: too many requests", Fate::kNotDone, true},
-      {Code::kResourceExhausted, "etcdserver: mvcc: database space exceeded", Fate::kNotDone,
-       false},
-      {Code::kInvalidArgument, "etcdserver: request is too large", Fate::kNotDone, false},
-      {Code::kNotFound, "etcdserver: requested lease not found", Fate::kNotDone, false},
-      {Code::kFailedPrecondition, "etcdserver: not capable", Fate::kNotDone, false},
-      {Code::kOutOfRange, "etcdserver: mvcc: required revision has been compacted", Fate::kNotDone,
-       false},
-      {Code::kPermissionDenied, "etcdserver: permission denied", Fate::kNotDone, false},
-      {Code::kUnimplemented, "", Fate::kNotDone, false},
+       WriteOutcome::kNotDone, true},
+      {Code::kDeadlineExceeded, "Deadline Exceeded", WriteOutcome::kUnknown, false},
+      {Code::kCancelled, "", WriteOutcome::kUnknown, false},
+      {Code::kInternal, "Received RST_STREAM", WriteOutcome::kUnknown, false},
+      {Code::kUnknown, "anything", WriteOutcome::kUnknown, false},
+      {Code::kUnknown, "etcdserver: too many requests", WriteOutcome::kNotDone, true},
+      {Code::kResourceExhausted, "etcdserver: too many requests", WriteOutcome::kNotDone, true},
+      {Code::kResourceExhausted, "etcdserver: mvcc: database space exceeded",
+       WriteOutcome::kNotDone, false},
+      {Code::kInvalidArgument, "etcdserver: request is too large", WriteOutcome::kNotDone, false},
+      {Code::kNotFound, "etcdserver: requested lease not found", WriteOutcome::kNotDone, false},
+      {Code::kFailedPrecondition, "etcdserver: not capable", WriteOutcome::kNotDone, false},
+      {Code::kOutOfRange, "etcdserver: mvcc: required revision has been compacted",
+       WriteOutcome::kNotDone, false},
+      {Code::kPermissionDenied, "etcdserver: permission denied", WriteOutcome::kNotDone, false},
+      {Code::kUnimplemented, "", WriteOutcome::kNotDone, false},
   };
   for (const Case& c : cases) {
     INFO(c.text);
     Verdict verdict = Judge(Kind::kWrite, c.code, c.text);
     CHECK(verdict.fate == c.fate);
     CHECK(verdict.retry == c.retry);
-    CHECK_FALSE((verdict.retry && verdict.fate != Fate::kNotDone));
+    CHECK_FALSE((verdict.retry && verdict.fate != WriteOutcome::kNotDone));
   }
 }
 
@@ -285,7 +285,7 @@ TEST_CASE("a write with an unknown outcome is sent once and reported") {
   Client client(To({first.endpoint(), second.endpoint()}));
   auto answer = client.CallAndWait(kPut, pb::PutRequest(), kPatient);
   CHECK(answer.status.code() == Code::kUnavailable);
-  CHECK(answer.fate == Fate::kUnknown);
+  CHECK(answer.fate == WriteOutcome::kUnknown);
   CHECK(answer.endpoint == first.endpoint());
   CHECK(first.puts + second.puts == 1);
   // The next call starts at the other endpoint.
@@ -299,7 +299,7 @@ TEST_CASE("a write that was refused before it was carried out is retried") {
   Client client(To({server.endpoint()}));
   auto answer = client.CallAndWait(kPut, pb::PutRequest(), kPatient);
   CHECK(answer.ok());
-  CHECK(answer.fate == Fate::kDone);
+  CHECK(answer.fate == WriteOutcome::kDone);
   CHECK(server.puts == 3);
 }
 
@@ -320,11 +320,11 @@ TEST_CASE(
   Client client(options);
   auto put = client.CallAndWait(kPut, pb::PutRequest(), kPatient);
   CHECK(put.status.code() == Code::kUnavailable);
-  CHECK(put.fate == Fate::kNotDone);
+  CHECK(put.fate == WriteOutcome::kNotDone);
   for (const std::string& endpoint : dead) {
     CHECK(std::string(put.status.message()).find(endpoint) != std::string::npos);
   }
-  CHECK(client.CallAndWait(kRange, pb::RangeRequest(), kPatient).fate == Fate::kNotDone);
+  CHECK(client.CallAndWait(kRange, pb::RangeRequest(), kPatient).fate == WriteOutcome::kNotDone);
 }
 
 // The error of a put to this endpoint.
@@ -423,7 +423,7 @@ TEST_CASE("a wrong password fails the call before it is sent") {
   Client client(options);
   auto answer = client.CallAndWait(kPut, pb::PutRequest(), kPatient);
   CHECK(answer.status.code() == Code::kInvalidArgument);
-  CHECK(answer.fate == Fate::kNotDone);
+  CHECK(answer.fate == WriteOutcome::kNotDone);
   CHECK(server.puts == 0);
 }
 

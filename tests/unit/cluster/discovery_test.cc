@@ -6,17 +6,17 @@
 
 #include "base/status.h"
 #include "server/cluster/discovery_bootstrap.h"
-#include "server/cluster/forming.h"
 #include "server/cluster/hello.h"
 #include "server/cluster/join.h"
+#include "server/cluster/marker_protocol.h"
 #include "server/cluster/slots.h"
 
 namespace kv::cluster {
 namespace {
 
-const std::vector<Listed> kSlots = {{.name = "a", .peer_urls = {"http://a:1"}},
-                                    {.name = "b", .peer_urls = {"http://b:1"}},
-                                    {.name = "c", .peer_urls = {"http://c:1"}}};
+const std::vector<ListedMember> kSlots = {{.name = "a", .peer_urls = {"http://a:1"}},
+                                          {.name = "b", .peer_urls = {"http://b:1"}},
+                                          {.name = "c", .peer_urls = {"http://c:1"}}};
 
 BootstrapOptions OptionsOf(const std::string& name) {
   BootstrapOptions options;
@@ -98,7 +98,7 @@ TEST_CASE("a blank disk joins the members it meets, once at a time") {
   CHECK(taken.persist->state == State::kMember);
   CHECK(taken.persist->cluster_id == 7);
   CHECK(taken.persist->member_id == 99);
-  CHECK_FALSE(taken.persist->data_laid);
+  CHECK_FALSE(taken.persist->initialized);
   CHECK_FALSE(taken.persist->record.has_value());
   CHECK(bootstrap.IsMember());
 }
@@ -109,7 +109,7 @@ TEST_CASE("a stale disk asks to join as another one, and begins anew only once i
   stale.cluster_id = 7;
   stale.member_id = 3;
   stale.name = "c";
-  stale.data_laid = true;
+  stale.initialized = true;
   stale.next_uuid = MakeNodeUuid(0, 0xd);
   DiscoveryBootstrap bootstrap(OptionsOf("c"), stale, 1);
   // Whatever it hears, it promises and founds nothing.
@@ -149,7 +149,7 @@ TEST_CASE("a stale disk founds nothing, even as the coordinator of blank disks")
   stale.cluster_id = 7;
   stale.member_id = 3;
   stale.name = "a";
-  stale.data_laid = true;
+  stale.initialized = true;
   stale.next_uuid = MakeNodeUuid(0, 0xd);
   DiscoveryBootstrap bootstrap(OptionsOf("a"), stale, 1);
   for (uint64_t round = 1; round <= 3; ++round) {
@@ -295,13 +295,13 @@ Marker MarkerOf(Marker::Phase phase, uint64_t cluster_id) {
 }
 
 TEST_CASE("nobody serves before the marker says formed, and only the leader makes it say so") {
-  Forming forming(7, false);
+  MarkerProtocol forming(7, false);
   CHECK(forming.Tick(false).read);
   CHECK_FALSE(forming.OnMarkerRead(MarkerOf(Marker::Phase::kForming, 7)).write.has_value());
   CHECK_FALSE(forming.formed());
   CHECK(forming.Tick(true).read);
   CHECK_FALSE(forming.Tick(true).read);  // One at a time.
-  const Forming::Output output = forming.OnMarkerRead(MarkerOf(Marker::Phase::kForming, 7));
+  const MarkerProtocol::Output output = forming.OnMarkerRead(MarkerOf(Marker::Phase::kForming, 7));
   REQUIRE(output.write.has_value());
   CHECK(*output.write == MarkerOf(Marker::Phase::kFormed, 7));
   CHECK_FALSE(forming.OnMarkerWritten(absl::AbortedError("changed")).formed);
@@ -313,14 +313,14 @@ TEST_CASE("nobody serves before the marker says formed, and only the leader make
 
 TEST_CASE("a foreign marker halts who never served, and only warns who did") {
   for (const Marker::Phase phase : {Marker::Phase::kForming, Marker::Phase::kFormed}) {
-    Forming young(7, false);
+    MarkerProtocol young(7, false);
     young.Tick(true);
-    const Forming::Output output = young.OnMarkerRead(MarkerOf(phase, 8));
+    const MarkerProtocol::Output output = young.OnMarkerRead(MarkerOf(phase, 8));
     CHECK(Contains(output.halt, "the marker names cluster 8"));
     CHECK_FALSE(output.write.has_value());
-    Forming old(7, true);
+    MarkerProtocol old(7, true);
     CHECK(old.Tick(true).read);
-    const Forming::Output warned = old.OnMarkerRead(MarkerOf(phase, 8));
+    const MarkerProtocol::Output warned = old.OnMarkerRead(MarkerOf(phase, 8));
     CHECK(warned.halt == "");
     CHECK(Contains(warned.warning, "the marker names cluster 8"));
     CHECK_FALSE(warned.write.has_value());
@@ -357,11 +357,11 @@ TEST_CASE("only a cluster whose disks are all lost is forgotten") {
 
 TEST_CASE("the marker goes from a lost cluster to the one in its place, once") {
   // 8 goes on in the place of 7, and so does 9; both find 7's marker.
-  Forming eight(8, false, 7);
-  Forming nine(9, false, 7);
+  MarkerProtocol eight(8, false, 7);
+  MarkerProtocol nine(9, false, 7);
   const Marker lost = MarkerOf(Marker::Phase::kFormed, 7);
   eight.Tick(true);
-  const Forming::Output taken = eight.OnMarkerRead(lost);
+  const MarkerProtocol::Output taken = eight.OnMarkerRead(lost);
   REQUIRE(taken.write.has_value());
   CHECK(taken.write->cluster_id == 8);
   CHECK(taken.write->superseded == std::vector<uint64_t>{7});
@@ -369,19 +369,19 @@ TEST_CASE("the marker goes from a lost cluster to the one in its place, once") {
   CHECK(nine.OnMarkerRead(*taken.write).superseded_by == 8);
   // Members of 7 that come back, formed and perhaps with a leader; and who has nothing to do with
   // it.
-  Forming seven(7, true);
+  MarkerProtocol seven(7, true);
   CHECK(seven.Tick(false).read);
   CHECK(seven.OnMarkerRead(*taken.write).superseded_by == 8);
-  Forming other(6, true);
+  MarkerProtocol other(6, true);
   other.Tick(false);
   CHECK(other.OnMarkerRead(*taken.write).superseded_by == 0);
 }
 
 TEST_CASE("the leader puts a deleted marker back") {
-  Forming forming(7, true);
+  MarkerProtocol forming(7, true);
   CHECK(forming.Tick(false).read);
   CHECK_FALSE(forming.OnMarkerRead(MarkerOf(Marker::Phase::kNone, 0)).write.has_value());
-  Forming::Output output;
+  MarkerProtocol::Output output;
   for (int i = 0; i < 100 && !output.read; ++i) output = forming.Tick(true);
   REQUIRE(output.read);
   output = forming.OnMarkerRead(MarkerOf(Marker::Phase::kNone, 0));

@@ -15,8 +15,8 @@ namespace {
 
 std::vector<std::string> UrlsOf(const std::string& name) { return {"http://" + name + ":2380"}; }
 
-std::vector<Listed> ListOf(const FoundingCluster::Names& names) {
-  std::vector<Listed> list;
+std::vector<ListedMember> ListOf(const FoundingCluster::Names& names) {
+  std::vector<ListedMember> list;
   for (const std::string& name : names) list.push_back({.name = name, .peer_urls = UrlsOf(name)});
   return list;
 }
@@ -91,7 +91,7 @@ void FoundingCluster::Start(const std::string& name, const Flags& flags) {
 }
 
 BootstrapOptions FoundingCluster::OptionsOf(const std::string& name, const Flags& flags) const {
-  std::vector<Listed> list = ListOf(flags.list);
+  std::vector<ListedMember> list = ListOf(flags.list);
   BootstrapOptions options;
   options.name = name;
   options.peer_urls = UrlsOf(name);
@@ -99,7 +99,7 @@ BootstrapOptions FoundingCluster::OptionsOf(const std::string& name, const Flags
   options.token_hash = HashToken(flags.token);
   options.version = "test";
   if (flags.mode == Flags::Mode::kList) {
-    std::ranges::sort(list, {}, &Listed::name);
+    std::ranges::sort(list, {}, &ListedMember::name);
     options.config_hash = HashConfiguration(flags.token, list);
     options.list = std::move(list);
     return options;
@@ -192,7 +192,7 @@ void FoundingCluster::TickForming(const std::string& name) {
   const bool commits = CanCommit(identity.cluster_id);
   if (process.flags.marker) {
     if (!process.forming) {
-      process.forming = std::make_unique<Forming>(identity.cluster_id, identity.formed);
+      process.forming = std::make_unique<MarkerProtocol>(identity.cluster_id, identity.formed);
     }
     CarryForming(name, process.forming->Tick(commits && identity.record.has_value()));
   }
@@ -205,7 +205,7 @@ void FoundingCluster::TickForming(const std::string& name) {
   }
 }
 
-void FoundingCluster::CarryForming(const std::string& name, Forming::Output output) {
+void FoundingCluster::CarryForming(const std::string& name, MarkerProtocol::Output output) {
   if (output.formed) {
     if (!Effect(name)) return;
     Identity identity = disks_.at(name).identity;

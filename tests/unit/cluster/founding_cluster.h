@@ -17,7 +17,7 @@
 #include <vector>
 
 #include "server/cluster/bootstrap.h"
-#include "server/cluster/forming.h"
+#include "server/cluster/marker_protocol.h"
 
 namespace kv::cluster {
 
@@ -115,7 +115,7 @@ class FoundingCluster {
   struct Process {
     Flags flags;
     std::unique_ptr<Bootstrap> bootstrap;
-    std::unique_ptr<Forming> forming;  // Once it is a member, where there is a marker.
+    std::unique_ptr<MarkerProtocol> forming;  // Once it is a member, where there is a marker.
     uint64_t life = 0;
   };
 
@@ -128,7 +128,7 @@ class FoundingCluster {
   void AnswerPlatform(Packet packet);
   void TellPlatform(const Packet& packet);
   void TickForming(const std::string& name);
-  void CarryForming(const std::string& name, Forming::Output output);
+  void CarryForming(const std::string& name, MarkerProtocol::Output output);
   void AnswerJoin(const Packet& packet);
   bool CanCommit(uint64_t cluster_id) const;
   void Fail(const Packet& packet);

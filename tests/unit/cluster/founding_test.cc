@@ -13,8 +13,8 @@
 namespace kv::cluster {
 namespace {
 
-const std::vector<Listed> kList = {{.name = "a", .peer_urls = {"http://a:1"}},
-                                   {.name = "b", .peer_urls = {"http://b:1"}}};
+const std::vector<ListedMember> kList = {{.name = "a", .peer_urls = {"http://a:1"}},
+                                         {.name = "b", .peer_urls = {"http://b:1"}}};
 
 BootstrapOptions ListOptions(const std::string& name) {
   return {.name = name,

@@ -77,12 +77,12 @@ TEST_CASE("bytes that are not a message are refused, never trusted") {
 }
 
 TEST_CASE("configuration hashes differ in everything that founders must agree on") {
-  const std::vector<Listed> list = {{.name = "a", .peer_urls = {"http://a:1"}},
-                                    {.name = "b", .peer_urls = {"http://b:1"}}};
+  const std::vector<ListedMember> list = {{.name = "a", .peer_urls = {"http://a:1"}},
+                                          {.name = "b", .peer_urls = {"http://b:1"}}};
   const std::string hash = HashConfiguration("token", list);
   CHECK(hash == HashConfiguration("token", list));
   CHECK(hash != HashConfiguration("other", list));
-  std::vector<Listed> changed = list;
+  std::vector<ListedMember> changed = list;
   changed[1].name = "c";
   CHECK(hash != HashConfiguration("token", changed));
   changed = list;

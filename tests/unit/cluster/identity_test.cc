@@ -51,7 +51,7 @@ Identity Member() {
   identity.state = State::kMember;
   identity.cluster_id = 0x1234;
   identity.member_id = 7;
-  identity.data_laid = true;
+  identity.initialized = true;
   return identity;
 }
 

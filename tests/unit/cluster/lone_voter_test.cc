@@ -34,7 +34,7 @@ DesiredCount Count(uint64_t count) {
 std::string Text(const Others& others) {
   std::string text = others.unknown.empty() ? "" : "unknown";
   if (!others.uncounted.empty()) text += "uncounted";
-  for (const Listed& listed : others.listed) {
+  for (const ListedMember& listed : others.listed) {
     if (!text.empty()) text += " ";
     text += listed.name + (others.doubtful.contains(listed.name) ? "?" : "");
   }
@@ -102,7 +102,7 @@ class Asked {
   }
 
  private:
-  const Listed other_{.name = "kvd-1", .peer_urls = {"http://kvd-1:2380"}};
+  const ListedMember other_{.name = "kvd-1", .peer_urls = {"http://kvd-1:2380"}};
   LoneVoter self_;
   std::vector<PeerStatus> seen_;
 };

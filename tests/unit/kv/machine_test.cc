@@ -144,14 +144,14 @@ TEST_CASE(
   const Snapshot snapshot = Transfer(TakeFrom(one_by_one, "taken"), by_snapshot, "incoming");
   CHECK(snapshot.manifest.position == Position{.index = 401, .term = 1});
   REQUIRE(by_snapshot.machine().Adopt(snapshot).ok());
-  CHECK(by_snapshot.machine().head() == one_by_one.machine().head());
+  CHECK(by_snapshot.machine().applied_state() == one_by_one.machine().applied_state());
   by_snapshot.Apply(Part(by_snapshot, 400, 600), 13);
   one_by_one.Apply(Part(one_by_one, 400, 600), 1);
   one_by_one.WorkOnce();
 
-  const Head head = one_by_one.machine().head();
-  CHECK(head == in_runs.machine().head());
-  CHECK(head == by_snapshot.machine().head());
+  const AppliedState head = one_by_one.machine().applied_state();
+  CHECK(head == in_runs.machine().applied_state());
+  CHECK(head == by_snapshot.machine().applied_state());
   const uint32_t hash = one_by_one.machine().Latest().Hash().value();
   CHECK(hash == in_runs.machine().Latest().Hash().value());
   CHECK(hash == by_snapshot.machine().Latest().Hash().value());
@@ -164,10 +164,10 @@ TEST_CASE("a different entry gives another digest") {
   MachineFixture b;
   a.Do(PUT, PutOf("k", "v"));
   b.Do(PUT, PutOf("k", "w"));
-  CHECK(a.machine().head().digest != b.machine().head().digest);
+  CHECK(a.machine().applied_state().digest != b.machine().applied_state().digest);
   a.Do(PUT, PutOf("k", "x"));
   b.Do(PUT, PutOf("k", "x"));
-  CHECK(a.machine().head().digest != b.machine().head().digest);
+  CHECK(a.machine().applied_state().digest != b.machine().applied_state().digest);
 }
 
 TEST_CASE("a view survives the adoption of a snapshot, and the old state goes with it") {
@@ -257,7 +257,7 @@ TEST_CASE("a state is not created twice, and an interrupted creation can be repe
   REQUIRE(KvMachine::Create(fixture.options(), {.index = 1, .term = 1}, members).ok());
   fixture.Open();
   CHECK(fixture.machine().members() == members);
-  CHECK(fixture.machine().head() == Head{.applied = {.index = 1, .term = 1}});
+  CHECK(fixture.machine().applied_state() == AppliedState{.applied = {.index = 1, .term = 1}});
 }
 
 TEST_CASE("a configuration takes effect with its entry and survives a restart and a snapshot") {
@@ -269,7 +269,7 @@ TEST_CASE("a configuration takes effect with its entry and survives a restart an
                  fixture.Append(EntryKind::kEmpty, "")});
   CHECK(fixture.machine().members() == members);
   CHECK(fixture.machine().applied().index == 3);
-  CHECK(fixture.machine().head().revision == 1);
+  CHECK(fixture.machine().applied_state().revision == 1);
   CHECK(TakeFrom(fixture, "taken").manifest.members == raft::Encode(members));
   fixture.Close();
   fixture.Open();
@@ -368,7 +368,7 @@ TEST_CASE(
                        fixture.Append(EntryKind::kCommand, EncodeCommand(PUT, PutOf("a", "1")))});
     CHECK(Describe(replies[0].status).starts_with("INVALID_ARGUMENT: malformed command: "));
     CHECK(replies[1].status.ok());
-    CHECK(fixture.machine().head().revision == 2);
+    CHECK(fixture.machine().applied_state().revision == 2);
     CHECK(fixture.machine().CheckCommand(command).code() == absl::StatusCode::kInvalidArgument);
   }
   MachineFixture fixture;
@@ -435,7 +435,7 @@ TEST_CASE("a run ends early when its commands write much, and a crash there lose
   REQUIRE(fixture.machine().Flush().ok());
   fixture.CrashAndRecover();
   CHECK(fixture.machine().applied() == run.back().entry->position());
-  CHECK(fixture.machine().head().revision == 102);
+  CHECK(fixture.machine().applied_state().revision == 102);
   CHECK(Value(fixture.machine(), "large").size() == 100'000);
 }
 
@@ -462,9 +462,9 @@ TEST_CASE("a command that compares, deletes or reads too many keys is refused") 
   MachineFixture fixture;
   PutKeys(fixture, kCount);
   const auto refusal = [&fixture](kvd::internal::Kind kind, const auto& request) {
-    const int64_t keys = fixture.machine().head().keys;
+    const int64_t keys = fixture.machine().applied_state().keys;
     const Reply reply = fixture.Do(kind, request);
-    if (!reply.status.ok()) CHECK(fixture.machine().head().keys == keys);
+    if (!reply.status.ok()) CHECK(fixture.machine().applied_state().keys == keys);
     return Describe(reply.status);
   };
   constexpr std::string_view kTooMany =
@@ -503,7 +503,7 @@ TEST_CASE("a command that compares, deletes or reads too many keys is refused") 
   CHECK(Value(fixture.machine(), "put") == "beside");
 
   CHECK(refusal(DELETE_RANGE, DeletionOf(0, 60'000)) == "OK");
-  CHECK(fixture.machine().head().keys == kCount - 60'000 + 1);
+  CHECK(fixture.machine().applied_state().keys == kCount - 60'000 + 1);
 }
 
 TEST_CASE("a transaction that compares too many bytes is refused") {
@@ -540,10 +540,10 @@ TEST_CASE("a transaction that writes too many old values again is refused") {
     put.set_key(key);
     put.set_ignore_value(true);
   }
-  const Revision revision = fixture.machine().head().revision;
+  const Revision revision = fixture.machine().applied_state().revision;
   const Reply refused = fixture.Do(TXN, txn);
   CHECK(Describe(refused.status).find("with ignore_value, the limit") != std::string::npos);
-  CHECK(fixture.machine().head().revision == revision);
+  CHECK(fixture.machine().applied_state().revision == revision);
   txn.mutable_success()->RemoveLast();
   CHECK(fixture.Do(TXN, txn).status.ok());
 }
@@ -595,7 +595,7 @@ TEST_CASE("a compaction rests only while clients write and it is ahead of them")
   };
   const auto rests_with = [&](int writes_per_step, bool awaited) {
     write(1000);
-    const Revision revision = fixture.machine().head().revision;
+    const Revision revision = fixture.machine().applied_state().revision;
     fixture.Do(COMPACT, CompactOf(revision));
     if (awaited) fixture.machine().AwaitCompacted(revision, [](const absl::Status&) {});
     do {
@@ -728,7 +728,7 @@ TEST_CASE("the keys that one command deletes with leases are limited") {
   grant(2);
   for (size_t i = 0; i < kFit + 5; ++i) attach(1, fmt::format("k{:03}", i), kMiB);
   attach(2, "other", 1);
-  const Revision before = fixture.machine().head().revision;
+  const Revision before = fixture.machine().applied_state().revision;
 
   SECTION("a revoke must be repeated") {
     etcdserverpb::LeaseRevokeRequest request;
@@ -741,7 +741,7 @@ TEST_CASE("the keys that one command deletes with leases are limited") {
     CHECK(fixture.machine().FindLease(1)->remaining == 1);
     CHECK(fixture.Do(kvd::internal::LEASE_REVOKE, request).status.ok());
     CHECK_FALSE(fixture.machine().FindLease(1).has_value());
-    CHECK(fixture.machine().head().revision == before + 2);
+    CHECK(fixture.machine().applied_state().revision == before + 2);
   }
   SECTION("an expiry leaves the rest to the next one") {
     kvd::internal::LeaseExpiry expiry;
@@ -756,7 +756,7 @@ TEST_CASE("the keys that one command deletes with leases are limited") {
     CHECK(keys(2) == 1);
     CHECK(fixture.Do(kvd::internal::LEASE_EXPIRE, expiry).status.ok());
     CHECK(fixture.machine().Leases().empty());
-    CHECK(fixture.machine().head().revision == before + 3);
+    CHECK(fixture.machine().applied_state().revision == before + 3);
   }
   CHECK(Value(fixture.machine(), "k000").empty());
 }

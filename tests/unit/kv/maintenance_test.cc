@@ -46,7 +46,7 @@ TEST_CASE("an alarm survives a crash") {
   fixture.CrashAndRecover();
   CHECK(fixture.machine().maintenance() == raised);
   CHECK(fixture.Do(PUT, PutOf("k")).status.code() == absl::StatusCode::kDataLoss);
-  CHECK(fixture.machine().head().revision == 1);
+  CHECK(fixture.machine().applied_state().revision == 1);
 }
 
 TEST_CASE("the number of alarms is limited") {

@@ -48,7 +48,7 @@ std::shared_ptr<Mvcc> CreateMvcc(const std::string& path, size_t memtable_bytes 
 }
 
 void Commit(Mvcc& store, Batch batch) {
-  const Position applied{.index = store.head().applied.index + 1, .term = 1};
+  const Position applied{.index = store.applied_state().applied.index + 1, .term = 1};
   const absl::Status status = store.Commit(std::move(batch), applied, 0);
   INFO(Describe(status));
   REQUIRE(status.ok());
@@ -213,7 +213,7 @@ TEST_CASE("a compaction frees the values that the compacted revision deleted") {
   AwaitSize(*store, size_t{32} << 20);
   // A watch from the compacted revision still gets its deletions.
   const absl::StatusOr<std::vector<RevisionEvents>> events =
-      store->Latest().History(store->head().revision, 1000);
+      store->Latest().History(store->applied_state().revision, 1000);
   REQUIRE(events.ok());
   CHECK(events->front().events.size() == keys);
 }
@@ -366,21 +366,21 @@ TEST_CASE("a copy made during commits is consistent, and its view tells its revi
   });
   Position last;
   for (int i = 0; i < 12; ++i) {
-    const Position before = store->head().applied;
+    const Position before = store->applied_state().applied;
     const std::string path = fmt::format("{}/copy-{}", directory.path(), i);
     const absl::StatusOr<View> told = store->Checkpoint(path);
     INFO(Describe(told.status()));
     REQUIRE(told.ok());
-    CHECK(told->head().applied.index >= before.index);
-    CHECK(told->head().applied.index >= last.index);
-    last = told->head().applied;
+    CHECK(told->applied_state().applied.index >= before.index);
+    CHECK(told->applied_state().applied.index >= last.index);
+    last = told->applied_state().applied;
     const std::shared_ptr<Mvcc> copy = OpenMvcc(OpenDatabaseAt(path));
-    CHECK(copy->head() == told->head());
+    CHECK(copy->applied_state() == told->applied_state());
     // What the store says of that revision, and what its copy does.
-    const absl::StatusOr<View> then = store->At(told->head().revision);
+    const absl::StatusOr<View> then = store->At(told->applied_state().revision);
     REQUIRE(then.ok());
     CHECK(copy->Latest().Hash().value() == then->Hash().value());
-    CHECK(copy->Latest().Count(KeyRange::Everything()).value() == told->head().keys);
+    CHECK(copy->Latest().Count(KeyRange::Everything()).value() == told->applied_state().keys);
   }
   over = true;
   writer.join();
@@ -408,13 +408,13 @@ TEST_CASE("a cancelled read ends, and its results until then are correct") {
   const auto nobody = [] { return false; };
   for (const Direction direction : {Direction::kAscending, Direction::kDescending}) {
     const View view = store->At(then)->WithCancel(nobody);
-    Walk walk = view.NewWalk(KeyRange::Everything(), direction);
+    KeyIterator iterator = view.NewIterator(KeyRange::Everything(), direction);
     uint64_t told = 0;
-    for (; walk.Next(); ++told) {
-      REQUIRE(walk.key() == Key(direction == Direction::kAscending ? told : kKeys - 1 - told));
-      REQUIRE(walk.record().value == "first");
+    for (; iterator.Next(); ++told) {
+      REQUIRE(iterator.key() == Key(direction == Direction::kAscending ? told : kKeys - 1 - told));
+      REQUIRE(iterator.record().value == "first");
     }
-    CHECK(walk.status().code() == absl::StatusCode::kCancelled);
+    CHECK(iterator.status().code() == absl::StatusCode::kCancelled);
     CHECK(told > 0);
     CHECK(told < kKeys);
   }
@@ -489,12 +489,12 @@ TEST_CASE("key counts are exact while buckets split and merge, and after crashes
       batch.Finish();
     }
     Commit(*store, std::move(batch));
-    REQUIRE(store->head().keys == static_cast<int64_t>(keys.size()));
+    REQUIRE(store->applied_state().keys == static_cast<int64_t>(keys.size()));
     CheckCounts(*store, keys, dice, kSpace);
     CheckCounts(*store, before, dice, kSpace, before_revision);
     if (dice.OneIn(3)) {
       before = keys;
-      before_revision = store->head().revision;
+      before_revision = store->applied_state().revision;
     }
     if (dice.OneIn(5)) {
       REQUIRE(store->Flush().ok());
@@ -577,7 +577,7 @@ TEST_CASE("compaction deletes exactly the rows that cannot be read") {
     batch.Finish();
     Commit(*store, std::move(batch));
   }
-  const Revision last = store->head().revision;
+  const Revision last = store->applied_state().revision;
   {
     Batch batch(*store);
     batch.SetCompacted(last);
@@ -632,7 +632,7 @@ TEST_CASE("reading an old version takes few steps, even after many changes and d
     }
     Commit(*store, std::move(batch));
   }
-  REQUIRE(store->head().revision == static_cast<Revision>(values.size()) - 1);
+  REQUIRE(store->applied_state().revision == static_cast<Revision>(values.size()) - 1);
   const CountingView data(database->View());
   const View latest = store->Latest();
   const KeyRecordPtr current = *latest.Get(key);
@@ -651,10 +651,10 @@ TEST_CASE("reading an old version takes few steps, even after many changes and d
     REQUIRE(data.reads <= 2 * kMilestoneVersions);
     // A walk finds the same, both ways.
     for (const Direction direction : {Direction::kAscending, Direction::kDescending}) {
-      Walk walk = latest.AtRevision(static_cast<Revision>(at))
-                      .NewWalk({.first = key, .end = "hou"}, direction);
-      REQUIRE(walk.Next() == !values[at].empty());
-      if (!values[at].empty()) REQUIRE(walk.record().value == values[at]);
+      KeyIterator iterator = latest.AtRevision(static_cast<Revision>(at))
+                                 .NewIterator({.first = key, .end = "hou"}, direction);
+      REQUIRE(iterator.Next() == !values[at].empty());
+      if (!values[at].empty()) REQUIRE(iterator.record().value == values[at]);
     }
   }
 }

@@ -246,7 +246,7 @@ class Vocabulary {
       int steps = 0;
       const int steps_max = line.args.empty() ? 1000 : std::stoi(line.args[0]);
       while (steps < steps_max && fixture_.WorkOnce()) ++steps;
-      return fixture_.machine().head().compacted < 0 ? "nothing to do" : "ok";
+      return fixture_.machine().applied_state().compacted < 0 ? "nothing to do" : "ok";
     }
     if (line.command == "await") {
       fixture_.machine().AwaitCompacted(std::stoll(line.args.at(0)),
@@ -359,7 +359,7 @@ class Vocabulary {
     } else if (line.command == "leases") {
       out = Leases();
     } else if (line.command == "head") {
-      const Head head = machine.head();
+      const AppliedState head = machine.applied_state();
       out = fmt::format("applied={} revision={} compacted={} keys={}", head.applied.index,
                         head.revision, head.compacted, head.keys);
     } else if (line.command == "hash") {

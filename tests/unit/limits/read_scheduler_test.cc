@@ -45,12 +45,12 @@ struct Reads {
     pool->Stop();
   }
 
-  void Post(uint64_t address, std::function<void(const Wanted&)> read,
+  void Post(uint64_t address, std::function<void(const ShouldContinue&)> read,
             std::function<bool()> must_wait = nullptr) {
     const auto kind = must_wait ? ReadScheduler::Kind::kPoint : ReadScheduler::Kind::kLong;
     scheduler.Run(
         {kind, {.address = address}, {}, nullptr, std::move(must_wait)},
-        [read = std::move(read)](const Wanted& wanted) {
+        [read = std::move(read)](const ShouldContinue& wanted) {
           read(wanted);
           return absl::OkStatus();
         },
@@ -72,7 +72,7 @@ TEST_CASE("a long read pauses for another connection") {
   std::vector<bool> seen;
   {
     Reads reads(&runtime);
-    reads.Post(0, [&](const Wanted& wanted) {
+    reads.Post(0, [&](const ShouldContinue& wanted) {
       posted.wait();
       seen.push_back(wanted());
       seen.push_back(other_ran);  // Not yet: this time slice is not over.
@@ -81,7 +81,7 @@ TEST_CASE("a long read pauses for another connection") {
       seen.push_back(other_ran);
       done.count_down();
     });
-    reads.Post(1, [&](const Wanted&) {
+    reads.Post(1, [&](const ShouldContinue&) {
       other_ran = true;
       done.count_down();
     });
@@ -99,7 +99,7 @@ TEST_CASE("the reads of one connection wait for those of others") {
   {
     Reads reads(&runtime);
     const auto read = [&](std::string name) {
-      return [&, name = std::move(name)](const Wanted&) {
+      return [&, name = std::move(name)](const ShouldContinue&) {
         posted.wait();
         order.push_back(name);
         done.count_down();
@@ -123,7 +123,7 @@ TEST_CASE("if all threads have paused reads, a new read takes the place of the o
   {
     Reads reads(&runtime);
     for (size_t i = 0; i < ended.size(); ++i) {
-      const auto read = [&, i](const Wanted& wanted) {
+      const auto read = [&, i](const ShouldContinue& wanted) {
         begun.count_down();
         while (!stop && !ended[i]) {
           runtime.milliseconds += 10;
@@ -134,7 +134,7 @@ TEST_CASE("if all threads have paused reads, a new read takes the place of the o
       reads.Post(i, read);
     }
     begun.wait();
-    reads.Post(4, [&](const Wanted&) { last_done.count_down(); });
+    reads.Post(4, [&](const ShouldContinue&) { last_done.count_down(); });
     last_done.wait();
     stop = true;
     done.wait();
@@ -148,9 +148,9 @@ TEST_CASE("if all threads have paused reads, a new read takes the place of the o
 TEST_CASE("if too many long reads wait, the client with the most gets an error") {
   test::FakeRuntime runtime;
   Reads reads(&runtime);
-  while (reads.refused.empty()) reads.Post(1, [](const Wanted&) {});
+  while (reads.refused.empty()) reads.Post(1, [](const ShouldContinue&) {});
   bool other_ran = false;
-  reads.Post(2, [&](const Wanted&) { other_ran = true; });
+  reads.Post(2, [&](const ShouldContinue&) { other_ran = true; });
   CHECK(reads.refused == std::vector<uint64_t>{1, 1});
   runtime.RunOne();
   runtime.RunOne();
@@ -160,12 +160,12 @@ TEST_CASE("if too many long reads wait, the client with the most gets an error")
 TEST_CASE("a waiting read whose client has left can be freed at once") {
   test::FakeRuntime runtime;
   Reads reads(&runtime);
-  reads.Post(1, [](const Wanted&) {});  // Takes the only place, so the next one waits.
+  reads.Post(1, [](const ShouldContinue&) {});  // Takes the only place, so the next one waits.
   const auto cancelled = std::make_shared<std::atomic<bool>>(false);
   const auto held = std::make_shared<int>();
   reads.scheduler.Run(
       {ReadScheduler::Kind::kLong, {.address = 2}, ClientWaits(cancelled)},
-      [held](const Wanted&) { return absl::OkStatus(); }, [](const absl::Status&) {});
+      [held](const ShouldContinue&) { return absl::OkStatus(); }, [](const absl::Status&) {});
   reads.scheduler.DropAbandoned();
   CHECK(held.use_count() == 2);
   *cancelled = true;
@@ -178,9 +178,9 @@ TEST_CASE("a point read that must wait delays only its own connection") {
   Reads reads(&runtime);
   bool busy = true;
   std::string order;
-  reads.Post(1, [&](const Wanted&) { order += 'a'; }, [&] { return busy; });
-  reads.Post(1, [&](const Wanted&) { order += 'b'; }, [] { return false; });
-  reads.Post(2, [&](const Wanted&) { order += 'x'; }, [] { return false; });
+  reads.Post(1, [&](const ShouldContinue&) { order += 'a'; }, [&] { return busy; });
+  reads.Post(1, [&](const ShouldContinue&) { order += 'b'; }, [] { return false; });
+  reads.Post(2, [&](const ShouldContinue&) { order += 'x'; }, [] { return false; });
   runtime.RunFor(absl::Milliseconds(10));
   CHECK(order == "x");
   CHECK(reads.scheduler.has_paced_reads());

@@ -315,7 +315,7 @@ TEST_CASE("a cluster is founded with a backup by the first slot alone") {
   fresh.runtime().RunUntil([&] { return fresh.process("kvd-0").serves(); }, absl::Seconds(60));
   INFO(fresh.Waits("kvd-0") << fresh.process("kvd-0").fatal);
   REQUIRE(fresh.process("kvd-0").serves());
-  CHECK(fresh.process("kvd-0").node->machine().head().revision >=
+  CHECK(fresh.process("kvd-0").node->machine().applied_state().revision >=
         copied->head.revision + static_cast<Revision>(kRevisionBump));
   REQUIRE(fresh.runtime().RunUntil(
       [&] { return fresh.IdentityOf("kvd-2").state == State::kMember; }, absl::Seconds(60)));
@@ -346,7 +346,7 @@ TEST_CASE("a member that was removed ends, and its next start is another disk's 
   std::optional<MembersResult> result;
   raft::MemberChange change;
   change.targets.push_back(
-      {.id = before.member_id, .fate = raft::MemberFate::kRemoved, .record = {}});
+      {.id = before.member_id, .fate = raft::TargetRole::kRemoved, .record = {}});
   slots.process("kvd-0").node->replica().ChangeMembers(
       change, absl::Seconds(10), [&result](MembersResult answer) { result = std::move(answer); });
   REQUIRE(slots.runtime().RunUntil([&] { return !slots.process("kvd-2").fatal.empty(); },

@@ -125,7 +125,7 @@ Lost LoseTwo(FaultDisk& survivor) {
     REQUIRE(members.Put("c", fmt::format("key{}", i), fmt::format("value {}", i)));
   }
   return {.cluster_id = members.node("c").identity().cluster_id,
-          .revision = members.node("c").machine().head().revision};
+          .revision = members.node("c").machine().applied_state().revision};
 }
 
 // What is wrong with the cluster in the place of `lost`; empty: nothing.
@@ -135,7 +135,7 @@ std::string FaultOf(Members& members, const Lost& lost) {
     const std::string value = members.Get("c", fmt::format("key{}", i));
     if (value != fmt::format("value {}", i)) return fmt::format("key{} is \"{}\"", i, value);
   }
-  const Head head = node.machine().head();
+  const AppliedState head = node.machine().applied_state();
   const Revision base = lost.revision + static_cast<Revision>(kRevisionBump);
   if (head.revision < base) return fmt::format("revision {} is rewound", head.revision);
   if (head.compacted != base) return fmt::format("it is compacted to {}", head.compacted);

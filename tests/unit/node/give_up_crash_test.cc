@@ -33,7 +33,7 @@ NodeConfig ConfigWith(MembersFrom from) {
   config.record_cache_bytes = size_t{64} << 10;
   config.log = [](LineLevel, std::string_view) {};
   if (from != MembersFrom::kNowhere) config.name = "a";
-  std::vector<cluster::Listed>& members =
+  std::vector<cluster::ListedMember>& members =
       from == MembersFrom::kJoin ? config.discovery.emplace().slots : config.initial_cluster;
   members.push_back({.name = config.name, .peer_urls = config.peer_urls});
   if (from != MembersFrom::kNowhere)

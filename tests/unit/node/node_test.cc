@@ -183,10 +183,10 @@ class Nodes {
   }
   // Whether all that run have applied the same, and hold no lease and no key.
   bool AllEmpty() {
-    const Head head = processes_.begin()->second.node->machine().head();
+    const AppliedState head = processes_.begin()->second.node->machine().applied_state();
     return std::ranges::all_of(processes_, [&head](const auto& each) {
       const KvMachine& machine = each.second.node->machine();
-      return machine.head() == head && head.keys == 0 && machine.lease_count() == 0;
+      return machine.applied_state() == head && head.keys == 0 && machine.lease_count() == 0;
     });
   }
 
@@ -427,7 +427,7 @@ raft::MemberTarget AddedRecord(MemberId id, const std::string& name, bool as_vot
   MemberRecord record;
   record.peer_urls = {UrlOf(name)};
   record.joins_as_voter = as_voter;
-  return {.id = id, .fate = raft::MemberFate::kLearner, .record = Encode(record)};
+  return {.id = id, .fate = raft::TargetRole::kLearner, .record = Encode(record)};
 }
 
 MembersResult ChangeOn(Nodes& nodes, raft::MemberTarget target) {
@@ -530,7 +530,7 @@ TEST_CASE("a crash right after the grant loses neither the record nor the id") {
   nodes.Crash("d");
   auto identity = cluster::ReadIdentity(rocksdb::Env::Default(), path);
   REQUIRE((identity.ok() && *identity));
-  (*identity)->data_laid = false;
+  (*identity)->initialized = false;
   REQUIRE(cluster::WriteIdentity(rocksdb::Env::Default(), path, **identity).ok());
   fs::remove_all(nodes.DataDir("d") + "/member");
   nodes.Start("d", JoiningConfig(nodes, "d"));
@@ -547,7 +547,7 @@ TEST_CASE("a crash between membership and its first data is made good") {
   nodes.AwaitAllServe();
   nodes.Stop("a");
   cluster::Identity identity = IdentityAt(data);
-  identity.data_laid = false;
+  identity.initialized = false;
   SetIdentity(data, identity);
   SECTION("nothing was laid down") { fs::remove_all(data + "/member"); }
   SECTION("the log was, the state was not") {
@@ -557,7 +557,7 @@ TEST_CASE("a crash between membership and its first data is made good") {
   SECTION("all of it was") {}
   nodes.Start("a");
   nodes.AwaitAllServe();
-  CHECK(IdentityAt(data).data_laid);
+  CHECK(IdentityAt(data).initialized);
   CHECK(IdentityAt(data).member_id == identity.member_id);
   nodes.Put("a", "k", "v");
   CHECK(nodes.Get("a", "k") == "v");
@@ -590,7 +590,7 @@ TEST_CASE("a removed member ends with a sentence and does not start again") {
   const std::string gone = leader == &nodes.node("c") ? "b" : "c";
   raft::MemberChange change;
   change.targets.push_back({.id = nodes.node(gone).identity().member_id,
-                            .fate = raft::MemberFate::kRemoved,
+                            .fate = raft::TargetRole::kRemoved,
                             .record = std::nullopt});
   std::optional<MembersResult> result;
   leader->replica().ChangeMembers(change, absl::Seconds(10),
@@ -704,7 +704,7 @@ TEST_CASE("a lease outlives its leader, and ends on all members at one revision"
   REQUIRE(nodes.AwaitStarted(first));
   REQUIRE(nodes.runtime().RunUntil([&] { return nodes.AllEmpty(); }, absl::Seconds(30)));
   // Two puts, and one revision for both deletions.
-  CHECK(nodes.node(first).machine().head().revision == 4);
+  CHECK(nodes.node(first).machine().applied_state().revision == 4);
 }
 
 TEST_CASE("a leader that is cut off renews nothing, and the next one does") {
@@ -773,9 +773,9 @@ TEST_CASE("leases that end together are gone together") {
   for (int id = 1; id <= kLeases; ++id) ask(PutCommand("k" + std::to_string(id), "v", id));
   REQUIRE(nodes.runtime().RunUntil([&open] { return open == 0; }));
   nodes.runtime().RunFor(began + absl::Seconds(60) - nodes.runtime().Uptime());
-  CHECK(nodes.Leader()->machine().head().keys == kLeases);
+  CHECK(nodes.Leader()->machine().applied_state().keys == kLeases);
   REQUIRE(nodes.runtime().RunUntil([&] { return nodes.AllEmpty(); }, absl::Seconds(30)));
-  CHECK(nodes.Leader()->machine().head().revision == 1 + 2 * kLeases);
+  CHECK(nodes.Leader()->machine().applied_state().revision == 1 + 2 * kLeases);
 }
 
 }  // namespace

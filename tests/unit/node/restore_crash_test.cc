@@ -97,7 +97,7 @@ class Lone {
 
 struct Taken {
   std::string bytes;
-  Head head;
+  AppliedState head;
   uint64_t cluster_id = 0;
 };
 
@@ -147,7 +147,7 @@ void Prepare(FaultDisk& disk, const Taken& taken) {
 std::string FaultOf(Lone& lone, const Taken& taken) {
   KvMachine& machine = lone.node().machine();
   const Revision base = taken.head.revision + static_cast<Revision>(kBump);
-  const Head head = machine.head();
+  const AppliedState head = machine.applied_state();
   if (head.keys < taken.head.keys) return fmt::format("it holds {} keys", head.keys);
   for (int i = 0; i < kKeys; ++i) {
     if (lone.Get(fmt::format("key{}", i)) != fmt::format("value 1 of {}", i)) {
@@ -183,7 +183,7 @@ TEST_CASE("a backup becomes a cluster of one, with revisions that go on above it
   REQUIRE(lone.AwaitLead());
   CHECK(FaultOf(lone, taken).empty());
   Must(lone.Put("new", "value"));
-  CHECK(lone.node().machine().head().revision ==
+  CHECK(lone.node().machine().applied_state().revision ==
         taken.head.revision + static_cast<Revision>(kBump) + 1);
   CHECK(!FileExists(disk.env(), fmt::format("{}/restore", kDataDir)).value());
   // Behind what a blank disk begins with.

@@ -228,9 +228,9 @@ class Vocabulary {
       const size_t colon = fate.find(':');
       const std::string word = fate.substr(0, colon);
       MemberTarget target{.id = Number(id),
-                          .fate = word == "voter"     ? MemberFate::kVoter
-                                  : word == "learner" ? MemberFate::kLearner
-                                                      : MemberFate::kRemoved,
+                          .fate = word == "voter"     ? TargetRole::kVoter
+                                  : word == "learner" ? TargetRole::kLearner
+                                                      : TargetRole::kRemoved,
                           .record = {}};
       if (colon != std::string::npos) target.record = fate.substr(colon + 1);
       change.targets.push_back(std::move(target));

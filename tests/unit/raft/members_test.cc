@@ -345,7 +345,7 @@ TEST_CASE("an encoding of a version to come is refused") {
 
 TEST_CASE("changes are planned by the rules") {
   const Members three{.voters = {1, 2, 3}};
-  using enum MemberFate;
+  using enum TargetRole;
 
   SECTION("a new voter passes through a joint configuration") {
     const ChangeOutcome outcome = PlanChange(three, {.targets = {To(4, kVoter)}});
@@ -407,7 +407,7 @@ TEST_CASE("changes are planned by the rules") {
 
 TEST_CASE("changes that break a rule are refused by name") {
   const Members from{.voters = {1, 2}, .learners = {5}, .records = {{1, "one"}}, .removed = {9}};
-  using enum MemberFate;
+  using enum TargetRole;
   const auto refusal = [&from](std::vector<MemberTarget> targets) {
     return PlanChange(from, {.targets = std::move(targets)}).refusal;
   };
@@ -441,20 +441,20 @@ TEST_CASE("changes that break a rule are refused by name") {
 }
 
 // What every member should be once a change is through, computed member by member.
-std::map<MemberId, MemberFate> NaiveFates(const Members& from, const MemberChange& change) {
-  std::map<MemberId, MemberFate> fates;
-  for (const MemberId id : from.voters) fates[id] = MemberFate::kVoter;
-  for (const MemberId id : from.learners) fates[id] = MemberFate::kLearner;
-  for (const MemberId id : from.removed) fates[id] = MemberFate::kRemoved;
+std::map<MemberId, TargetRole> NaiveFates(const Members& from, const MemberChange& change) {
+  std::map<MemberId, TargetRole> fates;
+  for (const MemberId id : from.voters) fates[id] = TargetRole::kVoter;
+  for (const MemberId id : from.learners) fates[id] = TargetRole::kLearner;
+  for (const MemberId id : from.removed) fates[id] = TargetRole::kRemoved;
   for (const MemberTarget& target : change.targets) fates[target.id] = target.fate;
   return fates;
 }
 
-std::map<MemberId, MemberFate> FatesOf(const Members& members) {
-  std::map<MemberId, MemberFate> fates;
-  for (const MemberId id : members.voters) fates[id] = MemberFate::kVoter;
-  for (const MemberId id : members.learners) fates[id] = MemberFate::kLearner;
-  for (const MemberId id : members.removed) fates[id] = MemberFate::kRemoved;
+std::map<MemberId, TargetRole> FatesOf(const Members& members) {
+  std::map<MemberId, TargetRole> fates;
+  for (const MemberId id : members.voters) fates[id] = TargetRole::kVoter;
+  for (const MemberId id : members.learners) fates[id] = TargetRole::kLearner;
+  for (const MemberId id : members.removed) fates[id] = TargetRole::kRemoved;
   return fates;
 }
 
@@ -488,7 +488,7 @@ TEST_CASE("every planned change ends where it should, and its steps share every 
       if (now == 2 && chance.Below(3) == 0) from.removed.push_back(id);
       if (chance.Below(3) != 0) continue;
       const uint64_t fate = chance.Below(3);
-      change.targets.push_back(To(id, static_cast<MemberFate>(fate)));
+      change.targets.push_back(To(id, static_cast<TargetRole>(fate)));
     }
     if (from.voters.empty()) continue;
     REQUIRE(from.IsValid());

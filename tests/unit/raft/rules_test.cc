@@ -569,7 +569,7 @@ TEST_CASE(
   REQUIRE(cluster.Transfer(1, 3) == TransferRefusal::kNone);
   CHECK(cluster.core(1).status().successor == 3);
   CHECK(cluster.Propose(1, {"y"}).refusal == ProposeRefusal::kTransferring);
-  CHECK(cluster.Change(1, {.targets = {To(4, MemberFate::kLearner)}}).refusal ==
+  CHECK(cluster.Change(1, {.targets = {To(4, TargetRole::kLearner)}}).refusal ==
         ChangeRefusal::kTransferring);
   CHECK(cluster.Transfer(1, 2) == TransferRefusal::kUnderWay);
   for (int i = 0; i < 12; ++i) {
@@ -1097,7 +1097,7 @@ TEST_CASE("58 an acknowledgement of something that was never sent is dropped and
 TEST_CASE("59 a configuration is in force as soon as it is in the log") {
   BareCluster cluster = Led();
   cluster.HoldWrites(1);
-  REQUIRE(cluster.Change(1, {.targets = {To(4, MemberFate::kLearner)}}).refusal ==
+  REQUIRE(cluster.Change(1, {.targets = {To(4, TargetRole::kLearner)}}).refusal ==
           ChangeRefusal::kNone);
   CHECK(cluster.core(1).members().IsLearner(4));
   CHECK_FALSE(cluster.core(1).status().members_committed);
@@ -1122,15 +1122,15 @@ TEST_CASE("60 when a configuration is removed from the log, the one before it is
 
 TEST_CASE("61 changes of voters are joint, others are one entry") {
   BareCluster cluster = Led();
-  const ChangeResult learner = cluster.Change(1, {.targets = {To(4, MemberFate::kLearner)}});
+  const ChangeResult learner = cluster.Change(1, {.targets = {To(4, TargetRole::kLearner)}});
   CHECK_FALSE(learner.joint);
   CHECK_FALSE(cluster.core(1).members().IsJoint());
   cluster.Settle();
   const ChangeResult record =
-      cluster.Change(1, {.targets = {{.id = 2, .fate = MemberFate::kVoter, .record = "here"}}});
+      cluster.Change(1, {.targets = {{.id = 2, .fate = TargetRole::kVoter, .record = "here"}}});
   CHECK_FALSE(record.joint);
   cluster.Settle();
-  const ChangeResult voter = cluster.Change(1, {.targets = {To(3, MemberFate::kLearner)}});
+  const ChangeResult voter = cluster.Change(1, {.targets = {To(3, TargetRole::kLearner)}});
   CHECK(voter.joint);
   CHECK(cluster.core(1).members().IsJoint());
 }
@@ -1142,8 +1142,8 @@ TEST_CASE("62 while joint both majorities decide") {
   cluster.Isolate(3);
   cluster.Cut(4, 5);
   const ChangeResult change =
-      cluster.Change(1, {.targets = {To(4, MemberFate::kVoter), To(5, MemberFate::kVoter),
-                                     To(2, MemberFate::kRemoved), To(3, MemberFate::kRemoved)}});
+      cluster.Change(1, {.targets = {To(4, TargetRole::kVoter), To(5, TargetRole::kVoter),
+                                     To(2, TargetRole::kRemoved), To(3, TargetRole::kRemoved)}});
   REQUIRE(change.joint);
   auto beat = [&cluster, served = size_t{0}]() mutable {
     cluster.Tick(1);
@@ -1175,7 +1175,7 @@ size_t CountConfigurations(const Core& core) {
 
 TEST_CASE("63 a joint configuration is left by itself, once, also by a later leader") {
   BareCluster cluster = Led();
-  cluster.Change(1, {.targets = {To(3, MemberFate::kLearner)}});
+  cluster.Change(1, {.targets = {To(3, TargetRole::kLearner)}});
   cluster.Settle();
   for (int i = 0; i < 5; ++i) {
     cluster.Tick(1);
@@ -1186,7 +1186,7 @@ TEST_CASE("63 a joint configuration is left by itself, once, also by a later lea
 
   BareCluster later = Led();
   later.HoldWrites(1);
-  later.Change(1, {.targets = {To(3, MemberFate::kLearner)}});
+  later.Change(1, {.targets = {To(3, TargetRole::kLearner)}});
   later.DeliverAll({.from = 1, .to = 2, .kind = "append"});
   later.Crash(1);
   later.Restart(1);
@@ -1208,32 +1208,32 @@ TEST_CASE("64 no change before an entry of the leader's own term is committed") 
   FinishWrites(fresh, 1);
   Hear(fresh, 2, 1, 2, kYes);
   REQUIRE(RoleOf(fresh, 1) == Role::kLeader);
-  CHECK(fresh.Change(1, {.targets = {To(4, MemberFate::kLearner)}}).refusal ==
+  CHECK(fresh.Change(1, {.targets = {To(4, TargetRole::kLearner)}}).refusal ==
         ChangeRefusal::kNotEstablished);
-  CHECK(cluster.Change(1, {.targets = {To(4, MemberFate::kLearner)}}).refusal ==
+  CHECK(cluster.Change(1, {.targets = {To(4, TargetRole::kLearner)}}).refusal ==
         ChangeRefusal::kNone);
 }
 
 TEST_CASE("65 one change at a time") {
   BareCluster cluster = Led();
-  cluster.Change(1, {.targets = {To(4, MemberFate::kLearner)}});
-  const MemberChange next{.targets = {To(5, MemberFate::kLearner)}};
+  cluster.Change(1, {.targets = {To(4, TargetRole::kLearner)}});
+  const MemberChange next{.targets = {To(5, TargetRole::kLearner)}};
   CHECK(cluster.Change(1, next).refusal == ChangeRefusal::kUnderWay);
   cluster.Settle();
   CHECK(cluster.Change(1, next).refusal == ChangeRefusal::kNone);
   cluster.Settle();
-  REQUIRE(cluster.Change(1, {.targets = {To(3, MemberFate::kRemoved)}}).joint);
-  CHECK(cluster.Change(1, {.targets = {To(6, MemberFate::kLearner)}}).refusal ==
+  REQUIRE(cluster.Change(1, {.targets = {To(3, TargetRole::kRemoved)}}).joint);
+  CHECK(cluster.Change(1, {.targets = {To(6, TargetRole::kLearner)}}).refusal ==
         ChangeRefusal::kUnderWay);
 }
 
 TEST_CASE("66 the id of a removed member is never taken again") {
   BareCluster cluster = Led();
-  cluster.Change(1, {.targets = {To(3, MemberFate::kRemoved)}});
+  cluster.Change(1, {.targets = {To(3, TargetRole::kRemoved)}});
   cluster.Settle();
   cluster.Tick(1);
   cluster.Settle();
-  for (const MemberFate fate : {MemberFate::kVoter, MemberFate::kLearner}) {
+  for (const TargetRole fate : {TargetRole::kVoter, TargetRole::kLearner}) {
     CHECK(cluster.Change(1, {.targets = {To(3, fate)}}).refusal == ChangeRefusal::kWasRemoved);
   }
 }
@@ -1243,7 +1243,7 @@ TEST_CASE("67 an invalid change is refused with its reason") {
   const auto refusal = [&cluster](MemberId at, std::vector<MemberTarget> targets) {
     return cluster.Change(at, {.targets = std::move(targets)}).refusal;
   };
-  using enum MemberFate;
+  using enum TargetRole;
   CHECK(refusal(1, {To(1, kRemoved), To(2, kRemoved), To(3, kLearner)}) == ChangeRefusal::kNoVoter);
   CHECK(refusal(1, {To(9, kRemoved)}) == ChangeRefusal::kUnknownMember);
   CHECK(refusal(1, {To(2, kVoter)}) == ChangeRefusal::kNothingChanges);
@@ -1254,7 +1254,7 @@ TEST_CASE("67 an invalid change is refused with its reason") {
 
 TEST_CASE("68 a leader that loses its vote steps down when that is committed") {
   BareCluster cluster = Led();
-  cluster.Change(1, {.targets = {To(1, MemberFate::kRemoved)}});
+  cluster.Change(1, {.targets = {To(1, TargetRole::kRemoved)}});
   cluster.DeliverAll({.from = 1, .to = 0, .kind = "append"});
   for (const MemberId id : cluster.Ids()) FinishWrites(cluster, id);
   cluster.DeliverAll({.from = 0, .to = 1, .kind = "append-reply"});
@@ -1273,7 +1273,7 @@ TEST_CASE("68 a leader that loses its vote steps down when that is committed") {
 
 TEST_CASE("69 the progress of a new member starts as unknown") {
   BareCluster cluster = Led();
-  cluster.Change(1, {.targets = {To(4, MemberFate::kLearner)}});
+  cluster.Change(1, {.targets = {To(4, TargetRole::kLearner)}});
   CHECK(StatusOf(cluster, 1, 4).match == 0);
   CHECK(StatusOf(cluster, 1, 4).state == Progress::State::kProbe);
   cluster.PlaceBlank(4);
@@ -1881,7 +1881,7 @@ TEST_CASE("91 a lease counts from the heartbeat that a majority answered") {
 
 TEST_CASE("92 a leader that asks for an election, or gets new members, loses its lease") {
   BareCluster cluster = Leased();
-  CHECK(cluster.Change(1, {.targets = {{.id = 4, .fate = MemberFate::kVoter, .record = {}}}})
+  CHECK(cluster.Change(1, {.targets = {{.id = 4, .fate = TargetRole::kVoter, .record = {}}}})
             .refusal == ChangeRefusal::kNone);
   CHECK(cluster.core(1).leader_lease_end() == 0);
 
@@ -1903,10 +1903,10 @@ TEST_CASE("92 in a joint configuration, the leader lease needs the old and the n
   for (const auto& [first, second] : {std::pair<MemberId, MemberId>{2, 4}, {4, 2}}) {
     BareCluster cluster = Leased();
     REQUIRE(cluster
-                .Change(1, {.targets = {{.id = 2, .fate = MemberFate::kRemoved, .record = {}},
-                                        {.id = 3, .fate = MemberFate::kRemoved, .record = {}},
-                                        {.id = 4, .fate = MemberFate::kVoter, .record = {}},
-                                        {.id = 5, .fate = MemberFate::kVoter, .record = {}}}})
+                .Change(1, {.targets = {{.id = 2, .fate = TargetRole::kRemoved, .record = {}},
+                                        {.id = 3, .fate = TargetRole::kRemoved, .record = {}},
+                                        {.id = 4, .fate = TargetRole::kVoter, .record = {}},
+                                        {.id = 5, .fate = TargetRole::kVoter, .record = {}}}})
                 .joint);
     cluster.Tick(1);
     const HeartbeatReply reply{.round =

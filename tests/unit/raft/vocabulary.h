@@ -11,7 +11,7 @@
 
 namespace kv::raft {
 
-inline MemberTarget To(MemberId id, MemberFate fate) {
+inline MemberTarget To(MemberId id, TargetRole fate) {
   return {.id = id, .fate = fate, .record = {}};
 }
 

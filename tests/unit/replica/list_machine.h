@@ -9,12 +9,12 @@
 
 #include "base/check.h"
 #include "base/mutex.h"
-#include "server/replica/machine.h"
+#include "server/replica/state_machine.h"
 #include "storage/disk/files.h"
 
 namespace kv::test {
 
-class ListMachine final : public Machine {
+class ListMachine final : public StateMachine {
  public:
   struct State {
     Position applied;

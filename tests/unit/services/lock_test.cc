@@ -398,7 +398,7 @@ TEST_CASE("an observer continues after a compaction") {
   Observing observing(locks, "e");
   CHECK(observing.Value() == "0");
   etcdserverpb::CompactionRequest compaction;
-  compaction.set_revision(locks.member.machine().head().revision);
+  compaction.set_revision(locks.member.machine().applied_state().revision);
   compaction.set_physical(true);
   etcdserverpb::CompactionResponse compacted;
   grpc::ClientContext context;

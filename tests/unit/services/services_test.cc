@@ -378,7 +378,7 @@ TEST_CASE("a revoke that fails after it has deleted keys does not say that nothi
   const std::string first = client.Await(1).Status();
   CAPTURE(first);
   CHECK(first.starts_with(client.Await(3).Status() == "0" ? "2 the revoke deleted a part" : "0"));
-  CHECK(member.machine().head().keys == 0);
+  CHECK(member.machine().applied_state().keys == 0);
 }
 
 TEST_CASE("a lease with more keys than one command may delete is revoked") {
@@ -420,7 +420,7 @@ TEST_CASE("a lease with more keys than one command may delete is revoked") {
     } while (found.count() > 0 || member.machine().FindLease(7));
   }
   // Two commands, unless the disk was so slow that the lease expired before it had all keys.
-  if (there.ok()) CHECK(member.machine().head().revision == 4);
+  if (there.ok()) CHECK(member.machine().applied_state().revision == 4);
 }
 
 TEST_CASE("without a leader, or on a learner, lease calls fail") {
@@ -624,7 +624,7 @@ TEST_CASE("a deletion that needs too much memory fails and deletes nothing") {
     return status.ok() ? fmt::format("{}", response.deleted()) : Show(status);
   };
   CHECK(erase("l").find("delete them in parts") != std::string::npos);
-  CHECK(member.machine().head().keys == 8000);
+  CHECK(member.machine().applied_state().keys == 8000);
   CHECK(erase("k1") == "1000");
 }
 
@@ -643,7 +643,7 @@ TEST_CASE("the memory for a deletion follows from its own keys, not from the res
   };
   CHECK(erase("long-key").error_code() == grpc::StatusCode::RESOURCE_EXHAUSTED);
   CHECK(erase("large-value").ok());
-  CHECK(member.machine().head().keys == 5);
+  CHECK(member.machine().applied_state().keys == 5);
 }
 
 TEST_CASE("a write whose response would be too large is refused before it is applied") {
@@ -653,9 +653,9 @@ TEST_CASE("a write whose response would be too large is refused before it is app
   }
   const auto ask = [&member](const std::string& method, auto request, std::string_view text) {
     REQUIRE(google::protobuf::TextFormat::ParseFromString(ExpandRow(text), &request));
-    const Revision before = member.machine().head().revision;
+    const Revision before = member.machine().applied_state().revision;
     const grpc::Status status = CallRaw(member.channel(), method, request.SerializeAsString());
-    const bool applied = member.machine().head().revision > before;
+    const bool applied = member.machine().applied_state().revision > before;
     return std::pair(status.error_code(), applied);
   };
   const auto txn = [&ask](std::string_view text) {
@@ -708,7 +708,7 @@ TEST_CASE("a write over JSON is refused if its response would exceed the limit f
         std::string::npos);
   CHECK(post("/v3/kv/txn", R"({"success": [{"request_range": {)" + all + "}}]}")
             .find(R"("code":8)") != std::string::npos);
-  CHECK(member.machine().head().keys == 5);
+  CHECK(member.machine().applied_state().keys == 5);
 
   // The check cannot see what the transaction itself writes.
   std::string txn = R"({"success": [{"request_put": {"key": "Yg==", "value": ")" +
@@ -716,7 +716,7 @@ TEST_CASE("a write over JSON is refused if its response would exceed the limit f
   for (int i = 0; i < 126; ++i) txn += R"(, {"request_range": {"key": "Yg=="}})";
   txn += R"(, {"request_range": {"key": "azA="}}]})";
   CHECK(post("/v3/kv/txn", txn).find(R"("code":2)") != std::string::npos);
-  CHECK(member.machine().head().keys == 6);
+  CHECK(member.machine().applied_state().keys == 6);
 }
 
 TEST_CASE("a response above the size limit fails, but can be streamed") {
@@ -867,8 +867,8 @@ TEST_CASE("a shutdown finishes running requests and accepts no new ones") {
   for (std::thread& client : clients) client.join();
   for (const std::string& status : odd) CHECK(status == "");
   // Every acknowledged put exists, and each has its own revision.
-  CHECK(member.machine().head().keys >= good);
-  CHECK(member.machine().head().revision == 1 + member.machine().head().keys);
+  CHECK(member.machine().applied_state().keys >= good);
+  CHECK(member.machine().applied_state().revision == 1 + member.machine().applied_state().keys);
 }
 
 TEST_CASE("a shutdown ends LeaseKeepAlive streams") {

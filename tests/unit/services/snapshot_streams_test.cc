@@ -245,8 +245,8 @@ TEST_CASE("a backup during writes has one revision and ends with its checksum") 
     REQUIRE(database.ok());
     auto store = Mvcc::Open(*std::move(database), {});
     REQUIRE(store.ok());
-    CHECK((*store)->head().revision == backup->header.revision);
-    CHECK((*store)->head().keys == backup->header.keys);
+    CHECK((*store)->applied_state().revision == backup->header.revision);
+    CHECK((*store)->applied_state().keys == backup->header.keys);
     const auto left_value = (*store)->GetCurrent("left");
     const auto right_value = (*store)->GetCurrent("right");
     REQUIRE(left_value->record != nullptr);

@@ -182,8 +182,8 @@ class Member {
   WatchHub& hub() { return *hub_; }
   test::FakeRuntime& runtime() { return runtime_; }
   const std::vector<Change>& history() const { return history_; }
-  Revision revision() { return first_.machine().head().revision; }
-  Revision compacted() { return first_.machine().head().compacted; }
+  Revision revision() { return first_.machine().applied_state().revision; }
+  Revision compacted() { return first_.machine().applied_state().compacted; }
   KvMachine& machine() { return second_.machine(); }
 
   void Put(const std::string& key, const std::string& value) {

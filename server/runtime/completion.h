@@ -21,21 +21,22 @@ struct Inflight {
 };
 
 template <typename Result>
-class Caller {
+class Completion {
  public:
   using Done = absl::AnyInvocable<void(Result) &&>;
 
-  Caller() = default;  // Without a callback.
-  Caller(Done done, Result otherwise) : done_(std::move(done)), otherwise_(std::move(otherwise)) {}
-  Caller(Caller&& other) noexcept { Take(other); }
-  Caller& operator=(Caller&& other) noexcept {
+  Completion() = default;  // Without a callback.
+  Completion(Done done, Result otherwise)
+      : done_(std::move(done)), otherwise_(std::move(otherwise)) {}
+  Completion(Completion&& other) noexcept { Take(other); }
+  Completion& operator=(Completion&& other) noexcept {
     if (this != &other) {
       Drop();
       Take(other);
     }
     return *this;
   }
-  ~Caller() { Drop(); }
+  ~Completion() { Drop(); }
 
   // Counts one request of `bytes` in `inflight` until just before the answer.
   void Hold(Inflight* inflight, size_t bytes) {
@@ -66,7 +67,7 @@ class Caller {
   void Drop() {
     if (done_ != nullptr) Answer(std::move(otherwise_));
   }
-  void Take(Caller& other) {
+  void Take(Completion& other) {
     done_ = std::move(other.done_);
     other.done_ = nullptr;
     otherwise_ = std::move(other.otherwise_);

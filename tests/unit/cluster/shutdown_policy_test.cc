@@ -1,5 +1,5 @@
 // The shutdown of a member after SIGTERM, step by step.
-#include "server/cluster/stopping.h"
+#include "server/cluster/shutdown_policy.h"
 
 #include <catch2/catch_test_macros.hpp>
 #include <string>
@@ -10,12 +10,12 @@ namespace kv::cluster {
 namespace {
 
 using Kind = DesiredCount::Kind;
-using Output = Stopping::Output;
+using Output = ShutdownPolicy::Output;
 
 constexpr absl::Duration kTick = absl::Milliseconds(200);
 const std::string kGranted;
 
-StoppingOptions InKubernetes(uint64_t slot) {
+ShutdownOptions InKubernetes(uint64_t slot) {
   return {.slot = slot,
           .delay = absl::Seconds(5),
           .guard_max_wait = absl::Seconds(120),
@@ -27,7 +27,7 @@ StoppingOptions InKubernetes(uint64_t slot) {
 // Drives one order to stop; time passes only here.
 class Story {
  public:
-  explicit Story(StoppingOptions options) : stopping_(options) {}
+  explicit Story(ShutdownOptions options) : stopping_(options) {}
 
   Output Tick() {
     now += kTick;
@@ -55,7 +55,7 @@ class Story {
   }
 
   absl::Duration now = absl::ZeroDuration();
-  Stopping::Facts facts{.member = true, .leaderless = absl::ZeroDuration()};
+  ShutdownPolicy::Facts facts{.member = true, .leaderless = absl::ZeroDuration()};
   DesiredCount desired{.kind = Kind::kCount, .count = 3};
   absl::StatusOr<std::string> permit = kGranted;
   absl::StatusOr<std::string> leave = kGranted;
@@ -81,7 +81,7 @@ class Story {
     return output;
   }
 
-  Stopping stopping_;
+  ShutdownPolicy stopping_;
 };
 
 bool Holds(const std::string& text, std::string_view part) {

@@ -1,4 +1,4 @@
-#include "server/cluster/stopping_driver.h"
+#include "server/cluster/shutdown_driver.h"
 
 #include <utility>
 
@@ -9,7 +9,7 @@ constexpr absl::Duration kTick = absl::Milliseconds(200);
 
 }  // namespace
 
-StoppingDriver::StoppingDriver(Parts parts, StoppingOptions options)
+ShutdownDriver::ShutdownDriver(Parts parts, ShutdownOptions options)
     : parts_(std::move(parts)),
       began_(parts_.runtime->Uptime()),
       handle_(std::make_shared<LoopHandle>()),
@@ -18,28 +18,28 @@ StoppingDriver::StoppingDriver(Parts parts, StoppingOptions options)
   handle_->Open(loop_.get());
 }
 
-StoppingDriver::~StoppingDriver() {
+ShutdownDriver::~ShutdownDriver() {
   handle_->Close();
   loop_->Stop();
 }
 
-absl::Duration StoppingDriver::Now() const { return parts_.runtime->Uptime() - began_; }
+absl::Duration ShutdownDriver::Now() const { return parts_.runtime->Uptime() - began_; }
 
-void StoppingDriver::Start() {
+void ShutdownDriver::Start() {
   loop_->Post([this] {
     loop_->AssertCurrent();
     Tick();
   });
 }
 
-void StoppingDriver::SkipWaits() {
+void ShutdownDriver::SkipWaits() {
   loop_->Post([this] {
     loop_->AssertCurrent();
     Perform(stopping_.SkipWaits());
   });
 }
 
-void StoppingDriver::Tick() {
+void ShutdownDriver::Tick() {
   Perform(stopping_.Tick(Now(), parts_.facts()));
   loop_->PostAfter(kTick, [this] {
     loop_->AssertCurrent();
@@ -47,20 +47,20 @@ void StoppingDriver::Tick() {
   });
 }
 
-StoppingDriver::Answered StoppingDriver::AnswerTo(
-    Stopping::Output (Stopping::*input)(absl::Duration, const absl::StatusOr<std::string>&)) {
+ShutdownDriver::Answered ShutdownDriver::AnswerTo(ShutdownPolicy::Output (ShutdownPolicy::*input)(
+    absl::Duration, const absl::StatusOr<std::string>&)) {
   return OnLoop(handle_, [this, input](const absl::StatusOr<std::string>& answer) {
     loop_->AssertCurrent();
     Perform((stopping_.*input)(Now(), answer));
   });
 }
 
-std::string StoppingDriver::waits_for() const {
+std::string ShutdownDriver::waits_for() const {
   const MutexLock held(waits_mutex_);
   return waits_for_;
 }
 
-void StoppingDriver::Perform(Stopping::Output output) {
+void ShutdownDriver::Perform(ShutdownPolicy::Output output) {
   {
     const MutexLock held(waits_mutex_);
     waits_for_ = output.shut_down ? "" : stopping_.waits_for();
@@ -73,8 +73,9 @@ void StoppingDriver::Perform(Stopping::Output output) {
       Perform(stopping_.DesiredRead(Now(), count));
     }));
   }
-  if (output.ask_permit) parts_.ask_permit(*output.ask_permit, AnswerTo(&Stopping::PermitAnswered));
-  if (output.ask_leave) parts_.ask_leave(AnswerTo(&Stopping::LeaveAnswered));
+  if (output.ask_permit)
+    parts_.ask_permit(*output.ask_permit, AnswerTo(&ShutdownPolicy::PermitAnswered));
+  if (output.ask_leave) parts_.ask_leave(AnswerTo(&ShutdownPolicy::LeaveAnswered));
   if (output.shut_down) parts_.shut_down();
 }
 

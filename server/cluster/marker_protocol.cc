@@ -1,4 +1,4 @@
-#include "server/cluster/forming.h"
+#include "server/cluster/marker_protocol.h"
 
 #include <fmt/format.h>
 
@@ -13,7 +13,7 @@ constexpr uint64_t kFormedTicks = 60;
 
 }  // namespace
 
-Forming::Output Forming::Tick(bool leads) {
+MarkerProtocol::Output MarkerProtocol::Tick(bool leads) {
   Output output;
   leads_ = leads;
   const uint64_t tick = ticks_++;
@@ -24,7 +24,7 @@ Forming::Output Forming::Tick(bool leads) {
   return output;
 }
 
-Forming::Output Forming::OnMarkerRead(const absl::StatusOr<Marker>& marker) {
+MarkerProtocol::Output MarkerProtocol::OnMarkerRead(const absl::StatusOr<Marker>& marker) {
   Output output;
   asking_ = false;
   if (!marker.ok()) {
@@ -65,13 +65,13 @@ Forming::Output Forming::OnMarkerRead(const absl::StatusOr<Marker>& marker) {
 }
 
 // If two clusters replace the same lost one, the second is superseded, too.
-bool Forming::IsSupersededIn(const Marker& marker) const {
+bool MarkerProtocol::IsSupersededIn(const Marker& marker) const {
   if (MUTANT("forming.superseded_goes_on")) return false;
   return marker.phase != Marker::Phase::kNone && marker.cluster_id != cluster_id_ &&
          (marker.Supersedes(cluster_id_) || (supersedes_ != 0 && marker.Supersedes(supersedes_)));
 }
 
-Forming::Output Forming::OnMarkerWritten(const absl::Status& status) {
+MarkerProtocol::Output MarkerProtocol::OnMarkerWritten(const absl::Status& status) {
   asking_ = false;
   bool done = status.ok();
   if (MUTANT("forming.unknown_write_is_done")) done = true;
@@ -81,13 +81,13 @@ Forming::Output Forming::OnMarkerWritten(const absl::Status& status) {
   return {};
 }
 
-Forming::Output Forming::Learn() {
+MarkerProtocol::Output MarkerProtocol::Learn() {
   formed_ = true;
   Output output;
   output.formed = true;
   return output;
 }
 
-std::string Forming::Waits() const { return formed_ ? "" : reason_; }
+std::string MarkerProtocol::Waits() const { return formed_ ? "" : reason_; }
 
 }  // namespace kv::cluster

@@ -4,15 +4,15 @@
 #include "tests/support/rounds.h"
 #include "tests/support/seed.h"
 #include "tests/unit/kv/machine_fixture.h"
-#include "tests/unit/kv/rights_oracle.h"
+#include "tests/unit/kv/permissions_oracle.h"
 
 namespace kv {
 namespace {
 
-// A machine with the users of a new RightsOracle, and the leases 1 and 2.
+// A machine with the users of a new PermissionsOracle, and the leases 1 and 2.
 struct MachineWithUsers : MachineFixture {
   MachineWithUsers() {
-    for (const std::string& command : test::RightsDice::Setup()) REQUIRE(Run(command).ok());
+    for (const std::string& command : test::PermissionsDice::Setup()) REQUIRE(Run(command).ok());
     for (const int64_t id : {1, 2}) {
       etcdserverpb::LeaseGrantRequest grant;
       grant.set_id(id);
@@ -28,26 +28,26 @@ struct MachineWithUsers : MachineFixture {
 TEST_CASE("a million decisions about random roles and requests agree with the oracle") {
   INFO("KVD_SEED=" << test::Seed());
   Dice dice(test::Seed());
-  test::RightsDice draw([&dice](uint64_t bound) { return dice.Below(bound); });
+  test::PermissionsDice draw([&dice](uint64_t bound) { return dice.Below(bound); });
   MachineWithUsers fixture;
-  test::RightsOracle oracle;
+  test::PermissionsOracle oracle;
   int allowed = 0;
   constexpr int kRounds = test::Rounds(2000);
   for (int round = 0; round < kRounds; ++round) {
     CAPTURE(round);
     // One run of the machine, so that a put also sees what its batch has changed.
-    const test::RightsDice::Change change = draw.DrawChange();
+    const test::PermissionsDice::Change change = draw.DrawChange();
     change.effect(oracle);
     std::vector<EntryPtr> run = {fixture.Append(EntryKind::kCommand, change.command)};
     std::vector<absl::Status> expected;
     for (int i = 0; i < 4; ++i) {
       test::Needs needs;
       const etcdserverpb::PutRequest put = draw.DrawPut(needs, 2);
-      const Login login{draw.Name(), Login::kByCertificate};
+      const Principal principal{draw.Name(), Principal::kByCertificate};
       run.push_back(fixture.Append(EntryKind::kCommand,
-                                   WithLogin(draw.Command(kvd::internal::PUT, put), login)));
-      expected.push_back(oracle.May(login.user, needs) ? absl::OkStatus()
-                                                       : PermissionDeniedError());
+                                   WithLogin(draw.Command(kvd::internal::PUT, put), principal)));
+      expected.push_back(oracle.May(principal.user, needs) ? absl::OkStatus()
+                                                           : PermissionDeniedError());
       if (expected.back().ok()) oracle.attached[put.key()] = put.lease();
     }
     const std::vector<Reply> replies = fixture.Apply(run);
@@ -58,15 +58,16 @@ TEST_CASE("a million decisions about random roles and requests agree with the or
     }
 
     const std::string user = draw.Name();
-    const Rights rights = fixture.machine().RightsWithLeases({user, Login::kByCertificate});
+    const Permissions permissions =
+        fixture.machine().PermissionsWithLeases({user, Principal::kByCertificate});
     for (int i = 0; i < 250; ++i) {
       test::Needs needs;
       const etcdserverpb::TxnRequest txn = draw.DrawTxn(needs, 2);
       const bool may = oracle.May(user, needs);
-      if (rights.Check(txn).ok() != may) FAIL(txn.ShortDebugString() << " allowed: " << may);
+      if (permissions.Check(txn).ok() != may) FAIL(txn.ShortDebugString() << " allowed: " << may);
       allowed += may ? 1 : 0;
       const test::Keys watched = draw.Range();
-      if (rights.CheckRead(KeyRange::FromRequest(watched.key, watched.end)).ok() !=
+      if (permissions.CheckRead(KeyRange::FromRequest(watched.key, watched.end)).ok() !=
           oracle.May(user, authpb::Permission::READ, watched)) {
         FAIL("a watch from " << watched.key << " to " << watched.end);
       }
@@ -77,8 +78,8 @@ TEST_CASE("a million decisions about random roles and requests agree with the or
 
 TEST_CASE("a command whose login has ended on its way to the log is refused") {
   MachineWithUsers fixture;
-  const auto run = [&fixture](const Login& login) {
-    return fixture.Run(WithLogin(EncodeCommand(kvd::internal::TXN, std::string()), login));
+  const auto run = [&fixture](const Principal& principal) {
+    return fixture.Run(WithLogin(EncodeCommand(kvd::internal::TXN, std::string()), principal));
   };
   const uint64_t revision = fixture.machine().users()->revision;
   kvd::internal::Password password;
@@ -88,7 +89,7 @@ TEST_CASE("a command whose login has ended on its way to the log is refused") {
   CHECK(run({"0", revision + 1}).ok());
   CHECK(run({"1", revision}).ok());
   CHECK(run({}) == ToStatus(api::Error::kUserEmpty));
-  CHECK(run({"stranger", Login::kByServiceAccount}) == ToStatus(api::Error::kInvalidAuthToken));
+  CHECK(run({"stranger", Principal::kByServiceAccount}) == ToStatus(api::Error::kInvalidAuthToken));
 }
 
 TEST_CASE("users and roles have a limited size") {
@@ -96,8 +97,8 @@ TEST_CASE("users and roles have a limited size") {
   const auto add = [&fixture](char name) {
     etcdserverpb::AuthRoleAddRequest role;
     role.set_name(std::string(kUsersBytesMax / 2, name));
-    return fixture.Run(WithLogin(test::RightsDice::Command(kvd::internal::ROLE_ADD, role),
-                                 {kRoot, Login::kByCertificate}));
+    return fixture.Run(WithLogin(test::PermissionsDice::Command(kvd::internal::ROLE_ADD, role),
+                                 {kRoot, Principal::kByCertificate}));
   };
   CHECK(add('a').ok());
   CHECK(absl::IsResourceExhausted(add('b')));

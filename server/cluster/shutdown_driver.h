@@ -1,5 +1,5 @@
-// Runs a Stopping: reads the desired number of members, sends its requests to the leader, and tells
-// the owner when to shut down.
+// Runs a ShutdownPolicy: reads the desired number of members, sends its requests to the leader, and
+// tells the owner when to shut down.
 //
 // It has its own loop. The owner may destroy it at any time; later answers are dropped.
 #pragma once
@@ -15,21 +15,21 @@
 #include "absl/time/time.h"
 #include "base/mutex.h"
 #include "server/cluster/platform.h"
-#include "server/cluster/stopping.h"
+#include "server/cluster/shutdown_policy.h"
 #include "server/runtime/loop_handle.h"
 #include "server/runtime/runtime.h"
 
 namespace kv::cluster {
 
-class StoppingDriver {
+class ShutdownDriver {
  public:
-  // As for Stopping::PermitAnswered.
+  // As for ShutdownPolicy::PermitAnswered.
   using Answered = absl::AnyInvocable<void(absl::StatusOr<std::string>) &&>;
   // All must outlive the driver. It calls them on its loop; they may answer from any thread.
   struct Parts {
     Runtime* runtime = nullptr;
-    DesiredSource* desired = nullptr;  // Null if StoppingOptions::slot is empty.
-    std::function<Stopping::Facts()> facts;
+    DesiredSource* desired = nullptr;  // Null if ShutdownOptions::slot is empty.
+    std::function<ShutdownPolicy::Facts()> facts;
     std::function<void(PermitReason reason, Answered done)> ask_permit;
     std::function<void(Answered done)> ask_leave;
     std::function<void(std::string_view line)> log;
@@ -37,10 +37,10 @@ class StoppingDriver {
     std::function<void()> shut_down;  // Called once.
   };
 
-  StoppingDriver(Parts parts, StoppingOptions options);
-  ~StoppingDriver();
-  StoppingDriver(const StoppingDriver&) = delete;
-  StoppingDriver& operator=(const StoppingDriver&) = delete;
+  ShutdownDriver(Parts parts, ShutdownOptions options);
+  ~ShutdownDriver();
+  ShutdownDriver(const ShutdownDriver&) = delete;
+  ShutdownDriver& operator=(const ShutdownDriver&) = delete;
 
   void Start();  // Begins the shutdown. Call it once.
   // Thread-safe.
@@ -50,15 +50,15 @@ class StoppingDriver {
 
  private:
   void Tick() ABSL_EXCLUSIVE_LOCKS_REQUIRED(*loop_);
-  void Perform(Stopping::Output output) ABSL_EXCLUSIVE_LOCKS_REQUIRED(*loop_);
+  void Perform(ShutdownPolicy::Output output) ABSL_EXCLUSIVE_LOCKS_REQUIRED(*loop_);
   absl::Duration Now() const;
-  Answered AnswerTo(Stopping::Output (Stopping::*input)(absl::Duration,
-                                                        const absl::StatusOr<std::string>&));
+  Answered AnswerTo(ShutdownPolicy::Output (ShutdownPolicy::*input)(
+      absl::Duration, const absl::StatusOr<std::string>&));
 
   const Parts parts_;
   const absl::Duration began_;
   const std::shared_ptr<LoopHandle> handle_;
-  Stopping stopping_;
+  ShutdownPolicy stopping_;
   bool ready_ = true;
   mutable Mutex waits_mutex_;
   std::string waits_for_ ABSL_GUARDED_BY(waits_mutex_);

@@ -49,9 +49,9 @@ struct Committed {
   bool wants_reply = false;  // False: no caller on this member waits for the reply.
 };
 
-class Machine {
+class StateMachine {
  public:
-  virtual ~Machine() = default;
+  virtual ~StateMachine() = default;
 
   // Applies the first entries of `run` in order, as one atomic batch with the new applied position.
   // Returns a Reply for each applied entry, at least one; empty where none was wanted. The machine

@@ -13,7 +13,7 @@
 #include <vector>
 
 #include "absl/status/statusor.h"
-#include "base/login.h"
+#include "base/principal.h"
 #include "server/kv/command.h"
 #include "server/kv/users.h"
 
@@ -26,7 +26,7 @@ class TxnRequest;
 
 namespace kv {
 
-class Rights {
+class Permissions {
  public:
   enum class Access { kRead, kWrite };
   // Returns the first key from `from` on that is attached to the lease, if there is one.
@@ -34,10 +34,11 @@ class Rights {
       int64_t lease, std::string_view from)>;
 
   // Without `find_attached`, the keys of leases are not checked.
-  Rights(std::shared_ptr<const Users> state, const Login& login, FindAttached find_attached = {});
+  Permissions(std::shared_ptr<const Users> state, const Principal& principal,
+              FindAttached find_attached = {});
 
   bool unlimited() const { return unlimited_; }
-  const absl::Status& CheckLogin() const { return login_; }  // Fails unless the login is valid.
+  const absl::Status& CheckLogin() const { return principal_; }  // Fails unless the login is valid.
   absl::Status CheckRoot() const;
   bool HasRole(std::string_view role) const;
   bool MayWriteAnyKey() const;
@@ -64,7 +65,7 @@ class Rights {
   const std::shared_ptr<const Users> state_;
   const FindAttached find_attached_;
   const User* user_ = nullptr;  // Null: the login is invalid, or a certificate names no user.
-  absl::Status login_;
+  absl::Status principal_;
   bool unlimited_ = false;
 };
 

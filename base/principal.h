@@ -1,5 +1,5 @@
 // The sender of a request, as far as its token or certificate proves it. The user's rights are in
-// server/kv/rights.h.
+// server/kv/permissions.h.
 #pragma once
 
 #include <cstdint>
@@ -7,13 +7,13 @@
 
 namespace kv {
 
-struct Login {
+struct Principal {
   // Values of `revision` for a login that does not depend on a password.
   static constexpr uint64_t kByCertificate = UINT64_MAX;
   static constexpr uint64_t kByServiceAccount = UINT64_MAX - 1;
 
   // The request has a token that proves nothing.
-  static Login Invalid() { return {.user = {}, .revision = 1}; }
+  static Principal Invalid() { return {.user = {}, .revision = 1}; }
   bool anonymous() const { return user.empty() && revision == 0; }
 
   std::string user = {};

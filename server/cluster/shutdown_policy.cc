@@ -1,4 +1,4 @@
-#include "server/cluster/stopping.h"
+#include "server/cluster/shutdown_policy.h"
 
 #include <fmt/format.h>
 
@@ -24,9 +24,9 @@ std::string Seconds(absl::Duration duration) {
 
 }  // namespace
 
-Stopping::Stopping(StoppingOptions options) : options_(options) {}
+ShutdownPolicy::ShutdownPolicy(ShutdownOptions options) : options_(options) {}
 
-Stopping::Output Stopping::Tick(absl::Duration now, const Facts& facts) {
+ShutdownPolicy::Output ShutdownPolicy::Tick(absl::Duration now, const Facts& facts) {
   Output output;
   if (step_ == Step::kDone) return output;
   if (step_ != Step::kDelay) {
@@ -52,7 +52,7 @@ Stopping::Output Stopping::Tick(absl::Duration now, const Facts& facts) {
 }
 
 // Waits for the desired number of members, for a limited time.
-void Stopping::AwaitCount(absl::Duration now, Output& output) {
+void ShutdownPolicy::AwaitCount(absl::Duration now, Output& output) {
   if (step_ == Step::kBegin) {
     step_ = Step::kReadCount;
     step_began_ = now;
@@ -67,7 +67,7 @@ void Stopping::AwaitCount(absl::Duration now, Output& output) {
   }
 }
 
-Stopping::Plan Stopping::PlanFor(const DesiredCount& count) const {
+ShutdownPolicy::Plan ShutdownPolicy::PlanFor(const DesiredCount& count) const {
   switch (count.kind) {
     case DesiredCount::Kind::kEnding:
       return Plan::kStopAll;
@@ -81,7 +81,7 @@ Stopping::Plan Stopping::PlanFor(const DesiredCount& count) const {
   return Plan::kUnknown;
 }
 
-Stopping::Output Stopping::DesiredRead(absl::Duration now, const DesiredCount& count) {
+ShutdownPolicy::Output ShutdownPolicy::DesiredRead(absl::Duration now, const DesiredCount& count) {
   Output output;
   if (step_ == Step::kDone || !options_.slot) return output;
   const Plan plan = PlanFor(count);
@@ -116,7 +116,7 @@ Stopping::Output Stopping::DesiredRead(absl::Duration now, const DesiredCount& c
   return output;
 }
 
-void Stopping::Begin(absl::Duration now, Plan plan, Output& output) {
+void ShutdownPolicy::Begin(absl::Duration now, Plan plan, Output& output) {
   plan_ = plan;
   step_began_ = now;
   asked_.reset();
@@ -135,7 +135,7 @@ void Stopping::Begin(absl::Duration now, Plan plan, Output& output) {
   waits_for_ = "the leader's permit to stop";
 }
 
-void Stopping::Ask(absl::Duration now, Output& output) {
+void ShutdownPolicy::Ask(absl::Duration now, Output& output) {
   if (step_ != Step::kPermit && step_ != Step::kLeave) return;
   if (asked_ && now - *asked_ < kAskPeriod) return;
   asked_ = now;
@@ -146,7 +146,7 @@ void Stopping::Ask(absl::Duration now, Output& output) {
   }
 }
 
-absl::Duration Stopping::LeaveDeadline() const {
+absl::Duration ShutdownPolicy::LeaveDeadline() const {
   // The leader still needs this vote, so wait almost until the platform kills the process.
   if (refused_ && options_.grace_period > kGraceMargin) {
     return std::max(options_.grace_period - kGraceMargin, step_began_ + options_.leave_timeout);
@@ -154,7 +154,7 @@ absl::Duration Stopping::LeaveDeadline() const {
   return step_began_ + options_.leave_timeout;
 }
 
-void Stopping::CheckTimeouts(absl::Duration now, Output& output) {
+void ShutdownPolicy::CheckTimeouts(absl::Duration now, Output& output) {
   const bool killed_soon =
       options_.grace_period > kGraceMargin && now >= options_.grace_period - kGraceMargin;
   switch (step_) {
@@ -184,8 +184,8 @@ void Stopping::CheckTimeouts(absl::Duration now, Output& output) {
   }
 }
 
-void Stopping::ReportWait(absl::Duration now, const absl::StatusOr<std::string>& answer,
-                          Output& output) {
+void ShutdownPolicy::ReportWait(absl::Duration now, const absl::StatusOr<std::string>& answer,
+                                Output& output) {
   waits_for_ = answer.ok() ? *answer : std::string(Message(answer.status()));
   if (reported_ && now - *reported_ < kReportPeriod) return;
   reported_ = now;
@@ -196,8 +196,8 @@ void Stopping::ReportWait(absl::Duration now, const absl::StatusOr<std::string>&
                                      waits_for_));
 }
 
-Stopping::Output Stopping::PermitAnswered(absl::Duration now,
-                                          const absl::StatusOr<std::string>& answer) {
+ShutdownPolicy::Output ShutdownPolicy::PermitAnswered(absl::Duration now,
+                                                      const absl::StatusOr<std::string>& answer) {
   Output output;
   if (step_ != Step::kPermit) return output;
   if (answer.ok() && answer->empty()) {
@@ -208,8 +208,8 @@ Stopping::Output Stopping::PermitAnswered(absl::Duration now,
   return output;
 }
 
-Stopping::Output Stopping::LeaveAnswered(absl::Duration now,
-                                         const absl::StatusOr<std::string>& answer) {
+ShutdownPolicy::Output ShutdownPolicy::LeaveAnswered(absl::Duration now,
+                                                     const absl::StatusOr<std::string>& answer) {
   Output output;
   if (step_ != Step::kLeave) return output;
   if (answer.ok() && answer->empty()) {
@@ -221,7 +221,7 @@ Stopping::Output Stopping::LeaveAnswered(absl::Duration now,
   return output;
 }
 
-void Stopping::BeginDelay(absl::Duration now, std::string_view why, Output& output) {
+void ShutdownPolicy::BeginDelay(absl::Duration now, std::string_view why, Output& output) {
   output.lines.push_back(options_.delay == absl::ZeroDuration()
                              ? fmt::format("stopping: {}", why)
                              : fmt::format("stopping in {}: {}", Seconds(options_.delay), why));
@@ -232,7 +232,7 @@ void Stopping::BeginDelay(absl::Duration now, std::string_view why, Output& outp
   if (options_.delay == absl::ZeroDuration()) Finish("", output);
 }
 
-void Stopping::Finish(std::string_view why, Output& output) {
+void ShutdownPolicy::Finish(std::string_view why, Output& output) {
   if (!why.empty()) output.lines.push_back(fmt::format("stopping: {}", why));
   step_ = Step::kDone;
   output.stop_being_ready = true;
@@ -241,7 +241,7 @@ void Stopping::Finish(std::string_view why, Output& output) {
   output.ask_permit.reset();
 }
 
-Stopping::Output Stopping::SkipWaits() {
+ShutdownPolicy::Output ShutdownPolicy::SkipWaits() {
   Output output;
   if (step_ != Step::kDone) {
     Finish(fmt::format("second signal; no longer waiting for {}",

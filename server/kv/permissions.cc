@@ -1,4 +1,4 @@
-#include "server/kv/rights.h"
+#include "server/kv/permissions.h"
 
 #include <algorithm>
 #include <set>
@@ -18,30 +18,31 @@ constexpr std::string_view kLeastKey("\0", 1);
 
 }  // namespace
 
-Rights::Rights(std::shared_ptr<const Users> state, const Login& login, FindAttached find_attached)
+Permissions::Permissions(std::shared_ptr<const Users> state, const Principal& principal,
+                         FindAttached find_attached)
     : state_(std::move(state)), find_attached_(std::move(find_attached)) {
   unlimited_ = !state_->enabled;
   if (unlimited_) return;
-  const User* user = state_->Find(login.user);
-  const uint64_t revision = MUTANT("login.outlives_its_password") ? UINT64_MAX : login.revision;
-  if (login.anonymous()) {
-    login_ = ToStatus(api::Error::kUserEmpty);
+  const User* user = state_->Find(principal.user);
+  const uint64_t revision = MUTANT("login.outlives_its_password") ? UINT64_MAX : principal.revision;
+  if (principal.anonymous()) {
+    principal_ = ToStatus(api::Error::kUserEmpty);
   } else if (user != nullptr &&
              revision >= std::max(user->password_revision, state_->disabled_revision)) {
     user_ = user;
     unlimited_ = HasRole(kRoot);
-  } else if (login.revision != Login::kByCertificate) {
-    login_ = ToStatus(api::Error::kInvalidAuthToken);
+  } else if (principal.revision != Principal::kByCertificate) {
+    principal_ = ToStatus(api::Error::kInvalidAuthToken);
   }
 }
 
 // A user has few roles, and most names differ in length. So this is faster than a search of the
 // tree.
-bool Rights::HasRole(std::string_view role) const {
+bool Permissions::HasRole(std::string_view role) const {
   return user_ != nullptr && std::ranges::find(user_->roles, role) != user_->roles.end();
 }
 
-bool Rights::MayWriteAnyKey() const {
+bool Permissions::MayWriteAnyKey() const {
   if (unlimited_ || user_ == nullptr) return unlimited_;
   return std::ranges::any_of(user_->roles, [this](const std::string& name) {
     const auto role = state_->roles.find(name);
@@ -49,13 +50,14 @@ bool Rights::MayWriteAnyKey() const {
   });
 }
 
-absl::Status Rights::CheckRoot() const {
-  if (unlimited_ || !login_.ok()) return login_;
+absl::Status Permissions::CheckRoot() const {
+  if (unlimited_ || !principal_.ok()) return principal_;
   return user_ == nullptr ? ToStatus(api::Error::kUserNotFound) : PermissionDeniedError();
 }
 
 // Returns the first key from `from` on that no role of the user allows, if there is one.
-std::optional<std::string_view> Rights::FirstDenied(Access access, std::string_view from) const {
+std::optional<std::string_view> Permissions::FirstDenied(Access access,
+                                                         std::string_view from) const {
   if (user_ == nullptr) return from;
   // The ranges of several roles may continue each other. Ends when no role knows a further one.
   size_t asked = 0;
@@ -75,9 +77,9 @@ std::optional<std::string_view> Rights::FirstDenied(Access access, std::string_v
   return from;
 }
 
-absl::Status Rights::CheckKeys(Access access, std::string_view key,
-                               std::string_view range_end) const {
-  if (unlimited_ || !login_.ok()) return login_;
+absl::Status Permissions::CheckKeys(Access access, std::string_view key,
+                                    std::string_view range_end) const {
+  if (unlimited_ || !principal_.ok()) return principal_;
   if (MUTANT("rights.open_range_is_one_key") && range_end == kLeastKey) range_end = {};
   const std::optional<std::string_view> denied = FirstDenied(access, key);
   const bool allowed =
@@ -85,11 +87,11 @@ absl::Status Rights::CheckKeys(Access access, std::string_view key,
   return allowed ? absl::OkStatus() : PermissionDeniedError();
 }
 
-absl::Status Rights::CheckRead(const KeyRange& range) const {
+absl::Status Permissions::CheckRead(const KeyRange& range) const {
   return CheckKeys(Access::kRead, range.first, range.unbounded() ? kLeastKey : range.end);
 }
 
-std::vector<KeyRange> Rights::Readable(const KeyRange& range) const {
+std::vector<KeyRange> Permissions::Readable(const KeyRange& range) const {
   if (unlimited_) return {range};
   if (user_ == nullptr) return {};
   std::set<std::string_view> firsts = {range.first};
@@ -111,8 +113,8 @@ std::vector<KeyRange> Rights::Readable(const KeyRange& range) const {
   return parts;
 }
 
-absl::Status Rights::CheckLease(Access access, int64_t lease) const {
-  if (unlimited_ || !login_.ok() || lease == 0 || !find_attached_) return login_;
+absl::Status Permissions::CheckLease(Access access, int64_t lease) const {
+  if (unlimited_ || !principal_.ok() || lease == 0 || !find_attached_) return principal_;
   for (auto gap = FirstDenied(access, kLeastKey); gap;) {
     ASSIGN_OR_RETURN(const std::optional<std::string> key, find_attached_(lease, *gap));
     if (!key) break;
@@ -122,28 +124,28 @@ absl::Status Rights::CheckLease(Access access, int64_t lease) const {
   return absl::OkStatus();
 }
 
-absl::Status Rights::CheckPut(std::string_view key, int64_t lease, bool prev_kv) const {
+absl::Status Permissions::CheckPut(std::string_view key, int64_t lease, bool prev_kv) const {
   RETURN_IF_ERROR(CheckKeys(Access::kWrite, key, {}));
   if (prev_kv) RETURN_IF_ERROR(CheckKeys(Access::kRead, key, {}));
   return CheckLease(Access::kWrite, lease);
 }
 
-absl::Status Rights::Check(const etcdserverpb::RangeRequest& request) const {
+absl::Status Permissions::Check(const etcdserverpb::RangeRequest& request) const {
   return CheckKeys(Access::kRead, request.key(), request.range_end());
 }
 
-absl::Status Rights::Check(const etcdserverpb::PutRequest& request) const {
+absl::Status Permissions::Check(const etcdserverpb::PutRequest& request) const {
   return CheckPut(request.key(), request.lease(), request.prev_kv());
 }
 
-absl::Status Rights::Check(const etcdserverpb::DeleteRangeRequest& request) const {
+absl::Status Permissions::Check(const etcdserverpb::DeleteRangeRequest& request) const {
   if (request.prev_kv())
     RETURN_IF_ERROR(CheckKeys(Access::kRead, request.key(), request.range_end()));
   return CheckKeys(Access::kWrite, request.key(), request.range_end());
 }
 
-absl::Status Rights::Check(const etcdserverpb::TxnRequest& request) const {
-  if (unlimited_ || !login_.ok()) return login_;
+absl::Status Permissions::Check(const etcdserverpb::TxnRequest& request) const {
+  if (unlimited_ || !principal_.ok()) return principal_;
   for (const etcdserverpb::Compare& compare : request.compare()) {
     RETURN_IF_ERROR(CheckKeys(Access::kRead, compare.key(), compare.range_end()));
   }
@@ -159,8 +161,8 @@ absl::Status Rights::Check(const etcdserverpb::TxnRequest& request) const {
   return absl::OkStatus();
 }
 
-absl::Status Rights::Check(const CommandView& command) const {
-  if (unlimited_ || !login_.ok()) return login_;
+absl::Status Permissions::Check(const CommandView& command) const {
+  if (unlimited_ || !principal_.ok()) return principal_;
   const auto check = [this](const auto& body) { return body.ok() ? Check(*body) : body.status(); };
   switch (command.kind) {
     case kvd::internal::PUT: {

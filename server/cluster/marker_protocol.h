@@ -22,7 +22,7 @@
 
 namespace kv::cluster {
 
-class Forming {
+class MarkerProtocol {
  public:
   struct Output {
     bool read = false;            // Answered by OnMarkerRead.
@@ -36,7 +36,7 @@ class Forming {
 
   // `formed`: whether an earlier start already read "formed" in the marker. `supersedes`: the lost
   // cluster that this one replaces; 0: none.
-  Forming(uint64_t cluster_id, bool formed, uint64_t supersedes = 0)
+  MarkerProtocol(uint64_t cluster_id, bool formed, uint64_t supersedes = 0)
       : cluster_id_(cluster_id), supersedes_(supersedes), formed_(formed) {}
 
   // About once a second. `leads`: this member is leader and has committed an entry of its term.

@@ -1,5 +1,5 @@
 // A simple model of users and roles, and random commands for it. It decides by trying every key of
-// a small key space, and shares no code with server/kv/rights.cc.
+// a small key space, and shares no code with server/kv/permissions.cc.
 #pragma once
 
 #include <algorithm>
@@ -30,7 +30,7 @@ struct Needs {
   std::vector<int64_t> leases = {};
 };
 
-struct RightsOracle {
+struct PermissionsOracle {
   static bool Contains(const Keys& keys, const std::string& key) {
     if (keys.end.empty()) return key == keys.key;
     return key >= keys.key && (keys.end[0] == '\0' || key < keys.end);
@@ -64,14 +64,14 @@ struct RightsOracle {
   std::map<std::string, int64_t> attached;                  // The lease of each key that has one.
 };
 
-class RightsDice {
+class PermissionsDice {
  public:
-  explicit RightsDice(std::function<uint64_t(uint64_t)> below) : below_(std::move(below)) {}
+  explicit PermissionsDice(std::function<uint64_t(uint64_t)> below) : below_(std::move(below)) {}
 
   static std::string Command(kvd::internal::Kind kind, const google::protobuf::MessageLite& body) {
     return EncodeCommand(kind, body.SerializeAsString());
   }
-  // The commands that lead to the state of a new RightsOracle. Users and roles are named 0, 1
+  // The commands that lead to the state of a new PermissionsOracle. Users and roles are named 0, 1
   // and 2.
   static std::vector<std::string> Setup() {
     std::vector<std::string> commands;
@@ -100,7 +100,7 @@ class RightsDice {
 
   struct Change {
     std::string command;
-    std::function<void(RightsOracle&)> effect;
+    std::function<void(PermissionsOracle&)> effect;
   };
   Change DrawChange() {
     const std::string user = Name();
@@ -110,21 +110,21 @@ class RightsDice {
     if (choice < 5) {
       const bool on = choice > 0;
       return {EncodeCommand(on ? kvd::internal::AUTH_ENABLE : kvd::internal::AUTH_DISABLE, ""),
-              [=](RightsOracle& oracle) { oracle.enabled = on; }};
+              [=](PermissionsOracle& oracle) { oracle.enabled = on; }};
     }
     if (choice < 12) {
       etcdserverpb::AuthUserGrantRoleRequest grant;
       grant.set_user(user);
       grant.set_role(role);
       return {Command(kvd::internal::USER_GRANT_ROLE, grant),
-              [=](RightsOracle& oracle) { oracle.granted.emplace(user, role); }};
+              [=](PermissionsOracle& oracle) { oracle.granted.emplace(user, role); }};
     }
     if (choice < 16) {
       etcdserverpb::AuthUserRevokeRoleRequest revoke;
       revoke.set_name(user);
       revoke.set_role(role);
       return {Command(kvd::internal::USER_REVOKE_ROLE, revoke),
-              [=](RightsOracle& oracle) { oracle.granted.erase({user, role}); }};
+              [=](PermissionsOracle& oracle) { oracle.granted.erase({user, role}); }};
     }
     if (choice < 24) {
       etcdserverpb::AuthRoleGrantPermissionRequest grant;
@@ -132,12 +132,12 @@ class RightsDice {
       grant.set_name(role);
       Set(*grant.mutable_perm(), keys).set_permtype(type);
       return {Command(kvd::internal::ROLE_GRANT_PERMISSION, grant),
-              [=](RightsOracle& oracle) { oracle.permissions[{role, keys}] = type; }};
+              [=](PermissionsOracle& oracle) { oracle.permissions[{role, keys}] = type; }};
     }
     etcdserverpb::AuthRoleRevokePermissionRequest revoke;
     Set(revoke, keys).set_role(role);
     return {Command(kvd::internal::ROLE_REVOKE_PERMISSION, revoke),
-            [=](RightsOracle& oracle) { oracle.permissions.erase({role, keys}); }};
+            [=](PermissionsOracle& oracle) { oracle.permissions.erase({role, keys}); }};
   }
 
   // These add to `needs`. A put attaches its key to a lease from 1 to `leases`, or to none.

@@ -24,7 +24,7 @@
 
 namespace kv::cluster {
 
-struct StoppingOptions {
+struct ShutdownOptions {
   // The slot of this member. Nothing if there is no desired number; the member then never leaves.
   std::optional<uint64_t> slot{};
   // How long to serve clients while reporting "not ready", so that they move to other members.
@@ -39,7 +39,7 @@ struct StoppingOptions {
   }
 };
 
-class Stopping {
+class ShutdownPolicy {
  public:
   // The current state of the member.
   struct Facts {
@@ -58,7 +58,7 @@ class Stopping {
     bool shut_down = false;         // Transfer leadership, finish requests in flight, and exit.
   };
 
-  explicit Stopping(StoppingOptions options);
+  explicit ShutdownPolicy(ShutdownOptions options);
 
   // Inputs. Results may come late or never.
   Output Tick(absl::Duration now, const Facts& facts);
@@ -87,7 +87,7 @@ class Stopping {
   Plan PlanFor(const DesiredCount& count) const;
   absl::Duration LeaveDeadline() const;
 
-  const StoppingOptions options_;
+  const ShutdownOptions options_;
   Step step_ = Step::kBegin;
   Plan plan_ = Plan::kRestart;
   absl::Duration step_began_;

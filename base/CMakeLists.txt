@@ -1,13 +1,13 @@
 kv_module(entry SRCS entry.cc DEPS PkgConfig::isal)
-kv_module(base SELDOM
-  SRCS file.cc member_list.cc owned_path.cc quoting.cc secret_key.cc sha256.cc socket_address.cc text.cc url.cc
-  ALONE version.cc
+kv_module(base
+  SRCS file.cc member_list.cc owned_path.cc quoting.cc secret_key.cc sha256.cc socket_address.cc text.cc
+       url.cc version.cc
   DEPS OpenSSL::Crypto absl::status absl::statusor absl::strings absl::time fmt::fmt)
-kv_module(command_line SELDOM SRCS command_line.cc DEPS CLI11::CLI11 absl::strings fmt::fmt)
-kv_module(http_client SELDOM
+kv_module(command_line COLD SRCS command_line.cc DEPS CLI11::CLI11 absl::strings fmt::fmt)
+kv_module(http_client COLD
   SRCS http_client.cc
   DEPS PkgConfig::curl absl::status absl::statusor absl::strings absl::time fmt::fmt)
-kv_module(x509 SELDOM
+kv_module(x509
   SRCS x509/certificates.cc x509/chain.cc x509/names.cc
   DEPS kv_base OpenSSL::SSL absl::strings absl::time)
 

@@ -1,25 +1,28 @@
-foreach(room runtime raft replica kv watch backup cluster repair node kube tls auth http peers rpc
+foreach(folder runtime raft replica kv watch backup cluster repair node kube tls auth http peers rpc
              limits console admin monitor services config process)
-  add_subdirectory(${room})
+  add_subdirectory(${folder})
 endforeach()
 
-kv_module(server SELDOM SRCS server.cc DEPS kv_process kv_peer_sockets)
+kv_module(server COLD SRCS server.cc DEPS kv_process kv_peer_sockets)
 
 add_library(kvd_main OBJECT main.cc)
-target_compile_options(kvd_main PRIVATE -O1)
+kv_fast_build(kvd_main ON)
 target_link_libraries(kvd_main PRIVATE kv_flags kv_server)
-add_executable(kvd $<TARGET_OBJECTS:kvd_main>)
-target_link_libraries(kvd PRIVATE kv_flags kv_server kv_allocator)
+# The linker keeps the first copy of an inline function. So optimized modules come before the others.
+add_executable(kvd
+  $<TARGET_OBJECTS:kv_services> $<TARGET_OBJECTS:kv_replica> $<TARGET_OBJECTS:kv_kv> $<TARGET_OBJECTS:kv_http>
+  $<TARGET_OBJECTS:kv_mvcc> $<TARGET_OBJECTS:kvd_main>)
+target_link_libraries(kvd PRIVATE kv_server kv_allocator)
 
 # The same program with the failpoints of base/failpoint.h: the files that contain failpoints are
 # compiled again. The program has its own folder, from which an image can be packed.
 add_executable(kvd_failpoints EXCLUDE_FROM_ALL $<TARGET_OBJECTS:kvd_main>
   node/data_directory.cc node/membership.cc cluster/bootstrap_driver.cc)
 target_compile_definitions(kvd_failpoints PRIVATE KVD_FAILPOINTS=1)
-kv_optimize(kvd_failpoints O0)
+target_compile_options(kvd_failpoints PRIVATE -O0)
 target_link_libraries(kvd_failpoints PRIVATE kv_flags kv_server kv_allocator)
 set_target_properties(kvd_failpoints PROPERTIES
-  OUTPUT_NAME kvd RUNTIME_OUTPUT_DIRECTORY ${CMAKE_BINARY_DIR}/failpoints)
+  OUTPUT_NAME kvd RUNTIME_OUTPUT_DIRECTORY ${PROJECT_BINARY_DIR}/failpoints)
 
 # The same program as later releases, for tests/upgrade. kvd_next has one more machine version.
 # kvd_after_next has two more, and has dropped those of kvd.

@@ -9,4 +9,4 @@ add_custom_command(
   DEPENDS embed.cmake ${page} ${KVD_DYGRAPHS}
   COMMENT "embed the console" VERBATIM)
 set_source_files_properties(${embedded} PROPERTIES COMPILE_OPTIONS -Wno-overlength-strings)
-kv_module(console SELDOM SRCS console.cc ALONE ${embedded} DEPS absl::any_invocable absl::statusor)
+kv_module(console COLD SRCS console.cc ${embedded} DEPS absl::any_invocable absl::statusor)

@@ -1,3 +1,4 @@
 kv_module(raft
-  SRCS core.cc election.cc follower.cc leader.cc log.cc progress.cc repair.cc members.cc message.cc describe.cc
+  SRCS core.cc describe.cc election.cc follower.cc leader.cc log.cc members.cc message.cc progress.cc
+       repair.cc
   DEPS kv_entry)

@@ -10,7 +10,7 @@ namespace kv::sim {
 namespace {
 
 constexpr Time kTick = kSecond;
-constexpr Time kGracePeriod = 180 * kSecond;
+constexpr Time kPodGracePeriod = 180 * kSecond;
 
 }  // namespace
 
@@ -67,7 +67,7 @@ void Pods::Tick(uint64_t slot, Pod& pod) {
     if (!pod.host->up()) {
       pod.exists = pod.ending = false;
       pod.stopped = slot < count_;
-    } else if (cluster_->scheduler().now() - pod.ending_since > kGracePeriod) {
+    } else if (cluster_->scheduler().now() - pod.ending_since > kPodGracePeriod) {
       cluster_->Crash(*pod.host);
     }
     return;

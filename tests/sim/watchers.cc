@@ -16,7 +16,7 @@ bool IsUpToDate(Cluster& cluster, const Host& host) {
   return host.serving() && host.machine().applied().index >= cluster.invariants().last_committed();
 }
 
-Row RowOf(const mvccpb::KeyValue& kv) {
+Row EventRowOf(const mvccpb::KeyValue& kv) {
   return {.key = kv.key(),
           .value = kv.value(),
           .create = kv.create_revision(),
@@ -28,8 +28,8 @@ Row RowOf(const mvccpb::KeyValue& kv) {
 Event EventOf(const mvccpb::Event& event) {
   Event told{.revision = event.kv().mod_revision(),
              .deletion = event.type() == mvccpb::Event::DELETE,
-             .row = RowOf(event.kv())};
-  if (event.has_prev_kv()) told.previous = RowOf(event.prev_kv());
+             .row = EventRowOf(event.kv())};
+  if (event.has_prev_kv()) told.previous = EventRowOf(event.prev_kv());
   return told;
 }
 

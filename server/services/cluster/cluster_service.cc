@@ -49,7 +49,7 @@ Response AnswerWith(const ServiceContext& context, const raft::Members& members,
   return response;
 }
 
-absl::Status ToStatus(raft::ChangeRefusal refusal) {
+absl::Status StatusOfRefusal(raft::ChangeRefusal refusal) {
   switch (refusal) {
     case raft::ChangeRefusal::kInactive:
       return ToStatus(Error::kUnhealthy);
@@ -123,7 +123,7 @@ class MembersCall : public std::enable_shared_from_this<MembersCall> {
       MARK("members.somebody_was_faster");
       return Again();
     }
-    std::move(done_)(ToStatus(result.refusal));
+    std::move(done_)(StatusOfRefusal(result.refusal));
   }
 
   void Again() {

@@ -1,1 +1,1 @@
-kv_test(archive_test TIER unit SRCS repository_test.cc sealing_test.cc DEPS kv_archive kv_fault_disk)
+kv_test(repository_test LABEL unit SRCS repository_test.cc sealing_test.cc DEPS kv_repository kv_fault_disk)

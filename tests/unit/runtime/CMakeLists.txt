@@ -1,2 +1,2 @@
-kv_test(runtime_test TIER unit SRCS busy_poll_test.cc fair_queue_test.cc thread_runtime_test.cc
+kv_test(runtime_test LABEL unit SRCS busy_poll_test.cc fair_queue_test.cc thread_runtime_test.cc
   DEPS kv_runtime)

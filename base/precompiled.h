@@ -1,4 +1,5 @@
-// The headers of libraries that most source files include. A build of tests precompiles them.
+// The headers of libraries that most source files include. KVD_FAST_BUILD precompiles them. No
+// source file includes this one, and `./dev lint` compiles without it.
 #pragma once
 
 #include <bits/stdc++.h>
@@ -14,9 +15,10 @@
 #include "absl/status/statusor.h"
 #include "absl/time/time.h"
 
-#ifndef __OPTIMIZE__  // Nearly all test cases are compiled without optimization.
-#include <catch2/catch_test_macros.hpp>
-#include <catch2/matchers/catch_matchers_string.hpp>
+// Debian 12's spdlog would compile the whole formatter of fmt 9 into each file that logs.
+#if FMT_VERSION / 10000 == 9
+extern template void fmt::detail::vformat_to<char>(buffer<char>&, string_view, format_args,
+                                                   locale_ref);
 #endif
 
 // Makes the compiler instantiate the templates of fmt here, and not in each source file.

@@ -1,0 +1,6 @@
+// Defines what precompiled.h declares as extern.
+#include <fmt/format.h>
+
+#if FMT_VERSION / 10000 == 9
+template void fmt::detail::vformat_to<char>(buffer<char>&, string_view, format_args, locale_ref);
+#endif

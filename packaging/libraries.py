@@ -30,7 +30,7 @@ LICENCES = {
     "ISC": "libsodium",
     "LGPL-2.1-or-later": "glibc gnutls28 keyutils libtasn1 libxcrypt rtmpdump",
     "LGPL-3.0-or-later OR GPL-2.0-or-later": "gmp libidn2 libunistring nettle",
-    "MIT": "brotli c-ares cjose dygraphs e2fsprogs fmtlib jansson krb5 libffi libpsl nghttp2 nghttp3 ngtcp2 "
+    "MIT": "brotli c-ares dygraphs e2fsprogs fmtlib krb5 libffi libpsl nghttp2 nghttp3 ngtcp2 "
            "nlohmann-json3 prometheus-cpp pugixml spdlog yaml-cpp",
     "OLDAP-2.8": "openldap",
     "Zlib": "zlib",

@@ -1,6 +1,5 @@
 # Authentication: passwords and tokens. The rights of users are in server/kv.
-find_library(KVD_CJOSE cjose REQUIRED)
 kv_module(auth
   SRCS jwt.cc passwords.cc secrets.cc service_accounts.cc tokens.cc
-  DEPS kv_kv kv_tls PkgConfig::xcrypt ${KVD_CJOSE} OpenSSL::Crypto absl::strings
+  DEPS kv_kv kv_tls PkgConfig::xcrypt OpenSSL::Crypto absl::strings
        nlohmann_json::nlohmann_json spdlog::spdlog)

@@ -1,12 +1,16 @@
 #include "server/auth/jwt.h"
 
-#include <cjose/cjose.h>
 #include <openssl/bn.h>
 #include <openssl/core_names.h>
+#include <openssl/ec.h>
 #include <openssl/err.h>
 #include <openssl/evp.h>
+#include <openssl/objects.h>
+#include <openssl/param_build.h>
+#include <openssl/rsa.h>
 
 #include <algorithm>
+#include <array>
 #include <nlohmann/json.hpp>
 #include <utility>
 
@@ -25,10 +29,20 @@ constexpr size_t kJwtBytesMax = 8 << 10;
 constexpr size_t kHmacKeyBytesMin = 32;  // RFC 7518 §3.2
 constexpr int kRsaBitsMin = 2048;        // RFC 7518 §3.3
 
-using Jws = std::unique_ptr<cjose_jws_t, decltype(&cjose_jws_release)>;
+template <auto kFree, typename Object>
+auto Own(Object* object) {
+  return std::unique_ptr<Object, decltype(kFree)>(object, kFree);
+}
+
+const unsigned char* AsBytes(std::string_view text) {
+  return reinterpret_cast<const unsigned char*>(text.data());
+}
+unsigned char* AsBuffer(std::string& text) { return reinterpret_cast<unsigned char*>(text.data()); }
+BIGNUM* NewNumber(std::string_view bytes) {
+  return BN_bin2bn(AsBytes(bytes), static_cast<int>(bytes.size()), nullptr);
+}
 
 // The decoded header, claims and signature of a token. Nothing if the token is malformed.
-// Hazard: libcjose ends the process on some malformed base64. So check all of it first.
 std::optional<std::vector<std::string>> PartsOf(std::string_view token) {
   if (token.size() > kJwtBytesMax || std::ranges::count(token, '.') != 2) return std::nullopt;
   std::vector<std::string> parts = absl::StrSplit(std::string(token), '.');
@@ -44,93 +58,95 @@ json ParseJson(const std::string& text) {
   return json::parse(text, nullptr, /*allow_exceptions=*/false);
 }
 
-// The part of a JSON Web Key that libcjose needs to verify signatures. Null: the key is malformed.
-json PublicPartOf(json jwk) {
-  json part = {{"kty", jwk["kty"]}, {"crv", jwk["crv"]}};
-  for (const char* number : {"n", "e", "x", "y"}) {
-    if (!jwk.contains(number)) continue;
-    if (!jwk[number].is_string() || !DecodeBase64Url(jwk[number].get<std::string>())) return {};
-    part[number] = jwk[number];
+// Reads the public part of a JSON Web Key (RFC 7518 §6). Returns null if it is malformed.
+tls::Owned<EVP_PKEY> ParseJwk(json jwk) {
+  const auto text = [&jwk](const char* name) {
+    return jwk[name].is_string() ? jwk[name].get<std::string>() : "";
+  };
+  const auto bytes = [&](const char* name) { return DecodeBase64Url(text(name)).value_or(""); };
+  const std::string curve = text("crv");
+  const std::string point = "\x04" + bytes("x") + bytes("y");  // Uncompressed (SEC 1 §2.3.3).
+  const auto modulus = Own<BN_free>(NewNumber(bytes("n")));
+  const auto exponent = Own<BN_free>(NewNumber(bytes("e")));
+  const auto builder = Own<OSSL_PARAM_BLD_free>(OSSL_PARAM_BLD_new());
+  if (text("kty") == "EC") {
+    OSSL_PARAM_BLD_push_utf8_string(builder.get(), OSSL_PKEY_PARAM_GROUP_NAME, curve.c_str(), 0);
+    OSSL_PARAM_BLD_push_octet_string(builder.get(), OSSL_PKEY_PARAM_PUB_KEY, point.data(),
+                                     point.size());
+  } else if (text("kty") == "RSA" && BN_num_bits(exponent.get()) > 1) {
+    OSSL_PARAM_BLD_push_BN(builder.get(), OSSL_PKEY_PARAM_RSA_N, modulus.get());
+    OSSL_PARAM_BLD_push_BN(builder.get(), OSSL_PKEY_PARAM_RSA_E, exponent.get());
+  } else {
+    return nullptr;
   }
-  return part;
+  const auto parameters = Own<OSSL_PARAM_free>(OSSL_PARAM_BLD_to_param(builder.get()));
+  const auto context =
+      Own<EVP_PKEY_CTX_free>(EVP_PKEY_CTX_new_from_name(nullptr, text("kty").c_str(), nullptr));
+  EVP_PKEY* key = nullptr;
+  if (parameters != nullptr && EVP_PKEY_fromdata_init(context.get()) == 1) {
+    EVP_PKEY_fromdata(context.get(), &key, EVP_PKEY_PUBLIC_KEY, parameters.get());
+  }
+  ERR_clear_error();
+  return tls::Owned<EVP_PKEY>(key);
 }
 
-// Copies a number of the key to the JSON Web Key, if it has that number.
-void CopyNumber(const EVP_PKEY& key, const char* from, json& jwk, const char* to, int size = 0) {
-  BIGNUM* number = nullptr;
-  if (EVP_PKEY_get_bn_param(&key, from, &number) != 1) return;
-  size = std::max(size, BN_num_bytes(number));
-  std::string bytes(static_cast<size_t>(size), '\0');
-  BN_bn2binpad(number, reinterpret_cast<unsigned char*>(bytes.data()), size);
-  BN_clear_free(number);
-  jwk[to] = absl::WebSafeBase64Escape(bytes);
+// Checks that a public or private key fits the algorithm. The error names the key that would.
+absl::Status CheckKeyFits(const EVP_PKEY& key, const std::string& method) {
+  const std::string bits = method.size() == 5 ? method.substr(2) : "";
+  if (bits != "256" && bits != "384" && bits != "512")
+    return absl::InvalidArgumentError("a known algorithm");
+  if (method.starts_with("ES")) {
+    const std::string curve = "P-" + (bits == "512" ? "521" : bits);
+    std::array<char, 64> name = {};
+    EVP_PKEY_get_group_name(&key, name.data(), name.size(), nullptr);
+    if (OBJ_sn2nid(name.data()) == EC_curve_nist2nid(curve.c_str())) return absl::OkStatus();
+    return absl::InvalidArgumentError("a key on the curve " + curve);
+  }
+  const bool wants_rsa = method.starts_with("RS") || method.starts_with("PS");
+  if (wants_rsa && EVP_PKEY_is_a(&key, "RSA") == 1 && EVP_PKEY_get_bits(&key) >= kRsaBitsMin)
+    return absl::OkStatus();
+  return absl::InvalidArgumentError(fmt::format("an RSA key of {} or more bits", kRsaBitsMin));
 }
 
-// Converts a key file to a JSON Web Key (RFC 7518 §6), the only format that libcjose reads.
-absl::StatusOr<json> ReadJwk(const std::string& path, const std::string& method, bool is_private) {
-  const auto unfit = [&](const std::string& needed) {
+absl::StatusOr<tls::Owned<EVP_PKEY>> ReadJwtKey(const std::string& path, const std::string& method,
+                                                bool is_private) {
+  const auto unfit = [&](std::string_view needed) {
     return MakeStatus(absl::StatusCode::kInvalidArgument, "sign-method={} needs {} in {}", method,
                       needed, path);
   };
   ASSIGN_OR_RETURN(const tls::File file, tls::ReadKeyFile(path));
   if (method.starts_with("HS")) {
-    if (file.content.size() < kHmacKeyBytesMin ||
-        file.content.find("PUBLIC KEY") != std::string::npos) {
+    const std::string& secret = file.content;
+    if (secret.size() < kHmacKeyBytesMin || secret.find("PUBLIC KEY") != std::string::npos) {
       return unfit(fmt::format("a secret of {} or more bytes", kHmacKeyBytesMin));
     }
-    return json{{"kty", "oct"}, {"k", absl::WebSafeBase64Escape(file.content)}};
+    return tls::Owned<EVP_PKEY>(
+        EVP_PKEY_new_raw_private_key(EVP_PKEY_HMAC, nullptr, AsBytes(secret), secret.size()));
   }
-  ASSIGN_OR_RETURN(const tls::Owned<EVP_PKEY> key,
+  ASSIGN_OR_RETURN(tls::Owned<EVP_PKEY> key,
                    is_private ? tls::ParsePrivateKey(file) : tls::ParsePublicKey(file));
-  const int bits = EVP_PKEY_get_bits(key.get());
-  if (method.starts_with("ES")) {
-    const std::string curve = "P-" + (method == "ES512" ? "521" : method.substr(2));
-    if (EVP_PKEY_is_a(key.get(), "EC") != 1 || curve != fmt::format("P-{}", bits)) {
-      return unfit("a key on the curve " + curve);
-    }
-    json jwk = {{"kty", "EC"}, {"crv", curve}};
-    for (const auto& [from, to] : {std::pair{OSSL_PKEY_PARAM_EC_PUB_X, "x"},
-                                   {OSSL_PKEY_PARAM_EC_PUB_Y, "y"},
-                                   {OSSL_PKEY_PARAM_PRIV_KEY, "d"}}) {
-      CopyNumber(*key, from, jwk, to, (bits + 7) / 8);
-    }
-    return jwk;
-  }
-  if (EVP_PKEY_is_a(key.get(), "RSA") != 1 || bits < kRsaBitsMin) {
-    return unfit(fmt::format("an RSA key of {} or more bits", kRsaBitsMin));
-  }
-  json jwk = {{"kty", "RSA"}};
-  for (const auto& [from, to] : {std::pair{OSSL_PKEY_PARAM_RSA_N, "n"},
-                                 {OSSL_PKEY_PARAM_RSA_E, "e"},
-                                 {OSSL_PKEY_PARAM_RSA_D, "d"},
-                                 {OSSL_PKEY_PARAM_RSA_FACTOR1, "p"},
-                                 {OSSL_PKEY_PARAM_RSA_FACTOR2, "q"},
-                                 {OSSL_PKEY_PARAM_RSA_EXPONENT1, "dp"},
-                                 {OSSL_PKEY_PARAM_RSA_EXPONENT2, "dq"},
-                                 {OSSL_PKEY_PARAM_RSA_COEFFICIENT1, "qi"}}) {
-    CopyNumber(*key, from, jwk, to);
-  }
-  return jwk;
+  if (const absl::Status fits = CheckKeyFits(*key, method); !fits.ok()) return unfit(Message(fits));
+  return key;
 }
 
-// The length of every signature of this algorithm and key (RFC 7518 §3). 0: kvd does not know the
-// algorithm, or the key is of another type.
-size_t SignatureBytes(const std::string& method, const cjose_jwk_t* jwk) {
-  size_t hash_bits = 0;
-  for (const size_t bits : {256U, 384U, 512U}) {
-    if (method.size() == 5 && method.ends_with(std::to_string(bits))) hash_bits = bits;
-  }
-  if (jwk == nullptr || hash_bits == 0) return 0;
-  const size_t key_bytes = (cjose_jwk_get_keysize(jwk, nullptr) + 7) / 8;
-  switch (cjose_jwk_get_kty(jwk, nullptr)) {
-    case CJOSE_JWK_KTY_OCT:
-      return method.starts_with("HS") ? hash_bits / 8 : 0;
-    case CJOSE_JWK_KTY_EC:
-      return method.starts_with("ES") ? 2 * key_bytes : 0;
-    case CJOSE_JWK_KTY_RSA:
-      return method.starts_with("RS") || method.starts_with("PS") ? key_bytes : 0;
-  }
-  return 0;
+// OpenSSL encodes an ECDSA signature in DER. A token has its two numbers side by side, each of
+// `size` bytes (RFC 7518 §3.4).
+std::string EcdsaFromDer(std::string_view der, size_t size) {
+  const unsigned char* from = AsBytes(der);
+  const auto pair = Own<ECDSA_SIG_free>(d2i_ECDSA_SIG(nullptr, &from, std::ssize(der)));
+  std::string plain(2 * size, '\0');
+  BN_bn2binpad(ECDSA_SIG_get0_r(pair.get()), AsBuffer(plain), static_cast<int>(size));
+  BN_bn2binpad(ECDSA_SIG_get0_s(pair.get()), AsBuffer(plain) + size, static_cast<int>(size));
+  return plain;
+}
+
+std::string EcdsaToDer(std::string_view plain, size_t size) {
+  const auto pair = Own<ECDSA_SIG_free>(ECDSA_SIG_new());
+  ECDSA_SIG_set0(pair.get(), NewNumber(plain.substr(0, size)), NewNumber(plain.substr(size)));
+  std::string der(static_cast<size_t>(i2d_ECDSA_SIG(pair.get(), nullptr)), '\0');
+  unsigned char* to = AsBuffer(der);
+  i2d_ECDSA_SIG(pair.get(), &to);
+  return der;
 }
 
 }  // namespace
@@ -162,14 +178,46 @@ std::optional<Claims> PeekClaims(std::string_view token) {
 }
 
 struct JwtKeys::Key {
-  Key(const std::string& text, std::string only_method)
-      : method(std::move(only_method)),
-        jwk(cjose_jwk_import(text.data(), text.size(), nullptr), cjose_jwk_release),
-        signature_bytes(SignatureBytes(method, jwk.get())) {}
+  std::optional<std::string> Sign(std::string_view text) const {
+    const auto context = Own<EVP_MD_CTX_free>(EVP_MD_CTX_new());
+    std::string signature(kJwtBytesMax, '\0');
+    size_t size = signature.size();
+    if (!Begin(*context, EVP_DigestSignInit) ||
+        EVP_DigestSign(context.get(), AsBuffer(signature), &size, AsBytes(text), text.size()) !=
+            1) {
+      return std::nullopt;
+    }
+    signature.resize(size);
+    return method.starts_with("ES") ? EcdsaFromDer(signature, bytes()) : signature;
+  }
 
-  const std::string method;
-  const std::unique_ptr<cjose_jwk_t, decltype(&cjose_jwk_release)> jwk;
-  const size_t signature_bytes;  // 0: the key is not usable.
+  bool Verify(std::string_view text, std::string signature) const {
+    if (method.starts_with("HS")) {
+      const std::optional<std::string> expected = Sign(text);
+      return expected && SameSecret(*expected, signature);
+    }
+    const bool is_ecdsa = method.starts_with("ES");
+    if (signature.size() != (is_ecdsa ? 2 : 1) * bytes()) return false;
+    if (is_ecdsa) signature = EcdsaToDer(signature, bytes());
+    const auto context = Own<EVP_MD_CTX_free>(EVP_MD_CTX_new());
+    return Begin(*context, EVP_DigestVerifyInit) &&
+           EVP_DigestVerify(context.get(), AsBytes(signature), signature.size(), AsBytes(text),
+                            text.size()) == 1;
+  }
+
+  bool Begin(EVP_MD_CTX& context, decltype(&EVP_DigestSignInit) init) const {
+    const EVP_MD* hash = EVP_get_digestbyname(("SHA" + method.substr(2)).c_str());
+    EVP_PKEY_CTX* options = nullptr;
+    if (hash == nullptr || init(&context, &options, hash, nullptr, key.get()) != 1) return false;
+    return !method.starts_with("PS") ||
+           (EVP_PKEY_CTX_set_rsa_padding(options, RSA_PKCS1_PSS_PADDING) == 1 &&
+            EVP_PKEY_CTX_set_rsa_pss_saltlen(options, RSA_PSS_SALTLEN_DIGEST) == 1);
+  }
+
+  size_t bytes() const { return static_cast<size_t>(EVP_PKEY_get_bits(key.get()) + 7) / 8; }
+
+  std::string method;
+  tls::Owned<EVP_PKEY> key;
 };
 
 absl::StatusOr<JwtKeys> JwtKeys::Load(const JwtSettings& settings) {
@@ -179,11 +227,8 @@ absl::StatusOr<JwtKeys> JwtKeys::Load(const JwtSettings& settings) {
   if (made.signs_) paths.insert(paths.begin(), settings.private_key_file);
   for (const std::string& path : paths) {
     const bool is_private = made.signs_ && made.keys_.empty();
-    ASSIGN_OR_RETURN(const json jwk, ReadJwk(path, settings.sign_method, is_private));
-    made.keys_.push_back(std::make_shared<Key>(jwk.dump(), settings.sign_method));
-    if (made.keys_.back()->signature_bytes != 0) continue;
-    return MakeStatus(absl::StatusCode::kInvalidArgument, "libcjose cannot use the key in {}",
-                      path);
+    ASSIGN_OR_RETURN(auto key, ReadJwtKey(path, settings.sign_method, is_private));
+    made.keys_.push_back(std::make_shared<Key>(Key{settings.sign_method, std::move(key)}));
   }
   if (made.signs_) RETURN_IF_ERROR(made.Sign({}).status());
   return made;
@@ -193,9 +238,10 @@ absl::StatusOr<JwtKeys> JwtKeys::FromKeySet(const std::string& text) {
   JwtKeys made;
   json set = ParseJson(text);
   for (json jwk : set.is_object() ? set["keys"] : json()) {
-    if (!jwk.is_object() || !jwk["alg"].is_string() || jwk["kty"] == "oct") continue;
-    auto key = std::make_shared<Key>(PublicPartOf(jwk).dump(), jwk["alg"].get<std::string>());
-    if (key->signature_bytes != 0) made.keys_.push_back(std::move(key));
+    if (!jwk.is_object() || !jwk["alg"].is_string()) continue;
+    Key key{jwk["alg"].get<std::string>(), ParseJwk(jwk)};
+    if (key.key == nullptr || !CheckKeyFits(*key.key, key.method).ok()) continue;
+    made.keys_.push_back(std::make_shared<Key>(std::move(key)));
   }
   if (made.keys_.empty()) return absl::InvalidArgumentError("it contains no usable public key");
   return made;
@@ -208,33 +254,22 @@ absl::StatusOr<std::string> JwtKeys::Sign(const Claims& claims) const {
                     {"revision", claims.revision},
                     {"exp", absl::ToUnixSeconds(claims.expires)},
                     {"kvd_cluster", claims.cluster}};
-  const std::string payload = all.dump();
-  cjose_header_t* header = cjose_header_new(nullptr);
-  cjose_header_set(header, CJOSE_HDR_ALG, key.method.c_str(), nullptr);
-  cjose_header_set(header, "typ", "JWT", nullptr);
-  const Jws jws(
-      cjose_jws_sign(key.jwk.get(), header, reinterpret_cast<const uint8_t*>(payload.data()),
-                     payload.size(), nullptr),
-      cjose_jws_release);
-  cjose_header_release(header);
-  const char* token = nullptr;
-  if (jws != nullptr && cjose_jws_export(jws.get(), &token, nullptr)) return token;
-  return MakeStatus(absl::StatusCode::kInternal, "libcjose cannot sign with {} and this key",
-                    key.method);
+  const json header = {{"alg", key.method}, {"typ", "JWT"}};
+  const std::string text =
+      absl::WebSafeBase64Escape(header.dump()) + "." + absl::WebSafeBase64Escape(all.dump());
+  if (const auto signature = key.Sign(text))
+    return text + "." + absl::WebSafeBase64Escape(*signature);
+  return MakeStatus(absl::StatusCode::kInternal, "cannot sign with {} and this key: {}", key.method,
+                    tls::TakeError());
 }
 
 bool JwtKeys::Verify(std::string_view token) const {
   const auto parts = PartsOf(token);
-  if (!parts || !ParseJson(parts->front()).is_object()) return false;
+  json header = parts ? ParseJson(parts->front()) : json();
+  if (!header.is_object()) return false;
   const bool valid = std::ranges::any_of(keys_, [&](const std::shared_ptr<const Key>& key) {
-    // Hazard: libcjose reads beyond a short HMAC, and accepts ECDSA signatures of any length.
-    if (parts->back().size() != key->signature_bytes) return false;
-    const Jws jws(cjose_jws_import(token.data(), token.size(), nullptr), cjose_jws_release);
-    if (jws == nullptr) return false;
-    const char* method =
-        cjose_header_get(cjose_jws_get_protected(jws.get()), CJOSE_HDR_ALG, nullptr);
-    return method != nullptr && method == key->method &&
-           cjose_jws_verify(jws.get(), key->jwk.get(), nullptr);
+    return header["alg"] == key->method &&
+           key->Verify(token.substr(0, token.rfind('.')), parts->back());
   });
   ERR_clear_error();  // TLS on this thread would take the errors for its own.
   return valid;

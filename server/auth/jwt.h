@@ -1,4 +1,4 @@
-// JSON Web Tokens (RFC 7519), signed and verified by libcjose. Each key has one algorithm, so a
+// JSON Web Tokens (RFC 7519), signed and verified by OpenSSL. Each key has one algorithm, so a
 // token cannot choose how it is verified. Immutable and thread-safe.
 #pragma once
 

@@ -7,6 +7,7 @@
 #include <cstdio>
 #include <fstream>
 #include <memory>
+#include <nlohmann/json.hpp>
 #include <string>
 
 #include "absl/strings/escaping.h"
@@ -52,6 +53,29 @@ TEST_CASE("the signature of a JWT must have the exact length of its algorithm") 
     CHECK_FALSE(accepts(right + '\0'));
     CHECK_FALSE(accepts('\0' + right));
     CHECK_FALSE(accepts('\0' + right.substr(0, half) + '\0' + right.substr(half)));
+  }
+}
+
+TEST_CASE("the tokens of another library are verified with their own key and algorithm only") {
+  // PyJWT has made these public keys, and a token for each algorithm.
+  const auto samples =
+      nlohmann::json::parse(std::ifstream(KVD_SOURCE_DIR "/tests/unit/auth/tokens.json"));
+  REQUIRE(samples.size() == 9);
+  for (nlohmann::json sample : samples) {
+    INFO(sample["key"]["alg"].dump());
+    const auto load = [&] {
+      return JwtKeys::FromKeySet(R"({"keys":[)" + sample["key"].dump() + "]}");
+    };
+    const JwtKeys keys = load().value();
+    for (const nlohmann::json& other : samples) {
+      std::string token = other["token"];
+      CHECK(keys.Verify(token) == (other == sample));
+      CHECK_FALSE(keys.Verify(token.insert(token.find('.') + 1, "ICAg")));
+    }
+    for (const char* unfit : {"HS256", "none", "RS1", ""}) {
+      sample["key"]["alg"] = unfit;
+      CHECK_FALSE(load().ok());
+    }
   }
 }
 

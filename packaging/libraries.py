@@ -13,8 +13,8 @@ import subprocess
 
 ROOT = pathlib.Path(__file__).resolve().parent.parent
 PROGRAMS = ("kvd", "kvctl")
-# Packages whose code is compiled into the programs: static libraries, headers and scripts.
-BUILT_IN = {"libboost-dev", "libcli11-dev", "libjemalloc-dev", "libjs-dygraphs", "librocksdb-dev",
+# Packages whose code is compiled into the programs: static libraries and headers.
+BUILT_IN = {"libboost-dev", "libcli11-dev", "libjemalloc-dev", "librocksdb-dev",
             "nlohmann-json3-dev"}
 # The main licence of each library, by its source package. Debian's copyright files cannot tell it, because they
 # also cover tools and tests, and some are free text. A release contains these files for the details.
@@ -30,7 +30,7 @@ LICENCES = {
     "ISC": "libsodium",
     "LGPL-2.1-or-later": "glibc gnutls28 keyutils libtasn1 libxcrypt rtmpdump",
     "LGPL-3.0-or-later OR GPL-2.0-or-later": "gmp libidn2 libunistring nettle",
-    "MIT": "brotli c-ares dygraphs e2fsprogs fmtlib krb5 libffi libpsl nghttp2 nghttp3 ngtcp2 "
+    "MIT": "brotli c-ares e2fsprogs fmtlib krb5 libffi libpsl nghttp2 nghttp3 ngtcp2 "
            "nlohmann-json3 prometheus-cpp pugixml spdlog yaml-cpp",
     "OLDAP-2.8": "openldap",
     "Zlib": "zlib",

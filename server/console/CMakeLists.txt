@@ -1,12 +1,11 @@
-# The web console: the files of page/ and the distribution's chart library, embedded into kvd.
-find_file(KVD_DYGRAPHS dygraph.min.js PATHS /usr/share/javascript/dygraphs REQUIRED)
+# The web console: the files of page/, embedded into kvd.
 file(GLOB page CONFIGURE_DEPENDS page/*.css page/*.html page/*.js page/*.svg)
-set(embedded ${CMAKE_BINARY_DIR}/gen/console_files.cc)
+set(embedded ${PROJECT_BINARY_DIR}/gen/console_files.cc)
 add_custom_command(
   OUTPUT ${embedded}
-  COMMAND ${CMAKE_COMMAND} "-DFILES=${page};${KVD_DYGRAPHS}" -DOUT=${embedded}
+  COMMAND ${CMAKE_COMMAND} "-DFILES=${page}" -DOUT=${embedded}
           -P ${CMAKE_CURRENT_SOURCE_DIR}/embed.cmake
-  DEPENDS embed.cmake ${page} ${KVD_DYGRAPHS}
+  DEPENDS embed.cmake ${page}
   COMMENT "embed the console" VERBATIM)
 set_source_files_properties(${embedded} PROPERTIES COMPILE_OPTIONS -Wno-overlength-strings)
 kv_module(console COLD SRCS console.cc ${embedded} DEPS absl::any_invocable absl::statusor)

@@ -1,48 +1,45 @@
-// A line chart, drawn by dygraphs. The library writes labels as HTML, so it gets only numbers and constants.
+// A line chart in SVG.
 
 import {h} from './dom.js';
 import {clockTime} from './format.js';
 import {redraw} from './route.js';
 import {muted} from './widgets.js';
 
-// Omits the library's legend, because the Content-Security-Policy forbids its style attributes.
-Dygraph.PLUGINS = [Dygraph.Plugins.Axes, Dygraph.Plugins.Grid];
-
-const graphs = new Map();  // Title -> {element, graph, drawn}.
-let pointedTime;           // The legends show the values at this time. Undefined: the newest values.
+let pointedTime;  // The legends show the values at this time. Undefined: the newest values.
 
 function pointAt(time) {
   pointedTime = time;
   redraw();
 }
 
-function plot(element, {title, series, format}, rows) {
-  const color = name => getComputedStyle(element).getPropertyValue(`--${name}`).trim();
+// Returns round values from 0 to at least `peak`.
+function gridValues(peak) {
+  const unit = 10 ** Math.floor(Math.log10(peak / 4));
+  const step = unit * [1, 2, 5, 10].find(factor => 4 * unit * factor >= peak);
+  return Array.from({length: Math.ceil(peak / step) + 1}, (_, index) => index * step);
+}
+
+// All coordinates are percentages of the plot.
+function plot({series, format}, rows, pointed) {
   const end = Number(rows.at(-1)[0]);
-  const options = {
-    labels: ['Time', ...series.map(([, label]) => label)],
-    colors: series.map(([, , name]) => color(name)),
-    gridLineColor: color('line'), axisLineColor: color('line'), gridLineWidth: 1, axisLabelFontSize: 11,
-    strokeWidth: 1.75, fillGraph: true, fillAlpha: 0.08,
-    dateWindow: [Math.min(rows[0][0], end - 60000), end],
-    valueRange: [0, 1.15 * Math.max(1, ...rows.flatMap(row => row.slice(1)))],
-    axes: {
-      x: {drawGrid: false, pixelsPerLabel: 70},
-      y: {axisLabelFormatter: value => format(value), axisLabelWidth: 42, pixelsPerLabel: 30},
-    },
-    interactionModel: {},  // No zoom, so that a finger on a chart scrolls the page.
-    highlightCallback: (_, time) => pointAt(time),
-    unhighlightCallback: () => pointAt(undefined),
+  const begin = Math.min(rows[0][0], end - 60000);
+  const grid = gridValues(Math.max(1, ...rows.flatMap(row => row.slice(1))));
+  const x = time => 100 * (time - begin) / (end - begin);
+  const y = value => 100 - 100 * value / grid.at(-1);
+  const curve = column => rows.map((row, index) => !Number.isFinite(row[column]) ? '' :
+    `${Number.isFinite(rows[index - 1]?.[column]) ? 'L' : 'M'}${x(row[0])} ${y(row[column])}h0`).join('');
+  const onpointermove = event => {
+    const box = event.currentTarget.getBoundingClientRect();
+    const distance = ([time]) => Math.abs(x(time) - 100 * (event.clientX - box.left) / box.width);
+    pointAt(Number(rows.reduce((best, row) => distance(row) < distance(best) ? row : best)[0]));
   };
-  const drawn = JSON.stringify([rows, options.colors]);
-  const old = graphs.get(title);
-  if (old?.element !== element) {
-    old?.graph.destroy();
-    graphs.set(title, {element, drawn, graph: new Dygraph(element, rows, options)});
-  } else if (old.drawn !== drawn) {
-    old.drawn = drawn;
-    old.graph.updateOptions({file: rows, ...options});
-  }
+  return [
+    h('div.values', grid.map(value => h('span', format(value)))),
+    h('svg', {viewBox: '0 0 100 100', preserveAspectRatio: 'none', onpointermove, onpointerleave: () => pointAt()},
+      h('path.rules', {d: grid.map(value => `M0 ${y(value)}H100`).join('') + (pointed ? `M${x(pointed[0])} 0V100` : '')}),
+      series.map(([, , color], index) => h('path', {d: curve(index + 1), style: {stroke: `var(--${color})`}}))),
+    h('div.times', [begin, (begin + end) / 2, end].map(time => h('span', clockTime(time)))),
+  ];
 }
 
 // A row is a Date, then one value for each series. Null makes a gap.
@@ -58,5 +55,5 @@ export function chart(definition, rows) {
       h('dt', h('span', {style: {background: `var(--${color})`}}), label),
       h('dd', Number.isFinite(values[index]) ? format(values[index]) : '–')))),
     rows.length < 2 ? h('p.plot.empty', 'The chart appears in a few seconds.') : h('div.plot',
-      {role: 'img', 'aria-label': peaks.join(' '), draw: element => plot(element, definition, rows)}));
+      {role: 'img', 'aria-label': peaks.join(' ')}, plot(definition, rows, pointed)));
 }

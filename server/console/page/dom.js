@@ -6,13 +6,12 @@
 //   key      identifies the element among its siblings (default: its position)
 //   on...    an event handler
 //   style    an object with CSS properties; the Content-Security-Policy forbids style attributes
-//   draw     a function that fills the element instead of `children`
 export function h(selector, ...children) {
   const [tag, ...classes] = selector.split('.');
   const hasAttributes = children[0]?.constructor === Object && !children[0].tag;
-  const {key, style, draw, ...attributes} = hasAttributes ? children.shift() : {};
+  const {key, style, ...attributes} = hasAttributes ? children.shift() : {};
   attributes.class = [...classes, attributes.class].filter(Boolean).join(' ') || undefined;
-  return {tag, key, style, draw, attributes, children};
+  return {tag, key, style, attributes, children};
 }
 
 // Makes `children` the content of `parent`. Skips false, null, undefined and empty strings.
@@ -24,6 +23,9 @@ export function render(parent, ...children) {
 }
 
 const rendered = new WeakMap();  // Node -> {id, attributes} of its last update.
+
+const createElement = tag =>
+  ['svg', 'path'].includes(tag) ? document.createElementNS('http://www.w3.org/2000/svg', tag) : document.createElement(tag);
 
 function updateChildren(parent, children) {
   const wanted = new Map();
@@ -40,7 +42,7 @@ function updateChildren(parent, children) {
   }
   let next = parent.firstChild;
   for (const [id, child] of wanted) {
-    const node = kept.get(id) ?? (child.tag ? document.createElement(child.tag) : new Text());
+    const node = kept.get(id) ?? (child.tag ? createElement(child.tag) : new Text());
     if (node === next) next = next.nextSibling;
     else parent.insertBefore(node, next);
     if (child.tag) updateElement(node, child);
@@ -49,7 +51,7 @@ function updateChildren(parent, children) {
   }
 }
 
-function updateElement(element, {attributes, style, draw, children}) {
+function updateElement(element, {attributes, style, children}) {
   const old = rendered.get(element)?.attributes ?? {};
   for (const name of Object.keys({...old, ...attributes})) {
     const value = attributes[name];
@@ -59,6 +61,5 @@ function updateElement(element, {attributes, style, draw, children}) {
     else element.setAttribute(name, value);
   }
   Object.assign(element.style, style);
-  if (draw) queueMicrotask(() => draw(element));  // By then, the element has its final size.
-  else updateChildren(element, children);
+  updateChildren(element, children);
 }

@@ -76,7 +76,7 @@ std::optional<Fields> ParseFields(std::string_view message) {
     if (tag % 8 == 0) continue;
     field.bytes = message.substr(static_cast<size_t>(in.CurrentPosition()), field.value);
     if (tag % 8 != 2 || field.bytes->size() != field.value) return std::nullopt;
-    in.Skip(static_cast<int>(field.value));
+    if (!in.Skip(static_cast<int>(field.value))) return std::nullopt;
   }
   return fields;
 }

@@ -2,7 +2,6 @@
 
 #include <fmt/format.h>
 #include <fmt/ranges.h>
-#include <google/protobuf/stubs/logging.h>
 #include <spdlog/spdlog.h>
 #include <sys/resource.h>
 #include <sys/stat.h>
@@ -20,6 +19,7 @@
 #include "base/status.h"
 #include "base/user_name.h"
 #include "base/version.h"
+#include "proto/internal/parse.h"
 #include "server/http/listen_url.h"
 #include "server/monitor/diagnosis.h"
 #include "server/monitor/monitor.h"
@@ -130,7 +130,7 @@ absl::Status CheckOwnerOfData(const std::string& data_dir) {
 
 // Prepares the process before any part of the server exists, and logs the settings.
 Config PrepareProcess(Config config) {
-  google::protobuf::SetLogHandler(nullptr);  // kvd rejects, counts and logs malformed messages.
+  SilenceProtobuf();  // kvd rejects, counts and logs malformed messages.
   RaiseFileLimit();
   for (const std::string& warning : config.warnings) spdlog::warn("{}", warning);
   WarnAboutOpenFiles(config);

@@ -3,9 +3,16 @@
 #include <google/protobuf/descriptor.h>
 #include <google/protobuf/io/coded_stream.h>
 #include <google/protobuf/message.h>
+#include <google/protobuf/stubs/common.h>
 #include <google/protobuf/wire_format_lite.h>
 
 #include <cstdint>
+
+#if GOOGLE_PROTOBUF_VERSION < 4022000
+#include <google/protobuf/stubs/logging.h>
+#else
+#include "absl/log/globals.h"
+#endif
 
 namespace kv {
 
@@ -48,6 +55,14 @@ bool HasMoreFields(std::string_view bytes, const google::protobuf::Descriptor& t
 bool ParseFromPeer(std::string_view bytes, google::protobuf::Message& message) {
   if (HasMoreFields(bytes, *message.GetDescriptor(), kPeerFieldsMax)) return false;
   return message.ParseFromArray(bytes.data(), static_cast<int>(bytes.size()));
+}
+
+void SilenceProtobuf() {
+#if GOOGLE_PROTOBUF_VERSION < 4022000
+  google::protobuf::SetLogHandler(nullptr);
+#else
+  absl::SetMinLogLevel(absl::LogSeverityAtLeast::kFatal);
+#endif
 }
 
 }  // namespace kv

@@ -31,4 +31,8 @@ inline constexpr size_t kPeerFieldsMax = 250'000;
 // False: the bytes are malformed, or have more than kPeerFieldsMax fields.
 bool ParseFromPeer(std::string_view bytes, google::protobuf::Message& message);
 
+// Stops protobuf from logging malformed messages, in the whole process. A client could fill the log
+// with these lines.
+void SilenceProtobuf();
+
 }  // namespace kv

@@ -395,12 +395,12 @@ rocksdb::Status Open(Access access, OpenDatabase& open) {
   std::vector<rocksdb::ColumnFamilyDescriptor> families = {
       {rocksdb::kDefaultColumnFamilyName, rocks}};
   if (!options.write_ahead_log) families.emplace_back(kHistoryFamily, HistoryOptions(rocks, table));
-  rocksdb::DB* opened = nullptr;
+  std::conditional_t<(ROCKSDB_MAJOR < 10), rocksdb::DB*, std::unique_ptr<rocksdb::DB>> opened = {};
   const rocksdb::Status status =
       access == Access::kReadOnly
           ? rocksdb::DB::OpenForReadOnly(rocks, open.path, families, &open.families, &opened)
           : rocksdb::DB::Open(rocks, open.path, families, &open.families, &opened);
-  open.db.reset(opened);
+  open.db = std::unique_ptr<rocksdb::DB>(std::exchange(opened, nullptr));
   open.cache = table.block_cache;
   const MutexLock lock(open.mutex);
   open.running = status.ok();

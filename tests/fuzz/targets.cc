@@ -1,6 +1,5 @@
 #include "tests/fuzz/targets.h"
 
-#include <google/protobuf/stubs/logging.h>
 #include <poll.h>
 #include <rocksdb/env.h>
 #include <spdlog/spdlog.h>
@@ -262,7 +261,7 @@ void Values(std::string_view input) {
 }  // namespace
 
 const std::map<std::string, void (*)(std::string_view)>& FuzzTargets() {
-  google::protobuf::SetLogHandler(nullptr);
+  SilenceProtobuf();
   static const std::map<std::string, void (*)(std::string_view)> targets = {
       {"backups", Backups},   {"commands", Commands},    {"credentials", Credentials},
       {"frames", Frames},     {"peers", Peers},          {"requests", Requests},

@@ -1,9 +1,8 @@
 #include "server/cluster/hello.h"
 
-#include <google/protobuf/stubs/logging.h>
-
 #include <catch2/catch_test_macros.hpp>
 
+#include "proto/internal/parse.h"
 #include "server/raft/random.h"
 
 namespace kv::cluster {
@@ -55,7 +54,7 @@ TEST_CASE("what founders say reads back as it was said") {
 }
 
 TEST_CASE("bytes that are not a message are refused, never trusted") {
-  const google::protobuf::LogSilencer silence;
+  SilenceProtobuf();
   CHECK_FALSE(DecodeHello("\xff\xff").ok());
   CHECK_FALSE(DecodeHello("").ok());  // No state.
   CHECK_FALSE(DecodeHelloAnswer("garbage").ok());

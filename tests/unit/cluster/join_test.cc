@@ -1,10 +1,9 @@
 // Encoding and validation of the messages with which members come and go.
 #include "server/cluster/join.h"
 
-#include <google/protobuf/stubs/logging.h>
-
 #include <catch2/catch_test_macros.hpp>
 
+#include "proto/internal/parse.h"
 #include "server/raft/random.h"
 
 namespace kv::cluster {
@@ -67,7 +66,7 @@ TEST_CASE("a grant that contradicts itself is none, and silence grants nothing")
 }
 
 TEST_CASE("damaged joins are refused, or read as something that is whole") {
-  const google::protobuf::LogSilencer silence;
+  SilenceProtobuf();
   raft::SplitMix64 random(43);
   const std::string asked = Encode(SomeJoin());
   const std::string granted = Encode(SomeGrant());

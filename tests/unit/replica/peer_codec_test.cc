@@ -1,12 +1,12 @@
 #include "server/replica/peer_codec.h"
 
-#include <google/protobuf/stubs/logging.h>
 #include <catch2/catch_test_macros.hpp>
 
 #include <cstdlib>
 #include <string>
 #include <vector>
 
+#include "proto/internal/parse.h"
 #include "proto/internal/peer.pb.h"
 #include "server/raft/random.h"
 #include "server/replica/forward.h"
@@ -19,7 +19,7 @@ namespace pb = kvd::internal;
 
 // Bytes that are no text make the library complain by itself; here they are expected.
 const int kQuietSeconds = [] {
-  google::protobuf::SetLogHandler(nullptr);
+  SilenceProtobuf();
   return 0;
 }();
 

@@ -74,9 +74,10 @@ struct Victim {
     rocksdb::BlockBasedTableOptions table;
     table.format_version = 5;
     options.table_factory.reset(rocksdb::NewBlockBasedTableFactory(table));
-    rocksdb::DB* opened = nullptr;
+    std::conditional_t<(ROCKSDB_MAJOR < 10), rocksdb::DB*, std::unique_ptr<rocksdb::DB>> opened =
+        {};
     REQUIRE(rocksdb::DB::Open(options, path, &opened).ok());
-    const std::unique_ptr<rocksdb::DB> old(opened);
+    const std::unique_ptr<rocksdb::DB> old(std::exchange(opened, nullptr));
     REQUIRE(old->Put({}, "a", Noise(500)).ok());
     for (const char* key : {"w", "x"}) REQUIRE(old->Put({}, key, Noise(large)).ok());
     REQUIRE(old->Flush({}).ok());

@@ -15,9 +15,9 @@ COPY server server
 COPY client client
 # For --version: --build-arg KVD_COMMIT=$(git rev-parse --short=12 HEAD)
 ARG KVD_COMMIT
-RUN cmake --preset release && ninja -C build/release kvd kvctl
+RUN cmake --preset release && cmake --build --preset release && cmake --install build/release
 COPY packaging/image.py packaging/libraries.py packaging/
-RUN python3 packaging/image.py root build/release/bin /image
+RUN python3 packaging/image.py root /usr/local/bin /image
 
 FROM scratch
 LABEL org.opencontainers.image.title="kvd" \

@@ -8,6 +8,7 @@ x-member: &member
 services:
   kvd1:
     <<: *member
+    build: ..  # Compose builds the image if it is missing. The other members use it too.
     hostname: kvd1
     environment: {KVD_ADVERTISE_CLIENT_URLS: "http://127.0.0.1:2379"}
     ports: ["127.0.0.1:2379:2379"]

@@ -11,7 +11,7 @@ kv_module(x509
   SRCS x509/certificates.cc x509/chain.cc x509/names.cc
   DEPS kv_base OpenSSL::SSL absl::strings absl::time)
 
-# What --version prints. A build outside git, such as the Dockerfile's, gets its commit from the
+# The commit for --version. A build outside git, such as the Dockerfile's, gets its commit from the
 # environment variable KVD_COMMIT.
 set(commit "$ENV{KVD_COMMIT}")
 if(NOT commit AND EXISTS ${PROJECT_SOURCE_DIR}/.git)

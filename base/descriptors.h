@@ -1,7 +1,7 @@
 // How the process shares its file descriptors, of which it has a limited number (ulimit -n).
 //
-// The store comes first: if it cannot open a file, the process must end. Client connections get
-// what the store and the other members will never need.
+// The storage has priority, because the process must exit if it cannot open a file. Client
+// connections get the descriptors that the storage and peer connections never need.
 #pragma once
 
 #include <sys/resource.h>
@@ -11,10 +11,10 @@
 namespace kv {
 
 struct DescriptorShares {
-  int limit = 0;     // Of the process.
-  int database = 0;  // Tables that each of the two databases may keep open.
-  int clients = 0;   // Client connections, on all ports.
-  // Never used for connections, so that the store can open its next file at any time.
+  int limit = 0;     // The limit of the whole process.
+  int database = 0;  // The maximum number of open table files in each of the two databases.
+  int clients = 0;   // The maximum number of client connections on all ports together.
+  // A reserve that connections never use, so that the storage can always open its next file.
   int kept = 0;
 };
 
@@ -24,7 +24,7 @@ inline DescriptorShares ShareDescriptors() {
   getrlimit(RLIMIT_NOFILE, &limit);
   const int all = static_cast<int>(std::min(limit.rlim_cur, kLimitMax));
   const int database = std::clamp(all / 8, 24, 512);
-  // The third share is for files being written, copies of the state, and other members.
+  // A third share of size `database` is for files being written, copies of the state, and peers.
   return {.limit = all,
           .database = database,
           .clients = std::max(all - 3 * database, all / 2),

@@ -14,9 +14,9 @@
 
 namespace kv {
 
-using Index = uint64_t;     // Of a log entry. The first one is 1; 0 means "before the first".
-using Term = uint64_t;      // Raft's logical clock. The first one is 1; 0 means "before the first".
-using MemberId = uint64_t;  // Random, never zero, never reused within a cluster.
+using Index = uint64_t;  // The number of a log entry. It starts at 1; 0 means "before the first".
+using Term = uint64_t;   // Raft's logical clock. The first one is 1; 0 means "before the first".
+using MemberId = uint64_t;  // A member id is random, never 0, and never reused within a cluster.
 
 // Identifies a log entry. If two logs have an entry with the same position, they are identical up
 // to that entry (Log Matching, Ongaro §3.5).
@@ -30,13 +30,13 @@ struct Position {
 // vote are always written together.
 struct HardState {
   Term term = 0;
-  MemberId vote = 0;  // 0: no vote in this term.
+  MemberId vote = 0;  // The candidate that got the vote in this term, or 0 if none did.
   friend bool operator==(const HardState&, const HardState&) = default;
 };
 
 enum class EntryKind : uint8_t {
   kEmpty = 0,    // The first entry of a new leader (Ongaro §6.4). Applying it does nothing.
-  kCommand = 1,  // For the state machine (proto/internal/command.proto).
+  kCommand = 1,  // A command for the state machine (proto/internal/command.proto).
   kMembers = 2,  // A complete cluster configuration, encoded by server/raft/members.cc.
 };
 
@@ -45,8 +45,8 @@ struct Entry {
   Term term = 0;
   EntryKind kind = EntryKind::kEmpty;
   std::string data;
-  // Over all fields above. The leader that appends the entry computes it once. Every member checks
-  // it after reading the entry from the network or the disk.
+  // The checksum of the fields above. The leader that appends the entry computes it once. Every
+  // member checks it after reading the entry from the network or the disk.
   uint32_t checksum = 0;
 
   Position position() const { return {.index = index, .term = term}; }
@@ -69,7 +69,7 @@ uint32_t Crc32c(std::string_view bytes, uint32_t seed = 0);
 struct LogUpdate {
   std::optional<HardState> hard_state;
   std::optional<Position> reset;  // Deletes all entries. The log then begins after this position.
-  std::vector<EntryPtr> entries;  // Replace all entries from entries.front()->index on.
+  std::vector<EntryPtr> entries;  // These replace the log from entries.front()->index on.
 
   bool empty() const { return !hard_state && !reset && entries.empty(); }
 };

@@ -1,5 +1,4 @@
-// Reads small files that a user or the platform provides. storage/disk/files.h is for a member's
-// data.
+// Reads small files that a user or the platform provides. Member data uses storage/disk/files.h.
 #pragma once
 
 #include <string>

@@ -29,7 +29,7 @@ struct ResponseBody {
   }
 };
 
-// Like curl_easy_perform, which would notice a cancellation only once a second.
+// Replaces curl_easy_perform, which would notice a cancellation only once a second.
 CURLcode Perform(CURLM* multi, CURL* transfer, const std::atomic<bool>* cancelled) {
   KV_CHECK(curl_multi_add_handle(multi, transfer) == CURLM_OK);
   int running = 0;
@@ -113,12 +113,12 @@ absl::StatusOr<HttpClient::Response> HttpClient::Send(const Request& request) co
   set(CURLOPT_OPENSOCKETFUNCTION, &OpenSocket);
   set(CURLOPT_PROTOCOLS_STR, "http,https");
   set(CURLOPT_PATH_AS_IS, 1L);
-  // Even if they are empty, because libcurl would otherwise take them from the environment.
+  // Set both options even if they are empty. Otherwise libcurl takes them from the environment.
   set(CURLOPT_PROXY, options_.proxy.url.c_str());
   set(CURLOPT_NOPROXY, options_.proxy.except.c_str());
   if (!options_.ca_file.empty()) {
     set(CURLOPT_CAINFO, options_.ca_file.c_str());
-    set(CURLOPT_CAPATH, static_cast<const char*>(nullptr));  // Its default adds the system's CAs.
+    set(CURLOPT_CAPATH, static_cast<const char*>(nullptr));  // The default adds the system's CAs.
   }
   set(CURLOPT_TIMEOUT_MS, long{absl::ToInt64Milliseconds(options_.timeout)});
   set(CURLOPT_NOSIGNAL, 1L);

@@ -20,12 +20,12 @@ namespace kv {
 class HttpClient {
  public:
   struct Proxy {
-    std::string url = {};     // It may contain a password. Empty: no proxy.
-    std::string except = {};  // Hosts, domains and networks, with commas between them.
+    std::string url = {};     // The URL may contain a password. If it is empty, no proxy is used.
+    std::string except = {};  // Comma-separated hosts, domains and networks that bypass the proxy.
   };
   struct Options {
-    std::string ca_file = {};                   // The only trusted CAs. Empty: those of the system.
-    absl::Duration timeout = absl::Seconds(5);  // For a whole request, however slow the server is.
+    std::string ca_file = {};  // The only trusted CAs. If empty, the system's CAs are trusted.
+    absl::Duration timeout = absl::Seconds(5);  // The time limit for a whole request.
     size_t response_bytes_max = size_t{4} << 20;
     // When this becomes true, requests fail within a tenth of a second. May be null.
     const std::atomic<bool>* cancelled = nullptr;
@@ -35,9 +35,9 @@ class HttpClient {
   struct Request {
     std::string method = "GET";
     std::string url;
-    std::vector<std::string> headers = {};  // Each is "Name: value".
+    std::vector<std::string> headers = {};  // Each header has the form "Name: value".
     std::string body = {};
-    // The request fails if it moves less than 1 KiB/s for about this long. Zero: no such limit.
+    // If not zero, the request fails when it transfers less than 1 KiB/s for about this long.
     absl::Duration stall_timeout = absl::ZeroDuration();
   };
   struct Response {

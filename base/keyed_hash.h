@@ -14,7 +14,7 @@ namespace kv {
 
 class KeyedHash {
  public:
-  // The secret: two random numbers.
+  // The two arguments are the secret, and should be random.
   explicit KeyedHash(uint64_t first = 0, uint64_t second = 0) : first_(first), second_(second) {}
 
   uint64_t operator()(std::string_view bytes) const {

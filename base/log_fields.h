@@ -1,4 +1,4 @@
-// Log lines with fields of their own, for --log-format=json.
+// Log lines with extra structured fields, for --log-format=json.
 #pragma once
 
 #include <spdlog/spdlog.h>
@@ -8,8 +8,7 @@
 
 namespace kv {
 
-// `fields` are the members of a JSON object, without its braces. A log in text form has only
-// `text`.
+// `fields` are the members of a JSON object, without its braces. A plain text log omits them.
 //
 // spdlog has no fields, so they take the place of the source location, which kvd does not log. They
 // are not part of the text, so no text can forge them.

@@ -1,4 +1,4 @@
-// Limits for log lines that repeat, or that a stranger can cause: on their rate and on their text.
+// Limits the rate and the text of log lines that repeat, or that an untrusted client can cause.
 #pragma once
 
 #include <fmt/format.h>

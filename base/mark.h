@@ -23,8 +23,8 @@ inline void HitMark(std::string_view name) {
   if (TheMarkHook()) TheMarkHook()(name);
 }
 
-// The name of the active mutant; empty: none. Every test program that is built with mutants reads
-// it from the environment variable KVD_MUTANT.
+// The name of the active mutant, or empty. Every test program that is built with mutants reads it
+// from the environment variable KVD_MUTANT.
 inline std::string the_mutant =
     std::getenv("KVD_MUTANT") == nullptr ? "" : std::getenv("KVD_MUTANT");
 

@@ -13,11 +13,11 @@
 
 namespace kv {
 
-inline constexpr size_t kListedMembersMax = 15;  // They all become voters.
+inline constexpr size_t kListedMembersMax = 15;  // All listed members become voters.
 
 struct ListedMember {
   std::string name;
-  std::vector<Url> peer_urls;  // Sorted.
+  std::vector<Url> peer_urls;  // The URLs are sorted.
   friend bool operator==(const ListedMember&, const ListedMember&) = default;
 };
 
@@ -25,6 +25,6 @@ struct ListedMember {
 absl::Status ReadMemberList(std::string_view text, std::vector<ListedMember>& target);
 // Reads a URL with a scheme. Port 0 is allowed.
 absl::StatusOr<Url> ReadUrl(std::string_view text);
-absl::Status CheckName(std::string_view name);  // Of a member.
+absl::Status CheckName(std::string_view name);  // Checks that `name` is a valid member name.
 
 }  // namespace kv

@@ -21,10 +21,10 @@
 namespace kv {
 namespace {
 
-constexpr int kLinksInPathMax = 40;  // As in Linux.
+constexpr int kLinksInPathMax = 40;  // Linux has the same limit.
 
-// Gives the rights of a user to this thread of root. It makes the system calls directly, because
-// the functions of the C library change all threads. setfsuid would leave /proc/sys writable.
+// Switches this thread from root to another user. It makes the system calls directly, because the
+// functions of the C library change all threads. setfsuid would leave /proc/sys writable.
 class ThreadUser {
  public:
   ThreadUser(uid_t user, gid_t group) : groups_(static_cast<size_t>(getgroups(0, nullptr))) {
@@ -48,7 +48,7 @@ class ThreadUser {
   std::vector<gid_t> groups_;
 };
 
-// The directory's group may have more rights than its owner: `chown USER` leaves the group root.
+// Prefers the owner's primary group, because `chown USER` leaves the directory in the group root.
 gid_t GroupOfOwner(const struct stat& directory) {
   passwd entry{};
   passwd* found = nullptr;
@@ -58,7 +58,7 @@ gid_t GroupOfOwner(const struct stat& directory) {
   return directory.st_gid != 0 ? directory.st_gid : directory.st_uid;
 }
 
-// Opens a link itself, except in /proc, where the text of a link does not say where it leads.
+// Does not follow a link, except in /proc, where the text of a link does not say where it leads.
 Descriptor OpenPart(const Descriptor& directory, const std::string& name) {
   struct statfs system{};
   const bool follows = fstatfs(directory.get(), &system) == 0 && system.f_type == PROC_SUPER_MAGIC;
@@ -77,7 +77,7 @@ OwnedPath::OwnedPath(const std::string& path, Use use) : name_(path) {
   if (geteuid() == 0) Resolve(use);
 }
 
-// Walks along the path until it ends, a part is missing, or a part is a link of another user.
+// Follows the path until it ends, a part is missing, or a part is a link of another user.
 void OwnedPath::Resolve(Use use) {
   std::deque<std::string> rest;
   PrependParts(name_, rest);

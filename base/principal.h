@@ -1,5 +1,4 @@
-// The sender of a request, as far as its token or certificate proves it. The user's rights are in
-// server/kv/permissions.h.
+// A request's sender, as proved by its token or certificate. See also server/kv/permissions.h.
 #pragma once
 
 #include <cstdint>
@@ -8,19 +7,19 @@
 namespace kv {
 
 struct Principal {
-  // Values of `revision` for a login that does not depend on a password.
+  // Values of `revision` for a principal that authenticated without a password.
   static constexpr uint64_t kByCertificate = UINT64_MAX;
   static constexpr uint64_t kByServiceAccount = UINT64_MAX - 1;
 
-  // The request has a token that proves nothing.
+  // Returns the principal of a request with an invalid token.
   static Principal Invalid() { return {.user = {}, .revision = 1}; }
   bool anonymous() const { return user.empty() && revision == 0; }
 
   std::string user = {};
   // The revision of users and roles (Users::revision) at which the password was checked. A later
-  // change of this password ends the login.
+  // change of this password invalidates the principal.
   uint64_t revision = 0;
-  // The login ends with its token, even on a stream that is open. Only for the services.
+  // Whether access expires with the token, even on an open stream. Only the services use this.
   bool ends_with_token = false;
 };
 

@@ -9,7 +9,7 @@
 
 namespace kv {
 
-// A range of code points; `last` belongs to it.
+// A range of code points, including `last`.
 struct RuneSpan {
   uint32_t first, last;
 };
@@ -25,9 +25,9 @@ bool InSpans(uint32_t point, const RuneSpan (&spans)[kSize]) {
 // characters except newline and tab, and marks that change the direction of text.
 std::string Visible(std::string_view text);
 
-// One word for a shell that means exactly `text`. Quotes it only if necessary.
+// Returns one shell word that means exactly `text`. Adds quotes only if necessary.
 std::string ShellQuoted(std::string_view text);
-// The same for the items with commas between them.
+// Joins the items with commas, and quotes the result as one shell word.
 std::string ShellQuotedList(const std::vector<std::string>& items);
 
 }  // namespace kv

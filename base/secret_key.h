@@ -15,12 +15,12 @@ namespace kv {
 
 struct SecretKey {
   std::string id;     // 16 hexadecimal digits. Not confidential: handshakes and logs show it.
-  std::string bytes;  // 32 bytes.
+  std::string bytes;  // The derived key, 32 bytes long.
 };
 
 struct SecretKind {
-  std::string_view name;     // The same line gives another key for each name.
-  std::string_view command;  // That prints a new key.
+  std::string_view name;     // An input of the key derivation, so each kind gets different keys.
+  std::string_view command;  // The command that prints a new key.
   size_t keys_max = 0;
 };
 

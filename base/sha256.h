@@ -28,7 +28,7 @@ class Sha256 {
 
 // The checksum as text: 64 hexadecimal digits.
 std::string HexOf(std::string_view sum);
-std::string HexSha256(std::string_view bytes);  // Computes the checksum, and returns it as text.
+std::string HexSha256(std::string_view bytes);  // Returns the checksum in hexadecimal.
 
 // HMAC-SHA-256 (RFC 2104). The result is Sha256::kBytes long.
 std::string Hmac(std::string_view key, std::string_view bytes);

@@ -7,12 +7,11 @@
 namespace kv {
 
 struct RemoteAddress {
-  // Tells machines apart, to count what each uses: an IPv4 address, the network (/64) of an IPv6
-  // address, or 0.
+  // Identifies the machine for per-machine limits: its IPv4 address, its IPv6 network (/64), or 0.
   uint64_t number = 0;
-  std::string text = {};  // For messages. Without the port.
+  std::string text = {};  // The address as messages show it, without the port.
   uint16_t port = 0;
-  bool local = false;  // On this machine, over a loopback address or a Unix socket.
+  bool local = false;  // Whether the connection uses a loopback address or a Unix socket.
 };
 
 RemoteAddress RemoteAddressOf(int socket);

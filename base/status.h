@@ -22,7 +22,7 @@ inline std::string_view Message(const absl::Status& status) {
   return {status.message().data(), status.message().size()};
 }
 
-// For example "NOT_FOUND: no such key". For logs and tests.
+// Formats a status for logs and tests, for example "NOT_FOUND: no such key".
 inline std::string Describe(const absl::Status& status) {
   if (status.ok()) return "OK";
   return absl::StatusCodeToString(status.code()) + ": " + std::string(Message(status));

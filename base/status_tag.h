@@ -8,7 +8,7 @@
 namespace kv {
 
 struct StatusTag {
-  const char* name;  // Unique in the program.
+  const char* name;  // The name must be unique in the program.
 
   absl::Status AddTo(absl::Status error) const {
     error.SetPayload(name, absl::Cord());

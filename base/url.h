@@ -14,20 +14,20 @@ namespace kv {
 struct Url {
   enum class Scheme { kNone, kHttp, kHttps, kUnix, kUnixs };
 
-  // In lower case. An IPv6 address has no brackets here. For a Unix socket, its path.
+  // The host in lower case, or the path of a Unix socket. An IPv6 address has no brackets here.
   std::string host;
   uint16_t port = 0;
   Scheme scheme = Scheme::kHttp;
 
-  std::string HostPort() const;  // host:port, with brackets around an IPv6 address.
-  std::string Text() const;      // http://host:port or unix:///path
+  std::string HostPort() const;  // Returns host:port, with brackets around an IPv6 address.
+  std::string Text() const;      // Returns the whole URL, such as http://host:port or unix:///path.
 
   bool is_unix() const { return scheme == Scheme::kUnix || scheme == Scheme::kUnixs; }
   bool has_tls() const { return scheme == Scheme::kHttps || scheme == Scheme::kUnixs; }
-  Url WithTls(bool tls) const;  // The same address, with the scheme for TLS or without it.
+  Url WithTls(bool tls) const;  // Returns the same address with TLS turned on or off.
   // The name that a certificate must have. For unixs://localhost:2380 it is localhost, as in etcd.
   std::string TlsName() const;
-  bool IsLocal() const;  // Whether only this machine reaches it: loopback, or a Unix socket.
+  bool IsLocal() const;  // Whether the URL names a loopback address or a Unix socket.
 
   friend auto operator<=>(const Url&, const Url&) = default;
 };
@@ -38,9 +38,8 @@ std::vector<std::string> Texts(const std::vector<Url>& urls);
 // where the system may choose the port. An error only says what is wrong, for example "has no
 // port"; the caller adds the URL and the form that it expects.
 absl::StatusOr<Url> ParseUrl(std::string_view text, uint16_t port_min = 1);
-// The same, but it also accepts a Unix socket: unix:PATH or unix://PATH, likewise with unixs. A
-// path without a leading slash is relative to the working directory, even if it looks like
-// host:port.
+// Like ParseUrl, but also accepts a Unix socket: unix[s]:PATH or unix[s]://PATH. A path without a
+// leading slash is relative to the working directory, even if it looks like host:port.
 absl::StatusOr<Url> ParseUrlOrSocket(std::string_view text, uint16_t port_min = 1);
 
 }  // namespace kv

@@ -1,4 +1,3 @@
-// Names a user of this machine in messages.
 #pragma once
 
 #include <pwd.h>
@@ -8,7 +7,7 @@
 
 namespace kv {
 
-// The login name. If the user has none, as in a container, the number; chown accepts both.
+// Returns the user's login name, or the number if there is no name. chown accepts both.
 inline std::string UserName(uid_t user) {
   passwd entry{};
   passwd* found = nullptr;

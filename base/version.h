@@ -13,10 +13,10 @@ inline constexpr int kApiMinor = 7;
 // The version of the cluster and of its storage, in etcd's format.
 inline constexpr std::string_view kClusterVersion = "3.7.0";
 
-// This build. The version is that of the top CMakeLists.txt.
+// The version of this build, from the top CMakeLists.txt.
 extern const std::string_view kKvdVersion;
-// Ends with "-modified" if files differed from the commit. "unknown" for a build outside git.
+// The git commit, with "-modified" if files differed from it. A build outside git has "unknown".
 extern const std::string_view kCommit;
-extern const std::string_view kArchitecture;  // As Debian and container images name it: "amd64".
+extern const std::string_view kArchitecture;  // The name that Debian uses, such as "amd64".
 
 }  // namespace kv::api

@@ -28,7 +28,7 @@ Owned<BIO> Reader(const File& file) {
   return Owned<BIO>(BIO_new_mem_buf(file.content.data(), static_cast<int>(file.content.size())));
 }
 
-// Without it, OpenSSL would ask at the terminal.
+// Without this callback, OpenSSL would ask for a password at the terminal.
 int NoPassword(char*, int, int, void*) { return -1; }
 
 absl::Status Invalid(const File& file, std::string_view expected) {
@@ -155,7 +155,7 @@ absl::StatusOr<Chain> UseCertificate(SSL_CTX& side, const File& cert, const File
 
 std::string CommonName(const X509& certificate) {
   const X509_NAME* subject = X509_get_subject_name(&certificate);
-  std::string name;  // The last one counts, as in etcd.
+  std::string name;  // If there are several common names, the last one counts, as in etcd.
   for (int at = X509_NAME_get_index_by_NID(subject, NID_commonName, -1); at >= 0;
        at = X509_NAME_get_index_by_NID(subject, NID_commonName, at)) {
     unsigned char* text = nullptr;

@@ -24,34 +24,32 @@ struct Free {
 };
 template <typename Object>
 using Owned = std::unique_ptr<Object, Free>;
-using Chain = std::vector<Owned<X509>>;  // Where the order matters, the holder's is the first.
-Owned<X509> Share(X509& certificate);    // Another reference to the same object.
+using Chain = std::vector<Owned<X509>>;  // Where the order matters, the leaf certificate is first.
+Owned<X509> Share(X509& certificate);    // Returns another reference to the same certificate.
 
-// Returns the reason of the first error that OpenSSL has recorded on this thread, and clears them
-// all.
+// Returns the reason of the first OpenSSL error on this thread, and clears the error queue.
 std::string TakeError();
 
 struct File {
-  std::string path = {};  // Empty: there is no such file.
+  std::string path = {};  // Empty if no file is configured.
   std::string content = {};
   friend bool operator==(const File&, const File&) = default;
 };
 // Reads a regular file. Returns an empty File for an empty path.
 absl::StatusOr<File> ReadKeyFile(const std::string& path);
 
-// These fail if the file has no such object, or if it ends in the middle of one.
+// The parsers fail if the file has no such object, or if it ends in the middle of one.
 absl::StatusOr<Chain> ParseCertificates(const File& file);
 absl::StatusOr<std::vector<Owned<X509_CRL>>> ParseRevocationLists(const File& file);
 absl::StatusOr<Owned<EVP_PKEY>> ParsePrivateKey(const File& file);
-absl::StatusOr<Owned<EVP_PKEY>> ParsePublicKey(const File& file);  // Also from a certificate.
+absl::StatusOr<Owned<EVP_PKEY>> ParsePublicKey(const File& file);  // Also accepts a certificate.
 
-// Makes `side` show the certificates in `cert`, and returns them. Fails if the key does not belong
-// to the first one.
+// Makes `side` present the chain in `cert`, and returns it. Fails if `key` does not match the leaf.
 absl::StatusOr<Chain> UseCertificate(SSL_CTX& side, const File& cert, const File& key);
 
-std::string CommonName(const X509& certificate);  // Empty if it has none.
-absl::Time TimeOf(const ASN1_TIME* time);         // The infinite future for null.
-absl::Time ExpiryOf(const Chain& chain);          // When the first of them expires.
+std::string CommonName(const X509& certificate);  // Empty if the subject has no common name.
+absl::Time TimeOf(const ASN1_TIME* time);         // Returns the infinite future if `time` is null.
+absl::Time ExpiryOf(const Chain& chain);          // Returns the earliest expiry time in the chain.
 
 // Returns a new private key and a self-signed certificate for `hosts`, as one PEM text.
 std::string MakeSelfSigned(const std::vector<std::string>& hosts, int years);

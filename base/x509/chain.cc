@@ -19,10 +19,10 @@ namespace kv::tls {
 namespace {
 
 constexpr int kSignatureChecksMax = 100;
-constexpr int kSecurityBitsMin = 112;  // RSA with 2048 bits has that many. SHA-1 has 63.
+constexpr int kSecurityBitsMin = 112;  // RSA-2048 has 112 bits of security, and SHA-1 has 63.
 constexpr int kKeyBitsMax = 8192;      // Larger keys make a handshake too expensive.
 constexpr int kExponentBitsMax = 31;
-// The image has this file, but not the links to it in OpenSSL's directory.
+// The container image has this file, but not the links to it in OpenSSL's directory.
 constexpr char kSystemBundle[] = "/etc/ssl/certs/ca-certificates.crt";
 // Only these extensions may be critical.
 constexpr std::array kKnownExtensions = {NID_basic_constraints,  NID_key_usage,
@@ -79,7 +79,7 @@ bool HasGoodKey(const X509& certificate) {
   return kind == EVP_PKEY_ED25519 || kind == EVP_PKEY_ED448;
 }
 
-// The limit does not apply to trusted CAs.
+// The limit on the key size does not apply to trusted CAs.
 bool HasHugeKey(const X509& certificate) {
   return EVP_PKEY_get_bits(X509_get0_pubkey(&certificate)) > kKeyBitsMax;
 }
@@ -148,7 +148,7 @@ bool HasValidPolicies(const Chain& path) {
 }
 
 // The remaining checks for a complete path whose signatures are correct. Its first certificate has
-// passed VerifyAlone, and the others have passed CheckIssuer.
+// passed VerifyAlone, and its CAs have passed CheckIssuer.
 Fault CheckPath(const Chain& path) {
   if (!HasGoodSignature(*path.front())) return {X509_V_ERR_CA_MD_TOO_WEAK};
   for (size_t at = 1; at < path.size(); ++at) {
@@ -159,8 +159,8 @@ Fault CheckPath(const Chain& path) {
   return {HasValidPolicies(path) ? X509_V_OK : X509_V_ERR_NO_EXPLICIT_POLICY};
 }
 
-// Searches from the trusted certificates down to the holder's. Several CAs may have the same name,
-// and key ids may be missing or wrong, so only the signature tells which CA is the issuer.
+// Searches from the trusted certificates down to the leaf. Several CAs may have the same name, and
+// key ids may be missing or wrong, so only the signature tells which CA is the issuer.
 class PathSearch {
  public:
   PathSearch(const Chain& shown, const Requirements& requirements)
@@ -182,7 +182,7 @@ class PathSearch {
   }
 
  private:
-  // Returns whether `next` continues `path_` to a valid path. If not, `path_` is as before.
+  // Returns whether `next` continues `path_` to a valid path. If not, `path_` is unchanged.
   bool TryBelow(X509& next) {
     const X509* const issuer = path_.front().get();
     const auto is_next = [&next](const auto& each) { return X509_cmp(each.get(), &next) == 0; };
@@ -190,9 +190,8 @@ class PathSearch {
         std::ranges::any_of(path_, is_next) || ++checks_ > kSignatureChecksMax) {
       return false;
     }
-    // The key of an invalid issuer may be made to be slow. It is used only if the operator trusts
-    // it and it is an ordinary key, because "another key" may then be the true reason for the
-    // refusal.
+    // An attacker can craft a slow key. So an invalid issuer's key is used only if it is trusted
+    // and ordinary. The signature then shows whether a wrong key is the real reason to refuse.
     const Fault of_issuer{CheckIssuer(path_, requirements_), true};
     const bool may_use_key = !of_issuer || (path_.size() == 1 && HasGoodKey(*issuer));
     if (may_use_key && X509_verify(&next, X509_get0_pubkey(issuer)) != 1) {
@@ -217,7 +216,7 @@ class PathSearch {
 
   const Chain& shown_;
   const Requirements& requirements_;
-  Chain path_;  // It grows at the front.
+  Chain path_;  // The path so far. It grows at the front, towards the leaf.
   int checks_ = 0;
   bool wrong_key_ = false;
   Fault of_first_path_;
@@ -312,7 +311,7 @@ Verification Verify(X509_STORE& trusted, const Chain& shown, const Requirements&
   } else if (!result.fault) {
     result = PathSearch(shown, requirements).Run(trusted);
   }
-  ERR_clear_error();  // TLS on this thread would take the errors for its own.
+  ERR_clear_error();  // The next TLS call on this thread would report these errors as its own.
   return result;
 }
 

@@ -1,4 +1,4 @@
-// Verifies the certificates that the other end of a connection shows. kvd and kvctl both use it.
+// Verifies the certificates that the other end of a connection presents. kvd and kvctl use it.
 //
 // The rules are those of Go's crypto/x509, because people bring the certificates that they have
 // made for etcd. server/tls/README.md lists how OpenSSL's own verification differs. Revocation is
@@ -18,35 +18,35 @@ namespace kv::tls {
 
 // Why a certificate is refused.
 struct Fault {
-  int code = 0;        // One of OpenSSL's X509_V_ERR_…, which decides the TLS alert. 0: no fault.
+  int code = 0;  // OpenSSL's X509_V_ERR_… code, which selects the TLS alert, or 0 for no fault.
   bool of_ca = false;  // The fault is in a CA of the chain.
 
   explicit operator bool() const { return code != 0; }
-  // A sentence about `certificate`, such as "its certificate". It quotes nothing from the chain.
+  // Returns a sentence with the given subject, such as "its certificate". Never quotes the chain.
   std::string Describe(std::string_view certificate) const;
 };
 
 struct Requirements {
   enum class Role { kServer, kClient };
-  Role role = Role::kServer;           // Of the holder.
-  std::optional<absl::Time> now = {};  // Empty: dates are not checked.
-  std::string host = {};               // The certificate must be valid for it. Empty: any host.
+  Role role = Role::kServer;           // The role of the certificate's holder.
+  std::optional<absl::Time> now = {};  // If not set, the validity dates are not checked.
+  std::string host = {};               // If not empty, the certificate must be valid for this host.
 };
 
 struct Verification {
   Fault fault = {};
-  Chain path = {};  // From the holder's certificate to a trusted one. Empty after a fault.
+  Chain path = {};  // The path from the leaf to a trusted certificate. Empty after a fault.
 };
 
-Owned<X509_STORE> TrustOnly(const Chain& certificates);  // They need not be roots, or CAs.
+Owned<X509_STORE> TrustOnly(const Chain& certificates);  // Also accepts intermediates and leaves.
 Owned<X509_STORE> TrustSystem();                         // Obeys SSL_CERT_FILE and SSL_CERT_DIR.
-bool IsTrusted(X509_STORE& trusted, X509& certificate);  // Whether it is in the store itself.
+bool IsTrusted(X509_STORE& trusted, X509& certificate);  // Whether the store has this certificate.
 
 // Succeeds if any path from the first certificate in `shown` to a trusted one is valid. The other
 // certificates may have any order. Checks at most 100 signatures. It uses the key of a shown
 // certificate only after that has proved to be a valid CA below a trusted one.
 Verification Verify(X509_STORE& trusted, const Chain& shown, const Requirements& requirements);
-// The checks of Verify that need no other certificate.
+// Runs only those checks of Verify that need no other certificate.
 Fault VerifyAlone(X509& certificate, const Requirements& requirements);
 
 }  // namespace kv::tls

@@ -14,8 +14,8 @@ namespace kv::tls {
 namespace {
 
 struct Name {
-  int kind = 0;            // OpenSSL's GEN_….
-  std::string value = {};  // In lower case. An IP address has 4 or 16 bytes.
+  int kind = 0;            // One of OpenSSL's GEN_… constants.
+  std::string value = {};  // The name in lower case, or the 4 or 16 bytes of an IP address.
 };
 
 std::string BytesOf(const ASN1_STRING* text) {
@@ -23,7 +23,7 @@ std::string BytesOf(const ASN1_STRING* text) {
   return {bytes, bytes + ASN1_STRING_length(text)};
 }
 
-// Empty for the kinds of names that Go ignores.
+// Returns nullopt for the kinds of names that Go ignores.
 std::optional<Name> NameOf(const GENERAL_NAME& name) {
   if (name.type == GEN_IPADD) return Name{name.type, BytesOf(name.d.ip)};
   if (name.type != GEN_DNS && name.type != GEN_EMAIL && name.type != GEN_URI) return std::nullopt;
@@ -41,7 +41,7 @@ std::vector<Name> NamesOf(const X509& certificate) {
   return names;
 }
 
-// Empty if `host` is no IP address.
+// Returns the binary form of an IP address, or "" if `host` is not one.
 std::string AddressBytes(const std::string& host) {
   ASN1_OCTET_STRING* address = a2i_IPADDRESS(host.c_str());
   std::string bytes = address == nullptr ? "" : BytesOf(address);
@@ -55,7 +55,7 @@ std::string_view Unmapped(std::string_view address) {
   return address.starts_with(kPrefix) ? address.substr(kPrefix.size()) : address;
 }
 
-// ".b.c" for "a.b.c". Empty if the name has only one label.
+// Returns ".b.c" for "a.b.c", and "" if the name has only one label.
 std::string_view AfterFirstLabel(std::string_view name) {
   return name.substr(std::min(name.find('.'), name.size()));
 }
@@ -108,7 +108,7 @@ bool Permits(const std::vector<Name>& permitted, const std::vector<Name>& exclud
   const auto contains = [&](const Name& subtree) {
     return same_kind(subtree) && IsWithin(name, subtree.value);
   };
-  // "*.b.c" is also valid for an excluded "a.b.c".
+  // The wildcard "*.b.c" is refused if "a.b.c" is excluded, because it covers that name.
   const auto overlaps = [&](const Name& subtree) {
     return contains(subtree) ||
            (same_kind(subtree) && name.kind == GEN_DNS && name.value.starts_with("*.") &&
@@ -123,8 +123,7 @@ bool Permits(const std::vector<Name>& permitted, const std::vector<Name>& exclud
 bool IsAddress(const std::string& host) { return !AddressBytes(host).empty(); }
 
 bool IsValidFor(const X509& certificate, const std::string& host) {
-  const std::string address =
-      AddressBytes(host.substr(0, host.find('%')));  // Without an IPv6 zone.
+  const std::string address = AddressBytes(host.substr(0, host.find('%')));  // Drops an IPv6 zone.
   const std::string whole = absl::AsciiStrToLower(host);
   const std::string_view domain(whole.data(), whole.size() - (whole.ends_with('.') ? 1 : 0));
   return std::ranges::any_of(NamesOf(certificate), [&](const Name& name) {
@@ -139,7 +138,7 @@ bool IsValidFor(const X509& certificate, const std::string& host) {
 }
 
 bool PermitsNamesOf(const X509& authority, const X509& certificate) {
-  int critical = 0;  // -1: there is no such extension.
+  int critical = 0;  // OpenSSL sets this to -1 if the extension is missing.
   const std::unique_ptr<NAME_CONSTRAINTS, decltype(&NAME_CONSTRAINTS_free)> constraints(
       static_cast<NAME_CONSTRAINTS*>(
           X509_get_ext_d2i(&authority, NID_name_constraints, &critical, nullptr)),

@@ -8,14 +8,14 @@
 
 namespace kv::tls {
 
-bool IsAddress(const std::string& host);  // IPv4 or IPv6, not a host name.
+bool IsAddress(const std::string& host);  // Whether `host` is an IPv4 or IPv6 address.
 
 // Whether a name of the certificate matches the host name or IP address. A wildcard stands for
 // exactly one label, the first.
 bool IsValidFor(const X509& certificate, const std::string& host);
 
 // Whether the name constraints of `authority` allow all host names, IP addresses, e-mail addresses
-// and URIs of `certificate`. False if they are critical and restrict another kind of name.
+// and URIs of `certificate`. A critical constraint on any other kind of name fails the check.
 bool PermitsNamesOf(const X509& authority, const X509& certificate);
 
 }  // namespace kv::tls

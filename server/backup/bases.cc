@@ -12,12 +12,12 @@
 namespace kv::backup {
 namespace {
 
-// The next three are multiples of --backup-interval.
+// The next three constants are multiples of --backup-interval.
 constexpr int kCheckIntervals = 60;
 constexpr int kHashIntervals = 6;
 constexpr int kBackoffIntervalsMax = 6;
 constexpr int kHashPauseFactor = 100;   // Hashes may take a hundredth of a thread's time.
-constexpr int kVerificationTries = 24;  // In each verify_interval, while they fail.
+constexpr int kVerificationTries = 24;  // Failed attempts repeat this often per verify_interval.
 constexpr absl::Duration kVerificationMax = absl::Hours(4);
 
 // A cautious estimate of a restore over a network.
@@ -96,7 +96,7 @@ bool Bases::NeedsCheck() const {
   return !findings_.complete || findings_.chain_end->index < head_->gap_through;
 }
 
-// A checkpoint keeps the files that the database has replaced, and a verification makes a copy.
+// Space can run out because a checkpoint keeps replaced files, and a verification makes a copy.
 std::function<bool()> Bases::CancelIfDiskIsLow() const {
   return [this, least = parts_.options.spare_bytes() / 8] {
     return IsOurTurn() && parts_.options.spare_bytes() > least;
@@ -265,7 +265,7 @@ std::string Bases::WhyNewBase(const Repository& repository, const Inventory& inv
 absl::Status Bases::BeginBase(const Repository& repository, std::vector<Base> usable) {
   const std::string path = CheckpointPath(parts_);
   upload_wanted_ = CancelIfDiskIsLow();
-  // A checkpoint flushes the state. On a full disk, that would end the member.
+  // A checkpoint flushes the state. On a full disk, that would make the member exit.
   if (!upload_wanted_()) return NoSpaceError();
   upload_begun_ = parts_.runtime.Uptime();
   RETURN_IF_ERROR(RemoveDirectory(parts_.env, path));

@@ -70,7 +70,7 @@ Journal::Chunk* Journal::FindAfter(Index index) {
   return chunk == chunks_.end() ? nullptr : &*chunk;
 }
 
-// Without room for the file, the chunk stays in memory, where the limit of Close applies.
+// Without disk space for the file, the chunk stays in memory, where the limit of Close applies.
 void Journal::WriteFile(Index last) {
   const uint64_t spare = parts_.options.spare_bytes();
   std::shared_ptr<const std::string> bytes;
@@ -81,7 +81,7 @@ void Journal::WriteFile(Index last) {
     bytes = chunk->bytes;
     const uint64_t limit =
         std::min(parts_.options.journal_bytes_max, (spare + file_bytes_) / kShareOfSpareBytes);
-    // Entries after a gap are useless until there is a new base, so all older ones go.
+    // After a gap, entries are useless until there is a new base. So drop all older chunks at once.
     if (file_bytes_ > 0 && file_bytes_ + bytes->size() > limit) {
       MARK("backup.journal_overflows");
       Drop(last - 1);

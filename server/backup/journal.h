@@ -1,7 +1,7 @@
-// The entries that this member has applied, with their results, until the archive has them.
+// The entries that this member has applied, with their results, until the backup has them.
 //
-// The Raft log cannot do this, because it must not wait for a store that is away. The
-// newest entries are in memory, the others in files that are never synced. If the files reach their
+// The Raft log cannot keep them, because it must not wait for an unreachable store. The newest
+// entries are in memory, and older ones in files that are never synced. If the files reach their
 // limit or the disk is too slow, the journal drops entries. So it never delays the apply loop.
 // Thread-safe.
 #pragma once
@@ -21,27 +21,27 @@ class Journal {
  public:
   explicit Journal(const Parts& parts);
 
-  void Append(const AppliedState& before,
-              std::span<const AppliedEntry> entries);  // On the apply loop.
+  // The apply loop calls this function.
+  void Append(const AppliedState& before, std::span<const AppliedEntry> entries);
 
   struct Entries {
     Segment segment;
     uint64_t digest_before = 0;
-    uint64_t digest = 0;  // After the last entry.
+    uint64_t digest = 0;  // The digest of the state after the last entry.
     std::string bytes = {};
   };
-  // One segment with the oldest entries after `index`, if there are any. They may begin with a gap.
-  // Blocks. Only one thread may call this and DropThrough.
+  // Returns one segment with the oldest entries after `index`, if any. A gap may precede them.
+  // Blocks. Only one thread may call this function and DropThrough.
   std::optional<Entries> ReadAfter(Index index);
   void DropThrough(Index index);
 
  private:
   struct Chunk {
-    Entries range;                       // Without its bytes.
-    std::shared_ptr<std::string> bytes;  // Constant once it is closed. Null: they are in the file.
+    Entries range;                       // Describes the entries. `range.bytes` stays empty.
+    std::shared_ptr<std::string> bytes;  // Constant once the chunk closes; null once it is on disk.
     bool open = true;
     size_t file_bytes = 0;
-    uint32_t crc32c = 0;  // Of the file.
+    uint32_t crc32c = 0;  // The checksum of the chunk's file.
 
     Index last() const { return range.segment.to.index; }
   };
@@ -49,14 +49,14 @@ class Journal {
   void Close() ABSL_EXCLUSIVE_LOCKS_REQUIRED(mutex_);
   void Drop(Index through) ABSL_EXCLUSIVE_LOCKS_REQUIRED(mutex_);
   Chunk* FindAfter(Index index) ABSL_EXCLUSIVE_LOCKS_REQUIRED(mutex_);
-  void WriteFile(Index last);  // On the loop.
+  void WriteFile(Index last);  // Runs on the loop.
   std::string PathOf(Index last) const;
 
   const Parts& parts_;
 
   Mutex mutex_;
-  std::deque<Chunk> chunks_ ABSL_GUARDED_BY(mutex_);      // Only the last one may be open.
-  uint64_t unwritten_bytes_ ABSL_GUARDED_BY(mutex_) = 0;  // Of closed chunks.
+  std::deque<Chunk> chunks_ ABSL_GUARDED_BY(mutex_);      // Only the last chunk may be open.
+  uint64_t unwritten_bytes_ ABSL_GUARDED_BY(mutex_) = 0;  // The size of closed chunks in memory.
   uint64_t file_bytes_ ABSL_GUARDED_BY(mutex_) = 0;
   const std::unique_ptr<Loop> loop_;  // Writes and deletes the files.
 };

@@ -1,4 +1,4 @@
-// The settings of the continuous backup, and the things outside of it that it uses.
+// The settings and the dependencies of the continuous backup.
 #pragma once
 
 #include <cstdint>
@@ -13,45 +13,44 @@
 
 namespace kv::backup {
 
-// Its functions may be called from any thread.
+// The callbacks may be called from any thread.
 struct Options {
-  ObjectStore* store = nullptr;  // Null: there is no continuous backup. Outlives the node.
+  ObjectStore* store = nullptr;  // The store outlives the node. Null if the backup is turned off.
   // --backup-url and --backup-key-file, for the commands that a recovery plan prints.
   std::string url;
   std::string key_file;
-  std::function<absl::StatusOr<Keyring>()> read_keys;  // For each round.
-  std::function<absl::Time()> now;                     // The time of day. It may jump.
+  std::function<absl::StatusOr<Keyring>()> read_keys;  // The keys are read again in each round.
+  std::function<absl::Time()> now;                     // The wall clock, which may jump.
   // How much more the data directory may hold before the member must refuse writes. May block.
   std::function<uint64_t()> spare_bytes;
-  // Restores the newest state of this cluster's archive in `directory`, verifies it, and records
-  // that in the archive. Blocks, but gives up soon after `wanted` has returned false. DataLoss: the
-  // archive is damaged.
+  // Restores the backup's newest state in `directory`, verifies it, and records that in the backup.
+  // Blocks, but gives up soon after `wanted` returns false. DataLoss means a damaged backup.
   std::function<absl::Status(uint64_t cluster_id, const std::string& directory,
                              const std::function<bool()>& wanted)>
       verify;
 
   absl::Duration interval = absl::Seconds(10);
   absl::Duration retention = absl::Hours(7 * 24);
-  absl::Duration verify_interval = absl::Hours(24);  // Zero: never.
+  absl::Duration verify_interval = absl::Hours(24);  // Zero turns verification off.
   absl::Duration sign_of_life_interval = absl::Minutes(5);
-  size_t segment_bytes = size_t{4} << 20;  // A segment ends with the entry that reaches this.
+  size_t segment_bytes = size_t{4} << 20;  // A segment ends with the entry that reaches this size.
   uint64_t journal_bytes_max = uint64_t{1} << 30;
 
-  // Rounded up, so that a restore to a time never includes a write that was sent after it.
+  // The time is rounded up, so that a restore to a time never includes a write that was sent later.
   int64_t NowMillis() const { return absl::ToUnixMillis(now()) + 1; }
 };
 
-// The references outlive the Uploader.
+// The dependencies of the Uploader. The referenced objects must outlive it.
 struct Parts {
   const Options& options;
   Runtime& runtime;
   Replica& replica;
   KvMachine& machine;
   rocksdb::Env* env = nullptr;
-  std::string directory;  // For temporary files. It exists, and is emptied at each start.
+  std::string directory;  // An existing directory for temporary files, emptied at each start.
 
   absl::Time Now() const { return absl::FromUnixMillis(options.NowMillis()); }
-  // For AppliedState::time_ms, which a leader of 0.1.0 without --backup-url does not set.
+  // Converts AppliedState::time_ms, which is 0 if the leader ran 0.1.0 without --backup-url.
   absl::Time TimeOrNow(int64_t time_ms) const {
     return time_ms != 0 ? absl::FromUnixMillis(time_ms) : Now();
   }

@@ -15,7 +15,7 @@ namespace {
 constexpr size_t kReplayBufferBytes = size_t{16} << 20;
 constexpr size_t kReplayBatchEntries = 1024;
 
-// The state machine ends the process at an entry that raises the cluster beyond `newest`.
+// Refuses to raise the cluster version above `newest`, because the state machine would then exit.
 absl::Status CheckRaise(const LoggedEntry& entry, uint32_t newest) {
   if (entry.kind != EntryKind::kCommand) return absl::OkStatus();
   const std::optional<CommandView> command = ReadCommand(entry.data);
@@ -34,13 +34,13 @@ struct Replay::Changes final : ApplyListener {
   void OnApplied(AppliedRevisions applied) override {
     for (const RevisionEvents& events : applied.events) {
       const auto point = std::ranges::lower_bound(points, events.revision, {}, &Point::revision);
-      // A revision that no entry has recorded also shows in the digest.
+      // If no entry has recorded this revision, the check of the digest fails later.
       if (status.ok() && point != points.end()) status = visit(events, point->time);
     }
   }
 
   OnChanges visit;
-  std::vector<Point> points;  // One for each entry of the current batch.
+  std::vector<Point> points;  // One point for each entry of the current batch.
   absl::Status status;
 };
 

@@ -1,8 +1,8 @@
-// Makes a state of a cluster from its archive: downloads a base, and applies log entries to it.
+// Rebuilds a state of a cluster from its backup: downloads a base, and applies log entries to it.
 //
 // The result is the state that the cluster had, or an error. Each object is authenticated, and the
-// digest is compared after each batch of entries. Memory does not grow with the state. One thread.
-// As in a member, a disk error while entries are applied ends the process (RequireDisk).
+// digest is compared after each batch of entries. Memory does not grow with the state. Not
+// thread-safe. A disk error while applying entries ends the process (RequireDisk).
 #pragma once
 
 #include <deque>
@@ -19,15 +19,15 @@ namespace kv::backup {
 
 struct ReplayOptions {
   rocksdb::Env* env = nullptr;
-  std::string directory = {};  // Replay empties it first, and removes it at its end.
+  std::string directory = {};  // A scratch directory. Replay empties it first and removes it last.
   Target target = {};
-  // Also compares the recorded hashes, and reads all values. Any damaged object on the way is then
-  // an error. Otherwise the replay tries other objects, such as an older base.
+  // If true, also compares the recorded hashes, and reads all values. Any damaged object is then an
+  // error. Otherwise the replay tries other objects, such as an older base.
   bool verify = false;
   std::function<void(const Plan&)> on_plan = [](const Plan&) {};
   OnProgress progress = IgnoreProgress;
   uint32_t machine_version = kMachineVersion;
-  OpenDatabase open_database = {};  // Empty: RocksDB.
+  OpenDatabase open_database = {};  // If empty, the replay uses RocksDB.
 };
 
 class Replay {
@@ -37,15 +37,16 @@ class Replay {
                                                      const ReplayOptions& options);
   ~Replay();
 
-  // Applies the rest of these segments of a chain, and passes the changes of each further revision
-  // to `visit`. An error of `visit` ends it. After any error, the state is of no use.
+  // Applies the remaining entries of `segments`, and passes the changes of each new revision to
+  // `visit`. An error of `visit` stops the replay. After any error, the state is unusable.
   using OnChanges = std::function<absl::Status(const RevisionEvents&, absl::Time)>;
   absl::Status Continue(const std::vector<Segment>& segments, OnChanges visit);
 
   const Plan& plan() const { return plan_; }
   KvMachine& machine() { return *machine_; }
-  Revision hashed_revision() const { return hashed_revision_; }  // Of the last compared hash.
-  // Records in the archive that this replay has verified it.
+  // The revision at which a recorded hash was last compared.
+  Revision hashed_revision() const { return hashed_revision_; }
+  // Records in the backup that this replay has verified it.
   absl::Status RecordVerification(absl::Time now) const;
 
  private:
@@ -64,7 +65,7 @@ class Replay {
   Planner& planner_;
   const ReplayOptions options_;
   Plan plan_;
-  std::shared_ptr<Changes> changes_;  // Null before Continue.
+  std::shared_ptr<Changes> changes_;  // Null until Continue is called.
   Revision hashed_revision_ = 0;
   std::deque<absl::AnyInvocable<void() &&>> work_;  // The steps of the machine's compactions.
   std::unique_ptr<KvMachine> machine_;

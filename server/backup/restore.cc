@@ -31,7 +31,8 @@ absl::Status BeginAboveClusters(ObjectStore& store, RestoreOptions& order) {
   for (const uint64_t id : clusters.value_or(std::vector<uint64_t>())) {
     status.Update(RaiseToEndOf({&store, id, Keyring()}, order.above));
   }
-  order.above = std::min(order.above, kRevisionMax / 2);  // A forged name must not stop a restore.
+  // The cap keeps a forged name from stopping a restore.
+  order.above = std::min(order.above, kRevisionMax / 2);
   if (status.ok()) return status;
   return MakeStatus(status.code(),
                     "the restored cluster may repeat the revisions of another one under {}: {}",

@@ -1,4 +1,4 @@
-// Readers of backups for a restore (storage/snapshot/restore.h).
+// Makes a backup the source of a restore (storage/snapshot/restore.h).
 #pragma once
 
 #include <string>
@@ -8,20 +8,19 @@
 
 namespace kv::backup {
 
-// Reads a state from an archive in the same way as a backup file.
-// `planner` must outlive the result. The reader chooses ReplayOptions::directory.
-// SnapshotInfo::sha256 identifies the state, so members that have restored the same one can create
-// a cluster together.
+// Returns an extractor that reads a state from a backup as if it were a snapshot file. `planner`
+// must outlive it. The extractor chooses ReplayOptions::directory. SnapshotInfo::sha256 identifies
+// the state, so members that have restored the same state can create a cluster together.
 SnapshotExtractor ReadRepository(Planner& planner, ReplayOptions options);
 
 // Raises RestoreOptions::above to the highest revision of all clusters in the store. It needs no
-// key. If it cannot read a cluster, it still counts the others, and returns an error that names it.
+// key. If it cannot read a cluster, it goes on with the rest, and names that cluster in its error.
 absl::Status BeginAboveClusters(ObjectStore& store, RestoreOptions& order);
 
-// Like `read`, but refuses a backup whose machine version this release does not support.
+// Like `read`, but refuses a source whose machine version this release does not support.
 SnapshotExtractor WithVersionCheck(SnapshotExtractor read, uint32_t newest = kMachineVersion);
 
-// For operators: "cluster 1f2e up to revision 9 (…): the base at …".
+// Describes the plan for operators: "cluster 1f2e up to revision 9 (…), from the base at …".
 std::string DescribePlan(const Repository& repository, const Plan& plan);
 
 }  // namespace kv::backup

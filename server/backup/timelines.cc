@@ -11,7 +11,7 @@
 namespace kv::backup {
 namespace {
 
-// The end of an object after `end.last` that is sealed with an unknown key, or 0.
+// Returns the last log index of an object after `end.last` that needs an unknown key, or 0.
 absl::StatusOr<Index> FindLockedEntry(const Repository& repository, const TimelineEnd& end) {
   ASSIGN_OR_RETURN(const auto segments, repository.ListSegments(end.last.index));
   ASSIGN_OR_RETURN(const auto bases, repository.ListBases());
@@ -37,8 +37,8 @@ absl::StatusOr<TimelineEnd> ReadTimelineEnd(const Parts& parts, const Repository
   TimelineEnd end;
   ASSIGN_OR_RETURN(end.found, repository.ReadHead());
   const BackupHead head = end.found.head.value_or(BackupHead());
-  // If nothing is authentic, or the newest objects are locked, a copy with another key may use the
-  // folder. The head's claim is then good enough to stay away.
+  // If nothing is authentic, or the newest objects need an unknown key, a copy of the cluster may
+  // use the folder. Even an unauthenticated head is then reason enough to avoid this timeline.
   const EntryClaim of_head{head.last.index, 0, head.digest, head.landmark};
   end.claim = of_head;
   EntryClaim base;

@@ -13,7 +13,7 @@ namespace kv::backup {
 struct TimelineEnd {
   Repository::FoundHead found;
   Point last = {};      // The index is 0 if nothing is authentic.
-  uint64_t digest = 0;  // It is known only if the last object is a segment.
+  uint64_t digest = 0;  // The digest at `last`. It is set only if `last` comes from a segment.
   bool locked = false;  // Later objects need a key that this member lacks.
   EntryClaim claim = {};
   Lineage::Match match = Lineage::Match::kUnknown;
@@ -22,10 +22,10 @@ absl::StatusOr<TimelineEnd> ReadTimelineEnd(const Parts& parts, const Repository
 
 // The timelines of this cluster, by their numbers.
 struct Timelines {
-  std::vector<uint64_t> all;     // These have an authentic object. The lists are sorted.
-  std::vector<uint64_t> own;     // These end in this member's history.
-  std::vector<uint64_t> locked;  // These have only objects with an unknown key.
-  uint64_t unused = 0;           // It is higher than all of them, and than `current`.
+  std::vector<uint64_t> all;  // The timelines with an authentic object. All three lists are sorted.
+  std::vector<uint64_t> own;  // The timelines that end in this member's history.
+  std::vector<uint64_t> locked;  // The timelines whose objects all need an unknown key.
+  uint64_t unused = 0;  // A free number above the current timeline and every number in `all`.
 };
 absl::StatusOr<Timelines> ListTimelines(const Parts& parts, uint64_t current);
 

@@ -15,19 +15,19 @@
 namespace kv::backup {
 namespace {
 
-// A follower takes over when the head has not changed for so many intervals, although it should.
+// A follower takes over when an update of the head is overdue by this many intervals.
 constexpr int kTakeOverIntervals = 3;
 constexpr int kListTimelinesIntervals = 6;
 constexpr absl::Duration kQuorumDeadline = absl::Seconds(5);
 
-// The rest of the interval is for the upload.
+// Rounds start more often than the interval, to leave time for the upload itself.
 absl::Duration RoundPeriod(const Options& options) { return options.interval * 4 / 5; }
 
 bool IsRestorable(const AppliedState& state, const BackupHead& head) {
   return state.applied.index == head.restorable.index && state.digest == head.digest;
 }
 
-// An entry that changes no key, such as that of an election, does not undo a sign of life.
+// An entry that changes no key, such as that of an election, keeps the time of the last heartbeat.
 void SetLastPoint(BackupHead& head, Point to, uint64_t digest) {
   if (to.revision == head.last.revision) to.time = std::max(to.time, head.last.time);
   head.last = to;
@@ -95,8 +95,8 @@ void Uploader::ProposeTimestamp() {
                          });
 }
 
-// Without a sound leader, a damaged member goes on. Its entries do not come from its files, and
-// the backup may soon be the only copy.
+// A damaged member keeps uploading unless a healthy leader can repair it. Its entries do not come
+// from the damaged files, and the backup may soon be the only copy.
 bool Uploader::StepsAside() const {
   const std::optional<raft::RepairOffer> offer = parts_.replica.Status().core.repair;
   return !parts_.machine.IsTrusted() || (offer && offer != raft::RepairOffer::kNone);
@@ -109,7 +109,7 @@ absl::Status Uploader::TryRound() {
     return absl::OkStatus();
   }
   if (head_.last.index == 0 || parts_.runtime.Uptime() >= next_choice_) {
-    // A member that knows its timeline uploads even if it cannot read the others.
+    // A member that knows its timeline uploads even if it cannot read the other timelines.
     if (absl::Status chosen = ChooseTimeline(); !chosen.ok() && head_.last.index == 0)
       return chosen;
   }
@@ -124,12 +124,13 @@ absl::Status Uploader::TryRound() {
                       "--backup-key-file, or use a new --backup-url",
                       repository.UrlOf(""));
   }
-  // The member's own head may be ahead of its machine, because the journal gets the entries first.
+  // The member's own head may be ahead of its state, because the journal gets the entries first.
   const bool is_known = end.claim.index == head_.last.index && end.claim.digest == head_.digest;
   if (is_known || (end.last.index == 0 && head_.last.index != 0 && !end.locked))
     end.match = Lineage::Match::kSame;
-  // After a fork, a member joins a timeline only with a proof. Locked objects may hide a fork. But
-  // a head of 0.1.0 has no proof, and all objects are locked when a cluster gets its first key.
+  // After a fork, a member joins a timeline only if the lineage proves a match. Objects with an
+  // unknown key may hide a fork. Otherwise no proof is required, because a head of 0.1.0 has none,
+  // and a cluster that gets its first key cannot authenticate any older object.
   const bool may_be_foreign =
       !other_timelines_.empty() || (end.locked && (end.last.index != 0 || !end.found.head));
   if (end.match == Lineage::Match::kUnknown && head_.last.index == 0 && may_be_foreign) {
@@ -141,7 +142,7 @@ absl::Status Uploader::TryRound() {
     waiting_since_ = parts_.runtime.Uptime();
     return absl::OkStatus();
   }
-  // Another history may have written objects at the same time as this one.
+  // A copy of the cluster may have written objects at the same time as this one.
   ASSIGN_OR_RETURN(const Lineage lineage, Lineage::Read(parts_.machine.Latest()));
   const EntryClaim suspect = bases_.findings().suspect;
   RETURN_IF_ERROR(IsOwnHistory(repository, suspect, lineage.Compare(suspect)).status());
@@ -168,7 +169,7 @@ absl::Status Uploader::ChooseTimeline() {
     timeline_ = std::max(timeline_, found.all.back());
   }
   other_timelines_.clear();
-  // Anybody can forge a locked timeline, so only those count that this cluster has passed over.
+  // Anybody can forge a timeline with an unknown key, so it counts only below the current number.
   std::ranges::copy_if(found.locked, std::back_inserter(found.all),
                        [this](uint64_t number) { return number < timeline_; });
   for (const uint64_t number : found.all) {
@@ -193,8 +194,8 @@ absl::StatusOr<bool> Uploader::IsOwnHistory(const Repository& repository, const 
   return match != Lineage::Match::kNotAppliedYet;
 }
 
-// The leader first commits a landmark. After it, even a deposed leader has all entries that its own
-// cluster had uploaded. And the new timeline cannot end in the past of the other history.
+// The leader first commits a landmark. That proves that it has all entries that its cluster has
+// uploaded. It also keeps the new timeline from being a prefix of the other history.
 absl::Status Uploader::LeaveTimeline(const Repository& repository,
                                      std::optional<EntryClaim> claim) {
   uploads_ = false;
@@ -255,7 +256,7 @@ bool Uploader::HeartbeatIsDue() const {
 }
 
 bool Uploader::IsOurTurn() {
-  // An uploader's head may be ahead of its machine, because the journal gets the entries first.
+  // An uploader's head may be ahead of its state, because the journal gets the entries first.
   if (uploads_ && stored_.uploader == parts_.replica.id()) return true;
   const Index applied = parts_.machine.applied().index;
   const absl::Duration now = parts_.runtime.Uptime();
@@ -289,12 +290,12 @@ absl::Status Uploader::FillGap(const Repository& repository) {
 }
 
 absl::Status Uploader::Upload(const Repository& repository) {
-  const AppliedState applied =
-      parts_.machine.applied_state();  // The journal gets entries before the machine does.
+  // The journal gets each entry first, so it is never behind this state.
+  const AppliedState applied = parts_.machine.applied_state();
   const Point state = parts_.PointOf(applied);
   // No restore needs the entries before the first base, and they may have no time.
   if (head_.last.index == 0) RETURN_IF_ERROR(MoveHead(repository, state, applied.digest));
-  // The head is written at least once a period, so that the others see the progress.
+  // The head is written at least once a period, so that the other members see the progress.
   const absl::Duration until = parts_.runtime.Uptime() + RoundPeriod(parts_.options);
   while (head_.last.index < state.index) {
     const std::optional<Journal::Entries> entries = journal_.ReadAfter(head_.last.index);
@@ -314,7 +315,7 @@ absl::Status Uploader::Upload(const Repository& repository) {
     if (result.error != ReplicaError::kNone && !MUTANT("backup.idle_without_quorum")) return;
     loop_->Post([this, state, now] {
       if (head_.last.index != state.index || parts_.machine.applied().index != state.index) return;
-      if (!HeartbeatIsDue()) return;  // An earlier read has already caused a sign of life.
+      if (!HeartbeatIsDue()) return;  // An earlier read has already caused a heartbeat.
       head_.last.time = now;
       Round();
     });
@@ -322,7 +323,7 @@ absl::Status Uploader::Upload(const Repository& repository) {
   return absl::OkStatus();
 }
 
-// Checks that `to` is the last point of the head. If it is a later one, records a gap.
+// If the head ends at `to`, compares the digests. If `to` is later, moves there and records a gap.
 absl::Status Uploader::MoveHead(const Repository& repository, const Point& to, uint64_t digest) {
   if (to.index == head_.last.index) {
     return digest == head_.digest ? absl::OkStatus() : LeaveTimeline(repository, std::nullopt);

@@ -1,6 +1,6 @@
 // Uploads the continuous backup. It runs on every member, but normally only the leader uploads.
 //
-// In each round it reads the head of the archive. If it is this member's turn, it uploads the newer
+// In each round it reads the head of the backup. If it is this member's turn, it uploads the newer
 // entries of its journal, and then a new head. Members coordinate only through the head, and may
 // overlap without harm (README.md). No request of a client waits for it. Thread-safe.
 #pragma once
@@ -28,16 +28,16 @@ class Uploader {
   // Construct it before the replica applies entries.
   explicit Uploader(Parts parts);
   ~Uploader() { Close(); }
-  // Waits for the calls to the store that are running. Then it uses neither replica nor machine.
+  // Waits for running calls to the store. Afterwards the replica and state machine are not used.
   void Close();
 
-  // Begins a round at once, and calls `done` after it, or never if it is closed before.
+  // Begins a round at once, and calls `done` after it. If Close comes first, `done` is not called.
   void Wake(Loop::Task done = [] {});
   bool uploads() const { return uploads_; }
   void Describe(kvd::v1::ContinuousBackup& status) const;
 
  private:
-  // On the loop.
+  // These functions run on the loop.
   void Tick();
   void Round();
   void ProposeTimestamp();
@@ -62,18 +62,18 @@ class Uploader {
   std::atomic<bool> uploads_ = false;
   std::atomic<bool> encrypts_ = true;
 
-  // Owned by the loop. Durations are uptimes.
-  uint64_t timeline_ = 0;                  // This is its number.
+  // The loop owns these fields. Points in time are values of Runtime::Uptime.
+  uint64_t timeline_ = 0;                  // The number of the current timeline, not its id.
   uint64_t lowest_timeline_ = 0;           // A member never returns to a timeline that it has left.
-  std::vector<uint64_t> other_timelines_;  // These are ids.
+  std::vector<uint64_t> other_timelines_;  // The ids of the cluster's other timelines.
   absl::Duration next_choice_;
   enum class Fork { kNone, kProposed, kConfirmed } fork_ = Fork::kNone;
-  BackupHead head_;         // The newest that this member knows to be true.
-  BackupHead stored_;       // What it has last read or written.
-  absl::Status authentic_;  // Whether that has a known key.
+  BackupHead head_;         // The newest head that this member knows to be true.
+  BackupHead stored_;       // The head that this member last read or wrote.
+  absl::Status authentic_;  // An error if the stored head is sealed with an unknown key.
   absl::Duration stored_since_;
-  absl::Duration waiting_since_;  // For another member to upload.
-  Index filled_through_ = 0;      // This member has done what it can for the gaps up to here.
+  absl::Duration waiting_since_;  // When this member began to wait for another member's upload.
+  Index filled_through_ = 0;      // This member has tried to fill the gaps up to this index.
   LogLimit error_limit_{.interval = absl::Minutes(1)};
 
   struct Published {

@@ -1,5 +1,5 @@
-// Uploads a checkpoint of the state as a new base: first the files that the archive does not have
-// yet, and then the manifest. One thread at a time; its functions block.
+// Uploads a checkpoint of the state as a new base: first the files that the backup does not have
+// yet, and then the manifest. Not thread-safe. The functions block.
 #pragma once
 
 #include <cstdint>
@@ -16,22 +16,22 @@ class BaseUpload {
  public:
   struct Checkpoint {
     rocksdb::Env* env = nullptr;
-    std::string path;  // Of its directory. Each file is deleted once the archive has it.
+    std::string path;  // The checkpoint's directory. Each file is deleted once the backup has it.
     Point at;
-    uint32_t hash = 0;  // View::HashState.
+    uint32_t hash = 0;  // The result of View::HashState.
     absl::Time created = at.time;
     Term term = 0;  // The term of the entry `at`.
     std::string ancestors = {};
     uint64_t landmark = 0;
   };
-  // Reuses only files that were first uploaded for one of the `recent` bases, or since the newest
-  // base if that is one of them.
+  // The upload reuses only files that were first uploaded for one of the `recent` bases. If the
+  // newest base is recent, it also reuses the files of unfinished uploads since that base.
   static absl::StatusOr<BaseUpload> Begin(const Repository& repository,
                                           const Checkpoint& checkpoint,
                                           const std::vector<Base>& recent);
 
   // Uploads one file, or the manifest. Returns whether the base is complete. After an error, a new
-  // upload finds the files of this one. Aborted: another member has made a base meanwhile.
+  // upload finds the files of this one. Returns Aborted if another member finished a base first.
   absl::StatusOr<bool> Step();
 
   const Base& base() const { return base_; }
@@ -45,8 +45,8 @@ class BaseUpload {
 
   Repository repository_;
   Checkpoint checkpoint_;
-  std::vector<WrittenFile> files_;               // The files of the checkpoint.
-  std::map<std::string, std::string> reusable_;  // Names of objects by the hash of their content.
+  std::vector<WrittenFile> files_;
+  std::map<std::string, std::string> reusable_;  // Maps a content hash to the name of its object.
   Repository::Files stored_;
   Base base_;
   BaseManifest manifest_;

@@ -1,4 +1,4 @@
-// Finds out from the names of the objects which states an archive can restore. Pure functions.
+// Finds out from the names of the objects which states a backup can restore. Pure functions.
 #pragma once
 
 #include <vector>
@@ -10,14 +10,14 @@ namespace kv::backup {
 // A base and the segments that continue it without a gap. It can restore the state after each entry
 // from `begin` through `end`.
 struct Chain {
-  std::vector<Base> bases;        // By index. The later ones only shorten a restore.
-  std::vector<Segment> segments;  // Each ends later than the one before.
+  std::vector<Base> bases;  // The bases, sorted by index. The later ones only shorten a restore.
+  std::vector<Segment> segments;  // Each segment ends later than the previous one.
   Point begin;
   Point end;
 };
 
-// The chains, oldest first. `segments` are ordered by their end. If a chain ends at `head`, the
-// last point of BackupHead, it is known to be complete until that time.
+// Returns the chains, oldest first. `segments` must be sorted by their end. `head` is
+// BackupHead::last. A chain that ends at its index is known to be complete until its time.
 std::vector<Chain> FindChains(std::vector<Base> bases, const std::vector<Segment>& segments,
                               const Point& head);
 

@@ -22,7 +22,7 @@ std::string PointName(const Point& point) {
   return fmt::format("{}_{}_{}", NumberName(point.index), point.revision, TimeName(point.time));
 }
 
-// Reads the parts of a name. It accepts anything: Checked then compares the name of the result.
+// Reads the parts of a name leniently. Checked then verifies that the result has the same name.
 class NameReader {
  public:
   explicit NameReader(std::string_view name)

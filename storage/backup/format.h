@@ -1,5 +1,5 @@
-// The values that an archive stores, with their names and encodings. README.md describes the
-// format. A name says what an object covers, so a listing shows what can be restored.
+// The values that a backup stores, with their names and encodings. README.md describes the format.
+// A name says what an object covers, so a listing shows what can be restored.
 #pragma once
 
 #include <cstdint>
@@ -30,19 +30,19 @@ struct Point {
   absl::Time time = absl::UnixEpoch();
   friend bool operator==(const Point&, const Point&) = default;
 };
-std::string TimeText(absl::Time time);      // RFC 3339, in UTC.
-std::string PointText(const Point& point);  // "revision 7 (2026-01-31T12:00:00.5Z)"
+std::string TimeText(absl::Time time);      // Formats the time as RFC 3339, in UTC.
+std::string PointText(const Point& point);  // Example: "revision 7 (2026-01-31T12:00:00.500Z)".
 
-std::string NumberName(uint64_t number);  // Has 16 digits, so that names sort as numbers.
+std::string NumberName(uint64_t number);  // Pads to 16 digits, so that names sort as numbers.
 std::optional<uint64_t> LeadingNumber(std::string_view name);
 
-// The next three types stand for objects. Name() includes the folder, and Parse takes it likewise.
+// The next three types describe objects. In Name() and Parse(), a name includes its folder.
 
 // A copy of the state. Its object is a BaseManifest.
 struct Base {
-  uint64_t serial = 0;  // Higher than that of all bases that its uploader knew.
+  uint64_t serial = 0;  // The serial is higher than that of every base that the uploader knew.
   Point at;
-  absl::Time created = at.time;  // Its age counts from here. The state may be much older.
+  absl::Time created = at.time;  // The base's age counts from here. Its state may be much older.
 
   std::string Name() const;
   static std::optional<Base> Parse(std::string_view name);
@@ -61,8 +61,8 @@ struct Segment {
 
 // Records that a base and the entries up to `through` were restored and found correct.
 struct Verification {
-  uint64_t serial = 0;  // Of the base,
-  Index base = 0;       // and its index.
+  uint64_t serial = 0;  // The serial of the base.
+  Index base = 0;       // The log index of the base.
   Index through = 0;
   absl::Time time = absl::UnixEpoch();
 
@@ -71,29 +71,29 @@ struct Verification {
   static std::optional<Verification> Parse(std::string_view name);
 };
 
-// View::HashState of the cluster after the entry `index`. Index 0: there is none.
+// The cluster's View::HashState after the entry `index`. The index is 0 if no hash is recorded.
 struct RecordedHash {
   Index index = 0;
   uint32_t value = 0;
   friend bool operator==(const RecordedHash&, const RecordedHash&) = default;
 };
 
-// The newest facts about an archive. An uploader writes it after the objects that it describes. So
-// it is always true, but a late write may replace it by an older one.
+// The head: the object that tells how far a backup reaches. It is written after the objects that it
+// describes, so it is always true. But a delayed write may replace it with an older head.
 struct BackupHead {
   MemberId uploader = 0;
-  Point last;           // The end of the segments. A sign of life advances its time.
-  uint64_t digest = 0;  // Of the state at `last`.
+  Point last;           // The end of the segments. A heartbeat advances its time.
+  uint64_t digest = 0;  // The digest of the state at `last`.
   // The newest gap: the uploader did not have the entries in (gap_after, gap_through].
   Index gap_after = 0;
   Index gap_through = 0;
-  Point restorable;  // Equal to `last`, except while a new base is needed. Index 0: none.
+  Point restorable;  // The newest restorable state, or index 0. Lags `last` while a base is needed.
   RecordedHash hash;
   absl::Time verified = absl::UnixEpoch();
   // 0.1.0 neither reads nor writes the remaining fields.
-  uint64_t landmark = 0;  // Lineage::LandmarkAt for `last`.
+  uint64_t landmark = 0;  // The result of Lineage::LandmarkAt for `last`.
   Point first = {};       // All states from here through `restorable` can be restored.
-  Index promised = 0;     // The retention promises all states from this entry on.
+  Index promised = 0;     // According to the retention, all states from this entry on must exist.
   // The names of some objects whose damage a listing does not show.
   std::vector<std::string> damaged = {};
 
@@ -106,10 +106,10 @@ struct BackupHead {
 struct BaseManifest {
   SnapshotManifest snapshot;
   std::vector<std::string> objects;  // For each file of `snapshot`, its name in kFilesFolder.
-  uint32_t hash = 0;                 // View::HashState.
-  std::string key_id;                // Of the key that encrypts it and its files.
-  std::string ancestors = {};        // KvMachine::Ancestors. It is empty in a base of 0.1.0.
-  uint64_t landmark = 0;             // Lineage::LandmarkAt. It is 0 in a base of 0.1.0.
+  uint32_t hash = 0;                 // The result of View::HashState.
+  std::string key_id;                // The id of the key that encrypts the manifest and its files.
+  std::string ancestors = {};  // The result of KvMachine::Ancestors. Empty if 0.1.0 made the base.
+  uint64_t landmark = 0;       // The result of Lineage::LandmarkAt, or 0 if 0.1.0 made the base.
 
   std::string Encode() const;
   static std::optional<BaseManifest> Decode(std::string_view bytes);
@@ -124,7 +124,7 @@ struct LoggedEntry {
   std::string_view data;
 };
 void AppendEntry(const LoggedEntry& entry, std::string& bytes);
-// Removes the first entry from `bytes`. Returns nothing at the end, or if the entry is malformed.
+// Removes the first entry from `bytes`. Returns nullopt at the end, or if the entry is malformed.
 std::optional<LoggedEntry> TakeEntry(std::string_view& bytes);
 
 }  // namespace kv::backup

@@ -10,12 +10,12 @@
 namespace kv::backup {
 namespace {
 
-constexpr size_t kDamagedNamesMax = 16;  // They must fit into the head.
+constexpr size_t kDamagedNamesMax = 16;  // The names must fit into the head object.
 constexpr uint64_t kScrubBytes = uint64_t{32} << 20;
 constexpr uint64_t kScrubSegments = 128;
 
 struct Inspector {
-  // Fails only if another try may be able to read the object.
+  // Returns whether the object that was read is usable. Fails only if a retry might succeed.
   absl::StatusOr<bool> IsUsable(const absl::Status& read) {
     if (read.ok() || (options.without_key && NeedsOtherKey(read))) return true;
     if (!IsUnreadable(read)) return read;
@@ -90,7 +90,7 @@ struct Inspector {
     return absl::OkStatus();
   }
 
-  // Objects are written in the opposite order, so each list has what the one before refers to.
+  // Lists the objects in the reverse order of writing, so no listed object refers to a missed one.
   absl::StatusOr<Inventory> Run() && {
     ASSIGN_OR_RETURN(const auto verifications, repository.ListVerifications());
     ASSIGN_OR_RETURN(found.listed_bases, repository.ListBases());
@@ -100,7 +100,7 @@ struct Inspector {
       ASSIGN_OR_RETURN(const bool usable, IsUsable(CheckBase(base)));
       if (usable) oldest = std::min(oldest, found.bases.emplace_back(base).at.index);
     }
-    std::ranges::reverse(found.damaged);  // The newest ones matter most.
+    std::ranges::reverse(found.damaged);  // Damage in the newest bases matters most.
     for (const Verification& one : verifications) {
       if (std::ranges::none_of(found.bases, std::bind_front(&Verification::IsOf, one))) continue;
       ASSIGN_OR_RETURN(const bool usable, IsUsable(repository.Authenticate(one.Name())));

@@ -12,16 +12,15 @@
 namespace kv::backup {
 namespace {
 
-// If a time occurs twice, a pause of this length between two writes is taken for a jump of the
-// clock.
+// If a target time occurs twice, a longer pause than this between writes counts as a clock jump.
 constexpr absl::Duration kClockJump = absl::Hours(24);
 constexpr size_t kChainsNamed = 5;
 constexpr size_t kIgnoredNamed = 16;
 
-// A place at which the times of a chain pass the target.
+// A place in a chain where the entries' times cross the target time.
 struct Crossing {
   Point start;
-  const Segment* segment = nullptr;  // That follows `start`. Null: the chain ends.
+  const Segment* segment = nullptr;  // The segment after `start`, or null at the end of the chain.
 
   bool Jumps() const { return segment != nullptr && segment->to.time - start.time > kClockJump; }
 };
@@ -51,7 +50,7 @@ std::vector<Crossing> FindCrossings(const std::vector<Chain>& chains, absl::Time
   return crossings;
 }
 
-// Whether an entry after `point` is not later than `time`.
+// Whether some entry after `point` has a time at or before `time`.
 bool GoesBackTo(absl::Time time, const Point& point, const std::vector<Chain>& chains) {
   const auto is_back = [&](const Point& at) { return at.index > point.index && at.time <= time; };
   return std::ranges::any_of(chains, [&](const Chain& chain) {
@@ -81,7 +80,7 @@ uint64_t Plan::stored_bytes() const {
 
 absl::StatusOr<Planner> Planner::Open(const Repository& repository) {
   Planner planner(repository);
-  // The head comes first, so that the lists have all that it describes.
+  // Read the head first, so that the listings include every object that it describes.
   ASSIGN_OR_RETURN(planner.found_, repository.ReadHead());
   ASSIGN_OR_RETURN(planner.bases_, repository.ListBases());
   ASSIGN_OR_RETURN(planner.segments_, repository.ListSegments(0));
@@ -98,8 +97,8 @@ absl::StatusOr<Planner> Planner::Open(const Repository& repository) {
   return planner;
 }
 
-// Reads the objects after `vouched`, and each segment that the next one can replace. If another
-// object is unreadable, that is damage.
+// Authenticates the objects after the index `vouched`, and each segment that the next one covers.
+// Drops the unreadable ones as possibly forged. Any other unreadable object counts as damage.
 void Planner::IgnoreForged(Index vouched) {
   const auto ignores = [this](const auto& object) {
     const absl::Status read = repository_.Authenticate(object.Name());
@@ -203,9 +202,9 @@ absl::StatusOr<Point> Planner::FindTime(const std::vector<Chain>& chains, absl::
       ASSIGN_OR_RETURN(
           point, Search(*segment, start, [time](const Point& at) { return at.time <= time; }));
     } else if (time > start.time) {
-      RETURN_IF_ERROR(found_.authentic);  // Only the head says that nothing has happened since.
+      RETURN_IF_ERROR(found_.authentic);  // Only the head proves that no later write happened.
     }
-    // A time that occurs twice is not ambiguous if the keys are the same.
+    // A time that occurs twice is not ambiguous if both places have the same revision.
     if (places.size() == 1 && points.front().revision == point.revision) continue;
     places.push_back(fmt::format("revision {} (object {})", point.revision,
                                  repository_.UrlOf(segment ? segment->Name() : kHeadObject)));

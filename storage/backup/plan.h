@@ -11,9 +11,9 @@
 
 namespace kv::backup {
 
-// The state to restore. At most one field is set. None: the newest state that was uploaded.
+// The state to restore. At most one field is set. The default is the newest uploaded state.
 struct Target {
-  std::optional<absl::Time> time = {};    // With the entries that were appended until then.
+  std::optional<absl::Time> time = {};    // The state with all entries appended up to this time.
   std::optional<Revision> revision = {};  // The last state that had this revision.
 };
 
@@ -25,18 +25,18 @@ struct Plan {
   BaseManifest manifest;
   std::vector<Segment> segments;
   Point end;
-  RecordedHash hash;  // Between the base and `end`, if the archive has one.
+  RecordedHash hash;  // A hash recorded between the base and `end`, if the backup has one.
 
-  uint64_t stored_bytes() const;  // Of the objects to download.
+  uint64_t stored_bytes() const;  // The total size of the objects to download.
 };
 
-// Not thread-safe. Its functions block.
+// Makes restore plans for one backup. Not thread-safe. The functions block.
 class Planner {
  public:
   static absl::StatusOr<Planner> Open(const Repository& repository);  // Lists the objects.
 
-  // Leaves out the objects that an inventory finds unusable. They do not count as
-  // damage(). Without the key, it goes by names and sizes.
+  // Takes an inventory, and leaves its unusable objects out of later plans. They do not appear in
+  // damage(). Without the key, it checks only names and sizes.
   absl::StatusOr<Inventory> Inspect(Index scrub_from = 0);
 
   const std::optional<BackupHead>& head() const { return found_.head; }
@@ -46,14 +46,14 @@ class Planner {
   // Fails if the chains end before the newest upload. The error names the missing objects.
   absl::Status CheckComplete() const;
 
-  // Never chooses another state than the target: an error says which ones can be restored instead.
+  // Plans a restore of exactly `target`. If that is impossible, the error lists restorable states.
   absl::StatusOr<Plan> Choose(const Target& target);
 
   // Tells the planner that reading this base or segment has failed. If the object is damaged, later
-  // plans do without it. Returns `error`.
+  // plans avoid it. Returns `error`.
   absl::Status Avoid(const std::string& name, absl::Status error);
-  const std::vector<std::string>& damage() const { return damage_; }  // A sentence for each.
-  // The same for the first unreadable objects that no state of an authentic head needs.
+  const std::vector<std::string>& damage() const { return damage_; }  // One message per object.
+  // Messages about the first few unreadable objects that were ignored because they may be forged.
   const std::vector<std::string>& ignored() const { return ignored_; }
 
  private:
@@ -63,14 +63,14 @@ class Planner {
   absl::StatusOr<Plan> TryToChoose(const Target& target);
   absl::StatusOr<Point> FindTime(const std::vector<Chain>& chains, absl::Time time);
   absl::StatusOr<Point> FindRevision(const std::vector<Chain>& chains, Revision revision);
-  // The last point from `start` on in the segment that `is_before` the target.
+  // Returns the segment's last point after `start` for which `is_before` holds, or else `start`.
   absl::StatusOr<Point> Search(const Segment& segment, Point start,
                                const std::function<bool(const Point&)>& is_before);
   absl::Status Refuse(const std::string& why) const;
 
   Repository repository_;
   Repository::FoundHead found_;
-  bool has_key_ = false;  // The keys open the head or a base.
+  bool has_key_ = false;  // Whether the keyring can authenticate the head or a base.
   std::vector<Base> bases_;
   std::vector<Segment> segments_;
   std::vector<std::string> damage_;

@@ -19,7 +19,7 @@ namespace {
 constexpr std::string_view kHeadKind = "kvd archive";
 constexpr size_t kHeadBytesMax = 4096;
 constexpr size_t kManifestBytesMax = size_t{16} << 20;
-constexpr size_t kSegmentBytesMax = size_t{128} << 20;  // A few MiB, and the largest request.
+constexpr size_t kSegmentBytesMax = size_t{128} << 20;  // Enough for a few MiB and a huge request.
 constexpr int kCompressionLevel = 1;
 
 std::string FolderOf(uint64_t cluster_id) { return fmt::format("{:016x}/", cluster_id); }
@@ -106,7 +106,7 @@ absl::StatusOr<Repository> Repository::Find(ObjectStore* store, uint64_t cluster
     return MakeStatus(absl::StatusCode::kNotFound, "{} has no backup of cluster {:x}, only of {:x}",
                       store->UrlOf(""), cluster_id, fmt::join(ids, ", "));
   }
-  // The newest is no safe choice: it may be an empty cluster that was created by accident.
+  // Do not default to the newest backup, because its cluster may be empty and created by accident.
   return MakeStatus(absl::StatusCode::kFailedPrecondition,
                     "{} has backups of several clusters: {:x}; compare them with \"kvctl backup "
                     "list\", and name one with --cluster-id (kvd: --restore-cluster-id)",
@@ -142,7 +142,7 @@ ObjectStore::Sink Repository::Into(std::string& bytes, size_t bytes_max,
   };
 }
 
-// An empty sealed object follows the head. It is bound to the head's bytes instead of a name.
+// An empty sealed object follows the head and authenticates it: the head's bytes serve as its name.
 absl::Status Repository::WriteHead(const BackupHead& head) const {
   std::string bytes = EncodeRecord(
       {.kind = std::string(kHeadKind), .body = EncodeU64(cluster_id_) + head.Encode()});
@@ -224,7 +224,7 @@ absl::StatusOr<std::vector<Object>> Repository::ListAs(const std::string& folder
 
 absl::StatusOr<std::vector<Base>> Repository::ListBases() const {
   ASSIGN_OR_RETURN(const std::vector<Base> listed, ListAs<Base>(kBasesFolder, ""));
-  // A forged name must not use up the serials, so only an authentic base may skip many.
+  // A forged name must not use up the serials, so only an authentic base may skip many serials.
   constexpr uint64_t kSerialStepMax = 10'000'000;
   std::vector<Base> bases;
   for (const Base& base : listed) {

@@ -19,7 +19,7 @@
 
 namespace kv::backup {
 
-// The ids of the archives in the store. A cluster that has forked has one for each timeline.
+// The ids of the backups in the store. A cluster that has forked has one for each timeline.
 absl::StatusOr<std::vector<uint64_t>> ListClusters(ObjectStore& store);
 std::string DescribeFork(const std::vector<uint64_t>& timelines);
 
@@ -28,8 +28,8 @@ class Repository {
   using Warn = std::function<void(const std::string&)>;
   // `store` must outlive this object. `warn` is told about foreign objects, and may be empty.
   Repository(ObjectStore* store, uint64_t cluster_id, Keyring keys, Warn warn = {});
-  // An existing archive. `cluster_id` may be 0 if the store has only one, or if the cluster
-  // `usual` has exactly one.
+  // Opens an existing backup. `cluster_id` may be 0 if the store has only one backup, or if the
+  // cluster `usual` has exactly one timeline.
   static absl::StatusOr<Repository> Find(ObjectStore* store, uint64_t cluster_id, Keyring keys,
                                          Warn warn, uint64_t usual = 0);
 
@@ -39,27 +39,27 @@ class Repository {
 
   // The head is not encrypted, so it can be read without the key.
   struct FoundHead {
-    std::optional<BackupHead> head;  // Nothing: it is missing or damaged.
-    absl::Status authentic;          // OK if a key of this archive has sealed it.
+    std::optional<BackupHead> head;  // Not set if the head is missing or damaged.
+    absl::Status authentic;          // OK if a key of the keyring has sealed the head.
   };
   absl::StatusOr<FoundHead> ReadHead() const;
   absl::Status WriteHead(const BackupHead& head) const;
 
-  // `entries` are those of AppendEntry. ReadSegment checks that they agree with the name.
+  // AppendEntry encodes `entries`. ReadSegment checks that the entries match the segment's name.
   absl::Status WriteSegment(const Segment& segment, std::string_view entries) const;
   absl::StatusOr<std::string> ReadSegment(const Segment& segment) const;
   absl::StatusOr<BaseManifest> ReadManifest(const Base& base) const;
 
-  // The lists are in the order of the names. Anybody may have made those names (inventory.h).
+  // The lists are sorted by name. The names may be forged (see inventory.h).
   absl::StatusOr<std::vector<Base>> ListBases() const;
   absl::StatusOr<std::vector<Segment>> ListSegments(Index ending_after) const;
   absl::StatusOr<std::vector<Verification>> ListVerifications() const;
-  using Files = std::map<std::string, uint64_t, std::less<>>;  // Stored size by name.
+  using Files = std::map<std::string, uint64_t, std::less<>>;  // Maps a name to the stored size.
   absl::StatusOr<Files> ListFiles() const;
   // Fails if a file of the base is not among `files`, or has another size.
   absl::Status CheckFiles(const BaseManifest& manifest, const Files& files) const;
 
-  // As in ObjectStore, with sealed objects in the folder of the cluster.
+  // These work like ObjectStore's functions, but on sealed objects in the cluster's folder.
   absl::Status Put(const std::string& name, ObjectStore::Source content) const;
   absl::Status Put(const std::string& name, std::string content) const;
   absl::Status Get(const std::string& name, const ObjectStore::Sink& content) const;

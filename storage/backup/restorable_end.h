@@ -1,7 +1,7 @@
-// Finds the newest state that an archive can restore, to compare it with the log of a member.
+// Finds the newest state that a backup can restore, to compare it with the log of a member.
 //
-// It reads only the newest usable base's manifest and the last segment. Of the other objects it
-// checks the size. So a restore may still find damage.
+// It reads only the newest usable base's manifest and the last segment. For all other objects it
+// checks only the size. So a restore may still find damage.
 #pragma once
 
 #include <string>
@@ -14,13 +14,13 @@ struct RestorableEnd {
   Point at;
   Term term = 0;          // The term of that entry. It is 0 if only a base of 0.1.0 has the entry.
   bool complete = false;  // The head confirms that nothing later was uploaded.
-  std::string ancestors = {};  // As in BaseManifest.
-  uint64_t digest = 0;         // It is 0 if only a base has the entry.
+  std::string ancestors = {};  // A copy of BaseManifest::ancestors.
+  uint64_t digest = 0;  // The digest of the state at `at`, or 0 if only a base has the entry.
   EntryClaim base = {};
-  absl::Status head = {};  // Repository::FoundHead::authentic.
+  absl::Status head = {};  // OK if the backup's head is authentic.
 };
 
-// Blocks. DataLoss: no state can be restored. Other errors are those of Repository.
+// Blocks. Returns DataLoss if no state can be restored. Other errors come from Repository.
 absl::StatusOr<RestorableEnd> FindRestorableEnd(const Repository& repository);
 
 }  // namespace kv::backup

@@ -10,7 +10,7 @@
 namespace kv::backup {
 namespace {
 
-// The serial of the oldest base that the retention needs. 0: it needs all.
+// Returns the serial of the oldest base that the retention needs, or 0 if it needs all bases.
 //
 // A long time without a base counts only in part, because a clock may have jumped or the cluster
 // may have been down. Neither is a reason to delete its history.
@@ -84,7 +84,7 @@ absl::Status DeleteExpired(const Repository& repository, const Inventory& invent
   if (oldest == 0) return absl::OkStatus();
   std::vector<Base> kept;
   Index first_needed = UINT64_MAX;
-  // The manifests go first, so that each listed base stays complete.
+  // Delete the manifests first, so that each listed base stays complete.
   for (const Base& base : inventory.listed_bases) {
     if (base.serial >= oldest) first_needed = std::min(first_needed, base.at.index);
     if (base.serial >= oldest || verified.IsOf(base)) {

@@ -1,4 +1,4 @@
-// Deletes the objects of an archive that no restore within the retention needs.
+// Deletes the objects of a backup that no restore within the retention needs.
 #pragma once
 
 #include "absl/time/time.h"
@@ -14,9 +14,8 @@ absl::Duration BaseInterval(absl::Duration retention);
 // later entries stay too, because the later bases may be damaged. Until a verification succeeds,
 // the oldest usable base then counts as the verified one.
 //
-// It may be interrupted at any point, and several members may run it at once (README.md,
-// "Retention"). The caller has known the newest base for `watched`, by a clock that does not jump.
-// Blocks.
+// The deletion may be interrupted, and several members may run it at once (README.md, "Retention").
+// `watched` is how long the caller has known the newest base, by a monotonic clock. Blocks.
 absl::Status DeleteExpired(const Repository& repository, const Inventory& inventory,
                            absl::Duration retention, absl::Time now, absl::Duration watched = {},
                            bool verifies = false);

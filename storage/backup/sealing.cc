@@ -18,7 +18,7 @@ namespace {
 using StreamState = crypto_secretstream_xchacha20poly1305_state;
 
 constexpr SecretKind kBackupSecret{.name = "backup", .command = "kvctl backup key", .keys_max = 64};
-constexpr std::string_view kNoKey = "not-encrypted---";  // As long as the id of a key.
+constexpr std::string_view kNoKey = "not-encrypted---";  // This has the length of a key id.
 constexpr std::string_view kSealKind = "kvd object";
 constexpr size_t kNonceBytes = crypto_secretstream_xchacha20poly1305_HEADERBYTES;
 constexpr size_t kSealHeaderBytes = kRecordHeadBytes + kNoKey.size() + 4 + kNonceBytes;
@@ -31,7 +31,7 @@ const unsigned char* In(std::string_view bytes) {
 }
 unsigned char* Out(std::string& bytes) { return reinterpret_cast<unsigned char*>(bytes.data()); }
 
-// Each use of a key gets a key of its own.
+// A separate subkey is derived for each purpose.
 enum class KeyUse : uint64_t { kStream = 1, kNames = 2 };
 std::string SubKey(const SecretKey& key, KeyUse use) {
   std::string derived(crypto_kdf_KEYBYTES, '\0');
@@ -123,7 +123,7 @@ absl::StatusOr<const SecretKey*> Keyring::Find(std::string_view header,
   }
   const auto key = std::ranges::find(keys_, record->body, &SecretKey::id);
   if (key != keys_.end()) return &*key;
-  // With a key, only encrypted objects count. Anybody can forge the others.
+  // With a key, unencrypted objects are refused, because anybody can forge them.
   if (record->body == kNoKey) {
     return OtherKeyError(url,
                          "is not encrypted, so the key cannot authenticate it; if the cluster had "

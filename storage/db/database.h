@@ -1,10 +1,9 @@
 // An ordered map of bytes on disk: the part of RocksDB's API that kvd uses.
 //
-// There are two implementations: RocksDB with fixed options (OpenRocksDatabase), and for the
-// simulation a map in memory that loses on a simulated power loss what was not synced or flushed.
+// There are two implementations: RocksDB with fixed options (OpenRocksDatabase), and the
+// simulation's map in memory, which loses unsynced and unflushed data at a simulated power loss.
 // Keys are ordered bytewise. Thread-safe for one writer and any number of readers. A View is a
-// consistent read of the whole map at the moment of its creation. It keeps the data that it reads
-// alive.
+// consistent read of the whole map at the moment of its creation, and keeps that data alive.
 #pragma once
 
 #include <cstdint>
@@ -35,26 +34,25 @@ class WriteSet {
  public:
   struct Change {
     std::string_view key;
-    std::optional<std::string_view> value;  // Nothing: delete the key.
-    std::string_view upper = {};            // Not empty: delete [key, upper); `value` is not set.
+    std::optional<std::string_view> value;  // Not set if the change is a deletion.
+    std::string_view upper = {};  // If not empty, the change deletes the range [key, upper).
   };
   void Put(std::string_view key, std::string_view value) { Add(Kind::kPut, key, value); }
-  // The value is `head` and then `rest`.
+  // The value is `head` followed by `rest`.
   void Put(std::string_view key, std::string_view head, std::string_view rest) {
     Add(Kind::kPut, key, head);
     rows_.back().rest_bytes += rest.size();
     bytes_.append(rest);
   }
   void Delete(std::string_view key) { Add(Kind::kDelete, key, {}); }
-  // Only for ranges that no cursor crosses afterwards, such as a dropped prefix of the log. The
-  // write is cheap, but cursors are slow in the range until a compaction has removed it. Do not use
-  // it for the state.
+  // Use this only for ranges that no cursor crosses later, such as a dropped prefix of the log, and
+  // never in the state. The write is cheap, but cursors are slow in the range until a compaction.
   void DeleteRange(std::string_view lower, std::string_view upper) {
     Add(Kind::kDeleteRange, lower, upper);
   }
-  // Makes room for this size of keys and values, so that large ones are copied only once.
+  // Reserves memory for keys and values, so that large ones are copied only once.
   void Reserve(size_t bytes) { bytes_.reserve(bytes); }
-  std::vector<Change> changes() const;  // Valid until the set changes.
+  std::vector<Change> changes() const;  // The result is valid until the set changes.
   void Clear() {                        // Keeps its memory for the next use.
     rows_.clear();
     bytes_.clear();
@@ -93,8 +91,8 @@ class Cursor {
   virtual void Next() = 0;
   virtual void Prev() = 0;
   virtual bool Valid() const = 0;
-  virtual std::string_view key() const = 0;    // Valid until the cursor moves.
-  virtual std::string_view value() const = 0;  // Valid until the cursor moves.
+  virtual std::string_view key() const = 0;    // The key is valid until the cursor moves.
+  virtual std::string_view value() const = 0;  // The value is valid until the cursor moves.
   virtual absl::Status status() const = 0;
 };
 
@@ -114,14 +112,14 @@ class DatabaseView {
     }
     return absl::OkStatus();
   }
-  // As Get, but never waits for the disk: fails with Unavailable if it would have to.
+  // Like Get, but never waits for the disk: fails with Unavailable if it would have to.
   virtual absl::StatusOr<std::optional<std::string>> GetFromMemory(std::string_view key) const {
     return Get(key);
   }
   // Iterates over [lower, upper). An empty `upper` means no bound. The cursor may outlive the view.
   virtual std::unique_ptr<Cursor> NewCursor(std::string_view lower,
                                             std::string_view upper) const = 0;
-  // The same, positioned at the first row.
+  // Like NewCursor, but positions the cursor at the first row.
   std::unique_ptr<Cursor> Scan(std::string_view lower, std::string_view upper) const {
     std::unique_ptr<Cursor> rows = NewCursor(lower, upper);
     rows->Seek(lower);
@@ -160,9 +158,9 @@ enum class Sync { kNo, kYes };
 class ScrubPass {
  public:
   virtual ~ScrubPass() = default;
-  virtual uint64_t bytes_left() const = 0;  // 0: the pass is complete, or the database is closed.
-  // Checks the next part, usually a MiB. Blocks on the disk. DataLoss: a file is damaged, and the
-  // error names it. After any error, the next step continues with the next file.
+  virtual uint64_t bytes_left() const = 0;  // Returns 0 after the pass, or if the database closed.
+  // Checks the next part, usually a MiB. Blocks on the disk. A DataLoss error names the damaged
+  // file. After any error, the next step continues with the next file.
   virtual absl::Status Step() = 0;
 };
 
@@ -170,9 +168,9 @@ class Database {
  public:
   virtual ~Database() = default;
 
-  // Returns the latest value, if any. For the writer: it leaves nothing in the block cache.
+  // Returns the latest value, if any. It is meant for the writer, and does not cache data blocks.
   virtual absl::StatusOr<std::optional<std::string>> Get(std::string_view key) const = 0;
-  // Returns the value that would remain after a power loss now. Only for databases without a
+  // Returns the value that would remain after a power loss now. The database must have no
   // write-ahead log.
   virtual absl::StatusOr<std::optional<std::string>> GetPersisted(std::string_view key) const = 0;
   virtual std::shared_ptr<const DatabaseView> View() const = 0;
@@ -180,40 +178,40 @@ class Database {
   // Applies all changes atomically. With a write-ahead log and Sync::kYes they are durable when it
   // returns. After an error the result is unknown, so the caller must end the process.
   virtual absl::Status Write(const WriteSet& writes, Sync sync) = 0;
-  // Makes everything written before durable. Any thread.
+  // Makes all earlier writes durable. Thread-safe.
   virtual absl::Status Flush() = 0;
-  // Begins to write the buffers to files and free them, unless that has begun. Any thread.
+  // Starts a flush that frees the write buffers, unless one is running. Thread-safe.
   virtual absl::Status ReleaseBuffers() = 0;
   // Copies the durable state to the new directory `path` (which must not exist) and syncs it. Uses
-  // hard links where possible and does not block writes. Returns a view of the copy. Only for
-  // databases without a write-ahead log.
+  // hard links where possible and does not block writes. Returns a view of the copy. The database
+  // must have no write-ahead log.
   virtual absl::StatusOr<std::shared_ptr<const DatabaseView>> Checkpoint(
       const std::string& path) = 0;
   // Takes the error from a read of a checkpoint. If it is DataLoss, checks the originals of the
-  // files, and calls on_damage if one is damaged too. Blocks on the disk. Any thread.
+  // files, and calls on_damage if one is damaged too. Blocks on the disk. Thread-safe.
   virtual void CheckOriginals(const absl::Status& /*error*/) const {}
-  // Frees disk space that deleted rows still take: flushes, then compacts them in the background,
-  // one level further down at each call. May wait for the compaction of one file per family. False:
-  // a compaction is running, so nothing was begun. Only for databases without a write-ahead log.
+  // Frees the disk space of deleted rows: flushes, then compacts in the background, one level
+  // further down at each call. May wait for the compaction of one file per family. Does nothing and
+  // returns false if a compaction is running. The database must have no write-ahead log.
   virtual absl::StatusOr<bool> Reclaim() = 0;
-  virtual absl::StatusOr<std::unique_ptr<ScrubPass>> Scrub() const = 0;  // Any thread.
-  // DataLoss if a file that the next start needs is missing, replaced or too short. Reads no rows,
-  // so it is quick. Any thread.
+  virtual absl::StatusOr<std::unique_ptr<ScrubPass>> Scrub() const = 0;  // Thread-safe.
+  // Returns DataLoss if a file that the next start needs is missing, replaced or too short. Reads
+  // no rows, so it is quick. Thread-safe.
   virtual absl::Status CheckFilesExist() const = 0;
   virtual uint64_t SizeOnDisk() const = 0;  // Size of the live files, in bytes.
   // An estimate of the bytes that the database must still rewrite to merge its files.
   virtual uint64_t CompactionDebt() const { return 0; }
   virtual DatabaseMemory Memory() const = 0;
-  virtual void SetCacheSize(CacheSize) {}  // Evicts at once. Any thread.
+  virtual void SetCacheSize(CacheSize) {}  // Evicts the excess at once. Thread-safe.
 };
 
 struct DatabaseOptions {
   // If false, only a prefix of the writes survives a power loss: at least those before the last
   // flush.
   bool write_ahead_log = true;
-  size_t memtable_bytes = size_t{32} << 20;    // One is filled while another is flushed.
-  size_t block_cache_bytes = size_t{8} << 20;  // For blocks, indexes and filters.
-  int background_jobs = 2;                     // One flush; the others are compactions.
+  size_t memtable_bytes = size_t{32} << 20;    // The size of each of the two memtables.
+  size_t block_cache_bytes = size_t{8} << 20;  // The cache holds blocks, indexes and filters.
+  int background_jobs = 2;                     // One job flushes, and the remaining jobs compact.
 
   bool create_if_missing = true;
   // Called once, from any thread, when a background write fails. The owner must end the process.
@@ -229,12 +227,12 @@ struct DatabaseOptions {
 // shows is durable, even if an earlier process died before its sync. Views keep the files open
 // after the Database is destroyed.
 //
-// Damage can make it open an older state. So it deletes no old file until the owner has accepted
-// the content, by a flush, a synced write or a successful CheckFilesExist.
+// Damage can make RocksDB open an older state. So no old file is deleted until the owner has
+// accepted the content, by a flush, a synced write or a successful CheckFilesExist.
 //
-// Errors name the directory and the problem. NotFound: there is no database, and none may be
-// created. DataLoss: the database is damaged. FailedPrecondition: a newer release wrote it.
-// Unavailable: another process has it open. ResourceExhausted: the disk is full.
+// Errors name the directory and the problem. The code is NotFound if there is no database and none
+// may be created, DataLoss if it is damaged, FailedPrecondition if a newer release wrote it,
+// Unavailable if another process has it open, and ResourceExhausted if the disk is full.
 absl::StatusOr<std::unique_ptr<Database>> OpenRocksDatabase(rocksdb::Env* env,
                                                             const std::string& path,
                                                             const DatabaseOptions& options);

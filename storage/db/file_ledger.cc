@@ -87,7 +87,7 @@ class FileLedger::Writer final : public rocksdb::FSWritableFileOwnerWrapper {
 
   FileLedger& ledger_;
   const std::string path_;
-  LiveFile written_;  // Changes only under the ledger's mutex.
+  LiveFile written_;  // This field changes only under the ledger's mutex.
   std::atomic<uint64_t> synced_ = 0;
 };
 
@@ -162,7 +162,7 @@ IOStatus FileLedger::NewRandomAccessFile(const std::string& path,
 
 IOStatus FileLedger::GetFileSize(const std::string& path, const IOOptions& options, uint64_t* bytes,
                                  IODebugContext* debug) {
-  if (IsDataFile(path)) LastRead() = NameOf(path);  // RocksDB does not read a file that is tiny.
+  if (IsDataFile(path)) LastRead() = NameOf(path);  // RocksDB rejects a tiny file without a read.
   return target()->GetFileSize(path, options, bytes, debug);
 }
 

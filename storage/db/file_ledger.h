@@ -1,6 +1,6 @@
-// The file system of one open database. It records the size and checksum of what RocksDB has synced
-// to the files without such a record of their own: the write-ahead log, MANIFEST, CURRENT and
-// OPTIONS. A file leaves the ledger before RocksDB deletes or replaces it. Thread-safe.
+// The file system of one open database. RocksDB keeps no file checksum for the write-ahead log,
+// MANIFEST, CURRENT and OPTIONS. So this ledger records the size and checksum of their synced
+// bytes. A file leaves the ledger before RocksDB deletes or replaces it. Thread-safe.
 #pragma once
 
 #include <rocksdb/file_system.h>
@@ -21,7 +21,7 @@ namespace kv {
 struct LiveFile : WrittenFile {
   uint64_t serial = 0;    // Distinguishes files that have had the same name.
   std::string tail = {};  // The last bytes. They show whether another file has taken the name.
-  bool was_cut = false;   // The file was too short before a write, which made it long again.
+  bool was_cut = false;   // Whether the file was found truncated before a write extended it again.
 };
 
 class FileLedger final : public rocksdb::FileSystemWrapper {
@@ -31,8 +31,8 @@ class FileLedger final : public rocksdb::FileSystemWrapper {
   const char* Name() const override { return "kvd.FileLedger"; }
 
   // Takes over the files of an earlier process, and postpones their deletion until DeletePostponed.
-  // RocksDB takes damage at the end of MANIFEST or in the write-ahead log for a power loss. It then
-  // opens an older state and deletes the newer data, before the owner can refuse that state.
+  // RocksDB mistakes damage at the end of MANIFEST or in the write-ahead log for a power loss. It
+  // then opens an older state and deletes the newer data, before the owner can refuse that state.
   absl::Status Inherit();
   void DeletePostponed();
 
@@ -57,7 +57,7 @@ class FileLedger final : public rocksdb::FileSystemWrapper {
 
  private:
   class Writer;
-  std::string NameOf(const std::string& path) const;  // Empty for a file of another directory.
+  std::string NameOf(const std::string& path) const;  // Empty if the file is in another directory.
 
   rocksdb::Env* const env_;
   const std::string directory_;

@@ -13,7 +13,7 @@
 #include <rocksdb/utilities/checkpoint.h>
 #include <rocksdb/utilities/table_properties_collectors.h>
 #include <rocksdb/write_batch.h>
-#if __has_include(<rocksdb/advanced_cache.h>)  // Since RocksDB 8, it has the methods of Cache.
+#if __has_include(<rocksdb/advanced_cache.h>)  // Since RocksDB 8, this header defines Cache.
 #include <rocksdb/advanced_cache.h>
 #endif
 
@@ -53,16 +53,15 @@ class NoLog : public rocksdb::Logger {
 constexpr char kHistoryTable = 'h';
 const std::string kHistoryFamily = "history";
 
-// A value that is stored apart (key_record.h) may go to a file for large values, but no record of
-// table `k` may: one such record would keep a file whose other values are deleted. So this is more
-// than kApartBytesMin and the rest of a record.
+// The minimum size of a value in a blob file. Records of table `k` must stay below it, because one
+// would keep a file of deleted values alive. So it exceeds kApartBytesMin plus the other fields.
 constexpr uint64_t kBlobBytesMin = 1024 + 64;
 constexpr int kOpenFilesMax = 512;
-// A larger batch gives its memory back.
+// The memory of a write batch up to this size is kept for the next write.
 constexpr size_t kBatchBytesKept = size_t{8} << 20;
 // This many files in level 0 of the state start a compaction.
 constexpr int kNewFilesMerged = 24;
-// A file is merged soon if half of so many neighbouring rows are deletions.
+// A file is merged soon if half of this many neighbouring rows are deletions.
 constexpr size_t kDeletionWindow = 8192;
 
 rocksdb::BlockBasedTableOptions TableOptions(const DatabaseOptions& options) {
@@ -85,7 +84,7 @@ rocksdb::BlockBasedTableOptions TableOptions(const DatabaseOptions& options) {
 }
 
 void SetOptionsOfState(const DatabaseOptions& options, rocksdb::Options& rocks) {
-  // For both families and both memtables of each.
+  // This limit covers both column families, with two memtables each.
   rocks.db_write_buffer_size = 2 * options.memtable_bytes;
   // The replica flushes after about `memtable_bytes` of log entries, and the rows of new keys
   // take a little more. If RocksDB flushed just before that, every other file would be tiny.
@@ -97,13 +96,13 @@ void SetOptionsOfState(const DatabaseOptions& options, rocksdb::Options& rocks) 
   rocks.memtable_insert_with_hint_prefix_extractor.reset(rocksdb::NewFixedPrefixTransform(1));
 
   // Large values go to files of their own. Compactions of the tables do not copy them. Such a file
-  // is removed when the tables refer to none of its values any more; Mvcc::Reclaim sees to that.
+  // is removed when the tables refer to none of its values any more; Mvcc::Reclaim ensures that.
   rocks.enable_blob_files = true;
   rocks.min_blob_size = kBlobBytesMin;
   rocks.blob_compression_type = rocksdb::kLZ4Compression;
 
-  // A merge of new files also writes the old rows between them again. So it waits until there are
-  // many new files. The next level is about as large as they are together.
+  // A compaction of level 0 also rewrites the overlapping old rows, so it waits for many new files.
+  // The next level is about as large as all these files together.
   rocks.level0_file_num_compaction_trigger = kNewFilesMerged;
   rocks.max_bytes_for_level_base =
       std::max<uint64_t>(rocks.max_bytes_for_level_base, kNewFilesMerged * options.memtable_bytes);
@@ -134,12 +133,12 @@ rocksdb::Options RocksOptions(rocksdb::Env* env, const DatabaseOptions& options,
   rocks.two_write_queues = false;
   rocks.enable_pipelined_write = false;
   rocks.allow_2pc = false;
-  rocks.track_and_verify_wals_in_manifest = false;  // Reports false losses before 7.10.
+  rocks.track_and_verify_wals_in_manifest = false;  // RocksDB before 7.10 reports false losses.
   rocks.avoid_flush_during_shutdown = true;
-  rocks.avoid_flush_during_recovery = true;  // Open() has synced what recovery reads.
+  rocks.avoid_flush_during_recovery = true;  // SyncWhatRecoveryReads has made the data durable.
 
-  // One writer and one flush at a time. With three memtables and two flushes, RocksDB 7.8 can apply
-  // the updates of a retried flush in the wrong order.
+  // Allow one writer and one flush at a time. With three memtables and two flushes, RocksDB 7.8 can
+  // apply the updates of a retried flush in the wrong order.
   rocks.allow_concurrent_memtable_write = false;
   rocks.write_buffer_size = options.memtable_bytes;
   // Both families of the state are flushed together, so that they survive a crash at the same
@@ -148,8 +147,8 @@ rocksdb::Options RocksOptions(rocksdb::Env* env, const DatabaseOptions& options,
   rocks.max_write_buffer_number = 2;
   rocks.max_background_jobs = options.background_jobs;
   rocks.max_subcompactions = 1;
-  // Flushes and compactions take what the disk gives. They wait for the disk after each MiB,
-  // because a sync of the log also waits for what they have written and not synced.
+  // Flushes and compactions have no rate limit. They wait for the disk after each MiB, because a
+  // sync of the log also waits for what they have written and not synced.
   rocks.bytes_per_sync = 1 << 20;
   rocks.strict_bytes_per_sync = true;
   rocks.wal_bytes_per_sync = 0;
@@ -213,16 +212,16 @@ struct OpenDatabase {
   const std::shared_ptr<FileLedger> ledger;
   EnvWithFiles env;
   std::atomic<bool> compaction_failed = false;
-  // The Database is destroyed. Its owner may remove the files, although views are left.
+  // Whether the Database was destroyed. Its owner may then remove the files, even if views remain.
   std::atomic<bool> closed = false;
   Mutex mutex;
-  bool running ABSL_GUARDED_BY(mutex) = false;  // `db` and `families` are set, and not closed.
-  std::map<size_t, std::future<void>> stops ABSL_GUARDED_BY(mutex);  // By family.
+  bool running ABSL_GUARDED_BY(mutex) = false;  // True from a successful Open until Close.
+  std::map<size_t, std::future<void>> stops ABSL_GUARDED_BY(mutex);  // The key is a family's index.
   std::unique_ptr<rocksdb::DB> db;
-  std::vector<rocksdb::ColumnFamilyHandle*> families;  // The second one, if any, is the history.
+  std::vector<rocksdb::ColumnFamilyHandle*> families;  // The second family, if any, is the history.
   std::shared_ptr<rocksdb::Cache> cache;
 
-  static inline std::atomic<int> count = 0;  // In this process.
+  static inline std::atomic<int> count = 0;  // The number of open databases in this process.
 
   OpenDatabase(rocksdb::Env* disk, std::string directory, DatabaseOptions options)
       : path(std::move(directory)),
@@ -243,8 +242,8 @@ struct OpenDatabase {
     return key.starts_with(kHistoryTable) ? families.back() : families.front();
   }
 
-  // RocksDB would repeat a failed compaction every second, and in the end stop all writes for it.
-  // This needs a thread, because SetOptions waits for a writer that may wait for the caller.
+  // RocksDB would retry a failed compaction every second, and eventually stall all writes. This
+  // function needs a thread, because SetOptions waits for a writer that may wait for the caller.
   void StopCompactions(size_t family) {
     const MutexLock lock(mutex);
     if (!running || stops.contains(family)) return;
@@ -255,7 +254,7 @@ struct OpenDatabase {
   }
   void Close() {
     closed = true;
-    std::map<size_t, std::future<void>> awaited;  // Its destructor waits, without the mutex.
+    std::map<size_t, std::future<void>> awaited;  // The futures are awaited after the unlock.
     const MutexLock lock(mutex);
     running = false;
     awaited.swap(stops);
@@ -263,7 +262,7 @@ struct OpenDatabase {
 
   std::vector<LiveFile> LiveFiles() const {
     std::vector<LiveFile> files = ledger->Files();
-    std::erase_if(files, [this](const LiveFile& file) {  // Nothing depends on these.
+    std::erase_if(files, [this](const LiveFile& file) {  // Nothing depends on these files.
       return file.name == "IDENTITY" ||
              (file.name.ends_with(".log") && !configured.write_ahead_log);
     });
@@ -292,7 +291,7 @@ struct OpenDatabase {
       return absl::OkStatus();
     return Report(result);
   }
-  // Reads the small files, and the files with data that are `wanted`.
+  // Verifies all small files, and the data files that `wanted` selects.
   absl::Status CheckFiles(absl::FunctionRef<bool(const std::string& name)> wanted) {
     for (const LiveFile& file : LiveFiles()) {
       if (IsDataFile(file.name) && !wanted(file.name)) continue;
@@ -374,7 +373,7 @@ class BackgroundErrors : public rocksdb::EventListener {
 
 // All databases of a process share the threads of their Env. Each database gets threads of its own,
 // so that none waits for another one. The log and the state are always open. A state that replaces
-// the current one, and a copy for a backup, are open only at times.
+// the current one, and a checkpoint, are open only at times.
 void AddBackgroundThreads(rocksdb::Env* env, const DatabaseOptions& options) {
   const int databases = std::clamp(OpenDatabase::count.load(), 2, 4);
   env->IncBackgroundThreadsIfNeeded(databases, rocksdb::Env::Priority::HIGH);
@@ -413,7 +412,7 @@ rocksdb::ReadOptions VerifiedRead() {
   return options;
 }
 
-// The filters and indexes that this thread has read from files.
+// The number of filters and indexes that this thread has read from files.
 uint64_t MetadataReads() {
   const rocksdb::PerfContext& counts = *rocksdb::get_perf_context();
   return counts.filter_block_read_count + counts.index_block_read_count;
@@ -465,9 +464,8 @@ class RocksCursor : public Cursor {
   }
 
  private:
-  // A longer walk covers the whole database: a hash, a compaction, an export. From here on it does
-  // not fill the block cache, because nobody reads these blocks again soon, and clients need the
-  // space.
+  // After this many steps, a cursor stops filling the block cache, which clients need. Such a long
+  // scan is a hash, a compaction or an export, and nobody reads its blocks again soon.
   static constexpr size_t kStepsKept = 10'000;
 
   void Open(bool keep) {
@@ -481,7 +479,7 @@ class RocksCursor : public Cursor {
     options.ignore_range_deletions = !database.configured.write_ahead_log;
     iterator_.reset(database.db->NewIterator(options, database.FamilyOf(lower_)));
   }
-  // False: an error ends the walk.
+  // Counts a step, and reopens the iterator after kStepsKept steps. Returns false after an error.
   bool Step() {
     if (++steps_ != kStepsKept) return true;
     const std::string here(key());
@@ -496,7 +494,7 @@ class RocksCursor : public Cursor {
   const rocksdb::Slice lower_bound_;
   const rocksdb::Slice upper_bound_;
   size_t steps_ = 0;
-  std::unique_ptr<rocksdb::Iterator> iterator_;  // Last member, so that it is destroyed first.
+  std::unique_ptr<rocksdb::Iterator> iterator_;  // Declared last, so that it is destroyed first.
 };
 
 class RocksView : public DatabaseView {
@@ -573,8 +571,8 @@ class RocksScrubPass : public ScrubPass {
   const std::weak_ptr<OpenDatabase> open_;
   rocksdb::Env* const env_;
   const std::string path_;
-  std::vector<LiveFile> files_;  // The last one is read next.
-  uint64_t bytes_ = 0;           // The size of `files_`.
+  std::vector<LiveFile> files_;  // The remaining files. The last one is read next.
+  uint64_t bytes_ = 0;           // The total size of the files in `files_`.
   std::optional<CheckedFile> reader_;
 };
 
@@ -585,14 +583,14 @@ class RocksDatabase : public Database {
   ~RocksDatabase() override { open_->Close(); }
 
   absl::StatusOr<std::optional<std::string>> Get(std::string_view key) const override {
-    // The writer is about to replace the row. If its reads filled the cache, a load of writes alone
-    // would make the process take all the memory that it may.
+    // The writer is about to replace the row. If its reads filled the cache, a write-only load
+    // would make the process grow to its memory limit.
     rocksdb::ReadOptions options = VerifiedRead();
     options.fill_cache = false;
     const uint64_t before = MetadataReads();
     absl::StatusOr<std::optional<std::string>> value = open_->Get(options, key);
-    // Hazard: newer releases of RocksDB then do not cache filters and indexes either. Each later
-    // call would read them again.
+    // Hazard: without fill_cache, newer releases of RocksDB do not cache filters and indexes
+    // either. Each later call would read them again.
     if (MetadataReads() != before) return open_->Get(VerifiedRead(), key);
     return value;
   }
@@ -651,7 +649,7 @@ class RocksDatabase : public Database {
     rocksdb::Checkpoint* created = nullptr;
     RETURN_IF_ERROR(open_->Failed(rocksdb::Checkpoint::Create(open_->db.get(), &created), "copy"));
     const std::unique_ptr<rocksdb::Checkpoint> checkpoint(created);
-    // The size of the write-ahead log at which it would flush first. A flush is too expensive here.
+    // RocksDB flushes first if the write-ahead log has this size. A flush is too expensive here.
     constexpr uint64_t kNeverFlush = UINT64_MAX;
     const rocksdb::Status copied = checkpoint->CreateCheckpoint(path, kNeverFlush);
     // The error does not tell whether the original or the copy has failed.
@@ -754,12 +752,12 @@ class RocksDatabase : public Database {
     const std::vector<rocksdb::SstFileMetaData>& newest_first = files.levels.front().files;
     if (newest_first.empty() || newest_first.size() < files.file_count) return absl::OkStatus();
     rocksdb::CompactionOptions options;
-    options.compression = rocksdb::kDisableCompressionOption;  // Means: that of the family.
+    options.compression = rocksdb::kDisableCompressionOption;  // This selects the family's setting.
     const rocksdb::Status status = open_->db->CompactFiles(
         options, family, {newest_first.back().name}, files.levels.back().level);
     // In these two cases, a compaction of RocksDB's own has taken the file meanwhile.
     if (status.IsAborted() || status.IsInvalidArgument()) return absl::OkStatus();
-    if (ShowsDamage(status) && open_->compaction_failed) return absl::OkStatus();  // Reported.
+    if (ShowsDamage(status) && open_->compaction_failed) return absl::OkStatus();
     return open_->Failed(status, "compact");
   }
 
@@ -771,10 +769,10 @@ class RocksDatabase : public Database {
   const std::shared_ptr<OpenDatabase> open_;
   rocksdb::Env* const env_;
   const bool write_ahead_log_;
-  rocksdb::WriteBatch batch_;  // Of the only writer. It keeps its memory from write to write.
+  rocksdb::WriteBatch batch_;  // The single writer reuses this batch to keep its memory.
 };
 
-// From table format 6 on, the footer has a second magic number. One flipped byte cannot make it.
+// From table format 6 on, the footer has a second magic number. One flipped byte cannot fake it.
 bool HasNewerTable(rocksdb::Env* env, const std::string& path) {
   constexpr uint64_t kMagicFromEnd = 52;
   const auto is_newer = [&](const std::string& name) {
@@ -819,8 +817,7 @@ absl::Status DescribeOpenFailure(rocksdb::Env* env, const std::string& path,
                   path));
 }
 
-// If the file CURRENT is missing, RocksDB would create a new database over the files of the old
-// one.
+// If the file CURRENT is missing, RocksDB would create a new database over the old files.
 absl::Status CheckPresence(rocksdb::Env* env, const std::string& path, bool create_if_missing) {
   ASSIGN_OR_RETURN(const bool directory, FileExists(env, path));
   ASSIGN_OR_RETURN(const bool current, FileExists(env, path + "/CURRENT"));
@@ -842,7 +839,7 @@ absl::Status CheckPresence(rocksdb::Env* env, const std::string& path, bool crea
 }
 
 // Syncs the write-ahead log before RocksDB reads it. If the last process died before its sync, the
-// newest records are visible, but a power loss could still take them after recovery has used them.
+// newest records are visible, but a power loss could still erase them after recovery has used them.
 absl::Status SyncWhatRecoveryReads(rocksdb::Env* env, const std::string& path) {
   ASSIGN_OR_RETURN(const std::vector<std::string> names, ListDirectory(env, path));
   for (const std::string& name : names) {

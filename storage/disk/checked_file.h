@@ -1,5 +1,5 @@
-// Reads the files of a database, and compares them with the checksums from the time of writing.
-// All functions block. DataLoss: a file is damaged, missing or unreadable, and the error names it.
+// Reads the files of a database, and compares them with the checksums from the time of writing. All
+// functions block. A DataLoss error names a file that is damaged, missing or unreadable.
 #pragma once
 
 #include <cstdint>
@@ -23,9 +23,9 @@ namespace kv {
 struct WrittenFile {
   std::string name;
   uint64_t bytes = 0;
-  // Release 0.1.0 recorded none. The checksums of its blocks and blob records are used instead.
+  // Not set if 0.1.0 wrote the file. The checksums of its blocks or blob records are then used.
   std::optional<uint32_t> crc32c = {};
-  bool grows = false;  // More bytes may follow, which are not checked.
+  bool grows = false;  // If true, more bytes may follow. They are not checked.
 };
 
 absl::Status DamagedFile(const std::string& path, std::string_view how);
@@ -49,8 +49,7 @@ class CheckedFile {
   CheckedFile(rocksdb::Env* env, std::string directory, WrittenFile file,
               ReadFrom from = ReadFrom::kPageCache);
 
-  // Returns the next MiB at most; empty at the end. It never returns the last piece of a damaged
-  // file.
+  // Returns up to one MiB, or "" at the end. For a damaged file, it fails before the last piece.
   absl::StatusOr<std::string> Next();
   absl::StatusOr<uint32_t> ReadAll();  // Returns the checksum of the file.
   absl::StatusOr<std::string> ReadUnchecked(uint64_t offset, size_t bytes);

@@ -13,10 +13,10 @@
 namespace kv {
 
 inline constexpr StatusTag kDiskErrorTag{"kvd/disk-error"};
-// The message that a client gets instead begins with these words.
+// Clients get a generic message instead of a disk error. It begins with these words.
 inline constexpr char kDiskErrorText[] = "this member has an error of its disk";
 
-// In Maintenance.Status, the error of a member that serves an old state because of damage.
+// The error in Maintenance.Status if the member serves an old state because of damage.
 inline constexpr char kStalledText[] = "damaged disk; the member cannot apply its log";
 
 inline absl::Status DiskError(absl::Status status) {
@@ -32,8 +32,8 @@ inline DiskErrorHook& TheDiskErrorHook() {
   return hook;
 }
 
-// Ends the process if `status` is an error. For reads and writes that the state machine cannot go
-// on without: a member that skipped one would differ from the others.
+// Ends the process if `status` is an error. Use it for reads and writes that the state machine
+// needs, because a member that skipped one would diverge from the other members.
 inline void RequireDisk(const absl::Status& status) {
   if (status.ok()) [[likely]]
     return;

@@ -13,9 +13,9 @@ namespace {
 namespace fs = std::filesystem;
 
 // Adds the sizes of all files below `directory`. The database may delete any of them meanwhile, and
-// the root of a volume may have a directory that is not for us. False after any other error.
+// the root of a volume may have an inaccessible directory. Returns false after any other error.
 bool AddFiles(const fs::path& directory, std::set<ino_t>& linked, uint64_t& bytes) {
-  constexpr uint64_t kBlockBytes = 512;  // Of stat::st_blocks, whatever the file system uses.
+  constexpr uint64_t kBlockBytes = 512;  // The unit of stat::st_blocks on every file system.
   std::error_code error;
   fs::directory_iterator entries(directory, error);
   for (; !error && entries != fs::directory_iterator(); entries.increment(error)) {

@@ -8,16 +8,16 @@
 namespace kv {
 
 struct DiskSpace {
-  // By the files of the member, in bytes. A file with several names counts once.
+  // The bytes that the member's files take. A file with several hard links counts once.
   uint64_t used = 0;
-  uint64_t free = 0;  // For new files of any program, in bytes.
+  uint64_t free = 0;  // The bytes that are available to any program.
 
   uint64_t total() const { return used + free; }  // The most that the member can use.
 };
 
-// Nothing if the directory or its file system cannot be read. Reads the sizes of all files below
-// the directory, so call it about once a second. Returns `previous`, an earlier result, without
-// reading them if the free space is still the same.
+// Returns nullopt if the directory or its file system cannot be read. Reads the sizes of all files
+// below the directory, so call it about once a second. Returns `previous`, an earlier result,
+// without reading them if the free space is still the same.
 std::optional<DiskSpace> MeasureDiskSpace(const std::string& directory,
                                           const std::optional<DiskSpace>& previous);
 

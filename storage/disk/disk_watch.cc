@@ -34,12 +34,12 @@ constexpr std::chrono::seconds kHangs{5};
 // The disk operation that a thread is in. A reader may see parts of two operations; that is
 // harmless, because the texts are constants.
 struct CurrentOperation {
-  std::atomic<WatchClock::rep> since = 0;  // 0: none.
+  std::atomic<WatchClock::rep> since = 0;  // The start time, or 0 if no operation is running.
   std::atomic<const char*> action = "";
   std::atomic<const char*> object = "";
 };
 
-// Of all threads that have used the disk.
+// The current operations of all threads that have used the disk.
 struct Operations {
   Mutex mutex;
   std::set<const CurrentOperation*> all ABSL_GUARDED_BY(mutex);
@@ -83,7 +83,7 @@ const char* ObjectOf(const std::string& path) {
   return "a file of the data directory";
 }
 
-// Descriptors of /dev/null, which only take up room.
+// The reserve of file descriptors. They all refer to /dev/null.
 struct KeptDescriptors {
   Mutex mutex;
   std::vector<int> all ABSL_GUARDED_BY(mutex);
@@ -94,8 +94,8 @@ KeptDescriptors& Kept() {
   return *kept;
 }
 
-// Calls `open`, which opens a file. Another thread may take the descriptor that becomes free, so
-// this repeats it while there are more.
+// Calls `open`. If the process is out of descriptors, frees a reserved one and retries. It does so
+// in a loop, because another thread may take the freed descriptor.
 template <typename Open>
 IOStatus OpenWithKept(const Open& open) {
   while (true) {
@@ -249,7 +249,7 @@ class WatchedFileSystem final : public rocksdb::FileSystemWrapper {
     return Wrap<WatchedDirectory>(
         path, directory, [&] { return target()->NewDirectory(path, options, directory, debug); });
   }
-  // Only the owner may enter. RocksDB would let the group in; it still reports the errors.
+  // RocksDB would give the group access, so create the directory first. RocksDB reports any error.
   IOStatus CreateDirIfMissing(const std::string& path, const IOOptions& options,
                               IODebugContext* debug) override {
     mkdir(path.c_str(), S_IRWXU);

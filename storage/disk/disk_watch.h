@@ -1,6 +1,5 @@
-// The local disk of the server. It is watched, so that a disk that hangs can be reported while it
-// hangs: the thread that waits for the disk cannot do that. And it keeps file descriptors back, so
-// that connections cannot take them all.
+// The server's local disk. It tracks running operations, so that another thread can report a hang
+// while it lasts. It also reserves file descriptors, so that connections cannot take them all.
 #pragma once
 
 #include <chrono>
@@ -17,18 +16,18 @@ namespace kv {
 // through it. New directories get the mode 0700. Never destroyed.
 rocksdb::Env* WatchedDisk();
 
-// Takes DescriptorShares::kept descriptors for WatchedDisk(). If the process has no other left,
+// Reserves DescriptorShares::kept descriptors for WatchedDisk(). If the process has no others,
 // opening a file uses one of them. Call it before connections are accepted, and then regularly,
 // because it replaces the used ones as soon as it can.
 void KeepDescriptors();
 
 struct DiskHang {
   std::chrono::seconds took;
-  std::string text;  // For example "syncing the log has taken 5 s so far". Names no files.
+  std::string text;  // A message without file names: "syncing the log has taken 5 s so far".
 };
 
-// The operation on WatchedDisk() that has been running for longest, if that is 5 seconds or more.
-// Any thread; never blocks on the disk.
+// Returns the longest-running operation on WatchedDisk(), if it has taken 5 seconds or more.
+// Thread-safe, and never blocks on the disk.
 std::optional<DiskHang> FindDiskHang();
 
 }  // namespace kv

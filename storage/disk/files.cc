@@ -18,8 +18,7 @@
 namespace kv {
 namespace {
 
-// The frame of a record: kind, magic, format, minimum reader and body length before the body, and a
-// checksum after it.
+// A record has kind, magic, format, minimum reader and length before its body, and a CRC after it.
 constexpr size_t kKindBytes = 12;
 constexpr std::string_view kMagic = ".kvd";  // Development builds wrote zeros here.
 static_assert(kRecordHeadBytes == kKindBytes + kMagic.size() + 3 * sizeof(uint32_t));
@@ -231,7 +230,7 @@ absl::StatusOr<uint64_t> FileBytes(rocksdb::Env* env, const std::string& path) {
 absl::StatusOr<bool> FileExists(rocksdb::Env* env, const std::string& path) {
   rocksdb::Status status = env->FileExists(path);
   if (status.IsNotFound()) {
-    // RocksDB says the same if permission is denied, and a missing file may count as damage.
+    // RocksDB also reports a denied permission as NotFound. That must not count as a lost file.
     uint64_t unused = 0;
     status = env->GetFileSize(path, &unused);
     if (status.ToString().find(std::strerror(EACCES)) == std::string::npos) return false;
@@ -332,7 +331,7 @@ absl::StatusOr<Record> DecodeRecord(std::string_view bytes, std::string_view kin
 absl::StatusOr<std::optional<Record>> ReadRecord(rocksdb::Env* env, const std::string& path,
                                                  std::string_view kind) {
   // A process may have died between its rename and its sync. The file is then visible, but a power
-  // loss could still take it back. The caller will depend on what it reads, so sync it first.
+  // loss could still undo the rename. The caller will depend on what it reads, so sync it first.
   ASSIGN_OR_RETURN(const bool exists, FileExists(env, path));
   if (!exists) return std::nullopt;
   RETURN_IF_ERROR(SyncDirectory(env, ParentDirectory(path)));

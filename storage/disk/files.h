@@ -36,7 +36,7 @@ inline constexpr std::string_view kReplaceMemberStep =
 // text>", so `what` must name the file and the failed action.
 absl::Status FromRocks(const rocksdb::Status& status, std::string_view what);
 // Whether an error of a file that must exist shows damage: the file is corrupt, missing or
-// unreadable. A lack of permissions, descriptors, memory or space is no damage.
+// unreadable. A lack of permissions, descriptors, memory or space is not damage.
 bool ShowsDamage(const rocksdb::Status& status);
 
 // Reads a file from its beginning. Errors name the file.
@@ -70,7 +70,7 @@ class OutputFile {
   std::shared_ptr<rocksdb::WritableFile> file_;
 };
 
-// Returns the whole file, or nothing if it does not exist. Refuses files larger than `bytes_max`.
+// Returns the whole file, or nullopt if it does not exist. Refuses files larger than `bytes_max`.
 absl::StatusOr<std::optional<std::string>> ReadFile(rocksdb::Env* env, const std::string& path,
                                                     size_t bytes_max = size_t{16} << 20);
 // Replaces `path` atomically: writes `path`.tmp, syncs it, renames it, and syncs the directory.
@@ -86,7 +86,7 @@ absl::Status SyncFile(rocksdb::Env* env, const std::string& path);
 absl::Status SyncDirectory(rocksdb::Env* env, const std::string& path);
 // Creates the directory, if it is missing, and makes its name durable. The parent must exist.
 absl::Status CreateDirectory(rocksdb::Env* env, const std::string& path);
-// The same, including missing parents.
+// Like CreateDirectory, but also creates missing parents.
 absl::Status CreateDirectories(rocksdb::Env* env, const std::string& path);
 // Removes the directory and its content, if it exists. Durable when it returns.
 absl::Status RemoveDirectory(rocksdb::Env* env, const std::string& path);
@@ -101,14 +101,14 @@ absl::Status CopyFile(rocksdb::Env* env, const std::string& from, const std::str
 // The part of a path before its last slash; "." if there is none.
 std::string ParentDirectory(const std::string& path);
 
-// The format of everything that this release writes to a disk or into a backup.
+// The format of everything that this release writes to a disk, a snapshot file or a backup.
 inline constexpr uint32_t kDiskFormat = 1;
 
 // The content of a small kvd file: a body in a frame. The frame says what the file is, which format
 // it has and which releases may read it, and ends with a checksum. The frame never changes, so
 // every release can tell whether it may read the files of any other release.
 struct Record {
-  std::string kind;  // For example "identity"; at most 12 bytes of ASCII.
+  std::string kind;  // The file type in at most 12 ASCII bytes, for example "identity".
   uint32_t format = kDiskFormat;
   uint32_t minimum_reader = kDiskFormat;  // A reader of an older format must refuse the file.
   std::string body = {};
@@ -127,26 +127,25 @@ uint64_t RecordBytes(std::string_view head);
 absl::StatusOr<Record> DecodeRecord(std::string_view bytes, std::string_view kind,
                                     std::string_view origin, uint32_t known_format = kDiskFormat);
 
-// Reads the record at `path`; returns nothing if there is no file. The record is durable when it
+// Reads the record at `path`; returns nullopt if there is no file. The record is durable when it
 // returns, even if its writer died before the last sync, so callers may act on it.
 absl::StatusOr<std::optional<Record>> ReadRecord(rocksdb::Env* env, const std::string& path,
                                                  std::string_view kind);
 absl::Status WriteRecord(rocksdb::Env* env, const std::string& path, const Record& record);
 
-// Append fixed-width little-endian integers to `bytes`.
+// These functions append fixed-width little-endian integers to `bytes`.
 void PutU8(std::string& bytes, uint8_t value);
 void PutU32(std::string& bytes, uint32_t value);
 void PutU64(std::string& bytes, uint64_t value);
-void PutBytes(std::string& bytes, std::string_view value);  // A u32 length, then the bytes.
-std::string EncodeU64(uint64_t value);                      // What PutU64 appends.
+void PutBytes(std::string& bytes, std::string_view value);  // Appends a u32 length and the bytes.
+std::string EncodeU64(uint64_t value);  // Returns the bytes that PutU64 would append.
 // Appends a variable-length integer, as in Protocol Buffers.
 inline void PutVarint(std::string& bytes, uint64_t value) {
   for (; value >= 0x80; value >>= 7) bytes.push_back(static_cast<char>(value | 0x80));
   bytes.push_back(static_cast<char>(value));
 }
 
-// Reads what the functions above wrote. After reading past the end, ok() stays false and all values
-// are zero.
+// Reads what the functions above wrote. After a read past the end, ok() is false and values are 0.
 class ByteReader {
  public:
   explicit ByteReader(std::string_view bytes) : rest_(bytes) {}

@@ -11,8 +11,7 @@ using rocksdb::IOOptions;
 using rocksdb::IOStatus;
 using rocksdb::Slice;
 
-// Zeros double the bytes that are written. For larger syncs, they cost more than the file system's
-// own records.
+// Zeros double the written bytes. For syncs above this size, that costs more than it saves.
 constexpr uint64_t kSmallSync = 8 << 10;
 // The mean size covers roughly this many recent syncs.
 constexpr uint64_t kSyncsInMean = 32;
@@ -63,7 +62,7 @@ class PreparedLog final : public rocksdb::FSWritableFileOwnerWrapper {
  private:
   // Adds zeros if this sync makes the file longer, and if the next syncs will probably be small.
   IOStatus Prepare(const IOOptions& options, IODebugContext* debug) {
-    // One huge sync must not count for long.
+    // The cap keeps one huge sync from dominating the mean.
     const uint64_t bytes = std::min(size_ - synced_, 4 * kSmallSync);
     mean_sync_ = (mean_sync_ * (kSyncsInMean - 1) + bytes) / kSyncsInMean;
     if (size_ <= prepared_ || mean_sync_ > kSmallSync) return IOStatus::OK();
@@ -82,9 +81,9 @@ class PreparedLog final : public rocksdb::FSWritableFileOwnerWrapper {
   }
 
   const std::string zeros_;
-  uint64_t size_ = 0;  // Without the zeros at the end.
+  uint64_t size_ = 0;  // The file size without the zeros at the end.
   uint64_t synced_ = 0;
-  uint64_t mean_sync_ = 0;  // Bytes.
+  uint64_t mean_sync_ = 0;  // The moving average of the bytes per sync.
   uint64_t evicted_ = 0;
   uint64_t prepared_ = 0;  // The file has zeros up to here.
 };

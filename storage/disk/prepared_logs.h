@@ -1,16 +1,16 @@
 // Makes the syncs of small writes to RocksDB's write-ahead logs faster.
 //
-// A write that makes a file longer also changes the file system's own records, and its sync waits
-// for their journal. A write over existing bytes does not. So while syncs are small on average, a
-// log gets some zeros behind its end, and the next writes replace these. Closing cuts off the
-// rest. What is synced leaves the page cache.
+// A write that extends a file also changes its metadata, so its sync waits for the file system's
+// journal. An overwrite does not. So while syncs are small on average, zeros are appended to the
+// log in advance, and the next writes overwrite them. Closing removes the remaining zeros. Synced
+// data is evicted from the page cache.
 //
 // Safety rule: a log has no unsynced writes except one batch and writes that may be lost. After a
 // power loss, the disk may have a later part of the file without an earlier one, and RocksDB skips
-// a block of zeros without an error. LogStore follows the rule: its only write without a sync is
-// DropThrough, which may be lost. The recovery mode must be kPointInTimeRecovery: two of the others
-// do not open a log that ends with zeros after a torn record. And only one thread may write to a
-// database, because a sync may write zeros.
+// a block of zeros without an error. LogStore follows the rule: only DropThrough and SetBaseMembers
+// do not sync, and both may be lost. The recovery mode must be kPointInTimeRecovery: two other
+// modes do not open a log that ends with zeros after a torn record. And only one thread may write
+// to a database, because a sync may write zeros.
 #pragma once
 
 #include <rocksdb/file_system.h>
@@ -25,7 +25,7 @@ class PreparedLogs final : public rocksdb::FileSystemWrapper {
  public:
   static constexpr uint64_t kStepBytes = 256 << 10;
 
-  // `step_bytes`: how many zeros a file gets at a time.
+  // `step_bytes` is the number of zeros that are appended at a time.
   explicit PreparedLogs(const std::shared_ptr<rocksdb::FileSystem>& target,
                         uint64_t step_bytes = kStepBytes)
       : FileSystemWrapper(target), step_bytes_(step_bytes) {}

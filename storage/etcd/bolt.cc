@@ -31,8 +31,8 @@ constexpr uint64_t kBranchBytesMax = uint64_t{1} << 20;  // bbolt's keys have at
 struct PageHeader {
   uint64_t id = 0;
   uint32_t kind = 0;
-  uint32_t count = 0;     // Of elements.
-  uint32_t overflow = 0;  // Further pages that belong to this one.
+  uint32_t count = 0;     // The number of elements.
+  uint32_t overflow = 0;  // The number of further pages that belong to this one.
 };
 
 PageHeader DecodePageHeader(std::string_view page) {
@@ -60,15 +60,15 @@ struct Meta {
   uint64_t transaction = 0;
 };
 
-// `bytes` follow the header of the page. Nothing if they are no valid meta.
+// Decodes the bytes after the header of a meta page. Returns nullopt if they are not valid.
 std::optional<Meta> DecodeMeta(std::string_view bytes) {
   ByteReader in(bytes);
   if (in.U32() != kBoltMagic || in.U32() != kBoltVersion) return std::nullopt;
   Meta meta;
   meta.page_bytes = in.U32();
-  in.U32();  // Flags.
+  in.U32();  // Skip the flags.
   meta.root = in.U64();
-  in.Take(16);  // The sequence of the root, and the freelist.
+  in.Take(16);  // Skip the root's sequence and the freelist.
   meta.pages = in.U64();
   meta.transaction = in.U64();
   const bool intact = in.U64() == Fnv1a(bytes.substr(0, kMetaBytes - 8)) && in.ok();
@@ -95,10 +95,10 @@ uint64_t RoundUp(uint64_t bytes, uint64_t unit) { return (bytes + unit - 1) / un
 
 }  // namespace
 
-// The state of a walk through one tree.
+// The state of the traversal of one tree.
 struct BoltReader::Traversal {
   absl::FunctionRef<absl::Status(std::string_view, std::string_view, uint32_t flags)> visit;
-  uint64_t pages_left = 0;  // No page is in a tree twice. So this ends a cycle.
+  uint64_t pages_left = 0;  // A valid tree has no page twice, so this limit detects a cycle.
   std::string last_key = {};
 };
 
@@ -181,7 +181,7 @@ absl::StatusOr<bool> BoltReader::Visit(std::string_view bucket, Visitor visit) {
   current_page_ = found_in;
   ByteReader in(*found);
   const uint64_t root = in.U64();
-  in.U64();  // The sequence.
+  in.U64();  // Skip the sequence.
   if (!in.ok()) return Damaged(fmt::format("the header of bucket \"{}\" is too short", bucket));
   // A small bucket has no page of its own.
   RETURN_IF_ERROR(root == 0 ? VisitLeaf(in.rest(), rows) : VisitPage(root, 0, rows));
@@ -218,7 +218,7 @@ absl::Status BoltReader::VisitPage(uint64_t id, int depth, Traversal& traversal)
   ByteReader elements(std::string_view(page).substr(kPageHeaderBytes));
   for (uint32_t i = 0; i < header.count; ++i) {
     current_page_ = id;
-    elements.U64();  // The place of the child's first key. A walk of all rows does not need it.
+    elements.U64();  // Skip the location of the child's first key. A full scan does not need it.
     const uint64_t child = elements.U64();
     if (!elements.ok()) return Damaged("its elements reach beyond its end");
     RETURN_IF_ERROR(VisitPage(child, depth + 1, traversal));

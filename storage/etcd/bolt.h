@@ -23,14 +23,14 @@ class RandomRWFile;
 
 namespace kv {
 
-// The file may be hostile. A walk reads at most as many bytes as the file has, and holds one page
-// for each level of the tree. DataLoss: the file is cut off or damaged; the error names the page.
+// The file may be hostile. A traversal reads at most as many bytes as the file has, and holds one
+// page per tree level. DataLoss means a truncated or damaged file, and the error names the page.
 class BoltReader {
  public:
-  // The most that one page of rows may have. etcd recommends requests of at most 10 MiB.
+  // The maximum size of a leaf page. etcd recommends requests of at most 10 MiB.
   static constexpr uint64_t kLeafBytesMax = uint64_t{256} << 20;
 
-  // Nothing: the file is no bbolt file at all.
+  // Returns nullopt if the file is not a bbolt file.
   static absl::StatusOr<std::optional<BoltReader>> Open(rocksdb::Env* env, const std::string& path);
 
   // Calls `visit` for the rows of the bucket, in the order of their keys, until it returns an
@@ -38,9 +38,9 @@ class BoltReader {
   using Visitor = absl::FunctionRef<absl::Status(std::string_view key, std::string_view value)>;
   absl::StatusOr<bool> Visit(std::string_view bucket, Visitor visit);
 
-  // For a visitor: the error for damage in the current page.
+  // Returns the error with which a visitor reports damage in the current page.
   absl::Status Damaged(std::string_view how) const;
-  uint64_t bytes() const { return pages_ * page_bytes_; }  // Of all pages, also the free ones.
+  uint64_t bytes() const { return pages_ * page_bytes_; }  // The size of all pages, used or free.
 
  private:
   struct Traversal;
@@ -58,7 +58,7 @@ class BoltReader {
   uint64_t current_page_ = 0;
 };
 
-// Writes a file without free pages. After an error it must be dropped.
+// Writes a file without free pages. After an error the writer must not be used again.
 class BoltWriter {
  public:
   // Replaces the file `path`. `page_bytes` is a power of two, from 128 to 65536.
@@ -67,7 +67,7 @@ class BoltWriter {
 
   // Adds a row to the current bucket. The keys must ascend.
   absl::Status Add(std::string_view key, std::string_view value);
-  // Gives the rows since the last call their bucket, and begins the next one.
+  // Makes the rows added since the last call the bucket `name`, and begins the next bucket.
   absl::Status EndBucket(std::string_view name);
   // Writes the list of buckets and the meta pages. The file is not synced.
   absl::Status Finish();
@@ -75,10 +75,10 @@ class BoltWriter {
  private:
   struct Element {
     std::string key;
-    std::string value = {};  // In a leaf.
-    uint64_t child = 0;      // In a branch.
+    std::string value = {};  // Only leaf elements have a value.
+    uint64_t child = 0;      // Only branch elements have a child page.
   };
-  // The elements of one level of the tree that are in no page yet. Level 0 has the rows.
+  // The elements of one level of the tree that are not written yet. Level 0 has the rows.
   struct Level {
     std::vector<Element> elements;
     uint64_t bytes = 0;
@@ -91,10 +91,10 @@ class BoltWriter {
   std::string path_;
   std::shared_ptr<rocksdb::RandomRWFile> file_;
   uint64_t page_bytes_ = 0;
-  uint64_t next_page_ = 2;  // After the meta pages.
+  uint64_t next_page_ = 2;  // Pages 0 and 1 are the meta pages.
   std::vector<Level> levels_ = std::vector<Level>(1);
   uint32_t row_flags_ = 0;
-  std::map<std::string, uint64_t> buckets_;  // Their root pages.
+  std::map<std::string, uint64_t> buckets_;  // Maps the name of a bucket to its root page.
 };
 
 }  // namespace kv

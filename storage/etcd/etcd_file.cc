@@ -154,7 +154,7 @@ absl::Status EtcdReader::CountUsersBytes(uint64_t& bytes, uint64_t more) const {
 absl::Status EtcdReader::ReadUsers(Users& users) {
   const auto read_settings = [&](std::string_view name, std::string_view value) {
     if (name == kAuthEnabledRow) {
-      // Anything else must not read as "off": that would open the store to everybody.
+      // A malformed value must not read as "off": that would open the store to everybody.
       if (value.size() != 1 || ReadBigEndian(value) > 1) {
         return bolt_.Damaged("the row authEnabled is malformed");
       }

@@ -23,13 +23,13 @@ namespace kv {
 struct EtcdMetadata {
   Revision revision = 1;
   Revision compacted = -1;
-  std::vector<Lease> leases = {};  // Ordered by id, as unsigned numbers.
+  std::vector<Lease> leases = {};  // The leases, sorted by their ids as unsigned numbers.
   Users users = {};
 };
 
 class EtcdReader {
  public:
-  // Nothing: the file is no bbolt file. The errors are those of BoltReader.
+  // Returns nullopt if the file is not a bbolt file. Errors come from BoltReader.
   static absl::StatusOr<std::optional<EtcdReader>> Open(rocksdb::Env* env, const std::string& path);
 
   // Calls `visit` for each version of a key, with deletions, in the order of the changes. Versions
@@ -41,10 +41,9 @@ class EtcdReader {
   // The names of the alarms that were active, such as "NOSPACE".
   absl::StatusOr<std::vector<std::string>> ReadAlarms();
 
-  // The compacted revision; -1: none.
+  // The compacted revision, or -1 if etcd never compacted.
   Revision compacted() const { return compacted_; }
-  // After VisitVersions: the first revision after the compacted one that has no row. etcd itself
-  // leaves no such gap.
+  // The first uncompacted revision for which VisitVersions found no row. etcd leaves no such gap.
   std::optional<Revision> gap() const { return gap_; }
   uint64_t bytes() const { return bolt_.bytes(); }
 

@@ -24,7 +24,7 @@ absl::Status SortOldVersions(const View& compacted, Database& sorted, const OnPr
   KeyIterator iterator = compacted.NewIterator(KeyRange::Everything(), Direction::kAscending);
   while (iterator.Next()) {
     ++done;
-    if (iterator.record().mod == compacted.revision()) continue;  // The history has it.
+    if (iterator.record().mod == compacted.revision()) continue;  // WriteHistory adds this version.
     if (!iterator.ReadValue()) break;
     RecordView record = iterator.record();
     record.apart = {};

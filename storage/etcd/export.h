@@ -1,4 +1,4 @@
-// Converts a backup of kvd to a backup of etcd, with the same versions of keys, leases and users.
+// Converts a snapshot file from kvd's format to etcd's, with all key versions, leases and users.
 #pragma once
 
 #include <string>
@@ -8,10 +8,10 @@
 
 namespace kv {
 
-// Verifies the backup `path`, and writes the new file `target`, which etcdutl 3.6 and 3.7 restore.
-// The file appears only when it is complete and durable. Meanwhile the directory `target`.part
-// holds the extracted backup, a sorted copy of its keys, and the new file. Memory is bounded.
-// Returns the description of the backup. Blocks.
+// Verifies the snapshot file `path`, and writes the new file `target`, which etcdutl 3.6 and 3.7
+// restore. The file appears only when it is complete and durable. Meanwhile the directory
+// `target`.part holds the extracted snapshot, a sorted copy of its keys, and the new file. Memory
+// is bounded. Returns the description of the snapshot file. Blocks.
 absl::StatusOr<SnapshotInfo> ConvertToEtcd(rocksdb::Env* env, const std::string& path,
                                            const std::string& target, const OnProgress& progress);
 

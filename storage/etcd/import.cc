@@ -18,7 +18,7 @@
 namespace kv {
 namespace {
 
-constexpr uint64_t kVersionOverheadBytes = 32;  // In the tables of the state.
+constexpr uint64_t kVersionOverheadBytes = 32;  // The state's tables add this much to each version.
 constexpr uint64_t kReportEveryBytes = uint64_t{1} << 20;
 
 uint64_t BytesOf(std::string_view key, const KeyRecord& record) {
@@ -172,7 +172,7 @@ absl::StatusOr<std::string> FileToRestore(rocksdb::Env* env, const std::string& 
 }  // namespace
 
 bool IsEtcdFile(rocksdb::Env* env, const std::string& path) {
-  // A value in a backup of kvd could look like a meta page.
+  // A value in a snapshot file of kvd could look like a meta page.
   if (HasSnapshotFileHeader(env, path)) return false;
   const absl::StatusOr<std::optional<BoltReader>> bolt = BoltReader::Open(env, path);
   return bolt.ok() ? bolt->has_value() : absl::IsDataLoss(bolt.status());

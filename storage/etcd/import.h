@@ -1,6 +1,6 @@
-// Opens a file for a restore, whichever program has written it: a backup of kvd, a backup of etcd
-// 3.4 to 3.7, or the database of a stopped etcd. A file of etcd becomes a snapshot of kvd with the
-// same versions of keys, leases and users. The file is only read.
+// Opens the source of a restore: a snapshot file of kvd or of etcd 3.4 to 3.7, or the database of a
+// stopped etcd. A file of etcd becomes a snapshot of kvd with the same versions of keys, leases and
+// users. The file is only read.
 #pragma once
 
 #include <string>
@@ -15,13 +15,13 @@ struct ImportOptions {
   SumCheck check = SumCheck::kYes;
   // Whether older revisions are needed. They are not if the restore marks them as compacted.
   bool history = true;
-  Checksums checksums = Checksums::kAllFiles;  // Of a snapshot that is made from a file of etcd.
+  Checksums checksums = Checksums::kAllFiles;  // This option applies only to a file of etcd.
   OnProgress progress = IgnoreProgress;
 };
 
-// `path` may also be the data directory of etcd. Nothing is read before the first call of the
-// result. From then on it keeps etcd from opening the file. It fails if an etcd has the file open.
-// For a file of etcd, the number of keys is known only after the extraction.
+// `path` may also be etcd's data directory. The returned extractor reads nothing before its first
+// call. It then locks the file against etcd, and fails if an etcd has the file open. For a file of
+// etcd, the number of keys is known only after the extraction.
 SnapshotExtractor OpenSnapshotFile(rocksdb::Env* env, std::string path, ImportOptions options = {});
 
 // Whether the file is a bbolt file, which may be damaged.

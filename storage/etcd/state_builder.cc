@@ -13,7 +13,7 @@ constexpr uint64_t kBatchCost = uint64_t{2} << 20;  // See Batch::cost.
 constexpr uint64_t kLeaseCost = 256;
 constexpr size_t kCompactionRows = 4096;
 constexpr size_t kRecordCacheBytes = size_t{1} << 20;
-constexpr size_t kKeyHashes = size_t{1} << 26;  // 8 MiB. Ten million keys use a seventh of them.
+constexpr size_t kKeyHashes = size_t{1} << 26;  // Ten million keys fill a seventh of these 8 MiB.
 
 }  // namespace
 
@@ -32,7 +32,7 @@ absl::StatusOr<StateBuilder> StateBuilder::Start(rocksdb::Env* env, const std::s
   DatabaseOptions options;
   options.write_ahead_log = false;
   options.create_if_missing = create;
-  options.block_cache_bytes = size_t{64} << 20;  // Keys are looked up in the filters.
+  options.block_cache_bytes = size_t{64} << 20;  // Key lookups need the filters in the cache.
   ASSIGN_OR_RETURN(std::shared_ptr<Database> database, OpenRocksDatabase(env, path, options));
   // The first start of the member sets the position and the members.
   if (create) RETURN_IF_ERROR(Mvcc::Create(*database, {}, {}));
@@ -105,7 +105,7 @@ absl::StatusOr<SnapshotFileHeader> StateBuilder::Finish(Checksums checksums) {
   const AppliedState head = store_->applied_state();
   batch_.reset();
   store_.reset();  // Closes the database, so its files stay as they are.
-  RETURN_IF_ERROR(RemoveFile(env_, path_ + "/LOCK"));  // A snapshot has none.
+  RETURN_IF_ERROR(RemoveFile(env_, path_ + "/LOCK"));  // A snapshot has no lock file.
   ASSIGN_OR_RETURN(Snapshot snapshot, WriteManifest(env_, path_, head.applied, {}, checksums));
   return SnapshotFileHeader{.revision = head.revision,
                             .compacted = head.compacted,

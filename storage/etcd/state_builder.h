@@ -1,8 +1,8 @@
 // Builds a snapshot directory from the versions, leases and users of another store.
 //
 // It owns the database in the directory until Finish. Its memory does not depend on the size of the
-// state, except for the leases and the key counts. One thread; the functions block. After an error
-// the directory is useless.
+// state, except for the leases and the key counts. Not thread-safe. The functions block. After an
+// error the directory is useless.
 #pragma once
 
 #include <algorithm>
@@ -33,10 +33,10 @@ class StateBuilder {
   // Commits what was added, and returns the store for reading.
   absl::StatusOr<const Mvcc*> Read();
 
-  absl::Status Add(std::string_view key, KeyRecord record);  // As Batch::Import.
+  absl::Status Add(std::string_view key, KeyRecord record);  // See Batch::Import.
   void RaiseRevision(Revision revision) { batch_->RaiseRevision(revision); }
-  // Versions below it that are added later get no history. It may be ahead of revision() until
-  // Finish. It never decreases.
+  // Versions below `revision` that are added later get no history. The compacted revision never
+  // decreases, and may be ahead of revision() until Finish.
   void SetCompacted(Revision revision) { batch_->SetCompacted(std::max(revision, compacted())); }
   // Deletes a part of the compacted history, as the member would after its start. Returns whether
   // there is more. compacted() must not be ahead of revision().
@@ -55,7 +55,7 @@ class StateBuilder {
   rocksdb::Env* env_ = nullptr;
   std::string path_;
   std::shared_ptr<Mvcc> store_;
-  std::unique_ptr<Batch> batch_;  // Refers to store_.
+  std::unique_ptr<Batch> batch_;  // The batch refers to store_, so it must be destroyed first.
   // A Bloom filter with one hash function. Most versions in a file are the first of their key, and
   // the database would search each of its files to find that out.
   std::vector<bool> used_hashes_;

@@ -16,7 +16,7 @@ namespace {
 
 constexpr std::string_view kFloorKind = "kvd floor";
 constexpr size_t kSlotBytes = 4096;
-constexpr size_t kRecordBytes = 16 + 3 * 4 + 8 * 8 + 4;  // A record with eight integers.
+constexpr size_t kRecordBytes = 16 + 3 * 4 + 8 * 8 + 4;  // The size of a frame and eight integers.
 // In format 1, `commit` could cover entries that the next write of the log was about to replace.
 constexpr uint32_t kFloorFormat = 2;
 
@@ -57,7 +57,7 @@ absl::StatusOr<Slot> ReadNewestSlot(rocksdb::Env* env, const std::string& path) 
       if (!newest || slot->sequence > newest->sequence) newest = *slot;
     } else if (slot.status().code() == absl::StatusCode::kFailedPrecondition) {
       return slot.status();
-    }  // Otherwise it is possibly a torn write, and the other slot is valid.
+    }  // Any other error may come from a torn write, which leaves the other slot valid.
   }
   if (!newest) {
     return MakeStatus(absl::StatusCode::kDataLoss,
@@ -128,7 +128,7 @@ absl::Status Floor::LowerFor(std::span<const LogUpdate> updates) {
 
 absl::Status Floor::Read() {
   // If the last process died in Write, the newest slot may be visible but not durable. Sync it, so
-  // that a power loss cannot take it back after it was used.
+  // that a power loss cannot undo it after it was used.
   RETURN_IF_ERROR(SyncFile(env_, path_));
   ASSIGN_OR_RETURN(const Slot newest, ReadNewestSlot(env_, path_));
   if (newest.owner != owner_) {

@@ -40,10 +40,10 @@ class Floor {
     friend bool operator==(const Owner&, const Owner&) = default;
   };
   struct Mark {
-    Term term = 0;      // The log's hard state reached this term
-    MemberId vote = 0;  // and had this vote in it.
+    Term term = 0;      // The log's hard state reached this term.
+    MemberId vote = 0;  // The hard state had this vote in `term`.
     Index commit = 0;   // The log reached this index, and entries up to it never change.
-    Position last;      // The log reached this position. Term 0: only the index is known.
+    Position last;      // The log reached this position. If its term is 0, only the index is known.
     friend bool operator==(const Mark&, const Mark&) = default;
   };
 
@@ -58,9 +58,9 @@ class Floor {
   static absl::StatusOr<Owner> ReadOwner(rocksdb::Env* env, const std::string& path);
   ~Floor();
 
-  // Raises the floor to the current content of `log`, durably. The entries that `log` has
-  // up to `commit` must be the committed ones. Call it every 200 ms while the log changes, and at a
-  // clean shutdown. Fewer calls only detect less. Does nothing if the floor would not change.
+  // Raises the floor to the current content of `log`, durably. Its entries up to `commit` must be
+  // committed. Call it every 200 ms while the log changes, and at a clean shutdown. Fewer calls
+  // detect less damage. Does nothing if the floor would not change.
   absl::Status Raise(Index commit, const LogStore& log);
 
   // Call it before LogStore::Commit(updates). If the updates cut the log below the floor, lowers
@@ -82,7 +82,7 @@ class Floor {
   const std::string path_;
   const Owner owner_;
   Mark mark_;
-  uint64_t sequence_ = 0;  // Of the slot that holds mark_. 0: there is no file yet.
+  uint64_t sequence_ = 0;  // The sequence number of the slot with mark_, or 0 if there is no file.
   std::unique_ptr<rocksdb::RandomRWFile> file_;
 };
 

@@ -18,10 +18,10 @@ constexpr std::string_view kBaseKey = "b";
 constexpr std::string_view kAdoptingKey = "a";
 constexpr std::string_view kBaseMembersKey = "m";
 constexpr char kEntryPrefix = 'e';
-constexpr std::string_view kEntriesEnd = "f";  // After every entry's key.
-constexpr size_t kEntryHeadBytes = 8 + 1 + 4;  // Term, kind, checksum.
+constexpr std::string_view kEntriesEnd = "f";  // This key sorts after the keys of all entries.
+constexpr size_t kEntryHeadBytes = 8 + 1 + 4;  // The size of term, kind and checksum.
 
-// Big-endian, so that the keys have the same order as the indexes.
+// The index is big-endian, so that the keys have the same order as the indexes.
 std::string EntryKey(Index index) {
   std::string key(9, kEntryPrefix);
   for (size_t i = 0; i < 8; ++i) key[1 + i] = static_cast<char>(index >> (8 * (7 - i)));
@@ -44,7 +44,7 @@ std::string EncodeHeadOf(const Entry& entry) {
   return head;
 }
 
-// Two integers and their checksum. Used for the hard state, the base and the adopted position.
+// Encodes two integers with a checksum: the hard state, the base or the adopted position.
 std::string EncodePair(uint64_t first, uint64_t second) {
   std::string value;
   PutU64(value, first);

@@ -29,7 +29,7 @@ class LogStore {
     Position base;  // The log begins after this position.
     std::vector<EntryPtr> entries;
     std::optional<Position> adopting;
-    std::string base_members = {};  // From SetBaseMembers. Empty: they are not known for `base`.
+    std::string base_members = {};  // The value of SetBaseMembers for `base`, or empty if unknown.
 
     Position last() const { return entries.empty() ? base : entries.back()->position(); }
     // Whether the log has an entry, or its base, at exactly this position.
@@ -59,16 +59,16 @@ class LogStore {
   // campaign. Not synced. Load ignores the record if the log has another base.
   absl::Status SetBaseMembers(Position base, std::string_view members);
 
-  const Database& database() const { return *database_; }  // For checks of its files. Any thread.
+  const Database& database() const { return *database_; }  // Any thread may use it to check files.
 
-  // Gives the memory of the database's buffers back. For an idle log. Any thread.
+  // Frees the database's write buffers. Call it when the log is idle. Thread-safe.
   absl::Status ReleaseBuffers() { return database_->ReleaseBuffers(); }
 
   // The durable content, as of Load or the last Commit.
   const HardState& hard_state() const { return hard_state_; }
   Position base() const { return base_; }
   Position last() const { return last_; }
-  DatabaseMemory Memory() const { return database_->Memory(); }  // Any thread.
+  DatabaseMemory Memory() const { return database_->Memory(); }  // Thread-safe.
 
  private:
   // A batch under construction: its writes, and the log as it will be after them.
@@ -78,7 +78,7 @@ class LogStore {
   absl::Status Write(Draft draft, Sync sync);
 
   const std::unique_ptr<Database> database_;
-  WriteSet spare_;  // Empty. Its memory is for the next Commit.
+  WriteSet spare_;  // An empty set whose memory the next Commit reuses.
   bool loaded_ = false;
   bool formatted_ = false;  // Whether the format record is on disk.
   HardState hard_state_;

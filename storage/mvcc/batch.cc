@@ -10,9 +10,9 @@
 namespace kv {
 namespace {
 
-// Memory for each change besides its bytes, in all the forms that it takes until it is written.
+// The memory that a change takes until it is written, in addition to its key and values.
 constexpr uint64_t kChangeCost = 1024;
-// About the size of the rows of a change, without its value.
+// The approximate size of the rows of a change, without its value.
 constexpr size_t kRowsBytes = 256;
 
 KeyRecordPtr NewestOf(const PendingKey& pending) {
@@ -71,7 +71,7 @@ KeyRecordPtr Batch::Get(std::string_view key) {
   if (record != nullptr && record->has_value()) {
     store_.cache_.Offer(key, record, base_revision_, RecordCache::By::kWriter);
   } else {
-    // A put usually follows a comparison. It must not read the database again.
+    // Keep the record, so that the put that usually follows a comparison need not read it again.
     pending_.emplace(std::string(key), PendingKey{.base = record, .versions = {}});
     cost_ += kRowsBytes + key.size();
   }
@@ -172,7 +172,7 @@ std::vector<Batch::Deleted> Batch::DeleteRange(const KeyRange& range) {
     Require(iterator.status());
   }
   for (const Deleted& each : deleted) {
-    // For a key that is not pending, the walk returned the record in the database.
+    // For a key that is not pending, the iterator returned the record in the database.
     const auto at = pending_.try_emplace(each.key, PendingKey{.base = each.record, .versions = {}});
     Delete(*at.first);
   }
@@ -236,7 +236,7 @@ std::vector<std::string> Batch::Attached(int64_t lease, size_t max, std::string_
   Require(rows->status());
   if (const auto at = attached_.find(lease); at != attached_.end()) {
     for (const PendingKeys::value_type* key : at->second) {
-      // Checks of rights ask for one key at each put, so they must not copy all keys.
+      // Permission checks ask for one key at each put, so they must not copy all keys.
       if (max > 1 || keys.empty() || key->first < keys.back()) add_pending(*key);
     }
   }
@@ -275,8 +275,8 @@ absl::StatusOr<std::vector<RevisionEvents>> Batch::Events() const {
   return revisions;
 }
 
-// A revision has one milestone of each key: the first one. From there a read finds the version
-// before the revision.
+// A key has at most one milestone per revision: its first change that qualifies. From there, a read
+// finds the version before the revision.
 bool Batch::HasMilestone(const Change& change) const {
   if (!IsMilestone(*change.record)) return false;
   if (MUTANT("mvcc.milestone_of_the_last_change")) return true;
@@ -326,7 +326,7 @@ Batch::Rows Batch::EncodeRows() const {
   for (const auto& [key, pending] : pending_) {
     if (pending.versions.empty()) continue;
     const int64_t before = pending.base != nullptr ? pending.base->lease : 0;
-    const int64_t after = pending.versions.back()->lease;  // A tombstone has none.
+    const int64_t after = pending.versions.back()->lease;  // A tombstone has no lease.
     if (before == after) continue;
     bool detaches = before != 0;
     if (MUTANT("mvcc.detachment_forgotten") && after == 0) detaches = false;
@@ -344,7 +344,7 @@ Batch::Rows Batch::EncodeRows() const {
   return rows;
 }
 
-// The tables that are keyed by the change: history, milestones and large values.
+// Encodes the tables that are keyed by the change: history, milestones and large values.
 void Batch::EncodeChanges(Rows& rows) const {
   std::string row;
   std::string bytes;

@@ -1,7 +1,6 @@
-// Deletes the history that no allowed read can see: all rows below the compacted revision. The rows
-// of the compacted revision itself stay, because a watch may still start there, but without the
-// versions of earlier revisions that they replaced. After the deletion of a large range, those are
-// most of the store.
+// Deletes the history below the compacted revision, which no allowed read can see. The rows of the
+// compacted revision itself stay, because a watch may start there. But the values that they
+// replaced are dropped, because after a large range deletion these values are most of the store.
 #include <algorithm>
 #include <utility>
 

@@ -10,9 +10,8 @@
 namespace kv {
 namespace {
 
-// Two neighbouring buckets are merged when they have fewer keys than this together. The limit is
-// far below the one for a split, so that a few changes do not split and merge the same bucket
-// repeatedly.
+// Two neighbouring buckets are merged when they have fewer keys than this together. It is far below
+// the limit for a split, so that a few changes do not split and merge a bucket repeatedly.
 constexpr int64_t kMergedKeysMax = Counts::kBucketKeysMax / 2;
 
 }  // namespace

@@ -2,7 +2,7 @@
 // keys, and each bucket knows its number of keys. A count of a range adds up whole buckets, and
 // CountPart scans the at most two buckets that the range covers in part. The result is exact.
 //
-// Not thread-safe. Memory: one small map node for a few hundred keys.
+// Not thread-safe. It takes one small map node for a few hundred keys.
 #pragma once
 
 #include <cstdint>
@@ -24,24 +24,23 @@ class Counts {
  public:
   static constexpr int64_t kBucketKeysMax = 512;
 
-  // One empty bucket that covers all keys.
+  // Starts with one empty bucket that covers all keys.
   Counts();
 
   int64_t keys() const { return keys_; }
 
-  // Returns false if a bucket would have fewer than zero keys: then these counts do not belong to
-  // these keys.
+  // Returns false if a bucket's count would become negative, which means that the counts are wrong.
   bool Add(std::string_view key, int64_t delta);
 
   // A part of a bucket.
   struct Part {
     KeyRange range;
     std::optional<KeyRange> rest;  // The rest of the bucket, if that is one range.
-    int64_t bucket_keys = 0;       // In the whole bucket.
+    int64_t bucket_keys = 0;       // The number of keys in the whole bucket.
   };
   struct Sum {
-    int64_t whole = 0;       // Keys in the buckets that lie within the range.
-    std::vector<Part> ends;  // At most two. See CountPart.
+    int64_t whole = 0;       // The number of keys in the buckets that the range covers fully.
+    std::vector<Part> ends;  // The partly covered buckets, two at most. CountPart counts them.
   };
   Sum SumOf(const KeyRange& range) const;
 
@@ -65,11 +64,9 @@ class Counts {
   // Writes the buckets that changed since the last call, as rows of the bucket table.
   void Persist(WriteSet& writes);
   size_t dirty() const { return dirty_.size(); }
-  // Loads a row of the bucket table. Call it in the order of the rows. Returns false if the row is
-  // malformed.
+  // Loads a row of the bucket table. Call it in row order. Returns false if the row is malformed.
   bool Load(std::string_view row_key, std::string_view row_value);
-  // For a rebuild: first Forget every row of the old table, then Append all keys in ascending
-  // order.
+  // To rebuild the counts, Forget every row of the old table, then Append all keys in order.
   void Forget(std::string_view row_key);
   void Append(std::string_view key);
 
@@ -78,21 +75,21 @@ class Counts {
   Buckets::iterator BucketOf(std::string_view key);
   void MergeAround(Buckets::iterator bucket);
 
-  // First key of a bucket → its number of live keys. A bucket ends where the next one begins. The
-  // first bucket begins before every key, so the map is never empty.
+  // Maps a bucket's first key to its number of live keys. A bucket ends where the next one begins.
+  // The first bucket begins before every key, so the map is never empty.
   Buckets buckets_;
   int64_t keys_ = 0;
   std::set<std::string> oversized_;
   std::set<std::string> dirty_;  // First keys of buckets to write, or to delete if they are gone.
 };
 
-// The number of live keys in a part of a bucket. `data` must be as old as the counts. Scans the
-// part or the rest of the bucket, whichever has fewer keys.
+// The number of live keys in a part of a bucket. `data` must have the same revision as the counts.
+// Scans the part or the rest of the bucket, whichever has fewer keys.
 absl::StatusOr<int64_t> CountPart(const DatabaseView& data, const Counts::Part& part);
 
-// The latest counts at old revisions. Each page of a list asks for the number of keys in the rest
-// of its range, always at the same revision. From the count of an earlier page, that costs as much
-// as the keys in between, and not as much as all changes since the list began. Thread-safe.
+// A cache of recent counts at old revisions. Each page of a list counts the rest of its range,
+// always at the same revision. With an earlier page's count, only the keys in between need a scan,
+// instead of all changes since the list began. Thread-safe.
 class PastCounts {
  public:
   struct Count {
@@ -102,7 +99,7 @@ class PastCounts {
   };
   // Returns the count of the smallest range that contains `range` and has the same end.
   std::optional<Count> Find(Revision revision, const KeyRange& range) const;
-  void Add(Count count);  // Forgets the oldest one, if there are many.
+  void Add(Count count);  // Evicts the oldest count if the cache is full.
 
  private:
   mutable Mutex mutex_;

@@ -10,7 +10,7 @@
 namespace kv {
 namespace {
 
-// To find an old version takes about as long as to pass this many rows.
+// Finding an old version takes about as long as scanning this many rows.
 constexpr uint64_t kPastRows = 25;
 
 }  // namespace
@@ -45,8 +45,8 @@ void KeyIterator::Start() {
   ReadMilestone();
 }
 
-// After an error a cursor looks as if it were at its end. Without this check the walk would go on
-// with the rows of the other cursor only.
+// After an error a cursor looks as if it were at its end. Without this check the iterator would go
+// on with the rows of the other cursor only.
 void KeyIterator::CheckError(const Cursor& cursor) {
   if (status_.ok() && !cursor.Valid()) status_ = cursor.status();
 }
@@ -108,7 +108,7 @@ bool KeyIterator::ReadValue() {
   return true;
 }
 
-// Returns false after an error, too.
+// Charges `rows` to the row limit. Returns false if the limit is reached, or after an error.
 bool KeyIterator::TakeRows(uint64_t rows) {
   if (rows_left_ == nullptr || !status_.ok()) return status_.ok();
   *rows_left_ -= std::min(*rows_left_, rows);

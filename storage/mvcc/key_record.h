@@ -1,5 +1,4 @@
-// One version of a key, and its encoding in the database. Value types. Format: storage/README.md,
-// "State machine tables".
+// One version of a key, and its encoding. Format: storage/README.md, "State machine tables".
 #pragma once
 
 #include <cstdint>
@@ -17,10 +16,10 @@ namespace kv {
 // database merges its files.
 inline constexpr size_t kApartBytesMin = 1024;
 
-// Describes a record's value if that is stored apart; else all zero.
+// Describes a value that is stored apart from its record. Both fields are 0 for an inline value.
 struct ApartValue {
   uint32_t bytes = 0;
-  uint32_t checksum = 0;  // CRC-32C.
+  uint32_t checksum = 0;  // The CRC-32C of the value.
   explicit operator bool() const { return bytes > 0; }
 };
 
@@ -31,7 +30,7 @@ struct VersionOf {
   Revision mod = 0;     // Revision that wrote this version.
   uint32_t sub = 0;     // Number of the change within that revision.
   int64_t version = 0;  // Number of puts since the key was created; 0 in a tombstone.
-  int64_t lease = 0;    // Attached lease; 0: none.
+  int64_t lease = 0;    // The attached lease, or 0 if there is none.
   bool tombstone = false;
   ApartValue apart = {};
   Value value = {};  // Empty if the value is stored apart and was not read.
@@ -41,15 +40,15 @@ struct VersionOf {
 };
 using KeyRecord = VersionOf<std::string>;
 using KeyRecordPtr = std::shared_ptr<const KeyRecord>;
-// The same without a copy of the value. Valid as long as the bytes that it was decoded from.
+// A KeyRecord that does not own its value. It is valid as long as the bytes it was decoded from.
 using RecordView = VersionOf<std::string_view>;
 
 RecordView ViewOf(const KeyRecord& record);
-// Only for live versions. If the value is stored apart, the record has its size and checksum.
+// Encodes a live version. If the value is stored apart, the record has its size and checksum.
 void AppendKeyRecord(std::string& out, const RecordView& record);
-bool DecodeKeyRecord(std::string_view bytes, RecordView& record);  // False if malformed.
+bool DecodeKeyRecord(std::string_view bytes, RecordView& record);  // Returns false if malformed.
 KeyRecordPtr CopyKeyRecord(const RecordView& view);
-size_t EncodedBytes(const RecordView& record);  // As AppendKeyRecord writes it.
+size_t EncodedBytes(const RecordView& record);  // The number of bytes that AppendKeyRecord writes.
 
 // A row of the history: one change of one key, with the version that it replaced. No other row has
 // that version. The version that the change wrote is the `previous` of the key's next change, or
@@ -60,9 +59,9 @@ struct HistoryRow {
   bool milestone = false;    // The change has a row in the milestone table.
   uint64_t value_bytes = 0;  // Size of the new value; 0 unless is_live.
   std::string_view key;
-  RecordView previous;  // Meaningful only if was_live.
+  RecordView previous;  // The replaced version. It is meaningful only if was_live.
 };
-// Tells which changes have a milestone (keys.h). It bounds the number of steps between two of them.
+// Deletions and every 32nd version of a key have a milestone, which bounds the steps of ReadPast.
 inline constexpr int64_t kMilestoneVersions = 32;
 inline bool IsMilestone(const KeyRecord& record) {
   return record.tombstone || record.version % kMilestoneVersions == 0;
@@ -70,19 +69,19 @@ inline bool IsMilestone(const KeyRecord& record) {
 std::string EncodeMilestone(uint32_t sub);
 std::optional<uint32_t> DecodeMilestone(std::string_view bytes);
 
-inline constexpr int64_t kLeaseTtlMax = 9'000'000'000;  // Seconds, as in etcd.
+inline constexpr int64_t kLeaseTtlMax = 9'000'000'000;  // The limit in seconds, as in etcd.
 // All leases are kept in memory, so their number is limited.
 inline constexpr size_t kLeasesMax = size_t{1} << 20;
 
-// A lease. When it ends, the keys that are attached to it are deleted.
+// A lease. When it expires or is revoked, the keys that are attached to it are deleted.
 struct Lease {
   int64_t id = 0;
   int64_t ttl = 0;        // Granted time to live, in seconds.
-  int64_t remaining = 0;  // Seconds left at the latest checkpoint; 0: the whole TTL.
-  uint64_t granted = 0;   // Index of the log entry that granted it; unique among leases of one id.
+  int64_t remaining = 0;  // The seconds left at the latest checkpoint, or 0 for the whole TTL.
+  uint64_t granted = 0;   // The log index of the grant. It tells apart leases with the same id.
   friend bool operator==(const Lease&, const Lease&) = default;
 };
-std::string EncodeLease(const Lease& lease);  // Without the id.
+std::string EncodeLease(const Lease& lease);  // Omits the id, which is in the row's key.
 std::optional<Lease> DecodeLease(int64_t id, std::string_view bytes);
 
 void AppendHistoryRow(std::string& out, const HistoryRow& row);

@@ -18,8 +18,7 @@ constexpr size_t kGapEndBytesMax = 4096;
 
 using NewRows = absl::FunctionRef<rocksdb::Iterator*()>;
 
-// Hazard: after an error, an iterator of RocksDB can repeat it for a sound block. So each seek gets
-// a new one.
+// Hazard: a RocksDB iterator can repeat an error for a sound block. So each seek gets a new one.
 std::unique_ptr<rocksdb::Iterator> RowsFrom(NewRows file, const std::string& from) {
   std::unique_ptr<rocksdb::Iterator> rows(file());
   rows->Seek(from);
@@ -45,7 +44,7 @@ std::string EndOfDamage(NewRows file, const std::string& error, const std::strin
     }
     last += static_cast<char>(byte);
   }
-  last.erase(last.find_last_not_of('\xff') + 1);  // Gives up all rows with this long prefix.
+  last.erase(last.find_last_not_of('\xff') + 1);  // Skip all rows with this long prefix.
   ++last.back();
   return std::min(last, upper);
 }
@@ -58,7 +57,7 @@ void SearchRows(NewRows file, std::string from, const std::string& upper, KeySea
       KeyRange& gap = search.gaps.emplace_back();
       gap.first = KeyOfCurrent(from);
       from = EndOfDamage(file, rows->status().ToString(), from, upper);
-      gap.end = KeyOfCurrent(from);  // It is empty at the end of the table.
+      gap.end = KeyOfCurrent(from);  // gap.end is empty at the end of the table.
       const bool inside = !gap.unbounded() && search.range.Contains(gap.end);
       if (inside && search.gaps.size() >= kGapsMax) search.range.end = gap.end;
       continue;

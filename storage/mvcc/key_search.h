@@ -1,8 +1,8 @@
 // Finds the first keys of a range in a database that may be damaged.
 //
 // A cursor merges all files, so one damaged block also hides the keys that other files have in its
-// range. This search reads each file by itself. It finds only names, also some of deleted keys. A
-// Get then returns the true value, or fails if that may be in the damaged block.
+// range. This search reads each file by itself. It finds only names, and some may be deleted. A Get
+// then returns the true value, or fails if that may be in the damaged block.
 #pragma once
 
 #include <cstddef>
@@ -20,7 +20,7 @@ namespace kv {
 struct KeySearch {
   // Adds a key. Returns false if the key is not in the range.
   bool Add(std::string_view key);
-  // Adds the keys and gaps of the memtables and of all files. Unavailable: try again.
+  // Adds the keys and gaps of the memtables and of all files. Retry if it returns Unavailable.
   absl::Status AddFiles(rocksdb::DB& db, const rocksdb::ReadOptions& view);
 
   // The search shortens the range to limit its work and memory. It never makes it empty.

@@ -11,7 +11,7 @@ constexpr char kMetadataTable = 'm';
 constexpr char kBucketTable = 'n';
 constexpr char kLeaseTable = 'l';
 constexpr char kAttachedTable = 'a';
-constexpr size_t kChangeKeyBytes = 13;  // Of the history and of the values.
+constexpr size_t kChangeKeyBytes = 13;  // The size of a key in the history and value tables.
 
 // In the milestone table a revision follows the key, so the key needs an end mark that keeps the
 // order. A zero byte is written as 00 ff, and 00 01 ends the key.
@@ -91,7 +91,7 @@ void AppendHistoryKey(std::string& out, Revision revision, uint32_t sub) {
 }
 
 std::string ValueKey(Revision revision, uint32_t sub) {
-  std::string out = HistoryKey(revision, sub);  // The same change, in another table.
+  std::string out = HistoryKey(revision, sub);  // The two keys differ only in their table prefix.
   out.front() = kValueTable;
   return out;
 }

@@ -40,7 +40,7 @@ struct KeyRange {
   friend bool operator==(const KeyRange&, const KeyRange&) = default;
 };
 
-// Keys of the rows that every command writes. They are appended to `out`.
+// These functions append to `out` the keys of the rows that every command writes.
 void AppendCurrentKey(std::string& out, std::string_view key);
 void AppendHistoryKey(std::string& out, Revision revision, uint32_t sub);
 
@@ -58,9 +58,9 @@ std::string CurrentLower(const KeyRange& range);
 std::string CurrentUpper(const KeyRange& range);
 std::string MilestoneLower(const KeyRange& range);
 std::string MilestoneUpper(const KeyRange& range);
-std::string MilestonesEnd(std::string_view key);  // After the oldest milestone of `key`.
+std::string MilestonesEnd(std::string_view key);  // The bound after the oldest milestone of `key`.
 std::string HistoryLower(Revision first);
-std::string HistoryUpper(Revision last);  // `last` included.
+std::string HistoryUpper(Revision last);  // The range includes the revision `last`.
 std::string ValueUpper();
 std::string BucketLower();
 std::string BucketUpper();
@@ -68,11 +68,11 @@ std::string LeaseLower();
 std::string LeaseUpper();
 std::string AttachedUpper(int64_t lease);
 
-// Numbers in keys are big-endian, so that they sort by their value. At most eight bytes.
+// Numbers in keys are big-endian, so that they sort by their value. `bytes` is at most 8.
 void AppendBigEndian(std::string& out, uint64_t value, int bytes);
 uint64_t ReadBigEndian(std::string_view bytes);
 
-// Decode keys of the tables. The Parse functions return nothing if the bytes are malformed.
+// These decode the tables' keys. The Parse functions return nullopt if the bytes are malformed.
 std::string_view KeyOfCurrent(std::string_view bytes);
 struct MilestoneId {
   std::string key;

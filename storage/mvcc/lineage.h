@@ -21,7 +21,7 @@ class View;
 inline constexpr std::string_view kLineageRow = "lineage";
 
 // Each history of a cluster has its own backup, a timeline. Timeline 0 has the id of the cluster.
-// The ids of the others differ from it in the first four hexadecimal digits.
+// The ids of later timelines differ from it in the first four hexadecimal digits.
 inline uint64_t TimelineId(uint64_t cluster_id, uint64_t number) {
   return cluster_id ^ (number << 48);
 }
@@ -33,12 +33,12 @@ struct EntryClaim {
   Index index = 0;
   Term term = 0;
   uint64_t digest = 0;
-  uint64_t landmark = 0;  // Lineage::LandmarkAt.
+  uint64_t landmark = 0;  // The result of Lineage::LandmarkAt for `index`.
 };
 
 class Lineage {
  public:
-  // The result has no landmarks if 0.1.0, which records none, has applied one.
+  // Release 0.1.0 records no landmarks. If it has missed one, the result has no landmarks at all.
   static absl::StatusOr<Lineage> Read(const View& view);
   std::string Encode() const;
 

@@ -9,11 +9,10 @@
 
 namespace kv {
 
-// A lease's row in the database, and a little more: leases also take memory.
+// The size charged for a lease: its row in the database, plus a little for its memory.
 inline constexpr uint64_t kLeaseBytes = 32;
 
-// Returns the size of the view's live keys, and of so many leases. It reads every key, but no value
-// that is stored apart.
+// Returns the size of the live keys plus `leases` leases. Reads every key, but no large value.
 absl::StatusOr<uint64_t> LiveBytes(const View& view, size_t leases);
 
 }  // namespace kv

@@ -130,7 +130,7 @@ absl::StatusOr<std::shared_ptr<Mvcc>> Mvcc::Open(std::shared_ptr<Database> datab
   if (!size) return DamagedStateError("does not contain its size");
   found.row_bytes = ByteReader(*size).U64();
 
-  // No make_shared: the constructor is private.
+  // make_shared cannot call the private constructor.
   std::shared_ptr<Mvcc> store(new Mvcc(std::move(database), options, std::move(found)));
   const MutexLock lock(store->write_mutex_);
   RETURN_IF_ERROR(store->SplitOversized());
@@ -151,8 +151,8 @@ Mvcc::Mvcc(std::shared_ptr<Database> database, const MvccOptions& options, Found
       row_bytes_(found.row_bytes),
       lease_bytes_(kLeaseBytes * leases_.size()) {}
 
-// The persisted key counts may be older than the head, if the database flushed by itself before a
-// crash. The history between the two tells how each revision changed the counts.
+// The persisted key counts may be older than the applied state, if the database flushed by itself
+// before a crash. The history between the two tells how each revision changed the counts.
 absl::StatusOr<bool> Mvcc::LoadCounts(Found& found) {
   ASSIGN_OR_RETURN(const std::optional<std::string> row, found.data->Get(MetadataKey(kCountsRow)));
   if (!row) return false;
@@ -367,8 +367,7 @@ absl::Status Mvcc::Commit(Batch batch, Position applied, uint64_t digest) {
   Publish(batch);
   changes_since_persisted_ += batch.changes_.size();
   RETURN_IF_ERROR(SplitOversized());
-  // Invariant: the counts are persisted before the compactor deletes history that is needed to
-  // update older ones.
+  // Invariant: the counts are persisted before a compaction deletes history that LoadCounts needs.
   if (compacts) return PersistCounts();
   if (changes_since_persisted_ < kChangesUnpersistedMin) return absl::OkStatus();
   size_t rows = 0;
@@ -386,7 +385,7 @@ void Mvcc::Publish(const Batch& batch) {
     if (MUTANT("mvcc.cache_keeps_deleted") && last->tombstone) continue;
     cache_.Set(key, last->tombstone ? nullptr : last, last->mod);
   }
-  // The old view is released after the unlock, because that locks a mutex of the database.
+  // The old view is released after the unlock, because its destructor locks a database mutex.
   std::shared_ptr<const DatabaseView> data = database_->View();
   const MutexLock lock(state_mutex_);
   data_.swap(data);

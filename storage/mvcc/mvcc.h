@@ -3,8 +3,7 @@
 // Mvcc owns the database, the record cache and the key counts. Only one thread at a time, the apply
 // loop, writes commands with Batch and Commit. Any thread may read through a View, a consistent
 // read at one revision. Compaction and flushes may run on other threads, because Mvcc serializes
-// the writes to the database. Tables: storage/mvcc/keys.h. Format: storage/README.md, "State
-// machine tables".
+// the writes to the database. keys.h lists the tables, and storage/README.md has their format.
 #pragma once
 
 #include <atomic>
@@ -39,17 +38,17 @@ class Mvcc;
 absl::Status CompactedError();
 absl::Status FutureRevisionError();
 
-// For damage of the state database. `what` continues the sentence "it …".
+// Returns the error for a damaged state database. `what` continues the sentence "it …".
 absl::Status DamagedStateError(std::string_view what);
 
-// The position of the map. It is written in the same batch as the changes that led to it.
+// A summary of the map after the last applied entry. It is written in that entry's batch.
 struct AppliedState {
   Position applied;
-  Revision revision = 1;    // Of the last command that changed a key.
-  Revision compacted = -1;  // Reads below it are refused. -1: never compacted.
+  Revision revision = 1;    // The revision of the last command that changed a key.
+  Revision compacted = -1;  // Reads below this revision fail. It is -1 before any compaction.
   int64_t keys = 0;         // Number of live keys at `revision`.
   uint64_t digest = 0;      // Checksum chain over all applied entries, computed by KvMachine.
-  int64_t time_ms = 0;      // Command.time_ms of the last command. 0: unknown.
+  int64_t time_ms = 0;      // Command.time_ms of the last command, or 0 if it is unknown.
 
   friend bool operator==(const AppliedState&, const AppliedState&) = default;
 };
@@ -66,13 +65,12 @@ enum class Direction { kAscending, kDescending };
 
 // The changes of one key in the current batch. It has none if the key was only read.
 struct PendingKey {
-  KeyRecordPtr base;                   // The record in the database. Null: the key does not exist.
-  std::vector<KeyRecordPtr> versions;  // Versions written since, oldest first, with tombstones.
+  KeyRecordPtr base;  // The record in the database, or null if the key is not there.
+  std::vector<KeyRecordPtr> versions;  // The batch's versions and tombstones, oldest first.
 };
 using PendingKeys = std::map<std::string, PendingKey, std::less<>>;
 
-// Iterates over the live keys of a range, in order. The cost depends on the keys passed, not on the
-// size of the range.
+// Iterates over the live keys of a range, in order. The cost depends only on the keys visited.
 class KeyIterator {
  public:
   // Moves to the first or next key. Returns false at the end and after an error.
@@ -85,12 +83,12 @@ class KeyIterator {
  private:
   friend class View;
   friend class Batch;
-  // `view` shows the database at revision `head`; the walk returns the keys that were live at `at`.
-  // If `pending` is given, its changes are applied on top. It must outlive the walk.
+  // `view` shows the database at revision `latest`. The iterator returns the keys that were live at
+  // `at`. If `pending` is given, its changes are applied on top, and it must outlive the iterator.
   KeyIterator(std::shared_ptr<const DatabaseView> view, KeyRange range, Direction direction,
               Revision at, Revision head, const PendingKeys* pending);
 
-  bool Ahead(std::string_view a, std::string_view b) const;  // Whether the walk meets a before b.
+  bool Ahead(std::string_view a, std::string_view b) const;  // Whether `a` is visited before `b`.
   void CheckError(const Cursor& cursor);
   void SkipKey();
   void Start();
@@ -106,12 +104,11 @@ class KeyIterator {
   Revision at_;
 
   std::unique_ptr<Cursor> current_;
-  // Only for a revision below the head: finds the keys that were deleted since.
+  // Finds the keys that were deleted after at_. Null if at_ is the latest revision.
   std::unique_ptr<Cursor> milestones_;
   MilestoneId milestone_;          // The position of milestones_.
   uint64_t* rows_left_ = nullptr;  // See Batch::LimitRows.
-  // The pending keys that are left. The walk takes them from the front, or from the back if
-  // descending.
+  // The remaining pending keys. A descending iterator takes them from the back.
   PendingKeys::const_iterator pending_begin_;
   PendingKeys::const_iterator pending_end_;
 
@@ -127,8 +124,8 @@ class KeyIterator {
 struct KeyEvent {
   std::string key;
   KeyRecordPtr record;  // The new version; a tombstone for a deletion.
-  // The version before this revision. Null: the key did not exist, or that version is compacted.
-  // It may lack a large value if the revision replaced very many (kPreviousBytesMax in values.h).
+  // The version before this revision, or null if the key did not exist or that version is
+  // compacted. It may lack a large value beyond the limit kPreviousBytesMax (values.h).
   KeyRecordPtr previous;
 };
 size_t BytesOf(const KeyEvent& event);  // Size of keys and values.
@@ -145,10 +142,9 @@ struct KeySearch;
 // old files on the disk, so do not hold one for long.
 class View {
  public:
-  Revision revision() const { return revision_; }  // The revision that it reads at.
-  const AppliedState& applied_state() const {
-    return head_;
-  }  // The newest state when the view was made.
+  Revision revision() const { return revision_; }  // The revision at which the view reads.
+  // The newest state at the time when the view was made.
+  const AppliedState& applied_state() const { return head_; }
 
   // A view of the same moment at an earlier revision, which must not be compacted.
   View AtRevision(Revision revision) const;
@@ -156,10 +152,10 @@ class View {
   // it returns false, the read fails with Cancelled. An empty function never cancels.
   View WithCancel(std::function<bool()> wanted) const;
 
-  absl::StatusOr<KeyRecordPtr> Get(std::string_view key) const;  // Null: the key does not exist.
-  // The view must outlive the walk.
+  absl::StatusOr<KeyRecordPtr> Get(std::string_view key) const;  // Null if the key does not exist.
+  // The view must outlive the iterator and the value reader.
   KeyIterator NewIterator(const KeyRange& range, Direction direction) const;
-  ValueReader NewValueReader(ValueReader::Visit visit) const;  // Likewise.
+  ValueReader NewValueReader(ValueReader::Visit visit) const;
   absl::StatusOr<int64_t> Count(const KeyRange& range) const;
   // Finds the names of the first keys in `range`, even if files are damaged (key_search.h).
   absl::StatusOr<KeySearch> SearchKeys(const KeyRange& range) const;
@@ -168,12 +164,11 @@ class View {
   // Stops at its first error, and returns that.
   absl::Status VisitAttached(int64_t lease,
                              const std::function<absl::Status(std::string_view key)>& visit) const;
-  // The first of them from `from` on, if there is one.
+  // Returns the first key at or after `from` that is attached to the lease, if there is one.
   absl::StatusOr<std::optional<std::string>> FindAttached(int64_t lease,
                                                           std::string_view from) const;
 
-  // The metadata row that a command wrote under this name (Batch::SetMetadata), when the view was
-  // made.
+  // Returns a metadata row (Batch::SetMetadata) as it was when the view was made.
   absl::StatusOr<std::optional<std::string>> GetMetadata(std::string_view name) const;
 
   // The changes from revision `first` to the view's revision. Stops after whole revisions as soon
@@ -184,14 +179,13 @@ class View {
       Revision first, size_t events_max, size_t bytes_max = SIZE_MAX,
       const KeyRange& keys = KeyRange::Everything()) const;
 
-  // A hash of the keys at the view's revision. A compaction up to this revision does not change it.
-  // Reads the whole map.
+  // Reads and hashes all keys at the view's revision. Compactions up to it do not change the hash.
   absl::StatusOr<uint32_t> HashKeys() const;
-  // The same with all versions that can be read between the compacted revision and the view's. It
-  // is the same on every member, even if their compactions have deleted different amounts.
+  // Like HashKeys, but includes all versions between the compacted revision and the view's. The
+  // result is equal on all members, even if their compactions have deleted different amounts.
   absl::StatusOr<uint32_t> Hash() const;
-  // The same with the leases, users and roles. Only for a view of the newest revision. Backups
-  // store this hash, so its definition must not change.
+  // Like Hash, but includes the leases, users and roles. The view must be at the newest revision.
+  // Backups store this hash, so its definition must not change.
   absl::StatusOr<uint32_t> HashState() const;
 
  private:
@@ -225,16 +219,16 @@ class Batch {
   explicit Batch(Mvcc& store);
 
   const absl::Status& status() const { return status_; }
-  // Returns whether a read that the current command needs has succeeded. Otherwise the batch fails.
+  // Returns whether `read` is OK. If it is an error, the whole batch fails with it.
   bool Require(const absl::Status& read) const {
     status_.Update(read);
     return read.ok();
   }
 
-  Revision revision() const { return head_.revision; }  // Of the last command that changed a key.
+  Revision revision() const { return head_.revision; }  // Counts only finished commands.
   Revision compacted() const { return head_.compacted; }
   const AppliedState& applied_state() const { return head_; }
-  size_t changes() const { return changes_.size(); }  // Of keys, by all commands so far.
+  size_t changes() const { return changes_.size(); }  // The number of key changes so far.
   bool changed() const { return sub_ > 0; }  // Whether the current command has changed a key.
   // Loads the records of these keys into the processor's cache, because the next commands use them.
   void Prefetch(std::span<const std::string_view> keys) const;
@@ -246,31 +240,30 @@ class Batch {
   uint64_t cost() const { return cost_; }
   void AddCost(uint64_t bytes) { cost_ += bytes; }
 
-  // At read_revision(). Null: the key does not exist. The record may lack a value that is stored
-  // apart.
+  // Returns the record at read_revision(), or null. It may lack a value that is stored apart.
   KeyRecordPtr Get(std::string_view key);
   KeyRecordPtr WithValue(KeyRecordPtr record) const;  // Returns the record with its value.
   KeyIterator NewIterator(const KeyRange& range, Direction direction, Revision at) const;
   int64_t Count(const KeyRange& range, Revision at) const;
-  // Limits the rows of the database that reads may pass from now on, also those of keys that are
-  // not live. A large value that a walk reads counts as many rows. When `*left` is 0, walks fail
-  // with ResourceExhausted, and counts are too small. Null: no limit.
+  // Limits how many rows later reads may scan, including rows of keys that are not live. A large
+  // value counts as several rows. When `*left` is 0, iterators fail with ResourceExhausted, and
+  // counts are too small. A null pointer removes the limit.
   void LimitRows(uint64_t* left) { rows_left_ = left; }
 
   // A command that changes a key twice makes two events, as in etcd.
   void Put(std::string_view key, std::string value, int64_t lease);
   struct Deleted {
     std::string key;
-    KeyRecordPtr record;  // The last version before the deletion. See Get.
+    KeyRecordPtr record;  // The deleted version. It may lack a value that is stored apart.
   };
   // Returns the deleted keys in order. Their events have the same order.
   std::vector<Deleted> DeleteRange(const KeyRange& range);
-  // Leases. Put and DeleteRange attach and detach keys themselves.
+  // These functions manage only the leases. Put and DeleteRange attach and detach the keys.
   std::optional<Lease> FindLease(int64_t id) const;
   size_t leases() const { return lease_count_; }
   void SetLease(const Lease& lease);
   void EraseLease(int64_t id);
-  // The first `max` live keys of a lease from `from` on, in order, at read_revision().
+  // Returns, in order, up to `max` keys of the lease at read_revision(), starting at `from`.
   std::vector<std::string> Attached(int64_t lease, size_t max, std::string_view from = {}) const;
 
   void SetCompacted(Revision revision) { head_.compacted = revision; }
@@ -280,11 +273,10 @@ class Batch {
   // Ends the current command. If it changed a key, it gets one revision.
   void Finish();
 
-  // For a state that is made from another store, instead of commands. Import writes a version as
-  // that store has recorded it: the record has its own revisions, `sub` and version number. The
-  // versions must come in their order, and a batch may end between any two. Those below compacted()
-  // leave no history. RaiseRevision passes over revisions without a change.
-  // `is_new` promises that the store never had the key, which saves a read.
+  // Import writes a version as another store has recorded it, with its own revisions, `sub` and
+  // version number. Versions must come in order, and a batch may end between any two. Versions
+  // below compacted() leave no history. `is_new` promises that this store never had the key, which
+  // saves a read. RaiseRevision skips revisions without a change.
   void Import(std::string_view key, KeyRecord record, bool is_new);
   void RaiseRevision(Revision revision);
 
@@ -296,7 +288,7 @@ class Batch {
   struct Change {
     const PendingKeys::value_type* key = nullptr;
     KeyRecordPtr record;    // The new version; may be a tombstone.
-    KeyRecordPtr previous;  // The replaced version. Null: the key did not exist.
+    KeyRecordPtr previous;  // The replaced version, or null if the key did not exist.
     bool in_history = true;
   };
   bool HasMilestone(const Change& change) const;
@@ -328,7 +320,7 @@ class Batch {
   PendingKeys pending_;
   std::vector<Change> changes_;
   std::map<std::string, std::string, std::less<>> metadata_;
-  std::map<int64_t, std::optional<Lease>> leases_;  // Changed in this batch; nothing: erased.
+  std::map<int64_t, std::optional<Lease>> leases_;  // The changed leases. nullopt means erased.
   size_t lease_count_ = 0;
   // Keys that this batch attached to a lease. Later commands may have detached them again.
   std::map<int64_t, std::vector<const PendingKeys::value_type*>> attached_;
@@ -336,14 +328,14 @@ class Batch {
 
 // The size of a range of keys.
 struct Footprint {
-  int64_t keys = 0;        // Live keys. Exact.
-  uint64_t bytes = 0;      // Of these keys and their current values.
+  int64_t keys = 0;        // The exact number of live keys.
+  uint64_t bytes = 0;      // The size of the live keys and their current values.
   bool estimated = false;  // `bytes` comes from a sample.
 };
 
 struct MvccOptions {
   size_t cache_bytes = size_t{32} << 20;
-  KeyedHash cache_hash = KeyedHash();  // With a random secret, because clients choose the keys.
+  KeyedHash cache_hash = KeyedHash();  // It needs a random secret, because clients choose the keys.
 };
 
 class Mvcc : public std::enable_shared_from_this<Mvcc> {
@@ -369,30 +361,28 @@ class Mvcc : public std::enable_shared_from_this<Mvcc> {
 
   // These functions may be called from any thread.
   AppliedState applied_state() const;
-  // The newest state. If `counted` is given, the view can count that range without iterating over
-  // it.
+  // Returns a view of the newest state. The view can count the range `counted` without a full scan.
   View Latest(const KeyRange* counted = nullptr) const;
   // A view at `revision`; 0 means the newest. Fails with CompactedError or FutureRevisionError.
   absl::StatusOr<View> At(Revision revision, const KeyRange* counted = nullptr) const;
   struct Current {
-    KeyRecordPtr record;    // Null: the key does not exist.
+    KeyRecordPtr record;    // Null if the key does not exist.
     Revision revision = 0;  // The record is current at this revision.
   };
   absl::StatusOr<Current> GetCurrent(std::string_view key) const;
-  // The same from memory only: nothing if it is not there. Never waits for the disk.
+  // Like GetCurrent, but never waits for the disk. Returns nullopt if the answer is not in memory.
   std::optional<Current> FindCurrent(std::string_view key) const;
-  // The number of live keys in the range, or less by up to two buckets (Counts). Never waits for
-  // the disk.
+  // Counts the live keys in the range from memory. It may miss up to two buckets (counts.h).
   int64_t CountAtLeast(const KeyRange& range) const;
   // Reads a few thousand rows at most, however large the range is.
   absl::StatusOr<Footprint> Measure(const KeyRange& range) const;
   std::optional<Lease> FindLease(int64_t id) const;
-  // Ordered by id: the first `most`, from the id `from` on.
+  // Returns up to `most` leases in the order of their ids, starting at the id `from`.
   std::vector<Lease> Leases(int64_t from = INT64_MIN, size_t most = SIZE_MAX) const;
   size_t lease_count() const;
 
-  absl::StatusOr<AppliedState> DurableHead()
-      const;             // The head that would remain after a power loss now.
+  // Returns the applied state that would remain after a power loss now.
+  absl::StatusOr<AppliedState> DurableHead() const;
   absl::Status Flush();  // Makes everything committed before durable.
   // Copies the database to the new directory `path` and returns a view of the copy. It includes at
   // least everything committed before. Commits continue meanwhile.
@@ -401,23 +391,22 @@ class Mvcc : public std::enable_shared_from_this<Mvcc> {
   // Bytes of all keys, with their values, old versions and leases. Members that are equally far
   // with their compaction have the same number. The overhead of the database does not count.
   uint64_t data_bytes() const;
-  const Database& database() const { return *database_; }  // For checks of its files.
+  const Database& database() const { return *database_; }  // Use it only to check the files.
   uint64_t SizeOnDisk() const { return database_->SizeOnDisk(); }
   uint64_t CompactionDebt() const { return database_->CompactionDebt(); }
-  DatabaseMemory Memory() const;      // With the record cache.
-  void SetCacheSize(CacheSize size);  // Of both caches.
+  DatabaseMemory Memory() const;      // The result includes the record cache.
+  void SetCacheSize(CacheSize size);  // Resizes both the block cache and the record cache.
 
-  // Deletes versions that no allowed read can see: a step of at most `rows_max` rows. Returns true
-  // if there is more to delete.
+  // Deletes up to `rows_max` rows of compacted history. Returns whether there is more to delete.
   absl::StatusOr<bool> CompactStep(size_t rows_max);
-  Revision compaction_finished() const;  // Everything below it is deleted.
+  Revision compaction_finished() const;  // All history below this revision is deleted.
   // Begins to free disk space if deleted data takes much of it. Call it about once a second. It may
   // wait for a flush and for the compaction of one file per family. If the disk is short of space,
-  // it begins earlier and does more work to free the same.
+  // it begins earlier and does more work for each freed byte.
   enum class Space { kEnough, kShort };
   absl::Status Reclaim(Space space);
 
-  // Only for the apply loop. Writes the batch together with `applied` and `digest`.
+  // Writes the batch together with `applied` and `digest`. Only the apply loop may call it.
   absl::Status Commit(Batch batch, Position applied, uint64_t digest);
 
  private:
@@ -426,7 +415,7 @@ class Mvcc : public std::enable_shared_from_this<Mvcc> {
   // The progress of compaction.
   struct Compaction {
     Revision finished = -1;
-    Revision target = -1;  // Of the current compaction; equal to `finished` if there is none.
+    Revision target = -1;  // The running compaction's revision, or `finished` if none is running.
     ChangeId next;         // The first row of the history that is not processed yet.
   };
   static std::string EncodeCompaction(const Compaction& compaction);
@@ -445,52 +434,47 @@ class Mvcc : public std::enable_shared_from_this<Mvcc> {
   static absl::StatusOr<bool> LoadCounts(Found& found);
   static absl::Status RebuildCounts(Found& found);
   static absl::StatusOr<std::map<int64_t, Lease>> ReadLeases(const DatabaseView& data);
-  // Returns the number of bytes that it wrote; 0 if there is no value that is stored apart.
+  // Rewrites the next large values. Returns the number of bytes written, or 0 if none was left.
   absl::StatusOr<uint64_t> MoveValues() ABSL_EXCLUSIVE_LOCKS_REQUIRED(cleaning_mutex_);
-  std::optional<Current> FindCached(std::string_view key) const;  // In the record cache.
+  std::optional<Current> FindCached(std::string_view key) const;  // Searches only the record cache.
   void Publish(const Batch& batch);
   absl::Status SplitOversized() ABSL_EXCLUSIVE_LOCKS_REQUIRED(write_mutex_);
   absl::Status PersistCounts() ABSL_EXCLUSIVE_LOCKS_REQUIRED(write_mutex_);
 
-  // Constant after construction.
   const std::shared_ptr<Database> database_;
   const size_t cache_bytes_;
   mutable RecordCache cache_;
   mutable PastCounts past_counts_;
 
-  // Held during a step of a compaction or of Reclaim, also while it reads. Lock it before
-  // write_mutex_.
+  // Held for a whole step of a compaction or of Reclaim. Lock it before write_mutex_.
   Mutex cleaning_mutex_;
-  // The levels of files that deletions pass on their way to what they delete. After a start there
-  // may be something left to do.
+  // The number of RocksDB levels that a deletion may pass before it frees space. Each takes one
+  // call of Database::Reclaim. A full round is due at startup, because work may be left over.
   static constexpr int kReclaimLevels = 6;
   int reclaims_left_ ABSL_GUARDED_BY(cleaning_mutex_) = kReclaimLevels;
   bool merged_ ABSL_GUARDED_BY(cleaning_mutex_) = false;  // A round of merges has just ended.
-  // Whether Reclaim writes large values again: until enough space is free, or all were written.
+  // Whether Reclaim is rewriting large values. It stops once enough is free or all are rewritten.
   bool moving_ ABSL_GUARDED_BY(cleaning_mutex_) = false;
-  bool may_move_ ABSL_GUARDED_BY(cleaning_mutex_) = true;  // Since then, more data was deleted.
-  ChangeId next_moved_ ABSL_GUARDED_BY(cleaning_mutex_);   // The next value to write again.
-  uint64_t moved_bytes_ ABSL_GUARDED_BY(cleaning_mutex_) =
-      0;  // Since the last merge was asked for.
+  bool may_move_ ABSL_GUARDED_BY(cleaning_mutex_) = true;  // Data was deleted since the last pass.
+  ChangeId next_moved_ ABSL_GUARDED_BY(cleaning_mutex_);   // The next value to rewrite.
+  // The bytes of values that were rewritten since the last round of merges.
+  uint64_t moved_bytes_ ABSL_GUARDED_BY(cleaning_mutex_) = 0;
 
-  // Held while the database and the values that must agree with it are written. Lock it before
-  // state_mutex_.
+  // Held while writing the database and the fields that must match it. Lock it before state_mutex_.
   Mutex write_mutex_;
-  bool can_split_ ABSL_GUARDED_BY(write_mutex_) = true;  // False: SplitOversized has met damage.
+  bool can_split_ ABSL_GUARDED_BY(write_mutex_) = true;  // False once SplitOversized finds damage.
   size_t changes_since_persisted_ ABSL_GUARDED_BY(write_mutex_) = 0;
-  uint64_t deleted_bytes_ ABSL_GUARDED_BY(write_mutex_) = 0;  // Since Reclaim last looked.
+  uint64_t deleted_bytes_ ABSL_GUARDED_BY(write_mutex_) = 0;  // Reclaim resets this counter.
 
-  // The values that readers copy. Invariant: data_, head_, counts_ and leases_ have the same
-  // position.
+  // Guards what readers copy. Invariant: data_, state_, counts_ and leases_ have the same position.
   mutable Mutex state_mutex_;
   std::shared_ptr<const DatabaseView> data_ ABSL_GUARDED_BY(state_mutex_);
   AppliedState head_ ABSL_GUARDED_BY(state_mutex_);
   Counts counts_ ABSL_GUARDED_BY(state_mutex_);
   std::map<int64_t, Lease> leases_ ABSL_GUARDED_BY(state_mutex_);
   Compaction compaction_ ABSL_GUARDED_BY(state_mutex_);
-  std::atomic<Revision> revision_{0};  // Equal to head_.revision, for reads that need nothing else.
-  // data_bytes(): the rows of the tables k, h, v, w and a, written under write_mutex_; and the
-  // leases.
+  std::atomic<Revision> revision_{0};  // A copy of state_.revision that needs no lock.
+  // The parts of data_bytes(): tables k, h, v, w and a (written under write_mutex_), and leases.
   std::atomic<uint64_t> row_bytes_{0};
   std::atomic<uint64_t> lease_bytes_{0};
 };

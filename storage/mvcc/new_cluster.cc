@@ -25,9 +25,8 @@ absl::Status Mvcc::ConvertForNewCluster(Database& database, const NewCluster& cl
   if (counts == EncodeU64(static_cast<uint64_t>(before))) {
     writes.Put(MetadataKey(kCountsRow), EncodeU64(static_cast<uint64_t>(head.revision)));
   }
-  // A lease is distinguished from an older one with the same id by the index of the entry that
-  // granted it. The new log starts with new indexes, so all leases get its first one, which never
-  // grants a lease.
+  // The log index of its grant distinguishes a lease from an older one with the same id. The new
+  // log has new indexes, so all leases get its first index, which never grants a lease.
   ASSIGN_OR_RETURN(auto leases, ReadLeases(*data));
   for (auto& [id, lease] : leases) {
     lease.granted = cluster.applied.index;

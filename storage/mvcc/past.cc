@@ -7,8 +7,7 @@
 namespace kv {
 namespace {
 
-// After this many steps from the current record, search for a milestone. A search costs as much as
-// a few steps.
+// After this many steps from the current record, search for a milestone, which costs a few steps.
 constexpr int kStepsUnguided = 4;
 
 absl::Status Malformed(Revision revision) {

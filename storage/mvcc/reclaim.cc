@@ -14,15 +14,14 @@
 namespace kv {
 namespace {
 
-// Deleted data begins to matter when there is this much of it, and when the files are larger than
-// the data by a half, or by a quarter if space is short. Less is normal for the database, and
-// disappears with further writes.
+// Reclaim starts when the files exceed 1.5 times the data (1.25 if space is short) by this much.
+// Less overhead is normal for the database, and disappears with further writes.
 constexpr uint64_t kReclaimMin = uint64_t{32} << 20;
 // One call of Reclaim writes this much, in steps that block other writes for about a millisecond.
 // More would fill the write buffers of a small member, and other writes would wait for a flush.
 constexpr uint64_t kMovedAtOnce = uint64_t{16} << 20;
 constexpr uint64_t kMovedStep = uint64_t{1} << 20;
-// After this much, the database is asked to merge its tables, so that the old files become free.
+// After rewriting this many bytes, Reclaim merges the tables, so that the old files become free.
 constexpr uint64_t kMovedBetweenMerges = uint64_t{512} << 20;
 
 }  // namespace
@@ -32,15 +31,15 @@ absl::Status Mvcc::Reclaim(Space space) {
   const uint64_t data = data_bytes();
   const uint64_t files = SizeOnDisk();
   // A member refuses writes when its files take half of the disk. Its data may take two fifths of
-  // the disk, so there is room for only a quarter more than the data.
+  // the disk, so the files may be only a quarter larger than the data.
   if (files <= data + data / (space == Space::kShort ? 4 : 2) + kReclaimMin) {
     moving_ = false;
     return absl::OkStatus();
   }
-  // A merge costs as much for little deleted data as for much.
+  // A merge has the same cost however little it frees, so wait for enough deleted data.
   const uint64_t worth_it = std::max(kReclaimMin, data / (space == Space::kShort ? 16 : 4));
-  // To free a byte costs up to a byte that is written again. So wait until there is as much to free
-  // as there is data, unless the space is needed.
+  // Moving the values may rewrite all live data. So wait until there is as much to free as there is
+  // live data, unless space is short.
   const bool worth_moving = may_move_ && (space == Space::kShort || files > 2 * data + kReclaimMin);
   if (std::exchange(merged_, false) && worth_moving) moving_ = true;
   // Merges and moves alternate. Otherwise steady deletions would keep values from ever moving.
@@ -69,8 +68,8 @@ absl::Status Mvcc::Reclaim(Space space) {
   return absl::OkStatus();
 }
 
-// Writes the next values again, the oldest first: most of their neighbours are deleted. Nobody else
-// writes to their rows, because compactions hold cleaning_mutex_ too. At the end, moving_ is false.
+// Starts with the oldest values, because most of their neighbours are deleted. Nobody else writes
+// their rows, because compactions hold cleaning_mutex_ too. Clears moving_ after the last value.
 absl::StatusOr<uint64_t> Mvcc::MoveValues() {
   const std::shared_ptr<const DatabaseView> data = database_->View();
   const auto values = data->Scan(ValueKey(next_moved_.revision, next_moved_.sub), ValueUpper());

@@ -57,7 +57,7 @@ class RecordCache::Entry {
   Revision since_ = 0;
   KeyRecordPtr large_;  // A record that is not copied into the entry.
   uint32_t key_bytes_ = 0;
-  uint32_t record_bytes_ = 0;  // 0: the record is large, or the key does not exist.
+  uint32_t record_bytes_ = 0;  // The size is 0 if the record is large or the key does not exist.
 };
 
 RecordCache::RecordCache(size_t bytes_max, KeyedHash hash) : hash_(hash), shards_(kShards) {
@@ -107,10 +107,10 @@ std::optional<RecordCache::Found> RecordCache::Find(std::string_view key) {
   return slot.entry->Read();
 }
 
-// First the slots of all keys, then their entries, so that the memory accesses overlap.
+// Prefetches the slots of all keys, then their entries, so that the memory accesses overlap.
 void RecordCache::Prefetch(std::span<const std::string_view> keys) const {
   constexpr size_t kLine = 64;
-  constexpr size_t kEntryBytes = 6 * kLine;  // An estimate: the real size is in the entry.
+  constexpr size_t kEntryBytes = 6 * kLine;  // This is a guess. The real size is in the entry.
   std::vector<uint64_t> hashes(keys.size());
   std::ranges::transform(keys, hashes.begin(), hash_);
   for (const bool entries : {false, true}) {
@@ -165,7 +165,7 @@ void RecordCache::Keep(Shard& shard, uint64_t hash, size_t place, std::unique_pt
       old.entry = std::move(entry);
       return;
     }
-    Erase(shard, place);  // So that the evictions below cannot hit the new entry.
+    Erase(shard, place);  // Insert the new entry after the evictions, so that they cannot hit it.
   }
   if (entry->cost() > limit) return;
   while (shard.bytes + entry->cost() > limit) EvictOne(shard);
@@ -192,8 +192,7 @@ void RecordCache::EvictOne(Shard& shard) {
 void RecordCache::Erase(Shard& shard, size_t place) {
   shard.bytes -= shard.slots[place].entry->cost();
   --shard.entries;
-  // Linear probing: close the gap. An entry moves into it, unless it would end up before its home
-  // slot.
+  // Linear probing: an entry moves into the gap, unless it would end up before its home slot.
   const size_t mask = shard.slots.size() - 1;
   size_t hole = place;
   for (size_t at = (hole + 1) & mask; shard.slots[at].entry != nullptr; at = (at + 1) & mask) {

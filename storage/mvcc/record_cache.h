@@ -1,5 +1,4 @@
-// A cache of current key records in memory, bounded in bytes. It also remembers that a key does not
-// exist.
+// A cache of current key records, bounded in bytes. It also remembers that a key does not exist.
 //
 // The apply loop calls Set for each key that it changed. Readers on any thread call Find, and Offer
 // after they read a key from the database. Revisions keep the cache coherent: an entry knows since
@@ -36,35 +35,35 @@ class RecordCache {
   ~RecordCache();
 
   struct Found {
-    KeyRecordPtr record;  // Null: the key does not exist.
+    KeyRecordPtr record;  // Null if the key does not exist.
     Revision since = 0;   // The record is valid from this revision on.
   };
   std::optional<Found> Find(std::string_view key);
   // Loads the entries of these keys into the processor's cache. Does not change the record cache.
   void Prefetch(std::span<const std::string_view> keys) const;
 
-  // Stores the record that a command wrote at revision `since`. A record that is too large for the
-  // cache only removes the key's old entry. A key's first version, or a record whose value is
-  // stored apart, is kept only if its key has an entry already. One thread, in order of revisions.
+  // Stores the record that a command wrote at revision `since`. An oversized record only removes
+  // the key's old entry. A key's first version, or a record whose value is stored apart, is kept
+  // only if its key has an entry already. One thread calls it, in revision order.
   void Set(std::string_view key, KeyRecordPtr record, Revision since);
   enum class By { kReader, kWriter };
   // Stores what a view at revision `as_of` returned for `key`, unless it may be outdated.
   void Offer(std::string_view key, KeyRecordPtr record, Revision as_of, By by = By::kReader);
 
   size_t bytes() const;
-  void SetLimit(size_t bytes_max);  // Evicts at once.
+  void SetLimit(size_t bytes_max);  // Evicts the excess entries at once.
 
  private:
   class Entry;
   // A slot of a hash table with linear probing. Free if it has no entry.
   struct Slot {
     uint32_t hash = 0;
-    bool used = false;  // Since the hand last passed the entry.
+    bool used = false;  // Whether the entry was used since Shard::hand last passed it.
     std::unique_ptr<Entry> entry{};
   };
   struct Shard {
     mutable Mutex mutex;
-    // Their number is a power of two. Between an eighth and a half of them are in use.
+    // The number of slots is a power of two. Between an eighth and a half of them are in use.
     std::vector<Slot> slots ABSL_GUARDED_BY(mutex);
     size_t entries ABSL_GUARDED_BY(mutex) = 0;
     // Eviction follows the clock algorithm: the hand visits all slots in turn, and evicts the first

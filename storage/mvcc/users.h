@@ -18,11 +18,11 @@ namespace kv {
 
 class View;
 
-inline constexpr size_t kUsersBytesMax = size_t{4} << 20;  // Encoded; a user takes about 100.
-inline constexpr char kRoot[] = "root";                    // The name of a user and of a role.
+inline constexpr size_t kUsersBytesMax = size_t{4} << 20;  // An encoded user takes about 100 bytes.
+inline constexpr char kRoot[] = "root";  // The name of both the root user and the root role.
 
 struct Permission {
-  static constexpr int32_t kRead = 0, kWrite = 1, kReadWrite = 2;  // As authpb.Permission.Type.
+  static constexpr int32_t kRead = 0, kWrite = 1, kReadWrite = 2;  // See authpb.Permission.Type.
   int32_t type = kRead;
   std::string key;
   std::string range_end;
@@ -30,8 +30,8 @@ struct Permission {
 };
 
 struct Role {
-  std::vector<Permission> permissions;  // Sorted by key.
-  // The same as sorted ranges that neither overlap nor touch.
+  std::vector<Permission> permissions;  // The permissions are sorted by key.
+  // The permissions as sorted ranges that neither overlap nor touch.
   std::vector<KeyRange> readable;
   std::vector<KeyRange> writable;
 };
@@ -39,34 +39,34 @@ struct Role {
 void UpdateRanges(Role& role);  // Call it after a change of the permissions.
 
 struct User {
-  std::string password_hash;  // bcrypt. Empty: no password is right.
+  std::string password_hash;  // A bcrypt hash. If it is empty, no password matches.
   bool no_password = false;
-  uint64_t password_revision = 0;  // Older logins have ended.
+  uint64_t password_revision = 0;  // Tokens from before this Users::revision are invalid.
   std::set<std::string, std::less<>> roles = {};
 };
 
 // The key that signs tokens (server/auth/tokens.h).
 struct SigningKey {
   std::string secret = {};
-  uint64_t cluster_id = 0;       // It is valid only in this cluster. 0: there is no key.
-  int64_t created = 0;           // Unix milliseconds.
-  uint64_t removed_members = 0;  // The sum of their ids when it was made.
+  uint64_t cluster_id = 0;  // The only cluster in which the key is valid, or 0 if there is no key.
+  int64_t created = 0;      // The creation time in Unix milliseconds.
+  uint64_t removed_members = 0;  // The sum of the removed members' ids when the key was made.
 };
 
 struct Users {
   bool enabled = false;
   uint64_t revision = 1;           // Counts the changes, except AuthEnable, as in etcd.
-  uint64_t disabled_revision = 0;  // Of the last AuthDisable. Older logins have ended.
+  uint64_t disabled_revision = 0;  // The last AuthDisable's revision. Older tokens are invalid.
   std::map<std::string, User, std::less<>> users;
   std::map<std::string, Role, std::less<>> roles;
   SigningKey signing_key;
 
-  const User* Find(std::string_view name) const;  // Null: there is none.
+  const User* Find(std::string_view name) const;  // Returns null if there is no such user.
 };
 
 inline constexpr std::string_view kUsersRow = "users";  // The name of the metadata row.
 std::string Encode(const Users& state);
-std::optional<Users> DecodeUsers(std::string_view bytes);  // Nothing if the bytes are malformed.
-absl::StatusOr<Users> UsersOf(const View& state);          // Reads the row. Blocks.
+std::optional<Users> DecodeUsers(std::string_view bytes);  // Returns nullopt for malformed bytes.
+absl::StatusOr<Users> UsersOf(const View& state);  // Reads kUsersRow, and may block on the disk.
 
 }  // namespace kv

@@ -16,10 +16,10 @@ namespace kv {
 
 // Returns the value that the record refers to. `data` must be a view in which the record exists.
 absl::StatusOr<std::string> ReadValue(const DatabaseView& data, const RecordView& record);
-// Returns the record with its value. A record that has it, and null, are returned as they are.
+// Returns the record with its value. A null or already complete record is returned unchanged.
 absl::StatusOr<KeyRecordPtr> WithValue(const DatabaseView& data, KeyRecordPtr record);
 
-// Completes the records of a walk with their values. It reads several values at a time, which takes
+// Completes an iterator's records with their values. It reads several values at a time, which takes
 // a third less processor time than ReadValue for each. The caller bounds the bytes that it adds.
 class ValueReader {
  public:
@@ -28,7 +28,7 @@ class ValueReader {
   // `data` must be a view in which the records exist, and must outlive this object.
   ValueReader(const DatabaseView& data, Visit visit) : data_(data), visit_(std::move(visit)) {}
 
-  // Both return the first error of the database or of `visit`.
+  // Add and Flush return the first error of the database or of `visit`.
   absl::Status Add(std::string_view key, const RecordView& record);
   absl::Status Flush();  // Visits the records that still wait for their values.
 
@@ -38,8 +38,8 @@ class ValueReader {
   std::vector<std::pair<std::string, RecordView>> waiting_;
 };
 
-// A short command can replace gigabytes of values. So the events of one revision get the large
-// values that it replaced only until they have this many bytes.
+// A short command can replace gigabytes of values. So the events of one revision include large
+// previous values only up to this many bytes.
 inline constexpr uint64_t kPreviousBytesMax = uint64_t{32} << 20;
 // WithValue for KeyEvent::previous. Returns the record as it is if the limit is reached. `bytes`
 // counts the values of one revision, and begins at 0.

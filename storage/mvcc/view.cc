@@ -16,7 +16,7 @@ namespace kv {
 namespace {
 
 constexpr size_t kMovesBetweenChecks = 4096;
-constexpr size_t kBytesPerMove = 1024;  // To read these takes as long as a move.
+constexpr size_t kBytesPerMove = 1024;  // Reading this many bytes takes as long as one cursor move.
 
 absl::Status MalformedRow(std::string_view table) {
   return DamagedStateError(fmt::format("has a malformed row in the {} table", table));
@@ -39,11 +39,11 @@ class CancelCheck {
 
  private:
   const std::function<bool()> wanted_;
-  std::atomic<size_t> moves_ = 0;  // Since the last check.
+  std::atomic<size_t> moves_ = 0;  // The number of cursor moves since the last check.
   std::atomic<bool> cancelled_ = false;
 };
 
-// A view that stops to answer after a cancellation.
+// A view whose reads fail after a cancellation.
 class CancellableView final : public DatabaseView {
  public:
   CancellableView(std::shared_ptr<const DatabaseView> data, std::function<bool()> wanted)
@@ -151,7 +151,7 @@ View View::WithCancel(std::function<bool()> wanted) const {
 }
 
 absl::StatusOr<KeyRecordPtr> View::Get(std::string_view key) const {
-  // A cached record is valid for every revision since `since`.
+  // A cached record is valid from the revision `found->since` on.
   if (auto found = store_->cache_.Find(key); found && found->since <= revision_) {
     return std::move(found->record);
   }
@@ -322,7 +322,7 @@ absl::StatusOr<std::vector<RevisionEvents>> View::History(Revision first, size_t
 absl::Status View::FillNewRecords(std::vector<RevisionEvents>& revisions) const {
   const View end = AtRevision(revisions.back().revision);
   struct Later {
-    KeyRecordPtr replaced;      // By the key's change after the current one.
+    KeyRecordPtr replaced;      // The version that the key's next change replaced.
     KeyEvent* event = nullptr;  // The last change of the key in the latest revision seen.
   };
   std::map<std::string_view, Later> keys;
@@ -332,7 +332,7 @@ absl::Status View::FillNewRecords(std::vector<RevisionEvents>& revisions) const 
       Later& later = key->second;
       const bool again = !last && later.event->record->mod == revision->revision;
       if (again && revision->revision == head_.compacted) {
-        event->record = nullptr;  // Compacted, as in etcd.
+        event->record = nullptr;  // Earlier changes in the compacted revision are gone, as in etcd.
         continue;
       }
       if (event->record == nullptr) {
@@ -349,7 +349,7 @@ absl::Status View::FillNewRecords(std::vector<RevisionEvents>& revisions) const 
       if (!again) {
         later.event = &*event;
       } else if (later.event->record->tombstone) {
-        // It replaced a version of its own revision.
+        // The deletion replaced a version of its own revision, so report the version before that.
         later.event->previous = event->previous;
       }
     }

@@ -24,7 +24,7 @@ using enum absl::StatusCode;
 
 constexpr int kAttemptsMax = 4;
 constexpr std::chrono::milliseconds kRetryPause(100);
-constexpr std::chrono::seconds kRetryPeriod(5);  // Counted from the first failure.
+constexpr std::chrono::seconds kRetryPeriod(5);  // The period starts at the first failure.
 
 constexpr char kContainerPath[] = "AWS_CONTAINER_CREDENTIALS_RELATIVE_URI";
 constexpr char kContainerUrl[] = "AWS_CONTAINER_CREDENTIALS_FULL_URI";
@@ -253,7 +253,7 @@ absl::StatusOr<Credentials> CredentialSource::Get() {
       "there are no credentials ({}); set AWS_ACCESS_KEY_ID and AWS_SECRET_ACCESS_KEY, or "
       "AWS_SHARED_CREDENTIALS_FILE",
       Message(found.status()));
-  // A misspelled profile must not lead to the rights of the machine.
+  // A misspelled profile must not lead to the permissions of the machine.
   if (const std::string profile = Variable("AWS_PROFILE");
       !profile.empty() && profile != "default") {
     return absl::UnauthenticatedError(none + ", or correct AWS_PROFILE");
@@ -328,7 +328,7 @@ absl::StatusOr<std::string> CredentialSource::AskDirectly(const HttpClient::Requ
   const auto response = CallAws(http, request, {.token = token}, cancelled_);
   if (response.ok()) return std::string(Trim(response->body));
   const std::string why(Message(response.status()));
-  return absl::UnauthenticatedError(why.substr(0, why.rfind("; ")));  // Its advice is for S3.
+  return absl::UnauthenticatedError(why.substr(0, why.rfind("; ")));  // Drop the advice about S3.
 }
 
 absl::StatusOr<Credentials> CredentialSource::FromContainer() const {

@@ -1,4 +1,4 @@
-// What requests to S3 and STS need: credentials, signatures, retries, and the texts of errors.
+// Helpers for requests to S3 and STS: credentials, signatures, retries, and the texts of errors.
 #pragma once
 
 #include <initializer_list>
@@ -11,19 +11,19 @@
 
 namespace kv::objects {
 
-// The first of these variables that is not empty, trimmed; or "".
+// Returns the trimmed value of the first non-empty variable in `names`, or "" if there is none.
 std::string FirstVariable(const Variables& environment, std::initializer_list<const char*> names);
 // Whether the text is not empty and has only letters, digits and characters of `others`.
 bool IsPlain(std::string_view text, std::string_view others);
 std::string PercentEncode(std::string_view text);
-std::string XmlText(const std::string& document, const char* path);  // "" if it is missing.
+std::string XmlText(const std::string& document, const char* path);  // Empty if `path` is missing.
 
 // The proxy for `url` from HTTPS_PROXY or HTTP_PROXY, and NO_PROXY.
 HttpClient::Proxy ProxyFor(const std::string& url, const Variables& environment);
 
 struct Credentials {
   std::string key_id = {}, secret = {}, token = {};
-  absl::Time expires_at = absl::InfinitePast();  // Only the credentials of a role have this time.
+  absl::Time expires_at = absl::InfinitePast();  // Only the credentials of a role expire.
 };
 
 // Adds the headers of AWS Signature Version 4. The URL must be canonical: encoded by PercentEncode,

@@ -24,7 +24,7 @@ namespace fs = std::filesystem;
 
 constexpr size_t kFilePieceBytes = size_t{256} << 10;
 
-// These three set errno if they fail. Some network file systems cannot sync a directory (EINVAL).
+// These three functions set errno on failure. Some network mounts cannot sync a directory (EINVAL).
 bool SyncParent(const fs::path& path) {
   const Descriptor parent(open(path.parent_path().c_str(), O_RDONLY | O_DIRECTORY | O_CLOEXEC));
   return parent.get() >= 0 && (fsync(parent.get()) == 0 || errno == EINVAL);
@@ -103,7 +103,7 @@ class FileStore final : public ObjectStore {
       if (Cancelled()) return Failed("list", folder, ECANCELED);
       struct stat file = {};
       if (!name.ends_with('/') && stat((path / name).c_str(), &file) != 0) {
-        if (errno == ENOENT) continue;  // Deleted meanwhile.
+        if (errno == ENOENT) continue;  // The file was deleted meanwhile.
         return Failed("list", folder);
       }
       ASSIGN_OR_RETURN(const bool more, visit(name, static_cast<uint64_t>(file.st_size)));

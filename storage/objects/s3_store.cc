@@ -11,7 +11,7 @@ namespace {
 
 constexpr size_t kPartBytes = size_t{8} << 20;
 constexpr absl::Duration kStallTimeout = absl::Seconds(12);
-constexpr absl::Duration kCompletionTimeout = absl::Seconds(60);  // The server joins the parts.
+constexpr absl::Duration kCompletionTimeout = absl::Seconds(60);  // Joining the parts takes time.
 
 // Returns the next part, which is short only at the end. Some servers need parts of equal size.
 absl::StatusOr<std::string> NextPart(const ObjectStore::Source& source, std::string& surplus) {
@@ -67,7 +67,7 @@ class S3Store final : public ObjectStore {
       ASSIGN_OR_RETURN(Response got,
                        Call("read", name, {.url = HttpUrl(name), .headers = {wanted}}));
       if (offset == 0) {
-        if (got.code == 416 || got.body.empty()) return absl::OkStatus();  // An empty object.
+        if (got.code == 416 || got.body.empty()) return absl::OkStatus();  // The object is empty.
         if (got.code == 200) return sink(got.body);
         version = got.headers["etag"];
       } else if (got.headers["etag"] != version) {
@@ -112,7 +112,7 @@ class S3Store final : public ObjectStore {
       for (const auto& [key, bytes] : keys) {
         if (!key.starts_with(prefix)) return Malformed("list", folder);
         const std::string_view name = key.substr(prefix.size());
-        if (name <= after) continue;  // The folder itself, or the folder `after`.
+        if (name <= after) continue;  // Skip the listed folder itself, and a folder named `after`.
         ASSIGN_OR_RETURN(const bool more, visit(name, bytes));
         if (!more) return absl::OkStatus();
       }

@@ -10,9 +10,9 @@ std::unique_ptr<ObjectStore> NewFileStore(std::string root, const std::atomic<bo
 
 struct S3Location {
   std::string bucket;
-  std::string prefix;  // Empty, or ends with a slash.
+  std::string prefix;  // The prefix is empty, or ends with a slash.
   std::string region;
-  std::string bucket_url;  // https://bucket.host or https://host/bucket
+  std::string bucket_url;  // Either https://bucket.host or https://host/bucket.
   std::string sts_url;
   Variables encryption;  // The headers that ask the server to encrypt a new object.
 };

@@ -73,7 +73,7 @@ absl::Status CheckFreeSpace(rocksdb::Env* env, const std::string& data_dir, uint
                     (needed >> 20) + 1, data_dir, free >> 20);
 }
 
-// Verifies the backup and unpacks it into restore.part. Completes `order`.
+// Verifies the source and unpacks it into restore.part. Completes `options`.
 absl::StatusOr<SnapshotInfo> Unpack(rocksdb::Env* env, const SnapshotExtractor& read,
                                     const std::string& data_dir, RestoreOptions& order) {
   ASSIGN_OR_RETURN(const SnapshotInfo verified, read({}));
@@ -130,7 +130,7 @@ absl::Status CheckRestoreTarget(rocksdb::Env* env, const std::string& data_dir) 
   for (const std::string& name : names) {
     // The root directory of a file system has a lost+found.
     if (name == "lost+found") continue;
-    // An interrupted restore may have left these, and their temporary files.
+    // An interrupted restore may have left these files, and their temporary copies.
     if (name == kUnfinishedRestore || name.starts_with(kInitialClusterFile)) continue;
     if (name.starts_with(kRestoreDownloadFile)) continue;
     const bool waits = std::ranges::count(names, "identity") > 0;
@@ -156,7 +156,7 @@ absl::StatusOr<bool> RequestRestore(rocksdb::Env* env, const std::string& data_d
 absl::StatusOr<bool> IsRestoreRequested(rocksdb::Env* env, const std::string& data_dir) {
   ASSIGN_OR_RETURN(const bool marked, FileExists(env, WantedIn(data_dir)));
   ASSIGN_OR_RETURN(const bool prepared, FileExists(env, DirectoryIn(data_dir)));
-  // The mark stays if the member was restarted without its flag, and has begun without a backup.
+  // The mark stays if the member was restarted without --restore-from, and began with empty data.
   ASSIGN_OR_RETURN(const bool has_data, FileExists(env, data_dir + "/member"));
   return marked && !prepared && !has_data;
 }
@@ -184,7 +184,7 @@ absl::StatusOr<SnapshotInfo> AddRestore(rocksdb::Env* env, const SnapshotExtract
 }
 
 absl::StatusOr<std::string> BeginRestore(rocksdb::Env* env, const std::string& data_dir) {
-  // The directory of an earlier attempt stays, so that kvd never starts without the backup.
+  // The directory of an earlier attempt stays, so that kvd never starts without the restored data.
   const std::string unfinished = UnfinishedIn(data_dir);
   RETURN_IF_ERROR(CreateDirectory(env, unfinished));
   RETURN_IF_ERROR(RemoveDirectory(env, SnapshotIn(unfinished)));

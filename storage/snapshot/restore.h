@@ -1,15 +1,14 @@
-// A backup that waits in the data directory for the member's first start.
+// A restored snapshot that waits in the data directory for the member's first start.
 //
 //   <data>/restore/ORDER       options of the restore (a record)
 //   <data>/restore/snapshot/   the snapshot, with its manifest
 //   <data>/initial-cluster     the --initial-cluster of the restore, if it had one; plain text
-//   <data>/restore.download*   a backup from a stream, while it is being restored
+//   <data>/restore.download*   a snapshot file from a stream, while it is being restored
 //   <data>/restore.wanted      an empty file: a running kvd waits for a restore (--restore-from=-)
 //
-// `kvctl snapshot restore` prepares the directory under the name restore.part and then renames it,
-// so restore/ is always complete. `kvd` founds a cluster with it (server/cluster/bootstrap.h), and
-// then removes it.
-// The functions are stateless and block. Format: storage/README.md.
+// `kvctl snapshot restore` prepares the directory as restore.part and then renames it, so restore/
+// is always complete. `kvd` founds a cluster with it (server/cluster/bootstrap.h), and then removes
+// it. The functions are stateless and block. Format: storage/README.md.
 #pragma once
 
 #include <cstdint>
@@ -25,19 +24,19 @@
 
 namespace kv {
 
-// The default increase of the revision. The lost cluster may have gone on after the backup. This is
-// far more than it can have added, so clients never see a revision decrease.
+// The default increase of the revision. The lost cluster may have gone on after the snapshot. This
+// is far more than it can have added, so clients never see a revision decrease.
 inline constexpr uint64_t kRevisionBump = 1'000'000'000;
 
 // The name of the file in the data directory. kvd reads it if its settings list no members.
 inline constexpr std::string_view kInitialClusterFile = "initial-cluster";
 inline constexpr std::string_view kRestoreDownloadFile = "restore.download";
 inline constexpr std::string_view kUnfinishedRestore = "restore.part";
-// Far more than any cluster reaches, and far below the maximum of the type.
+// The highest revision that a restore accepts. No cluster reaches it, and it is far from overflow.
 inline constexpr Revision kRevisionMax = Revision{1} << 62;
 
 struct RestoreOptions {
-  // Of the backup. The functions that read a backup file set them.
+  // These five fields describe the source. PrepareRestore and AddRestore set them.
   uint64_t cluster_id = 0;
   Revision revision = 1;
   std::string sha256{};  // SnapshotInfo::sha256. Empty if the data does not come from a file.
@@ -45,15 +44,15 @@ struct RestoreOptions {
   uint32_t machine_version = 1;
   // The first revision of the new cluster is `revision` + `bump`.
   uint64_t bump = 0;
-  // If set, reads of revisions below that one are refused as compacted.
+  // If true, reads below the new cluster's first revision are refused as compacted.
   bool mark_compacted = false;
   // The highest known revision of the earlier clusters. It is not stored, because PrepareRestore
   // and AddRestore replace `bump` by BumpFor(revision).
   Revision above = 0;
 
-  // The lowest multiple of `bump` that raises `restored` at least half a bump beyond `above`. That
-  // margin is for the writes that no backup has. With whole multiples, members that restore one
-  // after the other agree although another cluster still raises `above`.
+  // Returns the lowest multiple of `bump` that raises `restored` at least half a bump beyond
+  // `above`. That margin covers writes that were never uploaded. With whole multiples, members that
+  // restore at different times agree, even while another cluster still raises `above`.
   uint64_t BumpFor(Revision restored) const;
 
   // Names the state that the restore makes, for members and operators. Two restores make the same
@@ -61,9 +60,8 @@ struct RestoreOptions {
   std::string Describe() const;
 };
 
-// Reads the data of a restore, as ReadSnapshotFile does. It is called twice: with an empty `target`
-// to verify, and then to extract. OpenSnapshotFile (etcd/import.h) makes one for a file of kvd or
-// etcd.
+// Reads the source of a restore, like ReadSnapshotFile. It is called twice: with an empty `target`
+// to verify, and then to extract. OpenSnapshotFile (storage/etcd/import.h) makes one for a file.
 using SnapshotExtractor = std::function<absl::StatusOr<SnapshotInfo>(const std::string& target)>;
 
 // Fails unless `data_dir` can take a restore. It must be missing or empty, except for the remains
@@ -71,24 +69,24 @@ using SnapshotExtractor = std::function<absl::StatusOr<SnapshotInfo>(const std::
 absl::Status CheckRestoreTarget(rocksdb::Env* env, const std::string& data_dir);
 
 // Prepares a restore in `data_dir`, which is created if missing. Checks the directory, the whole
-// backup and the free space before it writes anything. `initial_cluster` is stored unless it is
-// empty. Returns the description of the backup.
+// source and the free space before it writes anything. `initial_cluster` is stored unless it is
+// empty. Returns the description of the source.
 absl::StatusOr<SnapshotInfo> PrepareRestore(rocksdb::Env* env, const SnapshotExtractor& read,
                                             const std::string& data_dir, RestoreOptions order,
                                             std::string_view initial_cluster = {});
 
-// The same for a member that already uses the directory but has no data yet.
+// Like PrepareRestore, but for a member that already uses the directory but has no data yet.
 absl::StatusOr<SnapshotInfo> AddRestore(rocksdb::Env* env, const SnapshotExtractor& read,
                                         const std::string& data_dir, RestoreOptions order);
 
-// For such a member: whether another process has prepared a restore. Until one has, the directory
-// is marked, so that CheckRestoreTarget accepts it.
+// A member without data calls this to learn whether another process has prepared a restore. Until
+// then it marks the directory, so that CheckRestoreTarget accepts it.
 absl::StatusOr<bool> RequestRestore(rocksdb::Env* env, const std::string& data_dir);
 absl::StatusOr<bool> IsRestoreRequested(rocksdb::Env* env, const std::string& data_dir);
 
-// Prepare a restore from another source. BeginRestore returns the path at which the caller must put
-// a complete, durable snapshot. FinishRestore then activates the restore. In between, kvd refuses
-// to start there.
+// These two functions prepare a restore from another source. BeginRestore returns the path at which
+// the caller must put a complete, durable snapshot. FinishRestore then activates the restore. In
+// between, kvd refuses to start there.
 absl::StatusOr<std::string> BeginRestore(rocksdb::Env* env, const std::string& data_dir);
 absl::Status FinishRestore(rocksdb::Env* env, const std::string& data_dir,
                            const RestoreOptions& order);
@@ -100,7 +98,7 @@ struct PendingRestore {
   RestoreOptions order;
   std::string snapshot;  // Path of the snapshot's directory; not verified yet.
 };
-// Returns the prepared restore, or nothing. Fails if a restore was interrupted: starting with an
+// Returns the prepared restore, or nullopt. Fails if a restore was interrupted: starting with an
 // empty data directory would not be what the operator wants.
 absl::StatusOr<std::optional<PendingRestore>> FindRestore(rocksdb::Env* env,
                                                           const std::string& data_dir);

@@ -24,7 +24,7 @@ class Env;
 namespace kv {
 
 struct ManifestEntry {
-  std::string name;  // In the snapshot's directory. Letters, digits, '.', '-' and '_' only.
+  std::string name;  // A name in the snapshot's directory, of letters, digits, '.', '-' and '_'.
   uint64_t bytes = 0;
   uint32_t crc32c = 0;
 };
@@ -41,7 +41,7 @@ struct SnapshotManifest {
 struct Snapshot {
   std::string path;
   SnapshotManifest manifest;
-  // SnapshotReader tells the source of the snapshot about errors, because they share their files.
+  // SnapshotReader reports errors here, because the original database shares the snapshot's files.
   std::function<void(const absl::Status&)> on_read_error = {};
 };
 
@@ -62,13 +62,12 @@ absl::StatusOr<Snapshot> WriteManifest(rocksdb::Env* env, const std::string& pat
 // time of writing. If a file is missing, damaged or not in the manifest, the error says which one.
 absl::StatusOr<Snapshot> VerifySnapshot(rocksdb::Env* env, const std::string& path,
                                         Checksums checksums = Checksums::kAllFiles);
-// For files in `path` that are known to match `manifest`: checks that they were sound when the
-// manifest was made. Release 0.1.0 made manifests of damaged files.
+// Checks that the files in `path` were sound when `manifest` was made, because release 0.1.0 also
+// made manifests of damaged files. The files must already be known to match the manifest.
 absl::Status VerifyAsWritten(rocksdb::Env* env, const std::string& path,
                              const SnapshotManifest& manifest);
-// Moves the snapshot's files to the new directory `target` on the same disk, durably. The
-// snapshot's directory is gone when it returns. After a crash either the snapshot or the target is
-// complete.
+// Durably moves the snapshot to the new directory `target` on the same disk. The old directory is
+// gone when it returns. After a crash, either the snapshot or the target is complete.
 absl::Status PlaceSnapshot(rocksdb::Env* env, const Snapshot& snapshot, const std::string& target);
 
 // Copies the snapshot's database to the new directory `target`, durably. Uses hard links for files

@@ -31,14 +31,14 @@ absl::Status NotABackup(const std::string& path, std::string_view why) {
                     path, why);
 }
 
-// Reads at least one and at most `bytes` bytes of a backup.
+// Reads at least one and at most `bytes` bytes of a snapshot file.
 absl::StatusOr<std::string> NextPiece(InputFile& input, uint64_t bytes) {
   ASSIGN_OR_RETURN(std::string piece, input.Next(bytes));
   if (piece.empty()) return DamagedBackup(input.path(), "it became shorter during the read");
   return piece;
 }
 
-// The size of the backup without its checksum.
+// The size of the snapshot file without its checksum.
 absl::StatusOr<uint64_t> ContentBytes(rocksdb::Env* env, const std::string& path) {
   ASSIGN_OR_RETURN(const uint64_t size, FileBytes(env, path));
   if (size == 0) return NotABackup(path, "it is empty");
@@ -92,7 +92,7 @@ absl::StatusOr<SnapshotFileHeader> TakeHeader(InputFile& input, const std::strin
   return header;
 }
 
-// Reads one file of the backup and verifies it. Copies it into the directory `target`, if given.
+// Reads and verifies one file of the snapshot. Copies it into the directory `target`, if given.
 absl::Status TakeFile(InputFile& input, const ManifestEntry& file, rocksdb::Env* env,
                       const std::string& target, uint32_t& crc32c) {
   std::optional<OutputFile> copy;
@@ -113,7 +113,7 @@ absl::Status TakeFile(InputFile& input, const ManifestEntry& file, rocksdb::Env*
                                    file.name, own, file.crc32c));
 }
 
-// Shows a backup file as a directory. So RocksDB can check its files without space for a copy.
+// Shows a snapshot file as a directory. So RocksDB can check its files without space for a copy.
 class BackupAsDirectory final : public rocksdb::FileSystemWrapper {
  public:
   using Result = rocksdb::IOStatus;
@@ -230,7 +230,7 @@ SnapshotFileSource::SnapshotFileSource(rocksdb::Env* env, Snapshot snapshot,
 }
 
 SnapshotFileSource::~SnapshotFileSource() {
-  // If this fails, the next start removes it.
+  // If this fails, the next start removes the directory.
   RemoveDirectory(env_, path_).IgnoreError();
 }
 
@@ -269,7 +269,7 @@ absl::StatusOr<SnapshotInfo> ReadSnapshotFile(rocksdb::Env* env, const std::stri
                                               const OnProgress& progress) {
   ASSIGN_OR_RETURN(const uint64_t content_bytes, ContentBytes(env, path));
   InputFile input(env, path);
-  // Report a foreign file as such, not as a damaged backup.
+  // Report a foreign file as such, not as a damaged snapshot file.
   std::string header_bytes;
   absl::StatusOr<SnapshotFileHeader> header = TakeHeader(input, path, content_bytes, header_bytes);
   if (absl::IsFailedPrecondition(header.status())) return header.status();

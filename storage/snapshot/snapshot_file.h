@@ -1,6 +1,6 @@
-// A backup: one member's state at one revision, as a single stream of bytes. It holds a header, the
-// files of a snapshot directory and a SHA-256 checksum. `kvctl snapshot save` writes it to a file,
-// and `kvctl snapshot restore` starts a new cluster from that file.
+// A snapshot file: one member's state at one revision, as a single stream of bytes. It holds a
+// header, the files of a snapshot directory and a SHA-256 checksum. `kvctl snapshot save` writes it
+// to a file, and `kvctl snapshot restore` starts a new cluster from that file.
 //
 // The functions are stateless and block. Format: storage/README.md.
 #pragma once
@@ -22,9 +22,9 @@
 
 namespace kv {
 
-// Describes the state that a backup contains.
+// Describes the state that a snapshot file contains.
 struct SnapshotFileHeader {
-  uint64_t cluster_id = 0;       // That the backup was taken from. 0: etcd, whose files do not say.
+  uint64_t cluster_id = 0;  // The source cluster, or 0 for a file of etcd, which has no cluster id.
   uint32_t machine_version = 1;  // The lowest machine version that can read the state.
   Revision revision = 1;
   Revision compacted = -1;
@@ -32,23 +32,22 @@ struct SnapshotFileHeader {
   SnapshotManifest manifest;
 };
 
-// For messages: "cluster 1f2e3d", or "etcd".
+// Names the source for messages: "cluster 1f2e3d", or "etcd".
 std::string OriginOf(uint64_t cluster_id);
 
 // The first bytes of the stream. The files follow, in the order of the manifest.
 std::string EncodeSnapshotFileHeader(const SnapshotFileHeader& header);
-// Whether the file begins like a backup of kvd. It may still be damaged.
+// Whether the file begins like a snapshot file of kvd. It may still be damaged.
 bool HasSnapshotFileHeader(rocksdb::Env* env, const std::string& path);
-// A backup consists of whole blocks and the checksum. By this size etcd's tools recognise that a
-// file ends with its checksum.
+// A snapshot file consists of whole blocks and the checksum. By this size etcd's tools recognise
+// that a file ends with its checksum.
 inline constexpr uint64_t kSnapshotFileBlockBytes = 512;
-// The number of zero bytes between the files and the checksum; `bytes` is the size of header and
-// files.
+// The number of zeros between the files and the checksum. `bytes` is the size of header and files.
 size_t SnapshotFilePadding(uint64_t bytes);
 // Names the format of the stream where etcd's API reports a storage version.
 inline constexpr std::string_view kSnapshotFileVersion = "kvd-1";
 
-// Produces the bytes of one backup. Owns the snapshot's directory and removes it when destroyed.
+// Produces the bytes of a snapshot file. Owns the snapshot directory and removes it when destroyed.
 class SnapshotFileSource {
  public:
   SnapshotFileSource(rocksdb::Env* env, Snapshot snapshot, SnapshotFileHeader header);
@@ -57,8 +56,8 @@ class SnapshotFileSource {
   SnapshotFileSource& operator=(const SnapshotFileSource&) = delete;
 
   struct Piece {
-    std::string bytes;  // Empty: the end of the stream.
-    uint64_t left = 0;  // Bytes that follow before the checksum.
+    std::string bytes;  // Empty at the end of the stream.
+    uint64_t left = 0;  // The number of bytes after this piece, without the checksum.
   };
   // The checksum comes alone, as the last piece.
   absl::StatusOr<Piece> Next();
@@ -66,27 +65,27 @@ class SnapshotFileSource {
  private:
   rocksdb::Env* const env_;
   const std::string path_;
-  std::string header_;  // Empty once it is returned.
-  uint64_t left_;       // Of header, files and padding.
+  std::string header_;  // Empty once Next has returned the header.
+  uint64_t left_;       // The remaining bytes of header, files and padding.
   SnapshotReader files_;
   Sha256 sum_;
-  bool ended_ = false;  // The checksum is returned.
+  bool ended_ = false;  // Whether Next has returned the checksum.
 };
 
 struct SnapshotInfo {
   SnapshotFileHeader header;
   uint64_t bytes = 0;   // Size without the checksum.
-  uint32_t crc32c = 0;  // Over header and files.
-  // Computed over header, files and padding; 64 hexadecimal digits. Empty after an extraction with
-  // SumCheck::kNo, which saves that pass over the file.
+  uint32_t crc32c = 0;  // The checksum of the header and the files.
+  // The checksum of header, files and padding, as 64 hexadecimal digits. Empty after an extraction
+  // with SumCheck::kNo, which saves that pass over the file.
   std::string sha256;
-  Checksums checksums = Checksums::kAllFiles;  // Of the extracted snapshot.
+  Checksums checksums = Checksums::kAllFiles;  // Which extracted files have a manifest checksum.
   uint64_t extracted_bytes = 0;                // The disk space that the snapshot needs, roughly.
-  std::vector<std::string> warnings = {};      // For the operator.
+  std::vector<std::string> warnings = {};      // Messages to show to the operator.
 };
 
 // Gets the progress of a long task: its current step, such as "verifying", and how many of `total`
-// units that has done. An error cancels the task.
+// units are done. An error cancels the task.
 using OnProgress =
     std::function<absl::Status(std::string_view step, uint64_t done, uint64_t total)>;
 inline absl::Status IgnoreProgress(std::string_view, uint64_t, uint64_t) {
@@ -102,15 +101,14 @@ absl::StatusOr<std::string> ComputeSum(rocksdb::Env* env, const std::string& pat
                                        uint64_t content_bytes, SumCheck check,
                                        const OnProgress& progress);
 
-// Reads and verifies the backup file `path`: first its SHA-256, then the header and the checksum of
-// every file in it. If `target` is given, also extracts the files there as a complete, durable
-// snapshot; that directory must not exist yet. An error says what is wrong with the file and what
-// to do.
+// Reads and verifies the snapshot file `path`: first its SHA-256, then the header and the checksum
+// of every file in it. If `target` is given, also extracts a complete, durable snapshot into that
+// directory, which must not exist yet. An error says what is wrong and what to do.
 absl::StatusOr<SnapshotInfo> ReadSnapshotFile(rocksdb::Env* env, const std::string& path,
                                               SumCheck check, const std::string& target = {},
                                               const OnProgress& progress = IgnoreProgress);
 
-// Verifies the checksum at the end of a backup, kvd's or etcd's, while it is downloaded.
+// Verifies the checksum at the end of a snapshot file, kvd's or etcd's, while it is downloaded.
 class SnapshotFileChecker {
  public:
   void Append(std::string_view bytes);
@@ -122,9 +120,8 @@ class SnapshotFileChecker {
   std::string last_;  // The latest bytes, not in sum_ yet: they may be the checksum.
 };
 
-// Writes a backup, kvd's or etcd's, to the file `path`. The bytes go to `path`.part. Finish
-// verifies the checksum, makes the file durable and renames it. Without a successful Finish no file
-// remains.
+// Writes a snapshot file of kvd or etcd. The bytes go to `path`.part. Finish verifies the checksum,
+// makes the file durable and renames it to `path`. Without a successful Finish, no file remains.
 class SnapshotFileWriter {
  public:
   static absl::StatusOr<SnapshotFileWriter> Create(rocksdb::Env* env, const std::string& path);

@@ -22,7 +22,7 @@ class SnapshotReader {
       : env_(env), snapshot_(std::move(snapshot)) {}
 
   // Returns the next bytes, in the order of the manifest: at most kSnapshotPieceBytes, from one
-  // file. Empty at the end. DataLoss: a file no longer matches the manifest.
+  // file. Returns "" at the end, and DataLoss if a file no longer matches the manifest.
   absl::StatusOr<std::string> Next();
 
  private:

@@ -332,8 +332,8 @@ absl::Status Bases::Verify(const Repository& repository) {
         "verify\" regularly on another machine");
   }
   // No base is made during a verification. So a gap or the time limit cancels the verification.
-  const auto wanted = [&, harmless = CancelIfDiskIsLow()] {
-    return harmless() && !NeedsCheck() && parts_.runtime.Uptime() - begun < kVerificationMax;
+  const auto wanted = [&, may_continue = CancelIfDiskIsLow()] {
+    return may_continue() && !NeedsCheck() && parts_.runtime.Uptime() - begun < kVerificationMax;
   };
   const std::string path = parts_.directory + "/verification";
   absl::Status status = parts_.options.verify(repository.cluster_id(), path, wanted);

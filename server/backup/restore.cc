@@ -25,14 +25,14 @@ absl::Status RaiseToEndOf(const Repository& repository, Revision& highest) {
 
 }  // namespace
 
-absl::Status BeginAboveClusters(ObjectStore& store, RestoreOptions& order) {
+absl::Status BeginAboveClusters(ObjectStore& store, RestoreOptions& options) {
   const absl::StatusOr<std::vector<uint64_t>> clusters = ListClusters(store);
   absl::Status status = absl::IsNotFound(clusters.status()) ? absl::OkStatus() : clusters.status();
   for (const uint64_t id : clusters.value_or(std::vector<uint64_t>())) {
-    status.Update(RaiseToEndOf({&store, id, Keyring()}, order.above));
+    status.Update(RaiseToEndOf({&store, id, Keyring()}, options.above));
   }
   // The cap keeps a forged name from stopping a restore.
-  order.above = std::min(order.above, kRevisionMax / 2);
+  options.above = std::min(options.above, kRevisionMax / 2);
   if (status.ok()) return status;
   return MakeStatus(status.code(),
                     "the restored cluster may repeat the revisions of another one under {}: {}",
@@ -41,36 +41,36 @@ absl::Status BeginAboveClusters(ObjectStore& store, RestoreOptions& order) {
 
 SnapshotExtractor ReadRepository(Planner& planner, ReplayOptions options) {
   return [&planner, options](const std::string& target) mutable -> absl::StatusOr<SnapshotInfo> {
-    SnapshotInfo backup;
-    backup.header.cluster_id = planner.repository().cluster_id();
+    SnapshotInfo info;
+    info.header.cluster_id = planner.repository().cluster_id();
     if (target.empty()) {
       ASSIGN_OR_RETURN(const Plan plan, planner.Choose(options.target));
-      backup.header.revision = plan.end.revision;
-      backup.extracted_bytes = plan.stored_bytes();
-      return backup;
+      info.header.revision = plan.end.revision;
+      info.extracted_bytes = plan.stored_bytes();
+      return info;
     }
     options.directory = target + ".replay";
     ASSIGN_OR_RETURN(const std::unique_ptr<Replay> replay, Replay::Run(planner, options));
     ASSIGN_OR_RETURN(const KvMachine::Copied copied, replay->machine().Copy(target));
-    backup.header.machine_version = copied.cluster_version;
-    backup.header.revision = copied.head.revision;
-    backup.header.keys = copied.head.keys;
-    backup.sha256 = HexSha256(fmt::format("{} {} {}", backup.header.cluster_id,
-                                          copied.head.applied.index, copied.head.digest));
-    backup.warnings = planner.ignored();
+    info.header.machine_version = copied.cluster_version;
+    info.header.revision = copied.head.revision;
+    info.header.keys = copied.head.keys;
+    info.sha256 = HexSha256(fmt::format("{} {} {}", info.header.cluster_id,
+                                        copied.head.applied.index, copied.head.digest));
+    info.warnings = planner.ignored();
     for (const std::string& damage : planner.damage()) {
-      backup.warnings.push_back(damage + "; the restore did not need it");
+      info.warnings.push_back(damage + "; the restore did not need it");
     }
-    return backup;
+    return info;
   };
 }
 
 SnapshotExtractor WithVersionCheck(SnapshotExtractor read, uint32_t newest) {
   return
       [read = std::move(read), newest](const std::string& target) -> absl::StatusOr<SnapshotInfo> {
-        ASSIGN_OR_RETURN(SnapshotInfo backup, read(target));
-        RETURN_IF_ERROR(CheckMachineVersion("the backup", backup.header.machine_version, newest));
-        return backup;
+        ASSIGN_OR_RETURN(SnapshotInfo info, read(target));
+        RETURN_IF_ERROR(CheckMachineVersion("the backup", info.header.machine_version, newest));
+        return info;
       };
 }
 

@@ -15,7 +15,7 @@ SnapshotExtractor ReadRepository(Planner& planner, ReplayOptions options);
 
 // Raises RestoreOptions::above to the highest revision of all clusters in the store. It needs no
 // key. If it cannot read a cluster, it goes on with the rest, and names that cluster in its error.
-absl::Status BeginAboveClusters(ObjectStore& store, RestoreOptions& order);
+absl::Status BeginAboveClusters(ObjectStore& store, RestoreOptions& options);
 
 // Like `read`, but refuses a source whose machine version this release does not support.
 SnapshotExtractor WithVersionCheck(SnapshotExtractor read, uint32_t newest = kMachineVersion);

@@ -18,7 +18,7 @@ namespace {
 // A follower takes over when an update of the head is overdue by this many intervals.
 constexpr int kTakeOverIntervals = 3;
 constexpr int kListTimelinesIntervals = 6;
-constexpr absl::Duration kQuorumDeadline = absl::Seconds(5);
+constexpr absl::Duration kQuorumTimeout = absl::Seconds(5);
 
 // Rounds start more often than the interval, to leave time for the upload itself.
 absl::Duration RoundPeriod(const Options& options) { return options.interval * 4 / 5; }
@@ -89,7 +89,7 @@ void Uploader::Round() {
 // it raises the cluster version to at least 0.
 void Uploader::ProposeTimestamp() {
   if (!parts_.replica.leading() || parts_.machine.applied_state().time_ms != 0) return;
-  parts_.replica.Propose(EncodeCommand(kvd::internal::CLUSTER_VERSION, ""), kQuorumDeadline,
+  parts_.replica.Propose(EncodeCommand(kvd::internal::CLUSTER_VERSION, ""), kQuorumTimeout,
                          [this](const ProposalResult& result) {
                            if (result.error == ReplicaError::kNone) Wake();
                          });
@@ -214,7 +214,7 @@ absl::Status Uploader::LeaveTimeline(const Repository& repository,
   };
   if (parts_.replica.leading() && fork_ == Fork::kNone) {
     fork_ = Fork::kProposed;
-    parts_.replica.Propose(LandmarkCommand(), kQuorumDeadline,
+    parts_.replica.Propose(LandmarkCommand(), kQuorumTimeout,
                            [this, confirm](ProposalResult result) {
                              loop_->Post(std::bind_front(confirm, std::move(result)));
                            });
@@ -268,8 +268,8 @@ bool Uploader::IsOurTurn() {
     return false;
   }
   if (parts_.replica.leading() || stored_.uploader == parts_.replica.id()) return true;
-  const bool lacks_sign_of_life = HeartbeatIsDue() && parts_.replica.leader() != 0;
-  if (applied == stored_.last.index && !lacks_sign_of_life) waiting_since_ = now;
+  const bool lacks_heartbeat = HeartbeatIsDue() && parts_.replica.leader() != 0;
+  if (applied == stored_.last.index && !lacks_heartbeat) waiting_since_ = now;
   if (now - waiting_since_ < kTakeOverIntervals * parts_.options.interval) return false;
   MARK("backup.follower_takes_over");
   return true;
@@ -311,7 +311,7 @@ absl::Status Uploader::Upload(const Repository& repository) {
   RETURN_IF_ERROR(WriteHead(repository));
   if (!HeartbeatIsDue()) return absl::OkStatus();
   // Only a quorum knows that the cluster is idle. This member may be cut off.
-  parts_.replica.Read(kQuorumDeadline, [this, state, now = parts_.Now()](const ReadResult& result) {
+  parts_.replica.Read(kQuorumTimeout, [this, state, now = parts_.Now()](const ReadResult& result) {
     if (result.error != ReplicaError::kNone && !MUTANT("backup.idle_without_quorum")) return;
     loop_->Post([this, state, now] {
       if (head_.last.index != state.index || parts_.machine.applied().index != state.index) return;

@@ -139,7 +139,7 @@ absl::Status Planner::Avoid(const std::string& name, absl::Status error) {
   return error;
 }
 
-absl::Status Planner::Refuse(const std::string& why) const {
+absl::Status Planner::OutOfRange(const std::string& why) const {
   std::vector<std::string> parts = damage_;
   parts.erase(std::unique(parts.begin(), parts.end()), parts.end());  // Bases share files.
   if (!ignored_.empty()) parts.push_back(ignored_.front());
@@ -168,16 +168,17 @@ absl::Status Planner::Refuse(const std::string& why) const {
 
 absl::Status Planner::CheckComplete() const {
   const std::vector<Chain> chains = Chains();
-  if (chains.empty() || !found_.head) return Refuse("");
+  if (chains.empty() || !found_.head) return OutOfRange("");
   const Index end = chains.back().end.index;
   Index missing = found_.head->last.index;
   if (end >= missing) return absl::OkStatus();
-  if (!damage_.empty()) return Refuse("");
+  if (!damage_.empty()) return OutOfRange("");
   for (const Segment& segment : segments_) {
     if (segment.to.index > end) missing = std::min(missing, segment.from.index);
   }
-  return Refuse(fmt::format("the object {}_* is missing: no object has the log entries {} to {}",
-                            repository_.UrlOf(kLogFolder + NumberName(missing)), end + 1, missing));
+  return OutOfRange(
+      fmt::format("the object {}_* is missing: no object has the log entries {} to {}",
+                  repository_.UrlOf(kLogFolder + NumberName(missing)), end + 1, missing));
 }
 
 absl::StatusOr<Point> Planner::Search(const Segment& segment, Point start,
@@ -209,7 +210,7 @@ absl::StatusOr<Point> Planner::FindTime(const std::vector<Chain>& chains, absl::
     places.push_back(fmt::format("revision {} (object {})", point.revision,
                                  repository_.UrlOf(segment ? segment->Name() : kHeadObject)));
   }
-  if (points.empty()) return Refuse(fmt::format("{} cannot be restored", TimeText(time)));
+  if (points.empty()) return OutOfRange(fmt::format("{} cannot be restored", TimeText(time)));
   if (GoesBackTo(time, points.back(), chains)) {
     places.emplace_back("a later moment, which the backup does not cover");
   }
@@ -234,7 +235,7 @@ absl::StatusOr<Point> Planner::FindRevision(const std::vector<Chain>& chains, Re
                       "that expired several leases; use --to-revision={}",
                       revision, point.revision);
   }
-  return Refuse(fmt::format("revision {} cannot be restored", revision));
+  return OutOfRange(fmt::format("revision {} cannot be restored", revision));
 }
 
 absl::StatusOr<Plan> Planner::TryToChoose(const Target& target) {

@@ -66,7 +66,7 @@ class Planner {
   // Returns the segment's last point after `start` for which `is_before` holds, or else `start`.
   absl::StatusOr<Point> Search(const Segment& segment, Point start,
                                const std::function<bool(const Point&)>& is_before);
-  absl::Status Refuse(const std::string& why) const;
+  absl::Status OutOfRange(const std::string& why) const;
 
   Repository repository_;
   Repository::FoundHead found_;

@@ -42,10 +42,10 @@ absl::Status SortOldVersions(const View& compacted, Database& sorted, const OnPr
   return sorted.Write(writes, Sync::kNo);
 }
 
-absl::Status WriteOldVersions(const Database& sorted, const AppliedState& head, EtcdWriter& writer,
-                              const OnProgress& progress) {
+absl::Status WriteOldVersions(const Database& sorted, const AppliedState& applied,
+                              EtcdWriter& writer, const OnProgress& progress) {
   uint64_t done = 0;
-  const auto rows = sorted.View()->Scan(HistoryLower(0), HistoryUpper(head.compacted));
+  const auto rows = sorted.View()->Scan(HistoryLower(0), HistoryUpper(applied.compacted));
   for (; rows->Valid(); rows->Next()) {
     ByteReader row(rows->value());
     const std::string_view key = row.Bytes();
@@ -53,7 +53,7 @@ absl::Status WriteOldVersions(const Database& sorted, const AppliedState& head, 
     if (!DecodeKeyRecord(row.rest(), record)) return DamagedStateError("has a malformed version");
     RETURN_IF_ERROR(writer.Add(key, record));
     if (++done % kStepEvents != 0) continue;
-    RETURN_IF_ERROR(progress("writing the keys", done, static_cast<uint64_t>(head.keys)));
+    RETURN_IF_ERROR(progress("writing the keys", done, static_cast<uint64_t>(applied.keys)));
   }
   return rows->status();
 }
@@ -81,19 +81,19 @@ absl::Status WriteEtcdFile(rocksdb::Env* env, const std::string& scratch,
   ASSIGN_OR_RETURN(StateBuilder state, StateBuilder::Open(env, scratch + "/state"));
   ASSIGN_OR_RETURN(const Mvcc* store, state.Read());
   const View view = store->Latest();
-  const AppliedState& head = view.applied_state();
+  const AppliedState& applied = view.applied_state();
   ASSIGN_OR_RETURN(EtcdWriter writer, EtcdWriter::Create(env, scratch + "/etcd"));
-  if (head.compacted > 1) {
+  if (applied.compacted > 1) {
     DatabaseOptions options;
     options.write_ahead_log = false;
     ASSIGN_OR_RETURN(const std::unique_ptr<Database> sorted,
                      OpenRocksDatabase(env, scratch + "/sorted", options));
-    RETURN_IF_ERROR(SortOldVersions(view.AtRevision(head.compacted), *sorted, progress));
-    RETURN_IF_ERROR(WriteOldVersions(*sorted, head, writer, progress));
+    RETURN_IF_ERROR(SortOldVersions(view.AtRevision(applied.compacted), *sorted, progress));
+    RETURN_IF_ERROR(WriteOldVersions(*sorted, applied, writer, progress));
   }
   RETURN_IF_ERROR(WriteHistory(view, writer, progress));
   EtcdMetadata metadata{
-      .revision = head.revision, .compacted = head.compacted, .leases = store->Leases()};
+      .revision = applied.revision, .compacted = applied.compacted, .leases = store->Leases()};
   std::ranges::sort(metadata.leases, {},
                     [](const Lease& lease) { return static_cast<uint64_t>(lease.id); });
   ASSIGN_OR_RETURN(metadata.users, UsersOf(view));
@@ -103,18 +103,18 @@ absl::Status WriteEtcdFile(rocksdb::Env* env, const std::string& scratch,
 absl::StatusOr<SnapshotInfo> ConvertIn(rocksdb::Env* env, const std::string& scratch,
                                        const std::string& path, const std::string& target,
                                        const OnProgress& progress) {
-  ASSIGN_OR_RETURN(SnapshotInfo backup,
+  ASSIGN_OR_RETURN(SnapshotInfo info,
                    ReadSnapshotFile(env, path, SumCheck::kYes, scratch + "/state", progress));
-  if (backup.header.machine_version > kExportedMachineVersion) {
+  if (info.header.machine_version > kExportedMachineVersion) {
     return MakeStatus(
         absl::StatusCode::kFailedPrecondition,
         "{} needs machine version {}, but this kvctl converts only version {}; use the "
         "kvctl of the release that made it",
-        path, backup.header.machine_version, kExportedMachineVersion);
+        path, info.header.machine_version, kExportedMachineVersion);
   }
   RETURN_IF_ERROR(WriteEtcdFile(env, scratch, progress));
   RETURN_IF_ERROR(Rename(env, scratch + "/etcd", target));
-  return backup;
+  return info;
 }
 
 }  // namespace
@@ -130,10 +130,10 @@ absl::StatusOr<SnapshotInfo> ConvertToEtcd(rocksdb::Env* env, const std::string&
                       name);
   }
   RETURN_IF_ERROR(CreateDirectory(env, scratch));
-  absl::StatusOr<SnapshotInfo> backup = ConvertIn(env, scratch, path, target, progress);
+  absl::StatusOr<SnapshotInfo> info = ConvertIn(env, scratch, path, target, progress);
   const absl::Status removed = RemoveDirectory(env, scratch);
-  if (backup.ok() && !removed.ok()) backup->warnings.emplace_back(Message(removed));
-  return backup;
+  if (info.ok() && !removed.ok()) info->warnings.emplace_back(Message(removed));
+  return info;
 }
 
 }  // namespace kv

@@ -32,7 +32,7 @@ class EtcdImport {
 
   absl::StatusOr<SnapshotInfo> Read(const std::string& target) {
     if (!reader_) RETURN_IF_ERROR(Verify());
-    return target.empty() ? backup_ : Extract(target);
+    return target.empty() ? info_ : Extract(target);
   }
 
  private:
@@ -60,12 +60,12 @@ class EtcdImport {
                         "{} is cut off: a file of etcd cannot have {} bytes; copy or save it again",
                         path_, size);
     }
-    backup_.bytes = size - size % kSnapshotFileBlockBytes;
-    ASSIGN_OR_RETURN(backup_.sha256,
-                     ComputeSum(env_, path_, backup_.bytes,
-                                has_sum ? options_.check : SumCheck::kNo, options_.progress));
+    info_.bytes = size - size % kSnapshotFileBlockBytes;
+    ASSIGN_OR_RETURN(info_.sha256,
+                     ComputeSum(env_, path_, info_.bytes, has_sum ? options_.check : SumCheck::kNo,
+                                options_.progress));
     if (has_sum) return absl::OkStatus();
-    backup_.warnings.push_back(fmt::format(
+    info_.warnings.push_back(fmt::format(
         "{} is the database of a member of etcd, not a backup. It has no checksum, so a damaged "
         "value would go unnoticed. If etcd was killed, the file may lack the last 100 ms or 10000 "
         "changes, which are only in etcd's write-ahead log. In that case start etcd again, run "
@@ -99,7 +99,7 @@ class EtcdImport {
     const auto measure = [&](std::string_view key, KeyRecord& record) {
       const bool stays =
           options_.history || record.version == 1 || record.mod <= reader->compacted();
-      if (stays) backup_.extracted_bytes += BytesOf(key, record);
+      if (stays) info_.extracted_bytes += BytesOf(key, record);
       return absl::OkStatus();
     };
     ASSIGN_OR_RETURN(versions_bytes_,
@@ -111,17 +111,17 @@ class EtcdImport {
                         path_, *reader->gap());
     }
     ASSIGN_OR_RETURN(metadata_, reader->ReadMetadata());
-    backup_.header.revision = metadata_.revision;
-    backup_.header.compacted = metadata_.compacted;
+    info_.header.revision = metadata_.revision;
+    info_.header.compacted = metadata_.compacted;
     ASSIGN_OR_RETURN(const std::vector<std::string> alarms, reader->ReadAlarms());
     for (const std::string& alarm : alarms) {
-      backup_.warnings.push_back(fmt::format(
+      info_.warnings.push_back(fmt::format(
           "etcd had the alarm {}, and the new cluster begins without it. {}", alarm,
           alarm == "NOSPACE" ? "Check that the --quota-backend-bytes of kvd is large enough"
                              : "The members of etcd differed: check that this file has the data "
                                "that you want"));
     }
-    if (const auto warning = WarningAboutV2Keys(env_, path_)) backup_.warnings.push_back(*warning);
+    if (const auto warning = WarningAboutV2Keys(env_, path_)) info_.warnings.push_back(*warning);
     reader_ = std::move(reader);
     return absl::OkStatus();
   }
@@ -137,9 +137,9 @@ class EtcdImport {
     state.RaiseRevision(metadata_.revision);
     RETURN_IF_ERROR(state.ReplaceLeases(metadata_.leases));
     state.SetUsers(metadata_.users);
-    backup_.checksums = options_.checksums;
-    ASSIGN_OR_RETURN(backup_.header, state.Finish(backup_.checksums));
-    return backup_;
+    info_.checksums = options_.checksums;
+    ASSIGN_OR_RETURN(info_.header, state.Finish(info_.checksums));
+    return info_;
   }
 
   rocksdb::Env* const env_;
@@ -149,7 +149,7 @@ class EtcdImport {
   std::optional<EtcdReader> reader_;  // Set once the file is verified.
   uint64_t versions_bytes_ = 0;
   EtcdMetadata metadata_;
-  SnapshotInfo backup_;
+  SnapshotInfo info_;
 };
 
 // Returns the database file if `path` is a data directory of etcd, and else `path` itself.

@@ -47,8 +47,8 @@ absl::StatusOr<StateBuilder> StateBuilder::Start(rocksdb::Env* env, const std::s
 }
 
 absl::Status StateBuilder::Commit() {
-  const AppliedState head = batch_->applied_state();
-  RETURN_IF_ERROR(store_->Commit(std::move(*batch_), head.applied, head.digest));
+  const AppliedState state = batch_->applied_state();
+  RETURN_IF_ERROR(store_->Commit(std::move(*batch_), state.applied, state.digest));
   batch_ = std::make_unique<Batch>(*store_);
   return absl::OkStatus();
 }
@@ -102,14 +102,14 @@ void StateBuilder::SetUsers(const Users& users) { batch_->SetMetadata(kUsersRow,
 absl::StatusOr<SnapshotFileHeader> StateBuilder::Finish(Checksums checksums) {
   RETURN_IF_ERROR(Commit());
   RETURN_IF_ERROR(store_->Flush());
-  const AppliedState head = store_->applied_state();
+  const AppliedState state = store_->applied_state();
   batch_.reset();
   store_.reset();  // Closes the database, so its files stay as they are.
   RETURN_IF_ERROR(RemoveFile(env_, path_ + "/LOCK"));  // A snapshot has no lock file.
-  ASSIGN_OR_RETURN(Snapshot snapshot, WriteManifest(env_, path_, head.applied, {}, checksums));
-  return SnapshotFileHeader{.revision = head.revision,
-                            .compacted = head.compacted,
-                            .keys = head.keys,
+  ASSIGN_OR_RETURN(Snapshot snapshot, WriteManifest(env_, path_, state.applied, {}, checksums));
+  return SnapshotFileHeader{.revision = state.revision,
+                            .compacted = state.compacted,
+                            .keys = state.keys,
                             .manifest = std::move(snapshot.manifest)};
 }
 

@@ -49,8 +49,8 @@ void ReserveLargeValues(const std::vector<Change>& changes, WriteSet& writes) {
 Batch::Batch(Mvcc& store) : store_(store) {
   const MutexLock lock(store.state_mutex_);
   base_ = store.data_;
-  head_ = store.head_;
-  base_revision_ = head_.revision;
+  state_ = store.state_;
+  base_revision_ = state_.revision;
   lease_count_ = store.leases_.size();
 }
 
@@ -129,7 +129,7 @@ int64_t Batch::Count(const KeyRange& range, Revision at) const {
 void Batch::Put(std::string_view key, std::string value, int64_t lease) {
   PendingKeys::value_type& pending = PendingFor(key);
   const KeyRecordPtr old = NewestOf(pending.second);
-  const Revision revision = head_.revision + 1;
+  const Revision revision = state_.revision + 1;
   auto record = std::make_shared<KeyRecord>();
   record->create = old == nullptr ? revision : old->create;
   record->mod = revision;
@@ -144,12 +144,12 @@ void Batch::Import(std::string_view key, KeyRecord record, bool is_new) {
   RaiseRevision(record.mod);
   Write(is_new ? *pending_.try_emplace(std::string(key)).first : PendingFor(key),
         std::make_shared<KeyRecord>(std::move(record)));
-  changes_.back().in_history = head_.revision >= head_.compacted;
+  changes_.back().in_history = state_.revision >= state_.compacted;
 }
 
 void Batch::RaiseRevision(Revision revision) {
-  KV_CHECK(revision >= head_.revision, "the revision would decrease");
-  head_.revision = revision;
+  KV_CHECK(revision >= state_.revision, "the revision would decrease");
+  state_.revision = revision;
 }
 
 std::vector<Batch::Deleted> Batch::DeleteRange(const KeyRange& range) {
@@ -181,7 +181,7 @@ std::vector<Batch::Deleted> Batch::DeleteRange(const KeyRange& range) {
 
 void Batch::Delete(PendingKeys::value_type& key) {
   auto record = std::make_shared<KeyRecord>();
-  record->mod = head_.revision + 1;
+  record->mod = state_.revision + 1;
   record->sub = sub_++;
   record->tombstone = true;
   Write(key, std::move(record));
@@ -191,7 +191,7 @@ void Batch::Write(PendingKeys::value_type& key, std::shared_ptr<KeyRecord> recor
   std::vector<KeyRecordPtr>& versions = key.second.versions;
   const KeyRecordPtr old = NewestOf(key.second);
   if (record->lease != 0) attached_[record->lease].push_back(&key);
-  head_.keys += (record->tombstone ? 0 : 1) - (old == nullptr ? 0 : 1);
+  state_.keys += (record->tombstone ? 0 : 1) - (old == nullptr ? 0 : 1);
   cost_ += kChangeCost + key.first.size() + record->value.size() +
            (old == nullptr ? 0 : old->value_bytes());
   if (const std::string& value = record->value; value.size() >= kApartBytesMin) {
@@ -251,7 +251,7 @@ void Batch::SetMetadata(std::string_view name, std::string value) {
 }
 
 void Batch::Finish() {
-  if (sub_ > 0) ++head_.revision;
+  if (sub_ > 0) ++state_.revision;
   sub_ = 0;
 }
 

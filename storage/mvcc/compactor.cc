@@ -50,7 +50,7 @@ absl::StatusOr<bool> Mvcc::CompactStep(size_t rows_max) {
     const MutexLock lock(state_mutex_);
     compaction = compaction_;
     data = data_;
-    compacted = head_.compacted;
+    compacted = state_.compacted;
   }
   if (compaction.target <= compaction.finished) {
     if (compacted <= compaction.finished) return false;
@@ -97,7 +97,7 @@ absl::StatusOr<bool> Mvcc::CompactStep(size_t rows_max) {
   const MutexLock state_lock(state_mutex_);
   data_.swap(after);
   compaction_ = compaction;
-  return compaction.finished < head_.compacted;
+  return compaction.finished < state_.compacted;
 }
 
 }  // namespace kv

@@ -16,12 +16,12 @@ constexpr uint64_t kPastRows = 25;
 }  // namespace
 
 KeyIterator::KeyIterator(std::shared_ptr<const DatabaseView> view, KeyRange range,
-                         Direction direction, Revision at, Revision head,
+                         Direction direction, Revision at, Revision latest,
                          const PendingKeys* pending)
     : view_(std::move(view)), range_(std::move(range)), direction_(direction), at_(at) {
   if (range_.empty()) return;
   current_ = view_->NewCursor(CurrentLower(range_), CurrentUpper(range_));
-  if (at_ < head) {
+  if (at_ < latest) {
     milestones_ = view_->NewCursor(MilestoneLower(range_), MilestoneUpper(range_));
   } else if (pending != nullptr) {
     pending_begin_ = pending->lower_bound(range_.first);

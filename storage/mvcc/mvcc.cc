@@ -41,39 +41,39 @@ absl::Status FutureRevisionError() {
                     "etcdserver: mvcc: required revision is a future revision");
 }
 
-std::string EncodeHead(const AppliedState& head) {
+std::string EncodeHead(const AppliedState& state) {
   std::string out;
   out.reserve(7 * sizeof(uint64_t));
-  PutU64(out, head.applied.index);
-  PutU64(out, head.applied.term);
-  PutU64(out, static_cast<uint64_t>(head.revision));
-  PutU64(out, static_cast<uint64_t>(head.compacted));
-  PutU64(out, static_cast<uint64_t>(head.keys));
-  PutU64(out, head.digest);
-  if (head.time_ms != 0) PutU64(out, static_cast<uint64_t>(head.time_ms));
+  PutU64(out, state.applied.index);
+  PutU64(out, state.applied.term);
+  PutU64(out, static_cast<uint64_t>(state.revision));
+  PutU64(out, static_cast<uint64_t>(state.compacted));
+  PutU64(out, static_cast<uint64_t>(state.keys));
+  PutU64(out, state.digest);
+  if (state.time_ms != 0) PutU64(out, static_cast<uint64_t>(state.time_ms));
   return out;
 }
 
 absl::StatusOr<AppliedState> DecodeHead(std::string_view bytes) {
   ByteReader reader(bytes);
-  AppliedState head;
-  head.applied.index = reader.U64();
-  head.applied.term = reader.U64();
-  head.revision = static_cast<Revision>(reader.U64());
-  head.compacted = static_cast<Revision>(reader.U64());
-  head.keys = static_cast<int64_t>(reader.U64());
-  head.digest = reader.U64();
-  if (!reader.AtEnd()) head.time_ms = static_cast<int64_t>(reader.U64());
-  if (!reader.AtEnd() || head.revision < 1 || head.compacted > head.revision || head.keys < 0) {
+  AppliedState state;
+  state.applied.index = reader.U64();
+  state.applied.term = reader.U64();
+  state.revision = static_cast<Revision>(reader.U64());
+  state.compacted = static_cast<Revision>(reader.U64());
+  state.keys = static_cast<int64_t>(reader.U64());
+  state.digest = reader.U64();
+  if (!reader.AtEnd()) state.time_ms = static_cast<int64_t>(reader.U64());
+  if (!reader.AtEnd() || state.revision < 1 || state.compacted > state.revision || state.keys < 0) {
     return DamagedStateError("has a malformed head");
   }
-  return head;
+  return state;
 }
 
 absl::StatusOr<AppliedState> ReadHead(const DatabaseView& data) {
-  ASSIGN_OR_RETURN(const std::optional<std::string> head, data.Get(MetadataKey(kHeadRow)));
-  if (!head) return DamagedStateError("does not contain its applied position");
-  return DecodeHead(*head);
+  ASSIGN_OR_RETURN(const std::optional<std::string> row, data.Get(MetadataKey(kHeadRow)));
+  if (!row) return DamagedStateError("does not contain its applied position");
+  return DecodeHead(*row);
 }
 
 std::string Mvcc::EncodeCompaction(const Compaction& compaction) {
@@ -101,9 +101,9 @@ absl::Status Mvcc::Create(Database& database, Position applied,
   WriteSet writes;
   writes.Put(MetadataKey(kFormatRow), EncodeRecord({.kind = kStateKind}));
   writes.Put(MetadataKey(kSizeRow), EncodeU64(0));
-  AppliedState head;
-  head.applied = applied;
-  writes.Put(MetadataKey(kHeadRow), EncodeHead(head));
+  AppliedState state;
+  state.applied = applied;
+  writes.Put(MetadataKey(kHeadRow), EncodeHead(state));
   writes.Put(MetadataKey(kCompactionRow), EncodeCompaction({}));
   for (const auto& [name, value] : metadata) writes.Put(MetadataKey(name), value);
   RETURN_IF_ERROR(database.Write(writes, Sync::kNo));
@@ -118,7 +118,7 @@ absl::StatusOr<std::shared_ptr<Mvcc>> Mvcc::Open(std::shared_ptr<Database> datab
                    found.data->Get(MetadataKey(kFormatRow)));
   if (!format) return DamagedStateError("is empty, or kvd did not write it");
   RETURN_IF_ERROR(DecodeRecord(*format, kStateKind, "the state database").status());
-  ASSIGN_OR_RETURN(found.head, ReadHead(*found.data));
+  ASSIGN_OR_RETURN(found.state, ReadHead(*found.data));
   ASSIGN_OR_RETURN(const std::optional<std::string> compaction,
                    found.data->Get(MetadataKey(kCompactionRow)));
   if (!compaction) return DamagedStateError("does not contain its compacted position");
@@ -143,11 +143,11 @@ Mvcc::Mvcc(std::shared_ptr<Database> database, const MvccOptions& options, Found
       cache_bytes_(options.cache_bytes),
       cache_(options.cache_bytes, options.cache_hash),
       data_(std::move(found.data)),
-      head_(found.head),
+      state_(found.state),
       counts_(std::move(found.counts)),
       leases_(std::move(found.leases)),
       compaction_(found.compaction),
-      revision_(found.head.revision),
+      revision_(found.state.revision),
       row_bytes_(found.row_bytes),
       lease_bytes_(kLeaseBytes * leases_.size()) {}
 
@@ -158,7 +158,7 @@ absl::StatusOr<bool> Mvcc::LoadCounts(Found& found) {
   if (!row) return false;
   ByteReader reader(*row);
   const auto revision = static_cast<Revision>(reader.U64());
-  if (!reader.AtEnd() || revision > found.head.revision || revision < found.head.compacted) {
+  if (!reader.AtEnd() || revision > found.state.revision || revision < found.state.compacted) {
     return false;
   }
   const auto rows = found.data->Scan(BucketLower(), BucketUpper());
@@ -171,8 +171,8 @@ absl::StatusOr<bool> Mvcc::LoadCounts(Found& found) {
     const int64_t delta = (change.is_live ? 1 : 0) - (change.was_live ? 1 : 0);
     if (fits && delta != 0) fits = found.counts.Add(change.key, delta);
   };
-  RETURN_IF_ERROR(VisitHistory(*found.data, revision + 1, found.head.revision, replay));
-  return fits && found.counts.keys() == found.head.keys;
+  RETURN_IF_ERROR(VisitHistory(*found.data, revision + 1, found.state.revision, replay));
+  return fits && found.counts.keys() == found.state.keys;
 }
 
 absl::Status Mvcc::RebuildCounts(Found& found) {
@@ -186,9 +186,9 @@ absl::Status Mvcc::RebuildCounts(Found& found) {
     counts.Append(KeyOfCurrent(keys->key()));
   }
   RETURN_IF_ERROR(keys->status());
-  if (counts.keys() != found.head.keys) {
+  if (counts.keys() != found.state.keys) {
     return DamagedStateError(
-        fmt::format("has {} keys, but its head says {}", counts.keys(), found.head.keys));
+        fmt::format("has {} keys, but its head says {}", counts.keys(), found.state.keys));
   }
   found.counts = std::move(counts);
   return absl::OkStatus();
@@ -270,12 +270,12 @@ size_t Mvcc::lease_count() const {
 
 AppliedState Mvcc::applied_state() const {
   const MutexLock lock(state_mutex_);
-  return head_;
+  return state_;
 }
 
 View Mvcc::Latest(const KeyRange* counted) const {
   const MutexLock lock(state_mutex_);
-  View view(shared_from_this(), data_, head_, head_.revision);
+  View view(shared_from_this(), data_, state_, state_.revision);
   if (counted != nullptr) {
     view.prepared_ = View::PreparedCount{.range = *counted, .sum = counts_.SumOf(*counted)};
   }
@@ -284,9 +284,9 @@ View Mvcc::Latest(const KeyRange* counted) const {
 
 absl::StatusOr<View> Mvcc::At(Revision revision, const KeyRange* counted) const {
   View view = Latest(counted);
-  if (revision <= 0 || revision == view.head_.revision) return view;
-  if (revision > view.head_.revision) return FutureRevisionError();
-  bool compacted = revision < view.head_.compacted;
+  if (revision <= 0 || revision == view.state_.revision) return view;
+  if (revision > view.state_.revision) return FutureRevisionError();
+  bool compacted = revision < view.state_.compacted;
   if (MUTANT("mvcc.compacted_revision_is_read")) compacted = false;
   if (compacted) {
     MARK("mvcc.read_of_compacted_revision");
@@ -331,10 +331,10 @@ absl::StatusOr<Mvcc::Current> Mvcc::GetCurrent(std::string_view key) const {
 }
 
 absl::StatusOr<AppliedState> Mvcc::DurableHead() const {
-  ASSIGN_OR_RETURN(const std::optional<std::string> head,
+  ASSIGN_OR_RETURN(const std::optional<std::string> row,
                    database_->GetPersisted(MetadataKey(kHeadRow)));
-  if (!head) return DamagedStateError("has no durable head");
-  return DecodeHead(*head);
+  if (!row) return DamagedStateError("has no durable head");
+  return DecodeHead(*row);
 }
 
 Revision Mvcc::compaction_finished() const {
@@ -344,18 +344,18 @@ Revision Mvcc::compaction_finished() const {
 
 absl::Status Mvcc::Commit(Batch batch, Position applied, uint64_t digest) {
   KV_CHECK(batch.sub_ == 0, "a command of the batch has no Finish");
-  batch.head_.applied = applied;
-  batch.head_.digest = digest;
+  batch.state_.applied = applied;
+  batch.state_.digest = digest;
   auto [writes, grown, replaced] = batch.EncodeRows();
   RETURN_IF_ERROR(batch.status());
-  bool with_head = true;
-  if (MUTANT("mvcc.head_written_late")) with_head = applied.index % 2 == 0;
-  if (with_head) writes.Put(MetadataKey(kHeadRow), EncodeHead(batch.head_));
+  bool with_state = true;
+  if (MUTANT("mvcc.head_written_late")) with_state = applied.index % 2 == 0;
+  if (with_state) writes.Put(MetadataKey(kHeadRow), EncodeHead(batch.state_));
 
   const MutexLock lock(write_mutex_);
   if (MUTANT("mvcc.head_written_apart")) {
     WriteSet early;
-    early.Put(MetadataKey(kHeadRow), EncodeHead(batch.head_));
+    early.Put(MetadataKey(kHeadRow), EncodeHead(batch.state_));
     RETURN_IF_ERROR(database_->Write(early, Sync::kNo));
   }
   const uint64_t row_bytes = row_bytes_ + static_cast<uint64_t>(grown);
@@ -363,7 +363,7 @@ absl::Status Mvcc::Commit(Batch batch, Position applied, uint64_t digest) {
   writes.Put(MetadataKey(kSizeRow), EncodeU64(row_bytes));
   RETURN_IF_ERROR(database_->Write(writes, Sync::kNo));
   row_bytes_ = row_bytes;
-  const bool compacts = applied_state().compacted != batch.head_.compacted;
+  const bool compacts = applied_state().compacted != batch.state_.compacted;
   Publish(batch);
   changes_since_persisted_ += batch.changes_.size();
   RETURN_IF_ERROR(SplitOversized());
@@ -389,14 +389,14 @@ void Mvcc::Publish(const Batch& batch) {
   std::shared_ptr<const DatabaseView> data = database_->View();
   const MutexLock lock(state_mutex_);
   data_.swap(data);
-  head_ = batch.head_;
+  state_ = batch.state_;
   for (const auto& [key, pending] : batch.pending_) {
     if (pending.versions.empty()) continue;
     const int64_t delta =
         (IsLive(pending.versions.back()) ? 1 : 0) - (pending.base != nullptr ? 1 : 0);
     if (delta != 0) KV_CHECK(counts_.Add(key, delta), "a bucket has a negative number of keys");
   }
-  KV_CHECK(counts_.keys() == head_.keys, "the key counts do not match the head");
+  KV_CHECK(counts_.keys() == state_.keys, "the key counts do not match the head");
   for (const auto& [id, lease] : batch.leases_) {
     if (lease) {
       leases_.insert_or_assign(id, *lease);
@@ -405,7 +405,7 @@ void Mvcc::Publish(const Batch& batch) {
     }
   }
   lease_bytes_ = kLeaseBytes * leases_.size();
-  revision_.store(head_.revision, std::memory_order_release);
+  revision_.store(state_.revision, std::memory_order_release);
 }
 
 // write_mutex_ is held, so the database does not change between the counts and the iteration.
@@ -440,7 +440,7 @@ absl::Status Mvcc::PersistCounts() {
   {
     const MutexLock lock(state_mutex_);
     counts_.Persist(writes);
-    writes.Put(MetadataKey(kCountsRow), EncodeU64(static_cast<uint64_t>(head_.revision)));
+    writes.Put(MetadataKey(kCountsRow), EncodeU64(static_cast<uint64_t>(state_.revision)));
   }
   return database_->Write(writes, Sync::kNo);
 }
@@ -470,8 +470,8 @@ absl::StatusOr<View> Mvcc::Checkpoint(const std::string& path) {
   RETURN_IF_ERROR(Flush());
   ASSIGN_OR_RETURN(std::shared_ptr<const DatabaseView> copy, database_->Checkpoint(path));
   // The database may have flushed more by itself meanwhile, so read the position from the copy.
-  ASSIGN_OR_RETURN(const AppliedState head, ReadHead(*copy));
-  return View(shared_from_this(), std::move(copy), head, head.revision);
+  ASSIGN_OR_RETURN(const AppliedState state, ReadHead(*copy));
+  return View(shared_from_this(), std::move(copy), state, state.revision);
 }
 
 }  // namespace kv

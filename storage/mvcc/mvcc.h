@@ -57,7 +57,7 @@ inline constexpr std::string_view kHeadRow = "head";
 inline constexpr std::string_view kCountsRow = "counts";  // The revision of the persisted counts.
 inline constexpr std::string_view kCompactionRow = "compaction";
 inline constexpr std::string_view kSizeRow = "size";
-std::string EncodeHead(const AppliedState& head);
+std::string EncodeHead(const AppliedState& state);
 absl::StatusOr<AppliedState> DecodeHead(std::string_view bytes);
 absl::StatusOr<AppliedState> ReadHead(const DatabaseView& data);
 
@@ -86,7 +86,7 @@ class KeyIterator {
   // `view` shows the database at revision `latest`. The iterator returns the keys that were live at
   // `at`. If `pending` is given, its changes are applied on top, and it must outlive the iterator.
   KeyIterator(std::shared_ptr<const DatabaseView> view, KeyRange range, Direction direction,
-              Revision at, Revision head, const PendingKeys* pending);
+              Revision at, Revision latest, const PendingKeys* pending);
 
   bool Ahead(std::string_view a, std::string_view b) const;  // Whether `a` is visited before `b`.
   void CheckError(const Cursor& cursor);
@@ -144,7 +144,7 @@ class View {
  public:
   Revision revision() const { return revision_; }  // The revision at which the view reads.
   // The newest state at the time when the view was made.
-  const AppliedState& applied_state() const { return head_; }
+  const AppliedState& applied_state() const { return state_; }
 
   // A view of the same moment at an earlier revision, which must not be compacted.
   View AtRevision(Revision revision) const;
@@ -191,8 +191,8 @@ class View {
  private:
   friend class Mvcc;
   View(std::shared_ptr<const Mvcc> store, std::shared_ptr<const DatabaseView> data,
-       AppliedState head, Revision revision)
-      : store_(std::move(store)), data_(std::move(data)), head_(head), revision_(revision) {}
+       AppliedState state, Revision revision)
+      : store_(std::move(store)), data_(std::move(data)), state_(state), revision_(revision) {}
 
   // Adds the new versions to events from the history. The last revision must be complete.
   absl::Status FillNewRecords(std::vector<RevisionEvents>& revisions) const;
@@ -207,7 +207,7 @@ class View {
 
   std::shared_ptr<const Mvcc> store_;
   std::shared_ptr<const DatabaseView> data_;
-  AppliedState head_;
+  AppliedState state_;
   Revision revision_;
   std::optional<PreparedCount> prepared_;
 };
@@ -225,15 +225,15 @@ class Batch {
     return read.ok();
   }
 
-  Revision revision() const { return head_.revision; }  // Counts only finished commands.
-  Revision compacted() const { return head_.compacted; }
-  const AppliedState& applied_state() const { return head_; }
+  Revision revision() const { return state_.revision; }  // Counts only finished commands.
+  Revision compacted() const { return state_.compacted; }
+  const AppliedState& applied_state() const { return state_; }
   size_t changes() const { return changes_.size(); }  // The number of key changes so far.
   bool changed() const { return sub_ > 0; }  // Whether the current command has changed a key.
   // Loads the records of these keys into the processor's cache, because the next commands use them.
   void Prefetch(std::span<const std::string_view> keys) const;
   // The revision at which the current command reads.
-  Revision read_revision() const { return head_.revision + (changed() ? 1 : 0); }
+  Revision read_revision() const { return state_.revision + (changed() ? 1 : 0); }
   // The cost of the commands so far, in bytes: for each change its key, the new and the replaced
   // value, and one KiB. The batch needs a few times as much memory until it is written. AddCost
   // counts work that changes nothing.
@@ -266,8 +266,8 @@ class Batch {
   // Returns, in order, up to `max` keys of the lease at read_revision(), starting at `from`.
   std::vector<std::string> Attached(int64_t lease, size_t max, std::string_view from = {}) const;
 
-  void SetCompacted(Revision revision) { head_.compacted = revision; }
-  void SetTime(int64_t time_ms) { head_.time_ms = time_ms; }
+  void SetCompacted(Revision revision) { state_.compacted = revision; }
+  void SetTime(int64_t time_ms) { state_.time_ms = time_ms; }
   void SetMetadata(std::string_view name, std::string value);
   bool changes_metadata() const { return !metadata_.empty(); }
   // Ends the current command. If it changed a key, it gets one revision.
@@ -313,7 +313,7 @@ class Batch {
   mutable absl::Status status_;
   std::shared_ptr<const DatabaseView> base_;
   Revision base_revision_ = 0;
-  AppliedState head_;
+  AppliedState state_;
   uint32_t sub_ = 0;
   uint64_t cost_ = 0;
   uint64_t* rows_left_ = nullptr;
@@ -424,7 +424,7 @@ class Mvcc : public std::enable_shared_from_this<Mvcc> {
   // The content of the database when it was opened.
   struct Found {
     std::shared_ptr<const DatabaseView> data;
-    AppliedState head;
+    AppliedState state;
     Compaction compaction;
     Counts counts;
     std::map<int64_t, Lease> leases;
@@ -469,7 +469,7 @@ class Mvcc : public std::enable_shared_from_this<Mvcc> {
   // Guards what readers copy. Invariant: data_, state_, counts_ and leases_ have the same position.
   mutable Mutex state_mutex_;
   std::shared_ptr<const DatabaseView> data_ ABSL_GUARDED_BY(state_mutex_);
-  AppliedState head_ ABSL_GUARDED_BY(state_mutex_);
+  AppliedState state_ ABSL_GUARDED_BY(state_mutex_);
   Counts counts_ ABSL_GUARDED_BY(state_mutex_);
   std::map<int64_t, Lease> leases_ ABSL_GUARDED_BY(state_mutex_);
   Compaction compaction_ ABSL_GUARDED_BY(state_mutex_);

@@ -7,23 +7,23 @@ namespace kv {
 
 absl::Status Mvcc::ConvertForNewCluster(Database& database, const NewCluster& cluster) {
   const std::shared_ptr<const DatabaseView> data = database.View();
-  ASSIGN_OR_RETURN(AppliedState head, ReadHead(*data));
-  const Revision before = head.revision;
-  head.applied = cluster.applied;
-  head.digest = 0;
-  head.time_ms = 0;  // The backup of the new cluster must not cover times of the old one.
-  head.revision += static_cast<Revision>(cluster.bump);
-  if (cluster.mark_compacted) head.compacted = head.revision;
+  ASSIGN_OR_RETURN(AppliedState state, ReadHead(*data));
+  const Revision before = state.revision;
+  state.applied = cluster.applied;
+  state.digest = 0;
+  state.time_ms = 0;  // The backup of the new cluster must not cover times of the old one.
+  state.revision += static_cast<Revision>(cluster.bump);
+  if (cluster.mark_compacted) state.compacted = state.revision;
 
   constexpr size_t kWriteBytes = size_t{1} << 20;
   WriteSet writes;
-  writes.Put(MetadataKey(kHeadRow), EncodeHead(head));
+  writes.Put(MetadataKey(kHeadRow), EncodeHead(state));
   for (const auto& [name, value] : cluster.metadata) writes.Put(MetadataKey(name), value);
   // The key counts belong to the last revision, whose number has changed. If they were older,
   // opening the state would rebuild them.
   ASSIGN_OR_RETURN(const std::optional<std::string> counts, data->Get(MetadataKey(kCountsRow)));
   if (counts == EncodeU64(static_cast<uint64_t>(before))) {
-    writes.Put(MetadataKey(kCountsRow), EncodeU64(static_cast<uint64_t>(head.revision)));
+    writes.Put(MetadataKey(kCountsRow), EncodeU64(static_cast<uint64_t>(state.revision)));
   }
   // The log index of its grant distinguishes a lease from an older one with the same id. The new
   // log has new indexes, so all leases get its first index, which never grants a lease.

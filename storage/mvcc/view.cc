@@ -138,10 +138,10 @@ absl::StatusOr<KeyRecordPtr> ReadRecord(const DatabaseView& data, const std::str
 }  // namespace
 
 View View::AtRevision(Revision revision) const {
-  KV_CHECK(revision <= revision_ && revision >= head_.compacted,
+  KV_CHECK(revision <= revision_ && revision >= state_.compacted,
            "the view cannot read the revision");
   if (revision == revision_) return *this;
-  return View(store_, data_, head_, revision);
+  return View(store_, data_, state_, revision);
 }
 
 View View::WithCancel(std::function<bool()> wanted) const {
@@ -156,13 +156,13 @@ absl::StatusOr<KeyRecordPtr> View::Get(std::string_view key) const {
     return std::move(found->record);
   }
   ASSIGN_OR_RETURN(KeyRecordPtr record, ReadRecord(*data_, CurrentKey(key)));
-  if (revision_ < head_.revision && (record == nullptr || record->mod > revision_)) {
+  if (revision_ < state_.revision && (record == nullptr || record->mod > revision_)) {
     std::optional<ChangeId> latest;
     if (record != nullptr) latest = {.revision = record->mod, .sub = record->sub};
     ASSIGN_OR_RETURN(record, ReadPast(*data_, key, latest, revision_));
   }
   ASSIGN_OR_RETURN(record, WithValue(*data_, std::move(record)));
-  if (revision_ == head_.revision) store_->cache_.Offer(key, record, revision_);
+  if (revision_ == state_.revision) store_->cache_.Offer(key, record, revision_);
   return record;
 }
 
@@ -171,7 +171,7 @@ absl::StatusOr<std::optional<std::string>> View::GetMetadata(std::string_view na
 }
 
 KeyIterator View::NewIterator(const KeyRange& range, Direction direction) const {
-  return KeyIterator(data_, range, direction, revision_, head_.revision, nullptr);
+  return KeyIterator(data_, range, direction, revision_, state_.revision, nullptr);
 }
 
 ValueReader View::NewValueReader(ValueReader::Visit visit) const {
@@ -182,7 +182,7 @@ ValueReader View::NewValueReader(ValueReader::Visit visit) const {
 absl::StatusOr<int64_t> View::CountByIteration(const KeyRange& range, int64_t most) const {
   int64_t count = 0;
   if (range.empty()) return count;
-  if (revision_ == head_.revision) {
+  if (revision_ == state_.revision) {
     // Every row of this table is a live key, so there is no need to decode them.
     const auto keys = data_->Scan(CurrentLower(range), CurrentUpper(range));
     for (; count < most && keys->Valid(); keys->Next()) ++count;
@@ -196,7 +196,7 @@ absl::StatusOr<int64_t> View::CountByIteration(const KeyRange& range, int64_t mo
 }
 
 absl::StatusOr<int64_t> View::Count(const KeyRange& range) const {
-  const int64_t changes = head_.revision - revision_;
+  const int64_t changes = state_.revision - revision_;
   if (changes == 0 || range.empty()) return CountAnew(range);
   std::optional<int64_t> keys;
   if (const std::optional<PastCounts::Count> known = store_->past_counts_.Find(revision_, range)) {
@@ -216,7 +216,7 @@ absl::StatusOr<int64_t> View::CountAnew(const KeyRange& range) const {
   // Iterate if there are no key counts for the range, or if there are more changes since the view's
   // revision than keys in the range.
   if (!prepared_ || prepared_->range != range ||
-      head_.revision - revision_ > prepared_->sum.whole) {
+      state_.revision - revision_ > prepared_->sum.whole) {
     return CountByIteration(range);
   }
   int64_t count = prepared_->sum.whole;
@@ -224,12 +224,12 @@ absl::StatusOr<int64_t> View::CountAnew(const KeyRange& range) const {
     ASSIGN_OR_RETURN(const int64_t counted, CountPart(*data_, end));
     count += counted;
   }
-  if (revision_ == head_.revision) return count;
+  if (revision_ == state_.revision) return count;
   // Start from the current count and undo the changes since the view's revision.
   const auto undo = [&](ChangeId, const HistoryRow& row) {
     if (row.is_live != row.was_live && range.Contains(row.key)) count -= row.is_live ? 1 : -1;
   };
-  RETURN_IF_ERROR(VisitHistory(*data_, revision_ + 1, head_.revision, undo));
+  RETURN_IF_ERROR(VisitHistory(*data_, revision_ + 1, state_.revision, undo));
   return count;
 }
 
@@ -241,10 +241,10 @@ absl::StatusOr<KeySearch> View::SearchKeys(const KeyRange& range) const {
   RETURN_IF_ERROR(IsDiskError(rows->status())
                       ? data_->WithRocks(std::bind_front(&KeySearch::AddFiles, &search))
                       : rows->status());
-  if (revision_ == head_.revision) return search;
+  if (revision_ == state_.revision) return search;
   // The history has the keys that were deleted after the view's revision.
   const auto add = [&search](ChangeId, const HistoryRow& row) { search.Add(row.key); };
-  const absl::Status history = VisitHistory(*data_, revision_ + 1, head_.revision, add);
+  const absl::Status history = VisitHistory(*data_, revision_ + 1, state_.revision, add);
   if (!IsDiskError(history)) RETURN_IF_ERROR(history);
   if (!history.ok()) search.gaps.push_back(range);
   return search;
@@ -277,7 +277,7 @@ size_t BytesOf(const KeyEvent& event) {
 absl::StatusOr<std::vector<RevisionEvents>> View::History(Revision first, size_t events_max,
                                                           size_t bytes_max,
                                                           const KeyRange& keys) const {
-  if (first < head_.compacted) return CompactedError();
+  if (first < state_.compacted) return CompactedError();
   std::vector<RevisionEvents> revisions;
   size_t events = 0;
   size_t bytes = 0;
@@ -305,7 +305,7 @@ absl::StatusOr<std::vector<RevisionEvents>> View::History(Revision first, size_t
       tombstone->tombstone = true;
       event.record = std::move(tombstone);
     }
-    if (row->was_live && at->revision > head_.compacted) {
+    if (row->was_live && at->revision > state_.compacted) {
       ASSIGN_OR_RETURN(event.previous,
                        WithPreviousValue(*data_, CopyKeyRecord(row->previous), previous_bytes));
     }
@@ -331,7 +331,7 @@ absl::Status View::FillNewRecords(std::vector<RevisionEvents>& revisions) const 
       const auto [key, last] = keys.try_emplace(event->key);
       Later& later = key->second;
       const bool again = !last && later.event->record->mod == revision->revision;
-      if (again && revision->revision == head_.compacted) {
+      if (again && revision->revision == state_.compacted) {
         event->record = nullptr;  // Earlier changes in the compacted revision are gone, as in etcd.
         continue;
       }
@@ -375,7 +375,7 @@ absl::StatusOr<uint32_t> View::Hash() const {
     if (row.was_live) hash.Add(row.key, row.previous);
     if (!row.is_live) hash.Add(row.key, {.mod = at.revision, .sub = at.sub, .value = {}});
   };
-  RETURN_IF_ERROR(VisitHistory(*data_, head_.compacted + 1, revision_, add));
+  RETURN_IF_ERROR(VisitHistory(*data_, state_.compacted + 1, revision_, add));
   return hash.value();
 }
 

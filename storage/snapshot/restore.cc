@@ -28,35 +28,35 @@ std::string WantedIn(const std::string& data_dir) {
 std::string OrderIn(const std::string& restore) { return restore + "/ORDER"; }
 std::string SnapshotIn(const std::string& restore) { return restore + "/snapshot"; }
 
-Record Encode(const RestoreOptions& order) {
+Record Encode(const RestoreOptions& options) {
   Record record{.kind = std::string(kRestoreKind)};
-  PutU64(record.body, order.cluster_id);
-  PutU64(record.body, static_cast<uint64_t>(order.revision));
-  PutU64(record.body, order.bump);
-  PutU8(record.body, order.mark_compacted ? 1 : 0);
-  PutBytes(record.body, order.sha256);
-  PutU8(record.body, order.checksums == Checksums::kAllFiles ? 1 : 0);
-  PutU32(record.body, order.machine_version);
+  PutU64(record.body, options.cluster_id);
+  PutU64(record.body, static_cast<uint64_t>(options.revision));
+  PutU64(record.body, options.bump);
+  PutU8(record.body, options.mark_compacted ? 1 : 0);
+  PutBytes(record.body, options.sha256);
+  PutU8(record.body, options.checksums == Checksums::kAllFiles ? 1 : 0);
+  PutU32(record.body, options.machine_version);
   return record;
 }
 
 absl::StatusOr<RestoreOptions> Decode(const Record& record, const std::string& path) {
   ByteReader reader(record.body);
-  RestoreOptions order;
-  order.cluster_id = reader.U64();
-  order.revision = static_cast<Revision>(reader.U64());
-  order.bump = reader.U64();
-  order.mark_compacted = reader.U8() != 0;
-  order.sha256 = std::string(reader.Bytes());
-  order.checksums = reader.U8() != 0 ? Checksums::kAllFiles : Checksums::kSmallFiles;
-  order.machine_version = reader.U32();
+  RestoreOptions options;
+  options.cluster_id = reader.U64();
+  options.revision = static_cast<Revision>(reader.U64());
+  options.bump = reader.U64();
+  options.mark_compacted = reader.U8() != 0;
+  options.sha256 = std::string(reader.Bytes());
+  options.checksums = reader.U8() != 0 ? Checksums::kAllFiles : Checksums::kSmallFiles;
+  options.machine_version = reader.U32();
   if (!record.WasReadBy(reader)) {
     return MakeStatus(absl::StatusCode::kDataLoss,
                       "{} is damaged: it has the wrong length; empty the data directory and run "
                       "\"kvctl snapshot restore\" again",
                       path);
   }
-  return order;
+  return options;
 }
 
 absl::Status CheckFreeSpace(rocksdb::Env* env, const std::string& data_dir, uint64_t needed) {
@@ -75,15 +75,15 @@ absl::Status CheckFreeSpace(rocksdb::Env* env, const std::string& data_dir, uint
 
 // Verifies the source and unpacks it into restore.part. Completes `options`.
 absl::StatusOr<SnapshotInfo> Unpack(rocksdb::Env* env, const SnapshotExtractor& read,
-                                    const std::string& data_dir, RestoreOptions& order) {
+                                    const std::string& data_dir, RestoreOptions& options) {
   ASSIGN_OR_RETURN(const SnapshotInfo verified, read({}));
   const Revision revision = verified.header.revision;
-  if (order.BumpFor(revision) >
+  if (options.BumpFor(revision) >
       static_cast<uint64_t>(kRevisionMax - std::min(kRevisionMax, revision))) {
     return MakeStatus(absl::StatusCode::kInvalidArgument,
                       "the revision {} of the backup cannot be raised by {}: the maximum is {}; "
                       "use a lower --bump-revision",
-                      revision, order.BumpFor(revision), kRevisionMax);
+                      revision, options.BumpFor(revision), kRevisionMax);
   }
   // The files of an interrupted restore are removed first, so that their space counts as free.
   ASSIGN_OR_RETURN(const bool remains, FileExists(env, UnfinishedIn(data_dir)));
@@ -91,15 +91,15 @@ absl::StatusOr<SnapshotInfo> Unpack(rocksdb::Env* env, const SnapshotExtractor& 
   RETURN_IF_ERROR(CheckFreeSpace(env, data_dir, verified.extracted_bytes));
   RETURN_IF_ERROR(CreateDirectories(env, data_dir));
   ASSIGN_OR_RETURN(const std::string snapshot, BeginRestore(env, data_dir));
-  ASSIGN_OR_RETURN(SnapshotInfo backup, read(snapshot));
-  if (backup.sha256.empty()) backup.sha256 = verified.sha256;
-  order.cluster_id = backup.header.cluster_id;
-  order.revision = backup.header.revision;
-  order.bump = order.BumpFor(order.revision);
-  order.sha256 = backup.sha256;
-  order.checksums = backup.checksums;
-  order.machine_version = backup.header.machine_version;
-  return backup;
+  ASSIGN_OR_RETURN(SnapshotInfo info, read(snapshot));
+  if (info.sha256.empty()) info.sha256 = verified.sha256;
+  options.cluster_id = info.header.cluster_id;
+  options.revision = info.header.revision;
+  options.bump = options.BumpFor(options.revision);
+  options.sha256 = info.sha256;
+  options.checksums = info.checksums;
+  options.machine_version = info.header.machine_version;
+  return info;
 }
 
 }  // namespace
@@ -162,25 +162,25 @@ absl::StatusOr<bool> IsRestoreRequested(rocksdb::Env* env, const std::string& da
 }
 
 absl::StatusOr<SnapshotInfo> PrepareRestore(rocksdb::Env* env, const SnapshotExtractor& read,
-                                            const std::string& data_dir, RestoreOptions order,
+                                            const std::string& data_dir, RestoreOptions options,
                                             std::string_view initial_cluster) {
   RETURN_IF_ERROR(CheckRestoreTarget(env, data_dir));
-  ASSIGN_OR_RETURN(SnapshotInfo backup, Unpack(env, read, data_dir, order));
+  ASSIGN_OR_RETURN(SnapshotInfo info, Unpack(env, read, data_dir, options));
   // A kvd may have started there during the verification.
   RETURN_IF_ERROR(CheckRestoreTarget(env, data_dir));
   const std::string list = fmt::format("{}/{}", data_dir, kInitialClusterFile);
   RETURN_IF_ERROR(initial_cluster.empty()
                       ? RemoveFile(env, list)
                       : WriteFileAtomically(env, list, fmt::format("{}\n", initial_cluster)));
-  RETURN_IF_ERROR(FinishRestore(env, data_dir, order));
-  return backup;
+  RETURN_IF_ERROR(FinishRestore(env, data_dir, options));
+  return info;
 }
 
 absl::StatusOr<SnapshotInfo> AddRestore(rocksdb::Env* env, const SnapshotExtractor& read,
-                                        const std::string& data_dir, RestoreOptions order) {
-  ASSIGN_OR_RETURN(SnapshotInfo backup, Unpack(env, read, data_dir, order));
-  RETURN_IF_ERROR(FinishRestore(env, data_dir, order));
-  return backup;
+                                        const std::string& data_dir, RestoreOptions options) {
+  ASSIGN_OR_RETURN(SnapshotInfo info, Unpack(env, read, data_dir, options));
+  RETURN_IF_ERROR(FinishRestore(env, data_dir, options));
+  return info;
 }
 
 absl::StatusOr<std::string> BeginRestore(rocksdb::Env* env, const std::string& data_dir) {
@@ -196,10 +196,10 @@ absl::Status AbandonRestore(rocksdb::Env* env, const std::string& data_dir) {
 }
 
 absl::Status FinishRestore(rocksdb::Env* env, const std::string& data_dir,
-                           const RestoreOptions& order) {
+                           const RestoreOptions& options) {
   const std::string unfinished = UnfinishedIn(data_dir);
   const std::string restore = DirectoryIn(data_dir);
-  RETURN_IF_ERROR(WriteRecord(env, OrderIn(unfinished), Encode(order)));
+  RETURN_IF_ERROR(WriteRecord(env, OrderIn(unfinished), Encode(options)));
   return Rename(env, unfinished, restore);
 }
 
@@ -225,8 +225,8 @@ absl::StatusOr<std::optional<PendingRestore>> FindRestore(rocksdb::Env* env,
         absl::StatusCode::kDataLoss,
         "{} is missing; empty the data directory and run \"kvctl snapshot restore\" again", path);
   }
-  ASSIGN_OR_RETURN(const RestoreOptions order, Decode(*record, path));
-  return PendingRestore{.order = order, .snapshot = SnapshotIn(restore)};
+  ASSIGN_OR_RETURN(const RestoreOptions options, Decode(*record, path));
+  return PendingRestore{.order = options, .snapshot = SnapshotIn(restore)};
 }
 
 absl::Status RemoveRestore(rocksdb::Env* env, const std::string& data_dir) {

@@ -72,12 +72,12 @@ absl::Status CheckRestoreTarget(rocksdb::Env* env, const std::string& data_dir);
 // source and the free space before it writes anything. `initial_cluster` is stored unless it is
 // empty. Returns the description of the source.
 absl::StatusOr<SnapshotInfo> PrepareRestore(rocksdb::Env* env, const SnapshotExtractor& read,
-                                            const std::string& data_dir, RestoreOptions order,
+                                            const std::string& data_dir, RestoreOptions options,
                                             std::string_view initial_cluster = {});
 
 // Like PrepareRestore, but for a member that already uses the directory but has no data yet.
 absl::StatusOr<SnapshotInfo> AddRestore(rocksdb::Env* env, const SnapshotExtractor& read,
-                                        const std::string& data_dir, RestoreOptions order);
+                                        const std::string& data_dir, RestoreOptions options);
 
 // A member without data calls this to learn whether another process has prepared a restore. Until
 // then it marks the directory, so that CheckRestoreTarget accepts it.
@@ -89,7 +89,7 @@ absl::StatusOr<bool> IsRestoreRequested(rocksdb::Env* env, const std::string& da
 // between, kvd refuses to start there.
 absl::StatusOr<std::string> BeginRestore(rocksdb::Env* env, const std::string& data_dir);
 absl::Status FinishRestore(rocksdb::Env* env, const std::string& data_dir,
-                           const RestoreOptions& order);
+                           const RestoreOptions& options);
 
 // Removes the remains of an interrupted restore.
 absl::Status AbandonRestore(rocksdb::Env* env, const std::string& data_dir);

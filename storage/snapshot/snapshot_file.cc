@@ -15,16 +15,16 @@
 namespace kv {
 namespace {
 
-constexpr std::string_view kBackupKind = "kvd backup";
+constexpr std::string_view kSnapshotFileKind = "kvd backup";
 constexpr uint64_t kHeaderBytesMax = uint64_t{16} << 20;
 
-absl::Status DamagedBackup(const std::string& path, std::string_view how) {
+absl::Status DamagedSnapshotFile(const std::string& path, std::string_view how) {
   return MakeStatus(absl::StatusCode::kDataLoss,
                     "the backup {} is damaged: {}; use another copy of it, or another backup", path,
                     how);
 }
 
-absl::Status NotABackup(const std::string& path, std::string_view why) {
+absl::Status NotASnapshotFile(const std::string& path, std::string_view why) {
   return MakeStatus(absl::StatusCode::kFailedPrecondition,
                     "{} is not a backup of kvd or etcd, or is incomplete: {}; use a file that "
                     "\"snapshot save\" made",
@@ -34,23 +34,24 @@ absl::Status NotABackup(const std::string& path, std::string_view why) {
 // Reads at least one and at most `bytes` bytes of a snapshot file.
 absl::StatusOr<std::string> NextPiece(InputFile& input, uint64_t bytes) {
   ASSIGN_OR_RETURN(std::string piece, input.Next(bytes));
-  if (piece.empty()) return DamagedBackup(input.path(), "it became shorter during the read");
+  if (piece.empty()) return DamagedSnapshotFile(input.path(), "it became shorter during the read");
   return piece;
 }
 
 // The size of the snapshot file without its checksum.
 absl::StatusOr<uint64_t> ContentBytes(rocksdb::Env* env, const std::string& path) {
   ASSIGN_OR_RETURN(const uint64_t size, FileBytes(env, path));
-  if (size == 0) return NotABackup(path, "it is empty");
+  if (size == 0) return NotASnapshotFile(path, "it is empty");
   if (size % kSnapshotFileBlockBytes != Sha256::kBytes) {
-    return NotABackup(path, fmt::format("its size of {} bytes is impossible for a backup", size));
+    return NotASnapshotFile(path,
+                            fmt::format("its size of {} bytes is impossible for a backup", size));
   }
   return size - Sha256::kBytes;
 }
 
-absl::StatusOr<SnapshotFileHeader> DecodeBackupHeader(std::string_view bytes,
-                                                      const std::string& path) {
-  ASSIGN_OR_RETURN(const Record record, DecodeRecord(bytes, kBackupKind, path));
+absl::StatusOr<SnapshotFileHeader> DecodeFileHeader(std::string_view bytes,
+                                                    const std::string& path) {
+  ASSIGN_OR_RETURN(const Record record, DecodeRecord(bytes, kSnapshotFileKind, path));
   ByteReader reader(record.body);
   SnapshotFileHeader header;
   header.cluster_id = reader.U64();
@@ -60,7 +61,7 @@ absl::StatusOr<SnapshotFileHeader> DecodeBackupHeader(std::string_view bytes,
   header.keys = static_cast<int64_t>(reader.U64());
   const std::string_view manifest = reader.Bytes();
   if (!record.WasReadBy(reader) || header.revision < 1 || header.keys < 0) {
-    return DamagedBackup(path, "its header contains impossible values");
+    return DamagedSnapshotFile(path, "its header contains impossible values");
   }
   ASSIGN_OR_RETURN(header.manifest, DecodeManifest(manifest));
   return header;
@@ -70,23 +71,24 @@ absl::StatusOr<SnapshotFileHeader> DecodeBackupHeader(std::string_view bytes,
 absl::StatusOr<SnapshotFileHeader> TakeHeader(InputFile& input, const std::string& path,
                                               uint64_t content_bytes, std::string& bytes) {
   ASSIGN_OR_RETURN(bytes, input.Take(std::min<uint64_t>(content_bytes, kRecordHeadBytes)));
-  if (!bytes.starts_with(kBackupKind)) {
-    return NotABackup(path, "it does not start with the header of a backup");
+  if (!bytes.starts_with(kSnapshotFileKind)) {
+    return NotASnapshotFile(path, "it does not start with the header of a backup");
   }
   const uint64_t length = bytes.size() < kRecordHeadBytes ? UINT64_MAX : RecordBytes(bytes);
   if (length > std::min(content_bytes, kHeaderBytesMax)) {
-    return DamagedBackup(path, "its header has an impossible length");
+    return DamagedSnapshotFile(path, "its header has an impossible length");
   }
   ASSIGN_OR_RETURN(const std::string rest, input.Take(length - bytes.size()));
   bytes += rest;
-  ASSIGN_OR_RETURN(SnapshotFileHeader header, DecodeBackupHeader(bytes, path));
+  ASSIGN_OR_RETURN(SnapshotFileHeader header, DecodeFileHeader(bytes, path));
   uint64_t expected = bytes.size();
   for (const ManifestEntry& file : header.manifest.files) {
-    if (file.bytes > content_bytes) return DamagedBackup(path, "files are missing at its end");
+    if (file.bytes > content_bytes)
+      return DamagedSnapshotFile(path, "files are missing at its end");
     expected += file.bytes;
   }
   if (expected + SnapshotFilePadding(expected) != content_bytes) {
-    return DamagedBackup(
+    return DamagedSnapshotFile(
         path, fmt::format("it has {} bytes, but its header announces {}", content_bytes, expected));
   }
   return header;
@@ -108,20 +110,20 @@ absl::Status TakeFile(InputFile& input, const ManifestEntry& file, rocksdb::Env*
     left -= part.size();
   }
   if (own == file.crc32c) return copy ? copy->Finish() : absl::OkStatus();
-  return DamagedBackup(input.path(),
-                       fmt::format("the file {} in it has the checksum {:08x} instead of {:08x}",
-                                   file.name, own, file.crc32c));
+  return DamagedSnapshotFile(
+      input.path(), fmt::format("the file {} in it has the checksum {:08x} instead of {:08x}",
+                                file.name, own, file.crc32c));
 }
 
 // Shows a snapshot file as a directory. So RocksDB can check its files without space for a copy.
-class BackupAsDirectory final : public rocksdb::FileSystemWrapper {
+class FileAsDirectory final : public rocksdb::FileSystemWrapper {
  public:
   using Result = rocksdb::IOStatus;
   using Options = const rocksdb::IOOptions&;
   using Debug = rocksdb::IODebugContext*;
 
-  BackupAsDirectory(rocksdb::Env* env, const std::string& path, const SnapshotManifest& manifest,
-                    uint64_t offset)
+  FileAsDirectory(rocksdb::Env* env, const std::string& path, const SnapshotManifest& manifest,
+                  uint64_t offset)
       : FileSystemWrapper(env->GetFileSystem()), path_(path) {
     for (const ManifestEntry& file : manifest.files) {
       extents_[file.name] = {std::exchange(offset, offset + file.bytes), file.bytes};
@@ -200,7 +202,7 @@ std::string OriginOf(uint64_t cluster_id) {
 }
 
 std::string EncodeSnapshotFileHeader(const SnapshotFileHeader& header) {
-  Record record{.kind = std::string(kBackupKind)};
+  Record record{.kind = std::string(kSnapshotFileKind)};
   PutU64(record.body, header.cluster_id);
   PutU32(record.body, header.machine_version);
   PutU64(record.body, static_cast<uint64_t>(header.revision));
@@ -211,7 +213,7 @@ std::string EncodeSnapshotFileHeader(const SnapshotFileHeader& header) {
 }
 
 bool HasSnapshotFileHeader(rocksdb::Env* env, const std::string& path) {
-  return InputFile(env, path).Take(kBackupKind.size()).value_or("") == kBackupKind;
+  return InputFile(env, path).Take(kSnapshotFileKind.size()).value_or("") == kSnapshotFileKind;
 }
 
 size_t SnapshotFilePadding(uint64_t bytes) {
@@ -260,7 +262,7 @@ absl::StatusOr<std::string> ComputeSum(rocksdb::Env* env, const std::string& pat
   ASSIGN_OR_RETURN(const std::string stored, input.Take(Sha256::kBytes));
   const std::string computed = sum.Finish();
   if (stored == computed || check == SumCheck::kNo) return HexOf(computed);
-  return DamagedBackup(
+  return DamagedSnapshotFile(
       path, fmt::format("its SHA-256 is {} instead of {}", HexOf(computed), HexOf(stored)));
 }
 
@@ -279,22 +281,22 @@ absl::StatusOr<SnapshotInfo> ReadSnapshotFile(rocksdb::Env* env, const std::stri
   }
   if (!header.ok()) return header.status();
 
-  SnapshotInfo backup{.header = *std::move(header),
-                      .bytes = content_bytes,
-                      .crc32c = Crc32c(header_bytes),
-                      .sha256 = std::move(sha256),
-                      .extracted_bytes = content_bytes};
+  SnapshotInfo info{.header = *std::move(header),
+                    .bytes = content_bytes,
+                    .crc32c = Crc32c(header_bytes),
+                    .sha256 = std::move(sha256),
+                    .extracted_bytes = content_bytes};
   if (!target.empty()) RETURN_IF_ERROR(CreateDirectory(env, target));
   uint64_t done = 0;
-  for (const ManifestEntry& file : backup.header.manifest.files) {
-    RETURN_IF_ERROR(TakeFile(input, file, env, target, backup.crc32c));
+  for (const ManifestEntry& file : info.header.manifest.files) {
+    RETURN_IF_ERROR(TakeFile(input, file, env, target, info.crc32c));
     done += file.bytes;
     RETURN_IF_ERROR(
         progress(target.empty() ? "verifying the files" : "extracting", done, content_bytes));
   }
   const std::unique_ptr<rocksdb::Env> inside = rocksdb::NewCompositeEnv(
-      std::make_shared<BackupAsDirectory>(env, path, backup.header.manifest, header_bytes.size()));
-  const absl::Status sound = VerifyAsWritten(inside.get(), path, backup.header.manifest);
+      std::make_shared<FileAsDirectory>(env, path, info.header.manifest, header_bytes.size()));
+  const absl::Status sound = VerifyAsWritten(inside.get(), path, info.header.manifest);
   if (absl::IsDataLoss(sound)) {
     return MakeStatus(sound.code(),
                       "{}; the member had this damage when it made the backup, so use an older "
@@ -302,10 +304,10 @@ absl::StatusOr<SnapshotInfo> ReadSnapshotFile(rocksdb::Env* env, const std::stri
                       Message(sound));
   }
   RETURN_IF_ERROR(sound);
-  if (target.empty()) return backup;
+  if (target.empty()) return info;
   RETURN_IF_ERROR(WriteFileAtomically(env, fmt::format("{}/{}", target, kManifestName),
-                                      EncodeManifest(backup.header.manifest)));
-  return backup;
+                                      EncodeManifest(info.header.manifest)));
+  return info;
 }
 
 void SnapshotFileChecker::Append(std::string_view bytes) {

@@ -1,8 +1,8 @@
-# The state machine: it applies the commands of the log and serves reads. No gRPC.
+# The state machine: it applies the commands of the log and serves reads. It does not use gRPC.
 kv_module(kv
   SRCS command.cc encode.cc kv_machine.cc lease_commands.cc lease_manager.cc lessor.cc machine_version.cc
        maintenance.cc permissions.cc range.cc state_directory.cc txn.cc users.cc
   DEPS kv_replica kv_mvcc kv_storage kv_raft kv_proto absl::status absl::statusor
        absl::any_invocable fmt::fmt)
-# kvd_next replaces the object code.
+# This file is compiled alone, so that kvd_next can link its own version instead.
 set_source_files_properties(machine_version.cc PROPERTIES SKIP_UNITY_BUILD_INCLUSION ON)

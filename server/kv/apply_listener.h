@@ -21,8 +21,8 @@ struct AppliedRevisions {
 class ApplyListener {
  public:
   virtual ~ApplyListener() = default;
-  // Whether to collect events. Called before and after the commit. Thus a listener that starts to
-  // want events is notified of every revision that was not readable before.
+  // Whether to collect events. The machine asks before and after each commit. So a listener that
+  // starts to want events is notified of every revision that becomes readable afterwards.
   virtual bool WantsEvents() const = 0;
   // Called on the apply loop, in order of revisions.
   virtual void OnApplied(AppliedRevisions applied) = 0;

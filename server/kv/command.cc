@@ -19,7 +19,7 @@ bool VisitFields(std::string_view message, auto on_integer, auto on_bytes) {
   const auto end = static_cast<int>(message.size());
   google::protobuf::io::CodedInputStream in(reinterpret_cast<const uint8_t*>(message.data()), end);
   while (in.CurrentPosition() < end) {
-    uint64_t wide_tag = 0;  // ReadTag would ignore its high bits, unlike protobuf's parser.
+    uint64_t wide_tag = 0;  // ReadTag would ignore a tag's high bits, unlike protobuf's parser.
     if (!in.ReadVarint64(&wide_tag) || wide_tag > UINT32_MAX) return false;
     const auto tag = static_cast<uint32_t>(wide_tag);
     const int number = Wire::GetTagFieldNumber(tag);
@@ -54,7 +54,7 @@ std::string WithLogin(std::string_view command, const Principal& principal) {
   more.set_user(principal.user);
   more.set_login_revision(principal.revision);
   std::string joined;
-  // The log keeps the whole capacity. The leader appends the command's time.
+  // Reserve exactly, because the log keeps the whole capacity. The leader will append the time.
   constexpr size_t kTimeBytes = 7;
   joined.reserve(command.size() + more.ByteSizeLong() + kTimeBytes);
   more.AppendToString(&joined.append(command));

@@ -1,5 +1,4 @@
-// Encodes the commands in log entries, and decodes them without copying
-// (proto/internal/command.proto).
+// Encodes the commands of the log (proto/internal/command.proto), and decodes them without copying.
 #pragma once
 
 #include <cstdint>
@@ -20,20 +19,20 @@ namespace kv {
 // `min_version` is the lowest machine version that can apply the command (machine_version.h).
 std::string EncodeCommand(kvd::internal::Kind kind, std::string body, uint32_t min_version = 1);
 
-// Marks an encoded command as the request of a client, whose rights the machine must check.
+// Marks an encoded command as a client's request, so that the machine checks its permissions.
 std::string WithLogin(std::string_view command, const Principal& principal);
 
-// The bytes that set the time of an encoded command if they are appended to it.
+// Returns the bytes to append to an encoded command in order to set its time.
 std::string EncodeCommandTime(int64_t unix_millis);
 
 // A decoded command. Its body points into the log entry.
 struct CommandView {
-  uint32_t kind = 0;  // kvd.internal.Kind. Newer members may send kinds that are unknown here.
+  uint32_t kind = 0;  // A kvd.internal.Kind. Newer members may send kinds that are unknown here.
   uint32_t min_version = 0;
   std::string_view body;
-  std::optional<std::string_view> user = {};  // Nothing: a member has proposed it by itself.
+  std::optional<std::string_view> user = {};  // It is not set in a member's own commands.
   uint64_t login_revision = 0;
-  int64_t time_ms = 0;  // 0: not set.
+  int64_t time_ms = 0;  // The Unix time in milliseconds, or 0 if the command has none.
 };
 // Returns nothing if the bytes are not a Command.
 std::optional<CommandView> ReadCommand(std::string_view bytes);
@@ -46,8 +45,7 @@ absl::StatusOr<Body> BodyOf(const CommandView& command) {
   return MalformedCommandError(Body::descriptor()->name());
 }
 
-// A decoded etcdserverpb.PutRequest. Puts are the most common commands, so they have a fast
-// decoder.
+// A decoded etcdserverpb.PutRequest. Puts have a fast decoder because they are the most common.
 struct PutView {
   std::string_view key;
   std::string_view value;

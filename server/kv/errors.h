@@ -10,17 +10,17 @@
 
 namespace kv {
 
-// The body of a log entry's command is not a message of this type.
+// The error for a command whose body is not a message of this type.
 inline absl::Status MalformedCommandError(std::string_view type) {
   return MakeStatus(absl::StatusCode::kInvalidArgument,
                     "malformed command: its body is not a {}; nothing was changed", type);
 }
-// Internal: the revoke deleted a part of the keys and must be proposed again.
+// An internal error: the revoke deleted only some of the keys and must be proposed again.
 inline absl::Status LeaseHasMoreError() {
   return absl::AbortedError("the lease has too many keys for one command; revoke it again");
 }
 inline absl::Status PermissionDeniedError() { return ToStatus(api::Error::kPermissionDenied); }
-// The response to a read is too large for a message.
+// The error for a read whose response is too large for a message.
 inline absl::Status TooLargeError(uint64_t bytes_max) {
   return MakeStatus(absl::StatusCode::kResourceExhausted,
                     "the response is larger than {} bytes; set a limit, or use RangeStream",

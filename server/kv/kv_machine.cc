@@ -35,8 +35,7 @@ constexpr size_t kCompactionRows = 256;
 // key.
 constexpr size_t kCompactionRowsPerChange = 4;
 constexpr absl::Duration kCompactionRest = absl::Milliseconds(30);
-// Commands whose keys are prefetched together: few enough to stay in the processor's cache until
-// they are applied.
+// The number of commands whose keys are prefetched together. They must fit the processor's cache.
 constexpr size_t kPrefetchedCommands = 64;
 
 // Adds a value to the digest. The digest covers every applied entry and the revision after it, so
@@ -56,7 +55,7 @@ uint64_t FoldEntry(uint64_t digest, const Entry& entry, const Batch& batch) {
   return Fold(digest, static_cast<uint64_t>(batch.compacted()));
 }
 
-// A type by which all fields of a command's body can be counted.
+// Returns the message type with which to count the fields of a command's body.
 const google::protobuf::Descriptor& BodyTypeOf(uint32_t kind) {
   switch (kind) {
     case kvd::internal::TXN:
@@ -126,9 +125,9 @@ absl::Status CheckBlank(const KvMachineOptions& options, const StateDirectory& d
                     options.data_dir);
 }
 
-// Returns an error if no member applies the command. The decision depends only on the log, so all
-// members agree: a command that needs a newer version follows the entry that raises the cluster to
-// it, and a member that is too old stops at that entry.
+// Returns an error if the command is malformed or too new. The decision depends only on the log, so
+// all members agree: a command that needs a newer version follows the entry that raises the cluster
+// to it, and a member that is too old stops at that entry.
 absl::Status CheckFormat(const std::optional<CommandView>& command, uint32_t cluster_version) {
   if (!command) {
     return MakeStatus(absl::StatusCode::kInvalidArgument,
@@ -185,7 +184,7 @@ Reply ExecuteCompaction(Batch& batch, const CommandView& command, bool wants_rep
 // Runs the compactor step by step on other threads, and notifies the callers that wait for it.
 //
 // All members compact at the same time, so a compaction at full speed delays all writes. Therefore
-// it rests between steps while clients write, unless a caller waits for it. It still deletes
+// it pauses between steps while clients write, unless a caller waits for it. It still deletes
 // history several times as fast as the clients create it.
 class KvMachine::Compactions : public std::enable_shared_from_this<Compactions> {
  public:
@@ -242,7 +241,7 @@ class KvMachine::Compactions : public std::enable_shared_from_this<Compactions> 
   }
 
   void Close() {
-    std::multimap<Revision, Waiter> waiters;  // Both are destroyed after the lock.
+    std::multimap<Revision, Waiter> waiters;  // Both variables are destroyed after the unlock.
     std::shared_ptr<Mvcc> store;
     const MutexLock lock(mutex_);
     store_.swap(store);
@@ -314,16 +313,15 @@ class KvMachine::Compactions : public std::enable_shared_from_this<Compactions> 
     for (Waiter& waiter : ready) waiter.Answer(absl::OkStatus());
   }
 
-  // Constant after construction.
   const std::function<void(absl::AnyInvocable<void() &&>)> work_;
   const decltype(KvMachineOptions::work_after) work_after_;
   const std::function<void(const absl::Status&)> failed_;
   const std::shared_ptr<StateDamage> damage_;
   std::atomic<bool> reclaiming_ = false;
-  std::atomic<size_t> changes_ = 0;  // Of keys, since the last step.
+  std::atomic<size_t> changes_ = 0;  // The number of key changes since the last step.
 
   Mutex mutex_;
-  std::shared_ptr<Mvcc> store_ ABSL_GUARDED_BY(mutex_);  // Null: closed.
+  std::shared_ptr<Mvcc> store_ ABSL_GUARDED_BY(mutex_);  // It is null after Close.
   bool running_ ABSL_GUARDED_BY(mutex_) = false;         // A step is posted or running.
   bool wanted_ ABSL_GUARDED_BY(mutex_) = false;  // Start was called during the current step.
   // Rows that may be deleted without a pause. Changed keys add to it, and each step takes from it.
@@ -502,7 +500,7 @@ void KvMachine::UndoPending(std::shared_ptr<const Users> users,
   pending_.token_ends = std::move(token_ends);
 }
 
-// It raises the cluster version to at least 1, which every cluster has.
+// The command raises the cluster version to at least 1, which every cluster has.
 const std::string& LandmarkCommand() {
   static const auto* command =
       new std::string(EncodeCommand(kvd::internal::CLUSTER_VERSION, "\x08\x01"));
@@ -537,7 +535,7 @@ std::vector<Reply> KvMachine::Apply(std::span<const Committed> run) {
                          entry.term, applied.index, applied.term));
     Reply reply = ApplyEntry(batch, committed, lease_changes);
     if (!batch.status().ok()) {
-      // The entries before this one may have been acknowledged before a restart.
+      // Apply the earlier entries again without this one, because they may have been acknowledged.
       UndoPending(users_before, tokens_before);
       if (i > 0) return Apply(run.first(i));
       Require(batch.status());
@@ -560,16 +558,16 @@ std::vector<Reply> KvMachine::Apply(std::span<const Committed> run) {
   AppliedRevisions revisions{.before = head.revision, .after = batch.revision(), .events = {}};
   if (listener != nullptr && revisions.after > revisions.before && listener->WantsEvents()) {
     absl::StatusOr<std::vector<RevisionEvents>> events = batch.Events();
-    revisions.complete = events.ok();  // Otherwise only the watchers of the damaged key fail.
+    revisions.complete = events.ok();  // After an error, only the watchers of the damaged key fail.
     if (events.ok()) revisions.events = *std::move(events);
   }
   compactions_->CountChanges(batch.changes());
   if (!Require(store->Commit(std::move(batch), applied, digest))) return {};
-  // After a crash the state may lack the last entries until a leader is heard, and serializable
-  // reads are served meanwhile. Rights that have ended must not be back then.
+  // After a crash, the state may lack the last entries until a leader is heard, but it serves
+  // serializable reads. So flush now, or revoked permissions could return.
   const bool ends_rights =
       pending_.users != users_before && !OnlyAddsPermissions(*users_before, *pending_.users);
-  // Nor must the old machine version be back, because the next release may not support it.
+  // A new machine version is flushed too, because the next release may not support the old one.
   if (ends_rights || pending_.cluster_version != version_before) Require(store->Flush());
   if (changes_metadata) {
     const MutexLock lock(mutex_);
@@ -615,7 +613,7 @@ Reply KvMachine::Execute(Batch& batch, const CommandView& command, const Committ
   const bool wants_reply = committed.wants_reply;
   if (absl::Status status = Authorize(batch, command); !status.ok())
     return Refused(std::move(status));
-  // These change no key, so no alarm forbids them.
+  // Commands for users and tokens change no key, so no alarm forbids them.
   if (ChangesUsers(command.kind)) return ExecuteUsers(batch, command);
   if (command.kind == kvd::internal::TOKEN_EXTENSION) return ExecuteTokens(batch, command);
   if (absl::Status status = CheckAlarms(pending_.maintenance, command); !status.ok()) {
@@ -677,7 +675,7 @@ Reply KvMachine::ExecuteUsers(Batch& batch, const CommandView& command) {
   if (absl::Status status = ChangeUsers(*users, command); !status.ok())
     return Refused(std::move(status));
   std::string row = Encode(*users);
-  // The members' own commands add little, and must not fail.
+  // Only clients have this limit. The members' own commands add little, and must not fail.
   if (command.user && row.size() > kUsersBytesMax && row.size() > Encode(*pending_.users).size()) {
     return Refused(MakeStatus(absl::StatusCode::kResourceExhausted,
                               "users and roles may take {} bytes together; delete some of them",
@@ -690,7 +688,7 @@ Reply KvMachine::ExecuteUsers(Batch& batch, const CommandView& command) {
     metadata_.users = users;
   }
   pending_.users = std::move(users);
-  // All such responses have only a header.
+  // Any response type will do, because all responses to these commands have only a header.
   return RepliedAt(batch.revision(), etcdserverpb::AuthEnableResponse());
 }
 
@@ -703,20 +701,20 @@ Reply KvMachine::ExecuteTokens(Batch& batch, const CommandView& command) {
     const MutexLock lock(mutex_);
     metadata_.token_ends = ends;
   }
-  pending_.token_ends = std::move(ends);  // Frees the old ones without the mutex.
+  pending_.token_ends = std::move(ends);  // This frees the old map outside of the mutex.
   return {};
 }
 
 absl::Status KvMachine::CheckCommand(std::string_view bytes) const {
   const std::optional<CommandView> command = ReadCommand(bytes);
-  // The member that forwards it may already have applied a higher cluster version than this one.
+  // Check against this build's version, because the sender's cluster version may be ahead.
   RETURN_IF_ERROR(CheckFormat(command, options_.machine_version));
   // Members that are too old stop at this command, so only the leader itself proposes it.
   const bool raises = command->kind == kvd::internal::CLUSTER_VERSION;
   const bool known = command->kind != kvd::internal::UNSPECIFIED &&
                      kvd::internal::Kind_IsValid(static_cast<int>(command->kind));
   if (!known || raises) return UnknownKindError(command->kind);
-  // Parsing so many fields would stall every member, and again when it replays its log.
+  // Parsing too many fields would stall every member, and again when it replays its log.
   if (HasMoreFields(command->body, BodyTypeOf(command->kind), options_.command_fields_max)) {
     return MakeStatus(absl::StatusCode::kInvalidArgument,
                       "malformed command: its body is damaged or has more than {} fields (see "
@@ -859,7 +857,7 @@ absl::Status KvMachine::Adopt(const Snapshot& snapshot) {
     metadata_ = std::move(metadata);
   }
   if (health() != raft::Health::kSound) {
-    // The files serve only an examination. If they stay in place, they are removed later.
+    // The damaged files are kept only for diagnosis. If the move fails, they are removed later.
     directory_.KeepOlderIn(options_.damaged_dir).IgnoreError();
     options_.damage->OnReplaced();
   }

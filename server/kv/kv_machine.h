@@ -51,34 +51,34 @@ struct AppliedEntry {
   int64_t time_ms = 0;
 };
 
-// A command that changes nothing, but is always a landmark of the Lineage.
+// Returns a command that changes no data, but always makes a landmark (storage/mvcc/lineage.h).
 const std::string& LandmarkCommand();
 
 struct KvMachineOptions {
   rocksdb::Env* env = nullptr;
-  std::string data_dir;                        // Must exist. Contains STATE and state-000001, …
+  std::string data_dir;                        // The existing directory for STATE and the state.
   uint32_t machine_version = kMachineVersion;  // The member stops if the cluster needs a newer one.
   size_t memtable_bytes = size_t{28} << 20;
   size_t block_cache_bytes = size_t{40} << 20;
   size_t record_cache_bytes = size_t{52} << 20;
-  // Apply ends its batch after the command that brings Batch::cost() to this.
+  // Apply ends its batch once Batch::cost() has reached this limit.
   uint64_t batch_cost_max = uint64_t{8} << 20;
   // CheckCommand refuses a command with more protobuf fields (proto/internal/parse.h).
   size_t command_fields_max = SIZE_MAX;
-  KeyedHash record_cache_hash = KeyedHash();  // With a random secret.
+  KeyedHash record_cache_hash = KeyedHash();  // The hash should have a random secret.
   // Runs a task on a thread that may wait for the disk. Tasks may run in any order, and also after
   // the machine is destroyed; then they do nothing.
   std::function<void(absl::AnyInvocable<void() &&>)> work;
-  // The same after a delay. Empty: compactions never rest.
+  // Runs a task like `work`, but after a delay. If it is empty, compactions never pause.
   std::function<void(absl::Duration, absl::AnyInvocable<void() &&>)> work_after = nullptr;
-  // Called from any thread when writing the state failed. The owner must end the process.
+  // Called from any thread when writing the state failed. The owner must exit the process.
   std::function<void(const absl::Status&)> on_background_error;
-  OpenDatabase open_database;  // Empty: RocksDB.
+  OpenDatabase open_database;  // If it is empty, the machine uses RocksDB.
   // Called on the apply loop with the changes of leases, after they are readable. May be empty.
   std::function<void(std::vector<LeaseChange>)> on_leases;
-  // Receives all findings of damage. If it is null, damage that blocks an entry ends the process.
+  // Receives all findings of damage. If it is null, damage that blocks an entry is fatal.
   std::shared_ptr<StateDamage> damage = nullptr;
-  std::string damaged_dir = {};  // With `damage`: where Adopt leaves the files of a damaged state.
+  std::string damaged_dir = {};  // The directory where Adopt leaves the files of a damaged state.
 };
 
 class KvMachine : public StateMachine {
@@ -87,11 +87,11 @@ class KvMachine : public StateMachine {
   // is a state.
   static absl::Status Create(const KvMachineOptions& options, Position at,
                              const raft::Members& members);
-  // The same with the keys and leases of a verified snapshot, which stays unchanged.
+  // CreateFromSnapshot is like Create, but copies the data of a verified snapshot.
   struct Origin {
     uint64_t revision_bump = 0;
     bool mark_compacted = false;
-    // These bytes are appended to the snapshot's Ancestors(). If they are empty, those are deleted.
+    // These bytes are appended to the snapshot's Ancestors(). An empty string clears the ancestors.
     std::string ancestors = {};
   };
   static absl::Status CreateFromSnapshot(const KvMachineOptions& options, Position at,
@@ -113,9 +113,9 @@ class KvMachine : public StateMachine {
   std::vector<Reply> Apply(std::span<const Committed> run) override;
   raft::Health health() const override;
   absl::Status DryRun(std::string_view command) override;
-  // False: the state is a placeholder or has diverged, so it must not answer clients.
+  // Returns false if the state is a placeholder or has diverged, and so must not answer clients.
   bool IsTrusted() const { return damage() < StateDamage::Kind::kLost; }
-  std::shared_ptr<const Database> database() const;  // For checks of its files.
+  std::shared_ptr<const Database> database() const;  // Gives access for checks of the files.
   absl::Status CheckCommand(std::string_view command) const override;
   Position applied() const override;
   absl::StatusOr<Position> Durable() const override;
@@ -123,34 +123,33 @@ class KvMachine : public StateMachine {
   absl::Status Flush() override;
   absl::StatusOr<Snapshot> Take(const std::string& path) override;
   absl::Status Adopt(const Snapshot& snapshot) override;
-  // Like Take, but also describes the state in the snapshot. Any thread.
+  // Copy is like Take, but also describes the state in the snapshot. Thread-safe.
   struct Copied {
     Snapshot snapshot;
     AppliedState head;
     uint32_t cluster_version = 1;
   };
   absl::StatusOr<Copied> Copy(const std::string& path);
-  // Only the files of such a copy, which takes a short time at any size. See Mvcc. No copy is made
-  // of a state that is known to be damaged.
+  // Copies the database without a manifest, which is quick at any size. Fails on a damaged state.
   absl::StatusOr<View> Checkpoint(const std::string& path);
-  // Takes an error from reading such files. See Database.
+  // If `error` from reading a checkpoint is DataLoss, checks the original files for damage too.
   void CheckOriginals(const absl::Status& error) const { store()->CheckOriginals(error); }
-  // A copy with further entries applied, which must follow applied(). The machine itself does not
-  // change. Uses the temporary directories `path`.base and `path`.state.
+  // Makes a copy and applies `entries` to it, which must follow applied(). The machine itself does
+  // not change. Uses the temporary directories `path`.base and `path`.state.
   absl::StatusOr<Copied> CopyWith(std::span<const EntryPtr> entries, const std::string& path);
   const KvMachineOptions& options() const { return options_; }
 
-  // Answers a request from the applied state. It is linearizable if the caller waited for a read
-  // index. Fails if the key-values take more than `bytes_max`. Long reads stop when `wanted`
-  // returns false.
+  // Range answers a request from the applied state. It is linearizable if the caller waited for a
+  // read index. Fails if the key-values take more than `bytes_max`. Long reads stop when
+  // `should_continue` returns false.
   using ShouldContinue = std::function<bool()>;
   absl::StatusOr<etcdserverpb::RangeResponse> Range(const etcdserverpb::RangeRequest& request,
                                                     uint64_t bytes_max = kResponseBytesMax,
                                                     ShouldContinue wanted = {}) const;
-  // The same for a single key, if its record is in memory. Never waits for the disk.
+  // Answers a request for one key from memory, or returns nothing. Never waits for the disk.
   std::optional<absl::StatusOr<etcdserverpb::RangeResponse>> RangeAtOnce(
       const etcdserverpb::RangeRequest& request, uint64_t bytes_max) const;
-  // The same response in pages with at most `page_bytes` of key-values each, or with one key-value.
+  // Returns the response of Range in pages with about `page_bytes` of key-values each.
   absl::StatusOr<std::unique_ptr<RangePages>> OpenRange(
       etcdserverpb::RangeRequest request, uint64_t page_bytes, ShouldContinue wanted = {},
       uint64_t sort_bytes_max = kResponseBytesMax) const;
@@ -163,31 +162,31 @@ class KvMachine : public StateMachine {
   absl::StatusOr<etcdserverpb::HashKVResponse> HashKv(Revision revision,
                                                       ShouldContinue wanted = {}) const;
 
-  int64_t CountAtLeast(const KeyRange& range) const;               // See Mvcc.
-  absl::StatusOr<Footprint> Measure(const KeyRange& range) const;  // Likewise.
+  // These two functions estimate the size of a range. storage/mvcc/mvcc.h has the details.
+  int64_t CountAtLeast(const KeyRange& range) const;
+  absl::StatusOr<Footprint> Measure(const KeyRange& range) const;
 
-  // Calls `done` when everything below `revision` is deleted, possibly at once. Any thread.
+  // Calls `done` when everything below `revision` is deleted, possibly at once. Thread-safe.
   using CompactionDone = absl::AnyInvocable<void(absl::Status) &&>;
   void AwaitCompacted(Revision revision, CompactionDone done);
 
-  // Leases in the applied state.
+  // These functions read the applied leases. Leases returns up to `most`, from the id `from` on.
   std::optional<Lease> FindLease(int64_t id) const;
-  std::vector<Lease> Leases(int64_t from = INT64_MIN, size_t most = SIZE_MAX) const;  // See Mvcc.
+  std::vector<Lease> Leases(int64_t from = INT64_MIN, size_t most = SIZE_MAX) const;
   size_t lease_count() const;
 
-  // Users and roles. A change is visible here before any later change of a key is. So a reader that
-  // checks its rights after it has read never returns what was written after it lost them.
+  // Returns the users and roles. Their changes are visible before any later change of a key. So a
+  // reader that checks permissions after reading never returns data written after a revocation.
   std::shared_ptr<const Users> users() const;
   std::shared_ptr<const TokenEnds> token_ends() const;
-  // Its checks of leases read from the disk.
+  // Returns permissions that also check the keys of leases. These checks read from the disk.
   Permissions PermissionsWithLeases(const Principal& principal) const;
 
-  AppliedState applied_state()
-      const;  // Applied position, revision, compacted revision, keys, digest.
+  AppliedState applied_state() const;
   // The machine version of the cluster, as of applied(). Only a command raises it.
   uint32_t cluster_version() const;
   Maintenance maintenance() const;       // Alarms and downgrade, as of applied().
-  uint64_t data_bytes() const override;  // Size of the data, for the quota. See Mvcc.
+  uint64_t data_bytes() const override;  // The size of the data that counts for the quota.
   // The clusters that this one has replaced, as server/cluster encodes them. Reads the disk. Empty
   // after an error.
   std::string Ancestors() const;
@@ -195,12 +194,12 @@ class KvMachine : public StateMachine {
   // Returns at once.
   void Reclaim(Mvcc::Space space);
   uint64_t SizeOnDisk() const;      // Size of the state's files, in bytes.
-  uint64_t CompactionDebt() const;  // See Database.
+  uint64_t CompactionDebt() const;  // The bytes that the database must rewrite to merge its files.
   DatabaseMemory Memory() const;
-  void SetCacheSize(CacheSize size);  // Until a snapshot replaces the state.
+  void SetCacheSize(CacheSize size);  // Installing a snapshot resets the cache size.
   // Views for other reads. They may outlive the machine for a short time.
   View Latest() const;
-  absl::StatusOr<View> At(Revision revision) const;  // 0: the current revision.
+  absl::StatusOr<View> At(Revision revision) const;  // Revision 0 means the current one.
 
   // Sets the listener for applied revisions; null removes it. The previous listener may still be
   // called for a run that is being applied.
@@ -231,9 +230,9 @@ class KvMachine : public StateMachine {
   StateDamage::Kind damage() const {
     return options_.damage ? options_.damage->kind() : StateDamage::Kind::kNone;
   }
-  // Returns whether `status` is OK. Otherwise stalls the machine, or ends the process.
+  // Returns whether `status` is OK. Otherwise stalls the machine, or exits the process.
   bool Require(const absl::Status& status);
-  // Turns an error of `used` into DataLoss if damage or a repair explains it.
+  // Turns an error from the store `used` into DataLoss if that store is damaged or was replaced.
   absl::Status Explain(const std::shared_ptr<Mvcc>& used, absl::Status status) const;
   std::shared_ptr<ApplyListener> apply_listener() const;
   // Discards what a failed batch has done to pending_. The arguments are from before that batch.
@@ -251,18 +250,17 @@ class KvMachine : public StateMachine {
   Reply ExecuteMaintenance(Batch& batch, const CommandView& command,
                            Reply (*change)(Maintenance&, const Request&, Revision));
 
-  // Constant after construction.
   const KvMachineOptions options_;
   const std::shared_ptr<Compactions> compactions_;
 
-  // Used by the apply loop only.
+  // Only the apply loop uses these fields.
   StateDirectory directory_;
   Recorder record_;
-  Metadata pending_;  // With the commands of the current batch.
+  Metadata pending_;  // The metadata including the changes of the current batch.
 
   mutable Mutex mutex_;
   std::shared_ptr<Mvcc> store_ ABSL_GUARDED_BY(mutex_);
-  // Users and tokens change here with their command; the rest after its batch is written.
+  // Users and tokens are updated here at once, the other fields after the batch is written.
   Metadata metadata_ ABSL_GUARDED_BY(mutex_);
   std::shared_ptr<ApplyListener> apply_listener_ ABSL_GUARDED_BY(mutex_);
 };

@@ -15,11 +15,11 @@
 
 namespace kv {
 
-// The limit for the keys that one command deletes because leases end. Counts keys, values and one
-// KiB per key, because a deletion needs several times its bytes in memory on every member. Such a
-// command cannot be refused. If there is more to delete, it is done in several revisions: the
-// leader proposes LEASE_EXPIRE again, and LEASE_REVOKE fails with LeaseHasMoreError and is proposed
-// again.
+// The limit for the keys that one command deletes when leases expire or are revoked. Counts keys,
+// values and one KiB per key, because a deletion needs several times its bytes in memory on every
+// member. Such a command cannot be refused. If there is more to delete, it is done in several
+// revisions: the leader proposes LEASE_EXPIRE again, and LEASE_REVOKE fails with LeaseHasMoreError
+// and is proposed again.
 inline constexpr uint64_t kLeaseEndBytesMax = uint64_t{32} << 20;
 
 // The effect of a command on a lease, for the leader's Lessor.

@@ -18,22 +18,21 @@ namespace {
 
 constexpr char kLeaseCall[] = "lease";
 
-// The interval of checks for expired leases and for a change of leadership. A lease ends late by up
-// to this time.
+// The interval of checks for expired leases and for a change of leadership. A lease expires late by
+// up to this time.
 constexpr absl::Duration kTickInterval = absl::Milliseconds(100);
 constexpr absl::Duration kRetryInterval = absl::Milliseconds(50);
 constexpr absl::Duration kConfirmTimeout = absl::Seconds(5);
 constexpr absl::Duration kProposeTimeout = absl::Seconds(5);
 // The delay before an expiry is proposed again after an alarm has refused it.
 constexpr absl::Duration kRefusedRetryInterval = absl::Seconds(1);
-// Limits, so that many expiries at once leave room for clients' writes.
+// These limits keep a mass expiry from crowding out the writes of clients.
 constexpr size_t kLeasesPerExpiry = 500;
 constexpr size_t kExpiriesInFlight = 2;
 constexpr size_t kLeasesPerCheckpoint = 1000;
-// Concurrent requests divide this number of leases among them. So many large requests cannot keep
-// a small one waiting on the loop.
+// Concurrent requests share this number of leases, so that large ones cannot delay a small one.
 constexpr size_t kLeasesOfAllRequests = 32'768;
-constexpr int64_t kNoSuchLease = -1;  // See LeaseCallAnswer.more_seconds.
+constexpr int64_t kNoSuchLease = -1;  // Marks a missing lease in LeaseCallAnswer.more_seconds.
 
 std::string ExpiryCommand(uint64_t term, const std::vector<Lease>& leases) {
   kvd::internal::LeaseExpiry expiry;
@@ -135,8 +134,8 @@ bool LeaseManager::LeadsIn(uint64_t term) const {
   return replica_.leading() && replica_.term() == term;
 }
 
-// A new leader does this even without leases. Otherwise the first lease that it grants would count
-// as one of an earlier leader, and live an election timeout too long.
+// A new leader starts its Lessor even without leases. Otherwise the first lease that it grants
+// would count as inherited from an earlier leader, and live an election timeout too long.
 void LeaseManager::CheckLeadership() {
   if (!replica_.leading()) return StopLeading();
   const uint64_t term = replica_.term();
@@ -256,8 +255,7 @@ void LeaseManager::ExpireAgain(const std::vector<Lease>& leases) {
   ScheduleTick();
 }
 
-// Proposes one command at a time. A failed one needs no retry: the next one follows at its regular
-// time.
+// Proposes one checkpoint command at a time. A failure needs no retry, because more will follow.
 void LeaseManager::Checkpoint() {
   if (checkpointing_) return;
   const std::vector<Lease> due = lessor_.TakeCheckpoints(Now(), kLeasesPerCheckpoint);
@@ -321,7 +319,7 @@ void LeaseManager::Handle(Request request) {
   }
   if (!leads) return Forward(std::move(request));
   // Confirm the leadership first. A deposed leader may not know it, and a renewal by it would be
-  // worthless: the new leader may already have ended the lease.
+  // worthless: the new leader may already have expired the lease.
   replica_.Read(left, OnLoop(handle_, [this, term = replica_.term(),
                                        request = std::move(request)](ReadResult result) mutable {
                   loop_->AssertCurrent();

@@ -34,14 +34,14 @@ namespace kv {
 struct LeaseAnswer {
   ReplicaError error = ReplicaError::kNone;
   // The results for the first leases of the request: at least one, unless there is an error. The
-  // caller asks again for the others. Nothing: the lease does not exist.
+  // caller asks again for the remaining leases. A result is empty if its lease does not exist.
   std::vector<std::optional<int64_t>> seconds = {};
 };
 
 // Callbacks for metrics, called on loops. Empty ones are skipped.
 struct LeaseMetrics {
   std::function<void(int64_t ttl)> granted;  // A grant was applied on this member.
-  std::function<void()> revoked;             // A lease ended on this member, expired or revoked.
+  std::function<void()> revoked;             // An expiry or revocation was applied on this member.
   std::function<void()> renewed;             // This member renewed a lease as the leader.
   std::function<void()> expired;             // This member expired a lease as the leader.
 };
@@ -53,8 +53,8 @@ class LeaseManager {
  public:
   using Done = absl::AnyInvocable<void(LeaseAnswer) &&>;
 
-  // Serves the calls that other members forward. Make it before `replica` starts. The references
-  // must be valid until Close() returns.
+  // Serves the calls that other members forward. Create the manager before `replica` starts. The
+  // references must be valid until Close() returns.
   LeaseManager(Runtime& runtime, const KvMachine& machine, Replica& replica,
                absl::Duration election_timeout, LeaseMetrics metrics);
   ~LeaseManager();
@@ -82,8 +82,8 @@ class LeaseManager {
   struct Request {
     RequestKind kind = RequestKind::kRenew;
     std::vector<int64_t> ids;
-    absl::Duration deadline;  // As Runtime::Uptime.
-    bool forwarded = false;   // Another member sent it; do not forward it again.
+    absl::Duration deadline;  // An instant on the clock of Runtime::Uptime.
+    bool forwarded = false;   // Another member sent the request, so it is never forwarded again.
     Completion<LeaseAnswer> caller;
   };
   // Answers a forwarded Renew or TimeLeft of another member.
@@ -113,7 +113,6 @@ class LeaseManager {
   absl::Duration Now() const { return runtime_.Uptime(); }
   bool LeadsIn(uint64_t term) const;
 
-  // Constant after construction.
   Runtime& runtime_;
   const KvMachine& machine_;
   Replica& replica_;
@@ -125,9 +124,8 @@ class LeaseManager {
   // Whether OnLeases does anything: set while this member is or becomes leader.
   std::atomic<bool> listening_ = false;
 
-  // Guarded by loop_.
   Lessor lessor_ ABSL_GUARDED_BY(*loop_);
-  uint64_t term_ ABSL_GUARDED_BY(*loop_) = 0;         // The term of this leadership; 0: not leader.
+  uint64_t term_ ABSL_GUARDED_BY(*loop_) = 0;         // The term in which this member leads, or 0.
   bool established_ ABSL_GUARDED_BY(*loop_) = false;  // Whether the lessor has all leases.
   bool tick_scheduled_ ABSL_GUARDED_BY(*loop_) = false;
   size_t expiring_ ABSL_GUARDED_BY(*loop_) = 0;  // Expiry commands that are not answered yet.

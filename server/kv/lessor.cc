@@ -11,7 +11,7 @@ namespace {
 // needs no checkpoint. The minimum keeps abandoned leases from filling the log.
 constexpr absl::Duration kCheckpointMin = absl::Seconds(5);
 constexpr absl::Duration kCheckpointMax = absl::Minutes(5);
-// Two clocks differ by less than one part in so many.
+// The speeds of two clocks are assumed to differ by less than 1 / kClockAccuracy.
 constexpr int64_t kClockAccuracy = 200;
 
 absl::Duration CheckpointInterval(const Lease& lease) {
@@ -137,7 +137,7 @@ std::vector<Lease> Lessor::TakeCheckpoints(absl::Duration now, size_t max) {
   while (due.size() < max && !checkpoints_.empty() && checkpoints_.begin()->first <= now) {
     Entry& entry = leases_.at(checkpoints_.begin()->second);
     Lease lease = entry.lease;
-    lease.remaining = SecondsUp(Shrunk(entry.ends - now));  // Up: a lease must not end early.
+    lease.remaining = SecondsUp(Shrunk(entry.ends - now));  // Rounding down would expire it early.
     ScheduleCheckpoint(entry, now);
     if (lease.remaining <= 0 || lease.remaining >= lease.ttl) continue;
     MARK("lease.checkpoint");

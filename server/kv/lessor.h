@@ -2,13 +2,13 @@
 //
 // Only the leader has deadlines. The log contains the granted TTL and, for long leases, the time
 // left at the latest checkpoint. A new leader gives every lease that time plus an election timeout.
-// So a change of leader never ends a lease early, and long leases do not restart from their full
+// So a change of leader never expires a lease early, and long leases do not restart from their full
 // TTL each time.
 //
-// A lease never ends early for its client, if the clocks of leader and client differ by 0.5 % at
-// most: the leader waits 0.5 % longer than each TTL (server/README.md, "Leases").
-// If a clock is worse than that, a lease that is not renewed ends early by the rest of the
-// difference. Leases that are renewed in time, and the data, do not depend on clocks.
+// A lease never expires early for its client, if the clocks of leader and client differ by 0.5 % at
+// most: the leader waits 0.5 % longer than each TTL (server/README.md, "Leases"). If a clock is
+// worse than that, a lease that is not renewed expires early by the rest of the difference. Leases
+// that are renewed in time, and the data, do not depend on clocks.
 //
 // Times are those of Runtime::Uptime. Not thread-safe; LeaseManager owns it.
 #pragma once
@@ -40,24 +40,23 @@ class Lessor {
   void Clear();
   bool empty() const { return leases_.empty(); }
 
-  // Changes that were applied from the log. A newly granted lease has its full TTL.
+  // These two functions report changes from the log. A newly granted lease has its full TTL.
   void Granted(const Lease& lease, absl::Duration now);
   void Ended(int64_t id);
 
-  // Renews the lease for its full TTL from `now` on. Returns nothing if the lease does not exist or
-  // has expired. If `clears` is set, that checkpoint must be in the log before the renewal is
-  // acknowledged. Otherwise a new leader would start from the old checkpoint and end the lease
+  // Renew gives the lease its full TTL from `now` on. Returns nothing if the lease does not exist
+  // or has expired. If `clears` is set, that checkpoint must be in the log before the renewal is
+  // acknowledged. Otherwise a new leader would start from the old checkpoint and expire the lease
   // early.
   struct Renewal {
     int64_t ttl = 0;
     std::optional<Lease> clears;  // A checkpoint with the full TTL.
-    uint64_t after = 0;           // Argument for Cleared.
+    uint64_t after = 0;           // The value to pass to Cleared.
   };
   std::optional<Renewal> Renew(int64_t id, absl::Duration now);
-  // The checkpoint `clears` of a renewal is in the log, after all earlier checkpoints of the lease.
+  // Reports that Renewal::clears is in the log, after all earlier checkpoints of the lease.
   void Cleared(const Lease& lease, uint64_t after);
-  // The time that the lease certainly has left, rounded down. Nothing if it does not exist or has
-  // expired.
+  // Returns the seconds that the lease certainly has left, or nothing if it is missing or expired.
   std::optional<int64_t> SecondsLeft(int64_t id, absl::Duration now) const;
   // All ids ordered by remaining time, including expired leases.
   std::vector<int64_t> InOrder() const;
@@ -75,11 +74,12 @@ class Lessor {
   using Times = std::set<std::pair<absl::Duration, int64_t>>;
   struct Entry {
     Lease lease;
-    absl::Duration ends = absl::ZeroDuration();  // With the margin. In ends_ unless taken.
-    absl::Duration checkpoint = absl::InfiniteDuration();  // In checkpoints_, unless infinite.
-    bool taken = false;                                    // Returned by TakeExpired.
+    // The time of expiry, with the clock margin. It is in ends_ unless `taken` is set.
+    absl::Duration ends = absl::ZeroDuration();
+    absl::Duration checkpoint = absl::InfiniteDuration();  // It is in checkpoints_ if finite.
+    bool taken = false;                                    // TakeExpired has returned the lease.
     uint64_t checkpoints = 0;  // Number of checkpoints with less than the full TTL.
-    uint64_t cleared = 0;      // Number of those that a renewal has overwritten in the log.
+    uint64_t cleared = 0;      // How many of `checkpoints` a renewal has overwritten in the log.
   };
   void Set(Entry& entry, absl::Duration left, absl::Duration now);
   void ScheduleCheckpoint(Entry& entry, absl::Duration now);

@@ -4,8 +4,8 @@
 // A release supports a range of versions, and a new cluster begins at the oldest one. Members tell
 // their newest version in the handshake, and the leader raises the cluster to the lowest of them
 // with an entry of the log. A command names the version that it needs (command.h), and all members
-// refuse it until the cluster has reached that version. A release refuses a data directory, a
-// backup or a cluster whose version is outside its range. docs/upgrade.md has the promises.
+// refuse it until the cluster has reached that version. A release refuses any data or cluster whose
+// version is outside its range. docs/upgrade.md has the promises.
 #pragma once
 
 #include <cstdint>
@@ -20,8 +20,8 @@ namespace kv {
 extern const uint32_t kMachineVersion;
 extern const uint32_t kOldestMachineVersion;
 
-// FAILED_PRECONDITION unless `version` is in the range from kOldestMachineVersion to `newest`.
-// `subject` has that version, and begins the message: "the backup".
+// Returns FAILED_PRECONDITION unless `version` is between kOldestMachineVersion and `newest`.
+// `subject` names the owner of that version in the message, for example "the state".
 absl::Status CheckMachineVersion(std::string_view subject, uint32_t version, uint32_t newest);
 
 }  // namespace kv

@@ -214,7 +214,7 @@ absl::Status CheckAlarms(const Maintenance& state, const CommandView& command) {
     case kvd::internal::ACKNOWLEDGED:
     case kvd::internal::REQUIRE_TLS:
     case kvd::internal::CLUSTER_VERSION:
-    case kvd::internal::LEASE_CHECKPOINT:  // Changes no key, and lease renewals depend on it.
+    case kvd::internal::LEASE_CHECKPOINT:  // It changes no key, and lease renewals depend on it.
       return absl::OkStatus();
     default:
       break;

@@ -1,5 +1,5 @@
 // Cluster-wide state besides the keys: alarms, the target version of a downgrade, the permit to
-// stop, and whether members require TLS. Value types. Only commands of the log change this state.
+// stop, and whether members require TLS. Only commands of the log change this state.
 #pragma once
 
 #include <cstdint>
@@ -32,7 +32,7 @@ namespace kv {
 inline constexpr size_t kAlarmsMax = 256;
 
 struct RaisedAlarm {
-  int32_t type = 0;  // etcdserverpb.AlarmType.
+  int32_t type = 0;  // An etcdserverpb.AlarmType.
   MemberId member = 0;
   friend auto operator<=>(const RaisedAlarm&, const RaisedAlarm&) = default;
 };
@@ -40,21 +40,21 @@ struct RaisedAlarm {
 // The permit for one member to stop for a short time, such as a restart.
 struct StopPermit {
   MemberId member = 0;
-  uint64_t boot_epoch = 0;  // The start of the process that may stop.
+  uint64_t boot_epoch = 0;  // Identifies the process of the member that may stop.
   bool unknown_reason = false;
   friend bool operator==(const StopPermit&, const StopPermit&) = default;
 };
 
 struct Maintenance {
-  std::vector<RaisedAlarm> alarms;   // Sorted, without duplicates.
-  std::string downgrade_target;      // For example "3.6.0"; empty: none.
+  std::vector<RaisedAlarm> alarms;   // The alarms are sorted, without duplicates.
+  std::string downgrade_target;      // A version such as "3.6.0". Empty if there is no downgrade.
   std::optional<StopPermit> permit;  // Only one member has it at a time.
   // A lower bound of the log index up to which each member has acknowledged entries. A member whose
   // log ends before it has lost data.
   std::map<MemberId, Index> acknowledged;
-  uint64_t tls_required_cluster_id = 0;  // See server/process/tls_enforcer.h.
+  uint64_t tls_required_cluster_id = 0;  // The cluster that requires TLS (process/tls_enforcer.h).
 
-  bool Raised(int32_t type) const;  // By any member.
+  bool Raised(int32_t type) const;  // Whether any member has an alarm of this type.
   bool Raised(const RaisedAlarm& alarm) const;
   friend bool operator==(const Maintenance&, const Maintenance&) = default;
 };
@@ -63,15 +63,14 @@ struct Maintenance {
 std::string Encode(const Maintenance& state);
 std::optional<Maintenance> DecodeMaintenance(std::string_view bytes);
 
-// Make a command that raises or ends the alarm.
+// These functions make a command that raises or clears the alarm.
 std::string RaiseAlarmCommand(const RaisedAlarm& alarm);
 std::string EndAlarmCommand(const RaisedAlarm& alarm);
 
 // Makes a command that takes the permit, or gives it back.
 std::string StopPermitCommand(const StopPermit& permit, bool given_back);
 
-// Makes a command that stores these indexes for all members. Members that it does not name are
-// dropped.
+// Makes a command that stores these indexes, and drops the indexes of all other members.
 std::string AcknowledgedCommand(const std::map<MemberId, Index>& acknowledged);
 
 std::string RequireTlsCommand(uint64_t cluster_id);
@@ -81,11 +80,10 @@ Reply DoRequireTls(Maintenance& state, const kvd::internal::RequireTls& request,
 Reply DoAcknowledged(Maintenance& state, const kvd::internal::Acknowledged& request,
                      Revision revision);
 
-// Fails if another member has the permit. Giving back a permit that the member does not have does
-// nothing.
+// Fails if another member has the permit. Giving back a permit that is not held does nothing.
 Reply DoStopPermit(Maintenance& state, const kvd::internal::StopPermit& request, Revision revision);
 
-// Change `state` and respond as etcd does. `revision` is for the response header.
+// These functions change `state` and respond as etcd does. `revision` is for the response header.
 Reply DoAlarm(Maintenance& state, const etcdserverpb::AlarmRequest& request, Revision revision);
 Reply DoDowngrade(Maintenance& state, const etcdserverpb::DowngradeRequest& request,
                   Revision revision);

@@ -36,8 +36,7 @@ Permissions::Permissions(std::shared_ptr<const Users> state, const Principal& pr
   }
 }
 
-// A user has few roles, and most names differ in length. So this is faster than a search of the
-// tree.
+// A linear scan beats a tree search here: a user has few roles, and most names differ in length.
 bool Permissions::HasRole(std::string_view role) const {
   return user_ != nullptr && std::ranges::find(user_->roles, role) != user_->roles.end();
 }
@@ -59,7 +58,7 @@ absl::Status Permissions::CheckRoot() const {
 std::optional<std::string_view> Permissions::FirstDenied(Access access,
                                                          std::string_view from) const {
   if (user_ == nullptr) return from;
-  // The ranges of several roles may continue each other. Ends when no role knows a further one.
+  // The ranges of several roles may adjoin. So cycle through the roles until none advances `from`.
   size_t asked = 0;
   for (auto name = user_->roles.begin(); asked++ < user_->roles.size(); ++name) {
     if (name == user_->roles.end()) name = user_->roles.begin();

@@ -1,5 +1,5 @@
-// The rights of one login under one state of the users and roles. The rules and errors are those of
-// etcd. While users are disabled, everything is allowed.
+// The permissions of one principal under one state of the users and roles. The rules and errors are
+// those of etcd. While authentication is disabled, everything is allowed.
 //
 // The services ask before they propose a command, and the machine asks again when it applies it.
 #pragma once
@@ -46,7 +46,7 @@ class Permissions {
   // `key` and `range_end` are those of a request.
   absl::Status CheckKeys(Access access, std::string_view key, std::string_view range_end) const;
   absl::Status CheckRead(const KeyRange& range) const;
-  // The parts of `range` that the login may read: sorted, and without overlaps.
+  // The parts of `range` that the principal may read: sorted, and without overlaps.
   std::vector<KeyRange> Readable(const KeyRange& range) const;
   // Checks all keys that are attached to the lease. It looks once into each gap between the user's
   // permissions, so the number of keys does not matter.
@@ -55,7 +55,7 @@ class Permissions {
   absl::Status Check(const etcdserverpb::RangeRequest& request) const;
   absl::Status Check(const etcdserverpb::PutRequest& request) const;
   absl::Status Check(const etcdserverpb::DeleteRangeRequest& request) const;
-  absl::Status Check(const etcdserverpb::TxnRequest& request) const;  // Both branches.
+  absl::Status Check(const etcdserverpb::TxnRequest& request) const;  // Checks both branches.
   absl::Status Check(const CommandView& command) const;
 
  private:
@@ -64,7 +64,7 @@ class Permissions {
 
   const std::shared_ptr<const Users> state_;
   const FindAttached find_attached_;
-  const User* user_ = nullptr;  // Null: the login is invalid, or a certificate names no user.
+  const User* user_ = nullptr;  // Null if the login is invalid, or a certificate names no user.
   absl::Status principal_;
   bool unlimited_ = false;
 };

@@ -17,8 +17,7 @@ namespace {
 using etcdserverpb::RangeRequest;
 using etcdserverpb::RangeResponse;
 
-// As etcd 3.7.3 (tested): with a sort target but no sort order, it applies the limit before it
-// sorts.
+// With a sort target but no sort order, etcd 3.7.3 applies the limit before it sorts (tested).
 bool CutsBeforeSort(const RangeRequest& request) {
   return request.limit() > 0 && request.sort_order() == RangeRequest::NONE && !IsFiltered(request);
 }
@@ -45,7 +44,7 @@ uint64_t BytesInResponse(const RangeRequest& request, std::string_view key,
 // Adds key-values to a response, up to a size limit.
 class ResponseBuilder {
  public:
-  // `encoded`: see RangePages::Next.
+  // If `encoded` is given, the key-values are appended to it instead of to `response`.
   ResponseBuilder(const RangeRequest& request, uint64_t bytes_max, RangeResponse& response,
                   std::string* encoded = nullptr)
       : request_(request), bytes_max_(bytes_max), response_(response), encoded_(encoded) {}
@@ -54,8 +53,7 @@ class ResponseBuilder {
     KV_CHECK(request_.keys_only() || record.has_value(), "a value was not read for a response");
     if (request_.keys_only()) {
       record.value = "";
-      // As in etcd 3.7: it answers these from its index, which has no leases, unless it needs the
-      // values.
+      // etcd 3.7 answers keys_only from its index, which has no leases, unless it sorts by value.
       if (request_.sort_target() != RangeRequest::VALUE) record.lease = 0;
     }
     bytes_ += BytesInResponse(request_, key, record);
@@ -126,8 +124,8 @@ absl::Status AnswerByKey(const ReadSource& source, const RangeRequest& request,
   return absl::OkStatus();
 }
 
-// Sorts in a heap with the first `limit` results, whose top is the last one of them. Without a
-// limit it holds everything.
+// Keeps the first `limit` results in a heap, with the last of them on top. Without a limit, it
+// collects and sorts all results.
 absl::Status AnswerSorted(const ReadSource& source, const RangeRequest& request,
                           const KeyRange& range, ResponseBuilder builder, RangeResponse& response) {
   const bool filtered = IsFiltered(request);
@@ -304,8 +302,8 @@ absl::Status RangePages::Sort() {
   }
   RETURN_IF_ERROR(status);
   for (const mvccpb::KeyValue& kv : sorted_->kvs()) sorted_bytes_ += BytesOf(kv);
-  // Where etcd needs only one page, the response equals its own. Its count is the keys that it has
-  // sent, and the keys after the last of them.
+  // If etcd needs only one page, kvd returns the same count as etcd: the keys that were sent, plus
+  // the keys after the last of them.
   if (sorted_->more() && sorted_->kvs_size() <= kFirstPageOfEtcd) {
     rest_.first = sorted_->kvs().rbegin()->key() + '\0';
     ASSIGN_OR_RETURN(const int64_t after, view_.Count(rest_));
@@ -321,7 +319,7 @@ absl::StatusOr<bool> RangePages::NextSorted(RangeResponse& page) {
     mvccpb::KeyValue& kv = *page.add_kvs();
     kv.Swap(sorted_->mutable_kvs(static_cast<int>(sent_)));
     bytes += BytesOf(kv);
-    sorted_bytes_ -= kv.key().size() + kv.value().size();  // The empty message stays.
+    sorted_bytes_ -= kv.key().size() + kv.value().size();  // The empty message keeps its memory.
   }
   page.set_more(sorted_->more());
   page.set_count(sorted_->count());

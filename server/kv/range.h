@@ -32,18 +32,18 @@ class ReadSource {
   explicit ReadSource(const View& view) : view_(&view) {}
   ReadSource(Batch& batch, Revision at) : batch_(&batch), at_(at) {}
 
-  // The record may lack a value that is stored apart.
+  // A value that is stored separately may be missing from the record. WithValue loads it.
   absl::StatusOr<KeyRecordPtr> Get(std::string_view key) const;
-  KeyRecordPtr WithValue(KeyRecordPtr record) const;  // Returns the record with its value.
+  KeyRecordPtr WithValue(KeyRecordPtr record) const;
   KeyIterator NewIterator(const KeyRange& range, Direction direction) const;
   absl::StatusOr<int64_t> Count(const KeyRange& range) const;
-  // Only needed for puts, so not implemented for views.
+  // Always returns false for a view, because only puts need this check.
   bool HasLease(int64_t id) const { return batch_ != nullptr && batch_->FindLease(id); }
 
  private:
   const View* view_ = nullptr;
   Batch* batch_ = nullptr;
-  Revision at_ = 0;  // To read from the batch. 0: with the changes of the current command.
+  Revision at_ = 0;  // The revision to read from the batch. 0 includes the current command.
 };
 
 // Whether the request selects keys by their revisions.
@@ -57,12 +57,12 @@ bool ReadsOneCurrentKey(const etcdserverpb::RangeRequest& request);
 absl::Status AnswerRange(const ReadSource& source, const etcdserverpb::RangeRequest& request,
                          uint64_t bytes_max, etcdserverpb::RangeResponse& response);
 
-// The same for a request with a single key. `record` is null if the key does not exist.
+// Acts like AnswerRange for a single key. `record` is null if the key does not exist.
 absl::Status AnswerOneKey(const KeyRecord* record, const etcdserverpb::RangeRequest& request,
                           uint64_t bytes_max, etcdserverpb::RangeResponse& response);
 
-// At least so much does AnswerRange return and pass. Reads no large value, and stops counting above
-// `most`.
+// Lower bounds for the bytes that AnswerRange returns and the keys that it scans. MeasureRange
+// reads no large value, and stops counting above `most`.
 struct RangeSize {
   uint64_t bytes = 0;
   uint64_t keys = 0;
@@ -72,9 +72,9 @@ absl::StatusOr<RangeSize> MeasureRange(const View& view, const etcdserverpb::Ran
 
 void FillKeyValue(std::string_view key, const RecordView& record, mvccpb::KeyValue& kv);
 
-// The pages of one range response, read from one View. Call Next until it returns true. A page has
-// at most `page_bytes` of key-values, or one key-value. The caller must refuse requests with
-// filters, or with a sort order other than ascending keys.
+// The pages of one range response, read from one View. Call Next until it returns true. A page ends
+// with the key-value that reaches `page_bytes`. The caller must refuse requests with filters, or
+// with a sort order other than ascending keys.
 //
 // With a sort target other than the key, the first call of Next reads and sorts the whole result.
 // It fails if that takes more than `sort_bytes_max`.
@@ -84,14 +84,14 @@ class RangePages {
              uint64_t sort_bytes_max);
   ~RangePages();
 
-  Revision revision() const { return view_.revision(); }  // The same for all pages.
+  Revision revision() const { return view_.revision(); }  // All pages have this revision.
 
   // The memory of the sorted key-values that no page has taken yet.
   uint64_t sorted_bytes() const { return sorted_bytes_; }
 
-  // Fills an empty message with the next page. Returns true for the last page. Only that one has
-  // the fields header (revision only), more and count. Any thread, but one at a time.
-  // If `encoded` is given, key-values in the order of keys are appended to it instead (encode.h).
+  // Fills an empty message with the next page. Returns true for the last page, which alone has the
+  // fields header (revision only), more and count. Calls must not overlap. If `encoded` is given
+  // and the sort target is the key, the key-values are appended to `encoded` instead (encode.h).
   absl::StatusOr<bool> Next(etcdserverpb::RangeResponse& page, std::string* encoded = nullptr);
 
  private:

@@ -25,7 +25,7 @@ class StateDamage {
   };
   struct Finding {
     Kind kind = Kind::kNone;
-    std::string text;      // For the operator. It may name files.
+    std::string text;      // A description for the operator, which may name files.
     uint64_t repairs = 0;  // How many damaged states this process has replaced.
   };
 

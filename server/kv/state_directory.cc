@@ -23,7 +23,7 @@ constexpr std::string_view kPrefix = "state-";
 
 std::string NameOf(uint64_t number) { return fmt::format("{}{:06}", kPrefix, number); }
 
-// Returns nothing if it is not the name of a state directory.
+// Returns nothing if `name` is not the name of a state directory.
 std::optional<uint64_t> NumberOf(std::string_view name) {
   constexpr size_t kDigitsMin = 6;
   if (!name.starts_with(kPrefix) || name.size() < kPrefix.size() + kDigitsMin) return std::nullopt;
@@ -108,7 +108,7 @@ absl::StatusOr<std::shared_ptr<Database>> StateDirectory::OpenAt(const std::stri
   return std::shared_ptr<Database>(
       database.release(), [env = env_, path = PathOf(name), state = next_](Database* closed) {
         delete closed;
-        // If this fails, the next start removes it.
+        // If this fails, the next start removes the directory.
         if (*state->replaced) RemoveDirectory(env, path).IgnoreError();
       });
 }

@@ -62,9 +62,9 @@ class StateDirectory {
   // Makes the database of Create, Place or Link the current state, durably. The old directory is
   // removed when its database is closed.
   absl::Status Switch(uint32_t machine_version);
-  // After Switch: moves the older states into the directory `path`, in place of its content.
+  // Moves the older states into the directory `path`, replacing its content. Call it after Switch.
   absl::Status KeepOlderIn(const std::string& path);
-  // DataLoss unless STATE in `data_dir` names a state directory. Any thread.
+  // Returns DataLoss unless STATE in `data_dir` names a state directory. Thread-safe.
   static absl::Status CheckStateFile(rocksdb::Env* env, const std::string& data_dir);
 
  private:
@@ -76,7 +76,7 @@ class StateDirectory {
   };
 
   std::string PathOf(const std::string& name) const { return data_dir_ + "/" + name; }
-  // What STATE says. The name is empty if there is no such file.
+  // Returns the content of STATE. The name is empty if there is no such file.
   static absl::StatusOr<State> ReadStateFile(rocksdb::Env* env, const std::string& data_dir);
   absl::Status WriteStateFile(State& state, uint32_t machine_version);
   absl::Status RemoveOthers(const std::string& kept) const;
@@ -86,7 +86,7 @@ class StateDirectory {
   const std::string data_dir_;
   const DatabaseOptions options_;
   const OpenDatabase open_;
-  std::shared_ptr<State> current_;  // Null: none.
+  std::shared_ptr<State> current_;  // Null until a state is opened or switched to.
   std::shared_ptr<State> next_;
 };
 

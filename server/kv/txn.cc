@@ -30,7 +30,7 @@ constexpr int64_t kRangeKeys = 16;
 // The cost (Batch::cost) of reading a key.
 constexpr uint64_t kReadKeyCost = 64;
 
-// The work that a command asks for besides what it contains. Refuses the command above the limits.
+// Counts the stored keys and values that a command touches, and refuses it above the limits.
 class CommandWork {
  public:
   // Reads outside the apply loop need no limits: they delay nobody, and can be cancelled.
@@ -77,7 +77,7 @@ class CommandWork {
   uint64_t compared_bytes_ = 0;
 };
 
-// Values of different lengths are not equal, whatever they contain.
+// Whether the value must be read. A test for equality needs it only if the lengths are equal.
 bool NeedsValue(const Compare& compare, const RecordView& record) {
   return OrdersValues(compare) ||
          (compare.target() == Compare::VALUE && record.value_bytes() == compare.value().size());
@@ -170,10 +170,10 @@ absl::Status EvaluateCompares(const ReadSource& source, const TxnRequest& reques
   return absl::OkStatus();
 }
 
-// The next branch of a path, while the same transactions are visited again.
+// Yields the branches of a Path in order, during a later pass over the same transactions.
 using PathReader = Path::const_iterator;
 
-// As in etcd, a negative revision means the newest one, unless the history was compacted up to it.
+// As in etcd, a negative revision means the newest one, but fails if it is below the compacted one.
 absl::Status CheckRead(const RangeRequest& request, const AppliedState& head) {
   if (request.revision() == 0) return absl::OkStatus();
   if (request.revision() > head.revision) return FutureRevisionError();
@@ -236,8 +236,7 @@ absl::Status ReplyTooLargeError() {
                   kReplyBytesMax));
 }
 
-// The space that is left in a response. When it is used up, the command continues without filling
-// it.
+// The space left in a response. When it is used up, the command continues but adds no more results.
 struct ReplyBudget {
   explicit ReplyBudget(bool is_wanted) : wanted(is_wanted) {}
 

@@ -28,30 +28,29 @@ class TxnResponse;
 
 namespace kv {
 
-// Keys that one command may compare and delete. A key counts once for each range that it is in.
+// The most keys that one command may compare and delete. A key counts once for each of its ranges.
 inline constexpr int64_t kCommandKeysMax = 100'000;
-// Bytes of the values that one transaction may write again with `ignore_value`.
+// The most bytes of values that one transaction may write again with `ignore_value`.
 inline constexpr uint64_t kKeptBytesMax = uint64_t{16} << 20;
-// Bytes of the values that the comparisons of one transaction may read.
+// The most bytes of values that the comparisons of one transaction may read.
 inline constexpr uint64_t kComparedBytesMax = uint64_t{32} << 20;
-// Rows that the ranges of one transaction with writes may pass. Only the member with the client
-// reads them, so this limits the response and not the effect.
+// The most rows that the ranges of one transaction with writes may scan. Only the member that
+// builds the response reads them, so this limits the response and not the effect.
 inline constexpr uint64_t kReadRowsMax = 200'000;
-// Bytes of the response to a write. The response is held in memory, and the leader may have to
-// forward it.
+// The size limit of a write's response, which the leader holds in memory and may have to forward.
 inline constexpr uint64_t kReplyBytesMax = uint64_t{32} << 20;
 
-// Apply a command to the batch. The caller must call Finish(). If `wants_reply` is false, the
-// response is not built. If the response is too large, the command still takes effect, and the
-// error is AppliedWithoutResponse. CheckReply makes that rare.
+// These functions apply a command to the batch. The caller must call Finish(). If `wants_reply` is
+// false, the response is not built. If the response is too large, the command still takes effect,
+// and the error is AppliedWithoutResponse. CheckReply makes that rare.
 Reply DoPut(Batch& batch, const PutView& put, bool wants_reply);
 Reply DoDeleteRange(Batch& batch, const etcdserverpb::DeleteRangeRequest& request,
                     bool wants_reply);
 Reply DoTxn(Batch& batch, const etcdserverpb::TxnRequest& request, bool wants_reply);
 
 // Fails with RESOURCE_EXHAUSTED if, with the keys of `view`, the response to the command would have
-// more than `bytes_max` bytes or pass more than kReadRowsMax keys. Call it before the command is
-// proposed. Any thread; may block on the disk.
+// more than `bytes_max` bytes or scan more than kReadRowsMax keys. Call it before the command is
+// proposed. Thread-safe, but may block on the disk.
 absl::Status CheckReply(const View& view, const etcdserverpb::DeleteRangeRequest& request,
                         uint64_t bytes_max);
 absl::Status CheckReply(const View& view, const etcdserverpb::TxnRequest& request,
@@ -60,7 +59,7 @@ absl::Status CheckReply(const View& view, const etcdserverpb::TxnRequest& reques
 // Whether the comparison applies < or > to values, and so reads them whatever their length.
 bool OrdersValues(const etcdserverpb::Compare& compare);
 
-// Answers a transaction that contains only ranges, from a view of the newest revision. Any thread.
+// Answers a transaction that has only ranges, from a view of the newest revision. Thread-safe.
 absl::Status AnswerTxn(const View& view, const etcdserverpb::TxnRequest& request,
                        uint64_t bytes_max, etcdserverpb::TxnResponse& response);
 

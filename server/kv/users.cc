@@ -33,7 +33,7 @@ absl::Status Enable(Users& state, const etcdserverpb::AuthEnableRequest&) {
 
 absl::Status Disable(Users& state, const etcdserverpb::AuthDisableRequest&) {
   if (std::exchange(state.enabled, false)) state.disabled_revision = ++state.revision;
-  state.signing_key = {};  // Anybody may download a backup from now on.
+  state.signing_key = {};  // Anybody may download a snapshot file from now on.
   return absl::OkStatus();
 }
 

@@ -20,18 +20,18 @@ namespace kv {
 bool OnlyAddsPermissions(const Users& before, const Users& after);
 
 bool ChangesUsers(uint32_t kind);
-// Applies such a command. After an error, `state` must be dropped.
+// Applies a command for which ChangesUsers is true. After an error, `state` must be discarded.
 absl::Status ChangeUsers(Users& state, const CommandView& command);
 
-// A hash of a token. It has 128 bits, so that nobody finds another token for an id in a backup.
+// A hash of a token. It has 128 bits, so that nobody can forge a token for an id from a backup.
 using TokenId = std::pair<uint64_t, uint64_t>;
-// The tokens that members have issued, and when each ends: Unix time in milliseconds.
+// The tokens that members have issued, and when each expires, as Unix time in milliseconds.
 using TokenEnds = std::map<TokenId, int64_t>;
 inline constexpr size_t kTokenEndsMax = 100'000;  // Further tokens are not recorded.
 
 std::string Encode(const TokenEnds& ends);
 std::optional<TokenEnds> DecodeTokenEnds(std::string_view bytes);
-// Makes a command that records `later` ends, and drops the tokens that ended before `now`.
+// Makes a command that records the expiry times in `later`, and drops tokens expired before `now`.
 std::string ExtendTokensCommand(const TokenEnds& later, int64_t now);
 absl::Status ExtendTokens(TokenEnds& ends, const CommandView& command);
 

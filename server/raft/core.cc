@@ -27,7 +27,7 @@ bool IsKnown(EntryKind kind) {
   return kind == EntryKind::kEmpty || kind == EntryKind::kCommand || kind == EntryKind::kMembers;
 }
 
-// Whether a leader of `term` can have sent this (README.md, rule 56).
+// Whether a leader of `term` can have sent this append (README.md, rule 56).
 bool IsSoundAppend(const Append& append, Term term) {
   if (!IsPossible(append.prev, term) || append.commit > kIndexMax) return false;
   if (append.entries.size() > kIndexMax - append.prev.index) return false;
@@ -70,10 +70,9 @@ HardState InitialHardState(const StoredState& stored) {
   return initial;
 }
 
-// A drop costs the store a write, so it takes at least max_log_bytes divided by this.
+// Each drop costs a disk write, so a drop must free at least max_log_bytes / kDropDivisor.
 constexpr uint64_t kDropDivisor = 16;
-// If a follower lacks more than a quarter of the data's size, a snapshot is faster than the
-// entries.
+// A snapshot is faster than entries if a follower lacks more than a quarter of the data's size.
 constexpr uint64_t kBacklogDivisor = 4;
 
 }  // namespace
@@ -125,7 +124,7 @@ void Core::Tick() {
 
 void Core::Step(Envelope received) {
   const bool sound = IsSound(received);
-  // RULE 26. A leader that removes itself must still hand over, so it is heard until its term ends.
+  // RULE 26 ignores removed members. A removed leader is heard in its term, so it can hand over.
   const bool heard = !WasRemoved(received.from) || received.term < hard_state_.term ||
                      (received.term == hard_state_.term && received.from == leader_) ||
                      std::holds_alternative<PreVoteRequest>(received.message) ||
@@ -178,8 +177,8 @@ bool Core::FitsLimits(const Message& message, Term term) const {
 }
 
 void Core::Receive(Envelope received) {
-  // Pre-votes change no term (§9.6): the proposed term counts, not the sender's. But a reply with a
-  // newer term does, because the pre-candidate is behind.
+  // A pre-vote request never changes this member's term (§9.6). A reply with a newer term does,
+  // because the pre-candidate is behind.
   const bool request = std::holds_alternative<PreVoteRequest>(received.message);
   const bool reply = std::holds_alternative<PreVoteReply>(received.message);
   const bool removed = std::holds_alternative<Removed>(received.message);
@@ -268,7 +267,7 @@ void Core::Send(MemberId to, Message message) {
     waits = false;
   }
   auto& queue = waits ? after_sync_ : messages_;
-  // One allocation for the messages to all followers: each output takes the buffer with it.
+  // Each output takes the buffer with it, so allocate once for the messages to all followers.
   if (queue.capacity() == 0) queue.reserve(log_.members().voters.size());
   queue.push_back(
       {.from = self_, .to = to, .term = hard_state_.term, .message = std::move(message)});
@@ -410,7 +409,7 @@ bool Core::WantsBefore(MemberId id, const Progress& follower, Index index) const
   if ((follower.recovering || follower.wants_repair) && (follower.active || follower.was_active)) {
     return follower.wanted() < index;
   }
-  // A new leader knows no match of a member that is down. A learner may never have started.
+  // The match of a voter that is down is unknown to a new leader. A learner may never have started.
   const Index has = std::max(follower.match(), log_.members().IsVoter(id) ? replicated_ : 0);
   const uint64_t lacks = (backlog_ ? backlog_bytes_ : 0) + options_.max_log_bytes;
   return has < index && has >= backlog_.value_or(log_.base()).index &&
@@ -477,7 +476,7 @@ void Core::KeepForStragglers(Index through, Output& output) {
   output.keep = Kept{.after = base, .entries = log_.Slice(base.index, through, bytes)};
 }
 
-// A follower's acknowledgement goes out with the end of the write, without the core.
+// A follower's acknowledgement needs no Persisted(), because the shell sends it after the sync.
 bool Core::AwaitsDisk() const {
   if (std::holds_alternative<Candidate>(role_) || adopting_) return true;
   return commit_ > given_ || (IsLeader() && commit_ < log_.last_index());

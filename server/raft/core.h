@@ -29,38 +29,37 @@
 
 namespace kv::raft {
 
-using ReadId = uint64_t;  // Chosen by the shell.
+using ReadId = uint64_t;  // The shell chooses these ids.
 // Nanoseconds on a clock that never stops or goes back, not even while the machine is suspended.
 using Time = int64_t;
 
 // Pre-vote and check-quorum are always on.
 struct Options {
-  // Election timeout: drawn for each wait, from this many ticks up to twice as many.
+  // Each election timeout is drawn at random, from this many ticks up to twice as many.
   int election_ticks = 10;
-  int heartbeat_ticks = 1;  // Interval of the leader's heartbeats; < election_ticks.
-  // The interval while the followers lack nothing, if it is longer; < election_ticks.
+  int heartbeat_ticks = 1;  // The heartbeat interval. It must be below election_ticks.
+  // A longer interval for when all followers are up to date. It must be below election_ticks.
   int idle_heartbeat_ticks = 0;
-  // Entries in one append; one entry always fits. A heartbeat may have to wait for one append.
+  // The size limit of an append, which may delay a heartbeat. A single entry may exceed it.
   uint64_t max_append_bytes = uint64_t{128} << 10;
-  // Unanswered appends to one follower: their number, and the bytes of their entries. The last one
-  // may exceed the limit.
+  // The limits for unanswered appends to one follower. The last append may exceed the byte limit.
   size_t max_inflight_appends = 64;
   uint64_t max_inflight_bytes = uint64_t{8} << 20;
-  // The log in memory. A leader whose log is this long refuses proposals.
+  // The size limit of the log in memory. A leader whose log has reached it refuses proposals.
   uint64_t max_log_bytes = uint64_t{32} << 20;
-  // The backlog on disk (Output::keep). It may take this plus a quarter of the state's size.
+  // The backlog on disk (Output::keep) may take this many bytes plus a quarter of the state's size.
   uint64_t max_backlog_bytes = uint64_t{1} << 30;
-  // A member votes for nobody for so many ticks after a restart, and after it has answered a
+  // A member votes for nobody for this many ticks after a restart, and after it has answered a
   // heartbeat for a leader lease. See SetLeaderLease.
   int silent_ticks = 0;
   int SilentTicksAfterHeartbeat() const { return std::min(silent_ticks, election_ticks); }
   // As leader, this member takes a leader lease, and grants reads without a round while it lasts.
   bool lease_reads = false;
-  // Followers learn of a commit with the next append, or after this time. At once if one of them
-  // forwarded the command or a read: it has a client that waits.
+  // Followers learn of a commit with the next append, or after this time. They learn of it at once
+  // if a follower has forwarded the command or a read, because its client waits.
   Time commit_notice_delay = 0;
-  // A round for reads goes first to the voters that confirmed the last one. It goes to the others
-  // if it is not confirmed after this time. 0: to all at once.
+  // A read round goes first to the voters that confirmed the last round. If it is not confirmed
+  // after this time, it goes to the other voters too. With 0, it goes to all voters at once.
   Time round_delay = 0;
 };
 
@@ -69,9 +68,9 @@ struct Options {
 struct StoredState {
   HardState hard_state;
   Position base;         // The log begins after this position.
-  Members base_members;  // As of `base`.
+  Members base_members;  // The configuration at `base`.
   std::vector<EntryPtr> entries;
-  Index applied = 0;  // By the machine. From base.index to the last entry's index.
+  Index applied = 0;  // The machine's applied index. It lies between the base and the last entry.
   // No process has run on this disk before, so none has answered a heartbeat.
   bool first_start = false;
   // The entries up to this index are known to be committed. It may be below `applied`.
@@ -85,22 +84,22 @@ struct CoreStatus {
   MemberId self = 0;
   Role role = Role::kFollower;
   Term term = 0;
-  MemberId leader = 0;       // 0: no leader of this term is known.
-  bool established = false;  // It is the leader and has committed an entry of its own term.
-  bool removed = false;      // It was removed from the cluster, and that is final.
-  MemberId successor = 0;    // Leadership transfer to this member; proposals are refused meanwhile.
+  MemberId leader = 0;       // It is 0 if no leader of this term is known.
+  bool established = false;  // This member is the leader and has committed an entry of its term.
+  bool removed = false;      // This member was removed from the cluster, and that is final.
+  MemberId successor = 0;    // The target of a leadership transfer in progress, or 0.
   Members members;           // The newest configuration in the log, committed or not.
-  Index members_index = 0;   // The index of that configuration.
+  Index members_index = 0;   // The log index of `members`.
   bool members_committed = false;
-  std::optional<RepairOffer> repair;  // Set while this member is damaged.
-  Index commit = 0;                   // When this status was published.
+  std::optional<RepairOffer> repair;  // The leader's offer. It is set while this member is damaged.
+  Index commit = 0;                   // The commit index when this status was published.
   friend bool operator==(const CoreStatus&, const CoreStatus&) = default;
 };
 
 // One write to the log store. Writes become durable in the order of their ids.
 struct Write {
-  WriteId id = 0;    // 1, 2, 3, …
-  LogUpdate update;  // May be empty. Then it is durable when all earlier writes are.
+  WriteId id = 0;                    // Writes are numbered consecutively from 1.
+  LogUpdate update;                  // An empty update is durable when all earlier writes are.
   std::vector<Envelope> after_sync;  // Send these after this write is durable, never before.
 };
 
@@ -117,8 +116,8 @@ struct Kept {
   std::vector<EntryPtr> entries;
 };
 
-// A request to read entries after index `after` from the backlog, for follower `to`. Returns up to
-// `bytes_max` bytes but at least one entry; with `bytes_max` 0 no entry, only the position `after`.
+// A request to read the backlog's entries after index `after`, for follower `to`. It yields up to
+// `bytes_max` bytes, but at least one entry. If `bytes_max` is 0, it yields only the position.
 struct Fetch {
   MemberId to = 0;
   Index after = 0;
@@ -133,14 +132,14 @@ struct LostEntries {
 
 // The actions that a Core requests from its shell. An empty field requests nothing.
 struct Output {
-  // This disk is an old copy, or lost synced data. End the process before you do anything else.
+  // This disk is an old copy, or lost synced data. Exit before you do anything else.
   std::optional<LostEntries> lost;
 
   // Send these at once, in any order. The protocol tolerates their loss.
   std::vector<Envelope> messages;
 
   // Sync this to disk, in the order of ids. Then call Persisted(write->id) and send
-  // write->after_sync. If the write fails, the process must end.
+  // write->after_sync. If the write fails, the process must exit.
   std::optional<Write> write;
 
   // Apply these in order, then call Applied(). They are committed, and durable on this member.
@@ -170,7 +169,7 @@ struct Output {
   // in `adopt` the machine's state, durably, then call SnapshotAdopted(). At most one adoption is
   // in progress, and nothing is committed during it. The term of the offer is already durable.
   std::optional<SnapshotOffer> adopt;
-  std::vector<SnapshotOffer> refused_snapshots;  // Not needed: delete the files.
+  std::vector<SnapshotOffer> refused_snapshots;  // The shell deletes the files of these snapshots.
 
   // The log store may drop entries up to and including this position. This never replaces a reset.
   std::optional<Position> drop;
@@ -189,8 +188,8 @@ enum class ProposeRefusal : uint8_t {
 };
 struct ProposeResult {
   ProposeRefusal refusal = ProposeRefusal::kNone;
-  // The position of the first command; the others follow it. Each command commits at its position
-  // or never.
+  // The position of the first command; the other commands follow it. Each command commits at its
+  // position or never.
   Position first;
 };
 
@@ -214,21 +213,20 @@ struct FollowerStatus {
   Index match = 0;
   Index next = 0;
   size_t in_flight = 0;
-  bool active = false;  // It sent a message within the last one to two election_ticks.
+  bool active = false;  // The member sent a message within the last one to two election_ticks.
   Flow flow = Flow::kOpen;
 };
 
 class Core {
  public:
-  // `seed` is the only source of randomness. It must be different at each start of a member:
-  // forwarded reads get numbers from a random one on, so that a late reply to the previous process
-  // matches none.
+  // `seed` is the only source of randomness. It must be different at each start of a member: the
+  // numbers of forwarded reads start at a random value, so that a late reply to the previous
+  // process matches none.
   Core(MemberId self, const Options& options, StoredState stored, uint64_t seed);
 
-  // Inputs. Call any number of them, then TakeOutput.
+  // The next functions are the inputs. Call any number of them, then TakeOutput.
 
-  // The time, for the leader lease and the delays in Options. Call it before Tick and before
-  // TakeOutput.
+  // Sets the time for the leader lease and the delays in Options. Call before Tick and TakeOutput.
   void SetTime(Time now) { now_ = now; }
   // Sets the length of the leader lease. It starts when the leader sends a heartbeat that a
   // majority then answers. While it lasts, the leader serves reads without a round of heartbeats.
@@ -237,30 +235,30 @@ class Core {
   void SetLeaderLease(Time length) { leader_lease_length_ = length; }
   void Tick();
   void Step(Envelope received);
-  // Appends all or none; not empty. `forwarded`: followers wait for the commit of some.
+  // Appends all of the one or more commands, or none. Set `forwarded` if a follower sent any.
   ProposeResult Propose(std::vector<std::string> commands, bool forwarded = false);
   ChangeResult ChangeMembers(const MemberChange& change);
   // Requests a linearizable read. `id` must differ from those of all open reads. A follower
   // forwards the request to the leader.
   void Read(ReadId id);
-  // `to` 0 selects the active voter with the longest log. The transfer ends when a newer term
-  // begins or fails after election_ticks. status().successor is set while it lasts.
+  // If `to` is 0, selects the healthiest active voter with the longest log. The transfer ends when
+  // a newer term begins, or fails after election_ticks. status().successor is set meanwhile.
   TransferRefusal TransferLeadership(MemberId to);
   void Persisted(WriteId id);           // This write and all earlier ones are durable.
   void Applied(Index index);            // The machine has applied all entries through `index`.
-  void DropThrough(Position position);  // The machine's own files hold everything through here.
-  // The size of the machine's data. It decides whether a snapshot is cheaper than old entries.
+  void DropThrough(Position position);  // The machine's files hold everything through `position`.
+  // Sets the size of the machine's data, which decides whether a snapshot is cheaper than entries.
   void SetDataBytes(uint64_t bytes) { data_bytes_ = bytes; }
   void SnapshotSent(MemberId to, Position at, bool delivered);
   void Fetched(MemberId to, Position prev, std::vector<EntryPtr> entries);
   void BacklogLost();
   void SnapshotAdopted(Position at, Members members);
   void Unreachable(MemberId peer);  // Messages in flight to `peer` may be lost.
-  // The process of `peer` seems to have ended. If it was the leader, an early election begins. A
+  // The process of `peer` seems to have exited. If it was the leader, an early election begins. A
   // false report is safe.
   void PeerDown(MemberId peer);
-  // kHold: this follower asks for no more entries, although its log has room. It must be followed
-  // by kOpen, even if no message arrives.
+  // With kHold, this follower asks the leader for no more entries, although its log is not full.
+  // The shell must set kOpen later, even if no message arrives.
   void SetFlow(Flow flow);
   // Reports damage on this member's disk (RULES 100 to 105). After kStalled, the shell may discard
   // the entries that were handed out, and only an adopted snapshot may improve the health.
@@ -275,18 +273,18 @@ class Core {
   // until the next input.
   bool AwaitsDisk() const;
 
-  // commit_notice_delay and round_delay hold messages back. Returns when the first of them is due:
-  // call TakeOutput again then. 0: there are none.
+  // Returns when to call TakeOutput again, because commit_notice_delay or round_delay has held a
+  // message back until then. Returns 0 if no message is held back.
   Time next_due() const;
 
-  // This member is the only leader before this time; 0: it may not be. Before the messages of an
-  // Output are sent, nobody may rely on an earlier answer any more.
+  // Returns the time until which no other member can be leader, or 0 without a lease. The shell
+  // must read it again before it sends the messages of an Output.
   Time leader_lease_end() const {
     const auto* leader = std::get_if<Leader>(&role_);
     return leader == nullptr ? 0 : leader->lease_end;
   }
 
-  // Always current, unlike the copy in an Output.
+  // This status is always current, unlike the copy in an Output.
   const CoreStatus& status() const;
   MemberId self() const { return self_; }
   Term term() const { return hard_state_.term; }
@@ -299,13 +297,14 @@ class Core {
   const Members& members() const { return log_.members(); }
   // Whether the removal of a member is committed.
   bool WasRemoved(MemberId id) const { return log_.MembersAt(commit_).IsRemoved(id); }
-  std::vector<FollowerStatus> Followers() const;  // Sorted by id. Empty if this is not the leader.
+  // The list is sorted by id. Only a leader has one.
+  std::vector<FollowerStatus> Followers() const;
   uint64_t refused_messages() const {
     return refused_messages_;
-  }  // Malformed ones since the start.
+    // The number of malformed messages since the start.
+  }
 
-  void CheckInvariants()
-      const;  // Ends the process if one is broken. Tests call it after each input.
+  void CheckInvariants() const;  // Aborts on a broken invariant. Tests call it after each input.
 
  private:
   struct Follower {};
@@ -315,8 +314,8 @@ class Core {
   struct Candidate {
     std::map<MemberId, Vote> votes;
   };
-  // A request for a read index, from this member's shell (number: its ReadId) or from a follower
-  // (number: ReadRequest::number).
+  // A request for a read index. `number` is the ReadId if the request is from this member's shell,
+  // and ReadRequest::number if it is from a follower.
   struct OpenRead {
     MemberId from = 0;
     uint64_t number = 0;
@@ -324,38 +323,38 @@ class Core {
   struct Leader {
     std::map<MemberId, Progress> followers;
     std::vector<MemberId> departed;  // Removed members that have not been told so yet.
-    Index term_start = 0;            // The empty entry at the start of the term.
+    Index term_start = 0;            // The index of the empty entry at the start of the term.
     int heartbeat_elapsed = 0;
     int quorum_elapsed = 0;
     MemberId successor = 0;
     int successor_elapsed = 0;
-    Index stable_seen = 0;  // log_.stable() at the last check of the own disk.
-    int disk_elapsed = 0;   // Ticks without progress of the own disk, while others committed.
+    Index stable_seen = 0;  // log_.stable() at the last check of the leader's disk.
+    int disk_elapsed = 0;   // The ticks for which the leader's disk has hung behind the commit.
     ReadRound round = 1;    // The latest round. The first one serves no read.
-    std::vector<OpenRead> confirming;  // These wait for a round. Empty: none is in progress.
-    ReadRound confirming_round = 1;    // That round,
-    Index confirming_index = 0;        // and the commit index at its start.
-    Time ask_all_at = 0;               // When the other voters get that round; 0: all have it.
-    std::vector<OpenRead> gathering;   // These wait for the next round.
-    // When the rounds were sent that a majority has not answered yet. For the leader lease.
+    std::vector<OpenRead> confirming;  // The reads that wait for the round in progress, if any.
+    ReadRound confirming_round = 1;    // The round that `confirming` waits for.
+    Index confirming_index = 0;        // The commit index at the start of `confirming_round`.
+    Time ask_all_at = 0;               // When the remaining voters get the round, or 0 if all did.
+    std::vector<OpenRead> gathering;   // The reads that wait for the next round.
+    // The rounds that no majority has answered yet, with their send times for the leader lease.
     std::deque<std::pair<ReadRound, Time>> sent;
     Time lease_end = 0;
-    Index awaited = 0;                    // Followers wait for the commit of entries through here.
-    Time untold_since = 0;                // Some follower does not know of a commit; 0: all do.
+    Index awaited = 0;                    // Followers wait for the commit of this index.
+    Time untold_since = 0;                // Since when a commit notice is held back, or 0.
     MemberId repairing = 0;               // This follower gets RepairOffer::kNow.
     int step_aside_rest = 0;              // Ticks until a damaged leader tries another transfer.
-    bool has_asked_for_election = false;  // It has sent a TimeoutNow, and lost its leader lease.
+    bool has_asked_for_election = false;  // The leader has sent TimeoutNow, and lost its lease.
   };
   // Reads that this follower forwards to the leader.
   struct ForwardedReads {
     uint64_t number = 0;            // The latest ReadRequest::number. The next is one higher.
     uint64_t first = 0;             // The first request for the reads in `asked`.
-    std::vector<ReadId> asked;      // A reply since `first` grants these. Empty: none is open.
+    std::vector<ReadId> asked;      // The reads that a reply to any request since `first` grants.
     int elapsed = 0;                // Ticks since the request was sent.
-    std::vector<ReadId> gathering;  // These wait for the next request.
+    std::vector<ReadId> gathering;  // The reads that wait for the next request.
   };
 
-  // core.cc: inputs.
+  // The handling of inputs (core.cc).
   bool IsSound(const Envelope& received) const;
   bool FitsLimits(const Message& message, Term term) const;
   void Receive(Envelope received);
@@ -372,22 +371,22 @@ class Core {
   bool IsLeader() const { return std::holds_alternative<Leader>(role_); }
   void CountRefusedMessage() { ++refused_messages_; }
 
-  // core.cc: output.
+  // The assembly of the output (core.cc).
   void TakeWrite(Output& output);
   void TakeCommitted(Output& output);
   void ForgetOldEntries(Output& output);
   Index BeforeTail() const;
   bool WantsBefore(MemberId id, const Progress& follower, Index index) const;
-  void ReleaseBacklog(Output& output);  // If no follower needs it any more.
+  void ReleaseBacklog(Output& output);  // Drops the backlog if no follower needs it.
   void DropBacklog(Output& output);
   void KeepForStragglers(Index through, Output& output);
 
-  // election.cc
+  // Elections (election.cc).
   void TickElection();
   void ResetElectionTimer();
   bool MayCampaign() const;
   bool HearsFromLeader() const;
-  bool IsSilent() const;  // It votes for nobody now, because a leader may rely on that.
+  bool IsSilent() const;  // Whether this member withholds its vote because of a leader lease.
   bool IsUpToDate(Position last) const;
   bool Outranks(MemberId rival, Position last) const;
   bool AnswerRemoved(MemberId from);
@@ -404,7 +403,7 @@ class Core {
   void On(MemberId from, const TimeoutNow& request);
   void On(MemberId from, const Removed& told);
 
-  // follower.cc
+  // The follower's part (follower.cc).
   void On(MemberId from, Append& append);
   void TakeEntries(std::vector<EntryPtr>& entries);
   void On(MemberId from, const Heartbeat& heartbeat);
@@ -413,7 +412,7 @@ class Core {
   void TickForwardedReads();
   void AskLeader();
 
-  // leader.cc
+  // The leader's part (leader.cc).
   void BecomeLeader();
   void TickLeader(Leader& leader);
   bool IsIdle(const Leader& leader) const;
@@ -444,7 +443,7 @@ class Core {
   void On(MemberId from, const HeartbeatReply& reply);
   void On(MemberId from, const ReadRequest& request);
 
-  // repair.cc
+  // The handling of damaged members (repair.cc).
   bool IsPausedForRepair() const;
   bool ReplacesOnlyState(const SnapshotOffer& offer) const;
   void StateReplaced(Position at, Members members);
@@ -463,18 +462,18 @@ class Core {
 
   HardState hard_state_;
   std::variant<Follower, PreCandidate, Candidate, Leader> role_;
-  MemberId leader_ = 0;       // Leader of this term; 0: not known.
+  MemberId leader_ = 0;       // The leader of this term, or 0 if none is known.
   int election_elapsed_ = 0;  // Ticks since the leader's last message or the last campaign.
   int election_timeout_ = 0;
-  int silent_ticks_ = 0;  // Votes for nobody for so many more ticks.
-  int early_ticks_ = 0;   // Early election: asks for pre-votes at each of so many more ticks.
+  int silent_ticks_ = 0;  // This member votes for nobody for this many more ticks.
+  int early_ticks_ = 0;   // The ticks left of an early election. Each one asks for pre-votes.
   bool removed_ = false;
-  Flow flow_ = Flow::kOpen;  // By SetFlow.
+  Flow flow_ = Flow::kOpen;  // The last value passed to SetFlow.
 
   Log log_;
   // Invariant: base <= applied_ <= given_ <= commit_ <= last index, and given_ <= stable.
   Index commit_ = 0;
-  Index given_ = 0;  // Handed out in Output::committed through this index.
+  Index given_ = 0;  // The last index that was handed out in Output::committed.
   Index applied_ = 0;
   // The machine's files hold everything through this index. It may be ahead of applied_, because
   // the shell reports the two separately.
@@ -485,30 +484,30 @@ class Core {
   uint64_t data_bytes_ = 0;
   std::optional<SnapshotOffer> adopting_;
   MemberId adopting_from_ = 0;
-  Term adopting_term_ = 0;       // The term in which it was offered.
-  bool adopting_given_ = false;  // Handed out in Output::adopt.
+  Term adopting_term_ = 0;       // The term in which `adopting_` was offered.
+  bool adopting_given_ = false;  // The snapshot was handed out in Output::adopt.
 
   Health health_ = Health::kSound;
   bool wants_repair_ = false;
-  RepairOffer repair_offer_ = RepairOffer::kLater;  // From the last heartbeat of this leader.
-  int leaderless_timeouts_ = 0;                     // Election timeouts that it sat out.
-  std::optional<SnapshotOffer> replacing_;          // Like adopting_, but the log stays.
+  RepairOffer repair_offer_ = RepairOffer::kLater;  // The offer in the leader's last heartbeat.
+  int leaderless_timeouts_ = 0;                     // Elections that this damaged member skipped.
+  std::optional<SnapshotOffer> replacing_;          // A snapshot that replaces only the state.
 
-  // The backlog holds the entries after this position up to the log's base. Empty: no backlog.
+  // If there is a backlog, it holds the entries after this position up to the log's base.
   std::optional<Position> backlog_;
   uint64_t backlog_bytes_ = 0;
 
   ForwardedReads forwarded_;
   uint64_t refused_messages_ = 0;
 
-  // Writes. A hard state is durable when its write is.
+  // The progress of the writes. A hard state is durable when its write is.
   WriteId last_write_ = 0;
   WriteId persisted_ = 0;
   HardState hard_state_given_;
   HardState hard_state_durable_;
   std::deque<std::pair<WriteId, HardState>> hard_states_in_flight_;
 
-  // Collected for the next output.
+  // These fields collect the next output.
   std::vector<Envelope> messages_;
   std::vector<Envelope> after_sync_;
   std::vector<ReadGrant> grants_;

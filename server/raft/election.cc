@@ -7,8 +7,8 @@
 
 namespace kv::raft {
 
-// A damaged member leaves so many elections to the sound ones. Then it campaigns, because its log
-// may be the only one that can win.
+// A damaged member leaves this many elections to the sound members. Then it campaigns, because its
+// log may be the only one that can win.
 constexpr int kTimeoutsOfDamaged = 2;
 
 // The leader may be alive behind a firewall. So this member still needs a majority of pre-votes,
@@ -17,7 +17,7 @@ void Core::PeerDown(MemberId peer) {
   if (leader_ == 0 || peer != leader_ || IsLeader()) return;
   MARK("raft.early_election");
   BecomeFollower(hard_state_.term, 0);
-  // Outlasts the election timeout of voters that get no such report.
+  // The early election outlasts the election timeout of voters that get no PeerDown report.
   if (MayCampaign() && health_ == Health::kSound) early_ticks_ = 2 * options_.election_ticks;
   if (MUTANT("raft.early_election_ends_silence")) silent_ticks_ = 0;
   if (MUTANT("raft.early_election_without_pre_vote") && MayCampaign()) Campaign(Cause::kTimeout);
@@ -55,8 +55,7 @@ bool Core::MayCampaign() const {
   if (removed_ || adopting_ || replacing_ || hard_state_.term >= kTermMax) return false;
   if (log_.members().IsVoter(self_)) return true;
   if (MUTANT("raft.learner_campaigns") && log_.members().IsLearner(self_)) return true;
-  // §4.2.2: until the configuration without this member is committed, it may be the only one that
-  // can win.
+  // §4.2.2: until its removal is committed, this member may be the only one that can win.
   const Members* previous = log_.previous_members();
   const bool may =
       log_.members_index() > commit_ && previous != nullptr && previous->IsVoter(self_);
@@ -65,11 +64,11 @@ bool Core::MayCampaign() const {
 }
 
 bool Core::HearsFromLeader() const {
-  if (IsLeader()) return true;  // Its quorum check would have made it step down otherwise.
+  if (IsLeader()) return true;  // A leader without a quorum would have stepped down.
   return IsSilent() || (leader_ != 0 && election_elapsed_ < options_.election_ticks);
 }
 
-// A sole voter decides for itself.
+// A sole voter is never silent, because no other member can hold a leader lease.
 bool Core::IsSilent() const { return silent_ticks_ > 0 && !log_.members().IsSoleVoter(self_); }
 
 bool Core::IsUpToDate(Position last) const {
@@ -79,7 +78,7 @@ bool Core::IsUpToDate(Position last) const {
   return last.term > own.term || (last.term == own.term && last.index >= own.index);
 }
 
-// The log comes first, so the member with the highest rank can get every vote.
+// The newer log ranks higher, then the lower id. So the highest rank can get every vote.
 bool Core::Outranks(MemberId rival, Position last) const {
   return last == log_.last() ? self_ < rival : !IsUpToDate(last);
 }
@@ -125,7 +124,7 @@ void Core::CountOwnVote() {
   CountVotes();
 }
 
-// kGranted: the election is won. kDenied: it can no longer be won. Nothing: not decided yet.
+// Returns kGranted if the election is won, kDenied if it is lost, and nothing if it is undecided.
 template <typename Votes>
 std::optional<Vote> Core::Outcome(const Votes& votes) const {
   const auto has = [&votes](MemberId id, Vote vote) {
@@ -187,7 +186,7 @@ void Core::On(MemberId from, const PreVoteReply& reply) {
 
 void Core::On(MemberId from, const VoteRequest& request) {
   if (AnswerRemoved(from)) return;
-  // The term may be newer than that of the leader whose heartbeat was answered.
+  // The silence for a leader lease continues even if this member has entered a newer term.
   if (request.cause != Cause::kTransfer && IsSilent()) {
     MARK("raft.silent_voter_in_a_newer_term");
     return;

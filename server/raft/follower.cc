@@ -17,7 +17,7 @@ void Core::On(MemberId from, Append& append) {
   }
   const Index end = append.prev.index + append.entries.size();
   if (end <= commit_) {
-    // A late append. Every leader's log equals this one through its commit index (§3.6.3).
+    // The append is late. Every leader's log equals this log through commit_ (§3.6.3).
     MARK("raft.append_of_old_news");
     Send(from, AppendReply{.verdict = Accepted{.match = commit_}, .flow = FlowHere()});
     return;
@@ -46,7 +46,7 @@ void Core::On(MemberId from, Append& append) {
     return;
   }
   TakeEntries(append.entries);
-  // §3.5: only entries that this append has verified, not all of the log.
+  // §3.5: commit only the entries that this append has verified, not the whole log.
   Index verified = end;
   if (MUTANT("raft.commit_past_the_append")) verified = log_.last_index();
   CommitThrough(std::min(append.commit, verified));

@@ -54,14 +54,14 @@ void Core::TickLeader(Leader& leader) {
   if (++leader.heartbeat_elapsed < options_.heartbeat_ticks) return;
   if (leader.heartbeat_elapsed < options_.idle_heartbeat_ticks && IsIdle(leader)) return;
   leader.heartbeat_elapsed = 0;
-  // The leader lease and IsIdle need a new number, to know which heartbeat was answered.
+  // The leader lease and IsIdle need a new round number, to know which heartbeat was answered.
   if (leader_lease_length_ > 0) BeginRound(leader);
   for (auto& [id, follower] : leader.followers) {
     follower.nudge = true;
     follower.asked_first = false;  // The next round for reads finds out again who answers first.
     SendHeartbeat(id, follower, leader.round);
   }
-  ExtendLeaderLease(leader);  // Only a sole voter need not wait for an answer.
+  ExtendLeaderLease(leader);  // This matters only for a sole voter, which needs no replies.
   if (leader.successor != 0) MARK("raft.transfer_asked_again");
   HandOver(leader);
 }
@@ -76,8 +76,8 @@ bool Core::IsIdle(const Leader& leader) const {
          });
 }
 
-// If this member's disk hangs, the others commit without it. But committed entries are not applied
-// here before they are durable here, so this leader can answer no client and hands over.
+// If the leader's disk hangs, the followers commit without it. But the leader applies only entries
+// that are on its own disk. So it can answer no client, and transfers the leadership.
 void Core::TickDisk(Leader& leader) {
   const Index stable = log_.stable();
   if (stable >= commit_ || std::exchange(leader.stable_seen, stable) != stable) {
@@ -90,7 +90,7 @@ void Core::TickDisk(Leader& leader) {
 }
 
 void Core::SendHeartbeat(MemberId to, Progress& follower, ReadRound round) {
-  // Not past the follower's match: a heartbeat does not verify that the logs are equal.
+  // The commit index stops at the follower's match, because a heartbeat does not compare the logs.
   Index commit = std::min(follower.match(), commit_);
   if (MUTANT("raft.heartbeat_tells_too_much")) commit = commit_;
   follower.commit_told = std::max(follower.commit_told, commit);
@@ -145,7 +145,7 @@ ChangeResult Core::ChangeMembers(const MemberChange& change) {
 }
 
 void Core::FollowMembers(Leader& leader) {
-  // No leader lease until a majority of these members has answered.
+  // The leader lease is void until a majority of the new configuration has answered.
   const Time old_end = std::exchange(leader.lease_end, 0);
   if (MUTANT("raft.lease_of_old_members")) leader.lease_end = old_end;
   const std::vector<MemberId> all = log_.members().All();
@@ -201,7 +201,7 @@ void Core::SendAppendsTo(MemberId to, Progress& follower) {
     // No snapshot is made for a follower that does not answer.
     const bool probing = follower.state() == Progress::State::kProbe && !MaySendEntries(follower);
     if (probing || !follower.responsive) return;
-    // A damaged leader has none to give. A damaged follower gets one when it is its turn.
+    // A damaged leader sends no snapshot. A damaged follower must wait for its turn (RULE 102).
     if (health_ != Health::kSound || follower.health != Health::kSound) return;
     MARK("raft.need_snapshot");
     follower.BecomeSnapshot(applied_);
@@ -254,7 +254,7 @@ void Core::Fetched(MemberId to, Position prev, std::vector<EntryPtr> entries) {
   if (found == leader->followers.end()) return;
   Progress& follower = found->second;
   follower.fetching = false;
-  // The follower may need other entries by now. Then those are fetched next.
+  // If the follower needs other entries by now, the next output fetches them.
   if (follower.state() == Progress::State::kSnapshot || follower.next() != prev.index + 1) return;
   if (!entries.empty() && !MaySendEntries(follower)) return;
   MARK("raft.send_from_the_backlog");
@@ -310,7 +310,7 @@ bool Core::IsDismissed(const Leader& leader) const {
          !log_.members().IsVoter(self_);
 }
 
-// The successor already knows of the commit, so it need not wait for an election timeout.
+// The leader asks a successor to campaign, so the cluster need not wait for an election timeout.
 void Core::StepDownDismissed(Leader& leader) {
   MARK("raft.dismissed_leader_steps_down");
   if (const MemberId successor = BestSuccessor(leader)) AskForElection(leader, successor);
@@ -369,8 +369,8 @@ void Core::HandOver(Leader& leader) {
   if (successor->second.match() == log_.last_index()) AskForElection(leader, successor->first);
 }
 
-// Members vote in this election in spite of the leader's heartbeats, perhaps long after the
-// transfer was given up.
+// The leader gives up its lease, because members vote in this election in spite of its heartbeats.
+// They may do so long after the transfer has timed out.
 void Core::AskForElection(Leader& leader, MemberId successor) {
   leader.has_asked_for_election = true;
   if (MUTANT("raft.lease_during_a_transfer")) leader.has_asked_for_election = false;
@@ -389,8 +389,8 @@ void Core::Read(ReadId id) {
   }
 }
 
-// §6.4, with numbered rounds in place of one exchange per read. A voter that answers round n or a
-// later one had not elected another leader when it received it. Every read of round n began before.
+// §6.4, with numbered rounds in place of one exchange per read. A round starts after its reads. So
+// a voter that answers this round or a later one had elected no other leader when the reads began.
 void Core::StartReadRound(Leader& leader) {
   bool established = commit_ >= leader.term_start;
   if (!established && !leader.gathering.empty()) MARK("raft.read_waits_for_own_commit");
@@ -504,7 +504,7 @@ void Core::Take(MemberId from, Leader& leader, Progress& follower, const Accepte
 
 void Core::Take(Progress& follower, const Rejected& rejected) {
   if (rejected.hint.index < log_.base().index) MARK("raft.follower_before_base");
-  // Before the base, the follower needs the backlog or a snapshot, not the log.
+  // If the hint is before the log's base, the follower needs the backlog or a snapshot.
   const Index next = rejected.hint.index < log_.base().index
                          ? rejected.hint.index + 1
                          : log_.LastAtMost(rejected.hint.index, rejected.hint.term).index + 1;
@@ -525,7 +525,7 @@ void Core::On(MemberId from, const HeartbeatReply& reply) {
   follower.round = std::max(follower.round, reply.round);
   ExtendLeaderLease(*leader);
   TakeHealth(from, *leader, reply);
-  // Once per heartbeat interval, so that many rounds of reads do not cause many probes.
+  // The rest runs once per heartbeat interval, so that many read rounds do not cause many probes.
   if (!std::exchange(follower.nudge, false)) return;
   follower.HeardFrom();
   // Only the reply to an append ends the state kProbe, even if the follower has all entries.

@@ -62,7 +62,7 @@ Position Log::LastAtMost(Index index, Term term) const {
   if (index <= base_.index) return base_;
   const Index reach = std::min(index, last_index());
   const auto end = slots_.begin() + static_cast<std::ptrdiff_t>(reach - base_.index);
-  // Terms never fall along a log.
+  // A binary search works, because terms never decrease along a log.
   const auto past = std::partition_point(
       slots_.begin(), end, [term](const Slot& slot) { return slot.entry->term <= term; });
   return past == slots_.begin() ? base_ : std::prev(past)->entry->position();

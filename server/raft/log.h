@@ -6,7 +6,7 @@
 // counts for them: it can never make newer entries at the same index look durable. Configurations
 // are kept as a short history, which is rolled back together with their entries (§4.1).
 //
-// A plain data structure that makes no decisions. Misuse ends the process (KV_CHECK).
+// The class makes no decisions. Misuse aborts the process (KV_CHECK).
 #pragma once
 
 #include <cstdint>
@@ -35,7 +35,7 @@ class Log {
   std::optional<Term> TermAt(Index index) const;
   bool Holds(Position position) const { return TermAt(position.index) == position.term; }
   const EntryPtr& At(Index index) const;
-  // Returns the first of the entries (after, last]: as many as fit in `bytes_max`, at least one.
+  // Returns a prefix of the entries (after, last]: as many as fit in `bytes_max`, but at least one.
   std::vector<EntryPtr> Slice(Index after, Index last, uint64_t bytes_max) const;
   // Returns the last position with an index <= `index` and a term <= `term`, or the base if there
   // is none. This is where two conflicting logs may still agree (§3.5, one step per term).
@@ -49,19 +49,18 @@ class Log {
   Index EndOfPrefix(uint64_t bytes) const;
 
   const Members& members() const;  // The newest configuration in the log.
-  Index members_index() const;     // Its index; the base's index if it is before the log.
-  const Members* previous_members()
-      const;  // The configuration before it; null: not known any more.
+  Index members_index() const;     // The log index of members(). It may be before the base.
+  const Members* previous_members() const;      // The configuration before members(), or null.
   const Members& MembersAt(Index index) const;  // The configuration in force at `index` >= base.
   uint64_t members_version() const { return members_version_; }  // Grows when members() changes.
 
   void Append(EntryPtr entry);                 // `entry` must follow the last one.
   void TruncateFrom(Index index);              // Removes `index` and everything after it.
   void Reset(Position base, Members members);  // Replaces the whole log by a snapshot at `base`.
-  void SetBaseMembers(Members members);        // For a member that had lost them with its state.
+  void SetBaseMembers(Members members);        // Restores a configuration lost with the state.
   void DropThrough(Index index);               // Removes a durable prefix.
 
-  // Changes that no write contains yet. TakeUnwritten hands them out as the write `id`.
+  // Whether any change is in no write yet. TakeUnwritten hands such changes out as the write `id`.
   bool HasUnwritten() const { return reset_unwritten_ || unwritten_ <= last_index(); }
   bool IsSettled() const { return !HasUnwritten() && in_flight_.empty(); }
   LogUpdate TakeUnwritten(WriteId id);
@@ -73,11 +72,11 @@ class Log {
  private:
   struct Slot {
     EntryPtr entry;
-    uint64_t bytes_through = 0;  // Sum over all entries up to here since the log was created.
+    uint64_t bytes_through = 0;  // The running total of entry sizes, including this entry.
   };
   struct InFlight {
     WriteId id = 0;
-    Index last = 0;  // Durable through here when it ends. Lowered if its entries are overwritten.
+    Index last = 0;  // The last index that the write makes durable. Overwriting entries lowers it.
   };
   struct Configuration {
     Index index = 0;
@@ -90,7 +89,7 @@ class Log {
   Position base_;
   uint64_t base_bytes_ = 0;
   std::deque<Slot> slots_;
-  std::vector<Configuration> configurations_;  // Oldest first. The first is in force at the base.
+  std::vector<Configuration> configurations_;  // The first is the oldest, in force at the base.
   uint64_t members_version_ = 1;
   Index stable_ = 0;     // Invariant: base_.index <= stable_ < unwritten_.
   Index unwritten_ = 1;  // The first index that no write contains. Invariant: <= last_index() + 1.
@@ -101,7 +100,7 @@ class Log {
 // The memory that an entry uses. All limits count it this way.
 uint64_t EntryBytes(const Entry& entry);
 
-// Returns the configuration in a kMembers entry. Ends the process if the entry has none.
+// Returns the configuration in a kMembers entry. Aborts if the entry has none.
 Members MembersOf(const Entry& entry);
 
 }  // namespace kv::raft

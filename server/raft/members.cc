@@ -183,8 +183,8 @@ bool Members::IsValid() const {
   });
 }
 
-// version 1 | five lists: u32 count, u64 ids | u32 count of records: u64 id, u32 size, bytes.
-// Little-endian.
+// The format is little-endian: the version byte, five lists (u32 count, u64 ids), the u32 count of
+// records, and the records (u64 id, u32 size, bytes).
 std::string Encode(const Members& members) {
   std::string out(1, kVersion);
   PutIds(out, members.voters);

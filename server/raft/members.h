@@ -26,9 +26,9 @@
 
 namespace kv::raft {
 
-inline constexpr size_t kVotersMax = 15;   // In `voters`, and again in `outgoing`.
-inline constexpr size_t kMembersMax = 64;  // Voters, outgoing voters and learners together.
-inline constexpr size_t kRecordBytesMax = size_t{64} << 10;  // One member's record.
+inline constexpr size_t kVotersMax = 15;   // The limit for each of `voters` and `outgoing`.
+inline constexpr size_t kMembersMax = 64;  // The limit for all voters and learners together.
+inline constexpr size_t kRecordBytesMax = size_t{64} << 10;
 
 // Invariants (IsValid): every list is sorted, without duplicates and without 0. `voters` is empty
 // only if everything is. Voters and learners are disjoint. `learners_next` is a subset of
@@ -37,18 +37,18 @@ inline constexpr size_t kRecordBytesMax = size_t{64} << 10;  // One member's rec
 struct Members {
   std::vector<MemberId> voters{};
   std::vector<MemberId> outgoing{};       // The old voters while the configuration is joint.
-  std::vector<MemberId> learners{};       // Receive the log but have no vote (§4.2.1).
+  std::vector<MemberId> learners{};       // They receive the log but have no vote (§4.2.1).
   std::vector<MemberId> learners_next{};  // Outgoing voters that become learners after the change.
-  std::map<MemberId, std::string> records{};  // Data of each member. Not interpreted here.
+  std::map<MemberId, std::string> records{};  // Each member's data, which is opaque to Raft.
   std::vector<MemberId> removed{};            // Ids of removed members. An id is never used again.
 
   bool IsJoint() const { return !outgoing.empty(); }
-  bool IsVoter(MemberId id) const;    // In `voters` or `outgoing`: its vote counts.
-  bool IsLearner(MemberId id) const;  // In `learners`.
-  bool IsMember(MemberId id) const;   // A voter or a learner.
+  bool IsVoter(MemberId id) const;    // Outgoing voters count too.
+  bool IsLearner(MemberId id) const;  // `learners_next` does not count.
+  bool IsMember(MemberId id) const;   // Whether `id` is a voter or a learner.
   bool IsRemoved(MemberId id) const;
-  bool IsSoleVoter(MemberId id) const;  // Its own vote is always a majority.
-  std::vector<MemberId> All() const;    // Voters, outgoing voters and learners; sorted.
+  bool IsSoleVoter(MemberId id) const;  // Whether the vote of `id` alone is a quorum.
+  std::vector<MemberId> All() const;    // The sorted ids of voters, outgoing voters and learners.
   bool IsValid() const;
 
   friend bool operator==(const Members&, const Members&) = default;
@@ -74,8 +74,8 @@ bool IsQuorum(const Members& members, const Holds& holds) {
   return majority(members.voters) && (!members.IsJoint() || majority(members.outgoing));
 }
 
-// How many of the voters for which `is_up(id)` is true may fail before the rest is no quorum.
-// Negative if they are no quorum now.
+// Returns how many more voters may fail before the quorum is lost. `is_up(id)` says whether a voter
+// works. The result is negative if the quorum is already lost.
 template <typename IsUp>
 int SpareVoters(const Members& members, const IsUp& is_up) {
   const auto spare = [&is_up](const std::vector<MemberId>& ids) {
@@ -95,22 +95,21 @@ enum class TargetRole { kVoter, kLearner, kRemoved };
 struct MemberTarget {
   MemberId id = 0;
   TargetRole fate = TargetRole::kVoter;
-  std::optional<std::string> record;  // Empty: the member keeps its record.
+  std::optional<std::string> record;  // If it is not set, the member keeps its record.
 };
 
 // A condition for a change. The leader's shell checks it, because the core takes any valid change.
 enum class MemberGuard : uint8_t {
   kNone,
   kAllActive,     // Every voter answers the leader.
-  kQuorumActive,  // A majority of the voters that the change does not name answers.
+  kQuorumActive,  // A majority of the voters outside of `targets` answers the leader.
   kCaughtUp,      // Every target that becomes a voter has nine tenths of the leader's log.
 };
 
 // Members that are not in `targets` stay as they are.
 struct MemberChange {
   std::vector<MemberTarget> targets;
-  // The configuration that the change was made for. The change is refused if another one is in
-  // force. Empty: any configuration.
+  // If this is set, the change is refused unless this configuration is in force.
   std::optional<Members> from{};
   MemberGuard guard = MemberGuard::kNone;
 };
@@ -125,14 +124,14 @@ enum class ChangeRefusal {
   kUnknownMember,   // The member to remove does not exist.
   kWasRemoved,      // The id belonged to a removed member and is never used again.
   kNothingChanges,
-  kInvalid,  // A zero id, a duplicate id, a record for a removed member or a record over the limit.
-  kTooMany,  // kVotersMax or kMembersMax would be exceeded.
-  kMoved,    // MemberChange::from is not the configuration in force.
-  kInactive,     // MemberGuard: too few members answer.
-  kNotCaughtUp,  // MemberGuard: a target's log is too far behind.
+  kInvalid,      // An id is zero or repeated, or a record is too large or for a removed member.
+  kTooMany,      // kVotersMax or kMembersMax would be exceeded.
+  kMoved,        // MemberChange::from is not the configuration in force.
+  kInactive,     // The MemberGuard failed, because too few members answer.
+  kNotCaughtUp,  // The MemberGuard failed, because a target's log is too far behind.
 };
 
-// Applies a change to `from`, which must not be joint. `next` is joint if the voters change.
+// The result of PlanChange, whose `from` must not be joint. `next` is joint if the voters change.
 struct ChangeOutcome {
   ChangeRefusal refusal = ChangeRefusal::kNone;
   Members next;

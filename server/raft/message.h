@@ -31,14 +31,14 @@ struct PreVoteRequest {
   friend bool operator==(const PreVoteRequest&, const PreVoteRequest&) = default;
 };
 struct PreVoteReply {
-  Term proposed = 0;  // From the request.
+  Term proposed = 0;  // The term that the request proposed.
   Vote vote = Vote::kDenied;
   friend bool operator==(const PreVoteReply&, const PreVoteReply&) = default;
 };
 
 enum class Cause : uint8_t {
   kTimeout = 0,   // The sender's election timeout passed.
-  kTransfer = 1,  // The leader asked for this election (§3.10), so members do not protect it.
+  kTransfer = 1,  // The leader asked for this election (§3.10), so members vote despite it.
 };
 struct VoteRequest {
   Position last;  // The end of the sender's log.
@@ -50,11 +50,11 @@ struct VoteReply {
   friend bool operator==(const VoteReply&, const VoteReply&) = default;
 };
 
-// The entries after `prev` in the leader's log. Empty to probe a follower's log.
+// The entries after `prev` in the leader's log. An empty append probes a follower's log.
 struct Append {
   Position prev;
-  std::vector<EntryPtr> entries;  // Contiguous from prev.index + 1.
-  Index commit = 0;               // The leader's commit index. May be past these entries.
+  std::vector<EntryPtr> entries;  // They are contiguous from prev.index + 1.
+  Index commit = 0;               // The leader's commit index, which may be past these entries.
 };
 bool operator==(const Append& a, const Append& b);
 
@@ -79,15 +79,14 @@ struct AppendReply {
   friend bool operator==(const AppendReply&, const AppendReply&) = default;
 };
 
-// A round of heartbeats by which the leader confirms that it still leads. Numbered from 1 in each
-// term.
+// The number of a heartbeat round, which confirms the leadership. It starts at 1 in each term.
 using ReadRound = uint64_t;
 
-// What damage on its disk leaves of a member. A higher value is worse.
+// How badly a member's disk is damaged. A higher value is worse.
 enum class Health : uint8_t {
   kSound = 0,
   kDamaged = 1,  // The member still applies entries, but sends no snapshots.
-  kStalled = 2,  // It only stores entries and votes, until a snapshot replaces its state.
+  kStalled = 2,  // The member only stores entries and votes, until a snapshot replaces its state.
 };
 
 // What a leader offers to a damaged follower.
@@ -98,19 +97,19 @@ enum class RepairOffer : uint8_t {
 };
 
 struct Heartbeat {
-  Index commit = 0;      // Commit index, but never past the receiver's known match.
-  ReadRound round = 0;   // The latest round, which the receiver acknowledges. 0: send no reply.
+  Index commit = 0;      // The commit index, but at most the receiver's known match.
+  ReadRound round = 0;   // The round to acknowledge, or 0 if the leader wants no reply.
   Index replicated = 0;  // All members but new ones have the entries through this index.
   bool lease = false;    // The reply extends the leader lease, so the receiver must withhold votes.
   RepairOffer repair = RepairOffer::kLater;
   friend bool operator==(const Heartbeat&, const Heartbeat&) = default;
 };
 struct HeartbeatReply {
-  ReadRound round = 0;  // From the heartbeat. 0: no heartbeat, only tells the sender's term.
+  ReadRound round = 0;  // The heartbeat's round, or 0 if the reply only reports a newer term.
   Flow flow = Flow::kOpen;
   Health health = Health::kSound;
   bool wants_repair = false;
-  Index paused_at = 0;  // After RepairOffer::kNow: the snapshot must reach this index.
+  Index paused_at = 0;  // The index that a repair snapshot must reach, or 0 if not paused.
   friend bool operator==(const HeartbeatReply&, const HeartbeatReply&) = default;
 };
 
@@ -118,7 +117,7 @@ struct HeartbeatReply {
 // they have been received and verified.
 struct SnapshotOffer {
   Position at;
-  std::string members;  // Encode(Members) at position `at`.
+  std::string members;  // The encoded configuration at position `at`.
   friend bool operator==(const SnapshotOffer&, const SnapshotOffer&) = default;
 };
 
@@ -134,7 +133,7 @@ struct ReadRequest {
   friend bool operator==(const ReadRequest&, const ReadRequest&) = default;
 };
 struct ReadReply {
-  uint64_t number = 0;  // From the request.
+  uint64_t number = 0;  // The number of the ReadRequest.
   Index index = 0;      // The read is linearizable after this index is applied.
   friend bool operator==(const ReadReply&, const ReadReply&) = default;
 };

@@ -43,7 +43,7 @@ bool Progress::Accepted(Index match) {
     window_bytes_ -= window_.front().bytes;
     window_.pop_front();
   }
-  // A late reply does not answer the probe. Otherwise each would send a whole window again.
+  // A late reply does not end the probe. Otherwise each late reply would resend a whole window.
   if ((state_ == State::kProbe && match == match_) ||
       (state_ == State::kSnapshot && match_ >= floor_)) {
     state_ = State::kReplicate;

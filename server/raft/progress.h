@@ -26,45 +26,43 @@ class Progress {
   explicit Progress(Index next) : next_(next) {}
 
   State state() const { return state_; }
-  Index match() const { return match_; }  // Its log equals the leader's through here, durably.
+  Index match() const { return match_; }  // The follower's durable log agrees through this index.
   Index next() const { return next_; }    // The next entry to send.
   size_t in_flight() const { return window_.size(); }
 
   // Returns whether an append with entries may be sent, given the window. An empty one always may.
   bool MaySend(size_t appends_max, uint64_t bytes_max) const;
 
-  // An append of entries [next, last] was sent; last == next - 1 for an empty one. Its entries have
-  // so many bytes.
+  // Records an append of the entries [next, last] with `bytes`. If it is empty, last == next - 1.
   void Sent(Index last, uint64_t bytes);
   // Returns whether match() grew. It never shrinks.
   bool Accepted(Index match);
-  // The follower does not have `rejected`: continue at `next`. Returns false if the reply is
-  // outdated.
+  // Continues at `next`, because the follower lacks `rejected`. Returns false for a late reply.
   bool Rejected(Index rejected, Index next);
   void BecomeProbe();
   void BecomeSnapshot(Index floor);
-  // The transfer ended: probe after `at`, or after match() if it failed (`at` 0).
+  // Ends the transfer and probes after `at`. A failed one has `at` 0, and probes after match().
   void SnapshotEnded(Index at);
-  void HeardFrom();  // The follower sent a message: a probe may be repeated.
+  void HeardFrom();  // Allows another probe, because the follower has sent a message.
 
   // The follower may soon need the entries after this index.
   Index wanted() const { return state_ == State::kSnapshot ? floor_ : match_; }
 
-  bool active = true;       // It sent a message since the last quorum check.
-  bool was_active = false;  // It sent a message between the two last quorum checks.
-  bool responsive = false;  // It sent a message since it was last reported unreachable.
+  bool active = true;       // The follower sent a message since the last quorum check.
+  bool was_active = false;  // The follower sent a message between the last two quorum checks.
+  bool responsive = false;  // The follower sent a message since it was last reported unreachable.
   Flow flow = Flow::kOpen;
-  ReadRound round = 0;       // The latest read round that it acknowledged.
-  bool asked_first = false;  // It confirmed the last round for reads, so the next one goes to it.
-  Index commit_told = 0;     // The latest commit index that was sent to it.
-  bool append_due = false;   // Send it an append, even an empty one.
-  bool fetching = false;     // Entries for it are being read from the backlog.
-  bool recovering = false;   // It needs a snapshot or the backlog: it has not reached the log yet.
-  bool nudge = true;         // Its next heartbeat reply gets an append if it is behind or probed.
+  ReadRound round = 0;       // The latest read round that the follower acknowledged.
+  bool asked_first = false;  // The follower confirmed the last read round, and gets the next first.
+  Index commit_told = 0;     // The latest commit index that was sent to the follower.
+  bool append_due = false;   // The follower must get an append, even an empty one.
+  bool fetching = false;     // Entries for the follower are being read from the backlog.
+  bool recovering = false;   // The follower still needs a snapshot or the backlog.
+  bool nudge = true;         // The next heartbeat reply may trigger an append (RULE 49).
   Health health = Health::kSound;
   bool wants_repair = false;
-  bool repair_requested = false;  // The shell has not reported the end of that snapshot yet.
-  int repair_rest = 0;            // Ticks until it may get another snapshot for a repair.
+  bool repair_requested = false;  // The shell is still sending a repair snapshot.
+  int repair_rest = 0;            // The ticks until the follower may get another repair snapshot.
 
   void CheckInvariants() const;
 

@@ -10,7 +10,7 @@
 namespace kv::raft {
 namespace {
 
-// A transfer blocks proposals, so a failed one is repeated only after so many election timeouts.
+// A transfer blocks proposals, so a failed one is repeated only after this many election timeouts.
 constexpr int kStepAsideElections = 5;
 
 bool Answers(const Progress& follower) {
@@ -27,7 +27,7 @@ void Core::SetHealth(Health health, bool wants_repair) {
   RefreshStatus();
 }
 
-// A state must never go back, and a snapshot is old when it arrives. So the follower waits for it.
+// The follower stops applying entries, so that the snapshot is not behind its state on arrival.
 bool Core::IsPausedForRepair() const {
   if (MUTANT("repair.follower_does_not_pause")) return false;
   return wants_repair_ && repair_offer_ == RepairOffer::kNow;
@@ -45,7 +45,7 @@ void Core::StateReplaced(Position at, Members members) {
     log_.Reset(at, members);
     commit_ = at.index;
   }
-  // As at a start, a later configuration may stand for that of the base, because it is committed.
+  // If the base's configuration was lost, use the snapshot's. That is safe because it is committed.
   if (log_.MembersAt(log_.base().index).voters.empty()) log_.SetBaseMembers(std::move(members));
   RefreshStatus();
 }
@@ -68,7 +68,7 @@ void Core::StepAside(Leader& leader) {
   const MemberId best = BestSuccessor(leader);
   if (best == 0) return;
   const Progress& follower = leader.followers.at(best);
-  // Only a reply to a heartbeat tells the health.
+  // The follower's health is unknown until it has answered a heartbeat.
   const bool is_better = follower.round > 0 && follower.health < health_;
   if (!is_better || !Answers(follower) || follower.state() != Progress::State::kReplicate) return;
   MARK("repair.leader_steps_aside");
@@ -82,14 +82,14 @@ RepairOffer Core::OfferFor(MemberId follower) const {
 }
 
 void Core::TakeHealth(MemberId from, Leader& leader, const HeartbeatReply& reply) {
-  if (reply.round == 0) return;  // It tells only the term.
+  if (reply.round == 0) return;  // Such a reply reports only the term.
   Progress& follower = leader.followers.at(from);
   follower.health = reply.health;
   follower.wants_repair = reply.wants_repair;
   if (from != leader.repairing || reply.paused_at == 0 || reply.paused_at > applied_) return;
   if (follower.repair_requested || follower.repair_rest > 0) return;
   follower.repair_requested = true;
-  // A follower that is behind the log needs no further snapshot after this one.
+  // If the follower needs dropped entries, this snapshot also serves to catch it up.
   if (follower.next() <= log_.base().index) follower.BecomeSnapshot(applied_);
   need_snapshot_.push_back(from);
 }

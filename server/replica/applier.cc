@@ -48,7 +48,7 @@ size_t Applier::ApplySome(std::span<Work> run) {
   }
   absl::Duration begun = parts_.runtime->Uptime();
   std::vector<Reply> replies = parts_.machine->Apply(committed);
-  // A stalled machine gets these entries with a snapshot. Their callers learn no outcome.
+  // The machine is stalled, and will get these entries in a snapshot. Their requests get kUnknown.
   if (replies.empty()) return run.size();
   KV_CHECK(replies.size() <= run.size(), "one reply for each applied entry");
   run = run.first(replies.size());

@@ -23,8 +23,8 @@ class Applier {
  public:
   struct Work {
     EntryPtr entry;
-    Completion<ProposalResult> caller;  // May be empty.
-    Phases phases{};                    // Of the caller, until `committed_at`.
+    Completion<ProposalResult> caller;  // It is empty if no request waits for the entry.
+    Phases phases{};                    // The request's phases until `committed_at`.
     absl::Duration committed_at{};
   };
   // Called when the machine has applied everything up to a position. Runs on the apply loop, before
@@ -33,7 +33,7 @@ class Applier {
 
   Applier(const ReplicaParts& parts, Applied applied);
 
-  // Entries must come in the order of the log. Any thread may call it; only the raft loop does.
+  // Queues entries, which must come in the order of the log. Thread-safe.
   void Submit(std::vector<Work> work);
   // Calls `done` on the apply loop with the result of StateMachine::DryRun.
   void DryRun(std::string command, absl::AnyInvocable<void(absl::Status) &&> done);
@@ -48,15 +48,13 @@ class Applier {
   // Applies the first entries of `run`, and returns their number.
   size_t ApplySome(std::span<Work> run) ABSL_EXCLUSIVE_LOCKS_REQUIRED(*loop_);
 
-  // Guarded by loop_.
   std::vector<Work> queued_ ABSL_GUARDED_BY(*loop_);
   bool failed_ ABSL_GUARDED_BY(*loop_) = false;
 
-  // Constant after construction.
   const ReplicaParts& parts_;
   const Applied applied_;
 
-  // Last member, so that it is destroyed first, with its queued tasks.
+  // The loop is the last member, so that it is destroyed first, with its queued tasks.
   const std::unique_ptr<Loop> loop_;
 };
 

@@ -29,7 +29,7 @@ absl::Status Backlog::Append(const raft::Kept& kept) {
     return MakeStatus(absl::StatusCode::kInternal, "{} ends at entry {}, cannot append after {}",
                       path_, last_.index, kept.after.index);
   }
-  // The log and the state need the disk more.
+  // Leave most of the free space to the log and the state.
   if (uint64_t free = 0; env_->GetFreeSpace(path_, &free).ok() && bytes_ > free / 4) {
     return MakeStatus(absl::StatusCode::kResourceExhausted,
                       "{} has {} bytes, and only {} are free on its disk", path_, bytes_, free);

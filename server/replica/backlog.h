@@ -49,7 +49,7 @@ class Backlog {
 
   rocksdb::Env* const env_;
   const std::string path_;
-  std::optional<OutputFile> file_;  // Nothing: the backlog is empty.
+  std::optional<OutputFile> file_;  // It is not set while the backlog is empty.
   std::vector<Mark> marks_;
   Position last_;
   uint64_t bytes_ = 0;

@@ -9,11 +9,11 @@
 namespace kv {
 namespace {
 
-// A member is idle when its log has not grown for this long. Smaller buffers are not worth a write.
+// A member is idle if its log has not grown for kIdle. It then flushes buffers of at least 8 MiB.
 constexpr absl::Duration kIdle = absl::Seconds(10);
 constexpr uint64_t kIdleBufferBytes = uint64_t{8} << 20;
 constexpr uint64_t kJitterSteps = 256;
-constexpr absl::Duration kSlowReport = absl::Minutes(1);  // Between warnings about slow followers.
+constexpr absl::Duration kSlowReport = absl::Minutes(1);  // The least time between two warnings.
 
 }  // namespace
 

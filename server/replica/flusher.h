@@ -36,9 +36,9 @@ class Flusher {
   LogWriter& log_;
   Pacer pacer_;
   Index flushed_;            // The machine's files contain this index.
-  uint64_t data_bytes_ = 0;  // Of the machine, at the last tick.
-  uint64_t jitter_ = 0;      // Drawn at each flush. The next one comes up to a quarter earlier.
-  // Since when the log has ended at this index. Infinite: the member has given its memory back.
+  uint64_t data_bytes_ = 0;  // The size of the machine's data at the last tick.
+  uint64_t jitter_ = 0;      // A random number that brings the next flush up to a quarter earlier.
+  // The log's last index, and when it changed. The time becomes infinite once the member is idle.
   Index idle_at_ = 0;
   absl::Duration idle_since_ = absl::InfiniteDuration();
   absl::Duration next_slow_report_;

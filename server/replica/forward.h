@@ -1,6 +1,6 @@
 // Calls between the replicas of a cluster: "propose" and "change-members", with which a member
-// forwards requests of its own clients to the leader, and "verify" (proto/internal/peer.proto).
-// Also the member record.
+// forwards requests of its own clients to the leader, and "verify" (proto/internal/peer.proto). The
+// file also defines the member record.
 //
 // Converts between the replica's types and messages. Decode functions accept any input: they return
 // nothing if it is malformed or contains a value that this build does not know. Stateless.
@@ -32,8 +32,7 @@ inline constexpr char kProposeCall[] = "propose";
 inline constexpr char kChangeMembersCall[] = "change-members";
 inline constexpr char kVerifyCall[] = "verify";
 
-// Deadlines are sent as the time left, in whole milliseconds: 0 if the deadline has passed, one day
-// at most.
+// Converts the time left to and from whole milliseconds. The result is between 0 and one day.
 uint64_t EncodeDeadline(absl::Duration left);
 absl::Duration DecodeDeadline(uint64_t milliseconds);
 
@@ -42,8 +41,7 @@ const absl::Status& OutcomeUnknown();
 // The error for a request that certainly had no effect (UNAVAILABLE): another member may serve it.
 const absl::Status& NotServed();
 
-// A request of type Request from `self` to the member `to`. Request is a message with a
-// ForwardHeader.
+// Returns a request from `self` to the member `to`. Request is a message with a ForwardHeader.
 template <typename Request>
 Request NewForward(const LocalIdentity& self, MemberId to) {
   Request request;
@@ -65,12 +63,12 @@ std::optional<Message> ParseAnswer(const absl::StatusOr<std::string>& answer) {
   return answer.ok() ? ParseMessage<Message>(*answer) : std::nullopt;
 }
 
-// Whether the callee has not begun a forwarded request, and the leader should get it again.
+// Whether the error means that a forwarded request was not begun, and should be sent again.
 inline bool ShouldRetry(ReplicaError error) {
   return error == ReplicaError::kNoLeader || error == ReplicaError::kStopped;
 }
 
-// Returns nothing also if the request is for another member: an address may have a new owner.
+// Returns nothing if the request is malformed, or for another member that once had this address.
 template <typename Request>
 std::optional<Request> ParseForward(std::string_view bytes, const LocalIdentity& self) {
   std::optional<Request> request = ParseMessage<Request>(bytes);
@@ -81,7 +79,7 @@ std::optional<Request> ParseForward(std::string_view bytes, const LocalIdentity&
   return request;
 }
 
-// A ProposeResponse.
+// These two functions convert to and from a serialized ProposeResponse.
 std::string Encode(std::vector<ProposalResult> results);
 std::optional<std::vector<ProposalResult>> DecodeProposalResults(std::string_view bytes);
 
@@ -95,9 +93,9 @@ struct MemberRecord {
   std::string name;  // Empty until the member has started once.
   std::vector<std::string> peer_urls;
   std::vector<std::string> client_urls;
-  std::string node_uuid;        // Of the member's disk. Empty until a disk has joined as it.
-  bool joins_as_voter = false;  // A learner that becomes a voter once it has started and caught up.
-  bool managed = false;         // Came by discovery: the leader promotes, replaces and removes it.
+  std::string node_uuid;        // The id of the member's disk. Empty until a disk has joined.
+  bool joins_as_voter = false;  // The learner becomes a voter once it has started and caught up.
+  bool managed = false;         // The leader promotes, replaces and removes this discovered member.
   friend bool operator==(const MemberRecord&, const MemberRecord&) = default;
 };
 std::string Encode(const MemberRecord& record);

@@ -7,7 +7,7 @@
 // Up to three clients that wait for each response never linger. If requests arrive independently of
 // responses, the peak grows until each batch waits for kTimeMax.
 //
-// Pure logic; the owner passes the time. Not thread-safe.
+// The class reads no clock; its owner passes the time. Not thread-safe.
 #pragma once
 
 #include <algorithm>
@@ -24,8 +24,8 @@ class Linger {
   static constexpr absl::Duration kTimeMax = absl::Milliseconds(2);
   static constexpr size_t kBatchMax = 32;  // A larger batch saves little more.
 
-  // `gathered` proposals are ready, and `sent` earlier ones are in progress. Returns until when the
-  // gathered ones wait for more. Nothing: send them now.
+  // Returns the time until which the `gathered` proposals wait for more, or nothing if they should
+  // be sent now. `sent` is the number of earlier proposals that are in progress.
   std::optional<absl::Duration> Until(size_t gathered, size_t sent, absl::Duration now) {
     peak_ = std::max(peak_, gathered + sent);
     const size_t wanted = std::min(std::max(peak_, last_peak_) / 2, kBatchMax);

@@ -33,7 +33,7 @@ LogWriter::LogWriter(ReplicaParts& parts, Done done)
       done_(std::move(done)),
       loop_(parts_.runtime->NewLoop("kvd-log",
                                     {.after_batch = [this] { CommitQueued(); }, .polls = true})) {
-  // The entries of the last process may be committed without any further write.
+  // Entries from before the restart may commit without a new write. The floor must record that.
   loop_->Post([this] {
     loop_->AssertCurrent();
     RaiseFloorLater();
@@ -89,7 +89,7 @@ void LogWriter::RaiseFloorLater() {
     floor_due_ = false;
     RaiseFloor();
     if (MUTANT("recovery.last_commit_not_recorded")) return;
-    // The last entries are committed only after their write.
+    // Repeat until the floor records the last entry as committed, because no write may follow.
     if (!failed_ && floor_->mark().commit < store_->last().index) RaiseFloorLater();
   });
 }
@@ -114,11 +114,11 @@ void LogWriter::DropThrough(Position position, uint64_t bytes_left) {
   loop_->Post([this, position, bytes_left] {
     loop_->AssertCurrent();
     if (failed_) return;
-    // After the queued writes, because the core counts them as part of the log already.
+    // The queued writes come first, because the core already counts them as part of the log.
     while (!queued_.empty() && !failed_) CommitQueued();
     if (!failed_) Succeeded(store_->DropThrough(position), "deleting old entries of the log");
-    // Dropped entries take memory and disk until the store writes the others to a file. That is
-    // cheap while few are left. Under a heavy load many are, and the buffers grow to their limit.
+    // Dropped entries take memory and disk until the store flushes the remaining entries. That is
+    // cheap if few remain. Under heavy load many remain, so the buffers grow to their limit.
     if (Memory().write_buffers >= std::max(kBufferBytesKept, kDroppedPerLeft * bytes_left)) Rest();
   });
 }

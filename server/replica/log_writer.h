@@ -1,6 +1,5 @@
 // Writes the log to disk by group commit. Writes that arrive during one sync are all part of the
-// next, so batches grow with the latency of the disk. There is no timer, and no limit but one on
-// bytes.
+// next, so batches grow with the latency of the disk. There is no timer, only a limit on bytes.
 //
 // Owns the LogStore and its floor; uses them on the log loop. Any disk error ends the process
 // through `fatal`. If `fatal` returns, the writer reports nothing as durable any more, even if
@@ -26,27 +25,26 @@ class LogWriter {
   LogWriter(ReplicaParts& parts, Done done);  // Takes the log store and the floor out of `parts`.
   void Stop() { loop_->Stop(); }              // Drops all queued and later work.
 
-  // Any thread may call it; only the raft loop does. Writes become durable in the order submitted.
+  // Queues a write. Writes become durable in the order submitted. Thread-safe.
   void Submit(raft::Write write);
 
   // The entries up to `commit` are committed, and durable in this log. The floor records that
-  // within 200 ms. Any thread. It does not wake the log loop.
+  // within 200 ms. Thread-safe. It does not wake the log loop.
   void SetCommit(Index commit) { commit_.store(commit, std::memory_order_relaxed); }
 
-  // The memory of the log's database. Any thread.
+  // The memory of the log's database. Thread-safe.
   DatabaseMemory Memory() const ABSL_NO_THREAD_SAFETY_ANALYSIS { return store_->Memory(); }
 
   // Records durably that the snapshot at `position` is about to become the machine's state. Then
   // calls `recorded` on the log loop.
   void BeginAdopting(Position position, Loop::Task recorded);
 
-  // Deletes the log up to and including `position`. Not synced.
-  // `bytes_left`: the size of the entries after `position`.
+  // Deletes the log through `position`, without a sync. `bytes_left` is the size of the rest.
   void DropThrough(Position position, uint64_t bytes_left);
 
-  void SetBaseMembers(Position base, std::string members);  // See LogStore.
+  void SetBaseMembers(Position base, std::string members);
 
-  // Gives memory back: begins to write the buffers of the store to a file.
+  // Frees memory by starting to flush the write buffers of the log store.
   void Rest();
 
   // Syncs all submitted writes and the floor. Then calls `closed` on the log loop.
@@ -60,7 +58,6 @@ class LogWriter {
   bool Succeeded(const absl::Status& status, std::string_view what)
       ABSL_EXCLUSIVE_LOCKS_REQUIRED(*loop_);
 
-  // Guarded by loop_.
   const std::unique_ptr<LogStore> store_ ABSL_PT_GUARDED_BY(*loop_);
   const std::unique_ptr<Floor> floor_ ABSL_PT_GUARDED_BY(*loop_);
   std::vector<raft::Write> queued_ ABSL_GUARDED_BY(*loop_);
@@ -69,11 +66,10 @@ class LogWriter {
 
   std::atomic<Index> commit_ = 0;
 
-  // Constant after construction.
   const ReplicaParts& parts_;
   const Done done_;
 
-  // Last member, so that it is destroyed first, with its queued tasks.
+  // The loop is the last member, so that it is destroyed first, with its queued tasks.
   const std::unique_ptr<Loop> loop_;
 };
 

@@ -11,17 +11,15 @@ namespace kv {
 
 class LoopProgress {
  public:
-  // Called by the other loop; `point` only grows. Returns true if the caller must wake the raft
-  // loop.
+  // The log or apply loop reports a higher `point`. Returns true if it must wake the raft loop.
   bool Advance(uint64_t point) {
     point_.store(point);
     return awaited_.load() && awaited_.exchange(false);
   }
 
-  // Called by the raft loop.
   uint64_t Get() const { return point_.load(); }
   // Called by the raft loop before it sleeps: `wake` says whether the next progress wakes it.
-  // Returns true if there already is progress past `seen`, which Advance may have missed to report.
+  // Returns true if there already is progress past `seen`, which Advance may not have reported.
   // (Each side writes before it reads, in one total order.)
   bool WakeOnAdvance(bool wake, uint64_t seen) {
     awaited_.store(wake);

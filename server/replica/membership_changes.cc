@@ -11,7 +11,7 @@ namespace {
 
 namespace pb = kvd::internal;
 
-// Changes that wait, and likewise transfers. The raft loop looks at all of them after each batch.
+// The limit for open changes, and for open transfers. The raft loop scans them after each batch.
 constexpr std::ptrdiff_t kChangesMax = 256;
 
 // Checks MemberChange::guard on the leader.
@@ -32,8 +32,8 @@ raft::ChangeRefusal CheckGuard(const raft::MemberChange& change, const raft::Cor
       if (!std::ranges::all_of(voters, active)) return raft::ChangeRefusal::kInactive;
       break;
     case raft::MemberGuard::kQuorumActive:
-      // Also if the targets do not answer: they may return just in time to commit the change, and
-      // without them there would be no quorum.
+      // The check also applies if the targets are down. They may return just in time to commit the
+      // change, which would leave the cluster without a quorum.
       for (const raft::MemberTarget& target : change.targets) std::erase(voters, target.id);
       if (std::ranges::count_if(voters, active) <= std::ssize(voters) / 2) {
         return raft::ChangeRefusal::kInactive;
@@ -112,7 +112,7 @@ void MembershipChanges::BeginChange(Open& change) {
     case raft::ChangeRefusal::kUnderWay:
     case raft::ChangeRefusal::kNotEstablished:
     case raft::ChangeRefusal::kTransferring:
-      return;  // Temporary: try again.
+      return;  // These refusals are temporary, so Advance tries again.
     case raft::ChangeRefusal::kNothingChanges:
       return change.caller.Answer({.members = core_.members()});
     default:
@@ -121,7 +121,7 @@ void MembershipChanges::BeginChange(Open& change) {
 }
 
 void MembershipChanges::BeginTransfer(Open& transfer) {
-  // The other refusals are temporary.
+  // Every refusal except kNotVoter is temporary, so Advance tries again.
   const raft::TransferRefusal refusal = core_.TransferLeadership(*transfer.transfer_to);
   if (refusal == raft::TransferRefusal::kNone) transfer.stage = Stage::kBegun;
   if (refusal == raft::TransferRefusal::kNotVoter) {

@@ -24,7 +24,7 @@ class MembershipChanges {
     raft::MemberChange change{};
     std::optional<MemberId> transfer_to{};  // If set, this is a transfer, and `change` is empty.
     absl::Duration deadline;
-    bool forwarded = false;  // From another member: refused, not forwarded, if this is no leader.
+    bool forwarded = false;  // Another member sent the request, so it is never forwarded again.
     Completion<MembersResult> caller;
   };
 
@@ -32,7 +32,7 @@ class MembershipChanges {
                     PeerDirectory& peers)
       : machine_(machine), loop_(loop), core_(core), peers_(peers) {}
 
-  void Add(Request request);  // Answers kOverloaded if too many wait.
+  void Add(Request request);  // Answers kOverloaded if too many requests wait.
   // Adds the request that a follower has forwarded.
   void Serve(const kvd::internal::ChangeMembersRequest& request, PeerCaller caller);
   void Advance();  // Begins, forwards or answers each request, as far as that is possible now.
@@ -40,18 +40,18 @@ class MembershipChanges {
   void OnSnapshot(Index through);  // A snapshot replaces the entries up to this index.
   void OnTick();                   // Fails the requests whose deadline has passed.
   void Resume() { paused_ = false; }
-  void Drain() { draining_ = true; }  // The member stops, so it forwards no request again.
+  void Drain() { draining_ = true; }  // Stops the retries of forwarded requests, for a shutdown.
   bool AwaitsApply() const { return !open_.empty(); }
 
  private:
   enum class Stage : uint8_t {
     kWaiting,
-    kAtLeader,  // Forwarded. The request stays in the list until the network has answered.
-    kBegun,     // The core of this member has accepted it.
+    kAtLeader,  // The request was forwarded. It stays in the list until the network has answered.
+    kBegun,     // The core of this member has accepted the request.
   };
   struct Open : Request {
     Stage stage = Stage::kWaiting;
-    raft::ChangeResult last_try{};  // Of a change: the position of its entry, or the refusal.
+    raft::ChangeResult last_try{};  // The position of a change's entry, or the core's refusal.
   };
 
   void BeginChange(Open& change);
@@ -66,7 +66,7 @@ class MembershipChanges {
   PeerDirectory& peers_;
   std::list<Open> open_;
   bool draining_ = false;
-  bool paused_ = false;  // The leader has not taken a request. Forward none until Resume or OnTick.
+  bool paused_ = false;  // The leader did not take a request, so forwarding waits for Resume.
 };
 
 }  // namespace kv

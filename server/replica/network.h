@@ -22,22 +22,22 @@ namespace kv {
 
 class LoopHandle;
 
-// Waits for the answer to a call between members.
+// The completion that answers a call between members.
 using PeerCaller = Completion<absl::StatusOr<std::string>>;
 
 // Where a member can be reached.
 struct PeerAddress {
   MemberId id = 0;
-  std::string node_uuid;  // Identifies the member's disk; 32 hex digits.
-  // Peer URLs in this member's configuration. Empty if the configuration does not have the member,
-  // because it joined after the end of the log here.
+  std::string node_uuid;  // The id of the member's disk, as 32 hex digits.
+  // The peer's URLs in the local configuration. Empty if the local log does not yet have the entry
+  // that adds the peer.
   std::vector<std::string> urls;
-  // Other URLs, which the member named when it connected. It may not have moved to `urls` yet, or
-  // have moved away. Messages may go there, but a known member is believed only at `urls`, because
-  // anybody can connect in its name.
+  // Other URLs that the peer named in its handshake, for example during a move to a new address.
+  // Messages may go there. But a known member is trusted only at `urls`, because anybody can
+  // connect in its name.
   std::vector<std::string> named_urls{};
 
-  std::vector<std::string> AllUrls() const;  // In the order in which to try them.
+  std::vector<std::string> AllUrls() const;  // Returns the URLs in the order in which to try them.
   bool IsBelievedAt(const std::string& url) const;
   friend bool operator==(const PeerAddress&, const PeerAddress&) = default;
 };
@@ -62,9 +62,8 @@ struct LocalIdentity {
   std::string node_uuid{};
   uint64_t boot_epoch = 0;               // Counts the starts on this disk.
   uint32_t machine_version = 1;          // The newest machine version that this build supports.
-  std::vector<std::string> peer_urls{};  // At which other members reach this process.
-  // After it has answered a heartbeat for a leader lease, the member votes for nobody else for at
-  // least so long.
+  std::vector<std::string> peer_urls{};  // The URLs at which other members reach this process.
+  // The least time for which the member withholds its vote after a heartbeat for a leader lease.
   absl::Duration silence = absl::ZeroDuration();
 };
 
@@ -78,7 +77,7 @@ class Network {
   // A connection to the peer was lost, or messages to it were dropped.
   using PeerLost = std::function<void(MemberId)>;
   // The peer has refused a connection, and none is open in either direction. Its process has
-  // probably ended, but a firewall looks the same. May be repeated.
+  // probably exited, but a firewall looks the same. The report may be repeated.
   using PeerDown = std::function<void(MemberId)>;
   // A handshake with a peer succeeded. `peer` is what it says about itself.
   using PeerMet = std::function<void(LocalIdentity peer)>;
@@ -91,8 +90,8 @@ class Network {
   // and told why, if its log ends before that index or if a later start of it was seen: its disk
   // has lost data.
   using AcknowledgedBy = std::function<Index(MemberId)>;
-  // This member's own disk has lost data. `evidence` says which member knows that, and how. Only
-  // the answer of a member that this one has called at its own address counts.
+  // This member's own disk has lost data. `evidence` says which member knows that, and how. The
+  // evidence counts only if this member has called that peer at the peer's own address.
   using FoundStale = std::function<void(std::string evidence)>;
   struct Handlers {
     // The loop to which `receive` posts. The network may read the members' connections there, which
@@ -100,22 +99,22 @@ class Network {
     std::shared_ptr<LoopHandle> loop{};
     Receive receive;
     ReceiveSnapshot receive_snapshot;
-    VerifySnapshot verify_snapshot;  // May be empty.
+    VerifySnapshot verify_snapshot;  // This handler is optional.
     PeerLost peer_lost;
-    PeerDown peer_down{};            // May be empty.
-    PeerMet peer_met;                // May be empty.
-    LastIndex last_index;            // May be empty.
-    AcknowledgedBy acknowledged_by;  // May be empty.
-    FoundStale found_stale;          // May be empty.
+    PeerDown peer_down{};  // This handler and all below it are optional.
+    PeerMet peer_met;
+    LastIndex last_index;
+    AcknowledgedBy acknowledged_by;
+    FoundStale found_stale;
   };
-  // Starts to exchange Raft messages as the member `self`. At most once.
+  // Starts to exchange Raft messages as the member `self`. Call it at most once.
   virtual void Start(const LocalIdentity& self, Handlers handlers) = 0;
-  // Sets the addresses of all members; this member may be among them. Closes connections to others.
-  // If only the URLs of a member change, its connection stays until it breaks.
+  // Sets the addresses of all members, which may include this member. Closes the connections to all
+  // other peers. If only the URLs of a member change, its connection stays until it breaks.
   virtual void SetPeers(std::vector<PeerAddress> peers) = 0;
 
-  // Envelopes to one member travel together, in their order. They are dropped if too many wait for
-  // the member. Until it is reached at its address, the connection that it has opened is used.
+  // Envelopes to one member travel together and in order. They are dropped if its queue is full.
+  // Until the member is reached at its address, they use the connection that the member has opened.
   virtual void Send(std::vector<raft::Envelope> envelopes) = 0;
 
   // Sends the snapshot's files to the member `offer.to`, which verifies them before it handles
@@ -131,7 +130,7 @@ class Network {
   virtual void Call(const std::string& address, const std::string& method, std::string request,
                     absl::Duration deadline, CallDone done) = 0;
   // Registers the function that serves calls of `method`, in place of any earlier one. Without one,
-  // calls fail with UNAVAILABLE. `deadline` is the time left.
+  // calls fail with UNAVAILABLE.
   using Answer = absl::AnyInvocable<void(absl::StatusOr<std::string>) &&>;
   using Serve = std::function<void(std::string request, absl::Duration deadline, Answer answer)>;
   virtual void Handle(const std::string& method, Serve serve) = 0;

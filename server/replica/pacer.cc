@@ -5,11 +5,11 @@
 namespace kv {
 namespace {
 
-// The credit that idle clients leave is kept for this long.
+// Unused credit accumulates for at most this long.
 constexpr double kCreditSeconds = 0.02;
 constexpr double kLeastSeconds = 0.001;
-// Until a flush has shown otherwise, the disk counts as so slow that a whole log takes this long.
-// On a fast disk that flush is short, so the wrong guess costs little.
+// Until a flush is measured, the pacer assumes that flushing a whole log takes this long. On a fast
+// disk the first flush is short, so the wrong guess costs little.
 constexpr double kFirstGuessSeconds = 8;
 
 }  // namespace
@@ -27,7 +27,7 @@ void Pacer::FlushBegins(uint64_t bytes, absl::Duration now) {
 
 void Pacer::FlushEnds(absl::Duration now) {
   flushing_ = false;
-  if (flush_bytes_ < log_bytes_max_ / 8) return;  // Too little to tell how fast the disk is.
+  if (flush_bytes_ < log_bytes_max_ / 8) return;  // A small flush does not show the disk's speed.
   const double seconds = std::max(absl::ToDoubleSeconds(now - flush_began_), kLeastSeconds);
   flush_rate_ = static_cast<double>(flush_bytes_) / seconds;
 }
@@ -35,7 +35,7 @@ void Pacer::FlushEnds(absl::Duration now) {
 bool Pacer::Admits(uint64_t log_bytes, absl::Duration now) {
   if (!flushing_ || log_bytes >= log_bytes_max_) return true;
   const double whole = static_cast<double>(flush_bytes_) / flush_rate_;
-  // A flush may take longer than the last one. Then the rate falls, but not to nothing.
+  // A flush may take longer than the last one. Then the rate falls, but not to zero.
   const double left =
       std::max({whole - absl::ToDoubleSeconds(now - flush_began_), whole / 4, kLeastSeconds});
   const double rate = static_cast<double>(log_bytes_max_ - log_bytes) / left;

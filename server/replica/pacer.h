@@ -10,7 +10,7 @@
 // The time of a flush is the only measure of the disk that is needed. RocksDB delays a flush while
 // its compactions are behind, and entries that wait to be applied fill the log, too.
 //
-// Pure logic; the owner passes the time. Not thread-safe.
+// The class reads no clock; its owner passes the time. Not thread-safe.
 #pragma once
 
 #include <cstdint>
@@ -26,7 +26,7 @@ class Pacer {
 
   explicit Pacer(uint64_t log_bytes_max);
 
-  // The machine flushes, or has flushed, this many bytes of the log.
+  // Records the start of a flush that covers `bytes` of the log.
   void FlushBegins(uint64_t bytes, absl::Duration now);
   void FlushEnds(absl::Duration now);
   bool flushing() const { return flushing_; }
@@ -45,7 +45,7 @@ class Pacer {
   uint64_t flush_bytes_ = 0;
   absl::Duration flush_began_ = absl::ZeroDuration();
 
-  double credit_ = 0;                         // Bytes that may be appended now. Negative: wait.
+  double credit_ = 0;                         // The bytes that may be appended. It can be negative.
   absl::Duration at_ = absl::ZeroDuration();  // When credit_ was computed.
 };
 

@@ -13,7 +13,7 @@ namespace {
 
 namespace pb = kvd::internal;
 
-constexpr size_t kEntryHeader = 8 + 4 + 4 + 1;  // Term, checksum, length, kind.
+constexpr size_t kEntryHeader = 8 + 4 + 4 + 1;  // The bytes of term, checksum, length and kind.
 constexpr size_t kEnvelopeOverhead = 64;
 
 void EncodePosition(Position position, pb::Position* out) {

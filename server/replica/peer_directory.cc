@@ -16,14 +16,14 @@ namespace {
 namespace pb = kvd::internal;
 
 constexpr absl::Duration kVerifyDeadline = absl::Seconds(3);
-constexpr absl::Duration kVerifyPause = absl::Seconds(1);  // After a message that was not true.
-constexpr size_t kStrangersMax = 8;  // Members that are met but not in the configuration.
+constexpr absl::Duration kVerifyPause = absl::Seconds(1);  // The pause after a false removal.
+constexpr size_t kStrangersMax = 8;  // The limit for known peers outside of the configuration.
 
 }  // namespace
 
 void PeerDirectory::SetMembers(const raft::Members& members) {
   std::map<MemberId, PeerAddress> peers;
-  std::set<std::string> urls;  // Of the current members.
+  std::set<std::string> urls;  // The peer URLs of all current members.
   for (MemberId member : members.All()) {
     std::optional<MemberRecord> record = RecordOf(members, member);
     if (record) urls.insert(record->peer_urls.begin(), record->peer_urls.end());
@@ -114,7 +114,7 @@ void PeerDirectory::VerifyRemoval(raft::Envelope envelope) {
          });
 }
 
-// Asks at the next URL if nobody answers at one.
+// Tries the URLs in order until one is reachable.
 void PeerDirectory::Verify(MemberId member, std::vector<std::string> urls, Verified done) {
   if (urls.empty()) return std::move(done)({});
   const std::string url = std::move(urls.front());
@@ -143,7 +143,7 @@ void PeerDirectory::CallLeader(const char* method, std::string request, absl::Du
   network_.Call(urls[used % urls.size()], method, std::move(request), time_left,
                 [unreached = unreached_, used,
                  done = std::move(done)](absl::StatusOr<std::string> answer) mutable {
-                  // Several calls may have failed together: move on by one URL.
+                  // Advance by only one URL, even if several calls have failed together.
                   if (absl::IsUnavailable(answer.status())) {
                     unreached->compare_exchange_strong(used, used + 1);
                   }

@@ -38,12 +38,12 @@ class PeerDirectory {
   // Passes the message raft::Removed to the core if its sender confirms it.
   void VerifyRemoval(raft::Envelope envelope);
 
-  // Network::Call to the current leader. After a call that did not reach it, uses its next URL.
+  // Calls the current leader. If a call does not reach it, the next call uses its next URL.
   void CallLeader(const char* method, std::string request, absl::Duration time_left,
                   Network::CallDone done);
-  // Replica::AskLeader. There must be a leader.
+  // Implements Replica::AskLeader. A leader must be known.
   void AskLeader(const char* method, std::string body, absl::Duration deadline, PeerCaller caller);
-  // Answers the calls of AskLeader to earlier leaders, because those may hang.
+  // Fails the open AskLeader calls to earlier leaders, because such calls may hang.
   void OnLeaderChange(MemberId leader);
 
  private:
@@ -54,17 +54,17 @@ class PeerDirectory {
   // The response is empty if the member did not answer.
   using Verified = absl::AnyInvocable<void(const kvd::internal::VerifyResponse&) &&>;
   void Verify(MemberId member, std::vector<std::string> urls, Verified done);
-  PeerAddress AddressOf(MemberId member) const;  // Without URLs if the member is not known.
+  PeerAddress AddressOf(MemberId member) const;  // An unknown member has no URLs.
 
   const LocalIdentity& self_;
   Network& network_;
   RaftLoop& loop_;
   raft::Core& core_;
   std::map<MemberId, PeerAddress> addresses_;
-  std::map<MemberId, LocalIdentity> met_;  // By their handshakes.
+  std::map<MemberId, LocalIdentity> met_;  // The identity in each peer's last handshake.
   // The URLs from AddAddress, until the configuration has them.
   std::map<MemberId, std::vector<std::string>> found_;
-  std::list<LeaderCall> leader_calls_;  // Each stays until the network has answered.
+  std::list<LeaderCall> leader_calls_;  // A call stays until the network has answered.
   // Counts the calls that did not reach the leader. The network's threads increase it.
   const std::shared_ptr<std::atomic<size_t>> unreached_ = std::make_shared<std::atomic<size_t>>(0);
   bool verifying_removal_ = false;

@@ -15,10 +15,10 @@ namespace {
 
 namespace pb = kvd::internal;
 
-constexpr size_t kProposalOverhead = 256;             // Memory besides the command.
-constexpr std::ptrdiff_t kForwardsMax = 4;            // Unanswered batches to the leader.
-constexpr size_t kWritesInFlight = 2;                 // Log writes before proposals gather.
-constexpr size_t kForwardBytesMax = size_t{4} << 20;  // One batch.
+constexpr size_t kProposalOverhead = 256;             // A proposal's memory besides its command.
+constexpr std::ptrdiff_t kForwardsMax = 4;            // The most unanswered batches to the leader.
+constexpr size_t kWritesInFlight = 2;                 // Proposals gather behind this many writes.
+constexpr size_t kForwardBytesMax = size_t{4} << 20;  // The size limit of one forwarded batch.
 
 // The replies to one batch must fit into one message between members, which has 64 MiB. Otherwise
 // all of its commands lose their replies. A batch has 16 384 commands at most, so small replies
@@ -52,7 +52,7 @@ class AnswerTogether {
  private:
   std::vector<ProposalResult> results_;
   std::atomic<size_t> open_;
-  size_t reply_bytes_ = 0;  // Only the apply loop has replies with a body.
+  size_t reply_bytes_ = 0;  // Only the apply loop has replies with a body, so no lock is needed.
   PeerCaller caller_;
 };
 
@@ -122,7 +122,7 @@ void Proposals::Submit() {
   if (gathered_.empty()) return;
   const raft::CoreStatus& status = core_.status();
   if (status.role != raft::Role::kLeader) {
-    // The member that forwarded these looks for the new leader itself.
+    // The member that forwarded a proposal looks for the new leader itself.
     for (Proposal& proposal : gathered_) {
       if (!proposal.forwarded) continue;
       MARK("replica.refuse_forwarded");
@@ -251,7 +251,7 @@ void Proposals::OnForwardAnswered(Forward& forward,
     }
     return;
   }
-  std::vector<Proposal> again;  // These certainly were not appended.
+  std::vector<Proposal> again;  // The proposals that certainly were not appended.
   for (size_t i = 0; i < results->size(); ++i) {
     Proposal& proposal = forward.proposals[i];
     ProposalResult& result = (*results)[i];
@@ -267,7 +267,7 @@ void Proposals::OnForwardAnswered(Forward& forward,
     }
   }
   if (again.empty()) return;
-  // A new leader gets them at once, the same leader after a tick.
+  // A new leader gets the proposals at once. The same leader gets them after a tick.
   if (core_.status().leader == forward.to) pause_ = Pause::kRefused;
   std::ranges::move(gathered_, std::back_inserter(again));
   gathered_ = std::move(again);

@@ -27,11 +27,11 @@ class Proposals {
   struct Proposal {
     std::string command;
     absl::Duration deadline;
-    bool forwarded = false;  // From another member: refused, not forwarded, if this is no leader.
+    bool forwarded = false;  // Another member sent the proposal, so it is never forwarded again.
     Completion<ProposalResult> caller{};
   };
   // Counts the proposal in `inflight` until it is answered. If that would exceed the limit, answers
-  // it with kOverloaded and returns false. Any thread.
+  // it with kOverloaded and returns false. Thread-safe.
   static bool Admit(Proposal& proposal, Inflight& inflight, const ReplicaOptions& options,
                     const ReplicaMetrics& metrics);
 
@@ -49,8 +49,8 @@ class Proposals {
   void Serve(kvd::internal::ProposeRequest& request, PeerCaller caller, Inflight& inflight);
   // Appends or forwards the proposals that have gathered, unless they must wait.
   void Submit();
-  void OnSynced(Index after);  // This disk has just synced the stable entries after this index.
-  // Returns each entry with the caller that waits for its reply, if there is one.
+  void OnSynced(Index after);  // Notes the sync time of the stable entries after `after`.
+  // Pairs each entry with the completion that waits for its reply, if there is one.
   std::vector<Applier::Work> OnCommitted(std::vector<EntryPtr> entries);
   void OnSnapshot(Index through);  // A snapshot replaces the entries up to this index.
   void OnStatusChange();
@@ -71,7 +71,7 @@ class Proposals {
     kPaced,    // The leader's pacer allows no more. This pause also ends after Pacer::kInterval.
     kRefused,  // The leader has not taken the proposals that this follower forwarded.
   };
-  struct Appended {  // Waits for its entry, which was appended in `term`, to commit.
+  struct Appended {  // A proposal that was appended in `term` and waits for its commit.
     Term term = 0;
     absl::Duration deadline;
     Completion<ProposalResult> caller;

@@ -7,7 +7,7 @@
 namespace kv {
 namespace {
 
-// One portion of answers. Heartbeats and votes wait for that long.
+// The limits for one portion of answers, which delays heartbeats and votes.
 constexpr absl::Duration kAnswerTimeMax = absl::Milliseconds(2);
 constexpr int kAnswersMax = 1024;
 // Keeps a timer that fires early from being set again at once.
@@ -35,8 +35,7 @@ void RaftLoop::WakeUp() {
   loop_->Post([] {});
 }
 
-// The timer stays if its reason goes away. So a stream of requests costs one timer per delay, not
-// one per request.
+// The timer is never cancelled. So a stream of requests costs one timer per delay, not per request.
 void RaftLoop::WakeUpAt(absl::Duration due) {
   if (wake_up_at_ <= due) return;
   wake_up_at_ = due;

@@ -26,8 +26,7 @@ class ABSL_LOCKABLE RaftLoop {
  public:
   // `after_batch` runs after each batch of tasks. `core` tells which entries are applied.
   RaftLoop(Runtime& runtime, const raft::Core& core, std::function<void()> after_batch);
-  // Waits for the running task, and drops all other tasks and answers. Call it before the
-  // destructor.
+  // Waits for the running task, and drops all other tasks and answers. Call it before destruction.
   void Stop();
 
   // Any thread may call the functions of this group.
@@ -43,7 +42,7 @@ class ABSL_LOCKABLE RaftLoop {
   const std::shared_ptr<LoopHandle>& handle() const { return handle_; }
   void AssertCurrent() const ABSL_ASSERT_EXCLUSIVE_LOCK() { loop_->AssertCurrent(); }
 
-  // Only the loop itself may call the rest.
+  // Only the loop itself may call the remaining functions.
   void PostAfter(absl::Duration delay, auto task) {
     loop_->PostAfter(delay, UnlessClosed(std::move(task)));
   }
@@ -97,7 +96,7 @@ class ABSL_LOCKABLE RaftLoop {
   const std::shared_ptr<LoopHandle> handle_ = std::make_shared<LoopHandle>();
   std::atomic<bool> answers_delayed_ = false;
   bool closed_ = false;
-  absl::Duration wake_up_at_ = absl::InfiniteDuration();  // The next timer of WakeUpAt.
+  absl::Duration wake_up_at_ = absl::InfiniteDuration();  // When the next timer of WakeUpAt fires.
   std::deque<Loop::Task> answers_;
   std::multimap<Index, Parked> parked_;
   const std::unique_ptr<Loop> loop_;

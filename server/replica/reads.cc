@@ -9,8 +9,8 @@ namespace {
 
 constexpr absl::Duration kLeaderLeaseMax = absl::Milliseconds(300);
 
-// For how long a voter refuses to elect another leader after it has answered a heartbeat. Only the
-// voter knows that, because it depends on its own election timeout. 0 if it has not said so.
+// Returns how long a voter withholds its vote after it has answered a heartbeat. That depends on
+// the voter's own election timeout, so the result is 0 until its handshake has stated the time.
 absl::Duration SilenceOf(MemberId voter, const PeerDirectory& peers) {
   if (MUTANT("replica.lease_by_own_timeout")) return peers.self().silence;
   const LocalIdentity* identity = peers.IdentityOf(voter);
@@ -101,7 +101,7 @@ void LeaderLease::Publish(const raft::Core& core) {
   end_.store(core.leader_lease_end());
 }
 
-// In this order: the commit index may be read after the lease has ended, but not before it began.
+// end_ is loaded before commit_, because a commit index from before the lease could be too old.
 bool LeaderLease::AllowsRead(Index applied, Runtime& clock) const {
   const raft::Time end = end_.load();
   if (end == 0) return false;

@@ -26,7 +26,7 @@ class Reads {
       : metrics_(metrics), loop_(loop), core_(core) {}
 
   void Add(Read read) { gathered_.reads.push_back(std::move(read)); }
-  void StartRound();  // For all reads that were added since the last one.
+  void StartRound();  // Starts one round for all reads that were added since the last round.
   void OnGranted(const raft::ReadGrant& grant);
   void OnDropped(raft::ReadId id);  // Pauses the rounds until Resume or OnTick.
   void OnApplied();
@@ -49,7 +49,7 @@ class Reads {
   raft::Core& core_;
   Round gathered_;
   std::map<raft::ReadId, Round> confirming_;
-  std::multimap<Index, Round> granted_;  // By the index that must be applied.
+  std::multimap<Index, Round> granted_;  // The key is the index that must be applied first.
   raft::ReadId next_id_ = 1;
   bool paused_ = false;
 };
@@ -63,11 +63,11 @@ class LeaderLease {
   // The raft loop must call this before it sends the messages of an output. They may help another
   // member to become leader, or tell a follower of a commit, whose client then reads here.
   void Publish(const raft::Core& core);
-  // Whether a read of the state at index `applied` is linearizable now. Any thread.
+  // Whether a read of the state at index `applied` is linearizable now. Thread-safe.
   bool AllowsRead(Index applied, Runtime& clock) const;
 
  private:
-  std::atomic<raft::Time> end_ = 0;  // 0: there is no lease.
+  std::atomic<raft::Time> end_ = 0;  // The end of the lease, or 0 if there is none.
   std::atomic<Index> commit_ = 0;    // Nobody was told of a higher commit index.
 };
 

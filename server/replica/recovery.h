@@ -14,8 +14,8 @@
 namespace kv {
 
 // Compares the machine's applied position (index and term) with the log. If the log contains it,
-// the entries after it are replayed: at once as far as the floor records them as committed. If a
-// crash interrupted the adoption of a snapshot at that position, the log is reset to it, durably.
+// the later entries are replayed, without a leader up to the floor's commit index. If a crash
+// interrupted the adoption of a snapshot at that position, the log is reset to it, durably.
 // Otherwise returns an error with both positions. Call it before the loops start. `contents` comes
 // from `store` and has passed Floor::Open.
 absl::StatusOr<raft::StoredState> Recover(LogStore::Contents contents, LogStore& store,

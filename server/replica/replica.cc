@@ -19,20 +19,20 @@ namespace {
 
 namespace pb = kvd::internal;
 
-constexpr size_t kReadsMax = 100'000;  // Waiting at the same time.
+constexpr size_t kReadsMax = 100'000;  // The most reads that may wait at the same time.
 constexpr absl::Duration kRaiseDeadline = absl::Seconds(10);
-// See raft::Options::silent_ticks. Twice the longest leader lease, also that of older builds.
+// The time for raft::Options::silent_ticks. It is twice the longest leader lease of any build.
 constexpr absl::Duration kSilence = absl::Milliseconds(600);
-// A client that waits for each response sends its next command earlier. Its append tells followers
-// of the commit, and they wake up once for each command, not twice.
+// A client that waits for each response sends its next command within this delay. That append tells
+// followers of the commit, so they wake up once for each command, not twice.
 constexpr absl::Duration kCommitNotice = absl::Milliseconds(1);
-// A voter that stalls delays one round of reads by this time. A shorter one costs more wake-ups.
+// A stalled voter delays one round of reads by this time. A shorter time costs more wake-ups.
 constexpr absl::Duration kRoundDelay = absl::Milliseconds(5);
 // An idle leader sends a heartbeat only every second tick, because heartbeats take most of the
 // processor time of an idle cluster. With the default tick, the leader lease outlasts the gap.
 constexpr int kIdleTicks = 2;
 
-// One more than kSilence takes, because the first tick may come at once.
+// Returns the ticks in kSilence plus one, because the first tick may come at once.
 int SilentTicks(absl::Duration tick) {
   return 1 + static_cast<int>(absl::Ceil(kSilence, tick) / tick);
 }
@@ -103,7 +103,7 @@ Replica::Replica(LocalIdentity self, ReplicaOptions options, Parts parts, raft::
 }
 
 // The raft loop posts to all other loops, and the log loop posts to the apply loop. So these two
-// stop before any part is destroyed. The destructors of the callers answer all open requests.
+// stop before any part is destroyed. The destroyed completions answer all open requests.
 Replica::~Replica() {
   stopping_.store(true);
   loop_->Stop();
@@ -146,8 +146,7 @@ void Replica::Start() {
     peers_->OnHandshake(std::move(peer));
     SetMembers(core_.members());
   });
-  // Every member reads the index recorded in the log. Only the leader knows the progress since
-  // then.
+  // Every member knows the index recorded in the log. Only the leader knows later progress.
   handlers.acknowledged_by = [this, handle = loop_->handle()](MemberId peer) -> Index {
     if (MUTANT("acknowledged.unheeded")) return 0;
     const auto acknowledged = [this, peer] {
@@ -218,7 +217,7 @@ void Replica::Propose(std::string command, absl::Duration deadline, ProposalDone
     });
   };
   if (parts_.machine->health() == raft::Health::kSound) return add(proposal);
-  // Without a sound copy, one command that needs damaged data would stop all later ones for good.
+  // Try the command first. With no sound member, a command that hits damage stalls all later ones.
   std::string tried = proposal.command;
   applier_->DryRun(std::move(tried), [add, waiting = std::move(proposal), applies = CheckApplies()](
                                          const absl::Status& result) mutable {
@@ -314,7 +313,7 @@ void Replica::OnEnvelope(raft::Envelope envelope) {
   if (std::holds_alternative<raft::Removed>(envelope.message)) {
     return peers_->VerifyRemoval(std::move(envelope));
   }
-  // An offer arrives with its files (receive_snapshot). Without them it could not be adopted.
+  // A valid offer arrives with its files (receive_snapshot). Ignore an offer without them.
   if (std::holds_alternative<raft::SnapshotOffer>(envelope.message)) return;
   core_.Step(std::move(envelope));
 }
@@ -383,7 +382,7 @@ void Replica::RequestWakeUp() {
 }
 
 void Replica::HandleOutput(raft::Output&& output) {
-  // Handshakes usually find this first, but what they know may be one tick old.
+  // Handshakes usually detect lost entries first, but their information may be one tick old.
   if (output.lost) {
     const PeerKnowledge known{.by = output.lost->leader, .acknowledged = output.lost->acknowledged};
     parts_.fatal(fmt::format(
@@ -483,8 +482,7 @@ void Replica::RaiseClusterVersion() {
   if (loop_->Now() < raise_deadline_) return;
   uint32_t least = self_.machine_version;
   for (const raft::FollowerStatus& follower : core_.Followers()) {
-    // The last handshake of a member that is away proves nothing: it may come back with the old
-    // release.
+    // A disconnected member may return with the old release, whatever its last handshake said.
     const bool connected = follower.active && follower.state == raft::Progress::State::kReplicate;
     const LocalIdentity* identity = peers_->IdentityOf(follower.id);
     if (!connected || identity == nullptr) return;
@@ -494,7 +492,7 @@ void Replica::RaiseClusterVersion() {
   if (!command) return;
   spdlog::info("all members support machine version {}: raising the cluster to it", least);
   raise_deadline_ = loop_->Now() + kRaiseDeadline;
-  // It counts as forwarded, so that it goes to no other leader. That one proposes this itself.
+  // `forwarded` keeps the command from going to another leader, which must decide for itself.
   proposals_->Add({.command = *std::move(command), .deadline = raise_deadline_, .forwarded = true});
 }
 

@@ -2,12 +2,11 @@
 // messages, applies committed entries to the StateMachine, and answers requests.
 //
 // Thread-safe; no public function blocks. Each `done` is called exactly once: with the result, with
-// an error that is certain, or with kUnknown when its deadline has passed (checked once per tick).
+// an error that is certain, or with kUnknown when its timeout has expired (checked once per tick).
 // A proposal that is committed on this member is answered after the machine has applied it, even if
-// that is after the deadline. Callbacks run on the replica's loops and on threads of the network,
-// so they must not block. The raft loop runs callbacks for a few milliseconds at a time, however
-// many requests end together. Destroying a Replica without Stop answers all requests but syncs
-// nothing.
+// that is after the timeout. Callbacks run on the replica's loops and on threads of the network, so
+// they must not block. The raft loop runs callbacks for a few milliseconds at a time, however many
+// requests end together. Destroying a Replica without Stop answers all requests but syncs nothing.
 #pragma once
 
 #include <atomic>
@@ -63,22 +62,22 @@ class Replica {
   void Stop(absl::Duration drain, absl::AnyInvocable<void() &&> stopped);
 
   // The next four functions work on any member: a follower forwards the request to the leader, and
-  // waits for one if there is none. `deadline` is the time left.
+  // waits for one if there is none.
 
   // Replicates one command and returns the machine's reply. This member has applied the command by
-  // then, unless the deadline passed first. Two commands are ordered only if the first was answered
+  // then, unless the timeout expired first. Two commands are ordered only if the first was answered
   // before the second was proposed.
   void Propose(std::string command, absl::Duration deadline, ProposalDone done);
 
-  // Returns when this member has applied everything that any member acknowledged before the call.
+  // Completes when this member has applied everything that any member acknowledged before the call.
   void Read(absl::Duration deadline, ReadDone done);
 
-  // Returns when the change is complete and the leader has applied it: no joint configuration is
+  // Completes when the change is complete and the leader has applied it: no joint configuration is
   // left. A change waits for an earlier one to finish.
   void ChangeMembers(raft::MemberChange change, absl::Duration deadline, MembersDone done);
 
-  // `to` 0 selects the voter with the longest log. Returns kNone if the transfer succeeded,
-  // kNotAccepted if `to` is not a voter or did not take over, kNoLeader if no leader was found.
+  // If `to` is 0, the leader selects the successor. The result is kNone after a transfer,
+  // kNotAccepted if `to` is not a voter or did not take over, and kNoLeader if no leader was found.
   void TransferLeadership(MemberId to, absl::Duration deadline, TransferDone done);
 
   // Calls `method` on the leader, which may be this member. The error UNAVAILABLE means that the
@@ -90,8 +89,8 @@ class Replica {
                  Network::CallDone done);
   void AnswerAsLeader(const char* method, Network::Serve serve);
 
-  // `member` has answered at `urls`, which are not empty, but the configuration has other ones.
-  // They are trusted like those of the configuration, so they must not come from an incoming call.
+  // Adds URLs at which `member` has answered, but which the configuration lacks. `urls` must not be
+  // empty. They are fully trusted, so they must not come from an incoming call.
   void AddAddress(MemberId member, std::vector<std::string> urls);
 
   // Calls `notify` at the end of each tick in which entries were applied, the leader changed, or no
@@ -99,43 +98,41 @@ class Replica {
   // Replaces the function of an earlier call.
   void NotifyWhenActive(std::function<void()> notify);
 
-  // The replica learns of a damaged state from its machine, but asks for a repair only while that
-  // is allowed.
+  // Sets whether the replica may ask the leader for a repair when its machine reports damage.
   void AllowRepair(bool allowed) { repair_allowed_ = allowed; }
   // While the files of the log are damaged, the member avoids the leadership.
   void SetLogDamaged(bool damaged) { log_damaged_ = damaged; }
-  // Fails if damage has stalled this member, or if a sound leader exists and may pause it for a
-  // repair.
+  // Fails if damage has stalled this member, or if a sound leader may pause it for a repair.
   absl::Status CheckApplies() const;
 
   MemberId id() const { return self_.member_id; }
   uint64_t cluster_id() const { return self_.cluster_id; }
   ReplicaStatus Status() const;
-  // These three read one atomic each.
+  // The next three functions are cheap: each reads one atomic.
   Term term() const { return board_->term(); }
-  MemberId leader() const { return board_->leader(); }  // 0: not known.
+  MemberId leader() const { return board_->leader(); }  // Returns 0 if no leader is known.
   bool leading() const { return leader() == id(); }
-  uint64_t backlog_bytes() const ABSL_NO_THREAD_SAFETY_ANALYSIS;  // On disk; see backlog.h.
+  uint64_t backlog_bytes() const ABSL_NO_THREAD_SAFETY_ANALYSIS;  // The size of the Backlog's file.
   // Size of the proposals that this member took and has not answered yet.
   uint64_t inflight_bytes() const {
     return inflight_proposals_.bytes.load(std::memory_order_relaxed);
   }
-  // More requests have ended than the raft loop can answer at a time. While this is true, a
-  // callback should leave all but a little work to other threads, because many callbacks wait
-  // behind it.
+  // Whether more requests have finished than the raft loop can answer at a time. While this is
+  // true, a callback should leave all but a little work to other threads, because many callbacks
+  // wait behind it.
   bool answers_delayed() const;
   // Time without a leader; 0 if there is one.
   absl::Duration leaderless() const { return board_->leaderless(parts_.runtime->Uptime()); }
-  // Only after Stop has finished, and for tests that run all loops in one thread.
+  // Call this only after Stop has finished, or in tests that run all loops in one thread.
   const raft::Core& core() const ABSL_NO_THREAD_SAFETY_ANALYSIS { return core_; }
 
  private:
-  struct ActivityListener {  // See NotifyWhenActive.
+  struct ActivityListener {  // The state of NotifyWhenActive.
     std::function<void()> notify;
-    Index applied = 0;  // At its last call.
+    Index applied = 0;  // The applied index at the last call of `notify`.
     MemberId leader = 0;
   };
-  struct Shutdown {  // See Stop.
+  struct Shutdown {  // A Stop that is in progress.
     absl::Duration deadline;
     absl::AnyInvocable<void() &&> stopped;
   };
@@ -155,11 +152,11 @@ class Replica {
   void RecordBaseMembers() KV_RAFT_LOOP;
   void RaiseClusterVersion() KV_RAFT_LOOP;
   void NotifyIfActive() KV_RAFT_LOOP;
-  void RequestWakeUp() KV_RAFT_LOOP;  // From the log and apply loops, if a part waits for them.
+  void RequestWakeUp() KV_RAFT_LOOP;  // Asks the log and apply loops for a wake-up, if needed.
   bool CloseIfDrained() KV_RAFT_LOOP;
 #undef KV_RAFT_LOOP
 
-  // Any thread.
+  // Any thread may call these functions.
   void ReadByRound(absl::Duration deadline, ReadDone done);
   void RequestChange(raft::MemberChange change, std::optional<MemberId> transfer_to,
                      absl::Duration deadline, MembersDone done);
@@ -168,18 +165,18 @@ class Replica {
   template <typename Request>
   void ServeCall(const char* method, auto serve);
 
-  // Constant after construction.
+  // These fields are constant after construction.
   const ReplicaOptions options_;
   const LocalIdentity self_;
   Parts parts_;
 
-  // Guarded by the raft loop.
   raft::Core core_ ABSL_GUARDED_BY(*loop_);
   ActivityListener listener_ ABSL_GUARDED_BY(*loop_);
-  absl::Duration raise_deadline_ ABSL_GUARDED_BY(*loop_);  // Of the last raise of the version.
+  // The deadline of the last proposal to raise the cluster version.
+  absl::Duration raise_deadline_ ABSL_GUARDED_BY(*loop_);
   std::optional<Shutdown> shutdown_ ABSL_GUARDED_BY(*loop_);
 
-  // Any thread.
+  // Any thread may use these fields.
   std::atomic<bool> stopping_ = false;
   std::atomic<bool> repair_allowed_ = false;
   std::atomic<bool> log_damaged_ = false;
@@ -187,14 +184,13 @@ class Replica {
   Inflight inflight_reads_;
   LoopProgress log_progress_;                 // The id of the last durable write.
   LoopProgress apply_progress_;               // The last applied index.
-  const std::shared_ptr<StatusBoard> board_;  // The network may read it after this is destroyed.
+  const std::shared_ptr<StatusBoard> board_;  // The network may read it after the replica is gone.
   const std::unique_ptr<LeaderLease> leader_lease_;
   const std::unique_ptr<RaftLoop> loop_;
   std::unique_ptr<LogWriter> log_;
   std::unique_ptr<Applier> applier_;
 
-  // The parts on the raft loop. The last four hold requests, and Stop destroys them to answer
-  // those.
+  // The parts on the raft loop. Stop destroys the last four, which answers their open requests.
   std::unique_ptr<Flusher> flusher_ ABSL_PT_GUARDED_BY(*loop_);
   std::unique_ptr<Snapshots> snapshots_ ABSL_PT_GUARDED_BY(*loop_);
   std::unique_ptr<PeerDirectory> peers_ ABSL_PT_GUARDED_BY(*loop_);

@@ -19,10 +19,10 @@
 namespace kv {
 
 struct ReplicaOptions {
-  absl::Duration tick = absl::Milliseconds(100);  // --heartbeat-interval: one tick.
+  absl::Duration tick = absl::Milliseconds(100);  // The value of --heartbeat-interval.
   raft::Options raft;
-  size_t inflight_bytes_max = size_t{64} << 20;  // Proposals that are not answered yet.
-  // The machine is flushed when more log than this is applied but not in its files.
+  size_t inflight_bytes_max = size_t{64} << 20;  // The size limit for all unanswered proposals.
+  // The machine is flushed at the latest when this many applied bytes are not in its files.
   size_t flush_log_bytes = size_t{16} << 20;
   std::string data_dir;  // Contains outgoing/ and incoming/, the directories for snapshots.
   // Returns the command that raises the cluster's machine version to `version`, or nothing if the
@@ -30,8 +30,7 @@ struct ReplicaOptions {
   // connected. `version` is the lowest one that their handshakes have announced. Runs on the raft
   // loop and must be cheap. May be empty.
   std::function<std::optional<std::string>(uint32_t version)> raise_cluster_version;
-  // Returns bytes that the leader adds to each command that it appends now. Runs on the raft loop.
-  // May be empty.
+  // Returns bytes that the leader adds to each new command. Runs on the raft loop. May be empty.
   std::function<std::string()> command_suffix;
 };
 
@@ -41,7 +40,7 @@ struct ReplicaMetrics {
   std::function<void(absl::Duration took, size_t entries)> applied;
   std::function<void()> proposal_failed;  // A proposal was answered with an error.
   std::function<void()> read_failed;
-  std::function<void(MemberId leader)> leader_changed;  // 0: no leader is known.
+  std::function<void(MemberId leader)> leader_changed;  // `leader` is 0 if none is known.
   std::function<void(bool delivered, absl::Duration took, uint64_t bytes)> snapshot_sent;
   std::function<void(absl::Duration took, uint64_t bytes)> snapshot_adopted;
 };
@@ -52,20 +51,20 @@ struct ReplicaParts {
   Network* network = nullptr;
   StateMachine* machine = nullptr;
   rocksdb::Env* env = nullptr;          // The file system of ReplicaOptions::data_dir.
-  std::unique_ptr<LogStore> log_store;  // The replica's LogWriter takes these two.
+  std::unique_ptr<LogStore> log_store;  // The LogWriter takes over `log_store` and `floor`.
   std::unique_ptr<Floor> floor;
-  // Must end the process, because the disk failed. If it returns, the replica acknowledges nothing
-  // more. By default it logs the message and aborts.
+  // Called after a disk failure, and must exit the process. If it returns, the replica acknowledges
+  // nothing more. By default it logs the message and aborts.
   std::function<void(std::string_view message)> fatal;
   // Returns the last index that a member is known to have acknowledged, as recorded in the
-  // replicated log. The replica adds what it knows itself. Any thread. May be empty.
+  // replicated log. The replica adds what it knows itself. Runs on any thread. May be empty.
   std::function<Index(MemberId)> acknowledged_in_log;
-  // Another member has proof that this member's disk lost acknowledged data, for example because an
-  // old copy was restored. The member must stop (Network::FoundStale). Any thread. May be empty.
+  // Called on any thread when a peer proves that this disk has lost acknowledged data, for example
+  // because an old copy was restored. The member must stop (Network::FoundStale). May be empty.
   std::function<void(std::string evidence)> found_stale;
-  // Called when the leader that this member knows changes; 0: none is known. Runs on the raft loop,
-  // once per change and in their order. term(), leader() and Status() already return the new
-  // values. May be empty.
+  // Called when the leader that this member knows changes, with 0 if none is known. Runs on the
+  // raft loop, once per change and in their order. term(), leader() and Status() already return the
+  // new values. May be empty.
   std::function<void(MemberId leader)> on_leader_change;
   ReplicaMetrics metrics;
 };

@@ -17,32 +17,32 @@ namespace kv {
 // (ProposalAnswer).
 enum class ReplicaError : uint8_t {
   kNone = 0,
-  kNoLeader = 1,     // No leader until the deadline.
-  kOverloaded = 2,   // Too many requests in flight, or the log is full.
-  kNotAccepted = 3,  // The leader refused it, or another leader overwrote its entry.
+  kNoLeader = 1,     // No leader was found before the timeout.
+  kOverloaded = 2,   // Too many requests are in flight, or the log is full.
+  kNotAccepted = 3,  // The leader refused the request, or another leader overwrote its entry.
   kStopped = 4,      // The replica is shutting down.
-  kUnknown = 5,      // The deadline passed, or a connection broke, while it may have taken effect.
+  kUnknown = 5,      // The request timed out or lost its connection, and may have taken effect.
 };
 std::string_view Describe(ReplicaError error);
 
 struct ProposalResult {
   ReplicaError error = ReplicaError::kNone;
   Reply reply{};        // The machine's reply, if error is kNone.
-  Position position{};  // The position of its entry.
+  Position position{};  // The position of the command's entry.
   Phases phases{};
 };
 
 struct ReadResult {
-  ReplicaError error = ReplicaError::kNone;  // kUnknown: the deadline passed.
+  ReplicaError error = ReplicaError::kNone;  // kUnknown means that the read timed out.
   Index index = 0;  // The machine of this member has applied at least this index.
   Phases phases{};
 };
 
 struct MembersResult {
   ReplicaError error = ReplicaError::kNone;
-  // With kNotAccepted: the reason of the leader's refusal. kNone if the change was overwritten.
+  // Why the leader refused, if `error` is kNotAccepted. It is kNone if the change was overwritten.
   raft::ChangeRefusal refusal = raft::ChangeRefusal::kNone;
-  raft::Members members{};  // With error kNone: the configuration after the change.
+  raft::Members members{};  // The configuration after a successful change.
 };
 
 }  // namespace kv

@@ -1,4 +1,4 @@
-// Handlers for calls of other members that run on a loop.
+// Serves the calls of other members on a loop.
 #pragma once
 
 #include <memory>
@@ -12,9 +12,9 @@
 
 namespace kv {
 
-// Returns a handler for Network::Handle and Replica::AnswerAsLeader. It runs
-// `serve(request, deadline, caller)` on the handle's loop. If the loop stops before that, the
-// caller gets the error "the member is stopping".
+// Returns a handler for Network::Handle and Replica::AnswerAsLeader. It runs `serve(request,
+// timeout, caller)` on the handle's loop. If the loop stops before that, the caller gets the error
+// "the member is stopping".
 template <typename Function>
 Network::Serve ServeOnLoop(std::shared_ptr<LoopHandle> handle, Function serve) {
   return [handle = std::move(handle), serve = std::move(serve)](

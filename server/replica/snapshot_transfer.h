@@ -29,8 +29,7 @@ class SnapshotReceiver {
   // `manifest` comes from EncodeManifest.
   absl::Status Begin(std::string_view manifest);
   absl::Status Append(std::string_view piece);
-  // Verifies the files against the manifest. Then the directory is synced and belongs to the
-  // caller.
+  // Verifies the files against the manifest, syncs the directory, and passes it to the caller.
   absl::StatusOr<Snapshot> Finish();
 
  private:

@@ -12,7 +12,7 @@
 namespace kv {
 namespace {
 
-constexpr int kFailuresCounted = 9;  // The longest pause: 2^9 ticks.
+constexpr int kFailuresCounted = 9;  // The longest pause is 2^9 ticks.
 
 }  // namespace
 
@@ -142,7 +142,7 @@ void Snapshots::Adopt(const raft::SnapshotOffer& offer, LogWriter& log, Applier&
     core_.SnapshotAdopted(offer.at, *std::move(members));
     std::move(then)();
   });
-  // A repair keeps the log. Its record would let a recovery reset a log that has lost entries.
+  // A repair keeps the log, so it records no adoption. A record could hide lost log entries.
   if (core_.log().Holds(offer.at)) return applier.Adopt(std::move(snapshot), std::move(done));
   log.BeginAdopting(offer.at,
                     [&applier, files = std::move(snapshot), done = std::move(done)]() mutable {

@@ -1,8 +1,8 @@
 // Sends snapshots to the followers that need them, and installs those that this member receives.
 //
-// A follower gets one snapshot at a time, and the core hears of the end of each. The entries that
-// the log drops meanwhile stay in the Backlog. Owns the directories outgoing/ and incoming/, and
-// empties them at the start. Runs on the raft loop; all work on files runs on loops of its own.
+// A follower gets one snapshot at a time, and the core is told when each transfer ends. The entries
+// that the log drops meanwhile stay in the Backlog. Owns the directories outgoing/ and incoming/,
+// and empties them at the start. Runs on the raft loop; all work on files runs on loops of its own.
 #pragma once
 
 #include <atomic>
@@ -27,7 +27,7 @@ class Snapshots {
   void Send(MemberId to);
   bool IsSendingTo(MemberId member) const { return sending_.contains(member); }
   void UpdateBacklog(raft::Output& output);  // Handles `release`, `keep` and `fetches`.
-  uint64_t backlog_bytes() const { return backlog_bytes_; }  // Any thread.
+  uint64_t backlog_bytes() const { return backlog_bytes_; }  // Thread-safe.
 
   // Offers the snapshot to the core, which then asks for Adopt or Discard.
   void OnReceived(raft::Envelope envelope, Snapshot snapshot);
@@ -46,7 +46,7 @@ class Snapshots {
   RaftLoop& loop_;
   raft::Core& core_;
   std::set<MemberId> sending_;
-  std::map<MemberId, int> failures_;  // Consecutive.
+  std::map<MemberId, int> failures_;  // The consecutive failed transfers to each member.
   std::map<Position, Snapshot> received_;
   uint64_t next_directory_ = 1;
   Backlog backlog_ ABSL_GUARDED_BY(*backlog_loop_);

@@ -28,7 +28,7 @@ struct Reply {
   std::string body;
 };
 inline Reply Refused(absl::Status status) { return {.status = std::move(status), .body = {}}; }
-// For a response of etcd's API. Its header gets only the revision; server/services adds the rest.
+// Makes a reply from an etcd response. The header gets the revision; server/services adds the rest.
 template <typename Response>
 Reply RepliedAt(int64_t revision, Response response) {
   response.mutable_header()->set_revision(revision);
@@ -46,7 +46,7 @@ inline absl::Status DamagedMemberError() { return ToStatus(api::Error::kDamagedM
 
 struct Committed {
   EntryPtr entry;
-  bool wants_reply = false;  // False: no caller on this member waits for the reply.
+  bool wants_reply = false;  // Whether a request on this member waits for the reply.
 };
 
 class StateMachine {
@@ -54,32 +54,30 @@ class StateMachine {
   virtual ~StateMachine() = default;
 
   // Applies the first entries of `run` in order, as one atomic batch with the new applied position.
-  // Returns a Reply for each applied entry, at least one; empty where none was wanted. The machine
+  // Returns a Reply for each applied entry, at least one. Unwanted replies are empty. The machine
   // stops early if the batch would take too much memory. All members refuse a malformed command
-  // alike. Ends the process if a write fails, or if the cluster needs a newer build. Returns no
-  // Reply only if the machine is stalled.
+  // alike. Exits if a write fails, or if the cluster needs a newer build. Returns no Reply only if
+  // the machine is stalled.
   virtual std::vector<Reply> Apply(std::span<const Committed> run) = 0;
 
-  // Any thread. Adopt makes the machine sound again.
+  // Returns how damaged the machine is. Adopt makes it sound again. Thread-safe.
   virtual raft::Health health() const = 0;
   // Returns the error for the client if the command would stall this machine now. Changes nothing.
   virtual absl::Status DryRun(std::string_view command) = 0;
 
   // Returns an error if no member should append this command. The leader asks before it appends a
   // command that another member forwarded, because that member may have a defect or run another
-  // release. Checks the format only, not the state. Any thread.
+  // release. Checks the format only, not the state. Thread-safe.
   virtual absl::Status CheckCommand(std::string_view command) const = 0;
 
-  virtual Position applied() const = 0;  // Any thread.
+  virtual Position applied() const = 0;  // Thread-safe.
   // The position up to which the state survives a power loss. The log may drop entries through it.
-  // Any thread.
+  // Thread-safe.
   virtual absl::StatusOr<Position> Durable() const = 0;
-  virtual uint64_t data_bytes() const = 0;    // Any thread. Never waits for the disk.
-  virtual raft::Members members() const = 0;  // As of applied(). Any thread.
-  virtual absl::Status
-  Flush() = 0;  // Any thread. Advances Durable(). DataLoss: the state is damaged.
-  // Writes a snapshot to the new directory `path`, at a position >= applied() at the call. Any
-  // thread.
+  virtual uint64_t data_bytes() const = 0;    // Thread-safe. Never waits for the disk.
+  virtual raft::Members members() const = 0;  // The configuration at applied(). Thread-safe.
+  virtual absl::Status Flush() = 0;  // Advances Durable(). Returns DataLoss on damage. Thread-safe.
+  // Writes a snapshot at applied() or a later position to the new directory `path`. Thread-safe.
   virtual absl::StatusOr<Snapshot> Take(const std::string& path) = 0;
   // Replaces the state by the verified snapshot, durably. Takes over its directory.
   virtual absl::Status Adopt(const Snapshot& snapshot) = 0;

@@ -45,7 +45,7 @@ ReplicaStatus StatusBoard::Get() const {
 
 Index StatusBoard::AcknowledgedBy(MemberId member) const {
   MutexLock lock(mutex_);
-  // Not today's commit index: if another member leads by now, it has committed other entries.
+  // The current commit index may be from a newer leader, which has committed other entries.
   const Index commit =
       MUTANT("acknowledged.by_two_leaders") ? status_.commit : status_.followers_commit;
   const auto follower = std::ranges::find(status_.followers, member, &raft::FollowerStatus::id);

@@ -13,19 +13,19 @@ namespace kv {
 
 // A summary of this member for metrics, health checks and Status.
 struct ReplicaStatus {
-  raft::CoreStatus core;  // Role, term, leader, membership.
+  raft::CoreStatus core;
   Index commit = 0;
   Position applied;
   Position last;           // The last entry of the log.
-  Index stable_index = 0;  // The log is durable through here.
+  Index stable_index = 0;  // The log is durable through this index.
   uint64_t log_entries = 0;
-  uint64_t log_bytes = 0;                            // The log in memory,
-  uint64_t log_buffer_bytes = 0;                     // and the buffers of its database.
-  uint64_t inflight_bytes = 0;                       // Proposals that are not answered yet: bytes,
-  uint64_t proposals_pending = 0;                    // and number.
+  uint64_t log_bytes = 0;                            // The size of the log in memory.
+  uint64_t log_buffer_bytes = 0;                     // The write buffers of the log's database.
+  uint64_t inflight_bytes = 0;                       // The size of the unanswered proposals.
+  uint64_t proposals_pending = 0;                    // The number of unanswered proposals.
   absl::Duration leaderless = absl::ZeroDuration();  // Time without a leader; 0 if there is one.
-  std::vector<raft::FollowerStatus> followers;       // Empty unless leader. At most one tick old.
-  Index followers_commit = 0;                        // The commit index at that time.
+  std::vector<raft::FollowerStatus> followers;       // The leader's view, at most one tick old.
+  Index followers_commit = 0;                        // The commit index when `followers` was taken.
 };
 
 class StatusBoard {
@@ -36,7 +36,7 @@ class StatusBoard {
   void PublishLog(const raft::Core& core);
   void PublishFollowers(const raft::Core& core);
 
-  ReplicaStatus Get() const;  // Only the fields that come from the core.
+  ReplicaStatus Get() const;  // Fills only the fields that come from the core.
   // The last committed index that `member` has acknowledged to this leader; 0 on a follower.
   Index AcknowledgedBy(MemberId member) const;
   Term term() const { return term_.load(std::memory_order_relaxed); }
@@ -46,7 +46,7 @@ class StatusBoard {
  private:
   std::atomic<Term> term_ = 0;
   std::atomic<MemberId> leader_ = 0;
-  std::atomic<int64_t> leaderless_since_;  // Uptime in nanoseconds; -1: there is a leader.
+  std::atomic<int64_t> leaderless_since_;  // The uptime in nanoseconds, or -1 with a leader.
   mutable Mutex mutex_;
   ReplicaStatus status_ ABSL_GUARDED_BY(mutex_);
 };

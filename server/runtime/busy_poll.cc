@@ -9,14 +9,14 @@
 namespace kv {
 namespace {
 
-// Longer than the time between two linearizable reads of a client on the same machine.
+// The limit exceeds the time between two linearizable reads of a client on the same machine.
 constexpr std::chrono::microseconds kPollLimit{200};
 constexpr absl::Duration kPollBalanceMax = absl::Milliseconds(2);
 constexpr absl::Duration kPollBalanceMin = absl::Milliseconds(-25);
 // The replies to a heartbeat arrive close together. They must not make an idle leader poll.
 constexpr absl::Duration kIdleWait = absl::Milliseconds(20);
 constexpr absl::Duration kPollBalanceAfterIdle = absl::Microseconds(-200);
-// Enough for the raft loop, the log loop and one front loop.
+// Three are enough for the raft loop, the log loop and one front loop.
 constexpr int kPollersMax = 3;
 
 std::atomic<int> pollers = 0;
@@ -26,7 +26,7 @@ std::atomic<int> pollers = 0;
 void PollBalance::Record(absl::Duration limit, absl::Duration waited, absl::Duration polled) {
   if (polled >= limit) {
     balance_ = std::max(balance_ - polled, kPollBalanceMin);
-  } else if (waited < 2 * limit) {  // Twice: a wait that slept includes the wake-up.
+  } else if (waited < 2 * limit) {  // The factor 2 allows for the time to wake up.
     balance_ = std::min(balance_ + limit / 8, kPollBalanceMax);
   }
   if (waited >= kIdleWait) balance_ = std::min(balance_, kPollBalanceAfterIdle);

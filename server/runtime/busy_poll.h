@@ -14,7 +14,7 @@
 
 namespace kv {
 
-// Decides whether a wait begins with a poll. A value type.
+// Decides whether a wait begins with a poll.
 //
 // Each short wait adds an eighth of the time limit of a poll. Each poll that exceeds the limit
 // subtracts the time that it took. The thread polls while the balance is positive. So it never
@@ -23,14 +23,14 @@ namespace kv {
 class PollBalance {
  public:
   bool polls() const { return balance_ > absl::ZeroDuration(); }
-  // A wait took `waited`, and polled for `polled` of that time.
+  // Records a wait that took `waited`. The thread polled for `polled` of that time.
   void Record(absl::Duration limit, absl::Duration waited, absl::Duration polled);
 
  private:
   absl::Duration balance_;
 };
 
-// Used by one thread.
+// Each thread needs its own BusyPoll.
 class BusyPoll {
  public:
   // Like epoll_wait. `timeout` is in milliseconds. Polling may make the wait up to 1 ms longer.

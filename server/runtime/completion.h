@@ -1,8 +1,8 @@
 // The callback of a request, which is called exactly once.
 //
-// A Caller moves with its request through queues and loops. If it is destroyed without an answer,
-// for example because a queue is cleared, it answers with the default result set by Otherwise. It
-// also counts the request as in flight until the answer. Not thread-safe.
+// A Completion moves with its request through queues and loops. If it is destroyed without an
+// answer, for example because a queue is cleared, it answers with the default result set by
+// Otherwise. It also counts the request as in flight until the answer. Not thread-safe.
 #pragma once
 
 #include <atomic>
@@ -25,7 +25,7 @@ class Completion {
  public:
   using Done = absl::AnyInvocable<void(Result) &&>;
 
-  Completion() = default;  // Without a callback.
+  Completion() = default;
   Completion(Done done, Result otherwise)
       : done_(std::move(done)), otherwise_(std::move(otherwise)) {}
   Completion(Completion&& other) noexcept { Take(other); }
@@ -45,8 +45,8 @@ class Completion {
     inflight_ = inflight;
     bytes_ = bytes;
   }
-  // Sets the result for the case that this is destroyed without an answer. Change it when the
-  // request is sent to a place where it may take effect, for example from kStopped to kUnknown.
+  // Sets the result that the destructor sends if there was no answer. Change the result once the
+  // request may take effect, for example from kStopped to kUnknown.
   void Otherwise(Result otherwise) { otherwise_ = std::move(otherwise); }
 
   void Answer(Result result) {

@@ -14,7 +14,7 @@
 namespace kv {
 namespace {
 
-// The thread has a loop of its own, which may be the raft loop.
+// An inline run is short, because it delays the thread's own loop, which may be the raft loop.
 constexpr std::chrono::milliseconds kInlineMax{2};
 constexpr absl::Duration kDelayMax = absl::Hours(1'000'000);  // More could overflow the clock.
 
@@ -42,7 +42,7 @@ void EventLoop::Stop() {
     runner_->loop = nullptr;
   }
   poller_->Close();
-  // Destroyed without the mutex, because the destructor of a task may post.
+  // The tasks are destroyed after the mutex is released, because their destructors may post.
   std::deque<Task> tasks;
   std::multimap<Clock::time_point, Task> timers;
   MutexLock lock(mutex_);
@@ -104,7 +104,7 @@ void EventLoop::Run() {
     }
     const std::lock_guard running(runner_->mutex);
     const bool had_events = poller_->Dispatch();
-    RunInlineTargets();  // So that they need not wait for the rest of this batch.
+    RunInlineTargets();  // The other loops need not wait for the rest of this batch.
     const bool had_tasks = RunTasks();
     if ((had_events || had_tasks) && options_.after_batch && !closed_) options_.after_batch();
     RunInlineTargets();

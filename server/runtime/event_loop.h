@@ -48,18 +48,18 @@ class ABSL_LOCKABLE EventLoop final : public Loop {
     return poller_->Watch(socket, events, std::move(ready));
   }
   // Edge-triggered: calls `ready` once at the beginning, and once each time that `socket` has
-  // received bytes, takes bytes again after it was full, or was closed.
+  // received bytes, has become writable again, or was closed.
   [[nodiscard]] std::unique_ptr<SocketWatch> Watch(int socket, std::function<void()> ready);
 
-  // The rest is only for code that runs on this loop.
-  bool IsInline() const { return inline_until_.has_value(); }  // On the thread of another loop.
-  // Whether an inline run has used up its time. Leave further work to a timer then.
+  // Only code that runs on this loop may call the next three functions.
+  bool IsInline() const { return inline_until_.has_value(); }  // True on another loop's thread.
+  // Whether an inline run has used up its time. If so, leave further work to a timer.
   bool MustYield() const { return IsInline() && Clock::now() >= *inline_until_; }
-  void SkipPoll() { skips_poll_ = true; }  // No work is expected soon: the next wait does not poll.
+  void SkipPoll() { skips_poll_ = true; }  // Makes the next wait sleep without polling.
 
  private:
   using Clock = std::chrono::steady_clock;
-  // The right to run the loop. Other threads refer to it, so it may outlive the loop.
+  // The lock that a thread holds to run the loop. Other loops share it, so it may outlive the loop.
   struct Runner {
     std::mutex mutex;
     EventLoop* loop = nullptr;  // Null after Stop.
@@ -68,7 +68,7 @@ class ABSL_LOCKABLE EventLoop final : public Loop {
 
   void Run();
   int PrepareToSleep();  // Returns the timeout of the wait.
-  bool RunTasks();       // Returns whether there were any.
+  bool RunTasks();       // Returns whether any task was due.
   void RunInlineTargets();
   void RunInline();
 
@@ -77,12 +77,12 @@ class ABSL_LOCKABLE EventLoop final : public Loop {
   const std::shared_ptr<Runner> runner_ = std::make_shared<Runner>();
 
   Mutex mutex_;
-  std::atomic<bool> closed_ = false;             // Set with the mutex.
+  std::atomic<bool> closed_ = false;             // It is set while `mutex_` is held.
   bool asleep_ ABSL_GUARDED_BY(mutex_) = false;  // The thread sleeps, and may need a signal.
   std::deque<Task> tasks_ ABSL_GUARDED_BY(mutex_);
   std::multimap<Clock::time_point, Task> timers_ ABSL_GUARDED_BY(mutex_);
 
-  // Of the thread that holds the mutex of `runner_`.
+  // Only the thread that holds the mutex of `runner_` uses the next four fields.
   std::deque<Task> batch_;
   std::optional<Clock::time_point> inline_until_;
   bool skips_poll_ = false;

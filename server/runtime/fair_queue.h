@@ -24,8 +24,8 @@ namespace kv {
 
 // Identifies the connection of a client.
 struct ConnectionId {
-  uint64_t address = 0;           // RemoteAddress::number.
-  const void* session = nullptr;  // Never dereferenced.
+  uint64_t address = 0;           // The client's RemoteAddress::number.
+  const void* session = nullptr;  // The pointer is only compared, never dereferenced.
   friend auto operator<=>(const ConnectionId&, const ConnectionId&) = default;
 };
 
@@ -39,13 +39,13 @@ class FairQueue {
     size_t bytes = 0;  // The memory that the item holds while it waits.
   };
 
-  FairQueue() = default;  // Without bounds.
+  FairQueue() = default;  // Makes an unbounded queue.
   explicit FairQueue(size_t size_max, size_t bytes_max = SIZE_MAX)
       : size_max_(size_max), bytes_max_(bytes_max) {}
 
-  // Adds an item behind the others of its connection. Returns the items that were shed to keep the
-  // bounds, possibly the new one. The loser is the address with the most waiting cost. Its
-  // connection with the most waiting cost loses its newest item.
+  // Adds an item at the end of its connection's queue. Returns the items that were shed to keep the
+  // bounds, possibly the new one. To shed an item, the queue picks the address with the highest
+  // total cost, then its connection with the highest total cost, and then the newest item.
   std::vector<Item> Push(Entry entry) {
     Insert(End::kBack, std::move(entry));
     std::vector<Item> shed;
@@ -55,7 +55,7 @@ class FairQueue {
     }
     return shed;
   }
-  // Adds an item ahead of the others of its connection. Sheds nothing.
+  // Adds an item at the front of its connection's queue. Sheds nothing.
   void PushFront(Entry entry) { Insert(End::kFront, std::move(entry)); }
 
   // The next item. The queue must not be empty.
@@ -82,11 +82,11 @@ class FairQueue {
     return removed;
   }
 
-  // Moves a connection and its address behind the others, as if they had just begun to wait.
+  // Moves a connection and its address to the back, as if they had just begun to wait.
   void Defer(ConnectionId connection) {
     Change(connection, Position::kLast, [](Address&, Connection&) {});
   }
-  // Delays an address as if its next item cost that much more. Ends when it has no items.
+  // Delays an address as if its next item cost `penalty` more, until the address has no items.
   void SetPenalty(uint64_t address, uint64_t penalty) {
     addresses_.Change(address, Position::kKeep, [&](Address& flow) { flow.penalty = penalty; });
   }
@@ -103,27 +103,27 @@ class FairQueue {
  private:
   using Entries = std::list<Entry>;
   enum class End { kFront, kBack };
-  // What a change does to the position of a flow. kServed is kLast, and advances the virtual time.
+  // Where a change moves a flow. kServed acts like kLast, and also advances the virtual time.
   enum class Position { kKeep, kLast, kServed };
 
   // An address or a connection that has items.
   struct Flow {
     size_t size = 0;
-    uint64_t backlog = 0;  // The cost of its items.
-    uint64_t start = 0;    // The virtual time at which its next item began to wait.
-    uint64_t finish = 0;   // That time plus the cost of the item.
+    uint64_t backlog = 0;  // The total cost of the flow's items.
+    uint64_t start = 0;    // The virtual time at which the next item began to wait.
+    uint64_t finish = 0;   // `start` plus the cost of the next item.
     uint64_t penalty = 0;
-    uint64_t sequence = 0;  // Decides between equals. 0: the flow is new.
+    uint64_t sequence = 0;  // Breaks ties between flows. It is 0 for a new flow.
   };
 
-  // The flows that share one level.
+  // The flows that compete with each other: all addresses, or the connections of one address.
   template <typename Key, typename Child>
   struct Level {
     const Child& next() const { return flows.at(by_finish.begin()->second); }
     const Child& heaviest() const { return flows.at(by_backlog.rbegin()->second); }
     size_t SizeOf(Key key) const { return flows.contains(key) ? flows.at(key).size : 0; }
 
-    // Calls `change` with the flow, and sorts the flow in again.
+    // Calls `change` with the flow, and updates the flow's place in both indexes.
     template <typename Function>
     void Change(Key key, Position position, Function change) {
       Child& flow = flows[key];
@@ -136,7 +136,7 @@ class FairQueue {
         return;
       }
       if (flow.sequence == 0 || position != Position::kKeep) {
-        // An item that overtook another one of its flow must not restart the wait of that one.
+        // If the served item overtook another item of its flow, that item keeps its waiting time.
         const bool continues = position == Position::kServed && flow.penalty == 0;
         flow.start = continues ? flow.finish : virtual_time;
         flow.sequence = ++last_sequence;

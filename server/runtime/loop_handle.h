@@ -29,7 +29,7 @@ class LoopHandle {
     MutexLock lock(mutex_);
     if (loop_ != nullptr) loop_->Post(std::move(task));
   }
-  // Calls `use` with the loop at once, on the calling thread. False: the handle is closed.
+  // Calls `use` with the loop at once, on this thread. Returns false if the handle is closed.
   template <typename Use>
   bool With(Use use) {
     MutexLock lock(mutex_);

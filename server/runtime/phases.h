@@ -10,13 +10,13 @@ inline float Millis(absl::Duration time) {
   return static_cast<float>(absl::ToDoubleMilliseconds(time));
 }
 
-// Small, because each request copies it several times.
+// The struct is small, because each request copies it several times.
 struct Phases {
-  float log_ms = 0;  // From the leader's append until its disk has synced the entry.
-  // After that, until a quorum has the entry. For a read: until a quorum has confirmed the leader.
+  float log_ms = 0;  // The time from the leader's append until its disk has synced the entry.
+  // The further time until a quorum has the entry or, for a read, has confirmed the leader.
   float followers_ms = 0;
-  float apply_ms = 0;  // After that, until this member has applied the log so far.
-  float read_ms = 0;   // On a reading thread.
+  float apply_ms = 0;  // The further time until this member has applied the entry or read index.
+  float read_ms = 0;   // The time on a reading thread.
 
   void Add(const Phases& other) {
     log_ms += other.log_ms;

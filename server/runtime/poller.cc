@@ -34,7 +34,7 @@ std::unique_ptr<SocketWatch> Poller::Watch(int socket, uint32_t events, Ready re
 
 void Poller::Unwatch(int socket, uint64_t id) {
   Control(EPOLL_CTL_DEL, socket, 0, id);
-  const std::shared_ptr<const Ready> dropped = Find(id);  // Destroyed without the mutex.
+  const std::shared_ptr<const Ready> dropped = Find(id);  // It is destroyed after the unlock.
   MutexLock lock(mutex_);
   watched_.erase(id);
 }
@@ -43,7 +43,7 @@ void Poller::Unwatch(int socket, uint64_t id) {
 void Poller::Signal() { eventfd_write(signal_.get(), 1); }
 
 void Poller::Close() {
-  decltype(watched_) dropped;  // Destroyed without the mutex, because Unwatch needs it.
+  decltype(watched_) dropped;  // They are destroyed after the unlock, because Unwatch locks too.
   MutexLock lock(mutex_);
   closed_ = true;
   watched_.swap(dropped);

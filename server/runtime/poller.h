@@ -26,13 +26,13 @@ class Poller : public std::enable_shared_from_this<Poller> {
 
   Poller();
 
-  // Thread-safe.
+  // The next three functions are thread-safe.
   std::unique_ptr<SocketWatch> Watch(int socket, uint32_t events, Ready ready);
   void Signal();
   void Close();  // Drops the callbacks. Later calls of Watch return null.
 
-  // Only for the loop's thread. Sleeps until a signal, an event of a socket, or the timeout in
-  // milliseconds; -1 is none.
+  // Sleeps until a signal, an event of a socket, or the timeout. `timeout` is in milliseconds, and
+  // -1 means no timeout. Only the loop's thread may call this.
   void Wait(int timeout, bool may_poll);
   // Calls the callbacks of the sockets that Wait has found. Returns whether there were any.
   bool Dispatch();
@@ -51,17 +51,17 @@ class Poller : public std::enable_shared_from_this<Poller> {
 
   Mutex mutex_;
   bool closed_ ABSL_GUARDED_BY(mutex_) = false;
-  // By id, not by socket, because an old event may arrive after a socket's number was used again.
+  // The key is an id, because an old event may arrive after a socket's number was reused.
   std::unordered_map<uint64_t, std::shared_ptr<const Ready>> watched_ ABSL_GUARDED_BY(mutex_);
 
-  // Of the loop's thread.
+  // Only the loop's thread uses these fields.
   BusyPoll busy_poll_;
   std::array<epoll_event, 256> events_{};
   int found_ = 0;
 };
 
-// A socket is watched until this is destroyed. That may happen on any thread, also after the loop
-// is gone, but before the socket is closed. A callback that has begun then still ends.
+// Keeps a socket watched. Destroy it before the socket is closed. Any thread may do so, even after
+// the loop is destroyed. A callback that is already running continues.
 class SocketWatch {
  public:
   SocketWatch(std::shared_ptr<Poller> poller, int socket, uint64_t id)

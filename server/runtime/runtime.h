@@ -48,15 +48,15 @@ struct LoopOptions {
   // The thread may poll for a moment before it sleeps (busy_poll.h).
   bool polls = false;
   // Other loops with this option may run the tasks on their threads, one thread at a time
-  // (event_loop.h). Only for a loop that never blocks.
+  // (event_loop.h). Set it only if the loop never blocks.
   bool runs_inline = false;
 };
 
 class Runtime {
  public:
   virtual ~Runtime() = default;
-  // Monotonic, and goes on while the machine is suspended. Only tokens and certificates expire by
-  // the time of day.
+  // Returns the time of a monotonic clock that also runs while the host is suspended. Only tokens
+  // and certificates expire by the wall clock.
   virtual absl::Duration Uptime() = 0;
   virtual uint64_t Random() = 0;
 
@@ -64,8 +64,8 @@ class Runtime {
   virtual std::unique_ptr<Loop> NewLoop(std::string_view name, LoopOptions options) = 0;
   std::unique_ptr<Loop> NewLoop(std::string_view name) { return NewLoop(name, {}); }
 
-  // The next two have no thread of their own: they use the threads of a shared pool while they have
-  // tasks. Their tasks may block, which delays no other executor. The runtime must outlive them.
+  // Sequences and work queues use the threads of a shared pool while they have tasks. Their tasks
+  // may block, which delays no other executor. The runtime must outlive them.
   //
   // A sequence runs its tasks one at a time, in order.
   virtual std::unique_ptr<Loop> NewSequence(std::string_view name) { return NewLoop(name); }

@@ -14,7 +14,7 @@ class SignalStack {
   SignalStack() {
     const stack_t stack{.ss_sp = memory_.data(), .ss_flags = 0, .ss_size = memory_.size()};
     sigaltstack(nullptr, &before_);
-    // A sanitizer has set a stack already.
+    // If a sanitizer has already set a stack, keep that one.
     if ((before_.ss_flags & SS_DISABLE) != 0) sigaltstack(&stack, nullptr);
   }
   ~SignalStack() { sigaltstack(&before_, nullptr); }
@@ -23,7 +23,7 @@ class SignalStack {
 
  private:
   stack_t before_{};
-  // It is not initialized, so that its pages take no memory until a signal arrives.
+  // The array is not initialized, so that its pages take no memory until a signal arrives.
   std::array<char, size_t{64} << 10> memory_;
 };
 

@@ -25,9 +25,9 @@ class ThreadRuntime final : public Runtime {
   std::unique_ptr<Executor> NewWorkQueue(std::string_view name, int threads_max) override;
 
  private:
-  WorkerPool& pool();  // Created at its first use, because it has a thread for its timers.
+  WorkerPool& pool();  // Creates the pool at its first use, because it starts a thread.
 
-  const absl::Duration start_;  // Since the machine was started, including the time of suspension.
+  const absl::Duration start_;  // The value of CLOCK_BOOTTIME at construction.
   const bool busy_poll_;
   std::once_flag has_pool_;
   std::optional<WorkerPool> pool_;

@@ -34,7 +34,7 @@ class ABSL_LOCKABLE WorkerPool::Queue final : public Loop {
   void Stop() override {
     KV_CHECK(current_queue != this, name_ + " cannot stop itself");
     handle_->Close();
-    // Destroyed without the mutex, because the destructor of a task may post.
+    // The tasks are destroyed after the mutex is released, because their destructors may post.
     std::deque<Task> tasks;
     std::map<uint64_t, Task> delayed;
     MutexLock lock(mutex_);
@@ -81,7 +81,7 @@ class ABSL_LOCKABLE WorkerPool::Queue final : public Loop {
     current_queue = nullptr;
   }
 
-  // After it has returned null, the queue may be destroyed.
+  // Returns the next task, or null. After null, another thread may destroy the queue at once.
   Task TakeOrLeave() {
     MutexLock lock(mutex_);
     if (tasks_.empty()) {
@@ -100,7 +100,7 @@ class ABSL_LOCKABLE WorkerPool::Queue final : public Loop {
   Mutex mutex_;
   std::condition_variable drained_;
   bool closed_ ABSL_GUARDED_BY(mutex_) = false;
-  int threads_ ABSL_GUARDED_BY(mutex_) = 0;  // That run Drain, or are about to.
+  int threads_ ABSL_GUARDED_BY(mutex_) = 0;  // The threads that run Drain, or are about to.
   std::deque<Task> tasks_ ABSL_GUARDED_BY(mutex_);
   uint64_t last_delayed_ ABSL_GUARDED_BY(mutex_) = 0;
   std::map<uint64_t, Task> delayed_ ABSL_GUARDED_BY(mutex_);
@@ -130,8 +130,7 @@ void WorkerPool::Run(Executor::Task job) {
   try {
     worker->thread = std::thread([this, worker] { Work(worker); });
   } catch (const std::system_error&) {
-    // The process is at its limit of threads. A load must not end it, so the job waits for a busy
-    // thread.
+    // At the limit of threads, the job waits for a busy one. Load must not crash the process.
     workers_.erase(worker);
     if (workers_.empty()) throw;
   }
@@ -155,7 +154,7 @@ void WorkerPool::Work(Workers::iterator self) {
   if (previous.joinable()) previous.join();
 }
 
-// Returns false if the thread must end.
+// Returns false if the thread must exit.
 bool WorkerPool::AwaitJob(Worker& self) {
   const auto until = std::chrono::steady_clock::now() + kWorkerIdleMax;
   while (jobs_.empty()) {

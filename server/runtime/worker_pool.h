@@ -2,7 +2,7 @@
 //
 // A queue with a task to run gets an idle thread, or else a new one. So a queue never waits for the
 // tasks of another queue, even if those wait for a disk that hangs. The limits of the queues bound
-// the number of threads. A thread ends when it has been idle for a few seconds.
+// the number of threads. A thread exits when it has been idle for a few seconds.
 #pragma once
 
 #include <condition_variable>
@@ -18,10 +18,10 @@
 
 namespace kv {
 
-// Thread-safe. Must outlive its queues.
+// The pool is thread-safe, and must outlive its queues.
 class WorkerPool {
  public:
-  // `timers` runs the timers of all queues. Each only moves a task into its queue.
+  // `timers` runs the timers of all queues. A timer only moves a task into its queue.
   explicit WorkerPool(std::unique_ptr<Loop> timers) : timers_(std::move(timers)) {}
   ~WorkerPool();
 
@@ -36,7 +36,7 @@ class WorkerPool {
   };
   using Workers = std::list<Worker>;
 
-  void Run(Executor::Task job);  // On an idle thread, or else on a new one.
+  void Run(Executor::Task job);  // Runs `job` on an idle thread, or else on a new one.
   void Work(Workers::iterator self);
   bool AwaitJob(Worker& self) ABSL_EXCLUSIVE_LOCKS_REQUIRED(mutex_);
 
@@ -46,9 +46,9 @@ class WorkerPool {
   bool closed_ ABSL_GUARDED_BY(mutex_) = false;
   std::deque<Executor::Task> jobs_ ABSL_GUARDED_BY(mutex_);
   Workers workers_ ABSL_GUARDED_BY(mutex_);
-  // The last one gets the next job, so that the first ones can end.
+  // The last idle worker gets the next job, so that the first ones can time out and exit.
   std::vector<Worker*> idle_ ABSL_GUARDED_BY(mutex_);
-  std::thread ended_ ABSL_GUARDED_BY(mutex_);  // The next thread that ends joins it.
+  std::thread ended_ ABSL_GUARDED_BY(mutex_);  // The last thread that exited. The next joins it.
 };
 
 }  // namespace kv

@@ -11,7 +11,7 @@ namespace kv {
 // The approximate memory for an event. Small events need much more than their bytes.
 size_t MemoryOf(const KeyEvent& event);
 
-// Only for the hub's loop.
+// Only the hub's loop uses this class.
 class SharedEvent {
  public:
   SharedEvent(Revision revision, KeyEvent event) : revision_(revision), event_(std::move(event)) {}
@@ -26,7 +26,7 @@ class SharedEvent {
   // Appends the event to an encoded WatchResponse. Includes prev_kv if `previous` is set and the
   // event has a previous version with its value.
   void AppendTo(std::string& response, bool previous) const;
-  size_t EncodedBytesMax(bool previous) const;  // AppendTo adds about this much at most.
+  size_t EncodedBytesMax(bool previous) const;  // About the most bytes that AppendTo adds.
 
  private:
   const Revision revision_;

@@ -11,12 +11,11 @@
 namespace kv {
 namespace {
 
-// The number of unsynced watchers that one page is sent to. It bounds the duration of a task on the
-// loop.
+// The most unsynced watchers that get one page. This bounds the duration of a task on the loop.
 constexpr size_t kWatchersPerPage = 512;
 
 size_t CostOf(const KeyRange& range) {
-  // Includes its entries in the stream and in the index.
+  // The cost includes the watcher's entries in the stream and in the index.
   return sizeof(Watcher) + 128 + 2 * (range.first.size() + range.end.size());
 }
 
@@ -59,7 +58,7 @@ KeyRange KeysOfPage(const Watcher& first, size_t revisions) {
 
 }  // namespace
 
-// Only used on the hub's loop.
+// Only the hub's loop uses this struct.
 struct WatchStream {
   WatchHub::StreamId id = 0;
   std::shared_ptr<WatchSink> sink;
@@ -69,7 +68,8 @@ struct WatchStream {
   int64_t next_id = 0;
   // The newest revision in a response header. Only a response with events may have an older one.
   Revision header_revision = 0;
-  std::map<int64_t, std::unique_ptr<Watcher>> watchers;  // No hash table: clients choose the ids.
+  // This is not a hash table, because clients choose the ids and could make them collide.
+  std::map<int64_t, std::unique_ptr<Watcher>> watchers;
   WatcherList blocked;  // Watchers that wait until the sink accepts events.
 };
 
@@ -105,11 +105,11 @@ class WatchHub::Inbox final : public ApplyListener, public std::enable_shared_fr
   }
 
   std::atomic<bool> wanted = false;
-  std::atomic<size_t> unheard = 0;  // Number of events.
+  std::atomic<size_t> unheard = 0;  // The number of events that the hub has not processed yet.
   LoopHandle handle;
 
  private:
-  WatchHub* const hub_;  // Alive while the handle is open.
+  WatchHub* const hub_;  // The hub is alive while `handle` is open.
   const size_t bytes_max_;
   std::atomic<size_t> bytes_ = 0;  // Memory for events that the hub has not processed yet.
 };
@@ -129,7 +129,7 @@ WatchHub::WatchHub(Runtime* runtime, KvMachine* machine, Executor* work,
 WatchHub::~WatchHub() { Stop(); }
 
 void WatchHub::Stop() {
-  if (!inbox_->handle.With([](Loop&) {})) return;  // Stopped before: the machine may be gone.
+  if (!inbox_->handle.With([](Loop&) {})) return;  // If already stopped, the machine may be gone.
   machine_->SetApplyListener(nullptr);
   inbox_->handle.Close();
   loop_->Stop();
@@ -173,7 +173,7 @@ void WatchHub::FindLagging(size_t most,
 
 namespace {
 
-// The revision for the header of a response without events. It never falls within a stream.
+// The revision for the header of a response without events. It never decreases within a stream.
 Revision HeaderRevision(WatchStream& stream, Revision revision) {
   stream.header_revision = std::max(stream.header_revision, revision);
   return stream.header_revision;
@@ -243,7 +243,7 @@ void WatchHub::CheckPermissions() {
   });
 }
 
-// Runs after events were read and before they are sent (KvMachine::users).
+// Cancels watchers without permission. Runs between reading and sending events (KvMachine::users).
 void WatchHub::EndForbidden() {
   std::shared_ptr<const Users> newest = machine_->users();
   if (newest == users_) return;
@@ -268,7 +268,7 @@ void WatchHub::EndForbidden() {
 
 void WatchHub::OnCreateWatcher(WatchStream& stream, WatchSpec spec) {
   EndForbidden();
-  // Before head() is read, so that the hub is notified of every later revision.
+  // Ask for events before reading the state, so that the hub is notified of every later revision.
   SetWantsEvents(true);
   const AppliedState head = machine_->applied_state();
   if (watchers_open_ == 0 && head.revision > revision_) {
@@ -401,7 +401,7 @@ void WatchHub::SetWantsEvents(bool events) {
   if (!events) SkipTo(revision_);
 }
 
-// Forgets the recent events, because those up to `revision` are not complete.
+// Continues after `revision`. Clears the recent events, because they would have a gap.
 void WatchHub::SkipTo(Revision revision) {
   revision_ = recent_after_ = revision;
   recent_.clear();
@@ -468,7 +468,7 @@ void WatchHub::CatchUp() {
     loop_->AssertCurrent();
     hub_reads_ = false;
     if (!page.status.ok()) {
-      // The watchers now read only their keys, and are cancelled with the error if that fails too.
+      // Each watcher now reads only its own keys, and is cancelled if that fails too.
       if (page.through > revision_) SkipBelow(page.through + 1);
     } else if (page.compacted > revision_ + 1) {
       MARK("watch.hub_meets_compaction");
@@ -610,8 +610,8 @@ void WatchHub::SendRecent(Watcher& watcher) {
   Move(watcher, watcher.next > revision_ ? Watcher::State::kSynced : Watcher::State::kUnsynced);
 }
 
-// Sends the page to all unsynced watchers that need it. The first in the list is the one that it
-// was read for, unless that one is gone.
+// Sends the page to the unsynced watchers that need it. The page was read for the first watcher in
+// the list, unless that watcher was removed meanwhile.
 void WatchHub::SendPage(const Page& page) {
   EndForbidden();
   std::deque<SharedEvent> shared;
@@ -636,7 +636,7 @@ void WatchHub::SendPage(const Page& page) {
     // The page was compacted, which does not affect a watcher that is already past it.
     if (page.compacted != 0) continue;
     if (watcher.next < page.first || watcher.next > page.through) continue;
-    if (!Includes(page.keys, watcher)) continue;  // It gets a page of its own.
+    if (!Includes(page.keys, watcher)) continue;  // This watcher gets a page of its own.
     if (!page.status.ok()) {
       watcher.stream->sink->Failed(watcher.id, page.status);
       Erase(watcher);

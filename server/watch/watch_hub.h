@@ -42,15 +42,15 @@ namespace kv {
 // Describes a watcher that a stream wants to create.
 struct WatchSpec {
   KeyRange range;
-  Revision start = 0;  // The first revision to receive; 0: the next one.
-  int64_t id = 0;      // 0: the hub chooses an id.
+  Revision start = 0;  // The first revision to receive, or 0 for the next revision.
+  int64_t id = 0;      // If the id is 0, the hub chooses one.
   bool previous = false;
   bool puts = true;
   bool deletions = true;
   bool fragments = false;
   bool reports = false;
-  bool token_ended = false;              // Since the stream was opened. The watcher is refused.
-  std::shared_ptr<void> hold = nullptr;  // Destroyed with the watcher.
+  bool token_ended = false;  // The stream's token has expired, so the watcher is refused.
+  std::shared_ptr<void> hold = nullptr;  // An object that lives as long as the watcher.
 };
 
 enum class WatchRefusal : uint8_t {
@@ -66,8 +66,8 @@ enum class WatchRefusal : uint8_t {
 // Events for one watcher: complete revisions, in order.
 struct WatchEvents {
   int64_t id = 0;
-  // The revision for the response header. With these events, the watcher has all up to it. It may
-  // be older than the store's revision, because some clients resume a watch after the last header.
+  // The revision for the response header. The watcher now has all its events up to this revision.
+  // It may be older than the store's, because some clients resume a watch after the last header.
   Revision revision = 0;
   bool previous = false;
   bool fragments = false;
@@ -76,19 +76,19 @@ struct WatchEvents {
 
 // A watcher that has not received all applied revisions.
 struct LaggingWatcher {
-  std::string address = {};  // Of its client, like the next two.
+  std::string address = {};  // The address of the watcher's client.
   uint16_t port = 0;
   std::string user = {};
-  std::string key = {};  // The first of its range.
+  std::string key = {};  // The first key of the watched range.
   Revision behind = 0;
-  bool blocked = false;  // See Watcher::State.
+  bool blocked = false;  // The client does not read fast enough.
 };
 
 // Receives the responses for one stream, in order. Called on the hub's loop; must not block.
 class WatchSink {
  public:
   virtual ~WatchSink() = default;
-  // Whether the sink accepts no more events for now. When it does again, it must call Resume.
+  // Whether the sink accepts no more events for now. It must call Resume once it has space again.
   virtual bool full() const = 0;
   virtual void Created(int64_t id, Revision revision) = 0;
   virtual void Refused(WatchRefusal refusal, Revision revision) = 0;
@@ -96,8 +96,7 @@ class WatchSink {
   virtual void Compacted(int64_t id, Revision compacted) = 0;
   virtual void Failed(int64_t id, const absl::Status& status) = 0;
   virtual void OnEvents(const WatchEvents& events) = 0;
-  // The stream has received everything up to `revision`. Without an id this holds for all its
-  // watchers.
+  // The watcher `id` has received everything up to `revision`. Without an id, all watchers have.
   virtual void Progress(std::optional<int64_t> id, Revision revision) = 0;
   // A request of the stream (to create, to cancel or for progress) was handled.
   virtual void Handled() = 0;
@@ -123,8 +122,8 @@ class WatchHub {
   WatchHub& operator=(const WatchHub&) = delete;
 
   // Opens a stream. Watchers with progress notifications get one every `report_every`, unless they
-  // had events. With a `login`, a watcher needs the right to read its keys, and fails when it loses
-  // it.
+  // had events. With a `principal`, a watcher needs the permission to read its keys, and fails when
+  // that is revoked.
   StreamId Open(std::shared_ptr<WatchSink> sink, absl::Duration report_every,
                 std::optional<Principal> principal = std::nullopt);
   void CreateWatcher(StreamId stream, WatchSpec spec);
@@ -134,8 +133,7 @@ class WatchHub {
   // Removes the stream and its watchers. The sink may still get a few calls.
   void Close(StreamId stream);
 
-  // Ends watchers that have lost their right, even if no event arrives. Call it after the users
-  // have changed.
+  // Cancels the watchers that have lost their permission. Call it after the users have changed.
   void CheckPermissions();
 
   // Stops all notifications. A page of the history may still be read in the background.
@@ -149,8 +147,7 @@ class WatchHub {
     uint64_t told = 0;   // Events sent, counted once per watcher.
   };
   Counts counts() const;
-  // Passes the `most` watchers that lag most to `done`, on the hub's loop. After Stop, drops
-  // `done`.
+  // Passes the `most` slowest watchers to `done`, on the hub's loop. After Stop, drops `done`.
   void FindLagging(size_t most, absl::AnyInvocable<void(std::vector<LaggingWatcher>) &&> done);
 
  private:
@@ -161,7 +158,7 @@ class WatchHub {
     KeyRange keys;
     Revision first = 0;
     Revision through = 0;
-    Revision compacted = 0;  // Set if it is above `first`; then there are no events.
+    Revision compacted = 0;  // The compacted revision if it is above `first`, or else 0.
     std::vector<RevisionEvents> revisions;
   };
   using WithPage = absl::AnyInvocable<void(Page) &&>;
@@ -203,7 +200,6 @@ class WatchHub {
   void ReadPage(KeyRange keys, Revision first, Revision last, WithPage then) KV_HUB_LOOP;
 #undef KV_HUB_LOOP
 
-  // Constant after construction.
   KvMachine* const machine_;
   Executor* const work_;
   const WatchHubOptions options_;
@@ -215,7 +211,6 @@ class WatchHub {
   std::atomic<size_t> watchers_slow_ = 0;
   std::atomic<uint64_t> events_told_ = 0;
 
-  // Only used on the loop.
   Revision revision_ ABSL_GUARDED_BY(*loop_) = 0;  // Synced watchers have everything up to it.
   Revision applied_ ABSL_GUARDED_BY(*loop_) = 0;  // The newest applied revision that the hub knows.
   std::unordered_map<StreamId, std::unique_ptr<WatchStream>> streams_ ABSL_GUARDED_BY(*loop_);
@@ -226,13 +221,15 @@ class WatchHub {
   std::deque<SharedEvent> recent_ ABSL_GUARDED_BY(*loop_);
   Revision recent_after_ ABSL_GUARDED_BY(*loop_) = 0;
   size_t recent_bytes_ ABSL_GUARDED_BY(*loop_) = 0;
-  // Events that Advance is about to send, by watcher. A member, to reuse its memory.
+  // The events that Advance is about to send, by watcher. It is a field to reuse its memory.
   std::vector<Gathered> gathered_ ABSL_GUARDED_BY(*loop_);
   size_t gathering_ ABSL_GUARDED_BY(*loop_) = 0;
-  bool hub_reads_ ABSL_GUARDED_BY(*loop_) = false;      // Reading a page for the hub itself.
-  bool watchers_read_ ABSL_GUARDED_BY(*loop_) = false;  // Reading a page for unsynced watchers.
+  bool hub_reads_ ABSL_GUARDED_BY(*loop_) = false;  // A page is being read for the hub itself.
+  // A page is being read for the unsynced watchers.
+  bool watchers_read_ ABSL_GUARDED_BY(*loop_) = false;
   bool step_posted_ ABSL_GUARDED_BY(*loop_) = false;
-  std::shared_ptr<const Users> users_ ABSL_GUARDED_BY(*loop_);  // They allow all watchers.
+  // The users and roles against which all watchers were last checked.
+  std::shared_ptr<const Users> users_ ABSL_GUARDED_BY(*loop_);
 
   const std::unique_ptr<Loop> loop_;
 };

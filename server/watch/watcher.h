@@ -1,4 +1,4 @@
-// A watcher: a position in the history of a range of keys. Value types, used only by the hub.
+// A watcher: a position in the history of a range of keys. Only the hub uses these types.
 //
 // A member may have a hundred thousand watchers, most of them idle, so their size matters.
 #pragma once
@@ -16,29 +16,29 @@ namespace kv {
 struct WatchStream;
 
 struct Watcher {
-  // Synced: receives each revision as it is applied. Unsynced: must first read older revisions.
-  // Blocked: its client does not read fast enough.
+  // A synced watcher receives each revision as it is applied. An unsynced one must first read older
+  // revisions. A blocked one waits because its client does not read fast enough.
   enum class State : uint8_t { kSynced, kUnsynced, kBlocked };
 
-  KeyRange range;     // Without an end if it is a single key.
+  KeyRange range;     // The end is empty if `one_key` is set.
   Revision next = 0;  // The first revision that was not delivered yet.
   int64_t id = 0;
   WatchStream* stream = nullptr;
-  std::shared_ptr<void> hold;  // As in WatchSpec.
+  std::shared_ptr<void> hold;  // An object that lives as long as the watcher.
 
   // Links of the list that the watcher is in.
   Watcher* before = nullptr;
   Watcher* after = nullptr;
 
-  uint32_t gathered = 0;  // Number of its place in WatchHub::gathered_, from 1; 0: none.
+  uint32_t gathered = 0;  // The watcher's index in WatchHub::gathered_ plus 1, or 0 if it has none.
   State state = State::kUnsynced;
   bool one_key : 1 = false;
   bool begun : 1 = false;     // False while its start revision is in the future.
-  bool previous : 1 = false;  // Send prev_kv.
+  bool previous : 1 = false;  // Whether events include prev_kv.
   bool puts : 1 = true;
   bool deletions : 1 = true;
   bool fragments : 1 = false;
-  bool reports : 1 = false;     // Send progress notifications.
+  bool reports : 1 = false;     // Whether the watcher gets progress notifications.
   bool report_due : 1 = false;  // Nothing was sent since the last notification.
 
   bool Wants(std::string_view key, bool deletion) const {

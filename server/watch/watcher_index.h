@@ -1,6 +1,6 @@
 // Finds the watchers of a key. Watchers of single keys are in a hash table, watchers of ranges in
 // an interval tree. The cost grows with the matching watchers, and only logarithmically with the
-// others.
+// total number.
 #pragma once
 
 #include <cstddef>
@@ -23,7 +23,7 @@ class WatcherIndex {
   WatcherIndex(const WatcherIndex&) = delete;
   WatcherIndex& operator=(const WatcherIndex&) = delete;
 
-  // The index keeps pointers to the watcher and its range, so both must not move until Remove.
+  // The index keeps pointers to the watcher and its range, so neither may move until Remove.
   void Add(Watcher& watcher);
   void Remove(Watcher& watcher);
 
@@ -38,11 +38,11 @@ class WatcherIndex {
 
  private:
   // The ranges, without duplicates, in a binary search tree ordered by their first keys. It is an
-  // interval tree: each node knows the last end of the ranges below it. It is also a treap: random
-  // priorities keep it balanced for any input, because no client can guess them.
+  // interval tree: each node knows the greatest end of the ranges below it. It is also a treap:
+  // random priorities keep it balanced for any input, because no client can guess them.
   struct Node {
     KeyRange range;
-    const std::string* last_end = nullptr;  // Over this node and its subtrees.
+    const std::string* last_end = nullptr;  // The greatest range end in this node's subtree.
     WatcherList watchers;
     uint64_t priority = 0;
     std::unique_ptr<Node> left;
@@ -74,10 +74,11 @@ class WatcherIndex {
   }
 
   const KeyedHash hash_;
-  // By key. Each map key points into the first watcher of its list. Never iterated over.
+  // The watchers of single keys. A map key points into the first watcher of its list. The map's
+  // order is random, so nothing iterates over it.
   std::unordered_map<std::string_view, WatcherList, KeyedHash> keys_;
   NodePtr root_;
-  uint64_t drawn_ = 0;  // Priorities so far.
+  uint64_t drawn_ = 0;  // The number of priorities drawn so far.
 };
 
 }  // namespace kv

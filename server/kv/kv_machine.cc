@@ -510,9 +510,9 @@ const std::string& LandmarkCommand() {
 std::vector<Reply> KvMachine::Apply(std::span<const Committed> run) {
   if (health() == raft::Health::kStalled) return {};
   const std::shared_ptr<Mvcc> store = this->store();
-  const AppliedState head = store->applied_state();
-  Position applied = head.applied;
-  uint64_t digest = head.digest;
+  const AppliedState state = store->applied_state();
+  Position applied = state.applied;
+  uint64_t digest = state.digest;
   std::vector<LeaseChange> lease_changes;
   const std::shared_ptr<const Users> users_before = pending_.users;
   const std::shared_ptr<const TokenEnds> tokens_before = pending_.token_ends;
@@ -551,11 +551,11 @@ std::vector<Reply> KvMachine::Apply(std::span<const Committed> run) {
     if (record_)
       recorded.push_back({&entry, batch.revision(), digest, batch.applied_state().time_ms});
   }
-  if (record_) record_(head, recorded);
+  if (record_) record_(state, recorded);
   const bool changes_metadata = batch.changes_metadata();
-  const bool compacts = batch.compacted() != head.compacted;
+  const bool compacts = batch.compacted() != state.compacted;
   const std::shared_ptr<ApplyListener> listener = this->apply_listener();
-  AppliedRevisions revisions{.before = head.revision, .after = batch.revision(), .events = {}};
+  AppliedRevisions revisions{.before = state.revision, .after = batch.revision(), .events = {}};
   if (listener != nullptr && revisions.after > revisions.before && listener->WantsEvents()) {
     absl::StatusOr<std::vector<RevisionEvents>> events = batch.Events();
     revisions.complete = events.ok();  // After an error, only the watchers of the damaged key fail.
@@ -565,10 +565,10 @@ std::vector<Reply> KvMachine::Apply(std::span<const Committed> run) {
   if (!Require(store->Commit(std::move(batch), applied, digest))) return {};
   // After a crash, the state may lack the last entries until a leader is heard, but it serves
   // serializable reads. So flush now, or revoked permissions could return.
-  const bool ends_rights =
+  const bool revokes_permissions =
       pending_.users != users_before && !OnlyAddsPermissions(*users_before, *pending_.users);
   // A new machine version is flushed too, because the next release may not support the old one.
-  if (ends_rights || pending_.cluster_version != version_before) Require(store->Flush());
+  if (revokes_permissions || pending_.cluster_version != version_before) Require(store->Flush());
   if (changes_metadata) {
     const MutexLock lock(mutex_);
     metadata_ = pending_;
@@ -762,9 +762,9 @@ Position KvMachine::applied() const { return store()->applied_state().applied; }
 
 absl::StatusOr<Position> KvMachine::Durable() const {
   const std::shared_ptr<Mvcc> used = store();
-  const absl::StatusOr<AppliedState> head = used->DurableHead();
-  RETURN_IF_ERROR(Explain(used, head.status()));
-  return head->applied;
+  const absl::StatusOr<AppliedState> state = used->DurableHead();
+  RETURN_IF_ERROR(Explain(used, state.status()));
+  return state->applied;
 }
 
 raft::Members KvMachine::members() const {
@@ -874,7 +874,8 @@ std::optional<absl::StatusOr<etcdserverpb::RangeResponse>> KvMachine::RangeAtOnc
 }
 
 absl::StatusOr<etcdserverpb::RangeResponse> KvMachine::Range(
-    const etcdserverpb::RangeRequest& request, uint64_t bytes_max, ShouldContinue wanted) const {
+    const etcdserverpb::RangeRequest& request, uint64_t bytes_max,
+    ShouldContinue should_continue) const {
   const std::shared_ptr<Mvcc> store = this->store();
   if (ReadsOneCurrentKey(request)) {
     ASSIGN_OR_RETURN(const Mvcc::Current current, store->GetCurrent(request.key()));
@@ -884,34 +885,35 @@ absl::StatusOr<etcdserverpb::RangeResponse> KvMachine::Range(
   const KeyRange range = KeyRange::FromRequest(request.key(), request.range_end());
   ASSIGN_OR_RETURN(const View view, store->At(request.revision(), &range));
   response.mutable_header()->set_revision(view.applied_state().revision);
-  const View read = view.WithCancel(std::move(wanted));
+  const View read = view.WithCancel(std::move(should_continue));
   RETURN_IF_ERROR(AnswerRange(ReadSource(read), request, bytes_max, response));
   return response;
 }
 
 absl::StatusOr<std::unique_ptr<RangePages>> KvMachine::OpenRange(etcdserverpb::RangeRequest request,
                                                                  uint64_t page_bytes,
-                                                                 ShouldContinue wanted,
+                                                                 ShouldContinue should_continue,
                                                                  uint64_t sort_bytes_max) const {
   const KeyRange range = KeyRange::FromRequest(request.key(), request.range_end());
   ASSIGN_OR_RETURN(const View view, store()->At(request.revision(), &range));
-  return std::make_unique<RangePages>(view.WithCancel(std::move(wanted)), std::move(request),
-                                      page_bytes, sort_bytes_max);
+  return std::make_unique<RangePages>(view.WithCancel(std::move(should_continue)),
+                                      std::move(request), page_bytes, sort_bytes_max);
 }
 
 absl::StatusOr<etcdserverpb::TxnResponse> KvMachine::ReadTxn(
-    const etcdserverpb::TxnRequest& request, uint64_t bytes_max, ShouldContinue wanted) const {
+    const etcdserverpb::TxnRequest& request, uint64_t bytes_max,
+    ShouldContinue should_continue) const {
   etcdserverpb::TxnResponse response;
-  const View view = store()->Latest().WithCancel(std::move(wanted));
+  const View view = store()->Latest().WithCancel(std::move(should_continue));
   RETURN_IF_ERROR(AnswerTxn(view, request, bytes_max, response));
   return response;
 }
 
-absl::StatusOr<etcdserverpb::HashKVResponse> KvMachine::HashKv(Revision revision,
-                                                               ShouldContinue wanted) const {
+absl::StatusOr<etcdserverpb::HashKVResponse> KvMachine::HashKv(
+    Revision revision, ShouldContinue should_continue) const {
   ASSIGN_OR_RETURN(const View view, At(revision));
   etcdserverpb::HashKVResponse response;
-  ASSIGN_OR_RETURN(const uint32_t hash, view.WithCancel(std::move(wanted)).HashKeys());
+  ASSIGN_OR_RETURN(const uint32_t hash, view.WithCancel(std::move(should_continue)).HashKeys());
   response.set_hash(hash);
   response.set_compact_revision(view.applied_state().compacted);
   response.set_hash_revision(view.revision());

@@ -145,22 +145,22 @@ class KvMachine : public StateMachine {
   using ShouldContinue = std::function<bool()>;
   absl::StatusOr<etcdserverpb::RangeResponse> Range(const etcdserverpb::RangeRequest& request,
                                                     uint64_t bytes_max = kResponseBytesMax,
-                                                    ShouldContinue wanted = {}) const;
+                                                    ShouldContinue should_continue = {}) const;
   // Answers a request for one key from memory, or returns nothing. Never waits for the disk.
   std::optional<absl::StatusOr<etcdserverpb::RangeResponse>> RangeAtOnce(
       const etcdserverpb::RangeRequest& request, uint64_t bytes_max) const;
   // Returns the response of Range in pages with about `page_bytes` of key-values each.
   absl::StatusOr<std::unique_ptr<RangePages>> OpenRange(
-      etcdserverpb::RangeRequest request, uint64_t page_bytes, ShouldContinue wanted = {},
+      etcdserverpb::RangeRequest request, uint64_t page_bytes, ShouldContinue should_continue = {},
       uint64_t sort_bytes_max = kResponseBytesMax) const;
   // Answers a transaction that contains only ranges.
   absl::StatusOr<etcdserverpb::TxnResponse> ReadTxn(const etcdserverpb::TxnRequest& request,
                                                     uint64_t bytes_max = kResponseBytesMax,
-                                                    ShouldContinue wanted = {}) const;
+                                                    ShouldContinue should_continue = {}) const;
   // Computes a hash of the keys at `revision`; 0 means the current one. It is the same before and
   // after a compaction.
   absl::StatusOr<etcdserverpb::HashKVResponse> HashKv(Revision revision,
-                                                      ShouldContinue wanted = {}) const;
+                                                      ShouldContinue should_continue = {}) const;
 
   // These two functions estimate the size of a range. storage/mvcc/mvcc.h has the details.
   int64_t CountAtLeast(const KeyRange& range) const;

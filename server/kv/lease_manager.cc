@@ -268,15 +268,15 @@ void LeaseManager::Checkpoint() {
                    }));
 }
 
-void LeaseManager::Renew(std::vector<int64_t> ids, absl::Duration deadline, Done done) {
-  Begin(RequestKind::kRenew, std::move(ids), deadline, /*forwarded=*/false, std::move(done));
+void LeaseManager::Renew(std::vector<int64_t> ids, absl::Duration timeout, Done done) {
+  Begin(RequestKind::kRenew, std::move(ids), timeout, /*forwarded=*/false, std::move(done));
 }
 
-void LeaseManager::TimeLeft(std::vector<int64_t> ids, absl::Duration deadline, Done done) {
-  Begin(RequestKind::kTimeLeft, std::move(ids), deadline, /*forwarded=*/false, std::move(done));
+void LeaseManager::TimeLeft(std::vector<int64_t> ids, absl::Duration timeout, Done done) {
+  Begin(RequestKind::kTimeLeft, std::move(ids), timeout, /*forwarded=*/false, std::move(done));
 }
 
-void LeaseManager::Serve(const std::string& request, absl::Duration deadline, PeerCaller caller) {
+void LeaseManager::Serve(const std::string& request, absl::Duration timeout, PeerCaller caller) {
   kvd::internal::LeaseCall call;
   if (!ParseFromPeer(request, call)) {
     return caller.Answer(absl::UnavailableError("malformed request about a lease"));
@@ -287,11 +287,11 @@ void LeaseManager::Serve(const std::string& request, absl::Duration deadline, Pe
   std::vector<int64_t> ids(call.more_ids().begin(), call.more_ids().end());
   ids.insert(ids.begin(), call.id());
   Begin(
-      kind, std::move(ids), deadline, /*forwarded=*/true,
+      kind, std::move(ids), timeout, /*forwarded=*/true,
       [caller = std::move(caller)](LeaseAnswer answer) mutable { caller.Answer(Encode(answer)); });
 }
 
-void LeaseManager::Begin(RequestKind kind, std::vector<int64_t> ids, absl::Duration deadline,
+void LeaseManager::Begin(RequestKind kind, std::vector<int64_t> ids, absl::Duration timeout,
                          bool forwarded, Done done) {
   KV_CHECK(!ids.empty());
   ids.resize(std::clamp<size_t>(kLeasesOfAllRequests / ++*requests_, 1, ids.size()));
@@ -302,9 +302,9 @@ void LeaseManager::Begin(RequestKind kind, std::vector<int64_t> ids, absl::Durat
   Request request{
       .kind = kind,
       .ids = std::move(ids),
-      .deadline = Now() + deadline,
+      .deadline = Now() + timeout,
       .forwarded = forwarded,
-      .caller = Completion<LeaseAnswer>(std::move(counted), {.error = ReplicaError::kStopped})};
+      .completion = Completion<LeaseAnswer>(std::move(counted), {.error = ReplicaError::kStopped})};
   handle_->Post([this, request = std::move(request)]() mutable {
     loop_->AssertCurrent();
     Handle(std::move(request));
@@ -315,7 +315,7 @@ void LeaseManager::Handle(Request request) {
   const absl::Duration left = request.deadline - Now();
   const bool leads = replica_.leading();
   if (left <= absl::ZeroDuration() || (!leads && request.forwarded)) {
-    return request.caller.Answer({.error = ReplicaError::kNoLeader});
+    return request.completion.Answer({.error = ReplicaError::kNoLeader});
   }
   if (!leads) return Forward(std::move(request));
   // Confirm the leadership first. A deposed leader may not know it, and a renewal by it would be
@@ -328,7 +328,8 @@ void LeaseManager::Handle(Request request) {
 }
 
 void LeaseManager::OnConfirmed(Request request, ReadResult result, uint64_t term) {
-  if (result.error != ReplicaError::kNone) return request.caller.Answer({.error = result.error});
+  if (result.error != ReplicaError::kNone)
+    return request.completion.Answer({.error = result.error});
   if (!LeadsIn(term)) return RetryLater(std::move(request));
   if (!established_ || term_ != term) {
     OnLeadership();
@@ -340,7 +341,7 @@ void LeaseManager::OnConfirmed(Request request, ReadResult result, uint64_t term
     answer.seconds.push_back(machine_.FindLease(id) ? lessor_.SecondsLeft(id, Now())
                                                     : std::nullopt);
   }
-  request.caller.Answer(std::move(answer));
+  request.completion.Answer(std::move(answer));
 }
 
 void LeaseManager::AnswerRenewal(Request request) {
@@ -358,24 +359,24 @@ void LeaseManager::AnswerRenewal(Request request) {
     checkpoints.push_back(*renewal->clears);
     clearing.push_back(*renewal);
   }
-  if (checkpoints.empty()) return request.caller.Answer(std::move(answer));
+  if (checkpoints.empty()) return request.completion.Answer(std::move(answer));
   MARK("lease.renewal_takes_checkpoint_back");
-  request.caller.Otherwise({.error = ReplicaError::kUnknown});
-  const absl::Duration deadline = std::max(request.deadline - Now(), absl::ZeroDuration());
-  replica_.Propose(CheckpointCommand(term_, checkpoints), deadline,
+  request.completion.Otherwise({.error = ReplicaError::kUnknown});
+  const absl::Duration timeout = std::max(request.deadline - Now(), absl::ZeroDuration());
+  replica_.Propose(CheckpointCommand(term_, checkpoints), timeout,
                    [this, handle = handle_, term = term_, answer = std::move(answer),
                     clearing = std::move(clearing),
                     request = std::move(request)](const ProposalResult& result) mutable {
                      if (result.error != ReplicaError::kNone) {
-                       return request.caller.Answer({.error = result.error});
+                       return request.completion.Answer({.error = result.error});
                      }
                      // A damaged member has refused the command.
                      if (absl::IsUnavailable(result.reply.status)) {
-                       return request.caller.Answer({.error = ReplicaError::kNotAccepted});
+                       return request.completion.Answer({.error = ReplicaError::kNotAccepted});
                      }
                      // If another leader wrote the entry, the state machine ignored it.
                      const bool done = result.position.term == term;
-                     if (done) request.caller.Answer(std::move(answer));
+                     if (done) request.completion.Answer(std::move(answer));
                      handle->Post([this, done, clearing = std::move(clearing),
                                    request = std::move(request)]() mutable {
                        loop_->AssertCurrent();
@@ -399,8 +400,8 @@ void LeaseManager::Forward(Request request) {
                                                    : kvd::internal::LeaseCall::TIME_LEFT);
   call.set_id(request.ids.front());
   call.mutable_more_ids()->Add(request.ids.begin() + 1, request.ids.end());
-  const absl::Duration deadline = request.deadline - Now();
-  replica_.AskLeader(kLeaseCall, call.SerializeAsString(), deadline,
+  const absl::Duration timeout = request.deadline - Now();
+  replica_.AskLeader(kLeaseCall, call.SerializeAsString(), timeout,
                      OnLoop(handle_, [this, request = std::move(request)](
                                          absl::StatusOr<std::string> answer) mutable {
                        loop_->AssertCurrent();
@@ -415,24 +416,25 @@ void LeaseManager::OnForwarded(Request request, absl::StatusOr<std::string> answ
   const bool led = decoded && decoded->error != ReplicaError::kNoLeader &&
                    decoded->error != ReplicaError::kStopped;
   if (!led) return RetryLater(std::move(request));
-  request.caller.Answer(*std::move(decoded));
+  request.completion.Answer(*std::move(decoded));
 }
 
 void LeaseManager::InOrder(absl::AnyInvocable<void(std::vector<int64_t>) &&> done) {
-  handle_->Post([this, caller = Completion<std::vector<int64_t>>(std::move(done), {})]() mutable {
-    loop_->AssertCurrent();
-    std::vector<int64_t> ids;
-    if (established_ && LeadsIn(term_)) {
-      ids = lessor_.InOrder();
-    } else {
-      std::vector<Lease> leases = machine_.Leases();
-      std::ranges::sort(leases, {}, [](const Lease& lease) {
-        return std::pair(lease.remaining == 0 ? lease.ttl : lease.remaining, lease.id);
+  handle_->Post(
+      [this, completion = Completion<std::vector<int64_t>>(std::move(done), {})]() mutable {
+        loop_->AssertCurrent();
+        std::vector<int64_t> ids;
+        if (established_ && LeadsIn(term_)) {
+          ids = lessor_.InOrder();
+        } else {
+          std::vector<Lease> leases = machine_.Leases();
+          std::ranges::sort(leases, {}, [](const Lease& lease) {
+            return std::pair(lease.remaining == 0 ? lease.ttl : lease.remaining, lease.id);
+          });
+          for (const Lease& lease : leases) ids.push_back(lease.id);
+        }
+        completion.Answer(std::move(ids));
       });
-      for (const Lease& lease : leases) ids.push_back(lease.id);
-    }
-    caller.Answer(std::move(ids));
-  });
 }
 
 }  // namespace kv

@@ -70,9 +70,9 @@ class LeaseManager {
 
   // Renews leases for their full TTLs, which are returned as `seconds`. The leader first confirms
   // its leadership, once for all of them. `ids` must not be empty.
-  void Renew(std::vector<int64_t> ids, absl::Duration deadline, Done done);
+  void Renew(std::vector<int64_t> ids, absl::Duration timeout, Done done);
   // Like Renew, but only returns the remaining times.
-  void TimeLeft(std::vector<int64_t> ids, absl::Duration deadline, Done done);
+  void TimeLeft(std::vector<int64_t> ids, absl::Duration timeout, Done done);
   // Returns the ids of all leases, ordered by their remaining time. On followers this is the time
   // at the last checkpoint.
   void InOrder(absl::AnyInvocable<void(std::vector<int64_t>) &&> done);
@@ -84,12 +84,12 @@ class LeaseManager {
     std::vector<int64_t> ids;
     absl::Duration deadline;  // An instant on the clock of Runtime::Uptime.
     bool forwarded = false;   // Another member sent the request, so it is never forwarded again.
-    Completion<LeaseAnswer> caller;
+    Completion<LeaseAnswer> completion;
   };
   // Answers a forwarded Renew or TimeLeft of another member.
-  void Serve(const std::string& request, absl::Duration deadline, PeerCaller caller);
+  void Serve(const std::string& request, absl::Duration timeout, PeerCaller caller);
 #define KV_LEASE_LOOP ABSL_EXCLUSIVE_LOCKS_REQUIRED(*loop_)
-  void Begin(RequestKind kind, std::vector<int64_t> ids, absl::Duration deadline, bool forwarded,
+  void Begin(RequestKind kind, std::vector<int64_t> ids, absl::Duration timeout, bool forwarded,
              Done done);
   void Handle(Request request) KV_LEASE_LOOP;
   void RetryLater(Request request) KV_LEASE_LOOP;

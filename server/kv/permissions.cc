@@ -26,13 +26,13 @@ Permissions::Permissions(std::shared_ptr<const Users> state, const Principal& pr
   const User* user = state_->Find(principal.user);
   const uint64_t revision = MUTANT("login.outlives_its_password") ? UINT64_MAX : principal.revision;
   if (principal.anonymous()) {
-    principal_ = ToStatus(api::Error::kUserEmpty);
+    login_status_ = ToStatus(api::Error::kUserEmpty);
   } else if (user != nullptr &&
              revision >= std::max(user->password_revision, state_->disabled_revision)) {
     user_ = user;
     unlimited_ = HasRole(kRoot);
   } else if (principal.revision != Principal::kByCertificate) {
-    principal_ = ToStatus(api::Error::kInvalidAuthToken);
+    login_status_ = ToStatus(api::Error::kInvalidAuthToken);
   }
 }
 
@@ -50,7 +50,7 @@ bool Permissions::MayWriteAnyKey() const {
 }
 
 absl::Status Permissions::CheckRoot() const {
-  if (unlimited_ || !principal_.ok()) return principal_;
+  if (unlimited_ || !login_status_.ok()) return login_status_;
   return user_ == nullptr ? ToStatus(api::Error::kUserNotFound) : PermissionDeniedError();
 }
 
@@ -78,7 +78,7 @@ std::optional<std::string_view> Permissions::FirstDenied(Access access,
 
 absl::Status Permissions::CheckKeys(Access access, std::string_view key,
                                     std::string_view range_end) const {
-  if (unlimited_ || !principal_.ok()) return principal_;
+  if (unlimited_ || !login_status_.ok()) return login_status_;
   if (MUTANT("rights.open_range_is_one_key") && range_end == kLeastKey) range_end = {};
   const std::optional<std::string_view> denied = FirstDenied(access, key);
   const bool allowed =
@@ -113,7 +113,7 @@ std::vector<KeyRange> Permissions::Readable(const KeyRange& range) const {
 }
 
 absl::Status Permissions::CheckLease(Access access, int64_t lease) const {
-  if (unlimited_ || !principal_.ok() || lease == 0 || !find_attached_) return principal_;
+  if (unlimited_ || !login_status_.ok() || lease == 0 || !find_attached_) return login_status_;
   for (auto gap = FirstDenied(access, kLeastKey); gap;) {
     ASSIGN_OR_RETURN(const std::optional<std::string> key, find_attached_(lease, *gap));
     if (!key) break;
@@ -144,7 +144,7 @@ absl::Status Permissions::Check(const etcdserverpb::DeleteRangeRequest& request)
 }
 
 absl::Status Permissions::Check(const etcdserverpb::TxnRequest& request) const {
-  if (unlimited_ || !principal_.ok()) return principal_;
+  if (unlimited_ || !login_status_.ok()) return login_status_;
   for (const etcdserverpb::Compare& compare : request.compare()) {
     RETURN_IF_ERROR(CheckKeys(Access::kRead, compare.key(), compare.range_end()));
   }
@@ -161,7 +161,7 @@ absl::Status Permissions::Check(const etcdserverpb::TxnRequest& request) const {
 }
 
 absl::Status Permissions::Check(const CommandView& command) const {
-  if (unlimited_ || !principal_.ok()) return principal_;
+  if (unlimited_ || !login_status_.ok()) return login_status_;
   const auto check = [this](const auto& body) { return body.ok() ? Check(*body) : body.status(); };
   switch (command.kind) {
     case kvd::internal::PUT: {

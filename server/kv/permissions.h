@@ -38,7 +38,8 @@ class Permissions {
               FindAttached find_attached = {});
 
   bool unlimited() const { return unlimited_; }
-  const absl::Status& CheckLogin() const { return principal_; }  // Fails unless the login is valid.
+  // Fails unless the login is valid.
+  const absl::Status& CheckLogin() const { return login_status_; }
   absl::Status CheckRoot() const;
   bool HasRole(std::string_view role) const;
   bool MayWriteAnyKey() const;
@@ -65,7 +66,7 @@ class Permissions {
   const std::shared_ptr<const Users> state_;
   const FindAttached find_attached_;
   const User* user_ = nullptr;  // Null if the login is invalid, or a certificate names no user.
-  absl::Status principal_;
+  absl::Status login_status_;
   bool unlimited_ = false;
 };
 

@@ -57,7 +57,7 @@ class ResponseBuilder {
       if (request_.sort_target() != RangeRequest::VALUE) record.lease = 0;
     }
     bytes_ += BytesInResponse(request_, key, record);
-    RETURN_IF_ERROR(CheckRoomFor(bytes_));
+    RETURN_IF_ERROR(CheckFits(bytes_));
     if (encoded_ != nullptr) {
       AppendKeyValue(*encoded_, key, record);
     } else {
@@ -65,7 +65,7 @@ class ResponseBuilder {
     }
     return absl::OkStatus();
   }
-  absl::Status CheckRoomFor(uint64_t bytes) const {
+  absl::Status CheckFits(uint64_t bytes) const {
     return bytes > bytes_max_ ? TooLargeError(bytes_max_) : absl::OkStatus();
   }
 
@@ -162,7 +162,7 @@ absl::Status AnswerSorted(const ReadSource& source, const RangeRequest& request,
         entries.pop_back();
       }
     }
-    RETURN_IF_ERROR(builder.CheckRoomFor(bytes));
+    RETURN_IF_ERROR(builder.CheckFits(bytes));
     if (cut_first && matching > limit) break;
   }
   RETURN_IF_ERROR(iterator.status());

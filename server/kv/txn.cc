@@ -174,10 +174,10 @@ absl::Status EvaluateCompares(const ReadSource& source, const TxnRequest& reques
 using PathReader = Path::const_iterator;
 
 // As in etcd, a negative revision means the newest one, but fails if it is below the compacted one.
-absl::Status CheckRead(const RangeRequest& request, const AppliedState& head) {
+absl::Status CheckRead(const RangeRequest& request, const AppliedState& state) {
   if (request.revision() == 0) return absl::OkStatus();
-  if (request.revision() > head.revision) return FutureRevisionError();
-  if (request.revision() < head.compacted) return CompactedError();
+  if (request.revision() > state.revision) return FutureRevisionError();
+  if (request.revision() < state.compacted) return CompactedError();
   return absl::OkStatus();
 }
 
@@ -207,12 +207,12 @@ PutView ViewOf(const etcdserverpb::PutRequest& put) {
 }
 
 // Checks the operations in order and returns the first error.
-absl::Status Check(const ReadSource& source, const AppliedState& head, const TxnRequest& request,
+absl::Status Check(const ReadSource& source, const AppliedState& state, const TxnRequest& request,
                    PathReader& path, CommandWork& work) {
   for (const RequestOp& op : *path++ ? request.success() : request.failure()) {
     switch (op.request_case()) {
       case RequestOp::kRequestRange:
-        RETURN_IF_ERROR(CheckRead(op.request_range(), head));
+        RETURN_IF_ERROR(CheckRead(op.request_range(), state));
         break;
       case RequestOp::kRequestPut:
         RETURN_IF_ERROR(CheckPut(source, ViewOf(op.request_put()), work));
@@ -221,7 +221,7 @@ absl::Status Check(const ReadSource& source, const AppliedState& head, const Txn
         RETURN_IF_ERROR(CheckDeletion(source, op.request_delete_range(), work));
         break;
       case RequestOp::kRequestTxn:
-        RETURN_IF_ERROR(Check(source, head, op.request_txn(), path, work));
+        RETURN_IF_ERROR(Check(source, state, op.request_txn(), path, work));
         break;
       case RequestOp::REQUEST_NOT_SET:
         return ToStatus(api::Error::kKeyNotFound);

@@ -44,7 +44,7 @@ size_t Applier::ApplySome(std::span<Work> run) {
   std::vector<Committed> committed;
   committed.reserve(run.size());
   for (const Work& work : run) {
-    committed.push_back({.entry = work.entry, .wants_reply = static_cast<bool>(work.caller)});
+    committed.push_back({.entry = work.entry, .wants_reply = static_cast<bool>(work.completion)});
   }
   absl::Duration begun = parts_.runtime->Uptime();
   std::vector<Reply> replies = parts_.machine->Apply(committed);
@@ -62,11 +62,11 @@ size_t Applier::ApplySome(std::span<Work> run) {
   applied_(run.back().entry->position());
   for (size_t i = 0; i < run.size(); ++i) {
     Work done = std::move(run[i]);  // Frees the entry before the next run.
-    if (done.caller) done.phases.apply_ms = Millis(now - done.committed_at);
-    done.caller.Answer({.error = ReplicaError::kNone,
-                        .reply = std::move(replies[i]),
-                        .position = done.entry->position(),
-                        .phases = done.phases});
+    if (done.completion) done.phases.apply_ms = Millis(now - done.committed_at);
+    done.completion.Answer({.error = ReplicaError::kNone,
+                            .reply = std::move(replies[i]),
+                            .position = done.entry->position(),
+                            .phases = done.phases});
   }
   return run.size();
 }

@@ -23,8 +23,8 @@ class Applier {
  public:
   struct Work {
     EntryPtr entry;
-    Completion<ProposalResult> caller;  // It is empty if no request waits for the entry.
-    Phases phases{};                    // The request's phases until `committed_at`.
+    Completion<ProposalResult> completion;  // It is empty if no request waits for the entry.
+    Phases phases{};                        // The request's phases until `committed_at`.
     absl::Duration committed_at{};
   };
   // Called when the machine has applied everything up to a position. Runs on the apply loop, before

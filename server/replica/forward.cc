@@ -12,7 +12,7 @@ namespace {
 
 namespace pb = kvd::internal;
 
-constexpr absl::Duration kDeadlineMax = absl::Hours(24);
+constexpr absl::Duration kForwardTimeoutMax = absl::Hours(24);
 
 std::optional<ReplicaError> ErrorOf(uint32_t number) {
   if (number > static_cast<uint32_t>(ReplicaError::kUnknown)) return std::nullopt;
@@ -34,12 +34,12 @@ const absl::Status& NotServed() {
 }
 
 uint64_t EncodeDeadline(absl::Duration left) {
-  const absl::Duration bounded = std::clamp(left, absl::ZeroDuration(), kDeadlineMax);
+  const absl::Duration bounded = std::clamp(left, absl::ZeroDuration(), kForwardTimeoutMax);
   return static_cast<uint64_t>(absl::ToInt64Milliseconds(bounded));
 }
 
 absl::Duration DecodeDeadline(uint64_t milliseconds) {
-  const auto most = static_cast<uint64_t>(absl::ToInt64Milliseconds(kDeadlineMax));
+  const auto most = static_cast<uint64_t>(absl::ToInt64Milliseconds(kForwardTimeoutMax));
   return absl::Milliseconds(static_cast<int64_t>(std::min(milliseconds, most)));
 }
 

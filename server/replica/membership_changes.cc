@@ -54,10 +54,10 @@ raft::ChangeRefusal CheckGuard(const raft::MemberChange& change, const raft::Cor
 
 void MembershipChanges::Add(Request request) {
   const auto same_kind = [&request](const Open& other) {
-    return other.caller && other.transfer_to.has_value() == request.transfer_to.has_value();
+    return other.completion && other.transfer_to.has_value() == request.transfer_to.has_value();
   };
   if (std::ranges::count_if(open_, same_kind) >= kChangesMax) {
-    return request.caller.Answer({.error = ReplicaError::kOverloaded});
+    return request.completion.Answer({.error = ReplicaError::kOverloaded});
   }
   open_.push_back({std::move(request)});
 }
@@ -77,26 +77,27 @@ void MembershipChanges::Serve(const pb::ChangeMembersRequest& request, PeerCalle
            request.has_transfer_to() ? std::optional(request.transfer_to()) : std::nullopt,
        .deadline = loop_.Now() + DecodeDeadline(request.deadline_ms()),
        .forwarded = true,
-       .caller = {std::move(done), {.error = ReplicaError::kStopped}}});
+       .completion = {std::move(done), {.error = ReplicaError::kStopped}}});
 }
 
 void MembershipChanges::Advance() {
   const raft::CoreStatus& status = core_.status();
   for (Open& request : open_) {
-    if (!request.caller || request.stage == Stage::kAtLeader) continue;
+    if (!request.completion || request.stage == Stage::kAtLeader) continue;
     if (request.stage == Stage::kBegun) {
       AnswerIfFinished(request);
     } else if (status.leader != 0 && request.transfer_to == status.leader) {
-      request.caller.Answer({});
+      request.completion.Answer({});
     } else if (status.role == raft::Role::kLeader) {
       request.transfer_to ? BeginTransfer(request) : BeginChange(request);
     } else if (request.forwarded) {
-      request.caller.Answer({.error = ReplicaError::kNoLeader});
+      request.completion.Answer({.error = ReplicaError::kNoLeader});
     } else if (status.leader != 0 && !paused_) {
       Forward(request);
     }
   }
-  open_.remove_if([](const Open& open) { return !open.caller && open.stage != Stage::kAtLeader; });
+  open_.remove_if(
+      [](const Open& open) { return !open.completion && open.stage != Stage::kAtLeader; });
 }
 
 void MembershipChanges::BeginChange(Open& change) {
@@ -107,16 +108,16 @@ void MembershipChanges::BeginChange(Open& change) {
   switch (const raft::ChangeRefusal refusal = change.last_try.refusal) {
     case raft::ChangeRefusal::kNone:
       change.stage = Stage::kBegun;
-      return change.caller.Otherwise({.error = ReplicaError::kUnknown});
+      return change.completion.Otherwise({.error = ReplicaError::kUnknown});
     case raft::ChangeRefusal::kNotLeader:
     case raft::ChangeRefusal::kUnderWay:
     case raft::ChangeRefusal::kNotEstablished:
     case raft::ChangeRefusal::kTransferring:
       return;  // These refusals are temporary, so Advance tries again.
     case raft::ChangeRefusal::kNothingChanges:
-      return change.caller.Answer({.members = core_.members()});
+      return change.completion.Answer({.members = core_.members()});
     default:
-      return change.caller.Answer({.error = ReplicaError::kNotAccepted, .refusal = refusal});
+      return change.completion.Answer({.error = ReplicaError::kNotAccepted, .refusal = refusal});
   }
 }
 
@@ -125,7 +126,7 @@ void MembershipChanges::BeginTransfer(Open& transfer) {
   const raft::TransferRefusal refusal = core_.TransferLeadership(*transfer.transfer_to);
   if (refusal == raft::TransferRefusal::kNone) transfer.stage = Stage::kBegun;
   if (refusal == raft::TransferRefusal::kNotVoter) {
-    transfer.caller.Answer({.error = ReplicaError::kNotAccepted});
+    transfer.completion.Answer({.error = ReplicaError::kNotAccepted});
   }
 }
 
@@ -135,10 +136,11 @@ void MembershipChanges::AnswerIfFinished(Open& request) {
     if (status.successor != 0 || status.leader == 0) return;
     const bool as_asked = status.role != raft::Role::kLeader &&
                           (request.transfer_to == 0U || request.transfer_to == status.leader);
-    request.caller.Answer({.error = as_asked ? ReplicaError::kNone : ReplicaError::kNotAccepted});
+    request.completion.Answer(
+        {.error = as_asked ? ReplicaError::kNone : ReplicaError::kNotAccepted});
   } else if (core_.applied() >= request.last_try.position.index) {
     raft::Members members = machine_.members();
-    if (!members.IsJoint()) return request.caller.Answer({.members = std::move(members)});
+    if (!members.IsJoint()) return request.completion.Answer({.members = std::move(members)});
     MARK("replica.change_waits_for_leaving_joint");
   }
 }
@@ -150,7 +152,7 @@ void MembershipChanges::Forward(Open& request) {
   if (request.transfer_to) call.set_transfer_to(*request.transfer_to);
   call.set_deadline_ms(EncodeDeadline(left));
   request.stage = Stage::kAtLeader;
-  request.caller.Otherwise({.error = ReplicaError::kUnknown});
+  request.completion.Otherwise({.error = ReplicaError::kUnknown});
   peers_.CallLeader(
       kChangeMembersCall, call.SerializeAsString(), left,
       loop_.Bind([this, &request](const auto& answer) { OnForwardAnswered(request, answer); }));
@@ -159,24 +161,24 @@ void MembershipChanges::Forward(Open& request) {
 void MembershipChanges::OnForwardAnswered(Open& request,
                                           const absl::StatusOr<std::string>& answer) {
   request.stage = Stage::kWaiting;
-  if (!request.caller) return;
+  if (!request.completion) return;
   const auto response = ParseAnswer<pb::ChangeMembersResponse>(answer);
   std::optional<MembersResult> result = response ? DecodeResult(*response) : std::nullopt;
   // A transfer may be repeated without harm, so it is also sent again after an unknown outcome.
   const bool repeatable = result ? ShouldRetry(result->error)
                                  : request.transfer_to || absl::IsUnavailable(answer.status());
   if (repeatable && draining_) {
-    request.caller.Answer({.error = ReplicaError::kStopped});
+    request.completion.Answer({.error = ReplicaError::kStopped});
   } else if (repeatable) {
     request.transfer_to ? MARK("replica.transfer_sent_again") : MARK("replica.change_sent_again");
-    request.caller.Otherwise({.error = ReplicaError::kStopped});
+    request.completion.Otherwise({.error = ReplicaError::kStopped});
     paused_ = true;
   } else if (!result) {
     MARK("replica.change_outcome_unknown");
-    request.caller.Answer({.error = ReplicaError::kUnknown});
+    request.completion.Answer({.error = ReplicaError::kUnknown});
   } else {
     const bool changed = !request.transfer_to && result->error == ReplicaError::kNone;
-    loop_.AnswerWhenApplied(changed ? response->index() : 0, request.deadline, request.caller,
+    loop_.AnswerWhenApplied(changed ? response->index() : 0, request.deadline, request.completion,
                             *std::move(result));
   }
 }
@@ -187,14 +189,14 @@ void MembershipChanges::OnCommitted(std::span<const EntryPtr> entries) {
     const Position own = change.last_try.position;
     if (own.index < entries.front()->index || own.index > entries.back()->index) continue;
     if (entries[own.index - entries.front()->index]->term == own.term) continue;
-    change.caller.Answer({.error = ReplicaError::kNotAccepted});
+    change.completion.Answer({.error = ReplicaError::kNotAccepted});
   }
 }
 
 void MembershipChanges::OnSnapshot(Index through) {
   for (Open& change : open_) {
     const Index index = change.last_try.position.index;
-    if (index > 0 && index <= through) change.caller.Answer({.error = ReplicaError::kUnknown});
+    if (index > 0 && index <= through) change.completion.Answer({.error = ReplicaError::kUnknown});
   }
 }
 
@@ -203,13 +205,13 @@ void MembershipChanges::OnTick() {
     if (request.deadline > loop_.Now()) continue;
     const raft::ChangeRefusal refusal = request.last_try.refusal;
     if (request.stage == Stage::kBegun && request.transfer_to) {
-      request.caller.Answer({.error = ReplicaError::kNotAccepted});
+      request.completion.Answer({.error = ReplicaError::kNotAccepted});
     } else if (request.stage != Stage::kWaiting) {
-      request.caller.Answer({.error = ReplicaError::kUnknown});
+      request.completion.Answer({.error = ReplicaError::kUnknown});
     } else if (refusal != raft::ChangeRefusal::kNone) {
-      request.caller.Answer({.error = ReplicaError::kNotAccepted, .refusal = refusal});
+      request.completion.Answer({.error = ReplicaError::kNotAccepted, .refusal = refusal});
     } else {
-      request.caller.Answer({.error = ReplicaError::kNoLeader});
+      request.completion.Answer({.error = ReplicaError::kNoLeader});
     }
   }
   Resume();

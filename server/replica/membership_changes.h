@@ -25,7 +25,7 @@ class MembershipChanges {
     std::optional<MemberId> transfer_to{};  // If set, this is a transfer, and `change` is empty.
     absl::Duration deadline;
     bool forwarded = false;  // Another member sent the request, so it is never forwarded again.
-    Completion<MembersResult> caller;
+    Completion<MembersResult> completion;
   };
 
   MembershipChanges(const StateMachine& machine, RaftLoop& loop, raft::Core& core,

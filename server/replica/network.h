@@ -128,11 +128,11 @@ class Network {
   // the outcome is unknown. Works before Start, because founding and joining a cluster need it.
   using CallDone = absl::AnyInvocable<void(absl::StatusOr<std::string>) &&>;
   virtual void Call(const std::string& address, const std::string& method, std::string request,
-                    absl::Duration deadline, CallDone done) = 0;
+                    absl::Duration timeout, CallDone done) = 0;
   // Registers the function that serves calls of `method`, in place of any earlier one. Without one,
   // calls fail with UNAVAILABLE.
   using Answer = absl::AnyInvocable<void(absl::StatusOr<std::string>) &&>;
-  using Serve = std::function<void(std::string request, absl::Duration deadline, Answer answer)>;
+  using Serve = std::function<void(std::string request, absl::Duration timeout, Answer answer)>;
   virtual void Handle(const std::string& method, Serve serve) = 0;
 };
 

@@ -15,7 +15,7 @@ namespace {
 
 namespace pb = kvd::internal;
 
-constexpr absl::Duration kVerifyDeadline = absl::Seconds(3);
+constexpr absl::Duration kVerifyTimeout = absl::Seconds(3);
 constexpr absl::Duration kVerifyPause = absl::Seconds(1);  // The pause after a false removal.
 constexpr size_t kStrangersMax = 8;  // The limit for known peers outside of the configuration.
 
@@ -90,10 +90,10 @@ PeerAddress PeerDirectory::AddressOf(MemberId member) const {
 
 // Also asks at the URLs of the handshake, because a member that was away may learn the new address
 // of the sender only from this snapshot.
-void PeerDirectory::VerifySnapshot(MemberId member, Completion<bool> caller) {
+void PeerDirectory::VerifySnapshot(MemberId member, Completion<bool> completion) {
   Verify(member, AddressOf(member).AllUrls(),
-         [caller = std::move(caller)](const pb::VerifyResponse& response) mutable {
-           caller.Answer(response.sends_snapshot());
+         [completion = std::move(completion)](const pb::VerifyResponse& response) mutable {
+           completion.Answer(response.sends_snapshot());
          });
 }
 
@@ -127,10 +127,10 @@ void PeerDirectory::Verify(MemberId member, std::vector<std::string> urls, Verif
     std::move(done)(ParseAnswer<pb::VerifyResponse>(answer).value_or(pb::VerifyResponse()));
   };
   network_.Call(url, kVerifyCall, NewForward<pb::VerifyRequest>(self_, member).SerializeAsString(),
-                kVerifyDeadline, loop_.Bind(std::move(answered)));
+                kVerifyTimeout, loop_.Bind(std::move(answered)));
 }
 
-void PeerDirectory::CallLeader(const char* method, std::string request, absl::Duration time_left,
+void PeerDirectory::CallLeader(const char* method, std::string request, absl::Duration timeout,
                                Network::CallDone done) {
   const MemberId leader = core_.status().leader;
   const auto peer = addresses_.find(leader);
@@ -140,7 +140,7 @@ void PeerDirectory::CallLeader(const char* method, std::string request, absl::Du
                                       "the address of member {:x} is not known", leader));
   }
   size_t used = unreached_->load(std::memory_order_relaxed);
-  network_.Call(urls[used % urls.size()], method, std::move(request), time_left,
+  network_.Call(urls[used % urls.size()], method, std::move(request), timeout,
                 [unreached = unreached_, used,
                  done = std::move(done)](absl::StatusOr<std::string> answer) mutable {
                   // Advance by only one URL, even if several calls have failed together.

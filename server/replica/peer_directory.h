@@ -34,12 +34,12 @@ class PeerDirectory {
   const LocalIdentity& self() const { return self_; }
 
   // Finds out whether `member` itself sends the snapshot that arrives in its name.
-  void VerifySnapshot(MemberId member, Completion<bool> caller);
+  void VerifySnapshot(MemberId member, Completion<bool> completion);
   // Passes the message raft::Removed to the core if its sender confirms it.
   void VerifyRemoval(raft::Envelope envelope);
 
   // Calls the current leader. If a call does not reach it, the next call uses its next URL.
-  void CallLeader(const char* method, std::string request, absl::Duration time_left,
+  void CallLeader(const char* method, std::string request, absl::Duration timeout,
                   Network::CallDone done);
   // Implements Replica::AskLeader. A leader must be known.
   void AskLeader(const char* method, std::string body, absl::Duration deadline, PeerCaller caller);

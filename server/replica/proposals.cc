@@ -74,15 +74,15 @@ bool Proposals::Admit(Proposal& proposal, Inflight& inflight, const ReplicaOptio
   const size_t bytes = proposal.command.size() + kProposalOverhead;
   if (inflight.bytes.load(std::memory_order_relaxed) + bytes > options.inflight_bytes_max) {
     if (metrics.proposal_failed) metrics.proposal_failed();
-    proposal.caller.Answer({.error = ReplicaError::kOverloaded});
+    proposal.completion.Answer({.error = ReplicaError::kOverloaded});
     return false;
   }
-  proposal.caller.Hold(&inflight, bytes);
+  proposal.completion.Hold(&inflight, bytes);
   return true;
 }
 
 void Proposals::Add(Proposal proposal) {
-  if (draining_) return Fail(proposal.caller, ReplicaError::kStopped);
+  if (draining_) return Fail(proposal.completion, ReplicaError::kStopped);
   gathered_.push_back(std::move(proposal));
 }
 
@@ -100,22 +100,23 @@ void Proposals::Serve(pb::ProposeRequest& request, PeerCaller caller, Inflight& 
     Proposal proposal{.command = std::move(*forwarded.mutable_command()),
                       .deadline = loop_.Now() + DecodeDeadline(forwarded.deadline_ms()),
                       .forwarded = true};
-    proposal.caller = Completion<ProposalResult>(
+    proposal.completion = Completion<ProposalResult>(
         [together, slot](ProposalResult result) { together->Answer(slot, std::move(result)); },
         {.error = ReplicaError::kStopped});
     ++slot;
     absl::Status sound = parts_.machine->CheckCommand(proposal.command);
     if (!sound.ok() && !MUTANT("replica.forwarded_command_unchecked")) {
-      proposal.caller.Answer({.reply = Refused(std::move(sound))});
+      proposal.completion.Answer({.reply = Refused(std::move(sound))});
     } else if (Admit(proposal, inflight, options_, parts_.metrics)) {
       Add(std::move(proposal));
     }
   }
 }
 
-void Proposals::Fail(Completion<ProposalResult>& caller, ReplicaError error, const Phases& phases) {
-  if (caller && parts_.metrics.proposal_failed) parts_.metrics.proposal_failed();
-  loop_.Answer(caller, {.error = error, .phases = phases});
+void Proposals::Fail(Completion<ProposalResult>& completion, ReplicaError error,
+                     const Phases& phases) {
+  if (completion && parts_.metrics.proposal_failed) parts_.metrics.proposal_failed();
+  loop_.Answer(completion, {.error = error, .phases = phases});
 }
 
 void Proposals::Submit() {
@@ -126,7 +127,7 @@ void Proposals::Submit() {
     for (Proposal& proposal : gathered_) {
       if (!proposal.forwarded) continue;
       MARK("replica.refuse_forwarded");
-      Fail(proposal.caller, ReplicaError::kNoLeader);
+      Fail(proposal.completion, ReplicaError::kNoLeader);
     }
     std::erase_if(gathered_, [](const Proposal& proposal) { return proposal.forwarded; });
     if (status.leader != 0 && pause_ == Pause::kNone && !WaitsForMore()) {
@@ -196,13 +197,13 @@ void Proposals::AppendGathered() {
   Index index = result.first.index;
   for (Proposal& proposal : taken) {
     if (result.refusal != raft::ProposeRefusal::kNone) {
-      Fail(proposal.caller, ReplicaError::kOverloaded);
+      Fail(proposal.completion, ReplicaError::kOverloaded);
       continue;
     }
-    proposal.caller.Otherwise({.error = ReplicaError::kUnknown});
+    proposal.completion.Otherwise({.error = ReplicaError::kUnknown});
     appended_.insert_or_assign(
         appended_.end(), index++,
-        Appended{result.first.term, proposal.deadline, std::move(proposal.caller), now});
+        Appended{result.first.term, proposal.deadline, std::move(proposal.completion), now});
   }
   gathered_.erase(gathered_.begin(), gathered_.begin() + std::ssize(taken));
 }
@@ -225,7 +226,7 @@ void Proposals::ForwardGathered(MemberId leader) {
       pb::Proposal* copy = request.add_proposals();
       copy->set_command(next->command);
       copy->set_deadline_ms(EncodeDeadline(left));
-      next->caller.Otherwise({.error = ReplicaError::kUnknown});
+      next->completion.Otherwise({.error = ReplicaError::kUnknown});
       forward->proposals.push_back(std::move(*next));
     }
     auto answered = loop_.Bind([this, forward](std::optional<std::vector<ProposalResult>> results) {
@@ -247,7 +248,7 @@ void Proposals::OnForwardAnswered(Forward& forward,
     MARK("replica.forward_outcome_unknown");
     const Phases phases{.followers_ms = Millis(loop_.Now() - forward.sent_at)};
     for (Proposal& proposal : forward.proposals) {
-      Fail(proposal.caller, ReplicaError::kUnknown, phases);
+      Fail(proposal.completion, ReplicaError::kUnknown, phases);
     }
     return;
   }
@@ -257,12 +258,12 @@ void Proposals::OnForwardAnswered(Forward& forward,
     ProposalResult& result = (*results)[i];
     if (result.error == ReplicaError::kNone) {
       const Index index = result.position.index;
-      loop_.AnswerWhenApplied(index, proposal.deadline, proposal.caller, std::move(result));
+      loop_.AnswerWhenApplied(index, proposal.deadline, proposal.completion, std::move(result));
     } else if (!ShouldRetry(result.error)) {
-      Fail(proposal.caller, result.error, result.phases);
-    } else if (proposal.caller) {
+      Fail(proposal.completion, result.error, result.phases);
+    } else if (proposal.completion) {
       MARK("replica.forward_to_one_that_does_not_lead");
-      proposal.caller.Otherwise({.error = ReplicaError::kStopped});
+      proposal.completion.Otherwise({.error = ReplicaError::kStopped});
       again.push_back(std::move(proposal));
     }
   }
@@ -294,12 +295,12 @@ std::vector<Applier::Work> Proposals::OnCommitted(std::vector<EntryPtr> entries)
     Applier::Work& next = work.emplace_back();
     if (const auto own = appended_.begin(); own != appended_.end() && own->first == entry->index) {
       if (own->second.term == entry->term || MUTANT("replica.replies_crossed")) {
-        next.caller = std::move(own->second.caller);
+        next.completion = std::move(own->second.completion);
         next.phases = own->second.PhasesUntil(now);
         next.committed_at = now;
       } else {
         MARK("replica.proposal_overwritten");
-        Fail(own->second.caller, ReplicaError::kNotAccepted, own->second.PhasesUntil(now));
+        Fail(own->second.completion, ReplicaError::kNotAccepted, own->second.PhasesUntil(now));
       }
       appended_.erase(own);
     }
@@ -312,7 +313,7 @@ std::vector<Applier::Work> Proposals::OnCommitted(std::vector<EntryPtr> entries)
 void Proposals::OnSnapshot(Index through) {
   while (!appended_.empty() && appended_.begin()->first <= through) {
     MARK("replica.snapshot_passes_waiter");
-    Fail(appended_.begin()->second.caller, ReplicaError::kUnknown);
+    Fail(appended_.begin()->second.completion, ReplicaError::kUnknown);
     appended_.erase(appended_.begin());
   }
 }
@@ -324,7 +325,7 @@ void Proposals::OnStatusChange() {
   MARK("replica.lose_leadership_with_waiters");
   if (MUTANT("replica.lost_leadership_refuses_writes")) {
     for (auto& [index, own] : std::exchange(appended_, {})) {
-      Fail(own.caller, ReplicaError::kNotAccepted);
+      Fail(own.completion, ReplicaError::kNotAccepted);
     }
   }
 }
@@ -335,20 +336,20 @@ void Proposals::OnTick() {
   for (Proposal& proposal : gathered_) {
     if (proposal.deadline > now) continue;
     MARK("replica.no_leader_in_time");
-    Fail(proposal.caller, overloaded ? ReplicaError::kOverloaded : ReplicaError::kNoLeader);
+    Fail(proposal.completion, overloaded ? ReplicaError::kOverloaded : ReplicaError::kNoLeader);
   }
   std::erase_if(gathered_, [now](const Proposal& proposal) { return proposal.deadline <= now; });
   for (auto& [index, own] : appended_) {
     if (own.deadline > now) continue;
     MARK("replica.proposal_outlives_its_deadline");
-    if (MUTANT("replica.late_write_is_refused")) Fail(own.caller, ReplicaError::kNotAccepted);
-    Fail(own.caller, ReplicaError::kUnknown, own.PhasesUntil(now));
+    if (MUTANT("replica.late_write_is_refused")) Fail(own.completion, ReplicaError::kNotAccepted);
+    Fail(own.completion, ReplicaError::kUnknown, own.PhasesUntil(now));
   }
   std::erase_if(appended_, [now](const auto& own) { return own.second.deadline <= now; });
   for (Forward& forward : forwards_) {
     for (Proposal& proposal : forward.proposals) {
       if (proposal.deadline > now) continue;
-      Fail(proposal.caller, ReplicaError::kUnknown,
+      Fail(proposal.completion, ReplicaError::kUnknown,
            {.followers_ms = Millis(now - forward.sent_at)});
     }
   }
@@ -362,7 +363,7 @@ void Proposals::Drain() {
   may_wait_for_disk_ = false;
   Resume();
   Submit();
-  for (Proposal& proposal : gathered_) Fail(proposal.caller, ReplicaError::kStopped);
+  for (Proposal& proposal : gathered_) Fail(proposal.completion, ReplicaError::kStopped);
   gathered_.clear();
 }
 

@@ -28,7 +28,7 @@ class Proposals {
     std::string command;
     absl::Duration deadline;
     bool forwarded = false;  // Another member sent the proposal, so it is never forwarded again.
-    Completion<ProposalResult> caller{};
+    Completion<ProposalResult> completion{};
   };
   // Counts the proposal in `inflight` until it is answered. If that would exceed the limit, answers
   // it with kOverloaded and returns false. Thread-safe.
@@ -74,7 +74,7 @@ class Proposals {
   struct Appended {  // A proposal that was appended in `term` and waits for its commit.
     Term term = 0;
     absl::Duration deadline;
-    Completion<ProposalResult> caller;
+    Completion<ProposalResult> completion;
     absl::Duration appended_at;
     absl::Duration synced_at = absl::InfiniteDuration();
 
@@ -90,7 +90,7 @@ class Proposals {
   void AppendGathered();
   void ForwardGathered(MemberId leader);
   void OnForwardAnswered(Forward& forward, std::optional<std::vector<ProposalResult>> results);
-  void Fail(Completion<ProposalResult>& caller, ReplicaError error, const Phases& phases = {});
+  void Fail(Completion<ProposalResult>& completion, ReplicaError error, const Phases& phases = {});
 
   const ReplicaOptions& options_;
   const ReplicaParts& parts_;

@@ -50,16 +50,16 @@ class ABSL_LOCKABLE RaftLoop {
   void WakeUpAt(absl::Duration due);
 
   template <typename Result>
-  void Answer(Completion<Result>& caller, Result result) {
-    if (caller) answers_.push_back(AnswerTask(caller, std::move(result)));
+  void Answer(Completion<Result>& completion, Result result) {
+    if (completion) answers_.push_back(AnswerTask(completion, std::move(result)));
   }
   // Parks a leader's answer until this member has applied `index` too, or until the deadline.
   template <typename Result>
-  void AnswerWhenApplied(Index index, absl::Duration deadline, Completion<Result>& caller,
+  void AnswerWhenApplied(Index index, absl::Duration deadline, Completion<Result>& completion,
                          Result result) {
-    if (!caller || index <= core_.applied()) return Answer(caller, std::move(result));
+    if (!completion || index <= core_.applied()) return Answer(completion, std::move(result));
     MARK("replica.answer_waits_for_own_apply");
-    auto answer = [this, since = Now(), waiting = std::move(caller),
+    auto answer = [this, since = Now(), waiting = std::move(completion),
                    late = std::move(result)]() mutable {
       [[maybe_unused]] const absl::Duration waited = Now() - since;
       if constexpr (requires { late.phases; }) late.phases.apply_ms += Millis(waited);
@@ -85,8 +85,8 @@ class ABSL_LOCKABLE RaftLoop {
     };
   }
   template <typename Result>
-  static Loop::Task AnswerTask(Completion<Result>& caller, Result result) {
-    return [waiting = std::move(caller), answer = std::move(result)]() mutable {
+  static Loop::Task AnswerTask(Completion<Result>& completion, Result result) {
+    return [waiting = std::move(completion), answer = std::move(result)]() mutable {
       waiting.Answer(std::move(answer));
     };
   }

@@ -65,7 +65,7 @@ void Reads::OnApplied() {
 
 void Reads::Succeed(Round& round) {
   const ReadResult result{.index = core_.applied(), .phases = round.PhasesUntil(loop_.Now())};
-  for (Read& read : round.reads) loop_.Answer(read.caller, result);
+  for (Read& read : round.reads) loop_.Answer(read.completion, result);
 }
 
 void Reads::OnTick() {
@@ -75,9 +75,9 @@ void Reads::OnTick() {
       if (read.deadline > now) continue;
       MARK("replica.read_outlives_its_deadline");
       if (metrics_.read_failed) metrics_.read_failed();
-      loop_.Answer(read.caller, {.error = error, .phases = round.PhasesUntil(now)});
+      loop_.Answer(read.completion, {.error = error, .phases = round.PhasesUntil(now)});
     }
-    std::erase_if(round.reads, [](const Read& read) { return !read.caller; });
+    std::erase_if(round.reads, [](const Read& read) { return !read.completion; });
   };
   expire(gathered_);
   for (auto& [id, round] : confirming_) expire(round);

@@ -19,7 +19,7 @@ class Reads {
  public:
   struct Read {
     absl::Duration deadline;
-    Completion<ReadResult> caller;
+    Completion<ReadResult> completion;
   };
 
   Reads(const ReplicaMetrics& metrics, RaftLoop& loop, raft::Core& core)

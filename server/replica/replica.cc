@@ -20,7 +20,7 @@ namespace {
 namespace pb = kvd::internal;
 
 constexpr size_t kReadsMax = 100'000;  // The most reads that may wait at the same time.
-constexpr absl::Duration kRaiseDeadline = absl::Seconds(10);
+constexpr absl::Duration kRaiseTimeout = absl::Seconds(10);
 // The time for raft::Options::silent_ticks. It is twice the longest leader lease of any build.
 constexpr absl::Duration kSilence = absl::Milliseconds(600);
 // A client that waits for each response sends its next command within this delay. That append tells
@@ -121,9 +121,9 @@ void Replica::Start() {
     loop_->AssertCurrent();
     snapshots_->OnReceived(std::move(offer), std::move(snapshot));
   });
-  auto verify = loop_->Bind([this](MemberId from, Completion<bool> caller) {
+  auto verify = loop_->Bind([this](MemberId from, Completion<bool> completion) {
     loop_->AssertCurrent();
-    peers_->VerifySnapshot(from, std::move(caller));
+    peers_->VerifySnapshot(from, std::move(completion));
   });
   handlers.verify_snapshot = [verify](MemberId from, auto done) mutable {
     verify(from, Completion<bool>(std::move(done), false));
@@ -204,10 +204,10 @@ void Replica::ServeCalls() {
   });
 }
 
-void Replica::Propose(std::string command, absl::Duration deadline, ProposalDone done) {
+void Replica::Propose(std::string command, absl::Duration timeout, ProposalDone done) {
   Proposals::Proposal proposal{.command = std::move(command),
-                               .deadline = loop_->Now() + deadline,
-                               .caller = {std::move(done), {.error = ReplicaError::kStopped}}};
+                               .deadline = loop_->Now() + timeout,
+                               .completion = {std::move(done), {.error = ReplicaError::kStopped}}};
   if (stopping_.load()) return;
   if (!Proposals::Admit(proposal, inflight_proposals_, options_, parts_.metrics)) return;
   const auto add = [this](Proposals::Proposal& admitted) {
@@ -223,7 +223,7 @@ void Replica::Propose(std::string command, absl::Duration deadline, ProposalDone
                                          const absl::Status& result) mutable {
     applies.Update(result);
     if (applies.ok()) return add(waiting);
-    waiting.caller.Answer({.error = ReplicaError::kNone, .reply = Refused(std::move(applies))});
+    waiting.completion.Answer({.error = ReplicaError::kNone, .reply = Refused(std::move(applies))});
   });
 }
 
@@ -235,46 +235,46 @@ absl::Status Replica::CheckApplies() const {
   return is_needed && health != raft::Health::kStalled ? absl::OkStatus() : DamagedMemberError();
 }
 
-void Replica::Read(absl::Duration deadline, ReadDone done) {
+void Replica::Read(absl::Duration timeout, ReadDone done) {
   const Index applied = apply_progress_.Get();
   if (stopping_.load() || !leader_lease_->AllowsRead(applied, *parts_.runtime)) {
-    return ReadByRound(deadline, std::move(done));
+    return ReadByRound(timeout, std::move(done));
   }
   MARK("replica.read_at_once");
   std::move(done)({.index = applied});
 }
 
-void Replica::ReadByRound(absl::Duration deadline, ReadDone done) {
-  Reads::Read read{loop_->Now() + deadline, {std::move(done), {.error = ReplicaError::kStopped}}};
+void Replica::ReadByRound(absl::Duration timeout, ReadDone done) {
+  Reads::Read read{loop_->Now() + timeout, {std::move(done), {.error = ReplicaError::kStopped}}};
   if (stopping_.load()) return;
   if (inflight_reads_.requests.load(std::memory_order_relaxed) >= kReadsMax) {
     if (parts_.metrics.read_failed) parts_.metrics.read_failed();
-    return read.caller.Answer({.error = ReplicaError::kOverloaded});
+    return read.completion.Answer({.error = ReplicaError::kOverloaded});
   }
-  read.caller.Hold(&inflight_reads_, 0);
+  read.completion.Hold(&inflight_reads_, 0);
   loop_->Post([this, admitted = std::move(read)]() mutable {
     loop_->AssertCurrent();
     if (!shutdown_) reads_->Add(std::move(admitted));
   });
 }
 
-void Replica::ChangeMembers(raft::MemberChange change, absl::Duration deadline, MembersDone done) {
-  RequestChange(std::move(change), std::nullopt, deadline, std::move(done));
+void Replica::ChangeMembers(raft::MemberChange change, absl::Duration timeout, MembersDone done) {
+  RequestChange(std::move(change), std::nullopt, timeout, std::move(done));
 }
 
-void Replica::TransferLeadership(MemberId to, absl::Duration deadline, TransferDone done) {
-  RequestChange({}, to, deadline, [done = std::move(done)](const MembersResult& result) mutable {
+void Replica::TransferLeadership(MemberId to, absl::Duration timeout, TransferDone done) {
+  RequestChange({}, to, timeout, [done = std::move(done)](const MembersResult& result) mutable {
     std::move(done)(result.error);
   });
 }
 
 void Replica::RequestChange(raft::MemberChange change, std::optional<MemberId> transfer_to,
-                            absl::Duration deadline, MembersDone done) {
+                            absl::Duration timeout, MembersDone done) {
   MembershipChanges::Request request{
       .change = std::move(change),
       .transfer_to = transfer_to,
-      .deadline = loop_->Now() + deadline,
-      .caller = {std::move(done), {.error = ReplicaError::kStopped}}};
+      .deadline = loop_->Now() + timeout,
+      .completion = {std::move(done), {.error = ReplicaError::kStopped}}};
   if (stopping_.load()) return;
   loop_->Post([this, posted = std::move(request)]() mutable {
     loop_->AssertCurrent();
@@ -282,14 +282,14 @@ void Replica::RequestChange(raft::MemberChange change, std::optional<MemberId> t
   });
 }
 
-void Replica::AskLeader(const char* method, std::string body, absl::Duration deadline,
+void Replica::AskLeader(const char* method, std::string body, absl::Duration timeout,
                         Network::CallDone done) {
   PeerCaller caller(std::move(done), MakeStatus(absl::StatusCode::kUnavailable, "no leader"));
-  loop_->Post([this, method, body = std::move(body), until = loop_->Now() + deadline,
+  loop_->Post([this, method, body = std::move(body), deadline = loop_->Now() + timeout,
                caller = std::move(caller)]() mutable {
     loop_->AssertCurrent();
     if (shutdown_ || core_.status().leader == 0) return;
-    peers_->AskLeader(method, std::move(body), until, std::move(caller));
+    peers_->AskLeader(method, std::move(body), deadline, std::move(caller));
   });
 }
 
@@ -297,7 +297,7 @@ void Replica::AnswerAsLeader(const char* method, Network::Serve serve) {
   parts_.network->Handle(
       method,
       [self = self_, handle = loop_->handle(), machine = parts_.machine, serve = std::move(serve)](
-          std::string bytes, absl::Duration deadline, Network::Answer answer) {
+          std::string bytes, absl::Duration timeout, Network::Answer answer) {
         std::optional<pb::LeaderCall> call = ParseForward<pb::LeaderCall>(bytes, self);
         if (!call) return std::move(answer)(NotServed());
         const MemberId from = call->header().from_member_id();
@@ -305,7 +305,7 @@ void Replica::AnswerAsLeader(const char* method, Network::Serve serve) {
           return std::move(answer)(
               MakeStatus(absl::StatusCode::kPermissionDenied, "member {:x} was removed", from));
         }
-        serve(std::move(*call->mutable_body()), deadline, std::move(answer));
+        serve(std::move(*call->mutable_body()), timeout, std::move(answer));
       });
 }
 
@@ -491,7 +491,7 @@ void Replica::RaiseClusterVersion() {
   std::optional<std::string> command = options_.raise_cluster_version(least);
   if (!command) return;
   spdlog::info("all members support machine version {}: raising the cluster to it", least);
-  raise_deadline_ = loop_->Now() + kRaiseDeadline;
+  raise_deadline_ = loop_->Now() + kRaiseTimeout;
   // `forwarded` keeps the command from going to another leader, which must decide for itself.
   proposals_->Add({.command = *std::move(command), .deadline = raise_deadline_, .forwarded = true});
 }

@@ -67,25 +67,25 @@ class Replica {
   // Replicates one command and returns the machine's reply. This member has applied the command by
   // then, unless the timeout expired first. Two commands are ordered only if the first was answered
   // before the second was proposed.
-  void Propose(std::string command, absl::Duration deadline, ProposalDone done);
+  void Propose(std::string command, absl::Duration timeout, ProposalDone done);
 
   // Completes when this member has applied everything that any member acknowledged before the call.
-  void Read(absl::Duration deadline, ReadDone done);
+  void Read(absl::Duration timeout, ReadDone done);
 
   // Completes when the change is complete and the leader has applied it: no joint configuration is
   // left. A change waits for an earlier one to finish.
-  void ChangeMembers(raft::MemberChange change, absl::Duration deadline, MembersDone done);
+  void ChangeMembers(raft::MemberChange change, absl::Duration timeout, MembersDone done);
 
   // If `to` is 0, the leader selects the successor. The result is kNone after a transfer,
   // kNotAccepted if `to` is not a voter or did not take over, and kNoLeader if no leader was found.
-  void TransferLeadership(MemberId to, absl::Duration deadline, TransferDone done);
+  void TransferLeadership(MemberId to, absl::Duration timeout, TransferDone done);
 
   // Calls `method` on the leader, which may be this member. The error UNAVAILABLE means that the
   // call certainly had no effect; PERMISSION_DENIED, that this member was removed. If the leader
   // changes before it has answered, the outcome is unknown, and the caller can ask the new leader.
   // AnswerAsLeader registers the function that serves such calls. `serve` runs on any thread and
   // must check itself whether this member is the leader.
-  void AskLeader(const char* method, std::string body, absl::Duration deadline,
+  void AskLeader(const char* method, std::string body, absl::Duration timeout,
                  Network::CallDone done);
   void AnswerAsLeader(const char* method, Network::Serve serve);
 
@@ -157,9 +157,9 @@ class Replica {
 #undef KV_RAFT_LOOP
 
   // Any thread may call these functions.
-  void ReadByRound(absl::Duration deadline, ReadDone done);
+  void ReadByRound(absl::Duration timeout, ReadDone done);
   void RequestChange(raft::MemberChange change, std::optional<MemberId> transfer_to,
-                     absl::Duration deadline, MembersDone done);
+                     absl::Duration timeout, MembersDone done);
   void Send(std::vector<raft::Envelope> envelopes);
   void ServeCalls();
   template <typename Request>

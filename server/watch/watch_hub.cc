@@ -270,15 +270,15 @@ void WatchHub::OnCreateWatcher(WatchStream& stream, WatchSpec spec) {
   EndForbidden();
   // Ask for events before reading the state, so that the hub is notified of every later revision.
   SetWantsEvents(true);
-  const AppliedState head = machine_->applied_state();
-  if (watchers_open_ == 0 && head.revision > revision_) {
+  const AppliedState state = machine_->applied_state();
+  if (watchers_open_ == 0 && state.revision > revision_) {
     // There were no synced watchers, so no events were missed. Start at the current revision.
-    SkipTo(head.revision);
+    SkipTo(state.revision);
     applied_ = std::max(applied_, revision_);
   }
   if (const std::optional<WatchRefusal> refusal = CheckSpec(stream, spec)) {
     if (watchers_open_ == 0) SetWantsEvents(false);
-    stream.sink->Refused(*refusal, HeaderRevision(stream, head.revision));
+    stream.sink->Refused(*refusal, HeaderRevision(stream, state.revision));
     stream.sink->Handled();
     return;
   }
@@ -290,8 +290,8 @@ void WatchHub::OnCreateWatcher(WatchStream& stream, WatchSpec spec) {
   if (watcher.one_key) watcher.range.end = {};
   watcher.stream = &stream;
   watcher.hold = std::move(spec.hold);
-  watcher.begun = spec.start <= head.revision;
-  watcher.next = spec.start == 0 ? head.revision + 1 : spec.start;
+  watcher.begun = spec.start <= state.revision;
+  watcher.next = spec.start == 0 ? state.revision + 1 : spec.start;
   watcher.previous = spec.previous;
   watcher.puts = spec.puts;
   watcher.deletions = spec.deletions;
@@ -308,11 +308,11 @@ void WatchHub::OnCreateWatcher(WatchStream& stream, WatchSpec spec) {
   ++watchers_slow_;
   unsynced_.PushBack(watcher);
 
-  stream.sink->Created(watcher.id, HeaderRevision(stream, head.revision));
+  stream.sink->Created(watcher.id, HeaderRevision(stream, state.revision));
   bool synced = watcher.next > revision_;
   if (MUTANT("watch.past_not_read")) synced = true;
-  if (watcher.next < head.compacted) {
-    stream.sink->Compacted(watcher.id, head.compacted);
+  if (watcher.next < state.compacted) {
+    stream.sink->Compacted(watcher.id, state.compacted);
     Erase(watcher);
   } else if (synced) {
     Move(watcher, Watcher::State::kSynced);

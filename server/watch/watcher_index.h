@@ -33,7 +33,7 @@ class WatcherIndex {
     if (const auto at = keys_.find(key); at != keys_.end()) {
       for (Watcher* each = at->second.front(); each != nullptr; each = each->after) visit(*each);
     }
-    Walk(root_.get(), key, visit);
+    VisitTree(root_.get(), key, visit);
   }
 
  private:
@@ -62,9 +62,9 @@ class WatcherIndex {
   Node* Find(const KeyRange& range) const;
 
   template <typename Visit>
-  static void Walk(const Node* node, std::string_view key, const Visit& visit) {
+  static void VisitTree(const Node* node, std::string_view key, const Visit& visit) {
     for (; node != nullptr && EndsBehind(*node->last_end, key); node = node->right.get()) {
-      Walk(node->left.get(), key, visit);
+      VisitTree(node->left.get(), key, visit);
       if (node->range.first > key) return;
       if (!EndsBehind(node->range.end, key)) continue;
       for (Watcher* each = node->watchers.front(); each != nullptr; each = each->after) {

@@ -13,7 +13,7 @@ namespace kv {
 
 struct DecodedValue {
   kvd::v1::ValueResponse::Format format = kvd::v1::ValueResponse::BINARY;
-  std::string text = {};  // Only for JSON and KUBERNETES.
+  std::string text = {};  // Empty unless the format is JSON or KUBERNETES.
 };
 DecodedValue DecodeValue(std::string_view value);
 

@@ -112,7 +112,7 @@ struct Error {
                                                "etcdserver: permission denied"};
   static constexpr EtcdError kInvalidAuthToken{Code::kUnauthenticated,
                                                "etcdserver: invalid auth token"};
-  // Only kvd has this one.
+  // etcd does not have this error.
   static constexpr EtcdError kDamagedMember{
       Code::kUnavailable,
       "the data of this member is damaged, and the request had no effect; use another member, and "

@@ -13,9 +13,9 @@ class Message;
 
 namespace kv {
 
-// Counts the fields and list elements of a message and of those within it, until there are more
-// than `enough`. Nothing: the bytes are malformed. The parser must not see them then, because it
-// may build all objects before it notices.
+// Counts the fields and list elements of a message, including nested ones, until there are more
+// than `enough`. Returns nullopt if the bytes are malformed. The parser must not see them then,
+// because it may build all objects before it notices.
 std::optional<size_t> CountFields(std::string_view bytes, const google::protobuf::Descriptor& type,
                                   size_t enough, int depth = 0);
 
@@ -28,11 +28,10 @@ inline constexpr size_t kFieldsPerTxnOp = 40;
 // The limit for a message between members. The largest one, which answers a forwarded batch, has
 // about three quarters as many fields.
 inline constexpr size_t kPeerFieldsMax = 250'000;
-// False: the bytes are malformed, or have more than kPeerFieldsMax fields.
+// Returns false if the bytes are malformed, or have more than kPeerFieldsMax fields.
 bool ParseFromPeer(std::string_view bytes, google::protobuf::Message& message);
 
-// Stops protobuf from logging malformed messages, in the whole process. A client could fill the log
-// with these lines.
+// Stops protobuf from logging in the whole process, because malformed requests could fill the log.
 void SilenceProtobuf();
 
 }  // namespace kv

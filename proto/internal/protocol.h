@@ -14,7 +14,7 @@ inline constexpr uint32_t kProtocolMin = 2;
 inline constexpr uint32_t kProtocolMax = 2;
 
 // Why this build cannot work with a process that speaks the protocols `min` to `max`. The text
-// follows the name of that process. Empty: it can.
+// follows the name of that process. It is empty if the two are compatible.
 inline std::string ProtocolFault(uint32_t min, uint32_t max) {
   if (max >= kProtocolMin && min <= kProtocolMax) return {};
   return fmt::format("speaks protocols {} to {}, but this kvd speaks {} to {}; {}", min, max,

@@ -20,7 +20,7 @@ namespace {
 
 constexpr std::string_view kJson = "application/json";
 constexpr std::string_view kPrometheus = "text/plain; version=0.0.4; charset=utf-8";
-constexpr int kOpenRequestsMax = 256;  // For each route of the client port.
+constexpr int kOpenRequestsMax = 256;  // The limit for each route of the client port.
 
 std::string_view NameOf(ProbeKind kind) { return kind == ProbeKind::kLive ? "livez" : "readyz"; }
 

@@ -21,21 +21,21 @@
 namespace kv::api {
 
 struct AdminOptions {
-  std::vector<std::string> urls = {};     // --listen-metrics-urls. Empty: no admin port.
-  const tls::Credentials* tls = nullptr;  // For https:// URLs. Outlives the server.
-  size_t connections_max = 256;           // One more closes the oldest.
-  absl::Duration request_timeout = absl::Seconds(5);  // To send a request; to take the response.
-  absl::Duration probe_timeout = absl::Seconds(4);    // Below the usual timeout of a prober.
-  // These are called from any thread and may be empty.
+  std::vector<std::string> urls = {};     // --listen-metrics-urls. Empty if the port is off.
+  const tls::Credentials* tls = nullptr;  // Needed for https://. Must outlive the server.
+  size_t connections_max = 256;           // A further connection closes another one.
+  absl::Duration request_timeout = absl::Seconds(5);  // It limits sending and receiving.
+  absl::Duration probe_timeout = absl::Seconds(4);    // Probers usually wait longer.
+  // The functions below are optional, and run on any thread.
   //
-  // Whether the process waits for others: other founders, a leader, a person. /startupz
-  // then succeeds, because a restart would not help.
+  // Whether the process waits for other founders, a leader or an operator. /startupz then succeeds,
+  // because a restart would not help.
   std::function<bool()> idle = {};
   // What a process waits for before it serves, shown by /readyz.
   std::function<std::string()> waits_for = {};
-  // The reason why a stopping process still waits, shown by /readyz?verbose; empty: none.
+  // Why a stopping process still waits, shown by /readyz?verbose. Empty if it does not wait.
   std::function<std::string()> stopping = {};
-  ReadClusterJson console = {};  // Empty: the console is off.
+  ReadClusterJson console = {};  // Empty if the console is off.
 };
 
 class AdminServer {
@@ -54,7 +54,7 @@ class AdminServer {
   void SetStarted() { started_ = true; }
   Probes& probes() { return probes_; }  // The services open and close them.
 
-  int port() const { return server_.port(); }  // Of the first URL.
+  int port() const { return server_.port(); }  // The port of the first URL.
 
  private:
   HttpRoutes Routes(const std::string& console_folder);
@@ -67,7 +67,7 @@ class AdminServer {
   std::atomic<bool> started_ = false;
   Probes probes_{options_.waits_for};
   const std::unique_ptr<Loop> routes_loop_ = runtime_->NewSequence("routes");
-  HttpServer server_;  // Last: its destructor ends the handlers, which use the rest.
+  HttpServer server_;  // It is destroyed first, because its handlers use the other fields.
 };
 
 }  // namespace kv::api

@@ -54,10 +54,10 @@ Buckets RpcBuckets() {
 
 constexpr absl::Duration kSlowApply = absl::Milliseconds(100);
 
-// In the order of RpcType.
+// The label values, in the order of RpcType.
 constexpr std::array kRpcTypes = {"unary", "client_stream", "server_stream", "bidi_stream"};
 
-// Spelled as in the Prometheus library for grpc-go, because alerting rules use these names.
+// The status codes as grpc-go's Prometheus library spells them, because alerting rules use them.
 constexpr std::array<std::string_view, 17> kCodes = {
     "OK",       "Canceled",       "Unknown",          "InvalidArgument",   "DeadlineExceeded",
     "NotFound", "AlreadyExists",  "PermissionDenied", "ResourceExhausted", "FailedPrecondition",
@@ -115,7 +115,7 @@ size_t CountOpenFiles() {
   size_t files = 0;
   while (const dirent* entry = readdir(directory)) files += entry->d_name[0] != '.' ? 1 : 0;
   closedir(directory);
-  return files - 1;  // The directory itself is one of them.
+  return files - 1;  // Do not count the descriptor of the directory itself.
 }
 
 double BootTime() {
@@ -128,7 +128,7 @@ double BootTime() {
   return 0;
 }
 
-// A number of /proc/self/stat, counted from 1 as in proc(5). 0 if it cannot be read.
+// Returns a field of /proc/self/stat, counted from 1 as in proc(5), or 0 if it cannot be read.
 double ProcessStat(size_t field) {
   std::string line;
   std::getline(std::ifstream("/proc/self/stat"), line);
@@ -285,7 +285,7 @@ void AddClients(const HttpCounts& port, const RefusalCounts& refusals, MetricsPa
 // The connections to a peer.
 struct PeerConnection {
   bool active = false;
-  uint64_t lost = 0;  // How often it broke.
+  uint64_t lost = 0;  // How often the connection was lost.
 };
 
 void AddPeers(const Gauges& g, std::map<MemberId, PeerConnection> peers, MetricsPage& page) {
@@ -349,8 +349,7 @@ uint64_t ResidentBytes() {
   return static_cast<uint64_t>(ProcessStat(24)) * static_cast<uint64_t>(sysconf(_SC_PAGESIZE));
 }
 
-// The registry owns all metrics. Families are created at once, their metrics when a label first
-// occurs.
+// The registry owns all metrics. A metric with labels is created when its labels first occur.
 struct Metrics::State {
   prometheus::Registry registry;
 
@@ -527,7 +526,7 @@ class Metrics::CountedRpc final : public RpcMetrics {
     if (counter == nullptr) {
       prometheus::Labels labels = labels_;
       labels["grpc_code"] = std::string(kCodes[index]);
-      counter = &state_->rpc_handled.Add(labels);  // The same one for the same labels.
+      counter = &state_->rpc_handled.Add(labels);  // Racing threads get the same counter.
       handled_[index].store(counter, std::memory_order_release);
     }
     return *counter;

@@ -32,11 +32,11 @@ struct Gauges {
   ReplicaStatus replica;
   uint64_t member_id = 0;
   bool learner = false;
-  uint64_t db_bytes = 0;       // Of the data.
-  uint64_t db_file_bytes = 0;  // Of the files that hold it.
+  uint64_t db_bytes = 0;       // The size of the data.
+  uint64_t db_file_bytes = 0;  // The size of the files that hold the data.
   DatabaseMemory db_memory;
   uint64_t client_bytes = 0;  // The memory that clients use.
-  int64_t db_bytes_max = 0;   // 0: no limit.
+  int64_t db_bytes_max = 0;   // The limit of the data, or 0 if there is none.
   int64_t revision = 0;
   int64_t compact_revision = 0;
   WatchHub::Counts watch;
@@ -47,7 +47,7 @@ struct Gauges {
   bool no_space_alarm = false;
   bool corrupt_alarm = false;
   uint64_t audit_lines_lost = 0;
-  kvd::v1::ContinuousBackup backup = {};  // Empty if there is none.
+  kvd::v1::ContinuousBackup backup = {};  // Empty if the backup is off.
 };
 
 // The requests for keys and leases since the start of the process.
@@ -55,7 +55,7 @@ struct RequestTotals {
   double reads = 0;  // Operations, including those in transactions.
   double writes = 0;
   double failures = 0;  // Requests that failed through no fault of their client.
-  // By a number of seconds: the requests that took at most so long. The last number is infinite.
+  // A cumulative histogram: how many requests took at most each number of seconds, up to infinity.
   std::map<double, double> within = {};
 };
 
@@ -68,17 +68,17 @@ class Metrics {
   Metrics(const Metrics&) = delete;
   Metrics& operator=(const Metrics&) = delete;
 
-  // For Replica::Parts.metrics. This object must outlive the returned functions.
+  // The hooks for Replica::Parts::metrics. This object must outlive the returned functions.
   ReplicaMetrics ForReplica();
   LeaseMetrics ForLeases();
   const std::shared_ptr<HttpCounts>& ForClientPort();
-  // For peer transports.
+  // The peer network reports its events through these functions.
   void PeerSent(MemberId to, size_t bytes);
   void PeerReceived(MemberId from, size_t bytes);
   void PeerSendFailed(MemberId to);
   void PeerReceiveFailed(MemberId from);
   void PeerRoundTrip(MemberId to, absl::Duration took);
-  void PeerConnected(MemberId peer, bool connected);  // At each change.
+  void PeerConnected(MemberId peer, bool connected);  // Call it at each change.
 
   void SetCertificateExpiry(const std::string& port, absl::Duration left);
   // Like Watch, but also for a process that does not serve clients.
@@ -96,9 +96,9 @@ class Metrics {
   void CountDelete();
   void CountTxn();
   void CountSlowRequest();
-  // One result of a probe. `type` is livez or readyz.
+  // Counts one result of a probe. `type` is livez or readyz.
   void CountProbe(std::string_view type, std::string_view name, bool ok);
-  void CountHealth(bool ok);  // One result of /health.
+  void CountHealth(bool ok);  // Counts one result of /health.
 
   RequestTotals Totals();
   // All metrics in Prometheus' text format.

@@ -11,7 +11,7 @@ namespace kv::api {
 // Collects the answers of one Ask.
 struct Probes::Round {
   Answers answers;
-  // The probes that have not answered, and one for Ask itself. So `done` never runs under the lock.
+  // Counts the pending probes, plus one for Ask itself so that `done` never runs under the lock.
   std::atomic<size_t> open = 1;
   Done done;
 };
@@ -37,7 +37,7 @@ void Probes::AwaitIdle() {
 void Probes::Ask(ProbeKind kind, const std::function<bool(std::string_view)>& wanted, Done done) {
   auto round = std::make_shared<Round>();
   round->done = std::move(done);
-  std::optional<std::string> closed;  // The reason.
+  std::optional<std::string> closed;  // If the probes are closed, the reason.
   {
     // Probes are started under the lock, so that none starts after Close.
     MutexLock lock(mutex_);

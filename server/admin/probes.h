@@ -37,8 +37,7 @@ class Probes {
   explicit Probes(std::function<std::string()> waits_for = {}) : waits_for_(std::move(waits_for)) {}
   using Set = std::vector<std::pair<ProbeKind, Probe>>;
   void Open(Set set);
-  // No probe is started after it returns. `reason` is reported from then on. If it is empty,
-  // the result of `waits_for` is.
+  // Starts no more probes. Ask then reports `reason`, or if that is empty, what `waits_for` says.
   void Close(std::string_view reason);
   void AwaitIdle();  // Blocks until all probes that were started have answered.
 
@@ -62,7 +61,7 @@ class Probes {
   const std::function<std::string()> waits_for_;
   mutable Mutex mutex_;
   bool open_ ABSL_GUARDED_BY(mutex_) = false;
-  std::string reason_ ABSL_GUARDED_BY(mutex_);  // Of Close.
+  std::string reason_ ABSL_GUARDED_BY(mutex_);  // The argument of Close.
   int rounds_ ABSL_GUARDED_BY(mutex_) = 0;      // Calls of Ask that are not answered yet.
   std::condition_variable idle_;
   Set set_ ABSL_GUARDED_BY(mutex_);

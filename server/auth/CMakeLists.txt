@@ -1,4 +1,4 @@
-# Authentication: passwords and tokens. The rights of users are in server/kv.
+# Authentication: passwords and tokens. The permissions of users are in server/kv.
 kv_module(auth
   SRCS jwt.cc passwords.cc secrets.cc service_accounts.cc tokens.cc
   DEPS kv_kv kv_tls PkgConfig::xcrypt OpenSSL::Crypto absl::strings

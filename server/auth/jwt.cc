@@ -42,7 +42,7 @@ BIGNUM* NewNumber(std::string_view bytes) {
   return BN_bin2bn(AsBytes(bytes), static_cast<int>(bytes.size()), nullptr);
 }
 
-// The decoded header, claims and signature of a token. Nothing if the token is malformed.
+// Returns the decoded header, claims and signature of a token, or nullopt if it is malformed.
 std::optional<std::vector<std::string>> PartsOf(std::string_view token) {
   if (token.size() > kJwtBytesMax || std::ranges::count(token, '.') != 2) return std::nullopt;
   std::vector<std::string> parts = absl::StrSplit(std::string(token), '.');
@@ -90,7 +90,7 @@ tls::Owned<EVP_PKEY> ParseJwk(json jwk) {
   return tls::Owned<EVP_PKEY>(key);
 }
 
-// Checks that a public or private key fits the algorithm. The error names the key that would.
+// Checks that a public or private key fits the algorithm. The error says what key is needed.
 absl::Status CheckKeyFits(const EVP_PKEY& key, const std::string& method) {
   const std::string bits = method.size() == 5 ? method.substr(2) : "";
   if (bits != "256" && bits != "384" && bits != "512")
@@ -271,7 +271,7 @@ bool JwtKeys::Verify(std::string_view token) const {
     return header["alg"] == key->method &&
            key->Verify(token.substr(0, token.rfind('.')), parts->back());
   });
-  ERR_clear_error();  // TLS on this thread would take the errors for its own.
+  ERR_clear_error();  // TLS on this thread would mistake OpenSSL's queued errors for its own.
   return valid;
 }
 

@@ -17,34 +17,34 @@ namespace kv::auth {
 
 // The claims of a token that kvd uses. Missing ones are empty.
 struct Claims {
-  std::string username = {};  // As in the tokens of etcd.
-  uint64_t revision = 0;      // Likewise.
+  std::string username = {};  // This claim and `revision` are the same as in etcd's tokens.
+  uint64_t revision = 0;
   absl::Time expires = absl::InfiniteFuture();
-  std::string cluster = {};  // The id of the cluster that has issued it. Only in kvd's tokens.
+  std::string cluster = {};  // The id of the issuing cluster. Only kvd's tokens have it.
   absl::Time not_before = absl::InfinitePast();
   std::string issuer = {};
   std::string subject = {};
   std::vector<std::string> audiences = {};
 };
 
-// Reads the claims without verifying the token. Nothing if it is malformed.
+// Reads the claims without verifying the token. Returns nullopt if it is malformed.
 std::optional<Claims> PeekClaims(std::string_view token);
 
 class JwtKeys {
  public:
-  // Reads the files of the settings. Errors name them.
+  // Reads the key files of the settings. An error names the file.
   static absl::StatusOr<JwtKeys> Load(const JwtSettings& settings);
   // Takes the public keys of a JSON Web Key Set (RFC 7517).
   static absl::StatusOr<JwtKeys> FromKeySet(const std::string& json);
 
   // Signs `username`, `revision`, `expires` and `cluster`. Fails without a private key.
   absl::StatusOr<std::string> Sign(const Claims& claims) const;
-  bool Verify(std::string_view token) const;  // Only the signature, by any key.
+  bool Verify(std::string_view token) const;  // Checks only that one of the keys has signed it.
 
  private:
   struct Key;
   std::vector<std::shared_ptr<const Key>> keys_;
-  bool signs_ = false;  // With the first key.
+  bool signs_ = false;  // The first key is a private key, and signs.
 };
 
 }  // namespace kv::auth

@@ -18,11 +18,11 @@ namespace {
 
 constexpr size_t kPasswordBytesMax = 72;
 constexpr size_t kHashBytes = 60;
-constexpr int kImportedCostMax = 14;  // About a second.
+constexpr int kImportedCostMax = 14;  // A hash of this cost takes about a second.
 constexpr size_t kRememberedMax = 50'000;
 constexpr size_t kJobsOfConnectionMax = 256;
 constexpr size_t kJobsOfAddressMax = 4096;
-constexpr size_t kJobsForShortcutMax = 8;  // Of an address.
+constexpr size_t kJobsForShortcutMax = 8;  // An address with this many jobs bypasses the cache.
 
 std::string NewSalt(int cost, const std::string& secret) {
   std::array<char, CRYPT_GENSALT_OUTPUT_SIZE> salt{};
@@ -32,7 +32,7 @@ std::string NewSalt(int cost, const std::string& secret) {
   return salt.data();
 }
 
-// `salt` may be a whole hash. Empty if it is invalid.
+// `salt` may be a whole hash. Returns an empty string if `salt` is invalid.
 std::string Bcrypt(const std::string& password, const std::string& salt) {
   const auto memory = std::make_unique<crypt_data>();
   const char* hash = crypt_rn(password.c_str(), salt.c_str(), memory.get(), sizeof *memory);
@@ -45,7 +45,7 @@ absl::Status WrongPassword() { return absl::UnauthenticatedError("wrong password
 
 absl::Status CheckPassword(std::string_view password) {
   if (password.size() > kPasswordBytesMax) {
-    return absl::UnknownError("bcrypt: password length exceeds 72 bytes");  // As etcd says it.
+    return absl::UnknownError("bcrypt: password length exceeds 72 bytes");  // This is etcd's text.
   }
   if (password.find('\0') == std::string_view::npos) return absl::OkStatus();
   return absl::InvalidArgumentError(
@@ -84,8 +84,7 @@ void Passwords::Hash(const api::Call& call, std::string password, Done done) {
 
 void Passwords::Verify(const api::Call& call, std::string_view user, std::string password,
                        std::string hash, Done done) {
-  // etcd 3.4 let users set longer passwords, and bcrypt ignored the rest. As in etcd, they can log
-  // in.
+  // etcd 3.4 accepted longer passwords, which bcrypt truncated. As in etcd, they still work.
   password = password.substr(0, kPasswordBytesMax);
   if (!CheckPassword(password).ok()) return std::move(done)(WrongPassword());
   if (hash.empty()) hash = NewSalt(cost_, sources_.secret());  // No hash equals a bare salt.
@@ -113,11 +112,11 @@ void Passwords::Add(const ConnectionId& client, Job job) {
       Trust(client.address);
     } else {
       if (shortcut) {
-        job.client_waits = {};  // The client has its answer, so it pays even if it leaves.
+        job.client_waits = {};  // The delay reveals the miss, so hash even if the client leaves.
         job.closed_shortcut = true;
         closed_.insert(*job.user);
       }
-      // The penalty counts the work, because a job that needs no hash must cost nothing.
+      // The cost is 0 because the job may need no hash. The penalty counts the real work.
       queue_.Push({.item = std::move(job), .from = client, .cost = 0});
       UpdatePenalty(client.address);
       return threads_->Post([this] { RunNext(); });
@@ -126,7 +125,7 @@ void Passwords::Add(const ConnectionId& client, Job job) {
   std::move(job.done)(std::move(result));
 }
 
-// The waiting jobs of a stranger count as work, so a single login overtakes bursts of guesses.
+// Waiting jobs of an untrusted address count as work, so a login overtakes bursts of guesses.
 void Passwords::UpdatePenalty(uint64_t address) {
   size_t work = trusted_.contains(address) ? 0 : queue_.SizeOf(address);
   if (const auto computed = computed_.find(address); computed != computed_.end()) {

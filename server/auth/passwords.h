@@ -26,7 +26,7 @@
 
 namespace kv::auth {
 
-// Refuses what bcrypt would cut off.
+// Refuses a password that bcrypt would truncate.
 absl::Status CheckPassword(std::string_view password);
 // Returns the password in the file of --auth-root-password-file, without the line end.
 absl::StatusOr<std::string> ReadRootPassword(const std::string& path);
@@ -39,19 +39,19 @@ class Passwords {
   // Refuses a text that is no bcrypt hash, or one that would take far too long to check.
   absl::Status CheckHash(const std::string& hash) const;
 
-  // `done` runs once, on any thread. RESOURCE_EXHAUSTED: too many calls of this client are waiting.
-  // CANCELLED: the client has left.
+  // `done` runs once, on any thread. It gets RESOURCE_EXHAUSTED if too many calls of this client
+  // are waiting, and CANCELLED if the client has left.
   using Done = absl::AnyInvocable<void(absl::StatusOr<std::string> hash) &&>;
   void Hash(const api::Call& call, std::string password, Done done);
-  // UNAUTHENTICATED: the password is wrong. That takes as long if `hash` is empty, so the time does
-  // not tell which users exist.
+  // Fails with UNAUTHENTICATED if the password is wrong. An empty `hash` takes just as long, so the
+  // time does not reveal which users exist.
   void Verify(const api::Call& call, std::string_view user, std::string password, std::string hash,
               Done done);
 
  private:
   struct Job {
     std::string password;
-    std::string hash;  // To verify. Empty: make one.
+    std::string hash;  // The hash to verify against. If it is empty, the job computes a new hash.
     api::ClientWaits client_waits;
     Done done;
     std::optional<size_t> user = {};  // The hash of the name, if the job verifies a password.
@@ -70,11 +70,11 @@ class Passwords {
   const std::string key_ = sources_.secret();
   Mutex mutex_;
   FairQueue<Job> queue_ ABSL_GUARDED_BY(mutex_);
-  // By address: the hashes that were computed for it since the last moment when no job waited.
+  // How many hashes were computed for each address since the queue was last empty.
   std::map<uint64_t, size_t> computed_ ABSL_GUARDED_BY(mutex_);
   std::set<uint64_t> trusted_ ABSL_GUARDED_BY(mutex_);  // Addresses that sent a right password.
-  std::set<size_t> closed_ ABSL_GUARDED_BY(mutex_);     // Users whose shortcut is closed.
-  // By bcrypt hash: the keyed hash of its password.
+  std::set<size_t> closed_ ABSL_GUARDED_BY(mutex_);     // The users for whom the cache is off.
+  // The cache of correct passwords. It maps a bcrypt hash to the keyed hash of its password.
   std::map<std::string, std::string> right_ ABSL_GUARDED_BY(mutex_);
   const std::unique_ptr<Executor> threads_;
 };

@@ -20,10 +20,10 @@ absl::Time CoarseNow();
 // The clock and the secrets of passwords and tokens. The simulation replaces both.
 struct Sources {
   std::function<absl::Time()> now = CoarseNow;
-  std::function<std::string()> secret = RandomSecret;  // kSecretBytes.
+  std::function<std::string()> secret = RandomSecret;  // Returns kSecretBytes bytes.
 };
 
-// The time that it takes does not tell where the two differ.
+// Compares in constant time, so the duration does not reveal where the secrets differ.
 bool SameSecret(std::string_view a, std::string_view b);
 
 // Decodes base64url without padding (RFC 7515 §2). Accepts only one text for the same bytes.

@@ -1,5 +1,5 @@
 // Verifies the tokens that Kubernetes gives to pods, with the public keys of its API server. While
-// the API server is away, the known keys stay in use. Thread-safe.
+// the API server is unreachable, the known keys stay in use. Thread-safe.
 #pragma once
 
 #include <atomic>
@@ -23,8 +23,8 @@ class ServiceAccounts {
   // Whether a token with an unknown key has arrived since the last call.
   bool TakeKeyMissed() { return key_missed_.exchange(false); }
 
-  // Checks everything but the current time. The token must have an end, and no audience but kvd's:
-  // any other receiver of the token could log in with it, and kvd could use it there.
+  // Checks everything but the current time. The token must expire, and kvd must be its only
+  // audience. Otherwise another receiver could log in to kvd with it, or kvd to that receiver.
   bool Verify(std::string_view token, const Claims& claims);
 
  private:

@@ -20,7 +20,7 @@ constexpr size_t kKnownOverhead = 200;
 constexpr size_t kNonceBytes = 16;
 constexpr absl::Duration kKeyLifetime = absl::Hours(1);
 constexpr absl::Duration kIssuerClockAhead = absl::Minutes(1);
-// Kubernetes may withdraw the key that has signed a token.
+// A service account's token is verified again, because Kubernetes may withdraw its key.
 constexpr absl::Duration kVerifyAgain = absl::Seconds(10);
 
 bool IsJwt(const std::string& token) { return token.find('.') != std::string::npos; }
@@ -29,7 +29,7 @@ std::string ClusterClaim(uint64_t cluster_id) { return fmt::format("{:x}", clust
 
 struct OwnToken {
   std::string signature;
-  std::string body;  // The bytes of what follows.
+  std::string body;  // The encoded token after the signature.
   absl::Time first_end;
   Principal principal;
 };
@@ -48,7 +48,7 @@ std::optional<OwnToken> Split(const std::string& token) {
   return parts;
 }
 
-// Nothing if the cluster has no key, or if the user cannot log in with a password.
+// Returns nullopt if the cluster has no key, or if the user cannot log in with a password.
 std::optional<std::string> Signature(const Users& users, uint64_t cluster_id,
                                      const std::string& name, const std::string& body) {
   const User* user = users.Find(name);
@@ -61,7 +61,7 @@ std::optional<std::string> Signature(const Users& users, uint64_t cluster_id,
   return Hmac(users.signing_key.secret, bytes + body);
 }
 
-// Changes with every removal. A count would not, because the list has a maximum length.
+// The sum changes with every removal. A count would not, because the list has a maximum length.
 uint64_t SumOfRemoved(const raft::Members& members) {
   return std::accumulate(members.removed.begin(), members.removed.end(), uint64_t{0});
 }
@@ -95,7 +95,7 @@ TokenId Tokens::IdOf(const std::string& token) const {
   return {in.U64(), in.U64()};
 }
 
-// At least a period more than the TTL, so that a client that soon leaves causes no extension.
+// Adds at least one period to the TTL, so that a short-lived client causes no extension.
 absl::Time Tokens::EndAfterUse(absl::Time now) const {
   return absl::UnixEpoch() + absl::Floor(now - absl::UnixEpoch(), period()) + 2 * period() +
          settings_.token_ttl;
@@ -172,7 +172,7 @@ std::optional<Tokens::Known> Tokens::FindRecorded(const std::string& token) {
     return found == ends.end() ? absl::InfinitePast() : absl::FromUnixMillis(found->second);
   };
   absl::Time end;
-  {  // First, because a token moves from here into the state.
+  {  // Read `unshared_` first, because a token moves from there into the state.
     const MutexLock lock(mutex_);
     end = end_in(unshared_);
   }
@@ -180,15 +180,15 @@ std::optional<Tokens::Known> Tokens::FindRecorded(const std::string& token) {
                id};
 }
 
-// The result is not remembered, because it ends with the key.
+// The result is not cached, because it becomes invalid when the key is replaced.
 Principal Tokens::VerifySignature(const std::string& token, absl::Time now) const {
   std::optional<OwnToken> parts = Split(token);
   if (!parts || parts_.jwt != nullptr || now >= parts->first_end) return Principal::Invalid();
   const std::shared_ptr<const Users> users = parts_.machine->users();
   const std::optional<std::string> signature =
       Signature(*users, parts_.cluster_id, parts->principal.user, parts->body);
-  // A login with a future revision would outlive the next change of the password. A removal ends
-  // the key at once, before the leader has replaced it.
+  // A token with a future revision would outlive the next change of the password. The removal of a
+  // member invalidates the key at once, before the leader has replaced it.
   if (!signature || !SameSecret(parts->signature, *signature) ||
       parts->principal.revision > users->revision ||
       users->signing_key.removed_members != SumOfRemoved(parts_.machine->members())) {

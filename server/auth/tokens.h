@@ -1,8 +1,8 @@
-// Issues tokens, and finds the login that a token proves. Thread-safe.
+// Issues tokens, and finds the principal that a token proves. Thread-safe.
 //
 // kvd's own token is
 //
-//   base64url(signature, u64 revision, u64 first end in Unix milliseconds, nonce, user)
+//   base64url(signature, u64 revision, u64 first expiry in Unix milliseconds, nonce, user)
 //
 // A copy of the replicated state, such as a backup, must not be a lasting way to make tokens. So a
 // member accepts a token for one of two reasons:
@@ -13,15 +13,15 @@
 //   hash and the rest of the token. This serves logins without a quorum. A copy can make such
 //   tokens until the password or the key changes. So no use records or extends them.
 //
-// The leader replaces the key every hour and after a member was removed. Disabling users drops it.
-// A restored cluster has another id, and accepts neither the records nor the key of its backup.
+// The leader replaces the key every hour and after a member was removed. Disabling auth drops it. A
+// restored cluster has another id, and accepts neither the records nor the key of its backup.
 //
-// A recorded token expires 1 to 1.1 times its TTL after its last use on any member. A member
-// that sees a use records a later end, at most once in a twentieth of the TTL. Logins of one user
-// at one member within such a period get the same token, so no user can make many of them.
+// A recorded token expires 1 to 1.1 times its TTL after its last use on any member. A member that
+// sees a use records a later expiry, at most once in a twentieth of the TTL. Logins of one user at
+// one member within such a period get the same token, so no user can make many of them.
 //
-// Ends are times of day, as those of JWTs and certificates are. If the clocks of two members
-// differ, a token ends that much earlier or later.
+// Expiry uses the wall clock, as for JWTs and certificates. If the clocks of two members differ, a
+// token expires that much earlier or later.
 #pragma once
 
 #include <cstdint>
@@ -49,37 +49,37 @@ namespace kv::auth {
 
 class Tokens {
  public:
-  struct Parts {  // All outlive it.
+  struct Parts {  // All parts must outlive the Tokens.
     const KvMachine* machine = nullptr;
     uint64_t cluster_id = 0;
     uint64_t member_id = 0;
-    const JwtKeys* jwt = nullptr;                 // If the settings ask for JWTs.
+    const JwtKeys* jwt = nullptr;                 // Null unless the settings ask for JWTs.
     ServiceAccounts* service_accounts = nullptr;  // May be null.
     Sources sources = {};
   };
   Tokens(Settings settings, const Parts& parts) : settings_(std::move(settings)), parts_(parts) {}
 
-  // May take milliseconds.
+  // Signing a token may take milliseconds.
   absl::StatusOr<std::string> Issue(const Principal& principal, absl::Time now);
   // Whether a token from Issue is not in the state yet. The next RecordCommand contains it.
   bool NeedsRecord(const std::string& token) const;
 
-  // Counts as a use. Returns Principal::Invalid() if the token is not genuine or has ended by time.
-  // Rights checks whether the user still has the same password.
+  // Returns the token's principal, or Principal::Invalid() if it is forged or expired. Extends a
+  // recorded token. Permissions checks whether the user still has the same password.
   Principal Use(const std::string& token, absl::Time now);
-  // The revision of users and roles that the token names, whether or not it is genuine. 0: none.
+  // Returns the auth revision in the token without verifying it, or 0 if the token has none.
   static uint64_t RevisionOf(const std::string& token);
 
   // Call these several times a second, and propose the command if there is one. It is returned
   // again until the state shows its effect.
-  std::optional<std::string> RecordCommand(absl::Time now);     // New tokens and later ends.
-  std::optional<std::string> KeyCommand(absl::Time now) const;  // A new key. Only for the leader.
+  std::optional<std::string> RecordCommand(absl::Time now);     // Records and extends tokens.
+  std::optional<std::string> KeyCommand(absl::Time now) const;  // Replaces the key at the leader.
 
  private:
   struct Known {
     Principal principal;
     absl::Time end;
-    std::optional<TokenId> id = {};  // Of a recorded token. A use extends no other token.
+    std::optional<TokenId> id = {};  // Set only for a recorded token, which a use extends.
   };
   absl::Duration period() const { return settings_.token_ttl / 20; }
   absl::Time EndAfterUse(absl::Time now) const;
@@ -98,7 +98,7 @@ class Tokens {
   // Recorded tokens and genuine JWTs, so that each is verified once.
   std::unordered_map<std::string, Known> known_ ABSL_GUARDED_BY(mutex_);
   size_t known_bytes_ ABSL_GUARDED_BY(mutex_) = 0;
-  TokenEnds unshared_ ABSL_GUARDED_BY(mutex_);  // Counts as recorded at this member.
+  TokenEnds unshared_ ABSL_GUARDED_BY(mutex_);  // Records that are not replicated yet.
   // The JWTs of the current second, by user and revision, so that each is signed once.
   std::map<std::pair<std::string, uint64_t>, std::string> signed_ ABSL_GUARDED_BY(mutex_);
   int64_t signed_second_ ABSL_GUARDED_BY(mutex_) = 0;

@@ -5,8 +5,7 @@
 namespace kv::api {
 namespace {
 
-// Keys, values and names are hostile input. If one became markup, it could still not run or load
-// anything.
+// Keys, values and names are hostile input. Even as markup, they could not run or load anything.
 constexpr char kPolicy[] =
     "default-src 'none'; script-src 'self'; style-src 'self'; img-src 'self'; connect-src 'self'; "
     "base-uri 'none'; form-action 'none'; frame-ancestors 'none'";

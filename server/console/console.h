@@ -13,7 +13,7 @@
 
 namespace kv::api {
 
-// Passes a kvd.v1.ClusterStatusResponse as JSON to its argument. Any thread; must not block.
+// Passes a kvd.v1.ClusterStatusResponse as JSON to a callback. Runs on any thread; must not block.
 using ReadClusterJson =
     std::function<void(absl::AnyInvocable<void(absl::StatusOr<std::string>) &&>)>;
 

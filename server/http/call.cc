@@ -39,7 +39,7 @@ void HttpCall::Send(Outgoing outgoing) {
   if (event_loop_->IsCurrent()) return Deliver(std::move(outgoing));
   memory_.connection->AddQueued(LargeBytes(outgoing));
   if (outgoing.status) {
-    // Most calls have only this part. A task that holds only a pointer needs no allocation.
+    // Most calls send only one part. A task that captures only a pointer needs no allocation.
     last_ = std::move(outgoing);
     Post([self = shared_from_this()] { self->DeliverQueued(std::move(self->last_)); });
   } else {

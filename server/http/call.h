@@ -49,16 +49,15 @@ struct PathHash {
   using is_transparent = void;
   size_t operator()(std::string_view path) const { return std::hash<std::string_view>()(path); }
 };
-// By path: /package.Service/Method. The method kAnyPath serves all paths that are not in the table.
-// A JSON method with a path such as /v3/ serves the unknown paths that begin with it.
+// The methods by their path, /package.Service/Method. The method kAnyPath serves all other paths. A
+// JSON method with a path such as /v3/ serves the unknown paths that begin with it.
 inline constexpr std::string_view kAnyPath = "*";
 using RpcMethods = std::unordered_map<std::string, RpcMethod, PathHash, std::equal_to<>>;
 
 // The next part of a call's response: a message, the final status, or both in this order.
 struct Outgoing {
   std::optional<std::string> message;
-  absl::AnyInvocable<void(bool) &&>
-      ready;  // Called once: true if sent, false if the client is gone.
+  absl::AnyInvocable<void(bool) &&> ready;  // Gets true once sent, or false if the client left.
   std::optional<absl::Status> status;
 };
 
@@ -80,14 +79,13 @@ class RpcCall {
   virtual ~RpcCall() = default;
 
   const Call& call() const { return call_; }
-  // Only on the loop, before the service starts.
+  // The call may be changed only on the loop, before the service starts.
   Call& call() { return call_; }
 
   virtual void Send(Outgoing outgoing) = 0;
   // Ends the call for the client. The service must still send its own status, which is dropped.
   virtual void Fail(absl::Status status) = 0;
-  // Calls `next` with the next message, or with nothing if the client has closed its side or is
-  // gone.
+  // Calls `next` with the next message, or with nullopt once the client has finished or is gone.
   virtual void Read(Next next) = 0;
   // Calls `task` when the client is gone, unless the service sends its status first.
   virtual void OnGone(Task task) = 0;
@@ -123,48 +121,47 @@ class HttpCall final : public RpcCall,
   void Deliver(Outgoing outgoing);
   void DeliverQueued(Outgoing outgoing);
   void Recount();  // Updates the memory that the loop counts for this call.
-  // The client has sent or taken so many bytes.
+  // Records that the client has sent or received `bytes` more bytes.
   void Progress(size_t bytes);
   bool within_message() const;  // The client has sent a part of a message.
   // All memory of the call, including what its service holds.
   int64_t bytes() const { return static_cast<int64_t>(held_bytes_) + memory_.service_bytes; }
 
-  HttpLoop* const loop_;  // Outlives all running calls. Only for the loop's thread.
+  HttpLoop* const loop_;  // It outlives all running calls. Use it only on its own thread.
   const std::shared_ptr<EventLoop> event_loop_;
 
-  // Constant once the service has started.
   const RpcMethod* method_ = nullptr;
 
-  std::atomic<bool> cancelled_ = false;  // Set by the loop: the client gets nothing more.
+  std::atomic<bool> cancelled_ = false;  // The loop sets it when it drops the response.
   CallMemory memory_;
-  Outgoing last_;  // The part with the status, on its way to the loop.
+  Outgoing last_;  // The final part of the response, while it is posted to the loop.
 
-  // Of the loop's thread.
-  CallSession* session_;                       // Null once it is gone.
-  size_t index_ = 0;                           // In the session's calls.
-  bool open_ = true;                           // The stream is.
-  std::optional<absl::Duration> deadline_at_;  // Uptime.
+  // Only the loop's thread uses the fields below.
+  CallSession* session_;                       // Null once the session has dropped the call.
+  size_t index_ = 0;                           // The position in CallSession::calls_.
+  bool open_ = true;                           // Whether the stream is open.
+  std::optional<absl::Duration> deadline_at_;  // The client's deadline, as an uptime.
   absl::Duration last_progress_;      // When the client last sent or took a message or 64 KiB.
-  size_t progress_bytes_ = 0;         // Since then.
-  size_t kept_header_bytes_ = 0;      // Of the header values that the call has copied.
+  size_t progress_bytes_ = 0;         // The bytes transferred since `last_progress_`.
+  size_t kept_header_bytes_ = 0;      // The size of the header values that the call has copied.
   std::unique_ptr<PlainHttp> plain_;  // Null for gRPC.
   Verb verb_ = Verb::kOther;
-  bool host_listed_ = false;  // In HttpOptions::allowed_hosts.
+  bool host_listed_ = false;  // Whether HttpOptions::allowed_hosts has the request's host.
   bool is_grpc_ = false;
   absl::Status refusal_;         // Why the call cannot start.
-  size_t held_bytes_ = 0;        // As counted by the loop.
-  int64_t large_out_bytes_ = 0;  // Of `out_`, as AddResponses counts it.
-  size_t request_bytes_ = 0;     // Of the message that the service works on.
-  size_t status_bytes_ = 0;      // Of the final headers, until they are sent.
+  size_t held_bytes_ = 0;        // The memory that the loop counts for this call.
+  int64_t large_out_bytes_ = 0;  // The size of `out_`, as reported to AddResponses.
+  size_t request_bytes_ = 0;     // The size of the message that the service works on.
+  size_t status_bytes_ = 0;      // The size of the final headers, until they are sent.
   bool running_ = false;         // The service has started and has not sent its status.
   bool ended_ = false;           // The client's status is decided.
 
   MessageDeframer in_;
-  bool in_closed_ = false;  // By the client.
+  bool in_closed_ = false;  // The client has closed its side of the stream.
   Next next_;
   Task on_gone_;
 
-  bool headers_sent_ = false;  // Or submitted.
+  bool headers_sent_ = false;  // The response headers are sent or queued.
   Outgoing out_;
 };
 

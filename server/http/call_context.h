@@ -23,7 +23,7 @@ struct CallMemory;
 // from any thread.
 class ClientWaits {
  public:
-  ClientWaits() = default;  // For a call that did not come from the network: always true.
+  ClientWaits() = default;  // Always returns true, for calls that did not come from the network.
   explicit ClientWaits(std::weak_ptr<const std::atomic<bool>> cancelled)
       : cancelled_(std::move(cancelled)) {}
 
@@ -33,34 +33,33 @@ class ClientWaits {
   }
 
  private:
-  std::weak_ptr<const std::atomic<bool>> cancelled_;  // Exists until the service has responded.
+  std::weak_ptr<const std::atomic<bool>> cancelled_;  // The flag lives until the service responds.
 };
 
-// Who has sent a call, for logs and statistics.
+// The sender of a call, for logs and statistics.
 struct ClientName {
   std::string_view address;
   uint16_t port = 0;
-  std::string_view user;  // Empty: no login.
+  std::string_view user;  // Empty if the client has not logged in.
 };
 
 struct Call {
   ClientName client() const { return {address, port, principal.user}; }
 
   absl::Duration deadline = absl::InfiniteDuration();  // Time left when the call arrived.
-  std::string token;            // Metadata `token`, or else `authorization` without "Bearer ".
-  std::string address;          // Of the client, for the log.
-  std::string common_name;      // Of the verified client certificate. Empty: there is none.
-  uint16_t port = 0;            // Of the client. 0: a Unix socket.
-  bool require_leader = false;  // Metadata `hasleader: true`.
-  bool local = false;           // From this machine, over its loopback interface.
-  bool api_version_ok = true;   // Metadata `client-api-version` is absent or UTF-8.
-  Principal
-      principal;  // Set before the service starts (server/services/middleware/authenticator.h).
-  size_t fields_max = SIZE_MAX;  // Of one protobuf message from the client, with all nested ones.
-  size_t response_bytes_max = SIZE_MAX;  // Of one encoded response that the transport can send.
+  std::string token;             // The metadata `token`, or else `authorization` without "Bearer ".
+  std::string address;           // The client's address, for the log.
+  std::string common_name;       // The name in the verified client certificate, if there is one.
+  uint16_t port = 0;             // The client's port, or 0 for a Unix socket.
+  bool require_leader = false;   // The client has sent the metadata `hasleader: true`.
+  bool local = false;            // The client has connected over the loopback interface.
+  bool api_version_ok = true;    // Metadata `client-api-version` is absent or UTF-8.
+  Principal principal;           // The Authenticator sets it before the service starts.
+  size_t fields_max = SIZE_MAX;  // The limit on the fields of a request, including nested ones.
+  size_t response_bytes_max = SIZE_MAX;  // The largest response that the transport can send.
   ClientWaits client_waits;
   ConnectionId connection;
-  std::weak_ptr<CallMemory> memory;  // To count what a service holds (client_memory.h).
+  std::weak_ptr<CallMemory> memory;  // The account for memory that a service holds (HeldMemory).
   // The service adds its times here, but only before it responds. Null for streams.
   Phases* phases = nullptr;
 };

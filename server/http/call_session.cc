@@ -19,13 +19,12 @@ using absl::StatusCode;
 
 namespace {
 
-// Longer error texts, such as those that repeat a part of the request, are cut. Clients refuse long
-// headers.
+// Longer error texts are cut, because clients refuse long headers. A text may quote the request.
 constexpr size_t kStatusBytesMax = 2 << 10;
 // A call that holds at least this fraction (1/64) of its connection's memory is dropped alone. So a
 // client with large requests and many watches keeps its watches.
 constexpr int64_t kHeavyCall = 64;
-constexpr size_t kAuthorityBytesMax = 300;  // More than a host name and a port can have.
+constexpr size_t kAuthorityBytesMax = 300;  // Every valid host and port fits.
 constexpr absl::Duration kUnreadPause = absl::Seconds(1);
 
 absl::Status Shortened(const absl::Status& status) {
@@ -136,7 +135,7 @@ void CallSession::OnPlainHeaders(HttpCall& call) {
   if (connection_->serves() == Serves::kOnlyGrpc) {
     return Respond(call, {404, "this URL serves only gRPC; use --listen-client-http-urls\n"});
   }
-  // Against DNS rebinding. With TLS, the browser has checked the name against the certificate.
+  // This prevents DNS rebinding. With TLS, the browser has checked the name in the certificate.
   if (!options.allowed_hosts.empty() && !call.host_listed_ && connection_->tls() == nullptr) {
     return Respond(
         call,
@@ -216,7 +215,7 @@ void CallSession::Respond(HttpCall& call, HttpResponse response) {
 
 void CallSession::OnData(HttpCall& call, std::string_view bytes) {
   if (call.ended_) return;
-  // The first bytes of a message on an idle stream.
+  // On an idle stream, the timeout restarts with the first bytes of a message.
   if (call.running_ && !call.within_message() && !call.out_.message) {
     call.last_progress_ = loop_->now();
   }
@@ -318,7 +317,7 @@ void CallSession::Deliver(HttpCall& call, Outgoing outgoing) {
 
 void CallSession::SubmitStatus(HttpCall& call, const absl::Status& status) {
   call.out_.status = status;
-  call.status_bytes_ = 2 * Message(status).size();  // It is copied into the headers.
+  call.status_bytes_ = 2 * Message(status).size();  // The headers hold a copy of the text.
   Submit(call);
 }
 
@@ -364,8 +363,7 @@ void CallSession::Fail(HttpCall& call, const absl::Status& status) {
 
 void CallSession::ResetStream(HttpCall& call) {
   Cancel(call);
-  // The stream stays open until the socket takes the frame. CheckTime must not add one at each
-  // tick.
+  // The stream stays open until the socket takes the reset. Later ticks must not reset it again.
   call.deadline_at_.reset();
   call.last_progress_ = loop_->now();
   SubmitReset(call);
@@ -418,7 +416,7 @@ void CallSession::OnClose() {
 bool CallSession::Tick() {
   const absl::Duration now = loop_->now();
   bool reads = true;
-  // From the back, because a call that ends may be removed.
+  // Iterate backwards, because a call that ends may be removed.
   for (size_t i = calls_.size(); i-- > 0;) {
     HttpCall& call = *calls_[i];
     if (call.out_.message && now >= call.last_progress_ + kUnreadPause) reads = false;
@@ -466,7 +464,7 @@ void CallSession::Drop(HttpCall& call, const absl::Status& status) {
 
 bool CallSession::Shed() {
   HttpCall* heaviest = nullptr;
-  int64_t dropped_bytes = 0;  // Their services are about to free them.
+  int64_t dropped_bytes = 0;  // The memory of cancelled calls, which their services will soon free.
   for (const auto& call : calls_) {
     if (call->cancelled_) {
       // Without a service, only its client or a timeout ends the call.
@@ -477,8 +475,8 @@ bool CallSession::Shed() {
   }
   const int64_t bytes = connection_->memory()->bytes();
   if (heaviest != nullptr && heaviest->bytes() >= bytes / kHeavyCall) {
-    // A running write may have been done, as after a deadline. Not UNAVAILABLE: etcd's clients
-    // would repeat a read at once.
+    // A running write may have happened, as after a deadline. The code is not UNAVAILABLE, because
+    // etcd's clients would retry a read at once.
     Drop(*heaviest,
          MakeStatus(
              heaviest->running_ ? StatusCode::kDeadlineExceeded : StatusCode::kResourceExhausted,

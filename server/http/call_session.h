@@ -23,15 +23,14 @@ class CallSession {
   CallSession& operator=(const CallSession&) = delete;
   virtual ~CallSession() = default;
 
-  // For the connection. If Receive, FillOutput or Shed returns false, it must close at once.
+  // The connection calls these. It must close at once if Receive, FillOutput or Shed returns false.
   virtual bool Receive(std::string_view bytes) = 0;
   // Writes the next output, if any, into the loop's out_buffer, up to its capacity.
   virtual bool FillOutput() = 0;
-  // The clients hold too much memory, and this one the most: drops the heaviest call, if one holds
-  // enough.
+  // Frees memory by dropping the call that holds the most, if that call holds enough.
   virtual bool Shed();
-  // Checks time limits. Called a few times during the shortest of them. False: a response has
-  // waited a second for the client.
+  // Checks the timeouts, and must be called several times within the shortest one. Returns false if
+  // a response has waited a second for the client.
   virtual bool Tick();
   virtual void Drain() = 0;  // Accepts no more requests; finishes after the last response.
   virtual void OnClose();    // The connection is closed.
@@ -40,16 +39,16 @@ class CallSession {
   virtual bool finished() const = 0;  // There will be no more input or output.
   virtual bool idle() const = 0;      // The client waits for nothing.
 
-  // For calls.
+  // HttpCall calls these three functions.
   void Deliver(HttpCall& call, Outgoing outgoing);
   void Read(HttpCall& call, HttpCall::Next next);
   // Ends the call for the client with this status. A later status of its service is dropped.
   void Fail(HttpCall& call, const absl::Status& status);
 
  protected:
-  // The steps of a call, in order.
+  // The steps of a call, in order. Header names are in lower case.
   HttpCall& NewCall();
-  void OnHeader(HttpCall& call, std::string_view name, std::string_view value);  // Lower-case name.
+  void OnHeader(HttpCall& call, std::string_view name, std::string_view value);
   void OnPlainHeaders(HttpCall& call);
   void OnData(HttpCall& call, std::string_view bytes);
   void OnEndOfStream(HttpCall& call);
@@ -61,7 +60,7 @@ class CallSession {
 
   void SendSoon() { connection_->SendSoon(); }
 
-  // Sends the call's output, and the response headers if it is the first.
+  // Sends the call's output. The first output is preceded by the response headers.
   virtual void SubmitOutput(HttpCall& call) = 0;
   virtual void SubmitReset(HttpCall& call) = 0;
   virtual bool IsWindowClosed(const HttpCall&) const { return false; }
@@ -72,7 +71,7 @@ class CallSession {
   // Calls whose stream is open or whose service is running.
   std::vector<std::shared_ptr<HttpCall>> calls_;
   uint32_t running_calls_ = 0;
-  uint32_t abandoned_calls_ = 0;  // Running, but the client has reset the stream.
+  uint32_t abandoned_calls_ = 0;  // Running calls whose stream the client has reset.
   bool draining_ = false;
 
  private:
@@ -90,7 +89,7 @@ class CallSession {
   void Cancel(HttpCall& call);  // Tells the service that the client is gone.
   void Remove(HttpCall& call);
 
-  std::string authority_;  // With TLS: the host and port that the newest call names.
+  std::string authority_;  // The host and port that the newest call names. Set only with TLS.
 };
 
 }  // namespace kv::api

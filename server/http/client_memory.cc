@@ -11,7 +11,7 @@
 namespace kv::api {
 namespace {
 
-// How much more the bytes of a client count that does not read.
+// The weight of each byte of a client that does not read its responses.
 constexpr int64_t kUnreadFactor = 8;
 
 }  // namespace
@@ -32,11 +32,11 @@ void MemoryBudget::Leave(ConnectionMemory* connection) {
 }
 
 void MemoryBudget::Relieve() {
-  // Notified and released without the lock, because the destructor of a connection takes it.
+  // The losers are notified and released without the lock, because their destructor takes it.
   std::vector<std::shared_ptr<ConnectionMemory>> losers;
   {
     const MutexLock lock(mutex_);
-    std::unordered_map<uint64_t, int64_t> clients;  // Their weights.
+    std::unordered_map<uint64_t, int64_t> clients;  // The total weight of each client address.
     int64_t excess = -bytes_max_;
     for (const ConnectionMemory* each : connections_) {
       excess += each->bytes();

@@ -34,8 +34,7 @@ class MemoryBudget {
  public:
   explicit MemoryBudget(size_t bytes_max) : bytes_max_(static_cast<int64_t>(bytes_max)) {}
 
-  // Connections hold so many bytes more, or fewer if it is negative. If that is too much, lets the
-  // heaviest connections shed memory.
+  // Adds `bytes`, which may be negative. Above the limit, the largest connections must shed memory.
   void Add(int64_t bytes);
   int64_t held_bytes() const { return held_bytes_.load(std::memory_order_relaxed); }
   // Large responses that wait for their loop. held_bytes counts them once the loop has taken them.
@@ -54,14 +53,14 @@ class MemoryBudget {
   std::atomic<int64_t> held_bytes_ = 0;
   std::atomic<int64_t> queued_bytes_ = 0;
   Mutex mutex_;
-  // Those that can be told to shed memory. The others are about to hold less.
+  // The connections that can be told to shed memory. A connection is absent while it sheds.
   std::unordered_set<ConnectionMemory*> connections_ ABSL_GUARDED_BY(mutex_);
 };
 
 class ConnectionMemory : public std::enable_shared_from_this<ConnectionMemory> {
  public:
-  // Called from any thread, without a lock, when the connection must free the heaviest part of what
-  // it holds. It then calls OnShed or Close.
+  // Tells the connection to free the largest part of its memory, and then to call OnShed or Close.
+  // Runs on any thread, without a lock.
   using Shed = std::function<void(std::shared_ptr<ConnectionMemory>)>;
 
   // `client` identifies the client's address.
@@ -70,8 +69,7 @@ class ConnectionMemory : public std::enable_shared_from_this<ConnectionMemory> {
   ConnectionMemory(const ConnectionMemory&) = delete;
   ConnectionMemory& operator=(const ConnectionMemory&) = delete;
 
-  // Only for the thread of the connection's loop, which also tells the budget. Costs no more than
-  // plain integers.
+  // A cheaper Add, only for the connection's loop. The loop must tell the budget itself.
   void AddOnLoop(int64_t bytes) {
     loop_bytes_.store(loop_bytes_.load(std::memory_order_relaxed) + bytes,
                       std::memory_order_relaxed);
@@ -97,7 +95,7 @@ class ConnectionMemory : public std::enable_shared_from_this<ConnectionMemory> {
   void AddResponses(int64_t bytes) {
     if (bytes != 0) response_bytes_.fetch_add(bytes, std::memory_order_relaxed);
   }
-  // The same for a response that waits for its loop, which the budget counts too.
+  // Like AddResponses, for a response that waits for its loop. The budget counts it too.
   void AddQueued(int64_t bytes) {
     AddResponses(bytes);
     if (bytes != 0) budget_->queued_bytes_.fetch_add(bytes, std::memory_order_relaxed);
@@ -119,21 +117,21 @@ class ConnectionMemory : public std::enable_shared_from_this<ConnectionMemory> {
   const std::shared_ptr<MemoryBudget> budget_;
   const uint64_t client_;
   const Shed shed_;
-  bool open_ = true;  // Only for the loop.
+  bool open_ = true;  // Only the connection's loop uses it.
   std::atomic<int64_t> loop_bytes_ = 0;
   std::atomic<int64_t> response_bytes_ = 0;
   std::atomic<int64_t> service_bytes_ = 0;
   std::atomic<bool> reads_ = true;
 };
 
-// A part of the call (http/call.h), which it keeps alive.
+// The memory account of one call. A shared pointer to it keeps its HttpCall alive.
 struct CallMemory {
   std::shared_ptr<ConnectionMemory> connection;
   std::atomic<int64_t> service_bytes = 0;
 };
 
-// Memory that a service holds for a call, besides the request and the messages that it has sent.
-// Counts until it is destroyed, on any thread, one at a time.
+// Memory that a service holds for a call, besides the request and the messages that it has sent. It
+// counts until this object is destroyed. Any thread may use it, but only one at a time.
 class HeldMemory {
  public:
   explicit HeldMemory(const std::weak_ptr<CallMemory>& call, size_t bytes = 0)

@@ -19,25 +19,25 @@
 namespace kv::api {
 namespace {
 
-constexpr int kReadsMax = 4;               // Per connection and batch.
-constexpr size_t kSendBytesMax = 1 << 20;  // Likewise.
+constexpr int kReadsMax = 4;               // The reads of one connection in one batch.
+constexpr size_t kSendBytesMax = 1 << 20;  // The output of one connection in one batch.
 constexpr absl::Duration kClosingTime = absl::Seconds(1);
 // The session gets its input in pieces of this size, so that a batch can end between them. With
 // gzip, one piece can hold a whole request of the largest size.
 constexpr size_t kPieceBytes = 2 << 10;
-// Of socket, HttpConnection and session.
+// The fixed memory of a socket, its HttpConnection and its session.
 constexpr size_t kConnectionBytes = 16 << 10;
-// The kernel is asked for the size of its buffers each time that so many bytes were sent.
+// CheckSocket runs each time that this many bytes were sent.
 constexpr size_t kUncheckedBytes = 64 << 10;
-// A client that takes nothing for this long does not read.
+// A client that receives nothing for this long counts as not reading.
 constexpr absl::Duration kReadingPause = absl::Seconds(1);
 // Each time that a client has taken this much, it counts as reading for kReadingPause, even if some
 // of its responses wait longer.
 constexpr size_t kReadingBytes = 64 << 10;
-// The socket's buffers are the heaviest part of a connection if they are this fraction (1/8).
+// Shed closes a connection whose socket buffers hold at least this fraction (1/8) of its memory.
 constexpr int64_t kHeavyPart = 8;
 
-size_t BytesIn(int socket, unsigned long queue) {  // NOLINT(google-runtime-int): as ioctl has it.
+size_t BytesIn(int socket, unsigned long queue) {  // NOLINT(google-runtime-int): ioctl's type.
   int bytes = 0;
   return ioctl(socket, queue, &bytes) == 0 ? static_cast<size_t>(bytes) : 0;
 }
@@ -53,7 +53,7 @@ HttpConnection::HttpConnection(HttpLoop* loop, tls::Established connection, Serv
           loop->budget(), peer_.number,
           [this, event_loop = loop->event_loop()](std::shared_ptr<ConnectionMemory> memory) {
             event_loop->Post([this, memory = std::move(memory)] {
-              // Otherwise the connection may be destroyed.
+              // A closed connection may already be destroyed.
               if (memory->open()) Shed();
             });
           })),
@@ -116,7 +116,7 @@ void HttpConnection::Receive() {
   } while (++reads < kReadsMax && !has_more_input_);
 }
 
-// False: the connection must close at once.
+// Returns false if the connection must close at once.
 bool HttpConnection::Consume(std::string_view received, absl::Duration began) {
   if (received.empty()) return true;
   std::string plain;
@@ -135,8 +135,7 @@ bool HttpConnection::Consume(std::string_view received, absl::Duration began) {
   return Process(received, began);
 }
 
-// Passes bytes to the session until the share that began at `began` is used up. False: as for
-// Consume.
+// Feeds the session until the time slice is used up. Returns false if the connection must close.
 bool HttpConnection::Process(std::string_view plain, absl::Duration began) {
   if (stage_ != Stage::kOpen) return true;
   SendSoon();
@@ -152,7 +151,7 @@ bool HttpConnection::Process(std::string_view plain, absl::Duration began) {
   return true;
 }
 
-// Returns how many bytes the kernel took. Nothing: the connection must close.
+// Returns how many bytes the kernel took, or nullopt if the connection must close.
 std::optional<size_t> HttpConnection::SendNext() {
   if (socket_.unsent_bytes() > 0) return socket_.Flush();
   std::string& out = loop_->out_buffer();
@@ -240,7 +239,7 @@ void HttpConnection::Tick() {
 }
 
 void HttpConnection::Shed() {
-  if (!loop_->budget()->crowded()) return memory_->OnShed();  // It has freed enough by itself.
+  if (!loop_->budget()->crowded()) return memory_->OnShed();  // Enough was freed meanwhile.
   ++loop_->options().counts->shed;
   const auto buffered = static_cast<int64_t>(socket_.unsent_bytes() + unread_bytes_);
   const bool by_socket = buffered >= memory_->bytes() / kHeavyPart;

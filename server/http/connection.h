@@ -1,6 +1,6 @@
-// One client's connection: the socket, its encryption, its buffers and its time limit. The bytes
-// are the business of a CallSession, which is created when the first of them arrive. All of it
-// belongs to one loop.
+// One client's connection: the socket, its encryption, its buffers and its time limit. A
+// CallSession, which is created when the first bytes arrive, handles the protocol. Both belong to
+// one loop.
 //
 //   kOpen ──session finished, all sent──▶ kClosing ──client closed, or 1 s later──▶ kClosed
 //
@@ -35,13 +35,12 @@ class HttpConnection {
   void Continue();  // Gives a busy connection its next share of a batch.
   void Tick();
   void Drain();  // Closes after the last response.
-  void Close();  // At once. The kernel still sends what the socket has taken.
-  void Abort();  // At once, and drops what the client has not received.
+  void Close();  // Closes at once. The kernel still sends what the socket has taken.
+  void Abort();  // Closes at once, and drops the output that the client has not received.
 
-  // For the session.
+  // Makes the loop call Send at the end of this batch.
   void SendSoon();
-  // Closes the connection at this uptime. It replaces the previous limit; at first that is the
-  // handshake timeout.
+  // Closes the connection at this uptime. Replaces the handshake timeout or an earlier call.
   void CloseAt(absl::Duration uptime) { close_at_ = uptime; }
 
   // Whether the client has sent nothing yet, waits for nothing, or waits for an answer.
@@ -75,19 +74,19 @@ class HttpConnection {
   const std::shared_ptr<ConnectionMemory> memory_;
   Stage stage_ = Stage::kOpen;
   std::shared_ptr<CallSession> session_;  // Null until the first byte: idle sockets are cheap.
-  std::string first_bytes_;               // Too few to tell the protocol.
+  std::string first_bytes_;               // The input, while it is too short to tell the protocol.
   std::string unprocessed_;               // Input for the next batch, decrypted.
-  // Of the socket's buffers in the kernel, as CheckSocket found them.
-  size_t unread_bytes_ = 0;     // Sent, but the client has not received them.
-  size_t waiting_bytes_ = 0;    // Received, while the session takes no input.
-  size_t sent_bytes_ = 0;       // Sent since then.
-  absl::Duration last_taken_;   // When the client last received some, or had all.
-  size_t progress_bytes_ = 0;   // Received by the client since reads_until_ was set.
-  absl::Duration reads_until_;  // The client counts as reading at least until then.
-  size_t held_bytes_ = 0;       // As counted by the loop.
-  uint32_t events_;             // That epoll reports.
+  // The state of the socket's buffers in the kernel, at the last CheckSocket.
+  size_t unread_bytes_ = 0;     // Output that the client has not received.
+  size_t waiting_bytes_ = 0;    // Input that waits while the session accepts none.
+  size_t sent_bytes_ = 0;       // Output that was sent since the last CheckSocket.
+  absl::Duration last_taken_;   // When the client last received bytes, or had received all.
+  size_t progress_bytes_ = 0;   // Output that the client received since `reads_until_` was set.
+  absl::Duration reads_until_;  // The client counts as reading at least until this uptime.
+  size_t held_bytes_ = 0;       // The memory that the loop counts for this connection.
+  uint32_t events_;             // The events that epoll watches for.
   bool sending_soon_ = false;
-  // Busy: the loop continues these later, but has not yet.
+  // A busy connection waits in the loop's queue, and Continue resumes its input or output.
   bool continues_later_ = false;
   bool has_more_input_ = false;
   bool has_more_output_ = false;

@@ -7,7 +7,7 @@ namespace {
 
 constexpr int kPingStrikesMax = 2;
 constexpr size_t kSettingBytes = 6;
-constexpr double kStreamCost = 1.0 / 16;  // To change the window of one stream.
+constexpr double kStreamCost = 1.0 / 16;  // The cost of changing the window of one stream.
 
 }  // namespace
 
@@ -57,7 +57,7 @@ void FloodGuard::NoteStream(uint8_t type, uint8_t flags) {
   uint32_t stream = 0;
   for (size_t i = 5; i < frame_header_.size(); ++i) stream = stream << 8 | frame_header_[i];
   stream &= INT32_MAX;      // The first bit is reserved.
-  if (stream == 0) return;  // nghttp2 refuses it.
+  if (stream == 0) return;  // nghttp2 refuses such a frame.
   if (std::ranges::count(ended_streams_, stream) > 0) continued_ended_stream_ = true;
   if ((flags & NGHTTP2_FLAG_END_STREAM) != 0) {
     ended_streams_[ended_count_++ % ended_streams_.size()] = stream;

@@ -1,5 +1,4 @@
-// Detects clients that flood a connection with cheap frames, that ping too often, or that continue
-// a stream after its end.
+// Detects clients that flood a connection with cheap frames or pings, or send on an ended stream.
 #pragma once
 
 #include <nghttp2/nghttp2.h>
@@ -26,17 +25,16 @@ class FloodGuard {
   enum class Calls { kMany, kOne };
   explicit FloodGuard(Calls calls) : calls_(calls) {}
 
-  // Takes all bytes of the connection as they arrive. False: the budget is exhausted. It parses the
-  // frame headers itself because nghttp2 does not report all of these frames.
+  // Inspects all input of the connection, and returns false if the budget is exhausted. It parses
+  // the frame headers itself because nghttp2 does not report all of these frames.
   bool AllowFrames(std::string_view bytes, size_t open_streams, absl::Duration now);
-  // Whether these bytes had DATA or HEADERS for one of the last streams that the client has ended.
+  // Whether the input had DATA or HEADERS for one of the last streams that the client has ended.
   // nghttp2 notices that only until the response is sent, because it then forgets the stream.
   bool continued_ended_stream() const { return continued_ended_stream_; }
 
-  // etcd's rule: at least `interval` between two pings, and the third that comes too early is too
-  // many. False: this was it.
+  // As in etcd, returns false for the third ping that comes within `interval` of the previous one.
   bool AllowPing(absl::Duration interval, absl::Duration now);
-  void ResetPingStrikes() { ping_strikes_ = 0; }  // Whenever the server sends headers or data.
+  void ResetPingStrikes() { ping_strikes_ = 0; }  // Call it when the server sends headers or data.
 
  private:
   double CostOf(uint8_t type, uint8_t flags, size_t length, size_t open_streams) const;
@@ -47,10 +45,10 @@ class FloodGuard {
   absl::Duration counted_at_;
   std::array<uint8_t, 9> frame_header_{};
   size_t frame_header_bytes_ = 0;
-  // Before the next frame header: the rest of the connection preface or of a payload.
+  // The bytes before the next frame header: the rest of the connection preface or of a payload.
   size_t bytes_to_skip_ = NGHTTP2_CLIENT_MAGIC_LEN;
 
-  std::array<uint32_t, 16> ended_streams_{};  // A ring.
+  std::array<uint32_t, 16> ended_streams_{};  // A ring buffer of stream ids.
   size_t ended_count_ = 0;
   bool continued_ended_stream_ = false;
 

@@ -17,8 +17,8 @@
 namespace kv::api {
 namespace {
 
-// Allocated as soon as a message's length is known. More memory only follows with its bytes,
-// because a client could announce long messages and send nothing.
+// The most memory that is reserved when a message's length is known. The buffer then grows only as
+// bytes arrive, because a client could announce long messages and send nothing.
 constexpr size_t kReservedMax = 16 << 10;
 
 }  // namespace

@@ -16,9 +16,9 @@
 
 namespace kv::api {
 
-inline constexpr std::string_view kGrpcEncodings = "identity,gzip";  // That requests may have.
+inline constexpr std::string_view kGrpcEncodings = "identity,gzip";  // The encodings of requests.
 
-// The header `grpc-timeout`: up to eight digits and a unit. Nothing if it is malformed.
+// Parses the header `grpc-timeout`: up to eight digits and a unit. Returns nullopt if malformed.
 std::optional<absl::Duration> ParseTimeout(std::string_view text);
 
 // Whether the content-type stands for gRPC with protobuf messages.
@@ -28,10 +28,10 @@ bool IsGrpc(std::string_view content_type);
 // this machine, so it goes to the log instead. The result is valid as long as `status`.
 std::string_view TextForClients(const absl::Status& status);
 
-// The header `grpc-message`: all but printable ASCII, and '%' itself, becomes %XX.
+// Encodes the header `grpc-message`: '%' and each byte that is not printable ASCII become %XX.
 std::string PercentEncode(std::string_view text);
 
-// Precedes each message: a compression flag, which is 0 in responses, and the message's length.
+// The prefix of each message: a compression flag, which is 0 in responses, and the length.
 constexpr size_t kPrefixBytes = 5;
 using MessagePrefix = std::array<uint8_t, kPrefixBytes>;
 MessagePrefix PrefixOf(size_t message_bytes);
@@ -48,7 +48,7 @@ class MessageDeframer {
   // Fails if a message is longer than `bytes_max`, before or after decompression, or is compressed
   // although the request has no encoding. No further Add may follow.
   absl::Status Add(std::string_view bytes, size_t bytes_max);
-  void AddWhole(std::string message);  // For messages that arrive in another framing.
+  void AddWhole(std::string message);  // Adds a message that has arrived without gRPC's framing.
 
   // The complete messages that were not taken yet; Take returns the oldest.
   size_t count() const { return messages_.size() - taken_; }
@@ -62,12 +62,12 @@ class MessageDeframer {
 
   bool accepts_gzip_ = false;
   MessagePrefix prefix_{};
-  size_t prefix_bytes_ = 0;  // Received. 0 again once the message is complete.
+  size_t prefix_bytes_ = 0;  // The received bytes of the prefix, or 0 between messages.
   size_t missing_ = 0;       // Bytes of `message_` that have not arrived.
   std::string message_;
   std::vector<std::string> messages_;
-  size_t taken_ = 0;  // Of `messages_`.
-  size_t bytes_ = 0;  // In the complete messages that were not taken.
+  size_t taken_ = 0;  // How many of `messages_` were taken.
+  size_t bytes_ = 0;  // The size of the complete messages that were not taken.
 };
 
 }  // namespace kv::api

@@ -24,7 +24,7 @@ namespace {
 
 namespace beast = boost::beast;
 
-// Of the lines between two chunks, and of the last chunk with its trailers.
+// The limit for the lines between two chunks, and for the last chunk with its trailers.
 constexpr size_t kChunkLinesBytesMax = 4 << 10;
 constexpr std::string_view kCrlf = "\r\n";
 
@@ -64,7 +64,7 @@ bool IsHostAndPort(std::string_view text) {
 class BeastParser final : public Http1Parser, private beast::http::basic_parser<true> {
  public:
   explicit BeastParser(Listener* listener) : listener_(listener) {
-    header_limit(UINT32_MAX);  // TakeLine has the limits.
+    header_limit(UINT32_MAX);  // TakeLine enforces the limits.
     body_limit(UINT64_MAX);    // The session limits each message. A stream has no limit.
   }
 
@@ -122,8 +122,7 @@ class BeastParser final : public Http1Parser, private beast::http::basic_parser<
     return used;
   }
 
-  // The first reason counts. Beast continues to the end of its input, but the listener gets no
-  // further part of the request.
+  // Keeps only the first reason. Beast parses on, but the listener gets no more of the request.
   void Refuse(int code, std::string reason) {
     if (refusal_code_ != 0) return;
     refusal_code_ = code;
@@ -156,7 +155,7 @@ class BeastParser final : public Http1Parser, private beast::http::basic_parser<
   }
 
   void on_field_impl(beast::http::field field, Text name, Text sent_value, Error&) override {
-    if (in_body_) return;  // A trailer.
+    if (in_body_) return;  // Trailers are ignored.
     std::string_view value = StdView(sent_value);
     if (field == beast::http::field::host) {
       if (std::exchange(has_host_, true)) Refuse(400, "the header Host must appear only once");
@@ -222,15 +221,15 @@ class BeastParser final : public Http1Parser, private beast::http::basic_parser<
   bool begun_ = false;
   bool in_body_ = false;
   bool at_line_start_ = true;
-  std::string lines_;       // That Beast has not taken yet.
-  size_t line_bytes_ = 0;   // Of the head so far, or since the last data.
-  uint64_t data_left_ = 0;  // Of the body or the chunk.
+  std::string lines_;       // The input that Beast has not taken yet.
+  size_t line_bytes_ = 0;   // The size of the headers so far, or of the lines since the last data.
+  uint64_t data_left_ = 0;  // The remaining bytes of the body or the chunk.
 
   Head head_;
   bool has_host_ = false;
-  std::string url_host_;  // If the target is a URL. It replaces the header Host.
+  std::string url_host_;  // The host of a target that is a URL. It replaces the header Host.
 
-  int refusal_code_ = 0;  // 0: the request is valid so far.
+  int refusal_code_ = 0;  // The HTTP status of the refusal, or 0 if the request is valid so far.
   std::string refusal_;
 };
 

@@ -13,10 +13,10 @@ namespace kv::api {
 
 class Http1Parser {
  public:
-  static constexpr size_t kHeadBytesMax = 16 << 10;  // Of request line and headers.
+  static constexpr size_t kHeadBytesMax = 16 << 10;  // The limit for request line and headers.
 
   struct Head {
-    bool is_http11 = false;  // Otherwise HTTP/1.0.
+    bool is_http11 = false;  // False for HTTP/1.0.
     bool keep_alive = false;
     bool expects_continue = false;
   };
@@ -25,7 +25,7 @@ class Http1Parser {
   class Listener {
    public:
     virtual ~Listener() = default;
-    virtual void OnRequestBegin() = 0;  // At its first byte. Empty lines before it do not count.
+    virtual void OnRequestBegin() = 0;  // The first byte has arrived, apart from empty lines.
     // `target` is path and query, also if the client has sent a whole URL.
     virtual void OnRequestLine(std::string_view method, std::string_view target) = 0;
     // `name` is in lower case. Trailers are not reported.
@@ -33,7 +33,7 @@ class Http1Parser {
     virtual void OnRequestHead(const Head& head) = 0;  // The headers are complete and valid.
     virtual void OnRequestData(std::string_view bytes) = 0;
     virtual void OnRequestEnd() = 0;
-    // May replace any step after the first, and is then the last. `code` is an HTTP status code.
+    // Replaces any step after the first, and ends the request. `code` is an HTTP status code.
     virtual void OnRequestRefused(int code, std::string_view reason) = 0;
   };
 
@@ -45,6 +45,6 @@ class Http1Parser {
   virtual size_t bytes() const = 0;  // Memory in use.
 };
 
-std::string_view ReasonPhrase(int code);  // "Not Found" for 404.
+std::string_view ReasonPhrase(int code);  // For example, returns "Not Found" for 404.
 
 }  // namespace kv::api

@@ -15,7 +15,7 @@
 namespace kv::api {
 namespace {
 
-constexpr size_t kEarlyBytesMax = 16 << 10;  // Of requests that wait for the previous response.
+constexpr size_t kEarlyBytesMax = 16 << 10;  // The limit for pipelined requests that wait.
 
 // HTTP/1 has no pings. TCP keepalive finds the clients that disappeared during a quiet watch.
 void EnableTcpKeepalive(int socket, const HttpOptions& options) {
@@ -57,7 +57,7 @@ bool Http1Session::wants_input() const {
 }
 
 size_t Http1Session::bytes() const {
-  // Until its headers are complete, a call does not count those that it has copied.
+  // A call counts the memory of its headers only when they are complete.
   return input_.size() + framing_.size() + parser_->bytes() +
          (in_headers_ ? Http1Parser::kHeadBytesMax : 0);
 }
@@ -76,7 +76,7 @@ void Http1Session::OnRequestLine(std::string_view method, std::string_view targe
 }
 
 void Http1Session::OnRequestHead(const Http1Parser::Head& head) {
-  if (call_->ended_) return;  // It was dropped while its headers arrived.
+  if (call_->ended_) return;  // The call was dropped while its headers arrived.
   in_headers_ = false;
   is_http11_ = head.is_http11;
   if (!loop_->options().reuse_connections || !head.keep_alive) draining_ = true;
@@ -156,7 +156,7 @@ void Http1Session::EndResponse() {
   if (draining_) return;
   parser_ = Http1Parser::Make(this);
   if (input_.empty()) return;
-  // In the next batch, so that many requests in one packet do not delay other connections.
+  // Parse in the next batch, so that many requests in one packet do not delay other connections.
   loop_->event_loop()->Post([weak = weak_from_this()] {
     const std::shared_ptr<Http1Session> self = weak.lock();
     if (self == nullptr || self->connection_->closed()) return;

@@ -47,9 +47,9 @@ class Http1Session final : public CallSession,
   void WriteMessage(HttpCall& call);
   void EndResponse();
 
-  std::unique_ptr<Http1Parser> parser_;  // A new one for each request.
-  std::string input_;                    // Not parsed yet.
-  HttpCall* call_ = nullptr;  // From the first byte of its request to the last of its response.
+  std::unique_ptr<Http1Parser> parser_;  // Each request gets a new parser.
+  std::string input_;                    // The input that is not parsed yet.
+  HttpCall* call_ = nullptr;  // The current call. Null between a response and the next request.
   bool in_headers_ = false;
   bool is_http11_ = false;
 

@@ -15,10 +15,10 @@ using absl::StatusCode;
 
 namespace {
 
-constexpr size_t kHeaderOverhead = 32;  // Per header, as HTTP/2 counts the size of a header list.
+constexpr size_t kHeaderOverhead = 32;  // HTTP/2 adds this to the size of each header.
 constexpr size_t kFrameHeadBytes = 9;
 constexpr size_t kQueuedFrameBytes = 256;        // Memory of a queued frame, without its payload.
-constexpr size_t kOneHeaderBytesMax = 64 << 10;  // That nghttp2 keeps of an incomplete header.
+constexpr size_t kOneHeaderBytesMax = 64 << 10;  // nghttp2's buffer for an incomplete header.
 constexpr int kFramesPerOutput = 1000;
 
 constexpr std::string_view kContentType = "application/grpc";
@@ -81,7 +81,7 @@ struct Http2Endpoint::Callbacks {
     }
     return 0;
   }
-  // NOLINTNEXTLINE(readability-function-size): as nghttp2 calls it.
+  // NOLINTNEXTLINE(readability-function-size): nghttp2 defines the parameters.
   static int OnHeader(nghttp2_session*, const nghttp2_frame* frame, const uint8_t* name,
                       size_t name_size, const uint8_t* value, size_t value_size, uint8_t,
                       void* data) {
@@ -98,7 +98,7 @@ struct Http2Endpoint::Callbacks {
     const std::string_view text = Text(value, value_size);
     if (!self.options_.is_client) {
       if (!self.Require(*stream, stream->check.AddHeader(key, text))) return 0;
-      if (frame->headers.cat != NGHTTP2_HCAT_REQUEST) return 0;      // A trailer.
+      if (frame->headers.cat != NGHTTP2_HCAT_REQUEST) return 0;      // Trailers are ignored.
       if (key == "host" && stream->check.has_authority()) return 0;  // :authority replaces it.
     }
     self.owner_->OnHeader(*stream, key, text);
@@ -156,7 +156,7 @@ struct Http2Endpoint::Callbacks {
     return static_cast<ssize_t>(size);
   }
   // Returns how much of the message goes into the next DATA frame. PutData copies the bytes.
-  // NOLINTNEXTLINE(readability-function-size): as nghttp2 calls it.
+  // NOLINTNEXTLINE(readability-function-size): nghttp2 defines the parameters.
   static ssize_t NextData(nghttp2_session* session, int32_t id, uint8_t*, size_t room,
                           uint32_t* flags, nghttp2_data_source*, void* data) {
     Http2Stream* stream = Self(data).Find(id);
@@ -224,7 +224,7 @@ Http2Endpoint::Http2Endpoint(Owner* owner, const Options& options)
   constexpr char kNoMemory[] = "out of memory: cannot create an HTTP/2 session";
   nghttp2_option* option = nullptr;
   KV_CHECK(nghttp2_option_new(&option) == 0, kNoMemory);
-  nghttp2_option_set_no_auto_window_update(option, 1);  // OpenWindow does it.
+  nghttp2_option_set_no_auto_window_update(option, 1);  // OpenWindow sends the updates.
   if (!options.is_client) {
     nghttp2_option_set_no_closed_streams(option, 1);
     nghttp2_option_set_no_http_messaging(option, 1);  // Http2RequestCheck replaces these checks.
@@ -286,7 +286,7 @@ void Http2Endpoint::OnRequestFrame(Http2Stream& stream, const nghttp2_frame& fra
   if (!Require(stream, !last || stream.check.EndStream())) return;
   if (frame.hd.type == NGHTTP2_HEADERS) {
     const bool fits = stream.header_bytes <= options_.header_bytes_max;
-    if (frame.headers.cat != NGHTTP2_HCAT_REQUEST) {  // Trailers.
+    if (frame.headers.cat != NGHTTP2_HCAT_REQUEST) {  // The frame has trailers.
       Require(stream, last && fits);
     } else if (!fits) {
       owner_->OnHeaders(stream, MakeStatus(StatusCode::kResourceExhausted,

@@ -28,10 +28,10 @@ namespace kv::api {
 struct Http2Stream {
   int32_t id = 0;
   Http2RequestCheck check;
-  bool malformed = false;       // As `check` has found.
-  size_t header_bytes = 0;      // Received.
-  size_t unconsumed_bytes = 0;  // Received, but the window is not yet opened for them.
-  size_t sent_bytes = 0;        // Of the current message, with its prefix.
+  bool malformed = false;       // The request has failed `check`.
+  size_t header_bytes = 0;      // The size of the received headers.
+  size_t unconsumed_bytes = 0;  // Received bytes for which the window is not yet opened.
+  size_t sent_bytes = 0;        // The sent part of the current message, with its prefix.
   size_t framed_bytes = 0;      // Size of the DATA frame that nghttp2 sends next.
 };
 
@@ -40,20 +40,20 @@ class Http2Endpoint {
   struct Options {
     bool is_client = false;
     FloodGuard::Calls calls = FloodGuard::Calls::kMany;
-    uint32_t streams_max = 0;       // That the other end may open.
-    int32_t window_bytes = 0;       // Of each stream, and of the connection.
-    uint32_t header_bytes_max = 0;  // Of one stream.
+    uint32_t streams_max = 0;       // How many streams the other end may open.
+    int32_t window_bytes = 0;       // The receive window of each stream, and of the connection.
+    uint32_t header_bytes_max = 0;  // The limit for the headers of one stream.
     absl::Duration ping_interval_min = absl::ZeroDuration();
   };
 
   // What a stream has to send next.
   struct Body {
-    const std::string* message = nullptr;  // Null: there is none now.
+    const std::string* message = nullptr;  // Null if no message is ready.
     const absl::Status* status = nullptr;  // If not null, the stream ends after `message`.
-    bool is_grpc = true;                   // Otherwise there are no prefixes and no trailers.
+    bool is_grpc = true;                   // If false, there are no prefixes and no trailers.
   };
 
-  // Runs within Receive, FillOutput and RejectFlood. It may call all other functions.
+  // The callbacks run within Receive, FillOutput and RejectFlood. They may call any other function.
   class Owner {
    public:
     virtual ~Owner() = default;
@@ -82,7 +82,7 @@ class Http2Endpoint {
   Http2Endpoint(const Http2Endpoint&) = delete;
   Http2Endpoint& operator=(const Http2Endpoint&) = delete;
 
-  // Both return false if the connection must close at once. `now` is the uptime.
+  // Receive and FillOutput return false if the connection must close at once. `now` is the uptime.
   bool Receive(std::string_view bytes, absl::Duration now);
   // Appends the next frames until `output` has `room` bytes, and at least one if it is empty.
   bool FillOutput(std::string& output, size_t room);
@@ -90,18 +90,17 @@ class Http2Endpoint {
   // One of these sends the headers of a stream. Its body comes from NextBody.
   void Request(Http2Stream& stream, std::string_view method);
   void Respond(const Http2Stream& stream);
-  void RespondWithStatus(const Http2Stream& stream, const absl::Status& status);  // No body.
+  void RespondWithStatus(const Http2Stream& stream, const absl::Status& status);
   using Headers = std::span<const std::pair<std::string_view, std::string>>;
   void RespondPlain(const Http2Stream& stream, int code, Headers headers, bool has_body);
 
-  // NextBody has something new.
+  // Tells the endpoint that NextBody has new output.
   void Resume(const Http2Stream& stream) { nghttp2_session_resume_data(session_, stream.id); }
-  // Lets the other end send as many bytes again as OnData has got. Until then it is held back, on
-  // this stream only.
+  // Returns the bytes that OnData got to the stream's window, so that the other end may send more.
   void OpenWindow(Http2Stream& stream);
   void Reset(const Http2Stream& stream);
   void Detach(const Http2Stream& stream);  // The owner gets no further call for the stream.
-  bool IsWindowClosed(const Http2Stream& stream) const;  // By the other end.
+  bool IsWindowClosed(const Http2Stream& stream) const;  // Whether flow control blocks the output.
   bool HasSentAll(const Http2Stream& stream) const;
 
   void Ping() { nghttp2_submit_ping(session_, NGHTTP2_FLAG_NONE, nullptr); }
@@ -121,9 +120,9 @@ class Http2Endpoint {
   Http2Stream* Find(int32_t id) const;  // Null if the stream was refused or is detached.
   void OnBeginRequest(int32_t id);
   void OnRequestFrame(Http2Stream& stream, const nghttp2_frame& frame);
-  // Reports a request that is not `valid`. Returns whether the request is still valid.
+  // Calls OnMalformed unless `valid` is true. Returns whether the request is still valid.
   bool Require(Http2Stream& stream, bool valid);
-  bool HasRoomFor(size_t bytes);  // In the output. Counts a frame.
+  bool HasRoomFor(size_t bytes);  // Whether a frame fits into the output. Counts the frame.
 
   Owner* const owner_;
   const Options options_;
@@ -132,9 +131,9 @@ class Http2Endpoint {
   bool flooded_ = false;
   bool in_headers_ = false;  // The header block of a request is incomplete.
   size_t open_requests_ = 0;
-  absl::Duration now_;  // Of the last input.
+  absl::Duration now_;  // The uptime of the last input.
 
-  // Only during FillOutput.
+  // These fields are valid only during FillOutput.
   std::string* output_ = nullptr;
   size_t room_ = 0;
   int frames_left_ = 0;

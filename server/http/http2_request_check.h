@@ -15,8 +15,8 @@ namespace kv::api {
 // Each function returns false if it finds the request malformed.
 class Http2RequestCheck {
  public:
-  bool AddHeader(std::string_view name, std::string_view value);  // Or a trailer.
-  bool EndHeaders();                                              // Not after trailers.
+  bool AddHeader(std::string_view name, std::string_view value);  // Also takes trailers.
+  bool EndHeaders();                                              // Do not call it for trailers.
   bool AddData(size_t bytes);
   bool EndStream() const { return data_left_.value_or(0) == 0; }
 
@@ -34,7 +34,7 @@ class Http2RequestCheck {
   bool is_connect_ = false;
   bool is_options_ = false;
   bool path_is_asterisk_ = false;
-  std::optional<uint64_t> data_left_;  // Of content-length.
+  std::optional<uint64_t> data_left_;  // The bytes of content-length that have not arrived.
 };
 
 }  // namespace kv::api

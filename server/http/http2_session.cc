@@ -14,7 +14,7 @@ using absl::StatusCode;
 namespace {
 
 constexpr size_t kQueuedFramesMax = 10'000;
-constexpr uint32_t kAbandonedCallsMax = 1000;  // Per connection.
+constexpr uint32_t kAbandonedCallsMax = 1000;  // The limit for one connection.
 constexpr absl::Duration kFloodClosingTime = absl::Seconds(1);
 
 }  // namespace
@@ -32,7 +32,7 @@ bool Http2Session::Receive(std::string_view bytes) {
   return endpoint_.Receive(bytes, last_input_);
 }
 
-// A client that does not read what it asked for may not ask for more.
+// A client that does not read its responses may send no more requests.
 bool Http2Session::wants_input() const { return endpoint_.queued_frames() <= kQueuedFramesMax; }
 
 bool Http2Session::FillOutput() {
@@ -93,8 +93,7 @@ bool Http2Session::Shed() {
 }
 
 Http2Stream* Http2Session::OnRequest() {
-  // Calls count until their service has ended, so that a client cannot pass the limit by resetting
-  // streams.
+  // A call counts until its service ends, so a client cannot evade the limit by resetting streams.
   const bool full = running_calls_ >= loop_->options().concurrent_streams_max ||
                     abandoned_calls_ >= kAbandonedCallsMax;
   return draining_ || full ? nullptr : &NewCall();

@@ -28,7 +28,7 @@ uint16_t PortOf(int socket) {
                                              : reinterpret_cast<sockaddr_in*>(&address)->sin_port);
 }
 
-// Returns 0, or the errno of what failed.
+// Returns 0, or the errno of the failed system call.
 int Listen(const sockaddr* address, socklen_t size, std::vector<Descriptor>* sockets) {
   Descriptor listener(socket(address->sa_family, SOCK_STREAM | SOCK_NONBLOCK | SOCK_CLOEXEC, 0));
   const int fd = listener.get();

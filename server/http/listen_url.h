@@ -19,8 +19,8 @@ namespace kv::api {
 // Parses http://host:port, https://host:port or a Unix socket. Port 0 lets the system choose.
 absl::StatusOr<Url> ParseListenUrl(std::string_view text);
 
-void SetPort(sockaddr* address, uint16_t port);          // Of an IPv4 or IPv6 address.
-std::optional<sockaddr_un> UnixAddress(const Url& url);  // Nothing if the path is too long.
+void SetPort(sockaddr* address, uint16_t port);          // `address` must be IPv4 or IPv6.
+std::optional<sockaddr_un> UnixAddress(const Url& url);  // Fails if the path is too long.
 
 // Sockets that listen on all addresses of `url.host`. They do not block and share no port with
 // other processes. If the port is 0, all get the port that the kernel chose for the first. A Unix

@@ -18,11 +18,11 @@ namespace {
 constexpr size_t kInBytes = 16 << 10;
 constexpr size_t kOutBytes = 256 << 10;
 constexpr absl::Duration kStoppingTick = absl::Milliseconds(20);
-constexpr absl::Duration kBusyShare = absl::Milliseconds(5);  // Of a batch, for busy connections.
+constexpr absl::Duration kBusyShare = absl::Milliseconds(5);  // The time per batch for `busy_`.
 constexpr absl::Duration kReportEvery = absl::Minutes(1);
 constexpr size_t kOpenPerClosed = 256;  // A full loop closes 1/256 of its connections.
 
-// Of all loops of the process.
+// The totals of all loops of the process.
 std::atomic<int> open_connections = 0;
 std::atomic<uint64_t> shortages = 0;
 
@@ -93,8 +93,7 @@ void HttpLoop::ConnectionClosed() {
 }
 
 void HttpLoop::MakeRoom() {
-  // A server with a limit of its own, such as that of the admin port, is not there to make room for
-  // clients.
+  // A server with its own limit, such as the admin port, closes nothing for the client port's sake.
   const size_t open = connections_.size() - closed_;
   const bool is_full = options_.connections_max != SIZE_MAX ? open >= options_.connections_max
                                                             : open_connections >= open_max_;
@@ -102,9 +101,9 @@ void HttpLoop::MakeRoom() {
   // The search visits all connections. It closes a share of them, so that its cost for each new
   // connection does not grow with their number.
   const auto count = static_cast<ptrdiff_t>(std::max<size_t>(open / kOpenPerClosed, 1));
-  // Close connections that no client needs now. Of these, the larger group loses. So silent
-  // connections do not push out clients that pause, and clients that pause do not push out a new
-  // one that is about to send its first request.
+  // Close either silent or idle connections, whichever group is larger. So silent connections do
+  // not push out clients that pause, and clients that pause do not push out a new one that is about
+  // to send its first request.
   using Use = HttpConnection::Use;
   const auto use = [](const auto& connection) { return connection->use(); };
   const auto silent = std::ranges::count(connections_, Use::kSilent, use);
@@ -114,7 +113,7 @@ void HttpLoop::MakeRoom() {
   if (std::max(silent, idle) < count) loses = Use::kBusy;
   // Within the group, the addresses with the most connections lose their oldest ones.
   struct Candidate {
-    size_t newer;  // Connections of the group from the same address.
+    size_t newer;  // The number of newer connections in the group from the same address.
     size_t index;
   };
   std::vector<Candidate> group;
@@ -158,13 +157,13 @@ void HttpLoop::ReportShortage(std::string_view what) {
 }
 
 void HttpLoop::FinishBatch() {
-  // The thread of another loop only sends the responses.
+  // If another loop's thread runs this batch, it only sends the responses.
   const bool own_thread = !event_loop_->IsInline();
   if (own_thread) ContinueBusy();
   RunDeferredAndSend();
   if (own_thread && closed_ > 0) RemoveClosed();
   if (!busy_.empty() || !deferred_.empty() || !sending_.empty() || closed_ > 0) {
-    event_loop_->PostAfter(absl::ZeroDuration(), [] {});  // Another batch, on the loop's thread.
+    event_loop_->PostAfter(absl::ZeroDuration(), [] {});  // Wakes the loop for another batch.
   } else if (stage_ == Stage::kStopping && connections_.empty() && running_calls_ == 0) {
     stage_ = Stage::kStopped;
     stopped_.set_value();
@@ -209,7 +208,7 @@ void HttpLoop::TickAfter(absl::Duration delay) {
 }
 
 void HttpLoop::Tick() {
-  // Connections with many open streams take long. The rest gets its tick in the next batches.
+  // Connections with many open streams take long, so a tick may continue in the next batches.
   const absl::Duration began = Clock();
   while (ticked_ < connections_.size()) {
     connections_[ticked_++]->Tick();

@@ -37,22 +37,22 @@ class HttpLoop {
  public:
   HttpLoop(Runtime* runtime, const HttpOptions& options, const RpcMethods* methods,
            const HttpRoutes* routes, std::shared_ptr<MemoryBudget> budget);
-  ~HttpLoop();  // After Join.
+  ~HttpLoop();  // Call Join first.
   HttpLoop(const HttpLoop&) = delete;
   HttpLoop& operator=(const HttpLoop&) = delete;
 
-  // These four are for other threads.
-  // Calls `on_accept` on this loop with each new connection.
+  // Other threads may call the next four functions.
+  // Listen calls `on_accept` on this loop with each new connection.
   void Listen(Descriptor listener, std::function<void(Descriptor)> on_accept);
   void Adopt(tls::Established connection, Serves serves);  // Serves the connection on this loop.
   void BeginStop(absl::Duration grace);
-  void Join();  // Blocks until the last connection and call have ended; after BeginStop.
+  void Join();  // Blocks until the last connection and call have ended. Call BeginStop first.
 
-  // The rest is for connections, sessions and calls, on the loop.
+  // Connections, sessions and calls use the remaining functions, on the loop's thread.
   const HttpOptions& options() const { return options_; }
   const RpcMethods& methods() const { return *methods_; }
   const HttpRoutes& routes() const { return *routes_; }
-  // Services that have yet to respond share it, so it may outlive this. It then drops their tasks.
+  // Running services share the event loop. If it outlives this object, it drops their tasks.
   const std::shared_ptr<EventLoop>& event_loop() const { return event_loop_; }
   const std::shared_ptr<MemoryBudget>& budget() const { return budget_; }
   // The uptime, read once for each batch.
@@ -73,7 +73,7 @@ class HttpLoop {
     });
   }
   void SendSoon(HttpConnection* connection) { sending_.push_back(connection); }
-  // The connection is busy: calls its Continue later. Once at a time.
+  // Queues a busy connection, and calls its Continue later. It must not be in the queue already.
   void ContinueLater(HttpConnection* connection) { busy_.push_back(connection); }
   void ConnectionClosed();
 
@@ -112,25 +112,25 @@ class HttpLoop {
   const HttpRoutes* const routes_;
   const std::shared_ptr<MemoryBudget> budget_;
   const absl::Duration tick_;
-  const int open_max_;  // Connections of all loops of the process.
+  const int open_max_;  // The limit for the connections of all loops of the process.
 
-  // Of the loop.
+  // Only the loop's thread uses the fields below.
   Stage stage_ = Stage::kServing;
   std::vector<std::shared_ptr<void>> listeners_;
-  std::vector<std::unique_ptr<HttpConnection>> connections_;  // Oldest first.
-  size_t closed_ = 0;  // So many of `connections_` are closed. The end of a batch removes them.
+  std::vector<std::unique_ptr<HttpConnection>> connections_;  // The oldest comes first.
+  size_t closed_ = 0;  // How many of `connections_` are closed. The end of a batch removes them.
   std::deque<HttpConnection*> sending_;
   std::deque<HttpConnection*> busy_;
   std::deque<Loop::Task> deferred_;
   std::vector<char> in_buffer_;
   std::string out_buffer_;
   std::optional<absl::Duration> now_;
-  bool responded_ = false;  // To a call, in this batch.
+  bool responded_ = false;  // A call got a response in this batch.
   bool ticks_ = false;      // The timer of Tick is set.
-  size_t ticked_ = 0;       // So many of `connections_` had their tick, if one is in progress.
+  size_t ticked_ = 0;       // How many of `connections_` the current tick has visited.
   absl::Duration shortage_reported_ = -absl::InfiniteDuration();
   int64_t unreported_bytes_ = 0;
-  size_t running_calls_ = 0;  // Including calls whose connection is gone.
+  size_t running_calls_ = 0;  // This includes calls whose connection is closed.
   std::promise<void> stopped_;
 
   std::shared_ptr<EventLoop> event_loop_;

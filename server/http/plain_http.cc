@@ -14,7 +14,7 @@
 namespace kv::api {
 namespace {
 
-constexpr size_t kQueryParametersMax = 64;  // The rest is ignored.
+constexpr size_t kQueryParametersMax = 64;  // Further parameters are ignored.
 constexpr int kJsonDepthMax = 200;  // protobuf's parser does not limit the nesting of arrays.
 
 int HttpCodeOf(absl::StatusCode code) {

@@ -26,14 +26,14 @@ class JsonSplitter {
   // Adds complete objects to `messages`. Fails after `bytes_max` bytes without the end of one.
   absl::Status Add(std::string_view bytes, size_t bytes_max, MessageDeframer& messages);
   void Finish(MessageDeframer& messages);  // An empty body counts as {}, except in a stream.
-  size_t bytes() const { return text_.empty() ? 0 : text_.capacity(); }  // Of an incomplete object.
+  size_t bytes() const { return text_.empty() ? 0 : text_.capacity(); }
 
  private:
-  size_t Scan(std::string_view bytes);  // Returns how many belong to the current object.
+  size_t Scan(std::string_view bytes);  // Returns how many bytes belong to the current object.
   void Emit(MessageDeframer& messages);
 
   std::string text_;
-  size_t received_ = 0;  // Since the last object.
+  size_t received_ = 0;  // The bytes received since the end of the last object.
   int depth_ = 0;
   bool in_string_ = false;
   bool escaped_ = false;
@@ -52,9 +52,9 @@ struct PlainHttp {
   std::string target;  // Path and query.
   std::string origin;
   JsonSplitter splitter;
-  std::optional<absl::Duration> respond_by;  // Uptime. Set when a route's handler starts.
+  std::optional<absl::Duration> respond_by;  // The uptime at which a route's handler times out.
 
-  int code = 0;                                                   // 0: the response has not begun.
+  int code = 0;  // The HTTP status, or 0 until the response begins.
   std::vector<std::pair<std::string_view, std::string>> headers;  // The names are literals.
   bool streams = false;   // The length of the response is not known in advance.
   std::string last_line;  // An error that follows the message which is being sent.

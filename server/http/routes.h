@@ -14,22 +14,22 @@
 namespace kv::api {
 
 struct HttpRequest {
-  std::string path;  // Without the query; percent encoding is decoded here and in the query.
+  std::string path;  // The path without the query. Both are percent-decoded.
   std::multimap<std::string, std::string, std::less<>> query;
 };
 
 struct HttpResponse {
   int code = 200;
   std::string body;
-  std::string_view content_type = "text/plain; charset=utf-8";         // A literal.
+  std::string_view content_type = "text/plain; charset=utf-8";         // It must be a literal.
   std::vector<std::pair<std::string_view, std::string>> headers = {};  // The names are literals.
 };
 
-// Called once, from any thread, also after the client disconnected or the server stopped.
+// Sends the response. Call it once, from any thread, even if the client or the server is gone.
 using HttpRespond = absl::AnyInvocable<void(HttpResponse) &&>;
 // Runs on the connection's loop and must not block.
 using HttpHandler = std::function<void(const HttpRequest& request, HttpRespond respond)>;
-// By path. A route that ends with '/', other than "/", matches every path with one more segment.
+// The handlers by path. A path that ends with '/', except "/", also matches one more segment.
 using HttpRoutes = std::unordered_map<std::string, HttpHandler>;
 
 }  // namespace kv::api

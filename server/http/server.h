@@ -43,7 +43,7 @@ enum class Serves { kAll, kOnlyGrpc, kOnlyHttp };
 
 // Counters of a server, for the metrics.
 struct HttpCounts {
-  std::atomic<int64_t> connections = 0;  // Open now.
+  std::atomic<int64_t> connections = 0;  // The connections that are open now.
   std::atomic<uint64_t> shed = 0;        // Calls and connections that were ended to free memory.
   std::atomic<uint64_t> too_large = 0;   // Calls with a message beyond `message_bytes_max`.
 };
@@ -53,44 +53,43 @@ struct HttpOptions {
   std::vector<std::string> listen_urls = {};
   // If there are any, these URLs serve everything but gRPC, and `listen_urls` serve only gRPC.
   std::vector<std::string> listen_http_urls = {};
-  const tls::Credentials* tls = nullptr;  // For https:// URLs. Outlives the server.
+  const tls::Credentials* tls = nullptr;  // Needed for https://. Must outlive the server.
   std::string thread_name = "front";
   int loops = 1;
-  // Per loop. One more closes another, if possible one on which no client waits for an answer.
+  // The limit for each loop. A further connection closes another one, if possible an idle one.
   size_t connections_max = SIZE_MAX;
-  // From accept until the client has sent its HTTP/2 settings or HTTP/1 headers. For later
-  // HTTP/1 requests, it counts from their first byte.
+  // The time from accept until the client must have sent its HTTP/2 settings or HTTP/1 headers. For
+  // later HTTP/1 requests, it counts from their first byte.
   absl::Duration handshake_timeout = absl::Seconds(10);
   // How long a client may take for the next 64 KiB of a request or of its only response, or for all
   // of it if that is less.
   absl::Duration idle_call_timeout = absl::Minutes(1);
-  // The same for a message of a stream, and for what the socket has buffered. A stream without
-  // messages may stay open without limit.
+  // Like `idle_call_timeout`, but for a message of a stream, and for what the socket has buffered.
+  // A stream without messages may stay open without limit.
   absl::Duration unread_stream_timeout = absl::Minutes(5);
 
   // How long a route's handler may take to respond. Then the client gets status 503.
   absl::Duration handler_timeout = absl::Minutes(1);
 
-  // For requests that are not gRPC.
+  // The next four options apply to requests that are not gRPC.
   bool reuse_connections = false;  // An HTTP/1 connection stays open after a response.
-  std::vector<std::string> allowed_origins = {};  // CORS. "*": all. Empty: none.
-  std::vector<std::string> allowed_hosts = {};    // For requests without TLS. Empty: all.
+  std::vector<std::string> allowed_origins = {};  // The origins for CORS. "*" allows all.
+  std::vector<std::string> allowed_hosts = {};    // If set, requests without TLS must name one.
   bool serves_pages = false;  // A page from this server may use the browser's client certificate.
 
-  size_t message_bytes_max = size_t{2} << 20;  // Of one received message.
-  size_t message_fields_max = 20'000;          // Likewise. To parse so many takes up to 10 ms.
-  uint32_t concurrent_streams_max = 1024;      // Per connection.
+  size_t message_bytes_max = size_t{2} << 20;  // The size limit of a received message.
+  size_t message_fields_max = 20'000;          // Parsing this many fields takes up to 10 ms.
+  uint32_t concurrent_streams_max = 1024;      // The limit for one connection.
   // The limit of the memory for all clients together (client_memory.h).
   size_t memory_bytes_max = size_t{512} << 20;
-  absl::Duration keepalive_min_time = absl::Seconds(5);  // Between two pings of a client.
-  absl::Duration keepalive_interval = absl::Hours(2);    // Without input, before the server pings.
-  absl::Duration keepalive_timeout = absl::Seconds(20);  // For the answer to that ping.
+  absl::Duration keepalive_min_time = absl::Seconds(5);  // A client's shortest ping interval.
+  absl::Duration keepalive_interval = absl::Hours(2);    // The silence before the server pings.
+  absl::Duration keepalive_timeout = absl::Seconds(20);  // How long the server awaits a pong.
 
   std::shared_ptr<HttpCounts> counts = std::make_shared<HttpCounts>();
 };
 
-// New connections that found too many files and connections open, since the process started, on all
-// ports (base/descriptors.h).
+// How many new connections of this process, on any port, have met a shortage of file descriptors.
 uint64_t DescriptorShortages();
 
 class HttpLoop;
@@ -112,8 +111,8 @@ class HttpServer {
   // Blocks until the last service has ended its call.
   void Stop(absl::Duration grace);
 
-  int port() const { return port_; }  // Of the first URL.
-  uint64_t client_bytes() const;      // The memory that clients use. Only after Start.
+  int port() const { return port_; }  // The port of the first URL.
+  uint64_t client_bytes() const;      // The memory that clients use. Call Start first.
   // Large responses that wait for their loop, and that client_bytes does not count yet.
   size_t queued_response_bytes() const;
 

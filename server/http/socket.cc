@@ -41,7 +41,7 @@ struct Accepting : std::enable_shared_from_this<Accepting> {
   const Descriptor listener;
   const OnAccept accept;
   bool paused = false;
-  std::unique_ptr<SocketWatch> watch;  // Ends before the socket.
+  std::unique_ptr<SocketWatch> watch;  // It must be destroyed before the socket.
 };
 
 }  // namespace

@@ -29,16 +29,15 @@ class Socket {
   explicit Socket(tls::Established connection);
 
   struct Input {
-    std::string_view bytes = {};  // Decrypted.
-    size_t received = 0;          // From the kernel.
+    std::string_view bytes = {};  // The decrypted input.
+    size_t received = 0;          // How many bytes the kernel has delivered.
     bool ended = false;           // Nothing follows `bytes`.
   };
   // Receives once. The bytes are in `buffer`, or with TLS in `decrypted`, which must be empty.
   Input Read(std::span<char> buffer, std::string& decrypted);
 
-  // Write sends `bytes`, and keeps those that the kernel does not take. Call Flush instead until
-  // none are unsent. Both return how many bytes the kernel took, or nothing if the connection has
-  // failed.
+  // Write sends `bytes`, and keeps what the kernel does not take. While bytes are unsent, call
+  // Flush instead. Both return how many bytes the kernel took, or nullopt after a failure.
   std::optional<size_t> Write(std::string_view bytes, bool last = false);
   std::optional<size_t> Flush() { return Send(unsent_); }
   size_t unsent_bytes() const { return unsent_.size(); }
@@ -47,14 +46,14 @@ class Socket {
 
   int fd() const { return descriptor_.get(); }
   tls::Stream* tls() const { return tls_.get(); }  // Null without TLS.
-  size_t bytes() const { return unsent_.size() + (tls_ ? tls::Stream::kBytes : 0); }  // Of memory.
+  size_t bytes() const { return unsent_.size() + (tls_ ? tls::Stream::kBytes : 0); }
 
  private:
   std::optional<size_t> Send(std::string_view bytes);
 
   const Descriptor descriptor_;
   const std::unique_ptr<tls::Stream> tls_;
-  std::string unsent_;  // Encrypted.
+  std::string unsent_;  // With TLS, these bytes are already encrypted.
 };
 
 }  // namespace kv::api

@@ -15,13 +15,13 @@ namespace {
 constexpr uint64_t kDeletedKeyBytes = 1300;
 constexpr uint64_t kDeletedCopies = 5;
 
-// Both subtract the memory for the deletions from `left`. `bytes_max` is for the error text.
+// Returns `left` minus the memory for the deletions. `bytes_max` is only for the error text.
 absl::StatusOr<uint64_t> MemoryAfter(const View& view,
                                      const etcdserverpb::DeleteRangeRequest& request, uint64_t left,
                                      uint64_t bytes_max) {
   KeyIterator iterator = view.NewIterator(KeyRange::FromRequest(request.key(), request.range_end()),
                                           Direction::kAscending);
-  // The machine refuses more keys than this.
+  // The state machine refuses more keys than this.
   for (int64_t keys = 0; keys < kCommandKeysMax && iterator.Next(); ++keys) {
     const uint64_t bytes = kDeletedKeyBytes + kDeletedCopies * (iterator.key().size() +
                                                                 iterator.record().value.size());

@@ -10,7 +10,7 @@
 
 namespace kv::api {
 
-// Both walk over the keys of the ranges, so they may block on the disk. They read no large value.
+// Both functions iterate over the ranges, so they may block on the disk. They read no large value.
 // For a transaction, the branch that needs more memory counts. Keys that are written after the view
 // was made do not count.
 absl::Status CheckDeletions(const View& view, const etcdserverpb::DeleteRangeRequest& request,

@@ -11,7 +11,7 @@
 namespace kv::api {
 
 void MemoryGuard::Measure() {
-  uint64_t total = 0;  // In KiB.
+  uint64_t total = 0;  // Both numbers are in KiB.
   uint64_t available = 0;
   std::ifstream file("/proc/meminfo");
   for (std::string word; file >> word && word != "MemAvailable:";) {

@@ -15,7 +15,7 @@ constexpr int kPointTasksMax = 16;
 // response before that. So they pause while this much is queued.
 constexpr size_t kQueuedResponseBytesMax = size_t{8} << 20;
 constexpr absl::Duration kPointReadPause = absl::Milliseconds(1);
-constexpr int kDeferredMax = 32;  // Connections that must wait. Then the task pauses, too.
+constexpr int kDeferredMax = 32;  // A task pauses after it has skipped this many connections.
 
 constexpr absl::Duration kTimeSlice = absl::Milliseconds(10);
 constexpr size_t kLongReadsWaitingMax = 20'000;
@@ -25,9 +25,9 @@ constexpr size_t kLongReadsWaitingMax = 20'000;
 // A long read that has begun. It is on the stack of its thread.
 struct ReadScheduler::LongRead {
   ConnectionId connection;
-  uint64_t number = 0;       // In the order in which reads began.
-  absl::Duration slice_end;  // Uptime.
-  bool ended = false;        // It no longer counts as running or paused.
+  uint64_t number = 0;       // Reads are numbered in the order in which they begin.
+  absl::Duration slice_end;  // The uptime at which the time slice ends.
+  bool ended = false;        // The read no longer counts as running or paused.
   std::condition_variable wake = {};
 };
 
@@ -35,7 +35,7 @@ ReadScheduler::ReadScheduler(Parts parts)
     : parts_(std::move(parts)), long_reads_(kLongReadsWaitingMax) {}
 
 void ReadScheduler::Post(Request request, Task task) {
-  std::vector<Waiting> shed;  // Destroyed after the lock, because that answers their callers.
+  std::vector<Waiting> shed;  // Destroying a read runs its callback, so the lock must end first.
   const MutexLock lock(mutex_);
   if (stopped_) return;
   const ConnectionId connection = request.connection;
@@ -54,14 +54,14 @@ void ReadScheduler::Post(Request request, Task task) {
 }
 
 void ReadScheduler::DropAbandoned() {
-  std::vector<Waiting> abandoned;  // Destroyed after the lock.
+  std::vector<Waiting> abandoned;  // They are destroyed after the mutex is released.
   const MutexLock lock(mutex_);
   abandoned = long_reads_.RemoveIf(
       [](const Waiting& read) { return read.paused == nullptr && !read.request.client_waits(); });
 }
 
 void ReadScheduler::Stop() {
-  FairQueue<Waiting> point_reads;  // Both are destroyed after the lock.
+  FairQueue<Waiting> point_reads;  // Both queues are destroyed after the mutex is released.
   FairQueue<Waiting> long_reads;
   const MutexLock lock(mutex_);
   stopped_ = true;
@@ -127,7 +127,7 @@ bool ReadScheduler::Continue(LongRead& read) {
   if (read.ended) return false;
   if (parts_.runtime->Uptime() < read.slice_end) return true;
   const MutexLock lock(mutex_);
-  // Ahead of the new reads of its connection, so a connection has at most `running_max` threads.
+  // A paused read goes first in its connection, so a connection has at most `running_max` threads.
   long_reads_.PushFront({{.request = {}, .paused = &read}, read.connection});
   long_reads_.Defer(read.connection);
   paused_[read.number] = &read;
@@ -145,7 +145,7 @@ void ReadScheduler::Wake(LongRead& read, bool ended) {
 }
 
 void ReadScheduler::EndOldest() {
-  std::map<uint64_t, int> counts;  // By address.
+  std::map<uint64_t, int> counts;  // The number of paused reads of each address.
   for (const auto& [number, read] : paused_) ++counts[read->connection.address];
   const auto count = [&counts](const auto& read) {
     return counts[read.second->connection.address];

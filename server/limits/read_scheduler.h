@@ -37,12 +37,12 @@ using ShouldContinue = std::function<bool()>;
 // Thread-safe. Call Stop, then stop both pools, then destroy the scheduler.
 class ReadScheduler {
  public:
-  static constexpr int kThreadsPerRunningRead = 4;  // For it and for paused reads.
+  static constexpr int kThreadsPerRunningRead = 4;  // One thread runs, and three hold paused reads.
 
   struct Parts {
     Runtime* runtime = nullptr;
-    Executor* point_pool = nullptr;  // Others may use it too.
-    Executor* long_pool = nullptr;   // With kThreadsPerRunningRead * running_max threads.
+    Executor* point_pool = nullptr;  // The pool may be shared with other work.
+    Executor* long_pool = nullptr;   // It needs kThreadsPerRunningRead * running_max threads.
     size_t running_max = 1;          // Long reads that run at the same time.
     // The size of the responses that the front loops have not taken yet.
     std::function<size_t()> queued_response_bytes = [] { return size_t{0}; };
@@ -93,8 +93,8 @@ class ReadScheduler {
   using Task = absl::AnyInvocable<void(const ShouldContinue&) &&>;
   struct Waiting {
     Request request;
-    Task task = nullptr;         // Either a new read,
-    LongRead* paused = nullptr;  // or a long read that has begun.
+    Task task = nullptr;         // Set for a new read.
+    LongRead* paused = nullptr;  // Set for a long read that has begun.
   };
 
   void Post(Request request, Task task);
@@ -112,11 +112,11 @@ class ReadScheduler {
 
   Mutex mutex_;
   bool stopped_ ABSL_GUARDED_BY(mutex_) = false;
-  FairQueue<Waiting> point_reads_ ABSL_GUARDED_BY(mutex_);  // Bounded by the clients' memory.
+  FairQueue<Waiting> point_reads_ ABSL_GUARDED_BY(mutex_);  // The memory budget bounds it.
   int point_tasks_ ABSL_GUARDED_BY(mutex_) = 0;  // Calls of RunPointRead that are posted or run.
   FairQueue<Waiting> long_reads_ ABSL_GUARDED_BY(mutex_);
   size_t running_ ABSL_GUARDED_BY(mutex_) = 0;
-  std::map<uint64_t, LongRead*> paused_ ABSL_GUARDED_BY(mutex_);  // By number.
+  std::map<uint64_t, LongRead*> paused_ ABSL_GUARDED_BY(mutex_);  // The key is LongRead::number.
   uint64_t last_number_ ABSL_GUARDED_BY(mutex_) = 0;
 };
 

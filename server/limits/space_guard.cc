@@ -23,8 +23,7 @@ constexpr int64_t kPercentAgain = 90;
 constexpr int64_t kLeastCost = 256;
 // The log may take this much of a disk, or a quarter of a small one.
 constexpr uint64_t kLogBytes = uint64_t{256} << 20;
-// Writes are refused when half of the disk is in use. Deleted data is cleaned up more eagerly from
-// this share on.
+// Deleted data is cleaned up more eagerly once a third of the disk is in use. Writes stop at half.
 constexpr uint64_t kCarefulShare = 3;
 // A value is written to the log, to its files, and to the files of the state.
 constexpr int64_t kCopies = 3;
@@ -40,8 +39,7 @@ SpaceGuard::SpaceGuard(Parts parts, int64_t quota_bytes)
   Measure();
 }
 
-// The data, with the writes on their way. Once they are answered, they are part of the data, or
-// were refused.
+// The size of the data plus the writes in flight.
 uint64_t SpaceGuard::Written() const {
   const uint64_t data = parts_.machine->data_bytes();
   if (MUTANT("quota.growth_not_counted")) return data;
@@ -90,7 +88,7 @@ void SpaceGuard::RaiseAlarm(int64_t bytes, absl::Duration deadline,
                             absl::AnyInvocable<void() &&> done) {
   const RaisedAlarm alarm{.type = etcdserverpb::NOSPACE, .member = parts_.replica->id()};
   const int64_t limit = this->limit();
-  // Without the writes on their way, which may come to nothing.
+  // Writes in flight do not count here, because they may fail.
   const bool fits =
       limit == 0 || static_cast<int64_t>(parts_.machine->data_bytes()) + bytes < limit;
   if (fits || parts_.machine->maintenance().Raised(alarm)) return std::move(done)();

@@ -41,20 +41,19 @@ class SpaceGuard {
   struct Parts {
     Replica* replica = nullptr;
     KvMachine* machine = nullptr;
-    std::function<std::optional<DiskSpace>()> measure_disk;  // Empty: the disk has no limit.
+    std::function<std::optional<DiskSpace>()> measure_disk;  // Empty if the disk has no limit.
   };
   SpaceGuard(Parts parts, int64_t quota_bytes);
 
-  // Whether the member has space for a write that counts for `bytes` (QuotaCost). Always true for
-  // 0.
+  // Whether the member has space for a write whose QuotaCost is `bytes`. A cost of 0 always fits.
   bool HasRoom(int64_t bytes) const;
-  // Maximum size of the data: the quota or what the disk allows, whichever is less. 0: no limit.
+  // The maximum size of the data: the quota or the disk's limit, whichever is less. 0 if unlimited.
   int64_t limit() const { return limit_.load(std::memory_order_relaxed); }
-  DiskSpace disk() const { return {disk_used_, disk_free_}; }  // At the last Measure.
-  void SetQuota(int64_t bytes) { quota_bytes_ = bytes; }  // From the next Measure on. <= 0: none.
+  DiskSpace disk() const { return {disk_used_, disk_free_}; }  // The result of the last Measure.
+  // The quota takes effect at the next Measure. 0 or less means no quota.
+  void SetQuota(int64_t bytes) { quota_bytes_ = bytes; }
 
-  // After a refused write of `bytes`: raises this member's alarm if the data has no space for it.
-  // Then calls `done` in any case.
+  // Raises this member's alarm if a refused write of `bytes` exceeds limit(). Always calls `done`.
   void RaiseAlarm(int64_t bytes, absl::Duration deadline, absl::AnyInvocable<void() &&> done);
   // Raises this member's alarm, or ends it when there is space again. But if the member has a
   // quota, an operator must end it, as with etcd. The leader also ends alarms of removed members.
@@ -72,11 +71,11 @@ class SpaceGuard {
   const Parts parts_;
   std::atomic<int64_t> quota_bytes_;
   std::atomic<int64_t> limit_ = 0;
-  std::atomic<int64_t> disk_limit_ = 0;  // By the second rule: maximum of Written().
+  std::atomic<int64_t> disk_limit_ = 0;  // The maximum of Written() under rule 2.
   std::atomic<uint64_t> disk_used_ = 0;
   std::atomic<uint64_t> disk_free_ = 0;
-  bool was_short_ = false;  // Only for Measure.
-  // A proposal of KeepAlarm is not answered yet. Shared, because the answer may come after the end.
+  bool was_short_ = false;  // The disk was short of space at the last Measure.
+  // A proposal of KeepAlarm is pending. The flag is shared, because the result may outlive `this`.
   const std::shared_ptr<std::atomic<bool>> proposing_ = std::make_shared<std::atomic<bool>>(false);
 };
 

@@ -44,7 +44,7 @@ class Throttle {
 
   mutable Mutex mutex_;
   FairQueue<Begin> queue_ ABSL_GUARDED_BY(mutex_){kWaitingMax, kWaitingBytesMax};
-  uint64_t running_cost_ ABSL_GUARDED_BY(mutex_) = 0;  // Of the tickets that exist.
+  uint64_t running_cost_ ABSL_GUARDED_BY(mutex_) = 0;  // The total cost of the existing tickets.
   // A thread is in BeginWaiting and will look at the queue again. A ticket that is returned inside
   // `begin` must not begin the next work, because the stack would grow with the queue.
   bool beginning_ ABSL_GUARDED_BY(mutex_) = false;

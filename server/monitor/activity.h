@@ -28,10 +28,10 @@ class Report;
 
 namespace kv::api {
 
-inline constexpr size_t kActivityNameBytesMax = 256;  // Of keys and user names.
+inline constexpr size_t kActivityNameBytesMax = 256;  // Longer keys and user names are cut.
 inline constexpr int kSlowRequestsMax = 50;
 
-// The load of so many requests or events with so many bytes. 4 KiB cost about as much as a request.
+// The load of `count` requests or events with `bytes` in total. 4 KiB cost about one request.
 inline double LoadOf(double count, double bytes) { return count + bytes / 4096; }
 
 kvd::v1::Client ToWire(const ClientName& client);
@@ -72,9 +72,9 @@ class Activity {
   };
 
   std::atomic<uint64_t> draws_ = 0;
-  std::array<std::atomic<double>, kKinds> thresholds_ = {};  // Those of the newest window.
+  std::array<std::atomic<double>, kKinds> thresholds_ = {};  // A copy from the newest window.
   mutable Mutex mutex_;
-  std::deque<Window> windows_ ABSL_GUARDED_BY(mutex_);  // Oldest first.
+  std::deque<Window> windows_ ABSL_GUARDED_BY(mutex_);  // The oldest comes first.
   std::deque<kvd::v1::SlowRequest> slow_requests_ ABSL_GUARDED_BY(mutex_);
 };
 

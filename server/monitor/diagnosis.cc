@@ -24,7 +24,7 @@ constexpr uint64_t kLagWarning = 10'000;
 constexpr uint64_t kFullPercent = 80;
 constexpr int64_t kBackupLagIntervals = 6;
 constexpr int64_t kHourSeconds = 3600;
-constexpr int64_t kCertificateWarningHours = int64_t{14} * 24;  // As for the alert.
+constexpr int64_t kCertificateWarningHours = int64_t{14} * 24;  // The alert has the same limit.
 
 bool Answers(const MemberStatus& member) { return member.role() != MemberStatus::DOWN; }
 
@@ -142,7 +142,7 @@ void AddDown(const raft::Members& members, const MemberStatus& member, Cluster& 
       "Start the member. If it runs, check its log, and that {} can reach its peer port.",
       asking == nullptr ? "this member" : asking->name());
   if (cluster.spare_voters() == 0) step.insert(0, "If one more voter fails, writes stop. ");
-  if (cluster.spare_voters() >= 0) {  // Only a quorum can replace it.
+  if (cluster.spare_voters() >= 0) {  // Only a quorum can replace the member.
     step +=
         RecordOf(members, member.id()).value_or(MemberRecord()).managed
             ? " If its disk is lost, start it with an empty disk or volume. It then joins by "
@@ -190,7 +190,7 @@ void CheckMember(const MemberStatus& member, Cluster& cluster, const HistoryShar
   }
   for (const kvd::v1::Certificate& certificate : member.certificates()) {
     const int64_t hours = certificate.seconds_left() / kHourSeconds;
-    // An expired certificate is among the warnings.
+    // The member's warnings already report an expired certificate.
     if (certificate.seconds_left() < 0 || hours >= kCertificateWarningHours) continue;
     AddProblem(cluster, Problem::WARNING,
                fmt::format("the certificate of the {} port of member {} expires in {}",

@@ -12,21 +12,20 @@ namespace kv::api {
 
 // What a compaction would free.
 struct HistoryShare {
-  int64_t revision = 0;  // The share was measured at this revision. 0: it is not known yet.
+  int64_t revision = 0;  // The revision of the measurement, or 0 before the first one.
   uint64_t percent = 0;
   int64_t compacted = -1;  // The revision of the last compaction.
 };
 
-// Whether a problem of the cluster will need the HistoryShare.
+// Whether a member is full or nearly full. Only then does Diagnose need the HistoryShare.
 bool IsShortOfSpace(const kvd::v1::ClusterStatusResponse& cluster);
 
-// `cluster` has the status of each of the `members`. Adds their lag, the spare voters and the
-// problems.
+// Adds lag, spare voters and problems to `cluster`, which must have the status of all `members`.
 void Diagnose(const raft::Members& members, kvd::v1::ClusterStatusResponse& cluster,
               const HistoryShare& history = {});
 
-// `machine_version` is that of the asking member's state. `confirmed`: a linearizable read has
-// shown that this state is current.
+// `machine_version` comes from the asking member's state. `confirmed` means that a linearizable
+// read has shown this state to be current.
 kvd::v1::Upgrade DiagnoseUpgrade(const kvd::v1::ClusterStatusResponse& cluster,
                                  uint32_t machine_version, bool confirmed);
 

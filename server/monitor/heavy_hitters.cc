@@ -80,8 +80,7 @@ std::vector<Name> Highest(const std::map<Name, Group>& groups) {
   return names;
 }
 
-// A directory ends with '/' or ':'. A key without these, such as user123, counts up to its first
-// digit.
+// A directory ends with '/' or ':'. A key without either, like user123, is cut at its first digit.
 std::string_view DirectoryOf(const Sample* sample) {
   const std::string_view key = sample->key();
   size_t size = 0;
@@ -95,7 +94,7 @@ std::map<std::string_view, Group> HeavyPrefixes(const Group& all) {
   std::map<std::string_view, Group> open = GroupBy(all, DirectoryOf);
   std::map<std::string_view, Group> heavy;
   while (!open.empty()) {
-    // The last one has no directory below it.
+    // The last directory in sort order has no subdirectory left.
     auto last = open.extract(std::prev(open.end()));
     const std::string_view name = last.key();
     const std::string_view parent =
@@ -137,7 +136,7 @@ void AddRows(const Group& all, kvd::v1::ActivityResponse& response) {
   }
 }
 
-// Adds the rows of a member to `all`, and keeps the `most` with the highest `order`.
+// Adds the rows of a member to `all`, sorts them by descending `order`, and keeps `most` rows.
 template <typename Rows>
 void MergeRows(const std::string& member, const Rows& rows, auto order, int most, Rows& all) {
   for (const auto& row : rows) (*all.Add() = row).set_member(member);

@@ -16,7 +16,7 @@ class History {
   static constexpr absl::Duration kInterval = absl::Seconds(5);
 
   struct Reading {
-    absl::Duration uptime;  // For the rates.
+    absl::Duration uptime;  // The rates are computed from this clock.
     absl::Time time;        // Labels the interval, so that the intervals of all members line up.
     RequestTotals requests = {};
     WatchHub::Counts watch = {};

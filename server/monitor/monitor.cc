@@ -26,12 +26,12 @@ using kvd::v1::MemberStatus;
 constexpr char kReportCall[] = "report";
 constexpr absl::Duration kReportTimeout = absl::Milliseconds(1500);  // The console asks every 2 s.
 constexpr absl::Duration kSurveyPause = absl::Milliseconds(250);
-// So many callers wait for a survey. Further ones get the previous answer, if it is recent.
+// At most this many clients wait for a survey. Further ones get the last result, if it is recent.
 constexpr size_t kCallersMax = 64;
 constexpr absl::Duration kAnswerAgeMax = absl::Seconds(3);
-// A status waits so long for the share of history. Otherwise a later status has the result.
+// How long a status waits for the share of history. A slower measurement shows in a later status.
 constexpr absl::Duration kShareWait = absl::Seconds(1);
-// The pause after a measurement of that share is so many times its duration.
+// The pause after measuring the share of history, as a multiple of the measurement's duration.
 constexpr int kSharePauseFactor = 10;
 
 LocalIdentity IdsOf(const Replica& replica) {
@@ -135,7 +135,7 @@ void Monitor::OnReport(Survey& survey, size_t member, const absl::StatusOr<std::
   Report& report = survey.reports[member];
   if (std::optional<Report> parsed = ParseAnswer<Report>(answer)) {
     report = *std::move(parsed);
-  } else if (report.status().role() == MemberStatus::DOWN) {  // No other URL of it has answered.
+  } else if (report.status().role() == MemberStatus::DOWN) {  // No other URL has answered.
     report.mutable_status()->set_error(
         std::string(answer.ok() ? "its report is malformed" : Message(answer.status())));
   }
@@ -272,7 +272,7 @@ MemberStatus Monitor::OwnStatus() const {
   status.set_connections(parts_.metrics->ForClientPort()->connections);
   status.set_data_bytes(parts_.machine->data_bytes());
   for (const RaisedAlarm& raised : parts_.machine->maintenance().alarms) {
-    if (!etcdserverpb::AlarmType_IsValid(raised.type)) continue;  // It has no effect.
+    if (!etcdserverpb::AlarmType_IsValid(raised.type)) continue;  // Unknown alarms have no effect.
     kvd::v1::Alarm& alarm = *status.add_alarms();
     alarm.set_type(etcdserverpb::AlarmType_Name(raised.type));
     alarm.set_member_id(raised.member);

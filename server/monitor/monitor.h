@@ -25,7 +25,7 @@ namespace kv::api {
 
 class Monitor {
  public:
-  struct Parts {  // All must be valid until Stop returns.
+  struct Parts {  // All parts must be valid until Stop returns.
     Runtime* runtime = nullptr;
     Network* network = nullptr;  // May be null if the cluster has only this member.
     Replica* replica = nullptr;
@@ -53,7 +53,7 @@ class Monitor {
   struct Question {
     bool activity = false;
     std::vector<std::pair<Encoding, PeerCaller>> callers =
-        {};  // Not empty: a survey is in progress.
+        {};  // The clients of the running survey.
     absl::Duration answered_at = -absl::InfiniteDuration();
     std::string protobuf = {};
     std::string json = {};
@@ -65,7 +65,7 @@ class Monitor {
 
   void Ask(Question* question, Encoding encoding, Done<std::string> done);
 
-  // On the loop.
+  // The functions below run on the loop.
   void BeginSurvey(Question& question);
   void OnReport(Survey& survey, size_t member, const absl::StatusOr<std::string>& answer);
   void EndSurvey(Survey& survey);
@@ -95,6 +95,6 @@ class Monitor {
 // serving. `read` runs on any thread, until the network stops.
 void ServeDamageReports(Network& network, std::function<kvd::v1::DiskHealth()> read);
 
-std::string ToJson(const kvd::v1::ClusterStatusResponse& cluster);  // As the JSON API prints it.
+std::string ToJson(const kvd::v1::ClusterStatusResponse& cluster);  // Uses the JSON API's format.
 
 }  // namespace kv::api

@@ -14,9 +14,9 @@ namespace {
 
 namespace pb = kvd::internal;
 
-constexpr int kOpenCallsMax = 256;        // Per connection. The next waits until one is answered.
-constexpr size_t kCallFrameBytes = 1024;  // The most that an answer has besides its body.
-constexpr size_t kUnsentMax = 4096;       // Per address.
+constexpr int kOpenCallsMax = 256;        // Further calls on a connection wait for a response.
+constexpr size_t kCallFrameBytes = 1024;  // The maximum size of a response without its body.
+constexpr size_t kUnsentMax = 4096;       // The limit for queued calls to one address.
 
 absl::Status Unsent(const std::string& target, std::string_view why) {
   return MakeStatus(absl::StatusCode::kUnavailable, "cannot reach {}: {}", target, why);
@@ -24,7 +24,7 @@ absl::Status Unsent(const std::string& target, std::string_view why) {
 
 std::string EncodeCallAnswer(uint64_t id, absl::StatusOr<std::string> result,
                              size_t body_bytes_max) {
-  // The caller would end the connection because of such an answer, and all other calls with it.
+  // An oversized response would make the caller close the connection, and fail all its calls.
   if (result.ok() && result->size() > body_bytes_max) {
     result =
         MakeStatus(absl::StatusCode::kUnknown, "the answer has {} bytes, more than the limit of {}",
@@ -187,7 +187,7 @@ class CallTable::Session final : public Connection::Handler {
 
  private:
   const std::shared_ptr<CallTable> table_;
-  Connection& connection_;  // Owns this handler.
+  Connection& connection_;  // The connection owns this handler.
   const std::shared_ptr<std::atomic<int>> open_ = std::make_shared<std::atomic<int>>(0);
 };
 
@@ -196,9 +196,9 @@ void CallTable::Session::OnMessage(std::string bytes) {
   if (!ParseFromPeer(bytes, call)) return connection_.Cut();
   if (open_->fetch_add(1) + 1 >= kOpenCallsMax) {
     connection_.Pause();
-    if (*open_ < kOpenCallsMax) connection_.Resume();  // One was answered in the meantime.
+    if (*open_ < kOpenCallsMax) connection_.Resume();  // A call has finished meanwhile.
   }
-  // Runs on any thread, also after the end of the connection.
+  // This runs on any thread, even after the connection has closed.
   auto answer = [connection = connection_.shared_from_this(), open = open_, id = call.id(),
                  bytes_max = table_->message_bytes_max_](absl::StatusOr<std::string> result) {
     connection->Send(EncodeCallAnswer(id, std::move(result), bytes_max - kCallFrameBytes));

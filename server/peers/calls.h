@@ -24,10 +24,10 @@ class CallLink final : public Connection::Handler, public std::enable_shared_fro
 
   void Call(const std::string& method, std::string request, absl::Duration deadline,
             Network::CallDone done);
-  // Fails the calls whose deadline has passed. Returns whether others are still open.
+  // Fails the calls whose deadline has passed. Returns whether any calls are still open.
   bool Sweep(absl::Duration now);
   void Close();     // Fails all calls, also later ones.
-  bool outdated();  // See Connection.
+  bool outdated();  // See Connection::outdated.
 
  private:
   struct Pending {
@@ -37,9 +37,9 @@ class CallLink final : public Connection::Handler, public std::enable_shared_fro
     Network::CallDone done;
     bool sent = false;
   };
-  using Calls = std::map<uint64_t, Pending>;  // By number.
+  using Calls = std::map<uint64_t, Pending>;  // The key is the number of the call.
 
-  // Takes `call` and returns an empty string, or returns the reason why not. Sets `dial` if a
+  // Queues `call` and returns an empty string, or returns why it cannot. Sets `dial` if a
   // connection must be opened.
   std::string_view Queue(Pending& call, bool* dial);
   void Dial();
@@ -54,7 +54,7 @@ class CallLink final : public Connection::Handler, public std::enable_shared_fro
 
   Mutex mutex_;
   bool closed_ ABSL_GUARDED_BY(mutex_) = false;
-  bool dialing_ ABSL_GUARDED_BY(mutex_) = false;  // Or connected.
+  bool dialing_ ABSL_GUARDED_BY(mutex_) = false;  // It stays true while connected.
   std::shared_ptr<Connection> connection_ ABSL_GUARDED_BY(mutex_);
   bool accepted_ ABSL_GUARDED_BY(mutex_) = false;
   uint64_t next_number_ ABSL_GUARDED_BY(mutex_) = 1;

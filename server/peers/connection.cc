@@ -9,15 +9,15 @@ namespace kv {
 namespace {
 
 constexpr size_t kReadBytes = 64 << 10;
-constexpr int kReadsMax = 16;  // Then the loop does other work first.
+constexpr int kReadsMax = 16;  // After this many reads, the loop does other work first.
 constexpr size_t kOutputBytes = 64 << 10;
 
-constexpr absl::Duration kPingAfter = absl::Seconds(2);      // Without input, at the caller.
-constexpr absl::Duration kCalleeSilence = absl::Seconds(5);  // Then the callee is dead.
+constexpr absl::Duration kPingAfter = absl::Seconds(2);      // A caller pings after this silence.
+constexpr absl::Duration kCalleeSilence = absl::Seconds(5);  // A caller's limit for silence.
 constexpr absl::Duration kCallerSilence = absl::Seconds(10);
-constexpr absl::Duration kMethodTimeout = absl::Seconds(10);  // For the headers of the call.
-constexpr absl::Duration kMessageTimeout = absl::Minutes(1);  // For each kReadBytes of a message.
-constexpr absl::Duration kTryNewKey = absl::Seconds(2);       // The callee may not have it yet.
+constexpr absl::Duration kMethodTimeout = absl::Seconds(10);  // The time for the request headers.
+constexpr absl::Duration kMessageTimeout = absl::Minutes(1);  // The time for each kReadBytes.
+constexpr absl::Duration kTryNewKey = absl::Seconds(2);       // The callee may get a new key later.
 
 }  // namespace
 
@@ -54,7 +54,7 @@ bool Connection::ReadOn(std::shared_ptr<LoopHandle> loop) {
     };
     memory_ = std::make_shared<api::ConnectionMemory>(budget_, origin_.number, shed);
   }
-  // The pipe may call OnReady at once, on the new loop. That waits for the mutex.
+  // The pipe may call OnReady at once, on the new loop. OnReady then waits for the mutex.
   MutexLock lock(mutex_);
   const uint64_t reader = reader_ + 1;
   if (!pipe_->Watch(loop, [self = shared_from_this(), reader] { self->OnReady(reader); })) {

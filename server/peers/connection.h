@@ -29,21 +29,21 @@ class Connection final : public std::enable_shared_from_this<Connection> {
   class Handler {
    public:
     virtual ~Handler() = default;
-    virtual void OnAccepted() {}  // At the caller: the callee has accepted the call.
+    virtual void OnAccepted() {}  // Tells the caller that the callee has accepted the call.
     virtual void OnMessage(std::string message) = 0;
     virtual void OnRoom() {}  // has_room() has become true.
-    // The last call. OK: the other end has closed its side of the call; at the caller, the call has
-    // succeeded. Otherwise the connection is lost, or the callee has refused.
+    // The last callback. OK means that the other end has closed its side, and for a caller that the
+    // call has succeeded. Otherwise the connection is lost, or the callee has refused.
     virtual void OnEnd(const absl::Status& why) = 0;
   };
-  // At the callee: returns the handler for a method; null if there is no such method.
+  // Returns the callee's handler for a method, or null if there is no such method.
   using Answerer =
       std::function<std::shared_ptr<Handler>(Connection& connection, const std::string& method)>;
 
   struct Limits {
     size_t message_bytes = 0;
-    // has_room() while fewer bytes wait for the socket. Send bulk only then, so that
-    // heartbeats can overtake it.
+    // has_room() is true while fewer bytes than this wait for the socket. Send bulk data only then,
+    // so that heartbeats can overtake it.
     size_t ahead_bytes = size_t{128} << 10;
   };
 
@@ -61,9 +61,9 @@ class Connection final : public std::enable_shared_from_this<Connection> {
   // it again to continue on another loop. Returns false and does nothing if the loop has ended.
   bool ReadOn(std::shared_ptr<LoopHandle> loop);
 
-  // Thread-safe.
-  void Send(std::string message);          // Dropped if the connection is lost.
-  void Close(const absl::Status& status);  // Nothing follows. At the callee: the call's result.
+  // The remaining public functions are thread-safe.
+  void Send(std::string message);          // Drops the message if the connection is lost.
+  void Close(const absl::Status& status);  // Ends the output. A callee also sends `status`.
   void Cut();                              // Ends the connection at once. OnEnd follows.
   bool has_room() const;
   // Until Resume, the handler gets no messages, and the other end is held back.
@@ -106,25 +106,25 @@ class Connection final : public std::enable_shared_from_this<Connection> {
   const RemoteAddress origin_;
   GrpcStream stream_ ABSL_GUARDED_BY(mutex_);
   std::string output_ ABSL_GUARDED_BY(mutex_);
-  size_t written_ ABSL_GUARDED_BY(mutex_) = 0;  // Of `output_`, to the pipe.
+  size_t written_ ABSL_GUARDED_BY(mutex_) = 0;  // The bytes of `output_` that the pipe has taken.
   std::optional<absl::Status> lost_ ABSL_GUARDED_BY(mutex_);
   bool wants_room_ ABSL_GUARDED_BY(mutex_) = false;  // OnRoom is due as soon as there is room.
   bool paused_ ABSL_GUARDED_BY(mutex_) = false;
   std::shared_ptr<LoopHandle> loop_ ABSL_GUARDED_BY(mutex_);
   uint64_t reader_ ABSL_GUARDED_BY(mutex_) = 0;  // Counts the changes of `loop_`.
   absl::Duration last_input_ ABSL_GUARDED_BY(mutex_);
-  bool pinged_ ABSL_GUARDED_BY(mutex_) = false;  // Since the last input.
+  bool pinged_ ABSL_GUARDED_BY(mutex_) = false;  // A ping was sent since the last input.
   // When the caller's message last made enough progress, and the bytes received until then.
   absl::Duration last_progress_ ABSL_GUARDED_BY(mutex_) = begun_;
   uint64_t progress_bytes_ ABSL_GUARDED_BY(mutex_) = 0;
 
-  // Only for the loop that reads.
+  // Only the reading loop uses the fields below.
   std::shared_ptr<Handler> handler_;
   std::shared_ptr<api::MemoryBudget> budget_;      // Null at the caller.
-  std::shared_ptr<api::ConnectionMemory> memory_;  // From the first ReadOn on.
-  int64_t counted_bytes_ = 0;                      // In `memory_`.
-  bool accepted_ = false;  // The handler knows, or, at the callee, there is one.
-  bool ended_ = false;     // The handler knows.
+  std::shared_ptr<api::ConnectionMemory> memory_;  // A callee creates it in the first ReadOn.
+  int64_t counted_bytes_ = 0;                      // The bytes that were added to `memory_`.
+  bool accepted_ = false;                          // The event kAccepted or kMethod was delivered.
+  bool ended_ = false;                             // The handler gets no more events.
 };
 
 }  // namespace kv

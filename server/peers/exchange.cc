@@ -15,12 +15,12 @@ namespace {
 
 namespace pb = kvd::internal;
 
-// Short, because an election may wait for the result. A dying process has closed its port by then.
+// This is short because an election may wait for it. A dying process has closed its port by then.
 constexpr absl::Duration kRedialLost = absl::Milliseconds(20);
 constexpr absl::Duration kRedial = absl::Milliseconds(100);
 constexpr absl::Duration kRedialRefused = absl::Milliseconds(300);
 constexpr absl::Duration kHandshakeTimeout = absl::Seconds(2);
-// Members that start together are not missed at once.
+// An unreachable peer is logged only after this time, because members do not start all at once.
 constexpr absl::Duration kMissedAfter = absl::Seconds(5);
 
 // Moves envelopes from the front of `queue` to `batch`, until `bytes` has reached `enough`.
@@ -172,7 +172,7 @@ void PeerLink::OnHandshake(uint64_t attempt, const pb::HandshakeAnswer& answer) 
     spdlog::info("connected to member {:x} ({})", id_, answer.self().name());
     return port_->PeerMet(answer.self());
   }
-  OnRefused();  // For example by the next process of the peer, which is still starting.
+  OnRefused();  // For example, the peer has restarted and is not ready yet.
   MutexLock lock(mutex_);
   if (attempt_ != attempt) return;
   Report(refusal);
@@ -193,8 +193,7 @@ void PeerLink::OnEnd(uint64_t attempt, const absl::Status& why) {
   DialLater(kRedialLost);
 }
 
-// While the peer's own connection is open, the peer is alive, or its last messages are still
-// unread.
+// A peer is not reported as down while its own connection is open, which may hold unread messages.
 void PeerLink::OnRefused() {
   if (connected() || sessions_->Has(id_)) return;
   if (const auto handlers = port_->handlers(); handlers != nullptr && handlers->peer_down) {
@@ -361,8 +360,8 @@ class PeerSessions::Session final : public Connection::Handler {
   }
 
   const std::shared_ptr<PeerSessions> sessions_;
-  Connection& connection_;  // Owns this handler.
-  MemberId peer_ = 0;       // 0: no handshake was accepted.
+  Connection& connection_;  // The connection owns this handler.
+  MemberId peer_ = 0;       // It is 0 until a handshake is accepted.
 };
 
 std::shared_ptr<Connection::Handler> PeerSessions::Accept(Connection& connection) {
@@ -387,7 +386,7 @@ bool PeerSessions::Has(MemberId peer) {
 }
 
 void PeerSessions::Clear() {
-  std::map<MemberId, Route> sessions;  // Destroyed without the mutex.
+  std::map<MemberId, Route> sessions;  // They are destroyed after the mutex is released.
   MutexLock lock(mutex_);
   sessions.swap(sessions_);
 }

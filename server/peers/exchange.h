@@ -23,10 +23,10 @@ class PeerSessions;
 inline constexpr std::string_view kExchangeMethod = "/kvd.internal.Peer/Exchange";
 
 // The envelopes that wait for room on one connection. Appends stay in order, or they would be
-// rejected. All others overtake them. Not thread-safe.
+// rejected. All other envelopes overtake them. Not thread-safe.
 class Outbox {
  public:
-  // Returns false if it has dropped some, because too much waits.
+  // Returns false if it has dropped envelopes because the queue is full.
   bool Add(std::vector<raft::Envelope>& envelopes, const PeerNetworkOptions& options);
   // Sends while the connection has room. Message is ToPeer or FromPeer.
   template <typename Message>
@@ -36,27 +36,25 @@ class Outbox {
  private:
   std::deque<raft::Envelope> high_priority_;
   std::deque<raft::Envelope> appends_;
-  size_t bytes_ = 0;  // In both queues.
+  size_t bytes_ = 0;  // The size of both queues.
 };
 
-// Sends envelopes to one peer. Opens a new connection whenever there is none, until Close. Drops
-// envelopes while there is none. Thread-safe.
+// Sends envelopes to one peer, and reconnects whenever necessary until Close. Thread-safe.
 class PeerLink : public std::enable_shared_from_this<PeerLink> {
  public:
   PeerLink(std::shared_ptr<PeerPort> port, std::shared_ptr<PeerSessions> sessions,
            PeerAddress peer);
 
   void Open();
-  void Close();  // Final.
-  // Sets other URLs of the same disk. An open connection stays, because the peer may not have moved
-  // yet.
+  void Close();  // A closed link cannot be opened again.
+  // Sets the peer's new URLs. An open connection stays, because the peer may not have moved yet.
   void Move(const PeerAddress& peer);
   // Returns false if there is no connection. Then the envelopes are unchanged.
   bool Send(std::vector<raft::Envelope>& envelopes);
   bool connected() const;
   const std::string& node_uuid() const { return node_uuid_; }
   PeerAddress peer() const;
-  std::string url() const;  // Of the connection, or the next to be tried. Empty: none is known.
+  std::string url() const;  // The connected URL, or the next one to try. Empty if none is known.
 
  private:
   class Stream;
@@ -66,15 +64,15 @@ class PeerLink : public std::enable_shared_from_this<PeerLink> {
   void OnHandshake(uint64_t attempt, const kvd::internal::HandshakeAnswer& answer);
   void OnEnd(uint64_t attempt, const absl::Status& why);
   void OnRefused() ABSL_LOCKS_EXCLUDED(mutex_);
-  // The attempt has failed. Logs why if the peer has been missed for a while, and tries another.
+  // Ends a failed attempt and tries the next URL. Logs `why` if the peer has long been unreachable.
   void GiveUp(const absl::Status& why) ABSL_EXCLUSIVE_LOCKS_REQUIRED(mutex_);
-  // Tries the next URL, some time later.
+  // Tries the next URL after `delay`.
   void TryAnother(absl::Duration delay) ABSL_EXCLUSIVE_LOCKS_REQUIRED(mutex_);
   // Logs why the peer cannot be reached, unless it was logged already.
   void Report(const std::string& why) ABSL_EXCLUSIVE_LOCKS_REQUIRED(mutex_);
   void Pump();
   void SendQueued() ABSL_EXCLUSIVE_LOCKS_REQUIRED(mutex_);
-  // Ends the connection or the attempt, and drops what waits.
+  // Ends the connection or the attempt, and drops the queued envelopes.
   void Disconnect() ABSL_EXCLUSIVE_LOCKS_REQUIRED(mutex_);
   std::string Url() const ABSL_EXCLUSIVE_LOCKS_REQUIRED(mutex_);
 
@@ -87,16 +85,16 @@ class PeerLink : public std::enable_shared_from_this<PeerLink> {
   PeerAddress peer_ ABSL_GUARDED_BY(mutex_);
   bool closed_ ABSL_GUARDED_BY(mutex_) = false;
   size_t next_url_ ABSL_GUARDED_BY(mutex_) = 0;  // Index of the next URL to be tried.
-  // The attempt to connect that is under way or has succeeded; 0: none.
+  // The number of the connection attempt that is running or has succeeded, or 0 if there is none.
   uint64_t attempt_ ABSL_GUARDED_BY(mutex_) = 0;
   uint64_t attempts_ ABSL_GUARDED_BY(mutex_) = 0;
-  PeerAddress asked_ ABSL_GUARDED_BY(mutex_);  // By that attempt,
-  std::string url_ ABSL_GUARDED_BY(mutex_);    // at this URL.
+  PeerAddress asked_ ABSL_GUARDED_BY(mutex_);  // The peer that the current attempt calls.
+  std::string url_ ABSL_GUARDED_BY(mutex_);    // The URL that the current attempt calls.
   std::shared_ptr<Connection> connection_ ABSL_GUARDED_BY(mutex_);
   bool accepted_ ABSL_GUARDED_BY(mutex_) = false;  // Both sides accepted the handshake.
   // When the peer was last connected, or this link was opened.
   absl::Duration missed_since_ ABSL_GUARDED_BY(mutex_);
-  std::string reported_ ABSL_GUARDED_BY(mutex_);  // Why it cannot be reached, as last logged.
+  std::string reported_ ABSL_GUARDED_BY(mutex_);  // The last connection error that was logged.
 
   Outbox outbox_ ABSL_GUARDED_BY(mutex_);
   bool overflowed_ ABSL_GUARDED_BY(mutex_) = false;
@@ -113,7 +111,7 @@ class PeerSessions : public std::enable_shared_from_this<PeerSessions> {
   // the receiver's address. Drops them if there is no such connection, or if too much waits.
   void Send(MemberId to, std::vector<raft::Envelope>& envelopes);
   bool Has(MemberId peer);
-  void Clear();  // When the network stops.
+  void Clear();  // Call it when the network stops.
 
  private:
   class Session;

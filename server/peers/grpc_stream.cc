@@ -20,7 +20,7 @@ GrpcStream::GrpcStream(std::string_view method, size_t message_bytes_max)
 
 absl::Status GrpcStream::Receive(std::string_view bytes, absl::Duration now) {
   const bool valid = endpoint_.Receive(bytes, now);
-  // After some faults the endpoint only expects no more input.
+  // The endpoint reports some protocol errors only by expecting no more input.
   if (!fault_.ok() || (valid && (closed_ || endpoint_.expects_input()))) return fault_;
   return absl::InternalError("invalid HTTP/2 data: is this the peer port of a kvd member?");
 }
@@ -46,7 +46,7 @@ void GrpcStream::OnHeaders(api::Http2Stream&, const absl::Status& error) {
   if (!error.ok()) return fault_.Update(error);
   if (calls_ && http_status_ != "200") return OnEndOfStream(stream_);
   accepted_ = true;
-  if (!calls_) endpoint_.Respond(stream_);  // At once, because the caller of `Ask` waits for it.
+  if (!calls_) endpoint_.Respond(stream_);  // The caller of `Ask` waits for these headers.
 }
 
 void GrpcStream::OnData(api::Http2Stream&, std::string_view bytes) {

@@ -21,8 +21,8 @@ namespace kv {
 
 class GrpcStream final : private api::Http2Endpoint::Owner {
  public:
-  // The caller's end. `method` is /package.Service/Method.
-  static constexpr std::string_view kAnswers = "";  // As `method`: the callee's end.
+  // `method` is /package.Service/Method for the caller's end, or kAnswers for the callee's end.
+  static constexpr std::string_view kAnswers = "";
   GrpcStream(std::string_view method, size_t message_bytes_max);
 
   // Takes bytes from the other end. An error means that they are invalid: close the connection.
@@ -35,21 +35,21 @@ class GrpcStream final : private api::Http2Endpoint::Owner {
   void Send(std::string message);
   // Nothing follows the messages sent so far. At the callee, `status` is the result of the call.
   void Close(const absl::Status& status);
-  void Ping() { endpoint_.Ping(); }  // The other end answers.
+  void Ping() { endpoint_.Ping(); }
   // Returns the next output, about `room` bytes at most; empty if there is none.
   std::string Output(size_t room);
 
-  // The callee has accepted the call. It may have received messages only since then.
+  // Whether the callee has accepted the call. Before that, it has received no message.
   bool accepted() const { return accepted_; }
-  // At the callee: the caller's method; empty until the call is accepted.
+  // The method that the callee must serve. Empty until the call is accepted.
   std::string method() const { return accepted_ ? path_ : ""; }
-  // The other end has closed its side of the call. At the caller, with this result.
+  // Set once the other end has closed its side of the call. A caller gets the call's result here.
   const std::optional<absl::Status>& closed() const { return closed_; }
 
-  bool within_message() const { return in_.within_message(); }  // Of the other end.
-  uint64_t received_bytes() const { return received_bytes_; }   // Of all its messages.
+  bool within_message() const { return in_.within_message(); }  // A message has partly arrived.
+  uint64_t received_bytes() const { return received_bytes_; }   // The total of all messages.
   size_t unsent_bytes() const { return unsent_bytes_; }
-  size_t bytes() const { return unsent_bytes_ + in_.bytes() + endpoint_.bytes(); }  // Of memory.
+  size_t bytes() const { return unsent_bytes_ + in_.bytes() + endpoint_.bytes(); }
 
  private:
   void OnFlood(std::string_view reason) override;
@@ -63,12 +63,12 @@ class GrpcStream final : private api::Http2Endpoint::Owner {
   api::Http2Endpoint::Body NextBody(api::Http2Stream&) override;
   void OnSent(api::Http2Stream&, size_t bytes, bool message_ends) override;
 
-  const bool calls_;  // The caller's end.
+  const bool calls_;  // Whether this is the caller's end.
   const size_t message_bytes_max_;
   api::Http2Stream stream_;
   api::Http2Endpoint endpoint_;
 
-  // From the headers and trailers of the other end.
+  // The values from the headers and trailers of the other end.
   std::string path_;
   std::string http_status_;
   int grpc_status_ = 0;
@@ -82,7 +82,7 @@ class GrpcStream final : private api::Http2Endpoint::Owner {
   uint64_t received_bytes_ = 0;
 
   std::deque<std::string> out_;
-  size_t unsent_bytes_ = 0;  // Of `out_`, with the prefixes.
+  size_t unsent_bytes_ = 0;  // The size of `out_`, with the prefixes.
   std::optional<absl::Status> closing_;
 };
 

@@ -12,7 +12,7 @@ namespace kv {
 namespace {
 
 constexpr absl::Duration kSweep = absl::Milliseconds(50);  // The precision of deadlines of calls.
-constexpr char kProbeCall[] = "probe";                     // Returns the request.
+constexpr char kProbeCall[] = "probe";                     // This call echoes its request.
 constexpr absl::Duration kProbeInterval = absl::Seconds(5);
 
 }  // namespace

@@ -52,8 +52,8 @@ struct PeerNetworkOptions {
   std::vector<std::string> listen_urls;  // Peer URLs, or "host:port".
   std::string data_dir;                  // Snapshots are received in its directory incoming/.
   rocksdb::Env* env = nullptr;
-  size_t outbox_bytes_max = size_t{32} << 20;  // Per peer. One message always fits.
-  // One message on the wire. Must exceed the largest entry and raft::Options::max_append_bytes.
+  size_t outbox_bytes_max = size_t{32} << 20;  // The limit for one peer. One message always fits.
+  // The size limit of a message. It must exceed any entry, and raft::Options::max_append_bytes.
   size_t message_bytes_max = size_t{64} << 20;
   // Bytes that may wait for the socket of a peer. A heartbeat cannot overtake them.
   size_t ahead_bytes = size_t{128} << 10;
@@ -61,13 +61,13 @@ struct PeerNetworkOptions {
   // the most loses its largest connection.
   size_t memory_bytes_max = size_t{256} << 20;
   std::string version;  // The version of this build, for the peers' logs.
-  // For metrics. Called on any thread. Each may be empty.
+  // Optional callbacks for the metrics. They run on any thread.
   std::function<void(MemberId peer, uint64_t bytes)> sent;
   std::function<void(MemberId peer, uint64_t bytes)> received;
   std::function<void(MemberId peer)> send_failed;     // A message was dropped.
-  std::function<void(MemberId peer)> receive_failed;  // The same, because it was malformed.
-  std::function<void(MemberId peer, absl::Duration took)> round_trip;  // Every few seconds.
-  std::function<void(MemberId peer, bool connected)> connected;        // At each change.
+  std::function<void(MemberId peer)> receive_failed;  // A malformed message was dropped.
+  std::function<void(MemberId peer, absl::Duration took)> round_trip;  // Runs every few seconds.
+  std::function<void(MemberId peer, bool connected)> connected;        // Runs at each change.
 };
 
 class PeerNetwork final : public Network {

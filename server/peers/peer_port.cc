@@ -21,9 +21,9 @@ namespace pb = kvd::internal;
 constexpr int kDiskThreads = 2;
 constexpr absl::Duration kDialTimeout = absl::Seconds(2);
 constexpr absl::Duration kTick = absl::Seconds(1);
-constexpr size_t kAcceptedMax = 256;  // Connections that others have opened.
+constexpr size_t kAcceptedMax = 256;  // The limit for incoming connections.
 constexpr absl::Duration kWarnAgain = absl::Seconds(10);
-constexpr size_t kWarnedMax = 100;  // Different warnings in that time. More are not logged.
+constexpr size_t kWarnedMax = 100;  // At most this many warnings are logged within kWarnAgain.
 
 }  // namespace
 
@@ -302,7 +302,7 @@ void PeerPort::Deliver(MemberId peer, const pb::EnvelopeBatch& batch) {
   std::shared_ptr<const Network::Handlers> now = handlers();
   if (now == nullptr) return;
   if (options_.received) options_.received(peer, batch.ByteSizeLong());
-  size_t entries = 0;  // Limited, because even empty entries take much memory.
+  size_t entries = 0;  // The number is limited, because even empty entries take much memory.
   for (const pb::Envelope& packed : batch.envelopes()) {
     entries += packed.append().entry_count();
     std::optional<raft::Envelope> envelope;

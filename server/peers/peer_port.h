@@ -30,7 +30,7 @@ class PeerPort {
 
   void Start(const LocalIdentity& self, Network::Handlers handlers);
   void SetPeers(const std::vector<PeerAddress>& peers);
-  // Cuts all connections, and ends the loops. From now on stopping() is true.
+  // Closes all connections and stops the loops.
   void Stop();
   bool stopping() const;
 
@@ -48,17 +48,16 @@ class PeerPort {
   // Logs a warning, but the same one at most every ten seconds.
   void Warn(std::string_view message);
 
-  // Fills in this process's handshake for the peer `asked`; null: the peer is not known yet.
+  // Fills in this process's handshake for the peer `asked`, which is null if it is not known yet.
   void FillHandshake(const PeerAddress* asked, kvd::internal::Handshake* handshake) const;
-  // Checks the handshake of a peer that opened a stream. Returns the reason to refuse it, or an
-  // empty string if it is accepted.
+  // Checks a calling peer's handshake. Returns the reason to refuse it, or "" to accept it.
   std::string CheckHandshake(const kvd::internal::Handshake& theirs) const;
-  // Fills in what this member knows about that peer's log and starts.
+  // Fills in what this member knows about the calling peer's log and starts.
   void FillKnowledge(const kvd::internal::Handshake& theirs,
                      kvd::internal::HandshakeAnswer* answer) const;
-  // Checks the answer that this member's own handshake got at `url`. Returns as CheckHandshake
-  // does. If `asked` is believed there, remembers its latest start, and reports what it knows about
-  // the disk here. After an empty string, call LinkLost when the connection ends.
+  // Checks the response to this member's handshake at `url`. Returns the reason to refuse it, or
+  // "". If `url` is a trusted address of `asked`, also records the peer's latest start, and reports
+  // if the peer proves this disk stale. After "", call LinkLost when the connection ends.
   std::string CheckAnswer(const PeerAddress& asked, const std::string& url,
                           const kvd::internal::HandshakeAnswer& answer);
 
@@ -79,22 +78,22 @@ class PeerPort {
   struct Incarnation {  // One start of a process on one disk.
     std::string node_uuid;
     uint64_t boot_epoch = 0;
-    uint64_t process = 0;    // Handshake::process.
-    bool connected = false;  // It still answers.
+    uint64_t process = 0;    // The random id from Handshake::process.
+    bool connected = false;  // The connection to this process is still open.
   };
 
   Index AcknowledgedBy(MemberId member) const;
   LocalIdentity self() const;
   std::string CheckIdentity(const kvd::internal::Handshake& theirs, Index acknowledged) const
       ABSL_EXCLUSIVE_LOCKS_REQUIRED(mutex_);
-  std::vector<std::shared_ptr<Connection>> OpenConnections();  // Forgets the others.
+  std::vector<std::shared_ptr<Connection>> OpenConnections();  // Also prunes `connections_`.
   void MakeRoom();
   void Add(const std::shared_ptr<Connection>& connection);
   void TickLater();
 
   Runtime* const runtime_;
   const std::unique_ptr<Transport> transport_;
-  const uint64_t process_;  // Handshake::process.
+  const uint64_t process_;  // This process's random id, for Handshake::process.
   const PeerNetworkOptions options_;
   const Connection::Limits limits_;
   const std::shared_ptr<api::MemoryBudget> budget_;
@@ -102,11 +101,12 @@ class PeerPort {
   mutable Mutex mutex_;
   bool stopping_ ABSL_GUARDED_BY(mutex_) = false;
   LocalIdentity self_ ABSL_GUARDED_BY(mutex_);
-  std::shared_ptr<const Network::Handlers> handlers_ ABSL_GUARDED_BY(mutex_);  // From Start on.
-  std::map<MemberId, std::string> uuids_ ABSL_GUARDED_BY(mutex_);  // From the configuration.
+  std::shared_ptr<const Network::Handlers> handlers_ ABSL_GUARDED_BY(mutex_);  // Start sets them.
+  std::map<MemberId, std::string> uuids_ ABSL_GUARDED_BY(mutex_);  // The configured disk ids.
   // The latest start of each member that answered at its address.
   std::map<MemberId, Incarnation> newest_ ABSL_GUARDED_BY(mutex_);
-  std::map<std::string, absl::Duration, std::less<>> warned_ ABSL_GUARDED_BY(mutex_);  // When.
+  // When each recent warning was logged.
+  std::map<std::string, absl::Duration, std::less<>> warned_ ABSL_GUARDED_BY(mutex_);
   std::vector<std::weak_ptr<Connection>> connections_ ABSL_GUARDED_BY(mutex_);  // Oldest first.
 
   const std::shared_ptr<LoopHandle> loop_handle_ = std::make_shared<LoopHandle>();

@@ -18,7 +18,7 @@ namespace {
 
 namespace pb = kvd::internal;
 
-// Reads a piece on a disk thread and sends it, then the next when there is room.
+// Sends a snapshot. A disk thread reads the next piece whenever the connection has room.
 class Upload final : public Connection::Handler, public std::enable_shared_from_this<Upload> {
  public:
   Upload(std::shared_ptr<PeerPort> port, MemberId to, Snapshot snapshot, Completion<bool> caller)
@@ -73,11 +73,11 @@ class Upload final : public Connection::Handler, public std::enable_shared_from_
 
   const std::shared_ptr<PeerPort> port_;
   const MemberId to_;
-  std::weak_ptr<Connection> connection_;  // Owns this.
+  std::weak_ptr<Connection> connection_;  // The connection owns this handler.
   Completion<bool> caller_;
-  std::optional<std::string> refusal_;  // The receiver's answer. Empty: it has the snapshot.
+  std::optional<std::string> refusal_;  // The receiver's response. "" means that it accepted.
   SnapshotReader reader_;
-  std::atomic<bool> reading_ = false;  // A disk thread has `reader_`.
+  std::atomic<bool> reading_ = false;  // A disk thread is using `reader_`.
 };
 
 }  // namespace
@@ -102,7 +102,7 @@ void SendSnapshot(const std::shared_ptr<PeerPort>& port, const PeerAddress& to,
               });
 }
 
-// Writes the pieces on a disk thread, one after the other. Reads the next when one is written.
+// Receives a snapshot. A disk thread writes each piece before the next one is read.
 class SnapshotReceivers::Download final : public Connection::Handler,
                                           public std::enable_shared_from_this<Download> {
  public:
@@ -196,7 +196,7 @@ class SnapshotReceivers::Download final : public Connection::Handler,
       port().Warn(fmt::format("refused a snapshot from member {:x}: {}", from_, refusal));
     }
     Answer(std::move(refusal));
-    Resume();  // To learn when the sender has gone.
+    Resume();  // Only reading shows when the sender disconnects.
   }
 
   void Answer(std::string refusal) {
@@ -209,8 +209,8 @@ class SnapshotReceivers::Download final : public Connection::Handler,
   }
 
   const std::shared_ptr<SnapshotReceivers> receivers_;
-  const std::weak_ptr<Connection> connection_;  // Owns this.
-  // Only for one disk thread at a time.
+  const std::weak_ptr<Connection> connection_;  // The connection owns this handler.
+  // Only one disk thread at a time uses the fields below.
   MemberId from_ = 0;
   std::optional<raft::Envelope> offer_;
   std::unique_ptr<SnapshotReceiver> receiver_;

@@ -1,5 +1,5 @@
-// Snapshots. Each has its own connection, so that it does not delay other messages, and is sent no
-// faster than the receiver writes it to disk. An incomplete snapshot is deleted. Thread-safe.
+// Sends and receives snapshots. Each has its own connection, so it delays no other message, and is
+// sent no faster than the receiver writes it. An incomplete snapshot is deleted. Thread-safe.
 #pragma once
 
 #include <memory>
@@ -31,7 +31,7 @@ class SnapshotReceivers : public std::enable_shared_from_this<SnapshotReceivers>
 
   const std::shared_ptr<PeerPort> port_;
   Mutex mutex_;
-  // Members that are sending one: one each at a time.
+  // The members that are sending a snapshot. Each may send only one at a time.
   std::set<MemberId> senders_ ABSL_GUARDED_BY(mutex_);
   uint64_t next_ ABSL_GUARDED_BY(mutex_) = 1;  // The name of the next directory.
 };

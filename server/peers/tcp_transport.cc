@@ -26,11 +26,10 @@ namespace kv {
 namespace {
 
 constexpr absl::Duration kLookupTick = absl::Milliseconds(100);
-constexpr int kLookupTimeoutMs = 1000;  // For one name server. Then the next one is asked.
-constexpr int kLookupReads = 16;        // More than a long answer by TCP takes.
+constexpr int kLookupTimeoutMs = 1000;  // After this time, the next name server is asked.
+constexpr int kLookupReads = 16;        // This is enough for a long DNS response over TCP.
 constexpr int kEmptyReadsMax = 1000;    // Bounds the work for TLS records without content.
-// Bytes that the kernel takes before it sends them. The rest waits in the link, where heartbeats
-// can overtake it.
+// The limit for unsent bytes in the kernel. Further bytes wait where heartbeats can overtake them.
 constexpr int kUnsentInKernel = 128 << 10;
 // The kernel gives up a connection whose other end has not acknowledged anything for so long.
 constexpr unsigned kUnacknowledgedMs = 10'000;
@@ -104,11 +103,11 @@ class TcpPipe final : public Pipe {
  private:
   api::Socket socket_;
   const tls::Credentials* const credentials_;  // May be null.
-  std::string unread_;                         // Decrypted.
+  std::string unread_;                         // Decrypted input that Read has not returned yet.
   bool ended_ = false;                         // Nothing follows `unread_`.
-  size_t writing_ = 0;                         // The size of the last bytes that the socket got.
-  bool warned_ = false;                        // Of an expired certificate.
-  std::shared_ptr<void> watch_;                // Ends before the socket.
+  size_t writing_ = 0;                         // The size of the write in progress.
+  bool warned_ = false;                        // The expiry of the certificate was logged.
+  std::shared_ptr<void> watch_;                // It must be destroyed before the socket.
 };
 
 // Opens one TCP connection: looks the host up, and tries one address after the other. Its timer
@@ -185,7 +184,7 @@ class Attempt final : public std::enable_shared_from_this<Attempt> {
     }
   }
 
-  // c-ares reads only once each time, but Watch reports each change only once.
+  // Reads repeatedly, because c-ares reads only once per call and Watch is edge-triggered.
   void ReadLookup(ares_socket_t socket) {
     for (int reads = 0; reads < kLookupReads; ++reads) {
       if (channel_ == nullptr || !lookup_sockets_.contains(socket)) return;
@@ -205,7 +204,7 @@ class Attempt final : public std::enable_shared_from_this<Attempt> {
   void OnLookedUp(int status, ares_addrinfo* found) {
     const std::unique_ptr<ares_addrinfo, decltype(&ares_freeaddrinfo)> owner(found,
                                                                              ares_freeaddrinfo);
-    if (channel_ == nullptr) return;  // It is being destroyed.
+    if (channel_ == nullptr) return;  // EndLookup is destroying the channel.
     for (const ares_addrinfo_node* node = found == nullptr ? nullptr : found->nodes;
          node != nullptr; node = node->ai_next) {
       AddAddress(node->ai_addr, node->ai_addrlen);
@@ -224,7 +223,7 @@ class Attempt final : public std::enable_shared_from_this<Attempt> {
     lookup_sockets_.clear();
   }
 
-  // To the next address.
+  // Connects to the next address.
   void Connect() {
     if (dialed_ == nullptr) return;
     watch_.reset();
@@ -271,14 +270,14 @@ class Attempt final : public std::enable_shared_from_this<Attempt> {
   EventLoop* const loop_;
   const Url url_;
   const absl::Duration timeout_;
-  Connected dialed_;  // Null: answered.
+  Connected dialed_;  // Null once it was called.
 
-  ares_channel channel_ = nullptr;  // Only during the lookup.
+  ares_channel channel_ = nullptr;  // Null except during the lookup.
   std::map<ares_socket_t, std::shared_ptr<void>> lookup_sockets_;
 
   std::vector<std::string> addresses_;  // Each has the bytes of a sockaddr.
   size_t next_ = 0;
-  int error_ = 0;  // Of the last address that was tried.
+  int error_ = 0;  // The errno of the last address that was tried.
   Descriptor socket_{-1};
   std::shared_ptr<void> watch_;
 };
@@ -289,10 +288,10 @@ class Attempt final : public std::enable_shared_from_this<Attempt> {
 struct TcpTransport::Dialing {
   EventLoop* loop;
   Url url;
-  absl::Duration timeout;  // For each connection, and for each handshake.
+  absl::Duration timeout;  // It applies to each connection and to each handshake.
   Dialed dialed;
-  bool tls = false;  // How the next connection begins,
-  size_t key = 0;    // and with which key.
+  bool tls = false;  // Whether the next connection uses TLS.
+  size_t key = 0;    // The index of the key that the next connection offers.
 };
 
 TcpTransport::TcpTransport(Runtime* runtime, const tls::Credentials* credentials)

@@ -18,8 +18,8 @@ namespace kv {
 
 class TcpTransport final : public Transport {
  public:
-  TcpTransport() = default;  // Without TLS.
-  // Both must outlive StopListening. `credentials` may be null.
+  TcpTransport() = default;  // Creates a transport without TLS.
+  // Both arguments must outlive StopListening. `credentials` may be null.
   TcpTransport(Runtime* runtime, const tls::Credentials* credentials);
 
   void Dial(const std::string& target, absl::Duration timeout, Loop& loop, Dialed dialed) override;

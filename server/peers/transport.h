@@ -32,12 +32,12 @@ class Pipe {
   virtual bool Watch(const std::shared_ptr<LoopHandle>& loop, std::function<void()> ready) = 0;
   virtual void Unwatch() = 0;
 
-  // Move bytes without waiting, and return their number; 0 if there are none, or no room. Nothing:
+  // Read and Write never block. They return the number of bytes moved, possibly 0, or nullopt if
   // the connection has ended. The next Write must begin with the bytes that were not taken.
   virtual std::optional<size_t> Read(char* to, size_t room) = 0;
   virtual std::optional<size_t> Write(std::string_view bytes) = 0;
 
-  // Ends the connection. Both ends learn it by `ready`.
+  // Closes the connection. The callback `ready` then runs at both ends.
   virtual void Shut() = 0;
 
   // Fails if the other end is no longer trusted. Call it about once a second.
@@ -56,17 +56,16 @@ class Transport {
  public:
   virtual ~Transport() = default;
 
-  // Connects to "host:port", "https://host:port" or a Unix socket. Calls `dialed` once, on `loop`,
-  // with the connection or the reason why there is none; not at all if the loop ends first.
-  // Thread-safe.
+  // Connects to "host:port", "https://host:port" or a Unix socket. Calls `dialed` once on `loop`,
+  // with the connection or an error, unless the loop stops first. Thread-safe.
   using Dialed = absl::AnyInvocable<void(absl::StatusOr<std::unique_ptr<Pipe>>) &&>;
   virtual void Dial(const std::string& target, absl::Duration timeout, Loop& loop,
                     Dialed dialed) = 0;
 
-  // Passes each connection to `url` to `accept`, on `loop`. Returns the port.
+  // Listens at `url`, and calls `accept` on `loop` with each new connection. Returns the port.
   using Accept = std::function<void(std::unique_ptr<Pipe>)>;
   virtual absl::StatusOr<int> Listen(const std::string& url, Loop& loop, Accept accept) = 0;
-  virtual void StopListening() = 0;  // After the end of that loop.
+  virtual void StopListening() = 0;  // Call it after the loop of Listen has stopped.
 };
 
 }  // namespace kv

@@ -44,8 +44,7 @@ class Writer {
   virtual ~Writer() = default;
   virtual void Write(Response response, absl::AnyInvocable<void(bool) &&> ready) = 0;
   virtual void Finish(absl::Status status) = 0;
-  // Calls `gone` when the client is gone, unless Finish is called first. For streams that write
-  // rarely.
+  // Calls `gone` if the client leaves before Finish. Streams that rarely write need this.
   virtual void OnGone(absl::AnyInvocable<void() &&> gone) = 0;
 };
 
@@ -64,12 +63,11 @@ class RpcMetrics {
   virtual ~RpcMetrics() = default;
   virtual void Started() = 0;
   virtual void Handled(const absl::Status& status, absl::Duration took) = 0;
-  virtual void Received(size_t bytes) = 0;  // One message.
+  virtual void Received(size_t bytes) = 0;  // Counts one message.
   virtual void Sent(size_t bytes) = 0;
 };
 
-// Follows one call from its request to its response; server/services/middleware/request_tracer.h
-// implements it.
+// Follows one call from its request to its response. The request tracer implements it.
 class CallTrace {
  public:
   virtual ~CallTrace() = default;
@@ -80,7 +78,7 @@ class CallTrace {
 
   Phases phases;
 };
-// Begins the trace for a request of so many bytes. The Call is valid until the last OnResponse.
+// Begins the trace for a request of size `bytes`. The Call is valid until the last OnResponse.
 template <typename Request>
 using BeginTrace =
     std::function<std::unique_ptr<CallTrace>(const Call&, const Request&, size_t bytes)>;

@@ -11,10 +11,10 @@ namespace kv::api {
 // happened; no client retries a write automatically on that text.
 absl::Status ToStatus(ReplicaError error);
 
-// For a request whose client has disconnected, has canceled it, or has timed out.
+// The error for a request whose client has disconnected, has canceled it, or has timed out.
 absl::Status CanceledError();
-// The client's error for a failed read. A read that was cancelled although its client still waits
-// had to end for the reads of other connections.
+// The client's error for a failed read. CANCELLED becomes "too many requests", because a client
+// that still waits has lost its read to the reads of other connections.
 absl::Status OfRead(absl::Status status);
 
 }  // namespace kv::api

@@ -29,7 +29,7 @@ constexpr size_t kSmallJsonBytes = 4 << 10;
 constexpr size_t kMediumJsonBytes = 256 << 10;
 // The memory of a conversion, as a multiple of its input: parsed message, copies and result.
 constexpr size_t kConversionFactor = 6;
-// An element costs far more time and memory than its few bytes of text, and needs no login.
+// An element costs far more time and memory than its text, and is parsed before authentication.
 constexpr ptrdiff_t kJsonElementsMax = 50'000;
 
 std::unique_ptr<pb::Message> NewMessage(const pb::Descriptor* type) {
@@ -37,8 +37,7 @@ std::unique_ptr<pb::Message> NewMessage(const pb::Descriptor* type) {
       pb::MessageFactory::generated_factory()->GetPrototype(type)->New());
 }
 
-// protobuf's error quotes the request, which may contain a password. Only the name of a field is
-// taken from it.
+// Takes only a field name from protobuf's error, because the rest may quote a password.
 absl::Status InvalidJson(const pb::Descriptor& type, std::string_view error) {
   const size_t end = error.find(": invalid value ");
   const std::string_view field = error.substr(0, end);
@@ -85,11 +84,11 @@ Converted ResponseToJson(const pb::MethodDescriptor& method, std::string bytes) 
         "the request was executed, but its response cannot be converted to JSON");
   }
   if (method.server_streaming()) json.insert(0, R"({"result":)").append("}\n");
-  json.shrink_to_fit();  // The budget counts the size.
+  json.shrink_to_fit();  // The budget counts the size, not the capacity.
   return json;
 }
 
-// The responses to all other writes are small.
+// Only these writes can have a large response.
 bool WritesKeys(const pb::MethodDescriptor& method) {
   return method.name() == "Put" || method.name() == "DeleteRange" || method.name() == "Txn";
 }
@@ -233,7 +232,7 @@ class JsonGateway::JsonCall final : public RpcCall, public std::enable_shared_fr
       return;
     }
     if (outgoing.message && outgoing.message->size() > gateway_->response_bytes_max_) {
-      // RESOURCE_EXHAUSTED means that nothing was changed.
+      // A write gets UNKNOWN, because RESOURCE_EXHAUSTED would mean that nothing was changed.
       Fail(MakeStatus(
           WritesKeys(*method_) ? absl::StatusCode::kUnknown : absl::StatusCode::kResourceExhausted,
           "the request was executed, but its response has {} bytes, and the limit for "
@@ -263,10 +262,10 @@ class JsonGateway::JsonCall final : public RpcCall, public std::enable_shared_fr
   const std::shared_ptr<RpcCall> client_;
   std::atomic<bool> finished_ = false;  // The service has sent its status.
 
-  // Of the connection's loop.
+  // Only the connection's loop uses the fields below.
   Next next_;
   bool converting_ = false;                  // A response is on a thread of the gateway.
-  std::optional<absl::Status> late_status_;  // Must follow that response.
+  std::optional<absl::Status> late_status_;  // A status that waits for the conversion to finish.
 };
 
 JsonGateway::JsonGateway(Runtime* runtime, const HttpOptions& options)

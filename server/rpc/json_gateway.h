@@ -12,7 +12,7 @@
 
 namespace kv::api {
 
-// Must live until the server has stopped.
+// The gateway must live until the server has stopped.
 class JsonGateway {
  public:
   JsonGateway(Runtime* runtime, const HttpOptions& options);
@@ -27,8 +27,8 @@ class JsonGateway {
 
   FairPool& PoolFor(size_t message_bytes) const;
 
-  const size_t response_bytes_max_;  // As protobuf.
-  // For small, medium and large messages, so that a message does not wait for much larger ones.
+  const size_t response_bytes_max_;  // The limit applies to the protobuf encoding.
+  // Small, medium and large messages have separate pools, so none waits for much larger ones.
   const std::array<std::unique_ptr<FairPool>, 3> pools_;
 };
 

@@ -7,7 +7,7 @@
 namespace kv::api {
 
 struct JsonPath {
-  std::string_view path;    // After /v3/.
+  std::string_view path;    // The part after /v3/.
   std::string_view method;  // package.Service.Method
 };
 
@@ -64,7 +64,7 @@ inline constexpr auto kJsonPaths = std::to_array<JsonPath>({
     {"election/observe", "v3electionpb.Election.Observe"},
     {"election/resign", "v3electionpb.Election.Resign"},
 
-    // kvd's own, for the console.
+    // The remaining paths exist only in kvd, for the console.
     {"kvd/activity", "kvd.v1.Admin.Activity"},
     {"kvd/browse/children", "kvd.v1.Browse.Children"},
     {"kvd/browse/value", "kvd.v1.Browse.Value"},

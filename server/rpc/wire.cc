@@ -33,10 +33,10 @@ absl::Status DecodeRequest(const Call& call, const std::string& bytes,
 }
 
 absl::Status Decode(const std::string& bytes, google::protobuf::Message* message) {
-  // The same parser as in the machine, which parses the bytes of writes again: the log must never
-  // contain a command that the machine cannot parse.
+  // The state machine parses writes again with the same parser. The log must never contain a
+  // command that the state machine cannot parse.
   if (message->ParseFromArray(bytes.data(), static_cast<int>(bytes.size()))) {
-    // They can take eight times as much memory as their bytes, which is what a request counts.
+    // Unknown fields can take eight times their encoded size, but only that size is counted.
     if (bytes.size() > kUnknownBytesMax) message->DiscardUnknownFields();
     return absl::OkStatus();
   }

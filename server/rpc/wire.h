@@ -13,11 +13,11 @@ namespace kv::api {
 
 // Fails with Internal, as gRPC libraries do, if `bytes` cannot be parsed.
 absl::Status Decode(const std::string& bytes, google::protobuf::Message* message);
-// The same for bytes from a client. Refuses more than Call::fields_max before it parses them,
+// Decodes a client's request. Refuses more than Call::fields_max fields before it parses them,
 // because a field of two bytes can become an object of a hundred.
 absl::Status DecodeRequest(const Call& call, const std::string& bytes,
                            google::protobuf::Message* message);
-// For a service function that takes its request with the bytes.
+// This overload keeps the encoded bytes, for a service function that needs them.
 template <typename Message>
 absl::Status DecodeRequest(const Call& call, std::string bytes, Received<Message>* request) {
   request->bytes = std::move(bytes);

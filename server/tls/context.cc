@@ -47,7 +47,7 @@ absl::StatusOr<Owned<SSL_CTX>> NewSide(const Protocol& protocol, bool has_keys) 
   SSL_CTX_set_max_proto_version(side, NumberOf(has_keys ? Version::kTls13 : protocol.max));
   // A pre-shared key is bound to one hash function. The default list begins with another one.
   if (has_keys) SSL_CTX_set_ciphersuites(side, "TLS_AES_128_GCM_SHA256");
-  // Finite-field groups would let a stranger order a hundred times the work with one message.
+  // Finite-field groups would let an attacker cause a hundred times the work with one message.
   SSL_CTX_ctrl(side, SSL_CTRL_SET_GROUPS_LIST, 0, std::string("X25519:P-256:P-384:P-521").data());
   SSL_CTX_set_options(side, SSL_OP_NO_TICKET | SSL_OP_NO_RENEGOTIATION | SSL_OP_NO_COMPRESSION);
   SSL_CTX_clear_options(side, SSL_OP_ALLOW_NO_DHE_KEX);

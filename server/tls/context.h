@@ -42,21 +42,21 @@ class Context {
   SSL_CTX* callee() const { return callee_.get(); }
   SSL_CTX* caller() const { return caller_.get(); }
 
-  // In the order in which to try them.
+  // The pre-shared keys, in the order in which a caller tries them.
   const std::vector<SecretKey>& keys() const { return keys_; }
-  const SecretKey* FindKey(std::string_view id) const;  // Null: there is none.
+  const SecretKey* FindKey(std::string_view id) const;  // Returns null if the key is unknown.
 
-  // For the certificates of the other end.
+  // These three functions serve to verify the certificates of the other end.
   X509_STORE& trusted() const { return *trusted_; }
   bool AnyIsRevoked(std::span<const Owned<X509>> certificates) const;
   bool AllowsNameOf(X509& certificate) const;
 
   // Whether one certificate may be valid both here and for `other`: a CA is in both files, or one
-  // may be below the other. For a warning, because the files do not always tell.
+  // may be below the other. The files do not always tell, so use the result only for a warning.
   bool MayShareCaWith(const Context& other) const;
 
-  X509* certificate() const;  // Of the port. Null: there is none.
-  // When the first certificate that this process shows expires, including intermediate CAs.
+  X509* certificate() const;  // The port's certificate, or null if it has none.
+  // The earliest expiry of the certificates that this process presents, including intermediate CAs.
   absl::Time certificates_expire() const { return certificates_expire_; }
   absl::Time revocation_lists_expire() const;
 
@@ -68,7 +68,7 @@ class Context {
   const Settings settings_;
   Owned<SSL_CTX> callee_;
   Owned<SSL_CTX> caller_;
-  Chain authorities_;  // Of the CA file.
+  Chain authorities_;  // The certificates of the CA file.
   Owned<X509_STORE> trusted_;
   std::vector<SecretKey> keys_;
   std::vector<Owned<X509_CRL>> revocation_lists_;

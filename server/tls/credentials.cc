@@ -21,7 +21,7 @@
 namespace kv::tls {
 namespace {
 
-// Before the console and the alerts warn of the expiry.
+// A self-signed certificate is renewed before the console and the alerts warn of its expiry.
 constexpr absl::Duration kRenewBefore = absl::Hours(30 * 24);
 
 std::string Date(absl::Time time) {
@@ -53,7 +53,7 @@ void Credentials::Reload() {
   // If this fails, the warning about the expired certificate follows.
   if (current->certificates_expire() < absl::Now() + kRenewBefore) RenewSelfSigned().IgnoreError();
   const absl::StatusOr<Files> before = std::exchange(seen_, Read());
-  if (seen_ == before && seen_ != tried_) Use(seen_).IgnoreError();  // It becomes a warning.
+  if (seen_ == before && seen_ != tried_) Use(seen_).IgnoreError();  // An error becomes a warning.
   UpdateWarnings();
 }
 

@@ -1,4 +1,4 @@
-// The current Context of one port. It follows the files that the settings name.
+// The current Context of one port. It is reloaded from the files that the settings name.
 //
 // context(), disk() and tls_required() are thread-safe. The other functions block on the disk, and
 // only one thread at a time may call them.
@@ -22,11 +22,11 @@ absl::Status WriteKeyFile(const File& file);
 class Credentials {
  public:
   struct Options {
-    std::string port;  // For the log: "client" or "peer".
+    std::string port;  // The port's name in the log: "client" or "peer".
     // With auto_tls, cert_file and key_file name the one file that this class writes.
     Settings settings = {};
     Protocol protocol = {};
-    std::vector<std::string> hosts = {};  // At which others reach the port with TLS.
+    std::vector<std::string> hosts = {};  // The hosts at which the port is reached with TLS.
   };
   explicit Credentials(Options options) : options_(std::move(options)) {}
 
@@ -42,9 +42,9 @@ class Credentials {
   // Problems that an operator should fix, such as an expired certificate.
   const std::vector<std::string>& warnings() const { return warnings_; }
 
-  // For the peer port.
+  // Only the peer port uses the remaining functions.
   bool has_secret() const { return !options_.settings.secret_file.empty(); }
-  void SetDisk(std::string uuid);  // See Stream::Options.
+  void SetDisk(std::string uuid);  // See Stream::Options::disk.
   std::string disk() const;
   // Whether this member refuses peer connections without TLS (server/process/tls_enforcer.h).
   void SetTlsRequired(bool required) { tls_required_ = required; }
@@ -58,9 +58,9 @@ class Credentials {
   void UpdateWarnings();
 
   const Options options_;
-  absl::StatusOr<Files> seen_;   // By the last call of Reload.
-  absl::StatusOr<Files> tried_;  // By the last call of Use,
-  absl::Status result_;          // and its result.
+  absl::StatusOr<Files> seen_;   // The files that the last Reload has read.
+  absl::StatusOr<Files> tried_;  // The files that the last Use has tried.
+  absl::Status result_;          // The result of the last Use.
   std::vector<std::string> warnings_;
   std::atomic<bool> tls_required_ = false;
 

@@ -22,7 +22,7 @@ constexpr char kHandshakeRecord = 22;  // The first byte of TLS (RFC 8446 §5.1)
 constexpr size_t kReceivedMax = 64 << 10;
 constexpr absl::Duration kTick = absl::Milliseconds(100);
 constexpr absl::Duration kLogAgain = absl::Seconds(10);
-// The own calls of this process count as one address, so that callers cannot push them out.
+// Outgoing handshakes have this address of their own, so that incoming ones cannot push them out.
 constexpr uint64_t kOwnCalls = UINT64_MAX;
 
 }  // namespace
@@ -38,7 +38,7 @@ struct Handshaker::Handshake {
   bool ready = false;
   size_t received = 0;
   std::string unsent = {};
-  std::shared_ptr<void> watch = nullptr;  // Ends before the socket.
+  std::shared_ptr<void> watch = nullptr;  // It must be destroyed before the socket.
 
   bool calls() const { return !options.host.empty(); }
 };
@@ -100,7 +100,7 @@ void Handshaker::OnReady(uint64_t number) {
   if (!std::exchange(runs_, true)) loop_->Post([this] { RunNext(); });
 }
 
-// One step for each task, so that the loop sees new connections between two signatures.
+// Each task runs one step, so that the loop sees new connections between two signatures.
 void Handshaker::RunNext() {
   runs_ = !ready_.empty();
   if (!runs_) return;

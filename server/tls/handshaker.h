@@ -26,7 +26,7 @@ namespace kv::tls {
 // A connection after its handshake. All later bytes are still in the socket.
 struct Established {
   Descriptor socket;
-  std::unique_ptr<Stream> stream = nullptr;  // Null: the connection does not use TLS.
+  std::unique_ptr<Stream> stream = nullptr;  // Null if the connection does not use TLS.
 };
 
 class Handshaker {
@@ -35,8 +35,8 @@ class Handshaker {
   static constexpr size_t kBytesMax = 256 << 10;
 
   struct Options {
-    size_t open_max = 128;                       // Handshakes that others have begun.
-    absl::Duration timeout = absl::Seconds(10);  // For each of them.
+    size_t open_max = 128;                       // The limit for open handshakes.
+    absl::Duration timeout = absl::Seconds(10);  // The timeout of an incoming handshake.
     bool http2 = true;                           // See Stream::Options.
   };
   // `runtime` must be a ThreadRuntime. Both pointers must outlive the handshaker.
@@ -67,14 +67,14 @@ class Handshaker {
   const Credentials* const credentials_;
   const Options options_;
 
-  // Of the loop.
+  // Only the loop's thread uses the fields below.
   uint64_t last_number_ = 0;
-  std::map<uint64_t, std::unique_ptr<Handshake>> open_;  // By number.
-  std::map<uint64_t, std::set<uint64_t>> by_address_;    // The numbers of `open_`.
-  FairQueue<uint64_t> ready_;                     // The handshakes whose sockets have changed.
-  bool runs_ = false;                             // RunNext is posted.
-  bool ticks_ = false;                            // Tick is posted.
-  std::map<std::string, absl::Duration> logged_;  // When, by reason. There are few reasons.
+  std::map<uint64_t, std::unique_ptr<Handshake>> open_;  // The key is the handshake's number.
+  std::map<uint64_t, std::set<uint64_t>> by_address_;  // The numbers of each address's handshakes.
+  FairQueue<uint64_t> ready_;                          // The handshakes whose sockets are ready.
+  bool runs_ = false;                                  // RunNext is posted.
+  bool ticks_ = false;                                 // Tick is posted.
+  std::map<std::string, absl::Duration> logged_;  // When each of the few reasons was last logged.
   const std::unique_ptr<Loop> loop_;
 };
 

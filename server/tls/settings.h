@@ -12,7 +12,7 @@ enum class Version { kTls12, kTls13 };
 struct Protocol {
   Version min = Version::kTls12;
   Version max = Version::kTls13;
-  std::vector<std::string> cipher_suites = {};  // IANA names, for TLS 1.2. Empty: the default.
+  std::vector<std::string> cipher_suites = {};  // IANA names that replace TLS 1.2's default suites.
   int self_signed_years = 1;
 };
 
@@ -20,14 +20,14 @@ struct Protocol {
 struct Settings {
   std::string cert_file = {};  // The certificate of the port, followed by its intermediate CAs.
   std::string key_file = {};
-  // The certificate that this process shows when it calls. Default: that of the port.
+  // The certificate for outgoing connections. The default is the port's certificate.
   std::string client_cert_file = {};
   std::string client_key_file = {};
   std::string trusted_ca_file = {};  // If it is set, every caller needs a certificate.
   std::string crl_file = {};
   bool client_cert_auth = false;
-  bool auto_tls = false;  // A self-signed certificate; the certificate of a callee is not verified.
-  // The certificate of the other end must have one of these names. Empty: any name.
+  bool auto_tls = false;  // Uses a self-signed certificate, and does not verify that of a callee.
+  // If names are listed, the certificate of the other end must have one of them.
   std::vector<std::string> allowed_common_names = {};
   std::vector<std::string> allowed_hostnames = {};
   std::string secret_file = {};  // Pre-shared keys (base/secret_key.h). Only for the peer port.

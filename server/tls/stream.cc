@@ -18,10 +18,9 @@ constexpr size_t kRecordBytes = 16 << 10;
 constexpr size_t kRecordOverhead = 32;
 // A KeyUpdate has 27 bytes and costs a key derivation. Libraries send one in millions of records.
 constexpr int kKeyUpdatesMax = 100;
-// If OpenSSL verifies certificates, it accepts only pre-shared keys that have the name of the
-// context.
+// If OpenSSL verifies certificates, it accepts only pre-shared keys with its session id context.
 constexpr std::string_view kApplication = "kvd";
-// Lists for ALPN: each name follows its length.
+// The protocol lists for ALPN. A length byte precedes each name.
 constexpr std::string_view kOnlyHttp2 = "\2h2";
 constexpr std::string_view kOnlyHttp1 = "\10http/1.1";
 constexpr std::string_view kAnyHttp = "\2h2\10http/1.1";
@@ -76,7 +75,7 @@ struct Stream::Callbacks {
     return 1;
   }
 
-  // NOLINTNEXTLINE(readability-function-size): as OpenSSL calls it.
+  // NOLINTNEXTLINE(readability-function-size): OpenSSL defines the parameters.
   static void OnMessage(int sent, int, int type, const void* bytes, size_t size, SSL* ssl, void*) {
     if (sent != 0 || type != SSL3_RT_HANDSHAKE || size == 0) return;
     if (*static_cast<const unsigned char*>(bytes) == SSL3_MT_KEY_UPDATE) ++Of(ssl).key_updates_;

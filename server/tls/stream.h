@@ -22,14 +22,13 @@ class Stream {
   static constexpr size_t kBytes = 40 << 10;
 
   struct Options {
-    // For the caller: the host that the certificate of the callee must be valid for. Empty: this is
-    // the callee.
+    // The host that the callee's certificate must be valid for. Empty if this end is the callee.
     std::string host = {};
-    size_t key = 0;  // For the caller: which of the context's keys it offers, if there are any.
-    // The uuid of this member's disk. A caller names it beside its key, and a callee refuses it. So
-    // an attacker cannot reflect a call back to its caller.
+    size_t key = 0;  // The index of the key that a caller offers, if the context has keys.
+    // The uuid of this member's disk. A caller sends it with its key id, and a callee refuses its
+    // own. So an attacker cannot reflect a call back to its caller.
     std::string disk = {};
-    bool http2 = true;  // For the callee: whether it accepts h2 besides http/1.1 (ALPN).
+    bool http2 = true;  // Whether a callee accepts h2 besides http/1.1 (ALPN).
   };
   Stream(std::shared_ptr<const Context> context, Options options);
   Stream(const Stream&) = delete;
@@ -40,12 +39,12 @@ class Stream {
   absl::Status Handshake(std::string_view& received);
   bool established() const;
 
-  // The rest is for an established stream.
+  // The remaining functions need an established stream.
 
-  // Appends the content of all complete records to `plain`. False: nothing will follow, because the
-  // other end has closed the stream or the bytes are invalid.
+  // Appends the content of all complete records to `plain`. Returns false if the other end has
+  // closed the stream or the bytes are invalid.
   bool Decrypt(std::string_view received, std::string& plain);
-  // Appends as few records as possible to the output. False: the stream has failed.
+  // Appends as few records as possible to the output. Returns false if the stream has failed.
   bool Encrypt(std::string_view plain);
   void Close();  // Appends close_notify to the output, once.
   std::string TakeOutput() { return std::exchange(output_, {}); }
@@ -53,14 +52,15 @@ class Stream {
   // Fails if `newest` lacks the key of this stream, or would refuse the certificate of the other
   // end at the time `now`. Without `now`, dates do not count. Cheap if nothing has changed.
   absl::Status Recheck(const std::shared_ptr<const Context>& newest, std::optional<absl::Time> now);
-  // As of the last Recheck: the key of this stream is no longer the first one of the peer secret.
+  // Whether the last Recheck found that this stream's key is no longer the peer secret's first key.
   bool has_old_key() const;
 
-  bool has_certificate() const { return !path_.empty(); }  // The other end has a verified one.
-  const std::string& common_name() const { return common_name_; }  // Of it. May be empty.
-  absl::Time expiry() const { return expiry_; }                    // Of it, or of one of its CAs.
+  // These describe the other end's verified certificate. The expiry includes that of its CAs.
+  bool has_certificate() const { return !path_.empty(); }
+  const std::string& common_name() const { return common_name_; }
+  absl::Time expiry() const { return expiry_; }
 
-  static void SetCallbacks(SSL_CTX* side);  // For Context.
+  static void SetCallbacks(SSL_CTX* side);  // Context calls it for each SSL_CTX.
 
  private:
   struct Callbacks;
@@ -69,16 +69,16 @@ class Stream {
 
   std::shared_ptr<const Context> context_;
   const Options options_;
-  std::string_view input_;  // Only during a call.
+  std::string_view input_;  // Valid only during Handshake and Decrypt.
   std::string output_;
-  std::string key_id_;        // Of the key that the caller has offered.
-  std::string key_identity_;  // At the caller: "KEY-ID DISK".
-  Chain shown_;               // By the other end.
-  Chain path_;                // From its certificate to a trusted one.
+  std::string key_id_;        // The id of the key that the caller has offered.
+  std::string key_identity_;  // The identity that a caller sends: "KEY-ID DISK".
+  Chain shown_;               // The certificates that the other end has presented.
+  Chain path_;                // The path from the other end's certificate to a trusted one.
   Fault fault_;               // Why the handshake has found no path.
   absl::Time expiry_ = absl::InfiniteFuture();
   std::string common_name_;
-  int key_updates_ = 0;       // That the other end has sent.
+  int key_updates_ = 0;       // How many KeyUpdates the other end has sent.
   std::string_view refusal_;  // Why a callback has refused the other end. A literal.
   const Owned<SSL> ssl_;
 };

@@ -9,14 +9,14 @@ const TIMEOUT_MS = 10000;
 // Several clusters may share one origin behind a proxy.
 const SESSION_ITEM = `kvd login ${location.pathname}`;
 
-// {user, token} after a login, {expired: true} after the member has refused the token, otherwise {}.
+// Returns {user, token} after a login, {expired: true} after the member has refused the token, otherwise {}.
 export const session = () => JSON.parse(sessionStorage.getItem(SESSION_ITEM)) ?? {};
 const setSession = value => sessionStorage.setItem(SESSION_ITEM, JSON.stringify(value));
 
 export const needsLogin = error =>
   error.code === UNAUTHENTICATED || /user name is empty|revision of auth store is old/.test(error.message);
 
-// Throws an Error. It has a `code` if kvd has refused the call.
+// Throws an Error if the request fails. The Error has a `code` if kvd has refused the call.
 async function request(url, {signal = AbortSignal.timeout(TIMEOUT_MS), ...options} = {}) {
   const response = await fetch(url, {cache: 'no-store', signal, ...options}).catch(() => {
     throw new Error('The member does not answer.');

@@ -13,7 +13,7 @@ const MAX_BYTES_PER_REFRESH = 2e6;
 class ChangeFeed {
   enabled = false;
   created = false;  // The member has confirmed the watch.
-  changes = [];     // Newest first.
+  changes = [];  // The newest change comes first.
   warning;
   #page;
   #connection;

@@ -5,7 +5,7 @@ import {clockTime} from './format.js';
 import {redraw} from './route.js';
 import {muted} from './widgets.js';
 
-let pointedTime;  // The legends show the values at this time. Undefined: the newest values.
+let pointedTime;  // The legends show the values at this time, or the newest values if it is undefined.
 
 function pointAt(time) {
   pointedTime = time;

@@ -22,7 +22,7 @@ export function render(parent, ...children) {
   if (focused !== document.activeElement && focused?.isConnected) focused.focus({preventScroll: true});
 }
 
-const rendered = new WeakMap();  // Node -> {id, attributes} of its last update.
+const rendered = new WeakMap();  // Maps each node to the {id, attributes} of its last update.
 
 const createElement = tag =>
   ['svg', 'path'].includes(tag) ? document.createElementNS('http://www.w3.org/2000/svg', tag) : document.createElement(tag);

@@ -22,7 +22,7 @@ const CHARTS = [
 ];
 
 let samples = new Map();  // Member ID -> time -> field of LoadHistory -> value.
-let chosenId = '';        // Empty: all members.
+let chosenId = '';  // The member whose load is shown. Empty for all members.
 
 export function rememberLoad({members}) {
   if (!members) return;

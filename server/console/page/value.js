@@ -8,7 +8,7 @@ import {count, fromBase64, hexDump, hexId, plural, size, valueText, visible} fro
 import {link, navigate} from './route.js';
 import {button, card, choice, empty, facts, keyName} from './widgets.js';
 
-// Browsers need seconds to lay out more.
+// Longer values are cut, because browsers need seconds to lay them out.
 const MAX_CHARACTERS = 100000, MAX_HEX_BYTES = 16384, MAX_DIFF_LINES = 2000;
 
 const DECODED_LABELS = {JSON: 'JSON', KUBERNETES: 'Kubernetes'};

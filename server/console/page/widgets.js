@@ -52,7 +52,7 @@ export function table({columns, rows = [], keyOf, ifEmpty}) {
       columns.map(([title, cell, style]) => h('td', {class: style, 'data-label': title}, cell(row)))))));
 }
 
-// `from` and `next` are the starts of this page and the next one. Undefined: there is none.
+// `from` and `next` are the starts of this page and the next one. They are undefined on the first and last page.
 export function pager(from, next, open) {
   return Boolean(from || next) &&
     h('div.pager', button('First page', from && (() => open())), button('Next page', next && (() => open(next))));

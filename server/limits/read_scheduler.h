@@ -68,12 +68,12 @@ class ReadScheduler {
   void Run(Request request, Read read, typename Completion<Result>::Done done) {
     Task task = [runtime = parts_.runtime, phases = request.phases,
                  client_waits = request.client_waits, read = std::move(read),
-                 caller = Completion<Result>(std::move(done), shed_error_)](
-                    const ShouldContinue& wanted) mutable {
+                 completion = Completion<Result>(std::move(done), shed_error_)](
+                    const ShouldContinue& should_continue) mutable {
       const absl::Duration began = runtime->Uptime();
-      Result result = client_waits() ? read(wanted) : Result(CanceledError());
+      Result result = client_waits() ? read(should_continue) : Result(CanceledError());
       if (phases != nullptr) phases->read_ms += Millis(runtime->Uptime() - began);
-      caller.Answer(std::move(result));
+      completion.Answer(std::move(result));
     };
     Post(std::move(request), std::move(task));
   }

@@ -84,7 +84,7 @@ void SpaceGuard::Measure() {
   parts_.machine->Reclaim(space);
 }
 
-void SpaceGuard::RaiseAlarm(int64_t bytes, absl::Duration deadline,
+void SpaceGuard::RaiseAlarm(int64_t bytes, absl::Duration timeout,
                             absl::AnyInvocable<void() &&> done) {
   const RaisedAlarm alarm{.type = etcdserverpb::NOSPACE, .member = parts_.replica->id()};
   const int64_t limit = this->limit();
@@ -95,7 +95,7 @@ void SpaceGuard::RaiseAlarm(int64_t bytes, absl::Duration deadline,
   if (MUTANT("quota.refuses_in_silence")) return std::move(done)();
   MARK("quota.member_without_space");
   parts_.replica->Propose(
-      RaiseAlarmCommand(alarm), deadline,
+      RaiseAlarmCommand(alarm), timeout,
       [done = std::move(done)](const ProposalResult&) mutable { std::move(done)(); });
 }
 

@@ -54,7 +54,7 @@ class SpaceGuard {
   void SetQuota(int64_t bytes) { quota_bytes_ = bytes; }
 
   // Raises this member's alarm if a refused write of `bytes` exceeds limit(). Always calls `done`.
-  void RaiseAlarm(int64_t bytes, absl::Duration deadline, absl::AnyInvocable<void() &&> done);
+  void RaiseAlarm(int64_t bytes, absl::Duration timeout, absl::AnyInvocable<void() &&> done);
   // Raises this member's alarm, or ends it when there is space again. But if the member has a
   // quota, an operator must end it, as with etcd. The leader also ends alarms of removed members.
   // Call it after each tick while the data changes: other members may write at full speed

@@ -253,7 +253,7 @@ void Monitor::ReportTo(PeerCaller caller, bool activity) {
 
 MemberStatus Monitor::OwnStatus() const {
   const ReplicaStatus replica = parts_.replica->Status();
-  const AppliedState head = parts_.machine->applied_state();
+  const AppliedState state = parts_.machine->applied_state();
   const MemberId id = parts_.replica->id();
   MemberStatus status;
   status.set_role(replica.core.leader == id            ? MemberStatus::LEADER
@@ -265,9 +265,9 @@ MemberStatus Monitor::OwnStatus() const {
   status.set_term(replica.core.term);
   status.set_leader_id(replica.core.leader);
   status.set_commit_index(replica.commit);
-  status.set_applied_index(head.applied.index);
-  status.set_revision(head.revision);
-  status.set_keys(head.keys);
+  status.set_applied_index(state.applied.index);
+  status.set_revision(state.revision);
+  status.set_keys(state.keys);
   status.set_leases(static_cast<int64_t>(parts_.machine->lease_count()));
   status.set_connections(parts_.metrics->ForClientPort()->connections);
   status.set_data_bytes(parts_.machine->data_bytes());

@@ -46,9 +46,9 @@ std::string EncodeCallAnswer(uint64_t id, absl::StatusOr<std::string> result,
 CallLink::CallLink(std::shared_ptr<PeerPort> port, std::string target)
     : port_(std::move(port)), target_(std::move(target)) {}
 
-void CallLink::Call(const std::string& method, std::string request, absl::Duration deadline,
+void CallLink::Call(const std::string& method, std::string request, absl::Duration timeout,
                     Network::CallDone done) {
-  Pending call{.deadline = port_->runtime()->Uptime() + deadline,
+  Pending call{.deadline = port_->runtime()->Uptime() + timeout,
                .method = method,
                .request = std::move(request),
                .done = std::move(done)};
@@ -205,17 +205,17 @@ void CallTable::Session::OnMessage(std::string bytes) {
     if (open->fetch_sub(1) == kOpenCallsMax) connection->Resume();
   };
   // If the function drops the call, the outcome is unknown.
-  Completion<absl::StatusOr<std::string>> caller(
+  Completion<absl::StatusOr<std::string>> completion(
       std::move(answer), absl::UnknownError("the call was dropped without an answer"));
   const std::shared_ptr<const Network::Serve> serve = table_->Find(call.method());
   if (serve == nullptr) {
-    return caller.Answer(MakeStatus(absl::StatusCode::kUnavailable,
-                                    "this process does not serve the call \"{}\" now",
-                                    call.method()));
+    return completion.Answer(MakeStatus(absl::StatusCode::kUnavailable,
+                                        "this process does not serve the call \"{}\" now",
+                                        call.method()));
   }
   (*serve)(std::move(*call.mutable_body()), DecodeDeadline(call.deadline_ms()),
-           [caller = std::move(caller)](absl::StatusOr<std::string> result) mutable {
-             caller.Answer(std::move(result));
+           [completion = std::move(completion)](absl::StatusOr<std::string> result) mutable {
+             completion.Answer(std::move(result));
            });
 }
 

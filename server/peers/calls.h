@@ -22,7 +22,7 @@ class CallLink final : public Connection::Handler, public std::enable_shared_fro
  public:
   CallLink(std::shared_ptr<PeerPort> port, std::string target);
 
-  void Call(const std::string& method, std::string request, absl::Duration deadline,
+  void Call(const std::string& method, std::string request, absl::Duration timeout,
             Network::CallDone done);
   // Fails the calls whose deadline has passed. Returns whether any calls are still open.
   bool Sweep(absl::Duration now);

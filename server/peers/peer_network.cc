@@ -116,7 +116,7 @@ void PeerNetwork::SendSnapshot(raft::Envelope offer, Snapshot snapshot, Snapshot
 }
 
 void PeerNetwork::Call(const std::string& address, const std::string& method, std::string request,
-                       absl::Duration deadline, CallDone done) {
+                       absl::Duration timeout, CallDone done) {
   absl::StatusOr<std::string> target = DialTarget(address);
   if (!target.ok()) return std::move(done)(absl::UnavailableError(target.status().message()));
   std::shared_ptr<CallLink> link;
@@ -130,7 +130,7 @@ void PeerNetwork::Call(const std::string& address, const std::string& method, st
     }
   }
   if (link == nullptr) return std::move(done)(absl::UnavailableError("this process is stopping"));
-  link->Call(method, std::move(request), deadline, std::move(done));
+  link->Call(method, std::move(request), timeout, std::move(done));
 }
 
 void PeerNetwork::SweepLater() {

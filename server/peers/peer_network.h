@@ -89,7 +89,7 @@ class PeerNetwork final : public Network {
   void Send(std::vector<raft::Envelope> envelopes) override;
   void SendSnapshot(raft::Envelope offer, Snapshot snapshot, SnapshotDone done) override;
   void Call(const std::string& address, const std::string& method, std::string request,
-            absl::Duration deadline, CallDone done) override;
+            absl::Duration timeout, CallDone done) override;
   void Handle(const std::string& method, Serve serve) override;
 
   // The peers to which this member is connected.

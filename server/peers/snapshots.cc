@@ -21,10 +21,11 @@ namespace pb = kvd::internal;
 // Sends a snapshot. A disk thread reads the next piece whenever the connection has room.
 class Upload final : public Connection::Handler, public std::enable_shared_from_this<Upload> {
  public:
-  Upload(std::shared_ptr<PeerPort> port, MemberId to, Snapshot snapshot, Completion<bool> caller)
+  Upload(std::shared_ptr<PeerPort> port, MemberId to, Snapshot snapshot,
+         Completion<bool> completion)
       : port_(std::move(port)),
         to_(to),
-        caller_(std::move(caller)),
+        completion_(std::move(completion)),
         reader_(port_->options().env, std::move(snapshot)) {}
 
   void Begin(const std::shared_ptr<Connection>& connection, std::string header) {
@@ -49,7 +50,7 @@ class Upload final : public Connection::Handler, public std::enable_shared_from_
       port_->Warn(fmt::format("member {:x} did not accept the snapshot: {}", to_,
                               why.ok() ? refusal_.value_or("") : Message(why)));
     }
-    caller_.Answer(delivered);
+    completion_.Answer(delivered);
   }
 
   void SendPieces() {
@@ -74,7 +75,7 @@ class Upload final : public Connection::Handler, public std::enable_shared_from_
   const std::shared_ptr<PeerPort> port_;
   const MemberId to_;
   std::weak_ptr<Connection> connection_;  // The connection owns this handler.
-  Completion<bool> caller_;
+  Completion<bool> completion_;
   std::optional<std::string> refusal_;  // The receiver's response. "" means that it accepted.
   SnapshotReader reader_;
   std::atomic<bool> reading_ = false;  // A disk thread is using `reader_`.
@@ -85,14 +86,14 @@ class Upload final : public Connection::Handler, public std::enable_shared_from_
 void SendSnapshot(const std::shared_ptr<PeerPort>& port, const PeerAddress& to,
                   const std::string& url, const raft::Envelope& offer, Snapshot snapshot,
                   Network::SnapshotDone done) {
-  Completion<bool> caller(std::move(done), false);
+  Completion<bool> completion(std::move(done), false);
   const absl::StatusOr<std::string> target = DialTarget(url);
   if (!target.ok() || port->stopping()) return;
   pb::SnapshotChunk first;
   port->FillHandshake(&to, first.mutable_header()->mutable_handshake());
   EncodeEnvelope(offer, first.mutable_header()->mutable_offer());
   first.mutable_header()->set_manifest(EncodeManifest(snapshot.manifest));
-  auto upload = std::make_shared<Upload>(port, to.id, std::move(snapshot), std::move(caller));
+  auto upload = std::make_shared<Upload>(port, to.id, std::move(snapshot), std::move(completion));
   port->Begin(*target, kSnapshotMethod, upload,
               [port, to = to.id, upload, header = first.SerializeAsString()](
                   absl::StatusOr<std::shared_ptr<Connection>> connection) mutable {

@@ -15,6 +15,7 @@
 #include <utility>
 
 #include "absl/strings/escaping.h"
+#include "absl/strings/match.h"
 #include "absl/strings/str_split.h"
 #include "base/status.h"
 #include "base/x509/certificates.h"
@@ -59,7 +60,7 @@ json ParseJson(const std::string& text) {
 }
 
 // Reads the public part of a JSON Web Key (RFC 7518 §6). Returns null if it is malformed.
-tls::Owned<EVP_PKEY> ParseJwk(json jwk) {
+tls::Owned<EVP_PKEY> ParseJwk(json& jwk) {
   const auto text = [&jwk](const char* name) {
     return jwk[name].is_string() ? jwk[name].get<std::string>() : "";
   };
@@ -117,7 +118,10 @@ absl::StatusOr<tls::Owned<EVP_PKEY>> ReadJwtKey(const std::string& path, const s
   ASSIGN_OR_RETURN(const tls::File file, tls::ReadKeyFile(path));
   if (method.starts_with("HS")) {
     const std::string& secret = file.content;
-    if (secret.size() < kHmacKeyBytesMin || secret.find("PUBLIC KEY") != std::string::npos) {
+    const bool is_public =
+        absl::StrContains(secret, "PUBLIC KEY") ||
+        (absl::StrContains(secret, "CERTIFICATE") && !absl::StrContains(secret, "PRIVATE KEY"));
+    if (secret.size() < kHmacKeyBytesMin || is_public) {
       return unfit(fmt::format("a secret of {} or more bytes", kHmacKeyBytesMin));
     }
     return tls::Owned<EVP_PKEY>(
@@ -237,7 +241,8 @@ absl::StatusOr<JwtKeys> JwtKeys::Load(const JwtSettings& settings) {
 absl::StatusOr<JwtKeys> JwtKeys::FromKeySet(const std::string& text) {
   JwtKeys made;
   json set = ParseJson(text);
-  for (json jwk : set.is_object() ? set["keys"] : json()) {
+  if (!set.is_object()) set = json::object();
+  for (json& jwk : set["keys"]) {
     if (!jwk.is_object() || !jwk["alg"].is_string()) continue;
     Key key{jwk["alg"].get<std::string>(), ParseJwk(jwk)};
     if (key.key == nullptr || !CheckKeyFits(*key.key, key.method).ok()) continue;

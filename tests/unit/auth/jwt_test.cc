@@ -79,5 +79,15 @@ TEST_CASE("the tokens of another library are verified with their own key and alg
   }
 }
 
+TEST_CASE("a public file is no secret for HMAC") {
+  const test::TemporaryDirectory directory;
+  for (const char* kind : {"PUBLIC KEY", "CERTIFICATE"}) {
+    std::ofstream(directory.path("key")) << "-----BEGIN " << kind << "-----\n"
+                                         << std::string(64, 'A');
+    CHECK_FALSE(
+        JwtKeys::Load({.sign_method = "HS256", .public_key_files = {directory.path("key")}}).ok());
+  }
+}
+
 }  // namespace
 }  // namespace kv::auth

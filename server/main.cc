@@ -55,10 +55,10 @@ const char* malloc_conf = "background_thread:true,narenas:1";
 namespace {
 
 constexpr size_t kFileBytesMax = size_t{1} << 20;
-constexpr int kPipeWait = 10'000;  // Milliseconds.
+constexpr int kPipeWait = 10'000;
 
-// Reads the files of the settings. Not every path is a regular file: /dev/zero has no end, a named
-// pipe may have no writer, and a pipe of the shell (`<(command)`) has its content only once.
+// Reads the files of the settings. Unlike ReadWholeFile, it does not hang on a named pipe without a
+// writer. It also remembers the content of a pipe (`<(command)`), because a reload needs it again.
 class SettingsFiles {
  public:
   absl::StatusOr<std::string> Read(const std::string& path) {
@@ -92,7 +92,7 @@ class SettingsFiles {
       pollfd readable{file, POLLIN, 0};
       if (!regular && poll(&readable, 1, wait_) == 0) return refuse("nobody writes to this pipe");
       const ssize_t bytes = read(file, part.data(), part.size());
-      if (bytes < 0) return refuse(std::strerror(errno));  // For example, it is a directory.
+      if (bytes < 0) return refuse(std::strerror(errno));  // The path may be a directory.
       if (bytes == 0) return text;
       text.append(part.data(), static_cast<size_t>(bytes));
     }
@@ -152,7 +152,7 @@ constexpr uint64_t kStopped = 2;  // Server::Stop has finished.
 constexpr uint64_t kRemoved = 4;  // The member was removed from its cluster.
 constexpr uint64_t kRefused = 8;  // The settings or the program do not fit the disk.
 
-constexpr int kReloadEvery = 10'000;  // Milliseconds.
+constexpr int kReloadEvery = 10'000;
 
 // Signals in this time count as one: timeout(1), for example, signals its child and then the whole
 // process group.
@@ -176,8 +176,8 @@ int RefuseConfig(const absl::Status& status) {
   return 2;
 }
 
-// A start by hand must not follow the links of the service's user, or leave files of root among
-// those of the service. A member that has always run as root in that directory may go on.
+// Root must not follow the links of the service's user, or create files that this user cannot open.
+// A member that has always run as root in the directory may continue.
 absl::Status RefuseRootOnDataOfOthers(const kv::Config& config) {
   const std::string& data_dir = config.data_dir;
   struct stat about{};

@@ -33,15 +33,15 @@
 namespace kv {
 namespace {
 
-constexpr absl::Duration kDrainGrace = absl::Seconds(5);  // To transfer leadership and drain.
+constexpr absl::Duration kDrainGrace = absl::Seconds(5);  // The timeout of Node::Stop.
 constexpr absl::Duration kReadyAttempt = absl::Seconds(5);
-// Most startups take less time. After it, clients can ask what a slow startup waits for.
+// If the startup takes longer than this, the client port opens to tell clients what it waits for.
 constexpr absl::Duration kWaitingPortDelay = absl::Seconds(2);
-// Space for what surrounds a client's request in a message between members.
+// The space that a message between members needs in addition to a client's request.
 constexpr size_t kEnvelopeBytes = size_t{4} << 20;
 constexpr int kFewDescriptors = 1024;
-constexpr absl::Duration kDiskLook = absl::Seconds(1);     // Between two looks at the disk.
-constexpr absl::Duration kDiskReport = absl::Seconds(10);  // Between two log lines about it.
+constexpr absl::Duration kDiskLook = absl::Seconds(1);
+constexpr absl::Duration kDiskReport = absl::Seconds(10);
 
 // The setting that defines the members, for the log.
 std::string MembersSetting(const Config& config) {
@@ -56,7 +56,7 @@ std::string MembersSetting(const Config& config) {
   return fmt::format("{}={}", joins ? "join" : "initial-cluster", fmt::join(names, ","));
 }
 
-// The default limit is for programs with few connections.
+// Raises the limit of open files to the hard limit, because the default allows few connections.
 void RaiseFileLimit() {
   rlimit limit{};
   if (getrlimit(RLIMIT_NOFILE, &limit) == 0 && limit.rlim_cur != limit.rlim_max) {
@@ -80,8 +80,8 @@ uint64_t MostLogMemtableBytes(const std::string& data_dir) {
   while (path.has_relative_path() && !std::filesystem::exists(path, error)) {
     path = path.parent_path();  // The first start has not created the directory yet.
   }
-  const uint64_t disk =
-      std::filesystem::space(path, error).capacity;  // After an error: the maximum.
+  // After an error, the capacity is the largest number.
+  const uint64_t disk = std::filesystem::space(path, error).capacity;
   return disk == 0 ? UINT64_MAX : disk / kShareOfDisk;
 }
 
@@ -186,7 +186,7 @@ PeerNetworkOptions Server::MakeNetworkOptions() {
   options.listen_urls = Texts(config_.listen_peer_urls);
   options.data_dir = config_.data_dir + "/member";
   options.env = WatchedDisk();
-  options.outbox_bytes_max = config_.node.raft.max_log_bytes;  // More than is in flight.
+  options.outbox_bytes_max = config_.node.raft.max_log_bytes;  // It fits all entries in flight.
   options.message_bytes_max =
       std::max(options.message_bytes_max, config_.services.request_bytes_max + kEnvelopeBytes);
   if (const uint64_t limit = config_.memory_limit_bytes; limit != 0) {
@@ -303,8 +303,8 @@ void Server::OpenWaitingPort() {
 void Server::OnStarted(absl::Status status) {
   if (!status.ok()) return End(status);
   security_.OnMember(&network_, &node_.replica(), &node_.machine());
-  // Not on this loop, which belongs to the node: closing the waiting port waits for its calls, and
-  // these wait for the node.
+  // Serve must not run on the node's loop. It closes the waiting port, and so waits for calls that
+  // need that loop.
   node_.AwaitData([this] { loop_->Post([this] { Serve(); }); });
 }
 
@@ -410,7 +410,7 @@ void Server::Stop(std::function<void()> stopped) {
 
 void Server::ShutDown(std::function<void()> stopped) {
   phase_ = Phase::kShuttingDown;
-  disk_loop_->Post([this] { disk_reported_ = -absl::InfiniteDuration(); });  // Report it again.
+  disk_loop_->Post([this] { disk_reported_ = -absl::InfiniteDuration(); });  // Log a hang again.
   loop_->Post([this, stopped = std::move(stopped)] {
     StopAll();
     stopped();
@@ -438,7 +438,7 @@ void Server::StopAll() {
   services_.reset();
   network_.Stop();
   admin_.Stop();
-  if (!failed_) spdlog::info("stopped");  // Otherwise the last line is the reason.
+  if (!failed_) spdlog::info("stopped");  // After a failure, its reason stays the last line.
 }
 
 }  // namespace kv

@@ -50,7 +50,7 @@ class Server {
   void Reload(const Config& now);
 
   // Shuts down in the background and then calls `stopped` from another thread. First it waits for
-  // the permit to stop or the removal from the cluster, if configured (cluster/stopping.h). Then it
+  // the permit to stop or the removal from the cluster, if configured (ShutdownPolicy). Then it
   // finishes requests in flight, transfers leadership and closes the log. Call it once, in any
   // state. Acknowledged writes are safe even if the process is killed instead.
   void Stop(std::function<void()> stopped);
@@ -81,7 +81,7 @@ class Server {
 
   const Config config_;
   const std::function<void(int exit_status)> ended_;
-  std::vector<std::string> warnings_ = config_.warnings;  // Already logged. Used by Reload only.
+  std::vector<std::string> warnings_ = config_.warnings;  // Reload does not log these again.
   std::atomic<Phase> phase_ = Phase::kRunning;
   std::atomic<bool> serving_ = false;
   std::atomic<bool> failed_ = false;
@@ -105,7 +105,7 @@ class Server {
   std::unique_ptr<api::WaitingPort> waiting_port_;
 
   std::unique_ptr<Loop> loop_;
-  std::unique_ptr<cluster::ShutdownDriver> stopping_driver_;  // Set before Phase::kWaiting.
+  std::unique_ptr<cluster::ShutdownDriver> stopping_driver_;  // Set before Phase::kWaiting begins.
 };
 
 }  // namespace kv

@@ -25,8 +25,8 @@ struct AcknowledgedFacts {  // The state of a leader.
   Acknowledged recorded;  // The last record in the log, as applied.
 };
 
-// The next record for the log. Nothing if no member acknowledged more than one entry since the last
-// record: that entry is the record itself, and an idle cluster must write nothing.
+// Returns the next record for the log, or nothing if no member has advanced by more than one entry.
+// That one entry is the last record itself, and an idle cluster must not write.
 std::optional<Acknowledged> NewAcknowledged(const AcknowledgedFacts& facts);
 
 }  // namespace kv::cluster

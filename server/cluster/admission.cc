@@ -28,8 +28,8 @@ JoinDecision Granted(MemberId id, std::optional<raft::MemberChange> change) {
 
 // The functions below return why the request is not granted, or an empty string.
 
-// The peer port cannot tell a member from a client if one CA signs the certificates of both. So the
-// operator must have chosen discovery, when the cluster was created and now.
+// Only a cluster that was created with discovery, and still uses it, admits unknown disks. If one
+// CA signs all certificates, the peer port cannot tell a member from a client.
 std::string NotOpenToJoin(const raft::Members& members, const JoinRequest& request,
                           const JoinFacts& facts) {
   if (request.added) return {};

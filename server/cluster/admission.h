@@ -36,9 +36,9 @@ struct JoinFacts {
 
 struct JoinDecision {
   JoinAnswer::Kind kind = JoinAnswer::Kind::kRetry;
-  std::string reason;                        // The reason, unless granted.
-  MemberId member_id = 0;                    // If granted: the member id of the disk.
-  std::optional<raft::MemberChange> change;  // If granted: the change to make first.
+  std::string reason;                        // Why the disk is not admitted.
+  MemberId member_id = 0;                    // The member id of an admitted disk.
+  std::optional<raft::MemberChange> change;  // The change that must commit before the admission.
 };
 JoinDecision DecideAdmission(const ReconcilerOptions& options, const raft::Members& members,
                              const JoinRequest& request, const JoinFacts& facts);

@@ -16,12 +16,12 @@
 namespace kv::cluster {
 namespace {
 
-// Older answers say nothing about two rounds in a row.
+// Responses expire after this many rounds.
 constexpr uint64_t kRoundsKept = 4;
 
 std::string Id(uint64_t id) { return fmt::format("{:x}", id); }
 
-// The same disks under the same names and addresses; member ids are drawn anew for each record.
+// Ignores the member ids, because each record draws new ones.
 bool SameFounders(const std::vector<Founder>& left, const std::vector<Founder>& right) {
   return std::ranges::equal(left, right, [](const Founder& a, const Founder& b) {
     return a.name == b.name && a.node_uuid == b.node_uuid && a.peer_urls == b.peer_urls &&
@@ -29,7 +29,7 @@ bool SameFounders(const std::vector<Founder>& left, const std::vector<Founder>& 
   });
 }
 
-// Ends the advice to empty a data directory, which may hold the only copy of the backup.
+// Returns a suffix for the advice to empty a data directory, which may hold the only backup.
 std::string_view RestoreAgain(std::string_view backup) {
   return backup.empty() ? "" : " and restore the backup there again";
 }
@@ -111,7 +111,7 @@ void Bootstrap::SetRequired(std::vector<ListedMember> required, size_t founders,
   required_ = std::move(required);
   founders_ = founders;
   config_hash_ = std::move(config_hash);
-  // Earlier answers were about other slots. A member stays a member.
+  // Earlier responses were about other slots, so they are dropped. Known members are kept.
   std::map<std::string, Peer, std::less<>> known = std::exchange(peers_, {});
   for (const ListedMember& listed : candidates) {
     if (listed.name == options_.name || peers_.contains(listed.name)) continue;
@@ -200,7 +200,7 @@ void Bootstrap::RememberMember(const NodeStatus& member) {
 
 // Joining.
 
-// Asks the next of `names`. One request at a time.
+// Asks `names` in turn, with one request at a time.
 void Bootstrap::AskToJoin(const std::vector<std::string>& names, Output& output) {
   if (std::exchange(joining_, true)) return;
   output.requests.push_back(
@@ -247,7 +247,7 @@ Bootstrap::Output Bootstrap::OnJoinResponse(const std::string& name,
     return output;
   }
   if (identity_.state == State::kStale) {
-    // The leader admitted the next uuid. The blank disk that this one becomes asks again.
+    // The leader has admitted `next_uuid`. The disk now becomes blank, and then asks again.
     output.begin_anew = true;
     return output;
   }
@@ -661,7 +661,7 @@ std::string Bootstrap::FaultOf(const FoundingRecord& record) const {
   return "";
 }
 
-// This process is a founder, and it would have chosen the same founders from the same disks.
+// Whether this process is a founder, and would have chosen the same founders from these disks.
 bool Bootstrap::HasExpectedFounders(const FoundingRecord& record) const {
   std::vector<Founder> disks;
   for (const ListedMember& listed : required_) {
@@ -706,7 +706,7 @@ Bootstrap::Output Bootstrap::OnCommitRequest(const FoundingRecord& record) {
   return output;
 }
 
-// For operators.
+// Requests and status for operators.
 
 Bootstrap::Output Bootstrap::OnForgetRequest(uint64_t cluster_id) {
   Output output;
@@ -723,7 +723,7 @@ std::string Bootstrap::Forget(uint64_t /*cluster_id*/, Output& /*output*/) {
 NodeStatus Bootstrap::node_status() const {
   NodeStatus node_status = StatusOf(options_, identity_);
   node_status.node_uuid = uuid();
-  // After a total loss this process goes on asking, and answers as the blank disk that it is.
+  // After the loss of all disks, the process keeps looking for members, and reports no halt.
   if (!halted_.empty() && !lost_) node_status.state = State::kHalted;
   node_status.config_hash = config_hash_;
   if (!IsMember()) node_status.backup = options_.backup;

@@ -17,11 +17,11 @@
 // promises the coordinator becomes a member of F and tells the other founders (Commit). They also
 // learn it from any later Hello.
 //
-// Law: at most one F ever gains a member, unless every disk of its founders was emptied. A member
-// of F exists only after F's coordinator became one on its own disk, durably. So as long as that
-// disk still says PROMISED, nobody is a member and the coordinator may propose another record, with
-// a higher attempt. A founder that promised F therefore accepts another record only from the disk
-// that proposed F.
+// Invariant: at most one F ever gains a member, unless all its founders' disks are emptied. A
+// member of F exists only after F's coordinator became one on its own disk, durably. So as long as
+// that disk still says PROMISED, F has no member and the coordinator may propose another record,
+// with a higher attempt. A founder that promised F therefore accepts another record only from the
+// disk that proposed F.
 //
 // A disk may hold a restored backup. It takes part in the same agreement, with these rules:
 // - All backups must be equal. Otherwise nothing is founded.
@@ -55,41 +55,40 @@ namespace kv::cluster {
 // Settings of discovery: slots instead of a list of members. A slot is a name that one process at a
 // time has, for example a pod of a StatefulSet.
 struct Discovery {
-  // --join, in the order given. A process that is not among them never founds. Empty: a
-  // StatefulSet, whose slot n is named `<slot_prefix>-<n>`; the platform says how many there are.
+  // The entries of --join, in their order. Only these processes can found a cluster. Empty in a
+  // StatefulSet, where slot n is named `<slot_prefix>-<n>` and the platform provides the count.
   std::vector<ListedMember> slots;
   std::string slot_prefix;
   std::function<std::vector<std::string>(const std::string& name)> slot_urls;
   size_t founders_max = 3;  // --bootstrap-max-founders
   bool has_marker = false;
-  // --initial-cluster-state=new: a single slot founds a cluster although no marker could tell it
-  // that there was one before.
+  // Lets a single slot found a cluster without a marker (--initial-cluster-state=new).
   bool may_found_alone = false;
   // --bootstrap-on-total-loss=reinitialize
   bool reinitialize = false;
 
   bool counts_slots() const { return slots.empty(); }
-  // Of a StatefulSet: the slot of that name, and `count` slots from number `first` on.
+  // Return one slot of a StatefulSet, or `count` slots that begin at number `first`.
   ListedMember Slot(const std::string& name) const;
   std::vector<ListedMember> Slots(uint64_t first, uint64_t count) const;
 };
 
 struct BootstrapOptions {
   std::string name;
-  std::vector<ListedMember> list;        // Sorted by name; holds `name`. Empty under discovery.
-  std::optional<Discovery> discovery{};  // Instead of the list.
+  std::vector<ListedMember> list;  // --initial-cluster, sorted by name. Empty under discovery.
+  std::optional<Discovery> discovery{};
   std::vector<std::string> peer_urls{};
   std::vector<std::string> client_urls;
   std::string token_hash;
-  std::string config_hash;  // With a list.
+  std::string config_hash;  // The result of HashConfiguration. Empty under discovery.
   std::string version;
   uint32_t machine_version = 1;
-  bool cluster_exists = false;  // With a list: --initial-cluster-state=existing.
-  std::string backup{};         // As Founder::backup. With a backup, `cluster_exists` is ignored.
-  bool log_damaged = false;     // The disk is stale, but may have writes that no other cluster has.
+  bool cluster_exists = false;  // --initial-cluster-state=existing
+  std::string backup{};         // See Founder::backup. If it is set, `cluster_exists` is ignored.
+  bool log_damaged = false;     // A disk with a damaged log is stale, but may have unique writes.
 };
 
-// What a process says about itself, as far as its settings and its disk tell.
+// Returns the part of a process's status that follows from its settings and its identity.
 NodeStatus StatusOf(const BootstrapOptions& options, const Identity& identity);
 
 class Bootstrap {
@@ -99,13 +98,13 @@ class Bootstrap {
     enum class Kind { kHello, kPrepare, kCommit, kJoin };
     Kind kind = Kind::kHello;
     std::string to;                        // A name among peers().
-    uint64_t round = 0;                    // kHello: part of the response.
-    std::optional<FoundingRecord> record;  // kPrepare, kCommit.
+    uint64_t round = 0;                    // The round of a Hello, for OnHelloResponse.
+    std::optional<FoundingRecord> record;  // The record to prepare or commit.
   };
 
-  // To be carried out in this order.
+  // The actions for the driver, in this order.
   struct Output {
-    std::optional<Identity> persist;  // Durable before anything below is done.
+    std::optional<Identity> persist;  // Must be durable before any action below.
     // The response to Prepare, Commit and Forget; empty: granted.
     std::optional<std::string> refusal;
     std::vector<Request> requests;
@@ -113,23 +112,22 @@ class Bootstrap {
     bool read_marker = false;            // Answered by OnMarkerRead.
     bool read_desired = false;           // Answered by OnDesiredCount.
     bool read_names = false;             // Answered by OnNames.
-    // Under discovery: this disk of a former member is to become a blank disk. Nothing else is set.
+    // The disk of a former member must become blank. If this is set, no other field is.
     bool begin_anew = false;
     // With a list: the process must stop. The reason and the next step.
     std::optional<std::string> halt;
   };
 
-  // The kind of bootstrap that `options` ask for.
+  // Returns a DiscoveryBootstrap if `options.discovery` is set, and otherwise a Bootstrap.
   static std::unique_ptr<Bootstrap> Make(BootstrapOptions options, Identity identity,
                                          uint64_t seed);
-  // With a list.
   Bootstrap(BootstrapOptions options, Identity identity, uint64_t seed);
   virtual ~Bootstrap() = default;
   Bootstrap(const Bootstrap&) = delete;
   Bootstrap& operator=(const Bootstrap&) = delete;
 
-  // Inputs. Responses may come late, twice or never; those to kJoin come exactly once.
-  virtual Output Tick();  // About once a second: begins a round.
+  // Responses may arrive late, twice or never, but a response to kJoin arrives exactly once.
+  virtual Output Tick();  // Begins a round. Call it about once a second.
   Output OnHelloResponse(const std::string& name, uint64_t round,
                          const absl::StatusOr<NodeStatus>& response);
   Output OnPrepareResponse(const std::string& name, const FoundingRecord& record,
@@ -140,12 +138,12 @@ class Bootstrap {
   Output OnCommitRequest(const FoundingRecord& record);
   // An operator gives up the cluster whose disks are all lost: refusal, or write_marker.
   Output OnForgetRequest(uint64_t cluster_id);
-  // Inputs that only discovery asks for. Those of the marker come exactly once.
+  // Only discovery uses these inputs. Each read or write of the marker gets exactly one result.
   virtual Output OnDesiredCount(const DesiredCount& /*desired*/) { return {}; }
   virtual Output OnNames(const absl::StatusOr<std::vector<std::string>>& /*names*/) { return {}; }
   virtual Output OnMarkerRead(const absl::StatusOr<Marker>& /*marker*/) { return {}; }
   virtual Output OnMarkerWritten(const absl::Status& /*status*/) { return {}; }
-  // Under discovery: the owner found a contradiction and this process must not go on.
+  // Records a contradiction that the owner has found.
   void Halt(std::string reason) { halted_ = std::move(reason); }
 
   // The response to another disk's request to join, until this process runs as a member.
@@ -160,12 +158,12 @@ class Bootstrap {
   // Why a restore cannot go on until an operator acts, with the next step; empty: no reason. The
   // disk goes on asking, so the operator need not restart it.
   std::string RestoreConflict() const;
-  // The members when this disk joined; nothing if it founded, or joined before this start.
+  // The members that admitted this disk. Set only if the disk has joined since this start.
   const std::optional<raft::Members>& joined() const { return joined_; }
   JoinRequest MakeJoinRequest() const;
   // The processes that this one sends requests to.
   std::vector<ListedMember> peers() const;
-  const ListedMember* FindPeer(const std::string& name) const;  // Null: none of them.
+  const ListedMember* FindPeer(const std::string& name) const;  // Returns null if it is unknown.
 
   // The processes and facts that this disk waits for, each with the reason, for example
   // `m2 (http://10.0.0.2:2380): connection refused`.
@@ -174,12 +172,12 @@ class Bootstrap {
  protected:
   struct Peer {
     ListedMember listed;
-    bool required = false;  // A founder or a wanted slot: founding needs its responses.
-    bool named = false;     // The platform knows a process of that name: founding needs them, too.
-    std::map<uint64_t, NodeStatus> answers;  // Good responses of the last rounds, by round.
-    std::optional<NodeStatus> member;        // A member, seen in `member_round`.
+    bool required = false;  // The peer is listed or wanted, so founding needs its response.
+    bool named = false;     // The platform knows the peer, so founding needs its response.
+    std::map<uint64_t, NodeStatus> answers;  // The usable responses of recent rounds, by round.
+    std::optional<NodeStatus> member;        // Set if the peer was a member in `member_round`.
     uint64_t member_round = 0;
-    std::string reason = "no answer yet";  // Why the last response was not good; empty: it was.
+    std::string reason = "no answer yet";  // Why the last response was unusable, if it was.
   };
   // The coordinator's record, and the founders that have promised it.
   struct Proposal {
@@ -187,9 +185,7 @@ class Bootstrap {
     std::map<std::string, bool, std::less<>> promised;
   };
 
-  // The decisions that differ under discovery.
-  //
-  // A peer is a member of a cluster, and this disk is none.
+  // Called when this disk, which is no member yet, meets a member of a cluster.
   virtual void OnMemberMet(const NodeStatus& member, Output& output);
   // Why this disk promises nothing now, whatever the record; empty: it may promise.
   virtual std::string WhyNoPromise() const;
@@ -197,19 +193,19 @@ class Bootstrap {
   virtual bool MayPropose(const std::vector<Founder>& /*founders*/) { return true; }
   // Whether promises that were made before are void.
   virtual bool ArePromisesVoid() const { return false; }
-  // All founders have promised the proposal.
+  // Called when all founders have promised the proposal.
   virtual void OnAllPromised(Output& output) { BecomeFounder(proposal_->record, output); }
   // Why a cluster may not be given up; empty: it may, and `write_marker` is set.
   virtual std::string Forget(uint64_t cluster_id, Output& output);
 
-  bool JoinsAsAdded() const;  // With a list: whether this disk joins instead of founding.
+  bool JoinsAsAdded() const;  // Whether this disk joins as a member that an operator has added.
   void AskToJoin(const std::vector<std::string>& names, Output& output);
   void SayHello(Output& output);
   void RememberMember(const NodeStatus& member);
   // Whether this disk holds a backup that it must not give up for the cluster of `member`.
   bool KeepsBackupFrom(const NodeStatus& member) const;
-  // Sets the processes to ask, `candidates`. A cluster is founded only if all of `required`
-  // respond. The first `founders` of them become its members.
+  // Makes `candidates` the peers. A cluster is founded only if all of `required` respond. The first
+  // `founders` entries of `required` become its members.
   void SetRequired(std::vector<ListedMember> required, size_t founders, std::string config_hash,
                    const std::vector<ListedMember>& candidates);
   bool IsRequired(std::string_view name) const;
@@ -217,8 +213,8 @@ class Bootstrap {
   bool IsCoordinator() const {
     return !required_.empty() && required_.front().name == options_.name;
   }
-  // The founders, once all required processes gave good answers in two rounds in a row, and
-  // hold no different backups.
+  // Returns the founders if all required processes have sent usable responses in two consecutive
+  // rounds, and their backups are equal.
   std::optional<std::vector<Founder>> AnsweringFounders() const;
   void ContinueFounding(Output& output);
   void FoundIfAllPromised(Output& output);
@@ -228,7 +224,7 @@ class Bootstrap {
   std::string ContradictionWith(const NodeStatus& member) const;
   // The source of names and addresses, for error messages.
   std::string_view Source() const;
-  // Of this disk, or of the blank disk that it asks to become.
+  // The uuid of this disk. A stale disk uses the uuid that it will have once it is blank.
   const std::string& uuid() const {
     return identity_.state == State::kStale ? identity_.next_uuid : identity_.node_uuid;
   }
@@ -236,15 +232,15 @@ class Bootstrap {
   const BootstrapOptions options_;
   Identity identity_;
   uint64_t round_ = 0;
-  // The list, or the wanted slots in their order; empty while those are not known.
+  // The listed members, or the wanted slots in their order. Empty while the count is unknown.
   std::vector<ListedMember> required_;
-  size_t founders_ = 0;  // The first ones of required_.
+  size_t founders_ = 0;  // The number of founders at the front of `required_`.
   std::map<std::string, Peer, std::less<>> peers_;
-  std::optional<Proposal> proposal_;  // Of the coordinator.
+  std::optional<Proposal> proposal_;  // Only the coordinator has a proposal.
   bool joining_ = false;              // A response to kJoin is outstanding.
   std::string join_wait_;             // Why no member has admitted this disk yet.
   std::string halted_;
-  bool lost_ = false;  // `halted_` says that all disks are lost. An operator may revoke it.
+  bool lost_ = false;  // The process has halted because all disks are lost. This may end.
 
  private:
   // Why nothing is founded with a peer of this status; empty: no reason. The same below.
@@ -254,7 +250,7 @@ class Bootstrap {
   std::string FaultOf(const FoundingRecord& record) const;
   bool HasExpectedFounders(const FoundingRecord& record) const;
   std::string BackupBesideCluster(const NodeStatus& member) const;
-  std::vector<Founder> RequiredDisks() const;  // Only name and backup, from the latest responses.
+  std::vector<Founder> RequiredDisks() const;  // Sets only the name and the backup of each disk.
   std::string UnlistedBackup() const;
   std::string DifferentBackups() const;
   bool BeganWithOwnBackup(const NodeStatus& member) const;
@@ -268,7 +264,7 @@ class Bootstrap {
   std::string config_hash_;
   uint64_t join_requests_ = 0;
   std::optional<raft::Members> joined_;
-  // The last process with a backup that sent a Hello although it is not required, and the round.
+  // The last Hello from an unlisted process that holds a backup, and the round in which it came.
   std::optional<NodeStatus> unlisted_;
   uint64_t unlisted_round_ = 0;
 };

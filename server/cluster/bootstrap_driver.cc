@@ -80,7 +80,7 @@ void BootstrapDriver::Tick() {
 }
 
 void BootstrapDriver::CarryOut(Bootstrap::Output output, PeerCaller caller) {
-  // After a halt or a failed sync this process must say nothing more. A disk begins anew once.
+  // A finished driver must not change the disk again, for example after a failed sync.
   if (finished_ && (output.persist || output.begin_anew)) return;
   if (output.persist) {
     absl::Status written = WriteIdentity(parts_.env, parts_.identity_path, *output.persist);
@@ -146,7 +146,7 @@ void BootstrapDriver::Send(const Bootstrap::Request& request) {
                                                            DecodeAnswer(answer, DecodeRefusal)));
                   });
     case Kind::kCommit:
-      // A founder that misses it learns the same from the next Hello.
+      // The response is ignored, because a founder also learns of the commit from the next Hello.
       return call(kCommitCall, EncodeRecordRequest(*request.record), kCallTimeout,
                   [](const absl::StatusOr<std::string>&) {});
     case Kind::kJoin:
@@ -158,7 +158,7 @@ void BootstrapDriver::Send(const Bootstrap::Request& request) {
   }
 }
 
-// The platform. Each call is answered once, from any thread, within its own time limit.
+// The platform answers each call once, from any thread, within its own timeout.
 
 void BootstrapDriver::ReadPlatform(const Bootstrap::Output& output) {
   if (output.write_marker) {

@@ -37,20 +37,20 @@ class BootstrapDriver {
     Loop* loop = nullptr;  // Outlives the driver's tasks.
     rocksdb::Env* env = nullptr;
     std::string identity_path;
-    DesiredSource* desired = nullptr;  // Null: the count is unknown.
-    NamesSource* names = nullptr;      // Null: the names are unknown.
-    MarkerStore* marker = nullptr;     // Set if Discovery::has_marker is.
+    DesiredSource* desired = nullptr;  // Null if the platform provides no count.
+    NamesSource* names = nullptr;      // Null if the platform provides no names.
+    MarkerStore* marker = nullptr;     // Null unless Discovery::has_marker is set.
     std::function<void(std::string_view line)> log;
     std::function<void(std::string_view line)> warn;
     // Adds the leader and the log of a running member to a response to Hello.
     std::function<void(NodeStatus&)> add_running_status;
-    // The disk is to become a blank one (Bootstrap::Output::begin_anew). The driver stops.
+    // Called when the disk must become blank. The driver then stops.
     std::function<void()> begin_anew;
     // Called about once a second until the disk is a member, with what it waits for.
     std::function<void(State state, const std::vector<std::string>& waits)> report;
   };
-  // OK: this disk is a member, as identity() says. Otherwise the process must stop, with this
-  // error. Called once, on the loop. Under discovery the only error is a failure of the disk.
+  // Called once, on the loop. OK means that this disk is the member that identity() names. After an
+  // error the process must stop. Under discovery, only a disk failure causes an error.
   using Done = absl::AnyInvocable<void(absl::Status) &&>;
 
   BootstrapDriver(Parts parts, BootstrapOptions options, Identity identity);
@@ -58,14 +58,14 @@ class BootstrapDriver {
   BootstrapDriver(const BootstrapDriver&) = delete;
   BootstrapDriver& operator=(const BootstrapDriver&) = delete;
 
-  // Answers peers from now on. Founds or joins a cluster if the disk is not a member. On the loop.
+  // Starts to answer peers. Founds or joins a cluster if the disk is not a member.
   void Start(Done done);
-  // No callback reaches the loop after this. Any thread; before the loop is destroyed.
+  // Stops all callbacks. Call it from any thread, before the loop is destroyed.
   void Close();
-  // Under discovery: the owner found a contradiction. Before or after Start, on the loop.
+  // Reports a contradiction that the owner has found. It may be called before Start.
   void Halt(std::string reason);
 
-  // Bootstrap::OnForgetRequest. `done` gets the result of the write to the marker. On the loop.
+  // Gives up a lost cluster. `done` gets the refusal, or the result of writing the marker.
   using Forgotten = absl::AnyInvocable<void(absl::Status) &&>;
   void Forget(uint64_t cluster_id, Forgotten done);
 
@@ -98,10 +98,10 @@ class BootstrapDriver {
   bool reading_desired_ = false;
   bool reading_names_ = false;
   bool reading_marker_ = false;
-  std::map<std::string, size_t> url_choices_;  // By name: selects one of the process's peer URLs.
+  std::map<std::string, size_t> url_choices_;  // The index of the URL in use, by peer name.
   absl::Duration reported_;
   std::string reported_contradiction_;
-  Forgotten forgotten_;  // The operator's request, until the marker is written.
+  Forgotten forgotten_;  // The callback of Forget, while the marker is being written.
   const std::shared_ptr<LoopHandle> handle_;
 };
 

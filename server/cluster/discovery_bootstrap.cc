@@ -14,13 +14,13 @@
 namespace kv::cluster {
 namespace {
 
-// Marker, names and desired count are read every so many rounds.
+// The marker, the names and the desired count are read once in this many rounds.
 constexpr uint64_t kPlatformRounds = 5;
-// A larger count than any cluster can have members is a mistake.
+// A desired count above this limit must be a mistake.
 constexpr uint64_t kSlotsMax = raft::kMembersMax;
 
-// Drops the members of a cluster that was given up (force.h). They stop when they hear of it, so
-// they are no second cluster. Also drops members without a leader if others have one.
+// Drops the members of a cluster that was given up (force.h), because they will soon stop. If any
+// member has a leader, also drops the members that have none.
 std::vector<const NodeStatus*> WithLeader(std::vector<const NodeStatus*> members) {
   std::erase_if(members, [all = members](const NodeStatus* member) {
     return std::ranges::any_of(all, [member](const NodeStatus* other) {
@@ -80,7 +80,7 @@ Bootstrap::Output DiscoveryBootstrap::Tick() {
   ++round_;
   if (identity_.state == State::kRemoved) {
     ReadPlatform(output);
-    // Only a count says by itself that a slot is wanted again. With --join, that is for a person.
+    // Only the count of a StatefulSet shows that a slot is wanted again. --join needs an operator.
     output.begin_anew = discovery_.counts_slots() && IsRequired(options_.name);
     return output;
   }
@@ -117,8 +117,8 @@ bool DiscoveryBootstrap::IsNamed(std::string_view name) const {
   return names_ && std::ranges::find(*names_, name) != names_->end();
 }
 
-// Without a marker nobody remembers an earlier cluster, and the number of wanted slots may be too
-// low: members could have names beyond it.
+// Without a marker, an earlier cluster leaves no trace, and its members may be in slots beyond the
+// desired count. Only their names reveal them.
 bool DiscoveryBootstrap::MustKnowNames() const {
   if (MUTANT("founding.names_unheeded")) return false;
   if (!discovery_.counts_slots() || !IsCoordinator()) return false;
@@ -134,7 +134,7 @@ Bootstrap::Output DiscoveryBootstrap::OnNames(
     waits_.names =
         fmt::format("the names of the peer Service are not known: {}", Message(names.status()));
   } else if (!IsNamed(options_.name)) {
-    // An answer from before this process, or from somewhere else.
+    // A list without this process is outdated, or belongs to another Service.
     names_.reset();
     waits_.names = fmt::format("\"{}\" is not among {} yet", options_.name, Source());
   }
@@ -279,8 +279,7 @@ bool DiscoveryBootstrap::MarkerAllowsFounding() const {
   return !IsMarkedAsFormed() || discovery_.reinitialize;
 }
 
-// Every wanted slot has answered, none is a member, and yet the marker says that there was a
-// cluster.
+// Halts the process if the marker names a cluster, but all wanted slots answer as non-members.
 bool DiscoveryBootstrap::IsTotalLoss() {
   if (!halted_.empty() && !lost_) return true;
   const std::optional<std::vector<Founder>> founders = AnsweringFounders();
@@ -341,13 +340,13 @@ Bootstrap::Output DiscoveryBootstrap::OnMarkerWritten(const absl::Status& status
   } else {
     waits_.marker = fmt::format("the marker was not written: {}", Message(status));
   }
-  // Its version has changed, or its content is not known.
+  // Read the marker again, because the write may have changed its version.
   marker_.reset();
   output.read_marker = true;
   return output;
 }
 
-// For operators.
+// Requests and status for operators.
 
 std::string DiscoveryBootstrap::Forget(uint64_t cluster_id, Output& output) {
   if (!discovery_.has_marker) return Bootstrap::Forget(cluster_id, output);

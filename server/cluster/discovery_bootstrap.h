@@ -6,7 +6,7 @@
 // the others join it. A slot that does not answer is waited for. A contradiction never ends the
 // process: it becomes HALTED, does nothing more, and says why.
 //
-// A marker (platform.h), if there is one, remembers what emptied disks forget. The coordinator sets
+// A marker (platform.h), if there is one, survives the loss of all disks. The coordinator sets
 // it to "forming F" before it becomes a member of F. If it says "formed", no other cluster is
 // founded beside the one that it names. Without a marker, or if the marker is to be ignored, the
 // number of wanted slots could be too low to find every member. Then every process that has a name
@@ -24,7 +24,7 @@ namespace kv::cluster {
 
 class DiscoveryBootstrap final : public Bootstrap {
  public:
-  // `options.discovery` is set.
+  // `options.discovery` must be set.
   DiscoveryBootstrap(BootstrapOptions options, Identity identity, uint64_t seed);
 
   Output Tick() override;
@@ -43,7 +43,7 @@ class DiscoveryBootstrap final : public Bootstrap {
   std::string Forget(uint64_t cluster_id, Output& output) override;
 
  private:
-  // Why nothing is done, unless the reason is another process.
+  // Texts for Missing that are not about a peer. Each is empty unless it applies.
   struct Waits {
     std::string desired;
     std::string names;
@@ -70,10 +70,10 @@ class DiscoveryBootstrap final : public Bootstrap {
   std::string WhyRemoved() const;
   std::string WhyStale() const;
 
-  const Discovery& discovery_;                     // Of options_.
-  std::optional<std::vector<std::string>> names_;  // As last read; nothing: not known.
-  std::optional<Marker> marker_;                   // The same.
-  std::optional<Marker> writing_marker_;           // The result of the write is outstanding.
+  const Discovery& discovery_;                     // Refers to `options_.discovery`.
+  std::optional<std::vector<std::string>> names_;  // Set if the last read was usable.
+  std::optional<Marker> marker_;                   // Set while its content is known.
+  std::optional<Marker> writing_marker_;           // Set while a write is outstanding.
   Waits waits_;
 };
 

@@ -23,11 +23,11 @@ namespace kv::cluster {
 inline constexpr std::string_view kDiscardNewer = ":discard-newer";
 
 struct ForceFacts {
-  NodeStatus self;        // With its log.
+  NodeStatus self;        // `self.holds` must be set.
   uint64_t given_up = 0;  // The cluster that the operator has named.
   bool discards_newer = false;
   RecoveryFacts others{};
-  std::optional<Marker> marker{};  // If there is one.
+  std::optional<Marker> marker{};
 };
 
 struct ForceDecision {
@@ -37,7 +37,7 @@ struct ForceDecision {
     kRefused,  // The cluster is not lost, or newer data exists.
   };
   Kind kind = Kind::kForce;
-  std::string reason{};  // Unless kForce: the reason and the next step.
+  std::string reason{};  // The reason and the next step. Empty for kForce.
 };
 ForceDecision DecideForceNewCluster(const ForceFacts& facts);
 

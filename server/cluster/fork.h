@@ -17,9 +17,9 @@ namespace kv::cluster {
 // True for every command, except those that a member proposes without any client.
 bool MayWriteData(const Entry& entry);
 
-// Whether a log may have an acknowledged write that the log up to `kept` lacks. Both belong to one
-// cluster. Entries count also if they are not known to be committed. If the log does not go back
-// far enough to tell, the answer is true.
+// Whether the log of `base` and `entries` may have an acknowledged write that is missing in another
+// log of the same cluster, which ends at `kept`. Uncommitted entries count too. Returns true if the
+// log does not go back far enough to tell.
 bool MayHaveWritesAfter(Position kept, Position base, std::span<const EntryPtr> entries);
 
 // Returns null unless the cluster of `process` has replaced `cluster_id`.
@@ -28,7 +28,7 @@ const Ancestor* FindAncestor(const NodeStatus& process, uint64_t cluster_id);
 // A running member of the newest cluster that has replaced `cluster_id`, or null.
 const NodeStatus* FindSuccessor(uint64_t cluster_id, const std::vector<PeerStatus>& seen);
 
-// The id of a cluster that has replaced `cluster_id`, as far as any of `seen` knows. 0: none.
+// Returns a cluster that has replaced `cluster_id` according to `seen`, or 0 if there is none.
 uint64_t SupersededBy(uint64_t cluster_id, const std::vector<PeerStatus>& seen);
 
 // A warning for the member `self` about each other cluster that shares a part of its history.

@@ -59,7 +59,7 @@ FoundingRecord GetRecord(const pb::FoundingRecord& from) {
   return record;
 }
 
-// The states that another process can see. It sees kStale as kHalted, so it does not rely on it.
+// The states that other processes can see. kStale is sent as HALTED.
 using WireState = std::pair<State, pb::NodeState>;
 constexpr std::array<WireState, 5> kWireStates = {{{State::kBlank, pb::BLANK},
                                                    {State::kPromised, pb::PROMISED},
@@ -80,7 +80,7 @@ void SetHolding(const Holding& from, pb::Holding* to) {
   to->set_log_damaged(from.log_damaged);
 }
 
-// Nothing when the configuration is one that this build cannot read.
+// Returns nothing if this build cannot decode the members.
 std::optional<Holding> GetHolding(const pb::Holding& from) {
   std::optional<raft::Members> members = raft::DecodeMembers(from.members());
   if (!members) return std::nullopt;

@@ -18,7 +18,7 @@ inline constexpr char kCommitCall[] = "commit";
 
 struct Hello {
   NodeStatus from;
-  std::string to_name;  // Any other process answers with an error.
+  std::string to_name;  // The intended receiver. Any other process responds with an error.
 };
 
 std::string EncodeHello(const Hello& hello);
@@ -38,9 +38,9 @@ absl::StatusOr<std::string> DecodeRefusal(std::string_view bytes);
 
 // HMAC-SHA256 with the token as the key, because the token itself is never sent.
 std::string HashToken(std::string_view token);
-// Of everything that founders must have in common: token, protocol and list.
+// Hashes the settings that all founders must share: the token, the protocol and the list.
 std::string HashConfiguration(std::string_view token, const std::vector<ListedMember>& list);
-// The same under discovery: the wanted slots in their order, and the number of founders.
+// Hashes the shared settings of discovery: the token, the slots and the number of founders.
 std::string HashSlots(std::string_view token_hash, const std::vector<ListedMember>& slots,
                       size_t founders);
 

@@ -29,8 +29,8 @@ namespace kv::cluster {
 
 // Where the log of every new member begins (raft::StoredState). A log that ends here has no data.
 inline constexpr Position kFoundingPosition{.index = 1, .term = 1};
-// The same for a member that begins with a backup. It is later than the first position of a blank
-// disk, so that a blank disk gets a snapshot of the keys and does not keep its empty state.
+// Where the log of a restored member begins. It is after kFoundingPosition, so that a blank member
+// gets a snapshot instead of keeping its empty state.
 inline constexpr Position kRestoredPosition{.index = 2, .term = 1};
 
 enum class State {
@@ -38,35 +38,34 @@ enum class State {
   kPromised,
   kMember,
   kRemoved,
-  kHalted,  // Of a process, never of a disk: it found a contradiction and does nothing more.
-  // A disk whose member must not vote any more. Either acknowledged data is missing on it (an old
-  // copy was restored, or synced data was lost), or its cluster was given up for another one. Under
-  // discovery it asks to join as a blank disk, and moves its data aside once a leader has admitted
-  // it.
+  kHalted,  // The process has found a contradiction. This state is never stored on a disk.
+  // The disk's member must not vote again, because the disk lacks acknowledged data, or because its
+  // cluster was given up. Under discovery the disk asks to join as a blank one, and moves its data
+  // aside once a leader has admitted it.
   kStale,
 };
 std::string_view ToString(State state);
 
-// A first member of a new cluster.
+// One of the first members of a new cluster.
 struct Founder {
   std::string name;
   std::string node_uuid;
   MemberId member_id = 0;
   std::vector<std::string> peer_urls;
   std::vector<std::string> client_urls;
-  std::string backup{};  // The backup that its disk holds (RestoreOptions::Describe). Empty: none.
+  std::string backup{};  // The restored data on its disk, if any (RestoreOptions::Describe).
   bool learner = false;  // It begins without a vote, and is promoted when it has caught up.
   friend bool operator==(const Founder&, const Founder&) = default;
 };
-bool HoldsBackup(const std::vector<Founder>& founders);  // Whether any of them does.
+bool HoldsBackup(const std::vector<Founder>& founders);
 
 // The record F that all founders promise before the cluster exists. Every id is random.
 struct FoundingRecord {
   uint64_t cluster_id = 0;
-  // Number of the proposal, counted by the coordinator's disk. Shows that a late message is older.
+  // The coordinator numbers its proposals, so that founders can recognize an outdated one.
   uint64_t attempt = 0;
-  std::string token_hash;         // Of --initial-cluster-token.
-  std::vector<Founder> founders;  // By name, or by slot. The first is the coordinator.
+  std::string token_hash;         // The hash of --initial-cluster-token.
+  std::vector<Founder> founders;  // Sorted by name or slot. The first is the coordinator.
 
   const Founder* Find(std::string_view name) const;
   friend bool operator==(const FoundingRecord&, const FoundingRecord&) = default;
@@ -75,26 +74,26 @@ struct FoundingRecord {
 struct Identity {
   State state = State::kBlank;
   std::string node_uuid;    // 32 hex digits.
-  uint64_t boot_epoch = 0;  // Starts of a process on this disk.
-  uint64_t cluster_id = 0;  // MEMBER, REMOVED and STALE.
-  MemberId member_id = 0;   // MEMBER, REMOVED and STALE.
-  std::string name;         // Of the process when the disk promised or became a member.
-  // MEMBER: log and state were created. From then on a missing log means lost data. Before, the
-  // member has sent no Raft message, and a start creates them again.
+  uint64_t boot_epoch = 0;  // The number of process starts on this disk.
+  uint64_t cluster_id = 0;  // Both ids are 0 while the disk is BLANK or PROMISED.
+  MemberId member_id = 0;
+  std::string name;  // The name under which the disk has promised or is a member.
+  // Whether the log and the state were created. If so, a missing log means lost data. If not, the
+  // member has sent no Raft message, and the next start creates them.
   bool initialized = false;
-  std::optional<FoundingRecord> record;  // PROMISED, and a MEMBER that founded.
-  // MEMBER: the marker said that this cluster is formed, so clients may be served.
+  std::optional<FoundingRecord> record;  // Set if the disk has promised or founded a cluster.
+  // Whether the marker has confirmed this member's cluster, so that clients may be served.
   bool formed = false;
-  // MEMBER: the lost cluster that its own replaces (force.h). Its marker may be taken over.
+  // The lost cluster that this member's cluster replaces (force.h), or 0.
   uint64_t supersedes = 0;
-  // STALE: the cluster that replaces this one; 0: acknowledged data is missing.
-  // MEMBER: if it is set, the disk may have writes which that cluster lacks (fork.h).
+  // The cluster that has replaced this disk's cluster, or 0. If the disk is still a MEMBER, it may
+  // have writes that the successor lacks (fork.h).
   uint64_t superseded_by = 0;
-  // REMOVED and STALE, under discovery: the uuid of the blank disk that this one becomes. It is
-  // written before any data is moved, so that a start after a crash uses the same one.
+  // The uuid that a REMOVED or STALE disk gets when it becomes blank. It is written before any data
+  // is moved, so that a start after a crash uses the same uuid.
   std::string next_uuid;
-  // MEMBER: the peer URLs of this process that the cluster has recorded. If the process gets
-  // others, it publishes them once. After that, only `member update` changes the record.
+  // The peer URLs that this member has last published. It publishes again only if its settings
+  // change, so that it does not undo a `member update`.
   std::vector<std::string> published_urls{};
   friend bool operator==(const Identity&, const Identity&) = default;
 };
@@ -103,9 +102,9 @@ std::string EncodeIdentity(const Identity& identity);
 // `origin` is the path, for errors.
 absl::StatusOr<Identity> DecodeIdentity(std::string_view bytes, std::string_view origin);
 
-// Nothing if there is no such file. Errors name the file and the next step.
+// Returns nothing if the file does not exist. An error names the file and the next step.
 absl::StatusOr<std::optional<Identity>> ReadIdentity(rocksdb::Env* env, const std::string& path);
-// Durable when it returns.
+// Replaces the file atomically, and syncs it.
 absl::Status WriteIdentity(rocksdb::Env* env, const std::string& path, const Identity& identity);
 
 // 32 hexadecimal digits from 128 random bits.

@@ -18,7 +18,7 @@ absl::Status InvalidMessage(std::string_view what) {
   return MakeStatus(absl::StatusCode::kInvalidArgument, "{}", what);
 }
 
-// The members that admitted the disk: it must be one of them.
+// Fails unless the granted id is among the members in the response.
 absl::StatusOr<JoinAnswer> ReadGrant(const pb::JoinResponse& message) {
   std::optional<raft::Members> members = raft::DecodeMembers(message.members());
   if (!members || message.cluster_id() == 0 || !members->IsMember(message.member_id())) {

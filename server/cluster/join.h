@@ -1,4 +1,4 @@
-// The calls with which members come and go:
+// The calls with which members join, leave and restart:
 //   join     a blank disk asks any member to admit it (admission.h)
 //   leave    a member whose slot is no longer wanted asks to be removed
 //   removed  a member asks the others whether it was removed
@@ -28,14 +28,14 @@ struct JoinRequest {
   std::string node_uuid;
   std::vector<std::string> peer_urls;
   std::vector<std::string> client_urls;
-  std::string version;           // Of the build, for the log.
-  uint32_t machine_version = 0;  // The newest that the build can run.
+  std::string version;           // The sender's release. It is used only in messages.
+  uint32_t machine_version = 0;  // The newest machine version that the sender supports.
   uint32_t oldest_machine_version = 0;
   uint32_t protocol_min = kProtocolMin;
   uint32_t protocol_max = kProtocolMax;
   std::string token_hash;
-  // The disk asks for the record that `member add` created for its peer URLs. False: it runs under
-  // discovery, and asks for a new record.
+  // True if the disk asks for the record that `member add` has created for its peer URLs. False if
+  // it runs under discovery, and asks for a new record.
   bool added = false;
   friend bool operator==(const JoinRequest&, const JoinRequest&) = default;
 };
@@ -43,8 +43,8 @@ struct JoinRequest {
 struct JoinAnswer {
   enum class Kind {
     kGranted,  // The disk is member `member_id`; `members` has its record.
-    kRefused,  // Final for this disk with these settings; `reason` has the next step.
-    kRetry,    // Not now; `reason` has the reason.
+    kRefused,  // A retry with this disk and these settings cannot succeed.
+    kRetry,    // The disk should ask again later.
   };
   Kind kind = Kind::kRetry;
   std::string reason;

@@ -13,7 +13,7 @@ namespace {
 
 using LoneKind = LoneDecision::Kind;
 
-constexpr absl::Duration kPatience = absl::Minutes(2);  // For processes that may not exist.
+constexpr absl::Duration kPatience = absl::Minutes(2);  // The wait for a doubtful process.
 
 // Decides from one answer whether this disk is an old copy, or whether that is not known yet.
 LoneDecision Hear(const LoneVoter& self, const NodeStatus& other) {
@@ -56,7 +56,7 @@ Others FindOthers(const Discovery& discovery, const std::string& name,
     for (const ListedMember& slot : discovery.slots) add(slot, false);
     return others;
   }
-  // Names without this process are from before its start, or from another place.
+  // A list without this process is outdated, or belongs to another Service.
   const bool named = names.ok() && std::ranges::find(*names, name) != names->end();
   const bool counted = desired && desired->kind == DesiredCount::Kind::kCount &&
                        desired->count > 0 && desired->count <= raft::kMembersMax;

@@ -30,19 +30,19 @@ namespace kv::cluster {
 
 struct LoneVoter {
   uint64_t cluster_id = 0;
-  raft::Members members;  // The newest in its log.
-  Index last_index = 0;   // Of its log.
+  raft::Members members;  // The newest configuration in its log.
+  Index last_index = 0;   // The last index of its log.
 };
 
 // The processes that could be other members.
 struct Others {
   std::vector<ListedMember> listed;
-  std::set<std::string> doubtful;  // Of `listed`: the platform knows no such process.
-  std::string unknown;             // Why the processes are not known at all; empty: they are.
-  std::string uncounted;           // Why there may be more than have a name; empty: no reason.
+  std::set<std::string> doubtful;  // The names in `listed` that may have no process.
+  std::string unknown;             // The reason if neither count nor names are known.
+  std::string uncounted;           // The reason if only the names are known.
 };
-// For the process `name`. `desired` and `names` were just read; both are ignored with --join.
-// `desired` is empty if the platform has no count.
+// Returns the possible peers of the process `name`. With --join, `desired` and `names` are ignored.
+// `desired` is empty if the platform provides no count.
 Others FindOthers(const Discovery& discovery, const std::string& name,
                   const std::optional<DesiredCount>& desired,
                   const absl::StatusOr<std::vector<std::string>>& names);
@@ -56,7 +56,7 @@ struct LoneDecision {
   Kind kind = Kind::kLeads;
   std::string reason{};  // The reason to wait, or the evidence for an old copy.
 };
-// `seen`: the answers of `others`. `waited`: the time since the first question.
+// `seen` has the responses of `others`. `waited` is the time since the first request.
 LoneDecision DecideMayLeadAlone(const LoneVoter& self, const Others& others,
                                 const std::vector<PeerStatus>& seen, absl::Duration waited);
 

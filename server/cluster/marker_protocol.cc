@@ -8,7 +8,7 @@
 namespace kv::cluster {
 namespace {
 
-// Members of a formed cluster read the marker at their start and every so many ticks.
+// Members of a formed cluster read the marker at startup, and then once in this many ticks.
 constexpr uint64_t kFormedTicks = 60;
 
 }  // namespace
@@ -55,8 +55,7 @@ MarkerProtocol::Output MarkerProtocol::OnMarkerRead(const absl::StatusOr<Marker>
     }
     return output;
   }
-  // The marker names this cluster as forming, the lost one before it, or none (deleted or given
-  // up).
+  // The marker is empty, names this cluster as forming, or names the cluster that it replaces.
   reason_ = "the leader to commit an entry and to write the marker";
   if (!leads_) return output;
   asking_ = true;

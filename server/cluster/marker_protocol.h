@@ -1,5 +1,5 @@
-// Forming decides when a new member may serve clients: once the marker (platform.h) says that its
-// cluster is formed. The leader writes that after its first commit by a quorum.
+// MarkerProtocol decides when a new member may serve clients: once the marker (platform.h) says
+// that its cluster is formed. The leader writes that after its first commit by a quorum.
 //
 // Two clusters may be created with the same marker by mistake. Then only one of them can ever
 // acknowledge writes, because only one compare-and-swap from "forming" succeeds. The members
@@ -27,25 +27,24 @@ class MarkerProtocol {
   struct Output {
     bool read = false;            // Answered by OnMarkerRead.
     std::optional<Marker> write;  // Answered by OnMarkerWritten.
-    bool formed = false;          // New: must be durable before a client is served.
-    std::string warning;          // For the log.
+    bool formed = false;          // Identity::formed must be stored now, before serving.
+    std::string warning;          // A line to log, unless it is empty.
     std::string halt;             // A contradiction: this member must stop.
-    // The cluster that replaced this member's cluster; 0: none. If set, this member must stop.
+    // If this is not 0, that cluster has replaced the member's cluster, and the member must stop.
     uint64_t superseded_by = 0;
   };
 
-  // `formed`: whether an earlier start already read "formed" in the marker. `supersedes`: the lost
-  // cluster that this one replaces; 0: none.
+  // The arguments are the fields of the member's Identity.
   MarkerProtocol(uint64_t cluster_id, bool formed, uint64_t supersedes = 0)
       : cluster_id_(cluster_id), supersedes_(supersedes), formed_(formed) {}
 
-  // About once a second. `leads`: this member is leader and has committed an entry of its term.
+  // Call it periodically. `leads` is true on a leader that has committed an entry of its term.
   Output Tick(bool leads);
   Output OnMarkerRead(const absl::StatusOr<Marker>& marker);
   Output OnMarkerWritten(const absl::Status& status);
 
   bool formed() const { return formed_; }
-  // Why clients are not served yet; empty: they are.
+  // Describes what the member waits for. Empty once the cluster is formed.
   std::string Waits() const;
 
  private:

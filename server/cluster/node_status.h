@@ -18,17 +18,17 @@ inline bool IsNewer(Position last, Position other) {
   return last.term != other.term ? last.term > other.term : last.index > other.index;
 }
 
-// The log of a member.
+// A summary of the log and the state that a member holds.
 struct Holding {
-  Term term = 0;  // Of the hard state.
+  Term term = 0;  // The member's current term.
   Position last;
   Index commit = 0;
-  int64_t revision = 0;     // 0: not known, because the committed log is not applied yet.
+  int64_t revision = 0;     // 0 until the committed log is applied.
   raft::Members members{};  // The newest configuration in the log.
   int64_t time_ms = 0;      // The time of the applied state (AppliedState::time_ms).
   bool stale = false;       // The disk is State::kStale.
   bool state_damaged = false;
-  bool log_damaged = false;  // Or the identity.
+  bool log_damaged = false;  // The log or the identity is damaged.
   friend bool operator==(const Holding&, const Holding&) = default;
 };
 
@@ -55,11 +55,11 @@ struct NodeStatus {
   uint32_t protocol_max = kProtocolMax;
   std::vector<std::string> peer_urls;
   std::vector<std::string> client_urls;
-  MemberId leader = 0;  // As far as this member knows; 0: none.
+  MemberId leader = 0;  // The leader that this member knows, or 0.
   std::optional<Holding> holds{};
-  std::string backup{};               // Until the disk is a member: as Founder::backup.
-  uint64_t superseded_by = 0;         // As in Identity.
-  std::vector<Ancestor> ancestors{};  // The clusters that its own has replaced, oldest first.
+  std::string backup{};               // See Founder::backup. Empty once the disk is a member.
+  uint64_t superseded_by = 0;         // See Identity::superseded_by.
+  std::vector<Ancestor> ancestors{};  // The clusters that this one has replaced, oldest first.
   friend bool operator==(const NodeStatus&, const NodeStatus&) = default;
 };
 

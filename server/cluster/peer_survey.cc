@@ -34,7 +34,7 @@ void SurveyPeers(Network* network, const std::shared_ptr<LoopHandle>& handle,
                  absl::Duration deadline, PeersSurveyed done) {
   const auto survey = std::make_shared<Survey>();
   survey->done = std::move(done);
-  survey->awaited = 1;  // For the Post at the end, which completes a survey of nobody.
+  survey->awaited = 1;  // The Post below counts too, so that an empty survey completes.
   for (const ListedMember& other : others) {
     survey->awaited += other.peer_urls.size();
     survey->peers.push_back(

@@ -15,14 +15,13 @@ namespace kv::cluster {
 
 struct PeerStatus {
   ListedMember who;
-  absl::StatusOr<NodeStatus> node_status;  // Or why there was no answer.
+  absl::StatusOr<NodeStatus> node_status;  // An error if the process has not responded.
 };
 
 inline constexpr absl::Duration kSurveyTimeout = absl::Seconds(2);
 
 // Sends a Hello from `self` to all URLs of each of `others`. `done` gets the results in the order
-// of `others`. It is called once on the handle's loop, when all have answered or the timeout
-// `deadline` has passed, and never after the handle was closed.
+// of `others`, on the handle's loop, within `timeout`. It is not called after the handle closes.
 using PeersSurveyed = absl::AnyInvocable<void(std::vector<PeerStatus>) &&>;
 void SurveyPeers(Network* network, const std::shared_ptr<LoopHandle>& handle,
                  const NodeStatus& self, const std::vector<ListedMember>& others,

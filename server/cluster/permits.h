@@ -17,11 +17,11 @@
 
 namespace kv::cluster {
 
-// Each leader creates a new one when it is elected.
+// Each leader creates a new instance when it is elected.
 class Permits {
  public:
   struct Facts {
-    absl::Duration now;  // Uptime.
+    absl::Duration now;  // The uptime of the process.
     raft::Members members;
     MemberActivities activities;
     std::optional<StopPermit> held;  // The current permit in the log.
@@ -33,7 +33,7 @@ class Permits {
   };
   struct Decision {
     Verdict verdict = Verdict::kWait;
-    std::string reason;  // The reason for kWait.
+    std::string reason;  // Why the member must wait.
   };
 
   Decision DecidePermit(const StopPermit& wanted, const Facts& facts);

@@ -22,17 +22,17 @@ namespace kv::cluster {
 // The number of members that are wanted.
 struct DesiredCount {
   enum class Kind {
-    kUnknown,  // Could not be read now; `reason` says why. Change nothing.
+    kUnknown,  // The read has failed, and `reason` says why. Callers must change nothing.
     kDenied,   // The platform refuses access (401, 403). Before the first successful read this is a
                // misconfiguration, later perhaps an uninstall. `reason` has details.
-    kCount,    // `count` members: slots `first` to `first + count - 1`. 0: suspended, keep members.
-    kEnding,   // The platform deletes all members, or has done so.
+    kCount,   // The slots from `first` on are wanted. A count of 0 suspends, but removes no member.
+    kEnding,  // The platform deletes all members, or has done so.
   };
   Kind kind = Kind::kUnknown;
   uint64_t count = 0;
   uint64_t first = 0;
   std::string reason{};
-  // Only if kind is kCount.
+  // `kind` must be kCount.
   bool Wants(uint64_t slot) const { return slot >= first && slot - first < count; }
   friend bool operator==(const DesiredCount&, const DesiredCount&) = default;
 };
@@ -50,24 +50,23 @@ class NamesSource {
   virtual void Read(absl::AnyInvocable<void(absl::StatusOr<std::vector<std::string>>) &&> done) = 0;
 };
 
-// As NamesSource::Read. If `source` is null, `done` gets an error at once.
+// Calls source->Read. If `source` is null, `done` gets an error at once.
 template <typename Done>
 void ReadNames(NamesSource* source, Done done) {
   if (source != nullptr) return source->Read(std::move(done));
   done(absl::UnavailableError("the peers have no DNS service"));
 }
 
-// The cluster that the slots belong to. It is kept outside their volumes, so it survives their
-// loss.
+// Names the cluster of the slots. It is stored outside their volumes, so it survives their loss.
 struct Marker {
   enum class Phase {
-    kNone,     // Never written.
+    kNone,     // The marker names no cluster.
     kForming,  // Founders have promised a cluster. Another one may still replace it.
     kFormed,   // A quorum of the cluster has committed. If all disks are blank now, data is lost.
   };
   Phase phase = Phase::kNone;
-  uint64_t cluster_id = 0;  // Unless kNone.
-  std::string version;      // Of the stored object. A write must return it.
+  uint64_t cluster_id = 0;  // 0 if the phase is kNone.
+  std::string version;      // The resource version. A write fails if it has changed.
   // Clusters that were formed here and then given up for another one, the newest last. A member
   // that still has their data must stop.
   std::vector<uint64_t> superseded{};
@@ -76,8 +75,8 @@ struct Marker {
   bool Supersedes(uint64_t cluster) const {
     return std::ranges::find(superseded, cluster) != superseded.end();
   }
-  // The marker to write next, for cluster `next` (0: none). If this one names another formed
-  // cluster, that cluster is given up.
+  // Returns a marker that names the cluster `next`, which may be 0. If the current marker names
+  // another formed cluster, the result lists that cluster as superseded.
   Marker Naming(uint64_t next, Phase next_phase) const {
     constexpr size_t kRemembered = 16;
     Marker marker{
@@ -93,8 +92,8 @@ class MarkerStore {
  public:
   virtual ~MarkerStore() = default;
   virtual void Read(absl::AnyInvocable<void(absl::StatusOr<Marker>) &&> done) = 0;
-  // Writes the marker if the stored object still has `marker.version`. kAborted: it has another
-  // one. After any other error the result is unknown: read again.
+  // Writes the marker, or fails with ABORTED if the stored version is no longer `marker.version`.
+  // After any other error the outcome is unknown, so the caller must read again.
   virtual void Write(Marker marker, absl::AnyInvocable<void(absl::Status) &&> done) = 0;
 };
 

@@ -128,7 +128,7 @@ void Reconciler::TrackFollower(const Facts& facts, const raft::FollowerStatus& f
           .first->second;
   const bool active = follower.active && follower.state == raft::Progress::State::kReplicate;
   if (active) tracked.last_active = facts.now;
-  // The status of a follower is older than the commit index, by many entries under a heavy load.
+  // Compare with the previous commit index, because under load a follower's status always lags.
   if (!active || !KeepsUp(follower, last_commit_.value_or(facts.commit))) {
     tracked.keeps_up_since.reset();
   } else if (!tracked.keeps_up_since) {
@@ -372,8 +372,7 @@ void Reconciler::RemoveSurplus(const Facts& facts, Output& output) {
   for (const MemberId id : removable) why_not_removed_[id] = "the removal is in progress";
 }
 
-// The lowest slot, because rolling updates restart the highest slot first: leadership then moves
-// only once.
+// Chooses the lowest slot. A rolling update restarts it last, so leadership moves only once.
 MemberId Reconciler::Successor(const raft::Members& members,
                                const std::vector<MemberId>& rest) const {
   MemberId best = 0;

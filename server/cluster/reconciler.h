@@ -27,18 +27,18 @@ class Reconciler {
  public:
   // The state of the leader's replica.
   struct Facts {
-    absl::Duration now;  // Uptime.
+    absl::Duration now;  // The uptime of the process.
     MemberId self = 0;
     raft::Members members;
     bool settled = false;  // `members` are committed and not joint, and no change is in progress.
     Index commit = 0;
     std::vector<raft::FollowerStatus> followers;
-    MemberId permitted = 0;  // The member with the permit to stop (permits.h); 0: none.
+    MemberId permitted = 0;  // The member that has the permit to stop (permits.h), or 0.
   };
   struct Output {
     std::optional<raft::MemberChange> change;
     std::string description;            // Log line for the change.
-    MemberId hand_over = 0;             // New leader, because this one must be removed; 0: none.
+    MemberId hand_over = 0;             // The member to transfer leadership to, or 0.
     std::vector<std::string> messages;  // Log lines about problems and delays.
   };
 
@@ -76,9 +76,9 @@ class Reconciler {
   // A learner that can become a voter.
   struct Candidate {
     MemberId id = 0;
-    MemberId lost = 0;  // The lost voter that it replaces; 0: none.
+    MemberId lost = 0;  // The lost voter that the learner replaces, or 0.
     absl::Duration ready_since;
-    // Set if an operator added it as a voter: its record after the promotion.
+    // The record after the promotion. Set only if an operator has added the member as a voter.
     std::optional<std::string> record{};
   };
 
@@ -102,10 +102,10 @@ class Reconciler {
   const ReconcilerOptions options_;
   std::map<MemberId, Tracked> tracked_;
   MemberActivities activities_;
-  std::optional<Index> last_commit_;  // At the previous Tick.
+  std::optional<Index> last_commit_;  // The commit index at the previous Tick.
   std::map<MemberId, Request> leave_requests_;
   std::map<MemberId, std::string> why_not_removed_;
-  std::optional<Reading> reading_;  // Nothing if the last read failed.
+  std::optional<Reading> reading_;  // Empty if the last read has failed.
   std::optional<DesiredCount> desired_;
 };
 

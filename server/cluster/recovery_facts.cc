@@ -10,8 +10,7 @@
 namespace kv::cluster {
 namespace {
 
-// Whether `answer` comes from the process that did not answer as `silent`, perhaps at an old
-// address.
+// Whether `answer` comes from the process `silent`, which may have been asked at an old address.
 bool AnswersFor(const PeerStatus& answer, const ListedMember& silent) {
   const NodeStatus& status = *answer.node_status;
   if (!status.holds)

@@ -14,13 +14,13 @@ namespace kv::cluster {
 // The newest state that the continuous backup of one cluster can restore.
 struct BackupEnd {
   std::string url;
-  std::string key_file{};   // Empty: the backup is not encrypted.
+  std::string key_file{};   // Empty if the backup is not encrypted.
   uint64_t cluster_id = 0;  // 0 if the store could not be listed.
-  std::string error{};      // Why the fields below are not known.
-  Position last{};          // Its term is 0 if that is not known.
+  std::string error{};      // If this is set, the fields below are unknown.
+  Position last{};          // The last entry. Its term is 0 if it is unknown.
   int64_t revision = 0;
   int64_t time_ms = 0;
-  bool complete = false;  // False: a restore must name the revision, because objects are missing.
+  bool complete = false;  // If objects are missing, a restore must name the revision.
   std::vector<Ancestor> ancestors{};
   bool foreign = false;  // This timeline has another history than the member that read it.
 };
@@ -33,9 +33,9 @@ struct RecoveryFacts {
 // Keeps one entry for each process and each backup, and their order. An answer replaces a failure.
 RecoveryFacts WithoutDuplicates(const RecoveryFacts& facts);
 
-// Whether the cluster has further timelines, and this one is not known to be that of the disks.
+// Whether the cluster's backup has several timelines, and `backup` may not match the disks.
 bool HasForked(const RecoveryFacts& facts, const BackupEnd& backup);
-// Whether `backup` is such a timeline of the disk's cluster, and reaches beyond the disk's log.
+// Whether `backup` is a forked timeline of the disk's cluster, and reaches beyond the disk's log.
 bool IsNewerTimeline(const RecoveryFacts& facts, const BackupEnd& backup, const NodeStatus& disk);
 
 // The disk of this cluster that has the newest log, or null.

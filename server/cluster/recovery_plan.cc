@@ -200,7 +200,7 @@ class RecoveryPlanner {
     AddRejoin();
   }
 
-  // Only the backup shows that the cluster of the disks has a successor.
+  // Plans for disks whose cluster has a successor that only the backup knows.
   void PlanOldDisks(const NodeStatus& best, const BackupEnd& successor) {
     plan_.verdict = fmt::format(
         "{} was given up before; the backup has its successor, cluster {:x} (revision {})",
@@ -444,7 +444,7 @@ class RecoveryPlanner {
     AddHigherBackups(disk.cluster_id, disk.holds->revision, disk.ancestors);
   }
 
-  // An ancestor may have continued after the cluster replaced it.
+  // Warns of ancestors whose backups continue beyond the point at which they were replaced.
   void AddForkedBackups(uint64_t cluster_id, const std::vector<Ancestor>& ancestors) {
     for (const BackupEnd& backup : facts_.backups) {
       const auto ancestor = std::ranges::find(ancestors, backup.cluster_id, &Ancestor::cluster_id);
@@ -456,8 +456,8 @@ class RecoveryPlanner {
     }
   }
 
-  // The cluster may be left over from before a restore. Or it is a new, empty one that has formed
-  // after all disks were lost.
+  // Warns of other clusters whose backups have a higher revision. This cluster may be left over
+  // from before a restore, or may have formed empty after all disks were lost.
   void AddHigherBackups(uint64_t cluster_id, int64_t revision,
                         const std::vector<Ancestor>& ancestors) {
     for (const BackupEnd& backup : facts_.backups) {

@@ -17,14 +17,14 @@ struct Deployment {
   std::string name;
   std::string data_dir;
   bool discovers = false;     // An empty disk joins by itself.
-  bool restores = false;      // It runs with --restore-from.
-  std::string statefulset{};  // Empty: started by hand.
+  bool restores = false;      // The process runs with --restore-from.
+  std::string statefulset{};  // Empty outside Kubernetes.
   std::string kubernetes_namespace{};
 };
 
 struct RecoveryPlan {
-  std::string verdict;  // The state of the cluster, in one sentence.
-  std::string loss{};   // The data that the steps lose at worst; empty: not applicable.
+  std::string verdict;                   // The state of the cluster, in one sentence.
+  std::string loss{};                    // The data that the steps lose at worst, if any.
   std::vector<std::string> not_asked{};  // Each source that may have newer data, with the reason.
   std::vector<std::string> steps{};      // Instructions and commands, in order.
   // The member whose disk to continue from, and the cluster that it replaces. Empty and 0 if the

@@ -23,9 +23,9 @@ namespace kv::cluster {
 
 class ShutdownDriver {
  public:
-  // As for ShutdownPolicy::PermitAnswered.
+  // Gets the leader's response, as ShutdownPolicy::PermitAnswered describes it.
   using Answered = absl::AnyInvocable<void(absl::StatusOr<std::string>) &&>;
-  // All must outlive the driver. It calls them on its loop; they may answer from any thread.
+  // The parts must outlive the driver. It calls them on its loop. They may respond on any thread.
   struct Parts {
     Runtime* runtime = nullptr;
     DesiredSource* desired = nullptr;  // Null if ShutdownOptions::slot is empty.
@@ -43,9 +43,9 @@ class ShutdownDriver {
   ShutdownDriver& operator=(const ShutdownDriver&) = delete;
 
   void Start();  // Begins the shutdown. Call it once.
-  // Thread-safe.
+  // Stops without further waits. Thread-safe.
   void SkipWaits();
-  // The reason why the member waits. Empty: none. Thread-safe.
+  // Describes what the member waits for, if anything. Thread-safe.
   std::string waits_for() const;
 
  private:

@@ -13,7 +13,7 @@ namespace {
 constexpr absl::Duration kAskPeriod = absl::Seconds(1);
 constexpr absl::Duration kReadPeriod = absl::Seconds(2);
 constexpr absl::Duration kReportPeriod = absl::Seconds(10);
-// For the first read of the desired number: two attempts of the API client (2 s each).
+// The timeout of the first read of the desired count. It allows two requests of 2 s each.
 constexpr absl::Duration kReadCountMax = absl::Seconds(5);
 // Part of the grace period that is reserved for transferring leadership and draining requests.
 constexpr absl::Duration kGraceMargin = absl::Seconds(15);

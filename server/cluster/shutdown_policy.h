@@ -25,14 +25,14 @@
 namespace kv::cluster {
 
 struct ShutdownOptions {
-  // The slot of this member. Nothing if there is no desired number; the member then never leaves.
+  // The slot of this member. Empty without a desired count, and then the member never leaves.
   std::optional<uint64_t> slot{};
   // How long to serve clients while reporting "not ready", so that they move to other members.
   absl::Duration delay{};
-  absl::Duration guard_max_wait{};  // Maximum wait for the permit; zero: do not ask for one.
+  absl::Duration guard_max_wait{};  // The longest wait for the permit. Zero skips the permit.
   absl::Duration leave_timeout{};   // Maximum wait for the removal from the cluster.
-  absl::Duration grace_period{};    // The platform kills the process after this; zero: never.
-  absl::Duration leaderless_max{};  // Stop waiting once there was no leader for this long.
+  absl::Duration grace_period{};    // The time until the platform kills the process, or zero.
+  absl::Duration leaderless_max{};  // The waits end after this time without a leader.
   // Whether the member has to wait for anything before it stops.
   bool waits() const {
     return slot || guard_max_wait > absl::ZeroDuration() || delay > absl::ZeroDuration();
@@ -44,7 +44,7 @@ class ShutdownPolicy {
   // The current state of the member.
   struct Facts {
     bool member = false;
-    absl::Duration leaderless;  // Zero: a leader is known.
+    absl::Duration leaderless;  // The time without a leader, or zero if one is known.
   };
 
   // The actions for the owner, in this order.
@@ -60,14 +60,14 @@ class ShutdownPolicy {
 
   explicit ShutdownPolicy(ShutdownOptions options);
 
-  // Inputs. Results may come late or never.
+  // The results of requests may arrive late or never.
   Output Tick(absl::Duration now, const Facts& facts);
   Output DesiredRead(absl::Duration now, const DesiredCount& count);
   // Empty: the permit is granted. Otherwise the reason to wait. An error: no answer.
   Output PermitAnswered(absl::Duration now, const absl::StatusOr<std::string>& answer);
   // Empty: the member was removed. Otherwise the reason to wait. An error: no answer.
   Output LeaveAnswered(absl::Duration now, const absl::StatusOr<std::string>& answer);
-  // A second signal came: stop without further waits.
+  // Stops without further waits, after a second signal.
   Output SkipWaits();
 
   // The reason why the member waits, as text for users.

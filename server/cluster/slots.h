@@ -21,7 +21,7 @@ namespace kv::cluster {
 // These apply to the members that came by discovery (MemberRecord::managed). If slots have numbers,
 // the names of those members must be numbered, too.
 struct ReconcilerOptions {
-  std::string slot_prefix;  // "kvd": slots are kvd-0, kvd-1, …; empty: slots have no numbers.
+  std::string slot_prefix;  // "kvd" for kvd-0, kvd-1 and so on. Empty if slots have no numbers.
   // An unreachable surplus member is removed only if the desired count was the same for this long,
   // in at least three reads.
   absl::Duration stability_window = absl::Seconds(30);
@@ -55,7 +55,7 @@ const MemberActivity& ActivityOf(const MemberActivities& activities, MemberId id
 
 // Whether the two lists have a URL in common.
 bool ShareAny(const std::vector<std::string>& left, const std::vector<std::string>& right);
-std::string NameOf(const raft::Members& members, MemberId id);  // "kvd-3 (member 1f)"
+std::string NameOf(const raft::Members& members, MemberId id);  // Like "kvd-3 (member 1f)".
 // Members of this name that joined automatically: usually one, or two while one replaces the other.
 std::vector<MemberId> SlotHolders(const raft::Members& members, std::string_view name);
 
@@ -64,8 +64,8 @@ std::vector<MemberId> SlotHolders(const raft::Members& members, std::string_view
 raft::MemberChange RecordChange(const raft::Members& members, MemberId id,
                                 const MemberRecord& record);
 
-// Text for users about the members that a leader needs: "2 of kvd-0, kvd-1, kvd-2". If slots have
-// numbers, it adds the number of pods that this takes.
+// Describes the quorum for users, for example "2 of kvd-0, kvd-1, kvd-2". If slots have numbers,
+// the text also says how many pods the quorum needs.
 std::string DescribeQuorum(std::string_view slot_prefix, const raft::Members& members);
 
 // The number of voters that are active and not about to stop.

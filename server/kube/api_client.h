@@ -45,9 +45,9 @@ class ApiClient {
   // that the request may have had an effect.
   using Done = absl::AnyInvocable<void(absl::StatusOr<ApiAnswer>) &&>;
   void Get(const std::string& path, Done done);
-  // A JSON merge patch (RFC 7396).
+  // Sends `body` as a JSON merge patch (RFC 7396).
   void Patch(const std::string& path, std::string body, Done done);
-  absl::StatusOr<std::string> token() const;  // That the client sends. Reads its file.
+  absl::StatusOr<std::string> token() const;  // Reads the bearer token from its file.
 
  private:
   absl::StatusOr<ApiAnswer> Send(HttpClient::Request request) const;

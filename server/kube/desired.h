@@ -14,7 +14,7 @@ namespace kv::kube {
 // Reads spec.replicas and the first ordinal of a StatefulSet, and whether it is being deleted.
 class StatefulSetReplicas final : public cluster::DesiredSource {
  public:
-  // `client` must outlive it.
+  // `client` must outlive this object.
   StatefulSetReplicas(ApiClient* client, std::string_view name_space, std::string_view name);
   void Read(absl::AnyInvocable<void(cluster::DesiredCount) &&> done) override;
 
@@ -34,7 +34,7 @@ class ReplicasFile final : public cluster::DesiredSource {
 
  private:
   const std::string path_;
-  Worker worker_;  // Its own, so that the file is read at once while the API server hangs.
+  Worker worker_;  // A separate worker reads the file even while the API server hangs.
 };
 
 }  // namespace kv::kube

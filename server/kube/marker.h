@@ -15,7 +15,7 @@ namespace kv::kube {
 
 class ConfigMapMarker final : public cluster::MarkerStore {
  public:
-  // `client` must outlive it.
+  // `client` must outlive this object.
   ConfigMapMarker(ApiClient* client, std::string_view name_space, std::string_view name);
   void Read(absl::AnyInvocable<void(absl::StatusOr<cluster::Marker>) &&> done) override;
   void Write(cluster::Marker marker, absl::AnyInvocable<void(absl::Status) &&> done) override;

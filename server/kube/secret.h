@@ -16,16 +16,16 @@ class Secret {
  public:
   struct Content {
     std::map<std::string, std::string> data;
-    std::string version;  // Of the stored object.
+    std::string version;  // The resource version.
   };
   using Done = absl::AnyInvocable<void(absl::StatusOr<Content>) &&>;
 
-  // `client` must outlive it.
+  // `client` must outlive this object.
   Secret(ApiClient* client, std::string_view name_space, std::string_view name);
 
   void Read(Done done);
-  // Sets these entries if the stored object still has this version, and returns its new content.
-  // ABORTED: it has another version.
+  // Sets the entries of `content`, and returns the new content. Fails with ABORTED if the stored
+  // version is no longer `content.version`.
   void Write(const Content& content, Done done);
   const std::string& name() const { return name_; }
 

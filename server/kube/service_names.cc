@@ -20,7 +20,7 @@ namespace kv::kube {
 namespace {
 
 constexpr int kTryMilliseconds = 1000;
-constexpr absl::Duration kStep = absl::Milliseconds(100);  // Between checks for a shutdown.
+constexpr absl::Duration kStep = absl::Milliseconds(100);  // How often to check for a shutdown.
 
 struct Answer {
   int status = ARES_SUCCESS;

@@ -16,8 +16,8 @@ namespace kv::kube {
 
 struct ServiceNamesOptions {
   std::string record;  // _port._tcp.service.namespace.svc; the resolver's search list completes it.
-  std::string servers{};                      // host:port,…; empty: those of /etc/resolv.conf.
-  absl::Duration timeout = absl::Seconds(3);  // For one Read in total.
+  std::string servers{};  // DNS servers as host:port,…. The default is /etc/resolv.conf.
+  absl::Duration timeout = absl::Seconds(3);  // The timeout of a whole Read.
 };
 
 class ServiceNames final : public cluster::NamesSource {

@@ -15,7 +15,7 @@ class Worker {
   explicit Worker(Runtime* runtime) : loop_(runtime->NewSequence("kvd-kube")) {}
   ~Worker() { Stop(); }
 
-  // Aborts the current request, and drops it and the waiting ones without a callback. Call it
+  // Aborts the current request, and drops all requests without calling their callbacks. Call it
   // before you destroy an object that has posted tasks.
   void Stop() {
     stopping_ = true;

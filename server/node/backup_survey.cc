@@ -29,7 +29,7 @@ cluster::BackupEnd ToBackupEnd(const backup::Options& options, uint64_t cluster_
   return end;
 }
 
-// Compares the head, the newest base, and the last segment that begins within the state of `own`.
+// Whether the backup's head, its newest base, or its last comparable segment diverges from `own`.
 bool IsForeign(const backup::Repository& repository, const backup::RestorableEnd& end,
                const Lineage& own) {
   const auto differs = [&own](const EntryClaim& claim) {
@@ -52,7 +52,7 @@ bool IsForeign(const backup::Repository& repository, const backup::RestorableEnd
 
 }  // namespace
 
-// The reader uses only `deadline` and `own`.
+// Tasks on `reader_` may use only `deadline` and `own`.
 struct BackupSurvey::Request {
   const absl::Duration deadline;
   const Lineage own;

@@ -21,10 +21,10 @@ class BackupSurvey {
 
   explicit BackupSurvey(NodeContext& context) : context_(context) {}
 
-  // Calls `done` once, within `timeout`, unless the node is destroyed first. It gets an entry for
-  // each cluster under the URL, or one with an error. Without --backup-url it gets none. The backup
-  // of `cluster_id` is read first; that may be 0. `highest` is the highest revision that was found,
-  // also in backups that cannot be restored. `own` tells which timelines are foreign.
+  // Calls `done` once, within `timeout`, unless the node is destroyed first. `done` gets an entry
+  // for each cluster under the URL, or one with an error, or none without --backup-url. `highest`
+  // is the highest revision found, even in a backup that cannot be restored. The backup of
+  // `cluster_id`, which may be 0, is read first. Timelines that diverge from `own` are foreign.
   using Done = absl::AnyInvocable<void(std::vector<cluster::BackupEnd>, Revision highest) &&>;
   void Read(uint64_t cluster_id, absl::Duration timeout, Done done, Lineage own = {});
 

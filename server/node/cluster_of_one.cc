@@ -23,7 +23,7 @@ bool WasWrittenTo(const MemberData& data) {
          });
 }
 
-// The directory itself stays, because it may be a mount point, and because kvd may lack the right
+// The directory itself stays, because it may be a mount point, and because kvd may lack permission
 // to create it again. Each command stands alone on an indented line.
 std::string HowToKeepOrDiscard(const NodeConfig& config, uint64_t cluster_id,
                                const std::vector<std::string>& client_urls) {
@@ -68,7 +68,7 @@ bool IsFoundedAloneButListsOthers(const NodeConfig& config, const cluster::Ident
   const auto listed =
       std::ranges::find(config.initial_cluster, founder.name, &cluster::ListedMember::name);
   if (listed == config.initial_cluster.end()) return true;
-  if (renamed) return false;  // The disk of another listed member, which DataDirectory refuses.
+  if (renamed) return false;  // DataDirectory refuses the disk of another listed member.
   // An operator may restore a backup on one listed member, and then add the others.
   return founder.backup.empty() || listed->peer_urls != founder.peer_urls;
 }

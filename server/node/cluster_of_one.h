@@ -8,13 +8,12 @@
 
 namespace kv {
 
-// Whether this disk founded its cluster alone, and the settings name other members. If not, the
-// rule does not apply, and log and state need not be open to know it.
+// Whether this disk has founded its cluster alone, and the settings name other members.
 bool IsFoundedAloneButListsOthers(const NodeConfig& config, const cluster::Identity& identity);
 
-// For such a disk. `data` is null if log and state were never created. False: the start continues
-// with this cluster, because it has had other members, or was created under discovery. A
-// FinalRefusal says how to keep or discard the data, or how to correct the settings.
+// Call it only if IsFoundedAloneButListsOthers. `data` is null if log and state were never created.
+// Returns false if the cluster has had other members, or was created under discovery. An error is a
+// FinalRefusal that says how to keep or discard the data, or how to correct the settings.
 absl::StatusOr<bool> ShouldGiveUpClusterOfOne(const NodeConfig& config,
                                               const cluster::Identity& identity,
                                               const MemberData* data);

@@ -41,33 +41,32 @@ struct DiskHealth {
 
 struct NodeConfig {
   std::string name = "default";
-  std::string data_dir;                                // Without a trailing slash.
-  std::vector<cluster::ListedMember> initial_cluster;  // Sorted by name; holds `name`.
+  std::string data_dir;                                // The path has no trailing slash.
+  std::vector<cluster::ListedMember> initial_cluster;  // Sorted by name. Includes this member.
   // The error if --initial-cluster does not list this member correctly; else empty. It matters only
   // if the disk becomes blank, because a member does not need that list.
   std::string initial_cluster_fault;
   std::string initial_cluster_token;
   bool initial_cluster_exists = false;
-  // Instead of initial_cluster: the members find each other. After a contradiction the process
-  // does not end: it stays up as HALTED.
+  // Set if the members find each other instead of using `initial_cluster`. After a contradiction,
+  // the process then stays up as HALTED instead of exiting.
   std::optional<cluster::Discovery> discovery;
-  // Null where the platform has none; `marker` sets Discovery::has_marker. They outlive the node.
+  // Each is null if the platform does not provide it. They must outlive the node.
   cluster::DesiredSource* desired = nullptr;
   cluster::NamesSource* names = nullptr;
   cluster::MarkerStore* marker = nullptr;
   std::vector<std::string> peer_urls;    // Advertised to the other members.
-  bool peer_urls_are_guessed = false;    // If so, a member keeps those that it has published.
+  bool peer_urls_are_guessed = false;    // Guessed URLs do not replace the published ones.
   std::vector<std::string> client_urls;  // Advertised to clients.
-  std::string version;                   // Of this build.
+  std::string version;                   // The release of this build.
   uint32_t machine_version = kMachineVersion;
 
-  // --force-new-cluster: the cluster that is lost except for this member's disk, which creates a
-  // new one with its data (server/cluster/force.h). 0: none. Ignored if the disk has another
-  // cluster.
+  // The lost cluster that --force-new-cluster names, or 0 (server/cluster/force.h). It is ignored
+  // unless it is the disk's cluster or, after a fork, the successor.
   uint64_t force_new_cluster = 0;
   bool force_discards_newer = false;  // The flag has the suffix kDiscardNewer.
-  // Under discovery: a backup that a cluster of one founder begins with. Empty: no data.
-  // kRestoreFromKvctl: the founder waits until kvctl has restored one into its data directory.
+  // The snapshot file or backup URL from which a single founder restores under discovery, if any.
+  // With kRestoreFromKvctl, the founder waits until kvctl has restored into its data directory.
   std::string restore_from;
   RestoreOptions restore_order;
   // Set if `restore_from` is the URL of a continuous backup. Does what AddRestore does for a file.
@@ -77,7 +76,7 @@ struct NodeConfig {
   absl::Duration tick = absl::Milliseconds(100);
   raft::Options raft;
   size_t inflight_bytes_max = size_t{64} << 20;
-  size_t command_fields_max = SIZE_MAX;  // Of a command that another member forwards.
+  size_t command_fields_max = SIZE_MAX;  // The most protobuf fields in a forwarded command.
   size_t flush_log_bytes = size_t{16} << 20;
   size_t log_memtable_bytes = size_t{16} << 20;
   size_t memtable_bytes = size_t{28} << 20;
@@ -85,31 +84,28 @@ struct NodeConfig {
   size_t record_cache_bytes = size_t{52} << 20;
 
   absl::Duration state_check_interval = absl::Minutes(1);
-  absl::Duration scrub_interval = absl::Hours(24);           // Zero: no scrubber.
-  absl::Duration acknowledged_interval = absl::Seconds(10);  // server/cluster/acknowledged.h
+  absl::Duration scrub_interval = absl::Hours(24);           // Zero disables the scrubber.
+  absl::Duration acknowledged_interval = absl::Seconds(10);  // See cluster/acknowledged.h.
 
   cluster::ReconcilerOptions reconciler;
-  bool count_decides = true;  // False: the desired count is used for founding only.
-  absl::Duration desired_poll_interval = absl::Seconds(10);  // Of the leader.
+  bool count_decides = true;  // If false, the desired count is used only for founding.
+  absl::Duration desired_poll_interval = absl::Seconds(10);  // How often the leader reads it.
 
-  std::function<absl::Time()> now =
-      absl::UnixEpoch;  // The time of day, for the history of repairs.
-  std::function<std::optional<DiskSpace>()> measure_disk;  // Empty: the disk has no limit.
-  OpenDatabase open_database;  // RocksDB under the node's Env when empty.
-  // Called after the identity was read and before any network traffic: the place to open ports. May
-  // be empty.
+  std::function<absl::Time()> now = absl::UnixEpoch;       // The wall clock.
+  std::function<std::optional<DiskSpace>()> measure_disk;  // If empty, the disk has no limit.
+  OpenDatabase open_database;  // If empty, the node opens RocksDB with its Env.
+  // Opens the ports, if it is set. Called after the identity was read, before any network traffic.
   std::function<absl::Status()> disk_taken;
   std::function<void(LineLevel, std::string_view line)> log;
-  // The process must end, for this reason: the disk failed, or it lost acknowledged data. May
-  // return; the node sends nothing more that others could rely on. Called on any loop.
+  // Called on any loop when the process must exit, for example after a disk failure. The function
+  // may return. The node then sends nothing that other members could rely on.
   std::function<void(std::string_view message)> fatal;
-  // This member was removed, and its disk says so: the process may end without an error. If empty,
-  // `fatal` is called.
+  // Called once the disk has recorded the member's removal. If empty, `fatal` is called.
   std::function<void(std::string_view message)> removed;
-  // The process must begin again at once, as after a crash. If empty, `fatal` is called.
+  // Restarts the process at once, as after a crash. If empty, `fatal` is called.
   std::function<void(std::string_view message)> restart;
-  // The member's cluster was given up for another one. The process stays up, but must stop serving
-  // clients. Called on the node's loop. May be empty.
+  // Called on the node's loop, if it is set, when the cluster was given up for another one. The
+  // process stays up, but must stop serving clients.
   std::function<void()> superseded;
   ReplicaMetrics metrics;
   LeaseMetrics lease_metrics;
@@ -118,14 +114,13 @@ struct NodeConfig {
 // The membership of a process, as an operator sees it.
 struct MembershipStatus {
   cluster::State state = cluster::State::kBlank;
-  // The reasons why the process does not serve clients yet, each with names. When halted:
-  // the contradiction. Empty: nothing.
+  // Why the process does not serve clients. A halted process lists its contradiction here.
   std::vector<std::string> waits;
   std::vector<std::string> warnings;  // Problems to fix, although the process serves.
   DiskHealth disk;
 };
 
-// Node owns it. It outlives all parts of the node, which run on `loop`.
+// What the parts of a node share. Node owns it, and it outlives the parts, which run on `loop`.
 class NodeContext {
  public:
   NodeContext(Runtime& its_runtime, Network& its_network, rocksdb::Env* its_env,
@@ -144,7 +139,7 @@ class NodeContext {
     });
   }
 
-  // These four are thread-safe.
+  // The next four functions are thread-safe.
   void Report(cluster::State state, std::vector<std::string> waits) {
     const MutexLock lock(mutex_);
     status_.state = state;

@@ -62,7 +62,7 @@ std::string_view WithoutScheme(std::string_view url) {
   return url.substr(std::min(url.find(':'), url.size()));
 }
 
-// `managed`: the cluster was created under discovery.
+// `managed` is true if the cluster was created under discovery.
 raft::Members FoundingMembers(const cluster::FoundingRecord& record, bool managed) {
   raft::Members members;
   for (const cluster::Founder& founder : record.founders) {
@@ -121,11 +121,11 @@ absl::Status DataDirectory::Write(cluster::Identity identity) {
   return absl::OkStatus();
 }
 
-// Taking the disk.
+// Locking and loading the disk.
 
 absl::StatusOr<bool> DataDirectory::TryLock() {
-  // First of all, because even the lock would change etcd's directory. With --wal-dir, etcd has no
-  // member/wal.
+  // This check comes first, because even the lock would change etcd's directory. It does not look
+  // for member/wal, because etcd's --wal-dir moves that folder.
   ASSIGN_OR_RETURN(const bool of_etcd, FileExists(env_, Path("member/snap")));
   if (of_etcd) return FinalRefusal(HowToMoveFromEtcd(config_));
   RETURN_IF_ERROR(CheckVersion());
@@ -205,7 +205,7 @@ absl::Status DataDirectory::LoadIdentity() {
   return Write(identity_);
 }
 
-// The floor also names the member.
+// Takes the ids from the floor, and makes the disk STALE.
 absl::Status DataDirectory::LoadWithoutIdentity(const absl::Status& damage) {
   OnLogDamage(damage);
   const absl::StatusOr<Floor::Owner> owner = Floor::ReadOwner(env_, Path(kFloorFile));
@@ -303,7 +303,7 @@ absl::Status DataDirectory::CheckIdentity(bool has_member) const {
 // start makes the state again.
 absl::Status DataDirectory::LoadBackup() {
   if (identity_.initialized) return RemoveRestore(env_, config_.data_dir);
-  // FirstBackup makes an interrupted attempt again.
+  // Discard an interrupted restore, because FirstBackup repeats it.
   if (!config_.restore_from.empty()) RETURN_IF_ERROR(AbandonRestore(env_, config_.data_dir));
   ASSIGN_OR_RETURN(const std::optional<PendingRestore> restore,
                    FindRestore(env_, config_.data_dir));
@@ -317,7 +317,7 @@ absl::Status DataDirectory::LoadBackup() {
         "data directory",
         config_.restore_from, config_.data_dir, backup_));
   }
-  // Before any promise, so that the other disks are not bound to a damaged one.
+  // Verify the data before any promise, so that no other disk is bound to a damaged one.
   RETURN_IF_ERROR(VerifySnapshot(env_, restore->snapshot, restore->order.checksums).status());
   context_.Info(fmt::format("this disk holds a restored backup of {} for a new cluster: {}",
                             OriginOf(restore->order.cluster_id), backup_));
@@ -337,8 +337,8 @@ absl::Status DataDirectory::CheckPromisedBackup() const {
         "any more; empty the data directory and restore the backup again",
         config_.data_dir, promised, Path("restore")));
   }
-  // A disk that joined discards its backup. An only founder may have got one after its promise,
-  // from FirstBackup or ForcedRecovery.
+  // A disk that has joined discards its restored data. A single founder may have received such data
+  // after its promise, from FirstBackup or ForcedRecovery.
   if (identity_.state == cluster::State::kMember &&
       (!identity_.record || identity_.record->founders.size() == 1)) {
     return absl::OkStatus();
@@ -477,8 +477,8 @@ void DataDirectory::Describe(cluster::NodeStatus& status) const {
   status.holds->log_damaged = log_damaged();
 }
 
-// Until initialized is durable, this member has sent nothing, so data that a crash left incomplete
-// is made again. After that, a missing log or state is lost data and an error.
+// Until `initialized` is durable, this member has sent nothing, so data that a crash left
+// incomplete is made again. After that, a missing log or state is lost data and an error.
 absl::Status DataDirectory::CreateData(const raft::Members& members) {
   ASSIGN_OR_RETURN(const std::optional<PendingRestore> restore, FirstBackup());
   const Position at = restore ? cluster::kRestoredPosition : cluster::kFoundingPosition;
@@ -546,8 +546,8 @@ absl::Status DataDirectory::CreateState(Position at, raft::Members members,
   if (!restore) return KvMachine::Create(MachineOptions(), at, members);
   ASSIGN_OR_RETURN(const Snapshot snapshot,
                    VerifySnapshot(env_, restore->snapshot, restore->order.checksums));
-  // Members of a cluster that was given up for this one learn it when they come back. A cluster
-  // that began with any other backup says nothing to them: theirs may still be in use.
+  // After a forced recovery, the old members are recorded as removed, so that they stop when they
+  // come back. An ordinary restore does not do that, because the old cluster may still be in use.
   const auto before = raft::DecodeMembers(snapshot.manifest.members);
   std::vector<cluster::Ancestor> ancestors;
   if (before && identity_.supersedes != 0) {
@@ -568,8 +568,8 @@ absl::Status DataDirectory::CreateState(Position at, raft::Members members,
                                         .ancestors = cluster::EncodeAncestors(ancestors)});
 }
 
-// Opens the log and its floor into `data`, and reads the log into `contents`. These may be set
-// although the floor fails.
+// Opens the log and its floor into `data`, and reads the log into `contents`. If only the floor
+// fails, `data.log` and `contents` are still set.
 absl::Status DataDirectory::OpenLog(bool create, MemberData& data, LogStore::Contents& contents) {
   DatabaseOptions options{
       .write_ahead_log = true,
@@ -686,7 +686,7 @@ void DataDirectory::ForgetDamage() {
 }
 
 bool DataDirectory::CheckSmallFiles() {
-  // An adoption may switch to another state during the check, so a second check must agree.
+  // A snapshot may replace the state during the check, so a second check must agree.
   const auto check_state = [this] { return StateDirectory::CheckStateFile(env_, Path("member")); };
   if (const absl::Status state = check_state(); absl::IsDataLoss(state) && state == check_state()) {
     state_damage_->Report(StateDamage::Kind::kFiles, Message(state));
@@ -781,7 +781,7 @@ void DataDirectory::EndAs(cluster::State state, std::string message) {
   (in_order ? config_.removed : config_.fatal)(message);
 }
 
-// Returns whether that has worked. Otherwise adds the error to `message`.
+// Stores `state` in the identity. If that fails, appends the error to `message` and returns false.
 bool DataDirectory::RecordEnd(cluster::State state, std::string& message) {
   identity_.state = state;
   identity_.formed = false;
@@ -791,12 +791,12 @@ bool DataDirectory::RecordEnd(cluster::State state, std::string& message) {
   return written.ok();
 }
 
-// The identity has the next uuid. A crash may interrupt any step below; the next start repeats it.
-// member/ is moved away before the disk becomes BLANK.
+// `identity_.next_uuid` must be set. After a crash at any step, the next start repeats this
+// function, because member/ is moved away before the disk becomes BLANK.
 absl::Status DataDirectory::MakeBlank() {
   const std::string member = Path("member");
   ASSIGN_OR_RETURN(const bool exists, FileExists(env_, member));
-  if (log_damaged()) RETURN_IF_ERROR(Write(identity_));  // It may be STALE only in memory.
+  if (log_damaged()) RETURN_IF_ERROR(Write(identity_));  // The file may not say STALE yet.
   if (exists) {
     // Keep only the copy that is made now.
     ASSIGN_OR_RETURN(const std::vector<std::string> names, ListDirectory(env_, config_.data_dir));

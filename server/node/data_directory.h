@@ -7,9 +7,9 @@
 //   <data>/member/     log/ (with log/FLOOR), STATE, state-N/, incoming/, outgoing/
 //   <data>/restore/    a backup with which this disk founds a cluster (storage/snapshot/restore.h)
 //   <data>/removed-*/  data of the disk's former member, until the new one votes
-//   <data>/superseded-*/  the same if that member's cluster was given up: an operator deletes it
-//   <data>/repairs     its damage and its last repairs (server/repair/history.h)
-//   <data>/damaged/    the files that the last repair has replaced, while there is room
+//   <data>/superseded-*/  data of a cluster that was given up; only an operator deletes it
+//   <data>/repairs     the disk's damage and its last repairs (server/repair/history.h)
+//   <data>/damaged/    the files that the last repair has replaced, while there is space
 #pragma once
 
 #include <functional>
@@ -40,49 +40,46 @@ struct MemberData {
 
 class DataDirectory {
  public:
-  using OnLeases = std::function<void(std::vector<LeaseChange>)>;  // As in KvMachineOptions.
+  using OnLeases = std::function<void(std::vector<LeaseChange>)>;  // See KvMachineOptions.
   // Posts `history_changed` to the node's loop after each change of history().
   DataDirectory(NodeContext& context, OnLeases on_leases, std::function<void()> history_changed);
   ~DataDirectory();
   DataDirectory(const DataDirectory&) = delete;
   DataDirectory& operator=(const DataDirectory&) = delete;
 
-  // Creates and locks the directory. False: another process holds the lock. Fails, and changes
-  // nothing, if this release is too old or too new for the data.
+  // Creates and locks the directory. Returns false if another process holds the lock. Fails without
+  // a change if this release is too old or too new for the data.
   absl::StatusOr<bool> TryLock();
-  // Once locked: reads or creates the identity, counts this start, and checks a restored backup.
-  // It may give up a cluster of one (cluster_of_one.h). If the log or the identity is damaged,
-  // identity() is STALE. The file changes only in MakeBlank, so an operator can still restore the
-  // damaged files.
+  // Reads or creates the identity, counts this start, and checks restored data. Call it after
+  // TryLock. It may give up a cluster of one (cluster_of_one.h). If the log or the identity is
+  // damaged, identity() is STALE, but only in memory, so an operator can still restore the files.
   absl::Status Load();
-  // For a member: whether Open must wait, because kvctl has not delivered the backup that the
-  // cluster is to begin with. Ask again later.
+  // Whether Open must wait until kvctl has restored the data with which the cluster begins.
   absl::StatusOr<bool> AwaitsBackup();
-  // For a member: opens log and state. The first call creates them; a disk that has joined then
-  // needs `joined`, the members that admitted it. A placeholder stands in for a state that cannot
-  // be opened. A stale disk with a damaged log returns the entries that are left, without log and
-  // floor.
+  // Opens the log and the state of a member, and creates them at the first call. A disk that has
+  // joined then needs `joined`, the members that admitted it. A placeholder replaces a state that
+  // cannot be opened. A stale disk with a damaged log returns the remaining entries, and its `log`
+  // and `floor` may be null.
   absl::StatusOr<MemberData> Open(const std::optional<raft::Members>& joined);
-  // For a disk whose replica does not run: applies the committed log, so that Describe knows its
-  // revision. Closes log and state again.
+  // Applies the committed log, so that Describe knows the revision. The replica must not run.
   absl::Status Inspect();
 
   const cluster::Identity& identity() const { return identity_; }
   void set_identity(cluster::Identity written) { identity_ = std::move(written); }
-  // Durable when it returns. After an error, identity() is unchanged.
+  // Stores the identity durably. After an error, identity() is unchanged.
   absl::Status Write(cluster::Identity identity);
-  const std::vector<std::string>& peer_urls() const { return peer_urls_; }  // To advertise.
-  const std::string& backup() const { return backup_; }  // As Founder::backup, found by Load.
+  const std::vector<std::string>& peer_urls() const { return peer_urls_; }
+  const std::string& backup() const { return backup_; }  // See Founder::backup. Load sets it.
   // Adds what log and state held when they were opened, unless `status` has newer facts. Also adds
   // their damage, and the cluster that has replaced theirs.
   void Describe(cluster::NodeStatus& status) const;
   std::string Path(std::string_view name) const;
 
   const repair::History& history() const { return history_; }
-  bool log_damaged() const { return !history_.log_damage.empty(); }  // Or the identity.
+  bool log_damaged() const { return !history_.log_damage.empty(); }  // The identity counts too.
   StateDamage& state_damage() { return *state_damage_; }
-  // Checks the files outside of the databases, and records damage. False: the identity or the floor
-  // is not known to be sound.
+  // Checks the files outside of the databases, and records damage. Returns whether the identity and
+  // the floor are known to be intact.
   bool CheckSmallFiles();
   void WithdrawLogDamage(bool repaired);
   void RemoveDamagedFilesIfShort();  // Deletes damaged/ before it can cause the alarm NOSPACE.
@@ -94,8 +91,8 @@ class DataDirectory {
 
   // Records that the member's cluster was given up for cluster `by`. An error ends the process.
   void SetSupersededBy(uint64_t by);
-  // After that: makes the disk STALE, so that it can join the successor. Returns the message with
-  // which the caller must end the process.
+  // Makes the disk STALE, so that it can join the successor. Call it after SetSupersededBy. Returns
+  // the message with which the process must exit.
   std::string GiveUpForSuccessor();
 
   // Moves the data of the disk's former member aside, and makes this a blank disk.
@@ -109,7 +106,7 @@ class DataDirectory {
   absl::Status LoadWithoutIdentity(const absl::Status& damage);
   void LoadHistory();
   void UpdateHistory(repair::History next);
-  void ForgetDamage();  // The disk has new files.
+  void ForgetDamage();  // Call it when the disk gets new files.
   void OnStateDamage();
   void OnLogDamage(const absl::Status& damage);
   absl::StatusOr<bool> ShouldGiveUpCluster(bool has_member);
@@ -140,12 +137,12 @@ class DataDirectory {
   const std::function<void()> history_changed_;
   const std::shared_ptr<StateDamage> state_damage_;
   repair::History history_;
-  uint64_t state_repairs_ = 0;  // Those of `state_damage_` that `history_` has counted.
+  uint64_t state_repairs_ = 0;  // The repairs of `state_damage_` that `history_` has counted.
   rocksdb::FileLock* lock_ = nullptr;
   cluster::Identity identity_;
   std::vector<std::string> peer_urls_;
   std::string backup_;
-  std::optional<MemberData> opened_;  // If Load had to look at the data: until Open returns it.
+  std::optional<MemberData> opened_;  // The data that Load has opened, until Open returns it.
   std::optional<cluster::Holding> holding_;
   std::vector<cluster::Ancestor> ancestors_;
   bool copies_removed_ = false;

@@ -16,17 +16,17 @@ namespace {
 using kvd::internal::MemberResponse;
 
 constexpr absl::Duration kMembershipTick = absl::Seconds(1);
-constexpr absl::Duration kFormingTick = absl::Milliseconds(200);  // Until the cluster is formed.
+constexpr absl::Duration kFormingTick = absl::Milliseconds(200);
 constexpr absl::Duration kAskDeadline = absl::Seconds(3);
 constexpr absl::Duration kProposalDeadline = absl::Seconds(5);
 constexpr absl::Duration kLeaderlessReport = absl::Seconds(10);
-// Between two calls of AskWhetherRemoved: less once there was no leader for kLeaderlessMin.
+// How often a member asks whether it was removed. It is leaderless after kLeaderlessMin.
 constexpr absl::Duration kAskInterval = absl::Seconds(30);
 constexpr absl::Duration kAskIntervalLeaderless = absl::Seconds(1);
 constexpr absl::Duration kLeaderlessMin = absl::Seconds(5);
 
-// Returns a caller that decodes the leader's answer and passes it to `done`. It also calls `done`
-// if the loop stops first.
+// Returns a completion that decodes the leader's answer and passes it to `done`. It also calls
+// `done` if the loop stops first.
 PeerCaller DecodeFor(Membership::Answered done) {
   return {
       [done = std::move(done)](const absl::StatusOr<std::string>& bytes) mutable {

@@ -21,13 +21,12 @@ namespace kv {
 
 class Membership {
  public:
-  // `self`: the status of this process.
   Membership(NodeContext& context, DataDirectory& disk, Replica& replica, KvMachine& machine,
              const cluster::NodeStatus& self);
 
-  // Calls `formed` with OK when clients may be served: at once, or when the marker says so
-  // (server/cluster/marker_protocol.h). FAILED_PRECONDITION: the marker names another cluster.
-  // Calls `superseded` with the id of a cluster that has replaced this one.
+  // Calls `formed` with OK when clients may be served (server/cluster/marker_protocol.h), or with
+  // FAILED_PRECONDITION if the marker names another cluster. Calls `superseded` with the id of a
+  // cluster that has replaced this one.
   void Start(std::function<void(absl::Status)> formed, std::function<void(uint64_t)> superseded);
 
   // Empty: success. Otherwise the reason to wait and ask again. An error: no leader answered.
@@ -52,14 +51,14 @@ class Membership {
   Replica& replica_;
   KvMachine& machine_;
   MembershipLeader leader_;
-  kvd::internal::MemberRequest request_;  // Names this process. Constant.
+  kvd::internal::MemberRequest request_;  // Identifies this process in its requests.
   bool publishing_ = false;
   bool returning_permit_ = false;
-  bool removed_ = false;  // Another member has said so.
-  size_t asked_ = 0;      // AskWhetherRemoved: the number of requests, and the time of the last.
+  bool removed_ = false;  // Another member has reported the removal.
+  size_t asked_ = 0;      // The number of periodic calls of AskWhetherRemoved.
   absl::Duration asked_at_;
   LogLimit leaderless_log_limit_;
-  std::optional<cluster::MarkerProtocol> forming_;  // If there is a marker.
+  std::optional<cluster::MarkerProtocol> forming_;  // Empty if there is no marker.
   std::function<void(absl::Status)> formed_;
   std::function<void(uint64_t)> superseded_;
   LogLimit marker_log_limit_;

@@ -119,7 +119,7 @@ void MembershipLeader::ProbeSlotHolders(const std::shared_ptr<PendingJoin>& join
 
 void MembershipLeader::Admit(PendingJoin& join, const std::vector<cluster::PeerStatus>& holders) {
   if (!Leads()) return join.caller.Answer(NotLeading());
-  // A stale disk gives up its data when it is admitted, and this leader could not replace it.
+  // A stale disk gives up its data when it is admitted, and a damaged leader has no copy to send.
   if (machine_.health() != raft::Health::kSound) {
     return join.caller.Answer(RetryJoin("the leader's data is damaged"));
   }
@@ -218,7 +218,7 @@ void MembershipLeader::RevokeOverduePermit() {
                    OnLoop(context_.handle, [this](const ProposalResult&) { revoking_ = false; }));
 }
 
-// What the leader does by itself.
+// The leader's periodic work.
 
 void MembershipLeader::Tick() {
   const ReplicaStatus status = replica_.Status();

@@ -46,7 +46,7 @@ class MembershipLeader {
   struct Leadership {
     Term term = 0;
     cluster::Reconciler reconciler;
-    absl::Duration acknowledged_at;  // Of the last RecordAcknowledged.
+    absl::Duration acknowledged_at;  // When RecordAcknowledged last ran.
     cluster::Permits permits{};
     absl::Duration count_read_at = -absl::InfiniteDuration();
     std::vector<std::string> logged{};  // The reconciler's messages of the last tick.
@@ -54,9 +54,9 @@ class MembershipLeader {
 
   void Serve(std::string_view method, const std::string& bytes, absl::Duration deadline,
              PeerCaller caller);
-  bool Leads() const;  // Whether this member is the leader, and `leadership_` is of its term.
+  bool Leads() const;  // Whether this member is the leader in the term of `leadership_`.
 
-  // A request to join passes through these three, in this order.
+  // A request to join passes through the next three functions, in this order.
   void OnJoin(const std::string& bytes, absl::Duration deadline, PeerCaller caller);
   void ProbeSlotHolders(const std::shared_ptr<PendingJoin>& join);
   void Admit(PendingJoin& join, const std::vector<cluster::PeerStatus>& holders);
@@ -68,7 +68,7 @@ class MembershipLeader {
 
   void Reconcile(const ReplicaStatus& status);
   void Change(raft::MemberChange change, const std::string& description);
-  cluster::DesiredSource* CountSource() const;  // Null: no desired count decides.
+  cluster::DesiredSource* CountSource() const;  // Null if membership follows no desired count.
   void ReadCount();
   void RecordAcknowledged(const ReplicaStatus& status);
 
@@ -77,7 +77,7 @@ class MembershipLeader {
   KvMachine& machine_;
   const cluster::NodeStatus self_;
   std::optional<Leadership> leadership_;
-  // Each is true while such a request is outstanding, which may be of an earlier term.
+  // Each flag is true while its request is outstanding, even if the term has changed.
   bool changing_ = false;
   bool transferring_ = false;
   bool revoking_ = false;

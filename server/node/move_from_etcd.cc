@@ -14,7 +14,7 @@ void AddToList(std::vector<std::string>& list, const std::string& name,
   for (const std::string& url : urls) list.push_back(fmt::format("{}={}", name, url));
 }
 
-// The files of etcd's members differ, so only this member restores. The others join it.
+// The files of etcd's members differ, so only this member restores. The other members join it.
 std::string StepsWithList(const NodeConfig& config, const std::string& new_dir) {
   std::vector<std::string> list;
   AddToList(list, config.name, config.peer_urls);

@@ -65,12 +65,12 @@ void Node::Run(MemberData data) {
     OnSuperseded(identity().superseded_by);
     return RunAsSuperseded(data.stored.base, std::move(data.stored.entries));
   }
-  const cluster::NodeStatus self = startup_.node_status();  // Without what changes as it runs.
+  const cluster::NodeStatus self = startup_.node_status();  // This copy is never updated.
   machine_ = std::move(data.machine);
   commit_at_start_ = data.stored.commit;
   LogStore& log = *data.log;
   MakeReplica(std::move(data));
-  // Before the replica starts, because replica and machine call the lease manager from then on.
+  // The lease manager must exist before the replica starts, because replica and machine call it.
   leases_ = std::make_unique<LeaseManager>(
       context_.runtime, *machine_, *replica_,
       context_.config.tick * context_.config.raft.election_ticks, context_.config.lease_metrics);
@@ -137,8 +137,8 @@ void Node::MakeReplica(MemberData data) {
                                        std::move(data.stored));
 }
 
-// Under discovery the platform would only restart a process that ends. So it stays up after a
-// contradiction, and reports it. So does any process with a damaged log.
+// Under discovery, a process stays up and reports a contradiction, because the platform would only
+// restart it. A process with a damaged log always stays up.
 void Node::OnStarted(absl::Status status) {
   if (started_ == nullptr) return;
   auto started = std::exchange(started_, nullptr);
@@ -212,7 +212,7 @@ void Node::LookForData(absl::AnyInvocable<void() &&> done) {
 
 void Node::Stop(absl::Duration drain, absl::AnyInvocable<void() &&> stopped) {
   auto close = [this, stopped = std::move(stopped)]() mutable {
-    // The caches may have let this process apply entries that the next one cannot replay.
+    // Flush a damaged member, because the next process may be unable to replay the log.
     if (machine_ && disk_.history().damaged()) machine_->Flush().IgnoreError();
     startup_.Close();
     std::move(stopped)();
@@ -228,7 +228,7 @@ void Node::Stop(absl::Duration drain, absl::AnyInvocable<void() &&> stopped) {
   });
 }
 
-// The other members may be stopping too. But a store that hangs must not delay the shutdown.
+// Uploads once more, because all members may be stopping. Waits for kLastUploadMax at most.
 void Node::AfterLastUpload(Loop::Task then) {
   if (!uploader_ || !uploader_->uploads()) return std::move(then)();
   const auto once = [task = std::make_shared<Loop::Task>(std::move(then))] {
@@ -238,7 +238,7 @@ void Node::AfterLastUpload(Loop::Task then) {
   context_.loop->PostAfter(kLastUploadMax, once);
 }
 
-// For operators.
+// Requests and status for operators.
 
 void Node::AddRunningStatus(cluster::NodeStatus& node_status) const {
   if (!replica_) return disk_.Describe(node_status);

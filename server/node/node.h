@@ -42,28 +42,27 @@ std::string RaiseClusterVersion(uint32_t version);
 
 class Node {
  public:
-  // The references outlive the node. It answers later requests with "the member is stopping".
+  // The arguments must outlive the node. Requests after its end get "the member is stopping".
   Node(Runtime& runtime, Network& network, rocksdb::Env* env, NodeConfig config);
-  // Without Stop the disk is left as by a crash.
+  // Unless Stop was called, this leaves the disk as a crash would.
   ~Node();
   Node(const Node&) = delete;
   Node& operator=(const Node&) = delete;
 
-  // `started` is called once, on the node's loop: OK when replica() and machine() may be used, or
-  // an error. It is not called if the node is stopped or destroyed before. Under discovery a
-  // contradiction is no error: the node halts (membership_status()). OK then also waits for the
-  // marker.
+  // Calls `started` once, on the node's loop, unless the node stops first. OK means that replica()
+  // and machine() may be used, and that the marker, if there is one, has confirmed the cluster.
+  // After a contradiction under discovery, the node halts instead (see membership_status()).
   void Start(absl::AnyInvocable<void(absl::Status) &&> started);
 
-  // Once started: calls `done` on the node's loop when the state is one of this cluster, and has
-  // all entries that the disk records as committed. A disk that joined begins empty, without the
-  // keys and the users, so it must not answer clients yet. The same holds for a state that cannot
-  // be opened or has diverged. A stalled state is served as it is. `done` is not called if the node
-  // is stopped before. Any thread.
+  // Calls `done` on the node's loop when the state has the cluster's data, with all entries that
+  // the disk records as committed. Clients must wait for that, because a disk that has joined
+  // begins without keys and users. A state that is unreadable or has diverged waits for its repair,
+  // but a stalled state is served as it is. Call it from any thread after the start. If the node
+  // stops first, `done` is not called.
   void AwaitData(absl::AnyInvocable<void() &&> done);
 
   // Uploads the last changes, transfers leadership, waits at most `drain` for requests in flight,
-  // writes the floor, then calls `stopped` on a loop of the node's. Any thread, once, in any state.
+  // writes the floor, and calls `stopped` on the node's loop. Call it once, from any thread.
   void Stop(absl::Duration drain, absl::AnyInvocable<void() &&> stopped);
 
   // Once started: asks the leader whether this process may stop, or removes this member. `done`
@@ -74,23 +73,22 @@ class Node {
   }
   void Leave(Membership::Answered done) { membership_->Leave(std::move(done)); }
 
-  // Once started.
+  // These accessors are valid after the start.
   Replica& replica() { return *replica_; }
   KvMachine& machine() { return *machine_; }
   LeaseManager& leases() { return *leases_; }
   const backup::Uploader* uploader() const { return uploader_.get(); }  // May be null.
   const cluster::Identity& identity() const { return disk_.identity(); }
 
-  // At any time, from any thread.
+  // Thread-safe, and valid before the start too.
   MembershipStatus membership_status() const { return context_.status(); }
   // `done` runs on the node's loop, or never if the node is destroyed before.
   void ReadNodeStatus(absl::AnyInvocable<void(cluster::NodeStatus) &&> done);
-  // Asks all processes that this one knows for their status, and then reads the backup for at
-  // most `backup_timeout`. This process is the first of the result; `done` as above.
+  // Asks all known processes for their status, and then reads the backup for at most
+  // `backup_timeout`. This process comes first in the result. `done` runs on the node's loop.
   using FactsGathered = absl::AnyInvocable<void(cluster::RecoveryFacts) &&>;
   void GatherFacts(absl::Duration backup_timeout, FactsGathered done);
-  // An operator gives up a cluster whose disks are all lost, or the losing side of a fork. An error
-  // says why that is refused.
+  // Gives up a cluster whose disks are all lost, or one side of a fork (`kvctl cluster forget`).
   void ForgetCluster(uint64_t cluster_id, absl::AnyInvocable<void(absl::Status) &&> done);
 
  private:
@@ -104,7 +102,7 @@ class Node {
   void LookForData(absl::AnyInvocable<void() &&> done);
   void AddRunningStatus(cluster::NodeStatus& node_status) const;
 
-  // Owned by the loop. Other threads use what Start made only after `started`.
+  // These fields belong to the loop. Other threads may use the parts only after the start.
   NodeContext context_;
   DataDirectory disk_;
   Startup startup_;
@@ -114,8 +112,8 @@ class Node {
   bool halted_ = false;
   Index commit_at_start_ = 0;
   std::unique_ptr<KvMachine> machine_;
-  // Machine and replica call the next two, which use both. So these are closed before the replica
-  // is destroyed, and destroyed after it.
+  // The lease manager and the uploader use the replica, which also calls them. So they are closed
+  // before the replica is destroyed, and destroyed after it.
   std::unique_ptr<LeaseManager> leases_;
   std::unique_ptr<backup::Uploader> uploader_;
   std::unique_ptr<Replica> replica_;

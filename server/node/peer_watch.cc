@@ -20,7 +20,7 @@ void AddMembers(const raft::Members& members, std::vector<ListedMember>& list) {
   std::ranges::move(cluster::OthersOf(members, 0), std::back_inserter(list));
 }
 
-// Asks those of `wanted` that are not in `seen` yet, and adds their answers to it.
+// Asks the processes in `wanted` that are not in `seen` yet, and appends their responses to `seen`.
 void SurveyRest(NodeContext& context, const ListedMember& self,
                 const std::vector<ListedMember>& wanted, std::vector<PeerStatus> seen,
                 cluster::PeersSurveyed done) {
@@ -32,7 +32,7 @@ void SurveyRest(NodeContext& context, const ListedMember& self,
     if (is_same(self) || std::ranges::any_of(rest, is_same)) continue;
     if (std::ranges::none_of(seen, is_same, &PeerStatus::who)) rest.push_back(listed);
   }
-  // The Hello of a member would affect a blank disk, and an old address may have a stranger now.
+  // Send an empty status. A member's Hello could halt an unrelated blank disk at an old address.
   cluster::SurveyPeers(
       &context.network, context.handle, cluster::NodeStatus(), rest, cluster::kSurveyTimeout,
       [seen = std::move(seen), done = std::move(done)](std::vector<PeerStatus> more) mutable {
@@ -55,7 +55,7 @@ void SurveyAll(NodeContext& context, const cluster::NodeStatus& self,
   if (config.discovery && config.discovery->counts_slots()) {
     for (const ListedMember& pod : std::vector(more)) {
       if (!cluster::SlotNumber(config.discovery->slot_prefix, pod.name)) continue;
-      more.push_back(config.discovery->Slot(pod.name));  // The namespace may be another one now.
+      more.push_back(config.discovery->Slot(pod.name));  // The namespace may have changed.
     }
   }
   const ListedMember own{.name = self.name, .peer_urls = self.peer_urls};
@@ -70,7 +70,7 @@ void SurveyAll(NodeContext& context, const cluster::NodeStatus& self,
 void PeerWatch::Survey() {
   const cluster::NodeStatus self = read_self_();
   const auto done = std::bind_front(&PeerWatch::OnSurvey, this);
-  // The list in the settings may be years old. A cluster that is complete leaves it alone.
+  // --initial-cluster may be years old, so its addresses are not used while all members respond.
   if (misses_member_ || context_.config.discovery || !self.ancestors.empty()) {
     return SurveyAll(context_, self, {}, done);
   }

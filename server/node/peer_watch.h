@@ -30,7 +30,7 @@ class PeerWatch {
         replica_(replica),
         read_self_(std::move(read_self)),
         superseded_(std::move(superseded)) {}
-  void Survey();  // Call it once.
+  void Survey();  // Starts the periodic survey. Call it once.
 
  private:
   void OnSurvey(const std::vector<cluster::PeerStatus>& seen);

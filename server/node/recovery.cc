@@ -12,7 +12,7 @@ namespace kv {
 namespace {
 
 constexpr absl::Duration kSurveyPause = absl::Seconds(1);
-// The others are asked several times, because they may be starting at the same moment.
+// The other members are asked several times, because they may be starting at the same moment.
 constexpr int kLossSurveys = 5;
 
 }  // namespace
@@ -80,7 +80,7 @@ void ForcedRecovery::Decide() {
   }
 }
 
-// This comes late, because members that are only cut off may still upload.
+// The backups are read late, because members that are only cut off may still upload.
 void ForcedRecovery::ReadBackups() {
   backups_.Read(
       self_.cluster_id, BackupSurvey::kTimeout,
@@ -96,8 +96,7 @@ void ForcedRecovery::ReadBackups() {
       });
 }
 
-// The whole log is applied to the backup: entries that only this member still has may have been
-// acknowledged.
+// Copies the state with the whole log applied, because any entry may have been acknowledged.
 absl::StatusOr<RestoreOptions> ForcedRecovery::BackUpOwnData() {
   ASSIGN_OR_RETURN(const MemberData data, disk_.Open(std::nullopt));
   std::vector<EntryPtr> rest;

@@ -21,7 +21,7 @@ namespace kv {
 // (server/cluster/force.h).
 class ForcedRecovery {
  public:
-  // OK: the start goes on with the disk's identity, which may be a new one.
+  // After OK, the startup continues with the disk's identity, which may have changed.
   using Done = absl::AnyInvocable<void(absl::Status) &&>;
   ForcedRecovery(NodeContext& context, DataDirectory& disk, cluster::NodeStatus self, Done done)
       : context_(context), disk_(disk), self_(std::move(self)), done_(std::move(done)) {}
@@ -42,7 +42,7 @@ class ForcedRecovery {
   cluster::ForceFacts facts_;
   BackupSurvey backups_{context_};
   Revision highest_in_backups_ = 0;
-  int surveys_ = 0;  // So many have shown that the cluster is lost.
+  int surveys_ = 0;  // The number of surveys that have found the cluster lost.
 };
 
 // Under discovery: confirms that the disk of a cluster's only voter is no old copy

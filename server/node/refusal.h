@@ -12,7 +12,7 @@ namespace kv {
 
 inline constexpr StatusTag kFinalRefusalTag{"kvd/final-refusal"};
 
-// Not FAILED_PRECONDITION: under discovery, the process would stay up and answer others as HALTED.
+// The code is INVALID_ARGUMENT, because FAILED_PRECONDITION would keep the process up as HALTED.
 inline absl::Status FinalRefusal(const std::string& message) {
   return kFinalRefusalTag.AddTo(absl::InvalidArgumentError(message));
 }

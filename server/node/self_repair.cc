@@ -80,7 +80,7 @@ void SelfRepair::OnChange() {
     replica_->SetLogDamaged(log_damaged);
     // The memory is intact, but the next start may be unable to replay the log.
     if (history.damaged()) machine_->Flush().IgnoreError();
-    // Without its directory, the write would fail and end the process.
+    // If the log's directory is gone, this write would fail and end the process.
     if (log_damaged && FileExists(context_.env, disk_.Path("member/log")).value_or(false))
       log_->ReleaseBuffers().IgnoreError();
   }

@@ -38,13 +38,13 @@ class SelfRepair {
   NodeContext& context_;
   DataDirectory& disk_;
   const ReadSelf read_self_;
-  Replica* replica_ = nullptr;  // These three are null until Watch.
+  Replica* replica_ = nullptr;  // The three pointers are null until Watch is called.
   KvMachine* machine_ = nullptr;
   LogStore* log_ = nullptr;
   std::optional<repair::Scrubber> scrubber_;
   DiskHealth health_;
-  uint64_t changes_ = 0;  // Counts OnChange. A survey from before the last one decides nothing.
-  // The maximum since OnChange, because an arriving snapshot uses up the space that it needed.
+  uint64_t changes_ = 0;  // Counts the calls of OnChange, to recognize outdated surveys.
+  // The most free space since OnChange. The current value drops while a snapshot arrives.
   uint64_t most_free_bytes_ = 0;
   bool rewritten_ = false;  // Action::kRewrite was carried out for the current finding.
   bool closed_ = false;

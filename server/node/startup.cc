@@ -39,7 +39,7 @@ void Startup::LoadDisk() {
       identity.superseded_by != 0 ? identity.superseded_by : identity.cluster_id;
   if (!holds_data) return BecomeMember();
   if (context_.config.force_new_cluster != replaceable) {
-    // A stale disk reports its log, because it may be all that is left. It can join without it.
+    // A stale disk reports its log, which may be the last copy. An error does not prevent a join.
     if (identity.state == cluster::State::kStale) disk_.Inspect().IgnoreError();
     return BecomeMember();
   }
@@ -115,7 +115,7 @@ void Startup::BeginAnew() {
   context_.Info(fmt::format("this disk starts again as a new, blank disk: uuid={}",
                             disk_.identity().node_uuid));
   bootstrap_->Close();
-  // Its next tick is already posted, for a second from now at most, and uses it.
+  // Keep the old driver alive, because its next tick is already posted.
   context_.loop->PostAfter(kOldDriverLasts, [old = std::move(bootstrap_)] {});
   BecomeMember();
 }
@@ -155,7 +155,7 @@ void Startup::Halt(std::string reason) {
     return context_.config.fatal(Message(opened));
   if (bootstrap_) return bootstrap_->Halt(std::move(reason));
   cluster::Identity identity = disk_.identity();
-  // With a list, the bootstrap of any disk but a member's would try to found or join a cluster.
+  // With a list, only a member's bootstrap stays idle. Any other would found or join a cluster.
   if (!context_.config.discovery) identity.state = cluster::State::kMember;
   MakeBootstrap(std::move(identity));
   bootstrap_->Halt(std::move(reason));

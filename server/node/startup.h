@@ -28,7 +28,7 @@ namespace kv {
 class Startup {
  public:
   using Done = std::function<void(absl::StatusOr<MemberData>)>;
-  using AddRunningStatus = std::function<void(cluster::NodeStatus&)>;  // As in BootstrapDriver.
+  using AddRunningStatus = std::function<void(cluster::NodeStatus&)>;  // See BootstrapDriver.
   Startup(NodeContext& context, DataDirectory& disk, AddRunningStatus add_running_status, Done done)
       : context_(context),
         disk_(disk),

@@ -53,8 +53,8 @@ class StateCheck {
  private:
   struct Round {
     int64_t revision = 0;
-    absl::Duration timeout;  // Of each call.
-    absl::Duration pause;    // Until the next round, at least.
+    absl::Duration timeout;  // The timeout of each call.
+    absl::Duration pause;    // The minimum time until the next round.
     raft::Members members;
     std::vector<std::pair<MemberId, std::string>> unasked;  // Each member with each of its URLs.
     std::map<MemberId, StateHash> answers;
@@ -75,9 +75,9 @@ class StateCheck {
   Replica& replica_;
   KvMachine& machine_;
   std::optional<StateHash> own_;          // The last hash that this member has computed.
-  std::weak_ptr<const Database> hashed_;  // The state that it belongs to.
-  std::map<MemberId, bool>
-      differed_;  // Members that differed in their last comparison; true: outvoted.
+  std::weak_ptr<const Database> hashed_;  // The state from which `own_` was computed.
+  // The members that differed in their last comparison, and whether each was outvoted.
+  std::map<MemberId, bool> differed_;
 };
 
 }  // namespace kv

@@ -25,7 +25,7 @@ class SupersededMember {
         startup_(startup),
         base_(base),
         entries_(std::move(entries)) {}
-  void Survey();  // Call it once.
+  void Survey();  // Starts the periodic survey. Call it once.
   void Close() { closed_ = true; }
 
   // An operator gives up the writes of `cluster_id`. The process ends a second later.

@@ -163,7 +163,7 @@ void DescribeProcess(const Node* node, const PortSecurity* security,
   }
 }
 
-// Also answers a call that the node drops while it stops.
+// Wraps `done`, so that it gets an error if the node drops the call during its shutdown.
 template <typename Response>
 Completion<absl::StatusOr<Response>> Answered(api::Done<Response> done) {
   return {std::move(done), MakeStatus(absl::StatusCode::kUnavailable, "the process is stopping")};

@@ -8,8 +8,8 @@
 
 namespace kv {
 
-kvd::v1::DiskHealth DiskHealthOf(const Node& node);  // Any thread.
-// What the node waits for, followed by its damage if that is the reason. Any thread.
+kvd::v1::DiskHealth DiskHealthOf(const Node& node);  // Thread-safe.
+// Lists what the node waits for. If it waits and is damaged, the damage comes last. Thread-safe.
 std::vector<std::string> WaitsOf(const Node& node);
 
 // Both pointers must outlive the handlers. Calls that the node drops while it stops are answered

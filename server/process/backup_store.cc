@@ -30,7 +30,7 @@ namespace {
 // The command line of a verification: this name, URL, key file, cluster id, directory.
 constexpr char kVerifierName[] = "kvd-verify";
 constexpr int kVerifierArguments = 5;
-// A tenth of the share of a normal thread. With less, it would not finish on a busy machine.
+// This gives a tenth of a normal thread's time. With less, a busy machine would never finish.
 constexpr int kVerifierNice = 10;
 constexpr int kExitDamaged = 3;
 
@@ -52,7 +52,7 @@ absl::Status VerifyNewest(char** argv) {
   ASSIGN_OR_RETURN(
       backup::Planner planner,
       OpenPlanner(store.get(), argv[2], ParseNumber<uint64_t>(argv[3], 16).value_or(0)));
-  // The member reports what an inventory finds. A forged object must not fail each verification.
+  // Ignore the findings, because the member reports them. A forged object must not fail this run.
   RETURN_IF_ERROR(planner.Inspect().status());
   const backup::ReplayOptions options{
       .env = rocksdb::Env::Default(), .directory = argv[4], .verify = true};
@@ -125,7 +125,7 @@ void BackupStore::AddTo(NodeConfig& node) {
   if (IsObjectStoreUrl(node.restore_from)) {
     node.restore_archive = std::bind_front(&BackupStore::Restore, this);
   }
-  node.backup.now = absl::Now;  // A snapshot needs the time of its state, too.
+  node.backup.now = absl::Now;  // Snapshot files need timestamps even without a backup.
   if (config_.backup.url.empty()) return;
   // LoadConfig has checked the URL.
   store_ = OpenObjectStore(config_.backup.url, ProcessVariables(), &cancelled_).value();
@@ -175,7 +175,7 @@ std::optional<int> RunIfVerification(int argc, char** argv) {
   if (argc != kVerifierArguments || std::strcmp(argv[0], kVerifierName) != 0) return std::nullopt;
   prctl(PR_SET_PDEATHSIG, SIGKILL);
   prctl(PR_SET_NAME, kVerifierName);
-  // The member comes first for the processors, the disk and the memory.
+  // The member has priority for the processors, the disk and the memory.
   setpriority(PRIO_PROCESS, 0, kVerifierNice);
   std::ofstream("/proc/self/oom_score_adj") << 1000;
   TheDiskErrorHook() = [](const absl::Status& error) { std::_Exit(ReportVerification(error)); };

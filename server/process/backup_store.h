@@ -14,11 +14,11 @@ namespace kv {
 
 class BackupStore {
  public:
-  explicit BackupStore(const Config& config) : config_(config) {}  // It must outlive this object.
+  explicit BackupStore(const Config& config) : config_(config) {}  // `config` must outlive it.
 
   void AddTo(NodeConfig& node);  // This object must outlive the node.
   absl::Status CheckKeys() const;
-  void Cancel() { cancelled_ = true; }  // All calls to the stores fail from now on. Any thread.
+  void Cancel() { cancelled_ = true; }  // Makes all calls to the stores fail. Thread-safe.
 
  private:
   absl::StatusOr<SnapshotInfo> Restore(rocksdb::Env* env, RestoreOptions order) const;
@@ -28,7 +28,7 @@ class BackupStore {
   std::unique_ptr<ObjectStore> store_;
 };
 
-// If this process is such a child: verifies the backup, and returns the exit status.
+// If this process was started as a verification, runs it and returns the exit status.
 std::optional<int> RunIfVerification(int argc, char** argv);
 
 }  // namespace kv

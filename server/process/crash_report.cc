@@ -28,7 +28,7 @@ namespace kv {
 namespace {
 
 constexpr std::array kCrashSignals = {SIGSEGV, SIGBUS, SIGILL, SIGFPE, SIGABRT, SIGTRAP, SIGSYS};
-constexpr int kFramesMax = 64;        // So many fit into one line.
+constexpr int kFramesMax = 64;        // This many frames fit into one line.
 constexpr size_t kHandlerFrames = 2;  // These are OnCrash and the return from the signal.
 constexpr int kFullPipeWaitMs = 200;
 constexpr unsigned kReportSecondsMax = 3;

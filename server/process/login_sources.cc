@@ -15,7 +15,7 @@ namespace {
 constexpr char kPasswordEntry[] = "password";
 constexpr char kKeySetPath[] = "/openid/v1/jwks";
 constexpr absl::Duration kPasswordLook = absl::Seconds(5);
-// Strangers can send tokens with unknown keys, so these cause at most one request in this time.
+// The minimum time between two fetches, because anybody can send tokens with unknown keys.
 constexpr absl::Duration kKeysLook = absl::Seconds(2);
 constexpr absl::Duration kKeysAge = absl::Minutes(5);
 

@@ -16,7 +16,7 @@ namespace kv {
 
 class LoginSources {
  public:
-  // The arguments outlive it.
+  // The arguments must outlive this object.
   LoginSources(Runtime* runtime, const auth::Settings* settings, Platform* platform)
       : runtime_(runtime), settings_(settings), platform_(platform) {}
   ~LoginSources() { platform_->worker.Stop(); }  // The worker has tasks of this object.
@@ -39,7 +39,7 @@ class LoginSources {
   std::optional<auth::JwtKeys> jwt_;
   std::unique_ptr<auth::ServiceAccounts> service_accounts_;
 
-  // Of the worker.
+  // Only the worker uses these fields.
   absl::Status password_result_;
   absl::Status keys_result_;
   absl::Duration keys_fetched_ = -absl::InfiniteDuration();

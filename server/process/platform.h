@@ -14,13 +14,13 @@
 
 namespace kv {
 
-// Its parts are null outside Kubernetes, and if no setting needs them.
+// A part is null outside Kubernetes, or if no setting needs it.
 struct Platform {
   // Sends no requests yet. `runtime` must outlive the platform.
   Platform(Runtime* runtime, const Config& config);
   ~Platform() { worker.Stop(); }
 
-  absl::Status status;  // An error if the API server is configured but unknown.
+  absl::Status status;  // An error if the API server is needed, but its address is unknown.
   kube::Worker worker;
   std::unique_ptr<kube::ApiClient> client;
   std::unique_ptr<cluster::DesiredSource> desired;

@@ -17,7 +17,6 @@ constexpr absl::Duration kFileLook = absl::Seconds(1);
 constexpr absl::Duration kSecretLook = absl::Seconds(5);
 constexpr std::string_view kTlsRequiredFile = "tls-required";
 constexpr std::string_view kSecretCopy = "peer-secret";
-// The entries of the Secret.
 constexpr char kKeysEntry[] = "keys";
 
 std::unique_ptr<tls::Credentials> MakeCredentials(const Config& config, const std::string& port,
@@ -171,7 +170,7 @@ std::vector<std::string> PortSecurity::warnings() const {
   return warnings_;
 }
 
-// Empty if strangers cannot use the peer port.
+// Returns a warning if unauthenticated callers can use the peer port.
 std::string PortSecurity::DescribeOpenPeerPort() const {
   for (const Url& url : config_.listen_peer_urls) {
     if (config_.HasPeerSecret()) {
@@ -190,7 +189,7 @@ std::string PortSecurity::DescribeOpenPeerPort() const {
   return {};
 }
 
-// Empty if a client's certificate does not let a process join.
+// Returns a warning if a client's certificate may let a process join.
 std::string PortSecurity::DescribeSharedCa() const {
   const tls::Settings& settings = config_.peer_tls;
   if (!config_.discovery.on() || client_ == nullptr || peer_ == nullptr ||

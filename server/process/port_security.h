@@ -34,16 +34,16 @@ class PortSecurity {
 
   // Loads the files that the operator has named. Changes nothing on the disk.
   absl::Status LoadFiles();
-  // The process has locked its data directory, and has not opened the peer port yet.
+  // Call it after the data directory is locked, and before the peer port opens.
   absl::Status OnDiskTaken(std::string disk_uuid);
-  // The process runs as a member.
+  // Call it once the process runs as a member.
   void OnMember(Network* network, Replica* replica, const KvMachine* machine);
-  void Stop();  // The arguments above are not used after it.
+  void Stop();  // Afterwards, the arguments of OnMember are no longer used.
 
-  // Thread-safe. Null: the port does not use TLS.
+  // These return null if the port does not use TLS. They are thread-safe.
   const tls::Credentials* client() const { return client_.get(); }
   const tls::Credentials* peer() const { return peer_.get(); }
-  std::vector<std::string> warnings() const;  // For an operator.
+  std::vector<std::string> warnings() const;  // Thread-safe.
 
  private:
   std::vector<tls::Credentials*> Ports() const;
@@ -56,7 +56,7 @@ class PortSecurity {
   std::string DescribeOpenPeerPort() const;
   std::string DescribeSharedCa() const;
 
-  // The steps of one look at the Secret of Kubernetes.
+  // The steps of one poll of the Kubernetes Secret.
   void ReadSecret();
   void OnSecret(const absl::StatusOr<kube::Secret::Content>& content);
   void OnMarker(const absl::StatusOr<cluster::Marker>& marker);
@@ -69,9 +69,9 @@ class PortSecurity {
   const std::unique_ptr<tls::Credentials> client_;
   const std::unique_ptr<tls::Credentials> peer_;
 
-  // Of the loop, once OnDiskTaken has returned.
+  // After OnDiskTaken, only the loop uses these fields.
   bool awaits_keys_ = false;  // The disk is blank, and must not fill an empty Secret yet.
-  int empty_looks_ = 0;       // At an empty Secret, while a cluster exists.
+  int empty_looks_ = 0;       // How often the Secret was empty although a cluster exists.
   std::string secret_failure_;
   std::optional<TlsEnforcer> enforcer_;
 

@@ -40,13 +40,13 @@ constexpr size_t kQueueBytesMax = size_t{1} << 20;        // Several thousand li
 constexpr size_t kAuditQueueBytesMax = size_t{16} << 20;  // About a second of the highest load.
 constexpr absl::Duration kFlushMax = absl::Seconds(1);
 
-// One for each output. Never destroyed, because their threads may be blocked for ever.
+// Returns one writer for each output. They are never destroyed, because their threads may hang.
 std::vector<LineWriter*>& LogWriters() {
   static auto* const writers = new std::vector<LineWriter*>;
   return *writers;
 }
 
-LineWriter* audit_writer = nullptr;  // Likewise.
+LineWriter* audit_writer = nullptr;  // It is never destroyed, because its thread may hang.
 
 Runtime* LogRuntime() {
   static Runtime* const runtime = new ThreadRuntime;
@@ -176,7 +176,7 @@ absl::StatusOr<LogOutput> OpenLogOutput(std::string_view flag, const std::string
                     "cannot open the log file {}: {}; correct {}", name, error, flag);
 }
 
-// Without this, the process would end without a word in the log.
+// Logs an uncaught exception before the process exits.
 [[noreturn]] void OnUncaughtException() {
   try {
     if (const std::exception_ptr thrown = std::current_exception()) std::rethrow_exception(thrown);
@@ -229,8 +229,8 @@ LineWriter::LineWriter(Runtime* runtime, LogOutput output, size_t queue_bytes_ma
 void LineWriter::Write(std::string_view line, WhenFull when_full) {
   const MutexLock lock(mutex_);
   const bool first = queued_.empty();
-  // After a dropped line, all are dropped until the queue is taken. So the report about them stands
-  // where they are missing.
+  // After one dropped line, all lines are dropped until the loop empties the queue. So the report
+  // of the loss appears exactly at the gap.
   const bool full = !first && (dropped_ > 0 || queued_.size() + line.size() > queue_bytes_max_);
   if (full && when_full == WhenFull::kDrop) {
     ++dropped_;
@@ -271,7 +271,7 @@ void LineWriter::WriteQueued() {
   const size_t taken = std::min(written - std::min(written, report_bytes), lines.size());
   const int64_t lost = std::ranges::count(std::string_view(lines).substr(taken), '\n');
   lost_total_ += static_cast<uint64_t>(lost);
-  lost_ += lost + (written < text.size() ? dropped : 0);  // Their report was not written either.
+  lost_ += lost + (written < text.size() ? dropped : 0);  // The report of the drops failed too.
 }
 
 absl::Status OpenProcessLog(const LogConfig& config) {

@@ -26,8 +26,7 @@
 
 namespace kv {
 
-// Writes text and returns the number of bytes written. If that is not all, it sets `error`. May
-// block.
+// Writes text, and returns the number of bytes written. A short write sets `error`. May block.
 using LogOutput = std::function<size_t(std::string_view text, std::string& error)>;
 LogOutput DescriptorOutput(int descriptor);
 
@@ -45,9 +44,9 @@ class LineWriter {
   enum class WhenFull { kDrop, kKeep };  // kKeep is for the last line before the process ends.
   // `line` ends with a newline. Never blocks.
   void Write(std::string_view line, WhenFull when_full = WhenFull::kDrop);
-  // Waits until all lines are written, for at most `patience`.
+  // Waits until all lines are written, for at most `timeout`.
   void Flush(absl::Duration patience);
-  uint64_t lost_lines() const { return lost_total_; }  // Dropped or not written, since the start.
+  uint64_t lost_lines() const { return lost_total_; }  // Counts dropped and failed lines.
 
  private:
   void WriteQueued();
@@ -60,21 +59,20 @@ class LineWriter {
 
   Mutex mutex_;
   std::string queued_ ABSL_GUARDED_BY(mutex_);
-  int64_t dropped_ ABSL_GUARDED_BY(mutex_) = 0;  // Lines that would follow `queued_`.
+  int64_t dropped_ ABSL_GUARDED_BY(mutex_) = 0;  // The lines dropped since the queue filled up.
 
-  // Of the loop.
-  int64_t lost_ = 0;         // Lines that could not be written,
-  std::string lost_reason_;  // and why.
-  bool torn_ = false;        // The last write ended within a line.
+  // Only the loop uses these fields.
+  int64_t lost_ = 0;  // The unreported lines that could not be written.
+  std::string lost_reason_;
+  bool torn_ = false;  // The last write ended within a line.
 
   const std::unique_ptr<Loop> loop_;  // Last member, so that it is destroyed first.
 };
 
-// Opens the log. From then on, a failed check, an error of the disk and an exception that nobody
-// catches say why the process ends. Call it once, before other threads log. Fails if a file
-// cannot be opened.
+// Opens the log. From then on, a failed check, a disk error or an uncaught exception is logged
+// before the process exits. Call it once, before other threads log.
 absl::Status OpenProcessLog(const LogConfig& config);
-// The same for --audit-log, if it is set. Sets the functions of `file`.
+// Opens the file of --audit-log, if the flag is set, and fills in the functions of `file`.
 absl::Status OpenAuditFile(const LogConfig& config, api::AuditFile& file);
 
 // Waits until everything logged so far is written, for at most a second per output. Call it before

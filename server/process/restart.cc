@@ -26,13 +26,13 @@ void RestartProcess(std::string_view reason) {
   std::vector<char*> pointers;
   for (std::string& argument : arguments) pointers.push_back(argument.data());
   pointers.push_back(nullptr);
-  // Libraries may have opened files without this flag.
+  // Libraries may have opened files without FD_CLOEXEC.
   std::error_code ignored;
   for (const auto& file : std::filesystem::directory_iterator("/proc/self/fd", ignored)) {
     const int descriptor = ParseNumber<int>(file.path().filename().string()).value_or(0);
     if (descriptor > STDERR_FILENO) fcntl(descriptor, F_SETFD, FD_CLOEXEC);
   }
-  // The link itself would name the process "exe".
+  // Resolve the link, because otherwise the new process would be named "exe".
   execv(std::filesystem::read_symlink("/proc/self/exe", ignored).c_str(), pointers.data());
   EndProcess(fmt::format("kvd cannot restart itself: {}; start it again", std::strerror(errno)));
 }

@@ -36,11 +36,11 @@ void TlsEnforcer::Tick() {
   asked_ = parts_.replica->Status().core.members;
   for (const MemberId id : asked_.All()) {
     const std::optional<MemberRecord> record = RecordOf(asked_, id);
-    // A member that has never started must bring the secret.
+    // Skip a member that has never started. It will need the secret to join.
     if (id == parts_.replica->id() || !record || record->node_uuid.empty()) continue;
     failures_[record->name] = "it has no peer URL";
     for (const std::string& text : record->peer_urls) {
-      // Such a call is never repeated without TLS.
+      // A call to a TLS URL never falls back to plain text.
       const Url url = ParseUrlOrSocket(text).value_or(Url()).WithTls(true);
       ++awaited_;
       parts_.network->Call(url.Text(), kTlsCheckCall, std::to_string(id), kTlsCheckTimeout,

@@ -1,14 +1,14 @@
 // Makes TLS mandatory between members once all of them have the peer secret. Until then, a cluster
 // that has just got a secret also uses connections without TLS.
 //
-// The leader calls all others over TLS once a second. When all have answered, all have the secret,
+// The leader calls all members over TLS once a second. When all have answered, all have the secret,
 // and the leader proposes the command REQUIRE_TLS. Each member requires TLS when it has applied
-// that entry. Until then the others make the same calls, to tell the operator which members are
+// that entry. Until then the followers make the same calls, to tell the operator which members are
 // missing.
 //
 // Each member also records the requirement in a file (port_security.h), because it opens its peer
 // port before it reads its state. A blank disk starts with that file, so the file proves nothing
-// about the others.
+// about other members.
 #pragma once
 
 #include <functional>
@@ -30,7 +30,7 @@ class TlsEnforcer {
  public:
   struct Parts {
     Network* network = nullptr;
-    std::shared_ptr<LoopHandle> loop;  // Runs the enforcer, and is closed before it ends.
+    std::shared_ptr<LoopHandle> loop;  // The loop must be closed before the enforcer is destroyed.
     Replica* replica = nullptr;
     const KvMachine* machine = nullptr;
     std::function<bool()> tls_required;
@@ -49,7 +49,7 @@ class TlsEnforcer {
   const Parts parts_;
   raft::Members asked_;
   int awaited_ = 0;
-  std::map<std::string, std::string> failures_;  // Of this round, by name.
+  std::map<std::string, std::string> failures_;  // The errors of this round, by member name.
   std::string missing_;
 };
 

@@ -18,11 +18,11 @@ using Action = Decision::Action;
 // What the other members can do for this one.
 struct Help {
   bool sound_copy = false;
-  bool sound_voter = false;  // It runs.
+  bool sound_voter = false;  // An undamaged voter is running.
   bool sound_leader = false;
-  bool quorum = false;         // Without this member, and without other damaged logs.
-  bool all_answer = false;     // Otherwise a sound copy may exist although none was found.
-  uint64_t other_cluster = 0;  // It answers at the address of a member.
+  bool quorum = false;         // The other members with intact logs form a quorum.
+  bool all_answer = false;     // If a member is silent, it may still have a sound copy.
+  uint64_t other_cluster = 0;  // Another cluster that responds at a member's address, or 0.
   MemberId sound_learner = 0;
 };
 
@@ -110,7 +110,7 @@ Decision DecideForRunningLog(const Help& help) {
 }  // namespace
 
 Decision DecideRepair(const Facts& facts) {
-  if (facts.self.cluster_id == 0) return Rejoin();  // A leader has admitted it as a blank disk.
+  if (facts.self.cluster_id == 0) return Rejoin();  // The disk is already blank again.
   const Help help = FindHelp(facts);
   const bool log_damaged = !facts.history.log_damage.empty();
   const bool is_last = help.all_answer && !help.sound_copy;

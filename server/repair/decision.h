@@ -16,26 +16,26 @@ namespace kv::repair {
 
 struct Facts {
   cluster::NodeStatus self;
-  std::vector<cluster::PeerStatus> others;  // Asked after this member began to report its damage.
+  std::vector<cluster::PeerStatus> others;  // The responses since this member reported its damage.
   History history;
-  bool votes = false;          // Its replica runs.
-  bool readable = false;       // Its state answers serializable reads.
-  bool discovers = false;      // --join, or Kubernetes.
+  bool votes = false;          // The member's replica runs.
+  bool readable = false;       // The member can serve serializable reads.
+  bool discovers = false;      // The member runs with --join, or in Kubernetes.
   uint64_t missing_bytes = 0;  // The disk lacks about this much space for a snapshot.
   std::string data_dir;
-  std::string backup_url;  // May be empty.
+  std::string backup_url;  // Empty if there is no continuous backup.
   std::string backup_key_file;
 };
 
 struct Decision {
   enum class Action {
     kWait,
-    kGiveUpId,  // The others can do without this member, so it must never vote again.
-    kRewrite,   // They cannot. It writes again what it has in memory, and checks its files.
+    kGiveUpId,  // The cluster can do without this member, which must never vote again.
+    kRewrite,   // The cluster needs this member, which rewrites its files from memory.
   };
   Action action = Action::kWait;
   bool needs_operator = false;
-  std::string next_step;  // Whole sentences. Commands are in backticks.
+  std::string next_step;  // Advice in whole sentences, with commands in backticks.
 };
 
 Decision DecideRepair(const Facts& facts);

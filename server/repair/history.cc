@@ -11,7 +11,7 @@ constexpr char kHistoryKind[] = "kvd repairs";
 void History::CountRepair(absl::Time now) { repair_before = std::exchange(last_repair, now); }
 
 void History::UpdateSuspect(absl::Time now) {
-  // The clock may have gone back, so the distance counts.
+  // Use the absolute difference, because the clock may have gone back.
   const bool is_third = repair_before != absl::UnixEpoch() &&
                         absl::AbsDuration(now - repair_before) < absl::Hours(24);
   suspect = damaged() && (suspect || is_third);

@@ -15,10 +15,10 @@ class Env;
 namespace kv::repair {
 
 struct History {
-  std::string state_damage = {};  // Empty: none is known.
-  std::string log_damage = {};    // The same for the log and the identity.
-  bool diverged = false;          // No check of the files can refute `state_damage`.
-  bool suspect = false;           // The damage came after two repairs within a day, so it stays.
+  std::string state_damage = {};  // Describes the damage of the state, if any.
+  std::string log_damage = {};    // Describes the damage of the log or the identity, if any.
+  bool diverged = false;  // The keys differ from the majority's, even if the files are intact.
+  bool suspect = false;   // The damage came after two repairs in a day, so it is not repaired.
   absl::Time last_repair = absl::UnixEpoch();
   absl::Time repair_before = absl::UnixEpoch();
 
@@ -27,7 +27,7 @@ struct History {
   void UpdateSuspect(absl::Time now);  // Call it after each change of the findings.
 
   static History Read(rocksdb::Env* env, const std::string& path);
-  absl::Status Write(rocksdb::Env* env, const std::string& path) const;  // Durable when it returns.
+  absl::Status Write(rocksdb::Env* env, const std::string& path) const;  // Syncs the file.
   friend bool operator==(const History&, const History&) = default;
 };
 

@@ -25,11 +25,11 @@ class Scrubber {
   using PassEnded = std::function<void(const absl::Status&)>;
 
   static constexpr absl::Duration kStartDelay = absl::Seconds(1);
-  static constexpr uint64_t kFirstPassBytesPerSecond = uint64_t{4} << 20;  // At least.
+  static constexpr uint64_t kFirstPassBytesPerSecond = uint64_t{4} << 20;  // The minimum rate.
 
   Scrubber(Runtime& runtime, absl::Duration interval, Databases databases);
 
-  // Abandons the current pass, and begins a first one after kStartDelay.
+  // Abandons the current pass, and begins a fast first pass after kStartDelay.
   void Start(PassEnded ended);
 
  private:
@@ -41,7 +41,7 @@ class Scrubber {
   const absl::Duration interval_;
   const Databases databases_;
 
-  // Owned by the loop.
+  // Only the loop uses these fields.
   PassEnded ended_;
   uint64_t starts_ = 0;
   std::vector<std::unique_ptr<ScrubPass>> parts_;

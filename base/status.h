@@ -18,6 +18,11 @@ absl::Status MakeStatus(absl::StatusCode code, fmt::format_string<Args...> forma
   return absl::Status(code, fmt::format(format, std::forward<Args>(args)...));
 }
 
+template <typename... Args>
+absl::Status FailedPrecondition(fmt::format_string<Args...> format, Args&&... args) {
+  return absl::FailedPreconditionError(fmt::format(format, std::forward<Args>(args)...));
+}
+
 inline std::string_view Message(const absl::Status& status) {
   return {status.message().data(), status.message().size()};
 }

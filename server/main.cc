@@ -83,20 +83,18 @@ class SettingsFiles {
 
  private:
   absl::StatusOr<std::string> ReadAll(int file, bool regular) const {
-    const auto refuse = [](std::string_view why) {
-      return kv::MakeStatus(absl::StatusCode::kInvalidArgument, "{}", why);
-    };
     std::string text;
     std::array<char, 4096> part{};
     while (text.size() <= kFileBytesMax) {
       pollfd readable{file, POLLIN, 0};
-      if (!regular && poll(&readable, 1, wait_) == 0) return refuse("nobody writes to this pipe");
+      if (!regular && poll(&readable, 1, wait_) == 0)
+        return absl::InvalidArgumentError("nobody writes to this pipe");
       const ssize_t bytes = read(file, part.data(), part.size());
-      if (bytes < 0) return refuse(std::strerror(errno));  // The path may be a directory.
+      if (bytes < 0) return absl::InvalidArgumentError(std::strerror(errno));
       if (bytes == 0) return text;
       text.append(part.data(), static_cast<size_t>(bytes));
     }
-    return refuse(fmt::format("it has more than {} bytes", kFileBytesMax));
+    return absl::InvalidArgumentError(fmt::format("it has more than {} bytes", kFileBytesMax));
   }
 
   std::map<std::string, std::string> pipes_;  // What was read from each pipe, by path.

@@ -5,7 +5,8 @@
 #include <fmt/format.h>
 
 #include <cstdint>
-#include <string>
+
+#include "absl/status/status.h"
 
 namespace kv {
 
@@ -13,15 +14,16 @@ namespace kv {
 inline constexpr uint32_t kProtocolMin = 2;
 inline constexpr uint32_t kProtocolMax = 2;
 
-// Why this build cannot work with a process that speaks the protocols `min` to `max`. The text
-// follows the name of that process. It is empty if the two are compatible.
-inline std::string ProtocolFault(uint32_t min, uint32_t max) {
-  if (max >= kProtocolMin && min <= kProtocolMax) return {};
-  return fmt::format("speaks protocols {} to {}, but this kvd speaks {} to {}; {}", min, max,
-                     kProtocolMin, kProtocolMax,
-                     max < 2 ? "it is a development build; run this kvd there, with an empty data "
-                               "directory"
-                             : "upgrade the older one, one release at a time");
+// Fails if this build cannot work with a process that speaks the protocols `min` to `max`. The
+// message is meant to follow the name of that process.
+inline absl::Status CheckProtocol(uint32_t min, uint32_t max) {
+  if (max >= kProtocolMin && min <= kProtocolMax) return absl::OkStatus();
+  return absl::FailedPreconditionError(
+      fmt::format("speaks protocols {} to {}, but this kvd speaks {} to {}; {}", min, max,
+                  kProtocolMin, kProtocolMax,
+                  max < 2 ? "it is a development build; run this kvd there, with an empty data "
+                            "directory"
+                          : "upgrade the older one, one release at a time"));
 }
 
 }  // namespace kv

@@ -7,6 +7,7 @@
 #include <utility>
 
 #include "base/mark.h"
+#include "base/status.h"
 #include "server/raft/describe.h"
 
 namespace kv::cluster {
@@ -26,44 +27,44 @@ JoinDecision Granted(MemberId id, std::optional<raft::MemberChange> change) {
   return {.kind = JoinKind::kGranted, .reason = {}, .member_id = id, .change = std::move(change)};
 }
 
-// The functions below return why the request is not granted, or an empty string.
-
 // Only a cluster that was created with discovery, and still uses it, admits unknown disks. If one
 // CA signs all certificates, the peer port cannot tell a member from a client.
-std::string NotOpenToJoin(const raft::Members& members, const JoinRequest& request,
-                          const JoinFacts& facts) {
-  if (request.added) return {};
+absl::Status CheckOpenToJoin(const raft::Members& members, const JoinRequest& request,
+                             const JoinFacts& facts) {
+  if (request.added) return absl::OkStatus();
   const bool discovered = std::ranges::any_of(members.All(), [&members](MemberId id) {
     const std::optional<MemberRecord> record = RecordOf(members, id);
     return record && record->managed;
   });
-  if ((discovered && facts.discovers) || MUTANT("join.listed_cluster_admits")) return {};
-  return fmt::format(
+  if ((discovered && facts.discovers) || MUTANT("join.listed_cluster_admits"))
+    return absl::OkStatus();
+  return FailedPrecondition(
       "the cluster uses --initial-cluster, so it admits only members that were added; run \"kvctl "
       "member add {} --peer-urls={}\", and start this member with the settings that it prints",
       request.name, fmt::join(request.peer_urls, ","));
 }
 
-std::string Incompatible(const JoinRequest& request, const JoinFacts& facts) {
+absl::Status CheckCompatible(const JoinRequest& request, const JoinFacts& facts) {
   // As in etcd, a member that was added needs no token.
   bool same_token = request.added || request.token_hash == facts.token_hash;
   if (MUTANT("join.any_token")) same_token = true;
   if (!same_token) {
-    return "its --initial-cluster-token differs from that of the cluster; use the same token";
+    return FailedPrecondition(
+        "its --initial-cluster-token differs from that of the cluster; use the same token");
   }
   if (request.machine_version < facts.cluster_version) {
-    return fmt::format(
+    return FailedPrecondition(
         "its release ({}) only supports machine version {}, but the cluster uses {}; install a "
         "newer release",
         request.version, request.machine_version, facts.cluster_version);
   }
   if (request.oldest_machine_version > facts.cluster_version) {
-    return fmt::format(
+    return FailedPrecondition(
         "its release ({}) supports no machine version below {}, but the cluster uses {}; install "
         "the release of the other members",
         request.version, request.oldest_machine_version, facts.cluster_version);
   }
-  return {};
+  return absl::OkStatus();
 }
 
 // Handles a repeated request of a disk that already has a member id. It must be refused once the
@@ -80,39 +81,39 @@ JoinDecision GrantAgain(const raft::Members& members, MemberId id, const JoinReq
       request.added ? "run \"kvctl member remove\" and \"kvctl member add\", then " : ""));
 }
 
-std::string SlotNotDesired(const ReconcilerOptions& options, const JoinRequest& request,
-                           const JoinFacts& facts) {
-  if (options.slot_prefix.empty() || !facts.counted) return {};
+absl::Status CheckSlotDesired(const ReconcilerOptions& options, const JoinRequest& request,
+                              const JoinFacts& facts) {
+  if (options.slot_prefix.empty() || !facts.counted) return absl::OkStatus();
   if (!SlotNumber(options.slot_prefix, request.name)) {
-    return fmt::format("the name \"{}\" is not {}-0, {}-1 and so on", request.name,
-                       options.slot_prefix, options.slot_prefix);
+    return FailedPrecondition("the name \"{}\" is not {}-0, {}-1 and so on", request.name,
+                              options.slot_prefix, options.slot_prefix);
   }
-  if (!facts.desired) return "the desired number of members is not known yet";
-  if (facts.desired->count == 0) return "the desired number of members is 0 (suspended)";
-  if (IsWanted(options, *facts.desired, request.name)) return {};
-  return fmt::format("the desired number of members is {}, which excludes {}", facts.desired->count,
-                     request.name);
+  if (!facts.desired) return FailedPrecondition("the desired number of members is not known yet");
+  if (facts.desired->count == 0)
+    return FailedPrecondition("the desired number of members is 0 (suspended)");
+  if (IsWanted(options, *facts.desired, request.name)) return absl::OkStatus();
+  return FailedPrecondition("the desired number of members is {}, which excludes {}",
+                            facts.desired->count, request.name);
 }
 
-// Another member has the address or name, and it was added by a person, so the leader must not
-// replace it.
-std::string TakenByManualMember(const raft::Members& members, const JoinRequest& request) {
+// Fails if the address or the name belongs to a member that the leader must not replace.
+absl::Status CheckNotTaken(const raft::Members& members, const JoinRequest& request) {
   for (const MemberId id : members.All()) {
     const std::optional<MemberRecord> record = RecordOf(members, id);
     if (!record || (record->managed && record->name == request.name)) continue;
     const bool shares = ShareAny(request.peer_urls, record->peer_urls);
     if (!shares && record->name != request.name) continue;
-    return fmt::format(
+    return FailedPrecondition(
         "the {} belongs to {}, which was not added automatically; if that member is lost, run "
         "\"kvctl member remove {:x}\"",
         shares ? "address" : "name", NameOf(members, id), id);
   }
-  return {};
+  return absl::OkStatus();
 }
 
-// `holder` has the slot and is not lost, or cannot be replaced now.
-std::string NotReplaceable(const ReconcilerOptions& options, const raft::Members& members,
-                           MemberId holder, const JoinFacts& facts) {
+// Fails unless `holder`, the member in the slot, is lost and can be replaced now.
+absl::Status CheckReplaceable(const ReconcilerOptions& options, const raft::Members& members,
+                              MemberId holder, const JoinFacts& facts) {
   const MemberActivity& activity = ActivityOf(facts.activities, holder);
   const std::optional<MemberRecord> record = RecordOf(members, holder);
   bool answers = record && facts.answering.contains(record->node_uuid);
@@ -120,21 +121,22 @@ std::string NotReplaceable(const ReconcilerOptions& options, const raft::Members
   bool active = activity.active;
   if (MUTANT("join.active_is_lost")) active = false;
   if (active || answers) {
-    return fmt::format("SLOT_IN_USE: {} still runs with another disk; stop that process",
-                       NameOf(members, holder));
+    return FailedPrecondition("SLOT_IN_USE: {} still runs with another disk; stop that process",
+                              NameOf(members, holder));
   }
   bool is_lost = activity.silent_for >= options.replace_after_inactive;
   if (MUTANT("join.lost_at_once")) is_lost = true;
   if (!is_lost) {
-    return fmt::format("waiting until {} has been unreachable for {}", NameOf(members, holder),
-                       absl::FormatDuration(options.replace_after_inactive));
+    return FailedPrecondition("waiting until {} has been unreachable for {}",
+                              NameOf(members, holder),
+                              absl::FormatDuration(options.replace_after_inactive));
   }
-  if (!members.IsVoter(holder)) return {};
+  if (!members.IsVoter(holder)) return absl::OkStatus();
   std::vector<MemberId> rest = members.voters;
   std::erase(rest, holder);
   const size_t reachable = CountActive(rest, facts.activities);
-  if (IsMajority(reachable, members.voters)) return {};
-  return fmt::format(
+  if (IsMajority(reachable, members.voters)) return absl::OkStatus();
+  return FailedPrecondition(
       "{} is lost, but only {} of {} voters are reachable, and a replacement needs a majority; "
       "start the others, or run \"kvctl recover plan\"",
       NameOf(members, holder), reachable, members.voters.size());
@@ -151,32 +153,33 @@ size_t CountCatchingUp(const ReconcilerOptions& options, const raft::Members& me
   }));
 }
 
-std::string TooManyMembers(const ReconcilerOptions& options, const raft::Members& members,
-                           bool replaces, const JoinFacts& facts) {
+absl::Status CheckMemberLimits(const ReconcilerOptions& options, const raft::Members& members,
+                               bool replaces, const JoinFacts& facts) {
   const size_t catching_up = CountCatchingUp(options, members, facts.activities);
   bool too_many = catching_up >= options.max_catching_up;
   if (MUTANT("join.everybody_at_once")) too_many = false;
-  if (too_many) return fmt::format("waiting for {} learners that are catching up", catching_up);
+  if (too_many)
+    return FailedPrecondition("waiting for {} learners that are catching up", catching_up);
   const size_t others = members.voters.size() + catching_up;
   if (!replaces && others >= options.max_voters && !options.standby_learners) {
-    return fmt::format(
+    return FailedPrecondition(
         "the cluster has {} voters, the maximum; set --standby-learners or scale down",
         members.voters.size());
   }
-  return {};
+  return absl::OkStatus();
 }
 
 // Under discovery: creates a record for the disk's slot.
 JoinDecision AddManagedMember(const ReconcilerOptions& options, const raft::Members& members,
                               const JoinRequest& request, const JoinFacts& facts) {
   const std::vector<MemberId> holders = SlotHolders(members, request.name);
-  std::string why = SlotNotDesired(options, request, facts);
-  if (why.empty()) why = TakenByManualMember(members, request);
+  absl::Status status = CheckSlotDesired(options, request, facts);
+  if (status.ok()) status = CheckNotTaken(members, request);
   for (const MemberId holder : holders) {
-    if (why.empty()) why = NotReplaceable(options, members, holder, facts);
+    if (status.ok()) status = CheckReplaceable(options, members, holder, facts);
   }
-  if (why.empty()) why = TooManyMembers(options, members, !holders.empty(), facts);
-  if (!why.empty()) return Retry(std::move(why));
+  if (status.ok()) status = CheckMemberLimits(options, members, !holders.empty(), facts);
+  if (!status.ok()) return Retry(std::string(Message(status)));
   const MemberId id = facts.fresh_id;
   if (id == 0 || members.IsMember(id) || members.IsRemoved(id))
     return Retry("retrying with another id");
@@ -229,9 +232,9 @@ JoinDecision BindAddedMember(const raft::Members& members, const JoinRequest& re
 JoinDecision DecideAdmission(const ReconcilerOptions& options, const raft::Members& members,
                              const JoinRequest& request, const JoinFacts& facts) {
   if (members.IsJoint()) return Retry("a membership change is in progress");
-  std::string why = NotOpenToJoin(members, request, facts);
-  if (why.empty()) why = Incompatible(request, facts);
-  if (!why.empty()) return Refused(std::move(why));
+  absl::Status status = CheckOpenToJoin(members, request, facts);
+  if (status.ok()) status = CheckCompatible(request, facts);
+  if (!status.ok()) return Refused(std::string(Message(status)));
   for (const MemberId id : members.All()) {
     const std::optional<MemberRecord> record = RecordOf(members, id);
     if (record && record->node_uuid == request.node_uuid)

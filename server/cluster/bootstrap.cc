@@ -169,9 +169,9 @@ Bootstrap::Output Bootstrap::Tick() {
     SayHello(output);
     ContinueFounding(output);
   } else if (peers_.empty()) {
-    output.halt =
+    output.halt = FailedPrecondition(
         "--initial-cluster-state=existing, but --initial-cluster lists no other member. Next: list "
-        "at least one running member";
+        "at least one running member");
   } else {
     std::vector<std::string> names;
     for (const auto& [name, peer] : peers_) names.push_back(name);
@@ -223,27 +223,24 @@ Bootstrap::Output Bootstrap::OnJoinResponse(const std::string& name,
                                             const absl::StatusOr<JoinAnswer>& response) {
   Output output;
   joining_ = false;
-  if (IsMember() || !halted_.empty()) return output;
+  if (IsMember() || !halt_error_.ok()) return output;
   if (!response.ok() || response->kind != JoinAnswer::Kind::kGranted) {
     const std::string reason(response.ok() ? response->reason : Message(response.status()));
     join_wait_ = fmt::format("\"{}\": {}", name, reason);
     if (!JoinsAsAdded()) return output;
     peers_.at(name).reason = reason;
-    if (response.ok() && response->kind == JoinAnswer::Kind::kRefused) output.halt = reason;
+    if (response.ok() && response->kind == JoinAnswer::Kind::kRefused)
+      output.halt = absl::FailedPreconditionError(reason);
     return output;
   }
   if (identity_.state == State::kMember && (identity_.cluster_id != response->cluster_id ||
                                             identity_.member_id != response->member_id)) {
-    std::string contradiction = fmt::format(
+    absl::Status& error = options_.discovery ? halt_error_ : output.halt;
+    error = FailedPrecondition(
         "this disk was granted member {} of cluster {}, and now member {} of cluster {}. Next: "
         "check {}; if the first cluster is gone, empty this data directory",
         Id(identity_.member_id), Id(identity_.cluster_id), Id(response->member_id),
         Id(response->cluster_id), Source());
-    if (options_.discovery) {
-      halted_ = std::move(contradiction);
-    } else {
-      output.halt = std::move(contradiction);
-    }
     return output;
   }
   if (identity_.state == State::kStale) {
@@ -284,8 +281,9 @@ Bootstrap::Output Bootstrap::OnHelloResponse(const std::string& name, uint64_t r
     return output;
   }
   peer.member.reset();
-  peer.reason = FaultOf(peer, *response);
-  if (!peer.reason.empty()) {
+  const absl::Status usable = CheckPeer(peer, *response);
+  peer.reason = Message(usable);
+  if (!usable.ok()) {
     peer.answers.clear();
     return output;
   }
@@ -313,7 +311,7 @@ Bootstrap::Output Bootstrap::OnHelloRequest(const NodeStatus& from) {
 
 bool Bootstrap::IsMissedCommit(const NodeStatus& member) const {
   return identity_.state == State::kPromised && identity_.record->cluster_id == member.cluster_id &&
-         (halted_.empty() || lost_);
+         (halt_error_.ok() || lost_);
 }
 
 void Bootstrap::OnMemberMet(const NodeStatus& member, Output& output) {
@@ -326,9 +324,9 @@ void Bootstrap::OnMemberMet(const NodeStatus& member, Output& output) {
   }
 }
 
-std::string Bootstrap::ContradictionWith(const NodeStatus& member) const {
+absl::Status Bootstrap::ContradictionWith(const NodeStatus& member) const {
   if (identity_.state == State::kPromised) {
-    return fmt::format(
+    return FailedPrecondition(
         "this disk has promised to found cluster {}, but \"{}\" is a member of cluster {}; a disk "
         "of one of the founders was replaced. Next: empty this data directory, then \"kvctl member "
         "add {}\" on a live member of the cluster that is to stay",
@@ -339,57 +337,61 @@ std::string Bootstrap::ContradictionWith(const NodeStatus& member) const {
       lost != nullptr ? fmt::format("\"kvctl member remove {}\"", Id(lost->member_id))
                       : fmt::format("\"kvctl member remove\" if \"kvctl member list\" shows \"{}\"",
                                     options_.name);
-  return fmt::format(
+  return FailedPrecondition(
       "this disk is blank, but \"{}\" is a member of cluster {}: this member's data is lost, or it "
       "never belonged there; a disk that was emptied cannot come back under its old id. Next: on a "
       "live member {}, then \"kvctl member add {}\"",
       member.name, Id(member.cluster_id), remove, options_.name);
 }
 
-std::string Bootstrap::FaultOf(const Peer& peer, const NodeStatus& node_status) const {
+absl::Status Bootstrap::CheckPeer(const Peer& peer, const NodeStatus& node_status) const {
   if (node_status.name != peer.listed.name) {
-    return fmt::format("the address belongs to \"{}\"; check {}", node_status.name, Source());
+    return FailedPrecondition("the address belongs to \"{}\"; check {}", node_status.name,
+                              Source());
   }
-  std::string protocol_fault = ProtocolFault(node_status.protocol_min, node_status.protocol_max);
-  if (!protocol_fault.empty()) return protocol_fault;
-  if (node_status.state == State::kHalted) return "is HALTED; its log has the reason";
+  RETURN_IF_ERROR(CheckProtocol(node_status.protocol_min, node_status.protocol_max));
+  if (node_status.state == State::kHalted)
+    return FailedPrecondition("is HALTED; its log has the reason");
   if (node_status.state == State::kRemoved) {
-    return fmt::format("was removed from cluster {}{}", Id(node_status.cluster_id),
-                       options_.discovery ? " and has not begun anew"
-                                          : "; empty its data directory to use it again");
+    return FailedPrecondition("was removed from cluster {}{}", Id(node_status.cluster_id),
+                              options_.discovery ? " and has not begun anew"
+                                                 : "; empty its data directory to use it again");
   }
   if (node_status.token_hash != options_.token_hash)
-    return "has a different --initial-cluster-token";
-  if (std::string fault = ConfigFaultOf(node_status); peer.required && !fault.empty()) return fault;
+    return FailedPrecondition("has a different --initial-cluster-token");
+  if (peer.required) RETURN_IF_ERROR(CheckPeerConfig(node_status));
   if (node_status.node_uuid == identity_.node_uuid) {
-    return "its data directory is a copy of this member's; empty one of them";
+    return FailedPrecondition("its data directory is a copy of this member's; empty one of them");
   }
   for (const auto& [name, other] : peers_) {
     if (name != node_status.name && !other.answers.empty() &&
         other.answers.rbegin()->second.node_uuid == node_status.node_uuid) {
-      return fmt::format("its data directory is a copy of that of \"{}\"; empty one of them", name);
+      return FailedPrecondition("its data directory is a copy of that of \"{}\"; empty one of them",
+                                name);
     }
   }
   if (IsCoordinator() && node_status.record && !ArePromisesVoid()) {
     const Founder& proposer = node_status.record->founders.front();
     if (proposer.node_uuid != identity_.node_uuid && proposer.node_uuid != node_status.node_uuid) {
-      return fmt::format(
+      return FailedPrecondition(
           "has promised to found cluster {} with disk {} of \"{}\", which is not this one; if that "
           "disk is gone and the cluster never served, empty the data directory of \"{}\"{}",
           Id(node_status.record->cluster_id), proposer.node_uuid, proposer.name, node_status.name,
           RestoreAgain(node_status.backup));
     }
   }
-  return "";
+  return absl::OkStatus();
 }
 
-std::string Bootstrap::ConfigFaultOf(const NodeStatus& node_status) const {
-  if (node_status.config_hash == config_hash_ && !config_hash_.empty()) return "";
-  if (!options_.discovery) return "has a different --initial-cluster";
-  if (node_status.config_hash.empty()) return "does not know yet how many members are wanted";
-  return options_.discovery->counts_slots()
-             ? "has a different number of wanted members or of founders"
-             : "has a different --join, --bootstrap-max-founders or --restore-from";
+absl::Status Bootstrap::CheckPeerConfig(const NodeStatus& node_status) const {
+  if (node_status.config_hash == config_hash_ && !config_hash_.empty()) return absl::OkStatus();
+  if (!options_.discovery) return FailedPrecondition("has a different --initial-cluster");
+  if (node_status.config_hash.empty())
+    return FailedPrecondition("does not know yet how many members are wanted");
+  return absl::FailedPreconditionError(
+      options_.discovery->counts_slots()
+          ? "has a different number of wanted members or of founders"
+          : "has a different --join, --bootstrap-max-founders or --restore-from");
 }
 
 std::optional<std::vector<Founder>> Bootstrap::AnsweringFounders() const {
@@ -438,20 +440,20 @@ bool Bootstrap::KeepsBackupFrom(const NodeStatus& member) const {
   return !unlisted || !BeganWithOwnBackup(member);
 }
 
-std::string Bootstrap::RestoreConflict() const {
-  if (IsMember()) return "";
-  std::string conflict;
+absl::Status Bootstrap::CheckRestore() const {
+  if (IsMember()) return absl::OkStatus();
+  absl::Status conflict;
   for (const auto& [name, peer] : peers_) {
     if (!peer.member) continue;
-    if (!KeepsBackupFrom(*peer.member)) return "";
-    if (conflict.empty()) conflict = BackupBesideCluster(*peer.member);
+    if (!KeepsBackupFrom(*peer.member)) return absl::OkStatus();
+    conflict.Update(BackupBesideCluster(*peer.member));
   }
-  if (conflict.empty()) conflict = UnlistedBackup();
-  return conflict.empty() ? DifferentBackups() : conflict;
+  conflict.Update(CheckNoUnlistedBackup());
+  return conflict.ok() ? CheckBackupsEqual() : conflict;
 }
 
-std::string Bootstrap::BackupBesideCluster(const NodeStatus& member) const {
-  return fmt::format(
+absl::Status Bootstrap::BackupBesideCluster(const NodeStatus& member) const {
+  return FailedPrecondition(
       "this disk holds a restored backup ({}), but \"{}\" is a member of cluster {}{}. Next: to "
       "keep that cluster and its data, {}start this member with an empty data directory. To "
       "replace that cluster by the backup, stop all its members first; then restore the backup on "
@@ -476,23 +478,23 @@ std::vector<Founder> Bootstrap::RequiredDisks() const {
   return disks;
 }
 
-std::string Bootstrap::UnlistedBackup() const {
-  if (!unlisted_ || unlisted_round_ + kRoundsKept <= round_) return "";
-  if (BackupsOf(RequiredDisks()).contains(unlisted_->backup)) return "";
-  return fmt::format(
+absl::Status Bootstrap::CheckNoUnlistedBackup() const {
+  if (!unlisted_ || unlisted_round_ + kRoundsKept <= round_) return absl::OkStatus();
+  if (BackupsOf(RequiredDisks()).contains(unlisted_->backup)) return absl::OkStatus();
+  return FailedPrecondition(
       "\"{0}\" holds a restored backup ({1}), but it is not one of the members that create the "
       "cluster. Next: restore that backup on \"{2}\", or stop \"{0}\"",
       unlisted_->name, unlisted_->backup, options_.name);
 }
 
-std::string Bootstrap::DifferentBackups() const {
+absl::Status Bootstrap::CheckBackupsEqual() const {
   const auto backups = BackupsOf(RequiredDisks());
-  if (backups.size() < 2) return "";
+  if (backups.size() < 2) return absl::OkStatus();
   std::vector<std::string> held;
   for (const auto& [backup, names] : backups) {
     held.push_back(fmt::format("\"{}\" ({})", fmt::join(names, "\" and \""), backup));
   }
-  return fmt::format(
+  return FailedPrecondition(
       "the disks hold different backups: {}. Next: stop the members with the wrong backup, empty "
       "their data directories, and start them again",
       fmt::join(held, "; "));
@@ -508,9 +510,9 @@ void Bootstrap::ContinueFounding(Output& output) {
 
 void Bootstrap::ProposeIfAllAnswered(Output& output) {
   const bool may_found = identity_.state == State::kBlank || identity_.state == State::kPromised;
-  if (!may_found || !IsCoordinator() || !BoundTo(identity_.node_uuid).empty()) return;
+  if (!may_found || !IsCoordinator() || !CheckNotBound(identity_.node_uuid).ok()) return;
   std::optional<std::vector<Founder>> founders = AnsweringFounders();
-  if (!founders || !MayPropose(*founders) || !UnlistedBackup().empty()) return;
+  if (!founders || !MayPropose(*founders) || !CheckNoUnlistedBackup().ok()) return;
   // After a crash of the coordinator its promise still holds: it continues with the same founders.
   const bool again = identity_.state == State::kPromised &&
                      identity_.record->token_hash == options_.token_hash &&
@@ -555,17 +557,14 @@ void Bootstrap::AskPromises(Output& output) {
 
 Bootstrap::Output Bootstrap::OnPrepareResponse(const std::string& name,
                                                const FoundingRecord& record,
-                                               const absl::StatusOr<std::string>& refusal) {
+                                               const absl::Status& verdict) {
   Output output;
   const auto at = peers_.find(name);
   if (IsMember() || !proposal_ || proposal_->record != record || at == peers_.end()) return output;
-  if (!refusal.ok()) {
-    at->second.reason = std::string(Message(refusal.status()));
-    return output;
-  }
-  if (!refusal->empty()) {
-    // The founder's state has changed since the survey: ask it again.
-    at->second.reason = *refusal;
+  if (!verdict.ok()) {
+    at->second.reason = Message(verdict);
+    if (!absl::IsFailedPrecondition(verdict)) return output;
+    // The founder has refused, so its state has changed since the survey. Ask it again.
     at->second.answers.clear();
     proposal_.reset();
     return output;
@@ -606,8 +605,8 @@ void Bootstrap::BecomeFounder(const FoundingRecord& record, Output& output) {
 
 Bootstrap::Output Bootstrap::OnPrepareRequest(const FoundingRecord& record) {
   Output output;
-  output.refusal = FaultOf(record);
-  if (!output.refusal->empty()) return output;
+  output.verdict = CheckRecord(record);
+  if (!output.verdict.ok()) return output;
   if (identity_.state == State::kPromised && *identity_.record == record) return output;
   identity_.state = State::kPromised;
   identity_.name = options_.name;
@@ -616,25 +615,26 @@ Bootstrap::Output Bootstrap::OnPrepareRequest(const FoundingRecord& record) {
   return output;
 }
 
-std::string Bootstrap::WhyNoPromise() const {
-  if (!JoinsAsAdded()) return "";
-  return fmt::format("\"{}\" joins a running cluster (--initial-cluster-state=existing)",
-                     options_.name);
+absl::Status Bootstrap::CheckMayPromise() const {
+  if (!JoinsAsAdded()) return absl::OkStatus();
+  return FailedPrecondition("\"{}\" joins a running cluster (--initial-cluster-state=existing)",
+                            options_.name);
 }
 
-std::string Bootstrap::FaultOf(const FoundingRecord& record) const {
+absl::Status Bootstrap::CheckRecord(const FoundingRecord& record) const {
   if (identity_.cluster_id != 0) {
     const std::string_view is = identity_.state == State::kMember    ? "a member"
                                 : identity_.state == State::kRemoved ? "a removed member"
                                                                      : "on an old disk of a member";
-    return fmt::format("\"{}\" is {} of cluster {}", options_.name, is, Id(identity_.cluster_id));
+    return FailedPrecondition("\"{}\" is {} of cluster {}", options_.name, is,
+                              Id(identity_.cluster_id));
   }
-  if (std::string why = WhyNoPromise(); !why.empty()) return why;
-  if (record.token_hash != options_.token_hash) return "a different --initial-cluster-token";
+  RETURN_IF_ERROR(CheckMayPromise());
+  if (record.token_hash != options_.token_hash)
+    return FailedPrecondition("a different --initial-cluster-token");
   if (!HasExpectedFounders(record)) {
-    return options_.discovery
-               ? fmt::format("the founders are not those that \"{}\" expects", options_.name)
-               : "a different --initial-cluster";
+    if (!options_.discovery) return FailedPrecondition("a different --initial-cluster");
+    return FailedPrecondition("the founders are not those that \"{}\" expects", options_.name);
   }
   std::set<uint64_t> ids;
   std::set<std::string> uuids;
@@ -644,21 +644,21 @@ std::string Bootstrap::FaultOf(const FoundingRecord& record) const {
   }
   if (record.cluster_id == 0 || ids.contains(0) || ids.size() != record.founders.size() ||
       uuids.size() != record.founders.size()) {
-    return "the founding record has an id or a disk twice, or an id of 0";
+    return FailedPrecondition("the founding record has an id or a disk twice, or an id of 0");
   }
   const Founder& self = *record.Find(options_.name);
   if (self.node_uuid != identity_.node_uuid || self.backup != options_.backup) {
-    return fmt::format("the disk of \"{}\" was replaced", options_.name);
+    return FailedPrecondition("the disk of \"{}\" was replaced", options_.name);
   }
   const Founder& proposer = record.founders.front();
-  if (std::string bound = BoundTo(proposer.node_uuid); !bound.empty()) return bound;
-  if (MUTANT("founding.old_record_promised")) return "";
+  RETURN_IF_ERROR(CheckNotBound(proposer.node_uuid));
+  if (MUTANT("founding.old_record_promised")) return absl::OkStatus();
   if (identity_.state == State::kPromised && *identity_.record != record &&
       identity_.record->founders.front().node_uuid == proposer.node_uuid &&
       record.attempt <= identity_.record->attempt) {
-    return "a newer founding record was promised";
+    return FailedPrecondition("a newer founding record was promised");
   }
-  return "";
+  return absl::OkStatus();
 }
 
 // Whether this process is a founder, and would have chosen the same founders from these disks.
@@ -674,13 +674,14 @@ bool Bootstrap::HasExpectedFounders(const FoundingRecord& record) const {
          record.founders == ChooseFounders(std::move(disks), founders_);
 }
 
-std::string Bootstrap::BoundTo(std::string_view proposer_uuid) const {
-  if (MUTANT("founding.promise_binds_nobody")) return "";
-  if (identity_.state != State::kPromised) return "";
+absl::Status Bootstrap::CheckNotBound(std::string_view proposer_uuid) const {
+  if (MUTANT("founding.promise_binds_nobody")) return absl::OkStatus();
+  if (identity_.state != State::kPromised) return absl::OkStatus();
   const Founder& promised = identity_.record->founders.front();
   // A record that this disk proposed never became a cluster: the disk would be a member of it.
-  if (promised.node_uuid == proposer_uuid || promised.node_uuid == identity_.node_uuid) return "";
-  return fmt::format(
+  if (promised.node_uuid == proposer_uuid || promised.node_uuid == identity_.node_uuid)
+    return absl::OkStatus();
+  return FailedPrecondition(
       "\"{}\" has promised to found cluster {} with disk {} of \"{}\"; if that disk is gone and "
       "the cluster never served, empty the data directory of \"{}\"{}",
       options_.name, Id(identity_.record->cluster_id), promised.node_uuid, promised.name,
@@ -689,17 +690,16 @@ std::string Bootstrap::BoundTo(std::string_view proposer_uuid) const {
 
 Bootstrap::Output Bootstrap::OnCommitRequest(const FoundingRecord& record) {
   Output output;
-  output.refusal = "";
   if (IsMember()) {
     if (identity_.cluster_id != record.cluster_id) {
-      output.refusal =
-          fmt::format("\"{}\" is a member of cluster {}", options_.name, Id(identity_.cluster_id));
+      output.verdict = FailedPrecondition("\"{}\" is a member of cluster {}", options_.name,
+                                          Id(identity_.cluster_id));
     }
     return output;
   }
   if (identity_.state != State::kPromised || *identity_.record != record ||
-      (!halted_.empty() && !lost_)) {
-    output.refusal = fmt::format("\"{}\" has not promised this record", options_.name);
+      (!halt_error_.ok() && !lost_)) {
+    output.verdict = FailedPrecondition("\"{}\" has not promised this record", options_.name);
     return output;
   }
   BecomeFounder(record, output);
@@ -710,31 +710,33 @@ Bootstrap::Output Bootstrap::OnCommitRequest(const FoundingRecord& record) {
 
 Bootstrap::Output Bootstrap::OnForgetRequest(uint64_t cluster_id) {
   Output output;
-  output.refusal = IsMember() ? fmt::format("\"{}\" is a member of cluster {} and holds its data",
+  output.verdict = IsMember()
+                       ? FailedPrecondition("\"{}\" is a member of cluster {} and holds its data",
                                             options_.name, Id(identity_.cluster_id))
-                              : Forget(cluster_id, output);
+                       : Forget(cluster_id, output);
   return output;
 }
 
-std::string Bootstrap::Forget(uint64_t /*cluster_id*/, Output& /*output*/) {
-  return "there is no marker here, so nothing keeps blank disks from founding a cluster";
+absl::Status Bootstrap::Forget(uint64_t /*cluster_id*/, Output& /*output*/) {
+  return FailedPrecondition(
+      "there is no marker here, so nothing keeps blank disks from founding a cluster");
 }
 
 NodeStatus Bootstrap::node_status() const {
   NodeStatus node_status = StatusOf(options_, identity_);
   node_status.node_uuid = uuid();
   // After the loss of all disks, the process keeps looking for members, and reports no halt.
-  if (!halted_.empty() && !lost_) node_status.state = State::kHalted;
+  if (!halt_error_.ok() && !lost_) node_status.state = State::kHalted;
   node_status.config_hash = config_hash_;
   if (!IsMember()) node_status.backup = options_.backup;
   return node_status;
 }
 
 std::vector<std::string> Bootstrap::Missing() const {
-  if (!halted_.empty()) return {halted_};
+  if (!halt_error_.ok()) return {std::string(Message(halt_error_))};
   std::vector<std::string> missing;
   if (IsMember()) return missing;
-  if (std::string conflict = RestoreConflict(); !conflict.empty()) return {conflict};
+  if (absl::Status restore = CheckRestore(); !restore.ok()) return {std::string(Message(restore))};
   for (const auto& [name, peer] : peers_) {
     if (peer.reason.empty() || (!peer.required && !peer.named && !required_.empty())) continue;
     missing.push_back(
@@ -748,7 +750,8 @@ std::vector<std::string> Bootstrap::Missing() const {
     }
     return missing;
   }
-  if (std::string bound = BoundTo(identity_.node_uuid); !bound.empty()) missing.push_back(bound);
+  const absl::Status unbound = CheckNotBound(identity_.node_uuid);
+  if (!unbound.ok()) missing.emplace_back(Message(unbound));
   return missing;
 }
 

@@ -105,8 +105,8 @@ class Bootstrap {
   // The actions for the driver, in this order.
   struct Output {
     std::optional<Identity> persist;  // Must be durable before any action below.
-    // The response to Prepare, Commit and Forget; empty: granted.
-    std::optional<std::string> refusal;
+    // The response to a Prepare, Commit or Forget request. A refusal is FAILED_PRECONDITION.
+    absl::Status verdict;
     std::vector<Request> requests;
     std::optional<Marker> write_marker;  // Answered by OnMarkerWritten.
     bool read_marker = false;            // Answered by OnMarkerRead.
@@ -114,8 +114,8 @@ class Bootstrap {
     bool read_names = false;             // Answered by OnNames.
     // The disk of a former member must become blank. If this is set, no other field is.
     bool begin_anew = false;
-    // With a list: the process must stop. The reason and the next step.
-    std::optional<std::string> halt;
+    // If this is an error, the process must exit with it. Always OK under discovery.
+    absl::Status halt;
   };
 
   // Returns a DiscoveryBootstrap if `options.discovery` is set, and otherwise a Bootstrap.
@@ -131,12 +131,12 @@ class Bootstrap {
   Output OnHelloResponse(const std::string& name, uint64_t round,
                          const absl::StatusOr<NodeStatus>& response);
   Output OnPrepareResponse(const std::string& name, const FoundingRecord& record,
-                           const absl::StatusOr<std::string>& refusal);
+                           const absl::Status& verdict);
   Output OnJoinResponse(const std::string& name, const absl::StatusOr<JoinAnswer>& response);
   Output OnHelloRequest(const NodeStatus& from);
   Output OnPrepareRequest(const FoundingRecord& record);
   Output OnCommitRequest(const FoundingRecord& record);
-  // An operator gives up the cluster whose disks are all lost: refusal, or write_marker.
+  // Handles `kvctl cluster forget`. If the verdict is OK, the output has a marker to write.
   Output OnForgetRequest(uint64_t cluster_id);
   // Only discovery uses these inputs. Each read or write of the marker gets exactly one result.
   virtual Output OnDesiredCount(const DesiredCount& /*desired*/) { return {}; }
@@ -144,7 +144,7 @@ class Bootstrap {
   virtual Output OnMarkerRead(const absl::StatusOr<Marker>& /*marker*/) { return {}; }
   virtual Output OnMarkerWritten(const absl::Status& /*status*/) { return {}; }
   // Records a contradiction that the owner has found.
-  void Halt(std::string reason) { halted_ = std::move(reason); }
+  void Halt(absl::Status error) { halt_error_ = std::move(error); }
 
   // The response to another disk's request to join, until this process runs as a member.
   std::string WhyNotAdmit() const;
@@ -153,11 +153,10 @@ class Bootstrap {
   const Identity& identity() const { return identity_; }
   // Whether this disk is a member that knows the other members. It may start then.
   bool IsMember() const;
-  // Under discovery: the contradiction that stopped this process; empty: none.
-  const std::string& halted() const { return halted_; }
-  // Why a restore cannot go on until an operator acts, with the next step; empty: no reason. The
-  // disk goes on asking, so the operator need not restart it.
-  std::string RestoreConflict() const;
+  // The contradiction that has halted this process, or OK.
+  const absl::Status& halt_error() const { return halt_error_; }
+  // Fails if a restore needs an operator. The process keeps retrying, so it needs no restart.
+  absl::Status CheckRestore() const;
   // The members that admitted this disk. Set only if the disk has joined since this start.
   const std::optional<raft::Members>& joined() const { return joined_; }
   JoinRequest MakeJoinRequest() const;
@@ -187,16 +186,16 @@ class Bootstrap {
 
   // Called when this disk, which is no member yet, meets a member of a cluster.
   virtual void OnMemberMet(const NodeStatus& member, Output& output);
-  // Why this disk promises nothing now, whatever the record; empty: it may promise.
-  virtual std::string WhyNoPromise() const;
+  // Fails if this disk must not promise any record now.
+  virtual absl::Status CheckMayPromise() const;
   // Whether the coordinator may propose a record once all processes have answered.
   virtual bool MayPropose(const std::vector<Founder>& /*founders*/) { return true; }
   // Whether promises that were made before are void.
   virtual bool ArePromisesVoid() const { return false; }
   // Called when all founders have promised the proposal.
   virtual void OnAllPromised(Output& output) { BecomeFounder(proposal_->record, output); }
-  // Why a cluster may not be given up; empty: it may, and `write_marker` is set.
-  virtual std::string Forget(uint64_t cluster_id, Output& output);
+  // Gives up a lost cluster by setting `output.write_marker`.
+  virtual absl::Status Forget(uint64_t cluster_id, Output& output);
 
   bool JoinsAsAdded() const;  // Whether this disk joins as a member that an operator has added.
   void AskToJoin(const std::vector<std::string>& names, Output& output);
@@ -221,7 +220,7 @@ class Bootstrap {
   void BecomeFounder(const FoundingRecord& record, Output& output);
   // Whether this disk promised to found the cluster of `member`, and missed the commit.
   bool IsMissedCommit(const NodeStatus& member) const;
-  std::string ContradictionWith(const NodeStatus& member) const;
+  absl::Status ContradictionWith(const NodeStatus& member) const;
   // The source of names and addresses, for error messages.
   std::string_view Source() const;
   // The uuid of this disk. A stale disk uses the uuid that it will have once it is blank.
@@ -239,23 +238,23 @@ class Bootstrap {
   std::optional<Proposal> proposal_;  // Only the coordinator has a proposal.
   bool joining_ = false;              // A response to kJoin is outstanding.
   std::string join_wait_;             // Why no member has admitted this disk yet.
-  std::string halted_;
+  absl::Status halt_error_;
   bool lost_ = false;  // The process has halted because all disks are lost. This may end.
 
  private:
-  // Why nothing is founded with a peer of this status; empty: no reason. The same below.
-  std::string FaultOf(const Peer& peer, const NodeStatus& node_status) const;
-  std::string ConfigFaultOf(const NodeStatus& node_status) const;
-  // Why a record is not promised.
-  std::string FaultOf(const FoundingRecord& record) const;
+  // Fails if this disk cannot found a cluster with the peer.
+  absl::Status CheckPeer(const Peer& peer, const NodeStatus& node_status) const;
+  absl::Status CheckPeerConfig(const NodeStatus& node_status) const;
+  // Fails if this disk must not promise `record`.
+  absl::Status CheckRecord(const FoundingRecord& record) const;
   bool HasExpectedFounders(const FoundingRecord& record) const;
-  std::string BackupBesideCluster(const NodeStatus& member) const;
+  absl::Status BackupBesideCluster(const NodeStatus& member) const;
   std::vector<Founder> RequiredDisks() const;  // Sets only the name and the backup of each disk.
-  std::string UnlistedBackup() const;
-  std::string DifferentBackups() const;
+  absl::Status CheckNoUnlistedBackup() const;
+  absl::Status CheckBackupsEqual() const;
   bool BeganWithOwnBackup(const NodeStatus& member) const;
-  // An earlier promise that only another disk may replace; empty: none.
-  std::string BoundTo(std::string_view proposer_uuid) const;
+  // Fails if an earlier promise binds this disk to another proposer.
+  absl::Status CheckNotBound(std::string_view proposer_uuid) const;
   void ProposeIfAllAnswered(Output& output);
   FoundingRecord MakeRecord(std::vector<Founder> founders);
   void AskPromises(Output& output);

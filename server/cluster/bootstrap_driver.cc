@@ -20,7 +20,8 @@ constexpr absl::Duration kReportInterval = absl::Seconds(10);
 template <typename Decode>
 auto DecodeAnswer(const absl::StatusOr<std::string>& answer, Decode decode)
     -> decltype(decode(*answer)) {
-  if (!answer.ok()) return answer.status();
+  // No failed call may have the code of a refusal.
+  if (!answer.ok()) return absl::UnavailableError(answer.status().message());
   return decode(*answer);
 }
 
@@ -48,10 +49,11 @@ void BootstrapDriver::Start(Done done) {
   Serve(kJoinCall, &BootstrapDriver::ServeJoin);  // A running member replaces this handler.
   // Development builds ask to join with this call, and show the error to their operator.
   parts_.network->Handle("claim", [](const std::string&, absl::Duration, Network::Answer answer) {
-    std::move(answer)(absl::UnavailableError("the joining process " + ProtocolFault(1, 1)));
+    std::move(answer)(MakeStatus(absl::StatusCode::kUnavailable, "the joining process {}",
+                                 Message(CheckProtocol(1, 1))));
   });
-  if (bootstrap_->IsMember() && bootstrap_->halted().empty()) return Finish(absl::OkStatus());
-  if (!bootstrap_->halted().empty()) return Tick();
+  if (bootstrap_->IsMember() && bootstrap_->halt_error().ok()) return Finish(absl::OkStatus());
+  if (!bootstrap_->halt_error().ok()) return Tick();
   std::vector<std::string> others;
   for (const ListedMember& peer : peers()) others.push_back(peer.name);
   if (options_.discovery) {
@@ -89,14 +91,14 @@ void BootstrapDriver::CarryOut(Bootstrap::Output output, PeerCaller caller) {
   const State reached = output.persist ? output.persist->state : State::kBlank;
   FAILPOINT("founding.promised", reached == State::kPromised);
   FAILPOINT("founding.member", reached == State::kMember);
-  if (output.refusal) caller.Answer(EncodeRefusal(*output.refusal));
+  caller.Answer(EncodeVerdict(output.verdict));  // Only Prepare and Commit have a caller.
   ReadPlatform(output);
   for (const Bootstrap::Request& request : output.requests) Send(request);
   FAILPOINT("founding.promise_told", reached == State::kPromised);
   FAILPOINT("founding.member_told", reached == State::kMember);
-  if (output.halt) {
-    Finish(MakeStatus(absl::StatusCode::kFailedPrecondition, "{}", *output.halt));
-  } else if (bootstrap_->IsMember() && bootstrap_->halted().empty()) {
+  if (!output.halt.ok()) {
+    Finish(output.halt);
+  } else if (bootstrap_->IsMember() && bootstrap_->halt_error().ok()) {
     Finish(absl::OkStatus());
   }
   if (output.begin_anew) {
@@ -143,7 +145,7 @@ void BootstrapDriver::Send(const Bootstrap::Request& request) {
       return call(kPrepareCall, EncodeRecordRequest(*request.record), kCallTimeout,
                   [this, request](const absl::StatusOr<std::string>& answer) {
                     CarryOut(bootstrap_->OnPrepareResponse(request.to, *request.record,
-                                                           DecodeAnswer(answer, DecodeRefusal)));
+                                                           DecodeAnswer(answer, DecodeVerdict)));
                   });
     case Kind::kCommit:
       // The response is ignored, because a founder also learns of the commit from the next Hello.
@@ -243,10 +245,7 @@ NodeStatus BootstrapDriver::node_status() const {
 
 void BootstrapDriver::Forget(uint64_t cluster_id, Forgotten done) {
   Bootstrap::Output output = bootstrap_->OnForgetRequest(cluster_id);
-  if (!output.refusal->empty()) {
-    return std::move(done)(
-        MakeStatus(absl::StatusCode::kFailedPrecondition, "{}", *output.refusal));
-  }
+  if (!output.verdict.ok()) return std::move(done)(output.verdict);
   parts_.warn(
       fmt::format("an operator gives up cluster {:x}, whose disks are all lost: blank "
                   "disks may found a new one",
@@ -256,7 +255,7 @@ void BootstrapDriver::Forget(uint64_t cluster_id, Forgotten done) {
 }
 
 void BootstrapDriver::Halt(std::string reason) {
-  bootstrap_->Halt(std::move(reason));
+  bootstrap_->Halt(absl::FailedPreconditionError(reason));
   if (finished_ && !ticking_) {
     Tick();
   } else {
@@ -265,23 +264,23 @@ void BootstrapDriver::Halt(std::string reason) {
 }
 
 // A halted process goes on reporting, even if it was a member before.
-bool BootstrapDriver::IsDone() const { return finished_ && bootstrap_->halted().empty(); }
+bool BootstrapDriver::IsDone() const { return finished_ && bootstrap_->halt_error().ok(); }
 
 void BootstrapDriver::Report() {
   const std::vector<std::string> missing = bootstrap_->Missing();
-  const std::string& halt = bootstrap_->halted();
-  if (parts_.report) parts_.report(halt.empty() ? identity().state : State::kHalted, missing);
+  const absl::Status& halt = bootstrap_->halt_error();
+  if (parts_.report) parts_.report(halt.ok() ? identity().state : State::kHalted, missing);
   // A new contradiction is logged at once.
-  const std::string contradiction = halt.empty() ? bootstrap_->RestoreConflict() : halt;
-  const bool is_new = !contradiction.empty() && contradiction != reported_contradiction_;
+  const absl::Status contradiction = halt.ok() ? bootstrap_->CheckRestore() : halt;
+  const bool is_new = !contradiction.ok() && contradiction != reported_contradiction_;
   if (!is_new && parts_.runtime->Uptime() - reported_ < kReportInterval) return;
   reported_ = parts_.runtime->Uptime();
   reported_contradiction_ = contradiction;
   if (missing.empty()) return;
-  if (!halt.empty()) {
+  if (!halt.ok()) {
     parts_.warn(fmt::format("HALTED: {}", fmt::join(missing, "; ")));
-  } else if (!contradiction.empty()) {
-    parts_.warn(fmt::format("refusing to serve: {}", contradiction));
+  } else if (!contradiction.ok()) {
+    parts_.warn(fmt::format("refusing to serve: {}", Message(contradiction)));
   } else {
     parts_.log(fmt::format("not a member yet; waiting for: {}", fmt::join(missing, "; ")));
   }

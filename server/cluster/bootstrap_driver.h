@@ -100,7 +100,7 @@ class BootstrapDriver {
   bool reading_marker_ = false;
   std::map<std::string, size_t> url_choices_;  // The index of the URL in use, by peer name.
   absl::Duration reported_;
-  std::string reported_contradiction_;
+  absl::Status reported_contradiction_;
   Forgotten forgotten_;  // The callback of Forget, while the marker is being written.
   const std::shared_ptr<LoopHandle> handle_;
 };

@@ -32,23 +32,23 @@ std::vector<const NodeStatus*> WithLeader(std::vector<const NodeStatus*> members
   return members;
 }
 
-// Why a count cannot be used; empty: it can.
-std::string CountFaultOf(const DesiredCount& desired) {
+absl::Status CheckCount(const DesiredCount& desired) {
   switch (desired.kind) {
     case DesiredCount::Kind::kUnknown:
-      return fmt::format("the number of wanted members is not known: {}", desired.reason);
+      return FailedPrecondition("the number of wanted members is not known: {}", desired.reason);
     case DesiredCount::Kind::kDenied:
-      return fmt::format("the number of wanted members cannot be read, access is denied: {}",
-                         desired.reason);
+      return FailedPrecondition("the number of wanted members cannot be read, access is denied: {}",
+                                desired.reason);
     case DesiredCount::Kind::kEnding:
-      return "the platform is deleting all members";
+      return FailedPrecondition("the platform is deleting all members");
     case DesiredCount::Kind::kCount:
       break;
   }
-  if (desired.count == 0) return "suspended: 0 members are wanted";
-  if (desired.count <= kSlotsMax && desired.first <= UINT32_MAX) return "";
-  return fmt::format("{} members are wanted, which is more than the {} that a cluster can have",
-                     desired.count, kSlotsMax);
+  if (desired.count == 0) return FailedPrecondition("suspended: 0 members are wanted");
+  if (desired.count <= kSlotsMax && desired.first <= UINT32_MAX) return absl::OkStatus();
+  return FailedPrecondition(
+      "{} members are wanted, which is more than the {} that a cluster can have", desired.count,
+      kSlotsMax);
 }
 
 }  // namespace
@@ -76,7 +76,7 @@ void DiscoveryBootstrap::SetSlots(std::vector<ListedMember> required,
 
 Bootstrap::Output DiscoveryBootstrap::Tick() {
   Output output;
-  if (IsMember() || (!halted_.empty() && !lost_)) return output;
+  if (IsMember() || (!halt_error_.ok() && !lost_)) return output;
   ++round_;
   if (identity_.state == State::kRemoved) {
     ReadPlatform(output);
@@ -103,13 +103,13 @@ void DiscoveryBootstrap::ReadPlatform(Output& output) {
 
 Bootstrap::Output DiscoveryBootstrap::OnDesiredCount(const DesiredCount& desired) {
   if (IsMember() || !discovery_.counts_slots()) return {};
-  waits_.desired = CountFaultOf(desired);
-  const bool counted = waits_.desired.empty();
+  const absl::Status counted = CheckCount(desired);
+  waits_.desired = Message(counted);
   std::vector<ListedMember> required;
-  if (counted) required = discovery_.Slots(desired.first, desired.count);
+  if (counted.ok()) required = discovery_.Slots(desired.first, desired.count);
   if (required == required_) return {};
   const uint64_t asked = std::max<uint64_t>(desired.count, discovery_.founders_max);
-  SetSlots(std::move(required), counted ? discovery_.Slots(desired.first, asked) : peers());
+  SetSlots(std::move(required), counted.ok() ? discovery_.Slots(desired.first, asked) : peers());
   return {};
 }
 
@@ -174,12 +174,12 @@ bool DiscoveryBootstrap::JoinMembers(Output& output) {
     return false;
   }
   lost_ = false;
-  halted_.clear();
-  if (!options_.backup.empty() && !RestoreConflict().empty()) return true;
-  halted_ = ContradictionAmong(members);
-  if (!halted_.empty() || joining_) return true;
-  if (std::string why = WhyNotJoin(*members.front()); !why.empty()) {
-    join_wait_ = std::move(why);
+  halt_error_ = absl::OkStatus();
+  if (!options_.backup.empty() && !CheckRestore().ok()) return true;
+  halt_error_ = CheckMembersAgree(members);
+  if (!halt_error_.ok() || joining_) return true;
+  if (const absl::Status allowed = CheckMayJoin(*members.front()); !allowed.ok()) {
+    join_wait_ = Message(allowed);
     return true;
   }
   std::vector<std::string> names;
@@ -191,72 +191,74 @@ bool DiscoveryBootstrap::JoinMembers(Output& output) {
   return true;
 }
 
-std::string DiscoveryBootstrap::ContradictionAmong(
+absl::Status DiscoveryBootstrap::CheckMembersAgree(
     const std::vector<const NodeStatus*>& members) const {
   const NodeStatus& first = *members.front();
   for (const NodeStatus* member : members) {
     bool other_cluster = member->cluster_id != first.cluster_id;
     if (MUTANT("founding.two_clusters_overlooked")) other_cluster = false;
     if (other_cluster) {
-      return fmt::format(
+      return FailedPrecondition(
           "\"{}\" is a member of cluster {:x} and \"{}\" of cluster {:x}: two clusters have these "
           "names. Next: find out which one holds the data, stop the other one's members, and start "
           "this member again",
           first.name, first.cluster_id, member->name, member->cluster_id);
     }
     if (member->node_uuid == uuid()) {
-      return fmt::format("the data directory of \"{}\" is a copy of this member's; empty this one",
-                         member->name);
+      return FailedPrecondition(
+          "the data directory of \"{}\" is a copy of this member's; empty this one", member->name);
     }
   }
   if (identity_.state == State::kMember && identity_.cluster_id != first.cluster_id) {
-    return fmt::format(
+    return FailedPrecondition(
         "this disk was admitted to cluster {:x}, but \"{}\" is a member of cluster {:x}; if the "
         "first is gone, empty this data directory",
         identity_.cluster_id, first.name, first.cluster_id);
   }
-  if (identity_.state != State::kPromised) return "";
+  if (identity_.state != State::kPromised) return absl::OkStatus();
   // If the disk that proposed the record is a member of another cluster, the promised cluster can
   // never form.
   const std::string& proposer = identity_.record->founders.front().node_uuid;
   const bool is_void = std::ranges::any_of(
       members, [&proposer](const NodeStatus* member) { return member->node_uuid == proposer; });
-  return is_void ? "" : ContradictionWith(first);
+  return is_void ? absl::OkStatus() : ContradictionWith(first);
 }
 
-std::string DiscoveryBootstrap::WhyNotJoin(const NodeStatus& member) const {
+absl::Status DiscoveryBootstrap::CheckMayJoin(const NodeStatus& member) const {
   const bool is_damaged = identity_.state == State::kStale && options_.log_damaged;
   if (is_damaged && identity_.superseded_by == 0 && member.cluster_id != identity_.cluster_id) {
-    return fmt::format("an operator, because \"{}\" is a member of another cluster, {:x}",
-                       member.name, member.cluster_id);
+    return FailedPrecondition("an operator, because \"{}\" is a member of another cluster, {:x}",
+                              member.name, member.cluster_id);
   }
   if (discovery_.counts_slots() && waits_.desired.empty() && !IsRequired(options_.name)) {
-    return fmt::format("\"{}\" is not wanted: the {} wanted members are \"{}\" to \"{}\"",
-                       options_.name, required_.size(), required_.front().name,
-                       required_.back().name);
+    return FailedPrecondition("\"{}\" is not wanted: the {} wanted members are \"{}\" to \"{}\"",
+                              options_.name, required_.size(), required_.front().name,
+                              required_.back().name);
   }
   if (IsMarkedAsFormed() && marker_->cluster_id != member.cluster_id) {
-    return fmt::format(
+    return FailedPrecondition(
         "\"{}\" is a member of cluster {:x}, but the marker names cluster {:x}; correct the "
         "marker, or stop the members of the wrong one",
         member.name, member.cluster_id, marker_->cluster_id);
   }
-  return "";
+  return absl::OkStatus();
 }
 
 // Founding.
 
-std::string DiscoveryBootstrap::WhyNoPromise() const {
-  if (!halted_.empty()) return fmt::format("\"{}\" has halted: {}", options_.name, halted_);
+absl::Status DiscoveryBootstrap::CheckMayPromise() const {
+  if (!halt_error_.ok())
+    return FailedPrecondition("\"{}\" has halted: {}", options_.name, Message(halt_error_));
   if (joining_ || !Members().empty()) {
-    return fmt::format("\"{}\" has met a cluster and joins it", options_.name);
+    return FailedPrecondition("\"{}\" has met a cluster and joins it", options_.name);
   }
-  if (required_.empty()) return fmt::format("\"{}\" waits: {}", options_.name, waits_.desired);
-  return "";
+  if (required_.empty())
+    return FailedPrecondition("\"{}\" waits: {}", options_.name, waits_.desired);
+  return absl::OkStatus();
 }
 
 bool DiscoveryBootstrap::MayPropose(const std::vector<Founder>& founders) {
-  if (!halted_.empty() || !Members().empty() || joining_) return false;
+  if (!halt_error_.ok() || !Members().empty() || joining_) return false;
   if (MustKnowNames() && !names_) return false;
   if (discovery_.has_marker) return MarkerAllowsFounding();
   // An operator who restores a backup asks for a new cluster.
@@ -281,19 +283,19 @@ bool DiscoveryBootstrap::MarkerAllowsFounding() const {
 
 // Halts the process if the marker names a cluster, but all wanted slots answer as non-members.
 bool DiscoveryBootstrap::IsTotalLoss() {
-  if (!halted_.empty() && !lost_) return true;
+  if (!halt_error_.ok() && !lost_) return true;
   const std::optional<std::vector<Founder>> founders = AnsweringFounders();
   lost_ = discovery_.has_marker && IsMarkedAsFormed() && !discovery_.reinitialize &&
           IsRequired(options_.name) && founders;
   if (MUTANT("founding.formed_is_refounded")) lost_ = false;
-  halted_.clear();
+  halt_error_ = absl::OkStatus();
   if (lost_ && HoldsBackup(*founders)) {
-    halted_ = fmt::format(
+    halt_error_ = FailedPrecondition(
         "a backup is restored, but the marker still names cluster {:x}. Next: \"kvctl cluster "
         "forget {:x}\" to found a new cluster with the backup",
         marker_->cluster_id, marker_->cluster_id);
   } else if (lost_) {
-    halted_ = fmt::format(
+    halt_error_ = FailedPrecondition(
         "no disk holds data, but cluster {:x} existed: it is lost. Next: restore a backup, or "
         "\"kvctl cluster forget {:x}\" to found a new cluster",
         marker_->cluster_id, marker_->cluster_id);
@@ -348,26 +350,27 @@ Bootstrap::Output DiscoveryBootstrap::OnMarkerWritten(const absl::Status& status
 
 // Requests and status for operators.
 
-std::string DiscoveryBootstrap::Forget(uint64_t cluster_id, Output& output) {
+absl::Status DiscoveryBootstrap::Forget(uint64_t cluster_id, Output& output) {
   if (!discovery_.has_marker) return Bootstrap::Forget(cluster_id, output);
-  if (writing_marker_ || !marker_) return "the marker is being read or written; try again";
+  if (writing_marker_ || !marker_)
+    return FailedPrecondition("the marker is being read or written; try again");
   bool lost = lost_;
   if (MUTANT("founding.forgets_what_is_not_lost")) lost = true;
   if (!lost) {
-    if (!IsMarkedAsFormed()) return "the marker names no cluster that was lost";
-    return fmt::format(
+    if (!IsMarkedAsFormed()) return FailedPrecondition("the marker names no cluster that was lost");
+    return FailedPrecondition(
         "cluster {:x} may still have data: it can be forgotten only after every wanted slot has "
         "answered and none has data",
         marker_->cluster_id);
   }
   // Without a disk, the recovery plan knows only the id of a timeline.
   if (!IsSameCluster(marker_->cluster_id, cluster_id)) {
-    return fmt::format("the cluster that is lost is {:x}, not {:x}", marker_->cluster_id,
-                       cluster_id);
+    return FailedPrecondition("the cluster that is lost is {:x}, not {:x}", marker_->cluster_id,
+                              cluster_id);
   }
   writing_marker_ = marker_->Naming(0, Marker::Phase::kNone);
   output.write_marker = writing_marker_;
-  return "";
+  return absl::OkStatus();
 }
 
 std::string DiscoveryBootstrap::WhyRemoved() const {
@@ -395,10 +398,10 @@ std::string DiscoveryBootstrap::WhyStale() const {
 }
 
 std::vector<std::string> DiscoveryBootstrap::Missing() const {
-  if (!halted_.empty()) return {halted_};
+  if (!halt_error_.ok()) return {std::string(Message(halt_error_))};
   if (IsMember()) return {};
   if (identity_.state == State::kRemoved) return {WhyRemoved()};
-  if (std::string conflict = RestoreConflict(); !conflict.empty()) return {conflict};
+  if (absl::Status restore = CheckRestore(); !restore.ok()) return {std::string(Message(restore))};
   std::vector<std::string> missing;
   const auto add = [&missing](const std::string& wait) {
     if (!wait.empty()) missing.push_back(wait);

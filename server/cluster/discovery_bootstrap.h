@@ -36,11 +36,11 @@ class DiscoveryBootstrap final : public Bootstrap {
 
  protected:
   void OnMemberMet(const NodeStatus& member, Output& output) override;
-  std::string WhyNoPromise() const override;
+  absl::Status CheckMayPromise() const override;
   bool MayPropose(const std::vector<Founder>& founders) override;
   bool ArePromisesVoid() const override { return IsMarkedAsFormed(); }
   void OnAllPromised(Output& output) override;
-  std::string Forget(uint64_t cluster_id, Output& output) override;
+  absl::Status Forget(uint64_t cluster_id, Output& output) override;
 
  private:
   // Texts for Missing that are not about a peer. Each is empty unless it applies.
@@ -60,9 +60,9 @@ class DiscoveryBootstrap final : public Bootstrap {
   std::vector<const NodeStatus*> Members() const;
   // Returns false if no member has answered. Otherwise asks one to admit this disk, or halts.
   bool JoinMembers(Output& output);
-  std::string ContradictionAmong(const std::vector<const NodeStatus*>& members) const;
-  // Why the members are not asked to admit this disk; empty: they are.
-  std::string WhyNotJoin(const NodeStatus& member) const;
+  absl::Status CheckMembersAgree(const std::vector<const NodeStatus*>& members) const;
+  // Fails if this disk must not ask to join the cluster of `member` now.
+  absl::Status CheckMayJoin(const NodeStatus& member) const;
 
   bool MarkerAllowsFounding() const;
   bool IsMarkedAsFormed() const;

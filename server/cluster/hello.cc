@@ -235,16 +235,17 @@ absl::StatusOr<FoundingRecord> DecodeRecordRequest(std::string_view bytes) {
   return GetRecord(request.record());
 }
 
-std::string EncodeRefusal(std::string_view refusal) {
+std::string EncodeVerdict(const absl::Status& verdict) {
   pb::FoundingResponse response;
-  response.set_refusal(std::string(refusal));
+  response.set_refusal(std::string(Message(verdict)));
   return response.SerializeAsString();
 }
 
-absl::StatusOr<std::string> DecodeRefusal(std::string_view bytes) {
+absl::Status DecodeVerdict(std::string_view bytes) {
   pb::FoundingResponse response;
   if (!ParseFromPeer(bytes, response)) return Malformed("answer to prepare or commit");
-  return response.refusal();
+  if (response.refusal().empty()) return absl::OkStatus();
+  return absl::FailedPreconditionError(response.refusal());
 }
 
 std::string HashToken(std::string_view token) { return Hmac(token, "kvd initial cluster token"); }

@@ -30,11 +30,11 @@ absl::StatusOr<NodeStatus> DecodeHelloAnswer(std::string_view bytes);
 std::string EncodeAncestors(const std::vector<Ancestor>& ancestors);
 std::vector<Ancestor> DecodeAncestors(std::string_view bytes);
 
-// The request of Prepare and Commit is a record, the response a refusal (empty: granted).
+// Prepare and Commit send a record, and get a verdict. A refusal decodes as FAILED_PRECONDITION.
 std::string EncodeRecordRequest(const FoundingRecord& record);
 absl::StatusOr<FoundingRecord> DecodeRecordRequest(std::string_view bytes);
-std::string EncodeRefusal(std::string_view refusal);
-absl::StatusOr<std::string> DecodeRefusal(std::string_view bytes);
+std::string EncodeVerdict(const absl::Status& verdict);
+absl::Status DecodeVerdict(std::string_view bytes);
 
 // HMAC-SHA256 with the token as the key, because the token itself is never sent.
 std::string HashToken(std::string_view token);

@@ -21,33 +21,39 @@ bool IsUuid(std::string_view text) {
          });
 }
 
-// Why the fields contradict each other; empty: they do not.
-std::string_view FaultOf(const Identity& identity) {
-  if (!IsUuid(identity.node_uuid)) return "the disk's uuid is not 32 hexadecimal digits";
+// Fails if the fields contradict each other.
+absl::Status CheckFields(const Identity& identity) {
+  if (!IsUuid(identity.node_uuid))
+    return absl::DataLossError("the disk's uuid is not 32 hexadecimal digits");
   const bool has_ids = identity.cluster_id != 0 && identity.member_id != 0;
   const bool no_ids = identity.cluster_id == 0 && identity.member_id == 0;
-  if (identity.record && identity.record->founders.empty()) return "a record without founders";
+  if (identity.record && identity.record->founders.empty())
+    return absl::DataLossError("a record without founders");
   if (identity.formed && identity.state != State::kMember)
-    return "only a member's cluster is formed";
+    return absl::DataLossError("only a member's cluster is formed");
   const bool begins_anew = identity.state == State::kRemoved || identity.state == State::kStale;
   if (!identity.next_uuid.empty() && (!begins_anew || !IsUuid(identity.next_uuid))) {
-    return "a next uuid that cannot be";
+    return absl::DataLossError("a next uuid that cannot be");
   }
   switch (identity.state) {
     case State::kBlank:
-      return no_ids && !identity.record && !identity.initialized ? "" : "a blank disk has no ids";
+      return no_ids && !identity.record && !identity.initialized
+                 ? absl::OkStatus()
+                 : absl::DataLossError("a blank disk has no ids");
     case State::kPromised:
-      return no_ids && identity.record && !identity.initialized ? "" : "a promise without a record";
+      return no_ids && identity.record && !identity.initialized
+                 ? absl::OkStatus()
+                 : absl::DataLossError("a promise without a record");
     case State::kMember:
-      return has_ids ? "" : "a member without ids";
+      return has_ids ? absl::OkStatus() : absl::DataLossError("a member without ids");
     case State::kRemoved:
-      return has_ids ? "" : "a removed member without ids";
+      return has_ids ? absl::OkStatus() : absl::DataLossError("a removed member without ids");
     case State::kStale:
-      return has_ids ? "" : "an old member without ids";
+      return has_ids ? absl::OkStatus() : absl::DataLossError("an old member without ids");
     case State::kHalted:
       break;
   }
-  return "an unknown state";
+  return absl::DataLossError("an unknown state");
 }
 
 }  // namespace
@@ -114,7 +120,7 @@ absl::StatusOr<Identity> DecodeIdentity(std::string_view bytes, std::string_view
   identity.name = std::string(reader.Bytes());
   identity.initialized = reader.U8() != 0;
   if (const std::string_view founding = reader.Bytes(); !founding.empty()) {
-    // FaultOf refuses the empty record.
+    // A malformed record becomes an empty one, which CheckFields refuses.
     identity.record = DecodeRecordRequest(founding).value_or(FoundingRecord());
   }
   identity.formed = reader.U8() != 0;
@@ -124,14 +130,15 @@ absl::StatusOr<Identity> DecodeIdentity(std::string_view bytes, std::string_view
   for (uint32_t left = reader.U32(); left > 0 && reader.ok(); --left) {
     identity.published_urls.emplace_back(reader.Bytes());
   }
-  const std::string_view fault =
-      record.WasReadBy(reader) ? FaultOf(identity) : "its fields end too early or too late";
-  if (!fault.empty()) {
+  const absl::Status valid = record.WasReadBy(reader)
+                                 ? CheckFields(identity)
+                                 : absl::DataLossError("its fields end too early or too late");
+  if (!valid.ok()) {
     return MakeStatus(absl::StatusCode::kDataLoss,
                       "{} is not a valid identity: {}; restore the file from this disk's own copy, "
                       "or replace the member: empty its data directory, then \"member remove\" and "
                       "\"member add\" on a live member",
-                      origin, fault);
+                      origin, Message(valid));
   }
   return identity;
 }

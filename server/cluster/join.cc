@@ -14,15 +14,11 @@ namespace {
 
 namespace pb = kvd::internal;
 
-absl::Status InvalidMessage(std::string_view what) {
-  return MakeStatus(absl::StatusCode::kInvalidArgument, "{}", what);
-}
-
 // Fails unless the granted id is among the members in the response.
 absl::StatusOr<JoinAnswer> ReadGrant(const pb::JoinResponse& message) {
   std::optional<raft::Members> members = raft::DecodeMembers(message.members());
   if (!members || message.cluster_id() == 0 || !members->IsMember(message.member_id())) {
-    return InvalidMessage("an answer to a join that contradicts itself");
+    return absl::InvalidArgumentError("an answer to a join that contradicts itself");
   }
   return JoinAnswer{.kind = JoinAnswer::Kind::kGranted,
                     .reason = {},
@@ -51,11 +47,13 @@ std::string Encode(const JoinRequest& request) {
 
 absl::StatusOr<JoinRequest> DecodeJoinRequest(std::string_view bytes) {
   pb::JoinRequest message;
-  if (!ParseFromPeer(bytes, message)) return InvalidMessage("a join that cannot be read");
-  const std::string fault = ProtocolFault(message.protocol_min(), message.protocol_max());
-  if (!fault.empty()) return InvalidMessage(fmt::format("a join whose sender {}", fault));
+  if (!ParseFromPeer(bytes, message))
+    return absl::InvalidArgumentError("a join that cannot be read");
+  const absl::Status protocol = CheckProtocol(message.protocol_min(), message.protocol_max());
+  if (!protocol.ok())
+    return absl::InvalidArgumentError(fmt::format("a join whose sender {}", Message(protocol)));
   if (message.name().empty() || message.node_uuid().empty() || message.peer_urls().empty()) {
-    return InvalidMessage("a join without a name, a disk or an address");
+    return absl::InvalidArgumentError("a join without a name, a disk or an address");
   }
   return JoinRequest{.name = message.name(),
                      .node_uuid = message.node_uuid(),
@@ -85,7 +83,7 @@ std::string Encode(const JoinAnswer& answer) {
 absl::StatusOr<JoinAnswer> DecodeJoinAnswer(std::string_view bytes) {
   pb::JoinResponse message;
   if (!ParseFromPeer(bytes, message))
-    return InvalidMessage("an answer to a join that cannot be read");
+    return absl::InvalidArgumentError("an answer to a join that cannot be read");
   switch (message.kind()) {
     case pb::JoinResponse::GRANTED:
       return ReadGrant(message);
@@ -94,7 +92,7 @@ absl::StatusOr<JoinAnswer> DecodeJoinAnswer(std::string_view bytes) {
     case pb::JoinResponse::RETRY:
       return JoinAnswer{.kind = JoinAnswer::Kind::kRetry, .reason = message.reason()};
     default:
-      return InvalidMessage("an answer to a join of an unknown kind");
+      return absl::InvalidArgumentError("an answer to a join of an unknown kind");
   }
 }
 

@@ -48,7 +48,7 @@ MarkerProtocol::Output MarkerProtocol::OnMarkerRead(const absl::StatusOr<Marker>
       warned_of_ = marker->cluster_id;
     } else {
       if (MUTANT("forming.foreign_marker_overlooked")) return output;
-      output.halt = fmt::format(
+      output.halt = FailedPrecondition(
           "{}, which never served: two clusters were founded. Next: empty this data directory and "
           "start again",
           names);

@@ -47,9 +47,9 @@ void ShutdownDriver::Tick() {
   });
 }
 
-ShutdownDriver::Answered ShutdownDriver::AnswerTo(ShutdownPolicy::Output (ShutdownPolicy::*input)(
-    absl::Duration, const absl::StatusOr<std::string>&)) {
-  return OnLoop(handle_, [this, input](const absl::StatusOr<std::string>& answer) {
+ShutdownDriver::Answered ShutdownDriver::AnswerTo(
+    ShutdownPolicy::Output (ShutdownPolicy::*input)(absl::Duration, const absl::Status&)) {
+  return OnLoop(handle_, [this, input](const absl::Status& answer) {
     loop_->AssertCurrent();
     Perform((stopping_.*input)(Now(), answer));
   });

@@ -24,7 +24,7 @@ namespace kv::cluster {
 class ShutdownDriver {
  public:
   // Gets the leader's response, as ShutdownPolicy::PermitAnswered describes it.
-  using Answered = absl::AnyInvocable<void(absl::StatusOr<std::string>) &&>;
+  using Answered = absl::AnyInvocable<void(absl::Status) &&>;
   // The parts must outlive the driver. It calls them on its loop. They may respond on any thread.
   struct Parts {
     Runtime* runtime = nullptr;
@@ -52,8 +52,8 @@ class ShutdownDriver {
   void Tick() ABSL_EXCLUSIVE_LOCKS_REQUIRED(*loop_);
   void Perform(ShutdownPolicy::Output output) ABSL_EXCLUSIVE_LOCKS_REQUIRED(*loop_);
   absl::Duration Now() const;
-  Answered AnswerTo(ShutdownPolicy::Output (ShutdownPolicy::*input)(
-      absl::Duration, const absl::StatusOr<std::string>&));
+  Answered AnswerTo(ShutdownPolicy::Output (ShutdownPolicy::*input)(absl::Duration,
+                                                                    const absl::Status&));
 
   const Parts parts_;
   const absl::Duration began_;

@@ -184,9 +184,8 @@ void ShutdownPolicy::CheckTimeouts(absl::Duration now, Output& output) {
   }
 }
 
-void ShutdownPolicy::ReportWait(absl::Duration now, const absl::StatusOr<std::string>& answer,
-                                Output& output) {
-  waits_for_ = answer.ok() ? *answer : std::string(Message(answer.status()));
+void ShutdownPolicy::ReportWait(absl::Duration now, const absl::Status& answer, Output& output) {
+  waits_for_ = Message(answer);
   if (reported_ && now - *reported_ < kReportPeriod) return;
   reported_ = now;
   output.lines.push_back(fmt::format("{}: {}",
@@ -197,10 +196,10 @@ void ShutdownPolicy::ReportWait(absl::Duration now, const absl::StatusOr<std::st
 }
 
 ShutdownPolicy::Output ShutdownPolicy::PermitAnswered(absl::Duration now,
-                                                      const absl::StatusOr<std::string>& answer) {
+                                                      const absl::Status& answer) {
   Output output;
   if (step_ != Step::kPermit) return output;
-  if (answer.ok() && answer->empty()) {
+  if (answer.ok()) {
     BeginDelay(now, "the leader permits it; it remains a member", output);
   } else {
     ReportWait(now, answer, output);
@@ -209,13 +208,13 @@ ShutdownPolicy::Output ShutdownPolicy::PermitAnswered(absl::Duration now,
 }
 
 ShutdownPolicy::Output ShutdownPolicy::LeaveAnswered(absl::Duration now,
-                                                     const absl::StatusOr<std::string>& answer) {
+                                                     const absl::Status& answer) {
   Output output;
   if (step_ != Step::kLeave) return output;
-  if (answer.ok() && answer->empty()) {
+  if (answer.ok()) {
     Finish("it was removed from the cluster", output);
   } else {
-    refused_ = answer.ok();
+    refused_ = absl::IsFailedPrecondition(answer);
     ReportWait(now, answer, output);
   }
   return output;

@@ -63,10 +63,10 @@ class ShutdownPolicy {
   // The results of requests may arrive late or never.
   Output Tick(absl::Duration now, const Facts& facts);
   Output DesiredRead(absl::Duration now, const DesiredCount& count);
-  // Empty: the permit is granted. Otherwise the reason to wait. An error: no answer.
-  Output PermitAnswered(absl::Duration now, const absl::StatusOr<std::string>& answer);
-  // Empty: the member was removed. Otherwise the reason to wait. An error: no answer.
-  Output LeaveAnswered(absl::Duration now, const absl::StatusOr<std::string>& answer);
+  // These two take the leader's response. OK means that the permit is granted, or that the member
+  // is removed. FAILED_PRECONDITION is a refusal. Any other error means that no leader responded.
+  Output PermitAnswered(absl::Duration now, const absl::Status& answer);
+  Output LeaveAnswered(absl::Duration now, const absl::Status& answer);
   // Stops without further waits, after a second signal.
   Output SkipWaits();
 
@@ -83,7 +83,7 @@ class ShutdownPolicy {
   void CheckTimeouts(absl::Duration now, Output& output);
   void BeginDelay(absl::Duration now, std::string_view why, Output& output);
   void Finish(std::string_view why, Output& output);
-  void ReportWait(absl::Duration now, const absl::StatusOr<std::string>& answer, Output& output);
+  void ReportWait(absl::Duration now, const absl::Status& answer, Output& output);
   Plan PlanFor(const DesiredCount& count) const;
   absl::Duration LeaveDeadline() const;
 

@@ -326,7 +326,7 @@ absl::Status MatchListed(const ConfigSources& sources, Config& config) {
 absl::Status FillOwnEntry(const ConfigSources& sources, Config& config) {
   absl::Status listed = MatchListed(sources, config);
   if (listed.ok() || !HasMemberData(sources, config)) return listed;
-  config.node.initial_cluster_fault = Message(listed);
+  config.node.initial_cluster_error = listed;
   config.warnings.push_back(
       fmt::format("--initial-cluster is ignored, because {} has the data of a member, and the "
                   "cluster knows its members; it differs from --initial-advertise-peer-urls",

@@ -38,8 +38,7 @@ absl::StatusOr<ApiClientOptions> InPod(
   const std::string host = environment("KUBERNETES_SERVICE_HOST");
   const std::string port = environment("KUBERNETES_SERVICE_PORT");
   if (host.empty() || port.empty()) {
-    return MakeStatus(
-        absl::StatusCode::kFailedPrecondition,
+    return FailedPrecondition(
         "KUBERNETES_SERVICE_HOST and KUBERNETES_SERVICE_PORT are not set: not running in a pod");
   }
   const bool ipv6 = host.find(':') != std::string::npos;

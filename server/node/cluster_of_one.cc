@@ -5,6 +5,7 @@
 #include <algorithm>
 
 #include "base/quoting.h"
+#include "base/status.h"
 #include "server/cluster/fork.h"
 #include "server/node/refusal.h"
 #include "server/replica/forward.h"
@@ -83,7 +84,8 @@ absl::StatusOr<bool> ShouldGiveUpClusterOfOne(const NodeConfig& config,
     if (!self || self->managed || members.All().size() > 1 || !members.removed.empty())
       return false;
   }
-  if (!config.initial_cluster_fault.empty()) return FinalRefusal(config.initial_cluster_fault);
+  if (!config.initial_cluster_error.ok())
+    return FinalRefusal(std::string(Message(config.initial_cluster_error)));
   if (data == nullptr) return true;
   if (!HoldsBackup(identity.record->founders) && !WasWrittenTo(*data)) return true;
   return FinalRefusal(HowToKeepOrDiscard(config, identity.cluster_id, self->client_urls));

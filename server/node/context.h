@@ -43,9 +43,9 @@ struct NodeConfig {
   std::string name = "default";
   std::string data_dir;                                // The path has no trailing slash.
   std::vector<cluster::ListedMember> initial_cluster;  // Sorted by name. Includes this member.
-  // The error if --initial-cluster does not list this member correctly; else empty. It matters only
-  // if the disk becomes blank, because a member does not need that list.
-  std::string initial_cluster_fault;
+  // An error if --initial-cluster does not list this member correctly. Only a blank disk needs
+  // that.
+  absl::Status initial_cluster_error;
   std::string initial_cluster_token;
   bool initial_cluster_exists = false;
   // Set if the members find each other instead of using `initial_cluster`. After a contradiction,

@@ -54,10 +54,6 @@ raft::StoredState Salvage(LogStore::Contents log, const KvMachine& machine) {
           .applied = applied.index};
 }
 
-absl::Status FailedPrecondition(std::string_view message) {
-  return MakeStatus(absl::StatusCode::kFailedPrecondition, "{}", message);
-}
-
 std::string_view WithoutScheme(std::string_view url) {
   return url.substr(std::min(url.find(':'), url.size()));
 }
@@ -210,8 +206,8 @@ absl::Status DataDirectory::LoadWithoutIdentity(const absl::Status& damage) {
   OnLogDamage(damage);
   const absl::StatusOr<Floor::Owner> owner = Floor::ReadOwner(env_, Path(kFloorFile));
   if (!owner.ok()) {
-    return FailedPrecondition(fmt::format("{}, and the log does not name its member either; {}",
-                                          Message(damage), kReplaceMemberStep));
+    return FailedPrecondition("{}, and the log does not name its member either; {}",
+                              Message(damage), kReplaceMemberStep);
   }
   identity_.state = cluster::State::kStale;
   identity_.node_uuid = NewUuid();
@@ -258,43 +254,42 @@ absl::Status DataDirectory::CheckIdentity(bool has_member) const {
   // With --join, a member's name is its host by default. So it changes when the member moves.
   const bool has_moved = identity_.initialized && !list.empty() && !listed;
   if (config_.discovery && renamed && !has_moved) {
-    return FailedPrecondition(fmt::format(
+    return FailedPrecondition(
         "{} holds the data of \"{}\", and this is \"{}\"; start each member with its own volume",
-        config_.data_dir, identity_.name, config_.name));
+        config_.data_dir, identity_.name, config_.name);
   }
   if (state == cluster::State::kRemoved && !config_.discovery) {
     return FailedPrecondition(
-        fmt::format("this member was removed from its cluster and cannot come back: member={:x} "
-                    "cluster={:x}; empty {} and add it as a new one with \"kvctl member add {}\"",
-                    identity_.member_id, identity_.cluster_id, config_.data_dir, config_.name));
+        "this member was removed from its cluster and cannot come back: member={:x} "
+        "cluster={:x}; empty {} and add it as a new one with \"kvctl member add {}\"",
+        identity_.member_id, identity_.cluster_id, config_.data_dir, config_.name);
   }
   if (state == cluster::State::kStale && !config_.discovery && !log_damaged()) {
     if (identity_.superseded_by != 0) {
-      return FailedPrecondition(
-          fmt::format("cluster {:x} was given up, and cluster {:x} replaces it; {}",
-                      identity_.cluster_id, identity_.superseded_by, StaleNextStep()));
+      return FailedPrecondition("cluster {:x} was given up, and cluster {:x} replaces it; {}",
+                                identity_.cluster_id, identity_.superseded_by, StaleNextStep());
     }
-    return FailedPrecondition(fmt::format("{} is older than what its member {:x} acknowledged: {}",
-                                          config_.data_dir, identity_.member_id, StaleNextStep()));
+    return FailedPrecondition("{} is older than what its member {:x} acknowledged: {}",
+                              config_.data_dir, identity_.member_id, StaleNextStep());
   }
   if ((state == cluster::State::kBlank || state == cluster::State::kPromised) && has_member) {
-    return FailedPrecondition(fmt::format(
+    return FailedPrecondition(
         "{} says that this disk is {}, but {} exists; one of them is from another disk: restore "
         "the right one, or start with an empty data directory",
-        Path("identity"), ToString(state), Path("member")));
+        Path("identity"), ToString(state), Path("member"));
   }
   if (state == cluster::State::kPromised && config_.initial_cluster_exists &&
       !HoldsBackup(identity_.record->founders)) {
-    return FailedPrecondition(fmt::format(
+    return FailedPrecondition(
         "{} has promised to found a cluster, and the founding has not finished; finish it with "
         "--initial-cluster-state=new, or empty the data directory to join another cluster",
-        Path("identity")));
+        Path("identity"));
   }
   if (state == cluster::State::kMember && renamed && listed) {
-    return FailedPrecondition(fmt::format(
+    return FailedPrecondition(
         "{} holds the data of member \"{}\", which --initial-cluster lists beside this one, "
         "\"{}\"; correct --data-dir or --name",
-        config_.data_dir, identity_.name, config_.name));
+        config_.data_dir, identity_.name, config_.name);
   }
   return absl::OkStatus();
 }
@@ -311,11 +306,11 @@ absl::Status DataDirectory::LoadBackup() {
   RETURN_IF_ERROR(CheckPromisedBackup());
   if (!restore) return absl::OkStatus();
   if (RestoresFromFile() && identity_.state == cluster::State::kBlank) {
-    return FailedPrecondition(fmt::format(
+    return FailedPrecondition(
         "there are two backups: --restore-from={}, and one that was restored into {} ({}). To use "
         "the restored one, remove the --restore-* flags on all members. To discard it, empty the "
         "data directory",
-        config_.restore_from, config_.data_dir, backup_));
+        config_.restore_from, config_.data_dir, backup_);
   }
   // Verify the data before any promise, so that no other disk is bound to a damaged one.
   RETURN_IF_ERROR(VerifySnapshot(env_, restore->snapshot, restore->order.checksums).status());
@@ -332,10 +327,10 @@ absl::Status DataDirectory::CheckPromisedBackup() const {
   const std::string promised = self == nullptr ? "" : self->backup;
   if (promised == backup_) return absl::OkStatus();
   if (!promised.empty()) {
-    return FailedPrecondition(fmt::format(
+    return FailedPrecondition(
         "{} has promised to found a cluster with a backup ({}), but {} does not hold it "
         "any more; empty the data directory and restore the backup again",
-        config_.data_dir, promised, Path("restore")));
+        config_.data_dir, promised, Path("restore"));
   }
   // A disk that has joined discards its restored data. A single founder may have received such data
   // after its promise, from FirstBackup or ForcedRecovery.
@@ -343,10 +338,10 @@ absl::Status DataDirectory::CheckPromisedBackup() const {
       (!identity_.record || identity_.record->founders.size() == 1)) {
     return absl::OkStatus();
   }
-  return FailedPrecondition(fmt::format(
+  return FailedPrecondition(
       "{} holds a backup to be restored, and a disk that is {} already; restore into an "
       "empty data directory",
-      config_.data_dir, ToString(identity_.state)));
+      config_.data_dir, ToString(identity_.state));
 }
 
 bool DataDirectory::RestoresFromFile() const {
@@ -400,9 +395,9 @@ absl::StatusOr<MemberData> DataDirectory::OpenLogAndState() {
   if (identity_.record && data.machine->IsTrusted() && !members.IsMember(identity_.member_id) &&
       !members.IsRemoved(identity_.member_id)) {
     return FailedPrecondition(
-        fmt::format("{} holds the state of a cluster that does not know member {:x}; it "
-                    "is from another disk: restore the right one, or replace the member",
-                    Path("member"), identity_.member_id));
+        "{} holds the state of a cluster that does not know member {:x}; it "
+        "is from another disk: restore the right one, or replace the member",
+        Path("member"), identity_.member_id);
   }
   auto stored = log.ok() ? Recover(contents, *data.log, *data.floor, *data.machine) : log;
   if (IsDamage(stored.status())) {
@@ -529,10 +524,10 @@ absl::StatusOr<std::optional<PendingRestore>> DataDirectory::FirstBackup() {
   // The process ends, so that its restart tries again. The store may be back by then.
   if (absl::IsUnavailable(backup.status())) return backup.status();
   if (!backup.ok()) {
-    return MakeStatus(absl::StatusCode::kFailedPrecondition,
-                      "the cluster cannot begin with the backup {}: {}; name a good one, and start "
-                      "this member again",
-                      config_.restore_from, Message(backup.status()));
+    return FailedPrecondition(
+        "the cluster cannot begin with the backup {}: {}; name a good one, and start "
+        "this member again",
+        config_.restore_from, Message(backup.status()));
   }
   for (const std::string& warning : backup->warnings) context_.Warn(warning);
   context_.Info(fmt::format("beginning with a backup of {}: path={} revision={}",

@@ -31,12 +31,13 @@ PeerCaller DecodeFor(Membership::Answered done) {
   return {
       [done = std::move(done)](const absl::StatusOr<std::string>& bytes) mutable {
         // A removed member has left, and may stop.
-        if (absl::IsPermissionDenied(bytes.status())) return std::move(done)(std::string());
-        if (!bytes.ok()) return std::move(done)(bytes.status());
+        if (absl::IsPermissionDenied(bytes.status())) return std::move(done)(absl::OkStatus());
+        if (!bytes.ok()) return std::move(done)(absl::UnavailableError(bytes.status().message()));
         const std::optional<MemberResponse> answer = ParseMessage<MemberResponse>(*bytes);
         if (!answer)
           return std::move(done)(absl::InvalidArgumentError("the leader's answer is malformed"));
-        std::move(done)(answer->done() ? std::string() : answer->reason());
+        std::move(done)(answer->done() ? absl::OkStatus()
+                                       : absl::FailedPreconditionError(answer->reason()));
       },
       absl::UnavailableError("the member is stopping")};
 }
@@ -199,8 +200,7 @@ void Membership::TickMarker() {
 
 void Membership::CarryOut(const cluster::MarkerProtocol::Output& output) {
   if (!context_.active) return;
-  if (!output.halt.empty())
-    return formed_(MakeStatus(absl::StatusCode::kFailedPrecondition, "{}", output.halt));
+  if (!output.halt.ok()) return formed_(output.halt);
   if (output.superseded_by != 0) return superseded_(output.superseded_by);
   if (!output.warning.empty()) context_.Warn(output.warning);
   if (output.formed) {

@@ -29,8 +29,8 @@ class Membership {
   // cluster that has replaced this one.
   void Start(std::function<void(absl::Status)> formed, std::function<void(uint64_t)> superseded);
 
-  // Empty: success. Otherwise the reason to wait and ask again. An error: no leader answered.
-  using Answered = absl::AnyInvocable<void(absl::StatusOr<std::string>) &&>;
+  // Gets FAILED_PRECONDITION if the leader refuses for now, and another error if none responds.
+  using Answered = absl::AnyInvocable<void(absl::Status) &&>;
   // Asks for the permit to stop this process for a restart.
   void AskPermit(cluster::PermitReason reason, Answered done);
   // Asks to remove this member from the cluster. It succeeds once the member was removed.

@@ -65,9 +65,8 @@ class Node {
   // writes the floor, and calls `stopped` on the node's loop. Call it once, from any thread.
   void Stop(absl::Duration drain, absl::AnyInvocable<void() &&> stopped);
 
-  // Once started: asks the leader whether this process may stop, or removes this member. `done`
-  // gets an empty string if the process may end now; otherwise the reason to wait, or an error if
-  // no leader answered: ask again. Any thread; `done` runs on a loop of the node's.
+  // These ask the leader for the permit to stop, or to remove this member. If `done` gets OK, the
+  // process may exit. Otherwise ask again. Call them from any thread after the start.
   void AskPermit(cluster::PermitReason reason, Membership::Answered done) {
     membership_->AskPermit(reason, std::move(done));
   }

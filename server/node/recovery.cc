@@ -33,8 +33,7 @@ absl::Status ForcedRecovery::ReadOwnLog() {
             .discards_newer = context_.config.force_discards_newer};
   disk_.Describe(facts_.self);
   if (facts_.self.holds->last == cluster::kFoundingPosition) {
-    return MakeStatus(
-        absl::StatusCode::kFailedPrecondition,
+    return FailedPrecondition(
         "--force-new-cluster: this member never received any data of cluster {:x}, so the new "
         "cluster would be empty. Next: remove the flag; use a member with data, or restore a "
         "backup",
@@ -68,8 +67,7 @@ void ForcedRecovery::Decide() {
   const cluster::ForceDecision decision = cluster::DecideForceNewCluster(facts_);
   switch (decision.kind) {
     case cluster::ForceDecision::Kind::kRefused:
-      return std::move(done_)(
-          MakeStatus(absl::StatusCode::kFailedPrecondition, "{}", decision.reason));
+      return std::move(done_)(FailedPrecondition("{}", decision.reason));
     case cluster::ForceDecision::Kind::kOver:
       context_.Warn(decision.reason);
       return std::move(done_)(absl::OkStatus());

@@ -58,9 +58,8 @@ void SupersededMember::SurveyLater() {
 
 absl::Status SupersededMember::Forget(uint64_t cluster_id) {
   if (cluster_id != disk_.identity().cluster_id) {
-    return MakeStatus(absl::StatusCode::kFailedPrecondition,
-                      "this disk belongs to cluster {:x}, not {:x}", disk_.identity().cluster_id,
-                      cluster_id);
+    return FailedPrecondition("this disk belongs to cluster {:x}, not {:x}",
+                              disk_.identity().cluster_id, cluster_id);
   }
   if (std::exchange(closed_, true)) return absl::OkStatus();
   context_.loop->PostAfter(kResponseTime,

@@ -195,10 +195,10 @@ Index PeerPort::AcknowledgedBy(MemberId member) const {
 }
 
 std::string PeerPort::CheckIdentity(const pb::Handshake& theirs, Index acknowledged) const {
-  const std::string fault = ProtocolFault(theirs.protocol_min(), theirs.protocol_max());
-  if (!fault.empty()) {
+  const absl::Status protocol = CheckProtocol(theirs.protocol_min(), theirs.protocol_max());
+  if (!protocol.ok()) {
     return fmt::format("incompatible versions: member {:x} (version {}) {}", theirs.member_id(),
-                       theirs.version(), fault);
+                       theirs.version(), Message(protocol));
   }
   if (theirs.cluster_id() != self_.cluster_id) {
     return fmt::format("{} belongs to cluster {:x}, but {} to cluster {:x}", theirs.name(),

@@ -172,7 +172,7 @@ void Peers(std::string_view input) {
   if (const auto message = ParseMessage<pb::ChangeMembersResponse>(input)) DecodeResult(*message);
   const auto each = [input](auto... decode) { (static_cast<void>(decode(input)), ...); };
   each(cluster::DecodeHello, cluster::DecodeHelloAnswer, cluster::DecodeRecordRequest,
-       cluster::DecodeRefusal, cluster::DecodeJoinRequest, cluster::DecodeJoinAnswer,
+       cluster::DecodeVerdict, cluster::DecodeJoinRequest, cluster::DecodeJoinAnswer,
        DecodeProposalResults, DecodeMemberRecord, raft::DecodeMembers, DecodeMaintenance,
        DecodeUsers, DecodeTokenEnds);
 }

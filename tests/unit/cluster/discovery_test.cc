@@ -75,7 +75,7 @@ bool AsksToJoin(const Bootstrap::Output& output) {
   return false;
 }
 
-bool Contains(const std::string& text, std::string_view part) {
+bool Contains(std::string_view text, std::string_view part) {
   return text.find(part) != std::string::npos;
 }
 
@@ -113,7 +113,7 @@ TEST_CASE("a stale disk asks to join as another one, and begins anew only once i
   stale.next_uuid = MakeNodeUuid(0, 0xd);
   DiscoveryBootstrap bootstrap(OptionsOf("c"), stale, 1);
   // Whatever it hears, it promises and founds nothing.
-  CHECK(Contains(*bootstrap.OnPrepareRequest(RecordOf(8)).refusal,
+  CHECK(Contains(Message(bootstrap.OnPrepareRequest(RecordOf(8)).verdict),
                  "on an old disk of a member of cluster 7"));
   CHECK(bootstrap.node_status().state == State::kStale);
   CHECK(bootstrap.node_status().node_uuid == stale.next_uuid);
@@ -168,13 +168,13 @@ TEST_CASE("who has met a cluster promises nothing any more") {
   DiscoveryBootstrap bootstrap(OptionsOf("b"), BlankDisk(0xb), 1);
   bootstrap.Tick();
   bootstrap.OnHelloResponse("c", 1, MemberAt("c", 7, 0xc));
-  CHECK(Contains(*bootstrap.OnPrepareRequest(RecordOf(8)).refusal, "has met a cluster"));
+  CHECK(Contains(Message(bootstrap.OnPrepareRequest(RecordOf(8)).verdict), "has met a cluster"));
   CHECK(AsksToJoin(bootstrap.Tick()));
   // Also when the members are silent again, as long as a grant may be on its way.
   for (int i = 0; i < 10; ++i) bootstrap.Tick();
-  CHECK(Contains(*bootstrap.OnPrepareRequest(RecordOf(8)).refusal, "has met a cluster"));
+  CHECK(Contains(Message(bootstrap.OnPrepareRequest(RecordOf(8)).verdict), "has met a cluster"));
   bootstrap.OnJoinResponse("c", MakeStatus(absl::StatusCode::kDeadlineExceeded, "no answer"));
-  CHECK(bootstrap.OnPrepareRequest(RecordOf(8)).refusal == "");
+  CHECK(bootstrap.OnPrepareRequest(RecordOf(8)).verdict.ok());
   // A late grant of somebody else's does not move it.
   CHECK(bootstrap.identity().state == State::kPromised);
 }
@@ -185,9 +185,9 @@ TEST_CASE("members of two clusters halt whoever sees both") {
   bootstrap.OnHelloResponse("a", 1, MemberAt("a", 7, 0xa));
   bootstrap.OnHelloResponse("b", 1, MemberAt("b", 8, 0xb));
   CHECK_FALSE(AsksToJoin(bootstrap.Tick()));
-  CHECK(Contains(bootstrap.halted(), "two clusters have these names"));
+  CHECK(Contains(Message(bootstrap.halt_error()), "two clusters have these names"));
   CHECK(bootstrap.node_status().state == State::kHalted);
-  CHECK(Contains(*bootstrap.OnPrepareRequest(RecordOf(9)).refusal, "has halted"));
+  CHECK(Contains(Message(bootstrap.OnPrepareRequest(RecordOf(9)).verdict), "has halted"));
   CHECK(bootstrap.Tick().requests.empty());
   CHECK_FALSE(bootstrap.OnJoinResponse("a", GrantOf(7, 99)).persist.has_value());
 }
@@ -200,7 +200,7 @@ TEST_CASE("the last members of a cluster that was given up halt nobody") {
   bootstrap.OnHelloResponse("a", 1, MemberAt("a", 7, 0xa));
   bootstrap.OnHelloResponse("b", 1, next);
   const Bootstrap::Output output = bootstrap.Tick();
-  CHECK(bootstrap.halted() == "");
+  CHECK(bootstrap.halt_error().ok());
   REQUIRE(AsksToJoin(output));
   CHECK(output.requests.back().to == "b");
 }
@@ -227,13 +227,13 @@ TEST_CASE("a member on a copy of this disk halts") {
   bootstrap.Tick();
   bootstrap.OnHelloResponse("a", 1, MemberAt("a", 7, 0xa));
   CHECK_FALSE(AsksToJoin(bootstrap.Tick()));
-  CHECK(Contains(bootstrap.halted(), "is a copy of this member's"));
+  CHECK(Contains(Message(bootstrap.halt_error()), "is a copy of this member's"));
 }
 
 TEST_CASE("a promise is void once the disk that asked for it is a member elsewhere") {
   DiscoveryBootstrap bootstrap(OptionsOf("c"), BlankDisk(0xc), 1);
   bootstrap.Tick();
-  REQUIRE(bootstrap.OnPrepareRequest(RecordOf(7)).refusal == "");
+  REQUIRE(bootstrap.OnPrepareRequest(RecordOf(7)).verdict.ok());
   SECTION("it is: nobody can be a member of what was promised") {
     bootstrap.OnHelloResponse("a", 1, MemberAt("a", 8, 0xa));
     CHECK(AsksToJoin(bootstrap.Tick()));
@@ -244,7 +244,7 @@ TEST_CASE("a promise is void once the disk that asked for it is a member elsewhe
   SECTION("another disk is: a contradiction") {
     bootstrap.OnHelloResponse("b", 1, MemberAt("b", 8, 0xb));
     CHECK_FALSE(AsksToJoin(bootstrap.Tick()));
-    CHECK(Contains(bootstrap.halted(), "has promised to found cluster 7"));
+    CHECK(Contains(Message(bootstrap.halt_error()), "has promised to found cluster 7"));
   }
   SECTION("it is a member of what was promised: the news that was missed") {
     const Bootstrap::Output output = bootstrap.OnHelloResponse("a", 1, MemberAt("a", 7, 0xa));
@@ -272,12 +272,12 @@ TEST_CASE("a crash between the grant and the first files asks again, and wants t
     bootstrap.OnHelloResponse("a", 1, MemberAt("a", 7, 0xa));
     CHECK(AsksToJoin(bootstrap.Tick()));
     bootstrap.OnJoinResponse("a", GrantOf(7, 98));
-    CHECK(Contains(bootstrap.halted(), "was granted member 63 of cluster 7"));
+    CHECK(Contains(Message(bootstrap.halt_error()), "was granted member 63 of cluster 7"));
   }
   SECTION("another cluster") {
     bootstrap.OnHelloResponse("a", 1, MemberAt("a", 8, 0xa));
     CHECK_FALSE(AsksToJoin(bootstrap.Tick()));
-    CHECK(Contains(bootstrap.halted(), "was admitted to cluster 7"));
+    CHECK(Contains(Message(bootstrap.halt_error()), "was admitted to cluster 7"));
   }
 }
 
@@ -316,12 +316,12 @@ TEST_CASE("a foreign marker halts who never served, and only warns who did") {
     MarkerProtocol young(7, false);
     young.Tick(true);
     const MarkerProtocol::Output output = young.OnMarkerRead(MarkerOf(phase, 8));
-    CHECK(Contains(output.halt, "the marker names cluster 8"));
+    CHECK(Contains(Message(output.halt), "the marker names cluster 8"));
     CHECK_FALSE(output.write.has_value());
     MarkerProtocol old(7, true);
     CHECK(old.Tick(true).read);
     const MarkerProtocol::Output warned = old.OnMarkerRead(MarkerOf(phase, 8));
-    CHECK(warned.halt == "");
+    CHECK(warned.halt.ok());
     CHECK(Contains(warned.warning, "the marker names cluster 8"));
     CHECK_FALSE(warned.write.has_value());
   }
@@ -335,7 +335,7 @@ TEST_CASE("only a cluster whose disks are all lost is forgotten") {
   bootstrap.OnMarkerRead(MarkerOf(Marker::Phase::kFormed, 7));
   // Nobody knows what b and c hold.
   const Bootstrap::Output refused = bootstrap.OnForgetRequest(7);
-  CHECK(Contains(*refused.refusal, "cluster 7 may still have data"));
+  CHECK(Contains(Message(refused.verdict), "cluster 7 may still have data"));
   CHECK_FALSE(refused.write_marker.has_value());
   for (uint64_t round = 1; round <= 3; ++round) {
     for (const char* name : {"b", "c"}) {
@@ -347,9 +347,10 @@ TEST_CASE("only a cluster whose disks are all lost is forgotten") {
     }
     bootstrap.Tick();
   }
-  CHECK(Contains(*bootstrap.OnForgetRequest(8).refusal, "the cluster that is lost is 7, not 8"));
+  CHECK(Contains(Message(bootstrap.OnForgetRequest(8).verdict),
+                 "the cluster that is lost is 7, not 8"));
   const Bootstrap::Output forgotten = bootstrap.OnForgetRequest(7);
-  CHECK(*forgotten.refusal == "");
+  CHECK(forgotten.verdict.ok());
   REQUIRE(forgotten.write_marker.has_value());
   CHECK(forgotten.write_marker->phase == Marker::Phase::kNone);
   CHECK(forgotten.write_marker->Supersedes(7));

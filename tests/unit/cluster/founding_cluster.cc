@@ -157,11 +157,11 @@ void FoundingCluster::PutBack(const std::string& name) {
   disks_[name] = kept_.at(name);
 }
 
-std::string FoundingCluster::Forget(const std::string& name, uint64_t cluster_id) {
+absl::Status FoundingCluster::Forget(const std::string& name, uint64_t cluster_id) {
   Bootstrap::Output output = processes_.at(name).bootstrap->OnForgetRequest(cluster_id);
-  std::string refusal = *std::exchange(output.refusal, std::nullopt);
+  absl::Status verdict = output.verdict;
   Carry(name, std::move(output), nullptr);
-  return refusal;
+  return verdict;
 }
 
 void FoundingCluster::Cut(const std::string& one, const std::string& other) {
@@ -188,7 +188,7 @@ void FoundingCluster::Tick(const std::string& name) {
 void FoundingCluster::TickForming(const std::string& name) {
   Process& process = processes_.at(name);
   const Identity& identity = process.bootstrap->identity();
-  if (!process.bootstrap->IsMember() || !process.bootstrap->halted().empty()) return;
+  if (!process.bootstrap->IsMember() || !process.bootstrap->halt_error().ok()) return;
   const bool commits = CanCommit(identity.cluster_id);
   if (process.flags.marker) {
     if (!process.forming) {
@@ -220,12 +220,12 @@ void FoundingCluster::CarryForming(const std::string& name, MarkerProtocol::Outp
         fmt::format("{}: ends, superseded by {}", name, NameOf(output.superseded_by)));
     return Crash(name);
   }
-  if (!output.halt.empty()) processes_.at(name).bootstrap->Halt(output.halt);
+  if (!output.halt.ok()) processes_.at(name).bootstrap->Halt(output.halt);
   NoteHalt(name);
 }
 
 void FoundingCluster::NoteHalt(const std::string& name) {
-  const std::string& now = processes_.at(name).bootstrap->halted();
+  const std::string_view now = Message(processes_.at(name).bootstrap->halt_error());
   if (now.empty() || halted_[name] == now) return;
   halted_[name] = now;
   events_.push_back(fmt::format("{}: halts: {}", name, now));
@@ -243,7 +243,7 @@ bool FoundingCluster::CanCommit(uint64_t cluster_id) const {
     for (const auto& [name, process] : processes_) {
       const Identity& identity = process.bootstrap->identity();
       if (identity.node_uuid == founder.node_uuid && identity.cluster_id == cluster_id &&
-          identity.state == State::kMember && process.bootstrap->halted().empty()) {
+          identity.state == State::kMember && process.bootstrap->halt_error().ok()) {
         ++alive;
       }
     }
@@ -255,7 +255,7 @@ bool FoundingCluster::Serves(const std::string& name) const {
   const auto at = processes_.find(name);
   if (at == processes_.end() || !at->second.bootstrap->IsMember()) return false;
   const Process& process = at->second;
-  return process.bootstrap->halted().empty() &&
+  return process.bootstrap->halt_error().ok() &&
          CanCommit(process.bootstrap->identity().cluster_id) &&
          (!process.flags.marker || (process.forming && process.forming->formed()));
 }
@@ -312,8 +312,8 @@ void FoundingCluster::Deliver(size_t index) {
         return;
       }
       case Bootstrap::Request::Kind::kPrepare: {
-        absl::StatusOr<std::string> answer = refused;
-        if (!packet.is_failure) answer = *packet.refusal;
+        absl::Status answer = refused;
+        if (!packet.is_failure) answer = *packet.verdict;
         Carry(to, bootstrap.OnPrepareResponse(from, *packet.request.record, answer), nullptr);
         return;
       }
@@ -322,12 +322,12 @@ void FoundingCluster::Deliver(size_t index) {
       case Bootstrap::Request::Kind::kJoin: {
         absl::StatusOr<JoinAnswer> answer = refused;
         if (!packet.is_failure) {
-          answer = JoinAnswer{.kind = packet.refusal->empty() ? JoinAnswer::Kind::kGranted
-                                                              : JoinAnswer::Kind::kRetry,
-                              .reason = *packet.refusal,
-                              .cluster_id = packet.cluster_id,
-                              .member_id = packet.member_id,
-                              .members = {}};
+          answer = JoinAnswer{
+              .kind = packet.verdict->ok() ? JoinAnswer::Kind::kGranted : JoinAnswer::Kind::kRetry,
+              .reason = std::string(Message(*packet.verdict)),
+              .cluster_id = packet.cluster_id,
+              .member_id = packet.member_id,
+              .members = {}};
         }
         Carry(to, bootstrap.OnJoinResponse(from, answer), nullptr);
         return;
@@ -359,9 +359,9 @@ void FoundingCluster::AnswerJoin(const Packet& packet) {
   answer.from = to;
   answer.to = packet.from;
   answer.is_answer = true;
-  answer.refusal = "";
+  answer.verdict = absl::OkStatus();
   if (!process.bootstrap->IsMember() || !CanCommit(identity.cluster_id)) {
-    answer.refusal = "there is no leader";
+    answer.verdict = absl::UnavailableError("there is no leader");
   } else {
     MemberId& id = joined_[identity.cluster_id][packet.node_status.node_uuid];
     if (id == 0) id = random_.Next() | 1;
@@ -395,7 +395,7 @@ void FoundingCluster::AnswerPlatform(Packet packet) {
   } else if (packet.platform_call == PlatformCall::kReadMarker) {
     packet.marker = marker_;
   } else if (packet.marker->version != marker_.version) {
-    packet.refusal = "it changed meanwhile";
+    packet.verdict = absl::AbortedError("it changed meanwhile");
   } else {
     const bool was_formed = marker_.phase == Marker::Phase::kFormed;
     if (was_formed && marker_.cluster_id != packet.marker->cluster_id) forgotten_ = true;
@@ -414,7 +414,7 @@ void FoundingCluster::TellPlatform(const Packet& packet) {
   Process& process = at->second;
   absl::Status status = absl::OkStatus();
   if (packet.is_failure) status = MakeStatus(absl::StatusCode::kUnavailable, "it does not answer");
-  if (packet.refusal) status = MakeStatus(absl::StatusCode::kAborted, "{}", *packet.refusal);
+  if (packet.verdict) status = *packet.verdict;
   if (packet.platform_call == PlatformCall::kReadDesired) {
     DesiredCount desired = packet.desired;
     if (!status.ok()) desired = {.reason = std::string(Message(status))};
@@ -473,11 +473,11 @@ void FoundingCluster::Carry(const std::string& name, Bootstrap::Output output,
     answer.from = name;
     answer.to = asked->from;
     answer.is_answer = true;
-    answer.refusal = output.refusal;
+    if (asked->request.kind != Bootstrap::Request::Kind::kHello) answer.verdict = output.verdict;
     answer.node_status = NodeStatusOf(processes_.at(name));
-    if (output.refusal && !output.refusal->empty()) {
-      events_.push_back(
-          fmt::format("{}: refuses {}: {}", name, ToString(asked->request.kind), *output.refusal));
+    if (!output.verdict.ok()) {
+      events_.push_back(fmt::format("{}: refuses {}: {}", name, ToString(asked->request.kind),
+                                    Message(output.verdict)));
     }
     packets_.push_back(std::move(answer));
   }
@@ -500,9 +500,9 @@ void FoundingCluster::Carry(const std::string& name, Bootstrap::Output output,
     packets_.push_back(std::move(packet));
   }
   NoteHalt(name);
-  if (output.halt) {
-    halted_[name] = *output.halt;
-    events_.push_back(fmt::format("{}: halts: {}", name, *output.halt));
+  if (!output.halt.ok()) {
+    halted_[name] = Message(output.halt);
+    events_.push_back(fmt::format("{}: halts: {}", name, Message(output.halt)));
     Crash(name);
   }
 }
@@ -625,14 +625,14 @@ std::string FoundingCluster::DescribePacket(const Packet& packet) {
       text +=
           fmt::format(" {} {}", ToString(packet.marker->phase), NameOf(packet.marker->cluster_id));
     }
-    return text + (packet.is_failure ? " failure" : packet.refusal ? " refused" : "");
+    return text + (packet.is_failure ? " failure" : packet.verdict ? " refused" : "");
   }
   if (packet.request.record) text += " " + NameOf(packet.request.record->cluster_id);
   if (packet.is_answer && packet.request.kind == Bootstrap::Request::Kind::kHello) {
     text += fmt::format(
         " {}", packet.is_failure ? "failure" : cluster::ToString(packet.node_status.state));
   }
-  if (packet.refusal) text += packet.refusal->empty() ? " granted" : " refused";
+  if (packet.verdict) text += packet.verdict->ok() ? " granted" : " refused";
   return text;
 }
 

@@ -49,7 +49,7 @@ class FoundingCluster {
     NodeStatus node_status;      // The speaker's, with a Hello.
     bool is_answer = false;
     bool is_failure = false;                           // An answer of the network: nobody there.
-    std::optional<std::string> refusal;                // Answers to Prepare, Commit and Join.
+    std::optional<absl::Status> verdict;               // The response to Prepare, Commit or Join.
     PlatformCall platform_call = PlatformCall::kNone;  // Instead of a request to another process.
     std::optional<Marker> marker;                      // What is to be written, or was read.
     DesiredCount desired;                              // What was read.
@@ -69,8 +69,8 @@ class FoundingCluster {
   // As Wipe, but the old disk may be put back.
   void Keep(const std::string& name);
   void PutBack(const std::string& name);
-  // A person asks; the refusal, empty if it was taken up.
-  std::string Forget(const std::string& name, uint64_t cluster_id);
+  // An operator gives up the cluster.
+  absl::Status Forget(const std::string& name, uint64_t cluster_id);
   // The process dies after this many more effects (a write, an answer, a request); its next Start
   // clears it.
   void CrashAfter(const std::string& name, int effects) { effects_left_[name] = effects; }

@@ -303,7 +303,7 @@ void CheckSlotsRun(uint64_t seed, Guard guard, size_t& founded, size_t& halted) 
   for (const std::string& name : run.names()) {
     const Bootstrap* process = run.cluster().process(name);
     REQUIRE(process != nullptr);
-    if (!process->halted().empty()) ++halted;
+    if (!process->halt_error().ok()) ++halted;
     // Everybody serves, or says why not.
     if (process->IsMember() || !process->Missing().empty()) continue;
     const bool another_says = std::ranges::any_of(run.names(), [&run](const std::string& other) {

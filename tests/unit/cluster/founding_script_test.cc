@@ -30,6 +30,7 @@
 #include <catch2/catch_test_macros.hpp>
 #include <set>
 
+#include "base/status.h"
 #include "storage/mvcc/lineage.h"
 #include "tests/support/script.h"
 #include "tests/unit/cluster/founding_cluster.h"
@@ -181,8 +182,8 @@ class FoundingVocabulary {
   std::string Forget(const ScriptLine& line) {
     const uint64_t id =
         TimelineId(cluster_.IdOf(line.args.at(1)), std::stoull(line.Get("timeline", "0")));
-    const std::string refusal = cluster_.Forget(line.args.at(0), id);
-    return refusal.empty() ? "" : "refused: " + Shorten(refusal) + "\n";
+    const absl::Status verdict = cluster_.Forget(line.args.at(0), id);
+    return verdict.ok() ? "" : "refused: " + Shorten(std::string(Message(verdict))) + "\n";
   }
 
   std::string Serves() {

@@ -8,6 +8,7 @@
 #include <string>
 #include <vector>
 
+#include "base/status.h"
 #include "server/cluster/hello.h"
 
 namespace kv::cluster {
@@ -48,7 +49,7 @@ FoundingRecord RecordOf(uint64_t cluster_id, uint64_t attempt) {
                         .client_urls = {"http://b:2"}}}};
 }
 
-bool HasText(const std::string& text, std::string_view part) {
+bool HasText(std::string_view text, std::string_view part) {
   return text.find(part) != std::string::npos;
 }
 
@@ -85,8 +86,8 @@ TEST_CASE("a founder refuses records that do not fit, and keeps what it promised
     FoundingRecord record = RecordOf(7, 1);
     row.change(record);
     const Bootstrap::Output output = bootstrap.OnPrepareRequest(record);
-    REQUIRE(output.refusal.has_value());
-    CHECK(HasText(*output.refusal, row.refusal));
+    REQUIRE(absl::IsFailedPrecondition(output.verdict));
+    CHECK(HasText(Message(output.verdict), row.refusal));
     CHECK_FALSE(output.persist.has_value());
     CHECK(bootstrap.identity().state == State::kBlank);
   }
@@ -94,38 +95,40 @@ TEST_CASE("a founder refuses records that do not fit, and keeps what it promised
 
 TEST_CASE("a promise binds to the disk that asked for it") {
   Bootstrap bootstrap(ListOptions("b"), BlankB(), 1);
-  CHECK(bootstrap.OnPrepareRequest(RecordOf(7, 1)).refusal == "");
+  CHECK(bootstrap.OnPrepareRequest(RecordOf(7, 1)).verdict.ok());
   // A twin of a, on another disk, beside the first.
   FoundingRecord twin = RecordOf(8, 1);
   twin.founders[0].node_uuid = MakeNodeUuid(0, 0xaa);
   const Bootstrap::Output output = bootstrap.OnPrepareRequest(twin);
-  CHECK(HasText(*output.refusal, "has promised to found cluster 7"));
+  CHECK(HasText(Message(output.verdict), "has promised to found cluster 7"));
   CHECK_FALSE(output.persist.has_value());
   CHECK(bootstrap.identity().record == RecordOf(7, 1));
   // Nor does the twin's word make it a member.
-  CHECK_FALSE(bootstrap.OnCommitRequest(twin).refusal->empty());
+  CHECK_FALSE(bootstrap.OnCommitRequest(twin).verdict.ok());
   CHECK_FALSE(bootstrap.IsMember());
 }
 
 TEST_CASE("of one disk's records the newest holds, whatever comes late") {
   Bootstrap bootstrap(ListOptions("b"), BlankB(), 1);
-  CHECK(bootstrap.OnPrepareRequest(RecordOf(7, 1)).refusal == "");
-  CHECK(bootstrap.OnPrepareRequest(RecordOf(8, 2)).refusal == "");
-  CHECK(HasText(*bootstrap.OnPrepareRequest(RecordOf(7, 1)).refusal, "a newer founding record"));
-  CHECK(HasText(*bootstrap.OnPrepareRequest(RecordOf(9, 2)).refusal, "a newer founding record"));
+  CHECK(bootstrap.OnPrepareRequest(RecordOf(7, 1)).verdict.ok());
+  CHECK(bootstrap.OnPrepareRequest(RecordOf(8, 2)).verdict.ok());
+  CHECK(HasText(Message(bootstrap.OnPrepareRequest(RecordOf(7, 1)).verdict),
+                "a newer founding record"));
+  CHECK(HasText(Message(bootstrap.OnPrepareRequest(RecordOf(9, 2)).verdict),
+                "a newer founding record"));
   // The same once more is granted without another write.
   const Bootstrap::Output again = bootstrap.OnPrepareRequest(RecordOf(8, 2));
-  CHECK(again.refusal == "");
+  CHECK(again.verdict.ok());
   CHECK_FALSE(again.persist.has_value());
-  CHECK_FALSE(bootstrap.OnCommitRequest(RecordOf(7, 1)).refusal->empty());
-  CHECK(bootstrap.OnCommitRequest(RecordOf(8, 2)).refusal == "");
+  CHECK_FALSE(bootstrap.OnCommitRequest(RecordOf(7, 1)).verdict.ok());
+  CHECK(bootstrap.OnCommitRequest(RecordOf(8, 2)).verdict.ok());
   CHECK(bootstrap.identity().cluster_id == 8);
   CHECK(bootstrap.identity().member_id == 2);
 }
 
 TEST_CASE("a commit that was not promised is refused") {
   Bootstrap bootstrap(ListOptions("b"), BlankB(), 1);
-  CHECK_FALSE(bootstrap.OnCommitRequest(RecordOf(7, 1)).refusal->empty());
+  CHECK_FALSE(bootstrap.OnCommitRequest(RecordOf(7, 1)).verdict.ok());
   CHECK(bootstrap.identity().state == State::kBlank);
 }
 
@@ -134,9 +137,10 @@ TEST_CASE("a member promises nothing and stays what it is") {
   bootstrap.OnPrepareRequest(RecordOf(7, 1));
   bootstrap.OnCommitRequest(RecordOf(7, 1));
   REQUIRE(bootstrap.IsMember());
-  CHECK(HasText(*bootstrap.OnPrepareRequest(RecordOf(8, 2)).refusal, "is a member of cluster 7"));
-  CHECK(bootstrap.OnCommitRequest(RecordOf(7, 1)).refusal == "");
-  CHECK_FALSE(bootstrap.OnCommitRequest(RecordOf(8, 2)).refusal->empty());
+  CHECK(HasText(Message(bootstrap.OnPrepareRequest(RecordOf(8, 2)).verdict),
+                "is a member of cluster 7"));
+  CHECK(bootstrap.OnCommitRequest(RecordOf(7, 1)).verdict.ok());
+  CHECK_FALSE(bootstrap.OnCommitRequest(RecordOf(8, 2)).verdict.ok());
   CHECK(bootstrap.Tick().requests.empty());
   CHECK(bootstrap.node_status().state == State::kMember);
 }
@@ -149,13 +153,13 @@ TEST_CASE("a promise and a member of another cluster contradict each other") {
   member.state = State::kMember;
   member.cluster_id = 8;
   const Bootstrap::Output output = bootstrap.OnHelloResponse("a", 1, member);
-  REQUIRE(output.halt.has_value());
-  CHECK(
-      HasText(*output.halt, "has promised to found cluster 7, but \"a\" is a member of cluster 8"));
+  REQUIRE(absl::IsFailedPrecondition(output.halt));
+  CHECK(HasText(Message(output.halt),
+                "has promised to found cluster 7, but \"a\" is a member of cluster 8"));
   CHECK_FALSE(bootstrap.IsMember());
   // The member of the cluster that was promised is the news that was missed.
   member.cluster_id = 7;
-  CHECK_FALSE(bootstrap.OnHelloResponse("a", 2, member).halt.has_value());
+  CHECK(bootstrap.OnHelloResponse("a", 2, member).halt.ok());
   CHECK(bootstrap.IsMember());
 }
 
@@ -165,7 +169,7 @@ TEST_CASE("an answer from somebody else at the address is no answer") {
   other.name = "x";
   other.state = State::kMember;
   other.cluster_id = 8;
-  CHECK_FALSE(bootstrap.OnHelloResponse("a", 1, other).halt.has_value());
+  CHECK(bootstrap.OnHelloResponse("a", 1, other).halt.ok());
   REQUIRE(bootstrap.Missing().size() == 1);
   CHECK(HasText(bootstrap.Missing().front(), "the address belongs to \"x\""));
 }

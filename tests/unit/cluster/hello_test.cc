@@ -49,8 +49,10 @@ TEST_CASE("what founders say reads back as it was said") {
   }
   const FoundingRecord record = *SomeNodeStatus(State::kPromised).record;
   CHECK(DecodeRecordRequest(EncodeRecordRequest(record)).value() == record);
-  CHECK(DecodeRefusal(EncodeRefusal("")).value().empty());
-  CHECK(DecodeRefusal(EncodeRefusal("no")).value() == "no");
+  CHECK(DecodeVerdict(EncodeVerdict(absl::OkStatus())).ok());
+  CHECK(absl::IsInvalidArgument(DecodeVerdict("\xff")));
+  CHECK(DecodeVerdict(EncodeVerdict(absl::UnknownError("no"))) ==
+        absl::FailedPreconditionError("no"));
 }
 
 TEST_CASE("bytes that are not a message are refused, never trusted") {

@@ -13,7 +13,6 @@ using Kind = DesiredCount::Kind;
 using Output = ShutdownPolicy::Output;
 
 constexpr absl::Duration kTick = absl::Milliseconds(200);
-const std::string kGranted;
 
 ShutdownOptions InKubernetes(uint64_t slot) {
   return {.slot = slot,
@@ -34,12 +33,8 @@ class Story {
     return Note(stopping_.Tick(now, facts));
   }
   Output Read(DesiredCount count) { return Note(stopping_.DesiredRead(now, count)); }
-  Output Permit(const absl::StatusOr<std::string>& sentence) {
-    return Note(stopping_.PermitAnswered(now, sentence));
-  }
-  Output Leave(const absl::StatusOr<std::string>& sentence) {
-    return Note(stopping_.LeaveAnswered(now, sentence));
-  }
+  Output Permit(const absl::Status& answer) { return Note(stopping_.PermitAnswered(now, answer)); }
+  Output Leave(const absl::Status& answer) { return Note(stopping_.LeaveAnswered(now, answer)); }
   Output SkipWaits() { return Note(stopping_.SkipWaits()); }
 
   // Ticks until it goes, at most for `limit`; what is asked is answered as the fields below say.
@@ -57,8 +52,8 @@ class Story {
   absl::Duration now = absl::ZeroDuration();
   ShutdownPolicy::Facts facts{.member = true, .leaderless = absl::ZeroDuration()};
   DesiredCount desired{.kind = Kind::kCount, .count = 3};
-  absl::StatusOr<std::string> permit = kGranted;
-  absl::StatusOr<std::string> leave = kGranted;
+  absl::Status permit = absl::OkStatus();
+  absl::Status leave = absl::OkStatus();
 
   std::string log;
   bool gone = false;
@@ -94,7 +89,7 @@ TEST_CASE("a restart waits for the permit, is ready until then, and then serves 
   CHECK(story.permits_asked == 0);
   story.Read({.kind = Kind::kCount, .count = 3});
   CHECK(story.Tick().ask_permit == PermitReason::kRestart);
-  story.Permit("member 2 is not back yet");
+  story.Permit(FailedPrecondition("member 2 is not back yet"));
   CHECK_FALSE(story.retreated);
   story.RunUntilGone(absl::Seconds(1));  // The next question is a second later.
   CHECK_FALSE(story.gone);
@@ -112,13 +107,13 @@ TEST_CASE("a restart waits for the permit, is ready until then, and then serves 
 
 TEST_CASE("a member that was scaled down stops only after it was removed from the cluster") {
   Story story(InKubernetes(3));
-  story.leave = "2 voters of 3 would be active";
+  story.leave = FailedPrecondition("2 voters of 3 would be active");
   story.RunUntilGone(absl::Seconds(20));
   CHECK_FALSE(story.gone);
   CHECK_FALSE(story.retreated);
   CHECK(story.leaves_asked >= 15);
   CHECK(story.permits_asked == 0);
-  story.leave = kGranted;
+  story.leave = absl::OkStatus();
   story.RunUntilGone(absl::Seconds(3));
   CHECK(story.gone);
   CHECK(Holds(story.log, "3 members are desired, from slot 0 on, and this is slot 3"));
@@ -127,7 +122,7 @@ TEST_CASE("a member that was scaled down stops only after it was removed from th
 
 TEST_CASE("a member that may not leave yet votes until just before it is killed") {
   Story story(InKubernetes(3));
-  story.leave = "not now";
+  story.leave = FailedPrecondition("not now");
   story.RunUntilGone(absl::Minutes(10));
   CHECK(story.gone);
   CHECK(story.now >= absl::Seconds(164));
@@ -182,8 +177,8 @@ TEST_CASE("if the desired number cannot be read for a while, it counts as a rest
 TEST_CASE("a later desired number turns a restart into a removal, and back") {
   Story story(InKubernetes(3));
   story.desired = {.kind = Kind::kCount, .count = 5};
-  story.permit = "wait";
-  story.leave = "wait";
+  story.permit = FailedPrecondition("wait");
+  story.leave = FailedPrecondition("wait");
   story.RunUntilGone(absl::Seconds(10));
   CHECK(story.leaves_asked == 0);
   story.desired.count = 3;
@@ -201,7 +196,7 @@ TEST_CASE("a later desired number turns a restart into a removal, and back") {
 
 TEST_CASE("a known desired number stays valid if later reads fail") {
   Story story(InKubernetes(3));
-  story.leave = "wait";
+  story.leave = FailedPrecondition("wait");
   story.RunUntilGone(absl::Seconds(5));
   story.desired = {.kind = Kind::kUnknown, .reason = "timeout"};
   const int leaves = story.leaves_asked;
@@ -212,7 +207,7 @@ TEST_CASE("a known desired number stays valid if later reads fail") {
 
 TEST_CASE("without a permit, the member stops after the maximum wait") {
   Story story(InKubernetes(1));
-  story.permit = "2 of 3 voters are away";
+  story.permit = FailedPrecondition("2 of 3 voters are away");
   story.RunUntilGone(absl::Minutes(10));
   CHECK(story.gone);
   CHECK(story.now >= absl::Seconds(125));
@@ -228,7 +223,7 @@ TEST_CASE("a process without a cluster or without a leader stops at once") {
   alone.facts.leaderless = absl::Seconds(10);
   CHECK(alone.Tick().shut_down);
   Story later(InKubernetes(1));
-  later.permit = "wait";
+  later.permit = FailedPrecondition("wait");
   later.RunUntilGone(absl::Seconds(20));
   CHECK_FALSE(later.gone);
   later.facts.leaderless = absl::Seconds(11);
@@ -255,7 +250,7 @@ TEST_CASE("slots are counted from the first ordinal") {
 TEST_CASE("a second signal ends every wait") {
   for (const absl::Duration wait : {kTick, absl::Seconds(3), absl::Seconds(30)}) {
     Story story(InKubernetes(3));
-    story.leave = "wait";
+    story.leave = FailedPrecondition("wait");
     story.RunUntilGone(wait);
     CHECK_FALSE(story.gone);
     CHECK(story.SkipWaits().shut_down);
@@ -265,7 +260,7 @@ TEST_CASE("a second signal ends every wait") {
 
 TEST_CASE("the reason for waiting is logged at once and then every ten seconds") {
   Story story(InKubernetes(1));
-  story.permit = "reason";
+  story.permit = FailedPrecondition("reason");
   story.RunUntilGone(absl::Seconds(35));
   size_t lines = 0;
   for (size_t at = story.log.find("waiting for"); at != std::string::npos;

@@ -218,11 +218,7 @@ NodeConfig Server::MakeNodeConfig() {
     return network_.Listen();
   };
   node.log = [](LineLevel level, std::string_view line) {
-    using enum LineLevel;
-    spdlog::log(level == kDebug  ? spdlog::level::debug
-                : level == kInfo ? spdlog::level::info
-                                 : spdlog::level::warn,
-                "{}", line);
+    spdlog::log(level == LineLevel::kInfo ? spdlog::level::info : spdlog::level::warn, "{}", line);
   };
   backup_store_.AddTo(node);
   node.now = absl::Now;

@@ -26,7 +26,7 @@
 
 namespace kv {
 
-enum class LineLevel { kDebug, kInfo, kWarn };
+enum class LineLevel { kInfo, kWarn };
 
 inline constexpr std::string_view kRestoreFromKvctl = "-";
 
@@ -96,6 +96,7 @@ struct NodeConfig {
   OpenDatabase open_database;  // If empty, the node opens RocksDB with its Env.
   // Opens the ports, if it is set. Called after the identity was read, before any network traffic.
   std::function<absl::Status()> disk_taken;
+  // Replaces spdlog here, because tests run many nodes in one process and read each node's lines.
   std::function<void(LineLevel, std::string_view line)> log;
   // Called on any loop when the process must exit, for example after a disk failure. The function
   // may return. The node then sends nothing that other members could rely on.

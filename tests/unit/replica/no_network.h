@@ -7,7 +7,7 @@ namespace kv::test {
 
 class NoNetwork final : public Network {
  public:
-  void Start(const LocalIdentity&, Handlers) override {}
+  void Start(const LocalIdentity&, Handlers given) override { handlers = std::move(given); }
   void SetPeers(std::vector<PeerAddress>) override {}
   void Send(std::vector<raft::Envelope>) override {}
   void SendSnapshot(raft::Envelope, Snapshot, SnapshotDone done) override {
@@ -18,6 +18,8 @@ class NoNetwork final : public Network {
     std::move(done)(absl::UnavailableError("nobody is there"));
   }
   void Handle(const std::string&, Serve) override {}
+
+  Handlers handlers;
 };
 
 }  // namespace kv::test

@@ -9,27 +9,10 @@
 #include "server/replica/replica.h"
 #include "server/runtime/thread_runtime.h"
 #include "tests/unit/replica/cluster.h"
+#include "tests/unit/replica/no_network.h"
 
 namespace kv {
 namespace {
-
-// A network without other members.
-class NoNetwork final : public Network {
- public:
-  void Start(const LocalIdentity&, Handlers handlers) override { handlers_ = std::move(handlers); }
-  void SetPeers(std::vector<PeerAddress>) override {}
-  void Send(std::vector<raft::Envelope>) override {}
-  void SendSnapshot(raft::Envelope, Snapshot, SnapshotDone done) override {
-    std::move(done)(false);
-  }
-  void Call(const std::string&, const std::string&, std::string, absl::Duration,
-            CallDone done) override {
-    std::move(done)(absl::UnavailableError("nobody is there"));
-  }
-  void Handle(const std::string&, Serve) override {}
-
-  Handlers handlers_;
-};
 
 struct Sole {
   Sole() : machine(test::FoundersOf({1})) {
@@ -70,7 +53,7 @@ struct Sole {
   test::MemoryDisk disk;
   test::ListMachine machine;
   ThreadRuntime runtime;
-  NoNetwork network;
+  test::NoNetwork network;
   std::unique_ptr<Replica> replica;
 };
 
@@ -117,7 +100,7 @@ TEST_CASE("destroying a busy replica answers every caller once") {
   for (int i = 0; i < kProposals; ++i) {
     sole.replica->Propose("x", absl::Seconds(60), [&](ProposalResult) { ++answered; });
   }
-  Network::Handlers outlives = sole.network.handlers_;
+  Network::Handlers outlives = sole.network.handlers;
   sole.replica.reset();
   CHECK(answered == kProposals);
   outlives.receive({.from = 2, .to = 1, .term = 9, .message = raft::TimeoutNow{}});

@@ -43,8 +43,7 @@ struct NodeConfig {
   std::string name = "default";
   std::string data_dir;                                // The path has no trailing slash.
   std::vector<cluster::ListedMember> initial_cluster;  // Sorted by name. Includes this member.
-  // An error if --initial-cluster does not list this member correctly. Only a blank disk needs
-  // that.
+  // An error if --initial-cluster does not list this member correctly. Only blank disks need it.
   absl::Status initial_cluster_error;
   std::string initial_cluster_token;
   bool initial_cluster_exists = false;

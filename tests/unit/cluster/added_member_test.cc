@@ -41,7 +41,7 @@ raft::Members Joined(bool as_voter) {
   return raft::PlanChange(members, *JoinAsAdded(members, "disk-d", "http://d:2380").change).next;
 }
 
-// Member 2 has the log up to `match`; 0: it does not answer.
+// Member 2 has the log up to `match`. If that is 0, it does not respond.
 Reconciler::Facts FactsWith(const raft::Members& members, Index commit, Index match) {
   return {.now = absl::ZeroDuration(),
           .self = 1,

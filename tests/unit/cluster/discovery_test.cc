@@ -46,7 +46,7 @@ NodeStatus MemberAt(const std::string& name, uint64_t cluster_id, uint64_t disk)
   return member;
 }
 
-// As b's disk proposes it, although a should.
+// A record that b proposes, although a is the coordinator.
 FoundingRecord RecordOf(uint64_t cluster_id) {
   FoundingRecord record{
       .cluster_id = cluster_id, .attempt = 1, .token_hash = HashToken("t"), .founders = {}};
@@ -170,12 +170,11 @@ TEST_CASE("who has met a cluster promises nothing any more") {
   bootstrap.OnHelloResponse("c", 1, MemberAt("c", 7, 0xc));
   CHECK(Contains(Message(bootstrap.OnPrepareRequest(RecordOf(8)).verdict), "has met a cluster"));
   CHECK(AsksToJoin(bootstrap.Tick()));
-  // Also when the members are silent again, as long as a grant may be on its way.
+  // It still refuses after the members fall silent, because a grant may be in flight.
   for (int i = 0; i < 10; ++i) bootstrap.Tick();
   CHECK(Contains(Message(bootstrap.OnPrepareRequest(RecordOf(8)).verdict), "has met a cluster"));
   bootstrap.OnJoinResponse("c", MakeStatus(absl::StatusCode::kDeadlineExceeded, "no answer"));
   CHECK(bootstrap.OnPrepareRequest(RecordOf(8)).verdict.ok());
-  // A late grant of somebody else's does not move it.
   CHECK(bootstrap.identity().state == State::kPromised);
 }
 
@@ -216,7 +215,7 @@ TEST_CASE("all wanted slots are asked, not only those that found") {
     bootstrap.Tick();
     bootstrap.OnHelloResponse("b", round, blank);
   }
-  // c may be a member, for all that is known.
+  // c has not responded, so it may be a member.
   CHECK(bootstrap.identity().state == State::kBlank);
   REQUIRE(bootstrap.Missing().size() == 1);
   CHECK(Contains(bootstrap.Missing().front(), "c (http://c:1): no answer yet"));
@@ -300,7 +299,7 @@ TEST_CASE("nobody serves before the marker says formed, and only the leader make
   CHECK_FALSE(forming.OnMarkerRead(MarkerOf(Marker::Phase::kForming, 7)).write.has_value());
   CHECK_FALSE(forming.formed());
   CHECK(forming.Tick(true).read);
-  CHECK_FALSE(forming.Tick(true).read);  // One at a time.
+  CHECK_FALSE(forming.Tick(true).read);  // Only one read is outstanding at a time.
   const MarkerProtocol::Output output = forming.OnMarkerRead(MarkerOf(Marker::Phase::kForming, 7));
   REQUIRE(output.write.has_value());
   CHECK(*output.write == MarkerOf(Marker::Phase::kFormed, 7));
@@ -357,7 +356,7 @@ TEST_CASE("only a cluster whose disks are all lost is forgotten") {
 }
 
 TEST_CASE("the marker goes from a lost cluster to the one in its place, once") {
-  // 8 goes on in the place of 7, and so does 9; both find 7's marker.
+  // Clusters 8 and 9 both replace cluster 7, and both find its marker.
   MarkerProtocol eight(8, false, 7);
   MarkerProtocol nine(9, false, 7);
   const Marker lost = MarkerOf(Marker::Phase::kFormed, 7);
@@ -368,8 +367,7 @@ TEST_CASE("the marker goes from a lost cluster to the one in its place, once") {
   CHECK(taken.write->superseded == std::vector<uint64_t>{7});
   nine.Tick(true);
   CHECK(nine.OnMarkerRead(*taken.write).superseded_by == 8);
-  // Members of 7 that come back, formed and perhaps with a leader; and who has nothing to do with
-  // it.
+  // Members of cluster 7 that come back must stop. Members of an unrelated cluster must not.
   MarkerProtocol seven(7, true);
   CHECK(seven.Tick(false).read);
   CHECK(seven.OnMarkerRead(*taken.write).superseded_by == 8);

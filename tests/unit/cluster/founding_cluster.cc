@@ -231,7 +231,7 @@ void FoundingCluster::NoteHalt(const std::string& name) {
   events_.push_back(fmt::format("{}: halts: {}", name, now));
 }
 
-// A quorum of its first voters runs. Who joined since is left out: this is about its first days.
+// Whether a quorum of the founders runs. Members that have joined later do not count.
 bool FoundingCluster::CanCommit(uint64_t cluster_id) const {
   const auto at = members_of_.find(cluster_id);
   if (at == members_of_.end()) return false;
@@ -263,7 +263,7 @@ bool FoundingCluster::Serves(const std::string& name) const {
 void FoundingCluster::Drop(size_t index) {
   Packet packet = packets_.at(index);
   packets_.erase(packets_.begin() + static_cast<std::ptrdiff_t>(index));
-  // Whoever carries these answers in any case: with an error then.
+  // These calls always get a response, so a lost packet becomes an error.
   if (packet.platform_call != PlatformCall::kNone) {
     if (!packet.is_answer) std::swap(packet.from, packet.to);
     packet.is_answer = true;
@@ -350,7 +350,7 @@ void FoundingCluster::Deliver(size_t index) {
   }
 }
 
-// As a leader with a quorum does; the rules of its own are tested elsewhere.
+// Admits the disk as a leader with a quorum would. reconciler_test checks the leader's rules.
 void FoundingCluster::AnswerJoin(const Packet& packet) {
   const std::string to = KeyOf(packet.to);
   const Process& process = processes_.at(to);
@@ -447,7 +447,7 @@ void FoundingCluster::Fail(const Packet& packet) {
   failure.to = packet.from;
   failure.is_answer = true;
   failure.is_failure = true;
-  // The network's own word crosses no cut.
+  // A network error arises at the sender, so a cut link does not drop it.
   packets_.push_back(std::move(failure));
 }
 
@@ -591,8 +591,8 @@ void FoundingCluster::CheckStep(const Identity& before, const Identity& after, b
                              std::ranges::none_of(disks_, [cluster_id](const auto& disk) {
                                return disk.second.identity.cluster_id == cluster_id;
                              });
-    // Of those who found alone, and where the number of founders changes, the marker decides who
-    // may serve; without a marker a person has vouched for it.
+    // With a single founder or a changing count, the marker decides which cluster may serve.
+    // Without a marker, the operator is responsible.
     law(all_emptied || marker_decides_ ||
             (discovers && record.founders.size() == 1 && !names_decide_),
         "a second cluster is founded only when every disk of the first is gone");

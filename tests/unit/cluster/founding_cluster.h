@@ -1,7 +1,7 @@
 // Several Bootstraps without a network: the test delivers, drops, repeats and reorders their
 // requests and responses. It also has their disks and the marker. A crash may happen between any
-// two effects of one Output. After every step the laws of bootstrap.h and forming.h are checked;
-// broken() names a broken one.
+// two effects of one Output. Every step checks the invariants of bootstrap.h and marker_protocol.h.
+// broken() describes a violation.
 //
 // A process is identified by its key. Its name is the key up to a prime: a and a' are twins, two
 // processes with the name a and a disk each. Messages to a reach the one that was started last.
@@ -27,8 +27,8 @@ class FoundingCluster {
 
   struct Disk {
     Identity identity;
-    std::string bytes;     // As it lies on the disk.
-    std::string backup{};  // That was restored on it. Empty: none.
+    std::string bytes;     // The encoded identity.
+    std::string backup{};  // The restored data, if any.
   };
   // How a process is started.
   struct Flags {
@@ -46,17 +46,17 @@ class FoundingCluster {
     std::string from;
     std::string to;
     Bootstrap::Request request;  // The request, or the one that is answered.
-    NodeStatus node_status;      // The speaker's, with a Hello.
+    NodeStatus node_status;      // The status of the sender of a Hello.
     bool is_answer = false;
-    bool is_failure = false;                           // An answer of the network: nobody there.
+    bool is_failure = false;                           // The call has failed in the network.
     std::optional<absl::Status> verdict;               // The response to Prepare, Commit or Join.
-    PlatformCall platform_call = PlatformCall::kNone;  // Instead of a request to another process.
-    std::optional<Marker> marker;                      // What is to be written, or was read.
-    DesiredCount desired;                              // What was read.
-    Names names;                                       // The same.
-    uint64_t cluster_id = 0;                           // A grant: of what, to whom.
+    PlatformCall platform_call = PlatformCall::kNone;  // Set for a call to the platform.
+    std::optional<Marker> marker;                      // The marker that is written or read.
+    DesiredCount desired;                              // The count that was read.
+    Names names;                                       // The names that were read.
+    uint64_t cluster_id = 0;                           // The ids that a join has granted.
     MemberId member_id = 0;
-    uint64_t life = 0;  // Answers reach only the life that asked.
+    uint64_t life = 0;  // A response reaches only the process that has asked.
   };
 
   explicit FoundingCluster(uint64_t seed) : random_(seed) {}
@@ -64,7 +64,7 @@ class FoundingCluster {
   void Start(const std::string& name, const Flags& flags);
   void Crash(const std::string& name);
   void Wipe(const std::string& name);  // A stopped process' disk is replaced by a blank one.
-  // The same, and the new disk holds this backup.
+  // Like Wipe, but the new disk holds this backup.
   void Restore(const std::string& name, std::string backup);
   // As Wipe, but the old disk may be put back.
   void Keep(const std::string& name);
@@ -77,15 +77,15 @@ class FoundingCluster {
   void Cut(const std::string& one, const std::string& other);
   void Heal() { cuts_.clear(); }
 
-  // What is outside. A source that is down answers with an error.
+  // These control the platform. A source that is down responds with an error.
   void SetDesired(DesiredCount desired) { desired_ = std::move(desired); }
-  void SetMarker(std::optional<Marker> marker);  // Nothing: down, until it is set or up again.
+  void SetMarker(std::optional<Marker> marker);  // Without a value, the marker is down.
   void MarkerUp() { marker_down_ = false; }
-  // Names are those of all disks that there are.
+  // The platform knows the name of every disk.
   void SetNames(bool up) { names_down_ = !up; }
-  // The strict law of bootstrap.h does not hold: foundings of one, or of changing numbers.
+  // Allows a second founding, which a single founder or a changing count can cause.
   void LetMarkerDecide() { marker_decides_ = true; }
-  // It holds for foundings of one, too.
+  // Applies the invariant of bootstrap.h to single founders too.
   void LetNamesDecide() { names_decide_ = true; }
   const Marker& marker() const { return marker_; }
 
@@ -100,9 +100,9 @@ class FoundingCluster {
   const Bootstrap* process(const std::string& name) const;
   std::optional<std::string> halted(const std::string& name) const;
   std::string DescribePacket(const Packet& packet);
-  // F1, F2, … in the order of appearance.
+  // Names the clusters F1, F2 and so on, in the order of their appearance.
   std::string NameOf(uint64_t cluster_id);
-  uint64_t IdOf(const std::string& name) const;  // Of such a name; 0 for any other.
+  uint64_t IdOf(const std::string& name) const;  // Returns 0 for an unknown cluster name.
   // What happened since the last call, one line each.
   std::vector<std::string> TakeEvents();
   const std::string& broken() const { return broken_; }
@@ -115,7 +115,7 @@ class FoundingCluster {
   struct Process {
     Flags flags;
     std::unique_ptr<Bootstrap> bootstrap;
-    std::unique_ptr<MarkerProtocol> forming;  // Once it is a member, where there is a marker.
+    std::unique_ptr<MarkerProtocol> forming;  // Set for a member if there is a marker.
     uint64_t life = 0;
   };
 
@@ -153,13 +153,13 @@ class FoundingCluster {
   uint64_t lives_ = 0;
   std::string broken_;
 
-  // What ever was, across all disks.
+  // The history of all disks.
   std::map<uint64_t, std::set<std::string>> promised_by_;       // Cluster id → uuids.
   std::map<uint64_t, FoundingRecord> members_of_;               // Cluster ids that gained a member.
-  std::set<std::string> wiped_;                                 // Uuids.
+  std::set<std::string> wiped_;                                 // The uuids of the emptied disks.
   std::map<uint64_t, std::map<std::string, MemberId>> joined_;  // Cluster id → uuids.
   std::set<uint64_t> served_;
-  std::set<uint64_t> marked_;  // What the marker ever named.
+  std::set<uint64_t> marked_;  // All clusters that the marker has named.
   bool marker_decides_ = false;
   bool names_decide_ = false;
   bool forgotten_ = false;  // A person, or a setting, gave a served cluster up.

@@ -1,7 +1,7 @@
 // Random schedules of several Bootstraps. Messages are lost, repeated and reordered; links break;
 // processes crash between any two effects; disks are emptied. Under discovery there are also twins,
 // changing counts, and a marker that does not answer or whose answers are lost. After every step
-// the laws of bootstrap.h and forming.h are checked.
+// the invariants of bootstrap.h and marker_protocol.h are checked.
 #include <algorithm>
 #include <catch2/catch_test_macros.hpp>
 #include <cstdlib>
@@ -24,7 +24,7 @@ class Run {
     flags_.list = names_;
   }
 
-  // Before the first start. With wipes, emptied disks may also get this backup or another.
+  // The backup is restored before the first start. Emptied disks may get it too, or another one.
   void RestoreOnSome() {
     restores_ = true;
     cluster_.Restore(Anybody(), "backup");
@@ -38,12 +38,12 @@ class Run {
     for (uint64_t i = 0; i < steps && cluster_.broken().empty(); ++i) Step();
   }
 
-  // No more faults; everybody runs until nothing changes any more.
+  // Ends all faults, and runs all processes until nothing changes.
   void Calm() {
     cluster_.Heal();
     for (int round = 0; round < 12 && cluster_.broken().empty(); ++round) {
       for (const std::string& name : names_) {
-        // A crash that was still to come falls away with a restart.
+        // A restart cancels a scheduled crash.
         if (round == 0) cluster_.Crash(name);
         if (round == 0 || (!cluster_.Runs(name) && !cluster_.halted(name))) {
           cluster_.Start(name, flags_);
@@ -113,7 +113,7 @@ void CheckRun(uint64_t seed, bool wipes, bool restores = false) {
   run.Calm();
   REQUIRE(run.cluster().broken() == "");
   if (!run.wiped()) {
-    // Everybody is alive and connected: exactly one cluster, and everybody in it.
+    // All processes run and are connected, so all must be members of one cluster.
     REQUIRE(run.cluster().clusters_with_members() == 1);
     for (const std::string& name : run.names()) {
       REQUIRE_FALSE(run.cluster().halted(name));
@@ -121,7 +121,7 @@ void CheckRun(uint64_t seed, bool wipes, bool restores = false) {
     }
     return;
   }
-  // A disk was emptied: founded all the same, or everybody who is no member says why not.
+  // After a disk was emptied, each process is a member or says why it is not.
   for (const std::string& name : run.names()) {
     if (run.cluster().disks().at(name).identity.state == State::kMember) continue;
     const Bootstrap* process = run.cluster().process(name);
@@ -147,7 +147,7 @@ TEST_CASE("emptied disks never found a second cluster beside the first") {
     run.Storm();
     if (run.wiped()) ++wiped;
   }
-  CHECK(wiped >= 50);  // The fault was there at all.
+  CHECK(wiped >= 50);  // The runs have really emptied disks.
 }
 
 TEST_CASE("backups on any of the disks never found a second cluster beside the first") {
@@ -156,11 +156,11 @@ TEST_CASE("backups on any of the disks never found a second cluster beside the f
   }
 }
 
-// Under discovery: what keeps a second cluster away.
+// The mechanism that prevents a second cluster under discovery.
 enum class Guard {
   kList,    // --join: the number of slots never changes, and there is no marker.
-  kMarker,  // Slots are counted.
-  kNames,   // The same without a marker; a person said that whoever is alone may found.
+  kMarker,  // Slots are counted, and there is a marker.
+  kNames,   // Slots are counted without a marker, and a single slot may found a cluster.
 };
 
 class SlotsRun {
@@ -191,7 +191,7 @@ class SlotsRun {
     for (uint64_t i = 0; i < steps && cluster_.broken().empty(); ++i) Step();
   }
 
-  // No more faults: everybody runs, and as many are wanted as there are.
+  // Ends all faults, starts all processes, and makes the desired count include them.
   void Calm() {
     cluster_.Heal();
     cluster_.MarkerUp();
@@ -224,7 +224,7 @@ class SlotsRun {
   const std::string& Anybody() { return names_[random_.Below(names_.size())]; }
 
   void Step() {
-    // A twin: another disk that believes to have this name.
+    // A twin is another disk with the same name.
     const bool twin = guard_ == Guard::kMarker && random_.Below(twins_one_in_) == 0;
     const std::string name = Anybody() + (twin ? "'" : "");
     const uint64_t packets = cluster_.packets().size();

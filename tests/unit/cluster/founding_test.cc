@@ -32,7 +32,7 @@ Identity BlankB() {
   return identity;
 }
 
-// A record as a's disk proposes it.
+// Returns a record that a proposes.
 FoundingRecord RecordOf(uint64_t cluster_id, uint64_t attempt) {
   return {.cluster_id = cluster_id,
           .attempt = attempt,
@@ -96,14 +96,14 @@ TEST_CASE("a founder refuses records that do not fit, and keeps what it promised
 TEST_CASE("a promise binds to the disk that asked for it") {
   Bootstrap bootstrap(ListOptions("b"), BlankB(), 1);
   CHECK(bootstrap.OnPrepareRequest(RecordOf(7, 1)).verdict.ok());
-  // A twin of a, on another disk, beside the first.
+  // A twin of a runs on another disk at the same time.
   FoundingRecord twin = RecordOf(8, 1);
   twin.founders[0].node_uuid = MakeNodeUuid(0, 0xaa);
   const Bootstrap::Output output = bootstrap.OnPrepareRequest(twin);
   CHECK(HasText(Message(output.verdict), "has promised to found cluster 7"));
   CHECK_FALSE(output.persist.has_value());
   CHECK(bootstrap.identity().record == RecordOf(7, 1));
-  // Nor does the twin's word make it a member.
+  // The twin's Commit does not make this disk a member either.
   CHECK_FALSE(bootstrap.OnCommitRequest(twin).verdict.ok());
   CHECK_FALSE(bootstrap.IsMember());
 }
@@ -116,7 +116,7 @@ TEST_CASE("of one disk's records the newest holds, whatever comes late") {
                 "a newer founding record"));
   CHECK(HasText(Message(bootstrap.OnPrepareRequest(RecordOf(9, 2)).verdict),
                 "a newer founding record"));
-  // The same once more is granted without another write.
+  // A repeated request is granted without another write.
   const Bootstrap::Output again = bootstrap.OnPrepareRequest(RecordOf(8, 2));
   CHECK(again.verdict.ok());
   CHECK_FALSE(again.persist.has_value());
@@ -157,7 +157,7 @@ TEST_CASE("a promise and a member of another cluster contradict each other") {
   CHECK(HasText(Message(output.halt),
                 "has promised to found cluster 7, but \"a\" is a member of cluster 8"));
   CHECK_FALSE(bootstrap.IsMember());
-  // The member of the cluster that was promised is the news that was missed.
+  // A member of the promised cluster shows that this disk has missed the commit.
   member.cluster_id = 7;
   CHECK(bootstrap.OnHelloResponse("a", 2, member).halt.ok());
   CHECK(bootstrap.IsMember());

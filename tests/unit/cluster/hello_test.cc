@@ -58,7 +58,7 @@ TEST_CASE("what founders say reads back as it was said") {
 TEST_CASE("bytes that are not a message are refused, never trusted") {
   SilenceProtobuf();
   CHECK_FALSE(DecodeHello("\xff\xff").ok());
-  CHECK_FALSE(DecodeHello("").ok());  // No state.
+  CHECK_FALSE(DecodeHello("").ok());  // The message lacks a state.
   CHECK_FALSE(DecodeHelloAnswer("garbage").ok());
   CHECK_FALSE(DecodeRecordRequest("").ok());
   NodeStatus founderless = SomeNodeStatus(State::kPromised);
@@ -89,7 +89,7 @@ TEST_CASE("configuration hashes differ in everything that founders must agree on
   changed = list;
   changed[0].peer_urls.emplace_back("http://a:2");
   CHECK(hash != HashConfiguration("token", changed));
-  // The same text cut differently.
+  // The same characters with other field boundaries give another hash.
   CHECK(HashConfiguration("t", {{.name = "ab", .peer_urls = {"c"}}}) !=
         HashConfiguration("t", {{.name = "a", .peer_urls = {"bc"}}}));
   CHECK(HashToken("a") != HashToken("b"));

@@ -30,7 +30,7 @@ DesiredCount Count(uint64_t count) {
   return {.kind = DesiredCount::Kind::kCount, .count = count, .reason = {}};
 }
 
-// Names, with a question mark behind those of whom nobody says that they exist.
+// Lists the names, with a question mark after each doubtful one.
 std::string Text(const Others& others) {
   std::string text = others.unknown.empty() ? "" : "unknown";
   if (!others.uncounted.empty()) text += "uncounted";
@@ -46,24 +46,24 @@ TEST_CASE("whoever may be there is asked") {
   const auto find = [&slots](const std::optional<DesiredCount>& desired, const Names& names) {
     return Text(FindOthers(slots, "kvd-0", desired, names));
   };
-  // Truly alone: either source is enough.
+  // Either source is enough to show that the voter is alone.
   CHECK(find(Count(1), Names({"kvd-0"})) == "");
   CHECK(find(Count(1), Names(std::vector<std::string>())) == "");
   CHECK(find(Count(1), kNobodySays) == "");
   CHECK(find({}, Names({"kvd-0"})) == "");
   CHECK(find({}, kNobodySays) == "unknown");
-  // Who counts does not answer: others may be between two lives, in which they have no name.
+  // The count is unknown, and a process that restarts has no name for a while.
   CHECK(find(DesiredCount(), Names({"kvd-0"})) == "uncounted");
   CHECK(find(DesiredCount(), Names({"kvd-0", "kvd-1"})) == "uncounted kvd-1");
   CHECK(find(DesiredCount(), kNobodySays) == "unknown");
-  // An answer from before this process was there says nothing of who is not in it.
+  // A list without this process is outdated, so it may lack other processes too.
   CHECK(find({}, Names({"kvd-2"})) == "unknown kvd-2");
   CHECK(find(Count(2), Names({"kvd-2"})) == "kvd-2 kvd-1");
-  // Wanted, and perhaps about to start; or there, and perhaps about to end.
+  // A wanted process may be about to start, and an unwanted one may still run.
   CHECK(find(Count(3), Names({"kvd-0", "kvd-1"})) == "kvd-1 kvd-2?");
   CHECK(find(Count(1), Names({"kvd-0", "kvd-1"})) == "kvd-1");
   CHECK(find(Count(2), kNobodySays) == "kvd-1");
-  // Nobody is wanted: that is no reason to believe that nobody is there.
+  // A count of 0 does not show that no other process runs.
   CHECK(find(Count(0), kNobodySays) == "unknown");
 
   Discovery join;
@@ -111,11 +111,11 @@ TEST_CASE("a member that votes alone leads once nobody says otherwise") {
   CHECK(Asked().Decides().kind == LoneKind::kLeads);
   CHECK(Asked().Hears(State::kBlank, 0, 0).Decides().kind == LoneKind::kLeads);
   CHECK(Asked().Hears(State::kPromised, 0, 0).Decides().kind == LoneKind::kLeads);
-  // Members of another cluster, of which the marker tells; and those that it let go itself.
+  // Members of another cluster and removed members do not count.
   CHECK(Asked().Hears(State::kMember, 8, 9).Decides().kind == LoneKind::kLeads);
   CHECK(Asked().Hears(State::kMember, 7, 3).Decides().kind == LoneKind::kLeads);
   CHECK(Asked().Hears(State::kRemoved, 7, 9).Decides().kind == LoneKind::kLeads);
-  // Its own learner, which knows no more than itself; and one that waits for this very member.
+  // Neither does a learner without a later commit, or a member that waits for this one.
   CHECK(Asked().Hears(State::kMember, 7, 2, Index{10}).Decides().kind == LoneKind::kLeads);
   CHECK(Asked().Hears(State::kHalted, 7, 2).Decides().kind == LoneKind::kLeads);
 }
@@ -146,7 +146,7 @@ TEST_CASE("who does not answer is waited for, and named") {
   uncounted.uncounted = "no answer in time";
   CHECK(Asked().Decides(uncounted, absl::Seconds(119)).kind == LoneKind::kWaits);
   CHECK(Asked().Decides(uncounted, absl::Minutes(2)).kind == LoneKind::kLeads);
-  // A process that exists may lead others; one of which nobody knows is given time to come.
+  // A process that exists is awaited without limit, and a doubtful one only for a while.
   CHECK(Asked().HearsNothing().Decides(exists, absl::Hours(1)).kind == LoneKind::kWaits);
   CHECK(Asked().HearsNothing().Decides(doubtful, absl::Seconds(119)).kind == LoneKind::kWaits);
   CHECK(Asked().HearsNothing().Decides(doubtful, absl::Minutes(2)).kind == LoneKind::kLeads);

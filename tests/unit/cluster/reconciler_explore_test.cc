@@ -1,6 +1,5 @@
-// Random stories of members that come, go, crash and are lost, judged at each step
-// (reconciler_world.h); at the end everything is well again, and the members must be those that are
-// wanted.
+// Random schedules in which members join, leave, crash and are lost. Every step is checked
+// (reconciler_world.h). After all faults have ended, the members must match the desired count.
 #include <catch2/catch_test_macros.hpp>
 #include <set>
 #include <string>
@@ -28,7 +27,7 @@ class Story {
     if (random_.Below(4) == 0) world_.Add("by-hand", false, false);
   }
 
-  // What was broken; empty: nothing.
+  // Returns the violated rule, or an empty string.
   std::string Run() {
     for (int i = 0; i < 400 && world_.broken().empty(); ++i) {
       Disturb();
@@ -96,14 +95,14 @@ class Story {
     if (IsMember(Newest(slot))) world_.Crash(Newest(slot));
   }
 
-  // For ever; never more than the members can lose, for nobody could help them then.
+  // Loses a disk permanently, unless that would cost the quorum.
   void LoseDisk() {
     const uint64_t slot = random_.Below(kSlotsMax);
     const std::string disk = Newest(slot);
     if (!world_.disks().contains(disk)) return;
     std::set<std::string> gone = gone_;
     gone.insert(disk);
-    // With one more spare: a vote may be on its way to another one.
+    // Keep one more voter, because a replacement may be in progress.
     if (!world_.CanLose(gone) || world_.members().voters.size() < 3) return;
     gone_ = gone;
     world_.Crash(disk);
@@ -134,7 +133,7 @@ class Story {
     const bool counted = world_.members().IsVoter(world_.disks().at(disk).id);
     if (!counted) return;
     world_.Join(disk);
-    world_.disks().at(disk).refused = false;  // The right copy is there as well.
+    world_.disks().at(disk).refused = false;  // The current copy still exists.
   }
 
   // One second of every pod: blank ones ask, unwanted ones leave and end, learners catch up.
@@ -162,13 +161,13 @@ class Story {
     const auto at = world_.disks().find(name);
     if (at != world_.disks().end() &&
         (at->second.refused || world_.members().IsRemoved(at->second.id))) {
-      ++lives_[slot];  // Moved aside.
+      ++lives_[slot];  // The old data is moved aside.
       name = Newest(slot);
     }
     if (IsMember(name) || random_.Below(2) == 0) return;
     const JoinDecision decision = world_.Join(name, random_.Below(10) == 0 ? "another" : "token");
     ReconcilerWorld::Disk& disk = world_.disks().at(name);
-    if (decision.kind == JoinAnswer::Kind::kRefused) disk.refused = false;  // It was the token.
+    if (decision.kind == JoinAnswer::Kind::kRefused) disk.refused = false;  // Retry the token.
     if (decision.kind == JoinAnswer::Kind::kGranted) disk.lags = true;
   }
 
@@ -196,7 +195,7 @@ class Story {
   raft::SplitMix64 random_;
   ReconcilerWorld world_;
   uint64_t count_ = 0;
-  std::map<uint64_t, size_t> lives_;  // Disks that a slot had before.
+  std::map<uint64_t, size_t> lives_;  // The number of earlier disks of each slot.
   std::set<std::string> gone_;
   bool settling_ = false;
 };

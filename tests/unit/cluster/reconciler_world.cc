@@ -12,7 +12,7 @@ namespace {
 constexpr Index kCommit = 100000;
 constexpr uint64_t kPollEvery = 10;
 
-// "kvd-1''" is of slot kvd-1.
+// Returns "kvd-1" for the disk "kvd-1''".
 std::string SlotOf(const std::string& disk) { return disk.substr(0, disk.find('\'')); }
 
 size_t Spare(size_t up, size_t voters) {
@@ -45,7 +45,7 @@ void ReconcilerWorld::Start(const std::string& name) {
   ++disk.boot_epoch;
   disk.back_at = 0;
   stopping_.erase(disk.id);
-  // What the member does by itself once it has caught up.
+  // A member returns its permit once it has caught up.
   if (permit_ && permit_->member == disk.id) permit_.reset();
 }
 
@@ -124,7 +124,7 @@ Reconciler::Facts ReconcilerWorld::FactsNow() const {
          .state = heard ? raft::Progress::State::kReplicate : raft::Progress::State::kProbe,
          .match = disk.lags ? kCommit / 2 : kCommit,
          .active = heard});
-    // Nothing of it came yet.
+    // The new member has received no entry yet.
     if (!heard && members_.IsLearner(id)) facts.followers.back().match = 0;
   }
   return facts;
@@ -193,7 +193,7 @@ void ReconcilerWorld::Apply(const raft::MemberChange& change, const std::string&
 void ReconcilerWorld::JudgeChange(const raft::MemberChange& change, const raft::Members& next) {
   const size_t before = members_.voters.size();
   const size_t after = next.voters.size();
-  bool fell = false;  // Somebody goes because fewer are wanted.
+  bool fell = false;  // A member is removed because the desired count fell.
   for (const raft::MemberTarget& target : change.targets) {
     const std::optional<MemberRecord> record = RecordOf(members_, target.id);
     if (record && !record->managed) Break("a member that a person added is touched");

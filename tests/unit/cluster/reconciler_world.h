@@ -1,5 +1,5 @@
-// A leader's view of members that come, go and are lost, a second at a time, without any Raft
-// below: changes take effect at once. What the leader decides by itself is judged at each step.
+// A model of a leader whose members join, leave and fail. It advances by seconds and has no Raft,
+// so changes take effect at once. Every step checks the leader's decisions.
 #pragma once
 
 #include <map>
@@ -20,36 +20,36 @@ class ReconcilerWorld {
   struct Disk {
     std::string slot;
     std::string uuid;
-    MemberId id = 0;  // Once it is a member.
+    MemberId id = 0;  // 0 until the disk is a member.
     bool up = true;
     bool lags = false;
-    bool cut = false;      // The leader does not hear it; who asks it by address does.
+    bool cut = false;      // Raft cannot reach it, but it answers a Hello.
     bool deaf = false;     // Its address belongs to another process by now.
-    bool refused = false;  // For good.
+    bool refused = false;  // The leader has refused it permanently.
     bool managed = true;
     uint64_t boot_epoch = 1;
-    uint64_t back_at = 0;  // Stopped with a permit until then; 0: not.
+    uint64_t back_at = 0;  // When it returns from a permitted stop, or 0.
   };
 
   explicit ReconcilerWorld(ReconcilerOptions options) : options_(std::move(options)) {}
 
-  // Before anything else: who is a member already.
+  // Adds an initial member. Call it before anything else.
   void Add(const std::string& disk, bool voter, bool managed);
   void Crash(const std::string& disk);
   void Start(const std::string& disk);
   void SetLag(const std::string& disk, bool lags) { disks_.at(disk).lags = lags; }
 
-  // What the platform wants, and whether it says so.
+  // Sets the desired count, and whether it can be read.
   void Want(uint64_t count) { count_ = count; }
   void Answer(DesiredCount::Kind kind) { answers_ = kind; }
-  // Nobody says how many: every slot may join, nobody is let go.
+  // Without a count, every slot may join, and no member is removed.
   void CountNobody() { counted_ = false; }
 
   JoinDecision Join(const std::string& disk, const std::string& token = "token",
                     uint32_t machine_version = 3);
   void Leave(const std::string& disk);
   Permits::Decision AskPermit(const std::string& disk, PermitReason reason);
-  void Tick();  // One second.
+  void Tick();  // Advances by one second.
 
   uint64_t seconds() const { return seconds_; }
   std::map<std::string, Disk>& disks() { return disks_; }
@@ -86,11 +86,11 @@ class ReconcilerWorld {
   uint64_t count_ = 0;
   bool counted_ = true;
   DesiredCount::Kind answers_ = DesiredCount::Kind::kCount;
-  std::optional<DesiredCount> polled_;  // By this leader; nothing: unknown.
+  std::optional<DesiredCount> polled_;  // The count that this leader has read, if any.
   std::optional<uint64_t> polled_at_;
   std::optional<StopPermit> permit_;
-  std::set<MemberId> seen_;      // Up when the leader looked last.
-  std::set<MemberId> stopping_;  // With a permit, and not back.
+  std::set<MemberId> seen_;      // The members that were up at the last tick.
+  std::set<MemberId> stopping_;  // The members that are down with a permit.
   std::optional<Reconciler> reconciler_;
   std::optional<Permits> permits_;
   std::vector<std::string> said_;

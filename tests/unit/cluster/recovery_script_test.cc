@@ -1,5 +1,5 @@
-// The vocabulary of tests/unit/cluster/recovery: what the processes of a lost cluster say of
-// themselves, and what follows from it for a person, and for a member that is told to go on alone.
+// The commands of the scripts in tests/unit/cluster/recovery. A script describes the processes of a
+// lost cluster, and prints the recovery plan or the decision of --force-new-cluster.
 //
 //   member NAME last=INDEX/TERM [of=a,b,c] [cluster=C] [leader=NAME] [commit=INDEX] [revision=R]
 //                                  runs as a member of cluster C (1) with those voters (the last
@@ -28,7 +28,7 @@
 namespace kv::cluster {
 namespace {
 
-// a is member a, b member b: letters of hexadecimal digits.
+// A member's id is its name, read as a hexadecimal number.
 MemberId IdOf(const std::string& name) { return name.empty() ? 0 : std::stoull(name, nullptr, 16); }
 
 Position LastOf(const ScriptLine& line, const std::string& name = "last") {

@@ -23,7 +23,7 @@ ShutdownOptions InKubernetes(uint64_t slot) {
           .leaderless_max = absl::Seconds(10)};
 }
 
-// Drives one order to stop; time passes only here.
+// Drives one shutdown in virtual time.
 class Story {
  public:
   explicit Story(ShutdownOptions options) : stopping_(options) {}
@@ -37,7 +37,7 @@ class Story {
   Output Leave(const absl::Status& answer) { return Note(stopping_.LeaveAnswered(now, answer)); }
   Output SkipWaits() { return Note(stopping_.SkipWaits()); }
 
-  // Ticks until it goes, at most for `limit`; what is asked is answered as the fields below say.
+  // Ticks until the member stops, for at most `limit`. The fields below answer its requests.
   absl::Duration RunUntilGone(absl::Duration limit) {
     const absl::Duration end = now + limit;
     while (!gone && now < end) {

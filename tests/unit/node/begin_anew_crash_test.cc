@@ -27,7 +27,7 @@ using cluster::State;
 const std::string kIdentity = "/data/identity";
 constexpr MemberId kOldMember = 0x99;
 
-// The only slot there is; founds alone.
+// The process of the only slot, which founds a cluster alone.
 class LonePod {
  public:
   LonePod(FaultDisk& disk, uint64_t seed) : disk_(disk), runtime_(seed) {
@@ -54,7 +54,7 @@ class LonePod {
     node_->Start([this](absl::Status status) { started_ = std::move(status); });
   }
 
-  // It leads, and nothing is left of what it held before. What is wrong; empty: nothing.
+  // Describes the problem, unless the member leads and none of its old data is left.
   std::string AwaitNewLife() {
     const auto over = [this] { return started_.has_value() || !failure_.empty(); };
     if (!runtime_.RunUntil(over, absl::Seconds(60))) {
@@ -91,7 +91,7 @@ class LonePod {
   std::unique_ptr<Node> node_;
 };
 
-// As a member leaves it that was removed; an older copy lies there already.
+// Prepares the disk of a removed member, which also has an older copy of its data.
 void LayDownRemoved(FaultDisk& disk) {
   Must(CreateDirectories(disk.env(), "/data/member/log"));
   Must(WriteFileAtomically(disk.env(), "/data/member/STATE", "old"));

@@ -103,7 +103,7 @@ class Slots {
       REQUIRE(runtime_.RunUntil([&process] { return process.serves(); }, absl::Seconds(60)));
     }
   }
-  // Until it waits for something that names `what`.
+  // Runs until the process reports a wait that contains `what`.
   bool AwaitWaits(const std::string& name, std::string_view what) {
     return runtime_.RunUntil([&] { return Waits(name).find(what) != std::string::npos; },
                              absl::Seconds(60));
@@ -120,7 +120,7 @@ class Slots {
   cluster::Identity IdentityOf(const std::string& name) {
     return cluster::ReadIdentity(disk(name).env(), kIdentity).value().value();
   }
-  // What Hello answers there.
+  // Returns the process's response to a Hello.
   absl::StatusOr<cluster::NodeStatus> Hello(const std::string& name) {
     cluster::Hello hello;
     hello.from.name = "asker";
@@ -134,7 +134,7 @@ class Slots {
     REQUIRE(runtime_.RunUntil([&answer] { return answer.has_value(); }));
     return *answer;
   }
-  // A person asks there; empty: it is done.
+  // Sends an operator's request. Returns the error, or an empty string.
   std::string Forget(const std::string& name, uint64_t cluster_id) {
     std::optional<absl::Status> answer;
     processes_.at(name).node->ForgetCluster(
@@ -173,7 +173,7 @@ TEST_CASE("the wanted slots found a cluster, and the marker says so before anybo
     CHECK(slots.Waits(name) == "");
   }
 
-  // From then on nobody outside is needed.
+  // A formed cluster no longer needs the platform.
   slots.marker.down = true;
   slots.desired.Set(0);
   for (const char* name : {"kvd-0", "kvd-1", "kvd-2"}) slots.Crash(name);
@@ -251,7 +251,7 @@ TEST_CASE("a member goes on alone, the marker follows, and who comes back is put
   const uint64_t lost = slots.IdentityOf("kvd-1").cluster_id;
   const MemberId old_member = slots.IdentityOf("kvd-0").member_id;
   for (const char* name : {"kvd-0", "kvd-1", "kvd-2"}) slots.Crash(name);
-  // While the marker cannot be read nobody knows whether it was done before.
+  // The recovery waits for the marker, which shows whether it has already happened.
   slots.marker.down = true;
   slots.Start("kvd-1", lost);
   CHECK(slots.AwaitWaits("kvd-1", "the marker cannot be read"));
@@ -264,7 +264,7 @@ TEST_CASE("a member goes on alone, the marker follows, and who comes back is put
   CHECK(slots.marker.marker().cluster_id == next);
   CHECK(slots.marker.marker().Supersedes(lost));
 
-  // The old majority, at once. Each hears it before there can be a leader.
+  // The old majority restarts together. Each member learns of the successor before an election.
   slots.Start("kvd-0");
   slots.Start("kvd-2");
   for (const char* name : {"kvd-0", "kvd-2"}) {
@@ -273,7 +273,7 @@ TEST_CASE("a member goes on alone, the marker follows, and who comes back is put
     CHECK(slots.process(name).fatal.find("was given up") != std::string::npos);
     CHECK(slots.IdentityOf(name).state == State::kStale);
   }
-  // It joins, and what it held stays: only a person can tell whether anybody wants it.
+  // The disk joins, and keeps its old data for an operator.
   slots.Crash("kvd-0");
   slots.Crash("kvd-2");
   slots.Start("kvd-0");
@@ -288,7 +288,7 @@ TEST_CASE("a cluster is founded with a backup by the first slot alone") {
   Slots slots;
   slots.StartAll();
   slots.AwaitAllServe();
-  // What is no backup halts it before anybody serves, and says so.
+  // An invalid snapshot file halts the founder before any member serves.
   Slots fresh;
   fresh.restore_from = "/backup.db";
   fresh.StartAll();
@@ -378,7 +378,7 @@ TEST_CASE("a disk from when its member voted alone leads nobody, and says whom i
   slots.AwaitAllServe();
   slots.Crash("kvd-0");
   const DiskImage old = slots.disk("kvd-0").image();
-  // Truly alone it does not wait.
+  // A voter without possible peers does not wait.
   slots.Start("kvd-0");
   REQUIRE(slots.runtime().RunUntil([&] { return slots.process("kvd-0").serves(); },
                                    absl::Milliseconds(100)));
@@ -434,7 +434,7 @@ TEST_CASE("a removed disk idles while its slot is not wanted, and says so") {
   CHECK(slots.IdentityOf("kvd-3").node_uuid == next);
   CHECK(FileExists(slots.disk("kvd-3").env(), "/data/removed-9").value());
   CHECK_FALSE(FileExists(slots.disk("kvd-3").env(), "/data/member").value());
-  // And is as good as any blank disk.
+  // It then behaves like any blank disk.
   slots.StartAll();
   CHECK(slots.AwaitWaits("kvd-3", "\"kvd-0\" to found the cluster"));
 }

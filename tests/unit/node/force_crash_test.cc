@@ -59,7 +59,7 @@ class Members {
         std::make_unique<Node>(runtime_, *process.network, disk.env(), std::move(config));
     process.node->Start([&process](absl::Status status) { process.started = std::move(status); });
   }
-  // What is wrong; empty: it serves reads and writes.
+  // Describes the problem, unless the member serves reads and writes.
   std::string AwaitLead(const std::string& name) {
     Process& process = processes_.at(name);
     runtime_.RunUntil([&process] { return process.started || !process.fatal.empty(); },
@@ -128,7 +128,7 @@ Lost LoseTwo(FaultDisk& survivor) {
           .revision = members.node("c").machine().applied_state().revision};
 }
 
-// What is wrong with the cluster in the place of `lost`; empty: nothing.
+// Describes what is wrong with the cluster that replaces `lost`, if anything.
 std::string FaultOf(Members& members, const Lost& lost) {
   Node& node = members.node("c");
   for (int i = 0; i < kLostKeys; ++i) {

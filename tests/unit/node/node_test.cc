@@ -57,7 +57,7 @@ class Nodes {
     std::vector<std::string> lines;
   };
 
-  // `dead_url`: the first peer URL of each process leads nowhere.
+  // With `dead_url`, the first peer URL of each process is unreachable.
   explicit Nodes(std::vector<std::string> names, bool dead_url = false)
       : names_(std::move(names)), dead_url_(dead_url) {}
   ~Nodes() {
@@ -118,7 +118,7 @@ class Nodes {
     }
     return nullptr;
   }
-  // The sentence with which a start was refused.
+  // Returns the error of a refused start.
   std::string Refusal(const std::string& name) {
     if (!AwaitStarted(name)) return "(still starting)";
     return std::string(Message(*processes_.at(name).started));
@@ -146,7 +146,7 @@ class Nodes {
   void Put(const std::string& at, const std::string& key, const std::string& value) {
     Do(at, PutCommand(key, value));
   }
-  // Through the leader, wherever it is.
+  // The request goes through the current leader.
   void Do(const std::string& at, std::string command) {
     std::optional<ProposalResult> result;
     node(at).replica().Propose(std::move(command), absl::Seconds(10),
@@ -181,7 +181,7 @@ class Nodes {
     }
     return "";
   }
-  // Whether all that run have applied the same, and hold no lease and no key.
+  // Whether all running members have applied the same entries, and hold no lease and no key.
   bool AllEmpty() {
     const AppliedState head = processes_.begin()->second.node->machine().applied_state();
     return std::ranges::all_of(processes_, [&head](const auto& each) {
@@ -422,7 +422,7 @@ TEST_CASE("starts are refused with a sentence where the disk does not fit") {
   }
 }
 
-// What MemberAdd leaves in the log.
+// Makes the same change as MemberAdd.
 raft::MemberTarget AddedRecord(MemberId id, const std::string& name, bool as_voter) {
   MemberRecord record;
   record.peer_urls = {UrlOf(name)};
@@ -605,7 +605,7 @@ TEST_CASE("a removed member ends with a sentence and does not start again") {
   CHECK(Contains(nodes.Refusal(gone), "was removed from its cluster and cannot come back"));
 }
 
-// The newest value of some key, changed where nobody but the disk does it.
+// Corrupts the newest value of a key directly in the database.
 void RotOneValue(const std::string& member_dir) {
   std::string state;
   for (const auto& entry : fs::directory_iterator(member_dir)) {
@@ -676,7 +676,7 @@ TEST_CASE("most decide who differs, the leader where there is no majority") {
   CHECK_FALSE(IsOutvoted(2, {.voters = {1, 2, 3, 4, 5}}, answers));
   answers[2].version = "another release";
   CHECK_FALSE(IsOutvoted(2, {.voters = {1, 2, 3}}, answers));
-  // Who compacted elsewhere, or stands elsewhere, says nothing.
+  // A hash of another revision or compaction is ignored.
   CHECK(
       DivergentMembers(1, {{1, hash(7)}, {2, {.revision = 5, .compacted = 2, .hash = 8}}}).empty());
   CHECK(
@@ -741,7 +741,7 @@ TEST_CASE("a long lease does not start over with every leader, unless it is rene
   nodes.runtime().RunFor(absl::Seconds(320));
   REQUIRE(nodes.Leader()->machine().FindLease(7)->remaining > 0);
   change_leader();
-  // What a checkpoint took is given back, before the renewal is acknowledged.
+  // The full TTL is restored in the log before the renewal is acknowledged.
   CHECK(nodes.Renew("a", 7, absl::Seconds(20)).seconds.at(0) == 900);
   CHECK(nodes.Leader()->machine().FindLease(7)->remaining == 0);
   began = nodes.runtime().Uptime();

@@ -53,7 +53,7 @@ class Lone {
   }
 
   absl::Status started() const { return started_.value_or(absl::UnavailableError("not started")); }
-  // It leads, and has applied all that was acknowledged.
+  // Waits until the member leads, and has applied all acknowledged writes.
   bool AwaitLead() {
     std::optional<ReadResult> read;
     node_->replica().Read(absl::Seconds(30), [&read](ReadResult answer) { read = answer; });
@@ -101,7 +101,7 @@ struct Taken {
   uint64_t cluster_id = 0;
 };
 
-// A backup of a member that holds keys, older versions and a lease.
+// Saves a snapshot file of a member that holds keys, older versions and a lease.
 Taken TakeBackup() {
   FaultDisk disk(DiskImage(), FaultDisk::Trace::kNone);
   Lone lone(disk, 1);
@@ -143,7 +143,7 @@ void Prepare(FaultDisk& disk, const Taken& taken) {
            .status());
 }
 
-// What is wrong with a member that was restored from `taken`; empty: nothing.
+// Describes what is wrong with a member that was restored from `taken`, if anything.
 std::string FaultOf(Lone& lone, const Taken& taken) {
   KvMachine& machine = lone.node().machine();
   const Revision base = taken.head.revision + static_cast<Revision>(kBump);
@@ -186,7 +186,7 @@ TEST_CASE("a backup becomes a cluster of one, with revisions that go on above it
   CHECK(lone.node().machine().applied_state().revision ==
         taken.head.revision + static_cast<Revision>(kBump) + 1);
   CHECK(!FileExists(disk.env(), fmt::format("{}/restore", kDataDir)).value());
-  // Behind what a blank disk begins with.
+  // The restored log begins after the first position of a blank disk.
   CHECK(lone.node().machine().applied().index > 2);
 }
 

@@ -55,7 +55,7 @@ const char* malloc_conf = "background_thread:true,narenas:1";
 namespace {
 
 constexpr size_t kFileBytesMax = size_t{1} << 20;
-constexpr int kPipeWait = 10'000;
+constexpr int kPipeTimeoutMs = 10'000;
 
 // Reads the files of the settings. Unlike ReadWholeFile, it does not hang on a named pipe without a
 // writer. It also remembers the content of a pipe (`<(command)`), because a reload needs it again.
@@ -98,7 +98,7 @@ class SettingsFiles {
   }
 
   std::map<std::string, std::string> pipes_;  // What was read from each pipe, by path.
-  int wait_ = kPipeWait;
+  int wait_ = kPipeTimeoutMs;
 };
 
 std::vector<std::string> Resolve(const std::string& host) {
@@ -150,7 +150,7 @@ constexpr uint64_t kStopped = 2;  // Server::Stop has finished.
 constexpr uint64_t kRemoved = 4;  // The member was removed from its cluster.
 constexpr uint64_t kRefused = 8;  // The settings or the program do not fit the disk.
 
-constexpr int kReloadEvery = 10'000;
+constexpr int kReloadIntervalMs = 10'000;
 
 // Signals in this time count as one: timeout(1), for example, signals its child and then the whole
 // process group.
@@ -169,14 +169,14 @@ void Reload(const kv::ConfigSources& sources, kv::Server& server, std::string& l
   last_error = error;
 }
 
-int RefuseConfig(const absl::Status& status) {
+int ReportConfigError(const absl::Status& status) {
   std::fprintf(stderr, "kvd: %s\n", std::string(kv::Message(status)).c_str());
   return 2;
 }
 
 // Root must not follow the links of the service's user, or create files that this user cannot open.
 // A member that has always run as root in the directory may continue.
-absl::Status RefuseRootOnDataOfOthers(const kv::Config& config) {
+absl::Status CheckRootMayUseData(const kv::Config& config) {
   const std::string& data_dir = config.data_dir;
   struct stat about{};
   const std::string identity = data_dir + "/identity";
@@ -222,11 +222,11 @@ int Run(kv::Config config, const kv::ConfigSources& sources) {
   // The log has threads, which must start after the signals are blocked.
   absl::Status opened = kv::OpenProcessLog(config.logging);
   if (opened.ok()) opened = kv::OpenAuditFile(config.logging, config.services.audit);
-  if (!opened.ok()) return RefuseConfig(opened);
+  if (!opened.ok()) return ReportConfigError(opened);
   const auto tell = [events](uint64_t event) {
     return [events, event] { (void)!write(events, &event, sizeof event); };
   };
-  const int poll_timeout = config.runtime_config_file.empty() ? -1 : kReloadEvery;
+  const int poll_timeout = config.runtime_config_file.empty() ? -1 : kReloadIntervalMs;
   kv::Server server(std::move(config), [&tell](int exit_status) {
     tell(std::array{kRemoved, kFailed, kRefused}.at(static_cast<size_t>(exit_status)))();
   });
@@ -296,13 +296,13 @@ int main(int argc, char** argv) {
   SettingsFiles files;
   kv::ConfigSources sources = Sources(argc, argv, &files);
   absl::StatusOr<kv::CommandLine> line = kv::LoadConfig(sources);
-  if (!line.ok()) return RefuseConfig(line.status());
+  if (!line.ok()) return ReportConfigError(line.status());
   if (line->print) {
     std::fputs(line->print->c_str(), stdout);
     return 0;
   }
-  if (const absl::Status owned = RefuseRootOnDataOfOthers(line->config); !owned.ok()) {
-    return RefuseConfig(owned);
+  if (const absl::Status owned = CheckRootMayUseData(line->config); !owned.ok()) {
+    return ReportConfigError(owned);
   }
   umask(umask(0) | S_IRWXO);  // Other users of the machine must not read the data.
   DisableCoreDumps();

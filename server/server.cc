@@ -40,8 +40,8 @@ constexpr absl::Duration kWaitingPortDelay = absl::Seconds(2);
 // The space that a message between members needs in addition to a client's request.
 constexpr size_t kEnvelopeBytes = size_t{4} << 20;
 constexpr int kFewDescriptors = 1024;
-constexpr absl::Duration kDiskLook = absl::Seconds(1);
-constexpr absl::Duration kDiskReport = absl::Seconds(10);
+constexpr absl::Duration kDiskCheckInterval = absl::Seconds(1);
+constexpr absl::Duration kDiskReportInterval = absl::Seconds(10);
 
 // The setting that defines the members, for the log.
 std::string MembersSetting(const Config& config) {
@@ -175,7 +175,7 @@ api::AdminOptions Server::MakeAdminOptions() {
   options.idle = [this] { return !node_.membership_status().waits.empty(); };
   options.waits_for = [this] { return Waits(); };
   options.stopping = [this] {
-    return phase_ == Phase::kWaiting ? stopping_driver_->waits_for() : "";
+    return phase_ == Phase::kWaiting ? shutdown_driver_->waits_for() : "";
   };
   if (config_.services.console) options.console = std::bind_front(&Server::ReadClusterJson, this);
   return options;
@@ -241,14 +241,14 @@ void Server::WatchDisk() {
   KeepDescriptors();
   const std::optional<DiskHang> hang = FindDiskHang();
   const absl::Duration now = runtime_.Uptime();
-  if (hang && now - disk_reported_ >= kDiskReport) {
+  if (hang && now - disk_reported_ >= kDiskReportInterval) {
     disk_reported_ = now;
     spdlog::warn("slow disk: {}{}", hang->text,
                  phase_ == Phase::kShuttingDown
                      ? "; the shutdown waits for it, and another signal ends kvd at once"
                      : "");
   }
-  disk_loop_->PostAfter(kDiskLook, [this] { WatchDisk(); });
+  disk_loop_->PostAfter(kDiskCheckInterval, [this] { WatchDisk(); });
 }
 
 absl::Status Server::Start() {
@@ -399,9 +399,9 @@ void Server::Stop(std::function<void()> stopped) {
             });
           },
       .shut_down = [this, stopped] { ShutDown(stopped); }};
-  stopping_driver_ = std::make_unique<cluster::ShutdownDriver>(std::move(parts), config_.stop);
+  shutdown_driver_ = std::make_unique<cluster::ShutdownDriver>(std::move(parts), config_.stop);
   phase_ = Phase::kWaiting;
-  stopping_driver_->Start();
+  shutdown_driver_->Start();
 }
 
 void Server::ShutDown(std::function<void()> stopped) {
@@ -415,7 +415,7 @@ void Server::ShutDown(std::function<void()> stopped) {
 
 bool Server::SkipWaits() {
   if (phase_ != Phase::kWaiting) return false;
-  stopping_driver_->SkipWaits();
+  shutdown_driver_->SkipWaits();
   return true;
 }
 

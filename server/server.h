@@ -60,7 +60,7 @@ class Server {
  private:
   enum class Phase {
     kRunning,
-    kWaiting,  // Stop was called, and `stopping_driver_` decides when the shutdown begins.
+    kWaiting,  // Stop was called, and `shutdown_driver_` decides when the shutdown begins.
     kShuttingDown,
   };
 
@@ -105,7 +105,7 @@ class Server {
   std::unique_ptr<api::WaitingPort> waiting_port_;
 
   std::unique_ptr<Loop> loop_;
-  std::unique_ptr<cluster::ShutdownDriver> stopping_driver_;  // Set before Phase::kWaiting begins.
+  std::unique_ptr<cluster::ShutdownDriver> shutdown_driver_;  // Set before Phase::kWaiting begins.
 };
 
 }  // namespace kv

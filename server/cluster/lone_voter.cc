@@ -13,7 +13,7 @@ namespace {
 
 using LoneKind = LoneDecision::Kind;
 
-constexpr absl::Duration kPatience = absl::Minutes(2);  // The wait for a doubtful process.
+constexpr absl::Duration kDoubtfulWaitMax = absl::Minutes(2);  // The wait for a doubtful process.
 
 // Decides from one answer whether this disk is an old copy, or whether that is not known yet.
 LoneDecision Hear(const LoneVoter& self, const NodeStatus& other) {
@@ -84,7 +84,7 @@ LoneDecision DecideMayLeadAlone(const LoneVoter& self, const Others& others,
   std::vector<std::string> open;
   bool lost = false;  // A known process does not answer; its machine may be lost.
   if (!others.unknown.empty()) open.push_back(others.unknown);
-  if (!others.uncounted.empty() && waited < kPatience) open.push_back(others.uncounted);
+  if (!others.uncounted.empty() && waited < kDoubtfulWaitMax) open.push_back(others.uncounted);
   for (const auto& [who, node_status] : seen) {
     std::string reason;
     if (node_status.ok()) {
@@ -94,7 +94,7 @@ LoneDecision DecideMayLeadAlone(const LoneVoter& self, const Others& others,
         return heard;
       }
       reason = std::move(heard.reason);
-    } else if (waited < kPatience || !others.doubtful.contains(who.name)) {
+    } else if (waited < kDoubtfulWaitMax || !others.doubtful.contains(who.name)) {
       reason = Message(node_status.status());
       lost |= !others.doubtful.contains(who.name);
     }

@@ -31,7 +31,7 @@ struct Survey {
 
 void SurveyPeers(Network* network, const std::shared_ptr<LoopHandle>& handle,
                  const NodeStatus& self, const std::vector<ListedMember>& others,
-                 absl::Duration deadline, PeersSurveyed done) {
+                 absl::Duration timeout, PeersSurveyed done) {
   const auto survey = std::make_shared<Survey>();
   survey->done = std::move(done);
   survey->awaited = 1;  // The Post below counts too, so that an empty survey completes.
@@ -44,7 +44,7 @@ void SurveyPeers(Network* network, const std::shared_ptr<LoopHandle>& handle,
   for (size_t who = 0; who < others.size(); ++who) {
     const std::string hello = EncodeHello({.from = self, .to_name = others[who].name});
     for (const std::string& url : others[who].peer_urls) {
-      network->Call(url, kHelloCall, hello, deadline,
+      network->Call(url, kHelloCall, hello, timeout,
                     OnLoop(handle, [survey, who](const absl::StatusOr<std::string>& answer) {
                       survey->OnAnswer(who, answer);
                     }));

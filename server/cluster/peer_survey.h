@@ -25,7 +25,7 @@ inline constexpr absl::Duration kSurveyTimeout = absl::Seconds(2);
 using PeersSurveyed = absl::AnyInvocable<void(std::vector<PeerStatus>) &&>;
 void SurveyPeers(Network* network, const std::shared_ptr<LoopHandle>& handle,
                  const NodeStatus& self, const std::vector<ListedMember>& others,
-                 absl::Duration deadline, PeersSurveyed done);
+                 absl::Duration timeout, PeersSurveyed done);
 
 // The members without `self`, with the addresses in their records.
 std::vector<ListedMember> OthersOf(const raft::Members& members, MemberId self);

@@ -13,7 +13,7 @@ ShutdownDriver::ShutdownDriver(Parts parts, ShutdownOptions options)
     : parts_(std::move(parts)),
       began_(parts_.runtime->Uptime()),
       handle_(std::make_shared<LoopHandle>()),
-      stopping_(options),
+      policy_(options),
       loop_(parts_.runtime->NewSequence("kvd-stopping")) {
   handle_->Open(loop_.get());
 }
@@ -35,12 +35,12 @@ void ShutdownDriver::Start() {
 void ShutdownDriver::SkipWaits() {
   loop_->Post([this] {
     loop_->AssertCurrent();
-    Perform(stopping_.SkipWaits());
+    Perform(policy_.SkipWaits());
   });
 }
 
 void ShutdownDriver::Tick() {
-  Perform(stopping_.Tick(Now(), parts_.facts()));
+  Perform(policy_.Tick(Now(), parts_.facts()));
   loop_->PostAfter(kTick, [this] {
     loop_->AssertCurrent();
     Tick();
@@ -51,7 +51,7 @@ ShutdownDriver::Answered ShutdownDriver::AnswerTo(
     ShutdownPolicy::Output (ShutdownPolicy::*input)(absl::Duration, const absl::Status&)) {
   return OnLoop(handle_, [this, input](const absl::Status& answer) {
     loop_->AssertCurrent();
-    Perform((stopping_.*input)(Now(), answer));
+    Perform((policy_.*input)(Now(), answer));
   });
 }
 
@@ -63,14 +63,14 @@ std::string ShutdownDriver::waits_for() const {
 void ShutdownDriver::Perform(ShutdownPolicy::Output output) {
   {
     const MutexLock held(waits_mutex_);
-    waits_for_ = output.shut_down ? "" : stopping_.waits_for();
+    waits_for_ = output.shut_down ? "" : policy_.waits_for();
   }
   for (const std::string& line : output.lines) parts_.log(line);
   if (output.stop_being_ready && std::exchange(ready_, false)) parts_.stop_being_ready();
   if (output.read_desired) {
     parts_.desired->Read(OnLoop(handle_, [this](const DesiredCount& count) {
       loop_->AssertCurrent();
-      Perform(stopping_.DesiredRead(Now(), count));
+      Perform(policy_.DesiredRead(Now(), count));
     }));
   }
   if (output.ask_permit)

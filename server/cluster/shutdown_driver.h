@@ -58,7 +58,7 @@ class ShutdownDriver {
   const Parts parts_;
   const absl::Duration began_;
   const std::shared_ptr<LoopHandle> handle_;
-  ShutdownPolicy stopping_;
+  ShutdownPolicy policy_;
   bool ready_ = true;
   mutable Mutex waits_mutex_;
   std::string waits_for_ ABSL_GUARDED_BY(waits_mutex_);

@@ -56,9 +56,9 @@ std::vector<MemberId> SlotHolders(const raft::Members& members, std::string_view
 
 raft::MemberChange RecordChange(const raft::Members& members, MemberId id,
                                 const MemberRecord& record) {
-  const auto fate = members.IsVoter(id) ? raft::TargetRole::kVoter : raft::TargetRole::kLearner;
+  const auto role = members.IsVoter(id) ? raft::TargetRole::kVoter : raft::TargetRole::kLearner;
   raft::MemberChange change;
-  change.targets.push_back({.id = id, .fate = fate, .record = Encode(record)});
+  change.targets.push_back({.id = id, .fate = role, .record = Encode(record)});
   change.from = members;
   return change;
 }

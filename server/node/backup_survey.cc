@@ -108,9 +108,9 @@ void BackupSurvey::ReadStore(const std::shared_ptr<Request>& request, uint64_t f
       if (end.ok() && backup::NeedsOtherKey(end->head)) add(ToBackupEnd(options, 0, end->head));
     }
   }
-  RestoreOptions order;
-  if (ids.ok()) backup::BeginAboveClusters(*options.store, order).IgnoreError();
-  context_.handle->Post([request, highest = order.above] {
+  RestoreOptions restore;
+  if (ids.ok()) backup::BeginAboveClusters(*options.store, restore).IgnoreError();
+  context_.handle->Post([request, highest = restore.above] {
     request->highest = highest;
     request->Finish();
   });

@@ -69,7 +69,7 @@ struct NodeConfig {
   std::string restore_from;
   RestoreOptions restore_order;
   // Set if `restore_from` is the URL of a continuous backup. Does what AddRestore does for a file.
-  std::function<absl::StatusOr<SnapshotInfo>(rocksdb::Env*, RestoreOptions)> restore_archive;
+  std::function<absl::StatusOr<SnapshotInfo>(rocksdb::Env*, RestoreOptions)> restore_backup;
   backup::Options backup;
 
   absl::Duration tick = absl::Milliseconds(100);

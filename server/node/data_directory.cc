@@ -447,14 +447,14 @@ absl::Status DataDirectory::Inspect() {
 
 void DataDirectory::Remember(const MemberData& data) {
   const raft::StoredState& stored = data.stored;
-  const AppliedState head = data.machine->applied_state();
-  const bool is_applied = head.applied.index >= stored.commit;
+  const AppliedState state = data.machine->applied_state();
+  const bool is_applied = state.applied.index >= stored.commit;
   holding_ = {.term = stored.hard_state.term,
               .last = stored.entries.empty() ? stored.base : stored.entries.back()->position(),
               .commit = std::max(stored.applied, stored.commit),
-              .revision = is_applied ? head.revision : 0,
+              .revision = is_applied ? state.revision : 0,
               .members = NewestMembers(stored),
-              .time_ms = is_applied ? head.time_ms : 0,
+              .time_ms = is_applied ? state.time_ms : 0,
               .stale = identity_.state == cluster::State::kStale};
   ancestors_ = cluster::DecodeAncestors(data.machine->Ancestors());
 }
@@ -506,21 +506,22 @@ absl::StatusOr<std::optional<PendingRestore>> DataDirectory::FirstBackup() {
   if (!identity_.record) return std::optional<PendingRestore>();
   ASSIGN_OR_RETURN(std::optional<PendingRestore> restore, FindRestore(env_, config_.data_dir));
   if (restore || !RestoresFromFile() || identity_.record->founders.size() > 1) return restore;
-  RestoreOptions order = config_.restore_order;
+  RestoreOptions options = config_.restore_order;
   context_.Report(identity_.state, {"the restore of the backup " + config_.restore_from});
   // An earlier restore with the same settings has left its cluster under --backup-url.
   if (config_.backup.store != nullptr) {
-    const absl::Status read = backup::BeginAboveClusters(*config_.backup.store, order);
+    const absl::Status read = backup::BeginAboveClusters(*config_.backup.store, options);
     if (!read.ok()) context_.Warn(std::string(Message(read)));
   }
   const absl::StatusOr<SnapshotInfo> backup =
-      config_.restore_archive ? config_.restore_archive(env_, order)
-                              : AddRestore(env_,
-                                           backup::WithVersionCheck(
-                                               OpenSnapshotFile(env_, config_.restore_from,
-                                                                {.history = !order.mark_compacted}),
-                                               config_.machine_version),
-                                           config_.data_dir, order);
+      config_.restore_backup
+          ? config_.restore_backup(env_, options)
+          : AddRestore(
+                env_,
+                backup::WithVersionCheck(OpenSnapshotFile(env_, config_.restore_from,
+                                                          {.history = !options.mark_compacted}),
+                                         config_.machine_version),
+                config_.data_dir, options);
   // The process ends, so that its restart tries again. The store may be back by then.
   if (absl::IsUnavailable(backup.status())) return backup.status();
   if (!backup.ok()) {

@@ -17,8 +17,8 @@ using kvd::internal::MemberResponse;
 
 constexpr absl::Duration kMembershipTick = absl::Seconds(1);
 constexpr absl::Duration kFormingTick = absl::Milliseconds(200);
-constexpr absl::Duration kAskDeadline = absl::Seconds(3);
-constexpr absl::Duration kProposalDeadline = absl::Seconds(5);
+constexpr absl::Duration kAskTimeout = absl::Seconds(3);
+constexpr absl::Duration kProposalTimeout = absl::Seconds(5);
 constexpr absl::Duration kLeaderlessReport = absl::Seconds(10);
 // How often a member asks whether it was removed. It is leaderless after kLeaderlessMin.
 constexpr absl::Duration kAskInterval = absl::Seconds(30);
@@ -67,11 +67,11 @@ void Membership::Start(std::function<void(absl::Status)> formed,
   context_.After(kMembershipTick, [this] { Tick(); });
   if (context_.config.discovery && context_.config.marker != nullptr) {
     const cluster::Identity& identity = disk_.identity();
-    forming_.emplace(identity.cluster_id, identity.formed, identity.supersedes);
+    marker_protocol_.emplace(identity.cluster_id, identity.formed, identity.supersedes);
     marker_log_limit_.Allow(context_.runtime.Uptime());  // A short wait is not logged.
     TickMarker();
   }
-  if (!forming_ || forming_->formed()) formed_(absl::OkStatus());
+  if (!marker_protocol_ || marker_protocol_->formed()) formed_(absl::OkStatus());
 }
 
 void Membership::Tick() {
@@ -121,7 +121,7 @@ void Membership::Publish(const raft::CoreStatus& core) {
         fmt::format("published this member's name and addresses: name={}", context_.config.name));
   };
   replica_.ChangeMembers(cluster::RecordChange(core.members, replica_.id(), record),
-                         kProposalDeadline, OnLoop(context_.handle, done));
+                         kProposalTimeout, OnLoop(context_.handle, done));
 }
 
 // Removal and restart.
@@ -153,7 +153,7 @@ void Membership::AskWhetherRemoved(MemberId other) {
   // The question is repeated, so a random choice finds a URL that works.
   const std::vector<std::string>& urls = record->peer_urls;
   context_.network.Call(urls[context_.runtime.Random() % urls.size()], cluster::kRemovedCall,
-                        request_.SerializeAsString(), kAskDeadline, OnLoop(context_.handle, done));
+                        request_.SerializeAsString(), kAskTimeout, OnLoop(context_.handle, done));
 }
 
 void Membership::Leave(Answered done) {
@@ -161,7 +161,7 @@ void Membership::Leave(Answered done) {
     if (removed_ || replica_.Status().core.removed) {
       return caller.Answer(absl::PermissionDeniedError("this member was removed"));
     }
-    leader_.Ask(cluster::kLeaveCall, request_.SerializeAsString(), kAskDeadline, std::move(caller));
+    leader_.Ask(cluster::kLeaveCall, request_.SerializeAsString(), kAskTimeout, std::move(caller));
   });
 }
 
@@ -169,7 +169,7 @@ void Membership::AskPermit(cluster::PermitReason reason, Answered done) {
   context_.handle->Post([this, reason, caller = DecodeFor(std::move(done))]() mutable {
     kvd::internal::MemberRequest request = request_;
     request.set_unknown_reason(reason == cluster::PermitReason::kUnknown);
-    leader_.Ask(cluster::kPermitCall, request.SerializeAsString(), kAskDeadline, std::move(caller));
+    leader_.Ask(cluster::kPermitCall, request.SerializeAsString(), kAskTimeout, std::move(caller));
   });
 }
 
@@ -184,18 +184,19 @@ void Membership::ReturnOwnPermit() {
     returning_permit_ = read.error == ReplicaError::kNone;
     if (!returning_permit_) return;
     replica_.Propose(
-        StopPermitCommand(*permit, true), kProposalDeadline,
+        StopPermitCommand(*permit, true), kProposalTimeout,
         OnLoop(context_.handle, [this](const ProposalResult&) { returning_permit_ = false; }));
   };
-  replica_.Read(kProposalDeadline, OnLoop(context_.handle, caught_up));
+  replica_.Read(kProposalTimeout, OnLoop(context_.handle, caught_up));
 }
 
 // The marker.
 
 void Membership::TickMarker() {
   const raft::CoreStatus core = replica_.Status().core;
-  CarryOut(forming_->Tick(core.role == raft::Role::kLeader && core.established));
-  context_.After(forming_->formed() ? kMembershipTick : kFormingTick, [this] { TickMarker(); });
+  CarryOut(marker_protocol_->Tick(core.role == raft::Role::kLeader && core.established));
+  context_.After(marker_protocol_->formed() ? kMembershipTick : kFormingTick,
+                 [this] { TickMarker(); });
 }
 
 void Membership::CarryOut(const cluster::MarkerProtocol::Output& output) {
@@ -213,22 +214,22 @@ void Membership::CarryOut(const cluster::MarkerProtocol::Output& output) {
   if (output.read) {
     context_.config.marker->Read(
         OnLoop(context_.handle, [this](const absl::StatusOr<cluster::Marker>& marker) {
-          CarryOut(forming_->OnMarkerRead(marker));
+          CarryOut(marker_protocol_->OnMarkerRead(marker));
         }));
   }
   if (output.write) {
     context_.config.marker->Write(
         *output.write, [this, handle = context_.handle](const absl::Status& status) {
           FAILPOINT("forming.marked", status.ok());
-          handle->Post([this, status] { CarryOut(forming_->OnMarkerWritten(status)); });
+          handle->Post([this, status] { CarryOut(marker_protocol_->OnMarkerWritten(status)); });
         });
   }
-  if (forming_->formed()) return;
-  context_.Report(cluster::State::kMember, {forming_->Waits()});
+  if (marker_protocol_->formed()) return;
+  context_.Report(cluster::State::kMember, {marker_protocol_->Waits()});
   if (!marker_log_limit_.Allow(context_.runtime.Uptime())) return;
   context_.Info(
       fmt::format("this process is a member, but does not serve clients yet; waiting for: {}",
-                  forming_->Waits()));
+                  marker_protocol_->Waits()));
 }
 
 }  // namespace kv

@@ -58,7 +58,7 @@ class Membership {
   size_t asked_ = 0;      // The number of periodic calls of AskWhetherRemoved.
   absl::Duration asked_at_;
   LogLimit leaderless_log_limit_;
-  std::optional<cluster::MarkerProtocol> forming_;  // Empty if there is no marker.
+  std::optional<cluster::MarkerProtocol> marker_protocol_;  // Empty if there is no marker.
   std::function<void(absl::Status)> formed_;
   std::function<void(uint64_t)> superseded_;
   LogLimit marker_log_limit_;

@@ -15,8 +15,8 @@ namespace {
 
 // The call by which a follower forwards a request to join to the leader.
 constexpr char kAdmitCall[] = "admit";
-constexpr absl::Duration kLeaderDeadline = absl::Seconds(5);
-constexpr absl::Duration kHelloDeadline = absl::Seconds(1);
+constexpr absl::Duration kLeaderTimeout = absl::Seconds(5);
+constexpr absl::Duration kHelloTimeout = absl::Seconds(1);
 
 absl::Status Unavailable(std::string_view why) {
   return MakeStatus(absl::StatusCode::kUnavailable, "{}", why);
@@ -56,26 +56,26 @@ void MembershipLeader::Start() {
   }
 }
 
-void MembershipLeader::Ask(const char* method, std::string request, absl::Duration deadline,
+void MembershipLeader::Ask(const char* method, std::string request, absl::Duration timeout,
                            PeerCaller caller) {
-  if (replica_.leading()) return Serve(method, request, deadline, std::move(caller));
-  replica_.AskLeader(method, std::move(request), deadline,
+  if (replica_.leading()) return Serve(method, request, timeout, std::move(caller));
+  replica_.AskLeader(method, std::move(request), timeout,
                      [caller = std::move(caller)](absl::StatusOr<std::string> answer) mutable {
                        caller.Answer(std::move(answer));
                      });
 }
 
 void MembershipLeader::Serve(std::string_view method, const std::string& bytes,
-                             absl::Duration deadline, PeerCaller caller) {
-  if (method == cluster::kJoinCall) return Ask(kAdmitCall, bytes, deadline, std::move(caller));
-  if (method == kAdmitCall) return OnJoin(bytes, deadline, std::move(caller));
+                             absl::Duration timeout, PeerCaller caller) {
+  if (method == cluster::kJoinCall) return Ask(kAdmitCall, bytes, timeout, std::move(caller));
+  if (method == kAdmitCall) return OnJoin(bytes, timeout, std::move(caller));
   const std::optional<MemberRequest> request = ParseMessage<MemberRequest>(bytes);
   if (!request || request->member_id() == 0) {
     return caller.Answer(
         MakeStatus(absl::StatusCode::kInvalidArgument, "malformed call: {}", method));
   }
   if (method == cluster::kLeaveCall) return OnLeave(*request, std::move(caller));
-  if (method == cluster::kPermitCall) return OnPermit(*request, deadline, std::move(caller));
+  if (method == cluster::kPermitCall) return OnPermit(*request, timeout, std::move(caller));
   // The call "removed", which every member answers.
   const bool removed = machine_.members().IsRemoved(request->member_id());
   caller.Answer(MemberAnswer(removed, {}, replica_.cluster_id()));
@@ -88,18 +88,17 @@ bool MembershipLeader::Leads() const {
 
 // Joining.
 
-void MembershipLeader::OnJoin(const std::string& bytes, absl::Duration deadline,
-                              PeerCaller caller) {
+void MembershipLeader::OnJoin(const std::string& bytes, absl::Duration timeout, PeerCaller caller) {
   absl::StatusOr<cluster::JoinRequest> request = cluster::DecodeJoinRequest(bytes);
   if (!request.ok()) return caller.Answer(request.status());
   if (!Leads()) Tick();  // This member may have been elected since its last tick.
   if (!Leads()) return caller.Answer(NotLeading());
   const auto join =
       std::make_shared<PendingJoin>(PendingJoin{.request = *std::move(request),
-                                                .until = context_.runtime.Uptime() + deadline,
+                                                .until = context_.runtime.Uptime() + timeout,
                                                 .caller = std::move(caller)});
   // A linearizable read, because the decision must see all membership changes so far.
-  replica_.Read(deadline, OnLoop(context_.handle, [this, join](ReadResult read) {
+  replica_.Read(timeout, OnLoop(context_.handle, [this, join](ReadResult read) {
                   if (read.error == ReplicaError::kNone) return ProbeSlotHolders(join);
                   join->caller.Answer(Unavailable(Describe(read.error)));
                 }));
@@ -113,7 +112,7 @@ void MembershipLeader::ProbeSlotHolders(const std::shared_ptr<PendingJoin>& join
     holders.push_back({.name = std::move(holder.name), .peer_urls = std::move(holder.peer_urls)});
   }
   cluster::SurveyPeers(
-      &context_.network, context_.handle, self_, holders, kHelloDeadline,
+      &context_.network, context_.handle, self_, holders, kHelloTimeout,
       [this, join](const std::vector<cluster::PeerStatus>& seen) { Admit(*join, seen); });
 }
 
@@ -182,7 +181,7 @@ void MembershipLeader::OnLeave(const MemberRequest& request, PeerCaller caller) 
   caller.Answer(MemberAnswer(false, leadership_->reconciler.WhyNotRemoved(id)));
 }
 
-void MembershipLeader::OnPermit(const MemberRequest& request, absl::Duration deadline,
+void MembershipLeader::OnPermit(const MemberRequest& request, absl::Duration timeout,
                                 PeerCaller caller) {
   Tick();  // Updates which members are active.
   if (!Leads()) return caller.Answer(NotLeading());
@@ -195,7 +194,7 @@ void MembershipLeader::OnPermit(const MemberRequest& request, absl::Duration dea
   }
   caller.Otherwise(OutcomeUnknown());
   replica_.Propose(
-      StopPermitCommand(wanted, false), deadline,
+      StopPermitCommand(wanted, false), timeout,
       [caller = std::move(caller)](ProposalResult result) mutable {
         if (result.error != ReplicaError::kNone)
           return caller.Answer(Unavailable(Describe(result.error)));
@@ -214,7 +213,7 @@ void MembershipLeader::RevokeOverduePermit() {
   const std::optional<StopPermit> overdue = leadership_->permits.Overdue(PermitFacts());
   if (!overdue || std::exchange(revoking_, true)) return;
   context_.Info(fmt::format("revoking the permit to stop: member={:x}", overdue->member));
-  replica_.Propose(StopPermitCommand(*overdue, true), kLeaderDeadline,
+  replica_.Propose(StopPermitCommand(*overdue, true), kLeaderTimeout,
                    OnLoop(context_.handle, [this](const ProposalResult&) { revoking_ = false; }));
 }
 
@@ -263,7 +262,7 @@ void MembershipLeader::Reconcile(const ReplicaStatus& status) {
   context_.Info(fmt::format("transferring leadership before this member is removed: to={:x}",
                             output.hand_over));
   replica_.TransferLeadership(
-      output.hand_over, kLeaderDeadline,
+      output.hand_over, kLeaderTimeout,
       OnLoop(context_.handle, [this](ReplicaError) { transferring_ = false; }));
 }
 
@@ -276,7 +275,7 @@ void MembershipLeader::Change(raft::MemberChange change, const std::string& desc
     context_.Info(fmt::format("membership change failed and will be retried: {}: {}", description,
                               DescribeFailure(result)));
   };
-  replica_.ChangeMembers(std::move(change), kLeaderDeadline, OnLoop(context_.handle, done));
+  replica_.ChangeMembers(std::move(change), kLeaderTimeout, OnLoop(context_.handle, done));
 }
 
 cluster::DesiredSource* MembershipLeader::CountSource() const {
@@ -302,7 +301,7 @@ void MembershipLeader::RecordAcknowledged(const ReplicaStatus& status) {
                                               .followers = status.followers,
                                               .recorded = machine_.maintenance().acknowledged});
   // No retry: if the entry is lost, the next call proposes it again.
-  if (news) replica_.Propose(AcknowledgedCommand(*news), kLeaderDeadline, [](ProposalResult) {});
+  if (news) replica_.Propose(AcknowledgedCommand(*news), kLeaderTimeout, [](ProposalResult) {});
 }
 
 }  // namespace kv

@@ -33,7 +33,7 @@ class MembershipLeader {
   void Start();  // Serves the calls of server/cluster/join.h from now on.
   void Tick();   // Call it about once a second.
   // Makes a call to the leader, which may be this member.
-  void Ask(const char* method, std::string request, absl::Duration deadline, PeerCaller caller);
+  void Ask(const char* method, std::string request, absl::Duration timeout, PeerCaller caller);
 
  private:
   using MemberRequest = kvd::internal::MemberRequest;
@@ -52,17 +52,17 @@ class MembershipLeader {
     std::vector<std::string> logged{};  // The reconciler's messages of the last tick.
   };
 
-  void Serve(std::string_view method, const std::string& bytes, absl::Duration deadline,
+  void Serve(std::string_view method, const std::string& bytes, absl::Duration timeout,
              PeerCaller caller);
   bool Leads() const;  // Whether this member is the leader in the term of `leadership_`.
 
   // A request to join passes through the next three functions, in this order.
-  void OnJoin(const std::string& bytes, absl::Duration deadline, PeerCaller caller);
+  void OnJoin(const std::string& bytes, absl::Duration timeout, PeerCaller caller);
   void ProbeSlotHolders(const std::shared_ptr<PendingJoin>& join);
   void Admit(PendingJoin& join, const std::vector<cluster::PeerStatus>& holders);
 
   void OnLeave(const MemberRequest& request, PeerCaller caller);
-  void OnPermit(const MemberRequest& request, absl::Duration deadline, PeerCaller caller);
+  void OnPermit(const MemberRequest& request, absl::Duration timeout, PeerCaller caller);
   cluster::Permits::Facts PermitFacts() const;
   void RevokeOverduePermit();
 

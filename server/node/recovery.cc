@@ -95,7 +95,7 @@ void ForcedRecovery::ReadBackups() {
 }
 
 // Copies the state with the whole log applied, because any entry may have been acknowledged.
-absl::StatusOr<RestoreOptions> ForcedRecovery::BackUpOwnData() {
+absl::StatusOr<RestoreOptions> ForcedRecovery::SnapshotOwnData() {
   ASSIGN_OR_RETURN(const MemberData data, disk_.Open(std::nullopt));
   std::vector<EntryPtr> rest;
   std::ranges::copy_if(
@@ -104,29 +104,30 @@ absl::StatusOr<RestoreOptions> ForcedRecovery::BackUpOwnData() {
   ASSIGN_OR_RETURN(const std::string path, BeginRestore(context_.env, context_.config.data_dir));
   ASSIGN_OR_RETURN(const KvMachine::Copied copied, data.machine->CopyWith(rest, path));
   RETURN_IF_ERROR(VerifySnapshot(context_.env, path).status());
-  RestoreOptions order{.cluster_id = self_.cluster_id,
-                       .revision = copied.head.revision,
-                       .machine_version = copied.cluster_version,
-                       .bump = kRevisionBump,
-                       .mark_compacted = true,
-                       .above = highest_in_backups_};
+  RestoreOptions restore{.cluster_id = self_.cluster_id,
+                         .revision = copied.head.revision,
+                         .machine_version = copied.cluster_version,
+                         .bump = kRevisionBump,
+                         .mark_compacted = true,
+                         .above = highest_in_backups_};
   // Clients may have seen the revisions of any other history. A successor that does not answer has
   // begun about one bump above this disk.
   if (self_.superseded_by != 0) {
-    order.above = std::max(order.above, order.revision + static_cast<Revision>(kRevisionBump));
+    restore.above =
+        std::max(restore.above, restore.revision + static_cast<Revision>(kRevisionBump));
   }
   for (const cluster::NodeStatus* other : DisksAmong(facts_.others.processes)) {
-    order.above = std::max(order.above, other->holds->revision);
+    restore.above = std::max(restore.above, other->holds->revision);
   }
-  order.bump = order.BumpFor(order.revision);
-  return order;
+  restore.bump = restore.BumpFor(restore.revision);
+  return restore;
 }
 
 // The other members are lost, so no agreement is possible. Until the identity is written nothing
 // has changed. After that, the next start continues the restore.
 absl::Status ForcedRecovery::CreateCluster() {
-  ASSIGN_OR_RETURN(const RestoreOptions order, BackUpOwnData());
-  RETURN_IF_ERROR(FinishRestore(context_.env, context_.config.data_dir, order));
+  ASSIGN_OR_RETURN(const RestoreOptions restore, SnapshotOwnData());
+  RETURN_IF_ERROR(FinishRestore(context_.env, context_.config.data_dir, restore));
   const auto draw = [this] { return std::max<uint64_t>(context_.runtime.Random(), 1); };
   cluster::Identity identity;
   identity.state = cluster::State::kMember;
@@ -148,8 +149,8 @@ absl::Status ForcedRecovery::CreateCluster() {
   context_.Info(
       fmt::format("creating a new cluster from a backup: cluster={:x} member={:x} backup_of={:x} "
                   "revision={} bump={} mark_compacted={}",
-                  identity.cluster_id, identity.member_id, order.cluster_id, order.revision,
-                  order.bump, order.mark_compacted));
+                  identity.cluster_id, identity.member_id, restore.cluster_id, restore.revision,
+                  restore.bump, restore.mark_compacted));
   return absl::OkStatus();
 }
 

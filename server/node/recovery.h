@@ -32,7 +32,7 @@ class ForcedRecovery {
   void Survey();
   void Decide();
   void ReadBackups();
-  absl::StatusOr<RestoreOptions> BackUpOwnData();
+  absl::StatusOr<RestoreOptions> SnapshotOwnData();
   absl::Status CreateCluster();
 
   NodeContext& context_;

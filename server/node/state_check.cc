@@ -19,7 +19,7 @@ namespace {
 
 constexpr absl::Duration kCallTimeout = absl::Seconds(30);
 constexpr absl::Duration kCatchUpMax = absl::Seconds(1);
-constexpr absl::Duration kRaiseDeadline = absl::Seconds(10);
+constexpr absl::Duration kRaiseTimeout = absl::Seconds(10);
 // The next check starts after at least this many times the duration of the last one.
 constexpr int kPauseFactor = 20;
 
@@ -82,7 +82,7 @@ void StateCheck::Start() {
   BeginLater();
 }
 
-void StateCheck::Serve(const std::string& request, absl::Duration /*deadline*/, PeerCaller caller) {
+void StateCheck::Serve(const std::string& request, absl::Duration /*timeout*/, PeerCaller caller) {
   kvd::internal::StateHashRequest message;
   if (!ParseFromPeer(request, message) || message.to_member_id() != replica_.id()) {
     return caller.Answer(
@@ -234,7 +234,7 @@ void StateCheck::Raise(MemberId member) {
   const RaisedAlarm raised{.type = etcdserverpb::CORRUPT, .member = member};
   if (machine_.maintenance().Raised(raised)) return;
   // No retry: the next check finds the difference again.
-  replica_.Propose(RaiseAlarmCommand(raised), kRaiseDeadline, [](const ProposalResult&) {});
+  replica_.Propose(RaiseAlarmCommand(raised), kRaiseTimeout, [](const ProposalResult&) {});
 }
 
 }  // namespace kv

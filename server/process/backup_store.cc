@@ -123,7 +123,7 @@ absl::Status VerifyInChild(const BackupConfig& config, uint64_t cluster_id,
 
 void BackupStore::AddTo(NodeConfig& node) {
   if (IsObjectStoreUrl(node.restore_from)) {
-    node.restore_archive = std::bind_front(&BackupStore::Restore, this);
+    node.restore_backup = std::bind_front(&BackupStore::Restore, this);
   }
   node.backup.now = absl::Now;  // Snapshot files need timestamps even without a backup.
   if (config_.backup.url.empty()) return;
@@ -143,13 +143,13 @@ absl::Status BackupStore::CheckKeys() const {
   return backup::Keyring::Read(rocksdb::Env::Default(), config_.backup.key_file).status();
 }
 
-absl::StatusOr<SnapshotInfo> BackupStore::Restore(rocksdb::Env* env, RestoreOptions order) const {
+absl::StatusOr<SnapshotInfo> BackupStore::Restore(rocksdb::Env* env, RestoreOptions restore) const {
   ASSIGN_OR_RETURN(const auto store,
                    OpenObjectStore(config_.node.restore_from, ProcessVariables(), &cancelled_));
   ASSIGN_OR_RETURN(backup::Planner planner, OpenPlanner(store.get(), config_.backup.key_file,
                                                         config_.backup.restore_cluster_id));
-  if (const absl::Status read = backup::BeginAboveClusters(*store, order); !read.ok()) {
-    if (order.bump == kRevisionBump) {
+  if (const absl::Status read = backup::BeginAboveClusters(*store, restore); !read.ok()) {
+    if (restore.bump == kRevisionBump) {
       return MakeStatus(
           read.code(),
           "{}. To restore anyway, set --restore-bump-revision above the revisions of that cluster",
@@ -168,7 +168,7 @@ absl::StatusOr<SnapshotInfo> BackupStore::Restore(rocksdb::Env* env, RestoreOpti
     }
     return absl::OkStatus();
   };
-  return AddRestore(env, backup::ReadRepository(planner, options), config_.data_dir, order);
+  return AddRestore(env, backup::ReadRepository(planner, options), config_.data_dir, restore);
 }
 
 std::optional<int> RunIfVerification(int argc, char** argv) {

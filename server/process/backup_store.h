@@ -21,7 +21,7 @@ class BackupStore {
   void Cancel() { cancelled_ = true; }  // Makes all calls to the stores fail. Thread-safe.
 
  private:
-  absl::StatusOr<SnapshotInfo> Restore(rocksdb::Env* env, RestoreOptions order) const;
+  absl::StatusOr<SnapshotInfo> Restore(rocksdb::Env* env, RestoreOptions restore) const;
 
   const Config& config_;
   std::atomic<bool> cancelled_ = false;

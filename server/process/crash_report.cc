@@ -90,8 +90,8 @@ class CrashLine {
 
  private:
   void WriteTo(int file) const {
-    pollfd room{file, POLLOUT, 0};
-    if (poll(&room, 1, kFullPipeWaitMs) > 0) (void)!write(file, text_.data(), size_);
+    pollfd writable{file, POLLOUT, 0};
+    if (poll(&writable, 1, kFullPipeWaitMs) > 0) (void)!write(file, text_.data(), size_);
   }
 
   std::array<char, PIPE_BUF> text_{};

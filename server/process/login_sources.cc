@@ -14,9 +14,9 @@ namespace {
 
 constexpr char kPasswordEntry[] = "password";
 constexpr char kKeySetPath[] = "/openid/v1/jwks";
-constexpr absl::Duration kPasswordLook = absl::Seconds(5);
+constexpr absl::Duration kPasswordPoll = absl::Seconds(5);
 // The minimum time between two fetches, because anybody can send tokens with unknown keys.
-constexpr absl::Duration kKeysLook = absl::Seconds(2);
+constexpr absl::Duration kKeysPoll = absl::Seconds(2);
 constexpr absl::Duration kKeysAge = absl::Minutes(5);
 
 }  // namespace
@@ -58,12 +58,12 @@ void LoginSources::OnPassword(absl::StatusOr<kube::Secret::Content> content) {
     spdlog::warn("cannot use the Secret {} for the password of root: {}",
                  platform_->root_secret->name(), Message(result));
   }
-  platform_->worker.loop().PostAfter(kPasswordLook, [this] { ReadPassword(); });
+  platform_->worker.loop().PostAfter(kPasswordPoll, [this] { ReadPassword(); });
 }
 
 void LoginSources::FetchKeys() {
   const auto later = [this] {
-    platform_->worker.loop().PostAfter(kKeysLook, [this] { FetchKeys(); });
+    platform_->worker.loop().PostAfter(kKeysPoll, [this] { FetchKeys(); });
   };
   const bool fresh = keys_result_.ok() && runtime_->Uptime() - keys_fetched_ < kKeysAge;
   if (!service_accounts_->TakeKeyMissed() && fresh) return later();

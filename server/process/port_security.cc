@@ -13,8 +13,8 @@
 namespace kv {
 namespace {
 
-constexpr absl::Duration kFileLook = absl::Seconds(1);
-constexpr absl::Duration kSecretLook = absl::Seconds(5);
+constexpr absl::Duration kFilePoll = absl::Seconds(1);
+constexpr absl::Duration kSecretPoll = absl::Seconds(5);
 constexpr std::string_view kTlsRequiredFile = "tls-required";
 constexpr std::string_view kSecretCopy = "peer-secret";
 constexpr char kKeysEntry[] = "keys";
@@ -160,7 +160,7 @@ void PortSecurity::Tick() {
     if (context == nullptr || context->certificate() == nullptr) continue;
     report_expiry_(port->options().port, context->certificates_expire() - absl::Now());
   }
-  if (!Ports().empty()) loop_->PostAfter(kFileLook, [this] { Tick(); });
+  if (!Ports().empty()) loop_->PostAfter(kFilePoll, [this] { Tick(); });
   const MutexLock lock(mutex_);
   warnings_ = std::move(warnings);
 }
@@ -231,7 +231,7 @@ void PortSecurity::OnSecret(const absl::StatusOr<kube::Secret::Content>& content
 void PortSecurity::OnMarker(const absl::StatusOr<cluster::Marker>& marker) {
   if (!marker.ok()) return ReadSecretLater(marker.status());
   const bool formed = marker->phase == cluster::Marker::Phase::kFormed;
-  if (formed && ++empty_looks_ * kFileLook <= 2 * kSecretLook) {
+  if (formed && ++empty_polls_ * kFilePoll <= 2 * kSecretPoll) {
     return ReadSecretLater(absl::OkStatus());
   }
   awaits_keys_ = false;
@@ -258,7 +258,7 @@ void PortSecurity::ReadSecretLater(const absl::Status& result) {
     if (failure != secret_failure_) spdlog::warn("{}", failure);
   }
   secret_failure_ = std::move(failure);
-  loop_->PostAfter(has_keys ? kSecretLook : kFileLook, [this] { ReadSecret(); });
+  loop_->PostAfter(has_keys ? kSecretPoll : kFilePoll, [this] { ReadSecret(); });
 }
 
 }  // namespace kv

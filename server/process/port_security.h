@@ -71,7 +71,7 @@ class PortSecurity {
 
   // After OnDiskTaken, only the loop uses these fields.
   bool awaits_keys_ = false;  // The disk is blank, and must not fill an empty Secret yet.
-  int empty_looks_ = 0;       // How often the Secret was empty although a cluster exists.
+  int empty_polls_ = 0;       // How often the Secret was empty although a cluster exists.
   std::string secret_failure_;
   std::optional<TlsEnforcer> enforcer_;
 

@@ -209,8 +209,8 @@ LogOutput DescriptorOutput(int descriptor) {
       if (taken >= 0) {
         written += static_cast<size_t>(taken);
       } else if (errno == EAGAIN) {  // Another process may have made the descriptor non-blocking.
-        pollfd room{descriptor, POLLOUT, 0};
-        poll(&room, 1, -1);
+        pollfd writable{descriptor, POLLOUT, 0};
+        poll(&writable, 1, -1);
       } else if (errno != EINTR) {
         error = std::strerror(errno);
         break;
@@ -241,10 +241,10 @@ void LineWriter::Write(std::string_view line, WhenFull when_full) {
   if (first) loop_->Post([this] { WriteQueued(); });
 }
 
-void LineWriter::Flush(absl::Duration patience) {
+void LineWriter::Flush(absl::Duration timeout) {
   const auto written = std::make_shared<std::promise<void>>();
   loop_->Post([written] { written->set_value(); });
-  written->get_future().wait_for(absl::ToChronoNanoseconds(patience));
+  written->get_future().wait_for(absl::ToChronoNanoseconds(timeout));
 }
 
 std::string LineWriter::Report(int64_t lines, std::string_view what) const {

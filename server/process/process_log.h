@@ -45,7 +45,7 @@ class LineWriter {
   // `line` ends with a newline. Never blocks.
   void Write(std::string_view line, WhenFull when_full = WhenFull::kDrop);
   // Waits until all lines are written, for at most `timeout`.
-  void Flush(absl::Duration patience);
+  void Flush(absl::Duration timeout);
   uint64_t lost_lines() const { return lost_total_; }  // Counts dropped and failed lines.
 
  private:

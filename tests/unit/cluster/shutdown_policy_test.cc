@@ -26,16 +26,16 @@ ShutdownOptions InKubernetes(uint64_t slot) {
 // Drives one shutdown in virtual time.
 class Story {
  public:
-  explicit Story(ShutdownOptions options) : stopping_(options) {}
+  explicit Story(ShutdownOptions options) : policy_(options) {}
 
   Output Tick() {
     now += kTick;
-    return Note(stopping_.Tick(now, facts));
+    return Note(policy_.Tick(now, facts));
   }
-  Output Read(DesiredCount count) { return Note(stopping_.DesiredRead(now, count)); }
-  Output Permit(const absl::Status& answer) { return Note(stopping_.PermitAnswered(now, answer)); }
-  Output Leave(const absl::Status& answer) { return Note(stopping_.LeaveAnswered(now, answer)); }
-  Output SkipWaits() { return Note(stopping_.SkipWaits()); }
+  Output Read(DesiredCount count) { return Note(policy_.DesiredRead(now, count)); }
+  Output Permit(const absl::Status& answer) { return Note(policy_.PermitAnswered(now, answer)); }
+  Output Leave(const absl::Status& answer) { return Note(policy_.LeaveAnswered(now, answer)); }
+  Output SkipWaits() { return Note(policy_.SkipWaits()); }
 
   // Ticks until the member stops, for at most `limit`. The fields below answer its requests.
   absl::Duration RunUntilGone(absl::Duration limit) {
@@ -76,7 +76,7 @@ class Story {
     return output;
   }
 
-  ShutdownPolicy stopping_;
+  ShutdownPolicy policy_;
 };
 
 bool Holds(const std::string& text, std::string_view part) {

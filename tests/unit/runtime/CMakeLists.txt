@@ -1,2 +1,2 @@
-kv_test(runtime_test LABEL unit SRCS busy_poll_test.cc fair_queue_test.cc thread_runtime_test.cc
-  DEPS kv_runtime)
+kv_test(runtime_test LABEL unit SRCS busy_poll_test.cc fair_queue_test.cc task_test.cc thread_runtime_test.cc
+  DEPS kv_runtime absl::statusor)

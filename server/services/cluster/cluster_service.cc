@@ -1,7 +1,6 @@
 #include "server/services/cluster/cluster_service.h"
 
 #include <functional>
-#include <memory>
 #include <string>
 #include <utility>
 #include <vector>
@@ -12,7 +11,6 @@
 #include "server/raft/describe.h"
 #include "server/rpc/errors.h"
 #include "server/services/cluster/member_changes.h"
-#include "server/services/common/answers.h"
 
 namespace kv::api {
 namespace {
@@ -42,8 +40,8 @@ void Fill(const ShownMember& shown, Member* member) {
 
 // A response with all members. Its header has no revision, as etcd's.
 template <typename Response>
-Response AnswerWith(const ServiceContext& context, const raft::Members& members,
-                    Response response = {}) {
+Response AnswerWith(const ServiceContext& context, const raft::Members& members) {
+  Response response;
   context.FillHeader(response.mutable_header());
   for (const ShownMember& shown : ShownMembers(members)) Fill(shown, response.add_members());
   return response;
@@ -70,141 +68,81 @@ absl::Status StatusOfRefusal(raft::ChangeRefusal refusal) {
   }
 }
 
-// One change of the members: reads the current members, plans the change, and proposes it for
-// exactly these members. Starts again if another change was faster.
-class MembersCall : public std::enable_shared_from_this<MembersCall> {
- public:
-  using Plan = std::function<absl::StatusOr<raft::MemberChange>(const raft::Members&)>;
+}  // namespace
 
-  MembersCall(ServiceContext* context, const Call& call, Plan plan, Done<raft::Members> done)
-      : context_(context),
-        call_(call),
-        until_(context->runtime().Uptime() + context->TimeFor(call)),
-        plan_(std::move(plan)),
-        done_(std::move(done)) {}
-
-  void Begin() {
-    call_.deadline = until_ - context_->runtime().Uptime();
-    if (context_->stopping()) return std::move(done_)(api::ToStatus(Error::kStopped));
-    if (call_.deadline <= absl::ZeroDuration()) {
-      return std::move(done_)(api::ToStatus(Error::kTimeout));
-    }
-    context_->Read(call_, [self = shared_from_this()](absl::Status read) {
-      if (!read.ok()) return std::move(self->done_)(std::move(read));
-      self->Propose();
-    });
-  }
-
- private:
-  void Propose() {
+// Reads the current members, plans the change, and proposes it for exactly these members. Starts
+// again if another change was faster. Yields the new members.
+Task<raft::Members> ClusterService::Change(Call call, Plan plan) {
+  const absl::Duration deadline = context_->runtime().Uptime() + context_->TimeFor(call);
+  while (true) {
+    call.deadline = deadline - context_->runtime().Uptime();
+    if (context_->stopping()) co_return ToStatus(Error::kStopped);
+    if (call.deadline <= absl::ZeroDuration()) co_return ToStatus(Error::kTimeout);
+    CO_RETURN_IF_ERROR(co_await context_->ReadIndex(call));
     // This member may have been behind when it admitted the call.
-    absl::Status allowed = context_->PermissionsOf(call_.principal).CheckRoot();
-    if (!allowed.ok()) return std::move(done_)(std::move(allowed));
+    CO_RETURN_IF_ERROR(context_->PermissionsOf(call.principal).CheckRoot());
     const raft::Members members = context_->machine().members();
     if (members.IsJoint()) {
       MARK("members.asked_while_joint");
-      return Again();
-    }
-    absl::StatusOr<raft::MemberChange> change = plan_(members);
-    if (!change.ok()) return std::move(done_)(change.status());
-    context_->replica().ChangeMembers(
-        *std::move(change), until_ - context_->runtime().Uptime(),
-        [self = shared_from_this()](MembersResult result) { self->OnChanged(std::move(result)); });
-  }
-
-  void OnChanged(MembersResult result) {
-    if (result.error == ReplicaError::kNone) {
-      return std::move(done_)(std::move(result.members));
-    }
-    if (result.error != ReplicaError::kNotAccepted) {
-      return std::move(done_)(api::ToStatus(result.error));
-    }
-    if (result.refusal == raft::ChangeRefusal::kMoved) {
-      MARK("members.somebody_was_faster");
-      return Again();
-    }
-    std::move(done_)(StatusOfRefusal(result.refusal));
-  }
-
-  void Again() {
-    context_->After(kRetryDelay, [self = shared_from_this()] { self->Begin(); });
-  }
-
-  ServiceContext* const context_;
-  Call call_;
-  const absl::Duration until_;
-  const Plan plan_;
-  Done<raft::Members> done_;
-};
-
-// Changes the members, and responds with `response` and the new list.
-template <typename Response>
-void ChangeAndList(ServiceContext* context, const Call& call, MembersCall::Plan plan,
-                   Done<Response> done, Response response = {}) {
-  const auto list = [=](const raft::Members& members) {
-    return AnswerWith(*context, members, response);
-  };
-  std::make_shared<MembersCall>(context, call, std::move(plan),
-                                Mapped<raft::Members>(std::move(done), list))
-      ->Begin();
-}
-
-}  // namespace
-
-void ClusterService::MemberList(const Call& call, MemberListRequest request,
-                                Done<MemberListResponse> done) {
-  context_->Read(
-      call, !request.linearizable(),
-      [context = context_, done = std::move(done)](absl::Status status) mutable {
-        if (!status.ok()) return std::move(done)(std::move(status));
-        std::move(done)(AnswerWith<MemberListResponse>(*context, context->machine().members()));
+    } else {
+      CO_ASSIGN_OR_RETURN(const raft::MemberChange change, plan(members));
+      const MembersResult result = co_await Await<MembersResult>([&](auto done) {
+        context_->replica().ChangeMembers(change, deadline - context_->runtime().Uptime(),
+                                          std::move(done));
       });
+      if (result.error == ReplicaError::kNone) co_return result.members;
+      if (result.error != ReplicaError::kNotAccepted) co_return ToStatus(result.error);
+      if (result.refusal != raft::ChangeRefusal::kMoved) co_return StatusOfRefusal(result.refusal);
+      MARK("members.somebody_was_faster");
+    }
+    co_await Await<bool>(
+        [&](auto wake) { context_->After(kRetryDelay, std::bind_front(std::move(wake), true)); });
+  }
 }
 
-void ClusterService::MemberAdd(const Call& call, MemberAddRequest request,
-                               Done<MemberAddResponse> done) {
-  auto urls = CheckPeerUrls({request.peerurls().begin(), request.peerurls().end()});
-  if (!urls.ok()) return std::move(done)(urls.status());
-  NewMember added{.peer_urls = *std::move(urls), .learner = request.islearner()};
+Task<MemberListResponse> ClusterService::MemberList(const Call& call, MemberListRequest request) {
+  if (request.linearizable()) CO_RETURN_IF_ERROR(co_await context_->ReadIndex(call));
+  co_return AnswerWith<MemberListResponse>(*context_, context_->machine().members());
+}
+
+Task<MemberAddResponse> ClusterService::MemberAdd(const Call& call, MemberAddRequest request) {
+  NewMember added{.learner = request.islearner()};
+  CO_ASSIGN_OR_RETURN(added.peer_urls,
+                      CheckPeerUrls({request.peerurls().begin(), request.peerurls().end()}));
   while (added.id == 0) added.id = context_->runtime().Random();
-  // The response shows the member as requested, because another request may already have removed
-  // it.
-  MemberAddResponse response;
-  Member& told = *response.mutable_member();
-  told.set_id(added.id);
-  told.mutable_peerurls()->Assign(added.peer_urls.begin(), added.peer_urls.end());
-  told.set_islearner(added.learner);
-  ChangeAndList<MemberAddResponse>(
-      context_, call,
-      [added = std::move(added), learners_max = context_->options().learners_max](
-          const raft::Members& members) { return PlanAdd(members, added, learners_max); },
-      std::move(done), std::move(response));
+  const auto plan = [&](auto& old) {
+    return PlanAdd(old, added, context_->options().learners_max);
+  };
+  CO_ASSIGN_OR_RETURN(const raft::Members members, co_await Change(call, plan));
+  auto response = AnswerWith<MemberAddResponse>(*context_, members);
+  // Show the member as it was requested, because another request may have removed it already.
+  Member& member = *response.mutable_member();
+  member.set_id(added.id);
+  member.mutable_peerurls()->Assign(added.peer_urls.begin(), added.peer_urls.end());
+  member.set_islearner(added.learner);
+  co_return response;
 }
 
-void ClusterService::MemberRemove(const Call& call, MemberRemoveRequest request,
-                                  Done<MemberRemoveResponse> done) {
-  ChangeAndList<MemberRemoveResponse>(
-      context_, call,
-      [id = request.id()](const raft::Members& members) { return PlanRemove(members, id); },
-      std::move(done));
+Task<MemberRemoveResponse> ClusterService::MemberRemove(const Call& call,
+                                                        MemberRemoveRequest request) {
+  const auto plan = [&](auto& old) { return PlanRemove(old, request.id()); };
+  CO_ASSIGN_OR_RETURN(const raft::Members members, co_await Change(call, plan));
+  co_return AnswerWith<MemberRemoveResponse>(*context_, members);
 }
 
-void ClusterService::MemberUpdate(const Call& call, MemberUpdateRequest request,
-                                  Done<MemberUpdateResponse> done) {
-  ChangeAndList<MemberUpdateResponse>(
-      context_, call,
-      [id = request.id(),
-       urls = std::vector<std::string>(request.peerurls().begin(), request.peerurls().end())](
-          const raft::Members& members) { return PlanUpdate(members, id, urls); },
-      std::move(done));
+Task<MemberUpdateResponse> ClusterService::MemberUpdate(const Call& call,
+                                                        MemberUpdateRequest request) {
+  const std::vector<std::string> urls(request.peerurls().begin(), request.peerurls().end());
+  const auto plan = [&](auto& old) { return PlanUpdate(old, request.id(), urls); };
+  CO_ASSIGN_OR_RETURN(const raft::Members members, co_await Change(call, plan));
+  co_return AnswerWith<MemberUpdateResponse>(*context_, members);
 }
 
-void ClusterService::MemberPromote(const Call& call, MemberPromoteRequest request,
-                                   Done<MemberPromoteResponse> done) {
-  ChangeAndList<MemberPromoteResponse>(
-      context_, call,
-      [id = request.id()](const raft::Members& members) { return PlanPromote(members, id); },
-      std::move(done));
+Task<MemberPromoteResponse> ClusterService::MemberPromote(const Call& call,
+                                                          MemberPromoteRequest request) {
+  const auto plan = [&](auto& old) { return PlanPromote(old, request.id()); };
+  CO_ASSIGN_OR_RETURN(const raft::Members members, co_await Change(call, plan));
+  co_return AnswerWith<MemberPromoteResponse>(*context_, members);
 }
 
 }  // namespace kv::api

@@ -13,18 +13,21 @@ class ClusterService {
  public:
   explicit ClusterService(ServiceContext* context) : context_(context) {}
 
-  void MemberList(const Call& call, etcdserverpb::MemberListRequest request,
-                  Done<etcdserverpb::MemberListResponse> done);
-  void MemberAdd(const Call& call, etcdserverpb::MemberAddRequest request,
-                 Done<etcdserverpb::MemberAddResponse> done);
-  void MemberRemove(const Call& call, etcdserverpb::MemberRemoveRequest request,
-                    Done<etcdserverpb::MemberRemoveResponse> done);
-  void MemberUpdate(const Call& call, etcdserverpb::MemberUpdateRequest request,
-                    Done<etcdserverpb::MemberUpdateResponse> done);
-  void MemberPromote(const Call& call, etcdserverpb::MemberPromoteRequest request,
-                     Done<etcdserverpb::MemberPromoteResponse> done);
+  Task<etcdserverpb::MemberListResponse> MemberList(const Call& call,
+                                                    etcdserverpb::MemberListRequest request);
+  Task<etcdserverpb::MemberAddResponse> MemberAdd(const Call& call,
+                                                  etcdserverpb::MemberAddRequest request);
+  Task<etcdserverpb::MemberRemoveResponse> MemberRemove(const Call& call,
+                                                        etcdserverpb::MemberRemoveRequest request);
+  Task<etcdserverpb::MemberUpdateResponse> MemberUpdate(const Call& call,
+                                                        etcdserverpb::MemberUpdateRequest request);
+  Task<etcdserverpb::MemberPromoteResponse> MemberPromote(
+      const Call& call, etcdserverpb::MemberPromoteRequest request);
 
  private:
+  using Plan = std::function<absl::StatusOr<raft::MemberChange>(const raft::Members&)>;
+  Task<raft::Members> Change(Call call, Plan plan);
+
   ServiceContext* const context_;
 };
 

@@ -37,6 +37,12 @@ void Propose(ServiceContext* context, const Call& call, std::string command,
       });
 }
 
+template <typename Response>
+Task<Encoded<Response>> Propose(ServiceContext* context, const Call& call, std::string command) {
+  co_return co_await Await<absl::StatusOr<Encoded<Response>>>(
+      [&](auto done) { Propose<Response>(context, call, std::move(command), std::move(done)); });
+}
+
 // The same once `throttle` has given the command a ticket. A command of cost 0 needs none.
 template <typename Response>
 void ProposeThrottled(ServiceContext* context, Throttle& throttle, const Call& call, uint64_t cost,
@@ -69,6 +75,13 @@ absl::StatusOr<Encoded<Response>> EncodeAnswer(const ServiceContext& context,
   if (!response.ok()) return OfRead(response.status());
   context.FillHeader(response->mutable_header());
   return Encoded<Response>{response->SerializeAsString()};
+}
+
+// The form of ReadScheduler::Run for coroutines.
+template <typename Read>
+auto RunRead(ReadScheduler& reads, const ReadScheduler::Request& request, Read&& read) {
+  return Await<std::invoke_result_t<Read, ShouldContinue>>(
+      [&](auto done) { reads.Run(request, std::forward<Read>(read), std::move(done)); });
 }
 
 // Sends the only message of a call, then ends the call.

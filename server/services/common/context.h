@@ -19,6 +19,7 @@
 #include "server/replica/replica.h"
 #include "server/rpc/call.h"
 #include "server/runtime/runtime.h"
+#include "server/runtime/task.h"
 #include "server/services/common/waiting_calls.h"
 #include "server/services/middleware/access.h"
 #include "server/services/services.h"
@@ -83,9 +84,9 @@ class ServiceContext {
   // Prepares a linearizable read. `then` runs on any thread: with OK when this member has applied
   // everything that the read must see, or with etcd's error.
   void Read(const Call& call, Then then) const;
-  // The same, but a serializable read need not wait.
-  void Read(const Call& call, bool serializable, Then then) const {
-    serializable ? std::move(then)(absl::OkStatus()) : Read(call, std::move(then));
+  // The form of Read for coroutines.
+  auto ReadIndex(const Call& call) const {
+    return Await<absl::Status>([&](Then then) { Read(call, std::move(then)); });
   }
   // Read, before a request is refused for lack of a right that may just have been granted. Gives
   // up soon if there is no quorum.

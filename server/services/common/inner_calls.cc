@@ -1,6 +1,5 @@
 #include "server/services/common/inner_calls.h"
 
-#include <functional>
 #include <utility>
 
 #include "base/status.h"
@@ -23,12 +22,20 @@ using etcdserverpb::TxnResponse;
 constexpr int64_t kOwnLeaseTtl = 60;  // Seconds.
 
 template <typename Response>
-Done<Encoded<Response>> Decoded(Done<Response> done) {
-  Done<Response> inner = [done = std::move(done)](absl::StatusOr<Response> response) mutable {
-    if (!response.ok()) return std::move(done)(AsUnknown(response.status()));
-    std::move(done)(std::move(response));
-  };
-  return Converted<Response>(std::move(inner), [](Response response) { return response; });
+absl::StatusOr<Response> Decoded(const absl::StatusOr<Encoded<Response>>& encoded) {
+  Response response;
+  const absl::Status status = encoded.ok() ? Decode(encoded->bytes, &response) : encoded.status();
+  if (!status.ok()) return AsUnknown(status);
+  return response;
+}
+
+template <typename Request, typename Response>
+Task<Response> CallKv(KvService* kv,
+                      void (KvService::*method)(const Call&, Request, Done<Encoded<Response>>),
+                      const Call& call, Request request) {
+  const auto encoded = co_await Await<absl::StatusOr<Encoded<Response>>>(
+      [&](auto done) { (kv->*method)(call, std::move(request), std::move(done)); });
+  co_return Decoded(encoded);
 }
 
 RangeRequest OneUnder(const std::string& prefix, RangeRequest::SortOrder order) {
@@ -51,26 +58,25 @@ Compare& AddEqual(TxnRequest& txn, const std::string& key, Compare::CompareTarge
 
 }  // namespace
 
-void InnerCalls::Range(const Call& call, RangeRequest request, Done<RangeResponse> done) {
-  kv_->Range(call, std::move(request), Decoded(std::move(done)));
+Task<RangeResponse> InnerCalls::Range(const Call& call, RangeRequest request) {
+  return CallKv(kv_, &KvService::Range, call, std::move(request));
 }
 
-void InnerCalls::Txn(const Call& call, TxnRequest request, Done<TxnResponse> done) {
-  kv_->Txn(call, Receive(std::move(request)), Decoded(std::move(done)));
+Task<TxnResponse> InnerCalls::Txn(const Call& call, TxnRequest request) {
+  return CallKv(kv_, &KvService::Txn, call, Receive(std::move(request)));
 }
 
-void InnerCalls::Delete(const Call& call, DeleteRangeRequest request,
-                        Done<DeleteRangeResponse> done) {
-  kv_->DeleteRange(call, Receive(std::move(request)), Decoded(std::move(done)));
+Task<DeleteRangeResponse> InnerCalls::Delete(const Call& call, DeleteRangeRequest request) {
+  return CallKv(kv_, &KvService::DeleteRange, call, Receive(std::move(request)));
 }
 
-void InnerCalls::WithLease(const Call& call, int64_t lease, Done<int64_t> done) {
-  if (lease != 0) return std::move(done)(lease);
+Task<int64_t> InnerCalls::EnsureLease(const Call& call, int64_t lease) {
+  if (lease != 0) co_return lease;
   LeaseGrantRequest request;
   request.set_ttl(kOwnLeaseTtl);
-  lease_->Grant(
-      call, request,
-      Decoded(Mapped<LeaseGrantResponse>(std::move(done), std::mem_fn(&LeaseGrantResponse::id))));
+  const auto encoded = co_await lease_->Grant(call, request);
+  CO_ASSIGN_OR_RETURN(const LeaseGrantResponse granted, Decoded(encoded));
+  co_return granted.id();
 }
 
 absl::Status AsUnknown(const absl::Status& status) {

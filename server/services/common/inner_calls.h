@@ -7,7 +7,6 @@
 
 #include <cstdint>
 #include <string>
-#include <string_view>
 
 #include "absl/status/status.h"
 #include "proto/etcd/rpc.pb.h"
@@ -22,14 +21,12 @@ class InnerCalls {
  public:
   InnerCalls(KvService* kv, LeaseService* lease) : kv_(kv), lease_(lease) {}
 
-  void Range(const Call& call, etcdserverpb::RangeRequest request,
-             Done<etcdserverpb::RangeResponse> done);
-  void Txn(const Call& call, etcdserverpb::TxnRequest request,
-           Done<etcdserverpb::TxnResponse> done);
-  void Delete(const Call& call, etcdserverpb::DeleteRangeRequest request,
-              Done<etcdserverpb::DeleteRangeResponse> done);
-  // Passes on `lease`. If it is 0, grants a new lease of 60 seconds, which is never renewed.
-  void WithLease(const Call& call, int64_t lease, Done<int64_t> done);
+  Task<etcdserverpb::RangeResponse> Range(const Call& call, etcdserverpb::RangeRequest request);
+  Task<etcdserverpb::TxnResponse> Txn(const Call& call, etcdserverpb::TxnRequest request);
+  Task<etcdserverpb::DeleteRangeResponse> Delete(const Call& call,
+                                                 etcdserverpb::DeleteRangeRequest request);
+  // Yields `lease`. If it is 0, grants a new lease of 60 seconds, which is never renewed.
+  Task<int64_t> EnsureLease(const Call& call, int64_t lease);
 
  private:
   KvService* const kv_;

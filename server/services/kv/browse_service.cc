@@ -4,7 +4,6 @@
 
 #include <algorithm>
 #include <map>
-#include <memory>
 #include <set>
 #include <string>
 #include <string_view>
@@ -15,7 +14,7 @@
 #include "proto/value_text.h"
 #include "server/http/client_memory.h"
 #include "server/kv/range.h"
-#include "server/services/common/context.h"
+#include "server/services/common/answers.h"
 #include "server/services/common/inner_calls.h"
 #include "server/services/middleware/rpc_service.h"
 #include "storage/disk/disk_error.h"
@@ -279,17 +278,6 @@ class Browser {
   const Permissions permissions_;  // Taken after the view (KvMachine::users).
 };
 
-template <typename Request, typename Response>
-void Browse(const ServiceContext* context, const Call& call, Request request, Done<Response> done) {
-  auto read = [context, principal = call.principal, request = std::move(request)](
-                  const ShouldContinue& wanted) -> absl::StatusOr<Response> {
-    absl::StatusOr<Response> response = Browser(*context, principal, wanted).Read(request);
-    RETURN_IF_ERROR(OfRead(response.status()));
-    return response;
-  };
-  context->reads().Run(ReadScheduler::Long(call), std::move(read), std::move(done));
-}
-
 std::vector<LeaseInfo*> LeasesIn(LeasesResponse& response) {
   return {response.mutable_leases()->pointer_begin(), response.mutable_leases()->pointer_end()};
 }
@@ -302,78 +290,48 @@ std::vector<LeaseInfo*> LeasesIn(LocksResponse& response) {
   return leases;
 }
 
-// Only the leader knows the time that a lease has left. It may answer for only some leases at a
-// time.
-template <typename Response>
-struct TimesLeft {
-  static Done<Response> Before(Done<Response> done, const ServiceContext* context,
-                               const Call& call) {
-    return [context, memory = call.memory,
-            done = std::move(done)](absl::StatusOr<Response> read) mutable {
-      if (!read.ok()) return std::move(done)(read.status());
-      AskNext(std::unique_ptr<TimesLeft>(new TimesLeft{
-          context, HeldMemory(memory, read->SpaceUsedLong()), *std::move(read), std::move(done)}));
-    };
-  }
-
-  static void AskNext(std::unique_ptr<TimesLeft> self) {
-    const absl::Duration time = self->deadline - self->context->runtime().Uptime();
-    if (self->asked == self->leases.size() || time <= absl::ZeroDuration()) {
-      return std::move(self->done)(std::move(self->response));
-    }
-    std::vector<int64_t> ids;
-    for (size_t i = self->asked; i < self->leases.size(); ++i) ids.push_back(self->leases[i]->id());
-    LeaseManager& manager = self->context->leases();
-    manager.TimeLeft(std::move(ids), time, [self = std::move(self)](LeaseAnswer left) mutable {
-      for (const auto& seconds : left.seconds) {
-        LeaseInfo* lease = self->leases[self->asked++];
-        if (seconds) lease->set_seconds_left(*seconds);
-      }
-      if (left.error != ReplicaError::kNone) self->asked = self->leases.size();
-      AskNext(std::move(self));
-    });
-  }
-
-  const ServiceContext* context;
-  HeldMemory held;
-  Response response;
-  Done<Response> done;
-  std::vector<LeaseInfo*> leases = LeasesIn(response);
-  size_t asked = 0;
-  absl::Duration deadline = context->runtime().Uptime() + kTimeLeftTimeout;
-};
-
 }  // namespace
 
+template <typename Request, typename Response>
+Task<Response> BrowseService::Read(const Call& call, Request request) {
+  const auto read = [&](const ShouldContinue& wanted) -> absl::StatusOr<Response> {
+    auto response = Browser(*context_, call.principal, wanted).Read(request);
+    RETURN_IF_ERROR(OfRead(response.status()));
+    return response;
+  };
+  co_return co_await RunRead(context_->reads(), ReadScheduler::Long(call), read);
+}
+
+// Only the leader knows the remaining TTL of a lease. It may answer for only some leases at a time.
+template <typename Request, typename Response>
+Task<Response> BrowseService::ReadWithTtls(const Call& call, Request request) {
+  absl::StatusOr<Response> response = co_await Read<Request, Response>(call, std::move(request));
+  if (!response.ok()) co_return response;
+  const HeldMemory held(call.memory, response->SpaceUsedLong());
+  const std::vector<LeaseInfo*> leases = LeasesIn(*response);
+  const absl::Duration deadline = context_->runtime().Uptime() + kTimeLeftTimeout;
+  for (size_t known = 0; known < leases.size();) {
+    const absl::Duration timeout = deadline - context_->runtime().Uptime();
+    if (timeout <= absl::ZeroDuration()) break;
+    std::vector<int64_t> ids;
+    for (size_t i = known; i < leases.size(); ++i) ids.push_back(leases[i]->id());
+    const LeaseAnswer left = co_await Await<LeaseAnswer>(
+        [&](auto done) { context_->leases().TimeLeft(std::move(ids), timeout, std::move(done)); });
+    for (const auto& seconds : left.seconds) {
+      LeaseInfo* lease = leases[known++];
+      if (seconds) lease->set_seconds_left(*seconds);
+    }
+    if (left.error != ReplicaError::kNone) break;
+  }
+  co_return response;
+}
+
 void BrowseService::AddTo(RpcService& rpcs) {
-  rpcs.AddUnary("Browse/Children", this, &BrowseService::Children);
-  rpcs.AddUnary("Browse/Value", this, &BrowseService::Value);
-  rpcs.AddUnary("Browse/Leases", this, &BrowseService::Leases);
-  rpcs.AddUnary("Browse/Locks", this, &BrowseService::Locks);
-  rpcs.AddUnary("Browse/Salvage", this, &BrowseService::Salvage);
-}
-
-void BrowseService::Children(const Call& call, ChildrenRequest request,
-                             Done<ChildrenResponse> done) {
-  Browse(context_, call, std::move(request), std::move(done));
-}
-
-void BrowseService::Value(const Call& call, ValueRequest request, Done<ValueResponse> done) {
-  Browse(context_, call, std::move(request), std::move(done));
-}
-
-void BrowseService::Salvage(const Call& call, SalvageRequest request, Done<SalvageResponse> done) {
-  Browse(context_, call, std::move(request), std::move(done));
-}
-
-void BrowseService::Leases(const Call& call, LeasesRequest request, Done<LeasesResponse> done) {
-  Browse(context_, call, std::move(request),
-         TimesLeft<LeasesResponse>::Before(std::move(done), context_, call));
-}
-
-void BrowseService::Locks(const Call& call, LocksRequest request, Done<LocksResponse> done) {
-  Browse(context_, call, std::move(request),
-         TimesLeft<LocksResponse>::Before(std::move(done), context_, call));
+  rpcs.AddUnary("Browse/Children", this, &BrowseService::Read<ChildrenRequest, ChildrenResponse>);
+  rpcs.AddUnary("Browse/Value", this, &BrowseService::Read<ValueRequest, ValueResponse>);
+  rpcs.AddUnary("Browse/Leases", this, &BrowseService::ReadWithTtls<LeasesRequest, LeasesResponse>);
+  rpcs.AddUnary("Browse/Locks", this, &BrowseService::ReadWithTtls<LocksRequest, LocksResponse>);
+  rpcs.AddUnary("Browse/Salvage", this, &BrowseService::Read<SalvageRequest, SalvageResponse>);
 }
 
 }  // namespace kv::api

@@ -4,11 +4,11 @@
 
 #include "proto/kvd/v1/browse.pb.h"
 #include "server/rpc/call.h"
+#include "server/services/common/context.h"
 
 namespace kv::api {
 
 class RpcService;
-class ServiceContext;
 
 class BrowseService {
  public:
@@ -17,13 +17,10 @@ class BrowseService {
   void AddTo(RpcService& rpcs);  // Registers the methods. The service must outlive them.
 
  private:
-  void Children(const Call& call, kvd::v1::ChildrenRequest request,
-                Done<kvd::v1::ChildrenResponse> done);
-  void Value(const Call& call, kvd::v1::ValueRequest request, Done<kvd::v1::ValueResponse> done);
-  void Leases(const Call& call, kvd::v1::LeasesRequest request, Done<kvd::v1::LeasesResponse> done);
-  void Locks(const Call& call, kvd::v1::LocksRequest request, Done<kvd::v1::LocksResponse> done);
-  void Salvage(const Call& call, kvd::v1::SalvageRequest request,
-               Done<kvd::v1::SalvageResponse> done);
+  template <typename Request, typename Response>
+  Task<Response> Read(const Call& call, Request request);
+  template <typename Request, typename Response>
+  Task<Response> ReadWithTtls(const Call& call, Request request);
 
   ServiceContext* const context_;
 };

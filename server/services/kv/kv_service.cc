@@ -55,14 +55,6 @@ bool IsPointRead(const TxnRequest& txn) {
          std::all_of(txn.failure().begin(), txn.failure().end(), one_key);
 }
 
-RangeStreamResponse ToStreamed(const ServiceContext& context, RangeResponse page, Revision,
-                               bool last) {
-  if (last) context.FillHeader(page.mutable_header());
-  RangeStreamResponse response;
-  *response.mutable_range_response() = std::move(page);
-  return response;
-}
-
 // The parts of a Call that limit the memory of its read.
 struct ReadBudget {
   std::weak_ptr<CallMemory> memory;
@@ -161,7 +153,7 @@ void Answer(ServiceContext* context, const Call& call, bool serializable, Reques
     };
     context->reads().Run(std::move(from), std::move(read), std::move(done));
   };
-  context->Read(call, serializable, std::move(answer));
+  serializable ? answer(absl::OkStatus()) : context->Read(call, std::move(answer));
 }
 
 // The costs of a command that its length does not show.
@@ -234,6 +226,22 @@ void AddCost(const KvMachine& machine, const TxnRequest& request, Cost& cost) {
   }
 }
 
+// Runs `check` on a reading thread, and proposes the command if it passes.
+template <typename Response, typename Check>
+Task<Encoded<Response>> CheckThenPropose(ServiceContext* context, Throttle& throttle, Call call,
+                                         Check check, uint64_t cost, std::string command) {
+  const absl::Duration deadline = context->runtime().Uptime() + context->TimeFor(call);
+  // A member that is behind would see too few keys.
+  CO_RETURN_IF_ERROR(co_await context->ReadIndex(call));
+  CO_RETURN_IF_ERROR(
+      co_await RunRead(context->reads(), ReadScheduler::Long(call), std::move(check)));
+  call.deadline = deadline - context->runtime().Uptime();
+  if (call.deadline <= absl::ZeroDuration()) co_return ToStatus(Error::kTooManyRequests);
+  co_return co_await Await<absl::StatusOr<Encoded<Response>>>([&](auto done) {
+    ProposeThrottled<Response>(context, throttle, call, cost, std::move(command), std::move(done));
+  });
+}
+
 // Proposes a DELETE_RANGE or a TXN, unless it deletes too much or its response would be too large.
 template <typename Request, typename Response>
 void ProposeChecked(ServiceContext* context, Throttle& throttle, const Call& call,
@@ -257,21 +265,9 @@ void ProposeChecked(ServiceContext* context, Throttle& throttle, const Call& cal
     RETURN_IF_ERROR(CheckDeletions(view, message, context->options().deletion_bytes_max));
     return returns_much ? OfRead(CheckReply(view, message, reply_max)) : absl::OkStatus();
   };
-  const absl::Duration deadline = context->runtime().Uptime() + context->TimeFor(call);
-  auto propose = [=, &throttle, call = call, command = std::move(command),
-                  done = std::move(done)](absl::Status checked) mutable {
-    if (!checked.ok()) return std::move(done)(std::move(checked));
-    call.deadline = deadline - context->runtime().Uptime();
-    if (call.deadline <= absl::ZeroDuration())
-      return std::move(done)(ToStatus(Error::kTooManyRequests));
-    ProposeThrottled(context, throttle, call, cost.bytes, std::move(command), std::move(done));
-  };
-  // A member that is behind would see too few keys.
-  context->Read(call, [context, from = ReadScheduler::Long(call), check = std::move(check),
-                       propose = std::move(propose)](absl::Status status) mutable {
-    if (!status.ok()) return propose(std::move(status));
-    context->reads().Run(std::move(from), std::move(check), std::move(propose));
-  });
+  CheckThenPropose<Response>(context, throttle, call, std::move(check), cost.bytes,
+                             std::move(command))
+      .Start(std::move(done));
 }
 
 // As in etcd, the error about space comes before the others. But only a valid request raises the
@@ -423,8 +419,14 @@ void KvService::RangeStream(const Call& call, RangeRequest request,
                             Writer<RangeStreamResponse>* writer) {
   absl::Status status = CheckRangeStream(request);
   if (!status.ok()) return writer->Finish(std::move(status));
-  context_->metrics().CountRange();
-  PageStream<RangeStreamResponse>::Begin(context_, call, std::move(request), ToStreamed, writer);
+  const auto shape = [this](RangeResponse page, Revision, bool last) {
+    if (last) context_->FillHeader(page.mutable_header());
+    RangeStreamResponse response;
+    *response.mutable_range_response() = std::move(page);
+    return response;
+  };
+  SendPages(call, std::move(request), shape, writer)
+      .Start(std::bind_front(&Writer<RangeStreamResponse>::Finish, writer));
 }
 
 }  // namespace kv::api

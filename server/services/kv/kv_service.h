@@ -28,6 +28,10 @@ class KvService {
                Done<Encoded<etcdserverpb::CompactionResponse>> done);
   void RangeStream(const Call& call, etcdserverpb::RangeRequest request,
                    Writer<etcdserverpb::RangeStreamResponse>* writer);
+  // Streams a valid range. page_stream.h has the definition.
+  template <typename Response, typename Shape>
+  Task<> SendPages(const Call& call, etcdserverpb::RangeRequest request, Shape shape,
+                   Writer<Response>* writer);
 
  private:
   // For a write that the client has no right to, as far as this member knows: catches up, and then

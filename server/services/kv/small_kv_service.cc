@@ -76,7 +76,7 @@ absl::StatusOr<RangeRequest> ToRange(const ScanRequest& scan) {
   return range;
 }
 
-ScanResponse ToScanned(const ServiceContext&, RangeResponse page, Revision revision, bool) {
+ScanResponse ToScanned(RangeResponse page, Revision revision, bool) {
   ScanResponse response;
   response.set_revision(revision);
   for (mvccpb::KeyValue& kv : *page.mutable_kvs()) FillPair(&kv, response.add_pairs());
@@ -176,8 +176,8 @@ void SmallKvService::Scan(const Call& call, ScanRequest request, Writer<ScanResp
   }
   absl::StatusOr<RangeRequest> range = ToRange(request);
   if (!range.ok()) return writer->Finish(range.status());
-  context_->metrics().CountRange();
-  PageStream<ScanResponse>::Begin(context_, call, *std::move(range), ToScanned, writer);
+  kv_->SendPages(call, *std::move(range), ToScanned, writer)
+      .Start(std::bind_front(&Writer<ScanResponse>::Finish, writer));
 }
 
 }  // namespace kv::api

@@ -3,7 +3,6 @@
 #include <algorithm>
 #include <deque>
 #include <functional>
-#include <limits>
 #include <memory>
 #include <optional>
 #include <string>
@@ -242,18 +241,6 @@ class KeepAliveStream final : public WaitingCall,
   bool ended_ ABSL_GUARDED_BY(mutex_) = false;
 };
 
-// Once a revoke has deleted a part of the lease's keys, no error may say that nothing happened.
-Done<Encoded<LeaseRevokeResponse>> AfterFirstPart(Done<Encoded<LeaseRevokeResponse>> done) {
-  return [done = std::move(done)](absl::StatusOr<Encoded<LeaseRevokeResponse>> response) mutable {
-    if (response.ok() || absl::IsUnknown(response.status()))
-      return std::move(done)(std::move(response));
-    std::move(done)(MakeStatus(absl::StatusCode::kUnknown,
-                               "the revoke deleted a part of the lease's keys, and then failed: "
-                               "{}; revoke the lease again",
-                               Message(response.status())));
-  };
-}
-
 // Appends the keys of a lease to an encoded LeaseTimeToLiveResponse. A long read.
 absl::Status AppendKeysOfLease(const ServiceContext& context, const Call& call, int64_t lease,
                                const ShouldContinue& wanted, std::string& response) {
@@ -278,40 +265,6 @@ absl::Status AppendKeysOfLease(const ServiceContext& context, const Call& call, 
   });
 }
 
-// `seconds`: the TTL that the leader has reported. Nothing: it does not know the lease.
-absl::StatusOr<Encoded<LeaseTimeToLiveResponse>> DescribeLease(
-    const ServiceContext& context, const Call& call, const LeaseTimeToLiveRequest& request,
-    std::optional<int64_t> seconds, const ShouldContinue& wanted) {
-  LeaseTimeToLiveResponse response;
-  response.mutable_header()->set_revision(context.machine().applied_state().revision);
-  response.set_id(request.id());
-  const std::optional<Lease> lease =
-      seconds ? context.machine().FindLease(request.id()) : std::nullopt;
-  response.set_ttl(lease ? *seconds : -1);
-  if (lease) response.set_grantedttl(lease->ttl);
-  auto encoded = EncodeAnswer<LeaseTimeToLiveResponse>(context, std::move(response));
-  if (lease && request.keys()) {
-    RETURN_IF_ERROR(OfRead(AppendKeysOfLease(context, call, request.id(), wanted, encoded->bytes)));
-  }
-  return encoded;
-}
-
-// Fails unless the client may read the keys of all these leases. A long read.
-absl::StatusOr<Encoded<LeaseLeasesResponse>> ListLeases(const ServiceContext& context,
-                                                        const Principal& principal,
-                                                        const std::vector<int64_t>& ids,
-                                                        const ShouldContinue& wanted) {
-  LeaseLeasesResponse response;
-  response.mutable_header()->set_revision(context.machine().applied_state().revision);
-  const Permissions permissions = context.machine().PermissionsWithLeases(principal);
-  for (const int64_t id : ids) {
-    if (!permissions.unlimited() && !wanted()) return OfRead(CanceledError());
-    RETURN_IF_ERROR(permissions.CheckLease(Permissions::Access::kRead, id));
-    response.add_leases()->set_id(id);
-  }
-  return EncodeAnswer<LeaseLeasesResponse>(context, std::move(response));
-}
-
 }  // namespace
 
 LeaseService::LeaseService(ServiceContext* context, const Authenticator* authenticator)
@@ -320,55 +273,44 @@ LeaseService::LeaseService(ServiceContext* context, const Authenticator* authent
       ttl_min_(LeaseTtlMin(context->options().election_timeout)),
       next_id_(context->runtime().Random()) {}
 
-void LeaseService::Grant(const Call& call, const LeaseGrantRequest& request,
-                         Done<Encoded<LeaseGrantResponse>> done) {
+Task<Encoded<LeaseGrantResponse>> LeaseService::Grant(const Call& call, LeaseGrantRequest request) {
   if (context_->machine().lease_count() >= kLeasesForReadersMax &&
       !context_->PermissionsOf(call.principal).MayWriteAnyKey()) {
-    return std::move(done)(ToStatus(Error::kTooManyRequests));
+    co_return ToStatus(Error::kTooManyRequests);
   }
-  if (!context_->space().HasRoom(kLeaseCost))
-    return context_->RaiseNoSpace(call, kLeaseCost, std::move(done));
-  if (request.ttl() > kLeaseTtlMax) return std::move(done)(ToStatus(Error::kLeaseTtlTooLarge));
-  LeaseGrantRequest granted;
-  granted.set_id(request.id());
-  granted.set_ttl(std::max(request.ttl(), ttl_min_));
-  if (granted.id() == 0) return GrantAny(call, std::move(granted), std::move(done));
-  Propose(context_, call, EncodeCommand(kvd::internal::LEASE_GRANT, granted.SerializeAsString()),
-          std::move(done));
+  if (!context_->space().HasRoom(kLeaseCost)) {
+    co_return co_await Await<absl::Status>(
+        [&](auto done) { context_->RaiseNoSpace(call, kLeaseCost, std::move(done)); });
+  }
+  if (request.ttl() > kLeaseTtlMax) co_return ToStatus(Error::kLeaseTtlTooLarge);
+  request.DiscardUnknownFields();
+  request.set_ttl(std::max(request.ttl(), ttl_min_));
+  const bool any_id = request.id() == 0;
+  while (true) {
+    // As in etcd, an id that the server chooses is positive.
+    if (any_id) request.set_id(static_cast<int64_t>(next_id_++ & uint64_t{INT64_MAX}));
+    auto response = co_await Propose<LeaseGrantResponse>(
+        context_, call, EncodeCommand(kvd::internal::LEASE_GRANT, request.SerializeAsString()));
+    const bool taken_or_zero = response.status() == ToStatus(Error::kLeaseExists) ||
+                               response.status() == ToStatus(Error::kLeaseNotFound);
+    if (!any_id || !taken_or_zero) co_return response;
+  }
 }
 
-// The id is positive, as in etcd.
-void LeaseService::GrantAny(Call call, LeaseGrantRequest request,
-                            Done<Encoded<LeaseGrantResponse>> done) {
-  request.set_id(static_cast<int64_t>(next_id_.fetch_add(1, std::memory_order_relaxed) &
-                                      static_cast<uint64_t>(std::numeric_limits<int64_t>::max())));
-  const std::string body = request.SerializeAsString();
-  Done<Encoded<LeaseGrantResponse>> taken_again =
-      [this, call, request = std::move(request),
-       done = std::move(done)](absl::StatusOr<Encoded<LeaseGrantResponse>> response) mutable {
-        // The id is zero or already in use.
-        const absl::Status status = response.status();
-        if (status == ToStatus(Error::kLeaseExists) || status == ToStatus(Error::kLeaseNotFound)) {
-          return GrantAny(std::move(call), std::move(request), std::move(done));
-        }
-        std::move(done)(std::move(response));
-      };
-  Propose(context_, call, EncodeCommand(kvd::internal::LEASE_GRANT, body), std::move(taken_again));
-}
-
-void LeaseService::Revoke(const Call& call, LeaseRevokeRequest request,
-                          Done<Encoded<LeaseRevokeResponse>> done) {
+Task<Encoded<LeaseRevokeResponse>> LeaseService::Revoke(const Call& call,
+                                                        LeaseRevokeRequest request) {
   request.DiscardUnknownFields();  // Any user could fill the log with them.
-  std::string command = EncodeCommand(kvd::internal::LEASE_REVOKE, request.SerializeAsString());
-  Propose<LeaseRevokeResponse>(
-      context_, call, std::move(command),
-      [this, call, request = std::move(request),
-       done = std::move(done)](absl::StatusOr<Encoded<LeaseRevokeResponse>> response) mutable {
-        if (response.status() == LeaseHasMoreError()) {
-          return Revoke(call, std::move(request), AfterFirstPart(std::move(done)));
-        }
-        std::move(done)(std::move(response));
-      });
+  const auto command = EncodeCommand(kvd::internal::LEASE_REVOKE, request.SerializeAsString());
+  for (bool first = true;; first = false) {
+    auto response = co_await Propose<LeaseRevokeResponse>(context_, call, command);
+    if (response.status() == LeaseHasMoreError()) continue;
+    if (first || response.ok() || absl::IsUnknown(response.status())) co_return response;
+    // Some keys are deleted already, so the error must not say that nothing happened.
+    co_return MakeStatus(absl::StatusCode::kUnknown,
+                         "the revoke deleted a part of the lease's keys, and then failed: "
+                         "{}; revoke the lease again",
+                         Message(response.status()));
+  }
 }
 
 void LeaseService::KeepAlive(const Call& call, Reader<LeaseKeepAliveRequest>* reader,
@@ -378,54 +320,63 @@ void LeaseService::KeepAlive(const Call& call, Reader<LeaseKeepAliveRequest>* re
       ->Begin();
 }
 
-void LeaseService::TimeToLive(const Call& call, const LeaseTimeToLiveRequest& request,
-                              Done<Encoded<LeaseTimeToLiveResponse>> done) {
-  auto describe = [context = context_, call, request,
-                   done = std::move(done)](LeaseAnswer left) mutable {
-    if (left.error != ReplicaError::kNone) return std::move(done)(ToStatus(left.error));
-    const std::optional<int64_t> seconds = left.seconds.front();
-    ReadScheduler::Request from = ReadScheduler::Long(call);
-    if (!request.keys() || !seconds) from.kind = ReadScheduler::Kind::kPoint;
-    auto read = [=](const ShouldContinue& wanted) {
-      return DescribeLease(*context, call, request, seconds, wanted);
-    };
-    context->reads().Run(std::move(from), std::move(read), std::move(done));
+Task<Encoded<LeaseTimeToLiveResponse>> LeaseService::TimeToLive(const Call& call,
+                                                                LeaseTimeToLiveRequest request) {
+  const int64_t id = request.id();
+  const absl::Duration timeout = context_->TimeFor(call);
+  const ReadResult read = co_await Await<ReadResult>(
+      [&](auto done) { context_->replica().Read(timeout, std::move(done)); });
+  if (call.phases != nullptr) call.phases->Add(read.phases);
+  CO_RETURN_IF_ERROR(ToStatus(read.error));
+  const LeaseAnswer left = co_await Await<LeaseAnswer>(
+      [&](auto done) { context_->leases().TimeLeft({id}, timeout, std::move(done)); });
+  CO_RETURN_IF_ERROR(ToStatus(left.error));
+  const std::optional<int64_t> seconds = left.seconds.front();  // Empty for an unknown lease.
+  ReadScheduler::Request from = ReadScheduler::Long(call);
+  if (!request.keys() || !seconds) from.kind = ReadScheduler::Kind::kPoint;
+  const auto describe =
+      [&](const ShouldContinue& wanted) -> absl::StatusOr<Encoded<LeaseTimeToLiveResponse>> {
+    LeaseTimeToLiveResponse response;
+    response.mutable_header()->set_revision(context_->machine().applied_state().revision);
+    response.set_id(id);
+    const std::optional<Lease> lease = seconds ? context_->machine().FindLease(id) : std::nullopt;
+    response.set_ttl(lease ? *seconds : -1);
+    if (lease) response.set_grantedttl(lease->ttl);
+    auto encoded = EncodeAnswer<LeaseTimeToLiveResponse>(*context_, std::move(response));
+    if (!lease || !request.keys()) return encoded;
+    RETURN_IF_ERROR(OfRead(AppendKeysOfLease(*context_, call, id, wanted, encoded->bytes)));
+    return encoded;
   };
-  context_->replica().Read(
-      context_->TimeFor(call),
-      [context = context_, id = request.id(), time = context_->TimeFor(call), phases = call.phases,
-       describe = std::move(describe)](ReadResult read) mutable {
-        if (phases != nullptr) phases->Add(read.phases);
-        if (read.error != ReplicaError::kNone) return describe({.error = read.error});
-        context->leases().TimeLeft({id}, time, std::move(describe));
-      });
+  co_return co_await RunRead(context_->reads(), from, describe);
 }
 
-void LeaseService::Leases(const Call& call, const etcdserverpb::LeaseLeasesRequest&,
-                          Done<Encoded<LeaseLeasesResponse>> done) {
-  context_->Read(call, [this, call, done = std::move(done)](absl::Status read) mutable {
-    if (!read.ok()) return std::move(done)(std::move(read));
-    // One at a time, because renewals wait while the lease loop sorts a million leases.
-    sorts_.Acquire(call.connection, Throttle::kCostMax, /*bytes=*/0,
-                   std::bind_front(&LeaseService::SortAndList, this, call, std::move(done)));
+Task<Encoded<LeaseLeasesResponse>> LeaseService::Leases(const Call& call,
+                                                        etcdserverpb::LeaseLeasesRequest) {
+  CO_RETURN_IF_ERROR(co_await context_->ReadIndex(call));
+  // Only one call sorts at a time, because renewals wait while the lease loop sorts all leases.
+  Throttle::Ticket ticket = co_await Await<Throttle::Ticket>([&](auto done) {
+    sorts_.Acquire(call.connection, Throttle::kCostMax, /*bytes=*/0, std::move(done));
   });
-}
-
-void LeaseService::SortAndList(const Call& call, Done<Encoded<LeaseLeasesResponse>> done,
-                               Throttle::Ticket ticket) {
-  if (ticket == nullptr) return std::move(done)(ToStatus(Error::kTooManyRequests));
-  if (!call.client_waits()) return std::move(done)(CanceledError());
-  context_->leases().InOrder([context = context_, call, ticket = std::move(ticket),
-                              done = std::move(done)](std::vector<int64_t> ids) mutable {
-    ticket.reset();  // Before the response, after which the service may be destroyed.
-    auto held = std::make_unique<HeldMemory>(call.memory, ids.size() * sizeof(int64_t));
-    auto list = [context, principal = call.principal, ids = std::move(ids),
-                 held = std::move(held)](const ShouldContinue& wanted) {
-      return ListLeases(*context, principal, ids, wanted);
-    };
-    context->reads().DropAbandoned();
-    context->reads().Run(ReadScheduler::Long(call), std::move(list), std::move(done));
-  });
+  if (ticket == nullptr) co_return ToStatus(Error::kTooManyRequests);
+  if (!call.client_waits()) co_return CanceledError();
+  const auto ids = co_await Await<std::vector<int64_t>>(
+      [&](auto done) { context_->leases().InOrder(std::move(done)); });
+  ticket.reset();
+  const HeldMemory held(call.memory, ids.size() * sizeof(int64_t));
+  const auto list =
+      [&](const ShouldContinue& wanted) -> absl::StatusOr<Encoded<LeaseLeasesResponse>> {
+    LeaseLeasesResponse response;
+    response.mutable_header()->set_revision(context_->machine().applied_state().revision);
+    const Permissions permissions = context_->machine().PermissionsWithLeases(call.principal);
+    for (const int64_t id : ids) {
+      if (!permissions.unlimited() && !wanted()) return OfRead(CanceledError());
+      RETURN_IF_ERROR(permissions.CheckLease(Permissions::Access::kRead, id));
+      response.add_leases()->set_id(id);
+    }
+    return EncodeAnswer<LeaseLeasesResponse>(*context_, std::move(response));
+  };
+  context_->reads().DropAbandoned();
+  co_return co_await RunRead(context_->reads(), ReadScheduler::Long(call), list);
 }
 
 }  // namespace kv::api

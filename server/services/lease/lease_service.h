@@ -21,27 +21,20 @@ class LeaseService {
   // All outlive every call.
   LeaseService(ServiceContext* context, const Authenticator* authenticator);
 
-  void Grant(const Call& call, const etcdserverpb::LeaseGrantRequest& request,
-             Done<Encoded<etcdserverpb::LeaseGrantResponse>> done);
+  Task<Encoded<etcdserverpb::LeaseGrantResponse>> Grant(const Call& call,
+                                                        etcdserverpb::LeaseGrantRequest request);
   // Repeats its command until all keys of the lease are deleted.
-  void Revoke(const Call& call, etcdserverpb::LeaseRevokeRequest request,
-              Done<Encoded<etcdserverpb::LeaseRevokeResponse>> done);
+  Task<Encoded<etcdserverpb::LeaseRevokeResponse>> Revoke(const Call& call,
+                                                          etcdserverpb::LeaseRevokeRequest request);
   // Renews leases, one request at a time, until the client closes its side.
   void KeepAlive(const Call& call, Reader<etcdserverpb::LeaseKeepAliveRequest>* reader,
                  Writer<etcdserverpb::LeaseKeepAliveResponse>* writer);
-  void TimeToLive(const Call& call, const etcdserverpb::LeaseTimeToLiveRequest& request,
-                  Done<Encoded<etcdserverpb::LeaseTimeToLiveResponse>> done);
-  void Leases(const Call& call, const etcdserverpb::LeaseLeasesRequest& request,
-              Done<Encoded<etcdserverpb::LeaseLeasesResponse>> done);
+  Task<Encoded<etcdserverpb::LeaseTimeToLiveResponse>> TimeToLive(
+      const Call& call, etcdserverpb::LeaseTimeToLiveRequest request);
+  Task<Encoded<etcdserverpb::LeaseLeasesResponse>> Leases(const Call& call,
+                                                          etcdserverpb::LeaseLeasesRequest request);
 
  private:
-  // Grants the lease under an id that this member chooses.
-  void GrantAny(Call call, etcdserverpb::LeaseGrantRequest request,
-                Done<Encoded<etcdserverpb::LeaseGrantResponse>> done);
-
-  void SortAndList(const Call& call, Done<Encoded<etcdserverpb::LeaseLeasesResponse>> done,
-                   Throttle::Ticket ticket);
-
   ServiceContext* const context_;
   const Authenticator* const authenticator_;
   const int64_t ttl_min_;

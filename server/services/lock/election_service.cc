@@ -4,10 +4,8 @@
 #include <deque>
 #include <memory>
 #include <string>
-#include <string_view>
 #include <utility>
 
-#include "base/check.h"
 #include "base/mark.h"
 #include "base/mutex.h"
 #include "server/http/client_memory.h"
@@ -18,7 +16,6 @@
 namespace kv::api {
 
 using etcdserverpb::RangeResponse;
-using etcdserverpb::ResponseHeader;
 using etcdserverpb::TxnRequest;
 using etcdserverpb::TxnResponse;
 using v3electionpb::CampaignRequest;
@@ -67,11 +64,11 @@ class ElectionService::Observer final : public WaitingCall,
 
   void LookUp() {
     if (over()) return;
-    service_->inner_->Range(call_, OldestUnder(prefix_),
-                            [self = shared_from_this()](absl::StatusOr<RangeResponse> response) {
-                              if (!response.ok()) return self->EndEarly();
-                              self->OnLookedUp(*std::move(response));
-                            });
+    service_->inner_->Range(call_, OldestUnder(prefix_))
+        .Start([self = shared_from_this()](absl::StatusOr<RangeResponse> response) {
+          if (!response.ok()) return self->EndEarly();
+          self->OnLookedUp(*std::move(response));
+        });
   }
 
   void End(absl::Status status) override {
@@ -229,38 +226,27 @@ void ElectionService::Campaign(const Call& call, CampaignRequest request,
       });
 }
 
-void ElectionService::Proclaim(const Call& call, ProclaimRequest request,
-                               Done<ProclaimResponse> done) {
-  if (!request.has_leader()) return std::move(done)(NoLeaderKey());
-  Done<TxnResponse> proclaimed = Mapped<TxnResponse>(
-      std::move(done), [](const TxnResponse& response) -> absl::StatusOr<ProclaimResponse> {
-        if (!response.succeeded()) return NotLeader();
-        return WithHeaderOf<ProclaimResponse>(response);
-      });
-  const int64_t lease = request.leader().lease();
-  inner_->WithLease(call, lease,
-                    [this, call, request = std::move(request),
-                     done = std::move(proclaimed)](const absl::StatusOr<int64_t>& own) mutable {
-                      if (!own.ok()) return std::move(done)(own.status());
-                      TxnRequest txn = IfStillLeader(request.leader());
-                      auto& put = *txn.add_success()->mutable_request_put();
-                      put.set_key(request.leader().key());
-                      put.set_value(std::move(*request.mutable_value()));
-                      put.set_lease(*own);
-                      inner_->Txn(call, std::move(txn), std::move(done));
-                    });
+Task<ProclaimResponse> ElectionService::Proclaim(const Call& call, ProclaimRequest request) {
+  if (!request.has_leader()) co_return NoLeaderKey();
+  const LeaderKey& leader = request.leader();
+  CO_ASSIGN_OR_RETURN(const int64_t lease, co_await inner_->EnsureLease(call, leader.lease()));
+  TxnRequest txn = IfStillLeader(leader);
+  auto& put = *txn.add_success()->mutable_request_put();
+  put.set_key(leader.key());
+  put.set_value(std::move(*request.mutable_value()));
+  put.set_lease(lease);
+  CO_ASSIGN_OR_RETURN(const TxnResponse response, co_await inner_->Txn(call, std::move(txn)));
+  if (!response.succeeded()) co_return NotLeader();
+  co_return WithHeaderOf<ProclaimResponse>(response);
 }
 
-void ElectionService::Leader(const Call& call, const LeaderRequest& request,
-                             Done<LeaderResponse> done) {
-  const auto respond = [](const RangeResponse& oldest) -> absl::StatusOr<LeaderResponse> {
-    if (oldest.kvs().empty()) return absl::UnknownError("election: no leader");
-    auto response = WithHeaderOf<LeaderResponse>(oldest);
-    *response.mutable_kv() = oldest.kvs(0);
-    return response;
-  };
-  inner_->Range(call, OldestUnder(PrefixOf(request.name())),
-                Mapped<RangeResponse>(std::move(done), respond));
+Task<LeaderResponse> ElectionService::Leader(const Call& call, LeaderRequest request) {
+  etcdserverpb::RangeRequest range = OldestUnder(PrefixOf(request.name()));
+  CO_ASSIGN_OR_RETURN(const auto oldest, co_await inner_->Range(call, std::move(range)));
+  if (oldest.kvs().empty()) co_return absl::UnknownError("election: no leader");
+  auto response = WithHeaderOf<LeaderResponse>(oldest);
+  *response.mutable_kv() = oldest.kvs(0);
+  co_return response;
 }
 
 void ElectionService::Observe(const Call& call, LeaderRequest request,
@@ -271,13 +257,12 @@ void ElectionService::Observe(const Call& call, LeaderRequest request,
   observer->LookUp();
 }
 
-void ElectionService::Resign(const Call& call, const ResignRequest& request,
-                             Done<ResignResponse> done) {
-  if (!request.has_leader()) return std::move(done)(NoLeaderKey());
+Task<ResignResponse> ElectionService::Resign(const Call& call, ResignRequest request) {
+  if (!request.has_leader()) co_return NoLeaderKey();
   TxnRequest txn = IfStillLeader(request.leader());
   txn.add_success()->mutable_request_delete_range()->set_key(request.leader().key());
-  inner_->Txn(call, std::move(txn),
-              Mapped<TxnResponse>(std::move(done), WithHeaderOf<ResignResponse, TxnResponse>));
+  CO_ASSIGN_OR_RETURN(const TxnResponse response, co_await inner_->Txn(call, std::move(txn)));
+  co_return WithHeaderOf<ResignResponse>(response);
 }
 
 }  // namespace kv::api

@@ -20,14 +20,12 @@ class ElectionService {
 
   void Campaign(const Call& call, v3electionpb::CampaignRequest request,
                 Writer<v3electionpb::CampaignResponse>* writer);
-  void Proclaim(const Call& call, v3electionpb::ProclaimRequest request,
-                Done<v3electionpb::ProclaimResponse> done);
-  void Leader(const Call& call, const v3electionpb::LeaderRequest& request,
-              Done<v3electionpb::LeaderResponse> done);
+  Task<v3electionpb::ProclaimResponse> Proclaim(const Call& call,
+                                                v3electionpb::ProclaimRequest request);
+  Task<v3electionpb::LeaderResponse> Leader(const Call& call, v3electionpb::LeaderRequest request);
   void Observe(const Call& call, v3electionpb::LeaderRequest request,
                Writer<v3electionpb::LeaderResponse>* writer);
-  void Resign(const Call& call, const v3electionpb::ResignRequest& request,
-              Done<v3electionpb::ResignResponse> done);
+  Task<v3electionpb::ResignResponse> Resign(const Call& call, v3electionpb::ResignRequest request);
 
  private:
   class Observer;

@@ -3,6 +3,7 @@
 #include <fmt/format.h>
 
 #include <memory>
+#include <optional>
 #include <utility>
 
 #include "base/mark.h"
@@ -11,170 +12,143 @@
 
 namespace kv::api {
 
-using etcdserverpb::PutRequest;
 using etcdserverpb::RangeRequest;
 using etcdserverpb::RangeResponse;
 using etcdserverpb::TxnRequest;
 using etcdserverpb::TxnResponse;
 
-// One waiting call. Its steps run one after the other, each started by the response to the previous
-// one. Only End may be called at any time; then no further step starts.
-class LockQueue::Waiter final : public WaitingCall,
-                                public KeyListener,
-                                public std::enable_shared_from_this<Waiter> {
+namespace {
+
+// Calls `done` at the first event, or when the watch is lost.
+struct FirstEvent final : KeyListener {
+  explicit FirstEvent(Task<>::Done callback) : done(std::move(callback)) {}
+  bool OnEvent(Revision, const SharedEvent&) override {
+    std::move(done)(absl::OkStatus());
+    return false;
+  }
+  void OnLost(absl::Status why) override { std::move(done)(why.ok() ? why : AsUnknown(why)); }
+
+  Task<>::Done done;
+};
+
+}  // namespace
+
+// One call of Acquire. Any thread may call End at any time. End responds at once, and Run stops
+// before its next step.
+class LockQueue::Waiter final : public WaitingCall, public std::enable_shared_from_this<Waiter> {
  public:
   Waiter(const LockQueue* queue, Call call, PlaceRequest request, Done<Place> done)
-      : WaitingCall(false),
+      : WaitingCall(/*needs_leader=*/false),
         queue_(queue),
         call_(std::move(call)),
         request_(std::move(request)),
-        prefix_(PrefixOf(request_.name)),
         done_(std::move(done)) {}
 
-  void Begin() {
-    inner()->WithLease(call_, request_.lease,
-                       [self = shared_from_this()](const absl::StatusOr<int64_t>& lease) {
-                         if (!lease.ok()) return self->Answer(lease.status());
-                         if (!self->over()) self->PutKey(*lease);
-                       });
+  Task<Place> Run() {
+    CO_ASSIGN_OR_RETURN(place_.lease, co_await inner()->EnsureLease(call_, request_.lease));
+    if (ended()) co_return absl::CancelledError();
+    CO_ASSIGN_OR_RETURN(const bool first, co_await Enqueue());
+    if (first) co_return place_;
+    if (!BeginWaiting()) {
+      DeleteKey();
+      co_return absl::CancelledError();
+    }
+    const absl::StatusOr<RangeResponse> own = co_await WaitUntilFirst();
+    // As in etcd, an error deletes the key for a lock, but not for an election.
+    if (!own.ok() && is_lock()) End(own.status());
+    CO_RETURN_IF_ERROR(own.status());
+    if (own->kvs().empty() || own->kvs(0).create_revision() != place_.revision) co_return Lost();
+    if (is_lock()) place_.header = own->header();
+    co_return place_;
   }
 
+  void Respond(absl::StatusOr<Place> place) { Finish(std::move(place), OwnKey::kKeep); }
   void End(absl::Status status) override { Finish(std::move(status), OwnKey::kDelete); }
-
-  // The next older key was deleted.
-  bool OnEvent(Revision, const SharedEvent&) override {
-    MUTANT("lock.next_older_key_was_the_holder") ? CheckOwnKey() : FindPredecessor();
-    return false;
-  }
-  void OnLost(absl::Status why) override {
-    if (!why.ok()) return Fail(AsUnknown(why));
-    FindPredecessor();
-  }
 
  private:
   enum class OwnKey : uint8_t { kKeep, kDelete };
 
-  InnerCalls* inner() const { return queue_->inner_; }
-  bool over() {
-    const MutexLock lock(mutex_);
-    return done_ == nullptr;
-  }
-
-  void PutKey(int64_t lease) {
-    place_.lease = lease;
-    place_.key = fmt::format("{}{:x}", prefix_, lease);
-    TxnRequest txn = IfCreatedAt(place_.key, 0);
-    *txn.add_success()->mutable_request_put() = OwnPut();
+  // Creates the client's key, unless its lease has one already. Yields whether it is the oldest.
+  Task<bool> Enqueue() {
+    place_.key = fmt::format("{}{:x}", prefix_, place_.lease);
+    TxnRequest txn = PutIfCreatedAt(0);
     txn.add_failure()->mutable_request_range()->set_key(place_.key);
-    for (auto* ops : {txn.mutable_success(), txn.mutable_failure()}) {
-      *ops->Add()->mutable_request_range() = OldestUnder(prefix_);
-    }
-    inner()->Txn(call_, std::move(txn),
-                 [self = shared_from_this()](absl::StatusOr<TxnResponse> response) {
-                   if (!response.ok()) return self->Answer(response.status());
-                   self->OnKeyPut(*response);
-                 });
-  }
-
-  void OnKeyPut(const TxnResponse& response) {
-    place_.header = response.header();
-    place_.revision = response.header().revision();
-    bool same_value = true;
-    if (!response.succeeded()) {
-      const mvccpb::KeyValue& own = response.responses(0).response_range().kvs(0);
+    *txn.add_success()->mutable_request_range() = OldestUnder(prefix_);
+    *txn.add_failure()->mutable_request_range() = OldestUnder(prefix_);
+    CO_ASSIGN_OR_RETURN(const TxnResponse created, co_await inner()->Txn(call_, std::move(txn)));
+    place_.header = created.header();
+    place_.revision = created.header().revision();
+    if (!created.succeeded()) {
+      const mvccpb::KeyValue& own = created.responses(0).response_range().kvs(0);
       place_.revision = own.create_revision();
-      same_value = own.value() == request_.value;
+      if (!is_lock() && own.value() != request_.value) {
+        CO_ASSIGN_OR_RETURN(const TxnResponse replaced,
+                            co_await inner()->Txn(call_, PutIfCreatedAt(place_.revision)));
+        if (!replaced.succeeded()) co_return Lost();
+      }
     }
-    const mvccpb::KeyValue& oldest = response.responses(1).response_range().kvs(0);
-    const bool first = oldest.create_revision() == place_.revision;
-    if (!same_value && request_.kind == PlaceRequest::Kind::kElection) return Proclaim(first);
-    Wait(first);
+    co_return created.responses(1).response_range().kvs(0).create_revision() == place_.revision;
   }
 
-  // The lease already has a key in this election, with another value: replaces the value.
-  void Proclaim(bool first) {
-    TxnRequest txn = IfCreatedAt(place_.key, place_.revision);
-    *txn.add_success()->mutable_request_put() = OwnPut();
-    inner()->Txn(call_, std::move(txn),
-                 [self = shared_from_this(), first](const absl::StatusOr<TxnResponse>& response) {
-                   if (!response.ok()) return self->Answer(response.status());
-                   if (!response->succeeded()) return self->Answer(self->LostError());
-                   self->Wait(first);
-                 });
-  }
-
-  void Wait(bool first) {
-    if (first) return Answer(place_);
-    bool waits = false;
-    {
-      const MutexLock lock(mutex_);
-      waits_ = waits = done_ != nullptr;
+  // Waits until no older key exists. Then reads the client's key, whose lease may have expired.
+  Task<RangeResponse> WaitUntilFirst() {
+    while (true) {
+      if (ended()) co_return absl::CancelledError();
+      CO_ASSIGN_OR_RETURN(std::optional<WatchSpec> deletion, co_await FindPredecessor());
+      if (!deletion) break;
+      CO_RETURN_IF_ERROR(co_await Await<absl::Status>(
+          [&](auto done) { Watch(*std::move(deletion), std::move(done)); }));
+      if (MUTANT("lock.next_older_key_was_the_holder")) break;
     }
-    if (!waits) return DeleteKey();
-    FindPredecessor();
+    RangeRequest own;
+    own.set_key(place_.key);
+    co_return co_await inner()->Range(call_, std::move(own));
   }
 
-  void FindPredecessor() {
-    if (over()) return;
-    inner()->Range(call_, NewestBefore(prefix_, place_.revision),
-                   [self = shared_from_this()](absl::StatusOr<RangeResponse> response) {
-                     if (!response.ok()) return self->Fail(response.status());
-                     if (response->kvs().empty()) return self->CheckOwnKey();
-                     self->Watch(response->kvs(0).key(), response->header().revision());
-                   });
+  // Yields a watch for the deletion of the next older key, if there is such a key. This is a
+  // coroutine of its own, so that the key's value is freed before the wait.
+  Task<std::optional<WatchSpec>> FindPredecessor() {
+    CO_ASSIGN_OR_RETURN(const RangeResponse older,
+                        co_await inner()->Range(call_, NewestBefore(prefix_, place_.revision)));
+    if (older.kvs().empty()) co_return std::nullopt;
+    WatchSpec spec;
+    spec.range = KeyRange::FromRequest(older.kvs(0).key(), {});
+    spec.start = older.header().revision() + 1;
+    spec.puts = false;
+    co_return spec;
   }
 
-  void Watch(const std::string& key, int64_t seen) {
-    WatchSpec order;
-    order.range = KeyRange::FromRequest(key, {});
-    order.start = seen + 1;
-    order.puts = false;
+  // If the call ends first, `done` is dropped, which destroys the coroutines.
+  void Watch(WatchSpec spec, Task<>::Done done) {
     const MutexLock lock(mutex_);
     if (done_ == nullptr) return;
-    watch_ = WatchKeys(queue_->hub_, call_.principal, std::move(order), shared_from_this());
+    watch_ = WatchKeys(queue_->hub_, call_.principal, std::move(spec),
+                       std::make_shared<FirstEvent>(std::move(done)));
   }
 
-  // There is no older key. Checks that our own key still exists, because its lease may have
-  // expired.
-  void CheckOwnKey() {
-    RangeRequest request;
-    request.set_key(place_.key);
-    inner()->Range(call_, std::move(request),
-                   [self = shared_from_this()](absl::StatusOr<RangeResponse> response) {
-                     if (!response.ok()) return self->Fail(response.status());
-                     self->OnOwnKey(*response);
-                   });
-  }
-
-  void OnOwnKey(const RangeResponse& response) {
-    if (response.kvs().empty() || response.kvs(0).create_revision() != place_.revision) {
-      return Answer(LostError());
-    }
-    if (request_.kind == PlaceRequest::Kind::kLock) place_.header = response.header();
-    Answer(place_);
-  }
-
-  PutRequest OwnPut() const {
-    PutRequest put;
+  TxnRequest PutIfCreatedAt(Revision revision) const {
+    TxnRequest txn = IfCreatedAt(place_.key, revision);
+    auto& put = *txn.add_success()->mutable_request_put();
     put.set_key(place_.key);
     put.set_value(request_.value);
     put.set_lease(place_.lease);
-    return put;
+    return txn;
   }
 
-  absl::Status LostError() const {
-    return absl::UnknownError(request_.kind == PlaceRequest::Kind::kLock
-                                  ? "mutex: session is expired"
-                                  : "election: not leader");
+  InnerCalls* inner() const { return queue_->inner_; }
+  bool is_lock() const { return request_.kind == PlaceRequest::Kind::kLock; }
+  absl::Status Lost() const {
+    return absl::UnknownError(is_lock() ? "mutex: session is expired" : "election: not leader");
   }
-
-  void Answer(absl::StatusOr<Place> place) { Finish(std::move(place), OwnKey::kKeep); }
-
-  // An error while waiting. As in etcd, the key is then deleted for a lock, but not for an
-  // election.
-  void Fail(absl::Status why) {
-    Finish(std::move(why),
-           request_.kind == PlaceRequest::Kind::kLock ? OwnKey::kDelete : OwnKey::kKeep);
+  bool ended() {
+    const MutexLock lock(mutex_);
+    return done_ == nullptr;
+  }
+  // From now on, End deletes the key. Returns false if the call has already ended.
+  bool BeginWaiting() {
+    const MutexLock lock(mutex_);
+    waits_ = true;
+    return done_ != nullptr;
   }
 
   void Finish(absl::StatusOr<Place> place, OwnKey own_key) {
@@ -184,8 +158,7 @@ class LockQueue::Waiter final : public WaitingCall,
     {
       const MutexLock lock(mutex_);
       if (done_ == nullptr) return;
-      done = std::move(done_);
-      done_ = nullptr;
+      done = std::exchange(done_, nullptr);
       watch = watch_;
       waiting = waits_;
     }
@@ -199,20 +172,20 @@ class LockQueue::Waiter final : public WaitingCall,
     if (queue_->context_->stopping()) return;
     TxnRequest txn = IfCreatedAt(place_.key, place_.revision);
     txn.add_success()->mutable_request_delete_range()->set_key(place_.key);
-    Call call;
-    call.principal = call_.principal;
-    inner()->Txn(call, std::move(txn), [](const absl::StatusOr<TxnResponse>&) {});
+    const auto call = std::make_shared<Call>();  // The client's own call may be canceled.
+    call->principal = call_.principal;
+    inner()->Txn(*call, std::move(txn)).Start([call](const absl::StatusOr<TxnResponse>&) {});
   }
 
   const LockQueue* const queue_;
   const Call call_;
   const PlaceRequest request_;
-  const std::string prefix_;
-  Place place_;  // Used by one step at a time.
+  const std::string prefix_ = PrefixOf(request_.name);
+  Place place_;  // Its key and revision are constant after BeginWaiting.
 
   Mutex mutex_;
-  Done<Place> done_ ABSL_GUARDED_BY(mutex_);    // Null once it was called.
-  bool waits_ ABSL_GUARDED_BY(mutex_) = false;  // There are older keys in the queue.
+  Done<Place> done_ ABSL_GUARDED_BY(mutex_);  // Null after the response.
+  bool waits_ ABSL_GUARDED_BY(mutex_) = false;
   WatchHub::StreamId watch_ ABSL_GUARDED_BY(mutex_) = 0;
 };
 
@@ -223,7 +196,7 @@ void LockQueue::Acquire(const Call& call, PlaceRequest request, const OnGone& on
     if (const auto gone = weak.lock()) gone->End(absl::CancelledError());
   });
   context_->waiting().Add(waiter);
-  waiter->Begin();
+  waiter->Run().Start(std::bind_front(&Waiter::Respond, waiter));
 }
 
 }  // namespace kv::api

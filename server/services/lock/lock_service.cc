@@ -7,7 +7,6 @@
 namespace kv::api {
 
 using etcdserverpb::DeleteRangeRequest;
-using etcdserverpb::DeleteRangeResponse;
 using v3lockpb::LockRequest;
 using v3lockpb::LockResponse;
 using v3lockpb::UnlockRequest;
@@ -30,13 +29,11 @@ void LockService::Lock(const Call& call, LockRequest request, Writer<LockRespons
       });
 }
 
-void LockService::Unlock(const Call& call, const UnlockRequest& request,
-                         Done<UnlockResponse> done) {
+Task<UnlockResponse> LockService::Unlock(const Call& call, UnlockRequest request) {
   DeleteRangeRequest deletion;
-  deletion.set_key(request.key());
-  inner_->Delete(call, std::move(deletion),
-                 Mapped<DeleteRangeResponse>(std::move(done),
-                                             WithHeaderOf<UnlockResponse, DeleteRangeResponse>));
+  deletion.set_key(std::move(*request.mutable_key()));
+  CO_ASSIGN_OR_RETURN(const auto deleted, co_await inner_->Delete(call, std::move(deletion)));
+  co_return WithHeaderOf<UnlockResponse>(deleted);
 }
 
 }  // namespace kv::api

@@ -16,8 +16,7 @@ class LockService {
 
   void Lock(const Call& call, v3lockpb::LockRequest request,
             Writer<v3lockpb::LockResponse>* writer);
-  void Unlock(const Call& call, const v3lockpb::UnlockRequest& request,
-              Done<v3lockpb::UnlockResponse> done);
+  Task<v3lockpb::UnlockResponse> Unlock(const Call& call, v3lockpb::UnlockRequest request);
 
  private:
   InnerCalls* const inner_;

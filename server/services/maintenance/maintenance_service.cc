@@ -76,13 +76,6 @@ absl::StatusOr<std::unique_ptr<SnapshotFileSource>> OpenSnapshotFile(const Servi
                                               std::move(header));
 }
 
-DowngradeResponse DowngradeAnswer(const ServiceContext& context) {
-  DowngradeResponse response;
-  context.FillCurrentHeader(response.mutable_header());
-  response.set_version(std::string(kApiMinorVersion));
-  return response;
-}
-
 }  // namespace
 
 MaintenanceService::MaintenanceService(ServiceContext* context)
@@ -124,58 +117,46 @@ void MaintenanceService::Status(const Call&, StatusRequest, Done<StatusResponse>
   std::move(done)(std::move(response));
 }
 
-void MaintenanceService::Alarm(const Call& call, Received<AlarmRequest> request,
-                               Done<Encoded<AlarmResponse>> done) {
-  absl::Status status = CheckAlarmAction(request.message);
-  if (!status.ok()) return std::move(done)(std::move(status));
-  if (request.message.action() == AlarmRequest::GET) {
-    return ListAlarms(call, request.message.alarm(), std::move(done));
+Task<Encoded<AlarmResponse>> MaintenanceService::Alarm(const Call& call,
+                                                       Received<AlarmRequest> request) {
+  CO_RETURN_IF_ERROR(CheckAlarmAction(request.message));
+  if (request.message.action() != AlarmRequest::GET) {
+    CO_RETURN_IF_ERROR(context_->PermissionsOf(call.principal).CheckRoot());
+    co_return co_await Propose<AlarmResponse>(
+        context_, call, EncodeCommand(kvd::internal::ALARM, std::move(request.bytes)));
   }
-  status = context_->PermissionsOf(call.principal).CheckRoot();
-  if (!status.ok()) return std::move(done)(std::move(status));
-  Propose(context_, call, EncodeCommand(kvd::internal::ALARM, std::move(request.bytes)),
-          std::move(done));
+  // etcd lists alarms through its log, which needs a quorum. A linearizable read needs one too.
+  CO_RETURN_IF_ERROR(co_await context_->ReadIndex(call));
+  const int32_t type = request.message.alarm();
+  AlarmResponse response;
+  context_->FillCurrentHeader(response.mutable_header());
+  const Maintenance maintenance = context_->machine().maintenance();
+  for (const RaisedAlarm& alarm : maintenance.alarms) {
+    if (type != etcdserverpb::NONE && type != alarm.type) continue;
+    etcdserverpb::AlarmMember* member = response.add_alarms();
+    member->set_memberid(alarm.member);
+    member->set_alarm(static_cast<etcdserverpb::AlarmType>(alarm.type));
+  }
+  co_return Encoded<AlarmResponse>{response.SerializeAsString()};
 }
 
-// In etcd this is a command of the log, so it only succeeds while there is a quorum. The
-// linearizable read has the same effect.
-void MaintenanceService::ListAlarms(const Call& call, int32_t type,
-                                    Done<Encoded<AlarmResponse>> done) {
-  context_->Read(call,
-                 [context = context_, type, done = std::move(done)](absl::Status read) mutable {
-                   if (!read.ok()) return std::move(done)(std::move(read));
-                   AlarmResponse response;
-                   context->FillCurrentHeader(response.mutable_header());
-                   for (const RaisedAlarm& alarm : context->machine().maintenance().alarms) {
-                     if (type != etcdserverpb::NONE && type != alarm.type) continue;
-                     etcdserverpb::AlarmMember* member = response.add_alarms();
-                     member->set_memberid(alarm.member);
-                     member->set_alarm(static_cast<etcdserverpb::AlarmType>(alarm.type));
-                   }
-                   std::move(done)(Encoded<AlarmResponse>{response.SerializeAsString()});
-                 });
-}
-
-void MaintenanceService::HashKv(const Call& call, HashKVRequest request,
-                                Done<HashKVResponse> done) {
-  auto hash = [context = context_, revision = request.revision()](
-                  const ShouldContinue& wanted) -> absl::StatusOr<HashKVResponse> {
-    absl::StatusOr<HashKVResponse> response =
-        context->machine().HashKv(revision, [&] { return !context->stopping() && wanted(); });
-    if (!response.ok())
-      return context->stopping() ? ToStatus(Error::kStopped) : OfRead(response.status());
-    context->FillHeader(response->mutable_header());
+Task<HashKVResponse> MaintenanceService::HashKv(const Call& call, HashKVRequest request) {
+  const auto hash = [&](const ShouldContinue& wanted) -> absl::StatusOr<HashKVResponse> {
+    auto response = context_->machine().HashKv(request.revision(),
+                                               [&] { return !context_->stopping() && wanted(); });
+    if (!response.ok() && context_->stopping()) return ToStatus(Error::kStopped);
+    RETURN_IF_ERROR(OfRead(response.status()));
+    context_->FillHeader(response->mutable_header());
     return response;
   };
-  context_->reads().Run(ReadScheduler::Long(call), hash, std::move(done));
+  co_return co_await RunRead(context_->reads(), ReadScheduler::Long(call), hash);
 }
 
-void MaintenanceService::Hash(const Call& call, HashRequest, Done<HashResponse> done) {
-  HashKv(call, {}, Mapped<HashKVResponse>(std::move(done), [](const HashKVResponse& keys) {
-           auto response = WithHeaderOf<HashResponse>(keys);
-           response.set_hash(keys.hash());
-           return response;
-         }));
+Task<HashResponse> MaintenanceService::Hash(const Call& call, HashRequest) {
+  CO_ASSIGN_OR_RETURN(const HashKVResponse keys, co_await HashKv(call, HashKVRequest()));
+  auto response = WithHeaderOf<HashResponse>(keys);
+  response.set_hash(keys.hash());
+  co_return response;
 }
 
 void MaintenanceService::Defragment(const Call&, DefragmentRequest, Done<DefragmentResponse> done) {
@@ -205,31 +186,28 @@ void MaintenanceService::MoveLeader(const Call& call, MoveLeaderRequest request,
       });
 }
 
-void MaintenanceService::Downgrade(const Call& call, DowngradeRequest request,
-                                   Done<DowngradeResponse> done) {
-  const auto action = request.action();
-  if (!DowngradeRequest::DowngradeAction_IsValid(action)) {
-    return std::move(done)(absl::UnknownError("etcdserver: unknown method"));
+Task<DowngradeResponse> MaintenanceService::Downgrade(const Call& call, DowngradeRequest request) {
+  if (!DowngradeRequest::DowngradeAction_IsValid(request.action())) {
+    co_return absl::UnknownError("etcdserver: unknown method");
   }
-  const absl::StatusOr<std::string> target =
-      action == DowngradeRequest::CANCEL ? std::string() : DowngradeTarget(request.version());
-  if (!target.ok()) return std::move(done)(target.status());
-  if (action == DowngradeRequest::VALIDATE) {
-    return context_->Read(
-        call, [context = context_, done = std::move(done)](absl::Status read) mutable {
-          if (read.ok() && !context->machine().maintenance().downgrade_target.empty()) {
-            read = ToStatus(Error::kDowngradeInProcess);
-          }
-          if (!read.ok()) return std::move(done)(std::move(read));
-          std::move(done)(DowngradeAnswer(*context));
-        });
+  std::string target;
+  if (request.action() != DowngradeRequest::CANCEL) {
+    CO_ASSIGN_OR_RETURN(target, DowngradeTarget(request.version()));
   }
-  request.set_version(*target);
-  Propose<DowngradeResponse>(
-      context_, call, EncodeCommand(kvd::internal::DOWNGRADE, request.SerializeAsString()),
-      Mapped<Encoded<DowngradeResponse>>(std::move(done), [context = context_](const auto&) {
-        return DowngradeAnswer(*context);
-      }));
+  if (request.action() == DowngradeRequest::VALIDATE) {
+    CO_RETURN_IF_ERROR(co_await context_->ReadIndex(call));
+    const bool begun = !context_->machine().maintenance().downgrade_target.empty();
+    if (begun) co_return ToStatus(Error::kDowngradeInProcess);
+  } else {
+    request.set_version(target);
+    const auto applied = co_await Propose<DowngradeResponse>(
+        context_, call, EncodeCommand(kvd::internal::DOWNGRADE, request.SerializeAsString()));
+    CO_RETURN_IF_ERROR(applied.status());
+  }
+  DowngradeResponse response;
+  context_->FillCurrentHeader(response.mutable_header());
+  response.set_version(std::string(kApiMinorVersion));
+  co_return response;
 }
 
 }  // namespace kv::api

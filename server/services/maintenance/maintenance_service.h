@@ -16,14 +16,12 @@ class MaintenanceService {
 
   void Status(const Call& call, etcdserverpb::StatusRequest request,
               Done<etcdserverpb::StatusResponse> done);
-  void Alarm(const Call& call, Received<etcdserverpb::AlarmRequest> request,
-             Done<Encoded<etcdserverpb::AlarmResponse>> done);
-  void HashKv(const Call& call, etcdserverpb::HashKVRequest request,
-              Done<etcdserverpb::HashKVResponse> done);
+  Task<Encoded<etcdserverpb::AlarmResponse>> Alarm(const Call& call,
+                                                   Received<etcdserverpb::AlarmRequest> request);
+  Task<etcdserverpb::HashKVResponse> HashKv(const Call& call, etcdserverpb::HashKVRequest request);
   // The same hash as HashKv, over all keys. A hash over the files would differ between members that
   // hold the same keys.
-  void Hash(const Call& call, etcdserverpb::HashRequest request,
-            Done<etcdserverpb::HashResponse> done);
+  Task<etcdserverpb::HashResponse> Hash(const Call& call, etcdserverpb::HashRequest request);
   // Does nothing: the store reclaims space automatically.
   void Defragment(const Call& call, etcdserverpb::DefragmentRequest request,
                   Done<etcdserverpb::DefragmentResponse> done);
@@ -36,12 +34,10 @@ class MaintenanceService {
   void MoveLeader(const Call& call, etcdserverpb::MoveLeaderRequest request,
                   Done<etcdserverpb::MoveLeaderResponse> done);
   // Checks and records a downgrade as etcd does. It has no other effect in kvd.
-  void Downgrade(const Call& call, etcdserverpb::DowngradeRequest request,
-                 Done<etcdserverpb::DowngradeResponse> done);
+  Task<etcdserverpb::DowngradeResponse> Downgrade(const Call& call,
+                                                  etcdserverpb::DowngradeRequest request);
 
  private:
-  void ListAlarms(const Call& call, int32_t type, Done<Encoded<etcdserverpb::AlarmResponse>> done);
-
   ServiceContext* const context_;
   SnapshotStreams snapshot_streams_;
 };

@@ -15,6 +15,7 @@
 #include "server/http/call.h"
 #include "server/rpc/adapters.h"
 #include "server/runtime/runtime.h"
+#include "server/runtime/task.h"
 #include "server/services/middleware/access.h"
 #include "server/services/middleware/request_tracer.h"
 
@@ -41,6 +42,16 @@ class RpcService {
     Add(method, RpcType::kUnary,
         Unary<Value, Response>(runtime_, MetricsOf(method), std::bind_front(function, service),
                                TraceOf<Value>(method)));
+  }
+  // The Call is valid until the coroutine ends. The coroutine must take the request by value.
+  template <typename Service, typename Request, typename Response>
+  void AddUnary(const Method& method, Service* service,
+                Task<Response> (Service::*coroutine)(const Call&, Request)) {
+    const auto start = [=](const Call& call, Request request, Done<Response> done) {
+      (service->*coroutine)(call, std::move(request)).Start(std::move(done));
+    };
+    Add(method, RpcType::kUnary,
+        Unary<Request, Response>(runtime_, MetricsOf(method), start, TraceOf<Request>(method)));
   }
   // A unary method that may wait without a time limit. Its service writes one message to a stream,
   // so that it is notified when the client disconnects.

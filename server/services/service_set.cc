@@ -36,7 +36,8 @@ const google::protobuf::ServiceDescriptor* FindService(const std::string& name) 
 
 ServiceSet::ServiceSet(const Options& options, const Services::Parts& parts,
                        Environment environment)
-    : parts_(parts),
+    : options_(options),
+      parts_(parts),
       environment_(std::move(environment)),
       point_pool_(parts.runtime->NewWorkQueue("point-read", kPointReadThreads)),
       long_pool_(parts.runtime->NewWorkQueue(
@@ -46,7 +47,7 @@ ServiceSet::ServiceSet(const Options& options, const Services::Parts& parts,
               .long_pool = long_pool_.get(),
               .running_max = kLongReadsRunning,
               .queued_response_bytes = environment_.queued_response_bytes}),
-      context_(options, parts, point_pool_.get(), &reads_),
+      context_(options_, *parts.runtime, *parts.replica, *parts.machine, space_, *point_pool_),
       hub_(parts.runtime, parts.machine, point_pool_.get(), environment_.watch),
       compactor_(options.auto_compaction),
       loop_(parts.runtime->NewSequence("services")) {}
@@ -76,7 +77,7 @@ void ServiceSet::BeginStop() {
   loop_->Stop();  // Before `health_`, which it notifies.
   health_.Stop();
   maintenance_.Stop();
-  context_.waiting().Stop();
+  waiting_.Stop();
 }
 
 void ServiceSet::Stop() {
@@ -170,6 +171,8 @@ void ServiceSet::AddOperatorServices() {
 
 void ServiceSet::Refresh() {
   context_.Refresh();
+  activity_.Tick(parts_.runtime->Uptime());
+  space_.Measure();
   environment_.each_second();
   audit_.ReportDropped();
   Compact();
@@ -179,7 +182,7 @@ void ServiceSet::Refresh() {
 
 // On the services loop: reacts to changes of the state and of the leader.
 void ServiceSet::FollowReplica() {
-  context_.space().KeepAlarm();
+  space_.KeepAlarm();
   if (auto users = parts_.machine->users(); users != users_) {
     users_ = std::move(users);
     hub_.CheckPermissions();
@@ -189,7 +192,7 @@ void ServiceSet::FollowReplica() {
       !draining_ && parts_.replica->leader() != 0 && context_.CheckNotSteppedAside().ok();
   if (serving != serving_) health_.SetServing(serving);
   serving_ = serving;
-  if (context_.LeaderLost()) context_.waiting().EndWithoutLeader();
+  if (context_.LeaderLost()) waiting_.EndWithoutLeader();
 }
 
 // On the services loop: compacts as --auto-compaction-* demands. If that fails, the next
@@ -204,7 +207,7 @@ void ServiceSet::Compact() {
   CompactionRequest request;
   request.set_revision(*revision);
   parts_.replica->Propose(EncodeCommand(kvd::internal::COMPACT, request.SerializeAsString()),
-                          RequestTimeout(context_.options()), [](const ProposalResult&) {});
+                          RequestTimeout(options_), [](const ProposalResult&) {});
 }
 
 }  // namespace kv::api

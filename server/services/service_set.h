@@ -1,5 +1,6 @@
 // All services of a member and the table of their methods, without a port. The client port
-// (services.h) and the simulation pass calls to these methods.
+// (services.h) and the simulation pass calls to these methods. The set gives each service the parts
+// that it uses, and these outlive every call.
 #pragma once
 
 #include <atomic>
@@ -39,6 +40,8 @@ class ServiceSet {
   void Stop();               // After BeginStop and the last call.
 
   ServiceContext& context() { return context_; }
+  SpaceGuard& space() { return space_; }
+  Activity& activity() { return activity_; }
   WatchHub& hub() { return hub_; }
   const AuditLog& audit() const { return audit_; }
   bool draining() const { return draining_; }
@@ -51,41 +54,50 @@ class ServiceSet {
   void FollowReplica();
   void Compact();
 
+  const Options options_;
   const Services::Parts parts_;
   const Environment environment_;
   // Also reads history for watchers, and serves probes.
   const std::unique_ptr<Executor> point_pool_;
   const std::unique_ptr<Executor> long_pool_;
   ReadScheduler reads_;
+  SpaceGuard space_{{parts_.replica, parts_.machine, options_.measure_disk}, options_.quota_bytes};
+  Activity activity_{parts_.runtime->Uptime()};
+  WaitingCalls waiting_;
   ServiceContext context_;
   WatchHub hub_;
   AutoCompactor compactor_;             // Only for the services loop.
   std::shared_ptr<const Users> users_;  // Likewise: those that the hub was last told to check.
-  auth::Tokens tokens_{context_.options().auth,
+  auth::Tokens tokens_{options_.auth,
                        {.machine = parts_.machine,
                         .cluster_id = parts_.replica->cluster_id(),
                         .member_id = parts_.replica->id(),
                         .jwt = parts_.jwt,
                         .service_accounts = parts_.service_accounts,
                         .sources = parts_.sources}};
-  AuditLog audit_{parts_.runtime, context_.options().audit};
-  RequestTracer tracer_{
-      {parts_.runtime, parts_.metrics, &audit_, &context_.activity(), parts_.sources.now},
-      context_.options().slow_request};
-  Authenticator authenticator_{&context_, &tokens_, &audit_};
-  AuthService auth_{&context_, &tokens_, &audit_};
-  KvService kv_{&context_};
+  AuditLog audit_{parts_.runtime, options_.audit};
+  RequestTracer tracer_{{parts_.runtime, parts_.metrics, &audit_, &activity_, parts_.sources.now},
+                        options_.slow_request};
+  Authenticator authenticator_{
+      {options_, context_, *parts_.machine, parts_.sources, tokens_, audit_}};
+  AuthService auth_{{options_, context_, *parts_.runtime, *parts_.replica, *parts_.machine,
+                     parts_.sources, tokens_, audit_}};
+  KvService kv_{{options_, context_, *parts_.runtime, *parts_.replica, *parts_.machine,
+                 *parts_.metrics, reads_, space_, waiting_}};
   SmallKvService small_kv_{&context_, &kv_};
-  BrowseService browse_{&context_};
+  BrowseService browse_{{*parts_.runtime, *parts_.machine, *parts_.leases, reads_}};
   AdminService admin_{parts_.admin};
-  LeaseService lease_{&context_, &authenticator_};
-  MaintenanceService maintenance_{&context_};
-  ClusterService cluster_{&context_};
-  WatchService watch_{&context_, &hub_, &authenticator_, &audit_};
+  LeaseService lease_{{options_, context_, *parts_.runtime, *parts_.replica, *parts_.machine,
+                       *parts_.leases, reads_, space_, activity_, waiting_, authenticator_}};
+  MaintenanceService maintenance_{
+      {context_, *parts_.runtime, *parts_.replica, *parts_.machine, reads_, space_}};
+  ClusterService cluster_{{options_, context_, *parts_.runtime, *parts_.replica, *parts_.machine}};
+  WatchService watch_{
+      {options_, context_, *parts_.runtime, activity_, waiting_, hub_, authenticator_, audit_}};
   InnerCalls inner_{&kv_, &lease_};
-  LockQueue lock_queue_{&context_, &inner_, &hub_};
+  LockQueue lock_queue_{&context_, &waiting_, &inner_, &hub_};
   LockService lock_{&inner_, &lock_queue_};
-  ElectionService election_{&context_, &inner_, &hub_, &lock_queue_};
+  ElectionService election_{&context_, &waiting_, &inner_, &hub_, &lock_queue_};
   HealthService health_;
   ReflectionService reflection_;
   RpcMethods methods_;

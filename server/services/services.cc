@@ -54,7 +54,8 @@ HttpOptions ClientPortOptions(const Options& options) {
 class Services::Running {
  public:
   Running(const Options& options, const Parts& parts)
-      : parts_(WithHandlers(parts)),
+      : options_(options),
+        parts_(WithHandlers(parts)),
         memory_guard_(parts.machine),
         services_(
             options, parts_,
@@ -66,11 +67,10 @@ class Services::Running {
 
   absl::Status Start() {
     RpcMethods methods = services_.TakeMethods();
-    HttpOptions http = ClientPortOptions(context_.options());
+    HttpOptions http = ClientPortOptions(options_);
     http.counts = parts_.metrics->ForClientPort();
-    if (context_.options().json_gateway) json_.emplace(parts_.runtime, http).AddTo(methods);
-    RETURN_IF_ERROR(
-        server_.Start(parts_.runtime, http, std::move(methods), context_.options().routes));
+    if (options_.json_gateway) json_.emplace(parts_.runtime, http).AddTo(methods);
+    RETURN_IF_ERROR(server_.Start(parts_.runtime, http, std::move(methods), options_.routes));
     started_ = true;
     monitor_.Start();
     parts_.metrics->Watch([this] { return ReadGauges(); });
@@ -80,7 +80,7 @@ class Services::Running {
   }
 
   void Drain() { services_.Drain(); }
-  void SetQuota(int64_t bytes) { context_.space().SetQuota(bytes); }
+  void SetQuota(int64_t bytes) { services_.space().SetQuota(bytes); }
 
   void Stop(absl::Duration grace) {
     if (!started_) return;
@@ -117,8 +117,8 @@ class Services::Running {
     return memory;
   }
 
-  void Describe(kvd::v1::MemberStatus& status) const {
-    const SpaceGuard& space = context_.space();
+  void Describe(kvd::v1::MemberStatus& status) {
+    const SpaceGuard& space = services_.space();
     status.set_data_bytes_max(static_cast<uint64_t>(space.limit()));
     status.set_disk_used_bytes(space.disk().used);
     status.set_disk_free_bytes(space.disk().free);
@@ -141,17 +141,17 @@ class Services::Running {
             .db_file_bytes = parts_.machine->SizeOnDisk(),
             .db_memory = parts_.machine->Memory(),
             .client_bytes = server_.client_bytes(),
-            .db_bytes_max = context_.space().limit(),
+            .db_bytes_max = services_.space().limit(),
             .revision = head.revision,
             .compact_revision = head.compacted,
             .watch = services_.hub().counts(),
             .keys = head.keys,
             .leases = parts_.machine->lease_count(),
             .compaction_debt_bytes = parts_.machine->CompactionDebt(),
-            .disk = context_.space().disk(),
+            .disk = services_.space().disk(),
             .no_space_alarm = maintenance.Raised(NOSPACE),
             .corrupt_alarm = maintenance.Raised(CORRUPT),
-            .audit_lines_lost = context_.options().audit.lost_lines(),
+            .audit_lines_lost = options_.audit.lost_lines(),
             .backup = described.backup()};
   }
 
@@ -243,6 +243,7 @@ class Services::Running {
     });
   }
 
+  const Options options_;
   const Parts parts_;
   MemoryGuard memory_guard_;  // Only for the services loop.
   ServiceSet services_;
@@ -253,7 +254,7 @@ class Services::Running {
                     .machine = parts_.machine,
                     .hub = &services_.hub(),
                     .metrics = parts_.metrics,
-                    .activity = &context_.activity(),
+                    .activity = &services_.activity(),
                     .now = parts_.sources.now,
                     .describe = std::bind_front(&Running::Describe, this)}};
   std::optional<JsonGateway> json_;

@@ -447,7 +447,7 @@ void Cluster::Serve(Host& host) {
 
 void Cluster::SetQuota(Host& host, int64_t bytes) {
   if (bytes > 0) invariants_.MayRunOutOfSpace(host.id);
-  api::SpaceGuard& space = host.port().services().context().space();
+  api::SpaceGuard& space = host.port().services().space();
   space.SetQuota(bytes);
   space.Measure();
 }
@@ -455,7 +455,7 @@ void Cluster::SetQuota(Host& host, int64_t bytes) {
 void Cluster::SetDiskSize(Host& host, uint64_t bytes) {
   if (bytes > 0) invariants_.MayRunOutOfSpace(host.id);
   host.disk_bytes = bytes;
-  host.port().services().context().space().Measure();
+  host.port().services().space().Measure();
 }
 
 Host* Cluster::HostOf(MemberId id) {

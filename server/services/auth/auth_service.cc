@@ -76,14 +76,12 @@ struct Asker {
 
 }  // namespace
 
-AuthService::AuthService(ServiceContext* context, auth::Tokens* tokens, AuditLog* audit)
-    : context_(context),
-      tokens_(tokens),
-      audit_(audit),
-      loop_(context->runtime().NewSequence("auth")),
-      passwords_(&context->runtime(), context->options().auth.bcrypt_cost,
-                 static_cast<int>(std::clamp<uint64_t>(context->options().processors / 4, 1, 8)),
-                 context->sources()) {
+AuthService::AuthService(const Parts& parts)
+    : parts_(parts),
+      loop_(parts.runtime.NewSequence("auth")),
+      passwords_(&parts.runtime, parts.options.auth.bcrypt_cost,
+                 static_cast<int>(std::clamp<uint64_t>(parts.options.processors / 4, 1, 8)),
+                 parts.sources) {
   handle_->Open(loop_.get());
 }
 
@@ -115,7 +113,7 @@ void AuthService::Start(RpcService& rpcs) {
                 &Self::Describe<pb::AuthRoleGetRequest, pb::AuthRoleGetResponse>);
   rpcs.AddUnary("Auth/RoleList", this,
                 &Self::Describe<pb::AuthRoleListRequest, pb::AuthRoleListResponse>);
-  if (context_->users_required()) After(absl::ZeroDuration(), &Self::KeepRootPassword);
+  if (parts_.context.users_required()) After(absl::ZeroDuration(), &Self::KeepRootPassword);
 }
 
 void AuthService::Stop() {
@@ -125,7 +123,7 @@ void AuthService::Stop() {
 
 // A learner answers too, or no user could ask it for its status.
 void AuthService::Authenticate(const Call& call, pb::AuthenticateRequest request, LoggedIn done) {
-  context_->CatchUp(
+  parts_.context.CatchUp(
       OnLoop(handle_, [this, call, request = std::move(request),
                        done = std::move(done)](const absl::Status& caught_up) mutable {
         VerifyPassword(call, std::move(request), caught_up.ok(), std::move(done));
@@ -134,12 +132,13 @@ void AuthService::Authenticate(const Call& call, pb::AuthenticateRequest request
 
 void AuthService::VerifyPassword(const Call& call, pb::AuthenticateRequest request, bool has_quorum,
                                  LoggedIn done) {
-  if (absl::Status ready = context_->CheckUsersReady(); !ready.ok()) return std::move(done)(ready);
-  const std::shared_ptr<const Users> state = context_->machine().users();
+  if (absl::Status ready = parts_.context.CheckUsersReady(); !ready.ok())
+    return std::move(done)(ready);
+  const std::shared_ptr<const Users> state = parts_.machine.users();
   if (!state->enabled) return std::move(done)(ToStatus(Error::kAuthNotEnabled));
   const User* user = state->Find(request.name());
   if (user != nullptr && user->no_password) {
-    audit_->LoginFailed(call, request.name(), "the user has no password");
+    parts_.audit.LoginFailed(call, request.name(), "the user has no password");
     return std::move(done)(
         absl::UnknownError("auth: authentication failed, password was given for no password user"));
   }
@@ -148,8 +147,8 @@ void AuthService::VerifyPassword(const Call& call, pb::AuthenticateRequest reque
                    done = std::move(done)](const absl::StatusOr<std::string>& hash) mutable {
     if (hash.ok()) return IssueToken(principal, has_quorum, std::move(done));
     if (!absl::IsUnauthenticated(hash.status())) return std::move(done)(hash.status());
-    audit_->LoginFailed(call, principal.user,
-                        exists ? "wrong password" : "the user does not exist");
+    parts_.audit.LoginFailed(call, principal.user,
+                             exists ? "wrong password" : "the user does not exist");
     std::move(done)(ToStatus(Error::kAuthFailed));
   };
   passwords_.Verify(call, request.name(), std::move(*request.mutable_password()),
@@ -157,12 +156,12 @@ void AuthService::VerifyPassword(const Call& call, pb::AuthenticateRequest reque
 }
 
 void AuthService::IssueToken(const Principal& principal, bool has_quorum, LoggedIn done) {
-  absl::StatusOr<std::string> token = tokens_->Issue(principal, context_->sources().now());
+  absl::StatusOr<std::string> token = parts_.tokens.Issue(principal, parts_.sources.now());
   if (!token.ok()) return std::move(done)(token.status());
   // Without its record, the other members would refuse the token after the next change of the key.
-  const bool waits = has_quorum && tokens_->NeedsRecord(*token);
+  const bool waits = has_quorum && parts_.tokens.NeedsRecord(*token);
   pb::AuthenticateResponse response;
-  context_->FillCurrentHeader(response.mutable_header());
+  parts_.context.FillCurrentHeader(response.mutable_header());
   response.set_token(*std::move(token));
   if (!waits) return std::move(done)(std::move(response));
   handle_->Post([this, respond = std::bind_front(std::move(done), std::move(response))]() mutable {
@@ -173,7 +172,7 @@ void AuthService::IssueToken(const Principal& principal, bool has_quorum, Logged
 
 template <Kind kKind, typename Request>
 void AuthService::Pass(const Call& call, Request request, Changed done) {
-  if (kKind == Kind::AUTH_DISABLE && context_->users_required()) {
+  if (kKind == Kind::AUTH_DISABLE && parts_.context.users_required()) {
     return std::move(done)(ManagedByFlag("users cannot be disabled"));
   }
   Change(call, kKind, request.SerializeAsString(), std::move(done));
@@ -191,7 +190,7 @@ void AuthService::UserAdd(const Call& call, pb::AuthUserAddRequest request, Chan
 
 void AuthService::ChangePassword(const Call& call, pb::AuthUserChangePasswordRequest request,
                                  Changed done) {
-  if (request.name() == kRoot && context_->users_required()) {
+  if (request.name() == kRoot && parts_.context.users_required()) {
     return std::move(done)(
         ManagedByFlag("change the password of root in that file, or its Secret"));
   }
@@ -221,23 +220,23 @@ void AuthService::ChangeWithHash(const Call& call, Kind kind, Request request, C
 
 // One change at a time, because each writes all users and roles again.
 void AuthService::Change(const Call& call, Kind kind, std::string body, Changed done) {
-  absl::Status status = CheckEntryBytes(body.size(), context_->options().request_bytes_max);
+  absl::Status status = CheckEntryBytes(body.size(), parts_.options.request_bytes_max);
   if (!status.ok()) return std::move(done)(std::move(status));
-  ProposeThrottled(context_, throttle_, call, kUsersBytesMax, EncodeCommand(kind, std::move(body)),
-                   std::move(done));
+  parts_.context.ProposeThrottled(throttle_, call, kUsersBytesMax,
+                                  EncodeCommand(kind, std::move(body)), std::move(done));
 }
 
 template <typename Request, typename Response>
 void AuthService::Describe(const Call& call, Request request, Done<Response> done) {
-  context_->Read(
+  parts_.context.Read(
       call, OnLoop(handle_, [this, principal = call.principal, request = std::move(request),
                              done = std::move(done)](absl::Status status) mutable {
-        const std::shared_ptr<const Users> state = context_->machine().users();
+        const std::shared_ptr<const Users> state = parts_.machine.users();
         Response response;
         if (status.ok())
           status = Asker{*state, principal, Permissions(state, principal)}.Fill(request, response);
         if (!status.ok()) return std::move(done)(std::move(status));
-        context_->FillCurrentHeader(response.mutable_header());
+        parts_.context.FillCurrentHeader(response.mutable_header());
         std::move(done)(std::move(response));
       }));
 }
@@ -253,11 +252,11 @@ void AuthService::StartKeepingTokens() {
 }
 
 void AuthService::KeepTokens() {
-  keeping_tokens_ = context_->machine().users()->enabled;
+  keeping_tokens_ = parts_.machine.users()->enabled;
   if (!keeping_tokens_) return;
   RecordTokens();
   std::optional<std::string> command;
-  if (context_->replica().leading()) command = tokens_->KeyCommand(context_->sources().now());
+  if (parts_.replica.leading()) command = parts_.tokens.KeyCommand(parts_.sources.now());
   if (!command) return After(kKeepTokensEvery, &AuthService::KeepTokens);
   const auto proposed = [this](const ProposalResult& result) {
     if (result.error == ReplicaError::kNone && result.reply.status.ok()) {
@@ -265,8 +264,8 @@ void AuthService::KeepTokens() {
     }
     After(kKeepTokensEvery, &AuthService::KeepTokens);
   };
-  context_->replica().Propose(*std::move(command), RequestTimeout(context_->options()),
-                              OnLoop(handle_, proposed));
+  parts_.replica.Propose(*std::move(command), RequestTimeout(parts_.options),
+                         OnLoop(handle_, proposed));
 }
 
 // The logins get their tokens also if the command fails. KeepTokens then repeats it.
@@ -274,15 +273,15 @@ void AuthService::RecordTokens() {
   if (std::exchange(recording_, true)) return;
   auto proposed = [this, logins = std::exchange(unrecorded_, {})](const ProposalResult&) mutable {
     for (Loop::Task& respond : logins) std::move(respond)();
-    loop_->PostAfter(kRecordPausePerToken * context_->machine().token_ends()->size(), [this] {
+    loop_->PostAfter(kRecordPausePerToken * parts_.machine.token_ends()->size(), [this] {
       recording_ = false;
       if (!unrecorded_.empty()) RecordTokens();
     });
   };
-  std::optional<std::string> command = tokens_->RecordCommand(context_->sources().now());
+  std::optional<std::string> command = parts_.tokens.RecordCommand(parts_.sources.now());
   if (!command) return proposed({});
-  context_->replica().Propose(
-      *std::move(command), context_->options().election_timeout,
+  parts_.replica.Propose(
+      *std::move(command), parts_.options.election_timeout,
       [handle = handle_, proposed = std::move(proposed)](ProposalResult result) mutable {
         handle->Post(std::bind_front(std::move(proposed), std::move(result)));
       });
@@ -291,13 +290,13 @@ void AuthService::RecordTokens() {
 // Any member enables users. After that only the leader sets the password, because the files of the
 // members differ while it is being changed.
 void AuthService::KeepRootPassword() {
-  const std::shared_ptr<const Users> state = context_->machine().users();
+  const std::shared_ptr<const Users> state = parts_.machine.users();
   const absl::StatusOr<std::string> password =
-      auth::ReadRootPassword(context_->options().auth.root_password_file);
+      auth::ReadRootPassword(parts_.options.auth.root_password_file);
   if (std::exchange(root_file_error_, password.status()) != password.status() && !password.ok()) {
     spdlog::warn("--auth-root-password-file: {}", Message(password.status()));
   }
-  if (!password.ok() || (state->enabled && !context_->replica().leading())) {
+  if (!password.ok() || (state->enabled && !parts_.replica.leading())) {
     return After(kRootPasswordPoll, &AuthService::KeepRootPassword);
   }
   const User* root = state->Find(kRoot);
@@ -314,7 +313,7 @@ void AuthService::SetRootPassword(std::string password, std::string replaced_has
   const auto proposed = [this](const ProposalResult& result) {
     if (result.error == ReplicaError::kNone && result.reply.status.ok()) {
       spdlog::info("users are enabled, and root has the password in {}",
-                   context_->options().auth.root_password_file);
+                   parts_.options.auth.root_password_file);
     }
     After(kRootPasswordPoll, &AuthService::KeepRootPassword);
   };
@@ -323,8 +322,8 @@ void AuthService::SetRootPassword(std::string password, std::string replaced_has
     kvd::internal::Password body;
     body.set_hash(*hash);
     body.set_replaced_hash(replaced_hash);
-    context_->replica().Propose(EncodeCommand(Kind::ROOT_PASSWORD, body.SerializeAsString()),
-                                RequestTimeout(context_->options()), OnLoop(handle_, proposed));
+    parts_.replica.Propose(EncodeCommand(Kind::ROOT_PASSWORD, body.SerializeAsString()),
+                           RequestTimeout(parts_.options), OnLoop(handle_, proposed));
   };
   passwords_.Hash({}, std::move(password), OnLoop(handle_, hashed));
 }

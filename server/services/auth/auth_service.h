@@ -26,8 +26,17 @@ class RpcService;
 
 class AuthService {
  public:
-  // All outlive the service.
-  AuthService(ServiceContext* context, auth::Tokens* tokens, AuditLog* audit);
+  struct Parts {
+    const Options& options;
+    ServiceContext& context;
+    Runtime& runtime;
+    Replica& replica;
+    KvMachine& machine;
+    const auth::Sources& sources;
+    auth::Tokens& tokens;
+    AuditLog& audit;
+  };
+  explicit AuthService(const Parts& parts);
   ~AuthService() { Stop(); }
 
   // Registers the methods. From now on the service keeps the password of root as
@@ -65,9 +74,7 @@ class AuthService {
   void SetRootPassword(std::string password, std::string replaced_hash);
   void After(absl::Duration delay, void (AuthService::*step)());
 
-  ServiceContext* const context_;
-  auth::Tokens* const tokens_;
-  AuditLog* const audit_;
+  const Parts parts_;
   Throttle throttle_;
 
   // Of the loop.

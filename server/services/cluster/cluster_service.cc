@@ -73,48 +73,46 @@ absl::Status StatusOfRefusal(raft::ChangeRefusal refusal) {
 // Reads the current members, plans the change, and proposes it for exactly these members. Starts
 // again if another change was faster. Yields the new members.
 Task<raft::Members> ClusterService::Change(Call call, Plan plan) {
-  const absl::Duration deadline = context_->runtime().Uptime() + context_->TimeFor(call);
+  const absl::Duration deadline = parts_.runtime.Uptime() + parts_.context.TimeFor(call);
   while (true) {
-    call.deadline = deadline - context_->runtime().Uptime();
-    if (context_->stopping()) co_return ToStatus(Error::kStopped);
+    call.deadline = deadline - parts_.runtime.Uptime();
+    if (parts_.context.stopping()) co_return ToStatus(Error::kStopped);
     if (call.deadline <= absl::ZeroDuration()) co_return ToStatus(Error::kTimeout);
-    CO_RETURN_IF_ERROR(co_await context_->ReadIndex(call));
+    CO_RETURN_IF_ERROR(co_await parts_.context.ReadIndex(call));
     // This member may have been behind when it admitted the call.
-    CO_RETURN_IF_ERROR(context_->PermissionsOf(call.principal).CheckRoot());
-    const raft::Members members = context_->machine().members();
+    CO_RETURN_IF_ERROR(parts_.context.PermissionsOf(call.principal).CheckRoot());
+    const raft::Members members = parts_.machine.members();
     if (members.IsJoint()) {
       MARK("members.asked_while_joint");
     } else {
       CO_ASSIGN_OR_RETURN(const raft::MemberChange change, plan(members));
       const MembersResult result = co_await Await<MembersResult>([&](auto done) {
-        context_->replica().ChangeMembers(change, deadline - context_->runtime().Uptime(),
-                                          std::move(done));
+        parts_.replica.ChangeMembers(change, deadline - parts_.runtime.Uptime(), std::move(done));
       });
       if (result.error == ReplicaError::kNone) co_return result.members;
       if (result.error != ReplicaError::kNotAccepted) co_return ToStatus(result.error);
       if (result.refusal != raft::ChangeRefusal::kMoved) co_return StatusOfRefusal(result.refusal);
       MARK("members.somebody_was_faster");
     }
-    co_await Await<bool>(
-        [&](auto wake) { context_->After(kRetryDelay, std::bind_front(std::move(wake), true)); });
+    co_await Await<bool>([&](auto wake) {
+      parts_.context.After(kRetryDelay, std::bind_front(std::move(wake), true));
+    });
   }
 }
 
 Task<MemberListResponse> ClusterService::MemberList(const Call& call, MemberListRequest request) {
-  if (request.linearizable()) CO_RETURN_IF_ERROR(co_await context_->ReadIndex(call));
-  co_return AnswerWith<MemberListResponse>(*context_, context_->machine().members());
+  if (request.linearizable()) CO_RETURN_IF_ERROR(co_await parts_.context.ReadIndex(call));
+  co_return AnswerWith<MemberListResponse>(parts_.context, parts_.machine.members());
 }
 
 Task<MemberAddResponse> ClusterService::MemberAdd(const Call& call, MemberAddRequest request) {
   NewMember added{.learner = request.islearner()};
   CO_ASSIGN_OR_RETURN(added.peer_urls,
                       CheckPeerUrls({request.peerurls().begin(), request.peerurls().end()}));
-  while (added.id == 0) added.id = context_->runtime().Random();
-  const auto plan = [&](auto& old) {
-    return PlanAdd(old, added, context_->options().learners_max);
-  };
+  while (added.id == 0) added.id = parts_.runtime.Random();
+  const auto plan = [&](auto& old) { return PlanAdd(old, added, parts_.options.learners_max); };
   CO_ASSIGN_OR_RETURN(const raft::Members members, co_await Change(call, plan));
-  auto response = AnswerWith<MemberAddResponse>(*context_, members);
+  auto response = AnswerWith<MemberAddResponse>(parts_.context, members);
   // Show the member as it was requested, because another request may have removed it already.
   Member& member = *response.mutable_member();
   member.set_id(added.id);
@@ -127,7 +125,7 @@ Task<MemberRemoveResponse> ClusterService::MemberRemove(const Call& call,
                                                         MemberRemoveRequest request) {
   const auto plan = [&](auto& old) { return PlanRemove(old, request.id()); };
   CO_ASSIGN_OR_RETURN(const raft::Members members, co_await Change(call, plan));
-  co_return AnswerWith<MemberRemoveResponse>(*context_, members);
+  co_return AnswerWith<MemberRemoveResponse>(parts_.context, members);
 }
 
 Task<MemberUpdateResponse> ClusterService::MemberUpdate(const Call& call,
@@ -135,14 +133,14 @@ Task<MemberUpdateResponse> ClusterService::MemberUpdate(const Call& call,
   const std::vector<std::string> urls(request.peerurls().begin(), request.peerurls().end());
   const auto plan = [&](auto& old) { return PlanUpdate(old, request.id(), urls); };
   CO_ASSIGN_OR_RETURN(const raft::Members members, co_await Change(call, plan));
-  co_return AnswerWith<MemberUpdateResponse>(*context_, members);
+  co_return AnswerWith<MemberUpdateResponse>(parts_.context, members);
 }
 
 Task<MemberPromoteResponse> ClusterService::MemberPromote(const Call& call,
                                                           MemberPromoteRequest request) {
   const auto plan = [&](auto& old) { return PlanPromote(old, request.id()); };
   CO_ASSIGN_OR_RETURN(const raft::Members members, co_await Change(call, plan));
-  co_return AnswerWith<MemberPromoteResponse>(*context_, members);
+  co_return AnswerWith<MemberPromoteResponse>(parts_.context, members);
 }
 
 }  // namespace kv::api

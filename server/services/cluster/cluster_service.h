@@ -11,7 +11,14 @@ namespace kv::api {
 // The response follows when the change is complete.
 class ClusterService {
  public:
-  explicit ClusterService(ServiceContext* context) : context_(context) {}
+  struct Parts {
+    const Options& options;
+    ServiceContext& context;
+    Runtime& runtime;
+    Replica& replica;
+    KvMachine& machine;
+  };
+  explicit ClusterService(const Parts& parts) : parts_(parts) {}
 
   Task<etcdserverpb::MemberListResponse> MemberList(const Call& call,
                                                     etcdserverpb::MemberListRequest request);
@@ -28,7 +35,7 @@ class ClusterService {
   using Plan = std::function<absl::StatusOr<raft::MemberChange>(const raft::Members&)>;
   Task<raft::Members> Change(Call call, Plan plan);
 
-  ServiceContext* const context_;
+  const Parts parts_;
 };
 
 }  // namespace kv::api

@@ -1,73 +1,19 @@
-// Helpers that services respond with: from the reply to a command, from a message of their own, or
-// from the response of another service.
+// Helpers for services to build and convert their responses.
 #pragma once
 
-#include <cstdint>
 #include <string>
 #include <utility>
 
 #include "absl/status/statusor.h"
 #include "base/status.h"
 #include "proto/internal/command.pb.h"
-#include "server/kv/command.h"
-#include "server/limits/throttle.h"
+#include "server/limits/read_scheduler.h"
 #include "server/rpc/call.h"
 #include "server/rpc/errors.h"
 #include "server/rpc/wire.h"
 #include "server/services/common/context.h"
 
 namespace kv::api {
-
-// Proposes the command in the name of the client and responds with the machine's reply, after
-// filling in its header.
-template <typename Response>
-void Propose(ServiceContext* context, const Call& call, std::string command,
-             Done<Encoded<Response>> done) {
-  context->replica().Propose(
-      WithLogin(command, call.principal), context->TimeFor(call),
-      [context, phases = call.phases, done = std::move(done)](ProposalResult result) mutable {
-        if (phases != nullptr) phases->Add(result.phases);
-        if (result.error != ReplicaError::kNone) {
-          std::move(done)(ToStatus(result.error));
-        } else if (!result.reply.status.ok()) {
-          std::move(done)(std::move(result.reply.status));
-        } else {
-          std::move(done)(Encoded<Response>{context->WithHeader(std::move(result.reply.body))});
-        }
-      });
-}
-
-template <typename Response>
-Task<Encoded<Response>> Propose(ServiceContext* context, const Call& call, std::string command) {
-  co_return co_await Await<absl::StatusOr<Encoded<Response>>>(
-      [&](auto done) { Propose<Response>(context, call, std::move(command), std::move(done)); });
-}
-
-// The same once `throttle` has given the command a ticket. A command of cost 0 needs none.
-template <typename Response>
-void ProposeThrottled(ServiceContext* context, Throttle& throttle, const Call& call, uint64_t cost,
-                      std::string command, Done<Encoded<Response>> done) {
-  if (cost == 0) return Propose(context, call, std::move(command), std::move(done));
-  const absl::Duration deadline = context->runtime().Uptime() + context->TimeFor(call);
-  const size_t bytes = command.size();
-  throttle.Acquire(call.connection, cost, bytes,
-                   [context, call = call, deadline, command = std::move(command),
-                    done = std::move(done)](Throttle::Ticket ticket) mutable {
-                     call.deadline = deadline - context->runtime().Uptime();
-                     if (ticket == nullptr || call.deadline <= absl::ZeroDuration()) {
-                       return std::move(done)(ToStatus(Error::kTooManyRequests));
-                     }
-                     if (!call.client_waits()) {
-                       return std::move(done)(CanceledError());
-                     }
-                     Propose<Response>(context, call, std::move(command),
-                                       [ticket = std::move(ticket), done = std::move(done)](
-                                           absl::StatusOr<Encoded<Response>> response) mutable {
-                                         ticket.reset();
-                                         std::move(done)(std::move(response));
-                                       });
-                   });
-}
 
 template <typename Response>
 absl::StatusOr<Encoded<Response>> EncodeAnswer(const ServiceContext& context,

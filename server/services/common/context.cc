@@ -3,11 +3,11 @@
 #include <algorithm>
 
 #include "base/check.h"
-#include "base/mark.h"
 #include "base/status.h"
 #include "proto/etcd/rpc.pb.h"
 #include "server/kv/kv_machine.h"
-#include "server/rpc/errors.h"
+#include "server/limits/space_guard.h"
+#include "server/replica/forward.h"
 
 namespace kv::api {
 namespace {
@@ -20,17 +20,16 @@ absl::Duration RequestTimeout(const Options& options) {
   return absl::Seconds(5) + 2 * options.election_timeout;
 }
 
-ServiceContext::ServiceContext(const Options& options, const Services::Parts& parts, Executor* pool,
-                               ReadScheduler* reads)
+ServiceContext::ServiceContext(const Options& options, Runtime& runtime, Replica& replica,
+                               KvMachine& machine, SpaceGuard& space, Executor& pool)
     : options_(options),
-      parts_(parts),
-      pool_(pool),
-      reads_(reads),
-      space_({.replica = parts.replica,
-              .machine = parts.machine,
-              .measure_disk = options.measure_disk},
-             options.quota_bytes),
-      was_learner_(machine().members().IsLearner(replica().id())) {}
+      runtime_(runtime),
+      replica_(replica),
+      machine_(machine),
+      space_(space),
+      pool_(pool) {
+  Refresh();
+}
 
 absl::Status ServiceContext::Admit(const Call& call, ServedBy served_by, bool takes_stream) const {
   if (served_by == ServedBy::kProcess) return absl::OkStatus();
@@ -38,18 +37,18 @@ absl::Status ServiceContext::Admit(const Call& call, ServedBy served_by, bool ta
   if (!call.api_version_ok) return ToStatus(Error::kInvalidClientApiVersion);
   // The watchers of a killed leader arrive here during the election, and etcd's client would not
   // try again. So a new stream waits as long as an open one.
-  if (call.require_leader && (takes_stream ? LeaderLost() : replica().leader() == 0)) {
+  if (call.require_leader && (takes_stream ? LeaderLost() : replica_.leader() == 0)) {
     return ToStatus(Error::kNoLeader);
   }
   return absl::OkStatus();
 }
 
 Permissions ServiceContext::PermissionsOf(const Principal& principal) const {
-  return {machine().users(), principal};
+  return {machine_.users(), principal};
 }
 
 absl::Status ServiceContext::CheckUsersReady() const {
-  if (!users_required() || machine().users()->enabled) return absl::OkStatus();
+  if (!users_required() || machine_.users()->enabled) return absl::OkStatus();
   return absl::UnavailableError(
       "users are not enabled yet on this member, as --auth-root-password-file demands; it needs a "
       "leader for that; try again");
@@ -67,14 +66,14 @@ absl::Duration ServiceContext::TimeFor(const Call& call) const {
 }
 
 void ServiceContext::FillHeader(etcdserverpb::ResponseHeader* header) const {
-  header->set_cluster_id(replica().cluster_id());
-  header->set_member_id(replica().id());
-  header->set_raft_term(replica().term());
+  header->set_cluster_id(replica_.cluster_id());
+  header->set_member_id(replica_.id());
+  header->set_raft_term(replica_.term());
 }
 
 void ServiceContext::FillCurrentHeader(etcdserverpb::ResponseHeader* header) const {
   FillHeader(header);
-  header->set_revision(machine().applied_state().revision);
+  header->set_revision(machine_.applied_state().revision);
 }
 
 std::string ServiceContext::WithHeader(std::string response) const {
@@ -98,10 +97,10 @@ std::string ServiceContext::WithHeader(std::string response) const {
 size_t ServiceContext::ExpectedBytes(const etcdserverpb::RangeRequest& request) const {
   if (request.range_end().empty() || request.count_only()) return 0;
   const int64_t keys =
-      machine().CountAtLeast(KeyRange::FromRequest(request.key(), request.range_end()));
-  const auto all = static_cast<uint64_t>(std::max<int64_t>(machine().applied_state().keys, 1));
+      machine_.CountAtLeast(KeyRange::FromRequest(request.key(), request.range_end()));
+  const auto all = static_cast<uint64_t>(std::max<int64_t>(machine_.applied_state().keys, 1));
   return std::min<uint64_t>(UnpagedBytesMax(),
-                            static_cast<uint64_t>(keys) * (machine().data_bytes() / all));
+                            static_cast<uint64_t>(keys) * (machine_.data_bytes() / all));
 }
 
 void ServiceContext::RaiseNoSpace(const Call& call, int64_t bytes, Then then) {
@@ -111,37 +110,38 @@ void ServiceContext::RaiseNoSpace(const Call& call, int64_t bytes, Then then) {
 }
 
 void ServiceContext::Read(const Call& call, Then then) const {
-  if (absl::Status applies = replica().CheckApplies(); !applies.ok())
+  if (absl::Status applies = replica_.CheckApplies(); !applies.ok())
     return std::move(then)(applies);
-  replica().Read(TimeFor(call),
-                 [phases = call.phases, then = std::move(then)](ReadResult result) mutable {
-                   if (phases != nullptr) phases->Add(result.phases);
-                   std::move(then)(ToStatus(result.error));
-                 });
+  replica_.Read(TimeFor(call),
+                [phases = call.phases, then = std::move(then)](ReadResult result) mutable {
+                  if (phases != nullptr) phases->Add(result.phases);
+                  std::move(then)(ToStatus(result.error));
+                });
 }
 
 bool ServiceContext::learner() const {
   return was_learner_.load(std::memory_order_relaxed) &&
-         machine().members().IsLearner(replica().id());
+         machine_.members().IsLearner(replica_.id());
+}
+
+bool ServiceContext::added_as_voter() const {
+  const std::optional<MemberRecord> record = RecordOf(machine_.members(), replica_.id());
+  return record && record->joins_as_voter;
 }
 
 bool ServiceContext::LeaderLost() const {
-  if (machine().health() == raft::Health::kStalled) return true;
-  return replica().leaderless() > kLeaderlessElections * options_.election_timeout;
+  if (machine_.health() == raft::Health::kStalled) return true;
+  return replica_.leaderless() > kLeaderlessElections * options_.election_timeout;
 }
 
 absl::Status ServiceContext::CheckNotSteppedAside() const {
   const bool aside =
-      replica().Status().core.repair.value_or(raft::RepairOffer::kNone) != raft::RepairOffer::kNone;
-  return aside || !machine().IsTrusted()
+      replica_.Status().core.repair.value_or(raft::RepairOffer::kNone) != raft::RepairOffer::kNone;
+  return aside || !machine_.IsTrusted()
              ? absl::UnavailableError("the disk of this member is damaged")
              : absl::OkStatus();
 }
 
-void ServiceContext::Refresh() {
-  was_learner_ = machine().members().IsLearner(replica().id());
-  activity_.Tick(runtime().Uptime());
-  space_.Measure();
-}
+void ServiceContext::Refresh() { was_learner_ = machine_.members().IsLearner(replica_.id()); }
 
 }  // namespace kv::api

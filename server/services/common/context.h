@@ -1,26 +1,24 @@
-// The shared context of all services: access to the replica and the store, limits, and the checks
-// that apply to every request.
+// The steps that the requests of all services share: admission, permissions, timeouts, linearizable
+// reads, proposals and headers. A service gets everything else through its own constructor.
 #pragma once
 
 #include <atomic>
 #include <cstddef>
 #include <cstdint>
-#include <memory>
 #include <string>
 #include <utility>
 
 #include "absl/functional/any_invocable.h"
 #include "absl/status/status.h"
 #include "absl/time/time.h"
+#include "server/kv/command.h"
 #include "server/kv/permissions.h"
-#include "server/limits/read_scheduler.h"
-#include "server/limits/space_guard.h"
-#include "server/monitor/activity.h"
+#include "server/limits/throttle.h"
 #include "server/replica/replica.h"
 #include "server/rpc/call.h"
+#include "server/rpc/errors.h"
 #include "server/runtime/runtime.h"
 #include "server/runtime/task.h"
-#include "server/services/common/waiting_calls.h"
 #include "server/services/middleware/access.h"
 #include "server/services/services.h"
 
@@ -31,23 +29,14 @@ class ResponseHeader;
 
 namespace kv::api {
 
+class SpaceGuard;
+
 // Thread-safe. Outlives every call.
 class ServiceContext {
  public:
-  // `pool` runs short tasks that may block on the disk. Both pointers must outlive the context.
-  ServiceContext(const Options& options, const Services::Parts& parts, Executor* pool,
-                 ReadScheduler* reads);
-
-  const Options& options() const { return options_; }
-  Runtime& runtime() const { return *parts_.runtime; }
-  Replica& replica() const { return *parts_.replica; }
-  KvMachine& machine() const { return *parts_.machine; }
-  Metrics& metrics() const { return *parts_.metrics; }
-  LeaseManager& leases() const { return *parts_.leases; }
-  ReadScheduler& reads() const { return *reads_; }
-  Activity& activity() { return activity_; }
-  WaitingCalls& waiting() { return waiting_; }
-  const auth::Sources& sources() const { return parts_.sources; }
+  // `pool` runs short tasks that may block on the disk. All arguments must outlive the context.
+  ServiceContext(const Options& options, Runtime& runtime, Replica& replica, KvMachine& machine,
+                 SpaceGuard& space, Executor& pool);
 
   // The checks that etcd makes on every call before it looks at the request. `takes_stream` is
   // that of the RpcMethod.
@@ -74,8 +63,49 @@ class ServiceContext {
   // About what the values of a range take in memory before such a response can be built from them.
   size_t ExpectedBytes(const etcdserverpb::RangeRequest& request) const;
 
-  SpaceGuard& space() { return space_; }
-  const SpaceGuard& space() const { return space_; }
+  // Proposes the command as the client's user. The machine's reply becomes the response.
+  template <typename Response>
+  void Propose(const Call& call, std::string command, Done<Encoded<Response>> done) {
+    auto respond = [this, phases = call.phases,
+                    done = std::move(done)](ProposalResult result) mutable {
+      if (phases != nullptr) phases->Add(result.phases);
+      if (result.error != ReplicaError::kNone) return std::move(done)(ToStatus(result.error));
+      if (!result.reply.status.ok()) return std::move(done)(std::move(result.reply.status));
+      std::move(done)(Encoded<Response>{WithHeader(std::move(result.reply.body))});
+    };
+    replica_.Propose(WithLogin(command, call.principal), TimeFor(call), std::move(respond));
+  }
+
+  template <typename Response>
+  Task<Encoded<Response>> Propose(const Call& call, std::string command) {
+    co_return co_await Await<absl::StatusOr<Encoded<Response>>>(
+        [&](auto done) { Propose<Response>(call, std::move(command), std::move(done)); });
+  }
+
+  // Proposes the command once `throttle` has given it a ticket. A command of cost 0 needs none.
+  template <typename Response>
+  void ProposeThrottled(Throttle& throttle, const Call& call, uint64_t cost, std::string command,
+                        Done<Encoded<Response>> done) {
+    if (cost == 0) return Propose(call, std::move(command), std::move(done));
+    const absl::Duration deadline = runtime_.Uptime() + TimeFor(call);
+    const size_t bytes = command.size();
+    auto propose = [this, call = call, deadline, command = std::move(command),
+                    done = std::move(done)](Throttle::Ticket ticket) mutable {
+      call.deadline = deadline - runtime_.Uptime();
+      if (ticket == nullptr || call.deadline <= absl::ZeroDuration()) {
+        return std::move(done)(ToStatus(Error::kTooManyRequests));
+      }
+      if (!call.client_waits()) return std::move(done)(CanceledError());
+      Propose<Response>(
+          call, std::move(command),
+          [ticket = std::move(ticket), done = std::move(done)](auto response) mutable {
+            ticket.reset();
+            std::move(done)(std::move(response));
+          });
+    };
+    throttle.Acquire(call.connection, cost, bytes, std::move(propose));
+  }
+
   // Refuses a write because there is no space. As etcd, it raises this member's NOSPACE alarm
   // first, then passes etcd's error to `then`.
   using Then = absl::AnyInvocable<void(absl::Status) &&>;
@@ -92,7 +122,7 @@ class ServiceContext {
   // up soon if there is no quorum.
   void CatchUp(Then then) const;
   // Runs `task` on a thread that may block on the disk, but only for a short time.
-  void After(absl::Duration delay, Loop::Task task) { pool_->PostAfter(delay, std::move(task)); }
+  void After(absl::Duration delay, Loop::Task task) { pool_.PostAfter(delay, std::move(task)); }
 
   // Shutdown has begun: work without a time limit ends itself.
   void BeginStop() { stopping_ = true; }
@@ -100,6 +130,7 @@ class ServiceContext {
 
   // By the members that this member has applied. On a voter it reads one atomic.
   bool learner() const;
+  bool added_as_voter() const;  // Such a member is a learner until it has caught up.
   // Streams with `hasleader` must end: there has long been no leader, or damage has stalled this
   // member.
   bool LeaderLost() const;
@@ -109,15 +140,12 @@ class ServiceContext {
   void Refresh();
 
  private:
-  // Constant after construction.
-  const Options options_;
-  const Services::Parts parts_;
-  Executor* const pool_;
-  ReadScheduler* const reads_;
-
-  SpaceGuard space_;
-  Activity activity_{runtime().Uptime()};
-  WaitingCalls waiting_;
+  const Options& options_;
+  Runtime& runtime_;
+  Replica& replica_;
+  KvMachine& machine_;
+  SpaceGuard& space_;
+  Executor& pool_;
   std::atomic<bool> stopping_ = false;
   std::atomic<bool> was_learner_ = false;  // At the last Refresh.
 };

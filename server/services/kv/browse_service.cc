@@ -51,8 +51,8 @@ KeyRange Intersection(const KeyRange& a, const KeyRange& b) {
 // One request on a reading thread.
 class Browser {
  public:
-  Browser(const ServiceContext& context, const Principal& principal, const ShouldContinue& wanted)
-      : machine_(context.machine()),
+  Browser(const KvMachine& machine, const Principal& principal, const ShouldContinue& wanted)
+      : machine_(machine),
         principal_(principal),
         wanted_(wanted),
         view_(machine_.Latest().WithCancel(wanted)),
@@ -295,11 +295,11 @@ std::vector<LeaseInfo*> LeasesIn(LocksResponse& response) {
 template <typename Request, typename Response>
 Task<Response> BrowseService::Read(const Call& call, Request request) {
   const auto read = [&](const ShouldContinue& wanted) -> absl::StatusOr<Response> {
-    auto response = Browser(*context_, call.principal, wanted).Read(request);
+    auto response = Browser(parts_.machine, call.principal, wanted).Read(request);
     RETURN_IF_ERROR(OfRead(response.status()));
     return response;
   };
-  co_return co_await RunRead(context_->reads(), ReadScheduler::Long(call), read);
+  co_return co_await RunRead(parts_.reads, ReadScheduler::Long(call), read);
 }
 
 // Only the leader knows the remaining TTL of a lease. It may answer for only some leases at a time.
@@ -309,14 +309,14 @@ Task<Response> BrowseService::ReadWithTtls(const Call& call, Request request) {
   if (!response.ok()) co_return response;
   const HeldMemory held(call.memory, response->SpaceUsedLong());
   const std::vector<LeaseInfo*> leases = LeasesIn(*response);
-  const absl::Duration deadline = context_->runtime().Uptime() + kTimeLeftTimeout;
+  const absl::Duration deadline = parts_.runtime.Uptime() + kTimeLeftTimeout;
   for (size_t known = 0; known < leases.size();) {
-    const absl::Duration timeout = deadline - context_->runtime().Uptime();
+    const absl::Duration timeout = deadline - parts_.runtime.Uptime();
     if (timeout <= absl::ZeroDuration()) break;
     std::vector<int64_t> ids;
     for (size_t i = known; i < leases.size(); ++i) ids.push_back(leases[i]->id());
     const LeaseAnswer left = co_await Await<LeaseAnswer>(
-        [&](auto done) { context_->leases().TimeLeft(std::move(ids), timeout, std::move(done)); });
+        [&](auto done) { parts_.leases.TimeLeft(std::move(ids), timeout, std::move(done)); });
     for (const auto& seconds : left.seconds) {
       LeaseInfo* lease = leases[known++];
       if (seconds) lease->set_seconds_left(*seconds);

@@ -3,8 +3,10 @@
 #pragma once
 
 #include "proto/kvd/v1/browse.pb.h"
+#include "server/limits/read_scheduler.h"
 #include "server/rpc/call.h"
-#include "server/services/common/context.h"
+#include "server/runtime/task.h"
+#include "server/services/services.h"
 
 namespace kv::api {
 
@@ -12,7 +14,13 @@ class RpcService;
 
 class BrowseService {
  public:
-  explicit BrowseService(ServiceContext* context) : context_(context) {}
+  struct Parts {
+    Runtime& runtime;
+    KvMachine& machine;
+    LeaseManager& leases;
+    ReadScheduler& reads;
+  };
+  explicit BrowseService(const Parts& parts) : parts_(parts) {}
 
   void AddTo(RpcService& rpcs);  // Registers the methods. The service must outlive them.
 
@@ -22,7 +30,7 @@ class BrowseService {
   template <typename Request, typename Response>
   Task<Response> ReadWithTtls(const Call& call, Request request);
 
-  ServiceContext* const context_;
+  const Parts parts_;
 };
 
 }  // namespace kv::api

@@ -62,19 +62,19 @@ struct ReadBudget {
 };
 
 // Encodes one page after the other, so that a long list is in memory only once.
-absl::StatusOr<Encoded<RangeResponse>> ReadPages(const ServiceContext& context,
+absl::StatusOr<Encoded<RangeResponse>> ReadPages(const KvService::Parts& parts,
                                                  const RangeRequest& request,
                                                  const ReadBudget& budget,
                                                  const ShouldContinue& wanted) {
-  const size_t bytes_max = context.options().range_bytes_max;
+  const size_t bytes_max = parts.options.range_bytes_max;
   HeldMemory held(budget.memory);
   ASSIGN_OR_RETURN(const std::unique_ptr<RangePages> pages,
-                   context.machine().OpenRange(request, kPageBytes, wanted));
+                   parts.machine.OpenRange(request, kPageBytes, wanted));
   Encoded<RangeResponse> response;
   for (bool last = false; !last;) {
     RangeResponse page;
     ASSIGN_OR_RETURN(last, pages->Next(page, &response.bytes));
-    if (last) context.FillHeader(page.mutable_header());
+    if (last) parts.context.FillHeader(page.mutable_header());
     page.AppendToString(&response.bytes);
     if (response.bytes.size() > bytes_max) return TooLargeError(bytes_max);
     held.Resize(response.bytes.size());
@@ -83,7 +83,7 @@ absl::StatusOr<Encoded<RangeResponse>> ReadPages(const ServiceContext& context,
   return response;
 }
 
-absl::StatusOr<Encoded<RangeResponse>> ReadFromDisk(const ServiceContext& context,
+absl::StatusOr<Encoded<RangeResponse>> ReadFromDisk(const KvService::Parts& parts,
                                                     const RangeRequest& request,
                                                     const ReadBudget& budget,
                                                     const ShouldContinue& wanted) {
@@ -91,22 +91,23 @@ absl::StatusOr<Encoded<RangeResponse>> ReadFromDisk(const ServiceContext& contex
   const bool in_pages = !request.range_end().empty() && !request.count_only() &&
                         request.sort_target() == RangeRequest::KEY &&
                         CheckRangeStream(request).ok();
-  if (in_pages) return ReadPages(context, request, budget, wanted);
-  const HeldMemory held(budget.memory, context.ExpectedBytes(request));
-  return EncodeAnswer(context, context.machine().Range(request, context.UnpagedBytesMax(), wanted));
+  if (in_pages) return ReadPages(parts, request, budget, wanted);
+  const HeldMemory held(budget.memory, parts.context.ExpectedBytes(request));
+  return EncodeAnswer(parts.context,
+                      parts.machine.Range(request, parts.context.UnpagedBytesMax(), wanted));
 }
 
-absl::StatusOr<Encoded<TxnResponse>> ReadFromDisk(const ServiceContext& context,
+absl::StatusOr<Encoded<TxnResponse>> ReadFromDisk(const KvService::Parts& parts,
                                                   const TxnRequest& request,
                                                   const ReadBudget& budget,
                                                   const ShouldContinue& wanted) {
-  const size_t bytes_max = std::min(context.UnpagedBytesMax(), budget.response_bytes_max);
+  const size_t bytes_max = std::min(parts.context.UnpagedBytesMax(), budget.response_bytes_max);
   size_t bytes = 0;
   for (const auto* ops : {&request.success(), &request.failure()}) {
-    for (const RequestOp& op : *ops) bytes += context.ExpectedBytes(op.request_range());
+    for (const RequestOp& op : *ops) bytes += parts.context.ExpectedBytes(op.request_range());
   }
   const HeldMemory held(budget.memory, std::min(bytes, bytes_max));
-  return EncodeAnswer(context, context.machine().ReadTxn(request, bytes_max, wanted));
+  return EncodeAnswer(parts.context, parts.machine.ReadTxn(request, bytes_max, wanted));
 }
 
 bool ClientIsBusy(const std::weak_ptr<CallMemory>& memory) {
@@ -121,39 +122,39 @@ bool ClientIsBusy(const std::weak_ptr<CallMemory>& memory) {
 // In a burst, neither the raft loop nor the clients' memory can take all responses at once. So the
 // reading threads make the large ones, and only as fast as each client reads them.
 template <typename Request, typename Response>
-void Answer(ServiceContext* context, const Call& call, bool serializable, Request request,
+void Answer(const KvService::Parts& parts, const Call& call, bool serializable, Request request,
             Done<Encoded<Response>> done) {
   using Kind = ReadScheduler::Kind;
-  auto answer = [=, connection = call.connection, client_waits = call.client_waits,
+  auto answer = [=, &parts, connection = call.connection, client_waits = call.client_waits,
                  phases = call.phases, principal = call.principal,
                  budget = ReadBudget{call.memory, call.response_bytes_max},
                  request = std::move(request),
                  done = std::move(done)](absl::Status status) mutable {
     if (!status.ok()) return std::move(done)(std::move(status));
     // Many reads were released together, and some still wait for the raft loop or a thread.
-    const bool burst = !serializable &&
-                       (context->replica().answers_delayed() || context->reads().has_paced_reads());
+    const bool burst =
+        !serializable && (parts.replica.answers_delayed() || parts.reads.has_paced_reads());
     std::optional<absl::StatusOr<Response>> known;
     if constexpr (std::is_same_v<Request, RangeRequest>) {
-      known =
-          context->machine().RangeAtOnce(request, burst ? kBurstAtOnceBytesMax : kAtOnceBytesMax);
+      known = parts.machine.RangeAtOnce(request, burst ? kBurstAtOnceBytesMax : kAtOnceBytesMax);
     }
-    status = context->PermissionsOf(principal).Check(request);
+    status = parts.context.PermissionsOf(principal).Check(request);
     if (!status.ok()) return std::move(done)(std::move(status));
-    if (known && known->ok()) return std::move(done)(EncodeAnswer(*context, *std::move(known)));
+    if (known && known->ok())
+      return std::move(done)(EncodeAnswer(parts.context, *std::move(known)));
     ReadScheduler::Request from{IsPointRead(request) ? Kind::kPoint : Kind::kLong, connection,
                                 std::move(client_waits), phases};
     if (burst) from.must_wait = std::bind_front(ClientIsBusy, budget.memory);
-    auto read = [context, budget, principal = std::move(principal), request = std::move(request)](
+    auto read = [&parts, budget, principal = std::move(principal), request = std::move(request)](
                     const ShouldContinue& wanted) -> absl::StatusOr<Encoded<Response>> {
-      auto response = ReadFromDisk(*context, request, budget, wanted);
-      RETURN_IF_ERROR(context->PermissionsOf(principal).Check(request));
+      auto response = ReadFromDisk(parts, request, budget, wanted);
+      RETURN_IF_ERROR(parts.context.PermissionsOf(principal).Check(request));
       RETURN_IF_ERROR(OfRead(response.status()));
       return response;
     };
-    context->reads().Run(std::move(from), std::move(read), std::move(done));
+    parts.reads.Run(std::move(from), std::move(read), std::move(done));
   };
-  serializable ? answer(absl::OkStatus()) : context->Read(call, std::move(answer));
+  serializable ? answer(absl::OkStatus()) : parts.context.Read(call, std::move(answer));
 }
 
 // The costs of a command that its length does not show.
@@ -228,44 +229,45 @@ void AddCost(const KvMachine& machine, const TxnRequest& request, Cost& cost) {
 
 // Runs `check` on a reading thread, and proposes the command if it passes.
 template <typename Response, typename Check>
-Task<Encoded<Response>> CheckThenPropose(ServiceContext* context, Throttle& throttle, Call call,
-                                         Check check, uint64_t cost, std::string command) {
-  const absl::Duration deadline = context->runtime().Uptime() + context->TimeFor(call);
+Task<Encoded<Response>> CheckThenPropose(const KvService::Parts& parts, Throttle& throttle,
+                                         Call call, Check check, uint64_t cost,
+                                         std::string command) {
+  const absl::Duration deadline = parts.runtime.Uptime() + parts.context.TimeFor(call);
   // A member that is behind would see too few keys.
-  CO_RETURN_IF_ERROR(co_await context->ReadIndex(call));
-  CO_RETURN_IF_ERROR(
-      co_await RunRead(context->reads(), ReadScheduler::Long(call), std::move(check)));
-  call.deadline = deadline - context->runtime().Uptime();
+  CO_RETURN_IF_ERROR(co_await parts.context.ReadIndex(call));
+  CO_RETURN_IF_ERROR(co_await RunRead(parts.reads, ReadScheduler::Long(call), std::move(check)));
+  call.deadline = deadline - parts.runtime.Uptime();
   if (call.deadline <= absl::ZeroDuration()) co_return ToStatus(Error::kTooManyRequests);
   co_return co_await Await<absl::StatusOr<Encoded<Response>>>([&](auto done) {
-    ProposeThrottled<Response>(context, throttle, call, cost, std::move(command), std::move(done));
+    parts.context.ProposeThrottled<Response>(throttle, call, cost, std::move(command),
+                                             std::move(done));
   });
 }
 
 // Proposes a DELETE_RANGE or a TXN, unless it deletes too much or its response would be too large.
 template <typename Request, typename Response>
-void ProposeChecked(ServiceContext* context, Throttle& throttle, const Call& call,
+void ProposeChecked(const KvService::Parts& parts, Throttle& throttle, const Call& call,
                     kvd::internal::Kind kind, Received<Request> request,
                     Done<Encoded<Response>> done) {
   Cost cost;
-  AddCost(context->machine(), request.message, cost);
+  AddCost(parts.machine, request.message, cost);
   std::string command = EncodeCommand(kind, std::move(request.bytes));
   // The checks take a round of heartbeats and a reading thread, so common commands skip them.
   const uint64_t reply_max = std::min<uint64_t>(kReplyBytesMax, call.response_bytes_max);
-  const uint64_t fitting = reply_max / (context->options().request_bytes_max + kKeyValueFrameBytes);
+  const uint64_t fitting = reply_max / (parts.options.request_bytes_max + kKeyValueFrameBytes);
   const bool returns_much =
       cost.returned > std::max<uint64_t>(fitting, 1) || cost.read_keys > kReadRowsMax / 2;
   if (!returns_much && !cost.deletes_range && cost.deletions <= kPointOpsMax) {
-    return ProposeThrottled(context, throttle, call, cost.bytes, std::move(command),
-                            std::move(done));
+    return parts.context.ProposeThrottled(throttle, call, cost.bytes, std::move(command),
+                                          std::move(done));
   }
-  auto check = [=, message =
-                       std::move(request.message)](const ShouldContinue& wanted) -> absl::Status {
-    const View view = context->machine().Latest().WithCancel(wanted);
-    RETURN_IF_ERROR(CheckDeletions(view, message, context->options().deletion_bytes_max));
+  auto check = [=, &parts, message = std::move(request.message)](
+                   const ShouldContinue& wanted) -> absl::Status {
+    const View view = parts.machine.Latest().WithCancel(wanted);
+    RETURN_IF_ERROR(CheckDeletions(view, message, parts.options.deletion_bytes_max));
     return returns_much ? OfRead(CheckReply(view, message, reply_max)) : absl::OkStatus();
   };
-  CheckThenPropose<Response>(context, throttle, call, std::move(check), cost.bytes,
+  CheckThenPropose<Response>(parts, throttle, call, std::move(check), cost.bytes,
                              std::move(command))
       .Start(std::move(done));
 }
@@ -273,10 +275,10 @@ void ProposeChecked(ServiceContext* context, Throttle& throttle, const Call& cal
 // As in etcd, the error about space comes before the others. But only a valid request raises the
 // alarm, which stops the writes of all clients.
 template <typename Response>
-void RefuseForSpace(ServiceContext* context, const Call& call, int64_t bytes,
+void RefuseForSpace(const KvService::Parts& parts, const Call& call, int64_t bytes,
                     const absl::Status& valid, Done<Encoded<Response>> done) {
   if (!valid.ok()) return std::move(done)(ToStatus(Error::kNoSpace));
-  context->RaiseNoSpace(call, bytes, std::move(done));
+  parts.context.RaiseNoSpace(call, bytes, std::move(done));
 }
 
 void CountOps(Metrics& metrics, const TxnRequest& request) {
@@ -296,23 +298,23 @@ void CountOps(Metrics& metrics, const TxnRequest& request) {
 class CompactionWait final : public WaitingCall,
                              public std::enable_shared_from_this<CompactionWait> {
  public:
-  CompactionWait(ServiceContext* context, Encoded<CompactionResponse> response,
+  CompactionWait(WaitingCalls* waiting, Encoded<CompactionResponse> response,
                  Done<Encoded<CompactionResponse>> done)
       : WaitingCall(/*needs_leader=*/false),
-        context_(context),
+        waiting_(waiting),
         response_(std::move(response)),
         done_(std::move(done)) {}
 
   void End(absl::Status status) override {
     if (answered_.exchange(true)) return;
-    context_->waiting().Remove(shared_from_this());
+    waiting_->Remove(shared_from_this());
     if (status.ok()) return std::move(done_)(std::move(response_));
     std::move(done_)(AppliedWithoutResponse(fmt::format(
         "this member has not deleted the compacted revisions yet: {}", Message(status))));
   }
 
  private:
-  ServiceContext* const context_;
+  WaitingCalls* const waiting_;
   std::atomic<bool> answered_ = false;
   Encoded<CompactionResponse> response_;
   Done<Encoded<CompactionResponse>> done_;
@@ -321,24 +323,24 @@ class CompactionWait final : public WaitingCall,
 }  // namespace
 
 void KvService::Range(const Call& call, RangeRequest request, Done<Encoded<RangeResponse>> done) {
-  const bool refused = !request.serializable() && context_->learner();
+  const bool refused = !request.serializable() && parts_.context.learner();
   absl::Status status = refused ? ToStatus(Error::kNotSupportedForLearner) : CheckRange(request);
   if (!status.ok()) return std::move(done)(std::move(status));
-  context_->metrics().CountRange();
+  parts_.metrics.CountRange();
   const bool serializable = request.serializable();
-  Answer(context_, call, serializable, std::move(request), std::move(done));
+  Answer(parts_, call, serializable, std::move(request), std::move(done));
 }
 
 template <typename Request, typename Response>
 void KvService::RefuseOrRepeat(void (KvService::*method)(const Call&, Received<Request>,
                                                          Done<Response>),
                                const Call& call, Received<Request> request, Done<Response> done) {
-  context_->CatchUp(
+  parts_.context.CatchUp(
       [=, this, request = std::move(request), done = std::move(done)](const absl::Status&) mutable {
         // Not on the raft loop, because the request may be large.
-        context_->After(absl::ZeroDuration(), [=, this, request = std::move(request),
-                                               done = std::move(done)]() mutable {
-          absl::Status status = context_->PermissionsOf(call.principal).Check(request.message);
+        parts_.context.After(absl::ZeroDuration(), [=, this, request = std::move(request),
+                                                    done = std::move(done)]() mutable {
+          absl::Status status = parts_.context.PermissionsOf(call.principal).Check(request.message);
           if (!status.ok()) return std::move(done)(std::move(status));
           (this->*method)(call, std::move(request), std::move(done));
         });
@@ -348,71 +350,71 @@ void KvService::RefuseOrRepeat(void (KvService::*method)(const Call&, Received<R
 void KvService::Put(const Call& call, Received<PutRequest> request,
                     Done<Encoded<PutResponse>> done) {
   absl::Status status = CheckPut(request.message);
-  if (status.ok() && !context_->PermissionsOf(call.principal).Check(request.message).ok()) {
+  if (status.ok() && !parts_.context.PermissionsOf(call.principal).Check(request.message).ok()) {
     return RefuseOrRepeat(&KvService::Put, call, std::move(request), std::move(done));
   }
-  status.Update(CheckEntryBytes(request.bytes.size(), context_->options().request_bytes_max));
-  if (const int64_t bytes = QuotaCost(request.message); !context_->space().HasRoom(bytes)) {
-    return RefuseForSpace(context_, call, bytes, status, std::move(done));
+  status.Update(CheckEntryBytes(request.bytes.size(), parts_.options.request_bytes_max));
+  if (const int64_t bytes = QuotaCost(request.message); !parts_.space.HasRoom(bytes)) {
+    return RefuseForSpace(parts_, call, bytes, status, std::move(done));
   }
   if (!status.ok()) return std::move(done)(std::move(status));
-  context_->metrics().CountPut(request.message.key().size() + request.message.value().size());
-  ProposeThrottled(context_, throttle_, call, request.message.ignore_value() ? kValueCost : 0,
-                   EncodeCommand(kvd::internal::PUT, std::move(request.bytes)), std::move(done));
+  parts_.metrics.CountPut(request.message.key().size() + request.message.value().size());
+  parts_.context.ProposeThrottled(throttle_, call, request.message.ignore_value() ? kValueCost : 0,
+                                  EncodeCommand(kvd::internal::PUT, std::move(request.bytes)),
+                                  std::move(done));
 }
 
 void KvService::DeleteRange(const Call& call, Received<DeleteRangeRequest> request,
                             Done<Encoded<DeleteRangeResponse>> done) {
   absl::Status status = CheckDeleteRange(request.message);
-  if (status.ok() && !context_->PermissionsOf(call.principal).Check(request.message).ok()) {
+  if (status.ok() && !parts_.context.PermissionsOf(call.principal).Check(request.message).ok()) {
     return RefuseOrRepeat(&KvService::DeleteRange, call, std::move(request), std::move(done));
   }
-  status.Update(CheckEntryBytes(request.bytes.size(), context_->options().request_bytes_max));
+  status.Update(CheckEntryBytes(request.bytes.size(), parts_.options.request_bytes_max));
   if (!status.ok()) return std::move(done)(std::move(status));
-  context_->metrics().CountDelete();
-  ProposeChecked(context_, throttle_, call, kvd::internal::DELETE_RANGE, std::move(request),
+  parts_.metrics.CountDelete();
+  ProposeChecked(parts_, throttle_, call, kvd::internal::DELETE_RANGE, std::move(request),
                  std::move(done));
 }
 
 void KvService::Txn(const Call& call, Received<TxnRequest> request,
                     Done<Encoded<TxnResponse>> done) {
-  absl::Status status = CheckTxn(request.message, context_->options().txn_ops_max);
-  if (status.ok() && !context_->PermissionsOf(call.principal).Check(request.message).ok()) {
+  absl::Status status = CheckTxn(request.message, parts_.options.txn_ops_max);
+  if (status.ok() && !parts_.context.PermissionsOf(call.principal).Check(request.message).ok()) {
     return RefuseOrRepeat(&KvService::Txn, call, std::move(request), std::move(done));
   }
   const bool only_reads = OnlyReads(request.message);
   if (!only_reads) {
-    status.Update(CheckEntryBytes(request.bytes.size(), context_->options().request_bytes_max));
+    status.Update(CheckEntryBytes(request.bytes.size(), parts_.options.request_bytes_max));
   }
-  if (const int64_t bytes = QuotaCost(request.message); !context_->space().HasRoom(bytes)) {
-    return RefuseForSpace(context_, call, bytes, status, std::move(done));
+  if (const int64_t bytes = QuotaCost(request.message); !parts_.space.HasRoom(bytes)) {
+    return RefuseForSpace(parts_, call, bytes, status, std::move(done));
   }
   if (!status.ok()) return std::move(done)(std::move(status));
-  context_->metrics().CountTxn();
-  CountOps(context_->metrics(), request.message);
+  parts_.metrics.CountTxn();
+  CountOps(parts_.metrics, request.message);
   if (only_reads) {
     const bool serializable = OnlySerializable(request.message);
-    return Answer(context_, call, serializable, std::move(request.message), std::move(done));
+    return Answer(parts_, call, serializable, std::move(request.message), std::move(done));
   }
-  ProposeChecked(context_, throttle_, call, kvd::internal::TXN, std::move(request),
-                 std::move(done));
+  ProposeChecked(parts_, throttle_, call, kvd::internal::TXN, std::move(request), std::move(done));
 }
 
 void KvService::Compact(const Call& call, Received<CompactionRequest> request,
                         Done<Encoded<CompactionResponse>> done) {
   if (request.message.physical()) {
-    done = [context = context_, revision = request.message.revision(),
+    done = [this, revision = request.message.revision(),
             done = std::move(done)](absl::StatusOr<Encoded<CompactionResponse>> response) mutable {
       if (!response.ok()) return std::move(done)(std::move(response));
-      KvMachine& machine = context->machine();  // At shutdown, the context may be gone after Add.
+      KvMachine& machine = parts_.machine;  // At shutdown, the service may be gone after Add.
       const auto wait =
-          std::make_shared<CompactionWait>(context, *std::move(response), std::move(done));
-      context->waiting().Add(wait);
+          std::make_shared<CompactionWait>(&parts_.waiting, *std::move(response), std::move(done));
+      parts_.waiting.Add(wait);
       machine.AwaitCompacted(revision, std::bind_front(&CompactionWait::End, wait));
     };
   }
-  Propose(context_, call, EncodeCommand(kvd::internal::COMPACT, std::move(request.bytes)),
-          std::move(done));
+  parts_.context.Propose(call, EncodeCommand(kvd::internal::COMPACT, std::move(request.bytes)),
+                         std::move(done));
 }
 
 void KvService::RangeStream(const Call& call, RangeRequest request,
@@ -420,7 +422,7 @@ void KvService::RangeStream(const Call& call, RangeRequest request,
   absl::Status status = CheckRangeStream(request);
   if (!status.ok()) return writer->Finish(std::move(status));
   const auto shape = [this](RangeResponse page, Revision, bool last) {
-    if (last) context_->FillHeader(page.mutable_header());
+    if (last) parts_.context.FillHeader(page.mutable_header());
     RangeStreamResponse response;
     *response.mutable_range_response() = std::move(page);
     return response;

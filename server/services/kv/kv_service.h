@@ -6,15 +6,29 @@
 #pragma once
 
 #include "proto/etcd/rpc.pb.h"
+#include "server/limits/read_scheduler.h"
+#include "server/limits/space_guard.h"
 #include "server/limits/throttle.h"
 #include "server/rpc/call.h"
 #include "server/services/common/context.h"
+#include "server/services/common/waiting_calls.h"
 
 namespace kv::api {
 
 class KvService {
  public:
-  explicit KvService(ServiceContext* context) : context_(context) {}
+  struct Parts {
+    const Options& options;
+    ServiceContext& context;
+    Runtime& runtime;
+    Replica& replica;
+    KvMachine& machine;
+    Metrics& metrics;
+    ReadScheduler& reads;
+    SpaceGuard& space;
+    WaitingCalls& waiting;
+  };
+  explicit KvService(const Parts& parts) : parts_(parts) {}
 
   void Range(const Call& call, etcdserverpb::RangeRequest request,
              Done<Encoded<etcdserverpb::RangeResponse>> done);
@@ -40,7 +54,7 @@ class KvService {
   void RefuseOrRepeat(void (KvService::*method)(const Call&, Received<Request>, Done<Response>),
                       const Call& call, Received<Request> request, Done<Response> done);
 
-  ServiceContext* const context_;
+  const Parts parts_;
   Throttle throttle_;
 };
 

@@ -21,23 +21,23 @@ namespace kv::api {
 template <typename Response, typename Shape>
 Task<> KvService::SendPages(const Call& call, etcdserverpb::RangeRequest request, Shape shape,
                             Writer<Response>* writer) {
-  context_->metrics().CountRange();
-  if (!request.serializable()) CO_RETURN_IF_ERROR(co_await context_->ReadIndex(call));
+  parts_.metrics.CountRange();
+  if (!request.serializable()) CO_RETURN_IF_ERROR(co_await parts_.context.ReadIndex(call));
   HeldMemory held(call.memory);
   const ShouldContinue* wanted = nullptr;  // Each page is a separate read, which sets this.
   std::unique_ptr<RangePages> pages;
   const auto next_page = [&]() -> absl::StatusOr<Response> {
-    if (call.require_leader && context_->LeaderLost()) return ToStatus(Error::kNoLeader);
+    if (call.require_leader && parts_.context.LeaderLost()) return ToStatus(Error::kNoLeader);
     absl::StatusOr<std::unique_ptr<RangePages>> opened = std::move(pages);
     if (*opened == nullptr) {
-      opened = context_->machine().OpenRange(
-          request, context_->options().request_bytes_max, [&] { return (*wanted)(); },
-          context_->UnpagedBytesMax());
+      opened = parts_.machine.OpenRange(
+          request, parts_.options.request_bytes_max, [&] { return (*wanted)(); },
+          parts_.context.UnpagedBytesMax());
       const bool sorts = request.sort_target() != etcdserverpb::RangeRequest::KEY;
-      if (sorts) held.Resize(context_->ExpectedBytes(request));
+      if (sorts) held.Resize(parts_.context.ExpectedBytes(request));
     }
     // Check the permissions only after the view was made (see KvMachine::users).
-    RETURN_IF_ERROR(context_->PermissionsOf(call.principal).Check(request));
+    RETURN_IF_ERROR(parts_.context.PermissionsOf(call.principal).Check(request));
     ASSIGN_OR_RETURN(pages, std::move(opened));
     etcdserverpb::RangeResponse page;
     ASSIGN_OR_RETURN(const bool last, pages->Next(page));
@@ -55,7 +55,7 @@ Task<> KvService::SendPages(const Call& call, etcdserverpb::RangeRequest request
   };
   while (true) {
     CO_ASSIGN_OR_RETURN(Response page,
-                        co_await RunRead(context_->reads(), ReadScheduler::Long(call), read));
+                        co_await RunRead(parts_.reads, ReadScheduler::Long(call), read));
     const bool taken =
         co_await Await<bool>([&](auto ready) { writer->Write(std::move(page), std::move(ready)); });
     if (!taken || pages == nullptr) co_return absl::OkStatus();

@@ -54,20 +54,20 @@ constexpr absl::Duration kPermissionCheckSlice = absl::Milliseconds(1);
 class KeepAliveStream final : public WaitingCall,
                               public std::enable_shared_from_this<KeepAliveStream> {
  public:
-  KeepAliveStream(ServiceContext* context, const Call& call, std::function<bool()> token_ended,
+  KeepAliveStream(const LeaseService::Parts& parts, const Call& call,
                   Reader<LeaseKeepAliveRequest>* reader, Writer<LeaseKeepAliveResponse>* writer)
       : WaitingCall(call.require_leader),
-        context_(context),
+        parts_(parts),
         principal_(call.principal),
         address_(call.address),
         port_(call.port),
-        token_ended_(std::move(token_ended)),
+        token_ended_(parts.authenticator.TokenEnded(call)),
         memory_(call.memory),
         reader_(reader),
         writer_(writer) {}
 
   void Begin() {
-    context_->waiting().Add(shared_from_this());
+    parts_.waiting.Add(shared_from_this());
     Advance();
   }
 
@@ -77,7 +77,7 @@ class KeepAliveStream final : public WaitingCall,
       if (std::exchange(ended_, true)) return;
       writer_->Finish(std::move(status));
     }
-    context_->waiting().Remove(shared_from_this());
+    parts_.waiting.Remove(shared_from_this());
   }
 
  private:
@@ -108,8 +108,8 @@ class KeepAliveStream final : public WaitingCall,
     if (end) return End(*std::move(end));
     if (batch.empty()) return;
     if (batch.size() > 1) MARK("lease.renewals_share_a_round");
-    context_->leases().Renew(std::move(batch), RequestTimeout(context_->options()),
-                             std::bind_front(&KeepAliveStream::OnRenewed, shared_from_this()));
+    parts_.leases.Renew(std::move(batch), RequestTimeout(parts_.options),
+                        std::bind_front(&KeepAliveStream::OnRenewed, shared_from_this()));
   }
 
   void ReadNext() ABSL_EXCLUSIVE_LOCKS_REQUIRED(mutex_) {
@@ -120,12 +120,12 @@ class KeepAliveStream final : public WaitingCall,
   }
 
   void OnRequest(int64_t id) {
-    context_->activity().Count(Activity::Kind::kRead, {address_, port_, principal_.user},
-                               /*key=*/{},
-                               /*count=*/1, /*bytes=*/0);
+    parts_.activity.Count(Activity::Kind::kRead, {address_, port_, principal_.user},
+                          /*key=*/{},
+                          /*count=*/1, /*bytes=*/0);
     if (token_ended_()) return EndAfterResponses(ToStatus(Error::kInvalidAuthToken));
-    const bool unlimited = context_->PermissionsOf(principal_).unlimited();
-    const Revision revision = context_->machine().applied_state().revision;
+    const bool unlimited = parts_.context.PermissionsOf(principal_).unlimited();
+    const Revision revision = parts_.machine.applied_state().revision;
     {
       const MutexLock lock(mutex_);
       reading_ = false;
@@ -140,20 +140,21 @@ class KeepAliveStream final : public WaitingCall,
     authorizing_ = true;
     std::vector<int64_t> ids(std::min(pending_.size() - authorized_, kPermissionChecksMax));
     for (size_t i = 0; i < ids.size(); ++i) ids[i] = pending_[authorized_ + i].id;
-    context_->After(absl::ZeroDuration(),
-                    [self = shared_from_this(), ids = std::move(ids)] { self->Authorize(ids); });
+    parts_.context.After(absl::ZeroDuration(), [self = shared_from_this(), ids = std::move(ids)] {
+      self->Authorize(ids);
+    });
   }
 
   // Runs on a reading thread, because the keys of the leases are on the disk.
   void Authorize(const std::vector<int64_t>& ids) {
-    const Permissions permissions = context_->machine().PermissionsWithLeases(principal_);
-    const absl::Duration until = context_->runtime().Uptime() + kPermissionCheckSlice;
+    const Permissions permissions = parts_.machine.PermissionsWithLeases(principal_);
+    const absl::Duration until = parts_.runtime.Uptime() + kPermissionCheckSlice;
     size_t allowed = 0;
     absl::Status status;
     for (const int64_t id : ids) {
       status = permissions.CheckLease(Permissions::Access::kWrite, id);
       if (status.ok()) ++allowed;
-      if (!status.ok() || context_->runtime().Uptime() > until) break;
+      if (!status.ok() || parts_.runtime.Uptime() > until) break;
     }
     {
       const MutexLock lock(mutex_);
@@ -194,7 +195,7 @@ class KeepAliveStream final : public WaitingCall,
 
   void WriteNext() ABSL_EXCLUSIVE_LOCKS_REQUIRED(mutex_) {
     LeaseKeepAliveResponse response;
-    context_->FillHeader(response.mutable_header());
+    parts_.context.FillHeader(response.mutable_header());
     response.mutable_header()->set_revision(pending_.front().revision);
     response.set_id(pending_.front().id);
     response.set_ttl(pending_.front().ttl);
@@ -215,7 +216,7 @@ class KeepAliveStream final : public WaitingCall,
     Advance();
   }
 
-  ServiceContext* const context_;
+  const LeaseService::Parts& parts_;
   const Principal principal_;
   const std::string address_;
   const uint16_t port_;
@@ -242,13 +243,13 @@ class KeepAliveStream final : public WaitingCall,
 };
 
 // Appends the keys of a lease to an encoded LeaseTimeToLiveResponse. A long read.
-absl::Status AppendKeysOfLease(const ServiceContext& context, const Call& call, int64_t lease,
+absl::Status AppendKeysOfLease(const LeaseService::Parts& parts, const Call& call, int64_t lease,
                                const ShouldContinue& wanted, std::string& response) {
   constexpr size_t kStepBytes = size_t{64} << 10;
-  const size_t bytes_max = context.options().range_bytes_max;
-  const View view = context.machine().Latest();
+  const size_t bytes_max = parts.options.range_bytes_max;
+  const View view = parts.machine.Latest();
   const Permissions permissions =
-      context.PermissionsOf(call.principal);  // After the view (KvMachine::users).
+      parts.context.PermissionsOf(call.principal);  // After the view (KvMachine::users).
   HeldMemory held(call.memory);
   size_t counted = 0;
   LeaseTimeToLiveResponse one;
@@ -267,20 +268,19 @@ absl::Status AppendKeysOfLease(const ServiceContext& context, const Call& call, 
 
 }  // namespace
 
-LeaseService::LeaseService(ServiceContext* context, const Authenticator* authenticator)
-    : context_(context),
-      authenticator_(authenticator),
-      ttl_min_(LeaseTtlMin(context->options().election_timeout)),
-      next_id_(context->runtime().Random()) {}
+LeaseService::LeaseService(const Parts& parts)
+    : parts_(parts),
+      ttl_min_(LeaseTtlMin(parts.options.election_timeout)),
+      next_id_(parts.runtime.Random()) {}
 
 Task<Encoded<LeaseGrantResponse>> LeaseService::Grant(const Call& call, LeaseGrantRequest request) {
-  if (context_->machine().lease_count() >= kLeasesForReadersMax &&
-      !context_->PermissionsOf(call.principal).MayWriteAnyKey()) {
+  if (parts_.machine.lease_count() >= kLeasesForReadersMax &&
+      !parts_.context.PermissionsOf(call.principal).MayWriteAnyKey()) {
     co_return ToStatus(Error::kTooManyRequests);
   }
-  if (!context_->space().HasRoom(kLeaseCost)) {
+  if (!parts_.space.HasRoom(kLeaseCost)) {
     co_return co_await Await<absl::Status>(
-        [&](auto done) { context_->RaiseNoSpace(call, kLeaseCost, std::move(done)); });
+        [&](auto done) { parts_.context.RaiseNoSpace(call, kLeaseCost, std::move(done)); });
   }
   if (request.ttl() > kLeaseTtlMax) co_return ToStatus(Error::kLeaseTtlTooLarge);
   request.DiscardUnknownFields();
@@ -289,8 +289,8 @@ Task<Encoded<LeaseGrantResponse>> LeaseService::Grant(const Call& call, LeaseGra
   while (true) {
     // As in etcd, an id that the server chooses is positive.
     if (any_id) request.set_id(static_cast<int64_t>(next_id_++ & uint64_t{INT64_MAX}));
-    auto response = co_await Propose<LeaseGrantResponse>(
-        context_, call, EncodeCommand(kvd::internal::LEASE_GRANT, request.SerializeAsString()));
+    auto response = co_await parts_.context.Propose<LeaseGrantResponse>(
+        call, EncodeCommand(kvd::internal::LEASE_GRANT, request.SerializeAsString()));
     const bool taken_or_zero = response.status() == ToStatus(Error::kLeaseExists) ||
                                response.status() == ToStatus(Error::kLeaseNotFound);
     if (!any_id || !taken_or_zero) co_return response;
@@ -302,7 +302,7 @@ Task<Encoded<LeaseRevokeResponse>> LeaseService::Revoke(const Call& call,
   request.DiscardUnknownFields();  // Any user could fill the log with them.
   const auto command = EncodeCommand(kvd::internal::LEASE_REVOKE, request.SerializeAsString());
   for (bool first = true;; first = false) {
-    auto response = co_await Propose<LeaseRevokeResponse>(context_, call, command);
+    auto response = co_await parts_.context.Propose<LeaseRevokeResponse>(call, command);
     if (response.status() == LeaseHasMoreError()) continue;
     if (first || response.ok() || absl::IsUnknown(response.status())) co_return response;
     // Some keys are deleted already, so the error must not say that nothing happened.
@@ -315,21 +315,19 @@ Task<Encoded<LeaseRevokeResponse>> LeaseService::Revoke(const Call& call,
 
 void LeaseService::KeepAlive(const Call& call, Reader<LeaseKeepAliveRequest>* reader,
                              Writer<LeaseKeepAliveResponse>* writer) {
-  std::make_shared<KeepAliveStream>(context_, call, authenticator_->TokenEnded(call), reader,
-                                    writer)
-      ->Begin();
+  std::make_shared<KeepAliveStream>(parts_, call, reader, writer)->Begin();
 }
 
 Task<Encoded<LeaseTimeToLiveResponse>> LeaseService::TimeToLive(const Call& call,
                                                                 LeaseTimeToLiveRequest request) {
   const int64_t id = request.id();
-  const absl::Duration timeout = context_->TimeFor(call);
-  const ReadResult read = co_await Await<ReadResult>(
-      [&](auto done) { context_->replica().Read(timeout, std::move(done)); });
+  const absl::Duration timeout = parts_.context.TimeFor(call);
+  const ReadResult read =
+      co_await Await<ReadResult>([&](auto done) { parts_.replica.Read(timeout, std::move(done)); });
   if (call.phases != nullptr) call.phases->Add(read.phases);
   CO_RETURN_IF_ERROR(ToStatus(read.error));
   const LeaseAnswer left = co_await Await<LeaseAnswer>(
-      [&](auto done) { context_->leases().TimeLeft({id}, timeout, std::move(done)); });
+      [&](auto done) { parts_.leases.TimeLeft({id}, timeout, std::move(done)); });
   CO_RETURN_IF_ERROR(ToStatus(left.error));
   const std::optional<int64_t> seconds = left.seconds.front();  // Empty for an unknown lease.
   ReadScheduler::Request from = ReadScheduler::Long(call);
@@ -337,22 +335,22 @@ Task<Encoded<LeaseTimeToLiveResponse>> LeaseService::TimeToLive(const Call& call
   const auto describe =
       [&](const ShouldContinue& wanted) -> absl::StatusOr<Encoded<LeaseTimeToLiveResponse>> {
     LeaseTimeToLiveResponse response;
-    response.mutable_header()->set_revision(context_->machine().applied_state().revision);
+    response.mutable_header()->set_revision(parts_.machine.applied_state().revision);
     response.set_id(id);
-    const std::optional<Lease> lease = seconds ? context_->machine().FindLease(id) : std::nullopt;
+    const std::optional<Lease> lease = seconds ? parts_.machine.FindLease(id) : std::nullopt;
     response.set_ttl(lease ? *seconds : -1);
     if (lease) response.set_grantedttl(lease->ttl);
-    auto encoded = EncodeAnswer<LeaseTimeToLiveResponse>(*context_, std::move(response));
+    auto encoded = EncodeAnswer<LeaseTimeToLiveResponse>(parts_.context, std::move(response));
     if (!lease || !request.keys()) return encoded;
-    RETURN_IF_ERROR(OfRead(AppendKeysOfLease(*context_, call, id, wanted, encoded->bytes)));
+    RETURN_IF_ERROR(OfRead(AppendKeysOfLease(parts_, call, id, wanted, encoded->bytes)));
     return encoded;
   };
-  co_return co_await RunRead(context_->reads(), from, describe);
+  co_return co_await RunRead(parts_.reads, from, describe);
 }
 
 Task<Encoded<LeaseLeasesResponse>> LeaseService::Leases(const Call& call,
                                                         etcdserverpb::LeaseLeasesRequest) {
-  CO_RETURN_IF_ERROR(co_await context_->ReadIndex(call));
+  CO_RETURN_IF_ERROR(co_await parts_.context.ReadIndex(call));
   // Only one call sorts at a time, because renewals wait while the lease loop sorts all leases.
   Throttle::Ticket ticket = co_await Await<Throttle::Ticket>([&](auto done) {
     sorts_.Acquire(call.connection, Throttle::kCostMax, /*bytes=*/0, std::move(done));
@@ -360,23 +358,23 @@ Task<Encoded<LeaseLeasesResponse>> LeaseService::Leases(const Call& call,
   if (ticket == nullptr) co_return ToStatus(Error::kTooManyRequests);
   if (!call.client_waits()) co_return CanceledError();
   const auto ids = co_await Await<std::vector<int64_t>>(
-      [&](auto done) { context_->leases().InOrder(std::move(done)); });
+      [&](auto done) { parts_.leases.InOrder(std::move(done)); });
   ticket.reset();
   const HeldMemory held(call.memory, ids.size() * sizeof(int64_t));
   const auto list =
       [&](const ShouldContinue& wanted) -> absl::StatusOr<Encoded<LeaseLeasesResponse>> {
     LeaseLeasesResponse response;
-    response.mutable_header()->set_revision(context_->machine().applied_state().revision);
-    const Permissions permissions = context_->machine().PermissionsWithLeases(call.principal);
+    response.mutable_header()->set_revision(parts_.machine.applied_state().revision);
+    const Permissions permissions = parts_.machine.PermissionsWithLeases(call.principal);
     for (const int64_t id : ids) {
       if (!permissions.unlimited() && !wanted()) return OfRead(CanceledError());
       RETURN_IF_ERROR(permissions.CheckLease(Permissions::Access::kRead, id));
       response.add_leases()->set_id(id);
     }
-    return EncodeAnswer<LeaseLeasesResponse>(*context_, std::move(response));
+    return EncodeAnswer<LeaseLeasesResponse>(parts_.context, std::move(response));
   };
-  context_->reads().DropAbandoned();
-  co_return co_await RunRead(context_->reads(), ReadScheduler::Long(call), list);
+  parts_.reads.DropAbandoned();
+  co_return co_await RunRead(parts_.reads, ReadScheduler::Long(call), list);
 }
 
 }  // namespace kv::api

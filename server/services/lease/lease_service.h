@@ -8,9 +8,13 @@
 #include <cstdint>
 
 #include "proto/etcd/rpc.pb.h"
+#include "server/limits/read_scheduler.h"
+#include "server/limits/space_guard.h"
 #include "server/limits/throttle.h"
+#include "server/monitor/activity.h"
 #include "server/rpc/call.h"
 #include "server/services/common/context.h"
+#include "server/services/common/waiting_calls.h"
 
 namespace kv::api {
 
@@ -18,8 +22,20 @@ class Authenticator;
 
 class LeaseService {
  public:
-  // All outlive every call.
-  LeaseService(ServiceContext* context, const Authenticator* authenticator);
+  struct Parts {
+    const Options& options;
+    ServiceContext& context;
+    Runtime& runtime;
+    Replica& replica;
+    KvMachine& machine;
+    LeaseManager& leases;
+    ReadScheduler& reads;
+    SpaceGuard& space;
+    Activity& activity;
+    WaitingCalls& waiting;
+    const Authenticator& authenticator;
+  };
+  explicit LeaseService(const Parts& parts);
 
   Task<Encoded<etcdserverpb::LeaseGrantResponse>> Grant(const Call& call,
                                                         etcdserverpb::LeaseGrantRequest request);
@@ -35,8 +51,7 @@ class LeaseService {
                                                           etcdserverpb::LeaseLeasesRequest request);
 
  private:
-  ServiceContext* const context_;
-  const Authenticator* const authenticator_;
+  const Parts parts_;
   const int64_t ttl_min_;
   Throttle sorts_;  // Of all leases.
   // Starts at random, so that two members choose different ids. Ascends, so that tables sorted by

@@ -82,7 +82,7 @@ class ElectionService::Observer final : public WaitingCall,
       std::exchange(writer_, nullptr)->Finish(std::move(status));
     }
     if (watch != 0) service_->hub_->Close(watch);
-    service_->context_->waiting().Remove(shared_from_this());
+    service_->waiting_->Remove(shared_from_this());
   }
 
   bool full() const override { return full_.load(); }
@@ -253,7 +253,7 @@ void ElectionService::Observe(const Call& call, LeaderRequest request,
                               Writer<LeaderResponse>* writer) {
   const auto observer = std::make_shared<Observer>(this, call, request.name(), writer);
   observer->AwaitGone();
-  context_->waiting().Add(observer);
+  waiting_->Add(observer);
   observer->LookUp();
 }
 

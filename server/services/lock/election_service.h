@@ -14,9 +14,9 @@ namespace kv::api {
 // Thread-safe.
 class ElectionService {
  public:
-  // All outlive every call.
-  ElectionService(ServiceContext* context, InnerCalls* inner, WatchHub* hub, LockQueue* queue)
-      : context_(context), inner_(inner), hub_(hub), queue_(queue) {}
+  ElectionService(ServiceContext* context, WaitingCalls* waiting, InnerCalls* inner, WatchHub* hub,
+                  LockQueue* queue)
+      : context_(context), waiting_(waiting), inner_(inner), hub_(hub), queue_(queue) {}
 
   void Campaign(const Call& call, v3electionpb::CampaignRequest request,
                 Writer<v3electionpb::CampaignResponse>* writer);
@@ -31,6 +31,7 @@ class ElectionService {
   class Observer;
 
   ServiceContext* const context_;
+  WaitingCalls* const waiting_;
   InnerCalls* const inner_;
   WatchHub* const hub_;
   LockQueue* const queue_;

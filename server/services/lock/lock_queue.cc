@@ -164,7 +164,7 @@ class LockQueue::Waiter final : public WaitingCall, public std::enable_shared_fr
     }
     if (watch != 0) queue_->hub_->Close(watch);
     if (waiting && own_key == OwnKey::kDelete) DeleteKey();
-    queue_->context_->waiting().Remove(shared_from_this());
+    queue_->waiting_->Remove(shared_from_this());
     std::move(done)(std::move(place));
   }
 
@@ -195,7 +195,7 @@ void LockQueue::Acquire(const Call& call, PlaceRequest request, const OnGone& on
   on_gone([weak = std::weak_ptr<Waiter>(waiter)] {
     if (const auto gone = weak.lock()) gone->End(absl::CancelledError());
   });
-  context_->waiting().Add(waiter);
+  waiting_->Add(waiter);
   waiter->Run().Start(std::bind_front(&Waiter::Respond, waiter));
 }
 

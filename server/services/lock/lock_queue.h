@@ -35,9 +35,8 @@ struct Place {
 // Thread-safe.
 class LockQueue {
  public:
-  // All outlive every call.
-  LockQueue(ServiceContext* context, InnerCalls* inner, WatchHub* hub)
-      : context_(context), inner_(inner), hub_(hub) {}
+  LockQueue(ServiceContext* context, WaitingCalls* waiting, InnerCalls* inner, WatchHub* hub)
+      : context_(context), waiting_(waiting), inner_(inner), hub_(hub) {}
 
   // Responds when the client is first in the queue. A lease has at most one place per queue. If the
   // client disconnects while it waits, its key is deleted. If this member shuts down, the key
@@ -49,6 +48,7 @@ class LockQueue {
   class Waiter;
 
   ServiceContext* const context_;
+  WaitingCalls* const waiting_;
   InnerCalls* const inner_;
   WatchHub* const hub_;
 };

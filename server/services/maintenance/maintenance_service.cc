@@ -56,17 +56,17 @@ absl::Status CheckAlarmAction(const AlarmRequest& request) {
                     static_cast<int>(request.action()));
 }
 
-absl::StatusOr<std::unique_ptr<SnapshotFileSource>> OpenSnapshotFile(const ServiceContext& context,
-                                                                     uint64_t number) {
-  const KvMachineOptions& machine = context.machine().options();
+absl::StatusOr<std::unique_ptr<SnapshotFileSource>> OpenSnapshotFile(
+    const MaintenanceService::Parts& parts, uint64_t number) {
+  const KvMachineOptions& machine = parts.machine.options();
   // In the directory of snapshots for other members, which is emptied at every start.
   const std::string path = fmt::format("{}/outgoing/backup-{}", machine.data_dir, number);
-  absl::StatusOr<KvMachine::Copied> copied = context.machine().Copy(path);
+  absl::StatusOr<KvMachine::Copied> copied = parts.machine.Copy(path);
   if (!copied.ok()) {
     RemoveDirectory(machine.env, path).IgnoreError();
     return copied.status();
   }
-  SnapshotFileHeader header{.cluster_id = context.replica().cluster_id(),
+  SnapshotFileHeader header{.cluster_id = parts.replica.cluster_id(),
                             .machine_version = copied->cluster_version,
                             .revision = copied->head.revision,
                             .compacted = copied->head.compacted,
@@ -78,25 +78,24 @@ absl::StatusOr<std::unique_ptr<SnapshotFileSource>> OpenSnapshotFile(const Servi
 
 }  // namespace
 
-MaintenanceService::MaintenanceService(ServiceContext* context)
-    : context_(context),
-      snapshot_streams_(&context->runtime(), [context, number = uint64_t{0}]() mutable {
-        return OpenSnapshotFile(*context, ++number);
+MaintenanceService::MaintenanceService(const Parts& parts)
+    : parts_(parts), snapshot_streams_(&parts.runtime, [this, number = uint64_t{0}]() mutable {
+        return OpenSnapshotFile(parts_, ++number);
       }) {}
 
 void MaintenanceService::Status(const Call&, StatusRequest, Done<StatusResponse> done) {
-  const ReplicaStatus replica = context_->replica().Status();
-  const AppliedState head = context_->machine().applied_state();
+  const ReplicaStatus replica = parts_.replica.Status();
+  const AppliedState head = parts_.machine.applied_state();
   // The size is never 0, because etcdctl divides by it.
-  const auto bytes = std::max<int64_t>(static_cast<int64_t>(context_->machine().data_bytes()), 1);
+  const auto bytes = std::max<int64_t>(static_cast<int64_t>(parts_.machine.data_bytes()), 1);
   StatusResponse response;
   response.mutable_header()->set_revision(head.revision);
-  context_->FillHeader(response.mutable_header());
+  parts_.context.FillHeader(response.mutable_header());
   response.set_version(std::string(kApiVersion));
   response.set_dbsize(bytes);
-  response.set_leader(context_->replica().leader());
+  response.set_leader(parts_.replica.leader());
   response.set_raftindex(replica.commit);
-  response.set_raftterm(context_->replica().term());
+  response.set_raftterm(parts_.replica.term());
   response.set_raftappliedindex(head.applied.index);
   if (response.leader() == 0) {
     response.add_errors(std::string(Message(ToStatus(Error::kNoLeader))));
@@ -104,14 +103,14 @@ void MaintenanceService::Status(const Call&, StatusRequest, Done<StatusResponse>
   if (const std::optional<DiskHang> hang = FindDiskHang()) {
     response.add_errors(fmt::format("slow disk: {}", hang->text));
   }
-  const bool is_stalled = context_->machine().health() == raft::Health::kStalled;
+  const bool is_stalled = parts_.machine.health() == raft::Health::kStalled;
   if (replica.core.repair) response.add_errors(is_stalled ? kStalledText : "damaged disk");
-  const Maintenance maintenance = context_->machine().maintenance();
+  const Maintenance maintenance = parts_.machine.maintenance();
   for (const RaisedAlarm& alarm : maintenance.alarms) response.add_errors(AlarmText(alarm));
   response.set_dbsizeinuse(bytes);  // There is nothing that a defragmentation would free.
-  response.set_islearner(context_->learner());
+  response.set_islearner(parts_.context.learner());
   response.set_storageversion(std::string(kClusterVersion));
-  response.set_dbsizequota(context_->space().limit());
+  response.set_dbsizequota(parts_.space.limit());
   response.mutable_downgradeinfo()->set_enabled(!maintenance.downgrade_target.empty());
   response.mutable_downgradeinfo()->set_targetversion(maintenance.downgrade_target);
   std::move(done)(std::move(response));
@@ -121,16 +120,16 @@ Task<Encoded<AlarmResponse>> MaintenanceService::Alarm(const Call& call,
                                                        Received<AlarmRequest> request) {
   CO_RETURN_IF_ERROR(CheckAlarmAction(request.message));
   if (request.message.action() != AlarmRequest::GET) {
-    CO_RETURN_IF_ERROR(context_->PermissionsOf(call.principal).CheckRoot());
-    co_return co_await Propose<AlarmResponse>(
-        context_, call, EncodeCommand(kvd::internal::ALARM, std::move(request.bytes)));
+    CO_RETURN_IF_ERROR(parts_.context.PermissionsOf(call.principal).CheckRoot());
+    co_return co_await parts_.context.Propose<AlarmResponse>(
+        call, EncodeCommand(kvd::internal::ALARM, std::move(request.bytes)));
   }
   // etcd lists alarms through its log, which needs a quorum. A linearizable read needs one too.
-  CO_RETURN_IF_ERROR(co_await context_->ReadIndex(call));
+  CO_RETURN_IF_ERROR(co_await parts_.context.ReadIndex(call));
   const int32_t type = request.message.alarm();
   AlarmResponse response;
-  context_->FillCurrentHeader(response.mutable_header());
-  const Maintenance maintenance = context_->machine().maintenance();
+  parts_.context.FillCurrentHeader(response.mutable_header());
+  const Maintenance maintenance = parts_.machine.maintenance();
   for (const RaisedAlarm& alarm : maintenance.alarms) {
     if (type != etcdserverpb::NONE && type != alarm.type) continue;
     etcdserverpb::AlarmMember* member = response.add_alarms();
@@ -142,14 +141,14 @@ Task<Encoded<AlarmResponse>> MaintenanceService::Alarm(const Call& call,
 
 Task<HashKVResponse> MaintenanceService::HashKv(const Call& call, HashKVRequest request) {
   const auto hash = [&](const ShouldContinue& wanted) -> absl::StatusOr<HashKVResponse> {
-    auto response = context_->machine().HashKv(request.revision(),
-                                               [&] { return !context_->stopping() && wanted(); });
-    if (!response.ok() && context_->stopping()) return ToStatus(Error::kStopped);
+    auto response = parts_.machine.HashKv(request.revision(),
+                                          [&] { return !parts_.context.stopping() && wanted(); });
+    if (!response.ok() && parts_.context.stopping()) return ToStatus(Error::kStopped);
     RETURN_IF_ERROR(OfRead(response.status()));
-    context_->FillHeader(response->mutable_header());
+    parts_.context.FillHeader(response->mutable_header());
     return response;
   };
-  co_return co_await RunRead(context_->reads(), ReadScheduler::Long(call), hash);
+  co_return co_await RunRead(parts_.reads, ReadScheduler::Long(call), hash);
 }
 
 Task<HashResponse> MaintenanceService::Hash(const Call& call, HashRequest) {
@@ -165,20 +164,20 @@ void MaintenanceService::Defragment(const Call&, DefragmentRequest, Done<Defragm
 
 void MaintenanceService::Snapshot(const Call& call, SnapshotRequest,
                                   Writer<SnapshotResponse>* writer) {
-  snapshot_streams_.Send(writer, [context = context_, principal = call.principal] {
-    return context->PermissionsOf(principal).CheckRoot();
+  snapshot_streams_.Send(writer, [this, principal = call.principal] {
+    return parts_.context.PermissionsOf(principal).CheckRoot();
   });
 }
 
 void MaintenanceService::MoveLeader(const Call& call, MoveLeaderRequest request,
                                     Done<MoveLeaderResponse> done) {
-  if (!context_->replica().leading()) return std::move(done)(ToStatus(Error::kNotLeader));
+  if (!parts_.replica.leading()) return std::move(done)(ToStatus(Error::kNotLeader));
   const MemberId target = request.targetid();
-  if (!context_->machine().members().IsVoter(target)) {
+  if (!parts_.machine.members().IsVoter(target)) {
     return std::move(done)(ToStatus(Error::kBadLeaderTransferee));
   }
-  context_->replica().TransferLeadership(
-      target, context_->TimeFor(call), [done = std::move(done)](ReplicaError error) mutable {
+  parts_.replica.TransferLeadership(
+      target, parts_.context.TimeFor(call), [done = std::move(done)](ReplicaError error) mutable {
         if (error == ReplicaError::kNone) return std::move(done)(MoveLeaderResponse());
         if (error != ReplicaError::kNotAccepted) return std::move(done)(ToStatus(error));
         std::move(done)(MakeStatus(absl::StatusCode::kUnknown,
@@ -195,17 +194,17 @@ Task<DowngradeResponse> MaintenanceService::Downgrade(const Call& call, Downgrad
     CO_ASSIGN_OR_RETURN(target, DowngradeTarget(request.version()));
   }
   if (request.action() == DowngradeRequest::VALIDATE) {
-    CO_RETURN_IF_ERROR(co_await context_->ReadIndex(call));
-    const bool begun = !context_->machine().maintenance().downgrade_target.empty();
+    CO_RETURN_IF_ERROR(co_await parts_.context.ReadIndex(call));
+    const bool begun = !parts_.machine.maintenance().downgrade_target.empty();
     if (begun) co_return ToStatus(Error::kDowngradeInProcess);
   } else {
     request.set_version(target);
-    const auto applied = co_await Propose<DowngradeResponse>(
-        context_, call, EncodeCommand(kvd::internal::DOWNGRADE, request.SerializeAsString()));
+    const auto applied = co_await parts_.context.Propose<DowngradeResponse>(
+        call, EncodeCommand(kvd::internal::DOWNGRADE, request.SerializeAsString()));
     CO_RETURN_IF_ERROR(applied.status());
   }
   DowngradeResponse response;
-  context_->FillCurrentHeader(response.mutable_header());
+  parts_.context.FillCurrentHeader(response.mutable_header());
   response.set_version(std::string(kApiMinorVersion));
   co_return response;
 }

@@ -3,6 +3,8 @@
 #pragma once
 
 #include "proto/etcd/rpc.pb.h"
+#include "server/limits/read_scheduler.h"
+#include "server/limits/space_guard.h"
 #include "server/rpc/call.h"
 #include "server/services/common/context.h"
 #include "server/services/maintenance/snapshot_streams.h"
@@ -11,7 +13,15 @@ namespace kv::api {
 
 class MaintenanceService {
  public:
-  explicit MaintenanceService(ServiceContext* context);
+  struct Parts {
+    ServiceContext& context;
+    Runtime& runtime;
+    Replica& replica;
+    KvMachine& machine;
+    ReadScheduler& reads;
+    SpaceGuard& space;
+  };
+  explicit MaintenanceService(const Parts& parts);
   void Stop() { snapshot_streams_.Stop(); }  // Ends all Snapshot streams.
 
   void Status(const Call& call, etcdserverpb::StatusRequest request,
@@ -38,7 +48,7 @@ class MaintenanceService {
                                                   etcdserverpb::DowngradeRequest request);
 
  private:
-  ServiceContext* const context_;
+  const Parts parts_;
   SnapshotStreams snapshot_streams_;
 };
 

@@ -24,26 +24,26 @@ thread_local AcceptedToken last_accepted;
 }  // namespace
 
 Authenticator::Verdict Authenticator::Identify(Call& call, Need need) const {
-  std::shared_ptr<const Users> users = context_->machine().users();
+  std::shared_ptr<const Users> users = parts_.machine.users();
   bool behind = false;
   absl::Time time;
   if (!call.token.empty()) {
-    time = context_->sources().now();
+    time = parts_.sources.now();
     if (need != Need::kRoot && last_accepted.users == users && last_accepted.time == time &&
         last_accepted.connection == call.connection && last_accepted.token == call.token) {
       call.principal = last_accepted.principal;
       return {};
     }
-    call.principal = tokens_->Use(call.token, time);
+    call.principal = parts_.tokens.Use(call.token, time);
     const uint64_t named = call.principal.user.empty() ? auth::Tokens::RevisionOf(call.token)
                                                        : call.principal.revision;
     // AuthEnable does not count as a revision, but tokens exist only after it.
     behind = named != Principal::kByServiceAccount &&
              (users->enabled ? named > users->revision : named >= users->revision);
-  } else if (context_->options().certificates_name_users && !call.common_name.empty()) {
+  } else if (parts_.options.certificates_name_users && !call.common_name.empty()) {
     call.principal = {call.common_name, Principal::kByCertificate};
   }
-  if (!users->enabled) return {context_->CheckUsersReady(), behind};
+  if (!users->enabled) return {parts_.context.CheckUsersReady(), behind};
   const Permissions permissions(users, call.principal);
   if (!call.token.empty() && !behind && permissions.CheckLogin().ok()) {
     last_accepted.users = std::move(users);
@@ -58,8 +58,8 @@ Authenticator::Verdict Authenticator::Identify(Call& call, Need need) const {
 std::function<bool()> Authenticator::TokenEnded(const Call& call) const {
   if (!call.principal.ends_with_token) return [] { return false; };
   return [this, token = call.token] {
-    return tokens_->Use(token, context_->sources().now()).user.empty() &&
-           context_->machine().users()->enabled;
+    return parts_.tokens.Use(token, parts_.sources.now()).user.empty() &&
+           parts_.machine.users()->enabled;
   };
 }
 
@@ -67,11 +67,11 @@ RpcMethod Authenticator::Guard(const Method& rule, RpcMetrics* metrics, RpcMetho
   const Need need = rule.need();
   const bool takes_stream = method.takes_stream;
   method.start = [=, this, start = std::move(method.start)](auto call, std::string message) {
-    absl::Status status = context_->Admit(call->call(), rule.served_by(), takes_stream);
+    absl::Status status = parts_.context.Admit(call->call(), rule.served_by(), takes_stream);
     const bool uses_keys = need == Need::kPermissions || need == Need::kPermissionsForEachMessage;
-    if (uses_keys && !context_->machine().IsTrusted()) status.Update(DamagedMemberError());
+    if (uses_keys && !parts_.machine.IsTrusted()) status.Update(DamagedMemberError());
     if (status.ok()) return start(std::move(call), std::move(message));
-    audit_->Refused(call->call(), rule, status);
+    parts_.audit.Refused(call->call(), rule, status);
     RefuseCall(*call, metrics, std::move(status));
   };
   if (need == Need::kNothing) return method;
@@ -81,13 +81,13 @@ RpcMethod Authenticator::Guard(const Method& rule, RpcMetrics* metrics, RpcMetho
     if (first.status.ok() && !first.behind) return (*start)(std::move(call), std::move(message));
     auto decide = [=, this, message = std::move(message)](const absl::Status& caught_up) mutable {
       auto [status, behind] = Identify(call->call(), need);
-      if (need == Need::kPermissionsForEachMessage) status = context_->CheckUsersReady();
+      if (need == Need::kPermissionsForEachMessage) status = parts_.context.CheckUsersReady();
       if (behind && !caught_up.ok()) status = caught_up;
       if (status.ok()) return (*start)(std::move(call), std::move(message));
-      audit_->Refused(call->call(), rule, status);
+      parts_.audit.Refused(call->call(), rule, status);
       RefuseCall(*call, metrics, std::move(status));
     };
-    context_->CatchUp([call, decide = std::move(decide)](absl::Status caught_up) mutable {
+    parts_.context.CatchUp([call, decide = std::move(decide)](absl::Status caught_up) mutable {
       call->Post(std::bind_front(std::move(decide), std::move(caught_up)));
     });
   };

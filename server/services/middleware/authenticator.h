@@ -19,9 +19,15 @@ namespace kv::api {
 
 class Authenticator {
  public:
-  // All outlive every call.
-  Authenticator(ServiceContext* context, auth::Tokens* tokens, AuditLog* audit)
-      : context_(context), tokens_(tokens), audit_(audit) {}
+  struct Parts {
+    const Options& options;
+    ServiceContext& context;
+    KvMachine& machine;
+    const auth::Sources& sources;
+    auth::Tokens& tokens;
+    AuditLog& audit;
+  };
+  explicit Authenticator(const Parts& parts) : parts_(parts) {}
 
   // Returns a method that sets Call::login, and starts `method` if the caller has what it needs
   // and ServiceContext::Admit accepts the call.
@@ -38,9 +44,7 @@ class Authenticator {
   };
   Verdict Identify(Call& call, Need need) const;
 
-  ServiceContext* const context_;
-  auth::Tokens* const tokens_;
-  AuditLog* const audit_;
+  const Parts parts_;
 };
 
 }  // namespace kv::api

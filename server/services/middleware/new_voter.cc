@@ -1,12 +1,9 @@
 #include "server/services/middleware/new_voter.h"
 
 #include <memory>
-#include <optional>
 #include <string>
 #include <utility>
 
-#include "server/kv/kv_machine.h"
-#include "server/replica/forward.h"
 #include "server/rpc/errors.h"
 
 namespace kv::api {
@@ -53,10 +50,8 @@ class LearnerCall final : public RpcCall, public std::enable_shared_from_this<Le
   void Decide(absl::Duration wait) {
     const bool wanted = call_.client_waits() && !context_->stopping();
     if (wanted && !context_->learner()) return (*start_)(client_, std::move(message_));
-    const std::optional<MemberRecord> record =
-        RecordOf(context_->machine().members(), context_->replica().id());
     // The member may have become a voter since the check above.
-    const bool votes_soon = (record && record->joins_as_voter) || !context_->learner();
+    const bool votes_soon = context_->added_as_voter() || !context_->learner();
     if (wanted && votes_soon && wait > absl::ZeroDuration()) {
       return context_->After(kVoteCheckInterval, [self = shared_from_this(), wait] {
         self->DecideOnLoop(wait - kVoteCheckInterval);

@@ -93,22 +93,21 @@ class WatchService::Stream final : public WaitingCall,
                                    public WatchSink,
                                    public std::enable_shared_from_this<Stream> {
  public:
-  Stream(WatchService* service, const Call& call, Reader<Request>* reader, Writer<Response>* writer)
+  Stream(const Parts& parts, const Call& call, Reader<Request>* reader, Writer<Response>* writer)
       : WaitingCall(call.require_leader),
-        service_(service),
+        parts_(parts),
         principal_(call.principal),
         address_(call.address),
         port_(call.port),
-        token_ended_(service->authenticator_->TokenEnded(call)),
+        token_ended_(parts_.authenticator.TokenEnded(call)),
         memory_(call.memory),
         queued_(call.memory),
-        request_bytes_max_(service->context_->options().request_bytes_max),
         reader_(reader),
         writer_(writer) {}
 
   // Must be called first, after the constructor.
-  void Open() {
-    id_ = service_->hub_->Open(shared_from_this(), service_->ProgressInterval(), principal_);
+  void Open(absl::Duration progress_interval) {
+    id_ = parts_.hub.Open(shared_from_this(), progress_interval, principal_);
   }
 
   void Begin() {
@@ -129,8 +128,8 @@ class WatchService::Stream final : public WaitingCall,
       CountWaiting(0);
       writer_->Finish(std::move(status));
     }
-    service_->hub_->Close(id_);
-    service_->context_->waiting().Remove(shared_from_this());
+    parts_.hub.Close(id_);
+    parts_.waiting.Remove(shared_from_this());
   }
 
   bool full() const override {
@@ -176,7 +175,7 @@ class WatchService::Stream final : public WaitingCall,
   void OnEvents(const WatchEvents& news) override {
     WatchResponse response;
     response.set_watch_id(news.id);
-    const size_t bytes_max = request_bytes_max_ + kFragmentOverhead;
+    const size_t bytes_max = parts_.options.request_bytes_max + kFragmentOverhead;
     for (size_t begin = 0; begin < news.events.size();) {
       response.set_fragment(false);
       std::string bytes = EncodeHead(response, news.revision);
@@ -203,8 +202,8 @@ class WatchService::Stream final : public WaitingCall,
       }
       // One of the events stands for all in this message.
       const size_t sampled = begin + static_cast<size_t>(news.revision) % (end - begin);
-      service_->context_->activity().Count(Activity::Kind::kEvent, client(),
-                                           news.events[sampled]->key(), end - begin, bytes.size());
+      parts_.activity.Count(Activity::Kind::kEvent, client(), news.events[sampled]->key(),
+                            end - begin, bytes.size());
       begin = end;
       Put(std::move(bytes));
     }
@@ -233,9 +232,9 @@ class WatchService::Stream final : public WaitingCall,
   void CreateWatcher(WatchSpec spec, const AuditLog::Entry* entry) {
     const absl::Status allowed =
         spec.token_ended ? ToStatus(Error::kInvalidAuthToken)
-                         : service_->context_->PermissionsOf(principal_).CheckRead(spec.range);
-    if (entry != nullptr) service_->audit_->Finish(*entry, allowed, {});
-    service_->hub_->CreateWatcher(id_, std::move(spec));
+                         : parts_.context.PermissionsOf(principal_).CheckRead(spec.range);
+    if (entry != nullptr) parts_.audit.Finish(*entry, allowed, {});
+    parts_.hub.CreateWatcher(id_, std::move(spec));
   }
 
   void ReadNext() {
@@ -248,7 +247,6 @@ class WatchService::Stream final : public WaitingCall,
   }
 
   void OnRequest(const Request& request) {
-    WatchHub* const hub = service_->hub_;
     switch (request.request_union_case()) {
       case Request::kCreateRequest: {
         const WatchCreateRequest& create = request.create_request();
@@ -256,22 +254,22 @@ class WatchService::Stream final : public WaitingCall,
         WatchSpec spec = SpecOf(create);
         spec.token_ended = token_ended_();
         spec.hold = std::make_shared<HeldMemory>(memory_, kWatcherBytes + 2 * range_bytes);
-        auto entry = service_->audit_->Begin(
-            client(), "Watch/Watch", create,
-            {Operation{.key = create.key(), .range_end = create.range_end()}});
-        if (service_->context_->PermissionsOf(principal_).CheckRead(spec.range).ok()) {
+        auto entry =
+            parts_.audit.Begin(client(), "Watch/Watch", create,
+                               {Operation{.key = create.key(), .range_end = create.range_end()}});
+        if (parts_.context.PermissionsOf(principal_).CheckRead(spec.range).ok()) {
           return CreateWatcher(std::move(spec), entry.get());
         }
-        return service_->context_->CatchUp([self = shared_from_this(), entry = std::move(entry),
-                                            spec = std::move(spec)](const absl::Status&) mutable {
+        return parts_.context.CatchUp([self = shared_from_this(), entry = std::move(entry),
+                                       spec = std::move(spec)](const absl::Status&) mutable {
           const MutexLock lock(self->mutex_);  // The hub outlives the end of the stream.
           if (!self->ended_) self->CreateWatcher(std::move(spec), entry.get());
         });
       }
       case Request::kCancelRequest:
-        return hub->Cancel(id_, request.cancel_request().watch_id());
+        return parts_.hub.Cancel(id_, request.cancel_request().watch_id());
       case Request::kProgressRequest:
-        return hub->AskProgress(id_);
+        return parts_.hub.AskProgress(id_);
       case Request::REQUEST_UNION_NOT_SET:
         return ReadNext();
     }
@@ -279,7 +277,7 @@ class WatchService::Stream final : public WaitingCall,
 
   // Encodes the message without its events. They are its last field, so they can be appended.
   std::string EncodeHead(WatchResponse& response, Revision revision) const {
-    service_->context_->FillHeader(response.mutable_header());
+    parts_.context.FillHeader(response.mutable_header());
     response.mutable_header()->set_revision(revision);
     return response.SerializeAsString();
   }
@@ -329,18 +327,17 @@ class WatchService::Stream final : public WaitingCall,
       }
     }
     if (!writing_ && held_back_.exchange(false)) room = true;
-    if (room) service_->hub_->Resume(id_);
+    if (room) parts_.hub.Resume(id_);
     if (reads) ReadNext();
   }
 
-  WatchService* const service_;
+  const Parts& parts_;
   const Principal principal_;
   const std::string address_;
   const uint16_t port_;
   const std::function<bool()> token_ended_;
   const std::weak_ptr<CallMemory> memory_;
-  HeldMemory queued_;  // Resized under the mutex.
-  const size_t request_bytes_max_;
+  HeldMemory queued_;          // Resized under the mutex.
   WatchHub::StreamId id_ = 0;  // Constant once it is open.
 
   // Written under the mutex.
@@ -358,20 +355,16 @@ class WatchService::Stream final : public WaitingCall,
   size_t waiting_bytes_ ABSL_GUARDED_BY(mutex_) = 0;
 };
 
-WatchService::WatchService(ServiceContext* context, WatchHub* hub,
-                           const Authenticator* authenticator, AuditLog* audit)
-    : context_(context), hub_(hub), authenticator_(authenticator), audit_(audit) {}
-
 void WatchService::Watch(const Call& call, Reader<Request>* reader, Writer<Response>* writer) {
-  const auto stream = std::make_shared<Stream>(this, call, reader, writer);
-  stream->Open();
-  context_->waiting().Add(stream);
+  const auto stream = std::make_shared<Stream>(parts_, call, reader, writer);
+  stream->Open(ProgressInterval());
+  parts_.waiting.Add(stream);
   stream->Begin();
 }
 
 absl::Duration WatchService::ProgressInterval() const {
-  const absl::Duration interval = context_->options().watch_progress_interval;
-  const double part = static_cast<double>(context_->runtime().Random() >> 11) * 0x1.0p-53;
+  const absl::Duration interval = parts_.options.watch_progress_interval;
+  const double part = static_cast<double>(parts_.runtime.Random() >> 11) * 0x1.0p-53;
   return interval + interval * kReportJitter * part;
 }
 

@@ -7,8 +7,10 @@
 #pragma once
 
 #include "proto/etcd/rpc.pb.h"
+#include "server/monitor/activity.h"
 #include "server/rpc/call.h"
 #include "server/services/common/context.h"
+#include "server/services/common/waiting_calls.h"
 #include "server/watch/watch_hub.h"
 
 namespace kv::api {
@@ -21,9 +23,17 @@ class WatchService {
   using Request = etcdserverpb::WatchRequest;
   using Response = Encoded<etcdserverpb::WatchResponse>;
 
-  // All outlive every stream.
-  WatchService(ServiceContext* context, WatchHub* hub, const Authenticator* authenticator,
-               AuditLog* audit);
+  struct Parts {
+    const Options& options;
+    ServiceContext& context;
+    Runtime& runtime;
+    Activity& activity;
+    WaitingCalls& waiting;
+    WatchHub& hub;
+    const Authenticator& authenticator;
+    AuditLog& audit;
+  };
+  explicit WatchService(const Parts& parts) : parts_(parts) {}
 
   void Watch(const Call& call, Reader<Request>* reader, Writer<Response>* writer);
 
@@ -33,10 +43,7 @@ class WatchService {
   // The interval plus up to 10 %, so that the streams do not all report progress at once.
   absl::Duration ProgressInterval() const;
 
-  ServiceContext* const context_;
-  WatchHub* const hub_;
-  const Authenticator* const authenticator_;
-  AuditLog* const audit_;
+  const Parts parts_;
 };
 
 }  // namespace kv::api

@@ -124,8 +124,8 @@ class Services::Running {
     status.set_disk_free_bytes(space.disk().free);
     *status.mutable_memory() = ReadMemory();
     if (parts_.admin.describe) parts_.admin.describe(status);
-    if (const std::string lost = services_.audit().warning(); !lost.empty())
-      status.add_warnings(lost);
+    const absl::Status audit = services_.audit().CheckNoLinesLost();
+    if (!audit.ok()) status.add_warnings(std::string(Message(audit)));
   }
 
   Gauges ReadGauges() {

@@ -160,7 +160,8 @@ class ElectionService::Observer final : public WaitingCall,
 
   void CountUntaken(size_t bytes) ABSL_EXCLUSIVE_LOCKS_REQUIRED(mutex_) {
     untaken_bytes_ = bytes;
-    if (!MUTANT("memory.observer_queue_not_counted")) held_.Resize(bytes);
+    if (MUTANT("memory.observer_queue_not_counted")) return;
+    held_.Resize(bytes);
   }
 
   void Write(LeaderResponse response) ABSL_EXCLUSIVE_LOCKS_REQUIRED(mutex_) {

@@ -169,14 +169,13 @@ void AuditLog::WriteRefusal(const ClientName& client, std::string_view method,
   file_.write(CallerFields(client, method) + OperationsField({}) + ResultFields(status));
 }
 
-std::string AuditLog::warning() const {
+absl::Status AuditLog::CheckNoLinesLost() const {
   const MutexLock lock(mutex_);
-  if (runtime_->Uptime() > lost_at_ + absl::Minutes(10)) return {};
-  return fmt::format(
-      "the audit log has lost lines ({} since the start); check the space and the speed of the "
-      "disk "
-      "of --audit-log",
-      lost_lines_);
+  if (runtime_->Uptime() > lost_at_ + absl::Minutes(10)) return absl::OkStatus();
+  return MakeStatus(absl::StatusCode::kDataLoss,
+                    "the audit log has lost lines ({} since the start); check the space and the "
+                    "speed of the disk of --audit-log",
+                    lost_lines_);
 }
 
 bool AuditLog::Admit(Limit& limit) {
@@ -207,7 +206,7 @@ void AuditLog::ReportDropped() {
     lost_lines_ = file_.lost_lines();
     lost_at_ = now;
   }
-  spdlog::error("{}", warning());
+  spdlog::error("{}", Message(CheckNoLinesLost()));
 }
 
 }  // namespace kv::api

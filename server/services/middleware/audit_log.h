@@ -66,8 +66,8 @@ class AuditLog {
   // Logs how many lines the rate limits have dropped and the file has lost, at most every ten
   // seconds.
   void ReportDropped();
-  // For the operator, if the file has lost lines in the last ten minutes. Otherwise empty.
-  std::string warning() const;
+  // Fails if the file has lost lines in the last ten minutes.
+  absl::Status CheckNoLinesLost() const;
 
  private:
   struct Limit {

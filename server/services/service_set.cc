@@ -13,9 +13,9 @@ namespace {
 
 using namespace etcdserverpb;  // NOLINT(google-build-using-namespace): most of its names are used.
 
-// For the sizes of disk and database, and the membership.
+// How often the cached disk usage, database size and membership are updated.
 constexpr absl::Duration kRefreshInterval = absl::Seconds(1);
-// More than processors, because these threads mostly wait for the disk.
+// There may be more threads than processors, because they mostly wait for the disk.
 constexpr int kPointReadThreads = 4;
 constexpr int kLongReadsRunning = 2;
 
@@ -74,7 +74,7 @@ void ServiceSet::BeginStop() {
   draining_ = true;
   context_.BeginStop();
   handle_->Close();
-  loop_->Stop();  // Before `health_`, which it notifies.
+  loop_->Stop();  // The loop calls `health_`, so it must stop first.
   health_.Stop();
   maintenance_.Stop();
   waiting_.Stop();
@@ -180,7 +180,7 @@ void ServiceSet::Refresh() {
   loop_->PostAfter(kRefreshInterval, [this] { Refresh(); });
 }
 
-// On the services loop: reacts to changes of the state and of the leader.
+// Reacts to changes of the state and of the leader. Runs on the services loop.
 void ServiceSet::FollowReplica() {
   space_.KeepAlarm();
   if (auto users = parts_.machine->users(); users != users_) {
@@ -195,8 +195,7 @@ void ServiceSet::FollowReplica() {
   if (context_.LeaderLost()) waiting_.EndWithoutLeader();
 }
 
-// On the services loop: compacts as --auto-compaction-* demands. If that fails, the next
-// compaction includes it.
+// Compacts as --auto-compaction-* demands. Does not retry, because the next compaction catches up.
 void ServiceSet::Compact() {
   using Role = AutoCompactor::Role;
   const AppliedState head = parts_.machine->applied_state();

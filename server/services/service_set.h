@@ -37,7 +37,7 @@ class ServiceSet {
   void Start();              // Starts the periodic work.
   void Drain();              // See Services::Drain.
   void BeginStop();          // Ends the periodic work, and the calls that have no time limit.
-  void Stop();               // After BeginStop and the last call.
+  void Stop();               // Call it after BeginStop, when the last call has ended.
 
   ServiceContext& context() { return context_; }
   SpaceGuard& space() { return space_; }
@@ -57,7 +57,7 @@ class ServiceSet {
   const Options options_;
   const Services::Parts parts_;
   const Environment environment_;
-  // Also reads history for watchers, and serves probes.
+  // The pool for point reads. It also reads history for watchers, and serves probes.
   const std::unique_ptr<Executor> point_pool_;
   const std::unique_ptr<Executor> long_pool_;
   ReadScheduler reads_;
@@ -66,8 +66,8 @@ class ServiceSet {
   WaitingCalls waiting_;
   ServiceContext context_;
   WatchHub hub_;
-  AutoCompactor compactor_;             // Only for the services loop.
-  std::shared_ptr<const Users> users_;  // Likewise: those that the hub was last told to check.
+  AutoCompactor compactor_;             // Only the services loop uses it.
+  std::shared_ptr<const Users> users_;  // The users that FollowReplica saw last.
   auth::Tokens tokens_{options_.auth,
                        {.machine = parts_.machine,
                         .cluster_id = parts_.replica->cluster_id(),
@@ -102,7 +102,7 @@ class ServiceSet {
   ReflectionService reflection_;
   RpcMethods methods_;
   std::atomic<bool> draining_ = false;
-  bool serving_ = false;  // Only for the services loop.
+  bool serving_ = false;  // Only the services loop uses it.
   const std::shared_ptr<LoopHandle> handle_ = std::make_shared<LoopHandle>();
   const std::unique_ptr<Loop> loop_;
 };

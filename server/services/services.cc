@@ -18,9 +18,9 @@ namespace {
 using etcdserverpb::CORRUPT;
 using etcdserverpb::NOSPACE;
 
-// Below the usual timeout of a prober.
+// A probe's read must end before the usual timeout of a prober.
 constexpr absl::Duration kProbeReadTimeout = absl::Seconds(3);
-// A raft loop that is alive answers a read within this deadline.
+// A raft loop that is alive answers a read within this timeout.
 constexpr absl::Duration kProbeLoopTimeout = absl::Milliseconds(100);
 constexpr Index kLagMax = 5000;  // Committed entries that a ready member may still have to apply.
 
@@ -57,12 +57,11 @@ class Services::Running {
       : options_(options),
         parts_(WithHandlers(parts)),
         memory_guard_(parts.machine),
-        services_(
-            options, parts_,
-            {.queued_response_bytes = [this] { return server_.queued_response_bytes(); },
-             .each_second = [this] { memory_guard_.Measure(); },
-             // Never reached, because the same clients run out of the client port's memory first.
-             .watch = {.watcher_bytes_max = options.memory_bytes_max}}) {}
+        services_(options, parts_,
+                  {.queued_response_bytes = [this] { return server_.queued_response_bytes(); },
+                   .each_second = [this] { memory_guard_.Measure(); },
+                   // This limit is never reached, because the client port's memory runs out first.
+                   .watch = {.watcher_bytes_max = options.memory_bytes_max}}) {}
   ~Running() { Stop(absl::ZeroDuration()); }
 
   absl::Status Start() {
@@ -199,7 +198,7 @@ class Services::Running {
       RETURN_IF_ERROR(context_.CheckNotSteppedAside());
       return no_alarm(CORRUPT, "alarm activated: CORRUPT")();
     });
-    // Not for kHealthSerializable, which is a common liveness probe. A restart repairs nothing.
+    // kHealthSerializable ignores damage: it is a liveness probe, and a restart repairs nothing.
     add_check(ProbeKind::kHealth, "DAMAGE", [this] { return context_.CheckNotSteppedAside(); });
     for (const ProbeKind kind : {ProbeKind::kHealth, ProbeKind::kHealthSerializable}) {
       add_check(kind, "NOSPACE", no_alarm(NOSPACE, "ALARM NOSPACE"));
@@ -223,14 +222,14 @@ class Services::Running {
 
   absl::Status ReadOneKey() const {
     etcdserverpb::RangeRequest request;
-    request.set_key("a");  // Any key; it need not exist.
+    request.set_key("a");  // The key need not exist.
     request.set_keys_only(true);
     const absl::Status read = parts_.machine->Range(request).status();
     return absl::IsDataLoss(read) ? absl::OkStatus() : read;  // Damage has probes of its own.
   }
 
   void ReadLocally(Probe::Done done) {
-    // Not through the ReadScheduler, where it would wait for the reads of all clients.
+    // Bypass the ReadScheduler, where the probe would wait for the reads of all clients.
     context_.After(absl::ZeroDuration(),
                    [this, done = std::move(done)]() mutable { std::move(done)(ReadOneKey()); });
   }
@@ -245,7 +244,7 @@ class Services::Running {
 
   const Options options_;
   const Parts parts_;
-  MemoryGuard memory_guard_;  // Only for the services loop.
+  MemoryGuard memory_guard_;  // Only the services loop uses it.
   ServiceSet services_;
   ServiceContext& context_ = services_.context();
   Monitor monitor_{{.runtime = parts_.runtime,

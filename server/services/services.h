@@ -42,35 +42,35 @@ namespace kv::api {
 struct Options {
   std::vector<std::string> listen_client_urls = {};
   std::vector<std::string> listen_client_http_urls = {};
-  const tls::Credentials* tls = nullptr;          // For https:// URLs. Outlives the services.
+  const tls::Credentials* tls = nullptr;          // Needed for https://. Must outlive the services.
   bool json_gateway = true;                       // --enable-grpc-gateway
   bool console = true;                            // --console
   std::vector<std::string> allowed_origins = {};  // --cors
   std::vector<std::string> allowed_hosts = {};    // --host-whitelist
   HttpRoutes routes = {};                         // Probes, metrics, version and console.
-  // The disk of the data directory (space_guard.h). Empty: it has no limit.
+  // Measures the disk of the data directory (space_guard.h). If unset, the disk has no limit.
   std::function<std::optional<DiskSpace>()> measure_disk = {};
   absl::Duration election_timeout = absl::Seconds(1);
   size_t request_bytes_max = 1536 << 10;  // --max-request-bytes
   size_t txn_ops_max = 128;               // --max-txn-ops
-  int64_t quota_bytes = 0;                // --quota-backend-bytes; <= 0: no quota.
+  int64_t quota_bytes = 0;                // --quota-backend-bytes; 0 or less means no quota.
   size_t learners_max = 1;                // --max-learners
   AutoCompaction auto_compaction = {};    // --auto-compaction-*
 
-  uint32_t concurrent_streams_max = 1024;                // Per connection.
-  absl::Duration keepalive_min_time = absl::Seconds(5);  // Between two pings of a client.
-  absl::Duration keepalive_interval = absl::Hours(2);    // Between two pings of the server.
+  uint32_t concurrent_streams_max = 1024;                // The limit for each connection.
+  absl::Duration keepalive_min_time = absl::Seconds(5);  // The least time between client pings.
+  absl::Duration keepalive_interval = absl::Hours(2);    // The time between server pings.
   absl::Duration keepalive_timeout = absl::Seconds(20);
-  absl::Duration watch_progress_interval =
-      absl::Minutes(10);  // Between two progress notifications.
+  absl::Duration watch_progress_interval = absl::Minutes(10);
   // The limit of the memory for all clients together (server/http/client_memory.h).
   size_t memory_bytes_max = size_t{512} << 20;
-  size_t range_bytes_max = size_t{256} << 20;  // Of one response. At most half of that memory.
+  // The size limit of one response. It is at most half of memory_bytes_max.
+  size_t range_bytes_max = size_t{256} << 20;
   // Memory that each member may need to apply one deletion of many keys.
   size_t deletion_bytes_max = size_t{1} << 30;
   auth::Settings auth = {};
   bool certificates_name_users = false;                   // --client-cert-auth
-  uint64_t processors = 1;                                // That the process may use.
+  uint64_t processors = 1;                                // The processors that kvd may use.
   absl::Duration slow_request = absl::Milliseconds(300);  // --warning-unary-request-duration
   AuditFile audit = {};
 };
@@ -80,20 +80,20 @@ absl::Duration RequestTimeout(const Options& options);
 
 class Services {
  public:
-  // All must outlive the services.
+  // All parts must outlive the services.
   struct Parts {
     Runtime* runtime = nullptr;
     Replica* replica = nullptr;
     KvMachine* machine = nullptr;
     Metrics* metrics = nullptr;
-    Probes* probes = nullptr;  // Open while the services run. May be null.
+    Probes* probes = nullptr;  // Optional. The probes are open while the services run.
     LeaseManager* leases = nullptr;
     AdminHandlers admin = {};
-    // Null unless Options::auth asks for them.
+    // These two verifiers of tokens are null unless Options::auth enables them.
     const auth::JwtKeys* jwt = nullptr;
     auth::ServiceAccounts* service_accounts = nullptr;
     auth::Sources sources = {};
-    Network* network = nullptr;  // See Monitor.
+    Network* network = nullptr;  // The Monitor uses it to query the other members.
   };
   Services(const Options& options, const Parts& parts);
   ~Services();  // Stops at once if it was not stopped.
@@ -114,7 +114,7 @@ class Services {
   void Stop(absl::Duration grace);
 
   Monitor& monitor();
-  int port() const;  // Of the first URL.
+  int port() const;  // The port of the first URL.
 
  private:
   class Running;

@@ -43,7 +43,7 @@ void WaitingPort::CheckRoot(const Call& call, absl::AnyInvocable<void(absl::Stat
   }
   const std::pair<std::string, std::string> given =
       absl::StrSplit(credentials, absl::MaxSplits(':', 1));
-  // The hash is not needed. It makes each guess as slow as at a member.
+  // The hash is discarded. Computing it makes each guess as slow as a login at a member.
   auto hashed = [this, call, given,
                  done = std::move(done)](const absl::StatusOr<std::string>& hash) mutable {
     if (!hash.ok()) return std::move(done)(hash.status());
@@ -74,7 +74,7 @@ RpcMethod WaitingPort::Guard(const Method& rule, RpcMetrics* metrics, RpcMethod 
         call->call().principal.user = kRoot;
         return start(call, std::move(message));
       }
-      // A wrong password has its own line.
+      // CheckRoot has already logged a wrong password.
       if (absl::IsUnauthenticated(status)) audit_.Refused(call->call(), rule, status);
       RefuseCall(*call, metrics, std::move(status));
     };

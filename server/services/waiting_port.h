@@ -1,4 +1,4 @@
-// The client port of a process that is not a member, not yet or not any more. It serves
+// The client port of a process that is not yet a member, or no longer one. It serves
 // kvd.v1.Admin. All other calls fail with Unavailable and the reason, so that clients try another
 // endpoint and operators see what the process waits for.
 //
@@ -58,7 +58,7 @@ class WaitingPort {
   AdminService admin_;
   const std::function<std::string()> reason_;
   const std::string root_password_file_;
-  std::optional<auth::Passwords> passwords_;  // Only with that file.
+  std::optional<auth::Passwords> passwords_;  // Set only with --auth-root-password-file.
   HttpServer server_;
 };
 

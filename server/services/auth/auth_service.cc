@@ -21,7 +21,7 @@ namespace pb = etcdserverpb;
 using kvd::internal::Kind;
 
 constexpr absl::Duration kKeepTokensEvery = absl::Milliseconds(250);
-// Each command that records tokens writes all of them again. So the pause after it grows with them.
+// A command that records tokens rewrites all tokens, so the pause after it grows with their number.
 constexpr absl::Duration kRecordPausePerToken = absl::Microseconds(2);
 constexpr absl::Duration kRootPasswordPoll = absl::Milliseconds(500);
 
@@ -30,7 +30,7 @@ absl::Status ManagedByFlag(std::string_view rule) {
                     "this member runs with --auth-root-password-file: {}", rule);
 }
 
-// The answers to the methods that only read.
+// Fills the responses of the methods that only read.
 struct Asker {
   const Users& state;
   const Principal& principal;
@@ -121,7 +121,7 @@ void AuthService::Stop() {
   loop_->Stop();
 }
 
-// A learner answers too, or no user could ask it for its status.
+// Learners accept logins too, because a user must log in to get their status.
 void AuthService::Authenticate(const Call& call, pb::AuthenticateRequest request, LoggedIn done) {
   parts_.context.CatchUp(
       OnLoop(handle_, [this, call, request = std::move(request),
@@ -218,7 +218,7 @@ void AuthService::ChangeWithHash(const Call& call, Kind kind, Request request, C
   passwords_.Hash(call, std::move(*request.mutable_password()), std::move(change));
 }
 
-// One change at a time, because each writes all users and roles again.
+// Only one change runs at a time, because each change rewrites all users and roles.
 void AuthService::Change(const Call& call, Kind kind, std::string body, Changed done) {
   absl::Status status = CheckEntryBytes(body.size(), parts_.options.request_bytes_max);
   if (!status.ok()) return std::move(done)(std::move(status));
@@ -268,7 +268,7 @@ void AuthService::KeepTokens() {
                          OnLoop(handle_, proposed));
 }
 
-// The logins get their tokens also if the command fails. KeepTokens then repeats it.
+// The waiting logins get their tokens even if the command fails. KeepTokens then retries it.
 void AuthService::RecordTokens() {
   if (std::exchange(recording_, true)) return;
   auto proposed = [this, logins = std::exchange(unrecorded_, {})](const ProposalResult&) mutable {
@@ -287,8 +287,8 @@ void AuthService::RecordTokens() {
       });
 }
 
-// Any member enables users. After that only the leader sets the password, because the files of the
-// members differ while it is being changed.
+// Any member may enable authentication. After that, only the leader sets the password, because the
+// members' files differ while an operator changes it.
 void AuthService::KeepRootPassword() {
   const std::shared_ptr<const Users> state = parts_.machine.users();
   const absl::StatusOr<std::string> password =

@@ -39,16 +39,15 @@ class AuthService {
   explicit AuthService(const Parts& parts);
   ~AuthService() { Stop(); }
 
-  // Registers the methods. From now on the service keeps the password of root as
-  // --auth-root-password-file says.
+  // Registers the methods, and starts to keep root's password equal to --auth-root-password-file.
   void Start(RpcService& rpcs);
-  // Until users are disabled, records the use of tokens, and as the leader replaces the signing
-  // key. Any thread.
+  // Starts periodic work that runs until authentication is disabled: it records the use of tokens,
+  // and the leader rotates the signing key.
   void StartKeepingTokens();
-  void Stop();  // After the last call.
+  void Stop();  // Must be called after the last request has ended.
 
  private:
-  // The responses to all changes have only a header, so they are the same bytes.
+  // The responses to all changes have only a header, so one type serves for all.
   using Changed = Done<Encoded<etcdserverpb::AuthEnableResponse>>;
   using LoggedIn = Done<etcdserverpb::AuthenticateResponse>;
 
@@ -77,11 +76,11 @@ class AuthService {
   const Parts parts_;
   Throttle throttle_;
 
-  // Of the loop.
+  // Only `loop_` uses these four fields.
   bool keeping_tokens_ = false;  // KeepTokens will run again.
-  bool recording_ = false;       // A command of RecordTokens is under way, or the pause after it.
-  std::vector<Loop::Task> unrecorded_;  // Each responds to a login after the next such command.
-  absl::Status root_file_error_;        // The last one that was logged.
+  bool recording_ = false;       // RecordTokens is waiting for its command, or pausing after it.
+  std::vector<Loop::Task> unrecorded_;  // The responses to logins that wait for RecordTokens.
+  absl::Status root_file_error_;        // The result of the last read, to log an error only once.
 
   const std::shared_ptr<LoopHandle> handle_ = std::make_shared<LoopHandle>();
   const std::unique_ptr<Loop> loop_;

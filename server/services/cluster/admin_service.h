@@ -16,13 +16,13 @@ class RpcService;
 // Each handler may be called from any thread, does not block, and calls its `Done` once.
 struct AdminHandlers {
   std::function<void(Done<kvd::v1::NodeStatusResponse>)> node_status;
-  std::function<kvd::v1::Memory()> memory = {};  // For the status; may be empty.
+  std::function<kvd::v1::Memory()> memory = {};  // Optional. Reports the memory usage.
   std::function<void(const Call&, kvd::v1::RecoverPlanRequest, Done<kvd::v1::RecoverPlanResponse>)>
       plan;
   std::function<void(uint64_t cluster_id, Done<kvd::v1::ForgetClusterResponse>)> forget;
-  // Adds the backup, the certificates and the warnings of a member. May be empty.
+  // Adds the backup, the certificates and the warnings of a member. Optional.
   std::function<void(kvd::v1::MemberStatus&)> describe = {};
-  Monitor* monitor = nullptr;  // Null: the methods about the whole cluster are not served.
+  Monitor* monitor = nullptr;  // If null, the methods about the whole cluster are not served.
 };
 
 class AdminService {

@@ -27,7 +27,7 @@ using etcdserverpb::MemberRemoveResponse;
 using etcdserverpb::MemberUpdateRequest;
 using etcdserverpb::MemberUpdateResponse;
 
-// Before a retry, if another change of the members is in progress.
+// The delay before a retry if another change of the members is in progress.
 constexpr absl::Duration kRetryDelay = absl::Milliseconds(20);
 
 void Fill(const ShownMember& shown, Member* member) {
@@ -38,7 +38,7 @@ void Fill(const ShownMember& shown, Member* member) {
   for (const std::string& url : shown.record.client_urls) member->add_clienturls(url);
 }
 
-// A response with all members. Its header has no revision, as etcd's.
+// Returns a response that lists all members. As in etcd, its header has no revision.
 template <typename Response>
 Response AnswerWith(const ServiceContext& context, const raft::Members& members) {
   Response response;

@@ -61,7 +61,7 @@ raft::MemberChange ChangeOf(const raft::Members& members, raft::MemberTarget tar
   return change;
 }
 
-// As etcd, which refuses any path, "/" included.
+// As in etcd, a peer URL must not have a path, not even "/".
 bool IsPeerUrl(std::string_view text) {
   const absl::StatusOr<Url> url = ParseUrlOrSocket(text);
   return url.ok() && url->scheme != Url::Scheme::kNone && !text.ends_with('/');

@@ -1,9 +1,8 @@
 // Plans changes of the members, by etcd's rules and with its error texts.
 //
-// Pure functions. A plan is only valid for the members that it was made for (MemberChange::from),
-// so two concurrent requests cannot both pass a rule that only allows one of them. A member that
-// was added as a voter counts as a voter in every rule, although it has no vote until it has
-// started.
+// The functions are pure. A plan is valid only for the members in MemberChange::from, so two
+// concurrent requests cannot both pass a rule that allows only one. A member that was added as a
+// voter counts as a voter in every rule, although it has no vote until it has caught up.
 #pragma once
 
 #include <cstddef>
@@ -23,7 +22,7 @@ struct ShownMember {
   MemberRecord record{};
   bool started() const { return !record.name.empty(); }
 };
-// Sorted by the first peer URL, as in etcd.
+// Returns the members, sorted by their first peer URL, as in etcd.
 std::vector<ShownMember> ShownMembers(const raft::Members& members);
 
 struct NewMember {

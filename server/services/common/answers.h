@@ -52,7 +52,7 @@ Done<From> Mapped(Done<To> done, Convert convert) {
   };
 }
 
-// The same for the encoded response of another service.
+// Like Mapped, but first decodes the response of another service.
 template <typename From, typename To, typename Convert>
 Done<Encoded<From>> Converted(Done<To> done, Convert convert) {
   return Mapped<Encoded<From>>(std::move(done),
@@ -63,7 +63,7 @@ Done<Encoded<From>> Converted(Done<To> done, Convert convert) {
                                });
 }
 
-// A response that has only the header of another one.
+// Returns a response that contains only the header of `from`.
 template <typename To, typename From>
 To WithHeaderOf(const From& from) {
   To response;

@@ -12,7 +12,7 @@
 namespace kv::api {
 namespace {
 
-constexpr int kLeaderlessElections = 3;  // Election timeouts until LeaderLost.
+constexpr int kLeaderlessElections = 3;  // LeaderLost waits for this many election timeouts.
 
 }  // namespace
 
@@ -36,7 +36,7 @@ absl::Status ServiceContext::Admit(const Call& call, ServedBy served_by, bool ta
   if (served_by == ServedBy::kVoters && learner()) return ToStatus(Error::kNotSupportedForLearner);
   if (!call.api_version_ok) return ToStatus(Error::kInvalidClientApiVersion);
   // The watchers of a killed leader arrive here during the election, and etcd's client would not
-  // try again. So a new stream waits as long as an open one.
+  // try again. So a new stream is refused only when open streams would be ended too.
   if (call.require_leader && (takes_stream ? LeaderLost() : replica_.leader() == 0)) {
     return ToStatus(Error::kNoLeader);
   }
@@ -77,7 +77,7 @@ void ServiceContext::FillCurrentHeader(etcdserverpb::ResponseHeader* header) con
 }
 
 std::string ServiceContext::WithHeader(std::string response) const {
-  // Field 1. Its length fits into one byte, because a revision takes at most 11 bytes.
+  // The header is field 1. Its length fits into one byte, because it contains only a revision.
   constexpr char kHeaderTag = 0x0a;
   etcdserverpb::ResponseHeader header;
   size_t header_bytes = 0;

@@ -31,36 +31,35 @@ namespace kv::api {
 
 class SpaceGuard;
 
-// Thread-safe. Outlives every call.
+// Thread-safe. The context outlives every call.
 class ServiceContext {
  public:
   // `pool` runs short tasks that may block on the disk. All arguments must outlive the context.
   ServiceContext(const Options& options, Runtime& runtime, Replica& replica, KvMachine& machine,
                  SpaceGuard& space, Executor& pool);
 
-  // The checks that etcd makes on every call before it looks at the request. `takes_stream` is
-  // that of the RpcMethod.
+  // Makes etcd's checks that come before a request is read. For `takes_stream`, see RpcMethod.
   absl::Status Admit(const Call& call, ServedBy served_by, bool takes_stream) const;
 
-  // By the users that this member has applied. The keys of leases are not checked.
+  // Uses the users and roles that this member has applied. The result does not check leases' keys.
   Permissions PermissionsOf(const Principal& principal) const;
   bool users_required() const { return !options_.auth.root_password_file.empty(); }
-  // Fails while users are required and about to be enabled, so that no stranger comes first.
+  // Rejects requests until authentication is enabled, if the settings require it.
   absl::Status CheckUsersReady() const;
 
-  // The time left for the replica: the client's deadline or the request timeout, whichever is less.
+  // Returns the client's timeout or the server's request timeout, whichever is shorter.
   absl::Duration TimeFor(const Call& call) const;
 
   // Sets cluster_id, member_id and raft_term, and keeps the revision.
   void FillHeader(etcdserverpb::ResponseHeader* header) const;
-  // Sets these and the current revision.
+  // Like FillHeader, but also sets the current revision.
   void FillCurrentHeader(etcdserverpb::ResponseHeader* header) const;
-  // FillHeader for an encoded response of the machine. Its first field must be the header.
+  // Applies FillHeader to an encoded reply of the machine, whose first field must be the header.
   std::string WithHeader(std::string response) const;
 
   // Responses that cannot be read in pages are in memory twice: as a message, and encoded.
   size_t UnpagedBytesMax() const { return options_.range_bytes_max / 2; }
-  // About what the values of a range take in memory before such a response can be built from them.
+  // Estimates the memory that the values of a range need while an unpaged response is built.
   size_t ExpectedBytes(const etcdserverpb::RangeRequest& request) const;
 
   // Proposes the command as the client's user. The machine's reply becomes the response.
@@ -106,7 +105,7 @@ class ServiceContext {
     throttle.Acquire(call.connection, cost, bytes, std::move(propose));
   }
 
-  // Refuses a write because there is no space. As etcd, it raises this member's NOSPACE alarm
+  // Refuses a write because there is no space. Like etcd, it raises this member's NOSPACE alarm
   // first, then passes etcd's error to `then`.
   using Then = absl::AnyInvocable<void(absl::Status) &&>;
   void RaiseNoSpace(const Call& call, int64_t bytes, Then then);
@@ -118,25 +117,25 @@ class ServiceContext {
   auto ReadIndex(const Call& call) const {
     return Await<absl::Status>([&](Then then) { Read(call, std::move(then)); });
   }
-  // Read, before a request is refused for lack of a right that may just have been granted. Gives
-  // up soon if there is no quorum.
+  // Like Read, but fails soon without a quorum. Call it before you refuse a request for lack of a
+  // permission, because the permission may just have been granted.
   void CatchUp(Then then) const;
   // Runs `task` on a thread that may block on the disk, but only for a short time.
   void After(absl::Duration delay, Loop::Task task) { pool_.PostAfter(delay, std::move(task)); }
 
-  // Shutdown has begun: work without a time limit ends itself.
+  // Marks the start of the shutdown. Work without a timeout polls stopping() and ends early.
   void BeginStop() { stopping_ = true; }
   bool stopping() const { return stopping_.load(std::memory_order_relaxed); }
 
-  // By the members that this member has applied. On a voter it reads one atomic.
+  // Whether this member is a learner in its applied state. On a voter, this only reads an atomic.
   bool learner() const;
   bool added_as_voter() const;  // Such a member is a learner until it has caught up.
-  // Streams with `hasleader` must end: there has long been no leader, or damage has stalled this
-  // member.
+  // Whether streams with `hasleader` must end, because there has been no leader for three election
+  // timeouts, or because damage has stalled this member.
   bool LeaderLost() const;
   // Fails if clients should use other members, because this one is damaged and they are not.
   absl::Status CheckNotSteppedAside() const;
-  // Call it about once a second. Updates what is too expensive to find out for every request.
+  // Updates the cache behind learner(). Call it about once a second.
   void Refresh();
 
  private:
@@ -147,7 +146,7 @@ class ServiceContext {
   SpaceGuard& space_;
   Executor& pool_;
   std::atomic<bool> stopping_ = false;
-  std::atomic<bool> was_learner_ = false;  // At the last Refresh.
+  std::atomic<bool> was_learner_ = false;  // The state at the last Refresh.
 };
 
 }  // namespace kv::api

@@ -33,21 +33,20 @@ class InnerCalls {
   LeaseService* const lease_;
 };
 
-// The error with its text for clients, and the code Unknown.
+// Returns an error with the code Unknown and the text that a client would get for `status`.
 absl::Status AsUnknown(const absl::Status& status);
 
 // The keys of a lock or an election have the prefix NAME/.
 std::string PrefixOf(const std::string& name);
 // The range end that selects all keys with the prefix.
 std::string EndOfPrefix(std::string prefix);
-// The oldest key under the prefix.
+// Returns a request for the oldest key under the prefix.
 etcdserverpb::RangeRequest OldestUnder(const std::string& prefix);
-// The newest key under the prefix that is older than `revision`.
+// Returns a request for the newest key under the prefix that is older than `revision`.
 etcdserverpb::RangeRequest NewestBefore(const std::string& prefix, Revision revision);
-// A transaction with the condition that the key was created at `revision`; 0: that it does not
-// exist.
+// Returns a transaction that succeeds if the key was created at `revision`. A missing key has 0.
 etcdserverpb::TxnRequest IfCreatedAt(const std::string& key, Revision revision);
-// The same for the revision of the key's last put.
+// Like IfCreatedAt, but compares the revision of the key's last put.
 etcdserverpb::TxnRequest IfPutAt(const std::string& key, Revision revision);
 
 }  // namespace kv::api

@@ -81,7 +81,7 @@ bool Collides(std::string_view put, const Written& written) {
 std::optional<Written> CheckOverlaps(const Ops& ops);
 
 // Adds the keys of both branches of a nested transaction. Only one branch runs, so both may write
-// the same key. False: a key conflicts with `written`.
+// the same key. Returns false if a key conflicts with `written`.
 bool AddNested(const TxnRequest& txn, Written* written) {
   std::optional<Written> then = CheckOverlaps(txn.success());
   std::optional<Written> otherwise = CheckOverlaps(txn.failure());
@@ -98,7 +98,7 @@ bool AddNested(const TxnRequest& txn, Written* written) {
   return true;
 }
 
-// Nothing if a key is written twice. The order is etcd's: deletes of this level, nested
+// Returns nullopt if a key is written twice. The order is etcd's: deletes of this level, nested
 // transactions, puts of this level. So a nested put conflicts with deletes of this level and of
 // earlier nested transactions, but not of later ones.
 std::optional<Written> CheckOverlaps(const Ops& ops) {
@@ -214,8 +214,8 @@ absl::Status CheckTxn(const TxnRequest& request, size_t ops_max) {
 }
 
 size_t EntryBytes(size_t request_bytes) {
-  // A header with the request's id (two bytes of tag, length, tag, nine bytes for most ids), then
-  // the request as a field: tag, length, bytes.
+  // etcd's entry begins with a header for the request's id: a tag of two bytes, a length, a tag,
+  // and nine bytes for most ids. The request follows with its own tag and length.
   constexpr size_t kHeaderBytes = 2 + 1 + 1 + 9;
   const size_t length_bytes = google::protobuf::io::CodedOutputStream::VarintSize64(request_bytes);
   return kHeaderBytes + 1 + length_bytes + request_bytes;
@@ -227,7 +227,7 @@ absl::Status CheckEntryBytes(size_t request_bytes, size_t bytes_max) {
 }
 
 absl::StatusOr<std::string> DowngradeTarget(std::string_view version) {
-  // major.minor, or major.minor.patch with an optional suffix that starts with '-' or '+'.
+  // The format is major.minor or major.minor.patch. A suffix with '-' or '+' may follow the patch.
   std::string_view rest = version;
   std::vector<int> numbers;
   while (numbers.size() < 3) {

@@ -19,9 +19,8 @@ class TxnRequest;
 
 namespace kv::api {
 
-// Maximum depth of nested transactions. Deeper ones fail with "too many operations". protobuf does
-// not even decode more than 100 nested messages, and each level has two. Each level may use as many
-// operations as the levels above left of the limit.
+// The maximum depth of nested transactions. Deeper ones fail with "too many operations". Each level
+// takes two nested messages, and protobuf decodes at most 100.
 inline constexpr int kTxnDepthMax = 40;
 
 absl::Status CheckRange(const etcdserverpb::RangeRequest& request);
@@ -30,8 +29,7 @@ absl::Status CheckPut(const etcdserverpb::PutRequest& request);
 absl::Status CheckDeleteRange(const etcdserverpb::DeleteRangeRequest& request);
 absl::Status CheckTxn(const etcdserverpb::TxnRequest& request, size_t ops_max);
 
-// The size of the log entry that etcd would write for a request: its limit applies to the request
-// and its envelope.
+// The size of the log entry that etcd would write for a request. etcd's size limit applies to it.
 size_t EntryBytes(size_t request_bytes);
 absl::Status CheckEntryBytes(size_t request_bytes, size_t bytes_max);
 
@@ -39,7 +37,7 @@ absl::Status CheckEntryBytes(size_t request_bytes, size_t bytes_max);
 // must be the minor version before this one.
 absl::StatusOr<std::string> DowngradeTarget(std::string_view version);
 
-// Bytes that a write counts for against the quota, as in etcd: 256 + key + value for a put, the
+// The bytes that a write counts against the quota, as in etcd: 256 + key + value for a put, the
 // puts of the larger branch for a transaction, nothing for a delete. Unlike in etcd, nested
 // transactions count, because they could otherwise fill the disk.
 int64_t QuotaCost(const etcdserverpb::PutRequest& request);
@@ -48,7 +46,7 @@ int64_t QuotaCost(const etcdserverpb::TxnRequest& request);
 // Whether all operations are reads, so that the transaction need not enter the log. A nested
 // transaction counts as a write.
 bool OnlyReads(const etcdserverpb::TxnRequest& request);
-// Whether all those reads are serializable.
+// Whether all operations are serializable reads.
 bool OnlySerializable(const etcdserverpb::TxnRequest& request);
 
 }  // namespace kv::api

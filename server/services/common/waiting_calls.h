@@ -17,7 +17,7 @@ class WaitingCall {
   virtual ~WaitingCall() = default;
   // Responds with `status`, unless the call has already responded, and stops waiting.
   virtual void End(absl::Status status) = 0;
-  // The client asked that the call ends when there is no leader (`hasleader`).
+  // Whether the client asked to end the call when there is no leader (`hasleader`).
   bool needs_leader() const { return needs_leader_; }
 
  private:
@@ -30,7 +30,7 @@ class WaitingCall {
 // Thread-safe. Ends calls in the order in which they were added.
 class WaitingCalls {
  public:
-  // After Stop, ends the call at once.
+  // If Stop was already called, Add ends the call at once.
   void Add(std::shared_ptr<WaitingCall> call);
   void Remove(const std::shared_ptr<WaitingCall>& call);
   void EndWithoutLeader();

@@ -62,7 +62,7 @@ void HealthService::Notify(const std::shared_ptr<Watcher>& watcher) {
   Response response;
   response.set_status(status);
   watcher->writer->Write(std::move(response), [this, watcher](bool taken) {
-    if (!taken) return;  // OnGone ends it.
+    if (!taken) return;  // OnGone ends the stream.
     MutexLock lock(mutex_);
     watcher->writing = false;
     if (watchers_.contains(watcher)) Notify(watcher);

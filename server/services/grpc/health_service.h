@@ -18,7 +18,7 @@ class HealthService {
   using Request = grpc::health::v1::HealthCheckRequest;
   using Response = grpc::health::v1::HealthCheckResponse;
 
-  // Adds the name of a gRPC service. Only before the server listens.
+  // Adds the name of a gRPC service. Must be called before the server listens.
   void AddService(std::string name) { names_.insert(std::move(name)); }
 
   void SetServing(bool serving);

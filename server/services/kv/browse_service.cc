@@ -32,7 +32,7 @@ constexpr int kLeasesOrLocksMax = 50;
 constexpr int kShownKeysMax = 10;
 constexpr size_t kShownBytesMax = 1024;
 constexpr size_t kSalvagedBytesMax = size_t{1} << 20;
-// The limits of the work.
+// The limits of the work for one request.
 constexpr size_t kScannedLeasesMax = 10'000;
 constexpr int64_t kScannedKeysMax = 100'000;
 constexpr int64_t kKeysOfLeaseMax = 1000;
@@ -48,7 +48,7 @@ KeyRange Intersection(const KeyRange& a, const KeyRange& b) {
           a.unbounded() || b.unbounded() ? std::max(a.end, b.end) : std::min(a.end, b.end)};
 }
 
-// One request on a reading thread.
+// Serves one request on a reading thread.
 class Browser {
  public:
   Browser(const KvMachine& machine, const Principal& principal, const ShouldContinue& wanted)
@@ -68,8 +68,8 @@ class Browser {
       RETURN_IF_ERROR(AddChildren(request.prefix().size(),
                                   Intersection(range, {request.from(), ""}), response));
     }
-    const Permissions permissions(machine_.users(),
-                                  principal_);  // Measure has read newer data than the view's.
+    // Check the permissions again, because Measure has read data that is newer than the view.
+    const Permissions permissions(machine_.users(), principal_);
     const std::string least(1, '\0');
     for (const KeyRange& range : readable) {
       RETURN_IF_ERROR(permissions.CheckRead(range));
@@ -224,8 +224,7 @@ class Browser {
     return absl::OkStatus();
   }
 
-  // Looks at the first kKeysOfLeaseMax keys of the lease, and returns their number. Visits the
-  // readable ones.
+  // Scans up to kKeysOfLeaseMax keys of the lease, visits the readable ones, and counts them all.
   template <typename Visit>
   absl::StatusOr<int64_t> VisitKeys(int64_t lease, Visit visit) const {
     int64_t keys = 0;
@@ -237,7 +236,7 @@ class Browser {
     return keys;
   }
 
-  // As for the clients of the lock, the oldest key below its name holds it.
+  // The oldest key under the name of a lock holds it, as in lock_queue.h.
   absl::Status AddLock(const std::string& name, LocksResponse& response) const {
     const KeyRange range = RangeBelow(PrefixOf(name));
     if (machine_.CountAtLeast(range) > kCandidatesMax) {
@@ -275,7 +274,7 @@ class Browser {
   const Principal& principal_;
   const ShouldContinue& wanted_;
   const View view_;
-  const Permissions permissions_;  // Taken after the view (KvMachine::users).
+  const Permissions permissions_;  // Must be initialized after `view_` (see KvMachine::users).
 };
 
 std::vector<LeaseInfo*> LeasesIn(LeasesResponse& response) {

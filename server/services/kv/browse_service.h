@@ -1,5 +1,5 @@
 // The service kvd.v1.Browse: views of keys, leases and locks for the console. browse.proto has its
-// promises. Thread-safe. All its methods are long reads (limits/read_scheduler.h).
+// guarantees. Thread-safe. All its methods are long reads (limits/read_scheduler.h).
 #pragma once
 
 #include "proto/kvd/v1/browse.pb.h"

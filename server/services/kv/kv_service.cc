@@ -39,9 +39,9 @@ using etcdserverpb::RequestOp;
 using etcdserverpb::TxnRequest;
 using etcdserverpb::TxnResponse;
 
-constexpr int kPointOpsMax = 8;  // Per transaction, comparisons included.
+constexpr int kPointOpsMax = 8;  // The most operations and comparisons in a small transaction.
 constexpr uint64_t kAtOnceBytesMax = uint64_t{64} << 10;
-constexpr uint64_t kBurstAtOnceBytesMax = uint64_t{4} << 10;  // See Answer.
+constexpr uint64_t kBurstAtOnceBytesMax = uint64_t{4} << 10;  // Answer explains bursts.
 constexpr uint64_t kPageBytes = uint64_t{1} << 20;
 
 bool IsPointRead(const RangeRequest& range) { return ReadsOneCurrentKey(range); }
@@ -87,7 +87,7 @@ absl::StatusOr<Encoded<RangeResponse>> ReadFromDisk(const KvService::Parts& part
                                                     const RangeRequest& request,
                                                     const ReadBudget& budget,
                                                     const ShouldContinue& wanted) {
-  // Pages have the order of the keys and no filters.
+  // Only a range that is sorted by key and has no filters can be read in pages.
   const bool in_pages = !request.range_end().empty() && !request.count_only() &&
                         request.sort_target() == RangeRequest::KEY &&
                         CheckRangeStream(request).ok();
@@ -117,7 +117,7 @@ bool ClientIsBusy(const std::weak_ptr<CallMemory>& memory) {
 
 // Responds to a read, once this member has applied what the read must see. The thread that reports
 // this may be the raft loop, so it only responds from memory; other reads go to a reading thread.
-// The rights are checked after the data was read (KvMachine::users), and also before a long read.
+// Permissions are checked after the data was read (see KvMachine::users), and before a long read.
 //
 // In a burst, neither the raft loop nor the clients' memory can take all responses at once. So the
 // reading threads make the large ones, and only as fast as each client reads them.
@@ -159,29 +159,27 @@ void Answer(const KvService::Parts& parts, const Call& call, bool serializable, 
 
 // The costs of a command that its length does not show.
 struct Cost {
-  uint64_t bytes = 0;     // See Throttle.
-  int64_t deletions = 0;  // Of single keys.
+  uint64_t bytes = 0;     // The cost for the Throttle.
+  int64_t deletions = 0;  // The number of deletions of single keys.
   bool deletes_range = false;
-  uint64_t read_keys = 0;  // At least so many are in the ranges that it reads.
-  uint64_t returned = 0;   // At most so many key-values are in its response.
+  uint64_t read_keys = 0;  // A lower bound of the keys in the ranges that the command reads.
+  uint64_t returned = 0;   // An upper bound of the key-values in the response.
 };
 
-// The cost of a stored value that is compared or written again. To look up its size could take a
-// read from the disk.
+// The assumed size of a stored value that is compared or rewritten. The real size is on the disk.
 constexpr uint64_t kValueCost = uint64_t{256} << 10;
-// The cost of a range and of each key that CountAtLeast knows of. That of the range is high because
-// of keys that were deleted lately: a read passes them until the database has removed them, and
-// nothing counts them.
+// The fixed cost of a range, and the cost of each key in it. The fixed cost is high because a read
+// must also step over recently deleted keys, which CountAtLeast does not count.
 struct RangeCost {
   uint64_t range = 0;
   uint64_t key = 0;
 };
 constexpr RangeCost kReadCost = {.range = uint64_t{256} << 10, .key = 64};
 constexpr RangeCost kDeletionCost = {.range = uint64_t{1} << 20, .key = 1024};
-// The ranges of a transaction that costs this much already are not counted any more.
+// Once a transaction costs this much, its remaining ranges are not counted.
 constexpr uint64_t kCountedMax = uint64_t{100} << 20;
 
-// Returns the keys that it has counted.
+// Adds the cost of a range. Returns the number of keys that it counted.
 uint64_t AddRange(const KvMachine& machine, const std::string& key, const std::string& range_end,
                   const RangeCost& rate, Cost& cost) {
   if (range_end.empty() || cost.bytes >= kCountedMax) return 0;
@@ -337,7 +335,7 @@ void KvService::RefuseOrRepeat(void (KvService::*method)(const Call&, Received<R
                                const Call& call, Received<Request> request, Done<Response> done) {
   parts_.context.CatchUp(
       [=, this, request = std::move(request), done = std::move(done)](const absl::Status&) mutable {
-        // Not on the raft loop, because the request may be large.
+        // Leave the raft loop, because the request may be large.
         parts_.context.After(absl::ZeroDuration(), [=, this, request = std::move(request),
                                                     done = std::move(done)]() mutable {
           absl::Status status = parts_.context.PermissionsOf(call.principal).Check(request.message);

@@ -48,8 +48,8 @@ class KvService {
                    Writer<Response>* writer);
 
  private:
-  // For a write that the client has no right to, as far as this member knows: catches up, and then
-  // refuses it or calls `method` again. So a forbidden write never reaches the log.
+  // Handles a write that seems forbidden. Catches up with the leader, and then refuses the write or
+  // calls `method` again. So a forbidden write never reaches the log.
   template <typename Request, typename Response>
   void RefuseOrRepeat(void (KvService::*method)(const Call&, Received<Request>, Done<Response>),
                       const Call& call, Received<Request> request, Done<Response> done);

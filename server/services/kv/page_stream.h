@@ -1,6 +1,6 @@
 // Streams the result of a range in pages. A reading thread reads the next page when the client has
 // taken the previous one. So a client that stops reading only holds one page in memory, and the
-// files that its view needs. A sorted result is in memory as a whole, and counts as the client's.
+// files that its view needs. A sorted result is kept whole, and counts as the client's memory.
 #pragma once
 
 #include <memory>

@@ -33,15 +33,15 @@ using etcdserverpb::LeaseTimeToLiveRequest;
 using etcdserverpb::LeaseTimeToLiveResponse;
 
 // As in etcd, every user may grant leases. But a user who cannot attach a key to them must not use
-// up the leases or the quota of the others. Such a user gets none if the cluster has this many.
+// up the leases or the quota. So such a user gets no lease once the cluster has this many.
 constexpr size_t kLeasesForReadersMax = 10'000;
-// Bytes that a lease counts for against the quota, as in etcd.
+// The bytes that a lease counts against the quota, as in etcd.
 constexpr int64_t kLeaseCost = 64;
 // A keep-alive stream reads no further request while this many have no response.
 constexpr size_t kPendingRenewalsMax = 4096;
-// The memory of such a request, in its stream and in the LeaseManager.
+// The memory of a pending renewal, in its stream and in the LeaseManager.
 constexpr size_t kPendingRenewalBytes = 128;
-// One task checks the rights for at most so many renewals, and for about so long.
+// One task checks the permissions of at most this many renewals, for about this long.
 constexpr size_t kPermissionChecksMax = 256;
 constexpr absl::Duration kPermissionCheckSlice = absl::Milliseconds(1);
 
@@ -236,20 +236,20 @@ class KeepAliveStream final : public WaitingCall,
   // If this is set, the stream takes no more requests, and ends after the last response.
   std::optional<absl::Status> last_status_ ABSL_GUARDED_BY(mutex_);
   HeldMemory memory_ ABSL_GUARDED_BY(mutex_);
-  // Both live until Finish.
+  // The reader and the writer are valid until Finish.
   Reader<LeaseKeepAliveRequest>* const reader_ ABSL_PT_GUARDED_BY(mutex_);
   Writer<LeaseKeepAliveResponse>* const writer_ ABSL_PT_GUARDED_BY(mutex_);
   bool ended_ ABSL_GUARDED_BY(mutex_) = false;
 };
 
-// Appends the keys of a lease to an encoded LeaseTimeToLiveResponse. A long read.
+// Appends the keys of a lease to an encoded LeaseTimeToLiveResponse. This is a long read.
 absl::Status AppendKeysOfLease(const LeaseService::Parts& parts, const Call& call, int64_t lease,
                                const ShouldContinue& wanted, std::string& response) {
   constexpr size_t kStepBytes = size_t{64} << 10;
   const size_t bytes_max = parts.options.range_bytes_max;
   const View view = parts.machine.Latest();
-  const Permissions permissions =
-      parts.context.PermissionsOf(call.principal);  // After the view (KvMachine::users).
+  // Get the permissions only after the view (see KvMachine::users).
+  const Permissions permissions = parts.context.PermissionsOf(call.principal);
   HeldMemory held(call.memory);
   size_t counted = 0;
   LeaseTimeToLiveResponse one;

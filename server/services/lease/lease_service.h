@@ -42,7 +42,7 @@ class LeaseService {
   // Repeats its command until all keys of the lease are deleted.
   Task<Encoded<etcdserverpb::LeaseRevokeResponse>> Revoke(const Call& call,
                                                           etcdserverpb::LeaseRevokeRequest request);
-  // Renews leases, one request at a time, until the client closes its side.
+  // Renews leases in batches, until the client closes its side.
   void KeepAlive(const Call& call, Reader<etcdserverpb::LeaseKeepAliveRequest>* reader,
                  Writer<etcdserverpb::LeaseKeepAliveResponse>* writer);
   Task<Encoded<etcdserverpb::LeaseTimeToLiveResponse>> TimeToLive(
@@ -53,9 +53,9 @@ class LeaseService {
  private:
   const Parts parts_;
   const int64_t ttl_min_;
-  Throttle sorts_;  // Of all leases.
-  // Starts at random, so that two members choose different ids. Ascends, so that tables sorted by
-  // id grow in one place.
+  Throttle sorts_;  // Limits the calls that sort all leases.
+  // The next lease id. It starts at random, so that members choose different ids. It ascends, so
+  // that tables sorted by id grow in one place.
   std::atomic<uint64_t> next_id_;
 };
 

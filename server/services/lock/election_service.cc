@@ -167,7 +167,7 @@ class ElectionService::Observer final : public WaitingCall,
   void Write(LeaderResponse response) ABSL_EXCLUSIVE_LOCKS_REQUIRED(mutex_) {
     writing_ = true;
     writer_->Write(std::move(response), [self = shared_from_this()](bool taken) {
-      if (taken) self->OnTaken();  // Otherwise OnGone ends it.
+      if (taken) self->OnTaken();  // Otherwise OnGone ends the stream.
     });
   }
 
@@ -191,7 +191,7 @@ class ElectionService::Observer final : public WaitingCall,
   const ElectionService* const service_;
   const Call call_;
   const std::string prefix_;
-  bool has_leader_ = false;  // Used by one step at a time.
+  bool has_leader_ = false;  // Needs no mutex, because only one step runs at a time.
 
   std::atomic<bool> full_ = false;  // Written under the mutex.
 

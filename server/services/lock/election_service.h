@@ -1,5 +1,5 @@
-// The service v3electionpb.Election. The first in the election's queue (lock_queue.h) is the
-// leader. The value of its key is what it proclaims.
+// The service v3electionpb.Election. The first client in the election's queue (lock_queue.h) is the
+// leader. Its key holds the value that it proclaims.
 #pragma once
 
 #include "proto/etcd/election.pb.h"

@@ -13,7 +13,7 @@ class KeyWatch final : public WatchSink {
   KeyWatch(WatchHub* hub, std::shared_ptr<KeyListener> listener)
       : hub_(hub), listener_(std::move(listener)) {}
 
-  // Must be called before the watch is ordered.
+  // Must be called before the watcher is created.
   void OpenedAs(WatchHub::StreamId id) { id_ = id; }
 
   bool full() const override { return listener_->full(); }
@@ -49,8 +49,8 @@ class KeyWatch final : public WatchSink {
 
   WatchHub* const hub_;
   const std::shared_ptr<KeyListener> listener_;
-  WatchHub::StreamId id_ = 0;  // Constant once the watch is ordered.
-  bool over_ = false;          // Only for the hub's loop.
+  WatchHub::StreamId id_ = 0;  // Constant after OpenedAs.
+  bool over_ = false;          // Only the hub's loop uses this flag.
 };
 
 }  // namespace

@@ -8,14 +8,14 @@
 
 namespace kv::api {
 
-// Receives the events. Called on the hub's loop; must not block.
+// Receives the events of a watch. Its methods run on the hub's loop and must not block.
 class KeyListener {
  public:
   virtual ~KeyListener() = default;
-  virtual bool full() const { return false; }  // As WatchSink::full.
+  virtual bool full() const { return false; }  // See WatchSink::full.
   // Returns false to end the watch.
   virtual bool OnEvent(Revision store, const SharedEvent& event) = 0;
-  // The watch has ended. OK: the requested history is compacted, but the current state can be read.
+  // The watch has ended. `why` is OK after a compaction; the current state can still be read.
   virtual void OnLost(absl::Status why) = 0;
 };
 

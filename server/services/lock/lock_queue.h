@@ -21,8 +21,8 @@ struct PlaceRequest {
   enum class Kind : uint8_t { kLock, kElection };
   Kind kind = Kind::kLock;
   std::string name;
-  int64_t lease = 0;  // 0: grant a new one.
-  std::string value;  // Of the key. Only for elections.
+  int64_t lease = 0;  // If this is 0, a new lease is granted.
+  std::string value;  // The value of the client's key in an election.
 };
 
 struct Place {
@@ -41,7 +41,7 @@ class LockQueue {
   // Responds when the client is first in the queue. A lease has at most one place per queue. If the
   // client disconnects while it waits, its key is deleted. If this member shuts down, the key
   // stays, so that the client can keep its place and wait on another member.
-  using OnGone = std::function<void(absl::AnyInvocable<void() &&> gone)>;  // Writer's.
+  using OnGone = std::function<void(absl::AnyInvocable<void() &&> gone)>;  // See Writer::OnGone.
   void Acquire(const Call& call, PlaceRequest request, const OnGone& on_gone, Done<Place> done);
 
  private:

@@ -5,8 +5,8 @@
 namespace kv::api {
 namespace {
 
-constexpr absl::Duration kPeriodMax = absl::Hours(1);  // Between two compactions by time.
-constexpr int kSamplesPerPeriod = 10;                  // Of the time between two compactions.
+constexpr absl::Duration kPeriodMax = absl::Hours(1);  // The longest time between compactions.
+constexpr int kSamplesPerPeriod = 10;
 constexpr absl::Duration kRevisionEvery = absl::Minutes(5);
 
 }  // namespace

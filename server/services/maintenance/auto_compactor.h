@@ -1,7 +1,7 @@
 // Decides when the leader compacts automatically, and at which revision (--auto-compaction-*).
 //
-// A pure function of time and revisions. Every member records them, so that a new leader knows the
-// history as well as its predecessor.
+// The decision depends only on the given times and revisions. Every member samples them, so that a
+// new leader knows the history as well as its predecessor.
 #pragma once
 
 #include <cstdint>
@@ -12,7 +12,7 @@
 
 namespace kv::api {
 
-// At most one of the two may be set. If neither is, nothing is compacted automatically.
+// At most one field may be set. If neither is, nothing is compacted automatically.
 struct AutoCompaction {
   // Keeps all values that were current within this time. Compacts every `period`, but at least once
   // an hour.
@@ -38,9 +38,8 @@ class AutoCompactor {
   std::optional<int64_t> Target(absl::Duration now, int64_t revision);
 
   const AutoCompaction policy_;
-  std::optional<absl::Duration> last_;  // The last compaction, or the first call of Next.
-  std::deque<Sample>
-      samples_;  // Oldest first. The first is the newest that is older than `period`.
+  std::optional<absl::Duration> last_;  // When a compaction was last due, or Next first ran.
+  std::deque<Sample> samples_;          // Oldest first. At most one sample is older than `period`.
 };
 
 }  // namespace kv::api

@@ -59,7 +59,7 @@ absl::Status CheckAlarmAction(const AlarmRequest& request) {
 absl::StatusOr<std::unique_ptr<SnapshotFileSource>> OpenSnapshotFile(
     const MaintenanceService::Parts& parts, uint64_t number) {
   const KvMachineOptions& machine = parts.machine.options();
-  // In the directory of snapshots for other members, which is emptied at every start.
+  // The directory `outgoing` is emptied at every start, so a crash leaves no copy behind.
   const std::string path = fmt::format("{}/outgoing/backup-{}", machine.data_dir, number);
   absl::StatusOr<KvMachine::Copied> copied = parts.machine.Copy(path);
   if (!copied.ok()) {

@@ -1,5 +1,4 @@
-// The service etcdserverpb.Maintenance: status, alarms, hashes, backups and leadership of one
-// member.
+// The service etcdserverpb.Maintenance: status, alarms, hashes, snapshot files and leadership.
 #pragma once
 
 #include "proto/etcd/rpc.pb.h"
@@ -35,12 +34,11 @@ class MaintenanceService {
   // Does nothing: the store reclaims space automatically.
   void Defragment(const Call& call, etcdserverpb::DefragmentRequest request,
                   Done<etcdserverpb::DefragmentResponse> done);
-  // Streams a backup of this member's state. Needs no leader and works on learners too. The content
-  // is kvd's own format (storage/snapshot/snapshot_file.h); the framing and the checksum at the end
-  // are etcd's.
+  // Streams a snapshot file of this member's state, even on a learner or without a leader. It has
+  // kvd's format (storage/snapshot/snapshot_file.h), with etcd's framing and final checksum.
   void Snapshot(const Call& call, etcdserverpb::SnapshotRequest request,
                 Writer<etcdserverpb::SnapshotResponse>* writer);
-  // Only on the leader. Responds when the other member has become leader.
+  // Fails unless this member is the leader. Responds when the target has become leader.
   void MoveLeader(const Call& call, etcdserverpb::MoveLeaderRequest request,
                   Done<etcdserverpb::MoveLeaderResponse> done);
   // Checks and records a downgrade as etcd does. It has no other effect in kvd.

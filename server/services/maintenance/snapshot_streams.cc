@@ -9,7 +9,7 @@ namespace kv::api {
 
 using etcdserverpb::SnapshotResponse;
 
-// One call. Runs on the loop. The destructor ends the call if nothing else did.
+// One Snapshot call, which runs on the loop. The destructor ends the call if nothing else did.
 class SnapshotStreams::Stream : public std::enable_shared_from_this<Stream> {
  public:
   // `slot` counts towards kStreamsMax until the copy is deleted.
@@ -68,7 +68,7 @@ class SnapshotStreams::Stream : public std::enable_shared_from_this<Stream> {
   }
 
   Loop* const loop_;
-  Writer<SnapshotResponse>* writer_;  // Null: ended.
+  Writer<SnapshotResponse>* writer_;  // Null after the stream has ended.
   std::shared_ptr<void> slot_;
   std::unique_ptr<SnapshotFileSource> source_;
   uint64_t taken_ = 0;

@@ -1,10 +1,8 @@
-// Streams backups to clients: copies the state, sends the copy piece by piece, and deletes it when
-// the call ends.
+// Streams snapshot files to clients. Each call copies the state, sends the copy, and deletes it.
 //
-// A single loop does all of this work, so that backups never occupy more than one thread. At most
-// kStreamsMax copies exist at a time; further requests are refused. A client that takes no data for
-// kIdleTimeout is disconnected, because its copy keeps files on the disk that the store no longer
-// needs.
+// One loop does all this work, so it occupies at most one thread. At most kStreamsMax copies exist
+// at a time; further requests are refused. A call whose client takes no data for kIdleTimeout is
+// ended, because its copy keeps files on the disk that the store no longer needs.
 #pragma once
 
 #include <atomic>
@@ -33,8 +31,7 @@ class SnapshotStreams {
   SnapshotStreams(Runtime* runtime, Open open);
   ~SnapshotStreams();
 
-  // `check` may refuse the client after the copy is made. The copy can be newer than the rights
-  // that admitted the call.
+  // `check` runs after the copy is made, because the client may have lost its permission meanwhile.
   using Check = std::function<absl::Status()>;
   void Send(Writer<etcdserverpb::SnapshotResponse>* writer, Check check);
   // Ends all streams and refuses new ones. May be called twice.

@@ -1,5 +1,5 @@
-// For each method of each service: the rights that a caller needs while users are enabled, and the
-// members that serve it. A method without a row does not compile. The rules are those of etcd 3.7.
+// The permissions that each method needs while authentication is enabled, and the members that
+// serve it. A method without a row does not compile. The rules are those of etcd 3.7.
 #pragma once
 
 #include <algorithm>
@@ -11,36 +11,33 @@ namespace kv::api {
 
 enum class Need {
   kNothing,
-  kLogin,  // Any user.
-  // Any user may call it, and the service checks the keys or names of the request with Permissions
-  // (server/kv/permissions.h).
+  kLogin,  // Any user may call the method.
+  // The service checks the keys or names in the request (server/kv/permissions.h).
   kPermissions,
-  kPermissionsForEachMessage,  // The same, but the stream itself is never refused.
-  kRoot,                       // The role root.
+  kPermissionsForEachMessage,  // Like kPermissions, but the stream itself is never refused.
+  kRoot,                       // The user must have the role root.
 };
 
 enum class ServedBy {
   kVoters,
-  kMembers,  // Learners too.
-  kProcess,  // In any state. Such a method is not etcd's, and ignores etcd's metadata.
+  kMembers,  // Voters and learners.
+  kProcess,  // Any process, in any state. Such a method ignores etcd's metadata.
 };
 
 struct AccessRule {
   std::string_view method;  // Service/Method, without the package.
   Need need;
-  // If it is set, each call gets a line in the log (audit_log.h). {name} stands for that field of
+  // With a purpose, each call is logged (audit_log.h). {name} stands for that field of
   // the request. Never name a field that may contain a secret.
   std::string_view purpose = {};
   ServedBy served_by = ServedBy::kVoters;
 };
 
 inline constexpr auto kAccessRules = std::to_array<AccessRule>({
-    {"KV/Range",
-     Need::kPermissions,
-     {},
-     ServedBy::kMembers},  // Learners serve only serializable reads.
+    // Learners serve only serializable reads.
+    {"KV/Range", Need::kPermissions, {}, ServedBy::kMembers},
     {"KV/RangeStream", Need::kPermissions},
-    {"KV/Put", Need::kPermissions},  // Of etcdserverpb and of kvd.v1.
+    {"KV/Put", Need::kPermissions},  // Both etcdserverpb and kvd.v1 have this method.
     {"KV/DeleteRange", Need::kPermissions},
     {"KV/Txn", Need::kPermissions},
     {"KV/Compact", Need::kRoot, "compact the history up to revision {revision}"},
@@ -50,13 +47,14 @@ inline constexpr auto kAccessRules = std::to_array<AccessRule>({
     {"Watch/Watch", Need::kPermissionsForEachMessage},
 
     {"Lease/LeaseGrant", Need::kLogin},
-    {"Lease/LeaseRevoke", Need::kPermissions},     // To write all its keys.
-    {"Lease/LeaseKeepAlive", Need::kPermissions},  // Likewise.
-    {"Lease/LeaseTimeToLive",
-     Need::kPermissions},                       // To read its keys, if the request asks for them.
-    {"Lease/LeaseLeases", Need::kPermissions},  // To read the keys of all leases.
+    // To revoke or renew a lease, a user must be allowed to write all its keys. To list its keys or
+    // all leases, the user must be allowed to read the keys.
+    {"Lease/LeaseRevoke", Need::kPermissions},
+    {"Lease/LeaseKeepAlive", Need::kPermissions},
+    {"Lease/LeaseTimeToLive", Need::kPermissions},
+    {"Lease/LeaseLeases", Need::kPermissions},
 
-    // These call the methods above in the name of their client.
+    // Locks and elections call the methods above with the permissions of their client.
     {"Lock/Lock", Need::kPermissions},
     {"Lock/Unlock", Need::kPermissions},
     {"Election/Campaign", Need::kPermissions},
@@ -78,7 +76,7 @@ inline constexpr auto kAccessRules = std::to_array<AccessRule>({
     {"Cluster/MemberPromote", Need::kRoot, "make member {ID} a voter"},
 
     {"Maintenance/Status", Need::kLogin, {}, ServedBy::kMembers},
-    // Root, except to list the alarms.
+    // Any user may list the alarms. Only root may change them.
     {"Maintenance/Alarm", Need::kPermissions, "{action} the alarm {alarm} of member {memberID}"},
     {"Maintenance/Defragment", Need::kRoot},
     {"Maintenance/Hash", Need::kRoot},
@@ -92,14 +90,14 @@ inline constexpr auto kAccessRules = std::to_array<AccessRule>({
     {"Auth/AuthEnable", Need::kRoot, "enable authentication"},
     {"Auth/AuthDisable", Need::kRoot, "disable authentication"},
     {"Auth/UserAdd", Need::kRoot, "add user {name}"},
-    {"Auth/UserGet", Need::kPermissions},  // Root, or that user.
+    {"Auth/UserGet", Need::kPermissions},  // Allowed for root and for the named user.
     {"Auth/UserList", Need::kRoot},
     {"Auth/UserDelete", Need::kRoot, "delete user {name}"},
     {"Auth/UserChangePassword", Need::kRoot, "change the password of user {name}"},
     {"Auth/UserGrantRole", Need::kRoot, "grant role {role} to user {user}"},
     {"Auth/UserRevokeRole", Need::kRoot, "revoke role {role} from user {name}"},
     {"Auth/RoleAdd", Need::kRoot, "add role {name}"},
-    {"Auth/RoleGet", Need::kPermissions},  // Root, or a user with that role.
+    {"Auth/RoleGet", Need::kPermissions},  // Allowed for root and for users with the role.
     {"Auth/RoleList", Need::kRoot},
     {"Auth/RoleDelete", Need::kRoot, "delete role {role}"},
     {"Auth/RoleGrantPermission", Need::kRoot,
@@ -136,7 +134,7 @@ inline constexpr auto kUntimedMethods = std::to_array<std::string_view>({
     "Browse/Salvage",
 });
 
-// A method with its row, which the compiler looks up.
+// A method with its row of kAccessRules, which is looked up at compile time.
 class Method {
  public:
   // NOLINTNEXTLINE(google-explicit-constructor): callers write a literal.

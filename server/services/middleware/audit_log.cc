@@ -28,7 +28,7 @@ std::string CallerAndMethod(const ClientName& client, const Method& method) {
   return fmt::format("{} from {} called {}", user, client.address, method.full_name());
 }
 
-// The call has certainly changed nothing and returned nothing. Locks change the code of an error.
+// Whether the call certainly had no effect. One text is compared, because locks change error codes.
 bool IsRefusal(const absl::Status& status) {
   return absl::IsInvalidArgument(status) || absl::IsUnauthenticated(status) ||
          absl::IsResourceExhausted(status) || Message(status) == Error::kPermissionDenied.text;
@@ -49,7 +49,7 @@ std::string FieldText(const google::protobuf::Message& message, const FieldDescr
     case FieldDescriptor::CPPTYPE_BOOL:
       return fmt::to_string(values.GetBool(message, field));
     case FieldDescriptor::CPPTYPE_ENUM: {
-      // By number, because protobuf would keep a descriptor for each unknown value for ever.
+      // Use the number, because GetEnum would allocate a permanent descriptor for an unknown value.
       const int number = values.GetEnumValue(message, field);
       const auto* known = field->enum_type()->FindValueByNumber(number);
       return known == nullptr ? fmt::to_string(number) : known->name();
@@ -82,7 +82,7 @@ void CollectFields(const google::protobuf::Message& message, std::string_view pu
   }
 }
 
-// The purpose of the method (access.h) with the values of the request. Empty: it has none.
+// Fills the request's values into the method's purpose (access.h). Empty if there is no purpose.
 std::string PurposeOf(const Method& method, const google::protobuf::Message& request) {
   if (method.purpose().empty()) return {};
   const auto* alarm = dynamic_cast<const etcdserverpb::AlarmRequest*>(&request);

@@ -30,41 +30,40 @@ namespace kv::api {
 
 // The file of --audit-log. Its functions are thread-safe and do not block.
 struct AuditFile {
-  // Writes a line with the time and these fields (log_json.h). Empty: there is no such file.
+  // Writes a line with the time and these fields (log_json.h). Unset without --audit-log.
   std::function<void(std::string_view fields)> write = {};
-  std::function<uint64_t()> lost_lines = [] { return uint64_t{0}; };  // Since the start.
+  std::function<uint64_t()> lost_lines = [] { return uint64_t{0}; };  // The total since startup.
   std::vector<std::string> read_prefixes = {};
 };
 
 class AuditLog {
  public:
-  AuditLog(Runtime* runtime, AuditFile file);  // `runtime` outlives it.
+  AuditLog(Runtime* runtime, AuditFile file);  // `runtime` must outlive the log.
 
-  // The beginnings of the two lines of a call. Empty: the call does not get that line.
+  // `text` begins a call's line in the log, and `fields` its line in the file. Either may be empty.
   struct Entry {
     std::string text;
     std::string fields;
     std::string keys;
-    std::string first_keys;  // For a refusal, if there are many keys.
+    std::string first_keys;  // Replaces a long list of `keys` if the call is refused.
   };
-  // Null: the call gets neither line.
+  // Returns null if the call is not audited.
   std::unique_ptr<Entry> Begin(const ClientName& client, const Method& method,
                                const google::protobuf::Message& request,
                                const Operations& operations) const;
   // Writes the lines. For a stream, `response` is its first message.
   struct Response {
-    const google::protobuf::Descriptor* type = nullptr;  // Null: there is no message.
+    const google::protobuf::Descriptor* type = nullptr;  // Null if there is no message.
     std::string_view bytes = {};
     bool streams = false;
   };
   void Finish(const Entry& entry, const absl::Status& status, const Response& response);
 
-  // The call was refused before its request was read, for example because it lacks a login.
+  // Logs a call that was refused before its request was read, for example for lack of a login.
   void Refused(const Call& call, const Method& method, const absl::Status& status);
   void LoginFailed(const Call& call, std::string_view user, std::string_view reason);
 
-  // Logs how many lines the rate limits have dropped and the file has lost, at most every ten
-  // seconds.
+  // Logs the number of dropped and lost lines, at most every ten seconds.
   void ReportDropped();
   // Fails if the file has lost lines in the last ten minutes.
   absl::Status CheckNoLinesLost() const;
@@ -84,13 +83,13 @@ class AuditLog {
   const AuditFile file_;
   std::vector<KeyRange> read_ranges_;  // Constant after construction.
 
-  mutable Mutex mutex_;  // Guards the rest.
+  mutable Mutex mutex_;  // Guards the fields below.
   Limit logins_{.events = "failed logins"};
   Limit calls_{.events = "failed calls"};
   Limit refusals_{.events = "refusals for --audit-log",
                   .rate = {.interval = absl::Milliseconds(10), .burst = 1000}};
-  uint64_t lost_lines_ = 0;                             // At their last report,
-  absl::Duration lost_at_ = -absl::InfiniteDuration();  // and the time of that.
+  uint64_t lost_lines_ = 0;                             // The total that was last reported.
+  absl::Duration lost_at_ = -absl::InfiniteDuration();  // The time of the last report.
 };
 
 }  // namespace kv::api

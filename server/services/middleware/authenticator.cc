@@ -10,12 +10,11 @@ namespace kv::api {
 namespace {
 
 // The last token that this thread has accepted. The calls of a connection arrive together, so most
-// calls have the token of the one before.
+// calls have the same token as the previous call.
 struct AcceptedToken {
-  std::shared_ptr<const Users> users;  // By which it was accepted.
-  absl::Time time;          // Coarse, so a token may outlast its end by a few milliseconds.
-  ConnectionId connection;  // So that the time of a comparison tells nothing about the token of
-                            // another client.
+  std::shared_ptr<const Users> users;  // The users at the time when the token was accepted.
+  absl::Time time;          // The clock is coarse, so a token may expire a few milliseconds late.
+  ConnectionId connection;  // Compared first, so that timing reveals no other client's token.
   std::string token;
   Principal principal;
 };

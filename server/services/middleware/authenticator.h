@@ -1,5 +1,4 @@
-// Finds out who has sent a call, before its service sees it, and enforces the table of access.h.
-// Thread-safe.
+// Authenticates a call before its service sees it, and enforces access.h. Thread-safe.
 //
 // This member may not have applied a change of the users that the client already knows of. So it
 // catches up before it refuses a call, and before it accepts a token that is newer than its state.
@@ -29,12 +28,12 @@ class Authenticator {
   };
   explicit Authenticator(const Parts& parts) : parts_(parts) {}
 
-  // Returns a method that sets Call::login, and starts `method` if the caller has what it needs
-  // and ServiceContext::Admit accepts the call.
+  // Returns a method that sets Call::principal. It starts `method` if the client has the required
+  // permissions and ServiceContext::Admit accepts the call.
   RpcMethod Guard(const Method& rule, RpcMetrics* metrics, RpcMethod method) const;
 
-  // For a stream with many requests. Returns a function that tells whether the login has ended with
-  // its token. A recorded token of kvd lasts as long as the stream.
+  // Returns a function with which a stream checks whether its token has expired. A token that kvd
+  // has recorded stays valid as long as the stream.
   std::function<bool()> TokenEnded(const Call& call) const;
 
  private:

@@ -22,7 +22,7 @@ std::string BytesField(std::string_view name, std::string_view bytes) {
     const auto [point, length, valid] = FirstRune(bytes.substr(size));
     if (size + length > kBytesMax) break;
     size += length;
-    // Control characters, and what some readers take for the end of a line.
+    // Control characters are not printable, nor are Unicode's line and paragraph separators.
     if (!valid || point < 0x20 || (point >= 0x7f && point < 0xa0) || point == 0x2028 ||
         point == 0x2029) {
       printable = false;

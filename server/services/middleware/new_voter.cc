@@ -15,8 +15,8 @@ constexpr absl::Duration kVoteCheckInterval = absl::Milliseconds(50);
 
 using StartMethod = decltype(RpcMethod::start);
 
-// The call that a method gets on a learner in place of the client's call. Holds back the refusal
-// "not supported for learner". A method sends that before it reads or writes any message.
+// Wraps the client's call on a learner, and holds back the refusal "not supported for learner". A
+// method sends this refusal before it reads or writes any message, so it can be started again.
 class LearnerCall final : public RpcCall, public std::enable_shared_from_this<LearnerCall> {
  public:
   LearnerCall(ServiceContext* context, std::shared_ptr<const StartMethod> start,
@@ -46,7 +46,7 @@ class LearnerCall final : public RpcCall, public std::enable_shared_from_this<Le
     Post([self = shared_from_this(), wait] { self->Decide(wait); });
   }
 
-  // `wait`: how much longer the call may wait for the vote of an added voter.
+  // `wait` is how much longer the call may wait for the promotion of this member.
   void Decide(absl::Duration wait) {
     const bool wanted = call_.client_waits() && !context_->stopping();
     if (wanted && !context_->learner()) return (*start_)(client_, std::move(message_));

@@ -3,7 +3,7 @@
 // A learner refuses most requests. But `member promote` returns before the promoted member has
 // applied the change. So a member catches up with the leader before it sends that refusal. If it
 // is a voter then, it serves the request. A member that was added as a voter starts as a learner,
-// too. Once it has caught up, its requests wait a few seconds for its vote.
+// too. Once it has caught up, its requests wait a few seconds for its promotion.
 #pragma once
 
 #include "server/http/call.h"
@@ -11,7 +11,7 @@
 
 namespace kv::api {
 
-// Returns `method` with this behaviour. Requests that a learner serves are not delayed.
+// Wraps `method` as described above. Requests that a learner serves are not delayed.
 RpcMethod ServeAsNewVoter(ServiceContext* context, RpcMethod method);
 
 }  // namespace kv::api

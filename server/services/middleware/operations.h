@@ -1,4 +1,4 @@
-// The keys and leases that a request reads or changes, for logs and statistics. Never its values.
+// The keys and leases that a request reads or changes, for logs and statistics. Omits values.
 #pragma once
 
 #include <cstdint>
@@ -14,22 +14,22 @@ class Message;
 
 namespace kv::api {
 
-// Valid as long as its request.
+// One access to keys or to a lease. It points into its request, which must outlive it.
 struct Operation {
   enum class Kind { kRead, kCompare, kPut, kDelete, kGrant, kRevoke };
   Kind kind = Kind::kRead;
   std::string_view key = {};
-  std::string_view range_end = {};  // As in etcd's requests.
-  bool prefix = false;              // It concerns keys that begin with `key`.
+  std::string_view range_end = {};  // Has the same meaning as in etcd's requests.
+  bool prefix = false;              // The operation covers all keys that begin with `key`.
   int64_t lease = 0;
-  std::string_view branch = {};  // Of the outermost transaction: "success" or "failure".
+  std::string_view branch = {};  // The branch of the outermost transaction: success or failure.
 
   bool writes() const { return kind >= Kind::kPut; }
   KeyRange range() const;
 };
 using Operations = std::vector<Operation>;
 
-// Returns the function that lists the operations of requests of this type. Null: they have none.
+// Returns the function that lists the operations of this type of request, or null if it has none.
 using ListOperations = void (*)(const google::protobuf::Message& request, Operations& operations);
 ListOperations OperationsOf(const google::protobuf::Descriptor* type);
 

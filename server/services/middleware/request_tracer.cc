@@ -16,7 +16,7 @@ class RequestTracer::Trace final : public CallTrace {
   Trace(RequestTracer& tracer, const TracedMethod& method, const Call& call,
         const google::protobuf::Message& request, size_t bytes)
       : tracer_(tracer), method_(method), call_(call), request_bytes_(bytes) {
-    thread_local Operations operations;  // Reuses its memory.
+    thread_local Operations operations;  // Reused to avoid an allocation for each call.
     operations.clear();
     if (method.list_operations != nullptr) method.list_operations(request, operations);
     entry_ = tracer.parts_.audit->Begin(call.client(), method.method, request, operations);

@@ -29,18 +29,18 @@ struct TracedMethod {
 
 class RequestTracer {
  public:
-  struct Parts {  // All outlive every call.
+  struct Parts {  // The parts outlive every call.
     Runtime* runtime = nullptr;
     Metrics* metrics = nullptr;
     AuditLog* audit = nullptr;
-    // Both are unset at a process that is not a member.
+    // `activity` and `now` are unset in a process that is not a member.
     Activity* activity = nullptr;
     std::function<absl::Time()> now = {};
   };
   // A request is slow if it takes longer than `slow`, unless its method is not timed (access.h).
   RequestTracer(Parts parts, absl::Duration slow) : parts_(std::move(parts)), slow_(slow) {}
 
-  // Only before the first call.
+  // Registers a method. All methods must be registered before the first call.
   const TracedMethod& Add(const TracedMethod& method) { return methods_.emplace_back(method); }
   // `method` is a result of Add. `call` must be valid until the call has ended.
   std::unique_ptr<CallTrace> Begin(const TracedMethod& method, const Call& call,

@@ -21,9 +21,9 @@
 
 namespace kv::api {
 
-// Returns a method that starts the given one only for callers with the rights that it needs.
+// Wraps a method, so that it starts only for clients with the required permissions.
 using AccessGuard = std::function<RpcMethod(const Method&, RpcMetrics*, RpcMethod)>;
-// For a guard: ends a call whose method has not started.
+// Ends a call that an AccessGuard has refused.
 void RefuseCall(RpcCall& call, RpcMetrics* metrics, absl::Status status);
 
 // One protobuf service. Adds its methods to `methods`.
@@ -53,7 +53,7 @@ class RpcService {
     Add(method, RpcType::kUnary,
         Unary<Request, Response>(runtime_, MetricsOf(method), start, TraceOf<Request>(method)));
   }
-  // A unary method that may wait without a time limit. Its service writes one message to a stream,
+  // Adds a unary method that may wait indefinitely. Its service writes one message to a stream,
   // so that it is notified when the client disconnects.
   template <typename Service, typename Request, typename Response>
   void AddWaiting(const Method& method, Service* service,

@@ -24,11 +24,11 @@ namespace {
 using etcdserverpb::WatchCreateRequest;
 using etcdserverpb::WatchResponse;
 
-// A stream is full when this many bytes are queued, and has room again when they fall to the second
-// number. The queue may exceed the limit by one message.
+// A stream is full from when its queue reaches kFullBytes until the queue falls to kRoomBytes. The
+// queue may exceed the limit by one message.
 constexpr size_t kFullBytes = size_t{64} << 10;
 constexpr size_t kRoomBytes = size_t{16} << 10;
-// The size of the queue is counted in these steps, because that costs more than to queue an event.
+// The queue is charged to the memory budget in steps, because charging costs more than queuing.
 constexpr size_t kCountedBytes = size_t{4} << 10;
 // Memory of a watcher in the hub, besides two copies of its range.
 constexpr size_t kWatcherBytes = 512;
@@ -155,7 +155,7 @@ class WatchService::Stream final : public WaitingCall,
     Send(std::move(response), revision);
   }
   void Canceled(int64_t id, Revision revision) override { Send(Cancellation(id), revision); }
-  // Without a revision and without a reason, as etcd says it.
+  // As in etcd, this response has neither a header revision nor a reason.
   void Compacted(int64_t id, Revision compacted) override {
     WatchResponse response = Cancellation(id);
     response.set_compact_revision(compacted);
@@ -170,8 +170,7 @@ class WatchService::Stream final : public WaitingCall,
     Send(std::move(response), revision);
   }
 
-  // Splits the events of one revision only if the client asked for fragments, at the same size as
-  // etcd.
+  // Splits the events of a revision only if the client asked for fragments. The size is etcd's.
   void OnEvents(const WatchEvents& news) override {
     WatchResponse response;
     response.set_watch_id(news.id);
@@ -197,10 +196,10 @@ class WatchService::Stream final : public WaitingCall,
       }
       if (end < news.events.size()) {
         response.set_fragment(true);
-        // The header must not pass the events of the next fragment.
+        // The header's revision must not be newer than the events of the next fragment.
         bytes.replace(0, bare, EncodeHead(response, news.events[end - 1]->revision()));
       }
-      // One of the events stands for all in this message.
+      // The statistics attribute the whole message to the key of one sampled event.
       const size_t sampled = begin + static_cast<size_t>(news.revision) % (end - begin);
       parts_.activity.Count(Activity::Kind::kEvent, client(), news.events[sampled]->key(),
                             end - begin, bytes.size());
@@ -262,7 +261,7 @@ class WatchService::Stream final : public WaitingCall,
         }
         return parts_.context.CatchUp([self = shared_from_this(), entry = std::move(entry),
                                        spec = std::move(spec)](const absl::Status&) mutable {
-          const MutexLock lock(self->mutex_);  // The hub outlives the end of the stream.
+          const MutexLock lock(self->mutex_);  // The hub exists while the stream has not ended.
           if (!self->ended_) self->CreateWatcher(std::move(spec), entry.get());
         });
       }
@@ -304,7 +303,7 @@ class WatchService::Stream final : public WaitingCall,
   void Write(Response response) ABSL_EXCLUSIVE_LOCKS_REQUIRED(mutex_) {
     writing_ = true;
     writer_->Write(std::move(response), [self = shared_from_this()](bool taken) {
-      if (taken) self->OnTaken();  // Otherwise OnGone ends it.
+      if (taken) self->OnTaken();  // Otherwise OnGone ends the stream.
     });
   }
 
@@ -338,15 +337,15 @@ class WatchService::Stream final : public WaitingCall,
   const std::function<bool()> token_ended_;
   const std::weak_ptr<CallMemory> memory_;
   HeldMemory queued_;          // Resized under the mutex.
-  WatchHub::StreamId id_ = 0;  // Constant once it is open.
+  WatchHub::StreamId id_ = 0;  // Constant after Open.
 
-  // Written under the mutex.
+  // `full_` and `writing_` are written only under the mutex.
   std::atomic<bool> full_ = false;
   std::atomic<bool> writing_ = false;
-  mutable std::atomic<bool> held_back_ = false;  // Clients held much of the server's memory.
+  mutable std::atomic<bool> held_back_ = false;  // full() paused the hub because memory is short.
 
   Mutex mutex_;
-  // Both live until Finish.
+  // The reader and the writer are valid until Finish.
   Reader<Request>* const reader_ ABSL_PT_GUARDED_BY(mutex_);
   Writer<Response>* const writer_ ABSL_PT_GUARDED_BY(mutex_);
   bool ended_ ABSL_GUARDED_BY(mutex_) = false;

@@ -198,10 +198,10 @@ void ServiceSet::FollowReplica() {
 // Compacts as --auto-compaction-* demands. Does not retry, because the next compaction catches up.
 void ServiceSet::Compact() {
   using Role = AutoCompactor::Role;
-  const AppliedState head = parts_.machine->applied_state();
+  const AppliedState state = parts_.machine->applied_state();
   const auto revision = compactor_.Next(parts_.runtime->Uptime(),
                                         parts_.replica->leading() ? Role::kLeader : Role::kOther,
-                                        head.revision, head.compacted);
+                                        state.revision, state.compacted);
   if (!revision) return;
   CompactionRequest request;
   request.set_revision(*revision);

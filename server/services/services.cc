@@ -128,7 +128,7 @@ class Services::Running {
   }
 
   Gauges ReadGauges() {
-    const AppliedState head = parts_.machine->applied_state();
+    const AppliedState state = parts_.machine->applied_state();
     const Maintenance maintenance = parts_.machine->maintenance();
     kvd::v1::MemberStatus described;
     if (parts_.admin.describe) parts_.admin.describe(described);
@@ -141,10 +141,10 @@ class Services::Running {
             .db_memory = parts_.machine->Memory(),
             .client_bytes = server_.client_bytes(),
             .db_bytes_max = services_.space().limit(),
-            .revision = head.revision,
-            .compact_revision = head.compacted,
+            .revision = state.revision,
+            .compact_revision = state.compacted,
             .watch = services_.hub().counts(),
-            .keys = head.keys,
+            .keys = state.keys,
             .leases = parts_.machine->lease_count(),
             .compaction_debt_bytes = parts_.machine->CompactionDebt(),
             .disk = services_.space().disk(),

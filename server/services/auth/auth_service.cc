@@ -31,7 +31,7 @@ absl::Status ManagedByFlag(std::string_view rule) {
 }
 
 // Fills the responses of the methods that only read.
-struct Asker {
+struct AuthReader {
   const Users& state;
   const Principal& principal;
   const Permissions& permissions;
@@ -234,7 +234,8 @@ void AuthService::Describe(const Call& call, Request request, Done<Response> don
         const std::shared_ptr<const Users> state = parts_.machine.users();
         Response response;
         if (status.ok())
-          status = Asker{*state, principal, Permissions(state, principal)}.Fill(request, response);
+          status =
+              AuthReader{*state, principal, Permissions(state, principal)}.Fill(request, response);
         if (!status.ok()) return std::move(done)(std::move(status));
         parts_.context.FillCurrentHeader(response.mutable_header());
         std::move(done)(std::move(response));

@@ -103,9 +103,9 @@ absl::StatusOr<raft::MemberChange> PlanAdd(const raft::Members& members, const N
                             .node_uuid = {},
                             .joins_as_voter = !added.learner};
   // A voter starts as a learner too, and gets its vote when it has caught up.
-  raft::TargetRole fate = raft::TargetRole::kLearner;
-  if (MUTANT("members.votes_before_it_starts") && !added.learner) fate = raft::TargetRole::kVoter;
-  return ChangeOf(members, {.id = added.id, .fate = fate, .record = Encode(record)},
+  raft::TargetRole role = raft::TargetRole::kLearner;
+  if (MUTANT("members.votes_before_it_starts") && !added.learner) role = raft::TargetRole::kVoter;
+  return ChangeOf(members, {.id = added.id, .fate = role, .record = Encode(record)},
                   raft::MemberGuard::kAllActive);
 }
 

@@ -124,7 +124,7 @@ bool ClientIsBusy(const std::weak_ptr<CallMemory>& memory) {
 template <typename Request, typename Response>
 void Answer(const KvService::Parts& parts, const Call& call, bool serializable, Request request,
             Done<Encoded<Response>> done) {
-  using Kind = ReadScheduler::Kind;
+  using ReadKind = ReadScheduler::Kind;
   auto answer = [=, &parts, connection = call.connection, client_waits = call.client_waits,
                  phases = call.phases, principal = call.principal,
                  budget = ReadBudget{call.memory, call.response_bytes_max},
@@ -142,8 +142,8 @@ void Answer(const KvService::Parts& parts, const Call& call, bool serializable, 
     if (!status.ok()) return std::move(done)(std::move(status));
     if (known && known->ok())
       return std::move(done)(EncodeAnswer(parts.context, *std::move(known)));
-    ReadScheduler::Request from{IsPointRead(request) ? Kind::kPoint : Kind::kLong, connection,
-                                std::move(client_waits), phases};
+    ReadScheduler::Request from{IsPointRead(request) ? ReadKind::kPoint : ReadKind::kLong,
+                                connection, std::move(client_waits), phases};
     if (burst) from.must_wait = std::bind_front(ClientIsBusy, budget.memory);
     auto read = [&parts, budget, principal = std::move(principal), request = std::move(request)](
                     const ShouldContinue& wanted) -> absl::StatusOr<Encoded<Response>> {

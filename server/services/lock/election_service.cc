@@ -120,11 +120,11 @@ class ElectionService::Observer final : public WaitingCall,
     const auto seen = response.header().revision();
     if (response.kvs().empty()) {
       has_leader_ = false;
-      WatchSpec order;
-      order.range = KeyRange::FromRequest(prefix_, EndOfPrefix(prefix_));
-      order.start = seen + 1;
-      order.deletions = false;
-      return Watch(std::move(order));
+      WatchSpec spec;
+      spec.range = KeyRange::FromRequest(prefix_, EndOfPrefix(prefix_));
+      spec.start = seen + 1;
+      spec.deletions = false;
+      return Watch(std::move(spec));
     }
     const std::string key = response.kvs(0).key();
     Tell(seen, std::move(*response.mutable_kvs(0)));
@@ -133,16 +133,16 @@ class ElectionService::Observer final : public WaitingCall,
 
   void WatchLeader(const std::string& key, Revision seen) {
     has_leader_ = true;
-    WatchSpec order;
-    order.range = KeyRange::FromRequest(key, {});
-    order.start = seen + 1;
-    Watch(std::move(order));
+    WatchSpec spec;
+    spec.range = KeyRange::FromRequest(key, {});
+    spec.start = seen + 1;
+    Watch(std::move(spec));
   }
 
-  void Watch(WatchSpec order) {
+  void Watch(WatchSpec spec) {
     const MutexLock lock(mutex_);
     if (writer_ == nullptr) return;
-    watch_ = WatchKeys(service_->hub_, call_.principal, std::move(order), shared_from_this());
+    watch_ = WatchKeys(service_->hub_, call_.principal, std::move(spec), shared_from_this());
   }
 
   void Tell(Revision revision, mvccpb::KeyValue kv) {

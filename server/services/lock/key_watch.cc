@@ -18,10 +18,10 @@ class KeyWatch final : public WatchSink {
 
   bool full() const override { return listener_->full(); }
 
-  void OnEvents(const WatchEvents& news) override {
-    for (const SharedEvent* event : news.events) {
+  void OnEvents(const WatchEvents& batch) override {
+    for (const SharedEvent* event : batch.events) {
       if (over_) return;
-      if (!listener_->OnEvent(news.revision, *event)) Close();
+      if (!listener_->OnEvent(batch.revision, *event)) Close();
     }
   }
   void Refused(WatchRefusal refusal, Revision) override {
@@ -55,12 +55,12 @@ class KeyWatch final : public WatchSink {
 
 }  // namespace
 
-WatchHub::StreamId WatchKeys(WatchHub* hub, const Principal& principal, WatchSpec order,
+WatchHub::StreamId WatchKeys(WatchHub* hub, const Principal& principal, WatchSpec spec,
                              std::shared_ptr<KeyListener> listener) {
   const auto watch = std::make_shared<KeyWatch>(hub, std::move(listener));
   const WatchHub::StreamId id = hub->Open(watch, absl::InfiniteDuration(), principal);
   watch->OpenedAs(id);
-  hub->CreateWatcher(id, std::move(order));
+  hub->CreateWatcher(id, std::move(spec));
   return id;
 }
 

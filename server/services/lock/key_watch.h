@@ -21,7 +21,7 @@ class KeyListener {
 
 // The watch ends when the listener returns false, or with hub->Close(). An event that is under way
 // at Close still reaches the listener.
-WatchHub::StreamId WatchKeys(WatchHub* hub, const Principal& principal, WatchSpec order,
+WatchHub::StreamId WatchKeys(WatchHub* hub, const Principal& principal, WatchSpec spec,
                              std::shared_ptr<KeyListener> listener);
 
 }  // namespace kv::api

@@ -85,18 +85,18 @@ MaintenanceService::MaintenanceService(const Parts& parts)
 
 void MaintenanceService::Status(const Call&, StatusRequest, Done<StatusResponse> done) {
   const ReplicaStatus replica = parts_.replica.Status();
-  const AppliedState head = parts_.machine.applied_state();
+  const AppliedState state = parts_.machine.applied_state();
   // The size is never 0, because etcdctl divides by it.
   const auto bytes = std::max<int64_t>(static_cast<int64_t>(parts_.machine.data_bytes()), 1);
   StatusResponse response;
-  response.mutable_header()->set_revision(head.revision);
+  response.mutable_header()->set_revision(state.revision);
   parts_.context.FillHeader(response.mutable_header());
   response.set_version(std::string(kApiVersion));
   response.set_dbsize(bytes);
   response.set_leader(parts_.replica.leader());
   response.set_raftindex(replica.commit);
   response.set_raftterm(parts_.replica.term());
-  response.set_raftappliedindex(head.applied.index);
+  response.set_raftappliedindex(state.applied.index);
   if (response.leader() == 0) {
     response.add_errors(std::string(Message(ToStatus(Error::kNoLeader))));
   }

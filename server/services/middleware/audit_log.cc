@@ -22,7 +22,7 @@ using google::protobuf::FieldDescriptor;
 constexpr absl::Duration kDroppedReportInterval = absl::Seconds(10);
 constexpr int kAuditListMax = 4;
 
-std::string CallerAndMethod(const ClientName& client, const Method& method) {
+std::string ClientAndMethod(const ClientName& client, const Method& method) {
   std::string user = "user " + QuoteForLog(client.user);
   if (client.user.empty()) user = "a client without a valid login";
   return fmt::format("{} from {} called {}", user, client.address, method.full_name());
@@ -117,10 +117,10 @@ std::unique_ptr<AuditLog::Entry> AuditLog::Begin(const ClientName& client, const
   if (purpose.empty() && !for_file) return nullptr;
   auto entry = std::make_unique<Entry>();
   if (!purpose.empty()) {
-    entry->text = fmt::format("{} to {}", CallerAndMethod(client, method), purpose);
+    entry->text = fmt::format("{} to {}", ClientAndMethod(client, method), purpose);
   }
   if (!file_.write) return entry;
-  entry->fields = CallerFields(client, method.full_name());
+  entry->fields = ClientFields(client, method.full_name());
   if (!purpose.empty()) entry->fields += BytesField("action", purpose);
   entry->keys = OperationsField(operations);
   if (operations.size() > kAuditListMax) {
@@ -152,7 +152,7 @@ void AuditLog::Finish(const Entry& entry, const absl::Status& status, const Resp
 void AuditLog::Refused(const Call& call, const Method& method, const absl::Status& status) {
   WriteRefusal(call.client(), method.full_name(), status);
   if ((method.need() != Need::kRoot && method.purpose().empty()) || !Admit(calls_)) return;
-  spdlog::warn("audit: {}: refused: {}", CallerAndMethod(call.client(), method), Message(status));
+  spdlog::warn("audit: {}: refused: {}", ClientAndMethod(call.client(), method), Message(status));
 }
 
 void AuditLog::LoginFailed(const Call& call, std::string_view user, std::string_view reason) {
@@ -166,7 +166,7 @@ void AuditLog::LoginFailed(const Call& call, std::string_view user, std::string_
 void AuditLog::WriteRefusal(const ClientName& client, std::string_view method,
                             const absl::Status& status) {
   if (!file_.write || !Admit(refusals_)) return;
-  file_.write(CallerFields(client, method) + OperationsField({}) + ResultFields(status));
+  file_.write(ClientFields(client, method) + OperationsField({}) + ResultFields(status));
 }
 
 absl::Status AuditLog::CheckNoLinesLost() const {

@@ -36,7 +36,7 @@ std::string BytesField(std::string_view name, std::string_view bytes) {
   return field;
 }
 
-std::string CallerFields(const ClientName& client, std::string_view method) {
+std::string ClientFields(const ClientName& client, std::string_view method) {
   return fmt::format(R"({},"address":"{}","port":{},"method":"{}")",
                      BytesField("user", client.user), client.address, client.port, method);
 }

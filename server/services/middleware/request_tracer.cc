@@ -63,7 +63,7 @@ class RequestTracer::Trace final : public CallTrace {
         "slow request: method={} key={} user={} address={} port={} result={}", method,
         QuoteForLog(key_), QuoteForLog(call_.principal.user), call_.address, call_.port, result);
     std::string fields = fmt::format(R"("result":"{}"{}{})", result,
-                                     CallerFields(call_.client(), method), BytesField("key", key_));
+                                     ClientFields(call_.client(), method), BytesField("key", key_));
     for (const auto& [name, time] : {std::pair{"total", total_ms},
                                      {"queue", queue_ms},
                                      {"log", phases.log_ms},

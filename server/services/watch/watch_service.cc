@@ -24,10 +24,10 @@ namespace {
 using etcdserverpb::WatchCreateRequest;
 using etcdserverpb::WatchResponse;
 
-// A stream is full from when its queue reaches kFullBytes until the queue falls to kRoomBytes. The
-// queue may exceed the limit by one message.
+// A stream is full from when its queue reaches kFullBytes until the queue falls to kResumeBytes.
+// The queue may exceed the limit by one message.
 constexpr size_t kFullBytes = size_t{64} << 10;
-constexpr size_t kRoomBytes = size_t{16} << 10;
+constexpr size_t kResumeBytes = size_t{16} << 10;
 // The queue is charged to the memory budget in steps, because charging costs more than queuing.
 constexpr size_t kCountedBytes = size_t{4} << 10;
 // Memory of a watcher in the hub, besides two copies of its range.
@@ -171,37 +171,37 @@ class WatchService::Stream final : public WaitingCall,
   }
 
   // Splits the events of a revision only if the client asked for fragments. The size is etcd's.
-  void OnEvents(const WatchEvents& news) override {
+  void OnEvents(const WatchEvents& batch) override {
     WatchResponse response;
-    response.set_watch_id(news.id);
+    response.set_watch_id(batch.id);
     const size_t bytes_max = parts_.options.request_bytes_max + kFragmentOverhead;
-    for (size_t begin = 0; begin < news.events.size();) {
+    for (size_t begin = 0; begin < batch.events.size();) {
       response.set_fragment(false);
-      std::string bytes = EncodeHead(response, news.revision);
+      std::string bytes = EncodeHead(response, batch.revision);
       const size_t bare = bytes.size();
-      size_t room = bare;
-      for (const SharedEvent* event : news.events.subspan(begin)) {
-        if (news.fragments && room >= bytes_max) break;
-        room += event->EncodedBytesMax(news.previous);
+      size_t capacity = bare;
+      for (const SharedEvent* event : batch.events.subspan(begin)) {
+        if (batch.fragments && capacity >= bytes_max) break;
+        capacity += event->EncodedBytesMax(batch.previous);
       }
-      bytes.reserve(room);
+      bytes.reserve(capacity);
       size_t end = begin;
-      for (; end < news.events.size(); ++end) {
+      for (; end < batch.events.size(); ++end) {
         const size_t before = bytes.size();
-        news.events[end]->AppendTo(bytes, news.previous);
-        if (news.fragments && end > begin && bytes.size() >= bytes_max) {
+        batch.events[end]->AppendTo(bytes, batch.previous);
+        if (batch.fragments && end > begin && bytes.size() >= bytes_max) {
           bytes.resize(before);
           break;
         }
       }
-      if (end < news.events.size()) {
+      if (end < batch.events.size()) {
         response.set_fragment(true);
         // The header's revision must not be newer than the events of the next fragment.
-        bytes.replace(0, bare, EncodeHead(response, news.events[end - 1]->revision()));
+        bytes.replace(0, bare, EncodeHead(response, batch.events[end - 1]->revision()));
       }
       // The statistics attribute the whole message to the key of one sampled event.
-      const size_t sampled = begin + static_cast<size_t>(news.revision) % (end - begin);
-      parts_.activity.Count(Activity::Kind::kEvent, client(), news.events[sampled]->key(),
+      const size_t sampled = begin + static_cast<size_t>(batch.revision) % (end - begin);
+      parts_.activity.Count(Activity::Kind::kEvent, client(), batch.events[sampled]->key(),
                             end - begin, bytes.size());
       begin = end;
       Put(std::move(bytes));
@@ -218,7 +218,7 @@ class WatchService::Stream final : public WaitingCall,
     {
       const MutexLock lock(mutex_);
       if (full_) {
-        reads_when_room_ = true;
+        reads_on_resume_ = true;
         return;
       }
     }
@@ -308,7 +308,7 @@ class WatchService::Stream final : public WaitingCall,
   }
 
   void OnTaken() {
-    bool room = false;
+    bool resumes = false;
     bool reads = false;
     {
       const MutexLock lock(mutex_);
@@ -318,15 +318,15 @@ class WatchService::Stream final : public WaitingCall,
         waiting_.pop_front();
         CountWaiting(waiting_bytes_ - next.bytes.size());
         Write(std::move(next));
-        if (full_ && waiting_bytes_ <= kRoomBytes) {
-          room = true;
+        if (full_ && waiting_bytes_ <= kResumeBytes) {
+          resumes = true;
           full_ = false;
-          reads = std::exchange(reads_when_room_, false);
+          reads = std::exchange(reads_on_resume_, false);
         }
       }
     }
-    if (!writing_ && held_back_.exchange(false)) room = true;
-    if (room) parts_.hub.Resume(id_);
+    if (!writing_ && held_back_.exchange(false)) resumes = true;
+    if (resumes) parts_.hub.Resume(id_);
     if (reads) ReadNext();
   }
 
@@ -349,7 +349,7 @@ class WatchService::Stream final : public WaitingCall,
   Reader<Request>* const reader_ ABSL_PT_GUARDED_BY(mutex_);
   Writer<Response>* const writer_ ABSL_PT_GUARDED_BY(mutex_);
   bool ended_ ABSL_GUARDED_BY(mutex_) = false;
-  bool reads_when_room_ ABSL_GUARDED_BY(mutex_) = false;
+  bool reads_on_resume_ ABSL_GUARDED_BY(mutex_) = false;
   std::deque<Response> waiting_ ABSL_GUARDED_BY(mutex_);
   size_t waiting_bytes_ ABSL_GUARDED_BY(mutex_) = 0;
 };

@@ -52,7 +52,7 @@ std::string FieldText(const google::protobuf::Message& message, const FieldDescr
       // Use the number, because GetEnum would allocate a permanent descriptor for an unknown value.
       const int number = values.GetEnumValue(message, field);
       const auto* known = field->enum_type()->FindValueByNumber(number);
-      return known == nullptr ? fmt::to_string(number) : known->name();
+      return known == nullptr ? fmt::to_string(number) : std::string(known->name());
     }
     case FieldDescriptor::CPPTYPE_STRING:
       break;
@@ -73,7 +73,7 @@ void CollectFields(const google::protobuf::Message& message, std::string_view pu
                    std::map<std::string, std::string>& texts) {
   for (int i = 0; i < message.GetDescriptor()->field_count(); ++i) {
     const FieldDescriptor* field = message.GetDescriptor()->field(i);
-    const std::string placeholder = "{" + field->name() + "}";
+    const std::string placeholder = "{" + std::string(field->name()) + "}";
     if (field->message_type() != nullptr && !field->is_repeated()) {
       CollectFields(message.GetReflection()->GetMessage(message, field), purpose, texts);
     } else if (purpose.find(placeholder) != std::string_view::npos) {

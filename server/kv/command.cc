@@ -5,6 +5,7 @@
 
 #include <utility>
 
+#include "base/check.h"
 #include "proto/etcd/rpc.pb.h"
 #include "proto/internal/command.pb.h"
 
@@ -57,7 +58,7 @@ std::string WithLogin(std::string_view command, const Principal& principal) {
   // Reserve exactly, because the log keeps the whole capacity. The leader will append the time.
   constexpr size_t kTimeBytes = 7;
   joined.reserve(command.size() + more.ByteSizeLong() + kTimeBytes);
-  more.AppendToString(&joined.append(command));
+  KV_CHECK(more.AppendToString(&joined.append(command)));
   return joined;
 }
 

@@ -1,5 +1,5 @@
-// The code here runs in a signal handler, so it must not allocate memory or lock a mutex. That is
-// why it does not use the queues of process_log.h.
+// The code here runs in a signal handler, so it must not allocate memory or lock our mutexes. That
+// is why it does not use the queues of process_log.h.
 #include "server/process/crash_report.h"
 
 #include <dlfcn.h>
@@ -63,11 +63,15 @@ class CrashLine {
 
   // Appends the file that contains the code, and the address within that file.
   void AppendFrame(char* code) {
-    dl_find_object found{};
-    if (_dl_find_object(code, &found) != 0) return Append(" ?");
-    const std::string_view path = found.dlfo_link_map->l_name;
+    Dl_info symbol{};
+    link_map* file = nullptr;
+    // This takes the loader's lock. If another thread never releases it, the alarm ends the
+    // process.
+    if (dladdr1(code, &symbol, reinterpret_cast<void**>(&file), RTLD_DL_LINKMAP) == 0)
+      return Append(" ?");
+    const std::string_view path = file->l_name;
     Append(" {:.40}+{:#x}", path.empty() ? "kvd" : path.substr(path.rfind('/') + 1),
-           reinterpret_cast<uintptr_t>(code) - found.dlfo_link_map->l_addr);
+           reinterpret_cast<uintptr_t>(code) - file->l_addr);
   }
 
   void Write() {

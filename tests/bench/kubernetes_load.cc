@@ -609,7 +609,7 @@ class UpdateRun {
       servers_.Call(member, "/etcdserverpb.Maintenance/Status", {},
                     [this, member](std::string_view response) {
                       pb::StatusResponse status;
-                      status.ParseFromString(std::string(response));
+                      if (!status.ParseFromString(std::string(response))) return;
                       if (status.leader() == status.header().member_id()) leader_ = member;
                     });
     }

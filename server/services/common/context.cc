@@ -85,11 +85,11 @@ std::string ServiceContext::WithHeader(std::string response) const {
     header_bytes = 2 + static_cast<unsigned char>(response[1]);
     KV_CHECK(header_bytes < 2 + 128 && header_bytes <= response.size(),
              "a reply of the machine has an invalid header");
-    header.ParseFromArray(response.data() + 2, static_cast<int>(header_bytes - 2));
+    KV_CHECK(header.ParseFromArray(response.data() + 2, static_cast<int>(header_bytes - 2)));
   }
   FillHeader(&header);
   std::string filled{kHeaderTag, static_cast<char>(header.ByteSizeLong())};
-  header.AppendToString(&filled);
+  KV_CHECK(header.AppendToString(&filled));
   response.replace(0, header_bytes, filled);
   return response;
 }

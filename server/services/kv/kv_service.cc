@@ -11,6 +11,7 @@
 #include <type_traits>
 #include <utility>
 
+#include "base/check.h"
 #include "base/status.h"
 #include "server/http/client_memory.h"
 #include "server/kv/errors.h"
@@ -75,7 +76,7 @@ absl::StatusOr<Encoded<RangeResponse>> ReadPages(const KvService::Parts& parts,
     RangeResponse page;
     ASSIGN_OR_RETURN(last, pages->Next(page, &response.bytes));
     if (last) parts.context.FillHeader(page.mutable_header());
-    page.AppendToString(&response.bytes);
+    KV_CHECK(page.AppendToString(&response.bytes));
     if (response.bytes.size() > bytes_max) return TooLargeError(bytes_max);
     held.Resize(response.bytes.size());
     if (!wanted()) return CanceledError();

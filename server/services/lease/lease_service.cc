@@ -9,6 +9,7 @@
 #include <utility>
 #include <vector>
 
+#include "base/check.h"
 #include "base/mark.h"
 #include "base/mutex.h"
 #include "base/status.h"
@@ -257,7 +258,7 @@ absl::Status AppendKeysOfLease(const LeaseService::Parts& parts, const Call& cal
   return view.VisitAttached(lease, [&](std::string_view key) -> absl::Status {
     RETURN_IF_ERROR(permissions.CheckKeys(Permissions::Access::kRead, key, {}));
     one.mutable_keys(0)->assign(key);
-    one.AppendToString(&response);
+    KV_CHECK(one.AppendToString(&response));
     if (response.size() > bytes_max) return TooLargeError(bytes_max);
     if (response.size() < counted + kStepBytes) return absl::OkStatus();
     counted = response.size();

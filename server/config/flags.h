@@ -13,7 +13,7 @@
 
 #include "absl/status/status.h"
 #include "absl/status/statusor.h"
-#include "base/command_line.h"
+#include "base/flags/flags.h"
 #include "server/config/config.h"
 #include "server/config/values.h"
 

@@ -9,7 +9,7 @@
 #include <utility>
 
 #include "absl/strings/ascii.h"
-#include "base/command_line.h"
+#include "base/flags/flags.h"
 #include "base/status.h"
 #include "server/config/values.h"
 

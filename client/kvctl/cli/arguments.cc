@@ -7,7 +7,7 @@
 #include <optional>
 #include <set>
 
-#include "base/command_line.h"
+#include "base/flags/flags.h"
 
 namespace kv::kvctl {
 namespace {

@@ -1,7 +1,7 @@
 // The tables that describe the commands and flags of kvctl, and a command line that was read with
 // them. The help pages and the shell completion come from the same tables.
 //
-// The syntax is that of base/command_line.h. A command may be shortened as long as it stays
+// The syntax is that of base/flags/flags.h. A command may be shortened as long as it stays
 // unambiguous.
 #pragma once
 

@@ -10,7 +10,7 @@
 #include "client/kvctl/cli/requests.h"
 #include "client/kvctl/cli/session.h"
 #include "client/kvctl/commands/commands.h"
-#include "client/kvctl/commands/revert.h"
+#include "client/kvctl/offline/revert.h"
 #include "client/kvctl/remote/pages.h"
 #include "client/kvctl/remote/store_queries.h"
 

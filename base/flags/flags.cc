@@ -1,4 +1,4 @@
-#include "base/command_line.h"
+#include "base/flags/flags.h"
 
 #include <fmt/format.h>
 

@@ -3,7 +3,7 @@
 // It goes twice through the changes between the old revision and the latest one at its start: for
 // the plan, and to write. So its memory does not depend on the number of keys. With
 // --from-backup, the old keys come from a state that it restores into a scratch directory.
-#include "client/kvctl/commands/revert.h"
+#include "client/kvctl/offline/revert.h"
 
 #include <fmt/format.h>
 #include <fmt/ranges.h>

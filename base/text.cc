@@ -7,6 +7,7 @@
 #include <array>
 
 #include "absl/strings/ascii.h"
+#include "absl/strings/str_replace.h"
 #include "absl/strings/str_split.h"
 
 namespace kv {
@@ -21,15 +22,21 @@ std::optional<bool> ParseBool(std::string_view text) {
   return std::nullopt;
 }
 
+std::optional<absl::Duration> ParseDuration(std::string_view text) {
+  // Go accepts both the micro sign and the Greek letter mu.
+  const auto ascii = absl::StrReplaceAll(std::string(text), {{"\u00b5", "u"}, {"\u03bc", "u"}});
+  absl::Duration duration;
+  return absl::ParseDuration(ascii, &duration) ? std::optional(duration) : std::nullopt;
+}
+
 std::optional<absl::Duration> ParseDurationOrDays(std::string_view text) {
   if (text.ends_with('d')) {
     const auto days = ParseNumber<uint16_t>(text.substr(0, text.size() - 1));
     return days ? std::optional(absl::Hours(24 * *days)) : std::nullopt;
   }
-  absl::Duration duration;
-  const bool valid = absl::ParseDuration(std::string(text), &duration) &&
-                     duration >= absl::ZeroDuration() && duration < absl::InfiniteDuration();
-  return valid ? std::optional(duration) : std::nullopt;
+  const std::optional<absl::Duration> duration = ParseDuration(text);
+  return duration >= absl::ZeroDuration() && duration < absl::InfiniteDuration() ? duration
+                                                                                 : std::nullopt;
 }
 
 std::string_view Trim(std::string_view text) {
@@ -52,6 +59,22 @@ std::vector<std::string> SplitAtCommas(std::string_view text) {
     if (!Trim(part).empty()) items.emplace_back(Trim(part));
   }
   return items;
+}
+
+size_t EditDistance(std::string_view a, std::string_view b, size_t swap_cost) {
+  std::vector<std::vector<size_t>> distance(a.size() + 1, std::vector<size_t>(b.size() + 1));
+  for (size_t i = 0; i <= a.size(); ++i) {
+    for (size_t j = 0; j <= b.size(); ++j) {
+      size_t& here = distance[i][j] = std::max(i, j);
+      if (i == 0 || j == 0) continue;
+      here = std::min({distance[i - 1][j] + 1, distance[i][j - 1] + 1,
+                       distance[i - 1][j - 1] + (a[i - 1] == b[j - 1] ? 0 : 1)});
+      if (i > 1 && j > 1 && a[i - 1] == b[j - 2] && a[i - 2] == b[j - 1]) {
+        here = std::min(here, distance[i - 2][j - 2] + swap_cost);
+      }
+    }
+  }
+  return distance[a.size()][b.size()];
 }
 
 Rune FirstRune(std::string_view text) {

@@ -27,7 +27,9 @@ std::optional<Number> ParseNumber(std::string_view text, int base = 10) {
 // Accepts the spellings that Go accepts: true, True, TRUE, t, T, 1, and the same for false.
 std::optional<bool> ParseBool(std::string_view text);
 
-// Reads a duration such as 1h30m, or whole days such as 7d. It is finite and not negative.
+// Reads a duration as Go writes it, such as 1h30m.
+std::optional<absl::Duration> ParseDuration(std::string_view text);
+// Also accepts whole days such as 7d. The result is finite and not negative.
 std::optional<absl::Duration> ParseDurationOrDays(std::string_view text);
 
 std::string_view Trim(std::string_view text);  // Removes white space at both ends.
@@ -36,6 +38,10 @@ std::string_view WithoutTrailingSlashes(std::string_view path);
 std::vector<std::string> Split(std::string_view text, char separator);
 // The items between commas, trimmed, without empty ones.
 std::vector<std::string> SplitAtCommas(std::string_view text);
+
+// The cost of turning `a` into `b`. An insertion, a deletion or a replacement costs 1, and a swap
+// of neighbours costs `swap_cost`.
+size_t EditDistance(std::string_view a, std::string_view b, size_t swap_cost = 2);
 
 // One UTF-8 character. Surrogates and over-long encodings are invalid, as in Go.
 struct Rune {

@@ -1,64 +1,64 @@
-// Parses command lines and formats help pages with CLI11, for kvd and kvctl.
+// The flags of kvd and kvctl: their description, their syntax and their help page.
 //
-// The rules are those of etcdctl. Flags may stand before, between and after the other words:
-// `--flag value`, `--flag=value`, `-w json` or `-wjson`. `--` ends the flags. Values and data are
-// arbitrary bytes, and come back unchanged. The caller converts them and words the errors.
-//
-// CLI11 is slow to compile, so only command_line.cc includes it.
+// Each program has a table whose rows add a field to Flag: server/config/flags.h and
+// client/kvctl/cli/arguments.h. The type of the field decides the type of the flag.
 #pragma once
 
-#include <cstddef>
 #include <optional>
+#include <span>
 #include <string>
 #include <string_view>
 #include <utility>
 #include <vector>
 
-namespace kv::cli {
+#include "base/status.h"
 
-enum class Takes {
-  kNothing,  // A switch: alone, it has the value "true". Only --flag=value gives it another.
-  kValue,
-  kOptionalValue,  // The next word, unless that is a flag; otherwise "true".
+namespace kv {
+
+// The error for wrong input of a user. With several arguments, the first one is a format.
+inline absl::Status InvalidArgument(const std::string& message) {
+  return absl::InvalidArgumentError(message);
+}
+template <typename... Args>
+  requires(sizeof...(Args) > 0)
+absl::Status InvalidArgument(fmt::format_string<Args...> format, Args&&... args) {
+  return InvalidArgument(fmt::format(format, std::forward<Args>(args)...));
+}
+
+namespace cli {
+
+enum class Type {
+  kBool,  // --flag alone means true. Only --flag=value gives another value.
+  kInt,
+  kString,
+  kList,  // Commas separate the values.
+  kDuration,
+  kOptional,  // The value is the next word, or "true" if that word is a flag or is missing.
 };
 
-struct Option {
+struct Flag {
   std::string_view name;
-  char letter = 0;  // The short form; 0: none.
-  Takes takes = Takes::kNothing;
-  // For the help page.
-  std::string label = {};  // Follows the name, for example the type of the value.
-  std::string help = {};
-  std::string_view group = "Flags";
-};
-
-// A program, or one of its commands.
-struct Syntax {
-  std::string_view name = {};
-  std::vector<std::string> aliases = {};
-  std::vector<Option> options = {};  // Its commands accept them too.
-  std::vector<Syntax> commands = {};
-  // For the help page of its parent.
-  std::string_view summary = {};
-  std::string_view group = "Commands";
+  Type type = Type::kBool;
+  std::string_view help = {};
+  std::string_view fallback = {};    // The default value, as the help page shows it.
+  char letter = 0;                   // The short form, or 0 if there is none.
+  std::string_view group = "Flags";  // The heading on the help page.
 };
 
 struct Parsed {
-  // The names of the commands, then the data. An unknown command stands in place of a name.
-  std::vector<std::string> words;
-  std::optional<size_t> separator;  // The number of `words` before `--`.
-  // Names and values. The values of a repeated flag are in the order of the command line.
-  std::vector<std::pair<std::string, std::string>> flags;
-  // The errors. Each holds the argument as the user wrote it.
+  // The names and values of the flags, in the order of the command line.
+  std::vector<std::pair<std::string_view, std::string>> values;
+  // Each error holds the argument as the user wrote it.
   std::optional<std::string> unknown_flag;
   std::optional<std::string> lacks_value;
 };
 
-// `arguments` does not include the name of the program.
-Parsed Parse(const Syntax& syntax, const std::vector<std::string>& arguments);
+// Moves the flags at the beginning of `words` into `parsed`. Stops before `--` or any other word.
+// The syntax is that of etcdctl: `--flag value`, `--flag=value`, `-w json`, `-wjson` or `-w=json`.
+void ReadFlags(const std::vector<Flag>& flags, std::span<const std::string>& words, Parsed& parsed);
 
-// Lists the commands and flags of `syntax` by group. Descriptions stand in a column, or below the
-// flags if those are too long for that.
-std::string Help(const Syntax& syntax);
+// Joins pairs of a heading and a text. Each heading is printed once, before all its texts.
+std::string UnderHeadings(const std::vector<std::pair<std::string_view, std::string>>& entries);
 
-}  // namespace kv::cli
+}  // namespace cli
+}  // namespace kv

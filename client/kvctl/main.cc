@@ -34,7 +34,7 @@ int Run(std::vector<std::string> words) {
   }
   absl::StatusOr<Arguments> arguments = Parse(Root(), GlobalFlags(), words);
   if (!arguments.ok()) return FailBadly(arguments.status());
-  if (arguments->Bool("help") || arguments->command->run == nullptr) {
+  if (arguments->help || arguments->command->run == nullptr) {
     Print(Help(*arguments));
     return kOk;
   }
@@ -44,7 +44,7 @@ int Run(std::vector<std::string> words) {
   }
   // gRPC reads this once, at the first connection. Its own log is off by default, because every
   // failure reaches the user through a status.
-  setenv("GRPC_VERBOSITY", arguments->Bool("debug") ? "DEBUG" : "NONE", 0);
+  setenv("GRPC_VERBOSITY", arguments->debug ? "DEBUG" : "NONE", 0);
   const Outcome outcome = arguments->command->run(*arguments);
   return outcome.ok() ? *outcome : Fail(outcome.status());
 }

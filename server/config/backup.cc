@@ -28,36 +28,31 @@ absl::Status ReadClusterId(std::string_view text, uint64_t& target) {
 absl::Status CheckStoreUrl(std::string_view flag, const std::string& url,
                            const ConfigSources& sources) {
   const absl::Status status = OpenObjectStore(url, sources.environment, nullptr).status();
-  return status.ok() ? status : InvalidArgument(fmt::format("{}: {}", flag, Message(status)));
+  return status.ok() ? status : InvalidArgument("{}: {}", flag, Message(status));
 }
 
 }  // namespace
 
 Flags BackupFlags(Config& config) {
-  using enum FlagStance;
-  using enum FlagKind;
   backup::Options& options = config.node.backup;
   return {
-      {"backup-url", kUsed, kValue,
-       "where to back up all changes: s3://BUCKET/PREFIX or file:///PATH", kBackupGroup, "none",
-       Into(config.backup.url)},
-      ForSecurity({"backup-key-file", kUsed, kValue,
-                   "keys that encrypt the backup; see kvctl backup key", kBackupGroup, "none",
-                   Into(config.backup.key_file)}),
-      {"backup-interval", kUsed, kValue, "a write is in the backup after this time", kBackupGroup,
-       "10s", Into(options.interval, ReadDuration, absl::Milliseconds(100))},
-      {"backup-retention", kUsed, kValue, "how far back a restore can go, at least", kBackupGroup,
-       "7d", Into(options.retention, ReadLongDuration, absl::Seconds(1))},
-      {"backup-verify-interval", kUsed, kValue,
-       "how often a member restores the backup to verify it; 0s: never", kBackupGroup, "24h",
-       Into(options.verify_interval, ReadLongDuration, absl::ZeroDuration())},
-      {"restore-to-time", kUsed, kValue, "with --restore-from=URL: restore the state of this time",
-       kBackupGroup, "the newest", Into(config.backup.restore_target.time, ReadRestoreTime)},
-      {"restore-to-revision", kUsed, kValue, "with --restore-from=URL: restore this revision",
-       kBackupGroup, "the newest",
-       Into(config.backup.restore_target.revision, ReadRestoreRevision)},
-      {"restore-cluster-id", kUsed, kValue, "with --restore-from=URL: the cluster to restore",
-       kBackupGroup, "the only one", Into(config.backup.restore_cluster_id, ReadClusterId)},
+      {"backup-url", Into(config.backup.url),
+       "where to back up all changes: s3://BUCKET/PREFIX or file:///PATH", "none", kBackupGroup},
+      ForSecurity({"backup-key-file", Into(config.backup.key_file),
+                   "keys that encrypt the backup; see kvctl backup key", "none", kBackupGroup}),
+      {"backup-interval", Into(options.interval, ReadDuration, absl::Milliseconds(100)),
+       "a write is in the backup after this time", "10s", kBackupGroup},
+      {"backup-retention", Into(options.retention, ReadLongDuration, absl::Seconds(1)),
+       "how far back a restore can go, at least", "7d", kBackupGroup},
+      {"backup-verify-interval",
+       Into(options.verify_interval, ReadLongDuration, absl::ZeroDuration()),
+       "how often a member restores the backup to verify it; 0s: never", "24h", kBackupGroup},
+      {"restore-to-time", Into(config.backup.restore_target.time, ReadRestoreTime),
+       "with --restore-from=URL: restore the state of this time", "the newest", kBackupGroup},
+      {"restore-to-revision", Into(config.backup.restore_target.revision, ReadRestoreRevision),
+       "with --restore-from=URL: restore this revision", "the newest", kBackupGroup},
+      {"restore-cluster-id", Into(config.backup.restore_cluster_id, ReadClusterId),
+       "with --restore-from=URL: the cluster to restore", "the only one", kBackupGroup},
   };
 }
 

@@ -40,9 +40,9 @@ Url EtcdDefaultPeerUrl() { return {"localhost", 2380}; }
 // Whether a flag that kvd refuses is empty or has a default value of etcd.
 bool IsEtcdDefault(const Flag& flag, std::string_view value) {
   if (value.empty()) return true;
-  if (flag.kind == FlagKind::kSwitch) return ParseBool(value) == ParseBool(flag.fallback);
-  if (flag.kind == FlagKind::kDuration) {
-    return ParseGoDuration(value) == ParseGoDuration(flag.fallback);
+  if (flag.type == cli::Type::kBool) return ParseBool(value) == ParseBool(flag.fallback);
+  if (flag.type == cli::Type::kDuration) {
+    return ParseDuration(value) == ParseDuration(flag.fallback);
   }
   return std::ranges::count(SplitList(flag.fallback), value) > 0;
 }
@@ -51,25 +51,22 @@ absl::Status Apply(const Flag& flag, const Setting& given, Config& config) {
   const bool secret = flag.name == "discovery-user" || flag.name == "discovery-password";
   const std::string setting =
       secret ? given.origin : fmt::format("{}=\"{}\"", given.origin, given.value);
-  if (flag.kind == FlagKind::kSwitch && !ParseBool(given.value)) {
+  if (flag.type == cli::Type::kBool && !ParseBool(given.value)) {
     return InvalidArgument(setting + ": must be true or false");
   }
   if (flag.stance == FlagStance::kRefused) {
     if (IsEtcdDefault(flag, given.value)) return absl::OkStatus();
-    return InvalidArgument(fmt::format("{}: not supported; remove it and {}", setting, flag.help));
+    return InvalidArgument("{}: not supported; remove it and {}", setting, flag.help);
   }
   if (flag.stance == FlagStance::kIgnored) {
     config.warnings.push_back(fmt::format("{} is ignored: {}", given.origin, flag.help));
     return absl::OkStatus();
   }
-  const absl::Status status = flag.apply(given.value);
-  if (absl::IsOutOfRange(status)) {
-    config.warnings.push_back(fmt::format("{}: {}", setting, Message(status)));
-  } else if (!status.ok()) {
-    return InvalidArgument(fmt::format("{}: {}; correct it, or remove it to use the default ({})",
-                                       setting, Message(status), flag.fallback));
-  }
-  return absl::OkStatus();
+  const auto [status, warning] = flag.apply(given.value);
+  if (warning) config.warnings.push_back(fmt::format("{}: {}", setting, *warning));
+  if (status.ok()) return absl::OkStatus();
+  return InvalidArgument("{}: {}; correct it, or remove it to use the default ({})", setting,
+                         Message(status), flag.fallback);
 }
 
 std::string JoinUrls(const std::vector<Url>& urls) {
@@ -181,9 +178,9 @@ absl::Status RefuseDefaultDirOfEtcd(const ConfigSources& sources, const Config& 
   node.data_dir = node.name + ".etcd";
   if (!sources.exists(node.data_dir)) return absl::OkStatus();
   return InvalidArgument(
-      fmt::format("{0}.etcd exists, and --data-dir is not set. To start without that data, set "
-                  "--data-dir={0}.kvd.\n{1}",
-                  node.name, HowToMoveFromEtcd(node)));
+      "{0}.etcd exists, and --data-dir is not set. To start without that data, set "
+      "--data-dir={0}.kvd.\n{1}",
+      node.name, HowToMoveFromEtcd(node));
 }
 
 bool HasMemberData(const ConfigSources& sources, const Config& config) {
@@ -199,8 +196,8 @@ absl::Status FillRestoredList(const ConfigSources& sources, Config& config) {
   if (!text.ok()) return absl::OkStatus();
   std::vector<ListedMember> restored;
   if (const absl::Status read = ReadMemberList(*text, restored); !read.ok()) {
-    return InvalidArgument(fmt::format(
-        "{}, the --initial-cluster of the restore: {}; correct the file", path, Message(read)));
+    return InvalidArgument("{}, the --initial-cluster of the restore: {}; correct the file", path,
+                           Message(read));
   }
   if (restored.size() < 2) return absl::OkStatus();
   const bool is_member = HasMemberData(sources, config);
@@ -216,9 +213,9 @@ absl::Status FillRestoredList(const ConfigSources& sources, Config& config) {
   if (self == restored.end()) {
     if (is_member) return absl::OkStatus();
     return InvalidArgument(
-        fmt::format("the backup in {} was restored for the members {}, but --name={}; set "
-                    "--name to one of them, or set --initial-cluster",
-                    config.data_dir, Trim(*text), config.name));
+        "the backup in {} was restored for the members {}, but --name={}; set "
+        "--name to one of them, or set --initial-cluster",
+        config.data_dir, Trim(*text), config.name);
   }
   if (config.initial_advertise_peer_urls.empty()) {
     config.initial_advertise_peer_urls = self->peer_urls;
@@ -278,8 +275,8 @@ absl::StatusOr<Settings> ReadSettingsFile(const Flags& flags, const ConfigSource
   if (!named) return Settings();
   const absl::StatusOr<std::string> text = sources.read_file(named->value);
   if (text.ok()) return ReadConfigFile(flags, named->value, *text, warnings);
-  return MakeStatus(absl::StatusCode::kInvalidArgument, "{}=\"{}\": cannot read the file: {}",
-                    named->origin, named->value, Message(text.status()));
+  return InvalidArgument("{}=\"{}\": cannot read the file: {}", named->origin, named->value,
+                         Message(text.status()));
 }
 
 absl::Status CheckReloads(const Flags& flags, const Settings& runtime) {
@@ -290,9 +287,9 @@ absl::Status CheckReloads(const Flags& flags, const Settings& runtime) {
       if (flag.reloads) reload.push_back(flag.name);
     }
     return InvalidArgument(
-        fmt::format("{} cannot change while kvd runs; --runtime-config-file may only contain {}; "
-                    "move this one to --config-file",
-                    given.origin, fmt::join(reload, ", ")));
+        "{} cannot change while kvd runs; --runtime-config-file may only contain {}; "
+        "move this one to --config-file",
+        given.origin, fmt::join(reload, ", "));
   }
   return absl::OkStatus();
 }
@@ -305,8 +302,8 @@ absl::Status MatchListed(const ConfigSources& sources, Config& config) {
     std::vector<std::string_view> names;
     for (const ListedMember& listed : config.initial_cluster) names.push_back(listed.name);
     return InvalidArgument(
-        fmt::format("--name={} is not in --initial-cluster, which lists {}; correct one of them",
-                    config.name, fmt::join(names, ", ")));
+        "--name={} is not in --initial-cluster, which lists {}; correct one of them", config.name,
+        fmt::join(names, ", "));
   }
   std::vector<Url>& advertised = config.initial_advertise_peer_urls;
   if (std::ranges::is_permutation(advertised, self->peer_urls)) return absl::OkStatus();
@@ -316,9 +313,9 @@ absl::Status MatchListed(const ConfigSources& sources, Config& config) {
     return absl::OkStatus();
   }
   return InvalidArgument(
-      fmt::format("--initial-cluster lists {} with the URLs {}, but "
-                  "--initial-advertise-peer-urls={}; make them equal",
-                  config.name, JoinUrls(self->peer_urls), JoinUrls(advertised)));
+      "--initial-cluster lists {} with the URLs {}, but "
+      "--initial-advertise-peer-urls={}; make them equal",
+      config.name, JoinUrls(self->peer_urls), JoinUrls(advertised));
 }
 
 // Once the disk belongs to a member, the cluster knows its members without --initial-cluster. So an
@@ -397,11 +394,11 @@ absl::Status ApplySources(const Flags& flags, const ConfigSources& sources, Sett
 absl::Status Validate(const Config& config) {
   if (config.services.election_timeout < 5 * config.node.tick) {
     return InvalidArgument(
-        fmt::format("--election-timeout={} must be at least 5 times --heartbeat-interval={}; raise "
-                    "the timeout to {} or more, or lower the interval",
-                    absl::ToInt64Milliseconds(config.services.election_timeout),
-                    absl::ToInt64Milliseconds(config.node.tick),
-                    5 * absl::ToInt64Milliseconds(config.node.tick)));
+        "--election-timeout={} must be at least 5 times --heartbeat-interval={}; raise "
+        "the timeout to {} or more, or lower the interval",
+        absl::ToInt64Milliseconds(config.services.election_timeout),
+        absl::ToInt64Milliseconds(config.node.tick),
+        5 * absl::ToInt64Milliseconds(config.node.tick));
   }
   std::map<Url, std::string_view> bound;
   for (const auto& [flag, urls] : {std::pair<std::string_view, const std::vector<Url>*>{
@@ -413,17 +410,17 @@ absl::Status Validate(const Config& config) {
       if (url.port == 0 && !url.is_unix()) continue;  // The system chooses a free port.
       // One flag may list an address with and without TLS.
       if (const auto other = bound.emplace(url.WithTls(false), flag).first; other->second != flag) {
-        return InvalidArgument(fmt::format("{} and {} both listen on {}; use different ports",
-                                           other->second, flag, url.Text()));
+        return InvalidArgument("{} and {} both listen on {}; use different ports", other->second,
+                               flag, url.Text());
       }
     }
   }
   const uint64_t log_bytes = config.node.raft.max_log_bytes;
   if (log_bytes < 4 * config.services.request_bytes_max) {
-    return InvalidArgument(fmt::format(
+    return InvalidArgument(
         "--max-request-bytes={} is too large for --memory-bytes={}: the log gets {} bytes of it "
         "and must hold 4 requests; raise --memory-bytes or lower --max-request-bytes",
-        config.services.request_bytes_max, config.memory_bytes, log_bytes));
+        config.services.request_bytes_max, config.memory_bytes, log_bytes);
   }
   return absl::OkStatus();
 }

@@ -38,8 +38,7 @@ absl::StatusOr<Url> ReadPeer(std::string_view text, Url::Scheme scheme) {
 }
 
 // Reads [name=]peer,… The default name of a member is its host, or host:port if hosts repeat.
-absl::Status ReadJoin(std::string_view text, Url::Scheme scheme,
-                      std::vector<ListedMember>& target) {
+absl::Status ReadJoin(std::string_view text, Config& config) {
   std::vector<ListedMember> list;
   std::set<Url> urls;
   std::map<std::string, int> hosts;
@@ -49,21 +48,20 @@ absl::Status ReadJoin(std::string_view text, Url::Scheme scheme,
     if (const size_t equals = entry.find('='); equals != std::string_view::npos) {
       listed.name = entry.substr(0, equals);
       if (const absl::Status status = CheckName(listed.name); !status.ok()) {
-        return InvalidArgument(fmt::format("the name \"{}\" {}", listed.name, Message(status)));
+        return InvalidArgument("the name \"{}\" {}", listed.name, Message(status));
       }
       entry.remove_prefix(equals + 1);
     }
-    const absl::StatusOr<Url> url = ReadPeer(entry, scheme);
+    const absl::StatusOr<Url> url = ReadPeer(entry, DefaultScheme(config.peer_tls));
     if (!url.ok()) {
-      return InvalidArgument(fmt::format(
+      return InvalidArgument(
           "\"{}\" must be host, host:port or http://host:port, with or without a name= before it",
-          entry));
+          entry);
     }
     if (IsWildcard(*url)) {
       return InvalidArgument(NotReachable(*url));
     }
-    if (!urls.insert(*url).second)
-      return InvalidArgument(fmt::format("{} is listed twice", url->Text()));
+    if (!urls.insert(*url).second) return InvalidArgument("{} is listed twice", url->Text());
     listed.peer_urls = {*url};
     ++hosts[url->host];
   }
@@ -72,14 +70,13 @@ absl::Status ReadJoin(std::string_view text, Url::Scheme scheme,
     const Url& url = listed.peer_urls.front();
     if (listed.name.empty()) listed.name = hosts[url.host] > 1 ? url.HostPort() : url.host;
     if (!names.insert(listed.name).second) {
-      return InvalidArgument(fmt::format("the name \"{}\" is listed twice", listed.name));
+      return InvalidArgument("the name \"{}\" is listed twice", listed.name);
     }
   }
   if (list.size() > raft::kVotersMax) {
-    return InvalidArgument(
-        fmt::format("must list at most {} members; others can join them", raft::kVotersMax));
+    return InvalidArgument("must list at most {} members; others can join them", raft::kVotersMax);
   }
-  target = std::move(list);
+  config.discovery.join = std::move(list);
   return absl::OkStatus();
 }
 
@@ -87,7 +84,7 @@ absl::Status ReadEither(std::string_view text, std::string_view yes, std::string
                         bool& target) {
   target = text == yes;
   return text == yes || text == no ? absl::OkStatus()
-                                   : InvalidArgument(fmt::format("must be {} or {}", yes, no));
+                                   : InvalidArgument("must be {} or {}", yes, no);
 }
 
 absl::Status ReadDesiredFrom(std::string_view text, DiscoveryConfig::DesiredFrom& target) {
@@ -187,9 +184,9 @@ absl::Status FillJoin(const ConfigSources& sources, Config& config) {
     if (config.initial_advertise_peer_urls.empty()) config.initial_advertise_peer_urls = {url};
     if (config.initial_advertise_peer_urls != slot->peer_urls) {
       return InvalidArgument(
-          fmt::format("--join lists {} with the address {}, but --initial-advertise-peer-urls={}; "
-                      "make them equal",
-                      config.name, url.Text(), config.initial_advertise_peer_urls.front().Text()));
+          "--join lists {} with the address {}, but --initial-advertise-peer-urls={}; "
+          "make them equal",
+          config.name, url.Text(), config.initial_advertise_peer_urls.front().Text());
     }
   } else {
     if (config.initial_advertise_peer_urls.empty()) {
@@ -222,15 +219,15 @@ std::string PodHost(const DiscoveryConfig& discovery, std::string_view pod) {
 absl::Status FillStatefulSet(const ConfigSources& sources, Config& config) {
   DiscoveryConfig& discovery = config.discovery;
   if (cluster::SlotNumber(discovery.statefulset, config.name).value_or(UINT64_MAX) > UINT32_MAX) {
-    return InvalidArgument(fmt::format(
+    return InvalidArgument(
         "--name=\"{}\" must be the name of the pod, {}-N; set KVD_NAME from metadata.name",
-        config.name, discovery.statefulset));
+        config.name, discovery.statefulset);
   }
   if (discovery.kubernetes_namespace.empty()) {
     const absl::StatusOr<std::string> text = sources.read_file(kNamespaceFile);
     if (!text.ok()) {
-      return InvalidArgument(fmt::format("cannot read {} ({}); set --kubernetes-namespace",
-                                         kNamespaceFile, Message(text.status())));
+      return InvalidArgument("cannot read {} ({}); set --kubernetes-namespace", kNamespaceFile,
+                             Message(text.status()));
     }
     RETURN_IF_ERROR(ReadKubernetesName(Trim(*text), discovery.kubernetes_namespace));
   }
@@ -250,99 +247,88 @@ absl::Status FillStatefulSet(const ConfigSources& sources, Config& config) {
 
 // NOLINTNEXTLINE(readability-function-size): a table.
 Flags DiscoveryFlags(Config& config) {
-  using enum FlagStance;
-  using enum FlagKind;
+  using enum cli::Type;
   return {
-      {"join", kUsed, kList,
-       "[name=]host[:port],...: the members that create the cluster; others join them",
-       kDiscoveryGroup, "none",
-       [&config](std::string_view text) {
-         return ReadJoin(text, DefaultScheme(config.peer_tls), config.discovery.join);
-       }},
-      {"bootstrap-max-founders", kUsed, kValue,
-       "maximum number of members that create the cluster; others join it", kDiscoveryGroup, "3",
-       IntoNumber(config.discovery.max_founders, 1, raft::kVotersMax)},
-      {"membership-replace-after-inactive", kUsed, kValue,
-       "how long a member must be unreachable before a new, empty disk may replace it",
-       kDiscoveryGroup, "10s",
-       Into(config.node.reconciler.replace_after_inactive, ReadDuration, absl::Seconds(1))},
-      {"max-voters", kUsed, kValue,
-       "maximum number of voting members; others can only join with --standby-learners",
-       kDiscoveryGroup, "7", IntoNumber(config.node.reconciler.max_voters, 1, raft::kVotersMax)},
-      {"max-catching-up", kUsed, kValue,
-       "maximum number of new members that copy the data at the same time", kDiscoveryGroup, "2",
-       IntoNumber(config.node.reconciler.max_catching_up, 1, raft::kMembersMax)},
-      {"standby-learners", kUsed, kSwitch,
-       "accept more members than --max-voters, as learners without a vote", kDiscoveryGroup,
-       "false", Into(config.node.reconciler.standby_learners)},
+      {"join", Into(config, ReadJoin).As(kList),
+       "[name=]host[:port],...: the members that create the cluster; others join them", "none",
+       kDiscoveryGroup},
+      {"bootstrap-max-founders", IntoNumber(config.discovery.max_founders, 1, raft::kVotersMax),
+       "maximum number of members that create the cluster; others join it", "3", kDiscoveryGroup},
+      {"membership-replace-after-inactive",
+       Into(config.node.reconciler.replace_after_inactive, ReadDuration, absl::Seconds(1)),
+       "how long a member must be unreachable before a new, empty disk may replace it", "10s",
+       kDiscoveryGroup},
+      {"max-voters", IntoNumber(config.node.reconciler.max_voters, 1, raft::kVotersMax),
+       "maximum number of voting members; others can only join with --standby-learners", "7",
+       kDiscoveryGroup},
+      {"max-catching-up", IntoNumber(config.node.reconciler.max_catching_up, 1, raft::kMembersMax),
+       "maximum number of new members that copy the data at the same time", "2", kDiscoveryGroup},
+      {"standby-learners", Into(config.node.reconciler.standby_learners),
+       "accept more members than --max-voters, as learners without a vote", "false",
+       kDiscoveryGroup},
 
-      {"kubernetes-statefulset", kUsed, kValue,
-       "StatefulSet whose pods are the members; --name is the pod name", kKubernetes, "none",
-       Into(config.discovery.statefulset, ReadKubernetesName)},
-      {"kubernetes-namespace", kUsed, kValue, "namespace of the StatefulSet", kKubernetes,
-       "the pod's namespace", Into(config.discovery.kubernetes_namespace, ReadKubernetesName)},
-      {"kubernetes-peer-service", kUsed, kValue, "headless Service that gives each pod a DNS name",
-       kKubernetes, "<statefulset>-peer", Into(config.discovery.peer_service, ReadKubernetesName)},
-      {"desired-replicas-source", kUsed, kValue,
-       "where to read the desired number of members: apiserver, file or none", kKubernetes,
-       "apiserver", Into(config.discovery.desired_from, ReadDesiredFrom)},
-      {"desired-replicas-file", kUsed, kValue, "file that holds the desired number of members",
-       kKubernetes, "/etc/kvd/topology/replicas", Into(config.discovery.desired_file, ReadPath)},
-      {"desired-replicas-poll-interval", kUsed, kValue,
-       "how often to read the desired number of members", kKubernetes, "10s",
-       Into(config.node.desired_poll_interval, ReadDuration, absl::Seconds(1))},
-      {"bootstrap-marker", kUsed, kValue,
-       "where to record that the cluster exists: configmap or none", kKubernetes, "configmap",
-       Into(config.discovery.marker, ReadEither, "configmap", "none")},
-      {"bootstrap-marker-name", kUsed, kValue, "name of the ConfigMap for --bootstrap-marker",
-       kKubernetes, "<statefulset>-cluster",
-       Into(config.discovery.marker_name, ReadKubernetesName)},
+      {"kubernetes-statefulset", Into(config.discovery.statefulset, ReadKubernetesName),
+       "StatefulSet whose pods are the members; --name is the pod name", "none", kKubernetes},
+      {"kubernetes-namespace", Into(config.discovery.kubernetes_namespace, ReadKubernetesName),
+       "namespace of the StatefulSet", "the pod's namespace", kKubernetes},
+      {"kubernetes-peer-service", Into(config.discovery.peer_service, ReadKubernetesName),
+       "headless Service that gives each pod a DNS name", "<statefulset>-peer", kKubernetes},
+      {"desired-replicas-source", Into(config.discovery.desired_from, ReadDesiredFrom),
+       "where to read the desired number of members: apiserver, file or none", "apiserver",
+       kKubernetes},
+      {"desired-replicas-file", Into(config.discovery.desired_file, ReadPath),
+       "file that holds the desired number of members", "/etc/kvd/topology/replicas", kKubernetes},
+      {"desired-replicas-poll-interval",
+       Into(config.node.desired_poll_interval, ReadDuration, absl::Seconds(1)),
+       "how often to read the desired number of members", "10s", kKubernetes},
+      {"bootstrap-marker", Into(config.discovery.marker, ReadEither, "configmap", "none"),
+       "where to record that the cluster exists: configmap or none", "configmap", kKubernetes},
+      {"bootstrap-marker-name", Into(config.discovery.marker_name, ReadKubernetesName),
+       "name of the ConfigMap for --bootstrap-marker", "<statefulset>-cluster", kKubernetes},
       ForSecurity(
-          {"peer-secret-name", kUsed, kValue,
+          {"peer-secret-name", Into(config.discovery.peer_secret_name, ReadKubernetesName),
            "Secret in which the members keep their keys for TLS; they fill it if it is empty",
-           kKubernetes, "none", Into(config.discovery.peer_secret_name, ReadKubernetesName)}),
+           "none", kKubernetes}),
       ForSecurity(
-          {"auth-secret-name", kUsed, kValue,
+          {"auth-secret-name", Into(config.discovery.auth_secret_name, ReadKubernetesName),
            "Secret that the members copy to --auth-root-password-file; they fill it if it is empty",
-           kKubernetes, "none", Into(config.discovery.auth_secret_name, ReadKubernetesName)}),
-      {"bootstrap-on-total-loss", kUsed, kValue,
-       "if all members lost their data: halt, or reinitialize: create a new, empty cluster",
-       kKubernetes, "halt",
-       Into(config.discovery.reinitialize, ReadEither, "reinitialize", "halt")},
-      {"membership-stability-window", kUsed, kValue,
-       "how long a lower desired number of members must last before members are removed",
-       kKubernetes, "30s",
-       Into(config.node.reconciler.stability_window, ReadDuration, absl::Seconds(1))},
-      {"membership-unreachable-before-remove", kUsed, kValue,
-       "how long a surplus member must be unreachable before it is removed", kKubernetes, "30s",
-       Into(config.node.reconciler.unreachable_before_remove, ReadDuration, absl::Seconds(1))},
+           "none", kKubernetes}),
+      {"bootstrap-on-total-loss",
+       Into(config.discovery.reinitialize, ReadEither, "reinitialize", "halt"),
+       "if all members lost their data: halt, or reinitialize: create a new, empty cluster", "halt",
+       kKubernetes},
+      {"membership-stability-window",
+       Into(config.node.reconciler.stability_window, ReadDuration, absl::Seconds(1)),
+       "how long a lower desired number of members must last before members are removed", "30s",
+       kKubernetes},
+      {"membership-unreachable-before-remove",
+       Into(config.node.reconciler.unreachable_before_remove, ReadDuration, absl::Seconds(1)),
+       "how long a surplus member must be unreachable before it is removed", "30s", kKubernetes},
 
-      {"force-new-cluster", kUsed, kOptional,
+      {"force-new-cluster", Into(config, ReadForce).As(kOptional),
        "NAME=CLUSTER[:discard-newer]: member NAME replaces a cluster that lost its quorum; see "
        "kvctl recover plan",
-       kRecovery, "none", Into(config, ReadForce), /*reloads=*/true},
-      {"restore-from", kUsed, kValue,
+       "none", kRecovery, /*may_reload=*/true},
+      {"restore-from", Into(config.node.restore_from, ReadPath),
        "file or URL of a backup to create the cluster from, or - to wait for one; needs --join or "
        "Kubernetes",
-       kRecovery, "none", Into(config.node.restore_from, ReadPath)},
-      {"restore-bump-revision", kUsed, kValue,
-       "number added to the backup's revision; older revisions read as compacted", kRecovery,
-       "1000000000", IntoNumber(config.node.restore_order.bump, 0, uint64_t{1} << 62)},
+       "none", kRecovery},
+      {"restore-bump-revision", IntoNumber(config.node.restore_order.bump, 0, uint64_t{1} << 62),
+       "number added to the backup's revision; older revisions read as compacted", "1000000000",
+       kRecovery},
 
-      {"shutdown-delay", kUsed, kValue,
-       "how long to serve clients after SIGTERM while reporting \"not ready\"", kStopping, "0s",
-       Into(config.stop.delay, ReadDuration, absl::ZeroDuration())},
-      {"shutdown-guard-max-wait", kUsed, kValue,
-       "maximum wait until the other members have a quorum; 0s: do not wait", kStopping, "0s",
-       Into(config.stop.guard_max_wait, ReadDuration, absl::ZeroDuration())},
-      {"shutdown-leave-timeout", kUsed, kValue,
-       "maximum wait for the removal of this member after scaling down", kStopping, "45s",
-       Into(config.stop.leave_timeout, ReadDuration, absl::Seconds(1))},
-      {"shutdown-drain-timeout", kUsed, kValue, "maximum wait for requests in flight", kStopping,
-       "5s", Into(config.drain_timeout, ReadDuration, absl::ZeroDuration())},
-      {"termination-grace-period", kUsed, kValue,
-       "time after SIGTERM until the platform kills the process; 0s: never", kStopping, "0s",
-       Into(config.stop.grace_period, ReadDuration, absl::ZeroDuration())},
+      {"shutdown-delay", Into(config.stop.delay, ReadDuration, absl::ZeroDuration()),
+       "how long to serve clients after SIGTERM while reporting \"not ready\"", "0s", kStopping},
+      {"shutdown-guard-max-wait",
+       Into(config.stop.guard_max_wait, ReadDuration, absl::ZeroDuration()),
+       "maximum wait until the other members have a quorum; 0s: do not wait", "0s", kStopping},
+      {"shutdown-leave-timeout", Into(config.stop.leave_timeout, ReadDuration, absl::Seconds(1)),
+       "maximum wait for the removal of this member after scaling down", "45s", kStopping},
+      {"shutdown-drain-timeout", Into(config.drain_timeout, ReadDuration, absl::ZeroDuration()),
+       "maximum wait for requests in flight", "5s", kStopping},
+      {"termination-grace-period",
+       Into(config.stop.grace_period, ReadDuration, absl::ZeroDuration()),
+       "time after SIGTERM until the platform kills the process; 0s: never", "0s", kStopping},
   };
 }
 
@@ -351,10 +337,10 @@ absl::Status FillDiscovery(const ConfigSources& sources, Config& config) {
   if (!discovery.on()) {
     if (config.node.restore_from.empty()) return absl::OkStatus();
     return InvalidArgument(
-        fmt::format("--restore-from={} needs --join or --kubernetes-statefulset; without them, "
-                    "prepare the data directory with \"kvctl {} restore\"",
-                    config.node.restore_from,
-                    IsObjectStoreUrl(config.node.restore_from) ? "backup" : "snapshot"));
+        "--restore-from={} needs --join or --kubernetes-statefulset; without them, "
+        "prepare the data directory with \"kvctl {} restore\"",
+        config.node.restore_from,
+        IsObjectStoreUrl(config.node.restore_from) ? "backup" : "snapshot");
   }
   if (!discovery.join.empty() && !discovery.statefulset.empty()) {
     return InvalidArgument(
@@ -362,19 +348,18 @@ absl::Status FillDiscovery(const ConfigSources& sources, Config& config) {
   }
   const std::string_view flag = discovery.join.empty() ? "--kubernetes-statefulset" : "--join";
   if (!config.initial_cluster.empty()) {
-    return InvalidArgument(
-        fmt::format("--initial-cluster and {} both define the members; remove one of them", flag));
+    return InvalidArgument("--initial-cluster and {} both define the members; remove one of them",
+                           flag);
   }
   if (config.node.initial_cluster_exists) {
     return InvalidArgument(
-        fmt::format("--initial-cluster-state=existing needs --initial-cluster; remove it, because "
-                    "{} detects an existing cluster",
-                    flag));
+        "--initial-cluster-state=existing needs --initial-cluster; remove it, because "
+        "{} detects an existing cluster",
+        flag);
   }
   for (const Url& url : config.initial_advertise_peer_urls) {
     if (!url.is_unix() && !IsWildcard(url)) continue;
-    return InvalidArgument(
-        fmt::format("--initial-advertise-peer-urls with {}: {}", flag, NotReachable(url)));
+    return InvalidArgument("--initial-advertise-peer-urls with {}: {}", flag, NotReachable(url));
   }
   return discovery.join.empty() ? FillStatefulSet(sources, config) : FillJoin(sources, config);
 }

@@ -19,13 +19,6 @@
 
 namespace kv {
 
-enum class FlagKind {
-  kValue,
-  kList,      // Values separated by commas. In a YAML file also a sequence.
-  kSwitch,    // true or false. On the command line, --flag alone means true.
-  kDuration,  // A duration of etcd. In a YAML file, a whole number is nanoseconds.
-  kOptional,  // A value, where etcd has a switch. On the command line, --flag alone means true.
-};
 enum class FlagStance {
   kUsed,
   kIgnored,  // Accepted with a warning; `help` is the reason.
@@ -33,47 +26,67 @@ enum class FlagStance {
              // values and etcd's defaults, which `fallback` lists, are accepted.
 };
 
-// Parses the value of a flag and stores it in a field of a Config.
-using FlagReader = std::function<absl::Status(std::string_view text)>;
+// Connects a flag with a field of a Config. `read` parses a value and stores it there.
+struct Binding {
+  std::function<FlagResult(std::string_view text)> read = nullptr;
+  cli::Type type = cli::Type::kString;
+  Binding As(cli::Type other) const { return {read, other}; }
+};
 
-// A reader that calls read(text, limits..., target).
+// Returns a binding that calls read(text, limits..., target). A vector makes the flag a list.
 template <typename Target, typename Read, typename... Limits>
-FlagReader Into(Target& target, Read read, Limits... limits) {
-  return
-      [&target, read, limits...](std::string_view text) { return read(text, limits..., target); };
+Binding Into(Target& target, Read read, Limits... limits) {
+  constexpr bool kIsList = requires { target.emplace_back(); };
+  return {
+      [&target, read, limits...](std::string_view text) { return read(text, limits..., target); },
+      kIsList ? cli::Type::kList : cli::Type::kString};
 }
+
 // For a string, and for a switch. The value of a switch is checked before its reader is called.
 template <typename Target>
-FlagReader Into(Target& target) {
-  return [&target](std::string_view text) {
-    if constexpr (std::is_same_v<Target, std::string>) {
+Binding Into(Target& target) {
+  constexpr bool kIsText = std::is_same_v<Target, std::string>;
+  const auto read = [&target](std::string_view text) {
+    if constexpr (kIsText) {
       target = text;
     } else {
       target = ParseBool(text).value_or(false);
     }
     return absl::OkStatus();
   };
+  return {read, kIsText ? cli::Type::kString : cli::Type::kBool};
 }
 template <typename Number>
-FlagReader IntoNumber(Number& target, std::type_identity_t<Number> low,
-                      std::type_identity_t<Number> high, std::string_view unit = "") {
+Binding IntoNumber(Number& target, std::type_identity_t<Number> low,
+                   std::type_identity_t<Number> high, std::string_view unit = "") {
   return Into(target, ReadNumber<Number>, low, high, unit);
 }
 template <typename Number>
-FlagReader IntoNearest(Number& target, std::type_identity_t<Number> low,
-                       std::type_identity_t<Number> high, std::string_view unit = "") {
+Binding IntoNearest(Number& target, std::type_identity_t<Number> low,
+                    std::type_identity_t<Number> high, std::string_view unit = "") {
   return Into(target, ReadNearestNumber<Number>, low, high, unit);
 }
 
-struct Flag {
-  std::string_view name;
+// Binds a duration that etcd has too. In a YAML file, a whole number then means nanoseconds.
+inline Binding IntoNearest(absl::Duration& target, absl::Duration low) {
+  return Into(target, ReadNearestDuration, low).As(cli::Type::kDuration);
+}
+
+// A row of the table. `default_text` is only shown; the default itself is the field's initial
+// value.
+struct Flag : cli::Flag {
+  Flag(std::string_view long_name, Binding binding, std::string_view description,
+       std::string_view default_text, std::string_view heading, bool may_reload = false)
+      : cli::Flag{long_name, binding.type, description, default_text, 0, heading},
+        apply(std::move(binding.read)),
+        reloads(may_reload) {}
+  // Describes a flag of etcd that kvd ignores or refuses.
+  Flag(std::string_view long_name, FlagStance treatment, cli::Type syntax, std::string_view reason,
+       std::string_view etcd_default = {})
+      : cli::Flag{long_name, syntax, reason, etcd_default}, stance(treatment) {}
+
   FlagStance stance = FlagStance::kUsed;
-  FlagKind kind = FlagKind::kValue;
-  std::string_view help;
-  // The other fields are set for kUsed only, except `fallback`.
-  std::string_view group = {};
-  std::string_view fallback = {};  // The default, as help and errors show it.
-  FlagReader apply = nullptr;      // Null for the flags that name the files with settings.
+  decltype(Binding::read) apply;  // Null if the flag is unused or names a file with settings.
   // Allowed in --runtime-config-file: it can change while kvd runs, or only matters at the next
   // start.
   bool reloads = false;
@@ -104,7 +117,6 @@ const Flag* FindFlag(const Flags& flags, std::string_view name);
 // Interprets --auto-compaction-retention according to --auto-compaction-mode. Errors name both.
 absl::Status ReadAutoCompaction(Config& config);
 
-cli::Option OptionOf(const Flag& flag);
 // The output of kvd --help.
 std::string FlagsHelp(const Flags& flags);
 

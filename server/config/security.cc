@@ -28,7 +28,7 @@ const Url* FindWithTls(const std::vector<Url>& urls, bool tls) {
 }
 
 // The TLS versions are read before. Other unknown names are errors of tls::Context.
-absl::Status ReadCipherSuites(std::string_view text, Config& config) {
+FlagResult ReadCipherSuites(std::string_view text, Config& config) {
   tls::Protocol& protocol = config.tls_protocol;
   const std::vector<std::string> suites = SplitList(text);
   if (suites.empty()) return absl::OkStatus();
@@ -80,9 +80,9 @@ absl::Status CheckPort(std::string_view prefix, const tls::Settings& port) {
     return wrong("{0}trusted-ca-file needs a certificate; set {0}cert-file and {0}key-file");
   }
   if (!port.allowed_common_names.empty() && !port.allowed_hostnames.empty()) {
-    return InvalidArgument(fmt::format(
+    return InvalidArgument(
         "{0}cert-allowed-cn and {0}cert-allowed-hostname exclude each other; remove one",
-        prefix == "--" ? "--client-" : prefix));
+        prefix == "--" ? "--client-" : prefix);
   }
   return absl::OkStatus();
 }
@@ -91,8 +91,7 @@ absl::Status CheckSchemes(Config& config) {
   const auto needs = [](const std::vector<Url>& urls, bool has, std::string_view flags) {
     const Url* https = FindWithTls(urls, true);
     if (https == nullptr || has) return absl::OkStatus();
-    return InvalidArgument(
-        fmt::format("cannot listen on {} without keys; set {}", https->Text(), flags));
+    return InvalidArgument("cannot listen on {} without keys; set {}", https->Text(), flags);
   };
   const bool for_clients = config.client_tls.has_certificate();
   const bool for_peers = config.peer_tls.has_certificate();
@@ -116,12 +115,12 @@ absl::Status CheckSchemes(Config& config) {
 }
 
 // Reads "simple" or "jwt,OPTION=VALUE,…".
-absl::Status ReadTokenKind(std::string_view text, Config& config) {
+FlagResult ReadTokenKind(std::string_view text, Config& config) {
   if (text.empty() || text == "simple" || text.starts_with("simple,")) return absl::OkStatus();
   if (!text.starts_with("jwt,"))
     return InvalidArgument("must be simple or jwt,sign-method=…,priv-key=FILE");
   auth::JwtSettings& jwt = config.services.auth.jwt.emplace();
-  absl::Status adjusted;
+  FlagResult adjusted;  // Only the first warning is reported.
   for (const std::string& option : Split(text.substr(4), ',')) {
     const std::string value = option.substr(option.find('=') + 1);
     if (option.starts_with("sign-method=")) {
@@ -132,20 +131,20 @@ absl::Status ReadTokenKind(std::string_view text, Config& config) {
       if (!value.empty()) jwt.public_key_files.push_back(value);
     } else if (option.starts_with("ttl=")) {
       if (value.empty()) continue;
-      const absl::Status read = ReadNearestDuration(value, absl::Seconds(1), jwt.ttl);
-      if (absl::IsInvalidArgument(read)) return read;
-      adjusted.Update(read);
+      FlagResult read = ReadNearestDuration(value, absl::Seconds(1), jwt.ttl);
+      if (!read.status.ok()) return read;
+      if (!adjusted.warning) adjusted = read;
     } else if (value != option) {
-      adjusted.Update(Adjusted(fmt::format("the unknown option \"{}\" is ignored", option)));
+      if (adjusted.warning) continue;
+      adjusted = Adjusted(fmt::format("the unknown option \"{}\" is ignored", option));
     } else {
-      return InvalidArgument(
-          fmt::format("\"{}\" must be sign-method=, priv-key=, pub-key= or ttl=", option));
+      return InvalidArgument("\"{}\" must be sign-method=, priv-key=, pub-key= or ttl=", option);
     }
   }
   constexpr std::string_view kMethods =
       "RS256 RS384 RS512 PS256 PS384 PS512 ES256 ES384 ES512 HS256 HS384 HS512";
   if (std::ranges::count(Split(kMethods, ' '), jwt.sign_method) == 0) {
-    return InvalidArgument(fmt::format("sign-method must be one of {}", kMethods));
+    return InvalidArgument("sign-method must be one of {}", kMethods);
   }
   const bool has_key = !jwt.private_key_file.empty() || !jwt.public_key_files.empty();
   return has_key ? adjusted : InvalidArgument("must have priv-key=FILE or pub-key=FILE");
@@ -165,11 +164,24 @@ absl::Status CheckUsers(const Config& config) {
     const auto http = std::ranges::find(*urls, Url::Scheme::kHttp, &Url::scheme);
     if (http == urls->end()) continue;
     return InvalidArgument(
-        fmt::format("--auth-kubernetes needs TLS, or others could read the tokens of pods on {}; "
-                    "set --cert-file and write https://",
-                    http->Text()));
+        "--auth-kubernetes needs TLS, or others could read the tokens of pods on {}; "
+        "set --cert-file and write https://",
+        http->Text());
   }
   return absl::OkStatus();
+}
+
+FlagResult ReadAuthTokenTtl(std::string_view text, Config& config) {
+  int seconds = 0;
+  FlagResult result = ReadNearestNumber(text, 0, INT32_MAX, "seconds", seconds);
+  if (seconds > 0) config.services.auth.token_ttl = absl::Seconds(seconds);
+  return result;
+}
+
+FlagResult ReadBcryptCost(std::string_view text, Config& config) {
+  absl::Status status = ReadNumber(text, 4, 31, "", config.services.auth.bcrypt_cost);
+  if (status.ok() || !ParseInteger(text)) return status;
+  return Adjusted("the cost must be from 4 to 31, so kvd uses 10");
 }
 
 }  // namespace
@@ -177,99 +189,82 @@ absl::Status CheckUsers(const Config& config) {
 // NOLINTNEXTLINE(readability-function-size): a table.
 Flags SecurityFlags(Config& config) {
   using enum FlagStance;
-  using enum FlagKind;
+  using enum cli::Type;
   tls::Settings& client = config.client_tls;
   tls::Settings& peer = config.peer_tls;
   tls::Protocol& protocol = config.tls_protocol;
   constexpr std::string_view kNoClient = "kvd does not call its own client port";
   return {
-      {"cert-file", kUsed, kValue, "certificate for https:// URLs, with its intermediate CAs (PEM)",
-       kClientTls, "none", Into(client.cert_file)},
-      {"key-file", kUsed, kValue, "private key of that certificate (PEM)", kClientTls, "none",
-       Into(client.key_file)},
-      {"trusted-ca-file", kUsed, kValue, "accept only clients with a certificate from these CAs",
-       kClientTls, "none", Into(client.trusted_ca_file)},
-      {"client-cert-auth", kUsed, kSwitch,
-       "the common name of a client certificate is its user; needs --trusted-ca-file", kClientTls,
-       "false", Into(client.client_cert_auth)},
-      {"client-crl-file", kUsed, kValue, "list of revoked client certificates (PEM or DER)",
-       kClientTls, "none", Into(client.crl_file)},
-      {"client-cert-allowed-cn", kUsed, kList,
-       "accept only client certificates with one of these common names", kClientTls, "any",
-       Into(client.allowed_common_names, ReadAllowed)},
-      {"client-cert-allowed-hostname", kUsed, kList,
-       "accept only client certificates that are valid for one of these hosts", kClientTls, "any",
-       Into(client.allowed_hostnames, ReadAllowed)},
-      {"auto-tls", kUsed, kSwitch, "make a self-signed certificate if there is no --cert-file",
-       kClientTls, "false", Into(client.auto_tls)},
-      {"client-cert-file", kIgnored, kValue, kNoClient},
-      {"client-key-file", kIgnored, kValue, kNoClient},
+      {"cert-file", Into(client.cert_file),
+       "certificate for https:// URLs, with its intermediate CAs (PEM)", "none", kClientTls},
+      {"key-file", Into(client.key_file), "private key of that certificate (PEM)", "none",
+       kClientTls},
+      {"trusted-ca-file", Into(client.trusted_ca_file),
+       "accept only clients with a certificate from these CAs", "none", kClientTls},
+      {"client-cert-auth", Into(client.client_cert_auth),
+       "the common name of a client certificate is its user; needs --trusted-ca-file", "false",
+       kClientTls},
+      {"client-crl-file", Into(client.crl_file), "list of revoked client certificates (PEM or DER)",
+       "none", kClientTls},
+      {"client-cert-allowed-cn", Into(client.allowed_common_names, ReadAllowed),
+       "accept only client certificates with one of these common names", "any", kClientTls},
+      {"client-cert-allowed-hostname", Into(client.allowed_hostnames, ReadAllowed),
+       "accept only client certificates that are valid for one of these hosts", "any", kClientTls},
+      {"auto-tls", Into(client.auto_tls),
+       "make a self-signed certificate if there is no --cert-file", "false", kClientTls},
+      {"client-cert-file", kIgnored, kString, kNoClient},
+      {"client-key-file", kIgnored, kString, kNoClient},
 
-      {"peer-secret-file", kUsed, kValue,
+      {"peer-secret-file", Into(peer.secret_file),
        "one or two keys from \"kvctl peer-key\" that all members share; replaces certificates",
-       kPeerTls, "none", Into(peer.secret_file)},
-      {"peer-cert-file", kUsed, kValue,
-       "certificate for https:// peer URLs, with its intermediate CAs (PEM)", kPeerTls, "none",
-       Into(peer.cert_file)},
-      {"peer-key-file", kUsed, kValue, "private key of that certificate (PEM)", kPeerTls, "none",
-       Into(peer.key_file)},
-      {"peer-client-cert-file", kUsed, kValue, "certificate for calls to other members", kPeerTls,
-       "same as --peer-cert-file", Into(peer.client_cert_file)},
-      {"peer-client-key-file", kUsed, kValue, "private key of that certificate", kPeerTls,
-       "same as --peer-key-file", Into(peer.client_key_file)},
-      {"peer-trusted-ca-file", kUsed, kValue,
-       "accept only members with a certificate from these CAs", kPeerTls, "none",
-       Into(peer.trusted_ca_file)},
-      {"peer-client-cert-auth", kUsed, kSwitch,
-       "authenticate members by their certificates; --peer-trusted-ca-file implies it", kPeerTls,
-       "false", Into(peer.client_cert_auth)},
-      {"peer-crl-file", kUsed, kValue, "list of revoked certificates of members (PEM or DER)",
-       kPeerTls, "none", Into(peer.crl_file)},
-      {"peer-cert-allowed-cn", kUsed, kList,
-       "accept only certificates of members with one of these common names", kPeerTls, "any",
-       Into(peer.allowed_common_names, ReadAllowed)},
-      {"peer-cert-allowed-hostname", kUsed, kList,
-       "accept only certificates of members that are valid for one of these hosts", kPeerTls, "any",
-       Into(peer.allowed_hostnames, ReadAllowed)},
-      {"peer-auto-tls", kUsed, kSwitch,
-       "make a self-signed certificate; encrypts, but does not authenticate members", kPeerTls,
-       "false", Into(peer.auto_tls)},
-      {"peer-skip-client-san-verification", kIgnored, kSwitch,
+       "none", kPeerTls},
+      {"peer-cert-file", Into(peer.cert_file),
+       "certificate for https:// peer URLs, with its intermediate CAs (PEM)", "none", kPeerTls},
+      {"peer-key-file", Into(peer.key_file), "private key of that certificate (PEM)", "none",
+       kPeerTls},
+      {"peer-client-cert-file", Into(peer.client_cert_file),
+       "certificate for calls to other members", "same as --peer-cert-file", kPeerTls},
+      {"peer-client-key-file", Into(peer.client_key_file), "private key of that certificate",
+       "same as --peer-key-file", kPeerTls},
+      {"peer-trusted-ca-file", Into(peer.trusted_ca_file),
+       "accept only members with a certificate from these CAs", "none", kPeerTls},
+      {"peer-client-cert-auth", Into(peer.client_cert_auth),
+       "authenticate members by their certificates; --peer-trusted-ca-file implies it", "false",
+       kPeerTls},
+      {"peer-crl-file", Into(peer.crl_file), "list of revoked certificates of members (PEM or DER)",
+       "none", kPeerTls},
+      {"peer-cert-allowed-cn", Into(peer.allowed_common_names, ReadAllowed),
+       "accept only certificates of members with one of these common names", "any", kPeerTls},
+      {"peer-cert-allowed-hostname", Into(peer.allowed_hostnames, ReadAllowed),
+       "accept only certificates of members that are valid for one of these hosts", "any",
+       kPeerTls},
+      {"peer-auto-tls", Into(peer.auto_tls),
+       "make a self-signed certificate; encrypts, but does not authenticate members", "false",
+       kPeerTls},
+      {"peer-skip-client-san-verification", kIgnored, kBool,
        "kvd never compares the source address of a member with its certificate"},
 
-      {"tls-min-version", kUsed, kValue, "oldest version of TLS: TLS1.2 or TLS1.3", kAnyTls,
-       "TLS1.2", Into(protocol.min, ReadTlsVersion)},
-      {"tls-max-version", kUsed, kValue, "newest version of TLS; a peer secret always uses TLS1.3",
-       kAnyTls, "TLS1.3", Into(protocol.max, ReadTlsVersion)},
-      {"cipher-suites", kUsed, kList, "cipher suites for TLS 1.2, by their IANA names", kAnyTls,
-       "ECDHE with AES-GCM or ChaCha20", Into(config, ReadCipherSuites)},
-      {"self-signed-cert-validity", kUsed, kValue, "lifetime of self-signed certificates in years",
-       kAnyTls, "1", IntoNearest(config.tls_protocol.self_signed_years, 1, 1000, "years")},
+      {"tls-min-version", Into(protocol.min, ReadTlsVersion),
+       "oldest version of TLS: TLS1.2 or TLS1.3", "TLS1.2", kAnyTls},
+      {"tls-max-version", Into(protocol.max, ReadTlsVersion),
+       "newest version of TLS; a peer secret always uses TLS1.3", "TLS1.3", kAnyTls},
+      {"cipher-suites", Into(config, ReadCipherSuites).As(kList),
+       "cipher suites for TLS 1.2, by their IANA names", "ECDHE with AES-GCM or ChaCha20", kAnyTls},
+      {"self-signed-cert-validity",
+       IntoNearest(config.tls_protocol.self_signed_years, 1, 1000, "years"),
+       "lifetime of self-signed certificates in years", "1", kAnyTls},
 
-      {"auth-root-password-file", kUsed, kValue,
-       "enable users for good, and give root the password in this file", kUsers, "none",
-       Into(config.services.auth.root_password_file)},
-      {"auth-token", kUsed, kValue,
-       "simple, or jwt,sign-method=RS256,priv-key=FILE[,pub-key=FILE]...[,ttl=5m]", kUsers,
-       "simple", Into(config, ReadTokenKind)},
-      {"auth-token-ttl", kUsed, kValue, "seconds after its last use until a simple token ends",
-       kUsers, "300",
-       [&config](std::string_view text) {
-         int seconds = 0;
-         const absl::Status status = ReadNearestNumber(text, 0, INT32_MAX, "seconds", seconds);
-         if (seconds > 0) config.services.auth.token_ttl = absl::Seconds(seconds);
-         return status;
-       }},
-      {"bcrypt-cost", kUsed, kValue, "cost of new password hashes; each step doubles the time",
-       kUsers, "10",
-       [&config](std::string_view text) {
-         absl::Status status = ReadNumber(text, 4, 31, "", config.services.auth.bcrypt_cost);
-         if (status.ok() || !ParseInteger(text)) return status;
-         return Adjusted("the cost must be from 4 to 31, so kvd uses 10");
-       }},
-      {"auth-kubernetes", kUsed, kValue,
-       "let pods log in with a token of their service account for this audience", kUsers, "none",
-       Into(config.services.auth.kubernetes_audience)},
+      {"auth-root-password-file", Into(config.services.auth.root_password_file),
+       "enable users for good, and give root the password in this file", "none", kUsers},
+      {"auth-token", Into(config, ReadTokenKind),
+       "simple, or jwt,sign-method=RS256,priv-key=FILE[,pub-key=FILE]...[,ttl=5m]", "simple",
+       kUsers},
+      {"auth-token-ttl", Into(config, ReadAuthTokenTtl),
+       "seconds after its last use until a simple token ends", "300", kUsers},
+      {"bcrypt-cost", Into(config, ReadBcryptCost),
+       "cost of new password hashes; each step doubles the time", "10", kUsers},
+      {"auth-kubernetes", Into(config.services.auth.kubernetes_audience),
+       "let pods log in with a token of their service account for this audience", "none", kUsers},
   };
 }
 

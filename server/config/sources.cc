@@ -16,21 +16,6 @@
 namespace kv {
 namespace {
 
-size_t EditDistance(std::string_view left, std::string_view right) {
-  std::vector<size_t> row(right.size() + 1);
-  for (size_t i = 0; i < row.size(); ++i) row[i] = i;
-  for (size_t i = 0; i < left.size(); ++i) {
-    size_t diagonal = row[0];
-    row[0] = i + 1;
-    for (size_t j = 0; j < right.size(); ++j) {
-      const size_t replaced = diagonal + (left[i] == right[j] ? 0 : 1);
-      diagonal = row[j + 1];
-      row[j + 1] = std::min({row[j] + 1, row[j + 1] + 1, replaced});
-    }
-  }
-  return row.back();
-}
-
 // The flag that somebody probably means by `name`, or nothing if none is similar.
 std::string_view NearestFlag(const Flags& flags, std::string_view name) {
   // Names from etcd 3.3 and from scripts of deployments. The most similar flag means something
@@ -76,9 +61,9 @@ std::string_view MisspelledSecurityFlag(const Flags& flags, std::string_view nam
 
 absl::Status RefuseMisspelled(std::string_view setting, std::string_view meant) {
   return InvalidArgument(
-      fmt::format("{} is unknown; did you mean {}? kvd does not ignore a security setting, so "
-                  "correct the name or remove it",
-                  setting, meant));
+      "{} is unknown; did you mean {}? kvd does not ignore a security setting, so "
+      "correct the name or remove it",
+      setting, meant);
 }
 
 // Kubernetes sets variables such as KVD_SERVICE_HOST and KVD_PORT_2379_TCP in every pod if there is
@@ -125,14 +110,14 @@ std::string_view FlagName(std::string_view argument) {
 
 absl::Status UnknownArgument(const Flags& flags, const std::string& argument) {
   if (!argument.starts_with('-')) {
-    return MakeStatus(absl::StatusCode::kInvalidArgument,
-                      "unexpected argument \"{}\": kvd only takes flags; see kvd --help", argument);
+    return InvalidArgument("unexpected argument \"{}\": kvd only takes flags; see kvd --help",
+                           argument);
   }
   std::string_view name = argument;
   name.remove_prefix(std::min(name.find_first_not_of('-'), name.size()));
   name = name.substr(0, name.find('='));
-  return MakeStatus(absl::StatusCode::kInvalidArgument, "unknown flag {}: {}see kvd --help",
-                    argument.substr(0, argument.find('=')), Suggest(flags, name, "--"));
+  return InvalidArgument("unknown flag {}: {}see kvd --help",
+                         argument.substr(0, argument.find('=')), Suggest(flags, name, "--"));
 }
 
 // Refuses a flag that lacks its value. CLI11, like Go, would take the next flag as the value, and
@@ -140,11 +125,11 @@ absl::Status UnknownArgument(const Flags& flags, const std::string& argument) {
 absl::Status CheckValues(const Flags& flags, const std::vector<std::string>& arguments) {
   for (auto at = arguments.begin(); at != arguments.end(); ++at) {
     const Flag* flag = at->find('=') == at->npos ? FindFlag(flags, FlagName(*at)) : nullptr;
-    if (flag == nullptr || OptionOf(*flag).takes != cli::Takes::kValue) continue;
+    if (flag == nullptr || flag->type == cli::Type::kBool || flag->type == cli::Type::kOptional)
+      continue;
     const std::string_view next = at + 1 == arguments.end() ? flag->name : FlagName(at[1]);
     if (next != "version" && FindFlag(flags, next) == nullptr) continue;
-    return InvalidArgument(
-        fmt::format("flag {0} needs a value; write {0}=VALUE, or see kvd --help", *at));
+    return InvalidArgument("flag {0} needs a value; write {0}=VALUE, or see kvd --help", *at);
   }
   return absl::OkStatus();
 }
@@ -161,7 +146,7 @@ class FileReader {
     for (const auto& entry : map) {
       // With aliases, a small file can have endless entries.
       if (++entries_ > kEntriesMax) {
-        return InvalidArgument(fmt::format("{}: has more than {} keys", path_, kEntriesMax));
+        return InvalidArgument("{}: has more than {} keys", path_, kEntriesMax);
       }
       RETURN_IF_ERROR(ReadEntry(entry.first, entry.second, section));
     }
@@ -212,9 +197,8 @@ class FileReader {
     }
     // etcd also reads some settings under the names of its Go fields. These restrict access.
     if (name == "clienttlsinfo" || name == "peertlsinfo" || name == "hostwhitelist") {
-      return InvalidArgument(
-          fmt::format("{}: the key \"{}\" is not supported; use the flags of kvd --help",
-                      Where(key), key.Scalar()));
+      return InvalidArgument("{}: the key \"{}\" is not supported; use the flags of kvd --help",
+                             Where(key), key.Scalar());
     }
     const std::string flag_name = FlagOf(name, section);
     const Flag* flag = FindFlag(*flags_, flag_name);
@@ -252,42 +236,39 @@ class FileReader {
   absl::Status ReadSection(const YAML::Node& key, const YAML::Node& value,
                            const std::string& section) {
     if (value.IsMap()) return ReadMap(value, section);
-    return InvalidArgument(
-        fmt::format("{}: the key \"{}\" must be a map", Where(key), key.Scalar()));
+    return InvalidArgument("{}: the key \"{}\" must be a map", Where(key), key.Scalar());
   }
 
   // Returns the value as a flag would have it.
   absl::StatusOr<std::string> ReadValue(const Flag& flag, const YAML::Node& key,
                                         const YAML::Node& value) const {
-    using enum FlagKind;
+    using enum cli::Type;
     if (value.IsScalar()) {
-      if (bool on = false; (flag.kind == kSwitch || flag.kind == kOptional) &&
+      if (bool on = false; (flag.type == kBool || flag.type == kOptional) &&
                            YAML::convert<bool>::decode(value, on)) {
         return on ? "true" : "false";  // Also for yes, no, on and off.
       }
       const std::optional<int64_t> number = ParseInteger(value.Scalar());
-      return flag.kind == kDuration && number ? fmt::format("{}ns", *number) : value.Scalar();
+      return flag.type == kDuration && number ? fmt::format("{}ns", *number) : value.Scalar();
     }
-    if (!value.IsSequence() || flag.kind != kList) {
-      return InvalidArgument(fmt::format("{}: the key \"{}\" must be {}, not {}", Where(key),
-                                         key.Scalar(),
-                                         flag.kind == kList     ? "one value or a list of them"
-                                         : flag.kind == kSwitch ? "true or false"
-                                                                : "one value",
-                                         value.IsMap() ? "a map" : "a list"));
+    if (!value.IsSequence() || flag.type != kList) {
+      return InvalidArgument("{}: the key \"{}\" must be {}, not {}", Where(key), key.Scalar(),
+                             flag.type == kList   ? "one value or a list of them"
+                             : flag.type == kBool ? "true or false"
+                                                  : "one value",
+                             value.IsMap() ? "a map" : "a list");
     }
     std::string text;
     for (const YAML::Node& item : value) {
       if (!item.IsScalar()) {
-        return InvalidArgument(fmt::format("{}: the key \"{}\" must be a list of plain values",
-                                           Where(item), key.Scalar()));
+        return InvalidArgument("{}: the key \"{}\" must be a list of plain values", Where(item),
+                               key.Scalar());
       }
       // The items are joined by commas, and split again. That would allow other names.
       const bool restricts = flag.name.find("-allowed-") != std::string_view::npos;
       if (restricts && (item.Scalar().empty() || item.Scalar().find(',') != std::string::npos)) {
-        return InvalidArgument(
-            fmt::format("{}: a name in the list \"{}\" must not be empty or have a comma",
-                        Where(item), key.Scalar()));
+        return InvalidArgument("{}: a name in the list \"{}\" must not be empty or have a comma",
+                               Where(item), key.Scalar());
       }
       text += (text.empty() ? "" : ",") + item.Scalar();
     }
@@ -322,7 +303,7 @@ std::string Overridden(const Setting& loser, const Setting& winner) {
 absl::StatusOr<Arguments> ReadArguments(const Flags& flags,
                                         const std::vector<std::string>& arguments) {
   Arguments result;
-  cli::Syntax syntax;
+  std::vector<cli::Flag> used;
   std::vector<std::string> words;  // With the current name of each flag, and with two dashes.
   for (const std::string& argument : arguments) {
     const std::string_view name = FlagName(argument);
@@ -338,16 +319,17 @@ absl::StatusOr<Arguments> ReadArguments(const Flags& flags,
     words.push_back(fmt::format("--{}{}", flag->name, value));
     // Only the flags that occur are declared, because CLI11 compares each with all others.
     const auto [at, added] = result.settings.try_emplace(std::string(flag->name));
-    if (added) syntax.options.push_back(OptionOf(*flag));
+    if (added) used.push_back(*flag);
     at->second.origin = argument.substr(0, equals);
   }
   if (result.help || result.version) return result;
   RETURN_IF_ERROR(CheckValues(flags, arguments));
-  const cli::Parsed parsed = cli::Parse(syntax, words);
+  cli::Parsed parsed;
+  std::span<const std::string> left = words;
+  cli::ReadFlags(used, left, parsed);
   if (parsed.unknown_flag) return UnknownArgument(flags, *parsed.unknown_flag);
-  if (!parsed.words.empty())
-    return UnknownArgument(flags, parsed.separator == size_t{0} ? "--" : parsed.words[0]);
-  for (const auto& [name, value] : parsed.flags) result.settings[name].value = value;
+  if (!left.empty() && (left.size() > 1 || left[0] != "--")) return UnknownArgument(flags, left[0]);
+  for (const auto& [name, value] : parsed.values) result.settings[std::string(name)].value = value;
   return result;
 }
 
@@ -384,13 +366,11 @@ absl::StatusOr<Settings> ReadConfigFile(const Flags& flags, const std::string& p
   try {
     const YAML::Node root = YAML::Load(text);
     if (!root.IsNull() && !root.IsMap()) {
-      return MakeStatus(absl::StatusCode::kInvalidArgument,
-                        "{}: must contain lines of the form \"flag: value\"", path);
+      return InvalidArgument("{}: must contain lines of the form \"flag: value\"", path);
     }
     RETURN_IF_ERROR(reader.ReadMap(root, ""));
   } catch (const YAML::Exception& error) {
-    return MakeStatus(absl::StatusCode::kInvalidArgument, "{}:{}: not valid YAML: {}", path,
-                      error.mark.line + 1, error.msg);
+    return InvalidArgument("{}:{}: not valid YAML: {}", path, error.mark.line + 1, error.msg);
   }
   return reader.settings();
 }

@@ -10,7 +10,6 @@
 #include <set>
 #include <utility>
 
-#include "absl/strings/str_replace.h"
 #include "base/status.h"
 
 namespace kv {
@@ -25,14 +24,6 @@ bool IsIp(const std::string& host) {
 }
 
 }  // namespace
-
-absl::Status InvalidArgument(std::string_view rule) {
-  return MakeStatus(absl::StatusCode::kInvalidArgument, "{}", rule);
-}
-
-absl::Status Adjusted(std::string_view how) {
-  return MakeStatus(absl::StatusCode::kOutOfRange, "{}", how);
-}
 
 std::optional<int64_t> ParseDecimal(std::string_view text) {
   if (text.empty() || text.find_first_not_of("0123456789") != std::string_view::npos) {
@@ -64,15 +55,6 @@ std::optional<int64_t> ParseInteger(std::string_view text) {
   return static_cast<int64_t>(real);
 }
 
-std::optional<absl::Duration> ParseGoDuration(std::string_view text) {
-  // The micro sign and the Greek letter.
-  const std::string ascii =
-      absl::StrReplaceAll(std::string(text), {{"\u00b5", "u"}, {"\u03bc", "u"}});
-  absl::Duration duration;
-  if (!absl::ParseDuration(ascii, &duration)) return std::nullopt;
-  return duration;
-}
-
 absl::Status ReadMilliseconds(std::string_view text, int64_t high, absl::Duration& target) {
   int64_t milliseconds = 0;
   RETURN_IF_ERROR(ReadNumber<int64_t>(text, 1, high, "milliseconds", milliseconds));
@@ -81,19 +63,18 @@ absl::Status ReadMilliseconds(std::string_view text, int64_t high, absl::Duratio
 }
 
 absl::Status ReadDuration(std::string_view text, absl::Duration low, absl::Duration& target) {
-  const std::optional<absl::Duration> duration = ParseGoDuration(text);
+  const std::optional<absl::Duration> duration = ParseDuration(text);
   if (!duration || *duration < low || *duration > kOneYear) {
-    return InvalidArgument(fmt::format("must be a duration such as 5s or 2h, from {} to one year",
-                                       absl::FormatDuration(low)));
+    return InvalidArgument("must be a duration such as 5s or 2h, from {} to one year",
+                           absl::FormatDuration(low));
   }
   target = *duration;
   return absl::OkStatus();
 }
 
-absl::Status ReadNearestDuration(std::string_view text, absl::Duration low,
-                                 absl::Duration& target) {
+FlagResult ReadNearestDuration(std::string_view text, absl::Duration low, absl::Duration& target) {
   absl::Status status = ReadDuration(text, low, target);
-  const std::optional<absl::Duration> duration = ParseGoDuration(text);
+  const std::optional<absl::Duration> duration = ParseDuration(text);
   if (status.ok() || !duration) return status;
   if (*duration <= absl::ZeroDuration()) return absl::OkStatus();
   target = std::clamp(*duration, low, kOneYear);
@@ -109,7 +90,7 @@ std::vector<std::string> SplitList(std::string_view text) {
 }
 
 // A template with an unset variable makes such lists. Some releases of etcd then allow nothing.
-absl::Status ReadAllowed(std::string_view text, std::vector<std::string>& target) {
+FlagResult ReadAllowed(std::string_view text, std::vector<std::string>& target) {
   target = SplitList(text);
   if (!target.empty()) return absl::OkStatus();
   if (text.empty()) return Adjusted("the list is empty, so kvd allows everything");
@@ -143,9 +124,9 @@ absl::Status ReadListenUrls(std::string_view text, std::vector<Url>& target) {
   for (const Url& url : urls) {
     if (!url.is_unix() && url.host != "localhost" && !IsIp(url.host)) {
       return InvalidArgument(
-          fmt::format("\"{}\" must be localhost or an IP address of this machine, for example "
-                      "http://127.0.0.1:{} or http://0.0.0.0:{}",
-                      url.host, url.port, url.port));
+          "\"{}\" must be localhost or an IP address of this machine, for example "
+          "http://127.0.0.1:{} or http://0.0.0.0:{}",
+          url.host, url.port, url.port);
     }
   }
   target = std::move(urls);
@@ -166,8 +147,8 @@ absl::Status ReadFraction(std::string_view text, uint64_t& percent) {
 absl::Status ReadLongDuration(std::string_view text, absl::Duration low, absl::Duration& target) {
   const std::optional<absl::Duration> duration = ParseDurationOrDays(text);
   if (!duration || *duration < low) {
-    return InvalidArgument(fmt::format("must be a duration such as 12h or 7d, of at least {}",
-                                       absl::FormatDuration(low)));
+    return InvalidArgument("must be a duration such as 12h or 7d, of at least {}",
+                           absl::FormatDuration(low));
   }
   target = *duration;
   return absl::OkStatus();

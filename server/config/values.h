@@ -14,30 +14,36 @@
 #include "absl/status/status.h"
 #include "absl/status/statusor.h"
 #include "absl/time/time.h"
+#include "base/flags/flags.h"
 #include "base/text.h"
 #include "server/config/config.h"
 
 namespace kv {
 
-absl::Status InvalidArgument(std::string_view rule);  // InvalidArgument.
-// OutOfRange: the value is valid for etcd, and kvd has used another. It becomes a warning.
-absl::Status Adjusted(std::string_view how);
+// The result of reading a value. An accepted value may come with a warning.
+struct FlagResult {
+  // NOLINTNEXTLINE(google-explicit-constructor): most readers return only a status.
+  FlagResult(absl::Status result = {}, std::optional<std::string> note = {})
+      : status(std::move(result)), warning(std::move(note)) {}
+  absl::Status status;
+  std::optional<std::string> warning;
+};
+// Accepts a value that is valid for etcd, with a warning that says what kvd uses instead.
+inline FlagResult Adjusted(std::string how) { return {absl::OkStatus(), std::move(how)}; }
 
 // Reads a whole number as Go and YAML write it: 1000, +1000, 1_000, 0x3e8, 0o1750, 01750, 0b1 or
 // 1e3. A number beyond 64 bits becomes the nearest one that fits.
 std::optional<int64_t> ParseInteger(std::string_view text);
 // Reads digits only. Leading zeros mean nothing.
 std::optional<int64_t> ParseDecimal(std::string_view text);
-// Reads a duration as Go writes it, such as 1h30m.
-std::optional<absl::Duration> ParseGoDuration(std::string_view text);
 
 template <typename Number>
 absl::Status ReadNumber(std::string_view text, Number low, Number high, std::string_view unit,
                         Number& target) {
   const std::optional<int64_t> number = ParseInteger(text);
   if (!number || std::cmp_less(*number, low) || std::cmp_greater(*number, high)) {
-    return InvalidArgument(fmt::format("must be a whole number{}{} from {} to {}",
-                                       unit.empty() ? "" : " of ", unit, low, high));
+    return InvalidArgument("must be a whole number{}{} from {} to {}", unit.empty() ? "" : " of ",
+                           unit, low, high);
   }
   target = static_cast<Number>(*number);
   return absl::OkStatus();
@@ -45,8 +51,8 @@ absl::Status ReadNumber(std::string_view text, Number low, Number high, std::str
 
 // The same for a setting that has no such limits in etcd: a number beyond them is Adjusted.
 template <typename Number>
-absl::Status ReadNearestNumber(std::string_view text, Number low, Number high,
-                               std::string_view unit, Number& target) {
+FlagResult ReadNearestNumber(std::string_view text, Number low, Number high, std::string_view unit,
+                             Number& target) {
   absl::Status status = ReadNumber(text, low, high, unit, target);
   const int64_t number = ParseInteger(text).value_or(-1);
   if (status.ok() || number < 0) return status;
@@ -61,14 +67,14 @@ absl::Status ReadDuration(std::string_view text, absl::Duration low, absl::Durat
 absl::Status ReadLongDuration(std::string_view text, absl::Duration low, absl::Duration& target);
 // Like ReadDuration, for a setting of etcd: a duration beyond the limits is Adjusted. Zero or less
 // leaves `target` as it is, unless `low` is zero.
-absl::Status ReadNearestDuration(std::string_view text, absl::Duration low, absl::Duration& target);
+FlagResult ReadNearestDuration(std::string_view text, absl::Duration low, absl::Duration& target);
 // Reads 0.05 to 0.9 and returns it as a percentage.
 absl::Status ReadFraction(std::string_view text, uint64_t& percent);
 
 // The items between commas, trimmed, without empty and repeated ones.
 std::vector<std::string> SplitList(std::string_view text);
 // Reads a list that restricts access. An empty one restricts nothing, and is Adjusted.
-absl::Status ReadAllowed(std::string_view text, std::vector<std::string>& target);
+FlagResult ReadAllowed(std::string_view text, std::vector<std::string>& target);
 
 // Whether the host is 0.0.0.0 or ::, to which other machines cannot connect.
 bool IsWildcard(const Url& url);

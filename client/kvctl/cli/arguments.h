@@ -7,43 +7,40 @@
 
 #include <cstdint>
 #include <functional>
-#include <map>
 #include <optional>
-#include <set>
 #include <string>
 #include <string_view>
+#include <variant>
 #include <vector>
 
 #include "absl/status/status.h"
 #include "absl/status/statusor.h"
-#include "absl/time/time.h"
-#include "base/status.h"
+#include "base/flags/flags.h"
 #include "base/text.h"
+#include "client/kvctl/cli/options.h"
 
 namespace kv::kvctl {
 
-// An error whose message is for the user. The code chooses the exit code (see Fail in session.h).
-inline absl::Status Refused(std::string text,
-                            absl::StatusCode code = absl::StatusCode::kInvalidArgument) {
-  return absl::Status(code, text);
-}
+// The field of Options that a flag sets. The alternatives are in the order of cli::Type.
+using Field = std::variant<bool Options::*, int64_t Options::*, std::string Options::*,
+                           std::vector<std::string> Options::*, absl::Duration Options::*>;
 
-enum class FlagType { kBool, kInt, kString, kStrings, kDuration };
+// A row of a table, for example {"limit", &Options::limit, "maximum number of results", "100"}.
+struct Flag : cli::Flag {
+  Flag(std::string_view long_name, Field target, std::string_view description,
+       std::string_view default_value = {}, char short_name = 0,
+       std::vector<std::string_view> completions = {})
+      : cli::Flag{long_name, static_cast<cli::Type>(target.index()), description, default_value,
+                  short_name},
+        field(target),
+        choices(std::move(completions)) {}
 
-// Returns the expected form if `text` is not a valid value of this type.
-std::optional<std::string> WhyInvalid(FlagType type, const std::string& text);
+  // Fails if `text` is not a valid value. The error names `source`, such as a variable.
+  absl::Status Check(const std::string& text, std::string_view source,
+                     std::string_view noun = "value") const;
 
-struct Flag {
-  std::string_view name;
-  char letter = 0;  // The short form; 0: none.
-  FlagType type = FlagType::kBool;
-  std::string_view fallback = {};  // The default value as text; empty: false, 0 or "".
-  std::string_view help = {};
-  std::vector<std::string_view> choices = {};  // Offered by shell completion.
-  // Flags that set the same thing in another way. If one of them is on the command line, this
-  // flag's variable is ignored. If one of them is given at all, this flag's value in a context is
-  // ignored.
-  std::vector<std::string_view> overridden_by = {};
+  Field field;
+  std::vector<std::string_view> choices;  // Shell completion offers these values.
 };
 
 class Arguments;
@@ -53,10 +50,10 @@ using Outcome = absl::StatusOr<int>;
 
 struct Command {
   std::string_view name;
-  std::string_view group = {};      // Heading in the help of kvctl; top-level commands only.
-  std::string_view summary = {};    // One line.
-  std::string_view arguments = {};  // For the usage line, such as "<key> [range_end]".
-  std::string_view text = {};       // Details and examples.
+  std::string_view group = "Commands";  // The heading on the help page of the parent.
+  std::string_view summary = {};        // One line.
+  std::string_view arguments = {};      // For the usage line, such as "<key> [range_end]".
+  std::string_view text = {};           // Details and examples.
   std::vector<Flag> flags = {};
   std::function<Outcome(const Arguments&)> run = nullptr;
   std::vector<Command> children = {};
@@ -67,8 +64,11 @@ struct Command {
   std::vector<std::string_view> suggested_for = {};
 };
 
+// The source of a value, in the order of precedence. kEnvironment includes contexts.
+enum class Source { kDefault, kEnvironment, kCommandLine };
+
 // A parsed command line.
-class Arguments {
+class Arguments : public Options {
  public:
   const Command* command = nullptr;
   std::string path;                 // Of the command, such as "endpoint status".
@@ -76,24 +76,25 @@ class Arguments {
   std::optional<size_t> separator;  // How many words of `rest` stand before `--`.
   std::vector<Flag> flags;  // Those of the parents, then those of the command. No global ones.
 
-  // Values of flags: of the command, of its parents, and global ones.
-  bool Given(std::string_view flag) const;  // Set on the command line or in the environment.
-  bool OnCommandLine(std::string_view flag) const;
-  bool Bool(std::string_view flag) const;
-  int64_t Int(std::string_view flag) const;
-  const std::string& String(std::string_view flag) const;
-  std::vector<std::string> Strings(std::string_view flag) const;  // Split at commas.
-  absl::Duration Duration(std::string_view flag) const;
-  void Set(const Flag& flag, const std::string& value);  // `value` must be valid for the flag.
-  void Override(const std::string& flag, const std::string& value);  // As if on the command line.
-  void Unset(const Flag& flag);  // Returns to the default value.
+  bool Given(Field field) const { return Find(field).source != Source::kDefault; }
+  bool OnCommandLine(Field field) const { return Find(field).source == Source::kCommandLine; }
+  std::string TextOf(Field field) const { return Find(field).text; }  // The unparsed value.
+  // Whether `source` or a stronger one has set this flag or a replacement for it. For example,
+  // --endpoints replaces --discovery-srv.
+  bool Overrides(Field field, Source source) const;
+
+  // `text` must be empty or valid for the flag.
+  void Set(Field field, std::string_view text, Source source = Source::kCommandLine);
 
  private:
-  friend absl::StatusOr<Arguments> Parse(const Command& root, const std::vector<Flag>& global,
-                                         const std::vector<std::string>& words);
-  std::map<std::string, std::string, std::less<>> values_;  // Of every flag.
-  std::set<std::string, std::less<>> given_;
-  std::set<std::string, std::less<>> on_command_line_;
+  struct Setting {
+    Field field;
+    std::string text;
+    Source source;
+  };
+  Setting Find(Field field) const;
+
+  std::vector<Setting> settings_;
 };
 
 // Parses `words`, the command line without the program's name. The message of an error is for the
@@ -111,6 +112,6 @@ absl::Status AddEnvironment(const Command& root, const std::vector<Flag>& global
 
 // The text that --help prints for the command in `arguments`.
 std::string Help(const Arguments& arguments);
-std::string FlagTable(const std::vector<Flag>& flags);
+std::string FlagTable(std::vector<Flag> flags);
 
 }  // namespace kv::kvctl

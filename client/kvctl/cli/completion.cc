@@ -21,7 +21,7 @@ class Position {
       data_only_ = true;
     } else if (word.starts_with('-') && !data_only_) {
       const Flag* flag = Named(word);
-      if (flag != nullptr && flag->type != FlagType::kBool) awaited_ = flag;
+      if (flag != nullptr && flag->type != cli::Type::kBool) awaited_ = flag;
     } else if (at_->children.empty()) {
       has_argument_ = true;
     } else if (!data_only_) {
@@ -35,7 +35,7 @@ class Position {
   std::optional<std::pair<Noun, size_t>> NounOf(std::string_view begun) const {
     constexpr std::string_view kContextFlag = "--context=";
     if (awaited_ != nullptr) {
-      if (awaited_->name == "context") return {{Noun::kContext, 0}};
+      if (awaited_->field == Field(&Options::context)) return {{Noun::kContext, 0}};
     } else if (begun.starts_with('-') && !data_only_) {
       if (begun.starts_with(kContextFlag)) return {{Noun::kContext, kContextFlag.size()}};
     } else if (!has_argument_ && !at_->arguments.empty()) {

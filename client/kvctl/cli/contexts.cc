@@ -47,23 +47,16 @@ constexpr std::string_view kFileFlags[] = {"cacert", "cert", "key", "password-fi
 constexpr std::string_view kNoSecretInContext =
     "a context holds no password or token; use password-file or password-command";
 
-const Flag& GlobalFlag(std::string_view name) {
-  return *std::ranges::find(GlobalFlags(), name, &Flag::name);
-}
-
 absl::Status CheckSetting(const std::string& name, const std::string& value) {
   if (name == "password" || name == "auth-jwt-token" ||
       (name == "user" && value.find(':') != std::string::npos)) {
-    return Refused(std::string(kNoSecretInContext));
+    return InvalidArgument(std::string(kNoSecretInContext));
   }
   if (std::ranges::count(kContextFlags, name) == 0) {
-    return Refused(fmt::format("a context has no setting {}; it may have: {}", name,
-                               fmt::join(kContextFlags, ", ")));
+    return InvalidArgument("a context has no setting {}; it may have: {}", name,
+                           fmt::join(kContextFlags, ", "));
   }
-  if (const auto why = WhyInvalid(GlobalFlag(name).type, value)) {
-    return Refused(fmt::format("invalid value \"{}\" for {}: {}", value, name, *why));
-  }
-  return absl::OkStatus();
+  return GlobalFlag(name).Check(value, name);
 }
 
 // Makes the name of a file absolute. A relative name begins at `directory`.
@@ -75,7 +68,7 @@ std::string Resolved(const std::string& flag, const std::string& value, const fs
 
 // The functions that take a YAML::Node throw YAML::Exception if it has another shape.
 absl::StatusOr<Context> ParseContext(const YAML::Node& settings) {
-  if (!settings.IsMap() && !settings.IsNull()) return Refused("a context must be a map");
+  if (!settings.IsMap() && !settings.IsNull()) return InvalidArgument("a context must be a map");
   Context context;
   for (const auto& setting : settings) {
     const auto name = setting.first.as<std::string>();
@@ -91,15 +84,15 @@ absl::StatusOr<Context> ParseContext(const YAML::Node& settings) {
 
 absl::Status ParseContexts(const YAML::Node& file, Contexts& contexts) {
   if (!file.IsMap() && !file.IsNull())
-    return Refused("expected the keys current-context and contexts");
+    return InvalidArgument("expected the keys current-context and contexts");
   for (const auto& entry : file) {
     const auto key = entry.first.as<std::string>();
     if (key == "current-context") {
       contexts.current = entry.second.IsNull() ? "" : entry.second.as<std::string>();
     } else if (key != "contexts") {
-      return Refused(fmt::format("unknown key {}; expected current-context or contexts", key));
+      return InvalidArgument("unknown key {}; expected current-context or contexts", key);
     } else if (!entry.second.IsMap() && !entry.second.IsNull()) {
-      return Refused("contexts must be a map from names to settings");
+      return InvalidArgument("contexts must be a map from names to settings");
     } else {
       for (const auto& context : entry.second) {
         ASSIGN_OR_RETURN(contexts.by_name[context.first.as<std::string>()],
@@ -139,15 +132,14 @@ bool NamesOtherServers(const Context& settings, const Context& context) {
 }
 
 Context ServersIn(const Arguments& arguments) {
-  if (const std::string& domain = arguments.String("discovery-srv"); !domain.empty()) {
-    return {{"discovery-srv", domain}};
-  }
-  if (!arguments.Given("endpoints")) return {};
-  return {{"endpoints", arguments.String("endpoints")}};
+  if (!arguments.discovery_srv.empty()) return {{"discovery-srv", arguments.discovery_srv}};
+  if (!arguments.Given(&Options::endpoints)) return {};
+  return {{"endpoints", arguments.TextOf(&Options::endpoints)}};
 }
 
 bool ServersOnCommandLine(const Arguments& arguments) {
-  return arguments.OnCommandLine("endpoints") || arguments.OnCommandLine("discovery-srv");
+  return arguments.OnCommandLine(&Options::endpoints) ||
+         arguments.OnCommandLine(&Options::discovery_srv);
 }
 
 // The variables for the connection that begin with `prefix`, with absolute paths.
@@ -165,15 +157,14 @@ Context ConnectionIn(const Variables& environment, std::string_view prefix) {
 
 // The context that --context or KVCTL_CONTEXT names, or else the current one.
 absl::StatusOr<NamedContext> FindContext(const Arguments& arguments) {
-  const bool named = arguments.Given("context");
-  if (named && arguments.String("context").empty()) return NamedContext();
+  const bool named = arguments.Given(&Options::context);
+  if (named && arguments.context.empty()) return NamedContext();
   const absl::StatusOr<Contexts> contexts = Contexts::Load();
-  const std::string name =
-      named || !contexts.ok() ? arguments.String("context") : contexts->current;
+  const std::string name = named || !contexts.ok() ? arguments.context : contexts->current;
   if (contexts.ok() && name.empty()) return NamedContext();
   if (absl::Status status = contexts.ok() ? contexts->RequireKnown(name) : contexts.status();
       !status.ok()) {
-    if (named || !arguments.Given("endpoints")) return status;
+    if (named || !arguments.Given(&Options::endpoints)) return status;
     Warn(Text(status));  // A script with its own endpoints must go on working.
     return NamedContext();
   }
@@ -193,16 +184,17 @@ void DropVariablesOfOtherCluster(const Variables& environment, const NamedContex
   if (!other_context && !NamesOtherServers(ConnectionIn(environment, "KVCTL"), context.settings))
     return;
   for (const Flag& flag : GlobalFlags()) {
-    if (IsConnectionFlag(flag.name) && !arguments.OnCommandLine(flag.name)) arguments.Unset(flag);
+    if (!IsConnectionFlag(flag.name) || arguments.OnCommandLine(flag.field)) continue;
+    arguments.Set(flag.field, flag.fallback, Source::kDefault);
   }
 }
 
 absl::Status Contradiction(const NamedContext& context, std::string_view variables,
                            std::string_view theirs, std::string_view ours) {
-  return Refused(
-      fmt::format("{} names {}, but the context {} has {}; add --context={} to use the context, or "
-                  "--context= to use the environment",
-                  variables, theirs, context.name, ours, ShellQuoted(context.name)));
+  return InvalidArgument(
+      "{} names {}, but the context {} has {}; add --context={} to use the context, or "
+      "--context= to use the environment",
+      variables, theirs, context.name, ours, ShellQuoted(context.name));
 }
 
 // Fails if the variables of etcdctl name other servers, files or another user than the context.
@@ -217,8 +209,8 @@ absl::Status CheckAgreement(const Context& etcdctl, const NamedContext& context,
     return Contradiction(context, source, ServersOf(etcdctl), ServersOf(context.settings));
   }
   for (const std::string flag : {"discovery-srv-name", "cacert", "cert", "key", "user"}) {
-    if (arguments.Given(flag) || !etcdctl.contains(flag) || !context.settings.contains(flag))
-      continue;
+    if (arguments.Given(GlobalFlag(flag).field)) continue;
+    if (!etcdctl.contains(flag) || !context.settings.contains(flag)) continue;
     const std::string value = flag == "user" ? Split(etcdctl.at(flag), ':')[0] : etcdctl.at(flag);
     if (value == context.settings.at(flag)) continue;
     return Contradiction(context, VariableOf("ETCDCTL", flag), value, context.settings.at(flag));
@@ -239,10 +231,7 @@ absl::Status AddEtcdctlConnection(const Context& etcdctl, const NamedContext& co
     return absl::OkStatus();
   }
   for (const auto& [flag, value] : etcdctl) {
-    if (const auto why = WhyInvalid(GlobalFlag(flag).type, value)) {
-      return Refused(
-          fmt::format("invalid value \"{}\" for {}: {}", value, VariableOf("ETCDCTL", flag), *why));
-    }
+    RETURN_IF_ERROR(GlobalFlag(flag).Check(value, VariableOf("ETCDCTL", flag)));
   }
   if (!context.name.empty()) RETURN_IF_ERROR(CheckAgreement(etcdctl, context, arguments));
   ApplyContext(etcdctl, arguments);
@@ -270,19 +259,20 @@ absl::StatusOr<Contexts> Contexts::Load() {
                      (about.st_uid != 0 && about.st_uid != geteuid());
   const std::string name = StableName(file, path);
   const absl::StatusOr<std::string> text = ReadWholeFile(name);
-  if (!text.ok()) return Refused(absl::StrReplaceAll(Text(text.status()), {{name, path}}));
+  if (!text.ok()) return InvalidArgument(absl::StrReplaceAll(Text(text.status()), {{name, path}}));
   absl::Status status;
   try {
     status = ParseContexts(YAML::Load(*text), contexts);
   } catch (const YAML::Exception& error) {
-    status = Refused(fmt::format("line {}: {}", error.mark.line + 1, error.msg));
+    status = InvalidArgument("line {}: {}", error.mark.line + 1, error.msg);
   }
-  if (!status.ok()) return Refused(fmt::format("{}: {}", path, Message(status)));
+  if (!status.ok()) return InvalidArgument("{}: {}", path, Message(status));
   return contexts;
 }
 
 absl::Status Contexts::Save() const {
-  if (Path().empty()) return Refused("there is no place for contexts; set HOME or XDG_CONFIG_HOME");
+  if (Path().empty())
+    return InvalidArgument("there is no place for contexts; set HOME or XDG_CONFIG_HOME");
   YAML::Node file;
   if (!current.empty()) file["current-context"] = current;
   file["contexts"] = by_name;
@@ -302,10 +292,10 @@ absl::Status Contexts::RequireKnown(const std::string& name) const {
   if (by_name.contains(name)) return absl::OkStatus();
   std::vector<std::string> names;
   for (const auto& [known, context] : by_name) names.push_back(known);
-  return Refused(fmt::format("there is no context \"{}\"; {}", name,
-                             names.empty()
-                                 ? "`kvctl context set` creates one"
-                                 : fmt::format("the contexts are: {}", fmt::join(names, ", "))));
+  return InvalidArgument("there is no context \"{}\"; {}", name,
+                         names.empty()
+                             ? "`kvctl context set` creates one"
+                             : fmt::format("the contexts are: {}", fmt::join(names, ", ")));
 }
 
 absl::StatusOr<Context> ContextFrom(const Arguments& arguments) {
@@ -313,9 +303,9 @@ absl::StatusOr<Context> ContextFrom(const Arguments& arguments) {
   std::error_code ignored;
   for (const Flag& flag : GlobalFlags()) {
     const std::string name(flag.name);
-    if (!arguments.OnCommandLine(name) || name == "write-out" || name == "yes") continue;
-    RETURN_IF_ERROR(CheckSetting(name, arguments.String(name)));
-    context[name] = Resolved(name, arguments.String(name), fs::current_path(ignored));
+    if (!arguments.OnCommandLine(flag.field) || name == "write-out" || name == "yes") continue;
+    RETURN_IF_ERROR(CheckSetting(name, arguments.TextOf(flag.field)));
+    context[name] = Resolved(name, arguments.TextOf(flag.field), fs::current_path(ignored));
   }
   return context;
 }
@@ -327,13 +317,13 @@ bool IsConnectionFlag(std::string_view name) {
 
 absl::StatusOr<NamedContext> ChooseCluster(const Variables& environment, Arguments& arguments) {
   ASSIGN_OR_RETURN(NamedContext context, FindContext(arguments));
-  if (!context.name.empty() && arguments.OnCommandLine("context")) {
+  if (!context.name.empty() && arguments.OnCommandLine(&Options::context)) {
     DropVariablesOfOtherCluster(environment, context, arguments);
     return context;
   }
   const Context servers = ServersIn(arguments);
   if (!context.name.empty() && NamesOtherServers(servers, context.settings)) {
-    if (arguments.Given("context") && !ServersOnCommandLine(arguments)) {
+    if (arguments.Given(&Options::context) && !ServersOnCommandLine(arguments)) {
       return Contradiction(context, VariableOf("KVCTL", servers.begin()->first), ServersOf(servers),
                            ServersOf(context.settings));
     }
@@ -348,18 +338,16 @@ absl::StatusOr<NamedContext> ChooseCluster(const Variables& environment, Argumen
 void ApplyContext(const Context& context, Arguments& arguments) {
   const Arguments given = arguments;
   const bool other_user =
-      given.Given("user") && context.contains("user") && given.String("user") != context.at("user");
-  const bool has_password = given.String("user").find(':') != std::string::npos ||
-                            !given.String("password").empty() || given.Given("password-file") ||
-                            given.Given("password-command");
+      given.Given(&Options::user) && context.contains("user") && given.user != context.at("user");
+  const bool has_password = given.user.find(':') != std::string::npos || !given.password.empty() ||
+                            given.Given(&Options::password_file) ||
+                            given.Given(&Options::password_command);
   for (const auto& [setting, value] : context) {
     const Flag& flag = GlobalFlag(setting);
-    const bool overridden = std::ranges::any_of(
-        flag.overridden_by, [&given](std::string_view other) { return given.Given(other); });
-    if (overridden || given.Given(setting)) continue;
+    if (given.Overrides(flag.field, Source::kEnvironment)) continue;
     if ((other_user || has_password) && setting.starts_with("password")) continue;
-    arguments.Set(flag,
-                  has_password && setting == "user" ? value.substr(0, value.find(':')) : value);
+    const size_t end = has_password && setting == "user" ? value.find(':') : value.npos;
+    arguments.Set(flag.field, value.substr(0, end), Source::kEnvironment);
   }
 }
 

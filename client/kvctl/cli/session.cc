@@ -32,56 +32,56 @@ constexpr std::string_view kNoSecrets =
     "kvctl sends no password or token to a URL without TLS that is not in --endpoints; add the URL "
     "there, or set --insecure-credentials";
 
-absl::StatusOr<std::string> ReadFlagFile(const Arguments& arguments, std::string_view flag) {
-  if (!arguments.Given(flag)) return std::string();
-  const std::string& path = arguments.String(flag);
-  if (path.empty()) return Refused(fmt::format("empty string is passed to --{} option", flag));
+absl::StatusOr<std::string> ReadFlagFile(const std::string& path, std::string_view flag) {
+  if (path.empty()) return InvalidArgument("empty string is passed to --{} option", flag);
   absl::StatusOr<std::string> content = ReadWholeFile(path);
-  if (!content.ok()) return Refused(fmt::format("--{}: {}", flag, Message(content.status())));
+  if (!content.ok()) return InvalidArgument("--{}: {}", flag, Message(content.status()));
   return content;
 }
 
 // `prefix` is put before the names of the flags, for example "dest-".
 absl::Status AddUser(const Arguments& arguments, const std::string& prefix,
                      client::Options& options) {
-  options.token = arguments.String(prefix + "auth-jwt-token");
-  const std::string& user = arguments.String(prefix + "user");
-  if (!options.token.empty() || !user.empty() || arguments.Given(prefix + "password")) {
+  options.token = arguments.auth_jwt_token;
+  const std::string& user = arguments.user;
+  if (!options.token.empty() || !user.empty() || arguments.Given(&Options::password)) {
     DisableCoreFiles();
   }
   if (!options.token.empty()) return client::Client::Check(options);
   if (user.empty()) return absl::OkStatus();
-  const auto is_flag = [&](const char* name) { return arguments.OnCommandLine(prefix + name); };
   const size_t colon = user.find(':');
   options.user = user.substr(0, colon);
-  options.password = arguments.String(prefix + "password");
-  if (!options.password.empty() && is_flag("user") == is_flag("password")) {
+  options.password = arguments.password;
+  if (!options.password.empty() &&
+      arguments.OnCommandLine(&Options::user) == arguments.OnCommandLine(&Options::password)) {
     options.user = user;  // As in etcdctl, this allows a name with a colon.
     return absl::OkStatus();
   }
-  const bool has_password_flag =
-      is_flag("password") || is_flag("password-file") || is_flag("password-command");
-  if (colon != std::string::npos && (is_flag("user") || !has_password_flag)) {
+  const bool has_password_flag = arguments.OnCommandLine(&Options::password) ||
+                                 arguments.OnCommandLine(&Options::password_file) ||
+                                 arguments.OnCommandLine(&Options::password_command);
+  if (colon != std::string::npos &&
+      (arguments.OnCommandLine(&Options::user) || !has_password_flag)) {
     options.password = user.substr(colon + 1);
     return absl::OkStatus();
   }
   if (!options.password.empty()) return absl::OkStatus();
-  if (arguments.Given(prefix + "password-file")) {
-    absl::StatusOr<std::string> content = ReadFlagFile(arguments, prefix + "password-file");
+  if (arguments.Given(&Options::password_file)) {
+    absl::StatusOr<std::string> content =
+        ReadFlagFile(arguments.password_file, prefix + "password-file");
     if (content.ok()) options.password = WithoutLineEnd(*content);
     return content.status();
   }
-  if (arguments.Given(prefix + "password-command")) {
-    ASSIGN_OR_RETURN(options.password,
-                     RunPasswordCommand(arguments.String(prefix + "password-command")));
+  if (arguments.Given(&Options::password_command)) {
+    ASSIGN_OR_RETURN(options.password, RunPasswordCommand(arguments.password_command));
     return absl::OkStatus();
   }
   std::optional<std::string> password = AskPassword("Password: ");
   if (!password) {
-    return Refused(fmt::format(
+    return InvalidArgument(
         "cannot prompt for the password without a terminal; use --{0}user name:password or "
         "--{0}password",
-        prefix));
+        prefix);
   }
   options.password = *std::move(password);
   return absl::OkStatus();
@@ -89,31 +89,30 @@ absl::Status AddUser(const Arguments& arguments, const std::string& prefix,
 
 absl::Status AddTls(const Arguments& arguments, const std::string& prefix,
                     client::Options& options) {
-  for (auto [flag, content] : {std::pair<std::string_view, std::string*>{"cacert", &options.ca_pem},
-                               {"cert", &options.cert_pem},
-                               {"key", &options.key_pem}}) {
-    ASSIGN_OR_RETURN(*content, ReadFlagFile(arguments, fmt::format("{}{}", prefix, flag)));
-    // Otherwise the password would be sent without TLS.
-    if (content->empty() && arguments.Given(prefix + std::string(flag))) {
-      return Refused(fmt::format("--{}{}: the file is empty", prefix, flag));
-    }
+  for (auto [flag, path, content] : {std::tuple{"cacert", &Options::cacert, &options.ca_pem},
+                                     {"cert", &Options::cert, &options.cert_pem},
+                                     {"key", &Options::key, &options.key_pem}}) {
+    if (!arguments.Given(path)) continue;
+    ASSIGN_OR_RETURN(*content, ReadFlagFile(arguments.*path, prefix + flag));
+    // An empty file would turn TLS off, and expose the password.
+    if (content->empty()) return InvalidArgument("--{}{}: the file is empty", prefix, flag);
   }
   if (options.cert_pem.empty() != options.key_pem.empty()) {
-    return Refused(fmt::format("--{0}cert and --{0}key must be used together", prefix));
+    return InvalidArgument("--{0}cert and --{0}key must be used together", prefix);
   }
-  options.skip_verify = arguments.Bool(prefix + "insecure-skip-tls-verify");
-  options.tls = !arguments.Bool(prefix + "insecure-transport") || options.skip_verify ||
-                !options.ca_pem.empty() || !options.cert_pem.empty();
+  options.skip_verify = arguments.insecure_skip_tls_verify;
+  options.tls = !arguments.insecure_transport || options.skip_verify || !options.ca_pem.empty() ||
+                !options.cert_pem.empty();
   return absl::OkStatus();
 }
 
 // `protect`: the endpoints will get a secret.
 absl::StatusOr<std::vector<std::string>> EndpointsFrom(const Arguments& arguments, bool protect) {
-  const std::string& domain = arguments.String("discovery-srv");
-  if (domain.empty()) return arguments.Strings("endpoints");
+  const std::string& domain = arguments.discovery_srv;
+  if (domain.empty()) return arguments.endpoints;
   absl::StatusOr<std::vector<std::string>> found =
-      DiscoverEndpoints(domain, arguments.String("discovery-srv-name"));
-  const bool plain_ok = arguments.Bool("insecure-discovery");
+      DiscoverEndpoints(domain, arguments.discovery_srv_name);
+  const bool plain_ok = arguments.insecure_discovery;
   if (!found.ok() || (plain_ok && !protect)) return found;
   std::vector<std::string> secure;
   for (const std::string& endpoint : *found) {
@@ -127,18 +126,17 @@ absl::StatusOr<std::vector<std::string>> EndpointsFrom(const Arguments& argument
   return secure;
 }
 
-absl::StatusOr<int> ByteLimit(const Arguments& arguments, std::string_view flag, int fallback) {
-  int64_t bytes = arguments.Int(flag);
+absl::StatusOr<int> ByteLimit(int64_t bytes, std::string_view flag, int fallback) {
   if (bytes < 0 || bytes > INT32_MAX) {
-    return Refused(fmt::format("--{} is {}; it must be between 0 and {}", flag, bytes, INT32_MAX));
+    return InvalidArgument("--{} is {}; it must be between 0 and {}", flag, bytes, INT32_MAX);
   }
   return bytes == 0 ? fallback : static_cast<int>(bytes);
 }
 
 // Empty if no flag and no variable names them.
 std::string ServersNamedIn(const Arguments& arguments) {
-  if (!arguments.String("discovery-srv").empty()) return arguments.String("discovery-srv");
-  return arguments.Given("endpoints") ? arguments.String("endpoints") : "";
+  if (!arguments.discovery_srv.empty()) return arguments.discovery_srv;
+  return arguments.Given(&Options::endpoints) ? arguments.TextOf(&Options::endpoints) : "";
 }
 
 std::string CommandLineFor(const Arguments& arguments, const std::string& context) {
@@ -151,9 +149,9 @@ std::string CommandLineFor(const Arguments& arguments, const std::string& contex
   for (const Flag& flag : GlobalFlags()) {
     const bool names_servers = flag.name == "endpoints" || flag.name.starts_with("discovery-srv");
     const bool wanted =
-        names_servers ? arguments.Given(flag.name) : arguments.OnCommandLine(flag.name);
+        names_servers ? arguments.Given(flag.field) : arguments.OnCommandLine(flag.field);
     if (!wanted || std::ranges::count(kLeftOut, flag.name) > 0) continue;
-    const std::string& value = arguments.String(flag.name);
+    const std::string value = arguments.TextOf(flag.field);
     const size_t end = flag.name == "user" ? value.find(':') : std::string::npos;
     line += fmt::format(" --{}={}", flag.name, ShellQuoted(value.substr(0, end)));
   }
@@ -193,112 +191,72 @@ void WriteOutput(std::string_view text) {
 
 }  // namespace
 
-// NOLINTNEXTLINE(readability-function-size): a table.
 const std::vector<Flag>& GlobalFlags() {
   static const std::vector<Flag> flags = {
-      {.name = "context",
-       .type = FlagType::kString,
-       .help = "use this context instead of the current one"},
-      {.name = "endpoints",
-       .type = FlagType::kStrings,
-       .fallback = "127.0.0.1:2379",
-       .help = "client endpoints of the members, separated by commas"},
-      {.name = "write-out",
-       .letter = 'w',
-       .type = FlagType::kString,
-       .fallback = "simple",
-       .help = "output format: fields, json, protobuf, simple or table",
-       .choices = {"fields", "json", "protobuf", "simple", "table"}},
-      {.name = "yes",
-       .letter = 'y',
-       .help = "answer yes to all questions; without a terminal there are none"},
-      {.name = "hex", .help = "print byte strings and IDs in hexadecimal"},
-      {.name = "dial-timeout",
-       .type = FlagType::kDuration,
-       .fallback = "2s",
-       .help = "how long to try to connect to an endpoint"},
-      {.name = "command-timeout",
-       .type = FlagType::kDuration,
-       .fallback = "5s",
-       .help = "timeout of a request, including retries"},
-      {.name = "keepalive-time",
-       .type = FlagType::kDuration,
-       .fallback = "2s",
-       .help = "interval of keepalive pings (at least 10s is used)"},
-      {.name = "keepalive-timeout",
-       .type = FlagType::kDuration,
-       .fallback = "6s",
-       .help = "close a connection if a ping is not answered for this long"},
-      {.name = "insecure-transport",
-       .fallback = "true",
-       .help = "disable TLS for endpoints without a scheme"},
-      {.name = "insecure-skip-tls-verify",
-       .help = "accept any server certificate (insecure, for tests only)"},
-      {.name = "cert", .type = FlagType::kString, .help = "client certificate for TLS (PEM file)"},
-      {.name = "key", .type = FlagType::kString, .help = "client key for TLS (PEM file)"},
-      {.name = "cacert",
-       .type = FlagType::kString,
-       .help = "CA certificates to verify servers (PEM file)"},
-      {.name = "user",
-       .type = FlagType::kString,
-       .help = "name[:password]; prompts if the password is missing"},
-      {.name = "password",
-       .type = FlagType::kString,
-       .help = "password of --user",
-       .overridden_by = {"password-file", "password-command"}},
-      {.name = "password-file",
-       .type = FlagType::kString,
-       .help = "file that contains the password of --user",
-       .overridden_by = {"password-command"}},
-      {.name = "password-command",
-       .type = FlagType::kString,
-       .help = "shell command whose first line of output is the password of --user"},
-      {.name = "auth-jwt-token",
-       .type = FlagType::kString,
-       .help = "authentication token, instead of --user",
-       .overridden_by = {"user"}},
-      {.name = "discovery-srv",
-       .letter = 'd',
-       .type = FlagType::kString,
-       .help = "domain to find the endpoints by DNS SRV records",
-       .overridden_by = {"endpoints"}},
-      {.name = "discovery-srv-name",
-       .type = FlagType::kString,
-       .help = "suffix of the service name for --discovery-srv"},
-      {.name = "insecure-discovery",
-       .fallback = "true",
-       .help = "accept endpoints without TLS from --discovery-srv"},
-      {.name = "insecure-credentials",
-       .help = "send passwords and tokens also to URLs without TLS that are not in --endpoints"},
-      {.name = "max-request-bytes",
-       .type = FlagType::kInt,
-       .help = "maximum size of a request in bytes (0: 2 MiB)"},
-      {.name = "max-recv-bytes",
-       .type = FlagType::kInt,
-       .help = "maximum size of a response in bytes (0: no limit)"},
-      {.name = "debug", .help = "log connection details to stderr"},
+      {"context", &Options::context, "use this context instead of the current one"},
+      {"endpoints", &Options::endpoints, "client endpoints of the members, separated by commas",
+       "127.0.0.1:2379"},
+      {"write-out",
+       &Options::write_out,
+       "output format: fields, json, protobuf, simple or table",
+       "simple",
+       'w',
+       {"fields", "json", "protobuf", "simple", "table"}},
+      {"yes", &Options::yes, "answer yes to all questions; without a terminal there are none", "",
+       'y'},
+      {"hex", &Options::hex, "print byte strings and IDs in hexadecimal"},
+      {"dial-timeout", &Options::dial_timeout, "how long to try to connect to an endpoint", "2s"},
+      {"command-timeout", &Options::command_timeout, "timeout of a request, including retries",
+       "5s"},
+      {"keepalive-time", &Options::keepalive_time,
+       "interval of keepalive pings (at least 10s is used)", "2s"},
+      {"keepalive-timeout", &Options::keepalive_timeout,
+       "close a connection if a ping is not answered for this long", "6s"},
+      {"insecure-transport", &Options::insecure_transport,
+       "disable TLS for endpoints without a scheme", "true"},
+      {"insecure-skip-tls-verify", &Options::insecure_skip_tls_verify,
+       "accept any server certificate (insecure, for tests only)"},
+      {"cert", &Options::cert, "client certificate for TLS (PEM file)"},
+      {"key", &Options::key, "client key for TLS (PEM file)"},
+      {"cacert", &Options::cacert, "CA certificates to verify servers (PEM file)"},
+      {"user", &Options::user, "name[:password]; prompts if the password is missing"},
+      {"password", &Options::password, "password of --user"},
+      {"password-file", &Options::password_file, "file that contains the password of --user"},
+      {"password-command", &Options::password_command,
+       "shell command whose first line of output is the password of --user"},
+      {"auth-jwt-token", &Options::auth_jwt_token, "authentication token, instead of --user"},
+      {"discovery-srv", &Options::discovery_srv, "domain to find the endpoints by DNS SRV records",
+       "", 'd'},
+      {"discovery-srv-name", &Options::discovery_srv_name,
+       "suffix of the service name for --discovery-srv"},
+      {"insecure-discovery", &Options::insecure_discovery,
+       "accept endpoints without TLS from --discovery-srv", "true"},
+      {"insecure-credentials", &Options::insecure_credentials,
+       "send passwords and tokens also to URLs without TLS that are not in --endpoints"},
+      {"max-request-bytes", &Options::max_request_bytes,
+       "maximum size of a request in bytes (0: 2 MiB)"},
+      {"max-recv-bytes", &Options::max_recv_bytes,
+       "maximum size of a response in bytes (0: no limit)"},
+      {"debug", &Options::debug, "log connection details to stderr"},
   };
   return flags;
 }
 
+const Flag& GlobalFlag(std::string_view name) {
+  return *std::ranges::find(GlobalFlags(), name, &Flag::name);
+}
+
 const std::vector<Flag>& DestinationFlags() {
   static const std::vector<Flag> flags = {
-      {.name = "dest-insecure-transport",
-       .fallback = "true",
-       .help = "disable TLS for a destination without a scheme"},
-      {.name = "dest-cacert",
-       .type = FlagType::kString,
-       .help = "CA certificates to verify the destination (PEM file)"},
-      {.name = "dest-cert",
-       .type = FlagType::kString,
-       .help = "client certificate for the destination (PEM file)"},
-      {.name = "dest-key",
-       .type = FlagType::kString,
-       .help = "client key for the destination (PEM file)"},
-      {.name = "dest-user",
-       .type = FlagType::kString,
-       .help = "name[:password] at the destination; prompts if the password is missing"},
-      {.name = "dest-password", .type = FlagType::kString, .help = "password of --dest-user"}};
+      {"dest-insecure-transport", &Options::dest_insecure_transport,
+       "disable TLS for a destination without a scheme", "true"},
+      {"dest-cacert", &Options::dest_cacert,
+       "CA certificates to verify the destination (PEM file)"},
+      {"dest-cert", &Options::dest_cert, "client certificate for the destination (PEM file)"},
+      {"dest-key", &Options::dest_key, "client key for the destination (PEM file)"},
+      {"dest-user", &Options::dest_user,
+       "name[:password] at the destination; prompts if the password is missing"},
+      {"dest-password", &Options::dest_password, "password of --dest-user"}};
   return flags;
 }
 
@@ -310,7 +268,7 @@ void Print(std::string_view text, Colour colour) {
 
 void ClearScreen() { WriteOutput("\033[H\033[2J"); }
 
-bool WantsJson(const Arguments& arguments) { return arguments.String("write-out") == "json"; }
+bool WantsJson(const Arguments& arguments) { return arguments.write_out == "json"; }
 
 void PrintResult(const Arguments& arguments, std::string_view text, const JsonFields& fields) {
   if (!WantsJson(arguments)) return Print(text);
@@ -411,21 +369,21 @@ std::string EnvironmentVariable(const char* name, const std::string& otherwise) 
 }
 
 absl::StatusOr<Session> Session::OpenAt(Arguments arguments, const std::string& endpoints) {
-  arguments.Override("endpoints", endpoints);
-  arguments.Override("discovery-srv", "");
+  arguments.Set(&Options::endpoints, endpoints);
+  arguments.Set(&Options::discovery_srv, "");
   return Open(arguments);
 }
 
 absl::StatusOr<Session> Session::OpenOffline(const Arguments& arguments) {
-  const std::optional<Format> format = ParseFormat(arguments.String("write-out"));
+  const std::optional<Format> format = ParseFormat(arguments.write_out);
   if (!format) {
-    return Refused(fmt::format("unsupported output format \"{}\"; use fields, json, protobuf, "
-                               "simple or table",
-                               arguments.String("write-out")),
-                   absl::StatusCode::kUnimplemented);
+    return absl::UnimplementedError(
+        fmt::format("unsupported output format \"{}\"; use fields, json, protobuf, "
+                    "simple or table",
+                    arguments.write_out));
   }
   Session session;
-  session.style_ = {.format = *format, .hex = arguments.Bool("hex"), .width = TerminalWidth()};
+  session.style_ = {.format = *format, .hex = arguments.hex, .width = TerminalWidth()};
   return session;
 }
 
@@ -435,12 +393,12 @@ absl::StatusOr<Session> Session::Open(Arguments arguments, bool sends_password) 
   const Arguments given = arguments;
   ApplyContext(context.settings, arguments);
   // The author of the context could run any command, or have any file sent to its endpoints.
-  for (const char* flag : {"password-command", "password-file"}) {
-    if (!context.foreign || given.Given(flag) || !arguments.Given(flag)) continue;
-    return Refused(fmt::format(
+  for (const Flag& flag : {GlobalFlag("password-command"), GlobalFlag("password-file")}) {
+    if (!context.foreign || given.Given(flag.field) || !arguments.Given(flag.field)) continue;
+    return InvalidArgument(
         "the {0} of the context {1} is refused, because another user owns or can write {2}; use a "
         "file of your own with the mode 0644, or put --{0} on the command line",
-        flag, context.name, Contexts::Path()));
+        flag.name, context.name, Contexts::Path());
   }
   session.context_ = context.name;
   session.command_line_ = CommandLineFor(given, session.context_);
@@ -448,30 +406,29 @@ absl::StatusOr<Session> Session::Open(Arguments arguments, bool sends_password) 
       !servers.empty() && !session.context_.empty()) {
     session.context_ += " at " + servers;
   }
-  session.asks_ = Interactive() && !arguments.Bool("yes");
-  session.command_timeout_ = arguments.Duration("command-timeout");
+  session.asks_ = Interactive() && !arguments.yes;
+  session.command_timeout_ = arguments.command_timeout;
 
   client::Options& options = session.options_;
   RETURN_IF_ERROR(AddTls(arguments, "", options));
-  const bool logs_in =
-      !arguments.String("user").empty() || !arguments.String("auth-jwt-token").empty();
-  session.protects_secrets_ =
-      (logs_in || sends_password) && !arguments.Bool("insecure-credentials");
+  const bool logs_in = !arguments.user.empty() || !arguments.auth_jwt_token.empty();
+  session.protects_secrets_ = (logs_in || sends_password) && !arguments.insecure_credentials;
   ASSIGN_OR_RETURN(options.endpoints, EndpointsFrom(arguments, session.protects_secrets_));
   // DNS may be forged, so a certificate for the host that it names proves nothing.
-  if (!arguments.Bool("insecure-discovery")) {
-    options.server_name = arguments.String("discovery-srv");
+  if (!arguments.insecure_discovery) {
+    options.server_name = arguments.discovery_srv;
   }
   if (options.endpoints.empty()) {
-    return Refused("no endpoint is given; set --endpoints", absl::StatusCode::kUnavailable);
+    return absl::UnavailableError("no endpoint is given; set --endpoints");
   }
   RETURN_IF_ERROR(client::Client::Check(options));
-  ASSIGN_OR_RETURN(options.send_bytes_max,
-                   ByteLimit(arguments, "max-request-bytes", options.send_bytes_max));
-  ASSIGN_OR_RETURN(options.receive_bytes_max, ByteLimit(arguments, "max-recv-bytes", 0));
-  options.dial_timeout = arguments.Duration("dial-timeout");
-  options.keepalive_time = arguments.Duration("keepalive-time");
-  options.keepalive_timeout = arguments.Duration("keepalive-timeout");
+  ASSIGN_OR_RETURN(options.send_bytes_max, ByteLimit(arguments.max_request_bytes,
+                                                     "max-request-bytes", options.send_bytes_max));
+  ASSIGN_OR_RETURN(options.receive_bytes_max,
+                   ByteLimit(arguments.max_recv_bytes, "max-recv-bytes", 0));
+  options.dial_timeout = arguments.dial_timeout;
+  options.keepalive_time = arguments.keepalive_time;
+  options.keepalive_timeout = arguments.keepalive_timeout;
   RETURN_IF_ERROR(AddUser(arguments, "", options));
   // The message begins with etcd's text, because scripts search for that text.
   if (!logs_in) {
@@ -575,16 +532,22 @@ std::vector<std::string> Session::EndpointsOf(const pb::Member& member) const {
 }
 
 absl::StatusOr<std::unique_ptr<client::Client>> Session::ConnectElsewhere(
-    const Arguments& arguments, const std::string& endpoints, std::string_view prefix) const {
+    const Arguments& arguments, const std::string& endpoints) const {
+  const std::string prefix = "dest-";
+  Arguments other;  // --dest-user becomes --user, and so on.
+  for (const Flag& flag : DestinationFlags()) {
+    other.Set(GlobalFlag(flag.name.substr(prefix.size())).field, arguments.TextOf(flag.field),
+              arguments.Given(flag.field) ? Source::kCommandLine : Source::kDefault);
+  }
   client::Options options;
   options.endpoints = SplitAtCommas(endpoints);
-  RETURN_IF_ERROR(AddTls(arguments, std::string(prefix), options));
+  RETURN_IF_ERROR(AddTls(other, prefix, options));
   RETURN_IF_ERROR(client::Client::Check(options));
   options.dial_timeout = options_.dial_timeout;
   options.keepalive_time = options_.keepalive_time;
   options.keepalive_timeout = options_.keepalive_timeout;
   options.send_bytes_max = options_.send_bytes_max;
-  RETURN_IF_ERROR(AddUser(arguments, std::string(prefix), options));
+  RETURN_IF_ERROR(AddUser(other, prefix, options));
   return std::make_unique<client::Client>(std::move(options));
 }
 
@@ -598,8 +561,7 @@ absl::StatusOr<std::unique_ptr<client::Client>> Session::ConnectAlike(
 
 absl::StatusOr<uint64_t> Session::MemberIdFrom(const Arguments& arguments) const {
   if (arguments.rest.size() != 1 || arguments.rest[0].empty()) {
-    return Refused(
-        fmt::format("{} needs one argument: the name or ID of a member", arguments.path));
+    return InvalidArgument("{} needs one argument: the name or ID of a member", arguments.path);
   }
   const std::string& text = arguments.rest[0];
   // A name such as db1 is also a number.
@@ -615,13 +577,13 @@ absl::StatusOr<uint64_t> Session::MemberIdFrom(const Arguments& arguments) const
   }
   if (named.size() == 1) return named[0];
   if (!named.empty()) {
-    return Refused(fmt::format("several members have the name {}; use one of their IDs: {:x}",
-                               GoQuoted(text), fmt::join(named, ", ")));
+    return InvalidArgument("several members have the name {}; use one of their IDs: {:x}",
+                           GoQuoted(text), fmt::join(named, ", "));
   }
   if (id) return *id;  // The list may be old, so the leader decides.
   std::ranges::sort(names);
-  return Refused(fmt::format("no member has the name {}; the members are: {}", GoQuoted(text),
-                             fmt::join(names, ", ")));
+  return InvalidArgument("no member has the name {}; the members are: {}", GoQuoted(text),
+                         fmt::join(names, ", "));
 }
 
 absl::StatusOr<std::vector<std::string>> Session::MemberEndpoints() const {
@@ -629,8 +591,8 @@ absl::StatusOr<std::vector<std::string>> Session::MemberEndpoints() const {
   request.set_linearizable(true);
   auto answer = Call(client::kMemberList, request);
   if (!answer.ok()) {
-    return Refused("failed to fetch endpoints from the member list: " + ErrorText(answer),
-                   absl::StatusCode::kUnknown);
+    return absl::UnknownError("failed to fetch endpoints from the member list: " +
+                              ErrorText(answer));
   }
   std::vector<std::string> endpoints;
   for (const pb::Member& member : answer.response.members()) {

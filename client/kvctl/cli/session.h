@@ -41,7 +41,8 @@ enum Exit : int {
 };
 
 const std::vector<Flag>& GlobalFlags();
-const std::vector<Flag>& DestinationFlags();  // dest-…, for Session::ConnectElsewhere.
+const Flag& GlobalFlag(std::string_view name);  // The flag must exist.
+const std::vector<Flag>& DestinationFlags();    // dest-…, for Session::ConnectElsewhere.
 
 // The values are those of the terminal's escape sequences.
 enum class Colour { kNone = 0, kRed = 31, kGreen = 32, kYellow = 33 };
@@ -123,10 +124,9 @@ class Session {
     return (*to)->CallAndWait(method, request, {.timeout = command_timeout_});
   }
   // A client for another cluster ("host:port,host:port"). Its TLS and user flags begin with
-  // `prefix`; all other settings are those of this session.
-  absl::StatusOr<std::unique_ptr<client::Client>> ConnectElsewhere(const Arguments& arguments,
-                                                                   const std::string& endpoints,
-                                                                   std::string_view prefix) const;
+  // "dest-". All other settings are those of this session.
+  absl::StatusOr<std::unique_ptr<client::Client>> ConnectElsewhere(
+      const Arguments& arguments, const std::string& endpoints) const;
   // A client for another cluster, with all settings of this session.
   absl::StatusOr<std::unique_ptr<client::Client>> ConnectAlike(const std::string& endpoints) const;
   // Asks the members whether they have a leader, which takes about a second. If they have none,

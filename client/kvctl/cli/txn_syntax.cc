@@ -43,9 +43,8 @@ bool TakeEscape(std::string_view& text, std::string& out) {
 
 // OutOfRange, because the line cannot be parsed.
 absl::Status Malformed(std::string_view line, std::string_view why) {
-  return Refused(fmt::format("malformed comparison: {}: {}; write for example mod(\"key\") > \"0\"",
-                             line, why),
-                 absl::StatusCode::kOutOfRange);
+  return absl::OutOfRangeError(fmt::format(
+      "malformed comparison: {}: {}; write for example mod(\"key\") > \"0\"", line, why));
 }
 
 absl::Status SetTarget(std::string_view line, std::string_view target, const std::string& value,
@@ -87,7 +86,7 @@ absl::StatusOr<pb::RequestOp> OperationFrom(const Arguments& arguments) {
   if (arguments.path == "put") {
     bool value_missing = false;
     ASSIGN_OR_RETURN(*op.mutable_request_put(), PutRequestFrom(arguments, &value_missing));
-    if (value_missing) return Refused("the value is missing");
+    if (value_missing) return InvalidArgument("the value is missing");
   } else if (arguments.path == "get") {
     ASSIGN_OR_RETURN(*op.mutable_request_range(), RangeRequestFrom(arguments));
   } else if (arguments.path == "del") {
@@ -131,13 +130,13 @@ absl::StatusOr<std::vector<std::string>> SplitWords(std::string_view line) {
   for (SkipSpace(line); !line.empty(); SkipSpace(line)) {
     if (line[0] == '\'') {
       size_t end = line.find('\'', 1);
-      if (end == std::string_view::npos) return Refused("a single quote is not closed");
+      if (end == std::string_view::npos) return InvalidArgument("a single quote is not closed");
       words.emplace_back(line.substr(1, end - 1));
       line.remove_prefix(end + 1);
     } else if (line[0] == '"') {
       std::string_view at = line;
       std::optional<std::string> word = TakeQuoted(line);
-      if (!word) return Refused(fmt::format("not a valid quoted string: {}", at));
+      if (!word) return InvalidArgument("not a valid quoted string: {}", at);
       words.push_back(*std::move(word));
     } else {
       words.emplace_back(TakeWord(line));

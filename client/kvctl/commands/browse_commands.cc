@@ -18,20 +18,20 @@ namespace {
 constexpr size_t kTreeLinesMax = 10'000;
 
 Outcome ShowTree(const Arguments& arguments) {
-  if (arguments.rest.size() > 1) return Refused("tree command needs at most a prefix");
-  if (arguments.Int("depth") < 0) return Refused("--depth must not be negative");
-  const bool sizes = arguments.Bool("sizes");
+  if (arguments.rest.size() > 1) return InvalidArgument("tree command needs at most a prefix");
+  if (arguments.depth < 0) return InvalidArgument("--depth must not be negative");
+  const bool sizes = arguments.sizes;
   ASSIGN_OR_RETURN(const Session session, Session::Open(arguments));
   RETURN_IF_ERROR(session.RequireFormat({Format::kSimple, Format::kJson}));
 
   const std::string prefix = arguments.rest.empty() ? "" : arguments.rest[0];
   pb::RangeRequest request = KeysBelow(prefix);
   request.set_keys_only(!sizes);
-  request.set_revision(arguments.Int("rev"));
+  request.set_revision(arguments.rev);
   const auto client = session.Connect();
   Pages pages(client.get(), request, session.call_options());
   pages.ShowProgress();
-  Tree tree(static_cast<size_t>(arguments.Int("depth")), kTreeLinesMax);
+  Tree tree(static_cast<size_t>(arguments.depth), kTreeLinesMax);
   for (;;) {
     absl::StatusOr<const mvccpb::KeyValue*> pair = pages.Next();
     RETURN_IF_ERROR(AsGeneralError(pair.status()));
@@ -92,15 +92,15 @@ void PrintChange(const KeyChange& change, bool keys_only) {
 
 Outcome ShowDiff(const Arguments& arguments) {
   if (arguments.rest.size() > 1)
-    return Refused("diff takes only a prefix; --rev and --rev2 name the revisions");
-  if (arguments.Int("rev") <= 0 || arguments.Int("rev2") < 0) {
-    return Refused(
+    return InvalidArgument("diff takes only a prefix; --rev and --rev2 name the revisions");
+  if (arguments.rev <= 0 || arguments.rev2 < 0) {
+    return InvalidArgument(
         "diff needs --rev with a revision of 1 or more, and --rev2 must not be negative; "
         "`kvctl history KEY` shows revisions");
   }
   ASSIGN_OR_RETURN(const Session session, Session::Open(arguments));
   RETURN_IF_ERROR(session.RequireFormat({Format::kSimple, Format::kJson}));
-  const bool keys_only = arguments.Bool("keys-only");
+  const bool keys_only = arguments.keys_only;
   pb::RangeRequest range = KeysBelow(arguments.rest.empty() ? "" : arguments.rest[0]);
   range.set_keys_only(keys_only);
   const auto print = [&](const KeyChange& change) {
@@ -115,7 +115,7 @@ Outcome ShowDiff(const Arguments& arguments) {
     return std::ferror(stdout) == 0 ? absl::OkStatus() : absl::CancelledError();
   };
   const absl::Status status = VisitChanges(session.Connect().get(), session.call_options(), range,
-                                           arguments.Int("rev"), arguments.Int("rev2"), print);
+                                           arguments.rev, arguments.rev2, print);
   if (std::ferror(stdout) != 0) return kInputOutput;  // main() says so.
   RETURN_IF_ERROR(AsGeneralError(status));
   return kOk;
@@ -136,10 +136,8 @@ std::vector<Command> BrowseCommands() {
            "Examples:\n"
            "  kvctl tree /registry/ --depth 1\n"
            "  kvctl tree --sizes",
-       .flags = {{.name = "depth",
-                  .type = FlagType::kInt,
-                  .help = "maximum number of levels (0: all)"},
-                 {.name = "sizes", .help = "show sizes as well (reads all values)"},
+       .flags = {{"depth", &Options::depth, "maximum number of levels (0: all)"},
+                 {"sizes", &Options::sizes, "show sizes as well (reads all values)"},
                  RevisionFlag()},
        .run = ShowTree,
        .suggested_for = {"ls", "list"}},
@@ -154,9 +152,9 @@ std::vector<Command> BrowseCommands() {
                "Examples:\n"
                "  kvctl diff /config/ --rev 1000\n"
                "  kvctl diff --rev 1000 --rev2 1200 --keys-only",
-       .flags = {{.name = "rev", .type = FlagType::kInt, .help = "the older revision (required)"},
-                 {.name = "rev2", .type = FlagType::kInt, .help = "the newer revision (0: latest)"},
-                 {.name = "keys-only", .help = "print and compare no values"}},
+       .flags = {{"rev", &Options::rev, "the older revision (required)"},
+                 {"rev2", &Options::rev2, "the newer revision (0: latest)"},
+                 {"keys-only", &Options::keys_only, "print and compare no values"}},
        .run = ShowDiff},
       {.name = "edit",
        .group = kGroup,

@@ -21,7 +21,7 @@ class ClusterCheck {
   ClusterCheck(const Arguments& arguments, const Session& session)
       : arguments_(arguments),
         session_(session),
-        wanted_(arguments.Int("members")),
+        wanted_(arguments.members),
         client_(session.Connect()),
         key_(fmt::format("/kvctl-check-cluster/{}-{}", getpid(),
                          std::chrono::system_clock::now().time_since_epoch().count())) {}
@@ -170,7 +170,7 @@ class ClusterCheck {
 };
 
 Outcome CheckCluster(const Arguments& arguments) {
-  if (arguments.Int("members") < 0) return Refused("--members must not be negative");
+  if (arguments.members < 0) return InvalidArgument("--members must not be negative");
   ASSIGN_OR_RETURN(const Session session, Session::Open(arguments));
   return ClusterCheck(arguments, session).Run() ? kOk : kError;
 }
@@ -178,19 +178,17 @@ Outcome CheckCluster(const Arguments& arguments) {
 }  // namespace
 
 Command CheckClusterCommand() {
-  return {.name = "cluster",
-          .summary =
-              "Tests that all members respond and agree, and that reads, writes and watches work",
-          .text =
-              "Writes a key, reads it at every member, deletes it, and checks that a watch reports "
-              "both changes.\nThe exit code is 1 if any test fails.\n\n"
-              "Examples:\n"
-              "  kvctl check cluster --members 3",
-          .flags = {{.name = "members",
-                     .type = FlagType::kInt,
-                     .fallback = "0",
-                     .help = "expected number of voting members (0: any)"}},
-          .run = CheckCluster};
+  return {
+      .name = "cluster",
+      .summary =
+          "Tests that all members respond and agree, and that reads, writes and watches work",
+      .text =
+          "Writes a key, reads it at every member, deletes it, and checks that a watch reports "
+          "both changes.\nThe exit code is 1 if any test fails.\n\n"
+          "Examples:\n"
+          "  kvctl check cluster --members 3",
+      .flags = {{"members", &Options::members, "expected number of voting members (0: any)", "0"}},
+      .run = CheckCluster};
 }
 
 }  // namespace kv::kvctl

@@ -34,16 +34,15 @@ constexpr double kStddev = 0.1;    // Maximum standard deviation of the latency 
 constexpr absl::Duration kCleanUpTimeout = absl::Minutes(10);
 
 absl::StatusOr<Workload> WorkloadIn(const Arguments& arguments) {
-  const std::string& name = arguments.String("load");
+  const std::string& name = arguments.load;
   for (const Workload& load : kWorkloads) {
     if (load.name == name || load.alias == name) return load;
   }
-  return Refused("unknown load option " + name + "; use s, m, l or xl",
-                 absl::StatusCode::kUnimplemented);
+  return absl::UnimplementedError("unknown load option " + name + "; use s, m, l or xl");
 }
 
 absl::Status ConfirmAutoCompaction(const Arguments& arguments, const Session& session) {
-  if (!arguments.Bool("auto-compact")) return absl::OkStatus();
+  if (!arguments.auto_compact) return absl::OkStatus();
   return session.ConfirmForCluster("After the check, discard the history of all keys in");
 }
 
@@ -52,7 +51,7 @@ class LoadCheck {
   LoadCheck(const Arguments& arguments, const Session& session)
       : arguments_(arguments),
         session_(session),
-        prefix_(arguments.String("prefix")),
+        prefix_(arguments.key_prefix),
         client_(session.Connect()) {
     CatchInterrupts();
   }
@@ -60,16 +59,15 @@ class LoadCheck {
   // Fails if the prefix has keys, because the check deletes all keys below it at the end.
   absl::Status RefuseUsedPrefix() {
     if (prefix_.empty())
-      return Refused("--prefix must not be empty: the check deletes all keys below it");
+      return InvalidArgument("--prefix must not be empty: the check deletes all keys below it");
     pb::RangeRequest request = KeysBelow(prefix_);
     request.set_limit(1);
     request.set_keys_only(true);
     auto answer = client_->CallAndWait(client::kRange, request, session_.call_options());
     RETURN_IF_ERROR(StatusOf(answer));
     if (answer.response.kvs_size() == 0) return absl::OkStatus();
-    return Refused(fmt::format("prefix {} has keys. Delete with kvctl del --prefix {} first",
-                               GoQuoted(prefix_), prefix_),
-                   absl::StatusCode::kOutOfRange);
+    return absl::OutOfRangeError(fmt::format(
+        "prefix {} has keys. Delete with kvctl del --prefix {} first", GoQuoted(prefix_), prefix_));
   }
 
   // Runs the load and shows its progress: seconds or responses, out of `whole`.
@@ -90,12 +88,11 @@ class LoadCheck {
     client::CallOptions call{.timeout = kCleanUpTimeout};
     auto gone = DeleteInParts(client_.get(), KeysBelow<pb::DeleteRangeRequest>(prefix_), call);
     if (!gone.ok()) {
-      return Refused(
+      return absl::UnknownError(
           fmt::format("{}; the keys of the check remain, delete them with `kvctl del --prefix {}`",
-                      ErrorText(gone), prefix_),
-          absl::StatusCode::kUnknown);
+                      ErrorText(gone), prefix_));
     }
-    if (arguments_.Bool("auto-compact")) {
+    if (arguments_.auto_compact) {
       const int64_t revision = gone.response.header().revision();
       PrintResult(arguments_, fmt::format("Compacting with revision {}\n", revision), {});
       pb::CompactionRequest request;
@@ -104,7 +101,7 @@ class LoadCheck {
       RETURN_IF_ERROR(StatusOf(client_->CallAndWait(client::kCompact, request, call)));
       PrintResult(arguments_, fmt::format("Compacted with revision {}\n", revision), {});
     }
-    if (!arguments_.Bool("auto-defrag")) return absl::OkStatus();
+    if (!arguments_.auto_defrag) return absl::OkStatus();
     for (const std::string& endpoint : session_.options().endpoints) {
       PrintResult(arguments_, fmt::format("Defragmenting {}\n", GoQuoted(endpoint)), {});
       ASSIGN_OR_RETURN(const auto member, session_.Connect(endpoint));
@@ -154,9 +151,9 @@ bool PrintVerdict(const Arguments& arguments, const LoadReport& report, int64_t 
 
 Outcome CheckPerf(const Arguments& arguments) {
   ASSIGN_OR_RETURN(Workload load, WorkloadIn(arguments));
-  const absl::Duration time = arguments.Duration("duration");
+  const absl::Duration time = arguments.duration;
   if (time < absl::Seconds(1) || time > absl::Hours(24)) {
-    return Refused("--duration must be between 1s and 24h");
+    return InvalidArgument("--duration must be between 1s and 24h");
   }
   ASSIGN_OR_RETURN(const Session session, Session::Open(arguments));
   RETURN_IF_ERROR(ConfirmAutoCompaction(arguments, session));
@@ -183,8 +180,7 @@ Outcome CheckDatascale(const Arguments& arguments) {
   auto status = session.CallAt(endpoint, client::kStatus, pb::StatusRequest());
   if (!status.ok()) return Fail(status);
   const auto memory = [&] {
-    return ResidentMemory(endpoint, arguments.String("metrics-url"),
-                          status.response.header().member_id());
+    return ResidentMemory(endpoint, arguments.metrics_url, status.response.header().member_id());
   };
   const absl::StatusOr<double> before = memory();
   if (!before.ok()) {
@@ -221,35 +217,28 @@ Outcome CheckDatascale(const Arguments& arguments) {
 }
 
 std::vector<Flag> LoadFlags(std::string_view prefix) {
-  return {
-      {.name = "load",
-       .type = FlagType::kString,
-       .fallback = "s",
-       .help = "workload: s(small), m(medium), l(large) or xl(xLarge)",
-       .choices = {"s", "m", "l", "xl"}},
-      {.name = "prefix",
-       .type = FlagType::kString,
-       .fallback = prefix,
-       .help =
-           "prefix of the keys that the check writes; all keys below it are deleted at the end"},
-      {.name = "auto-compact", .help = "compact after the check"},
-      {.name = "auto-defrag", .help = "defragment after the check"}};
+  return {{"load",
+           &Options::load,
+           "workload: s(small), m(medium), l(large) or xl(xLarge)",
+           "s",
+           0,
+           {"s", "m", "l", "xl"}},
+          {"prefix", &Options::key_prefix,
+           "prefix of the keys that the check writes; all keys below it are deleted at the end",
+           prefix},
+          {"auto-compact", &Options::auto_compact, "compact after the check"},
+          {"auto-defrag", &Options::auto_defrag, "defragment after the check"}};
 }
 
 }  // namespace
 
 Command CheckCommand() {
   std::vector<Flag> perf = LoadFlags("/kvctl-check-perf/");
-  perf.push_back({.name = "duration",
-                  .type = FlagType::kDuration,
-                  .fallback = "1m",
-                  .help = "duration of the load"});
+  perf.emplace_back("duration", &Options::duration, "duration of the load", "1m");
   std::vector<Flag> datascale = LoadFlags("/kvctl-check-datascale/");
-  datascale.push_back({.name = "metrics-url",
-                       .type = FlagType::kString,
-                       .help =
-                           "URL of the first endpoint's metrics (default: /metrics on its port, "
-                           "or two ports above)"});
+  datascale.emplace_back("metrics-url", &Options::metrics_url,
+                         "URL of the first endpoint's metrics (default: /metrics on its port, "
+                         "or two ports above)");
   return {
       .name = "check",
       .group = "Other",

@@ -47,7 +47,7 @@ class Comparison {
         clients_{first, second},
         stores_{StoreQueries(first, call), StoreQueries(second, call)},
         call_(call),
-        shown_max_(arguments.Int("limit")) {}
+        shown_max_(arguments.limit) {}
 
   // `revision` 0: the newest one that both stores have.
   absl::Status CompareKeys(const std::string& prefix, int64_t revision) {
@@ -198,8 +198,8 @@ class Comparison {
 absl::StatusOr<std::unique_ptr<client::Client>> ConnectToSecond(const Arguments& arguments,
                                                                 const Session& first) {
   const bool own_settings = std::ranges::any_of(
-      DestinationFlags(), [&arguments](const Flag& flag) { return arguments.Given(flag.name); });
-  if (own_settings) return first.ConnectElsewhere(arguments, arguments.rest[1], "dest-");
+      DestinationFlags(), [&arguments](const Flag& flag) { return arguments.Given(flag.field); });
+  if (own_settings) return first.ConnectElsewhere(arguments, arguments.rest[1]);
   if (first.context().empty()) return first.ConnectAlike(arguments.rest[1]);
   // The context of the first store, with its password, may not apply to the second.
   ASSIGN_OR_RETURN(const Session second, Session::OpenAt(arguments, arguments.rest[1]));
@@ -208,10 +208,10 @@ absl::StatusOr<std::unique_ptr<client::Client>> ConnectToSecond(const Arguments&
 
 Outcome CompareStores(const Arguments& arguments) {
   if (arguments.rest.size() != 2) {
-    return Refused("compare expects two arguments: the endpoints of each store");
+    return InvalidArgument("compare expects two arguments: the endpoints of each store");
   }
-  if (arguments.Int("rev") < 0 || arguments.Int("limit") < 0) {
-    return Refused("--rev and --limit must not be negative");
+  if (arguments.rev < 0 || arguments.limit < 0) {
+    return InvalidArgument("--rev and --limit must not be negative");
   }
   ASSIGN_OR_RETURN(const Session session, Session::OpenAt(arguments, arguments.rest[0]));
   RETURN_IF_ERROR(session.RequireFormat({Format::kSimple, Format::kJson}));
@@ -219,8 +219,8 @@ Outcome CompareStores(const Arguments& arguments) {
   ASSIGN_OR_RETURN(const std::unique_ptr<client::Client> second,
                    ConnectToSecond(arguments, session));
   Comparison comparison(first.get(), second.get(), session.call_options(), arguments);
-  RETURN_IF_ERROR(comparison.CompareKeys(arguments.String("prefix"), arguments.Int("rev")));
-  if (!arguments.Given("prefix") && !arguments.Given("rev")) {
+  RETURN_IF_ERROR(comparison.CompareKeys(arguments.key_prefix, arguments.rev));
+  if (!arguments.Given(&Options::key_prefix) && !arguments.Given(&Options::rev)) {
     RETURN_IF_ERROR(comparison.CompareLeases());
     RETURN_IF_ERROR(comparison.CompareUsers());
   }
@@ -246,16 +246,10 @@ Command CompareCommand() {
           "Examples:\n"
           "  kvctl compare etcd:2379 kvd:2379\n"
           "  kvctl compare etcd:2379 kvd:2379 --prefix /registry/pods/ --rev 1234",
-      .flags = {{.name = "prefix",
-                 .type = FlagType::kString,
-                 .help = "compare only keys that begin with this prefix"},
-                {.name = "rev",
-                 .type = FlagType::kInt,
-                 .help = "compare the keys at this revision"},
-                {.name = "limit",
-                 .type = FlagType::kInt,
-                 .fallback = "100",
-                 .help = "maximum number of differences to print (0: no limit)"}},
+      .flags = {{"prefix", &Options::key_prefix, "compare only keys that begin with this prefix"},
+                {"rev", &Options::rev, "compare the keys at this revision"},
+                {"limit", &Options::limit, "maximum number of differences to print (0: no limit)",
+                 "100"}},
       .run = CompareStores};
   std::ranges::copy(DestinationFlags(), std::back_inserter(command.flags));
   return command;

@@ -15,7 +15,7 @@ namespace {
 
 absl::StatusOr<std::string> ContextNameFrom(const Arguments& arguments) {
   if (arguments.rest.size() == 1 && !arguments.rest[0].empty()) return arguments.rest[0];
-  return Refused(fmt::format("{} needs one argument: the name of a context", arguments.path));
+  return InvalidArgument("{} needs one argument: the name of a context", arguments.path);
 }
 
 Outcome SaveAndReport(const Arguments& arguments, const Contexts& contexts, std::string_view text) {
@@ -27,7 +27,8 @@ Outcome SaveAndReport(const Arguments& arguments, const Contexts& contexts, std:
 Outcome SetContext(const Arguments& arguments) {
   ASSIGN_OR_RETURN(const std::string name, ContextNameFrom(arguments));
   ASSIGN_OR_RETURN(const Context settings, ContextFrom(arguments));
-  if (settings.empty()) return Refused("context set needs a flag to save, such as --endpoints");
+  if (settings.empty())
+    return InvalidArgument("context set needs a flag to save, such as --endpoints");
   ASSIGN_OR_RETURN(Contexts contexts, Contexts::Load());
   Context& context = contexts.by_name[name];
   // An old setting must not win over its new alternative.
@@ -62,7 +63,7 @@ Outcome UseContext(const Arguments& arguments) {
 }
 
 Outcome UnsetContext(const Arguments& arguments) {
-  if (!arguments.rest.empty()) return Refused("context unset takes no argument");
+  if (!arguments.rest.empty()) return InvalidArgument("context unset takes no argument");
   ASSIGN_OR_RETURN(Contexts contexts, Contexts::Load());
   contexts.current.clear();
   return SaveAndReport(arguments, contexts, "There is no current context.\n");
@@ -98,7 +99,7 @@ Outcome ListContexts(const Arguments& arguments) {
 }
 
 Outcome ShowContext(const Arguments& arguments) {
-  if (arguments.rest.size() > 1) return Refused("context show takes one argument at most");
+  if (arguments.rest.size() > 1) return InvalidArgument("context show takes one argument at most");
   ASSIGN_OR_RETURN(const Contexts contexts, Contexts::Load());
   const std::string name = arguments.rest.empty()
                                ? EnvironmentVariable("KVCTL_CONTEXT", contexts.current)

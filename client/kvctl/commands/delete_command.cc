@@ -69,7 +69,7 @@ absl::StatusOr<int64_t> PreviewDeletion(const Arguments& arguments, const Sessio
   pages.ShowProgress();
   ASSIGN_OR_RETURN(const mvccpb::KeyValue* pair, pages.Next());
   if (pages.total() <= unlisted_max) return pages.total();
-  KeyGroups groups(arguments.Bool("prefix") ? arguments.rest[0].size() : 0);
+  KeyGroups groups(arguments.prefix ? arguments.rest[0].size() : 0);
   while (pair != nullptr) {
     groups.Add(pair->key());
     ASSIGN_OR_RETURN(pair, pages.Next());
@@ -102,7 +102,7 @@ Outcome DeleteKeys(const Arguments& arguments) {
   RETURN_IF_ERROR(session.CanShow(pb::DeleteRangeResponse()));
   const auto client = session.Connect();
   const client::CallOptions call = session.call_options();
-  if (arguments.Bool("dry-run")) {
+  if (arguments.dry_run) {
     RETURN_IF_ERROR(session.RequireFormat({Format::kSimple, Format::kJson}));
     const absl::StatusOr<int64_t> keys =
         PreviewDeletion(arguments, session, client.get(), request, 0);
@@ -113,14 +113,14 @@ Outcome DeleteKeys(const Arguments& arguments) {
     return kOk;
   }
   ASSIGN_OR_RETURN(const bool asked, ConfirmDeletion(arguments, session, client.get(), request));
-  if (arguments.rest.size() > 1 && !arguments.Bool("range") && !asked) {
+  if (arguments.rest.size() > 1 && !arguments.range && !asked) {
     Warn(
         fmt::format("Keys between {} and {} will be deleted. Please interrupt the command within "
                     "next 2 seconds to cancel. You can provide `--range` flag to avoid the delay.",
                     GoQuoted(arguments.rest[0]), GoQuoted(arguments.rest[1])));
     std::this_thread::sleep_for(std::chrono::seconds(2));
   }
-  const bool in_parts = arguments.Bool("in-parts");
+  const bool in_parts = arguments.in_parts;
   int64_t before = 0;  // The last revision with all the keys. 0: unknown.
   if (in_parts && Interactive())
     before = StoreQueries(client.get(), call).LatestRevision(request.key()).value_or(0);
@@ -137,10 +137,9 @@ Outcome DeleteKeys(const Arguments& arguments) {
 
 Command DeleteCommand() {
   std::vector<Flag> flags = DeleteFlags();
-  flags.push_back({.name = "dry-run", .help = "only show what would be deleted, by prefix"});
-  flags.push_back(
-      {.name = "in-parts",
-       .help = "split a large range into several requests, each with its own revision"});
+  flags.emplace_back("dry-run", &Options::dry_run, "only show what would be deleted, by prefix");
+  flags.emplace_back("in-parts", &Options::in_parts,
+                     "split a large range into several requests, each with its own revision");
   return {.name = "del",
           .group = "Keys and values",
           .summary = "Deletes a key or a range of keys",

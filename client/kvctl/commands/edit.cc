@@ -22,12 +22,12 @@ absl::StatusOr<std::string> WriteTemporaryFile(const std::string& content) {
   std::string path = EnvironmentVariable("TMPDIR", "/tmp") + "/kvctl-edit-XXXXXX";
   const int file = mkstemp(path.data());
   const std::string why = file < 0 ? std::strerror(errno) : "";
-  if (file < 0) return Refused(fmt::format("cannot create the temporary file {}: {}", path, why));
+  if (file < 0) return InvalidArgument("cannot create the temporary file {}: {}", path, why);
   std::FILE* const stream = fdopen(file, "w");
   const bool written = std::fwrite(content.data(), 1, content.size(), stream) == content.size();
   if (std::fclose(stream) == 0 && written) return path;
   std::remove(path.c_str());
-  return Refused("cannot write the value to " + path + "; is the disk full?");
+  return InvalidArgument("cannot write the value to " + path + "; is the disk full?");
 }
 
 pb::TxnRequest PutIfUntouched(const std::string& key, const mvccpb::KeyValue* before,
@@ -68,7 +68,7 @@ int KeepFile(std::string_view what, const std::string& key, const std::string& p
 }  // namespace
 
 Outcome Edit(const Arguments& arguments) {
-  if (arguments.rest.size() != 1) return Refused("edit command needs 1 argument: a key");
+  if (arguments.rest.size() != 1) return InvalidArgument("edit command needs 1 argument: a key");
   ASSIGN_OR_RETURN(const Session session, Session::Open(arguments));
   const std::string& key = arguments.rest[0];
   const auto client = session.Connect();

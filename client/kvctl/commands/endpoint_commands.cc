@@ -11,13 +11,12 @@ namespace {
 
 absl::StatusOr<std::vector<std::string>> EndpointsOf(const Arguments& arguments,
                                                      const Session& session) {
-  if (!arguments.Bool("cluster")) return session.options().endpoints;
+  if (!arguments.cluster) return session.options().endpoints;
   absl::StatusOr<std::vector<std::string>> endpoints = session.MemberEndpoints();
   if (endpoints.ok() && endpoints->empty()) {
-    return Refused(
+    return absl::UnknownError(
         "no member has published a client URL; start the members with "
-        "--advertise-client-urls, or list them in --endpoints",
-        absl::StatusCode::kUnknown);
+        "--advertise-client-urls, or list them in --endpoints");
   }
   return endpoints;
 }
@@ -106,7 +105,7 @@ Outcome ShowEndpointStatus(const Arguments& arguments) {
 
 Outcome ShowHashes(const Arguments& arguments) {
   pb::HashKVRequest request;
-  request.set_revision(arguments.Int("rev"));
+  request.set_revision(arguments.rev);
   std::string error;
   Outcome code = ShowAnswers<EndpointHash>(arguments, client::kHashKV, request, "hash", &error);
   if (!error.empty()) return Fail(kError, error);
@@ -120,7 +119,7 @@ Command EndpointCommand() {
       .name = "endpoint",
       .group = "Cluster",
       .summary = "Shows health, status and key hash of each endpoint",
-      .flags = {{.name = "cluster", .help = "use all endpoints of the member list"}},
+      .flags = {{"cluster", &Options::cluster, "use all endpoints of the member list"}},
       .children = {
           {.name = "health",
            .summary = "Checks the health of each endpoint",
@@ -147,9 +146,7 @@ Command EndpointCommand() {
                    "Examples:\n"
                    "  kvctl endpoint hashkv --cluster\n"
                    "  kvctl endpoint hashkv --cluster --rev 1000",
-           .flags = {{.name = "rev",
-                      .type = FlagType::kInt,
-                      .help = "compute the hash up to this revision (0: latest)"}},
+           .flags = {{"rev", &Options::rev, "compute the hash up to this revision (0: latest)"}},
            .run = ShowHashes},
       }};
 }

@@ -81,13 +81,14 @@ Outcome RunExport(const Arguments& arguments) {
   Arguments ranged = arguments;
   bool everything = ranged.rest.empty();
   if (everything) ranged.rest.emplace_back();
-  if (ranged.rest.size() > 2) return Refused("export command needs at most a key and a range_end");
+  if (ranged.rest.size() > 2)
+    return InvalidArgument("export command needs at most a key and a range_end");
   ASSIGN_OR_RETURN(pb::RangeRequest request, RangeRequestFrom(ranged));
   if (everything) {
     request.set_key(std::string(1, '\0'));
     request.set_range_end(std::string(1, '\0'));
   }
-  const bool skips = arguments.Bool("skip-unreadable");
+  const bool skips = arguments.skip_unreadable;
   if (skips) request.set_serializable(true);
   ASSIGN_OR_RETURN(const Session session, Session::Open(arguments));
 
@@ -121,29 +122,27 @@ Outcome RunExport(const Arguments& arguments) {
 }  // namespace
 
 Command ExportCommand() {
-  return {.name = "export",
-          .group = "Keys and values",
-          .summary = "Exports key-value pairs as JSON lines",
-          .arguments = "[key] [range_end]",
-          .text =
-              "Prints one JSON object per line, in key order, with keys and values in base64. All "
-              "pairs are read at\nthe same revision. Without a key, exports everything. `kvctl "
-              "import` reads this format.\n\n"
-              "With --skip-unreadable, it names each skipped key or range on standard error. The "
-              "exit code is\nthen 7.\n\n"
-              "Examples:\n"
-              "  kvctl export > backup.jsonl\n"
-              "  kvctl export /debian/ --prefix | gzip > debian.jsonl.gz\n"
-              "  kvctl export a b --rev 1000",
-          .flags = WithRangeFlags(
-              {{.name = "limit",
-                .type = FlagType::kInt,
-                .help = "maximum number of pairs (0: no limit)"},
-               {.name = "skip-unreadable",
-                .help = "save what a damaged member can read; implies --consistency=s"},
-               RevisionFlag(),
-               ConsistencyFlag()}),
-          .run = RunExport};
+  return {
+      .name = "export",
+      .group = "Keys and values",
+      .summary = "Exports key-value pairs as JSON lines",
+      .arguments = "[key] [range_end]",
+      .text =
+          "Prints one JSON object per line, in key order, with keys and values in base64. All "
+          "pairs are read at\nthe same revision. Without a key, exports everything. `kvctl "
+          "import` reads this format.\n\n"
+          "With --skip-unreadable, it names each skipped key or range on standard error. The "
+          "exit code is\nthen 7.\n\n"
+          "Examples:\n"
+          "  kvctl export > backup.jsonl\n"
+          "  kvctl export /debian/ --prefix | gzip > debian.jsonl.gz\n"
+          "  kvctl export a b --rev 1000",
+      .flags = WithRangeFlags({{"limit", &Options::limit, "maximum number of pairs (0: no limit)"},
+                               {"skip-unreadable", &Options::skip_unreadable,
+                                "save what a damaged member can read; implies --consistency=s"},
+                               RevisionFlag(),
+                               ConsistencyFlag()}),
+      .run = RunExport};
 }
 
 }  // namespace kv::kvctl

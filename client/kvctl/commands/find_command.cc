@@ -54,24 +54,24 @@ struct KeyFilter {
 };
 
 // Bytes, or a number with k or M, as HumanBytes prints it.
-absl::StatusOr<int64_t> SizeFrom(const Arguments& arguments, std::string_view flag,
-                                 int64_t fallback) {
-  if (!arguments.Given(flag)) return fallback;
-  std::string_view text = arguments.String(flag);
+absl::StatusOr<int64_t> SizeFrom(const Arguments& arguments, std::string Options::* field,
+                                 std::string_view flag, int64_t fallback) {
+  if (!arguments.Given(field)) return fallback;
+  std::string_view text = arguments.*field;
   if (text.ends_with('B')) text.remove_suffix(1);
   const int64_t unit = text.ends_with('M')                          ? 1'000'000
                        : text.ends_with('k') || text.ends_with('K') ? 1000
                                                                     : 1;
   if (unit > 1) text.remove_suffix(1);
   if (const auto number = ParseNumber<uint32_t>(text)) return *number * unit;
-  return Refused(fmt::format("--{}={} is not a size; write a whole number, such as 500, 10k or 1M",
-                             flag, arguments.String(flag)));
+  return InvalidArgument("--{}={} is not a size; write a whole number, such as 500, 10k or 1M",
+                         flag, arguments.*field);
 }
 
 absl::StatusOr<KeyFilter> FilterFrom(const Arguments& arguments) {
   const std::vector<std::string>& rest = arguments.rest;
   if (rest.size() > 2) {
-    return Refused(
+    return InvalidArgument(
         "find takes a prefix and a pattern; put the pattern in quotes, or the shell expands it");
   }
   KeyFilter filter;
@@ -84,20 +84,20 @@ absl::StatusOr<KeyFilter> FilterFrom(const Arguments& arguments) {
     filter.pattern = rest[0];
     filter.prefix.resize(std::min(wildcard, filter.prefix.find('\\')));
   }
-  ASSIGN_OR_RETURN(filter.size.min, SizeFrom(arguments, "min-size", 0));
-  ASSIGN_OR_RETURN(filter.size.max, SizeFrom(arguments, "max-size", INT64_MAX));
-  const auto revisions = [&arguments](std::string_view min, std::string_view max) {
-    return Bounds{arguments.Int(min), arguments.Int(max) > 0 ? arguments.Int(max) : INT64_MAX};
+  ASSIGN_OR_RETURN(filter.size.min, SizeFrom(arguments, &Options::min_size, "min-size", 0));
+  ASSIGN_OR_RETURN(filter.size.max, SizeFrom(arguments, &Options::max_size, "max-size", INT64_MAX));
+  const auto bounds = [](int64_t min, int64_t max) {
+    return Bounds{min, max > 0 ? max : INT64_MAX};
   };
-  filter.mod_revision = revisions("min-mod-rev", "max-mod-rev");
-  filter.create_revision = revisions("min-create-rev", "max-create-rev");
-  const std::string& lease = arguments.String("lease");
+  filter.mod_revision = bounds(arguments.min_mod_rev, arguments.max_mod_rev);
+  filter.create_revision = bounds(arguments.min_create_rev, arguments.max_create_rev);
+  const std::string& lease = arguments.lease;
   if (lease == "any" || lease == "none") {
     filter.has_lease = lease == "any";
-  } else if (arguments.Given("lease")) {
+  } else if (arguments.Given(&Options::lease)) {
     filter.lease = ParseNumber<int64_t>(lease, 16);
     if (!filter.lease)
-      return Refused("--lease must be the ID of a lease in hexadecimal, any or none");
+      return InvalidArgument("--lease must be the ID of a lease in hexadecimal, any or none");
   }
   return filter;
 }
@@ -114,7 +114,7 @@ std::string FoundLine(const mvccpb::KeyValue& pair, const Arguments& arguments) 
   }
   static const bool to_terminal = isatty(STDOUT_FILENO) != 0;
   const std::string key = to_terminal ? PrintableName(pair.key()) : pair.key();
-  if (!arguments.Bool("long")) return key + "\n";
+  if (!arguments.long_format) return key + "\n";
   return fmt::format("{:10}  {:>7}  {:16}  {}\n", pair.mod_revision(),
                      HumanBytes(pair.value().size()), lease.empty() ? "-" : lease, key);
 }
@@ -129,16 +129,17 @@ void ExplainNoMatch(const KeyFilter& filter, int64_t keys) {
 
 Outcome FindKeys(const Arguments& arguments) {
   ASSIGN_OR_RETURN(const KeyFilter filter, FilterFrom(arguments));
-  const int64_t limit = arguments.Int("limit");
-  if (limit < 0) return Refused("--limit must not be negative");
+  const int64_t limit = arguments.limit;
+  if (limit < 0) return InvalidArgument("--limit must not be negative");
   ASSIGN_OR_RETURN(const Session session, Session::Open(arguments));
   RETURN_IF_ERROR(session.RequireFormat({Format::kSimple, Format::kJson}));
   const bool json = WantsJson(arguments);
   pb::RangeRequest request = KeysBelow(filter.prefix);
-  request.set_revision(arguments.Int("rev"));
+  request.set_revision(arguments.rev);
   // Without the values, a server leaves out the leases too.
-  request.set_keys_only(!json && !arguments.Bool("long") && !arguments.Given("lease") &&
-                        !arguments.Given("min-size") && !arguments.Given("max-size"));
+  request.set_keys_only(!json && !arguments.long_format && !arguments.Given(&Options::lease) &&
+                        !arguments.Given(&Options::min_size) &&
+                        !arguments.Given(&Options::max_size));
   const auto client = session.Connect();
   Pages pages(client.get(), request, session.call_options());
   if (!OutputIsPiped()) pages.ShowProgress();
@@ -150,7 +151,7 @@ Outcome FindKeys(const Arguments& arguments) {
     RETURN_IF_ERROR(AsGeneralError(pair.status()));
     if (*pair == nullptr) break;
     if (!filter.Passes(**pair)) continue;
-    if (found++ == 0 && arguments.Bool("long") && !json) {
+    if (found++ == 0 && arguments.long_format && !json) {
       Print(fmt::format("{:>10}  {:>7}  {:16}  KEY\n", "REVISION", "SIZE", "LEASE"));
     }
     Print(FoundLine(**pair, arguments));
@@ -163,15 +164,15 @@ Outcome FindKeys(const Arguments& arguments) {
 
 Command FindCommand() {
   std::vector<Flag> flags = {
-      {.name = "min-size",
-       .type = FlagType::kString,
-       .help = "minimum size of the value, such as 500, 10k or 1M"},
-      {.name = "max-size", .type = FlagType::kString, .help = "maximum size of the value"},
-      {.name = "lease",
-       .type = FlagType::kString,
-       .help = "only keys with this lease (hexadecimal), with any, or with none",
-       .choices = {"any", "none"}},
-      {.name = "long", .letter = 'l', .help = "also print revision, size and lease"}};
+      {"min-size", &Options::min_size, "minimum size of the value, such as 500, 10k or 1M"},
+      {"max-size", &Options::max_size, "maximum size of the value"},
+      {"lease",
+       &Options::lease,
+       "only keys with this lease (hexadecimal), with any, or with none",
+       "",
+       0,
+       {"any", "none"}},
+      {"long", &Options::long_format, "also print revision, size and lease", "", 'l'}};
   for (const Flag& flag : GetFlags()) {
     if (flag.name.ends_with("rev") || flag.name == "limit") flags.push_back(flag);
   }

@@ -32,7 +32,7 @@ constexpr absl::Duration kHistoryPatience = absl::Minutes(1);
 class HistoryPrinter {
  public:
   explicit HistoryPrinter(const Arguments& arguments)
-      : json_(WantsJson(arguments)), limit_(static_cast<size_t>(arguments.Int("limit"))) {}
+      : json_(WantsJson(arguments)), limit_(static_cast<size_t>(arguments.limit)) {}
 
   void Add(const mvccpb::KeyValue& version) {
     waiting_.push_back(version);
@@ -165,8 +165,8 @@ absl::Status AddChanges(client::Client* client, const Session& session, const st
 }
 
 Outcome ShowHistory(const Arguments& arguments) {
-  if (arguments.rest.size() != 1) return Refused("history needs one argument: a key");
-  if (arguments.Int("limit") < 0) return Refused("--limit must not be negative");
+  if (arguments.rest.size() != 1) return InvalidArgument("history needs one argument: a key");
+  if (arguments.limit < 0) return InvalidArgument("--limit must not be negative");
   ASSIGN_OR_RETURN(const Session session, Session::Open(arguments));
   RETURN_IF_ERROR(session.RequireFormat({Format::kSimple, Format::kJson}));
   const std::string& key = arguments.rest[0];
@@ -208,9 +208,7 @@ Command HistoryCommand() {
               "Examples:\n"
               "  kvctl history greeting\n"
               "  kvctl history /registry/pods/default/web --limit 10",
-          .flags = {{.name = "limit",
-                     .type = FlagType::kInt,
-                     .help = "print only the newest versions (0: all)"}},
+          .flags = {{"limit", &Options::limit, "print only the newest versions (0: all)"}},
           .run = ShowHistory,
           .suggested_for = {"log", "versions"}};
 }

@@ -359,7 +359,7 @@ class Import {
 absl::StatusOr<Progress> ResumePoint(const Arguments& arguments, const ImportOptions& options,
                                      client::Client& client) {
   client::CallOptions call = options.call;
-  call.timeout = arguments.Duration("timeout");
+  call.timeout = arguments.timeout;
   client::Answer<pb::StatusResponse> status;
   // Wait for a cluster that is just starting.
   auto until = Clock::now() + options.timeout;
@@ -367,35 +367,34 @@ absl::StatusOr<Progress> ResumePoint(const Arguments& arguments, const ImportOpt
     status = client.CallAndWait(client::kStatus, pb::StatusRequest(), call);
   } while (!status.ok() && status.status.code() == absl::StatusCode::kUnavailable &&
            Clock::now() < until && !Interrupted());
-  if (!status.ok()) return Refused(ErrorText(status), absl::StatusCode::kUnavailable);
+  if (!status.ok()) return absl::UnavailableError(ErrorText(status));
   Progress fresh{.line = 0, .cluster_id = status.response.header().cluster_id()};
   if (options.progress_path.empty()) return fresh;
   ASSIGN_OR_RETURN(std::optional<Progress> found, LoadProgress(options.progress_path));
   if (!found) return fresh;
   if (found->cluster_id != fresh.cluster_id) {
-    return Refused(
-        fmt::format("{} records an import into cluster {:x}, but this is cluster {:x}; "
-                    "remove the progress file to import from the first line",
-                    options.progress_path, found->cluster_id, fresh.cluster_id));
+    return InvalidArgument(
+        "{} records an import into cluster {:x}, but this is cluster {:x}; "
+        "remove the progress file to import from the first line",
+        options.progress_path, found->cluster_id, fresh.cluster_id);
   }
   return *found;
 }
 
 Outcome RunImport(const Arguments& arguments) {
   if (arguments.rest.size() != 1) {
-    return Refused("import command needs 1 argument: a file, or - for standard input");
+    return InvalidArgument("import command needs 1 argument: a file, or - for standard input");
   }
   ImportOptions options;
   options.file = arguments.rest[0];
-  int64_t inflight = arguments.Int("inflight");
+  int64_t inflight = arguments.inflight;
   if (inflight < 1 || inflight > 100'000) {
-    return Refused(fmt::format("--inflight is {}; it must be between 1 and 100000", inflight));
+    return InvalidArgument("--inflight is {}; it must be between 1 and 100000", inflight);
   }
   options.inflight = static_cast<size_t>(inflight);
-  absl::Duration timeout = arguments.Duration("timeout");
+  absl::Duration timeout = arguments.timeout;
   if (timeout < absl::Seconds(1) || timeout > absl::Hours(24 * 30)) {
-    return Refused(
-        fmt::format("--timeout is {}; it must be between 1s and 720h", GoDuration(timeout)));
+    return InvalidArgument("--timeout is {}; it must be between 1s and 720h", GoDuration(timeout));
   }
   options.timeout = absl::ToChronoNanoseconds(timeout);
   ASSIGN_OR_RETURN(const Session session, Session::Open(arguments));
@@ -464,14 +463,9 @@ Command ImportCommand() {
           "  kvctl import pairs.jsonl\n"
           "  kvctl --endpoints db1:2379,db2:2379,db3:2379 import pairs.jsonl --inflight 2000\n"
           "  kvctl --endpoints old:2379 export | kvctl --endpoints new:2379 import -",
-      .flags = {{.name = "inflight",
-                 .type = FlagType::kInt,
-                 .fallback = "512",
-                 .help = "maximum number of puts in flight"},
-                {.name = "timeout",
-                 .type = FlagType::kDuration,
-                 .fallback = "1m",
-                 .help = "give up if no put is acknowledged for this long"}},
+      .flags = {{"inflight", &Options::inflight, "maximum number of puts in flight", "512"},
+                {"timeout", &Options::timeout, "give up if no put is acknowledged for this long",
+                 "1m"}},
       .run = RunImport};
 }
 

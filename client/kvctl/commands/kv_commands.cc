@@ -24,7 +24,7 @@ Outcome PutKey(const Arguments& arguments) {
   if (value_missing) {
     request.set_value(ReadStdin());
     if (request.value().empty()) {
-      return Refused("put command needs 1 argument and input from stdin or 2 arguments");
+      return InvalidArgument("put command needs 1 argument and input from stdin or 2 arguments");
     }
   }
   return CallAndShow(Session::Open(arguments), client::kPut, request);
@@ -53,9 +53,9 @@ void SuggestDecode(const pb::RangeResponse& response, const Style& style) {
 
 std::vector<Flag> GetCommandFlags() {
   std::vector<Flag> flags = GetFlags();
-  flags.push_back(
-      {.name = "decode",
-       .help = "indent JSON, name the metadata of Kubernetes objects, dump other bytes in hex"});
+  flags.emplace_back(
+      "decode", &Options::decode,
+      "indent JSON, name the metadata of Kubernetes objects, dump other bytes in hex");
   return flags;
 }
 
@@ -63,25 +63,25 @@ Outcome GetKeys(const Arguments& arguments) {
   ASSIGN_OR_RETURN(pb::RangeRequest request, RangeRequestFrom(arguments));
   ASSIGN_OR_RETURN(Session session, Session::Open(arguments));
   if (request.count_only() && session.style().format != Format::kFields) {
-    return Refused("--count-only is only for `--write-out=fields`");
+    return InvalidArgument("--count-only is only for `--write-out=fields`");
   }
-  if (arguments.Bool("print-value-only")) {
+  if (arguments.print_value_only) {
     if (session.style().format != Format::kSimple) {
-      return Refused("print-value-only is only for `--write-out=simple`");
+      return InvalidArgument("print-value-only is only for `--write-out=simple`");
     }
     session.style().values_only = true;
   }
-  if (arguments.Int("rev") < 0 && Interactive()) {
+  if (arguments.rev < 0 && Interactive()) {
     Warn("a negative --rev means the latest revision; `kvctl history KEY` shows the older ones");
   }
-  session.style().decode = arguments.Bool("decode");
+  session.style().decode = arguments.decode;
   if (session.style().decode &&
       (session.style().format != Format::kSimple || session.style().hex)) {
-    return Refused("--decode is only for `--write-out=simple`, without --hex");
+    return InvalidArgument("--decode is only for `--write-out=simple`, without --hex");
   }
   RETURN_IF_ERROR(session.CanShow(pb::RangeResponse()));
-  const auto answer = arguments.Bool("stream") ? RangeAsStream(session, request)
-                                               : session.Call(client::kRange, request);
+  const auto answer =
+      arguments.stream ? RangeAsStream(session, request) : session.Call(client::kRange, request);
   if (!answer.ok()) return Fail(answer);
   Print(*Show(answer.response, session.style()));
   SuggestDecode(answer.response, session.style());
@@ -89,7 +89,7 @@ Outcome GetKeys(const Arguments& arguments) {
 }
 
 Outcome CompactHistory(const Arguments& arguments) {
-  if (arguments.rest.size() != 1) return Refused("compaction command needs 1 argument");
+  if (arguments.rest.size() != 1) return InvalidArgument("compaction command needs 1 argument");
   const std::string& text = arguments.rest[0];
   const auto revision = ParseNumber<int64_t>(text);
   if (!revision) {
@@ -100,7 +100,7 @@ Outcome CompactHistory(const Arguments& arguments) {
       fmt::format("Discard the history before revision {} in", *revision)));
   pb::CompactionRequest request;
   request.set_revision(*revision);
-  request.set_physical(arguments.Bool("physical"));
+  request.set_physical(arguments.physical);
   auto answer = session.Call(client::kCompact, request);
   if (!answer.ok()) return Fail(answer);
   PrintResult(arguments, fmt::format("compacted revision {}\n", *revision),
@@ -153,7 +153,8 @@ std::vector<Command> KvCommands() {
                "Examples:\n"
                "  kvctl compaction 1000\n"
                "  kvctl compaction 1000 --physical",
-       .flags = {{.name = "physical", .help = "wait until the old versions are removed from disk"}},
+       .flags = {{"physical", &Options::physical,
+                  "wait until the old versions are removed from disk"}},
        .run = CompactHistory},
   };
 }

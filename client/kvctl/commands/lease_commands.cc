@@ -12,19 +12,19 @@ namespace {
 
 absl::StatusOr<int64_t> LeaseIdFrom(const Arguments& arguments, std::string_view what) {
   if (arguments.rest.size() != 1) {
-    return Refused(fmt::format("lease {} command needs a lease ID as argument", what));
+    return InvalidArgument("lease {} command needs a lease ID as argument", what);
   }
   if (auto id = ParseNumber<int64_t>(arguments.rest[0], 16)) return *id;
-  return Refused(fmt::format("bad lease ID \"{}\"; write it in hexadecimal", arguments.rest[0]));
+  return InvalidArgument("bad lease ID \"{}\"; write it in hexadecimal", arguments.rest[0]);
 }
 
 Outcome GrantLease(const Arguments& arguments) {
   if (arguments.rest.size() != 1) {
-    return Refused("lease grant command needs a TTL in seconds as argument");
+    return InvalidArgument("lease grant command needs a TTL in seconds as argument");
   }
   const auto ttl = ParseNumber<int64_t>(arguments.rest[0]);
   if (!ttl) {
-    return Refused(fmt::format("bad TTL \"{}\"; write it in whole seconds", arguments.rest[0]));
+    return InvalidArgument("bad TTL \"{}\"; write it in whole seconds", arguments.rest[0]);
   }
   pb::LeaseGrantRequest request;
   request.set_ttl(*ttl);
@@ -44,7 +44,7 @@ Outcome ShowTimeToLive(const Arguments& arguments) {
   ASSIGN_OR_RETURN(const int64_t id, LeaseIdFrom(arguments, "timetolive"));
   pb::LeaseTimeToLiveRequest request;
   request.set_id(id);
-  request.set_keys(arguments.Bool("keys"));
+  request.set_keys(arguments.keys);
   return CallAndShow(Session::Open(arguments), client::kLeaseTimeToLive, request,
                      [&request](const pb::LeaseTimeToLiveResponse& r) {
                        return LeaseTimeLeft{.with_keys = request.keys(), .response = r};
@@ -83,7 +83,7 @@ Outcome KeepLeaseAlive(const Arguments& arguments) {
   ASSIGN_OR_RETURN(const Session session, Session::Open(arguments));
   RETURN_IF_ERROR(session.CanShow(pb::LeaseKeepAliveResponse()));
   const std::unique_ptr<client::Client> to = session.Connect();
-  if (!arguments.Bool("once")) return RenewUntilGone(*to, session, id);
+  if (!arguments.once) return RenewUntilGone(*to, session, id);
   auto answer = client::RenewLease(to.get(), id, session.call_options());
   if (!answer.ok()) return Fail(kBadConnection, ErrorText(answer));
   if (answer.response.ttl() <= 0) {
@@ -115,7 +115,7 @@ Command LeaseCommand() {
                .summary = "Prints the remaining time of a lease",
                .arguments = "<leaseID>",
                .text = "Examples:\n  kvctl lease timetolive 694d6ee9ac06945d --keys",
-               .flags = {{.name = "keys", .help = "print the keys of the lease as well"}},
+               .flags = {{"keys", &Options::keys, "print the keys of the lease as well"}},
                .run = ShowTimeToLive},
               {.name = "list", .summary = "Lists the IDs of all leases", .run = ListLeases},
               {.name = "keep-alive",
@@ -124,7 +124,7 @@ Command LeaseCommand() {
                .text = "Examples:\n"
                        "  kvctl lease keep-alive 694d6ee9ac06945d\n"
                        "  kvctl lease keep-alive --once 694d6ee9ac06945d",
-               .flags = {{.name = "once", .help = "renew it once and exit"}},
+               .flags = {{"once", &Options::once, "renew it once and exit"}},
                .run = KeepLeaseAlive},
           }};
 }

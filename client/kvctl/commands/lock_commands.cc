@@ -195,7 +195,8 @@ pb::RangeRequest CandidatesOf(const std::string& name) {
 }
 
 Outcome ShowHolder(const Arguments& arguments) {
-  if (arguments.rest.size() != 1) return Refused("lock --holder takes only the name of the lock");
+  if (arguments.rest.size() != 1)
+    return InvalidArgument("lock --holder takes only the name of the lock");
   ASSIGN_OR_RETURN(const Session session, Session::Open(arguments));
   RETURN_IF_ERROR(session.RequireFormat({Format::kSimple, Format::kJson}));
   pb::RangeRequest request = CandidatesOf(arguments.rest[0]);
@@ -232,12 +233,12 @@ Outcome ShowHolder(const Arguments& arguments) {
 
 Outcome HoldLock(const Arguments& arguments) {
   if (arguments.rest.empty()) {
-    return Refused("lock takes a lock name argument and an optional command to execute");
+    return InvalidArgument("lock takes a lock name argument and an optional command to execute");
   }
-  if (arguments.Bool("holder")) return ShowHolder(arguments);
+  if (arguments.holder) return ShowHolder(arguments);
   if (arguments.rest.size() > 1) RETURN_IF_ERROR(CheckProgram(arguments.rest[1]));
   ASSIGN_OR_RETURN(LeaseSession held, OpenLeaseSession(arguments));
-  RETURN_IF_ERROR(TakeLease(held, arguments.Int("ttl")));
+  RETURN_IF_ERROR(TakeLease(held, arguments.ttl));
   v3lockpb::LockRequest request;
   request.set_name(arguments.rest[0]);
   request.set_lease(held.lease);
@@ -335,12 +336,13 @@ Outcome ListenToElection(const Arguments& arguments) {
 Outcome Elect(const Arguments& arguments) {
   const size_t count = arguments.rest.size();
   if (count != 1 && count != 2) {
-    return Refused("elect takes one election name argument and an optional proposal argument");
+    return InvalidArgument(
+        "elect takes one election name argument and an optional proposal argument");
   }
-  if (count == 1 && !arguments.Bool("listen")) {
-    return Refused("no proposal argument but -l not set");
+  if (count == 1 && !arguments.listen) {
+    return InvalidArgument("no proposal argument but -l not set");
   }
-  if (count == 2 && arguments.Bool("listen")) return Refused("proposal given but -l is set");
+  if (count == 2 && arguments.listen) return InvalidArgument("proposal given but -l is set");
   return count == 1 ? ListenToElection(arguments) : HoldLeadership(arguments);
 }
 
@@ -360,12 +362,10 @@ std::vector<Command> LockCommands() {
            "  kvctl lock deploy\n"
            "  kvctl lock deploy --holder\n"
            "  kvctl lock deploy -- sh -c 'echo holding $ETCD_LOCK_KEY'",
-       .flags = {{.name = "ttl",
-                  .type = FlagType::kInt,
-                  .fallback = "10",
-                  .help = "seconds until the lock is released if its holder is killed"},
-                 {.name = "holder",
-                  .help = "only show who holds the lock, and how many wait for it"}},
+       .flags = {{"ttl", &Options::ttl,
+                  "seconds until the lock is released if its holder is killed", "10"},
+                 {"holder", &Options::holder,
+                  "only show who holds the lock, and how many wait for it"}},
        .run = HoldLock},
       {.name = "elect",
        .group = "Concurrency",
@@ -375,9 +375,8 @@ std::vector<Command> LockCommands() {
                "SIGINT or SIGTERM.\nOther programs see <proposal> as the value of the leader. With "
                "--listen, prints the current leader\nand every change.\n\nExamples:\n  kvctl elect "
                "scheduler host-1\n  kvctl elect -l scheduler",
-       .flags = {{.name = "listen",
-                  .letter = 'l',
-                  .help = "observe the election instead of taking part"}},
+       .flags = {{"listen", &Options::listen, "observe the election instead of taking part", "",
+                  'l'}},
        .run = Elect}};
 }
 

@@ -11,12 +11,12 @@ namespace kv::kvctl {
 namespace {
 
 Outcome ListAlarms(const Arguments& arguments) {
-  if (!arguments.rest.empty()) return Refused("alarm list command accepts no arguments");
+  if (!arguments.rest.empty()) return InvalidArgument("alarm list command accepts no arguments");
   return CallAndShow(Session::Open(arguments), client::kAlarmGet, pb::AlarmRequest());
 }
 
 Outcome DisarmAlarms(const Arguments& arguments) {
-  if (!arguments.rest.empty()) return Refused("alarm disarm command accepts no arguments");
+  if (!arguments.rest.empty()) return InvalidArgument("alarm disarm command accepts no arguments");
   ASSIGN_OR_RETURN(const Session session, Session::Open(arguments));
   RETURN_IF_ERROR(session.CanShow(pb::AlarmResponse()));
   auto raised = session.Call(client::kAlarmGet, pb::AlarmRequest());
@@ -58,7 +58,7 @@ void ExplainSpace(const Session& session, const std::string& endpoint) {
 Outcome Defragment(const Arguments& arguments) {
   ASSIGN_OR_RETURN(const Session session, Session::Open(arguments));
   std::vector<std::string> endpoints = session.options().endpoints;
-  if (arguments.Bool("cluster")) {
+  if (arguments.cluster) {
     ASSIGN_OR_RETURN(endpoints, session.MemberEndpoints());
   }
   int code = kOk;
@@ -86,8 +86,8 @@ Outcome ChangeVersion(const Arguments& arguments, pb::DowngradeRequest::Downgrad
   pb::DowngradeRequest request;
   request.set_action(action);
   if (action != pb::DowngradeRequest::CANCEL) {
-    if (arguments.rest.empty()) return Refused("TARGET_VERSION not provided");
-    if (arguments.rest.size() > 1) return Refused("too many arguments");
+    if (arguments.rest.empty()) return InvalidArgument("TARGET_VERSION not provided");
+    if (arguments.rest.size() > 1) return InvalidArgument("too many arguments");
     request.set_version(arguments.rest[0]);
   }
   return CallAndShow(Session::Open(arguments), client::kDowngrade, request,
@@ -100,7 +100,7 @@ Outcome ChangeVersion(const Arguments& arguments, pb::DowngradeRequest::Downgrad
 }
 
 Outcome MoveLeader(const Arguments& arguments) {
-  if (arguments.rest.size() != 1) return Refused("move-leader command needs 1 argument");
+  if (arguments.rest.size() != 1) return InvalidArgument("move-leader command needs 1 argument");
   ASSIGN_OR_RETURN(const Session session, Session::Open(arguments));
   ASSIGN_OR_RETURN(const uint64_t target, session.MemberIdFrom(arguments));
   // Only the leader accepts the request.
@@ -118,8 +118,8 @@ Outcome MoveLeader(const Arguments& arguments) {
                 {{"from", fmt::format("{:x}", leader)}, {"to", fmt::format("{:x}", target)}});
     return kOk;
   }
-  return Refused(
-      fmt::format("no leader endpoint given at [{}]", fmt::join(session.options().endpoints, " ")));
+  return InvalidArgument("no leader endpoint given at [{}]",
+                         fmt::join(session.options().endpoints, " "));
 }
 
 }  // namespace
@@ -146,7 +146,7 @@ std::vector<Command> MaintenanceCommands() {
        .group = kGroup,
        .summary = "No-op, for compatibility: kvd reclaims space automatically",
        .text = "Scripts written for etcd keep working.",
-       .flags = {{.name = "cluster", .help = "use all endpoints of the member list"}},
+       .flags = {{"cluster", &Options::cluster, "use all endpoints of the member list"}},
        .run = Defragment},
       {.name = "downgrade",
        .group = kGroup,

@@ -11,15 +11,15 @@ namespace kv::kvctl {
 namespace {
 
 Outcome ListMembers(const Arguments& arguments) {
-  ASSIGN_OR_RETURN(const bool serializable, Serializable(arguments.String("consistency")));
+  ASSIGN_OR_RETURN(const bool serializable, Serializable(arguments.consistency));
   pb::MemberListRequest request;
   request.set_linearizable(!serializable);
   return CallAndShow(Session::Open(arguments), client::kMemberList, request);
 }
 
 absl::StatusOr<std::vector<std::string>> PeerUrls(const Arguments& arguments) {
-  std::vector<std::string> urls = arguments.Strings("peer-urls");
-  if (urls.empty()) return Refused("member peer urls not provided");
+  std::vector<std::string> urls = SplitAtCommas(arguments.peer_urls);
+  if (urls.empty()) return InvalidArgument("member peer urls not provided");
   return urls;
 }
 
@@ -74,12 +74,12 @@ std::string AddedText(const std::string& name, const pb::MemberAddResponse& resp
 }
 
 Outcome AddMember(const Arguments& arguments) {
-  if (arguments.rest.empty()) return Refused("member name not provided");
-  if (arguments.rest.size() > 1) return Refused("too many arguments");
+  if (arguments.rest.empty()) return InvalidArgument("member name not provided");
+  if (arguments.rest.size() > 1) return InvalidArgument("too many arguments");
   ASSIGN_OR_RETURN(std::vector<std::string> urls, PeerUrls(arguments));
   pb::MemberAddRequest request;
   for (const std::string& url : urls) request.add_peerurls(url);
-  request.set_islearner(arguments.Bool("learner"));
+  request.set_islearner(arguments.learner);
   return CallAndShow(Session::Open(arguments), client::kMemberAdd, request, [&](const auto& added) {
     return Change{.response = added, .text = AddedText(arguments.rest[0], added)};
   });
@@ -118,9 +118,8 @@ Outcome PromoteMember(const Arguments& arguments) {
 Command MemberCommand() {
   constexpr std::string_view kMemberText =
       "<member> is a name or an ID, as `kvctl member list` shows them.";
-  const Flag peer_urls{.name = "peer-urls",
-                       .type = FlagType::kString,
-                       .help = "URLs where other members reach this member, separated by commas"};
+  const Flag peer_urls{"peer-urls", &Options::peer_urls,
+                       "URLs where other members reach this member, separated by commas"};
   return {
       .name = "member",
       .group = "Cluster",
@@ -136,7 +135,7 @@ Command MemberCommand() {
                    "  kvctl member add d --peer-urls=http://10.0.0.4:2380\n"
                    "  kvctl member add d --peer-urls=http://10.0.0.4:2380 --learner",
            .flags = {peer_urls,
-                     {.name = "learner", .help = "add a learner: a member without a vote"}},
+                     {"learner", &Options::learner, "add a learner: a member without a vote"}},
            .run = AddMember},
           {.name = "list",
            .summary = "Lists the members",

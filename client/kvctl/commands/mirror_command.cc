@@ -337,18 +337,19 @@ std::jthread ExitOnOtherCluster(std::string_view side, uint64_t id, client::Clie
 }
 
 Outcome MakeMirror(const Arguments& arguments) {
-  if (arguments.rest.size() != 1) return Refused("make-mirror takes one destination argument");
-  MirrorPlan plan{.prefix = arguments.String("prefix"),
-                  .to_prefix = arguments.String("dest-prefix"),
-                  .revision = std::max<int64_t>(0, arguments.Int("rev")),
-                  .ops_max = arguments.Int("max-txn-ops"),
+  if (arguments.rest.size() != 1)
+    return InvalidArgument("make-mirror takes one destination argument");
+  MirrorPlan plan{.prefix = arguments.key_prefix,
+                  .to_prefix = arguments.dest_prefix,
+                  .revision = std::max<int64_t>(0, arguments.rev),
+                  .ops_max = arguments.max_txn_ops,
                   .call = {}};
-  if (arguments.Bool("no-dest-prefix") && !plan.to_prefix.empty()) {
-    return Refused(
+  if (arguments.no_dest_prefix && !plan.to_prefix.empty()) {
+    return InvalidArgument(
         "`--dest-prefix` and `--no-dest-prefix` cannot be set at the same time, choose one");
   }
-  if (!arguments.Bool("no-dest-prefix") && plan.to_prefix.empty()) plan.to_prefix = plan.prefix;
-  if (plan.ops_max < 1) return Refused("--max-txn-ops must be at least 1");
+  if (!arguments.no_dest_prefix && plan.to_prefix.empty()) plan.to_prefix = plan.prefix;
+  if (plan.ops_max < 1) return InvalidArgument("--max-txn-ops must be at least 1");
   ASSIGN_OR_RETURN(const Session session, Session::Open(arguments));
   plan.call = session.call_options();
   plan.on_outage = session.OutageWarning();
@@ -356,7 +357,7 @@ Outcome MakeMirror(const Arguments& arguments) {
   const auto next = std::make_shared<NextRevision>(plan.revision);
   BlockInterrupts();  // OnInterrupt must not take the signals from the prompt for a password.
   ASSIGN_OR_RETURN(const std::unique_ptr<client::Client> to,
-                   session.ConnectElsewhere(arguments, arguments.rest[0], "dest-"));
+                   session.ConnectElsewhere(arguments, arguments.rest[0]));
   OnInterrupt([next] {
     std::_Exit(Fail(kInterrupted, "interrupted" + NextStep(*next, /*needs_copy=*/false)));
   });
@@ -376,11 +377,11 @@ Outcome MakeMirror(const Arguments& arguments) {
     }
   }
   if (ids[0] == ids[1] && FeedsBack(plan) && SameCluster(from.get(), to.get(), plan.call)) {
-    return Refused(
-        fmt::format("the destination {} is the source cluster {:x}, so copied keys "
-                    "would be copied again; name another cluster, or use a --prefix and a "
-                    "--dest-prefix that do not begin with each other",
-                    arguments.rest[0], ids[0]));
+    return InvalidArgument(
+        "the destination {} is the source cluster {:x}, so copied keys "
+        "would be copied again; name another cluster, or use a --prefix and a "
+        "--dest-prefix that do not begin with each other",
+        arguments.rest[0], ids[0]);
   }
   plan.from_cluster = ids[0];
   plan.to_cluster = ids[1];
@@ -408,20 +409,15 @@ Command MirrorCommand() {
           "Examples:\n"
           "  kvctl make-mirror other:2379\n"
           "  kvctl make-mirror --prefix /prod/ --dest-prefix /copy/ other:2379",
-      .flags = {{.name = "prefix",
-                 .type = FlagType::kString,
-                 .help = "copy only keys that begin with this prefix"},
-                {.name = "dest-prefix",
-                 .type = FlagType::kString,
-                 .help = "prefix at the destination that replaces --prefix"},
-                {.name = "no-dest-prefix", .help = "remove the prefix at the destination"},
-                {.name = "rev",
-                 .type = FlagType::kInt,
-                 .help = "skip the initial copy and mirror changes from this revision on"},
-                {.name = "max-txn-ops",
-                 .type = FlagType::kInt,
-                 .fallback = "128",
-                 .help = "maximum number of puts and deletes per transaction"}},
+      .flags = {{"prefix", &Options::key_prefix, "copy only keys that begin with this prefix"},
+                {"dest-prefix", &Options::dest_prefix,
+                 "prefix at the destination that replaces --prefix"},
+                {"no-dest-prefix", &Options::no_dest_prefix,
+                 "remove the prefix at the destination"},
+                {"rev", &Options::rev,
+                 "skip the initial copy and mirror changes from this revision on"},
+                {"max-txn-ops", &Options::max_txn_ops,
+                 "maximum number of puts and deletes per transaction", "128"}},
       .run = MakeMirror};
   std::ranges::copy(DestinationFlags(), std::back_inserter(command.flags));
   return command;

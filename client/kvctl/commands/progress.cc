@@ -47,8 +47,8 @@ absl::StatusOr<std::optional<Progress>> LoadProgress(const std::string& path) {
   std::istringstream(*text) >> progress.line >> word >> std::hex >> progress.cluster_id >> word >>
       progress.sum;
   if (*text != ProgressText(progress)) {
-    return Refused(path +
-                   " is not a progress file of an import; remove it to import from the first line");
+    return InvalidArgument(
+        path + " is not a progress file of an import; remove it to import from the first line");
   }
   return std::optional<Progress>(progress);
 }

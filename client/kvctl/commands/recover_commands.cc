@@ -109,12 +109,13 @@ Planned AskForPlan(const Session& session, absl::Duration timeout) {
 }
 
 Outcome ShowPlan(const Arguments& arguments) {
-  if (!arguments.rest.empty()) return Refused("too many arguments");
+  if (!arguments.rest.empty()) return InvalidArgument("too many arguments");
   ASSIGN_OR_RETURN(const Session session, Session::Open(arguments));
   RETURN_IF_ERROR(session.RequireFormat({Format::kSimple, Format::kJson}));
-  Planned planned = AskForPlan(
-      session, arguments.Given("command-timeout") ? session.call_options().timeout : kPlanTimeout);
-  if (!planned.ok()) return Refused(ErrorText(planned), planned.status.code());
+  Planned planned = AskForPlan(session, arguments.Given(&Options::command_timeout)
+                                            ? session.call_options().timeout
+                                            : kPlanTimeout);
+  if (!planned.ok()) return absl::Status(planned.status.code(), ErrorText(planned));
   for (auto& process : *planned.response.mutable_processes()) process.clear_report();
   for (auto& backup : *planned.response.mutable_backups()) backup.clear_ancestors();
   Print(WantsJson(arguments) ? JsonLineOf(planned.response) : PlanText(planned.response));
@@ -122,10 +123,10 @@ Outcome ShowPlan(const Arguments& arguments) {
 }
 
 Outcome ForgetCluster(const Arguments& arguments) {
-  if (arguments.rest.size() != 1) return Refused("cluster ID is not provided");
+  if (arguments.rest.size() != 1) return InvalidArgument("cluster ID is not provided");
   const std::string& text = arguments.rest[0];
   const auto id = ParseNumber<uint64_t>(text, 16);
-  if (!id) return Refused(fmt::format("bad cluster ID arg ({}), expecting ID in Hex", text));
+  if (!id) return InvalidArgument("bad cluster ID arg ({}), expecting ID in Hex", text);
   ASSIGN_OR_RETURN(const Session session, Session::Open(arguments));
   RETURN_IF_ERROR(session.Confirm(fmt::format("Give up cluster {:x} and all its data", *id)));
   kvd::v1::ForgetClusterRequest request;

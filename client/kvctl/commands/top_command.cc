@@ -166,15 +166,15 @@ absl::StatusOr<std::string> ActivityTable(const Session& session, client::Client
   const auto activity =
       cluster.CallAndWait(client::kActivity, kvd::v1::ActivityRequest(), session.call_options());
   if (absl::IsUnimplemented(activity.status)) {
-    return Refused(
-        fmt::format("--by {} needs kvd; this server does not record who causes its load", by));
+    return InvalidArgument("--by {} needs kvd; this server does not record who causes its load",
+                           by);
   }
   if (absl::IsPermissionDenied(activity.status) ||
       Message(activity.status).starts_with(api::Error::kUserEmpty.text)) {
-    return Refused(
-        fmt::format("permission denied: --by {} needs a user with the role root; set --user", by));
+    return InvalidArgument("permission denied: --by {} needs a user with the role root; set --user",
+                           by);
   }
-  if (!activity.ok()) return Refused(ErrorText(activity), activity.status.code());
+  if (!activity.ok()) return absl::Status(activity.status.code(), ErrorText(activity));
   if (session.style().format == Format::kJson) return JsonLineOf(activity.response);
   std::string text =
       by == "prefix" ? PrefixTable(activity.response) : ClientTable(activity.response);
@@ -185,14 +185,15 @@ absl::StatusOr<std::string> ActivityTable(const Session& session, client::Client
 }
 
 Outcome RunTop(const Arguments& arguments) {
-  if (!arguments.rest.empty()) return Refused("top command accepts no arguments");
-  const absl::Duration interval = arguments.Duration("interval");
-  if (interval < absl::Milliseconds(100)) return Refused("--interval must be at least 100ms");
-  const int64_t count = arguments.Int("count");
-  if (count < 0) return Refused("--count must not be negative");
-  const std::string& by = arguments.String("by");
+  if (!arguments.rest.empty()) return InvalidArgument("top command accepts no arguments");
+  const absl::Duration interval = arguments.interval;
+  if (interval < absl::Milliseconds(100))
+    return InvalidArgument("--interval must be at least 100ms");
+  const int64_t count = arguments.count;
+  if (count < 0) return InvalidArgument("--count must not be negative");
+  const std::string& by = arguments.by;
   if (by != "member" && by != "prefix" && by != "client") {
-    return Refused("--by must be member, prefix or client");
+    return InvalidArgument("--by must be member, prefix or client");
   }
   ASSIGN_OR_RETURN(const Session session, Session::Open(arguments));
   RETURN_IF_ERROR(session.RequireFormat({Format::kSimple, Format::kJson}));
@@ -239,17 +240,9 @@ Command TopCommand() {
               "  kvctl top\n"
               "  kvctl top --by prefix\n"
               "  kvctl top --interval 10s --count 6 > rates.txt",
-          .flags = {{.name = "by",
-                     .type = FlagType::kString,
-                     .fallback = "member",
-                     .help = "one row for each member, prefix or client"},
-                    {.name = "interval",
-                     .type = FlagType::kDuration,
-                     .fallback = "2s",
-                     .help = "time between updates"},
-                    {.name = "count",
-                     .type = FlagType::kInt,
-                     .help = "exit after this number of updates (0: never)"}},
+          .flags = {{"by", &Options::by, "one row for each member, prefix or client", "member"},
+                    {"interval", &Options::interval, "time between updates", "2s"},
+                    {"count", &Options::count, "exit after this number of updates (0: never)"}},
           .run = RunTop};
 }
 

@@ -32,10 +32,10 @@ bool ReadOnly(const pb::TxnRequest& txn) {
 }
 
 Outcome Txn(const Arguments& arguments) {
-  if (!arguments.rest.empty()) return Refused("txn command does not accept argument");
+  if (!arguments.rest.empty()) return InvalidArgument("txn command does not accept argument");
   ASSIGN_OR_RETURN(const Session session, Session::Open(arguments));
   RETURN_IF_ERROR(session.CanShow(pb::TxnResponse()));
-  const bool prompt = arguments.Bool("interactive");
+  const bool prompt = arguments.interactive;
   pb::TxnRequest request;
   RETURN_IF_ERROR(ReadSection("compares", prompt, ParseCompare, request.mutable_compare()));
   RETURN_IF_ERROR(
@@ -67,7 +67,7 @@ Command TxnCommand() {
           "  failure requests (get, put, del):\n"
           "  put key1 \"created\"\n"
           "  put key2 \"created too\"\n",
-      .flags = {{.name = "interactive", .letter = 'i', .help = "print a prompt for each section"}},
+      .flags = {{"interactive", &Options::interactive, "print a prompt for each section", "", 'i'}},
       .run = Txn};
 }
 

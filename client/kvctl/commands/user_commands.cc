@@ -65,23 +65,23 @@ Outcome ShowAuthStatus(const Arguments& arguments) {
 }
 
 absl::StatusOr<std::string> ReadNewPassword(const Arguments& arguments) {
-  if (!arguments.Bool("interactive")) {
+  if (!arguments.interactive) {
     std::string line;
     std::getline(std::cin, line);
     line = WithoutLineEnd(std::move(line));
-    if (line.empty()) return Refused("standard input contains no password");
+    if (line.empty()) return InvalidArgument("standard input contains no password");
     return line;
   }
   const std::string& name = arguments.rest[0];
   const std::optional<std::string> password = AskPassword(fmt::format("Password of {}: ", name));
   if (!password) {
-    return Refused(
+    return InvalidArgument(
         "cannot prompt for the password without a terminal; use --interactive=false to read it "
         "from standard input");
   }
-  if (password->empty()) return Refused("the password is empty");
+  if (password->empty()) return InvalidArgument("the password is empty");
   if (password != AskPassword(fmt::format("Type password of {} again for confirmation: ", name))) {
-    return Refused("the two passwords are different");
+    return InvalidArgument("the two passwords are different");
   }
   return *password;
 }
@@ -91,15 +91,15 @@ Outcome CreateUser(const Arguments& arguments) {
   const std::string& word = arguments.rest[0];
   pb::AuthUserAddRequest request;
   request.set_name(word);
-  if (arguments.Bool("no-password")) {
+  if (arguments.no_password) {
     request.mutable_options()->set_no_password(true);
-  } else if (!arguments.String("new-user-password").empty()) {
-    request.set_password(arguments.String("new-user-password"));
+  } else if (!arguments.new_user_password.empty()) {
+    request.set_password(arguments.new_user_password);
   } else if (word.starts_with("system:serviceaccount:")) {
     // Read as name:password, this would create the user "system" with a password that is no secret.
-    return Refused("a ServiceAccount has no password; add --no-password");
+    return InvalidArgument("a ServiceAccount has no password; add --no-password");
   } else if (const size_t colon = word.find(':'); colon != std::string::npos) {
-    if (colon == 0) return Refused("the user name is empty");
+    if (colon == 0) return InvalidArgument("the user name is empty");
     request.set_name(word.substr(0, colon));
     request.set_password(word.substr(colon + 1));
   } else {
@@ -138,7 +138,7 @@ Outcome GetUser(const Arguments& arguments) {
   pb::AuthUserGetRequest request;
   request.set_name(arguments.rest[0]);
   const std::string title = "User: " + request.name() + "\n";
-  if (!arguments.Bool("detail")) {
+  if (!arguments.detail) {
     return CallAndShow(session, client::kUserGet, request, [&](const auto& response) {
       std::string text = title + "Roles:";
       for (const std::string& role : response.roles()) text += " " + role;
@@ -203,11 +203,11 @@ Outcome ListRoles(const Arguments& arguments) {
 
 // The keys of a permission. `at` is the position of the key among the arguments.
 absl::StatusOr<authpb::Permission> PermittedKeys(const Arguments& arguments, size_t at) {
-  const bool prefix = arguments.Bool("prefix");
-  const bool from_key = arguments.Bool("from-key");
+  const bool prefix = arguments.prefix;
+  const bool from_key = arguments.from_key;
   const bool has_end = arguments.rest.size() > at + 1;
   if (prefix + from_key + has_end > 1) {
-    return Refused("use only one of --prefix, --from-key and a range end");
+    return InvalidArgument("use only one of --prefix, --from-key and a range end");
   }
   auto keys = KeysBelow<authpb::Permission>(arguments.rest[at]);
   if (from_key) {
@@ -221,8 +221,8 @@ absl::StatusOr<authpb::Permission> PermittedKeys(const Arguments& arguments, siz
 Outcome GrantPermission(const Arguments& arguments) {
   authpb::Permission::Type type{};
   if (!authpb::Permission::Type_Parse(absl::AsciiStrToUpper(arguments.rest[1]), &type)) {
-    return Refused(fmt::format("invalid permission type {}; use read, write or readwrite",
-                               GoQuoted(arguments.rest[1])));
+    return InvalidArgument("invalid permission type {}; use read, write or readwrite",
+                           GoQuoted(arguments.rest[1]));
   }
   ASSIGN_OR_RETURN(const authpb::Permission keys, PermittedKeys(arguments, 2));
   pb::AuthRoleGrantPermissionRequest request;
@@ -252,8 +252,8 @@ std::function<Outcome(const Arguments&)> WithArguments(Outcome (*run)(const Argu
   return [=](const Arguments& arguments) -> Outcome {
     const size_t given = arguments.rest.size();
     if (given >= required && given <= required + optional) return run(arguments);
-    return Refused(fmt::format("{} expects {}", arguments.path,
-                               required == 0 ? "no arguments" : arguments.command->arguments));
+    return InvalidArgument("{} expects {}", arguments.path,
+                           required == 0 ? "no arguments" : arguments.command->arguments);
   };
 }
 
@@ -277,56 +277,54 @@ Command AuthCommand() {
 }
 
 Command UserCommand() {
-  const Flag interactive{.name = "interactive",
-                         .fallback = "true",
-                         .help = "prompt for the password; false: read it from standard input"};
-  return {.name = "user",
-          .group = kUsersGroup,
-          .summary = "Manages users and their roles",
-          .children = {
-              {.name = "add",
-               .summary = "Creates a user",
-               .arguments = "<name[:password]>",
-               .text = "A new user has no permissions until it gets a role.\n\n"
-                       "Examples:\n"
-                       "  kvctl user add ann\n"
-                       "  kvctl user add ann --interactive=false < password.txt",
-               .flags = {interactive,
-                         {.name = "new-user-password",
-                          .type = FlagType::kString,
-                          .help = "password of the new user"},
-                         {.name = "no-password",
-                          .help = "the user logs in with a certificate or a ServiceAccount"}},
-               .run = WithArguments(CreateUser, 1)},
-              {.name = "delete",
-               .summary = "Deletes a user",
-               .arguments = "<name>",
-               .run = WithArguments(DeleteUser, 1)},
-              {.name = "get",
-               .summary = "Shows the roles of a user",
-               .arguments = "<name>",
-               .flags = {{.name = "detail", .help = "also show the permissions of the roles"}},
-               .run = WithArguments(GetUser, 1)},
-              {.name = "list", .summary = "Lists all users", .run = WithArguments(ListUsers, 0)},
-              {.name = "passwd",
-               .summary = "Changes the password of a user",
-               .arguments = "<name>",
-               .flags = {interactive},
-               .run = WithArguments(ChangePassword, 1)},
-              {.name = "grant-role",
-               .summary = "Grants a role to a user",
-               .arguments = "<user> <role>",
-               .run = WithArguments(GrantRole, 2)},
-              {.name = "revoke-role",
-               .summary = "Revokes a role from a user",
-               .arguments = "<user> <role>",
-               .run = WithArguments(RevokeRole, 2)}}};
+  const Flag interactive{"interactive", &Options::interactive,
+                         "prompt for the password; false: read it from standard input", "true"};
+  return {
+      .name = "user",
+      .group = kUsersGroup,
+      .summary = "Manages users and their roles",
+      .children = {
+          {.name = "add",
+           .summary = "Creates a user",
+           .arguments = "<name[:password]>",
+           .text = "A new user has no permissions until it gets a role.\n\n"
+                   "Examples:\n"
+                   "  kvctl user add ann\n"
+                   "  kvctl user add ann --interactive=false < password.txt",
+           .flags = {interactive,
+                     {"new-user-password", &Options::new_user_password, "password of the new user"},
+                     {"no-password", &Options::no_password,
+                      "the user logs in with a certificate or a ServiceAccount"}},
+           .run = WithArguments(CreateUser, 1)},
+          {.name = "delete",
+           .summary = "Deletes a user",
+           .arguments = "<name>",
+           .run = WithArguments(DeleteUser, 1)},
+          {.name = "get",
+           .summary = "Shows the roles of a user",
+           .arguments = "<name>",
+           .flags = {{"detail", &Options::detail, "also show the permissions of the roles"}},
+           .run = WithArguments(GetUser, 1)},
+          {.name = "list", .summary = "Lists all users", .run = WithArguments(ListUsers, 0)},
+          {.name = "passwd",
+           .summary = "Changes the password of a user",
+           .arguments = "<name>",
+           .flags = {interactive},
+           .run = WithArguments(ChangePassword, 1)},
+          {.name = "grant-role",
+           .summary = "Grants a role to a user",
+           .arguments = "<user> <role>",
+           .run = WithArguments(GrantRole, 2)},
+          {.name = "revoke-role",
+           .summary = "Revokes a role from a user",
+           .arguments = "<user> <role>",
+           .run = WithArguments(RevokeRole, 2)}}};
 }
 
 Command RoleCommand() {
   const std::vector<Flag> range = {
-      {.name = "prefix", .help = "all keys that begin with the key"},
-      {.name = "from-key", .help = "all keys that are equal to or greater than the key"}};
+      {"prefix", &Options::prefix, "all keys that begin with the key"},
+      {"from-key", &Options::from_key, "all keys that are equal to or greater than the key"}};
   return {.name = "role",
           .group = kUsersGroup,
           .summary = "Manages roles and their permissions",

@@ -31,8 +31,8 @@ absl::StatusOr<WatchOptions> OrderFrom(Arguments arguments) {
   const std::string key = EnvironmentVariable((prefix + "_WATCH_KEY").c_str());
   const std::string range_end = EnvironmentVariable((prefix + "_WATCH_RANGE_END").c_str());
   if (key.empty() && !range_end.empty()) {
-    return Refused(fmt::format("{0}_WATCH_KEY is empty but got {0}_WATCH_RANGE_END={1}", prefix,
-                               GoQuoted(range_end)));
+    return InvalidArgument("{0}_WATCH_KEY is empty but got {0}_WATCH_RANGE_END={1}", prefix,
+                           GoQuoted(range_end));
   }
   WatchOptions order;
   std::vector<std::string>& rest = arguments.rest;
@@ -40,11 +40,11 @@ absl::StatusOr<WatchOptions> OrderFrom(Arguments arguments) {
   order.program.assign(rest.begin() + static_cast<std::ptrdiff_t>(keys), rest.end());
   rest.resize(keys);
   if (arguments.separator && order.program.empty()) {
-    return Refused("bad number of arguments (found separator --, but no commands)");
+    return InvalidArgument("bad number of arguments (found separator --, but no commands)");
   }
   if (!key.empty()) {
     if (!rest.empty()) {
-      return Refused("bad number of arguments (found conflicting environment key)");
+      return InvalidArgument("bad number of arguments (found conflicting environment key)");
     }
     rest = {key};
     if (!range_end.empty()) rest.push_back(range_end);
@@ -146,7 +146,7 @@ Outcome RunWatch(const Arguments& arguments) {
   ASSIGN_OR_RETURN(const Session session, Session::Open(arguments));
   RETURN_IF_ERROR(session.CanShow(pb::WatchResponse()));
   WatchOutput output{.session = session, .mutex = {}};
-  const bool lines = arguments.Bool("interactive");
+  const bool lines = arguments.interactive;
   ASSIGN_OR_RETURN(WatchOptions order,
                    lines ? absl::StatusOr<WatchOptions>(WatchOptions()) : OrderFrom(arguments));
 
@@ -164,8 +164,8 @@ Outcome RunWatch(const Arguments& arguments) {
 
 Command WatchCommand() {
   std::vector<Flag> flags = WatchFlags();
-  flags.push_back(
-      {.name = "interactive", .letter = 'i', .help = "read watch commands from standard input"});
+  flags.emplace_back("interactive", &Options::interactive,
+                     "read watch commands from standard input", "", 'i');
   return {
       .name = "watch",
       .group = "Keys and values",

@@ -52,7 +52,7 @@ Outcome VerifyBackup(ReplayJob& job) {
 }
 
 Outcome ExportBackup(ReplayJob& job) {
-  const std::string& prefix = job.arguments.String("prefix");
+  const std::string& prefix = job.arguments.key_prefix;
   const KeyRange range = KeyRange::FromRequest(prefix, PrefixEnd(prefix));
   return WithScratchState(job, [&range](backup::Replay& replay) -> Outcome {
     const View view = replay.machine().Latest();
@@ -75,15 +75,15 @@ Outcome RestoreBackup(ReplayJob& job) {
   const auto restore = [&job](const std::string& data_dir,
                               RestoreOptions& order) -> absl::StatusOr<SnapshotInfo> {
     if (const absl::Status read = backup::BeginAboveClusters(job.store, order); !read.ok()) {
-      if (!job.arguments.Given("bump-revision")) {
-        return Refused(
+      if (!job.arguments.Given(&Options::bump_revision)) {
+        return InvalidArgument(
             Text(read) +
             ". To restore anyway, set --bump-revision above the revisions of that cluster");
       }
       Warn(Text(read));
     }
     return PrepareRestore(OwnerEnv(), backup::ReadRepository(job.planner, job.options), data_dir,
-                          order, job.arguments.String("initial-cluster"));
+                          order, job.arguments.initial_cluster);
   };
   return RunRestore(job.arguments, RestoreSource::kBackup, restore);
 }
@@ -156,7 +156,8 @@ Outcome ListBackups(const Arguments& arguments) {
 }
 
 Outcome PrintBackupKey(const Arguments& arguments) {
-  if (!arguments.rest.empty()) return Refused("backup key takes no argument; redirect its output");
+  if (!arguments.rest.empty())
+    return InvalidArgument("backup key takes no argument; redirect its output");
   const std::string key = NewSecretKey();
   PrintResult(arguments, key, {{"key", std::string(Trim(key))}});
   return kOk;
@@ -205,8 +206,9 @@ std::vector<Command> ReplayCommands() {
           "Examples:\n"
           "  kvctl backup export file:///mnt/backups --to-time '10m ago' --prefix /app/ > "
           "app.jsonl",
-      .flags = {ScratchFlag(),
-                TextFlag("prefix", "export only the keys that begin with this text")}};
+      .flags = {
+          ScratchFlag(),
+          {"prefix", &Options::key_prefix, "export only the keys that begin with this text"}}};
   return {WithReplay("Verifying", VerifyBackup, verify),
           WithReplay("Restoring", RestoreBackup, restore),
           WithReplay("Reading", ExportBackup, part), BackupHistoryCommand()};
@@ -234,8 +236,8 @@ Command BackupCommand() {
                "reads all that a restore needs.\n\n"
                "Examples:\n"
                "  kvctl backup list s3://bucket/prefix --key-file backup.key",
-       .flags = {TextFlag("key-file",
-                          "the --backup-key-file of kvd (default: $KVD_BACKUP_KEY_FILE)")},
+       .flags = {{"key-file", &Options::key_file,
+                  "the --backup-key-file of kvd (default: $KVD_BACKUP_KEY_FILE)"}},
        .run = ListBackups,
        .offline = true});
   std::ranges::sort(children, {}, &Command::name);

@@ -22,7 +22,7 @@ namespace {
 class BackupHistory {
  public:
   BackupHistory(ReplayJob& job, const backup::Target& from)
-      : job_(job), prefix_(job.arguments.String("prefix")), from_(from), to_(job.options.target) {}
+      : job_(job), prefix_(job.arguments.key_prefix), from_(from), to_(job.options.target) {}
 
   Outcome Run() {
     const std::vector<backup::Chain> chains = job_.planner.Chains();
@@ -133,7 +133,8 @@ class BackupHistory {
 Outcome ShowBackupHistory(const Arguments& arguments) {
   ASSIGN_OR_RETURN(const Session session, Session::OpenOffline(arguments));
   RETURN_IF_ERROR(session.RequireFormat({Format::kSimple, Format::kJson}));
-  ASSIGN_OR_RETURN(const backup::Target from, TargetOf(arguments, "from"));
+  ASSIGN_OR_RETURN(const backup::Target from,
+                   TargetOf(arguments, "from", &Options::from_time, &Options::from_revision));
   const auto list = [&from](ReplayJob& job) {
     job.options.on_plan = [](const backup::Plan&) {};  // Its plans only lead to the first change.
     return WithScratchDirectory(job, [&] { return BackupHistory(job, from).Run(); });
@@ -157,9 +158,10 @@ Command BackupHistoryCommand() {
           "  kvctl backup history file:///mnt/backups --prefix /app/ --from-time '2h ago'",
       .flags = WithBackupFlags(
           {ScratchFlag(),
-           TextFlag("prefix", "list only the keys that begin with this text"),
-           TextFlag("from-time", "begin at this time: RFC 3339, or for example \"2h ago\""),
-           {.name = "from-revision", .type = FlagType::kInt, .help = "begin at this revision"}}),
+           {"prefix", &Options::key_prefix, "list only the keys that begin with this text"},
+           {"from-time", &Options::from_time,
+            "begin at this time: RFC 3339, or for example \"2h ago\""},
+           {"from-revision", &Options::from_revision, "begin at this revision"}}),
       .run = ShowBackupHistory,
       .offline = true};
 }

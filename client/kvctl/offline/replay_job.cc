@@ -21,67 +21,64 @@
 
 namespace kv::kvctl {
 
-Flag TextFlag(std::string_view name, std::string_view help) {
-  return {.name = name, .type = FlagType::kString, .help = help};
-}
-
 std::vector<Flag> WithBackupFlags(std::vector<Flag> flags) {
   flags.insert(
       flags.end(),
-      {TextFlag("key-file", "the --backup-key-file of kvd (default: $KVD_BACKUP_KEY_FILE)"),
-       TextFlag("cluster-id", "the cluster, if the URL has backups of several"),
-       TextFlag("to-time", "read the backup up to this time: RFC 3339, or \"10m ago\""),
-       {.name = "to-revision",
-        .type = FlagType::kInt,
-        .help = "read the backup up to this revision"}});
+      {{"key-file", &Options::key_file,
+        "the --backup-key-file of kvd (default: $KVD_BACKUP_KEY_FILE)"},
+       {"cluster-id", &Options::cluster_id, "the cluster, if the URL has backups of several"},
+       {"to-time", &Options::to_time, "read the backup up to this time: RFC 3339, or \"10m ago\""},
+       {"to-revision", &Options::to_revision, "read the backup up to this revision"}});
   return flags;
 }
 
 Flag ScratchFlag() {
-  return TextFlag("scratch-dir", "directory with room for all data (default: $TMPDIR, or /tmp)");
+  return {"scratch-dir", &Options::scratch_dir,
+          "directory with room for all data (default: $TMPDIR, or /tmp)"};
 }
 
 absl::StatusOr<std::unique_ptr<ObjectStore>> StoreOf(const Arguments& arguments) {
   const std::string url =
       arguments.rest.empty() ? EnvironmentVariable("KVD_BACKUP_URL") : arguments.rest.front();
   if (url.empty() || arguments.rest.size() > 1) {
-    return Refused(
-        fmt::format("{} expects one argument: s3://BUCKET/PREFIX or file:///PATH", arguments.path));
+    return InvalidArgument("{} expects one argument: s3://BUCKET/PREFIX or file:///PATH",
+                           arguments.path);
   }
   return OpenObjectStore(url, ProcessVariables(), &InterruptFlag());
 }
 
 absl::StatusOr<backup::Keyring> BackupKeysOf(const Arguments& arguments) {
-  const std::string path = arguments.Given("key-file") ? arguments.String("key-file")
-                                                       : EnvironmentVariable("KVD_BACKUP_KEY_FILE");
+  const std::string path = arguments.Given(&Options::key_file)
+                               ? arguments.key_file
+                               : EnvironmentVariable("KVD_BACKUP_KEY_FILE");
   return backup::Keyring::Read(rocksdb::Env::Default(), path);
 }
 
-absl::StatusOr<backup::Target> TargetOf(const Arguments& arguments, const std::string& side) {
-  const std::string time = side + "-time";
-  const std::string revision = side + "-revision";
+absl::StatusOr<backup::Target> TargetOf(const Arguments& arguments, std::string_view side,
+                                        std::string Options::* time, int64_t Options::* revision) {
   backup::Target target;
-  if (arguments.Given(revision)) target.revision = arguments.Int(revision);
+  if (arguments.Given(revision)) target.revision = arguments.*revision;
   if (!arguments.Given(time)) return target;
   if (target.revision) {
-    return Refused(fmt::format("--{} and --{} both choose a state; remove one", time, revision));
+    return InvalidArgument("--{0}-time and --{0}-revision both choose a state; remove one", side);
   }
-  target.time = backup::ParseTargetTime(arguments.String(time), absl::Now());
+  target.time = backup::ParseTargetTime(arguments.*time, absl::Now());
   if (target.time) return target;
-  return Refused(fmt::format(
-      R"(--{}="{}" must be a time such as 2026-01-31T12:00:00Z (RFC 3339), or "10m ago")", time,
-      arguments.String(time)));
+  return InvalidArgument(
+      R"(--{}-time="{}" must be a time such as 2026-01-31T12:00:00Z (RFC 3339), or "10m ago")",
+      side, arguments.*time);
 }
 
 Outcome RunReplayJob(std::string_view verb, const std::function<Outcome(ReplayJob&)>& run,
                      const Arguments& arguments, uint64_t usual_cluster) {
   rocksdb::Env* const env = OwnerEnv();
   ASSIGN_OR_RETURN(const auto store, StoreOf(arguments));
-  ASSIGN_OR_RETURN(const backup::Target target, TargetOf(arguments, "to"));
+  ASSIGN_OR_RETURN(const backup::Target target,
+                   TargetOf(arguments, "to", &Options::to_time, &Options::to_revision));
   ASSIGN_OR_RETURN(const backup::Keyring keys, BackupKeysOf(arguments));
-  const uint64_t cluster_id = ParseNumber<uint64_t>(arguments.String("cluster-id"), 16).value_or(0);
-  if (cluster_id == 0 && arguments.Given("cluster-id")) {
-    return Refused("--cluster-id must be an id that \"kvctl backup list\" prints");
+  const uint64_t cluster_id = ParseNumber<uint64_t>(arguments.cluster_id, 16).value_or(0);
+  if (cluster_id == 0 && arguments.Given(&Options::cluster_id)) {
+    return InvalidArgument("--cluster-id must be an id that \"kvctl backup list\" prints");
   }
   const auto found = backup::Repository::Find(store.get(), cluster_id, keys, Warn, usual_cluster);
   absl::StatusOr<backup::Planner> planner =
@@ -113,7 +110,7 @@ Outcome RunReplayJob(std::string_view verb, const std::function<Outcome(ReplayJo
 
 Outcome WithScratchDirectory(ReplayJob& job, const std::function<Outcome()>& use) {
   for (const std::string& ignored : job.planner.ignored()) Warn(ignored);
-  std::string parent = job.arguments.String("scratch-dir");
+  std::string parent = job.arguments.scratch_dir;
   if (parent.empty()) parent = EnvironmentVariable("TMPDIR", "/tmp");
   std::random_device random;
   const std::string scratch =

@@ -14,7 +14,6 @@
 
 namespace kv::kvctl {
 
-Flag TextFlag(std::string_view name, std::string_view help);
 // Adds --key-file, --cluster-id, --to-time and --to-revision.
 std::vector<Flag> WithBackupFlags(std::vector<Flag> flags);
 Flag ScratchFlag();
@@ -23,7 +22,8 @@ Flag ScratchFlag();
 absl::StatusOr<std::unique_ptr<ObjectStore>> StoreOf(const Arguments& arguments);
 absl::StatusOr<backup::Keyring> BackupKeysOf(const Arguments& arguments);
 // Reads the flags --SIDE-time and --SIDE-revision.
-absl::StatusOr<backup::Target> TargetOf(const Arguments& arguments, const std::string& side);
+absl::StatusOr<backup::Target> TargetOf(const Arguments& arguments, std::string_view side,
+                                        std::string Options::* time, int64_t Options::* revision);
 
 struct ReplayJob {
   const Arguments& arguments;

@@ -22,14 +22,15 @@ constexpr std::string_view kBumpDefault = "1000000000";
 
 absl::StatusOr<RestoreOptions> OrderOf(const Arguments& arguments, bool follows) {
   const int64_t bump =
-      follows && !arguments.Given("bump-revision") ? 0 : arguments.Int("bump-revision");
-  const bool mark = arguments.Given("mark-compacted") ? arguments.Bool("mark-compacted") : bump > 0;
-  if (bump < 0) return Refused("--bump-revision must not be negative");
+      follows && !arguments.Given(&Options::bump_revision) ? 0 : arguments.bump_revision;
+  const bool mark = arguments.Given(&Options::mark_compacted) ? arguments.mark_compacted : bump > 0;
+  if (bump < 0) return InvalidArgument("--bump-revision must not be negative");
   if (follows && (bump > 0 || mark)) {
-    return Refused("--follow keeps the revisions; remove --bump-revision and --mark-compacted");
+    return InvalidArgument(
+        "--follow keeps the revisions; remove --bump-revision and --mark-compacted");
   }
   if (mark != (bump > 0)) {
-    return Refused(
+    return InvalidArgument(
         "--mark-compacted and --bump-revision must be used together; to keep the revisions, "
         "use only --bump-revision=0");
   }
@@ -38,9 +39,10 @@ absl::StatusOr<RestoreOptions> OrderOf(const Arguments& arguments, bool follows)
 
 // The default is the directory that kvd would use.
 std::string DataDirOf(const Arguments& arguments) {
-  std::string data_dir = arguments.String("data-dir");
-  if (data_dir.empty() && !arguments.Given("name")) data_dir = EnvironmentVariable("KVD_DATA_DIR");
-  if (data_dir.empty()) data_dir = arguments.String("name") + ".kvd";
+  std::string data_dir = arguments.data_dir;
+  if (data_dir.empty() && !arguments.Given(&Options::name))
+    data_dir = EnvironmentVariable("KVD_DATA_DIR");
+  if (data_dir.empty()) data_dir = arguments.name + ".kvd";
   return std::string(WithoutTrailingSlashes(data_dir));
 }
 
@@ -71,34 +73,26 @@ void ClearUnfinishedRestore(const std::string& data_dir) {
 void CreatePrivateFiles() { umask(077); }
 
 std::vector<Flag> RestoreFlags(std::vector<Flag> further) {
-  further.insert(further.begin(),
-                 {{.name = "data-dir",
-                   .type = FlagType::kString,
-                   .help = "directory to create (default: $KVD_DATA_DIR, or NAME.kvd)"},
-                  {.name = "name",
-                   .type = FlagType::kString,
-                   .fallback = "default",
-                   .help = "the --name of kvd, for the default of --data-dir"},
-                  {.name = "bump-revision",
-                   .type = FlagType::kInt,
-                   .fallback = kBumpDefault,
-                   .help = "add this number to the revision"},
-                  {.name = "mark-compacted",
-                   .fallback = "true",
-                   .help = "mark old revisions as compacted; required by --bump-revision"},
-                  {.name = "initial-cluster",
-                   .type = FlagType::kString,
-                   .help = "the members, if kvd is started without --initial-cluster and --join"}});
+  further.insert(
+      further.begin(),
+      {{"data-dir", &Options::data_dir,
+        "directory to create (default: $KVD_DATA_DIR, or NAME.kvd)"},
+       {"name", &Options::name, "the --name of kvd, for the default of --data-dir", "default"},
+       {"bump-revision", &Options::bump_revision, "add this number to the revision", kBumpDefault},
+       {"mark-compacted", &Options::mark_compacted,
+        "mark old revisions as compacted; required by --bump-revision", "true"},
+       {"initial-cluster", &Options::initial_cluster,
+        "the members, if kvd is started without --initial-cluster and --join"}});
   return further;
 }
 
 Outcome RunRestore(const Arguments& arguments, RestoreSource source, const Restore& restore) {
   const bool follows = source == RestoreSource::kRunningEtcd;
   ASSIGN_OR_RETURN(RestoreOptions order, OrderOf(arguments, follows));
-  const std::string& list = arguments.String("initial-cluster");
+  const std::string& list = arguments.initial_cluster;
   std::vector<ListedMember> members;
   if (const absl::Status read = ReadMemberList(list, members); !list.empty() && !read.ok()) {
-    return Refused(fmt::format("--initial-cluster=\"{}\": {}", list, Message(read)));
+    return InvalidArgument("--initial-cluster=\"{}\": {}", list, Message(read));
   }
   const std::string data_dir = DataDirOf(arguments);
 
@@ -129,7 +123,7 @@ Outcome RunRestore(const Arguments& arguments, RestoreSource source, const Resto
   if (!follows && source != RestoreSource::kBackup) {
     text += fmt::format("The backup has the SHA-256 {}.\n", backup->sha256);
     fields.emplace_back("sha256", backup->sha256);
-    if (!arguments.Given("bump-revision")) {
+    if (!arguments.Given(&Options::bump_revision)) {
       text += fmt::format(
           "If an earlier restore or recovery has served clients since this backup, these clients "
           "would miss changes. In that case, empty the directory, and restore again with "

@@ -84,9 +84,9 @@ class Revert {
     RETURN_IF_ERROR(StatusOf(answer));
     const uint64_t cluster = answer.response.header().cluster_id();
     const auto run = [&](ReplayJob& job) -> Outcome {
-      if (arguments_.Given("rev")) job.options.target.revision = range_.revision();
+      if (arguments_.Given(&Options::rev)) job.options.target.revision = range_.revision();
       const uint64_t origin = job.planner.repository().cluster_id();
-      if (!IsSameCluster(origin, cluster) && !arguments_.Given("cluster-id")) {
+      if (!IsSameCluster(origin, cluster) && !arguments_.Given(&Options::cluster_id)) {
         other_cluster_ = origin;
         Warn(fmt::format("the backup is of cluster {:x}, but kvctl is connected to cluster {:x}",
                          origin, cluster));
@@ -107,7 +107,7 @@ class Revert {
           Text(outcome.status()), origin);
     };
     Arguments with_url = arguments_;
-    with_url.rest = {arguments_.String("from-backup")};
+    with_url.rest = {arguments_.from_backup};
     std::erase(with_url.rest, "");
     with_url.path = "--from-backup";
     return RunReplayJob("Reading", run, with_url, cluster);
@@ -117,8 +117,8 @@ class Revert {
   absl::Status Plan() {
     ASSIGN_OR_RETURN(latest_, store_.LatestRevision(range_.key()));
     if (backup_ == nullptr && range_.revision() > latest_) {
-      return Refused(fmt::format("revision {} does not exist yet; the latest one is {}",
-                                 range_.revision(), latest_));
+      return InvalidArgument("revision {} does not exist yet; the latest one is {}",
+                             range_.revision(), latest_);
     }
     RETURN_IF_ERROR(Visit([this](Action action, const KeyChange& change) {
       ++planned_[action];
@@ -178,8 +178,8 @@ class Revert {
     return done_.left_alone() == 0 ? kOk : kError;
   }
 
-  bool only_missing() const { return arguments_.Bool("only-missing"); }
-  bool dry_run() const { return arguments_.Bool("dry-run"); }
+  bool only_missing() const { return arguments_.only_missing; }
+  bool dry_run() const { return arguments_.dry_run; }
 
   // Passes at least the keys that differ. A backup may be of another cluster, so equal revisions
   // prove nothing there.
@@ -205,7 +205,7 @@ class Revert {
     Pages pages(client_.get(), now, session_.call_options());
     const absl::Status status = VisitBothSides(next_old, [&pages] { return pages.Next(); }, visit);
     return IsCompactedError(status)
-               ? Refused("the cluster was compacted meanwhile; run the command again")
+               ? InvalidArgument("the cluster was compacted meanwhile; run the command again")
                : status;
   }
 
@@ -218,7 +218,7 @@ class Revert {
       if (now != nullptr && now->value() == old->value() && now->lease() == old->lease())
         return absl::OkStatus();
       ASSIGN_OR_RETURN(const bool lives, LeaseLives(old->lease()));
-      if (!lives && !arguments_.Bool("without-lease")) return visit(kLeaseGone, change);
+      if (!lives && !arguments_.without_lease) return visit(kLeaseGone, change);
       if (!lives && now != nullptr && now->value() == old->value() && now->lease() == 0)
         return absl::OkStatus();
       return visit(now == nullptr ? kRestore : kReset, change);
@@ -235,15 +235,14 @@ class Revert {
 
   absl::Status CompactedAway() const {
     const absl::StatusOr<int64_t> oldest = store_.CompactedRevision(range_.key());
-    std::string flags;
-    for (const char* flag : {"only-missing", "without-lease", "dry-run"}) {
-      if (arguments_.Bool(flag)) flags += fmt::format(" --{}", flag);
-    }
-    return Refused(fmt::format(
+    std::string flags = arguments_.only_missing ? " --only-missing" : "";
+    if (arguments_.without_lease) flags += " --without-lease";
+    if (arguments_.dry_run) flags += " --dry-run";
+    return InvalidArgument(
         "compaction has removed revision {0}{1}. A continuous backup may still have it:\n"
         "  {2} revert --from-backup URL --key-file FILE --rev {0}{3} {4}",
         range_.revision(), oldest.ok() ? fmt::format("; the oldest one left is {}", *oldest) : "",
-        session_.command_line(), flags, RangeAsArguments(arguments_)));
+        session_.command_line(), flags, RangeAsArguments(arguments_));
   }
 
   void PrintStep(Action action, const KeyChange& change) const {
@@ -338,25 +337,26 @@ class Revert {
 
 Outcome RevertKeys(const Arguments& arguments) {
   if (arguments.rest.empty() || arguments.rest.size() > 2) {
-    return Refused("revert needs a key, and optionally a range_end");
+    return InvalidArgument("revert needs a key, and optionally a range_end");
   }
-  const bool from_backup = arguments.Given("from-backup");
+  const bool from_backup = arguments.Given(&Options::from_backup);
   for (const Flag& flag : WithBackupFlags({ScratchFlag()})) {
-    if (from_backup || !arguments.Given(flag.name)) continue;
-    return Refused(fmt::format("--{} needs --from-backup", flag.name));
+    if (from_backup || !arguments.Given(flag.field)) continue;
+    return InvalidArgument("--{} needs --from-backup", flag.name);
   }
-  const bool has_target = arguments.Given("to-time") || arguments.Given("to-revision");
-  if (from_backup && has_target == arguments.Given("rev")) {
-    return Refused(
+  const bool has_target =
+      arguments.Given(&Options::to_time) || arguments.Given(&Options::to_revision);
+  if (from_backup && has_target == arguments.Given(&Options::rev)) {
+    return InvalidArgument(
         "--from-backup needs exactly one of --rev, --to-revision and --to-time; `kvctl backup "
         "history` shows revisions and times");
   }
-  if (!has_target && arguments.Int("rev") <= 0) {
-    return Refused(
+  if (!has_target && arguments.rev <= 0) {
+    return InvalidArgument(
         "revert needs --rev with a revision of 1 or more; `kvctl history KEY` shows revisions");
   }
   ASSIGN_OR_RETURN(pb::RangeRequest range, KeysFrom(arguments));
-  range.set_revision(arguments.Int("rev"));
+  range.set_revision(arguments.rev);
   ASSIGN_OR_RETURN(const Session session, Session::Open(arguments));
   RETURN_IF_ERROR(session.RequireFormat({Format::kSimple, Format::kJson}));
   Revert revert(arguments, session, std::move(range));
@@ -372,35 +372,37 @@ void PrintUndo(const Session& session, const Arguments& arguments, int64_t revis
 }
 
 Command RevertCommand() {
-  return {
-      .name = "revert",
-      .group = "Keys and values",
-      .summary = "Undoes deletions and changes: makes keys what they were at a revision",
-      .arguments = "<key> [range_end]",
-      .text =
-          "Restores deleted keys, resets changed ones, and deletes newer ones. These are new\n"
-          "writes, in several transactions. A key that changes meanwhile is left alone, and\n"
-          "so is a key whose lease is gone. Then the exit code is 1.\n\n"
-          "If standard input and output are terminals, the plan needs a yes when it has more\n"
-          "than 100 keys, or resets or deletes keys of a range. To read the whole plan\n"
-          "first, use --dry-run.\n\n"
-          "To undo a deletion, find its revision with `kvctl history KEY`, and revert to the\n"
-          "revision before it. --only-missing then keeps all that was written since.\n\n"
-          "After a compaction, --from-backup reads the old keys from a continuous backup.\n"
-          "`kvctl backup history` shows its revisions. --to-time can then replace --rev.\n\n"
-          "Examples:\n"
-          "  kvctl revert greeting --rev 1000\n"
-          "  kvctl revert /config/ --prefix --rev 1000 --dry-run\n"
-          "  kvctl revert /config/ --prefix --rev 1000 --only-missing --from-backup s3://b/p",
-      .flags = WithRangeFlags(WithBackupFlags(
-          {{.name = "rev", .type = FlagType::kInt, .help = "the revision to go back to"},
-           {.name = "dry-run", .help = "only show the plan, with all keys"},
-           {.name = "without-lease", .help = "if a key's lease is gone, write the key without one"},
-           {.name = "only-missing", .help = "only restore deleted keys; leave existing ones alone"},
-           TextFlag("from-backup", "URL of a continuous backup ('' for $KVD_BACKUP_URL)"),
-           ScratchFlag()})),
-      .run = RevertKeys,
-      .suggested_for = {"undo", "undelete", "rollback"}};
+  return {.name = "revert",
+          .group = "Keys and values",
+          .summary = "Undoes deletions and changes: makes keys what they were at a revision",
+          .arguments = "<key> [range_end]",
+          .text =
+              "Restores deleted keys, resets changed ones, and deletes newer ones. These are new\n"
+              "writes, in several transactions. A key that changes meanwhile is left alone, and\n"
+              "so is a key whose lease is gone. Then the exit code is 1.\n\n"
+              "If standard input and output are terminals, the plan needs a yes when it has more\n"
+              "than 100 keys, or resets or deletes keys of a range. To read the whole plan\n"
+              "first, use --dry-run.\n\n"
+              "To undo a deletion, find its revision with `kvctl history KEY`, and revert to the\n"
+              "revision before it. --only-missing then keeps all that was written since.\n\n"
+              "After a compaction, --from-backup reads the old keys from a continuous backup.\n"
+              "`kvctl backup history` shows its revisions. --to-time can then replace --rev.\n\n"
+              "Examples:\n"
+              "  kvctl revert greeting --rev 1000\n"
+              "  kvctl revert /config/ --prefix --rev 1000 --dry-run\n"
+              "  kvctl revert /config/ --prefix --rev 1000 --only-missing --from-backup s3://b/p",
+          .flags = WithRangeFlags(
+              WithBackupFlags({{"rev", &Options::rev, "the revision to go back to"},
+                               {"dry-run", &Options::dry_run, "only show the plan, with all keys"},
+                               {"without-lease", &Options::without_lease,
+                                "if a key's lease is gone, write the key without one"},
+                               {"only-missing", &Options::only_missing,
+                                "only restore deleted keys; leave existing ones alone"},
+                               {"from-backup", &Options::from_backup,
+                                "URL of a continuous backup ('' for $KVD_BACKUP_URL)"},
+                               ScratchFlag()})),
+          .run = RevertKeys,
+          .suggested_for = {"undo", "undelete", "rollback"}};
 }
 
 }  // namespace kv::kvctl

@@ -74,10 +74,10 @@ SnapshotSource ChooseSnapshotSource(const Session& session) {
 }
 
 Outcome SaveSnapshot(const Arguments& arguments) {
-  if (arguments.rest.size() != 1) return Refused("snapshot save expects one argument");
+  if (arguments.rest.size() != 1) return InvalidArgument("snapshot save expects one argument");
   const std::string& path = arguments.rest.front();
   if (path == "-" && isatty(STDOUT_FILENO) != 0) {
-    return Refused("standard output is a terminal; redirect it into a file or a program");
+    return InvalidArgument("standard output is a terminal; redirect it into a file or a program");
   }
   ASSIGN_OR_RETURN(const Session session, Session::Open(arguments));
   if (path != "-" && access(path.c_str(), F_OK) == 0) {
@@ -85,8 +85,9 @@ Outcome SaveSnapshot(const Arguments& arguments) {
   }
   CreatePrivateFiles();
   // The time depends on the size of the store, so there is no default timeout.
-  const absl::Duration timeout = arguments.Given("command-timeout") ? session.call_options().timeout
-                                                                    : absl::InfiniteDuration();
+  const absl::Duration timeout = arguments.Given(&Options::command_timeout)
+                                     ? session.call_options().timeout
+                                     : absl::InfiniteDuration();
   const SnapshotSource source = ChooseSnapshotSource(session);
   const auto version = DownloadBackup(*source.client, path, timeout, ProgressLine().Reporter());
   if (!FlushOutput().ok()) return kInputOutput;  // main() reports the error.
@@ -100,7 +101,8 @@ Outcome SaveSnapshot(const Arguments& arguments) {
 }
 
 Outcome ShowBackupStatus(const Arguments& arguments) {
-  if (arguments.rest.size() != 1) return Refused("snapshot status requires exactly one argument");
+  if (arguments.rest.size() != 1)
+    return InvalidArgument("snapshot status requires exactly one argument");
   ASSIGN_OR_RETURN(const Session session, Session::OpenOffline(arguments));
   RETURN_IF_ERROR(session.CanShow(BackupStatus()));
   const std::string& path = arguments.rest.front();
@@ -131,7 +133,7 @@ absl::Status SpoolStandardInput(const std::string& path, ProgressLine& line) {
                         std::strerror(errno));
     }
     if (count == 0 && bytes == 0) {
-      return Refused(
+      return InvalidArgument(
           "standard input is empty; redirect the backup into it, and give \"kubectl exec\" the "
           "flag -i");
     }
@@ -147,12 +149,11 @@ absl::StatusOr<SnapshotInfo> RestoreFile(const Arguments& arguments, const std::
   rocksdb::Env* const env = OwnerEnv();
   ProgressLine line;
   const auto restore = [&](const std::string& path) {
-    const ImportOptions options{
-        .check = arguments.Bool("skip-hash-check") ? SumCheck::kNo : SumCheck::kYes,
-        .history = !order.mark_compacted,
-        .progress = line.Reporter()};
+    const ImportOptions options{.check = arguments.skip_hash_check ? SumCheck::kNo : SumCheck::kYes,
+                                .history = !order.mark_compacted,
+                                .progress = line.Reporter()};
     return PrepareRestore(env, backup::WithVersionCheck(OpenSnapshotFile(env, path, options)),
-                          data_dir, order, arguments.String("initial-cluster"));
+                          data_dir, order, arguments.initial_cluster);
   };
   if (arguments.rest.front() != "-") return restore(arguments.rest.front());
 
@@ -173,23 +174,24 @@ absl::StatusOr<SnapshotInfo> RestoreFollowing(Arguments arguments, const std::st
   CatchInterrupts();
   // Only a person says that the writers are stopped. A timeout or a shutdown must not finish it.
   std::signal(SIGTERM, SIG_DFL);
-  return FollowIntoRestore(session, data_dir, arguments.String("initial-cluster"));
+  return FollowIntoRestore(session, data_dir, arguments.initial_cluster);
 }
 
 Outcome RestoreSnapshot(const Arguments& arguments) {
-  if (arguments.rest.size() != 1) return Refused("snapshot restore requires exactly one argument");
-  if (arguments.Given("wal-dir")) {
-    return Refused("--wal-dir is not supported: kvd keeps its log in the data directory");
+  if (arguments.rest.size() != 1)
+    return InvalidArgument("snapshot restore requires exactly one argument");
+  if (arguments.Given(&Options::wal_dir)) {
+    return InvalidArgument("--wal-dir is not supported: kvd keeps its log in the data directory");
   }
   const std::string& source = arguments.rest.front();
-  const bool follows = arguments.Bool("follow");
+  const bool follows = arguments.follow;
   if (!follows && (source.starts_with("http://") || source.starts_with("https://"))) {
-    return Refused(fmt::format(
+    return InvalidArgument(
         "{} is no file; add --follow to restore from a running store, or save a backup first",
-        source));
+        source);
   }
   if (source == "-" && isatty(STDIN_FILENO) != 0) {
-    return Refused("standard input is a terminal; redirect the backup into it");
+    return InvalidArgument("standard input is a terminal; redirect the backup into it");
   }
   if (follows) {
     return RunRestore(arguments, RestoreSource::kRunningEtcd,
@@ -203,13 +205,14 @@ Outcome RestoreSnapshot(const Arguments& arguments) {
 
 Outcome ConvertSnapshot(const Arguments& arguments) {
   if (arguments.rest.size() != 2) {
-    return Refused("snapshot convert expects two arguments: the backup, and the file to write");
+    return InvalidArgument(
+        "snapshot convert expects two arguments: the backup, and the file to write");
   }
-  if (arguments.String("to") != "etcd") return Refused("snapshot convert needs --to=etcd");
+  if (arguments.to != "etcd") return InvalidArgument("snapshot convert needs --to=etcd");
   const std::string& path = arguments.rest[0];
   const std::string& target = arguments.rest[1];
   if (path == "-" || target == "-") {
-    return Refused("snapshot convert cannot use standard input or output; name two files");
+    return InvalidArgument("snapshot convert cannot use standard input or output; name two files");
   }
   if (IsEtcdFile(OwnerEnv(), path)) {
     return Fail(kError, fmt::format("{} is a file of etcd already; use it as it is", path));
@@ -252,15 +255,13 @@ Command RestoreCommand() {
           "  kvctl snapshot restore https://etcd:2379 --follow --cacert=ca.crt "
           "--data-dir=/var/lib/kvd",
       .flags = RestoreFlags(
-          {{.name = "follow", .help = "restore from a running etcd, until an interrupt"},
-           {.name = "skip-hash-check", .help = "do not verify the SHA-256 of the file"},
-           {.name = "initial-cluster-token",
-            .type = FlagType::kString,
-            .help = "not needed: a new cluster has random IDs"},
-           {.name = "initial-advertise-peer-urls",
-            .type = FlagType::kString,
-            .help = "not needed: --initial-cluster has the URLs"},
-           {.name = "wal-dir", .type = FlagType::kString, .help = "not supported"}}),
+          {{"follow", &Options::follow, "restore from a running etcd, until an interrupt"},
+           {"skip-hash-check", &Options::skip_hash_check, "do not verify the SHA-256 of the file"},
+           {"initial-cluster-token", &Options::initial_cluster_token,
+            "not needed: a new cluster has random IDs"},
+           {"initial-advertise-peer-urls", &Options::initial_advertise_peer_urls,
+            "not needed: --initial-cluster has the URLs"},
+           {"wal-dir", &Options::wal_dir, "not supported"}}),
       .run = RestoreSnapshot,
       .offline = true};
 }
@@ -296,10 +297,7 @@ Command SnapshotCommand() {
           "restore it.\nTemporary files beside it need about twice the size of the backup.\n\n"
           "Examples:\n"
           "  kvctl snapshot convert backup.db --to etcd etcd.db",
-      .flags = {{.name = "to",
-                 .type = FlagType::kString,
-                 .help = "format of the new file: etcd",
-                 .choices = {"etcd"}}},
+      .flags = {{"to", &Options::to, "format of the new file: etcd", "", 0, {"etcd"}}},
       .run = ConvertSnapshot,
       .offline = true};
   return {.name = "snapshot",

@@ -16,10 +16,10 @@ absl::StatusOr<std::string> BytesField(const nlohmann::json& object, const char*
   auto found = object.find(name);
   if (found == object.end()) return std::string();
   if (!found->is_string()) {
-    return Refused(fmt::format("\"{}\" is not a string; it must contain base64", name));
+    return InvalidArgument("\"{}\" is not a string; it must contain base64", name);
   }
   auto bytes = FromBase64(found->get_ref<const std::string&>());
-  if (!bytes) return Refused(fmt::format("\"{}\" is not valid base64", name));
+  if (!bytes) return InvalidArgument("\"{}\" is not valid base64", name);
   return *std::move(bytes);
 }
 
@@ -27,12 +27,13 @@ absl::StatusOr<std::string> BytesField(const nlohmann::json& object, const char*
 
 absl::StatusOr<ImportedPair> ParseLine(std::string_view line) {
   nlohmann::json object = nlohmann::json::parse(line, nullptr, /*allow_exceptions=*/false);
-  if (object.is_discarded()) return Refused("not valid JSON");
+  if (object.is_discarded()) return InvalidArgument("not valid JSON");
   if (!object.is_object()) {
-    return Refused("not a JSON object; expected {\"key\":\"<base64>\",\"value\":\"<base64>\"}");
+    return InvalidArgument(
+        "not a JSON object; expected {\"key\":\"<base64>\",\"value\":\"<base64>\"}");
   }
   ASSIGN_OR_RETURN(std::string key, BytesField(object, "key"));
-  if (key.empty()) return Refused("\"key\" is missing or empty");
+  if (key.empty()) return InvalidArgument("\"key\" is missing or empty");
   ASSIGN_OR_RETURN(std::string value, BytesField(object, "value"));
   auto lease = object.find("lease");
   bool has_lease = lease != object.end() && !(lease->is_number() && *lease == 0);
@@ -54,7 +55,7 @@ absl::StatusOr<std::string> LineReader::Next() {
   ++lines_;
   bytes_ += line.size() + (c == EOF ? 0 : 1);
   if (line.size() <= kLineBytesMax) return line;
-  return Refused(fmt::format("the line is longer than {} bytes", kLineBytesMax));
+  return InvalidArgument("the line is longer than {} bytes", kLineBytesMax);
 }
 
 }  // namespace kv::kvctl

@@ -56,7 +56,7 @@ std::vector<std::string> Guesses(const std::string& endpoint) {
 absl::StatusOr<double> ResidentMemory(const std::string& endpoint, const std::string& url,
                                       uint64_t member_id) {
   if (!url.empty() && !IsValidUrl(url)) {
-    return Refused(fmt::format("invalid --metrics-url {}; use http://HOST:PORT/metrics", url));
+    return InvalidArgument("invalid --metrics-url {}; use http://HOST:PORT/metrics", url);
   }
   const std::string mine = fmt::format("server_id=\"{:x}\"", member_id);
   for (const std::string& place : url.empty() ? Guesses(endpoint) : std::vector{url}) {
@@ -64,11 +64,10 @@ absl::StatusOr<double> ResidentMemory(const std::string& endpoint, const std::st
     if (!page || (url.empty() && page->find(mine) == std::string::npos)) continue;
     if (const auto bytes = Metric(*page, "process_resident_memory_bytes")) return *bytes;
   }
-  return Refused(
+  return absl::UnavailableError(
       "cannot read process_resident_memory_bytes of " + endpoint +
-          "; set --metrics-url to the metrics page of this member (see --listen-metrics-urls of "
-          "kvd)",
-      absl::StatusCode::kUnavailable);
+      "; set --metrics-url to the metrics page of this member (see --listen-metrics-urls of "
+      "kvd)");
 }
 
 }  // namespace kv::kvctl

@@ -60,7 +60,7 @@ absl::Status Pages::LoadPage() {
       text +=
           fmt::format(" (revision {}); run the command again to read a newer revision", revision());
     }
-    return Refused(text, answer.status.code());
+    return absl::Status(answer.status.code(), text);
   }
   page_ = std::move(answer.response);
   at_ = 0;

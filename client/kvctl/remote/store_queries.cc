@@ -21,7 +21,7 @@ constexpr size_t kLeaseQueriesInFlight = 64;
 template <typename Response>
 absl::StatusOr<Response> ResponseOf(client::Answer<Response> answer) {
   if (answer.ok()) return std::move(answer.response);
-  return Refused(ErrorTextWithEndpoint(answer), answer.status.code());
+  return absl::Status(answer.status.code(), ErrorTextWithEndpoint(answer));
 }
 
 pb::RangeRequest CountOf(const std::string& key, int64_t revision) {

@@ -65,7 +65,7 @@ class Surveyor {
     }
     AskEndpoints(more);
     if (!AnyServes() && !members.ok()) {
-      return Refused(ErrorText(members), absl::StatusCode::kUnavailable);
+      return absl::UnavailableError(ErrorText(members));
     }
     return Assemble(members.response, members.ok());
   }

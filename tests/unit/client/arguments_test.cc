@@ -1,5 +1,6 @@
 #include "client/kvctl/cli/arguments.h"
 
+#include <algorithm>
 #include <catch2/catch_test_macros.hpp>
 #include <set>
 
@@ -34,8 +35,8 @@ TEST_CASE("keys and values may look like flags, commands or anything else") {
 }
 
 TEST_CASE("the value of a flag may look like anything, too") {
-  for (const std::string word :
-       {"", "--", "-5", "++", "[a,b]", "{}", "get", "--hex", "--hex=", "-w=x", "=a", "true"}) {
+  for (const std::string word : {"", "--", "-5", "++", "[[aa]]", "[a,b]", "{}", "get", "--hex",
+                                 "--hex=", "-w=x", "=a", "true"}) {
     INFO(word);
     for (const std::vector<std::string>& words :
          {std::vector<std::string>{"--password", word, "get", "a", "--", "b"},
@@ -43,12 +44,12 @@ TEST_CASE("the value of a flag may look like anything, too") {
           {"get", "--password=" + word, "a", "--", "b"}}) {
       auto arguments = Read(words);
       REQUIRE(arguments.ok());
-      CHECK(arguments->String("password") == word);
+      CHECK(arguments->password == word);
       CHECK(arguments->rest == std::vector<std::string>{"a", "b"});
       CHECK(arguments->separator == size_t{1});
     }
   }
-  CHECK_FALSE(Read({"txn", "-i=false"})->Bool("interactive"));
+  CHECK_FALSE(Read({"txn", "-i=false"})->interactive);
 }
 
 TEST_CASE("flags may stand anywhere and in any spelling") {
@@ -59,17 +60,18 @@ TEST_CASE("flags may stand anywhere and in any spelling") {
         {"--write-out=json", "get", "--prefix", "--limit", "3", "a"}}) {
     auto arguments = Read(words);
     REQUIRE(arguments.ok());
-    CHECK(arguments->String("write-out") == "json");
-    CHECK(arguments->Int("limit") == 3);
-    CHECK(arguments->Bool("prefix"));
+    CHECK(arguments->write_out == "json");
+    CHECK(arguments->limit == 3);
+    CHECK(arguments->prefix);
     CHECK(arguments->rest == std::vector<std::string>{"a"});
   }
-  CHECK_FALSE(Read({"get", "a", "--prefix=false"})->Bool("prefix"));
-  CHECK(Read({"--endpoints", "a:1, b:2", "get", "k", "--endpoints=c:3"})->Strings("endpoints") ==
+  CHECK_FALSE(Read({"get", "a", "--prefix=false"})->prefix);
+  CHECK(Read({"--endpoints", "a:1, b:2", "get", "k", "--endpoints=c:3"})->endpoints ==
         std::vector<std::string>{"a:1", "b:2", "c:3"});
 }
 
 TEST_CASE("a short flag has one dash") {
+  CHECK(Complaint({"get", "k", "--w@=json"}).starts_with("unknown flag: --w@;"));
   CHECK(Complaint({"put", "k", "--h"}).starts_with("unknown flag: --h;"));
   CHECK(Complaint({"get", "k", "--w=json"}).starts_with("unknown flag: --w;"));
 }
@@ -101,8 +103,8 @@ TEST_CASE("a flag on the command line overrides its environment variable") {
 
   auto arguments = Read({"endpoint", "status"});
   REQUIRE(AddEnvironment(Root(), GlobalFlags(), environment, "KVCTL", *arguments, warnings).ok());
-  CHECK(arguments->String("write-out") == "json");
-  CHECK(arguments->Bool("cluster"));  // A flag of the parent command.
+  CHECK(arguments->write_out == "json");
+  CHECK(arguments->cluster);  // A flag of the parent command.
   CHECK(warnings == std::vector<std::string>{"unrecognized environment variable KVCTL_LIMIT"});
 
   // Also if the value of the variable is invalid or the flag is a list.
@@ -114,12 +116,12 @@ TEST_CASE("a flag on the command line overrides its environment variable") {
   auto both = Read({"get", "a", "-w", "fields", "--endpoints", "three:2379", "--hex=false",
                     "--user", "root:secret"});
   REQUIRE(AddEnvironment(Root(), GlobalFlags(), environment, "KVCTL", *both, warnings).ok());
-  CHECK(both->String("write-out") == "fields");
-  CHECK(both->Strings("endpoints") == std::vector<std::string>{"three:2379"});
-  CHECK_FALSE(both->Bool("hex"));
+  CHECK(both->write_out == "fields");
+  CHECK(both->endpoints == std::vector<std::string>{"three:2379"});
+  CHECK_FALSE(both->hex);
   // --endpoints and --user replace these two settings.
-  CHECK(both->String("discovery-srv").empty());
-  CHECK(both->String("auth-jwt-token").empty());
+  CHECK(both->discovery_srv.empty());
+  CHECK(both->auth_jwt_token.empty());
 
   auto wrong = Read({"get", "a"});
   absl::Status status =
@@ -144,6 +146,16 @@ TEST_CASE("every command has help and completion for its flags") {
           words.emplace_back(child.name);
           auto arguments = Read(words);
           REQUIRE(arguments.ok());
+          std::vector<Flag> all = GlobalFlags();
+          all.insert(all.end(), arguments->flags.begin(), arguments->flags.end());
+          for (const Flag& flag : all) {
+            INFO(flag.name);
+            CHECK(std::ranges::count(all, flag.field, &Flag::field) == 1);
+            CHECK((flag.fallback.empty() || flag.Check(std::string(flag.fallback), "").ok()));
+          }
+          words.emplace_back("--help");  // CLI11 throws if two flags have the same name or letter.
+          CHECK(Read(words)->help);
+          words.pop_back();
           std::string help = Help(*arguments);
           CHECK(help.find(child.summary) != std::string::npos);
           for (const Flag& flag : child.flags) {

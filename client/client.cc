@@ -16,6 +16,7 @@
 #include <utility>
 
 #include "absl/status/statusor.h"
+#include "absl/strings/cord.h"
 #include "absl/strings/escaping.h"
 #include "absl/strings/match.h"
 #include "absl/strings/str_join.h"
@@ -98,6 +99,7 @@ absl::Status CheckToken(const std::string& token) {
 // The error of a kvd process that is not a member yet (server/services/waiting_port.h). Nothing was
 // carried out.
 constexpr std::string_view kNoMemberHere = "no member serves here: ";
+constexpr char kUnreachablePayload[] = "kvd/unreachable";
 constexpr std::string_view kNoConnection = "failed to connect to all addresses";
 
 // Removes the text that gRPC puts around the real reason, such as "Connection refused".
@@ -218,6 +220,11 @@ std::shared_ptr<grpc::Channel> OpenChannel(const Options& options, const Target&
 }
 
 }  // namespace
+
+std::optional<std::string> WhyUnreachable(const absl::Status& error) {
+  const auto reason = error.GetPayload(kUnreachablePayload);
+  return reason ? std::optional(std::string(*reason)) : std::nullopt;
+}
 
 Verdict Judge(Kind kind, Code code, std::string_view text) {
   if (code == Code::kOk) return {.fate = WriteOutcome::kDone, .retry = false};
@@ -527,10 +534,12 @@ class Client::Attempts : public std::enable_shared_from_this<Client::Attempts> {
     std::string text = "no endpoint can be reached: ";
     for (size_t i = 0; i < reasons_.size(); ++i) {
       if (i > 0) text += "; ";
-      text += state_->endpoints[i]->name() + ": " +
-              (reasons_[i].empty() ? std::string("not tried before the timeout") : reasons_[i]);
+      if (reasons_[i].empty()) reasons_[i] = "not tried before the timeout";
+      text += state_->endpoints[i]->name() + ": " + reasons_[i];
     }
-    return absl::Status(Code::kUnavailable, text);
+    absl::Status error = absl::UnavailableError(text);
+    error.SetPayload(kUnreachablePayload, absl::Cord(reasons_.front()));
+    return error;
   }
 
   // The timeout passed between two attempts, so nothing is in flight.
@@ -540,9 +549,9 @@ class Client::Attempts : public std::enable_shared_from_this<Client::Attempts> {
     for (const std::string& reason : reasons_) {
       if (last.empty()) last = reason;
     }
-    Finish(absl::Status(Code::kDeadlineExceeded,
-                        last.empty() ? "context deadline exceeded"
-                                     : "context deadline exceeded; last error: " + last),
+    Finish(absl::DeadlineExceededError(last.empty()
+                                           ? "context deadline exceeded"
+                                           : "context deadline exceeded; last error: " + last),
            WriteOutcome::kNotDone);
   }
 
@@ -606,7 +615,7 @@ class Client::Attempts : public std::enable_shared_from_this<Client::Attempts> {
 
 absl::Status Client::Check(const Options& options) {
   if (options.endpoints.empty()) {
-    return absl::Status(Code::kInvalidArgument, "no endpoint is given; set --endpoints");
+    return absl::InvalidArgumentError("no endpoint is given; set --endpoints");
   }
   for (const std::string& endpoint : options.endpoints) {
     if (auto target = ParseEndpoint(endpoint, options.tls); !target.ok()) return target.status();

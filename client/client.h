@@ -171,6 +171,9 @@ struct Verdict {
 // The rules for retries. `text` is the status message.
 Verdict Judge(Kind kind, absl::StatusCode code, std::string_view text);
 
+// If `error` says that no endpoint can be reached, returns the reason for the first endpoint.
+std::optional<std::string> WhyUnreachable(const absl::Status& error);
+
 class Client {
   struct State;
 
@@ -218,8 +221,7 @@ class Client {
         method.path, request.SerializeAsString(), options, [&each](const std::string& bytes) {
           Response response;
           if (!response.ParseFromString(bytes)) {
-            return absl::Status(absl::StatusCode::kInternal,
-                                "the server sent a response that cannot be parsed");
+            return absl::InternalError("the server sent a response that cannot be parsed");
           }
           return each(std::move(response));
         });
@@ -267,8 +269,8 @@ class Client {
     answer.fate = bytes.fate;
     answer.endpoint = std::move(bytes.endpoint);
     if (answer.status.ok() && !answer.response.ParseFromString(bytes.response)) {
-      answer.status = absl::Status(absl::StatusCode::kInternal,
-                                   answer.endpoint + " sent a response that cannot be parsed");
+      answer.status =
+          absl::InternalError(answer.endpoint + " sent a response that cannot be parsed");
     }
     return answer;
   }

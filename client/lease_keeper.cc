@@ -58,8 +58,7 @@ void LeaseKeeper::Run() {
   {
     const std::lock_guard lock(mutex_);
     tell = !canceled_;
-    if (canceled_)
-      end = absl::Status(absl::StatusCode::kCancelled, "the renewal of the lease was canceled");
+    if (canceled_) end = absl::CancelledError("the renewal of the lease was canceled");
     end_ = end;
     over_ = true;
     changed_.notify_all();
@@ -81,9 +80,8 @@ absl::Status LeaseKeeper::Keep() {
     } else if (ttl_ == absl::ZeroDuration()) {
       return answer.status;
     } else if (Clock::now() >= until_) {
-      return absl::Status(
-          absl::StatusCode::kDeadlineExceeded,
-          "the lease could not be renewed in time: " + std::string(answer.status.message()));
+      return absl::DeadlineExceededError("the lease could not be renewed in time: " +
+                                         std::string(answer.status.message()));
     }
     const absl::Duration pause = answer.ok() ? std::max(ttl_ / 3, kRenewPauseMin) : kRenewPauseMin;
     if (!Pause(absl::ToChronoNanoseconds(pause))) return absl::OkStatus();

@@ -41,7 +41,7 @@ class ServerVerifier final : public grpc_tls::ExternalCertificateVerifier {
   bool Verify(grpc_tls::TlsCustomVerificationCheckRequest* request,
               std::function<void(grpc::Status)>, grpc::Status* status) override {
     const grpc::string_ref pem = request->peer_cert_full_chain();
-    const std::optional<std::string> refusal = Refuse({pem.begin(), pem.end()});
+    const std::optional<std::string> refusal = FindFault({pem.begin(), pem.end()});
     *status = refusal ? grpc::Status(grpc::StatusCode::UNAUTHENTICATED,
                                      fmt::format("{}{}{}", kRefusalBegin, *refusal, kRefusalEnd))
                       : grpc::Status::OK;
@@ -56,7 +56,7 @@ class ServerVerifier final : public grpc_tls::ExternalCertificateVerifier {
     return *system_store;
   }
 
-  std::optional<std::string> Refuse(std::string pem) const {
+  std::optional<std::string> FindFault(std::string pem) const {
     const absl::StatusOr<tls::Chain> shown = tls::ParseCertificates({.content = std::move(pem)});
     if (!shown.ok()) return "the server has sent no certificate";
     tls::Requirements requirements{.now = absl::Now(), .host = hosts_.front()};

@@ -38,9 +38,9 @@ bool MayRetry(const absl::Status& status) {
 
 absl::Status WhyCanceled(const pb::WatchResponse& response) {
   if (response.compact_revision() != 0) return api::ToStatus(api::Error::kCompacted);
-  return absl::Status(Code::kFailedPrecondition, response.cancel_reason().empty()
-                                                     ? "the watch is canceled by the server"
-                                                     : response.cancel_reason());
+  return absl::FailedPreconditionError(response.cancel_reason().empty()
+                                           ? "the watch is canceled by the server"
+                                           : response.cancel_reason());
 }
 
 }  // namespace

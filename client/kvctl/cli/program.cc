@@ -24,8 +24,8 @@ std::vector<char*> Pointers(std::vector<std::string>& strings) {
   return pointers;
 }
 
-std::string CannotRun(const std::string& name, std::string_view why) {
-  return fmt::format("cannot run the program {}: {}", GoQuoted(name), why);
+absl::Status CannotRun(const std::string& name, std::string_view why) {
+  return absl::UnknownError(fmt::format("cannot run the program {}: {}", GoQuoted(name), why));
 }
 
 bool IsExecutableFile(const std::string& path) {
@@ -38,13 +38,13 @@ bool IsExecutableFile(const std::string& path) {
 absl::Status CheckProgram(const std::string& name) {
   if (name.find('/') != std::string::npos) {
     if (IsExecutableFile(name)) return absl::OkStatus();
-    return absl::UnknownError(CannotRun(name, "it is not an executable file"));
+    return CannotRun(name, "it is not an executable file");
   }
   for (const std::string& directory : Split(EnvironmentVariable("PATH", "/bin:/usr/bin"), ':')) {
     if (IsExecutableFile((directory.empty() ? "." : directory) + "/" + name))
       return absl::OkStatus();
   }
-  return absl::UnknownError(CannotRun(name, "it is not in $PATH"));
+  return CannotRun(name, "it is not in $PATH");
 }
 
 ProgramEnd RunProgram(std::vector<std::string> program, std::vector<std::string> variables) {
@@ -59,15 +59,16 @@ ProgramEnd RunProgram(std::vector<std::string> program, std::vector<std::string>
   const int error = posix_spawnp(&child, program[0].c_str(), nullptr, &attributes,
                                  Pointers(program).data(), Pointers(variables).data());
   posix_spawnattr_destroy(&attributes);
-  if (error != 0) return {.code = 1, .failure = CannotRun(program[0], strerror(error))};
+  if (error != 0) return {.code = 1, .status = CannotRun(program[0], strerror(error))};
   int status = 0;
   while (waitpid(child, &status, 0) < 0 && errno == EINTR) {
   }
   if (WIFSIGNALED(status)) {
-    return {.code = kSignalCode, .failure = fmt::format("signal {}", WTERMSIG(status))};
+    return {kSignalCode, absl::UnknownError(fmt::format("signal {}", WTERMSIG(status)))};
   }
   const int code = WEXITSTATUS(status);
-  return {.code = code, .failure = code == 0 ? "" : fmt::format("exit status {}", code)};
+  if (code == 0) return {};
+  return {code, absl::UnknownError(fmt::format("exit status {}", code))};
 }
 
 }  // namespace kv::kvctl

@@ -9,8 +9,8 @@
 namespace kv::kvctl {
 
 struct ProgramEnd {
-  int code = 0;         // The exit code; 255 if a signal ended the program.
-  std::string failure;  // Empty if the program exited with 0.
+  int code = 0;              // The exit code; 255 if a signal ended the program.
+  absl::Status status = {};  // OK if the program exited with 0.
 };
 
 // Fails if `name` is not an executable file, looked up as RunProgram does.

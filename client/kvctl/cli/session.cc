@@ -336,8 +336,7 @@ std::string ErrorText(const absl::Status& status, client::WriteOutcome fate,
   std::string text = Text(status);
   if (fate == client::WriteOutcome::kUnknown) {
     text += " (" + endpoint + "; the write may have been carried out: check before you repeat it)";
-  } else if (text.starts_with("no endpoint can be reached") &&
-             text.find("certificate") == std::string::npos) {
+  } else if (client::WhyUnreachable(status) && text.find("certificate") == std::string::npos) {
     text += ". Check --endpoints, and that the members are running";
   }
   return text;

@@ -39,7 +39,7 @@ EndpointHealth AskHealth(const Session& session, const std::string& endpoint) {
   auto answer = session.CallAt(endpoint, client::kRange, request);
   health.took = absl::FromChrono(std::chrono::steady_clock::now() - begin);
   // "Permission denied" also proves that a quorum answered.
-  bool served = answer.ok() || answer.status.code() == absl::StatusCode::kPermissionDenied;
+  bool served = answer.ok() || absl::IsPermissionDenied(answer.status);
   if (!served) {
     health.error = ErrorText(answer);
     return health;
@@ -77,7 +77,7 @@ Outcome ShowHealth(const Arguments& arguments) {
 template <typename Item, typename Method>
 Outcome ShowAnswers(const Arguments& arguments, const Method& method,
                     const typename Method::Request& request, std::string_view what,
-                    std::string* error) {
+                    bool repeats_error) {
   ASSIGN_OR_RETURN(const Session session, Session::Open(arguments));
   RETURN_IF_ERROR(session.CanShow(std::vector<Item>()));
   ASSIGN_OR_RETURN(std::vector<std::string> endpoints, EndpointsOf(arguments, session));
@@ -85,31 +85,30 @@ Outcome ShowAnswers(const Arguments& arguments, const Method& method,
     return session.CallAt(endpoint, method, request);
   });
   std::vector<Item> list;
+  std::optional<std::string> error;
   for (size_t i = 0; i < answers.size(); ++i) {
     if (answers[i].ok()) {
       list.push_back({endpoints[i], answers[i].response});
       continue;
     }
-    *error = ErrorText(answers[i]);
+    error = ErrorText(answers[i]);
     fmt::print(stderr, "Failed to get the {} of endpoint {} ({})\n", what, endpoints[i], *error);
   }
   Print(*Show(list, session.style()));
-  return error->empty() ? kOk : kError;
+  if (!error) return kOk;
+  return repeats_error ? Fail(kError, *error) : kError;
 }
 
 Outcome ShowEndpointStatus(const Arguments& arguments) {
-  std::string error;
-  return ShowAnswers<EndpointStatus>(arguments, client::kStatus, pb::StatusRequest(), "status",
-                                     &error);
+  return ShowAnswers<EndpointStatus>(arguments, client::kStatus, {}, "status",
+                                     /*repeats_error=*/false);
 }
 
 Outcome ShowHashes(const Arguments& arguments) {
   pb::HashKVRequest request;
   request.set_revision(arguments.rev);
-  std::string error;
-  Outcome code = ShowAnswers<EndpointHash>(arguments, client::kHashKV, request, "hash", &error);
-  if (!error.empty()) return Fail(kError, error);
-  return code;
+  return ShowAnswers<EndpointHash>(arguments, client::kHashKV, request, "hash",
+                                   /*repeats_error=*/true);
 }
 
 }  // namespace

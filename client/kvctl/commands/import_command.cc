@@ -109,7 +109,7 @@ class Import {
                             options_.progress_path, start_.line, options_.file));
   }
 
-  bool Stopped() const { return !failure_.empty() || Interrupted(); }
+  bool Stopped() const { return code_ != kOk || Interrupted(); }
 
   bool HasRoom() const {
     return retries_.empty() && puts_.size() < options_.inflight &&
@@ -136,11 +136,11 @@ class Import {
     if (line.ok()) lines_.Read(*line);
     if (blank) return Acknowledge(reader_.lines());
     if (!pair.ok()) {
-      if (pair.status().code() == absl::StatusCode::kOutOfRange) {
+      if (absl::IsOutOfRange(pair.status())) {
         at_end_ = true;
         return;
       }
-      bool malformed = pair.status().code() == absl::StatusCode::kInvalidArgument;
+      bool malformed = absl::IsInvalidArgument(pair.status());
       return Stop(
           malformed ? kInvalidInput : kInputOutput,
           malformed ? fmt::format("{}:{}: {}", options_.file, reader_.lines(), Text(pair.status()))
@@ -208,8 +208,7 @@ class Import {
     }
     // A put with an unknown outcome can be repeated, because it writes the same value.
     bool again = answer.fate == client::WriteOutcome::kUnknown ||
-                 answer.status.code() == absl::StatusCode::kUnavailable ||
-                 answer.status.code() == absl::StatusCode::kDeadlineExceeded ||
+                 absl::IsUnavailable(answer.status) || absl::IsDeadlineExceeded(answer.status) ||
                  text == api::Error::kTooManyRequests.text;
     if (again) {
       last_error_ = answer.endpoint + ": " + text;
@@ -226,7 +225,7 @@ class Import {
   }
 
   void Stop(Exit code, std::string text) {
-    if (!failure_.empty()) return;
+    if (code_ != kOk) return;
     code_ = code;
     failure_ = std::move(text);
   }
@@ -283,7 +282,7 @@ class Import {
           "{} pairs have a lease; leases are not imported, so these keys do not expire", leases_));
     }
     if (Interrupted()) Stop(kNotHealthy, "interrupted");
-    if (failure_.empty()) {
+    if (code_ == kOk) {
       if (!options_.progress_path.empty()) OwnedPath(options_.progress_path).Call(unlink);
       Report(format);
       return kOk;
@@ -365,8 +364,8 @@ absl::StatusOr<Progress> ResumePoint(const Arguments& arguments, const ImportOpt
   auto until = Clock::now() + options.timeout;
   do {
     status = client.CallAndWait(client::kStatus, pb::StatusRequest(), call);
-  } while (!status.ok() && status.status.code() == absl::StatusCode::kUnavailable &&
-           Clock::now() < until && !Interrupted());
+  } while (!status.ok() && absl::IsUnavailable(status.status) && Clock::now() < until &&
+           !Interrupted());
   if (!status.ok()) return absl::UnavailableError(ErrorText(status));
   Progress fresh{.line = 0, .cluster_id = status.response.header().cluster_id()};
   if (options.progress_path.empty()) return fresh;
@@ -422,9 +421,8 @@ Outcome RunImport(const Arguments& arguments) {
   absl::StatusOr<Progress> start = ResumePoint(arguments, options, *client);
   int code = kOk;
   if (!start.ok()) {
-    code = start.status().code() == absl::StatusCode::kInvalidArgument
-               ? Fail(kInvalidInput, Text(start.status()))
-               : Fail(start.status());
+    code = absl::IsInvalidArgument(start.status()) ? Fail(kInvalidInput, Text(start.status()))
+                                                   : Fail(start.status());
   } else {
     Import import(options, session, *client, file, *start);
     code = import.Run(session.style().format);

@@ -181,8 +181,8 @@ int RunWithLock(const LeaseSession& held, const v3lockpb::LockResponse& locked,
                                     "another holder worked at the same time",
                                     key));
   }
-  if (end.failure.empty()) return code;
-  Fail(kError, end.failure);
+  if (end.status.ok()) return code;
+  Fail(end.status);
   return end.code;
 }
 

@@ -388,7 +388,7 @@ Outcome MakeMirror(const Arguments& arguments) {
   const std::jthread source_check = ExitOnOtherCluster("source", ids[0], from.get());
   const std::jthread destination_check = ExitOnOtherCluster("destination", ids[1], to.get());
   const absl::Status end = Mirror(from.get(), to.get(), std::move(plan), next).Run();
-  return Fail(kError, Text(end) + NextStep(*next, end.code() == absl::StatusCode::kOutOfRange));
+  return Fail(kError, Text(end) + NextStep(*next, absl::IsOutOfRange(end)));
 }
 
 }  // namespace

@@ -37,7 +37,7 @@ void ImportedLines::Acknowledge(uint64_t number) {
 absl::StatusOr<std::optional<Progress>> LoadProgress(const std::string& path) {
   std::error_code error;
   if (!std::filesystem::exists(path, error)) {
-    if (error) return absl::Status(absl::StatusCode::kDataLoss, path + ": " + error.message());
+    if (error) return absl::DataLossError(path + ": " + error.message());
     return std::optional<Progress>();
   }
   const absl::StatusOr<std::string> text = ReadWholeFile(path);

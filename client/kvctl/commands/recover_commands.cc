@@ -103,7 +103,7 @@ Planned AskForPlan(const Session& session, absl::Duration timeout) {
     if (plans[i].ok()) continue;
     RecoverPlanResponse::Process& silent = *all.add_processes();
     silent.set_name(endpoints[i]);
-    silent.set_error(WithoutEndpoint(endpoints[i], plans[i].status));
+    silent.set_error(client::WhyUnreachable(plans[i].status).value_or(Text(plans[i].status)));
   }
   return ask(endpoints[static_cast<size_t>(best - plans.begin())], all);
 }

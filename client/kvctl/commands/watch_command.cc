@@ -86,9 +86,9 @@ bool PrintResponse(const pb::WatchResponse& news, const WatchOptions& order,
   FlushOutput().IgnoreError();  // A script may wait for this output.
   if (order.program.empty()) return true;
   for (const mvccpb::Event& event : news.events()) {
-    const std::string failure = RunProgram(order.program, VariablesOf(event, revision)).failure;
-    if (failure.empty()) continue;
-    PrintLine(fmt::format("command [{}] error ({})", fmt::join(order.program, " "), failure));
+    const absl::Status ran = RunProgram(order.program, VariablesOf(event, revision)).status;
+    if (ran.ok()) continue;
+    PrintLine(fmt::format("command [{}] error ({})", fmt::join(order.program, " "), Text(ran)));
     return false;
   }
   return true;

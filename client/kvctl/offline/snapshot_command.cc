@@ -33,7 +33,7 @@ namespace {
 // A member that can send a snapshot.
 struct SnapshotSource {
   std::unique_ptr<client::Client> client;
-  std::string warning = {};  // Empty if a quorum has confirmed that its state is the newest.
+  std::optional<std::string> warning = {};  // Set if no quorum has confirmed the state.
 };
 
 // A member sends its own state, however old that is. After a linearizable read, that state has all
@@ -92,7 +92,7 @@ Outcome SaveSnapshot(const Arguments& arguments) {
   const auto version = DownloadBackup(*source.client, path, timeout, ProgressLine().Reporter());
   if (!FlushOutput().ok()) return kInputOutput;  // main() reports the error.
   if (!version.ok()) return Fail(kInterrupted, Message(version.status()));
-  if (!source.warning.empty()) Warn(source.warning);
+  if (source.warning) Warn(*source.warning);
   if (path == "-") return kOk;
   std::string text = fmt::format("Snapshot saved at {}\n", path);
   if (!version->empty()) text += fmt::format("Server version {}\n", *version);

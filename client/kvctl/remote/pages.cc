@@ -40,8 +40,8 @@ client::Answer<pb::RangeResponse> Pages::RequestPage() {
     client::CallOptions call = call_;
     if (!first_ && request_.limit() > 1) call.diagnose = false;  // A timeout is retried.
     auto answer = client_->CallAndWait(client::kRange, request_, call);
-    const bool too_much = answer.status.code() == absl::StatusCode::kResourceExhausted ||
-                          (answer.status.code() == absl::StatusCode::kDeadlineExceeded && !first_);
+    const bool too_much = absl::IsResourceExhausted(answer.status) ||
+                          (absl::IsDeadlineExceeded(answer.status) && !first_);
     if (!too_much || request_.limit() == 1) return answer;
     page_keys_ = std::max<int64_t>(1, request_.limit() / 8);
   }

@@ -42,7 +42,7 @@ MemberSurvey AskMember(const Session& session, const std::string& endpoint) {
       line.status = std::move(answer.response);
     }
   }
-  if (!status.ok()) line.error = WithoutEndpoint(endpoint, status);
+  if (!status.ok()) line.error = client::WhyUnreachable(status).value_or(Text(status));
   return line;
 }
 
@@ -192,12 +192,6 @@ std::string Address(std::string endpoint) {
     if (endpoint.starts_with(scheme)) endpoint.erase(0, scheme.size());
   }
   return endpoint;
-}
-
-std::string WithoutEndpoint(const std::string& endpoint, const absl::Status& status) {
-  std::string text = Text(status);
-  std::string known = "no endpoint can be reached: " + endpoint + ": ";
-  return text.starts_with(known) ? text.substr(known.size()) : text;
 }
 
 std::string Errors(const MemberSurvey& line) {

@@ -45,9 +45,6 @@ std::string WaitsOf(const kvd::v1::NodeStatusResponse& node_status);
 uint64_t Lag(const ClusterSurvey& cluster, const pb::StatusResponse& status);
 // Why the member has no status, and the errors that it reports.
 std::string Errors(const MemberSurvey& line);
-// Shortens "no endpoint can be reached: HOST: reason" to the reason, for a table that shows the
-// endpoint.
-std::string WithoutEndpoint(const std::string& endpoint, const absl::Status& status);
 // The endpoint without its scheme.
 std::string Address(std::string endpoint);
 

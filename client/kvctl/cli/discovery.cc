@@ -1,6 +1,8 @@
 #include "client/kvctl/cli/discovery.h"
 
-#include <arpa/nameser.h>
+// Newer c-ares releases deprecate ares_parse_srv_reply, but Debian 12 has no replacement.
+#define CARES_NO_DEPRECATED
+#include <ares.h>
 #include <fmt/format.h>
 #include <netinet/in.h>
 #include <resolv.h>
@@ -9,7 +11,7 @@
 #include <array>
 #include <utility>
 
-// <arpa/nameser.h> defines this macro, and other files of a batch use mvccpb::Event::DELETE.
+// <resolv.h> defines this macro, and other files of a unity build use mvccpb::Event::DELETE.
 #undef DELETE
 
 namespace kv::kvctl {
@@ -17,32 +19,18 @@ namespace {
 
 using Record = std::pair<uint16_t, std::string>;  // The priority and the endpoint.
 
-uint16_t Number(const unsigned char* bytes) {
-  return static_cast<uint16_t>(bytes[0] << 8 | bytes[1]);
-}
-
 // Empty if there are no such records.
 std::vector<Record> Lookup(const std::string& name, std::string_view scheme) {
   std::array<unsigned char, NS_MAXMSG> answer{};
   int size =
       res_query(name.c_str(), ns_c_in, ns_t_srv, answer.data(), static_cast<int>(answer.size()));
   std::vector<Record> records;
-  ns_msg message{};
-  if (size < 0 || ns_initparse(answer.data(), size, &message) != 0) return records;
-  for (int i = 0; i < ns_msg_count(message, ns_s_an); ++i) {
-    ns_rr record{};
-    std::array<char, NS_MAXDNAME> target{};
-    // Priority, weight and port come before the target.
-    if (ns_parserr(&message, ns_s_an, i, &record) != 0 || ns_rr_type(record) != ns_t_srv ||
-        ns_rr_rdlen(record) < 7 ||
-        dn_expand(ns_msg_base(message), ns_msg_end(message), ns_rr_rdata(record) + 6, target.data(),
-                  static_cast<int>(target.size())) < 0) {
-      continue;
-    }
-    const unsigned char* data = ns_rr_rdata(record);
-    records.emplace_back(Number(data),
-                         fmt::format("{}://{}:{}", scheme, target.data(), Number(data + 4)));
+  ares_srv_reply* first = nullptr;
+  if (size < 0 || ares_parse_srv_reply(answer.data(), size, &first) != ARES_SUCCESS) return records;
+  for (const ares_srv_reply* at = first; at != nullptr; at = at->next) {
+    records.emplace_back(at->priority, fmt::format("{}://{}:{}", scheme, at->host, at->port));
   }
+  ares_free_data(first);
   std::ranges::sort(records);
   return records;
 }

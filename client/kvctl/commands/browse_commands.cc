@@ -53,16 +53,11 @@ Outcome ShowTree(const Arguments& arguments) {
 std::string ChangeJson(const KeyChange& change, bool keys_only) {
   const bool added = change.before == nullptr;
   const bool removed = change.after == nullptr;
-  std::string line = fmt::format("{{\"change\":\"{}\",\"key\":\"{}\"",
-                                 added     ? "added"
-                                 : removed ? "removed"
-                                           : "changed",
-                                 Base64(change.key()));
-  if (!added && !keys_only)
-    line += fmt::format(",\"before\":\"{}\"", Base64(change.before->value()));
-  if (!removed && !keys_only)
-    line += fmt::format(",\"after\":\"{}\"", Base64(change.after->value()));
-  return line + "}\n";
+  const char* const kind = added ? "added" : removed ? "removed" : "changed";
+  JsonFields fields = {{"change", kind}, {"key", Base64(change.key())}};
+  if (!added && !keys_only) fields.emplace_back("before", Base64(change.before->value()));
+  if (!removed && !keys_only) fields.emplace_back("after", Base64(change.after->value()));
+  return JsonLine(fields);
 }
 
 // A short value in quotes, or else its size.

@@ -3,6 +3,7 @@
 
 #include <algorithm>
 #include <cstdio>
+#include <nlohmann/json.hpp>
 #include <set>
 
 #include "client/admin_methods.h"
@@ -112,58 +113,55 @@ std::string UpgradeLine(const kvd::v1::Upgrade& upgrade) {
                                                  : "it may be too late for a rollback");
 }
 
-std::string UpgradeJson(const kvd::v1::Upgrade& upgrade) {
-  std::vector<std::string> names;
-  for (const std::string& name : upgrade.waits_for()) names.push_back(GoJsonString(name));
-  return fmt::format(
-      R"({{"machine_version":{},"in_progress":{},"waits_for":[{}],"rollback_possible":{}}})",
-      upgrade.machine_version(), upgrade.in_progress(), fmt::join(names, ","),
-      upgrade.rollback_possible());
+nlohmann::ordered_json MemberJson(const ClusterSurvey& cluster, const MemberSurvey& line) {
+  nlohmann::ordered_json json = {{"endpoint", line.endpoint}, {"name", line.name}};
+  json["id"] = fmt::format("{:x}", line.id);
+  json["role"] = line.node_status ? StateOf(*line.node_status) : "down";
+  if (const auto& status = line.status) {
+    json.update({{"role", Role(*status)},
+                 {"term", status->raftterm()},
+                 {"index", status->raftindex()},
+                 {"applied", status->raftappliedindex()},
+                 {"lag", Lag(cluster, *status)},
+                 {"db_size", status->dbsize()},
+                 {"version", line.version}});
+  }
+  if (const auto& memory = line.memory) {
+    json["memory"] = {{"resident", memory->resident()},
+                      {"log", memory->log()},
+                      {"write_buffers", memory->write_buffers()},
+                      {"caches", memory->caches()},
+                      {"clients", memory->clients()}};
+  }
+  json["errors"] = Errors(line);
+  return json;
 }
 
 std::string ClusterJson(const std::string& context, const ClusterSurvey& cluster,
                         const kvd::v1::ClusterStatusResponse& status) {
-  std::string out = context.empty() ? "{" : fmt::format("{{\"context\":{},", GoJsonString(context));
-  out += fmt::format("\"leader\":\"{:x}\",\"members\":[", cluster.leader);
-  for (size_t i = 0; i < cluster.members.size(); ++i) {
-    const MemberSurvey& line = cluster.members[i];
-    out += fmt::format("{}{{\"endpoint\":{},\"name\":{},\"id\":\"{:x}\",\"role\":{}",
-                       i == 0 ? "" : ",", GoJsonString(line.endpoint), GoJsonString(line.name),
-                       line.id,
-                       GoJsonString(line.status        ? std::string(Role(*line.status))
-                                    : line.node_status ? StateOf(*line.node_status)
-                                                       : "down"));
-    if (line.status) {
-      const pb::StatusResponse& s = *line.status;
-      out += fmt::format(
-          ",\"term\":{},\"index\":{},\"applied\":{},\"lag\":{},\"db_size\":{},\"version\":{}",
-          s.raftterm(), s.raftindex(), s.raftappliedindex(), Lag(cluster, s), s.dbsize(),
-          GoJsonString(line.version));
-    }
-    if (line.memory) {
-      out += fmt::format(
-          ",\"memory\":{{\"resident\":{},\"log\":{},\"write_buffers\":{},\"caches\":{},\"clients\":"
-          "{}}}",
-          line.memory->resident(), line.memory->log(), line.memory->write_buffers(),
-          line.memory->caches(), line.memory->clients());
-    }
-    out += fmt::format(",\"errors\":{}}}", GoJsonString(Errors(line)));
+  nlohmann::ordered_json json;
+  if (!context.empty()) json["context"] = context;
+  json["leader"] = fmt::format("{:x}", cluster.leader);
+  json["members"] = nlohmann::ordered_json::array();
+  for (const auto& line : cluster.members) json["members"].push_back(MemberJson(cluster, line));
+  if (const int64_t revision = NewestRevision(cluster)) json["revision"] = revision;
+  if (const kvd::v1::Upgrade& upgrade = status.upgrade(); status.has_upgrade()) {
+    json["upgrade"] = {{"machine_version", upgrade.machine_version()},
+                       {"in_progress", upgrade.in_progress()},
+                       {"waits_for", upgrade.waits_for()},
+                       {"rollback_possible", upgrade.rollback_possible()}};
   }
-  out += "]";
-  if (const int64_t revision = NewestRevision(cluster)) {
-    out += fmt::format(",\"revision\":{}", revision);
+  if (const kvd::v1::ContinuousBackup& backup = status.backup(); status.has_backup()) {
+    json["backup"] = {{"restorable_time", TimeOr(backup.restorable_time(), "")},
+                      {"restorable_revision", backup.restorable_revision()},
+                      {"lag_seconds", backup.lag_seconds()},
+                      {"verified_time", TimeOr(backup.verified_time(), "")},
+                      {"first_time", TimeOr(backup.first_time(), "")},
+                      {"first_revision", backup.first_revision()},
+                      {"has_hole", backup.has_hole()},
+                      {"timeline", fmt::format("{:x}", backup.timeline())}};
   }
-  if (status.has_upgrade()) out += ",\"upgrade\":" + UpgradeJson(status.upgrade());
-  if (!status.has_backup()) return out + "}\n";
-  const kvd::v1::ContinuousBackup& backup = status.backup();
-  return out + fmt::format(R"(,"backup":{{"restorable_time":"{}","restorable_revision":{},)"
-                           R"("lag_seconds":{},"verified_time":"{}","first_time":"{}",)"
-                           R"("first_revision":{},"has_hole":{},"timeline":"{:x}"}}}})"
-                           "\n",
-                           TimeOr(backup.restorable_time(), ""), backup.restorable_revision(),
-                           backup.lag_seconds(), TimeOr(backup.verified_time(), ""),
-                           TimeOr(backup.first_time(), ""), backup.first_revision(),
-                           backup.has_hole(), backup.timeline());
+  return GoJsonLine(json);
 }
 
 std::string ClusterFields(const std::vector<Row>& rows) {

@@ -41,6 +41,15 @@ bool Omitted(const protobuf::Message& message, const FieldDescriptor* field) {
   return !reflection->HasField(message, field);  // proto3: set and not zero.
 }
 
+// Go also escapes the characters that have a meaning in HTML and JavaScript.
+std::string WithGoEscapes(const std::string& json) {
+  return absl::StrReplaceAll(json, {{"<", "\\u003c"},
+                                    {">", "\\u003e"},
+                                    {"&", "\\u0026"},
+                                    {"\u2028", "\\u2028"},
+                                    {"\u2029", "\\u2029"}});
+}
+
 std::string QuotedBase64(std::string_view bytes) { return "\"" + Base64(bytes) + "\""; }
 
 // A value of a field that is not a message. `index` is -1 unless the field is repeated; `quoted`
@@ -183,14 +192,11 @@ std::string GoJsonString(std::string_view text) {
     out += "\\ufffd";  // Go replaces each invalid byte.
     text.remove_prefix(valid + 1);
   }
-  // Go also escapes the characters that have a meaning in HTML and JavaScript.
-  absl::StrReplaceAll({{"<", "\\u003c"},
-                       {">", "\\u003e"},
-                       {"&", "\\u0026"},
-                       {"\u2028", "\\u2028"},
-                       {"\u2029", "\\u2029"}},
-                      &out);
-  return "\"" + out + "\"";
+  return "\"" + WithGoEscapes(out) + "\"";
+}
+
+std::string GoJsonLine(const nlohmann::ordered_json& value) {
+  return WithGoEscapes(value.dump(-1, ' ', false, nlohmann::json::error_handler_t::replace)) + "\n";
 }
 
 std::string GoEscaped(std::string_view text) {

@@ -4,6 +4,7 @@
 #include <google/protobuf/message.h>
 
 #include <cstdint>
+#include <nlohmann/json_fwd.hpp>
 #include <optional>
 #include <string>
 #include <string_view>
@@ -21,6 +22,8 @@ std::string FieldLines(const google::protobuf::Message& message, bool hex,
                        std::string_view prefix = "");
 // A string as Go's encoding/json prints it, quotes included.
 std::string GoJsonString(std::string_view text);
+// The value on one line, with Go's escapes and a newline. Invalid UTF-8 is replaced.
+std::string GoJsonLine(const nlohmann::ordered_json& value);
 // A string as Go's %q prints it.
 std::string GoQuoted(std::string_view text);
 std::string GoEscaped(std::string_view text);  // The same without the quotes around it.

@@ -39,6 +39,10 @@ std::vector<std::string> Split(std::string_view text, char separator);
 // The items between commas, trimmed, without empty ones.
 std::vector<std::string> SplitAtCommas(std::string_view text);
 
+// The range end that selects all keys with the prefix. A single zero byte means that there is no
+// end.
+std::string EndOfPrefix(std::string prefix);
+
 // The cost of turning `a` into `b`. An insertion, a deletion or a replacement costs 1, and a swap
 // of neighbours costs `swap_cost`.
 size_t EditDistance(std::string_view a, std::string_view b, size_t swap_cost = 2);

@@ -58,7 +58,7 @@ Names NextLevelOfKeys(const Session& session, const std::string& begun) {
       if (names.empty() || names.back() != name) names.push_back(std::move(name));
     }
     if (!page.response.more() || names.empty()) return names;
-    request.set_key(has_more_below ? PrefixEnd(names.back()) : names.back() + '\0');
+    request.set_key(has_more_below ? EndOfPrefix(names.back()) : names.back() + '\0');
   }
   // The list is incomplete. The shell must not insert what only these names have in common.
   if (!names.empty()) names.push_back(begun + "...");

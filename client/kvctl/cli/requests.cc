@@ -34,7 +34,7 @@ absl::Status SetRange(const Arguments& arguments, Request& request) {
     if (key.empty()) key = kZero;
     request.set_range_end(std::string(1, kZero));
   } else if (prefix) {
-    request.set_range_end(PrefixEnd(key));
+    request.set_range_end(EndOfPrefix(key));
   }
   request.set_key(key);
   return absl::OkStatus();
@@ -178,18 +178,6 @@ absl::StatusOr<bool> Serializable(const std::string& consistency) {
   if (consistency == "l") return false;
   return absl::UnimplementedError(
       fmt::format("unknown consistency flag \"{}\"; use l or s", consistency));
-}
-
-std::string PrefixEnd(std::string prefix) {
-  while (!prefix.empty()) {
-    auto last = static_cast<unsigned char>(prefix.back());
-    if (last < 0xFF) {
-      prefix.back() = static_cast<char>(last + 1);
-      return prefix;
-    }
-    prefix.pop_back();
-  }
-  return std::string(1, kZero);  // All bytes are 0xFF: the range has no end.
 }
 
 absl::StatusOr<pb::PutRequest> PutRequestFrom(const Arguments& arguments, bool* value_missing) {

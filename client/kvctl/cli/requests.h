@@ -39,15 +39,12 @@ std::string RangeAsArguments(const Arguments& arguments);
 // Parses --consistency: true for "s" (serializable), false for "l" (linearizable).
 absl::StatusOr<bool> Serializable(const std::string& consistency);
 
-// The range end of all keys that begin with `prefix`.
-std::string PrefixEnd(std::string prefix);
-
 // A request for all keys that begin with `prefix`. An empty prefix means every key.
 template <typename Request = etcdserverpb::RangeRequest>
 Request KeysBelow(const std::string& prefix) {
   Request request;
   request.set_key(prefix.empty() ? std::string(1, '\0') : prefix);
-  request.set_range_end(PrefixEnd(prefix));
+  request.set_range_end(EndOfPrefix(prefix));
   return request;
 }
 

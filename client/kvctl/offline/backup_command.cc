@@ -53,7 +53,7 @@ Outcome VerifyBackup(ReplayJob& job) {
 
 Outcome ExportBackup(ReplayJob& job) {
   const std::string& prefix = job.arguments.key_prefix;
-  const KeyRange range = KeyRange::FromRequest(prefix, PrefixEnd(prefix));
+  const KeyRange range = KeyRange::FromRequest(prefix, EndOfPrefix(prefix));
   return WithScratchState(job, [&range](backup::Replay& replay) -> Outcome {
     const View view = replay.machine().Latest();
     KeyIterator iterator = view.NewIterator(range, Direction::kAscending);

@@ -8,7 +8,7 @@
 
 #include "base/check.h"
 #include "base/quoting.h"
-#include "client/kvctl/cli/requests.h"
+#include "base/text.h"
 #include "client/kvctl/output/readable.h"
 
 namespace kv::kvctl {
@@ -329,7 +329,7 @@ std::optional<std::string> Show(const NamedRole& role, const Style& style) {
     const std::string& key = permission.key();
     const std::string& end = permission.range_end();
     std::string line = "\t" + KeyRangeText(key, end);
-    if (!key.empty() && end == PrefixEnd(key)) line += " (prefix " + key + ")";
+    if (!key.empty() && end == EndOfPrefix(key)) line += " (prefix " + key + ")";
     if (permission.permtype() != authpb::Permission::WRITE) reads += line + "\n";
     if (permission.permtype() != authpb::Permission::READ) writes += line + "\n";
     fields += fmt::format("\"PermType\" :  {}\n\"Key\" : {}\n\"RangeEnd\" : {}\n",

@@ -85,13 +85,6 @@ absl::Status AsUnknown(const absl::Status& status) {
 
 std::string PrefixOf(const std::string& name) { return name + '/'; }
 
-std::string EndOfPrefix(std::string prefix) {
-  while (!prefix.empty() && static_cast<unsigned char>(prefix.back()) == 0xff) prefix.pop_back();
-  if (prefix.empty()) return {'\0'};
-  prefix.back() = static_cast<char>(static_cast<unsigned char>(prefix.back()) + 1);
-  return prefix;
-}
-
 RangeRequest OldestUnder(const std::string& prefix) {
   return OneUnder(prefix, RangeRequest::ASCEND);
 }

@@ -9,6 +9,7 @@
 #include <string>
 
 #include "absl/status/status.h"
+#include "base/text.h"
 #include "proto/etcd/rpc.pb.h"
 #include "server/rpc/call.h"
 #include "server/services/kv/kv_service.h"
@@ -38,8 +39,6 @@ absl::Status AsUnknown(const absl::Status& status);
 
 // The keys of a lock or an election have the prefix NAME/.
 std::string PrefixOf(const std::string& name);
-// The range end that selects all keys with the prefix.
-std::string EndOfPrefix(std::string prefix);
 // Returns a request for the oldest key under the prefix.
 etcdserverpb::RangeRequest OldestUnder(const std::string& prefix);
 // Returns a request for the newest key under the prefix that is older than `revision`.

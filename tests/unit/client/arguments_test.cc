@@ -219,9 +219,9 @@ TEST_CASE("watch arguments become a request") {
 }
 
 TEST_CASE("--prefix and --from-key become ranges") {
-  CHECK(PrefixEnd("a") == "b");
-  CHECK(PrefixEnd("a\xff") == "b");
-  CHECK(PrefixEnd("\xff\xff") == std::string(1, '\0'));
+  CHECK(EndOfPrefix("a") == "b");
+  CHECK(EndOfPrefix("a\xff") == "b");
+  CHECK(EndOfPrefix("\xff\xff") == std::string(1, '\0'));
 
   auto range = [](const std::vector<std::string>& words) {
     return *RangeRequestFrom(*Read(words));

@@ -13,11 +13,6 @@
 namespace kv {
 
 inline constexpr StatusTag kDiskErrorTag{"kvd/disk-error"};
-// Clients get a generic message instead of a disk error. It begins with these words.
-inline constexpr char kDiskErrorText[] = "this member has an error of its disk";
-
-// The error in Maintenance.Status if the member serves an old state because of damage.
-inline constexpr char kStalledText[] = "damaged disk; the member cannot apply its log";
 
 inline absl::Status DiskError(absl::Status status) {
   return kDiskErrorTag.AddTo(std::move(status));

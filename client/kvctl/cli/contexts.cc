@@ -21,7 +21,6 @@
 #include "base/quoting.h"
 #include "client/kvctl/cli/session.h"
 #include "client/kvctl/offline/owner_env.h"
-#include "storage/disk/files.h"
 
 namespace kv::kvctl {
 namespace {
@@ -282,10 +281,7 @@ absl::Status Contexts::Save() const {
   const uid_t user = OwnedPath(Path(), OwnedPath::Use::kOpen).user();
   const bool leaves_user = user != 0 && user != OwnedPath(target).user();
   const std::string& path = error || leaves_user ? Path() : target;
-  rocksdb::Env* const env = OwnerEnv();
-  absl::Status status = CreateDirectories(env, ParentDirectory(path));
-  if (status.ok()) status = WriteFileAtomically(env, path, YAML::Dump(file) + "\n");
-  return status.ok() ? status : absl::UnknownError(status.message());
+  return AsGeneralError(WriteAsOwner(path, YAML::Dump(file) + "\n", /*create_parents=*/true));
 }
 
 absl::Status Contexts::RequireKnown(const std::string& name) const {

@@ -10,8 +10,8 @@
 #include "client/kvctl/output/go_text.h"
 #include "client/kvctl/output/json_lines.h"
 #include "client/kvctl/remote/pages.h"
+#include "proto/error_texts.h"
 #include "proto/kvd/v1/browse.pb.h"
-#include "storage/disk/disk_error.h"
 
 namespace kv::kvctl {
 namespace {

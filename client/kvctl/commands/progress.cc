@@ -54,7 +54,7 @@ absl::StatusOr<std::optional<Progress>> LoadProgress(const std::string& path) {
 }
 
 absl::Status SaveProgress(const std::string& path, const Progress& progress) {
-  return WriteFileAtomically(OwnerEnv(), path, ProgressText(progress));
+  return WriteAsOwner(path, ProgressText(progress), /*create_parents=*/false);
 }
 
 }  // namespace kv::kvctl

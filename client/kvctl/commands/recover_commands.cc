@@ -10,7 +10,6 @@
 #include "client/kvctl/commands/commands.h"
 #include "client/kvctl/output/table.h"
 #include "client/kvctl/remote/survey.h"
-#include "storage/backup/format.h"
 
 namespace kv::kvctl {
 namespace {
@@ -32,7 +31,10 @@ Row WithLog(Row row, const kvd::v1::Log& log, const std::string& remark) {
     row.push_back(fmt::format("{} of term {}", log.last_index(), log.last_term()));
     row.push_back(std::to_string(log.commit_index()));
     if (log.revision() != 0) row.push_back(std::to_string(log.revision()));
-    if (log.time_ms() != 0) row.push_back(backup::TimeText(absl::FromUnixMillis(log.time_ms())));
+    if (log.time_ms() != 0) {
+      row.push_back(absl::FormatTime("%Y-%m-%dT%H:%M:%E3SZ", absl::FromUnixMillis(log.time_ms()),
+                                     absl::UTCTimeZone()));
+    }
   }
   row.resize(kPlanHead.size() - 1, "-");
   row.push_back(remark);

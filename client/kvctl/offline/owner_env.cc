@@ -15,6 +15,7 @@
 
 #include "base/owned_path.h"
 #include "base/user_name.h"
+#include "storage/disk/files.h"
 
 namespace kv::kvctl {
 namespace {
@@ -144,6 +145,11 @@ rocksdb::Env* OwnerEnv() {
   static rocksdb::Env* const env =
       rocksdb::NewCompositeEnv(std::make_shared<OwnerFileSystem>()).release();
   return env;
+}
+
+absl::Status WriteAsOwner(const std::string& path, std::string_view bytes, bool create_parents) {
+  if (create_parents) RETURN_IF_ERROR(CreateDirectories(OwnerEnv(), ParentDirectory(path)));
+  return WriteFileAtomically(OwnerEnv(), path, bytes);
 }
 
 int CreateExclusively(const char* name, unsigned mode) {

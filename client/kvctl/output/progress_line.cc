@@ -37,7 +37,7 @@ void ProgressLine::Clear() {
   if (line_is_drawn.exchange(false)) fmt::print(stderr, "\r\033[K");
 }
 
-OnProgress ProgressLine::Reporter() {
+std::function<absl::Status(std::string_view, uint64_t, uint64_t)> ProgressLine::Reporter() {
   return [this](std::string_view step, uint64_t done, uint64_t total) {
     if (Interrupted()) return absl::CancelledError(fmt::format("interrupted while {}", step));
     const double part =

@@ -4,10 +4,11 @@
 
 #include <chrono>
 #include <cstdint>
+#include <functional>
 #include <string>
 #include <string_view>
 
-#include "storage/snapshot/snapshot_file.h"
+#include "absl/status/status.h"
 
 namespace kv::kvctl {
 
@@ -26,7 +27,7 @@ class ProgressLine {
   static void Clear();               // Print, Warn and Fail do this themselves. Any thread.
   // Shows a bar for each step. Cancels the task once Interrupted() is true. This object must
   // outlive the result.
-  OnProgress Reporter();
+  std::function<absl::Status(std::string_view step, uint64_t done, uint64_t total)> Reporter();
 
  private:
   const bool visible_;

@@ -10,6 +10,7 @@
 
 #include "base/status.h"
 #include "base/version.h"
+#include "proto/error_texts.h"
 #include "server/kv/kv_machine.h"
 #include "server/rpc/errors.h"
 #include "server/services/common/answers.h"

@@ -227,14 +227,14 @@ std::optional<std::string> WhyUnreachable(const absl::Status& error) {
 }
 
 Verdict Judge(Kind kind, Code code, std::string_view text) {
-  if (code == Code::kOk) return {.fate = WriteOutcome::kDone, .retry = false};
+  if (code == Code::kOk) return {.outcome = WriteOutcome::kDone, .retry = false};
   // An overloaded server refuses the request before it does anything. etcd sends code Unknown.
   bool overload = text == api::Error::kTooManyRequests.text;
   if (kind == Kind::kRead) {
     bool retry = overload || code == Code::kUnavailable || code == Code::kDeadlineExceeded;
-    return {.fate = WriteOutcome::kNotDone, .retry = retry};
+    return {.outcome = WriteOutcome::kNotDone, .retry = retry};
   }
-  if (overload) return {.fate = WriteOutcome::kNotDone, .retry = true};
+  if (overload) return {.outcome = WriteOutcome::kNotDone, .retry = true};
   switch (code) {
     case Code::kInvalidArgument:
     case Code::kNotFound:
@@ -246,23 +246,25 @@ Verdict Judge(Kind kind, Code code, std::string_view text) {
     case Code::kOutOfRange:
     case Code::kUnimplemented:
     case Code::kDataLoss:  // "corrupt cluster": the CORRUPT alarm rejects all writes.
-      return {.fate = WriteOutcome::kNotDone, .retry = false};
+      return {.outcome = WriteOutcome::kNotDone, .retry = false};
     case Code::kUnavailable:
       // Refused before anything was appended to the log.
       if (text == api::Error::kNoLeader.text)
-        return {.fate = WriteOutcome::kNotDone, .retry = true};
-      if (text.starts_with(kNoMemberHere)) return {.fate = WriteOutcome::kNotDone, .retry = true};
+        return {.outcome = WriteOutcome::kNotDone, .retry = true};
+      if (text.starts_with(kNoMemberHere))
+        return {.outcome = WriteOutcome::kNotDone, .retry = true};
       if (text == api::Error::kNotSupportedForLearner.text ||
           text == api::Error::kDamagedMember.text) {
-        return {.fate = WriteOutcome::kNotDone, .retry = true};
+        return {.outcome = WriteOutcome::kNotDone, .retry = true};
       }
       // gRPC found no connection to send it on: the server closed the last one a moment before.
-      if (text.starts_with(kNoConnection)) return {.fate = WriteOutcome::kNotDone, .retry = true};
+      if (text.starts_with(kNoConnection))
+        return {.outcome = WriteOutcome::kNotDone, .retry = true};
       if (text == api::Error::kUnhealthy.text)
-        return {.fate = WriteOutcome::kNotDone, .retry = false};
+        return {.outcome = WriteOutcome::kNotDone, .retry = false};
       [[fallthrough]];
     default:
-      return {.fate = WriteOutcome::kUnknown, .retry = false};
+      return {.outcome = WriteOutcome::kUnknown, .retry = false};
   }
 }
 
@@ -447,7 +449,7 @@ class Client::Attempts : public std::enable_shared_from_this<Client::Attempts> {
       // second is possible only if we have a limit, and then the write was carried out.
       if (kind_ == Kind::kWrite && state_->options.receive_bytes_max > 0 &&
           Contains(status.error_message(), "eceived message larger")) {
-        verdict.fate = WriteOutcome::kUnknown;
+        verdict.outcome = WriteOutcome::kUnknown;
       }
       if (state_->TokenIsStale(status.error_message()) && !renewed_token_) {
         renewed_token_ = true;
@@ -456,20 +458,20 @@ class Client::Attempts : public std::enable_shared_from_this<Client::Attempts> {
       }
       if (verdict.retry) {
         // After one timeout, a slow response is more likely than a second server that hangs.
-        if (status.error_code() == grpc::StatusCode::DEADLINE_EXCEEDED) patient_ = true;
+        if (status.error_code() == grpc::StatusCode::DEADLINE_EXCEEDED) timed_out_once_ = true;
         if (status.error_code() == grpc::StatusCode::UNAVAILABLE && !endpoint().Connected()) {
           return NotConnected(status);
         }
         NoteFailure(status);
         return Next();
       }
-      if (verdict.fate == WriteOutcome::kUnknown) state_->Failed(at_);
-      Finish(ToStatus(status), verdict.fate);
+      if (verdict.outcome == WriteOutcome::kUnknown) state_->Failed(at_);
+      Finish(ToStatus(status), verdict.outcome);
     });
   }
 
   Clock::time_point AttemptDeadline() const {
-    if (kind_ == Kind::kWrite || patient_) return deadline_;
+    if (kind_ == Kind::kWrite || timed_out_once_) return deadline_;
     return std::min(deadline_, Clock::now() + attempt_timeout_);
   }
 
@@ -571,12 +573,12 @@ class Client::Attempts : public std::enable_shared_from_this<Client::Attempts> {
         [self = shared_from_this(), then](grpc::Status status) { then(status); });
   }
 
-  void Finish(absl::Status status, WriteOutcome fate) {
+  void Finish(absl::Status status, WriteOutcome outcome) {
     Answer<std::string> answer;
     const std::string& why = state_->options.why_no_login;
     const bool explain = !why.empty() && Message(status) == api::Error::kUserEmpty.text;
     answer.status = explain ? absl::Status(status.code(), why) : std::move(status);
-    answer.fate = fate;
+    answer.outcome = outcome;
     answer.endpoint = endpoint().name();
     if (answer.ok()) answer.response = ToString(sent_->response);
     std::move(done_)(std::move(answer));
@@ -603,7 +605,8 @@ class Client::Attempts : public std::enable_shared_from_this<Client::Attempts> {
   size_t at_;         // The endpoint in use.
   size_t tried_ = 0;  // Endpoints tried in this round.
   Clock::duration backoff_ = kBackoffMin;
-  bool patient_ = false;  // An attempt timed out, so the next one gets all the remaining time.
+  bool timed_out_once_ =
+      false;  // An attempt timed out, so the next one gets all the remaining time.
   bool renewed_token_ = false;
   bool send_password_ = false;        // With the next request only.
   std::vector<std::string> reasons_;  // The last error of each endpoint.
@@ -771,8 +774,9 @@ Answer<std::string> Client::StreamBytesAndWait(
     if (absl::IsDeadlineExceeded(status) && !last_error.empty()) {
       status = absl::DeadlineExceededError("context deadline exceeded; last error: " + last_error);
     }
-    const WriteOutcome fate = status.ok() ? WriteOutcome::kDone : WriteOutcome::kNotDone;
-    return Answer<std::string>{.status = std::move(status), .fate = fate, .endpoint = endpoint};
+    const WriteOutcome outcome = status.ok() ? WriteOutcome::kDone : WriteOutcome::kNotDone;
+    return Answer<std::string>{
+        .status = std::move(status), .outcome = outcome, .endpoint = endpoint};
   };
   for (Clock::duration backoff = kBackoffMin;;
        backoff = std::min<Clock::duration>(2 * backoff, kBackoffMax)) {

@@ -72,7 +72,7 @@ enum class WriteOutcome {
 template <typename Response>
 struct Answer {
   absl::Status status = {};
-  WriteOutcome fate = WriteOutcome::kUnknown;
+  WriteOutcome outcome = WriteOutcome::kUnknown;
   Response response = {};
   std::string endpoint = {};  // The one that answered or failed last; may be empty if diagnosed.
 
@@ -165,7 +165,7 @@ inline constexpr Method<pb::AuthenticateRequest, pb::AuthenticateResponse> kAuth
 
 // The meaning of the error of a sent call.
 struct Verdict {
-  WriteOutcome fate = WriteOutcome::kUnknown;
+  WriteOutcome outcome = WriteOutcome::kUnknown;
   bool retry = false;  // A retry is safe and may succeed.
 };
 // The rules for retries. `text` is the status message.
@@ -266,7 +266,7 @@ class Client {
   static Answer<Response> Parse(Answer<std::string> bytes) {
     Answer<Response> answer;
     answer.status = std::move(bytes.status);
-    answer.fate = bytes.fate;
+    answer.outcome = bytes.outcome;
     answer.endpoint = std::move(bytes.endpoint);
     if (answer.status.ok() && !answer.response.ParseFromString(bytes.response)) {
       answer.status =
@@ -281,7 +281,7 @@ class Client {
     if (const std::optional<std::string> cause = CauseOf(answer.status)) {
       answer.status = absl::Status(answer.status.code(), *cause);
       // The cause is not at this endpoint, but a write may still be there.
-      if (answer.fate != WriteOutcome::kUnknown) answer.endpoint.clear();
+      if (answer.outcome != WriteOutcome::kUnknown) answer.endpoint.clear();
     }
     return answer;
   }

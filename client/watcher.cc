@@ -66,7 +66,7 @@ std::optional<pb::WatchResponse> Watcher::Next() {
     const std::optional<std::string> bytes = stream_->Read();
     pb::WatchResponse response;
     if (bytes && response.ParseFromString(*bytes)) {
-      if (auto news = Take(std::move(response))) return news;
+      if (auto update = Take(std::move(response))) return update;
       continue;
     }
     if (bytes) stream_->Cancel();  // The response cannot be parsed.

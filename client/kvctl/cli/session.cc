@@ -331,10 +331,10 @@ bool IsCompactedError(const absl::Status& status) {
   return Message(status).starts_with(api::Error::kCompacted.text);
 }
 
-std::string ErrorText(const absl::Status& status, client::WriteOutcome fate,
+std::string ErrorText(const absl::Status& status, client::WriteOutcome outcome,
                       const std::string& endpoint) {
   std::string text = Text(status);
-  if (fate == client::WriteOutcome::kUnknown) {
+  if (outcome == client::WriteOutcome::kUnknown) {
     text += " (" + endpoint + "; the write may have been carried out: check before you repeat it)";
   } else if (client::WhyUnreachable(status) && text.find("certificate") == std::string::npos) {
     text += ". Check --endpoints, and that the members are running";

@@ -120,7 +120,7 @@ class Session {
                                                    const Method& method,
                                                    const typename Method::Request& request) const {
     const auto to = Connect(endpoint);
-    if (!to.ok()) return {.status = to.status(), .fate = client::WriteOutcome::kNotDone};
+    if (!to.ok()) return {.status = to.status(), .outcome = client::WriteOutcome::kNotDone};
     return (*to)->CallAndWait(method, request, {.timeout = command_timeout_});
   }
   // A client for another cluster ("host:port,host:port"). Its TLS and user flags begin with
@@ -175,11 +175,11 @@ class Session {
 bool IsCompactedError(const absl::Status& status);
 
 // Why a call failed, and what the user can do about it.
-std::string ErrorText(const absl::Status& status, client::WriteOutcome fate,
+std::string ErrorText(const absl::Status& status, client::WriteOutcome outcome,
                       const std::string& endpoint);
 template <typename Response>
 std::string ErrorText(const client::Answer<Response>& answer) {
-  return ErrorText(answer.status, answer.fate, answer.endpoint);
+  return ErrorText(answer.status, answer.outcome, answer.endpoint);
 }
 
 // Gives an error the exit code 1, whatever code the server has sent.

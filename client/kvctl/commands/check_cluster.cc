@@ -33,13 +33,13 @@ class ClusterCheck {
       Delete();
       Watch();
     }
-    PrintResult(arguments_, well_ ? "PASS\n" : "FAIL\n", {{"passed", well_}});
-    return well_;
+    PrintResult(arguments_, passed_ ? "PASS\n" : "FAIL\n", {{"passed", passed_}});
+    return passed_;
   }
 
  private:
-  void Tell(bool good, const std::string& text) {
-    well_ = well_ && good;
+  void Report(bool good, const std::string& text) {
+    passed_ = passed_ && good;
     PrintResult(arguments_, fmt::format("{}: {}\n", good ? "PASS" : "FAIL", text),
                 {{"passed", good}, {"test", text}});
   }
@@ -48,11 +48,11 @@ class ClusterCheck {
     pb::MemberListRequest request;
     request.set_linearizable(true);
     auto list = client_->CallAndWait(client::kMemberList, request, session_.call_options());
-    if (!list.ok()) return Tell(false, "cannot list the members: " + ErrorText(list));
+    if (!list.ok()) return Report(false, "cannot list the members: " + ErrorText(list));
     int64_t voters = 0;
     for (const pb::Member& member : list.response.members()) {
       if (member.name().empty()) {
-        Tell(false, fmt::format("member {:x} was added but has not started", member.id()));
+        Report(false, fmt::format("member {:x} was added but has not started", member.id()));
       } else if (member.islearner()) {
         PrintResult(arguments_, fmt::format("NOTE: {} is a learner\n", member.name()),
                     {{"learner", member.name()}});
@@ -64,32 +64,32 @@ class ClusterCheck {
       }
     }
     if (wanted_ == 0) {
-      Tell(voters > 0, fmt::format("the cluster has {} voting members", voters));
+      Report(voters > 0, fmt::format("the cluster has {} voting members", voters));
     } else {
-      Tell(voters == wanted_,
-           fmt::format("the cluster has {} voting members, expected {}", voters, wanted_));
+      Report(voters == wanted_,
+             fmt::format("the cluster has {} voting members, expected {}", voters, wanted_));
     }
     CheckLeader();
   }
 
   void CheckLeader() {
     const absl::StatusOr<ClusterSurvey> cluster = SurveyCluster(session_);
-    if (!cluster.ok()) return Tell(false, Text(cluster.status()));
+    if (!cluster.ok()) return Report(false, Text(cluster.status()));
     std::set<uint64_t> leaders;
     for (const MemberSurvey& line : cluster->members) {
       if (!line.status) {
-        Tell(false, fmt::format("no status from member {} at {}: {}", line.name, line.endpoint,
-                                line.error));
+        Report(false, fmt::format("no status from member {} at {}: {}", line.name, line.endpoint,
+                                  line.error));
         continue;
       }
       leaders.insert(line.status->leader());
       if (const std::string errors = Errors(line); !errors.empty()) {
-        Tell(false, fmt::format("member {} reports: {}", line.name, errors));
+        Report(false, fmt::format("member {} reports: {}", line.name, errors));
       }
     }
     const bool one = leaders.size() == 1 && !leaders.contains(0);
-    Tell(one, one ? fmt::format("all members agree on the leader {:x}", *leaders.begin())
-                  : "the members do not agree on a leader");
+    Report(one, one ? fmt::format("all members agree on the leader {:x}", *leaders.begin())
+                    : "the members do not agree on a leader");
   }
 
   bool Write() {
@@ -98,8 +98,8 @@ class ClusterCheck {
     request.set_value(key_);
     auto put = client_->CallAndWait(client::kPut, request, session_.call_options());
     revision_ = put.response.header().revision();
-    Tell(put.ok(), put.ok() ? fmt::format("wrote {} at revision {}", key_, revision_)
-                            : "the write failed: " + ErrorText(put));
+    Report(put.ok(), put.ok() ? fmt::format("wrote {} at revision {}", key_, revision_)
+                              : "the write failed: " + ErrorText(put));
     return put.ok();
   }
 
@@ -126,9 +126,9 @@ class ClusterCheck {
       const bool found = read.ok() && read.response.kvs_size() == 1 &&
                          read.response.kvs(0).value() == key_ &&
                          read.response.kvs(0).mod_revision() == revision_;
-      Tell(found, found       ? fmt::format("read it at {}", endpoint)
-                  : read.ok() ? fmt::format("the read at {} does not return the write", endpoint)
-                              : fmt::format("the read failed: {}", ErrorText(read)));
+      Report(found, found       ? fmt::format("read it at {}", endpoint)
+                    : read.ok() ? fmt::format("the read at {} does not return the write", endpoint)
+                                : fmt::format("the read failed: {}", ErrorText(read)));
     }
   }
 
@@ -136,8 +136,8 @@ class ClusterCheck {
     pb::DeleteRangeRequest request;
     request.set_key(key_);
     auto gone = client_->CallAndWait(client::kDeleteRange, request, session_.call_options());
-    Tell(gone.ok() && gone.response.deleted() == 1,
-         gone.ok() ? "deleted the key" : "the deletion failed: " + ErrorText(gone));
+    Report(gone.ok() && gone.response.deleted() == 1,
+           gone.ok() ? "deleted the key" : "the deletion failed: " + ErrorText(gone));
   }
 
   void Watch() {
@@ -149,14 +149,15 @@ class ClusterCheck {
         RunEvery(session_.call_options().timeout, [&] { watcher.Cancel(); });
     std::string seen;
     while (seen.size() < 2) {
-      const auto news = watcher.Next();
-      if (!news || news->canceled()) break;
-      for (const auto& event : news->events()) {
+      const auto update = watcher.Next();
+      if (!update || update->canceled()) break;
+      for (const auto& event : update->events()) {
         seen += event.type() == mvccpb::Event::PUT ? 'p' : 'd';
       }
     }
-    Tell(seen == "pd", seen == "pd" ? "a watch reported the write and the deletion"
-                                    : "a watch did not report the write and the deletion in time");
+    Report(seen == "pd", seen == "pd"
+                             ? "a watch reported the write and the deletion"
+                             : "a watch did not report the write and the deletion in time");
   }
 
   const Arguments& arguments_;
@@ -166,7 +167,7 @@ class ClusterCheck {
   const std::string key_;
   std::map<std::string, bool> is_learner_;  // It has the endpoints of all members.
   int64_t revision_ = 0;
-  bool well_ = true;
+  bool passed_ = true;
 };
 
 Outcome CheckCluster(const Arguments& arguments) {

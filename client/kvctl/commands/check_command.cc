@@ -134,19 +134,18 @@ bool PrintVerdict(const Arguments& arguments, const LoadReport& report, int64_t 
   const bool fast = report.rate() / static_cast<double>(rate) > kRatePart;
   const bool prompt = report.slowest <= kSlowest;
   const bool steady = report.stddev() <= kStddev;
-  const bool well = PrintErrors(arguments, report) && fast && prompt && steady;
-  PrintResult(
-      arguments,
-      fmt::format(
-          "{} {} writes/s\n{} {:.6f}s\n{} {:.6f}s\n{}\n",
-          fast ? "PASS: Throughput is" : "FAIL: Throughput too low:", writes,
-          prompt ? "PASS: Slowest request took" : "Slowest request took too long:", report.slowest,
-          steady ? "PASS: Stddev is" : "Stddev too high:", report.stddev(), well ? "PASS" : "FAIL"),
-      {{"passed", well},
-       {"writes_per_second", writes},
-       {"slowest_seconds", report.slowest},
-       {"stddev_seconds", report.stddev()}});
-  return well;
+  const bool passed = PrintErrors(arguments, report) && fast && prompt && steady;
+  PrintResult(arguments,
+              fmt::format("{} {} writes/s\n{} {:.6f}s\n{} {:.6f}s\n{}\n",
+                          fast ? "PASS: Throughput is" : "FAIL: Throughput too low:", writes,
+                          prompt ? "PASS: Slowest request took" : "Slowest request took too long:",
+                          report.slowest, steady ? "PASS: Stddev is" : "Stddev too high:",
+                          report.stddev(), passed ? "PASS" : "FAIL"),
+              {{"passed", passed},
+               {"writes_per_second", writes},
+               {"slowest_seconds", report.slowest},
+               {"stddev_seconds", report.stddev()}});
+  return passed;
 }
 
 Outcome CheckPerf(const Arguments& arguments) {

@@ -60,17 +60,17 @@ Outcome ShowHealth(const Arguments& arguments) {
   ASSIGN_OR_RETURN(std::vector<std::string> endpoints, EndpointsOf(arguments, session));
   std::vector<EndpointHealth> list =
       AskAll(endpoints, [&](const std::string& endpoint) { return AskHealth(session, endpoint); });
-  bool all_well = true;
+  bool healthy = true;
   for (const EndpointHealth& health : list) {
     if (health.healthy) continue;
-    all_well = false;
+    healthy = false;
     if (session.style().format == Format::kSimple) {
       fmt::print(stderr, "{} is unhealthy: failed to commit proposal: {}\n", health.endpoint,
                  health.error);
     }
   }
   Print(*Show(list, session.style()));
-  return all_well ? kOk : Fail(kError, "unhealthy cluster");
+  return healthy ? kOk : Fail(kError, "unhealthy cluster");
 }
 
 // Prints the responses of all endpoints. Failed endpoints are reported on stderr.

@@ -26,7 +26,7 @@ constexpr size_t kHistoryDiffLinesMax = 30;
 // etcd brings its watchers up to date every 100 ms.
 constexpr absl::Duration kAskProgressEvery = absl::Milliseconds(250);
 // The server may search a long history without finding the key.
-constexpr absl::Duration kHistoryPatience = absl::Minutes(1);
+constexpr absl::Duration kHistoryTimeout = absl::Minutes(1);
 
 // Prints versions of a key, the oldest first. A deletion has the version number 0.
 class HistoryPrinter {
@@ -132,14 +132,14 @@ absl::Status AddChanges(client::Client* client, const Session& session, const st
   client::Watcher watcher(client, request, client::Watcher::Reconnect::kNo);
   // If the key does not exist, only a progress notification tells that no more events will come.
   if (!exists) WarnOfEarlyProgress(client, session);
-  const absl::Duration patience = std::max(kHistoryPatience, session.call_options().timeout);
+  const absl::Duration timeout = std::max(kHistoryTimeout, session.call_options().timeout);
   // Only the time in Next counts, because a pager may block the output for any time.
   std::atomic<bool> waiting = false;
   std::atomic<int64_t> silent_periods = 0;
   const std::jthread asking = RunEvery(kAskProgressEvery, [&] {
     if (!waiting) return;
     if (!exists) watcher.AskProgress();
-    if (++silent_periods * kAskProgressEvery > patience) watcher.Cancel();
+    if (++silent_periods * kAskProgressEvery > timeout) watcher.Cancel();
   });
   for (waiting = true; const auto response = watcher.Next(); waiting = true) {
     waiting = false;
@@ -156,10 +156,10 @@ absl::Status AddChanges(client::Client* client, const Session& session, const st
     if (seen >= last || std::ferror(stdout) != 0) return absl::OkStatus();
     silent_periods = 0;
   }
-  if (silent_periods.load() * kAskProgressEvery > patience) {
+  if (silent_periods.load() * kAskProgressEvery > timeout) {
     return absl::UnknownError(fmt::format(
         "the history is incomplete: nothing arrived for {}; a longer --command-timeout may help",
-        GoDuration(patience)));
+        GoDuration(timeout)));
   }
   return absl::UnknownError("the history is incomplete: " + Text(watcher.status()));
 }

@@ -203,11 +203,11 @@ class Import {
       return Acknowledge(put->line);
     }
     std::string text = Text(answer.status);
-    if (answer.fate == client::WriteOutcome::kUnknown) {
+    if (answer.outcome == client::WriteOutcome::kUnknown) {
       unanswered_[std::hash<std::string>()(put->key)] = put->line;
     }
     // A put with an unknown outcome can be repeated, because it writes the same value.
-    bool again = answer.fate == client::WriteOutcome::kUnknown ||
+    bool again = answer.outcome == client::WriteOutcome::kUnknown ||
                  absl::IsUnavailable(answer.status) || absl::IsDeadlineExceeded(answer.status) ||
                  text == api::Error::kTooManyRequests.text;
     if (again) {

@@ -40,7 +40,7 @@ client::Answer<pb::RangeResponse> RangeAsStream(const Session& session,
                                          whole.MergeFrom(part.range_response());
                                          return absl::OkStatus();
                                        });
-  return {answer.status, answer.fate, std::move(whole), answer.endpoint};
+  return {answer.status, answer.outcome, std::move(whole), answer.endpoint};
 }
 
 void SuggestDecode(const pb::RangeResponse& response, const Style& style) {

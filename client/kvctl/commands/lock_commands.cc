@@ -146,8 +146,8 @@ void WatchOwnKey(const LeaseSession& held, const std::string& key, int64_t revis
   request.set_progress_notify(true);  // So that it does not resume at a compacted revision.
   std::thread([held, request] {
     client::Watcher watcher(held.client, request);
-    while (const auto news = watcher.Next()) {
-      if (!news->events().empty()) return held.wakeups->Add(Wakeup::kExpired);
+    while (const auto update = watcher.Next()) {
+      if (!update->events().empty()) return held.wakeups->Add(Wakeup::kExpired);
     }
   }).detach();
 }
@@ -277,12 +277,12 @@ std::optional<mvccpb::KeyValue> PrintUntil(const LeaseSession& held, pb::WatchCr
                                            mvccpb::Event::EventType last) {
   client::Watcher watcher(held.client, std::move(request));
   watcher.OnOutage(held.session.OutageWarning());
-  while (const auto news = watcher.Next()) {
-    if (news->canceled()) break;
-    for (const mvccpb::Event& event : news->events()) {
+  while (const auto update = watcher.Next()) {
+    if (update->canceled()) break;
+    for (const mvccpb::Event& event : update->events()) {
       if (event.type() == mvccpb::Event::DELETE) return event.kv();
       pb::RangeResponse told;
-      *told.mutable_header() = news->header();
+      *told.mutable_header() = update->header();
       *told.add_kvs() = event.kv();
       if (event.type() == last) told.mutable_header()->set_revision(event.kv().mod_revision());
       PrintNow(told, held.session.style());

@@ -84,7 +84,7 @@ class OrderedWriter {
         if (may_read_) UpdateGuard(changes, /*replace=*/search);
         return absl::OkStatus();
       }
-      if (answer.fate == client::WriteOutcome::kUnknown && !guard_.empty()) {
+      if (answer.outcome == client::WriteOutcome::kUnknown && !guard_.empty()) {
         RETURN_IF_ERROR(RewriteGuard());
       } else if (!answer.ok()) {
         return Failure(answer);
@@ -102,7 +102,7 @@ class OrderedWriter {
     return MakeStatus(
         absl::StatusCode::kUnknown, "the destination {} failed: {}{}", answer.endpoint,
         Message(answer.status),
-        answer.fate == client::WriteOutcome::kUnknown
+        answer.outcome == client::WriteOutcome::kUnknown
             ? "; the last write may still arrive, so wait until that member answers or is stopped"
             : "");
   }
@@ -114,7 +114,7 @@ class OrderedWriter {
     for (;;) {
       auto answer = to_->CallAndWait(method, request, call_);
       const bool again =
-          answer.fate == client::WriteOutcome::kUnknown
+          answer.outcome == client::WriteOutcome::kUnknown
               ? idempotent
               : absl::IsUnavailable(answer.status) || absl::IsDeadlineExceeded(answer.status);
       if (!again || Clock::now() >= until_) return answer;
@@ -231,15 +231,15 @@ class Mirror {
     request.set_start_revision(*next_);
     client::Watcher watcher(from_, request);
     watcher.OnOutage(plan_.on_outage);
-    while (const auto news = watcher.Next()) {
-      RETURN_IF_ERROR(CheckClusterId("source", plan_.from_cluster, news->header()));
-      if (news->canceled()) return watcher.status();
-      for (const mvccpb::Event& event : news->events()) {
+    while (const auto update = watcher.Next()) {
+      RETURN_IF_ERROR(CheckClusterId("source", plan_.from_cluster, update->header()));
+      if (update->canceled()) return watcher.status();
+      for (const mvccpb::Event& event : update->events()) {
         RETURN_IF_ERROR(Take(event));
       }
       // A response always ends with a complete revision.
       RETURN_IF_ERROR(Send());
-      if (news->events_size() > 0) *next_ = news->events().rbegin()->kv().mod_revision() + 1;
+      if (update->events_size() > 0) *next_ = update->events().rbegin()->kv().mod_revision() + 1;
     }
     return watcher.status();
   }

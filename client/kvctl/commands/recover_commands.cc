@@ -69,7 +69,8 @@ Planned AskForPlan(const Session& session, absl::Duration timeout) {
   const auto ask = [&](const std::string& endpoint,
                        const kvd::v1::RecoverPlanRequest& request = {}) -> Planned {
     const auto process = session.Connect(endpoint);
-    if (!process.ok()) return {.status = process.status(), .fate = client::WriteOutcome::kNotDone};
+    if (!process.ok())
+      return {.status = process.status(), .outcome = client::WriteOutcome::kNotDone};
     return (*process)->CallAndWait(client::kRecoverPlan, request, {.timeout = timeout});
   };
   const std::vector<std::string>& endpoints = session.options().endpoints;

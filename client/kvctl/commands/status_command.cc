@@ -246,10 +246,10 @@ Outcome ShowClusterStatus(const Arguments& arguments) {
   }
   ASSIGN_OR_RETURN(ClusterSurvey cluster, SurveyCluster(session));
   std::vector<Row> rows;
-  bool all_well = true;
+  bool healthy = true;
   for (const MemberSurvey& line : cluster.members) {
     rows.push_back(ClusterRow(cluster, line));
-    if (!line.status || !Errors(line).empty()) all_well = false;
+    if (!line.status || !Errors(line).empty()) healthy = false;
   }
   const kvd::v1::ClusterStatusResponse diagnosis = AskForDiagnosis(session, cluster);
   const int64_t revision = NewestRevision(cluster);
@@ -269,7 +269,7 @@ Outcome ShowClusterStatus(const Arguments& arguments) {
   FlushOutput().IgnoreError();
   PrintProblems(session, diagnosis, cluster);
   if (cluster.leader == 0) return Fail(kNotHealthy, "the cluster has no leader");
-  if (all_well) return kOk;
+  if (healthy) return kOk;
   return Fail(kNotHealthy, Interactive() ? "the cluster has errors; see below the table"
                                          : "the cluster has errors; see the last column");
 }

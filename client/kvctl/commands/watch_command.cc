@@ -24,7 +24,7 @@ struct WatchOptions {
   std::vector<std::string> program;  // Empty: none.
 };
 
-absl::StatusOr<WatchOptions> OrderFrom(Arguments arguments) {
+absl::StatusOr<WatchOptions> WatchOptionsFrom(Arguments arguments) {
   const bool own =
       !EnvironmentVariable("KVCTL_WATCH_KEY", EnvironmentVariable("KVCTL_WATCH_RANGE_END")).empty();
   const std::string prefix = own ? "KVCTL" : "ETCDCTL";
@@ -34,12 +34,12 @@ absl::StatusOr<WatchOptions> OrderFrom(Arguments arguments) {
     return InvalidArgument("{0}_WATCH_KEY is empty but got {0}_WATCH_RANGE_END={1}", prefix,
                            GoQuoted(range_end));
   }
-  WatchOptions order;
+  WatchOptions options;
   std::vector<std::string>& rest = arguments.rest;
   const size_t keys = arguments.separator.value_or(rest.size());
-  order.program.assign(rest.begin() + static_cast<std::ptrdiff_t>(keys), rest.end());
+  options.program.assign(rest.begin() + static_cast<std::ptrdiff_t>(keys), rest.end());
   rest.resize(keys);
-  if (arguments.separator && order.program.empty()) {
+  if (arguments.separator && options.program.empty()) {
     return InvalidArgument("bad number of arguments (found separator --, but no commands)");
   }
   if (!key.empty()) {
@@ -49,8 +49,8 @@ absl::StatusOr<WatchOptions> OrderFrom(Arguments arguments) {
     rest = {key};
     if (!range_end.empty()) rest.push_back(range_end);
   }
-  ASSIGN_OR_RETURN(order.request, WatchRequestFrom(arguments));
-  return order;
+  ASSIGN_OR_RETURN(options.request, WatchRequestFrom(arguments));
+  return options;
 }
 
 // The environment variables that etcdctl sets for the program.
@@ -73,31 +73,31 @@ void PrintLine(const std::string& line) {
 }
 
 // Prints a response and runs the program for each event. Returns false if the program fails.
-bool PrintResponse(const pb::WatchResponse& news, const WatchOptions& order,
+bool PrintResponse(const pb::WatchResponse& update, const WatchOptions& options,
                    const absl::Status& why, WatchOutput& output) {
   const std::lock_guard lock(output.mutex);
-  const int64_t revision = news.header().revision();
-  if (news.canceled()) {
+  const int64_t revision = update.header().revision();
+  if (update.canceled()) {
     PrintLine(fmt::format("watch was canceled ({})", Text(why)));
-  } else if (news.events().empty()) {
+  } else if (update.events().empty()) {
     Print(fmt::format("progress notify: {}\n", revision));
   }
-  Print(*Show(news, output.session.style()));
+  Print(*Show(update, output.session.style()));
   FlushOutput().IgnoreError();  // A script may wait for this output.
-  if (order.program.empty()) return true;
-  for (const mvccpb::Event& event : news.events()) {
-    const absl::Status ran = RunProgram(order.program, VariablesOf(event, revision)).status;
+  if (options.program.empty()) return true;
+  for (const mvccpb::Event& event : update.events()) {
+    const absl::Status ran = RunProgram(options.program, VariablesOf(event, revision)).status;
     if (ran.ok()) continue;
-    PrintLine(fmt::format("command [{}] error ({})", fmt::join(order.program, " "), Text(ran)));
+    PrintLine(fmt::format("command [{}] error ({})", fmt::join(options.program, " "), Text(ran)));
     return false;
   }
   return true;
 }
 
-bool PrintEvents(client::Watcher& watcher, const WatchOptions& order, WatchOutput& output) {
+bool PrintEvents(client::Watcher& watcher, const WatchOptions& options, WatchOutput& output) {
   watcher.OnOutage(output.session.OutageWarning());
-  while (const auto news = watcher.Next()) {
-    if (!PrintResponse(*news, order, watcher.status(), output)) return false;
+  while (const auto update = watcher.Next()) {
+    if (!PrintResponse(*update, options, watcher.status(), output)) return false;
   }
   return true;
 }
@@ -105,8 +105,8 @@ bool PrintEvents(client::Watcher& watcher, const WatchOptions& order, WatchOutpu
 // One of the watches that `watch -i` reads from standard input.
 struct RunningWatch {
   RunningWatch(client::Client* client, WatchOptions entered, WatchOutput* output)
-      : order(std::move(entered)), watcher(client, order.request), thread([this, output] {
-          if (PrintEvents(watcher, order, *output)) return;
+      : options(std::move(entered)), watcher(client, options.request), thread([this, output] {
+          if (PrintEvents(watcher, options, *output)) return;
           FlushOutput().IgnoreError();
           std::_Exit(kError);  // The main thread is blocked on standard input.
         }) {}
@@ -115,7 +115,7 @@ struct RunningWatch {
     thread.join();
   }
 
-  const WatchOptions order;
+  const WatchOptions options;
   client::Watcher watcher;
   std::thread thread;
 };
@@ -136,8 +136,8 @@ Outcome WatchLines(client::Client* client, WatchOutput* output) {
       continue;
     }
     ASSIGN_OR_RETURN(Arguments arguments, Parse(commands, {}, words));
-    ASSIGN_OR_RETURN(WatchOptions order, OrderFrom(std::move(arguments)));
-    watches.emplace_back(client, std::move(order), output);
+    ASSIGN_OR_RETURN(WatchOptions options, WatchOptionsFrom(std::move(arguments)));
+    watches.emplace_back(client, std::move(options), output);
   }
   return Fail(kInvalidInput, "error reading watch request line: EOF");
 }
@@ -147,16 +147,16 @@ Outcome RunWatch(const Arguments& arguments) {
   RETURN_IF_ERROR(session.CanShow(pb::WatchResponse()));
   WatchOutput output{.session = session, .mutex = {}};
   const bool lines = arguments.interactive;
-  ASSIGN_OR_RETURN(WatchOptions order,
-                   lines ? absl::StatusOr<WatchOptions>(WatchOptions()) : OrderFrom(arguments));
+  ASSIGN_OR_RETURN(WatchOptions options, lines ? absl::StatusOr<WatchOptions>(WatchOptions())
+                                               : WatchOptionsFrom(arguments));
 
   // A watcher retries forever, so check first that the cluster can be reached.
   const std::unique_ptr<client::Client> client = session.Connect();
   auto found = client->CallAndWait(client::kStatus, pb::StatusRequest(), session.call_options());
   if (!found.ok()) return Fail(found);
   if (lines) return WatchLines(client.get(), &output);
-  client::Watcher watcher(client.get(), order.request);
-  if (!PrintEvents(watcher, order, output)) return kError;
+  client::Watcher watcher(client.get(), options.request);
+  if (!PrintEvents(watcher, options, output)) return kError;
   return Fail(kNotHealthy, "watch is canceled by the server");
 }
 

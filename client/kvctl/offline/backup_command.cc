@@ -73,8 +73,8 @@ Outcome ExportBackup(ReplayJob& job) {
 
 Outcome RestoreBackup(ReplayJob& job) {
   const auto restore = [&job](const std::string& data_dir,
-                              RestoreOptions& order) -> absl::StatusOr<SnapshotInfo> {
-    if (const absl::Status read = backup::BeginAboveClusters(job.store, order); !read.ok()) {
+                              RestoreOptions& options) -> absl::StatusOr<SnapshotInfo> {
+    if (const absl::Status read = backup::BeginAboveClusters(job.store, options); !read.ok()) {
       if (!job.arguments.Given(&Options::bump_revision)) {
         return InvalidArgument(
             Text(read) +
@@ -83,7 +83,7 @@ Outcome RestoreBackup(ReplayJob& job) {
       Warn(Text(read));
     }
     return PrepareRestore(OwnerEnv(), backup::ReadRepository(job.planner, job.options), data_dir,
-                          order, job.arguments.initial_cluster);
+                          options, job.arguments.initial_cluster);
   };
   return RunRestore(job.arguments, RestoreSource::kBackup, restore);
 }

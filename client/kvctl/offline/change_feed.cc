@@ -88,9 +88,9 @@ absl::Status ChangeFeed::status() {
   return end_;
 }
 
-absl::StatusOr<etcdserverpb::WatchResponse> ChangeFeed::Next(absl::Duration patience) {
+absl::StatusOr<etcdserverpb::WatchResponse> ChangeFeed::Next(absl::Duration timeout) {
   std::unique_lock lock(mutex_);
-  changed_.wait_for(lock, absl::ToChronoNanoseconds(patience),
+  changed_.wait_for(lock, absl::ToChronoNanoseconds(timeout),
                     [this] { return read_ < written_ || !end_.ok(); });
   RETURN_IF_ERROR(end_);
   etcdserverpb::WatchResponse response;

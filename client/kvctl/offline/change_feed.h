@@ -29,7 +29,7 @@ class ChangeFeed {
 
   // The events of the next revisions, each revision complete. No events if there were none within
   // `patience`. Fails as status() does. One thread.
-  absl::StatusOr<etcdserverpb::WatchResponse> Next(absl::Duration patience);
+  absl::StatusOr<etcdserverpb::WatchResponse> Next(absl::Duration timeout);
   // OK while the watch runs. Aborted: it has lost its connection, or a compaction has overtaken it.
   absl::Status status();
 

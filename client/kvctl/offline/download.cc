@@ -8,7 +8,7 @@
 namespace kv::kvctl {
 namespace {
 
-class BackupOutput {
+class SnapshotOutput {
  public:
   absl::Status Append(std::string_view bytes) {
     checker_.Append(bytes);
@@ -40,9 +40,9 @@ absl::StatusOr<std::string> DownloadInto(auto file, client::Client& client, absl
 
 }  // namespace
 
-absl::StatusOr<std::string> DownloadBackup(client::Client& client, const std::string& path,
-                                           absl::Duration timeout, const OnProgress& progress) {
-  if (path == "-") return DownloadInto(BackupOutput(), client, timeout, progress);
+absl::StatusOr<std::string> DownloadSnapshot(client::Client& client, const std::string& path,
+                                             absl::Duration timeout, const OnProgress& progress) {
+  if (path == "-") return DownloadInto(SnapshotOutput(), client, timeout, progress);
   ASSIGN_OR_RETURN(SnapshotFileWriter file, SnapshotFileWriter::Create(OwnerEnv(), path));
   return DownloadInto(std::move(file), client, timeout, progress);
 }

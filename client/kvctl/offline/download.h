@@ -12,7 +12,7 @@ namespace kv::kvctl {
 // Writes the file `path` as SnapshotFileWriter does, or to standard output if it is "-". Returns
 // the version that the server reports for it, which may be empty. The message of an error is for
 // the user. Blocks.
-absl::StatusOr<std::string> DownloadBackup(client::Client& client, const std::string& path,
-                                           absl::Duration timeout, const OnProgress& progress);
+absl::StatusOr<std::string> DownloadSnapshot(client::Client& client, const std::string& path,
+                                             absl::Duration timeout, const OnProgress& progress);
 
 }  // namespace kv::kvctl

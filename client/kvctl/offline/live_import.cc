@@ -73,9 +73,9 @@ class LiveImport {
     ASSIGN_OR_RETURN(feed_, ChangeFeed::Open(client_, revision + 1, download_));
     Say("Downloading a backup.");
     RETURN_IF_ERROR(DownloadTo(download_));
-    backup_ = backup::WithVersionCheck(OpenSnapshotFile(
+    extract_ = backup::WithVersionCheck(OpenSnapshotFile(
         env_, download_, {.checksums = Checksums::kSmallFiles, .progress = Reporter()}));
-    ASSIGN_OR_RETURN(SnapshotInfo verified, backup_({}));
+    ASSIGN_OR_RETURN(SnapshotInfo verified, extract_({}));
     if (verified.header.revision >= revision) return verified;
     return absl::AbortedError("the backup came from a member that is behind");
   }
@@ -90,50 +90,50 @@ class LiveImport {
 
   absl::Status DownloadTo(const std::string& path) {
     const OnProgress progress = ending_ ? IgnoreProgress : Reporter();
-    return DownloadBackup(*client_, path, absl::InfiniteDuration(), progress).status();
+    return DownloadSnapshot(*client_, path, absl::InfiniteDuration(), progress).status();
   }
 
   absl::StatusOr<SnapshotInfo> Follow(const std::string& target) {
     Say("Importing the backup.");
-    ASSIGN_OR_RETURN(SnapshotInfo backup, std::exchange(backup_, nullptr)(target));
+    ASSIGN_OR_RETURN(SnapshotInfo snapshot, std::exchange(extract_, nullptr)(target));
     RETURN_IF_ERROR(RemoveFile(env_, download_));
     ASSIGN_OR_RETURN(state_, StateBuilder::Open(env_, target));
     ASSIGN_OR_RETURN(const Mvcc* store, state_->Read());
     ASSIGN_OR_RETURN(users_, UsersOf(store->Latest()));
-    for (const std::string& warning : std::exchange(backup.warnings, {})) Say(warning + ".");
+    for (const std::string& warning : std::exchange(snapshot.warnings, {})) Say(warning + ".");
     RETURN_IF_ERROR(feed_->status());
     Say("Following the changes. To finish, stop all clients that write, and then press Ctrl-C.");
     RETURN_IF_ERROR(AppendUntilInterrupt());
 
     ending_ = true;
     Say("Finishing.");
-    RETURN_IF_ERROR(Patiently(&LiveImport::CatchUpWithLeases));
-    RETURN_IF_ERROR(Patiently(&LiveImport::CheckUsers));
-    RETURN_IF_ERROR(Patiently(&LiveImport::RepeatCompaction));
+    RETURN_IF_ERROR(WithRetries(&LiveImport::CatchUpWithLeases));
+    RETURN_IF_ERROR(WithRetries(&LiveImport::CheckUsers));
+    RETURN_IF_ERROR(WithRetries(&LiveImport::RepeatCompaction));
     Revision latest = 0;
-    RETURN_IF_ERROR(Patiently([&latest](LiveImport& self) {
+    RETURN_IF_ERROR(WithRetries([&latest](LiveImport& self) {
       ASSIGN_OR_RETURN(latest, self.source_.LatestRevision());
       return absl::OkStatus();
     }));
-    const uint64_t cluster_id = backup.header.cluster_id;
-    backup.checksums = Checksums::kSmallFiles;
-    ASSIGN_OR_RETURN(backup.header, state_->Finish(backup.checksums));
-    backup.header.cluster_id = cluster_id;
+    const uint64_t cluster_id = snapshot.header.cluster_id;
+    snapshot.checksums = Checksums::kSmallFiles;
+    ASSIGN_OR_RETURN(snapshot.header, state_->Finish(snapshot.checksums));
+    snapshot.header.cluster_id = cluster_id;
     // Two runs may end with different leases at one revision, so they must not count as the same
     // backup. The manifest covers the random id of the database.
-    backup.sha256 = HexSha256(EncodeManifest(backup.header.manifest));
-    if (latest > backup.header.revision) {
-      backup.warnings.push_back(fmt::format(
+    snapshot.sha256 = HexSha256(EncodeManifest(snapshot.header.manifest));
+    if (latest > snapshot.header.revision) {
+      snapshot.warnings.push_back(fmt::format(
           "the source has gone on to revision {}, and those changes are not restored. That does no "
           "harm if leases have expired. If a client still writes, its writes would be lost: then "
           "stop it, empty the data directory, and run the command again",
           latest));
     }
-    return backup;
+    return snapshot;
   }
 
   // Repeats a step of the end while the source is slow, because a failure discards all the work.
-  absl::Status Patiently(const std::function<absl::Status(LiveImport&)>& step) {
+  absl::Status WithRetries(const std::function<absl::Status(LiveImport&)>& step) {
     const Clock::time_point until = Clock::now() + kStallMax;
     for (;;) {
       absl::Status status = step(*this);
@@ -297,7 +297,7 @@ class LiveImport {
   const std::string download_;
   ProgressLine line_;
   std::unique_ptr<ChangeFeed> feed_;
-  SnapshotExtractor backup_;
+  SnapshotExtractor extract_;
   std::optional<StateBuilder> state_;
   Users users_;  // Of the backup.
   bool ending_ = false;
@@ -322,11 +322,11 @@ absl::StatusOr<SnapshotInfo> FollowIntoRestore(const Session& session, const std
     const absl::StatusOr<std::unique_ptr<client::Client>> client = ConnectToOne(session);
     absl::Status why = client.status();
     if (client.ok()) {
-      LiveImport follower(session, client->get(), data_dir);
-      absl::StatusOr<SnapshotInfo> backup = PrepareRestore(
-          OwnerEnv(), std::bind_front(&LiveImport::Read, &follower), data_dir, {}, initial_cluster);
-      if (backup.ok()) return backup;
-      why = backup.status();
+      LiveImport importer(session, client->get(), data_dir);
+      absl::StatusOr<SnapshotInfo> snapshot = PrepareRestore(
+          OwnerEnv(), std::bind_front(&LiveImport::Read, &importer), data_dir, {}, initial_cluster);
+      if (snapshot.ok()) return snapshot;
+      why = snapshot.status();
     } else if (attempt == 1) {
       return NothingRestored(why);  // The address or the login is probably wrong.
     }

@@ -20,7 +20,7 @@ namespace {
 
 constexpr std::string_view kBumpDefault = "1000000000";
 
-absl::StatusOr<RestoreOptions> OrderOf(const Arguments& arguments, bool follows) {
+absl::StatusOr<RestoreOptions> RestoreOptionsFrom(const Arguments& arguments, bool follows) {
   const int64_t bump =
       follows && !arguments.Given(&Options::bump_revision) ? 0 : arguments.bump_revision;
   const bool mark = arguments.Given(&Options::mark_compacted) ? arguments.mark_compacted : bump > 0;
@@ -88,7 +88,7 @@ std::vector<Flag> RestoreFlags(std::vector<Flag> further) {
 
 Outcome RunRestore(const Arguments& arguments, RestoreSource source, const Restore& restore) {
   const bool follows = source == RestoreSource::kRunningEtcd;
-  ASSIGN_OR_RETURN(RestoreOptions order, OrderOf(arguments, follows));
+  ASSIGN_OR_RETURN(RestoreOptions options, RestoreOptionsFrom(arguments, follows));
   const std::string& list = arguments.initial_cluster;
   std::vector<ListedMember> members;
   if (const absl::Status read = ReadMemberList(list, members); !list.empty() && !read.ok()) {
@@ -102,16 +102,17 @@ Outcome RunRestore(const Arguments& arguments, RestoreSource source, const Resto
   if (!lock.ok()) return Fail(kError, Message(lock.status()));
   ClearUnfinishedRestore(data_dir);
   const bool awaited = IsRestoreRequested(OwnerEnv(), data_dir).value_or(false);
-  const absl::StatusOr<SnapshotInfo> backup = restore(data_dir, order);
-  if (!backup.ok()) return Fail(kError, Message(backup.status()));
-  for (const std::string& warning : backup->warnings) Warn(warning);
-  const SnapshotFileHeader& header = backup->header;
-  const Revision next = header.revision + static_cast<Revision>(order.BumpFor(header.revision)) + 1;
-  if (next <= order.above) {
+  const absl::StatusOr<SnapshotInfo> snapshot = restore(data_dir, options);
+  if (!snapshot.ok()) return Fail(kError, Message(snapshot.status()));
+  for (const std::string& warning : snapshot->warnings) Warn(warning);
+  const SnapshotFileHeader& header = snapshot->header;
+  const Revision next =
+      header.revision + static_cast<Revision>(options.BumpFor(header.revision)) + 1;
+  if (next <= options.above) {
     Warn(
         fmt::format("a cluster under this URL has reached revision {}, so its clients will miss "
                     "changes; restart them, or restore again without --bump-revision=0",
-                    order.above));
+                    options.above));
   }
   std::string text =
       fmt::format("Restored {} keys at revision {} of {} into {}; the next revision will be {}.\n",
@@ -121,8 +122,8 @@ Outcome RunRestore(const Arguments& arguments, RestoreSource source, const Resto
                        {"revision", header.revision},
                        {"next_revision", next}};
   if (!follows && source != RestoreSource::kBackup) {
-    text += fmt::format("The backup has the SHA-256 {}.\n", backup->sha256);
-    fields.emplace_back("sha256", backup->sha256);
+    text += fmt::format("The backup has the SHA-256 {}.\n", snapshot->sha256);
+    fields.emplace_back("sha256", snapshot->sha256);
     if (!arguments.Given(&Options::bump_revision)) {
       text += fmt::format(
           "If an earlier restore or recovery has served clients since this backup, these clients "

@@ -17,8 +17,8 @@ std::vector<Flag> RestoreFlags(std::vector<Flag> further);
 
 enum class RestoreSource { kFile, kStandardInput, kRunningEtcd, kBackup };
 // It may set RestoreOptions::above.
-using Restore =
-    std::function<absl::StatusOr<SnapshotInfo>(const std::string& data_dir, RestoreOptions& order)>;
+using Restore = std::function<absl::StatusOr<SnapshotInfo>(const std::string& data_dir,
+                                                           RestoreOptions& options)>;
 // Checks the flags, locks the data directory, calls `restore`, and prints the result.
 Outcome RunRestore(const Arguments& arguments, RestoreSource source, const Restore& restore);
 

@@ -290,7 +290,7 @@ class Revert {
     const auto answer = client_->CallAndWait(client::kTxn, request, session_.call_options());
     const absl::Status& status = answer.status;
     // The transaction exceeds a limit, or one of its leases has just expired.
-    if (writes.size() > 1 && answer.fate == client::WriteOutcome::kNotDone &&
+    if (writes.size() > 1 && answer.outcome == client::WriteOutcome::kNotDone &&
         (absl::IsInvalidArgument(status) || absl::IsResourceExhausted(status) ||
          absl::IsNotFound(status))) {
       RETURN_IF_ERROR(Send(writes.first(writes.size() / 2)));

@@ -89,7 +89,7 @@ Outcome SaveSnapshot(const Arguments& arguments) {
                                      ? session.call_options().timeout
                                      : absl::InfiniteDuration();
   const SnapshotSource source = ChooseSnapshotSource(session);
-  const auto version = DownloadBackup(*source.client, path, timeout, ProgressLine().Reporter());
+  const auto version = DownloadSnapshot(*source.client, path, timeout, ProgressLine().Reporter());
   if (!FlushOutput().ok()) return kInputOutput;  // main() reports the error.
   if (!version.ok()) return Fail(kInterrupted, Message(version.status()));
   if (source.warning) Warn(*source.warning);
@@ -100,25 +100,25 @@ Outcome SaveSnapshot(const Arguments& arguments) {
   return kOk;
 }
 
-Outcome ShowBackupStatus(const Arguments& arguments) {
+Outcome ShowSnapshotStatus(const Arguments& arguments) {
   if (arguments.rest.size() != 1)
     return InvalidArgument("snapshot status requires exactly one argument");
   ASSIGN_OR_RETURN(const Session session, Session::OpenOffline(arguments));
-  RETURN_IF_ERROR(session.CanShow(BackupStatus()));
+  RETURN_IF_ERROR(session.CanShow(SnapshotStatus()));
   const std::string& path = arguments.rest.front();
   if (IsEtcdFile(rocksdb::Env::Default(), path)) {
     return Fail(kError, fmt::format("{} is a file of etcd; \"etcdutl snapshot status\" describes "
                                     "it, and \"kvctl snapshot restore\" takes it",
                                     path));
   }
-  absl::StatusOr<SnapshotInfo> backup =
+  absl::StatusOr<SnapshotInfo> snapshot =
       ReadSnapshotFile(rocksdb::Env::Default(), path, SumCheck::kYes);
-  if (!backup.ok()) return Fail(kError, Message(backup.status()));
-  const BackupStatus status{.hash = backup->crc32c,
-                            .revision = backup->header.revision,
-                            .keys = backup->header.keys,
-                            .bytes = backup->bytes,
-                            .version = std::string(kSnapshotFileVersion)};
+  if (!snapshot.ok()) return Fail(kError, Message(snapshot.status()));
+  const SnapshotStatus status{.hash = snapshot->crc32c,
+                              .revision = snapshot->header.revision,
+                              .keys = snapshot->header.keys,
+                              .bytes = snapshot->bytes,
+                              .version = std::string(kSnapshotFileVersion)};
   Print(*Show(status, session.style()));
   return kOk;
 }
@@ -145,15 +145,15 @@ absl::Status SpoolStandardInput(const std::string& path, ProgressLine& line) {
 }
 
 absl::StatusOr<SnapshotInfo> RestoreFile(const Arguments& arguments, const std::string& data_dir,
-                                         const RestoreOptions& order) {
+                                         const RestoreOptions& restore_options) {
   rocksdb::Env* const env = OwnerEnv();
   ProgressLine line;
   const auto restore = [&](const std::string& path) {
     const ImportOptions options{.check = arguments.skip_hash_check ? SumCheck::kNo : SumCheck::kYes,
-                                .history = !order.mark_compacted,
+                                .history = !restore_options.mark_compacted,
                                 .progress = line.Reporter()};
     return PrepareRestore(env, backup::WithVersionCheck(OpenSnapshotFile(env, path, options)),
-                          data_dir, order, arguments.initial_cluster);
+                          data_dir, restore_options, arguments.initial_cluster);
   };
   if (arguments.rest.front() != "-") return restore(arguments.rest.front());
 
@@ -162,9 +162,9 @@ absl::StatusOr<SnapshotInfo> RestoreFile(const Arguments& arguments, const std::
   RETURN_IF_ERROR(BeginRestore(env, data_dir).status());
   const std::string spooled = fmt::format("{}/{}", data_dir, kRestoreDownloadFile);
   const absl::Status received = SpoolStandardInput(spooled, line);
-  absl::StatusOr<SnapshotInfo> backup = received.ok() ? restore(spooled) : received;
+  absl::StatusOr<SnapshotInfo> snapshot = received.ok() ? restore(spooled) : received;
   RemoveFile(env, spooled).IgnoreError();
-  return backup;
+  return snapshot;
 }
 
 absl::StatusOr<SnapshotInfo> RestoreFollowing(Arguments arguments, const std::string& data_dir) {
@@ -220,15 +220,15 @@ Outcome ConvertSnapshot(const Arguments& arguments) {
   CreatePrivateFiles();
   CatchInterrupts();  // So that the temporary files are removed.
   ProgressLine line;
-  const auto backup = ConvertToEtcd(OwnerEnv(), path, target, line.Reporter());
-  if (!backup.ok()) return Fail(kError, Message(backup.status()));
-  for (const std::string& warning : backup->warnings) Warn(warning);
+  const auto snapshot = ConvertToEtcd(OwnerEnv(), path, target, line.Reporter());
+  if (!snapshot.ok()) return Fail(kError, Message(snapshot.status()));
+  for (const std::string& warning : snapshot->warnings) Warn(warning);
   PrintResult(
       arguments,
       fmt::format("Converted {} keys at revision {} into {}.\n"
                   "Next: run \"etcdutl snapshot restore {}\" for each member of etcd.\n",
-                  backup->header.keys, backup->header.revision, target, target),
-      {{"file", target}, {"keys", backup->header.keys}, {"revision", backup->header.revision}});
+                  snapshot->header.keys, snapshot->header.revision, target, target),
+      {{"file", target}, {"keys", snapshot->header.keys}, {"revision", snapshot->header.revision}});
   return kOk;
 }
 
@@ -287,7 +287,7 @@ Command SnapshotCommand() {
                        .text =
                            "Columns: hash, revision, total keys, total size, version, as in "
                            "etcdutl.",
-                       .run = ShowBackupStatus};
+                       .run = ShowSnapshotStatus};
   const Command convert{
       .name = "convert",
       .summary = "Converts a backup of kvd to a backup of etcd",

@@ -429,7 +429,7 @@ std::optional<std::string> Show(const std::vector<EndpointHash>& list, const Sty
   return ShowList(text, style);
 }
 
-std::optional<std::string> Show(const BackupStatus& s, const Style& style) {
+std::optional<std::string> Show(const SnapshotStatus& s, const Style& style) {
   if (style.format == Format::kJson) {
     return fmt::format(
         "{{\"hash\":{},\"revision\":{},\"totalKey\":{},\"totalSize\":{},\"version\":{}}}\n", s.hash,

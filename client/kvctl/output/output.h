@@ -55,7 +55,7 @@ struct EndpointHash {
 };
 
 // The contents of a backup file, with the columns of `etcdutl snapshot status`.
-struct BackupStatus {
+struct SnapshotStatus {
   uint32_t hash = 0;
   int64_t revision = 0;
   int64_t keys = 0;
@@ -119,6 +119,6 @@ std::optional<std::string> Show(const Change& change, const Style& style);
 std::optional<std::string> Show(const std::vector<EndpointHealth>& list, const Style& style);
 std::optional<std::string> Show(const std::vector<EndpointStatus>& list, const Style& style);
 std::optional<std::string> Show(const std::vector<EndpointHash>& list, const Style& style);
-std::optional<std::string> Show(const BackupStatus& status, const Style& style);
+std::optional<std::string> Show(const SnapshotStatus& status, const Style& style);
 
 }  // namespace kv::kvctl

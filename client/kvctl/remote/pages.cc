@@ -97,7 +97,7 @@ client::Answer<pb::DeleteRangeResponse> DeleteInParts(client::Client* client,
     const auto found = client->CallAndWait(client::kRange, first, call);
     if (!found.ok()) {
       whole.status = found.status;
-      whole.fate = client::WriteOutcome::kNotDone;
+      whole.outcome = client::WriteOutcome::kNotDone;
       whole.endpoint = found.endpoint;
       return whole;
     }

@@ -180,7 +180,7 @@ TEST_CASE("a write is retried only if it was certainly not carried out") {
   struct Case {
     Code code;
     const char* text;
-    WriteOutcome fate;
+    WriteOutcome outcome;
     bool retry;
   };
   const Case cases[] = {
@@ -211,9 +211,9 @@ TEST_CASE("a write is retried only if it was certainly not carried out") {
   for (const Case& c : cases) {
     INFO(c.text);
     Verdict verdict = Judge(Kind::kWrite, c.code, c.text);
-    CHECK(verdict.fate == c.fate);
+    CHECK(verdict.outcome == c.outcome);
     CHECK(verdict.retry == c.retry);
-    CHECK_FALSE((verdict.retry && verdict.fate != WriteOutcome::kNotDone));
+    CHECK_FALSE((verdict.retry && verdict.outcome != WriteOutcome::kNotDone));
   }
 }
 
@@ -285,7 +285,7 @@ TEST_CASE("a write with an unknown outcome is sent once and reported") {
   Client client(To({first.endpoint(), second.endpoint()}));
   auto answer = client.CallAndWait(kPut, pb::PutRequest(), kPatient);
   CHECK(answer.status.code() == Code::kUnavailable);
-  CHECK(answer.fate == WriteOutcome::kUnknown);
+  CHECK(answer.outcome == WriteOutcome::kUnknown);
   CHECK(answer.endpoint == first.endpoint());
   CHECK(first.puts + second.puts == 1);
   // The next call starts at the other endpoint.
@@ -299,7 +299,7 @@ TEST_CASE("a write that was refused before it was carried out is retried") {
   Client client(To({server.endpoint()}));
   auto answer = client.CallAndWait(kPut, pb::PutRequest(), kPatient);
   CHECK(answer.ok());
-  CHECK(answer.fate == WriteOutcome::kDone);
+  CHECK(answer.outcome == WriteOutcome::kDone);
   CHECK(server.puts == 3);
 }
 
@@ -320,11 +320,11 @@ TEST_CASE(
   Client client(options);
   auto put = client.CallAndWait(kPut, pb::PutRequest(), kPatient);
   CHECK(put.status.code() == Code::kUnavailable);
-  CHECK(put.fate == WriteOutcome::kNotDone);
+  CHECK(put.outcome == WriteOutcome::kNotDone);
   for (const std::string& endpoint : dead) {
     CHECK(std::string(put.status.message()).find(endpoint) != std::string::npos);
   }
-  CHECK(client.CallAndWait(kRange, pb::RangeRequest(), kPatient).fate == WriteOutcome::kNotDone);
+  CHECK(client.CallAndWait(kRange, pb::RangeRequest(), kPatient).outcome == WriteOutcome::kNotDone);
 }
 
 // The error of a put to this endpoint.
@@ -423,7 +423,7 @@ TEST_CASE("a wrong password fails the call before it is sent") {
   Client client(options);
   auto answer = client.CallAndWait(kPut, pb::PutRequest(), kPatient);
   CHECK(answer.status.code() == Code::kInvalidArgument);
-  CHECK(answer.fate == WriteOutcome::kNotDone);
+  CHECK(answer.outcome == WriteOutcome::kNotDone);
   CHECK(server.puts == 0);
 }
 

@@ -186,7 +186,7 @@ TEST_CASE("health shows the duration or the error") {
 }
 
 TEST_CASE("the status of a backup has etcdutl's columns") {
-  const BackupStatus status{
+  const SnapshotStatus status{
       .hash = 0xe34b6f, .revision = 41, .keys = 7, .bytes = 20480, .version = "kvd-1"};
   CHECK(*Show(status, {.format = Format::kSimple}) == "e34b6f, 41, 7, 20 kB, kvd-1\n");
   CHECK(*Show(status, {.format = Format::kJson}) ==

@@ -33,7 +33,7 @@ std::optional<absl::Duration> ParseDuration(std::string_view text);
 std::optional<absl::Duration> ParseDurationOrDays(std::string_view text);
 
 std::string_view Trim(std::string_view text);  // Removes white space at both ends.
-// The root directory keeps its slash.
+// Removes the slashes at the end of a path. The root directory keeps its slash.
 std::string_view WithoutTrailingSlashes(std::string_view path);
 std::vector<std::string> Split(std::string_view text, char separator);
 // The items between commas, trimmed, without empty ones.
@@ -53,7 +53,7 @@ struct Rune {
   size_t bytes = 1;
   bool valid = false;  // If false, `point` is the first byte.
 };
-Rune FirstRune(std::string_view text);  // `text` is not empty.
+Rune FirstRune(std::string_view text);  // `text` must not be empty.
 // The length of the longest prefix that is valid UTF-8.
 size_t Utf8Bytes(std::string_view text);
 

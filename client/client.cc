@@ -73,7 +73,7 @@ absl::Status ToStatus(const grpc::Status& status) {
   const auto code = static_cast<Code>(status.error_code());
   std::string text = status.error_message();
   if (!status.ok() && text.empty()) {
-    // The gRPC library answers so if the port has no such service, as on kvd's peer port.
+    // The gRPC library sends no message if the port has no such service, as on kvd's peer port.
     text = code == Code::kUnimplemented
                ? "the server does not offer the etcd API on this port; use the client port of a "
                  "member (2379 by default), not its peer port"
@@ -136,7 +136,7 @@ std::string Reason(const grpc::Status& status) {
 }
 
 struct Target {
-  std::string address;  // In the syntax of gRPC.
+  std::string address;  // The address in the syntax of gRPC.
   Url url;
   bool tls = false;
 };
@@ -198,7 +198,7 @@ std::string TargetInHostsFile(const Url& url) {
       return absl::EqualsIgnoreCase(name, url.host);
     };
     if (words.empty() || std::none_of(words.begin() + 1, words.end(), is_host)) continue;
-    // A target has one family. gRPC connects to a mapped IPv4 address also on a host without IPv6.
+    // A target has one address family. A mapped IPv4 address works even on a host without IPv6.
     if (in6_addr parsed{}; inet_pton(AF_INET, words[0].c_str(), &parsed) == 1) {
       addresses.push_back(fmt::format("[::ffff:{}]:{}", words[0], url.port));
     } else if (inet_pton(AF_INET6, words[0].c_str(), &parsed) == 1) {
@@ -248,7 +248,7 @@ Verdict Judge(Kind kind, Code code, std::string_view text) {
     case Code::kDataLoss:  // "corrupt cluster": the CORRUPT alarm rejects all writes.
       return {.outcome = WriteOutcome::kNotDone, .retry = false};
     case Code::kUnavailable:
-      // Refused before anything was appended to the log.
+      // The server sends these errors before it appends anything to the log.
       if (text == api::Error::kNoLeader.text)
         return {.outcome = WriteOutcome::kNotDone, .retry = true};
       if (text.starts_with(kNoMemberHere))
@@ -257,7 +257,7 @@ Verdict Judge(Kind kind, Code code, std::string_view text) {
           text == api::Error::kDamagedMember.text) {
         return {.outcome = WriteOutcome::kNotDone, .retry = true};
       }
-      // gRPC found no connection to send it on: the server closed the last one a moment before.
+      // gRPC has not sent the request, because the server had just closed the connection.
       if (text.starts_with(kNoConnection))
         return {.outcome = WriteOutcome::kNotDone, .retry = true};
       if (text == api::Error::kUnhealthy.text)
@@ -284,7 +284,7 @@ class Client::Endpoint {
   // Starts to connect if there is no connection.
   bool Connected() { return channel_->GetState(true) == GRPC_CHANNEL_READY; }
   grpc::GenericStub& stub() { return stub_; }
-  // Blocks; see AskWhyClientIsRefused.
+  // Returns the recent result of AskWhyClientIsRefused, or blocks to get a new one.
   std::optional<std::string> WhyRefused(const Options& options) {
     std::lock_guard lock(mutex_);
     if (Clock::now() >= ask_again_) {
@@ -301,7 +301,7 @@ class Client::Endpoint {
   const std::shared_ptr<grpc::Channel> channel_;
   grpc::GenericStub stub_;
 
-  std::mutex mutex_;  // Guards what follows.
+  std::mutex mutex_;  // Guards the fields below.
   Clock::time_point ask_again_;
   std::optional<std::string> refusal_;
 };
@@ -311,10 +311,10 @@ struct Client::State {
   std::vector<std::unique_ptr<Endpoint>> endpoints;
   std::atomic<size_t> current = 0;  // The endpoint that calls start with.
 
-  std::mutex mutex;  // Guards what follows.
+  std::mutex mutex;  // Guards the fields below.
   std::string token;
   bool authentication_off = false;  // A server reported that authentication is disabled.
-  size_t calls = 0;                 // In flight.
+  size_t calls = 0;                 // The number of calls in flight.
   std::condition_variable drained;
 
   void Failed(size_t endpoint) {
@@ -366,8 +366,8 @@ class Client::Attempts : public std::enable_shared_from_this<Client::Attempts> {
         maybe_refused_(state->endpoints.size()),
         done_(std::move(done)) {}
 
-  // The client is destroyed only after this. If a gRPC thread releases the last reference to a
-  // channel, it waits for itself. A context holds a reference, so it is destroyed first.
+  // ~Client waits for this destructor. A gRPC thread that releases the last reference to a channel
+  // deadlocks, so the context, which holds a reference, is destroyed first.
   ~Attempts() {
     sent_.reset();
     alarm_.reset();
@@ -486,14 +486,14 @@ class Client::Attempts : public std::enable_shared_from_this<Client::Attempts> {
       reasons_[at_] = Reason(status);
       return;
     }
-    // A server with TLS does this to a client without it, and the other way round.
+    // The server closes the connection if only one side uses TLS.
     reasons_[at_] =
         std::string("the server closed the connection; if it ") +
         (endpoint().tls() ? "does not use TLS, write http://" : "uses TLS, write https://") +
         " before the endpoint";
   }
 
-  // Only for a call that has failed at all endpoints, because it would delay a failover.
+  // Asks why handshakes were refused. This is slow, so it runs only after all endpoints failed.
   void FindRefusals() {
     for (size_t i = 0; i < reasons_.size(); ++i) {
       if (!maybe_refused_[i]) continue;
@@ -592,7 +592,7 @@ class Client::Attempts : public std::enable_shared_from_this<Client::Attempts> {
     grpc::ByteBuffer response;
   };
 
-  // Constant after construction.
+  // These fields are constant after construction.
   State* const state_;
   const char* const path_;
   const Kind kind_;
@@ -600,7 +600,7 @@ class Client::Attempts : public std::enable_shared_from_this<Client::Attempts> {
   const std::chrono::nanoseconds attempt_timeout_;
   const Clock::time_point deadline_;
 
-  // Used by one callback at a time.
+  // Only one callback at a time uses these fields.
   Clock::time_point connect_until_;
   size_t at_;         // The endpoint in use.
   size_t tried_ = 0;  // Endpoints tried in this round.
@@ -608,9 +608,9 @@ class Client::Attempts : public std::enable_shared_from_this<Client::Attempts> {
   bool timed_out_once_ =
       false;  // An attempt timed out, so the next one gets all the remaining time.
   bool renewed_token_ = false;
-  bool send_password_ = false;        // With the next request only.
+  bool send_password_ = false;        // Whether the next request carries the password.
   std::vector<std::string> reasons_;  // The last error of each endpoint.
-  std::vector<bool> maybe_refused_;   // It may stand for a refused TLS handshake.
+  std::vector<bool> maybe_refused_;   // Whether that error may be a refused TLS handshake.
   std::unique_ptr<grpc::Alarm> alarm_;
   std::unique_ptr<Sent> sent_;
   Done<std::string> done_;
@@ -640,7 +640,7 @@ Client::Client(Options options) : state_(std::make_unique<State>()) {
   state_->options = std::move(options);
   for (const std::string& endpoint : state_->options.endpoints) {
     auto target = ParseEndpoint(endpoint, state_->options.tls);
-    if (!target.ok()) continue;  // Check() reports it.
+    if (!target.ok()) continue;  // Check() reports invalid endpoints.
     state_->endpoints.push_back(
         std::make_unique<Endpoint>(endpoint, *target, OpenChannel(state_->options, *target)));
   }
@@ -687,7 +687,7 @@ struct Client::Stream::Call {
   grpc::Status status;
   bool finished = false;
 
-  std::mutex mutex;  // Guards what follows, and Write.
+  std::mutex mutex;  // Guards the fields below, and calls of Write.
   std::deque<std::string> waiting;
   bool writing = false;
   bool over = false;
@@ -769,7 +769,7 @@ Answer<std::string> Client::StreamBytesAndWait(
   const Clock::time_point deadline = Clock::now() + Clamp(options.timeout);
   const Clock::time_point begun_by =
       std::min<Clock::time_point>(deadline, Clock::now() + kBeginMax);
-  std::string last_error;  // Of an attempt that was repeated.
+  std::string last_error;  // The error of the last attempt that was retried.
   const auto answer = [&last_error](absl::Status status, const std::string& endpoint) {
     if (absl::IsDeadlineExceeded(status) && !last_error.empty()) {
       status = absl::DeadlineExceededError("context deadline exceeded; last error: " + last_error);
@@ -783,7 +783,7 @@ Answer<std::string> Client::StreamBytesAndWait(
     // Finds an endpoint that answers, and gets a token if needed.
     CallOptions left = options;
     left.timeout = absl::FromChrono(begun_by - Clock::now());
-    left.diagnose = false;  // StreamAndWait does it.
+    left.diagnose = false;  // StreamAndWait runs the diagnosis.
     const Answer<pb::StatusResponse> ready = CallAndWait(kStatus, pb::StatusRequest(), left);
     if (!ready.ok()) return answer(ready.status, ready.endpoint);
 

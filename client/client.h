@@ -31,30 +31,30 @@
 namespace kv::client {
 
 struct Options {
-  // "host:port", "http://host:port", "https://host:port" or "unix:/path". At least one.
+  // At least one endpoint: "host:port", "http://host:port", "https://host:port" or "unix:/path".
   std::vector<std::string> endpoints;
   // How long a call tries to connect, over all endpoints together, while connections are refused.
   // A server that is only slow to accept gets the whole timeout of the call.
   absl::Duration dial_timeout = absl::Seconds(2);
-  absl::Duration keepalive_time =
-      absl::Seconds(10);  // At least 10 s is used: servers reject faster pings.
+  // The client uses at least 10 s, because servers reject faster pings.
+  absl::Duration keepalive_time = absl::Seconds(10);
   absl::Duration keepalive_timeout = absl::Seconds(6);
   int send_bytes_max = 2 * 1024 * 1024;
-  int receive_bytes_max = 0;  // 0: no limit.
+  int receive_bytes_max = 0;  // 0 means no limit.
 
   // Use TLS for endpoints without a scheme. Endpoints with https:// always use it.
   bool tls = false;
   bool skip_verify = false;  // Accept any server certificate.
-  std::string ca_pem;        // Empty: the CA certificates of the system.
+  std::string ca_pem;        // If empty, the client trusts the CAs of the system.
   std::string cert_pem;      // The client certificate; needs key_pem.
   std::string key_pem;
-  // The name that certificates of servers must be valid for. Empty: the host of the endpoint.
+  // The name that server certificates must be valid for. The default is the endpoint's host.
   std::string server_name;
 
-  std::string user;  // Empty: no authentication. Otherwise the client requests a token when needed.
+  std::string user;  // If set, the client logs in as this user when it needs a token.
   std::string password;
   std::string token;  // A token to use instead of user and password.
-  // Without user and token: the error to report if the server requires a login. Empty: its own.
+  // If set, this text replaces the server's error about a missing login.
   std::string why_no_login;
 
   // Looks for the cause of an error, after CallAndWait or StreamAndWait has failed. It runs on the
@@ -64,9 +64,9 @@ struct Options {
 
 // Whether a call was carried out.
 enum class WriteOutcome {
-  kDone,     // Carried out; the response is valid.
-  kNotDone,  // Certainly not carried out.
-  kUnknown,  // It may have been carried out, or may still be.
+  kDone,     // The call was carried out, and the response is valid.
+  kNotDone,  // The call was certainly not carried out.
+  kUnknown,  // The call may have been carried out, or may still be.
 };
 
 template <typename Response>
@@ -74,7 +74,7 @@ struct Answer {
   absl::Status status = {};
   WriteOutcome outcome = WriteOutcome::kUnknown;
   Response response = {};
-  std::string endpoint = {};  // The one that answered or failed last; may be empty if diagnosed.
+  std::string endpoint = {};  // The last endpoint that was tried. May be empty after a diagnosis.
 
   bool ok() const { return status.ok(); }
 };
@@ -83,12 +83,11 @@ template <typename Response>
 using Done = absl::AnyInvocable<void(Answer<Response>) &&>;
 
 struct CallOptions {
-  absl::Duration timeout = absl::Seconds(5);  // Of the whole call, including retries.
-  // Of the first attempt of a read. If the server does not answer in this time, the next endpoint
-  // gets all the remaining time. Writes ignore it.
+  absl::Duration timeout = absl::Seconds(5);  // The timeout of the whole call, including retries.
+  // The timeout of a read's first attempt. After it, the next endpoint gets all the remaining time.
+  // Writes ignore this timeout.
   absl::Duration attempt_timeout = absl::InfiniteDuration();
-  // Whether Options::diagnose runs. It adds to the timeout, so a call that will be retried or must
-  // end in time does without.
+  // Whether Options::diagnose runs after a failure. Its time is not part of the timeout.
   bool diagnose = true;
 };
 
@@ -112,7 +111,7 @@ inline constexpr Method<pb::PutRequest, pb::PutResponse> kPut{"/etcdserverpb.KV/
 inline constexpr Method<pb::DeleteRangeRequest, pb::DeleteRangeResponse> kDeleteRange{
     "/etcdserverpb.KV/DeleteRange", Kind::kWrite};
 inline constexpr Method<pb::TxnRequest, pb::TxnResponse> kTxn{"/etcdserverpb.KV/Txn", Kind::kWrite};
-// For transactions without puts and deletes.
+// Use this method for transactions without puts and deletes.
 inline constexpr Method<pb::TxnRequest, pb::TxnResponse> kReadOnlyTxn{"/etcdserverpb.KV/Txn",
                                                                       Kind::kRead};
 inline constexpr Method<pb::CompactionRequest, pb::CompactionResponse> kCompact{
@@ -121,14 +120,14 @@ inline constexpr Method<pb::LeaseGrantRequest, pb::LeaseGrantResponse> kLeaseGra
     "/etcdserverpb.Lease/LeaseGrant", Kind::kWrite};
 inline constexpr Method<pb::LeaseRevokeRequest, pb::LeaseRevokeResponse> kLeaseRevoke{
     "/etcdserverpb.Lease/LeaseRevoke", Kind::kWrite};
-// For StreamAndWait: one request renews the lease once. It may be repeated.
+// Use this method with StreamAndWait. One request renews the lease once, and may be retried.
 inline constexpr Method<pb::LeaseKeepAliveRequest, pb::LeaseKeepAliveResponse> kLeaseKeepAlive{
     "/etcdserverpb.Lease/LeaseKeepAlive", Kind::kRead};
 inline constexpr Method<pb::LeaseTimeToLiveRequest, pb::LeaseTimeToLiveResponse> kLeaseTimeToLive{
     "/etcdserverpb.Lease/LeaseTimeToLive", Kind::kRead};
 inline constexpr Method<pb::LeaseLeasesRequest, pb::LeaseLeasesResponse> kLeaseLeases{
     "/etcdserverpb.Lease/LeaseLeases", Kind::kRead};
-// Both may be repeated if the lease is not 0, because a lease has only one place in the queue.
+// Lock and Campaign may be retried if the lease is not 0, because a lease is queued only once.
 inline constexpr Method<v3lockpb::LockRequest, v3lockpb::LockResponse> kLock{"/v3lockpb.Lock/Lock",
                                                                              Kind::kRead};
 inline constexpr Method<v3electionpb::CampaignRequest, v3electionpb::CampaignResponse> kCampaign{
@@ -141,7 +140,7 @@ inline constexpr Method<pb::HashKVRequest, pb::HashKVResponse> kHashKV{
     "/etcdserverpb.Maintenance/HashKV", Kind::kRead};
 inline constexpr Method<pb::SnapshotRequest, pb::SnapshotResponse> kSnapshot{
     "/etcdserverpb.Maintenance/Snapshot", Kind::kRead};
-// Only for the action GET.
+// Use this method only for the action GET.
 inline constexpr Method<pb::AlarmRequest, pb::AlarmResponse> kAlarmGet{
     "/etcdserverpb.Maintenance/Alarm", Kind::kRead};
 inline constexpr Method<pb::MemberAddRequest, pb::MemberAddResponse> kMemberAdd{
@@ -163,7 +162,7 @@ inline constexpr Method<pb::DowngradeRequest, pb::DowngradeResponse> kDowngrade{
 inline constexpr Method<pb::AuthenticateRequest, pb::AuthenticateResponse> kAuthenticate{
     "/etcdserverpb.Auth/Authenticate", Kind::kRead};
 
-// The meaning of the error of a sent call.
+// What an error says about a request that was sent.
 struct Verdict {
   WriteOutcome outcome = WriteOutcome::kUnknown;
   bool retry = false;  // A retry is safe and may succeed.
@@ -178,9 +177,8 @@ class Client {
   struct State;
 
  public:
-  // InvalidArgument if there is no endpoint, an endpoint cannot be parsed, or a certificate or the
-  // token cannot be used. Call it before the constructor, which ignores such endpoints. Neither
-  // connects.
+  // Returns InvalidArgument for a missing or invalid endpoint, certificate or token. Call it before
+  // the constructor, which ignores invalid endpoints. Neither function connects.
   static absl::Status Check(const Options& options);
   // Whether `endpoint` uses TLS, or is one of the endpoints in `options`, however it is written.
   static bool IsEncryptedOrListed(const Options& options, const std::string& endpoint);
@@ -236,9 +234,9 @@ class Client {
     Stream(const Stream&) = delete;
     Stream& operator=(const Stream&) = delete;
 
-    void Write(std::string request);    // Sent in order; dropped after the end of the stream.
-    std::optional<std::string> Read();  // Blocks. nullopt at the end of the stream.
-    absl::Status Finish();              // The status. Call it once, after Read returned nullopt.
+    void Write(std::string request);    // Queues a request. Does nothing after the stream's end.
+    std::optional<std::string> Read();  // Blocks. Returns nullopt at the end of the stream.
+    absl::Status Finish();              // Call it once, after Read has returned nullopt.
     void Cancel();                      // Makes Read return nullopt soon.
 
    private:

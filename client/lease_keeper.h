@@ -29,10 +29,10 @@ class LeaseKeeper {
     // The minimum remaining time of the lease. Zero means unknown: then the keeper ends if its
     // first renewal fails.
     absl::Duration left = absl::ZeroDuration();
-    CallOptions call;  // For one renewal. Its timeout is limited to the remaining time.
+    CallOptions call;  // The options of each renewal. The keeper may shorten the timeout.
     // Called after each renewal, on the keeper's thread. Must not destroy the keeper.
     std::function<void(const pb::LeaseKeepAliveResponse&)> renewed = nullptr;
-    // Called at the end with the status of Wait(), unless canceled. The same rules apply.
+    // Called on the keeper's thread with the result of Wait(), unless the keeper was canceled.
     std::function<void(const absl::Status&)> ended = nullptr;
   };
 
@@ -43,9 +43,8 @@ class LeaseKeeper {
   LeaseKeeper(const LeaseKeeper&) = delete;
   LeaseKeeper& operator=(const LeaseKeeper&) = delete;
 
-  // Blocks until the keeper ends. NotFound: the lease does not exist. DeadlineExceeded: it could
-  // not be renewed in time. Cancelled: Cancel() was called. Otherwise the error of the first
-  // renewal.
+  // Blocks until the keeper stops. Returns NotFound if the lease does not exist, DeadlineExceeded
+  // if a renewal was too late, Cancelled after Cancel(), or the error of the first renewal.
   absl::Status Wait();
   // Stops the renewals. The destructor waits for a renewal in flight.
   void Cancel();
@@ -59,22 +58,22 @@ class LeaseKeeper {
   // Returns false if canceled in the meantime.
   bool Pause(Clock::duration pause);
 
-  // Constant after construction.
+  // These fields are constant after construction.
   Client* const client_;
   const int64_t id_;
   const Options options_;
 
-  // Used only by the keeper's thread.
+  // Only the keeper's thread uses these fields.
   Clock::time_point until_;  // The lease exists at least until then, if ttl_ is known.
   absl::Duration ttl_ = absl::ZeroDuration();
 
   std::mutex mutex_;
   std::condition_variable changed_;
-  bool canceled_ = false;  // These three are guarded by mutex_.
+  bool canceled_ = false;  // mutex_ guards this field and the next two.
   bool over_ = false;
   absl::Status end_;
 
-  std::thread thread_;  // Last, because it uses all members above.
+  std::thread thread_;  // The thread comes last, because it uses all fields above.
 };
 
 }  // namespace kv::client

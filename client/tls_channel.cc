@@ -77,10 +77,10 @@ class ServerVerifier final : public grpc_tls::ExternalCertificateVerifier {
   }
 
   const std::vector<std::string> hosts_;
-  tls::Owned<X509_STORE> trusted_;  // Null: the CAs of the system.
+  tls::Owned<X509_STORE> trusted_;  // Null if the CAs of the system are trusted.
 };
 
-// Shows the certificate of `options`, and verifies nothing.
+// Returns a TLS context that presents the client certificate, and verifies nothing.
 absl::StatusOr<tls::Owned<SSL_CTX>> NewClientSide(const Options& options) {
   tls::Owned<SSL_CTX> side(SSL_CTX_new(TLS_client_method()));
   if (side == nullptr) return absl::InternalError(tls::TakeError());
@@ -149,7 +149,7 @@ std::optional<int> AwaitAlert(SSL_CTX& side, const Url& server) {
 }
 
 std::string DescribeAlert(const Options& options, int alert) {
-  // Without a certificate, TLS 1.2 has no alert of its own.
+  // TLS 1.2 has no specific alert for a missing certificate.
   const bool missing = alert == SSL_AD_CERTIFICATE_REQUIRED || alert == SSL_AD_BAD_CERTIFICATE ||
                        alert == SSL_AD_HANDSHAKE_FAILURE;
   const auto own = tls::ParseCertificates({.content = options.cert_pem});

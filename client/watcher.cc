@@ -14,7 +14,7 @@ using Code = absl::StatusCode;
 
 constexpr absl::Duration kRewatchPauseMin = absl::Milliseconds(25);
 constexpr absl::Duration kRewatchPauseMax = absl::Milliseconds(500);
-constexpr int64_t kFailuresOfOutage = 6;  // The pauses between them take about a second.
+constexpr int64_t kFailuresOfOutage = 6;  // This many failures in a row take about a second.
 // Limits one search for an endpoint that answers; then the next search begins.
 constexpr CallOptions kSearch{
     .timeout = absl::Seconds(5), .attempt_timeout = absl::Seconds(2), .diagnose = false};

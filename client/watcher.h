@@ -58,19 +58,19 @@ class Watcher {
   std::optional<pb::WatchResponse> Take(pb::WatchResponse response);
   pb::WatchResponse End(absl::Status status, pb::WatchResponse last);
 
-  // Constant after construction.
+  // These fields are constant after construction.
   Client* const client_;
   const Reconnect reconnect_;
 
-  // Used only by the thread that calls Next.
-  pb::WatchCreateRequest request_;  // start_revision is the next revision; 0: not known yet.
-  pb::WatchResponse fragments_;     // Of a revision that is not complete.
+  // Only the thread that calls Next uses these fields.
+  pb::WatchCreateRequest request_;  // start_revision is the next revision, or 0 if unknown.
+  pb::WatchResponse fragments_;     // The fragments of an incomplete response.
   std::function<void(const absl::Status&)> on_outage_;
   int64_t failures_ = 0;  // Attempts that have failed since the last response.
-  absl::Status failure_;  // Of the last one.
+  absl::Status failure_;  // The error of the last failed attempt.
   absl::Duration pause_;
   absl::Status status_;
-  bool attempted_ = false;  // To open a stream.
+  bool attempted_ = false;  // Whether the watcher has tried to open a stream.
   bool over_ = false;
 
   std::mutex mutex_;

@@ -17,7 +17,7 @@ namespace {
 
 int FailBadly(const absl::Status& status) { return Fail(kError, Text(status)); }
 
-// Not a regular command, because the words after it are an incomplete command line.
+// __complete is not in the table, because the words after it are an incomplete command line.
 int ShowCandidates(const std::vector<std::string>& words) {
   setenv("GRPC_VERBOSITY", "NONE", 1);
   for (const Candidate& candidate : Complete(Root(), GlobalFlags(), words, LookUpNames)) {

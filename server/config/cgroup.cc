@@ -18,7 +18,7 @@ constexpr std::string_view kMount = "/sys/fs/cgroup";
 // In version 1, a larger value means "no limit".
 constexpr uint64_t kMemoryMax = uint64_t{1} << 60;
 
-// The word with this index in the file, as a number. Nothing for "max" and -1, which mean no limit.
+// Reads the word at `index` of a file as a number. Returns nothing for "max" and -1 (no limit).
 std::optional<uint64_t> NumberIn(const ReadText& read_file, const std::string& path, size_t index) {
   const std::vector<std::string> words = Split(Trim(read_file(path).value_or("")), ' ');
   return index < words.size() ? ParseNumber<uint64_t>(words[index]) : std::nullopt;
@@ -64,7 +64,7 @@ CgroupLimits ReadCgroupLimits(const ReadText& read_file) {
            group = group.substr(0, group.rfind('/'))) {
         ReadGroup(read_file, controller, group, limits);
       }
-      ReadGroup(read_file, controller, "", limits);  // The root.
+      ReadGroup(read_file, controller, "", limits);  // Reads the root group.
     }
   }
   return limits;

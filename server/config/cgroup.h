@@ -18,7 +18,7 @@ struct CgroupLimits {
 };
 
 // Returns the smallest limits of the group of this process and all its visible ancestors. In a
-// container, the own group may look like the root. Files that cannot be read are ignored.
+// container, the process's group may look like the root. Files that cannot be read are ignored.
 CgroupLimits ReadCgroupLimits(
     const std::function<absl::StatusOr<std::string>(const std::string& path)>& read_file);
 

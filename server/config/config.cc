@@ -25,14 +25,14 @@ namespace kv {
 namespace {
 
 constexpr uint64_t kLeastMemoryBytes = uint64_t{48} << 20;
-// The default without a container: an eighth of the machine's memory, within these limits.
+// Outside a container, the default is an eighth of the machine's memory, within these limits.
 constexpr uint64_t kLeastDefaultBytes = uint64_t{180} << 20;
 constexpr uint64_t kMostDefaultBytes = uint64_t{2} << 30;
-// Write buffers do not get more than this. Larger ones would write little less to the disk.
+// The maximum size of the write buffers. Larger ones would save few disk writes.
 constexpr uint64_t kMostWriteBytes = uint64_t{384} << 20;
-// Of these, the log does not get more than this. A longer one would only take longer to replay.
+// The log's maximum share of the write buffers. A longer log would only take longer to replay.
 constexpr uint64_t kMostLogBytes = uint64_t{64} << 20;
-// The memory holds this many requests of the largest size: the log has a fifth of it, and holds 4.
+// The memory must be this many times the largest request: the log gets a fifth, and must hold 4.
 constexpr uint64_t kRequestsInMemory = 20;
 
 Url EtcdDefaultPeerUrl() { return {"localhost", 2380}; }
@@ -86,7 +86,7 @@ std::vector<Url> DeriveUrls(const ConfigSources& sources, std::string_view flag,
   return listen;
 }
 
-// Whether the URLs name the same ports, also if one has a host name and the other its address.
+// Whether both URLs reach the same port, even if one has a host name and the other its address.
 bool IsSameAddress(const ConfigSources& sources, const Url& left, const Url& right) {
   if (left == right) return true;
   if (left.scheme != right.scheme || left.port != right.port || left.is_unix()) return false;
@@ -94,8 +94,8 @@ bool IsSameAddress(const ConfigSources& sources, const Url& left, const Url& rig
   return std::ranges::find_first_of(addresses, sources.resolve(right.host)) != addresses.end();
 }
 
-// The default of --initial-advertise-peer-urls. `listens_by_default`: --listen-peer-urls is not set
-// either.
+// Returns the default of --initial-advertise-peer-urls. `listens_by_default` is true if
+// --listen-peer-urls is not set either.
 std::vector<Url> DerivePeerUrls(const ConfigSources& sources, bool listens_by_default,
                                 Config& config) {
   std::vector<Url> listen = config.listen_peer_urls;
@@ -119,8 +119,8 @@ std::vector<Url> DerivePeerUrls(const ConfigSources& sources, bool listens_by_de
 // Divides --memory-bytes. The process takes memory as the data grows, not before.
 void ShareMemory(Config& config) {
   const uint64_t memory = config.memory_bytes;
-  // The log's database writes to a file what is still in the log when its memtable is full. So the
-  // larger that memtable is beside the log, the fewer entries are written twice.
+  // When the log's memtable is full, all entries that are still in the log are flushed to a file.
+  // So the larger the memtable is compared with the log, the fewer entries are written twice.
   const uint64_t writes = std::min(memory / 2, kMostWriteBytes);
   const uint64_t log_share = std::min(writes / 4, kMostLogBytes);
   // The log must hold some requests of the largest size, which may take a fifth of the memory.
@@ -130,11 +130,11 @@ void ShareMemory(Config& config) {
   NodeConfig& node = config.node;
   node.raft.max_log_bytes = log;
   node.log_memtable_bytes = writes - 2 * log_share;
-  node.memtable_bytes =
-      log_share / 2;  // While one is flushed, memtables take up to 2.5 times this.
+  // During a flush, the memtables take up to 2.5 times this size.
+  node.memtable_bytes = log_share / 2;
   node.block_cache_bytes = caches / 3 * 2;
   node.record_cache_bytes = caches / 3;
-  // These two need no share, because they refer to entries of the log.
+  // The next two limits need no share, because they count entries of the log.
   node.flush_log_bytes = log / 2;
   node.raft.max_inflight_bytes = std::min(raft::Options().max_inflight_bytes, log / 2);
 }
@@ -257,7 +257,7 @@ absl::Status FillDefaults(const ConfigSources& sources, Config& config) {
   return ReadAutoCompaction(config);
 }
 
-// Not errors, because such URLs work on the same machine, and are often not used at all.
+// Wildcards only get a warning, because they work on the same machine and are often unused.
 void WarnAboutWildcards(Config& config) {
   const auto warn = [&config](std::string_view flag, const std::vector<Url>& urls) {
     for (const Url& url : urls) {
@@ -294,8 +294,8 @@ absl::Status CheckReloads(const Flags& flags, const Settings& runtime) {
   return absl::OkStatus();
 }
 
-// --initial-cluster must list this member, with the URLs of --initial-advertise-peer-urls. If they
-// are spelled differently, those of the list count, because the other members have the same list.
+// --initial-cluster must list this member, with the URLs of --initial-advertise-peer-urls. If the
+// spellings differ, the list wins, because the other members have the same list.
 absl::Status MatchListed(const ConfigSources& sources, Config& config) {
   const auto self = std::ranges::find(config.initial_cluster, config.name, &ListedMember::name);
   if (self == config.initial_cluster.end()) {
@@ -455,7 +455,7 @@ void DeriveOptions(Config& config) {
 
 }  // namespace
 
-// These defaults of flags differ from the defaults of the parts.
+// These flags have other defaults than the modules that they configure.
 Config::Config() {
   node.initial_cluster_token = "kvd-cluster";
   node.restore_order.bump = kRevisionBump;

@@ -36,7 +36,7 @@ namespace kv {
 struct DiscoveryConfig {
   enum class DesiredFrom { kApiServer, kFile, kNone };
 
-  std::vector<ListedMember> join;  // One URL each.
+  std::vector<ListedMember> join;  // Each entry has one URL.
   std::string statefulset;         // Slots are <statefulset>-0, -1, …
   std::string kubernetes_namespace;
   std::string peer_service;  // The DNS name of a pod is <pod>.<peer_service>.<namespace>.svc.
@@ -45,24 +45,24 @@ struct DiscoveryConfig {
   std::string desired_file = "/etc/kvd/topology/replicas";
   bool marker = true;  // --bootstrap-marker=configmap
   std::string marker_name;
-  std::string peer_secret_name;  // The Secret in which the members keep their keys. Empty: none.
-  std::string auth_secret_name;  // The same for the password of root.
-  uint64_t max_founders = 3;     // Ignored with --restore-from: one member then founds alone.
+  std::string peer_secret_name;  // The Secret with the members' keys, if any.
+  std::string auth_secret_name;  // The Secret with the password of root, if any.
+  uint64_t max_founders = 3;     // With --restore-from, there is always one founder.
   bool reinitialize = false;     // --bootstrap-on-total-loss=reinitialize
 
   bool on() const { return !join.empty() || !statefulset.empty(); }
 };
 
 struct BackupConfig {
-  std::string url;       // Empty: no continuous backup.
-  std::string key_file;  // Also for a restore. Empty: no encryption.
+  std::string url;       // Empty if there is no continuous backup.
+  std::string key_file;  // The keys for backup and restore. Empty if there is no encryption.
   backup::Target restore_target;
   uint64_t restore_cluster_id = 0;
 };
 
 struct LogRotation {
   uint64_t file_bytes_max = uint64_t{100} << 20;
-  uint64_t old_files_max = 10'000;  // Stands for all. A rotation looks for each of these names.
+  uint64_t old_files_max = 10'000;  // The limit is finite, because a rotation checks each name.
 };
 
 enum class LogFormat { kText, kJson };
@@ -71,8 +71,8 @@ struct LogConfig {
   LogFormat format = LogFormat::kText;
   spdlog::level::level_enum level = spdlog::level::info;
   std::vector<std::string> outputs = {"stderr"};  // "stderr", "stdout", or the path of a file.
-  std::string audit_output = {};                  // Likewise, for --audit-log. Empty: none.
-  std::optional<LogRotation> rotation = {};       // Of the files.
+  std::string audit_output = {};                  // The output of --audit-log, if any.
+  std::optional<LogRotation> rotation = {};       // Set if the log files are rotated.
 };
 
 struct Config {
@@ -83,13 +83,13 @@ struct Config {
   NodeConfig node;
   api::Options services;
   cluster::ShutdownOptions stop;
-  absl::Duration drain_timeout = absl::Seconds(5);  // For requests in flight, at the shutdown.
+  absl::Duration drain_timeout = absl::Seconds(5);  // How long a shutdown waits for requests.
 
-  // Member.
-  std::string name;      // Default: default
-  std::string data_dir;  // Default: <name>.kvd
+  // The settings of this member.
+  std::string name;      // The default name is "default".
+  std::string data_dir;  // The default is <name>.kvd.
   std::vector<Url> listen_client_urls;
-  std::vector<Url> listen_client_http_urls;  // If there are any, the others serve only gRPC.
+  std::vector<Url> listen_client_http_urls;  // If set, listen_client_urls serve only gRPC.
   std::vector<Url> advertise_client_urls;
   std::vector<Url> listen_peer_urls;
   std::vector<Url> initial_advertise_peer_urls;
@@ -98,8 +98,8 @@ struct Config {
   bool peer_urls_are_guessed = false;
   std::vector<Url> listen_metrics_urls;  // The admin port; off when empty.
 
-  // Cluster.
-  std::vector<ListedMember> initial_cluster;  // Sorted by name; empty under discovery.
+  // The settings of the cluster.
+  std::vector<ListedMember> initial_cluster;  // The list is sorted by name. Empty with discovery.
   bool initial_cluster_is_new = false;        // --initial-cluster-state=new was given explicitly.
 
   tls::Settings client_tls;
@@ -113,22 +113,22 @@ struct Config {
   std::string force_name;
   uint64_t force_cluster_id = 0;
 
-  // Resources.
+  // The limits for CPU and memory.
   std::optional<bool> busy_poll;       // LoadConfig fills in the default.
   uint64_t memory_bytes = 0;           // LoadConfig fills in the default.
   uint64_t memory_limit_percent = 50;  // --memory-limit-fraction
-  uint64_t memory_limit_bytes = 0;     // Memory limit of the container; 0: unknown.
+  uint64_t memory_limit_bytes = 0;     // The container's memory limit, or 0 if it is unknown.
 
   LogConfig logging;
 
-  // Read again every ten seconds. Empty: none.
+  // The file that kvd reads again every ten seconds. Empty if there is none.
   std::string runtime_config_file;
 
   // --auto-compaction-mode and -retention as given. ReadAutoCompaction interprets them together.
   std::string auto_compaction_mode = "periodic";
   std::string auto_compaction_retention = "0";
 
-  // To be logged once the log is open, for example about ignored flags and unknown variables.
+  // The warnings to log once the log is open, for example about ignored flags.
   std::vector<std::string> warnings;
   std::vector<std::string> etcd_variables;  // The names of the ETCD_ variables that were used.
 
@@ -140,20 +140,20 @@ struct Config {
 // Inputs of LoadConfig. `read_file` reads --config-file and --runtime-config-file, the limits of
 // the process (cgroup.h) and, under Kubernetes, the namespace.
 struct ConfigSources {
-  std::vector<std::string> arguments;  // Without the program's name.
+  std::vector<std::string> arguments;  // The command line without the program's name.
   Variables environment;
   std::function<absl::StatusOr<std::string>(const std::string& path)> read_file;
   std::function<bool(const std::string& path)> exists = [](const std::string&) { return false; };
   // The addresses of a host, in any form that can be compared.
   std::function<std::vector<std::string>(const std::string& host)> resolve =
       [](const std::string& host) { return std::vector{host}; };
-  std::string host_name;      // Of this machine; identifies its entry in --join.
-  uint64_t processors = 1;    // Of this machine.
-  uint64_t memory_bytes = 0;  // Of this machine; 0: unknown.
+  std::string host_name;      // The machine's name, which identifies its entry in --join.
+  uint64_t processors = 1;    // The number of the machine's processors.
+  uint64_t memory_bytes = 0;  // The machine's memory, or 0 if it is unknown.
 };
 
 struct CommandLine {
-  std::optional<std::string> print;  // --help or --version: print this and exit 0.
+  std::optional<std::string> print;  // The text for --help or --version. kvd prints it and exits.
   Config config;
 };
 

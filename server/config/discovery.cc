@@ -116,7 +116,7 @@ absl::Status ReadPath(std::string_view text, std::string& target) {
 
 // Reads NAME=CLUSTER, which "kvctl recover plan" prints.
 absl::Status ReadForce(std::string_view text, Config& config) {
-  if (!ParseBool(text).value_or(true)) return absl::OkStatus();  // etcd's default value.
+  if (!ParseBool(text).value_or(true)) return absl::OkStatus();  // "false" is etcd's default.
   config.node.force_discards_newer = text.ends_with(cluster::kDiscardNewer);
   if (config.node.force_discards_newer) text.remove_suffix(cluster::kDiscardNewer.size());
   const size_t equals = text.rfind('=');

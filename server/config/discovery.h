@@ -9,9 +9,9 @@ namespace kv {
 
 Flags DiscoveryFlags(Config& config);
 
-// With discovery: finds the slot of this process and derives from it the name and addresses that
-// the user did not set. `config.name` must be empty if it was not set. Without discovery, it only
-// refuses settings that need discovery.
+// Finds the discovery slot of this process, and derives the name and addresses that the user did
+// not set. `config.name` must be empty if it was not set. Without discovery, it only refuses
+// settings that need discovery.
 absl::Status FillDiscovery(const ConfigSources& sources, Config& config);
 
 // Sets the options of the node and of the shutdown that follow from the settings of discovery.

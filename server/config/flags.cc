@@ -128,7 +128,7 @@ absl::Status ReadAutoCompactionMode(std::string_view text, Config& config) {
 }
 
 absl::Status ReadMaxConcurrentStreams(std::string_view text, Config& config) {
-  if (ParseInteger(text) == 0) return absl::OkStatus();  // No limit.
+  if (ParseInteger(text) == 0) return absl::OkStatus();  // 0 means no limit.
   return ReadNumber<uint32_t>(text, 1, UINT32_MAX, "", config.services.concurrent_streams_max);
 }
 
@@ -446,7 +446,7 @@ std::string FlagsHelp(const Flags& flags) {
   text += "\nFlags of etcd that kvd accepts and ignores:\n ";
   size_t column = 1;
   for (const Flag& flag : flags) {
-    // etcd's own help does not list those that have no effect there.
+    // etcd's own help does not list the flags that have no effect there.
     if (flag.stance != FlagStance::kIgnored || flag.type == cli::Type::kOptional) continue;
     if (column + flag.name.size() + 3 > 98) {
       text += "\n ";

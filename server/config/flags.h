@@ -21,9 +21,8 @@ namespace kv {
 
 enum class FlagStance {
   kUsed,
-  kIgnored,  // Accepted with a warning; `help` is the reason.
-  kRefused,  // Refused: kvd would otherwise do the wrong thing. `help` is the alternative. Empty
-             // values and etcd's defaults, which `fallback` lists, are accepted.
+  kIgnored,  // kvd accepts the flag with a warning. `help` is the reason.
+  kRefused,  // kvd accepts only an empty value or a default of etcd. `help` is the alternative.
 };
 
 // Connects a flag with a field of a Config. `read` parses a value and stores it there.
@@ -42,7 +41,7 @@ Binding Into(Target& target, Read read, Limits... limits) {
       kIsList ? cli::Type::kList : cli::Type::kString};
 }
 
-// For a string, and for a switch. The value of a switch is checked before its reader is called.
+// Binds a string or a switch. The value of a switch is checked before it is read.
 template <typename Target>
 Binding Into(Target& target) {
   constexpr bool kIsText = std::is_same_v<Target, std::string>;
@@ -87,12 +86,11 @@ struct Flag : cli::Flag {
 
   FlagStance stance = FlagStance::kUsed;
   decltype(Binding::read) apply;  // Null if the flag is unused or names a file with settings.
-  // Allowed in --runtime-config-file: it can change while kvd runs, or only matters at the next
-  // start.
+  // Whether the flag is allowed in --runtime-config-file.
   bool reloads = false;
-  // kvd does not start if the name of this flag is misspelled, because a protection would be
-  // missing. A short name such as "cors" is not marked as a security setting, because too many
-  // other words resemble it.
+  // If true, kvd refuses a misspelling of this flag, because a protection would be missing. A short
+  // name such as "cors" is not marked as a security setting, because too many other words resemble
+  // it.
   bool for_security = false;
 };
 
@@ -101,17 +99,17 @@ inline Flag ForSecurity(Flag flag) {
   return flag;
 }
 
-// A file with settings must not name another one.
+// Whether the flag names a file with settings. Such a file must not name another one.
 inline bool NamesFile(const Flag& flag) { return flag.stance == FlagStance::kUsed && !flag.apply; }
 
 using Flags = std::vector<Flag>;
 
-// The flags that kvd uses, by group; then those that only etcd has. They write into `config`, which
-// must outlive them.
+// Returns the flags that kvd uses, and then the flags that only etcd has. They write into `config`,
+// which must outlive them.
 Flags MakeFlags(Config& config);
 // Removes one prefix "experimental-". Older releases of etcd had it in the names of many flags.
 std::string_view WithoutExperimental(std::string_view name);
-// Also finds a flag by a name of older releases of etcd, such as experimental-NAME. Null: unknown.
+// Returns null for an unknown name. Also accepts old names of etcd, such as experimental-NAME.
 const Flag* FindFlag(const Flags& flags, std::string_view name);
 
 // Interprets --auto-compaction-retention according to --auto-compaction-mode. Errors name both.

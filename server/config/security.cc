@@ -27,7 +27,7 @@ const Url* FindWithTls(const std::vector<Url>& urls, bool tls) {
   return found == urls.end() ? nullptr : &*found;
 }
 
-// The TLS versions are read before. Other unknown names are errors of tls::Context.
+// Needs the TLS versions, so their flags come first. tls::Context reports unknown suites.
 FlagResult ReadCipherSuites(std::string_view text, Config& config) {
   tls::Protocol& protocol = config.tls_protocol;
   const std::vector<std::string> suites = SplitList(text);
@@ -58,7 +58,7 @@ FlagResult ReadCipherSuites(std::string_view text, Config& config) {
   return Adjusted("no usable suite is for TLS 1.2, so kvd accepts only TLS 1.3");
 }
 
-// `prefix` begins the flags of the port.
+// `prefix` is "--" for the client port, and "--peer-" for the peer port.
 absl::Status CheckPort(std::string_view prefix, const tls::Settings& port) {
   const auto wrong = [prefix](std::string_view rule) {
     return InvalidArgument(fmt::format(fmt::runtime(rule), prefix));

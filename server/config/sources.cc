@@ -18,8 +18,7 @@ namespace {
 
 // The flag that somebody probably means by `name`, or nothing if none is similar.
 std::string_view NearestFlag(const Flags& flags, std::string_view name) {
-  // Names from etcd 3.3 and from scripts of deployments. The most similar flag means something
-  // else.
+  // etcd 3.3 and deployment scripts use these names. The most similar flag would be wrong.
   static constexpr std::pair<std::string_view, std::string_view> kOtherNames[] = {
       {"ca-file", "trusted-ca-file"},           {"cacert-file", "trusted-ca-file"},
       {"client-ca-file", "trusted-ca-file"},    {"crl-file", "client-crl-file"},
@@ -41,7 +40,7 @@ std::string_view NearestFlag(const Flags& flags, std::string_view name) {
   return nearest;
 }
 
-// "did you mean …? ", or nothing if no flag has a similar name.
+// Returns "did you mean …? ", or an empty string if no flag has a similar name.
 std::string Suggest(const Flags& flags, std::string_view name, std::string_view prefix) {
   const std::string_view nearest = NearestFlag(flags, name);
   return nearest.empty() ? "" : fmt::format("did you mean {}{}? ", prefix, nearest);
@@ -67,8 +66,7 @@ absl::Status RefuseMisspelled(std::string_view setting, std::string_view meant) 
 }
 
 // Kubernetes sets variables such as KVD_SERVICE_HOST and KVD_PORT_2379_TCP in every pod if there is
-// a Service "kvd" or "etcd". The others belong to images of etcd, and to tests and examples of this
-// project.
+// a Service "kvd" or "etcd". The listed names belong to images of etcd, and to our tests.
 bool IsForOthers(std::string_view variable) {
   static constexpr std::array kOthers = std::to_array<std::string_view>({"ETCD_UNSUPPORTED_ARCH",
                                                                          "ETCD_VERSION",
@@ -246,7 +244,7 @@ class FileReader {
     if (value.IsScalar()) {
       if (bool on = false; (flag.type == kBool || flag.type == kOptional) &&
                            YAML::convert<bool>::decode(value, on)) {
-        return on ? "true" : "false";  // Also for yes, no, on and off.
+        return on ? "true" : "false";  // YAML also accepts yes, no, on and off.
       }
       const std::optional<int64_t> number = ParseInteger(value.Scalar());
       return flag.type == kDuration && number ? fmt::format("{}ns", *number) : value.Scalar();
@@ -264,7 +262,7 @@ class FileReader {
         return InvalidArgument("{}: the key \"{}\" must be a list of plain values", Where(item),
                                key.Scalar());
       }
-      // The items are joined by commas, and split again. That would allow other names.
+      // The items are joined and split at commas, so a comma in an item would allow other names.
       const bool restricts = flag.name.find("-allowed-") != std::string_view::npos;
       if (restricts && (item.Scalar().empty() || item.Scalar().find(',') != std::string::npos)) {
         return InvalidArgument("{}: a name in the list \"{}\" must not be empty or have a comma",
@@ -275,7 +273,7 @@ class FileReader {
     return text;
   }
 
-  // Of two keys for one flag, the higher rank wins, and then the later key.
+  // If two keys set one flag, the higher rank wins. With equal ranks, the later key wins.
   void Put(const Flag& flag, Setting given, int rank) {
     const auto [at, added] = settings_.try_emplace(std::string(flag.name), given);
     int& best = ranks_[flag.name];
@@ -304,11 +302,11 @@ absl::StatusOr<Arguments> ReadArguments(const Flags& flags,
                                         const std::vector<std::string>& arguments) {
   Arguments result;
   std::vector<cli::Flag> used;
-  std::vector<std::string> words;  // With the current name of each flag, and with two dashes.
+  std::vector<std::string> words;  // Here each flag has its current name and two dashes.
   for (const std::string& argument : arguments) {
     const std::string_view name = FlagName(argument);
     const size_t equals = std::min(argument.find('='), argument.size());
-    const std::string value = argument.substr(equals);  // With its "=".
+    const std::string value = argument.substr(equals);  // The value includes its "=".
     result.help |= name == "h" || name == "help";
     result.version |= name == "version" && (value.empty() || ParseBool(value.substr(1)) != false);
     const Flag* flag = FindFlag(flags, name);
@@ -345,7 +343,7 @@ absl::StatusOr<Settings> ReadEnvironment(const Flags& flags, const Variables& en
     Setting given{.value = value, .origin = variable};
     if (const Flag* flag = FindFlag(flags, name)) {
       const auto [at, added] = result.try_emplace(std::string(flag->name), given);
-      if (name == flag->name) std::swap(at->second, given);  // It wins over an old name.
+      if (name == flag->name) std::swap(at->second, given);  // The current name wins.
       if (!added && given.value != at->second.value) {
         warnings.push_back(Overridden(given, at->second));
       }

@@ -16,9 +16,9 @@ namespace kv {
 // The text of a value, and where it was given.
 struct Setting {
   std::string value;
-  std::string origin;  // For errors, for example "--name", "KVD_NAME" or "kvd.yaml:3: name".
+  std::string origin;  // The name in errors: "--name", "KVD_NAME" or "kvd.yaml:3: name".
 };
-// By the current name of the flag.
+// The key is the current name of the flag.
 using Settings = std::map<std::string, Setting, std::less<>>;
 
 // The warning about a setting that is given twice, with different values.

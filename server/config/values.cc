@@ -89,7 +89,7 @@ std::vector<std::string> SplitList(std::string_view text) {
   return items;
 }
 
-// A template with an unset variable makes such lists. Some releases of etcd then allow nothing.
+// An unset variable in a template leaves empty entries. Some releases of etcd then allow nothing.
 FlagResult ReadAllowed(std::string_view text, std::vector<std::string>& target) {
   target = SplitList(text);
   if (!target.empty()) return absl::OkStatus();

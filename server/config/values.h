@@ -34,7 +34,7 @@ inline FlagResult Adjusted(std::string how) { return {absl::OkStatus(), std::mov
 // Reads a whole number as Go and YAML write it: 1000, +1000, 1_000, 0x3e8, 0o1750, 01750, 0b1 or
 // 1e3. A number beyond 64 bits becomes the nearest one that fits.
 std::optional<int64_t> ParseInteger(std::string_view text);
-// Reads digits only. Leading zeros mean nothing.
+// Reads digits only. A leading zero does not mean octal.
 std::optional<int64_t> ParseDecimal(std::string_view text);
 
 template <typename Number>
@@ -49,7 +49,7 @@ absl::Status ReadNumber(std::string_view text, Number low, Number high, std::str
   return absl::OkStatus();
 }
 
-// The same for a setting that has no such limits in etcd: a number beyond them is Adjusted.
+// Like ReadNumber, but uses the nearest limit with a warning, because etcd has no such limits.
 template <typename Number>
 FlagResult ReadNearestNumber(std::string_view text, Number low, Number high, std::string_view unit,
                              Number& target) {
@@ -61,24 +61,24 @@ FlagResult ReadNearestNumber(std::string_view text, Number low, Number high, std
 }
 
 absl::Status ReadMilliseconds(std::string_view text, int64_t high, absl::Duration& target);
-// From `low` to one year.
+// Reads a duration from `low` to one year.
 absl::Status ReadDuration(std::string_view text, absl::Duration low, absl::Duration& target);
-// Also takes days, such as 7d, and has no upper limit.
+// Like ReadDuration, but also accepts days such as 7d, and has no upper limit.
 absl::Status ReadLongDuration(std::string_view text, absl::Duration low, absl::Duration& target);
-// Like ReadDuration, for a setting of etcd: a duration beyond the limits is Adjusted. Zero or less
-// leaves `target` as it is, unless `low` is zero.
+// Like ReadDuration, but uses the nearest limit with a warning. A duration of zero or less that is
+// below `low` leaves `target` unchanged.
 FlagResult ReadNearestDuration(std::string_view text, absl::Duration low, absl::Duration& target);
 // Reads 0.05 to 0.9 and returns it as a percentage.
 absl::Status ReadFraction(std::string_view text, uint64_t& percent);
 
 // The items between commas, trimmed, without empty and repeated ones.
 std::vector<std::string> SplitList(std::string_view text);
-// Reads a list that restricts access. An empty one restricts nothing, and is Adjusted.
+// Reads a list that restricts access. An empty one restricts nothing, and gets a warning.
 FlagResult ReadAllowed(std::string_view text, std::vector<std::string>& target);
 
 // Whether the host is 0.0.0.0 or ::, to which other machines cannot connect.
 bool IsWildcard(const Url& url);
-std::string NotReachable(const Url& url);  // The error text for such a URL.
+std::string NotReachable(const Url& url);  // The error text for a wildcard URL.
 // The scheme of the URLs that kvd chooses itself: https if the port has a certificate.
 Url::Scheme DefaultScheme(const tls::Settings& port);
 // An empty text means no URLs.

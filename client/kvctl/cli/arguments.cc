@@ -41,12 +41,12 @@ std::vector<Flag> WithHelp(std::vector<Flag> flags) {
   return flags;
 }
 
-// For example "kvctl member add".
+// Returns a name such as "kvctl member add".
 std::string FullName(const Arguments& arguments) {
   return arguments.path.empty() ? "kvctl" : "kvctl " + arguments.path;
 }
 
-// The names of the commands or flags that `word` begins, or else of those that it misspells least.
+// Returns the names that begin with `word`. If there are none, returns the most similar names.
 template <typename Named>
 std::vector<std::string_view> SimilarNames(const std::vector<Named>& all, std::string_view word) {
   size_t least = word.size() <= 4 ? 1 : 2;

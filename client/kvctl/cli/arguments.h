@@ -51,13 +51,13 @@ using Outcome = absl::StatusOr<int>;
 struct Command {
   std::string_view name;
   std::string_view group = "Commands";  // The heading on the help page of the parent.
-  std::string_view summary = {};        // One line.
-  std::string_view arguments = {};      // For the usage line, such as "<key> [range_end]".
+  std::string_view summary = {};        // A description in one line.
+  std::string_view arguments = {};      // The end of the usage line, such as "<key> [range_end]".
   std::string_view text = {};           // Details and examples.
   std::vector<Flag> flags = {};
   std::function<Outcome(const Arguments&)> run = nullptr;
   std::vector<Command> children = {};
-  bool offline = false;  // Needs no connection, so KVCTL_… variables are ignored.
+  bool offline = false;  // If true, the command needs no connection and ignores KVCTL_… variables.
   // Environment variables that the command itself reads, without the prefix.
   std::vector<std::string_view> variables = {};
   // What other tools call this command. The error for such a word suggests it.
@@ -71,10 +71,10 @@ enum class Source { kDefault, kEnvironment, kCommandLine };
 class Arguments : public Options {
  public:
   const Command* command = nullptr;
-  std::string path;                 // Of the command, such as "endpoint status".
+  std::string path;                 // The full name of the command, such as "endpoint status".
   std::vector<std::string> rest;    // All words that are neither commands nor flags.
   std::optional<size_t> separator;  // How many words of `rest` stand before `--`.
-  std::vector<Flag> flags;  // Those of the parents, then those of the command. No global ones.
+  std::vector<Flag> flags;  // The flags of the parents, then of the command, but no global flags.
 
   bool Given(Field field) const { return Find(field).source != Source::kDefault; }
   bool OnCommandLine(Field field) const { return Find(field).source == Source::kCommandLine; }

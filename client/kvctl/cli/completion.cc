@@ -31,7 +31,7 @@ class Position {
 
   bool data_only() const { return data_only_; }
 
-  // What the user names with `begun`, and how many of its bytes stand before that name.
+  // Returns the kind of name that the user is typing, and the offset of that name in `begun`.
   std::optional<std::pair<Noun, size_t>> NounOf(std::string_view begun) const {
     constexpr std::string_view kContextFlag = "--context=";
     if (awaited_ != nullptr) {
@@ -84,7 +84,7 @@ class Position {
     }
   }
 
-  // The flag "--name" or "-n"; nullptr if it is unknown or contains its value.
+  // Finds the flag for "--name" or "-n". Returns null for other words, such as "--name=value".
   const Flag* Named(std::string_view word) const {
     auto found = std::find_if(allowed_.begin(), allowed_.end(), [&](const Flag* flag) {
       return word.starts_with("--")
@@ -96,9 +96,9 @@ class Position {
 
   const Command* at_;
   std::vector<const Flag*> allowed_;
-  const Flag* awaited_ = nullptr;  // The next word is its value.
+  const Flag* awaited_ = nullptr;  // The flag whose value is the next word.
   bool has_argument_ = false;
-  bool data_only_ = false;  // After "--".
+  bool data_only_ = false;  // True after "--".
 };
 
 constexpr std::string_view kBash = R"bash(# bash completion for kvctl

@@ -21,7 +21,7 @@ struct Candidate {
 };
 
 enum class Noun { kKey, kMember, kContext };
-// Returns names that begin with `begun`, perhaps among others. `words` are those before it.
+// Returns at least the names that begin with `begun`. `words` are the preceding words.
 using NameLookup = std::function<std::vector<std::string>(
     Noun, const std::vector<std::string>& words, const std::string& begun)>;
 // Asks the cluster that `words` name, or reads the contexts. Gives up after a few seconds, asks the

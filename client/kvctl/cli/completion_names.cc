@@ -23,7 +23,7 @@ using Names = std::vector<std::string>;
 constexpr size_t kCompletedKeysMax = 200;
 constexpr int64_t kCompletionPageKeys = 50;
 constexpr std::chrono::seconds kCompletionTime(2);
-constexpr unsigned kCompletionSecondsMax = 8;  // Then a signal ends the process.
+constexpr unsigned kCompletionSecondsMax = 8;  // After this time, SIGALRM kills the process.
 constexpr client::CallOptions kCompletionCall{
     .timeout = absl::Seconds(2), .attempt_timeout = absl::Seconds(1), .diagnose = false};
 

@@ -58,7 +58,7 @@ absl::Status CheckSetting(const std::string& name, const std::string& value) {
   return GlobalFlag(name).Check(value, name);
 }
 
-// Makes the name of a file absolute. A relative name begins at `directory`.
+// Makes the name of a file absolute. A relative name is resolved against `directory`.
 std::string Resolved(const std::string& flag, const std::string& value, const fs::path& directory) {
   if (value.empty() || std::ranges::count(kFileFlags, flag) == 0) return value;
   if (value.starts_with("~/")) return EnvironmentVariable("HOME") + value.substr(1);
@@ -114,8 +114,7 @@ std::string ServersOf(const Context& settings) {
   return ValueIn(settings, settings.contains("discovery-srv") ? "discovery-srv" : "endpoints");
 }
 
-// Whether `context` lists all servers of `settings`. The scheme counts, because it decides about
-// TLS.
+// Whether `context` lists all servers of `settings`. The schemes must match too.
 bool ListsServersOf(const Context& context, const Context& settings) {
   if (settings.contains("discovery-srv"))
     return ServersOf(settings) == ValueIn(context, "discovery-srv");
@@ -251,7 +250,7 @@ absl::StatusOr<Contexts> Contexts::Load() {
   Contexts contexts;
   // After sudo, HOME may name a directory that this user cannot enter.
   if (std::error_code ignored; !fs::exists(path, ignored)) return contexts;
-  // The file is held, so that nobody can replace it between the check and the read.
+  // The descriptor stays open, so that nobody can swap the file between the check and the read.
   const Descriptor file(open(path.c_str(), O_PATH | O_CLOEXEC));
   struct stat about{};
   contexts.foreign = fstat(file.get(), &about) != 0 || (about.st_mode & (S_IWGRP | S_IWOTH)) != 0 ||

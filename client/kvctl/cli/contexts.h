@@ -32,8 +32,8 @@ class Contexts {
   absl::Status RequireKnown(const std::string& name) const;
 
   std::map<std::string, Context> by_name;
-  std::string current;   // Empty: none.
-  bool foreign = false;  // A user other than this one and root owns the file, or can write it.
+  std::string current;   // Empty if there is no current context.
+  bool foreign = false;  // Whether somebody besides this user and root can write the file.
 };
 
 // The flags on the command line as a context, with absolute paths. An empty value stays empty.
@@ -52,8 +52,8 @@ struct NamedContext {
 // Decides which cluster a command is for, and returns its context: the one that --context names, or
 // else the current one. Refuses sources of the same rank that name different clusters.
 //
-// `arguments` has the flags and the KVCTL_… variables. It loses the variables for another cluster
-// than that of --context, and gains the ETCDCTL_… variables for the connection if they apply.
+// `arguments` has the flags and the KVCTL_… variables. The function removes variables that are not
+// for the cluster of --context, and adds the ETCDCTL_… connection variables if they apply.
 //
 // A context is not used for endpoints that it does not list, because they would get its password.
 // The exception is a command line with both --context and --endpoints.

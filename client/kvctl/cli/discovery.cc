@@ -19,7 +19,7 @@ namespace {
 
 using Record = std::pair<uint16_t, std::string>;  // The priority and the endpoint.
 
-// Empty if there are no such records.
+// Returns the SRV records of `name`, sorted by priority.
 std::vector<Record> Lookup(const std::string& name, std::string_view scheme) {
   std::array<unsigned char, NS_MAXMSG> answer{};
   int size =

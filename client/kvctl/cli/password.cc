@@ -28,7 +28,7 @@ class EchoOff {
       if (actions_[number].sa_handler != SIG_IGN) sigaction(number, &action, nullptr);
       sigaddset(&handled, number);
     }
-    pthread_sigmask(SIG_UNBLOCK, &handled, &mask_);  // See BlockInterrupts.
+    pthread_sigmask(SIG_UNBLOCK, &handled, &mask_);  // BlockInterrupts may have blocked them.
     Silence();
   }
   ~EchoOff() {
@@ -86,8 +86,8 @@ std::optional<std::string> AskPassword(const std::string& prompt) {
 
 absl::StatusOr<std::string> RunPasswordCommand(const std::string& command) {
   constexpr size_t kBytesMax = 64 << 10;
-  // Standard input may hold the value of a put. NOLINTNEXTLINE(cert-env33-c): the user's own
-  // command.
+  // The command must not read standard input, which may hold the value of a put.
+  // NOLINTNEXTLINE(cert-env33-c): the user has chosen the command.
   FILE* const output = popen(("exec </dev/null; " + command).c_str(), "r");
   if (output == nullptr) return absl::ErrnoToStatus(errno, "cannot run the --password-command");
   std::string text(kBytesMax, '\0');

@@ -11,7 +11,7 @@ namespace kv::kvctl {
 // From now on, a crash leaves no core file. Call it before a password or a token is read.
 void DisableCoreFiles();
 
-// Prompts on the terminal, without echo. nullopt if there is no terminal.
+// Prompts on the terminal, without echo. Returns nullopt if there is no terminal.
 std::optional<std::string> AskPassword(const std::string& prompt);
 
 // Removes the line break that editors and `echo` put after a password.

@@ -15,7 +15,7 @@
 namespace kv::kvctl {
 namespace {
 
-constexpr int kSignalCode = 255;  // As in etcdctl.
+constexpr int kSignalCode = 255;  // etcdctl uses the same exit code.
 
 std::vector<char*> Pointers(std::vector<std::string>& strings) {
   std::vector<char*> pointers;

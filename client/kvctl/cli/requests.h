@@ -33,7 +33,7 @@ absl::StatusOr<etcdserverpb::WatchCreateRequest> WatchRequestFrom(const Argument
 
 // The keys that the arguments select, in words for a sentence: "under /app/".
 std::string RangeInWords(const Arguments& arguments);
-// The same as words for a shell, to end a command line with: "/app/ --prefix".
+// The selected keys as quoted arguments for a shell, such as "/app/ --prefix".
 std::string RangeAsArguments(const Arguments& arguments);
 
 // Parses --consistency: true for "s" (serializable), false for "l" (linearizable).

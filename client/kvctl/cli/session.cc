@@ -39,7 +39,7 @@ absl::StatusOr<std::string> ReadFlagFile(const std::string& path, std::string_vi
   return content;
 }
 
-// `prefix` is put before the names of the flags, for example "dest-".
+// Sets the login. Errors put `prefix`, for example "dest-", before the names of flags.
 absl::Status AddUser(const Arguments& arguments, const std::string& prefix,
                      client::Options& options) {
   options.token = arguments.auth_jwt_token;
@@ -106,7 +106,7 @@ absl::Status AddTls(const Arguments& arguments, const std::string& prefix,
   return absl::OkStatus();
 }
 
-// `protect`: the endpoints will get a secret.
+// With `protect`, skips discovered endpoints without TLS, because they would get a secret.
 absl::StatusOr<std::vector<std::string>> EndpointsFrom(const Arguments& arguments, bool protect) {
   const std::string& domain = arguments.discovery_srv;
   if (domain.empty()) return arguments.endpoints;
@@ -133,7 +133,7 @@ absl::StatusOr<int> ByteLimit(int64_t bytes, std::string_view flag, int fallback
   return bytes == 0 ? fallback : static_cast<int>(bytes);
 }
 
-// Empty if no flag and no variable names them.
+// Returns the servers that a flag or a variable names, or an empty string.
 std::string ServersNamedIn(const Arguments& arguments) {
   if (!arguments.discovery_srv.empty()) return arguments.discovery_srv;
   return arguments.Given(&Options::endpoints) ? arguments.TextOf(&Options::endpoints) : "";

@@ -34,7 +34,7 @@ enum Exit : int {
   kInvalidInput = 3,
   kBadFeature = 4,
   kNotHealthy = 5,
-  kInterrupted = 5,  // By a signal, or by the server if it ends a stream.
+  kInterrupted = 5,  // A signal has arrived, or the server has closed a stream.
   kInputOutput = 6,
   kPartial = 7,  // An export has skipped keys. etcdctl does not have this code.
   kBadArguments = 128,
@@ -42,16 +42,16 @@ enum Exit : int {
 
 const std::vector<Flag>& GlobalFlags();
 const Flag& GlobalFlag(std::string_view name);  // The flag must exist.
-const std::vector<Flag>& DestinationFlags();    // dest-…, for Session::ConnectElsewhere.
+const std::vector<Flag>& DestinationFlags();    // The --dest-… flags of Session::ConnectElsewhere.
 
 // The values are those of the terminal's escape sequences.
 enum class Colour { kNone = 0, kRed = 31, kGreen = 32, kYellow = 33 };
 
 // Writes to stdout. main() flushes and reports write errors. If Interactive(), it writes
-// Visible(text), because keys and values come from strangers. The colour shows only then.
+// Visible(text), because keys and values are untrusted. Otherwise it ignores the colour.
 void Print(std::string_view text, Colour colour = Colour::kNone);
 void ClearScreen();
-bool WantsJson(const Arguments& arguments);  // -w json
+bool WantsJson(const Arguments& arguments);  // Whether the output format is JSON.
 // Prints `text`, or with -w json one line with the fields. Without fields there is no such line.
 void PrintResult(const Arguments& arguments, std::string_view text, const JsonFields& fields);
 absl::Status FlushOutput();  // Fails if any write to stdout has failed.
@@ -66,12 +66,12 @@ void Warn(std::string_view text);
 // Calls `then` on a thread of its own at the first SIGINT or SIGTERM and ignores later ones. Call
 // it before any other thread starts, because threads inherit the signal mask.
 void OnInterrupt(std::function<void()> then);
-// Sets and returns that mask. OnInterrupt may then follow the start of other threads.
+// Blocks SIGINT and SIGTERM, and returns their set. Threads may then start before OnInterrupt.
 sigset_t BlockInterrupts();
 // From now on SIGINT and SIGTERM do not end the process; they make Interrupted() return true.
 void CatchInterrupts();
 bool Interrupted();
-const std::atomic<bool>& InterruptFlag();  // Its value.
+const std::atomic<bool>& InterruptFlag();  // The variable that Interrupted() reads.
 // Calls `task` after each `period`, until the returned thread is destroyed.
 std::jthread RunEvery(absl::Duration period, std::function<void()> task);
 // Whether to print colours and progress bars to this file descriptor: it is a terminal, and
@@ -85,19 +85,18 @@ std::string EnvironmentVariable(const char* name, const std::string& otherwise =
 // timeouts.
 class Session {
  public:
-  // Does not connect yet. `sends_password`: a request will contain one.
+  // Does not connect yet. Set `sends_password` if a request will contain a password.
   static absl::StatusOr<Session> Open(Arguments arguments, bool sends_password = false);
-  // Only the output style, for a command that connects to nothing.
+  // Reads only the output style, for a command that does not connect.
   static absl::StatusOr<Session> OpenOffline(const Arguments& arguments);
   // As Open, with these endpoints ("host:port,host:port") instead of those of the flags.
   static absl::StatusOr<Session> OpenAt(Arguments arguments, const std::string& endpoints);
 
   const Style& style() const { return style_; }
   Style& style() { return style_; }
-  // The context in use, for a person: its name, and the endpoints if they are overridden. Empty:
-  // none.
+  // The name of the context and any overriding endpoints, for display. Empty without a context.
   const std::string& context() const { return context_; }
-  // How a command line for the same cluster and user begins. It has no password.
+  // The start of a kvctl command line for the same cluster and user, without a password.
   const std::string& command_line() const { return command_line_; }
   const client::Options& options() const { return options_; }
   client::CallOptions call_options() const;
@@ -108,13 +107,13 @@ class Session {
   // in at an endpoint without TLS that the user has not named.
   absl::StatusOr<std::unique_ptr<client::Client>> Connect(const std::string& endpoint) const;
   // Sends one request to any of the endpoints, and waits for the answer. All these calls share one
-  // connection and one login. One thread.
+  // connection and one login. It is not thread-safe.
   template <typename Method>
   auto Call(const Method& method, const typename Method::Request& request) const {
     if (client_ == nullptr) client_ = Connect();
     return client_->CallAndWait(method, request, call_options());
   }
-  // As Call for one endpoint, which gets the whole timeout.
+  // Like Call, but asks only one endpoint, which gets the whole timeout.
   template <typename Method>
   client::Answer<typename Method::Response> CallAt(const std::string& endpoint,
                                                    const Method& method,
@@ -130,23 +129,23 @@ class Session {
   // A client for another cluster, with all settings of this session.
   absl::StatusOr<std::unique_ptr<client::Client>> ConnectAlike(const std::string& endpoints) const;
   // Asks the members whether they have a leader, which takes about a second. If they have none,
-  // returns that and the next step, for the user.
+  // returns a message with the next step.
   std::optional<std::string> WhyNoLeader() const;
-  // For Watcher::OnOutage: prints a warning.
+  // Returns a callback for Watcher::OnOutage that prints a warning.
   std::function<void(const absl::Status&)> OutageWarning() const;
-  // The client URLs of a member. If Connect logs in at some of them, only those.
+  // The client URLs of a member. If some of them may get the login, the other URLs are left out.
   std::vector<std::string> EndpointsOf(const pb::Member& member) const;
-  absl::StatusOr<std::vector<std::string>> MemberEndpoints() const;  // The same for all members.
+  absl::StatusOr<std::vector<std::string>> MemberEndpoints() const;  // The URLs of all members.
 
   // The ID of the member that the only argument names: by its ID in hexadecimal, or by its name.
   absl::StatusOr<uint64_t> MemberIdFrom(const Arguments& arguments) const;
 
-  // Whether Confirm would ask: Interactive(), and without --yes.
+  // Whether Confirm would ask, which it does on a terminal without --yes.
   bool asks() const { return asks_; }
   // Asks `question`, which has no question mark yet, and names the context. Fails unless the answer
   // is yes. Succeeds at once unless asks().
   absl::Status Confirm(std::string_view question) const;
-  // The same for a change that cannot be undone. It appends "cluster ID at ENDPOINT" to `question`.
+  // Confirms a change that cannot be undone. Appends "cluster ID at ENDPOINT" to `question`.
   absl::Status ConfirmForCluster(std::string_view question) const;
 
   // Fails if the output format is not supported for the type of `shape`. Call it before a request
@@ -167,7 +166,7 @@ class Session {
   absl::Duration command_timeout_;
   bool protects_secrets_ = false;
   bool asks_ = false;
-  // For Call. Open does not create it, because OnInterrupt must come before the threads of gRPC.
+  // Call creates this client lazily, because OnInterrupt must run before gRPC starts threads.
   mutable std::shared_ptr<client::Client> client_;
 };
 
@@ -187,13 +186,13 @@ inline absl::Status AsGeneralError(const absl::Status& status) {
   return status.ok() ? status : absl::UnknownError(Text(status));
 }
 
-// OK, or the ErrorText as an error with the exit code 1.
+// Returns OK, or the ErrorText as an error with the exit code 1.
 template <typename Response>
 absl::Status StatusOf(const client::Answer<Response>& answer) {
   return answer.ok() ? absl::OkStatus() : absl::UnknownError(ErrorText(answer));
 }
 
-// The ErrorText, and the endpoint unless that text names it.
+// Returns the ErrorText, and adds the endpoint if the text does not name it.
 template <typename Response>
 std::string ErrorTextWithEndpoint(const client::Answer<Response>& answer) {
   std::string text = ErrorText(answer);
@@ -219,7 +218,7 @@ std::vector<Result> AskAll(const std::vector<std::string>& endpoints, Ask ask) {
   return results;
 }
 
-// Sends the request, prints what `shown` makes of the response.
+// Sends the request, converts the response with `shown`, and prints the result.
 template <typename Method, typename Shown = std::identity>
 Outcome CallAndShow(const absl::StatusOr<Session>& session, const Method& method,
                     const typename Method::Request& request, Shown shown = {}) {

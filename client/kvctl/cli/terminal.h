@@ -11,6 +11,6 @@ bool Interactive();
 // Whether another program reads standard output. It may print to the terminal at any time, and
 // would garble a progress line.
 bool OutputIsPiped();
-size_t TerminalWidth();  // In columns. 0 unless Interactive().
+size_t TerminalWidth();  // The number of columns, or 0 unless Interactive().
 
 }  // namespace kv::kvctl

@@ -41,7 +41,7 @@ bool TakeEscape(std::string_view& text, std::string& out) {
   return true;
 }
 
-// OutOfRange, because the line cannot be parsed.
+// The code is OutOfRange, which gives the exit code for invalid input.
 absl::Status Malformed(std::string_view line, std::string_view why) {
   return absl::OutOfRangeError(fmt::format(
       "malformed comparison: {}: {}; write for example mod(\"key\") > \"0\"", line, why));

@@ -118,7 +118,7 @@ class LoadCheck {
   const std::unique_ptr<client::Client> client_;
 };
 
-// Returns whether there are none.
+// Returns true if the report has no errors.
 bool PrintErrors(const Arguments& arguments, const LoadReport& report) {
   if (report.errors.empty()) return true;
   PrintResult(arguments, "FAIL: too many errors\n", {});

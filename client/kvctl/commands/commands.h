@@ -25,24 +25,23 @@ std::vector<Command> BrowseCommands();       // tree diff edit
 Outcome Edit(const Arguments& arguments);    // Runs edit.
 std::vector<Command> RecoveryCommands();     // recover cluster
 Command SnapshotCommand();                   // snapshot save|status|restore|convert
-Command BackupCommand();
-Command BackupHistoryCommand();          // backup key|list|verify|restore|export
-Command ContextCommand();                // context set|use|unset|list|show|delete
-Command StatusCommand();                 // status
-Command TopCommand();                    // top
-Command CheckCommand();                  // check perf|datascale|cluster
-Command CheckClusterCommand();           // check cluster
-Command MirrorCommand();                 // make-mirror
-Command CompareCommand();                // compare
-Command ImportCommand();                 // import
-Command ExportCommand();                 // export
-std::vector<Command> UserCommands();     // auth user role
-std::vector<Command> UtilityCommands();  // version peer-key completion options help
+Command BackupCommand();                     // backup key|list|verify|restore|export
+Command BackupHistoryCommand();              // backup history
+Command ContextCommand();                    // context set|use|unset|list|show|delete
+Command StatusCommand();                     // status
+Command TopCommand();                        // top
+Command CheckCommand();                      // check perf|datascale|cluster
+Command CheckClusterCommand();               // check cluster
+Command MirrorCommand();                     // make-mirror
+Command CompareCommand();                    // compare
+Command ImportCommand();                     // import
+Command ExportCommand();                     // export
+std::vector<Command> UserCommands();         // auth user role
+std::vector<Command> UtilityCommands();      // version peer-key completion options help
 
 // The root of the command tree: kvctl itself.
 const Command& Root();
-// AddEnvironment (arguments.h) for kvctl's commands and the KVCTL_… and ETCDCTL_… variables of this
-// process.
+// Sets flags from the KVCTL_… and ETCDCTL_… variables of this process. See AddEnvironment.
 absl::Status AddKvctlVariables(Arguments& arguments,
                                absl::FunctionRef<void(std::string_view)> warn);
 

@@ -49,7 +49,7 @@ class Comparison {
         call_(call),
         shown_max_(arguments.limit) {}
 
-  // `revision` 0: the newest one that both stores have.
+  // If `revision` is 0, compares at the newest revision that both stores have.
   absl::Status CompareKeys(const std::string& prefix, int64_t revision) {
     pb::RangeRequest request = KeysBelow(prefix);
     std::array<int64_t, 2> at = {revision, revision};
@@ -121,9 +121,9 @@ class Comparison {
   }
 
  private:
-  using Described = std::map<std::string, std::string>;  // By the name of the thing.
+  using Described = std::map<std::string, std::string>;  // The description of each object, by name.
 
-  // Says in an error which store it is from.
+  // Adds "the first store" or "the second store" to an error.
   template <typename Value>
   static absl::StatusOr<Value> Of(size_t store, absl::StatusOr<Value> value) {
     if (value.ok()) return value;
@@ -142,7 +142,7 @@ class Comparison {
       Warn(fmt::format("the stores have no revision in common; they are read at {} and {}", first,
                        second));
     } else if (first > second) {
-      // After a move, these are writes that the copy has missed.
+      // After a migration, these are writes that the copy has missed.
       Report(fmt::format("revisions {} to {}", second + 1, first), kOnlyIn[0]);
     } else {
       Warn(
@@ -153,7 +153,7 @@ class Comparison {
     return compacted ? std::array{first, second} : std::array{common, common};
   }
 
-  // For things that have no revision, and may need rights that the keys do not need.
+  // Compares objects without a revision, such as leases. Skips them if permission is denied.
   template <typename Read>
   absl::Status CompareEach(std::string_view what, Read read) {
     std::array<Described, 2> found;

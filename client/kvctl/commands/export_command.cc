@@ -31,7 +31,7 @@ absl::StatusOr<bool> WarnOfSkippedWrites(const Session& session, client::Client&
   return true;
 }
 
-// Exports the readable keys of `rest`, and names the others. `saved` keys are exported already.
+// Exports the readable keys of `rest`, and warns of unreadable ones. `saved` counts earlier keys.
 Outcome ExportReadable(const Session& session, client::Client& client, const pb::RangeRequest& rest,
                        int64_t saved) {
   kvd::v1::SalvageRequest request;
@@ -40,7 +40,7 @@ Outcome ExportReadable(const Session& session, client::Client& client, const pb:
   request.set_revision(rest.revision());
   const int64_t limit = rest.limit() > 0 ? rest.limit() : INT64_MAX;
   int64_t keys = 0, ranges = 0;
-  std::optional<kvd::v1::SalvageResponse::Gap> gap;  // The next one may continue it.
+  std::optional<kvd::v1::SalvageResponse::Gap> gap;  // The next gap may extend this one.
   const auto report_gap = [&] {
     Warn(fmt::format("skipped unknown keys from {} to {}", GoQuoted(gap->first()),
                      gap->end().empty() ? "the end" : "before " + GoQuoted(gap->end())));

@@ -47,13 +47,13 @@ struct KeyFilter {
 
   bool Matches(std::string key) const {
     if (!pattern) return true;
-    std::ranges::replace(key, '\0', '\1');  // fnmatch would stop there. A pattern cannot name it.
+    std::ranges::replace(key, '\0', '\1');  // fnmatch would stop at a zero byte.
     return fnmatch(pattern->c_str(), key.c_str(), 0) == 0 ||
            fnmatch(pattern->c_str(), key.c_str() + skippable_bytes, 0) == 0;
   }
 };
 
-// Bytes, or a number with k or M, as HumanBytes prints it.
+// Reads a size in bytes, which may have the suffix k or M.
 absl::StatusOr<int64_t> SizeFrom(const Arguments& arguments, std::string Options::* field,
                                  std::string_view flag, int64_t fallback) {
   if (!arguments.Given(field)) return fallback;
@@ -145,8 +145,8 @@ Outcome FindKeys(const Arguments& arguments) {
   if (!OutputIsPiped()) pages.ShowProgress();
   int64_t found = 0;
   while (limit == 0 || found < limit) {
-    // The next match may be far away, so the reader gets the last ones now.
-    if (pages.ends_page() && !FlushOutput().ok()) return kInputOutput;  // main() says so.
+    // The next match may take long, so flush the matches that were found so far.
+    if (pages.ends_page() && !FlushOutput().ok()) return kInputOutput;  // main() reports it.
     const absl::StatusOr<const mvccpb::KeyValue*> pair = pages.Next();
     RETURN_IF_ERROR(AsGeneralError(pair.status()));
     if (*pair == nullptr) break;

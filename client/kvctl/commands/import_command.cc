@@ -31,25 +31,25 @@ using Clock = std::chrono::steady_clock;
 // Puts in flight are bounded in bytes as well as in number.
 constexpr size_t kInflightBytesMax = 32 << 20;
 constexpr auto kRetryPause = std::chrono::milliseconds(100);
-constexpr auto kTick = std::chrono::milliseconds(200);  // Redraws the bar and checks for signals.
+constexpr auto kTick = std::chrono::milliseconds(200);  // The period of redraws and signal checks.
 constexpr auto kSavePause = std::chrono::seconds(1);
 
 double Seconds(Clock::duration duration) { return std::chrono::duration<double>(duration).count(); }
 
 struct ImportOptions {
-  std::string file;           // For messages.
-  std::string progress_path;  // Empty: standard input, which cannot be resumed.
+  std::string file;           // The name of the input in messages.
+  std::string progress_path;  // Empty for standard input, which cannot be resumed.
   size_t inflight = 0;
-  Clock::duration timeout{};  // Gives up after this time without an acknowledged put.
+  Clock::duration timeout{};  // The longest time without an acknowledged put.
   client::CallOptions call;
-  uint64_t bytes_total = 0;  // 0: not known.
+  uint64_t bytes_total = 0;  // The size of the input, or 0 if it is unknown.
 };
 
 // Sends the pairs of a file with many puts in flight.
 //
 // Two puts of the same key are never in flight together, so the last line of a key wins even if an
 // earlier put has to be repeated. But a put without an answer may still arrive later. That gets a
-// warning, because a comparison in each put would need the right to read.
+// warning, because a comparison in each put would need read permission.
 class Import {
  public:
   Import(const ImportOptions& options, const Session& session, client::Client& client,
@@ -321,22 +321,22 @@ class Import {
                       rate, repeated, skipped));
   }
 
-  // Constant after construction.
+  // These fields are constant after construction.
   const ImportOptions options_;
   const Session& session_;
   client::Client& client_;
 
-  // Main thread only.
+  // Only the main thread uses these fields.
   LineReader reader_;
   const Progress start_;
 
-  std::mutex mutex_;  // Guards what follows.
+  std::mutex mutex_;  // Guards the fields below.
   std::condition_variable changed_;
   ImportedLines lines_;
   std::set<std::string> puts_;  // Keys that are read but not yet acknowledged.
-  size_t bytes_ = 0;            // Size of these puts.
-  std::deque<Retry> retries_;   // In the order of `due`.
-  size_t calls_ = 0;            // In flight in the client.
+  size_t bytes_ = 0;            // The size of the unacknowledged puts.
+  std::deque<Retry> retries_;   // The retries are sorted by `due`.
+  size_t calls_ = 0;            // The number of calls in flight.
   bool at_end_ = false;
   uint64_t imported_ = 0;
   uint64_t repeated_ = 0;
@@ -426,7 +426,7 @@ Outcome RunImport(const Arguments& arguments) {
   } else {
     Import import(options, session, *client, file, *start);
     code = import.Run(session.style().format);
-    client.reset();  // Its callbacks refer to `import`.
+    client.reset();  // The client's callbacks refer to `import`.
   }
   if (!from_stdin) std::fclose(file);
   return code;

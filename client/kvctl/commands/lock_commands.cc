@@ -23,7 +23,7 @@
 namespace kv::kvctl {
 namespace {
 
-constexpr int64_t kElectionTtl = 60;  // Seconds, as in etcdctl.
+constexpr int64_t kElectionTtl = 60;  // The TTL in seconds, as in etcdctl.
 
 // The events that end a wait.
 enum class Wakeup { kInterrupted, kAnswered, kExpired };
@@ -83,7 +83,7 @@ absl::Status TakeLease(LeaseSession& held, int64_t ttl) {
   const auto granted = held.Call(client::kLeaseGrant, request);
   RETURN_IF_ERROR(StatusOf(granted));
   held.lease = granted.response.id();
-  // Never freed; see LeaseSession.
+  // The keeper is never freed; see LeaseSession.
   new client::LeaseKeeper(
       held.client, held.lease,
       {.left = absl::Seconds(granted.response.ttl()),
@@ -105,7 +105,7 @@ int EndSession(const LeaseSession& held) {
   return status.ok() ? kOk : Fail(status);
 }
 
-// Waits until the lock or the election is won. `expired` is the error if the lease ends before.
+// Waits until the lock or the election is won. `expired` is the error if the lease expires first.
 template <typename Method>
 absl::StatusOr<typename Method::Response> AwaitWin(const LeaseSession& held, const Method& method,
                                                    const typename Method::Request& request,
@@ -143,7 +143,7 @@ void WatchOwnKey(const LeaseSession& held, const std::string& key, int64_t revis
   request.set_key(key);
   request.set_start_revision(revision + 1);
   request.add_filters(pb::WatchCreateRequest::NOPUT);
-  request.set_progress_notify(true);  // So that it does not resume at a compacted revision.
+  request.set_progress_notify(true);  // This keeps the watch from resuming at a compacted revision.
   std::thread([held, request] {
     client::Watcher watcher(held.client, request);
     while (const auto update = watcher.Next()) {
@@ -186,7 +186,7 @@ int RunWithLock(const LeaseSession& held, const v3lockpb::LockResponse& locked,
   return end.code;
 }
 
-// The candidates of a lock or an election, the oldest first. The first one holds it.
+// The candidates of a lock or an election, the oldest first. The oldest is the holder.
 pb::RangeRequest CandidatesOf(const std::string& name) {
   pb::RangeRequest request = KeysBelow(name + '/');
   request.set_sort_target(pb::RangeRequest::CREATE);
@@ -312,7 +312,7 @@ void Observe(const LeaseSession& held, const std::string& name) {
       seen = leader.mod_revision();
     } else {
       leader = found.response.kvs(0);
-      found.response.set_count(0);  // As etcdctl prints it.
+      found.response.set_count(0);  // etcdctl prints no count.
       found.response.set_more(false);
       PrintNow(found.response, held.session.style());
     }

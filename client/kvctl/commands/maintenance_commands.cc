@@ -35,7 +35,7 @@ Outcome DisarmAlarms(const Arguments& arguments) {
   return kOk;
 }
 
-// People defragment to get space back. With kvd they need something else.
+// Explains how to free space with kvd, because that is why users run defrag.
 void ExplainSpace(const Session& session, const std::string& endpoint) {
   if (!session.CallAt(endpoint, client::kNodeStatus, {}).ok()) return;  // The server is not kvd.
   const auto answer = session.CallAt(endpoint, client::kStatus, {});

@@ -60,8 +60,8 @@ std::string AddedText(const std::string& name, const pb::MemberAddResponse& resp
     advertised += (advertised.empty() ? "" : ",") + url;
   }
   for (const pb::Member& member : response.members()) {
-    if (member.id() == added.id() || member.name().empty())
-      continue;  // A member without a name has not started yet.
+    // A member without a name has not started yet.
+    if (member.id() == added.id() || member.name().empty()) continue;
     for (const std::string& url : member.peerurls()) {
       cluster += fmt::format(",{}={}", member.name(), url);
     }
@@ -87,7 +87,7 @@ Outcome AddMember(const Arguments& arguments) {
 
 Outcome RemoveMember(const Arguments& arguments) {
   ASSIGN_OR_RETURN(const Session session, Session::Open(arguments));
-  // Asked first, because the endpoint may be the removed member.
+  // Ask before the removal, because the endpoint may be the removed member.
   const bool has_secret =
       arguments.rest.size() == 1 &&
       session.Call(client::kNodeStatus, kvd::v1::NodeStatusRequest()).response.has_peer_secret();

@@ -35,17 +35,17 @@ constexpr std::chrono::milliseconds kRetryInterval(500);
 struct MirrorPlan {
   std::string prefix;
   std::string to_prefix;
-  int64_t revision = 0;  // Mirror changes from this revision on; 0: copy all keys first.
+  int64_t revision = 0;  // The first revision to mirror, or 0 to copy all keys first.
   int64_t ops_max = 128;
   client::CallOptions call;
   bool json = false;
-  std::function<void(const absl::Status&)> on_outage = nullptr;  // Of the source.
+  std::function<void(const absl::Status&)> on_outage = nullptr;  // Reports outages of the source.
   uint64_t from_cluster = 0;
   uint64_t to_cluster = 0;
 };
 
-// Fails if the response is from another cluster than at the start. Like a compaction, that has the
-// code OutOfRange: only a full copy helps. A failed call has an empty header, which passes.
+// Fails if the response is from another cluster than at the start. The code is OutOfRange, as after
+// a compaction, because only a full copy helps. The empty header of a failed call passes.
 absl::Status CheckClusterId(std::string_view side, uint64_t id, const pb::ResponseHeader& header) {
   if (header.cluster_id() == 0 || header.cluster_id() == id) return absl::OkStatus();
   return MakeStatus(absl::StatusCode::kOutOfRange,
@@ -53,7 +53,7 @@ absl::Status CheckClusterId(std::string_view side, uint64_t id, const pb::Respon
                     side, id, header.cluster_id());
 }
 
-// All changes before this revision are at the destination. 0: the initial copy is not complete.
+// All changes before this revision are at the destination. It is 0 during the initial copy.
 using NextRevision = std::atomic<int64_t>;
 
 // Writes transactions to the destination, so that they take effect in order.
@@ -134,7 +134,7 @@ class OrderedWriter {
   pb::TxnRequest Guarded(pb::TxnRequest txn) const {
     if (!may_read_) return txn;
     if (!guard_.empty()) RequireRevision(txn, guard_, pb::Compare::EQUAL, guard_revision_);
-    // If this process ends, the next run does not know the guard. But it writes this key again.
+    // A later run does not know the guard, but rewrites the first key. That stops a late attempt.
     const pb::RequestOp& first = txn.success(0);
     RequireRevision(
         txn,
@@ -158,7 +158,7 @@ class OrderedWriter {
     return absl::OkStatus();
   }
 
-  // With `replace`, a written key becomes the guard, because other clients rarely change those.
+  // With `replace`, a written key becomes the guard, because other clients rarely change it.
   void UpdateGuard(const pb::TxnRequest& written, bool replace) {
     for (const pb::RequestOp& op : written.success()) {
       if (op.request_delete_range().key() == guard_) guard_.clear();
@@ -184,10 +184,10 @@ class OrderedWriter {
   const uint64_t cluster_;
   const std::string prefix_;
   const client::CallOptions call_;
-  Clock::time_point until_;  // The current Write gives up then.
+  Clock::time_point until_;  // The deadline of the current Write.
   bool may_read_ = true;
   int64_t revision_ = 0;  // The newest known revision of the destination.
-  std::string guard_;     // Empty if there is none.
+  std::string guard_;     // The guard key, or empty if there is none.
   int64_t guard_revision_ = 0;
 };
 
@@ -253,7 +253,7 @@ class Mirror {
     }
     revision_ = revision;
     if (event.type() == mvccpb::Event::PUT) return Put(event.kv());
-    if (Renamed(event.kv().key()).empty()) return absl::OkStatus();  // It was never copied.
+    if (Renamed(event.kv().key()).empty()) return absl::OkStatus();  // The key was never copied.
     RETURN_IF_ERROR(MakeRoom(0));
     txn_.add_success()->mutable_request_delete_range()->set_key(Renamed(event.kv().key()));
     return absl::OkStatus();
@@ -294,9 +294,9 @@ class Mirror {
   const MirrorPlan plan_;
   const std::shared_ptr<NextRevision> next_;
   pb::TxnRequest txn_;  // The next transaction.
-  size_t bytes_ = 0;    // Size of its keys and values.
+  size_t bytes_ = 0;    // The size of the keys and values in txn_.
   int64_t revision_ = 0;
-  std::atomic<int64_t> written_ = 0;  // Puts and deletes.
+  std::atomic<int64_t> written_ = 0;  // The number of puts and deletes so far.
 };
 
 // Whether a copied key can be in the mirrored range, if both are in the same cluster. Then it would

@@ -25,8 +25,8 @@ struct Progress {
 class ImportedLines {
  public:
   explicit ImportedLines(const Progress& start) : progress_(start) {}
-  void Read(std::string_view line);   // The next line, without its newline.
-  void Acknowledge(uint64_t number);  // The line must have been read; ignored below the start.
+  void Read(std::string_view line);   // Takes the next line, without its newline.
+  void Acknowledge(uint64_t number);  // Marks a line that was read as imported.
   const Progress& progress() const { return progress_; }
 
  private:
@@ -39,7 +39,7 @@ class ImportedLines {
   std::deque<Ahead> ahead_;  // Lines after progress_.line; the first is not acknowledged.
 };
 
-// nullopt if the file does not exist. InvalidArgument if it is not a progress file.
+// Returns nullopt if the file does not exist, and InvalidArgument if it is not a progress file.
 absl::StatusOr<std::optional<Progress>> LoadProgress(const std::string& path);
 // Replaces the file atomically: after a crash it has the old content or the new one.
 absl::Status SaveProgress(const std::string& path, const Progress& progress);

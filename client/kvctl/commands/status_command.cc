@@ -94,7 +94,7 @@ std::string RepairLines(const kvd::v1::ClusterStatusResponse& status) {
   return lines;
 }
 
-// Empty at the first machine version, because no release has a lower one.
+// Returns no line at machine version 1, because no release has a lower version.
 std::string UpgradeLine(const kvd::v1::Upgrade& upgrade) {
   const uint32_t version = upgrade.machine_version();
   if (!upgrade.in_progress()) {
@@ -178,7 +178,7 @@ std::string ClusterFields(const std::vector<Row>& rows) {
   return out;
 }
 
-// What a member finds, as in its console. Empty for servers other than kvd.
+// Asks one member for the problems that its console shows. Empty for servers other than kvd.
 kvd::v1::ClusterStatusResponse AskForDiagnosis(const Session& session,
                                                const ClusterSurvey& cluster) {
   const MemberSurvey* asked = nullptr;
@@ -227,7 +227,7 @@ void PrintProblems(const Session& session, const kvd::v1::ClusterStatusResponse&
     }
     printed.insert(problem.summary());
   }
-  // That member does not know the warnings of processes that it cannot reach.
+  // The member that made the diagnosis lacks the warnings of processes that it cannot reach.
   for (const MemberSurvey& line : cluster.members) {
     for (const std::string& warning : line.warnings) {
       const std::string summary = fmt::format("{}: {}", line.name, warning);

@@ -20,7 +20,7 @@ namespace {
 
 using Clock = std::chrono::steady_clock;
 
-constexpr size_t kActivityRowsMax = 20;  // They fit on a small terminal.
+constexpr size_t kActivityRowsMax = 20;  // This many rows fit on a small terminal.
 
 const Row kTopHead = {"name", "role",    "revision", "writes/s", "entries/s",
                       "lag",  "db size", "in use",   "growth/s", "errors"};
@@ -29,7 +29,7 @@ std::string SignedBytes(int64_t bytes) {
   return (bytes < 0 ? "-" : "") + HumanBytes(static_cast<uint64_t>(std::abs(bytes)));
 }
 
-// Per second, since the last update.
+// The rates per second since the last update.
 struct MemberRates {
   double writes = 0;
   double entries = 0;
@@ -113,7 +113,7 @@ class Top {
 
  private:
   Clock::time_point refreshed_;
-  std::map<uint64_t, pb::StatusResponse> last_;  // By member ID.
+  std::map<uint64_t, pb::StatusResponse> last_;  // The previous status, by member ID.
 };
 
 // Keys and user names are untrusted, and must not control the terminal.

@@ -246,7 +246,7 @@ Outcome RevokePermission(const Arguments& arguments) {
                   KeyRangeText(arguments.rest[1], keys.range_end()), request.role()));
 }
 
-// Calls `run` only with `required` arguments and at most `optional` more.
+// Wraps `run` in a check that there are `required` arguments, and at most `optional` more.
 std::function<Outcome(const Arguments&)> WithArguments(Outcome (*run)(const Arguments&),
                                                        size_t required, size_t optional = 0) {
   return [=](const Arguments& arguments) -> Outcome {

@@ -148,7 +148,7 @@ absl::Status AddKvctlVariables(Arguments& arguments,
     }
   }
   absl::Status status;
-  for (const std::string_view prefix : {"ETCDCTL", "KVCTL"}) {  // The later one wins.
+  for (const std::string_view prefix : {"ETCDCTL", "KVCTL"}) {  // The later prefix wins.
     status.Update(AddEnvironment(Root(), GlobalFlags(), environment, prefix, arguments, warnings));
   }
   for (const std::string& warning : warnings) warn(warning);

@@ -21,7 +21,7 @@ namespace {
 // The keys to watch, and the program to run for each event.
 struct WatchOptions {
   pb::WatchCreateRequest request;
-  std::vector<std::string> program;  // Empty: none.
+  std::vector<std::string> program;  // Empty if there is no program.
 };
 
 absl::StatusOr<WatchOptions> WatchOptionsFrom(Arguments arguments) {

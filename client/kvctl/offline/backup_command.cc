@@ -88,7 +88,7 @@ Outcome RestoreBackup(ReplayJob& job) {
   return RunRestore(job.arguments, RestoreSource::kBackup, restore);
 }
 
-// Adds a row for each chain of the archive.
+// Adds a row for each chain of the backup.
 absl::Status AddChains(const backup::Repository& repository, std::vector<Row>& rows) {
   ASSIGN_OR_RETURN(Planner planner, Planner::Open(repository));
   ASSIGN_OR_RETURN(const backup::Inventory inventory, planner.Inspect(UINT64_MAX));
@@ -101,7 +101,7 @@ absl::Status AddChains(const backup::Repository& repository, std::vector<Row>& r
     Warn(fmt::format(
         "the backup of {:x} is listed by names and sizes only; add its --key-file to check it",
         repository.cluster_id()));
-    // Only the cluster could tell that a base lacks files.
+    // Without the key, only the head object shows that a base lacks files.
     backup::Chain& last = chains.back();
     if (head.HasHole() && last.begin.index < head.first.index && head.first.index <= last.end.index)
       last.begin = head.first;

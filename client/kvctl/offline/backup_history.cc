@@ -136,7 +136,7 @@ Outcome ShowBackupHistory(const Arguments& arguments) {
   ASSIGN_OR_RETURN(const backup::Target from,
                    TargetOf(arguments, "from", &Options::from_time, &Options::from_revision));
   const auto list = [&from](ReplayJob& job) {
-    job.options.on_plan = [](const backup::Plan&) {};  // Its plans only lead to the first change.
+    job.options.on_plan = [](const backup::Plan&) {};  // The plans are internal, so print none.
     return WithScratchDirectory(job, [&] { return BackupHistory(job, from).Run(); });
   };
   return RunReplayJob("", list, arguments);

@@ -68,7 +68,7 @@ ChangeFeed::ChangeFeed(client::Client* client, etcdserverpb::WatchCreateRequest 
 
 ChangeFeed::~ChangeFeed() { watcher_.Cancel(); }
 
-// Returns only with an error.
+// Queues the responses of the watch until it fails, and returns the error.
 absl::Status ChangeFeed::Fill() {
   while (const std::optional<etcdserverpb::WatchResponse> response = watcher_.Next()) {
     if (response->canceled()) return WhyEnded(watcher_.status());

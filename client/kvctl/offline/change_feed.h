@@ -27,10 +27,10 @@ class ChangeFeed {
                                                           const std::string& path);
   ~ChangeFeed();
 
-  // The events of the next revisions, each revision complete. No events if there were none within
-  // `patience`. Fails as status() does. One thread.
+  // Returns the events of the next complete revisions, or no events after `timeout`. Fails if
+  // status() is an error. Only one thread may call it.
   absl::StatusOr<etcdserverpb::WatchResponse> Next(absl::Duration timeout);
-  // OK while the watch runs. Aborted: it has lost its connection, or a compaction has overtaken it.
+  // Returns OK while the watch runs, and Aborted after a lost connection or a compaction.
   absl::Status status();
 
  private:
@@ -40,13 +40,13 @@ class ChangeFeed {
   client::Watcher watcher_;
   const Descriptor file_;
 
-  std::mutex mutex_;  // Guards the file and the next three.
+  std::mutex mutex_;  // Guards the file and the next three fields.
   int64_t read_ = 0;
   int64_t written_ = 0;
   absl::Status end_;  // Why nothing more is written.
   std::condition_variable changed_;
 
-  std::jthread thread_;  // Last member, so that it ends first.
+  std::jthread thread_;  // The thread comes last, so that it is joined first.
 };
 
 }  // namespace kv::kvctl

@@ -1,4 +1,4 @@
-// Downloads a backup from a store, etcd or kvd.
+// Downloads a snapshot file from a store, etcd or kvd.
 #pragma once
 
 #include <string>
@@ -11,7 +11,7 @@ namespace kv::kvctl {
 
 // Writes the file `path` as SnapshotFileWriter does, or to standard output if it is "-". Returns
 // the version that the server reports for it, which may be empty. The message of an error is for
-// the user. Blocks.
+// the user. The call blocks.
 absl::StatusOr<std::string> DownloadSnapshot(client::Client& client, const std::string& path,
                                              absl::Duration timeout, const OnProgress& progress);
 

@@ -31,8 +31,8 @@ using Clock = std::chrono::steady_clock;
 constexpr absl::Duration kInterruptPoll = absl::Milliseconds(100);
 constexpr auto kLagInterval = std::chrono::seconds(1);
 constexpr auto kCheckInterval = std::chrono::seconds(10);
-constexpr auto kStallMax = std::chrono::seconds(30);  // Of the source, after the interrupt.
-constexpr int kAttemptsMax = 10;                      // Each may cost the source a backup.
+constexpr auto kStallMax = std::chrono::seconds(30);  // The timeout of each final step.
+constexpr int kAttemptsMax = 10;                      // Each attempt may download a snapshot.
 
 absl::Status UsersChangedError() {
   return absl::FailedPreconditionError(
@@ -51,7 +51,7 @@ absl::Status NothingRestored(const absl::Status& why) {
                     absl::IsPermissionDenied(why) ? " with --user=root" : "");
 }
 
-// One attempt. It fails with Aborted if it has missed changes; another attempt may then succeed.
+// One attempt to import. It fails with Aborted if it has missed changes; a retry may succeed.
 class LiveImport {
  public:
   LiveImport(const Session& session, client::Client* client, const std::string& data_dir)
@@ -62,7 +62,7 @@ class LiveImport {
   LiveImport(const LiveImport&) = delete;
   LiveImport& operator=(const LiveImport&) = delete;
 
-  absl::StatusOr<SnapshotInfo> Read(const std::string& target) {  // A SnapshotExtractor.
+  absl::StatusOr<SnapshotInfo> Read(const std::string& target) {  // Implements SnapshotExtractor.
     return target.empty() ? Download() : Follow(target);
   }
 
@@ -80,7 +80,7 @@ class LiveImport {
     return absl::AbortedError("the backup came from a member that is behind");
   }
 
-  // Also cancels the task if the watch has ended, because the result would be useless.
+  // Shows progress. Cancels the task if the watch has ended, because the result would be useless.
   OnProgress Reporter() {
     return [this, show = line_.Reporter()](std::string_view step, uint64_t done, uint64_t total) {
       RETURN_IF_ERROR(feed_->status());
@@ -120,7 +120,7 @@ class LiveImport {
     ASSIGN_OR_RETURN(snapshot.header, state_->Finish(snapshot.checksums));
     snapshot.header.cluster_id = cluster_id;
     // Two runs may end with different leases at one revision, so they must not count as the same
-    // backup. The manifest covers the random id of the database.
+    // snapshot. The manifest covers the random id of the database.
     snapshot.sha256 = HexSha256(EncodeManifest(snapshot.header.manifest));
     if (latest > snapshot.header.revision) {
       snapshot.warnings.push_back(fmt::format(
@@ -132,7 +132,7 @@ class LiveImport {
     return snapshot;
   }
 
-  // Repeats a step of the end while the source is slow, because a failure discards all the work.
+  // Retries a final step while the source is slow, because a failure discards all the work.
   absl::Status WithRetries(const std::function<absl::Status(LiveImport&)>& step) {
     const Clock::time_point until = Clock::now() + kStallMax;
     for (;;) {
@@ -156,7 +156,7 @@ class LiveImport {
       line_.Show(lag);
       if (now < next_check) continue;
       if (!line_.visible()) Say(lag);
-      // The source may be slow for a while. The end asks again.
+      // The source may be slow for a while. The final steps repeat both checks.
       for (const absl::Status& status : {CheckUsers(), RepeatCompaction()}) {
         if (!IsTransient(status)) RETURN_IF_ERROR(status);
       }
@@ -175,7 +175,7 @@ class LiveImport {
   // Appends the changes of one response of the watch, if there is one soon.
   absl::Status AppendNext() {
     ASSIGN_OR_RETURN(pb::WatchResponse response, feed_->Next(kInterruptPoll));
-    const Revision known = state_->revision();  // The backup may have some of the changes.
+    const Revision known = state_->revision();  // The snapshot may have some of the changes.
     uint32_t sub = 0;
     for (mvccpb::Event& event : *response.mutable_events()) {
       mvccpb::KeyValue& pair = *event.mutable_kv();
@@ -203,9 +203,9 @@ class LiveImport {
     return absl::OkStatus();
   }
 
-  // Leases have no revisions. So they are listed first: the keys of a lease that had ended by then
-  // are deleted by the changes up to the revision after it. A lease that was granted since matters
-  // only if one of those changes uses it.
+  // Leases have no revisions, so they are listed before the last revision is read. The changes up
+  // to that revision then delete the keys of all expired leases. A lease that was granted after the
+  // listing matters only if one of these changes uses it.
   absl::Status CatchUpWithLeases() {
     // The member lists the leases that it knows. After a linearizable read it is up to date.
     RETURN_IF_ERROR(source_.LatestRevision().status());
@@ -222,7 +222,7 @@ class LiveImport {
     }
     ASSIGN_OR_RETURN(StoreQueries::Ttls granted_since, source_.Leases(unknown));
     ttls.merge(granted_since);
-    // These have ended after the last change. They end in the new cluster as soon as they can.
+    // The remaining leases expired after the last change, so they get the shortest TTL.
     for (const int64_t id : unknown) ttls.try_emplace(id, 1);
 
     // Each lease gets its whole TTL, because its holder cannot renew it during the move.
@@ -266,8 +266,7 @@ class LiveImport {
   absl::Status CheckUsers() {
     ASSIGN_OR_RETURN(const std::optional<pb::AuthStatusResponse> status, source_.AuthStatus());
     if (status) return CheckUsersAre(status->enabled(), status->authrevision());
-    // In etcd 3.4, only a backup shows that a password has changed. That is needed only if there
-    // are users.
+    // In etcd 3.4, only a snapshot shows a changed password. Without users, none is needed.
     if (users_.users.empty() && users_.roles.empty()) {
       ASSIGN_OR_RETURN(const auto now, source_.UsersAndRoles());
       return now.empty() ? absl::OkStatus() : UsersChangedError();
@@ -299,12 +298,12 @@ class LiveImport {
   std::unique_ptr<ChangeFeed> feed_;
   SnapshotExtractor extract_;
   std::optional<StateBuilder> state_;
-  Users users_;  // Of the backup.
+  Users users_;  // The users in the snapshot file.
   bool ending_ = false;
-  std::set<int64_t> used_leases_;  // By the changes that were appended after the interrupt.
+  std::set<int64_t> used_leases_;  // The leases of the changes after the interrupt.
 };
 
-// A client for the first endpoint that serves. An attempt uses no other one, so that the backup,
+// A client for the first endpoint that serves. An attempt uses no other one, so that the snapshot,
 // the changes and the leases come from the same store.
 absl::StatusOr<std::unique_ptr<client::Client>> ConnectToOne(const Session& session) {
   pb::RangeRequest request;

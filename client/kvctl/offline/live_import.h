@@ -1,9 +1,9 @@
 // `kvctl snapshot restore ENDPOINTS --follow`: restores from a store that is in use.
 //
-// It opens a watch of all keys, downloads a backup, and imports it. Then it appends the changes
+// It opens a watch of all keys, downloads a snapshot, and imports it. Then it appends the changes
 // from the watch, each with its revision, and repeats the store's compactions. After an interrupt
 // it reads the leases once more and catches up with the store's revision. So that last step does
-// not depend on the size of the store. Users and roles come from the backup, because the API does
+// not depend on the size of the store. Users and roles come from the snapshot, because the API does
 // not give the hashes of passwords. The source may be etcd or kvd.
 #pragma once
 
@@ -17,8 +17,8 @@
 namespace kv::kvctl {
 
 // As PrepareRestore, without raising the revision. Runs until Interrupted() is true. Fails if that
-// happens before the backup is imported, and if users or roles change. Starts again, a few times at
-// most, if the watch ends. Prints its progress to standard error.
+// happens before the snapshot is imported, and if users or roles change. Starts again, a few times
+// at most, if the watch ends. Prints its progress to standard error.
 absl::StatusOr<SnapshotInfo> FollowIntoRestore(const Session& session, const std::string& data_dir,
                                                std::string_view initial_cluster);
 

@@ -20,7 +20,7 @@
 namespace kv::kvctl {
 namespace {
 
-// Overrides each function that opens or changes a file. The others only read names and sizes.
+// Overrides each function that opens or changes a file. Inherited ones only read names and sizes.
 class OwnerFileSystem final : public rocksdb::FileSystemWrapper {
   using Status = rocksdb::IOStatus;
   using Path = const std::string&;

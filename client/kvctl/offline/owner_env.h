@@ -1,4 +1,4 @@
-// The disk for all files that kvctl writes.
+// The file system through which kvctl writes its files.
 #pragma once
 
 #include <string>

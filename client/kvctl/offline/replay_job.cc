@@ -86,7 +86,7 @@ Outcome RunReplayJob(std::string_view verb, const std::function<Outcome(ReplayJo
   if (!planner.ok()) return AsGeneralError(planner.status());
 
   CreatePrivateFiles();
-  CatchInterrupts();  // So that the temporary files are removed.
+  CatchInterrupts();  // An interrupt must not leave temporary files behind.
   std::signal(SIGPIPE, SIG_IGN);
   // A hangup counts as an interrupt, except under nohup.
   if (std::signal(SIGHUP, SIG_IGN) != SIG_IGN)

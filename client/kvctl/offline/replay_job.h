@@ -37,7 +37,7 @@ Outcome RunReplayJob(std::string_view verb, const std::function<Outcome(ReplayJo
                      const Arguments& arguments, uint64_t usual_cluster = 0);
 // Sets the directory in the job's options, calls `use`, and removes the directory.
 Outcome WithScratchDirectory(ReplayJob& job, const std::function<Outcome()>& use);
-// The same, and passes the state of the job's target to `use`.
+// Restores the job's target in a scratch directory, and passes that state to `use`.
 Outcome WithScratchState(ReplayJob& job, const std::function<Outcome(backup::Replay&)>& use);
 
 }  // namespace kv::kvctl

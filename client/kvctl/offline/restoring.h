@@ -10,13 +10,13 @@
 
 namespace kv::kvctl {
 
-// A backup contains all data. After this call, only this user may read new files.
+// Makes new files readable only for this user, because they contain all data of the store.
 void CreatePrivateFiles();
 
 std::vector<Flag> RestoreFlags(std::vector<Flag> further);
 
 enum class RestoreSource { kFile, kStandardInput, kRunningEtcd, kBackup };
-// It may set RestoreOptions::above.
+// Restores into `data_dir`. The function may set RestoreOptions::above.
 using Restore = std::function<absl::StatusOr<SnapshotInfo>(const std::string& data_dir,
                                                            RestoreOptions& options)>;
 // Checks the flags, locks the data directory, calls `restore`, and prints the result.

@@ -1,8 +1,8 @@
 // The command `kvctl revert`.
 //
-// It goes twice through the changes between the old revision and the latest one at its start: for
-// the plan, and to write. So its memory does not depend on the number of keys. With
-// --from-backup, the old keys come from a state that it restores into a scratch directory.
+// It reads the changes since the old revision twice: first to make the plan, and then to write. So
+// its memory does not depend on the number of keys. With --from-backup, the old keys come from a
+// state that it restores into a scratch directory.
 #include "client/kvctl/offline/revert.h"
 
 #include <fmt/format.h>
@@ -26,12 +26,12 @@
 namespace kv::kvctl {
 namespace {
 
-constexpr int64_t kPlanLinesMax = 20;  // Without --dry-run.
-// Below the default limits of a transaction. etcd counts nested operations twice.
+constexpr int64_t kPlanLinesMax = 20;  // --dry-run prints all lines.
+// These limits are below the server's defaults. etcd counts nested operations twice.
 constexpr size_t kRevertKeysAtOnce = 64;
 constexpr size_t kRevertBytesAtOnce = 512 << 10;
 
-// What revert does with a key. With the last two, it leaves the key alone.
+// What revert does with a key. kLeaseGone and kChangedMeanwhile leave the key unchanged.
 enum Action : size_t { kRestore, kReset, kDelete, kLeaseGone, kChangedMeanwhile, kActions };
 constexpr std::array<const char*, kActions> kActionNames = {"restore", "reset", "delete",
                                                             "lease_gone", "changed_meanwhile"};
@@ -181,8 +181,8 @@ class Revert {
   bool only_missing() const { return arguments_.only_missing; }
   bool dry_run() const { return arguments_.dry_run; }
 
-  // Passes at least the keys that differ. A backup may be of another cluster, so equal revisions
-  // prove nothing there.
+  // Visits the keys that may differ. With a backup these are all keys, because equal revisions
+  // prove nothing if the backup is of another cluster.
   absl::Status VisitKeys(absl::FunctionRef<absl::Status(const KeyChange&)> visit) {
     if (backup_ == nullptr) {
       const absl::Status status = VisitChanges(client_.get(), session_.call_options(), range_,
@@ -322,13 +322,13 @@ class Revert {
 
   const Arguments& arguments_;
   const Session& session_;
-  pb::RangeRequest range_;  // With the old revision.
+  pb::RangeRequest range_;  // The range to revert, with the old revision.
   const std::unique_ptr<client::Client> client_;
   const StoreQueries store_;
-  const KvMachine* backup_ = nullptr;  // The old state. Null: the cluster still has it.
-  uint64_t other_cluster_ = 0;  // The backup's cluster, if it is neither this one nor was named.
+  const KvMachine* backup_ = nullptr;  // The old state, or null if it is read from the cluster.
+  uint64_t other_cluster_ = 0;         // Set if the backup is unexpectedly of another cluster.
   int64_t latest_ = 0;
-  std::map<int64_t, bool> leases_ = {{0, true}};  // Whether each exists. 0 means "no lease".
+  std::map<int64_t, bool> leases_ = {{0, true}};  // Whether each lease exists. 0 is "no lease".
   Tally planned_;
   Tally done_;
   std::vector<GuardedWrite> waiting_;

@@ -8,7 +8,7 @@
 
 namespace kv::kvctl {
 
-// On a terminal, a change of more keys needs a yes.
+// On a terminal, the user must confirm a change of more keys than this.
 inline constexpr int64_t kKeysWithoutQuestion = 100;
 
 // If Interactive(), prints the command that reverts the keys of `arguments` to `revision`.

@@ -39,7 +39,7 @@ struct SnapshotSource {
 // A member sends its own state, however old that is. After a linearizable read, that state has all
 // acknowledged writes. If no member can do such a read, the one that has applied most is chosen.
 SnapshotSource ChooseSnapshotSource(const Session& session) {
-  constexpr absl::Duration kQuorumTimeout = absl::Seconds(3);  // Outlasts an election.
+  constexpr absl::Duration kQuorumTimeout = absl::Seconds(3);  // This is longer than an election.
   const client::CallOptions call{
       .timeout = std::min(session.call_options().timeout, kQuorumTimeout), .diagnose = false};
   pb::RangeRequest read;
@@ -157,7 +157,7 @@ absl::StatusOr<SnapshotInfo> RestoreFile(const Arguments& arguments, const std::
   };
   if (arguments.rest.front() != "-") return restore(arguments.rest.front());
 
-  // A backup is read several times and in any order, so a stream goes to the disk first.
+  // A snapshot is read several times and in any order, so a stream goes to the disk first.
   RETURN_IF_ERROR(CheckRestoreTarget(env, data_dir));
   RETURN_IF_ERROR(BeginRestore(env, data_dir).status());
   const std::string spooled = fmt::format("{}/{}", data_dir, kRestoreDownloadFile);
@@ -172,7 +172,7 @@ absl::StatusOr<SnapshotInfo> RestoreFollowing(Arguments arguments, const std::st
   RETURN_IF_ERROR(AddKvctlVariables(arguments, Warn));
   ASSIGN_OR_RETURN(const Session session, Session::OpenAt(arguments, arguments.rest.front()));
   CatchInterrupts();
-  // Only a person says that the writers are stopped. A timeout or a shutdown must not finish it.
+  // Only Ctrl-C confirms that the writers have stopped. SIGTERM must not complete the restore.
   std::signal(SIGTERM, SIG_DFL);
   return FollowIntoRestore(session, data_dir, arguments.initial_cluster);
 }
@@ -218,7 +218,7 @@ Outcome ConvertSnapshot(const Arguments& arguments) {
     return Fail(kError, fmt::format("{} is a file of etcd already; use it as it is", path));
   }
   CreatePrivateFiles();
-  CatchInterrupts();  // So that the temporary files are removed.
+  CatchInterrupts();  // An interrupt must not leave temporary files behind.
   ProgressLine line;
   const auto snapshot = ConvertToEtcd(OwnerEnv(), path, target, line.Reporter());
   if (!snapshot.ok()) return Fail(kError, Message(snapshot.status()));

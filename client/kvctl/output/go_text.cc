@@ -38,7 +38,7 @@ bool Printable(uint32_t point) {
 bool Omitted(const protobuf::Message& message, const FieldDescriptor* field) {
   const protobuf::Reflection* reflection = message.GetReflection();
   if (field->is_repeated()) return reflection->FieldSize(message, field) == 0;
-  return !reflection->HasField(message, field);  // proto3: set and not zero.
+  return !reflection->HasField(message, field);  // In proto3, a zero counts as not set.
 }
 
 // Go also escapes the characters that have a meaning in HTML and JavaScript.

@@ -26,7 +26,7 @@ std::string GoJsonString(std::string_view text);
 std::string GoJsonLine(const nlohmann::ordered_json& value);
 // A string as Go's %q prints it.
 std::string GoQuoted(std::string_view text);
-std::string GoEscaped(std::string_view text);  // The same without the quotes around it.
+std::string GoEscaped(std::string_view text);  // Like GoQuoted, without the quotes.
 // A duration as Go prints it, such as "1.5ms" or "2m0s".
 std::string GoDuration(absl::Duration duration);
 // A size in powers of 1000, such as "20 kB" or "2.1 GB".

@@ -14,7 +14,7 @@
 namespace kv::kvctl {
 namespace {
 
-// By Format.
+// The names are in the order of Format.
 constexpr std::string_view kFormatNames[] = {"simple", "table", "json", "fields", "protobuf"};
 
 std::string Escaped(std::string_view bytes) {
@@ -113,9 +113,9 @@ std::optional<std::string> ShowLease(const Response& response, const Style& styl
 
 // A list in all formats.
 struct ListText {
-  Row head = {};               // table
-  Row dispensable = {};        // table; see Fit
-  std::vector<Row> rows = {};  // simple, table
+  Row head = {};               // The titles of the table.
+  Row dispensable = {};        // The columns that a table may drop; see Fit.
+  std::vector<Row> rows = {};  // The rows for the formats simple and table.
   std::string fields = {};
   std::vector<std::string> json = {};
 };

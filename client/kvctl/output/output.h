@@ -31,10 +31,10 @@ std::string_view Name(Format format);
 
 struct Style {
   Format format = Format::kSimple;
-  bool hex = false;          // simple: bytes as \x..; fields and json: IDs in hexadecimal.
-  bool values_only = false;  // simple: omits the keys.
-  bool decode = false;       // simple: prints ReadableValue (readable.h).
-  size_t width = 0;          // Tables leave columns out to fit it. 0: no limit.
+  bool hex = false;          // Prints bytes as \x.. (simple), or IDs in hex (fields, json).
+  bool values_only = false;  // The simple format omits the keys.
+  bool decode = false;       // The simple format prints ReadableValue (readable.h).
+  size_t width = 0;          // The maximum width of a table, or 0 for no limit.
 };
 
 struct EndpointHealth {
@@ -54,7 +54,7 @@ struct EndpointHash {
   pb::HashKVResponse hash;
 };
 
-// The contents of a backup file, with the columns of `etcdutl snapshot status`.
+// The contents of a snapshot file, with the columns of `etcdutl snapshot status`.
 struct SnapshotStatus {
   uint32_t hash = 0;
   int64_t revision = 0;
@@ -85,12 +85,12 @@ struct NamedRole {
   pb::AuthRoleGetResponse response;
 };
 
-// An object of JSON on one line, with its newline.
+// The fields of a flat JSON object. JsonLine formats them as one line, with a newline.
 using JsonFields = std::vector<
     std::pair<std::string_view, std::variant<std::string, int64_t, uint64_t, double, bool>>>;
 std::string JsonLine(const JsonFields& fields);
 
-// The same for a message of kvd's own API, in the JSON form of Protocol Buffers.
+// Formats a message of kvd's own API as one line, in the JSON form of Protocol Buffers.
 std::string JsonLineOf(const google::protobuf::Message& message);
 
 // Quotes the name only if it has characters that a terminal would not print within a line.
@@ -100,7 +100,7 @@ std::string CountOfKeys(int64_t keys);  // "1 key" or "2 keys".
 // The keys of a permission: "a", "[a, b)" or "[a, <open ended>".
 std::string KeyRangeText(const std::string& key, const std::string& range_end);
 
-// Formats a response. nullopt if the response does not support the format of `style`.
+// Formats a response. Returns nullopt if the response does not support the format of `style`.
 std::optional<std::string> Show(const pb::PutResponse& response, const Style& style);
 std::optional<std::string> Show(const pb::RangeResponse& response, const Style& style);
 std::optional<std::string> Show(const pb::DeleteRangeResponse& response, const Style& style);

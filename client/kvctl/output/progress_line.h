@@ -1,5 +1,5 @@
 // A line on standard error that shows how far a long command is. It is drawn only on a terminal,
-// and is gone when the object is destroyed. One thread.
+// and is gone when the object is destroyed. The class is not thread-safe.
 #pragma once
 
 #include <chrono>
@@ -12,7 +12,7 @@
 
 namespace kv::kvctl {
 
-// For example " 40% [====      ]". `part` is from 0 to 1.
+// Returns a bar such as " 40% [====      ]". `part` is from 0 to 1.
 std::string ProgressBar(double part);
 
 class ProgressLine {
@@ -24,7 +24,7 @@ class ProgressLine {
 
   bool visible() const { return visible_; }
   void Show(std::string_view text);  // Draws at most ten times a second.
-  static void Clear();               // Print, Warn and Fail do this themselves. Any thread.
+  static void Clear();               // Any thread may call it. Print, Warn and Fail do.
   // Shows a bar for each step. Cancels the task once Interrupted() is true. This object must
   // outlive the result.
   std::function<absl::Status(std::string_view step, uint64_t done, uint64_t total)> Reporter();

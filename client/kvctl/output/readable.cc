@@ -17,8 +17,8 @@ namespace {
 
 constexpr size_t kInlineBytesMax = 60;
 constexpr size_t kLineBytesMax = 120;
-constexpr size_t kKeptAroundChange = 24;      // Bytes, in a line that is cut.
-constexpr size_t kComparisonsMax = 16 << 20;  // Pairs of lines. Each takes two bytes of memory.
+constexpr size_t kKeptAroundChange = 24;      // The bytes of context in a shortened line.
+constexpr size_t kComparisonsMax = 16 << 20;  // Each pair of lines takes two bytes of memory.
 
 std::string HexDump(std::string_view bytes) {
   constexpr size_t kRowBytes = 16;
@@ -79,7 +79,7 @@ size_t CommonBeginning(const Sequence& a, const Sequence& b) {
                              a.begin());
 }
 
-// Does not overlap with the common beginning.
+// Returns the length of the common suffix that does not overlap with the common prefix.
 template <typename Sequence>
 size_t CommonEnd(const Sequence& a, const Sequence& b) {
   const auto same = std::mismatch(a.rbegin(), a.rend(), b.rbegin(), b.rend()).first - a.rbegin();
@@ -103,7 +103,7 @@ size_t IndentOf(std::string_view line) {
 
 std::vector<bool> LinesToShow(const std::vector<DiffLine>& lines) {
   std::vector<bool> shown(lines.size());
-  size_t indent = 0;  // A line with less encloses a later line that is shown.
+  size_t indent = 0;  // A line that is indented less than this encloses a shown line.
   for (size_t i = lines.size(); i-- > 0;) {
     const auto changed = [&lines](size_t at) { return at < lines.size() && lines[at].sign != ' '; };
     const size_t own = IndentOf(lines[i].text);
@@ -124,8 +124,8 @@ std::string Excerpt(std::string_view line, size_t begin, size_t end) {
                      end < line.size() ? "..." : "");
 }
 
-// The line that replaces line `at`, or that it replaces: the one at the same place in the adjacent
-// run of lines with the other sign. Empty if there is none.
+// Returns the old version of an added line, or the new version of a removed line. It has the same
+// position in the adjacent run with the other sign. Empty if there is no such line.
 std::string_view CounterpartOf(const std::vector<DiffLine>& lines, size_t at) {
   const auto run_begin = [&lines](size_t end, char sign) {
     while (end > 0 && lines[end - 1].sign == sign) --end;

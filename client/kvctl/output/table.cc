@@ -57,7 +57,7 @@ std::string TakeErrors(Row& head, std::vector<Row>& rows, const Fit& fit) {
   return lines;
 }
 
-// Returns the line that tells the reader.
+// Returns a note that says how many columns were removed.
 std::string RemoveColumns(const std::vector<size_t>& columns, Row& head, std::vector<Row>& rows) {
   for (const size_t column : columns) {
     head.erase(head.begin() + static_cast<ptrdiff_t>(column));

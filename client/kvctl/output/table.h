@@ -12,12 +12,11 @@ using Row = std::vector<std::string>;
 // Makes a table narrower by leaving columns out. A last line then says so. Columns are named by
 // their titles.
 struct Fit {
-  size_t width = 0;      // Of the terminal. 0: no limit.
-  Row dispensable = {};  // The columns that may go, the most important one first.
-  // This column is too long to fit and too important to go, so its cells become lines below.
+  size_t width = 0;      // The width of the terminal, or 0 for no limit.
+  Row dispensable = {};  // The columns that may be dropped, the most important one first.
+  // The cells of this column become lines below the table, because they are long and important.
   std::string errors = "errors";
-  // Such a line begins with the row's cell in this column. If there is none, or it is "-", the line
-  // begins with the first cell.
+  // The column that labels each error line. If it is missing or "-", the first column is used.
   std::string label = "name";
 };
 

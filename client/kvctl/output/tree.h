@@ -8,7 +8,7 @@
 
 namespace kv::kvctl {
 
-// Its number of nodes is bounded. When there are too many, the deepest level is dropped and its
+// The number of nodes is bounded. When there are too many, the deepest level is dropped and its
 // keys are only counted. If only one level is left, further nodes are only counted.
 class Tree {
  public:
@@ -16,10 +16,10 @@ class Tree {
     bool itself = false;                   // A key ends here.
     int64_t keys = 0;                      // Keys here and below.
     uint64_t bytes = 0;                    // Size of these keys and their values.
-    std::map<std::string, Node> children;  // By the next part of the key, including its '/'.
+    std::map<std::string, Node> children;  // The map's key is the next segment, with its '/'.
   };
 
-  // Depth 0: no limit.
+  // A depth of 0 means no limit.
   Tree(size_t depth, size_t lines_max) : depth_(depth == 0 ? SIZE_MAX : depth), max_(lines_max) {}
 
   // A '/' at the beginning of `key` is no level of its own.
@@ -40,7 +40,7 @@ class Tree {
   bool cut_ = false;
 };
 
-// The tree as text. `name` is the label of the root. `sizes`: print sizes as well.
+// The tree as text. `name` is the label of the root. With `sizes`, it includes the sizes.
 std::string TreeText(const Tree& tree, std::string_view name, bool sizes);
 // The tree as {"name":…,"key":true,"keys":…,"bytes":…,"children":[…]}. "key" is omitted if no key
 // ends at the node, "bytes" if `sizes` is false.

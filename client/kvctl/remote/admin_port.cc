@@ -39,7 +39,7 @@ bool IsValidUrl(std::string_view url) {
   return url.starts_with(kScheme) && ParseUrl(url.substr(0, url.find('/', kScheme.size()))).ok();
 }
 
-// The client port, and the admin port at its usual distance.
+// Returns the likely URLs of the metrics: on the client port, and two ports above it.
 std::vector<std::string> Guesses(const std::string& endpoint) {
   const absl::StatusOr<Url> client = ParseUrl(endpoint);
   if (!client.ok() || client->scheme == Url::Scheme::kHttps) return {};

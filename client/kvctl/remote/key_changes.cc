@@ -37,7 +37,7 @@ absl::Status VisitChanges(client::Client* client, const client::CallOptions& cal
   Pages new_side(client, range, call);
   bool first = true;
   const auto if_changed = [&](const KeyChange& key) {
-    // The first page of each side has told its size.
+    // Both totals are known now, because each side has read its first page.
     if (std::exchange(first, false) && !OutputIsPiped())
       (old_side.total() > new_side.total() ? old_side : new_side).ShowProgress();
     const auto& [a, b] = key;

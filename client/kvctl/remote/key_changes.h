@@ -14,7 +14,7 @@ namespace kv::kvctl {
 
 // One key at two revisions, or in two stores. At least one side is not null.
 struct KeyChange {
-  const mvccpb::KeyValue* before;  // Null: the key did not exist.
+  const mvccpb::KeyValue* before;  // Null if the key did not exist.
   const mvccpb::KeyValue* after;
 
   const std::string& key() const { return (before != nullptr ? before : after)->key(); }

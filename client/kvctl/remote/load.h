@@ -27,11 +27,11 @@ struct LoadReport {
 
 struct LoadPlan {
   std::string prefix = {};
-  size_t key_bytes = 0;  // Without the prefix.
+  size_t key_bytes = 0;  // The length of a key without the prefix.
   size_t value_bytes = 0;
   size_t clients = 0;  // Puts in flight at the same time.
   int64_t puts_max = INT64_MAX;
-  double rate = 0;  // Puts per second; 0: no limit.
+  double rate = 0;  // Puts per second, or 0 for no limit.
   std::chrono::nanoseconds time_max = std::chrono::hours(24 * 365);
   client::CallOptions call = {};
 };

@@ -24,11 +24,11 @@ class Pages {
   // the user.
   absl::StatusOr<const mvccpb::KeyValue*> Next();
 
-  bool ends_page() const { return at_ == page_.kvs_size(); }  // Next may wait for the server.
+  bool ends_page() const { return at_ == page_.kvs_size(); }  // If true, Next may block.
   // From now on, shows on a terminal how many keys are read.
   void ShowProgress() { progress_.emplace(); }
 
-  // Both are known after the first call of Next.
+  // The revision and the total are known after the first call of Next.
   int64_t revision() const { return request_.revision(); }
   int64_t total() const { return total_; }  // Keys in the whole range, regardless of the limit.
 

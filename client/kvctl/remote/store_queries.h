@@ -27,9 +27,9 @@ class StoreQueries {
 
   using Ttls = std::map<int64_t, int64_t>;  // The granted TTL in seconds, by the id of the lease.
   absl::StatusOr<Ttls> Leases() const;
-  absl::StatusOr<Ttls> Leases(const std::vector<int64_t>& ids) const;  // Those that still exist.
+  absl::StatusOr<Ttls> Leases(const std::vector<int64_t>& ids) const;  // Skips expired leases.
 
-  // Nothing: the store is etcd 3.4, which does not have this method.
+  // Returns nullopt for etcd 3.4, which does not have this method.
   absl::StatusOr<std::optional<etcdserverpb::AuthStatusResponse>> AuthStatus() const;
   // Each user with its roles, and each role with its permissions, as text. The keys are, for
   // example, `user "alice"` and `role "reader"`.

@@ -82,7 +82,7 @@ class Surveyor {
     return std::ranges::any_of(lines_, [](auto& line) { return line.status.has_value(); });
   }
 
-  // Skips those that were asked before.
+  // Skips the endpoints that were asked before.
   void AskEndpoints(std::vector<std::string> endpoints) {
     std::erase_if(endpoints, [this](auto& url) { return !asked_.insert(Address(url)).second; });
     for (MemberSurvey& line :

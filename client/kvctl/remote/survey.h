@@ -14,22 +14,22 @@
 namespace kv::kvctl {
 
 struct MemberSurvey {
-  std::string endpoint = {};  // Empty if the member has published none.
+  std::string endpoint = {};  // Empty if the member has published no client URL.
   std::string name = {};
   uint64_t id = 0;
   std::optional<pb::StatusResponse> status = {};
   // Set instead of `status` if the process does not serve client requests.
   std::optional<kvd::v1::NodeStatusResponse> node_status = {};
-  std::string version = {};  // Of kvd itself, or of another server. Empty: unknown.
-  std::optional<kvd::v1::Memory> memory = {};  // Only kvd says it.
-  std::vector<std::string> warnings = {};      // Likewise.
-  std::string error = {};  // Why both are missing, or what is wrong with the member.
+  std::string version = {};                    // The server's version, or empty if it is unknown.
+  std::optional<kvd::v1::Memory> memory = {};  // Only kvd reports its memory.
+  std::vector<std::string> warnings = {};      // Only kvd reports warnings.
+  std::string error = {};  // Why the member did not answer, or what is wrong with it.
 };
 
 struct ClusterSurvey {
   std::vector<MemberSurvey> members;
-  int64_t voters = 0;         // In the member list. 0: no member has told it.
-  uint64_t leader = 0;        // 0: none.
+  int64_t voters = 0;         // The number of voters, or 0 if no member sent the member list.
+  uint64_t leader = 0;        // The ID of the leader, or 0 if there is none.
   uint64_t leader_index = 0;  // Last log index of the leader.
 };
 

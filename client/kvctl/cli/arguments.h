@@ -28,19 +28,18 @@ using Field = std::variant<bool Options::*, int64_t Options::*, std::string Opti
 // A row of a table, for example {"limit", &Options::limit, "maximum number of results", "100"}.
 struct Flag : cli::Flag {
   Flag(std::string_view long_name, Field target, std::string_view description,
-       std::string_view default_value = {}, char short_name = 0,
-       std::vector<std::string_view> completions = {})
+       std::string_view default_value = {}, char short_name = 0, std::string_view completions = {})
       : cli::Flag{long_name, static_cast<cli::Type>(target.index()), description, default_value,
                   short_name},
         field(target),
-        choices(std::move(completions)) {}
+        choices(SplitAtCommas(completions)) {}
 
   // Fails if `text` is not a valid value. The error names `source`, such as a variable.
   absl::Status Check(const std::string& text, std::string_view source,
                      std::string_view noun = "value") const;
 
   Field field;
-  std::vector<std::string_view> choices;  // Shell completion offers these values.
+  std::vector<std::string> choices;  // Shell completion offers these values.
 };
 
 class Arguments;

@@ -85,7 +85,7 @@ Flag ConsistencyFlag() {
           "l: linearizable; s: serializable (local data of one member, possibly old)",
           "l",
           0,
-          {"l", "s"}};
+          "l,s"};
 }
 
 Flag RevisionFlag() { return {"rev", &Options::rev, "read at this revision (0: latest)"}; }
@@ -110,18 +110,9 @@ std::vector<Flag> PutFlags() {
 std::vector<Flag> GetFlags() {
   return WithRangeFlags({
       ConsistencyFlag(),
-      {"order",
-       &Options::order,
-       "order of results: ASCEND or DESCEND",
-       "",
-       0,
-       {"ASCEND", "DESCEND"}},
-      {"sort-by",
-       &Options::sort_by,
-       "sort by CREATE, KEY, MODIFY, VALUE or VERSION",
-       "",
-       0,
-       {"CREATE", "KEY", "MODIFY", "VALUE", "VERSION"}},
+      {"order", &Options::order, "order of results: ASCEND or DESCEND", "", 0, "ASCEND,DESCEND"},
+      {"sort-by", &Options::sort_by, "sort by CREATE, KEY, MODIFY, VALUE or VERSION", "", 0,
+       "CREATE,KEY,MODIFY,VALUE,VERSION"},
       {"limit", &Options::limit, "maximum number of results (0: no limit)"},
       RevisionFlag(),
       {"keys-only", &Options::keys_only, "print only the keys"},

@@ -216,12 +216,8 @@ Outcome CheckDatascale(const Arguments& arguments) {
 }
 
 std::vector<Flag> LoadFlags(std::string_view prefix) {
-  return {{"load",
-           &Options::load,
-           "workload: s(small), m(medium), l(large) or xl(xLarge)",
-           "s",
-           0,
-           {"s", "m", "l", "xl"}},
+  return {{"load", &Options::load, "workload: s(small), m(medium), l(large) or xl(xLarge)", "s", 0,
+           "s,m,l,xl"},
           {"prefix", &Options::key_prefix,
            "prefix of the keys that the check writes; all keys below it are deleted at the end",
            prefix},

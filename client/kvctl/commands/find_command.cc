@@ -166,12 +166,8 @@ Command FindCommand() {
   std::vector<Flag> flags = {
       {"min-size", &Options::min_size, "minimum size of the value, such as 500, 10k or 1M"},
       {"max-size", &Options::max_size, "maximum size of the value"},
-      {"lease",
-       &Options::lease,
-       "only keys with this lease (hexadecimal), with any, or with none",
-       "",
-       0,
-       {"any", "none"}},
+      {"lease", &Options::lease, "only keys with this lease (hexadecimal), with any, or with none",
+       "", 0, "any,none"},
       {"long", &Options::long_format, "also print revision, size and lease", "", 'l'}};
   for (const Flag& flag : GetFlags()) {
     if (flag.name.ends_with("rev") || flag.name == "limit") flags.push_back(flag);

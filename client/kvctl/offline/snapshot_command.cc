@@ -297,7 +297,7 @@ Command SnapshotCommand() {
           "restore it.\nTemporary files beside it need about twice the size of the backup.\n\n"
           "Examples:\n"
           "  kvctl snapshot convert backup.db --to etcd etcd.db",
-      .flags = {{"to", &Options::to, "format of the new file: etcd", "", 0, {"etcd"}}},
+      .flags = {{"to", &Options::to, "format of the new file: etcd", "", 0, "etcd"}},
       .run = ConvertSnapshot,
       .offline = true};
   return {.name = "snapshot",

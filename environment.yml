@@ -19,6 +19,7 @@ dependencies:
   - libnghttp2
   - libprotobuf
   - libsodium
+  - libutf8proc
   - libxcrypt
   - ninja
   - nlohmann_json

@@ -3,6 +3,7 @@ kv_module(base
   SRCS file.cc member_list.cc owned_path.cc quoting.cc secret_key.cc sha256.cc socket_address.cc text.cc
        url.cc version.cc
   DEPS OpenSSL::Crypto absl::status absl::statusor absl::strings absl::time fmt::fmt)
+target_link_libraries(kv_base PRIVATE PkgConfig::utf8proc)
 kv_module(command_line COLD SRCS flags/flags.cc DEPS CLI11::CLI11 absl::status fmt::fmt)
 kv_module(http_client COLD
   SRCS http_client.cc

@@ -2,9 +2,9 @@
 
 #include <fmt/format.h>
 #include <unistd.h>
+#include <utf8proc.h>
 
 #include <algorithm>
-#include <array>
 
 #include "absl/strings/ascii.h"
 #include "absl/strings/str_replace.h"
@@ -85,19 +85,11 @@ size_t EditDistance(std::string_view a, std::string_view b, size_t swap_cost) {
 }
 
 Rune FirstRune(std::string_view text) {
-  auto byte = [&](size_t i) { return static_cast<uint8_t>(text[i]); };
-  Rune bad{.point = byte(0), .bytes = 1, .valid = false};
-  if (byte(0) < 0x80) return {.point = byte(0), .bytes = 1, .valid = true};
-  size_t bytes = byte(0) >= 0xF0 ? 4 : byte(0) >= 0xE0 ? 3 : byte(0) >= 0xC2 ? 2 : 0;
-  if (bytes == 0 || byte(0) > 0xF4 || text.size() < bytes) return bad;
-  uint32_t point = byte(0) & (0xFFu >> (bytes + 1));
-  for (size_t i = 1; i < bytes; ++i) {
-    if ((byte(i) & 0xC0) != 0x80) return bad;
-    point = point << 6 | (byte(i) & 0x3Fu);
-  }
-  constexpr std::array<uint32_t, 5> kLeast = {0, 0, 0x80, 0x800, 0x10000};
-  if (point < kLeast[bytes] || point > 0x10FFFF || (point >= 0xD800 && point <= 0xDFFF)) return bad;
-  return {.point = point, .bytes = bytes, .valid = true};
+  const auto* data = reinterpret_cast<const uint8_t*>(text.data());
+  int32_t point = data[0];
+  const auto bytes = point < 0x80 ? 1 : utf8proc_iterate(data, std::ssize(text), &point);
+  if (bytes < 0) return {.point = data[0], .bytes = 1, .valid = false};
+  return {static_cast<uint32_t>(point), static_cast<size_t>(bytes), true};
 }
 
 size_t Utf8Bytes(std::string_view text) {

@@ -25,7 +25,7 @@ kv_module(kvctl COLD
        kvctl/remote/key_changes.cc kvctl/remote/load.cc kvctl/remote/pages.cc kvctl/remote/store_queries.cc
        kvctl/remote/survey.cc
   DEPS kv_client kv_command_line kv_etcd_files fmt::fmt nlohmann_json::nlohmann_json kv_http_client Threads::Threads
-       kv_replay kv_value_text PkgConfig::cares resolv yaml-cpp::yaml-cpp)
+       kv_replay kv_value_text PkgConfig::cares PkgConfig::utf8proc resolv yaml-cpp::yaml-cpp)
 
 add_executable(kvctl kvctl/main.cc)
 kv_fast_build(kvctl ON)

@@ -31,7 +31,7 @@ LICENCES = {
     "LGPL-2.1-or-later": "glibc gnutls28 keyutils libtasn1 libxcrypt rtmpdump",
     "LGPL-3.0-or-later OR GPL-2.0-or-later": "gmp libidn2 libunistring nettle",
     "MIT": "brotli c-ares e2fsprogs fmtlib krb5 libffi libpsl nghttp2 nghttp3 ngtcp2 "
-           "nlohmann-json3 prometheus-cpp pugixml spdlog yaml-cpp",
+           "nlohmann-json3 prometheus-cpp pugixml spdlog utf8proc yaml-cpp",
     "OLDAP-2.8": "openldap",
     "Zlib": "zlib",
     "bzip2-1.0.6": "bzip2",

@@ -3,6 +3,7 @@
 #include <fmt/format.h>
 #include <google/protobuf/descriptor.h>
 #include <google/protobuf/text_format.h>
+#include <utf8proc.h>
 
 #include <algorithm>
 #include <array>
@@ -13,7 +14,6 @@
 #include "absl/strings/ascii.h"
 #include "absl/strings/escaping.h"
 #include "absl/strings/str_replace.h"
-#include "base/quoting.h"
 #include "base/text.h"
 
 namespace kv::kvctl {
@@ -22,16 +22,10 @@ namespace {
 namespace protobuf = google::protobuf;
 using protobuf::FieldDescriptor;
 
-// False for control and format characters, separators except the space, and private use.
+// As in Go, letters, marks, numbers, punctuation, symbols and the space are printable.
 bool Printable(uint32_t point) {
-  static constexpr RuneSpan kHidden[] = {
-      {0x00, 0x1F},       {0x7F, 0xA0},       {0xAD, 0xAD},       {0x600, 0x605},
-      {0x61C, 0x61C},     {0x6DD, 0x6DD},     {0x70F, 0x70F},     {0x1680, 0x1680},
-      {0x180E, 0x180E},   {0x2000, 0x200F},   {0x2028, 0x202F},   {0x205F, 0x206F},
-      {0x3000, 0x3000},   {0xE000, 0xF8FF},   {0xFEFF, 0xFEFF},   {0xFFF0, 0xFFFB},
-      {0xFFFE, 0xFFFF},   {0x1BCA0, 0x1BCA3}, {0x1D173, 0x1D17A}, {0x1FFFE, 0x1FFFF},
-      {0xE0000, 0xE00FF}, {0xE01F0, 0x10FFFF}};
-  return !InSpans(point, kHidden);
+  const utf8proc_category_t category = utf8proc_category(static_cast<int32_t>(point));
+  return point == ' ' || (category >= UTF8PROC_CATEGORY_LU && category <= UTF8PROC_CATEGORY_SO);
 }
 
 // Whether Go's omitempty leaves the field out.

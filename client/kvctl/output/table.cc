@@ -1,12 +1,12 @@
 #include "client/kvctl/output/table.h"
 
 #include <fmt/format.h>
+#include <utf8proc.h>
 
 #include <algorithm>
 #include <functional>
 
 #include "absl/strings/ascii.h"
-#include "base/quoting.h"
 #include "base/text.h"
 #include "client/kvctl/output/go_text.h"
 
@@ -72,18 +72,12 @@ std::string RemoveColumns(const std::vector<size_t>& columns, Row& head, std::ve
 }  // namespace
 
 size_t Width(std::string_view text) {
-  static constexpr RuneSpan kWide[] = {{0x1100, 0x115F},   {0x2E80, 0x303E},  {0x3041, 0xA4CF},
-                                       {0xAC00, 0xD7A3},   {0xF900, 0xFAFF},  {0xFE30, 0xFE6F},
-                                       {0xFF00, 0xFF60},   {0xFFE0, 0xFFE6},  {0x1F300, 0x1F64F},
-                                       {0x1F900, 0x1F9FF}, {0x20000, 0x3FFFD}};
-  static constexpr RuneSpan kNone[] = {{0x00, 0x1F},     {0x7F, 0x9F},     {0x300, 0x36F},
-                                       {0x200B, 0x200F}, {0xFE00, 0xFE0F}, {0xFEFF, 0xFEFF}};
   size_t width = 0;
   while (!text.empty()) {
     Rune rune = FirstRune(text);
     text.remove_prefix(rune.bytes);
-    if (rune.valid && InSpans(rune.point, kNone)) continue;
-    width += rune.valid && InSpans(rune.point, kWide) ? 2u : 1u;
+    const int columns = rune.valid ? utf8proc_charwidth(static_cast<int32_t>(rune.point)) : 1;
+    width += static_cast<size_t>(columns);
   }
   return width;
 }

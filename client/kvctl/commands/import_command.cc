@@ -36,7 +36,7 @@ constexpr auto kSavePause = std::chrono::seconds(1);
 
 double Seconds(Clock::duration duration) { return std::chrono::duration<double>(duration).count(); }
 
-struct ImportOptions {
+struct ImportPlan {
   std::string file;           // The name of the input in messages.
   std::string progress_path;  // Empty for standard input, which cannot be resumed.
   size_t inflight = 0;
@@ -52,8 +52,8 @@ struct ImportOptions {
 // warning, because a comparison in each put would need read permission.
 class Import {
  public:
-  Import(const ImportOptions& options, const Session& session, client::Client& client,
-         std::FILE* file, Progress start)
+  Import(const ImportPlan& options, const Session& session, client::Client& client, std::FILE* file,
+         Progress start)
       : options_(options),
         session_(session),
         client_(client),
@@ -322,7 +322,7 @@ class Import {
   }
 
   // These fields are constant after construction.
-  const ImportOptions options_;
+  const ImportPlan options_;
   const Session& session_;
   client::Client& client_;
 
@@ -355,7 +355,7 @@ class Import {
   Clock::time_point drawn_{};
 };
 
-absl::StatusOr<Progress> ResumePoint(const Arguments& arguments, const ImportOptions& options,
+absl::StatusOr<Progress> ResumePoint(const Arguments& arguments, const ImportPlan& options,
                                      client::Client& client) {
   client::CallOptions call = options.call;
   call.timeout = arguments.timeout;
@@ -384,7 +384,7 @@ Outcome RunImport(const Arguments& arguments) {
   if (arguments.rest.size() != 1) {
     return InvalidArgument("import command needs 1 argument: a file, or - for standard input");
   }
-  ImportOptions options;
+  ImportPlan options;
   options.file = arguments.rest[0];
   int64_t inflight = arguments.inflight;
   if (inflight < 1 || inflight > 100'000) {

@@ -192,6 +192,9 @@ std::shared_ptr<grpc::ChannelCredentials> TlsCredentials(const Options& options,
       options.skip_verify ? std::make_shared<grpc_tls::NoOpCertificateVerifier>()
                           : grpc_tls::ExternalCertificateVerifier::Create<ServerVerifier>(
                                 options.ca_pem, std::move(hosts)));
+  // Debian's gRPC lacks the successors of these calls.
+#pragma GCC diagnostic push
+#pragma GCC diagnostic ignored "-Wdeprecated-declarations"
   std::vector<grpc_tls::IdentityKeyCertPair> own;
   if (!options.cert_pem.empty()) {
     own.push_back({.private_key = options.key_pem, .certificate_chain = options.cert_pem});
@@ -203,6 +206,7 @@ std::shared_ptr<grpc::ChannelCredentials> TlsCredentials(const Options& options,
     settings.set_certificate_provider(
         std::make_shared<grpc_tls::StaticDataCertificateProvider>(options.ca_pem, own));
   }
+#pragma GCC diagnostic pop
   return grpc_tls::TlsCredentials(settings);
 }
 

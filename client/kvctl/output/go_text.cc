@@ -102,7 +102,7 @@ void AppendJson(std::string& out, const protobuf::Message& message, bool hex_ids
       }
     };
     if (out.size() > begin) out += ",";
-    out += "\"" + field->name() + "\":";
+    out += "\"" + std::string(field->name()) + "\":";
     if (!field->is_repeated()) {
       append(-1);
       continue;
@@ -137,7 +137,7 @@ void AppendFieldLines(std::string& out, const protobuf::Message& message, bool h
   const protobuf::Reflection* r = message.GetReflection();
   for (int i = 0; i < message.GetDescriptor()->field_count(); ++i) {
     const FieldDescriptor* field = message.GetDescriptor()->field(i);
-    const std::string& name = field->name();
+    const std::string name(field->name());
     const bool unset = Omitted(message, field);
     const int first = field->is_repeated() ? 0 : -1;
     const int end = field->is_repeated() ? r->FieldSize(message, field) : 0;

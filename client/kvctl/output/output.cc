@@ -1,6 +1,7 @@
 #include "client/kvctl/output/output.h"
 
 #include <fmt/format.h>
+#include <fmt/ranges.h>
 #include <google/protobuf/util/json_util.h>
 
 #include <algorithm>

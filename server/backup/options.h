@@ -32,7 +32,7 @@ struct Options {
   absl::Duration interval = absl::Seconds(10);
   absl::Duration retention = absl::Hours(7 * 24);
   absl::Duration verify_interval = absl::Hours(24);  // Zero turns verification off.
-  absl::Duration sign_of_life_interval = absl::Minutes(5);
+  absl::Duration heartbeat_interval = absl::Minutes(5);
   size_t segment_bytes = size_t{4} << 20;  // A segment ends with the entry that reaches this size.
   uint64_t journal_bytes_max = uint64_t{1} << 30;
 

@@ -252,7 +252,7 @@ void Uploader::LearnHead(const TimelineEnd& end) {
 }
 
 bool Uploader::HeartbeatIsDue() const {
-  return parts_.runtime.Uptime() - stored_since_ >= parts_.options.sign_of_life_interval;
+  return parts_.runtime.Uptime() - stored_since_ >= parts_.options.heartbeat_interval;
 }
 
 bool Uploader::IsOurTurn() {

@@ -185,7 +185,7 @@ JoinDecision AddManagedMember(const ReconcilerOptions& options, const raft::Memb
     return Retry("retrying with another id");
   raft::MemberChange change;
   change.targets.push_back({.id = id,
-                            .fate = raft::TargetRole::kLearner,
+                            .role = raft::TargetRole::kLearner,
                             .record = Encode(MemberRecord{.name = request.name,
                                                           .peer_urls = request.peer_urls,
                                                           .client_urls = request.client_urls,
@@ -196,7 +196,7 @@ JoinDecision AddManagedMember(const ReconcilerOptions& options, const raft::Memb
     bool stays = members.IsVoter(holder);
     if (MUTANT("join.lost_voter_goes_first")) stays = false;
     if (stays) continue;
-    change.targets.push_back({.id = holder, .fate = raft::TargetRole::kRemoved, .record = {}});
+    change.targets.push_back({.id = holder, .role = raft::TargetRole::kRemoved, .record = {}});
   }
   change.from = members;
   return Granted(id, std::move(change));

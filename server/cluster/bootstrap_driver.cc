@@ -81,7 +81,7 @@ void BootstrapDriver::Tick() {
   parts_.loop->PostAfter(absl::Milliseconds(800) + jitter, [this] { Tick(); });
 }
 
-void BootstrapDriver::CarryOut(Bootstrap::Output output, PeerCaller caller) {
+void BootstrapDriver::CarryOut(Bootstrap::Output output, PeerCompletion caller) {
   // A finished driver must not change the disk again, for example after a failed sync.
   if (finished_ && (output.persist || output.begin_anew)) return;
   if (output.persist) {
@@ -201,15 +201,15 @@ void BootstrapDriver::ReadPlatform(const Bootstrap::Output& output) {
 // Requests from other processes and from operators.
 
 void BootstrapDriver::Serve(const char* method,
-                            void (BootstrapDriver::*serve)(const std::string&, PeerCaller)) {
+                            void (BootstrapDriver::*serve)(const std::string&, PeerCompletion)) {
   parts_.network->Handle(
       method, ServeOnLoop(handle_, [this, serve](const std::string& request, absl::Duration,
-                                                 PeerCaller caller) {
+                                                 PeerCompletion caller) {
         (this->*serve)(request, std::move(caller));
       }));
 }
 
-void BootstrapDriver::ServeHello(const std::string& request, PeerCaller caller) {
+void BootstrapDriver::ServeHello(const std::string& request, PeerCompletion caller) {
   const absl::StatusOr<Hello> hello = DecodeHello(request);
   if (!hello.ok()) return caller.Answer(hello.status());
   if (hello->to_name != options_.name) {
@@ -221,19 +221,19 @@ void BootstrapDriver::ServeHello(const std::string& request, PeerCaller caller) 
   caller.Answer(EncodeHelloAnswer(node_status()));
 }
 
-void BootstrapDriver::ServePrepare(const std::string& request, PeerCaller caller) {
+void BootstrapDriver::ServePrepare(const std::string& request, PeerCompletion caller) {
   const absl::StatusOr<FoundingRecord> record = DecodeRecordRequest(request);
   if (!record.ok()) return caller.Answer(record.status());
   CarryOut(bootstrap_->OnPrepareRequest(*record), std::move(caller));
 }
 
-void BootstrapDriver::ServeCommit(const std::string& request, PeerCaller caller) {
+void BootstrapDriver::ServeCommit(const std::string& request, PeerCompletion caller) {
   const absl::StatusOr<FoundingRecord> record = DecodeRecordRequest(request);
   if (!record.ok()) return caller.Answer(record.status());
   CarryOut(bootstrap_->OnCommitRequest(*record), std::move(caller));
 }
 
-void BootstrapDriver::ServeJoin(const std::string& /*request*/, PeerCaller caller) {
+void BootstrapDriver::ServeJoin(const std::string& /*request*/, PeerCompletion caller) {
   caller.Answer(Encode(JoinAnswer{.reason = bootstrap_->WhyNotAdmit()}));
 }
 

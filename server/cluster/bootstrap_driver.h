@@ -76,13 +76,14 @@ class BootstrapDriver {
   const std::optional<raft::Members>& joined() const { return bootstrap_->joined(); }
 
  private:
-  void Serve(const char* method, void (BootstrapDriver::*serve)(const std::string&, PeerCaller));
-  void ServeHello(const std::string& request, PeerCaller caller);
-  void ServePrepare(const std::string& request, PeerCaller caller);
-  void ServeCommit(const std::string& request, PeerCaller caller);
-  void ServeJoin(const std::string& request, PeerCaller caller);
+  void Serve(const char* method,
+             void (BootstrapDriver::*serve)(const std::string&, PeerCompletion));
+  void ServeHello(const std::string& request, PeerCompletion caller);
+  void ServePrepare(const std::string& request, PeerCompletion caller);
+  void ServeCommit(const std::string& request, PeerCompletion caller);
+  void ServeJoin(const std::string& request, PeerCompletion caller);
   void Tick();
-  void CarryOut(Bootstrap::Output output, PeerCaller caller = {});
+  void CarryOut(Bootstrap::Output output, PeerCompletion caller = {});
   void Send(const Bootstrap::Request& request);
   void ReadPlatform(const Bootstrap::Output& output);
   void Report();

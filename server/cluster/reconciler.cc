@@ -241,13 +241,13 @@ void Reconciler::Promote(const Facts& facts, Output& output) const {
   std::vector<MemberId> lost;
   for (const Candidate& candidate : chosen) {
     change.targets.push_back(
-        {.id = candidate.id, .fate = raft::TargetRole::kVoter, .record = candidate.record});
+        {.id = candidate.id, .role = raft::TargetRole::kVoter, .record = candidate.record});
     voters.push_back(candidate.id);
     promoted.push_back(candidate.id);
     if (candidate.lost == 0) continue;
     if (MUTANT("reconciler.lost_are_kept")) continue;
     change.targets.push_back(
-        {.id = candidate.lost, .fate = raft::TargetRole::kRemoved, .record = {}});
+        {.id = candidate.lost, .role = raft::TargetRole::kRemoved, .record = {}});
     std::erase(voters, candidate.lost);
     lost.push_back(candidate.lost);
   }
@@ -362,7 +362,7 @@ void Reconciler::RemoveSurplus(const Facts& facts, Output& output) {
   }
   raft::MemberChange change;
   for (const MemberId id : removable) {
-    change.targets.push_back({.id = id, .fate = raft::TargetRole::kRemoved, .record = {}});
+    change.targets.push_back({.id = id, .role = raft::TargetRole::kRemoved, .record = {}});
   }
   change.from = facts.members;
   change.guard = raft::MemberGuard::kQuorumActive;

@@ -58,7 +58,7 @@ raft::MemberChange RecordChange(const raft::Members& members, MemberId id,
                                 const MemberRecord& record) {
   const auto role = members.IsVoter(id) ? raft::TargetRole::kVoter : raft::TargetRole::kLearner;
   raft::MemberChange change;
-  change.targets.push_back({.id = id, .fate = role, .record = Encode(record)});
+  change.targets.push_back({.id = id, .role = role, .record = Encode(record)});
   change.from = members;
   return change;
 }

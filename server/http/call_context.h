@@ -46,7 +46,7 @@ struct ClientName {
 struct Call {
   ClientName client() const { return {address, port, principal.user}; }
 
-  absl::Duration deadline = absl::InfiniteDuration();  // Time left when the call arrived.
+  absl::Duration timeout = absl::InfiniteDuration();  // Time left when the call arrived.
   std::string token;             // The metadata `token`, or else `authorization` without "Bearer ".
   std::string address;           // The client's address, for the log.
   std::string common_name;       // The name in the verified client certificate, if there is one.

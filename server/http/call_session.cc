@@ -76,7 +76,7 @@ void CallSession::OnHeader(HttpCall& call, std::string_view name, std::string_vi
     call.is_grpc_ = IsGrpc(value);
   } else if (name == "grpc-timeout") {
     if (const auto timeout = ParseTimeout(value)) {
-      call.call_.deadline = *timeout;
+      call.call_.timeout = *timeout;
       call.deadline_at_ = call.loop_->now() + *timeout;
     } else {
       call.refusal_ = MakeStatus(StatusCode::kInternal, "malformed grpc-timeout: {}", value);

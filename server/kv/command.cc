@@ -50,7 +50,7 @@ std::string EncodeCommand(kvd::internal::Kind kind, std::string body, uint32_t m
   return command.SerializeAsString();
 }
 
-std::string WithLogin(std::string_view command, const Principal& principal) {
+std::string WithPrincipal(std::string_view command, const Principal& principal) {
   kvd::internal::Command more;
   more.set_user(principal.user);
   more.set_login_revision(principal.revision);

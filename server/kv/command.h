@@ -20,7 +20,7 @@ namespace kv {
 std::string EncodeCommand(kvd::internal::Kind kind, std::string body, uint32_t min_version = 1);
 
 // Marks an encoded command as a client's request, so that the machine checks its permissions.
-std::string WithLogin(std::string_view command, const Principal& principal);
+std::string WithPrincipal(std::string_view command, const Principal& principal);
 
 // Returns the bytes to append to an encoded command in order to set its time.
 std::string EncodeCommandTime(int64_t unix_millis);

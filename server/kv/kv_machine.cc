@@ -762,7 +762,7 @@ Position KvMachine::applied() const { return store()->applied_state().applied; }
 
 absl::StatusOr<Position> KvMachine::Durable() const {
   const std::shared_ptr<Mvcc> used = store();
-  const absl::StatusOr<AppliedState> state = used->DurableHead();
+  const absl::StatusOr<AppliedState> state = used->DurableState();
   RETURN_IF_ERROR(Explain(used, state.status()));
   return state->applied;
 }

@@ -276,7 +276,8 @@ void LeaseManager::TimeLeft(std::vector<int64_t> ids, absl::Duration timeout, Do
   Begin(RequestKind::kTimeLeft, std::move(ids), timeout, /*forwarded=*/false, std::move(done));
 }
 
-void LeaseManager::Serve(const std::string& request, absl::Duration timeout, PeerCaller caller) {
+void LeaseManager::Serve(const std::string& request, absl::Duration timeout,
+                         PeerCompletion caller) {
   kvd::internal::LeaseCall call;
   if (!ParseFromPeer(request, call)) {
     return caller.Answer(absl::UnavailableError("malformed request about a lease"));

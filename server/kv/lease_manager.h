@@ -87,7 +87,7 @@ class LeaseManager {
     Completion<LeaseAnswer> completion;
   };
   // Answers a forwarded Renew or TimeLeft of another member.
-  void Serve(const std::string& request, absl::Duration timeout, PeerCaller caller);
+  void Serve(const std::string& request, absl::Duration timeout, PeerCompletion caller);
 #define KV_LEASE_LOOP ABSL_EXCLUSIVE_LOCKS_REQUIRED(*loop_)
   void Begin(RequestKind kind, std::vector<int64_t> ids, absl::Duration timeout, bool forwarded,
              Done done);

@@ -68,9 +68,8 @@ void Monitor::Start() {
   if (parts_.network == nullptr) return;
   parts_.network->Handle(
       kReportCall,
-      ServeOnLoop(handle_, [this](const std::string& request, absl::Duration, PeerCaller caller) {
-        Serve(request, std::move(caller));
-      }));
+      ServeOnLoop(handle_, [this](const std::string& request, absl::Duration,
+                                  PeerCompletion caller) { Serve(request, std::move(caller)); }));
 }
 
 void Monitor::Stop() {
@@ -91,7 +90,7 @@ void Monitor::ClusterActivity(Done<std::string> done) {
 
 void Monitor::Ask(Question* question, Encoding encoding, Done<std::string> done) {
   handle_->Post(
-      [=, this, caller = PeerCaller(std::move(done), ToStatus(Error::kStopped))]() mutable {
+      [=, this, caller = PeerCompletion(std::move(done), ToStatus(Error::kStopped))]() mutable {
         const absl::Duration age = parts_.runtime->Uptime() - question->answered_at;
         if (question->callers.size() >= kCallersMax) {
           if (age > kAnswerAgeMax) return caller.Answer(ToStatus(Error::kTooManyRequests));
@@ -116,7 +115,7 @@ void Monitor::BeginSurvey(Question& question) {
         });
     if (id == parts_.replica->id()) {
       ++survey->awaited;
-      ReportTo(PeerCaller(answered, NotServed()), question.activity);
+      ReportTo(PeerCompletion(answered, NotServed()), question.activity);
     } else if (const auto record = RecordOf(survey->members, id);
                record && parts_.network != nullptr) {
       auto request = NewForward<ReportRequest>(IdsOf(*parts_.replica), id);
@@ -219,7 +218,7 @@ void Monitor::AnswerCallers(Question& question) const {
   }
 }
 
-void Monitor::Serve(const std::string& request, PeerCaller caller) {
+void Monitor::Serve(const std::string& request, PeerCompletion caller) {
   const auto parsed = ParseForward<ReportRequest>(request, IdsOf(*parts_.replica));
   if (!parsed)
     return caller.Answer(absl::UnavailableError("another member answers at its address"));
@@ -229,7 +228,7 @@ void Monitor::Serve(const std::string& request, PeerCaller caller) {
   ReportTo(std::move(caller), parsed->activity());
 }
 
-void Monitor::ReportTo(PeerCaller caller, bool activity) {
+void Monitor::ReportTo(PeerCompletion caller, bool activity) {
   Report report;
   *report.mutable_status() = OwnStatus();
   if (!activity) {

@@ -52,7 +52,7 @@ class Monitor {
   struct Survey;
   struct Question {
     bool activity = false;
-    std::vector<std::pair<Encoding, PeerCaller>> callers =
+    std::vector<std::pair<Encoding, PeerCompletion>> callers =
         {};  // The clients of the running survey.
     absl::Duration answered_at = -absl::InfiniteDuration();
     std::string protobuf = {};
@@ -74,8 +74,8 @@ class Monitor {
   void DiagnoseAndAnswer(const raft::Members& members, kvd::v1::ClusterStatusResponse cluster);
   void AnswerStatus(kvd::v1::ClusterStatusResponse cluster, bool confirmed);
   void AnswerCallers(Question& question) const;
-  void Serve(const std::string& request, PeerCaller caller);
-  void ReportTo(PeerCaller caller, bool activity);
+  void Serve(const std::string& request, PeerCompletion caller);
+  void ReportTo(PeerCompletion caller, bool activity);
   kvd::v1::MemberStatus OwnStatus() const;
   void RecordHistory();
 

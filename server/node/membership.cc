@@ -27,7 +27,7 @@ constexpr absl::Duration kLeaderlessMin = absl::Seconds(5);
 
 // Returns a completion that decodes the leader's answer and passes it to `done`. It also calls
 // `done` if the loop stops first.
-PeerCaller DecodeFor(Membership::Answered done) {
+PeerCompletion DecodeFor(Membership::Answered done) {
   return {
       [done = std::move(done)](const absl::StatusOr<std::string>& bytes) mutable {
         // A removed member has left, and may stop.

@@ -57,7 +57,7 @@ void MembershipLeader::Start() {
 }
 
 void MembershipLeader::Ask(const char* method, std::string request, absl::Duration timeout,
-                           PeerCaller caller) {
+                           PeerCompletion caller) {
   if (replica_.leading()) return Serve(method, request, timeout, std::move(caller));
   replica_.AskLeader(method, std::move(request), timeout,
                      [caller = std::move(caller)](absl::StatusOr<std::string> answer) mutable {
@@ -66,7 +66,7 @@ void MembershipLeader::Ask(const char* method, std::string request, absl::Durati
 }
 
 void MembershipLeader::Serve(std::string_view method, const std::string& bytes,
-                             absl::Duration timeout, PeerCaller caller) {
+                             absl::Duration timeout, PeerCompletion caller) {
   if (method == cluster::kJoinCall) return Ask(kAdmitCall, bytes, timeout, std::move(caller));
   if (method == kAdmitCall) return OnJoin(bytes, timeout, std::move(caller));
   const std::optional<MemberRequest> request = ParseMessage<MemberRequest>(bytes);
@@ -88,7 +88,8 @@ bool MembershipLeader::Leads() const {
 
 // Joining.
 
-void MembershipLeader::OnJoin(const std::string& bytes, absl::Duration timeout, PeerCaller caller) {
+void MembershipLeader::OnJoin(const std::string& bytes, absl::Duration timeout,
+                              PeerCompletion caller) {
   absl::StatusOr<cluster::JoinRequest> request = cluster::DecodeJoinRequest(bytes);
   if (!request.ok()) return caller.Answer(request.status());
   if (!Leads()) Tick();  // This member may have been elected since its last tick.
@@ -167,7 +168,7 @@ void MembershipLeader::Admit(PendingJoin& join, const std::vector<cluster::PeerS
 
 // Leaving and restarting.
 
-void MembershipLeader::OnLeave(const MemberRequest& request, PeerCaller caller) {
+void MembershipLeader::OnLeave(const MemberRequest& request, PeerCompletion caller) {
   const raft::Members members = machine_.members();
   const MemberId id = request.member_id();
   if (members.IsRemoved(id)) return caller.Answer(MemberAnswer(true));
@@ -182,7 +183,7 @@ void MembershipLeader::OnLeave(const MemberRequest& request, PeerCaller caller) 
 }
 
 void MembershipLeader::OnPermit(const MemberRequest& request, absl::Duration timeout,
-                                PeerCaller caller) {
+                                PeerCompletion caller) {
   Tick();  // Updates which members are active.
   if (!Leads()) return caller.Answer(NotLeading());
   const StopPermit wanted{.member = request.member_id(),

@@ -33,14 +33,14 @@ class MembershipLeader {
   void Start();  // Serves the calls of server/cluster/join.h from now on.
   void Tick();   // Call it about once a second.
   // Makes a call to the leader, which may be this member.
-  void Ask(const char* method, std::string request, absl::Duration timeout, PeerCaller caller);
+  void Ask(const char* method, std::string request, absl::Duration timeout, PeerCompletion caller);
 
  private:
   using MemberRequest = kvd::internal::MemberRequest;
   struct PendingJoin {
     cluster::JoinRequest request;
     absl::Duration until;
-    PeerCaller caller;
+    PeerCompletion caller;
   };
   // What this member knows as the leader of one term.
   struct Leadership {
@@ -53,16 +53,16 @@ class MembershipLeader {
   };
 
   void Serve(std::string_view method, const std::string& bytes, absl::Duration timeout,
-             PeerCaller caller);
+             PeerCompletion caller);
   bool Leads() const;  // Whether this member is the leader in the term of `leadership_`.
 
   // A request to join passes through the next three functions, in this order.
-  void OnJoin(const std::string& bytes, absl::Duration timeout, PeerCaller caller);
+  void OnJoin(const std::string& bytes, absl::Duration timeout, PeerCompletion caller);
   void ProbeSlotHolders(const std::shared_ptr<PendingJoin>& join);
   void Admit(PendingJoin& join, const std::vector<cluster::PeerStatus>& holders);
 
-  void OnLeave(const MemberRequest& request, PeerCaller caller);
-  void OnPermit(const MemberRequest& request, absl::Duration timeout, PeerCaller caller);
+  void OnLeave(const MemberRequest& request, PeerCompletion caller);
+  void OnPermit(const MemberRequest& request, absl::Duration timeout, PeerCompletion caller);
   cluster::Permits::Facts PermitFacts() const;
   void RevokeOverduePermit();
 

@@ -82,7 +82,8 @@ void StateCheck::Start() {
   BeginLater();
 }
 
-void StateCheck::Serve(const std::string& request, absl::Duration /*timeout*/, PeerCaller caller) {
+void StateCheck::Serve(const std::string& request, absl::Duration /*timeout*/,
+                       PeerCompletion caller) {
   kvd::internal::StateHashRequest message;
   if (!ParseFromPeer(request, message) || message.to_member_id() != replica_.id()) {
     return caller.Answer(

@@ -60,7 +60,7 @@ class StateCheck {
     std::map<MemberId, StateHash> answers;
   };
 
-  void Serve(const std::string& request, absl::Duration timeout, PeerCaller caller);
+  void Serve(const std::string& request, absl::Duration timeout, PeerCompletion caller);
   // Calls `done` on the node's loop.
   void Hash(Revision revision, absl::AnyInvocable<void(absl::StatusOr<StateHash>) &&> done);
   void BeginLater(absl::Duration at_least = absl::ZeroDuration());

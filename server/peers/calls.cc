@@ -102,7 +102,7 @@ void CallLink::SendQueued() {
     call.set_id(it->first);
     call.set_method(next.method);
     call.set_body(std::exchange(next.request, {}));
-    call.set_deadline_ms(EncodeDeadline(next.deadline - now));
+    call.set_deadline_ms(EncodeTimeout(next.deadline - now));
     connection_->Send(call.SerializeAsString());
     next.sent = true;
     last_sent_ = it->first;
@@ -213,7 +213,7 @@ void CallTable::Session::OnMessage(std::string bytes) {
                                         "this process does not serve the call \"{}\" now",
                                         call.method()));
   }
-  (*serve)(std::move(*call.mutable_body()), DecodeDeadline(call.deadline_ms()),
+  (*serve)(std::move(*call.mutable_body()), DecodeTimeout(call.deadline_ms()),
            [completion = std::move(completion)](absl::StatusOr<std::string> result) mutable {
              completion.Answer(std::move(result));
            });

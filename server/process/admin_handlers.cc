@@ -218,7 +218,7 @@ api::AdminHandlers MakeAdminHandlers(Node* node, const PortSecurity* security,
       caller.Answer(MakePlan(*node, facts, deployment));
     };
     if (request.processes_size() > 0) return answer(FromWire(request));
-    node->GatherFacts(std::min(BackupSurvey::kTimeout, call.deadline / 2), std::move(answer));
+    node->GatherFacts(std::min(BackupSurvey::kTimeout, call.timeout / 2), std::move(answer));
   };
   handlers.forget = [node](uint64_t cluster_id, api::Done<kvd::v1::ForgetClusterResponse> done) {
     node->ForgetCluster(cluster_id,

@@ -19,7 +19,7 @@ constexpr absl::Duration kTlsCheckTimeout = absl::Seconds(5);
 }  // namespace
 
 TlsEnforcer::TlsEnforcer(Parts parts) : parts_(std::move(parts)) {
-  const auto serve = [this](const std::string& request, absl::Duration, PeerCaller caller) {
+  const auto serve = [this](const std::string& request, absl::Duration, PeerCompletion caller) {
     if (request != std::to_string(parts_.replica->id())) {
       return caller.Answer(absl::NotFoundError("another member answers at its address"));
     }

@@ -99,7 +99,7 @@ bool TargetsAreSound(const MemberChange& change) {
     if (target.id == 0 || Contains(named, target.id)) return false;
     Insert(named, target.id);
     if (!target.record) continue;
-    if (target.fate == TargetRole::kRemoved || target.record->size() > kRecordBytesMax)
+    if (target.role == TargetRole::kRemoved || target.record->size() > kRecordBytesMax)
       return false;
   }
   return true;
@@ -108,12 +108,12 @@ bool TargetsAreSound(const MemberChange& change) {
 // Applies one target to `next`, which must not be joint.
 ChangeRefusal MoveMember(Members& next, const MemberTarget& target) {
   if (next.IsRemoved(target.id)) return ChangeRefusal::kWasRemoved;
-  if (target.fate == TargetRole::kRemoved && !next.IsMember(target.id)) {
+  if (target.role == TargetRole::kRemoved && !next.IsMember(target.id)) {
     return ChangeRefusal::kUnknownMember;
   }
   Erase(next.voters, target.id);
   Erase(next.learners, target.id);
-  switch (target.fate) {
+  switch (target.role) {
     case TargetRole::kVoter:
       Insert(next.voters, target.id);
       break;

@@ -94,7 +94,7 @@ enum class TargetRole { kVoter, kLearner, kRemoved };
 
 struct MemberTarget {
   MemberId id = 0;
-  TargetRole fate = TargetRole::kVoter;
+  TargetRole role = TargetRole::kVoter;
   std::optional<std::string> record;  // If it is not set, the member keeps its record.
 };
 

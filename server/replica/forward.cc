@@ -33,12 +33,12 @@ const absl::Status& NotServed() {
   return status;
 }
 
-uint64_t EncodeDeadline(absl::Duration left) {
+uint64_t EncodeTimeout(absl::Duration left) {
   const absl::Duration bounded = std::clamp(left, absl::ZeroDuration(), kForwardTimeoutMax);
   return static_cast<uint64_t>(absl::ToInt64Milliseconds(bounded));
 }
 
-absl::Duration DecodeDeadline(uint64_t milliseconds) {
+absl::Duration DecodeTimeout(uint64_t milliseconds) {
   const auto most = static_cast<uint64_t>(absl::ToInt64Milliseconds(kForwardTimeoutMax));
   return absl::Milliseconds(static_cast<int64_t>(std::min(milliseconds, most)));
 }
@@ -90,7 +90,7 @@ void Encode(const raft::MemberChange& change, pb::ChangeMembersRequest* out) {
   for (const raft::MemberTarget& target : change.targets) {
     pb::ChangeMembersRequest::Target* to = out->add_targets();
     to->set_id(target.id);
-    to->set_fate(static_cast<uint32_t>(target.fate));
+    to->set_fate(static_cast<uint32_t>(target.role));
     if (target.record) to->set_record(*target.record);
   }
   if (change.from) out->set_from(raft::Encode(*change.from));
@@ -109,7 +109,7 @@ std::optional<raft::MemberChange> DecodeChange(const pb::ChangeMembersRequest& i
     raft::MemberTarget& to = change.targets.emplace_back();
     to.id = target.id();
     if (target.fate() > static_cast<uint32_t>(raft::TargetRole::kRemoved)) return std::nullopt;
-    to.fate = static_cast<raft::TargetRole>(target.fate());
+    to.role = static_cast<raft::TargetRole>(target.fate());
     if (target.has_record()) to.record = target.record();
   }
   return change;

@@ -33,8 +33,8 @@ inline constexpr char kChangeMembersCall[] = "change-members";
 inline constexpr char kVerifyCall[] = "verify";
 
 // Converts the time left to and from whole milliseconds. The result is between 0 and one day.
-uint64_t EncodeDeadline(absl::Duration left);
-absl::Duration DecodeDeadline(uint64_t milliseconds);
+uint64_t EncodeTimeout(absl::Duration left);
+absl::Duration DecodeTimeout(uint64_t milliseconds);
 
 // The error for a forwarded request that was dropped after it may have taken effect (UNKNOWN).
 const absl::Status& OutcomeUnknown();

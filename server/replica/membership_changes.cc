@@ -43,7 +43,7 @@ raft::ChangeRefusal CheckGuard(const raft::MemberChange& change, const raft::Cor
       const Index enough = core.log().last_index() - core.log().last_index() / 10;
       for (const raft::MemberTarget& target : change.targets) {
         const auto follower = std::ranges::find(followers, target.id, &raft::FollowerStatus::id);
-        if (target.fate != raft::TargetRole::kVoter || follower == followers.end()) continue;
+        if (target.role != raft::TargetRole::kVoter || follower == followers.end()) continue;
         if (!follower->active || follower->match < enough) return raft::ChangeRefusal::kNotCaughtUp;
       }
   }
@@ -62,7 +62,7 @@ void MembershipChanges::Add(Request request) {
   open_.push_back({std::move(request)});
 }
 
-void MembershipChanges::Serve(const pb::ChangeMembersRequest& request, PeerCaller caller) {
+void MembershipChanges::Serve(const pb::ChangeMembersRequest& request, PeerCompletion caller) {
   std::optional<raft::MemberChange> change = DecodeChange(request);
   if (!change) return;
   caller.Otherwise(OutcomeUnknown());
@@ -75,7 +75,7 @@ void MembershipChanges::Serve(const pb::ChangeMembersRequest& request, PeerCalle
   Add({.change = *std::move(change),
        .transfer_to =
            request.has_transfer_to() ? std::optional(request.transfer_to()) : std::nullopt,
-       .deadline = loop_.Now() + DecodeDeadline(request.deadline_ms()),
+       .deadline = loop_.Now() + DecodeTimeout(request.deadline_ms()),
        .forwarded = true,
        .completion = {std::move(done), {.error = ReplicaError::kStopped}}});
 }
@@ -150,7 +150,7 @@ void MembershipChanges::Forward(Open& request) {
   auto call = NewForward<pb::ChangeMembersRequest>(peers_.self(), core_.status().leader);
   Encode(request.change, &call);
   if (request.transfer_to) call.set_transfer_to(*request.transfer_to);
-  call.set_deadline_ms(EncodeDeadline(left));
+  call.set_deadline_ms(EncodeTimeout(left));
   request.stage = Stage::kAtLeader;
   request.completion.Otherwise({.error = ReplicaError::kUnknown});
   peers_.CallLeader(

@@ -34,7 +34,7 @@ class MembershipChanges {
 
   void Add(Request request);  // Answers kOverloaded if too many requests wait.
   // Adds the request that a follower has forwarded.
-  void Serve(const kvd::internal::ChangeMembersRequest& request, PeerCaller caller);
+  void Serve(const kvd::internal::ChangeMembersRequest& request, PeerCompletion caller);
   void Advance();  // Begins, forwards or answers each request, as far as that is possible now.
   void OnCommitted(std::span<const EntryPtr> entries);
   void OnSnapshot(Index through);  // A snapshot replaces the entries up to this index.

@@ -23,7 +23,7 @@ namespace kv {
 class LoopHandle;
 
 // The completion that answers a call between members.
-using PeerCaller = Completion<absl::StatusOr<std::string>>;
+using PeerCompletion = Completion<absl::StatusOr<std::string>>;
 
 // Where a member can be reached.
 struct PeerAddress {

@@ -152,7 +152,7 @@ void PeerDirectory::CallLeader(const char* method, std::string request, absl::Du
 }
 
 void PeerDirectory::AskLeader(const char* method, std::string body, absl::Duration deadline,
-                              PeerCaller caller) {
+                              PeerCompletion caller) {
   const MemberId leader = core_.status().leader;
   auto request = NewForward<pb::LeaderCall>(self_, leader);
   request.set_body(std::move(body));

@@ -42,14 +42,15 @@ class PeerDirectory {
   void CallLeader(const char* method, std::string request, absl::Duration timeout,
                   Network::CallDone done);
   // Implements Replica::AskLeader. A leader must be known.
-  void AskLeader(const char* method, std::string body, absl::Duration deadline, PeerCaller caller);
+  void AskLeader(const char* method, std::string body, absl::Duration deadline,
+                 PeerCompletion caller);
   // Fails the open AskLeader calls to earlier leaders, because such calls may hang.
   void OnLeaderChange(MemberId leader);
 
  private:
   struct LeaderCall {
     MemberId to = 0;
-    PeerCaller caller;
+    PeerCompletion caller;
   };
   // The response is empty if the member did not answer.
   using Verified = absl::AnyInvocable<void(const kvd::internal::VerifyResponse&) &&>;

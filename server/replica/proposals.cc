@@ -29,7 +29,7 @@ constexpr size_t kSmallReplyBytes = 512;
 // Collects the results of all proposals in one forwarded call, and answers it after the last one.
 class AnswerTogether {
  public:
-  AnswerTogether(size_t count, PeerCaller caller)
+  AnswerTogether(size_t count, PeerCompletion caller)
       : results_(count), open_(count), caller_(std::move(caller)) {}
 
   // Called once for each slot, from any thread.
@@ -53,7 +53,7 @@ class AnswerTogether {
   std::vector<ProposalResult> results_;
   std::atomic<size_t> open_;
   size_t reply_bytes_ = 0;  // Only the apply loop has replies with a body, so no lock is needed.
-  PeerCaller caller_;
+  PeerCompletion caller_;
 };
 
 // Returns the results of `count` forwarded proposals, or nothing if their outcome is unknown.
@@ -86,7 +86,7 @@ void Proposals::Add(Proposal proposal) {
   gathered_.push_back(std::move(proposal));
 }
 
-void Proposals::Serve(pb::ProposeRequest& request, PeerCaller caller, Inflight& inflight) {
+void Proposals::Serve(pb::ProposeRequest& request, PeerCompletion caller, Inflight& inflight) {
   if (request.proposals().empty()) return;
   // Members never exceed kForwardBytesMax. Checking a larger batch would block this loop for long.
   size_t total = 0;
@@ -98,7 +98,7 @@ void Proposals::Serve(pb::ProposeRequest& request, PeerCaller caller, Inflight& 
   size_t slot = 0;
   for (pb::Proposal& forwarded : *request.mutable_proposals()) {
     Proposal proposal{.command = std::move(*forwarded.mutable_command()),
-                      .deadline = loop_.Now() + DecodeDeadline(forwarded.deadline_ms()),
+                      .deadline = loop_.Now() + DecodeTimeout(forwarded.deadline_ms()),
                       .forwarded = true};
     proposal.completion = Completion<ProposalResult>(
         [together, slot](ProposalResult result) { together->Answer(slot, std::move(result)); },
@@ -225,7 +225,7 @@ void Proposals::ForwardGathered(MemberId leader) {
       // The command stays here too, to send it again if it certainly did not arrive.
       pb::Proposal* copy = request.add_proposals();
       copy->set_command(next->command);
-      copy->set_deadline_ms(EncodeDeadline(left));
+      copy->set_deadline_ms(EncodeTimeout(left));
       next->completion.Otherwise({.error = ReplicaError::kUnknown});
       forward->proposals.push_back(std::move(*next));
     }

@@ -46,7 +46,7 @@ class Proposals {
 
   void Add(Proposal proposal);
   // Admits and adds the proposals that a follower has forwarded.
-  void Serve(kvd::internal::ProposeRequest& request, PeerCaller caller, Inflight& inflight);
+  void Serve(kvd::internal::ProposeRequest& request, PeerCompletion caller, Inflight& inflight);
   // Appends or forwards the proposals that have gathered, unless they must wait.
   void Submit();
   void OnSynced(Index after);  // Notes the sync time of the stable entries after `after`.

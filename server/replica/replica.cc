@@ -171,7 +171,7 @@ void Replica::Start() {
 // dropped before it is served certainly had no effect, and its caller is told so.
 template <typename Request>
 void Replica::ServeCall(const char* method, auto serve) {
-  auto on_loop = loop_->Bind([this, serve](Request request, PeerCaller caller) {
+  auto on_loop = loop_->Bind([this, serve](Request request, PeerCompletion caller) {
     loop_->AssertCurrent();
     // A removed member may only ask whether it was removed.
     const bool refused = !std::is_same_v<Request, pb::VerifyRequest> &&
@@ -180,22 +180,23 @@ void Replica::ServeCall(const char* method, auto serve) {
   });
   parts_.network->Handle(method, [self = self_, on_loop](std::string bytes, absl::Duration,
                                                          Network::Answer answer) mutable {
-    PeerCaller caller(std::move(answer), NotServed());
+    PeerCompletion caller(std::move(answer), NotServed());
     std::optional<Request> request = ParseForward<Request>(bytes, self);
     if (request) on_loop(*std::move(request), std::move(caller));
   });
 }
 
 void Replica::ServeCalls() {
-  ServeCall<pb::ProposeRequest>(kProposeCall, [this](auto& request, PeerCaller caller) {
+  ServeCall<pb::ProposeRequest>(kProposeCall, [this](auto& request, PeerCompletion caller) {
     loop_->AssertCurrent();
     proposals_->Serve(request, std::move(caller), inflight_proposals_);
   });
-  ServeCall<pb::ChangeMembersRequest>(kChangeMembersCall, [this](auto& request, PeerCaller caller) {
-    loop_->AssertCurrent();
-    changes_->Serve(request, std::move(caller));
-  });
-  ServeCall<pb::VerifyRequest>(kVerifyCall, [this](auto& request, PeerCaller caller) {
+  ServeCall<pb::ChangeMembersRequest>(kChangeMembersCall,
+                                      [this](auto& request, PeerCompletion caller) {
+                                        loop_->AssertCurrent();
+                                        changes_->Serve(request, std::move(caller));
+                                      });
+  ServeCall<pb::VerifyRequest>(kVerifyCall, [this](auto& request, PeerCompletion caller) {
     loop_->AssertCurrent();
     pb::VerifyResponse response;
     response.set_removed(core_.WasRemoved(request.header().from_member_id()));
@@ -284,7 +285,7 @@ void Replica::RequestChange(raft::MemberChange change, std::optional<MemberId> t
 
 void Replica::AskLeader(const char* method, std::string body, absl::Duration timeout,
                         Network::CallDone done) {
-  PeerCaller caller(std::move(done), MakeStatus(absl::StatusCode::kUnavailable, "no leader"));
+  PeerCompletion caller(std::move(done), MakeStatus(absl::StatusCode::kUnavailable, "no leader"));
   loop_->Post([this, method, body = std::move(body), deadline = loop_->Now() + timeout,
                caller = std::move(caller)]() mutable {
     loop_->AssertCurrent();

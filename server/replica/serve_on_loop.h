@@ -19,7 +19,7 @@ template <typename Function>
 Network::Serve ServeOnLoop(std::shared_ptr<LoopHandle> handle, Function serve) {
   return [handle = std::move(handle), serve = std::move(serve)](
              std::string request, absl::Duration timeout, Network::Answer answer) {
-    PeerCaller caller(std::move(answer), absl::UnavailableError("the member is stopping"));
+    PeerCompletion caller(std::move(answer), absl::UnavailableError("the member is stopping"));
     handle->Post(
         [serve, timeout, request = std::move(request), caller = std::move(caller)]() mutable {
           serve(std::move(request), timeout, std::move(caller));

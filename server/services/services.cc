@@ -236,7 +236,7 @@ class Services::Running {
 
   void ReadLinearizably(Probe::Done done) {
     Call call;
-    call.deadline = kProbeReadTimeout;
+    call.timeout = kProbeReadTimeout;
     context_.Read(call, [this, done = std::move(done)](absl::Status status) mutable {
       status.ok() ? ReadLocally(std::move(done)) : std::move(done)(std::move(status));
     });

@@ -41,7 +41,7 @@ absl::Status FutureRevisionError() {
                     "etcdserver: mvcc: required revision is a future revision");
 }
 
-std::string EncodeHead(const AppliedState& state) {
+std::string EncodeAppliedState(const AppliedState& state) {
   std::string out;
   out.reserve(7 * sizeof(uint64_t));
   PutU64(out, state.applied.index);
@@ -54,7 +54,7 @@ std::string EncodeHead(const AppliedState& state) {
   return out;
 }
 
-absl::StatusOr<AppliedState> DecodeHead(std::string_view bytes) {
+absl::StatusOr<AppliedState> DecodeAppliedState(std::string_view bytes) {
   ByteReader reader(bytes);
   AppliedState state;
   state.applied.index = reader.U64();
@@ -70,10 +70,10 @@ absl::StatusOr<AppliedState> DecodeHead(std::string_view bytes) {
   return state;
 }
 
-absl::StatusOr<AppliedState> ReadHead(const DatabaseView& data) {
-  ASSIGN_OR_RETURN(const std::optional<std::string> row, data.Get(MetadataKey(kHeadRow)));
+absl::StatusOr<AppliedState> ReadAppliedState(const DatabaseView& data) {
+  ASSIGN_OR_RETURN(const std::optional<std::string> row, data.Get(MetadataKey(kAppliedStateRow)));
   if (!row) return DamagedStateError("does not contain its applied position");
-  return DecodeHead(*row);
+  return DecodeAppliedState(*row);
 }
 
 std::string Mvcc::EncodeCompaction(const Compaction& compaction) {
@@ -103,7 +103,7 @@ absl::Status Mvcc::Create(Database& database, Position applied,
   writes.Put(MetadataKey(kSizeRow), EncodeU64(0));
   AppliedState state;
   state.applied = applied;
-  writes.Put(MetadataKey(kHeadRow), EncodeHead(state));
+  writes.Put(MetadataKey(kAppliedStateRow), EncodeAppliedState(state));
   writes.Put(MetadataKey(kCompactionRow), EncodeCompaction({}));
   for (const auto& [name, value] : metadata) writes.Put(MetadataKey(name), value);
   RETURN_IF_ERROR(database.Write(writes, Sync::kNo));
@@ -118,7 +118,7 @@ absl::StatusOr<std::shared_ptr<Mvcc>> Mvcc::Open(std::shared_ptr<Database> datab
                    found.data->Get(MetadataKey(kFormatRow)));
   if (!format) return DamagedStateError("is empty, or kvd did not write it");
   RETURN_IF_ERROR(DecodeRecord(*format, kStateKind, "the state database").status());
-  ASSIGN_OR_RETURN(found.state, ReadHead(*found.data));
+  ASSIGN_OR_RETURN(found.state, ReadAppliedState(*found.data));
   ASSIGN_OR_RETURN(const std::optional<std::string> compaction,
                    found.data->Get(MetadataKey(kCompactionRow)));
   if (!compaction) return DamagedStateError("does not contain its compacted position");
@@ -330,11 +330,11 @@ absl::StatusOr<Mvcc::Current> Mvcc::GetCurrent(std::string_view key) const {
   return Current{.record = std::move(record), .revision = view.revision()};
 }
 
-absl::StatusOr<AppliedState> Mvcc::DurableHead() const {
+absl::StatusOr<AppliedState> Mvcc::DurableState() const {
   ASSIGN_OR_RETURN(const std::optional<std::string> row,
-                   database_->GetPersisted(MetadataKey(kHeadRow)));
+                   database_->GetPersisted(MetadataKey(kAppliedStateRow)));
   if (!row) return DamagedStateError("has no durable head");
-  return DecodeHead(*row);
+  return DecodeAppliedState(*row);
 }
 
 Revision Mvcc::compaction_finished() const {
@@ -350,12 +350,12 @@ absl::Status Mvcc::Commit(Batch batch, Position applied, uint64_t digest) {
   RETURN_IF_ERROR(batch.status());
   bool with_state = true;
   if (MUTANT("mvcc.head_written_late")) with_state = applied.index % 2 == 0;
-  if (with_state) writes.Put(MetadataKey(kHeadRow), EncodeHead(batch.state_));
+  if (with_state) writes.Put(MetadataKey(kAppliedStateRow), EncodeAppliedState(batch.state_));
 
   const MutexLock lock(write_mutex_);
   if (MUTANT("mvcc.head_written_apart")) {
     WriteSet early;
-    early.Put(MetadataKey(kHeadRow), EncodeHead(batch.state_));
+    early.Put(MetadataKey(kAppliedStateRow), EncodeAppliedState(batch.state_));
     RETURN_IF_ERROR(database_->Write(early, Sync::kNo));
   }
   const uint64_t row_bytes = row_bytes_ + static_cast<uint64_t>(grown);
@@ -470,7 +470,7 @@ absl::StatusOr<View> Mvcc::Checkpoint(const std::string& path) {
   RETURN_IF_ERROR(Flush());
   ASSIGN_OR_RETURN(std::shared_ptr<const DatabaseView> copy, database_->Checkpoint(path));
   // The database may have flushed more by itself meanwhile, so read the position from the copy.
-  ASSIGN_OR_RETURN(const AppliedState state, ReadHead(*copy));
+  ASSIGN_OR_RETURN(const AppliedState state, ReadAppliedState(*copy));
   return View(shared_from_this(), std::move(copy), state, state.revision);
 }
 

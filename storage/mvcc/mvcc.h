@@ -53,13 +53,13 @@ struct AppliedState {
   friend bool operator==(const AppliedState&, const AppliedState&) = default;
 };
 // The metadata rows (keys.h) of Mvcc itself.
-inline constexpr std::string_view kHeadRow = "head";
+inline constexpr std::string_view kAppliedStateRow = "head";
 inline constexpr std::string_view kCountsRow = "counts";  // The revision of the persisted counts.
 inline constexpr std::string_view kCompactionRow = "compaction";
 inline constexpr std::string_view kSizeRow = "size";
-std::string EncodeHead(const AppliedState& state);
-absl::StatusOr<AppliedState> DecodeHead(std::string_view bytes);
-absl::StatusOr<AppliedState> ReadHead(const DatabaseView& data);
+std::string EncodeAppliedState(const AppliedState& state);
+absl::StatusOr<AppliedState> DecodeAppliedState(std::string_view bytes);
+absl::StatusOr<AppliedState> ReadAppliedState(const DatabaseView& data);
 
 enum class Direction { kAscending, kDescending };
 
@@ -382,7 +382,7 @@ class Mvcc : public std::enable_shared_from_this<Mvcc> {
   size_t lease_count() const;
 
   // Returns the applied state that would remain after a power loss now.
-  absl::StatusOr<AppliedState> DurableHead() const;
+  absl::StatusOr<AppliedState> DurableState() const;
   absl::Status Flush();  // Makes everything committed before durable.
   // Copies the database to the new directory `path` and returns a view of the copy. It includes at
   // least everything committed before. Commits continue meanwhile.

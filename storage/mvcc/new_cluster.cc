@@ -7,7 +7,7 @@ namespace kv {
 
 absl::Status Mvcc::ConvertForNewCluster(Database& database, const NewCluster& cluster) {
   const std::shared_ptr<const DatabaseView> data = database.View();
-  ASSIGN_OR_RETURN(AppliedState state, ReadHead(*data));
+  ASSIGN_OR_RETURN(AppliedState state, ReadAppliedState(*data));
   const Revision before = state.revision;
   state.applied = cluster.applied;
   state.digest = 0;
@@ -17,7 +17,7 @@ absl::Status Mvcc::ConvertForNewCluster(Database& database, const NewCluster& cl
 
   constexpr size_t kWriteBytes = size_t{1} << 20;
   WriteSet writes;
-  writes.Put(MetadataKey(kHeadRow), EncodeHead(state));
+  writes.Put(MetadataKey(kAppliedStateRow), EncodeAppliedState(state));
   for (const auto& [name, value] : cluster.metadata) writes.Put(MetadataKey(name), value);
   // The key counts belong to the last revision, whose number has changed. If they were older,
   // opening the state would rebuild them.

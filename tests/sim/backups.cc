@@ -270,7 +270,7 @@ void Backups::CheckTampering() {
 void Backups::CheckIdle(const std::function<void()>& meanwhile) {
   const backup::Options& member = options_.member;
   const absl::Duration quiet =
-      member.retention / 2 + 2 * member.sign_of_life_interval + 2 * member.interval;
+      member.retention / 2 + 2 * member.heartbeat_interval + 2 * member.interval;
   const Time span = absl::ToInt64Nanoseconds(quiet);
   Time since = scheduler_.now();
   heads_ = 0;
@@ -286,8 +286,7 @@ void Backups::CheckIdle(const std::function<void()>& meanwhile) {
       },
       60 * kSecond + 4 * span);
   // The head also gets the last hash, and the time of each verification.
-  const int64_t most =
-      5 + quiet / member.sign_of_life_interval + 2 * (quiet / member.verify_interval);
+  const int64_t most = 5 + quiet / member.heartbeat_interval + 2 * (quiet / member.verify_interval);
   if (std::cmp_greater(heads_, most) || (heads_ == 0 && options_.clock_jump == 0)) {
     FailRun(fmt::format("an idle cluster wrote {} heads in {} ms", heads_, span / kMillisecond));
   }

@@ -41,19 +41,19 @@ class Maker {
       const Time late = static_cast<Time>(1 + chance_.Below(8));
       operation.invoked = std::max<Time>(0, now - early);
       operation.returned = now + late;
-      const uint64_t fate = chance_.Below(12) + (certain_ ? 3 : 0);
+      const uint64_t draw = chance_.Below(12) + (certain_ ? 3 : 0);
       const bool reads = operation.request.kind == Kind::kRange;
-      if (fate == 0 && !reads) {
+      if (draw == 0 && !reads) {
         operation.outcome = Outcome::kRefused;
-      } else if (fate == 1 && !reads) {
+      } else if (draw == 1 && !reads) {
         operation.outcome = Outcome::kUnknown;  // It never took effect.
       } else if (reads) {
         operation.outcome = Outcome::kAnswered;
         operation.answer = model.Read(operation.request, model.revision());
       } else {
         operation.answer = model.Apply(operation.request);
-        operation.outcome = fate == 2 ? Outcome::kUnknown : Outcome::kAnswered;
-        if (fate == 2) operation.answer = {};
+        operation.outcome = draw == 2 ? Outcome::kUnknown : Outcome::kAnswered;
+        if (draw == 2) operation.answer = {};
         made.committed.push_back({.id = id});
         if (chance_.Below(10) == 0) made.committed.push_back({});
       }

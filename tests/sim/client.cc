@@ -263,7 +263,7 @@ OperationId History::Issue(Host& host, Request request, absl::Duration deadline,
     cluster_->Note(&host, fmt::format("gets request {}: {}", id, Describe(operation(id).request)));
   }
   api::Call call;
-  call.deadline = deadline;
+  call.timeout = deadline;
   call.principal = LoginFor(id);
   auto [path, message] = Encode(operation(id).request);
   const auto response = std::make_shared<std::string>();

@@ -567,9 +567,9 @@ Host& Cluster::AddJoiner() {
   return host;
 }
 
-raft::MemberTarget Cluster::TargetFor(const Host& host, raft::TargetRole fate) const {
-  raft::MemberTarget target{.id = host.id, .fate = fate, .record = {}};
-  if (fate != raft::TargetRole::kRemoved) {
+raft::MemberTarget Cluster::TargetFor(const Host& host, raft::TargetRole role) const {
+  raft::MemberTarget target{.id = host.id, .role = role, .record = {}};
+  if (role != raft::TargetRole::kRemoved) {
     target.record = Encode(MemberRecord{.name = host.name,
                                         .peer_urls = {host.url},
                                         .client_urls = {"http://" + host.name + ":2379"},

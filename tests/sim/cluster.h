@@ -166,7 +166,7 @@ class Cluster {
   Host& AddJoiner();
   // Writes the files of a new member to the disk of `host`. The cluster need not know it yet.
   void MakeMember(Host& host);
-  raft::MemberTarget TargetFor(const Host& host, raft::TargetRole fate) const;
+  raft::MemberTarget TargetFor(const Host& host, raft::TargetRole role) const;
 
   // Ends the random stalls of all loops.
   void CalmLoops();

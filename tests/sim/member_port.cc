@@ -39,7 +39,7 @@ api::Services::Parts PartsOf(SimRuntime* runtime, Node* node) {
 
 api::Call AsRoot(absl::Duration deadline) {
   api::Call call;
-  call.deadline = deadline;
+  call.timeout = deadline;
   call.common_name = "root";
   return call;
 }

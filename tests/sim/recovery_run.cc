@@ -446,7 +446,7 @@ void RecoveryRun::AddOrRemoveMember(Host& leader) {
   std::set<std::string> added;
   for (const MemberId id : members.All()) {
     if (lost_members_.contains(id))
-      return change({.id = id, .fate = raft::TargetRole::kRemoved, .record = {}});
+      return change({.id = id, .role = raft::TargetRole::kRemoved, .record = {}});
     added.insert(RecordOf(members, id)->peer_urls[0]);
   }
   for (Host& host : cluster_.hosts()) {
@@ -457,7 +457,7 @@ void RecoveryRun::AddOrRemoveMember(Host& leader) {
     record.peer_urls = {host.url};
     record.joins_as_voter = true;
     return change({.id = scheduler_.Draw() | 1,
-                   .fate = raft::TargetRole::kLearner,
+                   .role = raft::TargetRole::kLearner,
                    .record = Encode(record)});
   }
 }

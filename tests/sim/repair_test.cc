@@ -82,7 +82,7 @@ TEST_CASE("a sound learner repairs the only voter after its promotion") {
   AwaitFinding(story, voter);
   CHECK(DiskHealthOf(voter).next_step.find(fmt::format("member promote {:x}", learner.id)) !=
         std::string::npos);
-  story.Change(voter, {{.id = learner.id, .fate = raft::TargetRole::kVoter, .record = {}}});
+  story.Change(voter, {{.id = learner.id, .role = raft::TargetRole::kVoter, .record = {}}});
   AwaitRepair(story, voter);
 }
 

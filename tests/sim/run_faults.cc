@@ -284,7 +284,7 @@ void Run::LeaveWriterAlone() {
     std::optional<MemberRecord> record = DecodeMemberRecord(change.from->records.at(leader->id));
     record->client_urls.emplace_back("http://elsewhere:2379");
     change.targets.push_back(
-        {.id = leader->id, .fate = raft::TargetRole::kVoter, .record = Encode(*record)});
+        {.id = leader->id, .role = raft::TargetRole::kVoter, .record = Encode(*record)});
     leader->replica().ChangeMembers(std::move(change), absl::Seconds(3), [](MembersResult) {});
   }
   const Time timeout = cluster_.election_timeout();
@@ -437,7 +437,7 @@ void Run::Change(raft::MemberChange change, const std::function<void(const Membe
   if (cluster_.tracing()) {
     std::string text;
     for (const raft::MemberTarget& target : change.targets) {
-      text += fmt::format(" {:x} {}", target.id, static_cast<int>(target.fate));
+      text += fmt::format(" {:x} {}", target.id, static_cast<int>(target.role));
     }
     cluster_.Note(host, "gets a membership change:" + text);
   }
@@ -482,13 +482,13 @@ void Run::ChangeMember() {
   for (uint64_t i = 0; i < count; ++i) {
     const MemberId id = all[scheduler_.Below(all.size())];
     if (!named.insert(id).second) continue;
-    const uint64_t fate = scheduler_.Below(4);
-    raft::MemberTarget target{.id = id, .fate = raft::TargetRole::kVoter, .record = {}};
-    if (fate == 0) target.fate = raft::TargetRole::kRemoved;
-    if (fate == 1) target.fate = raft::TargetRole::kLearner;
+    const uint64_t role = scheduler_.Below(4);
+    raft::MemberTarget target{.id = id, .role = raft::TargetRole::kVoter, .record = {}};
+    if (role == 0) target.role = raft::TargetRole::kRemoved;
+    if (role == 1) target.role = raft::TargetRole::kLearner;
     // Do not promote a member that is down: the quorum would count on it.
     const Host* host = cluster_.HostOf(id);
-    if (target.fate == raft::TargetRole::kVoter && (host == nullptr || !host->serving())) continue;
+    if (target.role == raft::TargetRole::kVoter && (host == nullptr || !host->serving())) continue;
     change.targets.push_back(target);
   }
   if (change.targets.empty() || !KeepsQuorum(change)) return;
@@ -506,7 +506,7 @@ void Run::Replace() {
   cluster_.MakeMember(host);
   cluster_.Start(host);
   raft::MemberChange change;
-  change.targets.push_back({.id = leaves, .fate = raft::TargetRole::kRemoved, .record = {}});
+  change.targets.push_back({.id = leaves, .role = raft::TargetRole::kRemoved, .record = {}});
   change.targets.push_back(cluster_.TargetFor(host, raft::TargetRole::kVoter));
   if (!KeepsQuorum(change)) return;
   Change(std::move(change), {});
@@ -530,7 +530,7 @@ void Run::Wipe() {
   cluster_.MakeMember(host);
   cluster_.Start(host);
   raft::MemberChange change;
-  change.targets.push_back({.id = victim->id, .fate = raft::TargetRole::kRemoved, .record = {}});
+  change.targets.push_back({.id = victim->id, .role = raft::TargetRole::kRemoved, .record = {}});
   change.targets.push_back(cluster_.TargetFor(host, raft::TargetRole::kLearner));
   if (!KeepsQuorum(change)) return;
   Change(std::move(change), {});

@@ -177,7 +177,7 @@ TEST_CASE("a member with a corrupt log entry does not start and can be replaced"
   Host& fresh = story.Join(kLearner);
   CHECK(story
             .Change(story.Leader(),
-                    {story.Remove(follower), {.id = fresh.id, .fate = kVoter, .record = {}}})
+                    {story.Remove(follower), {.id = fresh.id, .role = kVoter, .record = {}}})
             .error == ReplicaError::kNone);
   CHECK(Story::IsDone(story.Put(fresh, "k", "v")));
   story.CheckHistory();
@@ -533,7 +533,7 @@ TEST_CASE("a snapshot after a membership change contains the new members") {
   story.cluster().Crash(follower);
   story.PutMany(story.Leader(), 60);
   Host& fresh = story.Join(kLearner);
-  REQUIRE(story.Change(story.Leader(), {{.id = fresh.id, .fate = kVoter, .record = {}}}).error ==
+  REQUIRE(story.Change(story.Leader(), {{.id = fresh.id, .role = kVoter, .record = {}}}).error ==
           ReplicaError::kNone);
   story.PutMany(story.Leader(), 60);
   story.cluster().Start(follower);
@@ -760,7 +760,7 @@ TEST_CASE("three of five members are replaced one by one under load") {
     Host& leaves = story.host(i);
     REQUIRE(story
                 .Change(story.Leader(),
-                        {story.Remove(leaves), {.id = fresh.id, .fate = kVoter, .record = {}}})
+                        {story.Remove(leaves), {.id = fresh.id, .role = kVoter, .record = {}}})
                 .error == ReplicaError::kNone);
     story.cluster().Await("the old member to end", [&] { return !leaves.up(); }, 60 * kSecond);
     story.PutMany(story.Leader(), 5);
@@ -802,7 +802,7 @@ TEST_CASE("a leader crashes during a joint configuration") {
     Host& leader = story.Leader();
     Host& leaves = story.Follower();
     leader.replica().ChangeMembers(
-        {{story.Remove(leaves), {.id = fresh.id, .fate = kVoter, .record = {}}}}, absl::Seconds(5),
+        {{story.Remove(leaves), {.id = fresh.id, .role = kVoter, .record = {}}}}, absl::Seconds(5),
         [](const MembersResult&) {});
     story.cluster().Await(
         "a joint configuration", [&] { return leader.core().members().IsJoint(); }, 5 * kSecond);
@@ -833,7 +833,7 @@ TEST_CASE("a follower with a wiped disk returns under its old address as a new m
   CHECK(fresh.url == wiped.url);
   REQUIRE(story
               .Change(story.Leader(),
-                      {story.Remove(wiped), {.id = fresh.id, .fate = kVoter, .record = {}}})
+                      {story.Remove(wiped), {.id = fresh.id, .role = kVoter, .record = {}}})
               .error == ReplicaError::kNone);
   CHECK(Story::IsDone(story.Put(fresh, "k", "v")));
   story.CheckHistory();
@@ -935,7 +935,7 @@ TEST_CASE("the leader serves on while its record already has its next address") 
   MemberRecord record = *RecordOf(leader.machine().members(), leader.id);
   record.peer_urls = {next};
   REQUIRE(
-      story.Change(leader, {{.id = leader.id, .fate = kVoter, .record = Encode(record)}}).error ==
+      story.Change(leader, {{.id = leader.id, .role = kVoter, .record = Encode(record)}}).error ==
       ReplicaError::kNone);
   const Term term = leader.core().term();
   for (Host& host : story.cluster().hosts()) {
@@ -991,7 +991,7 @@ TEST_CASE("two concurrent membership changes both take effect") {
   for (Host* host : {&one, &two}) {
     story.Follower(host == &one ? 0 : 1)
         .replica()
-        .ChangeMembers({{{.id = host->id, .fate = kVoter, .record = {}}}}, absl::Seconds(20),
+        .ChangeMembers({{{.id = host->id, .role = kVoter, .record = {}}}}, absl::Seconds(20),
                        [&done](const MembersResult& result) {
                          done += result.error == ReplicaError::kNone ? 1 : 0;
                        });
@@ -1268,7 +1268,7 @@ TEST_CASE("the alarm of a removed member ends") {
   REQUIRE(Story::IsDone(story.Outcome(story.Ask(story.Leader(), raise))));
   REQUIRE(story
               .Change(story.Leader(),
-                      {{.id = removed.id, .fate = raft::TargetRole::kRemoved, .record = {}}})
+                      {{.id = removed.id, .role = raft::TargetRole::kRemoved, .record = {}}})
               .error == ReplicaError::kNone);
   story.cluster().Await(
       "the alarm to end", [&] { return story.Leader().machine().maintenance().alarms.empty(); },

@@ -110,16 +110,16 @@ class Story {
     return *result;
   }
   // Adds a member of this role on a new host and waits until it has caught up.
-  Host& Join(raft::TargetRole fate, Host* at = nullptr) {
+  Host& Join(raft::TargetRole role, Host* at = nullptr) {
     Host& host = cluster_.AddHost(at);
     cluster_.MakeMember(host);
     cluster_.Start(host);
-    REQUIRE(Change(Leader(), {cluster_.TargetFor(host, fate)}).error == ReplicaError::kNone);
+    REQUIRE(Change(Leader(), {cluster_.TargetFor(host, role)}).error == ReplicaError::kNone);
     AwaitCaughtUp(host);
     return host;
   }
   raft::MemberTarget Remove(const Host& host) {
-    return {.id = host.id, .fate = raft::TargetRole::kRemoved, .record = {}};
+    return {.id = host.id, .role = raft::TargetRole::kRemoved, .record = {}};
   }
   ReplicaError Transfer(Host& from, const Host& to) {
     std::optional<ReplicaError> result;

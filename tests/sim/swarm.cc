@@ -183,7 +183,7 @@ void DrawBackups(Draw& draw, BackupsOptions& backups) {
   member.interval = absl::Milliseconds(draw.OneOf(150, 400, 400, 1000));
   member.retention = absl::Seconds(draw.OneOf(2, 4, 8, 30));
   member.verify_interval = absl::Seconds(draw.OneOf(3, 6));
-  member.sign_of_life_interval = member.interval * draw.OneOf(1, 4);
+  member.heartbeat_interval = member.interval * draw.OneOf(1, 4);
   member.segment_bytes = draw.OneOf(200U, 1000U, 1U << 20);
   member.journal_bytes_max = draw.OneOf(1000U, 4000U, 1U << 20);
   backups.encrypted = draw.Below(3) > 0;

@@ -110,7 +110,7 @@ class UsersRun {
     }
     Action action{.user = principal.user};
     const std::string command = draw_.Command(kvd::internal::TXN, draw_.DrawTxn(action.needs, 0));
-    Propose(host, WithLogin(command, principal), std::move(action));
+    Propose(host, WithPrincipal(command, principal), std::move(action));
   }
 
   // Replays the log on the oracle. Returns the number of events that watchers have got.

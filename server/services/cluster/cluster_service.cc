@@ -75,9 +75,9 @@ absl::Status StatusOfRefusal(raft::ChangeRefusal refusal) {
 Task<raft::Members> ClusterService::Change(Call call, Plan plan) {
   const absl::Duration deadline = parts_.runtime.Uptime() + parts_.context.TimeFor(call);
   while (true) {
-    call.deadline = deadline - parts_.runtime.Uptime();
+    call.timeout = deadline - parts_.runtime.Uptime();
     if (parts_.context.stopping()) co_return ToStatus(Error::kStopped);
-    if (call.deadline <= absl::ZeroDuration()) co_return ToStatus(Error::kTimeout);
+    if (call.timeout <= absl::ZeroDuration()) co_return ToStatus(Error::kTimeout);
     CO_RETURN_IF_ERROR(co_await parts_.context.ReadIndex(call));
     // This member may have been behind when it admitted the call.
     CO_RETURN_IF_ERROR(parts_.context.PermissionsOf(call.principal).CheckRoot());

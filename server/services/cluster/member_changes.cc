@@ -105,7 +105,7 @@ absl::StatusOr<raft::MemberChange> PlanAdd(const raft::Members& members, const N
   // A voter starts as a learner too, and gets its vote when it has caught up.
   raft::TargetRole role = raft::TargetRole::kLearner;
   if (MUTANT("members.votes_before_it_starts") && !added.learner) role = raft::TargetRole::kVoter;
-  return ChangeOf(members, {.id = added.id, .fate = role, .record = Encode(record)},
+  return ChangeOf(members, {.id = added.id, .role = role, .record = Encode(record)},
                   raft::MemberGuard::kAllActive);
 }
 
@@ -119,7 +119,7 @@ absl::StatusOr<raft::MemberChange> PlanRemove(const raft::Members& members, Memb
   raft::MemberGuard guard =
       members.IsVoter(id) ? raft::MemberGuard::kQuorumActive : raft::MemberGuard::kNone;
   if (MUTANT("members.rest_need_not_answer")) guard = raft::MemberGuard::kNone;
-  return ChangeOf(members, {.id = id, .fate = raft::TargetRole::kRemoved, .record = std::nullopt},
+  return ChangeOf(members, {.id = id, .role = raft::TargetRole::kRemoved, .record = std::nullopt},
                   guard);
 }
 
@@ -135,7 +135,7 @@ absl::StatusOr<raft::MemberChange> PlanUpdate(const raft::Members& members, Memb
   return ChangeOf(
       members,
       {.id = id,
-       .fate = members.IsVoter(id) ? raft::TargetRole::kVoter : raft::TargetRole::kLearner,
+       .role = members.IsVoter(id) ? raft::TargetRole::kVoter : raft::TargetRole::kLearner,
        .record = Encode(record)},
       raft::MemberGuard::kNone);
 }
@@ -152,7 +152,7 @@ absl::StatusOr<raft::MemberChange> PlanPromote(const raft::Members& members, Mem
   if (!voters.StartedQuorum()) return ToStatus(Error::kMemberNotEnoughStarted);
   raft::MemberGuard guard = raft::MemberGuard::kCaughtUp;
   if (MUTANT("members.laggard_gets_a_vote")) guard = raft::MemberGuard::kNone;
-  return ChangeOf(members, {.id = id, .fate = raft::TargetRole::kVoter, .record = std::nullopt},
+  return ChangeOf(members, {.id = id, .role = raft::TargetRole::kVoter, .record = std::nullopt},
                   guard);
 }
 

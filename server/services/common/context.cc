@@ -57,12 +57,12 @@ absl::Status ServiceContext::CheckUsersReady() const {
 void ServiceContext::CatchUp(Then then) const {
   if (LeaderLost()) return std::move(then)(ToStatus(Error::kNoLeader));
   Call call;
-  call.deadline = options_.election_timeout;
+  call.timeout = options_.election_timeout;
   Read(call, std::move(then));
 }
 
 absl::Duration ServiceContext::TimeFor(const Call& call) const {
-  return std::min(call.deadline, RequestTimeout(options_));
+  return std::min(call.timeout, RequestTimeout(options_));
 }
 
 void ServiceContext::FillHeader(etcdserverpb::ResponseHeader* header) const {

@@ -72,7 +72,7 @@ class ServiceContext {
       if (!result.reply.status.ok()) return std::move(done)(std::move(result.reply.status));
       std::move(done)(Encoded<Response>{WithHeader(std::move(result.reply.body))});
     };
-    replica_.Propose(WithLogin(command, call.principal), TimeFor(call), std::move(respond));
+    replica_.Propose(WithPrincipal(command, call.principal), TimeFor(call), std::move(respond));
   }
 
   template <typename Response>
@@ -90,8 +90,8 @@ class ServiceContext {
     const size_t bytes = command.size();
     auto propose = [this, call = call, deadline, command = std::move(command),
                     done = std::move(done)](Throttle::Ticket ticket) mutable {
-      call.deadline = deadline - runtime_.Uptime();
-      if (ticket == nullptr || call.deadline <= absl::ZeroDuration()) {
+      call.timeout = deadline - runtime_.Uptime();
+      if (ticket == nullptr || call.timeout <= absl::ZeroDuration()) {
         return std::move(done)(ToStatus(Error::kTooManyRequests));
       }
       if (!call.client_waits()) return std::move(done)(CanceledError());

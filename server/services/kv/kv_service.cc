@@ -235,8 +235,8 @@ Task<Encoded<Response>> CheckThenPropose(const KvService::Parts& parts, Throttle
   // A member that is behind would see too few keys.
   CO_RETURN_IF_ERROR(co_await parts.context.ReadIndex(call));
   CO_RETURN_IF_ERROR(co_await RunRead(parts.reads, ReadScheduler::Long(call), std::move(check)));
-  call.deadline = deadline - parts.runtime.Uptime();
-  if (call.deadline <= absl::ZeroDuration()) co_return ToStatus(Error::kTooManyRequests);
+  call.timeout = deadline - parts.runtime.Uptime();
+  if (call.timeout <= absl::ZeroDuration()) co_return ToStatus(Error::kTooManyRequests);
   co_return co_await Await<absl::StatusOr<Encoded<Response>>>([&](auto done) {
     parts.context.ProposeThrottled<Response>(throttle, call, cost, std::move(command),
                                              std::move(done));

@@ -177,7 +177,7 @@ class WatchService::Stream final : public WaitingCall,
     const size_t bytes_max = parts_.options.request_bytes_max + kFragmentOverhead;
     for (size_t begin = 0; begin < batch.events.size();) {
       response.set_fragment(false);
-      std::string bytes = EncodeHead(response, batch.revision);
+      std::string bytes = EncodeAppliedState(response, batch.revision);
       const size_t bare = bytes.size();
       size_t capacity = bare;
       for (const SharedEvent* event : batch.events.subspan(begin)) {
@@ -197,7 +197,7 @@ class WatchService::Stream final : public WaitingCall,
       if (end < batch.events.size()) {
         response.set_fragment(true);
         // The header's revision must not be newer than the events of the next fragment.
-        bytes.replace(0, bare, EncodeHead(response, batch.events[end - 1]->revision()));
+        bytes.replace(0, bare, EncodeAppliedState(response, batch.events[end - 1]->revision()));
       }
       // The statistics attribute the whole message to the key of one sampled event.
       const size_t sampled = begin + static_cast<size_t>(batch.revision) % (end - begin);
@@ -275,12 +275,14 @@ class WatchService::Stream final : public WaitingCall,
   }
 
   // Encodes the message without its events. They are its last field, so they can be appended.
-  std::string EncodeHead(WatchResponse& response, Revision revision) const {
+  std::string EncodeAppliedState(WatchResponse& response, Revision revision) const {
     parts_.context.FillHeader(response.mutable_header());
     response.mutable_header()->set_revision(revision);
     return response.SerializeAsString();
   }
-  void Send(WatchResponse response, Revision revision) { Put(EncodeHead(response, revision)); }
+  void Send(WatchResponse response, Revision revision) {
+    Put(EncodeAppliedState(response, revision));
+  }
 
   void Put(std::string bytes) {
     const MutexLock lock(mutex_);

@@ -197,8 +197,8 @@ void ReconcilerWorld::JudgeChange(const raft::MemberChange& change, const raft::
   for (const raft::MemberTarget& target : change.targets) {
     const std::optional<MemberRecord> record = RecordOf(members_, target.id);
     if (record && !record->managed) Break("a member that a person added is touched");
-    if (target.fate == raft::TargetRole::kVoter) JudgePromoted(target.id);
-    if (target.fate == raft::TargetRole::kRemoved) {
+    if (target.role == raft::TargetRole::kVoter) JudgePromoted(target.id);
+    if (target.role == raft::TargetRole::kRemoved) {
       JudgeRemoved(change, target.id);
       if (polled_ && polled_->count > 0 && !IsWanted(options_, *polled_, record->name)) fell = true;
     }
@@ -216,11 +216,11 @@ void ReconcilerWorld::JudgeRemoved(const raft::MemberChange& change, MemberId id
   if (polled_ && polled_->count > 0 && !IsWanted(options_, *polled_, slot)) return;
   if (IsUp(id)) return Break("a member that answers is taken for lost");
   const bool replaced = std::ranges::any_of(change.targets, [&](const raft::MemberTarget& target) {
-    if (target.fate == raft::TargetRole::kRemoved || target.id == id) return false;
+    if (target.role == raft::TargetRole::kRemoved || target.id == id) return false;
     const std::optional<MemberRecord> record =
         target.record ? DecodeMemberRecord(*target.record) : RecordOf(members_, target.id);
     return record && record->name == slot &&
-           (target.fate == raft::TargetRole::kVoter || members_.IsLearner(id));
+           (target.role == raft::TargetRole::kVoter || members_.IsLearner(id));
   });
   if (!replaced) Break("a member is removed whose slot is wanted, and nobody takes its place");
 }

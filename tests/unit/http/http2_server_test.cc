@@ -101,7 +101,7 @@ class Port {
         [](const Call&, StringValue request, auto done) { std::move(done)(std::move(request)); });
     methods["/t/Call"] = Unary<StringValue, StringValue>(
         &runtime, &metrics, [](const Call& call, const StringValue&, auto done) {
-          std::move(done)(Value(fmt::format("{} {} {} {}", absl::FormatDuration(call.deadline),
+          std::move(done)(Value(fmt::format("{} {} {} {}", absl::FormatDuration(call.timeout),
                                             call.token, call.require_leader, call.api_version_ok)));
         });
     methods["/t/Fail"] = Unary<StringValue, StringValue>(

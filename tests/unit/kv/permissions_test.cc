@@ -44,8 +44,8 @@ TEST_CASE("a million decisions about random roles and requests agree with the or
       test::Needs needs;
       const etcdserverpb::PutRequest put = draw.DrawPut(needs, 2);
       const Principal principal{draw.Name(), Principal::kByCertificate};
-      run.push_back(fixture.Append(EntryKind::kCommand,
-                                   WithLogin(draw.Command(kvd::internal::PUT, put), principal)));
+      run.push_back(fixture.Append(
+          EntryKind::kCommand, WithPrincipal(draw.Command(kvd::internal::PUT, put), principal)));
       expected.push_back(oracle.May(principal.user, needs) ? absl::OkStatus()
                                                            : PermissionDeniedError());
       if (expected.back().ok()) oracle.attached[put.key()] = put.lease();
@@ -79,7 +79,7 @@ TEST_CASE("a million decisions about random roles and requests agree with the or
 TEST_CASE("a command whose login has ended on its way to the log is refused") {
   MachineWithUsers fixture;
   const auto run = [&fixture](const Principal& principal) {
-    return fixture.Run(WithLogin(EncodeCommand(kvd::internal::TXN, std::string()), principal));
+    return fixture.Run(WithPrincipal(EncodeCommand(kvd::internal::TXN, std::string()), principal));
   };
   const uint64_t revision = fixture.machine().users()->revision;
   kvd::internal::Password password;
@@ -97,8 +97,8 @@ TEST_CASE("users and roles have a limited size") {
   const auto add = [&fixture](char name) {
     etcdserverpb::AuthRoleAddRequest role;
     role.set_name(std::string(kUsersBytesMax / 2, name));
-    return fixture.Run(WithLogin(test::PermissionsDice::Command(kvd::internal::ROLE_ADD, role),
-                                 {kRoot, Principal::kByCertificate}));
+    return fixture.Run(WithPrincipal(test::PermissionsDice::Command(kvd::internal::ROLE_ADD, role),
+                                     {kRoot, Principal::kByCertificate}));
   };
   CHECK(add('a').ok());
   CHECK(absl::IsResourceExhausted(add('b')));

@@ -346,7 +346,7 @@ TEST_CASE("a member that was removed ends, and its next start is another disk's 
   std::optional<MembersResult> result;
   raft::MemberChange change;
   change.targets.push_back(
-      {.id = before.member_id, .fate = raft::TargetRole::kRemoved, .record = {}});
+      {.id = before.member_id, .role = raft::TargetRole::kRemoved, .record = {}});
   slots.process("kvd-0").node->replica().ChangeMembers(
       change, absl::Seconds(10), [&result](MembersResult answer) { result = std::move(answer); });
   REQUIRE(slots.runtime().RunUntil([&] { return !slots.process("kvd-2").fatal.empty(); },

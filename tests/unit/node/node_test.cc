@@ -427,7 +427,7 @@ raft::MemberTarget AddedRecord(MemberId id, const std::string& name, bool as_vot
   MemberRecord record;
   record.peer_urls = {UrlOf(name)};
   record.joins_as_voter = as_voter;
-  return {.id = id, .fate = raft::TargetRole::kLearner, .record = Encode(record)};
+  return {.id = id, .role = raft::TargetRole::kLearner, .record = Encode(record)};
 }
 
 MembersResult ChangeOn(Nodes& nodes, raft::MemberTarget target) {
@@ -590,7 +590,7 @@ TEST_CASE("a removed member ends with a sentence and does not start again") {
   const std::string gone = leader == &nodes.node("c") ? "b" : "c";
   raft::MemberChange change;
   change.targets.push_back({.id = nodes.node(gone).identity().member_id,
-                            .fate = raft::TargetRole::kRemoved,
+                            .role = raft::TargetRole::kRemoved,
                             .record = std::nullopt});
   std::optional<MembersResult> result;
   leader->replica().ChangeMembers(change, absl::Seconds(10),

@@ -224,15 +224,15 @@ class Vocabulary {
   }
   void Change(const ScriptLine& line) {
     MemberChange change;
-    for (const auto& [id, fate] : line.named) {
-      const size_t colon = fate.find(':');
-      const std::string word = fate.substr(0, colon);
+    for (const auto& [id, role] : line.named) {
+      const size_t colon = role.find(':');
+      const std::string word = role.substr(0, colon);
       MemberTarget target{.id = Number(id),
-                          .fate = word == "voter"     ? TargetRole::kVoter
+                          .role = word == "voter"     ? TargetRole::kVoter
                                   : word == "learner" ? TargetRole::kLearner
                                                       : TargetRole::kRemoved,
                           .record = {}};
-      if (colon != std::string::npos) target.record = fate.substr(colon + 1);
+      if (colon != std::string::npos) target.record = role.substr(colon + 1);
       change.targets.push_back(std::move(target));
     }
     cluster_.Change(Id(line), change);

@@ -402,10 +402,10 @@ class World {
       if (all.empty() || (nodes_.size() + fresh.size() < 9 && chance_.Below(2) == 0)) {
         target.id = NextId();
         fresh.push_back(target.id);
-        target.fate = chance_.Below(2) == 0 ? TargetRole::kVoter : TargetRole::kLearner;
+        target.role = chance_.Below(2) == 0 ? TargetRole::kVoter : TargetRole::kLearner;
       } else {
         target.id = all[chance_.Below(all.size())];
-        target.fate = static_cast<TargetRole>(chance_.Below(3));
+        target.role = static_cast<TargetRole>(chance_.Below(3));
       }
       change.targets.push_back(target);
     }

@@ -392,7 +392,7 @@ TEST_CASE("changes are planned by the rules") {
   }
   SECTION("a record alone is one simple change") {
     const ChangeOutcome outcome =
-        PlanChange(three, {.targets = {{.id = 2, .fate = kVoter, .record = "here"}}});
+        PlanChange(three, {.targets = {{.id = 2, .role = kVoter, .record = "here"}}});
     REQUIRE(outcome.refusal == ChangeRefusal::kNone);
     CHECK(outcome.next == Members{.voters = {1, 2, 3}, .records = {{2, "here"}}});
   }
@@ -419,13 +419,13 @@ TEST_CASE("changes that break a rule are refused by name") {
   CHECK(refusal({}) == ChangeRefusal::kNothingChanges);
   CHECK(refusal({To(1, kVoter)}) == ChangeRefusal::kNothingChanges);
   CHECK(refusal({To(5, kLearner)}) == ChangeRefusal::kNothingChanges);
-  CHECK(refusal({{.id = 1, .fate = kVoter, .record = "one"}}) == ChangeRefusal::kNothingChanges);
+  CHECK(refusal({{.id = 1, .role = kVoter, .record = "one"}}) == ChangeRefusal::kNothingChanges);
   CHECK(refusal({To(0, kVoter)}) == ChangeRefusal::kInvalid);
   CHECK(refusal({To(7, kVoter), To(7, kLearner)}) == ChangeRefusal::kInvalid);
-  CHECK(refusal({{.id = 2, .fate = kRemoved, .record = "x"}}) == ChangeRefusal::kInvalid);
-  CHECK(refusal({{.id = 2, .fate = kVoter, .record = std::string(kRecordBytesMax + 1, 'x')}}) ==
+  CHECK(refusal({{.id = 2, .role = kRemoved, .record = "x"}}) == ChangeRefusal::kInvalid);
+  CHECK(refusal({{.id = 2, .role = kVoter, .record = std::string(kRecordBytesMax + 1, 'x')}}) ==
         ChangeRefusal::kInvalid);
-  CHECK(refusal({{.id = 2, .fate = kVoter, .record = std::string(kRecordBytesMax, 'x')}}) ==
+  CHECK(refusal({{.id = 2, .role = kVoter, .record = std::string(kRecordBytesMax, 'x')}}) ==
         ChangeRefusal::kNone);
 
   std::vector<MemberTarget> voters;
@@ -446,7 +446,7 @@ std::map<MemberId, TargetRole> NaiveFates(const Members& from, const MemberChang
   for (const MemberId id : from.voters) fates[id] = TargetRole::kVoter;
   for (const MemberId id : from.learners) fates[id] = TargetRole::kLearner;
   for (const MemberId id : from.removed) fates[id] = TargetRole::kRemoved;
-  for (const MemberTarget& target : change.targets) fates[target.id] = target.fate;
+  for (const MemberTarget& target : change.targets) fates[target.id] = target.role;
   return fates;
 }
 
@@ -487,8 +487,8 @@ TEST_CASE("every planned change ends where it should, and its steps share every 
       if (now == 1) from.learners.push_back(id);
       if (now == 2 && chance.Below(3) == 0) from.removed.push_back(id);
       if (chance.Below(3) != 0) continue;
-      const uint64_t fate = chance.Below(3);
-      change.targets.push_back(To(id, static_cast<TargetRole>(fate)));
+      const uint64_t role = chance.Below(3);
+      change.targets.push_back(To(id, static_cast<TargetRole>(role)));
     }
     if (from.voters.empty()) continue;
     REQUIRE(from.IsValid());

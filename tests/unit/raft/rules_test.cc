@@ -1127,7 +1127,7 @@ TEST_CASE("61 changes of voters are joint, others are one entry") {
   CHECK_FALSE(cluster.core(1).members().IsJoint());
   cluster.Settle();
   const ChangeResult record =
-      cluster.Change(1, {.targets = {{.id = 2, .fate = TargetRole::kVoter, .record = "here"}}});
+      cluster.Change(1, {.targets = {{.id = 2, .role = TargetRole::kVoter, .record = "here"}}});
   CHECK_FALSE(record.joint);
   cluster.Settle();
   const ChangeResult voter = cluster.Change(1, {.targets = {To(3, TargetRole::kLearner)}});
@@ -1233,8 +1233,8 @@ TEST_CASE("66 the id of a removed member is never taken again") {
   cluster.Settle();
   cluster.Tick(1);
   cluster.Settle();
-  for (const TargetRole fate : {TargetRole::kVoter, TargetRole::kLearner}) {
-    CHECK(cluster.Change(1, {.targets = {To(3, fate)}}).refusal == ChangeRefusal::kWasRemoved);
+  for (const TargetRole role : {TargetRole::kVoter, TargetRole::kLearner}) {
+    CHECK(cluster.Change(1, {.targets = {To(3, role)}}).refusal == ChangeRefusal::kWasRemoved);
   }
 }
 
@@ -1881,7 +1881,7 @@ TEST_CASE("91 a lease counts from the heartbeat that a majority answered") {
 
 TEST_CASE("92 a leader that asks for an election, or gets new members, loses its lease") {
   BareCluster cluster = Leased();
-  CHECK(cluster.Change(1, {.targets = {{.id = 4, .fate = TargetRole::kVoter, .record = {}}}})
+  CHECK(cluster.Change(1, {.targets = {{.id = 4, .role = TargetRole::kVoter, .record = {}}}})
             .refusal == ChangeRefusal::kNone);
   CHECK(cluster.core(1).leader_lease_end() == 0);
 
@@ -1903,10 +1903,10 @@ TEST_CASE("92 in a joint configuration, the leader lease needs the old and the n
   for (const auto& [first, second] : {std::pair<MemberId, MemberId>{2, 4}, {4, 2}}) {
     BareCluster cluster = Leased();
     REQUIRE(cluster
-                .Change(1, {.targets = {{.id = 2, .fate = TargetRole::kRemoved, .record = {}},
-                                        {.id = 3, .fate = TargetRole::kRemoved, .record = {}},
-                                        {.id = 4, .fate = TargetRole::kVoter, .record = {}},
-                                        {.id = 5, .fate = TargetRole::kVoter, .record = {}}}})
+                .Change(1, {.targets = {{.id = 2, .role = TargetRole::kRemoved, .record = {}},
+                                        {.id = 3, .role = TargetRole::kRemoved, .record = {}},
+                                        {.id = 4, .role = TargetRole::kVoter, .record = {}},
+                                        {.id = 5, .role = TargetRole::kVoter, .record = {}}}})
                 .joint);
     cluster.Tick(1);
     const HeartbeatReply reply{.round =

@@ -11,8 +11,8 @@
 
 namespace kv::raft {
 
-inline MemberTarget To(MemberId id, TargetRole fate) {
-  return {.id = id, .fate = fate, .record = {}};
+inline MemberTarget To(MemberId id, TargetRole role) {
+  return {.id = id, .role = role, .record = {}};
 }
 
 inline EntryPtr Command(Index index, Term term, std::string data = "x") {

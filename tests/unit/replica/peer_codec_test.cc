@@ -149,8 +149,8 @@ TEST_CASE("forwarded requests and their answers are equal after encoding and dec
   const LocalIdentity sender{.cluster_id = 1, .member_id = 2};
   auto request = NewForward<pb::ChangeMembersRequest>(sender, /*to=*/3);
   const raft::MemberChange change{
-      .targets = {{.id = 4, .fate = raft::TargetRole::kLearner, .record = std::string("\0", 1)},
-                  {.id = 5, .fate = raft::TargetRole::kRemoved, .record = {}}},
+      .targets = {{.id = 4, .role = raft::TargetRole::kLearner, .record = std::string("\0", 1)},
+                  {.id = 5, .role = raft::TargetRole::kRemoved, .record = {}}},
       .from = raft::Members{.voters = {5, 6}},
       .guard = raft::MemberGuard::kAllActive};
   Encode(change, &request);
@@ -164,17 +164,17 @@ TEST_CASE("forwarded requests and their answers are equal after encoding and dec
   CHECK(decoded->guard == change.guard);
   REQUIRE(decoded->targets.size() == 2);
   CHECK(decoded->targets[0].id == 4);
-  CHECK(decoded->targets[0].fate == raft::TargetRole::kLearner);
+  CHECK(decoded->targets[0].role == raft::TargetRole::kLearner);
   CHECK(decoded->targets[0].record == std::string("\0", 1));
-  CHECK(decoded->targets[1].fate == raft::TargetRole::kRemoved);
+  CHECK(decoded->targets[1].role == raft::TargetRole::kRemoved);
   CHECK(!decoded->targets[1].record.has_value());
   // An address may belong to another member or cluster by now.
   CHECK(!ParseForward<pb::ChangeMembersRequest>(bytes, {.cluster_id = 1, .member_id = 4}));
   CHECK(!ParseForward<pb::ChangeMembersRequest>(bytes, {.cluster_id = 2, .member_id = 3}));
 
-  CHECK(DecodeDeadline(EncodeDeadline(absl::Milliseconds(1500))) == absl::Milliseconds(1500));
-  CHECK(DecodeDeadline(EncodeDeadline(absl::InfiniteDuration())) == absl::Hours(24));
-  CHECK(DecodeDeadline(EncodeDeadline(-absl::Seconds(1))) == absl::ZeroDuration());
+  CHECK(DecodeTimeout(EncodeTimeout(absl::Milliseconds(1500))) == absl::Milliseconds(1500));
+  CHECK(DecodeTimeout(EncodeTimeout(absl::InfiniteDuration())) == absl::Hours(24));
+  CHECK(DecodeTimeout(EncodeTimeout(-absl::Seconds(1))) == absl::ZeroDuration());
 
   std::vector<ProposalResult> results(2);
   results[0].reply = {.status = absl::OutOfRangeError("why"), .body = "b"};

@@ -564,21 +564,21 @@ TEST_CASE("members can be added and removed on any member") {
                                            .peer_urls = {test::Switchboard::AddressOf(4)},
                                            .client_urls = {},
                                            .node_uuid = "uuid4"});
-  MembersResult added = change({{{.id = 4, .fate = raft::TargetRole::kLearner, .record = record}}});
+  MembersResult added = change({{{.id = 4, .role = raft::TargetRole::kLearner, .record = record}}});
   CHECK(added.error == ReplicaError::kNone);
   CHECK(added.members.learners == std::vector<MemberId>{4});
   CHECK(added.members.records.at(4) == record);
 
-  MembersResult voter = change({{{.id = 4, .fate = raft::TargetRole::kVoter, .record = {}}}});
+  MembersResult voter = change({{{.id = 4, .role = raft::TargetRole::kVoter, .record = {}}}});
   CHECK(voter.error == ReplicaError::kNone);
   CHECK(voter.members.voters == std::vector<MemberId>{1, 2, 3, 4});
   CHECK(!voter.members.IsJoint());
 
-  MembersResult removed = change({{{.id = 4, .fate = raft::TargetRole::kRemoved, .record = {}}}});
+  MembersResult removed = change({{{.id = 4, .role = raft::TargetRole::kRemoved, .record = {}}}});
   CHECK(removed.error == ReplicaError::kNone);
   CHECK(removed.members.voters == std::vector<MemberId>{1, 2, 3});
 
-  MembersResult again = change({{{.id = 4, .fate = raft::TargetRole::kVoter, .record = {}}}});
+  MembersResult again = change({{{.id = 4, .role = raft::TargetRole::kVoter, .record = {}}}});
   CHECK(again.error == ReplicaError::kNotAccepted);
   CHECK(again.refusal == raft::ChangeRefusal::kWasRemoved);
 }
@@ -685,7 +685,7 @@ TEST_CASE("a member that has not moved to its new address yet is reached at the 
   raft::MemberChange move;
   move.targets.push_back(
       {.id = leader,
-       .fate = raft::TargetRole::kVoter,
+       .role = raft::TargetRole::kVoter,
        .record = Encode(MemberRecord{.name = "m",
                                      .peer_urls = {"member:99"},
                                      .client_urls = {},
@@ -718,10 +718,10 @@ TEST_CASE("the address of a removed member is kept until another member uses it"
   const MemberId leader = cluster.AwaitLeader();
   const MemberId lost = cluster.FollowerOf(leader);
   const MemberId other = 6 - leader - lost;
-  const auto change = [&](MemberId id, raft::TargetRole fate, std::optional<std::string> record) {
+  const auto change = [&](MemberId id, raft::TargetRole role, std::optional<std::string> record) {
     std::optional<MembersResult> result;
     raft::MemberChange wanted;
-    wanted.targets.push_back({.id = id, .fate = fate, .record = std::move(record)});
+    wanted.targets.push_back({.id = id, .role = role, .record = std::move(record)});
     cluster.replica(leader).ChangeMembers(std::move(wanted), absl::Seconds(20),
                                           [&](MembersResult done) { result = std::move(done); });
     REQUIRE(cluster.runtime.RunUntil([&] { return result.has_value(); }));

@@ -6,7 +6,7 @@
 // lives on. The names have no prefix KVD_, because that marks settings.
 //
 // Only the program kvd_failpoints contains failpoints (KVD_FAILPOINTS). The product contains none;
-// tests/e2e/founding_test.py checks this.
+// tests/system/e2e/founding_test.py checks this.
 #pragma once
 
 #ifdef KVD_FAILPOINTS

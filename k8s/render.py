@@ -1,11 +1,9 @@
 #!/usr/bin/env python3
 """Renders the Helm chart to the manifests in k8s/*/, for `kubectl apply -k`.
 
-With --check, it writes nothing and fails if the manifests are outdated. KVD_HELM names the helm
-program; by default, it is looked up in PATH.
+With --check, it writes nothing and fails if the manifests are outdated. It needs helm in PATH.
 """
 
-import os
 import pathlib
 import shutil
 import subprocess
@@ -39,9 +37,9 @@ def lines(text):
 
 
 def main():
-    helm = os.environ.get("KVD_HELM") or shutil.which("helm")
+    helm = shutil.which("helm")
     if helm is None:
-        raise SystemExit("k8s/render.py: helm not found; install it or set KVD_HELM")
+        raise SystemExit("k8s/render.py: helm is not in PATH")
     stale = []
     for file, options in FILES.items():
         path = HERE / file

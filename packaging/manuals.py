@@ -85,7 +85,7 @@ def flags_page(binaries):
     text = textwrap.dedent("""\
         # Flags of kvd
 
-        <!-- Generated from kvd --help: KVD_REWRITE=1 python3 tests/package/generated_test.py -->
+        <!-- Generated from kvd --help: KVD_REWRITE=1 pytest tests/system/package/generated_test.py -->
 
         Each flag is also a key in `kvd.yaml`, and an environment variable: `--data-dir` is `data-dir:` and
         `KVD_DATA_DIR`. Commas separate the values of a list. `kvd --help` also lists the flags of etcd that

@@ -2,8 +2,8 @@
 
 Each round starts both servers one after the other, with empty data directories on the same disk,
 and runs the same loads on each. The order alternates between rounds. The result shows medians and
-their ratios. Without an etcd binary only kvd is measured. It looks for one in KVD_ETCD, a cache
-folder and PATH. For the load of a Kubernetes cluster, see `./dev bench --kubernetes --help`.
+their ratios. Without an etcd binary only kvd is measured. It looks for one in KVD_ETCD
+and in PATH. For the load of a Kubernetes cluster, see `./dev bench --kubernetes --help`.
 """
 
 import argparse
@@ -16,7 +16,8 @@ import sys
 import time
 import urllib.request
 
-from servers import BIN, Servers, fill, find_etcd, steal
+from kvdtest.environment import BIN, clean_environment
+from servers import Servers, fill, find_etcd, steal
 
 KEYS = 100_000
 RANGE_KEYS = (90_000, 900_000)
@@ -271,6 +272,7 @@ def compare_once(number, kinds, options):
 
 
 def main():
+    clean_environment()
     parser = argparse.ArgumentParser(prog="./dev bench", description=__doc__)
     parser.add_argument("--rounds", type=int, default=5, help="number of rounds (default: 5)")
     parser.add_argument("--seconds", type=float, default=6, help="duration of each load (default: 6)")

@@ -16,12 +16,12 @@ import sys
 import time
 from statistics import median, median_low
 
+from kvdtest.environment import BIN, clean_environment
 from plot import latency_plot
-from servers import BIN, Servers, fill, find_etcd, steal
+from servers import Servers, fill, find_etcd, steal
 
 LIMIT_MS = 100
 LADDER = [1000, 2000, 5000, 10_000, 15_000, 20_000, 30_000, 45_000, 65_000, 100_000, 130_000]
-SHARED_OBJECTS = pathlib.Path("../shared/data/kubernetes-objects.jsonl.gz")
 GENERATED = "WARNING: the objects are GENERATED and compress unlike real ones; --objects names real ones"
 
 
@@ -232,8 +232,7 @@ def parse_options():
     add("--rate", "updates a second in the parts table and pauses", type=int, default=2000)
     add("--idle", "seconds until memory is measured again", type=float, default=45)
     add("--pause-seconds", "duration of the part pauses", type=float, default=600)
-    add("--objects", "real Kubernetes objects in the format of kvctl import; may be gzipped",
-        default=SHARED_OBJECTS if SHARED_OBJECTS.exists() else None)
+    add("--objects", "real Kubernetes objects in the format of kvctl import; may be gzipped")
     add("--kvd", "the program to measure", default=BIN / "kvd")
     add("--kvd-flag", "a flag for kvd, for example --kvd-flag=--lease-reads", action="append", default=[])
     add("--dir", "parent of the data directories (default: temp folder)")
@@ -270,6 +269,7 @@ def measure(options):
 
 
 def main():
+    clean_environment()
     sys.stdout.reconfigure(line_buffering=True)
     options = parse_options()
     if options.report:

@@ -9,18 +9,13 @@ import sys
 import tempfile
 import time
 
-sys.path.insert(0, str(pathlib.Path(__file__).resolve().parent.parent / "e2e"))
-from certificates import Authority  # noqa: E402
-from cluster import BIN, free_ports  # noqa: E402
+from kvdtest.certificates import Authority
+from kvdtest.environment import BIN
+from kvdtest.ports import free_ports
 
 
 def find_etcd():
-    named = os.environ.get("KVD_ETCD")
-    places = [named] if named else ["~/.cache/kvd-peers/bin/etcd", shutil.which("etcd")]
-    for place in places:
-        if place and os.access(os.path.expanduser(place), os.X_OK):
-            return os.path.expanduser(place)
-    return None
+    return shutil.which(os.path.expanduser(os.environ.get("KVD_ETCD") or "etcd"))
 
 
 class Servers:

@@ -1,4 +1,4 @@
-"""Fuzzes with libFuzzer: run.py [TARGET...], by default all. `./dev test fuzz` builds and runs it.
+"""Fuzzes each target with libFuzzer. `./dev test fuzz` builds the fuzzer and runs these tests.
 
 KVD_FUZZ_SECONDS is the time for each target (default: 60). corpus/TARGET.txt has one input per line, in
 base64. An input that fails is added to it: the default test run then fails too, until the bug is
@@ -9,15 +9,20 @@ import base64
 import os
 import pathlib
 import subprocess
-import sys
-import tempfile
+
+import pytest
+
+from kvdtest.environment import ROOT
+
+pytestmark = [pytest.mark.long, pytest.mark.fuzz]
+
 
 CORPUS = pathlib.Path(__file__).resolve().parent / "corpus"
 SECONDS = os.environ.get("KVD_FUZZ_SECONDS", "60")
 
 
-def fuzz(target, folder):
-    """Returns whether the target has survived."""
+@pytest.mark.parametrize("target", sorted(path.stem for path in CORPUS.iterdir()))
+def test_the_target_survives_the_fuzzer(target, folder):
     file, kept, found = CORPUS / f"{target}.txt", folder / "kept", folder / "found"
     kept.mkdir()
     found.mkdir()
@@ -28,25 +33,26 @@ def fuzz(target, folder):
 
     def kvfuzz(*arguments):
         return subprocess.run(
-            ["build/fuzz/bin/kvfuzz", f"-max_len={longest}", "-timeout=60", f"-artifact_prefix={kept}/", *arguments],
-            env=os.environ | {"KVD_FUZZ_TARGET": target}, capture_output=True, text=True, errors="replace")
+            [
+                ROOT / "build/fuzz/bin/kvfuzz",
+                f"-max_len={longest}",
+                "-timeout=60",
+                f"-artifact_prefix={kept}/",
+                *arguments,
+            ],
+            env=os.environ | {"KVD_FUZZ_TARGET": target},
+            capture_output=True,
+            text=True,
+            errors="replace",
+        )
 
     result = kvfuzz(f"-max_total_time={SECONDS}", found, kept)
     survived = result.returncode == 0
-    print(f"{target}:", "\n".join(result.stderr.splitlines()[-1 if survived else -70:]), flush=True)
+    print(f"{target}:", "\n".join(result.stderr.splitlines()[-1 if survived else -70 :]), flush=True)
     if survived and not os.environ.get("KVD_REWRITE"):
-        return True
+        return
     if survived:
         kvfuzz("-set_cover_merge=1", "-use_counters=0", kept, found)
     lines = {base64.b64encode(path.read_bytes()).decode() + "\n" for path in kept.iterdir()}
     file.write_text("".join(sorted(lines)))
-    return survived
-
-
-if __name__ == "__main__":
-    results = []
-    for name in sys.argv[1:] or sorted(path.stem for path in CORPUS.iterdir()):
-        with tempfile.TemporaryDirectory(prefix="kvd-fuzz-") as made:
-            results.append(fuzz(name, pathlib.Path(made)))
-    print(f"{results.count(True)} passed, {results.count(False)} failed")
-    sys.exit(not all(results))
+    assert survived, f"the input that fails was added to {file}"

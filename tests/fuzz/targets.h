@@ -1,5 +1,5 @@
 // Fuzz targets: each gives arbitrary bytes to code that reads bytes from outside the process. A
-// target fails by ending the process. `./dev test fuzz` searches for such inputs (run.py).
+// target fails by ending the process. `./dev test fuzz` searches for such inputs.
 #pragma once
 
 #include <map>

@@ -53,28 +53,70 @@ class Authority:
             self.own = parent.issue(name, dates=dates, extension="basicConstraints=critical,CA:TRUE")
         else:
             self.own = Pair(self.folder, "ca")
-            self.openssl("req", "-x509", *EC, "-nodes", "-days", "60", "-subj", f"/CN={name}",
-                         "-keyout", self.own.key, "-out", self.own.cert)
+            self.openssl(
+                "req",
+                "-x509",
+                *EC,
+                "-nodes",
+                "-days",
+                "60",
+                "-subj",
+                f"/CN={name}",
+                "-keyout",
+                self.own.key,
+                "-out",
+                self.own.cert,
+            )
         self.cert = self.own.cert
         if dates and not parent:
-            self.openssl("x509", "-x509toreq", "-copy_extensions", "copy", "-in", self.cert, "-key", self.own.key,
-                         "-out", "request")
-            self.ca("-selfsign", "-in", "request", "-notext", "-out", self.cert,
-                    "-startdate", dates[0], "-enddate", dates[1])
+            self.openssl(
+                "x509",
+                "-x509toreq",
+                "-copy_extensions",
+                "copy",
+                "-in",
+                self.cert,
+                "-key",
+                self.own.key,
+                "-out",
+                "request",
+            )
+            self.ca(
+                "-selfsign",
+                "-in",
+                "request",
+                "-notext",
+                "-out",
+                self.cert,
+                "-startdate",
+                dates[0],
+                "-enddate",
+                dates[1],
+            )
 
     def openssl(self, *arguments):
         result = subprocess.run(["openssl", *arguments], cwd=self.folder, capture_output=True, text=True)
         assert result.returncode == 0, result.stderr
 
     def ca(self, *arguments):
-        self.openssl("ca", "-batch", "-config", "ca.cnf", "-cert", self.cert, "-keyfile", self.own.key,
-                     *arguments)
+        self.openssl("ca", "-batch", "-config", "ca.cnf", "-cert", self.cert, "-keyfile", self.own.key, *arguments)
 
     def issue(self, name, hosts="IP:127.0.0.1", dates=None, kind=EC, extension=None, subject=None):
         """A certificate with the common name `name`. Without `dates`, it is valid for 30 days."""
         pair = Pair(self.folder, name)
-        self.openssl("req", *kind, "-nodes", "-subj", subject or f"/CN={name}", "-addext",
-                     extension or f"subjectAltName={hosts}", "-keyout", pair.key, "-out", "request")
+        self.openssl(
+            "req",
+            *kind,
+            "-nodes",
+            "-subj",
+            subject or f"/CN={name}",
+            "-addext",
+            extension or f"subjectAltName={hosts}",
+            "-keyout",
+            pair.key,
+            "-out",
+            "request",
+        )
         lifetime = ("-startdate", dates[0], "-enddate", dates[1]) if dates else ("-days", "30")
         self.ca("-in", "request", "-notext", "-out", pair.cert, *lifetime)
         return pair
@@ -110,5 +152,15 @@ def key_id(key):
 def call_with_key(endpoint, key, disk="0" * 32):
     """A command that connects its input and output to a peer port, as server/tls/README.md says."""
     shared = hashlib.sha256(b"kvd peer key:" + bytes.fromhex(key)).hexdigest()
-    return ["openssl", "s_client", "-connect", endpoint, "-tls1_3", "-nocommands", "-psk", shared,
-            "-psk_identity", f"{key_id(key)} {disk}"]
+    return [
+        "openssl",
+        "s_client",
+        "-connect",
+        endpoint,
+        "-tls1_3",
+        "-nocommands",
+        "-psk",
+        shared,
+        "-psk_identity",
+        f"{key_id(key)} {disk}",
+    ]

@@ -1,10 +1,5 @@
 """Starts real kvd processes on 127.0.0.1 for the end-to-end tests.
 
-Run a test from the top of the source tree, after a build: python3 tests/e2e/NAME_test.py [-v]
-[TEST]. KVD_BIN names the folder of the binaries (default: build/release/bin), KVD_E2E_DIR the
-folder for data. KVD_E2E_TLS=1 calls use_tls(). SANITIZED_KVD names a kvd that is built with a
-sanitizer; it replaces the one in KVD_BIN.
-
 A Cluster owns its processes, ports and data directories. At its end it kills exactly these
 processes. A test fails if a member crashes, or if it exits and the test does not take its exit status
 with `await_exit` or `stop`. If a test fails, it keeps the data and the logs, and prints where they are.
@@ -12,77 +7,25 @@ Tests wait for conditions, never for a fixed time. The timeouts are generous, so
 fault reaches them.
 """
 
-import atexit
 import json
 import os
 import pathlib
-import random
 import re
 import shutil
 import signal
-import socket
 import subprocess
 import sys
 import tempfile
-import threading
 import time
 import urllib.error
 import urllib.request
 
-from certificates import RSA, Authority, write_secret
+import pytest
 
-BIN = pathlib.Path(os.environ.get("KVD_BIN", "build/release/bin")).resolve()
-SANITIZED = "SANITIZED_KVD" in os.environ
-KVD = pathlib.Path(os.environ.get("SANITIZED_KVD", BIN / "kvd")).resolve()
-# Settings of the caller's shell must not change what the tests see.
-for name in [name for name in os.environ if name.startswith(("KVCTL_", "ETCD_", "ETCDCTL_", "AWS_"))]:
-    del os.environ[name]
-# No test may get the role of a machine in a cloud. Nothing listens at this port.
-os.environ["AWS_EC2_METADATA_SERVICE_ENDPOINT"] = "http://127.0.0.1:1"
-os.environ["no_proxy"] = "127.0.0.1,localhost," + os.environ.get("no_proxy", os.environ.get("NO_PROXY", ""))
-PATIENCE = 120.0  # Timeout of a condition, in seconds. Not a measure of speed.
+from kvdtest.environment import BIN, KVD, TIMEOUT
+from kvdtest.ports import free_ports
+
 SERVICE_USER = 65534  # The user id and group id of nobody.
-
-
-def fail_on_sanitizer_reports():
-    """Tests kill processes and expect some to fail, so an exit status would not show a report. Therefore
-    the sanitizers write to files, and this program fails at its end if there is one."""
-    folder = pathlib.Path(tempfile.mkdtemp(prefix="kvd-sanitizer-"))
-    folder.chmod(0o777)  # Some tests run kvd as another user.
-    for name in "ASAN_OPTIONS", "UBSAN_OPTIONS", "TSAN_OPTIONS":
-        os.environ[name] = f"{os.environ.get(name, '')}:log_path={folder}/report"
-    # A test that runs kvd in a chroot must mount the folders of the reports and of tsan.supp.
-    os.environ["SANITIZER_FOLDERS"] = f"{folder} {pathlib.Path(__file__).resolve().parent.parent}"
-
-    def check():
-        reports = [path.read_text(errors="replace") for path in sorted(folder.iterdir())]
-        shutil.rmtree(folder)
-        if reports:
-            print(f"the sanitizer has reported on {len(reports)} processes:", *reports[:3], sep="\n", flush=True)
-            os._exit(1)
-
-    atexit.register(check)
-
-
-if SANITIZED:
-    fail_on_sanitizer_reports()
-
-
-def use_tls():
-    """From now on, all members have a peer secret and accept only clients with a certificate. Members
-    and clients find their files in the environment."""
-    folder = pathlib.Path(tempfile.mkdtemp(prefix="kvd-tls-"))
-    atexit.register(shutil.rmtree, folder)
-    ca = Authority(folder / "ca")
-    server, client = ca.issue("server", "IP:127.0.0.1,DNS:localhost", kind=RSA), ca.issue("client")
-    files = {"KVD_CERT_FILE": server.cert, "KVD_KEY_FILE": server.key, "KVD_TRUSTED_CA_FILE": ca.cert,
-             "KVD_PEER_SECRET_FILE": write_secret(folder / "secret"),
-             "KVCTL_CACERT": ca.cert, "KVCTL_CERT": client.cert, "KVCTL_KEY": client.key}
-    os.environ.update({name: str(path) for name, path in files.items()})
-
-
-if os.environ.pop("KVD_E2E_TLS", None):
-    use_tls()
 
 
 def fetch(member, path):
@@ -99,9 +42,9 @@ def fetch(member, path):
 open_clusters = []
 
 
-def await_condition(what, condition, patience=PATIENCE):
+def await_condition(what, condition, timeout=TIMEOUT):
     """Calls `condition` repeatedly until it returns something true, and returns that."""
-    deadline = time.monotonic() + patience
+    deadline = time.monotonic() + timeout
     while True:
         if value := condition():
             return value
@@ -109,37 +52,15 @@ def await_condition(what, condition, patience=PATIENCE):
             for member in list(cluster.members):
                 member.check_no_crash()
         if time.monotonic() > deadline:
-            raise AssertionError(f"timeout: waited {patience:.0f} s for {what}")
+            raise AssertionError(f"timeout: waited {timeout:.0f} s for {what}")
         time.sleep(0.05)
 
 
-given_ports = {}  # Each with a socket that reserves it among all tests of this machine.
-
-
-def free_ports(count):
-    """Returns ports that no running test has used yet. They are below the kernel's range for
-    outgoing connections."""
-    ports = []
-    while len(ports) < count:
-        port = random.randrange(10000, 32000)
-        reservation = socket.socket(socket.AF_UNIX)
-        try:
-            reservation.bind(f"\0kvd test port {port}")  # Free again when this process ends.
-            with socket.socket() as sock:
-                sock.bind(("127.0.0.1", port))
-        except OSError:
-            reservation.close()
-            continue
-        given_ports[port] = reservation
-        ports.append(port)
-    return ports
-
-
-def with_mounts(test, commands):
+def with_mounts(commands):
     """The prefix for a command that sees the files as these shell commands mount them. Skips the test without root."""
     prefix = ["unshare", "--mount", "sh", "-ec", f'{commands}; exec "$@"', "-"]
     if subprocess.run([*prefix, "true"]).returncode != 0:
-        test.skipTest("cannot make a mount namespace (needs root)")
+        pytest.skip("cannot make a mount namespace (needs root)")
     return prefix
 
 
@@ -153,14 +74,6 @@ def as_service_user(cluster):
         member.data_dir.mkdir(mode=0o700)
         os.chown(member.data_dir, SERVICE_USER, SERVICE_USER)
     return ["setpriv", f"--reuid={SERVICE_USER}", f"--regid={SERVICE_USER}", "--clear-groups"]
-
-
-def with_clock_step(file):
-    """The prefix for a command whose wall clock is an hour behind while `file` exists."""
-    library = file.with_name("clock_step.so")
-    subprocess.run(["cc", "-shared", "-fPIC", "-o", library, pathlib.Path(__file__).with_name("clock_step.c")],
-                   check=True)
-    return ["env", f"LD_PRELOAD={library}", f"CLOCK_STEP={file}"]
 
 
 class Member:
@@ -257,16 +170,14 @@ class Member:
         return self.await_exit()
 
     def await_exit(self):
-        status = self.process.wait(timeout=PATIENCE)
+        status = self.process.wait(timeout=TIMEOUT)
         self.check_no_crash()
         self.process = None
         return status
 
     def status(self):
         """Returns this member's Status response, or None if it does not respond."""
-        result = kvctl(
-            "endpoint", "status", "-w", "json", endpoints=self.endpoint, check=False, timeout="2s"
-        )
+        result = kvctl("endpoint", "status", "-w", "json", endpoints=self.endpoint, check=False, timeout="2s")
         if result.returncode != 0:
             return None
         return json.loads(result.stdout)[0]["Status"]
@@ -295,7 +206,8 @@ class Cluster:
         self.members = []
         for number in range(1, members + 1):
             self.members.append(Member(self, f"m{number}"))
-        self.closed = threading.Event()  # Threads that make load end with the cluster.
+        self.closed = False
+        self.loads = []  # Each Load here ends with the cluster.
 
     def initial_cluster(self):
         return ",".join(f"{m.name}={m.peer_url}" for m in self.members)
@@ -309,7 +221,9 @@ class Cluster:
         return self
 
     def __exit__(self, kind, *_):
-        self.closed.set()
+        self.closed = True
+        for load in self.loads:
+            load.stopping.set()
         if self in open_clusters:
             open_clusters.remove(self)
         running = [member for member in self.members if member.process is not None]
@@ -318,14 +232,17 @@ class Cluster:
             member.process.kill()  # Works on a stopped process too.
             if (status := member.process.wait()) < 0 and status != -signal.SIGKILL:
                 exited[member.name] = status
-        if kind is None and not exited:
+        for load in self.loads:  # A paused member could have blocked them until now.
+            load.stop()
+        passed = kind in (None, pytest.skip.Exception)
+        if passed and not exited:
             shutil.rmtree(self.folder)
             return
         print(f"data and logs are in {self.folder}", file=sys.stderr)
         for member in self.members:
             tail = member.log().splitlines()[-15:]
             print(f"--- {member.name}", *tail, sep="\n", file=sys.stderr)
-        assert kind is not None, f"members have exited unexpectedly, with these statuses: {exited}"
+        assert not passed, f"members have exited unexpectedly, with these statuses: {exited}"
 
     def start(self):
         for member in self.members:
@@ -379,3 +296,31 @@ class Cluster:
             return len(revisions) == 1
 
         await_condition("all members to have the same revision", same)
+
+
+class Holder:
+    """A kvctl process that runs until it gets a signal."""
+
+    def __init__(self, cluster, *arguments, endpoints=None):
+        self.process = subprocess.Popen(
+            [str(BIN / "kvctl"), f"--endpoints={endpoints or cluster.endpoints}", *arguments],
+            stdout=subprocess.PIPE,
+            stderr=subprocess.PIPE,
+            text=True,
+        )
+
+    def __enter__(self):
+        return self
+
+    def __exit__(self, *_):
+        self.process.kill()
+        self.process.communicate()
+
+    def line(self):
+        return self.process.stdout.readline()
+
+    def end(self, number):
+        """Sends a signal and returns the exit status and standard error."""
+        self.process.send_signal(number)
+        _, complaint = self.process.communicate(timeout=TIMEOUT)
+        return self.process.returncode, complaint

@@ -1,19 +1,28 @@
 """A gRPC client over a plain socket, for requests and frames that a well-behaved library never sends.
 
-It speaks just enough of HTTP/2 (RFC 9113) and HPACK (RFC 7541, literals only) to call any method.
+It speaks just enough of HTTP/2 (RFC 9113) to call any method.
 Except in call(), it sends no window updates and does not answer pings.
-Protobuf messages are built by hand with field().
+Requests are messages of protos.py, or raw bytes.
 """
 
-import ctypes
 import functools
 import os
+import pathlib
 import socket
 import ssl
+import subprocess
+import threading
 import urllib.parse
+
+import hpack
+
+from kvdtest.certificates import call_with_key
+from kvdtest.environment import uses_tls
+from kvdtest.protos import parse_response, serialized
 
 DATA, HEADERS, RST_STREAM, SETTINGS, PING, GOAWAY, WINDOW_UPDATE, CONTINUATION = 0, 1, 3, 4, 6, 7, 8, 9
 END_STREAM, ACK, END_HEADERS = 1, 1, 4
+CANCEL = (8).to_bytes(4, "big")  # An error code.
 INITIAL_WINDOW_SIZE = 4  # A setting.
 PREFACE = b"PRI * HTTP/2.0\r\n\r\nSM\r\n\r\n"
 
@@ -28,28 +37,23 @@ def settings(values):
     return frame(SETTINGS, 0, 0, payload)
 
 
-def hpack_integer(value, prefix_bits, first=0):
-    limit = (1 << prefix_bits) - 1
-    if value < limit:
-        return bytes([first | value])
-    out = bytearray([first | limit])
-    value -= limit
-    while value >= 0x80:
-        out.append(value & 0x7F | 0x80)
-        value >>= 7
-    return bytes(out) + bytes([value])
-
-
 def header(name, value, indexed=False):
     """A literal header field. `indexed`: it enters the table of the connection."""
     name, value = (text.encode() if isinstance(text, str) else text for text in (name, value))
     first = b"\x40" if indexed else b"\0"
-    return first + hpack_integer(len(name), 7) + name + hpack_integer(len(value), 7) + value
+    return first + hpack.hpack.encode_integer(len(name), 7) + name + hpack.hpack.encode_integer(len(value), 7) + value
 
 
 def request_headers(path, authority="kvd", extra=()):
-    fields = [(":method", "POST"), (":scheme", "http"), (":path", path), (":authority", authority),
-              ("content-type", "application/grpc"), ("te", "trailers"), *extra]
+    fields = [
+        (":method", "POST"),
+        (":scheme", "http"),
+        (":path", path),
+        (":authority", authority),
+        ("content-type", "application/grpc"),
+        ("te", "trailers"),
+        *extra,
+    ]
     return b"".join(header(name, value) for name, value in fields)
 
 
@@ -63,7 +67,7 @@ def varint(value):
 
 
 def field(number, value):
-    """A protobuf field: bytes and text are length-delimited, integers and booleans are varints."""
+    """Encodes one protobuf field, for a message that no class can make: one with unknown or very many fields."""
     if isinstance(value, str):
         value = value.encode()
     if isinstance(value, bytes):
@@ -71,67 +75,22 @@ def field(number, value):
     return varint(number << 3) + varint(int(value))
 
 
-def fields_of(message):
-    """Yields (number, value) of each protobuf field: an integer or bytes."""
-    at = 0
-
-    def take_varint():
-        nonlocal at
-        value = shift = 0
-        while True:
-            byte = message[at]
-            at += 1
-            value |= (byte & 0x7F) << shift
-            shift += 7
-            if byte < 0x80:
-                return value
-
-    while at < len(message):
-        tag = take_varint()
-        if tag & 7 == 0:
-            yield tag >> 3, take_varint()
-        else:
-            assert tag & 7 == 2, "no other kind of field is in use"
-            size = take_varint()
-            yield tag >> 3, message[at:at + size]
-            at += size
-
-
 def envelope(message, compressed=False):
+    message = serialized(message)
     return bytes([compressed]) + len(message).to_bytes(4, "big") + message
 
 
-class HeaderDecoder:
-    """Decodes the header blocks of one connection, with the libnghttp2 that kvd needs anyway."""
-
-    def __init__(self):
-        self.library, self.state = ctypes.CDLL("libnghttp2.so.14"), ctypes.c_void_p()
-        self.library.nghttp2_hd_inflate_new(ctypes.byref(self.state))
-
-    def decode(self, block):
-        final, emitted = 1, 2
-        headers, flags = {}, ctypes.c_int()
-        found = (ctypes.c_size_t * 5)()  # nghttp2_nv: name, value, and their sizes.
-        while not flags.value & final:
-            used = self.library.nghttp2_hd_inflate_hd2(self.state, found, ctypes.byref(flags), block,
-                                                       ctypes.c_size_t(len(block)), 1)
-            assert used >= 0, "malformed headers"
-            block = block[used:]
-            if flags.value & emitted:
-                headers[ctypes.string_at(found[0], found[2]).decode()] = ctypes.string_at(found[1], found[3]).decode()
-        self.library.nghttp2_hd_inflate_end_headers(self.state)
-        return headers
-
-
 @functools.cache
+def tls_context(ca, cert, key):
+    context = ssl.SSLContext(ssl.PROTOCOL_TLS_CLIENT)
+    context.load_verify_locations(ca)
+    context.load_cert_chain(cert, key)
+    return context
+
+
 def tls_of_kvctl():
     """The TLS settings that kvctl finds in the environment, or None."""
-    if "KVCTL_CACERT" not in os.environ:
-        return None
-    context = ssl.SSLContext(ssl.PROTOCOL_TLS_CLIENT)
-    context.load_verify_locations(os.environ["KVCTL_CACERT"])
-    context.load_cert_chain(os.environ["KVCTL_CERT"], os.environ["KVCTL_KEY"])
-    return context
+    return tls_context(*(os.environ[f"KVCTL_{name}"] for name in ("CACERT", "CERT", "KEY"))) if uses_tls() else None
 
 
 def connect(endpoint, timeout, tls):
@@ -149,7 +108,8 @@ class Connection:
         self.socket = connect(endpoint, timeout, tls or tls_of_kvctl()) if isinstance(endpoint, str) else endpoint
         self.next_stream = 1
         self.received = b""
-        self.decoder, self.headers, self.body = None, {}, b""  # Of read_answer().
+        self.decoder, self.headers, self.body = hpack.Decoder(), {}, b""
+        self.path = None  # The path of the last request determines the type of the responses.
         first = PREFACE + settings({INITIAL_WINDOW_SIZE: window})
         if window > 0:  # The connection has a window of its own.
             first += frame(WINDOW_UPDATE, 0, 0, ((1 << 31) - 1 - 65535).to_bytes(4, "big"))
@@ -173,9 +133,10 @@ class Connection:
         send many calls at once."""
         stream = self.next_stream
         self.next_stream += 2
+        self.path = path
         out = [frame(HEADERS, END_HEADERS, stream, request_headers(path, **options))]
         body = envelope(message, compressed)
-        parts = [body[at:at + 16384] for at in range(0, len(body), 16384)]
+        parts = [body[at : at + 16384] for at in range(0, len(body), 16384)]
         for number, part in enumerate(parts, 1):
             last = close and number == len(parts)
             out.append(frame(DATA, END_STREAM if last else 0, stream, part))
@@ -189,8 +150,8 @@ class Connection:
                 if len(self.received) >= 9 + size:
                     kind, flags = self.received[3:5]
                     stream = int.from_bytes(self.received[5:9], "big") & 0x7FFFFFFF
-                    payload = self.received[9:9 + size]
-                    self.received = self.received[9 + size:]
+                    payload = self.received[9 : 9 + size]
+                    self.received = self.received[9 + size :]
                     return kind, flags, stream, payload
             more = self.socket.recv(1 << 20)
             if not more:
@@ -205,7 +166,6 @@ class Connection:
 
     def read_answer(self):
         """For a connection with one call: returns its next message, or at its end the text of its status."""
-        self.decoder = self.decoder or HeaderDecoder()
         while len(self.body) < (size := 5 + int.from_bytes(self.body[1:5], "big")):
             kind, flags, _, payload = self.read_frame()
             if kind == DATA:
@@ -215,7 +175,7 @@ class Connection:
                 if flags & END_STREAM:
                     return urllib.parse.unquote(self.headers.get("grpc-message", ""))
         message, self.body = self.body[5:size], self.body[size:]
-        return message
+        return parse_response(self.path, message)
 
     def call(self, path, message, **options):
         """Makes a call and returns its response message, or None if the call failed."""
@@ -239,4 +199,25 @@ class Connection:
                     if payload:
                         self.send(frame(WINDOW_UPDATE, 0, 0, len(payload).to_bytes(4, "big")))
                 if kind == RST_STREAM or flags & END_STREAM:
-                    return body[5:] if len(body) >= 5 else None
+                    return parse_response(path, body[5:]) if len(body) >= 5 else None
+
+
+EXCHANGE, ASK = "/kvd.internal.Peer/Exchange", "/kvd.internal.Peer/Ask"
+
+
+def connect_to_peer_port(port):
+    endpoint = f"127.0.0.1:{port}"
+    if "KVD_PEER_SECRET_FILE" not in os.environ:
+        return Connection(endpoint)
+    key = pathlib.Path(os.environ["KVD_PEER_SECRET_FILE"]).read_text().strip()
+    ours, theirs = socket.socketpair()
+    ours.settimeout(60)
+    with theirs:  # The program ends with its input.
+        program = subprocess.Popen(
+            [*call_with_key(endpoint, key), "-quiet", "-no_ign_eof"],
+            stdin=theirs,
+            stdout=theirs,
+            stderr=subprocess.DEVNULL,
+        )
+    threading.Thread(target=program.wait, daemon=True).start()
+    return Connection(ours)

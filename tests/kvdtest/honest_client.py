@@ -2,7 +2,7 @@
 answer. The key has a lease, which the client renews. It runs as a process of its own, so that an
 attack in the test's process does not slow it.
 
-python3 honest_client.py ENDPOINT... prints an empty line after its first answer. For each line on its
+python3 -m kvdtest.honest_client ENDPOINT... prints an empty line after its first answer. For each line on its
 standard input, it waits for one more answer and prints a report of the time since the last report. That
 is a line of JSON: how many requests were answered, how many failed, the 99th percentile of their
 latency, and the longest time without an answer, in seconds. It ends with its input.
@@ -14,12 +14,14 @@ import select
 import sys
 import time
 
-from grpc_client import Connection, field, fields_of
+from kvdtest.grpc_client import Connection
+from kvdtest.protos import etcd, pool
 
 LEASE, TTL = 77, 30
 
 
 def main():
+    pool()  # Loading the messages must not count as a wait.
     endpoints = sys.argv[1:]
     failed = number = 0
     latencies, longest = [], 0.0
@@ -36,15 +38,19 @@ def main():
             number += 1
             value = str(number)
             if not granted:
-                connection.call("/etcdserverpb.Lease/LeaseGrant", field(1, TTL) + field(2, LEASE), extra=login)
-            connection.call("/etcdserverpb.Lease/LeaseKeepAlive", field(1, LEASE), extra=login)
-            put = connection.call("/etcdserverpb.KV/Put", field(1, "honest") + field(2, value) + field(3, LEASE),
-                                  extra=login)
-            got = connection.call("/etcdserverpb.KV/Range", field(1, "honest"), extra=login) if put else None
+                connection.call(
+                    "/etcdserverpb.Lease/LeaseGrant", etcd.LeaseGrantRequest(TTL=TTL, ID=LEASE), extra=login
+                )
+            connection.call("/etcdserverpb.Lease/LeaseKeepAlive", etcd.LeaseKeepAliveRequest(ID=LEASE), extra=login)
+            put = connection.call(
+                "/etcdserverpb.KV/Put", etcd.PutRequest(key="honest", value=value, lease=LEASE), extra=login
+            )
+            got = (
+                connection.call("/etcdserverpb.KV/Range", etcd.RangeRequest(key="honest"), extra=login) if put else None
+            )
             if not got:
                 raise ConnectionError("the request was refused")
-            key_value = dict(fields_of(dict(fields_of(got))[2]))
-            assert key_value[5] == value.encode(), f"put {value}, but got {key_value[5]}"
+            assert got.kvs[0].value == value.encode(), f"put {value}, but got {got}"
         except OSError:
             assert time.monotonic() - last_answer < 2 * TTL, "the honest client is not served any more"
             failed += 1
@@ -64,9 +70,14 @@ def main():
         if not sys.stdin.readline():
             return
         p99 = sorted(latencies)[len(latencies) * 99 // 100]
-        print(json.dumps({"answered": len(latencies), "failed": failed, "p99": round(p99, 4),
-                          "longest_wait": round(longest, 3)}), flush=True)
+        print(
+            json.dumps(
+                {"answered": len(latencies), "failed": failed, "p99": round(p99, 4), "longest_wait": round(longest, 3)}
+            ),
+            flush=True,
+        )
         failed, latencies, longest = 0, [], 0.0
 
 
-main()
+if __name__ == "__main__":
+    main()

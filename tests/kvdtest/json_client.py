@@ -4,16 +4,16 @@ import base64
 import http.client
 import json
 
-from cluster import PATIENCE
+from kvdtest.environment import TIMEOUT
 
 
-def b64(text):
-    return base64.b64encode(text.encode()).decode()
+def b64(data):
+    return base64.b64encode(data if isinstance(data, bytes) else data.encode()).decode()
 
 
 class JsonClient(http.client.HTTPConnection):
     def __init__(self, endpoint):
-        super().__init__(endpoint, timeout=PATIENCE)
+        super().__init__(endpoint, timeout=TIMEOUT)
 
     def __enter__(self):
         return self

@@ -2,15 +2,18 @@
 Also checks generated pages."""
 
 import os
-import pathlib
 import re
 import textwrap
 
-ROOT = pathlib.Path(__file__).resolve().parent.parent.parent
+from kvdtest.environment import ROOT
+
 # A heading, a fenced block or an indented block. The last one begins after an empty line, and may contain some.
-PART = re.compile(r"^(?P<level>#+) (?P<title>.*)"
-                  r"|^ *```.*\n(?P<fenced>(?:.*\n)*?) *```"
-                  r"|(?<=\n\n)(?P<indented>(?:\n* {4}.*\n)+)", re.M)
+PART = re.compile(
+    r"^(?P<level>#+) (?P<title>.*)"
+    r"|^ *```.*\n(?P<fenced>(?:.*\n)*?) *```"
+    r"|(?<=\n\n)(?P<indented>(?:\n* {4}.*\n)+)",
+    re.M,
+)
 
 
 def blocks(page, heading):
@@ -35,8 +38,8 @@ def transcript(page, heading):
     return [(command, re.compile(re.escape(output).replace(re.escape("..."), ".*"), re.S)) for command, output in steps]
 
 
-def assert_generated(test, page, text):
-    """Fails `test` unless the file `page` contains exactly `text`. With KVD_REWRITE=1, writes it first."""
+def assert_generated(page, text):
+    """Fails unless the file `page` contains exactly `text`. With KVD_REWRITE=1, writes it first."""
     if os.environ.get("KVD_REWRITE"):
         (ROOT / page).write_text(text)
-    test.assertEqual((ROOT / page).read_text(), text, f"{page} is outdated; run this test with KVD_REWRITE=1")
+    assert (ROOT / page).read_text() == text, f"{page} is outdated; run this test with KVD_REWRITE=1"

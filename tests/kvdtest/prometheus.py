@@ -1,11 +1,9 @@
-"""Finds prometheus and promtool, and runs a Prometheus on a free port of 127.0.0.1."""
+"""Runs a Prometheus on a free port of 127.0.0.1."""
 
 import json
-import os
 import pathlib
 import shutil
 import subprocess
-import sys
 import tempfile
 import urllib.error
 import urllib.parse
@@ -13,17 +11,12 @@ import urllib.request
 
 import yaml
 
-ROOT = pathlib.Path(__file__).resolve().parent.parent.parent
+from kvdtest.cluster import await_condition
+from kvdtest.environment import ROOT, TIMEOUT
+from kvdtest.ports import free_ports
+
 ALERTS = ROOT / "helm/kvd/monitoring/alerts.yaml"
 DASHBOARD = ROOT / "helm/kvd/monitoring/dashboard.json"
-
-sys.path.append(str(ROOT / "tests/e2e"))
-from cluster import PATIENCE, await_condition, free_ports  # noqa: E402
-
-
-def program(name):
-    """The path of prometheus or promtool, or None. `./dev test` unpacks them into build/prometheus."""
-    return shutil.which(name, path=f"{os.environ['PATH']}:{ROOT}/build/prometheus")
 
 
 def groups_of(path):
@@ -44,14 +37,27 @@ class Prometheus:
         self.folder = pathlib.Path(tempfile.mkdtemp(prefix="kvd-prometheus-"))
         self.address = f"127.0.0.1:{free_ports(1)[0]}"
         (self.folder / "rules.yml").write_text(yaml.safe_dump({"groups": groups}))
-        (self.folder / "prometheus.yml").write_text(yaml.safe_dump({
-            "global": {"scrape_interval": "1s", "evaluation_interval": "1s"},
-            "rule_files": ["rules.yml"], "scrape_configs": jobs}))
+        (self.folder / "prometheus.yml").write_text(
+            yaml.safe_dump(
+                {
+                    "global": {"scrape_interval": "1s", "evaluation_interval": "1s"},
+                    "rule_files": ["rules.yml"],
+                    "scrape_configs": jobs,
+                }
+            )
+        )
 
     def __enter__(self):
         self.process = subprocess.Popen(
-            [program("prometheus"), "--config.file=prometheus.yml", "--storage.tsdb.path=data", "--log.level=warn",
-             f"--web.listen-address={self.address}"], cwd=self.folder)
+            [
+                "prometheus",
+                "--config.file=prometheus.yml",
+                "--storage.tsdb.path=data",
+                "--log.level=warn",
+                f"--web.listen-address={self.address}",
+            ],
+            cwd=self.folder,
+        )
         try:
             await_condition("Prometheus to start", self.ready)
         except BaseException:
@@ -67,7 +73,7 @@ class Prometheus:
     def ready(self):
         assert self.process.poll() is None, "Prometheus has exited"
         try:
-            with urllib.request.urlopen(f"http://{self.address}/-/ready", timeout=PATIENCE):
+            with urllib.request.urlopen(f"http://{self.address}/-/ready", timeout=TIMEOUT):
                 return True
         except OSError:
             return False
@@ -75,7 +81,7 @@ class Prometheus:
     def get(self, path, **parameters):
         url = f"http://{self.address}/api/v1/{path}?{urllib.parse.urlencode(parameters)}"
         try:
-            with urllib.request.urlopen(url, timeout=PATIENCE) as response:
+            with urllib.request.urlopen(url, timeout=TIMEOUT) as response:
                 return json.load(response)["data"]
         except urllib.error.HTTPError as error:
             raise AssertionError(f"{path} {parameters}: {error.read().decode()}") from None

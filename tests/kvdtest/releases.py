@@ -1,20 +1,16 @@
 """The programs that play later releases (server/CMakeLists.txt), and what the upgrade tests share."""
 
 import json
-import pathlib
-import sys
 
-HERE = pathlib.Path(__file__).resolve().parent
-sys.path[:0] = [str(HERE.parent / "e2e"), str(HERE.parent / "move")]
-
-from cluster import BIN, await_condition  # noqa: E402
-from continuous_backup_test import metric  # noqa: E402
-from join_test import joiners  # noqa: E402
-from stores import QUICK_ELECTION  # noqa: E402
+from kvdtest.backups import backup_metric
+from kvdtest.cluster import await_condition
+from kvdtest.environment import BIN, ROOT
+from kvdtest.members import joiners
+from kvdtest.stores import QUICK_ELECTION
 
 NEXT = BIN / "kvd_next"  # Supports one more machine version than kvd.
 AFTER_NEXT = BIN / "kvd_after_next"  # Supports two more, but not those of kvd.
-RELEASES = HERE / "releases"
+RELEASES = ROOT / "tests/system/upgrade/releases"
 
 
 def upgrade_status(cluster, **options):
@@ -24,14 +20,24 @@ def upgrade_status(cluster, **options):
 
 
 def await_restorable(cluster, revision):
-    await_condition(f"revision {revision} to be restorable",
-                    lambda: any(metric(member, "restorable_revision") >= revision for member in cluster.members))
+    await_condition(
+        f"revision {revision} to be restorable",
+        lambda: any(backup_metric(member, "restorable_revision") >= revision for member in cluster.members),
+    )
 
 
 def restoring(program, source, *flags):
     """A started cluster of one member, which `program` creates from a backup with all its revisions."""
-    cluster = joiners(1, flags=[f"--restore-from={source}", "--restore-bump-revision=0",
-                                "--initial-cluster-state=new", *QUICK_ELECTION, *flags])
+    cluster = joiners(
+        1,
+        flags=[
+            f"--restore-from={source}",
+            "--restore-bump-revision=0",
+            "--initial-cluster-state=new",
+            *QUICK_ELECTION,
+            *flags,
+        ],
+    )
     cluster.program = program
     cluster.members[0].start()
     return cluster

@@ -14,7 +14,8 @@ from urllib.parse import parse_qsl, quote, unquote
 from xml.etree import ElementTree
 from xml.sax.saxutils import escape
 
-from cluster import await_condition, free_ports
+from kvdtest.cluster import await_condition
+from kvdtest.ports import free_ports
 
 # Every credential in these tests contains this word, so a search finds it in any encoding.
 PRIVATE = "PRIVATE"
@@ -76,7 +77,7 @@ class Request(http.server.BaseHTTPRequestHandler):
         for name, value in {"Content-Length": len(body), **headers}.items():
             self.send_header(name, value)
         self.end_headers()
-        self.wfile.write(body[:len(body) // 2] if self.cut else body)
+        self.wfile.write(body[: len(body) // 2] if self.cut else body)
         self.close_connection = self.cut
 
     do_GET = do_PUT = do_POST = do_DELETE = respond
@@ -109,8 +110,10 @@ class Request(http.server.BaseHTTPRequestHandler):
         return {"AccessKeyId": key_id, "SecretAccessKey": SECRET, token_field: token, "Expiration": end}
 
     def check_signature(self):
-        match = re.fullmatch(r"AWS4-HMAC-SHA256 Credential=(\w+)/(\S+), ?SignedHeaders=(\S+), ?Signature=(\w+)",
-                             self.headers.get("Authorization", ""))
+        match = re.fullmatch(
+            r"AWS4-HMAC-SHA256 Credential=(\w+)/(\S+), ?SignedHeaders=(\S+), ?Signature=(\w+)",
+            self.headers.get("Authorization", ""),
+        )
         require(match, 403, "AccessDenied")
         self.key_id, scope, signed, signature = match.groups()
         date, names = self.headers["x-amz-date"], sorted(signed.split(";"))
@@ -118,10 +121,21 @@ class Request(http.server.BaseHTTPRequestHandler):
         require(self.key_id in self.server.accounts, 403, "InvalidAccessKeyId")
         require(self.headers["x-amz-security-token"] == self.server.accounts[self.key_id], 400, "InvalidToken")
         require(self.headers["x-amz-content-sha256"] == sha256(self.body), 400, "XAmzContentSHA256Mismatch")
-        require(all(n in names for n in map(str.lower, self.headers) if re.match("host|x-amz-", n)), 403, "AccessDenied")
+        require(
+            all(n in names for n in map(str.lower, self.headers) if re.match("host|x-amz-", n)), 403, "AccessDenied"
+        )
         query = "&".join(f"{name}={quote(value, safe='')}" for name, value in sorted(self.query.items()))
-        canonical = "\n".join([self.command, quote(unquote(self.resource)), query,
-                               *(f"{n}:{self.headers[n]}" for n in names), "", signed, sha256(self.body)])
+        canonical = "\n".join(
+            [
+                self.command,
+                quote(unquote(self.resource)),
+                query,
+                *(f"{n}:{self.headers[n]}" for n in names),
+                "",
+                signed,
+                sha256(self.body),
+            ]
+        )
         key = f"AWS4{SECRET}".encode()
         for text in *scope.split("/"), f"AWS4-HMAC-SHA256\n{date}\n{scope}\n{sha256(canonical.encode())}":
             key = hmac.digest(key, text.encode(), "sha256")
@@ -155,16 +169,23 @@ class Request(http.server.BaseHTTPRequestHandler):
         first, last = map(int, re.findall(r"\d+", self.headers["Range"]))
         require(first < len(data), 416, "InvalidRange")
         last = min(last, len(data) - 1)
-        return 206, data[first:last + 1], {"Content-Range": f"bytes {first}-{last}/{len(data)}", "ETag": etag(data)}
+        return 206, data[first : last + 1], {"Content-Range": f"bytes {first}-{last}/{len(data)}", "ETag": etag(data)}
 
     def list(self):
         objects, prefix = self.server.objects, self.query["prefix"]
-        names = {prefix + re.match("[^/]*/?", key[len(prefix):])[0] for key in objects
-                 if key.startswith(prefix) and key > self.query.get("start-after", "")}
+        names = {
+            prefix + re.match("[^/]*/?", key[len(prefix) :])[0]
+            for key in objects
+            if key.startswith(prefix) and key > self.query.get("start-after", "")
+        }
         names = sorted(name for name in names if "+/=" + name > self.query.get("continuation-token", ""))
         page = names[:2]
-        items = [xml("CommonPrefixes", Prefix=name) if name.endswith("/") else
-                 xml("Contents", Key=name, Size=len(objects[name])) for name in page]
+        items = [
+            xml("CommonPrefixes", Prefix=name)
+            if name.endswith("/")
+            else xml("Contents", Key=name, Size=len(objects[name]))
+            for name in page
+        ]
         more = {"NextContinuationToken": "+/=" + page[-1]} if page != names else {}
         return 200, xml("ListBucketResult", *items, IsTruncated=json.dumps(bool(more)), **more), {}
 
@@ -217,13 +238,38 @@ class Seaweed:
         self.folder = folder
         folder.mkdir()
         # Without identities, the server accepts every request.
-        (folder / "s3.json").write_text(json.dumps({"identities": [
-            {"name": "kvd", "credentials": [{"accessKey": KEY_ID, "secretKey": SECRET}], "actions": ["Admin"]}]}))
-        ports = {f"{part}.{port}": free_ports(1)[0]
-                 for part in ("master", "volume", "filer", "s3") for port in ("port", "port.grpc")}
-        self.command = [program, "-logtostderr", "server", f"-dir={folder}", "-ip=127.0.0.1", "-s3",
-                        "-s3.config=s3.json", "-s3.port.iceberg=0", "-master.volumeSizeLimitMB=256",
-                        "-volume.max=50", "-volume.preStopSeconds=0", *(f"-{k}={v}" for k, v in ports.items())]
+        (folder / "s3.json").write_text(
+            json.dumps(
+                {
+                    "identities": [
+                        {
+                            "name": "kvd",
+                            "credentials": [{"accessKey": KEY_ID, "secretKey": SECRET}],
+                            "actions": ["Admin"],
+                        }
+                    ]
+                }
+            )
+        )
+        ports = {
+            f"{part}.{port}": free_ports(1)[0]
+            for part in ("master", "volume", "filer", "s3")
+            for port in ("port", "port.grpc")
+        }
+        self.command = [
+            program,
+            "-logtostderr",
+            "server",
+            f"-dir={folder}",
+            "-ip=127.0.0.1",
+            "-s3",
+            "-s3.config=s3.json",
+            "-s3.port.iceberg=0",
+            "-master.volumeSizeLimitMB=256",
+            "-volume.max=50",
+            "-volume.preStopSeconds=0",
+            *(f"-{k}={v}" for k, v in ports.items()),
+        ]
         self.endpoint = f"http://127.0.0.1:{ports['s3.port']}"
         self.url = f"s3://backups/some/prefix?endpoint={self.endpoint}"
         self.process = None
@@ -236,10 +282,27 @@ class Seaweed:
             self.kill()
 
     def put(self, path, body=""):
-        return subprocess.run(
-            ["curl", "-fsm10", "--noproxy", "*", "-XPUT", "--aws-sigv4", f"aws:amz:{REGION}:s3", f"-u{KEY_ID}:{SECRET}",
-             f"-Hx-amz-content-sha256: {sha256(body.encode())}", "-HContent-Type: text/plain", "-d", body,
-             self.endpoint + path], capture_output=True).returncode == 0
+        return (
+            subprocess.run(
+                [
+                    "curl",
+                    "-fsm10",
+                    "--noproxy",
+                    "*",
+                    "-XPUT",
+                    "--aws-sigv4",
+                    f"aws:amz:{REGION}:s3",
+                    f"-u{KEY_ID}:{SECRET}",
+                    f"-Hx-amz-content-sha256: {sha256(body.encode())}",
+                    "-HContent-Type: text/plain",
+                    "-d",
+                    body,
+                    self.endpoint + path,
+                ],
+                capture_output=True,
+            ).returncode
+            == 0
+        )
 
     def start(self):
         first = self.process is None

@@ -9,6 +9,7 @@ client must also never have waited longer than two seconds. That depends on the 
 so the default run does not check it.
 """
 
+import contextlib
 import json
 import math
 import os
@@ -17,12 +18,10 @@ import re
 import subprocess
 import sys
 
-sys.path.insert(0, str(pathlib.Path(__file__).resolve().parent.parent / "e2e"))
+from kvdtest.cluster import Cluster, await_condition, kvctl
+from kvdtest.environment import ROOT, SANITIZED
+from kvdtest.users import READ, Client
 
-from cluster import SANITIZED, Cluster, await_condition, kvctl, use_tls, with_mounts  # noqa: E402, F401
-from users import READ, Client  # noqa: E402
-
-WITH_TLS = "KVCTL_CERT" in os.environ
 MIB = 1 << 20
 LONGEST_WAIT = 2.0  # Seconds.
 STRICT = bool(os.environ.get("KVD_HOSTILE_STRICT"))
@@ -49,23 +48,33 @@ class Siege:
             self.cluster.flags.append("--client-cert-auth")
         self.memory_max = math.inf if SANITIZED else memory_max  # A sanitizer takes much memory itself.
         self.honest = None
-        self.token = ""  # Of root.
+        self.token = ""  # The token of root.
 
     def __enter__(self):
-        self.cluster.__enter__()
+        with contextlib.ExitStack() as on_failure:
+            on_failure.enter_context(self.cluster)
+            self.start()
+            on_failure.pop_all()
+        return self
+
+    def start(self):
         for member in self.cluster.members:
             member.start(prefix=self.prefix)
         self.cluster.await_healthy()
         if self.users:
             root = Client(self.cluster.members[0]).enable()
             root.add_user("client", (READ, "key", "n"))
-            os.environ["KVCTL_USER"], self.token = "root:root-password", root.token.decode()
-        script = pathlib.Path(__file__).resolve().parent / "honest_client.py"
+            os.environ["KVCTL_USER"], self.token = "root:root-password", root.token
         endpoints = [member.endpoint for member in self.cluster.members]
-        self.honest = subprocess.Popen([sys.executable, str(script), *endpoints], stdin=subprocess.PIPE,
-                                       stdout=subprocess.PIPE, text=True, env=os.environ | {"HONEST_TOKEN": self.token})
+        self.honest = subprocess.Popen(
+            [sys.executable, "-m", "kvdtest.honest_client", *endpoints],
+            cwd=ROOT / "tests",
+            stdin=subprocess.PIPE,
+            stdout=subprocess.PIPE,
+            text=True,
+            env=os.environ | {"HONEST_TOKEN": self.token},
+        )
         self.honest.stdout.readline()
-        return self
 
     def report(self, outage=False):
         """What the honest client has seen since the last report (honest_client.py). `outage`: the test itself
@@ -98,6 +107,9 @@ class Siege:
             peak = peak_memory(member)
             print(f"{member.name}: {peak // MIB} MiB at most", file=sys.stderr)
             assert peak <= self.memory_max, (
-                f"{member.name} used {peak // MIB} MiB; its budget is {self.memory_max // MIB} MiB")
-            await_condition(f"{member.name} to serve", lambda: kvctl(
-                "put", "after", "attack", endpoints=member.endpoint, check=False).returncode == 0)
+                f"{member.name} used {peak // MIB} MiB; its budget is {self.memory_max // MIB} MiB"
+            )
+            await_condition(
+                f"{member.name} to serve",
+                lambda: kvctl("put", "after", "attack", endpoints=member.endpoint, check=False).returncode == 0,
+            )

@@ -5,6 +5,9 @@ import socket
 import threading
 import time
 
+from kvdtest.cluster import Cluster
+from kvdtest.ports import free_ports
+
 PIECE = 16 << 10
 HELD = 256 << 10  # Bytes in one direction, besides those that the delay itself holds.
 
@@ -79,5 +82,15 @@ class SlowLink:
                 continue
             for end in (caller, callee):
                 end.setsockopt(socket.IPPROTO_TCP, socket.TCP_NODELAY, 1)
-            self.recordings.append((Direction(caller, callee, self).recording,
-                                    Direction(callee, caller, self).recording))
+            self.recordings.append(
+                (Direction(caller, callee, self).recording, Direction(callee, caller, self).recording)
+            )
+
+
+def distant_cluster(**link):
+    """Three members that reach each other only through slow links."""
+    cluster = Cluster(3)
+    for member in cluster.members:
+        (member.advertised_peer_port,) = free_ports(1)
+        SlowLink(member.advertised_peer_port, member.peer_port, **link)
+    return cluster

@@ -1,7 +1,8 @@
 """Reads the names of marks and mutants in the source tree."""
 
-import pathlib
 import re
+
+from kvdtest.environment import ROOT
 
 
 def names(macro):
@@ -9,8 +10,8 @@ def names(macro):
     pattern = re.compile(r"\b" + macro + r'\("([^"]+)"\)')
     return {
         name
-        for room in ("base", "server", "storage")
-        for path in pathlib.Path(room).rglob("*")
+        for folder in ("base", "server", "storage")
+        for path in (ROOT / folder).rglob("*")
         if path.suffix in (".h", ".cc")
         for name in pattern.findall(path.read_text())
     }

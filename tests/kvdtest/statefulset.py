@@ -1,10 +1,7 @@
 """Simulates a StatefulSet for end-to-end tests: real kvd processes in the environment of a pod.
 
-A test that uses it calls `enter` first, which restarts the test in its own user, network and mount
-namespaces (`unshare`). There it gets a DNS server that knows the pods, an API server with the
-StatefulSet and the cluster marker, and the token of a service account. Nothing outside these
-namespaces changes. If the machine does not allow such namespaces, the test prints that and exits
-with 77 (skipped).
+A test that uses it needs the marker `namespaces`. In its namespaces, it gets a DNS server that knows the
+pods, an API server with the StatefulSet and the cluster marker, and the token of a service account.
 """
 
 import contextlib
@@ -14,33 +11,21 @@ import json
 import os
 import pathlib
 import re
+import shutil
 import signal
 import socket
 import socketserver
 import ssl
 import struct
 import subprocess
-import sys
 import tempfile
 import threading
 
-from cluster import BIN, KVD, Cluster, Member, await_condition
-from skipping import skip_all
+from kvdtest.cluster import Cluster, Member, await_condition
+from kvdtest.environment import KVD, TIMEOUT
 
-NAMESPACES = ("unshare", "--user", "--map-root-user", "--net", "--mount")
 ACCOUNT = pathlib.Path("/run/secrets/kubernetes.io/serviceaccount")
 DOMAIN = "kvd-peer.default.svc.cluster.local"
-
-
-def enter():
-    """Restarts the program inside its own namespaces. Call it first."""
-    if os.environ.get("KVD_E2E_INSIDE"):
-        return prepare()
-    tried = subprocess.run([*NAMESPACES, "true"], capture_output=True, text=True)
-    if tried.returncode != 0:
-        skip_all(f"cannot create namespaces: {tried.stderr.strip()}")
-    os.execvpe(NAMESPACES[0], [*NAMESPACES, sys.executable, *sys.argv],
-               {**os.environ, "KVD_E2E_INSIDE": "1"})
 
 
 def loopback_up():
@@ -50,20 +35,42 @@ def loopback_up():
         fcntl.ioctl(any_socket, 0x8914, up)  # SIOCSIFFLAGS
 
 
-def prepare():
+def prepare_pod_environment():
     loopback_up()
     folder = pathlib.Path(tempfile.mkdtemp(prefix="kvd-pods-"))
     names = folder / "resolv.conf"
-    names.write_text("nameserver 127.0.0.1\noptions ndots:5\n"
-                     "search default.svc.cluster.local svc.cluster.local cluster.local\n")
+    names.write_text(
+        "nameserver 127.0.0.1\noptions ndots:5\nsearch default.svc.cluster.local svc.cluster.local cluster.local\n"
+    )
     subprocess.run(["mount", "--bind", names, "/etc/resolv.conf"], check=True)
+    shutil.rmtree(folder)  # The mount keeps the file.
     subprocess.run(["mount", "-t", "tmpfs", "tmpfs", "/run"], check=True)
     ACCOUNT.mkdir(parents=True)
     (ACCOUNT / "token").write_text("token")
-    subprocess.run(["openssl", "req", "-x509", "-newkey", "ec", "-pkeyopt",
-                    "ec_paramgen_curve:P-256", "-nodes", "-days", "2", "-subj", "/CN=test",
-                    "-addext", "subjectAltName=IP:127.0.0.1", "-keyout", ACCOUNT / "key",
-                    "-out", ACCOUNT / "ca.crt"], check=True, capture_output=True)
+    subprocess.run(
+        [
+            "openssl",
+            "req",
+            "-x509",
+            "-newkey",
+            "ec",
+            "-pkeyopt",
+            "ec_paramgen_curve:P-256",
+            "-nodes",
+            "-days",
+            "2",
+            "-subj",
+            "/CN=test",
+            "-addext",
+            "subjectAltName=IP:127.0.0.1",
+            "-keyout",
+            ACCOUNT / "key",
+            "-out",
+            ACCOUNT / "ca.crt",
+        ],
+        check=True,
+        capture_output=True,
+    )
     os.environ.update(KUBERNETES_SERVICE_HOST="127.0.0.1", KUBERNETES_SERVICE_PORT="6443")
 
 
@@ -74,23 +81,22 @@ class Names(socketserver.BaseRequestHandler):
         question, sock = self.request
         labels, at = [], 12
         while question[at]:
-            labels.append(question[at + 1:at + 1 + question[at]].decode().lower())
+            labels.append(question[at + 1 : at + 1 + question[at]].decode().lower())
             at += question[at] + 1
         kind = struct.unpack_from("!H", question, at + 1)[0]
-        name, asked = ".".join(labels), question[12:at + 5]
+        name, asked = ".".join(labels), question[12 : at + 5]
         pods = {pod.name: pod for pod in self.server.pods.members if pod.exists}
         records = []
         known = name == DOMAIN
         if name == f"_peer._tcp.{DOMAIN}":
             known = bool(pods)
             if kind == 33:
-                records = [struct.pack("!HHH", 0, 100, 2380) + encode(f"{pod}.{DOMAIN}")
-                           for pod in pods]
+                records = [struct.pack("!HHH", 0, 100, 2380) + encode(f"{pod}.{DOMAIN}") for pod in pods]
         elif name.endswith("." + DOMAIN) and labels[0] in pods:
             known = True
             if kind == 1:
                 records = [socket.inet_aton(pods[labels[0]].address)]
-        body = b"".join(struct.pack("!HHHIH", 0xc00c, kind, 1, 1, len(r)) + r for r in records)
+        body = b"".join(struct.pack("!HHHIH", 0xC00C, kind, 1, 1, len(r)) + r for r in records)
         head = struct.pack("!HHHHH", 0x8180 if known else 0x8183, 1, len(records), 0, 0)
         sock.sendto(question[:2] + head + asked + body, self.client_address)
 
@@ -101,6 +107,7 @@ def encode(name):
 
 class Api(http.server.BaseHTTPRequestHandler):
     """The API server. It has the objects that the chart's Role allows."""
+
     protocol_version = "HTTP/1.1"
 
     def answer(self, code, body):
@@ -112,9 +119,12 @@ class Api(http.server.BaseHTTPRequestHandler):
 
     def stored(self):
         pods = self.server.pods
-        return {"configmaps/kvd-cluster": pods.marker, "secrets/kvd-peer": pods.secret,
-                "secrets/kvd-root": pods.root_secret, "/openid/v1/jwks": pods.key_set}.get(
-            self.path.removeprefix("/api/v1/namespaces/default/"))
+        return {
+            "configmaps/kvd-cluster": pods.marker,
+            "secrets/kvd-peer": pods.secret,
+            "secrets/kvd-root": pods.root_secret,
+            "/openid/v1/jwks": pods.key_set,
+        }.get(self.path.removeprefix("/api/v1/namespaces/default/"))
 
     def do_GET(self):
         pods = self.server.pods
@@ -161,15 +171,24 @@ class Pod(Member):
         return f"{self.address}:2379"
 
     def arguments(self):
-        return [f"--name={self.name}", f"--data-dir={self.data_dir}", "--kubernetes-statefulset=kvd",
-                "--kubernetes-namespace=default",
-                *(f"--listen-{what}-urls=http://{self.address}:{port}"
-                  for what, port in (("client", 2379), ("peer", 2380), ("metrics", 2381))),
-                "--shutdown-guard-max-wait=60s", "--termination-grace-period=100s",
-                "--membership-stability-window=3s", "--membership-unreachable-before-remove=3s",
-                "--membership-replace-after-inactive=3s", "--desired-replicas-poll-interval=1s",
-                *(["--peer-secret-name=kvd-peer"] if self.cluster.secret else []),
-                *self.cluster.flags]
+        return [
+            f"--name={self.name}",
+            f"--data-dir={self.data_dir}",
+            "--kubernetes-statefulset=kvd",
+            "--kubernetes-namespace=default",
+            *(
+                f"--listen-{what}-urls=http://{self.address}:{port}"
+                for what, port in (("client", 2379), ("peer", 2380), ("metrics", 2381))
+            ),
+            "--shutdown-guard-max-wait=60s",
+            "--termination-grace-period=100s",
+            "--membership-stability-window=3s",
+            "--membership-unreachable-before-remove=3s",
+            "--membership-replace-after-inactive=3s",
+            "--desired-replicas-poll-interval=1s",
+            *(["--peer-secret-name=kvd-peer"] if self.cluster.secret else []),
+            *self.cluster.flags,
+        ]
 
     def end(self):
         """Ends the pod as Kubernetes does: its name disappears after the process, its volume
@@ -244,26 +263,28 @@ class Pods(Cluster):
             pod.exits.append(pod.await_exit())
             pod.exists = False
 
-    def await_members(self, patience=120):
+    def await_members(self, timeout=TIMEOUT):
         """Waits until the members are exactly the wanted pods, all voters and healthy."""
         wanted = [f"kvd-{slot}" for slot in range(self.wanted)]
 
         def are_wanted():
             self.tend()
-            endpoints = ",".join(pod.endpoint for pod in self.members[:self.wanted])
-            listed = self.kvctl("member", "list", "-w", "json", endpoints=endpoints, check=False,
-                                timeout="2s")
+            endpoints = ",".join(pod.endpoint for pod in self.members[: self.wanted])
+            listed = self.kvctl("member", "list", "-w", "json", endpoints=endpoints, check=False, timeout="2s")
             if listed.returncode != 0:
                 return False
             members = json.loads(listed.stdout)["members"]
             names = sorted(m.get("name", "") for m in members if not m.get("isLearner"))
             if names != wanted or len(members) != len(wanted):
                 return False
-            return self.kvctl("endpoint", "health", endpoints=endpoints, check=False,
-                              timeout="2s").returncode == 0
-        await_condition(f"members {wanted}", are_wanted, patience)
+            return self.kvctl("endpoint", "health", endpoints=endpoints, check=False, timeout="2s").returncode == 0
+
+        await_condition(f"members {wanted}", are_wanted, timeout)
 
     def cluster_ids(self):
         """The ids of all clusters of which any pod was ever a member."""
-        return {found for pod in self.members
-                for found in re.findall(r"member of the cluster: cluster=([0-9a-f]+)", pod.log())}
+        return {
+            found
+            for pod in self.members
+            for found in re.findall(r"member of the cluster: cluster=([0-9a-f]+)", pod.log())
+        }

@@ -3,39 +3,22 @@
 All requests use the JSON API, which etcd 3.4 to 3.7 and kvd have in common.
 """
 
-import base64
 import json
-import os
-import pathlib
 import random
-import shutil
 import subprocess
-import sys
 
-sys.path.insert(0, str(pathlib.Path(__file__).resolve().parent.parent / "e2e"))
+from kvdtest.cluster import Cluster, await_condition
+from kvdtest.environment import BIN, TIMEOUT
+from kvdtest.json_client import JsonClient, b64
 
-from cluster import BIN, PATIENCE, Cluster, await_condition  # noqa: E402
-from json_client import JsonClient  # noqa: E402
-
-PEERS = pathlib.Path(os.environ.get("PEERS_BIN", pathlib.Path.home() / ".cache/kvd-peers/bin"))
 VERSIONS = ["3.4", "3.5", "3.6", "3.7"]
-PASSWORD = "secret"  # Of all users.
+PASSWORD = "secret"  # Every user has this password.
 EVERYTHING = {"key": "AA==", "range_end": "AA=="}
 QUICK_ELECTION = ["--heartbeat-interval=10", "--election-timeout=100"]
 
 
-def find_program(name, version):
-    """The etcd or etcdutl of this version, in PEERS_BIN or in PATH; None if there is none."""
-    for place in (PEERS / f"{name}-{version}", PEERS / name, shutil.which(name)):
-        if place and os.access(place, os.X_OK):
-            said = subprocess.run([place, "--version" if name == "etcd" else "version"], capture_output=True, text=True)
-            if f"ersion: {version}." in said.stdout.splitlines()[0]:
-                return place
-    return None
-
-
 def run(*command, check=True, **options):
-    done = subprocess.run(list(map(str, command)), capture_output=True, text=True, timeout=PATIENCE, **options)
+    done = subprocess.run(list(map(str, command)), capture_output=True, text=True, timeout=TIMEOUT, **options)
     assert not check or done.returncode == 0, f"{command} exited {done.returncode}: {done.stderr}"
     return done
 
@@ -53,10 +36,6 @@ def single(program=None):
     cluster = Cluster(1, flags=[*QUICK_ELECTION, "--bcrypt-cost=4"])
     cluster.program = program or cluster.program
     return cluster
-
-
-def b64(data):
-    return base64.b64encode(data if isinstance(data, bytes) else data.encode()).decode()
 
 
 class Store:
@@ -119,14 +98,16 @@ class Store:
         return events
 
 
-class Writer:
+class RandomChanges:
     """Changes a store at random. Some values are large enough for kvd to store them apart, some for
     pages of several blocks. Some keys change often enough to get milestones."""
 
     def __init__(self, store, seed):
         self.store = store
         self.random = random.Random(seed)
-        self.keys = [b"/" + self.random.randbytes(self.random.choice([1, 2, 20])) for _ in range(self.random.choice([3, 40]))]
+        self.keys = [
+            b"/" + self.random.randbytes(self.random.choice([1, 2, 20])) for _ in range(self.random.choice([3, 40]))
+        ]
         self.keys += [b"a", b"a\0", b"a\0\xff", b"b/1", b"b/2", b"\xff\xff"]
         self.keys = list(dict.fromkeys(self.keys))  # A transaction must not name a key twice.
         self.leases = []
@@ -141,8 +122,12 @@ class Writer:
 
     def transaction(self):
         keys = self.random.sample(self.keys, self.random.randint(1, 8))
-        operations = [{"request_put": self.put(key)} if self.random.random() < 0.7 else
-                      {"request_delete_range": {"key": b64(key)}} for key in keys]
+        operations = [
+            {"request_put": self.put(key)}
+            if self.random.random() < 0.7
+            else {"request_delete_range": {"key": b64(key)}}
+            for key in keys
+        ]
         self.store.call("kv/txn", success=operations)
 
     def step(self):
@@ -180,8 +165,15 @@ class Writer:
         for _ in range(6):
             first, last = sorted(self.random.sample(self.keys, 2))
             end = self.random.choice([b"", b"\0", last + b"\0"])
-            call("auth/role/grant", name=self.random.choice(roles), perm={
-                "permType": self.random.choice(["READ", "WRITE", "READWRITE"]), "key": b64(first), "range_end": b64(end)})
+            call(
+                "auth/role/grant",
+                name=self.random.choice(roles),
+                perm={
+                    "permType": self.random.choice(["READ", "WRITE", "READWRITE"]),
+                    "key": b64(first),
+                    "range_end": b64(end),
+                },
+            )
         for name in "root", "alice", "bob":
             call("auth/user/add", name=name, password=PASSWORD)
             for role in ["root"] if name == "root" else self.random.sample(roles, self.random.randint(0, 3)):
@@ -193,7 +185,7 @@ class Writer:
 
 
 def fill(store, seed, steps=None):
-    writer = Writer(store, seed)
+    writer = RandomChanges(store, seed)
     for _ in range(writer.random.choice([0, 5, 60, 60, 150, 150]) if steps is None else steps):
         writer.step()
     if steps is not None or writer.random.random() < 0.5:
@@ -248,4 +240,5 @@ def answers(store):
 def assert_same(actual, expected, what):
     for request in sorted(actual.keys() | expected.keys()):
         assert actual.get(request) == expected.get(request), (
-            f"{what} differs in {request}:\n  {str(actual.get(request))[:3000]}\ninstead of\n  {str(expected.get(request))[:3000]}")
+            f"{what} differs in {request}:\n  {str(actual.get(request))[:3000]}\ninstead of\n  {str(expected.get(request))[:3000]}"
+        )

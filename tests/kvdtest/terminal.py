@@ -1,37 +1,37 @@
 """Runs a program in a pseudo-terminal, as a person would."""
 
-import fcntl
 import os
-import pty
 import re
-import select
-import struct
-import subprocess
-import termios
+import signal
 
-from cluster import PATIENCE
+import pexpect
+import pytest
+
+from kvdtest.environment import TIMEOUT
 
 
 class Terminal:
-    """A process whose standard files are a terminal, unless `stdin` or `stdout` replace them."""
+    """A process whose standard files are a terminal. `redirect` can replace them, for example "< /dev/null"."""
 
-    def __init__(self, command, columns=80, env=None, stdin=None, stdout=None, cwd=None):
-        self.master, slave = pty.openpty()
-        fcntl.ioctl(slave, termios.TIOCSWINSZ, struct.pack("4H", 24, columns, 0, 0))
-        environment = {**os.environ, "TERM": "xterm", "NO_COLOR": "", **(env or {})}
-        self.process = subprocess.Popen(
-            ["setsid", "--wait", *([] if stdin else ["--ctty"]), *map(str, command)], env=environment, cwd=cwd,
-            stdin=stdin or slave, stdout=stdout or slave, stderr=slave)
-        os.close(slave)
-        self.raw = b""
+    def __init__(self, command, columns=80, env=None, redirect="", cwd=None):
+        self.process = pexpect.spawn(
+            "sh",
+            ["-c", f'exec "$@" {redirect}', "-", *map(str, command)],
+            cwd=cwd,
+            dimensions=(24, columns),
+            env={**os.environ, "TERM": "xterm", "NO_COLOR": "", **(env or {})},
+            timeout=TIMEOUT,
+            use_poll=True,
+        )
+        self.raw, self.code = b"", None
 
     def __enter__(self):
         return self
 
     def __exit__(self, *_):
-        self.process.kill()
+        self.process.kill(signal.SIGKILL)
         self.process.wait()
-        os.close(self.master)
+        self.process.close()
 
     @property
     def text(self):
@@ -41,23 +41,24 @@ class Terminal:
 
     def read(self):
         """Returns False when the terminal is closed."""
-        assert select.select([self.master], [], [], PATIENCE)[0], f"no more output after:\n{self.text}"
         try:
-            more = os.read(self.master, 1 << 16)
-        except OSError:
-            more = b""
-        self.raw += more
-        return bool(more)
+            self.raw += self.process.read_nonblocking(1 << 16)
+        except pexpect.EOF:
+            return False
+        except pexpect.TIMEOUT:
+            pytest.fail(f"no more output after:\n{self.text}")
+        return True
 
     def expect(self, text):
         while text not in self.text:
             assert self.read(), f"the program has ended without {text!r}:\n{self.text}"
 
     def type(self, text):
-        os.write(self.master, text.encode())
+        self.process.send(text)
 
     def finish(self):
         while self.read():
             pass
-        self.code = self.process.wait(PATIENCE)
+        status = self.process.wait()
+        self.code = -self.process.signalstatus if status is None else status
         return self

@@ -2,23 +2,17 @@
 
 import base64
 import json
-import pathlib
 import subprocess
-import sys
 
-sys.path.insert(0, str(pathlib.Path(__file__).resolve().parent.parent / "hostile"))
-from grpc_client import DATA, Connection, envelope, field, fields_of, frame  # noqa: E402
+from google.protobuf.message import Message
+
+from kvdtest.grpc_client import DATA, Connection, envelope, frame
+from kvdtest.protos import request_for
 
 READ, WRITE, READWRITE = range(3)
 DENIED = "etcdserver: permission denied"
 ANONYMOUS = "etcdserver: user name is empty"
 INVALID = "etcdserver: invalid auth token"
-
-
-def message(*values, **numbered):
-    """A protobuf message with these values as its fields 1, 2, …. f7=VALUE sets field 7."""
-    fields = [*enumerate(values, 1), *((int(name[1:]), value) for name, value in numbered.items())]
-    return b"".join(field(number, value) for number, value in fields)
 
 
 def ask_again(connection, request):
@@ -35,33 +29,42 @@ class Client:
         return Client(member, self.token, self.tls)
 
     def open(self, method, request, close=True):
-        """Begins a call, and returns its connection. `method`: a path, or Service/Method of etcdserverpb."""
+        """Begins a call, and returns its connection. `method`: a path, or Service/Method of etcdserverpb.
+        `request`: a message, or its fields as a dict."""
         connection = Connection(self.member.endpoint, tls=self.tls)
         path = method if method.startswith("/") else f"/etcdserverpb.{method}"
+        if isinstance(request, dict):
+            request = request_for(path, **request)
         extra = [("token", self.token)] if self.token else []
-        connection.send(connection.request(path, request, close=close and not path.endswith("Watch/Watch"), extra=extra))
+        connection.send(
+            connection.request(path, request, close=close and not path.endswith("Watch/Watch"), extra=extra)
+        )
         return connection
 
-    def ask(self, method, *values, **numbered):
+    def ask(self, method, /, **fields):
         """Returns the first answer: a message, or the text of an error."""
-        with self.open(method, message(*values, **numbered)) as connection:
+        with self.open(method, fields) as connection:
             return connection.read_answer()
 
-    def do(self, method, *values, **numbered):
-        answer = self.ask(method, *values, **numbered)
-        assert isinstance(answer, bytes), f"{method}: {answer}"
-        return dict(fields_of(answer))
+    def do(self, method, /, **fields):
+        answer = self.ask(method, **fields)
+        assert isinstance(answer, Message), f"{method}: {answer}"
+        return answer
 
     def login(self, user, password=None):
-        return Client(self.member, self.do("Auth/Authenticate", user, password or f"{user}-password")[2], self.tls)
+        return Client(
+            self.member,
+            self.do("Auth/Authenticate", name=user, password=password or f"{user}-password").token,
+            self.tls,
+        )
 
     def add_user(self, name, *permissions):
         """Adds a user and a role of this name. A permission is (type, key, range end)."""
-        self.do("Auth/UserAdd", name, f"{name}-password")
-        self.do("Auth/RoleAdd", name)
+        self.do("Auth/UserAdd", name=name, password=f"{name}-password")
+        self.do("Auth/RoleAdd", name=name)
         for permission in permissions:
-            self.do("Auth/RoleGrantPermission", name, message(*permission))
-        self.do("Auth/UserGrantRole", name, name)
+            self.do("Auth/RoleGrantPermission", name=name, perm=dict(zip(("permType", "key", "range_end"), permission)))
+        self.do("Auth/UserGrantRole", user=name, role=name)
 
     def enable(self):
         """Enables users, and returns a client for root."""

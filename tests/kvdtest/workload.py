@@ -4,6 +4,8 @@ The cluster has authentication. All JSON requests use one token, so each release
 """
 
 import collections
+import contextlib
+import functools
 import http.client
 import itertools
 import json
@@ -11,9 +13,10 @@ import re
 import threading
 import time
 
-from cluster import await_condition
-from json_client import JsonClient
-from stores import EVERYTHING, PASSWORD, b64
+from kvdtest.cluster import await_condition
+from kvdtest.json_client import JsonClient, b64
+from kvdtest.load import Load
+from kvdtest.stores import EVERYTHING, PASSWORD
 
 PAUSE = 0.1  # Between the steps of a client, in seconds. It leaves processor time to the members.
 CONNECTION_ERRORS = (OSError, http.client.HTTPException, json.JSONDecodeError)
@@ -30,7 +33,7 @@ def revision_of(response):
     return int(response["header"]["revision"])
 
 
-class Load:
+class Workload:
     """Runs each client in a thread of its own, at one of the first members after the other."""
 
     def __init__(self, cluster, token):
@@ -40,68 +43,55 @@ class Load:
         self.acknowledged = set()  # Events that must exist: (revision, key, value); None is a deletion.
         self.events = {member: [] for member in self.members}  # What the watcher at each member has seen.
         self.holders = {"lock": threading.Lock(), "election": threading.Lock()}
-        self.failures = []
-        self.ending = set()  # The clients that take no further step.
         self.kept_lease = self.call(self.members[0], "lease/grant", TTL=600)["ID"]
         self.put(self.members[0], "kept", lease=self.kept_lease)
         self.clients = [self.keys, self.grpc, self.leases, self.lock, self.election, self.users, self.maintenance]
         rivals = [self.lock, self.election]
-        self.threads = [self.spawn(client, self.members) for client in self.clients + rivals]
-        for member in self.members:
-            self.spawn(self.watch, [member])
+        self.requests = self.start((client, self.members) for client in self.clients + rivals)
+        self.watches = self.start((self.watch, [member]) for member in self.members)
 
-    def stop(self):
-        self.ending = {*self.clients, self.watch}
+    def start(self, clients):
+        steps = (functools.partial(self.step, client, itertools.cycle(members)) for client, members in clients)
+        return Load(*steps, cluster=self.cluster, pause=PAUSE)
 
-    def spawn(self, client, members):
-        def run():
-            for member in itertools.cycle(members):
-                if client in self.ending:
-                    return
-                try:
-                    client(member)
-                    self.steps[client, member] += 1
-                except (Interrupted, *CONNECTION_ERRORS):
-                    pass
-                except Exception as failure:
-                    return self.failures.append(failure)
-                time.sleep(PAUSE)
-
-        thread = threading.Thread(target=run, daemon=True)
-        thread.start()
-        return thread
+    def step(self, client, members, _number):
+        with contextlib.suppress(Interrupted, *CONNECTION_ERRORS):
+            client(member := next(members))
+            self.steps[client, member] += 1
 
     def await_condition(self, what, condition):
-        await_condition(what, lambda: self.failures or condition())
-        if self.failures:
-            raise self.failures[0]
+        await_condition(what, lambda: self.requests.check() or self.watches.check() or condition())
 
     def await_progress(self):
         """Waits until each client has finished another step at each member."""
         before = self.steps.copy()
         for client, member in itertools.product(self.clients, self.members):
-            self.await_condition(f"the client {client.__name__} at {member.name}",
-                                 lambda: self.steps[client, member] > before[client, member])
+            self.await_condition(
+                f"the client {client.__name__} at {member.name}",
+                lambda: self.steps[client, member] > before[client, member],
+            )
 
     def finish(self):
         """Stops the clients, and checks the history. Returns the last response to a range of all keys."""
-        self.ending = set(self.clients)
-        self.await_condition("the clients to end", lambda: not any(thread.is_alive() for thread in self.threads))
+        self.requests.finish()
         first = self.members[0]
-        self.await_condition("the short leases to expire", lambda: "kvs" not in self.call(
-            first, "kv/range", key=b64("expiring/"), range_end=b64("expiring0")))
+        self.await_condition(
+            "the short leases to expire",
+            lambda: "kvs" not in self.call(first, "kv/range", key=b64("expiring/"), range_end=b64("expiring0")),
+        )
         last = self.call(first, "kv/range", **EVERYTHING)
         revision = revision_of(last)
         self.await_condition("the watchers", lambda: all(self.watched(member) >= revision for member in self.members))
         history = [event for event in self.events[first] if event[0] <= revision]
         for member, events in self.events.items():
-            assert events[:len(history)] == history, f"the watchers at {first.name} and {member.name} differ"
+            assert events[: len(history)] == history, f"the watchers at {first.name} and {member.name} differ"
         assert len(set(history)) == len(history), "an event came twice"
         assert [at for at, _ in itertools.groupby(event[0] for event in history)] == list(range(2, revision + 1))
         assert self.acknowledged <= set(history), f"lost: {self.acknowledged - set(history)}"
         replayed = {key: value for _, key, value in history}
-        assert ({pair["key"]: pair.get("value", "") for pair in last["kvs"]} ==
-                {key: value for key, value in replayed.items() if value is not None})
+        assert {pair["key"]: pair.get("value", "") for pair in last["kvs"]} == {
+            key: value for key, value in replayed.items() if value is not None
+        }
         assert replayed[b64("kept")] is not None, "a lease that was renewed has ended"
         return last
 
@@ -123,6 +113,7 @@ class Load:
             try:
                 return self.call(member, path, **fields)
             except (Interrupted, *CONNECTION_ERRORS):
+                assert not self.cluster.closed
                 time.sleep(PAUSE)
 
     def put(self, member, key, **fields):
@@ -149,17 +140,28 @@ class Load:
                 result = json.loads(line).get("result", {})
                 assert "compact_revision" not in result, result
                 self.events[member] += [
-                    (int(event["kv"]["mod_revision"]), event["kv"]["key"],
-                     None if event.get("type") == "DELETE" else event["kv"].get("value", ""))
-                    for event in result.get("events", [])]
+                    (
+                        int(event["kv"]["mod_revision"]),
+                        event["kv"]["key"],
+                        None if event.get("type") == "DELETE" else event["kv"].get("value", ""),
+                    )
+                    for event in result.get("events", [])
+                ]
 
     def keys(self, member):
         number = next(self.numbers)
         revision, key, value = self.put(member, f"keys/{number}")
         assert self.insist("kv/range", key=key)["kvs"][0]["value"] == value
         large = b64(f"{number:8}" * 200)  # It is stored apart.
-        moved = self.call(member, "kv/txn", compare=[{"key": key, "target": "MOD", "mod_revision": revision}], success=[
-            {"request_delete_range": {"key": key}}, {"request_put": {"key": b64(f"moved/{number}"), "value": large}}])
+        moved = self.call(
+            member,
+            "kv/txn",
+            compare=[{"key": key, "target": "MOD", "mod_revision": revision}],
+            success=[
+                {"request_delete_range": {"key": key}},
+                {"request_put": {"key": b64(f"moved/{number}"), "value": large}},
+            ],
+        )
         assert moved["succeeded"]
         self.acknowledged |= {(revision_of(moved), key, None), (revision_of(moved), b64(f"moved/{number}"), large)}
         if number % 4 != 0:

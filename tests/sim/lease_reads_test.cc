@@ -1,5 +1,5 @@
 // Scenarios in which a leader with --lease-reads is replaced without knowing it. In each, one rule
-// of server/raft/README.md keeps it from returning an old value. mutants.py removes these rules.
+// of server/raft/README.md keeps it from returning an old value. Mutants remove these rules.
 #include <catch2/catch_test_macros.hpp>
 #include <catch2/generators/catch_generators.hpp>
 #include <optional>

@@ -1,24 +1,27 @@
 """Mutation testing: puts known bugs back, one at a time, and checks that some test fails.
 
-    python3 tests/sim/mutants.py               every mutant; takes five to ten minutes
-    python3 tests/sim/mutants.py NAME...       only these mutants
+    pytest -m mutants            every mutant; takes five to ten minutes
+    pytest -m mutants -k NAME    only this mutant
 
 A mutant is a MUTANT("name") in the product's code (base/mark.h). It is active only in builds for
 the simulation, when --mutant or KVD_MUTANT names it. Prints a table of the mutants and the tests
-that detect them. Exits with 1 if no test detects a mutant. Needs the tests in build/test/bin.
+that detect them. Needs kvsim and the unit tests in KVD_BIN.
 """
 
 import os
-import pathlib
 import re
 import resource
 import subprocess
-import sys
 import textwrap
 
-from source import names
+import pytest
 
-BIN = pathlib.Path("build/test/bin")
+from kvdtest.environment import BIN, ROOT
+from kvdtest.source import names
+
+pytestmark = [pytest.mark.long, pytest.mark.mutants]
+
+
 SEEDS = 6000
 
 # A simulated scenario was written for each of these bugs. No other test may take its place.
@@ -118,7 +121,10 @@ def by_simulation(name):
     mode = {"backup": ["--backups"], "recovery": ["--recovery"], "repair": ["--repair"]}.get(name.partition(".")[0], [])
     result = subprocess.run(
         [BIN / "kvsim", *mode, "--mutant", name, "--seeds", f"0..{SEEDS}", "--failures", "1"],
-        capture_output=True, text=True)
+        cwd=ROOT,
+        capture_output=True,
+        text=True,
+    )
     if result.returncode == 0:
         return None
     seeds = re.search(r"^(\d+) seeds,", result.stdout, re.M)
@@ -136,34 +142,23 @@ def by_tests(name, tests):
     for test in tests:
         program, *files = test.split()
         only = [",".join(f"[#{file}]" for file in files)] if files else []
-        tried = subprocess.run([BIN / program, "--abort", "--filenames-as-tags", *only],
-                               capture_output=True, text=True, env={**os.environ, "KVD_MUTANT": name})
+        tried = subprocess.run(
+            [BIN / program, "--abort", "--filenames-as-tags", *only],
+            cwd=ROOT,
+            capture_output=True,
+            text=True,
+            env={**os.environ, "KVD_MUTANT": name},
+        )
         if "No test cases matched" in tried.stdout:
-            sys.exit(f"mutants: no such test: {test}")
+            pytest.fail(f"no such test: {test}")
         if tried.returncode != 0:
             return "", f"`{program}`"
     return None
 
 
-def main():
-    mutants = sorted(names("MUTANT"))
-    if len(sys.argv) > 1:
-        if unknown := set(sys.argv[1:]) - set(mutants):
-            sys.exit("mutants: no such mutant: " + " ".join(sorted(unknown)))
-        mutants = sys.argv[1:]
-    # tests/sim/README.md has this table.
-    print("| mutant | seeds | s | failure, or the test that detects it |\n|---|---:|---:|---|")
-    alive = []
-    for name in mutants:
-        killed = kill(name)
-        if killed is None:
-            alive.append(name)
-            print(f"| `{name}` | {SEEDS} | | not detected |", flush=True)
-            continue
-        seeds, seconds, failure = killed
-        print(f"| `{name}` | {seeds} | {seconds:.1f} | {failure} |", flush=True)
-    print(f"{len(mutants)} mutants, {len(alive)} not detected: {' '.join(alive)}")
-    sys.exit(1 if alive else 0)
-
-
-main()
+@pytest.mark.parametrize("name", sorted(names("MUTANT")))
+def test_the_mutant_is_detected(name, record_property):
+    killed = kill(name)
+    assert killed, f"neither {SEEDS} seeds nor a test detect it"
+    seeds, seconds, failure = killed
+    record_property("result", f"| `{name}` | {seeds} | {seconds:.1f} | {failure} |")  # A row for README.md.

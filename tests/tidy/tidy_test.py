@@ -1,16 +1,21 @@
-"""Checks which rooms include which others. Run it from the top of the source tree.
+"""Checks which modules include which others.
 
-A file's room is the longest key of ARROWS that its path begins with. Rooms that must be
-deterministic may not use clocks, random numbers or threads. The library dependencies in CMake have the same directions,
-but they do not cover headers.
+A file's module is the longest key of ALLOWED_DEPENDENCIES that its path begins with. Modules that must be
+deterministic may not use clocks, random numbers or threads.
+The library dependencies in CMake have the same directions, but they do not cover headers.
 """
 
-import pathlib
 import re
-import sys
 
-# A room may use the rooms that it lists, the rooms that those may use, and `base`.
-ARROWS = {
+import pytest
+
+from kvdtest.environment import ROOT
+
+pytestmark = pytest.mark.core
+
+
+# A module may use the modules that it lists, the modules that those may use, and `base`.
+ALLOWED_DEPENDENCIES = {
     "base": [],
     "proto": [],
     "storage": [],
@@ -45,10 +50,19 @@ ARROWS = {
     "tests": ["client/kvctl", "server"],
 }
 
-# Rooms that get time, random numbers and threads through constructors, so that tests control
+# Modules that get time, random numbers and threads through constructors, so that tests control
 # them.
-PURE = ("server/raft", "server/replica", "server/kv", "server/watch", "server/cluster", "server/monitor",
-        "server/backup", "server/repair", "storage/backup")
+PURE = (
+    "server/raft",
+    "server/replica",
+    "server/kv",
+    "server/watch",
+    "server/cluster",
+    "server/monitor",
+    "server/backup",
+    "server/repair",
+    "storage/backup",
+)
 POISON = re.compile(
     r"\b(absl::Now|std::random_device|std::mt19937|std::chrono|std::thread|sleep_for|"
     r"std::uniform_\w+_distribution|gettimeofday|clock_gettime)\b"
@@ -57,37 +71,36 @@ POISON = re.compile(
 INCLUDE = re.compile(r'^\s*#\s*include\s*"([^"]+)"')
 
 
-def room_of(path):
-    return max((room for room in ARROWS if path.startswith(room + "/")), key=len)
+def module_of(path):
+    return max((module for module in ALLOWED_DEPENDENCIES if path.startswith(module + "/")), key=len)
 
 
-def usable_by(room):
-    return {"base", room}.union(*map(usable_by, ARROWS[room]))
+def usable_by(module):
+    return {"base", module}.union(*map(usable_by, ALLOWED_DEPENDENCIES[module]))
 
 
 def check(files):
     faults = []
     for path, text in files:
-        room = room_of(path)
+        module = module_of(path)
         for number, line in enumerate(text.splitlines(), 1):
             where = f"{path}:{number}"
             if match := INCLUDE.match(line):
                 target = match.group(1)
-                if not target.startswith(tuple(f"{room}/" for room in ARROWS)):
+                if not target.startswith(tuple(f"{module}/" for module in ALLOWED_DEPENDENCIES)):
                     if "/" in target and not target.startswith("absl/"):
                         faults.append(f"{where}: include the library header as <{target}>")
                     continue
-                if room_of(target) not in usable_by(room):
-                    faults.append(f"{where}: {room} may not include {target}")
+                if module_of(target) not in usable_by(module):
+                    faults.append(f"{where}: {module} may not include {target}")
             elif line.startswith("TEST_CASE") and not path.endswith("_test.cc"):
                 faults.append(f"{where}: ctest runs only the cases in files named *_test.cc")
-            elif room.startswith(PURE) and (match := POISON.search(line.split("//")[0])):
-                faults.append(f"{where}: {room} may not use {match.group(1)}; use Runtime instead")
+            elif module.startswith(PURE) and (match := POISON.search(line.split("//")[0])):
+                faults.append(f"{where}: {module} may not use {match.group(1)}; use Runtime instead")
     return faults
 
 
-def self_check():
-    """Checks the rules themselves: every bad line must be found, and no good one."""
+def test_the_rules_find_each_bad_line_and_no_good_one():
     bad = [
         ("server/raft/x.cc", '#include "storage/db/database.h"'),
         ("storage/x.h", '#include "server/raft/core.h"'),
@@ -104,24 +117,16 @@ def self_check():
         ("storage/x.cc", '#include "absl/status/status.h"'),
     ]
     missed = [case for case in bad if not check([case])] + [case for case in good if check([case])]
-    if missed:
-        sys.exit(f"tidy: the rules give a wrong result for {missed}")
+    assert not missed
 
 
-def main():
-    self_check()
+def test_modules_use_only_their_allowed_dependencies():
     files = [
-        (str(path), path.read_text())
+        (str(path.relative_to(ROOT)), path.read_text())
         for top in ("base", "proto", "storage", "server", "client", "tests")
-        for path in sorted(pathlib.Path(top).rglob("*"))
+        for path in sorted((ROOT / top).rglob("*"))
         if path.suffix in (".h", ".cc")
     ]
-    if not files:
-        sys.exit("tidy: no source files found; run it from the top of the source tree")
+    assert files
     faults = check(files)
-    print("\n".join(faults))
-    print(f"tidy: {len(files)} files, {len(faults)} errors")
-    sys.exit(bool(faults))
-
-
-main()
+    assert not faults, "\n".join(faults)

@@ -1,4 +1,4 @@
-# Prometheus alerts for one kvd cluster. docs/alerts.md explains them, and tests/monitoring tests them.
+# Prometheus alerts for one kvd cluster. docs/alerts.md explains them, and tests/system/monitoring tests them.
 #
 # Prometheus can load this file as it is. The chart replaces the job matcher and the page of the links, so
 # spell them alike in all rules.

@@ -76,15 +76,14 @@ config-file: ""
 runtime-config-file: ""
 {{- end -}}
 
-{{/* Flags of kvd that `config` can set. */}}
+{{/* Flags of kvd that `config` can set. Generated: KVD_REWRITE=1 pytest -k free_flags */}}
 {{- define "kvd.freeSettings" -}}
-[max-request-bytes, max-txn-ops, compact-hash-check-time, scrub-interval, max-learners, max-concurrent-streams,
- grpc-keepalive-min-time, grpc-keepalive-interval, grpc-keepalive-timeout,
- watch-progress-notify-interval, memory-bytes, lease-reads, log-outputs,
- enable-log-rotation, log-rotation-config-json, client-cert-allowed-cn,
- tls-min-version, tls-max-version, cipher-suites, client-crl-file, client-cert-allowed-hostname,
- auth-token, auth-token-ttl, bcrypt-cost, cors, host-whitelist, enable-grpc-gateway,
- console, log-format, audit-log, audit-prefix, warning-unary-request-duration, backup-verify-interval]
+[audit-log, audit-prefix, auth-token, auth-token-ttl, backup-verify-interval, bcrypt-cost, cipher-suites,
+  client-cert-allowed-cn, client-cert-allowed-hostname, client-crl-file, compact-hash-check-time,
+  console, cors, enable-grpc-gateway, enable-log-rotation, grpc-keepalive-interval, grpc-keepalive-min-time,
+  grpc-keepalive-timeout, host-whitelist, lease-reads, log-format, log-outputs, log-rotation-config-json,
+  max-concurrent-streams, max-learners, max-request-bytes, max-txn-ops, memory-bytes, scrub-interval,
+  tls-max-version, tls-min-version, warning-unary-request-duration, watch-progress-notify-interval]
 {{- end -}}
 
 {{/* Numbers in a values file are floats. Printed directly, a large one would become 1e+07. */}}

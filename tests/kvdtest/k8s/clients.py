@@ -5,22 +5,24 @@ import base64
 import itertools
 import json
 import os
-import pathlib
 import subprocess
 import tempfile
 import threading
 import time
 
-ROOT = pathlib.Path(__file__).resolve().parent.parent.parent
-KVCTL = pathlib.Path(os.environ.get("KVD_BIN", ROOT / "build/release/bin")) / "kvctl"
+from kvdtest.environment import BIN
+from kvdtest.load import Load
+
+KVCTL = BIN / "kvctl"
 
 
 def kvctl(endpoint, *arguments, timeout="5s"):
-    return subprocess.run([KVCTL, f"--endpoints={endpoint}", f"--command-timeout={timeout}",
-                           *arguments], capture_output=True, text=True)
+    return subprocess.run(
+        [KVCTL, f"--endpoints={endpoint}", f"--command-timeout={timeout}", *arguments], capture_output=True, text=True
+    )
 
 
-class Load:
+class Clients:
     """As a context: runs until the block ends, then judges. Each has keys of its own."""
 
     started = itertools.count()
@@ -28,27 +30,38 @@ class Load:
     def __init__(self, endpoint, judged=True):
         self.endpoint = endpoint
         self.judged = judged
-        self.prefix = f"/w{next(Load.started)}/"
-        self.acknowledged = []       # Numbers, in order.
-        self.acknowledged_at = {}    # Number: time.
+        self.prefix = f"/w{next(Clients.started)}/"
+        self.acknowledged = []  # Numbers, in order.
+        self.acknowledged_at = {}  # Number: time.
         self.attempted = -1
-        self.errors = {}             # Text of what clients were told: count.
-        self.faults = []             # Laws that were broken.
+        self.errors = {}  # Text of what clients were told: count.
+        self.faults = []  # Laws that were broken.
         self.reads = 0
-        self.gaps = []               # Seconds between two reads that succeeded, above a tenth.
-        self.stopping = threading.Event()
-        self.threads = [threading.Thread(target=run, daemon=True)
-                        for run in (self.write, self.read)]
+        self.gaps = []  # Seconds between two reads that succeeded, above a tenth.
+        self.last_read = None
+        self.load = None
         self.watcher = None
         self.heard = []
 
     def __enter__(self):
         self.watcher = subprocess.Popen(
-            [KVCTL, f"--endpoints={self.endpoint}", "watch", self.prefix, "--prefix",
-             f"--rev={self.revision() + 1}", "-w", "json"], stdout=subprocess.PIPE, stderr=subprocess.PIPE, text=True)
-        self.threads.append(threading.Thread(target=self.listen, daemon=True))
-        for thread in self.threads:
-            thread.start()
+            [
+                KVCTL,
+                f"--endpoints={self.endpoint}",
+                "watch",
+                self.prefix,
+                "--prefix",
+                f"--rev={self.revision() + 1}",
+                "-w",
+                "json",
+            ],
+            stdout=subprocess.PIPE,
+            stderr=subprocess.PIPE,
+            text=True,
+        )
+        threading.Thread(target=self.listen, daemon=True).start()
+        self.last_read = time.monotonic()
+        self.load = Load(self.write, self.read)
         return self
 
     def revision(self):
@@ -65,36 +78,32 @@ class Load:
         text = text.split("rpc error: ")[-1]
         self.errors[text] = self.errors.get(text, 0) + 1
         # Where nobody answers, errors come at once; new processes without end would slow the pods.
-        self.stopping.wait(0.2)
+        time.sleep(0.2)
 
-    def write(self):
-        while not self.stopping.is_set():
-            number = self.attempted + 1
-            self.attempted = number
-            result = kvctl(self.endpoint, "put", f"{self.prefix}{number:08}", str(number))
-            if result.returncode == 0:
-                self.acknowledged_at[number] = time.monotonic()
-                self.acknowledged.append(number)
-            else:
-                self.note(result)
+    def write(self, _step):
+        number = self.attempted + 1
+        self.attempted = number
+        result = kvctl(self.endpoint, "put", f"{self.prefix}{number:08}", str(number))
+        if result.returncode == 0:
+            self.acknowledged_at[number] = time.monotonic()
+            self.acknowledged.append(number)
+        else:
+            self.note(result)
 
-    def read(self):
-        last_good = time.monotonic()
-        while not self.stopping.is_set():
-            least = self.acknowledged[-1] if self.acknowledged else -1
-            result = kvctl(self.endpoint, "get", self.prefix, "--prefix", "--limit=1", "--order=DESCEND",
-                           "--keys-only")
-            if result.returncode != 0:
-                self.note(result)
-                continue
-            now = time.monotonic()
-            if now - last_good > 0.1:
-                self.gaps.append(now - last_good)
-            last_good = now
-            self.reads += 1
-            seen = int(result.stdout.split("/")[-1]) if result.stdout.strip() else -1
-            if not least <= seen <= self.attempted:
-                self.faults.append(f"a read saw {seen} when {least} was acknowledged")
+    def read(self, _step):
+        least = self.acknowledged[-1] if self.acknowledged else -1
+        result = kvctl(self.endpoint, "get", self.prefix, "--prefix", "--limit=1", "--order=DESCEND", "--keys-only")
+        if result.returncode != 0:
+            self.note(result)
+            return
+        now = time.monotonic()
+        if now - self.last_read > 0.1:
+            self.gaps.append(now - self.last_read)
+        self.last_read = now
+        self.reads += 1
+        seen = int(result.stdout.split("/")[-1]) if result.stdout.strip() else -1
+        if not least <= seen <= self.attempted:
+            self.faults.append(f"a read saw {seen} when {least} was acknowledged")
 
     def listen(self):
         for line in self.watcher.stdout:
@@ -103,9 +112,8 @@ class Load:
                 self.heard.append((event["kv"]["mod_revision"], int(key.split("/")[-1])))
 
     def __exit__(self, kind, *_):
-        self.stopping.set()
-        for thread in self.threads[:2]:
-            thread.join()
+        self.load.stop()
+        self.faults += map(repr, self.load.failures)
         if kind is None and self.judged:
             self.judge()
         self.watcher.terminate()
@@ -126,14 +134,18 @@ class Load:
         while len(self.heard) < len(wanted) and time.monotonic() < deadline:
             time.sleep(0.1)
         if self.heard != wanted:
-            self.faults.append(f"the watcher heard {len(self.heard)} events, in another order or "
-                               f"number than the {len(wanted)} that there were")
+            self.faults.append(
+                f"the watcher heard {len(self.heard)} events, in another order or "
+                f"number than the {len(wanted)} that there were"
+            )
 
     def report(self):
         gaps = sum(gap - 0.1 for gap in self.gaps)
         told = "; ".join(f"{count}x {text}" for text, count in sorted(self.errors.items()))
-        return (f"{len(self.acknowledged)} writes, {self.reads} reads, gaps {gaps:.1f} s in all"
-                f" (longest {max(self.gaps, default=0):.1f} s), errors: {told or 'none'}")
+        return (
+            f"{len(self.acknowledged)} writes, {self.reads} reads, gaps {gaps:.1f} s in all"
+            f" (longest {max(self.gaps, default=0):.1f} s), errors: {told or 'none'}"
+        )
 
 
 class Pressure:
@@ -152,8 +164,10 @@ class Pressure:
         self.rounds = 0
         self.running = set()
         self.stopping = threading.Event()
-        self.threads = [threading.Thread(target=self.repeat, args=(action,), daemon=True)
-                        for action in (self.put, *[self.get] * self.READERS)]
+        self.threads = [
+            threading.Thread(target=self.repeat, args=(action,), daemon=True)
+            for action in (self.put, *[self.get] * self.READERS)
+        ]
 
     def __enter__(self):
         self.file = tempfile.NamedTemporaryFile("w")
@@ -162,9 +176,14 @@ class Pressure:
             key = base64.b64encode(f"/big/{number:07}".encode()).decode()
             self.file.write(json.dumps({"key": key, "value": value}) + "\n")
         self.file.flush()
-        self.watchers = [subprocess.Popen(
-            [KVCTL, f"--endpoints={self.endpoint}", "watch", "/big/", "--prefix"],
-            stdout=subprocess.PIPE, stderr=subprocess.DEVNULL) for _ in range(self.WATCHERS)]
+        self.watchers = [
+            subprocess.Popen(
+                [KVCTL, f"--endpoints={self.endpoint}", "watch", "/big/", "--prefix"],
+                stdout=subprocess.PIPE,
+                stderr=subprocess.DEVNULL,
+            )
+            for _ in range(self.WATCHERS)
+        ]
         for thread in self.threads:
             thread.start()
         return self
@@ -185,8 +204,12 @@ class Pressure:
                 self.stopping.wait(0.5)  # Nobody answers, perhaps.
 
     def call(self, *arguments, stdin=subprocess.DEVNULL):
-        process = subprocess.Popen([KVCTL, f"--endpoints={self.endpoint}", *arguments], stdin=stdin,
-                                   stdout=subprocess.DEVNULL, stderr=subprocess.DEVNULL)
+        process = subprocess.Popen(
+            [KVCTL, f"--endpoints={self.endpoint}", *arguments],
+            stdin=stdin,
+            stdout=subprocess.DEVNULL,
+            stderr=subprocess.DEVNULL,
+        )
         self.running.add(process)
         try:
             return process.wait() == 0

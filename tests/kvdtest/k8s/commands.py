@@ -1,25 +1,15 @@
-"""What all scenarios use: running commands, waiting, and the ways to end."""
+"""Runs commands, and waits for a Kubernetes cluster."""
 
 import json
 import subprocess
 import time
 
-PATIENCE = 300  # Seconds; a bound of the test, not a measure.
-
-
-class Skipped(Exception):
-    pass
-
-
-class Failed(Exception):
-    pass
+TIMEOUT = 300  # Seconds; a bound of the test, not a measure.
 
 
 def sh(*command, check=True, stdin=None):
-    result = subprocess.run([str(part) for part in command], input=stdin, capture_output=True,
-                            text=True)
-    if check and result.returncode != 0:
-        raise Failed(f"{' '.join(str(part) for part in command)}: {result.stderr.strip()}")
+    result = subprocess.run([str(part) for part in command], input=stdin, capture_output=True, text=True)
+    assert not (check and result.returncode != 0), f"{' '.join(str(part) for part in command)}: {result.stderr.strip()}"
     return result
 
 
@@ -27,12 +17,13 @@ def kubectl_json(*arguments):
     return json.loads(sh("kubectl", *arguments, "-o", "json").stdout)
 
 
-def await_condition(what, condition, patience=PATIENCE):
-    deadline = time.monotonic() + patience
+def await_condition(what, condition, timeout=TIMEOUT):
+    """Waits until `condition` returns True. Any other value describes the state for the error."""
+    deadline = time.monotonic() + timeout
     last = None
     while time.monotonic() < deadline:
         last = condition()
         if last is True:
             return
         time.sleep(0.5)
-    raise Failed(f"waited {patience} s in vain for {what}: {last}")
+    raise AssertionError(f"waited {timeout} s in vain for {what}: {last}")

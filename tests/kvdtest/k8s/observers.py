@@ -4,16 +4,12 @@ import contextlib
 import json
 import re
 import subprocess
-import sys
 import urllib.request
 
 import yaml
 
-from commands import Failed, Skipped, await_condition, sh
-from load import ROOT
-
-sys.path.append(str(ROOT / "tests/monitoring"))
-from prometheus import Prometheus, program  # noqa: E402
+from kvdtest.k8s.commands import await_condition, sh
+from kvdtest.prometheus import Prometheus
 
 
 def get(url):
@@ -26,8 +22,9 @@ def console(release):
     """Follows the chart's notes, but with free local ports. Yields the URL of the admin port's page."""
     notes = sh(release.helm, "get", "notes", "kvd", "-n", release.namespace).stdout
     command = re.search(r"kubectl .* port-forward .*", notes)[0].split()
-    with subprocess.Popen([f":{word}" if word.isdigit() else word for word in command],
-                          stdout=subprocess.PIPE, text=True) as forward:
+    with subprocess.Popen(
+        [f":{word}" if word.isdigit() else word for word in command], stdout=subprocess.PIPE, text=True
+    ) as forward:
         try:
             for line in forward.stdout:
                 if ports := re.search(r"(127.0.0.1:\d+) -> (\d+)", line):
@@ -36,8 +33,7 @@ def console(release):
                     break
             client, admin = re.findall(r"http://127\S+", notes)
             for url in client, admin:
-                if "<html" not in get(url):
-                    raise Failed(f"{url} is not the console")
+                assert "<html" in get(url), f"{url} is not the console"
             yield admin
         finally:
             forward.kill()
@@ -52,6 +48,7 @@ def await_console(url, down):
         problems[:] = [problem["summary"] for problem in status.get("problems", [])]
         names = [member["name"] for member in status["members"] if member["role"] == "DOWN"]
         return (names == down and bool(problems) == bool(down)) or (names, problems)
+
     await_condition(f"the console to show {down or 'no member'} as down", shown)
     return problems
 
@@ -61,27 +58,45 @@ class ChartAlerts(Prometheus):
     targets as the operator does for the chart's ServiceMonitor."""
 
     def __init__(self, release, chart):
-        if not program("prometheus"):
-            raise Skipped("prometheus not found; ./dev test unpacks it")
-        rules = sh(release.helm, "template", "kvd", chart, "-n", release.namespace, "--kube-version=1.34.0",
-                   "--set=metrics.serviceMonitor.enabled=true,metrics.prometheusRule.enabled=true",
-                   "--show-only=templates/prometheusrule.yaml").stdout
-        super().__init__([{"job_name": "kvd-peer", "scrape_interval": "5s",
-                           "file_sd_configs": [{"files": ["targets.json"]}]}], yaml.safe_load(rules)["spec"]["groups"])
+        rules = sh(
+            release.helm,
+            "template",
+            "kvd",
+            chart,
+            "-n",
+            release.namespace,
+            "--kube-version=1.34.0",
+            "--set=metrics.serviceMonitor.enabled=true,metrics.prometheusRule.enabled=true",
+            "--show-only=templates/prometheusrule.yaml",
+        ).stdout
+        super().__init__(
+            [{"job_name": "kvd-peer", "scrape_interval": "5s", "file_sd_configs": [{"files": ["targets.json"]}]}],
+            yaml.safe_load(rules)["spec"]["groups"],
+        )
         self.release = release
 
     def discover(self):
         slices = self.release.get("endpointslices", "-l", "kubernetes.io/service-name=kvd-peer")["items"]
-        (self.folder / "new").write_text(json.dumps([
-            {"targets": [f"{endpoint['addresses'][0]}:2381"],
-             "labels": {"namespace": self.release.namespace, "instance": endpoint["targetRef"]["name"]}}
-            for one in slices for endpoint in one["endpoints"] or []]))
+        (self.folder / "new").write_text(
+            json.dumps(
+                [
+                    {
+                        "targets": [f"{endpoint['addresses'][0]}:2381"],
+                        "labels": {"namespace": self.release.namespace, "instance": endpoint["targetRef"]["name"]},
+                    }
+                    for one in slices
+                    for endpoint in one["endpoints"] or []
+                ]
+            )
+        )
         (self.folder / "new").replace(self.folder / "targets.json")
 
     def await_states(self, **wanted):
         """Waits until exactly these alerts are active. Alerts about speed depend on the machine, and do not count."""
+
         def reached():
             self.discover()
             states = {name: alert["state"] for name, alert in self.alerts().items() if "Slow" not in name}
             return (states == wanted and bool(self.query("up == 1"))) or states
-        await_condition(f"the alerts {wanted}", reached, patience=600)
+
+        await_condition(f"the alerts {wanted}", reached, timeout=600)

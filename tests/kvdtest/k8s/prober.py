@@ -6,41 +6,41 @@ import struct
 import threading
 import time
 
-INTERVAL = 0.02  # Seconds between two questions.
-PATIENCE = 1.0   # After which a question counts as lost; the next goes over a new connection.
-ALLOWED = 0.1    # A gap up to this is none.
+from kvdtest.grpc_client import (
+    ACK,
+    DATA,
+    END_HEADERS,
+    END_STREAM,
+    GOAWAY,
+    HEADERS,
+    PING,
+    PREFACE,
+    RST_STREAM,
+    SETTINGS,
+    WINDOW_UPDATE,
+    envelope,
+    frame,
+    request_headers,
+)
+from kvdtest.protos import etcd, pool
 
-# HTTP/2 as far as one unary call at a time needs it (RFC 9113, RFC 7541).
-PREFACE = b"PRI * HTTP/2.0\r\n\r\nSM\r\n\r\n"
-DATA, HEADERS, RESET, SETTINGS, PING, GO_AWAY, WINDOW_UPDATE = 0, 1, 3, 4, 6, 7, 8
-END_STREAM, END_HEADERS, ACKNOWLEDGED = 1, 4, 1
-PATH = b"/etcdserverpb.KV/Range"
-REQUEST = b"\x0a\x05probe"  # RangeRequest{key: "probe"}
+INTERVAL = 0.02  # Seconds between two questions.
+PROBE_TIMEOUT = 1.0  # After which a question counts as lost; the next goes over a new connection.
+ALLOWED = 0.1  # A gap up to this is none.
 
 
 class Broken(Exception):
     pass
 
 
-def frame(kind, flags, stream, payload):
-    return struct.pack(">I", len(payload))[1:] + struct.pack(">BBI", kind, flags, stream) + payload
-
-
-def literal(prefix, value):
-    return prefix + bytes([len(value)]) + value
-
-
 class Connection:
     def __init__(self, endpoint):
         host, port = endpoint.rsplit(":", 1)
-        self.socket = socket.create_connection((host, int(port)), timeout=PATIENCE)
+        self.socket = socket.create_connection((host, int(port)), timeout=PROBE_TIMEOUT)
         self.socket.setsockopt(socket.IPPROTO_TCP, socket.TCP_NODELAY, 1)
         self.rest = b""
         self.stream = -1
-        # :method POST, :scheme http, :path, :authority, content-type, te; none of them indexed anew.
-        self.headers = (b"\x83\x86" + literal(b"\x04", PATH) + literal(b"\x01", endpoint.encode()) +
-                        literal(b"\x0f\x10", b"application/grpc") +
-                        literal(literal(b"\x00", b"te"), b"trailers"))
+        self.headers = request_headers("/etcdserverpb.KV/Range", endpoint)
         self.socket.sendall(PREFACE + frame(SETTINGS, 0, 0, b""))
 
     def close(self):
@@ -49,24 +49,25 @@ class Connection:
     def ask(self):
         """Broken: there was no answer, or an error."""
         self.stream += 2
-        message = struct.pack(">BI", 0, len(REQUEST)) + REQUEST
-        self.socket.sendall(frame(HEADERS, END_HEADERS, self.stream, self.headers) +
-                            frame(DATA, END_STREAM, self.stream, message))
-        deadline = time.monotonic() + PATIENCE
+        message = envelope(etcd.RangeRequest(key="probe"))
+        self.socket.sendall(
+            frame(HEADERS, END_HEADERS, self.stream, self.headers) + frame(DATA, END_STREAM, self.stream, message)
+        )
+        deadline = time.monotonic() + PROBE_TIMEOUT
         answered = leaving = False
         while True:
             kind, flags, stream, payload = self.read(deadline)
-            if kind == SETTINGS and not flags & ACKNOWLEDGED:
-                self.socket.sendall(frame(SETTINGS, ACKNOWLEDGED, 0, b""))
-            elif kind == PING and not flags & ACKNOWLEDGED:
-                self.socket.sendall(frame(PING, ACKNOWLEDGED, 0, payload))
-            elif kind == GO_AWAY:
+            if kind == SETTINGS and not flags & ACK:
+                self.socket.sendall(frame(SETTINGS, ACK, 0, b""))
+            elif kind == PING and not flags & ACK:
+                self.socket.sendall(frame(PING, ACK, 0, payload))
+            elif kind == GOAWAY:
                 leaving = True
             elif stream == self.stream:
                 if kind == DATA and payload:
                     answered = True
                     self.socket.sendall(frame(WINDOW_UPDATE, 0, 0, struct.pack(">I", len(payload))))
-                if kind == RESET or (flags & END_STREAM and not answered):
+                if kind == RST_STREAM or (flags & END_STREAM and not answered):
                     raise Broken("refused")  # Trailers without a message are an error.
                 if kind in (DATA, HEADERS) and flags & END_STREAM:
                     return leaving
@@ -75,7 +76,7 @@ class Connection:
         head = self.take(9, deadline)
         length = int.from_bytes(head[:3], "big")
         kind, flags, stream = struct.unpack(">BBI", head[3:])
-        return kind, flags, stream & 0x7fffffff, self.take(length, deadline)
+        return kind, flags, stream & 0x7FFFFFFF, self.take(length, deadline)
 
     def take(self, count, deadline):
         while len(self.rest) < count:
@@ -103,6 +104,7 @@ class Prober:
         self.thread = threading.Thread(target=self.run, daemon=True)
 
     def __enter__(self):
+        pool()  # Loading the messages must not count as a gap.
         self.thread.start()
         return self
 
@@ -142,5 +144,7 @@ class Prober:
 
     def report(self):
         told = "; ".join(f"{count}x {text}" for text, count in sorted(self.errors.items()))
-        return (f"{self.answers} probes answered, gaps {self.silence():.2f} s in all (longest "
-                f"{max(self.gaps, default=0):.2f} s), errors: {told or 'none'}")
+        return (
+            f"{self.answers} probes answered, gaps {self.silence():.2f} s in all (longest "
+            f"{max(self.gaps, default=0):.2f} s), errors: {told or 'none'}"
+        )

@@ -8,17 +8,17 @@ test may install are downloaded before.
 import contextlib
 import os
 import pathlib
+import platform
 import shutil
 import signal
 import subprocess
-import sys
 import tempfile
 import time
 
-ROOT = pathlib.Path(__file__).resolve().parent.parent.parent
-sys.path.insert(0, str(ROOT / "tests/e2e"))
-from cluster import await_condition  # noqa: E402
-from skipping import skip_all  # noqa: E402
+import pytest
+
+from kvdtest.cluster import await_condition
+from kvdtest.environment import ROOT
 
 DIST = ROOT / "build/dist"
 HOSTS = ("host1", "host2", "host3")
@@ -28,18 +28,24 @@ SERVER = "systemd-sysv dbus iproute2 openssh-server openssl procps"
 # What the pages install.
 DOWNLOADS = "etcd-client etcd-server man-db patroni python3-etcd postgresql"
 
-if os.geteuid() != 0:
-    skip_all("needs root, to start machines")
-if not (DIST / "SHA256SUMS").exists():
-    skip_all("build/dist has no release; run ./dev test package")
-DEB = next(DIST.glob("*.deb"))
+DEB = next(DIST.glob("*.deb"), None)
+# The markers of each test that needs these machines.
+MARKERS = [
+    pytest.mark.long,
+    pytest.mark.package,
+    pytest.mark.xdist_group("machines"),
+    pytest.mark.skipif(os.geteuid() != 0, reason="needs root, to start machines"),
+    pytest.mark.skipif(not (DIST / "SHA256SUMS").exists(), reason="build/dist has no release; run ./dev package"),
+]
 # The package needs the libraries of the Debian release on which it was made.
-RELEASE = subprocess.check_output(". /etc/os-release; echo $VERSION_CODENAME", shell=True, text=True).strip()
+RELEASE = platform.freedesktop_os_release().get("VERSION_CODENAME")
 
 
 def run(*command, check=True):
     """Returns what the command has printed. With check=False, returns None if it fails."""
-    done = subprocess.run(command, stdin=subprocess.DEVNULL, stdout=subprocess.PIPE, stderr=subprocess.STDOUT, text=True)
+    done = subprocess.run(
+        command, stdin=subprocess.DEVNULL, stdout=subprocess.PIPE, stderr=subprocess.STDOUT, text=True
+    )
     if check and done.returncode != 0:
         raise AssertionError(f"{command[-1]}\nfailed with status {done.returncode}:\n{done.stdout}")
     return done.stdout if done.returncode == 0 else None
@@ -47,8 +53,22 @@ def run(*command, check=True):
 
 def in_folder(folder, script):
     """Runs a script in the Debian in `folder`, without a boot, and with the network of this machine."""
-    return run("unshare", "--mount", "--pid", "--fork", "--kill-child", f"--root={folder}", "--mount-proc",
-               "env", "-i", f"PATH={PATH}", "DEBIAN_FRONTEND=noninteractive", "sh", "-ec", script)
+    return run(
+        "unshare",
+        "--mount",
+        "--pid",
+        "--fork",
+        "--kill-child",
+        f"--root={folder}",
+        "--mount-proc",
+        "env",
+        "-i",
+        f"PATH={PATH}",
+        "DEBIAN_FRONTEND=noninteractive",
+        "sh",
+        "-ec",
+        script,
+    )
 
 
 def debian(release):
@@ -58,9 +78,12 @@ def debian(release):
         shutil.rmtree(new, ignore_errors=True)
         run(ROOT / "tests/bare-debian", release, new)
         (new / "etc/apt/apt.conf.d/tests").write_text('APT::Get::Assume-Yes "true"; APT::Install-Recommends "false";')
-        in_folder(new, f"""apt-get update; apt-get install {SERVER}
+        in_folder(
+            new,
+            f"""apt-get update; apt-get install {SERVER}
             ssh-keygen -q -t ed25519 -N '' -f /root/.ssh/id_ed25519; cp /root/.ssh/id_ed25519.pub /root/.ssh/authorized_keys
-            echo "* $(cat /etc/ssh/ssh_host_ed25519_key.pub)" > /root/.ssh/known_hosts""")
+            echo "* $(cat /etc/ssh/ssh_host_ed25519_key.pub)" > /root/.ssh/known_hosts""",
+        )
         new.rename(folder)
     if release == RELEASE:
         shutil.copy(DEB, folder / "tmp")
@@ -75,12 +98,21 @@ class Machine:
         self.disk, self.process, self.init = self.folder / "disk", None, None
         for part in "disk", "upper", "work":
             (self.folder / part).mkdir()
-        run("mount", "-t", "overlay", "overlay", "-o",
-            f"lowerdir={network.debian},upperdir={self.folder}/upper,workdir={self.folder}/work", self.disk)
+        run(
+            "mount",
+            "-t",
+            "overlay",
+            "overlay",
+            "-o",
+            f"lowerdir={network.debian},upperdir={self.folder}/upper,workdir={self.folder}/work",
+            self.disk,
+        )
         (self.disk / "etc/hostname").write_text(name + "\n")
         # As Debian's installer writes it: the machine's own name is a loopback address.
-        (self.disk / "etc/hosts").write_text("127.0.0.1 localhost\n" + "".join(
-            f"{'127.0.1.1' if host == name else network.address(host)} {host}\n" for host in HOSTS))
+        (self.disk / "etc/hosts").write_text(
+            "127.0.0.1 localhost\n"
+            + "".join(f"{'127.0.1.1' if host == name else network.address(host)} {host}\n" for host in HOSTS)
+        )
         for file in DIST.iterdir():
             shutil.copy(file, self.disk / "root")
 
@@ -89,27 +121,63 @@ class Machine:
         enter = "".join(f"mkdir -p {group}; echo $$ > {group}/cgroup.procs; " for group in self.cgroups())
         with open(self.folder / "console", "ab") as console:
             self.process = subprocess.Popen(
-                ["sh", "-ec", enter + 'exec "$@"', "sh", "systemd-nspawn", "--boot", "--register=no", "--keep-unit",
-                 "--console=pipe", "--resolv-conf=off", "--link-journal=no", f"--directory={self.disk}",
-                 f"--machine={self.network.namespace(self.name)}", f"--hostname={self.name}",
-                 f"--network-namespace-path=/run/netns/{self.network.namespace(self.name)}"],
-                stdin=subprocess.DEVNULL, stdout=console, stderr=console)
+                [
+                    "sh",
+                    "-ec",
+                    enter + 'exec "$@"',
+                    "sh",
+                    "systemd-nspawn",
+                    "--boot",
+                    "--register=no",
+                    "--keep-unit",
+                    "--console=pipe",
+                    "--resolv-conf=off",
+                    "--link-journal=no",
+                    f"--directory={self.disk}",
+                    f"--machine={self.network.namespace(self.name)}",
+                    f"--hostname={self.name}",
+                    f"--network-namespace-path=/run/netns/{self.network.namespace(self.name)}",
+                ],
+                stdin=subprocess.DEVNULL,
+                stdout=console,
+                stderr=console,
+            )
 
         def booted():
             assert self.process.poll() is None, (self.folder / "console").read_text()
             self.init = pathlib.Path(f"/proc/{self.process.pid}/task/{self.process.pid}/children").read_text().strip()
             return self.init and self.run("systemctl is-active ssh", check=False)
+
         await_condition(f"{self.name} to boot", booted)
 
     def cgroups(self):
         top = pathlib.Path("/sys/fs/cgroup")
-        return [each / f"kvd-{self.folder.name}" for each in (top, top / "systemd", top / "unified")
-                if (each / "cgroup.procs").exists()]
+        return [
+            each / f"kvd-{self.folder.name}"
+            for each in (top, top / "systemd", top / "unified")
+            if (each / "cgroup.procs").exists()
+        ]
 
     def run(self, script, check=True):
         """Runs the script as root in its home. It ends at the first command that fails."""
-        return run("nsenter", f"--target={self.init}", "--all", "env", "-i", "--chdir=/root", "HOME=/root", f"PATH={PATH}",
-                   "LANG=C.UTF-8", "DEBIAN_FRONTEND=noninteractive", "bash", "-eo", "pipefail", "-c", script, check=check)
+        return run(
+            "nsenter",
+            f"--target={self.init}",
+            "--all",
+            "env",
+            "-i",
+            "--chdir=/root",
+            "HOME=/root",
+            f"PATH={PATH}",
+            "LANG=C.UTF-8",
+            "DEBIAN_FRONTEND=noninteractive",
+            "bash",
+            "-eo",
+            "pipefail",
+            "-c",
+            script,
+            check=check,
+        )
 
     def repeat(self, script):
         """Runs the script once a second, until it succeeds."""
@@ -154,7 +222,20 @@ class Network(contextlib.ExitStack):
         switch = ("ip", "-n", self.namespace("switch"), "link")
         run(*switch, "add", "switch", "up", "type", "bridge")
         for host in HOSTS:
-            run(*switch, "add", host, "up", "master", "switch", "type", "veth", "peer", "eth0", "netns", self.namespace(host))
+            run(
+                *switch,
+                "add",
+                host,
+                "up",
+                "master",
+                "switch",
+                "type",
+                "veth",
+                "peer",
+                "eth0",
+                "netns",
+                self.namespace(host),
+            )
             run("ip", "-n", self.namespace(host), "address", "add", self.address(host) + "/24", "dev", "eth0")
             for link in "lo", "eth0":
                 run("ip", "-n", self.namespace(host), "link", "set", link, "up")

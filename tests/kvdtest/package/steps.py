@@ -2,9 +2,8 @@
 
 import json
 
-from machines import DEB, HOSTS
-
-from printed import blocks  # machines has added its folder to the path.
+from kvdtest.package.machines import DEB, HOSTS
+from kvdtest.printed import blocks
 
 
 def commands(heading, page="docs/install.md"):

@@ -1,41 +1,77 @@
 """Checks the objects of the chart and of k8s/ against the schemas of Kubernetes."""
 
+import json
+import os
+import pathlib
+import shutil
 import subprocess
-import unittest
 
-from cases import CASES
-from helm import PEERS, ROOT, Helm, skip, tool
+import pytest
 
+from kvdtest.chart.cases import CASES
+from kvdtest.chart.helm import template
+from kvdtest.environment import ROOT
+
+pytestmark = [pytest.mark.needs("helm", "kubeconform"), pytest.mark.xdist_group("schemas")]
+
+# This Go module has the OpenAPI definitions of Kubernetes.
+KUBERNETES = "k8s.io/kubernetes@v1.37.2"
 # Kinds that are not part of Kubernetes, so there is no schema for them.
 FOREIGN = "ServiceMonitor,PodMonitor,PrometheusRule,Certificate,Kustomization"
 
 
-class FieldsTest(unittest.TestCase):
-    def conform(self, text):
-        schemas = (f"{PEERS}/schemas/standalone{{{{.StrictSuffix}}}}/"
-                   "{{.ResourceKind}}{{.KindSuffix}}.json")
-        result = subprocess.run(
-            [KUBECONFORM, "-strict", "-summary", "-skip", FOREIGN, "-schema-location", schemas],
-            input=text, capture_output=True, text=True)
-        self.assertEqual(result.returncode, 0, result.stdout + result.stderr)
-
-    def test_of_the_chart(self):
-        for case, (values, files) in CASES.items():
-            with self.subTest(case):
-                self.conform(Helm(HELM).template(values, files=files))
-
-    def test_of_the_plain_manifests(self):
-        paths = sorted((ROOT / "k8s").glob("*/*.yaml"))
-        self.assertTrue(paths)
-        for path in paths:
-            with self.subTest(path):
-                self.conform(path.read_text())
+def download_definitions(folder):
+    if not shutil.which("go"):
+        pytest.skip("no schemas of Kubernetes, because go is not in PATH")
+    # If go is too old to compile the module, it fails, but only after the download.
+    done = subprocess.run(
+        ["go", "mod", "download", "-json", KUBERNETES],
+        cwd=folder,
+        env=os.environ | {"GOTOOLCHAIN": "local"},
+        capture_output=True,
+        text=True,
+    )
+    if not (source := json.loads(done.stdout or "{}").get("Dir")):
+        pytest.skip(f"no schemas of Kubernetes: {done.stdout}{done.stderr}")
+    return json.loads(pathlib.Path(source, "api/openapi-spec/swagger.json").read_text())["definitions"]
 
 
-HELM = tool("helm")
-KUBECONFORM = tool("kubeconform")
-if HELM is None or KUBECONFORM is None or not (PEERS / "schemas").exists():
-    skip("fields are not checked against Kubernetes' schemas: no helm, kubeconform or schemas")
+@pytest.fixture(scope="module")
+def schemas(tmp_path_factory):
+    """Writes a schema for each kind, which refuses unknown fields. Returns their location for kubeconform."""
+    folder = tmp_path_factory.mktemp("schemas")
+    definitions = download_definitions(folder)
+    definitions["io.k8s.apimachinery.pkg.util.intstr.IntOrString"] = {"type": ["string", "integer"]}
+    definitions["io.k8s.apimachinery.pkg.api.resource.Quantity"] = {"type": ["string", "number"]}
+    for name, definition in definitions.items():
+        if "properties" in definition:
+            definition["additionalProperties"] = False
+        text = json.dumps(definition).replace("#/definitions/", f"{folder.as_uri()}/")
+        (folder / name).write_text(text)
+        for each in definition.get("x-kubernetes-group-version-kind", []):
+            parts = each["kind"].lower(), each["group"].split(".")[0], each["version"]
+            (folder / f"{'-'.join(filter(None, parts))}.json").write_text(text)
+    return folder / "{{.ResourceKind}}{{.KindSuffix}}.json"
 
-if __name__ == "__main__":
-    unittest.main(verbosity=2)
+
+def conform(schemas, text):
+    command = ["kubeconform", "-strict", "-summary", "-skip", FOREIGN, "-schema-location", schemas]
+    result = subprocess.run(command, input=text, capture_output=True, text=True)
+    assert result.returncode == 0, result.stdout + result.stderr
+
+
+@pytest.mark.parametrize("case", CASES)
+def test_the_fields_of_the_chart(schemas, case):
+    conform(schemas, template(*CASES[case]))
+
+
+def test_the_fields_of_the_plain_manifests(schemas):
+    paths = sorted((ROOT / "k8s").glob("*/*.yaml"))
+    assert paths
+    for path in paths:
+        conform(schemas, path.read_text())
+
+
+def test_a_misspelled_field_is_found(schemas):
+    with pytest.raises(AssertionError, match="mountPoint"):
+        conform(schemas, template().replace("mountPath:", "mountPoint:"))

@@ -1,56 +1,54 @@
 """Tests kvd as the store of a real kube-apiserver, and kills kvd's leader during the test. The
 API server connects with a client certificate.
-
-KUBE_BIN names the folder with kube-apiserver and kubectl. By default they are searched in a cache
-folder and in PATH. Without them the test prints the reason and exits with 77 (skipped).
 """
 
 import json
 import os
-import pathlib
 import secrets
-import shutil
 import subprocess
 import sys
-import tempfile
 
-HERE = pathlib.Path(__file__).resolve().parent
-sys.path.insert(0, str(HERE.parent / "e2e"))
+import pytest
 
-from cluster import Cluster, await_condition, free_ports, use_tls  # noqa: E402
-from skipping import skip_all  # noqa: E402
+from kvdtest.cluster import await_condition
+from kvdtest.ports import free_ports
 
-BIN = os.environ.get("KUBE_BIN", pathlib.Path.home() / ".cache/kvd-kube/bin")
-
-
-def tool(name):
-    return shutil.which(name, path=f"{BIN}{os.pathsep}{os.environ['PATH']}") or skip_all(
-        f"{name} not found; set KUBE_BIN to its folder")
+pytestmark = [pytest.mark.needs("kube-apiserver", "kubectl"), pytest.mark.usefixtures("tls")]
 
 
 class ApiServer:
     def __init__(self, endpoints, folder):
-        self.program, self.kubectl = tool("kube-apiserver"), tool("kubectl")
         self.folder = folder
         self.endpoints = ",".join(f"https://{endpoint}" for endpoint in endpoints.split(","))
         self.port = free_ports(1)[0]
         self.token = secrets.token_hex(16)
         (folder / "tokens").write_text(f'{self.token},admin,1,"system:masters"\n')
-        subprocess.run(["openssl", "genrsa", "-out", folder / "accounts.key", "2048"], check=True,
-                       capture_output=True)
+        subprocess.run(["openssl", "genrsa", "-out", folder / "accounts.key", "2048"], check=True, capture_output=True)
 
     def __enter__(self):
         key = self.folder / "accounts.key"
         with open(self.folder / "log", "ab") as log:
             self.process = subprocess.Popen(
-                [self.program, f"--etcd-servers={self.endpoints}", "--bind-address=127.0.0.1",
-                 f"--etcd-cafile={os.environ['KVCTL_CACERT']}", f"--etcd-certfile={os.environ['KVCTL_CERT']}",
-                 f"--etcd-keyfile={os.environ['KVCTL_KEY']}",
-                 f"--secure-port={self.port}", f"--cert-dir={self.folder / 'certificates'}",
-                 f"--token-auth-file={self.folder / 'tokens'}", "--authorization-mode=RBAC",
-                 "--service-account-issuer=https://kubernetes.default.svc", f"--service-account-key-file={key}",
-                 f"--service-account-signing-key-file={key}", "--service-cluster-ip-range=10.0.0.0/24",
-                 "--endpoint-reconciler-type=none"], stdout=log, stderr=log)
+                [
+                    "kube-apiserver",
+                    f"--etcd-servers={self.endpoints}",
+                    "--bind-address=127.0.0.1",
+                    f"--etcd-cafile={os.environ['KVCTL_CACERT']}",
+                    f"--etcd-certfile={os.environ['KVCTL_CERT']}",
+                    f"--etcd-keyfile={os.environ['KVCTL_KEY']}",
+                    f"--secure-port={self.port}",
+                    f"--cert-dir={self.folder / 'certificates'}",
+                    f"--token-auth-file={self.folder / 'tokens'}",
+                    "--authorization-mode=RBAC",
+                    "--service-account-issuer=https://kubernetes.default.svc",
+                    f"--service-account-key-file={key}",
+                    f"--service-account-signing-key-file={key}",
+                    "--service-cluster-ip-range=10.0.0.0/24",
+                    "--endpoint-reconciler-type=none",
+                ],
+                stdout=log,
+                stderr=log,
+            )
         await_condition("the API server to be ready", self.ready)
         return self
 
@@ -65,8 +63,14 @@ class ApiServer:
         return self.run("get", "--raw", "/readyz", check=False).stdout == "ok"
 
     def command(self, *arguments):
-        return [self.kubectl, f"--server=https://127.0.0.1:{self.port}", "--insecure-skip-tls-verify",
-                f"--token={self.token}", f"--cache-dir={self.folder / 'cache'}", *arguments]
+        return [
+            "kubectl",
+            f"--server=https://127.0.0.1:{self.port}",
+            "--insecure-skip-tls-verify",
+            f"--token={self.token}",
+            f"--cache-dir={self.folder / 'cache'}",
+            *arguments,
+        ]
 
     def run(self, *arguments, stdin=None, check=True):
         result = subprocess.run(self.command(*arguments), input=stdin, capture_output=True, text=True)
@@ -78,19 +82,29 @@ class ApiServer:
 
 
 def objects(numbers):
-    return json.dumps({"apiVersion": "v1", "kind": "List", "items": [
-        {"apiVersion": "v1", "kind": "ConfigMap", "data": {"value": "x" * 1000},
-         "metadata": {"name": f"c{n}", "namespace": "default", "labels": {"third": str(n % 3)}}}
-        for n in numbers]})
+    return json.dumps(
+        {
+            "apiVersion": "v1",
+            "kind": "List",
+            "items": [
+                {
+                    "apiVersion": "v1",
+                    "kind": "ConfigMap",
+                    "data": {"value": "x" * 1000},
+                    "metadata": {"name": f"c{n}", "namespace": "default", "labels": {"third": str(n % 3)}},
+                }
+                for n in numbers
+            ],
+        }
+    )
 
 
-def run(cluster, folder):
+def test_kube_apiserver_keeps_its_objects_when_the_leader_dies(cluster, folder):
     wanted = {f"configmap/c{n}" for n in range(400)}
     thirds = {f"configmap/c{n}" for n in range(0, 400, 3)}
     with ApiServer(cluster.endpoints, folder) as server:
         with open(folder / "heard", "w") as heard:
-            watcher = subprocess.Popen(server.command(
-                "get", "configmaps", "-o", "name", "--watch"), stdout=heard)
+            watcher = subprocess.Popen(server.command("get", "configmaps", "-o", "name", "--watch"), stdout=heard)
         try:
             server.run("create", "-f", "-", stdin=objects(range(200)))
             old = server.run("get", "configmap", "c1", "-o", "json").stdout
@@ -109,18 +123,12 @@ def run(cluster, folder):
 
             # The watcher prints a name for each event: creation, update, deletion.
             told = sorted([*wanted, "configmap/c1", *thirds])
-            await_condition("the watcher to receive each change exactly once", lambda: sorted(
-                name for name in (folder / "heard").read_text().split() if name in wanted) == told)
+            await_condition(
+                "the watcher to receive each change exactly once",
+                lambda: sorted(name for name in (folder / "heard").read_text().split() if name in wanted) == told,
+            )
         finally:
             watcher.kill()
             watcher.wait()
     with ApiServer(cluster.endpoints, folder) as server:
         assert server.names() & wanted == wanted - thirds, "a second API server finds other objects"
-
-
-if __name__ == "__main__":
-    tool("kube-apiserver"), tool("kubectl")
-    use_tls()
-    with tempfile.TemporaryDirectory(prefix="kvd-kubernetes-") as made, Cluster(3) as three:
-        run(three.start(), pathlib.Path(made))
-    print("kube-apiserver kept all objects while kvd's leader was killed")

@@ -1,13 +1,19 @@
-"""Drives the console in a real browser, against real members. See tests/e2e/cluster.py for how to run it."""
+"""Drives the console in a real browser, against real members."""
 
 import http.server
 import json
+import re
 import tempfile
 import threading
-import unittest
 
-from browser import NARROW, POD, WIDE, Browser, Client, b64
-from cluster import Cluster, await_condition, fetch
+import pytest
+
+from kvdtest.cluster import Cluster, await_condition, fetch
+from kvdtest.console import NARROW, POD, WIDE, Client
+from kvdtest.json_client import b64
+
+pytestmark = [pytest.mark.needs("chromium", "chromedriver"), pytest.mark.xdist_group("browser")]
+
 
 MARKUP = "<img src=x onerror=alert(1)>"
 
@@ -30,35 +36,46 @@ class PrefixProxy(http.server.BaseHTTPRequestHandler):
     do_GET = do_POST = forward
 
 
-class ConsoleTest(unittest.TestCase):
-    @classmethod
-    def setUpClass(cls):
-        cls.page = cls.enterClassContext(Browser())
+@pytest.fixture(scope="module")
+def browser():
+    pytest.importorskip("selenium")
+    from kvdtest.browser import Browser
+
+    with Browser() as chromium:
+        yield chromium
+
+
+class Console:
+    """The browser, and the cluster that it shows."""
+
+    def __init__(self, stack, browser):
+        self.stack = stack
+        self.page = browser
 
     def start(self, *flags, members=1):
         """Returns the browser, the first member and a client of it."""
-        self.cluster = self.enterContext(Cluster(members, ["--bcrypt-cost=4", *flags])).start()
-        self.addCleanup(self.page.get, "about:blank")
+        self.cluster = self.stack.enter_context(Cluster(members, ["--bcrypt-cost=4", *flags])).start()
+        self.stack.callback(self.page.get, "about:blank")
         member = self.cluster.members[0]
-        return self.page, member, self.enterContext(Client(member))
+        return self.page, member, self.stack.enter_context(Client(member))
 
-    def tearDown(self):
+    def check_at_end(self):
         self.check_page()
 
     def check_page(self):
         """Checks what must hold in every state."""
         page = self.page
         # The log has script errors and violations of the Content-Security-Policy. Failed requests are expected.
-        self.assertEqual([entry for entry in page.get_log("browser") if entry["source"] != "network"], [])
+        assert [entry for entry in page.get_log("browser") if entry["source"] != "network"] == []
         origins = page.evaluate("performance.getEntriesByType('resource').map(each => new URL(each.name).origin)")
-        self.assertLessEqual(set(origins), {page.evaluate("location.origin")})
-        self.assertEqual(page.texts("[onerror]"), [])
-        self.assertNotRegex(page.texts("body")[0], "undefined|NaN|object Object|[\u202e\x1b\ufffd]")
+        assert set(origins) <= {page.evaluate("location.origin")}
+        assert page.texts("[onerror]") == []
+        assert not re.search("undefined|NaN|object Object|[\u202e\x1b\ufffd]", page.texts("body")[0])
         for width in NARROW, WIDE:
             page.resize(width)
             too_wide = page.evaluate("""[...document.querySelectorAll('html, .card, div.scroll')]
-                .filter(each => each.scrollWidth > each.clientWidth).map(each => each.innerText.slice(0, 80))""")
-            self.assertEqual(too_wide, [], f"at {width} px")
+                    .filter(each => each.scrollWidth > each.clientWidth).map(each => each.innerText.slice(0, 80))""")
+            assert too_wide == [], f"at {width} px"
 
     def see_problems_of(self, member):
         def same():
@@ -70,281 +87,308 @@ class ConsoleTest(unittest.TestCase):
         await_condition("the page to show the member's problems", same)
         self.check_page()
 
-    def test_healthy_then_member_down_then_no_quorum_then_cut_off_and_back(self):
-        page, m1, _ = self.start(members=3)
-        _, m2, m3 = self.cluster.members
-        page.open(m1)
-        page.see(".verdict.good", "healthy", "3 of 3 voters up", "can lose 1 voter")
-        page.see(".member", "Leader", "Version", "Lag", "Memory", "Disk")
-        page.see(".backup", "Continuous backup is off")
-        page.see(".chart canvas")
-        self.check_page()
 
-        m3.kill()
-        page.see(".verdict.warning", "m3 is down", "2 of 3 voters up", "no spare voter")
-        page.see(".member.critical", "m3", "Down")
-        self.see_problems_of(m1)
+@pytest.fixture
+def console(stack, browser):
+    console = Console(stack, browser)
+    yield console
+    console.check_at_end()
 
-        m2.kill()
-        page.refresh()
-        page.see(".verdict.critical", "1 of 3 voters up", "The quorum is lost")
-        self.see_problems_of(m1)
 
-        m1.kill()
-        page.see("[role=alert]", "cut off", "The data below is from")
-        page.see(".stale .member", "m1")
-        self.check_page()
+def test_healthy_then_member_down_then_no_quorum_then_cut_off_and_back(console):
+    page, m1, _ = console.start(members=3)
+    _, m2, m3 = console.cluster.members
+    page.open(m1)
+    page.see(".verdict.good", "healthy", "3 of 3 voters up", "can lose 1 voter")
+    page.see(".member", "Leader", "Version", "Lag", "Memory", "Disk")
+    page.see(".backup", "Continuous backup is off")
+    page.see(".chart canvas")
+    console.check_page()
 
-        self.cluster.start()
-        page.see(".verdict.good", "healthy")
-        self.assertEqual(page.texts("[role=alert], .stale"), [])
+    m3.kill()
+    page.see(".verdict.warning", "m3 is down", "2 of 3 voters up", "no spare voter")
+    page.see(".member.critical", "m3", "Down")
+    console.see_problems_of(m1)
 
-    def test_backup(self):
-        folder = self.enterContext(tempfile.TemporaryDirectory())
-        page, member, client = self.start(f"--backup-url=file://{folder}", "--backup-interval=100ms")
-        revision = client.put("greeting")
-        page.open(member)
-        page.see(".backup", "Not encrypted", f"Z, revision {revision} Back to 2", "in the backup All Uploader m1",
-                 "Last verification 2")
+    m2.kill()
+    page.refresh()
+    page.see(".verdict.critical", "1 of 3 voters up", "The quorum is lost")
+    console.see_problems_of(m1)
 
-    def test_alarm(self):
-        page, member, client = self.start("--quota-backend-bytes=100000")
-        await_condition("a full store", lambda: b"space exceeded" in client.ask(
-            "/v3/kv/put", {"key": b64("k"), "value": b64("x" * 30000)}).read())
-        page.open(member)
-        page.see(".verdict.critical", "NOSPACE")
-        page.see(".member", "Alarm NOSPACE")
-        self.see_problems_of(member)
+    m1.kill()
+    page.see("[role=alert]", "cut off", "The data below is from")
+    page.see(".stale .member", "m1")
+    console.check_page()
 
-    def test_the_admin_port_offers_only_the_cluster(self):
-        page, member, _ = self.start()
-        page.get(f"http://127.0.0.1:{member.admin_port}/#/keys")
-        page.see(".member", "m1")
-        page.see("footer", f"http://{member.endpoint}/ui/")
-        self.assertEqual(page.texts("header nav a"), ["Cluster"])
+    console.cluster.start()
+    page.see(".verdict.good", "healthy")
+    assert page.texts("[role=alert], .stale") == []
 
-    def test_without_the_json_api(self):
-        page, member, _ = self.start("--enable-grpc-gateway=false")
-        page.open(member, "keys")
-        page.see("main", "The JSON API is off")
 
-    def test_behind_a_proxy_with_a_path_prefix(self):
-        page, member, client = self.start()
-        client.put("greeting")
-        proxy = self.enterContext(http.server.ThreadingHTTPServer(("127.0.0.1", 0), PrefixProxy))
-        proxy.member = member
-        threading.Thread(target=proxy.serve_forever).start()
-        self.addCleanup(proxy.shutdown)
-        page.get(f"http://127.0.0.1:{proxy.server_port}/proxy/ui/")
-        page.see(".member", "m1")
-        page.click("Keys")
-        page.see("#tree", "greeting")
+def test_backup(console, stack):
+    folder = stack.enter_context(tempfile.TemporaryDirectory())
+    page, member, client = console.start(f"--backup-url=file://{folder}", "--backup-interval=100ms")
+    revision = client.put("greeting")
+    page.open(member)
+    page.see(
+        ".backup",
+        "Not encrypted",
+        f"Z, revision {revision} Back to 2",
+        "in the backup All Uploader m1",
+        "Last verification 2",
+    )
 
-    def test_login_with_few_rights_and_expired_token(self):
-        page, member, root = self.start()
-        root.enable_users({"alice": ["a/", "z/"]})
-        for name in "a/lock", "private/lock", "z/lock":
-            root.campaign(name, "", TTL=3600)
-        page.open(member)
-        page.see(".member", "m1")
-        page.click("Keys")
-        page.type("user", "alice")
-        page.type("password", "wrong\n")
-        page.see("form", "password is wrong")
-        self.check_page()
-        page.log_in("alice")
-        page.see("#tree")
-        self.assertEqual(page.texts(".entry"), ["a/", "z/"])
-        self.assertNotIn("secret", page.evaluate("JSON.stringify([sessionStorage, localStorage, location.href])"))
 
-        page.click("Watch")
-        await_condition("a watcher for each range", lambda: "mvcc_watcher_total 2\n" in fetch(member, "/metrics")[1])
-        root.put_many(["a/new", "private/new", "z/new"], "")
-        page.see("#changes", "a/new", "z/new")
-        self.assertNotIn("private", page.texts("main")[0])
-        page.open(member, "keys?key=private/new")
-        page.see("#value", "may not read")
-        page.click("Activity")
-        page.see("main", "needs the role root")
-        page.click("Leases")
-        page.see("#locks", "a/lock", "z/lock")
-        self.assertNotIn("private", page.texts("main")[0])
+def test_alarm(console):
+    page, member, client = console.start("--quota-backend-bytes=100000")
+    await_condition(
+        "a full store",
+        lambda: b"space exceeded" in client.ask("/v3/kv/put", {"key": b64("k"), "value": b64("x" * 30000)}).read(),
+    )
+    page.open(member)
+    page.see(".verdict.critical", "NOSPACE")
+    page.see(".member", "Alarm NOSPACE")
+    console.see_problems_of(member)
 
-        root.call("auth/user/changepw", name="alice", password="secret")  # Ends her token.
-        page.see("form", "Your login has expired")
-        page.log_in("root")
-        page.see("#locks", "private/lock")
-        page.click("Log out")
-        page.see(".member", "m1")
-        page.click("Keys")
-        page.see("form", "Log in")
 
-    def test_kubernetes_objects(self):
-        page, member, client = self.start()
-        keys = client.put_kubernetes_objects()
-        page.open(member, "keys?prefix=/registry/")
-        page.see("#tree tr", "pods/ 8 ", "kB")
-        for label in "pods/", "app1/", "r1-kvd-0":
-            page.click(label)
-        page.see("#value", POD, "kind: Pod", "name: r1-kvd-0", "namespace: app1")
-        page.click("Hex")
-        page.see("pre", "000000 6b 38 73 00")
-        self.check_page()
-        for key in keys:
-            page.open(member, f"keys?key={key}")
-            page.see("#value", f"{key} ", '"kind": "APIService"' if "/apiservices/" in key else "kind: ")
+def test_the_admin_port_offers_only_the_cluster(console):
+    page, member, _ = console.start()
+    page.get(f"http://127.0.0.1:{member.admin_port}/#/keys")
+    page.see(".member", "m1")
+    page.see("footer", f"http://{member.endpoint}/ui/")
+    assert page.texts("header nav a") == ["Cluster"]
 
-    def test_pages_and_the_prefix_box(self):
-        page, member, client = self.start()
-        client.put_many([f"many/{number:04}" for number in range(5000)], "value")
-        page.open(member, "keys")
-        page.see("#tree tr", "many/ 5,000 ≈")
-        page.click("many/")
-        page.click("Next page")
-        page.see("#tree", "0100", "0199")
-        self.assertEqual(len(page.texts(".entry")), 100)
-        page.type("prefix", "many/432\n")
-        page.see("#tree", "4320", "4329")
-        self.assertEqual(len(page.texts(".entry")), 10)
-        page.back()
-        page.see("#tree", "0100")
 
-    def test_hostile_keys_values_and_names(self):
-        page, member, root = self.start("--warning-unary-request-duration=1us")
-        user = MARKUP + "\u202e" + "u" * 200
-        root.enable_users({user: ["<"]})
-        cases = [  # A key and its value, then how the page shows them.
-            (MARKUP, f"</pre>{MARKUP}", MARKUP, f"</pre>{MARKUP}"),
-            (b"bad\xff\xc0\x80\xed\xa0\x80", b"\xfe\x00", r"bad\xff\xc0\x80\xed\xa0\x80", "fe 00"),
-            ("bidi\u202e\x1b\n", "a\u202eb", r"bidi\xe2\x80\xae\x1b\x0a", r"a\xe2\x80\xaeb"),
-            ("grüße?a=%41&b#\\x41", json.dumps(["\u202e"], ensure_ascii=False), r"grüße?a=%41&b#\x5cx41", "["),
-            ("z" * 2**20, "of the long key", "z" * 100, "of the long key"),
-            ("long value", "v" * 2**20, "long value", "v" * 1000),
-        ]
-        for key, value, _, _ in cases:
-            root.put(key, value)
-        page.open(member, "keys")
-        page.log_in("root")
-        for _, _, key, value in cases:
-            page.click(key)
-            page.see("#value", key, value)
-            self.check_page()
-        page.see("#value", "only the start")
-        page.type("prefix", "bad\\xff\n")
-        page.see(".path", r"bad\xff")
-        self.assertEqual(page.texts(".entry"), [cases[1][2]])
+def test_without_the_json_api(console):
+    page, member, _ = console.start("--enable-grpc-gateway=false")
+    page.open(member, "keys")
+    page.see("main", "The JSON API is off")
 
-        root.campaign(user, user, TTL=3600)
-        page.click("Leases")
-        page.see("#locks", MARKUP)
-        self.check_page()
-        page.click("Activity")
-        client, watcher = (self.enterContext(Client(member, user)) for _ in range(2))
-        self.enterContext(watcher.watch(user))  # It lags, because nothing reads its events.
 
-        def in_all_lists():
-            client.put(user, "x" * 500000)
-            lists = page.texts("#prefixes, #clients, #slow, #lagging")
-            return sum(MARKUP + r"\xe2\x80\xae" in text for text in lists) == 4
+def test_behind_a_proxy_with_a_path_prefix(console, stack):
+    page, member, client = console.start()
+    client.put("greeting")
+    proxy = stack.enter_context(http.server.ThreadingHTTPServer(("127.0.0.1", 0), PrefixProxy))
+    proxy.member = member
+    threading.Thread(target=proxy.serve_forever).start()
+    stack.callback(proxy.shutdown)
+    page.get(f"http://127.0.0.1:{proxy.server_port}/proxy/ui/")
+    page.see(".member", "m1")
+    page.click("Keys")
+    page.see("#tree", "greeting")
 
-        await_condition("the user's name in all lists", in_all_lists)
 
-    def test_hostile_member_name(self):
-        cluster = self.enterContext(Cluster(1))
-        member = cluster.members[0]
-        member.name = "<b>bold\u202e" + "m" * 50
-        cluster.start()
-        self.addCleanup(self.page.get, "about:blank")
-        self.page.open(member)
-        self.page.see(".member h3", r"<b>bold\xe2\x80\xae")
-        self.assertEqual(self.page.texts("b"), [])
+def test_login_with_few_rights_and_expired_token(console):
+    page, member, root = console.start()
+    root.enable_users({"alice": ["a/", "z/"]})
+    for name in "a/lock", "private/lock", "z/lock":
+        root.campaign(name, "", TTL=3600)
+    page.open(member)
+    page.see(".member", "m1")
+    page.click("Keys")
+    page.type("user", "alice")
+    page.type("password", "wrong\n")
+    page.see("form", "password is wrong")
+    console.check_page()
+    page.log_in("alice")
+    page.see("#tree")
+    assert page.texts(".entry") == ["a/", "z/"]
+    assert "secret" not in page.evaluate("JSON.stringify([sessionStorage, localStorage, location.href])")
 
-    def test_versions_and_their_differences(self):
-        page, member, client = self.start()
-        same = {f"field{number}": number for number in range(20)}
-        revisions = [client.put("config", json.dumps({"a": n, **same, "z": n})) for n in (1, 2, 3)]
-        page.open(member, "keys?key=config")
-        page.see("#value", "3 (newest)", '"a": 3')
-        page.click("Difference")
-        page.see("#value", "From version 2 to version 3", "14 unchanged lines")
-        self.assertEqual(page.texts("del, ins"), ['- "a": 2,', '+ "a": 3,', '- "z": 2', '+ "z": 3'])
-        page.click("Older")
-        page.see("#value", "From version 1 to version 2")
-        self.check_page()
-        page.click("Older")
-        page.see("#value", "first version")
-        client.call("kv/compaction", revision=revisions[1])
-        page.click("Newer")
-        page.see("#value", "Version 2", "Compaction has removed")
+    page.click("Watch")
+    await_condition("a watcher for each range", lambda: "mvcc_watcher_total 2\n" in fetch(member, "/metrics")[1])
+    root.put_many(["a/new", "private/new", "z/new"], "")
+    page.see("#changes", "a/new", "z/new")
+    assert "private" not in page.texts("main")[0]
+    page.open(member, "keys?key=private/new")
+    page.see("#value", "may not read")
+    page.click("Activity")
+    page.see("main", "needs the role root")
+    page.click("Leases")
+    page.see("#locks", "a/lock", "z/lock")
+    assert "private" not in page.texts("main")[0]
 
-    def test_live_changes_survive_a_flood(self):
-        page, member, client = self.start()
-        page.open(member, "keys?prefix=live/")
-        page.click("Watch")
-        page.see("#changes", "Watching")
-        for key in "live/a", "other", "live/a":
-            client.put(key)
-        client.call("kv/deleterange", key=b64("live/a"))
-        page.see("#changes", "Deleted")
-        self.assertEqual(page.texts("#changes .badge"), ["Deleted", "Updated", "Created"])
+    root.call("auth/user/changepw", name="alice", password="secret")  # Ends her token.
+    page.see("form", "Your login has expired")
+    page.log_in("root")
+    page.see("#locks", "private/lock")
+    page.click("Log out")
+    page.see(".member", "m1")
+    page.click("Keys")
+    page.see("form", "Log in")
 
-        def flood():
-            client.put_many([f"live/{number}" for number in range(500)], "x" * 4000)
-            return "skips some changes" in page.texts("#changes")[0]
 
-        await_condition("the page to skip changes", flood)
-        await_condition("new changes", lambda: client.put("live/after") and "live/after" in page.texts("#changes")[0])
-        self.assertEqual(len(page.texts("#changes tbody tr")), 50)
-        self.check_page()
-        page.click("Cluster")
-        await_condition("the watch to end", lambda: "mvcc_watcher_total 0\n" in fetch(member, "/metrics")[1])
+def test_kubernetes_objects(console):
+    page, member, client = console.start()
+    keys = client.put_kubernetes_objects()
+    page.open(member, "keys?prefix=/registry/")
+    page.see("#tree tr", "pods/ 8 ", "kB")
+    for label in "pods/", "app1/", "r1-kvd-0":
+        page.click(label)
+    page.see("#value", POD, "kind: Pod", "name: r1-kvd-0", "namespace: app1")
+    page.click("Hex")
+    page.see("pre", "000000 6b 38 73 00")
+    console.check_page()
+    for key in keys:
+        page.open(member, f"keys?key={key}")
+        page.see("#value", f"{key} ", '"kind": "APIService"' if "/apiservices/" in key else "kind: ")
 
-    def test_a_refresh_keeps_focus_input_selection_and_scrolling(self):
-        page, member, client = self.start()
-        client.put("m", "line\n" * 500)
-        page.open(member, "keys?key=m")
-        page.type("prefix", "half typed")
-        page.execute_script("""document.querySelector('.entry').focus();
+
+def test_pages_and_the_prefix_box(console):
+    page, member, client = console.start()
+    client.put_many([f"many/{number:04}" for number in range(5000)], "value")
+    page.open(member, "keys")
+    page.see("#tree tr", "many/ 5,000 ≈")
+    page.click("many/")
+    page.click("Next page")
+    page.see("#tree", "0100", "0199")
+    assert len(page.texts(".entry")) == 100
+    page.type("prefix", "many/432\n")
+    page.see("#tree", "4320", "4329")
+    assert len(page.texts(".entry")) == 10
+    page.back()
+    page.see("#tree", "0100")
+
+
+def test_hostile_keys_values_and_names(console, stack):
+    page, member, root = console.start("--warning-unary-request-duration=1us")
+    user = MARKUP + "\u202e" + "u" * 200
+    root.enable_users({user: ["<"]})
+    cases = [  # A key and its value, then how the page shows them.
+        (MARKUP, f"</pre>{MARKUP}", MARKUP, f"</pre>{MARKUP}"),
+        (b"bad\xff\xc0\x80\xed\xa0\x80", b"\xfe\x00", r"bad\xff\xc0\x80\xed\xa0\x80", "fe 00"),
+        ("bidi\u202e\x1b\n", "a\u202eb", r"bidi\xe2\x80\xae\x1b\x0a", r"a\xe2\x80\xaeb"),
+        ("grüße?a=%41&b#\\x41", json.dumps(["\u202e"], ensure_ascii=False), r"grüße?a=%41&b#\x5cx41", "["),
+        ("z" * 2**20, "of the long key", "z" * 100, "of the long key"),
+        ("long value", "v" * 2**20, "long value", "v" * 1000),
+    ]
+    for key, value, _, _ in cases:
+        root.put(key, value)
+    page.open(member, "keys")
+    page.log_in("root")
+    for _, _, key, value in cases:
+        page.click(key)
+        page.see("#value", key, value)
+        console.check_page()
+    page.see("#value", "only the start")
+    page.type("prefix", "bad\\xff\n")
+    page.see(".path", r"bad\xff")
+    assert page.texts(".entry") == [cases[1][2]]
+
+    root.campaign(user, user, TTL=3600)
+    page.click("Leases")
+    page.see("#locks", MARKUP)
+    console.check_page()
+    page.click("Activity")
+    client, watcher = (stack.enter_context(Client(member, user)) for _ in range(2))
+    stack.enter_context(watcher.watch(user))  # It lags, because nothing reads its events.
+
+    def in_all_lists():
+        client.put(user, "x" * 500000)
+        lists = page.texts("#prefixes, #clients, #slow, #lagging")
+        return sum(MARKUP + r"\xe2\x80\xae" in text for text in lists) == 4
+
+    await_condition("the user's name in all lists", in_all_lists)
+
+
+def test_hostile_member_name(console, new_cluster, stack):
+    cluster = new_cluster(1)
+    member = cluster.members[0]
+    member.name = "<b>bold\u202e" + "m" * 50
+    cluster.start()
+    stack.callback(console.page.get, "about:blank")
+    console.page.open(member)
+    console.page.see(".member h3", r"<b>bold\xe2\x80\xae")
+    assert console.page.texts("b") == []
+
+
+def test_versions_and_their_differences(console):
+    page, member, client = console.start()
+    same = {f"field{number}": number for number in range(20)}
+    revisions = [client.put("config", json.dumps({"a": n, **same, "z": n})) for n in (1, 2, 3)]
+    page.open(member, "keys?key=config")
+    page.see("#value", "3 (newest)", '"a": 3')
+    page.click("Difference")
+    page.see("#value", "From version 2 to version 3", "14 unchanged lines")
+    assert page.texts("del, ins") == ['- "a": 2,', '+ "a": 3,', '- "z": 2', '+ "z": 3']
+    page.click("Older")
+    page.see("#value", "From version 1 to version 2")
+    console.check_page()
+    page.click("Older")
+    page.see("#value", "first version")
+    client.call("kv/compaction", revision=revisions[1])
+    page.click("Newer")
+    page.see("#value", "Version 2", "Compaction has removed")
+
+
+def test_live_changes_survive_a_flood(console):
+    page, member, client = console.start()
+    page.open(member, "keys?prefix=live/")
+    page.click("Watch")
+    page.see("#changes", "Watching")
+    for key in "live/a", "other", "live/a":
+        client.put(key)
+    client.call("kv/deleterange", key=b64("live/a"))
+    page.see("#changes", "Deleted")
+    assert page.texts("#changes .badge") == ["Deleted", "Updated", "Created"]
+
+    def flood():
+        client.put_many([f"live/{number}" for number in range(500)], "x" * 4000)
+        return "skips some changes" in page.texts("#changes")[0]
+
+    await_condition("the page to skip changes", flood)
+    await_condition("new changes", lambda: client.put("live/after") and "live/after" in page.texts("#changes")[0])
+    assert len(page.texts("#changes tbody tr")) == 50
+    console.check_page()
+    page.click("Cluster")
+    await_condition("the watch to end", lambda: "mvcc_watcher_total 0\n" in fetch(member, "/metrics")[1])
+
+
+def test_a_refresh_keeps_focus_input_selection_and_scrolling(console):
+    page, member, client = console.start()
+    client.put("m", "line\n" * 500)
+    page.open(member, "keys?key=m")
+    page.type("prefix", "half typed")
+    page.execute_script("""document.querySelector('.entry').focus();
             const value = document.querySelector('pre');
             value.scrollTop = 300;
             getSelection().setBaseAndExtent(value.firstChild, 0, value.firstChild, 4);""")
-        client.put("a new first row")
-        page.see("#tree", "a new first row")
-        state = page.evaluate("""[document.activeElement.innerText, document.querySelector('input').value,
+    client.put("a new first row")
+    page.see("#tree", "a new first row")
+    state = page.evaluate("""[document.activeElement.innerText, document.querySelector('input').value,
             String(getSelection()), document.querySelector('pre').scrollTop]""")
-        self.assertEqual(state, ["m", "half typed", "line", 300])
-
-    def test_leases_and_locks(self):
-        page, member, client = self.start()
-        holder = 0x7fffffffffffff01  # A JavaScript number would round it.
-        client.campaign("jobs/leader", "first", ID=str(holder), TTL=3600)
-        client.campaign("jobs/leader", "second", ID=0xabc, TTL=3600)
-        client.put("services/web", "address", lease=0xabc)
-        page.open(member, "leases")
-        page.see("#locks tr", "jobs/leader", f"Holds first lease {holder:x}", "Waits second lease abc")
-        page.see("#leases tr", "abc", "services/web", "min of 60 min")
-        self.check_page()
-        client.call("lease/revoke", ID=str(holder))
-        page.see("#locks", "Holds second")
-        page.click("services/web")
-        page.see("#value", "address", "Lease abc")
-
-    def test_activity_names_the_one_of_fifty_clients_that_floods_a_prefix(self):
-        page, member, _ = self.start(members=3)
-        clients = [self.enterContext(Client(self.cluster.members[n % 3], address=f"127.0.1.{n + 1}"))
-                   for n in range(50)]
-        page.open(member, "activity")
-
-        def named():
-            for number, client in enumerate(clients):
-                client.call("kv/range", key=b64(f"/apps/app{number}/config"))
-                for item in range(4):
-                    clients[37].put(f"/apps/flood/{number}-{item}")
-            top = page.texts(":is(#prefixes, #clients) tbody tr:first-child")
-            return len(top) == 2 and all("/apps/flood/" in row and "127.0.1.38" in row for row in top)
-
-        await_condition("the prefix and the client at the top of both lists", named)
+    assert state == ["m", "half typed", "line", 300]
 
 
-if __name__ == "__main__":
-    unittest.main()
+def test_leases_and_locks(console):
+    page, member, client = console.start()
+    holder = 0x7FFFFFFFFFFFFF01  # A JavaScript number would round it.
+    client.campaign("jobs/leader", "first", ID=str(holder), TTL=3600)
+    client.campaign("jobs/leader", "second", ID=0xABC, TTL=3600)
+    client.put("services/web", "address", lease=0xABC)
+    page.open(member, "leases")
+    page.see("#locks tr", "jobs/leader", f"Holds first lease {holder:x}", "Waits second lease abc")
+    page.see("#leases tr", "abc", "services/web", "min of 60 min")
+    console.check_page()
+    client.call("lease/revoke", ID=str(holder))
+    page.see("#locks", "Holds second")
+    page.click("services/web")
+    page.see("#value", "address", "Lease abc")
+
+
+def test_activity_names_the_one_of_fifty_clients_that_floods_a_prefix(console, stack):
+    page, member, _ = console.start(members=3)
+    clients = [
+        stack.enter_context(Client(console.cluster.members[n % 3], address=f"127.0.1.{n + 1}")) for n in range(50)
+    ]
+    page.open(member, "activity")
+
+    def named():
+        for number, client in enumerate(clients):
+            client.call("kv/range", key=b64(f"/apps/app{number}/config"))
+            for item in range(4):
+                clients[37].put(f"/apps/flood/{number}-{item}")
+        top = page.texts(":is(#prefixes, #clients) tbody tr:first-child")
+        return len(top) == 2 and all("/apps/flood/" in row and "127.0.1.38" in row for row in top)
+
+    await_condition("the prefix and the client at the top of both lists", named)

@@ -1,6 +1,7 @@
 """Makes docs/console.png: the console of a real cluster of three members under load.
 
-Run it from the top of the source tree, after a build. Install fonts-inter first, to get the same font.
+Run: PYTHONPATH=tests python3 tests/system/console/pictures.py
+Install fonts-inter first, to get the same font.
 """
 
 import argparse
@@ -12,8 +13,11 @@ import random
 import threading
 import time
 
-from browser import HERE, NARROW, POD, WIDE, Browser, Client, b64, prefix_range
-from cluster import Cluster
+from kvdtest.browser import Browser
+from kvdtest.cluster import Cluster
+from kvdtest.console import NARROW, POD, WIDE, Client, prefix_range
+from kvdtest.environment import ROOT, clean_environment
+from kvdtest.json_client import b64
 
 # User -> its prefix, its requests per second, and the share of writes in them.
 WORKLOADS = {
@@ -57,8 +61,11 @@ def watch(member, user, number, stop):
 @contextlib.contextmanager
 def load(members):
     stop = threading.Event()
-    threads = [threading.Thread(target=task, args=(members[number % 3], user, number, stop), daemon=True)
-               for number, user in enumerate(WORKLOADS) for task in (send_requests, watch)]
+    threads = [
+        threading.Thread(target=task, args=(members[number % 3], user, number, stop), daemon=True)
+        for number, user in enumerate(WORKLOADS)
+        for task in (send_requests, watch)
+    ]
     for thread in threads:
         thread.start()
     yield
@@ -87,11 +94,13 @@ def views(page, member):
     page.click("Watch")
     page.see("#changes td")
     yield "keys"
-    for name, route, selector in (("kubernetes", f"keys?prefix=/registry/&key={POD}", "pre.decoded"),
-                                  ("hex", f"keys?prefix=/sessions/&key={POD}&tab=hex", "pre.hex"),
-                                  ("difference", "keys?prefix=/config/&key=/config/shop&tab=diff", "pre.diff"),
-                                  ("activity", "activity", "#clients td"),
-                                  ("leases", "leases", "#leases td")):
+    for name, route, selector in (
+        ("kubernetes", f"keys?prefix=/registry/&key={POD}", "pre.decoded"),
+        ("hex", f"keys?prefix=/sessions/&key={POD}&tab=hex", "pre.hex"),
+        ("difference", "keys?prefix=/config/&key=/config/shop&tab=diff", "pre.diff"),
+        ("activity", "activity", "#clients td"),
+        ("leases", "leases", "#leases td"),
+    ):
         page.open(member, route)
         page.see(selector)
         yield name
@@ -125,8 +134,12 @@ def save_all(page, folder, names):
 
 def main():
     parser = argparse.ArgumentParser(description=__doc__)
-    parser.add_argument("--all", type=pathlib.Path, metavar="FOLDER",
-                        help="also save all views and failures there: light and dark, wide and narrow")
+    parser.add_argument(
+        "--all",
+        type=pathlib.Path,
+        metavar="FOLDER",
+        help="also save all views and failures there: light and dark, wide and narrow",
+    )
     parser.add_argument("--seconds", type=int, default=240, help="how long the load fills the charts, at most 900")
     options = parser.parse_args()
     with Cluster(3, ["--bcrypt-cost=4"]) as cluster, Browser() as page:
@@ -143,7 +156,7 @@ def main():
             time.sleep(options.seconds)
             page.open(members[0])
             page.see(".verdict.good")
-            save(page, HERE.parent.parent / "docs/console.png")
+            save(page, ROOT / "docs/console.png")
             if options.all:
                 save_all(page, options.all, views(page, members[0]))
         if options.all:
@@ -151,4 +164,5 @@ def main():
 
 
 if __name__ == "__main__":
+    clean_environment()
     main()

@@ -2,44 +2,55 @@
 
 The pages name fixed ports. So each test has a shell with its own network, whose processes all end with it.
 `./dev up` is the real one, but it finds the programs of KVD_BIN already built.
-
-Run: python3 tests/docs/commands_test.py (see ../e2e/cluster.py).
 """
 
 import os
 import pathlib
+import re
 import shutil
 import subprocess
 import sys
 import tempfile
-import unittest
 
-sys.path.append(str(pathlib.Path(__file__).resolve().parent.parent / "e2e"))
-from cluster import BIN, await_condition  # noqa: E402
-from printed import ROOT, blocks, transcript  # noqa: E402
-from skipping import not_installed, skip_all  # noqa: E402
-from statefulset import NAMESPACES  # noqa: E402
+import pytest
+
+from kvdtest.cluster import await_condition
+from kvdtest.environment import BIN, ROOT
+from kvdtest.namespaces import NAMESPACES, require_namespaces
+from kvdtest.printed import blocks, transcript
 
 ISOLATED = (*NAMESPACES, "--pid", "--mount-proc", "--kill-child")
 
 
-class CommandsTest(unittest.TestCase):
-    def setUp(self):
-        self.folder = pathlib.Path(self.enterContext(tempfile.TemporaryDirectory()))
+class Shell:
+    """A shell in its own namespaces."""
+
+    def __init__(self, stack):
+        require_namespaces(ISOLATED)
+        self.folder = pathlib.Path(stack.enter_context(tempfile.TemporaryDirectory()))
         no_build = self.folder / "no-build"
         no_build.mkdir()
         for tool in "cmake", "ninja":
             (no_build / tool).symlink_to(shutil.which("true"))
-        self.shell = self.enterContext(subprocess.Popen(
-            [*ISOLATED, "bash"], stdin=subprocess.PIPE, text=True, cwd=self.folder,
-            env={"PATH": f"{no_build}:{os.environ['PATH']}", "HOME": self.folder}))
-        self.addCleanup(self.shell.kill)
-        self.succeed(f"PYTHONPATH={ROOT}/tests/e2e python3 -B -c 'import statefulset; statefulset.loopback_up()'")
+        self.process = stack.enter_context(
+            subprocess.Popen(
+                [*ISOLATED, "bash"],
+                stdin=subprocess.PIPE,
+                text=True,
+                cwd=self.folder,
+                env={"PATH": f"{no_build}:{os.environ['PATH']}", "HOME": self.folder},
+            )
+        )
+        stack.callback(self.process.kill)
+        self.succeed(
+            f"PYTHONPATH={ROOT}/tests {sys.executable} -B -c 'from kvdtest import statefulset; statefulset.loopback_up()'"
+        )
 
     def enter_checkout(self):
         checkout = self.folder / "checkout"
-        (checkout / "build/release").mkdir(parents=True)
-        (checkout / "build/release/bin").symlink_to(BIN)
+        for preset in "dev", "release":
+            (checkout / "build" / preset).mkdir(parents=True)
+            (checkout / "build" / preset / "bin").symlink_to(BIN)
         for entry in ROOT.iterdir():
             if entry.name not in ("build", ".dev"):
                 (checkout / entry.name).symlink_to(entry)
@@ -48,45 +59,50 @@ class CommandsTest(unittest.TestCase):
     def enter(self, commands):
         """Enters commands into the shell. Returns their output, and whether all have succeeded."""
         step = pathlib.Path(tempfile.mkdtemp(dir=self.folder))
-        print(f"trap 'touch {step}/failed' ERR\n{{ {commands}\n}} </dev/null &>{step}/output; touch {step}/done",
-              file=self.shell.stdin, flush=True)
+        print(
+            f"trap 'touch {step}/failed' ERR\n{{ {commands}\n}} </dev/null &>{step}/output; touch {step}/done",
+            file=self.process.stdin,
+            flush=True,
+        )
         await_condition(f"the end of {commands!r}", (step / "done").exists)
         return (step / "output").read_text(), not (step / "failed").exists()
 
     def succeed(self, commands):
         output, succeeded = self.enter(commands)
-        self.assertTrue(succeeded, f"{commands}\n{output}")
+        assert succeeded, f"{commands}\n{output}"
         return output
 
-    def test_readme(self):
-        self.enter_checkout()
-        (commands,) = blocks("README.md", "Try it")
-        self.assertRegex(self.succeed(commands), "OK\ngreeting\nhello\n$")
-        self.assertIn("<title>", self.succeed("curl --silent --fail http://127.0.0.1:2379/ui/"))
 
-    def test_first_steps(self):
-        if not shutil.which("etcdctl"):
-            self.skipTest(not_installed("etcdctl not found; ./dev test installs it"))
-        self.enter_checkout()
-        steps = transcript("docs/start.md", "First steps")
-        self.assertGreater(len(steps), 10)
-        for command, printed in steps:
-            output = "".join(f"{line}\n" for line in self.succeed(command).splitlines())  # curl ends no line.
-            self.assertTrue(printed.fullmatch(output), f"{command}\n{output}")
-
-    def test_secure_a_cluster(self):
-        self.succeed(f"PATH={BIN}:$PATH")
-        start, write_as_root, add_a_user = blocks("docs/secure.md", "An example")
-        self.succeed(start)
-        await_condition("the first write of root", lambda: self.enter(write_as_root)[1])
-        self.succeed(add_a_user)
-        for command, refusal in (("kvctl get greeting", "user name is empty; log in with --user"),
-                                 ("kvctl --user cart --password-file cart.password get greeting", "permission denied")):
-            self.assertIn(refusal, self.enter(command)[0])
+@pytest.fixture
+def shell(stack):
+    return Shell(stack)
 
 
-if __name__ == "__main__":
-    tried = subprocess.run([*ISOLATED, "true"], capture_output=True, text=True)
-    if tried.returncode != 0:
-        skip_all(f"cannot create namespaces: {tried.stderr.strip()}")
-    unittest.main()
+def test_readme(shell):
+    shell.enter_checkout()
+    (commands,) = blocks("README.md", "Try it")
+    assert re.search("OK\ngreeting\nhello\n$", shell.succeed(commands))
+    assert "<title>" in shell.succeed("curl --silent --fail http://127.0.0.1:2379/ui/")
+
+
+@pytest.mark.needs("etcdctl")
+def test_first_steps(shell):
+    shell.enter_checkout()
+    steps = transcript("docs/start.md", "First steps")
+    assert len(steps) > 10
+    for command, printed in steps:
+        output = "".join(f"{line}\n" for line in shell.succeed(command).splitlines())  # curl ends no line.
+        assert printed.fullmatch(output), f"{command}\n{output}"
+
+
+def test_secure_a_cluster(shell):
+    shell.succeed(f"PATH={BIN}:$PATH")
+    start, write_as_root, add_a_user = blocks("docs/secure.md", "An example")
+    shell.succeed(start)
+    await_condition("the first write of root", lambda: shell.enter(write_as_root)[1])
+    shell.succeed(add_a_user)
+    for command, refusal in (
+        ("kvctl get greeting", "user name is empty; log in with --user"),
+        ("kvctl --user cart --password-file cart.password get greeting", "permission denied"),
+    ):
+        assert refusal in shell.enter(command)[0]

@@ -3,11 +3,13 @@
 import os
 import pathlib
 import re
-import sys
-import unittest
 
-sys.path.append(str(pathlib.Path(__file__).resolve().parent.parent / "e2e"))
-from printed import PART, ROOT  # noqa: E402
+import pytest
+
+from kvdtest.environment import ROOT
+from kvdtest.printed import PART
+
+pytestmark = pytest.mark.core
 
 
 def files(*suffixes):
@@ -34,34 +36,36 @@ def exists(file, anchor):
     return file.is_relative_to(ROOT) and file.exists() and (not anchor or anchor in anchors_of(file))
 
 
-class LinksTest(unittest.TestCase):
-    maxDiff = None
-
-    def test_each_link_leads_to_a_file_and_its_heading(self):
-        broken = [f"{page.relative_to(ROOT)}: {os.path.relpath(file, ROOT)}#{anchor}"
-                  for page in files(".md") for file, anchor in links_of(page) if not exists(file, anchor)]
-        self.assertEqual(broken, [])
-
-    def test_each_page_that_a_message_or_a_comment_names_exists(self):
-        broken = [f"{source.relative_to(ROOT)}: {path}#{anchor}"
-                  for source in files(".cc", ".h", ".js", ".json", ".md", ".py", ".tpl", ".txt", ".yaml")
-                  for path, anchor in re.findall(r"(?<![\w/])(docs/[\w-]+\.md)#?([\w-]*)", source.read_text(errors="replace"))
-                  if not exists(ROOT / path, anchor)]
-        self.assertEqual(broken, [])
-
-    def test_the_index_lists_each_page_of_its_folder(self):
-        index = ROOT / "docs/README.md"
-        self.assertEqual(set(index.parent.glob("*.md")) - {file for file, _ in links_of(index)}, {index})
-
-    def test_links_lead_from_the_index_to_every_page(self):
-        unreached = set(files(".md")) - {ROOT / "README.md"}  # The front page is where a reader begins.
-        pending = [ROOT / "docs/README.md"]
-        for page in pending:
-            found = unreached & {file for file, _ in links_of(page)}
-            unreached -= found
-            pending += found
-        self.assertEqual(unreached, set())
+def test_each_link_leads_to_a_file_and_its_heading():
+    broken = [
+        f"{page.relative_to(ROOT)}: {os.path.relpath(file, ROOT)}#{anchor}"
+        for page in files(".md")
+        for file, anchor in links_of(page)
+        if not exists(file, anchor)
+    ]
+    assert broken == []
 
 
-if __name__ == "__main__":
-    unittest.main()
+def test_each_page_that_a_message_or_a_comment_names_exists():
+    broken = [
+        f"{source.relative_to(ROOT)}: {path}#{anchor}"
+        for source in files(".cc", ".h", ".js", ".json", ".md", ".py", ".tpl", ".txt", ".yaml")
+        for path, anchor in re.findall(r"(?<![\w/])(docs/[\w-]+\.md)#?([\w-]*)", source.read_text(errors="replace"))
+        if not exists(ROOT / path, anchor)
+    ]
+    assert broken == []
+
+
+def test_the_index_lists_each_page_of_its_folder():
+    index = ROOT / "docs/README.md"
+    assert set(index.parent.glob("*.md")) - {file for file, _ in links_of(index)} == {index}
+
+
+def test_links_lead_from_the_index_to_every_page():
+    unreached = set(files(".md")) - {ROOT / "README.md"}  # The front page is where a reader begins.
+    pending = [ROOT / "docs/README.md"]
+    for page in pending:
+        found = unreached & {file for file, _ in links_of(page)}
+        unreached -= found
+        pending += found
+    assert unreached == set()

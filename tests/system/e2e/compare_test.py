@@ -1,8 +1,7 @@
 """Compares kvctl with etcdctl: both run the same command lines against kvd and must print the same.
 
-Run: python3 tests/e2e/compare_test.py (see cluster.py). KVD_ETCDCTL names an etcdctl of VERSION.
-Without one, kvctl is compared with the recorded output only. KVD_REWRITE=1 records the output of
-etcdctl anew.
+Without an etcdctl of VERSION in PATH, kvctl is compared with the recorded output only.
+KVD_REWRITE=1 records the output of etcdctl anew.
 
 compare/table.jsonl has one command line per line. They run in this order on an empty store, and
 each program has a member of its own. The fields of a line:
@@ -23,12 +22,14 @@ import pathlib
 import re
 import subprocess
 import threading
-import unittest
 
-from cluster import BIN, PATIENCE, Cluster
+import pytest
+
+from kvdtest.cluster import Cluster
+from kvdtest.environment import BIN, TIMEOUT
+from kvdtest.programs import find_program, require_program
 
 HERE = pathlib.Path(__file__).parent / "compare"
-ETCDCTL = pathlib.Path(os.environ.get("KVD_ETCDCTL") or pathlib.Path.home() / ".cache/kvd-peers/bin/etcdctl")
 VERSION = "3.7.3"
 
 # Parts of the output that may differ between two members or two runs.
@@ -81,10 +82,10 @@ class Names:
         for pattern, replacement in MASKS:
             text = re.sub(pattern, replacement, text)
         # Members are sorted by id, and ids are random.
-        text = re.sub(r'("members":\[\{)(.*)(\}\])',
-                      lambda m: m[1] + "},{".join(sorted(m[2].split("},{"))) + m[3], text)
-        return re.sub(r'(_INITIAL_CLUSTER=")(.*)"',
-                      lambda m: m[1] + ",".join(sorted(m[2].split(","))) + '"', text)
+        text = re.sub(
+            r'("members":\[\{)(.*)(\}\])', lambda m: m[1] + "},{".join(sorted(m[2].split("},{"))) + m[3], text
+        )
+        return re.sub(r'(_INITIAL_CLUSTER=")(.*)"', lambda m: m[1] + ",".join(sorted(m[2].split(","))) + '"', text)
 
 
 def run(command, row):
@@ -92,11 +93,10 @@ def run(command, row):
     was killed after `lines` lines of output."""
     env = {"PATH": "/usr/bin:/bin"}
     if "lines" not in row:
-        result = subprocess.run(command, input=row.get("stdin", "").encode(), capture_output=True,
-                                env=env, timeout=120)
+        result = subprocess.run(command, input=row.get("stdin", "").encode(), capture_output=True, env=env, timeout=120)
         return result.returncode, result.stdout, result.stderr
     process = subprocess.Popen(command, stdout=subprocess.PIPE, stderr=subprocess.DEVNULL, env=env)
-    rescue = threading.Timer(PATIENCE, process.kill)
+    rescue = threading.Timer(TIMEOUT, process.kill)
     rescue.start()
     try:
         out = b"".join(process.stdout.readline() for _ in range(row["lines"]))
@@ -120,16 +120,8 @@ def run_table(program):
             code, out, err = run([program, f"--endpoints={member.endpoint}", *arguments], row)
             if "save" in row:
                 names.save(row["save"], out.decode())
-            outcomes.append({"argv": row["argv"], "exit": code, "stdout": names.mask(out),
-                             "told": bool(err.strip())})
+            outcomes.append({"argv": row["argv"], "exit": code, "stdout": names.mask(out), "told": bool(err.strip())})
     return outcomes
-
-
-def etcdctl():
-    if not os.access(ETCDCTL, os.X_OK):
-        return None
-    out = subprocess.run([ETCDCTL, "version"], capture_output=True, text=True).stdout
-    return str(ETCDCTL) if f"etcdctl version: {VERSION}" in out else None
 
 
 def help_of(program, path):
@@ -144,68 +136,71 @@ def tree_of(program, path=()):
     """Returns the flags of all commands, by command."""
     flags, commands = help_of(program, path)
     found = {" ".join(path): flags} if path else {}
-    if path in ((), ("lease",), ("member",), ("endpoint",), ("alarm",), ("downgrade",), ("check",),
-                ("snapshot",), ("auth",), ("user",), ("role",)):
+    if path in (
+        (),
+        ("lease",),
+        ("member",),
+        ("endpoint",),
+        ("alarm",),
+        ("downgrade",),
+        ("check",),
+        ("snapshot",),
+        ("auth",),
+        ("user",),
+        ("role",),
+    ):
         for command in commands:
             found |= tree_of(program, (*path, command))
     return found
 
 
-class CompareTest(unittest.TestCase):
-    maxDiff = None
-
-    def golden(self):
-        record = json.loads((HERE / "golden.json").read_text())
-        self.assertEqual([row["argv"] for row in record], [row["argv"] for row in table()],
-                         "golden.json is out of date; record it anew with KVD_REWRITE=1")
-        return record
-
-    def test_golden_json_matches_etcdctl(self):
-        program = etcdctl()
-        if not program:
-            self.skipTest(f"etcdctl {VERSION} not found; set KVD_ETCDCTL")
-        printed = run_table(program)
-        for row in printed:
-            del row["told"]
-        if os.environ.get("KVD_REWRITE"):
-            (HERE / "golden.json").write_text(
-                "[\n" + ",\n".join(json.dumps(row) for row in printed) + "\n]\n")
-        for row, want in zip(printed, self.golden()):
-            with self.subTest(argv=row["argv"]):
-                self.assertEqual(row, want)
-
-    def test_kvctl_has_all_commands_and_flags_of_etcdctl(self):
-        if (program := etcdctl()) and os.environ.get("KVD_REWRITE"):
-            (HERE / "flags.json").write_text(json.dumps(tree_of(program), indent=1) + "\n")
-        record = json.loads((HERE / "flags.json").read_text())
-        if program:
-            self.assertEqual(record, tree_of(program))
-        taken = 0
-        for path, flags in record.items():
-            mine, _ = help_of(BIN / "kvctl", path.split())
-            for name, (letter, kind) in flags.items():
-                with self.subTest(command=path, flag=name):
-                    self.assertIn(name, mine)
-                    self.assertEqual(mine[name], [letter, {"uint": "int"}.get(kind, kind)])
-                    taken += 1
-        self.assertGreaterEqual(taken, 50)
-
-    def test_kvctl_prints_the_same_as_etcdctl(self):
-        compared = 0
-        rows = table()
-        for row, got, want in zip(rows, run_table(str(BIN / "kvctl")), self.golden()):
-            with self.subTest(argv=row["argv"], stdin=row.get("stdin")):
-                if got["exit"]:
-                    self.assertTrue(got["told"], "kvctl failed without an error message")
-                same = (got["exit"], got["stdout"]) == (want["exit"], want["stdout"])
-                if "differs" in row:
-                    self.assertFalse(same, "no difference now; remove `differs`: " + row["differs"])
-                    continue
-                self.assertEqual((got["exit"], got["stdout"]), (want["exit"], want["stdout"]))
-                compared += 1
-        print(f"{compared} command lines compared, {len(rows) - compared} expected differences")
-        self.assertGreaterEqual(compared, 100)
+def golden():
+    record = json.loads((HERE / "golden.json").read_text())
+    assert [row["argv"] for row in record] == [row["argv"] for row in table()], (
+        "golden.json is out of date; record it anew with KVD_REWRITE=1"
+    )
+    return record
 
 
-if __name__ == "__main__":
-    unittest.main()
+def test_golden_json_matches_etcdctl():
+    program = require_program("etcdctl", VERSION)
+    printed = run_table(program)
+    for row in printed:
+        del row["told"]
+    if os.environ.get("KVD_REWRITE"):
+        (HERE / "golden.json").write_text("[\n" + ",\n".join(json.dumps(row) for row in printed) + "\n]\n")
+    for row, want in zip(printed, golden()):
+        assert row == want, row["argv"]
+
+
+def test_kvctl_has_all_commands_and_flags_of_etcdctl():
+    if (program := find_program("etcdctl", VERSION)) and os.environ.get("KVD_REWRITE"):
+        (HERE / "flags.json").write_text(json.dumps(tree_of(program), indent=1) + "\n")
+    record = json.loads((HERE / "flags.json").read_text())
+    if program:
+        assert record == tree_of(program)
+    taken = 0
+    for path, flags in record.items():
+        mine, _ = help_of(BIN / "kvctl", path.split())
+        for name, (letter, kind) in flags.items():
+            assert name in mine, (path, name)
+            assert mine[name] == [letter, {"uint": "int"}.get(kind, kind)], (path, name)
+            taken += 1
+    assert taken >= 50
+
+
+@pytest.mark.core
+def test_kvctl_prints_the_same_as_etcdctl():
+    compared = 0
+    rows = table()
+    for row, got, want in zip(rows, run_table(str(BIN / "kvctl")), golden()):
+        if got["exit"]:
+            assert got["told"], "kvctl failed without an error message"
+        same = (got["exit"], got["stdout"]) == (want["exit"], want["stdout"])
+        if "differs" in row:
+            assert not same, "no difference now; remove `differs`: " + row["differs"]
+            continue
+        assert (got["exit"], got["stdout"]) == (want["exit"], want["stdout"]), (row["argv"], row.get("stdin"))
+        compared += 1
+    print(f"{compared} command lines compared, {len(rows) - compared} expected differences")
+    assert compared >= 100

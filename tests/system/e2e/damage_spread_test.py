@@ -1,7 +1,7 @@
 """Tests that a flipped bit reaches no other member and no backup, and that no restore accepts one.
 
-Run: python3 tests/e2e/damage_spread_test.py (see cluster.py). With --record and the programs of 0.1.0, it writes
-the damaged backups that only this release can make.
+As a program (with PYTHONPATH=tests, and 0.1.0 in KVD_BIN), this file records the damaged backups that only
+that release can make.
 """
 
 import pathlib
@@ -9,12 +9,13 @@ import random
 import re
 import shutil
 import subprocess
-import sys
-import unittest
 
-from cluster import Cluster, await_condition
-from continuous_backup_test import backup, exported, flags, refusal, single, write
-from join_test import joiners
+import pytest
+
+from kvdtest.backups import backup, exported, flags, refusal, single, write
+from kvdtest.cluster import Cluster, await_condition
+from kvdtest.environment import clean_environment
+from kvdtest.members import joiners
 
 RECORDED = pathlib.Path(__file__).with_name("damaged_backups.tar.xz")
 LARGE = random.Random(1).randbytes(2000).hex()  # Goes to a blob file.
@@ -34,7 +35,7 @@ def save(member, name, **options):
 def flip(member):
     """Flips a bit of the value, and returns the name of its file."""
     save(member, "flushed.db")
-    path, = files_with(member, GOOD)
+    (path,) = files_with(member, GOOD)
     with open(path, "r+b") as file:
         file.seek(file.read().index(GOOD))
         file.write(BAD)
@@ -43,7 +44,7 @@ def flip(member):
 
 def damage_during_backup(cluster, verify="0s"):
     """Returns the name of the damaged file, once the member has found the damage or made a base with it."""
-    member, = cluster.members
+    (member,) = cluster.members
     member.start(*flags(f"file://{member.folder}/backup", verify=verify), "--backup-retention=12s")
     member.await_log("the base is complete")
     write(cluster, "put", "k", LARGE)
@@ -55,91 +56,107 @@ def damage_during_backup(cluster, verify="0s"):
 
 def record():
     with single() as cluster:
-        member, = cluster.members
+        (member,) = cluster.members
         damage_during_backup(cluster)
         save(member, "damaged.db")
         member.stop()
         subprocess.run(["tar", "-cJf", RECORDED, "-C", member.folder, "backup", "damaged.db"], check=True)
 
 
-class DamageSpreadTest(unittest.TestCase):
-    def test_a_new_disk_does_not_get_the_damage_of_the_leader(self):
-        with single().start() as source, Cluster(3) as cluster:
-            # The log of a restored cluster has no beginning, so a new member needs a snapshot.
-            save(source.members[0], "empty.db")
-            for member in cluster.members:
-                cluster.kvctl("snapshot", "restore", str(source.members[0].folder / "empty.db"),
-                              f"--data-dir={member.data_dir}")
-            cluster.start().kvctl("put", "k", SMALL)
-            cluster.await_caught_up()
-            leader = cluster.leader()
-            new, sound = (member for member in cluster.members if member is not leader)
-            old_id, sound_id = (f"{member.status()['header']['member_id']:x}" for member in (new, sound))
-            new.kill()
-            shutil.rmtree(new.data_dir)
-            for change in ["remove", old_id], ["add", new.name, f"--peer-urls={new.peer_url}"]:
-                await_condition(f"member {change[0]}", lambda: cluster.kvctl(
-                    "member", *change, endpoints=leader.endpoint, check=False).returncode == 0)
-            name = flip(leader)
-            new.start("--initial-cluster-state", "existing")
-            await_condition("a snapshot or its refusal", lambda: name in leader.log() or "ready to serve" in
-                            new.log().partition("ready to serve")[2])
+def test_a_new_disk_does_not_get_the_damage_of_the_leader():
+    with single().start() as source, Cluster(3) as cluster:
+        # The log of a restored cluster has no beginning, so a new member needs a snapshot.
+        save(source.members[0], "empty.db")
+        for member in cluster.members:
+            cluster.kvctl(
+                "snapshot", "restore", str(source.members[0].folder / "empty.db"), f"--data-dir={member.data_dir}"
+            )
+        cluster.start().kvctl("put", "k", SMALL)
+        cluster.await_caught_up()
+        leader = cluster.leader()
+        new, sound = (member for member in cluster.members if member is not leader)
+        old_id, sound_id = (f"{member.status()['header']['member_id']:x}" for member in (new, sound))
+        new.kill()
+        shutil.rmtree(new.data_dir)
+        for change in ["remove", old_id], ["add", new.name, f"--peer-urls={new.peer_url}"]:
+            await_condition(
+                f"member {change[0]}",
+                lambda: cluster.kvctl("member", *change, endpoints=leader.endpoint, check=False).returncode == 0,
+            )
+        name = flip(leader)
+        new.start("--initial-cluster-state", "existing")
+        await_condition(
+            "a snapshot or its refusal",
+            lambda: name in leader.log() or "ready to serve" in new.log().partition("ready to serve")[2],
+        )
 
-            def has_value():
-                self.assertNotRegex(new.log(), "is damaged")
-                cluster.kvctl("move-leader", sound_id, endpoints=leader.endpoint, check=False)
-                return SMALL in cluster.kvctl("get", "k", endpoints=new.endpoint, check=False, timeout="2s").stdout
+        def has_value():
+            assert not re.search("is damaged", new.log())
+            cluster.kvctl("move-leader", sound_id, endpoints=leader.endpoint, check=False)
+            return SMALL in cluster.kvctl("get", "k", endpoints=new.endpoint, check=False, timeout="2s").stdout
 
-            await_condition("the value at the new member", has_value)
-            new.stop()
-            self.assertEqual(files_with(new, BAD), [])
+        await_condition("the value at the new member", has_value)
+        new.stop()
+        assert files_with(new, BAD) == []
 
-    def test_a_damaged_value_gets_into_no_backup(self):
-        with single() as cluster:
-            member, = cluster.members
-            name = damage_during_backup(cluster)
-            self.assertNotEqual(save(member, "damaged.db", check=False).returncode, 0)
-            self.assertFalse((member.folder / "damaged.db").exists())
-            self.assertIn(f"{name} is damaged", member.log())
-            member.stop()
-            url = f"file://{member.folder}/backup"
-            backup("verify", url)
-            self.assertEqual(exported(url)["k"], LARGE.encode())
 
-    def test_a_member_that_can_make_no_base_still_verifies(self):
-        with single() as cluster:
-            member, = cluster.members
-            damage_during_backup(cluster, verify="1s")
-            await_condition("a verification", lambda: "verified by a restore" in
-                            member.log().partition("making a base, because the newest")[2])
-
-    def unpack(self):
-        member, = self.enterContext(single()).members
-        subprocess.run(["tar", "-xf", RECORDED, "--no-same-owner", "-C", member.folder], check=True)
-        return member
-
-    def test_a_backup_file_of_a_damaged_member_is_refused(self):
-        member = self.unpack()
-        file = str(member.folder / "damaged.db")
-        error = re.escape(file) + r"/\d+\.blob is damaged: .*use an older backup"
-        for command in (["status", file], ["restore", file, f"--data-dir={member.data_dir}"],
-                        ["convert", "--to=etcd", file, file + ".etcd"]):
-            done = member.cluster.kvctl("snapshot", *command, check=False)
-            self.assertRegex(done.stderr, error)
-            self.assertEqual(done.returncode, 1)
-        self.assertFalse(member.data_dir.exists())
-        member, = self.enterContext(joiners(1)).members
-        member.start(f"--restore-from={file}", "--initial-cluster-state=new")
-        member.await_log("HALTED: .*" + error)
-
-    def test_a_restore_does_without_the_base_of_a_damaged_member(self):
-        member = self.unpack()
+@pytest.mark.core
+def test_a_damaged_value_gets_into_no_backup():
+    with single() as cluster:
+        (member,) = cluster.members
+        name = damage_during_backup(cluster)
+        assert save(member, "damaged.db", check=False).returncode != 0
+        assert not (member.folder / "damaged.db").exists()
+        assert f"{name} is damaged" in member.log()
+        member.stop()
         url = f"file://{member.folder}/backup"
-        backup("restore", url, f"--data-dir={member.data_dir}")
-        values = member.cluster.start().kvctl("get", "", "--prefix", "--print-value-only").stdout
-        self.assertEqual(values.split(), [LARGE, "x"])
-        self.assertRegex(refusal("verify", url), r"was made from a damaged state .*\.blob")
+        backup("verify", url)
+        assert exported(url)["k"] == LARGE.encode()
+
+
+def test_a_member_that_can_make_no_base_still_verifies():
+    with single() as cluster:
+        (member,) = cluster.members
+        damage_during_backup(cluster, verify="1s")
+        await_condition(
+            "a verification",
+            lambda: "verified by a restore" in member.log().partition("making a base, because the newest")[2],
+        )
+
+
+def unpack(stack):
+    (member,) = stack.enter_context(single()).members
+    subprocess.run(["tar", "-xf", RECORDED, "--no-same-owner", "-C", member.folder], check=True)
+    return member
+
+
+def test_a_backup_file_of_a_damaged_member_is_refused(stack):
+    member = unpack(stack)
+    file = str(member.folder / "damaged.db")
+    error = re.escape(file) + r"/\d+\.blob is damaged: .*use an older backup"
+    for command in (
+        ["status", file],
+        ["restore", file, f"--data-dir={member.data_dir}"],
+        ["convert", "--to=etcd", file, file + ".etcd"],
+    ):
+        done = member.cluster.kvctl("snapshot", *command, check=False)
+        assert re.search(error, done.stderr)
+        assert done.returncode == 1
+    assert not member.data_dir.exists()
+    (member,) = stack.enter_context(joiners(1)).members
+    member.start(f"--restore-from={file}", "--initial-cluster-state=new")
+    member.await_log("HALTED: .*" + error)
+
+
+def test_a_restore_does_without_the_base_of_a_damaged_member(stack):
+    member = unpack(stack)
+    url = f"file://{member.folder}/backup"
+    backup("restore", url, f"--data-dir={member.data_dir}")
+    values = member.cluster.start().kvctl("get", "", "--prefix", "--print-value-only").stdout
+    assert values.split() == [LARGE, "x"]
+    assert re.search(r"was made from a damaged state .*\.blob", refusal("verify", url))
 
 
 if __name__ == "__main__":
-    record() if "--record" in sys.argv else unittest.main()
+    clean_environment()
+    record()

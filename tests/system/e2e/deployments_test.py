@@ -1,8 +1,7 @@
 """Starts kvd with the unchanged settings that other projects give to etcd (deployments/).
 
-Run: python3 tests/e2e/deployments_test.py (see cluster.py). The settings have fixed addresses and
-paths. So the test runs in its own namespaces (see statefulset.py), and each process has its own root
-directory.
+The settings have fixed addresses and paths.
+So the test runs in its own namespaces, and each process has its own root directory.
 """
 
 import contextlib
@@ -15,12 +14,16 @@ import socket
 import struct
 import subprocess
 import tempfile
-import unittest
 import urllib.request
 
-import statefulset
-from certificates import Authority
-from cluster import KVD, PATIENCE, await_condition, kvctl
+import pytest
+
+from kvdtest.certificates import Authority
+from kvdtest.cluster import await_condition, kvctl
+from kvdtest.environment import KVD, TIMEOUT
+
+pytestmark = pytest.mark.namespaces
+
 
 INPUTS = pathlib.Path(__file__).resolve().parent / "deployments"
 ADDRESS = "192.168.0.10"
@@ -40,9 +43,11 @@ def add_address():
         fcntl.ioctl(any_socket, 0x8916, request)  # SIOCSIFADDR
 
 
-class DeploymentsTest(unittest.TestCase):
-    def setUp(self):
-        self.folder = pathlib.Path(self.enterContext(tempfile.TemporaryDirectory(prefix="kvd-e2e-")))
+class Machine:
+    """The root directory of a machine, and its certificates."""
+
+    def __init__(self, stack):
+        self.folder = pathlib.Path(stack.enter_context(tempfile.TemporaryDirectory(prefix="kvd-e2e-")))
         self.root = self.folder / "root"
         (self.root / "etc").mkdir(parents=True)
         (self.root / "etc/hosts").write_text("127.0.0.1 localhost\n")
@@ -64,13 +69,17 @@ class DeploymentsTest(unittest.TestCase):
     @contextlib.contextmanager
     def running(self, script):
         """Runs the shell script, in which `etcd` is kvd, until kvd serves."""
+        add_address()
         log = self.folder / "log"
         with log.open("w") as output:
-            process = subprocess.Popen(["unshare", "--mount", "sh", "-ec", ENTER_ROOT, "-", self.root, KVD,
-                                        script], stdout=output, stderr=output)
+            process = subprocess.Popen(
+                ["unshare", "--mount", "sh", "-ec", ENTER_ROOT, "-", self.root, KVD, script],
+                stdout=output,
+                stderr=output,
+            )
         try:
             await_condition("kvd to serve", lambda: "ready to serve" in log.read_text() or process.poll() is not None)
-            self.assertIsNone(process.poll(), log.read_text())
+            assert process.poll() is None, log.read_text()
             yield log.read_text()
         finally:
             process.kill()
@@ -81,51 +90,54 @@ class DeploymentsTest(unittest.TestCase):
         url = f"https://{ADDRESS}:2379"
         kvctl(*self.tls, "put", "k", "v", endpoints=url)
         refused = kvctl(self.tls[0], "put", "k", "w", endpoints=url, check=False, timeout="1s")
-        self.assertNotEqual(refused.returncode, 0)
-        self.assertEqual(kvctl(*self.tls, "get", "k", endpoints="https://127.0.0.1:2379").stdout, "k\nv\n")
+        assert refused.returncode != 0
+        assert kvctl(*self.tls, "get", "k", endpoints="https://127.0.0.1:2379").stdout == "k\nv\n"
         (member,) = json.loads(kvctl(*self.tls, "member", "list", "-w", "json", endpoints=url).stdout)["members"]
-        self.assertEqual((member["name"], member["peerURLs"]), (name, [f"https://{ADDRESS}:2380"]))
-        self.assertTrue((self.root / data_dir / "member").is_dir())
+        assert (member["name"], member["peerURLs"]) == (name, [f"https://{ADDRESS}:2380"])
+        assert (self.root / data_dir / "member").is_dir()
 
     def get(self, url):
-        with urllib.request.urlopen(url, timeout=PATIENCE, context=self.ca.context(self.pair)) as answer:
+        with urllib.request.urlopen(url, timeout=TIMEOUT, context=self.ca.context(self.pair)) as answer:
             return answer.read().decode()
 
-    def test_kubeadm(self):
-        script = (INPUTS / "kubeadm.sh").read_text()
-        self.install_certificates(script)
-        with self.running(script):
-            self.check_member("node1", "var/lib/etcd")
-            for probe in "livez", "readyz":
-                self.assertEqual(self.get(f"http://127.0.0.1:2381/{probe}"), "ok\n")
 
-    def test_k3s(self):
-        path = "/var/lib/rancher/k3s/server/db/etcd/config"
-        settings = (INPUTS / "k3s.yaml").read_text()
-        self.install(INPUTS / "k3s.yaml", path)
-        self.install_certificates(settings)
-        for _ in "first start", "restart":
-            with self.running(f"exec etcd --config-file={path}"):
-                self.check_member("node1-5f3c9a1e", "var/lib/rancher/k3s/server/db/etcd")
-                self.assertIn('"health":"true"', self.get("https://127.0.0.1:2382/health"))
-            # After the first start, k3s omits these.
-            (self.root / path[1:]).write_text(re.sub(r"(?m)^initial-.*\n", "", settings))
-
-    def test_kubespray(self):
-        self.install(INPUTS / "kubespray.env", "/etc/etcd.env")
-        self.install_certificates((INPUTS / "kubespray.env").read_text())
-        with self.running("set -a; . /etc/etcd.env; exec etcd") as log:
-            self.assertRegex(log, "using environment variables of etcd: ETCD_NAME .* ETCD_CLIENT_CERT_AUTH ")
-            self.check_member("etcd1", "var/lib/etcd")
-
-    def test_milvus(self):
-        with self.running((INPUTS / "milvus.sh").read_text()) as log:
-            self.assertIn("ETCD_QUOTA_BACKEND_BYTES ETCD_AUTO_COMPACTION_MODE ETCD_AUTO_COMPACTION_RETENTION", log)
-            kvctl("put", "k", "v", endpoints=f"{ADDRESS}:2379")
-            self.assertTrue((self.root / "etcd/member").is_dir())
+@pytest.fixture
+def machine(stack):
+    return Machine(stack)
 
 
-if __name__ == "__main__":
-    statefulset.enter()
-    add_address()
-    unittest.main()
+def test_kubeadm(machine):
+    script = (INPUTS / "kubeadm.sh").read_text()
+    machine.install_certificates(script)
+    with machine.running(script):
+        machine.check_member("node1", "var/lib/etcd")
+        for probe in "livez", "readyz":
+            assert machine.get(f"http://127.0.0.1:2381/{probe}") == "ok\n"
+
+
+def test_k3s(machine):
+    path = "/var/lib/rancher/k3s/server/db/etcd/config"
+    settings = (INPUTS / "k3s.yaml").read_text()
+    machine.install(INPUTS / "k3s.yaml", path)
+    machine.install_certificates(settings)
+    for _ in "first start", "restart":
+        with machine.running(f"exec etcd --config-file={path}"):
+            machine.check_member("node1-5f3c9a1e", "var/lib/rancher/k3s/server/db/etcd")
+            assert '"health":"true"' in machine.get("https://127.0.0.1:2382/health")
+        # After the first start, k3s omits these.
+        (machine.root / path[1:]).write_text(re.sub(r"(?m)^initial-.*\n", "", settings))
+
+
+def test_kubespray(machine):
+    machine.install(INPUTS / "kubespray.env", "/etc/etcd.env")
+    machine.install_certificates((INPUTS / "kubespray.env").read_text())
+    with machine.running("set -a; . /etc/etcd.env; exec etcd") as log:
+        assert re.search("using environment variables of etcd: ETCD_NAME .* ETCD_CLIENT_CERT_AUTH ", log)
+        machine.check_member("etcd1", "var/lib/etcd")
+
+
+def test_milvus(machine):
+    with machine.running((INPUTS / "milvus.sh").read_text()) as log:
+        assert "ETCD_QUOTA_BACKEND_BYTES ETCD_AUTO_COMPACTION_MODE ETCD_AUTO_COMPACTION_RETENTION" in log
+        kvctl("put", "k", "v", endpoints=f"{ADDRESS}:2379")
+        assert (machine.root / "etcd/member").is_dir()

@@ -1,8 +1,7 @@
 """Tests kvd with the original etcdctl: every command must print the same as with a real etcd.
 
-Run: python3 tests/e2e/etcdctl_test.py (see cluster.py). It uses every etcdctl that it finds: in
-KVD_ETCDCTL, in a cache folder and in PATH. The expected output is in golden/, one file for each
-version of etcdctl. KVD_REWRITE=1 records it anew from a real etcd, which KVD_ETCD names.
+It uses every etcdctl in PATH. The expected output is in golden/, one file for each version of etcdctl.
+KVD_REWRITE=1 records it anew from etcd 3.7.
 """
 
 import json
@@ -13,13 +12,18 @@ import shlex
 import shutil
 import subprocess
 import tempfile
-import unittest
+import warnings
 
-from cluster import Cluster, await_condition, free_ports
-from skipping import not_installed
+import pytest
+
+from kvdtest.cluster import Cluster, await_condition
+from kvdtest.ports import free_ports
+from kvdtest.programs import etcd_programs, require_program
+
+pytestmark = pytest.mark.needs("etcdctl")
+
 
 GOLDEN = pathlib.Path(__file__).parent / "golden"
-PEERS = pathlib.Path.home() / ".cache/kvd-peers/bin"
 
 # Arguments and standard input. The commands run in this order on an empty store.
 TABLE = [
@@ -36,8 +40,14 @@ TABLE = [
     ("put foo x --ignore-lease", None),
     ("put absent --ignore-value", None),
     ("put foo x --lease 1234", None),
-    ("put a 1", None), ("put b 2", None), ("put c 3", None), ("put d 4", None), ("put ab 5", None),
-    ("put b 22", None), ("put c 33", None), ("put c 333", None),
+    ("put a 1", None),
+    ("put b 2", None),
+    ("put c 3", None),
+    ("put d 4", None),
+    ("put ab 5", None),
+    ("put b 22", None),
+    ("put c 33", None),
+    ("put c 333", None),
     ("get a d", None),
     ("get a --prefix", None),
     ("get a --from-key", None),
@@ -70,12 +80,14 @@ TABLE = [
     ("del d --prev-kv", None),
     ("del a c -w json", None),
     ("del c --prefix --prev-kv -w json", None),
-    ("put k1 v1", None), ("put k2 v2", None), ("put k3 v3", None),
+    ("put k1 v1", None),
+    ("put k2 v2", None),
+    ("put k3 v3", None),
     ("txn", 'value("k1") = "v1"\n\nput k1 won\nget k1\n\nput k1 lost\n\n'),
     ("txn", 'value("k1") = "v1"\n\nput k1 won\n\nget k1\ndel k2\n\n'),
     ("txn -w json", 'mod("k1") > "0"\nversion("k1") < "9"\ncreate("zz") = "0"\n\nget k --prefix\n\n\n'),
-    ("txn -w fields", '\nput n1 x\nput n2 y\ndel k3\n\n\n'),
-    ("txn", '\nput same x\nput same y\n\n\n'),
+    ("txn -w fields", "\nput n1 x\nput n2 y\ndel k3\n\n\n"),
+    ("txn", "\nput same x\nput same y\n\n\n"),
     ("txn", 'nonsense("k1") = "x"\n\n\n\n'),
     ("get --prefix '' -w json", None),
     ("compaction 1000", None),
@@ -100,43 +112,42 @@ def normalize(text):
     text = re.sub(r"127\.0\.0\.1:\d+", "ENDPOINT", text)
     text = re.sub(r"took = [\d.]+(µs|ms|s)|took \d+[\d.]*(µs|ms|s)", "took TIME", text)
     # Drop etcdctl's own log lines.
-    return "".join(l for l in text.splitlines(keepends=True) if not l.startswith('{"level"'))
+    return "".join(line for line in text.splitlines(keepends=True) if not line.startswith('{"level"'))
 
 
 def run(etcdctl, endpoint, arguments, typed):
     result = subprocess.run(
         [etcdctl, f"--endpoints={endpoint}", *shlex.split(arguments)],
-        input=typed if typed is not None else "", capture_output=True, text=True,
-        env={"ETCDCTL_API": "3", "PATH": "/usr/bin"})
-    return {"command": arguments, "exit": result.returncode, "stdout": normalize(result.stdout),
-            "stderr": normalize(result.stderr)}
-
-
-def version_of(etcdctl):
-    out = subprocess.run([etcdctl, "version"], capture_output=True, text=True,
-                         env={"ETCDCTL_API": "3", "PATH": "/usr/bin"}).stdout
-    return re.search(r"etcdctl version: (\d+\.\d+)", out).group(1)
-
-
-def programs():
-    found = {}
-    for place in (os.environ.get("KVD_ETCDCTL"), PEERS / "etcdctl", shutil.which("etcdctl")):
-        if place and os.access(place, os.X_OK):
-            found.setdefault(version_of(place), str(place))
-    return found
+        input=typed if typed is not None else "",
+        capture_output=True,
+        text=True,
+        env={"ETCDCTL_API": "3", "PATH": "/usr/bin"},
+    )
+    return {
+        "command": arguments,
+        "exit": result.returncode,
+        "stdout": normalize(result.stdout),
+        "stderr": normalize(result.stderr),
+    }
 
 
 def record(etcdctl):
-    etcd = os.environ.get("KVD_ETCD") or PEERS / "etcd"
+    etcd = require_program("etcd", "3.7")
     folder = tempfile.mkdtemp(prefix="kvd-e2e-")
     client, peer = free_ports(2)
     server = subprocess.Popen(
-        [etcd, f"--data-dir={folder}/d", f"--listen-client-urls=http://127.0.0.1:{client}",
-         f"--advertise-client-urls=http://127.0.0.1:{client}",
-         f"--listen-peer-urls=http://127.0.0.1:{peer}",
-         f"--initial-advertise-peer-urls=http://127.0.0.1:{peer}",
-         f"--initial-cluster=default=http://127.0.0.1:{peer}"],
-        stderr=subprocess.DEVNULL, stdout=subprocess.DEVNULL)
+        [
+            etcd,
+            f"--data-dir={folder}/d",
+            f"--listen-client-urls=http://127.0.0.1:{client}",
+            f"--advertise-client-urls=http://127.0.0.1:{client}",
+            f"--listen-peer-urls=http://127.0.0.1:{peer}",
+            f"--initial-advertise-peer-urls=http://127.0.0.1:{peer}",
+            f"--initial-cluster=default=http://127.0.0.1:{peer}",
+        ],
+        stderr=subprocess.DEVNULL,
+        stdout=subprocess.DEVNULL,
+    )
     try:
         endpoint = f"127.0.0.1:{client}"
         await_condition("etcd to serve", lambda: run(etcdctl, endpoint, "get x", None)["exit"] == 0)
@@ -147,65 +158,60 @@ def record(etcdctl):
         shutil.rmtree(folder)
 
 
-class EtcdctlTest(unittest.TestCase):
-    def test_every_command_prints_the_same_as_with_etcd(self):
-        self.maxDiff = None
-        clients = programs()
-        if not clients:
-            self.skipTest(not_installed("etcdctl not found (Debian package etcd-client)"))
-        compared = 0
-        for version, etcdctl in sorted(clients.items()):
-            golden = GOLDEN / f"etcdctl-{version}.json"
-            if os.environ.get("KVD_REWRITE"):
-                GOLDEN.mkdir(exist_ok=True)
-                golden.write_text(json.dumps(record(etcdctl), indent=1) + "\n")
-            if not golden.exists():
-                print(f"SKIPPED: no recorded output for etcdctl {version}")
-                continue
-            expected = json.loads(golden.read_text())
-            self.assertEqual([row["command"] for row in expected], [row[0] for row in TABLE],
-                             "golden/ does not match TABLE; record it anew with KVD_REWRITE=1")
-            with Cluster(3) as cluster:
-                cluster.start()
-                # Use a follower, so that writes are forwarded to the leader.
-                member = next(m for m in cluster.members if m is not cluster.leader())
-                for row, want in zip(TABLE, expected):
-                    with self.subTest(etcdctl=version, command=row[0]):
-                        self.assertEqual(run(etcdctl, member.endpoint, *row), want)
-                        compared += 1
-        self.assertGreater(compared, 0, "no etcdctl with recorded output was found")
-        print(f"{compared} commands compared, etcdctl {', '.join(sorted(clients))}")
-
-    def test_a_client_with_a_user_name_works_while_authentication_is_disabled(self):
-        clients = programs()
-        if not clients:
-            self.skipTest(not_installed("etcdctl not found (Debian package etcd-client)"))
-        with Cluster(1) as cluster:
+def test_every_command_prints_the_same_as_with_etcd():
+    clients = etcd_programs("etcdctl")
+    compared = 0
+    for version, etcdctl in sorted(clients.items()):
+        golden = GOLDEN / f"etcdctl-{version.rpartition('.')[0]}.json"
+        if os.environ.get("KVD_REWRITE"):
+            GOLDEN.mkdir(exist_ok=True)
+            golden.write_text(json.dumps(record(etcdctl), indent=1) + "\n")
+        if not golden.exists():
+            warnings.warn(f"no recorded output for etcdctl {version}")
+            continue
+        expected = json.loads(golden.read_text())
+        assert [row["command"] for row in expected] == [row[0] for row in TABLE], (
+            "golden/ does not match TABLE; record it anew with KVD_REWRITE=1"
+        )
+        with Cluster(3) as cluster:
             cluster.start()
-            for version, etcdctl in clients.items():
-                with self.subTest(etcdctl=version):
-                    put = run(etcdctl, cluster.endpoints, "--user root:secret put k v", None)
-                    self.assertEqual((put["exit"], put["stdout"]), (0, "OK\n"), put["stderr"])
-                    disable = run(etcdctl, cluster.endpoints, "auth disable", None)
-                    self.assertEqual(disable["stdout"], "Authentication Disabled\n", disable["stderr"])
-
-    def test_users_and_roles(self):
-        for version, etcdctl in programs().items():
-            with self.subTest(etcdctl=version), Cluster(1, ["--bcrypt-cost=4"]) as cluster:
-                cluster.start()
-                for line, expected in (
-                        ("user add root:secret", "created"), ("auth enable", "Authentication Enabled"),
-                        ("get k", "user name is empty"), ("--user root:wrong get k", "authentication failed"),
-                        ("--user root:secret user add ann:hers", "created"),
-                        ("--user root:secret role add reader", "created"),
-                        ("--user root:secret role grant-permission reader read k", "updated"),
-                        ("--user root:secret user grant-role ann reader", "granted"),
-                        ("--user root:secret put k value", "OK"), ("--user ann:hers get k", "value"),
-                        ("--user ann:hers put k v", "permission denied"),
-                        ("--user root:secret auth disable", "Authentication Disabled"), ("get k", "value")):
-                    result = run(etcdctl, cluster.endpoints, line, None)
-                    self.assertIn(expected, result["stdout"] + result["stderr"], line)
+            # Use a follower, so that writes are forwarded to the leader.
+            member = next(m for m in cluster.members if m is not cluster.leader())
+            for row, want in zip(TABLE, expected):
+                assert run(etcdctl, member.endpoint, *row) == want, (version, row[0])
+                compared += 1
+    assert compared > 0, "no etcdctl with recorded output was found"
+    print(f"{compared} commands compared, etcdctl {', '.join(sorted(clients))}")
 
 
-if __name__ == "__main__":
-    unittest.main()
+def test_a_client_with_a_user_name_works_while_authentication_is_disabled(new_cluster):
+    clients = etcd_programs("etcdctl")
+    cluster = new_cluster(1).start()
+    for version, etcdctl in clients.items():
+        put = run(etcdctl, cluster.endpoints, "--user root:secret put k v", None)
+        assert (put["exit"], put["stdout"]) == (0, "OK\n"), put["stderr"]
+        disable = run(etcdctl, cluster.endpoints, "auth disable", None)
+        assert disable["stdout"] == "Authentication Disabled\n", disable["stderr"]
+
+
+def test_users_and_roles():
+    for version, etcdctl in etcd_programs("etcdctl").items():
+        with Cluster(1, ["--bcrypt-cost=4"]) as cluster:
+            cluster.start()
+            for line, expected in (
+                ("user add root:secret", "created"),
+                ("auth enable", "Authentication Enabled"),
+                ("get k", "user name is empty"),
+                ("--user root:wrong get k", "authentication failed"),
+                ("--user root:secret user add ann:hers", "created"),
+                ("--user root:secret role add reader", "created"),
+                ("--user root:secret role grant-permission reader read k", "updated"),
+                ("--user root:secret user grant-role ann reader", "granted"),
+                ("--user root:secret put k value", "OK"),
+                ("--user ann:hers get k", "value"),
+                ("--user ann:hers put k v", "permission denied"),
+                ("--user root:secret auth disable", "Authentication Disabled"),
+                ("get k", "value"),
+            ):
+                result = run(etcdctl, cluster.endpoints, line, None)
+                assert expected in result["stdout"] + result["stderr"], line

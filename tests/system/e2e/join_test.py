@@ -1,197 +1,180 @@
 """Tests members that discover each other with --join, to found a cluster or to join an existing
 one.
-
-Run: python3 tests/e2e/join_test.py (see cluster.py).
 """
 
 import json
 import re
 import shutil
-import unittest
 
-from cluster import Cluster, Member, await_condition
+import pytest
 
-
-class Joiner(Member):
-    """A member that is started with --join instead of --initial-cluster."""
-
-    def arguments(self):
-        listed = ",".join(f"{m.name}=127.0.0.1:{m.peer_port}" for m in self.cluster.members
-                          if m.name in self.cluster.listed)
-        return [*[a for a in super().arguments() if not a.startswith("--initial-cluster=")],
-                f"--join={listed}"]
+from kvdtest.cluster import await_condition
+from kvdtest.members import Joiner, identity, joiners, voters
 
 
-def joiners(members=3, **options):
-    """Returns a cluster of such members, not started yet."""
-    cluster = Cluster(0, **options)
-    cluster.listed = [f"m{number}" for number in range(1, members + 1)]
-    cluster.members = [Joiner(cluster, name) for name in cluster.listed]
-    return cluster
+@pytest.mark.core
+def test_three_processes_found_one_cluster():
+    with joiners() as cluster:
+        cluster.start()
+        assert len({identity(m)[0] for m in cluster.members}) == 1
+        members = json.loads(cluster.kvctl("member", "list", "-w", "json").stdout)["members"]
+        assert sorted(m["name"] for m in members) == cluster.listed
+        assert not any(m.get("isLearner") for m in members)
+        cluster.kvctl("put", "k", "v")
+        before = {m.name: identity(m) for m in cluster.members}
+        for member in cluster.members:
+            assert member.stop() == 0
+        cluster.start()
+        assert {m.name: identity(m) for m in cluster.members} == before
+        assert cluster.kvctl("get", "k", "--print-value-only").stdout == "v\n"
 
 
-def identity(member):
-    """Returns the cluster id and member id that the process logged last, or None."""
-    said = re.findall(r"member of the cluster: cluster=([0-9a-f]+) member=([0-9a-f]+)", member.log())
-    return said[-1] if said else None
+def test_no_cluster_is_founded_before_all_listed_members_run():
+    with joiners() as cluster:
+        first, second, third = cluster.members
+        first.start()
+        second.start()
+        missing = rf"waiting for: m3 \(http://127.0.0.1:{third.peer_port}\): \w"
+        first.await_log(missing, times=2)
+        second.await_log(missing, times=2)
+        assert (identity(first), identity(second)) == (None, None)
+        third.start()
+        cluster.await_healthy()
 
 
-def voters(cluster):
-    listed = cluster.kvctl("member", "list", "-w", "json", check=False, timeout="5s")
-    if listed.returncode != 0:
-        return None
-    members = json.loads(listed.stdout)["members"]
-    return sorted(m.get("name", "") for m in members if not m.get("isLearner"))
+def test_members_with_lost_disks_found_no_second_cluster_while_a_member_is_unreachable():
+    with joiners() as cluster:
+        cluster.start()
+        cluster.kvctl("put", "k", "v")
+        founded = identity(cluster.members[2])[0]
+        for member in cluster.members:
+            member.kill()
+        for member in cluster.members[:2]:
+            shutil.rmtree(member.data_dir)
+            (member.folder / "log").unlink()
+            member.start()
+        for member in cluster.members[:2]:
+            member.await_log(r"waiting for: m3 \(", times=2)
+            assert identity(member) is None
+        # The third member returns without a quorum. The others ask to join it and still found
+        # nothing.
+        cluster.members[2].start()
+        for member in cluster.members[:2]:
+            member.await_log(r'waiting for: "m3"', times=1)
+            assert identity(member) is None
+        assert identity(cluster.members[2])[0] == founded
 
 
-class JoinTest(unittest.TestCase):
-    def test_three_processes_found_one_cluster(self):
-        with joiners() as cluster:
-            cluster.start()
-            self.assertEqual(len({identity(m)[0] for m in cluster.members}), 1)
-            members = json.loads(cluster.kvctl("member", "list", "-w", "json").stdout)["members"]
-            self.assertEqual(sorted(m["name"] for m in members), cluster.listed)
-            self.assertFalse(any(m.get("isLearner") for m in members))
-            cluster.kvctl("put", "k", "v")
-            before = {m.name: identity(m) for m in cluster.members}
-            for member in cluster.members:
-                self.assertEqual(member.stop(), 0)
-            cluster.start()
-            self.assertEqual({m.name: identity(m) for m in cluster.members}, before)
-            self.assertEqual(cluster.kvctl("get", "k", "--print-value-only").stdout, "v\n")
+@pytest.mark.core
+def test_a_fourth_member_joins_and_a_lost_disk_returns_as_a_new_member():
+    with joiners() as cluster:
+        cluster.start()
+        cluster.kvctl("put", "k", "v")
+        fourth = Joiner(cluster, "m4")
+        cluster.members.append(fourth)
+        fourth.start("--initial-advertise-peer-urls=http://127.0.0.1:%d" % fourth.peer_port)
+        await_condition("four voters", lambda: voters(cluster) == ["m1", "m2", "m3", "m4"])
+        cluster.await_healthy()
+        assert identity(fourth)[0] == identity(cluster.members[0])[0]
 
-    def test_no_cluster_is_founded_before_all_listed_members_run(self):
-        with joiners() as cluster:
-            first, second, third = cluster.members
-            first.start()
-            second.start()
-            missing = rf"waiting for: m3 \(http://127.0.0.1:{third.peer_port}\): \w"
-            first.await_log(missing, times=2)
-            second.await_log(missing, times=2)
-            self.assertEqual((identity(first), identity(second)), (None, None))
-            third.start()
-            cluster.await_healthy()
-
-    def test_members_with_lost_disks_found_no_second_cluster_while_a_member_is_unreachable(self):
-        with joiners() as cluster:
-            cluster.start()
-            cluster.kvctl("put", "k", "v")
-            founded = identity(cluster.members[2])[0]
-            for member in cluster.members:
-                member.kill()
-            for member in cluster.members[:2]:
-                shutil.rmtree(member.data_dir)
-                (member.folder / "log").unlink()
-                member.start()
-            for member in cluster.members[:2]:
-                member.await_log(r"waiting for: m3 \(", times=2)
-                self.assertIsNone(identity(member))
-            # The third member returns without a quorum. The others ask to join it and still found
-            # nothing.
-            cluster.members[2].start()
-            for member in cluster.members[:2]:
-                member.await_log(r'waiting for: "m3"', times=1)
-                self.assertIsNone(identity(member))
-            self.assertEqual(identity(cluster.members[2])[0], founded)
-
-    def test_a_fourth_member_joins_and_a_lost_disk_returns_as_a_new_member(self):
-        with joiners() as cluster:
-            cluster.start()
-            cluster.kvctl("put", "k", "v")
-            fourth = Joiner(cluster, "m4")
-            cluster.members.append(fourth)
-            fourth.start("--initial-advertise-peer-urls=http://127.0.0.1:%d" % fourth.peer_port)
-            await_condition("four voters", lambda: voters(cluster) == ["m1", "m2", "m3", "m4"])
-            cluster.await_healthy()
-            self.assertEqual(identity(fourth)[0], identity(cluster.members[0])[0])
-
-            lost = cluster.members[0]
-            before = identity(lost)
-            lost.kill()
-            shutil.rmtree(lost.data_dir)
-            lost.start("--log-level=debug")
-            await_condition("another member id", lambda: identity(lost) != before)
-            await_condition("four voters", lambda: voters(cluster) == ["m1", "m2", "m3", "m4"])
-            self.assertEqual(identity(lost)[0], before[0])
-            self.assertNotEqual(identity(lost)[1], before[1])
-            cluster.await_healthy()
-            got = cluster.kvctl("get", "k", "--print-value-only", endpoints=lost.endpoint)
-            self.assertEqual(got.stdout, "v\n")
-
-    def test_an_old_copy_of_a_disk_is_refused_and_returns_as_a_new_member(self):
-        with joiners() as cluster:
-            cluster.start()
-            old = cluster.members[2]
-            before = identity(old)
-            cluster.kvctl("put", "k", "v1")
-            self.assertEqual(old.stop(), 0)
-            shutil.copytree(old.data_dir, old.folder / "copy")
-            old.start()
-            cluster.await_healthy()
-            cluster.kvctl("put", "k", "v2")
-            cluster.kvctl("get", "k", endpoints=old.endpoint)  # So it has acknowledged v2.
-            self.assertEqual(old.stop(), 0)
-            shutil.rmtree(old.data_dir)
-            (old.folder / "copy").rename(old.data_dir)
-            old.start()
-            self.assertEqual(old.await_exit(), 1)
-            self.assertRegex(old.log(), r"this disk is older than what its member acknowledged: its "
-                                        r"log ends at entry \d+, but member [0-9a-f]+ knows that")
-            self.assertTrue((old.data_dir / "member").exists())
-            old.start()
-            await_condition("a new member id", lambda: identity(old) not in (None, before))
-            self.assertEqual(identity(old)[0], before[0])
-            await_condition("the member to serve as a voter", lambda: cluster.kvctl(
-                "get", "k", "--print-value-only", endpoints=old.endpoint, check=False).stdout == "v2\n")
-            self.assertEqual(voters(cluster), ["m1", "m2", "m3"])
-
-    def test_the_volume_of_another_member_halts_a_process_without_ending_it(self):
-        with joiners() as cluster:
-            cluster.start()
-            first, second = cluster.members[:2]
-            first.stop()
-            second.stop()
-            for member in (first, second):
-                member.data_dir.rename(member.folder / "aside")
-            (second.folder / "aside").rename(first.data_dir)
-            first.start()
-            first.await_log(r'HALTED: .* holds the data of "m2", and this is "m1"', times=2)
-            self.assertIsNone(first.process.poll())
-            self.assertEqual(first.stop(), 0)
-            # With the right volumes both members recover.
-            first.data_dir.rename(second.data_dir)
-            (first.folder / "aside").rename(first.data_dir)
-            first.start()
-            second.start()
-            cluster.await_healthy()
-
-    def test_a_cluster_that_was_created_with_a_list_admits_only_added_members(self):
-        with Cluster(1) as cluster:
-            cluster.start()
-            first, stranger = cluster.members[0], Joiner(cluster, "stranger")
-            cluster.listed = ["m1"]
-            cluster.members.append(stranger)
-            stranger.start()
-            await_condition("the refusal", lambda: "admits only members that were added" in cluster.kvctl(
-                "status", endpoints=stranger.endpoint, check=False, timeout="2s").stdout)
-            first.await_log('refused a process that asked to join: name="stranger"')
-            listed = cluster.kvctl("member", "list", endpoints=first.endpoint).stdout
-            self.assertEqual(len(listed.splitlines()), 1)
-            self.assertFalse((stranger.data_dir / "member").exists())
-
-    def test_a_single_listed_member_founds_a_cluster_only_with_initial_cluster_state_new(self):
-        with joiners(1) as cluster:
-            alone = cluster.members[0]
-            alone.start()
-            alone.await_log(r"would found alone.*start it once with --initial-cluster-state=new")
-            self.assertIsNone(identity(alone))
-            self.assertEqual(alone.stop(), 0)
-            alone.start("--initial-cluster-state=new")
-            cluster.await_healthy()
-            self.assertEqual(alone.stop(), 0)
-            alone.start()
-            cluster.await_healthy()
+        lost = cluster.members[0]
+        before = identity(lost)
+        lost.kill()
+        shutil.rmtree(lost.data_dir)
+        lost.start("--log-level=debug")
+        await_condition("another member id", lambda: identity(lost) != before)
+        await_condition("four voters", lambda: voters(cluster) == ["m1", "m2", "m3", "m4"])
+        assert identity(lost)[0] == before[0]
+        assert identity(lost)[1] != before[1]
+        cluster.await_healthy()
+        got = cluster.kvctl("get", "k", "--print-value-only", endpoints=lost.endpoint)
+        assert got.stdout == "v\n"
 
 
-if __name__ == "__main__":
-    unittest.main()
+def test_an_old_copy_of_a_disk_is_refused_and_returns_as_a_new_member():
+    with joiners() as cluster:
+        cluster.start()
+        old = cluster.members[2]
+        before = identity(old)
+        cluster.kvctl("put", "k", "v1")
+        assert old.stop() == 0
+        shutil.copytree(old.data_dir, old.folder / "copy")
+        old.start()
+        cluster.await_healthy()
+        cluster.kvctl("put", "k", "v2")
+        cluster.kvctl("get", "k", endpoints=old.endpoint)  # So it has acknowledged v2.
+        assert old.stop() == 0
+        shutil.rmtree(old.data_dir)
+        (old.folder / "copy").rename(old.data_dir)
+        old.start()
+        assert old.await_exit() == 1
+        assert re.search(
+            r"this disk is older than what its member acknowledged: its "
+            r"log ends at entry \d+, but member [0-9a-f]+ knows that",
+            old.log(),
+        )
+        assert (old.data_dir / "member").exists()
+        old.start()
+        await_condition("a new member id", lambda: identity(old) not in (None, before))
+        assert identity(old)[0] == before[0]
+        await_condition(
+            "the member to serve as a voter",
+            lambda: (
+                cluster.kvctl("get", "k", "--print-value-only", endpoints=old.endpoint, check=False).stdout == "v2\n"
+            ),
+        )
+        assert voters(cluster) == ["m1", "m2", "m3"]
+
+
+def test_the_volume_of_another_member_halts_a_process_without_ending_it():
+    with joiners() as cluster:
+        cluster.start()
+        first, second = cluster.members[:2]
+        first.stop()
+        second.stop()
+        for member in (first, second):
+            member.data_dir.rename(member.folder / "aside")
+        (second.folder / "aside").rename(first.data_dir)
+        first.start()
+        first.await_log(r'HALTED: .* holds the data of "m2", and this is "m1"', times=2)
+        assert first.process.poll() is None
+        assert first.stop() == 0
+        # With the right volumes both members recover.
+        first.data_dir.rename(second.data_dir)
+        (first.folder / "aside").rename(first.data_dir)
+        first.start()
+        second.start()
+        cluster.await_healthy()
+
+
+def test_a_cluster_that_was_created_with_a_list_admits_only_added_members(new_cluster):
+    cluster = new_cluster(1).start()
+    first, stranger = cluster.members[0], Joiner(cluster, "stranger")
+    cluster.listed = ["m1"]
+    cluster.members.append(stranger)
+    stranger.start()
+    await_condition(
+        "the refusal",
+        lambda: (
+            "admits only members that were added"
+            in cluster.kvctl("status", endpoints=stranger.endpoint, check=False, timeout="2s").stdout
+        ),
+    )
+    first.await_log('refused a process that asked to join: name="stranger"')
+    listed = cluster.kvctl("member", "list", endpoints=first.endpoint).stdout
+    assert len(listed.splitlines()) == 1
+    assert not (stranger.data_dir / "member").exists()
+
+
+def test_a_single_listed_member_founds_a_cluster_only_with_initial_cluster_state_new():
+    with joiners(1) as cluster:
+        alone = cluster.members[0]
+        alone.start()
+        alone.await_log(r"would found alone.*start it once with --initial-cluster-state=new")
+        assert identity(alone) is None
+        assert alone.stop() == 0
+        alone.start("--initial-cluster-state=new")
+        cluster.await_healthy()
+        assert alone.stop() == 0
+        alone.start()
+        cluster.await_healthy()

@@ -1,20 +1,20 @@
-"""Tests leases: they survive the loss of a leader, and expire at the same revision on all members.
-
-Run: python3 tests/e2e/leases_test.py (see cluster.py).
-"""
+"""Tests leases: they survive the loss of a leader, and expire at the same revision on all members."""
 
 import contextlib
 import json
 import math
 import subprocess
 import time
-import unittest
 
-from cluster import BIN, PATIENCE, Cluster, await_condition
-from links_test import distant_cluster
-from users import DENIED, READWRITE, Client, message
+import pytest
+from google.protobuf.message import Message
 
-from grpc_client import DATA, END_STREAM, envelope, fields_of, frame  # users.py adds its folder to the path.
+from kvdtest.cluster import Cluster, await_condition
+from kvdtest.environment import BIN, TIMEOUT
+from kvdtest.grpc_client import DATA, END_STREAM, envelope, frame
+from kvdtest.protos import etcd
+from kvdtest.slow_link import distant_cluster
+from kvdtest.users import DENIED, READWRITE, Client
 
 OK, NOT_FOUND = "0", "5"  # Status codes of gRPC, as kvbench prints them.
 
@@ -35,8 +35,9 @@ def look(cluster, *arguments, **options):
 
 def bench(cluster, *arguments):
     """Sends many requests with kvbench, and returns the gRPC status codes of the responses."""
-    result = subprocess.run([BIN / "kvbench", *arguments, f"--endpoints={cluster.endpoints}"],
-                            capture_output=True, text=True, check=True)
+    result = subprocess.run(
+        [BIN / "kvbench", *arguments, f"--endpoints={cluster.endpoints}"], capture_output=True, text=True, check=True
+    )
     return set(json.loads(result.stdout)["answers"])
 
 
@@ -71,136 +72,134 @@ def cluster_with_leases(count):
 
 def renew_on_one_stream(client, leases):
     """Sends all requests at once, and closes its side. Yields (ID, TTL) of each response, and then the text of the status."""
-    with client.open("Lease/LeaseKeepAlive", message(leases[0]), close=False) as stream:
-        stream.send(b"".join(frame(DATA, 0, 1, envelope(message(lease))) for lease in leases[1:])
-                    + frame(DATA, END_STREAM, 1))
-        while isinstance(answer := stream.read_answer(), bytes):
-            fields = dict(fields_of(answer))
-            yield fields[2], fields.get(3, 0)
+    with client.open("Lease/LeaseKeepAlive", etcd.LeaseKeepAliveRequest(ID=leases[0]), close=False) as stream:
+        stream.send(
+            b"".join(frame(DATA, 0, 1, envelope(etcd.LeaseKeepAliveRequest(ID=lease))) for lease in leases[1:])
+            + frame(DATA, END_STREAM, 1)
+        )
+        while isinstance(answer := stream.read_answer(), Message):
+            yield answer.ID, answer.TTL
         yield answer
 
 
-class LeasesTest(unittest.TestCase):
-    def test_renewals_of_one_stream_share_round_trips_and_keep_their_order(self):
-        ttls = {1: 1000, 2: 2000, 3: 0, 4: 4000, 5: 0}
-        leases = list(ttls) * 1200  # With a round trip of 40 ms for each, they would take 240 s.
-        with distant_cluster(delay=0.02).start() as cluster:
-            for lease in filter(ttls.get, ttls):
-                Client(cluster.leader()).do("Lease/LeaseGrant", ttls[lease], lease)
-            for member in cluster.members:
-                deadline = time.monotonic() + PATIENCE
-                answers = renew_on_one_stream(Client(member), leases)
-                for lease in leases:
-                    self.assertEqual(next(answers), (lease, ttls[lease]))
-                    self.assertLess(time.monotonic(), deadline, "the renewals do not share round trips")
-                self.assertEqual(list(answers), [""])
+def test_renewals_of_one_stream_share_round_trips_and_keep_their_order():
+    ttls = {1: 1000, 2: 2000, 3: 0, 4: 4000, 5: 0}
+    leases = list(ttls) * 1200  # With a round trip of 40 ms for each, they would take 240 s.
+    with distant_cluster(delay=0.02).start() as cluster:
+        for lease in filter(ttls.get, ttls):
+            Client(cluster.leader()).do("Lease/LeaseGrant", TTL=ttls[lease], ID=lease)
+        for member in cluster.members:
+            deadline = time.monotonic() + TIMEOUT
+            answers = renew_on_one_stream(Client(member), leases)
+            for lease in leases:
+                assert next(answers) == (lease, ttls[lease])
+                assert time.monotonic() < deadline, "the renewals do not share round trips"
+            assert list(answers) == [""]
 
-    def test_a_forbidden_renewal_ends_its_stream_after_the_earlier_responses(self):
-        with Cluster(1, ["--bcrypt-cost=4"]).start() as cluster:
-            root = Client(cluster.members[0]).enable()
-            root.add_user("ann", (READWRITE, "hers"))
-            for lease, key in (1, "hers"), (2, "his"):
-                root.do("Lease/LeaseGrant", 1000, lease)
-                root.do("KV/Put", key, "", lease)
-            self.assertEqual(list(renew_on_one_stream(root.login("ann"), [1] * 100 + [2, 1])), [(1, 1000)] * 100 + [DENIED])
 
-    def test_a_lease_outlives_its_leader_and_expires_at_one_revision(self):
-        ttl = 6
-        with Cluster(3) as cluster:
-            cluster.start()
-            lease = grant(cluster, ttl)
-            for key in ("k1", "k2", "k3"):
-                cluster.kvctl("put", key, "x", f"--lease={lease}")
-            cluster.kvctl("put", "k4", "stays")
-            before = look(cluster)["header"]["revision"]
-            leader = cluster.leader()
-            renewed = time.monotonic()
-            cluster.kvctl("lease", "keep-alive", "--once", lease)
-            leader.kill()
-            rest = ",".join(m.endpoint for m in cluster.members if m is not leader)
+def test_a_forbidden_renewal_ends_its_stream_after_the_earlier_responses(new_cluster):
+    cluster = new_cluster(1, ["--bcrypt-cost=4"]).start()
+    root = Client(cluster.members[0]).enable()
+    root.add_user("ann", (READWRITE, "hers"))
+    for lease, key in (1, "hers"), (2, "his"):
+        root.do("Lease/LeaseGrant", TTL=1000, ID=lease)
+        root.do("KV/Put", key=key, value="", lease=lease)
+    assert list(renew_on_one_stream(root.login("ann"), [1] * 100 + [2, 1])) == [(1, 1000)] * 100 + [DENIED]
+
+
+@pytest.mark.core
+def test_a_lease_outlives_its_leader_and_expires_at_one_revision(new_cluster):
+    ttl = 6
+    cluster = new_cluster(3).start()
+    lease = grant(cluster, ttl)
+    for key in ("k1", "k2", "k3"):
+        cluster.kvctl("put", key, "x", f"--lease={lease}")
+    cluster.kvctl("put", "k4", "stays")
+    before = look(cluster)["header"]["revision"]
+    leader = cluster.leader()
+    renewed = time.monotonic()
+    cluster.kvctl("lease", "keep-alive", "--once", lease)
+    leader.kill()
+    rest = ",".join(m.endpoint for m in cluster.members if m is not leader)
+
+    def gone():
+        asked = time.monotonic()
+        if look(cluster, endpoints=rest).get("count") == 1:
+            return asked
+        assert look(cluster, f"--rev={before}", endpoints=rest)["count"] == 4
+        return None
+
+    # The response may be late, so the time counts when it arrives.
+    await_condition("the lease to expire", gone)
+    assert time.monotonic() - renewed >= ttl
+    leader.start()
+    cluster.await_healthy()
+    cluster.await_caught_up()
+    for member in cluster.members:
+        for revision, count in ((before, 4), (before + 1, 1)):
+            found = look(cluster, f"--rev={revision}", "--consistency=s", endpoints=member.endpoint)
+            assert found["count"] == count, f"{member.name} at {revision}"
+        assert left(cluster, lease, endpoints=member.endpoint) == -1
+    assert len(set(cluster.hashes())) == 1
+
+
+def test_20000_leases_expire_together_on_all_members():
+    count = 20_000
+    with cluster_with_leases(count) as (cluster, before, ttl):
+        begun = None
+        for member in cluster.members:
 
             def gone():
+                nonlocal begun
                 asked = time.monotonic()
-                if look(cluster, endpoints=rest).get("count") == 1:
-                    return asked
-                self.assertEqual(look(cluster, f"--rev={before}", endpoints=rest)["count"], 4)
-                return None
+                left = look(cluster, "--limit=1", "--consistency=s", endpoints=member.endpoint).get("count", 0)
+                if left < count and begun is None:
+                    begun = asked
+                return left == 0
 
-            # The response may be late, so the time counts when it arrives.
-            await_condition("the lease to expire", gone)
-            self.assertGreaterEqual(time.monotonic() - renewed, ttl)
-            leader.start()
-            cluster.await_healthy()
-            cluster.await_caught_up()
-            for member in cluster.members:
-                for revision, count in ((before, 4), (before + 1, 1)):
-                    found = look(cluster, f"--rev={revision}", "--consistency=s",
-                                 endpoints=member.endpoint)
-                    self.assertEqual(found["count"], count, f"{member.name} at {revision}")
-                self.assertEqual(left(cluster, lease, endpoints=member.endpoint), -1)
-            self.assertEqual(len(set(cluster.hashes())), 1)
-
-    def test_20000_leases_expire_together_on_all_members(self):
-        count = 20_000
-        with cluster_with_leases(count) as (cluster, before, ttl):
-            begun = None
-            for member in cluster.members:
-
-                def gone():
-                    nonlocal begun
-                    asked = time.monotonic()
-                    left = look(cluster, "--limit=1", "--consistency=s",
-                                endpoints=member.endpoint).get("count", 0)
-                    if left < count and begun is None:
-                        begun = asked
-                    return left == 0
-
-                await_condition(f"{member.name} to have no key left", gone, ttl + PATIENCE)
-            print(f"{count} leases with a key each were gone on three members after "
-                  f"{time.monotonic() - begun:.2f} s", flush=True)
-            cluster.await_caught_up()
-            # Each lease ends at a revision of its own.
-            self.assertEqual(look(cluster)["header"]["revision"], before + count)
-            self.assertEqual(len(set(cluster.hashes())), 1)
-
-    def test_every_member_renews_leases_and_reports_the_remaining_ttl(self):
-        with Cluster(3) as cluster:
-            cluster.start()
-            lease = grant(cluster, 100)
-            cluster.kvctl("put", "k", "x", f"--lease={lease}")
-            for member in cluster.members:
-                at = {"endpoints": member.endpoint}
-                self.assertEqual(cluster.kvctl("lease", "keep-alive", "--once", lease, **at).stdout,
-                                 f"lease {lease} keepalived with TTL(100)\n")
-                self.assertIn(f"lease {lease} granted with TTL(100s), remaining(",
-                              cluster.kvctl("lease", "timetolive", lease, **at).stdout)
-                self.assertIn("attached keys([k])",
-                              cluster.kvctl("lease", "timetolive", lease, "--keys", **at).stdout)
-                self.assertEqual(cluster.kvctl("lease", "list", **at).stdout,
-                                 f"found 1 leases\n{lease}\n")
-                self.assertEqual(cluster.kvctl("lease", "keep-alive", "77", **at).stdout,
-                                 "lease 0000000000000077 expired or revoked.\n")
-            follower = next(m for m in cluster.members if m is not cluster.leader())
-            cluster.kvctl("lease", "revoke", lease, endpoints=follower.endpoint)
-            self.assertNotIn("kvs", look(cluster))
-
-    def test_leases_and_their_keys_survive_the_crash_of_all_members(self):
-        with Cluster(3) as cluster:
-            cluster.start()
-            lease = grant(cluster, 3000)
-            short = grant(cluster, 2)
-            cluster.kvctl("put", "k1", "x", f"--lease={lease}")
-            cluster.kvctl("put", "k2", "x", f"--lease={short}")
-            for member in cluster.members:
-                member.kill()
-            for member in cluster.members:
-                member.start()
-            cluster.await_healthy()
-            await_condition("the short lease to expire", lambda: look(cluster)["count"] == 1)
-            self.assertGreater(left(cluster, lease), 2900)
-            self.assertIn("attached keys([k1])",
-                          cluster.kvctl("lease", "timetolive", lease, "--keys").stdout)
+            await_condition(f"{member.name} to have no key left", gone, ttl + TIMEOUT)
+        print(
+            f"{count} leases with a key each were gone on three members after {time.monotonic() - begun:.2f} s",
+            flush=True,
+        )
+        cluster.await_caught_up()
+        # Each lease ends at a revision of its own.
+        assert look(cluster)["header"]["revision"] == before + count
+        assert len(set(cluster.hashes())) == 1
 
 
-if __name__ == "__main__":
-    unittest.main()
+@pytest.mark.core
+def test_every_member_renews_leases_and_reports_the_remaining_ttl(cluster):
+    lease = grant(cluster, 100)
+    cluster.kvctl("put", "k", "x", f"--lease={lease}")
+    for member in cluster.members:
+        at = {"endpoints": member.endpoint}
+        assert (
+            cluster.kvctl("lease", "keep-alive", "--once", lease, **at).stdout
+            == f"lease {lease} keepalived with TTL(100)\n"
+        )
+        assert (
+            f"lease {lease} granted with TTL(100s), remaining("
+            in cluster.kvctl("lease", "timetolive", lease, **at).stdout
+        )
+        assert "attached keys([k])" in cluster.kvctl("lease", "timetolive", lease, "--keys", **at).stdout
+        assert cluster.kvctl("lease", "list", **at).stdout == f"found 1 leases\n{lease}\n"
+        assert cluster.kvctl("lease", "keep-alive", "77", **at).stdout == "lease 0000000000000077 expired or revoked.\n"
+    follower = next(m for m in cluster.members if m is not cluster.leader())
+    cluster.kvctl("lease", "revoke", lease, endpoints=follower.endpoint)
+    assert "kvs" not in look(cluster)
+
+
+def test_leases_and_their_keys_survive_the_crash_of_all_members(cluster):
+    lease = grant(cluster, 3000)
+    short = grant(cluster, 2)
+    cluster.kvctl("put", "k1", "x", f"--lease={lease}")
+    cluster.kvctl("put", "k2", "x", f"--lease={short}")
+    for member in cluster.members:
+        member.kill()
+    for member in cluster.members:
+        member.start()
+    cluster.await_healthy()
+    await_condition("the short lease to expire", lambda: look(cluster)["count"] == 1)
+    assert left(cluster, lease) > 2900
+    assert "attached keys([k1])" in cluster.kvctl("lease", "timetolive", lease, "--keys").stdout

@@ -1,7 +1,5 @@
 """Tests the recovery of a cluster that has lost its quorum or has forked, with the commands that the plan and
 docs/repair.md print.
-
-Run: python3 tests/e2e/recover_test.py (see cluster.py).
 """
 
 import datetime
@@ -14,12 +12,17 @@ import socket
 import struct
 import subprocess
 import time
-import unittest
 
-import printed
-from cluster import BIN, Cluster, await_condition, fetch, free_ports
-from continuous_backup_test import chains, flags as backup_flags, new_key
-from join_test import identity, joiners, voters
+import pytest
+
+from kvdtest.backups import chains, flags, new_key
+from kvdtest.cluster import Cluster, await_condition, fetch
+from kvdtest.environment import BIN
+from kvdtest.members import identity, joiners, voters
+from kvdtest.ports import free_ports
+from kvdtest.printed import blocks
+
+pytestmark = pytest.mark.usefixtures("s3_credentials")
 
 
 def status(member):
@@ -32,8 +35,9 @@ def status_text(member):
 
 
 def await_status(member, pattern):
-    await_condition(f"kvctl status of {member.name} to show {pattern!r}",
-                    lambda: re.search(pattern, status_text(member)))
+    await_condition(
+        f"kvctl status of {member.name} to show {pattern!r}", lambda: re.search(pattern, status_text(member))
+    )
 
 
 def plan(member):
@@ -45,17 +49,17 @@ def plan(member):
 
 def answers(member):
     """Whether the process responds. One that does not serve needs some seconds before it does."""
-    return member.cluster.kvctl("recover", "plan", endpoints=member.endpoint,
-                                check=False).returncode == 0
+    return member.cluster.kvctl("recover", "plan", endpoints=member.endpoint, check=False).returncode == 0
 
 
 def await_plan(members, verdict):
     """Runs the page's command at these members until the plan has this verdict. Returns its text."""
-    command = shlex.split(printed.blocks("docs/repair.md", "The quorum is lost")[0], comments=True)[1:]
+    command = shlex.split(blocks("docs/repair.md", "The quorum is lost")[0], comments=True)[1:]
 
     def ask():
         said = members[0].cluster.kvctl(*command, endpoints=",".join(m.endpoint for m in members), check=False).stdout
         return verdict in said and said
+
     return await_condition(f"a plan with {verdict!r}", ask)
 
 
@@ -65,13 +69,17 @@ def force_flag(text):
 
 def put(member, key):
     """Returns the revision of the write."""
+
     def written():
         return member.cluster.kvctl("put", key, "v", "-w", "json", endpoints=member.endpoint, check=False).stdout
+
     return json.loads(await_condition(f"a put at {member.name}", written))["header"]["revision"]
 
 
 def keys(member, *options):
-    return member.cluster.kvctl("get", "", "--prefix", "--keys-only", *options, endpoints=member.endpoint).stdout.split()
+    return member.cluster.kvctl(
+        "get", "", "--prefix", "--keys-only", *options, endpoints=member.endpoint
+    ).stdout.split()
 
 
 def move_away(member):
@@ -90,94 +98,99 @@ def await_backup(member, url, revision):
     def uploaded():
         found = re.search(r"restorable up to \S+ \(revision (\d+)", status(member).stdout)
         return found and int(found[1]) >= revision
+
     await_condition(f"revision {revision} in {url}", uploaded)
 
 
-class RestartTest(unittest.TestCase):
-    def test_a_member_without_a_quorum_serves_and_saves_what_was_committed(self):
-        with Cluster(3) as cluster:
-            cluster.start()
-            saved = str(cluster.folder / "saved.db")
-            # This comes before the put, because a snapshot flushes the state.
-            await_condition("a snapshot without a warning", lambda: not cluster.kvctl("snapshot", "save", saved).stderr)
-            began = time.time()
-            revision = put(cluster.members[0], "a")
-            cluster.await_caught_up()
-            stopped, killed, third = cluster.members
-            applied = killed.status()["raftAppliedIndex"]
-            await_condition("the floor", lambda: recorded_commit(killed) >= applied)
-            killed.kill()
-            third.kill()
-            self.assertEqual(stopped.stop(), 0)
-            ended = time.time()
-            for member in stopped, killed:
-                member.start()
-                self.assertEqual(await_condition("its start", member.status)["header"]["revision"], revision)
-                self.assertEqual(keys(member, "--consistency=s"), ["a"])
-                warning = cluster.kvctl("snapshot", "save", saved).stderr
-                said = re.search(rf"has no leader.* revision {revision}, the state of (\S+)Z", warning)
-                self.assertTrue(said, warning)
-                self.assertTrue(began <= datetime.datetime.fromisoformat(said[1] + "+00:00").timestamp() <= ended + 0.001)
-                self.assertEqual(json.loads(cluster.kvctl("snapshot", "status", saved, "-w", "json").stdout)["totalKey"], 1)
-                self.assertIn(f"(revision {revision})", plan(member)[0])
-                member.kill()
+def test_a_member_without_a_quorum_serves_and_saves_what_was_committed(cluster):
+    saved = str(cluster.folder / "saved.db")
+    # This comes before the put, because a snapshot flushes the state.
+    await_condition("a snapshot without a warning", lambda: not cluster.kvctl("snapshot", "save", saved).stderr)
+    began = time.time()
+    revision = put(cluster.members[0], "a")
+    cluster.await_caught_up()
+    stopped, killed, third = cluster.members
+    applied = killed.status()["raftAppliedIndex"]
+    await_condition("the floor", lambda: recorded_commit(killed) >= applied)
+    killed.kill()
+    third.kill()
+    assert stopped.stop() == 0
+    ended = time.time()
+    for member in stopped, killed:
+        member.start()
+        assert await_condition("its start", member.status)["header"]["revision"] == revision
+        assert keys(member, "--consistency=s") == ["a"]
+        warning = cluster.kvctl("snapshot", "save", saved).stderr
+        said = re.search(rf"has no leader.* revision {revision}, the state of (\S+)Z", warning)
+        assert said, warning
+        assert began <= datetime.datetime.fromisoformat(said[1] + "+00:00").timestamp() <= ended + 0.001
+        assert json.loads(cluster.kvctl("snapshot", "status", saved, "-w", "json").stdout)["totalKey"] == 1
+        assert f"(revision {revision})" in plan(member)[0]
+        member.kill()
 
 
-class MoveTest(unittest.TestCase):
-    def stop_with_one_behind(self, cluster):
-        behind, *rest = cluster.start().members
-        behind.stop()
-        put(rest[0], "late")
-        for member in rest:
-            member.kill()
-
-    def check_goes_on(self, cluster):
-        before = [identity(member) for member in cluster.members]
-        cluster.start()
-        self.assertEqual(keys(cluster.members[0]), ["late"])
-        self.assertEqual([identity(member) for member in cluster.members], before)
-        await_condition("the new addresses in the list of members", lambda: all(
-            f"{m.name}, {m.peer_url}," in cluster.kvctl("member", "list").stdout for m in cluster.members))
-
-    def test_members_find_each_other_under_new_names_and_addresses(self):
-        with joiners() as cluster:
-            self.stop_with_one_behind(cluster)
-            for member in cluster.members:
-                member.name, member.peer_port = f"new-{member.name}", free_ports(1)[0]
-            cluster.listed = [member.name for member in cluster.members]
-            self.check_goes_on(cluster)
-
-    def test_members_find_each_other_after_they_have_swapped_their_addresses(self):
-        with Cluster(3) as cluster:
-            self.stop_with_one_behind(cluster)
-            a, b, c = cluster.members
-            a.peer_port, b.peer_port, c.peer_port = b.peer_port, c.peer_port, a.peer_port
-            self.check_goes_on(cluster)
-
-    def test_the_plan_asks_every_endpoint(self):
-        with Cluster(3) as cluster:
-            self.stop_with_one_behind(cluster)
-            a, b, c = cluster.members
-            for member in a, b:  # Neither knows where the other is.
-                member.peer_port = free_ports(1)[0]
-                cluster.initial_cluster = lambda: f"{member.name}={member.peer_url}"
-                member.start()
-                await_condition("its start", member.status)
-            said = await_plan(cluster.members, "voters")
-            self.assertIn("restart them with the new list", said)
-            self.assertIn(f"could not ask: {c.endpoint}", said)
-            self.assertNotIn("--force-new-cluster", said)
-            del cluster.initial_cluster
-            for member in a, b:
-                member.kill()
-            self.check_goes_on(cluster)
+def stop_with_one_behind(cluster):
+    behind, *rest = cluster.start().members
+    behind.stop()
+    put(rest[0], "late")
+    for member in rest:
+        member.kill()
 
 
-class BackupTest(unittest.TestCase):
+def check_goes_on(cluster):
+    before = [identity(member) for member in cluster.members]
+    cluster.start()
+    assert keys(cluster.members[0]) == ["late"]
+    assert [identity(member) for member in cluster.members] == before
+    await_condition(
+        "the new addresses in the list of members",
+        lambda: all(f"{m.name}, {m.peer_url}," in cluster.kvctl("member", "list").stdout for m in cluster.members),
+    )
+
+
+def test_members_find_each_other_under_new_names_and_addresses():
+    with joiners() as cluster:
+        stop_with_one_behind(cluster)
+        for member in cluster.members:
+            member.name, member.peer_port = f"new-{member.name}", free_ports(1)[0]
+        cluster.listed = [member.name for member in cluster.members]
+        check_goes_on(cluster)
+
+
+def test_members_find_each_other_after_they_have_swapped_their_addresses(new_cluster):
+    cluster = new_cluster(3)
+    stop_with_one_behind(cluster)
+    a, b, c = cluster.members
+    a.peer_port, b.peer_port, c.peer_port = b.peer_port, c.peer_port, a.peer_port
+    check_goes_on(cluster)
+
+
+def test_the_plan_asks_every_endpoint(new_cluster):
+    cluster = new_cluster(3)
+    stop_with_one_behind(cluster)
+    a, b, c = cluster.members
+    for member in a, b:  # Neither knows where the other is.
+        member.peer_port = free_ports(1)[0]
+        cluster.initial_cluster = lambda: f"{member.name}={member.peer_url}"
+        member.start()
+        await_condition("its start", member.status)
+    said = await_plan(cluster.members, "voters")
+    assert "restart them with the new list" in said
+    assert f"could not ask: {c.endpoint}" in said
+    assert "--force-new-cluster" not in said
+    del cluster.initial_cluster
+    for member in a, b:
+        member.kill()
+    check_goes_on(cluster)
+
+
+class DiskLoss:
+    """The loss of two disks of a cluster that has a continuous backup."""
+
     def lose_two_disks(self, cluster):
         """Returns the last member. It is stopped, and lacks a write that the backup has."""
         self.url = f"file://{cluster.folder}/backup"
-        cluster.flags += backup_flags(self.url, new_key(cluster.folder / "key"))
+        cluster.flags += flags(self.url, new_key(cluster.folder / "key"))
         a, b, c = cluster.start().members
         put(c, "early")
         c.stop()
@@ -193,91 +206,105 @@ class BackupTest(unittest.TestCase):
         subprocess.run(f"{BIN}/{restore}", shell=True, check=True, capture_output=True)
         member.cluster.start()
 
-    def test_the_plan_restores_a_backup_that_is_newer_than_the_disk(self):
-        with joiners() as cluster:
-            last = self.lose_two_disks(cluster)
-            last.start(f"--force-new-cluster=m3={identity(last)[0]}")
-            last.await_log("HALTED: --force-new-cluster would lose writes: the backup|creating a new cluster")
-            said = await_plan([last], "cluster")
-            self.assertRegex(said, rf"(?m)^backup +found +{identity(last)[0]} .* {self.revision} ")
-            self.assertIn(f"newer than the disk of m3 (revision {self.revision - 1})", said)
-            self.assertNotIn("--force-new-cluster", said.partition("\nnext:")[2])
-            self.restore(last, said)
-            self.assertEqual(keys(last), ["early", "late"])
 
-    def test_after_a_fork_the_plan_restores_the_timeline_of_the_disk(self):
-        with joiners() as cluster:
-            url = f"file://{cluster.folder}/backup"
-            cluster.flags += backup_flags(url)
-            a, b, c = cluster.start().members
-            await_backup(a, url, put(a, "both"))
-            for member in cluster.members:
-                member.kill()
-                shutil.copytree(member.data_dir, member.folder / "copy")
-            cluster.start()
-            await_backup(a, url, [put(a, "foreign") for _ in range(20)][-1])
-            for member in cluster.members:
-                move_away(member)
-                shutil.copytree(member.folder / "copy", member.data_dir)
-            cluster.start()
-            await_backup(c, url, put(c, "early"))
-            c.stop()
-            await_backup(a, url, put(a, "late"))
-            move_away(a)
-            move_away(b)
-            c.start()
-            said = await_plan([c], "lost its quorum")
-            self.assertNotIn("--force-new-cluster", said)
-            self.restore(c, said)
-            self.assertEqual(keys(c), ["both", "early", "late"])
-
-    def test_an_operator_may_discard_the_newer_backup(self):
-        with Cluster(3) as cluster:
-            last = self.lose_two_disks(cluster)
-            old = identity(last)[0]
-            plain, discarding = (force_flag(block).replace("host1", "m3").replace("1f2e3d4c5b6a7988", old)
-                                 for block in printed.blocks("docs/repair.md", "The quorum is lost")[1:])
-            last.start(plain)
-            self.assertEqual(last.await_exit(), 1)
-            self.assertEqual(force_flag(last.log()), discarding)
-            last.start(discarding)
-            revision = put(last, "new")
-            self.assertEqual(keys(last), ["early", "new"])
-            # The page says what becomes of revisions, history and the backup.
-            self.assertGreater(revision, 10**9)
-            self.assertIn("compacted", cluster.kvctl("get", "early", "--rev=2", check=False).stderr)
-            await_backup(last, self.url, revision)
-            self.assertEqual({chain["cluster_id"] for chain in chains(self.url)}, {old, identity(last)[0]})
-
-            # The new cluster is lost too, and a disk of the old one turns up.
-            move_away(last)
-            found = cluster.members[0]
-            next(found.folder.glob("old-*")).rename(found.data_dir)
-            found.start(plain.replace("m3", "m1"))
-            self.assertEqual(found.await_exit(), 1)
-            self.assertIn(f"which has already replaced cluster {old}", found.log())
-            found.start()
-            self.restore(found, await_plan([found], "was given up before"))
-            self.assertEqual(keys(found), ["early", "new"])
-
-    def test_a_backup_that_hangs_is_named_and_blocks_nothing(self):
-        with Cluster(2) as cluster, socket.create_server(("127.0.0.1", 0)) as mute:
-            last, lost = cluster.start().members
-            put(last, "a")
-            lost.kill()
-            last.kill()
-            cluster.flags += backup_flags(f"s3://bucket/p?endpoint=http://127.0.0.1:{mute.getsockname()[1]}")
-            last.start()
-            said = await_plan([last], "lost its quorum")
-            self.assertIn("could not ask: the backup (", said)
-            last.kill()
-            last.start(force_flag(said))
-            cluster.await_healthy([last])
-            self.assertEqual(keys(last), ["a"])
-            self.assertIn("cannot tell whether the backup has newer data", last.log())
+@pytest.fixture
+def loss():
+    return DiskLoss()
 
 
-class ForkTest(unittest.TestCase):
+@pytest.mark.core
+def test_the_plan_restores_a_backup_that_is_newer_than_the_disk(loss):
+    with joiners() as cluster:
+        last = loss.lose_two_disks(cluster)
+        last.start(f"--force-new-cluster=m3={identity(last)[0]}")
+        last.await_log("HALTED: --force-new-cluster would lose writes: the backup|creating a new cluster")
+        said = await_plan([last], "cluster")
+        assert re.search(rf"(?m)^backup +found +{identity(last)[0]} .* {loss.revision} ", said)
+        assert f"newer than the disk of m3 (revision {loss.revision - 1})" in said
+        assert "--force-new-cluster" not in said.partition("\nnext:")[2]
+        loss.restore(last, said)
+        assert keys(last) == ["early", "late"]
+
+
+def test_after_a_fork_the_plan_restores_the_timeline_of_the_disk(loss):
+    with joiners() as cluster:
+        url = f"file://{cluster.folder}/backup"
+        cluster.flags += flags(url)
+        a, b, c = cluster.start().members
+        await_backup(a, url, put(a, "both"))
+        for member in cluster.members:
+            member.kill()
+            shutil.copytree(member.data_dir, member.folder / "copy")
+        cluster.start()
+        await_backup(a, url, [put(a, "foreign") for _ in range(20)][-1])
+        for member in cluster.members:
+            move_away(member)
+            shutil.copytree(member.folder / "copy", member.data_dir)
+        cluster.start()
+        await_backup(c, url, put(c, "early"))
+        c.stop()
+        await_backup(a, url, put(a, "late"))
+        move_away(a)
+        move_away(b)
+        c.start()
+        said = await_plan([c], "lost its quorum")
+        assert "--force-new-cluster" not in said
+        loss.restore(c, said)
+        assert keys(c) == ["both", "early", "late"]
+
+
+def test_an_operator_may_discard_the_newer_backup(loss, new_cluster):
+    cluster = new_cluster(3)
+    last = loss.lose_two_disks(cluster)
+    old = identity(last)[0]
+    plain, discarding = (
+        force_flag(block).replace("host1", "m3").replace("1f2e3d4c5b6a7988", old)
+        for block in blocks("docs/repair.md", "The quorum is lost")[1:]
+    )
+    last.start(plain)
+    assert last.await_exit() == 1
+    assert force_flag(last.log()) == discarding
+    last.start(discarding)
+    revision = put(last, "new")
+    assert keys(last) == ["early", "new"]
+    # The page says what becomes of revisions, history and the backup.
+    assert revision > 10**9
+    assert "compacted" in cluster.kvctl("get", "early", "--rev=2", check=False).stderr
+    await_backup(last, loss.url, revision)
+    assert {chain["cluster_id"] for chain in chains(loss.url)} == {old, identity(last)[0]}
+
+    # The new cluster is lost too, and a disk of the old one turns up.
+    move_away(last)
+    found = cluster.members[0]
+    next(found.folder.glob("old-*")).rename(found.data_dir)
+    found.start(plain.replace("m3", "m1"))
+    assert found.await_exit() == 1
+    assert f"which has already replaced cluster {old}" in found.log()
+    found.start()
+    loss.restore(found, await_plan([found], "was given up before"))
+    assert keys(found) == ["early", "new"]
+
+
+def test_a_backup_that_hangs_is_named_and_blocks_nothing():
+    with Cluster(2) as cluster, socket.create_server(("127.0.0.1", 0)) as mute:
+        last, lost = cluster.start().members
+        put(last, "a")
+        lost.kill()
+        last.kill()
+        cluster.flags += flags(f"s3://bucket/p?endpoint=http://127.0.0.1:{mute.getsockname()[1]}")
+        last.start()
+        said = await_plan([last], "lost its quorum")
+        assert "could not ask: the backup (" in said
+        last.kill()
+        last.start(force_flag(said))
+        cluster.await_healthy([last])
+        assert keys(last) == ["a"]
+        assert "cannot tell whether the backup has newer data" in last.log()
+
+
+class Fork:
+    """A fork of the history, and its repair."""
+
     def fork(self, cluster):
         """Follows the plan at m3, while the others are only paused. Both sides write. Returns the next plan."""
         *majority, alone = cluster.start().members
@@ -295,159 +322,167 @@ class ForkTest(unittest.TestCase):
         alone.signal(signal.SIGCONT)
         for member in majority:
             member.await_log("HALTED: .* the history has forked")
-        self.assertRegex(said, "switched off.* cannot tell a dead member from one that is cut off")
+        assert re.search("switched off.* cannot tell a dead member from one that is cut off", said)
         majority[1].kill()
         minimum_reader = struct.unpack_from("<I", (majority[1].data_dir / "identity").read_bytes(), 20)[0]
-        self.assertGreater(minimum_reader, 1, "0.1.0 must refuse this disk")
+        assert minimum_reader > 1, "0.1.0 must refuse this disk"
         majority[1].start()
         for member in cluster.members:
             await_status(member, "the history has forked")
         for member in majority:
             read = cluster.kvctl("get", "old", "--consistency=s", endpoints=member.endpoint, check=False, timeout="1s")
-            self.assertNotEqual(read.returncode, 0)
-            self.assertEqual((fetch(member, "/livez")[0], fetch(member, "/readyz")[0]), (200, 503))
+            assert read.returncode != 0
+            assert (fetch(member, "/livez")[0], fetch(member, "/readyz")[0]) == (200, 503)
         return await_plan([alone], "(m1, m2; revision")
 
     def check_healed(self, cluster, expected):
         await_condition("three voters", lambda: voters(cluster) == ["m1", "m2", "m3"])
         cluster.await_healthy()
-        self.assertEqual([keys(member) for member in cluster.members], [expected] * 3)
+        assert [keys(member) for member in cluster.members] == [expected] * 3
         await_condition("the end of the report", lambda: "forked" not in status_text(cluster.members[2]))
 
-    def test_the_operator_keeps_the_new_cluster(self):
-        with joiners() as cluster:
-            self.assertIn("stop m1, m2, and move each data directory away", self.fork(cluster))
-            a, b, c = cluster.members
-            self.assertEqual(a.stop(), 0)
-            move_away(a)
-            # On Kubernetes, the plan prints this command instead.
-            self.assertEqual(cluster.kvctl("cluster", "forget", identity(c)[0], endpoints=b.endpoint, check=False).returncode, 1)
-            cluster.kvctl("cluster", "forget", identity(b)[0], endpoints=b.endpoint)
-            self.assertEqual(b.await_exit(), 1)
-            a.start()
-            b.start()
-            self.check_healed(cluster, ["both", "new"])
-            self.assertEqual(len(list(b.data_dir.glob("superseded-*/STATE"))), 1)
 
-    def test_the_operator_keeps_the_old_history(self):
-        with Cluster(3) as cluster:
-            said = self.fork(cluster)
-            flag = force_flag(said)
-            *majority, alone = cluster.members
-            other, chosen = sorted(majority, key=lambda member: f"={member.name}=" in flag)
-            chosen.kill()
-            chosen.start(flag)
-            self.assertGreater(put(chosen, "third"), self.revision)
-            alone.await_log("HALTED: .* the history has forked")
-            self.assertEqual(other.await_exit(), 1)  # The chosen disk has all its writes.
-            for member in other, alone:
-                move_away(member)
-                add = re.search(r'"kvctl (member add .*?)"', said)[1].replace("NAME", member.name).replace("URL", member.peer_url)
-                await_condition(add, lambda: cluster.kvctl(*add.split(), endpoints=chosen.endpoint, check=False).returncode == 0)
-                member.start("--initial-cluster-state=existing")
-                cluster.await_healthy([member])
-            self.check_healed(cluster, ["both", "old", "third"])
+@pytest.fixture
+def split():
+    return Fork()
 
 
-class RecoverTest(unittest.TestCase):
-    def test_a_process_that_does_not_serve_reports_what_it_waits_for(self):
-        with joiners() as cluster:
-            first, second, third = cluster.members
-            first.start()
-            second.start()
-            await_status(first, rf"{first.endpoint} +m1 .*BLANK.* waits for: m3 "
-                                rf"\(http://127.0.0.1:{third.peer_port}\): \w")
-            self.assertEqual(status(first).returncode, 5)
-            refused = cluster.kvctl("put", "k", "v", endpoints=first.endpoint, check=False,
-                                    timeout="3s")
-            self.assertNotEqual(refused.returncode, 0)
-            self.assertIn("no member serves here: ", refused.stderr)
-            self.assertNotIn("may have been carried out", refused.stderr)
+def test_the_operator_keeps_the_new_cluster(split):
+    with joiners() as cluster:
+        assert "stop m1, m2, and move each data directory away" in split.fork(cluster)
+        a, b, c = cluster.members
+        assert a.stop() == 0
+        move_away(a)
+        # On Kubernetes, the plan prints this command instead.
+        assert cluster.kvctl("cluster", "forget", identity(c)[0], endpoints=b.endpoint, check=False).returncode == 1
+        cluster.kvctl("cluster", "forget", identity(b)[0], endpoints=b.endpoint)
+        assert b.await_exit() == 1
+        a.start()
+        b.start()
+        split.check_healed(cluster, ["both", "new"])
+        assert len(list(b.data_dir.glob("superseded-*/STATE"))) == 1
+
+
+def test_the_operator_keeps_the_old_history(split, new_cluster):
+    cluster = new_cluster(3)
+    said = split.fork(cluster)
+    flag = force_flag(said)
+    *majority, alone = cluster.members
+    other, chosen = sorted(majority, key=lambda member: f"={member.name}=" in flag)
+    chosen.kill()
+    chosen.start(flag)
+    assert put(chosen, "third") > split.revision
+    alone.await_log("HALTED: .* the history has forked")
+    assert other.await_exit() == 1  # The chosen disk has all its writes.
+    for member in other, alone:
+        move_away(member)
+        add = (
+            re.search(r'"kvctl (member add .*?)"', said)[1].replace("NAME", member.name).replace("URL", member.peer_url)
+        )
+        await_condition(
+            add, lambda: cluster.kvctl(*add.split(), endpoints=chosen.endpoint, check=False).returncode == 0
+        )
+        member.start("--initial-cluster-state=existing")
+        cluster.await_healthy([member])
+    split.check_healed(cluster, ["both", "old", "third"])
+
+
+def test_a_process_that_does_not_serve_reports_what_it_waits_for():
+    with joiners() as cluster:
+        first, second, third = cluster.members
+        first.start()
+        second.start()
+        await_status(
+            first,
+            rf"{first.endpoint} +m1 .*BLANK.* waits for: m3 "
+            rf"\(http://127.0.0.1:{third.peer_port}\): \w",
+        )
+        assert status(first).returncode == 5
+        refused = cluster.kvctl("put", "k", "v", endpoints=first.endpoint, check=False, timeout="3s")
+        assert refused.returncode != 0
+        assert "no member serves here: " in refused.stderr
+        assert "may have been carried out" not in refused.stderr
+        said, asked = plan(second)
+        assert "none of the processes that answer has data" in said
+        assert [p["name"] for p in asked["processes"]] == ["m2", "m1", "m3"]
+        # No cluster was lost, so there is nothing to forget.
+        forget = cluster.kvctl("cluster", "forget", "7", endpoints=first.endpoint, check=False)
+        assert forget.returncode == 1
+        assert "there is no marker here" in forget.stderr
+        third.start()
+        cluster.await_healthy()
+        # Now the port serves client requests.
+        assert status(first).returncode == 0
+
+
+def test_a_cluster_continues_from_one_of_three_disks_and_the_old_disks_are_put_aside():
+    with joiners() as cluster:
+        cluster.start()
+        first, second, third = cluster.members
+        for number in range(20):
+            cluster.kvctl("put", f"k{number}", "v")
+        before = identity(first)
+        revision = first.status()["header"]["revision"]
+        assert "needs no recovery" in plan(first)[0]
+        for member in cluster.members:
+            member.kill()
+        for member in (second, third):
+            member.data_dir.rename(member.folder / "old")
+        first.start()
+        second.start()
+
+        await_condition("a response from m2", lambda: answers(second))
+
+        # Ask a process that has no data for a plan, and follow it.
+        def lost():
             said, asked = plan(second)
-            self.assertIn("none of the processes that answer has data", said)
-            self.assertEqual([p["name"] for p in asked["processes"]], ["m2", "m1", "m3"])
-            # No cluster was lost, so there is nothing to forget.
-            forget = cluster.kvctl("cluster", "forget", "7", endpoints=first.endpoint, check=False)
-            self.assertEqual(forget.returncode, 1)
-            self.assertIn("there is no marker here", forget.stderr)
-            third.start()
-            cluster.await_healthy()
-            # Now the port serves client requests.
-            self.assertEqual(status(first).returncode, 0)
+            return (said, asked) if asked.get("survivor") else None
 
-    def test_a_cluster_continues_from_one_of_three_disks_and_the_old_disks_are_put_aside(self):
-        with joiners() as cluster:
-            cluster.start()
-            first, second, third = cluster.members
-            for number in range(20):
-                cluster.kvctl("put", f"k{number}", "v")
-            before = identity(first)
-            revision = first.status()["header"]["revision"]
-            self.assertIn("needs no recovery", plan(first)[0])
-            for member in cluster.members:
-                member.kill()
-            for member in (second, third):
-                member.data_dir.rename(member.folder / "old")
-            first.start()
-            second.start()
+        said, asked = await_condition("a recovery plan", lost)
+        assert asked["survivor"] == "m1"
+        assert "lost at worst: writes that the others acknowledged without m1, after entry" in said
+        flag = re.search(r"--force-new-cluster=\S+", said).group(0)
+        assert flag == f"--force-new-cluster=m1={before[0]}"
+        first.kill()
+        first.start(flag)
+        third.start()
+        await_condition("three voters", lambda: voters(cluster) == ["m1", "m2", "m3"])
+        cluster.await_healthy()
+        after = identity(first)
+        assert after[0] != before[0]
+        assert {identity(m)[0] for m in cluster.members} == {after[0]}
+        kept = cluster.kvctl("get", "k", "--prefix", "--keys-only").stdout.split()
+        assert len(kept) == 20
+        assert first.status()["header"]["revision"] >= revision + 10**9
 
-            await_condition("a response from m2", lambda: answers(second))
+        # The flag may stay. It has no effect at the next start.
+        assert first.stop() == 0
+        first.start(flag)
+        cluster.await_healthy()
+        assert identity(first) == after
 
-            # Ask a process that has no data for a plan, and follow it.
-            def lost():
-                said, asked = plan(second)
-                return (said, asked) if asked.get("survivor") else None
-            said, asked = await_condition("a recovery plan", lost)
-            self.assertEqual(asked["survivor"], "m1")
-            self.assertIn(
-                "lost at worst: writes that the others acknowledged without m1, after entry", said)
-            flag = re.search(r"--force-new-cluster=\S+", said).group(0)
-            self.assertEqual(flag, f"--force-new-cluster=m1={before[0]}")
-            first.kill()
-            first.start(flag)
-            third.start()
-            await_condition("three voters", lambda: voters(cluster) == ["m1", "m2", "m3"])
-            cluster.await_healthy()
-            after = identity(first)
-            self.assertNotEqual(after[0], before[0])
-            self.assertEqual({identity(m)[0] for m in cluster.members}, {after[0]})
-            kept = cluster.kvctl("get", "k", "--prefix", "--keys-only").stdout.split()
-            self.assertEqual(len(kept), 20)
-            self.assertGreaterEqual(first.status()["header"]["revision"], revision + 10**9)
-
-            # The flag may stay. It has no effect at the next start.
-            self.assertEqual(first.stop(), 0)
-            first.start(flag)
-            cluster.await_healthy()
-            self.assertEqual(identity(first), after)
-
-            # The old disk of another member is recognized.
-            self.assertEqual(third.stop(), 0)
-            shutil.rmtree(third.data_dir)
-            (third.folder / "old").rename(third.data_dir)
-            third.start()
-            self.assertEqual(third.await_exit(), 1)
-            self.assertIn(f"cluster {before[0]} was given up, and cluster {after[0]} replaces it",
-                          third.log())
-            third.start()
-            await_condition("three voters", lambda: voters(cluster) == ["m1", "m2", "m3"]
-                            and identity(third)[0] == after[0])
-            cluster.await_healthy()
-            self.assertEqual(len(list(third.data_dir.glob("superseded-*/STATE"))), 1)
-
-    def test_a_cluster_that_still_has_a_quorum_is_not_replaced(self):
-        with Cluster(3) as cluster:
-            cluster.start()
-            first = cluster.members[0]
-            before = identity(first)
-            self.assertEqual(first.stop(), 0)
-            first.start(f"--force-new-cluster=m1={before[0]}")
-            self.assertEqual(first.await_exit(), 1)
-            self.assertIn(f"cluster {before[0]} is not lost: ", first.log())
-            first.start()
-            cluster.await_healthy()
-            self.assertEqual(identity(first), before)
+        # The old disk of another member is recognized.
+        assert third.stop() == 0
+        shutil.rmtree(third.data_dir)
+        (third.folder / "old").rename(third.data_dir)
+        third.start()
+        assert third.await_exit() == 1
+        assert f"cluster {before[0]} was given up, and cluster {after[0]} replaces it" in third.log()
+        third.start()
+        await_condition(
+            "three voters", lambda: voters(cluster) == ["m1", "m2", "m3"] and identity(third)[0] == after[0]
+        )
+        cluster.await_healthy()
+        assert len(list(third.data_dir.glob("superseded-*/STATE"))) == 1
 
 
-if __name__ == "__main__":
-    unittest.main()
+def test_a_cluster_that_still_has_a_quorum_is_not_replaced(cluster):
+    first = cluster.members[0]
+    before = identity(first)
+    assert first.stop() == 0
+    first.start(f"--force-new-cluster=m1={before[0]}")
+    assert first.await_exit() == 1
+    assert f"cluster {before[0]} is not lost: " in first.log()
+    first.start()
+    cluster.await_healthy()
+    assert identity(first) == before

@@ -1,6 +1,6 @@
 """Causes the faults of docs/repair.md, and repairs them with the commands that the page and kvd print.
 
-Run: python3 tests/e2e/repair_test.py (see cluster.py). The tests with a small disk need root.
+The tests with a small disk need root.
 """
 
 import ctypes
@@ -11,12 +11,14 @@ import re
 import shutil
 import subprocess
 import tempfile
-import unittest
 
-from cluster import BIN, Cluster, await_condition
-from join_test import identity, joiners, voters
-from printed import blocks
-from space_test import NO_SPACE, fill
+import pytest
+
+from kvdtest.cluster import await_condition
+from kvdtest.environment import BIN
+from kvdtest.members import identity, joiners, voters
+from kvdtest.printed import blocks
+from kvdtest.space import NO_SPACE, fill
 
 PAGE = "docs/repair.md"
 
@@ -41,7 +43,7 @@ def falsify(member, key, value):
         assert not error.value, error.value
         return result
 
-    path, = map(bytes, member.data_dir.glob("member/state-*"))
+    (path,) = map(bytes, member.data_dir.glob("member/state-*"))
     options = call("options_create")
     names = call("list_column_families", options, path, ctypes.byref(size))
     array = ctypes.c_void_p * size.value
@@ -57,182 +59,202 @@ def falsify(member, key, value):
     call("close", database)
 
 
-class RepairTest(unittest.TestCase):
-    def shell(self, script, endpoints="127.0.0.1:1", code=0):
-        """Returns the output of the script. Without `endpoints`, its commands must name the cluster."""
-        env = {"PATH": f"{BIN}:{os.environ['PATH']}", "KVCTL_ENDPOINTS": endpoints, "KVCTL_COMMAND_TIMEOUT": "30s"}
-        done = subprocess.run(["sh", "-ec", script], env=os.environ | env, capture_output=True, text=True)
-        self.assertEqual(done.returncode, code, f"{script}\n{done.stdout}{done.stderr}")
-        return done.stdout
+def shell(script, endpoints="127.0.0.1:1", code=0):
+    """Returns the output of the script. Without `endpoints`, its commands must name the cluster."""
+    env = {"PATH": f"{BIN}:{os.environ['PATH']}", "KVCTL_ENDPOINTS": endpoints, "KVCTL_COMMAND_TIMEOUT": "30s"}
+    done = subprocess.run(["sh", "-ec", script], env=os.environ | env, capture_output=True, text=True)
+    assert done.returncode == code, f"{script}\n{done.stdout}{done.stderr}"
+    return done.stdout
 
-    def test_the_advice_of_status_frees_a_store_that_is_full_of_history(self):
-        with Cluster(1, ["--quota-backend-bytes=4000000"]).start() as cluster:
-            member = cluster.members[0]
-            cluster.kvctl("put", "large", stdin="x" * 1_000_000)
-            fill(member, "small/", 500, keys=2000)
-            advice = await_problem(cluster, r"store is full.*\n  History takes (\d+) % .*")
-            before = member.status()["dbSize"]
-            for command in re.findall(r"`(kvctl (?:compaction|alarm) .*?)`", advice[0]):
-                self.shell(command)
-            self.assertAlmostEqual(int(advice[1]), 100 - 100 * member.status()["dbSize"] / before, delta=1.5)
-            self.assertTrue(writable(cluster))
 
-    def test_a_store_that_is_full_of_keys(self):
-        look, compact, disarm = blocks(PAGE, "The store is full")
-        with Cluster(3, ["--quota-backend-bytes=2000000"]).start() as cluster:
-            def compact_as_printed():
-                shown = self.shell(look, cluster.endpoints, code=5)
-                self.assertIn("alarm:NOSPACE", shown)
-                revision = re.search(r"^Revision: (\d+)$", shown, re.M)[1]
-                self.assertEqual(json.loads(cluster.kvctl("status", "-w=json", check=False).stdout)["revision"],
-                                 int(revision))
-                self.shell(compact.replace("<revision>", revision), cluster.endpoints)
+@pytest.mark.core
+def test_the_advice_of_status_frees_a_store_that_is_full_of_history(new_cluster):
+    cluster = new_cluster(1, ["--quota-backend-bytes=4000000"]).start()
+    member = cluster.members[0]
+    cluster.kvctl("put", "large", stdin="x" * 1_000_000)
+    fill(member, "small/", 500, keys=2000)
+    advice = await_problem(cluster, r"store is full.*\n  History takes (\d+) % .*")
+    before = member.status()["dbSize"]
+    for command in re.findall(r"`(kvctl (?:compaction|alarm) .*?)`", advice[0]):
+        shell(command)
+    assert int(advice[1]) == pytest.approx(100 - 100 * member.status()["dbSize"] / before, abs=1.5)
+    assert writable(cluster)
 
-            fill(cluster.members[0], "bulk/", 50_000)
-            for member in cluster.members:
-                self.assertIn(NO_SPACE, cluster.kvctl("put", "k", "v", endpoints=member.endpoint, check=False).stderr)
-            self.assertIn("bulk/", cluster.kvctl("get", "bulk/", "--prefix", "--keys-only").stdout)
-            advice = await_problem(cluster, "History takes 0 %.*")[0]
-            self.assertIn("bulk/", self.shell(re.search("`(.*?)`", advice)[1]))
-            compact_as_printed()
-            await_problem(cluster, "The history is compacted already. To free more")
-            cluster.kvctl("del", "bulk/", "--prefix")
-            await_problem(cluster, "History takes 100 %")
-            compact_as_printed()
-            await_condition("all compactions", lambda: all(m.status()["dbSize"] < 100_000 for m in cluster.members))
-            self.assertFalse(writable(cluster))
-            await_problem(cluster, r"only \d % of its limit. Run `kvctl alarm disarm")
-            self.shell(disarm, cluster.endpoints)
-            self.assertTrue(writable(cluster))
 
-    def on_small_disk(self):
-        cluster = self.enterContext(Cluster(1))
-        member = cluster.members[0]
-        member.data_dir.mkdir()
-        if subprocess.run(["mount", "-t", "tmpfs", "-o", "size=300m", "tmpfs", member.data_dir]).returncode != 0:
-            self.skipTest("cannot mount a small file system (needs root)")
-        self.addCleanup(subprocess.run, ["umount", "-l", member.data_dir])
-        self.addCleanup(lambda: member.process and member.kill())  # It would halt when its disk is unmounted.
-        cluster.start().kvctl("put", "k", "good")
-        return cluster, member
+def test_a_store_that_is_full_of_keys(new_cluster):
+    look, compact, disarm = blocks(PAGE, "The store is full")
+    cluster = new_cluster(3, ["--quota-backend-bytes=2000000"]).start()
 
-    def occupy(self, member, but):
-        """Fills the member's disk with a file that it cannot see. Closing the file frees the space."""
-        file = self.enterContext(tempfile.TemporaryFile(dir=member.data_dir))
-        os.posix_fallocate(file.fileno(), 0, shutil.disk_usage(member.data_dir).free - but)
-        return file
+    def compact_as_printed():
+        shown = shell(look, cluster.endpoints, code=5)
+        assert "alarm:NOSPACE" in shown
+        revision = re.search(r"^Revision: (\d+)$", shown, re.M)[1]
+        assert json.loads(cluster.kvctl("status", "-w=json", check=False).stdout)["revision"] == int(revision)
+        shell(compact.replace("<revision>", revision), cluster.endpoints)
 
-    def test_a_disk_that_is_short_of_space(self):
-        cluster, member = self.on_small_disk()
-        for number in range(20):
-            cluster.kvctl("put", f"bulk/{number}", stdin=os.urandom(1_000_000), text=False)
-        for repair in (lambda: other.close(),
-                       lambda: subprocess.run(["mount", "-o", "remount,size=600m", member.data_dir], check=True)):
-            other = self.occupy(member, but=15_000_000)
-            await_problem(cluster, "the disk of member m1 is short of space")
-            self.assertIn(NO_SPACE, cluster.kvctl("put", "k", "v", check=False).stderr)
-            self.shell(blocks(PAGE, "A disk is full")[0].replace("/var/lib/kvd", str(member.data_dir)))
-            repair()
-            await_condition("a put", lambda: writable(cluster))
+    fill(cluster.members[0], "bulk/", 50_000)
+    for member in cluster.members:
+        assert NO_SPACE in cluster.kvctl("put", "k", "v", endpoints=member.endpoint, check=False).stderr
+    assert "bulk/" in cluster.kvctl("get", "bulk/", "--prefix", "--keys-only").stdout
+    advice = await_problem(cluster, "History takes 0 %.*")[0]
+    assert "bulk/" in shell(re.search("`(.*?)`", advice)[1])
+    compact_as_printed()
+    await_problem(cluster, "The history is compacted already. To free more")
+    cluster.kvctl("del", "bulk/", "--prefix")
+    await_problem(cluster, "History takes 100 %")
+    compact_as_printed()
+    await_condition("all compactions", lambda: all(m.status()["dbSize"] < 100_000 for m in cluster.members))
+    assert not writable(cluster)
+    await_problem(cluster, r"only \d % of its limit. Run `kvctl alarm disarm")
+    shell(disarm, cluster.endpoints)
+    assert writable(cluster)
 
-    def test_a_disk_that_is_completely_full(self):
-        cluster, member = self.on_small_disk()
-        with self.occupy(member, but=0):
-            # A deletion is never refused, and needs space in the log.
-            await_condition("a failed write", lambda: subprocess.run(
-                [BIN / "kvctl", "--endpoints", member.endpoint, "del", os.urandom(50_000).hex()],
-                capture_output=True).returncode)
-            self.assertNotEqual(member.await_exit(), 0)
-            self.assertIn("No space left on device", member.log())
-        cluster.start()
-        self.assertTrue(writable(cluster))
-        self.assert_has_data(member)
 
-    def assert_has_data(self, member):
-        await_condition(f"the data at {member.name}", lambda: member.cluster.kvctl(
-            "get", "k", endpoints=member.endpoint, check=False).stdout == "k\ngood\n")
+def on_small_disk(new_cluster, stack):
+    cluster = new_cluster(1)
+    member = cluster.members[0]
+    member.data_dir.mkdir()
+    if subprocess.run(["mount", "-t", "tmpfs", "-o", "size=300m", "tmpfs", member.data_dir]).returncode != 0:
+        pytest.skip("cannot mount a small file system (needs root)")
+    stack.callback(subprocess.run, ["umount", "-l", member.data_dir])
+    stack.callback(lambda: member.process and member.kill())  # It would halt when its disk is unmounted.
+    cluster.start().kvctl("put", "k", "good")
+    return cluster, member
 
-    def replace(self, member):
-        """Follows the steps for --initial-cluster."""
-        cluster = member.cluster
-        script = re.sub(r" c\b", " " + member.name, blocks(PAGE, "A disk is lost")[0])
-        cluster.leader(but=[member])
-        self.shell(script.replace("http://10.0.0.3:2380", member.peer_url),
-                   ",".join(m.endpoint for m in cluster.members if m is not member))
-        shutil.rmtree(member.data_dir)
-        member.start("--initial-cluster-state", "existing")
-        self.assert_has_data(member)
-        await_condition("three voters", lambda: voters(cluster) == ["m1", "m2", "m3"])
 
-    def test_a_lost_damaged_or_old_disk_with_a_list(self):
-        with Cluster(3).start() as cluster:
-            member = cluster.members[2]
-            for fault in "rm -r data", "echo damage > data/member/log/CURRENT", "rm -r data; mv copy data":
-                member.stop()
-                self.shell(f"cd {member.folder}; rm -rf copy; cp -a data copy")
-                member.start()
-                cluster.await_healthy()
-                cluster.kvctl("put", "k", "good", endpoints=member.endpoint)
-                member.stop()
-                self.shell(f"cd {member.folder}; {fault}; : > log")
-                member.start()
-                if "damage" in fault:
-                    await_problem(cluster, "must not vote again")
-                    member.stop()
-                else:
-                    self.assertEqual(member.await_exit(), 1, fault)
-                if fault == "rm -r data":
-                    self.assertIn("member remove", member.log())
-                self.replace(member)
+def occupy(stack, member, but):
+    """Fills the member's disk with a file that it cannot see. Closing the file frees the space."""
+    file = stack.enter_context(tempfile.TemporaryFile(dir=member.data_dir))
+    os.posix_fallocate(file.fileno(), 0, shutil.disk_usage(member.data_dir).free - but)
+    return file
 
-    def test_a_lost_disk_with_join(self):
-        with joiners().start() as cluster:
-            cluster.kvctl("put", "k", "good")
-            member = cluster.members[2]
-            cluster_id, old_id = identity(member)
-            member.kill()
-            shutil.rmtree(member.data_dir)
-            member.start()
-            self.assert_has_data(member)
-            self.assertEqual(identity(member)[0], cluster_id)
-            await_condition("the old member to go", lambda: old_id not in cluster.kvctl("member", "list").stdout)
-            self.assertEqual(voters(cluster), ["m1", "m2", "m3"])
 
-    def with_values(self, *values):
-        """A cluster whose members have these values under one key. Only the first two run, and have noticed it."""
-        cluster = self.enterContext(Cluster(len(values), ["--compact-hash-check-time=1s"])).start()
-        cluster.kvctl("put", "k", "good")
-        cluster.await_caught_up()
-        for member in cluster.members:  # This writes the state to its files.
-            cluster.kvctl("snapshot", "save", "-", endpoints=member.endpoint, text=False)
-        for member, value in zip(cluster.members, values):
+def test_a_disk_that_is_short_of_space(new_cluster, stack):
+    cluster, member = on_small_disk(new_cluster, stack)
+    for number in range(20):
+        cluster.kvctl("put", f"bulk/{number}", stdin=os.urandom(1_000_000), text=False)
+    for repair in (
+        lambda: other.close(),
+        lambda: subprocess.run(["mount", "-o", "remount,size=600m", member.data_dir], check=True),
+    ):
+        other = occupy(stack, member, but=15_000_000)
+        await_problem(cluster, "the disk of member m1 is short of space")
+        assert NO_SPACE in cluster.kvctl("put", "k", "v", check=False).stderr
+        shell(blocks(PAGE, "A disk is full")[0].replace("/var/lib/kvd", str(member.data_dir)))
+        repair()
+        await_condition("a put", lambda: writable(cluster))
+
+
+def test_a_disk_that_is_completely_full(new_cluster, stack):
+    cluster, member = on_small_disk(new_cluster, stack)
+    with occupy(stack, member, but=0):
+        # A deletion is never refused, and needs space in the log.
+        await_condition(
+            "a failed write",
+            lambda: (
+                subprocess.run(
+                    [BIN / "kvctl", "--endpoints", member.endpoint, "del", os.urandom(50_000).hex()],
+                    capture_output=True,
+                ).returncode
+            ),
+        )
+        assert member.await_exit() != 0
+        assert "No space left on device" in member.log()
+    cluster.start()
+    assert writable(cluster)
+    assert_has_data(member)
+
+
+def assert_has_data(member):
+    await_condition(
+        f"the data at {member.name}",
+        lambda: member.cluster.kvctl("get", "k", endpoints=member.endpoint, check=False).stdout == "k\ngood\n",
+    )
+
+
+def replace(member):
+    """Follows the steps for --initial-cluster."""
+    cluster = member.cluster
+    script = re.sub(r" c\b", " " + member.name, blocks(PAGE, "A disk is lost")[0])
+    cluster.leader(but=[member])
+    shell(
+        script.replace("http://10.0.0.3:2380", member.peer_url),
+        ",".join(m.endpoint for m in cluster.members if m is not member),
+    )
+    shutil.rmtree(member.data_dir)
+    member.start("--initial-cluster-state", "existing")
+    assert_has_data(member)
+    await_condition("three voters", lambda: voters(cluster) == ["m1", "m2", "m3"])
+
+
+def test_a_lost_damaged_or_old_disk_with_a_list(cluster):
+    member = cluster.members[2]
+    for fault in "rm -r data", "echo damage > data/member/log/CURRENT", "rm -r data; mv copy data":
+        member.stop()
+        shell(f"cd {member.folder}; rm -rf copy; cp -a data copy")
+        member.start()
+        cluster.await_healthy()
+        cluster.kvctl("put", "k", "good", endpoints=member.endpoint)
+        member.stop()
+        shell(f"cd {member.folder}; {fault}; : > log")
+        member.start()
+        if "damage" in fault:
+            await_problem(cluster, "must not vote again")
             member.stop()
-            falsify(member, b"k", value)
-        for member in cluster.members[:2]:
-            member.start()
-        await_problem(cluster, "alarm CORRUPT")
-        self.assertIn("corrupt cluster", cluster.kvctl("put", "k", "v", check=False).stderr)
-        return cluster
-
-    def test_a_member_with_different_data(self):
-        cluster = self.with_values(b"good", b"evil", b"good")
-        _, odd, down = cluster.members
-        down.start()
-        odd.await_log("repair: the damaged files are replaced")
-        self.assert_has_data(odd)
-        cluster.await_caught_up()
-        shown = self.shell(blocks(PAGE, "Members have different data")[0], cluster.endpoints)
-        self.assertEqual(len({re.search(rf"{m.endpoint}, (\d+)", shown)[1] for m in cluster.members}), 1, shown)
-        cluster.kvctl("alarm", "disarm")
-        await_condition("the end of the alarm", lambda: writable(cluster))
-
-    def test_without_a_majority_of_equal_hashes_no_removal_is_advised(self):
-        cluster = self.with_values(b"good", b"evil")
-        logs = "".join(member.log() for member in cluster.members)
-        self.assertNotIn("member remove", logs)
-        self.assertIn("restore a backup", logs)
-        await_problem(cluster, "restore a backup")
+        else:
+            assert member.await_exit() == 1, fault
+        if fault == "rm -r data":
+            assert "member remove" in member.log()
+        replace(member)
 
 
-if __name__ == "__main__":
-    unittest.main()
+def test_a_lost_disk_with_join():
+    with joiners().start() as cluster:
+        cluster.kvctl("put", "k", "good")
+        member = cluster.members[2]
+        cluster_id, old_id = identity(member)
+        member.kill()
+        shutil.rmtree(member.data_dir)
+        member.start()
+        assert_has_data(member)
+        assert identity(member)[0] == cluster_id
+        await_condition("the old member to go", lambda: old_id not in cluster.kvctl("member", "list").stdout)
+        assert voters(cluster) == ["m1", "m2", "m3"]
+
+
+def with_values(new_cluster, *values):
+    """A cluster whose members have these values under one key. Only the first two run, and have noticed it."""
+    cluster = new_cluster(len(values), ["--compact-hash-check-time=1s"]).start()
+    cluster.kvctl("put", "k", "good")
+    cluster.await_caught_up()
+    for member in cluster.members:  # This writes the state to its files.
+        cluster.kvctl("snapshot", "save", "-", endpoints=member.endpoint, text=False)
+    for member, value in zip(cluster.members, values):
+        member.stop()
+        falsify(member, b"k", value)
+    for member in cluster.members[:2]:
+        member.start()
+    await_problem(cluster, "alarm CORRUPT")
+    assert "corrupt cluster" in cluster.kvctl("put", "k", "v", check=False).stderr
+    return cluster
+
+
+def test_a_member_with_different_data(new_cluster):
+    cluster = with_values(new_cluster, b"good", b"evil", b"good")
+    _, odd, down = cluster.members
+    down.start()
+    odd.await_log("repair: the damaged files are replaced")
+    assert_has_data(odd)
+    cluster.await_caught_up()
+    shown = shell(blocks(PAGE, "Members have different data")[0], cluster.endpoints)
+    assert len({re.search(rf"{m.endpoint}, (\d+)", shown)[1] for m in cluster.members}) == 1, shown
+    cluster.kvctl("alarm", "disarm")
+    await_condition("the end of the alarm", lambda: writable(cluster))
+
+
+def test_without_a_majority_of_equal_hashes_no_removal_is_advised(new_cluster):
+    cluster = with_values(new_cluster, b"good", b"evil")
+    logs = "".join(member.log() for member in cluster.members)
+    assert "member remove" not in logs
+    assert "restore a backup" in logs
+    await_problem(cluster, "restore a backup")

@@ -1,6 +1,6 @@
 """Attacks on the client port: connections, streams and headers.
 
-Run: python3 tests/hostile/connections_test.py (see siege.py).
+
 
 Each attack makes the member hold more memory than its budget, or costs it much more time than the
 attacker. The attackers stay connected until a request of another client was served.
@@ -9,11 +9,30 @@ attacker. The attackers stay connected until a request of another client was ser
 import contextlib
 import gzip
 import pathlib
-import unittest
 
-from grpc_client import (CONTINUATION, DATA, END_HEADERS, END_STREAM, HEADERS, INITIAL_WINDOW_SIZE, Connection,
-                         envelope, field, fields_of, frame, header, settings)
-from siege import MIB, WITH_TLS, Siege, with_mounts
+import pytest
+
+from kvdtest.cluster import with_mounts
+from kvdtest.environment import uses_tls
+from kvdtest.grpc_client import (
+    CONTINUATION,
+    DATA,
+    END_HEADERS,
+    END_STREAM,
+    HEADERS,
+    INITIAL_WINDOW_SIZE,
+    Connection,
+    envelope,
+    field,
+    frame,
+    header,
+    settings,
+)
+from kvdtest.protos import Package, etcd, serialized
+from kvdtest.siege import MIB, Siege
+
+pytestmark = pytest.mark.usefixtures("plain_and_tls")
+
 
 MEGABYTE = "x" * 1_000_000
 KV = "/etcdserverpb.KV/"
@@ -23,8 +42,14 @@ REFERENCES = bytes(0x80 | number for number in range(67, 61, -1))
 
 def indexed_headers(path):
     """The headers of a call. They enter the connection's table, so that REFERENCES can repeat them."""
-    fields = [(":method", "POST"), (":scheme", "http"), (":path", path), (":authority", "kvd"),
-              ("content-type", "application/grpc"), ("te", "trailers")]
+    fields = [
+        (":method", "POST"),
+        (":scheme", "http"),
+        (":path", path),
+        (":authority", "kvd"),
+        ("content-type", "application/grpc"),
+        ("te", "trailers"),
+    ]
     return b"".join(header(name, value, indexed=True) for name, value in fields)
 
 
@@ -60,145 +85,173 @@ def colliding_keys(count):
         yield first.to_bytes(8, "little") + mix(state, inverse).to_bytes(8, "little")
 
 
-class ConnectionsTest(unittest.TestCase):
-    def setUp(self):
-        self.attackers = contextlib.ExitStack()
-        self.addCleanup(self.attackers.close)
-
-    def attack(self, siege, data, connections=1, window=0):
-        """Sends `data` on each of some new connections, and reads no response. The member may close them."""
-        for _ in range(connections):
-            attacker = self.attackers.enter_context(Connection(siege.cluster.endpoints, window, timeout=5))
-            with contextlib.suppress(OSError):
-                attacker.send(data)
-
-    def attack_with_large_requests(self, siege, path, messages, close=True):
-        attacker = self.attackers.enter_context(Connection(siege.cluster.endpoints, 0, timeout=5))
-        sent = 0
+def attack(stack, siege, data, connections=1, window=0):
+    """Sends `data` on each of some new connections, and reads no response. The member may close them."""
+    for _ in range(connections):
+        attacker = stack.enter_context(Connection(siege.cluster.endpoints, window, timeout=5))
         with contextlib.suppress(OSError):
-            for message in messages:
-                attacker.send(attacker.request(path, message, close))
-                sent += 1
-        self.assertGreater(sent, 100, "the connection has ended early, so this tests nothing")
+            attacker.send(data)
 
-    def check_others_are_served(self, siege):
-        siege.cluster.kvctl("put", "other", "value")
-        self.assertIn("value", siege.cluster.kvctl("get", "other").stdout)
-        self.assertIn("value", siege.cluster.kvctl("get", "--prefix", "oth").stdout)  # A list takes another path.
 
-    def test_unread_responses(self):
-        with Siege(users=WITH_TLS) as siege:
-            siege.cluster.kvctl("put", "large", stdin=MEGABYTE)
-            for method in "Range", "RangeStream":
-                self.attack(siege, open_streams(KV + method, 1000, field(1, "large")))
-                self.check_others_are_served(siege)
+def attack_with_large_requests(stack, siege, path, messages, close=True):
+    attacker = stack.enter_context(Connection(siege.cluster.endpoints, 0, timeout=5))
+    sent = 0
+    with contextlib.suppress(OSError):
+        for message in messages:
+            attacker.send(attacker.request(path, message, close))
+            sent += 1
+    assert sent > 100, "the connection has ended early, so this tests nothing"
 
-    def test_unread_responses_in_the_kernel(self):
-        with Siege(users=WITH_TLS) as siege:
-            siege.cluster.kvctl("put", "large", stdin=MEGABYTE)
-            self.attack(siege, open_streams(KV + "Range", 8, field(1, "large")), 250, window=1 << 30)
-            self.check_others_are_served(siege)
-            self.assertLess(unread_in_kernel(siege.cluster.members[0].client_port), 512 * MIB)
 
-    def test_streams_that_are_never_used(self):
-        with Siege(users=WITH_TLS) as siege:
-            self.attack(siege, open_streams("/etcdserverpb.Watch/Watch", 1000), 300)
-            self.check_others_are_served(siege)
+def check_others_are_served(siege):
+    siege.cluster.kvctl("put", "other", "value")
+    assert "value" in siege.cluster.kvctl("get", "other").stdout
+    assert "value" in siege.cluster.kvctl("get", "--prefix", "oth").stdout  # A list takes another path.
 
-    def test_long_paths_of_unknown_methods(self):
-        with Siege(users=WITH_TLS) as siege:
-            self.attack(siege, open_streams("/" + "x" * 3600, 1000, b""), 30)
-            self.check_others_are_served(siege)
 
-    def test_long_names_of_services(self):
-        with Siege(users=WITH_TLS) as siege:
-            self.attack_with_large_requests(siege, "/grpc.health.v1.Health/Check", [field(1, MEGABYTE)] * 1000)
-            self.check_others_are_served(siege)
+def test_unread_responses(stack):
+    with Siege(users=uses_tls()) as siege:
+        siege.cluster.kvctl("put", "large", stdin=MEGABYTE)
+        for method in "Range", "RangeStream":
+            attack(stack, siege, open_streams(KV + method, 1000, etcd.RangeRequest(key="large")))
+            check_others_are_served(siege)
 
-    def test_long_keys_of_watches(self):
-        with Siege(users=WITH_TLS) as siege:
-            # Shorter keys at the end, to use up a common limit.
-            sizes = [1_000_000] * 400 + [100_000] * 20 + [10_000] * 20 + [1000] * 20 + [1] * 20
-            self.attack_with_large_requests(siege, "/etcdserverpb.Watch/Watch",
-                                            (field(1, field(1, "l" * size)) for size in sizes), close=False)
-            self.check_others_are_served(siege)
-            with Connection(siege.cluster.endpoints) as client:
-                client.send(client.request("/etcdserverpb.Watch/Watch", field(1, field(1, "key")), close=False))
-                while (received := client.read_frame())[0] != DATA:
-                    pass
-                response = dict(fields_of(received[3][5:]))
-                self.assertEqual(response.get(3), 1, "the watch was not created")
-                self.assertNotIn(4, response, "the watch was refused")
 
-    def test_references_to_a_long_header(self):
-        with Siege(users=WITH_TLS) as siege:
-            first = indexed_headers(KV + "Range") + header("x", "x" * 3700, indexed=True)
-            block = bytes([0xBE]) * 16_000
-            data = frame(HEADERS, END_HEADERS | END_STREAM, 1, first)
-            for stream in range(3, 200, 2):
-                data += frame(HEADERS, END_STREAM, stream, block)
-                data += frame(CONTINUATION, 0, stream, block) * 2 + frame(CONTINUATION, END_HEADERS, stream)
-            self.attack(siege, data, 20)
-            self.check_others_are_served(siege)
+def test_unread_responses_in_the_kernel(stack):
+    with Siege(users=uses_tls()) as siege:
+        siege.cluster.kvctl("put", "large", stdin=MEGABYTE)
+        attack(stack, siege, open_streams(KV + "Range", 8, etcd.RangeRequest(key="large")), 250, window=1 << 30)
+        check_others_are_served(siege)
+        assert unread_in_kernel(siege.cluster.members[0].client_port) < 512 * MIB
 
-    def test_changes_of_the_initial_window_size(self):
-        """Each change concerns every open stream of the connection."""
-        with Siege(users=WITH_TLS) as siege:
-            changes = b"".join(settings({INITIAL_WINDOW_SIZE: number % 2}) for number in range(4000))
-            self.attack(siege, open_streams("/etcdserverpb.Watch/Watch", 1000) + changes, 100)
-            self.check_others_are_served(siege)
 
-    def test_the_budget_follows_the_limit_of_a_container(self):
-        limit = 300 * MIB
-        container = with_mounts(self, f"""
+def test_streams_that_are_never_used(stack):
+    with Siege(users=uses_tls()) as siege:
+        attack(stack, siege, open_streams("/etcdserverpb.Watch/Watch", 1000), 300)
+        check_others_are_served(siege)
+
+
+def test_long_paths_of_unknown_methods(stack):
+    with Siege(users=uses_tls()) as siege:
+        attack(stack, siege, open_streams("/" + "x" * 3600, 1000, b""), 30)
+        check_others_are_served(siege)
+
+
+def test_long_names_of_services(stack):
+    with Siege(users=uses_tls()) as siege:
+        attack_with_large_requests(
+            stack,
+            siege,
+            "/grpc.health.v1.Health/Check",
+            [Package("grpc.health.v1").HealthCheckRequest(service=MEGABYTE)] * 1000,
+        )
+        check_others_are_served(siege)
+
+
+def test_long_keys_of_watches(stack):
+    with Siege(users=uses_tls()) as siege:
+        # Shorter keys at the end, to use up a common limit.
+        sizes = [1_000_000] * 400 + [100_000] * 20 + [10_000] * 20 + [1000] * 20 + [1] * 20
+        attack_with_large_requests(
+            stack,
+            siege,
+            "/etcdserverpb.Watch/Watch",
+            (etcd.WatchRequest(create_request={"key": "l" * size}) for size in sizes),
+            close=False,
+        )
+        check_others_are_served(siege)
+        with Connection(siege.cluster.endpoints) as client:
+            client.send(
+                client.request(
+                    "/etcdserverpb.Watch/Watch", etcd.WatchRequest(create_request={"key": "key"}), close=False
+                )
+            )
+            response = client.read_answer()
+            assert response.created
+            assert not response.canceled
+
+
+def test_references_to_a_long_header(stack):
+    with Siege(users=uses_tls()) as siege:
+        first = indexed_headers(KV + "Range") + header("x", "x" * 3700, indexed=True)
+        block = bytes([0xBE]) * 16_000
+        data = frame(HEADERS, END_HEADERS | END_STREAM, 1, first)
+        for stream in range(3, 200, 2):
+            data += frame(HEADERS, END_STREAM, stream, block)
+            data += frame(CONTINUATION, 0, stream, block) * 2 + frame(CONTINUATION, END_HEADERS, stream)
+        attack(stack, siege, data, 20)
+        check_others_are_served(siege)
+
+
+def test_changes_of_the_initial_window_size(stack):
+    """Each change concerns every open stream of the connection."""
+    with Siege(users=uses_tls()) as siege:
+        changes = b"".join(settings({INITIAL_WINDOW_SIZE: number % 2}) for number in range(4000))
+        attack(stack, siege, open_streams("/etcdserverpb.Watch/Watch", 1000) + changes, 100)
+        check_others_are_served(siege)
+
+
+def test_the_budget_follows_the_limit_of_a_container(stack):
+    limit = 300 * MIB
+    container = with_mounts(f"""
             mount -t tmpfs tmpfs /sys/fs/cgroup; cd /sys/fs/cgroup; mkdir memory
             echo {limit} > memory.max; cp memory.max memory/memory.limit_in_bytes""")
-        with Siege(users=WITH_TLS, memory_max=limit, prefix=container) as siege:
-            for key in range(100):
-                siege.cluster.kvctl("put", f"large{key}", stdin=MEGABYTE)
-            self.attack(siege, open_streams(KV + "Range", 1000, field(1, "large0")))
-            self.check_others_are_served(siege)
-            self.assertEqual(siege.cluster.kvctl("del", "--prefix", "large").stdout, "100\n")
-            for key in range(160):
-                siege.cluster.kvctl("put", f"long{key}".ljust(100_000, "x"), "value")
-            self.assertIn("in parts", siege.cluster.kvctl("del", "--prefix", "long", check=False).stderr)
-            self.assertEqual(siege.cluster.kvctl("del", "--prefix", "long", "--in-parts").stdout, "160\n")
-
-    def test_unknown_fields(self):
-        with Siege(users=WITH_TLS) as siege:
-            for unknown in field(15, MEGABYTE), field(15, 1) * 500_000:
-                self.attack_with_large_requests(siege, KV + "Range", [field(1, "l") + field(2, "m") + unknown] * 500)
-                self.check_others_are_served(siege)
-
-    def test_compressed_requests_with_very_many_fields(self):
-        compares = field(1, b"") * 900_000
-        nested, group = field(2, field(4, compares)), b"\x7b" + compares + b"\x7c"
-        with Siege(users=WITH_TLS) as siege:
-            for txn, error in (compares, "20000 fields"), (nested, "20000 fields"), (group, "20000 fields"), \
-                    (nested[:-1], "cannot parse"):
-                attacker = self.attackers.enter_context(Connection(siege.cluster.endpoints))
-                small = gzip.compress(txn)
-                attacker.send(b"".join(attacker.request(KV + "Txn", small, compressed=True,
-                                                        extra=[("grpc-encoding", "gzip")]) for _ in range(100)))
-                self.assertIn(error, attacker.read_answer())
-            self.check_others_are_served(siege)
-
-    def test_watches_of_keys_with_the_same_hash(self):
-        with Siege(users=WITH_TLS) as siege:
-            attacker = self.attackers.enter_context(Connection(siege.cluster.endpoints))
-            attacker.send(open_streams("/etcdserverpb.Watch/Watch", 300))
-            keys = list(colliding_keys(150_000))
-            requests = [envelope(field(1, field(1, key))) for key in keys]
-            for first in range(0, len(requests), 300):
-                attacker.send(b"".join(frame(DATA, 0, 2 * n + 1, requests[first + n]) for n in range(300)))
-                for _ in range(300):
-                    self.assertNotIn(4, dict(fields_of(attacker.read_answer())), "the watch was refused")
-            with Connection(siege.cluster.endpoints) as writer:
-                for key in keys[::50]:
-                    self.assertTrue(writer.call(KV + "Put", field(1, key), extra=[("token", siege.token)]))
-                    self.assertIn(key, attacker.read_answer())
-            self.check_others_are_served(siege)
+    with Siege(users=uses_tls(), memory_max=limit, prefix=container) as siege:
+        for key in range(100):
+            siege.cluster.kvctl("put", f"large{key}", stdin=MEGABYTE)
+        attack(stack, siege, open_streams(KV + "Range", 1000, etcd.RangeRequest(key="large0")))
+        check_others_are_served(siege)
+        assert siege.cluster.kvctl("del", "--prefix", "large").stdout == "100\n"
+        for key in range(160):
+            siege.cluster.kvctl("put", f"long{key}".ljust(100_000, "x"), "value")
+        assert "in parts" in siege.cluster.kvctl("del", "--prefix", "long", check=False).stderr
+        assert siege.cluster.kvctl("del", "--prefix", "long", "--in-parts").stdout == "160\n"
 
 
-if __name__ == "__main__":
-    unittest.main()
+def test_unknown_fields(stack):
+    with Siege(users=uses_tls()) as siege:
+        for unknown in field(15, MEGABYTE), field(15, 1) * 500_000:
+            attack_with_large_requests(
+                stack, siege, KV + "Range", [serialized(etcd.RangeRequest(key="l", range_end="m")) + unknown] * 500
+            )
+            check_others_are_served(siege)
+
+
+def test_compressed_requests_with_very_many_fields(stack):
+    compares = field(1, b"") * 900_000
+    nested, group = field(2, field(4, compares)), b"\x7b" + compares + b"\x7c"
+    with Siege(users=uses_tls()) as siege:
+        for txn, error in (
+            (compares, "20000 fields"),
+            (nested, "20000 fields"),
+            (group, "20000 fields"),
+            (nested[:-1], "cannot parse"),
+        ):
+            attacker = stack.enter_context(Connection(siege.cluster.endpoints))
+            small = gzip.compress(txn)
+            attacker.send(
+                b"".join(
+                    attacker.request(KV + "Txn", small, compressed=True, extra=[("grpc-encoding", "gzip")])
+                    for _ in range(100)
+                )
+            )
+            assert error in attacker.read_answer()
+        check_others_are_served(siege)
+
+
+def test_watches_of_keys_with_the_same_hash(stack):
+    with Siege(users=uses_tls()) as siege:
+        attacker = stack.enter_context(Connection(siege.cluster.endpoints))
+        attacker.path = "/etcdserverpb.Watch/Watch"
+        attacker.send(open_streams(attacker.path, 300))
+        keys = list(colliding_keys(150_000))
+        requests = [envelope(etcd.WatchRequest(create_request={"key": key})) for key in keys]
+        for first in range(0, len(requests), 300):
+            attacker.send(b"".join(frame(DATA, 0, 2 * n + 1, requests[first + n]) for n in range(300)))
+            for _ in range(300):
+                assert not attacker.read_answer().canceled, "the watch was refused"
+        with Connection(siege.cluster.endpoints) as writer:
+            for key in keys[::50]:
+                assert writer.call(KV + "Put", etcd.PutRequest(key=key), extra=[("token", siege.token)])
+                assert attacker.read_answer().events[0].kv.key == key
+        check_others_are_served(siege)

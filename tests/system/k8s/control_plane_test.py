@@ -19,13 +19,18 @@ import time
 import urllib.error
 import urllib.request
 
-from commands import PATIENCE, Failed, Skipped, await_condition, kubectl_json, sh
-from load import KVCTL
+import pytest
 
-KVD = KVCTL.with_name("kvd")
+from kvdtest.environment import KVD
+from kvdtest.k8s.clients import KVCTL
+from kvdtest.k8s.commands import TIMEOUT, await_condition, kubectl_json, sh
+
+pytestmark = [pytest.mark.long, pytest.mark.k8s, pytest.mark.needs("kubectl"), pytest.mark.xdist_group("k8s")]
+
+
 NAMESPACE = "kvd-move"
 PAUSE_MAX = 30  # Seconds without a write, on the way to kvd.
-COPY_PATIENCE = 10 * PATIENCE  # For steps that grow with the store.
+COPY_TIMEOUT = 10 * TIMEOUT  # For steps that grow with the store.
 
 
 class Daemon:
@@ -34,8 +39,7 @@ class Daemon:
     def __init__(self, pid_file):
         self.pid_file = pid_file
         self.pid = int(pid_file.read_text().split()[0])
-        if pid_file.read_text() != self.identity():
-            raise Failed(f"the process of {pid_file} has ended")
+        assert pid_file.read_text() == self.identity(), f"the process of {pid_file} has ended"
         proc = pathlib.Path(f"/proc/{self.pid}")
         self.program, self.folder, self.log = (os.readlink(proc / name) for name in ("exe", "cwd", "fd/2"))
         self.flags = (proc / "cmdline").read_text().split("\0")[1:-1]
@@ -51,13 +55,19 @@ class Daemon:
     def stop(self, how=signal.SIGTERM):
         with os.fdopen(os.pidfd_open(self.pid)) as process:
             os.kill(self.pid, how)
-            if not select.select([process], [], [], PATIENCE)[0]:
-                raise Failed(f"{self.program} has not ended after {how.name}")
+            assert select.select([process], [], [], TIMEOUT)[0], f"{self.program} has not ended after {how.name}"
 
     def start(self):
         with open(self.log, "a") as log:
-            self.pid = subprocess.Popen([self.program, *self.flags], cwd=self.folder, env=self.environment, stdout=log,
-                                        stderr=log, stdin=subprocess.DEVNULL, start_new_session=True).pid
+            self.pid = subprocess.Popen(
+                [self.program, *self.flags],
+                cwd=self.folder,
+                env=self.environment,
+                stdout=log,
+                stderr=log,
+                stdin=subprocess.DEVNULL,
+                start_new_session=True,
+            ).pid
         self.pid_file.write_text(self.identity())
 
 
@@ -65,8 +75,9 @@ class Renewer:
     """Renews a Lease object ten times a second. Like a controller, it names the resourceVersion that it knows."""
 
     def __enter__(self):
-        self.proxy = subprocess.Popen(["kubectl", "proxy", "--port=0"], stdout=subprocess.PIPE,
-                                      stderr=subprocess.DEVNULL, text=True)
+        self.proxy = subprocess.Popen(
+            ["kubectl", "proxy", "--port=0"], stdout=subprocess.PIPE, stderr=subprocess.DEVNULL, text=True
+        )
         address = self.proxy.stdout.readline().split()[-1]
         self.url = f"http://{address}/apis/coordination.k8s.io/v1/namespaces/{NAMESPACE}/leases"
         self.lease = self.call("POST", "", {"metadata": {"name": "renewed"}, "spec": {"leaseTransitions": 0}})
@@ -83,8 +94,9 @@ class Renewer:
         self.proxy.communicate()
 
     def call(self, method, path, body=None):
-        request = urllib.request.Request(self.url + path, body and json.dumps(body).encode(),
-                                         {"Content-Type": "application/json"}, method=method)
+        request = urllib.request.Request(
+            self.url + path, body and json.dumps(body).encode(), {"Content-Type": "application/json"}, method=method
+        )
         with urllib.request.urlopen(request, timeout=5) as response:
             return json.load(response)
 
@@ -114,10 +126,9 @@ class Renewer:
         """Waits for more writes. Returns the longest time between two writes since the last call."""
         count = len(self.times) + 10
         await_condition("ten more writes", lambda: len(self.times) >= count)
-        if self.faults:
-            raise Failed("; ".join(self.faults))
+        assert not self.faults, "; ".join(self.faults)
         times = self.times[:count]
-        del self.times[:count - 1]
+        del self.times[: count - 1]
         return max(later - earlier for earlier, later in zip(times, times[1:]))
 
 
@@ -127,23 +138,49 @@ class Workloads:
     def __init__(self, image):
         sh("kubectl", "delete", "namespace", NAMESPACE, "--ignore-not-found", "--wait")
         sh("kubectl", "create", "namespace", NAMESPACE)
-        claim = {"metadata": {"name": "data"},
-                 "spec": {"accessModes": ["ReadWriteOnce"], "resources": {"requests": {"storage": "1Mi"}}}}
+        claim = {
+            "metadata": {"name": "data"},
+            "spec": {"accessModes": ["ReadWriteOnce"], "resources": {"requests": {"storage": "1Mi"}}},
+        }
         for kind, more in ("Deployment", {}), ("StatefulSet", {"volumeClaimTemplates": [claim]}):
-            container = {"name": "sleep", "image": image, "imagePullPolicy": "IfNotPresent", "command": ["sleep", "86400"]}
+            container = {
+                "name": "sleep",
+                "image": image,
+                "imagePullPolicy": "IfNotPresent",
+                "command": ["sleep", "86400"],
+            }
             if more:
                 container["volumeMounts"] = [{"name": "data", "mountPath": "/data"}]
-            pod = {"metadata": {"labels": {"app": kind}},
-                   "spec": {"containers": [container], "terminationGracePeriodSeconds": 0}}
-            sh("kubectl", "-n", NAMESPACE, "create", "-f", "-", stdin=json.dumps({
-                "apiVersion": "apps/v1", "kind": kind, "metadata": {"name": "work"},
-                "spec": {"selector": {"matchLabels": {"app": kind}}, "template": pod, **more}}))
+            pod = {
+                "metadata": {"labels": {"app": kind}},
+                "spec": {"containers": [container], "terminationGracePeriodSeconds": 0},
+            }
+            sh(
+                "kubectl",
+                "-n",
+                NAMESPACE,
+                "create",
+                "-f",
+                "-",
+                stdin=json.dumps(
+                    {
+                        "apiVersion": "apps/v1",
+                        "kind": kind,
+                        "metadata": {"name": "work"},
+                        "spec": {"selector": {"matchLabels": {"app": kind}}, "template": pod, **more},
+                    }
+                ),
+            )
         self.replicas, self.containers = 1, set()
         self.grow()
 
     def running(self):
-        return {status["containerID"] for pod in kubectl_json("-n", NAMESPACE, "get", "pods")["items"]
-                for status in pod["status"].get("containerStatuses", []) if status["ready"]}
+        return {
+            status["containerID"]
+            for pod in kubectl_json("-n", NAMESPACE, "get", "pods")["items"]
+            for status in pod["status"].get("containerStatuses", [])
+            if status["ready"]
+        }
 
     def grow(self):
         """Adds a pod to each, which takes controllers, scheduler and kubelets. The old containers must still run."""
@@ -151,8 +188,7 @@ class Workloads:
         sh("kubectl", "-n", NAMESPACE, "scale", "deployment/work", "statefulset/work", f"--replicas={self.replicas}")
         await_condition(f"{2 * self.replicas} running pods", lambda: len(self.running()) == 2 * self.replicas)
         before, self.containers = self.containers, self.running()
-        if not before <= self.containers:
-            raise Failed(f"these containers have ended: {before - self.containers}")
+        assert before <= self.containers, f"these containers have ended: {before - self.containers}"
 
 
 class Move:
@@ -169,20 +205,24 @@ class Move:
 
     def spawn(self, name, *command):
         with open(self.folder / f"{name}.log", "a") as log:
-            self.processes[name] = subprocess.Popen(command, cwd=self.etcd.folder, env=self.etcd.environment,
-                                                    stdout=log, stderr=log)
+            self.processes[name] = subprocess.Popen(
+                command, cwd=self.etcd.folder, env=self.etcd.environment, stdout=log, stderr=log
+            )
 
     def end(self, *names, how=signal.SIGTERM):
         for name in names:
             self.processes[name].send_signal(how)
-        return [self.processes.pop(name).wait(PATIENCE) for name in names]
+        return [self.processes.pop(name).wait(TIMEOUT) for name in names]
 
     def kvctl(self, *arguments, check=True):
         return sh(KVCTL, f"--endpoints={self.url}", *arguments, check=check)
 
     def await_serving(self, url):
-        await_condition(f"{url} to serve", lambda: sh(
-            KVCTL, f"--endpoints={url}", "--command-timeout=1s", "get", "x", check=False).returncode == 0, COPY_PATIENCE)
+        await_condition(
+            f"{url} to serve",
+            lambda: sh(KVCTL, f"--endpoints={url}", "--command-timeout=1s", "get", "x", check=False).returncode == 0,
+            COPY_TIMEOUT,
+        )
 
     def free_url(self):
         host = self.url.removeprefix("http://").rpartition(":")[0]
@@ -191,22 +231,29 @@ class Move:
 
     def start_member(self, name, *flags):
         """With etcd's flags. Later flags replace earlier ones."""
-        self.members[name] = [KVD, *self.etcd.flags, f"--data-dir={self.folder / name}",
-                              f"--listen-metrics-urls={self.free_url()}", *flags]
+        self.members[name] = [
+            KVD,
+            *self.etcd.flags,
+            f"--data-dir={self.folder / name}",
+            f"--listen-metrics-urls={self.free_url()}",
+            *flags,
+        ]
         self.spawn(name, *self.members[name])
 
     def to_kvd(self):
         """Returns the last revision that was moved."""
         self.spawn("follow", KVCTL, "snapshot", "restore", self.url, "--follow", f"--data-dir={self.folder / 'first'}")
         log = self.folder / "follow.log"
-        await_condition("kvctl to catch up", lambda: self.processes["follow"].poll() is not None or bool(
-            re.search(r", \d\d? behind", log.read_text())), COPY_PATIENCE)
-        if self.processes["follow"].poll() is not None:
-            raise Failed(log.read_text())
+        await_condition(
+            "kvctl to catch up",
+            lambda: self.processes["follow"].poll() is not None or bool(re.search(r", \d\d? behind", log.read_text())),
+            COPY_TIMEOUT,
+        )
+        assert self.processes["follow"].poll() is None, log.read_text()
         self.api_server.stop(signal.SIGKILL)
         if self.end("follow", how=signal.SIGINT) != [0]:
             self.api_server.start()
-            raise Failed(log.read_text())
+            raise AssertionError(log.read_text())
         self.etcd.stop()
         self.start_member("first")
         self.await_serving(self.url)
@@ -217,9 +264,16 @@ class Move:
         client, peer = self.free_url(), self.free_url()
         printed = self.kvctl("member", "add", name, f"--peer-urls={peer}").stdout
         members = re.search(r'_INITIAL_CLUSTER="(.*)"', printed).group(1)
-        self.start_member(name, f"--name={name}", f"--listen-client-urls={client}", f"--advertise-client-urls={client}",
-                          f"--listen-peer-urls={peer}", f"--initial-advertise-peer-urls={peer}",
-                          f"--initial-cluster={members}", "--initial-cluster-state=existing")
+        self.start_member(
+            name,
+            f"--name={name}",
+            f"--listen-client-urls={client}",
+            f"--advertise-client-urls={client}",
+            f"--listen-peer-urls={peer}",
+            f"--initial-advertise-peer-urls={peer}",
+            f"--initial-cluster={members}",
+            "--initial-cluster-state=existing",
+        )
         self.await_serving(client)
 
     def to_etcd(self):
@@ -229,8 +283,17 @@ class Move:
         printed = self.kvctl("snapshot", "convert", self.folder / "kvd.db", "--to=etcd", self.folder / "etcd.db").stdout
         self.end(*self.members)
         self.etcd_data.rename(self.folder / "etcd.old")
-        sh("etcdutl", "snapshot", "restore", self.folder / "etcd.db", f"--data-dir={self.etcd_data}",
-           *(f"--{name}={self.etcd.flag(name)}" for name in ("name", "initial-cluster", "initial-advertise-peer-urls")))
+        sh(
+            "etcdutl",
+            "snapshot",
+            "restore",
+            self.folder / "etcd.db",
+            f"--data-dir={self.etcd_data}",
+            *(
+                f"--{name}={self.etcd.flag(name)}"
+                for name in ("name", "initial-cluster", "initial-advertise-peer-urls")
+            ),
+        )
         self.etcd.start()
         self.await_serving(self.url)
         self.api_server.start()
@@ -245,21 +308,33 @@ class Move:
             self.spawn(name, *command, f"--listen-client-urls={urls[name]}", *peer)
         former = next(iter(urls.values()))
         self.await_serving(former)
-        compared = sh(KVCTL, "compare", former, self.url, f"--rev={revision}", "--prefix=/registry/",
-                      "--command-timeout=60s", check=False)
-        later = sh(KVCTL, f"--endpoints={former}", "get", "/registry/", "--prefix", "--keys-only",
-                   f"--min-mod-rev={int(revision) + 1}").stdout.split()
+        compared = sh(
+            KVCTL,
+            "compare",
+            former,
+            self.url,
+            f"--rev={revision}",
+            "--prefix=/registry/",
+            "--command-timeout=60s",
+            check=False,
+        )
+        later = sh(
+            KVCTL,
+            f"--endpoints={former}",
+            "get",
+            "/registry/",
+            "--prefix",
+            "--keys-only",
+            f"--min-mod-rev={int(revision) + 1}",
+        ).stdout.split()
         self.end(*commands)
-        if later:
-            raise Failed(f"the last writes of these keys were not moved: {later}")
-        if compared.returncode != 0:
-            raise Failed(compared.stdout + compared.stderr)
+        assert not later, f"the last writes of these keys were not moved: {later}"
+        assert compared.returncode == 0, compared.stdout + compared.stderr
 
 
-def move(options):
-    """the store of this cluster moves from etcd to three members of kvd, and back"""
+def test_the_control_plane_moves_from_etcd_to_kvd_and_back(options, report):
     if not options.control_plane or not shutil.which("etcdutl"):
-        raise Skipped("needs --control-plane and etcdutl")
+        pytest.skip("needs --control-plane and etcdutl")
     steps = Move(pathlib.Path(options.control_plane))
     workloads = Workloads(options.hand_image)
     size = (steps.etcd_data / "member/snap/db").stat().st_size
@@ -281,8 +356,9 @@ def move(options):
     sh("kubectl", "delete", "namespace", NAMESPACE, "--wait=false")
     if not options.keep:
         shutil.rmtree(steps.folder)
-    said = (f"etcd's file had {size / 1e6:.0f} MB; writes paused for {there:.1f} s on the way to kvd, for {adding:.1f} s while "
-            f"two members were added, and for {back:.1f} s on the way back")
-    if max(there, adding) >= PAUSE_MAX:
-        raise Failed(said)
-    return [said, f"{renewer.lease['spec']['leaseTransitions']} writes"]
+    said = (
+        f"etcd's file had {size / 1e6:.0f} MB; writes paused for {there:.1f} s on the way to kvd, for {adding:.1f} s while "
+        f"two members were added, and for {back:.1f} s on the way back"
+    )
+    assert max(there, adding) < PAUSE_MAX, said
+    report(said, f"{renewer.lease['spec']['leaseTransitions']} writes")

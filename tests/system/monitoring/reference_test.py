@@ -5,16 +5,20 @@ KVD_REWRITE=1 rewrites the file.
 
 import collections
 import re
-import unittest
 
-from prometheus import ROOT
-from cluster import Cluster, await_condition, fetch, use_tls
-from printed import assert_generated
+import pytest
+
+from kvdtest.cluster import Cluster, await_condition, fetch
+from kvdtest.environment import ROOT
+from kvdtest.printed import assert_generated
+
+pytestmark = pytest.mark.usefixtures("tls")
+
 
 INTRODUCTION = """\
 # Metrics
 
-<!-- Generated. Change server/admin/metrics.cc, build, and run: KVD_REWRITE=1 python3 tests/monitoring/reference_test.py -->
+<!-- Generated. Change server/admin/metrics.cc, build, and run: KVD_REWRITE=1 pytest tests/system/monitoring/reference_test.py -->
 
 Each member serves these metrics at `/metrics`, on its admin port and on its client port. The
 [alerts and the dashboard](alerts.md) use them.
@@ -22,8 +26,12 @@ Each member serves these metrics at `/metrics`, on its admin port and on its cli
 Labels name a member by its ID in hex digits, as `kvctl member list` prints it. A metric without a unit is a
 count, an index or a flag. Some series appear only after their first event.
 """
-SECTIONS = {"Metrics of kvd": ("kvd_",), "Metrics with etcd's names": ("etcd_",), "Requests": ("grpc_",),
-            "The process": ("process_", "os_")}
+SECTIONS = {
+    "Metrics of kvd": ("kvd_",),
+    "Metrics with etcd's names": ("etcd_",),
+    "Requests": ("grpc_",),
+    "The process": ("process_", "os_"),
+}
 # Labels whose values are a short, fixed list.
 LISTED = {("kvd_alarm", "type"), ("kvd_memory_bytes", "use"), ("kvd_requests_refused_total", "reason")}
 
@@ -43,8 +51,10 @@ def rows_of(text):
         values = collections.defaultdict(set)
         for label, value in re.findall(r'(\w+)="([^"]*)"', "".join(samples)):
             values[label].add(value)
-        labels = [f"`{label}`" + (f" ({', '.join(sorted(values[label]))})" if (name, label) in LISTED else "")
-                  for label in sorted(values)]
+        labels = [
+            f"`{label}`" + (f" ({', '.join(sorted(values[label]))})" if (name, label) in LISTED else "")
+            for label in sorted(values)
+        ]
         if samples:
             rows[name] = f"| `{name}` | {kind} | {unit_of(name)} | {', '.join(labels)} | {meanings[name]} |\n"
     return rows
@@ -58,30 +68,24 @@ def page_of(rows):
     return page
 
 
-class ReferenceTest(unittest.TestCase):
-    maxDiff = None
+@pytest.mark.core
+def test_the_page_is_complete_and_up_to_date():
+    source = (ROOT / "server/admin/metrics.cc").read_text()
+    in_code = set(re.findall(r'"((?:kvd|etcd|grpc_server|process|os)_\w+)"', source))
+    rows = {}
+    with Cluster(3) as cluster:
+        cluster.start()
+        cluster.kvctl("put", "key", "value")
+        fetch(cluster.members[0], "/readyz")
 
-    def test_the_page_is_complete_and_up_to_date(self):
-        source = (ROOT / "server/admin/metrics.cc").read_text()
-        in_code = set(re.findall(r'"((?:kvd|etcd|grpc_server|process|os)_\w+)"', source))
-        rows = {}
-        with Cluster(3) as cluster:
-            cluster.start()
-            cluster.kvctl("put", "key", "value")
-            fetch(cluster.members[0], "/readyz")
+        def complete():
+            rows.update(rows_of("".join(fetch(member, "/metrics")[1] for member in cluster.members)))
+            return in_code <= set(rows)
 
-            def complete():
-                rows.update(rows_of("".join(fetch(member, "/metrics")[1] for member in cluster.members)))
-                return in_code <= set(rows)
-            try:
-                await_condition("all metrics of metrics.cc", complete)
-            except AssertionError:
-                self.fail(f"no member serves {sorted(in_code - set(rows))}; make this test cause their first event")
-        page = page_of(rows)
-        self.assertEqual([name for name, row in rows.items() if row not in page], [], "add a section for them")
-        assert_generated(self, "docs/metrics.md", page)
-
-
-if __name__ == "__main__":
-    use_tls()  # For the metric of the certificates.
-    unittest.main()
+        try:
+            await_condition("all metrics of metrics.cc", complete)
+        except AssertionError:
+            pytest.fail(f"no member serves {sorted(in_code - set(rows))}; make this test cause their first event")
+    page = page_of(rows)
+    assert [name for name, row in rows.items() if row not in page] == [], "add a section for them"
+    assert_generated("docs/metrics.md", page)

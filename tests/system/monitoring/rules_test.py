@@ -7,12 +7,15 @@ sample a minute, in promtool's notation: `1x4` is five times 1, `0+2x3` is 0 2 4
 import re
 import subprocess
 import tempfile
-import unittest
 
+import pytest
 import yaml
 
-from prometheus import ALERTS, ROOT, groups_of, program
-from skipping import not_installed, skip_all
+from kvdtest.environment import ROOT
+from kvdtest.prometheus import ALERTS, groups_of
+
+pytestmark = [pytest.mark.needs("promtool"), pytest.mark.no_sanitizers]
+
 
 RULES = {rule["alert"]: rule for group in groups_of(ALERTS) for rule in group["rules"]}
 MINUTES = 80
@@ -43,6 +46,7 @@ def rising(step, start=0):
 def cluster(members="abc", unscraped="", **down):
     """The series of a cluster. `down` has the minutes in which a member is down. There is no series `up`, because
     a target may vanish."""
+
     def runs(member, minute):
         return minute not in down.get(member, ())
 
@@ -87,8 +91,9 @@ def durations(name, slow, labels=""):
 
 def requests(code, values, method=PUT):
     """Beside 100 successful requests a minute."""
-    return (series("grpc_server_handled_total", rising(100), f'grpc_code="OK", {method}')
-            | series("grpc_server_handled_total", values, f'grpc_code="{code}", {method}'))
+    return series("grpc_server_handled_total", rising(100), f'grpc_code="OK", {method}') | series(
+        "grpc_server_handled_total", values, f'grpc_code="{code}", {method}'
+    )
 
 
 def data(size, limit=1000):
@@ -100,17 +105,26 @@ def disk(free, used):
 
 
 def unapplied(entries):
-    return (series("etcd_server_proposals_committed_total", rising(100, entries))
-            | series("etcd_server_proposals_applied_total", rising(100)))
+    return series("etcd_server_proposals_committed_total", rising(100, entries)) | series(
+        "etcd_server_proposals_applied_total", rising(100)
+    )
 
 
 def backup(member="a", enabled=1, restorable=rising(60, 1), lag=20, interval=10, verified=rising(60), verify_every=300):
     """promtool's clock starts at 0, so only a short `verify_every` makes the time 0 old."""
-    values = {"enabled": enabled, "restorable_timestamp_seconds": restorable, "lag_seconds": lag,
-              "interval_seconds": interval, "verified_timestamp_seconds": verified,
-              "verify_interval_seconds": verify_every}
-    return {key: text for name, value in values.items()
-            for key, text in series(f"kvd_backup_{name}", value, member=member).items()}
+    values = {
+        "enabled": enabled,
+        "restorable_timestamp_seconds": restorable,
+        "lag_seconds": lag,
+        "interval_seconds": interval,
+        "verified_timestamp_seconds": verified,
+        "verify_interval_seconds": verify_every,
+    }
+    return {
+        key: text
+        for name, value in values.items()
+        for key, text in series(f"kvd_backup_{name}", value, member=member).items()
+    }
 
 
 OK = cluster()
@@ -120,12 +134,21 @@ CASES = [
     ("healthy", OK, "", "ClusterDown NoLeader MemberDown NoSpareVoter MetricsMissing"),
     ("a single member", cluster("a"), "", "NoSpareVoter"),
     ("a single member restarts", cluster("a", a=range(5, 7)), "", "ClusterDown"),
-    ("a slow rolling restart",
-     cluster(c=range(5, 9), b=range(9, 13), a=range(13, 17)) | series(CHANGES, "9x4 10x3 11x3 12 stale _x2 1x60")
-     | requests("Unavailable", "0x5 90x70"), "", "MemberDown NoSpareVoter LeaderChanges FailedRequests"),
+    (
+        "a slow rolling restart",
+        cluster(c=range(5, 9), b=range(9, 13), a=range(13, 17))
+        | series(CHANGES, "9x4 10x3 11x3 12 stale _x2 1x60")
+        | requests("Unavailable", "0x5 90x70"),
+        "",
+        "MemberDown NoSpareVoter LeaderChanges FailedRequests",
+    ),
     ("a rolling restart of seven", cluster("abcdefg") | series(CHANGES, "9x4 10+1x6 1x60"), "", "LeaderChanges"),
-    ("one of three is down", cluster(c=FOR_GOOD) | series(LAG, rising(1000), 'member="c"'),
-     "MemberDown NoSpareVoter", "FollowerBehind MetricsMissing"),
+    (
+        "one of three is down",
+        cluster(c=FOR_GOOD) | series(LAG, rising(1000), 'member="c"'),
+        "MemberDown NoSpareVoter",
+        "FollowerBehind MetricsMissing",
+    ),
     ("one of three is isolated", OK | isolated_c(), "MemberDown NoSpareVoter", "NoLeader"),
     ("one of five is down", cluster("abcde", c=FOR_GOOD), "MemberDown", "NoSpareVoter"),
     ("two voters", cluster("ab"), "NoSpareVoter", ""),
@@ -155,8 +178,12 @@ CASES = [
     ("few slow round trips", OK | durations(ROUND_TRIP, 5, 'To="b"'), "", "SlowPeer"),
     ("slow puts", OK | durations(HANDLING, 20, PUT), "SlowRequests", ""),
     ("few slow puts", OK | durations(HANDLING, 5, PUT), "", "SlowRequests"),
-    ("locks wait and time out", OK | durations(HANDLING, 900, LOCK) | requests("DeadlineExceeded", rising(50), LOCK),
-     "", "SlowRequests FailedRequests"),
+    (
+        "locks wait and time out",
+        OK | durations(HANDLING, 900, LOCK) | requests("DeadlineExceeded", rising(50), LOCK),
+        "",
+        "SlowRequests FailedRequests",
+    ),
     ("puts fail", OK | requests("Unavailable", rising(10)), "FailedRequests", ""),
     ("few puts fail", OK | requests("Unavailable", rising(2)), "", "FailedRequests"),
     ("a client lacks a permission", OK | requests("PermissionDenied", rising(50)), "", "FailedRequests"),
@@ -171,15 +198,30 @@ CASES = [
     ("one audit line is lost", OK | series("kvd_audit_lines_lost_total", "0x5 1x75"), "AuditLinesLost", ""),
     ("audit lines were lost long ago", OK | series("kvd_audit_lines_lost_total", 7), "", "AuditLinesLost"),
     ("damage stays", OK | series("kvd_disk_damaged", 1), "DiskDamaged", ""),
-    ("damage is repaired", OK | series("kvd_disk_damaged", "1x2 0x78")
-     | series("kvd_disk_last_repair_timestamp_seconds", "0x2 150x78"), "DiskRepaired", "DiskDamaged"),
+    (
+        "damage is repaired",
+        OK | series("kvd_disk_damaged", "1x2 0x78") | series("kvd_disk_last_repair_timestamp_seconds", "0x2 150x78"),
+        "DiskRepaired",
+        "DiskDamaged",
+    ),
     ("there never was a repair", OK | series("kvd_disk_last_repair_timestamp_seconds", 0), "", "DiskRepaired"),
     ("the backup is off", OK | backup("a", 0, 0, 0, 0, 0, 0), "", BACKUP_ALERTS),
     ("an idle cluster", OK | backup(restorable=1, lag=0), "", BACKUP_ALERTS),
-    ("only the uploader reaches the store", OK | backup() | backup("b", restorable=1, lag=rising(60), verified=1)
-     | backup("c", restorable=0, lag=rising(60), verified=0), "", BACKUP_ALERTS),
-    ("uploads fail, and one member sees no writes",
-     OK | backup(restorable=1, lag=rising(60)) | backup("b", restorable=1, lag=0), "BackupBehind", ""),
+    (
+        "only the uploader reaches the store",
+        OK
+        | backup()
+        | backup("b", restorable=1, lag=rising(60), verified=1)
+        | backup("c", restorable=0, lag=rising(60), verified=0),
+        "",
+        BACKUP_ALERTS,
+    ),
+    (
+        "uploads fail, and one member sees no writes",
+        OK | backup(restorable=1, lag=rising(60)) | backup("b", restorable=1, lag=0),
+        "BackupBehind",
+        "",
+    ),
     ("the store is away for five minutes", OK | backup(lag="0+60x5 10x75"), "", "BackupBehind"),
     ("hourly uploads", OK | backup(lag=7000, interval=3600), "", "BackupBehind"),
     ("there never was a backup", OK | backup(restorable=0, lag=rising(60), verified=0), "BackupMissing", ""),
@@ -199,45 +241,49 @@ def names(words):
     return {f"Kvd{word}" for word in words.split()}
 
 
-class RulesTest(unittest.TestCase):
-    def promtool(self, *arguments):
-        result = subprocess.run([program("promtool"), *arguments], capture_output=True, text=True)
-        self.assertEqual(result.returncode, 0, result.stdout + result.stderr)
+def promtool(*arguments):
+    result = subprocess.run(["promtool", *arguments], capture_output=True, text=True)
+    assert result.returncode == 0, result.stdout + result.stderr
 
-    def test_the_file_is_valid(self):
-        self.promtool("check", "rules", ALERTS)
 
-    def test_cases(self):
-        fired = 'group by (alertname) (count_over_time(ALERTS{alertstate="firing", job="kvd"}[1d]))'
-        tests = [{
+def test_the_file_is_valid():
+    promtool("check", "rules", ALERTS)
+
+
+def test_the_expected_alerts_fire():
+    fired = 'group by (alertname) (count_over_time(ALERTS{alertstate="firing", job="kvd"}[1d]))'
+    tests = [
+        {
             "interval": "1m",
             "input_series": [{"series": key, "values": values} for key, values in inputs.items()],
-            "promql_expr_test": [{
-                "expr": f"{fired} # {case}",  # promtool prints the expression of a failed case.
-                "eval_time": f"{MINUTES}m",
-                "exp_samples": [{"labels": f'{{alertname="{name}"}}', "value": 1} for name in names(firing)]}],
-        } for case, inputs, firing, _ in CASES]
-        with tempfile.NamedTemporaryFile("w") as file:
-            yaml.safe_dump({"rule_files": [str(ALERTS)], "evaluation_interval": "1m", "tests": tests}, file)
-            self.promtool("test", "rules", file.name)
-
-    def test_each_rule_has_a_case_for_firing_and_one_for_silence(self):
-        self.assertEqual({name for _, _, firing, _ in CASES for name in names(firing)}, set(RULES))
-        self.assertEqual({name for _, _, firing, silent in CASES for name in names(silent) - names(firing)}, set(RULES))
-
-    def test_each_rule_links_to_its_section(self):
-        page = (ROOT / "docs/alerts.md").read_text()
-        self.assertEqual(set(re.findall(r"^## (Kvd\w+)$", page, re.M)), set(RULES))
-        for name, rule in RULES.items():
-            self.assertEqual(rule["annotations"]["runbook_url"], f"docs/alerts.md#{name.lower()}")
-            self.assertIn(f"[{name}](#{name.lower()})", page.split("## ")[0])
-
-    def test_each_rule_reads_only_its_own_job(self):
-        for name, rule in RULES.items():
-            self.assertNotRegex(rule["expr"], r'\b(etcd|kvd|grpc_server|process)_\w+\b(?!\{job="kvd")', name)
+            "promql_expr_test": [
+                {
+                    "expr": f"{fired} # {case}",  # promtool prints the expression of a failed case.
+                    "eval_time": f"{MINUTES}m",
+                    "exp_samples": [{"labels": f'{{alertname="{name}"}}', "value": 1} for name in names(firing)],
+                }
+            ],
+        }
+        for case, inputs, firing, _ in CASES
+    ]
+    with tempfile.NamedTemporaryFile("w") as file:
+        yaml.safe_dump({"rule_files": [str(ALERTS)], "evaluation_interval": "1m", "tests": tests}, file)
+        promtool("test", "rules", file.name)
 
 
-if __name__ == "__main__":
-    if not program("promtool"):
-        skip_all(not_installed("promtool not found; ./dev test unpacks it"))
-    unittest.main()
+def test_each_rule_has_a_case_for_firing_and_one_for_silence():
+    assert {name for _, _, firing, _ in CASES for name in names(firing)} == set(RULES)
+    assert {name for _, _, firing, silent in CASES for name in names(silent) - names(firing)} == set(RULES)
+
+
+def test_each_rule_links_to_its_section():
+    page = (ROOT / "docs/alerts.md").read_text()
+    assert set(re.findall(r"^## (Kvd\w+)$", page, re.M)) == set(RULES)
+    for name, rule in RULES.items():
+        assert rule["annotations"]["runbook_url"] == f"docs/alerts.md#{name.lower()}"
+        assert f"[{name}](#{name.lower()})" in page.split("## ")[0]
+
+
+def test_each_rule_reads_only_its_own_job():
+    for name, rule in RULES.items():
+        assert not re.search(r'\b(etcd|kvd|grpc_server|process)_\w+\b(?!\{job="kvd")', rule["expr"]), name

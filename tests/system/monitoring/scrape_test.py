@@ -10,18 +10,23 @@ import os
 import pathlib
 import re
 import signal
-import unittest
 
-from prometheus import ALERTS, DASHBOARD, Prometheus, groups_of, program, queries_of
-from cluster import Cluster, await_condition, fetch, use_tls
-from locks_test import Holder
-from printed import blocks
-from skipping import not_installed, skip_all
+import pytest
+
+from kvdtest.cluster import Holder, await_condition, fetch
+from kvdtest.printed import blocks
+from kvdtest.prometheus import ALERTS, DASHBOARD, Prometheus, groups_of, queries_of
+
+pytestmark = [pytest.mark.needs("prometheus"), pytest.mark.usefixtures("tls")]
+
 
 ETCD_RULES, ETCD_DASHBOARD = os.environ.get("KVD_ETCD_RULES"), os.environ.get("KVD_ETCD_DASHBOARD")
 # On an overloaded machine, these alerts are right to be pending.
-ABOUT_SPEED = set() if ETCD_RULES else {
-    "KvdSlowSync", "KvdSlowApply", "KvdSlowRequests", "KvdSlowPeer", "KvdLeaderChanges", "KvdFailedRequests"}
+ABOUT_SPEED = (
+    set()
+    if ETCD_RULES
+    else {"KvdSlowSync", "KvdSlowApply", "KvdSlowRequests", "KvdSlowPeer", "KvdLeaderChanges", "KvdFailedRequests"}
+)
 
 # These alerts remember a failed write for five minutes.
 AFTER_FAILED_WRITES = {"KvdFailedRequests", "KvdSlowRequests"}
@@ -42,8 +47,11 @@ CHANGED_BY_CLIENTS = [
     'grpc_server_handled_total{grpc_type="unary", grpc_method="Put", grpc_code="OK"}',
     'grpc_server_handling_seconds_bucket{grpc_type="unary", grpc_method="Put"}',
     'grpc_server_started_total{grpc_type="unary"}',
-    *(f'grpc_server_{event}_total{{grpc_type="bidi_stream", grpc_service="etcdserverpb.{service}"}}'
-      for event in ("started", "handled") for service in ("Watch", "Lease")),
+    *(
+        f'grpc_server_{event}_total{{grpc_type="bidi_stream", grpc_service="etcdserverpb.{service}"}}'
+        for event in ("started", "handled")
+        for service in ("Watch", "Lease")
+    ),
     "process_resident_memory_bytes",
 ]
 CHANGED_BY_FAULTS = [
@@ -64,144 +72,165 @@ def metrics_in(queries):
 def dashboard_queries(path):
     """With values for Grafana's variables."""
     values = {"job": "kvd", "namespace": "", "cluster": "etcd", "__rate_interval": "1h"}
-    return [re.sub(r"\$(\w+)", lambda match: values[match[1]], query)
-            for query in queries_of(json.loads(pathlib.Path(path).read_text()))]
+    return [
+        re.sub(r"\$(\w+)", lambda match: values[match[1]], query)
+        for query in queries_of(json.loads(pathlib.Path(path).read_text()))
+    ]
 
 
-class ScrapeTest(unittest.TestCase):
-    def test_from_a_healthy_cluster_to_no_cluster(self):
-        self.cluster = self.enterContext(Cluster(3, ["--audit-log=stdout"]))
-        self.settings = self.cluster.folder / "runtime.yaml"
-        self.settings.write_text("quota-backend-bytes: 0\n")
-        self.cluster.flags.append(f"--runtime-config-file={self.settings}")
-        self.start_members()
-        targets = [{"targets": [f"127.0.0.1:{member.admin_port}"], "labels": {"instance": member.name}}
-                   for member in self.cluster.members]
-        jobs = [{"job_name": job, "static_configs": targets}
-                for job in (["kvd", "etcd"] if ETCD_RULES or ETCD_DASHBOARD else ["kvd"])]
-        self.groups = groups_of(ALERTS) + (groups_of(ETCD_RULES) if ETCD_RULES else [])
-        self.prometheus = self.enterContext(Prometheus(jobs, self.groups))
+def test_from_a_healthy_cluster_to_no_cluster(new_cluster, stack):
+    cluster = new_cluster(3, ["--audit-log=stdout"])
+    settings = cluster.folder / "runtime.yaml"
+    settings.write_text("quota-backend-bytes: 0\n")
+    cluster.flags.append(f"--runtime-config-file={settings}")
+    start_members(cluster)
+    targets = [
+        {"targets": [f"127.0.0.1:{member.admin_port}"], "labels": {"instance": member.name}}
+        for member in cluster.members
+    ]
+    jobs = [
+        {"job_name": job, "static_configs": targets}
+        for job in (["kvd", "etcd"] if ETCD_RULES or ETCD_DASHBOARD else ["kvd"])
+    ]
+    groups = groups_of(ALERTS) + (groups_of(ETCD_RULES) if ETCD_RULES else [])
+    prometheus = stack.enter_context(Prometheus(jobs, groups))
 
-        self.clients_work()
-        self.a_lock_waits()
-        self.all_queries_return_data()
-        self.await_alerts(prefix="")
-        self.the_commands_of_the_page_work()
-        self.the_quota_is_reached()
-        self.members_die()
-        self.the_cluster_returns_with_a_broken_audit_log()
-
-    def start_members(self):
-        """Cluster.start would send reads, which are slow because they wait for the first election."""
-        for member in self.cluster.members:
-            member.start()
-        await_condition("ready members", lambda: all(fetch(each, "/readyz")[0] == 200 for each in self.cluster.members))
-
-    def await_scrapes(self):
-        """Waits until Prometheus has newer samples of all members."""
-        now = self.prometheus.get("query", query="time()")["result"][1]
-        self.prometheus.await_data(f'count(timestamp(etcd_server_id{{job="kvd"}}) > {now}) == 3')
-
-    def await_changes(self, selectors):
-        for selector in selectors:
-            self.prometheus.await_data(f"changes({selector}[1h]) > 0")
-
-    def await_alerts(self, *wanted, prefix="Kvd", ignored=frozenset()):
-        """Waits until exactly these alerts are pending or firing, and returns their descriptions."""
-        for _ in range(2):  # The first evaluation may have begun before this call.
-            before = {rule["lastEvaluation"] for rule in self.prometheus.rules()}
-            await_condition("an evaluation of all rules", lambda: before.isdisjoint(
-                rule["lastEvaluation"] for rule in self.prometheus.rules()))
-        active = None
-
-        def as_wanted():
-            nonlocal active
-            active = {name: alert["annotations"]["description"] for name, alert in self.prometheus.alerts().items()
-                      if name.startswith(prefix) and name not in ABOUT_SPEED | ignored}
-            return set(active) == set(wanted)
-        try:
-            await_condition(f"the alerts {wanted}", as_wanted)
-        except AssertionError as error:
-            self.fail(f"{error}; active: {active}")
-        self.assertNotRegex(str(active), "error expanding|no value")
-        return active
-
-    def clients_work(self):
-        first = self.cluster.members[0].endpoint
-        for _ in range(2):  # Some series begin with their first event, and a rate needs two samples.
-            self.await_scrapes()
-            self.cluster.kvctl("put", "key", "value", endpoints=first)
-            self.cluster.kvctl("get", "key", endpoints=first)
-            lease = self.cluster.kvctl("lease", "grant", "600", endpoints=first).stdout.split()[1]
-            self.cluster.kvctl("lease", "keep-alive", "--once", lease, endpoints=first)
-            with Holder(self.cluster, "watch", "key", "--rev=1", endpoints=first) as watcher:
-                self.assertEqual(watcher.line(), "PUT\n")
-        self.await_changes(CHANGED_BY_CLIENTS)
-
-    def a_lock_waits(self):
-        with Holder(self.cluster, "lock", "job") as holder:
-            self.assertTrue(holder.line())
-            with Holder(self.cluster, "lock", "job") as waiter:
-                # Two seconds are above the thresholds of all alerts.
-                self.prometheus.await_data('sum(grpc_server_started_total{job="kvd", grpc_method="Lock"} offset 2s) >= 2')
-                holder.end(signal.SIGTERM)
-                self.assertTrue(waiter.line())
-                waiter.end(signal.SIGTERM)
-        self.await_scrapes()
-        for labels in 'grpc_method="Lock"', 'grpc_type!="unary"':
-            self.assertEqual(self.prometheus.query(f"grpc_server_handling_seconds_count{{{labels}}} > 0"), [])
-
-    def all_queries_return_data(self):
-        ours = dashboard_queries(DASHBOARD)
-        theirs = dashboard_queries(ETCD_DASHBOARD) if ETCD_DASHBOARD else []
-        self.assertGreater(len(ours), 30)
-        for query in (*ours, *theirs, *metrics_in(queries_of(self.groups)), *CHANGED_BY_FAULTS):
-            self.prometheus.await_data(query)
-        theirs += queries_of(groups_of(ETCD_RULES)) if ETCD_RULES else []
-        self.assertLessEqual(metrics_in(theirs), metrics_in(CHANGED_BY_CLIENTS + CHANGED_BY_FAULTS))
-
-    def the_commands_of_the_page_work(self):
-        page = "".join([*blocks("docs/alerts.md", "Alerts"), *blocks("docs/repair.md", "The store is full"),
-                        *blocks("docs/repair.md", "Members have different data")]).replace("<revision>", "2")
-        for command in sorted(set(re.findall(r"^kvctl ([^<\n]+)$", page, re.M))):
-            self.cluster.kvctl(*command.split(), *(["--count=1"] if command.startswith("top") else []))
-
-    def set_quota(self, size):
-        self.settings.write_text(f"quota-backend-bytes: {size}\n")
-        for member in self.cluster.members:
-            member.signal(signal.SIGHUP)
-
-    def the_quota_is_reached(self):
-        self.cluster.kvctl("put", "large", stdin="x" * 200_000)
-        self.set_quota(100_000)
-        self.assertIn("NOSPACE", self.await_alerts("KvdAlarm", "KvdQuotaFullSoon")["KvdAlarm"])
-        self.set_quota(0)
-        self.await_alerts()
-
-    def members_die(self):
-        first = self.cluster.leader()
-        first.kill()
-        self.assertIn(f"({first.name})", self.await_alerts("KvdMemberDown", "KvdNoSpareVoter")["KvdMemberDown"])
-
-        second = self.cluster.leader()
-        (last,) = set(self.cluster.members) - {first, second}
-        second.kill()
-        with Holder(self.cluster, "put", "key", "lost", "--command-timeout=120s", endpoints=last.endpoint):
-            self.await_alerts("KvdMemberDown", "KvdNoLeader", ignored=AFTER_FAILED_WRITES)
-            self.await_changes(CHANGED_BY_FAULTS)
-
-        last.kill()
-        self.await_alerts("KvdClusterDown", ignored=AFTER_FAILED_WRITES)
-
-    def the_cluster_returns_with_a_broken_audit_log(self):
-        self.cluster.flags[0] = "--audit-log=/dev/full"
-        self.start_members()
-        self.cluster.kvctl("put", "key", "value")
-        self.await_alerts("KvdAuditLinesLost", ignored=AFTER_FAILED_WRITES)
+    clients_work(cluster, prometheus)
+    a_lock_waits(cluster, prometheus)
+    all_queries_return_data(groups, prometheus)
+    await_alerts(prometheus, prefix="")
+    the_commands_of_the_page_work(cluster)
+    the_quota_is_reached(cluster, prometheus, settings)
+    members_die(cluster, prometheus)
+    the_cluster_returns_with_a_broken_audit_log(cluster, prometheus)
 
 
-if __name__ == "__main__":
-    if not program("prometheus"):
-        skip_all(not_installed("prometheus not found; ./dev test unpacks it"))
-    use_tls()  # For the metric of the certificates.
-    unittest.main()
+def start_members(cluster):
+    """Cluster.start would send reads, which are slow because they wait for the first election."""
+    for member in cluster.members:
+        member.start()
+    await_condition("ready members", lambda: all(fetch(each, "/readyz")[0] == 200 for each in cluster.members))
+
+
+def await_scrapes(prometheus):
+    """Waits until Prometheus has newer samples of all members."""
+    now = prometheus.get("query", query="time()")["result"][1]
+    prometheus.await_data(f'count(timestamp(etcd_server_id{{job="kvd"}}) > {now}) == 3')
+
+
+def await_changes(prometheus, selectors):
+    for selector in selectors:
+        prometheus.await_data(f"changes({selector}[1h]) > 0")
+
+
+def await_alerts(prometheus, *wanted, prefix="Kvd", ignored=frozenset()):
+    """Waits until exactly these alerts are pending or firing, and returns their descriptions."""
+    for _ in range(2):  # The first evaluation may have begun before this call.
+        before = {rule["lastEvaluation"] for rule in prometheus.rules()}
+        await_condition(
+            "an evaluation of all rules",
+            lambda: before.isdisjoint(rule["lastEvaluation"] for rule in prometheus.rules()),
+        )
+    active = None
+
+    def as_wanted():
+        nonlocal active
+        active = {
+            name: alert["annotations"]["description"]
+            for name, alert in prometheus.alerts().items()
+            if name.startswith(prefix) and name not in ABOUT_SPEED | ignored
+        }
+        return set(active) == set(wanted)
+
+    try:
+        await_condition(f"the alerts {wanted}", as_wanted)
+    except AssertionError as error:
+        pytest.fail(f"{error}; active: {active}")
+    assert not re.search("error expanding|no value", str(active))
+    return active
+
+
+def clients_work(cluster, prometheus):
+    first = cluster.members[0].endpoint
+    for _ in range(2):  # Some series begin with their first event, and a rate needs two samples.
+        await_scrapes(prometheus)
+        cluster.kvctl("put", "key", "value", endpoints=first)
+        cluster.kvctl("get", "key", endpoints=first)
+        lease = cluster.kvctl("lease", "grant", "600", endpoints=first).stdout.split()[1]
+        cluster.kvctl("lease", "keep-alive", "--once", lease, endpoints=first)
+        with Holder(cluster, "watch", "key", "--rev=1", endpoints=first) as watcher:
+            assert watcher.line() == "PUT\n"
+    await_changes(prometheus, CHANGED_BY_CLIENTS)
+
+
+def a_lock_waits(cluster, prometheus):
+    with Holder(cluster, "lock", "job") as holder:
+        assert holder.line()
+        with Holder(cluster, "lock", "job") as waiter:
+            # Two seconds are above the thresholds of all alerts.
+            prometheus.await_data('sum(grpc_server_started_total{job="kvd", grpc_method="Lock"} offset 2s) >= 2')
+            holder.end(signal.SIGTERM)
+            assert waiter.line()
+            waiter.end(signal.SIGTERM)
+    await_scrapes(prometheus)
+    for labels in 'grpc_method="Lock"', 'grpc_type!="unary"':
+        assert prometheus.query(f"grpc_server_handling_seconds_count{{{labels}}} > 0") == []
+
+
+def all_queries_return_data(groups, prometheus):
+    ours = dashboard_queries(DASHBOARD)
+    theirs = dashboard_queries(ETCD_DASHBOARD) if ETCD_DASHBOARD else []
+    assert len(ours) > 30
+    for query in (*ours, *theirs, *metrics_in(queries_of(groups)), *CHANGED_BY_FAULTS):
+        prometheus.await_data(query)
+    theirs += queries_of(groups_of(ETCD_RULES)) if ETCD_RULES else []
+    assert metrics_in(theirs) <= metrics_in(CHANGED_BY_CLIENTS + CHANGED_BY_FAULTS)
+
+
+def the_commands_of_the_page_work(cluster):
+    page = "".join(
+        [
+            *blocks("docs/alerts.md", "Alerts"),
+            *blocks("docs/repair.md", "The store is full"),
+            *blocks("docs/repair.md", "Members have different data"),
+        ]
+    ).replace("<revision>", "2")
+    for command in sorted(set(re.findall(r"^kvctl ([^<\n]+)$", page, re.M))):
+        cluster.kvctl(*command.split(), *(["--count=1"] if command.startswith("top") else []))
+
+
+def set_quota(cluster, settings, size):
+    settings.write_text(f"quota-backend-bytes: {size}\n")
+    for member in cluster.members:
+        member.signal(signal.SIGHUP)
+
+
+def the_quota_is_reached(cluster, prometheus, settings):
+    cluster.kvctl("put", "large", stdin="x" * 200_000)
+    set_quota(cluster, settings, 100_000)
+    assert "NOSPACE" in await_alerts(prometheus, "KvdAlarm", "KvdQuotaFullSoon")["KvdAlarm"]
+    set_quota(cluster, settings, 0)
+    await_alerts(prometheus)
+
+
+def members_die(cluster, prometheus):
+    first = cluster.leader()
+    first.kill()
+    assert f"({first.name})" in await_alerts(prometheus, "KvdMemberDown", "KvdNoSpareVoter")["KvdMemberDown"]
+
+    second = cluster.leader()
+    (last,) = set(cluster.members) - {first, second}
+    second.kill()
+    with Holder(cluster, "put", "key", "lost", "--command-timeout=120s", endpoints=last.endpoint):
+        await_alerts(prometheus, "KvdMemberDown", "KvdNoLeader", ignored=AFTER_FAILED_WRITES)
+        await_changes(prometheus, CHANGED_BY_FAULTS)
+
+    last.kill()
+    await_alerts(prometheus, "KvdClusterDown", ignored=AFTER_FAILED_WRITES)
+
+
+def the_cluster_returns_with_a_broken_audit_log(cluster, prometheus):
+    cluster.flags[0] = "--audit-log=/dev/full"
+    start_members(cluster)
+    cluster.kvctl("put", "key", "value")
+    await_alerts(prometheus, "KvdAuditLinesLost", ignored=AFTER_FAILED_WRITES)

@@ -1,75 +1,93 @@
 """Checks the files in build/dist, and each of them on one bare machine."""
 
 import json
-import unittest
+import re
 
-from machines import DEB, DIST, Network, in_folder, run
-from steps import commands, install, value
+from kvdtest.package.machines import DEB, DIST, MARKERS, Network, in_folder, run
+from kvdtest.package.steps import commands, install, value
+
+pytestmark = MARKERS
 
 
-class FilesTest(unittest.TestCase):
-    def test_the_checksums_cover_all_files(self):
-        checked = run("env", f"--chdir={DIST}", "sha256sum", "-c", "SHA256SUMS")
-        self.assertEqual(checked.count(": OK\n"), len(list(DIST.iterdir())) - 1)
+def test_the_checksums_cover_all_files():
+    checked = run("env", f"--chdir={DIST}", "sha256sum", "-c", "SHA256SUMS")
+    assert checked.count(": OK\n") == len(list(DIST.iterdir())) - 1
 
-    def test_lintian_finds_no_error(self):
-        print(run("lintian", "--allow-root", "--fail-on=error", DEB))
 
-    def test_the_bill_of_materials_names_shared_and_static_libraries_with_their_licences(self):
-        listed = {each["name"]: each["licenses"][0].get("expression")
-                  for each in json.loads(next(DIST.glob("*.cdx.json")).read_text())["components"]}
-        self.assertLessEqual({"libc6", "librocksdb-dev"}, set(listed))
-        self.assertEqual([name for name, licence in listed.items() if not licence], [])
+def test_lintian_finds_no_error():
+    print(run("lintian", "--allow-root", "--fail-on=error", DEB))
 
-    def test_one_member_from_installation_to_purge(self):
-        with Network() as network:
-            machine = network.machine("host1")
-            install(machine)
-            self.assertIn("hello", machine.run(commands("One machine")[1]))
-            ports = {line.split()[3] for line in machine.run("ss -Hltnp | grep kvd").splitlines()}
-            self.assertEqual(ports - {"[::1]:2379", "[::1]:2380"}, {"127.0.0.1:2379", "127.0.0.1:2380"})
-            self.assertEqual(machine.run("ps -o user= -C kvd").strip(), "kvd")
-            self.assertNotRegex(machine.run("journalctl -u kvd"), r"(?i)\bwarn")
-            machine.run("apt install man-db; man kvd | grep -e --join; man kvctl | grep 'kvctl snapshot save'")
 
-            machine.run("systemctl reload kvd; systemctl kill -s KILL kvd")
-            self.assertEqual(value(machine, "greeting"), "hello")
-            machine.power_off()
-            machine.boot()
-            self.assertEqual(value(machine, "greeting"), "hello")
+def test_the_bill_of_materials_names_shared_and_static_libraries_with_their_licences():
+    listed = {
+        each["name"]: each["licenses"][0].get("expression")
+        for each in json.loads(next(DIST.glob("*.cdx.json")).read_text())["components"]
+    }
+    assert {"libc6", "librocksdb-dev"} <= set(listed)
+    assert [name for name, licence in listed.items() if not licence] == []
 
-            self.assertIn("stays in /var/lib/kvd", machine.run("apt remove kvd"))
-            self.assertIsNone(machine.run("pgrep -x kvd", check=False))
-            install(machine)
-            self.assertIn("hello", machine.run("kvctl get greeting"))
-            self.assertIn("stays in /var/lib/kvd", machine.run(commands("Remove")[0]))
-            self.assertEqual(machine.run("find /etc -name 'kvd.*'"), "")
-            self.assertIn("has the data of an earlier member", install(machine))
-            self.assertIsNone(machine.run("pgrep -x kvd", check=False))
-            self.assertIn("hello", machine.run("systemctl enable --now kvd; kvctl get greeting"))
 
-    def test_without_systemd_the_package_prints_a_command_that_starts_kvd(self):
-        with Network() as network:
-            disk = network.machine("host1", boot=False).disk
-            printed = in_folder(disk, f"apt-get install /root/{DEB.name}").split("To start kvd: ")[1].splitlines()[0]
-            self.assertIn("OK", run("ip", "netns", "exec", network.namespace("host1"), "unshare", "--mount", "--pid", "--fork",
-                                    f"--root={disk}", "--mount-proc", "timeout", "120", "sh", "-ec",
-                                    f"{printed} & until kvctl put a b; do :; done"))
+def test_one_member_from_installation_to_purge():
+    with Network() as network:
+        machine = network.machine("host1")
+        install(machine)
+        assert "hello" in machine.run(commands("One machine")[1])
+        ports = {line.split()[3] for line in machine.run("ss -Hltnp | grep kvd").splitlines()}
+        assert ports - {"[::1]:2379", "[::1]:2380"} == {"127.0.0.1:2379", "127.0.0.1:2380"}
+        assert machine.run("ps -o user= -C kvd").strip() == "kvd"
+        assert not re.search(r"(?i)\bwarn", machine.run("journalctl -u kvd"))
+        machine.run("apt install man-db; man kvd | grep -e --join; man kvctl | grep 'kvctl snapshot save'")
 
-    def test_the_tar_archive_runs_on_debian_13(self):
-        with Network("trixie") as network:
-            machine = network.machine("host1")
-            for block in commands("Other distributions"):
-                machine.run(block)
-            machine.run(commands("One machine")[1])
-            loaded = machine.run("grep -o '/.*\\.so.*' /proc/$(pgrep -x kvd)/maps").split()
-            self.assertEqual([path for path in loaded if not path.startswith("/opt/kvd/")], [])
-            # kvd starts its own program again to verify a backup.
-            machine.run("""install -d -o kvd /var/backups/kvd
+        machine.run("systemctl reload kvd; systemctl kill -s KILL kvd")
+        assert value(machine, "greeting") == "hello"
+        machine.power_off()
+        machine.boot()
+        assert value(machine, "greeting") == "hello"
+
+        assert "stays in /var/lib/kvd" in machine.run("apt remove kvd")
+        assert machine.run("pgrep -x kvd", check=False) is None
+        install(machine)
+        assert "hello" in machine.run("kvctl get greeting")
+        assert "stays in /var/lib/kvd" in machine.run(commands("Remove")[0])
+        assert machine.run("find /etc -name 'kvd.*'") == ""
+        assert "has the data of an earlier member" in install(machine)
+        assert machine.run("pgrep -x kvd", check=False) is None
+        assert "hello" in machine.run("systemctl enable --now kvd; kvctl get greeting")
+
+
+def test_without_systemd_the_package_prints_a_command_that_starts_kvd():
+    with Network() as network:
+        disk = network.machine("host1", boot=False).disk
+        printed = in_folder(disk, f"apt-get install /root/{DEB.name}").split("To start kvd: ")[1].splitlines()[0]
+        assert "OK" in run(
+            "ip",
+            "netns",
+            "exec",
+            network.namespace("host1"),
+            "unshare",
+            "--mount",
+            "--pid",
+            "--fork",
+            f"--root={disk}",
+            "--mount-proc",
+            "timeout",
+            "120",
+            "sh",
+            "-ec",
+            f"{printed} & until kvctl put a b; do :; done",
+        )
+
+
+def test_the_tar_archive_runs_on_debian_13():
+    with Network("trixie") as network:
+        machine = network.machine("host1")
+        for block in commands("Other distributions"):
+            machine.run(block)
+        machine.run(commands("One machine")[1])
+        loaded = machine.run("grep -o '/.*\\.so.*' /proc/$(pgrep -x kvd)/maps").split()
+        assert [path for path in loaded if not path.startswith("/opt/kvd/")] == []
+        # kvd starts its own program again to verify a backup.
+        machine.run("""install -d -o kvd /var/backups/kvd
                 printf 'backup-url: file:///var/backups/kvd\\nbackup-verify-interval: 1m\\n' >> /etc/kvd/kvd.yaml
                 systemctl restart kvd""")
-            machine.repeat("kvctl status | grep 'last verified: 2'")
-
-
-if __name__ == "__main__":
-    unittest.main()
+        machine.repeat("kvctl status | grep 'last verified: 2'")

@@ -8,21 +8,19 @@ import pathlib
 import re
 import signal
 import subprocess
-import sys
 import tempfile
-import unittest
-import unittest.mock
 
+import pytest
 import yaml
 
-ROOT = pathlib.Path(__file__).resolve().parent.parent.parent
-sys.path += [str(ROOT / "tests/e2e"), str(ROOT / "packaging")]
-import image  # noqa: E402
-import libraries  # noqa: E402
-import manuals  # noqa: E402
-import release  # noqa: E402
-from cluster import BIN, Cluster, await_condition, free_ports, kvctl  # noqa: E402
-from printed import assert_generated  # noqa: E402
+import image
+import libraries
+import manuals
+import release
+from kvdtest.cluster import Cluster, await_condition, kvctl
+from kvdtest.environment import BIN, ROOT
+from kvdtest.ports import free_ports
+from kvdtest.printed import assert_generated
 
 VERSION = re.search(r"project\(kvd VERSION (\S+)", (ROOT / "CMakeLists.txt").read_text())[1]
 # The version in the chart, and in the names of images and files.
@@ -33,72 +31,95 @@ def printed(program, *arguments):
     return subprocess.run([BIN / program, *arguments], check=True, capture_output=True, text=True).stdout
 
 
-class GeneratedTest(unittest.TestCase):
-    maxDiff = None
-
-    @unittest.mock.patch.dict("os.environ", SOURCE_DATE_EPOCH="1")  # The test must run without git.
-    def test_the_commands_of_the_page_resolve_the_stack_of_a_program_without_symbols(self):
-        section = (ROOT / "docs/repair.md").read_text().split("## A member crashes")[1].split("\n## ")[0]
-        with Cluster(1) as cluster, tempfile.TemporaryDirectory() as work:
-            release.Release(BIN, cluster.folder).make_symbols(pathlib.Path(work))
-            libraries.copy_programs(BIN, cluster.folder)
-            cluster.program = cluster.folder / "kvd"
-            member = cluster.start().members[0]
-            member.signal(signal.SIGSEGV)
-            member.await_exit()
-            (cluster.folder / "kvd.log").write_text(member.log())
-            commands = "\n".join(re.findall(r"^    (.*)", section, re.M))
-            self.assertRegex(subprocess.check_output(["sh", "-ec", commands], cwd=cluster.folder, text=True), r"\bmain at ")
-
-    def test_everything_has_the_version_of_the_top_cmake_file(self):
-        for program in "kvd", "kvctl":
-            self.assertRegex(printed(program, "--version"), rf"(?s)^{program} version:? {re.escape(VERSION)}\n"
-                             r".*\ncommit:? ([0-9a-f]{12,}(-modified)?|unknown)\narchitecture:? \w+\n$")
-        self.assertIn(f"\n## {VERSION}", (ROOT / "CHANGELOG.md").read_text())
-        for path in (*(ROOT / name for name in ("helm/kvd/Chart.yaml", "packaging/compose.yaml", "Dockerfile",
-                                                "README.md")), *ROOT.glob("docs/*.md")):
-            assert_generated(self, path, COPY.sub(rf"\g<1>{VERSION}", path.read_text()))
-
-    def test_the_released_image_has_the_settings_of_the_dockerfile(self):
-        last_stage = (ROOT / "Dockerfile").read_text().replace("\\\n", "").split("\nFROM ")[-1]
-        line = dict(re.findall(r"^([A-Z]+) (.*)", last_stage, re.M))
-        self.assertEqual(image.SETTINGS, {
-            "User": line["USER"], "WorkingDir": line["WORKDIR"], "Env": [line["ENV"]], "StopSignal": line["STOPSIGNAL"],
-            "ExposedPorts": {f"{port}/tcp": {} for port in line["EXPOSE"].split()}, "Volumes": {line["VOLUME"]: {}},
-            "Entrypoint": json.loads(line["ENTRYPOINT"]), "Cmd": json.loads(line["CMD"])})
-
-    def test_the_page_of_flags_is_up_to_date(self):
-        assert_generated(self, "docs/flags.md", manuals.flags_page(BIN))
-
-    def test_the_manuals_have_every_flag_and_command(self):
-        flags = set(re.findall(r"^ +--([\w-]+) \[", printed("kvd", "--help"), re.M))
-        self.assertIn("join", flags)
-        self.assertEqual(set(re.findall(r"^#?([a-z-]+):", manuals.config_file(BIN), re.M)),
-                         flags - {"config-file", "runtime-config-file"})
-        page = manuals.kvd_page(BIN, VERSION).replace("\\-", "-")
-        self.assertEqual([flag for flag in flags if f".TP\n\\fB--{flag} " not in page], [])
-        page = manuals.kvctl_page(BIN, VERSION).replace("\\-", "-")
-        for command in [line.split("\t")[0] for line in printed("kvctl", "__complete", "").splitlines()] + ["lease grant"]:
-            self.assertIn(f".SS kvctl {command}\n", page)
-
-    def test_kvd_accepts_every_line_of_its_settings_file(self):
-        settings = re.sub(r"^#(?=[a-z])", "", manuals.config_file(BIN), flags=re.M)
-        self.assertGreater(len(yaml.safe_load(settings)), 50)
-        client, peer = (f"http://127.0.0.1:{port}" for port in free_ports(2))
-        with tempfile.TemporaryDirectory() as folder:
-            pathlib.Path(folder, "kvd.yaml").write_text(settings)
-            kvd = subprocess.Popen([BIN / "kvd", "--config-file=kvd.yaml", "--data-dir=data",
-                                    f"--listen-client-urls={client}", f"--listen-peer-urls={peer}"],
-                                   cwd=folder, stderr=subprocess.PIPE, text=True)
-            try:
-                await_condition("a put", lambda: kvd.poll() is not None
-                                or kvctl("put", "a", "b", endpoints=client, check=False).returncode == 0)
-            finally:
-                kvd.terminate()
-                log = kvd.communicate()[1]
-        self.assertEqual(kvd.returncode, 0, log)
-        self.assertNotRegex(log, r"kvd\.yaml:\d+")  # A warning about a line.
+def test_the_commands_of_the_page_resolve_the_stack_of_a_program_without_symbols(monkeypatch):
+    monkeypatch.setenv("SOURCE_DATE_EPOCH", "1")  # The test must run without git.
+    section = (ROOT / "docs/repair.md").read_text().split("## A member crashes")[1].split("\n## ")[0]
+    with Cluster(1) as cluster, tempfile.TemporaryDirectory() as work:
+        release.Release(BIN, cluster.folder).make_symbols(pathlib.Path(work))
+        libraries.copy_programs(BIN, cluster.folder)
+        cluster.program = cluster.folder / "kvd"
+        member = cluster.start().members[0]
+        member.signal(signal.SIGSEGV)
+        member.await_exit()
+        (cluster.folder / "kvd.log").write_text(member.log())
+        commands = "\n".join(re.findall(r"^    (.*)", section, re.M))
+        assert re.search(r"\bmain at ", subprocess.check_output(["sh", "-ec", commands], cwd=cluster.folder, text=True))
 
 
-if __name__ == "__main__":
-    unittest.main()
+def test_everything_has_the_version_of_the_top_cmake_file():
+    for program in "kvd", "kvctl":
+        assert re.search(
+            rf"(?s)^{program} version:? {re.escape(VERSION)}\n"
+            r".*\ncommit:? ([0-9a-f]{12,}(-modified)?|unknown)\narchitecture:? \w+\n$",
+            printed(program, "--version"),
+        )
+    assert f"\n## {VERSION}" in (ROOT / "CHANGELOG.md").read_text()
+    for path in (
+        *(ROOT / name for name in ("helm/kvd/Chart.yaml", "packaging/compose.yaml", "Dockerfile", "README.md")),
+        *ROOT.glob("docs/*.md"),
+    ):
+        assert_generated(path, COPY.sub(rf"\g<1>{VERSION}", path.read_text()))
+
+
+def test_the_released_image_has_the_settings_of_the_dockerfile():
+    last_stage = (ROOT / "Dockerfile").read_text().replace("\\\n", "").split("\nFROM ")[-1]
+    line = dict(re.findall(r"^([A-Z]+) (.*)", last_stage, re.M))
+    assert image.SETTINGS == {
+        "User": line["USER"],
+        "WorkingDir": line["WORKDIR"],
+        "Env": [line["ENV"]],
+        "StopSignal": line["STOPSIGNAL"],
+        "ExposedPorts": {f"{port}/tcp": {} for port in line["EXPOSE"].split()},
+        "Volumes": {line["VOLUME"]: {}},
+        "Entrypoint": json.loads(line["ENTRYPOINT"]),
+        "Cmd": json.loads(line["CMD"]),
+    }
+
+
+@pytest.mark.core
+def test_the_page_of_flags_is_up_to_date():
+    assert_generated("docs/flags.md", manuals.flags_page(BIN))
+
+
+def test_the_manuals_have_every_flag_and_command():
+    flags = set(re.findall(r"^ +--([\w-]+) \[", printed("kvd", "--help"), re.M))
+    assert "join" in flags
+    assert set(re.findall(r"^#?([a-z-]+):", manuals.config_file(BIN), re.M)) == flags - {
+        "config-file",
+        "runtime-config-file",
+    }
+    page = manuals.kvd_page(BIN, VERSION).replace("\\-", "-")
+    assert [flag for flag in flags if f".TP\n\\fB--{flag} " not in page] == []
+    page = manuals.kvctl_page(BIN, VERSION).replace("\\-", "-")
+    for command in [line.split("\t")[0] for line in printed("kvctl", "__complete", "").splitlines()] + ["lease grant"]:
+        assert f".SS kvctl {command}\n" in page
+
+
+def test_kvd_accepts_every_line_of_its_settings_file():
+    settings = re.sub(r"^#(?=[a-z])", "", manuals.config_file(BIN), flags=re.M)
+    assert len(yaml.safe_load(settings)) > 50
+    client, peer = (f"http://127.0.0.1:{port}" for port in free_ports(2))
+    with tempfile.TemporaryDirectory() as folder:
+        pathlib.Path(folder, "kvd.yaml").write_text(settings)
+        kvd = subprocess.Popen(
+            [
+                BIN / "kvd",
+                "--config-file=kvd.yaml",
+                "--data-dir=data",
+                f"--listen-client-urls={client}",
+                f"--listen-peer-urls={peer}",
+            ],
+            cwd=folder,
+            stderr=subprocess.PIPE,
+            text=True,
+        )
+        try:
+            await_condition(
+                "a put",
+                lambda: kvd.poll() is not None or kvctl("put", "a", "b", endpoints=client, check=False).returncode == 0,
+            )
+        finally:
+            kvd.terminate()
+            log = kvd.communicate()[1]
+    assert kvd.returncode == 0, log
+    assert not re.search(r"kvd\.yaml:\d+", log)  # A warning about a line.

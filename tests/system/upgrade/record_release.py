@@ -3,17 +3,17 @@
 The file has a data directory, a snapshot and an encrypted continuous backup of one small store, and the
 answers that the store gave. Never make it again for a version that was released.
 
-Run: python3 tests/upgrade/record_release.py VERSION (see ../e2e/cluster.py).
+Run: KVD_BIN=build/release/bin PYTHONPATH=tests python3 tests/system/upgrade/record_release.py VERSION
 """
 
 import json
 import sys
 import tarfile
 
-from programs import RELEASES, await_restorable
-
-from continuous_backup_test import flags, new_key
-from stores import Store, answers, fill, single
+from kvdtest.backups import flags, new_key
+from kvdtest.environment import clean_environment
+from kvdtest.releases import RELEASES, await_restorable
+from kvdtest.stores import Store, answers, fill, single
 
 
 def without_owner(entry):
@@ -57,4 +57,5 @@ def record(version):
 if __name__ == "__main__":
     if len(sys.argv) != 2:
         sys.exit(__doc__)
+    clean_environment()
     record(sys.argv[1])

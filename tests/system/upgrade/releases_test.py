@@ -1,127 +1,134 @@
 """Tests which data a release opens, and which it refuses.
 
 releases/ has a data directory, a snapshot and a continuous backup of each release (record_release.py).
-
-Run: python3 tests/upgrade/releases_test.py (see ../e2e/cluster.py).
 """
 
 import json
 import pathlib
+import re
 import shutil
 import tempfile
-import unittest
 
-from programs import AFTER_NEXT, NEXT, RELEASES, await_restorable, restoring, upgrade_status
+import pytest
 
-from cluster import BIN, KVD, await_condition
-from continuous_backup_test import flags
-from join_test import joiners
-from members_test import join
-from stores import QUICK_ELECTION, Store, answers, assert_same, files_below, run, single, snapshot
+from kvdtest.backups import flags
+from kvdtest.cluster import await_condition
+from kvdtest.environment import BIN, KVD
+from kvdtest.members import join, joiners
+from kvdtest.releases import AFTER_NEXT, NEXT, RELEASES, await_restorable, restoring, upgrade_status
+from kvdtest.stores import QUICK_ELECTION, Store, answers, assert_same, files_below, run, single, snapshot
 
 TOO_OLD = r"needs machine version \d+, but this release is too old"
 TOO_NEW = r"needs machine version \d+, but this release is too new"
 
 
-class RecordedReleasesTest(unittest.TestCase):
-    def check(self, start):
-        """`start(program, folder)` returns a started cluster of one, made from the files of a release."""
-        files = sorted(RELEASES.glob("*.tar.xz"))
-        self.assertTrue(files)
-        for file in files:
-            for program in KVD, NEXT:
-                with self.subTest(release=file.name, program=program.name), tempfile.TemporaryDirectory() as name:
-                    folder = pathlib.Path(name)
-                    run("tar", "-xf", file, "-C", folder)
-                    with start(program, folder) as cluster:
-                        assert_same(answers(Store(cluster.members[0])),
-                                    json.loads((folder / "answers.json").read_text()), file.name)
-
-    def test_the_data_directory_opens(self):
-        def start(program, folder):
-            cluster = single(program)
-            shutil.move(folder / "data", cluster.members[0].data_dir)
-            cluster.members[0].start()
-            return cluster
-
-        self.check(start)
-
-    def test_the_snapshot_is_restored(self):
-        self.check(lambda program, folder: restoring(program, folder / "snapshot.db"))
-
-    def test_the_continuous_backup_is_restored(self):
-        self.check(lambda program, folder: restoring(program, f"file://{folder}/backup",
-                                                     f"--backup-key-file={folder}/key"))
+def check(start):
+    """`start(program, folder)` returns a started cluster of one, made from the files of a release."""
+    files = sorted(RELEASES.glob("*.tar.xz"))
+    assert files
+    for file in files:
+        for program in KVD, NEXT:
+            with tempfile.TemporaryDirectory() as name:
+                folder = pathlib.Path(name)
+                run("tar", "-xf", file, "-C", folder)
+                with start(program, folder) as cluster:
+                    assert_same(
+                        answers(Store(cluster.members[0])), json.loads((folder / "answers.json").read_text()), file.name
+                    )
 
 
-class RefusalTest(unittest.TestCase):
-    def assert_refused(self, member, program, message):
-        before, logged = files_below(member.data_dir), len(member.log())
-        member.cluster.program = program
-        member.start()
-        self.assertEqual(member.await_exit(), 2)
-        self.assertRegex(member.log()[logged:], message)
-        self.assertEqual(files_below(member.data_dir), before)
+@pytest.mark.core
+def test_the_data_directory_opens():
+    def start(program, folder):
+        cluster = single(program)
+        shutil.move(folder / "data", cluster.members[0].data_dir)
+        cluster.members[0].start()
+        return cluster
 
-    def upgrade(self, cluster, program):
-        """Starts the only member with `program`, and waits until the machine version has risen."""
-        cluster.program = program
-        cluster.start()
-        await_condition("the raise", lambda: upgrade_status(cluster).get("in_progress") is False)
+    check(start)
 
-    def test_a_release_that_is_too_old_or_too_new_leaves_the_disk_alone(self):
-        for make in single, lambda: joiners(1, flags=[*QUICK_ELECTION, "--initial-cluster-state=new"]):
-            with make() as cluster:
-                member = cluster.members[0]
-                cluster.start().kvctl("put", "key", "value")
-                member.kill()
-                self.assert_refused(member, AFTER_NEXT, TOO_NEW)
-                self.upgrade(cluster, NEXT)
-                self.assertIn("there is no way back", cluster.kvctl("status").stdout)
-                member.kill()
-                self.assert_refused(member, KVD, TOO_OLD)
-                self.upgrade(cluster, AFTER_NEXT)
-                self.assertEqual(cluster.kvctl("get", "key").stdout, "key\nvalue\n")
 
-    def test_a_release_that_is_too_new_leaves_a_restored_directory_alone(self):
-        with single() as source, single() as target:
-            source.start()
-            file = Store(source.members[0]).save(source.folder / "snapshot.db")
-            snapshot("restore", file, "--data-dir", target.members[0].data_dir)
-            self.assert_refused(target.members[0], AFTER_NEXT, TOO_NEW)
+@pytest.mark.core
+def test_the_snapshot_is_restored():
+    check(lambda program, folder: restoring(program, folder / "snapshot.db"))
 
-    def test_a_release_that_is_too_old_or_too_new_cannot_join(self):
-        for running, joining, message in ((NEXT, KVD, r"only supports machine version \d+, but the cluster uses"),
-                                          (KVD, AFTER_NEXT, r"supports no machine version below \d+, but the cluster")):
-            with single() as cluster:
-                self.upgrade(cluster, running)
-                cluster.program = joining
-                member, _ = join(cluster, "m2", "--learner")
-                self.assertEqual(member.await_exit(), 1)
-                self.assertRegex(member.log(), message)
 
-    def test_a_backup_that_is_too_new_is_not_restored(self):
+@pytest.mark.core
+def test_the_continuous_backup_is_restored():
+    check(lambda program, folder: restoring(program, f"file://{folder}/backup", f"--backup-key-file={folder}/key"))
+
+
+def assert_refused(member, program, message):
+    before, logged = files_below(member.data_dir), len(member.log())
+    member.cluster.program = program
+    member.start()
+    assert member.await_exit() == 2
+    assert re.search(message, member.log()[logged:])
+    assert files_below(member.data_dir) == before
+
+
+def upgrade(cluster, program):
+    """Starts the only member with `program`, and waits until the machine version has risen."""
+    cluster.program = program
+    cluster.start()
+    await_condition("the raise", lambda: upgrade_status(cluster).get("in_progress") is False)
+
+
+def test_a_release_that_is_too_old_or_too_new_leaves_the_disk_alone():
+    for make in single, lambda: joiners(1, flags=[*QUICK_ELECTION, "--initial-cluster-state=new"]):
+        with make() as cluster:
+            member = cluster.members[0]
+            cluster.start().kvctl("put", "key", "value")
+            member.kill()
+            assert_refused(member, AFTER_NEXT, TOO_NEW)
+            upgrade(cluster, NEXT)
+            assert "there is no way back" in cluster.kvctl("status").stdout
+            member.kill()
+            assert_refused(member, KVD, TOO_OLD)
+            upgrade(cluster, AFTER_NEXT)
+            assert cluster.kvctl("get", "key").stdout == "key\nvalue\n"
+
+
+def test_a_release_that_is_too_new_leaves_a_restored_directory_alone():
+    with single() as source, single() as target:
+        source.start()
+        file = Store(source.members[0]).save(source.folder / "snapshot.db")
+        snapshot("restore", file, "--data-dir", target.members[0].data_dir)
+        assert_refused(target.members[0], AFTER_NEXT, TOO_NEW)
+
+
+def test_a_release_that_is_too_old_or_too_new_cannot_join():
+    for running, joining, message in (
+        (NEXT, KVD, r"only supports machine version \d+, but the cluster uses"),
+        (KVD, AFTER_NEXT, r"supports no machine version below \d+, but the cluster"),
+    ):
         with single() as cluster:
-            member, url = cluster.members[0], f"file://{cluster.folder}/backup"
-            cluster.flags += flags(url)
-            cluster.start().kvctl("put", "before", "1")
-            await_restorable(cluster, 2)
-            self.assertEqual(member.stop(), 0)
-            self.upgrade(cluster, NEXT)  # The raise is in a segment, after a base that kvd can read.
-            cluster.kvctl("put", "after", "2")
-            await_restorable(cluster, 3)
-            file = Store(member).save(cluster.folder / "snapshot.db")
-
-            for command, source in ("snapshot", file), ("backup", url):
-                done = run(BIN / "kvctl", command, "restore", source, f"--data-dir={cluster.folder}/to-{command}",
-                           check=False)
-                self.assertEqual(done.returncode, 1)
-                self.assertRegex(done.stderr, TOO_OLD)
-                with restoring(KVD, source) as restored:
-                    restored.members[0].await_log(TOO_OLD)
-                with restoring(NEXT, source) as restored:
-                    self.assertEqual(Store(restored.members[0]).revision(), 3)
+            upgrade(cluster, running)
+            cluster.program = joining
+            member, _ = join(cluster, "m2", "--learner")
+            assert member.await_exit() == 1
+            assert re.search(message, member.log())
 
 
-if __name__ == "__main__":
-    unittest.main()
+def test_a_backup_that_is_too_new_is_not_restored():
+    with single() as cluster:
+        member, url = cluster.members[0], f"file://{cluster.folder}/backup"
+        cluster.flags += flags(url)
+        cluster.start().kvctl("put", "before", "1")
+        await_restorable(cluster, 2)
+        assert member.stop() == 0
+        upgrade(cluster, NEXT)  # The raise is in a segment, after a base that kvd can read.
+        cluster.kvctl("put", "after", "2")
+        await_restorable(cluster, 3)
+        file = Store(member).save(cluster.folder / "snapshot.db")
+
+        for command, source in ("snapshot", file), ("backup", url):
+            done = run(
+                BIN / "kvctl", command, "restore", source, f"--data-dir={cluster.folder}/to-{command}", check=False
+            )
+            assert done.returncode == 1
+            assert re.search(TOO_OLD, done.stderr)
+            with restoring(KVD, source) as restored:
+                restored.members[0].await_log(TOO_OLD)
+            with restoring(NEXT, source) as restored:
+                assert Store(restored.members[0]).revision() == 3

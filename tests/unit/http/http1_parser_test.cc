@@ -1,5 +1,5 @@
-// tests/hostile/malformed_test.py has the table of valid and invalid requests. A socket may join
-// small pieces, so only this test controls how a request is split.
+// tests/system/hostile/malformed_test.py has the table of valid and invalid requests. A socket may
+// join small pieces, so only this test controls how a request is split.
 #include "server/http/http1_parser.h"
 
 #include <fmt/format.h>

@@ -1,4 +1,4 @@
-// Tests of storage/etcd without a real etcd. tests/move compares with real ones.
+// Tests of storage/etcd without a real etcd. tests/system/move compares with real ones.
 #include <fmt/format.h>
 #include <rocksdb/env.h>
 

@@ -1,4 +1,4 @@
-// Uses kvd with etcd's own Go client as applications do. Run by compat.py; KVD_ENDPOINTS names the
+// Uses kvd with etcd's own Go client as applications do. Run by clients_test.py; KVD_ENDPOINTS names the
 // members. Prints "kill" to have the leader killed, and waits for a line on standard input.
 package main
 

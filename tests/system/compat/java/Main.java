@@ -1,5 +1,5 @@
 // Uses kvd with the Java client jetcd, with a client certificate and a password. Run it by hand:
-// python3 tests/compat/compat.py java
+// KVDTEST_JAVA=1 pytest -k java
 
 import static java.nio.charset.StandardCharsets.UTF_8;
 import static java.util.concurrent.TimeUnit.SECONDS;

@@ -1,4 +1,4 @@
-<!-- Lists the libraries of Main.java. compat.py asks Maven only for their class path. -->
+<!-- Lists the libraries of Main.java. clients_test.py asks Maven only for their class path. -->
 <project xmlns="http://maven.apache.org/POM/4.0.0">
   <modelVersion>4.0.0</modelVersion>
   <groupId>kvd</groupId>

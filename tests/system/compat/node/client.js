@@ -1,4 +1,4 @@
-// Uses kvd with the Node client `etcd3` as applications do. Run by compat.py; KVD_ENDPOINTS names
+// Uses kvd with the Node client `etcd3` as applications do. Run by clients_test.py; KVD_ENDPOINTS names
 // the members. Prints "kill" to have the leader killed, and waits for a line on standard input.
 'use strict';
 const assert = require('node:assert');

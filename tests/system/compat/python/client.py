@@ -1,4 +1,4 @@
-"""Uses kvd with the Python client `etcd3` as applications do. Run by compat.py; KVD_ENDPOINTS names
+"""Uses kvd with the Python client `etcd3` as applications do. Run by clients_test.py; KVD_ENDPOINTS names
 the members. Prints "kill" to have the leader killed, and waits for a line on standard input.
 """
 
@@ -15,9 +15,16 @@ PATIENCE = 90.0
 
 def connect(endpoint=ENDPOINTS[0]):
     host, port = endpoint.rsplit(":", 1)
-    return etcd3.client(host=host, port=int(port), timeout=10, ca_cert=os.environ["KVCTL_CACERT"],
-                        cert_cert=os.environ["KVCTL_CERT"], cert_key=os.environ["KVCTL_KEY"],
-                        user=os.environ["KVCTL_USER"], password=os.environ["KVCTL_PASSWORD"])
+    return etcd3.client(
+        host=host,
+        port=int(port),
+        timeout=10,
+        ca_cert=os.environ["KVCTL_CACERT"],
+        cert_cert=os.environ["KVCTL_CERT"],
+        cert_key=os.environ["KVCTL_KEY"],
+        user=os.environ["KVCTL_USER"],
+        password=os.environ["KVCTL_PASSWORD"],
+    )
 
 
 def patiently(ask):
@@ -123,7 +130,6 @@ def death_of_a_leader(client):
     assert patiently(lambda asked: asked.get("death/own"))[0] == b"x", "the lease ended with the leader"
 
 
-for scenario in (keys_and_values, transactions, leases_and_locks, watches, members_and_maintenance,
-                 death_of_a_leader):
+for scenario in (keys_and_values, transactions, leases_and_locks, watches, members_and_maintenance, death_of_a_leader):
     scenario(connect())
     print("passed:", scenario.__name__.replace("_", " "), flush=True)

@@ -1,0 +1,1 @@
+"""The helpers and the values of the tests of the Helm chart."""

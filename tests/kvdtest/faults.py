@@ -1,0 +1,36 @@
+"""Faults of disks and clocks."""
+
+import subprocess
+
+from kvdtest.environment import ROOT
+
+
+def preload(name, folder):
+    """Compiles NAME.c of this package into `folder`. Returns the prefix for a command that loads it."""
+    library = folder / f"{name}.so"
+    subprocess.run(["cc", "-shared", "-fPIC", "-o", library, ROOT / f"tests/kvdtest/{name}.c"], check=True)
+    return ["env", f"LD_PRELOAD={library}"]
+
+
+def with_clock_step(file):
+    """The prefix for a command whose wall clock is an hour behind while `file` exists."""
+    return [*preload("clock_step", file.parent), f"CLOCK_STEP={file}"]
+
+
+class DiskFaults:
+    """Makes the disk of one member hang or fail, with a library that its process loads."""
+
+    def __init__(self, member):
+        self.member = member
+        self.folder = member.folder / "faults"
+        self.folder.mkdir()
+        self.prefix = [*preload("disk_faults", member.folder), f"DISK_FAULTS={self.folder}"]
+
+    def start_member(self):
+        self.member.start(prefix=self.prefix)
+
+    def begin(self, fault):
+        (self.folder / fault).touch()
+
+    def end(self, fault):
+        (self.folder / fault).unlink()

@@ -1,0 +1,1 @@
+"""The helpers of the tests on a real Kubernetes cluster."""

@@ -1,0 +1,246 @@
+"""An installation of the chart on a real Kubernetes cluster."""
+
+import json
+import time
+
+import pytest
+
+from kvdtest.chart.helm import CHART
+from kvdtest.k8s.clients import Clients, kvctl
+from kvdtest.k8s.commands import TIMEOUT, await_condition, kubectl_json, sh
+from kvdtest.metrics import metric_in
+
+# Small, so that five fit beside each other.
+VALUES = {
+    "resources": {"requests": {"cpu": "10m", "memory": "64Mi"}, "limits": {"memory": "512Mi"}},
+    "persistence": {"size": "1Gi"},
+    "minReadySeconds": 0,
+}
+
+
+class Release:
+    """One installation in a namespace of its own."""
+
+    def __init__(self, options, namespace):
+        self.options = options
+        self.namespace = namespace
+        self.helm = "helm"
+
+    def __enter__(self):
+        sh("kubectl", "delete", "namespace", self.namespace, "--ignore-not-found", "--wait")
+        sh("kubectl", "create", "namespace", self.namespace)
+        return self
+
+    def __exit__(self, kind, *_):
+        if kind not in (None, pytest.skip.Exception):
+            print(self.story(), flush=True)
+            if self.options.keep:
+                return
+        # A namespace that is deleted ends its pods while they are still wanted: they would wait for
+        # each other's return.
+        sh(self.helm, "uninstall", "kvd", "-n", self.namespace, check=False)
+        sh("kubectl", "delete", "namespace", self.namespace, "--wait=false", check=False)
+
+    def k(self, *arguments, check=True):
+        return sh("kubectl", "-n", self.namespace, *arguments, check=check)
+
+    def get(self, *arguments):
+        return kubectl_json("-n", self.namespace, "get", *arguments)
+
+    def values(self, overrides):
+        repository, tag = self.options.image.rsplit(":", 1)
+        return json.dumps({**VALUES, "image": {"repository": repository, "tag": tag}, **overrides})
+
+    def install(self, *flags, wait=True, chart=CHART, **overrides):
+        waits = ("--wait", "--timeout", "5m") if wait else ()
+        sh(
+            self.helm,
+            "upgrade",
+            "--install",
+            "kvd",
+            chart,
+            "-n",
+            self.namespace,
+            "-f",
+            "-",
+            *waits,
+            *flags,
+            stdin=self.values(overrides),
+        )
+        return self
+
+    def uninstall(self):
+        sh(self.helm, "uninstall", "kvd", "-n", self.namespace, "--wait", "--timeout", "5m")
+
+    def scale(self, count):
+        self.k("scale", "statefulset/kvd", f"--replicas={count}")
+
+    def endpoint(self):
+        address = self.get("service", "kvd")["spec"]["clusterIP"]
+        return f"{address}:2379"
+
+    def pods(self):
+        pods = self.get("pods", "-l", "app.kubernetes.io/component=server")["items"]
+        return {pod["metadata"]["name"]: pod for pod in pods}
+
+    def restarts(self):
+        return sum(
+            status["restartCount"]
+            for pod in self.pods().values()
+            for status in pod["status"].get("containerStatuses", [])
+        )
+
+    def ready(self, count):
+        # From the pods themselves: right after a deletion the StatefulSet's own count is an old one.
+        def all_ready():
+            ready = [
+                name
+                for name, pod in self.pods().items()
+                if "deletionTimestamp" not in pod["metadata"]
+                and any(c["type"] == "Ready" and c["status"] == "True" for c in pod["status"].get("conditions", []))
+            ]
+            return True if len(ready) == count == len(self.pods()) else f"ready: {ready}"
+
+        await_condition(f"{count} ready pods", all_ready)
+
+    def members(self):
+        result = kvctl(self.endpoint(), "member", "list", "-w", "json")
+        return json.loads(result.stdout).get("members", []) if result.returncode == 0 else []
+
+    def ids(self):
+        return {member["name"]: member["ID"] for member in self.members()}
+
+    def await_members(self, count, timeout=TIMEOUT):
+        wanted = sorted(f"kvd-{n}" for n in range(count))
+
+        def equal():
+            members = self.members()
+            names = sorted(member.get("name", "?") for member in members)
+            voters = [m for m in members if not m.get("isLearner")]
+            return True if names == wanted and len(voters) == count else names
+
+        began = time.monotonic()
+        await_condition(f"members {wanted}", equal, timeout)
+        return time.monotonic() - began
+
+    def cluster_id(self):
+        result = kvctl(self.endpoint(), "member", "list", "-w", "json", timeout="30s")
+        assert result.returncode == 0, f"no member list: {result.stderr}"
+        return json.loads(result.stdout)["header"]["cluster_id"]
+
+    def leader(self):
+        """The name of the pod that leads."""
+        statuses = kvctl(self.endpoint(), "endpoint", "status", "-w", "json").stdout
+        leader = json.loads(statuses)[0]["Status"]["leader"]
+        return next(m["name"] for m in self.members() if m["ID"] == leader)
+
+    def log(self, pod):
+        """The log of this container and of the one before it."""
+        return "".join(self.k("logs", pod, "--tail=200", *which, check=False).stdout for which in (("--previous",), ()))
+
+    def resident_bytes(self, pod):
+        """Zero: it does not say."""
+        metrics = sh(
+            "kubectl", "get", "--raw", f"/api/v1/namespaces/{self.namespace}/pods/{pod}:2381/proxy/metrics", check=False
+        ).stdout
+        return metric_in(metrics, "process_resident_memory_bytes") or 0
+
+    def ended_for_memory(self):
+        """Pods whose container the kernel ended last."""
+        return [
+            name
+            for name, pod in self.pods().items()
+            for status in pod["status"].get("containerStatuses", [])
+            if status.get("lastState", {}).get("terminated", {}).get("reason") == "OOMKilled"
+        ]
+
+    def node_of(self, pod):
+        return self.pods()[pod]["spec"]["nodeName"]
+
+    def hold_down(self, pod):
+        """The pod stays, its container ends: there is no such image. Deleting the pod undoes it."""
+        self.k(
+            "patch",
+            "pod",
+            pod,
+            "-p",
+            json.dumps({"spec": {"containers": [{"name": "kvd", "image": "localhost/none:1"}]}}),
+        )
+        await_condition(
+            f"{pod} down",
+            lambda: (
+                not any("running" in status["state"] for status in self.pods()[pod]["status"]["containerStatuses"])
+                or "up"
+            ),
+        )
+
+    def in_volume(self, pod, command):
+        """Runs a shell command in the volume of a pod that is down, at /volume."""
+        claim = f"data-{pod}"
+        spec = {
+            "apiVersion": "v1",
+            "kind": "Pod",
+            "metadata": {"name": "hand"},
+            "spec": {
+                "restartPolicy": "Never",
+                "nodeName": self.node_of_claim(claim),
+                "securityContext": {"runAsUser": 65532, "runAsGroup": 65532, "fsGroup": 65532},
+                "volumes": [{"name": "volume", "persistentVolumeClaim": {"claimName": claim}}],
+                "containers": [
+                    {
+                        "name": "hand",
+                        "image": self.options.hand_image,
+                        "imagePullPolicy": "IfNotPresent",
+                        "command": ["sh", "-c", command],
+                        "volumeMounts": [{"name": "volume", "mountPath": "/volume"}],
+                    }
+                ],
+            },
+        }
+        sh("kubectl", "-n", self.namespace, "create", "-f", "-", stdin=json.dumps(spec))
+
+        def over():
+            phase = self.get("pod", "hand")["status"].get("phase")
+            assert phase != "Failed", f"{command} in {claim}: {self.k('logs', 'hand', check=False).stdout}"
+            return phase == "Succeeded" or phase
+
+        await_condition(f"{command!r} in {claim}", over)
+        self.k("delete", "pod", "hand", "--grace-period=0", "--force")
+        await_condition(
+            "the hand to be gone", lambda: self.k("get", "pod", "hand", check=False).returncode != 0 or "there"
+        )
+
+    def node_of_claim(self, claim):
+        volume = kubectl_json("get", "pv", self.get("pvc", claim)["spec"]["volumeName"])
+        terms = volume["spec"].get("nodeAffinity", {}).get("required", {}).get("nodeSelectorTerms", [])
+        names = [
+            value
+            for term in terms
+            for expression in term.get("matchExpressions", [])
+            if expression["key"] == "kubernetes.io/hostname"
+            for value in expression["values"]
+        ]
+        return names[0] if names else None
+
+    def story(self):
+        lines = [self.k("get", "pods,pvc", "-o", "wide", check=False).stdout]
+        for pod in self.pods():
+            lines.append(f"--- {pod}\n{self.log(pod)}")
+        return "\n".join(lines)
+
+    def load(self):
+        return Clients(self.endpoint())
+
+    def lasting_endpoint(self):
+        """The endpoint of a Service that is not the chart's, and outlives an uninstallation."""
+        spec = {
+            "apiVersion": "v1",
+            "kind": "Service",
+            "metadata": {"name": "lasting"},
+            "spec": {
+                "selector": {"app.kubernetes.io/instance": "kvd", "app.kubernetes.io/component": "server"},
+                "ports": [{"name": "client", "port": 2379}],
+            },
+        }
+        sh("kubectl", "-n", self.namespace, "apply", "-f", "-", stdin=json.dumps(spec))
+        return f"{self.get('service', 'lasting')['spec']['clusterIP']}:2379"

@@ -1,0 +1,154 @@
+"""Changes the number of members under load. README.md describes each test."""
+
+import re
+
+import pytest
+
+from kvdtest.k8s.commands import await_condition, sh
+from kvdtest.k8s.release import Release
+from kvdtest.k8s.steps import judge, lose_volume, scale_steps, settle, upgrades_keep_the_scale
+
+pytestmark = [pytest.mark.long, pytest.mark.k8s, pytest.mark.needs("kubectl", "helm"), pytest.mark.xdist_group("k8s")]
+
+
+def test_scale_with_kubectl_and_helm(options, report):
+    said = []
+    for way in ("kubectl", "helm"):
+        with Release(options, f"kvd-scale-{way}") as release:
+            release.install(replicaCount=1)
+            cluster = release.cluster_id()
+            with release.load() as load:
+                settle(load)
+                scale = (
+                    release.scale
+                    if way == "kubectl"
+                    else (lambda count: release.install(replicaCount=count, wait=False))
+                )
+                times = scale_steps(release, load, (3, 5, 3, 1), scale)
+            judge(release, load, cluster, 1)
+            said.append(f"{way}: members after {', '.join(times)}; {load.report()}")
+    helms = [("helm", "helm"), *([("the other helm", options.other_helm)] if options.other_helm else [])]
+    for n, (name, helm) in enumerate(helms):
+        with Release(options, f"kvd-scale-upgrade{n}") as release:
+            release.helm = helm
+            release.install(replicaCount=1)
+            cluster = release.cluster_id()
+            with release.load() as load:
+                settle(load)
+                said.append(f"{name}: {upgrades_keep_the_scale(release, helm)}")
+                settle(load)
+            judge(release, load, cluster, release.get("statefulset", "kvd")["spec"]["replicas"])
+    report(*said)
+
+
+def test_scale_from_five_to_one(release, report):
+    release.install(replicaCount=5)
+    cluster = release.cluster_id()
+    with release.load() as load:
+        settle(load)
+        release.scale(1)
+        took = release.await_members(1)
+        settle(load)
+    judge(release, load, cluster, 1)
+    report(f"members after {took:.0f} s", load.report())
+
+
+def test_scale_down_to_a_new_volume(release, report):
+    # A learner for as long as it takes to scale.
+    release.install(persistence={"size": "1Gi"})
+    cluster = release.cluster_id()
+    with release.load() as load:
+        settle(load)
+        lose_volume(release, "kvd-0")
+        release.scale(1)
+        release.await_members(1)
+        settle(load)
+        release.scale(3)
+        release.await_members(3)
+        release.ready(3)
+        settle(load)
+    judge(release, load, cluster, 3)
+    report(load.report())
+
+
+def test_scale_to_zero_and_back(release, report):
+    release.install()
+    cluster, ids = release.cluster_id(), release.ids()
+    with release.load() as load:
+        for count in (3, 5):
+            settle(load)
+            release.scale(0)
+            await_condition("no pod", lambda: not release.pods() or "pods are left")
+            release.scale(count)
+            release.await_members(count)
+            release.ready(count)
+            assert release.cluster_id() == cluster and ids.items() <= release.ids().items(), (
+                "members came back as others"
+            )
+        settle(load)
+    judge(release, load, cluster, 5)
+    report(load.report())
+
+
+def test_scale_up_with_old_volumes(release, report):
+    release.install()
+    cluster, ids = release.cluster_id(), release.ids()
+    with release.load() as load:
+        settle(load)
+        release.scale(1)
+        release.await_members(1)
+        await_condition("one pod", lambda: len(release.pods()) == 1 or "more")
+        settle(load)
+        release.scale(3)
+        release.await_members(3)
+    judge(release, load, cluster, 3)
+    again = release.ids()
+    assert not any(again[f"kvd-{n}"] == ids[f"kvd-{n}"] for n in (1, 2)), "a removed id came back"
+    report(load.report())
+
+
+def test_scale_down_without_permission(release, report):
+    release.install()
+    cluster, ids = release.cluster_id(), release.ids()
+    with release.load() as load:
+        settle(load)
+        binding = release.k("get", "rolebinding", "kvd", "-o", "json").stdout
+        release.k("delete", "rolebinding", "kvd")
+        release.scale(1)
+        await_condition("one pod", lambda: len(release.pods()) == 1 or "more")
+        sh("kubectl", "apply", "-f", "-", stdin=binding)
+        # One of three has no quorum: it serves again only with the others.
+        release.scale(3)
+        release.ready(3)
+    judge(release, load, cluster, 3)
+    assert release.ids() == ids, "somebody was removed, or came anew"
+    report(load.report())
+
+
+def test_scale_by_a_file(release, report):
+    file = {
+        "membership": {
+            "desiredReplicas": {"source": "file", "pollInterval": "2s"},
+            "stabilityWindow": "5s",
+            "unreachableBeforeRemove": "5s",
+        }
+    }
+    release.install(**file)
+    cluster = release.cluster_id()
+    with release.load() as load:
+        settle(load)
+        release.scale(5)
+        await_condition(
+            "pods that are not wanted",
+            lambda: (
+                all(re.search("not wanted|which excludes", release.log(pod)) for pod in ("kvd-3", "kvd-4")) or "silent"
+            ),
+        )
+        release.await_members(3)
+        settle(load)
+        release.install(replicaCount=5, wait=False, **file)
+        release.await_members(5)
+        release.ready(5)
+        settle(load)
+    judge(release, load, cluster, 5)
+    report(load.report())

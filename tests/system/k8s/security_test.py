@@ -1,0 +1,171 @@
+"""Tests the chart with TLS, keys and users. README.md describes each test."""
+
+import json
+import pathlib
+import secrets
+import tempfile
+
+import pytest
+
+from kvdtest.certificates import Authority, key_id
+from kvdtest.k8s.clients import kvctl
+from kvdtest.k8s.commands import await_condition, sh
+from kvdtest.k8s.release import Release
+from kvdtest.k8s.steps import (
+    await_kvctl,
+    await_said,
+    await_tls_required,
+    check_secured,
+    check_service_account,
+    create_tls_secret,
+    expect_refusal,
+    in_pod,
+    judge,
+    keep_in_claim,
+    lose_volume,
+    lose_volumes,
+    read_secret,
+    restore_first_pod,
+    scale_steps,
+    settle,
+    write_secret,
+)
+
+pytestmark = [pytest.mark.long, pytest.mark.k8s, pytest.mark.needs("kubectl", "helm"), pytest.mark.xdist_group("k8s")]
+
+
+def test_the_peer_key_changes(release, report):
+    release.install()
+    cluster = release.cluster_id()
+    await_tls_required(release)
+    old, new = read_secret(release, "kvd-peer")["keys"], secrets.token_hex(32)
+    with release.load() as load:
+        write_secret(release, "kvd-peer", keys=f"{new}\n{old}")
+        await_condition(
+            "all members to log the new key", lambda: all(key_id(new) in release.log(pod) for pod in release.pods())
+        )
+        write_secret(release, "kvd-peer", keys=new)
+        scale_steps(release, load, (5, 3), lambda count: release.install(replicaCount=count, wait=False))
+        lose_volume(release, "kvd-0")
+        release.ready(3)
+        settle(load)
+    judge(release, load, cluster, 3)
+    await_tls_required(release)
+    assert read_secret(release, "kvd-peer")["keys"] == new, "helm or a new member has replaced the key"
+    report(load.report())
+
+
+def test_upgrade_to_a_peer_secret(options, report):
+    if not options.old_chart:
+        pytest.skip("needs --old-chart")
+    with Release(options, "kvd-s24") as release:
+        release.install(chart=options.old_chart)
+        cluster, ids = release.cluster_id(), release.ids()
+        await_condition(
+            "a warning about the peer port",
+            lambda: "does not authenticate" in in_pod(release, "kvd-0", "status", check=False).stderr,
+        )
+        with release.load() as load:
+            settle(load)
+            release.install()
+            await_tls_required(release)
+            settle(load)
+        judge(release, load, cluster, 3)
+        assert release.ids() == ids and not release.restarts(), "a member was replaced or has crashed"
+        report(load.report())
+
+
+def test_tls_and_users(release, report):
+    create_tls_secret(release)
+    release.install(tls={"client": {"secretName": "kvd-tls"}}, auth={"enabled": True, "serviceAccountAudience": "kvd"})
+    check_secured(release)
+    check_service_account(release)
+    old = read_secret(release, "kvd-root")["password"].strip()
+    write_secret(release, "kvd-root", password="changed")
+    await_kvctl(release, "kvd-0", "get", "k", "--password=changed")
+    lose_volume(release, "kvd-1")
+    release.ready(3)
+    await_kvctl(release, "kvd-1", "check", "cluster")
+    expect_refusal(release, "authentication failed", "get", "k", f"--password={old}")
+
+    header = json.loads(in_pod(release, "kvd-0", "get", "k", "-w", "json").stdout)["header"]
+    pods = sorted(release.pods())
+    lose_volumes(release, pods)
+    await_said(release, pods, "no disk holds data, but cluster")
+    in_pod(release, "kvd-0", "recover", "plan")
+    in_pod(release, "kvd-0", "cluster", "forget", f"{header['cluster_id']:x}")
+    release.ready(3)
+    check_secured(release)
+    report()
+
+
+def test_own_secrets_without_api_access(release, report):
+    create_tls_secret(release)
+    release.k(
+        "create",
+        "secret",
+        "generic",
+        "mine",
+        f"--from-literal=keys={secrets.token_hex(32)}",
+        "--from-literal=password=secret\n",
+    )
+    release.install(
+        rbac={"create": False},
+        membership={"desiredReplicas": {"source": "file"}},
+        peer={"secretName": "mine"},
+        auth={"enabled": True, "secretName": "mine"},
+        tls={"client": {"secretName": "kvd-tls", "requireCertificates": True}},
+    )
+    # Without a password, kvctl is the user "tls", the common name of its certificate.
+    check_secured(release, anonymous="permission denied")
+    in_pod(release, "kvd-0", "user", "add", "tls", "--no-password", "--password=secret")
+    in_pod(release, "kvd-0", "user", "grant-role", "tls", "root")
+    in_pod(release, "kvd-0", "get", "k", "--user=")
+    report()
+
+
+def test_certificate_from_cert_manager(options, report):
+    if sh("kubectl", "get", "crd", "certificates.cert-manager.io", check=False).returncode != 0:
+        pytest.skip("needs cert-manager")
+    with Release(options, "kvd-cert-manager") as release, tempfile.TemporaryDirectory() as folder:
+        ca, backup = Authority(pathlib.Path(folder) / "ca"), pathlib.Path(folder) / "last.db"
+        release.k("create", "secret", "tls", "ca", f"--cert={ca.cert}", f"--key={ca.own.key}")
+        sh(
+            "kubectl",
+            "-n",
+            release.namespace,
+            "create",
+            "-f",
+            "-",
+            stdin=json.dumps(
+                {
+                    "apiVersion": "cert-manager.io/v1",
+                    "kind": "Issuer",
+                    "metadata": {"name": "ca"},
+                    "spec": {"ca": {"secretName": "ca"}},
+                }
+            ),
+        )
+        secured = {"tls": {"client": {"issuerRef": {"name": "ca"}}}, "auth": {"enabled": True}}
+        release.install(**secured)
+        check_secured(release)
+        in_pod(release, "kvd-0", "user", "add", "ann:hers")
+        header = json.loads(in_pod(release, "kvd-0", "get", "k", "-w", "json").stdout)["header"]
+        password = read_secret(release, "kvd-root")["password"].strip()
+        saved = kvctl(
+            release.endpoint(),
+            "--insecure-skip-tls-verify",
+            f"--user=root:{password}",
+            "snapshot",
+            "save",
+            str(backup),
+            timeout="60s",
+        )
+        assert saved.returncode == 0, f"no backup: {saved.stderr}"
+        keep_in_claim(release, backup)
+        lose_volumes(release, sorted(release.pods()))
+        restore_first_pod(release, f"{header['cluster_id']:x}", **secured)
+        await_kvctl(release, "kvd-0", "user", "get", "ann")
+        release.install(**secured)
+        check_secured(release)
+        report()

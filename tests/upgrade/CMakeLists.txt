@@ -1,2 +1,0 @@
-kvd_process_tests(e2e releases)
-kvd_process_tests(upgrade upgrade)

@@ -102,7 +102,7 @@ def test_healthy_then_member_down_then_no_quorum_then_cut_off_and_back(console):
     page.see(".verdict.good", "healthy", "3 of 3 voters up", "can lose 1 voter")
     page.see(".member", "Leader", "Version", "Lag", "Memory", "Disk")
     page.see(".backup", "Continuous backup is off")
-    page.see(".chart canvas")
+    page.see(".chart svg")
     console.check_page()
 
     m3.kill()

@@ -273,7 +273,7 @@ def test_kvctl_sends_no_secret_to_a_url_without_tls_that_it_has_learned(node):
     node.member.await_log("ready to serve")
     node.cluster.kvctl("user", "add", "root:canary")
     node.cluster.kvctl("auth", "enable")
-    token = Client(node.member).login("root", "canary").token.decode()
+    token = Client(node.member).login("root", "canary").token
     secure = (f"--cacert={node.ca.cert}", f"--endpoints=https://{node.member.endpoint}")
     for login in "--user=root:canary", f"--auth-jwt-token={token}":
         for line in (

@@ -83,6 +83,8 @@ def handshake(sender, to, more=b""):
     """The first message between the members with these identities. `more` adds or replaces fields."""
     message = internal.ToPeer(handshake=sender)
     message.handshake.to_member_id, message.handshake.to_node_uuid = to.member_id, to.node_uuid
+    # The real member goes on acknowledging entries. With its earlier index, this one would look like an old disk.
+    message.handshake.last_index = HUGE
     message.handshake.MergeFromString(serialized(more))
     return message
 

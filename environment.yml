@@ -33,3 +33,12 @@ dependencies:
   - yaml-cpp
   - zlib
   - zstd
+  # Only the tests need these.
+  - hpack
+  - pexpect
+  - prometheus_client
+  - protobuf
+  - pytest
+  - pytest-timeout
+  - pytest-xdist
+  - pyyaml

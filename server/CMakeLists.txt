@@ -24,7 +24,7 @@ target_link_libraries(kvd_failpoints PRIVATE kv_flags kv_server kv_allocator)
 set_target_properties(kvd_failpoints PROPERTIES
   OUTPUT_NAME kvd RUNTIME_OUTPUT_DIRECTORY ${PROJECT_BINARY_DIR}/failpoints)
 
-# The same program as later releases, for tests/upgrade. kvd_next has one more machine version.
+# The same program as later releases, for tests/system/upgrade. kvd_next has one more machine version.
 # kvd_after_next has two more, and has dropped those of kvd.
 foreach(program kvd_next kvd_after_next)
   add_executable(${program} EXCLUDE_FROM_ALL $<TARGET_OBJECTS:kvd_main> kv/machine_version.cc)

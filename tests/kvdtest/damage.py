@@ -32,6 +32,14 @@ def flip(path, offset):
         file.write(bytes([byte ^ 1]))
 
 
+def flip_value(member, key):
+    """Returns the file that has the value."""
+    part = VALUES[key][100:116]
+    (path,) = (file for file in member.data_dir.glob("member/state-*/*") if part in file.read_bytes())
+    flip(path, path.read_bytes().index(part))
+    return path
+
+
 def values(member):
     """The keys of VALUES as the member returns them, or None."""
     done = member.cluster.kvctl(

@@ -11,17 +11,9 @@ import subprocess
 import pytest
 
 from kvdtest.cluster import await_condition, fetch
-from kvdtest.damage import VALUES, await_sound, fill, flip, follower_of, gauge
+from kvdtest.damage import VALUES, await_sound, fill, flip, flip_value, follower_of, gauge
 from kvdtest.load import assert_acknowledged, write_new_keys
 from kvdtest.members import identity, joiners, voters
-
-
-def flip_value(member, key):
-    """Returns the file that has the value."""
-    part = VALUES[key][100:116]
-    (path,) = (file for file in member.data_dir.glob("member/state-*/*") if part in file.read_bytes())
-    flip(path, path.read_bytes().index(part))
-    return path
 
 
 def await_advice(cluster, words):

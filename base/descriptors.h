@@ -24,7 +24,7 @@ inline DescriptorShares ShareDescriptors() {
   getrlimit(RLIMIT_NOFILE, &limit);
   const int all = static_cast<int>(std::min(limit.rlim_cur, kLimitMax));
   const int database = std::clamp(all / 8, 24, 512);
-  // A third share of size `database` is for files being written, copies of the state, and peers.
+  // Clients leave 3 * `database`: two shares for the databases, one for other files and peers.
   return {.limit = all,
           .database = database,
           .clients = std::max(all - 3 * database, all / 2),

@@ -10,9 +10,9 @@
 namespace kv {
 namespace {
 
-// isal uses AVX and does not clear the upper halves of the vector registers. While they are not
-// zero, all other vector code of this thread, and of threads that it starts, is slow. This cost an
-// eighth of the puts per second.
+// Clears the upper halves of the AVX registers, which ISA-L's crc32_iscsi leaves dirty. Otherwise
+// all other vector code of this thread, and of threads that it starts, is slow. That cost an eighth
+// of the puts per second.
 #ifdef __x86_64__
 __attribute__((target("avx"))) void ZeroUpperHalves() { _mm256_zeroupper(); }
 #endif

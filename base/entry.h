@@ -69,7 +69,7 @@ uint32_t Crc32c(std::string_view bytes, uint32_t seed = 0);
 struct LogUpdate {
   std::optional<HardState> hard_state;
   std::optional<Position> reset;  // Deletes all entries. The log then begins after this position.
-  std::vector<EntryPtr> entries;  // These replace the log from entries.front()->index on.
+  std::vector<EntryPtr> entries;  // Replaces the log from entries.front()->index on.
 
   bool empty() const { return !hard_state && !reset && entries.empty(); }
 };

@@ -22,7 +22,7 @@ inline void DieIfToldTo(std::string_view point) {
   const char* wanted = std::getenv("FAILPOINT");
   const char* once = std::getenv("FAILPOINT_ONCE");
   if (wanted == nullptr || once == nullptr || point != wanted) return;
-  // A signal would not work: the first process of a container ignores signals from itself.
+  // Exit instead of raising SIGKILL, because PID 1 of a container ignores its own signals.
   if (open(once, O_CREAT | O_EXCL | O_WRONLY | O_CLOEXEC, 0600) >= 0) std::_Exit(137);
 }
 

@@ -20,7 +20,7 @@ struct ResponseBody {
   size_t bytes_max = 0;
   std::string bytes = {};
 
-  // libcurl fails with CURLE_WRITE_ERROR if this does not take all bytes.
+  // libcurl's write callback. Beyond `bytes_max` it returns 0, which causes CURLE_WRITE_ERROR.
   static size_t Append(char* data, size_t, size_t size, void* to) {
     auto& body = *static_cast<ResponseBody*>(to);
     if (size > body.bytes_max - body.bytes.size()) return 0;
@@ -43,7 +43,7 @@ CURLcode Perform(CURLM* multi, CURL* transfer, const std::atomic<bool>* cancelle
   return result;
 }
 
-// libcurl's own sockets would stay open in child processes.
+// Opens a socket with SOCK_CLOEXEC, because libcurl's own sockets leak into child processes.
 curl_socket_t OpenSocket(void*, curlsocktype, curl_sockaddr* address) {
   return socket(address->family, address->socktype | SOCK_CLOEXEC, address->protocol);
 }
@@ -118,7 +118,7 @@ absl::StatusOr<HttpClient::Response> HttpClient::Send(const Request& request) co
   set(CURLOPT_NOPROXY, options_.proxy.except.c_str());
   if (!options_.ca_file.empty()) {
     set(CURLOPT_CAINFO, options_.ca_file.c_str());
-    set(CURLOPT_CAPATH, static_cast<const char*>(nullptr));  // The default adds the system's CAs.
+    set(CURLOPT_CAPATH, static_cast<const char*>(nullptr));  // Ignore the system's CAs.
   }
   set(CURLOPT_TIMEOUT_MS, long{absl::ToInt64Milliseconds(options_.timeout)});
   set(CURLOPT_NOSIGNAL, 1L);
@@ -134,7 +134,7 @@ absl::StatusOr<HttpClient::Response> HttpClient::Send(const Request& request) co
   }
   if (result != CURLE_OK) {
     const std::string why = error[0] != 0 ? error.data() : curl_easy_strerror(result);
-    // libcurl would quote the URL with its password.
+    // Replace libcurl's message, because it quotes the proxy URL with its password.
     const bool bad_proxy = why.starts_with("Unsupported proxy");
     return absl::UnavailableError(bad_proxy ? "the URL of the proxy is not valid" : why);
   }

@@ -8,10 +8,10 @@
 
 namespace kv {
 
-// `fields` are the members of a JSON object, without its braces. A plain text log omits them.
+// Logs a warning. `fields` is a JSON object without its braces; a plain text log omits it.
 //
-// spdlog has no fields, so they take the place of the source location, which kvd does not log. They
-// are not part of the text, so no text can forge them.
+// spdlog has no structured fields, so `fields` is passed as the source location, which kvd does not
+// log. That keeps it apart from `text`, so `text` cannot forge a field.
 inline void WarnWithFields(std::string_view text, const std::string& fields) {
   spdlog::log({"", 0, fields.c_str()}, spdlog::level::warn, "{}", text);
 }

@@ -25,6 +25,6 @@ struct ListedMember {
 absl::Status ReadMemberList(std::string_view text, std::vector<ListedMember>& target);
 // Reads a URL with a scheme. Port 0 is allowed.
 absl::StatusOr<Url> ReadUrl(std::string_view text);
-absl::Status CheckName(std::string_view name);  // Checks that `name` is a valid member name.
+absl::Status CheckName(std::string_view name);
 
 }  // namespace kv

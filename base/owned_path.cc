@@ -48,7 +48,7 @@ class ThreadUser {
   std::vector<gid_t> groups_;
 };
 
-// Prefers the owner's primary group, because `chown USER` leaves the directory in the group root.
+// Returns the owner's primary group if known, because `chown USER` leaves the group as root.
 gid_t GroupOfOwner(const struct stat& directory) {
   passwd entry{};
   passwd* found = nullptr;
@@ -58,7 +58,7 @@ gid_t GroupOfOwner(const struct stat& directory) {
   return directory.st_gid != 0 ? directory.st_gid : directory.st_uid;
 }
 
-// Does not follow a link, except in /proc, where the text of a link does not say where it leads.
+// Opens one path component. Follows symlinks only in /proc, where readlink may give no real path.
 Descriptor OpenPart(const Descriptor& directory, const std::string& name) {
   struct statfs system{};
   const bool follows = fstatfs(directory.get(), &system) == 0 && system.f_type == PROC_SUPER_MAGIC;
@@ -77,7 +77,7 @@ OwnedPath::OwnedPath(const std::string& path, Use use) : name_(path) {
   if (geteuid() == 0) Resolve(use);
 }
 
-// Follows the path until it ends, a part is missing, or a part is a link of another user.
+// Walks the path until its end, a missing component, or a symlink that another user controls.
 void OwnedPath::Resolve(Use use) {
   std::deque<std::string> rest;
   PrependParts(name_, rest);
@@ -114,7 +114,8 @@ void OwnedPath::Resolve(Use use) {
 int OwnedPath::Call(const std::function<int(const char*)>& call) const {
   std::optional<ThreadUser> as_user;
   if (user_ != 0 && geteuid() == 0) as_user.emplace(user_, group_);
-  // The thread is still root in a directory of root, or in a container without CAP_SETUID.
+  // Never follow another user's symlink as root. The thread is still root here if root owns the
+  // directory, or if the process lacks CAP_SETUID.
   if (!has_foreign_link_ || geteuid() != 0) return call(name_.c_str());
   errno = EACCES;
   return -1;

@@ -18,8 +18,8 @@ class OwnedPath {
  public:
   enum class Use {
     kChange,  // Creates, overwrites, renames or removes the file.
-    // Reads the file or appends to it. If the file exists and no link of the user leads to it, root
-    // keeps its permissions. So root can read its own snapshot file in the service's directory.
+    // Reads or appends. An existing file is opened as root, unless the path has a symlink of
+    // another user. So root can read its own snapshot file in the service's directory.
     kOpen,
   };
   // Finds the directory and keeps it open. A later change of the path above it has no effect, and

@@ -1,5 +1,5 @@
 // The headers of libraries that most source files include. KVD_FAST_BUILD precompiles them. No
-// source file includes this one, and `./dev lint` compiles without it.
+// source file includes this header, and `./dev lint` compiles without it.
 #pragma once
 
 #include <bits/stdc++.h>
@@ -15,7 +15,7 @@
 #include "absl/status/statusor.h"
 #include "absl/time/time.h"
 
-// Debian 12's spdlog would compile the whole formatter of fmt 9 into each file that logs.
+// Compile fmt 9's formatter only once. Debian 12's spdlog would compile it in each file that logs.
 #if FMT_VERSION / 10000 == 9
 extern template void fmt::detail::vformat_to<char>(buffer<char>&, string_view, format_args,
                                                    locale_ref);

@@ -19,7 +19,7 @@ struct Principal {
   // The revision of users and roles (Users::revision) at which the password was checked. A later
   // change of this password invalidates the principal.
   uint64_t revision = 0;
-  // Whether access expires with the token, even on an open stream. Only the services use this.
+  // If true, even an open stream loses access when the token expires. Only RPC services read it.
   bool ends_with_token = false;
 };
 

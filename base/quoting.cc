@@ -36,7 +36,7 @@ std::string ShellQuoted(std::string_view text) {
            std::string_view("/._-:,@+=").find(c) != std::string_view::npos;
   };
   const absl::string_view view(text.data(), text.size());
-  // zsh expands a word that begins with "=".
+  // Plain text needs no quotes, unless it begins with "=", which zsh expands.
   if (!text.empty() && text[0] != '=' && std::ranges::all_of(text, is_plain))
     return std::string(text);
   if (Visible(text) != text || text.find_first_of("\n\t") != std::string_view::npos) {

@@ -26,7 +26,7 @@ std::string Derive(std::string_view purpose, std::string_view key) {
   return sum.Finish();
 }
 
-// Finds repetitions, counters and encoded text. Fewer than one in 10^13 random keys fail.
+// Returns false for repetitions, counters and text, and for fewer than 1 in 10^13 random keys.
 bool LooksRandom(std::string_view key) {
   std::set<char> steps;
   for (size_t i = 1; i < key.size(); ++i) steps.insert(static_cast<char>(key[i] - key[i - 1]));
@@ -41,7 +41,7 @@ absl::StatusOr<SecretKey> ParseKey(const SecretKind& kind, absl::string_view lin
   std::string key;
   const bool hexadecimal = std::ranges::all_of(line, absl::ascii_isxdigit);
   if (hexadecimal) {
-    // No form of absl::HexStringToBytes compiles without a warning on both Debian 12 and 13.
+    // Decode by hand: each overload of absl::HexStringToBytes warns on either Debian 12 or 13.
     for (size_t i = 0; i + 1 < line.size(); i += 2) {
       key += static_cast<char>(ParseNumber<uint8_t>({line.data() + i, 2}, 16).value_or(0));
     }
@@ -51,7 +51,7 @@ absl::StatusOr<SecretKey> ParseKey(const SecretKind& kind, absl::string_view lin
   if (key.size() < kKeyBytes) {
     return refuse(fmt::format("has {} bytes, but needs {}", key.size(), kKeyBytes));
   }
-  // Plain words are valid base64, too.
+  // Refuse base64 without upper-case letters, because it is probably a passphrase.
   const bool words = !hexadecimal && std::ranges::none_of(line, absl::ascii_isupper);
   if (words || !LooksRandom(key)) return refuse("is not random");
   return SecretKey{

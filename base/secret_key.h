@@ -27,8 +27,8 @@ struct SecretKind {
 // Returns the line of a new random key, with its newline.
 std::string NewSecretKey();
 
-// Refuses keys that are short or obviously not random, because one recorded handshake or object
-// lets an attacker try keys offline.
+// Parses a key file. Refuses keys that are short or obviously not random, because one captured
+// handshake or backup object lets an attacker guess keys offline.
 absl::StatusOr<std::vector<SecretKey>> ParseSecret(const SecretKind& kind, std::string_view text);
 inline absl::StatusOr<std::vector<SecretKey>> ParsePeerSecret(std::string_view text) {
   return ParseSecret({.name = "peer", .command = "kvctl peer-key", .keys_max = 2}, text);

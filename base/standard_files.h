@@ -6,9 +6,9 @@
 
 namespace kv {
 
-// Opens /dev/null for each standard file that is closed. Otherwise the next file or connection gets
-// its number, and log lines are written into it. Reading and writing these files still fails, so
-// that a program can report it.
+// Opens /dev/null for each of the descriptors 0 to 2 that is closed. Otherwise a data file or
+// socket could get that number and receive log lines. The access mode is wrong on purpose, so I/O
+// still fails and the program can report it.
 inline void OpenStandardFiles() {
   for (const int file : {STDIN_FILENO, STDOUT_FILENO, STDERR_FILENO}) {
     if (fcntl(file, F_GETFD) >= 0) continue;

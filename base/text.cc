@@ -23,7 +23,7 @@ std::optional<bool> ParseBool(std::string_view text) {
 }
 
 std::optional<absl::Duration> ParseDuration(std::string_view text) {
-  // Go accepts both the micro sign and the Greek letter mu.
+  // Replace the micro sign and the Greek letter mu by "u". Go accepts both; Abseil does not.
   const auto ascii = absl::StrReplaceAll(std::string(text), {{"\u00b5", "u"}, {"\u03bc", "u"}});
   absl::Duration duration;
   return absl::ParseDuration(ascii, &duration) ? std::optional(duration) : std::nullopt;

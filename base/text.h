@@ -29,7 +29,7 @@ std::optional<bool> ParseBool(std::string_view text);
 
 // Reads a duration as Go writes it, such as 1h30m.
 std::optional<absl::Duration> ParseDuration(std::string_view text);
-// Also accepts whole days such as 7d. The result is finite and not negative.
+// Like ParseDuration, but also accepts days such as 7d. Refuses negative and infinite values.
 std::optional<absl::Duration> ParseDurationOrDays(std::string_view text);
 
 std::string_view Trim(std::string_view text);  // Removes white space at both ends.
@@ -39,8 +39,7 @@ std::vector<std::string> Split(std::string_view text, char separator);
 // The items between commas, trimmed, without empty ones.
 std::vector<std::string> SplitAtCommas(std::string_view text);
 
-// The range end that selects all keys with the prefix. A single zero byte means that there is no
-// end.
+// Returns the range end for all keys with the prefix, or "\0" if the range has no upper bound.
 std::string EndOfPrefix(std::string prefix);
 
 // The cost of turning `a` into `b`. An insertion, a deletion or a replacement costs 1, and a swap

@@ -37,9 +37,9 @@ using Code = absl::StatusCode;
 // The pause after each round over all endpoints. It doubles from the minimum to the maximum.
 constexpr auto kBackoffMin = std::chrono::milliseconds(25);
 constexpr auto kBackoffMax = std::chrono::milliseconds(500);
-// The first response of a stream must arrive within this time.
+// StreamAndWait retries for at most this long before the first response.
 constexpr auto kBeginMax = std::chrono::seconds(10);
-// How often an endpoint is asked why it refuses the TLS handshake.
+// How long Endpoint::WhyRefused caches its result.
 constexpr auto kAskAgain = std::chrono::seconds(10);
 
 std::chrono::nanoseconds Clamp(absl::Duration duration) {
@@ -68,7 +68,7 @@ std::string ToString(const grpc::ByteBuffer& buffer) {
   return bytes;
 }
 
-// Never returns an error without a message.
+// Converts a gRPC status. If an error has no message, it adds one.
 absl::Status ToStatus(const grpc::Status& status) {
   const auto code = static_cast<Code>(status.error_code());
   std::string text = status.error_message();
@@ -86,7 +86,7 @@ bool Contains(std::string_view text, std::string_view part) {
   return text.find(part) != std::string_view::npos;
 }
 
-// gRPC ends the process if a header has other characters than these.
+// Accepts only printable ASCII, because gRPC aborts the process on other bytes in a header.
 absl::Status CheckToken(const std::string& token) {
   const auto bad = std::ranges::find_if(token, [](char c) { return c < ' ' || c > '~'; });
   if (bad == token.end()) return absl::OkStatus();
@@ -160,7 +160,7 @@ std::shared_ptr<grpc::ChannelCredentials> Credentials(const Options& options,
   if (!options.server_name.empty()) return TlsCredentials(options, {options.server_name});
   const std::string& host = target.url.host;
   if (!target.url.is_unix()) return TlsCredentials(options, {host});
-  // etcd's client takes the host from the name of the socket, such as "127.0.0.1:0".
+  // Also accept the host in the socket's file name ("127.0.0.1:0"), as etcd's client does.
   const std::string file = host.substr(host.rfind('/') + 1);
   return TlsCredentials(options, {"localhost", file.substr(0, file.rfind(':'))});
 }
@@ -188,7 +188,7 @@ grpc::ChannelArguments Arguments(const Options& options) {
   return arguments;
 }
 
-// The addresses that the hosts file has for `url`, as a target of gRPC. Empty if it has none.
+// Looks up the host in /etc/hosts. Returns a gRPC target "ipv6:...", or "" if it is not listed.
 std::string TargetInHostsFile(const Url& url) {
   std::deque<std::string> addresses;
   for (const std::string& line : Split(ReadWholeFile("/etc/hosts").value_or(""), '\n')) {
@@ -198,7 +198,7 @@ std::string TargetInHostsFile(const Url& url) {
       return absl::EqualsIgnoreCase(name, url.host);
     };
     if (words.empty() || std::none_of(words.begin() + 1, words.end(), is_host)) continue;
-    // A target has one address family. A mapped IPv4 address works even on a host without IPv6.
+    // Map IPv4 to IPv6, because a target has one address family. This needs no IPv6 support.
     if (in6_addr parsed{}; inet_pton(AF_INET, words[0].c_str(), &parsed) == 1) {
       addresses.push_back(fmt::format("[::ffff:{}]:{}", words[0], url.port));
     } else if (inet_pton(AF_INET6, words[0].c_str(), &parsed) == 1) {
@@ -208,9 +208,9 @@ std::string TargetInHostsFile(const Url& url) {
   return addresses.empty() ? "" : "ipv6:" + absl::StrJoin(addresses, ",");
 }
 
-// DNS may be down because the store is down, so the hosts file must be enough. Neither resolver of
-// gRPC allows that: the default one always waits for DNS, and in the native one a name that hangs
-// delays the other names.
+// Resolves the host from /etc/hosts if possible, because DNS may be down when the store is down.
+// gRPC's resolvers do not help: the default one always waits for DNS, and in the native one a
+// hanging lookup delays all other lookups.
 std::shared_ptr<grpc::Channel> OpenChannel(const Options& options, const Target& target) {
   grpc::ChannelArguments arguments = Arguments(options);
   const std::string listed = target.url.is_unix() ? "" : TargetInHostsFile(target.url);
@@ -228,7 +228,7 @@ std::optional<std::string> WhyUnreachable(const absl::Status& error) {
 
 Verdict Judge(Kind kind, Code code, std::string_view text) {
   if (code == Code::kOk) return {.outcome = WriteOutcome::kDone, .retry = false};
-  // An overloaded server refuses the request before it does anything. etcd sends code Unknown.
+  // "Too many requests" is safe to retry. Match the text, because etcd sends the code Unknown.
   bool overload = text == api::Error::kTooManyRequests.text;
   if (kind == Kind::kRead) {
     bool retry = overload || code == Code::kUnavailable || code == Code::kDeadlineExceeded;
@@ -248,7 +248,7 @@ Verdict Judge(Kind kind, Code code, std::string_view text) {
     case Code::kDataLoss:  // "corrupt cluster": the CORRUPT alarm rejects all writes.
       return {.outcome = WriteOutcome::kNotDone, .retry = false};
     case Code::kUnavailable:
-      // The server sends these errors before it appends anything to the log.
+      // Retry these errors, because the server sends them before it appends to the Raft log.
       if (text == api::Error::kNoLeader.text)
         return {.outcome = WriteOutcome::kNotDone, .retry = true};
       if (text.starts_with(kNoMemberHere))
@@ -278,13 +278,13 @@ class Client::Endpoint {
 
   const std::string& name() const { return name_; }
   bool tls() const { return target_.tls; }
-  // Whether a call has succeeded here.
+  // Whether any call to this endpoint has succeeded.
   bool worked() const { return worked_; }
   void SetWorked() { worked_ = true; }
   // Starts to connect if there is no connection.
   bool Connected() { return channel_->GetState(true) == GRPC_CHANNEL_READY; }
   grpc::GenericStub& stub() { return stub_; }
-  // Returns the recent result of AskWhyClientIsRefused, or blocks to get a new one.
+  // Returns why the server refuses our TLS handshake. Blocks unless the result is cached.
   std::optional<std::string> WhyRefused(const Options& options) {
     std::lock_guard lock(mutex_);
     if (Clock::now() >= ask_again_) {
@@ -321,8 +321,8 @@ struct Client::State {
     current.compare_exchange_strong(endpoint, (endpoint + 1) % endpoints.size());
   }
 
-  // A learner's refusal is final only if there is no other endpoint. Otherwise it counts as
-  // Unavailable, so that calls and streams try the next one.
+  // Converts a gRPC status. If there are other endpoints, "not supported for learner" becomes
+  // Unavailable, so that calls and streams fail over.
   absl::Status StatusFrom(const grpc::Status& status) const {
     if (status.error_message() != api::Error::kNotSupportedForLearner.text) return ToStatus(status);
     return {endpoints.size() > 1 ? Code::kUnavailable : Code::kFailedPrecondition,
@@ -334,13 +334,13 @@ struct Client::State {
     return text == api::Error::kInvalidAuthToken.text ||
            text == api::Error::kAuthOldRevision.text || text == api::Error::kUserEmpty.text;
   }
-  // Keeps a newer token that another call has requested in the meantime.
+  // Clears the rejected token, unless another call has already replaced it.
   void ForgetToken(const std::string& rejected) {
     std::lock_guard lock(mutex);
     if (token == rejected) token.clear();
     authentication_off = false;
   }
-  // Returns the token that it added.
+  // Adds the auth token, if there is one, to the metadata of `context`, and returns the token.
   std::string AddToken(grpc::ClientContext* context) {
     std::lock_guard lock(mutex);
     std::string known = options.token.empty() ? token : options.token;
@@ -366,8 +366,8 @@ class Client::Attempts : public std::enable_shared_from_this<Client::Attempts> {
         maybe_refused_(state->endpoints.size()),
         done_(std::move(done)) {}
 
-  // ~Client waits for this destructor. A gRPC thread that releases the last reference to a channel
-  // deadlocks, so the context, which holds a reference, is destroyed first.
+  // Destroys `sent_`, which references the channel, before it wakes ~Client. Otherwise this gRPC
+  // thread could release the last reference to the channel, which deadlocks.
   ~Attempts() {
     sent_.reset();
     alarm_.reset();
@@ -424,7 +424,7 @@ class Client::Attempts : public std::enable_shared_from_this<Client::Attempts> {
             state_->authentication_off = true;
           } else if (status.error_message().starts_with(kNoMemberHere) &&
                      std::string_view(path_).starts_with("/kvd.v1.Admin/")) {
-            // A process that is not a member answers this service, but issues no tokens.
+            // A process that is not a member issues no tokens, so send the password itself.
             send_password_ = true;
             return Send();
           } else if (Judge(Kind::kRead, state_->StatusFrom(status).code(), status.error_message())
@@ -445,8 +445,8 @@ class Client::Attempts : public std::enable_shared_from_this<Client::Attempts> {
         return Finish(absl::OkStatus(), WriteOutcome::kDone);
       }
       Verdict verdict = Judge(kind_, state_->StatusFrom(status).code(), status.error_message());
-      // Either the server rejected our request as too large, or we rejected its response. The
-      // second is possible only if we have a limit, and then the write was carried out.
+      // With a receive limit, "message larger" may refer to the response instead of the request.
+      // The write may then have been applied, so its outcome is unknown.
       if (kind_ == Kind::kWrite && state_->options.receive_bytes_max > 0 &&
           Contains(status.error_message(), "eceived message larger")) {
         verdict.outcome = WriteOutcome::kUnknown;
@@ -457,7 +457,7 @@ class Client::Attempts : public std::enable_shared_from_this<Client::Attempts> {
         return Try();
       }
       if (verdict.retry) {
-        // After one timeout, a slow response is more likely than a second server that hangs.
+        // Give the retry all remaining time: a slow request is likelier than two hung servers.
         if (status.error_code() == grpc::StatusCode::DEADLINE_EXCEEDED) timed_out_once_ = true;
         if (status.error_code() == grpc::StatusCode::UNAVAILABLE && !endpoint().Connected()) {
           return NotConnected(status);
@@ -493,7 +493,7 @@ class Client::Attempts : public std::enable_shared_from_this<Client::Attempts> {
         " before the endpoint";
   }
 
-  // Asks why handshakes were refused. This is slow, so it runs only after all endpoints failed.
+  // Adds TLS handshake errors to `reasons_`. This is slow, so it runs only when the call fails.
   void FindRefusals() {
     for (size_t i = 0; i < reasons_.size(); ++i) {
       if (!maybe_refused_[i]) continue;
@@ -524,8 +524,8 @@ class Client::Attempts : public std::enable_shared_from_this<Client::Attempts> {
     tried_ = 0;
     auto when = std::min(deadline_, Clock::now() + backoff_);
     backoff_ = std::min<Clock::duration>(backoff_ * 2, kBackoffMax);
-    // The alarm keeps its callback even after the call, and we own the alarm. So the callback must
-    // release its reference to us.
+    // The callback resets `self` to break the reference cycle this -> alarm_ -> callback -> this.
+    // grpc::Alarm keeps its callback even after it has fired.
     auto self = std::make_shared<std::shared_ptr<Attempts>>(shared_from_this());
     alarm_ = std::make_unique<grpc::Alarm>();
     alarm_->Set(WallTime(when), [self](bool) { std::exchange(*self, nullptr)->Try(); });
@@ -544,7 +544,7 @@ class Client::Attempts : public std::enable_shared_from_this<Client::Attempts> {
     return error;
   }
 
-  // The timeout passed between two attempts, so nothing is in flight.
+  // Fails the call with DeadlineExceeded. The outcome is kNotDone, as no attempt is in flight.
   void GiveUp() {
     FindRefusals();
     std::string last = reasons_[at_];
@@ -567,7 +567,7 @@ class Client::Attempts : public std::enable_shared_from_this<Client::Attempts> {
       const std::string credentials = state_->options.user + ":" + state_->options.password;
       sent_->context.AddMetadata("authorization", "Basic " + absl::Base64Escape(credentials));
     }
-    sent_->request = request;  // Shares the slices.
+    sent_->request = request;
     endpoint().stub().UnaryCall(
         &sent_->context, path, grpc::StubOptions(), &sent_->request, &sent_->response,
         [self = shared_from_this(), then](grpc::Status status) { then(status); });
@@ -610,7 +610,7 @@ class Client::Attempts : public std::enable_shared_from_this<Client::Attempts> {
   bool renewed_token_ = false;
   bool send_password_ = false;        // Whether the next request carries the password.
   std::vector<std::string> reasons_;  // The last error of each endpoint.
-  std::vector<bool> maybe_refused_;   // Whether that error may be a refused TLS handshake.
+  std::vector<bool> maybe_refused_;   // Per endpoint: the error may be a refused TLS handshake.
   std::unique_ptr<grpc::Alarm> alarm_;
   std::unique_ptr<Sent> sent_;
   Done<std::string> done_;

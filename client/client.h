@@ -57,8 +57,8 @@ struct Options {
   // If set, this text replaces the server's error about a missing login.
   std::string why_no_login;
 
-  // Looks for the cause of an error, after CallAndWait or StreamAndWait has failed. It runs on the
-  // caller's thread and may block. Its text, if any, replaces the message; the code stays.
+  // Optional. Finds the cause after CallAndWait or StreamAndWait has failed. A returned text
+  // replaces the error's message, but not its code. Runs on the caller's thread and may block.
   std::function<std::optional<std::string>(const absl::Status&)> diagnose;
 };
 
@@ -162,12 +162,12 @@ inline constexpr Method<pb::DowngradeRequest, pb::DowngradeResponse> kDowngrade{
 inline constexpr Method<pb::AuthenticateRequest, pb::AuthenticateResponse> kAuthenticate{
     "/etcdserverpb.Auth/Authenticate", Kind::kRead};
 
-// What an error says about a request that was sent.
+// Whether a failed request took effect, and whether to retry it.
 struct Verdict {
   WriteOutcome outcome = WriteOutcome::kUnknown;
   bool retry = false;  // A retry is safe and may succeed.
 };
-// The rules for retries. `text` is the status message.
+// Classifies the status of a request that was sent. `text` is the status message.
 Verdict Judge(Kind kind, absl::StatusCode code, std::string_view text);
 
 // If `error` says that no endpoint can be reached, returns the reason for the first endpoint.
@@ -180,7 +180,7 @@ class Client {
   // Returns InvalidArgument for a missing or invalid endpoint, certificate or token. Call it before
   // the constructor, which ignores invalid endpoints. Neither function connects.
   static absl::Status Check(const Options& options);
-  // Whether `endpoint` uses TLS, or is one of the endpoints in `options`, however it is written.
+  // Whether `endpoint` uses TLS, or equals one of `options.endpoints` after normalization.
   static bool IsEncryptedOrListed(const Options& options, const std::string& endpoint);
   explicit Client(Options options);
   // Waits until all calls in flight have finished or timed out.
@@ -207,10 +207,9 @@ class Client {
     return Diagnosed(answer.get(), options);
   }
 
-  // Calls a method with a stream of responses and waits for its end. `each` gets the responses in
-  // order, on this thread. If it returns an error, the call ends with that error. The call is
-  // retried only until the first response, and for at most ten seconds. After that it may take any
-  // time.
+  // Calls a server-streaming method and waits for its end. `each` gets the responses in order, on
+  // this thread; an error from `each` ends the call. Retries stop at the first response, or after
+  // ten seconds. `options.timeout` limits the whole stream.
   template <typename Request, typename Response>
   Answer<Response> StreamAndWait(const Method<Request, Response>& method, const Request& request,
                                  const CallOptions& options,
@@ -278,7 +277,7 @@ class Client {
     if (answer.ok() || !options.diagnose) return answer;
     if (const std::optional<std::string> cause = CauseOf(answer.status)) {
       answer.status = absl::Status(answer.status.code(), *cause);
-      // The cause is not at this endpoint, but a write may still be there.
+      // Do not blame the endpoint, unless a write may still be pending there.
       if (answer.outcome != WriteOutcome::kUnknown) answer.endpoint.clear();
     }
     return answer;

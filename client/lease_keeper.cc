@@ -91,12 +91,12 @@ absl::Status LeaseKeeper::Keep() {
 CallOptions LeaseKeeper::RenewalOptions() const {
   CallOptions call = options_.call;
   if (ttl_ == absl::ZeroDuration()) return call;
-  // If an endpoint does not answer, there must be time left to try another one.
+  // Limit an attempt to TTL / 3, so that time is left to fail over to another endpoint.
   const absl::Duration share = std::max(ttl_ / 3, kRenewPauseMin);
   const absl::Duration left = absl::FromChrono(until_ - Clock::now());
   call.timeout = std::min({call.timeout, share, std::max(left, kRenewPauseMin)});
   call.attempt_timeout = std::min(call.attempt_timeout, call.timeout);
-  call.diagnose = false;  // The owner must learn in time that the lease is lost.
+  call.diagnose = false;  // A diagnosis would delay the report that the lease is lost.
   return call;
 }
 

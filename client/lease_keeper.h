@@ -55,7 +55,7 @@ class LeaseKeeper {
   void Run();
   absl::Status Keep();
   CallOptions RenewalOptions() const;
-  // Returns false if canceled in the meantime.
+  // Sleeps for `pause`. Returns false if Cancel() was called.
   bool Pause(Clock::duration pause);
 
   // These fields are constant after construction.
@@ -64,7 +64,7 @@ class LeaseKeeper {
   const Options options_;
 
   // Only the keeper's thread uses these fields.
-  Clock::time_point until_;  // The lease exists at least until then, if ttl_ is known.
+  Clock::time_point until_;  // The earliest time that the lease can expire, if ttl_ is not 0.
   absl::Duration ttl_ = absl::ZeroDuration();
 
   std::mutex mutex_;

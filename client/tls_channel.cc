@@ -25,7 +25,7 @@ namespace grpc_tls = grpc::experimental;
 
 constexpr std::string_view kOfServer = "the certificate of the server";
 constexpr std::string_view kOfClient = "the certificate in --cert";
-// gRPC puts its own words around the error of a verifier. These marks enclose the error.
+// These markers enclose ServerVerifier's error, so that it can be cut out of gRPC's message.
 constexpr std::string_view kRefusalBegin = "<refusal>";
 constexpr std::string_view kRefusalEnd = "</refusal>";
 constexpr std::chrono::seconds kAskTimeout(1);
@@ -45,7 +45,7 @@ class ServerVerifier final : public grpc_tls::ExternalCertificateVerifier {
     *status = refusal ? grpc::Status(grpc::StatusCode::UNAUTHENTICATED,
                                      fmt::format("{}{}{}", kRefusalBegin, *refusal, kRefusalEnd))
                       : grpc::Status::OK;
-    return true;  // `status` is final.
+    return true;  // Tells gRPC that the verification has completed synchronously.
   }
   void Cancel(grpc_tls::TlsCustomVerificationCheckRequest*) override {}
 
@@ -88,7 +88,7 @@ absl::StatusOr<tls::Owned<SSL_CTX>> NewClientSide(const Options& options) {
   RETURN_IF_ERROR(
       tls::UseCertificate(*side, {"--cert", options.cert_pem}, {"--key", options.key_pem})
           .status());
-  // Like gRPC, OpenSSL completes the chain from this store.
+  // Load --cacert, so that OpenSSL completes the client's certificate chain as gRPC does.
   const auto authorities = tls::ParseCertificates({.content = options.ca_pem});
   if (authorities.ok()) SSL_CTX_set_cert_store(side.get(), tls::TrustOnly(*authorities).release());
   return side;
@@ -120,7 +120,7 @@ std::optional<int> AwaitAlert(SSL_CTX& side, const Url& server) {
   const tls::Owned<SSL> ssl(SSL_new(&side));
   ERR_clear_error();
   if (connection.get() < 0 || ssl == nullptr) return std::nullopt;
-  // OpenSSL does not write to the socket itself, because that could raise SIGPIPE.
+  // Use memory BIOs and send(), because OpenSSL's own socket writes could raise SIGPIPE.
   BIO* const input = BIO_new(BIO_s_mem());
   BIO* const output = BIO_new(BIO_s_mem());
   SSL_set_bio(ssl.get(), input, output);
@@ -136,8 +136,8 @@ std::optional<int> AwaitAlert(SSL_CTX& side, const Url& server) {
     for (size_t size = 0; BIO_read_ex(output, buffer.data(), buffer.size(), &size) == 1;) {
       send(connection.get(), buffer.data(), size, MSG_NOSIGNAL);
     }
-    // In TLS 1.3 the alert follows the client's last message. A server that accepts the client
-    // sends nothing, so make it close the connection.
+    // Half-close after the handshake, so that recv() returns even if the server accepts us. In TLS
+    // 1.3, an alert arrives only after the client has finished its handshake.
     if (SSL_is_init_finished(ssl.get()) == 1) shutdown(connection.get(), SHUT_WR);
     const ssize_t got = recv(connection.get(), buffer.data(), buffer.size(), 0);
     if (got <= 0) break;
@@ -149,7 +149,7 @@ std::optional<int> AwaitAlert(SSL_CTX& side, const Url& server) {
 }
 
 std::string DescribeAlert(const Options& options, int alert) {
-  // TLS 1.2 has no specific alert for a missing certificate.
+  // Any of these alerts may mean a missing certificate, because TLS 1.2 has no specific one.
   const bool missing = alert == SSL_AD_CERTIFICATE_REQUIRED || alert == SSL_AD_BAD_CERTIFICATE ||
                        alert == SSL_AD_HANDSHAKE_FAILURE;
   const auto own = tls::ParseCertificates({.content = options.cert_pem});
@@ -161,7 +161,7 @@ std::string DescribeAlert(const Options& options, int alert) {
   if (!own.ok()) {
     return text + (missing ? "; if it requires a client certificate, set --cert and --key" : "");
   }
-  // The alert "bad certificate" has many causes, so a fault that is visible here says more.
+  // Check our own certificate locally, because that gives a more precise reason than the alert.
   const tls::Fault fault = tls::VerifyAlone(
       *own->front(), {.role = tls::Requirements::Role::kClient, .now = absl::Now()});
   if (fault) return text + ": " + fault.Describe(kOfClient);
@@ -192,7 +192,7 @@ std::shared_ptr<grpc::ChannelCredentials> TlsCredentials(const Options& options,
       options.skip_verify ? std::make_shared<grpc_tls::NoOpCertificateVerifier>()
                           : grpc_tls::ExternalCertificateVerifier::Create<ServerVerifier>(
                                 options.ca_pem, std::move(hosts)));
-  // Debian's gRPC lacks the successors of these calls.
+  // Use deprecated functions, because Debian's gRPC does not have their replacements.
 #pragma GCC diagnostic push
 #pragma GCC diagnostic ignored "-Wdeprecated-declarations"
   std::vector<grpc_tls::IdentityKeyCertPair> own;
@@ -200,7 +200,7 @@ std::shared_ptr<grpc::ChannelCredentials> TlsCredentials(const Options& options,
     own.push_back({.private_key = options.key_pem, .certificate_chain = options.cert_pem});
     settings.watch_identity_key_cert_pairs();
   }
-  // Without CAs of its own, gRPC would load those of the system, although it uses none.
+  // Pass the CAs only to keep gRPC from loading the system's CAs, which it would not use.
   if (!options.ca_pem.empty()) settings.watch_root_certs();
   if (!options.ca_pem.empty() || !own.empty()) {
     settings.set_certificate_provider(

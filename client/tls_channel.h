@@ -21,7 +21,7 @@ absl::Status CheckTlsOptions(const Options& options);
 // The certificate of the server must be valid for one of `hosts`, which must not be empty.
 std::shared_ptr<grpc::ChannelCredentials> TlsCredentials(const Options& options,
                                                          std::vector<std::string> hosts);
-// If the error of gRPC says that these credentials have refused the server, returns the reason.
+// Extracts from a gRPC error why TlsCredentials rejected the server's certificate, if it did.
 std::optional<std::string> FindRefusalOfServer(std::string_view error);
 
 // Returns why the server refuses the TLS handshake of this client, or nothing if it does not.

@@ -15,11 +15,11 @@ using Code = absl::StatusCode;
 constexpr absl::Duration kRewatchPauseMin = absl::Milliseconds(25);
 constexpr absl::Duration kRewatchPauseMax = absl::Milliseconds(500);
 constexpr int64_t kFailuresOfOutage = 6;  // This many failures in a row take about a second.
-// Limits one search for an endpoint that answers; then the next search begins.
+// The timeouts of one OpenStream call. If it times out, the watcher calls it again.
 constexpr CallOptions kSearch{
     .timeout = absl::Seconds(5), .attempt_timeout = absl::Seconds(2), .diagnose = false};
 
-// Whether another stream may succeed.
+// Whether the watcher should open a new stream after one has ended with `status`.
 bool MayRetry(const absl::Status& status) {
   switch (status.code()) {
     case Code::kOk:  // The server closed the stream; etcd never does.
@@ -78,13 +78,13 @@ std::optional<pb::WatchResponse> Watcher::Next() {
   return std::nullopt;
 }
 
-// Returns false if a retry may help, if status_ has a permanent error, or if canceled.
+// Opens a stream and sends the watch request. If it fails permanently, it also sets `status_`.
 bool Watcher::Connect() {
   if (std::exchange(attempted_, true) && reconnect_ == Reconnect::kNo) {
     status_ = absl::UnavailableError("the watch has lost its connection");
     return false;
   }
-  // A member without a leader ends the stream, so that the watcher can try another member.
+  // With "hasleader", a member without a leader ends the stream, and the watcher fails over.
   const char* const needs_leader = reconnect_ == Reconnect::kYes ? "true" : "false";
   auto opened = client_->OpenStream(kWatchPath, {{"hasleader", needs_leader}}, kSearch);
   const std::lock_guard lock(mutex_);
@@ -92,7 +92,7 @@ bool Watcher::Connect() {
   if (over_) return false;
   if (!opened.ok()) {
     failure_ = opened.status();
-    // OpenStream has already tried to replace an invalid token.
+    // Unauthenticated is permanent here, because OpenStream has already tried a new token.
     if (!MayRetry(failure_) || absl::IsUnauthenticated(failure_)) status_ = failure_;
     return false;
   }
@@ -119,7 +119,7 @@ void Watcher::Pause() {
   pause_ = std::min(pause_ * 2, kRewatchPauseMax);
 }
 
-// Returns what Next should deliver, if anything.
+// Merges fragments and advances the resume revision. Returns the response for Next(), if any.
 std::optional<pb::WatchResponse> Watcher::Take(pb::WatchResponse response) {
   if (response.canceled() &&
       response.cancel_reason().ends_with(api::Error::kInvalidAuthToken.text)) {

@@ -41,8 +41,8 @@ class Watcher {
   std::optional<pb::WatchResponse> Next();
   // Why the watch ended; OK while it runs.
   const absl::Status& status() const { return status_; }
-  // Next calls `report` with the last error when several attempts in a row have failed, once for
-  // each outage. Then it goes on trying. A quick failover is not reported.
+  // Sets a callback that Next() calls once per outage, after several failed attempts in a row.
+  // `report` gets the last error. The watcher keeps retrying.
   void OnOutage(std::function<void(const absl::Status&)> report) { on_outage_ = std::move(report); }
 
   // Requests a progress notification. There may be none if the connection fails or the watch lags

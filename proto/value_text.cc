@@ -55,7 +55,7 @@ std::string IndentJson(std::string_view json) {
   return text;
 }
 
-// A field of a protobuf message. Kubernetes uses only numbers of variable length, and bytes.
+// A field of a protobuf message. Kubernetes uses only varints and length-delimited fields.
 struct Field {
   uint32_t number = 0;
   uint64_t value = 0;
@@ -143,11 +143,11 @@ void PrintFields(const Fields& fields, Type message, size_t depth, std::string& 
   const std::string indent(2 * depth, ' ');
   uint32_t previous = 0;
   for (const Field& field : fields) {
-    // Kubernetes also encodes the strings that are not set.
+    // Skip empty strings, because Kubernetes also encodes the fields that are not set.
     if (field.bytes == "" || text.size() >= kTextBytesMax) continue;
     const auto [name, type] = Lookup(message, field.number);
     const bool repeated = std::exchange(previous, field.number) == field.number;
-    // Without a schema, a message differs from a string only by its control characters.
+    // Try to parse a field of unknown type as a nested message, unless it is printable text.
     const bool nests =
         field.bytes && depth < kDepthMax && (type != Type::kUnknown || !IsText(*field.bytes, ""));
     const std::optional<Fields> inner = nests ? ParseFields(*field.bytes) : std::nullopt;
@@ -170,7 +170,7 @@ void PrintFields(const Fields& fields, Type message, size_t depth, std::string& 
   }
 }
 
-// After its magic number, an object is a runtime.Unknown: the type, and the encoded object.
+// Decodes a Kubernetes value: "k8s\0", then a runtime.Unknown message with type and object.
 std::optional<std::string> PrintKubernetes(std::string_view value) {
   constexpr std::string_view kMagic("k8s\0", 4);
   const auto envelope =

@@ -148,16 +148,16 @@ int OpenSignals() {
 constexpr uint64_t kFailed = 1;   // The server cannot start.
 constexpr uint64_t kStopped = 2;  // Server::Stop has finished.
 constexpr uint64_t kRemoved = 4;  // The member was removed from its cluster.
-constexpr uint64_t kRefused = 8;  // The settings or the program do not fit the disk.
+constexpr uint64_t kRefused = 8;  // The server refuses to start (node/refusal.h).
 
 constexpr int kReloadIntervalMs = 10'000;
 
-// Signals in this time count as one: timeout(1), for example, signals its child and then the whole
-// process group.
+// Signals within this interval count as one signal, because timeout(1), for example, signals its
+// child and then the whole process group.
 constexpr std::chrono::seconds kSameSignal{1};
 
-// Reloads the configuration of a running server. A wrong configuration changes nothing. Its error
-// is logged unless it is `last_error`, the error of the reload before.
+// Reloads the configuration of a running server. An invalid configuration changes nothing. Its
+// error is logged unless it equals `last_error`, the error of the previous reload.
 void Reload(const kv::ConfigSources& sources, kv::Server& server, std::string& last_error) {
   const absl::StatusOr<kv::CommandLine> line = kv::LoadConfig(sources);
   const std::string_view error = kv::Message(line.status());
@@ -174,8 +174,8 @@ int ReportConfigError(const absl::Status& status) {
   return 2;
 }
 
-// Root must not follow the links of the service's user, or create files that this user cannot open.
-// A member that has always run as root in the directory may continue.
+// Fails if root would follow another user's symlink, or create files that the data's owner cannot
+// open. A member whose identity file belongs to root may always start.
 absl::Status CheckRootMayUseData(const kv::Config& config) {
   const std::string& data_dir = config.data_dir;
   struct stat about{};
@@ -189,7 +189,7 @@ absl::Status CheckRootMayUseData(const kv::Config& config) {
   }
   const bool exists = has_member || stat(data_dir.c_str(), &about) == 0;
   if (geteuid() != 0 || !exists || about.st_uid == 0) return absl::OkStatus();
-  // The directory of etcd must keep its owner.
+  // For a data directory of etcd, print the migration steps instead of advising chown.
   if (access((data_dir + "/member/snap").c_str(), F_OK) == 0) {
     kv::NodeConfig node = config.node;
     node.peer_urls = Texts(config.initial_advertise_peer_urls);
@@ -201,8 +201,8 @@ absl::Status CheckRootMayUseData(const kv::Config& config) {
       data_dir, kv::UserName(about.st_uid), kv::ShellQuoted(data_dir + "/")));
 }
 
-// After Server::Stop everything is durable. But the destructors wait for all threads, and one may
-// hang in the network file system of a backup. Returns `exit_status`.
+// Sets an alarm that exits after kExitSeconds, and returns `exit_status`. All data is durable by
+// now, but destructors join threads, and a backup thread may hang in a network file system.
 int LimitExitTime(int exit_status) {
   constexpr unsigned kExitSeconds = 10;
   static volatile sig_atomic_t status = 0;
@@ -219,7 +219,7 @@ int Run(kv::Config config, const kv::ConfigSources& sources) {
     std::perror("kvd: cannot wait for signals");
     return 1;
   }
-  // The log has threads, which must start after the signals are blocked.
+  // Open the log after OpenSignals, so that the log's threads inherit the blocked signals.
   absl::Status opened = kv::OpenProcessLog(config.logging);
   if (opened.ok()) opened = kv::OpenAuditFile(config.logging, config.services.audit);
   if (!opened.ok()) return ReportConfigError(opened);
@@ -275,8 +275,8 @@ int Run(kv::Config config, const kv::ConfigSources& sources) {
   }
 }
 
-// A core dump would contain the peer key, private keys and tokens. The hard limit stays, so that
-// prlimit can allow a dump again.
+// Sets the soft core limit to 0, because a core dump would contain keys and tokens. The hard limit
+// is unchanged, so that an operator can allow dumps again with prlimit.
 void DisableCoreDumps() {
   rlimit limit{};
   if (getrlimit(RLIMIT_CORE, &limit) != 0) return;

@@ -35,7 +35,7 @@ namespace {
 
 constexpr absl::Duration kDrainGrace = absl::Seconds(5);  // The timeout of Node::Stop.
 constexpr absl::Duration kReadyAttempt = absl::Seconds(5);
-// If the startup takes longer than this, the client port opens to tell clients what it waits for.
+// If startup takes longer than this, the client port opens early to report the reason.
 constexpr absl::Duration kWaitingPortDelay = absl::Seconds(2);
 // The space that a message between members needs in addition to a client's request.
 constexpr size_t kEnvelopeBytes = size_t{4} << 20;
@@ -43,7 +43,7 @@ constexpr int kFewDescriptors = 1024;
 constexpr absl::Duration kDiskCheckInterval = absl::Seconds(1);
 constexpr absl::Duration kDiskReportInterval = absl::Seconds(10);
 
-// The setting that defines the members, for the log.
+// Formats the flag that defines the members as "flag=value", for the startup log line.
 std::string MembersSetting(const Config& config) {
   if (!config.discovery.statefulset.empty()) {
     return fmt::format("kubernetes-statefulset={}", config.discovery.statefulset);
@@ -72,7 +72,7 @@ void RaiseFileLimit() {
       shares.limit, kFewDescriptors);
 }
 
-// The write-ahead log grows as large as the memtable, and must not fill a small disk.
+// Returns 1/16 of the disk's capacity. The WAL grows to the memtable's size and must fit easily.
 uint64_t MostLogMemtableBytes(const std::string& data_dir) {
   constexpr uint64_t kShareOfDisk = 16;
   std::error_code error;
@@ -80,7 +80,7 @@ uint64_t MostLogMemtableBytes(const std::string& data_dir) {
   while (path.has_relative_path() && !std::filesystem::exists(path, error)) {
     path = path.parent_path();  // The first start has not created the directory yet.
   }
-  // After an error, the capacity is the largest number.
+  // On error, space() reports the maximum capacity, so no limit applies.
   const uint64_t disk = std::filesystem::space(path, error).capacity;
   return disk == 0 ? UINT64_MAX : disk / kShareOfDisk;
 }
@@ -91,8 +91,8 @@ void WarnAboutOpenFiles(const Config& config) {
   const auto check = [](std::string_view what, const std::string& path) {
     struct stat about{};
     if (path.empty() || stat(path.c_str(), &about) != 0) return;
-    // Kubernetes gives the pod's group (fsGroup) access to every file of a volume, and sets the
-    // setgid bit of its directories.
+    // Tolerate group access to files and setgid directories, because Kubernetes sets up every
+    // volume that way for the pod's fsGroup.
     const bool group_is_meant = !S_ISDIR(about.st_mode) || (about.st_mode & S_ISGID) != 0;
     if ((about.st_mode & (group_is_meant ? S_IRWXO : S_IRWXO | S_IRWXG)) == 0) return;
     spdlog::warn("other users have access to {0} {1} (mode {2:04o}); run: chmod go= {1}", what,
@@ -111,8 +111,8 @@ void WarnAboutOpenFiles(const Config& config) {
   if (config.services.auth.jwt) check("the key file", config.services.auth.jwt->private_key_file);
 }
 
-// Root leaves files that kvd cannot open if it restores into a new directory. RocksDB reports some
-// of them as missing, so later errors would say that data is lost.
+// Fails if the data belongs to another user and is inaccessible, as after a restore by root.
+// Without this check, RocksDB would report such files as missing, which looks like data loss.
 absl::Status CheckOwnerOfData(const std::string& data_dir) {
   for (const char* part : {"", "/LOCK", "/identity", "/member", "/restore"}) {
     const std::string path = data_dir + part;
@@ -167,7 +167,7 @@ Server::~Server() {
   network_.Stop();
 }
 
-// The callbacks run only after `node_` was created.
+// Called before `node_` is constructed. That is safe because the callbacks run only later.
 api::AdminOptions Server::MakeAdminOptions() {
   api::AdminOptions options;
   options.urls = Texts(config_.listen_metrics_urls);
@@ -186,7 +186,7 @@ PeerNetworkOptions Server::MakeNetworkOptions() {
   options.listen_urls = Texts(config_.listen_peer_urls);
   options.data_dir = config_.data_dir + "/member";
   options.env = WatchedDisk();
-  options.outbox_bytes_max = config_.node.raft.max_log_bytes;  // It fits all entries in flight.
+  options.outbox_bytes_max = config_.node.raft.max_log_bytes;  // Room for all in-flight entries.
   options.message_bytes_max =
       std::max(options.message_bytes_max, config_.services.request_bytes_max + kEnvelopeBytes);
   if (const uint64_t limit = config_.memory_limit_bytes; limit != 0) {
@@ -236,7 +236,7 @@ NodeConfig Server::MakeNodeConfig() {
   return node;
 }
 
-// Logs a disk operation that hangs, because the thread that waits for it cannot.
+// Periodically logs any hanging disk operation, because the blocked thread cannot log it.
 void Server::WatchDisk() {
   KeepDescriptors();
   const std::optional<DiskHang> hang = FindDiskHang();
@@ -276,7 +276,7 @@ std::string Server::Waits() const {
 }
 
 void Server::ReadClusterJson(api::Done<std::string> done) {
-  // During the shutdown, `loop_` is blocked.
+  // When not serving, answer directly, because a shutdown blocks `loop_`.
   if (!serving_)
     return std::move(done)(
         api::ToJson(api::DiagnoseWaiting(fmt::format("{}", fmt::join(WaitsOf(node_), "; ")))));
@@ -299,8 +299,8 @@ void Server::OpenWaitingPort() {
 void Server::OnStarted(absl::Status status) {
   if (!status.ok()) return End(status);
   security_.OnMember(&network_, &node_.replica(), &node_.machine());
-  // Serve must not run on the node's loop. It closes the waiting port, and so waits for calls that
-  // need that loop.
+  // Run Serve on `loop_`, because it would deadlock on the node's loop: it closes `waiting_port_`,
+  // which waits for requests that need the node's loop.
   node_.AwaitData([this] { loop_->Post([this] { Serve(); }); });
 }
 
@@ -330,7 +330,7 @@ void Server::Serve() {
   AwaitLeader();
 }
 
-// The process stays up, and tells clients and probes what it waits for.
+// Stops the client services. The process stays up and reports the reason to clients and probes.
 void Server::StopServing() {
   if (serving_.exchange(false)) {
     services_->Stop(absl::ZeroDuration());
@@ -420,7 +420,7 @@ bool Server::SkipWaits() {
 }
 
 void Server::StopAll() {
-  if (!services_) backup_store_.Cancel();  // A restore may block the node.
+  if (!services_) backup_store_.Cancel();  // Abort any restore, which would block Node::Stop.
   waiting_port_.reset();
   serving_ = false;
   if (services_) {
@@ -434,7 +434,7 @@ void Server::StopAll() {
   services_.reset();
   network_.Stop();
   admin_.Stop();
-  if (!failed_) spdlog::info("stopped");  // After a failure, its reason stays the last line.
+  if (!failed_) spdlog::info("stopped");  // After a failure, the error must be the last log line.
 }
 
 }  // namespace kv

@@ -54,7 +54,7 @@ class Server {
   // finishes requests in flight, transfers leadership and closes the log. Call it once, in any
   // state. Acknowledged writes are safe even if the process is killed instead.
   void Stop(std::function<void()> stopped);
-  // Ends the waits at the beginning of Stop. Returns false if they are already over.
+  // Makes Stop begin the shutdown now. Returns false unless Stop is waiting (Phase::kWaiting).
   bool SkipWaits();
 
  private:
@@ -87,7 +87,7 @@ class Server {
   std::atomic<bool> failed_ = false;
   ThreadRuntime runtime_{config_.busy_poll.value_or(false)};
   absl::Duration disk_reported_ = -absl::InfiniteDuration();  // Used on `disk_loop_` only.
-  // Keeps running while all other loops wait for the disk, and while later fields are destroyed.
+  // Runs WatchDisk, even while the disk blocks other loops or the fields below are destroyed.
   const std::unique_ptr<Loop> disk_loop_ = runtime_.NewSequence("disk-watch");
   api::Metrics metrics_;
   Platform platform_{&runtime_, config_};
@@ -99,8 +99,8 @@ class Server {
   std::atomic<bool> removed_ = false;
   Node node_;
 
-  // After Start, these are used on `loop_` only.
-  api::Options options_ = config_.services;  // A reload changes the quota.
+  // After Start, the next three fields are used only on `loop_`.
+  api::Options options_ = config_.services;  // A copy, because Reload changes the quota.
   std::unique_ptr<api::Services> services_;
   std::unique_ptr<api::WaitingPort> waiting_port_;
 

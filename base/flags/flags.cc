@@ -11,8 +11,9 @@ bool LooksLikeFlag(std::string_view word) {
   return word.size() > 1 && word[0] == '-' && word != "--";
 }
 
-// CLI11 gets one word at a time, and only a value that is attached to a letter. It would unescape
-// `[[aa]]`, keep the `=` of `-w=json`, and take the next word as the value of `--flag=`.
+// Parses flags with CLI11, one argument at a time. It extracts values itself (except for `-wjson`),
+// because CLI11 would unescape `[[aa]]`, keep the `=` of `-w=json`, and take the next argument as
+// the value of `--flag=`.
 class Reader {
  public:
   Reader(const std::vector<Flag>& flags, Parsed& parsed) : parsed_(parsed) {
@@ -24,7 +25,7 @@ class Reader {
     }
   }
 
-  // Returns whether `next` is the value of `word`. `next` is null at the end of the command line.
+  // Parses the flag `word`. Returns true if it consumed `next` (may be null) as the flag's value.
   bool Read(const std::string& word, const std::string* next) {
     const bool is_long = word.starts_with("--");
     if (const size_t equals = word.find('='); is_long ? equals != word.npos : equals == 2) {

@@ -48,7 +48,7 @@ struct Flag {
 struct Parsed {
   // The names and values of the flags, in the order of the command line.
   std::vector<std::pair<std::string_view, std::string>> values;
-  // Each error holds the argument as the user wrote it.
+  // Parse errors. Each holds the offending argument as the user wrote it.
   std::optional<std::string> unknown_flag;
   std::optional<std::string> lacks_value;
 };

@@ -44,7 +44,7 @@ absl::StatusOr<std::vector<Owned<X509_CRL>>> ParseRevocationLists(const File& fi
 absl::StatusOr<Owned<EVP_PKEY>> ParsePrivateKey(const File& file);
 absl::StatusOr<Owned<EVP_PKEY>> ParsePublicKey(const File& file);  // Also accepts a certificate.
 
-// Makes `side` present the chain in `cert`, and returns it. Fails if `key` does not match the leaf.
+// Installs `cert` and `key` in `side` and returns the chain. Fails if `key` does not fit the leaf.
 absl::StatusOr<Chain> UseCertificate(SSL_CTX& side, const File& cert, const File& key);
 
 std::string CommonName(const X509& certificate);  // Empty if the subject has no common name.

@@ -22,9 +22,9 @@ constexpr int kSignatureChecksMax = 100;
 constexpr int kSecurityBitsMin = 112;  // RSA-2048 has 112 bits of security, and SHA-1 has 63.
 constexpr int kKeyBitsMax = 8192;      // Larger keys make a handshake too expensive.
 constexpr int kExponentBitsMax = 31;
-// The container image has this file, but not the links to it in OpenSSL's directory.
+// The system's CA bundle. It is loaded by path, because the image lacks OpenSSL's symlinks to it.
 constexpr char kSystemBundle[] = "/etc/ssl/certs/ca-certificates.crt";
-// Only these extensions may be critical.
+// A certificate with any other critical extension is refused.
 constexpr std::array kKnownExtensions = {NID_basic_constraints,  NID_key_usage,
                                          NID_ext_key_usage,      NID_subject_alt_name,
                                          NID_name_constraints,   NID_certificate_policies,
@@ -55,7 +55,7 @@ bool HasUnknownCriticalExtension(const X509& certificate) {
   return false;
 }
 
-// With the exponent 1, everybody could sign. A huge one makes each signature check slow.
+// Refuses the RSA exponent 1, which lets anybody sign, and huge ones, which make verifying slow.
 bool HasGoodExponent(const EVP_PKEY& key) {
   BIGNUM* exponent = nullptr;
   const bool good = EVP_PKEY_get_bn_param(&key, OSSL_PKEY_PARAM_RSA_E, &exponent) == 1 &&
@@ -79,7 +79,7 @@ bool HasGoodKey(const X509& certificate) {
   return kind == EVP_PKEY_ED25519 || kind == EVP_PKEY_ED448;
 }
 
-// The limit on the key size does not apply to trusted CAs.
+// Whether the key exceeds kKeyBitsMax. Callers skip this check for trusted CAs.
 bool HasHugeKey(const X509& certificate) {
   return EVP_PKEY_get_bits(X509_get0_pubkey(&certificate)) > kKeyBitsMax;
 }
@@ -90,8 +90,8 @@ bool HasGoodSignature(X509& certificate) {
          bits >= kSecurityBitsMin;
 }
 
-// The checks for every certificate of a path. Only the extended key usage decides the role: Go
-// ignores keyUsage and nsCertType, and so do many recipes for certificates.
+// Runs the checks that apply to both leaves and CAs. The client or server role is checked only
+// against extendedKeyUsage, because Go and many tutorials ignore keyUsage and nsCertType.
 int CheckAny(X509& certificate, const Requirements& requirements) {
   if ((X509_get_extension_flags(&certificate) & EXFLAG_INVALID) != 0 ||
       (X509_get_version(&certificate) != X509_VERSION_3 && X509_get_ext_count(&certificate) > 0)) {
@@ -111,12 +111,12 @@ int CheckAny(X509& certificate, const Requirements& requirements) {
   return allowed ? X509_V_OK : X509_V_ERR_INVALID_PURPOSE;
 }
 
-// Checks whether the first certificate of `path` may sign another one. The CAs above it have passed
-// this check, and the last one is trusted.
+// Checks whether path.front() may sign certificates. The rest of `path` has already passed this
+// check, and path.back() is the trust anchor.
 int CheckIssuer(const Chain& path, const Requirements& requirements) {
   X509& issuer = *path.front();
   const bool trusted = path.size() == 1;
-  // A certificate of version 1 cannot say that it is a CA. It is one if the operator trusts it.
+  // X.509 v1 has no CA flag, so accept such a certificate as a CA if it is the trust anchor.
   const bool old_root = trusted && X509_get_version(&issuer) != X509_VERSION_3;
   if ((!old_root && (X509_get_extension_flags(&issuer) & EXFLAG_CA) == 0) ||
       (X509_get_key_usage(&issuer) & KU_KEY_CERT_SIGN) == 0) {
@@ -132,7 +132,7 @@ int CheckIssuer(const Chain& path, const Requirements& requirements) {
   return HasGoodSignature(issuer) ? X509_V_OK : X509_V_ERR_CA_MD_TOO_WEAK;
 }
 
-// RFC 5280 §6.1. Any policy will do, but a CA may demand that the path has one.
+// Checks certificate policies (RFC 5280 §6.1). kvd requires no policy, but a CA may require one.
 bool HasValidPolicies(const Chain& path) {
   STACK_OF(X509)* certificates = sk_X509_new_null();
   for (const Owned<X509>& each : path) sk_X509_push(certificates, each.get());
@@ -182,7 +182,7 @@ class PathSearch {
   }
 
  private:
-  // Returns whether `next` continues `path_` to a valid path. If not, `path_` is unchanged.
+  // Prepends `next` to `path_` and recurses towards the leaf. On failure, `path_` is unchanged.
   bool TryBelow(X509& next) {
     const X509* const issuer = path_.front().get();
     const auto is_next = [&next](const auto& each) { return X509_cmp(each.get(), &next) == 0; };
@@ -190,8 +190,8 @@ class PathSearch {
         std::ranges::any_of(path_, is_next) || ++checks_ > kSignatureChecksMax) {
       return false;
     }
-    // An attacker can craft a slow key. So an invalid issuer's key is used only if it is trusted
-    // and ordinary. The signature then shows whether a wrong key is the real reason to refuse.
+    // Skip the signature check if the issuer is invalid, because an attacker can craft a slow key.
+    // A trust anchor with a good key is checked anyway, to tell a wrong key from an invalid CA.
     const Fault of_issuer{CheckIssuer(path_, requirements_), true};
     const bool may_use_key = !of_issuer || (path_.size() == 1 && HasGoodKey(*issuer));
     if (may_use_key && X509_verify(&next, X509_get0_pubkey(issuer)) != 1) {
@@ -311,7 +311,7 @@ Verification Verify(X509_STORE& trusted, const Chain& shown, const Requirements&
   } else if (!result.fault) {
     result = PathSearch(shown, requirements).Run(trusted);
   }
-  ERR_clear_error();  // The next TLS call on this thread would report these errors as its own.
+  ERR_clear_error();  // Otherwise the next TLS call on this thread would see stale errors.
   return result;
 }
 

@@ -44,7 +44,7 @@ bool IsTrusted(X509_STORE& trusted, X509& certificate);  // Whether the store ha
 
 // Succeeds if any path from the first certificate in `shown` to a trusted one is valid. The other
 // certificates may have any order. Checks at most 100 signatures. It uses the key of a shown
-// certificate only after that has proved to be a valid CA below a trusted one.
+// certificate only after that certificate has proved to be a valid CA below a trusted one.
 Verification Verify(X509_STORE& trusted, const Chain& shown, const Requirements& requirements);
 // Runs only those checks of Verify that need no other certificate.
 Fault VerifyAlone(X509& certificate, const Requirements& requirements);

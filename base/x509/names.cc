@@ -23,7 +23,7 @@ std::string BytesOf(const ASN1_STRING* text) {
   return {bytes, bytes + ASN1_STRING_length(text)};
 }
 
-// Returns nullopt for the kinds of names that Go ignores.
+// Converts a DNS, IP, e-mail or URI name. Returns nullopt for other kinds, which Go ignores.
 std::optional<Name> NameOf(const GENERAL_NAME& name) {
   if (name.type == GEN_IPADD) return Name{name.type, BytesOf(name.d.ip)};
   if (name.type != GEN_DNS && name.type != GEN_EMAIL && name.type != GEN_URI) return std::nullopt;
@@ -82,7 +82,7 @@ std::string_view DomainOf(const Name& name) {
   return text.starts_with('[') || IsAddress(std::string(text)) ? "" : text;
 }
 
-// `subtree` has the kind of `name`. For IP addresses it is an address followed by a mask.
+// Whether `name` matches a name constraint of its kind. An IP `subtree` is an address and a mask.
 bool IsWithin(const Name& name, std::string_view subtree) {
   if (name.kind == GEN_IPADD) {
     const std::string_view address = Unmapped(name.value);
@@ -150,7 +150,7 @@ bool PermitsNamesOf(const X509& authority, const X509& certificate) {
     for (int i = 0; i < sk_GENERAL_SUBTREE_num(subtrees); ++i) {
       const std::optional<Name> name = NameOf(*sk_GENERAL_SUBTREE_value(subtrees, i)->base);
       if (name) names.push_back(*name);
-      // A malformed subtree would exclude nothing.
+      // Fail the check if a constraint is malformed, because it would silently exclude nothing.
       const bool malformed =
           name && (name->kind == GEN_IPADD ? name->value.size() != 8 && name->value.size() != 32
                                            : name->value.ends_with('.'));

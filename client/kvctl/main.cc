@@ -17,7 +17,7 @@ namespace {
 
 int FailBadly(const absl::Status& status) { return Fail(kError, Text(status)); }
 
-// __complete is not in the table, because the words after it are an incomplete command line.
+// Runs `kvctl __complete`. It bypasses Parse, because `words` is an incomplete command line.
 int ShowCandidates(const std::vector<std::string>& words) {
   setenv("GRPC_VERBOSITY", "NONE", 1);
   for (const Candidate& candidate : Complete(Root(), GlobalFlags(), words, LookUpNames)) {
@@ -42,8 +42,7 @@ int Run(std::vector<std::string> words) {
     const absl::Status status = AddKvctlVariables(*arguments, Warn);
     if (!status.ok()) return FailBadly(status);
   }
-  // gRPC reads this once, at the first connection. Its own log is off by default, because every
-  // failure reaches the user through a status.
+  // Silence gRPC's log unless --debug is set. This must happen before the first connection.
   setenv("GRPC_VERBOSITY", arguments->debug ? "DEBUG" : "NONE", 0);
   const Outcome outcome = arguments->command->run(*arguments);
   return outcome.ok() ? *outcome : Fail(outcome.status());

@@ -13,20 +13,20 @@ class Message;
 
 namespace kv {
 
-// Counts the fields and list elements of a message, including nested ones, until there are more
-// than `enough`. Returns nullopt if the bytes are malformed. The parser must not see them then,
-// because it may build all objects before it notices.
+// Counts the fields and list elements of a message, including nested ones, and stops above
+// `enough`. Returns nullopt for malformed bytes. Do not parse such bytes, because protobuf may
+// allocate all objects before it finds the error.
 std::optional<size_t> CountFields(std::string_view bytes, const google::protobuf::Descriptor& type,
                                   size_t enough, int depth = 0);
 
-// Whether the bytes may have more than `most` fields. Reads them only if they are long enough for
-// that, and then also returns true if they are malformed.
+// Whether the message has more than `most` fields or is malformed. If bytes.size() <= most, it
+// returns false without looking at the bytes.
 bool HasMoreFields(std::string_view bytes, const google::protobuf::Descriptor& type, size_t most);
 
 // Fields per operation of a transaction: enough for a comparison and a range in each branch.
 inline constexpr size_t kFieldsPerTxnOp = 40;
-// The limit for a message between members. The largest one, which answers a forwarded batch, has
-// about three quarters as many fields.
+// The maximum number of fields in a peer message. The largest valid message, the response to a
+// forwarded batch, reaches about 75% of this limit.
 inline constexpr size_t kPeerFieldsMax = 250'000;
 // Returns false if the bytes are malformed, or have more than kPeerFieldsMax fields.
 bool ParseFromPeer(std::string_view bytes, google::protobuf::Message& message);

@@ -10,7 +10,7 @@
 
 namespace kv {
 
-// Protocol 1 belongs to the development builds, whose commands had other effects.
+// Protocol 1 is refused: only development builds spoke it, and they applied commands differently.
 inline constexpr uint32_t kProtocolMin = 2;
 inline constexpr uint32_t kProtocolMax = 2;
 

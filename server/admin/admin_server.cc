@@ -30,8 +30,8 @@ bool Excludes(const HttpRequest& request, std::string_view name) {
   return std::any_of(at, end, [name](const auto& entry) { return entry.second == name; });
 }
 
-// The machine's problems, for /readyz?verbose. They do not make the member unready: the
-// probes tell whether clients are served in spite of them.
+// Returns lines for /readyz?verbose about a slow disk or a shortage of file descriptors. They are
+// only informational: the probes alone decide whether the member is ready.
 std::string Remarks() {
   std::string lines;
   if (const std::optional<DiskHang> hang = FindDiskHang()) {
@@ -132,7 +132,7 @@ void AdminServer::AnswerProbes(ProbeKind kind, const HttpRequest& request, HttpR
         std::string lines;
         bool good = true;
         for (const Probes::Answer& answer : answers) {
-          // A process that does not serve yet, or any more, is alive: it has just answered.
+          // /livez succeeds also during startup and shutdown, when the probes are closed.
           const bool ok =
               answer.status.ok() || (kind == ProbeKind::kLive && answer.name == Probes::kClosed);
           good = good && ok;

@@ -23,9 +23,9 @@ namespace kv::api {
 struct AdminOptions {
   std::vector<std::string> urls = {};     // --listen-metrics-urls. Empty if the port is off.
   const tls::Credentials* tls = nullptr;  // Needed for https://. Must outlive the server.
-  size_t connections_max = 256;           // A further connection closes another one.
-  absl::Duration request_timeout = absl::Seconds(5);  // It limits sending and receiving.
-  absl::Duration probe_timeout = absl::Seconds(4);    // Probers usually wait longer.
+  size_t connections_max = 256;           // At the limit, a new connection evicts another.
+  absl::Duration request_timeout = absl::Seconds(5);  // For reading a request or a response.
+  absl::Duration probe_timeout = absl::Seconds(4);    // Below the usual timeout of probers.
   // The functions below are optional, and run on any thread.
   //
   // Whether the process waits for other founders, a leader or an operator. /startupz then succeeds,
@@ -46,13 +46,13 @@ class AdminServer {
   absl::Status Start();
   void Stop();
 
-  // The same routes for the client port, also if there is no admin port. They run on a thread of
-  // their own, because /metrics takes milliseconds and may wait for the disk.
+  // Returns the admin routes for use on the client port, even if the admin port is off. They run on
+  // their own thread, because /metrics takes milliseconds and may wait for the disk.
   HttpRoutes RoutesForClientPort();
 
   // Thread-safe. /startupz succeeds from now on: the storage is open and the ports listen.
   void SetStarted() { started_ = true; }
-  Probes& probes() { return probes_; }  // The services open and close them.
+  Probes& probes() { return probes_; }
 
   int port() const { return server_.port(); }  // The port of the first URL.
 

@@ -47,7 +47,7 @@ Buckets Doubling(double first, int count) {
 // The same buckets as in etcd, so that its dashboards work.
 Buckets DiskBuckets() { return Doubling(0.001, 14); }
 Buckets RoundTripBuckets() { return Doubling(0.0001, 16); }
-// etcd's buckets begin at 5 ms, which is more than most requests take here.
+// Buckets from 0.1 ms. etcd's begin at 5 ms, which is longer than most of kvd's requests take.
 Buckets RpcBuckets() {
   return {.0001, .00025, .0005, .001, .0025, .005, .01, .025, .05, .1, .25, .5, 1, 2.5, 5, 10};
 }
@@ -64,7 +64,7 @@ constexpr std::array<std::string_view, 17> kCodes = {
     "Aborted",  "OutOfRange",     "Unimplemented",    "Internal",          "Unavailable",
     "DataLoss", "Unauthenticated"};
 
-// The errors that count as refusals, with the label `reason`.
+// The errors that kvd_requests_refused_total counts, each with its `reason` label.
 constexpr auto kRefusals = std::to_array<std::pair<EtcdError, const char*>>({
     {Error::kNoLeader, "no_leader"},
     {Error::kNoSpace, "no_space"},
@@ -282,7 +282,6 @@ void AddClients(const HttpCounts& port, const RefusalCounts& refusals, MetricsPa
   }
 }
 
-// The connections to a peer.
 struct PeerConnection {
   bool active = false;
   uint64_t lost = 0;  // How often the connection was lost.
@@ -473,7 +472,7 @@ class Metrics::CountedRpc final : public RpcMetrics {
         started_(state->rpc_started.Add(labels_)),
         received_(state->rpc_received.Add(labels_)),
         sent_(state->rpc_sent.Add(labels_)) {
-    // Dashboards subtract and divide by these series, and show nothing while they are missing.
+    // Create both series at 0 now, because dashboards show nothing while a series is missing.
     HandledWith(absl::StatusCode::kOk);
     HandledWith(absl::StatusCode::kUnavailable);
   }
@@ -597,7 +596,7 @@ void Metrics::PeerSendFailed(MemberId to) { state_->peer_send_failed.Of(to).Incr
 void Metrics::PeerReceiveFailed(MemberId from) { state_->peer_receive_failed.Of(from).Increment(); }
 
 void Metrics::PeerConnected(MemberId peer, bool connected) {
-  // rate() misses the first failures unless their counter was 0 before.
+  // Create the counters at 0, or Prometheus' rate() would miss the first failures.
   state_->peer_send_failed.Of(peer);
   state_->peer_receive_failed.Of(peer);
   MutexLock lock(state_->connections_mutex);

@@ -81,10 +81,10 @@ class Metrics {
   void PeerConnected(MemberId peer, bool connected);  // Call it at each change.
 
   void SetCertificateExpiry(const std::string& port, absl::Duration left);
-  // Like Watch, but also for a process that does not serve clients.
+  // Sets the function that each scrape calls for the disk health, even before the member serves.
   void WatchDisk(std::function<kvd::v1::DiskHealth()> read);
 
-  // The durations of the calls are recorded only if the method is `timed`.
+  // Returns the counters of one RPC method. They record latencies only if `timed` is true.
   RpcMetrics* ForRpc(std::string_view service, std::string_view method, RpcType type, bool timed);
 
   // Sets the function that each scrape calls. An empty one removes it. The previous function is not

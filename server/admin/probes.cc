@@ -43,7 +43,7 @@ void Probes::Ask(ProbeKind kind, const std::function<bool(std::string_view)>& wa
     MutexLock lock(mutex_);
     ++rounds_;
     if (!open_) closed = reason_;
-    round->answers.reserve(set_.size());  // Probes keep pointers to their answers.
+    round->answers.reserve(set_.size());  // Keeps the `answer` pointers below valid.
     for (const auto& [probe_kind, probe] : set_) {
       if (probe_kind != kind || !wanted(probe.name)) continue;
       ++round->open;

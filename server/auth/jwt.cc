@@ -133,8 +133,8 @@ absl::StatusOr<tls::Owned<EVP_PKEY>> ReadJwtKey(const std::string& path, const s
   return key;
 }
 
-// OpenSSL encodes an ECDSA signature in DER. A token has its two numbers side by side, each of
-// `size` bytes (RFC 7518 §3.4).
+// Converts an ECDSA signature from OpenSSL's DER to the JWT format: r || s, each of `size` bytes
+// (RFC 7518 §3.4).
 std::string EcdsaFromDer(std::string_view der, size_t size) {
   const unsigned char* from = AsBytes(der);
   const auto pair = Own<ECDSA_SIG_free>(d2i_ECDSA_SIG(nullptr, &from, std::ssize(der)));
@@ -276,7 +276,7 @@ bool JwtKeys::Verify(std::string_view token) const {
     return header["alg"] == key->method &&
            key->Verify(token.substr(0, token.rfind('.')), parts->back());
   });
-  ERR_clear_error();  // TLS on this thread would mistake OpenSSL's queued errors for its own.
+  ERR_clear_error();  // Otherwise the next TLS call on this thread would see stale errors.
   return valid;
 }
 

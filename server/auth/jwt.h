@@ -39,7 +39,7 @@ class JwtKeys {
 
   // Signs `username`, `revision`, `expires` and `cluster`. Fails without a private key.
   absl::StatusOr<std::string> Sign(const Claims& claims) const;
-  bool Verify(std::string_view token) const;  // Checks only that one of the keys has signed it.
+  bool Verify(std::string_view token) const;  // Checks only the signature, not the claims.
 
  private:
   struct Key;

@@ -84,10 +84,10 @@ void Passwords::Hash(const api::Call& call, std::string password, Done done) {
 
 void Passwords::Verify(const api::Call& call, std::string_view user, std::string password,
                        std::string hash, Done done) {
-  // etcd 3.4 accepted longer passwords, which bcrypt truncated. As in etcd, they still work.
+  // Truncate as bcrypt does, so that longer passwords set under etcd 3.4 still work, as in etcd.
   password = password.substr(0, kPasswordBytesMax);
   if (!CheckPassword(password).ok()) return std::move(done)(WrongPassword());
-  if (hash.empty()) hash = NewSalt(cost_, sources_.secret());  // No hash equals a bare salt.
+  if (hash.empty()) hash = NewSalt(cost_, sources_.secret());  // Takes as long, but never matches.
   Add(call.connection, {std::move(password), std::move(hash), call.client_waits, std::move(done),
                         std::hash<std::string_view>()(user)});
 }
@@ -103,7 +103,7 @@ void Passwords::Add(const ConnectionId& client, Job job) {
     const MutexLock lock(mutex_);
     const size_t of_address = queue_.SizeOf(client.address);
     const size_t of_connection = queue_.SizeOf(client);
-    // The limits keep one client from trying a password for many users at once.
+    // Use the cache only if the client has few jobs queued, so it cannot test many users at once.
     const bool shortcut = job.user && !closed_.contains(*job.user) && of_connection == 0 &&
                           of_address < kJobsForShortcutMax;
     if (of_connection >= kJobsOfConnectionMax || of_address >= kJobsOfAddressMax) {
@@ -112,11 +112,11 @@ void Passwords::Add(const ConnectionId& client, Job job) {
       Trust(client.address);
     } else {
       if (shortcut) {
-        job.client_waits = {};  // The delay reveals the miss, so hash even if the client leaves.
+        job.client_waits = {};  // Hash even if the client leaves: the delay reveals the cache miss.
         job.closed_shortcut = true;
         closed_.insert(*job.user);
       }
-      // The cost is 0 because the job may need no hash. The penalty counts the real work.
+      // Queue at cost 0, because the job may hit the cache. UpdatePenalty charges for real hashes.
       queue_.Push({.item = std::move(job), .from = client, .cost = 0});
       UpdatePenalty(client.address);
       return threads_->Post([this] { RunNext(); });
@@ -125,7 +125,7 @@ void Passwords::Add(const ConnectionId& client, Job job) {
   std::move(job.done)(std::move(result));
 }
 
-// Waiting jobs of an untrusted address count as work, so a login overtakes bursts of guesses.
+// Penalty = computed hashes + queued jobs (if untrusted). So a login overtakes bursts of guesses.
 void Passwords::UpdatePenalty(uint64_t address) {
   size_t work = trusted_.contains(address) ? 0 : queue_.SizeOf(address);
   if (const auto computed = computed_.find(address); computed != computed_.end()) {

@@ -3,9 +3,9 @@
 // A hash takes about 80 ms, so jobs wait in a FairQueue. The client address that has caused the
 // least work goes first.
 //
-// A password that was right before is recognized at once, by a keyed hash in memory. So a slow
-// answer would reveal a wrong password at once. Therefore, after a miss, that cache is off for the
-// user until bcrypt has finished, and each guess costs the time of a hash.
+// Correct passwords are cached as HMACs, and accepted without bcrypt. An attacker could guess
+// quickly by treating any delay as "wrong". So a cache miss turns the cache off for that user until
+// bcrypt has finished, and each guess costs the time of a hash.
 #pragma once
 
 #include <cstdint>
@@ -43,8 +43,8 @@ class Passwords {
   // are waiting, and CANCELLED if the client has left.
   using Done = absl::AnyInvocable<void(absl::StatusOr<std::string> hash) &&>;
   void Hash(const api::Call& call, std::string password, Done done);
-  // Fails with UNAUTHENTICATED if the password is wrong. An empty `hash` takes just as long, so the
-  // time does not reveal which users exist.
+  // Fails with UNAUTHENTICATED if the password is wrong. For an unknown user, pass an empty `hash`:
+  // it fails just as slowly, so the timing does not reveal which users exist.
   void Verify(const api::Call& call, std::string_view user, std::string password, std::string hash,
               Done done);
 

@@ -14,10 +14,10 @@ namespace kv::auth {
 inline constexpr size_t kSecretBytes = 32;
 
 std::string RandomSecret();
-// The time of day. It moves every few milliseconds, and is cheaper to read than an exact one.
+// Returns the wall-clock time with a resolution of a few milliseconds. Cheaper than absl::Now.
 absl::Time CoarseNow();
 
-// The clock and the secrets of passwords and tokens. The simulation replaces both.
+// The clock and the random source for passwords and tokens. The simulation replaces both.
 struct Sources {
   std::function<absl::Time()> now = CoarseNow;
   std::function<std::string()> secret = RandomSecret;  // Returns kSecretBytes bytes.
@@ -26,7 +26,7 @@ struct Sources {
 // Compares in constant time, so the duration does not reveal where the secrets differ.
 bool SameSecret(std::string_view a, std::string_view b);
 
-// Decodes base64url without padding (RFC 7515 §2). Accepts only one text for the same bytes.
+// Decodes base64url without padding (RFC 7515 §2). Refuses non-canonical encodings.
 std::optional<std::string> DecodeBase64Url(const std::string& text);
 
 }  // namespace kv::auth

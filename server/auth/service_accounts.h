@@ -17,14 +17,14 @@ class ServiceAccounts {
  public:
   explicit ServiceAccounts(std::string audience) : audience_(std::move(audience)) {}
 
-  // Takes the document /openid/v1/jwks. The token of this pod tells the issuer, and the audiences
-  // of the API server.
+  // Installs the keys in `key_set`, the response of /openid/v1/jwks. The expected issuer comes from
+  // `own_token`, this pod's token. Fails if kvd's audience is also the API server's.
   absl::Status SetKeys(const std::string& key_set, std::string_view own_token);
-  // Whether a token with an unknown key has arrived since the last call.
+  // Returns whether Verify has seen a token signed by an unknown key, and resets that flag.
   bool TakeKeyMissed() { return key_missed_.exchange(false); }
 
-  // Checks everything but the current time. The token must expire, and kvd must be its only
-  // audience. Otherwise another receiver could log in to kvd with it, or kvd to that receiver.
+  // Checks signature and claims; the caller checks the times. The token needs an expiry, and kvd as
+  // its only audience, so that it cannot be replayed between kvd and another service.
   bool Verify(std::string_view token, const Claims& claims);
 
  private:

@@ -20,7 +20,7 @@ constexpr size_t kKnownOverhead = 200;
 constexpr size_t kNonceBytes = 16;
 constexpr absl::Duration kKeyLifetime = absl::Hours(1);
 constexpr absl::Duration kIssuerClockAhead = absl::Minutes(1);
-// A service account's token is verified again, because Kubernetes may withdraw its key.
+// How long a verified service account token is cached. Kubernetes may withdraw the signing key.
 constexpr absl::Duration kVerifyAgain = absl::Seconds(10);
 
 bool IsJwt(const std::string& token) { return token.find('.') != std::string::npos; }
@@ -61,7 +61,7 @@ std::optional<std::string> Signature(const Users& users, uint64_t cluster_id,
   return Hmac(users.signing_key.secret, bytes + body);
 }
 
-// The sum changes with every removal. A count would not, because the list has a maximum length.
+// Sums the ids of removed members, to detect a removal. A count would not work: the list is capped.
 uint64_t SumOfRemoved(const raft::Members& members) {
   return std::accumulate(members.removed.begin(), members.removed.end(), uint64_t{0});
 }
@@ -71,12 +71,12 @@ uint64_t SumOfRemoved(const raft::Members& members) {
 std::optional<std::string> Tokens::KeyCommand(absl::Time now) const {
   const std::shared_ptr<const Users> users = parts_.machine->users();
   const raft::Members members = parts_.machine->members();
-  // A leader that has removed itself must not know the next key.
+  // Only a current member creates a key: a leader that has removed itself must not know it.
   if (parts_.jwt != nullptr || !users->enabled || !members.IsMember(parts_.member_id)) {
     return std::nullopt;
   }
   const SigningKey& key = users->signing_key;
-  // A key from the future is replaced too, or one wrong clock could keep it for years.
+  // Keep a key that is still valid. AbsDuration also expires keys that a wrong clock dated ahead.
   if (key.cluster_id == parts_.cluster_id && key.removed_members == SumOfRemoved(members) &&
       absl::AbsDuration(now - absl::FromUnixMillis(key.created)) < kKeyLifetime) {
     return std::nullopt;
@@ -95,7 +95,7 @@ TokenId Tokens::IdOf(const std::string& token) const {
   return {in.U64(), in.U64()};
 }
 
-// Adds at least one period to the TTL, so that a short-lived client causes no extension.
+// Returns the expiry: now + TTL + 1 to 2 periods. The margin spares brief clients an extension.
 absl::Time Tokens::EndAfterUse(absl::Time now) const {
   return absl::UnixEpoch() + absl::Floor(now - absl::UnixEpoch(), period()) + 2 * period() +
          settings_.token_ttl;
@@ -107,7 +107,7 @@ std::string Tokens::IssueOwn(const Principal& principal, absl::Time now) {
   PutU64(body, principal.revision);
   PutU64(body, static_cast<uint64_t>(end));
   body += Hmac(nonce_key_, body + principal.user).substr(0, kNonceBytes) + principal.user;
-  // Without a key, only its record makes the token valid.
+  // Without a signing key the signature is zeros. The token is then valid only as a recorded one.
   const std::string signature =
       Signature(*parts_.machine->users(), parts_.cluster_id, principal.user, body)
           .value_or(std::string(kSecretBytes, '\0'));
@@ -172,7 +172,7 @@ std::optional<Tokens::Known> Tokens::FindRecorded(const std::string& token) {
     return found == ends.end() ? absl::InfinitePast() : absl::FromUnixMillis(found->second);
   };
   absl::Time end;
-  {  // Read `unshared_` first, because a token moves from there into the state.
+  {  // Read `unshared_` before token_ends(), or a token that moves between them could be missed.
     const MutexLock lock(mutex_);
     end = end_in(unshared_);
   }
@@ -180,15 +180,15 @@ std::optional<Tokens::Known> Tokens::FindRecorded(const std::string& token) {
                id};
 }
 
-// The result is not cached, because it becomes invalid when the key is replaced.
+// Accepts a token by its signature alone. Not cached, because the signing key may be replaced.
 Principal Tokens::VerifySignature(const std::string& token, absl::Time now) const {
   std::optional<OwnToken> parts = Split(token);
   if (!parts || parts_.jwt != nullptr || now >= parts->first_end) return Principal::Invalid();
   const std::shared_ptr<const Users> users = parts_.machine->users();
   const std::optional<std::string> signature =
       Signature(*users, parts_.cluster_id, parts->principal.user, parts->body);
-  // A token with a future revision would outlive the next change of the password. The removal of a
-  // member invalidates the key at once, before the leader has replaced it.
+  // Refuse a future revision, because the token would survive the next password change. Also refuse
+  // if a member was removed since the signing key was made, because that member knows the key.
   if (!signature || !SameSecret(parts->signature, *signature) ||
       parts->principal.revision > users->revision ||
       users->signing_key.removed_members != SumOfRemoved(parts_.machine->members())) {
@@ -204,8 +204,8 @@ std::optional<Tokens::Known> Tokens::VerifyJwt(const std::string& token, absl::T
     return Known{{claims->subject, Principal::kByServiceAccount, /*ends_with_token=*/true},
                  std::min(claims->expires, now + kVerifyAgain)};
   }
-  // A restored cluster has the same key, but counts revisions again from those of its backup. A
-  // token of the old cluster would outlive a new password.
+  // Refuse JWTs of another cluster. A restored cluster has the same key but an older auth revision,
+  // so a token of the original cluster would survive a password change.
   if (!claims->cluster.empty() && claims->cluster != ClusterClaim(parts_.cluster_id))
     return std::nullopt;
   if (parts_.jwt != nullptr && claims->revision != 0 && parts_.jwt->Verify(token)) {

@@ -11,7 +11,7 @@
 //   does not reveal these tokens, because the nonce is in no file. They outlive the signing key.
 // - The signature is right: an HMAC-SHA256, with the current signing key, of the user's password
 //   hash and the rest of the token. This serves logins without a quorum. A copy can make such
-//   tokens until the password or the key changes. So no use records or extends them.
+//   tokens until the password or the key changes. So using one never records or extends it.
 //
 // The leader replaces the key every hour and after a member was removed. Disabling auth drops it. A
 // restored cluster has another id, and accepts neither the records nor the key of its backup.
@@ -49,7 +49,7 @@ namespace kv::auth {
 
 class Tokens {
  public:
-  struct Parts {  // All parts must outlive the Tokens.
+  struct Parts {  // Dependencies. They must outlive this object.
     const KvMachine* machine = nullptr;
     uint64_t cluster_id = 0;
     uint64_t member_id = 0;
@@ -59,19 +59,19 @@ class Tokens {
   };
   Tokens(Settings settings, const Parts& parts) : settings_(std::move(settings)), parts_(parts) {}
 
-  // Signing a token may take milliseconds.
+  // Returns a token for `principal`. Signing a JWT may take milliseconds.
   absl::StatusOr<std::string> Issue(const Principal& principal, absl::Time now);
-  // Whether a token from Issue is not in the state yet. The next RecordCommand contains it.
+  // Whether a token from Issue is not replicated yet. If so, the next RecordCommand contains it.
   bool NeedsRecord(const std::string& token) const;
 
   // Returns the token's principal, or Principal::Invalid() if it is forged or expired. Extends a
-  // recorded token. Permissions checks whether the user still has the same password.
+  // recorded token. The class Permissions checks later whether the password has changed.
   Principal Use(const std::string& token, absl::Time now);
   // Returns the auth revision in the token without verifying it, or 0 if the token has none.
   static uint64_t RevisionOf(const std::string& token);
 
-  // Call these several times a second, and propose the command if there is one. It is returned
-  // again until the state shows its effect.
+  // Call both functions several times a second, and propose any returned command to Raft. They keep
+  // returning a command until one has been applied.
   std::optional<std::string> RecordCommand(absl::Time now);     // Records and extends tokens.
   std::optional<std::string> KeyCommand(absl::Time now) const;  // Replaces the key at the leader.
 
@@ -95,7 +95,7 @@ class Tokens {
   const std::string nonce_key_ = parts_.sources.secret();
 
   Mutex mutex_;
-  // Recorded tokens and genuine JWTs, so that each is verified once.
+  // A cache of verified tokens: recorded tokens and JWTs.
   std::unordered_map<std::string, Known> known_ ABSL_GUARDED_BY(mutex_);
   size_t known_bytes_ ABSL_GUARDED_BY(mutex_) = 0;
   TokenEnds unshared_ ABSL_GUARDED_BY(mutex_);  // Records that are not replicated yet.

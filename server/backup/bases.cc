@@ -16,11 +16,11 @@ namespace {
 constexpr int kCheckIntervals = 60;
 constexpr int kHashIntervals = 6;
 constexpr int kBackoffIntervalsMax = 6;
-constexpr int kHashPauseFactor = 100;   // Hashes may take a hundredth of a thread's time.
-constexpr int kVerificationTries = 24;  // Failed attempts repeat this often per verify_interval.
+constexpr int kHashPauseFactor = 100;   // Hashing may use 1/100 of a thread's time.
+constexpr int kVerificationTries = 24;  // A failure is retried after verify_interval / 24.
 constexpr absl::Duration kVerificationMax = absl::Hours(4);
 
-// A cautious estimate of a restore over a network.
+// Estimates the download time during a restore, assuming only 50 MB/s.
 absl::Duration DownloadTime(uint64_t bytes) { return absl::Nanoseconds(20) * bytes; }
 bool ReplayTakesTooLong(const Chain& chain, const BaseManifest& base) {
   absl::Duration replay = absl::Microseconds(20) * (chain.end.index - chain.begin.index);
@@ -34,8 +34,8 @@ absl::Status Failed(std::string_view what, const absl::Status& status) {
   return status.ok() ? status : MakeStatus(status.code(), "{}: {}", what, Message(status));
 }
 
-// A verification runs in another process, so only the text of its error names the damaged object.
-// If it names none, RocksDB has refused the files of the base.
+// Returns the name of the damaged object. It is parsed from `error`, because the verification runs
+// in another process. If `error` names no object, RocksDB rejected `base`, so returns its name.
 std::string Culprit(const Repository& repository, const absl::Status& error, const Base& base) {
   const std::string folder = repository.UrlOf("");
   const size_t at = Message(error).find("the object " + folder);
@@ -96,7 +96,7 @@ bool Bases::NeedsCheck() const {
   return !findings_.complete || findings_.chain_end->index < head_->gap_through;
 }
 
-// Space can run out because a checkpoint keeps replaced files, and a verification makes a copy.
+// The limit is 1/8 of the current spare space. Checkpoints and verifications both use up space.
 std::function<bool()> Bases::CancelIfDiskIsLow() const {
   return [this, least = parts_.options.spare_bytes() / 8] {
     return IsOurTurn() && parts_.options.spare_bytes() > least;
@@ -136,7 +136,7 @@ void Bases::Finish(const absl::Status& status) {
 
 absl::Status Bases::TryWork() {
   const Options& options = parts_.options;
-  // A corrupt state must not replace the good bases.
+  // Do not upload a corrupt state, because it would eventually replace the good bases.
   if (parts_.machine.maintenance().Raised({etcdserverpb::CORRUPT, parts_.replica.id()})) {
     return absl::FailedPreconditionError(
         "this member makes no base while it has the alarm CORRUPT");
@@ -162,7 +162,7 @@ absl::Status Bases::TryWork() {
       if (made.ok() || damaged_ || NeedsCheck()) return made;
     }
   }
-  // A damaged state gives no base and no hash, but a verification does not need the state.
+  // If BeginBase failed, skip the hash but still verify: that does not read the local state.
   if (made.ok() && now >= next_hash_) made = RecordHash();
   if (options.verify_interval == absl::ZeroDuration() ||
       absl::AbsDuration(parts_.Now() - findings().verified) < options.verify_interval) {
@@ -208,7 +208,7 @@ absl::StatusOr<Inventory> Bases::Check(const Repository& repository, bool scrubs
   const auto chains = FindChains(inventory.bases, inventory.segments, head.last);
   const Chain chain = chains.empty() ? Chain() : chains.back();
   if (head.promised == 0 && !chains.empty()) head.promised = chains.front().begin.index;
-  // The states before an expired base may be deleted at any time, so they do not count.
+  // Advance `first` to the newest expired base, because older states may be deleted at any time.
   Point first = chain.begin;
   for (const Base& base : inventory.bases) {
     if (parts_.Now() - base.created < parts_.options.retention) continue;
@@ -248,9 +248,9 @@ std::string Bases::WhyNewBase(const Repository& repository, const Inventory& inv
   if (inventory.newest.key_id != repository.keys().id()) return "the key has changed";
   if (ReplayTakesTooLong(chain, inventory.newest)) return "a restore would replay too many changes";
   const absl::Duration age = absl::AbsDuration(parts_.Now() - newest.created);
-  // The store may move old objects to cold storage.
+  // Renew even an unchanged base, because the store may move old objects to cold storage.
   if (age >= parts_.options.retention) return "the newest one is older than the retention";
-  // Otherwise an idle cluster makes bases only until the older states have expired.
+  // Renew an old base, unless the cluster is idle and no older state is left to expire.
   const bool is_old = age >= BaseInterval(parts_.options.retention);
   const bool is_only_state = std::ranges::all_of(bases, [&](const Base& base) {
     const bool stays =
@@ -265,7 +265,7 @@ std::string Bases::WhyNewBase(const Repository& repository, const Inventory& inv
 absl::Status Bases::BeginBase(const Repository& repository, std::vector<Base> usable) {
   const std::string path = CheckpointPath(parts_);
   upload_wanted_ = CancelIfDiskIsLow();
-  // A checkpoint flushes the state. On a full disk, that would make the member exit.
+  // Check the space first: Checkpoint flushes, and a flush to a full disk exits the process.
   if (!upload_wanted_()) return NoSpaceError();
   upload_begun_ = parts_.runtime.Uptime();
   RETURN_IF_ERROR(RemoveDirectory(parts_.env, path));
@@ -303,7 +303,7 @@ absl::Status Bases::ContinueBase() {
   if (verification_.ok()) next_verification_ = {};  // The base may begin a new chain.
   newest_ = upload_->base();
   newest_since_ = parts_.runtime.Uptime();
-  // The next round is for the verification, even if another base is due by then.
+  // Postpone the next check, so that another base cannot delay a verification that is due.
   next_check_ = std::max(next_check_, newest_since_ + parts_.options.interval);
   upload_.reset();
   ASSIGN_OR_RETURN(const Repository repository, OpenRepository());
@@ -331,7 +331,7 @@ absl::Status Bases::Verify(const Repository& repository) {
         "the disk has no room for a second copy of the data; enlarge it, or run \"kvctl backup "
         "verify\" regularly on another machine");
   }
-  // No base is made during a verification. So a gap or the time limit cancels the verification.
+  // A verification blocks new bases. So cancel it if the backup gets a gap, or if it runs too long.
   const auto wanted = [&, may_continue = CancelIfDiskIsLow()] {
     return may_continue() && !NeedsCheck() && parts_.runtime.Uptime() - begun < kVerificationMax;
   };
@@ -339,7 +339,7 @@ absl::Status Bases::Verify(const Repository& repository) {
   absl::Status status = parts_.options.verify(repository.cluster_id(), path, wanted);
   RemoveDirectory(parts_.env, path).IgnoreError();
   next_check_ = begun;
-  if (!status.ok() && NeedsCheck()) {  // A gap or the end of the turn may be the cause.
+  if (!status.ok() && NeedsCheck()) {  // Retry: a gap or an uploader change may be the cause.
     next_verification_ = begun;
     return absl::OkStatus();
   }

@@ -1,8 +1,8 @@
-// The slow work of the member that uploads: it checks the chains, makes bases, deletes expired
+// Slow backup maintenance on the uploading member: makes bases (full snapshots), deletes expired
 // objects, records hashes of the state, and verifies the backup.
 //
-// It has a sequence of its own, so that log entries are uploaded meanwhile. It decides by what the
-// store lists, and so repairs a backup whose objects somebody has deleted. Thread-safe.
+// It has its own loop, so it does not delay the upload of log entries. It lists the store to find
+// gaps, and so repairs a backup that has lost objects. Thread-safe.
 #pragma once
 
 #include <functional>
@@ -21,18 +21,18 @@ namespace kv::backup {
 
 class Bases {
  public:
-  // Calls `changed` on its sequence when there are new findings for the head.
+  // Calls `changed` on the loop of Bases when findings() has new values for BackupHead.
   Bases(const Parts& parts, std::function<void()> changed);
   void Close();  // Waits until the running task has finished.
 
-  // Call it after each round of the Uploader, with the head if it is this member's turn. Begins the
-  // work that is due. Without a head, it stops its work and forgets its findings.
+  // Call it after each upload round. If this member is the uploader, pass the backup's `head`
+  // object to start the work that is due. Pass nullopt to cancel the work and clear findings().
   void Follow(const std::optional<BackupHead>& head, uint64_t timeline = 0);
 
   struct Findings {
     std::optional<Point> chain_end;  // The end of the newest chain. Not set before the first check.
-    bool complete = false;           // Whether the newest chain reached the head.
-    EntryClaim suspect;  // An entry of another history, or else the newest entry that was read.
+    bool complete = false;           // Whether the newest chain reaches BackupHead::last.
+    EntryClaim suspect;  // A stored entry that conflicts with the local history, else the newest.
     // The Uploader copies the next five fields into BackupHead.
     Point first;
     Index promised = 0;
@@ -47,7 +47,7 @@ class Bases {
   bool IsOurTurn() const;
   bool NeedsCheck() const;
   void Report(const std::function<void(Findings&)>& change);
-  // The returned function yields false once the member stops, its turn ends, or disk space is low.
+  // Returns a predicate that turns false when this member stops uploading or disk space gets low.
   std::function<bool()> CancelIfDiskIsLow() const;
 
   // These functions run on the loop.
@@ -76,7 +76,7 @@ class Bases {
   std::vector<std::string> logged_damage_;
   Base newest_;  // The newest usable base. This member first saw it at newest_since_.
   absl::Duration newest_since_;
-  std::string checked_key_;    // The id of the key at the last check.
+  std::string checked_key_;    // The id of the encryption key at the last Check.
   absl::Status expired_;       // The result of the last DeleteExpired.
   absl::Status verification_;  // The result of the last verification.
   bool damaged_ = false;       // If true, the next base must upload all its files again.
@@ -91,7 +91,7 @@ class Bases {
   Findings findings_ ABSL_GUARDED_BY(mutex_);
   bool closed_ ABSL_GUARDED_BY(mutex_) = false;
   bool working_ ABSL_GUARDED_BY(mutex_) = false;
-  bool interrupted_ ABSL_GUARDED_BY(mutex_) = false;  // The turn has ended since the work began.
+  bool interrupted_ ABSL_GUARDED_BY(mutex_) = false;  // Follow or Close has cancelled the work.
   const std::unique_ptr<Loop> loop_;
 };
 

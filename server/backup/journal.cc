@@ -70,7 +70,8 @@ Journal::Chunk* Journal::FindAfter(Index index) {
   return chunk == chunks_.end() ? nullptr : &*chunk;
 }
 
-// Without disk space for the file, the chunk stays in memory, where the limit of Close applies.
+// Moves the chunk that ends at index `last` from memory to a file. If the disk has no room, the
+// chunk stays in memory and counts towards kUnwrittenBytesMax.
 void Journal::WriteFile(Index last) {
   const uint64_t spare = parts_.options.spare_bytes();
   std::shared_ptr<const std::string> bytes;
@@ -81,7 +82,7 @@ void Journal::WriteFile(Index last) {
     bytes = chunk->bytes;
     const uint64_t limit =
         std::min(parts_.options.journal_bytes_max, (spare + file_bytes_) / kShareOfSpareBytes);
-    // After a gap, entries are useless until there is a new base. So drop all older chunks at once.
+    // At the limit, drop all older chunks: dropping one leaves a gap that makes the rest useless.
     if (file_bytes_ > 0 && file_bytes_ + bytes->size() > limit) {
       MARK("backup.journal_overflows");
       Drop(last - 1);

@@ -1,4 +1,4 @@
-// The entries that this member has applied, with their results, until the backup has them.
+// Buffers applied log entries, with their revisions and digests, until they are uploaded.
 //
 // The Raft log cannot keep them, because it must not wait for an unreachable store. The newest
 // entries are in memory, and older ones in files that are never synced. If the files reach their
@@ -21,7 +21,7 @@ class Journal {
  public:
   explicit Journal(const Parts& parts);
 
-  // The apply loop calls this function.
+  // Adds `entries`, which were applied to the state `before`. Called on the apply loop.
   void Append(const AppliedState& before, std::span<const AppliedEntry> entries);
 
   struct Entries {

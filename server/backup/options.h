@@ -19,9 +19,9 @@ struct Options {
   // --backup-url and --backup-key-file, for the commands that a recovery plan prints.
   std::string url;
   std::string key_file;
-  std::function<absl::StatusOr<Keyring>()> read_keys;  // The keys are read again in each round.
+  std::function<absl::StatusOr<Keyring>()> read_keys;  // Called in each upload round.
   std::function<absl::Time()> now;                     // The wall clock, which may jump.
-  // How much more the data directory may hold before the member must refuse writes. May block.
+  // Returns how many bytes the data directory may grow before writes are refused. May block.
   std::function<uint64_t()> spare_bytes;
   // Restores the backup's newest state in `directory`, verifies it, and records that in the backup.
   // Blocks, but gives up soon after `wanted` returns false. DataLoss means a damaged backup.

@@ -11,11 +11,11 @@
 namespace kv::backup {
 namespace {
 
-// A verification runs beside a member, within its memory limit.
+// The buffers are small, because a verification shares the memory limit of a running member.
 constexpr size_t kReplayBufferBytes = size_t{16} << 20;
 constexpr size_t kReplayBatchEntries = 1024;
 
-// Refuses to raise the cluster version above `newest`, because the state machine would then exit.
+// Fails if `entry` raises the cluster version above `newest`. Applying it would exit the process.
 absl::Status CheckRaise(const LoggedEntry& entry, uint32_t newest) {
   if (entry.kind != EntryKind::kCommand) return absl::OkStatus();
   const std::optional<CommandView> command = ReadCommand(entry.data);
@@ -28,13 +28,13 @@ absl::Status CheckRaise(const LoggedEntry& entry, uint32_t newest) {
 
 }  // namespace
 
-// Gives each applied revision the time of its log entry.
+// Passes the events of each applied revision to `visit`, with the time of their log entry.
 struct Replay::Changes final : ApplyListener {
   bool WantsEvents() const override { return true; }
   void OnApplied(AppliedRevisions applied) override {
     for (const RevisionEvents& events : applied.events) {
       const auto point = std::ranges::lower_bound(points, events.revision, {}, &Point::revision);
-      // If no entry has recorded this revision, the check of the digest fails later.
+      // Skip a revision that is not in `points`. ApplySegment then reports a digest mismatch.
       if (status.ok() && point != points.end()) status = visit(events, point->time);
     }
   }
@@ -59,7 +59,7 @@ absl::StatusOr<std::unique_ptr<Replay>> Replay::Run(Planner& planner,
     std::unique_ptr<Replay> replay(new Replay(planner, options, *std::move(plan)));
     absl::Status made = replay->Make();
     if (made.ok()) return replay;
-    if (options.verify && NeedsOtherKey(made)) return made;  // The key may have changed.
+    if (options.verify && NeedsOtherKey(made)) return made;  // The key may have been rotated.
     if (planner.damage().size() == damaged) return made;
   }
 }
@@ -201,7 +201,7 @@ absl::Status Replay::CompareHash(uint32_t recorded, const std::string& object) {
                   view.revision(), hash, recorded));
 }
 
-// A hash covers a large value only through its stored checksum. A read compares the two.
+// Reads every value to verify its checksum. HashState covers only the checksums of large values.
 absl::Status Replay::ReadValues() {
   constexpr uint64_t kKeysPerReport = 1024;
   const View view = machine_->Latest();

@@ -46,7 +46,7 @@ class Replay {
   KvMachine& machine() { return *machine_; }
   // The revision at which a recorded hash was last compared.
   Revision hashed_revision() const { return hashed_revision_; }
-  // Records in the backup that this replay has verified it.
+  // Writes a Verification object to the backup, which marks the replayed range as verified.
   absl::Status RecordVerification(absl::Time now) const;
 
  private:
@@ -67,7 +67,7 @@ class Replay {
   Plan plan_;
   std::shared_ptr<Changes> changes_;  // Null until Continue is called.
   Revision hashed_revision_ = 0;
-  std::deque<absl::AnyInvocable<void() &&>> work_;  // The steps of the machine's compactions.
+  std::deque<absl::AnyInvocable<void() &&>> work_;  // Pending compaction steps of machine_.
   std::unique_ptr<KvMachine> machine_;
 };
 

@@ -10,8 +10,8 @@
 namespace kv::backup {
 namespace {
 
-// The head may be missing or old, so the names of the objects count too. Nothing here needs to be
-// authentic, because it can only raise the revision.
+// Raises `highest` to the last revision in the backup. Also reads the object names, because the
+// `head` object may be missing or old. Nothing is authenticated: too high a revision is safe.
 absl::Status RaiseToEndOf(const Repository& repository, Revision& highest) {
   ASSIGN_OR_RETURN(const Repository::FoundHead found, repository.ReadHead());
   const Point last = found.head ? found.head->last : Point();
@@ -31,7 +31,7 @@ absl::Status BeginAboveClusters(ObjectStore& store, RestoreOptions& options) {
   for (const uint64_t id : clusters.value_or(std::vector<uint64_t>())) {
     status.Update(RaiseToEndOf({&store, id, Keyring()}, options.above));
   }
-  // The cap keeps a forged name from stopping a restore.
+  // Cap the revision, so that a forged object name with a huge revision cannot fail the restore.
   options.above = std::min(options.above, kRevisionMax / 2);
   if (status.ok()) return status;
   return MakeStatus(status.code(),

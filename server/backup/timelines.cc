@@ -37,8 +37,8 @@ absl::StatusOr<TimelineEnd> ReadTimelineEnd(const Parts& parts, const Repository
   TimelineEnd end;
   ASSIGN_OR_RETURN(end.found, repository.ReadHead());
   const BackupHead head = end.found.head.value_or(BackupHead());
-  // If nothing is authentic, or the newest objects need an unknown key, a copy of the cluster may
-  // use the folder. Even an unauthenticated head is then reason enough to avoid this timeline.
+  // Start with the claim of the `head` object, even if it is not authenticated. It may come from a
+  // copy of the cluster that uses another key, and this member must then avoid the timeline.
   const EntryClaim of_head{head.last.index, 0, head.digest, head.landmark};
   end.claim = of_head;
   EntryClaim base;

@@ -9,7 +9,7 @@
 
 namespace kv::backup {
 
-// Where a timeline ends: at its head if that is authentic, otherwise at its last authentic object.
+// The end of a timeline. It comes from `head` if that is authentic, else from the other objects.
 struct TimelineEnd {
   Repository::FoundHead found;
   Point last = {};      // The index is 0 if nothing is authentic.

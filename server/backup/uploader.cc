@@ -15,7 +15,7 @@
 namespace kv::backup {
 namespace {
 
-// A follower takes over when an update of the head is overdue by this many intervals.
+// A follower starts to upload if the `head` object is overdue by 3 * --backup-interval.
 constexpr int kTakeOverIntervals = 3;
 constexpr int kListTimelinesIntervals = 6;
 constexpr absl::Duration kQuorumTimeout = absl::Seconds(5);
@@ -27,7 +27,7 @@ bool IsRestorable(const AppliedState& state, const BackupHead& head) {
   return state.applied.index == head.restorable.index && state.digest == head.digest;
 }
 
-// An entry that changes no key, such as that of an election, keeps the time of the last heartbeat.
+// Sets head.last to `to`. If the revision is unchanged, head.last.time does not move backwards.
 void SetLastPoint(BackupHead& head, Point to, uint64_t digest) {
   if (to.revision == head.last.revision) to.time = std::max(to.time, head.last.time);
   head.last = to;
@@ -71,11 +71,11 @@ void Uploader::Round() {
   const absl::Status status = TryRound();
   const absl::Duration now = parts_.runtime.Uptime();
   if (!status.ok()) {
-    waiting_since_ = now;  // After an outage of the store, the leader goes first.
+    waiting_since_ = now;  // Delay a takeover, so the leader uploads first after an outage.
     if (!absl::IsCancelled(status) && error_limit_.Allow(now))
       spdlog::warn("backup: {}", Message(status));
   }
-  // Bases works even after a failed upload, because its retention frees space in a full store.
+  // Run bases_ even after a failed upload: it deletes expired objects, which frees a full store.
   bases_.Follow(uploads_ ? std::optional(head_) : std::nullopt, TimelineId());
   const bool complete = IsRestorable(parts_.machine.applied_state(), stored_);
   const MutexLock lock(mutex_);
@@ -85,8 +85,8 @@ void Uploader::Round() {
                 other_timelines_};
 }
 
-// An idle cluster may have no command with a time. The leader then proposes one without an effect:
-// it raises the cluster version to at least 0.
+// If no applied command has a timestamp yet, as in an idle cluster, the leader proposes a no-op to
+// get one. The no-op is a CLUSTER_VERSION command for version 0.
 void Uploader::ProposeTimestamp() {
   if (!parts_.replica.leading() || parts_.machine.applied_state().time_ms != 0) return;
   parts_.replica.Propose(EncodeCommand(kvd::internal::CLUSTER_VERSION, ""), kQuorumTimeout,
@@ -95,8 +95,8 @@ void Uploader::ProposeTimestamp() {
                          });
 }
 
-// A damaged member keeps uploading unless a healthy leader can repair it. Its entries do not come
-// from the damaged files, and the backup may soon be the only copy.
+// Returns true if this member must not upload: its state is untrusted, or a leader can repair it.
+// Other damaged members keep uploading, because the backup may soon be the only copy.
 bool Uploader::StepsAside() const {
   const std::optional<raft::RepairOffer> offer = parts_.replica.Status().core.repair;
   return !parts_.machine.IsTrusted() || (offer && offer != raft::RepairOffer::kNone);
@@ -109,7 +109,7 @@ absl::Status Uploader::TryRound() {
     return absl::OkStatus();
   }
   if (head_.last.index == 0 || parts_.runtime.Uptime() >= next_choice_) {
-    // A member that knows its timeline uploads even if it cannot read the other timelines.
+    // Ignore the error if this member already knows its timeline, so that it keeps uploading.
     if (absl::Status chosen = ChooseTimeline(); !chosen.ok() && head_.last.index == 0)
       return chosen;
   }
@@ -124,13 +124,13 @@ absl::Status Uploader::TryRound() {
                       "--backup-key-file, or use a new --backup-url",
                       repository.UrlOf(""));
   }
-  // The member's own head may be ahead of its state, because the journal gets the entries first.
+  // Accept an end that equals head_. Lineage may lack it, because the journal gets entries first.
   const bool is_known = end.claim.index == head_.last.index && end.claim.digest == head_.digest;
   if (is_known || (end.last.index == 0 && head_.last.index != 0 && !end.locked))
     end.match = Lineage::Match::kSame;
-  // After a fork, a member joins a timeline only if the lineage proves a match. Objects with an
-  // unknown key may hide a fork. Otherwise no proof is required, because a head of 0.1.0 has none,
-  // and a cluster that gets its first key cannot authenticate any older object.
+  // If the history may have forked, join this timeline only if Lineage proves a match. Objects with
+  // an unknown key may hide a fork. Otherwise require no proof: a `head` written by kvd 0.1.0 has
+  // none, and a cluster that has just enabled encryption cannot authenticate its older objects.
   const bool may_be_foreign =
       !other_timelines_.empty() || (end.locked && (end.last.index != 0 || !end.found.head));
   if (end.match == Lineage::Match::kUnknown && head_.last.index == 0 && may_be_foreign) {
@@ -142,14 +142,14 @@ absl::Status Uploader::TryRound() {
     waiting_since_ = parts_.runtime.Uptime();
     return absl::OkStatus();
   }
-  // A copy of the cluster may have written objects at the same time as this one.
+  // Also check the entry that bases_ has read: a copy of the cluster may write to the same folder.
   ASSIGN_OR_RETURN(const Lineage lineage, Lineage::Read(parts_.machine.Latest()));
   const EntryClaim suspect = bases_.findings().suspect;
   RETURN_IF_ERROR(IsOwnHistory(repository, suspect, lineage.Compare(suspect)).status());
   LearnHead(end);
   RETURN_IF_ERROR(FillGap(repository));
   journal_.DropThrough(head_.last.index);
-  // A follower does not replace a head that it cannot authenticate. It may only lack a new key.
+  // Only the leader overwrites an unauthenticated `head`. A follower may just lack a new key.
   uploads_ = IsOurTurn() && (authentic_.ok() || parts_.replica.leading());
   return uploads_ ? Upload(repository) : absl::OkStatus();
 }
@@ -169,7 +169,7 @@ absl::Status Uploader::ChooseTimeline() {
     timeline_ = std::max(timeline_, found.all.back());
   }
   other_timelines_.clear();
-  // Anybody can forge a timeline with an unknown key, so it counts only below the current number.
+  // Ignore later timelines that need an unknown key, because anybody can forge them.
   std::ranges::copy_if(found.locked, std::back_inserter(found.all),
                        [this](uint64_t number) { return number < timeline_; });
   for (const uint64_t number : found.all) {
@@ -194,8 +194,9 @@ absl::StatusOr<bool> Uploader::IsOwnHistory(const Repository& repository, const 
   return match != Lineage::Match::kNotAppliedYet;
 }
 
-// The leader first commits a landmark. That proves that it has all entries that its cluster has
-// uploaded. It also keeps the new timeline from being a prefix of the other history.
+// Stops uploading and returns an error. The leader also commits a LandmarkCommand, and then forks a
+// new timeline. The commit proves that the leader has all entries that its cluster has uploaded,
+// and keeps the new timeline from being a prefix of the other history.
 absl::Status Uploader::LeaveTimeline(const Repository& repository,
                                      std::optional<EntryClaim> claim) {
   uploads_ = false;
@@ -241,7 +242,7 @@ void Uploader::LearnHead(const TimelineEnd& end) {
     head_ = read;
     return;
   }
-  // The stored head went back: a write arrived late, or the store lost objects. Check the chain.
+  // The stored `head` went backwards (a late write, or lost objects). Make bases_ check again.
   if (!believes) {
     spdlog::warn("backup: {}; check that the store is intact and mounted",
                  Message(found.authentic));
@@ -256,7 +257,7 @@ bool Uploader::HeartbeatIsDue() const {
 }
 
 bool Uploader::IsOurTurn() {
-  // An uploader's head may be ahead of its state, because the journal gets the entries first.
+  // The current uploader skips the lag check below: its journal may be ahead of its applied index.
   if (uploads_ && stored_.uploader == parts_.replica.id()) return true;
   const Index applied = parts_.machine.applied().index;
   const absl::Duration now = parts_.runtime.Uptime();
@@ -275,7 +276,8 @@ bool Uploader::IsOurTurn() {
   return true;
 }
 
-// An uploader that was restarted may lack entries that this member still has.
+// Uploads the entries of the backup's gap, if this member's journal has them. A gap arises when the
+// uploading member restarts and loses its own journal.
 absl::Status Uploader::FillGap(const Repository& repository) {
   filled_through_ = std::max(filled_through_, head_.gap_after);
   while (head_.gap_after != 0 && filled_through_ < head_.gap_through) {
@@ -290,12 +292,12 @@ absl::Status Uploader::FillGap(const Repository& repository) {
 }
 
 absl::Status Uploader::Upload(const Repository& repository) {
-  // The journal gets each entry first, so it is never behind this state.
+  // Upload through the applied index. The journal gets each entry before that index advances.
   const AppliedState applied = parts_.machine.applied_state();
   const Point state = parts_.PointOf(applied);
-  // No restore needs the entries before the first base, and they may have no time.
+  // A new backup starts at `state`. No restore needs earlier entries, which may lack timestamps.
   if (head_.last.index == 0) RETURN_IF_ERROR(MoveHead(repository, state, applied.digest));
-  // The head is written at least once a period, so that the other members see the progress.
+  // Stop after one RoundPeriod and write `head`, so that other members see the progress.
   const absl::Duration until = parts_.runtime.Uptime() + RoundPeriod(parts_.options);
   while (head_.last.index < state.index) {
     const std::optional<Journal::Entries> entries = journal_.ReadAfter(head_.last.index);
@@ -310,12 +312,13 @@ absl::Status Uploader::Upload(const Repository& repository) {
   if (head_.last.index <= state.index) RETURN_IF_ERROR(MoveHead(repository, state, applied.digest));
   RETURN_IF_ERROR(WriteHead(repository));
   if (!HeartbeatIsDue()) return absl::OkStatus();
-  // Only a quorum knows that the cluster is idle. This member may be cut off.
+  // Advance the time in `head` if the cluster is idle. Confirm that with a linearizable read,
+  // because this member may be partitioned.
   parts_.replica.Read(kQuorumTimeout, [this, state, now = parts_.Now()](const ReadResult& result) {
     if (result.error != ReplicaError::kNone && !MUTANT("backup.idle_without_quorum")) return;
     loop_->Post([this, state, now] {
       if (head_.last.index != state.index || parts_.machine.applied().index != state.index) return;
-      if (!HeartbeatIsDue()) return;  // An earlier read has already caused a heartbeat.
+      if (!HeartbeatIsDue()) return;  // An earlier read has already updated the time.
       head_.last.time = now;
       Round();
     });
@@ -323,7 +326,8 @@ absl::Status Uploader::Upload(const Repository& repository) {
   return absl::OkStatus();
 }
 
-// If the head ends at `to`, compares the digests. If `to` is later, moves there and records a gap.
+// Advances head_.last to `to`, and records the skipped entries as a gap. If head_ is already at
+// `to` but has a different digest, the history has forked, so calls LeaveTimeline.
 absl::Status Uploader::MoveHead(const Repository& repository, const Point& to, uint64_t digest) {
   if (to.index == head_.last.index) {
     return digest == head_.digest ? absl::OkStatus() : LeaveTimeline(repository, std::nullopt);
@@ -345,7 +349,7 @@ absl::Status Uploader::WriteHead(const Repository& repository) {
   const Bases::Findings found = bases_.findings();
   if (found.chain_end) {
     const bool continues = found.complete && found.chain_end->index >= head_.gap_through;
-    // A new base may be ahead of the head.
+    // Keep the old restorable range while a gap is unchecked or a new base is ahead of head_.last.
     if (!found.complete || (continues && found.chain_end->index <= head_.last.index)) {
       head_.restorable = found.complete ? head_.last : *found.chain_end;
       head_.first = found.first;
@@ -387,7 +391,7 @@ void Uploader::Describe(kvd::v1::ContinuousBackup& status) const {
   if (!IsRestorable(state, published_.head)) {
     const absl::Time now = parts_.Now();
     const absl::Time since = std::max(restorable.time, published_.complete_at);
-    // A clock that went back must not hide a lag.
+    // Use the absolute value, so that the lag stays positive if the clock has jumped back.
     status.set_lag_seconds(1 + absl::ToInt64Seconds(absl::AbsDuration(now - since)));
   }
   status.set_verified_time(absl::ToUnixSeconds(published_.head.verified));

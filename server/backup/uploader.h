@@ -1,8 +1,8 @@
 // Uploads the continuous backup. It runs on every member, but normally only the leader uploads.
 //
-// In each round it reads the head of the backup. If it is this member's turn, it uploads the newer
-// entries of its journal, and then a new head. Members coordinate only through the head, and may
-// overlap without harm (README.md). No request of a client waits for it. Thread-safe.
+// In each round it reads the backup's `head` object. If it is this member's turn, it uploads the
+// newer entries of its journal, and then a new head. Members coordinate only through the head, and
+// may overlap without harm (README.md). No request of a client waits for it. Thread-safe.
 #pragma once
 
 #include <atomic>
@@ -45,7 +45,8 @@ class Uploader {
   absl::Status TryRound();
   uint64_t TimelineId() const { return kv::TimelineId(parts_.replica.cluster_id(), timeline_); }
   absl::Status ChooseTimeline();
-  // Returns false if this member must apply more entries to tell, and fails if it has diverged.
+  // Returns true if `claim` fits this member's history, and false if its entry is not applied yet.
+  // If the histories have diverged, returns the error of LeaveTimeline.
   absl::StatusOr<bool> IsOwnHistory(const Repository& repository, const EntryClaim& claim,
                                     Lineage::Match match);
   absl::Status LeaveTimeline(const Repository& repository, std::optional<EntryClaim> claim);
@@ -64,13 +65,13 @@ class Uploader {
 
   // The loop owns these fields. Points in time are values of Runtime::Uptime.
   uint64_t timeline_ = 0;                  // The number of the current timeline, not its id.
-  uint64_t lowest_timeline_ = 0;           // A member never returns to a timeline that it has left.
+  uint64_t lowest_timeline_ = 0;           // The lower bound for timeline_. It never decreases.
   std::vector<uint64_t> other_timelines_;  // The ids of the cluster's other timelines.
   absl::Duration next_choice_;
   enum class Fork { kNone, kProposed, kConfirmed } fork_ = Fork::kNone;
-  BackupHead head_;         // The newest head that this member knows to be true.
-  BackupHead stored_;       // The head that this member last read or wrote.
-  absl::Status authentic_;  // An error if the stored head is sealed with an unknown key.
+  BackupHead head_;         // The newest known state of the backup. WriteHead stores it.
+  BackupHead stored_;       // The `head` object as this member last read or wrote it.
+  absl::Status authentic_;  // An error if the stored `head` object could not be authenticated.
   absl::Duration stored_since_;
   absl::Duration waiting_since_;  // When this member began to wait for another member's upload.
   Index filled_through_ = 0;      // This member has tried to fill the gaps up to this index.
@@ -78,7 +79,7 @@ class Uploader {
 
   struct Published {
     BackupHead head = {};
-    absl::Time complete_at;  // The last round in which all applied entries were restorable.
+    absl::Time complete_at;  // When the backup last contained all applied entries.
     std::string error = {};
     uint64_t timeline = 0;
     std::vector<uint64_t> other_timelines = {};

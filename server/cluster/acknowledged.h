@@ -25,8 +25,8 @@ struct AcknowledgedFacts {  // The state of a leader.
   Acknowledged recorded;  // The last record in the log, as applied.
 };
 
-// Returns the next record for the log, or nothing if no member has advanced by more than one entry.
-// That one entry is the last record itself, and an idle cluster must not write.
+// Returns the next record to propose, or nullopt if no member has advanced by more than one entry.
+// Each record is itself a log entry, so without that margin an idle cluster would write forever.
 std::optional<Acknowledged> NewAcknowledged(const AcknowledgedFacts& facts);
 
 }  // namespace kv::cluster

@@ -27,8 +27,8 @@ JoinDecision Granted(MemberId id, std::optional<raft::MemberChange> change) {
   return {.kind = JoinKind::kGranted, .reason = {}, .member_id = id, .change = std::move(change)};
 }
 
-// Only a cluster that was created with discovery, and still uses it, admits unknown disks. If one
-// CA signs all certificates, the peer port cannot tell a member from a client.
+// Requires a prior `member add`, unless the cluster was created with discovery and still uses it.
+// TLS alone is not enough: with a shared CA, a client certificate also opens the peer port.
 absl::Status CheckOpenToJoin(const raft::Members& members, const JoinRequest& request,
                              const JoinFacts& facts) {
   if (request.added) return absl::OkStatus();
@@ -67,8 +67,8 @@ absl::Status CheckCompatible(const JoinRequest& request, const JoinFacts& facts)
   return absl::OkStatus();
 }
 
-// Handles a repeated request of a disk that already has a member id. It must be refused once the
-// cluster relies on data that this member acknowledged, because the disk is blank.
+// Grants `id` again to a blank disk that repeats its join request. Refuses if that member is a
+// voter or has acknowledged entries, because then the disk has lost data.
 JoinDecision GrantAgain(const raft::Members& members, MemberId id, const JoinRequest& request,
                         const JoinFacts& facts) {
   bool relied_on = members.IsVoter(id) || ActivityOf(facts.activities, id).acknowledged;
@@ -147,7 +147,7 @@ size_t CountCatchingUp(const ReconcilerOptions& options, const raft::Members& me
   return static_cast<size_t>(std::ranges::count_if(members.learners, [&](MemberId id) {
     const std::optional<MemberRecord> record = RecordOf(members, id);
     const MemberActivity& activity = ActivityOf(activities, id);
-    // A learner that disappeared must not block others for long.
+    // Do not count unreachable learners, because they would block other joins forever.
     return record && record->managed && !activity.caught_up &&
            activity.silent_for < options.replace_after_inactive;
   }));
@@ -169,7 +169,7 @@ absl::Status CheckMemberLimits(const ReconcilerOptions& options, const raft::Mem
   return absl::OkStatus();
 }
 
-// Under discovery: creates a record for the disk's slot.
+// Admits a disk under discovery: adds it as a learner with a new id, or tells it to retry.
 JoinDecision AddManagedMember(const ReconcilerOptions& options, const raft::Members& members,
                               const JoinRequest& request, const JoinFacts& facts) {
   const std::vector<MemberId> holders = SlotHolders(members, request.name);

@@ -16,12 +16,12 @@
 namespace kv::cluster {
 namespace {
 
-// Responses expire after this many rounds.
+// Responses to Hello expire after this many rounds (calls of Tick).
 constexpr uint64_t kRoundsKept = 4;
 
 std::string Id(uint64_t id) { return fmt::format("{:x}", id); }
 
-// Ignores the member ids, because each record draws new ones.
+// Compares founders without their member ids, because each proposal has new random ids.
 bool SameFounders(const std::vector<Founder>& left, const std::vector<Founder>& right) {
   return std::ranges::equal(left, right, [](const Founder& a, const Founder& b) {
     return a.name == b.name && a.node_uuid == b.node_uuid && a.peer_urls == b.peer_urls &&
@@ -29,12 +29,12 @@ bool SameFounders(const std::vector<Founder>& left, const std::vector<Founder>& 
   });
 }
 
-// Returns a suffix for the advice to empty a data directory, which may hold the only backup.
+// Extends the advice "empty the data directory" if that would delete a restored backup.
 std::string_view RestoreAgain(std::string_view backup) {
   return backup.empty() ? "" : " and restore the backup there again";
 }
 
-// The different backups among `disks`, each with the names of its disks.
+// Maps each distinct backup on `disks` to the names of the disks that hold it.
 std::map<std::string, std::vector<std::string>> BackupsOf(const std::vector<Founder>& disks) {
   std::map<std::string, std::vector<std::string>> backups;
   for (const Founder& disk : disks) {
@@ -43,7 +43,7 @@ std::map<std::string, std::vector<std::string>> BackupsOf(const std::vector<Foun
   return backups;
 }
 
-// The first `count` of `disks`, and every further one with a backup. At most `count` are voters.
+// Returns the first `count` disks, plus all other disks with a backup. At most `count` are voters.
 std::vector<Founder> ChooseFounders(std::vector<Founder> disks, size_t count) {
   bool restores = HoldsBackup(disks);
   if (MUTANT("founding.blank_disk_votes")) restores = false;
@@ -111,7 +111,7 @@ void Bootstrap::SetRequired(std::vector<ListedMember> required, size_t founders,
   required_ = std::move(required);
   founders_ = founders;
   config_hash_ = std::move(config_hash);
-  // Earlier responses were about other slots, so they are dropped. Known members are kept.
+  // Rebuild `peers_`. Keep Peer::member, but drop responses checked against the old slots.
   std::map<std::string, Peer, std::less<>> known = std::exchange(peers_, {});
   for (const ListedMember& listed : candidates) {
     if (listed.name == options_.name || peers_.contains(listed.name)) continue;
@@ -138,8 +138,8 @@ std::string_view Bootstrap::Source() const {
   return options_.discovery->counts_slots() ? "the names of the peer Service" : "--join";
 }
 
-// A crash after the admission and before the first files leaves a member that does not know the
-// other members. It asks to join again.
+// Returns false for a disk that was admitted, but crashed before creating its log and state. That
+// disk has lost the member list, so it must ask to join again.
 bool Bootstrap::IsMember() const {
   return identity_.state == State::kMember &&
          (identity_.record || identity_.initialized || joined_);
@@ -200,7 +200,7 @@ void Bootstrap::RememberMember(const NodeStatus& member) {
 
 // Joining.
 
-// Asks `names` in turn, with one request at a time.
+// Sends a join request to one of `names`, round-robin, unless a request is outstanding.
 void Bootstrap::AskToJoin(const std::vector<std::string>& names, Output& output) {
   if (std::exchange(joining_, true)) return;
   output.requests.push_back(
@@ -244,7 +244,7 @@ Bootstrap::Output Bootstrap::OnJoinResponse(const std::string& name,
     return output;
   }
   if (identity_.state == State::kStale) {
-    // The leader has admitted `next_uuid`. The disk now becomes blank, and then asks again.
+    // The leader has admitted this disk as `next_uuid`. Make the disk blank, then join again.
     output.begin_anew = true;
     return output;
   }
@@ -264,7 +264,7 @@ std::string Bootstrap::WhyNotAdmit() const {
          "empty disk needs --initial-cluster-state=new";
 }
 
-// Founding: the survey.
+// Founding: collecting the responses to Hello.
 
 Bootstrap::Output Bootstrap::OnHelloResponse(const std::string& name, uint64_t round,
                                              const absl::StatusOr<NodeStatus>& response) {
@@ -513,7 +513,7 @@ void Bootstrap::ProposeIfAllAnswered(Output& output) {
   if (!may_found || !IsCoordinator() || !CheckNotBound(identity_.node_uuid).ok()) return;
   std::optional<std::vector<Founder>> founders = AnsweringFounders();
   if (!founders || !MayPropose(*founders) || !CheckNoUnlistedBackup().ok()) return;
-  // After a crash of the coordinator its promise still holds: it continues with the same founders.
+  // Reuse the record that this disk has stored, for example before a crash, if it still applies.
   const bool again = identity_.state == State::kPromised &&
                      identity_.record->token_hash == options_.token_hash &&
                      SameFounders(identity_.record->founders, *founders) && !ArePromisesVoid();
@@ -564,7 +564,7 @@ Bootstrap::Output Bootstrap::OnPrepareResponse(const std::string& name,
   if (!verdict.ok()) {
     at->second.reason = Message(verdict);
     if (!absl::IsFailedPrecondition(verdict)) return output;
-    // The founder has refused, so its state has changed since the survey. Ask it again.
+    // The founder refused, so its Hello responses are outdated. Drop them and the proposal.
     at->second.answers.clear();
     proposal_.reset();
     return output;
@@ -661,7 +661,7 @@ absl::Status Bootstrap::CheckRecord(const FoundingRecord& record) const {
   return absl::OkStatus();
 }
 
-// Whether this process is a founder, and would have chosen the same founders from these disks.
+// Whether `record` includes this process, and matches the local result of ChooseFounders.
 bool Bootstrap::HasExpectedFounders(const FoundingRecord& record) const {
   std::vector<Founder> disks;
   for (const ListedMember& listed : required_) {
@@ -678,7 +678,7 @@ absl::Status Bootstrap::CheckNotBound(std::string_view proposer_uuid) const {
   if (MUTANT("founding.promise_binds_nobody")) return absl::OkStatus();
   if (identity_.state != State::kPromised) return absl::OkStatus();
   const Founder& promised = identity_.record->founders.front();
-  // A record that this disk proposed never became a cluster: the disk would be a member of it.
+  // A proposer may replace or abandon its own record, because it knows that it never committed.
   if (promised.node_uuid == proposer_uuid || promised.node_uuid == identity_.node_uuid)
     return absl::OkStatus();
   return FailedPrecondition(
@@ -725,7 +725,7 @@ absl::Status Bootstrap::Forget(uint64_t /*cluster_id*/, Output& /*output*/) {
 NodeStatus Bootstrap::node_status() const {
   NodeStatus node_status = StatusOf(options_, identity_);
   node_status.node_uuid = uuid();
-  // After the loss of all disks, the process keeps looking for members, and reports no halt.
+  // Do not report HALTED if `lost_` is set, because the process still looks for members.
   if (!halt_error_.ok() && !lost_) node_status.state = State::kHalted;
   node_status.config_hash = config_hash_;
   if (!IsMember()) node_status.backup = options_.backup;

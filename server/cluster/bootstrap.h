@@ -85,7 +85,7 @@ struct BootstrapOptions {
   uint32_t machine_version = 1;
   bool cluster_exists = false;  // --initial-cluster-state=existing
   std::string backup{};         // See Founder::backup. If it is set, `cluster_exists` is ignored.
-  bool log_damaged = false;     // A disk with a damaged log is stale, but may have unique writes.
+  bool log_damaged = false;     // The disk is stale, but may have writes that no other disk has.
 };
 
 // Returns the part of a process's status that follows from its settings and its identity.
@@ -143,24 +143,24 @@ class Bootstrap {
   virtual Output OnNames(const absl::StatusOr<std::vector<std::string>>& /*names*/) { return {}; }
   virtual Output OnMarkerRead(const absl::StatusOr<Marker>& /*marker*/) { return {}; }
   virtual Output OnMarkerWritten(const absl::Status& /*status*/) { return {}; }
-  // Records a contradiction that the owner has found.
+  // Halts this process with `error`, an inconsistency that the caller has found.
   void Halt(absl::Status error) { halt_error_ = std::move(error); }
 
-  // The response to another disk's request to join, until this process runs as a member.
+  // Returns the reason for rejecting join requests while this process does not run as a member.
   std::string WhyNotAdmit() const;
   // The response to Hello.
   NodeStatus node_status() const;
   const Identity& identity() const { return identity_; }
-  // Whether this disk is a member that knows the other members. It may start then.
+  // Whether this disk has founded or joined a cluster and has the member list to start Raft.
   bool IsMember() const;
-  // The contradiction that has halted this process, or OK.
+  // The error that has halted this process, or OK.
   const absl::Status& halt_error() const { return halt_error_; }
-  // Fails if a restore needs an operator. The process keeps retrying, so it needs no restart.
+  // Fails while a restored backup conflicts with another backup or with a running cluster.
   absl::Status CheckRestore() const;
-  // The members that admitted this disk. Set only if the disk has joined since this start.
+  // The member list from the join response. Set only if the disk has joined since this start.
   const std::optional<raft::Members>& joined() const { return joined_; }
   JoinRequest MakeJoinRequest() const;
-  // The processes that this one sends requests to.
+  // The other processes that may appear in Request::to.
   std::vector<ListedMember> peers() const;
   const ListedMember* FindPeer(const std::string& name) const;  // Returns null if it is unknown.
 
@@ -190,7 +190,7 @@ class Bootstrap {
   virtual absl::Status CheckMayPromise() const;
   // Whether the coordinator may propose a record once all processes have answered.
   virtual bool MayPropose(const std::vector<Founder>& /*founders*/) { return true; }
-  // Whether promises that were made before are void.
+  // Whether the coordinator may ignore existing promises and propose a new record.
   virtual bool ArePromisesVoid() const { return false; }
   // Called when all founders have promised the proposal.
   virtual void OnAllPromised(Output& output) { BecomeFounder(proposal_->record, output); }
@@ -201,7 +201,7 @@ class Bootstrap {
   void AskToJoin(const std::vector<std::string>& names, Output& output);
   void SayHello(Output& output);
   void RememberMember(const NodeStatus& member);
-  // Whether this disk holds a backup that it must not give up for the cluster of `member`.
+  // Whether this disk must not join the cluster of `member`, because it would lose its backup.
   bool KeepsBackupFrom(const NodeStatus& member) const;
   // Makes `candidates` the peers. A cluster is founded only if all of `required` respond. The first
   // `founders` entries of `required` become its members.
@@ -239,7 +239,7 @@ class Bootstrap {
   bool joining_ = false;              // A response to kJoin is outstanding.
   std::string join_wait_;             // Why no member has admitted this disk yet.
   absl::Status halt_error_;
-  bool lost_ = false;  // The process has halted because all disks are lost. This may end.
+  bool lost_ = false;  // `halt_error_` says that all disks are lost. Reset if a member appears.
 
  private:
   // Fails if this disk cannot found a cluster with the peer.

@@ -13,14 +13,14 @@ namespace kv::cluster {
 namespace {
 
 constexpr absl::Duration kCallTimeout = absl::Seconds(2);
-// The leader commits the new member before it answers.
+// Longer than kCallTimeout, because the leader commits a membership change before it answers.
 constexpr absl::Duration kJoinTimeout = absl::Seconds(5);
 constexpr absl::Duration kReportInterval = absl::Seconds(10);
 
 template <typename Decode>
 auto DecodeAnswer(const absl::StatusOr<std::string>& answer, Decode decode)
     -> decltype(decode(*answer)) {
-  // No failed call may have the code of a refusal.
+  // Map all call errors to UNAVAILABLE, because FAILED_PRECONDITION would mean a refusal.
   if (!answer.ok()) return absl::UnavailableError(answer.status().message());
   return decode(*answer);
 }
@@ -47,7 +47,7 @@ void BootstrapDriver::Start(Done done) {
   Serve(kPrepareCall, &BootstrapDriver::ServePrepare);
   Serve(kCommitCall, &BootstrapDriver::ServeCommit);
   Serve(kJoinCall, &BootstrapDriver::ServeJoin);  // A running member replaces this handler.
-  // Development builds ask to join with this call, and show the error to their operator.
+  // Old development builds join by calling "claim". Answer them with a protocol version error.
   parts_.network->Handle("claim", [](const std::string&, absl::Duration, Network::Answer answer) {
     std::move(answer)(MakeStatus(absl::StatusCode::kUnavailable, "the joining process {}",
                                  Message(CheckProtocol(1, 1))));
@@ -160,7 +160,7 @@ void BootstrapDriver::Send(const Bootstrap::Request& request) {
   }
 }
 
-// The platform answers each call once, from any thread, within its own timeout.
+// Starts the marker write and the platform reads that `output` asks for. Each completes once.
 
 void BootstrapDriver::ReadPlatform(const Bootstrap::Output& output) {
   if (output.write_marker) {
@@ -263,14 +263,14 @@ void BootstrapDriver::Halt(std::string reason) {
   }
 }
 
-// A halted process goes on reporting, even if it was a member before.
+// False while halted, even after Finish, so that Tick keeps reporting the reason.
 bool BootstrapDriver::IsDone() const { return finished_ && bootstrap_->halt_error().ok(); }
 
 void BootstrapDriver::Report() {
   const std::vector<std::string> missing = bootstrap_->Missing();
   const absl::Status& halt = bootstrap_->halt_error();
   if (parts_.report) parts_.report(halt.ok() ? identity().state : State::kHalted, missing);
-  // A new contradiction is logged at once.
+  // Log a new halt or restore error at once, and anything else once per kReportInterval.
   const absl::Status contradiction = halt.ok() ? bootstrap_->CheckRestore() : halt;
   const bool is_new = !contradiction.ok() && contradiction != reported_contradiction_;
   if (!is_new && parts_.runtime->Uptime() - reported_ < kReportInterval) return;

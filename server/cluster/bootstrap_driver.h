@@ -42,7 +42,7 @@ class BootstrapDriver {
     MarkerStore* marker = nullptr;     // Null unless Discovery::has_marker is set.
     std::function<void(std::string_view line)> log;
     std::function<void(std::string_view line)> warn;
-    // Adds the leader and the log of a running member to a response to Hello.
+    // Adds the leader id and the log summary of a running member to a Hello response.
     std::function<void(NodeStatus&)> add_running_status;
     // Called when the disk must become blank. The driver then stops.
     std::function<void()> begin_anew;
@@ -62,7 +62,7 @@ class BootstrapDriver {
   void Start(Done done);
   // Stops all callbacks. Call it from any thread, before the loop is destroyed.
   void Close();
-  // Reports a contradiction that the owner has found. It may be called before Start.
+  // Marks the process as HALTED and reports `reason` periodically. May be called before Start.
   void Halt(std::string reason);
 
   // Gives up a lost cluster. `done` gets the refusal, or the result of writing the marker.
@@ -94,7 +94,7 @@ class BootstrapDriver {
   const BootstrapOptions options_;
   const std::unique_ptr<Bootstrap> bootstrap_;
   Done done_;
-  bool finished_ = false;  // `done_` was called, or the disk begins anew.
+  bool finished_ = false;  // `done_` or `parts_.begin_anew` was called.
   bool ticking_ = false;
   bool reading_desired_ = false;
   bool reading_names_ = false;

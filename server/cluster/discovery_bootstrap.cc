@@ -80,7 +80,7 @@ Bootstrap::Output DiscoveryBootstrap::Tick() {
   ++round_;
   if (identity_.state == State::kRemoved) {
     ReadPlatform(output);
-    // Only the count of a StatefulSet shows that a slot is wanted again. --join needs an operator.
+    // Become blank and rejoin if the StatefulSet wants this slot again. --join needs an operator.
     output.begin_anew = discovery_.counts_slots() && IsRequired(options_.name);
     return output;
   }
@@ -117,8 +117,8 @@ bool DiscoveryBootstrap::IsNamed(std::string_view name) const {
   return names_ && std::ranges::find(*names_, name) != names_->end();
 }
 
-// Without a marker, an earlier cluster leaves no trace, and its members may be in slots beyond the
-// desired count. Only their names reveal them.
+// Whether founding must wait for the pod names from DNS. If the marker is absent or ignored, only
+// those names reveal members of an existing cluster in slots beyond the desired count.
 bool DiscoveryBootstrap::MustKnowNames() const {
   if (MUTANT("founding.names_unheeded")) return false;
   if (!discovery_.counts_slots() || !IsCoordinator()) return false;
@@ -134,7 +134,7 @@ Bootstrap::Output DiscoveryBootstrap::OnNames(
     waits_.names =
         fmt::format("the names of the peer Service are not known: {}", Message(names.status()));
   } else if (!IsNamed(options_.name)) {
-    // A list without this process is outdated, or belongs to another Service.
+    // Discard a list that lacks this process: it is outdated or belongs to another Service.
     names_.reset();
     waits_.names = fmt::format("\"{}\" is not among {} yet", options_.name, Source());
   }
@@ -156,7 +156,7 @@ void DiscoveryBootstrap::OnMemberMet(const NodeStatus& member, Output& output) {
     return;
   }
   if (IsMissedCommit(member)) return BecomeFounder(*identity_.record, output);
-  RememberMember(member);  // The next tick looks at all members together.
+  RememberMember(member);  // The next Tick decides whether to join (JoinMembers).
 }
 
 std::vector<const NodeStatus*> DiscoveryBootstrap::Members() const {
@@ -216,8 +216,8 @@ absl::Status DiscoveryBootstrap::CheckMembersAgree(
         identity_.cluster_id, first.name, first.cluster_id);
   }
   if (identity_.state != State::kPromised) return absl::OkStatus();
-  // If the disk that proposed the record is a member of another cluster, the promised cluster can
-  // never form.
+  // This disk has promised to found a different cluster. It may join only if the proposer of that
+  // cluster is among `members`, because then the promised cluster can never form.
   const std::string& proposer = identity_.record->founders.front().node_uuid;
   const bool is_void = std::ranges::any_of(
       members, [&proposer](const NodeStatus* member) { return member->node_uuid == proposer; });
@@ -261,7 +261,7 @@ bool DiscoveryBootstrap::MayPropose(const std::vector<Founder>& founders) {
   if (!halt_error_.ok() || !Members().empty() || joining_) return false;
   if (MustKnowNames() && !names_) return false;
   if (discovery_.has_marker) return MarkerAllowsFounding();
-  // An operator who restores a backup asks for a new cluster.
+  // A single founder needs the operator's consent: --initial-cluster-state=new, or a backup.
   if (founders_ > 1 || discovery_.may_found_alone || HoldsBackup(founders)) return true;
   waits_.alone = fmt::format(
       "\"{}\" would found alone, and no marker shows whether it had a cluster before; if it had "
@@ -363,7 +363,7 @@ absl::Status DiscoveryBootstrap::Forget(uint64_t cluster_id, Output& output) {
         "answered and none has data",
         marker_->cluster_id);
   }
-  // Without a disk, the recovery plan knows only the id of a timeline.
+  // Also accept a backup timeline's id, because the recovery plan may know no other id.
   if (!IsSameCluster(marker_->cluster_id, cluster_id)) {
     return FailedPrecondition("the cluster that is lost is {:x}, not {:x}", marker_->cluster_id,
                               cluster_id);

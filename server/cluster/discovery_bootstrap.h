@@ -43,7 +43,7 @@ class DiscoveryBootstrap final : public Bootstrap {
   absl::Status Forget(uint64_t cluster_id, Output& output) override;
 
  private:
-  // Texts for Missing that are not about a peer. Each is empty unless it applies.
+  // Reasons to wait that Missing() reports in addition to peers. Empty if they do not apply.
   struct Waits {
     std::string desired;
     std::string names;

@@ -60,7 +60,7 @@ ForceDecision DecideByData(const ForceFacts& facts) {
   if (const BackupEnd* backup = NewerBackup(facts.others, facts.self)) {
     return refuse("the backup " + backup->url, backup->last);
   }
-  // After a fork of the backup, any timeline may be that of this disk.
+  // If the backup has forked, refuse if any timeline is newer: each may continue this disk's log.
   for (const BackupEnd& backup : facts.others.backups) {
     if (IsNewerTimeline(facts.others, backup, facts.self)) {
       return refuse(fmt::format("timeline {:x} of the backup", backup.cluster_id), backup.last);

@@ -19,7 +19,7 @@
 
 namespace kv::cluster {
 
-// With this suffix, the flag accepts the loss of newer data on other disks and in the backup.
+// Suffix of --force-new-cluster that accepts losing newer data on other disks and in the backup.
 inline constexpr std::string_view kDiscardNewer = ":discard-newer";
 
 struct ForceFacts {

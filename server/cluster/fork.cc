@@ -27,9 +27,9 @@ bool MayWriteData(const Entry& entry) {
 
 bool MayHaveWritesAfter(Position kept, Position base, std::span<const EntryPtr> entries) {
   if (MUTANT("recovery.fork_overlooked")) return false;
-  // The newer of two logs has all committed entries of the other (Raft thesis §3.6.1).
+  // Unless this log is newer than `kept`, no committed entry is missing (Raft thesis §3.6.1).
   if (!IsNewer(entries.empty() ? base : entries.back()->position(), kept)) return false;
-  // One leader has written all entries of a term, so the logs are equal up to such an entry (§3.5).
+  // True if the other log has the entry `at`, and so all earlier entries (Log Matching, §3.5).
   const auto is_kept = [kept](Position at) {
     return at.term == kept.term && at.index <= kept.index;
   };

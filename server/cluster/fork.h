@@ -14,7 +14,7 @@
 
 namespace kv::cluster {
 
-// True for every command, except those that a member proposes without any client.
+// Whether `entry` may be a client's write. False for internal commands such as lease expiry.
 bool MayWriteData(const Entry& entry);
 
 // Whether the log of `base` and `entries` may have an acknowledged write that is missing in another
@@ -22,7 +22,7 @@ bool MayWriteData(const Entry& entry);
 // log does not go back far enough to tell.
 bool MayHaveWritesAfter(Position kept, Position base, std::span<const EntryPtr> entries);
 
-// Returns null unless the cluster of `process` has replaced `cluster_id`.
+// Returns the entry for `cluster_id` in `process.ancestors`, or null.
 const Ancestor* FindAncestor(const NodeStatus& process, uint64_t cluster_id);
 
 // A running member of the newest cluster that has replaced `cluster_id`, or null.

@@ -26,7 +26,7 @@ absl::StatusOr<Hello> DecodeHello(std::string_view bytes);
 std::string EncodeHelloAnswer(const NodeStatus& node_status);
 absl::StatusOr<NodeStatus> DecodeHelloAnswer(std::string_view bytes);
 
-// The concatenation of two encoded lists is the encoding of both. A malformed list reads as empty.
+// Encoded lists can be concatenated to append them. Malformed input decodes as an empty list.
 std::string EncodeAncestors(const std::vector<Ancestor>& ancestors);
 std::vector<Ancestor> DecodeAncestors(std::string_view bytes);
 
@@ -38,7 +38,7 @@ absl::Status DecodeVerdict(std::string_view bytes);
 
 // HMAC-SHA256 with the token as the key, because the token itself is never sent.
 std::string HashToken(std::string_view token);
-// Hashes the settings that all founders must share: the token, the protocol and the list.
+// Hashes what all founders must share: the token, the protocol version and --initial-cluster.
 std::string HashConfiguration(std::string_view token, const std::vector<ListedMember>& list);
 // Hashes the shared settings of discovery: the token, the slots and the number of founders.
 std::string HashSlots(std::string_view token_hash, const std::vector<ListedMember>& slots,

@@ -11,8 +11,8 @@ namespace kv::cluster {
 namespace {
 
 constexpr char kKind[] = "identity";
-// Only the identity of a member that waits after a fork has this format. 0.1.0 must refuse it,
-// because it would serve again, or join the successor without the operator's choice.
+// The file format for a MEMBER with `superseded_by` set. Release 0.1.0 cannot read it, on purpose:
+// 0.1.0 would serve again, or join the successor cluster without the operator's choice.
 constexpr uint32_t kForkedFormat = 2;
 
 bool IsUuid(std::string_view text) {

@@ -99,7 +99,7 @@ struct Identity {
 };
 
 std::string EncodeIdentity(const Identity& identity);
-// `origin` is the path, for errors.
+// `origin` is the file's path, used in error messages.
 absl::StatusOr<Identity> DecodeIdentity(std::string_view bytes, std::string_view origin);
 
 // Returns nothing if the file does not exist. An error names the file and the next step.

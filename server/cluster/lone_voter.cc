@@ -13,7 +13,7 @@ namespace {
 
 using LoneKind = LoneDecision::Kind;
 
-constexpr absl::Duration kDoubtfulWaitMax = absl::Minutes(2);  // The wait for a doubtful process.
+constexpr absl::Duration kDoubtfulWaitMax = absl::Minutes(2);  // Timeout for Others::doubtful.
 
 // Decides from one answer whether this disk is an old copy, or whether that is not known yet.
 LoneDecision Hear(const LoneVoter& self, const NodeStatus& other) {
@@ -21,7 +21,7 @@ LoneDecision Hear(const LoneVoter& self, const NodeStatus& other) {
   if (other.cluster_id != self.cluster_id || gone) return {};
   const bool known = self.members.IsMember(other.member_id);
   if (other.state != State::kMember) {
-    // A member that this disk knows may be waiting for this one.
+    // Do not wait for a halted member that this disk knows, because it may be waiting for us.
     if (known) return {};
     return {.kind = LoneKind::kWaits, .reason = "is HALTED; its log has the reason"};
   }
@@ -56,7 +56,7 @@ Others FindOthers(const Discovery& discovery, const std::string& name,
     for (const ListedMember& slot : discovery.slots) add(slot, false);
     return others;
   }
-  // A list without this process is outdated, or belongs to another Service.
+  // Trust `names` only if it includes this process. Otherwise it is outdated or another Service's.
   const bool named = names.ok() && std::ranges::find(*names, name) != names->end();
   const bool counted = desired && desired->kind == DesiredCount::Kind::kCount &&
                        desired->count > 0 && desired->count <= raft::kMembersMax;

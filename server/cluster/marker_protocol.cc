@@ -63,7 +63,7 @@ MarkerProtocol::Output MarkerProtocol::OnMarkerRead(const absl::StatusOr<Marker>
   return output;
 }
 
-// If two clusters replace the same lost one, the second is superseded, too.
+// Whether `marker` names another cluster that replaced `cluster_id_` or its predecessor.
 bool MarkerProtocol::IsSupersededIn(const Marker& marker) const {
   if (MUTANT("forming.superseded_goes_on")) return false;
   return marker.phase != Marker::Phase::kNone && marker.cluster_id != cluster_id_ &&
@@ -75,7 +75,7 @@ MarkerProtocol::Output MarkerProtocol::OnMarkerWritten(const absl::Status& statu
   bool done = status.ok();
   if (MUTANT("forming.unknown_write_is_done")) done = true;
   if (done) return formed_ ? Output() : Learn();
-  // The result is unknown until the next read.
+  // The write may still have succeeded. The next read of the marker will tell.
   reason_ = fmt::format("the marker was not written: {}", Message(status));
   return {};
 }

@@ -57,7 +57,7 @@ class MarkerProtocol {
   bool leads_ = false;
   bool asking_ = false;  // A read or a write is outstanding.
   uint64_t ticks_ = 0;
-  uint64_t warned_of_ = 0;  // The other cluster in the last warning.
+  uint64_t warned_of_ = 0;  // The foreign cluster id last logged, to avoid repeated warnings.
   std::string reason_ = "the marker was not read yet";
 };
 

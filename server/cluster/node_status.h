@@ -13,7 +13,7 @@
 
 namespace kv::cluster {
 
-// Compares two logs of one cluster by their last positions, as an election does.
+// Whether a log that ends at `last` is more up-to-date, as Raft defines it, than one at `other`.
 inline bool IsNewer(Position last, Position other) {
   return last.term != other.term ? last.term > other.term : last.index > other.index;
 }
@@ -59,7 +59,7 @@ struct NodeStatus {
   std::optional<Holding> holds{};
   std::string backup{};               // See Founder::backup. Empty once the disk is a member.
   uint64_t superseded_by = 0;         // See Identity::superseded_by.
-  std::vector<Ancestor> ancestors{};  // The clusters that this one has replaced, oldest first.
+  std::vector<Ancestor> ancestors{};  // The clusters that `cluster_id` replaced, oldest first.
   friend bool operator==(const NodeStatus&, const NodeStatus&) = default;
 };
 

@@ -17,7 +17,7 @@ struct Survey {
   PeersSurveyed done;
 
   void OnAnswer(size_t who, const absl::StatusOr<std::string>& answer) {
-    // One good answer is enough, whatever the other URLs return.
+    // Keep the first successful response from any of the peer's URLs.
     absl::StatusOr<NodeStatus>& known = peers[who].node_status;
     if (!known.ok()) known = answer.ok() ? DecodeHelloAnswer(*answer) : answer.status();
     Count();

@@ -30,8 +30,8 @@ void SurveyPeers(Network* network, const std::shared_ptr<LoopHandle>& handle,
 // The members without `self`, with the addresses in their records.
 std::vector<ListedMember> OthersOf(const raft::Members& members, MemberId self);
 
-// The processes that have reported the log of a member, whether they run or have halted. A disk
-// that has been given up for a successor counts only if there is no other one.
+// Returns the responses that describe a log (`holds`), from running or halted processes. Stale
+// disks of a superseded cluster are left out, unless there are no other disks.
 std::vector<const NodeStatus*> DisksAmong(const std::vector<PeerStatus>& seen);
 
 }  // namespace kv::cluster

@@ -41,7 +41,7 @@ void Permits::Update(const Facts& facts) {
 Permits::Decision Permits::DecidePermit(const StopPermit& wanted, const Facts& facts) {
   Update(facts);
   const MemberId id = wanted.member;
-  // A learner does not count for the quorum.
+  // A learner may always stop, because it does not count for the quorum.
   if (!facts.members.IsVoter(id)) return {.verdict = Verdict::kGranted, .reason = {}};
   requests_[id] = {.unknown_reason = wanted.unknown_reason, .at = facts.now};
   const bool has_it =
@@ -63,7 +63,7 @@ Permits::Decision Permits::DecidePermit(const StopPermit& wanted, const Facts& f
   std::erase_if(rest,
                 [&facts](MemberId other) { return ActivityOf(facts.activities, other).leaving; });
   const size_t active = CountActive(rest, facts.activities);
-  // With one or two voters, any stop loses the quorum, so waiting would not help.
+  // With one or two voters, skip the quorum check, because it could never pass.
   const bool few = facts.members.voters.size() <= 2;
   bool may_stop = few || IsMajority(active, facts.members.voters);
   if (MUTANT("permit.quorum_not_guarded")) may_stop = true;

@@ -32,7 +32,7 @@ struct DesiredCount {
   uint64_t count = 0;
   uint64_t first = 0;
   std::string reason{};
-  // `kind` must be kCount.
+  // Whether `slot` is in [first, first + count). Requires `kind == kCount`.
   bool Wants(uint64_t slot) const { return slot >= first && slot - first < count; }
   friend bool operator==(const DesiredCount&, const DesiredCount&) = default;
 };
@@ -57,12 +57,12 @@ void ReadNames(NamesSource* source, Done done) {
   done(absl::UnavailableError("the peers have no DNS service"));
 }
 
-// Names the cluster of the slots. It is stored outside their volumes, so it survives their loss.
+// Records which cluster the pods belong to. It is stored outside their volumes to outlive them.
 struct Marker {
   enum class Phase {
     kNone,     // The marker names no cluster.
     kForming,  // Founders have promised a cluster. Another one may still replace it.
-    kFormed,   // A quorum of the cluster has committed. If all disks are blank now, data is lost.
+    kFormed,   // The cluster has committed an entry. If all disks are blank now, data is lost.
   };
   Phase phase = Phase::kNone;
   uint64_t cluster_id = 0;  // 0 if the phase is kNone.

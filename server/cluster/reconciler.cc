@@ -12,8 +12,7 @@
 namespace kv::cluster {
 namespace {
 
-// A learner may vote if it lags by no more than this many entries, and by no more than one percent
-// of the log.
+// A learner can be promoted if it lags by at most min(kLagMax, commit index / 100) entries.
 constexpr Index kLagMax = 1000;
 constexpr absl::Duration kKeepsUpFor = absl::Seconds(3);
 // Promotions wait this long for another learner, because an odd number of voters is better.
@@ -141,7 +140,7 @@ void Reconciler::TrackFollower(const Facts& facts, const raft::FollowerStatus& f
       .silent_for = facts.now - tracked.last_active};
 }
 
-// True while the desired count is unknown, because a promotion is safe then.
+// Whether the desired count includes `name`. Also true if the count is unknown or 0.
 bool Reconciler::MayBeDesired(std::string_view name) const {
   return !desired_ || desired_->count == 0 || IsWanted(options_, *desired_, name);
 }
@@ -154,7 +153,7 @@ std::optional<Reconciler::Candidate> Reconciler::CandidateOf(const Facts& facts,
     return std::nullopt;
   const std::optional<absl::Duration> keeps_up_since = tracked_.at(id).keeps_up_since;
   if (!keeps_up_since) return std::nullopt;
-  // The operator has decided, and clients already see a voter. So no delay and no limit applies.
+  // Promote a member added as a voter without delay or limit: clients already see it as a voter.
   if (std::exchange(record->joins_as_voter, false)) {
     return Candidate{.id = id, .ready_since = *keeps_up_since, .record = Encode(*record)};
   }
@@ -279,8 +278,8 @@ bool Reconciler::IsCountStable() const {
          reading_->last - reading_->first >= options_.stability_window;
 }
 
-// Whether the member is surplus: it asked to leave and the count, read after that, confirms it; or
-// it is unreachable and the count has excluded it for long.
+// Whether the desired count excludes member `id`, and either the member asked to leave before that
+// count was read, or it has long been unreachable and the count is stable.
 bool Reconciler::MayRemove(const Facts& facts, MemberId id) {
   const std::optional<MemberRecord> record = RecordOf(facts.members, id);
   const auto request = leave_requests_.find(id);
@@ -372,7 +371,7 @@ void Reconciler::RemoveSurplus(const Facts& facts, Output& output) {
   for (const MemberId id : removable) why_not_removed_[id] = "the removal is in progress";
 }
 
-// Chooses the lowest slot. A rolling update restarts it last, so leadership moves only once.
+// Picks the lowest caught-up slot as the next leader, because a rolling update restarts it last.
 MemberId Reconciler::Successor(const raft::Members& members,
                                const std::vector<MemberId>& rest) const {
   MemberId best = 0;

@@ -51,7 +51,7 @@ class Reconciler {
   Output Tick(const Facts& facts);
 
   const MemberActivities& activities() const { return activities_; }
-  // The last known count.
+  // The last desired member count that was read successfully.
   const std::optional<DesiredCount>& desired() const { return desired_; }
   // Whether to read the desired count now, because a member asked to leave after the last read.
   bool WantsCount() const;

@@ -83,7 +83,7 @@ const BackupEnd* NewerBackup(const RecoveryFacts& facts, const NodeStatus& disk)
   for (const BackupEnd& backup : facts.backups) {
     if (!IsSameCluster(backup.cluster_id, disk.cluster_id) || HasForked(facts, backup)) continue;
     const Position last = newest == nullptr ? disk.holds->last : newest->last;
-    // A deposed leader may have a longer log, of entries that were never committed.
+    // Compare terms too, because a deposed leader's log may be longer but lack committed entries.
     bool has_later_term = backup.last.term > last.term;
     if (MUTANT("recovery.backup_compared_by_index")) has_later_term = false;
     if (has_later_term || backup.last.index > last.index) newest = &backup;

@@ -22,7 +22,7 @@ struct BackupEnd {
   int64_t time_ms = 0;
   bool complete = false;  // If objects are missing, a restore must name the revision.
   std::vector<Ancestor> ancestors{};
-  bool foreign = false;  // This timeline has another history than the member that read it.
+  bool foreign = false;  // This backup timeline diverges from the log of the member that read it.
 };
 
 struct RecoveryFacts {
@@ -30,7 +30,7 @@ struct RecoveryFacts {
   std::vector<BackupEnd> backups{};
 };
 
-// Keeps one entry for each process and each backup, and their order. An answer replaces a failure.
+// Keeps one entry per process and per backup, in order. A response is preferred to an error.
 RecoveryFacts WithoutDuplicates(const RecoveryFacts& facts);
 
 // Whether the cluster's backup has several timelines, and `backup` may not match the disks.

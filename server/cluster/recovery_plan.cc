@@ -37,7 +37,7 @@ std::string DescribeAbsent(const PeerStatus& peer) {
   return name + (peer.node_status->holds ? " (runs with another disk)" : " (is starting)");
 }
 
-// Names the end of the backup for `kvctl backup restore` and `verify`.
+// Returns the arguments of `kvctl backup restore` or `verify` for the newest state of `backup`.
 std::string RestoreArguments(const BackupEnd& backup) {
   return fmt::format("{}{} --cluster-id {:x}{}", ShellQuoted(backup.url),
                      backup.key_file.empty() ? "" : " --key-file " + ShellQuoted(backup.key_file),
@@ -90,7 +90,7 @@ class RecoveryPlanner {
   void Step(fmt::format_string<Args...> format, Args&&... args) {
     plan_.steps.push_back(indent_ + fmt::format(format, std::forward<Args>(args)...));
   }
-  // The following steps belong to this choice.
+  // Adds the heading of one alternative, and indents the steps that follow.
   void Choice(std::string title) {
     plan_.steps.push_back(std::move(title));
     indent_ = "  ";
@@ -146,7 +146,7 @@ class RecoveryPlanner {
         Step("do not start them with empty data directories, unless you want a new, empty cluster");
       }
     }
-    // A recovery continues above all revisions under the URL, so the highest one is the newest.
+    // Pick the backup with the highest revision: each recovery starts above all earlier ones.
     const auto newest = std::ranges::max_element(facts_.backups, {}, &BackupEnd::revision);
     if (restores || newest == facts_.backups.end() || !newest->error.empty()) return;
     plan_.loss = fmt::format("writes after revision {}", newest->revision);
@@ -178,7 +178,7 @@ class RecoveryPlanner {
         Step("cluster {:x} reports no leader, so ask for a new plan first", successor);
       AddRejoin();
     } else {
-      // Without a member to join, the emptied disks would create an empty cluster.
+      // No member of the successor answers. Find one first, or emptied disks would found a cluster.
       AddFindSuccessor(successor, BackupOfSuccessor(facts_, old));
     }
     Choice(fmt::format("or keep cluster {:x}:", old));
@@ -382,7 +382,7 @@ class RecoveryPlanner {
     AddRejoin();
   }
 
-  // The disk with the newest log has a damaged state, so no cluster can begin with it.
+  // Plans a recovery from other sources, because `best` has the newest log but a damaged state.
   void PlanAroundDamage(const NodeStatus& best) {
     std::vector<const NodeStatus*> damaged = disks_;
     std::erase_if(damaged, [](const NodeStatus* disk) { return !disk->holds->state_damaged; });
@@ -505,7 +505,7 @@ class RecoveryPlanner {
     }
   }
 
-  // `current` is the cluster that the marker names.
+  // Adds the steps that restore `backup`. `current` is the cluster id in the Kubernetes marker.
   void AddRestore(const BackupEnd& backup, uint64_t current) {
     if (on_kubernetes()) return AddRestoreOfPods(backup, current);
     Step("stop all members, and move their data directories away. Then run this on {}:",
@@ -528,7 +528,7 @@ class RecoveryPlanner {
       Step("kubectl -n {} exec {} -- kvctl backup verify {} --scratch-dir {}", space,
            deployment_.name, RestoreArguments(backup), ShellQuoted(deployment_.data_dir));
     }
-    // Helm splits the value of --set at commas.
+    // Escape commas and backslashes, because Helm splits the value of --set at commas.
     const std::string url = absl::StrReplaceAll(backup.url, {{"\\", "\\\\"}, {",", "\\,"}});
     Step(
         "{} --set restore.enabled=true --set {} --set-string restore.source.clusterId={:x} "

@@ -25,7 +25,7 @@ class ShutdownDriver {
  public:
   // Gets the leader's response, as ShutdownPolicy::PermitAnswered describes it.
   using Answered = absl::AnyInvocable<void(absl::Status) &&>;
-  // The parts must outlive the driver. It calls them on its loop. They may respond on any thread.
+  // Dependencies, which must outlive the driver. Called on its loop; may respond on any thread.
   struct Parts {
     Runtime* runtime = nullptr;
     DesiredSource* desired = nullptr;  // Null if ShutdownOptions::slot is empty.

@@ -86,8 +86,8 @@ ShutdownPolicy::Output ShutdownPolicy::DesiredRead(absl::Duration now, const Des
   if (step_ == Step::kDone || !options_.slot) return output;
   const Plan plan = PlanFor(count);
   if (plan == Plan::kUnknown) {
-    // A known number stays valid. If there is none yet, another read may still succeed, unless the
-    // API server refuses access.
+    // The read failed, so keep the current plan and retry. But if access is denied before any count
+    // is known, assume a restart now, because retries would fail too.
     if (step_ == Step::kReadCount && count.kind == DesiredCount::Kind::kDenied) {
       output.lines.push_back(
           fmt::format("no permission to read the desired number of members, as during an "
@@ -147,7 +147,7 @@ void ShutdownPolicy::Ask(absl::Duration now, Output& output) {
 }
 
 absl::Duration ShutdownPolicy::LeaveDeadline() const {
-  // The leader still needs this vote, so wait almost until the platform kills the process.
+  // If the leader refused the removal, keep voting until shortly before the grace period ends.
   if (refused_ && options_.grace_period > kGraceMargin) {
     return std::max(options_.grace_period - kGraceMargin, step_began_ + options_.leave_timeout);
   }

@@ -32,7 +32,7 @@ struct ShutdownOptions {
   absl::Duration guard_max_wait{};  // The longest wait for the permit. Zero skips the permit.
   absl::Duration leave_timeout{};   // Maximum wait for the removal from the cluster.
   absl::Duration grace_period{};    // The time until the platform kills the process, or zero.
-  absl::Duration leaderless_max{};  // The waits end after this time without a leader.
+  absl::Duration leaderless_max{};  // Stop at once after this long without a leader.
   // Whether the member has to wait for anything before it stops.
   bool waits() const {
     return slot || guard_max_wait > absl::ZeroDuration() || delay > absl::ZeroDuration();
@@ -60,11 +60,11 @@ class ShutdownPolicy {
 
   explicit ShutdownPolicy(ShutdownOptions options);
 
-  // The results of requests may arrive late or never.
+  // Call Tick several times a second. The other inputs may arrive late or never.
   Output Tick(absl::Duration now, const Facts& facts);
   Output DesiredRead(absl::Duration now, const DesiredCount& count);
-  // These two take the leader's response. OK means that the permit is granted, or that the member
-  // is removed. FAILED_PRECONDITION is a refusal. Any other error means that no leader responded.
+  // `answer` is the leader's response. OK means that the permit is granted, or that the member is
+  // removed. FAILED_PRECONDITION is a refusal. Any other error means that no leader responded.
   Output PermitAnswered(absl::Duration now, const absl::Status& answer);
   Output LeaveAnswered(absl::Duration now, const absl::Status& answer);
   // Stops without further waits, after a second signal.

@@ -18,8 +18,8 @@
 
 namespace kv::cluster {
 
-// These apply to the members that came by discovery (MemberRecord::managed). If slots have numbers,
-// the names of those members must be numbered, too.
+// Options for members that joined through discovery (MemberRecord::managed). If `slot_prefix` is
+// set, their names must have the form `<slot_prefix>-<number>`.
 struct ReconcilerOptions {
   std::string slot_prefix;  // "kvd" for kvd-0, kvd-1 and so on. Empty if slots have no numbers.
   // An unreachable surplus member is removed only if the desired count was the same for this long,

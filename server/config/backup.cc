@@ -7,7 +7,7 @@ namespace {
 
 constexpr std::string_view kBackupGroup = "Continuous backup";
 
-// "10m ago" would mean another time after each restart.
+// Parses an RFC 3339 time. Refuses "10m ago", because it would change with each restart.
 absl::Status ReadRestoreTime(std::string_view text, std::optional<absl::Time>& target) {
   target = backup::ParseTargetTime(std::string(text), absl::UnixEpoch());
   if (target && !text.ends_with("ago")) return absl::OkStatus();

@@ -15,7 +15,7 @@ namespace {
 using ReadText = std::function<absl::StatusOr<std::string>(const std::string& path)>;
 
 constexpr std::string_view kMount = "/sys/fs/cgroup";
-// In version 1, a larger value means "no limit".
+// cgroup v1 reports "no limit" as a number above this value.
 constexpr uint64_t kMemoryMax = uint64_t{1} << 60;
 
 // Reads the word at `index` of a file as a number. Returns nothing for "max" and -1 (no limit).
@@ -28,7 +28,7 @@ void Lower(std::optional<uint64_t>& limit, std::optional<uint64_t> value) {
   if (value) limit = std::min(limit.value_or(*value), *value);
 }
 
-// Lowers `limits` to those of one group. Version 2 has no controller in the path.
+// Lowers `limits` to the limits of the cgroup `group`. `controller` is empty for cgroup v2.
 void ReadGroup(const ReadText& read_file, std::string_view controller, std::string_view group,
                CgroupLimits& limits) {
   const bool version2 = controller.empty();

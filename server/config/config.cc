@@ -25,14 +25,14 @@ namespace kv {
 namespace {
 
 constexpr uint64_t kLeastMemoryBytes = uint64_t{48} << 20;
-// Outside a container, the default is an eighth of the machine's memory, within these limits.
+// Without a cgroup limit, --memory-bytes defaults to RAM / 8, clamped to these bounds.
 constexpr uint64_t kLeastDefaultBytes = uint64_t{180} << 20;
 constexpr uint64_t kMostDefaultBytes = uint64_t{2} << 30;
 // The maximum size of the write buffers. Larger ones would save few disk writes.
 constexpr uint64_t kMostWriteBytes = uint64_t{384} << 20;
 // The log's maximum share of the write buffers. A longer log would only take longer to replay.
 constexpr uint64_t kMostLogBytes = uint64_t{64} << 20;
-// The memory must be this many times the largest request: the log gets a fifth, and must hold 4.
+// The Raft log must hold 4 requests of --max-request-bytes in 1/5 of the memory: 4 * 5 = 20.
 constexpr uint64_t kRequestsInMemory = 20;
 
 Url EtcdDefaultPeerUrl() { return {"localhost", 2380}; }
@@ -102,28 +102,28 @@ std::vector<Url> DerivePeerUrls(const ConfigSources& sources, bool listens_by_de
   const auto self = std::ranges::find(config.initial_cluster, config.name, &ListedMember::name);
   if (self != config.initial_cluster.end()) {
     if (std::ranges::is_permutation(self->peer_urls, listen)) return listen;
-    // In these cases, etcd starts with the URLs of the list.
+    // Use this member's URLs from --initial-cluster, because etcd accepts these cases too.
     if (config.node.initial_cluster_exists || std::ranges::any_of(listen, IsWildcard) ||
         IsSameAddress(sources, self->peer_urls.front(), EtcdDefaultPeerUrl())) {
       return self->peer_urls;
     }
   }
   config.peer_urls_are_guessed = listens_by_default || std::ranges::any_of(listen, IsWildcard);
-  // On another machine, a loopback address would lead to the wrong member.
+  // Drop loopback URLs if there are others, because remote peers cannot use them.
   if (!std::ranges::all_of(listen, &Url::IsLocal)) {
     std::erase_if(listen, std::mem_fn(&Url::IsLocal));
   }
   return DeriveUrls(sources, "--initial-advertise-peer-urls", std::move(listen), config);
 }
 
-// Divides --memory-bytes. The process takes memory as the data grows, not before.
+// Divides --memory-bytes among the Raft log, memtables and caches. Nothing is preallocated.
 void ShareMemory(Config& config) {
   const uint64_t memory = config.memory_bytes;
-  // When the log's memtable is full, all entries that are still in the log are flushed to a file.
-  // So the larger the memtable is compared with the log, the fewer entries are written twice.
+  // Make the memtable of the Raft log larger than the log itself. Most entries are then truncated
+  // before a flush, and are never written to an SST file.
   const uint64_t writes = std::min(memory / 2, kMostWriteBytes);
   const uint64_t log_share = std::min(writes / 4, kMostLogBytes);
-  // The log must hold some requests of the largest size, which may take a fifth of the memory.
+  // Enlarge the log to hold 4 requests of the maximum size, up to memory / 5.
   const uint64_t log =
       std::max(log_share, std::min(4 * config.services.request_bytes_max, memory / 5));
   const uint64_t caches = memory - (writes - log_share) - log;
@@ -134,7 +134,7 @@ void ShareMemory(Config& config) {
   node.memtable_bytes = log_share / 2;
   node.block_cache_bytes = caches / 3 * 2;
   node.record_cache_bytes = caches / 3;
-  // The next two limits need no share, because they count entries of the log.
+  // The next two limits cost no extra memory, because they count entries already in the log.
   node.flush_log_bytes = log / 2;
   node.raft.max_inflight_bytes = std::min(raft::Options().max_inflight_bytes, log / 2);
 }
@@ -148,14 +148,14 @@ void FillLimits(const ConfigSources& sources, Config& config) {
     config.services.processors =
         std::clamp<uint64_t>((*limits.millicpus + 999) / 1000, 1, config.services.processors);
   }
-  // Polling would use up a CPU limit, and the kernel then pauses the whole process.
+  // By default, do not busy-poll under a CPU limit, because the kernel would throttle the process.
   config.busy_poll = config.busy_poll.value_or(!limits.millicpus && config.services.processors > 1);
   if (config.memory_bytes != 0) return;
   config.memory_bytes =
       limits.memory_bytes
           ? std::max(*limits.memory_bytes / 100 * config.memory_limit_percent, kLeastMemoryBytes)
           : std::clamp(sources.memory_bytes / 8, kLeastDefaultBytes, kMostDefaultBytes);
-  // etcd starts with any --max-request-bytes. Large requests get more memory if there is some.
+  // Raise the memory to fit --max-request-bytes, up to RAM / 2, because etcd accepts any value.
   if (!limits.memory_bytes) {
     config.memory_bytes = std::max(
         config.memory_bytes,
@@ -171,7 +171,7 @@ void FillLimits(const ConfigSources& sources, Config& config) {
   config.services.request_bytes_max = fitting;
 }
 
-// etcd keeps its data in NAME.etcd by default. An empty store must not silently take its place.
+// Fails if etcd's default directory NAME.etcd exists, so that kvd does not silently start empty.
 absl::Status RefuseDefaultDirOfEtcd(const ConfigSources& sources, const Config& config) {
   NodeConfig node = config.node;
   node.peer_urls = Texts(config.initial_advertise_peer_urls);
@@ -187,8 +187,8 @@ bool HasMemberData(const ConfigSources& sources, const Config& config) {
   return sources.read_file(config.data_dir + "/member/STATE").ok();
 }
 
-// etcd's documentation gives the list of members to `snapshot restore`, and then starts the members
-// without it. Each would otherwise found a cluster of its own.
+// Defaults --initial-cluster to the list that `snapshot restore` has saved. etcd's documentation
+// starts restored members without that flag, and each would then create its own cluster.
 absl::Status FillRestoredList(const ConfigSources& sources, Config& config) {
   if (config.discovery.on() || config.initial_cluster.size() > 1) return absl::OkStatus();
   const std::string path = fmt::format("{}/{}", config.data_dir, kInitialClusterFile);
@@ -225,7 +225,7 @@ absl::Status FillRestoredList(const ConfigSources& sources, Config& config) {
 }
 
 absl::Status FillDefaults(const ConfigSources& sources, Config& config) {
-  // As in etcd, the default list counts as not set, so a member with another name can keep it.
+  // As in etcd, ignore the default value of --initial-cluster if --name is not "default".
   if (config.name != "default" && !config.name.empty() &&
       config.initial_cluster == std::vector<ListedMember>{{"default", {EtcdDefaultPeerUrl()}}}) {
     config.initial_cluster.clear();
@@ -257,7 +257,7 @@ absl::Status FillDefaults(const ConfigSources& sources, Config& config) {
   return ReadAutoCompaction(config);
 }
 
-// Wildcards only get a warning, because they work on the same machine and are often unused.
+// Warns if an advertised URL has the host 0.0.0.0 or ::. That is no error, as it works locally.
 void WarnAboutWildcards(Config& config) {
   const auto warn = [&config](std::string_view flag, const std::vector<Url>& urls) {
     for (const Url& url : urls) {
@@ -294,8 +294,8 @@ absl::Status CheckReloads(const Flags& flags, const Settings& runtime) {
   return absl::OkStatus();
 }
 
-// --initial-cluster must list this member, with the URLs of --initial-advertise-peer-urls. If the
-// spellings differ, the list wins, because the other members have the same list.
+// Checks that --initial-cluster lists this member with its --initial-advertise-peer-urls. If they
+// match only after DNS resolution, it advertises the listed URLs, which the other members know.
 absl::Status MatchListed(const ConfigSources& sources, Config& config) {
   const auto self = std::ranges::find(config.initial_cluster, config.name, &ListedMember::name);
   if (self == config.initial_cluster.end()) {
@@ -318,8 +318,8 @@ absl::Status MatchListed(const ConfigSources& sources, Config& config) {
       config.name, JoinUrls(self->peer_urls), JoinUrls(advertised));
 }
 
-// Once the disk belongs to a member, the cluster knows its members without --initial-cluster. So an
-// address can change without a change of the list, as in etcd.
+// Checks this member's entry in --initial-cluster. If the member already has data, a wrong entry is
+// replaced with a warning: as in etcd, the list matters only for bootstrap.
 absl::Status FillOwnEntry(const ConfigSources& sources, Config& config) {
   absl::Status listed = MatchListed(sources, config);
   if (listed.ok() || !HasMemberData(sources, config)) return listed;
@@ -348,7 +348,7 @@ absl::Status ApplySources(const Flags& flags, const ConfigSources& sources, Sett
     if (used.origin == of_etcd.origin) config.etcd_variables.push_back(used.origin);
     if (used.value != of_etcd.value) config.warnings.push_back(Overridden(of_etcd, used));
   };
-  // Takes the flag that names a file out of the settings.
+  // Removes `flag` from the three sources, and returns the value with the highest precedence.
   const auto choose = [&](const std::string& flag) {
     std::optional<Setting> named;
     for (Settings* settings : {&arguments, &own, &etcd}) {
@@ -379,7 +379,8 @@ absl::Status ApplySources(const Flags& flags, const ConfigSources& sources, Sett
       break;
     }
   }
-  // With discovery, the settings were not written for etcd.
+  // Warn that etcd ignores flags if there is a --config-file. A setup with --join or
+  // --kubernetes-statefulset was not written for etcd, and needs no warning.
   if (config_file && !arguments.empty() && !config.discovery.on()) {
     std::vector<std::string_view> origins;
     for (const auto& [name, given] : arguments) origins.push_back(given.origin);
@@ -425,7 +426,7 @@ absl::Status Validate(const Config& config) {
   return absl::OkStatus();
 }
 
-// Sets the options of the member's parts that no flag writes.
+// Computes the fields of `config.node`, `services` and `stop` that no flag sets directly.
 void DeriveOptions(Config& config) {
   NodeConfig& node = config.node;
   api::Options& services = config.services;
@@ -455,7 +456,7 @@ void DeriveOptions(Config& config) {
 
 }  // namespace
 
-// These flags have other defaults than the modules that they configure.
+// Sets the flag defaults that differ from the defaults in the modules' option structs.
 Config::Config() {
   node.initial_cluster_token = "kvd-cluster";
   node.restore_order.bump = kRevisionBump;

@@ -31,8 +31,8 @@
 
 namespace kv {
 
-// Automatic discovery of members, used instead of --initial-cluster. The slots for members are the
-// entries of --join, in that order, or the pods of a StatefulSet.
+// Automatic discovery of members, used instead of --initial-cluster. Each member occupies a slot,
+// which is an entry of --join or a pod of the StatefulSet.
 struct DiscoveryConfig {
   enum class DesiredFrom { kApiServer, kFile, kNone };
 
@@ -47,7 +47,7 @@ struct DiscoveryConfig {
   std::string marker_name;
   std::string peer_secret_name;  // The Secret with the members' keys, if any.
   std::string auth_secret_name;  // The Secret with the password of root, if any.
-  uint64_t max_founders = 3;     // With --restore-from, there is always one founder.
+  uint64_t max_founders = 3;     // How many members bootstrap the cluster, at most.
   bool reinitialize = false;     // --bootstrap-on-total-loss=reinitialize
 
   bool on() const { return !join.empty() || !statefulset.empty(); }
@@ -62,7 +62,7 @@ struct BackupConfig {
 
 struct LogRotation {
   uint64_t file_bytes_max = uint64_t{100} << 20;
-  uint64_t old_files_max = 10'000;  // The limit is finite, because a rotation checks each name.
+  uint64_t old_files_max = 10'000;  // Finite, because a rotation probes each possible file name.
 };
 
 enum class LogFormat { kText, kJson };
@@ -78,8 +78,8 @@ struct LogConfig {
 struct Config {
   Config();
 
-  // The options of the parts of a member. Most flags write straight into them, and LoadConfig
-  // derives the other values from the fields below. The server only adds objects and callbacks.
+  // The options of the server's modules. Most flags set them directly, and LoadConfig derives the
+  // rest from the fields below. The server adds only objects and callbacks.
   NodeConfig node;
   api::Options services;
   cluster::ShutdownOptions stop;
@@ -93,8 +93,8 @@ struct Config {
   std::vector<Url> advertise_client_urls;
   std::vector<Url> listen_peer_urls;
   std::vector<Url> initial_advertise_peer_urls;
-  // True if the advertised peer URLs come from the host name, or are localhost by default. A member
-  // that has published other URLs then keeps them.
+  // True if the advertised peer URLs were defaulted to the host name or to localhost. Such URLs do
+  // not replace the URLs that the member has already published.
   bool peer_urls_are_guessed = false;
   std::vector<Url> listen_metrics_urls;  // The admin port; off when empty.
 
@@ -109,7 +109,7 @@ struct Config {
   DiscoveryConfig discovery;
   BackupConfig backup;
 
-  // --force-new-cluster: the member of this name replaces this lost cluster by a new one.
+  // --force-new-cluster=NAME=CLUSTER: the surviving member, and the ID of the lost cluster.
   std::string force_name;
   uint64_t force_cluster_id = 0;
 
@@ -144,7 +144,7 @@ struct ConfigSources {
   Variables environment;
   std::function<absl::StatusOr<std::string>(const std::string& path)> read_file;
   std::function<bool(const std::string& path)> exists = [](const std::string&) { return false; };
-  // The addresses of a host, in any form that can be compared.
+  // Resolves a host name to its addresses. The results are only compared for equality.
   std::function<std::vector<std::string>(const std::string& host)> resolve =
       [](const std::string& host) { return std::vector{host}; };
   std::string host_name;      // The machine's name, which identifies its entry in --join.

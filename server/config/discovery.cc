@@ -157,7 +157,7 @@ const ListedMember* OwnSlot(const ConfigSources& sources, const Config& config) 
   return nullptr;
 }
 
-// Fills in the URLs to listen on, where they are not given.
+// Sets the defaults of --listen-client-urls and --listen-peer-urls.
 void ListenOn(const std::string& client_host, Url peer, Config& config) {
   if (config.listen_client_urls.empty()) {
     config.listen_client_urls = {{client_host, kClientPort, DefaultScheme(config.client_tls)}};
@@ -202,7 +202,7 @@ absl::Status FillJoin(const ConfigSources& sources, Config& config) {
     if (config.name.empty()) config.name = own.port == kPeerPort ? own.host : own.HostPort();
   }
   const Url& own = config.initial_advertise_peer_urls.front();
-  // A cluster on the loopback interface must not be open to the network by default.
+  // If all members are on loopback, listen only there, so that the cluster is not exposed.
   const bool local = all_local && own.IsLocal();
   const bool local_clients =
       local && std::ranges::all_of(config.advertise_client_urls, &Url::IsLocal);

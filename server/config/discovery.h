@@ -14,7 +14,7 @@ Flags DiscoveryFlags(Config& config);
 // settings that need discovery.
 absl::Status FillDiscovery(const ConfigSources& sources, Config& config);
 
-// Sets the options of the node and of the shutdown that follow from the settings of discovery.
+// Fills `config.node` and `config.stop` from `config.discovery`.
 void DeriveDiscovery(Config& config);
 
 }  // namespace kv

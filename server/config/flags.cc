@@ -58,7 +58,7 @@ FlagResult ReadLogOutputs(std::string_view text, Config& config) {
   return result;
 }
 
-// Reads etcd's {"maxsize": MIB, "maxbackups": FILES, …}. As there, 0 stands for the default.
+// Reads etcd's {"maxsize": MIB, "maxbackups": FILES, …}. As in etcd, 0 means the default.
 FlagResult ReadLogRotation(std::string_view text, Config& config) {
   if (!config.logging.rotation) return Adjusted("it has no effect without --enable-log-rotation");
   LogRotation& rotation = *config.logging.rotation;
@@ -87,7 +87,7 @@ FlagResult ReadLogRotation(std::string_view text, Config& config) {
                               fmt::join(ignored, ", ")));
 }
 
-// If the list allows everything, `target` becomes `all`.
+// Parses an allowlist into `target`. If it is empty or contains "*", it stores `all` instead.
 FlagResult ReadAllowList(std::string_view text, std::vector<std::string> all,
                          std::vector<std::string>& target) {
   FlagResult result = ReadAllowed(text, target);
@@ -171,7 +171,7 @@ absl::Status ReadAutoCompaction(Config& config) {
   } else if (number) {
     config.services.auto_compaction.revisions = *number;
   } else {
-    // etcd keeps one revision for each nanosecond, so it does not compact either.
+    // Only warn: etcd accepts a duration as one revision per nanosecond, and so never compacts.
     config.warnings.push_back(
         settings + " compacts nothing; give a number of revisions, or use the mode periodic");
   }
@@ -394,7 +394,7 @@ Flags ForeignFlags() {
 
 Flags MakeFlags(Config& config) {
   Flags flags = UsedFlags(config);
-  // Flags are read in this order. The URLs of --join depend on the TLS flags.
+  // Flags are applied in list order. TLS must come before --join, whose URL scheme depends on it.
   std::ranges::transform(SecurityFlags(config), std::back_inserter(flags), ForSecurity);
   std::ranges::move(DiscoveryFlags(config), std::back_inserter(flags));
   std::ranges::move(BackupFlags(config), std::back_inserter(flags));
@@ -446,7 +446,7 @@ std::string FlagsHelp(const Flags& flags) {
   text += "\nFlags of etcd that kvd accepts and ignores:\n ";
   size_t column = 1;
   for (const Flag& flag : flags) {
-    // etcd's own help does not list the flags that have no effect there.
+    // List the ignored flags, except the obsolete ones (kOptional), which etcd's help omits too.
     if (flag.stance != FlagStance::kIgnored || flag.type == cli::Type::kOptional) continue;
     if (column + flag.name.size() + 3 > 98) {
       text += "\n ";

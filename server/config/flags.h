@@ -41,7 +41,7 @@ Binding Into(Target& target, Read read, Limits... limits) {
       kIsList ? cli::Type::kList : cli::Type::kString};
 }
 
-// Binds a string or a switch. The value of a switch is checked before it is read.
+// Binds a string or a boolean. The caller validates a boolean's text before it calls `read`.
 template <typename Target>
 Binding Into(Target& target) {
   constexpr bool kIsText = std::is_same_v<Target, std::string>;
@@ -66,13 +66,12 @@ Binding IntoNearest(Number& target, std::type_identity_t<Number> low,
   return Into(target, ReadNearestNumber<Number>, low, high, unit);
 }
 
-// Binds a duration that etcd has too. In a YAML file, a whole number then means nanoseconds.
+// Binds a duration that is clamped, not refused. As in etcd, an integer in YAML is nanoseconds.
 inline Binding IntoNearest(absl::Duration& target, absl::Duration low) {
   return Into(target, ReadNearestDuration, low).As(cli::Type::kDuration);
 }
 
-// A row of the table. `default_text` is only shown; the default itself is the field's initial
-// value.
+// The definition of a flag. `default_text` is only shown; the default is the field's initial value.
 struct Flag : cli::Flag {
   Flag(std::string_view long_name, Binding binding, std::string_view description,
        std::string_view default_text, std::string_view heading, bool may_reload = false)
@@ -88,9 +87,8 @@ struct Flag : cli::Flag {
   decltype(Binding::read) apply;  // Null if the flag is unused or names a file with settings.
   // Whether the flag is allowed in --runtime-config-file.
   bool reloads = false;
-  // If true, kvd refuses a misspelling of this flag, because a protection would be missing. A short
-  // name such as "cors" is not marked as a security setting, because too many other words resemble
-  // it.
+  // If true, a misspelling of this flag is an error, because kvd would run unprotected. It is false
+  // for short names such as "cors", which resemble too many other words.
   bool for_security = false;
 };
 
@@ -99,7 +97,7 @@ inline Flag ForSecurity(Flag flag) {
   return flag;
 }
 
-// Whether the flag names a file with settings. Such a file must not name another one.
+// Whether the flag is --config-file or --runtime-config-file. Neither may be set in a file.
 inline bool NamesFile(const Flag& flag) { return flag.stance == FlagStance::kUsed && !flag.apply; }
 
 using Flags = std::vector<Flag>;

@@ -27,7 +27,7 @@ const Url* FindWithTls(const std::vector<Url>& urls, bool tls) {
   return found == urls.end() ? nullptr : &*found;
 }
 
-// Needs the TLS versions, so their flags come first. tls::Context reports unknown suites.
+// Must run after --tls-min-version and --tls-max-version. tls::Context reports unknown suites.
 FlagResult ReadCipherSuites(std::string_view text, Config& config) {
   tls::Protocol& protocol = config.tls_protocol;
   const std::vector<std::string> suites = SplitList(text);
@@ -51,14 +51,14 @@ FlagResult ReadCipherSuites(std::string_view text, Config& config) {
         fmt::format("--cipher-suites: kvd skips {}: 3DES and RC4 are weak", fmt::join(weak, ", ")));
   }
   if (for_tls12) return absl::OkStatus();
-  // The default suites must not replace a list that excludes them.
+  // No listed suite is for TLS 1.2. Disable TLS 1.2 instead of using its default suites.
   if (protocol.max == tls::Version::kTls12)
     return InvalidArgument("has no usable suite for TLS 1.2");
   protocol.min = tls::Version::kTls13;
   return Adjusted("no usable suite is for TLS 1.2, so kvd accepts only TLS 1.3");
 }
 
-// `prefix` is "--" for the client port, and "--peer-" for the peer port.
+// Checks that the TLS flags of one port are consistent. `prefix` is "--" or "--peer-".
 absl::Status CheckPort(std::string_view prefix, const tls::Settings& port) {
   const auto wrong = [prefix](std::string_view rule) {
     return InvalidArgument(fmt::format(fmt::runtime(rule), prefix));

@@ -9,8 +9,8 @@ namespace kv {
 
 Flags SecurityFlags(Config& config);
 
-// Refuses settings that contradict each other or the URLs, and adds warnings about doubtful ones.
-// Call it when the URLs have their defaults. It reads no file.
+// Refuses TLS and auth settings that contradict each other or the URLs, and warns about risky ones.
+// Call it after the default URLs are filled in. It reads no file.
 absl::Status CheckSecurity(Config& config);
 
 }  // namespace kv

@@ -18,7 +18,7 @@ namespace {
 
 // The flag that somebody probably means by `name`, or nothing if none is similar.
 std::string_view NearestFlag(const Flags& flags, std::string_view name) {
-  // etcd 3.3 and deployment scripts use these names. The most similar flag would be wrong.
+  // Names from etcd 3.3 and deployment scripts, for which edit distance picks the wrong flag.
   static constexpr std::pair<std::string_view, std::string_view> kOtherNames[] = {
       {"ca-file", "trusted-ca-file"},           {"cacert-file", "trusted-ca-file"},
       {"client-ca-file", "trusted-ca-file"},    {"crl-file", "client-crl-file"},
@@ -51,8 +51,8 @@ bool IsMisspelled(std::string_view name, std::string_view meant) {
   return EditDistance(WithoutExperimental(name), meant) <= 2;
 }
 
-// The security flag that the unknown `name` is a misspelling of, or nothing. etcd ignores such a
-// name, and then serves without the protection.
+// If `name` is a misspelled security flag, returns the correct name, and otherwise "". Callers
+// refuse such a name, because ignoring it, as etcd does, would turn a protection off.
 std::string_view MisspelledSecurityFlag(const Flags& flags, std::string_view name) {
   const Flag* nearest = FindFlag(flags, NearestFlag(flags, name));
   return nearest && nearest->for_security && IsMisspelled(name, nearest->name) ? nearest->name : "";
@@ -65,8 +65,8 @@ absl::Status RefuseMisspelled(std::string_view setting, std::string_view meant) 
       setting, meant);
 }
 
-// Kubernetes sets variables such as KVD_SERVICE_HOST and KVD_PORT_2379_TCP in every pod if there is
-// a Service "kvd" or "etcd". The listed names belong to images of etcd, and to our tests.
+// Whether a KVD_… or ETCD_… variable is not meant as a setting. Kubernetes sets some for each
+// Service, such as KVD_SERVICE_HOST. Those in kOthers belong to etcd's images and to our tests.
 bool IsForOthers(std::string_view variable) {
   static constexpr std::array kOthers = std::to_array<std::string_view>({"ETCD_UNSUPPORTED_ARCH",
                                                                          "ETCD_VERSION",
@@ -142,7 +142,7 @@ class FileReader {
   // `section` is the key of the map, or empty at the top of the file.
   absl::Status ReadMap(const YAML::Node& map, const std::string& section) {
     for (const auto& entry : map) {
-      // With aliases, a small file can have endless entries.
+      // Limit the entries, because YAML aliases can expand a small file without bound.
       if (++entries_ > kEntriesMax) {
         return InvalidArgument("{}: has more than {} keys", path_, kEntriesMax);
       }
@@ -158,7 +158,7 @@ class FileReader {
   static constexpr std::string_view kClientSection = "client-transport-security";
   static constexpr std::string_view kPeerSection = "peer-transport-security";
 
-  // The flag for a key of a section.
+  // Returns the name of the flag that the YAML key `name` sets in `section`.
   static std::string FlagOf(const std::string& name, std::string_view section) {
     if (section == "socket-options") return "socket-" + name;
     if (section == "discovery-config") return "discovery-" + name;
@@ -176,7 +176,7 @@ class FileReader {
                          const std::string& section) {
     const std::string name = absl::AsciiStrToLower(key.Scalar());
     if (value.IsNull()) {
-      // yaml-cpp reads a last line such as "client-cert-auth:true" as a key without a value.
+      // Refuse a line such as "client-cert-auth:true", which yaml-cpp reads as a bare key.
       if (name.find_first_of(":= ") == std::string::npos) return absl::OkStatus();
       return InvalidArgument(Where(key) +
                              ": must have the form \"flag: value\", with a space after the colon");
@@ -193,7 +193,7 @@ class FileReader {
         name == "discovery-config") {
       return ReadSection(key, value, name);
     }
-    // etcd also reads some settings under the names of its Go fields. These restrict access.
+    // Refuse these Go field names: etcd accepts them, and ignoring them would widen access.
     if (name == "clienttlsinfo" || name == "peertlsinfo" || name == "hostwhitelist") {
       return InvalidArgument("{}: the key \"{}\" is not supported; use the flags of kvd --help",
                              Where(key), key.Scalar());
@@ -210,7 +210,7 @@ class FileReader {
     }
     ASSIGN_OR_RETURN(std::string text, ReadValue(*flag, key, value));
     if (text.empty()) return absl::OkStatus();
-    // The key that etcd 3.7 reads wins: one in its section, and one with the current name.
+    // Rank duplicates as etcd 3.7 does: key in its section > current name > old name.
     const bool in_section = !section.empty() && !name.starts_with("peer-");
     const int rank = in_section ? 2 : flag_name == flag->name ? 1 : 0;
     Put(*flag, {std::move(text), fmt::format("{}: {}", Where(key), name)}, rank);
@@ -221,7 +221,7 @@ class FileReader {
                                std::string_view section) const {
     std::ranges::replace(name, '_', '-');
     std::string_view meant = MisspelledSecurityFlag(*flags_, FlagOf(name, section));
-    // No flag has the name of these keys.
+    // Also check for misspellings of the security keys that exist only in YAML.
     static constexpr std::string_view kOnlyInFile[] = {kClientSection, kPeerSection, "allowed-cn",
                                                        "allowed-hostname"};
     for (const std::string_view known : kOnlyInFile) {
@@ -237,7 +237,7 @@ class FileReader {
     return InvalidArgument("{}: the key \"{}\" must be a map", Where(key), key.Scalar());
   }
 
-  // Returns the value as a flag would have it.
+  // Converts a YAML value to its command-line text. Lists are joined with commas.
   absl::StatusOr<std::string> ReadValue(const Flag& flag, const YAML::Node& key,
                                         const YAML::Node& value) const {
     using enum cli::Type;
@@ -262,7 +262,7 @@ class FileReader {
         return InvalidArgument("{}: the key \"{}\" must be a list of plain values", Where(item),
                                key.Scalar());
       }
-      // The items are joined and split at commas, so a comma in an item would allow other names.
+      // Refuse a comma in an allowlist item, because the item would later be split into two names.
       const bool restricts = flag.name.find("-allowed-") != std::string_view::npos;
       if (restricts && (item.Scalar().empty() || item.Scalar().find(',') != std::string::npos)) {
         return InvalidArgument("{}: a name in the list \"{}\" must not be empty or have a comma",
@@ -302,7 +302,7 @@ absl::StatusOr<Arguments> ReadArguments(const Flags& flags,
                                         const std::vector<std::string>& arguments) {
   Arguments result;
   std::vector<cli::Flag> used;
-  std::vector<std::string> words;  // Here each flag has its current name and two dashes.
+  std::vector<std::string> words;  // The arguments, with flags normalized to --current-name.
   for (const std::string& argument : arguments) {
     const std::string_view name = FlagName(argument);
     const size_t equals = std::min(argument.find('='), argument.size());
@@ -315,7 +315,7 @@ absl::StatusOr<Arguments> ReadArguments(const Flags& flags,
       continue;
     }
     words.push_back(fmt::format("--{}{}", flag->name, value));
-    // Only the flags that occur are declared, because CLI11 compares each with all others.
+    // Declare only the flags that occur, because CLI11 takes quadratic time in their number.
     const auto [at, added] = result.settings.try_emplace(std::string(flag->name));
     if (added) used.push_back(*flag);
     at->second.origin = argument.substr(0, equals);
@@ -343,7 +343,7 @@ absl::StatusOr<Settings> ReadEnvironment(const Flags& flags, const Variables& en
     Setting given{.value = value, .origin = variable};
     if (const Flag* flag = FindFlag(flags, name)) {
       const auto [at, added] = result.try_emplace(std::string(flag->name), given);
-      if (name == flag->name) std::swap(at->second, given);  // The current name wins.
+      if (name == flag->name) std::swap(at->second, given);  // Beats a deprecated alias.
       if (!added && given.value != at->second.value) {
         warnings.push_back(Overridden(given, at->second));
       }

@@ -39,7 +39,7 @@ std::optional<int64_t> ParseInteger(std::string_view text) {
   if (number.size() == first || std::isdigit(static_cast<unsigned char>(number[first])) == 0) {
     return std::nullopt;
   }
-  // strtoll knows the prefixes 0 and 0x.
+  // Handle the prefixes 0b and 0o here, because strtoll detects only 0 and 0x.
   const std::string prefix = number.substr(first, 2);
   const int base = prefix == "0b" || prefix == "0B" ? 2 : prefix == "0o" || prefix == "0O" ? 8 : 0;
   if (base != 0) number.erase(first + 1, 1);
@@ -89,7 +89,7 @@ std::vector<std::string> SplitList(std::string_view text) {
   return items;
 }
 
-// An unset variable in a template leaves empty entries. Some releases of etcd then allow nothing.
+// Refuses a list such as ",": kvd would allow everything, but some etcd releases allow nothing.
 FlagResult ReadAllowed(std::string_view text, std::vector<std::string>& target) {
   target = SplitList(text);
   if (!target.empty()) return absl::OkStatus();

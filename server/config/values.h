@@ -49,7 +49,7 @@ absl::Status ReadNumber(std::string_view text, Number low, Number high, std::str
   return absl::OkStatus();
 }
 
-// Like ReadNumber, but uses the nearest limit with a warning, because etcd has no such limits.
+// Like ReadNumber, but clamps to [low, high] with a warning, because etcd has no such limits.
 template <typename Number>
 FlagResult ReadNearestNumber(std::string_view text, Number low, Number high, std::string_view unit,
                              Number& target) {
@@ -65,8 +65,8 @@ absl::Status ReadMilliseconds(std::string_view text, int64_t high, absl::Duratio
 absl::Status ReadDuration(std::string_view text, absl::Duration low, absl::Duration& target);
 // Like ReadDuration, but also accepts days such as 7d, and has no upper limit.
 absl::Status ReadLongDuration(std::string_view text, absl::Duration low, absl::Duration& target);
-// Like ReadDuration, but uses the nearest limit with a warning. A duration of zero or less that is
-// below `low` leaves `target` unchanged.
+// Like ReadDuration, but clamps to [low, one year] with a warning. If duration <= 0 and duration <
+// low, it leaves `target` unchanged.
 FlagResult ReadNearestDuration(std::string_view text, absl::Duration low, absl::Duration& target);
 // Reads 0.05 to 0.9 and returns it as a percentage.
 absl::Status ReadFraction(std::string_view text, uint64_t& percent);
@@ -81,7 +81,7 @@ bool IsWildcard(const Url& url);
 std::string NotReachable(const Url& url);  // The error text for a wildcard URL.
 // The scheme of the URLs that kvd chooses itself: https if the port has a certificate.
 Url::Scheme DefaultScheme(const tls::Settings& port);
-// An empty text means no URLs.
+// Parses comma-separated URLs, and drops duplicates. The list may be empty.
 absl::Status ReadUrls(std::string_view text, std::vector<Url>& target);
 // Refuses host names other than localhost, because they may resolve differently later.
 absl::Status ReadListenUrls(std::string_view text, std::vector<Url>& target);

@@ -5,7 +5,7 @@
 namespace kv::api {
 namespace {
 
-// Keys, values and names are hostile input. Even as markup, they could not run or load anything.
+// The Content-Security-Policy. Markup injected through a key or value cannot run or load anything.
 constexpr char kPolicy[] =
     "default-src 'none'; script-src 'self'; style-src 'self'; img-src 'self'; connect-src 'self'; "
     "base-uri 'none'; form-action 'none'; frame-ancestors 'none'";
@@ -43,7 +43,7 @@ HttpRoutes ConsoleRoutes(const std::string& folder, ReadClusterJson read_cluster
     });
   };
   if (folder == "/") return routes;
-  // The location is relative, so that it also works behind a proxy.
+  // Redirect /ui to /ui/. The Location is relative, so that it also works behind a proxy.
   routes[folder.substr(0, folder.size() - 1)] = [folder](const HttpRequest&, HttpRespond respond) {
     std::move(respond)({.code = 302, .body = "", .headers = {{"Location", folder.substr(1)}}});
   };

@@ -17,7 +17,7 @@ namespace kv::api {
 using ReadClusterJson =
     std::function<void(absl::AnyInvocable<void(absl::StatusOr<std::string>) &&>)>;
 
-// `folder` is "/" or "/ui/".
+// Returns the console's routes below the URL path `folder`, which is "/" or "/ui/".
 HttpRoutes ConsoleRoutes(const std::string& folder, ReadClusterJson read_cluster);
 
 struct ConsoleFile {

@@ -13,7 +13,7 @@ namespace {
 constexpr size_t kCallBytes = 2 << 10;
 constexpr size_t kProgressBytes = 64 << 10;
 
-// Small messages count as 0, so that they cause no writes to memory that threads share.
+// Returns the message size, or 0 below 1 KiB, so that small messages skip the shared counters.
 int64_t LargeBytes(const Outgoing& outgoing) {
   constexpr size_t kLargeBytes = 1 << 10;
   const size_t bytes = outgoing.message ? outgoing.message->size() : 0;
@@ -39,7 +39,7 @@ void HttpCall::Send(Outgoing outgoing) {
   if (event_loop_->IsCurrent()) return Deliver(std::move(outgoing));
   memory_.connection->AddQueued(LargeBytes(outgoing));
   if (outgoing.status) {
-    // Most calls send only one part. A task that captures only a pointer needs no allocation.
+    // Pass the final part in `last_`, because a task that captures only `self` needs no allocation.
     last_ = std::move(outgoing);
     Post([self = shared_from_this()] { self->DeliverQueued(std::move(self->last_)); });
   } else {

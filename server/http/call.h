@@ -79,7 +79,7 @@ class RpcCall {
   virtual ~RpcCall() = default;
 
   const Call& call() const { return call_; }
-  // The call may be changed only on the loop, before the service starts.
+  // Change the result only on the connection's loop, before the service starts.
   Call& call() { return call_; }
 
   virtual void Send(Outgoing outgoing) = 0;
@@ -154,7 +154,7 @@ class HttpCall final : public RpcCall,
   size_t request_bytes_ = 0;     // The size of the message that the service works on.
   size_t status_bytes_ = 0;      // The size of the final headers, until they are sent.
   bool running_ = false;         // The service has started and has not sent its status.
-  bool ended_ = false;           // The client's status is decided.
+  bool ended_ = false;           // The status for the client is already chosen.
 
   MessageDeframer in_;
   bool in_closed_ = false;  // The client has closed its side of the stream.

@@ -33,7 +33,7 @@ class ClientWaits {
   }
 
  private:
-  std::weak_ptr<const std::atomic<bool>> cancelled_;  // The flag lives until the service responds.
+  std::weak_ptr<const std::atomic<bool>> cancelled_;  // Valid until the service responds.
 };
 
 // The sender of a call, for logs and statistics.
@@ -60,7 +60,7 @@ struct Call {
   ClientWaits client_waits;
   ConnectionId connection;
   std::weak_ptr<CallMemory> memory;  // The account for memory that a service holds (HeldMemory).
-  // The service adds its times here, but only before it responds. Null for streams.
+  // The service records the durations of its phases here, before it responds. Null for streams.
   Phases* phases = nullptr;
 };
 

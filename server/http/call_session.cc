@@ -21,8 +21,8 @@ namespace {
 
 // Longer error texts are cut, because clients refuse long headers. A text may quote the request.
 constexpr size_t kStatusBytesMax = 2 << 10;
-// A call that holds at least this fraction (1/64) of its connection's memory is dropped alone. So a
-// client with large requests and many watches keeps its watches.
+// If a call holds at least 1/kHeavyCall of its connection's memory, Shed drops that call instead of
+// the connection. So a client with large requests and many watches keeps its watches.
 constexpr int64_t kHeavyCall = 64;
 constexpr size_t kAuthorityBytesMax = 300;  // Every valid host and port fits.
 constexpr absl::Duration kUnreadPause = absl::Seconds(1);
@@ -127,22 +127,22 @@ void CallSession::OnPath(HttpCall& call, std::string_view path) {
   call.kept_header_bytes_ += path.size();
 }
 
-// Finds the JSON method. Other requests are answered after their body, so that an HTTP/1 connection
-// can be used again.
+// Checks the headers of a non-gRPC request, and looks up its JSON method. If there is none, Route
+// responds after the body has arrived, so that an HTTP/1 connection can be reused.
 void CallSession::OnPlainHeaders(HttpCall& call) {
   PlainHttp& plain = *call.plain_;
   const HttpOptions& options = loop_->options();
   if (connection_->serves() == Serves::kOnlyGrpc) {
     return Respond(call, {404, "this URL serves only gRPC; use --listen-client-http-urls\n"});
   }
-  // This prevents DNS rebinding. With TLS, the browser has checked the name in the certificate.
+  // Refuse unlisted hosts to prevent DNS rebinding. With TLS, the browser checks the host itself.
   if (!options.allowed_hosts.empty() && !call.host_listed_ && connection_->tls() == nullptr) {
     return Respond(
         call,
         {421,
          "the host name of the request is not allowed; add it to --host-whitelist, or use TLS\n"});
   }
-  // A browser presents its certificate for any page, without asking the server first.
+  // Refuse unlisted origins to prevent CSRF: a browser sends its client certificate for any page.
   const bool own_page = options.serves_pages && plain.origin == "https://" + authority_;
   if (!plain.origin.empty() && !own_page && connection_->tls() != nullptr &&
       connection_->tls()->has_certificate() &&
@@ -221,7 +221,7 @@ void CallSession::OnData(HttpCall& call, std::string_view bytes) {
   }
   call.Progress(bytes.size());
   const size_t bytes_max = loop_->options().message_bytes_max;
-  // Base64 needs four bytes for three.
+  // The limit for JSON is 4/3 of `bytes_max`, because of base64.
   absl::Status status = call.plain_ == nullptr
                             ? call.in_.Add(bytes, bytes_max)
                             : call.plain_->splitter.Add(bytes, bytes_max / 3 * 4, call.in_);
@@ -321,7 +321,7 @@ void CallSession::SubmitStatus(HttpCall& call, const absl::Status& status) {
   Submit(call);
 }
 
-// A plain call has no trailers, so its error becomes the body, or the last line of a stream.
+// Sends `call.out_`. Without gRPC's trailers, an error becomes the body or a stream's last line.
 void CallSession::Submit(HttpCall& call) {
   if (call.plain_ == nullptr) return SubmitOutput(call);
   PlainHttp& plain = *call.plain_;
@@ -351,7 +351,7 @@ void CallSession::OnMessageSent(HttpCall& call) {
 void CallSession::Fail(HttpCall& call, const absl::Status& status) {
   if (std::exchange(call.ended_, true)) return;
   call.last_progress_ = loop_->now();
-  // No status can follow a part of a message, or pass a window that the client keeps closed.
+  // Reset the stream if no status can be sent: a message is half sent, or flow control blocks it.
   const bool blocked =
       call.headers_sent_ && (IsWindowClosed(call) || (call.plain_ != nullptr && call.out_.message));
   if (call.sent_bytes > 0 || call.framed_bytes > 0 || blocked) return ResetStream(call);
@@ -363,7 +363,7 @@ void CallSession::Fail(HttpCall& call, const absl::Status& status) {
 
 void CallSession::ResetStream(HttpCall& call) {
   Cancel(call);
-  // The stream stays open until the socket takes the reset. Later ticks must not reset it again.
+  // Clear the timers, so that Tick does not reset the stream again while the reset is still queued.
   call.deadline_at_.reset();
   call.last_progress_ = loop_->now();
   SubmitReset(call);
@@ -376,7 +376,7 @@ void CallSession::Cancel(HttpCall& call) {
   if (call.out_.ready) loop_->Defer(std::move(call.out_.ready), false);
   call.out_ = {};
   call.in_ = {};
-  // An assignment would keep the memory.
+  // std::exchange frees the splitter's buffer. An assignment would keep its capacity.
   if (call.plain_ != nullptr) std::exchange(call.plain_->splitter, {});
   if (call.next_) loop_->Defer(std::exchange(call.next_, nullptr), std::nullopt);
   if (call.on_gone_) loop_->Defer(std::exchange(call.on_gone_, nullptr));
@@ -467,7 +467,7 @@ bool CallSession::Shed() {
   int64_t dropped_bytes = 0;  // The memory of cancelled calls, which their services will soon free.
   for (const auto& call : calls_) {
     if (call->cancelled_) {
-      // Without a service, only its client or a timeout ends the call.
+      // Count only running calls. The others keep their memory until the client reads or times out.
       if (call->running_) dropped_bytes += call->bytes();
     } else if (heaviest == nullptr || call->bytes() > heaviest->bytes()) {
       heaviest = call.get();
@@ -475,8 +475,8 @@ bool CallSession::Shed() {
   }
   const int64_t bytes = connection_->memory()->bytes();
   if (heaviest != nullptr && heaviest->bytes() >= bytes / kHeavyCall) {
-    // A running write may have happened, as after a deadline. The code is not UNAVAILABLE, because
-    // etcd's clients would retry a read at once.
+    // A running call gets DEADLINE_EXCEEDED, because its write may have happened. UNAVAILABLE would
+    // make etcd's clients retry a read at once.
     Drop(*heaviest,
          MakeStatus(
              heaviest->running_ ? StatusCode::kDeadlineExceeded : StatusCode::kResourceExhausted,

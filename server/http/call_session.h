@@ -23,11 +23,11 @@ class CallSession {
   CallSession& operator=(const CallSession&) = delete;
   virtual ~CallSession() = default;
 
-  // The connection calls these. It must close at once if Receive, FillOutput or Shed returns false.
+  // HttpConnection's interface. It must close if Receive, FillOutput or Shed returns false.
   virtual bool Receive(std::string_view bytes) = 0;
   // Writes the next output, if any, into the loop's out_buffer, up to its capacity.
   virtual bool FillOutput() = 0;
-  // Frees memory by dropping the call that holds the most, if that call holds enough.
+  // Drops the call with the most memory. Returns false if dropping calls frees too little.
   virtual bool Shed();
   // Checks the timeouts, and must be called several times within the shortest one. Returns false if
   // a response has waited a second for the client.
@@ -37,7 +37,7 @@ class CallSession {
   virtual bool wants_input() const = 0;
   virtual size_t bytes() const = 0;   // Memory besides that of calls, which count themselves.
   virtual bool finished() const = 0;  // There will be no more input or output.
-  virtual bool idle() const = 0;      // The client waits for nothing.
+  virtual bool idle() const = 0;      // No request is in progress.
 
   // HttpCall calls these three functions.
   void Deliver(HttpCall& call, Outgoing outgoing);
@@ -89,7 +89,7 @@ class CallSession {
   void Cancel(HttpCall& call);  // Tells the service that the client is gone.
   void Remove(HttpCall& call);
 
-  std::string authority_;  // The host and port that the newest call names. Set only with TLS.
+  std::string authority_;  // :authority or Host of the newest request. Set only with TLS.
 };
 
 }  // namespace kv::api

@@ -11,7 +11,7 @@
 namespace kv::api {
 namespace {
 
-// The weight of each byte of a client that does not read its responses.
+// When Relieve picks a victim, a client that does not read its responses counts this many times.
 constexpr int64_t kUnreadFactor = 8;
 
 }  // namespace
@@ -32,7 +32,7 @@ void MemoryBudget::Leave(ConnectionMemory* connection) {
 }
 
 void MemoryBudget::Relieve() {
-  // The losers are notified and released without the lock, because their destructor takes it.
+  // `losers` outlives the lock, because ~ConnectionMemory locks `mutex_`.
   std::vector<std::shared_ptr<ConnectionMemory>> losers;
   {
     const MutexLock lock(mutex_);
@@ -42,9 +42,9 @@ void MemoryBudget::Relieve() {
       excess += each->bytes();
       clients[each->client_] += each->Weight();
     }
-    // A client with many small connections must lose before one with a single larger one.
+    // Rank by the total per address first, so a client cannot hide behind many small connections.
     if (MUTANT("budget.clients_not_counted")) clients.clear();
-    // The address breaks ties, because the order of the set differs from run to run.
+    // The client address breaks ties, so that the choice does not depend on the hash set's order.
     const auto weight = [&clients](const ConnectionMemory* each) {
       return std::tuple(clients[each->client_], each->Weight(), each->client_);
     };

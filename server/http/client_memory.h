@@ -37,7 +37,7 @@ class MemoryBudget {
   // Adds `bytes`, which may be negative. Above the limit, the largest connections must shed memory.
   void Add(int64_t bytes);
   int64_t held_bytes() const { return held_bytes_.load(std::memory_order_relaxed); }
-  // Large responses that wait for their loop. held_bytes counts them once the loop has taken them.
+  // The size of large responses that are posted to an event loop, and not yet in held_bytes().
   int64_t queued_bytes() const { return queued_bytes_.load(std::memory_order_relaxed); }
   // More than half of the budget is in use. Services that can wait should queue less.
   bool crowded() const { return held_bytes_.load(std::memory_order_relaxed) > bytes_max_ / 2; }
@@ -69,15 +69,14 @@ class ConnectionMemory : public std::enable_shared_from_this<ConnectionMemory> {
   ConnectionMemory(const ConnectionMemory&) = delete;
   ConnectionMemory& operator=(const ConnectionMemory&) = delete;
 
-  // A cheaper Add, only for the connection's loop. The loop must tell the budget itself.
+  // A cheaper Add, only for the connection's loop, which must call MemoryBudget::Add itself.
   void AddOnLoop(int64_t bytes) {
     loop_bytes_.store(loop_bytes_.load(std::memory_order_relaxed) + bytes,
                       std::memory_order_relaxed);
   }
-  // Whether the client reads its responses.
   void SetReads(bool reads) { reads_.store(reads, std::memory_order_relaxed); }
   void OnShed() { budget_->Enter(this); }
-  // The connection is closed. Its memory is freed when its services have ended.
+  // Removes the connection from the candidates for shedding. Running calls may still hold memory.
   void Close() {
     open_ = false;
     budget_->Leave(this);
@@ -95,13 +94,13 @@ class ConnectionMemory : public std::enable_shared_from_this<ConnectionMemory> {
   void AddResponses(int64_t bytes) {
     if (bytes != 0) response_bytes_.fetch_add(bytes, std::memory_order_relaxed);
   }
-  // Like AddResponses, for a response that waits for its loop. The budget counts it too.
+  // Like AddResponses, for a response posted to the loop. Also updates MemoryBudget::queued_bytes.
   void AddQueued(int64_t bytes) {
     AddResponses(bytes);
     if (bytes != 0) budget_->queued_bytes_.fetch_add(bytes, std::memory_order_relaxed);
   }
-  // The client reads, and has enough responses to read for now. A client that does not read stops
-  // being busy after a second or two, so that it cannot keep work waiting.
+  // Whether the client is reading and has at least kBusyBytes of responses pending. It turns false
+  // 1 to 2 s after the client stops reading, so a stalled client cannot keep work waiting.
   bool busy_reading() const {
     return reads_.load(std::memory_order_relaxed) &&
            response_bytes_.load(std::memory_order_relaxed) >= kBusyBytes;

@@ -19,8 +19,8 @@
 namespace kv::api {
 namespace {
 
-constexpr int kReadsMax = 4;               // The reads of one connection in one batch.
-constexpr size_t kSendBytesMax = 1 << 20;  // The output of one connection in one batch.
+constexpr int kReadsMax = 4;               // The most reads per connection and loop batch.
+constexpr size_t kSendBytesMax = 1 << 20;  // The most output per connection and loop batch.
 constexpr absl::Duration kClosingTime = absl::Seconds(1);
 // The session gets its input in pieces of this size, so that a batch can end between them. With
 // gzip, one piece can hold a whole request of the largest size.
@@ -31,8 +31,8 @@ constexpr size_t kConnectionBytes = 16 << 10;
 constexpr size_t kUncheckedBytes = 64 << 10;
 // A client that receives nothing for this long counts as not reading.
 constexpr absl::Duration kReadingPause = absl::Seconds(1);
-// Each time that a client has taken this much, it counts as reading for kReadingPause, even if some
-// of its responses wait longer.
+// A client that has received this many more bytes counts as reading for the next kReadingPause,
+// even if some of its responses are stalled.
 constexpr size_t kReadingBytes = 64 << 10;
 // Shed closes a connection whose socket buffers hold at least this fraction (1/8) of its memory.
 constexpr int64_t kHeavyPart = 8;
@@ -53,7 +53,7 @@ HttpConnection::HttpConnection(HttpLoop* loop, tls::Established connection, Serv
           loop->budget(), peer_.number,
           [this, event_loop = loop->event_loop()](std::shared_ptr<ConnectionMemory> memory) {
             event_loop->Post([this, memory = std::move(memory)] {
-              // A closed connection may already be destroyed.
+              // Check first, because `this` may be destroyed once the connection is closed.
               if (memory->open()) Shed();
             });
           })),
@@ -116,7 +116,7 @@ void HttpConnection::Receive() {
   } while (++reads < kReadsMax && !has_more_input_);
 }
 
-// Returns false if the connection must close at once.
+// Detects the HTTP version and feeds the session. Returns false if the connection must close.
 bool HttpConnection::Consume(std::string_view received, absl::Duration began) {
   if (received.empty()) return true;
   std::string plain;

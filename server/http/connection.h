@@ -30,9 +30,9 @@ class HttpConnection {
  public:
   HttpConnection(HttpLoop* loop, tls::Established connection, Serves serves);
 
-  // Sends until there is no more output, the socket is full, or the connection is busy.
+  // Sends until there is no more output, the socket is full, or the time slice is used up.
   void Send();
-  void Continue();  // Gives a busy connection its next share of a batch.
+  void Continue();  // Resumes the I/O that did not fit into the previous time slice.
   void Tick();
   void Drain();  // Closes after the last response.
   void Close();  // Closes at once. The kernel still sends what the socket has taken.
@@ -40,10 +40,10 @@ class HttpConnection {
 
   // Makes the loop call Send at the end of this batch.
   void SendSoon();
-  // Closes the connection at this uptime. Replaces the handshake timeout or an earlier call.
+  // Sets the uptime at which to close. Replaces the previous deadline, at first the handshake's.
   void CloseAt(absl::Duration uptime) { close_at_ = uptime; }
 
-  // Whether the client has sent nothing yet, waits for nothing, or waits for an answer.
+  // kSilent: the client has sent nothing yet. kIdle: no request is in progress. kBusy: one is.
   enum class Use { kSilent, kIdle, kBusy, kClosed };
   Use use() const;
   int fd() const { return socket_.fd(); }
@@ -73,7 +73,7 @@ class HttpConnection {
   const Serves serves_;
   const std::shared_ptr<ConnectionMemory> memory_;
   Stage stage_ = Stage::kOpen;
-  std::shared_ptr<CallSession> session_;  // Null until the first byte: idle sockets are cheap.
+  std::shared_ptr<CallSession> session_;  // Created at the first input, to save memory.
   std::string first_bytes_;               // The input, while it is too short to tell the protocol.
   std::string unprocessed_;               // Input for the next batch, decrypted.
   // The state of the socket's buffers in the kernel, at the last CheckSocket.
@@ -86,7 +86,7 @@ class HttpConnection {
   size_t held_bytes_ = 0;       // The memory that the loop counts for this connection.
   uint32_t events_;             // The events that epoll watches for.
   bool sending_soon_ = false;
-  // A busy connection waits in the loop's queue, and Continue resumes its input or output.
+  // Set when the time slice has run out. The loop calls Continue later for the remaining I/O.
   bool continues_later_ = false;
   bool has_more_input_ = false;
   bool has_more_output_ = false;

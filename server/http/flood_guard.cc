@@ -33,7 +33,7 @@ bool FloodGuard::AllowFrames(std::string_view bytes, size_t open_streams, absl::
   return frame_budget_ >= 0;
 }
 
-// Frames that do not use the budget have limits of their own.
+// Returns what a frame takes from `frame_budget_`. Frames that cost 0 are limited elsewhere.
 double FloodGuard::CostOf(uint8_t type, uint8_t flags, size_t length, size_t open_streams) const {
   switch (type) {
     case NGHTTP2_HEADERS:

@@ -21,15 +21,15 @@ class FloodGuard {
   static constexpr int kFrameBudget = 4096;
   static constexpr int kFrameBudgetPerSecond = 512;
 
-  // On a connection for a single call, headers and pings use the budget, too.
+  // With kOne (a connection for one RPC), HEADERS and PING frames also use up kFrameBudget.
   enum class Calls { kMany, kOne };
   explicit FloodGuard(Calls calls) : calls_(calls) {}
 
   // Inspects all input of the connection, and returns false if the budget is exhausted. It parses
   // the frame headers itself because nghttp2 does not report all of these frames.
   bool AllowFrames(std::string_view bytes, size_t open_streams, absl::Duration now);
-  // Whether the input had DATA or HEADERS for one of the last streams that the client has ended.
-  // nghttp2 notices that only until the response is sent, because it then forgets the stream.
+  // Whether the client sent DATA or HEADERS after END_STREAM on one of its last 16 ended streams.
+  // nghttp2 misses this error once the response is sent, because it then forgets the stream.
   bool continued_ended_stream() const { return continued_ended_stream_; }
 
   // As in etcd, returns false for the third ping that comes within `interval` of the previous one.

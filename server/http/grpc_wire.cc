@@ -53,7 +53,7 @@ std::string_view TextForClients(const absl::Status& status) {
   if (std::has_single_bit(number)) {
     spdlog::error("disk error {} in requests of clients: {}", number, Message(status));
   }
-  // A cancelled watch has only this text, and no code.
+  // Mention data loss in the text, because a cancelled watch reports no status code.
   return absl::IsDataLoss(status)
              ? "this member has an error of its disk: the requested data is damaged; see its log"
              : "this member has an error of its disk; see its log";

@@ -24,8 +24,8 @@ std::optional<absl::Duration> ParseTimeout(std::string_view text);
 // Whether the content-type stands for gRPC with protobuf messages.
 bool IsGrpc(std::string_view content_type);
 
-// The message of `status`. The message of a disk error (storage/disk/disk_error.h) names files of
-// this machine, so it goes to the log instead. The result is valid as long as `status`.
+// Returns the message of `status`, valid as long as `status`. A disk error
+// (storage/disk/disk_error.h) names local files, so it is logged and replaced by a generic text.
 std::string_view TextForClients(const absl::Status& status);
 
 // Encodes the header `grpc-message`: '%' and each byte that is not printable ASCII become %XX.
@@ -36,13 +36,13 @@ constexpr size_t kPrefixBytes = 5;
 using MessagePrefix = std::array<uint8_t, kPrefixBytes>;
 MessagePrefix PrefixOf(size_t message_bytes);
 
-// Fails if the bytes are not in the format of gzip or contain more than `bytes_max`.
+// Decompresses gzip data. Fails if it is invalid, or if the result exceeds `bytes_max`.
 absl::StatusOr<std::string> Gunzip(std::string_view compressed, size_t bytes_max);
 
 // Reassembles the messages of a stream from its bytes, in whatever pieces they arrive.
 class MessageDeframer {
  public:
-  // The request has the header `grpc-encoding: gzip`, so its messages may be compressed.
+  // Allows compressed messages. Call it if the request has `grpc-encoding: gzip`.
   void AcceptGzip() { accepts_gzip_ = true; }
 
   // Fails if a message is longer than `bytes_max`, before or after decompression, or is compressed

@@ -83,8 +83,8 @@ class BeastParser final : public Http1Parser, private beast::http::basic_parser<
   using Error = beast::error_code;
   using Text = beast::string_view;
 
-  // Takes bytes that are not data, up to the end of a line. Beast gets only whole lines, because
-  // with parts of them it finds some errors only at the next empty line, which may never come. An
+  // Consumes up to one line of headers or chunk framing. Beast gets only whole lines, because with
+  // partial lines it finds some errors only at the next empty line, which may never come. An
   // assertion in Boost before 1.86 also fails if the last chunk arrives byte by byte.
   size_t TakeLine(std::string_view input) {
     const std::string_view part = input.substr(0, std::min(input.find('\n'), input.size() - 1) + 1);
@@ -109,7 +109,7 @@ class BeastParser final : public Http1Parser, private beast::http::basic_parser<
     } else if (at_line_start_) {
       lines_.erase(0, Put(lines_));
       if (lines_.empty()) lines_.shrink_to_fit();
-      // Beast would wait for the rest of a short HTTP version, or for the end of a quoted string.
+      // Refuse if Beast still waits after an empty line, as it does for an unclosed quoted string.
       if (lines_.ends_with("\r\n\r\n")) Refuse(400, "a line is incomplete");
     }
     return part.size();
@@ -122,14 +122,14 @@ class BeastParser final : public Http1Parser, private beast::http::basic_parser<
     return used;
   }
 
-  // Keeps only the first reason. Beast parses on, but the listener gets no more of the request.
+  // Records the first error. Beast keeps parsing, but the listener gets no more of the request.
   void Refuse(int code, std::string reason) {
     if (refusal_code_ != 0) return;
     refusal_code_ = code;
     refusal_ = std::move(reason);
   }
 
-  // RFC 9112, section 3.2.
+  // Validates the request target, and reduces a URL to its path and query (RFC 9112, section 3.2).
   void on_request_impl(beast::http::verb verb, Text method, Text sent_target, int version,
                        Error&) override {
     head_.is_http11 = version == 11;
@@ -172,10 +172,11 @@ class BeastParser final : public Http1Parser, private beast::http::basic_parser<
     listener_->OnRequestHeader(absl::AsciiStrToLower(std::string(StdView(name))), value);
   }
 
-  // RFC 9112, sections 6.1 and 6.3. Beast refuses "chunked" twice, and with Content-Length.
+  // Allows only "chunked" (RFC 9112, sections 6.1 and 6.3). Beast itself refuses a repeated
+  // "chunked", and "chunked" together with Content-Length.
   void CheckTransferEncoding(std::string_view value) {
     if (!head_.is_http11) return Refuse(400, "HTTP/1.0 has no Transfer-Encoding");
-    // If Beast has found "chunked" at the end, the request is valid but has a further coding.
+    // A list such as "gzip, chunked" is valid but unsupported (501). Anything else gets 400.
     if (value != "chunked") Refuse(chunked() ? 501 : 400, "Transfer-Encoding must be \"chunked\"");
   }
 

@@ -33,7 +33,7 @@ class Http1Parser {
     virtual void OnRequestHead(const Head& head) = 0;  // The headers are complete and valid.
     virtual void OnRequestData(std::string_view bytes) = 0;
     virtual void OnRequestEnd() = 0;
-    // Replaces any step after the first, and ends the request. `code` is an HTTP status code.
+    // Ends an invalid request, at any time after OnRequestBegin. `code` is an HTTP status code.
     virtual void OnRequestRefused(int code, std::string_view reason) = 0;
   };
 

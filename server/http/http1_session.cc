@@ -48,7 +48,7 @@ void Http1Session::Parse() {
   input_.substr(parser_->Parse(input_)).swap(input_);
 }
 
-// While a service works, the session continues to read, because only that shows a disconnect.
+// Keeps reading while a service runs, because only a read detects that the client disconnected.
 bool Http1Session::wants_input() const {
   if (input_.size() >= kEarlyBytesMax) return false;
   if (call_ == nullptr) return !draining_ && input_.empty();
@@ -57,7 +57,7 @@ bool Http1Session::wants_input() const {
 }
 
 size_t Http1Session::bytes() const {
-  // A call counts the memory of its headers only when they are complete.
+  // Assume the maximum size for incomplete headers, because HttpCall does not count them yet.
   return input_.size() + framing_.size() + parser_->bytes() +
          (in_headers_ ? Http1Parser::kHeadBytesMax : 0);
 }
@@ -86,7 +86,7 @@ void Http1Session::OnRequestHead(const Http1Parser::Head& head) {
 }
 
 void Http1Session::OnRequestRefused(int code, std::string_view reason) {
-  draining_ = true;  // The start of the next request is unknown.
+  draining_ = true;  // Close afterwards, because the start of the next request is unknown.
   const std::string text = fmt::format("invalid HTTP/1 request: {}", reason);
   if (call_->running_) return Fail(*call_, absl::InvalidArgumentError(text));
   Respond(*call_, {code, text + '\n'});
@@ -107,7 +107,7 @@ void Http1Session::SubmitOutput(HttpCall& call) {
 
 void Http1Session::SubmitReset(HttpCall&) {
   reset_ = true;
-  connection_->CloseAt(loop_->now());  // FillOutput is not called while the socket is full.
+  connection_->CloseAt(loop_->now());  // Closes even if a full socket blocks FillOutput.
 }
 
 bool Http1Session::FillOutput() {

@@ -27,7 +27,7 @@ std::string_view Text(const uint8_t* bytes, size_t size) {
   return {reinterpret_cast<const char*>(bytes), size};
 }
 
-// nghttp2 copies the value, unless `flags` say that it is a literal. Names are literals.
+// Makes a header. `name` must be a literal. nghttp2 copies `value` unless `flags` forbid that.
 nghttp2_nv Header(std::string_view name, std::string_view value, uint8_t flags = 0) {
   return {reinterpret_cast<uint8_t*>(const_cast<char*>(name.data())),
           reinterpret_cast<uint8_t*>(const_cast<char*>(value.data())), name.size(), value.size(),
@@ -90,8 +90,8 @@ struct Http2Endpoint::Callbacks {
     if (stream == nullptr) return 0;
     stream->header_bytes += name_size + value_size + kHeaderOverhead;
     if (stream->header_bytes > self.options_.header_bytes_max) {
-      // A server refuses the request at the end of the block. A client gives up at once, because
-      // nghttp2 checks each header of a response, and HPACK can repeat a long one with one byte.
+      // The headers are too large. A server skips the rest and refuses in OnRequestFrame. A client
+      // fails at once, because nghttp2 would validate each further header, even in an HPACK bomb.
       return self.options_.is_client ? NGHTTP2_ERR_CALLBACK_FAILURE : 0;
     }
     const std::string_view key = Text(name, name_size);
@@ -228,7 +228,7 @@ Http2Endpoint::Http2Endpoint(Owner* owner, const Options& options)
   if (!options.is_client) {
     nghttp2_option_set_no_closed_streams(option, 1);
     nghttp2_option_set_no_http_messaging(option, 1);  // Http2RequestCheck replaces these checks.
-    // nghttp2's own limits are above those of FloodGuard, which tells the client the reason.
+    // Set nghttp2's limits high, so that FloodGuard triggers first and tells the client the reason.
     nghttp2_option_set_max_outbound_ack(option, size_t{2} * FloodGuard::kFrameBudget);
     nghttp2_option_set_max_settings(option, 32);
     nghttp2_option_set_stream_reset_rate_limit(option, uint64_t{1} << 32, uint64_t{1} << 32);
@@ -280,7 +280,7 @@ void Http2Endpoint::Detach(const Http2Stream& stream) {
   if (!options_.is_client) --open_requests_;
 }
 
-// A HEADERS or DATA frame is complete.
+// Validates a complete HEADERS or DATA frame of a request, and notifies the owner.
 void Http2Endpoint::OnRequestFrame(Http2Stream& stream, const nghttp2_frame& frame) {
   const bool last = EndsStream(frame);
   if (!Require(stream, !last || stream.check.EndStream())) return;

@@ -23,8 +23,8 @@
 
 namespace kv::api {
 
-// The endpoint's state of one stream. The owner derives its call from it, so that a stream needs no
-// allocation of its own. It must exist until OnStreamClose or Detach.
+// The state of one stream. HttpCall inherits from it, which saves an allocation per stream. It must
+// stay alive until OnStreamClose or Detach.
 struct Http2Stream {
   int32_t id = 0;
   Http2RequestCheck check;
@@ -53,14 +53,14 @@ class Http2Endpoint {
     bool is_grpc = true;                   // If false, there are no prefixes and no trailers.
   };
 
-  // The callbacks run within Receive, FillOutput and RejectFlood. They may call any other function.
+  // Callbacks from Receive, FillOutput and RejectFlood. They may call the endpoint's other methods.
   class Owner {
    public:
     virtual ~Owner() = default;
     virtual void OnSettings() {}
     virtual void OnFlood(std::string_view reason) = 0;  // Further input is dropped.
 
-    // The input of a stream, in order. Only a client gets the fields of trailers.
+    // The input events of a stream, in order. OnHeader reports trailers only if `is_client` is set.
     virtual Http2Stream* OnRequest() = 0;  // Returns null to refuse the stream.
     virtual void OnHeader(Http2Stream& stream, std::string_view name, std::string_view value) = 0;
     // The headers are complete. They are valid, unless `error` says that they are too large.
@@ -84,10 +84,10 @@ class Http2Endpoint {
 
   // Receive and FillOutput return false if the connection must close at once. `now` is the uptime.
   bool Receive(std::string_view bytes, absl::Duration now);
-  // Appends the next frames until `output` has `room` bytes, and at least one if it is empty.
+  // Appends frames to `output`, up to `room` bytes. The first frame may exceed `room`.
   bool FillOutput(std::string& output, size_t room);
 
-  // One of these sends the headers of a stream. Its body comes from NextBody.
+  // Each of the next four functions sends a stream's headers. The body comes from NextBody.
   void Request(Http2Stream& stream, std::string_view method);
   void Respond(const Http2Stream& stream);
   void RespondWithStatus(const Http2Stream& stream, const absl::Status& status);
@@ -96,15 +96,15 @@ class Http2Endpoint {
 
   // Tells the endpoint that NextBody has new output.
   void Resume(const Http2Stream& stream) { nghttp2_session_resume_data(session_, stream.id); }
-  // Returns the bytes that OnData got to the stream's window, so that the other end may send more.
+  // Grants flow-control credit for the bytes passed to OnData, so the other end may send more.
   void OpenWindow(Http2Stream& stream);
   void Reset(const Http2Stream& stream);
-  void Detach(const Http2Stream& stream);  // The owner gets no further call for the stream.
+  void Detach(const Http2Stream& stream);  // Stops all Owner callbacks for the stream.
   bool IsWindowClosed(const Http2Stream& stream) const;  // Whether flow control blocks the output.
   bool HasSentAll(const Http2Stream& stream) const;
 
   void Ping() { nghttp2_submit_ping(session_, NGHTTP2_FLAG_NONE, nullptr); }
-  // The other end may open no more streams.
+  // Sends GOAWAY, so that the other end opens no more streams.
   void GoAway(uint32_t code = NGHTTP2_NO_ERROR, std::string_view reason = {});
   void RejectFlood(std::string_view reason);  // Sends GOAWAY with the reason, and calls OnFlood.
 
@@ -112,7 +112,7 @@ class Http2Endpoint {
   bool expects_input() const { return nghttp2_session_want_read(session_) != 0; }
   bool has_output() const { return nghttp2_session_want_write(session_) != 0; }
   size_t queued_frames() const { return nghttp2_session_get_outbound_queue_size(session_); }
-  size_t bytes() const;  // Memory in use that the other end can make grow.
+  size_t bytes() const;  // Estimated memory of queued frames and incomplete headers.
 
  private:
   struct Callbacks;

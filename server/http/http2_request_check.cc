@@ -27,7 +27,7 @@ bool IsScheme(std::string_view text) {
 }  // namespace
 
 bool Http2RequestCheck::AddHeader(std::string_view name, std::string_view value) {
-  // RFC 9113 also forbids white space around a value, but gRPC's metadata and etcd allow it.
+  // Allow white space around a value, as gRPC and etcd do, although RFC 9113 forbids it.
   if (!Passes(nghttp2_check_header_value, value)) return false;
   if (name.starts_with(':')) return !pseudo_headers_ended_ && AddPseudoHeader(name, value);
   pseudo_headers_ended_ = true;

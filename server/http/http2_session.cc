@@ -14,7 +14,7 @@ using absl::StatusCode;
 namespace {
 
 constexpr size_t kQueuedFramesMax = 10'000;
-constexpr uint32_t kAbandonedCallsMax = 1000;  // The limit for one connection.
+constexpr uint32_t kAbandonedCallsMax = 1000;  // Reset but still running calls, per connection.
 constexpr absl::Duration kFloodClosingTime = absl::Seconds(1);
 
 }  // namespace
@@ -32,7 +32,7 @@ bool Http2Session::Receive(std::string_view bytes) {
   return endpoint_.Receive(bytes, last_input_);
 }
 
-// A client that does not read its responses may send no more requests.
+// Stops reading requests while too many frames wait for the client to read them.
 bool Http2Session::wants_input() const { return endpoint_.queued_frames() <= kQueuedFramesMax; }
 
 bool Http2Session::FillOutput() {
@@ -46,7 +46,7 @@ bool Http2Session::finished() const {
 
 void Http2Session::Drain() {
   if (std::exchange(draining_, true)) return;
-  // Do not wait for the rest of a request that has its response.
+  // Reset streams whose response is complete, instead of waiting for the rest of their request.
   for (const auto& call : calls_) {
     if (endpoint_.HasSentAll(*call)) endpoint_.Reset(*call);
   }
@@ -134,7 +134,7 @@ void Http2Session::OnData(Http2Stream& stream, std::string_view bytes) {
   OpenWindow(CallOf(stream));
 }
 
-// While a message waits for its service, the client is held back.
+// Grants flow-control credit, unless the service has yet to read a message (backpressure).
 void Http2Session::OpenWindow(HttpCall& call) {
   const bool waits = call.method_ != nullptr && call.method_->takes_stream && call.in_.count() > 0;
   if (!waits) endpoint_.OpenWindow(call);
@@ -172,8 +172,8 @@ void Http2Session::OnSent(Http2Stream& stream, size_t bytes, bool message_ends) 
   if (message_ends) OnMessageSent(CallOf(stream));
 }
 
-// A reset tells a gRPC client that is still sending to stop. curl would report an error instead of
-// the response. So a plain request is discarded until it ends, or until CheckTime resets it.
+// Returns true to reset the stream of a gRPC client that is still sending. A non-gRPC request is
+// instead discarded until it ends or times out, because curl reports a reset as an error.
 bool Http2Session::OnResponseSent(Http2Stream& stream) {
   const HttpCall& call = CallOf(stream);
   return !call.in_closed_ && (call.plain_ == nullptr || draining_);

@@ -29,7 +29,6 @@ class Http2Session final : public CallSession, private Http2Endpoint::Owner {
  private:
   static HttpCall& CallOf(Http2Stream& stream) { return static_cast<HttpCall&>(stream); }
 
-  // The callbacks of Http2Endpoint::Owner.
   void OnSettings() override { connection_->CloseAt(absl::InfiniteDuration()); }
   void OnFlood(std::string_view reason) override;
   Http2Stream* OnRequest() override;
@@ -47,7 +46,6 @@ class Http2Session final : public CallSession, private Http2Endpoint::Owner {
   void OnSent(Http2Stream& stream, size_t bytes, bool message_ends) override;
   bool OnResponseSent(Http2Stream& stream) override;
 
-  // The framing that CallSession needs.
   void SubmitOutput(HttpCall& call) override;
   void SubmitReset(HttpCall& call) override { endpoint_.Reset(call); }
   bool IsWindowClosed(const HttpCall& call) const override {

@@ -28,7 +28,7 @@ uint16_t PortOf(int socket) {
                                              : reinterpret_cast<sockaddr_in*>(&address)->sin_port);
 }
 
-// Returns 0, or the errno of the failed system call.
+// Appends a listening socket to `sockets`. Returns 0, or the errno of the failed system call.
 int Listen(const sockaddr* address, socklen_t size, std::vector<Descriptor>* sockets) {
   Descriptor listener(socket(address->sa_family, SOCK_STREAM | SOCK_NONBLOCK | SOCK_CLOEXEC, 0));
   const int fd = listener.get();
@@ -41,7 +41,7 @@ int Listen(const sockaddr* address, socklen_t size, std::vector<Descriptor>* soc
   return 0;
 }
 
-// The name resolves to an address that this machine does not have, for example IPv6.
+// Whether `error` means that this machine lacks the address or its family, such as IPv6.
 bool IsAbsent(int error) { return error == EAFNOSUPPORT || error == EADDRNOTAVAIL; }
 
 absl::Status CannotListen(const Url& url, int error) {

@@ -26,7 +26,7 @@ constexpr size_t kOpenPerClosed = 256;  // A full loop closes 1/256 of its conne
 std::atomic<int> open_connections = 0;
 std::atomic<uint64_t> shortages = 0;
 
-// Time limits are checked once per tick, so a client may overrun the shortest by a sixteenth.
+// Returns the interval for checking timeouts: 1/16 of the shortest timeout, from 10 ms to 1 s.
 absl::Duration TickOf(const HttpOptions& options) {
   const absl::Duration shortest =
       std::min({options.handshake_timeout, options.idle_call_timeout, options.handler_timeout,
@@ -55,7 +55,7 @@ HttpLoop::HttpLoop(Runtime* runtime, const HttpOptions& options, const RpcMethod
       open_max_(ShareDescriptors().clients - static_cast<int>(HandshakesMax(options))),
       in_buffer_(kInBytes) {
   out_buffer_.reserve(kOutBytes);
-  // Only calls of methods need the lowest latency. The handlers of the admin port may take long.
+  // Poll and run inline only on a port that serves RPCs. The admin port's handlers may be slow.
   const bool fast = !methods->empty();
   std::shared_ptr<Loop> loop = runtime->NewLoop(
       options.thread_name,
@@ -93,25 +93,23 @@ void HttpLoop::ConnectionClosed() {
 }
 
 void HttpLoop::MakeRoom() {
-  // A server with its own limit, such as the admin port, closes nothing for the client port's sake.
+  // A server with `connections_max`, such as the admin port, ignores the process-wide limit.
   const size_t open = connections_.size() - closed_;
   const bool is_full = options_.connections_max != SIZE_MAX ? open >= options_.connections_max
                                                             : open_connections >= open_max_;
   if (!is_full || open == 0) return;
-  // The search visits all connections. It closes a share of them, so that its cost for each new
-  // connection does not grow with their number.
+  // Close several connections at once, to amortize the scan over all connections below.
   const auto count = static_cast<ptrdiff_t>(std::max<size_t>(open / kOpenPerClosed, 1));
-  // Close either silent or idle connections, whichever group is larger. So silent connections do
-  // not push out clients that pause, and clients that pause do not push out a new one that is about
-  // to send its first request.
+  // Evict from the larger group: silent connections (no byte yet) or idle ones (between requests).
+  // So a flood of either kind cannot evict the clients of the other kind.
   using Use = HttpConnection::Use;
   const auto use = [](const auto& connection) { return connection->use(); };
   const auto silent = std::ranges::count(connections_, Use::kSilent, use);
   const auto idle = std::ranges::count(connections_, Use::kIdle, use);
   Use loses = silent > idle ? Use::kSilent : Use::kIdle;
-  // A smaller group would make too little room, and the next connection would search again.
+  // If both groups have fewer than `count` connections, close busy connections instead.
   if (std::max(silent, idle) < count) loses = Use::kBusy;
-  // Within the group, the addresses with the most connections lose their oldest ones.
+  // Within the group, close the oldest connections of the addresses that have the most.
   struct Candidate {
     size_t newer;  // The number of newer connections in the group from the same address.
     size_t index;
@@ -208,7 +206,7 @@ void HttpLoop::TickAfter(absl::Duration delay) {
 }
 
 void HttpLoop::Tick() {
-  // Connections with many open streams take long, so a tick may continue in the next batches.
+  // Yield when the time slice is used up, and resume at `ticked_` in the next batch.
   const absl::Duration began = Clock();
   while (ticked_ < connections_.size()) {
     connections_[ticked_++]->Tick();

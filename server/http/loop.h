@@ -29,8 +29,8 @@ namespace kv::api {
 
 class HttpConnection;
 
-// How many TLS handshakes of a server may be open. They get a quarter of the clients' file
-// descriptors, and a quarter as much memory as the clients have.
+// The limit on a server's concurrent TLS handshakes. They may use a quarter of the clients' file
+// descriptors, and memory_bytes_max / 4.
 size_t HandshakesMax(const HttpOptions& options);
 
 class HttpLoop {
@@ -52,13 +52,13 @@ class HttpLoop {
   const HttpOptions& options() const { return options_; }
   const RpcMethods& methods() const { return *methods_; }
   const HttpRoutes& routes() const { return *routes_; }
-  // Running services share the event loop. If it outlives this object, it drops their tasks.
+  // Running calls keep the event loop alive. After Join, it drops the tasks that they post.
   const std::shared_ptr<EventLoop>& event_loop() const { return event_loop_; }
   const std::shared_ptr<MemoryBudget>& budget() const { return budget_; }
   // The uptime, read once for each batch.
   absl::Duration now() { return now_ ? *now_ : now_.emplace(Clock()); }
   absl::Duration Clock() const { return runtime_->Uptime(); }
-  // Whether a connection that has worked since `began` has used up its share of this batch.
+  // Whether work that started at `began` has used up a connection's time slice, kShare.
   bool ShareIsUsed(absl::Duration began) const { return Clock() - began >= kShare; }
   std::vector<char>& in_buffer() { return in_buffer_; }
   std::string& out_buffer() { return out_buffer_; }
@@ -77,8 +77,8 @@ class HttpLoop {
   void ContinueLater(HttpConnection* connection) { busy_.push_back(connection); }
   void ConnectionClosed();
 
-  // The connection now holds `after` bytes for something that held `before`. The budget, which all
-  // loops share, is told about larger changes only.
+  // Adds `after - before` bytes to `memory`. The MemoryBudget is updated only in steps of
+  // kReportedBytes, because all loops share it.
   void Recount(ConnectionMemory& memory, size_t before, size_t after) {
     const int64_t more = static_cast<int64_t>(after) - static_cast<int64_t>(before);
     memory.AddOnLoop(more);

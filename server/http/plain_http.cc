@@ -70,7 +70,8 @@ size_t JsonSplitter::Scan(std::string_view bytes) {
       in_string_ = escaped_ = *at == '\\';
       continue;
     }
-    // protobuf's parser accepts single quotes, which could hide brackets from this count.
+    // Stop at invalid JSON. That includes single quotes: protobuf accepts them, so they could hide
+    // brackets from the depth count.
     done_ = (depth_ == 0 && *at != '{') || depth_ > kJsonDepthMax || *at == '\'';
     in_string_ = *at == '"';
     if (*at == '{' || *at == '[') ++depth_;

@@ -21,9 +21,9 @@ namespace kv::api {
 // Invalid text also becomes a message, which the JSON parser then refuses.
 class JsonSplitter {
  public:
-  // The body is a stream of objects. Otherwise the text after the first object is ignored.
+  // Treats the body as a stream of objects. By default, text after the first object is ignored.
   void AcceptMany() { many_ = true; }
-  // Adds complete objects to `messages`. Fails after `bytes_max` bytes without the end of one.
+  // Adds complete objects to `messages`. Fails if an object exceeds `bytes_max`.
   absl::Status Add(std::string_view bytes, size_t bytes_max, MessageDeframer& messages);
   void Finish(MessageDeframer& messages);  // An empty body counts as {}, except in a stream.
   size_t bytes() const { return text_.empty() ? 0 : text_.capacity(); }

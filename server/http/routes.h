@@ -14,7 +14,7 @@
 namespace kv::api {
 
 struct HttpRequest {
-  std::string path;  // The path without the query. Both are percent-decoded.
+  std::string path;  // Without the query. `path` and `query` are percent-decoded.
   std::multimap<std::string, std::string, std::less<>> query;
 };
 

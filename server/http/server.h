@@ -56,13 +56,12 @@ struct HttpOptions {
   const tls::Credentials* tls = nullptr;  // Needed for https://. Must outlive the server.
   std::string thread_name = "front";
   int loops = 1;
-  // The limit for each loop. A further connection closes another one, if possible an idle one.
+  // The limit for each loop. At the limit, a new connection evicts another, preferably an idle one.
   size_t connections_max = SIZE_MAX;
   // The time from accept until the client must have sent its HTTP/2 settings or HTTP/1 headers. For
   // later HTTP/1 requests, it counts from their first byte.
   absl::Duration handshake_timeout = absl::Seconds(10);
-  // How long a client may take for the next 64 KiB of a request or of its only response, or for all
-  // of it if that is less.
+  // How long a client may take to transfer each 64 KiB of a request or of a unary response.
   absl::Duration idle_call_timeout = absl::Minutes(1);
   // Like `idle_call_timeout`, but for a message of a stream, and for what the socket has buffered.
   // A stream without messages may stay open without limit.
@@ -74,7 +73,7 @@ struct HttpOptions {
   // The next four options apply to requests that are not gRPC.
   bool reuse_connections = false;  // An HTTP/1 connection stays open after a response.
   std::vector<std::string> allowed_origins = {};  // The origins for CORS. "*" allows all.
-  std::vector<std::string> allowed_hosts = {};    // If set, requests without TLS must name one.
+  std::vector<std::string> allowed_hosts = {};    // If set, the valid Host headers without TLS.
   bool serves_pages = false;  // A page from this server may use the browser's client certificate.
 
   size_t message_bytes_max = size_t{2} << 20;  // The size limit of a received message.
@@ -113,7 +112,7 @@ class HttpServer {
 
   int port() const { return port_; }  // The port of the first URL.
   uint64_t client_bytes() const;      // The memory that clients use. Call Start first.
-  // Large responses that wait for their loop, and that client_bytes does not count yet.
+  // The size of large responses that are posted to an event loop, and not yet in client_bytes().
   size_t queued_response_bytes() const;
 
  private:

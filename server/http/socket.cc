@@ -12,7 +12,7 @@
 namespace kv::api {
 namespace {
 
-constexpr absl::Duration kAcceptPause = absl::Milliseconds(100);  // An immediate retry would spin.
+constexpr absl::Duration kAcceptPause = absl::Milliseconds(100);  // The delay after accept fails.
 
 struct Accepting : std::enable_shared_from_this<Accepting> {
   Accepting(Descriptor socket, OnAccept callback)
@@ -80,7 +80,7 @@ std::optional<size_t> Socket::Send(std::string_view bytes) {
   const ssize_t sent = send(fd(), bytes.data(), bytes.size(), MSG_NOSIGNAL);
   if (sent < 0 && errno != EAGAIN && errno != EINTR) return std::nullopt;
   const auto taken = static_cast<size_t>(std::max<ssize_t>(sent, 0));
-  std::string(bytes.substr(taken)).swap(unsent_);  // An assignment would keep the memory.
+  std::string(bytes.substr(taken)).swap(unsent_);  // Unlike assignment, frees the old buffer.
   return taken;
 }
 

@@ -33,7 +33,7 @@ class Socket {
     size_t received = 0;          // How many bytes the kernel has delivered.
     bool ended = false;           // Nothing follows `bytes`.
   };
-  // Receives once. The bytes are in `buffer`, or with TLS in `decrypted`, which must be empty.
+  // Calls recv once. The result points into `buffer`, or with TLS into `decrypted` (pass it empty).
   Input Read(std::span<char> buffer, std::string& decrypted);
 
   // Write sends `bytes`, and keeps what the kernel does not take. While bytes are unsent, call

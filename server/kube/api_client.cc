@@ -12,7 +12,7 @@ namespace kv::kube {
 namespace {
 
 constexpr std::string_view kAccount = "/var/run/secrets/kubernetes.io/serviceaccount";
-// Kubernetes objects are at most 1.5 MiB, because etcd limits them.
+// The limit for a response. It leaves a margin above the 1.5 MiB limit of a Kubernetes object.
 constexpr size_t kAnswerBytesMax = size_t{4} << 20;
 
 }  // namespace

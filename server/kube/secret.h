@@ -1,4 +1,4 @@
-// A Secret of Kubernetes that the members fill themselves.
+// Reads and updates a Kubernetes Secret whose content the members generate.
 //
 // The Helm chart creates it without data, so that applying the chart again does not reset it. This
 // class never creates it. Callbacks run on the Worker. Errors never contain the data.

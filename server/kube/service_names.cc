@@ -1,6 +1,6 @@
 #include "server/kube/service_names.h"
 
-// Newer c-ares releases deprecate these functions, but Debian 12 has no others.
+// Silence deprecation warnings of newer c-ares releases. Debian 12 lacks the replacement API.
 #define CARES_NO_DEPRECATED
 #include <ares.h>
 #include <arpa/nameser.h>

@@ -24,7 +24,7 @@ class Worker {
   const std::atomic<bool>& stopping() const { return stopping_; }
   Loop& loop() { return *loop_; }
 
-  // Calls `done` with the result of `request`.
+  // Runs `request` on the worker's loop, and passes its result to `done` unless Stop was called.
   template <typename Request, typename Done>
   void Run(Request request, Done done) {
     loop_->Post([this, request = std::move(request), done = std::move(done)]() mutable {

@@ -11,9 +11,9 @@ namespace kv {
 struct AppliedRevisions {
   Revision before = 0;
   Revision after = 0;
-  // Whether `events` has all their changes. If not, the listener must read them from the history.
-  // This happens if WantsEvents() was false when the commands were applied, or after a snapshot was
-  // adopted.
+  // True if `events` has every change of these revisions. Otherwise the listener must read the
+  // changes from the history, for example after WantsEvents() was false or a snapshot was
+  // installed.
   bool complete = false;
   std::vector<RevisionEvents> events;
 };
@@ -21,8 +21,8 @@ struct AppliedRevisions {
 class ApplyListener {
  public:
   virtual ~ApplyListener() = default;
-  // Whether to collect events. The machine asks before and after each commit. So a listener that
-  // starts to want events is notified of every revision that becomes readable afterwards.
+  // Whether the machine should collect events. It asks before and after it writes each batch. So
+  // once this returns true, OnApplied covers every revision that becomes readable later.
   virtual bool WantsEvents() const = 0;
   // Called on the apply loop, in order of revisions.
   virtual void OnApplied(AppliedRevisions applied) = 0;

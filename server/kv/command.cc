@@ -55,7 +55,8 @@ std::string WithPrincipal(std::string_view command, const Principal& principal) 
   more.set_user(principal.user);
   more.set_login_revision(principal.revision);
   std::string joined;
-  // Reserve exactly, because the log keeps the whole capacity. The leader will append the time.
+  // Reserve the exact size, with room for the timestamp that the leader appends. Spare capacity
+  // would waste memory while the log holds the string.
   constexpr size_t kTimeBytes = 7;
   joined.reserve(command.size() + more.ByteSizeLong() + kTimeBytes);
   KV_CHECK(more.AppendToString(&joined.append(command)));

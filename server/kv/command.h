@@ -30,7 +30,7 @@ struct CommandView {
   uint32_t kind = 0;  // A kvd.internal.Kind. Newer members may send kinds that are unknown here.
   uint32_t min_version = 0;
   std::string_view body;
-  std::optional<std::string_view> user = {};  // It is not set in a member's own commands.
+  std::optional<std::string_view> user = {};  // Unset if kvd itself issued the command.
   uint64_t login_revision = 0;
   int64_t time_ms = 0;  // The Unix time in milliseconds, or 0 if the command has none.
 };

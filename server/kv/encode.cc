@@ -12,7 +12,7 @@ namespace {
 
 using WireFormat = google::protobuf::internal::WireFormatLite;
 
-// The length of a message precedes it. So each message is written twice, first to a ByteCounter.
+// Measures a nested message in a first pass, because protobuf needs its length prefix first.
 struct ByteCounter {
   size_t bytes = 0;
   void Varint(uint64_t value) { bytes += WireFormat::UInt64Size(value); }

@@ -10,7 +10,7 @@
 
 namespace kv {
 
-// The error for a command whose body is not a message of this type.
+// The error for a command whose body does not parse as the protobuf message `type`.
 inline absl::Status MalformedCommandError(std::string_view type) {
   return MakeStatus(absl::StatusCode::kInvalidArgument,
                     "malformed command: its body is not a {}; nothing was changed", type);

@@ -30,9 +30,8 @@ constexpr std::string_view kAncestorsRow = "ancestors";
 constexpr std::string_view kTokensRow = "token-ends";
 // History rows per compaction step. A step blocks commits for a few milliseconds.
 constexpr size_t kCompactionRows = 256;
-// While clients write, a compaction pauses for kCompactionRest between its steps, to leave them the
-// processor. To keep up with them, it may delete this many rows without a pause for each changed
-// key.
+// While clients write, a compaction pauses for kCompactionRest between steps to leave them CPU
+// time. To keep up, it may delete kCompactionRowsPerChange rows per changed key without pausing.
 constexpr size_t kCompactionRowsPerChange = 4;
 constexpr absl::Duration kCompactionRest = absl::Milliseconds(30);
 // The number of commands whose keys are prefetched together. They must fit the processor's cache.
@@ -55,7 +54,7 @@ uint64_t FoldEntry(uint64_t digest, const Entry& entry, const Batch& batch) {
   return Fold(digest, static_cast<uint64_t>(batch.compacted()));
 }
 
-// Returns the message type with which to count the fields of a command's body.
+// Returns the protobuf type that HasMoreFields needs to count the fields in a command of `kind`.
 const google::protobuf::Descriptor& BodyTypeOf(uint32_t kind) {
   switch (kind) {
     case kvd::internal::TXN:
@@ -68,12 +67,13 @@ const google::protobuf::Descriptor& BodyTypeOf(uint32_t kind) {
       return *kvd::internal::Acknowledged::descriptor();
     case kvd::internal::ROLE_GRANT_PERMISSION:
       return *etcdserverpb::AuthRoleGrantPermissionRequest::descriptor();
-    default:  // The other bodies contain no messages, so any flat type counts their fields.
+    default:  // Other bodies have no nested messages, so any type without them will do.
       return *kvd::internal::RequireTls::descriptor();
   }
 }
 
-// Returns whether the error is damage or may follow from known damage, and reports it if so.
+// Reports `error` to `damage` and returns true if data is corrupt or missing, or if the state is
+// already known to be damaged. ResourceExhausted never counts as damage.
 bool ReportDamage(StateDamage* damage, StateDamage::Kind kind, const absl::Status& error) {
   if (damage == nullptr || absl::IsResourceExhausted(error)) return false;
   const bool is_gone = absl::IsDataLoss(error) || absl::IsNotFound(error);
@@ -125,9 +125,8 @@ absl::Status CheckBlank(const KvMachineOptions& options, const StateDirectory& d
                     options.data_dir);
 }
 
-// Returns an error if the command is malformed or too new. The decision depends only on the log, so
-// all members agree: a command that needs a newer version follows the entry that raises the cluster
-// to it, and a member that is too old stops at that entry.
+// Returns an error if the command is malformed or needs a version above `cluster_version`. The
+// cluster version comes from the log, so all members refuse the same commands.
 absl::Status CheckFormat(const std::optional<CommandView>& command, uint32_t cluster_version) {
   if (!command) {
     return MakeStatus(absl::StatusCode::kInvalidArgument,
@@ -147,7 +146,7 @@ absl::Status UnknownKindError(uint32_t kind) {
                     "malformed command: its kind {} is unknown; nothing was changed", kind);
 }
 
-// Most commands are puts, and a put spends most of its time on loading the record that it replaces.
+// Prefetches the records that the puts in `run` replace. Loading them is most of a put's cost.
 void PrefetchKeys(const Batch& batch, std::span<const Committed> run) {
   std::vector<std::string_view> keys;
   keys.reserve(run.size());
@@ -196,7 +195,7 @@ class KvMachine::Compactions : public std::enable_shared_from_this<Compactions> 
 
   void CountChanges(size_t changes) { changes_.fetch_add(changes, std::memory_order_relaxed); }
 
-  // Sets the store to compact.
+  // Switches to `store` and starts compacting it.
   void Use(std::shared_ptr<Mvcc> store) {
     {
       const MutexLock lock(mutex_);
@@ -218,7 +217,7 @@ class KvMachine::Compactions : public std::enable_shared_from_this<Compactions> 
     PostStep(/*rests=*/false);
   }
 
-  // Does nothing if the last call is not finished.
+  // Runs Mvcc::Reclaim on a worker thread, unless the previous Reclaim is still running.
   void Reclaim(Mvcc::Space space) {
     if (reclaiming_.exchange(true)) return;
     work_([weak = weak_from_this(), space] {
@@ -249,7 +248,7 @@ class KvMachine::Compactions : public std::enable_shared_from_this<Compactions> 
   }
 
  private:
-  using Waiter = Completion<absl::Status>;  // Its destructor reports the shutdown.
+  using Waiter = Completion<absl::Status>;  // Answers kStopped if destroyed unanswered.
 
   void PostStep(bool rests) {
     auto step = [weak = weak_from_this()] {
@@ -291,7 +290,7 @@ class KvMachine::Compactions : public std::enable_shared_from_this<Compactions> 
     return store_;
   }
 
-  // Reports an error of `used`, unless a snapshot has replaced that store.
+  // Reports a failed `status` as damage or as fatal. Ignores it if a snapshot has replaced `used`.
   void Check(const std::shared_ptr<Mvcc>& used, const absl::Status& status) {
     if (status.ok() || used != store()) return;
     if (ReportDamage(damage_.get(), StateDamage::Kind::kFiles, status)) return;
@@ -382,7 +381,7 @@ absl::Status KvMachine::CreateFromSnapshot(const KvMachineOptions& options, Posi
                                {std::string(kAncestorsRow), ancestors}}}));
   ASSIGN_OR_RETURN(const std::shared_ptr<Mvcc> store, OpenStore(options, database));
   ASSIGN_OR_RETURN(const Metadata metadata, ReadMetadata(store->Latest(), options.machine_version));
-  // Opening the store wrote to it. Make that durable before the switch.
+  // OpenStore wrote to the database. Flush before Switch makes it the current state.
   RETURN_IF_ERROR(store->Flush());
   return directory.Switch(metadata.cluster_version);
 }
@@ -393,7 +392,7 @@ absl::StatusOr<std::unique_ptr<KvMachine>> KvMachine::Open(KvMachineOptions opti
   ASSIGN_OR_RETURN(std::shared_ptr<Database> database, directory.Open());
   ASSIGN_OR_RETURN(std::shared_ptr<Mvcc> store, OpenStore(options, std::move(database)));
   ASSIGN_OR_RETURN(Metadata metadata, ReadMetadata(store->Latest(), options.machine_version));
-  // STATE has no version after OpenSnapshot, or after an operator has written it.
+  // Record the version in the STATE file, which lacks it after OpenSnapshot or a manual edit.
   RETURN_IF_ERROR(directory.RaiseMachineVersion(metadata.cluster_version));
   return std::unique_ptr<KvMachine>(new KvMachine(std::move(options), std::move(directory),
                                                   std::move(store), std::move(metadata)));
@@ -478,7 +477,7 @@ absl::Status KvMachine::Explain(const std::shared_ptr<Mvcc>& used, absl::Status 
 
 absl::Status KvMachine::DryRun(std::string_view bytes) {
   using enum kvd::internal::Kind;
-  // Only these commands read keys. They change nothing outside of their batch.
+  // Run only commands that read keys. They change only `batch`, which is discarded.
   constexpr std::array<uint32_t, 5> kReading = {PUT, DELETE_RANGE, TXN, LEASE_REVOKE, LEASE_EXPIRE};
   const std::optional<CommandView> command = ReadCommand(bytes);
   if (!command || std::ranges::count(kReading, command->kind) == 0) return absl::OkStatus();
@@ -500,7 +499,7 @@ void KvMachine::UndoPending(std::shared_ptr<const Users> users,
   pending_.token_ends = std::move(token_ends);
 }
 
-// The command raises the cluster version to at least 1, which every cluster has.
+// The body encodes ClusterVersion{version: 1}. This is a no-op, because no version is lower.
 const std::string& LandmarkCommand() {
   static const auto* command =
       new std::string(EncodeCommand(kvd::internal::CLUSTER_VERSION, "\x08\x01"));
@@ -521,8 +520,8 @@ std::vector<Reply> KvMachine::Apply(std::span<const Committed> run) {
   replies.reserve(run.size());
   std::vector<AppliedEntry> recorded;
 
-  // The cost of a command does not depend on its length: a few bytes can write a large value again.
-  // So the batch ends when it has cost enough, and not after a number of commands.
+  // Limit the batch by cost, not by the number or size of commands, because a short command can
+  // rewrite a large value.
   Batch batch(*store);
   for (size_t i = 0; i < run.size() && batch.cost() < options_.batch_cost_max; ++i) {
     if (i % kPrefetchedCommands == 0 && i + 1 < run.size()) {
@@ -535,7 +534,7 @@ std::vector<Reply> KvMachine::Apply(std::span<const Committed> run) {
                          entry.term, applied.index, applied.term));
     Reply reply = ApplyEntry(batch, committed, lease_changes);
     if (!batch.status().ok()) {
-      // Apply the earlier entries again without this one, because they may have been acknowledged.
+      // Entry i failed. Drop the batch and reapply entries [0, i), which may be acknowledged.
       UndoPending(users_before, tokens_before);
       if (i > 0) return Apply(run.first(i));
       Require(batch.status());
@@ -558,13 +557,13 @@ std::vector<Reply> KvMachine::Apply(std::span<const Committed> run) {
   AppliedRevisions revisions{.before = state.revision, .after = batch.revision(), .events = {}};
   if (listener != nullptr && revisions.after > revisions.before && listener->WantsEvents()) {
     absl::StatusOr<std::vector<RevisionEvents>> events = batch.Events();
-    revisions.complete = events.ok();  // After an error, only the watchers of the damaged key fail.
+    revisions.complete = events.ok();  // If false, the listener reads the history instead.
     if (events.ok()) revisions.events = *std::move(events);
   }
   compactions_->CountChanges(batch.changes());
   if (!Require(store->Commit(std::move(batch), applied, digest))) return {};
-  // After a crash, the state may lack the last entries until a leader is heard, but it serves
-  // serializable reads. So flush now, or revoked permissions could return.
+  // Flush if a permission was revoked. Otherwise a crash could undo the revocation, and
+  // serializable reads would use the old permission until the log is replayed.
   const bool revokes_permissions =
       pending_.users != users_before && !OnlyAddsPermissions(*users_before, *pending_.users);
   // A new machine version is flushed too, because the next release may not support the old one.
@@ -613,7 +612,7 @@ Reply KvMachine::Execute(Batch& batch, const CommandView& command, const Committ
   const bool wants_reply = committed.wants_reply;
   if (absl::Status status = Authorize(batch, command); !status.ok())
     return Refused(std::move(status));
-  // Commands for users and tokens change no key, so no alarm forbids them.
+  // Run user and token commands before the alarm check, because they change no key.
   if (ChangesUsers(command.kind)) return ExecuteUsers(batch, command);
   if (command.kind == kvd::internal::TOKEN_EXTENSION) return ExecuteTokens(batch, command);
   if (absl::Status status = CheckAlarms(pending_.maintenance, command); !status.ok()) {
@@ -675,7 +674,7 @@ Reply KvMachine::ExecuteUsers(Batch& batch, const CommandView& command) {
   if (absl::Status status = ChangeUsers(*users, command); !status.ok())
     return Refused(std::move(status));
   std::string row = Encode(*users);
-  // Only clients have this limit. The members' own commands add little, and must not fail.
+  // Refuse a client's command that grows the row beyond the limit. kvd's own must not fail.
   if (command.user && row.size() > kUsersBytesMax && row.size() > Encode(*pending_.users).size()) {
     return Refused(MakeStatus(absl::StatusCode::kResourceExhausted,
                               "users and roles may take {} bytes together; delete some of them",
@@ -709,12 +708,12 @@ absl::Status KvMachine::CheckCommand(std::string_view bytes) const {
   const std::optional<CommandView> command = ReadCommand(bytes);
   // Check against this build's version, because the sender's cluster version may be ahead.
   RETURN_IF_ERROR(CheckFormat(command, options_.machine_version));
-  // Members that are too old stop at this command, so only the leader itself proposes it.
+  // Refuse CLUSTER_VERSION: only the leader may propose it, because it stops outdated members.
   const bool raises = command->kind == kvd::internal::CLUSTER_VERSION;
   const bool known = command->kind != kvd::internal::UNSPECIFIED &&
                      kvd::internal::Kind_IsValid(static_cast<int>(command->kind));
   if (!known || raises) return UnknownKindError(command->kind);
-  // Parsing too many fields would stall every member, and again when it replays its log.
+  // Limit the field count, because a slow parse would stall every member, also on log replay.
   if (HasMoreFields(command->body, BodyTypeOf(command->kind), options_.command_fields_max)) {
     return MakeStatus(absl::StatusCode::kInvalidArgument,
                       "malformed command: its body is damaged or has more than {} fields (see "
@@ -728,8 +727,8 @@ Reply KvMachine::ExecuteClusterVersion(Batch& batch, const CommandView& command)
   const auto request = BodyOf<kvd::internal::ClusterVersion>(command);
   if (!request.ok()) return Refused(request.status());
   if (request->version() > pending_.cluster_version) {
-    // STATE comes first, so that no crash leaves a database that is newer than STATE says. If this
-    // release is too old, its next start is then refused at once.
+    // Update the STATE file before the database, so that a crash never leaves the database newer. A
+    // release that is too old then sees the version in STATE and refuses to start.
     RequireDisk(directory_.RaiseMachineVersion(request->version()));
     const absl::Status supported =
         CheckMachineVersion("the cluster", request->version(), options_.machine_version);
@@ -842,7 +841,7 @@ absl::Status KvMachine::Adopt(const Snapshot& snapshot) {
                       applied.index, applied.term);
   }
   ASSIGN_OR_RETURN(Metadata metadata, ReadMetadata(next->Latest(), options_.machine_version));
-  // Opening the store wrote to it. Make that durable before the switch.
+  // OpenStore wrote to the database. Flush before Switch makes it the current state.
   RETURN_IF_ERROR(next->Flush());
   RETURN_IF_ERROR(directory_.Switch(metadata.cluster_version));
   compactions_->Use(next);

@@ -51,12 +51,12 @@ struct AppliedEntry {
   int64_t time_ms = 0;
 };
 
-// Returns a command that changes no data, but always makes a landmark (storage/mvcc/lineage.h).
+// Returns a no-op command whose log entry is always recorded in the Lineage (mvcc/lineage.h).
 const std::string& LandmarkCommand();
 
 struct KvMachineOptions {
   rocksdb::Env* env = nullptr;
-  std::string data_dir;                        // The existing directory for STATE and the state.
+  std::string data_dir;                        // Must exist. See state_directory.h for its layout.
   uint32_t machine_version = kMachineVersion;  // The member stops if the cluster needs a newer one.
   size_t memtable_bytes = size_t{28} << 20;
   size_t block_cache_bytes = size_t{40} << 20;
@@ -83,8 +83,8 @@ struct KvMachineOptions {
 
 class KvMachine : public StateMachine {
  public:
-  // Creates the durable state of a new member: position `at`, `members` and no keys. Fails if there
-  // is a state.
+  // Creates the durable state of a new member, with applied position `at`, `members` and no keys.
+  // Returns AlreadyExists if data_dir already has a state.
   static absl::Status Create(const KvMachineOptions& options, Position at,
                              const raft::Members& members);
   // CreateFromSnapshot is like Create, but copies the data of a verified snapshot.
@@ -98,16 +98,16 @@ class KvMachine : public StateMachine {
                                          const raft::Members& members, const Snapshot& snapshot,
                                          const Origin& origin);
   static absl::StatusOr<std::unique_ptr<KvMachine>> Open(KvMachineOptions options);
-  // Returns a stalled machine without keys or users, in place of a state that cannot be opened. So
-  // the member can use its log, and receive a snapshot. The machine must not serve clients.
+  // Returns an empty machine that applies nothing, for a member whose database cannot be opened.
+  // The member can then still use its log and receive a snapshot, but must not serve clients.
   static absl::StatusOr<std::unique_ptr<KvMachine>> OpenPlaceholder(KvMachineOptions options,
                                                                     Position at,
                                                                     const raft::Members& members,
                                                                     std::string_view why);
-  // Opens the state of a snapshot as it is, in a data_dir without a state. Removes the snapshot.
+  // Moves the snapshot's database into data_dir, which must have no state yet, and opens it.
   static absl::StatusOr<std::unique_ptr<KvMachine>> OpenSnapshot(KvMachineOptions options,
                                                                  const Snapshot& snapshot);
-  // Callers that wait for a compaction get Unavailable.
+  // Fails all pending AwaitCompacted calls with Unavailable.
   ~KvMachine() override;
 
   std::vector<Reply> Apply(std::span<const Committed> run) override;
@@ -115,7 +115,7 @@ class KvMachine : public StateMachine {
   absl::Status DryRun(std::string_view command) override;
   // Returns false if the state is a placeholder or has diverged, and so must not answer clients.
   bool IsTrusted() const { return damage() < StateDamage::Kind::kLost; }
-  std::shared_ptr<const Database> database() const;  // Gives access for checks of the files.
+  std::shared_ptr<const Database> database() const;  // For verifying the database files.
   absl::Status CheckCommand(std::string_view command) const override;
   Position applied() const override;
   absl::StatusOr<Position> Durable() const override;
@@ -123,19 +123,19 @@ class KvMachine : public StateMachine {
   absl::Status Flush() override;
   absl::StatusOr<Snapshot> Take(const std::string& path) override;
   absl::Status Adopt(const Snapshot& snapshot) override;
-  // Copy is like Take, but also describes the state in the snapshot. Thread-safe.
+  // Copy is like Take, but also returns the snapshot's AppliedState and version. Thread-safe.
   struct Copied {
     Snapshot snapshot;
     AppliedState head;
     uint32_t cluster_version = 1;
   };
   absl::StatusOr<Copied> Copy(const std::string& path);
-  // Copies the database without a manifest, which is quick at any size. Fails on a damaged state.
+  // Makes a RocksDB checkpoint at `path`, which is quick at any size. Fails on a damaged state.
   absl::StatusOr<View> Checkpoint(const std::string& path);
   // If `error` from reading a checkpoint is DataLoss, checks the original files for damage too.
   void CheckOriginals(const absl::Status& error) const { store()->CheckOriginals(error); }
-  // Makes a copy and applies `entries` to it, which must follow applied(). The machine itself does
-  // not change. Uses the temporary directories `path`.base and `path`.state.
+  // Like Copy, but applies `entries` to the copy only. They must start right after applied(). Uses
+  // the temporary directories `path`.base and `path`.state.
   absl::StatusOr<Copied> CopyWith(std::span<const EntryPtr> entries, const std::string& path);
   const KvMachineOptions& options() const { return options_; }
 
@@ -166,11 +166,11 @@ class KvMachine : public StateMachine {
   int64_t CountAtLeast(const KeyRange& range) const;
   absl::StatusOr<Footprint> Measure(const KeyRange& range) const;
 
-  // Calls `done` when everything below `revision` is deleted, possibly at once. Thread-safe.
+  // Calls `done` once compaction has deleted the history below `revision`, possibly at once.
   using CompactionDone = absl::AnyInvocable<void(absl::Status) &&>;
   void AwaitCompacted(Revision revision, CompactionDone done);
 
-  // These functions read the applied leases. Leases returns up to `most`, from the id `from` on.
+  // These functions read the applied leases. Leases returns up to `most` with id >= `from`.
   std::optional<Lease> FindLease(int64_t id) const;
   std::vector<Lease> Leases(int64_t from = INT64_MIN, size_t most = SIZE_MAX) const;
   size_t lease_count() const;
@@ -187,22 +187,22 @@ class KvMachine : public StateMachine {
   uint32_t cluster_version() const;
   Maintenance maintenance() const;       // Alarms and downgrade, as of applied().
   uint64_t data_bytes() const override;  // The size of the data that counts for the quota.
-  // The clusters that this one has replaced, as server/cluster encodes them. Reads the disk. Empty
-  // after an error.
+  // Returns the clusters that this cluster has replaced, encoded by server/cluster. Reads the disk,
+  // and returns an empty string if that fails.
   std::string Ancestors() const;
   // Begins to free disk space if deleted data takes much of it. Call it about once a second.
   // Returns at once.
   void Reclaim(Mvcc::Space space);
   uint64_t SizeOnDisk() const;      // Size of the state's files, in bytes.
-  uint64_t CompactionDebt() const;  // The bytes that the database must rewrite to merge its files.
+  uint64_t CompactionDebt() const;  // The estimated bytes of pending RocksDB compactions.
   DatabaseMemory Memory() const;
   void SetCacheSize(CacheSize size);  // Installing a snapshot resets the cache size.
   // Views for other reads. They may outlive the machine for a short time.
   View Latest() const;
   absl::StatusOr<View> At(Revision revision) const;  // Revision 0 means the current one.
 
-  // Sets the listener for applied revisions; null removes it. The previous listener may still be
-  // called for a run that is being applied.
+  // Sets the listener for applied revisions; null removes it. An Apply call in progress may still
+  // notify the previous listener.
   void SetApplyListener(std::shared_ptr<ApplyListener> listener);
   // `record` gets the entries of each batch on the apply loop, before their result is readable.
   // Call this before the first Apply.
@@ -230,12 +230,12 @@ class KvMachine : public StateMachine {
   StateDamage::Kind damage() const {
     return options_.damage ? options_.damage->kind() : StateDamage::Kind::kNone;
   }
-  // Returns whether `status` is OK. Otherwise stalls the machine, or exits the process.
+  // Returns status.ok(). An error from damage stalls the machine; any other exits the process.
   bool Require(const absl::Status& status);
   // Turns an error from the store `used` into DataLoss if that store is damaged or was replaced.
   absl::Status Explain(const std::shared_ptr<Mvcc>& used, absl::Status status) const;
   std::shared_ptr<ApplyListener> apply_listener() const;
-  // Discards what a failed batch has done to pending_. The arguments are from before that batch.
+  // Rolls back pending_ after a failed batch. Pass the values from before that batch.
   void UndoPending(std::shared_ptr<const Users> users, std::shared_ptr<const TokenEnds> token_ends);
   void NotifyListener(AppliedRevisions applied);
   Reply ApplyEntry(Batch& batch, const Committed& committed,
@@ -260,7 +260,7 @@ class KvMachine : public StateMachine {
 
   mutable Mutex mutex_;
   std::shared_ptr<Mvcc> store_ ABSL_GUARDED_BY(mutex_);
-  // Users and tokens are updated here at once, the other fields after the batch is written.
+  // The readers' copy of pending_. Users and tokens change at once, the rest after Mvcc::Commit.
   Metadata metadata_ ABSL_GUARDED_BY(mutex_);
   std::shared_ptr<ApplyListener> apply_listener_ ABSL_GUARDED_BY(mutex_);
 };

@@ -18,12 +18,11 @@ namespace {
 using Changes = std::vector<LeaseChange>;
 using Kind = LeaseChange::Kind;
 
-// Counted for each deleted key, besides the key and its value.
+// The memory overhead that End charges to its budget per deleted key, besides key and value.
 constexpr uint64_t kEndedKeyBytes = 1024;
 
-// Deletes the keys of a lease in order, and then the lease, as one revision. Reduces `budget`, in
-// bytes. If `budget` is used up, returns false: the lease stays with the remaining keys and one
-// second to live.
+// Deletes a lease and its keys in one revision, and subtracts their bytes from `budget`. If the
+// budget runs out, returns false and leaves the lease with its other keys and 1 s to live.
 bool End(Batch& batch, Lease lease, uint64_t& budget) {
   // Asks for one key more than `budget` can allow, to see whether keys remain.
   for (const std::string& key : batch.Attached(lease.id, budget / kEndedKeyBytes + 2)) {
@@ -45,7 +44,7 @@ bool End(Batch& batch, Lease lease, uint64_t& budget) {
   return true;
 }
 
-// Finds the lease that the leader meant. Ignores a newer lease with the same id.
+// Returns the lease `id` only if it was granted at log index `granted`, because ids can be reused.
 std::optional<Lease> FindGranted(const Batch& batch, int64_t id, uint64_t granted) {
   std::optional<Lease> lease = batch.FindLease(id);
   if (lease && lease->granted != granted) return std::nullopt;
@@ -77,8 +76,8 @@ Reply Revoke(Batch& batch, const etcdserverpb::LeaseRevokeRequest& request, Posi
   return RepliedAt(batch.revision(), etcdserverpb::LeaseRevokeResponse());
 }
 
-// Whether the leader that proposed the entry made its decision in the same term. A deposed leader
-// does not know which leases its successor has renewed.
+// Whether a command that was created in `term` also entered the log in that term. If not, callers
+// ignore it, because a deposed leader does not know which leases its successor has renewed.
 bool IsOf(uint64_t term, Position at) {
   if (term == at.term) return true;
   MARK("lease.told_by_an_old_leader");

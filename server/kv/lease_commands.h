@@ -1,8 +1,8 @@
 // Lease commands of the log: grant, revoke, expire, checkpoint.
 //
 // The state machine has no clock. It stores the granted TTL and the time left at the latest
-// checkpoint. The leader decides when a lease has expired (lessor.h). The lease of each key is part
-// of the key's record (Batch), so a revoke deletes the keys as a DeleteRange does.
+// checkpoint. The leader decides when a lease has expired (lessor.h). A revoke or expiry deletes
+// the attached keys with Batch::DeleteRange.
 #pragma once
 
 #include <cstddef>
@@ -15,11 +15,10 @@
 
 namespace kv {
 
-// The limit for the keys that one command deletes when leases expire or are revoked. Counts keys,
-// values and one KiB per key, because a deletion needs several times its bytes in memory on every
-// member. Such a command cannot be refused. If there is more to delete, it is done in several
+// The most bytes that one expiry or revoke command deletes, counting key + value + 1 KiB per key.
+// This bounds the memory that every member needs to apply it. Larger deletions take several
 // revisions: the leader proposes LEASE_EXPIRE again, and LEASE_REVOKE fails with LeaseHasMoreError
-// and is proposed again.
+// and is retried.
 inline constexpr uint64_t kLeaseEndBytesMax = uint64_t{32} << 20;
 
 // The effect of a command on a lease, for the leader's Lessor.

@@ -30,7 +30,8 @@ constexpr absl::Duration kRefusedRetryInterval = absl::Seconds(1);
 constexpr size_t kLeasesPerExpiry = 500;
 constexpr size_t kExpiriesInFlight = 2;
 constexpr size_t kLeasesPerCheckpoint = 1000;
-// Concurrent requests share this number of leases, so that large ones cannot delay a small one.
+// A request handles at most kLeasesOfAllRequests / (pending requests) leases, so that large
+// requests cannot delay a small one.
 constexpr size_t kLeasesOfAllRequests = 32'768;
 constexpr int64_t kNoSuchLease = -1;  // Marks a missing lease in LeaseCallAnswer.more_seconds.
 
@@ -134,19 +135,19 @@ bool LeaseManager::LeadsIn(uint64_t term) const {
   return replica_.leading() && replica_.term() == term;
 }
 
-// A new leader starts its Lessor even without leases. Otherwise the first lease that it grants
-// would count as inherited from an earlier leader, and live an election timeout too long.
+// Starts or stops the Lessor when leadership changes. It starts even without leases, because
+// Lessor::Begin would otherwise extend the first new lease by an election timeout.
 void LeaseManager::CheckLeadership() {
   if (!replica_.leading()) return StopLeading();
   const uint64_t term = replica_.term();
-  // Start to listen before the leases are loaded, so that no change in between is missed.
+  // Enable OnLeases before OnEstablished loads the leases, so that no change is missed.
   listening_.store(true);
   if (term == term_) return;
   StopLeading();
   listening_.store(true);
   term_ = term;
-  // After the confirmation all entries of earlier leaders are applied here, and no other leader
-  // renews leases.
+  // Confirm the leadership with a read index. After that, this member has applied all entries of
+  // earlier leaders, and no other leader renews leases.
   replica_.Read(kConfirmTimeout, OnLoop(handle_, [this, term](ReadResult result) {
                   loop_->AssertCurrent();
                   OnEstablished(term, result);
@@ -235,7 +236,7 @@ void LeaseManager::OnExpired(uint64_t term, const std::vector<Lease>& leases,
   --expiring_;
   if (term != term_ || !established_) return;
   if (result.error == ReplicaError::kNone && result.reply.status.ok()) {
-    lessor_.Retry(leases, Now());  // Leases that still exist had too many keys for one command.
+    lessor_.Retry(leases, Now());  // Requeue leases with too many keys for one command.
     return Expire();
   }
   if (result.error == ReplicaError::kNone) {
@@ -375,7 +376,7 @@ void LeaseManager::AnswerRenewal(Request request) {
                      if (absl::IsUnavailable(result.reply.status)) {
                        return request.completion.Answer({.error = ReplicaError::kNotAccepted});
                      }
-                     // If another leader wrote the entry, the state machine ignored it.
+                     // The machine ignores checkpoints from another term, so retry in that case.
                      const bool done = result.position.term == term;
                      if (done) request.completion.Answer(std::move(answer));
                      handle->Post([this, done, clearing = std::move(clearing),
@@ -410,7 +411,7 @@ void LeaseManager::Forward(Request request) {
                      }));
 }
 
-// Requests are idempotent, so they are retried until the deadline.
+// Passes on the leader's answer. Retries if no leader answered, because requests are idempotent.
 void LeaseManager::OnForwarded(Request request, absl::StatusOr<std::string> answer) {
   std::optional<LeaseAnswer> decoded;
   if (answer.ok()) decoded = Decode(*answer, request.ids.size());

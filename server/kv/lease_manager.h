@@ -33,8 +33,8 @@ namespace kv {
 // The answer to a client's request about leases.
 struct LeaseAnswer {
   ReplicaError error = ReplicaError::kNone;
-  // The results for the first leases of the request: at least one, unless there is an error. The
-  // caller asks again for the remaining leases. A result is empty if its lease does not exist.
+  // The TTL or time left of the first N requested leases; nullopt if a lease does not exist. N >= 1
+  // unless `error` is set. The caller must ask again for the other leases.
   std::vector<std::optional<int64_t>> seconds = {};
 };
 
@@ -53,7 +53,7 @@ class LeaseManager {
  public:
   using Done = absl::AnyInvocable<void(LeaseAnswer) &&>;
 
-  // Serves the calls that other members forward. Create the manager before `replica` starts. The
+  // Registers a handler for forwarded lease requests, so it must run before `replica` starts. The
   // references must be valid until Close() returns.
   LeaseManager(Runtime& runtime, const KvMachine& machine, Replica& replica,
                absl::Duration election_timeout, LeaseMetrics metrics);
@@ -63,9 +63,9 @@ class LeaseManager {
   // Answers all waiting requests. Afterwards the manager uses neither machine nor replica.
   void Close();
 
-  // Called by the state machine on the apply loop.
+  // Reports applied lease changes. The state machine calls it on the apply loop.
   void OnLeases(std::vector<LeaseChange> changes);
-  // Makes the manager check whether this member leads. The replica calls it when that changes.
+  // Starts or stops tracking lease deadlines. The replica calls it when the leadership changes.
   void OnLeadership();
 
   // Renews leases for their full TTLs, which are returned as `seconds`. The leader first confirms
@@ -121,7 +121,7 @@ class LeaseManager {
   // Counts the unanswered requests, which may outlive the manager.
   const std::shared_ptr<std::atomic<size_t>> requests_ = std::make_shared<std::atomic<size_t>>(0);
 
-  // Whether OnLeases does anything: set while this member is or becomes leader.
+  // True while this member is the leader. OnLeases passes changes to the loop only then.
   std::atomic<bool> listening_ = false;
 
   Lessor lessor_ ABSL_GUARDED_BY(*loop_);

@@ -7,7 +7,7 @@
 namespace kv {
 namespace {
 
-// The interval between checkpoints of a lease is half its TTL. So a lease that is renewed in time
+// Bounds for a lease's checkpoint interval, which is TTL / 2. A lease that is renewed more often
 // needs no checkpoint. The minimum keeps abandoned leases from filling the log.
 constexpr absl::Duration kCheckpointMin = absl::Seconds(5);
 constexpr absl::Duration kCheckpointMax = absl::Minutes(5);
@@ -22,7 +22,7 @@ int64_t SecondsUp(absl::Duration time) {
   return absl::ToInt64Seconds(absl::Ceil(time, absl::Seconds(1)));
 }
 
-// The inverse of Stretched: the time that has passed on every clock after this wait.
+// The inverse of Stretched: removes the margin for clock drift from `wait`.
 absl::Duration Shrunk(absl::Duration wait) { return wait * kClockAccuracy / (kClockAccuracy + 1); }
 
 }  // namespace
@@ -47,7 +47,7 @@ void Lessor::Begin(const std::vector<Lease>& leases, absl::Duration now) {
       entry.checkpoints = 1;
     }
     if (MUTANT("lease.time_lost_at_promotion")) left = 0;
-    // The log may lag behind the renewals of the previous leader by up to an election timeout.
+    // Add an election timeout, because the log may lag the old leader's renewals by that much.
     Set(entry, absl::Seconds(left) + election_timeout_, now);
   }
 }

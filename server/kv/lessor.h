@@ -5,10 +5,9 @@
 // So a change of leader never expires a lease early, and long leases do not restart from their full
 // TTL each time.
 //
-// A lease never expires early for its client, if the clocks of leader and client differ by 0.5 % at
-// most: the leader waits 0.5 % longer than each TTL (server/README.md, "Leases"). If a clock is
-// worse than that, a lease that is not renewed expires early by the rest of the difference. Leases
-// that are renewed in time, and the data, do not depend on clocks.
+// The leader waits TTL * 1.005, so a lease never expires early if the clock drift between leader
+// and client is at most 0.5 % (server/README.md, "Leases"). With more drift, a lease that is not
+// renewed expires early by the excess. Data, and leases renewed in time, do not depend on clocks.
 //
 // Times are those of Runtime::Uptime. Not thread-safe; LeaseManager owns it.
 #pragma once
@@ -26,7 +25,7 @@
 
 namespace kv {
 
-// The time to wait by the local clock until `time` has certainly passed on every clock.
+// Returns `time` plus a margin of 0.5 % for clock drift.
 absl::Duration Stretched(absl::Duration time);
 // The smallest TTL that is granted, in seconds: 3/2 election timeouts, as in etcd.
 int64_t LeaseTtlMin(absl::Duration election_timeout);
@@ -35,7 +34,7 @@ class Lessor {
  public:
   explicit Lessor(absl::Duration election_timeout) : election_timeout_(election_timeout) {}
 
-  // Starts a leadership with these leases. Each gets the time left at its last checkpoint.
+  // Loads a new leader's leases. Each gets its checkpointed time left plus an election timeout.
   void Begin(const std::vector<Lease>& leases, absl::Duration now);
   void Clear();
   bool empty() const { return leases_.empty(); }
@@ -44,10 +43,9 @@ class Lessor {
   void Granted(const Lease& lease, absl::Duration now);
   void Ended(int64_t id);
 
-  // Renew gives the lease its full TTL from `now` on. Returns nothing if the lease does not exist
-  // or has expired. If `clears` is set, that checkpoint must be in the log before the renewal is
-  // acknowledged. Otherwise a new leader would start from the old checkpoint and expire the lease
-  // early.
+  // Renew resets the lease to its full TTL. Returns nothing if the lease is missing or expired. If
+  // `clears` is set, commit that checkpoint before answering the client. Otherwise a new leader
+  // would start from an older checkpoint and expire the lease early.
   struct Renewal {
     int64_t ttl = 0;
     std::optional<Lease> clears;  // A checkpoint with the full TTL.
@@ -61,8 +59,8 @@ class Lessor {
   // All ids ordered by remaining time, including expired leases.
   std::vector<int64_t> InOrder() const;
 
-  // Returns up to `max` expired leases, the longest expired first. They cannot be renewed any more.
-  // If the log did not delete them, pass them to Retry, and they will be returned again.
+  // Returns up to `max` expired leases, earliest deadline first. They can no longer be renewed. If
+  // the expiry command fails to delete them, call Retry so that they are returned again.
   std::vector<Lease> TakeExpired(absl::Duration now, size_t max);
   void Retry(const std::vector<Lease>& expired, absl::Duration now);
 

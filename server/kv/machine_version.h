@@ -1,11 +1,11 @@
 // A machine version is a set of commands, their effects, and the formats in which they are stored.
 // It lets members of two releases apply the same log with the same results.
 //
-// A release supports a range of versions, and a new cluster begins at the oldest one. Members tell
-// their newest version in the handshake, and the leader raises the cluster to the lowest of them
-// with an entry of the log. A command names the version that it needs (command.h), and all members
-// refuse it until the cluster has reached that version. A release refuses any data or cluster whose
-// version is outside its range. docs/upgrade.md has the promises.
+// A release supports a range of versions, and a new cluster begins at the oldest one. Each member
+// reports its newest version in the handshake. The leader raises the cluster version to the minimum
+// of these reports with a log entry. Members refuse a command whose min_version (command.h) is
+// above the cluster version. A release refuses any data or cluster whose version is outside its
+// range. See docs/upgrade.md.
 #pragma once
 
 #include <cstdint>

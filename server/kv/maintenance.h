@@ -49,8 +49,8 @@ struct Maintenance {
   std::vector<RaisedAlarm> alarms;   // The alarms are sorted, without duplicates.
   std::string downgrade_target;      // A version such as "3.6.0". Empty if there is no downgrade.
   std::optional<StopPermit> permit;  // Only one member has it at a time.
-  // A lower bound of the log index up to which each member has acknowledged entries. A member whose
-  // log ends before it has lost data.
+  // For each member, a log index that it is known to have acknowledged. A member whose log ends
+  // before that index has lost data.
   std::map<MemberId, Index> acknowledged;
   uint64_t tls_required_cluster_id = 0;  // The cluster that requires TLS (process/tls_enforcer.h).
 
@@ -70,17 +70,18 @@ std::string EndAlarmCommand(const RaisedAlarm& alarm);
 // Makes a command that takes the permit, or gives it back.
 std::string StopPermitCommand(const StopPermit& permit, bool given_back);
 
-// Makes a command that stores these indexes, and drops the indexes of all other members.
+// Makes a command that replaces Maintenance::acknowledged. Members not listed are dropped.
 std::string AcknowledgedCommand(const std::map<MemberId, Index>& acknowledged);
 
 std::string RequireTlsCommand(uint64_t cluster_id);
 Reply DoRequireTls(Maintenance& state, const kvd::internal::RequireTls& request, Revision revision);
 
-// Stores the indexes. An index never decreases.
+// Replaces state.acknowledged with the request's indexes, but never lowers a member's index.
 Reply DoAcknowledged(Maintenance& state, const kvd::internal::Acknowledged& request,
                      Revision revision);
 
-// Fails if another member has the permit. Giving back a permit that is not held does nothing.
+// Takes or releases the permit. Taking fails if another member holds it. Releasing a permit that is
+// not held does nothing.
 Reply DoStopPermit(Maintenance& state, const kvd::internal::StopPermit& request, Revision revision);
 
 // These functions change `state` and respond as etcd does. `revision` is for the response header.

@@ -54,7 +54,7 @@ absl::Status Permissions::CheckRoot() const {
   return user_ == nullptr ? ToStatus(api::Error::kUserNotFound) : PermissionDeniedError();
 }
 
-// Returns the first key from `from` on that no role of the user allows, if there is one.
+// Returns the smallest key >= `from` for which the user lacks `access`, if there is one.
 std::optional<std::string_view> Permissions::FirstDenied(Access access,
                                                          std::string_view from) const {
   if (user_ == nullptr) return from;

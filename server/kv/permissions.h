@@ -1,7 +1,7 @@
 // The permissions of one principal under one state of the users and roles. The rules and errors are
 // those of etcd. While authentication is disabled, everything is allowed.
 //
-// The services ask before they propose a command, and the machine asks again when it applies it.
+// The services check permissions before they propose a command. The machine checks again on apply.
 #pragma once
 
 #include <cstdint>
@@ -29,7 +29,7 @@ namespace kv {
 class Permissions {
  public:
   enum class Access { kRead, kWrite };
-  // Returns the first key from `from` on that is attached to the lease, if there is one.
+  // Returns the smallest key >= `from` that is attached to the lease, if there is one.
   using FindAttached = std::function<absl::StatusOr<std::optional<std::string>>(
       int64_t lease, std::string_view from)>;
 
@@ -44,13 +44,13 @@ class Permissions {
   bool HasRole(std::string_view role) const;
   bool MayWriteAnyKey() const;
 
-  // `key` and `range_end` are those of a request.
+  // Fails unless the user has `access` to the whole range, given as in etcd's RangeRequest.
   absl::Status CheckKeys(Access access, std::string_view key, std::string_view range_end) const;
   absl::Status CheckRead(const KeyRange& range) const;
   // The parts of `range` that the principal may read: sorted, and without overlaps.
   std::vector<KeyRange> Readable(const KeyRange& range) const;
-  // Checks all keys that are attached to the lease. It looks once into each gap between the user's
-  // permissions, so the number of keys does not matter.
+  // Fails unless the user has `access` to every key of the lease. Costs one seek per forbidden key
+  // range, however many keys the lease has.
   absl::Status CheckLease(Access access, int64_t lease) const;
 
   absl::Status Check(const etcdserverpb::RangeRequest& request) const;

@@ -17,7 +17,7 @@ namespace {
 using etcdserverpb::RangeRequest;
 using etcdserverpb::RangeResponse;
 
-// With a sort target but no sort order, etcd 3.7.3 applies the limit before it sorts (tested).
+// Whether to apply the limit before sorting. etcd 3.7.3 does if no sort order is set (tested).
 bool CutsBeforeSort(const RangeRequest& request) {
   return request.limit() > 0 && request.sort_order() == RangeRequest::NONE && !IsFiltered(request);
 }
@@ -53,7 +53,7 @@ class ResponseBuilder {
     KV_CHECK(request_.keys_only() || record.has_value(), "a value was not read for a response");
     if (request_.keys_only()) {
       record.value = "";
-      // etcd 3.7 answers keys_only from its index, which has no leases, unless it sorts by value.
+      // Omit the lease, as etcd 3.7 does for keys_only unless it sorts by value.
       if (request_.sort_target() != RangeRequest::VALUE) record.lease = 0;
     }
     bytes_ += BytesInResponse(request_, key, record);
@@ -124,8 +124,8 @@ absl::Status AnswerByKey(const ReadSource& source, const RangeRequest& request,
   return absl::OkStatus();
 }
 
-// Keeps the first `limit` results in a heap, with the last of them on top. Without a limit, it
-// collects and sorts all results.
+// Answers a range whose sort target is not the key. With a limit, a max-heap keeps only the first
+// `limit` results in memory.
 absl::Status AnswerSorted(const ReadSource& source, const RangeRequest& request,
                           const KeyRange& range, ResponseBuilder builder, RangeResponse& response) {
   const bool filtered = IsFiltered(request);
@@ -261,7 +261,7 @@ absl::StatusOr<RangeSize> MeasureRange(const View& view, const RangeRequest& req
   const bool sorted = request.sort_target() != RangeRequest::KEY;
   const bool descending = request.sort_order() == RangeRequest::DESCEND;
   const int64_t limit = request.limit() > 0 ? request.limit() : INT64_MAX;
-  // Only a sort would tell which keys are within the limit, so their bytes do not count.
+  // If the limit applies after sorting, the returned keys are unknown here, so count no bytes.
   const bool picked_by_sort = sorted && request.limit() > 0 && !CutsBeforeSort(request);
   KeyIterator iterator =
       view.NewIterator(KeyRange::FromRequest(request.key(), request.range_end()),
@@ -288,8 +288,8 @@ RangePages::RangePages(View view, RangeRequest request, uint64_t page_bytes,
 
 RangePages::~RangePages() = default;
 
-// etcd 3.7.3 sorts each of its pages alone, and continues after the last key of the sorted page. So
-// beyond its first page it repeats some keys and misses others. kvd sorts the whole result instead.
+// Reads and sorts the whole result into sorted_. This differs from etcd 3.7.3, which sorts each
+// page separately and so repeats or misses keys after the first page.
 absl::Status RangePages::Sort() {
   constexpr int kFirstPageOfEtcd = 10;
   sorted_ = std::make_unique<RangeResponse>();
@@ -302,8 +302,8 @@ absl::Status RangePages::Sort() {
   }
   RETURN_IF_ERROR(status);
   for (const mvccpb::KeyValue& kv : sorted_->kvs()) sorted_bytes_ += BytesOf(kv);
-  // If etcd needs only one page, kvd returns the same count as etcd: the keys that were sent, plus
-  // the keys after the last of them.
+  // If the result fits etcd's first page, report etcd's count: the number of returned keys plus the
+  // number of keys greater than the last returned key.
   if (sorted_->more() && sorted_->kvs_size() <= kFirstPageOfEtcd) {
     rest_.first = sorted_->kvs().rbegin()->key() + '\0';
     ASSIGN_OR_RETURN(const int64_t after, view_.Count(rest_));
@@ -319,7 +319,7 @@ absl::StatusOr<bool> RangePages::NextSorted(RangeResponse& page) {
     mvccpb::KeyValue& kv = *page.add_kvs();
     kv.Swap(sorted_->mutable_kvs(static_cast<int>(sent_)));
     bytes += BytesOf(kv);
-    sorted_bytes_ -= kv.key().size() + kv.value().size();  // The empty message keeps its memory.
+    sorted_bytes_ -= kv.key().size() + kv.value().size();  // The frame bytes stay allocated.
   }
   page.set_more(sorted_->more());
   page.set_count(sorted_->count());

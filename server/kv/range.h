@@ -22,8 +22,7 @@ namespace kv {
 
 // The maximum size of a gRPC message.
 inline constexpr uint64_t kResponseBytesMax = 2147483647;
-// The maximum size of a key-value in a message besides its key and value: tags, lengths and five
-// integers.
+// The maximum protobuf overhead of an encoded KeyValue: tags, lengths and integer fields.
 inline constexpr uint64_t kKeyValueFrameBytes = 64;
 
 // The source of a read: a View, or the batch of the transaction that the read is part of.
@@ -32,7 +31,7 @@ class ReadSource {
   explicit ReadSource(const View& view) : view_(&view) {}
   ReadSource(Batch& batch, Revision at) : batch_(&batch), at_(at) {}
 
-  // A value that is stored separately may be missing from the record. WithValue loads it.
+  // Get may omit a large value that is stored outside its record. WithValue loads that value.
   absl::StatusOr<KeyRecordPtr> Get(std::string_view key) const;
   KeyRecordPtr WithValue(KeyRecordPtr record) const;
   KeyIterator NewIterator(const KeyRange& range, Direction direction) const;
@@ -43,7 +42,7 @@ class ReadSource {
  private:
   const View* view_ = nullptr;
   Batch* batch_ = nullptr;
-  Revision at_ = 0;  // The revision to read from the batch. 0 includes the current command.
+  Revision at_ = 0;  // The revision to read. 0 means the newest, with the current command's writes.
 };
 
 // Whether the request selects keys by their revisions.
@@ -61,8 +60,8 @@ absl::Status AnswerRange(const ReadSource& source, const etcdserverpb::RangeRequ
 absl::Status AnswerOneKey(const KeyRecord* record, const etcdserverpb::RangeRequest& request,
                           uint64_t bytes_max, etcdserverpb::RangeResponse& response);
 
-// Lower bounds for the bytes that AnswerRange returns and the keys that it scans. MeasureRange
-// reads no large value, and stops counting above `most`.
+// MeasureRange returns lower bounds for the bytes that AnswerRange would return and the keys that
+// it would scan. It reads no large value, and stops once either count exceeds `most`.
 struct RangeSize {
   uint64_t bytes = 0;
   uint64_t keys = 0;

@@ -29,7 +29,7 @@ class StateDamage {
     uint64_t repairs = 0;  // How many damaged states this process has replaced.
   };
 
-  // Calls `changed` after each change, under a mutex. So it may only post a task.
+  // `changed` runs after each change with mutex_ held, so it should do no more than post a task.
   explicit StateDamage(std::function<void()> changed) : changed_(std::move(changed)) {}
 
   Kind kind() const { return kind_; }
@@ -48,7 +48,7 @@ class StateDamage {
     ++repairs_;
     Set(Kind::kNone, "");
   }
-  // Call it when all files have passed a check that began after the start.
+  // Clears kRemembered. Call it once this process has verified all files of the state.
   void OnFilesVerified() {
     const MutexLock lock(mutex_);
     if (kind_ == Kind::kRemembered) Set(Kind::kNone, "");

@@ -104,7 +104,7 @@ absl::StatusOr<std::shared_ptr<Database>> StateDirectory::OpenAt(const std::stri
     };
   }
   ASSIGN_OR_RETURN(std::unique_ptr<Database> database, open_(PathOf(name), options));
-  // Readers may still use the database of a replaced state. The last one removes its files.
+  // The deleter removes the directory of a replaced state once its last reader is done.
   return std::shared_ptr<Database>(
       database.release(), [env = env_, path = PathOf(name), state = next_](Database* closed) {
         delete closed;
@@ -129,8 +129,8 @@ absl::StatusOr<std::shared_ptr<Database>> StateDirectory::Open() {
   RETURN_IF_ERROR(CheckStateFile(env_, data_dir_));
   ASSIGN_OR_RETURN(const State state, ReadStateFile(env_, data_dir_));
   const std::string& name = state.name;
-  // If the last process died in Switch, a power loss could still restore the old STATE, which names
-  // a directory that is about to be removed.
+  // Sync the rename of STATE, in case the last process crashed in Switch. Otherwise a power loss
+  // could restore the old STATE, which names a directory that RemoveOthers deletes below.
   RETURN_IF_ERROR(SyncDirectory(env_, data_dir_));
   ASSIGN_OR_RETURN(std::shared_ptr<Database> database, OpenAt(name));
   RETURN_IF_ERROR(RemoveOthers(name));
@@ -155,7 +155,7 @@ absl::StatusOr<std::shared_ptr<Database>> StateDirectory::CreatePlaceholder() {
 absl::StatusOr<std::shared_ptr<Database>> StateDirectory::Place(const Snapshot& snapshot) {
   KV_CHECK(current_ != nullptr, "a snapshot can only be adopted if there is a current state");
   ASSIGN_OR_RETURN(std::vector<std::string> names, ListDirectory(env_, data_dir_));
-  // After damage, STATE and the open database may each name a directory that does not exist.
+  // Pick an unused number. Include STATE and current_, whose directories may be lost to damage.
   names.push_back(ReadStateFile(env_, data_dir_).value_or(State()).name);
   names.push_back(current_->name);
   uint64_t highest = 0;

@@ -42,8 +42,8 @@ class StateDirectory {
   // database and changes nothing.
   static absl::StatusOr<std::optional<uint32_t>> ReadMachineVersion(rocksdb::Env* env,
                                                                     const std::string& data_dir);
-  // Writes `machine_version` to STATE, durably, unless STATE has this or a higher one. Call it
-  // before the current database gets that version.
+  // Durably raises the version in the STATE file to at least `machine_version`. Call it before
+  // writing that version to the database.
   absl::Status RaiseMachineVersion(uint32_t machine_version);
 
   // Opens the current state and removes other state directories.
@@ -51,8 +51,8 @@ class StateDirectory {
 
   // Creates an empty database for a new state. Removes remains of an earlier attempt.
   absl::StatusOr<std::shared_ptr<Database>> Create();
-  // Creates an empty database that stands in for a state that cannot be opened. STATE never names
-  // it, and all other files stay.
+  // Creates an empty database in placeholder/, for use while the real one cannot be opened. Leaves
+  // the STATE file and the state directories unchanged.
   absl::StatusOr<std::shared_ptr<Database>> CreatePlaceholder();
   // Moves the snapshot's database to a new state directory. Call Switch to make it current.
   absl::StatusOr<std::shared_ptr<Database>> Place(const Snapshot& snapshot);
@@ -71,7 +71,7 @@ class StateDirectory {
   struct State {
     std::string name;
     uint32_t machine_version = 1;
-    // If it is set, errors of the database are ignored, and closing it removes its directory.
+    // Set by Switch on the old state. Its errors are then ignored, and closing it deletes it.
     std::shared_ptr<std::atomic<bool>> replaced = std::make_shared<std::atomic<bool>>(false);
   };
 

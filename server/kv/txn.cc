@@ -25,7 +25,7 @@ using etcdserverpb::RequestOp;
 using etcdserverpb::TxnRequest;
 using etcdserverpb::TxnResponse;
 
-// To open a range takes about as long as to read this many keys.
+// Each range counts as this many extra keys, for the cost of opening its iterator.
 constexpr int64_t kRangeKeys = 16;
 // The cost (Batch::cost) of reading a key.
 constexpr uint64_t kReadKeyCost = 64;
@@ -33,7 +33,7 @@ constexpr uint64_t kReadKeyCost = 64;
 // Counts the stored keys and values that a command touches, and refuses it above the limits.
 class CommandWork {
  public:
-  // Reads outside the apply loop need no limits: they delay nobody, and can be cancelled.
+  // kNone is for reads outside the apply loop, which delay no command and can be cancelled.
   enum class Limits { kEnforced, kNone };
   explicit CommandWork(Limits limits = Limits::kEnforced) : limited_(limits == Limits::kEnforced) {}
 
@@ -83,7 +83,7 @@ bool NeedsValue(const Compare& compare, const RecordView& record) {
          (compare.target() == Compare::VALUE && record.value_bytes() == compare.value().size());
 }
 
-// As in etcd, a missing target value counts as zero, and an unknown result type is true.
+// Evaluates `compare`. As in etcd, an unset operand is zero, and an unknown operator yields true.
 bool Holds(const Compare& compare, const RecordView& record) {
   std::strong_ordering order = std::strong_ordering::equal;
   switch (compare.target()) {
@@ -151,8 +151,7 @@ absl::StatusOr<bool> Holds(const ReadSource& source, const Compare& compare, Com
   return any || HoldsForMissingKey(compare);
 }
 
-// The branch that each transaction takes: first the outer one, then the nested ones in its branch,
-// depth first.
+// The branch that each nested or outer transaction takes, in pre-order. True means `success`.
 using Path = std::vector<bool>;
 
 absl::Status EvaluateCompares(const ReadSource& source, const TxnRequest& request,
@@ -173,7 +172,8 @@ absl::Status EvaluateCompares(const ReadSource& source, const TxnRequest& reques
 // Yields the branches of a Path in order, during a later pass over the same transactions.
 using PathReader = Path::const_iterator;
 
-// As in etcd, a negative revision means the newest one, but fails if it is below the compacted one.
+// Fails if the revision is in the future or compacted. As in etcd, a negative revision is also
+// compared with the compacted one, although it means the newest.
 absl::Status CheckRead(const RangeRequest& request, const AppliedState& state) {
   if (request.revision() == 0) return absl::OkStatus();
   if (request.revision() > state.revision) return FutureRevisionError();
@@ -347,7 +347,7 @@ Reply Replied(const ReplyBudget& budget, const Response& response) {
   return {.status = absl::OkStatus(), .body = response.SerializeAsString()};
 }
 
-// Adds up what the operations of a command would return, without applying them.
+// Estimates a command's response size without applying it. Add fails once a limit is exceeded.
 class ReplyEstimate {
  public:
   ReplyEstimate(const View& view, uint64_t bytes_max)
@@ -376,11 +376,11 @@ class ReplyEstimate {
     return Add(previous);
   }
   absl::Status Add(const RangeRequest& request) {
-    // The machine refuses a revision that it does not have.
+    // Skip a future or compacted revision, because the machine will refuse the command anyway.
     const Revision at = request.revision();
     if (at > view_.revision() || (at > 0 && at < view_.applied_state().compacted))
       return absl::OkStatus();
-    // The view still has the keys that the command has deleted by now. They must not count.
+    // Skip a range that overlaps an earlier delete of this command: view_ still has those keys.
     const KeyRange range = KeyRange::FromRequest(request.key(), request.range_end());
     const auto overlaps = [&range](const KeyRange& gone) {
       return gone.Contains(range.first) || range.Contains(gone.first);
@@ -433,7 +433,7 @@ bool OrdersValues(const Compare& compare) {
 }
 
 Reply DoPut(Batch& batch, const PutView& put, bool wants_reply) {
-  CommandWork work(CommandWork::Limits::kNone);  // A put keeps at most one value.
+  CommandWork work(CommandWork::Limits::kNone);  // One put rewrites at most one value.
   if (absl::Status status = CheckPut(ReadSource(batch, 0), put, work); !status.ok()) {
     return Refused(std::move(status));
   }

@@ -28,21 +28,21 @@ class TxnResponse;
 
 namespace kv {
 
-// The most keys that one command may compare and delete. A key counts once for each of its ranges.
+// The most keys that one command may compare and delete. A key in two ranges counts twice.
 inline constexpr int64_t kCommandKeysMax = 100'000;
 // The most bytes of values that one transaction may write again with `ignore_value`.
 inline constexpr uint64_t kKeptBytesMax = uint64_t{16} << 20;
 // The most bytes of values that the comparisons of one transaction may read.
 inline constexpr uint64_t kComparedBytesMax = uint64_t{32} << 20;
-// The most rows that the ranges of one transaction with writes may scan. Only the member that
-// builds the response reads them, so this limits the response and not the effect.
+// The most rows that the range reads of a writing transaction may scan. Above it, the writes still
+// take effect, but the client gets an error instead of the response.
 inline constexpr uint64_t kReadRowsMax = 200'000;
 // The size limit of a write's response, which the leader holds in memory and may have to forward.
 inline constexpr uint64_t kReplyBytesMax = uint64_t{32} << 20;
 
-// These functions apply a command to the batch. The caller must call Finish(). If `wants_reply` is
-// false, the response is not built. If the response is too large, the command still takes effect,
-// and the error is AppliedWithoutResponse. CheckReply makes that rare.
+// These functions apply a command to the batch; call Batch::Finish afterwards. They build a
+// response only if `wants_reply` is set. If it is too large, the command still takes effect, and
+// the error is AppliedWithoutResponse. Calling CheckReply before proposing makes that rare.
 Reply DoPut(Batch& batch, const PutView& put, bool wants_reply);
 Reply DoDeleteRange(Batch& batch, const etcdserverpb::DeleteRangeRequest& request,
                     bool wants_reply);

@@ -33,7 +33,7 @@ absl::Status Enable(Users& state, const etcdserverpb::AuthEnableRequest&) {
 
 absl::Status Disable(Users& state, const etcdserverpb::AuthDisableRequest&) {
   if (std::exchange(state.enabled, false)) state.disabled_revision = ++state.revision;
-  state.signing_key = {};  // Anybody may download a snapshot file from now on.
+  state.signing_key = {};  // Drop the secret, because any client may now download a snapshot.
   return absl::OkStatus();
 }
 
@@ -172,7 +172,7 @@ bool OnlyAddsPermissions(const Users& before, const Users& after) {
     const auto role = after.roles.find(old.first);
     if (role == after.roles.end()) return false;
     const std::vector<Permission>& now = role->second.permissions;
-    auto next = now.begin();  // Permissions keep their order.
+    auto next = now.begin();  // Both lists have the same order, so one pass is enough.
     return std::ranges::all_of(old.second.permissions, [&](const Permission& each) {
       next = std::find(next, now.end(), each);
       return next != now.end();

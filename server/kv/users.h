@@ -23,7 +23,7 @@ bool ChangesUsers(uint32_t kind);
 // Applies a command for which ChangesUsers is true. After an error, `state` must be discarded.
 absl::Status ChangeUsers(Users& state, const CommandView& command);
 
-// A hash of a token. It has 128 bits, so that nobody can forge a token for an id from a backup.
+// A 128-bit hash of a token. Backups contain these ids, so finding a preimage must be infeasible.
 using TokenId = std::pair<uint64_t, uint64_t>;
 // The tokens that members have issued, and when each expires, as Unix time in milliseconds.
 using TokenEnds = std::map<TokenId, int64_t>;

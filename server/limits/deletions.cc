@@ -9,9 +9,8 @@
 namespace kv::api {
 namespace {
 
-// Memory per deleted key during apply, besides copies of its bytes: a pending change, rows of two
-// tables, and an event. Values that are stored apart do not count: they are not copied, and
-// the events of a revision hold few of them (storage/mvcc/values.h).
+// Deleting a key takes about kDeletedKeyBytes + kDeletedCopies * (key + value) bytes of memory.
+// Large values stored outside their records (storage/mvcc/values.h) are not copied or counted.
 constexpr uint64_t kDeletedKeyBytes = 1300;
 constexpr uint64_t kDeletedCopies = 5;
 
@@ -21,7 +20,7 @@ absl::StatusOr<uint64_t> MemoryAfter(const View& view,
                                      uint64_t bytes_max) {
   KeyIterator iterator = view.NewIterator(KeyRange::FromRequest(request.key(), request.range_end()),
                                           Direction::kAscending);
-  // The state machine refuses more keys than this.
+  // Stop at kCommandKeysMax, because the state machine refuses a larger deletion anyway.
   for (int64_t keys = 0; keys < kCommandKeysMax && iterator.Next(); ++keys) {
     const uint64_t bytes = kDeletedKeyBytes + kDeletedCopies * (iterator.key().size() +
                                                                 iterator.record().value.size());

@@ -10,9 +10,8 @@
 
 namespace kv::api {
 
-// Both functions iterate over the ranges, so they may block on the disk. They read no large value.
-// For a transaction, the branch that needs more memory counts. Keys that are written after the view
-// was made do not count.
+// Returns ResourceExhausted if deleting the request's keys in `view` needs more than `bytes_max` of
+// memory. A transaction counts its larger branch. May block on disk, but reads no large value.
 absl::Status CheckDeletions(const View& view, const etcdserverpb::DeleteRangeRequest& request,
                             uint64_t bytes_max);
 absl::Status CheckDeletions(const View& view, const etcdserverpb::TxnRequest& request,

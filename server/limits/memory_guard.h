@@ -1,8 +1,7 @@
-// Shrinks the caches of a member while its machine is short of memory.
+// Shrinks the caches of a member while its host is short of memory.
 //
-// A shortage begins when less than a twentieth of the machine's memory is available, and ends when
-// a tenth is. The limit of a container does not matter here, because the caches are a share of it
-// from the start.
+// The caches shrink when MemAvailable falls below 5 % of MemTotal, and grow again above 10 %. A
+// container's memory limit is ignored here, because the caches are sized for it at startup.
 #pragma once
 
 #include "storage/db/database.h"

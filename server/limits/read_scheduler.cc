@@ -9,13 +9,13 @@
 namespace kv::api {
 namespace {
 
-// Probes and watchers share the pool of point reads, and wait behind at most this many of them.
+// The most point reads posted to the pool at once. Bounds the wait of probes and watchers there.
 constexpr int kPointTasksMax = 16;
-// Point reads can make responses faster than the front loops take them, and no budget counts a
-// response before that. So they pause while this much is queued.
+// Point reads pause while more than this many response bytes wait for the network threads, because
+// the clients' memory budget does not count those bytes yet.
 constexpr size_t kQueuedResponseBytesMax = size_t{8} << 20;
 constexpr absl::Duration kPointReadPause = absl::Milliseconds(1);
-constexpr int kDeferredMax = 32;  // A task pauses after it has skipped this many connections.
+constexpr int kDeferredMax = 32;  // TakePointRead gives up after this many skipped reads.
 
 constexpr absl::Duration kTimeSlice = absl::Milliseconds(10);
 constexpr size_t kLongReadsWaitingMax = 20'000;
@@ -35,7 +35,7 @@ ReadScheduler::ReadScheduler(Parts parts)
     : parts_(std::move(parts)), long_reads_(kLongReadsWaitingMax) {}
 
 void ReadScheduler::Post(Request request, Task task) {
-  std::vector<Waiting> shed;  // Destroying a read runs its callback, so the lock must end first.
+  std::vector<Waiting> shed;  // Destroyed after the unlock, because that runs their callbacks.
   const MutexLock lock(mutex_);
   if (stopped_) return;
   const ConnectionId connection = request.connection;
@@ -127,7 +127,8 @@ bool ReadScheduler::Continue(LongRead& read) {
   if (read.ended) return false;
   if (parts_.runtime->Uptime() < read.slice_end) return true;
   const MutexLock lock(mutex_);
-  // A paused read goes first in its connection, so a connection has at most `running_max` threads.
+  // Yield. Requeue the read ahead of its connection's new reads, so that one connection never holds
+  // more than `running_max` threads.
   long_reads_.PushFront({{.request = {}, .paused = &read}, read.connection});
   long_reads_.Defer(read.connection);
   paused_[read.number] = &read;

@@ -4,9 +4,9 @@
 // reads, such as lists and hashes of all keys.
 //
 // A long read runs for a time slice of 10 ms. Then it pauses if reads of other connections wait. A
-// paused read keeps its thread and what it has read, so only a few may have begun. If a new read
-// needs a thread, a paused read ends: the oldest one of the client address that has the most.
-// In the simulation no read pauses, because time does not pass during a task.
+// paused read keeps its thread and its partial result. If a new read finds no free thread, the
+// scheduler aborts the oldest paused read of the client address with the most paused reads. In the
+// simulation no read pauses, because time does not pass during a task.
 #pragma once
 
 #include <atomic>
@@ -44,7 +44,7 @@ class ReadScheduler {
     Executor* point_pool = nullptr;  // The pool may be shared with other work.
     Executor* long_pool = nullptr;   // It needs kThreadsPerRunningRead * running_max threads.
     size_t running_max = 1;          // Long reads that run at the same time.
-    // The size of the responses that the front loops have not taken yet.
+    // Returns the bytes of the responses that wait for the network threads.
     std::function<size_t()> queued_response_bytes = [] { return size_t{0}; };
   };
   explicit ReadScheduler(Parts parts);
@@ -78,8 +78,8 @@ class ReadScheduler {
     Post(std::move(request), std::move(task));
   }
 
-  // Frees the waiting long reads whose clients have left, because no budget counts their memory any
-  // longer. Call it before you add a read that holds much more memory than its request.
+  // Drops the queued long reads of clients that no longer wait, because no budget counts their
+  // memory. Call it before queuing a read that holds much more memory than its request.
   void DropAbandoned();
 
   // Whether point reads with `must_wait` are queued.

@@ -19,13 +19,13 @@ constexpr absl::Duration kProposalTimeout = absl::Seconds(5);
 constexpr int64_t kUnlimited = std::numeric_limits<int64_t>::max();
 // The alarm ends when the data takes less than this percentage of the limit.
 constexpr int64_t kPercentAgain = 90;
-// Every put counts for at least so many bytes.
+// The minimum QuotaCost of a put. With less room than this, the store counts as full.
 constexpr int64_t kLeastCost = 256;
-// The log may take this much of a disk, or a quarter of a small one.
+// The disk space reserved for the Raft log is min(kLogBytes, disk size / 4).
 constexpr uint64_t kLogBytes = uint64_t{256} << 20;
-// Deleted data is cleaned up more eagerly once a third of the disk is in use. Writes stop at half.
+// Reclaim space more eagerly once kvd uses 1/3 of the disk, because writes stop at 1/2.
 constexpr uint64_t kCarefulShare = 3;
-// A value is written to the log, to its files, and to the files of the state.
+// Each value is written three times: to the log, to the log's files, and to the state's files.
 constexpr int64_t kCopies = 3;
 
 }  // namespace
@@ -61,8 +61,8 @@ void SpaceGuard::Measure() {
   if (auto disk = parts_.measure_disk ? parts_.measure_disk() : std::nullopt) {
     disk_used_ = disk->used;
     disk_free_ = disk->free;
-    // The backlog counts as free, because the replica deletes it when space gets short. Otherwise a
-    // member that is down could make the leader refuse writes.
+    // Count log entries kept for lagging members as free: the replica deletes them when space is
+    // short. Otherwise a member that is down could make the leader refuse writes.
     const uint64_t backlog = std::min(parts_.replica->backlog_bytes(), disk->used);
     disk->used -= backlog;
     disk->free += backlog;

@@ -1,7 +1,7 @@
 // Keeps a member from filling its disk or its quota.
 //
-// There are two rules, because quotas and disks may differ between members, and because files hold
-// more than data: what is deleted stays in them until the database has cleaned up.
+// The guard checks both data size and free disk space, because deleted data stays in the files
+// until RocksDB compacts them. Quotas and disks may differ between members.
 //
 //  1. When the data (Mvcc::data_bytes) of a member reaches its limit, the member raises its NOSPACE
 //     alarm. Then all members refuse writes that add data. Deletions and compactions always pass.
@@ -34,8 +34,8 @@ namespace kv::api {
 // Thread-safe.
 class SpaceGuard {
  public:
-  // The limit of the data on a disk of this size: two fifths, after the log. The rest is for
-  // deleted data that is not cleaned up yet.
+  // Returns the data limit for a disk: (disk_bytes - space reserved for the log) * 2/5. The rest is
+  // for deleted data that is not reclaimed yet.
   static int64_t LimitOf(uint64_t disk_bytes);
 
   struct Parts {
@@ -55,10 +55,9 @@ class SpaceGuard {
 
   // Raises this member's alarm if a refused write of `bytes` exceeds limit(). Always calls `done`.
   void RaiseAlarm(int64_t bytes, absl::Duration timeout, absl::AnyInvocable<void() &&> done);
-  // Raises this member's alarm, or ends it when there is space again. But if the member has a
-  // quota, an operator must end it, as with etcd. The leader also ends alarms of removed members.
-  // Call it after each tick while the data changes: other members may write at full speed
-  // until the alarm is raised.
+  // Raises this member's NOSPACE alarm when the data reaches limit(), and clears it below 90 %.
+  // With a quota, only an operator clears it, as in etcd. The leader also clears alarms of removed
+  // members. Call it often, because other members keep writing until the alarm is raised.
   void KeepAlarm();
   // Measures the disk, and begins to clean up files if that is worthwhile. Call it about once a
   // second, always from the same thread.
@@ -71,11 +70,11 @@ class SpaceGuard {
   const Parts parts_;
   std::atomic<int64_t> quota_bytes_;
   std::atomic<int64_t> limit_ = 0;
-  std::atomic<int64_t> disk_limit_ = 0;  // The maximum of Written() under rule 2.
+  std::atomic<int64_t> disk_limit_ = 0;  // The most Written() that the free disk space allows.
   std::atomic<uint64_t> disk_used_ = 0;
   std::atomic<uint64_t> disk_free_ = 0;
   bool was_short_ = false;  // The disk was short of space at the last Measure.
-  // A proposal of KeepAlarm is pending. The flag is shared, because the result may outlive `this`.
+  // True while KeepAlarm's proposal is pending. Shared, because its callback may outlive `this`.
   const std::shared_ptr<std::atomic<bool>> proposing_ = std::make_shared<std::atomic<bool>>(false);
 };
 

@@ -34,7 +34,7 @@ void Throttle::BeginWaiting() {
       running_cost_ += cost;
       begin = queue_.Pop();
     }
-    // The ticket is not null, although it owns nothing.
+    // The ticket points to `this` without owning it. Its deleter releases the cost.
     std::move(begin)(Ticket(this, [cost](Throttle* throttle) { throttle->Release(cost); }));
   }
 }

@@ -20,13 +20,13 @@ namespace kv::api {
 // Thread-safe. Must outlive all tickets.
 class Throttle {
  public:
-  // The cost of all tickets that may exist at the same time.
+  // The limit for the total cost of all outstanding tickets.
   static constexpr uint64_t kCostMax = uint64_t{4} << 20;
-  // The bounds of the queue.
+  // The queue sheds work when it exceeds this many items or bytes.
   static constexpr size_t kWaitingMax = 1000;
   static constexpr size_t kWaitingBytesMax = size_t{32} << 20;
 
-  // A ticket is returned when its last copy is destroyed.
+  // Destroying the last copy of a ticket releases its cost, so that waiting work can begin.
   using Ticket = std::shared_ptr<void>;
   // Called once, from any thread. A null ticket means that the queue was full and shed the work.
   using Begin = absl::AnyInvocable<void(Ticket) &&>;
@@ -45,8 +45,8 @@ class Throttle {
   mutable Mutex mutex_;
   FairQueue<Begin> queue_ ABSL_GUARDED_BY(mutex_){kWaitingMax, kWaitingBytesMax};
   uint64_t running_cost_ ABSL_GUARDED_BY(mutex_) = 0;  // The total cost of the existing tickets.
-  // A thread is in BeginWaiting and will look at the queue again. A ticket that is returned inside
-  // `begin` must not begin the next work, because the stack would grow with the queue.
+  // True while a thread loops in BeginWaiting. Other calls of BeginWaiting then return at once.
+  // This prevents unbounded recursion when `begin` releases its ticket.
   bool beginning_ ABSL_GUARDED_BY(mutex_) = false;
 };
 

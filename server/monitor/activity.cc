@@ -67,7 +67,7 @@ void Activity::Tick(absl::Duration now) {
 }
 
 void Activity::AddTo(kvd::internal::Report& report, absl::Duration now) const {
-  std::deque<Window> windows;  // Work on a copy, because the raft loop may wait for the mutex.
+  std::deque<Window> windows;  // Copy, so that the Raft loop never waits long for `mutex_`.
   {
     const MutexLock lock(mutex_);
     windows = windows_;

@@ -19,12 +19,12 @@ using Cluster = kvd::v1::ClusterStatusResponse;
 using kvd::v1::MemberStatus;
 using kvd::v1::Problem;
 
-// Members report at slightly different times, so a busy cluster always shows some lag.
+// Warn above this lag in entries. Some lag is normal, because members report at different times.
 constexpr uint64_t kLagWarning = 10'000;
 constexpr uint64_t kFullPercent = 80;
 constexpr int64_t kBackupLagIntervals = 6;
 constexpr int64_t kHourSeconds = 3600;
-constexpr int64_t kCertificateWarningHours = int64_t{14} * 24;  // The alert has the same limit.
+constexpr int64_t kCertificateWarningHours = int64_t{14} * 24;  // As in the Prometheus alert.
 
 bool Answers(const MemberStatus& member) { return member.role() != MemberStatus::DOWN; }
 
@@ -38,7 +38,7 @@ const MemberStatus* FindMember(const Cluster& cluster, MemberId id) {
   return found == cluster.members().end() ? nullptr : &*found;
 }
 
-// Keeps the problems ordered by their severity.
+// Inserts a problem into `cluster`, keeping the most severe problems first.
 void AddProblem(Cluster& cluster, Problem::Severity severity, std::string summary,
                 std::string next_step) {
   Problem& problem = *cluster.add_problems();
@@ -190,7 +190,7 @@ void CheckMember(const MemberStatus& member, Cluster& cluster, const HistoryShar
   }
   for (const kvd::v1::Certificate& certificate : member.certificates()) {
     const int64_t hours = certificate.seconds_left() / kHourSeconds;
-    // The member's warnings already report an expired certificate.
+    // Skip expired certificates too, because member.warnings() already reports them.
     if (certificate.seconds_left() < 0 || hours >= kCertificateWarningHours) continue;
     AddProblem(cluster, Problem::WARNING,
                fmt::format("the certificate of the {} port of member {} expires in {}",
@@ -300,7 +300,7 @@ kvd::v1::Upgrade DiagnoseUpgrade(const Cluster& cluster, uint32_t machine_versio
   for (const MemberStatus& member : cluster.members()) {
     if (is_newer(member)) continue;
     upgrade.add_waits_for(member.name());
-    // A member that does not answer may be starting with the new release.
+    // Only a responding old member proves that rollback is possible. A down one may be upgraded.
     if (confirmed && Answers(member)) upgrade.set_rollback_possible(true);
   }
   return upgrade;

@@ -24,8 +24,8 @@ bool IsShortOfSpace(const kvd::v1::ClusterStatusResponse& cluster);
 void Diagnose(const raft::Members& members, kvd::v1::ClusterStatusResponse& cluster,
               const HistoryShare& history = {});
 
-// `machine_version` comes from the asking member's state. `confirmed` means that a linearizable
-// read has shown this state to be current.
+// Reports the progress of a rolling upgrade. `machine_version` is the cluster version that this
+// member has applied. `confirmed` means that a linearizable read has shown it to be current.
 kvd::v1::Upgrade DiagnoseUpgrade(const kvd::v1::ClusterStatusResponse& cluster,
                                  uint32_t machine_version, bool confirmed);
 

@@ -55,14 +55,14 @@ auto GroupBy(const Group& all, auto name_of) {
   return groups;
 }
 
-// The name and the group with the highest load. `all` is not empty.
+// Groups `all`, which must not be empty, by `name_of`. Returns the busiest group with its name.
 auto Busiest(const Group& all, auto name_of) {
   const auto groups = GroupBy(all, name_of);
   return *std::ranges::max_element(groups, {},
                                    [](const auto& group) { return group.second.load(); });
 }
 
-// The names of the groups that are among the highest in any rate, ordered by their load.
+// Returns the names of the top kRowsPerRate groups for each rate, by descending load.
 template <typename Name>
 std::vector<Name> Highest(const std::map<Name, Group>& groups) {
   std::set<Name> chosen;
@@ -80,7 +80,7 @@ std::vector<Name> Highest(const std::map<Name, Group>& groups) {
   return names;
 }
 
-// A directory ends with '/' or ':'. A key without either, like user123, is cut at its first digit.
+// Returns the key up to its last '/' or ':'. A key such as user123 is cut before its first digit.
 std::string_view DirectoryOf(const Sample* sample) {
   const std::string_view key = sample->key();
   size_t size = 0;
@@ -94,7 +94,7 @@ std::map<std::string_view, Group> HeavyPrefixes(const Group& all) {
   std::map<std::string_view, Group> open = GroupBy(all, DirectoryOf);
   std::map<std::string_view, Group> heavy;
   while (!open.empty()) {
-    // The last directory in sort order has no subdirectory left.
+    // Go in reverse sort order, so that subdirectories are handled before their parent.
     auto last = open.extract(std::prev(open.end()));
     const std::string_view name = last.key();
     const std::string_view parent =

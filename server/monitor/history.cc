@@ -9,7 +9,7 @@ namespace {
 
 constexpr int kIntervals = 180;
 
-// Interpolates within the bucket, as histogram_quantile of Prometheus does.
+// Returns the quantile `share` of a cumulative histogram, like Prometheus' histogram_quantile.
 double Quantile(const std::map<double, double>& within, double share) {
   const double rank = within.empty() ? 0 : share * within.rbegin()->second;
   double lower = 0;

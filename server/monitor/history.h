@@ -21,7 +21,7 @@ class History {
     RequestTotals requests = {};
     WatchHub::Counts watch = {};
   };
-  // Call it when the time of day has passed a multiple of kInterval.
+  // Appends a data point. Call it whenever the wall clock has passed a multiple of kInterval.
   void Add(Reading now);
   const kvd::v1::LoadHistory& series() const { return series_; }
 

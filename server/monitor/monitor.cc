@@ -29,16 +29,16 @@ constexpr absl::Duration kSurveyPause = absl::Milliseconds(250);
 // At most this many clients wait for a survey. Further ones get the last result, if it is recent.
 constexpr size_t kCallersMax = 64;
 constexpr absl::Duration kAnswerAgeMax = absl::Seconds(3);
-// How long a status waits for the share of history. A slower measurement shows in a later status.
+// How long a status request waits for MeasureShare. After that, it uses the previous result.
 constexpr absl::Duration kShareWait = absl::Seconds(1);
-// The pause after measuring the share of history, as a multiple of the measurement's duration.
+// After a run that took time t, MeasureShare does not measure again for kSharePauseFactor * t.
 constexpr int kSharePauseFactor = 10;
 
 LocalIdentity IdsOf(const Replica& replica) {
   return {.cluster_id = replica.cluster_id(), .member_id = replica.id()};
 }
 
-// Adds what the configuration says about the member, which is known also if it is down.
+// Fills `status` from the cluster configuration, which works even if the member is down.
 void AddRecord(const raft::Members& members, MemberId id, MemberStatus& status) {
   const MemberRecord record = RecordOf(members, id).value_or(MemberRecord());
   status.set_id(id);
@@ -159,8 +159,8 @@ void Monitor::EndSurvey(Survey& survey) {
   MeasureShare([this, members = survey.members, cluster] { DiagnoseAndAnswer(members, cluster); });
 }
 
-// It reads all keys, because a sample would miss a few large values. The operator would then
-// discard the history for nothing.
+// Measures which share of the data is old revisions. It scans all keys, because a sample could miss
+// large live values and lead the operator to a useless compaction.
 void Monitor::MeasureShare(std::function<void()> then) {
   const View view = parts_.machine->Latest();
   const uint64_t data = parts_.machine->data_bytes();
@@ -196,7 +196,7 @@ void Monitor::DiagnoseAndAnswer(const raft::Members& members,
   if (!DiagnoseUpgrade(cluster, parts_.machine->cluster_version(), false).in_progress()) {
     return AnswerStatus(std::move(cluster), /*confirmed=*/false);
   }
-  // This member may lag behind the entry that has raised the version.
+  // Do a linearizable read first, because this member may not have applied the new version yet.
   auto answer = [this, cluster = std::move(cluster)](const ReadResult& read) mutable {
     AnswerStatus(std::move(cluster), /*confirmed=*/read.error == ReplicaError::kNone);
   };
@@ -281,7 +281,7 @@ MemberStatus Monitor::OwnStatus() const {
 }
 
 void Monitor::RecordHistory() {
-  constexpr absl::Duration kClockStep = absl::Milliseconds(20);  // The time of day is coarse.
+  constexpr absl::Duration kClockStep = absl::Milliseconds(20);  // A margin for the coarse clock.
   const absl::Time now = parts_.now();
   history_.Add({parts_.runtime->Uptime(), now, parts_.metrics->Totals(), parts_.hub->counts()});
   const absl::Duration left = History::kInterval - (now - absl::UnixEpoch()) % History::kInterval;

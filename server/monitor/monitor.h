@@ -25,7 +25,7 @@ namespace kv::api {
 
 class Monitor {
  public:
-  struct Parts {  // All parts must be valid until Stop returns.
+  struct Parts {  // Dependencies. They must be valid until Stop returns.
     Runtime* runtime = nullptr;
     Network* network = nullptr;  // May be null if the cluster has only this member.
     Replica* replica = nullptr;
@@ -34,7 +34,7 @@ class Monitor {
     Metrics* metrics = nullptr;
     const Activity* activity = nullptr;
     std::function<absl::Time()> now;
-    // Adds what the parts above do not know: limits, disk, memory, certificates and warnings.
+    // Adds limits, disk, memory, certificates and warnings to this member's status.
     std::function<void(kvd::v1::MemberStatus&)> describe;
   };
   explicit Monitor(Parts parts);
@@ -69,7 +69,7 @@ class Monitor {
   void BeginSurvey(Question& question);
   void OnReport(Survey& survey, size_t member, const absl::StatusOr<std::string>& answer);
   void EndSurvey(Survey& survey);
-  // Brings `share_` up to date, if that takes little time. Then calls `then`.
+  // Updates `share_`. Calls `then` when that is done, or after kShareWait at the latest.
   void MeasureShare(std::function<void()> then);
   void DiagnoseAndAnswer(const raft::Members& members, kvd::v1::ClusterStatusResponse cluster);
   void AnswerStatus(kvd::v1::ClusterStatusResponse cluster, bool confirmed);
@@ -91,8 +91,8 @@ class Monitor {
   const std::unique_ptr<Executor> reader_;
 };
 
-// Until a Monitor starts, tells the other members of the damage that keeps this process from
-// serving. `read` runs on any thread, until the network stops.
+// Answers the other members' report requests with this member's disk health, until a Monitor
+// starts. `read` runs on any thread, until the network stops.
 void ServeDamageReports(Network& network, std::function<kvd::v1::DiskHealth()> read);
 
 std::string ToJson(const kvd::v1::ClusterStatusResponse& cluster);  // Uses the JSON API's format.

@@ -29,7 +29,8 @@ cluster::BackupEnd ToBackupEnd(const backup::Options& options, uint64_t cluster_
   return end;
 }
 
-// Whether the backup's head, its newest base, or its last comparable segment diverges from `own`.
+// Whether the backup diverges from `own`, this member's history. Checks the backup's `head` object,
+// its newest base snapshot, and the last log segment that `own` can be compared with.
 bool IsForeign(const backup::Repository& repository, const backup::RestorableEnd& end,
                const Lineage& own) {
   const auto differs = [&own](const EntryClaim& claim) {
@@ -104,7 +105,7 @@ void BackupSurvey::ReadStore(const std::shared_ptr<Request>& request, uint64_t f
       backup.foreign = end.ok() && is_first(id) && std::ranges::count_if(*ids, is_first) > 1 &&
                        IsForeign({options.store, id, *keys}, *end, request->own);
       add(std::move(backup));
-      // Either the head is forged, or the newest objects need a key that this member lacks.
+      // Also report an error if no key verifies the `head` object: a forgery, or a missing key.
       if (end.ok() && backup::NeedsOtherKey(end->head)) add(ToBackupEnd(options, 0, end->head));
     }
   }

@@ -14,7 +14,7 @@
 namespace kv {
 namespace {
 
-// After a crash, acknowledged writes may be only in the log.
+// Whether a client ever wrote data. Also checks unapplied entries, which may be acknowledged.
 bool WasWrittenTo(const MemberData& data) {
   const std::shared_ptr<const Users> users = data.machine->users();
   return data.machine->applied_state().revision > AppliedState().revision ||
@@ -24,8 +24,8 @@ bool WasWrittenTo(const MemberData& data) {
          });
 }
 
-// The directory itself stays, because it may be a mount point, and because kvd may lack permission
-// to create it again. Each command stands alone on an indented line.
+// Returns the operator's instructions, with each command on its own indented line. They move the
+// files, not the data directory, which may be a mount point or impossible for kvd to create again.
 std::string HowToKeepOrDiscard(const NodeConfig& config, uint64_t cluster_id,
                                const std::vector<std::string>& client_urls) {
   const std::string aside = fmt::format("{}-{:x}", config.data_dir, cluster_id);
@@ -62,7 +62,7 @@ bool IsFoundedAloneButListsOthers(const NodeConfig& config, const cluster::Ident
   const cluster::Founder& founder = identity.record->founders.front();
   const bool renamed = founder.name != config.name;
   if (config.discovery) {
-    // Without a state, only the name shows that the cluster was not created with this --join.
+    // If there is no data yet and the name is unchanged, assume that --join founded this cluster.
     return !config.discovery->counts_slots() && (identity.initialized || renamed);
   }
   if (config.initial_cluster.size() < 2) return false;
@@ -70,7 +70,7 @@ bool IsFoundedAloneButListsOthers(const NodeConfig& config, const cluster::Ident
       std::ranges::find(config.initial_cluster, founder.name, &cluster::ListedMember::name);
   if (listed == config.initial_cluster.end()) return true;
   if (renamed) return false;  // DataDirectory refuses the disk of another listed member.
-  // An operator may restore a backup on one listed member, and then add the others.
+  // Return false after a restore on a correctly listed member: the others may be added later.
   return founder.backup.empty() || listed->peer_urls != founder.peer_urls;
 }
 

@@ -1,5 +1,5 @@
-// The settings of a node, and what its parts share: the runtime, the node's loop, the log, and the
-// status that operators see.
+// The settings of a node, and what its components share: the runtime, the node's loop, the logger,
+// and the status that operators see.
 #pragma once
 
 #include <cstdint>
@@ -47,8 +47,8 @@ struct NodeConfig {
   absl::Status initial_cluster_error;
   std::string initial_cluster_token;
   bool initial_cluster_exists = false;
-  // Set if the members find each other instead of using `initial_cluster`. After a contradiction,
-  // the process then stays up as HALTED instead of exiting.
+  // Set if the members find each other instead of using `initial_cluster`. With discovery, a
+  // process that finds an inconsistency stays up as HALTED instead of exiting.
   std::optional<cluster::Discovery> discovery;
   // Each is null if the platform does not provide it. They must outlive the node.
   cluster::DesiredSource* desired = nullptr;
@@ -63,12 +63,12 @@ struct NodeConfig {
   // The lost cluster that --force-new-cluster names, or 0 (server/cluster/force.h). It is ignored
   // unless it is the disk's cluster or, after a fork, the successor.
   uint64_t force_new_cluster = 0;
-  bool force_discards_newer = false;  // The flag has the suffix kDiscardNewer.
+  bool force_discards_newer = false;  // --force-new-cluster has the suffix kDiscardNewer.
   // The snapshot file or backup URL from which a single founder restores under discovery, if any.
   // With kRestoreFromKvctl, the founder waits until kvctl has restored into its data directory.
   std::string restore_from;
   RestoreOptions restore_order;
-  // Set if `restore_from` is the URL of a continuous backup. Does what AddRestore does for a file.
+  // Replaces AddRestore if `restore_from` is the URL of a continuous backup, and not a file.
   std::function<absl::StatusOr<SnapshotInfo>(rocksdb::Env*, RestoreOptions)> restore_backup;
   backup::Options backup;
 
@@ -88,14 +88,14 @@ struct NodeConfig {
 
   cluster::ReconcilerOptions reconciler;
   bool count_decides = true;  // If false, the desired count is used only for founding.
-  absl::Duration desired_poll_interval = absl::Seconds(10);  // How often the leader reads it.
+  absl::Duration desired_poll_interval = absl::Seconds(10);  // The leader polls `desired`.
 
   std::function<absl::Time()> now = absl::UnixEpoch;       // The wall clock.
   std::function<std::optional<DiskSpace>()> measure_disk;  // If empty, the disk has no limit.
   OpenDatabase open_database;  // If empty, the node opens RocksDB with its Env.
-  // Opens the ports, if it is set. Called after the identity was read, before any network traffic.
+  // Optional callback that opens the ports. Called after the identity is read, before any traffic.
   std::function<absl::Status()> disk_taken;
-  // Replaces spdlog here, because tests run many nodes in one process and read each node's lines.
+  // Writes a log line. Used instead of spdlog, so that tests can tell their nodes' lines apart.
   std::function<void(LineLevel, std::string_view line)> log;
   // Called on any loop when the process must exit, for example after a disk failure. The function
   // may return. The node then sends nothing that other members could rely on.
@@ -114,13 +114,13 @@ struct NodeConfig {
 // The membership of a process, as an operator sees it.
 struct MembershipStatus {
   cluster::State state = cluster::State::kBlank;
-  // Why the process does not serve clients. A halted process lists its contradiction here.
+  // Why the process does not serve clients. For a halted process, the error that halted it.
   std::vector<std::string> waits;
   std::vector<std::string> warnings;  // Problems to fix, although the process serves.
   DiskHealth disk;
 };
 
-// What the parts of a node share. Node owns it, and it outlives the parts, which run on `loop`.
+// State shared by a node's components, which run on `loop`. Node owns it, and it outlives them.
 class NodeContext {
  public:
   NodeContext(Runtime& its_runtime, Network& its_network, rocksdb::Env* its_env,
@@ -162,7 +162,7 @@ class NodeContext {
   Network& network;
   rocksdb::Env* const env;
   const NodeConfig config;
-  bool active = true;  // False once the node stops or halts: its parts then start nothing new.
+  bool active = true;  // False once the node stops or halts. No new work may start then.
   const std::shared_ptr<LoopHandle> handle = std::make_shared<LoopHandle>();
   const std::unique_ptr<Executor> work = runtime.NewWorkQueue("machine-work", /*threads_max=*/2);
   const std::unique_ptr<Loop> loop = runtime.NewSequence("node");

@@ -26,9 +26,9 @@
 namespace kv {
 namespace {
 
-constexpr size_t kLogBlockCacheBytes = size_t{1} << 20;  // Only a start reads the log's database.
+constexpr size_t kLogBlockCacheBytes = size_t{1} << 20;  // Small: the log is read only at startup.
 constexpr std::string_view kAside = "removed-";
-// Only an operator can decide whether this data is still needed, so it is never deleted.
+// Directory prefix for the data of a replaced cluster. Only an operator may delete that data.
 constexpr std::string_view kSuperseded = "superseded-";
 
 constexpr std::string_view kDamagedFiles = "damaged";
@@ -40,7 +40,7 @@ bool IsDamage(const absl::Status& error) {
   return absl::IsDataLoss(error) || absl::IsNotFound(error);
 }
 
-// Returns the part of a damaged log that continues the state.
+// Returns the entries of a damaged log if it contains the last applied position, otherwise none.
 raft::StoredState Salvage(LogStore::Contents log, const KvMachine& machine) {
   const Position applied = machine.applied();
   if (!log.Holds(applied)) {
@@ -63,7 +63,7 @@ raft::Members FoundingMembers(const cluster::FoundingRecord& record, bool manage
   raft::Members members;
   for (const cluster::Founder& founder : record.founders) {
     (founder.learner ? members.learners : members.voters).push_back(founder.member_id);
-    // The leader promotes a managed learner anyway.
+    // A managed learner needs no `joins_as_voter`, because the leader promotes it anyway.
     const bool joins_as_voter = founder.learner && !managed;
     members.records[founder.member_id] = Encode(MemberRecord{.name = founder.name,
                                                              .peer_urls = founder.peer_urls,
@@ -120,8 +120,8 @@ absl::Status DataDirectory::Write(cluster::Identity identity) {
 // Locking and loading the disk.
 
 absl::StatusOr<bool> DataDirectory::TryLock() {
-  // This check comes first, because even the lock would change etcd's directory. It does not look
-  // for member/wal, because etcd's --wal-dir moves that folder.
+  // Refuse a data directory of etcd before creating LOCK in it. Detect it by member/snap, because
+  // etcd's --wal-dir can move member/wal.
   ASSIGN_OR_RETURN(const bool of_etcd, FileExists(env_, Path("member/snap")));
   if (of_etcd) return FinalRefusal(HowToMoveFromEtcd(config_));
   RETURN_IF_ERROR(CheckVersion());
@@ -130,13 +130,13 @@ absl::StatusOr<bool> DataDirectory::TryLock() {
   const rocksdb::Status locked = env_->LockFile(path, &lock_);
   if (locked.ok()) return true;
   lock_ = nullptr;
-  // RocksDB first opens the file. Only a later error means that another process holds the lock.
+  // LockFile opens the file, then locks it. If the open succeeded, another process has the lock.
   if (locked.ToString().find("open a file for lock") == std::string::npos) return false;
   return FromRocks(
       locked, fmt::format("cannot lock {}; check the directory's owner and permissions", path));
 }
 
-// Damaged files are left to Load and Open, which know whether they are still needed.
+// Fails if this release does not support the data's version. Load and Open handle damaged files.
 absl::Status DataDirectory::CheckVersion() const {
   const auto named = StateDirectory::ReadMachineVersion(env_, Path("member"));
   if (IsDiskError(named.status()) && !IsDamage(named.status())) return named.status();
@@ -156,13 +156,13 @@ absl::Status DataDirectory::CheckVersion() const {
 absl::Status DataDirectory::Load() {
   LoadHistory();
   RETURN_IF_ERROR(LoadIdentity());
-  // A member with a damaged log must not answer as a member. Open reports all other errors.
+  // Open the log early, to detect damage before answering peers. Open() reports other errors.
   if (identity_.state == cluster::State::kMember && identity_.initialized) {
     if (!opened_) {
       if (absl::StatusOr<MemberData> data = OpenLogAndState(); data.ok())
         opened_ = *std::move(data);
     }
-    // After a fork, only the operator may give this disk up.
+    // A damaged log makes the disk STALE, except after a fork, where the operator must decide.
     if (log_damaged() && identity_.superseded_by == 0 && !MUTANT("repair.damaged_log_waits")) {
       identity_.state = cluster::State::kStale;
       identity_.formed = false;
@@ -183,8 +183,8 @@ absl::Status DataDirectory::LoadIdentity() {
   identity_ = *std::move(identity);
   ASSIGN_OR_RETURN(const bool gives_up, ShouldGiveUpCluster(has_member));
   if (gives_up) return GiveUpCluster();
-  // A member moves to a new address if its URLs differ from those of its last start. URLs that kvd
-  // has only guessed must not cause that, except to turn TLS on or off.
+  // Prefer the published peer URLs to guessed ones, so that a guess never changes the member's
+  // address. If only the scheme differs, use the guessed URLs, so that TLS can be turned on or off.
   if (config_.peer_urls_are_guessed && !identity_.published_urls.empty() &&
       !std::ranges::equal(peer_urls_, identity_.published_urls, {}, WithoutScheme, WithoutScheme)) {
     peer_urls_ = identity_.published_urls;
@@ -201,7 +201,7 @@ absl::Status DataDirectory::LoadIdentity() {
   return Write(identity_);
 }
 
-// Takes the ids from the floor, and makes the disk STALE.
+// Replaces a lost identity in memory by a STALE one, with the ids from the log's FLOOR file.
 absl::Status DataDirectory::LoadWithoutIdentity(const absl::Status& damage) {
   OnLogDamage(damage);
   const absl::StatusOr<Floor::Owner> owner = Floor::ReadOwner(env_, Path(kFloorFile));
@@ -220,7 +220,7 @@ absl::Status DataDirectory::LoadWithoutIdentity(const absl::Status& damage) {
   return absl::OkStatus();
 }
 
-// This is decided before the ports open, because other blank disks must not meet a member here.
+// Whether to discard an unused cluster of one. Runs before the ports open, so no peer sees it.
 absl::StatusOr<bool> DataDirectory::ShouldGiveUpCluster(bool has_member) {
   if (identity_.state == cluster::State::kMember && !has_member) {
     // If the data was moved aside, a crash has interrupted GiveUpCluster.
@@ -231,7 +231,7 @@ absl::StatusOr<bool> DataDirectory::ShouldGiveUpCluster(bool has_member) {
   if (identity_.initialized) {
     ASSIGN_OR_RETURN(opened_, OpenLogAndState());
   }
-  if (history_.damaged()) return false;  // Damaged data may look as if nobody had written to it.
+  if (history_.damaged()) return false;  // Keep damaged data: it may only appear to be empty.
   return ShouldGiveUpClusterOfOne(config_, identity_, opened_ ? &*opened_ : nullptr);
 }
 
@@ -241,7 +241,7 @@ absl::Status DataDirectory::GiveUpCluster() {
       "giving up the cluster of one on this disk, because it was never written to and the settings "
       "name other members: cluster={:x} data-dir={}",
       identity_.cluster_id, config_.data_dir));
-  // Nobody learns the uuid before the blank identity is durable, so a restart may draw another one.
+  // `next_uuid` need not be stored first: no peer sees it until the blank identity is durable.
   identity_.next_uuid = NewUuid();
   return MakeBlank();
 }
@@ -251,7 +251,7 @@ absl::Status DataDirectory::CheckIdentity(bool has_member) const {
   const bool renamed = state != cluster::State::kBlank && identity_.name != config_.name;
   const auto& list = config_.discovery ? config_.discovery->slots : config_.initial_cluster;
   const bool listed = std::ranges::count(list, identity_.name, &cluster::ListedMember::name) > 0;
-  // With --join, a member's name is its host by default. So it changes when the member moves.
+  // Allow a rename if the old name is no longer listed: with --join, names default to the host.
   const bool has_moved = identity_.initialized && !list.empty() && !listed;
   if (config_.discovery && renamed && !has_moved) {
     return FailedPrecondition(
@@ -294,8 +294,8 @@ absl::Status DataDirectory::CheckIdentity(bool has_member) const {
   return absl::OkStatus();
 }
 
-// The backup stays until the state made from it is durable. After a crash before that, the next
-// start makes the state again.
+// Loads and verifies the backup in restore/, if any. Deletes it only once the state made from it is
+// durable, so that a start after a crash can make the state again.
 absl::Status DataDirectory::LoadBackup() {
   if (identity_.initialized) return RemoveRestore(env_, config_.data_dir);
   // Discard an interrupted restore, because FirstBackup repeats it.
@@ -312,14 +312,14 @@ absl::Status DataDirectory::LoadBackup() {
         "data directory",
         config_.restore_from, config_.data_dir, backup_);
   }
-  // Verify the data before any promise, so that no other disk is bound to a damaged one.
+  // Verify the backup now, before other founders promise to create a cluster from it.
   RETURN_IF_ERROR(VerifySnapshot(env_, restore->snapshot, restore->order.checksums).status());
   context_.Info(fmt::format("this disk holds a restored backup of {} for a new cluster: {}",
                             OriginOf(restore->order.cluster_id), backup_));
   return absl::OkStatus();
 }
 
-// The other founders rely on what the record says about this disk.
+// Fails if restore/ does not hold the backup that the founding record lists for this disk.
 absl::Status DataDirectory::CheckPromisedBackup() const {
   if (identity_.state == cluster::State::kBlank) return absl::OkStatus();
   const cluster::Founder* self =
@@ -332,8 +332,8 @@ absl::Status DataDirectory::CheckPromisedBackup() const {
         "any more; empty the data directory and restore the backup again",
         config_.data_dir, promised, Path("restore"));
   }
-  // A disk that has joined discards its restored data. A single founder may have received such data
-  // after its promise, from FirstBackup or ForcedRecovery.
+  // Allow an unexpected backup in two cases. A disk that has joined will discard it. A single
+  // founder may have received it after its promise, from FirstBackup or ForcedRecovery.
   if (identity_.state == cluster::State::kMember &&
       (!identity_.record || identity_.record->founders.size() == 1)) {
     return absl::OkStatus();
@@ -362,8 +362,8 @@ absl::StatusOr<bool> DataDirectory::AwaitsBackup() {
 absl::StatusOr<MemberData> DataDirectory::Open(const std::optional<raft::Members>& joined) {
   if (!identity_.initialized) {
     MARK("node.lay_down");
-    // A member that joined begins with the members that admitted it. The log brings the current
-    // ones before it has a vote.
+    // A member that joined starts with the member list from the join response. Replication updates
+    // that list before the member becomes a voter.
     RETURN_IF_ERROR(CreateData(
         identity_.record ? FoundingMembers(*identity_.record, config_.discovery.has_value())
                          : joined.value_or(raft::Members())));
@@ -390,8 +390,8 @@ absl::StatusOr<MemberData> DataDirectory::OpenLogAndState() {
                    log.ok() ? OpenState(contents) : KvMachine::Open(MachineOptions()));
   OnStateDamage();
   const raft::Members members = data.machine->members();
-  // Only a founder is in every configuration of its log. A member that joined later first replays
-  // older ones, and may have been stopped while it did.
+  // Refuse a state that does not list this member. Check only founders, because a member that
+  // joined may have stopped while replaying configurations from before it was added.
   if (identity_.record && data.machine->IsTrusted() && !members.IsMember(identity_.member_id) &&
       !members.IsRemoved(identity_.member_id)) {
     return FailedPrecondition(
@@ -461,7 +461,7 @@ void DataDirectory::Remember(const MemberData& data) {
 
 void DataDirectory::Describe(cluster::NodeStatus& status) const {
   status.superseded_by = identity_.superseded_by;
-  // A disk that is about to get other data holds nothing yet.
+  // Report no data until log and state are created. Any existing files will be replaced.
   if (!identity_.initialized) return;
   if (!status.holds) {
     status.holds = holding_;
@@ -472,8 +472,8 @@ void DataDirectory::Describe(cluster::NodeStatus& status) const {
   status.holds->log_damaged = log_damaged();
 }
 
-// Until `initialized` is durable, this member has sent nothing, so data that a crash left
-// incomplete is made again. After that, a missing log or state is lost data and an error.
+// Creates log and state, and then stores `identity_.initialized`. Leftovers of a crashed attempt
+// are deleted first. That is safe, because an uninitialized member has sent no Raft message.
 absl::Status DataDirectory::CreateData(const raft::Members& members) {
   ASSIGN_OR_RETURN(const std::optional<PendingRestore> restore, FirstBackup());
   const Position at = restore ? cluster::kRestoredPosition : cluster::kFoundingPosition;
@@ -500,15 +500,15 @@ absl::Status DataDirectory::CreateData(const raft::Members& members) {
   return RemoveRestore(env_, config_.data_dir);
 }
 
-// The backup that the new state is made from. A disk that joined gets its data from the leader.
-// Only a cluster with one founder begins with the backup of restore_from.
+// Returns the backup to create the first state from, or nullopt. A disk that joined uses none. Only
+// a single founder fetches the backup of --restore-from.
 absl::StatusOr<std::optional<PendingRestore>> DataDirectory::FirstBackup() {
   if (!identity_.record) return std::optional<PendingRestore>();
   ASSIGN_OR_RETURN(std::optional<PendingRestore> restore, FindRestore(env_, config_.data_dir));
   if (restore || !RestoresFromFile() || identity_.record->founders.size() > 1) return restore;
   RestoreOptions options = config_.restore_order;
   context_.Report(identity_.state, {"the restore of the backup " + config_.restore_from});
-  // An earlier restore with the same settings has left its cluster under --backup-url.
+  // Start above all revisions under --backup-url, which an earlier restore may have used.
   if (config_.backup.store != nullptr) {
     const absl::Status read = backup::BeginAboveClusters(*config_.backup.store, options);
     if (!read.ok()) context_.Warn(std::string(Message(read)));
@@ -522,7 +522,7 @@ absl::StatusOr<std::optional<PendingRestore>> DataDirectory::FirstBackup() {
                                                           {.history = !options.mark_compacted}),
                                          config_.machine_version),
                 config_.data_dir, options);
-  // The process ends, so that its restart tries again. The store may be back by then.
+  // If the object store is unavailable, exit instead of halting, so that a restart retries.
   if (absl::IsUnavailable(backup.status())) return backup.status();
   if (!backup.ok()) {
     return FailedPrecondition(
@@ -548,8 +548,8 @@ absl::Status DataDirectory::CreateState(Position at, raft::Members members,
   std::vector<cluster::Ancestor> ancestors;
   if (before && identity_.supersedes != 0) {
     ancestors.push_back({restore->order.cluster_id, snapshot.manifest.position, *before});
-    // After a fork, this disk may replace its own successor. It has none of that cluster's entries,
-    // and perhaps not even the state with which that cluster began.
+    // After a fork, this disk may replace its own successor. Record that cluster as an ancestor
+    // too, at kFoundingPosition, because none of its data is kept.
     if (identity_.supersedes != restore->order.cluster_id) {
       ancestors.push_back({identity_.supersedes, cluster::kFoundingPosition});
     }
@@ -682,7 +682,7 @@ void DataDirectory::ForgetDamage() {
 }
 
 bool DataDirectory::CheckSmallFiles() {
-  // A snapshot may replace the state during the check, so a second check must agree.
+  // Report damage only if two checks agree, because a snapshot may be replacing the state.
   const auto check_state = [this] { return StateDirectory::CheckStateFile(env_, Path("member")); };
   if (const absl::Status state = check_state(); absl::IsDataLoss(state) && state == check_state()) {
     state_damage_->Report(StateDamage::Kind::kFiles, Message(state));
@@ -703,7 +703,7 @@ void DataDirectory::RemoveDamagedFilesIfShort() {
   context_.Info(fmt::format("repair: deleted {}, because the disk is short of space", path));
 }
 
-// The end of a member.
+// Retiring this disk's member.
 
 void DataDirectory::EndAsRemoved() {
   MARK("node.ends_as_removed");
@@ -787,14 +787,14 @@ bool DataDirectory::RecordEnd(cluster::State state, std::string& message) {
   return written.ok();
 }
 
-// `identity_.next_uuid` must be set. After a crash at any step, the next start repeats this
-// function, because member/ is moved away before the disk becomes BLANK.
+// Requires `identity_.next_uuid`. Crash-safe: the BLANK identity is written last, so the next start
+// repeats an interrupted call.
 absl::Status DataDirectory::MakeBlank() {
   const std::string member = Path("member");
   ASSIGN_OR_RETURN(const bool exists, FileExists(env_, member));
-  if (log_damaged()) RETURN_IF_ERROR(Write(identity_));  // The file may not say STALE yet.
+  if (log_damaged()) RETURN_IF_ERROR(Write(identity_));  // Persist the STALE state first.
   if (exists) {
-    // Keep only the copy that is made now.
+    // Delete the data that was moved aside earlier, so that only one old copy remains.
     ASSIGN_OR_RETURN(const std::vector<std::string> names, ListDirectory(env_, config_.data_dir));
     for (const std::string& name : names) {
       if (name.starts_with(kAside) || (name == kDamagedFiles && log_damaged()))
@@ -817,7 +817,7 @@ void DataDirectory::RemoveOldCopies() {
   if (!names.ok()) return;
   for (const std::string& name : *names) {
     if (!name.starts_with(kAside)) continue;
-    // The task may outlive this object, but not the context.
+    // Capture the context instead of `this`, because the task may outlive this object.
     context_.work->Post([context = &context_, path = Path(name)] {
       const absl::Status removed = RemoveDirectory(context->env, path);
       context->Info(fmt::format("deleted the old data of this disk: path={}{}", path,

@@ -70,21 +70,21 @@ class DataDirectory {
   absl::Status Write(cluster::Identity identity);
   const std::vector<std::string>& peer_urls() const { return peer_urls_; }
   const std::string& backup() const { return backup_; }  // See Founder::backup. Load sets it.
-  // Adds what log and state held when they were opened, unless `status` has newer facts. Also adds
-  // their damage, and the cluster that has replaced theirs.
+  // Adds the damage flags and `superseded_by` to `status`. If `status.holds` is empty, also fills
+  // in the summary of log and state from when they were opened.
   void Describe(cluster::NodeStatus& status) const;
   std::string Path(std::string_view name) const;
 
   const repair::History& history() const { return history_; }
-  bool log_damaged() const { return !history_.log_damage.empty(); }  // The identity counts too.
+  bool log_damaged() const { return !history_.log_damage.empty(); }  // Or a damaged identity.
   StateDamage& state_damage() { return *state_damage_; }
-  // Checks the files outside of the databases, and records damage. Returns whether the identity and
-  // the floor are known to be intact.
+  // Checks the files STATE, identity and FLOOR, and records any damage. Returns true if identity
+  // and FLOOR are intact.
   bool CheckSmallFiles();
   void WithdrawLogDamage(bool repaired);
   void RemoveDamagedFilesIfShort();  // Deletes damaged/ before it can cause the alarm NOSPACE.
 
-  // These record that the disk's member must never run again, and end the process.
+  // Each EndAs function records that this member must never run again, and ends the process.
   void EndAsRemoved();
   void EndAsDamaged();
   void EndAsStale(std::string_view evidence);
@@ -97,7 +97,7 @@ class DataDirectory {
 
   // Moves the data of the disk's former member aside, and makes this a blank disk.
   absl::Status MakeBlank();
-  // Deletes removed-* in the background. Call it when the new member votes.
+  // Deletes the removed-* directories in the background. Call it once this member is a voter.
   void RemoveOldCopies();
 
  private:

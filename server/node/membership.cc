@@ -20,7 +20,7 @@ constexpr absl::Duration kFormingTick = absl::Milliseconds(200);
 constexpr absl::Duration kAskTimeout = absl::Seconds(3);
 constexpr absl::Duration kProposalTimeout = absl::Seconds(5);
 constexpr absl::Duration kLeaderlessReport = absl::Seconds(10);
-// How often a member asks whether it was removed. It is leaderless after kLeaderlessMin.
+// Intervals of AskWhetherRemoved. The short one applies after kLeaderlessMin without a leader.
 constexpr absl::Duration kAskInterval = absl::Seconds(30);
 constexpr absl::Duration kAskIntervalLeaderless = absl::Seconds(1);
 constexpr absl::Duration kLeaderlessMin = absl::Seconds(5);
@@ -30,7 +30,7 @@ constexpr absl::Duration kLeaderlessMin = absl::Seconds(5);
 PeerCompletion DecodeFor(Membership::Answered done) {
   return {
       [done = std::move(done)](const absl::StatusOr<std::string>& bytes) mutable {
-        // A removed member has left, and may stop.
+        // PERMISSION_DENIED means that this member was removed. Report OK, because it may stop.
         if (absl::IsPermissionDenied(bytes.status())) return std::move(done)(absl::OkStatus());
         if (!bytes.ok()) return std::move(done)(absl::UnavailableError(bytes.status().message()));
         const std::optional<MemberResponse> answer = ParseMessage<MemberResponse>(*bytes);
@@ -94,7 +94,7 @@ void Membership::LogMissingLeader(const ReplicaStatus& status) {
       cluster::DescribeQuorum(context_.config.reconciler.slot_prefix, status.core.members)));
 }
 
-// Name and URLs may have changed since the last start. The other members learn it from the log.
+// Proposes an update of this member's record if its name or URLs have changed.
 void Membership::Publish(const raft::CoreStatus& core) {
   if (!core.members.IsMember(replica_.id()) || core.members.IsJoint()) return;
   const std::optional<MemberRecord> known = RecordOf(core.members, replica_.id());
@@ -102,8 +102,8 @@ void Membership::Publish(const raft::CoreStatus& core) {
   record.name = context_.config.name;
   record.client_urls = context_.config.client_urls;
   record.node_uuid = disk_.identity().node_uuid;
-  // The record gets the peer URLs of the settings only if they have changed. Otherwise it may have
-  // newer ones, which an operator wrote before moving this member.
+  // Overwrite the record's peer URLs only if the configured URLs have changed. Otherwise this would
+  // undo an operator's `member update`.
   const bool moved = disk_.identity().published_urls != disk_.peer_urls();
   if (moved || MUTANT("node.old_address_comes_back")) record.peer_urls = disk_.peer_urls();
   if (record == known) {
@@ -126,9 +126,9 @@ void Membership::Publish(const raft::CoreStatus& core) {
 
 // Removal and restart.
 
-// Asks one other member at a time whether this one was removed while it was down. Only a voter
-// would notice it otherwise, when others reject its request for votes; a learner never sends one.
-// Members of a cluster that was replaced (force.h) must ask, too, even if they have a leader.
+// Asks the other members, round-robin, whether this member was removed while it was down. A learner
+// cannot find out otherwise, because it never requests votes. Asks even if there is a leader,
+// because the whole cluster may have been replaced (force.h).
 void Membership::AskWhetherRemoved(const ReplicaStatus& status) {
   const absl::Duration now = context_.runtime.Uptime();
   const bool leaderless = status.leaderless >= kLeaderlessMin;
@@ -150,7 +150,7 @@ void Membership::AskWhetherRemoved(MemberId other) {
     const uint64_t by = answer->cluster_id();
     by == 0 || by == replica_.cluster_id() ? disk_.EndAsRemoved() : superseded_(by);
   };
-  // The question is repeated, so a random choice finds a URL that works.
+  // Pick a random URL. The call is periodic, so it eventually uses a URL that works.
   const std::vector<std::string>& urls = record->peer_urls;
   context_.network.Call(urls[context_.runtime.Random() % urls.size()], cluster::kRemovedCall,
                         request_.SerializeAsString(), kAskTimeout, OnLoop(context_.handle, done));
@@ -173,8 +173,8 @@ void Membership::AskPermit(cluster::PermitReason reason, Answered done) {
   });
 }
 
-// Returns the permit under which the previous process of this member stopped. A successful read
-// shows that this process has caught up.
+// Releases the stop permit that this member got before its restart. First does a linearizable read,
+// to make sure that the member has caught up.
 void Membership::ReturnOwnPermit() {
   const std::optional<StopPermit> permit = machine_.maintenance().permit;
   if (!permit || permit->member != replica_.id() || permit->boot_epoch >= request_.boot_epoch())

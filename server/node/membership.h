@@ -26,7 +26,7 @@ class Membership {
 
   // Calls `formed` with OK when clients may be served (server/cluster/marker_protocol.h), or with
   // FAILED_PRECONDITION if the marker names another cluster. Calls `superseded` with the id of a
-  // cluster that has replaced this one.
+  // cluster that has replaced this member's cluster.
   void Start(std::function<void(absl::Status)> formed, std::function<void(uint64_t)> superseded);
 
   // Gets FAILED_PRECONDITION if the leader refuses for now, and another error if none responds.

@@ -76,7 +76,7 @@ void MembershipLeader::Serve(std::string_view method, const std::string& bytes,
   }
   if (method == cluster::kLeaveCall) return OnLeave(*request, std::move(caller));
   if (method == cluster::kPermitCall) return OnPermit(*request, timeout, std::move(caller));
-  // The call "removed", which every member answers.
+  // The remaining method is kRemovedCall, which followers answer too.
   const bool removed = machine_.members().IsRemoved(request->member_id());
   caller.Answer(MemberAnswer(removed, {}, replica_.cluster_id()));
 }
@@ -119,7 +119,7 @@ void MembershipLeader::ProbeSlotHolders(const std::shared_ptr<PendingJoin>& join
 
 void MembershipLeader::Admit(PendingJoin& join, const std::vector<cluster::PeerStatus>& holders) {
   if (!Leads()) return join.caller.Answer(NotLeading());
-  // A stale disk gives up its data when it is admitted, and a damaged leader has no copy to send.
+  // A damaged leader admits nobody: a stale disk would give up its data and get no snapshot.
   if (machine_.health() != raft::Health::kSound) {
     return join.caller.Answer(RetryJoin("the leader's data is damaged"));
   }
@@ -285,7 +285,7 @@ cluster::DesiredSource* MembershipLeader::CountSource() const {
 
 void MembershipLeader::ReadCount() {
   if (CountSource() == nullptr || std::exchange(reading_count_, true)) return;
-  // The count is as old as the request, so it must not confirm requests to leave that came later.
+  // Timestamp the count before the read, so that it cannot confirm a later request to leave.
   const absl::Duration asked = context_.runtime.Uptime();
   leadership_->count_read_at = asked;
   CountSource()->Read(OnLoop(context_.handle, [this, asked](const cluster::DesiredCount& desired) {

@@ -137,8 +137,8 @@ void Node::MakeReplica(MemberData data) {
                                        std::move(data.stored));
 }
 
-// Under discovery, a process stays up and reports a contradiction, because the platform would only
-// restart it. A process with a damaged log always stays up.
+// Passes `status` to the callback of Start, or halts instead: if the log is damaged, or after an
+// inconsistency under discovery, where exiting would only cause a restart loop.
 void Node::OnStarted(absl::Status status) {
   if (started_ == nullptr) return;
   auto started = std::exchange(started_, nullptr);
@@ -151,7 +151,7 @@ void Node::OnStarted(absl::Status status) {
   std::move(started)(std::move(status));
 }
 
-// If there is a replica, `stopped` runs on the node's loop after it has stopped.
+// Marks the node as HALTED. If there is a replica, stops it and then posts `stopped` to the loop.
 void Node::Halt(std::string reason, Loop::Task stopped) {
   halted_ = true;
   context_.active = false;
@@ -163,7 +163,7 @@ void Node::Halt(std::string reason, Loop::Task stopped) {
   startup_.Halt(std::move(reason));
 }
 
-// The replica stops first, because its log must not grow after the comparison with the successor.
+// Cluster `by` has replaced ours. Stops the replica, then compares its final log with that of `by`.
 void Node::OnSuperseded(uint64_t by) {
   if (!context_.active || identity().state != cluster::State::kMember) return;
   disk_.SetSupersededBy(by);
@@ -212,7 +212,7 @@ void Node::LookForData(absl::AnyInvocable<void() &&> done) {
 
 void Node::Stop(absl::Duration drain, absl::AnyInvocable<void() &&> stopped) {
   auto close = [this, stopped = std::move(stopped)]() mutable {
-    // Flush a damaged member, because the next process may be unable to replay the log.
+    // If the disk is damaged, flush the state: the next start may be unable to replay the log.
     if (machine_ && disk_.history().damaged()) machine_->Flush().IgnoreError();
     startup_.Close();
     std::move(stopped)();
@@ -228,7 +228,8 @@ void Node::Stop(absl::Duration drain, absl::AnyInvocable<void() &&> stopped) {
   });
 }
 
-// Uploads once more, because all members may be stopping. Waits for kLastUploadMax at most.
+// Uploads the last changes to the backup, because all members may be stopping. Runs `then`
+// afterwards, or after kLastUploadMax at the latest.
 void Node::AfterLastUpload(Loop::Task then) {
   if (!uploader_ || !uploader_->uploads()) return std::move(then)();
   const auto once = [task = std::make_shared<Loop::Task>(std::move(then))] {

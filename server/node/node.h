@@ -42,7 +42,7 @@ std::string RaiseClusterVersion(uint32_t version);
 
 class Node {
  public:
-  // The arguments must outlive the node. Requests after its end get "the member is stopping".
+  // The arguments must outlive the node. Calls to a destroyed node get "the member is stopping".
   Node(Runtime& runtime, Network& network, rocksdb::Env* env, NodeConfig config);
   // Unless Stop was called, this leaves the disk as a crash would.
   ~Node();
@@ -65,21 +65,21 @@ class Node {
   // writes the floor, and calls `stopped` on the node's loop. Call it once, from any thread.
   void Stop(absl::Duration drain, absl::AnyInvocable<void() &&> stopped);
 
-  // These ask the leader for the permit to stop, or to remove this member. If `done` gets OK, the
-  // process may exit. Otherwise ask again. Call them from any thread after the start.
+  // Ask the leader for the permit to stop, or to remove this member. If `done` gets OK, the process
+  // may exit. Otherwise ask again. Thread-safe once Start has succeeded.
   void AskPermit(cluster::PermitReason reason, Membership::Answered done) {
     membership_->AskPermit(reason, std::move(done));
   }
   void Leave(Membership::Answered done) { membership_->Leave(std::move(done)); }
 
-  // These accessors are valid after the start.
+  // The next five accessors are valid once Start has succeeded.
   Replica& replica() { return *replica_; }
   KvMachine& machine() { return *machine_; }
   LeaseManager& leases() { return *leases_; }
   const backup::Uploader* uploader() const { return uploader_.get(); }  // May be null.
   const cluster::Identity& identity() const { return disk_.identity(); }
 
-  // Thread-safe, and valid before the start too.
+  // Thread-safe. May be called before Start.
   MembershipStatus membership_status() const { return context_.status(); }
   // `done` runs on the node's loop, or never if the node is destroyed before.
   void ReadNodeStatus(absl::AnyInvocable<void(cluster::NodeStatus) &&> done);
@@ -101,7 +101,7 @@ class Node {
   void LookForData(absl::AnyInvocable<void() &&> done);
   void AddRunningStatus(cluster::NodeStatus& node_status) const;
 
-  // These fields belong to the loop. Other threads may use the parts only after the start.
+  // Used on the node's loop. Other threads may use the components only once Start has succeeded.
   NodeContext context_;
   DataDirectory disk_;
   Startup startup_;
@@ -111,8 +111,8 @@ class Node {
   bool halted_ = false;
   Index commit_at_start_ = 0;
   std::unique_ptr<KvMachine> machine_;
-  // The lease manager and the uploader use the replica, which also calls them. So they are closed
-  // before the replica is destroyed, and destroyed after it.
+  // `leases_` and `uploader_` form a reference cycle with `replica_`. So ~Node closes both,
+  // destroys the replica, and only then destroys them.
   std::unique_ptr<LeaseManager> leases_;
   std::unique_ptr<backup::Uploader> uploader_;
   std::unique_ptr<Replica> replica_;

@@ -70,7 +70,7 @@ void SurveyAll(NodeContext& context, const cluster::NodeStatus& self,
 void PeerWatch::Survey() {
   const cluster::NodeStatus self = read_self_();
   const auto done = std::bind_front(&PeerWatch::OnSurvey, this);
-  // --initial-cluster may be years old, so its addresses are not used while all members respond.
+  // Ask only the current members if that suffices, because --initial-cluster may be outdated.
   if (misses_member_ || context_.config.discovery || !self.ancestors.empty()) {
     return SurveyAll(context_, self, {}, done);
   }

@@ -42,7 +42,7 @@ absl::Status ForcedRecovery::ReadOwnLog() {
   return absl::OkStatus();
 }
 
-// Nothing is decided while the marker cannot be read.
+// Asks all peers, reads the marker if any, and calls Decide. Retries if the marker is unreadable.
 void ForcedRecovery::Survey() {
   context_.Report(self_.state,
                   {fmt::format("to be sure that cluster {:x} is lost", self_.cluster_id)});
@@ -78,7 +78,7 @@ void ForcedRecovery::Decide() {
   }
 }
 
-// The backups are read late, because members that are only cut off may still upload.
+// Reads the backups just before the last survey, because partitioned members may still upload.
 void ForcedRecovery::ReadBackups() {
   backups_.Read(
       self_.cluster_id, BackupSurvey::kTimeout,
@@ -110,8 +110,8 @@ absl::StatusOr<RestoreOptions> ForcedRecovery::SnapshotOwnData() {
                          .bump = kRevisionBump,
                          .mark_compacted = true,
                          .above = highest_in_backups_};
-  // Clients may have seen the revisions of any other history. A successor that does not answer has
-  // begun about one bump above this disk.
+  // Start above every revision that clients may have seen. A successor cluster may be unreachable,
+  // so assume that it began at this disk's revision + kRevisionBump.
   if (self_.superseded_by != 0) {
     restore.above =
         std::max(restore.above, restore.revision + static_cast<Revision>(kRevisionBump));
@@ -123,8 +123,8 @@ absl::StatusOr<RestoreOptions> ForcedRecovery::SnapshotOwnData() {
   return restore;
 }
 
-// The other members are lost, so no agreement is possible. Until the identity is written nothing
-// has changed. After that, the next start continues the restore.
+// Makes this disk the only founder of a new cluster. Writing the identity is the commit point: a
+// crash before it changes nothing, and after it the next start finishes the restore.
 absl::Status ForcedRecovery::CreateCluster() {
   ASSIGN_OR_RETURN(const RestoreOptions restore, SnapshotOwnData());
   RETURN_IF_ERROR(FinishRestore(context_.env, context_.config.data_dir, restore));

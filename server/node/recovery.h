@@ -1,6 +1,6 @@
-// What a node does about lost and old disks before it runs as a member. Both classes ask the other
-// processes once a second until a pure function of server/cluster decides. They call `done` once,
-// unless the node stops first.
+// Startup steps that handle lost members and outdated disks. Both classes poll the other processes
+// once a second until a pure function in server/cluster decides. They call `done` once, unless the
+// node stops first.
 #pragma once
 
 #include <utility>

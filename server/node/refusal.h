@@ -1,6 +1,6 @@
-// The error of a start whose settings, program or user do not fit the disk. The data is unchanged,
-// and a restart would fail in the same way. So kvd exits with status 2, and systemd does not
-// restart it.
+// FinalRefusal is the startup error for settings, a release or a user that do not match the data
+// directory. The data is unchanged, and a restart would fail again. So kvd exits with status 2, and
+// systemd does not restart it.
 #pragma once
 
 #include <string>

@@ -57,12 +57,12 @@ void SelfRepair::StartScrubber() {
   scrubber_->Start(OnLoop(context_.handle, ended));
 }
 
-// The databases report their findings themselves.
+// Periodically looks for missing or damaged files. Each check reports damage as a side effect.
 void SelfRepair::CheckFiles() {
   log_->database().CheckFilesExist().IgnoreError();
   machine_->database()->CheckFilesExist().IgnoreError();
   disk_.CheckSmallFiles();
-  // A member that has just joined with a new id may have no data yet.
+  // Keep damaged/ until this member has data again. Right after rejoining it has none.
   const ReplicaStatus status = replica_->Status();
   const bool has_data = status.applied != cluster::kFoundingPosition && status.core.leader != 0 &&
                         status.core.members.IsVoter(replica_->id());
@@ -78,9 +78,9 @@ void SelfRepair::OnChange() {
   if (IsRunning()) {
     replica_->AllowRepair(!history.state_damage.empty() && !history.suspect);
     replica_->SetLogDamaged(log_damaged);
-    // The memory is intact, but the next start may be unable to replay the log.
+    // Flush the state from memory now, because the next start may be unable to replay the log.
     if (history.damaged()) machine_->Flush().IgnoreError();
-    // If the log's directory is gone, this write would fail and end the process.
+    // Flush the log's memtable, unless its directory is gone: a failed write ends the process.
     if (log_damaged && FileExists(context_.env, disk_.Path("member/log")).value_or(false))
       log_->ReleaseBuffers().IgnoreError();
   }
@@ -122,11 +122,11 @@ void SelfRepair::Decide(std::vector<cluster::PeerStatus> others) {
   Publish();
   if (decision.action == Action::kGiveUpId) return disk_.EndAsDamaged();
   if (decision.action != Action::kRewrite || std::exchange(rewritten_, true)) return;
-  disk_.Write(disk_.identity()).IgnoreError();  // OnChange has rewritten the log.
+  disk_.Write(disk_.identity()).IgnoreError();  // Rewrite the identity. OnChange rewrote the log.
   StartScrubber();
 }
 
-// A snapshot has about the size of the damaged state.
+// Returns how many more free bytes are needed to receive a snapshot as large as the current state.
 uint64_t SelfRepair::MissingBytes() {
   if (!IsRunning() || !context_.config.measure_disk) return 0;
   const std::optional<DiskSpace> disk = context_.config.measure_disk();

@@ -44,7 +44,7 @@ class SelfRepair {
   std::optional<repair::Scrubber> scrubber_;
   DiskHealth health_;
   uint64_t changes_ = 0;  // Counts the calls of OnChange, to recognize outdated surveys.
-  // The most free space since OnChange. The current value drops while a snapshot arrives.
+  // The peak free disk space since OnChange. Using the peak ignores a partly received snapshot.
   uint64_t most_free_bytes_ = 0;
   bool rewritten_ = false;  // Action::kRewrite was carried out for the current finding.
   bool closed_ = false;

@@ -34,12 +34,12 @@ void Startup::LoadDisk() {
   const cluster::Identity& identity = disk_.identity();
   const bool holds_data = identity.initialized && (identity.state == cluster::State::kMember ||
                                                    identity.state == cluster::State::kStale);
-  // After a fork, only a new decision counts: the flag must name the successor.
+  // The id that --force-new-cluster must name. After a fork, it is the successor's id.
   const uint64_t replaceable =
       identity.superseded_by != 0 ? identity.superseded_by : identity.cluster_id;
   if (!holds_data) return BecomeMember();
   if (context_.config.force_new_cluster != replaceable) {
-    // A stale disk reports its log, which may be the last copy. An error does not prevent a join.
+    // Read a stale disk's log for status reports, as it may be the last copy. Join even on error.
     if (identity.state == cluster::State::kStale) disk_.Inspect().IgnoreError();
     return BecomeMember();
   }
@@ -80,7 +80,7 @@ void Startup::MakeBootstrap(cluster::Identity identity) {
       .log = std::bind_front(&NodeContext::Info, &context_),
       .warn = std::bind_front(&NodeContext::Warn, &context_),
       .add_running_status = add_running_status_,
-      // BeginAnew replaces the driver, which is on the stack now.
+      // Post the call, because BeginAnew replaces the driver that runs this callback.
       .begin_anew = [this] { context_.loop->Post([this] { BeginAnew(); }); },
       .report = std::bind_front(&NodeContext::Report, &context_)};
   bootstrap_ = std::make_unique<cluster::BootstrapDriver>(std::move(parts), MakeBootstrapOptions(),
@@ -155,7 +155,7 @@ void Startup::Halt(std::string reason) {
     return context_.config.fatal(Message(opened));
   if (bootstrap_) return bootstrap_->Halt(std::move(reason));
   cluster::Identity identity = disk_.identity();
-  // With a list, only a member's bootstrap stays idle. Any other would found or join a cluster.
+  // Without discovery, pose as a member, because the driver would otherwise try to found or join.
   if (!context_.config.discovery) identity.state = cluster::State::kMember;
   MakeBootstrap(std::move(identity));
   bootstrap_->Halt(std::move(reason));

@@ -20,7 +20,7 @@ namespace {
 constexpr absl::Duration kCallTimeout = absl::Seconds(30);
 constexpr absl::Duration kCatchUpMax = absl::Seconds(1);
 constexpr absl::Duration kRaiseTimeout = absl::Seconds(10);
-// The next check starts after at least this many times the duration of the last one.
+// The pause after a check is at least kPauseFactor * hashing time, so hashing uses about 5%.
 constexpr int kPauseFactor = 20;
 
 kvd::internal::StateHashResponse ToMessage(const StateHash& hash) {
@@ -98,7 +98,7 @@ void StateCheck::Serve(const std::string& request, absl::Duration /*timeout*/,
   };
   const Revision revision = message.revision();
   if (revision <= machine_.applied_state().revision) return Hash(revision, std::move(answer));
-  // Under load, a follower is always a moment behind.
+  // This member has not applied `revision` yet. Catch up with a linearizable read, then hash.
   replica_.Read(kCatchUpMax,
                 OnLoop(context_.handle, [=, this, answer = std::move(answer)](ReadResult) mutable {
                   Hash(revision, std::move(answer));
@@ -205,7 +205,7 @@ void StateCheck::Evaluate(const Round& round) {
   repeat ? context_.After(context_.config.tick, [this] { Begin(); }) : BeginLater(round.pause);
 }
 
-// No retry: the next check finds the difference again.
+// Tells `member` that its state has diverged. If the call fails, a later check repeats it.
 void StateCheck::TellOutvoted(const Round& round, MemberId member) {
   context_.Warn(
       fmt::format("data corruption: the keys of member {:x} differ from those of a majority at "

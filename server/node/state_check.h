@@ -25,7 +25,7 @@ namespace kv {
 
 inline constexpr char kStateHashCall[] = "state-hash";
 
-// The answer of one member.
+// One member's hash over all keys at `revision`.
 struct StateHash {
   int64_t revision = 0;
   int64_t compacted = 0;
@@ -39,8 +39,8 @@ struct StateHash {
 std::vector<MemberId> DivergentMembers(MemberId leader,
                                        const std::map<MemberId, StateHash>& answers);
 
-// Whether a majority of all configured voters has one hash that differs from that of `member`, and
-// all answers come from one release. Two releases may differ because of a bug in either.
+// Whether a quorum of voters agrees on a hash that differs from that of `member`. Returns false if
+// the answers come from different releases, because the majority's release may have the bug.
 bool IsOutvoted(MemberId member, const raft::Members& members,
                 const std::map<MemberId, StateHash>& answers);
 

@@ -42,7 +42,7 @@ void SupersededMember::OnSurvey(const std::vector<cluster::PeerStatus>& seen) {
           ? "the history has forked: this disk may have writes that the new cluster lacks"
           : "no member of the new cluster confirms that it has all writes of this disk"));
   if (successor != nullptr || context_.config.marker == nullptr) return SurveyLater();
-  // The successor may have been replaced in turn, by a cluster that began with a backup.
+  // No successor answers. Take its id from the marker, because a restore may have replaced it.
   context_.config.marker->Read(
       OnLoop(context_.handle, [this, cluster_id](const absl::StatusOr<cluster::Marker>& marker) {
         if (marker.ok() && marker->cluster_id != 0 && marker->Supersedes(cluster_id)) {

@@ -28,7 +28,7 @@ class SupersededMember {
   void Survey();  // Starts the periodic survey. Call it once.
   void Close() { closed_ = true; }
 
-  // An operator gives up the writes of `cluster_id`. The process ends a second later.
+  // Handles `kvctl cluster forget`: makes the disk STALE, and ends the process a second later.
   absl::Status Forget(uint64_t cluster_id);
 
  private:

@@ -14,7 +14,7 @@ namespace {
 
 namespace pb = kvd::internal;
 
-constexpr int kOpenCallsMax = 256;        // Further calls on a connection wait for a response.
+constexpr int kOpenCallsMax = 256;        // At this many open calls, a connection stops reading.
 constexpr size_t kCallFrameBytes = 1024;  // The maximum size of a response without its body.
 constexpr size_t kUnsentMax = 4096;       // The limit for queued calls to one address.
 
@@ -24,7 +24,7 @@ absl::Status Unsent(const std::string& target, std::string_view why) {
 
 std::string EncodeCallAnswer(uint64_t id, absl::StatusOr<std::string> result,
                              size_t body_bytes_max) {
-  // An oversized response would make the caller close the connection, and fail all its calls.
+  // Replace an oversized response by an error, or the caller would close the whole connection.
   if (result.ok() && result->size() > body_bytes_max) {
     result =
         MakeStatus(absl::StatusCode::kUnknown, "the answer has {} bytes, more than the limit of {}",
@@ -198,13 +198,13 @@ void CallTable::Session::OnMessage(std::string bytes) {
     connection_.Pause();
     if (*open_ < kOpenCallsMax) connection_.Resume();  // A call has finished meanwhile.
   }
-  // This runs on any thread, even after the connection has closed.
+  // `answer` may run on any thread, even after the connection has closed.
   auto answer = [connection = connection_.shared_from_this(), open = open_, id = call.id(),
                  bytes_max = table_->message_bytes_max_](absl::StatusOr<std::string> result) {
     connection->Send(EncodeCallAnswer(id, std::move(result), bytes_max - kCallFrameBytes));
     if (open->fetch_sub(1) == kOpenCallsMax) connection->Resume();
   };
-  // If the function drops the call, the outcome is unknown.
+  // If `serve` drops its callback without calling it, the caller gets UNKNOWN.
   Completion<absl::StatusOr<std::string>> completion(
       std::move(answer), absl::UnknownError("the call was dropped without an answer"));
   const std::shared_ptr<const Network::Serve> serve = table_->Find(call.method());

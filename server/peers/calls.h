@@ -1,4 +1,4 @@
-// Calls by name. One connection for each address carries all calls; answers come in any order.
+// RPCs between members. All calls to one address share a connection; responses come in any order.
 //
 // The caller sends nothing before the callee has accepted the connection. So a call that fails
 // earlier certainly had no effect, and its error is UNAVAILABLE.

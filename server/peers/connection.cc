@@ -13,11 +13,11 @@ constexpr int kReadsMax = 16;  // After this many reads, the loop does other wor
 constexpr size_t kOutputBytes = 64 << 10;
 
 constexpr absl::Duration kPingAfter = absl::Seconds(2);      // A caller pings after this silence.
-constexpr absl::Duration kCalleeSilence = absl::Seconds(5);  // A caller's limit for silence.
+constexpr absl::Duration kCalleeSilence = absl::Seconds(5);  // A caller then disconnects.
 constexpr absl::Duration kCallerSilence = absl::Seconds(10);
 constexpr absl::Duration kMethodTimeout = absl::Seconds(10);  // The time for the request headers.
 constexpr absl::Duration kMessageTimeout = absl::Minutes(1);  // The time for each kReadBytes.
-constexpr absl::Duration kTryNewKey = absl::Seconds(2);       // The callee may get a new key later.
+constexpr absl::Duration kTryNewKey = absl::Seconds(2);       // See outdated().
 
 }  // namespace
 
@@ -54,7 +54,7 @@ bool Connection::ReadOn(std::shared_ptr<LoopHandle> loop) {
     };
     memory_ = std::make_shared<api::ConnectionMemory>(budget_, origin_.number, shed);
   }
-  // The pipe may call OnReady at once, on the new loop. OnReady then waits for the mutex.
+  // Lock before Watch, because the new loop may call OnReady before `reader_` is updated.
   MutexLock lock(mutex_);
   const uint64_t reader = reader_ + 1;
   if (!pipe_->Watch(loop, [self = shared_from_this(), reader] { self->OnReady(reader); })) {
@@ -96,7 +96,7 @@ void Connection::Recount(uint64_t reader) {
   memory_->Add(bytes - std::exchange(counted_bytes_, bytes));
 }
 
-// Returns whether there may be more to read.
+// Reads once from the pipe into `stream_`. Returns whether there may be more to read.
 bool Connection::Receive(uint64_t reader) {
   std::array<char, kReadBytes> buffer;  // NOLINT(cppcoreguidelines-pro-type-member-init)
   MutexLock lock(mutex_);
@@ -113,7 +113,7 @@ bool Connection::Receive(uint64_t reader) {
     if (!valid.ok()) Lose(std::move(valid));
   }
   Flush();
-  return *got > 0;  // Bytes and the end of the connection may have come together.
+  return *got > 0;  // Read again even after a short read, because EOF may follow.
 }
 
 std::optional<Connection::Event> Connection::Next(uint64_t reader) {
@@ -127,7 +127,7 @@ std::optional<Connection::Event> Connection::Next(uint64_t reader) {
     if (paused_) return std::nullopt;
     if (handler_ != nullptr) {
       if (std::optional<std::string> message = stream_.Take()) {
-        Flush();  // The other end may be waiting for a larger window.
+        Flush();  // Sends the window update that Take may have queued.
         return Event{.kind = Event::Kind::kMessage, .message = *std::move(message)};
       }
     }

@@ -1,4 +1,4 @@
-// A call between two processes: a pipe, the gRPC stream on it, and a handler for what arrives.
+// One streaming RPC between two members: a Pipe, the GrpcStream on it, and a Handler for its input.
 //
 // One loop reads the connection and runs the handler. Any thread may send: the bytes go to the
 // socket on that thread, so that a message needs no thread switch at its sender.
@@ -25,7 +25,7 @@ namespace kv {
 
 class Connection final : public std::enable_shared_from_this<Connection> {
  public:
-  // Runs on the connection's loop. It may call the connection.
+  // Callbacks that run on the connection's loop. They may call the methods of the Connection.
   class Handler {
    public:
     virtual ~Handler() = default;
@@ -50,7 +50,7 @@ class Connection final : public std::enable_shared_from_this<Connection> {
   // The caller's end.
   Connection(Runtime* runtime, std::unique_ptr<Pipe> pipe, std::string_view method,
              const Limits& limits, std::shared_ptr<Handler> handler);
-  // The callee's end. Its memory counts in `budget`, which may cut it.
+  // The callee's end. Its memory counts against `budget`, which may close it to free memory.
   Connection(Runtime* runtime, std::unique_ptr<Pipe> pipe, const Limits& limits, Answerer answerer,
              std::shared_ptr<api::MemoryBudget> budget);
   ~Connection();
@@ -66,19 +66,18 @@ class Connection final : public std::enable_shared_from_this<Connection> {
   void Close(const absl::Status& status);  // Ends the output. A callee also sends `status`.
   void Cut();                              // Ends the connection at once. OnEnd follows.
   bool has_room() const;
-  // Until Resume, the handler gets no messages, and the other end is held back.
+  // Pause stops the delivery of messages until Resume. Flow control then blocks the sender.
   void Pause();
   void Resume();
   // Checks whether the other end still answers. Call it about once a second.
   void Tick();
-  // The connection uses an old key, and it is time to try a new connection.
+  // Whether to reconnect: the connection uses an old peer key, and is at least kTryNewKey old.
   bool outdated() const;
 
   bool calls() const { return answerer_ == nullptr; }  // This is the caller's end.
   const RemoteAddress& origin() const { return origin_; }
 
  private:
-  // The next event for the handler.
   struct Event {
     enum class Kind : uint8_t { kMethod, kAccepted, kMessage, kRoom, kEnd };
     Kind kind = Kind::kEnd;
@@ -111,10 +110,10 @@ class Connection final : public std::enable_shared_from_this<Connection> {
   bool wants_room_ ABSL_GUARDED_BY(mutex_) = false;  // OnRoom is due as soon as there is room.
   bool paused_ ABSL_GUARDED_BY(mutex_) = false;
   std::shared_ptr<LoopHandle> loop_ ABSL_GUARDED_BY(mutex_);
-  uint64_t reader_ ABSL_GUARDED_BY(mutex_) = 0;  // Counts the changes of `loop_`.
+  uint64_t reader_ ABSL_GUARDED_BY(mutex_) = 0;  // Incremented by ReadOn, to void old callbacks.
   absl::Duration last_input_ ABSL_GUARDED_BY(mutex_);
   bool pinged_ ABSL_GUARDED_BY(mutex_) = false;  // A ping was sent since the last input.
-  // When the caller's message last made enough progress, and the bytes received until then.
+  // For kMessageTimeout: when its timer last restarted, and the bytes received until then.
   absl::Duration last_progress_ ABSL_GUARDED_BY(mutex_) = begun_;
   uint64_t progress_bytes_ ABSL_GUARDED_BY(mutex_) = 0;
 

@@ -15,7 +15,8 @@ namespace {
 
 namespace pb = kvd::internal;
 
-// This is short because an election may wait for it. A dying process has closed its port by then.
+// The delay before redialing a lost peer. It is short, because a refused dial can start an
+// election. It is long enough for a dying process to close its port.
 constexpr absl::Duration kRedialLost = absl::Milliseconds(20);
 constexpr absl::Duration kRedial = absl::Milliseconds(100);
 constexpr absl::Duration kRedialRefused = absl::Milliseconds(300);
@@ -59,7 +60,7 @@ void Outbox::Send(MemberId to, Connection& connection, const PeerNetworkOptions&
   while (bytes_ > 0 && connection.has_room()) {
     Message message;
     size_t bytes = 0;
-    // ahead_bytes bounds how long the next heartbeat waits.
+    // Limit the batch to about `ahead_bytes`, because the next heartbeat must wait behind it.
     MoveSome(high_priority_, options.ahead_bytes, *message.mutable_batch(), bytes);
     MoveSome(appends_, options.ahead_bytes, *message.mutable_batch(), bytes);
     bytes_ -= bytes;
@@ -193,7 +194,7 @@ void PeerLink::OnEnd(uint64_t attempt, const absl::Status& why) {
   DialLater(kRedialLost);
 }
 
-// A peer is not reported as down while its own connection is open, which may hold unread messages.
+// Reports the peer as down, unless a connection with it is still open and may hold unread messages.
 void PeerLink::OnRefused() {
   if (connected() || sessions_->Has(id_)) return;
   if (const auto handlers = port_->handlers(); handlers != nullptr && handlers->peer_down) {
@@ -328,8 +329,8 @@ class PeerSessions::Session final : public Connection::Handler {
         return;
       sessions_->sessions_.erase(newest);
     }
-    // Report this even if the link has reported it: later messages on this connection have made the
-    // peer look connected again.
+    // Report the loss even if PeerLink already has, because messages on this incoming connection
+    // may have made the peer look alive again.
     sessions_->port_->PeerLost(peer_);
   }
 

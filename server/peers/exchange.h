@@ -1,5 +1,5 @@
-// Raft envelopes. PeerLink is the connection that this member opens to a peer; PeerSessions are the
-// connections that peers open to this member. The loop of the replica reads both.
+// Transports Raft messages. PeerLink is this member's outgoing connection to a peer; PeerSessions
+// holds the incoming ones. The replica's loop reads both.
 #pragma once
 
 #include <deque>
@@ -22,8 +22,8 @@ class PeerSessions;
 
 inline constexpr std::string_view kExchangeMethod = "/kvd.internal.Peer/Exchange";
 
-// The envelopes that wait for room on one connection. Appends stay in order, or they would be
-// rejected. All other envelopes overtake them. Not thread-safe.
+// The send queue of one connection. Appends stay in order, or the follower would reject them. All
+// other Raft messages overtake appends. Not thread-safe.
 class Outbox {
  public:
   // Returns false if it has dropped envelopes because the queue is full.
@@ -100,15 +100,14 @@ class PeerLink : public std::enable_shared_from_this<PeerLink> {
   bool overflowed_ ABSL_GUARDED_BY(mutex_) = false;
 };
 
-// The connections that peers opened to this member. A new one of a peer replaces its older one.
-// Thread-safe.
+// The incoming connections from peers. Only the newest of each peer is kept. Thread-safe.
 class PeerSessions : public std::enable_shared_from_this<PeerSessions> {
  public:
   explicit PeerSessions(std::shared_ptr<PeerPort> port) : port_(std::move(port)) {}
 
   std::shared_ptr<Connection::Handler> Accept(Connection& connection);
-  // Sends envelopes on the connection that their receiver opened, because this member has none to
-  // the receiver's address. Drops them if there is no such connection, or if too much waits.
+  // Sends on the incoming connection from `to`, as a fallback while the PeerLink is down. Drops the
+  // envelopes if there is no such connection, or if its Outbox is full.
   void Send(MemberId to, std::vector<raft::Envelope>& envelopes);
   bool Has(MemberId peer);
   void Clear();  // Call it when the network stops.

@@ -20,7 +20,7 @@ GrpcStream::GrpcStream(std::string_view method, size_t message_bytes_max)
 
 absl::Status GrpcStream::Receive(std::string_view bytes, absl::Duration now) {
   const bool valid = endpoint_.Receive(bytes, now);
-  // The endpoint reports some protocol errors only by expecting no more input.
+  // Also fail if the endpoint expects no more input. Some protocol errors show only in that way.
   if (!fault_.ok() || (valid && (closed_ || endpoint_.expects_input()))) return fault_;
   return absl::InternalError("invalid HTTP/2 data: is this the peer port of a kvd member?");
 }
@@ -89,7 +89,7 @@ void GrpcStream::Close(const absl::Status& status) {
   if (closing_) return;
   closing_ = status;
   endpoint_.Resume(stream_);
-  if (!calls_) endpoint_.GoAway();  // A client at the wrong port would use the connection again.
+  if (!calls_) endpoint_.GoAway();  // Keeps a stray gRPC client from reusing the connection.
 }
 
 api::Http2Endpoint::Body GrpcStream::NextBody(api::Http2Stream&) {
@@ -104,7 +104,7 @@ void GrpcStream::OnSent(api::Http2Stream&, size_t bytes, bool message_ends) {
 
 std::string GrpcStream::Output(size_t room) {
   std::string output;
-  endpoint_.FillOutput(output, room);  // Fails only without memory; then the other end gives up.
+  endpoint_.FillOutput(output, room);  // Fails only if out of memory; the peer then times out.
   return output;
 }
 

@@ -25,15 +25,15 @@ class GrpcStream final : private api::Http2Endpoint::Owner {
   static constexpr std::string_view kAnswers = "";
   GrpcStream(std::string_view method, size_t message_bytes_max);
 
-  // Takes bytes from the other end. An error means that they are invalid: close the connection.
-  // The allowance for control frames grows with `now`, the uptime.
+  // Parses bytes from the other end. After an error, close the connection. `now` is the uptime, for
+  // FloodGuard's rate limit.
   absl::Status Receive(std::string_view bytes, absl::Duration now = absl::ZeroDuration());
-  // Returns the oldest message that has arrived and was not taken. While one waits, the other end
-  // can send no more than a window of further bytes.
+  // Pops the oldest received message, if any. While messages are queued, the other end gets no new
+  // flow-control credit.
   std::optional<std::string> Take();
 
   void Send(std::string message);
-  // Nothing follows the messages sent so far. At the callee, `status` is the result of the call.
+  // Ends the output after the queued messages. A callee sends `status` as the result of the RPC.
   void Close(const absl::Status& status);
   void Ping() { endpoint_.Ping(); }
   // Returns the next output, about `room` bytes at most; empty if there is none.

@@ -11,7 +11,7 @@
 namespace kv {
 namespace {
 
-constexpr absl::Duration kSweep = absl::Milliseconds(50);  // The precision of deadlines of calls.
+constexpr absl::Duration kSweep = absl::Milliseconds(50);  // How often deadlines are checked.
 constexpr char kProbeCall[] = "probe";                     // This call echoes its request.
 constexpr absl::Duration kProbeInterval = absl::Seconds(5);
 
@@ -38,7 +38,7 @@ void PeerNetwork::Handle(const std::string& method, Serve serve) {
 }
 
 absl::Status PeerNetwork::Listen() {
-  // Runs on the loop of the port, which ends in Stop.
+  // Capturing `this` is safe, because Stop ends the loop that runs this callback.
   const auto answer = [this](Connection& connection,
                              const std::string& method) -> std::shared_ptr<Connection::Handler> {
     if (method == kExchangeMethod) return sessions_->Accept(connection);

@@ -2,7 +2,7 @@
 // library.
 //
 //   PeerNetwork     implements Network; owns everything below
-//   PeerPort        who this process is, whom it knows, and the checks of handshakes
+//   PeerPort        this process's identity, the known peers, and the checks of handshakes
 //   PeerLink        the connection that this member opens to a peer, and what waits for it
 //   PeerSessions    the connections that peers open to this member
 //   CallLink        calls by name to one address, on a connection of their own
@@ -57,8 +57,8 @@ struct PeerNetworkOptions {
   size_t message_bytes_max = size_t{64} << 20;
   // Bytes that may wait for the socket of a peer. A heartbeat cannot overtake them.
   size_t ahead_bytes = size_t{128} << 10;
-  // The limit of the memory for connections to the peer port. Beyond it, the machine that holds
-  // the most loses its largest connection.
+  // The memory limit for all incoming peer connections. Beyond it, the largest connection of the
+  // address that uses the most memory is closed.
   size_t memory_bytes_max = size_t{256} << 20;
   std::string version;  // The version of this build, for the peers' logs.
   // Optional callbacks for the metrics. They run on any thread.
@@ -79,7 +79,7 @@ class PeerNetwork final : public Network {
 
   // Opens the peer port. An error contains the address.
   absl::Status Listen();
-  // The port of the first listen URL, also if that says port 0 (any free port). Call Listen first.
+  // The bound port of the first listen URL, useful if the URL has port 0. Call Listen first.
   int port() const { return listening_port_; }
   // Closes all connections and answers all calls. No callback begins after it returns.
   void Stop();
@@ -112,7 +112,7 @@ class PeerNetwork final : public Network {
   bool stopped_ ABSL_GUARDED_BY(mutex_) = false;
   std::map<MemberId, std::shared_ptr<PeerLink>> links_ ABSL_GUARDED_BY(mutex_);
   std::map<std::string, std::shared_ptr<CallLink>> calls_ ABSL_GUARDED_BY(mutex_);
-  // Links with an old key. They get no new calls, so no call fails when the key is dropped.
+  // Links with an old peer key. They finish their open calls but get no new ones, and then close.
   std::vector<std::shared_ptr<CallLink>> retired_ ABSL_GUARDED_BY(mutex_);
   bool sweep_posted_ ABSL_GUARDED_BY(mutex_) = false;
 };

@@ -188,7 +188,7 @@ void PeerPort::FillHandshake(const PeerAddress* asked, pb::Handshake* handshake)
   }
 }
 
-// Calls the handler outside the mutex, like all handlers.
+// Returns the last log index that `member` has acknowledged, or 0. Do not hold `mutex_`.
 Index PeerPort::AcknowledgedBy(MemberId member) const {
   const auto now = handlers();
   return now != nullptr && now->acknowledged_by ? now->acknowledged_by(member) : 0;
@@ -302,13 +302,13 @@ void PeerPort::Deliver(MemberId peer, const pb::EnvelopeBatch& batch) {
   std::shared_ptr<const Network::Handlers> now = handlers();
   if (now == nullptr) return;
   if (options_.received) options_.received(peer, batch.ByteSizeLong());
-  size_t entries = 0;  // The number is limited, because even empty entries take much memory.
+  size_t entries = 0;  // Limited to kPeerFieldsMax, because even empty entries take much memory.
   for (const pb::Envelope& packed : batch.envelopes()) {
     entries += packed.append().entry_count();
     std::optional<raft::Envelope> envelope;
     if (entries <= kPeerFieldsMax) envelope = DecodeEnvelope(packed);
     if (!envelope || envelope->from != peer) {
-      // Raft tolerates the loss of any message.
+      // Dropping is safe, because Raft tolerates the loss of any message.
       Warn(fmt::format("dropped a malformed message from member {:x}", peer));
       if (options_.receive_failed) options_.receive_failed(peer);
       continue;

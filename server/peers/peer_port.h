@@ -42,7 +42,7 @@ class PeerPort {
   using Begun = absl::AnyInvocable<void(absl::StatusOr<std::shared_ptr<Connection>>) &&>;
   void Begin(const std::string& target, std::string_view method,
              std::shared_ptr<Connection::Handler> handler, Begun begun);
-  // Reads a connection for Raft messages on the loop of the replica, if there is one.
+  // Starts reading `connection` on the replica's loop, or on loop() if the replica has none.
   void ReadForReplica(Connection& connection);
 
   // Logs a warning, but the same one at most every ten seconds.
@@ -52,12 +52,12 @@ class PeerPort {
   void FillHandshake(const PeerAddress* asked, kvd::internal::Handshake* handshake) const;
   // Checks a calling peer's handshake. Returns the reason to refuse it, or "" to accept it.
   std::string CheckHandshake(const kvd::internal::Handshake& theirs) const;
-  // Fills in what this member knows about the calling peer's log and starts.
+  // Adds the peer's acknowledged log index and newest boot epoch, so it can detect a stale disk.
   void FillKnowledge(const kvd::internal::Handshake& theirs,
                      kvd::internal::HandshakeAnswer* answer) const;
-  // Checks the response to this member's handshake at `url`. Returns the reason to refuse it, or
-  // "". If `url` is a trusted address of `asked`, also records the peer's latest start, and reports
-  // if the peer proves this disk stale. After "", call LinkLost when the connection ends.
+  // Checks a peer's handshake response. Returns the reason to refuse it, or "" to accept; then call
+  // LinkLost when the connection ends. If `url` is a trusted address of `asked`, also records the
+  // peer's boot epoch, and calls `found_stale` if the response proves the local disk stale.
   std::string CheckAnswer(const PeerAddress& asked, const std::string& url,
                           const kvd::internal::HandshakeAnswer& answer);
 
@@ -103,7 +103,7 @@ class PeerPort {
   LocalIdentity self_ ABSL_GUARDED_BY(mutex_);
   std::shared_ptr<const Network::Handlers> handlers_ ABSL_GUARDED_BY(mutex_);  // Start sets them.
   std::map<MemberId, std::string> uuids_ ABSL_GUARDED_BY(mutex_);  // The configured disk ids.
-  // The latest start of each member that answered at its address.
+  // The newest incarnation of each member that has answered a handshake at a trusted URL.
   std::map<MemberId, Incarnation> newest_ ABSL_GUARDED_BY(mutex_);
   // When each recent warning was logged.
   std::map<std::string, absl::Duration, std::less<>> warned_ ABSL_GUARDED_BY(mutex_);

@@ -67,7 +67,7 @@ class Upload final : public Connection::Handler, public std::enable_shared_from_
       chunk.set_data(*std::move(piece));
       connection->Send(chunk.SerializeAsString());
       reading_ = false;
-      if (!connection->has_room()) return;  // OnRoom continues.
+      if (!connection->has_room()) return;  // OnRoom resumes the upload.
       if (reading_.exchange(true)) return;
     }
   }
@@ -197,7 +197,7 @@ class SnapshotReceivers::Download final : public Connection::Handler,
       port().Warn(fmt::format("refused a snapshot from member {:x}: {}", from_, refusal));
     }
     Answer(std::move(refusal));
-    Resume();  // Only reading shows when the sender disconnects.
+    Resume();  // Keep reading, to notice when the sender disconnects.
   }
 
   void Answer(std::string refusal) {

@@ -29,9 +29,9 @@ constexpr absl::Duration kLookupTick = absl::Milliseconds(100);
 constexpr int kLookupTimeoutMs = 1000;  // After this time, the next name server is asked.
 constexpr int kLookupReads = 16;        // This is enough for a long DNS response over TCP.
 constexpr int kEmptyReadsMax = 1000;    // Bounds the work for TLS records without content.
-// The limit for unsent bytes in the kernel. Further bytes wait where heartbeats can overtake them.
+// TCP_NOTSENT_LOWAT. It is small, because heartbeats cannot overtake bytes that the kernel holds.
 constexpr int kUnsentInKernel = 128 << 10;
-// The kernel gives up a connection whose other end has not acknowledged anything for so long.
+// TCP_USER_TIMEOUT: the kernel closes a connection whose data stays unacknowledged this long.
 constexpr unsigned kUnacknowledgedMs = 10'000;
 
 absl::Status NoKeys() {
@@ -71,7 +71,7 @@ class TcpPipe final : public Pipe {
     unread_.erase(0, size);
     return size;
   }
-  // Bytes count as taken only when the kernel has all of them, so that the caller offers no more.
+  // Returns 0 until the kernel has taken the whole write, so that only one write is ever buffered.
   std::optional<size_t> Write(std::string_view bytes) override {
     const bool begins = socket_.unsent_bytes() == 0;
     if (begins) writing_ = bytes.size();
@@ -86,8 +86,8 @@ class TcpPipe final : public Pipe {
       if (credentials_ == nullptr || !credentials_->tls_required()) return absl::OkStatus();
       return absl::UnauthenticatedError("it does not use TLS, which this member now requires");
     }
-    // The certificates of members tend to expire together. If that ended their connections, the
-    // cluster would lose its quorum.
+    // Only warn about an expired certificate. The certificates of all members tend to expire
+    // together, so closing their connections would cost the quorum.
     if (absl::Now() > stream->expiry() && !std::exchange(warned_, true)) {
       spdlog::warn(
           "certificate expired: that of peer {} (common name {:?}) or of its CA; the open "
@@ -136,8 +136,8 @@ class Attempt final : public std::enable_shared_from_this<Attempt> {
   }
 
  private:
-  // Returns false if the host is a name. c-ares 1.18 would ask the name servers for an IPv4 address
-  // too, and fail if they do not answer.
+  // Adds the host to `addresses_` if it is an IP address; otherwise returns false. This bypasses
+  // c-ares 1.18, which would query DNS even for an IPv4 address, and fail if DNS is down.
   bool AddNumericAddress() {
     addrinfo hints{};
     hints.ai_flags = AI_NUMERICHOST;
@@ -192,7 +192,7 @@ class Attempt final : public std::enable_shared_from_this<Attempt> {
     }
   }
 
-  // Lets c-ares see that a name server does not answer.
+  // Calls c-ares periodically, so that it can time out queries.
   void TickLookup() {
     loop_->PostAfter(kLookupTick, [self = shared_from_this()] {
       if (self->channel_ == nullptr) return;
@@ -209,7 +209,7 @@ class Attempt final : public std::enable_shared_from_this<Attempt> {
          node != nullptr; node = node->ai_next) {
       AddAddress(node->ai_addr, node->ai_addrlen);
     }
-    // c-ares must not be destroyed from within its own callback.
+    // Continue in a new task, because the c-ares channel must not be destroyed in its own callback.
     loop_->Post([self = shared_from_this(), status] {
       self->EndLookup();
       if (!self->addresses_.empty()) return self->Connect();
@@ -284,7 +284,7 @@ class Attempt final : public std::enable_shared_from_this<Attempt> {
 
 }  // namespace
 
-// One call of Dial. It may take several connections.
+// The state of one Dial, which may reconnect to try another key or plaintext.
 struct TcpTransport::Dialing {
   EventLoop* loop;
   Url url;

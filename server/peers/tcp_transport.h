@@ -18,7 +18,7 @@ namespace kv {
 
 class TcpTransport final : public Transport {
  public:
-  TcpTransport() = default;  // Creates a transport without TLS.
+  TcpTransport() = default;
   // Both arguments must outlive StopListening. `credentials` may be null.
   TcpTransport(Runtime* runtime, const tls::Credentials* credentials);
 

@@ -42,7 +42,7 @@ class Pipe {
 
   // Fails if the other end is no longer trusted. Call it about once a second.
   virtual absl::Status Check() { return absl::OkStatus(); }
-  // The connection uses a key that is about to be dropped. Then Check will fail.
+  // Whether the connection uses a peer key that is being rotated out. Check fails once it is gone.
   virtual bool has_old_key() const { return false; }
 
   virtual size_t bytes() const { return 0; }  // Memory in use.

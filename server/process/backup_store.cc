@@ -27,14 +27,14 @@
 namespace kv {
 namespace {
 
-// The command line of a verification: this name, URL, key file, cluster id, directory.
+// The verifier's argv is: kVerifierName, URL, key file, cluster id, directory.
 constexpr char kVerifierName[] = "kvd-verify";
 constexpr int kVerifierArguments = 5;
-// This gives a tenth of a normal thread's time. With less, a busy machine would never finish.
+// Nice 10 gives about a tenth of the normal CPU share. With less, the verifier could starve.
 constexpr int kVerifierNice = 10;
 constexpr int kExitDamaged = 3;
 
-// SpaceGuard needs as much free space as is used, so each new byte counts twice.
+// Returns (free - used) / 2: the bytes that can be written while SpaceGuard's free >= used holds.
 uint64_t SpareBytesOf(const std::string& data_dir) {
   const DiskSpace disk = MeasureDiskSpace(data_dir, std::nullopt).value_or(DiskSpace());
   return (disk.free - std::min(disk.free, disk.used)) / 2;
@@ -52,7 +52,7 @@ absl::Status VerifyNewest(char** argv) {
   ASSIGN_OR_RETURN(
       backup::Planner planner,
       OpenPlanner(store.get(), argv[2], ParseNumber<uint64_t>(argv[3], 16).value_or(0)));
-  // Ignore the findings, because the member reports them. A forged object must not fail this run.
+  // Ignore the problems that Inspect lists: the member reports them, and they may be forgeries.
   RETURN_IF_ERROR(planner.Inspect().status());
   const backup::ReplayOptions options{
       .env = rocksdb::Env::Default(), .directory = argv[4], .verify = true};
@@ -65,10 +65,10 @@ int ReportVerification(const absl::Status& status) {
   return status.ok() ? 0 : absl::IsDataLoss(status) ? kExitDamaged : 1;
 }
 
-// Returns the child's process id. Its standard error goes to `errors`.
+// Runs kvd as a child with the argv `words`, and with stderr sent to `errors`. Returns its pid.
 absl::StatusOr<pid_t> SpawnSelf(std::vector<std::string> words, Descriptor errors) {
-  // The tar archive starts kvd through a dynamic loader of its own (packaging/run). Then the kernel
-  // has loaded no interpreter, and /proc/self/exe is that loader, which needs the path of kvd.
+  // AT_BASE is 0 if kvd was started through the tar archive's dynamic loader (packaging/run). Then
+  // /proc/self/exe is that loader, so pass it the path of kvd.
   if (getauxval(AT_BASE) == 0) {
     // NOLINTNEXTLINE(performance-no-int-to-ptr): getauxval returns addresses as numbers.
     const auto* program = reinterpret_cast<const char*>(getauxval(AT_EXECFN));
@@ -127,7 +127,7 @@ void BackupStore::AddTo(NodeConfig& node) {
   }
   node.backup.now = absl::Now;  // Snapshot files need timestamps even without a backup.
   if (config_.backup.url.empty()) return;
-  // LoadConfig has checked the URL.
+  // value() cannot fail, because LoadConfig has checked the URL.
   store_ = OpenObjectStore(config_.backup.url, ProcessVariables(), &cancelled_).value();
   node.backup.store = store_.get();
   node.backup.url = config_.backup.url;
@@ -175,7 +175,7 @@ std::optional<int> RunIfVerification(int argc, char** argv) {
   if (argc != kVerifierArguments || std::strcmp(argv[0], kVerifierName) != 0) return std::nullopt;
   prctl(PR_SET_PDEATHSIG, SIGKILL);
   prctl(PR_SET_NAME, kVerifierName);
-  // The member has priority for the processors, the disk and the memory.
+  // Protect the member: lower the verifier's priority, and make it the OOM killer's first victim.
   setpriority(PRIO_PROCESS, 0, kVerifierNice);
   std::ofstream("/proc/self/oom_score_adj") << 1000;
   TheDiskErrorHook() = [](const absl::Status& error) { std::_Exit(ReportVerification(error)); };

@@ -29,7 +29,7 @@ namespace {
 
 constexpr std::array kCrashSignals = {SIGSEGV, SIGBUS, SIGILL, SIGFPE, SIGABRT, SIGTRAP, SIGSYS};
 constexpr int kFramesMax = 64;        // This many frames fit into one line.
-constexpr size_t kHandlerFrames = 2;  // These are OnCrash and the return from the signal.
+constexpr size_t kHandlerFrames = 2;  // Skips OnCrash and the signal trampoline.
 constexpr int kFullPipeWaitMs = 200;
 constexpr unsigned kReportSecondsMax = 3;
 
@@ -61,12 +61,11 @@ class CrashLine {
     size_ = static_cast<size_t>(end - text_.data());
   }
 
-  // Appends the file that contains the code, and the address within that file.
+  // Appends "file+offset" for the address `code`. The file is kvd or a shared library.
   void AppendFrame(char* code) {
     Dl_info symbol{};
     link_map* file = nullptr;
-    // This takes the loader's lock. If another thread never releases it, the alarm ends the
-    // process.
+    // dladdr1 takes the dynamic loader's lock. On a deadlock, OnCrash's alarm ends the process.
     if (dladdr1(code, &symbol, reinterpret_cast<void**>(&file), RTLD_DL_LINKMAP) == 0)
       return Append(" ?");
     const std::string_view path = file->l_name;
@@ -80,8 +79,8 @@ class CrashLine {
       if (name == "stderr" || name == "stdout") {
         WriteTo(name == "stderr" ? STDERR_FILENO : STDOUT_FILENO);
       } else {
-        // Root must not follow a link of the directory's owner, and OwnedPath would allocate
-        // memory.
+        // As root, do not follow symlinks, because the directory's owner could redirect the write.
+        // OwnedPath cannot be used here, because it allocates memory.
         const int access = geteuid() == 0 && !name.starts_with("/dev/") ? O_NOFOLLOW : O_CREAT;
         const int file =
             open(name.c_str(), O_WRONLY | O_APPEND | access | O_NONBLOCK | O_NOCTTY, 0666);
@@ -109,7 +108,7 @@ class CrashLine {
   sigaddset(&set, crash_signal);
   pthread_sigmask(SIG_UNBLOCK, &set, nullptr);
   raise(crash_signal);
-  _exit(128 + crash_signal);  // The first process of a container ignores the signal.
+  _exit(128 + crash_signal);  // Reached as PID 1 of a container, which ignores the signal.
 }
 
 void OnCrash(int number, siginfo_t* info, void*) {
@@ -121,7 +120,7 @@ void OnCrash(int number, siginfo_t* info, void*) {
   sigaction(SIGALRM, &timeout, nullptr);
   alarm(kReportSecondsMax);
 
-  // This line is written first, because reading a damaged stack can end the process.
+  // Write the summary before the backtrace, because unwinding a damaged stack can crash again.
   std::array<char, 16> thread{};
   prctl(PR_GET_NAME, thread.data());
   CrashLine first;
@@ -138,7 +137,7 @@ void OnCrash(int number, siginfo_t* info, void*) {
   CrashLine stack;
   stack.Append("stack of the crash:");
   for (size_t i = kHandlerFrames; i < count; ++i) {
-    // All but the first are return addresses. The byte before such an address belongs to the call.
+    // Later frames are return addresses. Subtract 1, so that they point into the call instruction.
     stack.AppendFrame(static_cast<char*>(frames[i]) - (i > kHandlerFrames ? 1 : 0));
   }
   stack.Write();
@@ -150,7 +149,7 @@ void OnCrash(int number, siginfo_t* info, void*) {
 void ReportCrashes(std::vector<std::string> outputs, bool json) {
   delete std::exchange(crash_log, new CrashLog{std::move(outputs), json});
   void* frame = nullptr;
-  backtrace(&frame, 1);  // The first call loads a library, which a signal handler must not do.
+  backtrace(&frame, 1);  // Warm up: backtrace loads a library, which is not signal-safe.
   struct sigaction action{};
   action.sa_sigaction = OnCrash;
   action.sa_flags = SA_SIGINFO | SA_ONSTACK;

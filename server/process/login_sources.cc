@@ -15,7 +15,7 @@ namespace {
 constexpr char kPasswordEntry[] = "password";
 constexpr char kKeySetPath[] = "/openid/v1/jwks";
 constexpr absl::Duration kPasswordPoll = absl::Seconds(5);
-// The minimum time between two fetches, because anybody can send tokens with unknown keys.
+// Rate limit for FetchKeys, because anybody can trigger a fetch with a token of an unknown key.
 constexpr absl::Duration kKeysPoll = absl::Seconds(2);
 constexpr absl::Duration kKeysAge = absl::Minutes(5);
 

@@ -19,11 +19,11 @@ class LoginSources {
   // The arguments must outlive this object.
   LoginSources(Runtime* runtime, const auth::Settings* settings, Platform* platform)
       : runtime_(runtime), settings_(settings), platform_(platform) {}
-  ~LoginSources() { platform_->worker.Stop(); }  // The worker has tasks of this object.
+  ~LoginSources() { platform_->worker.Stop(); }  // The worker's tasks capture `this`.
 
   absl::Status Start();  // Fails if a file that the operator has named is invalid.
 
-  // Null unless the settings ask for them.
+  // Each returns null if its login method is not configured.
   const auth::JwtKeys* jwt() const { return jwt_ ? &*jwt_ : nullptr; }
   auth::ServiceAccounts* service_accounts() const { return service_accounts_.get(); }
 

@@ -14,7 +14,7 @@
 
 namespace kv {
 
-// A part is null outside Kubernetes, or if no setting needs it.
+// Each pointer is null outside Kubernetes, or if no setting needs it.
 struct Platform {
   // Sends no requests yet. `runtime` must outlive the platform.
   Platform(Runtime* runtime, const Config& config);
@@ -26,7 +26,7 @@ struct Platform {
   std::unique_ptr<cluster::DesiredSource> desired;
   std::unique_ptr<cluster::NamesSource> names;
   std::unique_ptr<cluster::MarkerStore> marker;
-  std::unique_ptr<kube::Secret> peer_secret;  // The keys of the members.
+  std::unique_ptr<kube::Secret> peer_secret;  // The keys that authenticate peers.
   std::unique_ptr<kube::Secret> root_secret;  // The password of root.
 };
 

@@ -90,7 +90,7 @@ absl::Status PortSecurity::OnDiskTaken(std::string disk_uuid) {
   for (tls::Credentials* port : Ports()) {
     if (!ReadsDataDirectory(*port)) continue;
     const absl::Status loaded = port->Load();
-    // The Secret replaces a copy that is missing or damaged.
+    // Ignore a missing or damaged copy of the peer keys if ReadSecret will fetch them again.
     if (port != peer_.get() || !has_secret_object) RETURN_IF_ERROR(loaded);
   }
   for (const std::string& warning : {DescribeOpenPeerPort(), DescribeSharedCa()}) {
@@ -226,8 +226,8 @@ void PortSecurity::OnSecret(const absl::StatusOr<kube::Secret::Content>& content
                                OnLoop(handle_, [this](const auto& written) { OnSecret(written); }));
 }
 
-// If a cluster exists, somebody has emptied its Secret, and the members soon fill it again. A blank
-// disk waits for that, because a new key would lock the members out.
+// Called when a blank disk finds the Secret empty. If a cluster exists, gives its members time to
+// write their keys back before generating a new key, which would lock them out.
 void PortSecurity::OnMarker(const absl::StatusOr<cluster::Marker>& marker) {
   if (!marker.ok()) return ReadSecretLater(marker.status());
   const bool formed = marker->phase == cluster::Marker::Phase::kFormed;

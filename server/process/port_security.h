@@ -1,5 +1,5 @@
 // The TLS credentials of the client port and the peer port, and the loop that keeps them current.
-// Call the functions that start it in the order in which they are declared.
+// At startup, call LoadFiles, OnDiskTaken and OnMember, in this order.
 //
 //   <data>/tls-required            this member refuses peers without TLS (tls_enforcer.h)
 //   <data>/peer-secret             on Kubernetes: a copy of the Secret's keys
@@ -34,9 +34,9 @@ class PortSecurity {
 
   // Loads the files that the operator has named. Changes nothing on the disk.
   absl::Status LoadFiles();
-  // Call it after the data directory is locked, and before the peer port opens.
+  // Loads credentials from the locked data directory. Call it before the peer port opens.
   absl::Status OnDiskTaken(std::string disk_uuid);
-  // Call it once the process runs as a member.
+  // Starts the TlsEnforcer if there is a peer secret. Call it once the process runs as a member.
   void OnMember(Network* network, Replica* replica, const KvMachine* machine);
   void Stop();  // Afterwards, the arguments of OnMember are no longer used.
 

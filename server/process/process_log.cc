@@ -89,7 +89,7 @@ class LineSink final : public spdlog::sinks::base_sink<std::mutex> {
   const LogFormat format_;
 };
 
-// Release 0.1.0 has left log files of root, which the owner of the directory cannot continue.
+// Renames a root-owned log file, as 0.1.0 left it, to NAME.root, because kvd cannot append to it.
 int MoveLogOfRootAside(const char* name) {
   struct stat about{};
   if (geteuid() == 0 || lstat(name, &about) != 0 || !S_ISREG(about.st_mode) || about.st_uid != 0)
@@ -106,7 +106,7 @@ struct RotatingOutput {
       if (owned->user() != 0) owned->Call(MoveLogOfRootAside);
     }
     size_t written = 0;
-    // Any write may rename and create files.
+    // Write through OwnedPath::Call, because any write may rotate, which renames and creates files.
     const auto write = [&](const char* name) {
       written = Write(name, text, error);
       return 0;
@@ -166,7 +166,7 @@ absl::StatusOr<LogOutput> OpenLogOutput(std::string_view flag, const std::string
   if (name == "stderr") return DescriptorOutput(STDERR_FILENO);
   if (name == "stdout") return DescriptorOutput(STDOUT_FILENO);
   LogOutput output = FileOutput{name};
-  // A rotation would rename a device, such as /dev/stdout.
+  // Never rotate a device such as /dev/stdout, because rotation renames the file.
   if (config.rotation && !name.starts_with("/dev/"))
     output = RotatingOutput{name, *config.rotation};
   std::string error;
@@ -271,7 +271,7 @@ void LineWriter::WriteQueued() {
   const size_t taken = std::min(written - std::min(written, report_bytes), lines.size());
   const int64_t lost = std::ranges::count(std::string_view(lines).substr(taken), '\n');
   lost_total_ += static_cast<uint64_t>(lost);
-  lost_ += lost + (written < text.size() ? dropped : 0);  // The report of the drops failed too.
+  lost_ += lost + (written < text.size() ? dropped : 0);  // Carry over unreported drops.
 }
 
 absl::Status OpenProcessLog(const LogConfig& config) {

@@ -33,8 +33,8 @@ LogOutput DescriptorOutput(int descriptor);
 // Writes lines to an output, in order. Thread-safe.
 class LineWriter {
  public:
-  // `queue_bytes_max` bounds the lines that wait. `runtime` must outlive the writer. `format` is
-  // that of the writer's own lines, which report losses.
+  // `queue_bytes_max` limits the queued lines. `runtime` must outlive the writer. `format` applies
+  // only to the writer's own reports of lost lines.
   LineWriter(Runtime* runtime, LogOutput output, size_t queue_bytes_max,
              LogFormat format = LogFormat::kText);
   ~LineWriter() = default;  // Blocks until the current write returns.
@@ -79,8 +79,7 @@ absl::Status OpenAuditFile(const LogConfig& config, api::AuditFile& file);
 // the process ends.
 void FlushProcessLog();
 
-// Logs the reason and ends the process with status 1. Loses no acknowledged write, because the log
-// on the disk is synced.
+// Logs `reason` and exits with status 1. Acknowledged writes are safe in the synced Raft log.
 [[noreturn]] void EndProcess(std::string_view reason);
 
 }  // namespace kv

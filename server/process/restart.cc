@@ -26,7 +26,7 @@ void RestartProcess(std::string_view reason) {
   std::vector<char*> pointers;
   for (std::string& argument : arguments) pointers.push_back(argument.data());
   pointers.push_back(nullptr);
-  // Libraries may have opened files without FD_CLOEXEC.
+  // Set FD_CLOEXEC on all descriptors above stderr, because libraries may not have set it.
   std::error_code ignored;
   for (const auto& file : std::filesystem::directory_iterator("/proc/self/fd", ignored)) {
     const int descriptor = ParseNumber<int>(file.path().filename().string()).value_or(0);

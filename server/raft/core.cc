@@ -61,7 +61,7 @@ bool IsSoundReply(const AppendReply& reply, Term term) {
 
 HardState InitialHardState(const StoredState& stored) {
   HardState initial = stored.hard_state;
-  // A new cluster has no hard state yet. Its founders start in the term of the base.
+  // A new cluster has no hard state yet, so start in the term of the log's base position.
   if (initial == HardState{} && stored.entries.empty()) initial.term = stored.base.term;
   const Term last = stored.entries.empty() ? stored.base.term : stored.entries.back()->term;
   KV_CHECK(initial.term >= last,
@@ -70,7 +70,7 @@ HardState InitialHardState(const StoredState& stored) {
   return initial;
 }
 
-// Each drop costs a disk write, so a drop must free at least max_log_bytes / kDropDivisor.
+// Each log compaction costs a disk write, so it must free at least max_log_bytes / kDropDivisor.
 constexpr uint64_t kDropDivisor = 16;
 // A snapshot is faster than entries if a follower lacks more than a quarter of the data's size.
 constexpr uint64_t kBacklogDivisor = 4;
@@ -124,7 +124,8 @@ void Core::Tick() {
 
 void Core::Step(Envelope received) {
   const bool sound = IsSound(received);
-  // RULE 26 ignores removed members. A removed leader is heard in its term, so it can hand over.
+  // RULE 26: ignore removed members, except for messages of old terms, vote requests, Removed, and
+  // the current leader, which must be able to transfer its leadership.
   const bool heard = !WasRemoved(received.from) || received.term < hard_state_.term ||
                      (received.term == hard_state_.term && received.from == leader_) ||
                      std::holds_alternative<PreVoteRequest>(received.message) ||
@@ -189,7 +190,8 @@ void Core::Receive(Envelope received) {
   std::visit([this, from = received.from](auto& message) { On(from, message); }, received.message);
 }
 
-// Returns false if the message must be ignored, in order not to disturb a working leader.
+// Becomes a follower in the message's newer term, and returns true. Returns false instead for a
+// vote request that comes from a removed member or would disrupt a live leader.
 bool Core::TakeNewerTerm(const Envelope& received) {
   if (const auto* request = std::get_if<VoteRequest>(&received.message)) {
     if (AnswerRemoved(received.from)) return false;
@@ -205,7 +207,7 @@ bool Core::TakeNewerTerm(const Envelope& received) {
   return true;
 }
 
-// Tells the sender the newer term, so that it steps down or catches up. Replies are just ignored.
+// Answers a request from an older term with the current term, so that its sender steps down.
 void Core::AnswerOlderTerm(const Envelope& received) {
   if (MUTANT("raft.old_vote_replies_count")) {
     if (const auto* reply = std::get_if<VoteReply>(&received.message)) On(received.from, *reply);
@@ -245,8 +247,8 @@ void Core::EnterTerm(Term term, MemberId vote) {
   KV_CHECK(term > hard_state_.term && term <= kTermMax);
   hard_state_ = {.term = term, .vote = vote};
   early_ticks_ = 0;
-  // Waiting messages of an older term are for a leader or candidate that is gone. They may be about
-  // entries that the new leader overwrites before they are written.
+  // Drop the old term's unsent messages. They may acknowledge entries that the new leader
+  // overwrites before they reach the disk.
   after_sync_.clear();
 }
 
@@ -267,7 +269,7 @@ void Core::Send(MemberId to, Message message) {
     waits = false;
   }
   auto& queue = waits ? after_sync_ : messages_;
-  // Each output takes the buffer with it, so allocate once for the messages to all followers.
+  // TakeOutput leaves the queue without capacity. Reserve room for a message to each voter.
   if (queue.capacity() == 0) queue.reserve(log_.members().voters.size());
   queue.push_back(
       {.from = self_, .to = to, .term = hard_state_.term, .message = std::move(message)});
@@ -293,8 +295,8 @@ void Core::CommitThrough(Index index) {
   commit_ = std::max(commit_, index);
 }
 
-// Only committed entries count towards a hold. They are applied and become durable without new
-// messages, so the hold always ends. Uncommitted entries must keep coming in order to be committed.
+// Returns kHold if the leader must stop sending entries to this member. Only committed entries
+// count towards max_log_bytes: they can be dropped without more appends, so there is no deadlock.
 Flow Core::FlowHere() const {
   if (adopting_ || flow_ == Flow::kHold) return Flow::kHold;
   return log_.BytesIn(log_.base().index, commit_) >= options_.max_log_bytes ? Flow::kHold
@@ -366,8 +368,8 @@ void Core::TakeWrite(Output& output) {
 
 void Core::TakeCommitted(Output& output) {
   if (adopting_) {
-    // Recovery requires that the log store has seen the machine's term. An adoption must not
-    // race the writes before it.
+    // Hand out the snapshot only after its term and all earlier log writes are durable. Recovery
+    // fails if the state machine has a newer term than the log store.
     const bool settled = hard_state_durable_.term >= adopting_term_ && log_.IsSettled();
     if (!settled || adopting_given_) return;
     output.adopt = adopting_;
@@ -375,7 +377,7 @@ void Core::TakeCommitted(Output& output) {
     return;
   }
   if (replacing_) {
-    // After a crash, recovery must find the position of the new state in the log.
+    // Wait until the log is durable through the snapshot's index, which crash recovery requires.
     if (log_.stable() < replacing_->at.index) return;
     if (!std::exchange(adopting_given_, true)) output.adopt = replacing_;
     return;
@@ -388,7 +390,7 @@ void Core::TakeCommitted(Output& output) {
   while (given_ < through) output.committed.push_back(log_.At(++given_));
 }
 
-// Returns the last index before the tail that the log keeps for members that are behind.
+// Returns the last index to drop so that about max_log_bytes / 2 remain for slow followers, or 0.
 Index Core::BeforeTail() const {
   const uint64_t bytes = log_.bytes();
   const uint64_t tail = options_.max_log_bytes / 2;
@@ -409,7 +411,8 @@ bool Core::WantsBefore(MemberId id, const Progress& follower, Index index) const
   if ((follower.recovering || follower.wants_repair) && (follower.active || follower.was_active)) {
     return follower.wanted() < index;
   }
-  // The match of a voter that is down is unknown to a new leader. A learner may never have started.
+  // A new leader has no match for a voter that is down, so assume that it has replicated_. Do not
+  // assume that for a learner, which may never have started.
   const Index has = std::max(follower.match(), log_.members().IsVoter(id) ? replicated_ : 0);
   const uint64_t lacks = (backlog_ ? backlog_bytes_ : 0) + options_.max_log_bytes;
   return has < index && has >= backlog_.value_or(log_.base()).index &&
@@ -476,7 +479,7 @@ void Core::KeepForStragglers(Index through, Output& output) {
   output.keep = Kept{.after = base, .entries = log_.Slice(base.index, through, bytes)};
 }
 
-// A follower's acknowledgement needs no Persisted(), because the shell sends it after the sync.
+// A pending AppendReply does not count, because the caller sends Write::after_sync itself.
 bool Core::AwaitsDisk() const {
   if (std::holds_alternative<Candidate>(role_) || adopting_) return true;
   return commit_ > given_ || (IsLeader() && commit_ < log_.last_index());

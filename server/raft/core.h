@@ -3,7 +3,7 @@
 // A Core turns inputs (a tick, a message, a proposal, a finished write) into one Output (messages
 // to send, log entries to write, committed entries to apply). It uses no thread, clock, disk,
 // socket or log file, so a test can run a whole cluster in a for-loop and replay any run from its
-// seed. server/replica is the shell that does the I/O. README.md lists the rules that the core
+// seed. server/replica is the caller, and does the I/O. README.md lists the rules that the core
 // keeps, with their numbers.
 //
 // Not thread-safe. § refers to Ongaro, "Consensus: Bridging Theory and Practice" (2014).
@@ -29,7 +29,7 @@
 
 namespace kv::raft {
 
-using ReadId = uint64_t;  // The shell chooses these ids.
+using ReadId = uint64_t;  // Identifies a Core::Read. The caller chooses it.
 // Nanoseconds on a clock that never stops or goes back, not even while the machine is suspended.
 using Time = int64_t;
 
@@ -38,9 +38,9 @@ struct Options {
   // Each election timeout is drawn at random, from this many ticks up to twice as many.
   int election_ticks = 10;
   int heartbeat_ticks = 1;  // The heartbeat interval. It must be below election_ticks.
-  // A longer interval for when all followers are up to date. It must be below election_ticks.
+  // The heartbeat interval while all followers are up to date. It must be below election_ticks.
   int idle_heartbeat_ticks = 0;
-  // The size limit of an append, which may delay a heartbeat. A single entry may exceed it.
+  // The size limit of an Append, so that it does not delay heartbeats. One entry may exceed it.
   uint64_t max_append_bytes = uint64_t{128} << 10;
   // The limits for unanswered appends to one follower. The last append may exceed the byte limit.
   size_t max_inflight_appends = 64;
@@ -53,13 +53,13 @@ struct Options {
   // heartbeat for a leader lease. See SetLeaderLease.
   int silent_ticks = 0;
   int SilentTicksAfterHeartbeat() const { return std::min(silent_ticks, election_ticks); }
-  // As leader, this member takes a leader lease, and grants reads without a round while it lasts.
+  // If true, the leader keeps a lease, and grants reads without a heartbeat round while it lasts.
   bool lease_reads = false;
   // Followers learn of a commit with the next append, or after this time. They learn of it at once
   // if a follower has forwarded the command or a read, because its client waits.
   Time commit_notice_delay = 0;
-  // A read round goes first to the voters that confirmed the last round. If it is not confirmed
-  // after this time, it goes to the other voters too. With 0, it goes to all voters at once.
+  // The heartbeats for a read go first to the voters that confirmed the previous read. Without a
+  // quorum after this delay, they go to the other voters too. With 0, they go to all at once.
   Time round_delay = 0;
 };
 
@@ -70,8 +70,8 @@ struct StoredState {
   Position base;         // The log begins after this position.
   Members base_members;  // The configuration at `base`.
   std::vector<EntryPtr> entries;
-  Index applied = 0;  // The machine's applied index. It lies between the base and the last entry.
-  // No process has run on this disk before, so none has answered a heartbeat.
+  Index applied = 0;  // The last applied index, in [base.index, last index of `entries`].
+  // True for a new disk. The member then skips Options::silent_ticks and may vote at once.
   bool first_start = false;
   // The entries up to this index are known to be committed. It may be below `applied`.
   Index commit = 0;
@@ -79,7 +79,6 @@ struct StoredState {
 
 enum class Role : uint8_t { kFollower, kPreCandidate, kCandidate, kLeader };
 
-// A summary of this member.
 struct CoreStatus {
   MemberId self = 0;
   Role role = Role::kFollower;
@@ -103,7 +102,7 @@ struct Write {
   std::vector<Envelope> after_sync;  // Send these after this write is durable, never before.
 };
 
-// A linearizable read may run once the machine has applied `index`.
+// A linearizable read may run once the state machine has applied `index`.
 struct ReadGrant {
   ReadId id = 0;
   Index index = 0;
@@ -124,29 +123,29 @@ struct Fetch {
   uint64_t bytes_max = 0;
 };
 
-// The leader knows that this member acknowledged an entry past the end of its log.
+// Proof of data loss: this member once acknowledged an index that is now past the end of its log.
 struct LostEntries {
   MemberId leader = 0;
   Index acknowledged = 0;
 };
 
-// The actions that a Core requests from its shell. An empty field requests nothing.
+// The actions that a Core requests from its caller. An empty field requests nothing.
 struct Output {
-  // This disk is an old copy, or lost synced data. Exit before you do anything else.
+  // If set, this member's disk has lost synced entries. Exit without handling the other fields.
   std::optional<LostEntries> lost;
 
-  // Send these at once, in any order. The protocol tolerates their loss.
+  // Send these messages at once, in any order. The protocol tolerates their loss.
   std::vector<Envelope> messages;
 
   // Sync this to disk, in the order of ids. Then call Persisted(write->id) and send
   // write->after_sync. If the write fails, the process must exit.
   std::optional<Write> write;
 
-  // Apply these in order, then call Applied(). They are committed, and durable on this member.
-  // Each entry is handed out once.
+  // Apply these entries in order, then call Applied(). They are committed, and durable on this
+  // member. Each entry is handed out once.
   std::vector<EntryPtr> committed;
 
-  // Every Read() ends in exactly one of these two lists, unless the core is destroyed first.
+  // Every Read() ends in exactly one of `reads` and `dropped_reads`, unless the core is destroyed.
   std::vector<ReadGrant> reads;
   std::vector<ReadId>
       dropped_reads;  // The leader changed or is unknown: call Read() again or fail.
@@ -156,22 +155,22 @@ struct Output {
   // case. Several followers may share one snapshot.
   std::vector<MemberId> need_snapshot;
 
-  // The backlog stores entries that the log drops while a follower receives a snapshot or is
-  // away. It saves that follower a snapshot (RULES 88 and 99). Handle these fields in
-  // order: `release` deletes everything in the backlog; `keep` appends to it; `fetches` read from
-  // it. Answer each fetch with Fetched(), or all of them with BacklogLost(). The backlog need not
-  // survive a restart.
+  // The backlog is a file with entries that the log has dropped but a lagging follower still needs.
+  // The follower can then catch up without another snapshot (RULES 88 and 99). Handle these fields
+  // in order: `release` deletes everything in the backlog; `keep` appends to it; `fetches` read
+  // from it. Answer each fetch with Fetched(), or all of them with BacklogLost(). The backlog need
+  // not survive a restart.
   bool release = false;
   std::optional<Kept> keep;
   std::vector<Fetch> fetches;
 
-  // Every SnapshotOffer passed to Step ends in exactly one of these two fields. Make the snapshot
-  // in `adopt` the machine's state, durably, then call SnapshotAdopted(). At most one adoption is
-  // in progress, and nothing is committed during it. The term of the offer is already durable.
+  // Every SnapshotOffer passed to Step ends in either `adopt` or `refused_snapshots`. Install the
+  // snapshot in `adopt` durably, then call SnapshotAdopted(). Until then, there is no other `adopt`
+  // and `committed` stays empty. The term of the offer is already durable.
   std::optional<SnapshotOffer> adopt;
-  std::vector<SnapshotOffer> refused_snapshots;  // The shell deletes the files of these snapshots.
+  std::vector<SnapshotOffer> refused_snapshots;  // The caller must delete their files.
 
-  // The log store may drop entries up to and including this position. This never replaces a reset.
+  // The log store may delete entries through this position. It must still do any LogUpdate::reset.
   std::optional<Position> drop;
 
   // Set when any field of the status other than `commit` has changed.
@@ -184,7 +183,7 @@ enum class ProposeRefusal : uint8_t {
   kNone,
   kNotLeader,
   kTransferring,  // A leadership transfer is in progress. It ends within election_ticks.
-  kLogFull,       // The log has max_log_bytes. Flush the machine, so that the log can drop entries.
+  kLogFull,       // The log has reached max_log_bytes. Flush the state and call DropThrough.
 };
 struct ProposeResult {
   ProposeRefusal refusal = ProposeRefusal::kNone;
@@ -235,7 +234,7 @@ class Core {
   void SetLeaderLease(Time length) { leader_lease_length_ = length; }
   void Tick();
   void Step(Envelope received);
-  // Appends all of the one or more commands, or none. Set `forwarded` if a follower sent any.
+  // Appends all `commands` (at least one) or none. Set `forwarded` if a follower sent any of them.
   ProposeResult Propose(std::vector<std::string> commands, bool forwarded = false);
   ChangeResult ChangeMembers(const MemberChange& change);
   // Requests a linearizable read. `id` must differ from those of all open reads. A follower
@@ -246,8 +245,8 @@ class Core {
   TransferRefusal TransferLeadership(MemberId to);
   void Persisted(WriteId id);           // This write and all earlier ones are durable.
   void Applied(Index index);            // The machine has applied all entries through `index`.
-  void DropThrough(Position position);  // The machine's files hold everything through `position`.
-  // Sets the size of the machine's data, which decides whether a snapshot is cheaper than entries.
+  void DropThrough(Position position);  // The state machine is flushed through `position`.
+  // Sets the state machine's size, which decides whether a snapshot is cheaper than entries.
   void SetDataBytes(uint64_t bytes) { data_bytes_ = bytes; }
   void SnapshotSent(MemberId to, Position at, bool delivered);
   void Fetched(MemberId to, Position prev, std::vector<EntryPtr> entries);
@@ -258,18 +257,18 @@ class Core {
   // false report is safe.
   void PeerDown(MemberId peer);
   // With kHold, this follower asks the leader for no more entries, although its log is not full.
-  // The shell must set kOpen later, even if no message arrives.
+  // The caller must set kOpen later, even if no message arrives.
   void SetFlow(Flow flow);
-  // Reports damage on this member's disk (RULES 100 to 105). After kStalled, the shell may discard
+  // Reports damage on this member's disk (RULES 100 to 105). After kStalled, the caller may discard
   // the entries that were handed out, and only an adopted snapshot may improve the health.
   void SetHealth(Health health, bool wants_repair);
-  // A snapshot for `to` has failed, so that member need not pause until SnapshotSent.
+  // Reports a failed snapshot ahead of SnapshotSent, so that a paused `to` resumes applying.
   void SnapshotFailed(MemberId to);
 
   // Returns all actions requested since the last call.
   Output TakeOutput();
 
-  // Returns whether Persisted() would bring new output now. If not, the shell may delay that call
+  // Returns whether Persisted() would bring new output now. If not, the caller may delay that call
   // until the next input.
   bool AwaitsDisk() const;
 
@@ -277,7 +276,7 @@ class Core {
   // message back until then. Returns 0 if no message is held back.
   Time next_due() const;
 
-  // Returns the time until which no other member can be leader, or 0 without a lease. The shell
+  // Returns the time until which no other member can be leader, or 0 without a lease. The caller
   // must read it again before it sends the messages of an Output.
   Time leader_lease_end() const {
     const auto* leader = std::get_if<Leader>(&role_);
@@ -297,12 +296,9 @@ class Core {
   const Members& members() const { return log_.members(); }
   // Whether the removal of a member is committed.
   bool WasRemoved(MemberId id) const { return log_.MembersAt(commit_).IsRemoved(id); }
-  // The list is sorted by id. Only a leader has one.
+  // Returns the progress of the other members, sorted by id. Empty unless this member is leader.
   std::vector<FollowerStatus> Followers() const;
-  uint64_t refused_messages() const {
-    return refused_messages_;
-    // The number of malformed messages since the start.
-  }
+  uint64_t refused_messages() const { return refused_messages_; }
 
   void CheckInvariants() const;  // Aborts on a broken invariant. Tests call it after each input.
 
@@ -314,8 +310,8 @@ class Core {
   struct Candidate {
     std::map<MemberId, Vote> votes;
   };
-  // A request for a read index. `number` is the ReadId if the request is from this member's shell,
-  // and ReadRequest::number if it is from a follower.
+  // A request for a read index. `number` is the ReadId if the request comes from Core::Read, and
+  // ReadRequest::number if it is from a follower.
   struct OpenRead {
     MemberId from = 0;
     uint64_t number = 0;
@@ -329,18 +325,18 @@ class Core {
     MemberId successor = 0;
     int successor_elapsed = 0;
     Index stable_seen = 0;  // log_.stable() at the last check of the leader's disk.
-    int disk_elapsed = 0;   // The ticks for which the leader's disk has hung behind the commit.
-    ReadRound round = 1;    // The latest round. The first one serves no read.
+    int disk_elapsed = 0;   // Ticks for which log_.stable() has been stuck below commit_.
+    ReadRound round = 1;    // The latest heartbeat round. Round 1 confirms no read.
     std::vector<OpenRead> confirming;  // The reads that wait for the round in progress, if any.
     ReadRound confirming_round = 1;    // The round that `confirming` waits for.
     Index confirming_index = 0;        // The commit index at the start of `confirming_round`.
-    Time ask_all_at = 0;               // When the remaining voters get the round, or 0 if all did.
+    Time ask_all_at = 0;               // When Options::round_delay expires, or 0 if not running.
     std::vector<OpenRead> gathering;   // The reads that wait for the next round.
     // The rounds that no majority has answered yet, with their send times for the leader lease.
     std::deque<std::pair<ReadRound, Time>> sent;
     Time lease_end = 0;
-    Index awaited = 0;                    // Followers wait for the commit of this index.
-    Time untold_since = 0;                // Since when a commit notice is held back, or 0.
+    Index awaited = 0;                    // Commits through this index are announced at once.
+    Time untold_since = 0;                // When commit_notice_delay began, or 0 if not running.
     MemberId repairing = 0;               // This follower gets RepairOffer::kNow.
     int step_aside_rest = 0;              // Ticks until a damaged leader tries another transfer.
     bool has_asked_for_election = false;  // The leader has sent TimeoutNow, and lost its lease.
@@ -348,8 +344,8 @@ class Core {
   // Reads that this follower forwards to the leader.
   struct ForwardedReads {
     uint64_t number = 0;            // The latest ReadRequest::number. The next is one higher.
-    uint64_t first = 0;             // The first request for the reads in `asked`.
-    std::vector<ReadId> asked;      // The reads that a reply to any request since `first` grants.
+    uint64_t first = 0;             // The number of the first ReadRequest sent for `asked`.
+    std::vector<ReadId> asked;      // The reads that wait for a ReadReply in [first, number].
     int elapsed = 0;                // Ticks since the request was sent.
     std::vector<ReadId> gathering;  // The reads that wait for the next request.
   };
@@ -363,7 +359,7 @@ class Core {
   void BecomeFollower(Term term, MemberId leader);
   void EnterTerm(Term term, MemberId vote);
   void HearLeader(MemberId from);
-  void Send(MemberId to, Message message);  // Some messages wait for the next write.
+  void Send(MemberId to, Message message);  // Queues in messages_ or after_sync_.
   void DropReads();
   void CommitThrough(Index index);
   void RefreshStatus();
@@ -466,7 +462,7 @@ class Core {
   int election_elapsed_ = 0;  // Ticks since the leader's last message or the last campaign.
   int election_timeout_ = 0;
   int silent_ticks_ = 0;  // This member votes for nobody for this many more ticks.
-  int early_ticks_ = 0;   // The ticks left of an early election. Each one asks for pre-votes.
+  int early_ticks_ = 0;   // Ticks left of the election after PeerDown. Each starts a pre-vote.
   bool removed_ = false;
   Flow flow_ = Flow::kOpen;  // The last value passed to SetFlow.
 
@@ -475,8 +471,8 @@ class Core {
   Index commit_ = 0;
   Index given_ = 0;  // The last index that was handed out in Output::committed.
   Index applied_ = 0;
-  // The machine's files hold everything through this index. It may be ahead of applied_, because
-  // the shell reports the two separately.
+  // The state machine is flushed through this index. It may be ahead of applied_, because
+  // DropThrough and Applied are separate calls.
   Index durable_ = 0;
   // All members have the entries through this index, except those that joined later. It only
   // decides what the log keeps; safety does not depend on it.
@@ -491,7 +487,7 @@ class Core {
   bool wants_repair_ = false;
   RepairOffer repair_offer_ = RepairOffer::kLater;  // The offer in the leader's last heartbeat.
   int leaderless_timeouts_ = 0;                     // Elections that this damaged member skipped.
-  std::optional<SnapshotOffer> replacing_;          // A snapshot that replaces only the state.
+  std::optional<SnapshotOffer> replacing_;          // A repair snapshot, which keeps the log.
 
   // If there is a backlog, it holds the entries after this position up to the log's base.
   std::optional<Position> backlog_;

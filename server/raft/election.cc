@@ -7,17 +7,17 @@
 
 namespace kv::raft {
 
-// A damaged member leaves this many elections to the sound members. Then it campaigns, because its
-// log may be the only one that can win.
+// A damaged member skips this many election timeouts, so that a healthy member wins. Then it
+// campaigns, because it may be the only member whose log is up to date.
 constexpr int kTimeoutsOfDamaged = 2;
 
-// The leader may be alive behind a firewall. So this member still needs a majority of pre-votes,
-// and stays silent for the leader lease.
+// If `peer` is the leader, starts an election before the timeout. The leader may be alive behind a
+// firewall, so this member still waits out the leader lease and needs a majority of pre-votes.
 void Core::PeerDown(MemberId peer) {
   if (leader_ == 0 || peer != leader_ || IsLeader()) return;
   MARK("raft.early_election");
   BecomeFollower(hard_state_.term, 0);
-  // The early election outlasts the election timeout of voters that get no PeerDown report.
+  // Retry for 2 * election_ticks. By then, voters that got no PeerDown have timed out too.
   if (MayCampaign() && health_ == Health::kSound) early_ticks_ = 2 * options_.election_ticks;
   if (MUTANT("raft.early_election_ends_silence")) silent_ticks_ = 0;
   if (MUTANT("raft.early_election_without_pre_vote") && MayCampaign()) Campaign(Cause::kTimeout);
@@ -37,7 +37,7 @@ void Core::TickElection() {
   if (MayCampaign() && !sits_out) {
     StartPreVote();
   } else {
-    // Requests that wait for the leader must learn that there is none.
+    // Forget the leader, so that waiting requests learn that there is none.
     MARK("raft.timeout_of_one_that_may_not_campaign");
     BecomeFollower(hard_state_.term, 0);
   }
@@ -55,7 +55,7 @@ bool Core::MayCampaign() const {
   if (removed_ || adopting_ || replacing_ || hard_state_.term >= kTermMax) return false;
   if (log_.members().IsVoter(self_)) return true;
   if (MUTANT("raft.learner_campaigns") && log_.members().IsLearner(self_)) return true;
-  // §4.2.2: until its removal is committed, this member may be the only one that can win.
+  // §4.2.2: a voter campaigns until its removal commits, because perhaps no other can win.
   const Members* previous = log_.previous_members();
   const bool may =
       log_.members_index() > commit_ && previous != nullptr && previous->IsVoter(self_);
@@ -68,7 +68,7 @@ bool Core::HearsFromLeader() const {
   return IsSilent() || (leader_ != 0 && election_elapsed_ < options_.election_ticks);
 }
 
-// A sole voter is never silent, because no other member can hold a leader lease.
+// A sole voter never withholds its vote, because no other member can hold a leader lease.
 bool Core::IsSilent() const { return silent_ticks_ > 0 && !log_.members().IsSoleVoter(self_); }
 
 bool Core::IsUpToDate(Position last) const {
@@ -78,7 +78,7 @@ bool Core::IsUpToDate(Position last) const {
   return last.term > own.term || (last.term == own.term && last.index >= own.index);
 }
 
-// The newer log ranks higher, then the lower id. So the highest rank can get every vote.
+// Whether this member has a newer log than `rival`, or the same log and a lower id.
 bool Core::Outranks(MemberId rival, Position last) const {
   return last == log_.last() ? self_ < rival : !IsUpToDate(last);
 }
@@ -149,7 +149,7 @@ void Core::CountVotes() {
     if (outcome == Vote::kDenied) BecomeFollower(hard_state_.term, 0);
   } else if (const auto* candidate = std::get_if<Candidate>(&role_)) {
     const std::optional<Vote> outcome = Outcome(candidate->votes);
-    // Replies may come before this member's own vote is durable. Then CountOwnVote continues.
+    // If this member's own vote is not durable yet, wait: CountOwnVote will count again.
     if (outcome == Vote::kGranted && candidate->votes.contains(self_)) BecomeLeader();
     if (outcome == Vote::kDenied) MARK("raft.election_lost");
     if (outcome == Vote::kDenied) BecomeFollower(hard_state_.term, 0);
@@ -161,7 +161,8 @@ void Core::On(MemberId from, const PreVoteRequest& request) {
   if (HearsFromLeader()) MARK("raft.pre_vote_refused_for_a_leader");
   bool grants =
       request.proposed > hard_state_.term && !HearsFromLeader() && IsUpToDate(request.last);
-  // All followers begin an early election together. Without a rank they would split the votes.
+  // After PeerDown, all followers campaign at once. To avoid a split vote, grant the pre-vote only
+  // to a higher-ranked member, and then stop campaigning.
   if (grants && early_ticks_ > 0 && !MUTANT("raft.early_election_without_rank")) {
     grants = !Outranks(from, request.last);
     if (grants) {
@@ -186,7 +187,7 @@ void Core::On(MemberId from, const PreVoteReply& reply) {
 
 void Core::On(MemberId from, const VoteRequest& request) {
   if (AnswerRemoved(from)) return;
-  // The silence for a leader lease continues even if this member has entered a newer term.
+  // Do not vote while a leader lease may be valid, even if this member has entered a newer term.
   if (request.cause != Cause::kTransfer && IsSilent()) {
     MARK("raft.silent_voter_in_a_newer_term");
     return;

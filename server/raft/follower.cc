@@ -10,20 +10,20 @@ namespace kv::raft {
 
 void Core::On(MemberId from, Append& append) {
   HearLeader(from);
-  // The snapshot is about to replace the log, so new entries would be lost.
+  // Ignore the append, because the snapshot that is being installed will replace the log.
   if (adopting_) {
     MARK("raft.ignore_append_while_adopting");
     return;
   }
   const Index end = append.prev.index + append.entries.size();
   if (end <= commit_) {
-    // The append is late. Every leader's log equals this log through commit_ (§3.6.3).
+    // Nothing is new, so acknowledge commit_. Every leader's log matches through it (§3.6.3).
     MARK("raft.append_of_old_news");
     Send(from, AppendReply{.verdict = Accepted{.match = commit_}, .flow = FlowHere()});
     return;
   }
   if (append.prev.index < log_.base().index) {
-    // Entries that the log has dropped are committed, so the leader has the same ones.
+    // Skip the entries through the log's base. They are committed, so they match the leader's.
     MARK("raft.append_reaches_before_base");
     const Index known = log_.base().index - append.prev.index;
     const auto first_unknown = append.entries.begin() + static_cast<std::ptrdiff_t>(known);
@@ -72,8 +72,8 @@ void Core::TakeEntries(std::vector<EntryPtr>& entries) {
   for (; entry != entries.end(); ++entry) log_.Append(std::move(*entry));
 }
 
-// The leader need not wait for the next heartbeat to learn that a hold has ended. This reply waits
-// for the earlier writes, so it does not overtake the replies that still say kHold.
+// When the flow changes to kOpen, tells the leader without waiting for a heartbeat. The AppendReply
+// is sent after the earlier writes, so it cannot overtake replies that still say kHold.
 void Core::SetFlow(Flow flow) {
   if (std::exchange(flow_, flow) == flow || FlowHere() == Flow::kHold) return;
   if (leader_ == 0 || IsLeader()) return;
@@ -106,8 +106,8 @@ void Core::On(MemberId from, const Heartbeat& heartbeat) {
   }
 }
 
-// The sender of a snapshot may no longer be the leader. The snapshot is still valid, because its
-// contents are committed; but the offer does not prove that its sender leads.
+// Does not call HearLeader, because the sender may no longer be the leader. Its snapshot is still
+// valid, because it contains only committed entries.
 void Core::On(MemberId from, SnapshotOffer& offer) {
   if (from == leader_) ResetElectionTimer();
   if (IsLeader() || replacing_ || (health_ != Health::kSound && !wants_repair_)) {
@@ -130,7 +130,7 @@ void Core::On(MemberId from, SnapshotOffer& offer) {
   if (refuse) {
     if (older) MARK("raft.refuse_older_snapshot");
     if (adopting_) MARK("raft.refuse_second_snapshot");
-    // A log that contains the position keeps its tail, which may hold acknowledged entries.
+    // If the log contains offer.at, just commit it. A reset could lose later, acknowledged entries.
     if (!adopting_ && held && offer.at.index > commit_) MARK("raft.refuse_snapshot_of_held_log");
     if (!adopting_ && held) CommitThrough(offer.at.index);
     if (!adopting_) {
@@ -168,7 +168,7 @@ void Core::SnapshotAdopted(Position at, Members members) {
 }
 
 void Core::On(MemberId from, const ReadReply& reply) {
-  // Every request since `first` was sent after these reads began.
+  // Accept only numbers in [first, number]: those requests were sent after the reads began.
   bool late = reply.number - forwarded_.first > forwarded_.number - forwarded_.first;
   if (late) MARK("raft.late_read_reply");
   if (MUTANT("raft.late_read_reply_counts")) late = false;
@@ -181,7 +181,7 @@ void Core::On(MemberId from, const ReadReply& reply) {
 
 void Core::TickForwardedReads() {
   if (forwarded_.asked.empty()) return;
-  // Wait long enough for a lost round of heartbeats to be repeated.
+  // Resend the ReadRequest, but only after the leader has had time to repeat a lost heartbeat.
   if (++forwarded_.elapsed < 2 * options_.heartbeat_ticks + 1) return;
   MARK("raft.repeat_read_request");
   forwarded_.elapsed = 0;

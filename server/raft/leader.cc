@@ -23,8 +23,8 @@ void Core::BecomeLeader() {
   if (log_.members().IsJoint()) MARK("raft.lead_while_joint");
   if (commit_ < log_.last_index()) MARK("raft.lead_with_uncommitted_entries");
   FollowMembers(leader);
-  // §6.4, §3.6.2: entries of earlier terms cannot commit, and reads are not safe, until an entry of
-  // this term is committed.
+  // §6.4, §3.6.2: append a no-op. Until an entry of this term is committed, entries of earlier
+  // terms cannot commit and reads are not safe.
   AppendOwn(EntryKind::kEmpty, {});
 }
 
@@ -58,15 +58,15 @@ void Core::TickLeader(Leader& leader) {
   if (leader_lease_length_ > 0) BeginRound(leader);
   for (auto& [id, follower] : leader.followers) {
     follower.nudge = true;
-    follower.asked_first = false;  // The next round for reads finds out again who answers first.
+    follower.asked_first = false;  // Send the next read round to all voters, to find the fastest.
     SendHeartbeat(id, follower, leader.round);
   }
-  ExtendLeaderLease(leader);  // This matters only for a sole voter, which needs no replies.
+  ExtendLeaderLease(leader);  // A sole voter gets no replies, so it extends its lease here.
   if (leader.successor != 0) MARK("raft.transfer_asked_again");
   HandOver(leader);
 }
 
-// Whether a heartbeat would tell the followers only that the leader is alive.
+// Whether all followers have every entry and the commit index, and answered the last heartbeat.
 bool Core::IsIdle(const Leader& leader) const {
   const Index last = log_.last_index();
   return leader.successor == 0 && std::ranges::all_of(leader.followers, [&](const auto& each) {
@@ -76,8 +76,8 @@ bool Core::IsIdle(const Leader& leader) const {
          });
 }
 
-// If the leader's disk hangs, the followers commit without it. But the leader applies only entries
-// that are on its own disk. So it can answer no client, and transfers the leadership.
+// Transfers the leadership if the leader's disk hangs. The followers could still commit entries,
+// but the leader applies only entries on its own disk, so it could not answer clients.
 void Core::TickDisk(Leader& leader) {
   const Index stable = log_.stable();
   if (stable >= commit_ || std::exchange(leader.stable_seen, stable) != stable) {
@@ -246,7 +246,7 @@ void Core::FetchFor(MemberId to, Progress& follower) {
       {.to = to, .after = follower.next() - 1, .bytes_max = more ? options_.max_append_bytes : 0});
 }
 
-// The backlog is valid in every term, because it contains only committed entries.
+// Sends backlog entries to `to`. They are committed, so a change of term does not invalidate them.
 void Core::Fetched(MemberId to, Position prev, std::vector<EntryPtr> entries) {
   auto* leader = std::get_if<Leader>(&role_);
   if (leader == nullptr) return;
@@ -254,7 +254,7 @@ void Core::Fetched(MemberId to, Position prev, std::vector<EntryPtr> entries) {
   if (found == leader->followers.end()) return;
   Progress& follower = found->second;
   follower.fetching = false;
-  // If the follower needs other entries by now, the next output fetches them.
+  // Discard the entries if follower.next() has moved. The next TakeOutput fetches again.
   if (follower.state() == Progress::State::kSnapshot || follower.next() != prev.index + 1) return;
   if (!entries.empty() && !MaySendEntries(follower)) return;
   MARK("raft.send_from_the_backlog");
@@ -284,7 +284,7 @@ void Core::AdvanceCommit() {
     });
   }
   if (reached <= commit_) return;
-  // §3.6.2: an entry of an earlier term may be on a majority and still be overwritten later.
+  // §3.6.2: commit only an entry of this term. An older one can be overwritten despite a majority.
   bool of_this_term = log_.TermAt(reached) == hard_state_.term;
   if (!of_this_term) MARK("raft.majority_holds_an_old_term");
   if (MUTANT("raft.commit_of_an_old_term")) of_this_term = true;
@@ -304,7 +304,7 @@ void Core::MembersCommitted(Leader& leader) {
   }
 }
 
-// §4.2.2: a leader that loses its vote leads until that configuration is committed.
+// §4.2.2: whether the leader must step down because its removal or demotion is committed.
 bool Core::IsDismissed(const Leader& leader) const {
   return commit_ >= leader.term_start && log_.members_index() <= commit_ &&
          !log_.members().IsVoter(self_);
@@ -369,8 +369,8 @@ void Core::HandOver(Leader& leader) {
   if (successor->second.match() == log_.last_index()) AskForElection(leader, successor->first);
 }
 
-// The leader gives up its lease, because members vote in this election in spite of its heartbeats.
-// They may do so long after the transfer has timed out.
+// Sends TimeoutNow and gives up the leader lease for the rest of the term. Voters ignore the lease
+// in a transfer election, which may happen long after the transfer has timed out.
 void Core::AskForElection(Leader& leader, MemberId successor) {
   leader.has_asked_for_election = true;
   if (MUTANT("raft.lease_during_a_transfer")) leader.has_asked_for_election = false;
@@ -389,8 +389,8 @@ void Core::Read(ReadId id) {
   }
 }
 
-// §6.4, with numbered rounds in place of one exchange per read. A round starts after its reads. So
-// a voter that answers this round or a later one had elected no other leader when the reads began.
+// ReadIndex (§6.4): grants the confirmed reads, and starts one heartbeat round for all new reads. A
+// voter that answers that round or a later one had elected no other leader when the reads began.
 void Core::StartReadRound(Leader& leader) {
   bool established = commit_ >= leader.term_start;
   if (!established && !leader.gathering.empty()) MARK("raft.read_waits_for_own_commit");
@@ -452,8 +452,8 @@ void Core::BeginRound(Leader& leader) {
   }
 }
 
-// A voter that answered a heartbeat votes for nobody else for a while. So if a majority has
-// answered one, there is no other leader until some time after it was sent.
+// Sets lease_end = (send time of the latest heartbeat that a quorum answered) + lease length. Those
+// voters withhold their votes for longer than that, so no other leader can be elected.
 void Core::ExtendLeaderLease(Leader& leader) {
   bool established = commit_ >= leader.term_start;
   if (MUTANT("raft.lease_before_own_commit")) established = true;
@@ -528,7 +528,7 @@ void Core::On(MemberId from, const HeartbeatReply& reply) {
   // The rest runs once per heartbeat interval, so that many read rounds do not cause many probes.
   if (!std::exchange(follower.nudge, false)) return;
   follower.HeardFrom();
-  // Only the reply to an append ends the state kProbe, even if the follower has all entries.
+  // Always send an append in kProbe, even an empty one, because only its reply ends that state.
   const bool behind = follower.match() < log_.last_index();
   if (follower.state() == Progress::State::kProbe ||
       (follower.state() == Progress::State::kReplicate && behind)) {
@@ -539,7 +539,7 @@ void Core::On(MemberId from, const HeartbeatReply& reply) {
 void Core::On(MemberId from, const ReadRequest& request) {
   auto* leader = std::get_if<Leader>(&role_);
   if (leader == nullptr) return;
-  // A follower waits only for its latest request.
+  // Keep one waiting request per follower. A reply to its latest one covers the earlier ones.
   for (OpenRead& read : leader->gathering) {
     if (read.from != from) continue;
     read.number = std::max(read.number, request.number);
@@ -555,7 +555,7 @@ void Core::SnapshotSent(MemberId to, Position at, bool delivered) {
   if (found == leader->followers.end()) return;
   if (!delivered) MARK("raft.snapshot_failed");
   if (MUTANT("raft.snapshot_waits_for_ever") && !delivered) return;
-  // Replies that are still on their way must not cause a second snapshot.
+  // Pause repairs for an election timeout, so that stale replies do not cause a second snapshot.
   if (std::exchange(found->second.repair_requested, false)) {
     found->second.repair_rest = options_.election_ticks;
   }

@@ -57,10 +57,10 @@ class Log {
   void Append(EntryPtr entry);                 // `entry` must follow the last one.
   void TruncateFrom(Index index);              // Removes `index` and everything after it.
   void Reset(Position base, Members members);  // Replaces the whole log by a snapshot at `base`.
-  void SetBaseMembers(Members members);        // Restores a configuration lost with the state.
+  void SetBaseMembers(Members members);        // Sets the configuration at base(), after a repair.
   void DropThrough(Index index);               // Removes a durable prefix.
 
-  // Whether any change is in no write yet. TakeUnwritten hands such changes out as the write `id`.
+  // Whether there are changes that TakeUnwritten has not returned yet.
   bool HasUnwritten() const { return reset_unwritten_ || unwritten_ <= last_index(); }
   bool IsSettled() const { return !HasUnwritten() && in_flight_.empty(); }
   LogUpdate TakeUnwritten(WriteId id);
@@ -97,7 +97,7 @@ class Log {
   std::deque<InFlight> in_flight_;
 };
 
-// The memory that an entry uses. All limits count it this way.
+// Returns the memory that an entry uses. All byte limits of the log count entries by this size.
 uint64_t EntryBytes(const Entry& entry);
 
 // Returns the configuration in a kMembers entry. Aborts if the entry has none.

@@ -138,7 +138,7 @@ void EnterJoint(const Members& from, Members& next) {
       Insert(next.learners_next, id);
     }
     if (!Contains(next.removed, id)) continue;
-    // The member votes until the joint configuration is left, and keeps its record until then.
+    // Postpone the removal: an outgoing voter keeps its vote and its record until LeaveJoint.
     Erase(next.removed, id);
     const auto record = from.records.find(id);
     if (record != from.records.end()) next.records.insert(*record);

@@ -45,7 +45,7 @@ struct Members {
   bool IsJoint() const { return !outgoing.empty(); }
   bool IsVoter(MemberId id) const;    // Outgoing voters count too.
   bool IsLearner(MemberId id) const;  // `learners_next` does not count.
-  bool IsMember(MemberId id) const;   // Whether `id` is a voter or a learner.
+  bool IsMember(MemberId id) const;
   bool IsRemoved(MemberId id) const;
   bool IsSoleVoter(MemberId id) const;  // Whether the vote of `id` alone is a quorum.
   std::vector<MemberId> All() const;    // The sorted ids of voters, outgoing voters and learners.
@@ -98,7 +98,7 @@ struct MemberTarget {
   std::optional<std::string> record;  // If it is not set, the member keeps its record.
 };
 
-// A condition for a change. The leader's shell checks it, because the core takes any valid change.
+// A precondition for a MemberChange. The leader's Replica checks it; Core ignores it.
 enum class MemberGuard : uint8_t {
   kNone,
   kAllActive,     // Every voter answers the leader.
@@ -109,7 +109,7 @@ enum class MemberGuard : uint8_t {
 // Members that are not in `targets` stay as they are.
 struct MemberChange {
   std::vector<MemberTarget> targets;
-  // If this is set, the change is refused unless this configuration is in force.
+  // If set, the change fails with kMoved unless the current configuration equals `from`.
   std::optional<Members> from{};
   MemberGuard guard = MemberGuard::kNone;
 };
@@ -117,7 +117,7 @@ struct MemberChange {
 enum class ChangeRefusal {
   kNone,
   kNotLeader,
-  kUnderWay,        // An earlier change is not committed, or its joint configuration not left.
+  kUnderWay,        // An earlier change is uncommitted, or the configuration is still joint.
   kNotEstablished,  // The leader has not committed an entry of its own term yet (§4.1).
   kTransferring,    // A leadership transfer is in progress.
   kNoVoter,         // No voter would be left.

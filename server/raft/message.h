@@ -38,7 +38,7 @@ struct PreVoteReply {
 
 enum class Cause : uint8_t {
   kTimeout = 0,   // The sender's election timeout passed.
-  kTransfer = 1,  // The leader asked for this election (§3.10), so members vote despite it.
+  kTransfer = 1,  // A leadership transfer (§3.10). Members vote even if they have a leader.
 };
 struct VoteRequest {
   Position last;  // The end of the sender's log.
@@ -93,11 +93,11 @@ enum class Health : uint8_t {
 enum class RepairOffer : uint8_t {
   kLater = 0,
   kNow = 1,   // The follower must stop applying entries, because it is about to get a snapshot.
-  kNone = 2,  // There is no sound leader.
+  kNone = 2,  // No repair is possible, because there is no undamaged leader.
 };
 
 struct Heartbeat {
-  Index commit = 0;      // The commit index, but at most the receiver's known match.
+  Index commit = 0;      // min(the leader's commit index, the receiver's match index).
   ReadRound round = 0;   // The round to acknowledge, or 0 if the leader wants no reply.
   Index replicated = 0;  // All members but new ones have the entries through this index.
   bool lease = false;    // The reply extends the leader lease, so the receiver must withhold votes.

@@ -6,7 +6,7 @@
 //
 // PROBE sends one append and waits for any message from the follower before the next. REPLICATE
 // sends appends without waiting for replies, up to a window of appends and bytes. SNAPSHOT sends
-// nothing until the shell reports the end of the transfer.
+// nothing until the caller reports the end of the transfer.
 #pragma once
 
 #include <cstddef>
@@ -22,7 +22,6 @@ class Progress {
  public:
   enum class State : uint8_t { kProbe, kReplicate, kSnapshot };
 
-  // Invariant: match < next.
   explicit Progress(Index next) : next_(next) {}
 
   State state() const { return state_; }
@@ -37,11 +36,12 @@ class Progress {
   void Sent(Index last, uint64_t bytes);
   // Returns whether match() grew. It never shrinks.
   bool Accepted(Index match);
-  // Continues at `next`, because the follower lacks `rejected`. Returns false for a late reply.
+  // Handles a rejected append whose prev.index was `rejected`: starts to probe at `next`. Returns
+  // false and changes nothing if the rejection is stale.
   bool Rejected(Index rejected, Index next);
   void BecomeProbe();
   void BecomeSnapshot(Index floor);
-  // Ends the transfer and probes after `at`. A failed one has `at` 0, and probes after match().
+  // Ends a snapshot transfer, and probes at max(match, at) + 1. `at` is 0 if the transfer failed.
   void SnapshotEnded(Index at);
   void HeardFrom();  // Allows another probe, because the follower has sent a message.
 
@@ -53,7 +53,7 @@ class Progress {
   bool responsive = false;  // The follower sent a message since it was last reported unreachable.
   Flow flow = Flow::kOpen;
   ReadRound round = 0;       // The latest read round that the follower acknowledged.
-  bool asked_first = false;  // The follower confirmed the last read round, and gets the next first.
+  bool asked_first = false;  // The follower gets read heartbeats without Options::round_delay.
   Index commit_told = 0;     // The latest commit index that was sent to the follower.
   bool append_due = false;   // The follower must get an append, even an empty one.
   bool fetching = false;     // Entries for the follower are being read from the backlog.
@@ -61,7 +61,7 @@ class Progress {
   bool nudge = true;         // The next heartbeat reply may trigger an append (RULE 49).
   Health health = Health::kSound;
   bool wants_repair = false;
-  bool repair_requested = false;  // The shell is still sending a repair snapshot.
+  bool repair_requested = false;  // A repair snapshot was requested; SnapshotSent is pending.
   int repair_rest = 0;            // The ticks until the follower may get another repair snapshot.
 
   void CheckInvariants() const;
@@ -71,7 +71,7 @@ class Progress {
   Index match_ = 0;
   Index next_ = 1;
   bool probe_sent_ = false;
-  Index floor_ = 0;    // The least index of the requested snapshot.
+  Index floor_ = 0;    // The requested snapshot will be at this index or later.
   struct Unanswered {  // An append with entries.
     Index last = 0;
     uint64_t bytes = 0;

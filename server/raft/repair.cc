@@ -10,7 +10,7 @@
 namespace kv::raft {
 namespace {
 
-// A transfer blocks proposals, so a failed one is repeated only after this many election timeouts.
+// A damaged leader retries its transfer after this many election timeouts: each try blocks writes.
 constexpr int kStepAsideElections = 5;
 
 bool Answers(const Progress& follower) {
@@ -27,7 +27,7 @@ void Core::SetHealth(Health health, bool wants_repair) {
   RefreshStatus();
 }
 
-// The follower stops applying entries, so that the snapshot is not behind its state on arrival.
+// Whether this follower must stop applying entries, so that it does not pass its repair snapshot.
 bool Core::IsPausedForRepair() const {
   if (MUTANT("repair.follower_does_not_pause")) return false;
   return wants_repair_ && repair_offer_ == RepairOffer::kNow;
@@ -82,7 +82,7 @@ RepairOffer Core::OfferFor(MemberId follower) const {
 }
 
 void Core::TakeHealth(MemberId from, Leader& leader, const HeartbeatReply& reply) {
-  if (reply.round == 0) return;  // Such a reply reports only the term.
+  if (reply.round == 0) return;  // A reply from AnswerOlderTerm carries no health.
   Progress& follower = leader.followers.at(from);
   follower.health = reply.health;
   follower.wants_repair = reply.wants_repair;

@@ -15,13 +15,13 @@ namespace {
 
 using Action = Decision::Action;
 
-// What the other members can do for this one.
+// What the other members offer for repairing this member. "Sound" means an undamaged state.
 struct Help {
   bool sound_copy = false;
   bool sound_voter = false;  // An undamaged voter is running.
   bool sound_leader = false;
   bool quorum = false;         // The other members with intact logs form a quorum.
-  bool all_answer = false;     // If a member is silent, it may still have a sound copy.
+  bool all_answer = false;     // All members responded, so no sound copy is overlooked.
   uint64_t other_cluster = 0;  // Another cluster that responds at a member's address, or 0.
   MemberId sound_learner = 0;
 };
@@ -63,7 +63,7 @@ std::string HowToReplace(const Facts& facts) {
       fmt::join(facts.self.peer_urls, ","));
 }
 
-// The command has no --cluster-id, so that kvctl asks if the URL has several histories.
+// Returns advice on rescuing data. It omits --cluster-id, so that kvctl asks if there are several.
 std::string HowToSaveData(const Facts& facts) {
   std::string text;
   if (facts.readable) {

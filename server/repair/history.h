@@ -24,7 +24,7 @@ struct History {
 
   bool damaged() const { return !state_damage.empty() || !log_damage.empty(); }
   void CountRepair(absl::Time now);
-  void UpdateSuspect(absl::Time now);  // Call it after each change of the findings.
+  void UpdateSuspect(absl::Time now);  // Call it when `state_damage` or `log_damage` changes.
 
   static History Read(rocksdb::Env* env, const std::string& path);
   absl::Status Write(rocksdb::Env* env, const std::string& path) const;  // Syncs the file.

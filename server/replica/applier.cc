@@ -13,7 +13,7 @@
 namespace kv {
 namespace {
 
-// Bounds the time that the first entry of a run waits. The machine bounds the memory.
+// The most entries per StateMachine::Apply. It bounds how long the first one waits for its reply.
 constexpr size_t kRunEntriesMax = 1024;
 constexpr absl::Duration kSlowApply = absl::Seconds(1);
 
@@ -48,7 +48,8 @@ size_t Applier::ApplySome(std::span<Work> run) {
   }
   absl::Duration begun = parts_.runtime->Uptime();
   std::vector<Reply> replies = parts_.machine->Apply(committed);
-  // The machine is stalled, and will get these entries in a snapshot. Their requests get kUnknown.
+  // No replies: damage has stalled the state machine. Skip the entries, because a repair snapshot
+  // will contain them. Their requests fail with kUnknown.
   if (replies.empty()) return run.size();
   KV_CHECK(replies.size() <= run.size(), "one reply for each applied entry");
   run = run.first(replies.size());

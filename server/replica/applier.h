@@ -1,4 +1,4 @@
-// Applies committed entries to the machine and passes its replies to the callers.
+// Applies committed entries to the state machine and passes its replies to the callers.
 //
 // The entries that are queued when the apply loop wakes are offered to the machine together. It
 // applies as many of them as it can in one batch. Their callers get the replies before the next
@@ -24,7 +24,7 @@ class Applier {
   struct Work {
     EntryPtr entry;
     Completion<ProposalResult> completion;  // It is empty if no request waits for the entry.
-    Phases phases{};                        // The request's phases until `committed_at`.
+    Phases phases{};                        // The request's timings up to `committed_at`.
     absl::Duration committed_at{};
   };
   // Called when the machine has applied everything up to a position. Runs on the apply loop, before

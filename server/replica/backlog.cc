@@ -78,7 +78,7 @@ absl::StatusOr<Backlog::Part> Backlog::Read(Index after, uint64_t bytes_max) con
     const uint32_t checksum = reader.U32();
     const std::string_view data = reader.Bytes();
     if (!reader.ok()) break;
-    // A wrong term in `prev` would look to the follower like a fork of the committed log.
+    // Also verify entry `after`: a corrupt term in `prev` would look like a fork to the follower.
     if (index == after && MakeEntry(index, term, kind, std::string(data))->checksum != checksum)
       break;
     if (index <= after) {

@@ -1,5 +1,5 @@
-// A file with the entries that a leader's log drops while a follower receives a snapshot or is
-// away (raft::Output::keep). The follower continues from there, which saves it a snapshot.
+// A file with the entries that a leader's log drops while a follower receives a snapshot or is down
+// (raft::Output::keep). The follower catches up from this file, without another snapshot.
 //
 // The file is never synced, and is deleted at the next start. Not thread-safe: one loop owns it.
 #pragma once

@@ -31,9 +31,9 @@ Flusher::Flusher(const ReplicaOptions& options, const ReplicaParts& parts, RaftL
 uint64_t Flusher::BytesPerFlush() const {
   const uint64_t most = options_.flush_log_bytes;
   if (idle_since_ == absl::InfiniteDuration()) return most / 8;
-  // An entry that is not flushed is in memory three times. So a small store flushes earlier.
+  // Flush a small store earlier to save memory: each unflushed entry is held three times.
   const uint64_t bytes = std::clamp(data_bytes_ / 4, most / 2, most);
-  // All members apply the same entries. Without jitter, all would be slow at the same moment.
+  // Subtract up to 25% at random, so that the members do not all flush at the same moment.
   return bytes - bytes / 4 * jitter_ / kJitterSteps;
 }
 
@@ -61,8 +61,8 @@ void Flusher::FlushIfDue(bool log_full) {
   });
 }
 
-// A commit needs a quorum, so clients get the rate of the quorum's disks. A slower minority falls
-// behind, and only its own clients wait for it.
+// Followers are paced too, so the write rate adapts to the disks of the fastest quorum. A slower
+// follower falls behind, which delays only its own clients.
 void Flusher::UpdateFlow() {
   bool holds = core_.status().role != raft::Role::kLeader &&
                !pacer_.Admits(core_.log().bytes(), loop_.Now());
@@ -71,7 +71,7 @@ void Flusher::UpdateFlow() {
   if (holds) loop_.WakeUpAt(loop_.Now() + Pacer::kInterval);
 }
 
-// After a load, the buffers of both databases are full. An idle member gives that memory back.
+// After kIdle without new entries, flushes the log's and the state's memtables to free memory.
 void Flusher::OnTick() {
   if (core_.log().last_index() != idle_at_) {
     idle_at_ = core_.log().last_index();

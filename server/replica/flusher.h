@@ -1,6 +1,6 @@
-// Keeps the log short. The machine has no log of its own, so the log may drop only entries that the
-// machine's files contain. The Flusher flushes the machine in the background, and then tells the
-// core to drop them. Its Pacer slows the growth of the log during a flush. Runs on the raft loop.
+// Keeps the Raft log short. The state machine has no WAL, so the log may drop only flushed entries.
+// The Flusher flushes the state machine in the background, and then tells the core to drop those
+// entries. Its Pacer slows the growth of the log during a flush. Runs on the raft loop.
 #pragma once
 
 #include <memory>
@@ -20,7 +20,7 @@ class Flusher {
   // Begins a flush if enough entries are applied. If the log is full, one entry is enough.
   void FlushIfDue(bool log_full);
   void OnSnapshotAdopted(Index index) { flushed_ = index; }
-  // Makes a follower tell the leader to hold while its pacer allows no more entries.
+  // On a follower, asks the leader to stop sending entries (Flow::kHold) while the Pacer refuses.
   void UpdateFlow();
   void OnTick();
   Pacer& pacer() { return pacer_; }
@@ -35,7 +35,7 @@ class Flusher {
   raft::Core& core_;
   LogWriter& log_;
   Pacer pacer_;
-  Index flushed_;            // The machine's files contain this index.
+  Index flushed_;            // The state machine is flushed through this index.
   uint64_t data_bytes_ = 0;  // The size of the machine's data at the last tick.
   uint64_t jitter_ = 0;      // A random number that brings the next flush up to a quarter earlier.
   // The log's last index, and when it changed. The time becomes infinite once the member is idle.

@@ -63,7 +63,7 @@ std::optional<Message> ParseAnswer(const absl::StatusOr<std::string>& answer) {
   return answer.ok() ? ParseMessage<Message>(*answer) : std::nullopt;
 }
 
-// Whether the error means that a forwarded request was not begun, and should be sent again.
+// Whether a forwarded request that failed with `error` had no effect and should be sent again.
 inline bool ShouldRetry(ReplicaError error) {
   return error == ReplicaError::kNoLeader || error == ReplicaError::kStopped;
 }

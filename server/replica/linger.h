@@ -1,4 +1,4 @@
-// Decides how long proposals wait for others, so that they share a message, a sync and a batch.
+// Decides how long proposals wait to be batched, so that they share one message and one sync.
 //
 // At a moderate load, the wake-ups and the sync of a batch cost much more than its commands. But a
 // wait pays only if more proposals are coming. Linger estimates that from the recent peak of
@@ -22,7 +22,7 @@ namespace kv {
 class Linger {
  public:
   static constexpr absl::Duration kTimeMax = absl::Milliseconds(2);
-  static constexpr size_t kBatchMax = 32;  // A larger batch saves little more.
+  static constexpr size_t kBatchMax = 32;  // Never wait for more proposals: the gain is small.
 
   // Returns the time until which the `gathered` proposals wait for more, or nothing if they should
   // be sent now. `sent` is the number of earlier proposals that are in progress.

@@ -33,7 +33,7 @@ LogWriter::LogWriter(ReplicaParts& parts, Done done)
       done_(std::move(done)),
       loop_(parts_.runtime->NewLoop("kvd-log",
                                     {.after_batch = [this] { CommitQueued(); }, .polls = true})) {
-  // Entries from before the restart may commit without a new write. The floor must record that.
+  // Update the commit index in the Floor even if no write comes: recovered entries may commit.
   loop_->Post([this] {
     loop_->AssertCurrent();
     RaiseFloorLater();
@@ -114,11 +114,11 @@ void LogWriter::DropThrough(Position position, uint64_t bytes_left) {
   loop_->Post([this, position, bytes_left] {
     loop_->AssertCurrent();
     if (failed_) return;
-    // The queued writes come first, because the core already counts them as part of the log.
+    // Commit the queued writes first, because the core already counts them as part of the log.
     while (!queued_.empty() && !failed_) CommitQueued();
     if (!failed_) Succeeded(store_->DropThrough(position), "deleting old entries of the log");
-    // Dropped entries take memory and disk until the store flushes the remaining entries. That is
-    // cheap if few remain. Under heavy load many remain, so the buffers grow to their limit.
+    // Flush the memtables to free the space of the dropped entries. A flush writes out the
+    // remaining entries, so do it only if they are a small part of the memtables.
     if (Memory().write_buffers >= std::max(kBufferBytesKept, kDroppedPerLeft * bytes_left)) Rest();
   });
 }

@@ -28,8 +28,8 @@ class LogWriter {
   // Queues a write. Writes become durable in the order submitted. Thread-safe.
   void Submit(raft::Write write);
 
-  // The entries up to `commit` are committed, and durable in this log. The floor records that
-  // within 200 ms. Thread-safe. It does not wake the log loop.
+  // Reports that the entries through `commit` are committed and durable. The index is written to
+  // the Floor's file within 200 ms. Thread-safe. Does not wake the log loop.
   void SetCommit(Index commit) { commit_.store(commit, std::memory_order_relaxed); }
 
   // The memory of the log's database. Thread-safe.

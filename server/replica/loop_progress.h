@@ -11,7 +11,7 @@ namespace kv {
 
 class LoopProgress {
  public:
-  // The log or apply loop reports a higher `point`. Returns true if it must wake the raft loop.
+  // Publishes a new write id or applied index. Returns true if the caller must wake the raft loop.
   bool Advance(uint64_t point) {
     point_.store(point);
     return awaited_.load() && awaited_.exchange(false);
@@ -19,8 +19,8 @@ class LoopProgress {
 
   uint64_t Get() const { return point_.load(); }
   // Called by the raft loop before it sleeps: `wake` says whether the next progress wakes it.
-  // Returns true if there already is progress past `seen`, which Advance may not have reported.
-  // (Each side writes before it reads, in one total order.)
+  // Returns true if there already is progress past `seen`, which Advance may not have reported. No
+  // wake-up is lost, because both functions store before they load (seq_cst).
   bool WakeOnAdvance(bool wake, uint64_t seen) {
     awaited_.store(wake);
     return wake && point_.load() > seen;

@@ -11,14 +11,14 @@ namespace {
 
 namespace pb = kvd::internal;
 
-// The limit for open changes, and for open transfers. The raft loop scans them after each batch.
+// The most pending changes, and the most pending transfers. Small, because Advance scans them all.
 constexpr std::ptrdiff_t kChangesMax = 256;
 
 // Checks MemberChange::guard on the leader.
 raft::ChangeRefusal CheckGuard(const raft::MemberChange& change, const raft::Core& core) {
   const std::vector<raft::FollowerStatus> followers = core.Followers();
-  // FollowerStatus::active stays true for a while after a connection is lost, but the state changes
-  // to kProbe at once.
+  // Also require kReplicate. After a lost connection, FollowerStatus::active stays true for a
+  // while, but the state changes to kProbe at once.
   const auto active = [&](MemberId id) {
     const auto follower = std::ranges::find(followers, id, &raft::FollowerStatus::id);
     if (follower == followers.end()) return id == core.self();
@@ -32,8 +32,8 @@ raft::ChangeRefusal CheckGuard(const raft::MemberChange& change, const raft::Cor
       if (!std::ranges::all_of(voters, active)) return raft::ChangeRefusal::kInactive;
       break;
     case raft::MemberGuard::kQuorumActive:
-      // The check also applies if the targets are down. They may return just in time to commit the
-      // change, which would leave the cluster without a quorum.
+      // Require an active majority of the remaining voters, even if the targets are down. They may
+      // return just in time to commit the change, which would leave the cluster without a quorum.
       for (const raft::MemberTarget& target : change.targets) std::erase(voters, target.id);
       if (std::ranges::count_if(voters, active) <= std::ssize(voters) / 2) {
         return raft::ChangeRefusal::kInactive;
@@ -183,7 +183,7 @@ void MembershipChanges::OnForwardAnswered(Open& request,
   }
 }
 
-// A change has failed if another leader's entry is committed in place of its own.
+// Fails each change whose log entry was overwritten by a committed entry of another term.
 void MembershipChanges::OnCommitted(std::span<const EntryPtr> entries) {
   for (Open& change : open_) {
     const Position own = change.last_try.position;

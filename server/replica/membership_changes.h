@@ -37,7 +37,7 @@ class MembershipChanges {
   void Serve(const kvd::internal::ChangeMembersRequest& request, PeerCompletion caller);
   void Advance();  // Begins, forwards or answers each request, as far as that is possible now.
   void OnCommitted(std::span<const EntryPtr> entries);
-  void OnSnapshot(Index through);  // A snapshot replaces the entries up to this index.
+  void OnSnapshot(Index through);  // Fails the changes at indexes <= `through` with kUnknown.
   void OnTick();                   // Fails the requests whose deadline has passed.
   void Resume() { paused_ = false; }
   void Drain() { draining_ = true; }  // Stops the retries of forwarded requests, for a shutdown.
@@ -46,7 +46,7 @@ class MembershipChanges {
  private:
   enum class Stage : uint8_t {
     kWaiting,
-    kAtLeader,  // The request was forwarded. It stays in the list until the network has answered.
+    kAtLeader,  // Forwarded to the leader. The request stays in open_ until OnForwardAnswered.
     kBegun,     // The core of this member has accepted the request.
   };
   struct Open : Request {

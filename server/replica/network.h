@@ -25,7 +25,6 @@ class LoopHandle;
 // The completion that answers a call between members.
 using PeerCompletion = Completion<absl::StatusOr<std::string>>;
 
-// Where a member can be reached.
 struct PeerAddress {
   MemberId id = 0;
   std::string node_uuid;  // The id of the member's disk, as 32 hex digits.
@@ -42,12 +41,12 @@ struct PeerAddress {
   friend bool operator==(const PeerAddress&, const PeerAddress&) = default;
 };
 
-// The knowledge of member `by` about another member. Detects a disk that lost data, for example
-// because an old copy was restored.
+// What member `by` remembers about a peer. StaleEvidence uses it to detect that the peer's disk has
+// lost data, for example because an old copy was restored.
 struct PeerKnowledge {
   MemberId by = 0;
-  Index acknowledged = 0;          // The member acknowledged log entries up to this one.
-  uint64_t newest_boot_epoch = 0;  // The member's latest start that `by` has seen.
+  Index acknowledged = 0;          // The peer acknowledged the log through this index.
+  uint64_t newest_boot_epoch = 0;  // The peer's highest boot_epoch that `by` has seen.
 };
 // Returns the proof that a disk with this last index and boot epoch has lost data, as a clause for
 // an error message; empty if there is none.
@@ -81,17 +80,17 @@ class Network {
   using PeerDown = std::function<void(MemberId)>;
   // A handshake with a peer succeeded. `peer` is what it says about itself.
   using PeerMet = std::function<void(LocalIdentity peer)>;
-  // Finds out whether the member `from` itself sends the snapshot that arrives in its name, and not
-  // another process. The snapshot is refused otherwise.
+  // Asks member `from` to confirm that it is the sender of an incoming snapshot. The network
+  // refuses the snapshot unless `done` gets true.
   using VerifySnapshot = std::function<void(MemberId from, absl::AnyInvocable<void(bool) &&> done)>;
   // Returns the last index of this member's log, for handshakes.
   using LastIndex = std::function<Index()>;
-  // Returns the last committed index that a peer is known to have acknowledged. A peer is refused,
-  // and told why, if its log ends before that index or if a later start of it was seen: its disk
-  // has lost data.
+  // Returns the last committed index that a peer is known to have acknowledged. If the peer's log
+  // ends before that index, or its boot_epoch went backwards, its disk has lost data. The handshake
+  // then refuses the peer and tells it why.
   using AcknowledgedBy = std::function<Index(MemberId)>;
-  // This member's own disk has lost data. `evidence` says which member knows that, and how. The
-  // evidence counts only if this member has called that peer at the peer's own address.
+  // Called when a peer proves that this member's disk has lost data. `evidence` names the peer and
+  // the proof. Only a peer that this member has dialed at its configured address is believed.
   using FoundStale = std::function<void(std::string evidence)>;
   struct Handlers {
     // The loop to which `receive` posts. The network may read the members' connections there, which

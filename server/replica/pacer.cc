@@ -35,7 +35,7 @@ void Pacer::FlushEnds(absl::Duration now) {
 bool Pacer::Admits(uint64_t log_bytes, absl::Duration now) {
   if (!flushing_ || log_bytes >= log_bytes_max_) return true;
   const double whole = static_cast<double>(flush_bytes_) / flush_rate_;
-  // A flush may take longer than the last one. Then the rate falls, but not to zero.
+  // Estimate the flush's remaining seconds. The lower bound whole / 4 covers an overdue flush.
   const double left =
       std::max({whole - absl::ToDoubleSeconds(now - flush_began_), whole / 4, kLeastSeconds});
   const double rate = static_cast<double>(log_bytes_max_ - log_bytes) / left;

@@ -33,7 +33,7 @@ class Pacer {
 
   // Whether an entry may be appended now, to a log of this size.
   bool Admits(uint64_t log_bytes, absl::Duration now);
-  // An entry of this size was appended.
+  // Charges an appended entry of `bytes` against the rate limit.
   void Took(uint64_t bytes) { credit_ -= static_cast<double>(bytes); }
 
  private:

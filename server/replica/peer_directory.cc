@@ -16,7 +16,7 @@ namespace {
 namespace pb = kvd::internal;
 
 constexpr absl::Duration kVerifyTimeout = absl::Seconds(3);
-constexpr absl::Duration kVerifyPause = absl::Seconds(1);  // The pause after a false removal.
+constexpr absl::Duration kVerifyPause = absl::Seconds(1);  // After an unconfirmed raft::Removed.
 constexpr size_t kStrangersMax = 8;  // The limit for known peers outside of the configuration.
 
 }  // namespace
@@ -88,8 +88,8 @@ PeerAddress PeerDirectory::AddressOf(MemberId member) const {
   return peer == addresses_.end() ? PeerAddress() : peer->second;
 }
 
-// Also asks at the URLs of the handshake, because a member that was away may learn the new address
-// of the sender only from this snapshot.
+// Also tries the URLs from the sender's handshake. The local configuration may be outdated, and
+// only the snapshot may contain the sender's new address.
 void PeerDirectory::VerifySnapshot(MemberId member, Completion<bool> completion) {
   Verify(member, AddressOf(member).AllUrls(),
          [completion = std::move(completion)](const pb::VerifyResponse& response) mutable {
@@ -97,8 +97,8 @@ void PeerDirectory::VerifySnapshot(MemberId member, Completion<bool> completion)
          });
 }
 
-// A member that believes it was removed never starts again from its disk. So a sender that is in
-// the configuration must confirm at the URLs that the configuration has.
+// Asks the sender to confirm the removal, at its configured URLs if it has any. A forged message
+// would be fatal, because a removed member never starts from its disk again.
 void PeerDirectory::VerifyRemoval(raft::Envelope envelope) {
   if (MUTANT("replica.removal_not_verified")) return core_.Step(std::move(envelope));
   if (std::exchange(verifying_removal_, true)) return;

@@ -33,12 +33,12 @@ class PeerDirectory {
   const LocalIdentity* IdentityOf(MemberId member) const;
   const LocalIdentity& self() const { return self_; }
 
-  // Finds out whether `member` itself sends the snapshot that arrives in its name.
+  // Asks `member` whether it is sending a snapshot to this member. Yields false without an answer.
   void VerifySnapshot(MemberId member, Completion<bool> completion);
   // Passes the message raft::Removed to the core if its sender confirms it.
   void VerifyRemoval(raft::Envelope envelope);
 
-  // Calls the current leader. If a call does not reach it, the next call uses its next URL.
+  // Calls `method` on the leader. After UNAVAILABLE, the next call tries the leader's next URL.
   void CallLeader(const char* method, std::string request, absl::Duration timeout,
                   Network::CallDone done);
   // Implements Replica::AskLeader. A leader must be known.
@@ -65,8 +65,8 @@ class PeerDirectory {
   std::map<MemberId, LocalIdentity> met_;  // The identity in each peer's last handshake.
   // The URLs from AddAddress, until the configuration has them.
   std::map<MemberId, std::vector<std::string>> found_;
-  std::list<LeaderCall> leader_calls_;  // A call stays until the network has answered.
-  // Counts the calls that did not reach the leader. The network's threads increase it.
+  std::list<LeaderCall> leader_calls_;  // The AskLeader calls that are in flight.
+  // Counts failures to reach the leader, on network threads. CallLeader picks urls[count % size].
   const std::shared_ptr<std::atomic<size_t>> unreached_ = std::make_shared<std::atomic<size_t>>(0);
   bool verifying_removal_ = false;
 };

@@ -17,12 +17,12 @@ namespace pb = kvd::internal;
 
 constexpr size_t kProposalOverhead = 256;             // A proposal's memory besides its command.
 constexpr std::ptrdiff_t kForwardsMax = 4;            // The most unanswered batches to the leader.
-constexpr size_t kWritesInFlight = 2;                 // Proposals gather behind this many writes.
+constexpr size_t kWritesInFlight = 2;                 // Submit waits at this many log writes.
 constexpr size_t kForwardBytesMax = size_t{4} << 20;  // The size limit of one forwarded batch.
 
-// The replies to one batch must fit into one message between members, which has 64 MiB. Otherwise
-// all of its commands lose their replies. A batch has 16 384 commands at most, so small replies
-// take 8 MiB at most, and need not be counted.
+// All replies to a forwarded batch must fit into one 64 MiB peer message, or they are all lost.
+// Large replies get 52 MiB. Small replies are not counted, because they take at most 16384 commands
+// * 512 bytes = 8 MiB.
 constexpr size_t kForwardRepliesBytesMax = size_t{52} << 20;
 constexpr size_t kSmallReplyBytes = 512;
 
@@ -88,7 +88,7 @@ void Proposals::Add(Proposal proposal) {
 
 void Proposals::Serve(pb::ProposeRequest& request, PeerCompletion caller, Inflight& inflight) {
   if (request.proposals().empty()) return;
-  // Members never exceed kForwardBytesMax. Checking a larger batch would block this loop for long.
+  // Refuse a batch above kForwardBytesMax. No member sends one, and checking it would stall Raft.
   size_t total = 0;
   for (const pb::Proposal& forwarded : request.proposals()) total += forwarded.command().size();
   if (request.proposals_size() > 1 && total > kForwardBytesMax) return;
@@ -123,7 +123,7 @@ void Proposals::Submit() {
   if (gathered_.empty()) return;
   const raft::CoreStatus& status = core_.status();
   if (status.role != raft::Role::kLeader) {
-    // The member that forwarded a proposal looks for the new leader itself.
+    // Fail forwarded proposals with kNoLeader. Their sender retries them at the new leader.
     for (Proposal& proposal : gathered_) {
       if (!proposal.forwarded) continue;
       MARK("replica.refuse_forwarded");
@@ -222,7 +222,7 @@ void Proposals::ForwardGathered(MemberId leader) {
       const absl::Duration left = loop_.TimeLeft(next->deadline);
       longest = std::max(longest, left);
       bytes += next->command.size() + kProposalOverhead;
-      // The command stays here too, to send it again if it certainly did not arrive.
+      // Copy the command instead of moving it, because a retry may need it.
       pb::Proposal* copy = request.add_proposals();
       copy->set_command(next->command);
       copy->set_deadline_ms(EncodeTimeout(left));
@@ -268,7 +268,7 @@ void Proposals::OnForwardAnswered(Forward& forward,
     }
   }
   if (again.empty()) return;
-  // A new leader gets the proposals at once. The same leader gets them after a tick.
+  // If the leader that refused is still the leader, wait for a tick before the retry.
   if (core_.status().leader == forward.to) pause_ = Pause::kRefused;
   std::ranges::move(gathered_, std::back_inserter(again));
   gathered_ = std::move(again);
@@ -309,7 +309,7 @@ std::vector<Applier::Work> Proposals::OnCommitted(std::vector<EntryPtr> entries)
   return work;
 }
 
-// The snapshot may contain the entries of these proposals, but their results are lost.
+// The outcome is unknown: the snapshot may contain these entries, but it has no replies.
 void Proposals::OnSnapshot(Index through) {
   while (!appended_.empty() && appended_.begin()->first <= through) {
     MARK("replica.snapshot_passes_waiter");

@@ -49,10 +49,10 @@ class Proposals {
   void Serve(kvd::internal::ProposeRequest& request, PeerCompletion caller, Inflight& inflight);
   // Appends or forwards the proposals that have gathered, unless they must wait.
   void Submit();
-  void OnSynced(Index after);  // Notes the sync time of the stable entries after `after`.
+  void OnSynced(Index after);  // Sets synced_at for the proposals in (after, stable index].
   // Pairs each entry with the completion that waits for its reply, if there is one.
   std::vector<Applier::Work> OnCommitted(std::vector<EntryPtr> entries);
-  void OnSnapshot(Index through);  // A snapshot replaces the entries up to this index.
+  void OnSnapshot(Index through);  // Fails the proposals at indexes <= `through` with kUnknown.
   void OnStatusChange();
   void OnTick();  // Fails the proposals whose deadline has passed.
   void Resume() { pause_ = Pause::kNone; }
@@ -64,7 +64,7 @@ class Proposals {
   bool drained() const { return appended_.empty() && forwards_.empty(); }
 
  private:
-  // Why Submit does nothing. A tick, a change of the core's status and a shorter log end any pause.
+  // Why Submit is paused. Any pause ends at a tick, a change of CoreStatus, or a log compaction.
   enum class Pause : uint8_t {
     kNone,
     kLogFull,  // The leader waits until the machine is flushed.
@@ -80,7 +80,7 @@ class Proposals {
 
     Phases PhasesUntil(absl::Duration now) const;
   };
-  struct Forward {  // One call to the leader `to`. It stays until the network has answered.
+  struct Forward {  // A batch that was sent to the leader `to` and is not answered yet.
     MemberId to = 0;
     absl::Duration sent_at;
     std::vector<Proposal> proposals{};

@@ -7,10 +7,10 @@
 namespace kv {
 namespace {
 
-// The limits for one portion of answers, which delays heartbeats and votes.
+// The limits for one RunSomeAnswers call. They are small, because heartbeats and votes wait for it.
 constexpr absl::Duration kAnswerTimeMax = absl::Milliseconds(2);
 constexpr int kAnswersMax = 1024;
-// Keeps a timer that fires early from being set again at once.
+// The shortest delay of WakeUpAt. It prevents a busy loop if a timer fires early.
 constexpr absl::Duration kWakeUpDelayMin = absl::Milliseconds(1);
 
 }  // namespace
@@ -35,7 +35,7 @@ void RaftLoop::WakeUp() {
   loop_->Post([] {});
 }
 
-// The timer is never cancelled. So a stream of requests costs one timer per delay, not per request.
+// Sets a timer only if none fires by `due`, so many requests share one. Timers are never cancelled.
 void RaftLoop::WakeUpAt(absl::Duration due) {
   if (wake_up_at_ <= due) return;
   wake_up_at_ = due;

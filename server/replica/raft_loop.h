@@ -1,6 +1,6 @@
-// The raft loop: the event loop on which the Raft core and the parts of a Replica run.
+// The raft loop: the event loop on which the Raft core and the components of a Replica run.
 //
-// No task runs after Close, so a task may use a part that is destroyed at that moment. One event
+// No task runs after Close, so a task may use components that are destroyed after Close. One event
 // can end any number of requests, so the loop queues their answers and runs the callbacks in short
 // portions. Heartbeats and votes go out between the portions.
 #pragma once
@@ -29,7 +29,7 @@ class ABSL_LOCKABLE RaftLoop {
   // Waits for the running task, and drops all other tasks and answers. Call it before destruction.
   void Stop();
 
-  // Any thread may call the functions of this group.
+  // Any thread may call the functions from here through AssertCurrent.
   absl::Duration Now() const { return runtime_.Uptime(); }  // Deadlines are values of this clock.
   absl::Duration TimeLeft(absl::Duration deadline) const {
     return std::max(deadline - Now(), absl::ZeroDuration());
@@ -46,14 +46,14 @@ class ABSL_LOCKABLE RaftLoop {
   void PostAfter(absl::Duration delay, auto task) {
     loop_->PostAfter(delay, UnlessClosed(std::move(task)));
   }
-  // Wakes the loop at `due` or earlier. After an earlier wake-up, ask again.
+  // Wakes the loop at `due` or earlier. After an earlier wake-up, call WakeUpAt again.
   void WakeUpAt(absl::Duration due);
 
   template <typename Result>
   void Answer(Completion<Result>& completion, Result result) {
     if (completion) answers_.push_back(AnswerTask(completion, std::move(result)));
   }
-  // Parks a leader's answer until this member has applied `index` too, or until the deadline.
+  // Answers with the leader's `result` once this member has applied `index`, or at `deadline`.
   template <typename Result>
   void AnswerWhenApplied(Index index, absl::Duration deadline, Completion<Result>& completion,
                          Result result) {
@@ -71,7 +71,7 @@ class ABSL_LOCKABLE RaftLoop {
   void OnApplied();
   void OnTick();
   void RunSomeAnswers();
-  void Close();  // Runs all answers, also the parked ones.
+  void Close();  // Runs all queued and parked answers. No task runs afterwards.
 
  private:
   struct Parked {

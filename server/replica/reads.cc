@@ -45,8 +45,8 @@ void Reads::OnGranted(const raft::ReadGrant& grant) {
   granted_.emplace(grant.index, std::move(round.mapped()));
 }
 
-// The reads get a new round with a new id, so that a late reply to the old one confirms nothing.
-// They wait for a tick or a new leader, because without a leader the core would drop them at once.
+// Requeues the reads. They get a new id, so that a late reply to the old one confirms nothing. They
+// wait for a tick or a new leader, because without a leader the core would drop them at once.
 void Reads::OnDropped(raft::ReadId id) {
   auto round = confirming_.extract(id);
   if (!round) return;
@@ -86,8 +86,8 @@ void Reads::OnTick() {
   Resume();
 }
 
-// The lease must end before any voter, old or new, may elect another leader. It lasts only half of
-// the shortest silence, because the clocks of the members may run at different rates.
+// Returns min(kLeaderLeaseMax, SilenceOf(voter) / 2) over all old and new voters. The lease must
+// end before any of them may vote again. The factor 2 allows for clock drift.
 absl::Duration LeaderLease::LengthFor(const raft::Members& members, const PeerDirectory& peers) {
   absl::Duration length = kLeaderLeaseMax;
   for (MemberId voter : members.voters) length = std::min(length, SilenceOf(voter, peers) / 2);

@@ -12,9 +12,9 @@
 
 namespace kv {
 
-// The reads that wait. A read succeeds when the leader has confirmed its commit index in a round
-// that began after the read, and this member has applied that index. Runs on the raft loop. The
-// destructor answers all reads with kStopped.
+// Pending ReadIndex reads. A read succeeds when the leader has confirmed its commit index in a
+// round that began after the read, and this member has applied that index. Runs on the raft loop.
+// The destructor answers all reads with kStopped.
 class Reads {
  public:
   struct Read {
@@ -60,15 +60,15 @@ class LeaderLease {
   // The longest lease that is safe with these voters (raft::Core::SetLeaderLease).
   static absl::Duration LengthFor(const raft::Members& members, const PeerDirectory& peers);
 
-  // The raft loop must call this before it sends the messages of an output. They may help another
-  // member to become leader, or tell a follower of a commit, whose client then reads here.
+  // Copies the core's lease and commit index. Call it before sending Output::messages. They may
+  // start an election or announce a commit, and the old values would then allow a stale read.
   void Publish(const raft::Core& core);
   // Whether a read of the state at index `applied` is linearizable now. Thread-safe.
   bool AllowsRead(Index applied, Runtime& clock) const;
 
  private:
   std::atomic<raft::Time> end_ = 0;  // The end of the lease, or 0 if there is none.
-  std::atomic<Index> commit_ = 0;    // Nobody was told of a higher commit index.
+  std::atomic<Index> commit_ = 0;    // At least the highest commit index that was sent to anyone.
 };
 
 }  // namespace kv

@@ -25,8 +25,8 @@ absl::StatusOr<raft::StoredState> Recover(LogStore::Contents contents, LogStore&
   }
   if (held) {
     if (applied.index < contents.last().index) MARK("replica.replay_after_start");
-    // The machine's configuration may replace that of the base, because configurations up to
-    // `applied` are committed and never rolled back.
+    // Use the configuration at `applied` as base_members. That is safe, because configurations
+    // through `applied` are committed and never rolled back.
     return raft::StoredState{.hard_state = contents.hard_state,
                              .base = contents.base,
                              .base_members = machine.members(),

@@ -13,11 +13,11 @@
 
 namespace kv {
 
-// Compares the machine's applied position (index and term) with the log. If the log contains it,
-// the later entries are replayed, without a leader up to the floor's commit index. If a crash
-// interrupted the adoption of a snapshot at that position, the log is reset to it, durably.
-// Otherwise returns an error with both positions. Call it before the loops start. `contents` comes
-// from `store` and has passed Floor::Open.
+// Returns the state with which the Raft core starts. If the log contains the state machine's
+// applied position, later entries will be replayed; up to the Floor's commit index that needs no
+// leader. If a crash interrupted a snapshot install at that position, durably resets the log to it.
+// Otherwise returns DataLoss. Call it before the loops start. `contents` comes from `store` and has
+// passed Floor::Open.
 absl::StatusOr<raft::StoredState> Recover(LogStore::Contents contents, LogStore& store,
                                           Floor& floor, const StateMachine& machine);
 

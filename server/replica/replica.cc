@@ -21,12 +21,12 @@ namespace pb = kvd::internal;
 
 constexpr size_t kReadsMax = 100'000;  // The most reads that may wait at the same time.
 constexpr absl::Duration kRaiseTimeout = absl::Seconds(10);
-// The time for raft::Options::silent_ticks. It is twice the longest leader lease of any build.
+// How long a member withholds its vote (silent_ticks): twice the longest lease of any release.
 constexpr absl::Duration kSilence = absl::Milliseconds(600);
-// A client that waits for each response sends its next command within this delay. That append tells
-// followers of the commit, so they wake up once for each command, not twice.
+// How long the leader waits to piggyback a new commit index on the next append. A sequential client
+// sends its next command within 1 ms, so followers wake once per command, not twice.
 constexpr absl::Duration kCommitNotice = absl::Milliseconds(1);
-// A stalled voter delays one round of reads by this time. A shorter time costs more wake-ups.
+// How long a read waits for the fastest voters before it asks all. Less would cost more wake-ups.
 constexpr absl::Duration kRoundDelay = absl::Milliseconds(5);
 // An idle leader sends a heartbeat only every second tick, because heartbeats take most of the
 // processor time of an idle cluster. With the default tick, the leader lease outlasts the gap.
@@ -43,7 +43,7 @@ LocalIdentity WithSilence(LocalIdentity self, const ReplicaOptions& options) {
 ReplicaOptions WithTimes(ReplicaOptions options) {
   options.raft.commit_notice_delay = absl::ToInt64Nanoseconds(kCommitNotice);
   options.raft.round_delay = absl::ToInt64Nanoseconds(kRoundDelay);
-  // Five heartbeats must still fit into an election timeout.
+  // Slow down idle heartbeats only if five of them still fit into an election timeout.
   if (options.raft.election_ticks >= 5 * kIdleTicks) options.raft.idle_heartbeat_ticks = kIdleTicks;
   options.raft.silent_ticks = SilentTicks(options.tick);
   return options;
@@ -86,7 +86,7 @@ Replica::Replica(LocalIdentity self, ReplicaOptions options, Parts parts, raft::
         AfterBatch();
       })) {
   if (!parts_.fatal) parts_.fatal = EndProcess;
-  // The log loop sends these messages itself, which saves a hop through the raft loop.
+  // The log loop sends Write::after_sync itself, which saves a hop through the raft loop.
   log_ = std::make_unique<LogWriter>(parts_, [this](std::vector<raft::Write> writes) {
     for (raft::Write& write : writes) Send(std::move(write.after_sync));
     if (log_progress_.Advance(writes.back().id)) loop_->WakeUp();
@@ -102,8 +102,8 @@ Replica::Replica(LocalIdentity self, ReplicaOptions options, Parts parts, raft::
   changes_ = std::make_unique<MembershipChanges>(*parts_.machine, *loop_, core_, *peers_);
 }
 
-// The raft loop posts to all other loops, and the log loop posts to the apply loop. So these two
-// stop before any part is destroyed. The destroyed completions answer all open requests.
+// Stops the raft loop and the log loop before any field is destroyed, because they post to the
+// other loops. The destructors of the Completions then answer all open requests.
 Replica::~Replica() {
   stopping_.store(true);
   loop_->Stop();
@@ -139,14 +139,14 @@ void Replica::Start() {
   });
   handlers.peer_met = loop_->Bind([this](LocalIdentity peer) {
     loop_->AssertCurrent();
-    // A leader may restart so quickly that no connection to it is refused.
+    // Report a restarted peer as down. After a quick restart, `peer_down` may never be called.
     const LocalIdentity* before = peers_->IdentityOf(peer.member_id);
     const bool restarted = before != nullptr && before->boot_epoch < peer.boot_epoch;
     if (restarted && !MUTANT("replica.restart_unnoticed")) core_.PeerDown(peer.member_id);
     peers_->OnHandshake(std::move(peer));
     SetMembers(core_.members());
   });
-  // Every member knows the index recorded in the log. Only the leader knows later progress.
+  // Combine the index in the replicated log with the match index, which only the leader has.
   handlers.acknowledged_by = [this, handle = loop_->handle()](MemberId peer) -> Index {
     if (MUTANT("acknowledged.unheeded")) return 0;
     const auto acknowledged = [this, peer] {
@@ -218,7 +218,8 @@ void Replica::Propose(std::string command, absl::Duration timeout, ProposalDone 
     });
   };
   if (parts_.machine->health() == raft::Health::kSound) return add(proposal);
-  // Try the command first. With no sound member, a command that hits damage stalls all later ones.
+  // This member is damaged, so dry-run the command and refuse it if it reads damaged data. Once
+  // committed, it would stall all later commands if no member is healthy.
   std::string tried = proposal.command;
   applier_->DryRun(std::move(tried), [add, waiting = std::move(proposal), applies = CheckApplies()](
                                          const absl::Status& result) mutable {
@@ -357,7 +358,7 @@ void Replica::AfterBatch() {
   }
   if (const raft::Time due = core_.next_due(); due > 0) loop_->WakeUpAt(absl::Nanoseconds(due));
   board_->PublishLog(core_);
-  // Beyond the stable index, the disk may still have entries that a write is about to replace.
+  // Cap at the stable index: later entries on disk may be stale ones, about to be overwritten.
   log_->SetCommit(std::min(core_.commit(), core_.log().stable()));
   loop_->RunSomeAnswers();
   if (!CloseIfDrained()) RequestWakeUp();
@@ -383,7 +384,7 @@ void Replica::RequestWakeUp() {
 }
 
 void Replica::HandleOutput(raft::Output&& output) {
-  // Handshakes usually detect lost entries first, but their information may be one tick old.
+  // Exit if this disk has lost entries. The handshake can miss that: its data is up to a tick old.
   if (output.lost) {
     const PeerKnowledge known{.by = output.lost->leader, .acknowledged = output.lost->acknowledged};
     parts_.fatal(fmt::format(
@@ -392,7 +393,7 @@ void Replica::HandleOutput(raft::Output&& output) {
         StaleEvidence(known, core_.log().last_index(), self_.boot_epoch)));
   }
   leader_lease_->Publish(core_);
-  // The write and the committed entries come first, so that their loops work during the rest.
+  // Hand off the write and the committed entries first, so the log and apply loops run in parallel.
   if (output.write) Write(*std::move(output.write));
   if (!output.committed.empty()) {
     changes_->OnCommitted(output.committed);
@@ -400,7 +401,7 @@ void Replica::HandleOutput(raft::Output&& output) {
   }
   for (const raft::ReadGrant& grant : output.reads) reads_->OnGranted(grant);
   Send(std::move(output.messages));
-  // This comes before OnStatusChange, which retries the dropped reads if the leader changed.
+  // Requeue dropped reads before OnStatusChange, which retries them if the leader has changed.
   for (raft::ReadId dropped : output.dropped_reads) reads_->OnDropped(dropped);
   if (output.status) OnStatusChange(*output.status);
   snapshots_->UpdateBacklog(output);
@@ -426,7 +427,7 @@ void Replica::HandleOutput(raft::Output&& output) {
 }
 
 void Replica::Write(raft::Write&& write) {
-  // A leader's pacer has counted the entries as proposals.
+  // Charge a follower's entries to the Pacer. On the leader, Proposals has already done so.
   if (core_.status().role != raft::Role::kLeader) {
     for (const EntryPtr& entry : write.update.entries) {
       flusher_->pacer().Took(raft::EntryBytes(*entry));
@@ -483,7 +484,7 @@ void Replica::RaiseClusterVersion() {
   if (loop_->Now() < raise_deadline_) return;
   uint32_t least = self_.machine_version;
   for (const raft::FollowerStatus& follower : core_.Followers()) {
-    // A disconnected member may return with the old release, whatever its last handshake said.
+    // Wait until all members are connected. A disconnected one may return with an older release.
     const bool connected = follower.active && follower.state == raft::Progress::State::kReplicate;
     const LocalIdentity* identity = peers_->IdentityOf(follower.id);
     if (!connected || identity == nullptr) return;
@@ -513,7 +514,7 @@ void Replica::NotifyWhenActive(std::function<void()> notify) {
 }
 
 void Replica::NotifyIfActive() {
-  // apply_progress_ counts applied entries only. After a snapshot, the core is ahead of it.
+  // Take the maximum, because an installed snapshot advances only core_.applied().
   const Index applied = std::max(core_.applied(), apply_progress_.Get());
   const bool idle = applied == listener_.applied && leader() == listener_.leader && leader() != 0;
   if (idle || !listener_.notify) return;
@@ -558,7 +559,7 @@ bool Replica::CloseIfDrained() {
   reads_.reset();
   changes_.reset();
   peers_.reset();
-  // Apply and sync everything that was submitted before the floor is written.
+  // Finish applying first. Then the log writer syncs its queue and records `commit` in the Floor.
   applier_->Close(
       [this, commit = core_.commit(), stopped = std::move(shutdown_->stopped)]() mutable {
         log_->Close(commit, std::move(stopped));

@@ -2,11 +2,12 @@
 // messages, applies committed entries to the StateMachine, and answers requests.
 //
 // Thread-safe; no public function blocks. Each `done` is called exactly once: with the result, with
-// an error that is certain, or with kUnknown when its timeout has expired (checked once per tick).
-// A proposal that is committed on this member is answered after the machine has applied it, even if
-// that is after the timeout. Callbacks run on the replica's loops and on threads of the network, so
-// they must not block. The raft loop runs callbacks for a few milliseconds at a time, however many
-// requests end together. Destroying a Replica without Stop answers all requests but syncs nothing.
+// an error that means "no effect", or with kUnknown when its timeout has expired (checked once per
+// tick). A proposal that is committed on this member is answered after the machine has applied it,
+// even if that is after the timeout. Callbacks run on the replica's loops and on threads of the
+// network, so they must not block. The raft loop runs callbacks for a few milliseconds at a time,
+// however many requests end together. Destroying a Replica without Stop answers all requests but
+// syncs nothing.
 #pragma once
 
 #include <atomic>
@@ -53,7 +54,7 @@ class Replica {
   Replica(const Replica&) = delete;
   Replica& operator=(const Replica&) = delete;
 
-  // Connects to the other members and starts the clock. Call it once.
+  // Connects to the other members and starts the Raft ticks. Call it once.
   void Start();
 
   // Refuses new requests, transfers the leadership, waits at most `drain` for requests in progress,
@@ -69,11 +70,12 @@ class Replica {
   // before the second was proposed.
   void Propose(std::string command, absl::Duration timeout, ProposalDone done);
 
-  // Completes when this member has applied everything that any member acknowledged before the call.
+  // A linearizable read barrier: calls `done` when this member has applied every write that any
+  // member acknowledged before Read was called.
   void Read(absl::Duration timeout, ReadDone done);
 
-  // Completes when the change is complete and the leader has applied it: no joint configuration is
-  // left. A change waits for an earlier one to finish.
+  // Calls `done` when the leader has applied the change and has left any joint configuration. A
+  // change waits for an earlier one to finish.
   void ChangeMembers(raft::MemberChange change, absl::Duration timeout, MembersDone done);
 
   // If `to` is 0, the leader selects the successor. The result is kNone after a transfer,
@@ -102,7 +104,7 @@ class Replica {
   void AllowRepair(bool allowed) { repair_allowed_ = allowed; }
   // While the files of the log are damaged, the member avoids the leadership.
   void SetLogDamaged(bool damaged) { log_damaged_ = damaged; }
-  // Fails if damage has stalled this member, or if a sound leader may pause it for a repair.
+  // Fails if this member may not apply entries: damage has stalled it, or a repair may pause it.
   absl::Status CheckApplies() const;
 
   MemberId id() const { return self_.member_id; }
@@ -141,7 +143,7 @@ class Replica {
   void OnEnvelope(raft::Envelope envelope) KV_RAFT_LOOP;
   void TickLater() KV_RAFT_LOOP;
   // Runs after each batch of tasks on the raft loop. The tasks pass inputs to the core and to the
-  // parts; this function handles the core's output for all of them together.
+  // components; this function handles the core's output for all of them together.
   void AfterBatch() KV_RAFT_LOOP;
   void HandleOutput(raft::Output&& output) KV_RAFT_LOOP;
   void Write(raft::Write&& write) KV_RAFT_LOOP;
@@ -190,7 +192,7 @@ class Replica {
   std::unique_ptr<LogWriter> log_;
   std::unique_ptr<Applier> applier_;
 
-  // The parts on the raft loop. Stop destroys the last four, which answers their open requests.
+  // Components on the raft loop. Stop destroys peers_ through changes_, which fails their requests.
   std::unique_ptr<Flusher> flusher_ ABSL_PT_GUARDED_BY(*loop_);
   std::unique_ptr<Snapshots> snapshots_ ABSL_PT_GUARDED_BY(*loop_);
   std::unique_ptr<PeerDirectory> peers_ ABSL_PT_GUARDED_BY(*loop_);

@@ -1,4 +1,4 @@
-// The settings of a Replica, and the things outside of it that it uses.
+// The settings and the dependencies of a Replica.
 #pragma once
 
 #include <cstdint>
@@ -22,7 +22,7 @@ struct ReplicaOptions {
   absl::Duration tick = absl::Milliseconds(100);  // The value of --heartbeat-interval.
   raft::Options raft;
   size_t inflight_bytes_max = size_t{64} << 20;  // The size limit for all unanswered proposals.
-  // The machine is flushed at the latest when this many applied bytes are not in its files.
+  // The state machine is flushed at the latest after this many bytes of applied log entries.
   size_t flush_log_bytes = size_t{16} << 20;
   std::string data_dir;  // Contains outgoing/ and incoming/, the directories for snapshots.
   // Returns the command that raises the cluster's machine version to `version`, or nothing if the
@@ -45,7 +45,7 @@ struct ReplicaMetrics {
   std::function<void(absl::Duration took, uint64_t bytes)> snapshot_adopted;
 };
 
-// The pointers must stay valid until the replica is destroyed.
+// The dependencies of a Replica. The raw pointers must stay valid until it is destroyed.
 struct ReplicaParts {
   Runtime* runtime = nullptr;
   Network* network = nullptr;
@@ -57,7 +57,7 @@ struct ReplicaParts {
   // nothing more. By default it logs the message and aborts.
   std::function<void(std::string_view message)> fatal;
   // Returns the last index that a member is known to have acknowledged, as recorded in the
-  // replicated log. The replica adds what it knows itself. Runs on any thread. May be empty.
+  // replicated log. A leader also uses its match index. Runs on any thread. May be empty.
   std::function<Index(MemberId)> acknowledged_in_log;
   // Called on any thread when a peer proves that this disk has lost acknowledged data, for example
   // because an old copy was restored. The member must stop (Network::FoundStale). May be empty.

@@ -12,9 +12,8 @@
 
 namespace kv {
 
-// Why a proposal, a read or a change failed. After every error but kUnknown it certainly had no
-// effect. The API maps these to etcd's errors. Members send each other the numbers
-// (ProposalAnswer).
+// Why a request failed. After any error but kUnknown, the request had no effect. The API maps the
+// values to etcd's errors. Do not renumber them: members exchange them in ProposalAnswer.
 enum class ReplicaError : uint8_t {
   kNone = 0,
   kNoLeader = 1,     // No leader was found before the timeout.

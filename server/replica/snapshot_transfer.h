@@ -19,7 +19,7 @@ namespace kv {
 
 class SnapshotReceiver {
  public:
-  // Begin refuses a snapshot that would leave less free space for the member's other writes.
+  // Begin refuses a snapshot unless this much disk space stays free for the member's other writes.
   static constexpr uint64_t kReservedBytes = uint64_t{64} << 20;
 
   // Creates the directory `path` in Begin. The destructor deletes it unless Finish succeeded.

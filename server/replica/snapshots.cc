@@ -12,7 +12,7 @@
 namespace kv {
 namespace {
 
-constexpr int kFailuresCounted = 9;  // The longest pause is 2^9 ticks.
+constexpr int kFailuresCounted = 9;  // Caps the backoff after failed transfers at 2^9 ticks.
 
 }  // namespace
 
@@ -79,7 +79,7 @@ void Snapshots::OnSent(MemberId to, Position at, const std::string& path, bool d
     return end();
   }
   core_.SnapshotFailed(to);
-  // A snapshot reads the whole state, so the pause before the next one doubles after each failure.
+  // Back off exponentially before the core may retry, because a snapshot reads the whole state.
   failures_[to] = std::min(failures_[to] + 1, kFailuresCounted);
   loop_.PostAfter(options_.tick * (1 << failures_[to]), end);
 }
@@ -123,8 +123,8 @@ void Snapshots::OnReceived(raft::Envelope envelope, Snapshot snapshot) {
   core_.Step(std::move(envelope));
 }
 
-// The order makes recovery possible after a crash at any point: the log store records the adoption,
-// the machine switches to the new state, the log is reset (by the core's next write).
+// Installs a snapshot in three steps, so that a crash at any point is recoverable: record the
+// intent in the log store, replace the state, reset the log (in the core's next write).
 void Snapshots::Adopt(const raft::SnapshotOffer& offer, LogWriter& log, Applier& applier,
                       Loop::Task adopted) {
   auto received = received_.extract(offer.at);
@@ -142,7 +142,7 @@ void Snapshots::Adopt(const raft::SnapshotOffer& offer, LogWriter& log, Applier&
     core_.SnapshotAdopted(offer.at, *std::move(members));
     std::move(then)();
   });
-  // A repair keeps the log, so it records no adoption. A record could hide lost log entries.
+  // A repair keeps the log, so skip BeginAdopting. Its record could hide lost entries from Recover.
   if (core_.log().Holds(offer.at)) return applier.Adopt(std::move(snapshot), std::move(done));
   log.BeginAdopting(offer.at,
                     [&applier, files = std::move(snapshot), done = std::move(done)]() mutable {

@@ -62,7 +62,7 @@ class StateMachine {
 
   // Returns how damaged the machine is. Adopt makes it sound again. Thread-safe.
   virtual raft::Health health() const = 0;
-  // Returns the error for the client if the command would stall this machine now. Changes nothing.
+  // Returns an error if applying `command` now would hit damaged data. Changes nothing.
   virtual absl::Status DryRun(std::string_view command) = 0;
 
   // Returns an error if no member should append this command. The leader asks before it appends a

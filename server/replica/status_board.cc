@@ -45,7 +45,7 @@ ReplicaStatus StatusBoard::Get() const {
 
 Index StatusBoard::AcknowledgedBy(MemberId member) const {
   MutexLock lock(mutex_);
-  // The current commit index may be from a newer leader, which has committed other entries.
+  // Use the commit index saved with `followers`. A newer one may cover another leader's entries.
   const Index commit =
       MUTANT("acknowledged.by_two_leaders") ? status_.commit : status_.followers_commit;
   const auto follower = std::ranges::find(status_.followers, member, &raft::FollowerStatus::id);

@@ -16,7 +16,7 @@ struct ReplicaStatus {
   raft::CoreStatus core;
   Index commit = 0;
   Position applied;
-  Position last;           // The last entry of the log.
+  Position last;
   Index stable_index = 0;  // The log is durable through this index.
   uint64_t log_entries = 0;
   uint64_t log_bytes = 0;                            // The size of the log in memory.
@@ -46,7 +46,7 @@ class StatusBoard {
  private:
   std::atomic<Term> term_ = 0;
   std::atomic<MemberId> leader_ = 0;
-  std::atomic<int64_t> leaderless_since_;  // The uptime in nanoseconds, or -1 with a leader.
+  std::atomic<int64_t> leaderless_since_;  // Uptime (ns) when the leader was lost, or else -1.
   mutable Mutex mutex_;
   ReplicaStatus status_ ABSL_GUARDED_BY(mutex_);
 };

@@ -21,7 +21,7 @@
 
 namespace kv::api {
 
-// `function` is called as function(const Call&, Request, Done<Response>).
+// Adapts a unary method: function(const Call&, Request, Done<Response>).
 template <typename Request, typename Response, typename Function>
 RpcMethod Unary(Runtime* runtime, RpcMetrics* metrics, Function function,
                 BeginTrace<Request> begin_trace = nullptr) {
@@ -68,7 +68,7 @@ class MessageStream final : public Reader<Request>, public Writer<Response> {
   void SetTrace(std::unique_ptr<CallTrace> trace) { trace_ = std::move(trace); }
 
   void Read(absl::AnyInvocable<void(std::optional<Request>) &&> next) override {
-    // Captures the call and not `this`, which Finish may delete before the message arrives.
+    // Capture `call_` and not `this`, which Finish may delete before the message arrives.
     call_->Read([metrics = metrics_, call = call_,
                  next = std::move(next)](std::optional<std::string> bytes) mutable {
       if (!bytes) return std::move(next)(std::nullopt);
@@ -106,7 +106,7 @@ class MessageStream final : public Reader<Request>, public Writer<Response> {
   std::unique_ptr<CallTrace> trace_;  // May be null.
 };
 
-// `function` is called as function(const Call&, Request, Writer<Response>*).
+// Adapts a server-streaming method: function(const Call&, Request, Writer<Response>*).
 template <typename Request, typename Response, typename Function>
 RpcMethod ServerStream(Runtime* runtime, RpcMetrics* metrics, Function function,
                        BeginTrace<Request> begin_trace = nullptr) {
@@ -124,7 +124,7 @@ RpcMethod ServerStream(Runtime* runtime, RpcMetrics* metrics, Function function,
   return {.takes_stream = false, .start = std::move(start)};
 }
 
-// `function` is called as function(const Call&, Reader<Request>*, Writer<Response>*).
+// Adapts a bidirectional stream: function(const Call&, Reader<Request>*, Writer<Response>*).
 template <typename Request, typename Response, typename Function>
 RpcMethod BidiStream(Runtime* runtime, RpcMetrics* metrics, Function function) {
   auto start = [runtime, metrics, function](const std::shared_ptr<RpcCall>& call,

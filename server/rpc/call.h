@@ -19,7 +19,7 @@
 
 namespace kv::api {
 
-// A request and its encoded bytes. A write puts these bytes into the log unchanged.
+// A parsed request with its encoded bytes, which a write proposes to the Raft log unchanged.
 template <typename Message>
 struct Received {
   Message message;

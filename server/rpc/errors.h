@@ -7,14 +7,14 @@
 
 namespace kv::api {
 
-// The client's error for a failed request to the replica. Only after kUnknown may a write have
-// happened; no client retries a write automatically on that text.
+// Converts a ReplicaError to etcd's error. Only after kUnknown may a write have happened, so it
+// becomes etcd's timeout error, on which no client retries a write automatically.
 absl::Status ToStatus(ReplicaError error);
 
 // The error for a request whose client has disconnected, has canceled it, or has timed out.
 absl::Status CanceledError();
-// The client's error for a failed read. CANCELLED becomes "too many requests", because a client
-// that still waits has lost its read to the reads of other connections.
+// Converts the error of a read for the client. CANCELLED becomes "too many requests": if the client
+// still waits, the server has cancelled its read to make room for other connections.
 absl::Status OfRead(absl::Status status);
 
 }  // namespace kv::api

@@ -29,7 +29,7 @@ constexpr size_t kSmallJsonBytes = 4 << 10;
 constexpr size_t kMediumJsonBytes = 256 << 10;
 // The memory of a conversion, as a multiple of its input: parsed message, copies and result.
 constexpr size_t kConversionFactor = 6;
-// An element costs far more time and memory than its text, and is parsed before authentication.
+// The limit on fields and list elements. Parsing them is costly, and precedes authentication.
 constexpr ptrdiff_t kJsonElementsMax = 50'000;
 
 std::unique_ptr<pb::Message> NewMessage(const pb::Descriptor* type) {
@@ -37,7 +37,7 @@ std::unique_ptr<pb::Message> NewMessage(const pb::Descriptor* type) {
       pb::MessageFactory::generated_factory()->GetPrototype(type)->New());
 }
 
-// Takes only a field name from protobuf's error, because the rest may quote a password.
+// Builds the parse error. It copies only the field name from `error`, which may quote a password.
 absl::Status InvalidJson(const pb::Descriptor& type, std::string_view error) {
   const size_t end = error.find(": invalid value ");
   const std::string_view field = error.substr(0, end);
@@ -56,7 +56,7 @@ absl::Status InvalidJson(const pb::Descriptor& type, std::string_view error) {
 
 Converted RequestFromJson(const pb::MethodDescriptor& method, std::string json) {
   if (!json.starts_with('{')) return InvalidJson(*method.input_type(), "");
-  // Keys and values are base64, which has none of these characters.
+  // Estimate the number of elements from the punctuation. Keys and values (base64) contain none.
   const auto begins_element = [](char c) { return c == ',' || c == '{' || c == '['; };
   if (std::ranges::count_if(json, begins_element) > kJsonElementsMax) {
     return MakeStatus(absl::StatusCode::kInvalidArgument,
@@ -71,7 +71,7 @@ Converted RequestFromJson(const pb::MethodDescriptor& method, std::string json) 
   return message->SerializeAsString();
 }
 
-// Parses the bytes first, because services build responses from parts that the parser must merge.
+// Parses `bytes` before printing, because services concatenate encoded fragments that need merging.
 Converted ResponseToJson(const pb::MethodDescriptor& method, std::string bytes) {
   const auto message = NewMessage(method.output_type());
   pb::util::JsonPrintOptions options;
@@ -84,11 +84,11 @@ Converted ResponseToJson(const pb::MethodDescriptor& method, std::string bytes) 
         "the request was executed, but its response cannot be converted to JSON");
   }
   if (method.server_streaming()) json.insert(0, R"({"result":)").append("}\n");
-  json.shrink_to_fit();  // The budget counts the size, not the capacity.
+  json.shrink_to_fit();  // MemoryBudget counts the size, not the capacity.
   return json;
 }
 
-// Only these writes can have a large response.
+// Whether the method modifies keys. No other write can have a large response.
 bool WritesKeys(const pb::MethodDescriptor& method) {
   return method.name() == "Put" || method.name() == "DeleteRange" || method.name() == "Txn";
 }
@@ -98,8 +98,8 @@ bool WritesKeys(const pb::MethodDescriptor& method) {
 // A thread pool behind a FairQueue, so that a client with many tasks does not delay others.
 class JsonGateway::FairPool {
  public:
-  // From time to time, the pool looks for waiting tasks whose client is gone. It checks at most
-  // `checks_max` of them for each task that it runs. That only pays if the messages are large.
+  // The pool scans its queue for tasks whose client is gone, to free their memory early.
+  // `checks_max` is the amortized number of tasks scanned per task run; 0 disables the scan.
   FairPool(Runtime* runtime, std::string_view name, int threads, size_t checks_max)
       : checks_max_(checks_max), threads_(runtime->NewWorkQueue(name, threads)) {}
 
@@ -121,7 +121,7 @@ class JsonGateway::FairPool {
     for (Waiting& next : TakeNext()) std::move(next.task)();
   }
 
-  // Tasks whose client is gone come first, because they only free their memory.
+  // Returns the next task to run, preceded by any abandoned tasks that a scan has found.
   std::vector<Waiting> TakeNext() {
     const MutexLock lock(mutex_);
     std::vector<Waiting> tasks;
@@ -141,7 +141,7 @@ class JsonGateway::FairPool {
   const std::unique_ptr<Executor> threads_;
 };
 
-// The call that a gRPC method gets in place of the client's call, whose messages are JSON.
+// Wraps a client's JSON call for a gRPC method, converting messages to and from protobuf.
 class JsonGateway::JsonCall final : public RpcCall, public std::enable_shared_from_this<JsonCall> {
  public:
   JsonCall(const JsonGateway* gateway, const pb::MethodDescriptor* method,
@@ -239,7 +239,7 @@ class JsonGateway::JsonCall final : public RpcCall, public std::enable_shared_fr
           "JSON is {}; ask for less at a time, or use gRPC",
           outgoing.message->size(), gateway_->response_bytes_max_));
     }
-    // If the call has failed, the transport drops the message.
+    // Skip the conversion if there is no message, or if the call has failed and would drop it.
     if (!outgoing.message || !client_->call().client_waits())
       return client_->Send(std::move(outgoing));
     converting_ = true;

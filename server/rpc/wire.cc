@@ -9,7 +9,7 @@
 namespace kv::api {
 namespace {
 
-// Unknown fields of smaller requests are kept, because it costs time to remove them.
+// Decode discards unknown fields only in messages above this size, because discarding takes time.
 constexpr size_t kUnknownBytesMax = 4 << 10;
 
 absl::Status NotAMessageError(std::string_view bytes) {
@@ -33,10 +33,10 @@ absl::Status DecodeRequest(const Call& call, const std::string& bytes,
 }
 
 absl::Status Decode(const std::string& bytes, google::protobuf::Message* message) {
-  // The state machine parses writes again with the same parser. The log must never contain a
-  // command that the state machine cannot parse.
+  // Use the same parser as the state machine, so that the Raft log never gets a command that the
+  // state machine cannot parse.
   if (message->ParseFromArray(bytes.data(), static_cast<int>(bytes.size()))) {
-    // Unknown fields can take eight times their encoded size, but only that size is counted.
+    // Discard unknown fields, because they can take eight times the memory that the budget counts.
     if (bytes.size() > kUnknownBytesMax) message->DiscardUnknownFields();
     return absl::OkStatus();
   }

@@ -9,14 +9,14 @@
 namespace kv {
 namespace {
 
-// The limit exceeds the time between two linearizable reads of a client on the same machine.
+// The longest poll. 200 µs covers the gap between two sequential reads of a local client.
 constexpr std::chrono::microseconds kPollLimit{200};
 constexpr absl::Duration kPollBalanceMax = absl::Milliseconds(2);
 constexpr absl::Duration kPollBalanceMin = absl::Milliseconds(-25);
-// The replies to a heartbeat arrive close together. They must not make an idle leader poll.
+// A wait this long makes the balance negative, so that an idle leader does not poll for replies.
 constexpr absl::Duration kIdleWait = absl::Milliseconds(20);
 constexpr absl::Duration kPollBalanceAfterIdle = absl::Microseconds(-200);
-// Three are enough for the raft loop, the log loop and one front loop.
+// The most threads that poll at a time: the raft loop, the log loop and one loop for clients.
 constexpr int kPollersMax = 3;
 
 std::atomic<int> pollers = 0;
@@ -43,7 +43,7 @@ int BusyPoll::Wait(int epoll, std::span<epoll_event> events, int timeout, bool m
   int count = 0;
   if (balance_.polls()) {
     const bool admitted = ++pollers <= kPollersMax;
-    // Under load there are events at once, and the thread must keep its processor.
+    // Check once before any sched_yield, so that a busy thread does not give up its CPU.
     count = wait(0);
     while (admitted && count == 0 && polled < kPollLimit) {
       sched_yield();  // The thread that makes the next event may be waiting for this processor.

@@ -16,10 +16,10 @@ namespace kv {
 
 // Decides whether a wait begins with a poll.
 //
-// Each short wait adds an eighth of the time limit of a poll. Each poll that exceeds the limit
-// subtracts the time that it took. The thread polls while the balance is positive. So it never
-// polls if its waits are long, and seldom if other threads need the processor. A wait of 20 ms or
-// more makes the balance negative.
+// Each short wait adds limit / 8 to a balance. Each poll that reaches the time limit subtracts the
+// time that it took. The thread polls while the balance is positive. So it never polls if its waits
+// are long, and seldom if other threads need the processor. A wait of 20 ms or more makes the
+// balance negative.
 class PollBalance {
  public:
   bool polls() const { return balance_ > absl::ZeroDuration(); }

@@ -14,7 +14,7 @@
 namespace kv {
 namespace {
 
-// An inline run is short, because it delays the thread's own loop, which may be the raft loop.
+// How long a thread may run another loop's tasks. Short, because its own loop waits meanwhile.
 constexpr std::chrono::milliseconds kInlineMax{2};
 constexpr absl::Duration kDelayMax = absl::Hours(1'000'000);  // More could overflow the clock.
 
@@ -50,8 +50,8 @@ void EventLoop::Stop() {
   timers.swap(timers_);
 }
 
-// Once the mutex is released, the task may run and let the owner destroy the loop. So Post and
-// PostAfter wake the thread through a reference of their own.
+// Post and PostAfter copy a shared_ptr to signal the poller after the unlock. By then the task may
+// have run, and the owner may have destroyed this loop.
 void EventLoop::Post(Task task) {
   EventLoop* const poster = current_loop;
   const bool runs_here = options_.runs_inline && poster != nullptr &&
@@ -104,7 +104,7 @@ void EventLoop::Run() {
     }
     const std::lock_guard running(runner_->mutex);
     const bool had_events = poller_->Dispatch();
-    RunInlineTargets();  // The other loops need not wait for the rest of this batch.
+    RunInlineTargets();  // Run what the socket callbacks posted to other loops, without delay.
     const bool had_tasks = RunTasks();
     if ((had_events || had_tasks) && options_.after_batch && !closed_) options_.after_batch();
     RunInlineTargets();
@@ -140,7 +140,7 @@ bool EventLoop::RunTasks() {
   for (; !batch_.empty() && !closed_ && !MustYield(); batch_.pop_front()) {
     std::move(batch_.front())();
   }
-  if (!batch_.empty()) {  // The rest goes back to the front of the queue.
+  if (!batch_.empty()) {  // Put the tasks that did not run back at the front of the queue.
     MutexLock lock(mutex_);
     std::ranges::move(tasks_, std::back_inserter(batch_));
     tasks_ = std::exchange(batch_, {});
@@ -161,7 +161,7 @@ void EventLoop::RunInlineTargets() {
 }
 
 void EventLoop::RunInline() {
-  // The loop's own thread takes over as soon as something has woken it.
+  // Run tasks only while the loop's own thread sleeps. Once awake, that thread takes over.
   const auto is_needed = [this] {
     MutexLock lock(mutex_);
     return asleep_ && !closed_ && !tasks_.empty();

@@ -67,7 +67,7 @@ class ABSL_LOCKABLE EventLoop final : public Loop {
   };
 
   void Run();
-  int PrepareToSleep();  // Returns the timeout of the wait.
+  int PrepareToSleep();  // Returns the timeout for Poller::Wait, in milliseconds.
   bool RunTasks();       // Returns whether any task was due.
   void RunInlineTargets();
   void RunInline();
@@ -86,7 +86,7 @@ class ABSL_LOCKABLE EventLoop final : public Loop {
   std::deque<Task> batch_;
   std::optional<Clock::time_point> inline_until_;
   bool skips_poll_ = false;
-  std::vector<std::shared_ptr<Runner>> inline_targets_;  // Sleeping loops that this one posted to.
+  std::vector<std::shared_ptr<Runner>> inline_targets_;  // Sleeping loops to run on this thread.
 
   std::thread thread_;
 };

@@ -22,7 +22,6 @@
 
 namespace kv {
 
-// Identifies the connection of a client.
 struct ConnectionId {
   uint64_t address = 0;           // The client's RemoteAddress::number.
   const void* session = nullptr;  // The pointer is only compared, never dereferenced.
@@ -103,7 +102,8 @@ class FairQueue {
  private:
   using Entries = std::list<Entry>;
   enum class End { kFront, kBack };
-  // Where a change moves a flow. kServed acts like kLast, and also advances the virtual time.
+  // A flow's place after Change: the same (kKeep), at the back (kLast), or at the back with the
+  // virtual time advanced (kServed).
   enum class Position { kKeep, kLast, kServed };
 
   // An address or a connection that has items.
@@ -123,7 +123,7 @@ class FairQueue {
     const Child& heaviest() const { return flows.at(by_backlog.rbegin()->second); }
     size_t SizeOf(Key key) const { return flows.contains(key) ? flows.at(key).size : 0; }
 
-    // Calls `change` with the flow, and updates the flow's place in both indexes.
+    // Calls `change` on the flow of `key`, and then updates by_finish and by_backlog.
     template <typename Function>
     void Change(Key key, Position position, Function change) {
       Child& flow = flows[key];
@@ -136,7 +136,7 @@ class FairQueue {
         return;
       }
       if (flow.sequence == 0 || position != Position::kKeep) {
-        // If the served item overtook another item of its flow, that item keeps its waiting time.
+        // After a Pop, start at the flow's own finish, so its next item keeps the time it waited.
         const bool continues = position == Position::kServed && flow.penalty == 0;
         flow.start = continues ? flow.finish : virtual_time;
         flow.sequence = ++last_sequence;
@@ -149,7 +149,7 @@ class FairQueue {
     std::map<Key, Child> flows;
     std::map<std::pair<uint64_t, uint64_t>, Key> by_finish;
     std::map<std::pair<uint64_t, uint64_t>, Key> by_backlog;
-    uint64_t virtual_time = 0;  // The latest finish of an item that was served.
+    uint64_t virtual_time = 0;  // The highest Flow::finish of any popped item.
     uint64_t last_sequence = 0;
   };
   struct Connection : Flow {

@@ -36,8 +36,8 @@ class LoopHandle {
     if (loop_ != nullptr) use(*loop_);
     return loop_ != nullptr;
   }
-  // Runs `question` at once, on the calling thread, unless the handle is closed. The loop's owner
-  // stays alive until it returns.
+  // Returns question(), run on the calling thread, or nullopt if the handle is closed. Close blocks
+  // meanwhile, so `question` may safely use the loop's owner.
   template <typename Question>
   auto Ask(Question question) -> std::optional<decltype(question())> {
     MutexLock lock(mutex_);
@@ -50,9 +50,8 @@ class LoopHandle {
   Loop* loop_ ABSL_GUARDED_BY(mutex_) = nullptr;
 };
 
-// Returns a callback for other threads: a call of it runs `task` on the handle's loop, with the
-// call's arguments, or drops them if the handle is closed. If `task` can only be moved, the
-// callback may be called once.
+// Returns a callback that posts `task(arguments...)` to the handle's loop from any thread. It does
+// nothing if the handle is closed. If `task` is move-only, call the callback at most once.
 template <typename Task>
 auto OnLoop(std::shared_ptr<LoopHandle> handle, Task task) {
   return [handle = std::move(handle),

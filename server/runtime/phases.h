@@ -1,4 +1,4 @@
-// Where the time of one request went. The replica and the services fill it in, and the log of slow
+// The latency breakdown of a request. The replica and the services fill it in, and the log of slow
 // requests prints it. The phases do not overlap. The request spent the rest of its time in queues.
 #pragma once
 
@@ -10,7 +10,7 @@ inline float Millis(absl::Duration time) {
   return static_cast<float>(absl::ToDoubleMilliseconds(time));
 }
 
-// The struct is small, because each request copies it several times.
+// The fields are floats to keep the struct small, because each request copies it several times.
 struct Phases {
   float log_ms = 0;  // The time from the leader's append until its disk has synced the entry.
   // The further time until a quorum has the entry or, for a read, has confirmed the leader.

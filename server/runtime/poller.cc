@@ -34,23 +34,23 @@ std::unique_ptr<SocketWatch> Poller::Watch(int socket, uint32_t events, Ready re
 
 void Poller::Unwatch(int socket, uint64_t id) {
   Control(EPOLL_CTL_DEL, socket, 0, id);
-  const std::shared_ptr<const Ready> dropped = Find(id);  // It is destroyed after the unlock.
+  const std::shared_ptr<const Ready> dropped = Find(id);  // Destroy the callback after the unlock.
   MutexLock lock(mutex_);
   watched_.erase(id);
 }
 
-// epoll reports each write (EPOLLET), so the counter is never read. It cannot overflow.
+// Wakes Wait. The eventfd is edge-triggered, so it is never read. Its 64 bits do not overflow.
 void Poller::Signal() { eventfd_write(signal_.get(), 1); }
 
 void Poller::Close() {
-  decltype(watched_) dropped;  // They are destroyed after the unlock, because Unwatch locks too.
+  decltype(watched_) dropped;  // Destroy the callbacks after the unlock: that may call Unwatch.
   MutexLock lock(mutex_);
   closed_ = true;
   watched_.swap(dropped);
 }
 
 void Poller::Wait(int timeout, bool may_poll) {
-  const bool needless = timeout == 0 && last_id_ == kSignal;  // The loop has never had a socket.
+  const bool needless = timeout == 0 && last_id_ == kSignal;  // No socket was ever watched.
   found_ = needless ? 0 : std::max(0, busy_poll_.Wait(epoll_.get(), events_, timeout, may_poll));
 }
 

@@ -1,5 +1,5 @@
-// The place where an event loop sleeps: an epoll instance with the sockets that the loop watches,
-// and a signal by which other threads wake it.
+// An event loop's epoll instance. It watches the loop's sockets, and an eventfd through which other
+// threads wake the loop.
 #pragma once
 
 #include <sys/epoll.h>
@@ -51,7 +51,7 @@ class Poller : public std::enable_shared_from_this<Poller> {
 
   Mutex mutex_;
   bool closed_ ABSL_GUARDED_BY(mutex_) = false;
-  // The key is an id, because an old event may arrive after a socket's number was reused.
+  // Keyed by a unique id, because a stale event may arrive after a file descriptor was reused.
   std::unordered_map<uint64_t, std::shared_ptr<const Ready>> watched_ ABSL_GUARDED_BY(mutex_);
 
   // Only the loop's thread uses these fields.

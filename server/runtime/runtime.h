@@ -60,7 +60,7 @@ class Runtime {
   virtual absl::Duration Uptime() = 0;
   virtual uint64_t Random() = 0;
 
-  // An event loop with a thread of its own: for sockets, and for work that each request waits for.
+  // Returns an event loop with its own thread. Use it for sockets and for latency-critical work.
   virtual std::unique_ptr<Loop> NewLoop(std::string_view name, LoopOptions options) = 0;
   std::unique_ptr<Loop> NewLoop(std::string_view name) { return NewLoop(name, {}); }
 

@@ -26,7 +26,7 @@ class [[nodiscard]] CallbackAwaiter : public std::suspend_always {
  public:
   explicit CallbackAwaiter(Start start) : start_(start) {}
 
-  // If this were inlined, clang before 17 could keep its variables in a frame that is destroyed.
+  // noinline: clang before 17 could put the locals in the coroutine frame, which Arrive may free.
   [[gnu::noinline]] bool await_suspend(std::coroutine_handle<> frame) {
     frame_ = frame;
     start_([self = std::unique_ptr<CallbackAwaiter, Release>(this)](T result) mutable {
@@ -44,8 +44,8 @@ class [[nodiscard]] CallbackAwaiter : public std::suspend_always {
     }
   };
 
-  // Runs twice, in any order: when `start_` returns, and when the callback is called or dropped.
-  // The second run owns the frame. Returns true if the caller must continue the coroutine.
+  // Called twice, in any order: when `start_` returns, and when the callback is called or dropped.
+  // The second call returns true (resume) if there is a result, and else destroys the coroutine.
   bool Arrive() {
     if (!arrived_.exchange(true)) return false;
     if (result_) return true;
@@ -87,7 +87,7 @@ class [[nodiscard]] Task {
     }
   };
   struct Promise {
-    Promise() = default;  // An aggregate would be initialized with the coroutine's arguments.
+    Promise() = default;  // Prevents aggregate initialization from the coroutine's arguments.
     Task get_return_object() { return Task(Frame::from_promise(*this)); }
     std::suspend_always initial_suspend() { return {}; }
     Finish final_suspend() noexcept { return {}; }

@@ -55,7 +55,7 @@ class ABSL_LOCKABLE WorkerPool::Queue final : public Loop {
     pool_->Run([this] { Drain(); });
   }
 
-  // The task stays here until it is due, so that Stop can destroy it.
+  // Keeps the task in delayed_ instead of in the timer, so that Stop can destroy it.
   void PostAfter(absl::Duration delay, Task task) override {
     MutexLock lock(mutex_);
     if (closed_) return;
@@ -130,7 +130,7 @@ void WorkerPool::Run(Executor::Task job) {
   try {
     worker->thread = std::thread([this, worker] { Work(worker); });
   } catch (const std::system_error&) {
-    // At the limit of threads, the job waits for a busy one. Load must not crash the process.
+    // The OS refused a new thread. Leave the job queued for an existing worker, if there is one.
     workers_.erase(worker);
     if (workers_.empty()) throw;
   }

@@ -25,7 +25,7 @@ class WorkerPool {
   explicit WorkerPool(std::unique_ptr<Loop> timers) : timers_(std::move(timers)) {}
   ~WorkerPool();
 
-  // The queue runs at most `threads_max` tasks at a time. With one, they run in order.
+  // Returns a queue that runs up to `threads_max` tasks at a time, in order if `threads_max` is 1.
   std::unique_ptr<Loop> NewQueue(std::string_view name, int threads_max);
 
  private:
@@ -46,9 +46,9 @@ class WorkerPool {
   bool closed_ ABSL_GUARDED_BY(mutex_) = false;
   std::deque<Executor::Task> jobs_ ABSL_GUARDED_BY(mutex_);
   Workers workers_ ABSL_GUARDED_BY(mutex_);
-  // The last idle worker gets the next job, so that the first ones can time out and exit.
+  // A stack: the most recently idle worker gets the next job, so surplus workers time out and exit.
   std::vector<Worker*> idle_ ABSL_GUARDED_BY(mutex_);
-  std::thread ended_ ABSL_GUARDED_BY(mutex_);  // The last thread that exited. The next joins it.
+  std::thread ended_ ABSL_GUARDED_BY(mutex_);  // An exited worker. The next to exit joins it.
 };
 
 }  // namespace kv

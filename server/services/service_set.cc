@@ -180,7 +180,8 @@ void ServiceSet::Refresh() {
   loop_->PostAfter(kRefreshInterval, [this] { Refresh(); });
 }
 
-// Reacts to changes of the state and of the leader. Runs on the services loop.
+// Updates the NOSPACE alarm, watch permissions and gRPC health, and ends calls that need a lost
+// leader. Runs on the services loop.
 void ServiceSet::FollowReplica() {
   space_.KeepAlarm();
   if (auto users = parts_.machine->users(); users != users_) {

@@ -1,6 +1,5 @@
-// All services of a member and the table of their methods, without a port. The client port
-// (services.h) and the simulation pass calls to these methods. The set gives each service the parts
-// that it uses, and these outlive every call.
+// Owns all services of a member, their shared dependencies, and the table of their RPC methods. It
+// opens no port: Services (services.h) or the simulation passes calls to the methods.
 #pragma once
 
 #include <atomic>
@@ -35,7 +34,7 @@ class ServiceSet {
 
   RpcMethods TakeMethods();  // Call it once. The set must outlive every call.
   void Start();              // Starts the periodic work.
-  void Drain();              // See Services::Drain.
+  void Drain();              // Reports NOT_SERVING to health checks, but keeps serving.
   void BeginStop();          // Ends the periodic work, and the calls that have no time limit.
   void Stop();               // Call it after BeginStop, when the last call has ended.
 

@@ -18,9 +18,9 @@ namespace {
 using etcdserverpb::CORRUPT;
 using etcdserverpb::NOSPACE;
 
-// A probe's read must end before the usual timeout of a prober.
+// The timeout of a health probe's linearizable read. It is shorter than a prober's usual timeout.
 constexpr absl::Duration kProbeReadTimeout = absl::Seconds(3);
-// A raft loop that is alive answers a read within this timeout.
+// The timeout of the raft_loop probe's read. A timeout error also proves that the loop runs.
 constexpr absl::Duration kProbeLoopTimeout = absl::Milliseconds(100);
 constexpr Index kLagMax = 5000;  // Committed entries that a ready member may still have to apply.
 
@@ -60,7 +60,7 @@ class Services::Running {
         services_(options, parts_,
                   {.queued_response_bytes = [this] { return server_.queued_response_bytes(); },
                    .each_second = [this] { memory_guard_.Measure(); },
-                   // This limit is never reached, because the client port's memory runs out first.
+                   // In effect no limit: watchers exhaust the clients' memory budget first.
                    .watch = {.watcher_bytes_max = options.memory_bytes_max}}) {}
   ~Running() { Stop(absl::ZeroDuration()); }
 
@@ -103,7 +103,7 @@ class Services::Running {
     return parts;
   }
 
-  // Runs on a front loop, so it must not touch the disk.
+  // Returns the memory usage. Runs on a network thread, so it must not touch the disk.
   kvd::v1::Memory ReadMemory() const {
     const ReplicaStatus replica = parts_.replica->Status();
     const DatabaseMemory state = parts_.machine->Memory();
@@ -135,7 +135,7 @@ class Services::Running {
     return {.replica = parts_.replica->Status(),
             .member_id = parts_.replica->id(),
             .learner = context_.learner(),
-            // etcd's dashboards and alerts divide by this size.
+            // Report at least 1, because etcd's dashboards and alerts divide by db_bytes.
             .db_bytes = std::max<uint64_t>(parts_.machine->data_bytes(), 1),
             .db_file_bytes = parts_.machine->SizeOnDisk(),
             .db_memory = parts_.machine->Memory(),
@@ -225,7 +225,7 @@ class Services::Running {
     request.set_key("a");  // The key need not exist.
     request.set_keys_only(true);
     const absl::Status read = parts_.machine->Range(request).status();
-    return absl::IsDataLoss(read) ? absl::OkStatus() : read;  // Damage has probes of its own.
+    return absl::IsDataLoss(read) ? absl::OkStatus() : read;  // Other probes report DataLoss.
   }
 
   void ReadLocally(Probe::Done done) {

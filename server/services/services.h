@@ -75,18 +75,18 @@ struct Options {
   AuditFile audit = {};
 };
 
-// The time limit of a request: 5 s and two election timeouts, as in etcd.
+// The server's timeout for a request: 5 s + 2 * election_timeout, as in etcd.
 absl::Duration RequestTimeout(const Options& options);
 
 class Services {
  public:
-  // All parts must outlive the services.
+  // The dependencies. They must outlive the services.
   struct Parts {
     Runtime* runtime = nullptr;
     Replica* replica = nullptr;
     KvMachine* machine = nullptr;
     Metrics* metrics = nullptr;
-    Probes* probes = nullptr;  // Optional. The probes are open while the services run.
+    Probes* probes = nullptr;  // Optional. Start registers the health checks here.
     LeaseManager* leases = nullptr;
     AdminHandlers admin = {};
     // These two verifiers of tokens are null unless Options::auth enables them.
@@ -96,7 +96,7 @@ class Services {
     Network* network = nullptr;  // The Monitor uses it to query the other members.
   };
   Services(const Options& options, const Parts& parts);
-  ~Services();  // Stops at once if it was not stopped.
+  ~Services();  // Calls Stop with no grace period.
   Services(const Services&) = delete;
   Services& operator=(const Services&) = delete;
 

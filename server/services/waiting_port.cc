@@ -74,7 +74,7 @@ RpcMethod WaitingPort::Guard(const Method& rule, RpcMetrics* metrics, RpcMethod 
         call->call().principal.user = kRoot;
         return start(call, std::move(message));
       }
-      // CheckRoot has already logged a wrong password.
+      // Log only a missing password here, because CheckRoot has already logged a wrong one.
       if (absl::IsUnauthenticated(status)) audit_.Refused(call->call(), rule, status);
       RefuseCall(*call, metrics, std::move(status));
     };

@@ -27,7 +27,7 @@
 
 namespace kv::api {
 
-// The beginning of each refusal. It tells clients that the request was not executed.
+// The prefix of this port's Unavailable errors. It tells clients that the request did not run.
 inline constexpr std::string_view kNoMemberHere = "no member serves here: ";
 
 class WaitingPort {
@@ -48,7 +48,7 @@ class WaitingPort {
 
  private:
   RpcMethod Guard(const Method& rule, RpcMetrics* metrics, RpcMethod method);
-  // `done` runs once, on any thread.
+  // Checks the call's Basic credentials against root's password. `done` runs once, on any thread.
   void CheckRoot(const Call& call, absl::AnyInvocable<void(absl::Status) &&> done);
 
   Runtime* const runtime_;

@@ -21,7 +21,7 @@ int NumberOf(Version version) {
 absl::StatusOr<std::string> CipherList(const std::vector<std::string>& suites) {
   std::string list;
   for (const std::string& suite : suites) {
-    // Go, and therefore etcd, has a short name for the suites with ChaCha20.
+    // Accept Go's (and etcd's) names for the ChaCha20 suites, which omit "_SHA256".
     const std::string standard = suite.ends_with("POLY1305") ? suite + "_SHA256" : suite;
     const std::string name = OPENSSL_cipher_name(standard.c_str());
     if (name == "(NONE)") {
@@ -45,9 +45,9 @@ absl::StatusOr<Owned<SSL_CTX>> NewSide(const Protocol& protocol, bool has_keys) 
   }
   SSL_CTX_set_min_proto_version(side, NumberOf(protocol.min));
   SSL_CTX_set_max_proto_version(side, NumberOf(has_keys ? Version::kTls13 : protocol.max));
-  // A pre-shared key is bound to one hash function. The default list begins with another one.
+  // Force a SHA-256 suite, because the pre-shared keys are bound to it. OpenSSL prefers SHA-384.
   if (has_keys) SSL_CTX_set_ciphersuites(side, "TLS_AES_128_GCM_SHA256");
-  // Finite-field groups would let an attacker cause a hundred times the work with one message.
+  // Allow only elliptic curves. Finite-field groups let an attacker cause 100 times the work.
   SSL_CTX_ctrl(side, SSL_CTRL_SET_GROUPS_LIST, 0, std::string("X25519:P-256:P-384:P-521").data());
   SSL_CTX_set_options(side, SSL_OP_NO_TICKET | SSL_OP_NO_RENEGOTIATION | SSL_OP_NO_COMPRESSION);
   SSL_CTX_clear_options(side, SSL_OP_ALLOW_NO_DHE_KEX);
@@ -95,11 +95,11 @@ absl::Status Context::Trust(const File& trusted_ca) {
   if (!trusted_ca.path.empty()) {
     ASSIGN_OR_RETURN(authorities_, ParseCertificates(trusted_ca));
   }
-  // Lets a client choose among its certificates.
+  // Advertise the trusted CAs, so that a client can choose among its certificates.
   for (const Owned<X509>& each : authorities_) SSL_CTX_add_client_CA(callee(), each.get());
   trusted_ = TrustOnly(authorities_);
-  // With keys, both sides verify certificates even if they trust no CA. Otherwise OpenSSL would
-  // accept any certificate in place of a key.
+  // With pre-shared keys, require verification even if no CA is trusted. Otherwise OpenSSL would
+  // accept any certificate in place of a pre-shared key.
   if (!trusted_ca.path.empty() || !keys_.empty()) {
     SSL_CTX_set_verify(callee(), SSL_VERIFY_PEER | SSL_VERIFY_FAIL_IF_NO_PEER_CERT, nullptr);
     SSL_CTX_set_verify(caller(), SSL_VERIFY_PEER, nullptr);
@@ -115,7 +115,7 @@ const SecretKey* Context::FindKey(std::string_view id) const {
   return key == keys_.end() ? nullptr : &*key;
 }
 
-// OpenSSL's own check refuses every certificate once a list has expired.
+// Searches the CRLs directly, because OpenSSL's check refuses all certificates once a CRL expires.
 bool Context::AnyIsRevoked(std::span<const Owned<X509>> certificates) const {
   for (const Owned<X509_CRL>& list : revocation_lists_) {
     for (const Owned<X509>& each : certificates) {
@@ -141,7 +141,7 @@ bool Context::MayShareCaWith(const Context& other) const {
     for (const Owned<X509>& theirs : other.authorities_) {
       if (EVP_PKEY_eq(X509_get0_pubkey(own.get()), X509_get0_pubkey(theirs.get())) == 1)
         return true;
-      // An intermediate CA may be any number of steps below a root, and the steps are in no file.
+      // Assume that an intermediate CA descends from the root. The files may omit the links.
       if (is_root(own) != is_root(theirs)) return true;
       if (!is_root(own) && (X509_check_issued(own.get(), theirs.get()) == X509_V_OK ||
                             X509_check_issued(theirs.get(), own.get()) == X509_V_OK)) {

@@ -51,8 +51,8 @@ class Context {
   bool AnyIsRevoked(std::span<const Owned<X509>> certificates) const;
   bool AllowsNameOf(X509& certificate) const;
 
-  // Whether one certificate may be valid both here and for `other`: a CA is in both files, or one
-  // may be below the other. The files do not always tell, so use the result only for a warning.
+  // Whether a certificate might be trusted by both this context and `other`, because their CAs are
+  // equal or related. This is a heuristic, so use the result only for a warning.
   bool MayShareCaWith(const Context& other) const;
 
   X509* certificate() const;  // The port's certificate, or null if it has none.

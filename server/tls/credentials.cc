@@ -21,7 +21,7 @@
 namespace kv::tls {
 namespace {
 
-// A self-signed certificate is renewed before the console and the alerts warn of its expiry.
+// Renew a self-signed certificate this long before it expires, ahead of the expiry warnings.
 constexpr absl::Duration kRenewBefore = absl::Hours(30 * 24);
 
 std::string Date(absl::Time time) {
@@ -31,7 +31,7 @@ std::string Date(absl::Time time) {
 }  // namespace
 
 absl::Status WriteKeyFile(const File& file) {
-  // WriteFileAtomically writes this file first, and keeps its mode.
+  // Pre-create the temporary file of WriteFileAtomically, so that the key file gets mode 0600.
   const std::string first = file.path + ".tmp";
   unlink(first.c_str());
   const Descriptor out(open(first.c_str(), O_WRONLY | O_CREAT | O_EXCL | O_CLOEXEC, 0600));
@@ -50,7 +50,7 @@ absl::Status Credentials::Load() {
 void Credentials::Reload() {
   const std::shared_ptr<const Context> current = context();
   if (current == nullptr) return;
-  // If this fails, the warning about the expired certificate follows.
+  // Ignore a failed renewal. UpdateWarnings reports the certificate once it has expired.
   if (current->certificates_expire() < absl::Now() + kRenewBefore) RenewSelfSigned().IgnoreError();
   const absl::StatusOr<Files> before = std::exchange(seen_, Read());
   if (seen_ == before && seen_ != tried_) Use(seen_).IgnoreError();  // An error becomes a warning.

@@ -32,9 +32,9 @@ class Credentials {
 
   // Reads the files and uses them. After an error the previous context stays.
   absl::Status Load();
-  // Call it about once a second. It loads files that have changed and then stayed the same until
-  // the next call, because a certificate and its key are not replaced at the same moment. It logs
-  // each error and each new warning once.
+  // Loads changed files. Call it about once a second. It waits until two calls in a row read the
+  // same content, because a certificate and its key are not replaced atomically. Logs each error
+  // and each new warning once.
   void Reload();
 
   std::shared_ptr<const Context> context() const;  // Null until Load has succeeded.

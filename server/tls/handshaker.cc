@@ -22,7 +22,7 @@ constexpr char kHandshakeRecord = 22;  // The first byte of TLS (RFC 8446 §5.1)
 constexpr size_t kReceivedMax = 64 << 10;
 constexpr absl::Duration kTick = absl::Milliseconds(100);
 constexpr absl::Duration kLogAgain = absl::Seconds(10);
-// Outgoing handshakes have this address of their own, so that incoming ones cannot push them out.
+// The pseudo-address of outgoing handshakes. It keeps incoming handshakes from evicting them.
 constexpr uint64_t kOwnCalls = UINT64_MAX;
 
 }  // namespace
@@ -100,7 +100,7 @@ void Handshaker::OnReady(uint64_t number) {
   if (!std::exchange(runs_, true)) loop_->Post([this] { RunNext(); });
 }
 
-// Each task runs one step, so that the loop sees new connections between two signatures.
+// Runs one handshake step and reposts itself, so that the loop sees new connections in between.
 void Handshaker::RunNext() {
   runs_ = !ready_.empty();
   if (!runs_) return;
@@ -111,7 +111,7 @@ void Handshaker::RunNext() {
   if (!complete.ok() || *complete) End(handshake.number, complete.status());
 }
 
-// Returns whether the handshake is complete.
+// Exchanges the pending handshake bytes with the socket. Returns whether the handshake is complete.
 absl::StatusOr<bool> Handshaker::Advance(Handshake& handshake) {
   auto& [socket, stream] = handshake.connection;
   // Only peeks, because the bytes that follow the handshake must stay in the socket.
@@ -134,7 +134,7 @@ absl::StatusOr<bool> Handshaker::Advance(Handshake& handshake) {
   }
   const size_t offered = received.size();
   const absl::Status status = stream->Handshake(received);
-  // After a failure, unread bytes would make the kernel reset the connection and drop the alert.
+  // After a failure, consume all input. Otherwise close() would send RST and lose the TLS alert.
   const size_t used = status.ok() ? offered - received.size() : offered;
   if (used > 0) {
     recv(socket.get(), buffer.data(), used, 0);

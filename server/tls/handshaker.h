@@ -31,7 +31,7 @@ struct Established {
 
 class Handshaker {
  public:
-  // The memory that a hostile caller can make one handshake hold.
+  // The most memory that a hostile client can make one handshake use.
   static constexpr size_t kBytesMax = 256 << 10;
 
   struct Options {
@@ -43,14 +43,14 @@ class Handshaker {
   Handshaker(Runtime* runtime, const Credentials* credentials, const Options& options);
   ~Handshaker();
 
-  // Runs once, on the handshaker's thread. DEADLINE_EXCEEDED means that the time was up.
+  // Gets the result once, on the handshaker's thread. A timeout gives DEADLINE_EXCEEDED.
   using Done = absl::AnyInvocable<void(absl::StatusOr<Established>) &&>;
 
-  // Answers a caller. With `plaintext_ok`, a caller that does not begin with TLS is handed over as
-  // it is. A failure is logged, each reason at most every ten seconds. A caller that has sent
-  // nothing is not logged, because load balancers probe ports in this way.
+  // Runs the server side of a handshake. With `plaintext_ok`, a connection without TLS is passed to
+  // `done` as it is. Logs each failure reason at most every ten seconds, except for clients that
+  // sent nothing, such as the probes of load balancers.
   void Accept(Descriptor socket, bool plaintext_ok, Done done);
-  // Calls `host`, and offers the key with this number if there are keys. Logs nothing.
+  // Runs the client side of a handshake, offering Context::keys()[key] if it exists. Logs nothing.
   void Connect(Descriptor socket, std::string host, size_t key, absl::Duration timeout, Done done);
 
  private:

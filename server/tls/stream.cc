@@ -16,9 +16,9 @@ namespace {
 
 constexpr size_t kRecordBytes = 16 << 10;
 constexpr size_t kRecordOverhead = 32;
-// A KeyUpdate has 27 bytes and costs a key derivation. Libraries send one in millions of records.
+// Limits KeyUpdate floods: each costs a key derivation. Real peers send one in millions of records.
 constexpr int kKeyUpdatesMax = 100;
-// If OpenSSL verifies certificates, it accepts only pre-shared keys with its session id context.
+// The session id context. With SSL_VERIFY_PEER, OpenSSL refuses pre-shared keys that lack it.
 constexpr std::string_view kApplication = "kvd";
 // The protocol lists for ALPN. A length byte precedes each name.
 constexpr std::string_view kOnlyHttp2 = "\2h2";
@@ -45,8 +45,8 @@ struct Stream::Callbacks {
   static Stream& Of(const SSL* ssl) { return *static_cast<Stream*>(SSL_get_ex_data(ssl, 0)); }
   static Stream& Of(BIO* bio) { return *static_cast<Stream*>(BIO_get_data(bio)); }
 
-  // Connects OpenSSL to `input_` and `output_`. Its own memory BIO would copy all bytes once more,
-  // and keep its largest buffer until the connection ends.
+  // Returns a BIO type that reads `input_` and writes `output_`. OpenSSL's memory BIO would copy
+  // all bytes once more, and keep its largest buffer until the connection ends.
   static const BIO_METHOD* Memory() {
     static const BIO_METHOD* const method = [] {
       BIO_METHOD* made = BIO_meth_new(BIO_get_new_index() | BIO_TYPE_SOURCE_SINK, "kvd");
@@ -95,7 +95,7 @@ struct Stream::Callbacks {
     return 1;
   }
 
-  // Without a session, the handshake continues with certificates.
+  // Looks up the offered pre-shared key. If it is unknown, the handshake uses certificates.
   static int FindKey(SSL* ssl, const unsigned char* bytes, size_t size, SSL_SESSION** session) {
     Stream& self = Of(ssl);
     *session = nullptr;
@@ -168,7 +168,7 @@ Stream::Stream(std::shared_ptr<const Context> context, Options options)
   }
   SSL_set_connect_state(ssl_.get());
   if (IsAddress(options_.host)) return;
-  // A proxy may choose the member by this name.
+  // Send the host name as SNI, because a proxy may route by it.
   SSL_ctrl(ssl_.get(), SSL_CTRL_SET_TLSEXT_HOSTNAME, TLSEXT_NAMETYPE_host_name,
            std::string(options_.host).data());
 }
@@ -189,7 +189,7 @@ Fault Stream::VerifyOtherEnd(const Context& context, std::optional<absl::Time> n
       context.trusted(), shown_,
       {.role = options_.host.empty() ? kClient : kServer, .now = now, .host = options_.host});
   if (result.fault) return result.fault;
-  // As in etcd, a revoked certificate also counts if the path does not need it.
+  // As in etcd, refuse if any presented certificate is revoked, even one outside the verified path.
   if (context.AnyIsRevoked(result.path) || context.AnyIsRevoked(shown_)) {
     return {X509_V_ERR_CERT_REVOKED, !context.AnyIsRevoked(std::span(shown_).first(1))};
   }
@@ -219,7 +219,7 @@ bool Stream::Decrypt(std::string_view received, std::string& plain) {
   input_ = received;
   std::array<char, kRecordBytes> record;
   bool open = true;
-  // OpenSSL takes one record at a time from the input, so it keeps no complete one.
+  // OpenSSL does not read ahead, so all complete records are decrypted once `input_` is empty.
   while (open && !input_.empty()) {
     size_t got = 0;
     if (SSL_read_ex(ssl_.get(), record.data(), record.size(), &got) == 1) {
@@ -230,7 +230,7 @@ bool Stream::Decrypt(std::string_view received, std::string& plain) {
   }
   input_ = {};
   if (!open) ERR_clear_error();
-  // Each attempt to renegotiate adds an alert to the output, which the other end need not read.
+  // Also fail if `output_` piles up, because each attempt to renegotiate queues an alert there.
   return open && key_updates_ <= kKeyUpdatesMax && output_.size() < kRecordBytes;
 }
 
@@ -262,8 +262,8 @@ absl::Status Stream::Recheck(const std::shared_ptr<const Context>& newest,
     return MakeStatus(absl::StatusCode::kUnauthenticated,
                       "its key {} was dropped from the peer secret", key_id_);
   }
-  // Signatures are checked only if the old path has become invalid. There may be another one, for
-  // example through a CA that was renewed with the same key.
+  // Repeat the costly verification only if `path_` has become invalid. It may find another path,
+  // for example through a CA that was renewed with the same key.
   if (has_certificate() && (expired || !IsTrusted(newest->trusted(), *path_.back()) ||
                             newest->AnyIsRevoked(path_) || newest->AnyIsRevoked(shown_))) {
     if (const Fault fault = VerifyOtherEnd(*newest, now)) {

@@ -25,8 +25,8 @@ class Stream {
     // The host that the callee's certificate must be valid for. Empty if this end is the callee.
     std::string host = {};
     size_t key = 0;  // The index of the key that a caller offers, if the context has keys.
-    // The uuid of this member's disk. A caller sends it with its key id, and a callee refuses its
-    // own. So an attacker cannot reflect a call back to its caller.
+    // The uuid of this member's disk. A caller sends it with its key id. A callee refuses a caller
+    // with the same uuid, which prevents reflection attacks.
     std::string disk = {};
     bool http2 = true;  // Whether a callee accepts h2 besides http/1.1 (ALPN).
   };
@@ -34,8 +34,8 @@ class Stream {
   Stream(const Stream&) = delete;
   Stream& operator=(const Stream&) = delete;
 
-  // Continues the handshake, and removes the bytes that belong to it from `received`. The text of
-  // an error contains nothing that the other end has chosen. Send the output also after an error.
+  // Continues the handshake, and removes the consumed bytes from `received`. Error texts never
+  // quote the other end. Send TakeOutput() even after an error, because it may hold an alert.
   absl::Status Handshake(std::string_view& received);
   bool established() const;
 
@@ -55,7 +55,7 @@ class Stream {
   // Whether the last Recheck found that this stream's key is no longer the peer secret's first key.
   bool has_old_key() const;
 
-  // These describe the other end's verified certificate. The expiry includes that of its CAs.
+  // The other end's verified certificate. expiry() is the earliest expiry in its chain.
   bool has_certificate() const { return !path_.empty(); }
   const std::string& common_name() const { return common_name_; }
   absl::Time expiry() const { return expiry_; }
@@ -75,7 +75,7 @@ class Stream {
   std::string key_identity_;  // The identity that a caller sends: "KEY-ID DISK".
   Chain shown_;               // The certificates that the other end has presented.
   Chain path_;                // The path from the other end's certificate to a trusted one.
-  Fault fault_;               // Why the handshake has found no path.
+  Fault fault_;               // Why the certificate verification has failed.
   absl::Time expiry_ = absl::InfiniteFuture();
   std::string common_name_;
   int key_updates_ = 0;       // How many KeyUpdates the other end has sent.

@@ -8,7 +8,7 @@
 
 namespace kv {
 
-// The approximate memory for an event. Small events need much more than their bytes.
+// Estimates the memory of an event: its key and values, plus the structs that hold them.
 size_t MemoryOf(const KeyEvent& event);
 
 // Only the hub's loop uses this class.

@@ -11,11 +11,11 @@
 namespace kv {
 namespace {
 
-// The most unsynced watchers that get one page. This bounds the duration of a task on the loop.
+// The most unsynced watchers that share one page of history. Bounds how long SendPage runs.
 constexpr size_t kWatchersPerPage = 512;
 
 size_t CostOf(const KeyRange& range) {
-  // The cost includes the watcher's entries in the stream and in the index.
+  // Estimate the watcher's memory, including its entries in the stream and in the index.
   return sizeof(Watcher) + 128 + 2 * (range.first.size() + range.end.size());
 }
 
@@ -42,9 +42,8 @@ bool Includes(const KeyRange& keys, const Watcher& watcher) {
          (watcher.one_key || keys.unbounded() || (!range.unbounded() && range.end <= keys.end));
 }
 
-// A page of history is read for the watcher `first`, and spans at most `revisions` revisions. Other
-// watchers may use it, too. Returns the smallest range with all their keys, so that the values of
-// other keys are not read.
+// Returns the key range for which to read a page of history. It covers `first` and the following
+// watchers that can share the page: those less than `revisions` revisions ahead of `first`.
 KeyRange KeysOfPage(const Watcher& first, size_t revisions) {
   KeyRange keys = KeyRange::FromRequest(first.range.first, {});
   const Watcher* each = &first;
@@ -68,7 +67,7 @@ struct WatchStream {
   int64_t next_id = 0;
   // The newest revision in a response header. Only a response with events may have an older one.
   Revision header_revision = 0;
-  // This is not a hash table, because clients choose the ids and could make them collide.
+  // Watchers by id. Not a hash table, because clients choose the ids and could force collisions.
   std::map<int64_t, std::unique_ptr<Watcher>> watchers;
   WatcherList blocked;  // Watchers that wait until the sink accepts events.
 };
@@ -87,7 +86,7 @@ class WatchHub::Inbox final : public ApplyListener, public std::enable_shared_fr
       count += revision.events.size();
       for (const KeyEvent& event : revision.events) bytes += MemoryOf(event);
     }
-    // The hub is too slow. Drop the events; it will read them from the history.
+    // If the inbox is full, drop the events. The hub will read them from the history.
     if (bytes > 0 && bytes_ + bytes > bytes_max_) {
       MARK("watch.hub_cannot_follow");
       applied.complete = false;
@@ -129,7 +128,7 @@ WatchHub::WatchHub(Runtime* runtime, KvMachine* machine, Executor* work,
 WatchHub::~WatchHub() { Stop(); }
 
 void WatchHub::Stop() {
-  if (!inbox_->handle.With([](Loop&) {})) return;  // If already stopped, the machine may be gone.
+  if (!inbox_->handle.With([](Loop&) {})) return;  // Already stopped; machine_ may dangle.
   machine_->SetApplyListener(nullptr);
   inbox_->handle.Close();
   loop_->Stop();
@@ -243,7 +242,8 @@ void WatchHub::CheckPermissions() {
   });
 }
 
-// Cancels watchers without permission. Runs between reading and sending events (KvMachine::users).
+// Cancels watchers that have lost their read permission. Call it after reading events and before
+// sending them, so that no event written after a revocation is sent.
 void WatchHub::EndForbidden() {
   std::shared_ptr<const Users> newest = machine_->users();
   if (newest == users_) return;
@@ -272,7 +272,7 @@ void WatchHub::OnCreateWatcher(WatchStream& stream, WatchSpec spec) {
   SetWantsEvents(true);
   const AppliedState state = machine_->applied_state();
   if (watchers_open_ == 0 && state.revision > revision_) {
-    // There were no synced watchers, so no events were missed. Start at the current revision.
+    // This is the first watcher, so no other needs the skipped events. Jump to the newest revision.
     SkipTo(state.revision);
     applied_ = std::max(applied_, revision_);
   }
@@ -401,7 +401,7 @@ void WatchHub::SetWantsEvents(bool events) {
   if (!events) SkipTo(revision_);
 }
 
-// Continues after `revision`. Clears the recent events, because they would have a gap.
+// Sets revision_ without sending events. Clears recent_, which must not have a gap.
 void WatchHub::SkipTo(Revision revision) {
   revision_ = recent_after_ = revision;
   recent_.clear();
@@ -468,7 +468,7 @@ void WatchHub::CatchUp() {
     loop_->AssertCurrent();
     hub_reads_ = false;
     if (!page.status.ok()) {
-      // Each watcher now reads only its own keys, and is cancelled if that fails too.
+      // Skip the unreadable page. Each watcher rereads its own keys, and fails if it cannot.
       if (page.through > revision_) SkipBelow(page.through + 1);
     } else if (page.compacted > revision_ + 1) {
       MARK("watch.hub_meets_compaction");
@@ -481,8 +481,8 @@ void WatchHub::CatchUp() {
   });
 }
 
-// The hub cannot read the revisions below `next`, so synced watchers have missed them. Each one
-// becomes unsynced, unless it starts later.
+// Skips the revisions below `next`, which the hub cannot read. Synced watchers that need any of
+// them become unsynced.
 void WatchHub::SkipBelow(Revision next) {
   for (const auto& [id, stream] : streams_) {
     for (const auto& [watcher_id, watcher] : stream->watchers) {
@@ -633,7 +633,7 @@ void WatchHub::SendPage(const Page& page) {
       Erase(watcher);
       continue;
     }
-    // The page was compacted, which does not affect a watcher that is already past it.
+    // The page is empty because of a compaction. This watcher is past it and gets a later page.
     if (page.compacted != 0) continue;
     if (watcher.next < page.first || watcher.next > page.through) continue;
     if (!Includes(page.keys, watcher)) continue;  // This watcher gets a page of its own.
@@ -664,8 +664,8 @@ void WatchHub::SendPage(const Page& page) {
   for (Watcher* watcher : again) Move(*watcher, Watcher::State::kUnsynced);
 }
 
-// Sends the events in responses of complete revisions. A response has about page_bytes, or one
-// revision. The watcher lacks no other events up to the revision `through`.
+// Sends `events` in responses of about page_bytes, never splitting a revision. `events` must be all
+// that the watcher lacks up to `through`, which becomes the last header's revision.
 void WatchHub::Send(Watcher& watcher, std::span<const SharedEvent* const> events,
                     Revision through) {
   events_told_ += events.size();

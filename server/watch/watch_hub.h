@@ -50,7 +50,7 @@ struct WatchSpec {
   bool fragments = false;
   bool reports = false;
   bool token_ended = false;  // The stream's token has expired, so the watcher is refused.
-  std::shared_ptr<void> hold = nullptr;  // An object that lives as long as the watcher.
+  std::shared_ptr<void> hold = nullptr;  // Freed with the watcher, e.g. its memory charge.
 };
 
 enum class WatchRefusal : uint8_t {
@@ -66,8 +66,8 @@ enum class WatchRefusal : uint8_t {
 // Events for one watcher: complete revisions, in order.
 struct WatchEvents {
   int64_t id = 0;
-  // The revision for the response header. The watcher now has all its events up to this revision.
-  // It may be older than the store's, because some clients resume a watch after the last header.
+  // The revision for the response header. The watcher has now received all events up to it. The
+  // store's newest revision would be unsafe here, because some clients resume from the header.
   Revision revision = 0;
   bool previous = false;
   bool fragments = false;
@@ -98,7 +98,7 @@ class WatchSink {
   virtual void OnEvents(const WatchEvents& events) = 0;
   // The watcher `id` has received everything up to `revision`. Without an id, all watchers have.
   virtual void Progress(std::optional<int64_t> id, Revision revision) = 0;
-  // A request of the stream (to create, to cancel or for progress) was handled.
+  // Called after each create, cancel or progress request. The stream may then read the next one.
   virtual void Handled() = 0;
   virtual void NameClient(LaggingWatcher&) const {}
 };
@@ -221,7 +221,7 @@ class WatchHub {
   std::deque<SharedEvent> recent_ ABSL_GUARDED_BY(*loop_);
   Revision recent_after_ ABSL_GUARDED_BY(*loop_) = 0;
   size_t recent_bytes_ ABSL_GUARDED_BY(*loop_) = 0;
-  // The events that Advance is about to send, by watcher. It is a field to reuse its memory.
+  // The events that Advance is about to send, by watcher. Kept between calls to save allocations.
   std::vector<Gathered> gathered_ ABSL_GUARDED_BY(*loop_);
   size_t gathering_ ABSL_GUARDED_BY(*loop_) = 0;
   bool hub_reads_ ABSL_GUARDED_BY(*loop_) = false;  // A page is being read for the hub itself.

@@ -24,7 +24,7 @@ struct Watcher {
   Revision next = 0;  // The first revision that was not delivered yet.
   int64_t id = 0;
   WatchStream* stream = nullptr;
-  std::shared_ptr<void> hold;  // An object that lives as long as the watcher.
+  std::shared_ptr<void> hold;  // Freed with the watcher, e.g. its memory charge.
 
   // Links of the list that the watcher is in.
   Watcher* before = nullptr;

@@ -74,11 +74,11 @@ class WatcherIndex {
   }
 
   const KeyedHash hash_;
-  // The watchers of single keys. A map key points into the first watcher of its list. The map's
-  // order is random, so nothing iterates over it.
+  // The watchers of single keys. Each string_view points to range.first of its list's first
+  // watcher. Do not iterate over the map, because its order is not deterministic.
   std::unordered_map<std::string_view, WatcherList, KeyedHash> keys_;
   NodePtr root_;
-  uint64_t drawn_ = 0;  // The number of priorities drawn so far.
+  uint64_t drawn_ = 0;  // A counter that is hashed to get each new node's priority.
 };
 
 }  // namespace kv

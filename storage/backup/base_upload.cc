@@ -9,8 +9,8 @@
 
 namespace kv::backup {
 
-// Only the files of the newest base and of unfinished uploads are used again. Another member may be
-// about to delete older ones.
+// Reuses stored files only if they belong to the newest base or to an unfinished upload, because
+// another member may be about to delete the files of older bases.
 absl::StatusOr<BaseUpload> BaseUpload::Begin(const Repository& repository,
                                              const Checkpoint& checkpoint,
                                              const std::vector<Base>& recent) {
@@ -73,7 +73,8 @@ absl::Status BaseUpload::AddFile(const WrittenFile& written) {
   std::string object = reusable_[content];
   const bool reuses = is_stored(object);
   if (!reuses) object = fmt::format("{}_{}", NumberName(base_.serial), content);
-  // No manifest vouches for the file of an unfinished upload, and anybody can guess its name.
+  // Upload the file, unless an unfinished upload left a copy. Authenticate such a copy first,
+  // because no manifest lists it and an attacker can guess its name.
   if (!reuses && !(is_stored(object) && repository_.Authenticate(kFilesFolder + object).ok())) {
     CheckedFile input(checkpoint_.env, checkpoint_.path, {name, file.bytes, file.crc32c});
     RETURN_IF_ERROR(repository_.Put(kFilesFolder + object, [&input] { return input.Next(); }));

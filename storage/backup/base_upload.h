@@ -30,8 +30,8 @@ class BaseUpload {
                                           const Checkpoint& checkpoint,
                                           const std::vector<Base>& recent);
 
-  // Uploads one file, or the manifest. Returns whether the base is complete. After an error, a new
-  // upload finds the files of this one. Returns Aborted if another member finished a base first.
+  // Uploads one file, or the manifest. Returns whether the base is complete, or Aborted if another
+  // member finished a base first. After an error, a new BaseUpload can reuse the uploaded files.
   absl::StatusOr<bool> Step();
 
   const Base& base() const { return base_; }

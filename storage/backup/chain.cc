@@ -8,7 +8,7 @@
 namespace kv::backup {
 namespace {
 
-// Where segments overlap, the one whose name sorts first is used.
+// Appends the segments that continue `chain` without a gap. Of overlapping ones, the first wins.
 void Extend(Chain& chain, const std::vector<Segment>& segments) {
   for (const Segment& segment : segments) {
     if (segment.to.index <= chain.end.index) continue;

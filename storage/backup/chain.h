@@ -10,14 +10,14 @@ namespace kv::backup {
 // A base and the segments that continue it without a gap. It can restore the state after each entry
 // from `begin` through `end`.
 struct Chain {
-  std::vector<Base> bases;  // The bases, sorted by index. The later ones only shorten a restore.
+  std::vector<Base> bases;  // Sorted by index. A restore from a later base replays fewer entries.
   std::vector<Segment> segments;  // Each segment ends later than the previous one.
   Point begin;
   Point end;
 };
 
 // Returns the chains, oldest first. `segments` must be sorted by their end. `head` is
-// BackupHead::last. A chain that ends at its index is known to be complete until its time.
+// BackupHead::last. If a chain ends at head.index, its end time is raised to head.time.
 std::vector<Chain> FindChains(std::vector<Base> bases, const std::vector<Segment>& segments,
                               const Point& head);
 

@@ -22,7 +22,7 @@ std::string PointName(const Point& point) {
   return fmt::format("{}_{}_{}", NumberName(point.index), point.revision, TimeName(point.time));
 }
 
-// Reads the parts of a name leniently. Checked then verifies that the result has the same name.
+// Parses the '_'-separated fields of an object name. Checked() rejects names that don't round-trip.
 class NameReader {
  public:
   explicit NameReader(std::string_view name)
@@ -87,7 +87,7 @@ std::optional<Base> Base::Parse(std::string_view name) {
   return reader.Checked(base);
 }
 
-// The end comes first, so that a listing can begin with the segments that a base needs.
+// The name starts with `to`, so that a listing can skip the segments that end before a given index.
 std::string Segment::Name() const {
   return fmt::format("{}{}_{}", kLogFolder, PointName(to), PointName(from));
 }
@@ -168,7 +168,7 @@ std::optional<BaseManifest> BaseManifest::Decode(std::string_view bytes) {
   return reader.ok() ? std::optional(std::move(manifest)) : std::nullopt;
 }
 
-// The apply loop calls this for every entry, so the numbers are appended at once.
+// Hot path, called for every applied entry: all fixed-size fields are written with one append.
 void AppendEntry(const LoggedEntry& entry, std::string& bytes) {
   static_assert(std::endian::native == std::endian::little);
   const uint64_t kind_and_size = static_cast<uint64_t>(entry.kind) | (entry.data.size() << 32);

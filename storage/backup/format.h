@@ -36,13 +36,13 @@ std::string PointText(const Point& point);  // Example: "revision 7 (2026-01-31T
 std::string NumberName(uint64_t number);  // Pads to 16 digits, so that names sort as numbers.
 std::optional<uint64_t> LeadingNumber(std::string_view name);
 
-// The next three types describe objects. In Name() and Parse(), a name includes its folder.
+// For Base, Segment and Verification, Name() and Parse() use the object name including its folder.
 
-// A copy of the state. Its object is a BaseManifest.
+// A base backup: a full copy of the state. The stored object contains a BaseManifest.
 struct Base {
-  uint64_t serial = 0;  // The serial is higher than that of every base that the uploader knew.
+  uint64_t serial = 0;  // Sequence number: the highest serial that the uploader listed, plus 1.
   Point at;
-  absl::Time created = at.time;  // The base's age counts from here. Its state may be much older.
+  absl::Time created = at.time;  // Used for retention. May be much later than at.time.
 
   std::string Name() const;
   static std::optional<Base> Parse(std::string_view name);
@@ -78,11 +78,11 @@ struct RecordedHash {
   friend bool operator==(const RecordedHash&, const RecordedHash&) = default;
 };
 
-// The head: the object that tells how far a backup reaches. It is written after the objects that it
-// describes, so it is always true. But a delayed write may replace it with an older head.
+// The backup's `head` object, which records where the backup ends. It is written after the objects
+// that it describes, so it never claims too much. A delayed write may bring back an older version.
 struct BackupHead {
   MemberId uploader = 0;
-  Point last;           // The end of the segments. A heartbeat advances its time.
+  Point last;           // The last uploaded entry. Heartbeats advance last.time.
   uint64_t digest = 0;  // The digest of the state at `last`.
   // The newest gap: the uploader did not have the entries in (gap_after, gap_through].
   Index gap_after = 0;
@@ -90,11 +90,11 @@ struct BackupHead {
   Point restorable;  // The newest restorable state, or index 0. Lags `last` while a base is needed.
   RecordedHash hash;
   absl::Time verified = absl::UnixEpoch();
-  // 0.1.0 neither reads nor writes the remaining fields.
+  // Release 0.1.0 neither reads nor writes the fields below.
   uint64_t landmark = 0;  // The result of Lineage::LandmarkAt for `last`.
   Point first = {};       // All states from here through `restorable` can be restored.
-  Index promised = 0;     // According to the retention, all states from this entry on must exist.
-  // The names of some objects whose damage a listing does not show.
+  Index promised = 0;     // The retention requires all states from this log index on.
+  // Names of objects that look fine in a listing but were found damaged. May be incomplete.
   std::vector<std::string> damaged = {};
 
   bool HasHole() const { return first.index > promised; }

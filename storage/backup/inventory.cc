@@ -10,12 +10,12 @@
 namespace kv::backup {
 namespace {
 
-constexpr size_t kDamagedNamesMax = 16;  // The names must fit into the head object.
+constexpr size_t kDamagedNamesMax = 16;  // Limits BackupHead::damaged, to keep `head` small.
 constexpr uint64_t kScrubBytes = uint64_t{32} << 20;
 constexpr uint64_t kScrubSegments = 128;
 
 struct Inspector {
-  // Returns whether the object that was read is usable. Fails only if a retry might succeed.
+  // Maps the status of an object read to usable or unusable. Retryable errors are passed on.
   absl::StatusOr<bool> IsUsable(const absl::Status& read) {
     if (read.ok() || (options.without_key && NeedsOtherKey(read))) return true;
     if (!IsUnreadable(read)) return read;
@@ -63,7 +63,8 @@ struct Inspector {
     return absl::OkStatus();
   }
 
-  // Goes backwards from the head, so that forged segments cannot vouch for each other.
+  // Collects the usable segments. Walks backwards from BackupHead::last, so a segment is trusted
+  // unread only if it adjoins an already trusted one.
   absl::Status AddSegments(Index after) {
     ASSIGN_OR_RETURN(const std::vector<Segment> listed, repository.ListSegments(after));
     uint64_t scrubbed = 0;
@@ -90,7 +91,7 @@ struct Inspector {
     return absl::OkStatus();
   }
 
-  // Lists the objects in the reverse order of writing, so no listed object refers to a missed one.
+  // Lists verifications, bases and files in reverse upload order, so that no reference dangles.
   absl::StatusOr<Inventory> Run() && {
     ASSIGN_OR_RETURN(const auto verifications, repository.ListVerifications());
     ASSIGN_OR_RETURN(found.listed_bases, repository.ListBases());
@@ -100,7 +101,7 @@ struct Inspector {
       ASSIGN_OR_RETURN(const bool usable, IsUsable(CheckBase(base)));
       if (usable) oldest = std::min(oldest, found.bases.emplace_back(base).at.index);
     }
-    std::ranges::reverse(found.damaged);  // Damage in the newest bases matters most.
+    std::ranges::reverse(found.damaged);  // Newest first, because the list is truncated below.
     for (const Verification& one : verifications) {
       if (std::ranges::none_of(found.bases, std::bind_front(&Verification::IsOf, one))) continue;
       ASSIGN_OR_RETURN(const bool usable, IsUsable(repository.Authenticate(one.Name())));

@@ -16,7 +16,7 @@ namespace kv::backup {
 struct Inventory {
   std::vector<Base> listed_bases;
   Repository::Files files;
-  // The next three lists have only usable objects, in the order of their names.
+  // `bases`, `segments` and `verifications` contain only usable objects, sorted by name.
   std::vector<Base> bases;
   std::vector<Segment> segments;
   std::vector<Verification> verifications;

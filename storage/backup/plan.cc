@@ -12,7 +12,7 @@
 namespace kv::backup {
 namespace {
 
-// If a target time occurs twice, a longer pause than this between writes counts as a clock jump.
+// A segment that spans more time than this is assumed to contain a forward clock jump.
 constexpr absl::Duration kClockJump = absl::Hours(24);
 constexpr size_t kChainsNamed = 5;
 constexpr size_t kIgnoredNamed = 16;
@@ -29,12 +29,12 @@ std::vector<Crossing> FindCrossings(const std::vector<Chain>& chains, absl::Time
   std::vector<Crossing> crossings;
   for (const Chain& chain : chains) {
     Point at = chain.begin;
-    // If a gap begins and ends in the same millisecond, that time belongs to the later chain.
+    // If the previous chain ends and this chain begins at `time`, drop the previous chain's match.
     if (at.time == time && !crossings.empty() && crossings.back().segment == nullptr) {
       crossings.pop_back();
     }
     for (const Segment& segment : chain.segments) {
-      // The clock may have gone back between two segments.
+      // Take the earlier start time, because the clock may have gone back between two segments.
       const absl::Time since =
           segment.from.index == at.index ? std::min(at.time, segment.from.time) : at.time;
       if (since <= time && time < segment.to.time) crossings.push_back({at, &segment});
@@ -80,11 +80,11 @@ uint64_t Plan::stored_bytes() const {
 
 absl::StatusOr<Planner> Planner::Open(const Repository& repository) {
   Planner planner(repository);
-  // Read the head first, so that the listings include every object that it describes.
+  // Read the `head` object first, so that the listings include every object that `head` covers.
   ASSIGN_OR_RETURN(planner.found_, repository.ReadHead());
   ASSIGN_OR_RETURN(planner.bases_, repository.ListBases());
   ASSIGN_OR_RETURN(planner.segments_, repository.ListSegments(0));
-  // If the keys open a base but not the head, the head may be forged. It then counts as damaged.
+  // If the keys decrypt a base but do not authenticate `head`, discard `head`: it may be forged.
   Index vouched = planner.found_.authentic.ok() ? planner.found_.head->last.index : 0;
   const auto opens = [&](const Base& base) {
     vouched = base.at.index;
@@ -97,8 +97,8 @@ absl::StatusOr<Planner> Planner::Open(const Repository& repository) {
   return planner;
 }
 
-// Authenticates the objects after the index `vouched`, and each segment that the next one covers.
-// Drops the unreadable ones as possibly forged. Any other unreadable object counts as damage.
+// Drops possibly forged objects that fail authentication. It checks the objects beyond `vouched`,
+// the last authenticated log index, and each segment that the next segment makes redundant.
 void Planner::IgnoreForged(Index vouched) {
   const auto ignores = [this](const auto& object) {
     const absl::Status read = repository_.Authenticate(object.Name());
@@ -141,7 +141,7 @@ absl::Status Planner::Avoid(const std::string& name, absl::Status error) {
 
 absl::Status Planner::OutOfRange(const std::string& why) const {
   std::vector<std::string> parts = damage_;
-  parts.erase(std::unique(parts.begin(), parts.end()), parts.end());  // Bases share files.
+  parts.erase(std::unique(parts.begin(), parts.end()), parts.end());  // Bases may share an error.
   if (!ignored_.empty()) parts.push_back(ignored_.front());
   if (!why.empty()) parts.push_back(why);
   if (!found_.head) {
@@ -203,9 +203,9 @@ absl::StatusOr<Point> Planner::FindTime(const std::vector<Chain>& chains, absl::
       ASSIGN_OR_RETURN(
           point, Search(*segment, start, [time](const Point& at) { return at.time <= time; }));
     } else if (time > start.time) {
-      RETURN_IF_ERROR(found_.authentic);  // Only the head proves that no later write happened.
+      RETURN_IF_ERROR(found_.authentic);  // Only an authentic `head` rules out later writes.
     }
-    // A time that occurs twice is not ambiguous if both places have the same revision.
+    // Skip a second match with the same revision, because it does not make the time ambiguous.
     if (places.size() == 1 && points.front().revision == point.revision) continue;
     places.push_back(fmt::format("revision {} (object {})", point.revision,
                                  repository_.UrlOf(segment ? segment->Name() : kHeadObject)));
@@ -275,7 +275,7 @@ absl::StatusOr<Plan> Planner::Choose(const Target& target) {
     absl::StatusOr<Plan> plan = TryToChoose(target);
     if (damage_.size() != damaged) continue;
     if (!absl::IsOutOfRange(plan.status()) || !has_key_) return plan;
-    // A forged name may hide the target.
+    // Forged object names may have misled the planner. Retry with only the usable objects.
     Planner inspected = *this;
     if (!inspected.Inspect().ok()) return plan;
     const auto is_avoided = [](const auto& usable) {

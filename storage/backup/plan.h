@@ -70,7 +70,7 @@ class Planner {
 
   Repository repository_;
   Repository::FoundHead found_;
-  bool has_key_ = false;  // Whether the keyring can authenticate the head or a base.
+  bool has_key_ = false;  // Whether the keyring authenticates the `head` object or a base.
   std::vector<Base> bases_;
   std::vector<Segment> segments_;
   std::vector<std::string> damage_;

@@ -19,7 +19,7 @@ namespace {
 constexpr std::string_view kHeadKind = "kvd archive";
 constexpr size_t kHeadBytesMax = 4096;
 constexpr size_t kManifestBytesMax = size_t{16} << 20;
-constexpr size_t kSegmentBytesMax = size_t{128} << 20;  // Enough for a few MiB and a huge request.
+constexpr size_t kSegmentBytesMax = size_t{128} << 20;  // A few MiB plus one huge request.
 constexpr int kCompressionLevel = 1;
 
 std::string FolderOf(uint64_t cluster_id) { return fmt::format("{:016x}/", cluster_id); }
@@ -142,7 +142,7 @@ ObjectStore::Sink Repository::Into(std::string& bytes, size_t bytes_max,
   };
 }
 
-// An empty sealed object follows the head and authenticates it: the head's bytes serve as its name.
+// Writes `head` in plaintext, then a MAC: an empty sealed object with `head` as associated data.
 absl::Status Repository::WriteHead(const BackupHead& head) const {
   std::string bytes = EncodeRecord(
       {.kind = std::string(kHeadKind), .body = EncodeU64(cluster_id_) + head.Encode()});
@@ -186,7 +186,7 @@ absl::StatusOr<std::string> Repository::ReadSegment(const Segment& segment) cons
   const std::string name = segment.Name();
   std::string packed;
   RETURN_IF_ERROR(Get(name, Into(packed, kSegmentBytesMax, name)));
-  // zstd reports an error as a size far above the limit.
+  // zstd's error codes are sizes above kSegmentBytesMax, so they fail the check below.
   const uint64_t bytes = ZSTD_getFrameContentSize(packed.data(), packed.size());
   std::string entries(bytes <= kSegmentBytesMax ? bytes : 0, '\0');
   if (ZSTD_decompress(entries.data(), entries.size(), packed.data(), packed.size()) != bytes ||
@@ -224,7 +224,7 @@ absl::StatusOr<std::vector<Object>> Repository::ListAs(const std::string& folder
 
 absl::StatusOr<std::vector<Base>> Repository::ListBases() const {
   ASSIGN_OR_RETURN(const std::vector<Base> listed, ListAs<Base>(kBasesFolder, ""));
-  // A forged name must not use up the serials, so only an authentic base may skip many serials.
+  // Authenticate a base whose serial jumps by more than this, or a forgery could exhaust serials.
   constexpr uint64_t kSerialStepMax = 10'000'000;
   std::vector<Base> bases;
   for (const Base& base : listed) {

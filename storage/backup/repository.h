@@ -37,7 +37,7 @@ class Repository {
   const Keyring& keys() const { return keys_; }
   std::string UrlOf(const std::string& name) const { return store_->UrlOf(folder_ + name); }
 
-  // The head is not encrypted, so it can be read without the key.
+  // The result of ReadHead. The `head` object is not encrypted, so it is readable without the key.
   struct FoundHead {
     std::optional<BackupHead> head;  // Not set if the head is missing or damaged.
     absl::Status authentic;          // OK if a key of the keyring has sealed the head.
@@ -45,7 +45,7 @@ class Repository {
   absl::StatusOr<FoundHead> ReadHead() const;
   absl::Status WriteHead(const BackupHead& head) const;
 
-  // AppendEntry encodes `entries`. ReadSegment checks that the entries match the segment's name.
+  // `entries` is the output of AppendEntry. ReadSegment checks it against the segment's name.
   absl::Status WriteSegment(const Segment& segment, std::string_view entries) const;
   absl::StatusOr<std::string> ReadSegment(const Segment& segment) const;
   absl::StatusOr<BaseManifest> ReadManifest(const Base& base) const;
@@ -86,8 +86,8 @@ class Repository {
   Warn warn_;
 };
 
-// Removes the ids whose head and newest objects no key can open, each with a warning. It keeps
-// `wanted`. It removes nothing without a key, or if nothing would be left.
+// Removes from `ids`, with a warning, each cluster whose `head` and newest objects are all damaged
+// or forged. Always keeps `wanted`. Does nothing without a key, or if `ids` would become empty.
 void DropForgedClusters(ObjectStore& store, const Keyring& keys, const Repository::Warn& warn,
                         std::vector<uint64_t>& ids, uint64_t wanted = 0);
 

@@ -49,7 +49,7 @@ absl::StatusOr<RestorableEnd> FindEndAfter(const Repository& repository, const B
 }  // namespace
 
 absl::StatusOr<RestorableEnd> FindRestorableEnd(const Repository& repository) {
-  // Read the head first, so that the listings include every object that it describes.
+  // Read the `head` object first, so that the listings include every object that `head` covers.
   ASSIGN_OR_RETURN(const Repository::FoundHead found, repository.ReadHead());
   ASSIGN_OR_RETURN(std::vector<Base> bases, repository.ListBases());
   ASSIGN_OR_RETURN(const Repository::Files files, repository.ListFiles());

@@ -12,12 +12,12 @@ namespace kv::backup {
 
 struct RestorableEnd {
   Point at;
-  Term term = 0;          // The term of that entry. It is 0 if only a base of 0.1.0 has the entry.
-  bool complete = false;  // The head confirms that nothing later was uploaded.
+  Term term = 0;               // The term of entry `at`, or 0 if `at` is a base of release 0.1.0.
+  bool complete = false;       // Whether the `head` object confirms that `at` is the last upload.
   std::string ancestors = {};  // A copy of BaseManifest::ancestors.
   uint64_t digest = 0;  // The digest of the state at `at`, or 0 if only a base has the entry.
   EntryClaim base = {};
-  absl::Status head = {};  // OK if the backup's head is authentic.
+  absl::Status head = {};  // OK if the backup's `head` object is authentic.
 };
 
 // Blocks. Returns DataLoss if no state can be restored. Other errors come from Repository.

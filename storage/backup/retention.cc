@@ -12,8 +12,8 @@ namespace {
 
 // Returns the serial of the oldest base that the retention needs, or 0 if it needs all bases.
 //
-// A long time without a base counts only in part, because a clock may have jumped or the cluster
-// may have been down. Neither is a reason to delete its history.
+// Each gap between bases adds at most 2 * BaseInterval to the age (the gap up to `now`: `watched`
+// more). Otherwise a clock jump or a long outage would expire the whole history.
 uint64_t FindOldestNeeded(const std::vector<Base>& bases, absl::Duration retention, absl::Time now,
                           absl::Duration watched) {
   absl::Duration age;
@@ -44,7 +44,7 @@ absl::Status DeleteSegments(const Repository& repository, Index through,
 
 absl::Status DeleteFiles(const Repository& repository, Repository::Files files,
                          const std::vector<Base>& kept, uint64_t oldest_serial) {
-  // A base that is being uploaded has no manifest yet. Its files have a higher serial.
+  // Keep all files from `oldest_serial` on: they may belong to an upload that has no manifest yet.
   if (!MUTANT("backup.unfinished_base_deleted")) {
     files.erase(files.lower_bound(NumberName(oldest_serial)), files.end());
   }

@@ -18,13 +18,13 @@ namespace {
 using StreamState = crypto_secretstream_xchacha20poly1305_state;
 
 constexpr SecretKind kBackupSecret{.name = "backup", .command = "kvctl backup key", .keys_max = 64};
-constexpr std::string_view kNoKey = "not-encrypted---";  // This has the length of a key id.
+constexpr std::string_view kNoKey = "not-encrypted---";  // The key id of unencrypted objects.
 constexpr std::string_view kSealKind = "kvd object";
 constexpr size_t kNonceBytes = crypto_secretstream_xchacha20poly1305_HEADERBYTES;
 constexpr size_t kSealHeaderBytes = kRecordHeadBytes + kNoKey.size() + 4 + kNonceBytes;
 constexpr size_t kTagBytes = crypto_secretstream_xchacha20poly1305_ABYTES;
 constexpr unsigned char kLastBlock = crypto_secretstream_xchacha20poly1305_TAG_FINAL;
-constexpr size_t kBlockBytes = size_t{1} << 20;  // The last block is always shorter.
+constexpr size_t kBlockBytes = size_t{1} << 20;  // Plaintext per block. The last block is shorter.
 
 const unsigned char* In(std::string_view bytes) {
   return reinterpret_cast<const unsigned char*>(bytes.data());

@@ -31,14 +31,14 @@ class Keyring {
 
   bool encrypts() const;
   const std::string& id() const { return keys_.front().id; }  // The id is not confidential.
-  // Returns a name of 32 hexadecimal digits for content with this SHA-256. It hides the checksum.
+  // Returns an object name, 32 hex digits: a keyed hash of `sha256`, which does not reveal it.
   std::string NameFor(std::string_view sha256) const;
 
   ObjectStore::Source Seal(std::string name, ObjectStore::Source content) const;
   static uint64_t SealedBytes(uint64_t content_bytes);
 
-  // Gets the sealed object from `read`, and passes only authentic pieces to `content`. They are
-  // complete only on OK. Errors name `url`. DataLoss means damage. See also NeedsOtherKey.
+  // Decrypts the object from `read`, and passes each authenticated block to `content`. The content
+  // is complete only on OK. Errors name `url`. DataLoss means damage. See also NeedsOtherKey.
   using Reader = std::function<absl::Status(const ObjectStore::Sink&)>;
   absl::Status Open(std::string_view name, std::string_view url, const Reader& read,
                     const ObjectStore::Sink& content) const;

@@ -69,7 +69,7 @@ class WriteSet {
     size_t rest_bytes = 0;  // Size of the value, or of the upper bound.
   };
   void Add(Kind kind, std::string_view key, std::string_view rest) {
-    if (rows_.empty()) {  // One allocation is enough for most sets.
+    if (rows_.empty()) {  // Reserve enough for a typical set, to avoid reallocations.
       rows_.reserve(8);
       if (bytes_.capacity() < 512) bytes_.reserve(512);
     }
@@ -125,21 +125,21 @@ class DatabaseView {
     rows->Seek(lower);
     return rows;
   }
-  // Calls `read` with the RocksDB below this view, for a search in damaged files (key_search.h).
+  // Calls the function with the underlying rocksdb::DB, to search damaged files (key_search.h).
   using ReadRocks = std::function<absl::Status(rocksdb::DB&, const rocksdb::ReadOptions&)>;
   virtual absl::Status WithRocks(const ReadRocks&) const {
     return absl::UnimplementedError("this view has no files");
   }
 };
 
-// Whether a file of a database with this name contains rows or values. Such files never change.
+// Whether `name` is an SST or blob file. These files are immutable.
 inline bool IsDataFile(std::string_view name) {
   return name.ends_with(".sst") || name.ends_with(".blob");
 }
 
 // The memory that a database uses, in bytes.
 struct DatabaseMemory {
-  uint64_t write_buffers = 0;  // Data that is not in files yet; 0 after a flush.
+  uint64_t write_buffers = 0;  // Memtables; 0 after a flush.
   uint64_t caches = 0;
 };
 
@@ -187,8 +187,8 @@ class Database {
   // must have no write-ahead log.
   virtual absl::StatusOr<std::shared_ptr<const DatabaseView>> Checkpoint(
       const std::string& path) = 0;
-  // Takes the error from a read of a checkpoint. If it is DataLoss, checks the originals of the
-  // files, and calls on_damage if one is damaged too. Blocks on the disk. Thread-safe.
+  // Call it when a read of a checkpoint fails. For DataLoss, it verifies this database's own files,
+  // and calls on_damage if one is damaged too. Blocks on the disk. Thread-safe.
   virtual void CheckOriginals(const absl::Status& /*error*/) const {}
   // Frees the disk space of deleted rows: flushes, then compacts in the background, one level
   // further down at each call. May wait for the compaction of one file per family. Does nothing and
@@ -199,7 +199,7 @@ class Database {
   // no rows, so it is quick. Thread-safe.
   virtual absl::Status CheckFilesExist() const = 0;
   virtual uint64_t SizeOnDisk() const = 0;  // Size of the live files, in bytes.
-  // An estimate of the bytes that the database must still rewrite to merge its files.
+  // RocksDB's estimate of the pending compaction bytes.
   virtual uint64_t CompactionDebt() const { return 0; }
   virtual DatabaseMemory Memory() const = 0;
   virtual void SetCacheSize(CacheSize) {}  // Evicts the excess at once. Thread-safe.

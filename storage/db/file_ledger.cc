@@ -70,7 +70,7 @@ class FileLedger::Writer final : public rocksdb::FSWritableFileOwnerWrapper {
   }
 
  private:
-  // Another thread may append during the sync.
+  // Runs `sync`, then records the size and checksum from before it: later appends may be unsynced.
   IOStatus RecordAfter(absl::FunctionRef<IOStatus()> sync) {
     LiveFile covered = [this] {
       const MutexLock lock(ledger_.mutex_);
@@ -122,7 +122,7 @@ void FileLedger::DeletePostponed() {
     inherited_.clear();
     names.swap(postponed_);
   }
-  // If this fails, the next start deletes the file.
+  // Errors are ignored, because the next startup deletes leftover files.
   for (const auto& name : names) env_->DeleteFile(directory_ + "/" + name).PermitUncheckedError();
 }
 
@@ -138,7 +138,7 @@ IOStatus FileLedger::NewWritableFile(const std::string& path, const rocksdb::Fil
                                      IODebugContext* debug) {
   const std::string name = NameOf(path);
   {
-    const MutexLock lock(mutex_);  // After a crash, RocksDB may use a name again.
+    const MutexLock lock(mutex_);  // Forget any old file: RocksDB may reuse a name after a crash.
     files_.erase(name);
     inherited_.erase(name);
     postponed_.erase(name);
@@ -162,7 +162,7 @@ IOStatus FileLedger::NewRandomAccessFile(const std::string& path,
 
 IOStatus FileLedger::GetFileSize(const std::string& path, const IOOptions& options, uint64_t* bytes,
                                  IODebugContext* debug) {
-  if (IsDataFile(path)) LastRead() = NameOf(path);  // RocksDB rejects a tiny file without a read.
+  if (IsDataFile(path)) LastRead() = NameOf(path);  // RocksDB may fail on the size alone.
   return target()->GetFileSize(path, options, bytes, debug);
 }
 

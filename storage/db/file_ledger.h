@@ -20,7 +20,7 @@ namespace kv {
 // A file that an open database needs.
 struct LiveFile : WrittenFile {
   uint64_t serial = 0;    // Distinguishes files that have had the same name.
-  std::string tail = {};  // The last bytes. They show whether another file has taken the name.
+  std::string tail = {};  // The file's last bytes, used to detect that it was replaced.
   bool was_cut = false;   // Whether the file was found truncated before a write extended it again.
 };
 
@@ -37,7 +37,7 @@ class FileLedger final : public rocksdb::FileSystemWrapper {
   void DeletePostponed();
 
   std::vector<LiveFile> Files() const;
-  // The table or blob file that this thread has read last. Some errors of RocksDB name no file.
+  // The SST or blob file that this thread read last. Added to RocksDB errors that name no file.
   static std::string& LastRead();
 
   rocksdb::IOStatus NewWritableFile(const std::string& path, const rocksdb::FileOptions& options,

@@ -37,9 +37,8 @@
 namespace kv {
 namespace {
 
-// Turns RocksDB's own log file off. On a full disk it is harmful: the distributions' builds abort
-// when they write to a file that has failed once, and they go on writing to this one. Errors that
-// matter are returned to the caller.
+// Disables RocksDB's info LOG. On a full disk RocksDB keeps writing to LOG after an error, which
+// aborts the RocksDB builds of Linux distributions. Errors that matter are returned to the caller.
 class NoLog : public rocksdb::Logger {
  public:
   NoLog() : Logger(rocksdb::InfoLogLevel::FATAL_LEVEL) {}
@@ -53,15 +52,15 @@ class NoLog : public rocksdb::Logger {
 constexpr char kHistoryTable = 'h';
 const std::string kHistoryFamily = "history";
 
-// The minimum size of a value in a blob file. Records of table `k` must stay below it, because one
-// would keep a file of deleted values alive. So it exceeds kApartBytesMin plus the other fields.
+// RocksDB's min_blob_size: kApartBytesMin plus 64 bytes for a record's other fields. This keeps
+// rows of table `k` out of blob files, where one live row would pin a file of deleted values.
 constexpr uint64_t kBlobBytesMin = 1024 + 64;
 constexpr int kOpenFilesMax = 512;
 // The memory of a write batch up to this size is kept for the next write.
 constexpr size_t kBatchBytesKept = size_t{8} << 20;
 // This many files in level 0 of the state start a compaction.
 constexpr int kNewFilesMerged = 24;
-// A file is merged soon if half of this many neighbouring rows are deletions.
+// An SST file is marked for compaction if any window of this many rows is half tombstones.
 constexpr size_t kDeletionWindow = 8192;
 
 rocksdb::BlockBasedTableOptions TableOptions(const DatabaseOptions& options) {
@@ -74,8 +73,8 @@ rocksdb::BlockBasedTableOptions TableOptions(const DatabaseOptions& options) {
   table.whole_key_filtering = true;
   table.partition_filters = false;
   table.index_type = rocksdb::BlockBasedTableOptions::kBinarySearch;
-  // Hazard: by default RocksDB would split this cache into dozens of shards, each smaller than the
-  // filter of one file. Such a filter is never cached, so every Get would read and check it again.
+  // Hazard: keep the shards few. By default there are dozens, each smaller than the Bloom filter of
+  // one file. Such a filter is never cached, so every Get would read and check it again.
   table.block_cache = rocksdb::NewLRUCache(options.block_cache_bytes, 2 /* bits: four shards */);
   table.cache_index_and_filter_blocks = true;
   table.cache_index_and_filter_blocks_with_high_priority = true;
@@ -86,29 +85,29 @@ rocksdb::BlockBasedTableOptions TableOptions(const DatabaseOptions& options) {
 void SetOptionsOfState(const DatabaseOptions& options, rocksdb::Options& rocks) {
   // This limit covers both column families, with two memtables each.
   rocks.db_write_buffer_size = 2 * options.memtable_bytes;
-  // The replica flushes after about `memtable_bytes` of log entries, and the rows of new keys
-  // take a little more. If RocksDB flushed just before that, every other file would be tiny.
+  // Allow 1.5 * memtable_bytes, so that the replica's flush (after about memtable_bytes of log
+  // entries) comes first. If RocksDB flushed just before it, every other file would be tiny.
   rocks.write_buffer_size = options.memtable_bytes / 2 * 3;
   rocks.memtable_prefix_bloom_size_ratio = 0.07;
   rocks.memtable_whole_key_filtering = true;
-  // A batch is sorted within each table. The insert position of the previous row of the same table
-  // is therefore a good hint for the next one.
+  // Keep one memtable insert hint per table (the first key byte). This speeds up inserts, because a
+  // batch is sorted within each table.
   rocks.memtable_insert_with_hint_prefix_extractor.reset(rocksdb::NewFixedPrefixTransform(1));
 
-  // Large values go to files of their own. Compactions of the tables do not copy them. Such a file
-  // is removed when the tables refer to none of its values any more; Mvcc::Reclaim ensures that.
+  // Store large values in blob files, which compactions do not copy. A blob file is deleted once no
+  // SST file refers to it. Mvcc::Reclaim rewrites the last live values to get there.
   rocks.enable_blob_files = true;
   rocks.min_blob_size = kBlobBytesMin;
   rocks.blob_compression_type = rocksdb::kLZ4Compression;
 
-  // A compaction of level 0 also rewrites the overlapping old rows, so it waits for many new files.
-  // The next level is about as large as all these files together.
+  // Compact level 0 rarely, because each compaction also rewrites the overlapping rows of the base
+  // level. Make the base level about as large as a full level 0.
   rocks.level0_file_num_compaction_trigger = kNewFilesMerged;
   rocks.max_bytes_for_level_base =
       std::max<uint64_t>(rocks.max_bytes_for_level_base, kNewFilesMerged * options.memtable_bytes);
   rocks.level0_slowdown_writes_trigger = 48;
   rocks.level0_stop_writes_trigger = 72;
-  // After the deletion of a large range, reads there are slow until its files are merged.
+  // Compact files with many tombstones early, because tombstones slow down range reads.
   rocks.table_properties_collector_factories.push_back(
       rocksdb::NewCompactOnDeletionCollectorFactory(kDeletionWindow, kDeletionWindow / 2));
 }
@@ -125,7 +124,7 @@ rocksdb::Options RocksOptions(rocksdb::Env* env, const DatabaseOptions& options,
   rocks.verify_sst_unique_id_in_manifest = true;
   rocks.max_bgerror_resume_count = 0;
   rocks.file_checksum_gen_factory = rocksdb::GetFileChecksumGenCrc32cFactory();
-  // Recovery succeeds after every crash and leaves no gap. The log floor detects lost records.
+  // Replay the WAL up to the first bad record. Floor (log/floor.h) detects lost synced records.
   rocks.wal_recovery_mode = rocksdb::WALRecoveryMode::kPointInTimeRecovery;
   rocks.recycle_log_file_num = 0;
   rocks.manual_wal_flush = false;
@@ -141,14 +140,13 @@ rocksdb::Options RocksOptions(rocksdb::Env* env, const DatabaseOptions& options,
   // apply the updates of a retried flush in the wrong order.
   rocks.allow_concurrent_memtable_write = false;
   rocks.write_buffer_size = options.memtable_bytes;
-  // Both families of the state are flushed together, so that they survive a crash at the same
-  // point.
+  // Flush the state's two column families atomically, so that they are consistent after a crash.
   rocks.atomic_flush = !options.write_ahead_log;
   rocks.max_write_buffer_number = 2;
   rocks.max_background_jobs = options.background_jobs;
   rocks.max_subcompactions = 1;
-  // Flushes and compactions have no rate limit. They wait for the disk after each MiB, because a
-  // sync of the log also waits for what they have written and not synced.
+  // Make flushes and compactions sync after each MiB, instead of rate-limiting them. Otherwise an
+  // fsync of the Raft log would have to wait for their dirty pages.
   rocks.bytes_per_sync = 1 << 20;
   rocks.strict_bytes_per_sync = true;
   rocks.wal_bytes_per_sync = 0;
@@ -156,13 +154,13 @@ rocksdb::Options RocksOptions(rocksdb::Env* env, const DatabaseOptions& options,
   rocks.skip_stats_update_on_db_open = true;
   rocks.avoid_unnecessary_blocking_io = true;
 
-  // Every kvd release must be able to read these files.
+  // The next options define the on-disk format, which every kvd release must be able to read.
   rocks.level_compaction_dynamic_level_bytes = true;
   rocks.compression = options.write_ahead_log ? rocksdb::kNoCompression : rocksdb::kLZ4Compression;
   rocks.bottommost_compression = rocksdb::kDisableCompressionOption;
   rocks.table_factory.reset(rocksdb::NewBlockBasedTableFactory(table));
   if (options.write_ahead_log) {
-    // Most of what the log writes to files is dropped soon.
+    // Compact early to free space, because most flushed Raft log entries are deleted soon.
     rocks.level0_file_num_compaction_trigger = 2;
   } else {
     SetOptionsOfState(options, rocks);
@@ -175,8 +173,8 @@ rocksdb::Options RocksOptions(rocksdb::Env* env, const DatabaseOptions& options,
   return rocks;
 }
 
-// A history row can only be in the one file whose range contains it, so filters would not save
-// reads.
+// The options of the history column family. It has no Bloom filters, because its files do not
+// overlap, so a Get reads only one file anyway.
 rocksdb::ColumnFamilyOptions HistoryOptions(const rocksdb::Options& options,
                                             rocksdb::BlockBasedTableOptions table) {
   rocksdb::ColumnFamilyOptions history(options);
@@ -198,7 +196,7 @@ struct EnvWithFiles : rocksdb::EnvWrapper {
   }
 };
 
-// RocksDB stores the checksum in big-endian order.
+// Describes an SST or blob file. `checksum` is RocksDB's file checksum, a big-endian CRC-32C.
 LiveFile DataFile(const std::string& path, uint64_t bytes, const std::string& checksum) {
   LiveFile file{{.name = path.substr(path.rfind('/') + 1), .bytes = bytes}};
   if (checksum.size() == 4) file.crc32c = __builtin_bswap32(ByteReader(checksum).U32());
@@ -216,7 +214,7 @@ struct OpenDatabase {
   std::atomic<bool> closed = false;
   Mutex mutex;
   bool running ABSL_GUARDED_BY(mutex) = false;  // True from a successful Open until Close.
-  std::map<size_t, std::future<void>> stops ABSL_GUARDED_BY(mutex);  // The key is a family's index.
+  std::map<size_t, std::future<void>> stops ABSL_GUARDED_BY(mutex);  // StopCompactions, per family.
   std::unique_ptr<rocksdb::DB> db;
   std::vector<rocksdb::ColumnFamilyHandle*> families;  // The second family, if any, is the history.
   std::shared_ptr<rocksdb::Cache> cache;
@@ -237,13 +235,13 @@ struct OpenDatabase {
   OpenDatabase(const OpenDatabase&) = delete;
   OpenDatabase& operator=(const OpenDatabase&) = delete;
 
-  // For a cursor, `key` is its lower bound: a cursor never leaves its table.
+  // The column family of `key`. A cursor passes its lower bound, as it never leaves its table.
   rocksdb::ColumnFamilyHandle* FamilyOf(std::string_view key) const {
     return key.starts_with(kHistoryTable) ? families.back() : families.front();
   }
 
-  // RocksDB would retry a failed compaction every second, and eventually stall all writes. This
-  // function needs a thread, because SetOptions waits for a writer that may wait for the caller.
+  // Disables auto compactions, or RocksDB would retry a failed one every second and stall writes.
+  // Uses another thread, because SetOptions waits for a writer that may wait for the caller.
   void StopCompactions(size_t family) {
     const MutexLock lock(mutex);
     if (!running || stops.contains(family)) return;
@@ -262,7 +260,7 @@ struct OpenDatabase {
 
   std::vector<LiveFile> LiveFiles() const {
     std::vector<LiveFile> files = ledger->Files();
-    std::erase_if(files, [this](const LiveFile& file) {  // Nothing depends on these files.
+    std::erase_if(files, [this](const LiveFile& file) {  // Recovery does not need these files.
       return file.name == "IDENTITY" ||
              (file.name.ends_with(".log") && !configured.write_ahead_log);
     });
@@ -281,8 +279,8 @@ struct OpenDatabase {
     return files;
   }
 
-  // Reports and returns the result of a check of `file`, unless the database has dropped the file.
-  // A dropped file never returns. So a file that is live now was live during the whole check.
+  // Reports and returns `result`, the outcome of checking `file`. Returns OK instead if the file is
+  // no longer live, because RocksDB may have deleted it during the check.
   absl::Status Confirm(const LiveFile& file, const absl::Status& result) const {
     const auto is_same = [&file](const LiveFile& live) {
       return live.name == file.name && live.serial == file.serial;
@@ -291,7 +289,7 @@ struct OpenDatabase {
       return absl::OkStatus();
     return Report(result);
   }
-  // Verifies all small files, and the data files that `wanted` selects.
+  // Verifies the live files' checksums. Skips the SST and blob files that `wanted` rejects.
   absl::Status CheckFiles(absl::FunctionRef<bool(const std::string& name)> wanted) {
     for (const LiveFile& file : LiveFiles()) {
       if (IsDataFile(file.name) && !wanted(file.name)) continue;
@@ -345,7 +343,7 @@ class BackgroundErrors : public rocksdb::EventListener {
   }
 
   void OnBackgroundError(rocksdb::BackgroundErrorReason reason, rocksdb::Status* error) override {
-    // A close interrupted a flush. Nothing failed, and the Raft log still has the data.
+    // Ignore a flush that the shutdown interrupted, because the Raft log still has the data.
     if (error->IsShutdownInProgress()) return;
     if (reason == rocksdb::BackgroundErrorReason::kCompaction && ShowsDamage(*error)) {
       open_.compaction_failed = true;
@@ -358,8 +356,8 @@ class BackgroundErrors : public rocksdb::EventListener {
                                           static_cast<int>(reason))));
   }
 
-  // RocksDB would try a flush as soon as there is space again, even if max_bgerror_resume_count is
-  // 0. A close during this recovery would never return.
+  // Disables auto recovery. RocksDB would flush once the disk has space again, even if
+  // max_bgerror_resume_count is 0. Closing the database during that recovery would hang.
   void OnErrorRecoveryBegin(rocksdb::BackgroundErrorReason, rocksdb::Status,
                             bool* auto_recovery) override {
     *auto_recovery = false;
@@ -371,9 +369,8 @@ class BackgroundErrors : public rocksdb::EventListener {
   std::atomic<bool> reported_ = false;
 };
 
-// All databases of a process share the threads of their Env. Each database gets threads of its own,
-// so that none waits for another one. The log and the state are always open. A state that replaces
-// the current one, and a checkpoint, are open only at times.
+// Grows the Env's shared thread pools, so that no database waits for another one's jobs. There are
+// 2 to 4 databases: always the log and the state, at times a replacement state and a checkpoint.
 void AddBackgroundThreads(rocksdb::Env* env, const DatabaseOptions& options) {
   const int databases = std::clamp(OpenDatabase::count.load(), 2, 4);
   env->IncBackgroundThreadsIfNeeded(databases, rocksdb::Env::Priority::HIGH);
@@ -474,8 +471,8 @@ class RocksCursor : public Cursor {
     if (!upper_.empty()) options.iterate_upper_bound = &upper_bound_;
     options.fill_cache = keep;
     const OpenDatabase& database = *pinned_->database;
-    // Hazard: with range deletions, RocksDB 7.8 drops the error of a cursor that enters a damaged
-    // file, and skips the rest of the level. The state has none, and the log notices a gap.
+    // Hazard: with range deletions, a RocksDB 7.8 iterator silently skips the rest of a level after
+    // a damaged file. So disable them for the state, which has none. LogStore detects gaps itself.
     options.ignore_range_deletions = !database.configured.write_ahead_log;
     iterator_.reset(database.db->NewIterator(options, database.FamilyOf(lower_)));
   }
@@ -514,7 +511,7 @@ class RocksView : public DatabaseView {
                           slices.data(), values.data(), statuses.data());
     for (size_t i = 0; i < keys.size(); ++i) {
       const bool found = !statuses[i].IsNotFound();
-      // Only a single read tells which file is damaged.
+      // On corruption, repeat the read with Get, because MultiGet does not reveal the damaged file.
       if (statuses[i].IsCorruption()) RETURN_IF_ERROR(Get(keys[i]).status());
       if (found) RETURN_IF_ERROR(database.Failed(statuses[i], "read"));
       RETURN_IF_ERROR(visit(found ? std::optional(values[i].ToStringView()) : std::nullopt));
@@ -525,7 +522,7 @@ class RocksView : public DatabaseView {
     rocksdb::ReadOptions options = pinned_->ReadOptions();
     options.read_tier = rocksdb::kBlockCacheTier;
     absl::StatusOr<std::optional<std::string>> value = pinned_->database->Get(options, key);
-    // If the file is not open, RocksDB 7.8 returns an empty value and no error.
+    // Treat an empty value as a cache miss: RocksDB 7.8 returns one if the file is not open.
     if (value.ok() && *value && (*value)->empty()) return absl::UnavailableError("not in memory");
     return value;
   }
@@ -583,14 +580,14 @@ class RocksDatabase : public Database {
   ~RocksDatabase() override { open_->Close(); }
 
   absl::StatusOr<std::optional<std::string>> Get(std::string_view key) const override {
-    // The writer is about to replace the row. If its reads filled the cache, a write-only load
-    // would make the process grow to its memory limit.
+    // Do not fill the block cache, because the caller is about to overwrite the row. Otherwise a
+    // write-only load would make the process grow to its memory limit.
     rocksdb::ReadOptions options = VerifiedRead();
     options.fill_cache = false;
     const uint64_t before = MetadataReads();
     absl::StatusOr<std::optional<std::string>> value = open_->Get(options, key);
-    // Hazard: without fill_cache, newer releases of RocksDB do not cache filters and indexes
-    // either. Each later call would read them again.
+    // If a filter or index came from the disk, repeat the Get with fill_cache to cache it. Hazard:
+    // without fill_cache, newer RocksDB releases would reread it on every Get.
     if (MetadataReads() != before) return open_->Get(VerifiedRead(), key);
     return value;
   }
@@ -637,7 +634,7 @@ class RocksDatabase : public Database {
   }
 
   absl::Status ReleaseBuffers() override {
-    // Flush would wait for the running flush, in spite of `wait`.
+    // Do nothing if a flush is running, because DB::Flush would block even with wait = false.
     if (Property(rocksdb::DB::Properties::kNumImmutableMemTable) > 0) return absl::OkStatus();
     rocksdb::FlushOptions options;
     options.wait = false;
@@ -649,16 +646,16 @@ class RocksDatabase : public Database {
     rocksdb::Checkpoint* created = nullptr;
     RETURN_IF_ERROR(open_->Failed(rocksdb::Checkpoint::Create(open_->db.get(), &created), "copy"));
     const std::unique_ptr<rocksdb::Checkpoint> checkpoint(created);
-    // RocksDB flushes first if the write-ahead log has this size. A flush is too expensive here.
+    // The maximum log_size_for_flush keeps CreateCheckpoint from doing an expensive flush.
     constexpr uint64_t kNeverFlush = UINT64_MAX;
     const rocksdb::Status copied = checkpoint->CreateCheckpoint(path, kNeverFlush);
-    // The error does not tell whether the original or the copy has failed.
+    // After a failure, check the source files: the error does not say if source or copy failed.
     if (!copied.ok()) RETURN_IF_ERROR(CheckFilesExist());
     RETURN_IF_ERROR(open_->CheckFiles([](const std::string&) { return false; }));
     RETURN_IF_ERROR(FromRocks(
         copied, fmt::format("cannot make the copy {} of the database {}", path, open_->path)));
     RETURN_IF_ERROR(SyncDirectory(env_, ParentDirectory(path)));
-    // The copy contains what was flushed when it was made. Open it to see how much that is.
+    // Open the checkpoint read-only, so that the caller can see which writes it contains.
     DatabaseOptions options;
     options.write_ahead_log = false;
     options.on_damage = [weak = std::weak_ptr(open_)](const absl::Status& error) {
@@ -674,9 +671,9 @@ class RocksDatabase : public Database {
   absl::StatusOr<bool> Reclaim() override {
     if (open_->compaction_failed) return false;
     if (Property(rocksdb::DB::Properties::kNumRunningCompactions) > 0) return false;
-    RETURN_IF_ERROR(Flush());  // A deletion in memory frees nothing.
-    // Not CompactRange: with atomic_flush and without a write-ahead log, it can lose rows of one
-    // family after a power loss (before RocksDB 8.1). It also holds one thread until all is done.
+    RETURN_IF_ERROR(Flush());  // Tombstones free no space while they are in a memtable.
+    // Avoid CompactRange: with atomic_flush and no WAL, it can lose rows of one column family after
+    // a power loss (before RocksDB 8.1). It also occupies one thread until it has finished.
     for (rocksdb::ColumnFamilyHandle* family : open_->families) {
       RETURN_IF_ERROR(BeginLastLevel(family));
       RETURN_IF_ERROR(open_->Failed(
@@ -720,7 +717,7 @@ class RocksDatabase : public Database {
     DatabaseMemory memory;
     // All families share one cache.
     open_->db->GetIntProperty(rocksdb::DB::Properties::kBlockCacheUsage, &memory.caches);
-    // An empty memtable still counts its filter and first block.
+    // Report 0 for empty memtables, although RocksDB counts their Bloom filter and first block.
     if (Property(rocksdb::DB::Properties::kNumEntriesActiveMemTable) +
             Property(rocksdb::DB::Properties::kNumEntriesImmMemTables) >
         0) {
@@ -755,7 +752,7 @@ class RocksDatabase : public Database {
     options.compression = rocksdb::kDisableCompressionOption;  // This selects the family's setting.
     const rocksdb::Status status = open_->db->CompactFiles(
         options, family, {newest_first.back().name}, files.levels.back().level);
-    // In these two cases, a compaction of RocksDB's own has taken the file meanwhile.
+    // Ignore these two errors: they mean that an automatic compaction has taken the file.
     if (status.IsAborted() || status.IsInvalidArgument()) return absl::OkStatus();
     if (ShowsDamage(status) && open_->compaction_failed) return absl::OkStatus();
     return open_->Failed(status, "compact");
@@ -772,7 +769,8 @@ class RocksDatabase : public Database {
   rocksdb::WriteBatch batch_;  // The single writer reuses this batch to keep its memory.
 };
 
-// From table format 6 on, the footer has a second magic number. One flipped byte cannot fake it.
+// Whether an SST file has format_version >= 6. Tests for the second magic number in such a footer,
+// because a corrupt byte could fake the version field.
 bool HasNewerTable(rocksdb::Env* env, const std::string& path) {
   constexpr uint64_t kMagicFromEnd = 52;
   const auto is_newer = [&](const std::string& name) {
@@ -787,7 +785,7 @@ bool HasNewerTable(rocksdb::Env* env, const std::string& path) {
 
 absl::Status DescribeOpenFailure(rocksdb::Env* env, const std::string& path,
                                  const rocksdb::Status& status) {
-  // If a table is missing, RocksDB names it with the suffix of LevelDB.
+  // Correct the file name: RocksDB reports a missing .sst file with LevelDB's suffix .ldb.
   const std::string text = absl::StrReplaceAll(status.ToString(), {{".ldb", ".sst"}});
   const auto says = [&text](std::string_view words) { return text.find(words) != text.npos; };
   if (status.IsNoSpace()) {
@@ -817,7 +815,7 @@ absl::Status DescribeOpenFailure(rocksdb::Env* env, const std::string& path,
                   path));
 }
 
-// If the file CURRENT is missing, RocksDB would create a new database over the old files.
+// Fails if there is data but no CURRENT file, because RocksDB would create a new database over it.
 absl::Status CheckPresence(rocksdb::Env* env, const std::string& path, bool create_if_missing) {
   ASSIGN_OR_RETURN(const bool directory, FileExists(env, path));
   ASSIGN_OR_RETURN(const bool current, FileExists(env, path + "/CURRENT"));
@@ -870,7 +868,7 @@ absl::StatusOr<std::vector<WrittenFile>> DescribeCopy(rocksdb::Env* env, const s
                                                       const std::vector<std::string>& names) {
   const auto has = [&names](std::string_view name) { return std::ranges::count(names, name) > 0; };
   const bool is_database = has("CURRENT");
-  // The small files are measured before RocksDB checks them, so no change in between is missed.
+  // Checksum CURRENT, MANIFEST etc. before Open validates them, so any later change is detected.
   std::map<std::string, WrittenFile> known;
   for (const std::string& name : names) {
     if (is_database && IsDataFile(name)) continue;
@@ -890,7 +888,7 @@ absl::StatusOr<std::vector<WrittenFile>> DescribeCopy(rocksdb::Env* env, const s
   std::vector<WrittenFile> files;
   for (const std::string& name : names) {
     if (!known.contains(name)) {
-      // A database that was closed may have unused files. A checkpoint has none, and no IDENTITY.
+      // Only a closed database, which has IDENTITY, may have obsolete files. A checkpoint may not.
       if (!has("IDENTITY")) return DamagedFile("the MANIFEST of " + path, "it lacks " + name);
       ASSIGN_OR_RETURN(known[name], MeasureFile(env, path, name));
     }

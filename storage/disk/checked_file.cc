@@ -16,8 +16,8 @@ namespace {
 
 constexpr size_t kCheckedPieceBytes = size_t{1} << 20;
 
-// RocksDB has no function that checks a blob file; its db/blob/blob_log_format.h has the format.
-// The header has no checksum, but ours are all equal: magic, version 1, family 0, LZ4, no expiry.
+// The expected blob file header, which has no checksum: magic, version 1, family 0, LZ4, no expiry.
+// RocksDB cannot verify a blob file, so we parse it (format: RocksDB's db/blob/blob_log_format.h).
 constexpr char kBlobHeader[30] = "\x37\x8f\x24\0\1\0\0\0\0\0\0\0\0\4";
 constexpr size_t kBlobFrameBytes = 32;  // The size of a record's header, and of the footer.
 
@@ -148,7 +148,7 @@ absl::Status CheckedFile::CheckTableBlocks() const {
   reads.readahead_size = kCheckedPieceBytes;
   const rocksdb::Status status =
       rocksdb::VerifySstFileChecksum(options, rocksdb::EnvOptions(options), reads, path_);
-  // The footer has no checksum, so its damage can look like an unknown feature.
+  // Treat NotSupported as damage, because a corrupt footer (it has no checksum) causes that error.
   if (status.IsNotSupported()) return DamagedFile(path_, status.ToString());
   return ReadFailed(path_, status);
 }

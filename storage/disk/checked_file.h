@@ -23,7 +23,7 @@ namespace kv {
 struct WrittenFile {
   std::string name;
   uint64_t bytes = 0;
-  // Not set if 0.1.0 wrote the file. The checksums of its blocks or blob records are then used.
+  // Unset if release 0.1.0 wrote the file. Its block or blob record checksums are verified instead.
   std::optional<uint32_t> crc32c = {};
   bool grows = false;  // If true, more bytes may follow. They are not checked.
 };
@@ -31,13 +31,13 @@ struct WrittenFile {
 absl::Status DamagedFile(const std::string& path, std::string_view how);
 absl::Status CheckFileSize(rocksdb::Env* env, const std::string& directory,
                            const WrittenFile& file);
-// Reads a file that has no known checksum, so that later changes can be found.
+// Returns the current size and CRC-32C of a file, so that later changes can be detected.
 absl::StatusOr<WrittenFile> MeasureFile(rocksdb::Env* env, const std::string& directory,
                                         const std::string& name);
 
-// Describes the files `names` of a checkpoint or another closed copy of a state, in the same order.
-// Checks CURRENT and MANIFEST, which has the checksums of the files with data. A directory without
-// CURRENT is not RocksDB's, so its files are described as they are.
+// Returns the expected size and checksum of each of `names` in a checkpoint or closed database. For
+// SST and blob files they come from MANIFEST, which is validated. All other files, and all files of
+// a directory without CURRENT, are measured with MeasureFile.
 absl::StatusOr<std::vector<WrittenFile>> DescribeCopy(rocksdb::Env* env, const std::string& path,
                                                       const std::vector<std::string>& names);
 
@@ -49,7 +49,7 @@ class CheckedFile {
   CheckedFile(rocksdb::Env* env, std::string directory, WrittenFile file,
               ReadFrom from = ReadFrom::kPageCache);
 
-  // Returns up to one MiB, or "" at the end. For a damaged file, it fails before the last piece.
+  // Returns up to 1 MiB, or "" at the end. Damage is reported instead of the last piece, or sooner.
   absl::StatusOr<std::string> Next();
   absl::StatusOr<uint32_t> ReadAll();  // Returns the checksum of the file.
   absl::StatusOr<std::string> ReadUnchecked(uint64_t offset, size_t bytes);

@@ -12,8 +12,8 @@ namespace {
 
 namespace fs = std::filesystem;
 
-// Adds the sizes of all files below `directory`. The database may delete any of them meanwhile, and
-// the root of a volume may have an inaccessible directory. Returns false after any other error.
+// Adds the disk usage of all files below `directory` to `bytes`. Skips files that vanish meanwhile
+// and inaccessible directories, such as lost+found. Returns false after any other error.
 bool AddFiles(const fs::path& directory, std::set<ino_t>& linked, uint64_t& bytes) {
   constexpr uint64_t kBlockBytes = 512;  // The unit of stat::st_blocks on every file system.
   std::error_code error;
@@ -24,7 +24,7 @@ bool AddFiles(const fs::path& directory, std::set<ino_t>& linked, uint64_t& byte
     if (S_ISDIR(file.st_mode)) {
       if (!AddFiles(entries->path(), linked, bytes)) return false;
     } else if (file.st_nlink > 1 && !linked.insert(file.st_ino).second) {
-      continue;  // Snapshots are hard links.
+      continue;  // Count a hard-linked file once. Snapshots consist of such links.
     }
     bytes += static_cast<uint64_t>(file.st_blocks) * kBlockBytes;
   }

@@ -15,9 +15,9 @@ struct DiskSpace {
   uint64_t total() const { return used + free; }  // The most that the member can use.
 };
 
-// Returns nullopt if the directory or its file system cannot be read. Reads the sizes of all files
-// below the directory, so call it about once a second. Returns `previous`, an earlier result,
-// without reading them if the free space is still the same.
+// Returns the disk usage, or nullopt if it cannot be read. Calls lstat on every file below
+// `directory`, so call it only about once a second. If the free space has not changed, skips that
+// scan and returns `previous`.
 std::optional<DiskSpace> MeasureDiskSpace(const std::string& directory,
                                           const std::optional<DiskSpace>& previous);
 

@@ -31,8 +31,8 @@ using WatchClock = std::chrono::steady_clock;
 
 constexpr std::chrono::seconds kHangs{5};
 
-// The disk operation that a thread is in. A reader may see parts of two operations; that is
-// harmless, because the texts are constants.
+// A thread's running disk operation. FindDiskHang may read fields of two different operations. That
+// is harmless, because `action` and `object` point to string literals.
 struct CurrentOperation {
   std::atomic<WatchClock::rep> since = 0;  // The start time, or 0 if no operation is running.
   std::atomic<const char*> action = "";
@@ -46,7 +46,7 @@ struct Operations {
 };
 
 Operations& AllOperations() {
-  static Operations* const operations = new Operations;  // Threads may outlive static objects.
+  static Operations* const operations = new Operations;  // Leaked: threads may outlive statics.
   return *operations;
 }
 
@@ -249,7 +249,7 @@ class WatchedFileSystem final : public rocksdb::FileSystemWrapper {
     return Wrap<WatchedDirectory>(
         path, directory, [&] { return target()->NewDirectory(path, options, directory, debug); });
   }
-  // RocksDB would give the group access, so create the directory first. RocksDB reports any error.
+  // Calls mkdir with mode 0700 first, as RocksDB's mode is wider. RocksDB reports any error.
   IOStatus CreateDirIfMissing(const std::string& path, const IOOptions& options,
                               IODebugContext* debug) override {
     mkdir(path.c_str(), S_IRWXU);

@@ -16,9 +16,8 @@ namespace kv {
 // through it. New directories get the mode 0700. Never destroyed.
 rocksdb::Env* WatchedDisk();
 
-// Reserves DescriptorShares::kept descriptors for WatchedDisk(). If the process has no others,
-// opening a file uses one of them. Call it before connections are accepted, and then regularly,
-// because it replaces the used ones as soon as it can.
+// Reserves DescriptorShares::kept file descriptors. WatchedDisk() releases one when an open fails
+// with EMFILE. Call it before accepting connections, and then periodically to refill the reserve.
 void KeepDescriptors();
 
 struct DiskHang {

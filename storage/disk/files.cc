@@ -58,7 +58,7 @@ absl::Status RemoveTree(rocksdb::Env* env, const std::string& path) {
 
 }  // namespace
 
-// RocksDB keeps errno only as text, and reports some failed system calls as corruption.
+// Matches the error text: RocksDB keeps no errno, and labels some failed system calls corruption.
 bool ShowsDamage(const rocksdb::Status& status) {
   if (status.ok()) return false;
   const std::string text = status.ToString();
@@ -70,7 +70,7 @@ bool ShowsDamage(const rocksdb::Status& status) {
   if (status.IsCorruption() || status.IsPathNotFound() || status.IsNotFound()) return true;
   constexpr std::array kReads = {"While pread",     "While reading",        "Req failed",
                                  "for random read", "sequentially reading", "while stat"};
-  // File systems report their own wrong checksums with EBADMSG or EUCLEAN.
+  // Failed reads count as damage. EBADMSG and EUCLEAN are the file system's checksum errors.
   return std::ranges::any_of(kReads, says) && (has(EIO) || has(EBADMSG) || has(EUCLEAN));
 }
 
@@ -230,7 +230,7 @@ absl::StatusOr<uint64_t> FileBytes(rocksdb::Env* env, const std::string& path) {
 absl::StatusOr<bool> FileExists(rocksdb::Env* env, const std::string& path) {
   rocksdb::Status status = env->FileExists(path);
   if (status.IsNotFound()) {
-    // RocksDB also reports a denied permission as NotFound. That must not count as a lost file.
+    // RocksDB also maps EACCES to NotFound. Detect that with GetFileSize, and return an error.
     uint64_t unused = 0;
     status = env->GetFileSize(path, &unused);
     if (status.ToString().find(std::strerror(EACCES)) == std::string::npos) return false;
@@ -330,8 +330,8 @@ absl::StatusOr<Record> DecodeRecord(std::string_view bytes, std::string_view kin
 
 absl::StatusOr<std::optional<Record>> ReadRecord(rocksdb::Env* env, const std::string& path,
                                                  std::string_view kind) {
-  // A process may have died between its rename and its sync. The file is then visible, but a power
-  // loss could still undo the rename. The caller will depend on what it reads, so sync it first.
+  // Sync the directory before reading. The writer may have crashed between its rename and its sync,
+  // so a power loss could still undo the rename after the caller has acted on the record.
   ASSIGN_OR_RETURN(const bool exists, FileExists(env, path));
   if (!exists) return std::nullopt;
   RETURN_IF_ERROR(SyncDirectory(env, ParentDirectory(path)));

@@ -113,12 +113,12 @@ struct Record {
   uint32_t minimum_reader = kDiskFormat;  // A reader of an older format must refuse the file.
   std::string body = {};
 
-  // Whether `reader` has read the body to its end. A newer format may append fields.
+  // Whether `reader` parsed the body without error. Only a newer format may have trailing bytes.
   bool WasReadBy(const ByteReader& reader) const;
 };
 
 std::string EncodeRecord(const Record& record);
-// The length of an encoded record, from its first kRecordHeadBytes.
+// RecordBytes computes the length of an encoded record from its first kRecordHeadBytes bytes.
 inline constexpr size_t kRecordHeadBytes = 28;
 uint64_t RecordBytes(std::string_view head);
 // Decodes a record of the given kind. Fails if the record is damaged, has another kind, is from a
@@ -145,7 +145,7 @@ inline void PutVarint(std::string& bytes, uint64_t value) {
   bytes.push_back(static_cast<char>(value));
 }
 
-// Reads what the functions above wrote. After a read past the end, ok() is false and values are 0.
+// Decodes the output of PutU32 etc. After a read past the end, ok() is false and values are 0.
 class ByteReader {
  public:
   explicit ByteReader(std::string_view bytes) : rest_(bytes) {}

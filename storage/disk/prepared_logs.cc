@@ -11,13 +11,13 @@ using rocksdb::IOOptions;
 using rocksdb::IOStatus;
 using rocksdb::Slice;
 
-// Zeros double the written bytes. For syncs above this size, that costs more than it saves.
+// Zero-fill ahead only while the mean sync is at most this large, as it doubles the bytes written.
 constexpr uint64_t kSmallSync = 8 << 10;
-// The mean size covers roughly this many recent syncs.
+// The moving average mean_sync_ covers roughly this many recent syncs.
 constexpr uint64_t kSyncsInMean = 32;
-// The page cache has units of up to this size, and evicts only whole ones.
+// Evict in multiples of the largest page cache folio, because the kernel drops only whole folios.
 constexpr uint64_t kEvictBytes = 2 << 20;
-// Disk space that a log reserves at a time.
+// The maximum preallocation (fallocate) step of a write-ahead log.
 constexpr size_t kReservedBytes = 8 << 20;
 
 class PreparedLog final : public rocksdb::FSWritableFileOwnerWrapper {
@@ -53,7 +53,7 @@ class PreparedLog final : public rocksdb::FSWritableFileOwnerWrapper {
     }
     return Base::Close(options, debug);
   }
-  // RocksDB would reserve the size of a full memtable at once.
+  // Caps the preallocation, because RocksDB would reserve the size of a full memtable at once.
   void SetPreallocationBlockSize(size_t bytes) override {
     Base::SetPreallocationBlockSize(std::min(bytes, kReservedBytes));
   }
@@ -71,8 +71,8 @@ class PreparedLog final : public rocksdb::FSWritableFileOwnerWrapper {
     return status;
   }
 
-  // Only a restart reads a log. So the page cache can use its pages for the next writes, and keeps
-  // what clients read. This is advice to the kernel; a failure does no harm.
+  // Drops the synced data from the page cache, because only a restart reads a write-ahead log. That
+  // leaves the cache to data that clients read. Errors are ignored, because fadvise is only a hint.
   void Evict() {
     const uint64_t end = synced_ / kEvictBytes * kEvictBytes;
     if (end == evicted_) return;

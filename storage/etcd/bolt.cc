@@ -24,7 +24,7 @@ constexpr uint32_t kLeafPage = 2;
 constexpr uint32_t kMetaPage = 4;
 constexpr uint32_t kBucketRow = 1;  // A flag of a row: its value is a bucket.
 constexpr uint64_t kNoFreelist = UINT64_MAX;
-// A branch has at least two children, so no file is large enough for a deeper tree.
+// A branch has at least two children, so a deeper tree would need more than 2^40 pages.
 constexpr int kDepthMax = 40;
 constexpr uint64_t kBranchBytesMax = uint64_t{1} << 20;  // bbolt's keys have at most 32 KiB.
 
@@ -32,7 +32,7 @@ struct PageHeader {
   uint64_t id = 0;
   uint32_t kind = 0;
   uint32_t count = 0;     // The number of elements.
-  uint32_t overflow = 0;  // The number of further pages that belong to this one.
+  uint32_t overflow = 0;  // The number of overflow pages that follow this page.
 };
 
 PageHeader DecodePageHeader(std::string_view page) {
@@ -122,7 +122,7 @@ absl::StatusOr<std::optional<BoltReader>> BoltReader::Open(rocksdb::Env* env,
   return reader;
 }
 
-// bbolt writes pages 0 and 1 in turn. If page 0 is torn, only a search tells where page 1 begins.
+// Loads the newer valid meta page (0 or 1). If page 0 is torn, tries each page size to find page 1.
 absl::StatusOr<bool> BoltReader::FindMeta(uint64_t file_bytes) {
   std::optional<Meta> newest;
   bool has_magic = false;
@@ -183,7 +183,7 @@ absl::StatusOr<bool> BoltReader::Visit(std::string_view bucket, Visitor visit) {
   const uint64_t root = in.U64();
   in.U64();  // Skip the sequence.
   if (!in.ok()) return Damaged(fmt::format("the header of bucket \"{}\" is too short", bucket));
-  // A small bucket has no page of its own.
+  // root == 0 marks an inline bucket, whose leaf page follows the bucket header.
   RETURN_IF_ERROR(root == 0 ? VisitLeaf(in.rest(), rows) : VisitPage(root, 0, rows));
   return true;
 }
@@ -231,7 +231,7 @@ absl::Status BoltReader::VisitLeaf(std::string_view page, Traversal& traversal) 
   if (page.size() < kPageHeaderBytes || header.kind != kLeafPage) {
     return Damaged("it is neither a branch nor a leaf");
   }
-  // Rows must not overlap. Otherwise a small file could have any amount of data.
+  // Reject overlapping rows, or a small hostile file could expand to any amount of data.
   uint64_t used = kPageHeaderBytes + header.count * kElementBytes;
   if (used > page.size()) return Damaged("its elements reach beyond its end");
   std::string_view previous = traversal.last_key;
@@ -273,8 +273,8 @@ absl::Status BoltWriter::Add(std::string_view key, std::string_view value) {
   return Append(0, {.key = std::string(key), .value = std::string(value)});
 }
 
-// Every page of a branch needs two children, or bbolt panics when it deletes below it. So a level
-// writes a page only when two more elements are there. Large rows make pages of several blocks.
+// Adds an element, and writes a page once it is full. Holds back two elements for the next page,
+// because bbolt panics on a delete below a branch with one child. Large rows get overflow pages.
 absl::Status BoltWriter::Append(size_t level, Element element) {
   if (level == levels_.size()) levels_.emplace_back();
   const auto bytes_of = [](const Element& each) {

@@ -177,7 +177,7 @@ absl::Status EtcdReader::ReadUsers(Users& users) {
     authpb::User user;
     if (!found) return bolt_.Damaged("there are users, but the bucket \"auth\" is missing");
     if (!Parse(user, value) || user.name() != name) return bolt_.Damaged("a user is malformed");
-    // etcd does not store when a password has changed. It refuses all tokens of older revisions.
+    // etcd stores no password revision. Use the auth revision, so all older tokens are invalid.
     users.users[user.name()] = {.password_hash = user.password(),
                                 .no_password = user.options().no_password(),
                                 .password_revision = users.revision,
@@ -245,13 +245,13 @@ absl::Status EtcdWriter::Add(std::string_view key, const RecordView& record) {
 }
 
 absl::Status EtcdWriter::Finish(const EtcdMetadata& metadata) {
-  // etcd's revision is that of its last row or of its compaction.
+  // etcd takes its revision from the last row or compaction. If both are too low, add an empty row.
   if (metadata.revision > std::max(last_row_, metadata.compacted)) {
     RETURN_IF_ERROR(bolt_.Add(EncodeChangeId(metadata.revision, 0), ""));
   }
   RETURN_IF_ERROR(bolt_.EndBucket(kKeyBucket));
 
-  // The rows of a bucket are added in the order of their names. etcdutl replaces index and term.
+  // Write the meta bucket, in key order. etcdutl overwrites consistent_index and term on restore.
   const bool compacted = metadata.compacted >= 0;
   const std::string compaction = EncodeChangeId(metadata.compacted, 0);
   RETURN_IF_ERROR(bolt_.Add("consistent_index", BigEndian(1)));
@@ -305,7 +305,7 @@ absl::Status EtcdWriter::WriteUsers(const Users& users) {
   return bolt_.EndBucket(kRoleBucket);
 }
 
-// The meta pages come first in the file but are written last, so the file is read once more.
+// Appends the SHA-256. It must reread the file, because the leading meta pages are written last.
 absl::Status EtcdWriter::AppendChecksum() {
   InputFile input(env_, path_);
   Sha256 sum;

@@ -11,13 +11,13 @@
 namespace kv {
 namespace {
 
-// A newer state may have data that is unknown here.
+// The newest machine version that can be exported. A newer state may have data that would be lost.
 constexpr uint32_t kExportedMachineVersion = 1;
 constexpr size_t kStepBytes = size_t{4} << 20;
 constexpr size_t kStepEvents = 4096;
 
-// etcd orders all versions by their revision. The history has this order from the compacted
-// revision on. The versions that were live then are ordered by key, so a database sorts them.
+// Copies the versions that were live at the compacted revision into `sorted`, keyed by revision.
+// etcd's file needs them in revision order, but kvd can iterate over them only in key order.
 absl::Status SortOldVersions(const View& compacted, Database& sorted, const OnProgress& progress) {
   WriteSet writes;
   uint64_t done = 0;

@@ -36,8 +36,8 @@ class EtcdImport {
   }
 
  private:
-  // A running etcd holds an exclusive flock on its database. Env has no such locks, so this asks
-  // the system. If the file cannot be opened, the next read reports that.
+  // Takes a shared flock, which fails if a running etcd holds its exclusive one. Bypasses Env,
+  // which has no flock. An error of open() is ignored, because the next read reports it.
   absl::Status Lock() {
     lock_ = Descriptor(open(path_.c_str(), O_RDONLY | O_CLOEXEC));
     if (flock(lock_.get(), LOCK_SH | LOCK_NB) == 0 || errno != EWOULDBLOCK) return absl::OkStatus();
@@ -95,7 +95,7 @@ class EtcdImport {
     RETURN_IF_ERROR(VerifySum());
     ASSIGN_OR_RETURN(std::optional<EtcdReader> reader, EtcdReader::Open(env_, path_));
     if (!reader) return Changed();
-    // Without the history, a later version of a key takes the place of the one before it.
+    // Estimate the extracted size. Without history, skip updates, as they replace an older version.
     const auto measure = [&](std::string_view key, KeyRecord& record) {
       const bool stays =
           options_.history || record.version == 1 || record.mod <= reader->compacted();
@@ -158,7 +158,7 @@ absl::StatusOr<std::string> FileToRestore(rocksdb::Env* env, const std::string& 
   if (env->FileExists(database).ok()) return database;
   bool is_directory = false;
   const rocksdb::Status opened = env->IsDirectory(path, &is_directory);
-  // Usually only etcd's own user may look into its directory.
+  // Report an unreadable directory as such. Usually only the etcd user has permission to read it.
   if (opened.IsIOError() && env->FileExists(path).ok()) {
     return FromRocks(opened, "cannot read " + path);
   }
@@ -172,7 +172,7 @@ absl::StatusOr<std::string> FileToRestore(rocksdb::Env* env, const std::string& 
 }  // namespace
 
 bool IsEtcdFile(rocksdb::Env* env, const std::string& path) {
-  // A value in a snapshot file of kvd could look like a meta page.
+  // Rule out a kvd snapshot file first, because a value in it could look like a bbolt meta page.
   if (HasSnapshotFileHeader(env, path)) return false;
   const absl::StatusOr<std::optional<BoltReader>> bolt = BoltReader::Open(env, path);
   return bolt.ok() ? bolt->has_value() : absl::IsDataLoss(bolt.status());

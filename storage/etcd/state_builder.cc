@@ -9,11 +9,11 @@
 namespace kv {
 namespace {
 
-constexpr uint64_t kBatchCost = uint64_t{2} << 20;  // See Batch::cost.
+constexpr uint64_t kBatchCost = uint64_t{2} << 20;  // Commit when Batch::cost reaches this.
 constexpr uint64_t kLeaseCost = 256;
 constexpr size_t kCompactionRows = 4096;
 constexpr size_t kRecordCacheBytes = size_t{1} << 20;
-constexpr size_t kKeyHashes = size_t{1} << 26;  // Ten million keys fill a seventh of these 8 MiB.
+constexpr size_t kKeyHashes = size_t{1} << 26;  // Bloom filter bits: 1/7 set at 10 million keys.
 
 }  // namespace
 
@@ -34,12 +34,12 @@ absl::StatusOr<StateBuilder> StateBuilder::Start(rocksdb::Env* env, const std::s
   options.create_if_missing = create;
   options.block_cache_bytes = size_t{64} << 20;  // Key lookups need the filters in the cache.
   ASSIGN_OR_RETURN(std::shared_ptr<Database> database, OpenRocksDatabase(env, path, options));
-  // The first start of the member sets the position and the members.
+  // Leave the log position and the members empty. The member's first startup sets them.
   if (create) RETURN_IF_ERROR(Mvcc::Create(*database, {}, {}));
   StateBuilder builder;
   builder.env_ = env;
   builder.path_ = path;
-  builder.used_hashes_.assign(kKeyHashes, !create);  // The keys of an existing state are unknown.
+  builder.used_hashes_.assign(kKeyHashes, !create);  // An existing state may contain any key.
   ASSIGN_OR_RETURN(builder.store_,
                    Mvcc::Open(std::move(database), {.cache_bytes = kRecordCacheBytes}));
   builder.batch_ = std::make_unique<Batch>(*builder.store_);

@@ -56,8 +56,8 @@ class StateBuilder {
   std::string path_;
   std::shared_ptr<Mvcc> store_;
   std::unique_ptr<Batch> batch_;  // The batch refers to store_, so it must be destroyed first.
-  // A Bloom filter with one hash function. Most versions in a file are the first of their key, and
-  // the database would search each of its files to find that out.
+  // A Bloom filter of the added keys, with one hash function. It lets Add skip the database lookup
+  // for a new key, which is the common case.
   std::vector<bool> used_hashes_;
 };
 

@@ -14,15 +14,15 @@ namespace {
 
 constexpr size_t kPatternBytesMax = 32;
 
-// A snapshot has the v2 store as JSON. The keys of clients are below /1, and etcd's own below /0.
+// Whether the JSON of a v2 store has a client key. Those are below /1; etcd's own are below /0.
 bool HasV2Node(std::string_view bytes) { return bytes.find(R"({"Path":"/1/)") != bytes.npos; }
 
-// In the log, a v2 request is a protobuf message. Its field 2 is the method, and field 3 the path.
+// Whether WAL bytes have a v2 PUT or POST below /1. Protobuf field 2 is the method, 3 the path.
 bool HasV2Write(std::string_view bytes) {
   for (const std::string_view method : {"\x12\x03PUT\x1a", "\x12\x04POST\x1a"}) {
     for (size_t at = bytes.find(method); at != bytes.npos; at = bytes.find(method, at + 1)) {
       const std::string_view field = bytes.substr(at + method.size());
-      // The path follows its length, a varint.
+      // Skip the varint length that precedes the path.
       const auto last = std::ranges::find_if(field, [](char byte) { return (byte & 0x80) == 0; });
       if (last != field.end() && std::string_view(last + 1, field.end()).starts_with("/1"))
         return true;

@@ -11,8 +11,8 @@ class Env;
 
 namespace kv {
 
-// Returns a warning if the files around `database` (member/snap/db) show such keys, or cannot be
-// read. It does not replay the log, so the keys may have been deleted since.
+// Returns a warning if etcd's snapshots or WAL beside `database` (member/snap/db) have v2 keys, or
+// are unreadable. It does not replay the WAL, so the keys may have been deleted since.
 std::optional<std::string> WarningAboutV2Keys(rocksdb::Env* env, const std::string& database);
 
 }  // namespace kv

@@ -17,7 +17,7 @@ namespace {
 constexpr std::string_view kFloorKind = "kvd floor";
 constexpr size_t kSlotBytes = 4096;
 constexpr size_t kRecordBytes = 16 + 3 * 4 + 8 * 8 + 4;  // The size of a frame and eight integers.
-// In format 1, `commit` could cover entries that the next write of the log was about to replace.
+// DecodeSlot ignores the `commit` of format 1, which could cover entries about to be overwritten.
 constexpr uint32_t kFloorFormat = 2;
 
 struct Slot {
@@ -57,7 +57,7 @@ absl::StatusOr<Slot> ReadNewestSlot(rocksdb::Env* env, const std::string& path) 
       if (!newest || slot->sequence > newest->sequence) newest = *slot;
     } else if (slot.status().code() == absl::StatusCode::kFailedPrecondition) {
       return slot.status();
-    }  // Any other error may come from a torn write, which leaves the other slot valid.
+    }  // Ignore other errors: they may come from a torn write, which leaves the other slot valid.
   }
   if (!newest) {
     return MakeStatus(absl::StatusCode::kDataLoss,
@@ -187,7 +187,7 @@ absl::Status Floor::Write(const Mark& mark) {
   const uint64_t sequence = sequence_ + 1;
   const std::string slot = EncodeSlot(mark, sequence);
   const std::string what = fmt::format("cannot write {}", path_);
-  // Odd numbers go to the second slot. A torn write therefore damages only the older slot.
+  // Alternate between the two slots, so that a torn write damages only the older one.
   RETURN_IF_ERROR(FromRocks(file_->Write((sequence % 2) * kSlotBytes, slot), what));
   RETURN_IF_ERROR(FromRocks(file_->Fsync(), what));
   sequence_ = sequence;

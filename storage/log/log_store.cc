@@ -257,8 +257,8 @@ void LogStore::Append(Draft& draft, std::span<const EntryPtr> entries) const {
     draft.writes.Put(EntryKey(entry->index), EncodeHeadOf(*entry), entry->data);
     previous = entry->position();
   }
-  // Delete the old suffix in the same batch. If it survived a crash, it would come back as entries
-  // that were never agreed on.
+  // Delete the old entries beyond the new last index in the same batch. Otherwise these conflicting
+  // entries would reappear after a crash.
   bool leaves_suffix = previous.index < draft.last.index;
   if (MUTANT("storage.suffix_not_deleted")) leaves_suffix = false;
   if (leaves_suffix) {

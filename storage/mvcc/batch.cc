@@ -10,7 +10,7 @@
 namespace kv {
 namespace {
 
-// The memory that a change takes until it is written, in addition to its key and values.
+// The estimated memory overhead of one pending change, in bytes, on top of its key and values.
 constexpr uint64_t kChangeCost = 1024;
 // The approximate size of the rows of a change, without its value.
 constexpr size_t kRowsBytes = 256;
@@ -172,7 +172,7 @@ std::vector<Batch::Deleted> Batch::DeleteRange(const KeyRange& range) {
     Require(iterator.status());
   }
   for (const Deleted& each : deleted) {
-    // For a key that is not pending, the iterator returned the record in the database.
+    // try_emplace inserts only if the key is not pending. each.record is then the stored record.
     const auto at = pending_.try_emplace(each.key, PendingKey{.base = each.record, .versions = {}});
     Delete(*at.first);
   }
@@ -223,7 +223,7 @@ std::vector<std::string> Batch::Attached(int64_t lease, size_t max, std::string_
     const KeyRecordPtr newest = NewestOf(key.second);
     if (newest != nullptr && newest->lease == lease) keys.push_back(key.first);
   };
-  // The upper bound keeps the cursor away from recently deleted rows of other leases.
+  // Bound the scan, so that it does not step over the tombstones of the following leases.
   const auto rows = base_->Scan(AttachedKey(lease, from), AttachedUpper(lease));
   for (; rows->Valid() && keys.size() < max; rows->Next()) {
     const std::string_view key = KeyOfAttached(rows->key());
@@ -236,7 +236,7 @@ std::vector<std::string> Batch::Attached(int64_t lease, size_t max, std::string_
   Require(rows->status());
   if (const auto at = attached_.find(lease); at != attached_.end()) {
     for (const PendingKeys::value_type* key : at->second) {
-      // Permission checks ask for one key at each put, so they must not copy all keys.
+      // If max == 1, copy only a smaller key. Permission checks make such a call for every put.
       if (max > 1 || keys.empty() || key->first < keys.back()) add_pending(*key);
     }
   }
@@ -275,12 +275,12 @@ absl::StatusOr<std::vector<RevisionEvents>> Batch::Events() const {
   return revisions;
 }
 
-// A key has at most one milestone per revision: its first change that qualifies. From there, a read
-// finds the version before the revision.
+// Whether `change` gets a milestone row. Only a key's first IsMilestone change in a revision gets
+// one, because ReadPast walks back from there to the version before the revision.
 bool Batch::HasMilestone(const Change& change) const {
   if (!IsMilestone(*change.record)) return false;
   if (MUTANT("mvcc.milestone_of_the_last_change")) return true;
-  // An import may continue the revision of the last batch.
+  // An import may split a revision across batches, so check for a milestone in the database too.
   if (change.record->mod == base_revision_) {
     const auto earlier = base_->Get(MilestoneKey(change.key->first, base_revision_));
     if (!Require(earlier.status()) || earlier->has_value()) return false;
@@ -374,7 +374,7 @@ void Batch::EncodeChanges(Rows& rows) const {
     if (record.apart) rows.Put(ValueKey(record.mod, record.sub), record.value);
   }
   for (const Change& change : changes_) {
-    // Without a row in the history, no compaction would find the value that the change replaced.
+    // For a change without a history row, delete the replaced large value now. No compaction will.
     if (change.in_history || change.previous == nullptr || !change.previous->apart) continue;
     row = ValueKey(change.previous->mod, change.previous->sub);
     rows.writes.Delete(row);

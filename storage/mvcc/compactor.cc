@@ -21,7 +21,7 @@ struct Deletions {
     writes.Delete(key);
     freed += key.size() + value_bytes;
   }
-  // Only the row of the change that replaced a version refers to its value.
+  // Deletes the large value of `replaced`, if any. Only the current history row refers to it.
   void DeleteValueOf(const RecordView& replaced) {
     if (!replaced.apart) return;
     if (MUTANT("mvcc.compaction_leaves_values")) return;
@@ -54,7 +54,7 @@ absl::StatusOr<bool> Mvcc::CompactStep(size_t rows_max) {
   }
   if (compaction.target <= compaction.finished) {
     if (compacted <= compaction.finished) return false;
-    // The last compaction kept the history of its target revision. Delete it now.
+    // Start at the previous compaction's target revision, because its history rows were kept.
     compaction.next = {.revision = std::max(compaction.finished, Revision{0}), .sub = 0};
     compaction.target = compacted;
     if (MUTANT("mvcc.compaction_goes_too_far")) compaction.target = compacted + 2;
@@ -92,7 +92,7 @@ absl::StatusOr<bool> Mvcc::CompactStep(size_t rows_max) {
   RETURN_IF_ERROR(database_->Write(step.writes, Sync::kNo));
   row_bytes_ = row_bytes;
   deleted_bytes_ += step.freed;
-  // The old view would keep the deleted rows on disk.
+  // Replace data_, because its RocksDB snapshot would keep the deleted rows on disk.
   std::shared_ptr<const DatabaseView> after = database_->View();
   const MutexLock state_lock(state_mutex_);
   data_.swap(after);

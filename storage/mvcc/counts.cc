@@ -99,7 +99,7 @@ absl::StatusOr<int64_t> CountPart(const DatabaseView& data, const Counts::Part& 
   };
   const std::unique_ptr<Cursor> inside = open(part.range);
   const std::unique_ptr<Cursor> outside = part.rest ? open(*part.rest) : nullptr;
-  // Every row of this table is a live key, so there is no need to decode them.
+  // Step both cursors until one ends. Each row is a live key, so the shorter side gives the count.
   for (int64_t passed = 0;; ++passed) {
     if (!inside->Valid()) {
       RETURN_IF_ERROR(inside->status());

@@ -10,7 +10,7 @@
 namespace kv {
 namespace {
 
-// Finding an old version takes about as long as scanning this many rows.
+// What one ReadPast charges to the row limit. It takes about as long as scanning this many rows.
 constexpr uint64_t kPastRows = 25;
 
 }  // namespace
@@ -45,8 +45,8 @@ void KeyIterator::Start() {
   ReadMilestone();
 }
 
-// After an error a cursor looks as if it were at its end. Without this check the iterator would go
-// on with the rows of the other cursor only.
+// Copies a cursor's error to status_. A failed cursor looks exhausted, so the iterator would
+// otherwise silently continue with the other cursor only.
 void KeyIterator::CheckError(const Cursor& cursor) {
   if (status_.ok() && !cursor.Valid()) status_ = cursor.status();
 }
@@ -126,7 +126,7 @@ void KeyIterator::SkipKey() {
   if (milestones_ != nullptr && milestones_->Valid() && milestone_.key == key_) {
     ascending ? milestones_->Next() : milestones_->Prev();
     ReadMilestone();
-    // One step is cheap, but a key may have many milestones. A seek skips all of them.
+    // If one cheap step did not get past the key's milestones, skip the rest with a seek.
     if (milestones_->Valid() && milestone_.key == key_) {
       if (ascending) {
         milestones_->Seek(MilestonesEnd(key_));
@@ -160,7 +160,8 @@ bool KeyIterator::Resolve(bool in_current, const PendingKey* pending) {
     return ResolvePast(ChangeId{.revision = record_.mod, .sub = record_.sub});
   }
   if (milestones_ == nullptr) return false;
-  // The newest milestone of a key without a current record is its deletion. It comes first.
+  // The key is deleted now. When ascending, milestone_ is that deletion. If it is not after at_,
+  // the key was not live at at_, so skip the history lookup.
   const bool gone = direction_ == Direction::kAscending && milestone_.revision <= at_;
   return !gone && ResolvePast(std::nullopt);
 }

@@ -61,7 +61,7 @@ KeyRecordPtr CopyKeyRecord(const RecordView& view) {
   return std::make_shared<const KeyRecord>(Convert<std::string>(view));
 }
 
-// Live versions are numbered from 1. So a 0 in that field marks a value that is stored apart.
+// An extra 0 before `version` marks a value that is stored apart. A live version is never 0.
 void AppendKeyRecord(std::string& out, const RecordView& record) {
   PutVarint(out, static_cast<uint64_t>(record.mod));
   PutVarint(out, record.sub);

@@ -11,9 +11,8 @@
 
 namespace kv {
 
-// A value of at least this size is stored apart from the key: it has a row of its own in the table
-// `w`, and the record refers to it. So the value is not copied when its key changes, or when the
-// database merges its files.
+// A value of at least this size is stored apart (out of line): it has its own row in table `w`, and
+// the record refers to it. So neither an update of the key nor a RocksDB compaction copies it.
 inline constexpr size_t kApartBytesMin = 1024;
 
 // Describes a value that is stored apart from its record. Both fields are 0 for an inline value.

@@ -18,22 +18,22 @@ constexpr size_t kGapEndBytesMax = 4096;
 
 using NewRows = absl::FunctionRef<rocksdb::Iterator*()>;
 
-// Hazard: a RocksDB iterator can repeat an error for a sound block. So each seek gets a new one.
+// Seeks with a new iterator. Hazard: a reused one can repeat an old error for an intact block.
 std::unique_ptr<rocksdb::Iterator> RowsFrom(NewRows file, const std::string& from) {
   std::unique_ptr<rocksdb::Iterator> rows(file());
   rows->Seek(from);
   return rows;
 }
 
-// A seek to `from` has failed. Returns the first row after the damaged block. RocksDB does not show
-// the bounds of a block, but its error names the offset. So this finds, bit by bit, the greatest
-// row at which a seek fails with the same error.
+// Returns the first row key after the damaged block at which a seek to `from` failed. RocksDB does
+// not expose block bounds, but its error has the block offset. So this does a binary search for the
+// greatest key at which a seek fails with the same error.
 std::string EndOfDamage(NewRows file, const std::string& error, const std::string& from,
                         const std::string& upper) {
   const auto before_end = [&](const std::string& row) {
     return row <= from || (row < upper && RowsFrom(file, row)->status().ToString() == error);
   };
-  // A failing disk takes long for each attempt, so avoid the search if nothing is left to find.
+  // Skip the search if the damage extends to `upper`, because seeks on a failing disk are slow.
   if (RowsFrom(file, upper)->status().ToString() == error) return upper;
   std::string last;
   while (last.size() < kGapEndBytesMax) {
@@ -104,7 +104,7 @@ absl::Status KeySearch::AddFiles(rocksdb::DB& db, const rocksdb::ReadOptions& vi
         [&] { return open.ok() ? reader.NewIterator(options) : rocksdb::NewErrorIterator(open); },
         std::max(lower, file.smallestkey), std::min(upper, file.largestkey + '\0'), *this);
   }
-  // A file that a compaction has removed meanwhile would look lost.
+  // Fail if the set of files changed meanwhile, because a compacted-away file would look damaged.
   db.GetIntProperty(rocksdb::DB::Properties::kCurrentSuperVersionNumber, &after);
   if (before == after) return absl::OkStatus();
   return absl::UnavailableError("the files of the database changed during the read; try again");

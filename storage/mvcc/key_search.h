@@ -23,10 +23,10 @@ struct KeySearch {
   // Adds the keys and gaps of the memtables and of all files. Retry if it returns Unavailable.
   absl::Status AddFiles(rocksdb::DB& db, const rocksdb::ReadOptions& view);
 
-  // The search shortens the range to limit its work and memory. It never makes it empty.
+  // The range to search. Its end is lowered to limit work and memory, but it never becomes empty.
   KeyRange range;
   std::set<std::string> keys = {};
-  // Further keys may exist in these ranges. Keys and gaps may lie beyond the shortened range.
+  // Unreadable ranges, which may hide more keys. `keys` and `gaps` may extend beyond `range`.
   std::vector<KeyRange> gaps = {};
   size_t bytes = 0;  // The estimated memory of `keys`.
 };

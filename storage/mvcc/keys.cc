@@ -148,7 +148,7 @@ std::string BucketUpper() { return AfterTable(kBucketTable); }
 std::string LeaseLower() { return std::string(1, kLeaseTable); }
 std::string LeaseUpper() { return AfterTable(kLeaseTable); }
 std::string AttachedUpper(int64_t lease) {
-  // -1 is the highest id in the order of the table.
+  // Ids sort as unsigned numbers, so -1 is the last id, and its bound is the end of the table.
   return lease == -1 ? AfterTable(kAttachedTable)
                      : AttachedKey(static_cast<int64_t>(static_cast<uint64_t>(lease) + 1), {});
 }

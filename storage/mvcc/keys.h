@@ -40,7 +40,7 @@ struct KeyRange {
   friend bool operator==(const KeyRange&, const KeyRange&) = default;
 };
 
-// These functions append to `out` the keys of the rows that every command writes.
+// Like CurrentKey and HistoryKey, but they append to `out`, to avoid allocations on the write path.
 void AppendCurrentKey(std::string& out, std::string_view key);
 void AppendHistoryKey(std::string& out, Revision revision, uint32_t sub);
 

@@ -1,9 +1,9 @@
 // The lineage of a state: the digests at the log entries where its history may have forked.
 //
-// A copy of a disk has the ids of the original. But it needs an election before it can write, and
-// the first command of its term has another time. So the entries from an election through the next
-// command are landmarks. If two logs have the same last landmark before an entry, they agree up to
-// that entry. The state stores the newest landmarks, so they outlast the log and are in snapshots.
+// A cloned disk has the original's ids. But it needs an election before it can write, and its next
+// command has a different timestamp, hence a different digest. So the entries from an election
+// through the next command are recorded as "landmarks". Two logs with the same last landmark before
+// an entry agree up to that entry. The state stores the newest landmarks, so they outlast the log.
 #pragma once
 
 #include <cstdint>
@@ -38,7 +38,7 @@ struct EntryClaim {
 
 class Lineage {
  public:
-  // Release 0.1.0 records no landmarks. If it has missed one, the result has no landmarks at all.
+  // Loads the lineage. Drops all landmarks if they are stale, because release 0.1.0 records none.
   static absl::StatusOr<Lineage> Read(const View& view);
   std::string Encode() const;
 

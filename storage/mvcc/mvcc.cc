@@ -18,8 +18,8 @@ namespace {
 constexpr char kStateKind[] = "kvd state";
 constexpr std::string_view kFormatRow = "format";
 
-// After a crash, opening replays the history since the counts were last persisted. This limits its
-// length. A larger limit applies if persisting the counts would write many rows.
+// Persist the key counts after max(this, 8 * dirty buckets) changes. That bounds the history that
+// LoadCounts must replay after a crash.
 constexpr size_t kChangesUnpersistedMin = 16384;
 
 bool IsLive(const KeyRecordPtr& record) { return record != nullptr && !record->tombstone; }
@@ -151,8 +151,8 @@ Mvcc::Mvcc(std::shared_ptr<Database> database, const MvccOptions& options, Found
       row_bytes_(found.row_bytes),
       lease_bytes_(kLeaseBytes * leases_.size()) {}
 
-// The persisted key counts may be older than the applied state, if the database flushed by itself
-// before a crash. The history between the two tells how each revision changed the counts.
+// Loads the persisted key counts, and replays the later history, because a crash may have left them
+// behind the applied state. Returns false if the counts must be rebuilt.
 absl::StatusOr<bool> Mvcc::LoadCounts(Found& found) {
   ASSIGN_OR_RETURN(const std::optional<std::string> row, found.data->Get(MetadataKey(kCountsRow)));
   if (!row) return false;
@@ -298,9 +298,9 @@ absl::StatusOr<View> Mvcc::At(Revision revision, const KeyRange* counted) const 
 
 std::optional<Mvcc::Current> Mvcc::FindCached(std::string_view key) const {
   const Revision revision = revision_.load(std::memory_order_acquire);
-  // Commit updates the cache first and revision_ last. So an entry that is valid since `revision`
-  // or earlier is the state at `revision`. A newer entry belongs to a commit that is still being
-  // published; until then reads must use a view.
+  // Treat a cache entry newer than `revision` as a miss, because its Commit is still being
+  // published. Commit updates the cache before revision_, so any other entry is current at
+  // `revision`.
   auto found = cache_.Find(key);
   if (!found || found->since > revision) return std::nullopt;
   return Current{.record = std::move(found->record), .revision = revision};
@@ -408,7 +408,7 @@ void Mvcc::Publish(const Batch& batch) {
   revision_.store(state_.revision, std::memory_order_release);
 }
 
-// write_mutex_ is held, so the database does not change between the counts and the iteration.
+// Halves each oversized bucket. write_mutex_ keeps the counts consistent with the scanned rows.
 absl::Status Mvcc::SplitOversized() {
   while (can_split_) {
     std::optional<Counts::Oversized> bucket;
@@ -422,7 +422,7 @@ absl::Status Mvcc::SplitOversized() {
     const int64_t left = bucket->keys / 2;
     const auto keys = data->Scan(CurrentLower(bucket->range), CurrentUpper(bucket->range));
     for (int64_t passed = 0; passed < left && keys->Valid(); ++passed) keys->Next();
-    // A large bucket only makes counting slow, so damage here need not stop the writes.
+    // On damage, stop splitting instead of failing the write. Large buckets only slow down counts.
     can_split_ = !absl::IsDataLoss(keys->status());
     if (!can_split_) break;
     RETURN_IF_ERROR(keys->status());

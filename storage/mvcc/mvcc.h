@@ -199,7 +199,7 @@ class View {
   absl::StatusOr<int64_t> CountByIteration(const KeyRange& range, int64_t most = INT64_MAX) const;
   absl::StatusOr<int64_t> CountAnew(const KeyRange& range) const;
 
-  // The part of a count that was taken from the key counts when the view was made.
+  // The bucket sums for `range`, captured with the view, so that Count needs no full scan.
   struct PreparedCount {
     KeyRange range;
     Counts::Sum sum;
@@ -225,7 +225,7 @@ class Batch {
     return read.ok();
   }
 
-  Revision revision() const { return state_.revision; }  // Counts only finished commands.
+  Revision revision() const { return state_.revision; }  // Excludes the current command.
   Revision compacted() const { return state_.compacted; }
   const AppliedState& applied_state() const { return state_; }
   size_t changes() const { return changes_.size(); }  // The number of key changes so far.
@@ -374,7 +374,7 @@ class Mvcc : public std::enable_shared_from_this<Mvcc> {
   std::optional<Current> FindCurrent(std::string_view key) const;
   // Counts the live keys in the range from memory. It may miss up to two buckets (counts.h).
   int64_t CountAtLeast(const KeyRange& range) const;
-  // Reads a few thousand rows at most, however large the range is.
+  // Returns the key count and byte size of `range`. Samples a few thousand rows at most.
   absl::StatusOr<Footprint> Measure(const KeyRange& range) const;
   std::optional<Lease> FindLease(int64_t id) const;
   // Returns up to `most` leases in the order of their ids, starting at the id `from`.
@@ -383,13 +383,13 @@ class Mvcc : public std::enable_shared_from_this<Mvcc> {
 
   // Returns the applied state that would remain after a power loss now.
   absl::StatusOr<AppliedState> DurableState() const;
-  absl::Status Flush();  // Makes everything committed before durable.
-  // Copies the database to the new directory `path` and returns a view of the copy. It includes at
-  // least everything committed before. Commits continue meanwhile.
+  absl::Status Flush();  // Makes all earlier Commit calls durable.
+  // Copies the database to the new directory `path` and returns a view of the copy. The copy
+  // includes all earlier Commit calls. Does not block Commit.
   absl::StatusOr<View> Checkpoint(const std::string& path);
   void CheckOriginals(const absl::Status& error) const { database_->CheckOriginals(error); }
-  // Bytes of all keys, with their values, old versions and leases. Members that are equally far
-  // with their compaction have the same number. The overhead of the database does not count.
+  // The logical size of all keys, values, old versions and leases, without RocksDB's overhead. It
+  // is equal on members with the same applied index and compaction progress.
   uint64_t data_bytes() const;
   const Database& database() const { return *database_; }  // Use it only to check the files.
   uint64_t SizeOnDisk() const { return database_->SizeOnDisk(); }
@@ -448,16 +448,16 @@ class Mvcc : public std::enable_shared_from_this<Mvcc> {
 
   // Held for a whole step of a compaction or of Reclaim. Lock it before write_mutex_.
   Mutex cleaning_mutex_;
-  // The number of RocksDB levels that a deletion may pass before it frees space. Each takes one
-  // call of Database::Reclaim. A full round is due at startup, because work may be left over.
+  // Calls of Database::Reclaim per round. Each call pushes tombstones down one of RocksDB's levels.
+  // reclaims_left_ starts with a full round, because the last process may have left work.
   static constexpr int kReclaimLevels = 6;
   int reclaims_left_ ABSL_GUARDED_BY(cleaning_mutex_) = kReclaimLevels;
-  bool merged_ ABSL_GUARDED_BY(cleaning_mutex_) = false;  // A round of merges has just ended.
+  bool merged_ ABSL_GUARDED_BY(cleaning_mutex_) = false;  // reclaims_left_ has just reached 0.
   // Whether Reclaim is rewriting large values. It stops once enough is free or all are rewritten.
   bool moving_ ABSL_GUARDED_BY(cleaning_mutex_) = false;
   bool may_move_ ABSL_GUARDED_BY(cleaning_mutex_) = true;  // Data was deleted since the last pass.
   ChangeId next_moved_ ABSL_GUARDED_BY(cleaning_mutex_);   // The next value to rewrite.
-  // The bytes of values that were rewritten since the last round of merges.
+  // The bytes of large values rewritten since the last round of RocksDB compactions.
   uint64_t moved_bytes_ ABSL_GUARDED_BY(cleaning_mutex_) = 0;
 
   // Held while writing the database and the fields that must match it. Lock it before state_mutex_.

@@ -19,14 +19,14 @@ absl::Status Mvcc::ConvertForNewCluster(Database& database, const NewCluster& cl
   WriteSet writes;
   writes.Put(MetadataKey(kAppliedStateRow), EncodeAppliedState(state));
   for (const auto& [name, value] : cluster.metadata) writes.Put(MetadataKey(name), value);
-  // The key counts belong to the last revision, whose number has changed. If they were older,
-  // opening the state would rebuild them.
+  // If the persisted key counts are current, relabel them with the bumped revision. Otherwise leave
+  // them for Open to update.
   ASSIGN_OR_RETURN(const std::optional<std::string> counts, data->Get(MetadataKey(kCountsRow)));
   if (counts == EncodeU64(static_cast<uint64_t>(before))) {
     writes.Put(MetadataKey(kCountsRow), EncodeU64(static_cast<uint64_t>(state.revision)));
   }
-  // The log index of its grant distinguishes a lease from an older one with the same id. The new
-  // log has new indexes, so all leases get its first index, which never grants a lease.
+  // Reset Lease::granted, which is an index of the old log. The new log's first index never grants
+  // a lease, so a later lease with the same id stays distinguishable.
   ASSIGN_OR_RETURN(auto leases, ReadLeases(*data));
   for (auto& [id, lease] : leases) {
     lease.granted = cluster.applied.index;

@@ -7,7 +7,7 @@
 namespace kv {
 namespace {
 
-// After this many steps from the current record, search for a milestone, which costs a few steps.
+// ReadPast follows this many history rows before it seeks a milestone, which costs about as much.
 constexpr int kStepsUnguided = 4;
 
 absl::Status Malformed(Revision revision) {
@@ -17,7 +17,7 @@ absl::Status Malformed(Revision revision) {
 // Returns the oldest milestone of `key` that is newer than `at`.
 absl::StatusOr<std::optional<ChangeId>> FindMilestone(const DatabaseView& data,
                                                       std::string_view key, Revision at) {
-  // Newer revisions have smaller keys.
+  // Milestones sort newest first, so the wanted one is the last row before `upper`.
   const std::string upper = MilestoneKey(key, at);
   const std::unique_ptr<Cursor> cursor =
       data.NewCursor(MilestoneLower({.first = std::string(key), .end = {}}), upper);
@@ -51,7 +51,7 @@ absl::StatusOr<KeyRecordPtr> ReadPast(const DatabaseView& data, std::string_view
     const std::optional<HistoryRow> row = bytes ? DecodeHistoryRow(*bytes) : std::nullopt;
     if (!row || row->key != key) return Malformed(change.revision);
     if (!row->was_live) {
-      // This change created the key. If the key existed before, its deletion has a milestone.
+      // This change created the key. If not yet `guided`, seek an earlier deletion's milestone.
       if (guided) return nullptr;
       has_change = false;
       continue;

@@ -1,10 +1,10 @@
-// Frees the disk space of deleted data.
+// Frees the disk space of deleted data, in two ways:
 //
-// Two kinds of files hold deleted data. Tables free it once a compaction has brought a deletion
-// together with what it deletes. The database does that by itself as it grows, but a store that is
-// full, or idle, does not grow. Files of large values are never compacted. Such a file is removed
-// when nothing refers to it any more. So one live value can keep a file with thousands of deleted
-// ones, and the live values have to be written again.
+// "Merges" are forced RocksDB compactions, which drop deleted rows from SST files. RocksDB compacts
+// by itself only as it grows, and a full or idle store does not grow.
+//
+// "Moves" rewrite live large values. Blob files are never compacted, only deleted when
+// unreferenced, so one live value can pin a file with thousands of deleted ones.
 #include <algorithm>
 #include <utility>
 
@@ -14,14 +14,14 @@
 namespace kv {
 namespace {
 
-// Reclaim starts when the files exceed 1.5 times the data (1.25 if space is short) by this much.
-// Less overhead is normal for the database, and disappears with further writes.
+// Reclaim starts when files > 1.5 * data + kReclaimMin (1.25 * data if space is short). Less
+// overhead is normal for RocksDB, and disappears with further writes.
 constexpr uint64_t kReclaimMin = uint64_t{32} << 20;
 // One call of Reclaim writes this much, in steps that block other writes for about a millisecond.
 // More would fill the write buffers of a small member, and other writes would wait for a flush.
 constexpr uint64_t kMovedAtOnce = uint64_t{16} << 20;
 constexpr uint64_t kMovedStep = uint64_t{1} << 20;
-// After rewriting this many bytes, Reclaim merges the tables, so that the old files become free.
+// After rewriting this many bytes, Reclaim compacts the SST files to release the old blob files.
 constexpr uint64_t kMovedBetweenMerges = uint64_t{512} << 20;
 
 }  // namespace
@@ -30,19 +30,18 @@ absl::Status Mvcc::Reclaim(Space space) {
   const MutexLock cleaning(cleaning_mutex_);
   const uint64_t data = data_bytes();
   const uint64_t files = SizeOnDisk();
-  // A member refuses writes when its files take half of the disk. Its data may take two fifths of
-  // the disk, so the files may be only a quarter larger than the data.
+  // Stop if the overhead is acceptable. The factor for a short disk is 1.25 = 50% / 40%: a member
+  // refuses writes when its files take 50% of the disk, and its data may take 40%.
   if (files <= data + data / (space == Space::kShort ? 4 : 2) + kReclaimMin) {
     moving_ = false;
     return absl::OkStatus();
   }
-  // A merge has the same cost however little it frees, so wait for enough deleted data.
+  // The deleted bytes that justify a compaction, which costs the same however little it frees.
   const uint64_t worth_it = std::max(kReclaimMin, data / (space == Space::kShort ? 16 : 4));
-  // Moving the values may rewrite all live data. So wait until there is as much to free as there is
-  // live data, unless space is short.
+  // MoveValues may rewrite all live data, so wait until files > 2 * data, unless space is short.
   const bool worth_moving = may_move_ && (space == Space::kShort || files > 2 * data + kReclaimMin);
   if (std::exchange(merged_, false) && worth_moving) moving_ = true;
-  // Merges and moves alternate. Otherwise steady deletions would keep values from ever moving.
+  // Start no compaction round while values are moving, or steady deletions would starve MoveValues.
   if (reclaims_left_ == 0 && !moving_) {
     const MutexLock lock(write_mutex_);
     if (deleted_bytes_ >= worth_it) {
@@ -68,8 +67,8 @@ absl::Status Mvcc::Reclaim(Space space) {
   return absl::OkStatus();
 }
 
-// Starts with the oldest values, because most of their neighbours are deleted. Nobody else writes
-// their rows, because compactions hold cleaning_mutex_ too. Clears moving_ after the last value.
+// Rewrites the oldest values first, because their blob files are mostly garbage. cleaning_mutex_
+// keeps CompactStep from deleting them meanwhile. Clears moving_ after the last value.
 absl::StatusOr<uint64_t> Mvcc::MoveValues() {
   const std::shared_ptr<const DatabaseView> data = database_->View();
   const auto values = data->Scan(ValueKey(next_moved_.revision, next_moved_.sub), ValueUpper());
@@ -88,7 +87,7 @@ absl::StatusOr<uint64_t> Mvcc::MoveValues() {
   if (writes.empty()) return 0;
   const MutexLock lock(write_mutex_);
   RETURN_IF_ERROR(database_->Write(writes, Sync::kNo));
-  // The old view would keep the old rows on disk.
+  // Replace data_, because its RocksDB snapshot would keep the old blob files on disk.
   std::shared_ptr<const DatabaseView> after = database_->View();
   const MutexLock state_lock(state_mutex_);
   data_.swap(after);

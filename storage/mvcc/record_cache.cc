@@ -33,7 +33,7 @@ class RecordCache::Entry {
     std::ranges::copy(encoded, std::ranges::copy(key, reinterpret_cast<char*>(entry + 1)).out);
     return std::unique_ptr<Entry>(entry);
   }
-  // The default operator delete would pass sizeof(Entry) to the allocator, but the block is larger.
+  // Forces an unsized delete, because the allocation is larger than sizeof(Entry).
   static void operator delete(void* entry) { ::operator delete(entry); }
 
   std::string_view key() const { return {reinterpret_cast<const char*>(this + 1), key_bytes_}; }
@@ -70,7 +70,7 @@ RecordCache::RecordCache(size_t bytes_max, KeyedHash hash) : hash_(hash), shards
 
 RecordCache::~RecordCache() = default;
 
-// The table within a shard uses the low bits of the hash.
+// Picks the shard by the high bits of the hash, because the low bits pick the slot.
 RecordCache::Shard& RecordCache::ShardOf(uint64_t hash) { return shards_[(hash >> 48) % kShards]; }
 const RecordCache::Shard& RecordCache::ShardOf(uint64_t hash) const {
   return shards_[(hash >> 48) % kShards];
@@ -110,7 +110,7 @@ std::optional<RecordCache::Found> RecordCache::Find(std::string_view key) {
 // Prefetches the slots of all keys, then their entries, so that the memory accesses overlap.
 void RecordCache::Prefetch(std::span<const std::string_view> keys) const {
   constexpr size_t kLine = 64;
-  constexpr size_t kEntryBytes = 6 * kLine;  // This is a guess. The real size is in the entry.
+  constexpr size_t kEntryBytes = 6 * kLine;  // A guess: reading the real size would stall.
   std::vector<uint64_t> hashes(keys.size());
   std::ranges::transform(keys, hashes.begin(), hash_);
   for (const bool entries : {false, true}) {
@@ -134,7 +134,7 @@ void RecordCache::Set(std::string_view key, KeyRecordPtr record, Revision since)
   const MutexLock lock(shard.mutex);
   shard.changed = since;
   const size_t place = PlaceOf(shard, hash, key);
-  // A stream of large values or new keys that nobody reads would evict all other keys.
+  // Cache a large value or new key only if it has an entry. Unread ones would flush the cache.
   const bool on_demand = record != nullptr && (record->apart || record->version == 1);
   if (on_demand && shard.slots[place].entry == nullptr) return;
   Keep(shard, hash, place, Entry::Make(key, std::move(record), since), By::kWriter);
@@ -146,8 +146,8 @@ void RecordCache::Offer(std::string_view key, KeyRecordPtr record, Revision as_o
   std::unique_ptr<Entry> entry = Entry::Make(key, std::move(record), since);
   Shard& shard = ShardOf(hash);
   const MutexLock lock(shard.mutex);
-  // Hazard: the key may have been set and evicted since the view was made. Without this check the
-  // old record would come back.
+  // Ignore the offer if the shard was written after `as_of`. Hazard: the key may have been set and
+  // evicted since then, and the stale record would come back.
   if (shard.changed > as_of) return;
   const size_t place = PlaceOf(shard, hash, key);
   if (shard.slots[place].entry == nullptr) Keep(shard, hash, place, std::move(entry), by);
@@ -176,8 +176,8 @@ void RecordCache::Keep(Shard& shard, uint64_t hash, size_t place, std::unique_pt
 }
 
 void RecordCache::EvictOne(Shard& shard) {
-  // The hand visits a few neighbours, and then jumps. If it moved along the table, the part ahead
-  // of it would become crowded, and lookups there slow. An odd factor reaches every group of slots.
+  // The clock hand visits 8 adjacent slots, then jumps. A linear sweep would crowd the slots ahead
+  // of it and lengthen probes there. kJump is odd, so the hand reaches every group of slots.
   constexpr size_t kNeighbours = 8;
   constexpr size_t kJump = 0x9e3779b1;
   while (true) {
@@ -192,7 +192,7 @@ void RecordCache::EvictOne(Shard& shard) {
 void RecordCache::Erase(Shard& shard, size_t place) {
   shard.bytes -= shard.slots[place].entry->cost();
   --shard.entries;
-  // Linear probing: an entry moves into the gap, unless it would end up before its home slot.
+  // Backward-shift deletion: move each later entry into the hole, but never before its home slot.
   const size_t mask = shard.slots.size() - 1;
   size_t hole = place;
   for (size_t at = (hole + 1) & mask; shard.slots[at].entry != nullptr; at = (at + 1) & mask) {
@@ -202,7 +202,7 @@ void RecordCache::Erase(Shard& shard, size_t place) {
     hole = at;
   }
   shard.slots[hole] = {};
-  // Free slots take memory, and the hand has to pass them.
+  // Shrink a sparse table, because free slots waste memory and slow down EvictOne.
   if (8 * shard.entries < shard.slots.size() && shard.slots.size() > kSlotsMin) {
     Resize(shard, shard.slots.size() / 2);
   }

@@ -80,7 +80,7 @@ class RecordCache {
   static void Resize(Shard& shard, size_t slots) ABSL_EXCLUSIVE_LOCKS_REQUIRED(shard.mutex);
   Shard& ShardOf(uint64_t hash);
   const Shard& ShardOf(uint64_t hash) const;
-  // `place` is the result of PlaceOf for the entry's key.
+  // Inserts or replaces `entry`, evicting others as needed. `place` is PlaceOf the entry's key.
   static void Keep(Shard& shard, uint64_t hash, size_t place, std::unique_ptr<Entry> entry, By by)
       ABSL_EXCLUSIVE_LOCKS_REQUIRED(shard.mutex);
   static void EvictOne(Shard& shard) ABSL_EXCLUSIVE_LOCKS_REQUIRED(shard.mutex);

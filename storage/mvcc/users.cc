@@ -15,7 +15,7 @@ std::vector<KeyRange> RangesOf(const Role& role, int32_t type) {
   for (const Permission& each : role.permissions) {
     if (each.type != type && each.type != Permission::kReadWrite) continue;
     KeyRange next = KeyRange::FromRequest(each.key, each.range_end);
-    if (next.empty()) continue;  // etcd 3.4 stores such permissions.
+    if (next.empty()) continue;  // etcd 3.4 can store permissions with an empty range.
     if (!ranges.empty() && ranges.back().unbounded()) break;
     if (ranges.empty() || ranges.back().end < next.first) {
       ranges.push_back(std::move(next));

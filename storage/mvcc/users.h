@@ -55,7 +55,7 @@ struct SigningKey {
 
 struct Users {
   bool enabled = false;
-  uint64_t revision = 1;           // Counts the changes, except AuthEnable, as in etcd.
+  uint64_t revision = 1;           // etcd's auth revision: counts changes, except AuthEnable.
   uint64_t disabled_revision = 0;  // The last AuthDisable's revision. Older tokens are invalid.
   std::map<std::string, User, std::less<>> users;
   std::map<std::string, Role, std::less<>> roles;

@@ -23,7 +23,7 @@ absl::StatusOr<KeyRecordPtr> WithValue(const DatabaseView& data, KeyRecordPtr re
 // a third less processor time than ReadValue for each. The caller bounds the bytes that it adds.
 class ValueReader {
  public:
-  // Gets each added key with its complete record, in the order of the calls of Add.
+  // Called for each added key with its complete record, in the order of the Add calls.
   using Visit = std::function<absl::Status(std::string_view key, const RecordView& record)>;
   // `data` must be a view in which the records exist, and must outlive this object.
   ValueReader(const DatabaseView& data, Visit visit) : data_(data), visit_(std::move(visit)) {}
@@ -41,8 +41,8 @@ class ValueReader {
 // A short command can replace gigabytes of values. So the events of one revision include large
 // previous values only up to this many bytes.
 inline constexpr uint64_t kPreviousBytesMax = uint64_t{32} << 20;
-// WithValue for KeyEvent::previous. Returns the record as it is if the limit is reached. `bytes`
-// counts the values of one revision, and begins at 0.
+// Like WithValue, but skips the read once `bytes` reaches kPreviousBytesMax. `bytes` is the running
+// total for the KeyEvent::previous values of one revision, and begins at 0.
 absl::StatusOr<KeyRecordPtr> WithPreviousValue(const DatabaseView& data, KeyRecordPtr record,
                                                uint64_t& bytes);
 

@@ -22,7 +22,7 @@ absl::Status MalformedRow(std::string_view table) {
   return DamagedStateError(fmt::format("has a malformed row in the {} table", table));
 }
 
-// Asks now and then whether somebody still wants the result of a long read.
+// Detects the cancellation of a long read: polls `wanted` every kMovesBetweenChecks cursor moves.
 class CancelCheck {
  public:
   explicit CancelCheck(std::function<bool()> wanted) : wanted_(std::move(wanted)) {}
@@ -151,7 +151,7 @@ View View::WithCancel(std::function<bool()> wanted) const {
 }
 
 absl::StatusOr<KeyRecordPtr> View::Get(std::string_view key) const {
-  // A cached record is valid from the revision `found->since` on.
+  // Use the cached record, unless it is newer than the view's revision.
   if (auto found = store_->cache_.Find(key); found && found->since <= revision_) {
     return std::move(found->record);
   }
@@ -183,7 +183,7 @@ absl::StatusOr<int64_t> View::CountByIteration(const KeyRange& range, int64_t mo
   int64_t count = 0;
   if (range.empty()) return count;
   if (revision_ == state_.revision) {
-    // Every row of this table is a live key, so there is no need to decode them.
+    // Count the rows without decoding them, because every row of table `k` is a live key.
     const auto keys = data_->Scan(CurrentLower(range), CurrentUpper(range));
     for (; count < most && keys->Valid(); keys->Next()) ++count;
     RETURN_IF_ERROR(keys->status());
@@ -242,7 +242,7 @@ absl::StatusOr<KeySearch> View::SearchKeys(const KeyRange& range) const {
                       ? data_->WithRocks(std::bind_front(&KeySearch::AddFiles, &search))
                       : rows->status());
   if (revision_ == state_.revision) return search;
-  // The history has the keys that were deleted after the view's revision.
+  // Also add the keys from the later history, because they may have been deleted since revision_.
   const auto add = [&search](ChangeId, const HistoryRow& row) { search.Add(row.key); };
   const absl::Status history = VisitHistory(*data_, revision_ + 1, state_.revision, add);
   if (!IsDiskError(history)) RETURN_IF_ERROR(history);
@@ -317,8 +317,8 @@ absl::StatusOr<std::vector<RevisionEvents>> View::History(Revision first, size_t
   return revisions;
 }
 
-// The version that a change wrote is the one that the key's next change replaced, or else the key's
-// last one. So go through the events backwards.
+// Fills KeyEvent::record, which history rows do not store. Walks backwards: an event's record is
+// the `previous` of the key's next event. For a key's last event, it is read with Get.
 absl::Status View::FillNewRecords(std::vector<RevisionEvents>& revisions) const {
   const View end = AtRevision(revisions.back().revision);
   struct Later {
@@ -367,7 +367,7 @@ absl::StatusOr<uint32_t> View::HashKeys() const {
   return hash.value();
 }
 
-// Adds the versions that were replaced since the compacted revision, and deletions.
+// Extends HashKeys with the replaced versions and the deletions since the compacted revision.
 absl::StatusOr<uint32_t> View::Hash() const {
   ASSIGN_OR_RETURN(const uint32_t keys, HashKeys());
   VersionHash hash(keys);

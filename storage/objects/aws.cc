@@ -24,7 +24,7 @@ using enum absl::StatusCode;
 
 constexpr int kAttemptsMax = 4;
 constexpr std::chrono::milliseconds kRetryPause(100);
-constexpr std::chrono::seconds kRetryPeriod(5);  // The period starts at the first failure.
+constexpr std::chrono::seconds kRetryPeriod(5);  // Retries stop this long after the first failure.
 
 constexpr char kContainerPath[] = "AWS_CONTAINER_CREDENTIALS_RELATIVE_URI";
 constexpr char kContainerUrl[] = "AWS_CONTAINER_CREDENTIALS_FULL_URI";
@@ -34,7 +34,7 @@ struct Refusal {
   absl::StatusCode code;
   std::string_view reason, step;
 };
-// The first match counts. Unavailable is retried.
+// Maps S3 and STS errors to statuses. The first matching row wins. CallAws retries kUnavailable.
 constexpr Refusal kRefusals[] = {
     {"NoSuchKey", kNotFound, "the object does not exist", "check the URL"},
     {"NoSuchBucket", kFailedPrecondition, "the bucket does not exist",
@@ -66,8 +66,8 @@ constexpr Refusal kRefusals[] = {
 constexpr Refusal kOtherRefusal = {"", kFailedPrecondition, "the server refused the request",
                                    "check the endpoint, the style and the server's log"};
 
-// Servers repeat credentials in their messages, in any encoding. So the error shows only the code
-// and the region.
+// Converts an error response to a status. Quotes only the error code and the region, because the
+// server's message may echo credentials in any encoding.
 absl::Status Explain(HttpClient::Response& response, const Credentials& hidden) {
   const auto may_show = [&](const std::string& word) {
     const auto has = [&](const std::string& secret) {
@@ -109,7 +109,7 @@ absl::StatusOr<HttpClient::Response> CallOnce(const HttpClient& http,
         "no complete response from {} ({}); check the endpoint, the network and any proxy",
         ServerOf(request.url).HostPort(), Message(response.status()));
   }
-  // The completion of a multipart upload sends status 200 before it knows its result.
+  // Check the body too, because CompleteMultipartUpload can return an error with status 200.
   const bool failed_late =
       request.method == "POST" && !XmlText(response->body, "Error/Code").empty();
   if (response->code / 100 == 2 && !failed_late) return response;
@@ -171,7 +171,7 @@ HttpClient::Proxy ProxyFor(const std::string& url, const Variables& environment)
   HttpClient::Proxy proxy{server.has_tls()
                               ? FirstVariable(environment, {"https_proxy", "HTTPS_PROXY"})
                               : FirstVariable(environment, {"http_proxy", "HTTP_PROXY"})};
-  // libcurl knows neither HOST:PORT nor *.DOMAIN, nor a * in a list.
+  // Translate the NO_PROXY forms that libcurl does not support: HOST:PORT, *.DOMAIN, * in a list.
   for (std::string item : SplitAtCommas(FirstVariable(environment, {"no_proxy", "NO_PROXY"}))) {
     if (item == "*") return {};
     if (const auto at = ParseUrl(item); at.ok() && at->port == server.port) item = at->host;
@@ -188,7 +188,7 @@ void SignForS3(HttpClient::Request& request, const Credentials& keys, const std:
   const size_t path = url[0].find('/');
   headers.insert(
       {{"host", url[0].substr(0, path)}, {"x-amz-content-sha256", body_sum}, {"x-amz-date", time}});
-  // Object Lock demands a checksum, and every server knows this one. OpenSSL may lack MD5.
+  // Send Content-MD5, because Object Lock requires a checksum. Omit it if OpenSSL lacks MD5.
   if (std::string md5(16, 0);
       request.method == "PUT" &&
       EVP_Q_digest(nullptr, "MD5", "-fips", request.body.data(), request.body.size(),
@@ -197,7 +197,7 @@ void SignForS3(HttpClient::Request& request, const Credentials& keys, const std:
   }
   if (!keys.token.empty()) headers["x-amz-security-token"] = keys.token;
   if (request.method == "PUT" || request.method == "POST") {
-    headers["content-type"] = "application/octet-stream";  // libcurl would declare a form.
+    headers["content-type"] = "application/octet-stream";  // libcurl defaults to form data.
   }
   std::string names, lines;
   for (const auto& [name, value] : headers) {
@@ -253,7 +253,7 @@ absl::StatusOr<Credentials> CredentialSource::Get() {
       "there are no credentials ({}); set AWS_ACCESS_KEY_ID and AWS_SECRET_ACCESS_KEY, or "
       "AWS_SHARED_CREDENTIALS_FILE",
       Message(found.status()));
-  // A misspelled profile must not lead to the permissions of the machine.
+  // Fail if AWS_PROFILE is not usable, so that a typo does not fall back to the machine's role.
   if (const std::string profile = Variable("AWS_PROFILE");
       !profile.empty() && profile != "default") {
     return absl::UnauthenticatedError(none + ", or correct AWS_PROFILE");
@@ -335,7 +335,7 @@ absl::StatusOr<Credentials> CredentialSource::FromContainer() const {
   const std::string path = Variable(kContainerPath);
   HttpClient::Request request{.url = path.empty() ? Variable(kContainerUrl)
                                                   : "http://169.254.170.2" + path};
-  // Without TLS, the token and the credentials must not leave this machine.
+  // Allow plain HTTP only to loopback and the ECS or EKS agent, so secrets stay on this machine.
   const Url server = ServerOf(request.url);
   if (!server.has_tls() && !server.IsLocal() && server.host != "169.254.170.2" &&
       server.host != "169.254.170.23" && server.host != "fd00:ec2::23") {

@@ -46,7 +46,7 @@ class CredentialSource {
  public:
   CredentialSource(Variables environment, std::string sts_url, const std::atomic<bool>* cancelled);
   absl::StatusOr<Credentials> Get();
-  void Refused();  // The next Get asks for the credentials of the role again.
+  void Refused();  // Drops the cached role credentials. Call it when the server rejects them.
 
  private:
   std::string Variable(const char* name) const { return FirstVariable(environment_, {name}); }
@@ -57,7 +57,7 @@ class CredentialSource {
   absl::StatusOr<Credentials> FromWebIdentity() const;
   absl::StatusOr<Credentials> FromContainer() const;
   absl::StatusOr<Credentials> FromInstance() const;
-  // Returns the trimmed body. Uses no proxy, because that would see the credentials.
+  // Sends the request and returns the trimmed body. Bypasses proxies, which would see credentials.
   absl::StatusOr<std::string> AskDirectly(const HttpClient::Request& request,
                                           const std::string& token) const;
 

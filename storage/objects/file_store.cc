@@ -24,7 +24,8 @@ namespace fs = std::filesystem;
 
 constexpr size_t kFilePieceBytes = size_t{256} << 10;
 
-// These three functions set errno on failure. Some network mounts cannot sync a directory (EINVAL).
+// SyncParent, CreateParents and RenameAsOwner set errno on failure. SyncParent ignores EINVAL,
+// because some network mounts cannot sync a directory.
 bool SyncParent(const fs::path& path) {
   const Descriptor parent(open(path.parent_path().c_str(), O_RDONLY | O_DIRECTORY | O_CLOEXEC));
   return parent.get() >= 0 && (fsync(parent.get()) == 0 || errno == EINVAL);

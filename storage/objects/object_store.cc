@@ -25,8 +25,8 @@ std::string PercentDecode(std::string text) {
   return text;
 }
 
-// Returns `given` in the form that servers use to check a signature, without a slash at its end. If
-// it is empty, returns the endpoint of AWS.
+// Normalizes the endpoint URL `given` to SigV4's canonical form, without a trailing slash. If
+// `given` is empty, returns the AWS endpoint for the service and region.
 absl::StatusOr<std::string> ServiceEndpoint(const std::string& given, const char* service,
                                             const std::string& region) {
   if (given.empty()) {
@@ -99,7 +99,7 @@ absl::StatusOr<objects::S3Location> ParseS3(std::string_view text, const Variabl
                    S3Settings(path == text ? "" : text.substr(path.size() + 1), environment));
   path = fmt::format("{}/{}", WithoutTrailingSlashes(path), settings["prefix"]);
   path.erase(path.find_last_not_of('/') + 1);
-  // The XML of a list cannot contain control characters.
+  // Reject control characters, because the XML of a ListObjects response cannot contain them.
   const auto control = [](char c) { return absl::ascii_iscntrl(static_cast<uint8_t>(c)); };
   if (!has_bucket || Utf8Bytes(path) < path.size() || std::ranges::any_of(path, control)) {
     return absl::InvalidArgumentError(
@@ -117,7 +117,7 @@ absl::StatusOr<objects::S3Location> ParseS3(std::string_view text, const Variabl
   const auto sts = FirstVariable(settings, {"AWS_ENDPOINT_URL_STS", "AWS_ENDPOINT_URL"});
   ASSIGN_OR_RETURN(at.bucket_url, ServiceEndpoint(s3, "s3", at.region));
   ASSIGN_OR_RETURN(at.sts_url, ServiceEndpoint(sts, "sts", at.region));
-  // The certificate of AWS does not cover a bucket with a dot in its name.
+  // Default to virtual-hosted style only for a single DNS label, as AWS's certificate requires.
   const bool is_label = IsPlain(at.bucket, "-") && at.bucket == absl::AsciiStrToLower(at.bucket);
   const std::string& style = settings["style"];
   if (style == "host" || (style.empty() && s3.empty() && is_label)) {

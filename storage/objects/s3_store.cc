@@ -11,7 +11,7 @@ namespace {
 
 constexpr size_t kPartBytes = size_t{8} << 20;
 constexpr absl::Duration kStallTimeout = absl::Seconds(12);
-constexpr absl::Duration kCompletionTimeout = absl::Seconds(60);  // Joining the parts takes time.
+constexpr absl::Duration kCompletionTimeout = absl::Seconds(60);  // For CompleteMultipartUpload.
 
 // Returns the next part, which is short only at the end. Some servers need parts of equal size.
 absl::StatusOr<std::string> NextPart(const ObjectStore::Source& source, std::string& surplus) {
@@ -151,7 +151,7 @@ class S3Store final : public ObjectStore {
 
   absl::StatusOr<Credentials> Sign(Request& request) {
     ASSIGN_OR_RETURN(Credentials keys, credentials_.Get());
-    // S3 refuses the headers of encryption in all other requests.
+    // Send the encryption headers only when creating an object. S3 rejects them in other requests.
     const bool creates = request.url.ends_with("?uploads=") ||
                          (request.method == "PUT" && request.url.find('?') == std::string::npos);
     SignForS3(request, keys, location_.region, creates ? location_.encryption : Variables());
@@ -194,7 +194,7 @@ class S3Store final : public ObjectStore {
     return complete ? absl::OkStatus() : Malformed("write", name);
   }
 
-  // Parts take space but appear in no list. So this makes one attempt even after a cancellation.
+  // Aborts a multipart upload. Tries once even if cancelled, as orphaned parts take hidden space.
   void Abort(const std::string& name, const std::string& id) {
     Request request{.method = "DELETE", .url = HttpUrl(name) + "?uploadId=" + id};
     if (!Sign(request).ok()) return;

@@ -65,7 +65,7 @@ absl::Status CheckFreeSpace(rocksdb::Env* env, const std::string& data_dir, uint
     existing = ParentDirectory(existing);
   }
   uint64_t free = 0;
-  // Some file systems cannot tell. A full disk is then reported when it is written.
+  // Pass if the free space is unknown. A later write then reports a full disk.
   if (!env->GetFreeSpace(existing, &free).ok() || free >= needed) return absl::OkStatus();
   return MakeStatus(absl::StatusCode::kResourceExhausted,
                     "cannot restore the backup: it needs about {} MiB, but the disk of {} has "
@@ -156,7 +156,7 @@ absl::StatusOr<bool> RequestRestore(rocksdb::Env* env, const std::string& data_d
 absl::StatusOr<bool> IsRestoreRequested(rocksdb::Env* env, const std::string& data_dir) {
   ASSIGN_OR_RETURN(const bool marked, FileExists(env, WantedIn(data_dir)));
   ASSIGN_OR_RETURN(const bool prepared, FileExists(env, DirectoryIn(data_dir)));
-  // The mark stays if the member was restarted without --restore-from, and began with empty data.
+  // Ignore restore.wanted if the member has data: a restart without --restore-from leaves the file.
   ASSIGN_OR_RETURN(const bool has_data, FileExists(env, data_dir + "/member"));
   return marked && !prepared && !has_data;
 }
@@ -166,7 +166,7 @@ absl::StatusOr<SnapshotInfo> PrepareRestore(rocksdb::Env* env, const SnapshotExt
                                             std::string_view initial_cluster) {
   RETURN_IF_ERROR(CheckRestoreTarget(env, data_dir));
   ASSIGN_OR_RETURN(SnapshotInfo info, Unpack(env, read, data_dir, options));
-  // A kvd may have started there during the verification.
+  // Check again, because a kvd may have started in `data_dir` during Unpack.
   RETURN_IF_ERROR(CheckRestoreTarget(env, data_dir));
   const std::string list = fmt::format("{}/{}", data_dir, kInitialClusterFile);
   RETURN_IF_ERROR(initial_cluster.empty()
@@ -184,7 +184,7 @@ absl::StatusOr<SnapshotInfo> AddRestore(rocksdb::Env* env, const SnapshotExtract
 }
 
 absl::StatusOr<std::string> BeginRestore(rocksdb::Env* env, const std::string& data_dir) {
-  // The directory of an earlier attempt stays, so that kvd never starts without the restored data.
+  // Clear the old snapshot but keep restore.part, which stops kvd from starting with empty data.
   const std::string unfinished = UnfinishedIn(data_dir);
   RETURN_IF_ERROR(CreateDirectory(env, unfinished));
   RETURN_IF_ERROR(RemoveDirectory(env, SnapshotIn(unfinished)));
@@ -216,7 +216,7 @@ absl::StatusOr<std::optional<PendingRestore>> FindRestore(rocksdb::Env* env,
   }
   ASSIGN_OR_RETURN(const bool exists, FileExists(env, restore));
   if (!exists) return std::nullopt;
-  // Make the rename durable before anything depends on it.
+  // Make FinishRestore's rename durable, in case that process crashed before its sync.
   RETURN_IF_ERROR(SyncDirectory(env, data_dir));
   const std::string path = OrderIn(restore);
   ASSIGN_OR_RETURN(const std::optional<Record> record, ReadRecord(env, path, kRestoreKind));

@@ -24,11 +24,11 @@
 
 namespace kv {
 
-// The default increase of the revision. The lost cluster may have gone on after the snapshot. This
-// is far more than it can have added, so clients never see a revision decrease.
+// The default of --bump-revision. It far exceeds the revisions that the lost cluster can have
+// written after the snapshot, so clients never see the revision decrease.
 inline constexpr uint64_t kRevisionBump = 1'000'000'000;
 
-// The name of the file in the data directory. kvd reads it if its settings list no members.
+// Names in the data directory. kvd reads kInitialClusterFile if its settings list no members.
 inline constexpr std::string_view kInitialClusterFile = "initial-cluster";
 inline constexpr std::string_view kRestoreDownloadFile = "restore.download";
 inline constexpr std::string_view kUnfinishedRestore = "restore.part";
@@ -50,9 +50,9 @@ struct RestoreOptions {
   // and AddRestore replace `bump` by BumpFor(revision).
   Revision above = 0;
 
-  // Returns the lowest multiple of `bump` that raises `restored` at least half a bump beyond
-  // `above`. That margin covers writes that were never uploaded. With whole multiples, members that
-  // restore at different times agree, even while another cluster still raises `above`.
+  // Returns the least n * bump with restored + n * bump > above + bump / 2 and n >= 1. The margin
+  // covers writes that were never uploaded. With whole multiples, members that restore at different
+  // times agree, even while another cluster still raises `above`.
   uint64_t BumpFor(Revision restored) const;
 
   // Names the state that the restore makes, for members and operators. Two restores make the same
@@ -79,8 +79,8 @@ absl::StatusOr<SnapshotInfo> PrepareRestore(rocksdb::Env* env, const SnapshotExt
 absl::StatusOr<SnapshotInfo> AddRestore(rocksdb::Env* env, const SnapshotExtractor& read,
                                         const std::string& data_dir, RestoreOptions options);
 
-// A member without data calls this to learn whether another process has prepared a restore. Until
-// then it marks the directory, so that CheckRestoreTarget accepts it.
+// Returns whether another process has prepared a restore. If not, creates restore.wanted, so that
+// CheckRestoreTarget accepts the directory. Called by a member without data.
 absl::StatusOr<bool> RequestRestore(rocksdb::Env* env, const std::string& data_dir);
 absl::StatusOr<bool> IsRestoreRequested(rocksdb::Env* env, const std::string& data_dir);
 

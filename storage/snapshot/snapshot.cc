@@ -15,7 +15,7 @@ namespace {
 
 constexpr std::string_view kSnapshotKind = "kvd snapshot";
 constexpr size_t kNameBytesMax = 128;
-constexpr size_t kFileBytesMin = 4 + 1 + 8 + 4;  // Size of one file's description in a manifest.
+constexpr size_t kFileBytesMin = 4 + 1 + 8 + 4;  // The smallest encoded ManifestEntry.
 
 bool IsFileName(std::string_view name) {
   if (name.empty() || name.size() > kNameBytesMax || name.front() == '.') return false;
@@ -182,7 +182,7 @@ absl::Status LinkSnapshot(rocksdb::Env* env, const Snapshot& snapshot, const std
   for (const ManifestEntry& file : snapshot.manifest.files) {
     const std::string from = snapshot.path + "/" + file.name;
     const std::string to = target + "/" + file.name;
-    // Files with data never change. The database may write to its other files.
+    // Hard-link the immutable SST and blob files. Copy the rest, because RocksDB may modify them.
     if (IsDataFile(file.name) && env->LinkFile(from, to).ok()) {
       RETURN_IF_ERROR(SyncFile(env, from));
     } else {

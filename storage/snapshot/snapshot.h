@@ -41,16 +41,16 @@ struct SnapshotManifest {
 struct Snapshot {
   std::string path;
   SnapshotManifest manifest;
-  // SnapshotReader reports errors here, because the original database shares the snapshot's files.
+  // Called by SnapshotReader on an error. The live database shares the files, so it must check too.
   std::function<void(const absl::Status&)> on_read_error = {};
 };
 
 std::string EncodeManifest(const SnapshotManifest& manifest);
 absl::StatusOr<SnapshotManifest> DecodeManifest(std::string_view bytes);
 
-// Which files of a snapshot have their checksum in its manifest. kSmallFiles leaves out the files
-// with data, so the time does not grow with the state. It is only for a snapshot that stays on the
-// disk that has written it. RocksDB still verifies each block that it reads.
+// Which files of a snapshot have a checksum in its manifest. kSmallFiles skips SST and blob files,
+// so the time does not grow with the state. Use it only for a snapshot that stays on the same disk.
+// RocksDB still verifies each block that it reads.
 enum class Checksums { kAllFiles, kSmallFiles };
 
 // Completes the snapshot in the directory `path`: compares every file with the checksums from the
@@ -62,8 +62,8 @@ absl::StatusOr<Snapshot> WriteManifest(rocksdb::Env* env, const std::string& pat
 // time of writing. If a file is missing, damaged or not in the manifest, the error says which one.
 absl::StatusOr<Snapshot> VerifySnapshot(rocksdb::Env* env, const std::string& path,
                                         Checksums checksums = Checksums::kAllFiles);
-// Checks that the files in `path` were sound when `manifest` was made, because release 0.1.0 also
-// made manifests of damaged files. The files must already be known to match the manifest.
+// Verifies the files in `path` against RocksDB's own checksums, because release 0.1.0 could make a
+// manifest of already damaged files. The files must be known to match `manifest`.
 absl::Status VerifyAsWritten(rocksdb::Env* env, const std::string& path,
                              const SnapshotManifest& manifest);
 // Durably moves the snapshot to the new directory `target` on the same disk. The old directory is

@@ -115,7 +115,7 @@ absl::Status TakeFile(InputFile& input, const ManifestEntry& file, rocksdb::Env*
                                 file.name, own, file.crc32c));
 }
 
-// Shows a snapshot file as a directory. So RocksDB can check its files without space for a copy.
+// Presents a snapshot file as a read-only directory, so RocksDB can verify it without extraction.
 class FileAsDirectory final : public rocksdb::FileSystemWrapper {
  public:
   using Result = rocksdb::IOStatus;
@@ -232,7 +232,7 @@ SnapshotFileSource::SnapshotFileSource(rocksdb::Env* env, Snapshot snapshot,
 }
 
 SnapshotFileSource::~SnapshotFileSource() {
-  // If this fails, the next start removes the directory.
+  // Errors are ignored, because the next startup removes leftover directories.
   RemoveDirectory(env_, path_).IgnoreError();
 }
 
@@ -271,7 +271,7 @@ absl::StatusOr<SnapshotInfo> ReadSnapshotFile(rocksdb::Env* env, const std::stri
                                               const OnProgress& progress) {
   ASSIGN_OR_RETURN(const uint64_t content_bytes, ContentBytes(env, path));
   InputFile input(env, path);
-  // Report a foreign file as such, not as a damaged snapshot file.
+  // Check the header before the SHA-256, so that a file of another type is not reported as damaged.
   std::string header_bytes;
   absl::StatusOr<SnapshotFileHeader> header = TakeHeader(input, path, content_bytes, header_bytes);
   if (absl::IsFailedPrecondition(header.status())) return header.status();

@@ -39,8 +39,8 @@ std::string OriginOf(uint64_t cluster_id);
 std::string EncodeSnapshotFileHeader(const SnapshotFileHeader& header);
 // Whether the file begins like a snapshot file of kvd. It may still be damaged.
 bool HasSnapshotFileHeader(rocksdb::Env* env, const std::string& path);
-// A snapshot file consists of whole blocks and the checksum. By this size etcd's tools recognise
-// that a file ends with its checksum.
+// The content is padded to a multiple of this size, because etcd's tools detect the trailing
+// SHA-256 by size % 512 == 32.
 inline constexpr uint64_t kSnapshotFileBlockBytes = 512;
 // The number of zeros between the files and the checksum. `bytes` is the size of header and files.
 size_t SnapshotFilePadding(uint64_t bytes);
@@ -59,7 +59,7 @@ class SnapshotFileSource {
     std::string bytes;  // Empty at the end of the stream.
     uint64_t left = 0;  // The number of bytes after this piece, without the checksum.
   };
-  // The checksum comes alone, as the last piece.
+  // Returns the next piece of the stream. The last non-empty piece is exactly the SHA-256.
   absl::StatusOr<Piece> Next();
 
  private:
@@ -84,8 +84,8 @@ struct SnapshotInfo {
   std::vector<std::string> warnings = {};      // Messages to show to the operator.
 };
 
-// Gets the progress of a long task: its current step, such as "verifying", and how many of `total`
-// units are done. An error cancels the task.
+// A progress callback: `done` of `total` units of `step`, such as "verifying", are finished.
+// Returning an error cancels the task.
 using OnProgress =
     std::function<absl::Status(std::string_view step, uint64_t done, uint64_t total)>;
 inline absl::Status IgnoreProgress(std::string_view, uint64_t, uint64_t) {

@@ -152,7 +152,7 @@ absl::StatusOr<Arguments> Parse(const Command& root, const std::vector<Flag>& gl
       arguments.flags.insert(arguments.flags.end(), child->flags.begin(), child->flags.end());
       flags.insert(flags.end(), child->flags.begin(), child->flags.end());
     } else {
-      if (parsed.unknown_flag) break;  // The word may be the value of that flag.
+      if (parsed.unknown_flag) break;  // The word may be the value of the unknown flag.
       return UnknownCommand(arguments, left[0]);
     }
   }

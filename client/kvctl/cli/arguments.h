@@ -25,7 +25,7 @@ namespace kv::kvctl {
 using Field = std::variant<bool Options::*, int64_t Options::*, std::string Options::*,
                            std::vector<std::string> Options::*, absl::Duration Options::*>;
 
-// A row of a table, for example {"limit", &Options::limit, "maximum number of results", "100"}.
+// The definition of a flag, for example {"limit", &Options::limit, "maximum results", "100"}.
 struct Flag : cli::Flag {
   Flag(std::string_view long_name, Field target, std::string_view description,
        std::string_view default_value = {}, char short_name = 0, std::string_view completions = {})
@@ -50,20 +50,20 @@ using Outcome = absl::StatusOr<int>;
 struct Command {
   std::string_view name;
   std::string_view group = "Commands";  // The heading on the help page of the parent.
-  std::string_view summary = {};        // A description in one line.
-  std::string_view arguments = {};      // The end of the usage line, such as "<key> [range_end]".
-  std::string_view text = {};           // Details and examples.
+  std::string_view summary = {};
+  std::string_view arguments = {};  // The end of the usage line, such as "<key> [range_end]".
+  std::string_view text = {};       // Details and examples.
   std::vector<Flag> flags = {};
   std::function<Outcome(const Arguments&)> run = nullptr;
   std::vector<Command> children = {};
   bool offline = false;  // If true, the command needs no connection and ignores KVCTL_… variables.
   // Environment variables that the command itself reads, without the prefix.
   std::vector<std::string_view> variables = {};
-  // What other tools call this command. The error for such a word suggests it.
+  // Names of this command in other tools. If the user types one, the error suggests `name`.
   std::vector<std::string_view> suggested_for = {};
 };
 
-// The source of a value, in the order of precedence. kEnvironment includes contexts.
+// Where a value came from. Later enumerators take precedence. kEnvironment includes contexts.
 enum class Source { kDefault, kEnvironment, kCommandLine };
 
 // A parsed command line.
@@ -78,11 +78,11 @@ class Arguments : public Options {
   bool Given(Field field) const { return Find(field).source != Source::kDefault; }
   bool OnCommandLine(Field field) const { return Find(field).source == Source::kCommandLine; }
   std::string TextOf(Field field) const { return Find(field).text; }  // The unparsed value.
-  // Whether `source` or a stronger one has set this flag or a replacement for it. For example,
-  // --endpoints replaces --discovery-srv.
+  // Whether `field` was set by `source` or by a source of higher precedence. A flag that supersedes
+  // `field` counts too, as --endpoints does for --discovery-srv.
   bool Overrides(Field field, Source source) const;
 
-  // `text` must be empty or valid for the flag.
+  // Parses `text` into `field`, and records the source. `text` must be empty or valid.
   void Set(Field field, std::string_view text, Source source = Source::kCommandLine);
 
  private:

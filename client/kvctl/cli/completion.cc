@@ -9,7 +9,7 @@
 namespace kv::kvctl {
 namespace {
 
-// Follows the words before the cursor to the command and flags that they name.
+// The parser state at the cursor: the current command, and the flags that it accepts.
 class Position {
  public:
   Position(const Command& root, const std::vector<Flag>& global) : at_(&root) { Allow(global); }

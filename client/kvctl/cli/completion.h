@@ -24,8 +24,8 @@ enum class Noun { kKey, kMember, kContext };
 // Returns at least the names that begin with `begun`. `words` are the preceding words.
 using NameLookup = std::function<std::vector<std::string>(
     Noun, const std::vector<std::string>& words, const std::string& begun)>;
-// Asks the cluster that `words` name, or reads the contexts. Gives up after a few seconds, asks the
-// user nothing, and returns nothing after an error. Keys end at the next '/'.
+// A NameLookup that queries the cluster or reads the contexts file. It completes keys up to the
+// next '/'. It never prompts, times out after a few seconds, and reports no errors.
 std::vector<std::string> LookUpNames(Noun noun, const std::vector<std::string>& words,
                                      const std::string& begun);
 

@@ -28,7 +28,7 @@ constexpr client::CallOptions kCompletionCall{
     .timeout = absl::Seconds(2), .attempt_timeout = absl::Seconds(1), .diagnose = false};
 
 absl::StatusOr<Session> OpenSilently(const std::vector<std::string>& words) {
-  // Without a controlling terminal, neither kvctl nor a --password-command can prompt.
+  // Detach from the terminal, so that neither kvctl nor a --password-command can prompt.
   const Descriptor terminal(open("/dev/tty", O_RDONLY | O_CLOEXEC));
   if (getsid(0) != getpid()) ioctl(terminal.get(), TIOCNOTTY);
   alarm(kCompletionSecondsMax);
@@ -38,7 +38,7 @@ absl::StatusOr<Session> OpenSilently(const std::vector<std::string>& words) {
   return Session::Open(arguments);
 }
 
-// Each request begins after the last name, so it skips the keys below that name.
+// Lists the keys with the prefix `begun`, each cut after the next '/'. It skips over subtrees.
 Names NextLevelOfKeys(const Session& session, const std::string& begun) {
   const auto until = std::chrono::steady_clock::now() + kCompletionTime;
   const auto client = session.Connect();
@@ -60,7 +60,7 @@ Names NextLevelOfKeys(const Session& session, const std::string& begun) {
     if (!page.response.more() || names.empty()) return names;
     request.set_key(has_more_below ? EndOfPrefix(names.back()) : names.back() + '\0');
   }
-  // The list is incomplete. The shell must not insert what only these names have in common.
+  // The list is incomplete. Add a dummy name, so that the shell inserts no common prefix.
   if (!names.empty()) names.push_back(begun + "...");
   return names;
 }

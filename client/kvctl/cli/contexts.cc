@@ -58,14 +58,14 @@ absl::Status CheckSetting(const std::string& name, const std::string& value) {
   return GlobalFlag(name).Check(value, name);
 }
 
-// Makes the name of a file absolute. A relative name is resolved against `directory`.
+// If `flag` takes a file, returns `value` as an absolute path, resolved against `directory`.
 std::string Resolved(const std::string& flag, const std::string& value, const fs::path& directory) {
   if (value.empty() || std::ranges::count(kFileFlags, flag) == 0) return value;
   if (value.starts_with("~/")) return EnvironmentVariable("HOME") + value.substr(1);
   return (directory / value).lexically_normal();
 }
 
-// The functions that take a YAML::Node throw YAML::Exception if it has another shape.
+// ParseContext and ParseContexts throw YAML::Exception if a node has an unexpected type.
 absl::StatusOr<Context> ParseContext(const YAML::Node& settings) {
   if (!settings.IsMap() && !settings.IsNull()) return InvalidArgument("a context must be a map");
   Context context;
@@ -140,7 +140,7 @@ bool ServersOnCommandLine(const Arguments& arguments) {
          arguments.OnCommandLine(&Options::discovery_srv);
 }
 
-// The variables for the connection that begin with `prefix`, with absolute paths.
+// Returns the connection flags that PREFIX_… variables set. File paths are made absolute.
 Context ConnectionIn(const Variables& environment, std::string_view prefix) {
   Context settings;
   std::error_code ignored;
@@ -163,7 +163,7 @@ absl::StatusOr<NamedContext> FindContext(const Arguments& arguments) {
   if (absl::Status status = contexts.ok() ? contexts->RequireKnown(name) : contexts.status();
       !status.ok()) {
     if (named || !arguments.Given(&Options::endpoints)) return status;
-    Warn(Text(status));  // A script with its own endpoints must go on working.
+    Warn(Text(status));  // Only warn, because --endpoints works without a context.
     return NamedContext();
   }
   NamedContext context{name, contexts->by_name.at(name), contexts->foreign};
@@ -173,7 +173,7 @@ absl::StatusOr<NamedContext> FindContext(const Arguments& arguments) {
   return context;
 }
 
-// If the KVCTL_… variables name another cluster, their login and certificates belong to it.
+// Discards the KVCTL_… connection settings if they are for another cluster than `context`.
 void DropVariablesOfOtherCluster(const Variables& environment, const NamedContext& context,
                                  Arguments& arguments) {
   const auto named = environment.find("KVCTL_CONTEXT");
@@ -195,7 +195,7 @@ absl::Status Contradiction(const NamedContext& context, std::string_view variabl
       variables, theirs, context.name, ours, ShellQuoted(context.name));
 }
 
-// Fails if the variables of etcdctl name other servers, files or another user than the context.
+// Fails if the ETCDCTL_… variables and the context differ in servers, TLS files or user.
 absl::Status CheckAgreement(const Context& etcdctl, const NamedContext& context,
                             const Arguments& arguments) {
   if (!ServersOnCommandLine(arguments) && !ListsServersOf(context.settings, etcdctl)) {
@@ -216,7 +216,7 @@ absl::Status CheckAgreement(const Context& etcdctl, const NamedContext& context,
   return absl::OkStatus();
 }
 
-// The variables of etcdctl for the connection are used like a context without a name.
+// Sets the unset connection flags from the ETCDCTL_… variables, unless those name other servers.
 absl::Status AddEtcdctlConnection(const Context& etcdctl, const NamedContext& context,
                                   Arguments& arguments) {
   if (etcdctl.empty()) return absl::OkStatus();
@@ -248,7 +248,7 @@ std::string Contexts::Path() {
 absl::StatusOr<Contexts> Contexts::Load() {
   const std::string path = Path();
   Contexts contexts;
-  // After sudo, HOME may name a directory that this user cannot enter.
+  // Treat an inaccessible path as missing. After sudo, HOME may belong to another user.
   if (std::error_code ignored; !fs::exists(path, ignored)) return contexts;
   // The descriptor stays open, so that nobody can swap the file between the check and the read.
   const Descriptor file(open(path.c_str(), O_PATH | O_CLOEXEC));
@@ -276,7 +276,7 @@ absl::Status Contexts::Save() const {
   file["contexts"] = by_name;
   std::error_code error;
   const std::string target = fs::weakly_canonical(Path(), error);  // Keeps a symbolic link.
-  // The link of another user must not lead root to a file that is not that user's.
+  // Follow a non-root user's symlink only to that user's files, or root could overwrite any file.
   const uid_t user = OwnedPath(Path(), OwnedPath::Use::kOpen).user();
   const bool leaves_user = user != 0 && user != OwnedPath(target).user();
   const std::string& path = error || leaves_user ? Path() : target;

@@ -20,7 +20,7 @@
 
 namespace kv::kvctl {
 
-using Context = std::map<std::string, std::string>;  // Values by the names of their flags.
+using Context = std::map<std::string, std::string>;  // Maps flag names to values.
 
 class Contexts {
  public:
@@ -49,17 +49,17 @@ struct NamedContext {
   bool foreign = false;  // See Contexts::foreign.
 };
 
-// Decides which cluster a command is for, and returns its context: the one that --context names, or
-// else the current one. Refuses sources of the same rank that name different clusters.
+// Returns the context that --context names, or else the current one. Fails if the context conflicts
+// with environment variables that do not override it.
 //
-// `arguments` has the flags and the KVCTL_… variables. The function removes variables that are not
-// for the cluster of --context, and adds the ETCDCTL_… connection variables if they apply.
+// `arguments` must already include the KVCTL_… variables. The function resets those that are for
+// another cluster than --context, and adds the ETCDCTL_… connection variables if they apply.
 //
 // A context is not used for endpoints that it does not list, because they would get its password.
 // The exception is a command line with both --context and --endpoints.
 absl::StatusOr<NamedContext> ChooseCluster(const Variables& environment, Arguments& arguments);
 
-// Sets the flags that are not given yet from a context.
+// Copies the settings of `context` into `arguments`, except for flags that are already set.
 void ApplyContext(const Context& context, Arguments& arguments);
 
 }  // namespace kv::kvctl

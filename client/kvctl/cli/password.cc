@@ -11,8 +11,8 @@
 namespace kv::kvctl {
 namespace {
 
-// Turns the echo of a terminal off while it exists. A signal that ends or suspends the process
-// turns the echo on first. Only one object may exist at a time.
+// Disables terminal echo for the lifetime of this object. Restores the echo before a signal kills
+// or suspends the process. Only one object may exist at a time.
 class EchoOff {
  public:
   explicit EchoOff(int descriptor) {
@@ -52,7 +52,7 @@ class EchoOff {
     struct sigaction own{};
     standard.sa_handler = SIG_DFL;
     sigaction(number, &standard, &own);
-    raise(number);  // Returns if the process was suspended and continues.
+    raise(number);  // Returns only after SIGTSTP and SIGCONT.
     sigaction(number, &own, nullptr);
     Silence();
   }

@@ -63,7 +63,7 @@ absl::Status SetSort(const Arguments& arguments, pb::RangeRequest& request) {
     return absl::UnimplementedError("bad sort target " + arguments.sort_by +
                                     "; use CREATE, KEY, MODIFY, VALUE or VERSION");
   }
-  // This is the default order. Requesting it would make the server sort the result.
+  // Ascending by key is the default order. Send NONE, so that the server does not sort again.
   if (request.sort_target() == pb::RangeRequest::KEY &&
       request.sort_order() == pb::RangeRequest::ASCEND) {
     request.set_sort_order(pb::RangeRequest::NONE);

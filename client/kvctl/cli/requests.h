@@ -15,7 +15,6 @@ std::vector<Flag> PutFlags();
 std::vector<Flag> GetFlags();
 std::vector<Flag> DeleteFlags();
 std::vector<Flag> WatchFlags();
-// Flags that several commands have.
 Flag ConsistencyFlag();
 Flag RevisionFlag();
 // Adds --prefix and --from-key at the front.

@@ -39,7 +39,7 @@ absl::StatusOr<std::string> ReadFlagFile(const std::string& path, std::string_vi
   return content;
 }
 
-// Sets the login. Errors put `prefix`, for example "dest-", before the names of flags.
+// Sets the user, password or token in `options`. Errors prepend `prefix` ("dest-") to flag names.
 absl::Status AddUser(const Arguments& arguments, const std::string& prefix,
                      client::Options& options) {
   options.token = arguments.auth_jwt_token;
@@ -106,7 +106,8 @@ absl::Status AddTls(const Arguments& arguments, const std::string& prefix,
   return absl::OkStatus();
 }
 
-// With `protect`, skips discovered endpoints without TLS, because they would get a secret.
+// Returns --endpoints, or the result of --discovery-srv. With `protect`, it drops discovered
+// http:// endpoints, because they would get a password or token in clear text.
 absl::StatusOr<std::vector<std::string>> EndpointsFrom(const Arguments& arguments, bool protect) {
   const std::string& domain = arguments.discovery_srv;
   if (domain.empty()) return arguments.endpoints;
@@ -144,7 +145,7 @@ std::string CommandLineFor(const Arguments& arguments, const std::string& contex
       "context",        "write-out",      "hex", "yes", "debug", "password",
       "auth-jwt-token", "command-timeout"};
   std::string line = "kvctl";
-  // The current context and the environment may differ by the time that somebody runs the command.
+  // Name the context explicitly, because the current one may change before the command is run.
   if (!context.empty()) line += " --context=" + ShellQuoted(context);
   for (const Flag& flag : GlobalFlags()) {
     const bool names_servers = flag.name == "endpoints" || flag.name.starts_with("discovery-srv");
@@ -387,7 +388,8 @@ absl::StatusOr<Session> Session::Open(Arguments arguments, bool sends_password) 
   ASSIGN_OR_RETURN(const NamedContext context, ChooseCluster(ProcessVariables(), arguments));
   const Arguments given = arguments;
   ApplyContext(context.settings, arguments);
-  // The author of the context could run any command, or have any file sent to its endpoints.
+  // Refuse both settings if another user can edit the contexts file. That user could make kvctl run
+  // any command, or send any file as a password.
   for (const Flag& flag : {GlobalFlag("password-command"), GlobalFlag("password-file")}) {
     if (!context.foreign || given.Given(flag.field) || !arguments.Given(flag.field)) continue;
     return InvalidArgument(
@@ -409,7 +411,7 @@ absl::StatusOr<Session> Session::Open(Arguments arguments, bool sends_password) 
   const bool logs_in = !arguments.user.empty() || !arguments.auth_jwt_token.empty();
   session.protects_secrets_ = (logs_in || sends_password) && !arguments.insecure_credentials;
   ASSIGN_OR_RETURN(options.endpoints, EndpointsFrom(arguments, session.protects_secrets_));
-  // DNS may be forged, so a certificate for the host that it names proves nothing.
+  // Verify certificates against the --discovery-srv domain, because SRV targets can be forged.
   if (!arguments.insecure_discovery) {
     options.server_name = arguments.discovery_srv;
   }
@@ -433,7 +435,7 @@ absl::StatusOr<Session> Session::Open(Arguments arguments, bool sends_password) 
 }
 
 client::CallOptions Session::call_options() const {
-  // If a server does not answer a read, there must be time left for the other endpoints.
+  // Split the timeout among the endpoints, so that a read can fail over from a hung server.
   auto shares = static_cast<int64_t>(options_.endpoints.size());
   return {.timeout = command_timeout_,
           .attempt_timeout =
@@ -473,7 +475,7 @@ absl::Status Session::Confirm(std::string_view question) const {
   if (!context_.empty()) {
     where = fmt::format(" (context {})", context_);
   } else if (const auto contexts = Contexts::Load(); contexts.ok() && !contexts->by_name.empty()) {
-    // The user may believe that a context applies.
+    // Say that no context applies, because the user has contexts and may assume that one does.
     where = fmt::format(" (at {}, without a context)", fmt::join(options_.endpoints, ","));
   }
   Print(fmt::format("{}{}? [y/N] ", question, where));
@@ -559,7 +561,7 @@ absl::StatusOr<uint64_t> Session::MemberIdFrom(const Arguments& arguments) const
     return InvalidArgument("{} needs one argument: the name or ID of a member", arguments.path);
   }
   const std::string& text = arguments.rest[0];
-  // A name such as db1 is also a number.
+  // Match both IDs and names, because a name such as "db1" is also valid hexadecimal.
   const std::optional<uint64_t> id = ParseNumber<uint64_t>(text, 16);
   const auto list = Call(client::kMemberList, pb::MemberListRequest());
   if (!list.ok()) return absl::UnknownError(ErrorTextWithEndpoint(list));
@@ -575,7 +577,7 @@ absl::StatusOr<uint64_t> Session::MemberIdFrom(const Arguments& arguments) const
     return InvalidArgument("several members have the name {}; use one of their IDs: {:x}",
                            GoQuoted(text), fmt::join(named, ", "));
   }
-  if (id) return *id;  // The list may be old, so the leader decides.
+  if (id) return *id;  // Accept an unknown ID, because the member list may be stale.
   std::ranges::sort(names);
   return InvalidArgument("no member has the name {}; the members are: {}", GoQuoted(text),
                          fmt::join(names, ", "));

@@ -44,20 +44,19 @@ const std::vector<Flag>& GlobalFlags();
 const Flag& GlobalFlag(std::string_view name);  // The flag must exist.
 const std::vector<Flag>& DestinationFlags();    // The --dest-… flags of Session::ConnectElsewhere.
 
-// The values are those of the terminal's escape sequences.
+// The values are ANSI colour codes.
 enum class Colour { kNone = 0, kRed = 31, kGreen = 32, kYellow = 33 };
 
-// Writes to stdout. main() flushes and reports write errors. If Interactive(), it writes
-// Visible(text), because keys and values are untrusted. Otherwise it ignores the colour.
+// Writes to stdout. If Interactive(), it applies the colour and escapes control characters, because
+// keys and values are untrusted. main() flushes and reports write errors.
 void Print(std::string_view text, Colour colour = Colour::kNone);
 void ClearScreen();
-bool WantsJson(const Arguments& arguments);  // Whether the output format is JSON.
-// Prints `text`, or with -w json one line with the fields. Without fields there is no such line.
+bool WantsJson(const Arguments& arguments);
+// Prints `text`. With -w json, it prints `fields` as one JSON line instead, if there are any.
 void PrintResult(const Arguments& arguments, std::string_view text, const JsonFields& fields);
 absl::Status FlushOutput();  // Fails if any write to stdout has failed.
 // Prints "Error: …" to stderr and returns `code`.
 int Fail(Exit code, std::string_view text);
-// The message of a status.
 inline std::string Text(const absl::Status& status) { return std::string(Message(status)); }
 // Prints the message and chooses the exit code: 128 for InvalidArgument (wrong command line), 3 for
 // OutOfRange (wrong input), 4 for Unimplemented, 2 for Unavailable, 1 for everything else.
@@ -100,11 +99,11 @@ class Session {
   const std::string& command_line() const { return command_line_; }
   const client::Options& options() const { return options_; }
   client::CallOptions call_options() const;
-  // A client for all endpoints. If a call times out and the cluster has no leader, the error says
-  // WhyNoLeader instead.
+  // Returns a client that fails over between all endpoints. If a call times out while the cluster
+  // has no leader, the text of WhyNoLeader() replaces the error message.
   std::unique_ptr<client::Client> Connect() const;
-  // A client for one endpoint, which may be invalid if it is from the member list. It does not log
-  // in at an endpoint without TLS that the user has not named.
+  // Returns a client for one endpoint, or an error if its URL is invalid. By default, the client
+  // sends credentials only if the endpoint uses TLS or is in --endpoints.
   absl::StatusOr<std::unique_ptr<client::Client>> Connect(const std::string& endpoint) const;
   // Sends one request to any of the endpoints, and waits for the answer. All these calls share one
   // connection and one login. It is not thread-safe.
@@ -122,8 +121,8 @@ class Session {
     if (!to.ok()) return {.status = to.status(), .outcome = client::WriteOutcome::kNotDone};
     return (*to)->CallAndWait(method, request, {.timeout = command_timeout_});
   }
-  // A client for another cluster ("host:port,host:port"). Its TLS and user flags begin with
-  // "dest-". All other settings are those of this session.
+  // Returns a client for another cluster ("host:port,host:port"). TLS and login come from the
+  // --dest-… flags. Timeouts and the request size limit come from this session.
   absl::StatusOr<std::unique_ptr<client::Client>> ConnectElsewhere(
       const Arguments& arguments, const std::string& endpoints) const;
   // A client for another cluster, with all settings of this session.
@@ -133,23 +132,23 @@ class Session {
   std::optional<std::string> WhyNoLeader() const;
   // Returns a callback for Watcher::OnOutage that prints a warning.
   std::function<void(const absl::Status&)> OutageWarning() const;
-  // The client URLs of a member. If some of them may get the login, the other URLs are left out.
+  // Returns the member's client URLs that may receive credentials, or all URLs if none may.
   std::vector<std::string> EndpointsOf(const pb::Member& member) const;
   absl::StatusOr<std::vector<std::string>> MemberEndpoints() const;  // The URLs of all members.
 
-  // The ID of the member that the only argument names: by its ID in hexadecimal, or by its name.
+  // Resolves the command's only argument, a member name or a hexadecimal ID, to a member ID.
   absl::StatusOr<uint64_t> MemberIdFrom(const Arguments& arguments) const;
 
   // Whether Confirm would ask, which it does on a terminal without --yes.
   bool asks() const { return asks_; }
-  // Asks `question`, which has no question mark yet, and names the context. Fails unless the answer
-  // is yes. Succeeds at once unless asks().
+  // Prompts with "QUESTION (context NAME)? [y/N]", and fails unless the user answers yes. If asks()
+  // is false, it returns OK without a prompt.
   absl::Status Confirm(std::string_view question) const;
   // Confirms a change that cannot be undone. Appends "cluster ID at ENDPOINT" to `question`.
   absl::Status ConfirmForCluster(std::string_view question) const;
 
-  // Fails if the output format is not supported for the type of `shape`. Call it before a request
-  // is sent; the value does not matter.
+  // Fails if the type `Shown` cannot be printed in the --write-out format. Call it before sending
+  // the request. The value of `shape` does not matter.
   template <typename Shown>
   absl::Status CanShow(const Shown& shape) const {
     return Show(shape, style_) ? absl::OkStatus() : RequireFormat({});
@@ -166,11 +165,11 @@ class Session {
   absl::Duration command_timeout_;
   bool protects_secrets_ = false;
   bool asks_ = false;
-  // Call creates this client lazily, because OnInterrupt must run before gRPC starts threads.
+  // Call() creates this client lazily, because OnInterrupt must run before gRPC starts threads.
   mutable std::shared_ptr<client::Client> client_;
 };
 
-// Whether a read has failed because its revision is compacted. The message may have been extended.
+// Whether the message starts with etcd's error "required revision has been compacted".
 bool IsCompactedError(const absl::Status& status);
 
 // Why a call failed, and what the user can do about it.

@@ -19,14 +19,15 @@ void SkipSpace(std::string_view& text) {
   while (!text.empty() && IsSpace(text[0])) text.remove_prefix(1);
 }
 
-// Removes the text up to the next white space.
+// Removes the characters before the first white space from `text`, and returns them.
 std::string_view TakeWord(std::string_view& text) {
   const std::string_view word(text.begin(), std::ranges::find_if(text, IsSpace));
   text.remove_prefix(word.size());
   return word;
 }
 
-// Reads an escape sequence of Go, without its backslash. Unlike in C, numbers have a fixed length.
+// Consumes a Go escape sequence (after its backslash) from `text`, and appends its bytes to `out`.
+// Unlike in C, numeric escapes have a fixed length.
 bool TakeEscape(std::string_view& text, std::string& out) {
   if (text.empty()) return false;
   const char c = text[0];
@@ -41,7 +42,7 @@ bool TakeEscape(std::string_view& text, std::string& out) {
   return true;
 }
 
-// The code is OutOfRange, which gives the exit code for invalid input.
+// Returns a syntax error. Fail() maps its code, OutOfRange, to the exit code kInvalidInput.
 absl::Status Malformed(std::string_view line, std::string_view why) {
   return absl::OutOfRangeError(fmt::format(
       "malformed comparison: {}: {}; write for example mod(\"key\") > \"0\"", line, why));

@@ -111,7 +111,7 @@ Outcome ShowDiff(const Arguments& arguments) {
   };
   const absl::Status status = VisitChanges(session.Connect().get(), session.call_options(), range,
                                            arguments.rev, arguments.rev2, print);
-  if (std::ferror(stdout) != 0) return kInputOutput;  // main() reports it.
+  if (std::ferror(stdout) != 0) return kInputOutput;  // main() reports the error.
   RETURN_IF_ERROR(AsGeneralError(status));
   return kOk;
 }

@@ -103,8 +103,8 @@ class ClusterCheck {
     return put.ok();
   }
 
-  // A voter must return the write at once. A learner serves only serializable reads, so it gets the
-  // time of a request to catch up.
+  // Reads the test key at `endpoint`. A learner serves only serializable reads, which may be stale,
+  // so it is polled until it has the write or --command-timeout expires.
   client::Answer<pb::RangeResponse> ReadAt(const std::string& endpoint, bool learner) const {
     constexpr std::chrono::milliseconds kLearnerPause(50);
     pb::RangeRequest request;

@@ -27,7 +27,7 @@ constexpr std::array<Workload, 4> kWorkloads = {{{"s", "small", 150, 50, 10'000}
                                                  {"m", "medium", 1000, 200, 100'000},
                                                  {"l", "large", 8000, 500, 1'000'000},
                                                  {"xl", "xLarge", 15'000, 1000, 3'000'000}}};
-constexpr double kRatePart = 0.9;  // Minimum share of the workload's rate.
+constexpr double kRatePart = 0.9;  // To pass, perf must exceed this fraction of Workload::rate.
 constexpr double kSlowest = 0.5;   // Maximum latency in seconds.
 constexpr double kStddev = 0.1;    // Maximum standard deviation of the latency in seconds.
 // Deleting millions of keys takes long, and so may a compaction.
@@ -70,7 +70,7 @@ class LoadCheck {
         "prefix {} has keys. Delete with kvctl del --prefix {} first", GoQuoted(prefix_), prefix_));
   }
 
-  // Runs the load and shows its progress: seconds or responses, out of `whole`.
+  // Runs the load. Shows "N of WHOLE UNIT", where N counts either seconds or responses.
   LoadReport Run(LoadPlan plan, std::string_view unit, int64_t whole, bool count_seconds) {
     plan.prefix = prefix_;
     plan.call = session_.call_options();
@@ -83,7 +83,7 @@ class LoadCheck {
     });
   }
 
-  // Deletes the keys of the check. Compacts and defragments if the flags say so.
+  // Deletes the keys of the check, and then does --auto-compact and --auto-defrag if they are set.
   absl::Status CleanUp() {
     client::CallOptions call{.timeout = kCleanUpTimeout};
     auto gone = DeleteInParts(client_.get(), KeysBelow<pb::DeleteRangeRequest>(prefix_), call);
@@ -118,7 +118,7 @@ class LoadCheck {
   const std::unique_ptr<client::Client> client_;
 };
 
-// Returns true if the report has no errors.
+// Prints the errors of the report. Returns true if there are none.
 bool PrintErrors(const Arguments& arguments, const LoadReport& report) {
   if (report.errors.empty()) return true;
   PrintResult(arguments, "FAIL: too many errors\n", {});

@@ -142,7 +142,7 @@ class Comparison {
       Warn(fmt::format("the stores have no revision in common; they are read at {} and {}", first,
                        second));
     } else if (first > second) {
-      // After a migration, these are writes that the copy has missed.
+      // Count this as a difference: after a migration, the second store has missed these writes.
       Report(fmt::format("revisions {} to {}", second + 1, first), kOnlyIn[0]);
     } else {
       Warn(
@@ -201,7 +201,7 @@ absl::StatusOr<std::unique_ptr<client::Client>> ConnectToSecond(const Arguments&
       DestinationFlags(), [&arguments](const Flag& flag) { return arguments.Given(flag.field); });
   if (own_settings) return first.ConnectElsewhere(arguments, arguments.rest[1]);
   if (first.context().empty()) return first.ConnectAlike(arguments.rest[1]);
-  // The context of the first store, with its password, may not apply to the second.
+  // Open a new session, so that the context's password goes only to endpoints that it lists.
   ASSIGN_OR_RETURN(const Session second, Session::OpenAt(arguments, arguments.rest[1]));
   return second.Connect();
 }

@@ -31,7 +31,7 @@ Outcome SetContext(const Arguments& arguments) {
     return InvalidArgument("context set needs a flag to save, such as --endpoints");
   ASSIGN_OR_RETURN(Contexts contexts, Contexts::Load());
   Context& context = contexts.by_name[name];
-  // An old setting must not win over its new alternative.
+  // The flags of each pair are alternatives, so setting one removes the other from the context.
   for (const auto& [one, other] :
        {std::pair{"endpoints", "discovery-srv"}, {"password-file", "password-command"}}) {
     if (settings.contains(one) && !settings.at(one).empty()) context.erase(other);

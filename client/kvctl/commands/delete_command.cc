@@ -19,9 +19,8 @@ namespace {
 
 constexpr size_t kGroupsMax = 20;
 
-// Counts keys in groups. The keys of a group are equal up to the first slash after the prefix. With
-// more than kGroupsMax groups, it lists the first ones and the last one: if a range is too wide,
-// the wrong keys are at its ends.
+// Counts keys by their first path segment after the prefix. With more than kGroupsMax groups, it
+// lists the first ones and the last one, because a too wide range has its wrong keys at the ends.
 class KeyGroups {
  public:
   explicit KeyGroups(size_t prefix_bytes) : prefix_bytes_(std::max<size_t>(prefix_bytes, 1)) {}
@@ -78,7 +77,7 @@ absl::StatusOr<int64_t> PreviewDeletion(const Arguments& arguments, const Sessio
   return pages.total();
 }
 
-// Returns whether the user was asked.
+// Prompts before a large deletion. Returns whether it prompted; fails if the user declines.
 absl::StatusOr<bool> ConfirmDeletion(const Arguments& arguments, const Session& session,
                                      client::Client* client,
                                      const pb::DeleteRangeRequest& request) {
@@ -121,7 +120,7 @@ Outcome DeleteKeys(const Arguments& arguments) {
     std::this_thread::sleep_for(std::chrono::seconds(2));
   }
   const bool in_parts = arguments.in_parts;
-  int64_t before = 0;  // The last revision with all the keys, or 0 if it is unknown.
+  int64_t before = 0;  // The revision before the deletion, or 0 if it is unknown.
   if (in_parts && Interactive())
     before = StoreQueries(client.get(), call).LatestRevision(request.key()).value_or(0);
   const auto answer = in_parts ? DeleteInParts(client.get(), request, call)

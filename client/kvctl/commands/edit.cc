@@ -48,7 +48,7 @@ pb::TxnRequest PutIfUntouched(const std::string& key, const mvccpb::KeyValue* be
   return request;
 }
 
-// Why the key was not written.
+// Explains a failed compare-and-swap: another client has changed or deleted the key.
 std::string Meanwhile(const pb::TxnResponse& response) {
   if (response.responses_size() > 0 && response.responses(0).response_range().kvs_size() > 0) {
     return fmt::format("the key was changed meanwhile, at revision {}",
@@ -92,7 +92,7 @@ Outcome Edit(const Arguments& arguments) {
   }
   absl::StatusOr<std::string> value = ReadWholeFile(*path);
   if (!value.ok()) return Fail(kInputOutput, Text(value.status()));
-  // Editors add a newline at the end of the last line.
+  // Remove the final newline that editors add, unless the old value had one.
   if (!old.ends_with('\n') && value->ends_with('\n')) value->pop_back();
   if (*value == old) {
     std::remove(path->c_str());

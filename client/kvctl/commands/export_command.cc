@@ -19,7 +19,8 @@ namespace {
 constexpr client::Method<kvd::v1::SalvageRequest, kvd::v1::SalvageResponse> kSalvage{
     "/kvd.v1.Browse/Salvage", client::Kind::kRead};
 
-// A stalled member has all its keys, but at a revision before writes that it has acknowledged.
+// Warns and returns true if disk damage keeps the member from applying its log. The export then
+// lacks the acknowledged writes after `revision`.
 absl::StatusOr<bool> WarnOfSkippedWrites(const Session& session, client::Client& client,
                                          int64_t revision) {
   const auto status =
@@ -31,7 +32,7 @@ absl::StatusOr<bool> WarnOfSkippedWrites(const Session& session, client::Client&
   return true;
 }
 
-// Exports the readable keys of `rest`, and warns of unreadable ones. `saved` counts earlier keys.
+// Exports the range `rest`, and warns of unreadable keys. `saved` keys were already exported.
 Outcome ExportReadable(const Session& session, client::Client& client, const pb::RangeRequest& rest,
                        int64_t saved) {
   kvd::v1::SalvageRequest request;
@@ -40,7 +41,7 @@ Outcome ExportReadable(const Session& session, client::Client& client, const pb:
   request.set_revision(rest.revision());
   const int64_t limit = rest.limit() > 0 ? rest.limit() : INT64_MAX;
   int64_t keys = 0, ranges = 0;
-  std::optional<kvd::v1::SalvageResponse::Gap> gap;  // The next gap may extend this one.
+  std::optional<kvd::v1::SalvageResponse::Gap> gap;  // Not yet reported; overlaps are merged in.
   const auto report_gap = [&] {
     Warn(fmt::format("skipped unknown keys from {} to {}", GoQuoted(gap->first()),
                      gap->end().empty() ? "the end" : "before " + GoQuoted(gap->end())));

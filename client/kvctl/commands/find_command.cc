@@ -29,8 +29,8 @@ struct Bounds {
 struct KeyFilter {
   std::string prefix;
   std::optional<std::string> pattern;
-  // A key matches if the pattern matches all of it, or the rest after this many bytes. So a pattern
-  // that follows a prefix on the command line need not repeat the prefix.
+  // The length of the prefix argument. The pattern may match either the whole key or
+  // key.substr(skippable_bytes), so that it need not repeat the prefix.
   size_t skippable_bytes = 0;
   Bounds size;
   Bounds mod_revision;
@@ -136,7 +136,7 @@ Outcome FindKeys(const Arguments& arguments) {
   const bool json = WantsJson(arguments);
   pb::RangeRequest request = KeysBelow(filter.prefix);
   request.set_revision(arguments.rev);
-  // Without the values, a server leaves out the leases too.
+  // Use keys_only unless sizes or leases are needed, because it omits both values and leases.
   request.set_keys_only(!json && !arguments.long_format && !arguments.Given(&Options::lease) &&
                         !arguments.Given(&Options::min_size) &&
                         !arguments.Given(&Options::max_size));

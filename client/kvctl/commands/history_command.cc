@@ -23,9 +23,9 @@ namespace {
 
 constexpr size_t kHistoryMargin = 10;
 constexpr size_t kHistoryDiffLinesMax = 30;
-// etcd brings its watchers up to date every 100 ms.
+// The interval of watch progress requests. It exceeds etcd's watcher sync period of 100 ms.
 constexpr absl::Duration kAskProgressEvery = absl::Milliseconds(250);
-// The server may search a long history without finding the key.
+// The wait for a watch response. It is long, because the server may scan many other keys' events.
 constexpr absl::Duration kHistoryTimeout = absl::Minutes(1);
 
 // Prints versions of a key, the oldest first. A deletion has the version number 0.
@@ -107,7 +107,7 @@ absl::StatusOr<pb::RangeResponse> ReadKeyAt(client::Client* client, const Sessio
   return std::move(answer.response);
 }
 
-// Older releases of etcd answer a request for progress before they have sent all events.
+// Warns if the server is an etcd release that sends progress notifications before pending events.
 void WarnOfEarlyProgress(client::Client* client, const Session& session) {
   const std::string version =
       client->CallAndWait(client::kStatus, {}, session.call_options()).response.version();
@@ -120,7 +120,7 @@ void WarnOfEarlyProgress(client::Client* client, const Session& session) {
   }
 }
 
-// Adds the changes of the key after the revision `after`, up to the state `now`.
+// Adds the key's changes after revision `after` to `history`, up to the version read in `now`.
 absl::Status AddChanges(client::Client* client, const Session& session, const std::string& key,
                         int64_t after, const pb::RangeResponse& now, HistoryPrinter& history) {
   const bool exists = !now.kvs().empty();
@@ -133,7 +133,7 @@ absl::Status AddChanges(client::Client* client, const Session& session, const st
   // If the key does not exist, only a progress notification tells that no more events will come.
   if (!exists) WarnOfEarlyProgress(client, session);
   const absl::Duration timeout = std::max(kHistoryTimeout, session.call_options().timeout);
-  // Only the time in Next counts, because a pager may block the output for any time.
+  // The timeout counts only time spent in watcher.Next(), because a pager may block the output.
   std::atomic<bool> waiting = false;
   std::atomic<int64_t> silent_periods = 0;
   const std::jthread asking = RunEvery(kAskProgressEvery, [&] {

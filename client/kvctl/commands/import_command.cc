@@ -47,9 +47,9 @@ struct ImportPlan {
 
 // Sends the pairs of a file with many puts in flight.
 //
-// Two puts of the same key are never in flight together, so the last line of a key wins even if an
-// earlier put has to be repeated. But a put without an answer may still arrive later. That gets a
-// warning, because a comparison in each put would need read permission.
+// Two puts of one key are never in flight together, so the key's last line wins despite retries.
+// But a put that timed out may still be applied later. Import only warns about that, because
+// compare-and-swap would need read permission.
 class Import {
  public:
   Import(const ImportPlan& options, const Session& session, client::Client& client, std::FILE* file,
@@ -77,7 +77,7 @@ class Import {
       }
       DoPeriodicWork(lock);
     }
-    // Puts that are acknowledged now need not be repeated when the import is resumed.
+    // Wait for the puts in flight, so that a resumed import need not repeat them.
     changed_.wait_for(lock, std::chrono::seconds(5), [this] { return calls_ == 0; });
     return Conclude(lock, format);
   }
@@ -191,7 +191,7 @@ class Import {
     lock.lock();
   }
 
-  // Runs on a thread of the client.
+  // Records the result of a put, and schedules a retry if needed. Runs on a gRPC thread.
   void Answered(std::shared_ptr<Put> put, const client::Answer<pb::PutResponse>& answer) {
     std::lock_guard lock(mutex_);
     --calls_;
@@ -341,7 +341,7 @@ class Import {
   uint64_t imported_ = 0;
   uint64_t repeated_ = 0;
   uint64_t leases_ = 0;
-  bool unsaved_ = false;  // The warning about the progress file was printed.
+  bool unsaved_ = false;  // Whether the warning about a failed SaveProgress was printed.
   // The lines whose put had an unknown outcome, by the hash of their key.
   std::map<size_t, uint64_t> unanswered_;
   std::string last_error_;

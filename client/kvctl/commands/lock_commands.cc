@@ -49,9 +49,8 @@ class Wakeups {
   std::deque<Wakeup> wakeups_;
 };
 
-// A connection, a lease that is kept alive, and the events that end the command. Its threads and
-// calls may never finish, so `client` and `wakeups` are never freed and the process exits without
-// waiting for them.
+// The state of `lock` or `elect`: a client, a lease that is kept alive, and an event queue.
+// `client` and `wakeups` are leaked, because other threads use them until the process exits.
 struct LeaseSession {
   template <typename Method>
   auto Call(const Method& method, const typename Method::Request& request) const {
@@ -69,7 +68,7 @@ absl::StatusOr<LeaseSession> OpenLeaseSession(const Arguments& arguments) {
   RETURN_IF_ERROR(session.CanShow(pb::RangeResponse()));
   LeaseSession held{.session = std::move(session), .wakeups = new Wakeups};
   OnInterrupt([wakeups = held.wakeups] { wakeups->Add(Wakeup::kInterrupted); });
-  // A hangup counts as an interrupt, except under nohup.
+  // Turn SIGHUP into SIGTERM, unless SIGHUP is ignored (nohup).
   if (std::signal(SIGHUP, SIG_IGN) != SIG_IGN) {
     std::signal(SIGHUP, [](int) { kill(getpid(), SIGTERM); });
   }
@@ -83,7 +82,7 @@ absl::Status TakeLease(LeaseSession& held, int64_t ttl) {
   const auto granted = held.Call(client::kLeaseGrant, request);
   RETURN_IF_ERROR(StatusOf(granted));
   held.lease = granted.response.id();
-  // The keeper is never freed; see LeaseSession.
+  // The keeper is leaked on purpose; it runs until the process exits.
   new client::LeaseKeeper(
       held.client, held.lease,
       {.left = absl::Seconds(granted.response.ttl()),
@@ -92,7 +91,7 @@ absl::Status TakeLease(LeaseSession& held, int64_t ttl) {
   return absl::OkStatus();
 }
 
-// Succeeds if the lease has expired already: then its keys are deleted, too.
+// Revokes the lease, which deletes its keys. An already expired lease counts as success.
 absl::Status RevokeLeaseOf(const LeaseSession& held) {
   pb::LeaseRevokeRequest request;
   request.set_id(held.lease);
@@ -137,7 +136,7 @@ void PrintNow(const pb::RangeResponse& response, const Style& style) {
   FlushOutput().IgnoreError();  // A script may wait for this output.
 }
 
-// Adds kExpired when `key` is deleted after `revision`. Renewals of the lease would not show that.
+// Queues Wakeup::kExpired when `key` is deleted after `revision`, even if its lease lives on.
 void WatchOwnKey(const LeaseSession& held, const std::string& key, int64_t revision) {
   pb::WatchCreateRequest request;
   request.set_key(key);
@@ -152,8 +151,8 @@ void WatchOwnKey(const LeaseSession& held, const std::string& key, int64_t revis
   }).detach();
 }
 
-// The program is not stopped if the lock is lost, because half of its work may do more harm than
-// all of it.
+// Runs the program, releases the lock, and returns the exit code. If the lock is lost, the program
+// keeps running, because stopping it halfway may do more harm.
 int RunWithLock(const LeaseSession& held, const v3lockpb::LockResponse& locked,
                 const std::vector<std::string>& program) {
   ProgramEnd end;
@@ -170,7 +169,7 @@ int RunWithLock(const LeaseSession& held, const v3lockpb::LockResponse& locked,
     Warn(fmt::format("the lock {} is lost, or its lease cannot be renewed; the program still runs",
                      key));
   }
-  // Only the key itself proves that the lock was held until the end.
+  // Read the lock's key again. The lock was lost if the key is gone or was recreated.
   const absl::StatusOr<pb::RangeResponse> own = GetKey(held, locked.key());
   int code = EndSession(held);
   if (!own.ok()) {

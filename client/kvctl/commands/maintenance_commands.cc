@@ -103,7 +103,7 @@ Outcome MoveLeader(const Arguments& arguments) {
   if (arguments.rest.size() != 1) return InvalidArgument("move-leader command needs 1 argument");
   ASSIGN_OR_RETURN(const Session session, Session::Open(arguments));
   ASSIGN_OR_RETURN(const uint64_t target, session.MemberIdFrom(arguments));
-  // Only the leader accepts the request.
+  // Find the leader among the endpoints, because only the leader accepts MoveLeader.
   for (const std::string& endpoint : session.options().endpoints) {
     auto status = session.CallAt(endpoint, client::kStatus, pb::StatusRequest());
     if (!status.ok()) return Fail(status);

@@ -34,7 +34,7 @@ absl::Status ConfirmRemoval(const Session& session, uint64_t id) {
   return session.ConfirmForCluster(fmt::format("Remove member {} from", label));
 }
 
-// Sends a change of the member that the argument names. `change` completes "Member … cluster".
+// Calls `method` for the member in the argument. `change` is printed, for example "removed from".
 template <typename Method>
 Outcome ChangeMember(const Arguments& arguments, const Session& session, const Method& method,
                      typename Method::Request request, std::string_view change) {
@@ -87,7 +87,7 @@ Outcome AddMember(const Arguments& arguments) {
 
 Outcome RemoveMember(const Arguments& arguments) {
   ASSIGN_OR_RETURN(const Session session, Session::Open(arguments));
-  // Ask before the removal, because the endpoint may be the removed member.
+  // Check for a peer secret first, because the endpoint may be the member that is removed.
   const bool has_secret =
       arguments.rest.size() == 1 &&
       session.Call(client::kNodeStatus, kvd::v1::NodeStatusRequest()).response.has_peer_secret();

@@ -44,8 +44,8 @@ struct MirrorPlan {
   uint64_t to_cluster = 0;
 };
 
-// Fails if the response is from another cluster than at the start. The code is OutOfRange, as after
-// a compaction, because only a full copy helps. The empty header of a failed call passes.
+// Fails if `header` has a cluster ID other than `id` or 0 (a failed call). The code is OutOfRange,
+// as after a compaction, so that the user is told to copy all keys again.
 absl::Status CheckClusterId(std::string_view side, uint64_t id, const pb::ResponseHeader& header) {
   if (header.cluster_id() == 0 || header.cluster_id() == id) return absl::OkStatus();
   return MakeStatus(absl::StatusCode::kOutOfRange,
@@ -58,20 +58,19 @@ using NextRevision = std::atomic<int64_t>;
 
 // Writes transactions to the destination, so that they take effect in order.
 //
-// An attempt without an answer may still arrive at any time, and would undo newer changes. So each
-// transaction requires that one existing key, the guard, has the revision that it had before.
-// Before a retry, the guard is written again with its own value. Its old revision never returns, so
-// the late attempt does nothing. Comparing only the written keys is not enough: after their
-// deletion they look as they did before their creation.
+// A transaction that timed out may still be applied later, and would undo newer changes. To fence
+// it, each transaction compares the mod_revision of one existing key, the guard. Before a retry,
+// the writer rewrites the guard with its own value, so the late transaction fails its compare.
+// Comparing only the written keys is not enough: a deleted key has mod_revision 0 again (ABA).
 //
-// There is no guard if the range is empty, or if the user may not read it. Then an attempt without
-// an answer is not repeated.
+// There is no guard if the range is empty, or if the user may not read it. Then a transaction with
+// an unknown outcome is not retried.
 class OrderedWriter {
  public:
   OrderedWriter(client::Client* to, const MirrorPlan& plan)
       : to_(to), cluster_(plan.to_cluster), prefix_(plan.to_prefix), call_(plan.call) {}
 
-  // `changes` has at least one put or deletion of a single key, and nothing else.
+  // Commits `changes`, which must consist of one or more single-key puts or deletes.
   absl::Status Write(const pb::TxnRequest& changes) {
     until_ = Clock::now() + kRetryTime;
     do {
@@ -134,7 +133,8 @@ class OrderedWriter {
   pb::TxnRequest Guarded(pb::TxnRequest txn) const {
     if (!may_read_) return txn;
     if (!guard_.empty()) RequireRevision(txn, guard_, pb::Compare::EQUAL, guard_revision_);
-    // A later run does not know the guard, but rewrites the first key. That stops a late attempt.
+    // Also require that the first key is unchanged. A restarted mirror does not know the guard, but
+    // it rewrites that key, and so fences this transaction.
     const pb::RequestOp& first = txn.success(0);
     RequireRevision(
         txn,
@@ -158,7 +158,8 @@ class OrderedWriter {
     return absl::OkStatus();
   }
 
-  // With `replace`, a written key becomes the guard, because other clients rarely change it.
+  // Updates the guard after the transaction `written`. With `replace`, a key that the mirror has
+  // put becomes the guard, because other clients rarely change such a key.
   void UpdateGuard(const pb::TxnRequest& written, bool replace) {
     for (const pb::RequestOp& op : written.success()) {
       if (op.request_delete_range().key() == guard_) guard_.clear();
@@ -193,7 +194,6 @@ class OrderedWriter {
 
 class Mirror {
  public:
-  // Stores its progress in `next`.
   Mirror(client::Client* from, client::Client* to, MirrorPlan plan,
          std::shared_ptr<NextRevision> next)
       : from_(from), to_(to, plan), plan_(std::move(plan)), next_(std::move(next)) {}
@@ -237,14 +237,14 @@ class Mirror {
       for (const mvccpb::Event& event : update->events()) {
         RETURN_IF_ERROR(Take(event));
       }
-      // A response always ends with a complete revision.
+      // Commit now, because a watch response never ends in the middle of a revision.
       RETURN_IF_ERROR(Send());
       if (update->events_size() > 0) *next_ = update->events().rbegin()->kv().mod_revision() + 1;
     }
     return watcher.status();
   }
 
-  // All changes of one revision go into one transaction, unless they are too large.
+  // Adds the event to `txn_`. Each source revision becomes one transaction, unless it is too big.
   absl::Status Take(const mvccpb::Event& event) {
     const int64_t revision = event.kv().mod_revision();
     if (revision >= *next_ && txn_.success_size() > 0 && revision != revision_) {
@@ -299,14 +299,14 @@ class Mirror {
   std::atomic<int64_t> written_ = 0;  // The number of puts and deletes so far.
 };
 
-// Whether a copied key can be in the mirrored range, if both are in the same cluster. Then it would
-// be copied again, in most cases without end.
+// Whether the source and destination prefixes overlap. Within one cluster, the mirror would then
+// copy its own writes, usually in an endless loop.
 bool FeedsBack(const MirrorPlan& plan) {
   return plan.to_prefix.starts_with(plan.prefix) || plan.prefix.starts_with(plan.to_prefix);
 }
 
-// Two clusters of etcd have the same ID if they were started with the same peer URLs and token. But
-// the revision of one cluster never decreases.
+// Whether both clients may reach the same cluster: alternating reads must then see non-decreasing
+// revisions. The cluster ID is not enough, because etcd derives it from peer URLs and token.
 bool SameCluster(client::Client* from, client::Client* to, const client::CallOptions& call) {
   const auto first = StoreQueries(from, call).LatestRevision();
   const auto second = StoreQueries(to, call).LatestRevision();
@@ -326,7 +326,7 @@ std::string NextStep(int64_t next, bool needs_copy) {
       next);
 }
 
-// Ends the process if the cluster changes. A mirror without new events would not notice that.
+// Polls the cluster ID, and exits if it changes. An idle mirror would not notice that otherwise.
 std::jthread ExitOnOtherCluster(std::string_view side, uint64_t id, client::Client* cluster) {
   return RunEvery(kClusterCheckEvery, [=] {
     const auto answer = cluster->CallAndWait(client::kStatus, {},
@@ -355,7 +355,7 @@ Outcome MakeMirror(const Arguments& arguments) {
   plan.on_outage = session.OutageWarning();
   plan.json = WantsJson(arguments);
   const auto next = std::make_shared<NextRevision>(plan.revision);
-  BlockInterrupts();  // OnInterrupt must not take the signals from the prompt for a password.
+  BlockInterrupts();  // OnInterrupt comes later, because the password prompt handles Ctrl-C.
   ASSIGN_OR_RETURN(const std::unique_ptr<client::Client> to,
                    session.ConnectElsewhere(arguments, arguments.rest[0]));
   OnInterrupt([next] {

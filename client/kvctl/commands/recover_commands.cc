@@ -20,12 +20,12 @@ using Planned = client::Answer<RecoverPlanResponse>;
 const Row kPlanHead = {"name",      "state",    "cluster", "member", "last entry",
                        "committed", "revision", "time",    ""};
 constexpr size_t kPlanLeft = 4;
-// A server waits 4 s for other processes, and 10 s for the backup.
+// Leaves a margin over the server's own timeouts: 4 s for its peers, and 10 s for the backup.
 constexpr absl::Duration kPlanTimeout = absl::Seconds(21);
 
 std::string IdOrDash(uint64_t id) { return id == 0 ? "-" : fmt::format("{:x}", id); }
 
-// Completes a row that has its first four cells.
+// Appends the log columns and the remark to `row`, which has name, state, cluster and member.
 Row WithLog(Row row, const kvd::v1::Log& log, const std::string& remark) {
   if (log.last_index() != 0) {
     row.push_back(fmt::format("{} of term {}", log.last_index(), log.last_term()));
@@ -63,8 +63,8 @@ std::string PlanText(const RecoverPlanResponse& plan) {
   return text;
 }
 
-// Each endpoint asks the processes that it reaches, which may differ. One of them then makes the
-// plan from all answers.
+// Asks all endpoints for a plan, because each may reach different processes. Then it sends all
+// their findings to one endpoint, and returns the merged plan.
 Planned AskForPlan(const Session& session, absl::Duration timeout) {
   const auto ask = [&](const std::string& endpoint,
                        const kvd::v1::RecoverPlanRequest& request = {}) -> Planned {
@@ -78,7 +78,7 @@ Planned AskForPlan(const Session& session, absl::Duration timeout) {
   const auto can_merge = [](const Planned& planned) {
     return planned.response.processes_size() > 0 && !planned.response.processes(0).report().empty();
   };
-  // The plan restores on the machine that makes it, so that machine should reach the backup.
+  // Prefer an endpoint that can read the backup, because its plan restores on its own machine.
   const auto best = std::ranges::max_element(plans, {}, [&](const Planned& planned) {
     std::pair<uint64_t, uint64_t> newest;
     for (const auto& process : planned.response.processes()) {

@@ -82,7 +82,7 @@ std::string BackupLine(const kvd::v1::ClusterStatusResponse& status) {
                      backup.encrypted() ? "" : "; not encrypted");
 }
 
-// A repair may be over before anybody looks, but its disk deserves attention.
+// Returns a line for each member that repaired files in the last week, as its disk may be failing.
 std::string RepairLines(const kvd::v1::ClusterStatusResponse& status) {
   std::string lines;
   for (const kvd::v1::MemberStatus& member : status.members()) {
@@ -94,7 +94,7 @@ std::string RepairLines(const kvd::v1::ClusterStatusResponse& status) {
   return lines;
 }
 
-// Returns no line at machine version 1, because no release has a lower version.
+// Describes the upgrade. Returns "" if the cluster stays at the first state machine version.
 std::string UpgradeLine(const kvd::v1::Upgrade& upgrade) {
   const uint32_t version = upgrade.machine_version();
   if (!upgrade.in_progress()) {
@@ -186,7 +186,7 @@ kvd::v1::ClusterStatusResponse AskForDiagnosis(const Session& session,
     if (line.status && line.memory && (asked == nullptr || line.id == cluster.leader))
       asked = &line;
   }
-  // The leader may run 0.1.0, which knows nothing of damage.
+  // Prefer a member with a damaged disk, because a leader on kvd 0.1.0 does not report damage.
   for (const MemberSurvey& line : cluster.members) {
     if (line.status && Errors(line).find("damaged disk") != std::string::npos) asked = &line;
   }
@@ -202,8 +202,8 @@ kvd::v1::ClusterStatusResponse AskForDiagnosis(const Session& session,
   return status;
 }
 
-// Adds the flags of this session to the advised commands for a repair. Without them, a
-// copied command could reach another cluster.
+// Adds this session's connection flags to the kvctl commands in `advice`, so that a pasted command
+// reaches the same cluster.
 std::string WithSessionFlags(const Session& session, std::string advice) {
   const std::string flags = session.command_line().substr(std::string_view("kvctl").size());
   for (const char* command : {"`kvctl compaction", "`kvctl alarm disarm", "`kvctl member remove",
@@ -227,7 +227,7 @@ void PrintProblems(const Session& session, const kvd::v1::ClusterStatusResponse&
     }
     printed.insert(problem.summary());
   }
-  // The member that made the diagnosis lacks the warnings of processes that it cannot reach.
+  // Also print each member's own warnings, because `status` omits members that did not answer.
   for (const MemberSurvey& line : cluster.members) {
     for (const std::string& warning : line.warnings) {
       const std::string summary = fmt::format("{}: {}", line.name, warning);

@@ -116,7 +116,7 @@ class Top {
   std::map<uint64_t, pb::StatusResponse> last_;  // The previous status, by member ID.
 };
 
-// Keys and user names are untrusted, and must not control the terminal.
+// Escapes and truncates a key or user name, because it may contain terminal control sequences.
 std::string NameCell(std::string_view name, std::string_view if_empty) {
   constexpr size_t kBytesMax = 60;
   if (name.empty()) return std::string(if_empty);

@@ -18,7 +18,7 @@ absl::Status ReadSection(std::string_view section, bool prompt, Parser parse, Li
     Print(fmt::format("{}{}:\n", section, section == "compares" ? "" : " (get, put, del)"));
     FlushOutput().IgnoreError();
   }
-  // If the last line has no newline, the input was cut off.
+  // Do not parse a last line without a newline, because it may be truncated.
   for (std::string line; std::getline(std::cin, line) && !std::cin.eof();) {
     if (Trim(line).empty()) return absl::OkStatus();
     ASSIGN_OR_RETURN(*list->Add(), parse(Trim(line)));

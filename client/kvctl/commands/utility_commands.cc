@@ -142,7 +142,7 @@ absl::Status AddKvctlVariables(Arguments& arguments,
   Variables environment = ProcessVariables();
   environment.erase("ETCDCTL_API");
   for (const Flag& flag : GlobalFlags()) {
-    // ChooseCluster decides about the connection. etcdctl has no contexts and asks no questions.
+    // Skip the connection variables, which ChooseCluster reads, and flags that etcdctl lacks.
     if (IsConnectionFlag(flag.name) || flag.name == "context" || flag.name == "yes") {
       environment.erase(VariableOf("ETCDCTL", flag.name));
     }

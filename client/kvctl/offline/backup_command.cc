@@ -37,7 +37,7 @@ Outcome VerifyBackup(ReplayJob& job) {
          {"revision", replay.plan().end.revision},
          {"time", backup::TimeText(replay.plan().end.time)}});
     if (!newest) return kOk;
-    umask(S_IRWXO);  // The members may have access to the backup only through its group.
+    umask(S_IRWXO);  // Allow group access, which kvd may need to read the verification record.
     if (const absl::Status recorded = replay.RecordVerification(absl::Now()); !recorded.ok()) {
       Warn("the cluster will not know of this verification: " + Text(recorded));
     }
@@ -88,7 +88,7 @@ Outcome RestoreBackup(ReplayJob& job) {
   return RunRestore(job.arguments, RestoreSource::kBackup, restore);
 }
 
-// Adds a row for each chain of the backup.
+// Adds a row for each chain, which is a range of revisions that can be restored without a gap.
 absl::Status AddChains(const backup::Repository& repository, std::vector<Row>& rows) {
   ASSIGN_OR_RETURN(Planner planner, Planner::Open(repository));
   ASSIGN_OR_RETURN(const backup::Inventory inventory, planner.Inspect(UINT64_MAX));
@@ -101,7 +101,8 @@ absl::Status AddChains(const backup::Repository& repository, std::vector<Row>& r
     Warn(fmt::format(
         "the backup of {:x} is listed by names and sizes only; add its --key-file to check it",
         repository.cluster_id()));
-    // Without the key, only the head object shows that a base lacks files.
+    // If the backup's `head` object records a hole, start the last chain after it. Without the
+    // encryption key, nothing else shows that a base snapshot lacks files.
     backup::Chain& last = chains.back();
     if (head.HasHole() && last.begin.index < head.first.index && head.first.index <= last.end.index)
       last.begin = head.first;

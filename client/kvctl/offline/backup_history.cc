@@ -1,7 +1,7 @@
 // The command `kvctl backup history`.
 //
-// It replays the log, because an entry does not say which keys it changes: that depends on the
-// state for a transaction, a deleted range and the end of a lease.
+// It replays the log, because an entry alone does not say which keys it changes. For a transaction,
+// a range deletion or a lease expiry, that depends on the state of the store.
 #include <fmt/format.h>
 
 #include <algorithm>
@@ -48,7 +48,7 @@ class BackupHistory {
   }
 
  private:
-  // Whether the flags may select a change after `start` and up to `end`.
+  // Whether (start, end] overlaps the interval of the --from-… and --to-… flags.
   bool IsWanted(const backup::Point& start, const backup::Point& end) const {
     return start.revision < std::min(end.revision, to_.revision.value_or(INT64_MAX)) &&
            end.revision >= from_.revision.value_or(0) &&
@@ -56,8 +56,8 @@ class BackupHistory {
            end.time >= from_.time.value_or(absl::InfinitePast());
   }
 
-  // Begins at the last base before the wanted changes. If an object is unreadable, for example
-  // because its key is gone, it continues at the next base.
+  // Prints the selected changes of `chain`, replaying from the last base snapshot before them. If
+  // an object is unreadable (its encryption key may be lost), it skips to the next base snapshot.
   absl::Status List(backup::Chain chain) {
     const auto is_wanted = [this](const backup::Segment& one) {
       return IsWanted(one.from, one.to);
@@ -136,7 +136,7 @@ Outcome ShowBackupHistory(const Arguments& arguments) {
   ASSIGN_OR_RETURN(const backup::Target from,
                    TargetOf(arguments, "from", &Options::from_time, &Options::from_revision));
   const auto list = [&from](ReplayJob& job) {
-    job.options.on_plan = [](const backup::Plan&) {};  // The plans are internal, so print none.
+    job.options.on_plan = [](const backup::Plan&) {};  // Do not announce each replay.
     return WithScratchDirectory(job, [&] { return BackupHistory(job, from).Run(); });
   };
   return RunReplayJob("", list, arguments);

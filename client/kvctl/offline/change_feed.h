@@ -1,10 +1,10 @@
 // All changes of a store from a revision on, for a reader that may be busy for a long time.
 //
-// A thread takes the changes from a watch at once, so that no compaction of the store overtakes it.
-// It queues them in a file without a name. The file is emptied whenever the reader has caught up.
+// A thread drains a watch into an unlinked file, so that the watch does not fall behind a
+// compaction. The file is truncated whenever the reader has caught up.
 //
-// The watch does not reconnect. The store may have been restored from a backup meanwhile, and
-// nothing would show it: etcd keeps its cluster ID then, and uses the same revisions again.
+// The watch does not reconnect, because the store may have been restored from a backup meanwhile.
+// That is undetectable: etcd keeps its cluster ID, and reuses revisions.
 #pragma once
 
 #include <condition_variable>
@@ -22,7 +22,7 @@ namespace kv::kvctl {
 
 class ChangeFeed {
  public:
-  // `client` must outlive the feed. `path` is the name of the queue's file while it is created.
+  // Watches from revision `first`. Creates and unlinks `path`. `client` must outlive the feed.
   static absl::StatusOr<std::unique_ptr<ChangeFeed>> Open(client::Client* client, int64_t first,
                                                           const std::string& path);
   ~ChangeFeed();
@@ -43,7 +43,7 @@ class ChangeFeed {
   std::mutex mutex_;  // Guards the file and the next three fields.
   int64_t read_ = 0;
   int64_t written_ = 0;
-  absl::Status end_;  // Why nothing more is written.
+  absl::Status end_;  // The error that ended Fill(), or OK while it runs.
   std::condition_variable changed_;
 
   std::jthread thread_;  // The thread comes last, so that it is joined first.

@@ -9,9 +9,8 @@
 
 namespace kv::kvctl {
 
-// Writes the file `path` as SnapshotFileWriter does, or to standard output if it is "-". Returns
-// the version that the server reports for it, which may be empty. The message of an error is for
-// the user. The call blocks.
+// Downloads a snapshot to `path` ("-" for stdout), and verifies its checksum. Blocks. Returns the
+// server's version, which may be empty. Error messages are meant for the user.
 absl::StatusOr<std::string> DownloadSnapshot(client::Client& client, const std::string& path,
                                              absl::Duration timeout, const OnProgress& progress);
 

@@ -31,7 +31,7 @@ using Clock = std::chrono::steady_clock;
 constexpr absl::Duration kInterruptPoll = absl::Milliseconds(100);
 constexpr auto kLagInterval = std::chrono::seconds(1);
 constexpr auto kCheckInterval = std::chrono::seconds(10);
-constexpr auto kStallMax = std::chrono::seconds(30);  // The timeout of each final step.
+constexpr auto kStallMax = std::chrono::seconds(30);  // The timeout of each step after Ctrl-C.
 constexpr int kAttemptsMax = 10;                      // Each attempt may download a snapshot.
 
 absl::Status UsersChangedError() {
@@ -40,7 +40,7 @@ absl::Status UsersChangedError() {
       "copy passwords; leave them as they are during the restore");
 }
 
-// Whether the source may answer later.
+// Whether the error is a temporary failure of the source, so that a retry may succeed.
 bool IsTransient(const absl::Status& status) {
   if (IsDiskError(status)) return false;
   return absl::IsUnavailable(status) || absl::IsDeadlineExceeded(status);
@@ -80,7 +80,7 @@ class LiveImport {
     return absl::AbortedError("the backup came from a member that is behind");
   }
 
-  // Shows progress. Cancels the task if the watch has ended, because the result would be useless.
+  // Returns a progress callback that fails once the watch has ended, which cancels the import.
   OnProgress Reporter() {
     return [this, show = line_.Reporter()](std::string_view step, uint64_t done, uint64_t total) {
       RETURN_IF_ERROR(feed_->status());
@@ -119,8 +119,8 @@ class LiveImport {
     snapshot.checksums = Checksums::kSmallFiles;
     ASSIGN_OR_RETURN(snapshot.header, state_->Finish(snapshot.checksums));
     snapshot.header.cluster_id = cluster_id;
-    // Two runs may end with different leases at one revision, so they must not count as the same
-    // snapshot. The manifest covers the random id of the database.
+    // Give each run a unique hash, because two runs may have different leases at one revision. The
+    // manifest is unique, because it covers the database's random ID.
     snapshot.sha256 = HexSha256(EncodeManifest(snapshot.header.manifest));
     if (latest > snapshot.header.revision) {
       snapshot.warnings.push_back(fmt::format(
@@ -132,12 +132,12 @@ class LiveImport {
     return snapshot;
   }
 
-  // Retries a final step while the source is slow, because a failure discards all the work.
+  // Retries `step` on transient errors for kStallMax, because a failure discards the whole import.
   absl::Status WithRetries(const std::function<absl::Status(LiveImport&)>& step) {
     const Clock::time_point until = Clock::now() + kStallMax;
     for (;;) {
       absl::Status status = step(*this);
-      RETURN_IF_ERROR(feed_->status());  // Otherwise another store may have answered.
+      RETURN_IF_ERROR(feed_->status());  // If the watch broke, the source may have been replaced.
       if (!IsTransient(status) || Clock::now() >= until) return status;
       Say(Text(status) + "; trying again.");
       std::this_thread::sleep_for(kLagInterval);
@@ -156,7 +156,7 @@ class LiveImport {
       line_.Show(lag);
       if (now < next_check) continue;
       if (!line_.visible()) Say(lag);
-      // The source may be slow for a while. The final steps repeat both checks.
+      // Ignore transient errors, because Follow() repeats both calls after Ctrl-C.
       for (const absl::Status& status : {CheckUsers(), RepeatCompaction()}) {
         if (!IsTransient(status)) RETURN_IF_ERROR(status);
       }
@@ -172,7 +172,7 @@ class LiveImport {
     return fmt::format("At revision {}, {} behind.", own, *latest - own);
   }
 
-  // Appends the changes of one response of the watch, if there is one soon.
+  // Waits up to kInterruptPoll for a watch response, and adds its events to `state_`.
   absl::Status AppendNext() {
     ASSIGN_OR_RETURN(pb::WatchResponse response, feed_->Next(kInterruptPoll));
     const Revision known = state_->revision();  // The snapshot may have some of the changes.
@@ -203,11 +203,11 @@ class LiveImport {
     return absl::OkStatus();
   }
 
-  // Leases have no revisions, so they are listed before the last revision is read. The changes up
-  // to that revision then delete the keys of all expired leases. A lease that was granted after the
-  // listing matters only if one of these changes uses it.
+  // Copies the source's leases, and catches up with its revision. Leases have no revisions, so they
+  // are listed first: the events up to `last` then delete the keys of all expired leases. A lease
+  // that is granted after the listing is copied only if a key uses it.
   absl::Status CatchUpWithLeases() {
-    // The member lists the leases that it knows. After a linearizable read it is up to date.
+    // Do a linearizable read first, because the member lists leases from its local state.
     RETURN_IF_ERROR(source_.LatestRevision().status());
     ASSIGN_OR_RETURN(StoreQueries::Ttls ttls, source_.Leases());
     ASSIGN_OR_RETURN(const Revision last, source_.LatestRevision());
@@ -222,10 +222,10 @@ class LiveImport {
     }
     ASSIGN_OR_RETURN(StoreQueries::Ttls granted_since, source_.Leases(unknown));
     ttls.merge(granted_since);
-    // The remaining leases expired after the last change, so they get the shortest TTL.
+    // A lease that is still missing has just expired at the source. Give it a TTL of 1 s.
     for (const int64_t id : unknown) ttls.try_emplace(id, 1);
 
-    // Each lease gets its whole TTL, because its holder cannot renew it during the move.
+    // Each lease gets its full TTL, because its holder cannot renew it during the migration.
     std::vector<Lease> leases;
     for (const auto& [id, ttl] : ttls) leases.push_back({.id = id, .ttl = ttl});
     return state_->ReplaceLeases(leases);
@@ -256,7 +256,7 @@ class LiveImport {
     if (!compacted) return absl::OkStatus();
     ASSIGN_OR_RETURN(const Revision revision, source_.CompactedRevision());
     state_->SetCompacted(std::min(revision, state_->revision()));
-    // After the interrupt, the new cluster deletes the history, so that the pause stays short.
+    // After Ctrl-C, leave the compaction to the new cluster, to keep the downtime short.
     for (bool more = true; more && !Interrupted();) {
       ASSIGN_OR_RETURN(more, state_->CompactStep());
     }
@@ -266,7 +266,7 @@ class LiveImport {
   absl::Status CheckUsers() {
     ASSIGN_OR_RETURN(const std::optional<pb::AuthStatusResponse> status, source_.AuthStatus());
     if (status) return CheckUsersAre(status->enabled(), status->authrevision());
-    // In etcd 3.4, only a snapshot shows a changed password. Without users, none is needed.
+    // etcd 3.4 lacks AuthStatus. If it has users or roles, compare with a second snapshot.
     if (users_.users.empty() && users_.roles.empty()) {
       ASSIGN_OR_RETURN(const auto now, source_.UsersAndRoles());
       return now.empty() ? absl::OkStatus() : UsersChangedError();
@@ -300,7 +300,7 @@ class LiveImport {
   std::optional<StateBuilder> state_;
   Users users_;  // The users in the snapshot file.
   bool ending_ = false;
-  std::set<int64_t> used_leases_;  // The leases of the changes after the interrupt.
+  std::set<int64_t> used_leases_;  // The leases that puts have used since Ctrl-C.
 };
 
 // A client for the first endpoint that serves. An attempt uses no other one, so that the snapshot,

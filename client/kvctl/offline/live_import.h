@@ -16,9 +16,9 @@
 
 namespace kv::kvctl {
 
-// As PrepareRestore, without raising the revision. Runs until Interrupted() is true. Fails if that
-// happens before the snapshot is imported, and if users or roles change. Starts again, a few times
-// at most, if the watch ends. Prints its progress to standard error.
+// Restores a running store into `data_dir` with its revisions, and follows it until Ctrl-C. Fails
+// if Ctrl-C comes before the snapshot is imported, or if users or roles change. Starts over, a few
+// times at most, if the watch ends. Prints its progress to standard error.
 absl::StatusOr<SnapshotInfo> FollowIntoRestore(const Session& session, const std::string& data_dir,
                                                std::string_view initial_cluster);
 

@@ -20,7 +20,7 @@
 namespace kv::kvctl {
 namespace {
 
-// Overrides each function that opens or changes a file. Inherited ones only read names and sizes.
+// A file system in which root opens and changes files as the directory's owner (see OwnedPath).
 class OwnerFileSystem final : public rocksdb::FileSystemWrapper {
   using Status = rocksdb::IOStatus;
   using Path = const std::string&;
@@ -106,7 +106,7 @@ class OwnerFileSystem final : public rocksdb::FileSystemWrapper {
   }
 
  private:
-  // RocksDB knows its locks by name. The name of an OwnedPath is unique only while it exists.
+  // Keeps the OwnedPath alive, so that its name is not reused. RocksDB tracks locks by name.
   struct Lock : rocksdb::FileLock {
     explicit Lock(Path name) : path(name) {}
     OwnedPath path;

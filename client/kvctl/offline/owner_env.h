@@ -18,11 +18,11 @@ rocksdb::Env* OwnerEnv();
 // Replaces a small file atomically through OwnerEnv.
 absl::Status WriteAsOwner(const std::string& path, std::string_view bytes, bool create_parents);
 
-// Opens a new file for reading and writing, and returns as open(2) does. It first removes a regular
-// file of that name: that is a leftover, or a file of another user who wants to read the data.
+// Creates a file with O_RDWR and O_EXCL, and returns its descriptor or -1. It first unlinks an
+// existing regular file, because another user may have created that file to read the data.
 int CreateExclusively(const char* name, unsigned mode);
 
-// A name of the open file that no other user can redirect. Without /proc, it returns `path`.
+// Returns /proc/self/fd/N, which no other user can redirect. Without /proc, it returns `path`.
 std::string StableName(const Descriptor& file, const std::string& path);
 
 }  // namespace kv::kvctl

@@ -88,7 +88,7 @@ Outcome RunReplayJob(std::string_view verb, const std::function<Outcome(ReplayJo
   CreatePrivateFiles();
   CatchInterrupts();  // An interrupt must not leave temporary files behind.
   std::signal(SIGPIPE, SIG_IGN);
-  // A hangup counts as an interrupt, except under nohup.
+  // Turn SIGHUP into SIGTERM, unless SIGHUP is ignored (nohup).
   if (std::signal(SIGHUP, SIG_IGN) != SIG_IGN)
     std::signal(SIGHUP, [](int) { std::raise(SIGTERM); });
   ProgressLine line;

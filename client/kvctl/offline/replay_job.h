@@ -21,7 +21,7 @@ Flag ScratchFlag();
 // Opens the URL that is the only argument, or else $KVD_BACKUP_URL.
 absl::StatusOr<std::unique_ptr<ObjectStore>> StoreOf(const Arguments& arguments);
 absl::StatusOr<backup::Keyring> BackupKeysOf(const Arguments& arguments);
-// Reads the flags --SIDE-time and --SIDE-revision.
+// Parses --SIDE-time and --SIDE-revision, where `side` is "from" or "to".
 absl::StatusOr<backup::Target> TargetOf(const Arguments& arguments, std::string_view side,
                                         std::string Options::* time, int64_t Options::* revision);
 
@@ -31,11 +31,11 @@ struct ReplayJob {
   backup::Planner planner;
   backup::ReplayOptions options;
 };
-// Opens the backup that the arguments name, and calls `run`. `verb` begins the line that announces
-// a replay. Without --cluster-id, it takes `usual_cluster` if the store has that.
+// Opens the backup that the arguments name, and calls `run`. `verb` ("Restoring") is printed before
+// a replay. --cluster-id defaults to `usual_cluster` if the URL has a backup of it.
 Outcome RunReplayJob(std::string_view verb, const std::function<Outcome(ReplayJob&)>& run,
                      const Arguments& arguments, uint64_t usual_cluster = 0);
-// Sets the directory in the job's options, calls `use`, and removes the directory.
+// Creates a temporary directory for `job.options.directory`, calls `use`, and removes it again.
 Outcome WithScratchDirectory(ReplayJob& job, const std::function<Outcome()>& use);
 // Restores the job's target in a scratch directory, and passes that state to `use`.
 Outcome WithScratchState(ReplayJob& job, const std::function<Outcome(backup::Replay&)>& use);

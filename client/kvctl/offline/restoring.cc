@@ -37,7 +37,7 @@ absl::StatusOr<RestoreOptions> RestoreOptionsFrom(const Arguments& arguments, bo
   return RestoreOptions{.bump = static_cast<uint64_t>(bump), .mark_compacted = mark};
 }
 
-// The default is the directory that kvd would use.
+// Returns --data-dir, or else the directory that kvd would use by default.
 std::string DataDirOf(const Arguments& arguments) {
   std::string data_dir = arguments.data_dir;
   if (data_dir.empty() && !arguments.Given(&Options::name))
@@ -46,8 +46,8 @@ std::string DataDirOf(const Arguments& arguments) {
   return std::string(WithoutTrailingSlashes(data_dir));
 }
 
-// Keeps other restores out of the directory. A file is verified before the directory is created, so
-// only a stream creates it here.
+// Locks `data_dir`, if it exists, against concurrent restores. Creates it only if `from_stream`,
+// because a snapshot file must be verified before the directory is created.
 absl::StatusOr<Descriptor> LockForRestore(const std::string& data_dir, bool from_stream) {
   if (from_stream) RETURN_IF_ERROR(CreateDirectories(OwnerEnv(), data_dir));
   Descriptor lock(open(data_dir.c_str(), O_RDONLY | O_DIRECTORY | O_CLOEXEC));
@@ -57,8 +57,8 @@ absl::StatusOr<Descriptor> LockForRestore(const std::string& data_dir, bool from
                     data_dir);
 }
 
-// Empties the directory of an interrupted restore. Unlike RemoveDirectory, this follows no links,
-// so the other files of the directory's owner are safe too. The restore reports what is in its way.
+// Deletes the leftovers of an interrupted restore. Unlike RemoveDirectory, it follows no symlinks.
+// It ignores errors, because the restore itself reports files that remain.
 void ClearUnfinishedRestore(const std::string& data_dir) {
   const OwnedPath unfinished(fmt::format("{}/{}", data_dir, kUnfinishedRestore));
   if (unfinished.user() == 0 || !CheckRestoreTarget(OwnerEnv(), data_dir).ok()) return;

@@ -26,8 +26,8 @@
 namespace kv::kvctl {
 namespace {
 
-constexpr int64_t kPlanLinesMax = 20;  // --dry-run prints all lines.
-// These limits are below the server's defaults. etcd counts nested operations twice.
+constexpr int64_t kPlanLinesMax = 20;  // The plan lists this many keys, or all with --dry-run.
+// Transaction limits that fit the server's defaults. etcd counts nested operations twice.
 constexpr size_t kRevertKeysAtOnce = 64;
 constexpr size_t kRevertBytesAtOnce = 512 << 10;
 
@@ -76,7 +76,7 @@ class Revert {
   }
 
   Outcome RunFromBackup() {
-    // This also finds a wrong address or login before the long download.
+    // Get the cluster ID. This also detects a wrong address or login before the long download.
     pb::RangeRequest probe;
     probe.set_key(range_.key());
     probe.set_count_only(true);
@@ -159,7 +159,7 @@ class Revert {
                       "was changed; if that is what you want, add --cluster-id={:x}",
                       other_cluster_));
     }
-    // The user may not know all newer writes in a range.
+    // Ask before overwriting or deleting keys in a range, as the user may not know of them.
     const bool discards = !range_.range_end().empty() && planned_[kReset] + planned_[kDelete] > 0;
     if (discards || other_cluster_ != 0 || planned_.written() > kKeysWithoutQuestion) {
       RETURN_IF_ERROR(session_.Confirm(fmt::format("Revert {} {} to revision {}",
@@ -281,7 +281,7 @@ class Revert {
     return Send(std::exchange(waiting_, {}));
   }
 
-  // Each write is a nested transaction, so that a changed key does not stop the others.
+  // Sends `writes` as nested transactions, so that one failed compare does not stop the others.
   absl::Status Send(std::span<const GuardedWrite> writes) {
     if (writes.empty()) return absl::OkStatus();
     pb::TxnRequest request;
@@ -289,7 +289,7 @@ class Revert {
       *request.add_success()->mutable_request_txn() = write.txn;
     const auto answer = client_->CallAndWait(client::kTxn, request, session_.call_options());
     const absl::Status& status = answer.status;
-    // The transaction exceeds a limit, or one of its leases has just expired.
+    // If the batch exceeds a limit or a lease has just expired, retry each half separately.
     if (writes.size() > 1 && answer.outcome == client::WriteOutcome::kNotDone &&
         (absl::IsInvalidArgument(status) || absl::IsResourceExhausted(status) ||
          absl::IsNotFound(status))) {
@@ -326,7 +326,7 @@ class Revert {
   const std::unique_ptr<client::Client> client_;
   const StoreQueries store_;
   const KvMachine* backup_ = nullptr;  // The old state, or null if it is read from the cluster.
-  uint64_t other_cluster_ = 0;         // Set if the backup is unexpectedly of another cluster.
+  uint64_t other_cluster_ = 0;         // The backup's cluster ID if it is unexpected, or 0.
   int64_t latest_ = 0;
   std::map<int64_t, bool> leases_ = {{0, true}};  // Whether each lease exists. 0 is "no lease".
   Tally planned_;

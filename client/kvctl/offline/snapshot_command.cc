@@ -36,8 +36,8 @@ struct SnapshotSource {
   std::optional<std::string> warning = {};  // Set if no quorum has confirmed the state.
 };
 
-// A member sends its own state, however old that is. After a linearizable read, that state has all
-// acknowledged writes. If no member can do such a read, the one that has applied most is chosen.
+// Returns the first member that completes a linearizable read, as it has all acknowledged writes.
+// If none does, returns the voter with the highest applied index, and a warning.
 SnapshotSource ChooseSnapshotSource(const Session& session) {
   constexpr absl::Duration kQuorumTimeout = absl::Seconds(3);  // This is longer than an election.
   const client::CallOptions call{
@@ -168,7 +168,7 @@ absl::StatusOr<SnapshotInfo> RestoreFile(const Arguments& arguments, const std::
 }
 
 absl::StatusOr<SnapshotInfo> RestoreFollowing(Arguments arguments, const std::string& data_dir) {
-  // Only this form of the command connects.
+  // Read the KVCTL_… variables here, because main() skips them for offline commands.
   RETURN_IF_ERROR(AddKvctlVariables(arguments, Warn));
   ASSIGN_OR_RETURN(const Session session, Session::OpenAt(arguments, arguments.rest.front()));
   CatchInterrupts();

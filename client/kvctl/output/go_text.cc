@@ -55,7 +55,7 @@ std::string ScalarText(const protobuf::Message& message, const FieldDescriptor* 
   if (field->cpp_type() == FieldDescriptor::CPPTYPE_STRING) {
     return quoted(one ? r->GetString(message, field) : r->GetRepeatedString(message, field, index));
   }
-  // TextFormat prints enums by name, and is too slow for the revisions of millions of keys.
+  // Bypass TextFormat for enums, which it prints by name, and for int64, where it is too slow.
   if (one && field->cpp_type() == FieldDescriptor::CPPTYPE_ENUM) {
     return std::to_string(r->GetEnumValue(message, field));
   }
@@ -81,7 +81,7 @@ const protobuf::Message& MessageIn(const protobuf::Message& message, const Field
 
 void AppendJson(std::string& out, const protobuf::Message& message, bool hex_ids) {
   const auto* descriptor = message.GetDescriptor();
-  // In Go a oneof is a field of its own.
+  // Go's JSON nests the oneof of a ResponseOp in an object named "Response".
   const bool wrapped = descriptor->full_name() == "etcdserverpb.ResponseOp";
   out += wrapped ? "{\"Response\":{" : "{";
   const size_t begin = out.size();
@@ -89,7 +89,7 @@ void AppendJson(std::string& out, const protobuf::Message& message, bool hex_ids
     const FieldDescriptor* field = descriptor->field(i);
     const bool hex = hex_ids && IsId(field);
     const bool is_message = field->cpp_type() == FieldDescriptor::CPPTYPE_MESSAGE;
-    // The structs that etcdctl prints with --hex always contain IDs and messages.
+    // Omit empty fields. With --hex, etcdctl prints IDs and nested messages even if empty.
     if (Omitted(message, field) && !hex && !(hex_ids && is_message)) continue;
     const auto append = [&](int index) {
       if (is_message) {
@@ -130,8 +130,8 @@ std::string FieldName(const FieldDescriptor* field) {
   return name;
 }
 
-// etcdctl prints a header even if it is missing, no revision 0, no `error`, and an empty line after
-// each member. `prefix` is put before every name.
+// Appends `"PREFIXName" : value` for each field. Like etcdctl, it prints even an unset header,
+// omits `error` and a revision of 0, and adds an empty line after each member.
 void AppendFieldLines(std::string& out, const protobuf::Message& message, bool hex,
                       std::string_view prefix) {
   const protobuf::Reflection* r = message.GetReflection();
@@ -228,7 +228,7 @@ std::string GoDuration(absl::Duration duration) {
   if (duration < absl::Minutes(1)) {
     return absl::StrReplaceAll(absl::FormatDuration(duration), {{"u", "µ"}});
   }
-  // Abseil would leave out the units that are zero.
+  // Format by hand, because Go prints "2m0s" where Abseil prints "2m".
   const int64_t hours = absl::IDivDuration(duration, absl::Hours(1), &duration);
   const int64_t minutes = absl::IDivDuration(duration, absl::Minutes(1), &duration);
   std::string seconds = fmt::format("{:.9f}", absl::ToDoubleSeconds(duration));
@@ -258,7 +258,7 @@ std::string Base64(std::string_view bytes) {
 
 std::optional<std::string> FromBase64(std::string_view text) {
   std::string bytes;
-  // Abseil also accepts spaces, missing padding, and unused bits that are not zero.
+  // Re-encode to reject what Abseil tolerates: spaces, missing padding, and non-zero unused bits.
   if (!absl::Base64Unescape({text.data(), text.size()}, &bytes) || Base64(bytes) != text) {
     return std::nullopt;
   }

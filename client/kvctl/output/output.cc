@@ -76,7 +76,7 @@ void AppendSimple(std::string& out, const Style& style, const pb::WatchResponse&
   }
 }
 
-// The formats that are generated from the description of the message.
+// Formats any message as fields, json or protobuf. Returns nullopt for the other formats.
 std::optional<std::string> ShowMessage(const google::protobuf::Message& response,
                                        const Style& style, bool hex_ids = false) {
   switch (style.format) {
@@ -99,8 +99,8 @@ std::optional<std::string> ShowKv(const Response& response, const Style& style) 
   return out;
 }
 
-// etcdctl prints its own struct for responses about leases. Its JSON has the fields of the header
-// next to those in `json`. The protobuf format contains only the header.
+// Formats a lease response as etcdctl does. The JSON object has the header's fields, followed by
+// the fields in `json`. The protobuf format contains only the header.
 template <typename Response>
 std::optional<std::string> ShowLease(const Response& response, const Style& style,
                                      const std::string& simple, const std::string& json) {
@@ -112,10 +112,10 @@ std::optional<std::string> ShowLease(const Response& response, const Style& styl
   return out + (out.size() > 1 ? "," : "") + json + "}\n";
 }
 
-// A list in all formats.
+// The items of a list, rendered for each output format.
 struct ListText {
   Row head = {};               // The titles of the table.
-  Row dispensable = {};        // The columns that a table may drop; see Fit.
+  Row dispensable = {};        // The columns that a narrow table may drop.
   std::vector<Row> rows = {};  // The rows for the formats simple and table.
   std::string fields = {};
   std::vector<std::string> json = {};
@@ -366,7 +366,7 @@ std::optional<std::string> Show(const std::vector<EndpointHealth>& list, const S
   std::string simple;
   for (const EndpointHealth& item : list) {
     const std::string took = GoDuration(item.took);
-    if (item.healthy) {  // An error goes to stderr.
+    if (item.healthy) {  // The caller prints unhealthy endpoints to stderr.
       simple += fmt::format("{} is healthy: successfully committed proposal: took = {}\n",
                             item.endpoint, took);
     }

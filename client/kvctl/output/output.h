@@ -33,7 +33,7 @@ struct Style {
   Format format = Format::kSimple;
   bool hex = false;          // Prints bytes as \x.. (simple), or IDs in hex (fields, json).
   bool values_only = false;  // The simple format omits the keys.
-  bool decode = false;       // The simple format prints ReadableValue (readable.h).
+  bool decode = false;       // The simple format pretty-prints values (--decode).
   size_t width = 0;          // The maximum width of a table, or 0 for no limit.
 };
 
@@ -76,7 +76,7 @@ struct LeaseTimeLeft {
 // The response to a command about members, versions or users.
 struct Change {
   const google::protobuf::Message& response;  // Must outlive this struct.
-  std::string text;                           // The simple format.
+  std::string text;                           // The output for -w simple.
   bool has_fields = false;                    // Whether the format "fields" is supported.
 };
 
@@ -93,7 +93,7 @@ std::string JsonLine(const JsonFields& fields);
 // Formats a message of kvd's own API as one line, in the JSON form of Protocol Buffers.
 std::string JsonLineOf(const google::protobuf::Message& message);
 
-// Quotes the name only if it has characters that a terminal would not print within a line.
+// Returns `name`, in Go quotes if it has unprintable characters, quotes or backslashes.
 std::string PrintableName(std::string_view name);
 std::string CountOfKeys(int64_t keys);  // "1 key" or "2 keys".
 

@@ -24,9 +24,9 @@ class ProgressLine {
 
   bool visible() const { return visible_; }
   void Show(std::string_view text);  // Draws at most ten times a second.
-  static void Clear();               // Any thread may call it. Print, Warn and Fail do.
-  // Shows a bar for each step. Cancels the task once Interrupted() is true. This object must
-  // outlive the result.
+  static void Clear();               // Thread-safe. Print, Warn and Fail call it.
+  // Returns a progress callback that draws a bar, and fails with Cancelled after an interrupt. This
+  // object must outlive the callback.
   std::function<absl::Status(std::string_view step, uint64_t done, uint64_t total)> Reporter();
 
  private:

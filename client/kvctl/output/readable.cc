@@ -18,7 +18,7 @@ namespace {
 constexpr size_t kInlineBytesMax = 60;
 constexpr size_t kLineBytesMax = 120;
 constexpr size_t kKeptAroundChange = 24;      // The bytes of context in a shortened line.
-constexpr size_t kComparisonsMax = 16 << 20;  // Each pair of lines takes two bytes of memory.
+constexpr size_t kComparisonsMax = 16 << 20;  // Limits the table in AlignMiddle to 32 MiB.
 
 std::string HexDump(std::string_view bytes) {
   constexpr size_t kRowBytes = 16;
@@ -41,13 +41,13 @@ struct DiffLine {
 };
 using TextLines = std::span<const std::string>;
 
-// Appends all lines of both texts, with the longest common subsequence as the unchanged ones. If
-// the texts are too long for that search, all lines count as changed.
+// Appends a diff of `a` and `b` to `lines`, based on their longest common subsequence. If a.size()
+// * b.size() > kComparisonsMax, it marks all lines as changed.
 void AlignMiddle(TextLines a, TextLines b, std::vector<DiffLine>& lines) {
   size_t i = 0;
   size_t j = 0;
   if (a.size() * b.size() <= kComparisonsMax) {
-    // The length of the common subsequence of a[x..] and b[y..].
+    // common(x, y) is the length of the longest common subsequence of a[x..] and b[y..].
     std::vector<uint16_t> table((a.size() + 1) * (b.size() + 1));
     const auto common = [&](size_t x, size_t y) -> uint16_t& {
       return table[x * (b.size() + 1) + y];
@@ -103,7 +103,7 @@ size_t IndentOf(std::string_view line) {
 
 std::vector<bool> LinesToShow(const std::vector<DiffLine>& lines) {
   std::vector<bool> shown(lines.size());
-  size_t indent = 0;  // A line that is indented less than this encloses a shown line.
+  size_t indent = 0;  // Lines with less indentation are parents of a changed line.
   for (size_t i = lines.size(); i-- > 0;) {
     const auto changed = [&lines](size_t at) { return at < lines.size() && lines[at].sign != ' '; };
     const size_t own = IndentOf(lines[i].text);
@@ -113,7 +113,7 @@ std::vector<bool> LinesToShow(const std::vector<DiffLine>& lines) {
   return shown;
 }
 
-// The bytes from `begin` to `end` of a line, without parts of characters at its ends.
+// Returns line[begin, end), widened to whole UTF-8 characters, with "..." where it is cut.
 std::string Excerpt(std::string_view line, size_t begin, size_t end) {
   const auto within_character = [line](size_t at) {
     return at < line.size() && (line[at] & 0xC0) == 0x80;
@@ -124,8 +124,8 @@ std::string Excerpt(std::string_view line, size_t begin, size_t end) {
                      end < line.size() ? "..." : "");
 }
 
-// Returns the old version of an added line, or the new version of a removed line. It has the same
-// position in the adjacent run with the other sign. Empty if there is no such line.
+// Pairs the n-th '-' line of a hunk with its n-th '+' line. Returns the partner of lines[at], or ""
+// if it has none.
 std::string_view CounterpartOf(const std::vector<DiffLine>& lines, size_t at) {
   const auto run_begin = [&lines](size_t end, char sign) {
     while (end > 0 && lines[end - 1].sign == sign) --end;
@@ -151,7 +151,7 @@ std::string ShortenedLine(const std::vector<DiffLine>& lines, size_t at) {
   const std::string_view other = CounterpartOf(lines, at);
   const size_t head = CommonBeginning(line, other);
   const size_t end = line.size() - CommonEnd(line, other) + kKeptAroundChange;
-  // The beginning of the line has the name of the field.
+  // Always keep the beginning of the line, because it has the field name.
   const size_t name = IndentOf(line) + kKeptAroundChange;
   const size_t begin = head <= name + 2 * kKeptAroundChange ? 0 : head - kKeptAroundChange;
   const std::string change = Excerpt(line, begin, std::min(end, head + 2 * kLineBytesMax));
@@ -190,7 +190,7 @@ std::vector<std::string> DiffLines(std::string_view before, std::string_view aft
   std::vector<std::string> diff;
   for (size_t i = 0; i < lines.size(); ++i) {
     if (!shown[i]) continue;
-    // After a line that encloses this one, a reader expects that lines are left out.
+    // Mark skipped lines with "...", unless the previous shown line is a parent of lines[i].
     if (!diff.empty() && !shown[i - 1] &&
         IndentOf(lines[i].text) <= IndentOf(diff.back().substr(2))) {
       diff.emplace_back("  ...");

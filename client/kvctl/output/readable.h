@@ -1,5 +1,5 @@
-// Stored values, and the differences between two of them, as text for people. Pure functions. Any
-// bytes are safe as input, and the results are Visible (base/quoting.h).
+// Pure functions that format stored values and their diffs for people. Any bytes are safe as input.
+// Control characters are escaped in the results.
 #pragma once
 
 #include <string>

@@ -13,8 +13,8 @@
 namespace kv::kvctl {
 namespace {
 
-// The columns that `fit` leaves out, in descending order. Each column takes `gap` besides its
-// cells. `room` is the width for all of them.
+// Returns the indexes, in descending order, of the columns to drop so that the table fits in `room`
+// characters. `gap` is the padding per column.
 std::vector<size_t> SurplusColumns(const Row& head, const std::vector<Row>& rows, const Fit& fit,
                                    size_t gap, size_t room) {
   std::vector<size_t> surplus;
@@ -57,7 +57,7 @@ std::string TakeErrors(Row& head, std::vector<Row>& rows, const Fit& fit) {
   return lines;
 }
 
-// Returns a note that says how many columns were removed.
+// Removes `columns` from the table, and returns a footnote that says how many were removed.
 std::string RemoveColumns(const std::vector<size_t>& columns, Row& head, std::vector<Row>& rows) {
   for (const size_t column : columns) {
     head.erase(head.begin() + static_cast<ptrdiff_t>(column));

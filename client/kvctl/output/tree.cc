@@ -27,7 +27,7 @@ size_t Prune(Node& node, size_t depth) {
   return lines;
 }
 
-// Keys below a node that none of its children counts.
+// Counts the keys below `node` that belong to omitted children. Returns 0 for a leaf.
 int64_t KeysNotShown(const Node& node) {
   int64_t told = node.itself ? 1 : 0;
   for (const auto& [name, child] : node.children) told += child.keys;
@@ -82,7 +82,7 @@ void Tree::Add(std::string_view key, uint64_t bytes) {
     if (child == at->children.end()) {
       if (lines_ >= max_) {
         cut_ = true;
-        // The dropped level may contain `at`.
+        // This may free `at`. In that case depth >= depth_, and the function returns.
         if (DepthOf(root_) > 1) DropDeepestLevel();
         if (lines_ >= max_ || depth >= depth_) return;
       }

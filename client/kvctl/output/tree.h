@@ -22,13 +22,13 @@ class Tree {
   // A depth of 0 means no limit.
   Tree(size_t depth, size_t lines_max) : depth_(depth == 0 ? SIZE_MAX : depth), max_(lines_max) {}
 
-  // A '/' at the beginning of `key` is no level of its own.
+  // Counts `key` and its size at each level. A leading '/' belongs to the first segment.
   void Add(std::string_view key, uint64_t bytes);
   // If all keys begin with '/', removes it from the first level, and returns true.
   bool RemoveLeadingSlash();
   const Node& root() const { return root_; }
   size_t depth() const { return depth_; }  // Levels kept; may be less than requested.
-  bool cut() const { return cut_; }        // Nodes were dropped because of the bound.
+  bool cut() const { return cut_; }        // Whether `lines_max` has caused nodes to be dropped.
 
  private:
   void DropDeepestLevel();

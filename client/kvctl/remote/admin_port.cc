@@ -18,7 +18,7 @@ namespace {
 constexpr size_t kPageBytesMax = 16 << 20;
 constexpr std::string_view kScheme = "http://";
 
-// `url` is http://HOST:PORT[/PATH].
+// Returns the body of a GET of http://HOST:PORT[/PATH], or nullopt. The default path is /metrics.
 std::optional<std::string> Fetch(const std::string& url) {
   const bool has_path = url.find('/', kScheme.size()) != std::string::npos;
   auto response = HttpClient({.response_bytes_max = kPageBytesMax})

@@ -37,7 +37,7 @@ absl::Status VisitChanges(client::Client* client, const client::CallOptions& cal
   Pages new_side(client, range, call);
   bool first = true;
   const auto if_changed = [&](const KeyChange& key) {
-    // Both totals are known now, because each side has read its first page.
+    // Show progress for the larger side. Both totals are known once the first key is visited.
     if (std::exchange(first, false) && !OutputIsPiped())
       (old_side.total() > new_side.total() ? old_side : new_side).ShowProgress();
     const auto& [a, b] = key;

@@ -20,7 +20,7 @@ struct KeyChange {
   const std::string& key() const { return (before != nullptr ? before : after)->key(); }
 };
 
-// Returns the next pair in key order, as Pages::Next does.
+// Returns the next pair in key order, or nullptr at the end.
 using NextPair = absl::FunctionRef<absl::StatusOr<const mvccpb::KeyValue*>()>;
 // Calls `visit` in key order for each key that either side has, changed or not. Stops at the first
 // error.
@@ -34,8 +34,7 @@ absl::Status VisitChanges(client::Client* client, const client::CallOptions& cal
                           etcdserverpb::RangeRequest range, int64_t before, int64_t after,
                           absl::FunctionRef<absl::Status(const KeyChange&)> visit);
 
-// Prints what DiffLines (readable.h) finds, in colours, each line after `margin`. After `lines_max`
-// lines, it says only how many more there are.
+// Prints a coloured diff of two values, indented by `margin` spaces and cut after `lines_max`.
 void PrintDiff(const std::string& before, const std::string& after, size_t margin,
                size_t lines_max = SIZE_MAX);
 

@@ -16,7 +16,7 @@ namespace {
 
 using Clock = std::chrono::steady_clock;
 
-// If the thread wakes up late, it may catch up this much. Otherwise high rates are unreachable.
+// The sender makes up for at most this much oversleep, so that it can reach high rates.
 constexpr std::chrono::milliseconds kCatchUp(10);
 
 }  // namespace

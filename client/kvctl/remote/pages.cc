@@ -35,8 +35,8 @@ absl::StatusOr<const mvccpb::KeyValue*> Pages::Next() {
 client::Answer<pb::RangeResponse> Pages::RequestPage() {
   for (;;) {
     request_.set_limit(std::min(page_keys_, left_));
-    // The values of this page may be much larger than those of the last one. Then the page exceeds
-    // the server's response limit or the timeout, and fewer keys help.
+    // If the page exceeds the response limit or times out, retry with an eighth of the keys. Its
+    // values may be much larger than those of the previous page.
     client::CallOptions call = call_;
     if (!first_ && request_.limit() > 1) call.diagnose = false;  // A timeout is retried.
     auto answer = client_->CallAndWait(client::kRange, request_, call);
@@ -115,7 +115,7 @@ client::Answer<pb::DeleteRangeResponse> DeleteInParts(client::Client* client,
       first.set_key(part.range_end());
     } else if (found.response.kvs_size() > 1 &&
                absl::StrContains(whole.status.message(), "--in-parts")) {
-      first.set_limit(found.response.kvs_size() / 2);  // The values are large.
+      first.set_limit(found.response.kvs_size() / 2);  // Too large: retry with half the keys.
       more = true;
     } else {
       break;

@@ -57,7 +57,7 @@ absl::StatusOr<int64_t> StoreQueries::CompactedRevision(const std::string& key) 
   request.set_key(key);
   request.set_start_revision(1);
   client::Watcher watcher(client_, request);
-  // A watcher retries without limit.
+  // Cancel the watch at the timeout, because a Watcher retries forever.
   const std::jthread timeout = RunEvery(call_.timeout, [&watcher] { watcher.Cancel(); });
   const std::optional<pb::WatchResponse> response = watcher.Next();
   if (response && response->compact_revision() > 0) return response->compact_revision();
@@ -123,7 +123,7 @@ absl::StatusOr<std::map<std::string, std::string>> StoreQueries::UsersAndRoles()
                                         authpb::Permission::Type_Name(each.permtype()),
                                         GoQuoted(each.key()), GoQuoted(each.range_end())));
     }
-    // The role root may do everything, whatever it lists; the releases of etcd differ in that list.
+    // Ignore the permissions of root: they have no effect, and differ between etcd releases.
     if (name == "root") permissions.clear();
     std::ranges::sort(permissions);
     found["role " + GoQuoted(name)] = fmt::format("permissions [{}]", fmt::join(permissions, ", "));

@@ -22,7 +22,7 @@ class StoreQueries {
   absl::StatusOr<int64_t> LatestRevision(const std::string& key = {'\0'}) const;
   // Whether a read at `revision` is refused as compacted.
   absl::StatusOr<bool> IsCompacted(int64_t revision, const std::string& key = {'\0'}) const;
-  // The compacted revision, which must be above 1. Only a watch can tell it.
+  // Gets the compacted revision from a watch at revision 1. Requires that IsCompacted(1) is true.
   absl::StatusOr<int64_t> CompactedRevision(const std::string& key = {'\0'}) const;
 
   using Ttls = std::map<int64_t, int64_t>;  // The granted TTL in seconds, by the id of the lease.

@@ -16,9 +16,9 @@ MemberSurvey AskMember(const Session& session, const std::string& endpoint) {
   client::Client& member = **connected;
   MemberSurvey line{.endpoint = endpoint};
   client::CallOptions call = session.call_options();
-  // One member that is down must not delay the whole table.
+  // Use a short timeout, so that a member that is down does not delay the survey.
   call.timeout = std::min(call.timeout, session.options().dial_timeout + absl::Seconds(1));
-  // A process that does not serve says why. Servers other than kvd do not have this method.
+  // Try NodeStatus first, because kvd answers it even when it serves no clients. etcd lacks it.
   auto node_status = member.CallAndWait(client::kNodeStatus, kvd::v1::NodeStatusRequest(), call);
   line.name = node_status.response.name();
   line.version = node_status.response.version();
@@ -74,7 +74,7 @@ class Surveyor {
   client::CallOptions MemberListOptions() const {
     client::CallOptions call = session_.call_options();
     call.timeout = std::min(call.timeout, 2 * session_.options().dial_timeout);
-    call.diagnose = false;  // A diagnosis is itself a survey.
+    call.diagnose = false;  // The diagnosis would call SurveyCluster recursively.
     return call;
   }
 
@@ -82,12 +82,12 @@ class Surveyor {
     return std::ranges::any_of(lines_, [](auto& line) { return line.status.has_value(); });
   }
 
-  // Skips the endpoints that were asked before.
+  // Queries the endpoints that were not asked yet, and adds the results to `lines_`.
   void AskEndpoints(std::vector<std::string> endpoints) {
     std::erase_if(endpoints, [this](auto& url) { return !asked_.insert(Address(url)).second; });
     for (MemberSurvey& line :
          AskAll(endpoints, [this](const std::string& url) { return AskMember(session_, url); })) {
-      // Two endpoints may belong to the same member.
+      // Skip a member that has already answered at another endpoint.
       if (line.status && Seen(line.id) != nullptr) continue;
       lines_.push_back(std::move(line));
     }

@@ -21,7 +21,7 @@ namespace pb = etcdserverpb;
 using kvd::internal::Kind;
 
 constexpr absl::Duration kKeepTokensEvery = absl::Milliseconds(250);
-// A command that records tokens rewrites all tokens, so the pause after it grows with their number.
+// RecordTokens pauses this long per stored token, because each of its commands rewrites them all.
 constexpr absl::Duration kRecordPausePerToken = absl::Microseconds(2);
 constexpr absl::Duration kRootPasswordPoll = absl::Milliseconds(500);
 
@@ -158,7 +158,8 @@ void AuthService::VerifyPassword(const Call& call, pb::AuthenticateRequest reque
 void AuthService::IssueToken(const Principal& principal, bool has_quorum, LoggedIn done) {
   absl::StatusOr<std::string> token = parts_.tokens.Issue(principal, parts_.sources.now());
   if (!token.ok()) return std::move(done)(token.status());
-  // Without its record, the other members would refuse the token after the next change of the key.
+  // Delay the response until the token is recorded in the Raft log. Other members would refuse an
+  // unrecorded token after the next rotation of the signing key.
   const bool waits = has_quorum && parts_.tokens.NeedsRecord(*token);
   pb::AuthenticateResponse response;
   parts_.context.FillCurrentHeader(response.mutable_header());
@@ -269,7 +270,8 @@ void AuthService::KeepTokens() {
                          OnLoop(handle_, proposed));
 }
 
-// The waiting logins get their tokens even if the command fails. KeepTokens then retries it.
+// Proposes a command that records tokens in the Raft log, then answers the waiting logins. They
+// succeed even if the proposal fails, because KeepTokens retries it.
 void AuthService::RecordTokens() {
   if (std::exchange(recording_, true)) return;
   auto proposed = [this, logins = std::exchange(unrecorded_, {})](const ProposalResult&) mutable {
@@ -288,8 +290,8 @@ void AuthService::RecordTokens() {
       });
 }
 
-// Any member may enable authentication. After that, only the leader sets the password, because the
-// members' files differ while an operator changes it.
+// Polls --auth-root-password-file and updates root's password. Once authentication is enabled, only
+// the leader updates it, because the members' files differ during a password change.
 void AuthService::KeepRootPassword() {
   const std::shared_ptr<const Users> state = parts_.machine.users();
   const absl::StatusOr<std::string> password =

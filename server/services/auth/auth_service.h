@@ -1,8 +1,8 @@
 // The service etcdserverpb.Auth: logins, users and roles. Thread-safe.
 //
 // A password is hashed before its command is proposed, so it never reaches the log. A login waits
-// until its token is recorded in the log. But it also works without a quorum, because an operator
-// needs it most then.
+// until its token is recorded in the log. Without a quorum it skips that wait, so that an operator
+// can still log in.
 #pragma once
 
 #include <atomic>
@@ -80,7 +80,7 @@ class AuthService {
   bool keeping_tokens_ = false;  // KeepTokens will run again.
   bool recording_ = false;       // RecordTokens is waiting for its command, or pausing after it.
   std::vector<Loop::Task> unrecorded_;  // The responses to logins that wait for RecordTokens.
-  absl::Status root_file_error_;        // The result of the last read, to log an error only once.
+  absl::Status root_file_error_;        // KeepRootPassword's last read error, to log it once.
 
   const std::shared_ptr<LoopHandle> handle_ = std::make_shared<LoopHandle>();
   const std::unique_ptr<Loop> loop_;

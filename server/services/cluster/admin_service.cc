@@ -39,7 +39,7 @@ void AdminService::NodeStatus(const Call&, kvd::v1::NodeStatusRequest,
 
 void AdminService::RecoverPlan(const Call& call, kvd::v1::RecoverPlanRequest request,
                                Done<kvd::v1::RecoverPlanResponse> done) {
-  // Rows are compared in pairs, and this loop serves other clients too.
+  // Limit the request's size, because planning is O(rows^2) and blocks other clients' requests.
   constexpr int kRowsMax = 512;
   constexpr size_t kRowBytesMax = size_t{1} << 20;
   if (request.processes_size() + request.backups_size() > kRowsMax ||

@@ -70,8 +70,8 @@ absl::Status StatusOfRefusal(raft::ChangeRefusal refusal) {
 
 }  // namespace
 
-// Reads the current members, plans the change, and proposes it for exactly these members. Starts
-// again if another change was faster. Yields the new members.
+// Runs `plan` on the current membership and proposes the change. Retries if a concurrent request
+// changed the membership first. Returns the new membership.
 Task<raft::Members> ClusterService::Change(Call call, Plan plan) {
   const absl::Duration deadline = parts_.runtime.Uptime() + parts_.context.TimeFor(call);
   while (true) {
@@ -79,7 +79,7 @@ Task<raft::Members> ClusterService::Change(Call call, Plan plan) {
     if (parts_.context.stopping()) co_return ToStatus(Error::kStopped);
     if (call.timeout <= absl::ZeroDuration()) co_return ToStatus(Error::kTimeout);
     CO_RETURN_IF_ERROR(co_await parts_.context.ReadIndex(call));
-    // This member may have been behind when it admitted the call.
+    // Check for root again, because the first check may have used stale users and roles.
     CO_RETURN_IF_ERROR(parts_.context.PermissionsOf(call.principal).CheckRoot());
     const raft::Members members = parts_.machine.members();
     if (members.IsJoint()) {
@@ -113,7 +113,7 @@ Task<MemberAddResponse> ClusterService::MemberAdd(const Call& call, MemberAddReq
   const auto plan = [&](auto& old) { return PlanAdd(old, added, parts_.options.learners_max); };
   CO_ASSIGN_OR_RETURN(const raft::Members members, co_await Change(call, plan));
   auto response = AnswerWith<MemberAddResponse>(parts_.context, members);
-  // Show the member as it was requested, because another request may have removed it already.
+  // Fill `member` from the request, because a concurrent removal may have taken it from `members`.
   Member& member = *response.mutable_member();
   member.set_id(added.id);
   member.mutable_peerurls()->Assign(added.peer_urls.begin(), added.peer_urls.end());

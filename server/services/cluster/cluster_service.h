@@ -7,8 +7,8 @@
 
 namespace kv::api {
 
-// Any member accepts changes and forwards them to the leader. They pass through joint consensus.
-// The response follows when the change is complete.
+// Any member accepts a membership change and forwards it to the leader, which uses joint consensus.
+// The client gets its response when the change is complete.
 class ClusterService {
  public:
   struct Parts {

@@ -36,7 +36,7 @@ void WriteLast(Writer<Response>* writer, Response response) {
   writer->Write(std::move(response), [writer](bool) { writer->Finish(absl::OkStatus()); });
 }
 
-// Makes a request of one service to another look as if it had come from a client.
+// Pairs `message` with its encoding, so that one service can pass it to another's handler.
 template <typename Message>
 Received<Message> Receive(Message message) {
   std::string bytes = message.SerializeAsString();

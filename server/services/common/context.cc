@@ -35,8 +35,8 @@ absl::Status ServiceContext::Admit(const Call& call, ServedBy served_by, bool ta
   if (served_by == ServedBy::kProcess) return absl::OkStatus();
   if (served_by == ServedBy::kVoters && learner()) return ToStatus(Error::kNotSupportedForLearner);
   if (!call.api_version_ok) return ToStatus(Error::kInvalidClientApiVersion);
-  // The watchers of a killed leader arrive here during the election, and etcd's client would not
-  // try again. So a new stream is refused only when open streams would be ended too.
+  // Refuse a stream only after LeaderLost(), not during a normal election. Watchers of a crashed
+  // leader reconnect during the election, and etcd's client does not retry after kNoLeader.
   if (call.require_leader && (takes_stream ? LeaderLost() : replica_.leader() == 0)) {
     return ToStatus(Error::kNoLeader);
   }

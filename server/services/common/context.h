@@ -38,13 +38,14 @@ class ServiceContext {
   ServiceContext(const Options& options, Runtime& runtime, Replica& replica, KvMachine& machine,
                  SpaceGuard& space, Executor& pool);
 
-  // Makes etcd's checks that come before a request is read. For `takes_stream`, see RpcMethod.
+  // Refuses a call, as etcd does, if this member is a learner that may not serve it, the client's
+  // API version is invalid, or a required leader is missing. For `takes_stream`, see RpcMethod.
   absl::Status Admit(const Call& call, ServedBy served_by, bool takes_stream) const;
 
-  // Uses the users and roles that this member has applied. The result does not check leases' keys.
+  // Returns the principal's permissions in the applied state. They skip the keys of leases.
   Permissions PermissionsOf(const Principal& principal) const;
   bool users_required() const { return !options_.auth.root_password_file.empty(); }
-  // Rejects requests until authentication is enabled, if the settings require it.
+  // Returns Unavailable if --auth-root-password-file is set but authentication is not enabled yet.
   absl::Status CheckUsersReady() const;
 
   // Returns the client's timeout or the server's request timeout, whichever is shorter.
@@ -57,7 +58,7 @@ class ServiceContext {
   // Applies FillHeader to an encoded reply of the machine, whose first field must be the header.
   std::string WithHeader(std::string response) const;
 
-  // Responses that cannot be read in pages are in memory twice: as a message, and encoded.
+  // The size limit of an unpaged response. Halved, because message and encoding are both in memory.
   size_t UnpagedBytesMax() const { return options_.range_bytes_max / 2; }
   // Estimates the memory that the values of a range need while an unpaged response is built.
   size_t ExpectedBytes(const etcdserverpb::RangeRequest& request) const;
@@ -120,7 +121,7 @@ class ServiceContext {
   // Like Read, but fails soon without a quorum. Call it before you refuse a request for lack of a
   // permission, because the permission may just have been granted.
   void CatchUp(Then then) const;
-  // Runs `task` on a thread that may block on the disk, but only for a short time.
+  // Runs `task` on the thread pool after `delay`. The task may block on the disk only briefly.
   void After(absl::Duration delay, Loop::Task task) { pool_.PostAfter(delay, std::move(task)); }
 
   // Marks the start of the shutdown. Work without a timeout polls stopping() and ends early.
@@ -129,11 +130,11 @@ class ServiceContext {
 
   // Whether this member is a learner in its applied state. On a voter, this only reads an atomic.
   bool learner() const;
-  bool added_as_voter() const;  // Such a member is a learner until it has caught up.
-  // Whether streams with `hasleader` must end, because there has been no leader for three election
-  // timeouts, or because damage has stalled this member.
+  bool added_as_voter() const;  // True if it joined as a voter, even while still a learner.
+  // True after three election timeouts without a leader, or if disk damage keeps this member from
+  // applying entries. Streams with etcd's `hasleader` metadata must then end.
   bool LeaderLost() const;
-  // Fails if clients should use other members, because this one is damaged and they are not.
+  // Returns Unavailable if this member's state is untrusted, or is damaged while others can serve.
   absl::Status CheckNotSteppedAside() const;
   // Updates the cache behind learner(). Call it about once a second.
   void Refresh();
@@ -146,7 +147,7 @@ class ServiceContext {
   SpaceGuard& space_;
   Executor& pool_;
   std::atomic<bool> stopping_ = false;
-  std::atomic<bool> was_learner_ = false;  // The state at the last Refresh.
+  std::atomic<bool> was_learner_ = false;  // Whether this member was a learner at Refresh.
 };
 
 }  // namespace kv::api

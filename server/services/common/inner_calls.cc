@@ -19,7 +19,7 @@ using etcdserverpb::RangeResponse;
 using etcdserverpb::TxnRequest;
 using etcdserverpb::TxnResponse;
 
-constexpr int64_t kOwnLeaseTtl = 60;  // The TTL in seconds.
+constexpr int64_t kOwnLeaseTtl = 60;  // Seconds, for leases that EnsureLease grants.
 
 template <typename Response>
 absl::StatusOr<Response> Decoded(const absl::StatusOr<Encoded<Response>>& encoded) {

@@ -1,7 +1,7 @@
 // Requests that the lock and election services make to the KV and lease services of this member.
 // Clients could send the same requests.
 //
-// If such a request fails, the client gets its text with the code Unknown, as from etcd.
+// A failed request returns its original error message with the code Unknown, as in etcd.
 // Thread-safe; never blocks.
 #pragma once
 
@@ -43,9 +43,9 @@ std::string PrefixOf(const std::string& name);
 etcdserverpb::RangeRequest OldestUnder(const std::string& prefix);
 // Returns a request for the newest key under the prefix that is older than `revision`.
 etcdserverpb::RangeRequest NewestBefore(const std::string& prefix, Revision revision);
-// Returns a transaction that succeeds if the key was created at `revision`. A missing key has 0.
+// Returns a transaction that tests create_revision == `revision`. 0 matches a missing key.
 etcdserverpb::TxnRequest IfCreatedAt(const std::string& key, Revision revision);
-// Like IfCreatedAt, but compares the revision of the key's last put.
+// Like IfCreatedAt, but compares mod_revision.
 etcdserverpb::TxnRequest IfPutAt(const std::string& key, Revision revision);
 
 }  // namespace kv::api

@@ -39,8 +39,8 @@ class Ranges {
     } else if (key < range_end) {
       AddHalfOpen(std::string(key), std::string(range_end));
     }
-    // A range_end of "\0" means all keys from this one on. etcd mistakes it for an empty interval
-    // here, so such a delete conflicts with no put. kvd does the same.
+    // A range_end of "\0" (all keys >= `key`) adds nothing, so such a delete conflicts with no put.
+    // This copies a bug of etcd.
   }
 
   void Add(Ranges other) {

@@ -29,12 +29,12 @@ absl::Status CheckPut(const etcdserverpb::PutRequest& request);
 absl::Status CheckDeleteRange(const etcdserverpb::DeleteRangeRequest& request);
 absl::Status CheckTxn(const etcdserverpb::TxnRequest& request, size_t ops_max);
 
-// The size of the log entry that etcd would write for a request. etcd's size limit applies to it.
+// Returns the size of etcd's log entry for a request. --max-request-bytes limits this size.
 size_t EntryBytes(size_t request_bytes);
 absl::Status CheckEntryBytes(size_t request_bytes, size_t bytes_max);
 
-// Parses the target version of a downgrade, for example "3.6" or "3.6.5", and returns "3.6.0". It
-// must be the minor version before this one.
+// Normalizes a downgrade target such as "3.6" or "3.6.5" to "3.6.0". Fails unless its minor version
+// is kApiMinor - 1.
 absl::StatusOr<std::string> DowngradeTarget(std::string_view version);
 
 // The bytes that a write counts against the quota, as in etcd: 256 + key + value for a put, the

@@ -53,7 +53,7 @@ HealthService::Status HealthService::StatusOf(const Watcher& watcher) const {
   return serving_ ? Response::SERVING : Response::NOT_SERVING;
 }
 
-// A slow watcher skips states: when it has taken one, it gets the latest.
+// Sends the status if it changed. One write is in flight at most, so slow watchers skip states.
 void HealthService::Notify(const std::shared_ptr<Watcher>& watcher) {
   const Status status = StatusOf(*watcher);
   if (watcher->writing || watcher->sent == status) return;

@@ -119,7 +119,7 @@ class Browser {
                          if (info.keys_size() < kShownKeysMax)
                            info.add_keys(std::string(key.substr(0, kShownBytesMax)));
                        }));
-      // Any user who knows the ID of a lease without keys could revoke it.
+      // Show a lease without keys only to root, because any user who knows its ID can revoke it.
       if (keys > 0 || permissions_.unlimited()) *response.add_leases() = std::move(info);
     }
     return response;
@@ -167,7 +167,7 @@ class Browser {
       if (!record.ok()) {
         if (!IsDiskError(record.status())) return record.status();
         response.add_unreadable_keys(key);
-        bytes += kSalvagedBytesMax / 100;  // A failing disk is slow.
+        bytes += kSalvagedBytesMax / 100;  // At most 100 failed reads per page: they are slow.
       } else if (*record != nullptr) {
         FillKeyValue(key, ViewOf(**record), *response.add_kvs());
         bytes += (*record)->value.size();
@@ -192,7 +192,7 @@ class Browser {
     return view_.AtRevision(revision);
   }
 
-  // Seeks past each directory, so the work does not depend on the keys in it.
+  // Adds the direct children in `range`. Seeks past each subdirectory instead of scanning it.
   absl::Status AddChildren(size_t prefix_bytes, KeyRange range, ChildrenResponse& response) const {
     auto& children = *response.mutable_children();
     while (!range.empty()) {
@@ -202,7 +202,7 @@ class Browser {
       const size_t slash = iterator.key().find('/', prefix_bytes);
       const bool directory = slash != std::string_view::npos;
       const std::string key(directory ? iterator.key().substr(0, slash + 1) : iterator.key());
-      // Several readable ranges may lie in one directory.
+      // Add the child only once, although several readable ranges may lie in its directory.
       if (children.empty() || children.rbegin()->key() != key) {
         if (children.size() == kChildrenMax || response.ByteSizeLong() > kChildrenBytesMax) {
           response.set_next(key);
@@ -224,7 +224,7 @@ class Browser {
     return absl::OkStatus();
   }
 
-  // Scans up to kKeysOfLeaseMax keys of the lease, visits the readable ones, and counts them all.
+  // Visits the readable keys among the lease's first kKeysOfLeaseMax. Returns how many it scanned.
   template <typename Visit>
   absl::StatusOr<int64_t> VisitKeys(int64_t lease, Visit visit) const {
     int64_t keys = 0;
@@ -236,7 +236,7 @@ class Browser {
     return keys;
   }
 
-  // The oldest key under the name of a lock holds it, as in lock_queue.h.
+  // Adds the lock `name` with its candidates, oldest first. The first one holds the lock.
   absl::Status AddLock(const std::string& name, LocksResponse& response) const {
     const KeyRange range = RangeBelow(PrefixOf(name));
     if (machine_.CountAtLeast(range) > kCandidatesMax) {
@@ -274,7 +274,7 @@ class Browser {
   const Principal& principal_;
   const ShouldContinue& wanted_;
   const View view_;
-  const Permissions permissions_;  // Must be initialized after `view_` (see KvMachine::users).
+  const Permissions permissions_;  // Read after `view_`, so that no revocation is missed.
 };
 
 std::vector<LeaseInfo*> LeasesIn(LeasesResponse& response) {
@@ -301,7 +301,7 @@ Task<Response> BrowseService::Read(const Call& call, Request request) {
   co_return co_await RunRead(parts_.reads, ReadScheduler::Long(call), read);
 }
 
-// Only the leader knows the remaining TTL of a lease. It may answer for only some leases at a time.
+// Like Read, but then asks the leader for each lease's remaining TTL, in several calls if needed.
 template <typename Request, typename Response>
 Task<Response> BrowseService::ReadWithTtls(const Call& call, Request request) {
   absl::StatusOr<Response> response = co_await Read<Request, Response>(call, std::move(request));

@@ -42,7 +42,7 @@ using etcdserverpb::TxnResponse;
 
 constexpr int kPointOpsMax = 8;  // The most operations and comparisons in a small transaction.
 constexpr uint64_t kAtOnceBytesMax = uint64_t{64} << 10;
-constexpr uint64_t kBurstAtOnceBytesMax = uint64_t{4} << 10;  // Answer explains bursts.
+constexpr uint64_t kBurstAtOnceBytesMax = uint64_t{4} << 10;  // kAtOnceBytesMax under load.
 constexpr uint64_t kPageBytes = uint64_t{1} << 20;
 
 bool IsPointRead(const RangeRequest& range) { return ReadsOneCurrentKey(range); }
@@ -62,7 +62,7 @@ struct ReadBudget {
   size_t response_bytes_max;
 };
 
-// Encodes one page after the other, so that a long list is in memory only once.
+// Reads a range page by page into the encoded response, to avoid a second copy in memory.
 absl::StatusOr<Encoded<RangeResponse>> ReadPages(const KvService::Parts& parts,
                                                  const RangeRequest& request,
                                                  const ReadBudget& budget,
@@ -116,12 +116,12 @@ bool ClientIsBusy(const std::weak_ptr<CallMemory>& memory) {
   return call != nullptr && call->connection->busy_reading();
 }
 
-// Responds to a read, once this member has applied what the read must see. The thread that reports
-// this may be the raft loop, so it only responds from memory; other reads go to a reading thread.
-// Permissions are checked after the data was read (see KvMachine::users), and before a long read.
+// Answers a read, after a read index unless it is serializable. `answer` may run on the raft loop,
+// so it serves only small cached results and passes other reads to the ReadScheduler. Permissions
+// are checked before a disk read, and again after it to catch a revocation.
 //
-// In a burst, neither the raft loop nor the clients' memory can take all responses at once. So the
-// reading threads make the large ones, and only as fast as each client reads them.
+// When one read index releases many reads (a burst), large responses are built only as fast as each
+// client receives them. This protects the raft loop and the clients' memory budget.
 template <typename Request, typename Response>
 void Answer(const KvService::Parts& parts, const Call& call, bool serializable, Request request,
             Done<Encoded<Response>> done) {
@@ -132,7 +132,7 @@ void Answer(const KvService::Parts& parts, const Call& call, bool serializable, 
                  request = std::move(request),
                  done = std::move(done)](absl::Status status) mutable {
     if (!status.ok()) return std::move(done)(std::move(status));
-    // Many reads were released together, and some still wait for the raft loop or a thread.
+    // It is a burst if earlier linearizable reads are still queued on the raft loop or the pool.
     const bool burst =
         !serializable && (parts.replica.answers_delayed() || parts.reads.has_paced_reads());
     std::optional<absl::StatusOr<Response>> known;
@@ -158,7 +158,7 @@ void Answer(const KvService::Parts& parts, const Call& call, bool serializable, 
   serializable ? answer(absl::OkStatus()) : parts.context.Read(call, std::move(answer));
 }
 
-// The costs of a command that its length does not show.
+// An estimate of the work to apply a command, and of the size of its response.
 struct Cost {
   uint64_t bytes = 0;     // The cost for the Throttle.
   int64_t deletions = 0;  // The number of deletions of single keys.
@@ -167,7 +167,7 @@ struct Cost {
   uint64_t returned = 0;   // An upper bound of the key-values in the response.
 };
 
-// The assumed size of a stored value that is compared or rewritten. The real size is on the disk.
+// The assumed size of a compared or rewritten value. Finding the real size needs a disk read.
 constexpr uint64_t kValueCost = uint64_t{256} << 10;
 // The fixed cost of a range, and the cost of each key in it. The fixed cost is high because a read
 // must also step over recently deleted keys, which CountAtLeast does not count.
@@ -232,7 +232,7 @@ Task<Encoded<Response>> CheckThenPropose(const KvService::Parts& parts, Throttle
                                          Call call, Check check, uint64_t cost,
                                          std::string command) {
   const absl::Duration deadline = parts.runtime.Uptime() + parts.context.TimeFor(call);
-  // A member that is behind would see too few keys.
+  // Wait for a read index first, because on a stale state `check` could count too few keys.
   CO_RETURN_IF_ERROR(co_await parts.context.ReadIndex(call));
   CO_RETURN_IF_ERROR(co_await RunRead(parts.reads, ReadScheduler::Long(call), std::move(check)));
   call.timeout = deadline - parts.runtime.Uptime();
@@ -251,7 +251,7 @@ void ProposeChecked(const KvService::Parts& parts, Throttle& throttle, const Cal
   Cost cost;
   AddCost(parts.machine, request.message, cost);
   std::string command = EncodeCommand(kind, std::move(request.bytes));
-  // The checks take a round of heartbeats and a reading thread, so common commands skip them.
+  // Propose small commands directly, because `check` below costs a read index and a disk read.
   const uint64_t reply_max = std::min<uint64_t>(kReplyBytesMax, call.response_bytes_max);
   const uint64_t fitting = reply_max / (parts.options.request_bytes_max + kKeyValueFrameBytes);
   const bool returns_much =
@@ -271,8 +271,8 @@ void ProposeChecked(const KvService::Parts& parts, Throttle& throttle, const Cal
       .Start(std::move(done));
 }
 
-// As in etcd, the error about space comes before the others. But only a valid request raises the
-// alarm, which stops the writes of all clients.
+// Fails a write with kNoSpace, which takes precedence over validation errors, as in etcd. Only a
+// valid request also raises the NOSPACE alarm, because the alarm stops all clients' writes.
 template <typename Response>
 void RefuseForSpace(const KvService::Parts& parts, const Call& call, int64_t bytes,
                     const absl::Status& valid, Done<Encoded<Response>> done) {
@@ -336,7 +336,7 @@ void KvService::RefuseOrRepeat(void (KvService::*method)(const Call&, Received<R
                                const Call& call, Received<Request> request, Done<Response> done) {
   parts_.context.CatchUp(
       [=, this, request = std::move(request), done = std::move(done)](const absl::Status&) mutable {
-        // Leave the raft loop, because the request may be large.
+        // Move from the raft loop to the pool, because checking a large request is slow.
         parts_.context.After(absl::ZeroDuration(), [=, this, request = std::move(request),
                                                     done = std::move(done)]() mutable {
           absl::Status status = parts_.context.PermissionsOf(call.principal).Check(request.message);
@@ -405,7 +405,7 @@ void KvService::Compact(const Call& call, Received<CompactionRequest> request,
     done = [this, revision = request.message.revision(),
             done = std::move(done)](absl::StatusOr<Encoded<CompactionResponse>> response) mutable {
       if (!response.ok()) return std::move(done)(std::move(response));
-      KvMachine& machine = parts_.machine;  // At shutdown, the service may be gone after Add.
+      KvMachine& machine = parts_.machine;  // At shutdown, `this` may be freed after Add.
       const auto wait =
           std::make_shared<CompactionWait>(&parts_.waiting, *std::move(response), std::move(done));
       parts_.waiting.Add(wait);

@@ -1,8 +1,8 @@
 // The service etcdserverpb.KV: reads and writes keys.
 //
-// A write is checked and then proposed to the log with the client's own bytes; the machine's reply
-// is the response. A read first waits until this member has applied what it must see. If the result
-// is in memory, the current thread responds; otherwise a reading thread does.
+// A write is validated, and its encoded request is proposed unchanged. The machine's reply is the
+// response. A linearizable read first waits for a read index. If the result is cached, the current
+// thread responds; otherwise a thread of the ReadScheduler does.
 #pragma once
 
 #include "proto/etcd/rpc.pb.h"
@@ -42,14 +42,14 @@ class KvService {
                Done<Encoded<etcdserverpb::CompactionResponse>> done);
   void RangeStream(const Call& call, etcdserverpb::RangeRequest request,
                    Writer<etcdserverpb::RangeStreamResponse>* writer);
-  // Streams a valid range. page_stream.h has the definition.
+  // Streams the result of a validated request in pages. Defined in page_stream.h.
   template <typename Response, typename Shape>
   Task<> SendPages(const Call& call, etcdserverpb::RangeRequest request, Shape shape,
                    Writer<Response>* writer);
 
  private:
-  // Handles a write that seems forbidden. Catches up with the leader, and then refuses the write or
-  // calls `method` again. So a forbidden write never reaches the log.
+  // Handles a write that failed the permission check, perhaps on a stale state. Catches up with the
+  // leader and checks again. Then refuses the write without proposing it, or calls `method`.
   template <typename Request, typename Response>
   void RefuseOrRepeat(void (KvService::*method)(const Call&, Received<Request>, Done<Response>),
                       const Call& call, Received<Request> request, Done<Response> done);

@@ -24,7 +24,7 @@ Task<> KvService::SendPages(const Call& call, etcdserverpb::RangeRequest request
   parts_.metrics.CountRange();
   if (!request.serializable()) CO_RETURN_IF_ERROR(co_await parts_.context.ReadIndex(call));
   HeldMemory held(call.memory);
-  const ShouldContinue* wanted = nullptr;  // Each page is a separate read, which sets this.
+  const ShouldContinue* wanted = nullptr;  // `read` below sets it anew for each page.
   std::unique_ptr<RangePages> pages;
   const auto next_page = [&]() -> absl::StatusOr<Response> {
     if (call.require_leader && parts_.context.LeaderLost()) return ToStatus(Error::kNoLeader);
@@ -36,7 +36,7 @@ Task<> KvService::SendPages(const Call& call, etcdserverpb::RangeRequest request
       const bool sorts = request.sort_target() != etcdserverpb::RangeRequest::KEY;
       if (sorts) held.Resize(parts_.context.ExpectedBytes(request));
     }
-    // Check the permissions only after the view was made (see KvMachine::users).
+    // Check permissions after OpenRange, so that data written after a revocation is never sent.
     RETURN_IF_ERROR(parts_.context.PermissionsOf(call.principal).Check(request));
     ASSIGN_OR_RETURN(pages, std::move(opened));
     etcdserverpb::RangeResponse page;

@@ -33,8 +33,8 @@ using etcdserverpb::LeaseRevokeResponse;
 using etcdserverpb::LeaseTimeToLiveRequest;
 using etcdserverpb::LeaseTimeToLiveResponse;
 
-// As in etcd, every user may grant leases. But a user who cannot attach a key to them must not use
-// up the leases or the quota. So such a user gets no lease once the cluster has this many.
+// Once the cluster has this many leases, users without any write permission get no more. Every user
+// may grant leases, as in etcd, but read-only users must not exhaust leases or the quota.
 constexpr size_t kLeasesForReadersMax = 10'000;
 // The bytes that a lease counts against the quota, as in etcd.
 constexpr int64_t kLeaseCost = 64;
@@ -42,7 +42,7 @@ constexpr int64_t kLeaseCost = 64;
 constexpr size_t kPendingRenewalsMax = 4096;
 // The memory of a pending renewal, in its stream and in the LeaseManager.
 constexpr size_t kPendingRenewalBytes = 128;
-// One task checks the permissions of at most this many renewals, for about this long.
+// One call of Authorize stops after this many leases, or after kPermissionCheckSlice.
 constexpr size_t kPermissionChecksMax = 256;
 constexpr absl::Duration kPermissionCheckSlice = absl::Milliseconds(1);
 
@@ -50,8 +50,7 @@ constexpr absl::Duration kPermissionCheckSlice = absl::Milliseconds(1);
 // error, the loss of the leader, or a shutdown ends it.
 //
 // A client may renew thousands of leases on one stream, and a renewal takes a round trip between
-// members. So the stream reads on while it waits, and then renews all that it has read as one
-// batch.
+// members. So requests that arrive during one round trip are batched into the next.
 class KeepAliveStream final : public WaitingCall,
                               public std::enable_shared_from_this<KeepAliveStream> {
  public:
@@ -84,7 +83,7 @@ class KeepAliveStream final : public WaitingCall,
  private:
   struct Renewal {
     int64_t id = 0;
-    // As in etcd, the revision is read before the renewal, so it is never past the lease's end.
+    // The header's revision. Read before renewing, as in etcd, so it precedes the lease's expiry.
     Revision revision = 0;
     int64_t ttl = 0;
   };
@@ -146,7 +145,7 @@ class KeepAliveStream final : public WaitingCall,
     });
   }
 
-  // Runs on a reading thread, because the keys of the leases are on the disk.
+  // Checks that the user may write the keys of each lease. Runs on the pool, as it reads the disk.
   void Authorize(const std::vector<int64_t>& ids) {
     const Permissions permissions = parts_.machine.PermissionsWithLeases(principal_);
     const absl::Duration until = parts_.runtime.Uptime() + kPermissionCheckSlice;
@@ -160,7 +159,7 @@ class KeepAliveStream final : public WaitingCall,
     {
       const MutexLock lock(mutex_);
       authorizing_ = false;
-      if (authorized_ == pending_.size()) return;  // An earlier request has failed meanwhile.
+      if (authorized_ == pending_.size()) return;  // FailAt has dropped these requests.
       authorized_ += allowed;
       if (!status.ok()) FailAt(authorized_, std::move(status));
     }
@@ -186,7 +185,7 @@ class KeepAliveStream final : public WaitingCall,
     {
       const MutexLock lock(mutex_);
       for (const auto& seconds : answer.seconds) pending_[renewed_++].ttl = seconds.value_or(0);
-      // A leader that renews only a few leases at a time should not be sent thousands each time.
+      // If the leader renewed only N leases of the batch, limit the next batch to 2 * N.
       const bool partial = answer.seconds.size() < std::exchange(renewing_, 0);
       batch_max_ = partial ? 2 * answer.seconds.size() : kPendingRenewalsMax;
       if (answer.error != ReplicaError::kNone) FailAt(renewed_, ToStatus(answer.error));
@@ -224,8 +223,8 @@ class KeepAliveStream final : public WaitingCall,
   const std::function<bool()> token_ended_;
 
   Mutex mutex_;
-  // The requests without a response. The first `authorized_` are allowed. Of these, the first
-  // `renewed_` have their result, and the next `renewing_` are with the LeaseManager.
+  // Unanswered requests, oldest first. The first `authorized_` passed the permission check. The
+  // first `renewed_` have their TTL, and the next `renewing_` wait for LeaseManager::Renew.
   std::deque<Renewal> pending_ ABSL_GUARDED_BY(mutex_);
   size_t authorized_ ABSL_GUARDED_BY(mutex_) = 0;
   size_t renewed_ ABSL_GUARDED_BY(mutex_) = 0;
@@ -249,7 +248,7 @@ absl::Status AppendKeysOfLease(const LeaseService::Parts& parts, const Call& cal
   constexpr size_t kStepBytes = size_t{64} << 10;
   const size_t bytes_max = parts.options.range_bytes_max;
   const View view = parts.machine.Latest();
-  // Get the permissions only after the view (see KvMachine::users).
+  // Get the permissions after the view, so that keys written after a revocation stay hidden.
   const Permissions permissions = parts.context.PermissionsOf(call.principal);
   HeldMemory held(call.memory);
   size_t counted = 0;
@@ -300,13 +299,13 @@ Task<Encoded<LeaseGrantResponse>> LeaseService::Grant(const Call& call, LeaseGra
 
 Task<Encoded<LeaseRevokeResponse>> LeaseService::Revoke(const Call& call,
                                                         LeaseRevokeRequest request) {
-  request.DiscardUnknownFields();  // Any user could fill the log with them.
+  request.DiscardUnknownFields();  // Otherwise any user could fill the log with padding.
   const auto command = EncodeCommand(kvd::internal::LEASE_REVOKE, request.SerializeAsString());
   for (bool first = true;; first = false) {
     auto response = co_await parts_.context.Propose<LeaseRevokeResponse>(call, command);
     if (response.status() == LeaseHasMoreError()) continue;
     if (first || response.ok() || absl::IsUnknown(response.status())) co_return response;
-    // Some keys are deleted already, so the error must not say that nothing happened.
+    // Return Unknown, because an earlier iteration has already deleted some keys.
     co_return MakeStatus(absl::StatusCode::kUnknown,
                          "the revoke deleted a part of the lease's keys, and then failed: "
                          "{}; revoke the lease again",

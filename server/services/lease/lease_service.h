@@ -39,7 +39,7 @@ class LeaseService {
 
   Task<Encoded<etcdserverpb::LeaseGrantResponse>> Grant(const Call& call,
                                                         etcdserverpb::LeaseGrantRequest request);
-  // Repeats its command until all keys of the lease are deleted.
+  // Proposes LEASE_REVOKE repeatedly until all keys of the lease are deleted.
   Task<Encoded<etcdserverpb::LeaseRevokeResponse>> Revoke(const Call& call,
                                                           etcdserverpb::LeaseRevokeRequest request);
   // Renews leases in batches, until the client closes its side.
@@ -54,8 +54,8 @@ class LeaseService {
   const Parts parts_;
   const int64_t ttl_min_;
   Throttle sorts_;  // Limits the calls that sort all leases.
-  // The next lease id. It starts at random, so that members choose different ids. It ascends, so
-  // that tables sorted by id grow in one place.
+  // The next lease id. It starts at a random value, so that members choose different ids. Ids are
+  // sequential for write locality in tables sorted by id.
   std::atomic<uint64_t> next_id_;
 };
 

@@ -54,7 +54,7 @@ class ElectionService::Observer final : public WaitingCall,
         prefix_(PrefixOf(name)),
         writer_(writer) {}
 
-  // Must be called first, after the constructor.
+  // Ends the stream when the client disconnects. Call it right after the constructor.
   void AwaitGone() {
     const MutexLock lock(mutex_);
     writer_->OnGone([weak = weak_from_this()] {
@@ -193,7 +193,7 @@ class ElectionService::Observer final : public WaitingCall,
   const std::string prefix_;
   bool has_leader_ = false;  // Needs no mutex, because only one step runs at a time.
 
-  std::atomic<bool> full_ = false;  // Written under the mutex.
+  std::atomic<bool> full_ = false;  // Whether responses are queued. Written under mutex_.
 
   Mutex mutex_;
   Writer<LeaderResponse>* writer_ ABSL_GUARDED_BY(mutex_);  // Null once the stream is over.

@@ -12,15 +12,15 @@ namespace kv::api {
 class KeyListener {
  public:
   virtual ~KeyListener() = default;
-  virtual bool full() const { return false; }  // See WatchSink::full.
+  virtual bool full() const { return false; }  // True pauses the delivery of events.
   // Returns false to end the watch.
   virtual bool OnEvent(Revision store, const SharedEvent& event) = 0;
-  // The watch has ended. `why` is OK after a compaction; the current state can still be read.
+  // Called when the watch fails. `why` is OK after a compaction: reread the keys and watch again.
   virtual void OnLost(absl::Status why) = 0;
 };
 
-// The watch ends when the listener returns false, or with hub->Close(). An event that is under way
-// at Close still reaches the listener.
+// Starts a watch and returns its stream id. The watch ends when OnEvent returns false, or with
+// hub->Close(id). An event in flight may still reach the listener after Close.
 WatchHub::StreamId WatchKeys(WatchHub* hub, const Principal& principal, WatchSpec spec,
                              std::shared_ptr<KeyListener> listener);
 

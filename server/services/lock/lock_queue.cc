@@ -68,7 +68,7 @@ class LockQueue::Waiter final : public WaitingCall, public std::enable_shared_fr
  private:
   enum class OwnKey : uint8_t { kKeep, kDelete };
 
-  // Creates the client's key, unless its lease has one already. Yields whether it is the oldest.
+  // Creates the key NAME/LEASE unless it exists. Returns whether that key is first in the queue.
   Task<bool> Enqueue() {
     place_.key = fmt::format("{}{:x}", prefix_, place_.lease);
     TxnRequest txn = PutIfCreatedAt(0);
@@ -118,7 +118,8 @@ class LockQueue::Waiter final : public WaitingCall, public std::enable_shared_fr
     co_return spec;
   }
 
-  // If the call ends first, `done` is dropped, which destroys the coroutines.
+  // Calls `done` at the first event of `spec`. If End comes first, `done` is dropped, which
+  // destroys the suspended coroutines.
   void Watch(WatchSpec spec, Task<>::Done done) {
     const MutexLock lock(mutex_);
     if (done_ == nullptr) return;
@@ -172,7 +173,7 @@ class LockQueue::Waiter final : public WaitingCall, public std::enable_shared_fr
     if (queue_->context_->stopping()) return;
     TxnRequest txn = IfCreatedAt(place_.key, place_.revision);
     txn.add_success()->mutable_request_delete_range()->set_key(place_.key);
-    const auto call = std::make_shared<Call>();  // The client's own call may be canceled.
+    const auto call = std::make_shared<Call>();  // Not call_, which may be canceled already.
     call->principal = call_.principal;
     inner()->Txn(*call, std::move(txn)).Start([call](const absl::StatusOr<TxnResponse>&) {});
   }

@@ -14,8 +14,7 @@ namespace kv::api {
 
 // At most one field may be set. If neither is, nothing is compacted automatically.
 struct AutoCompaction {
-  // Keeps all values that were current within this time. Compacts every `period`, but at least once
-  // an hour.
+  // The retention time of the history. A compaction runs every min(period, 1 hour).
   absl::Duration period = absl::ZeroDuration();
   // Keeps this many revisions. Compacts every five minutes.
   int64_t revisions = 0;

@@ -125,7 +125,7 @@ Task<Encoded<AlarmResponse>> MaintenanceService::Alarm(const Call& call,
     co_return co_await parts_.context.Propose<AlarmResponse>(
         call, EncodeCommand(kvd::internal::ALARM, std::move(request.bytes)));
   }
-  // etcd lists alarms through its log, which needs a quorum. A linearizable read needs one too.
+  // Wait for a read index, so that listing alarms needs a quorum, as in etcd.
   CO_RETURN_IF_ERROR(co_await parts_.context.ReadIndex(call));
   const int32_t type = request.message.alarm();
   AlarmResponse response;

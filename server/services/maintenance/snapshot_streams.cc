@@ -12,7 +12,7 @@ using etcdserverpb::SnapshotResponse;
 // One Snapshot call, which runs on the loop. The destructor ends the call if nothing else did.
 class SnapshotStreams::Stream : public std::enable_shared_from_this<Stream> {
  public:
-  // `slot` counts towards kStreamsMax until the copy is deleted.
+  // `slot` is one of the kStreamsMax slots. End releases it after deleting the snapshot's files.
   Stream(Loop* loop, Writer<SnapshotResponse>* writer, std::shared_ptr<void> slot)
       : loop_(loop), writer_(writer), slot_(std::move(slot)) {}
   ~Stream() { End(ToStatus(Error::kStopped)); }

@@ -26,12 +26,12 @@ class SnapshotStreams {
   static constexpr size_t kStreamsMax = 4;
   static constexpr absl::Duration kIdleTimeout = absl::Minutes(5);
 
-  // Makes the copy. May block on the disk.
+  // Takes a snapshot of the state and opens it for streaming. May block on the disk.
   using Open = std::function<absl::StatusOr<std::unique_ptr<SnapshotFileSource>>()>;
   SnapshotStreams(Runtime* runtime, Open open);
   ~SnapshotStreams();
 
-  // `check` runs after the copy is made, because the client may have lost its permission meanwhile.
+  // Streams a snapshot to `writer`. `check` rechecks the permission after the snapshot is taken.
   using Check = std::function<absl::Status()>;
   void Send(Writer<etcdserverpb::SnapshotResponse>* writer, Check check);
   // Ends all streams and refuses new ones. May be called twice.

@@ -1,5 +1,5 @@
-// The permissions that each method needs while authentication is enabled, and the members that
-// serve it. A method without a row does not compile. The rules are those of etcd 3.7.
+// The permissions that each method needs while authentication is enabled, as in etcd 3.7, and the
+// members that serve it. Registering a method that is not in kAccessRules fails to compile.
 #pragma once
 
 #include <algorithm>
@@ -21,14 +21,14 @@ enum class Need {
 enum class ServedBy {
   kVoters,
   kMembers,  // Voters and learners.
-  kProcess,  // Any process, in any state. Such a method ignores etcd's metadata.
+  kProcess,  // Even a non-member. etcd's gRPC metadata, such as `hasleader`, is ignored.
 };
 
 struct AccessRule {
   std::string_view method;  // Service/Method, without the package.
   Need need;
-  // With a purpose, each call is logged (audit_log.h). {name} stands for that field of
-  // the request. Never name a field that may contain a secret.
+  // The text for the audit log (audit_log.h). If set, every call is logged. {name} expands to the
+  // request's field `name`. Never use a field that may contain a secret.
   std::string_view purpose = {};
   ServedBy served_by = ServedBy::kVoters;
 };
@@ -105,7 +105,7 @@ inline constexpr auto kAccessRules = std::to_array<AccessRule>({
     {"Auth/RoleRevokePermission", Need::kRoot,
      "revoke from role {role} the permission on key {key} with range end {range_end}"},
 
-    // A process that is not a member knows no users, and has its own rule (waiting_port.h).
+    // A non-member has no users, so it checks only kRoot, against a file (waiting_port.h).
     {"Admin/NodeStatus", Need::kLogin, {}, ServedBy::kProcess},
     {"Admin/RecoverPlan", Need::kRoot, {}, ServedBy::kProcess},
     {"Admin/ForgetCluster", Need::kRoot, "give up cluster {cluster_id}", ServedBy::kProcess},

@@ -28,7 +28,8 @@ std::string ClientAndMethod(const ClientName& client, const Method& method) {
   return fmt::format("{} from {} called {}", user, client.address, method.full_name());
 }
 
-// Whether the call certainly had no effect. One text is compared, because locks change error codes.
+// Whether `status` shows that the call had no effect. "Permission denied" is matched by its
+// message, because the lock and election services change its code to Unknown.
 bool IsRefusal(const absl::Status& status) {
   return absl::IsInvalidArgument(status) || absl::IsUnauthenticated(status) ||
          absl::IsResourceExhausted(status) || Message(status) == Error::kPermissionDenied.text;

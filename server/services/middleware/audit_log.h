@@ -5,9 +5,8 @@
 //  - The file of --audit-log gets a JSON line for these, for every other call that needs root, for
 //    each write, and for each read below an --audit-prefix.
 //
-// A call that has changed something, or may have, always gets its lines. Any client can cause a
-// refusal, so the lines of refusals are short and have a rate limit. Texts from clients are escaped
-// and shortened.
+// A call that may have changed something is always logged. Lines for refused calls are short and
+// rate-limited, because any client can cause them. Client strings are escaped and truncated.
 #pragma once
 
 #include <cstdint>
@@ -40,18 +39,18 @@ class AuditLog {
  public:
   AuditLog(Runtime* runtime, AuditFile file);  // `runtime` must outlive the log.
 
-  // `text` begins a call's line in the log, and `fields` its line in the file. Either may be empty.
+  // A call's unfinished lines: `text` for the process log, `fields` for --audit-log.
   struct Entry {
     std::string text;
     std::string fields;
     std::string keys;
     std::string first_keys;  // Replaces a long list of `keys` if the call is refused.
   };
-  // Returns null if the call is not audited.
+  // Prepares the audit lines of a call for Finish. Returns null if the call is not audited.
   std::unique_ptr<Entry> Begin(const ClientName& client, const Method& method,
                                const google::protobuf::Message& request,
                                const Operations& operations) const;
-  // Writes the lines. For a stream, `response` is its first message.
+  // Finish logs `entry` with the call's result. For a stream, `response` is its first message.
   struct Response {
     const google::protobuf::Descriptor* type = nullptr;  // Null if there is no message.
     std::string_view bytes = {};
@@ -63,7 +62,7 @@ class AuditLog {
   void Refused(const Call& call, const Method& method, const absl::Status& status);
   void LoginFailed(const Call& call, std::string_view user, std::string_view reason);
 
-  // Logs the number of dropped and lost lines, at most every ten seconds.
+  // Logs how many lines were rate-limited or could not be written, at most every ten seconds.
   void ReportDropped();
   // Fails if the file has lost lines in the last ten minutes.
   absl::Status CheckNoLinesLost() const;

@@ -9,12 +9,12 @@
 namespace kv::api {
 namespace {
 
-// The last token that this thread has accepted. The calls of a connection arrive together, so most
-// calls have the same token as the previous call.
+// A per-thread cache of the last accepted token, which saves verifying it again. The calls of a
+// connection arrive together, so most have the same token as the previous call.
 struct AcceptedToken {
   std::shared_ptr<const Users> users;  // The users at the time when the token was accepted.
-  absl::Time time;          // The clock is coarse, so a token may expire a few milliseconds late.
-  ConnectionId connection;  // Compared first, so that timing reveals no other client's token.
+  absl::Time time;          // The entry is valid until this coarse clock ticks (a few ms).
+  ConnectionId connection;  // Compared before `token`, to prevent a timing attack on it.
   std::string token;
   Principal principal;
 };
@@ -36,7 +36,8 @@ Authenticator::Verdict Authenticator::Identify(Call& call, Need need) const {
     call.principal = parts_.tokens.Use(call.token, time);
     const uint64_t named = call.principal.user.empty() ? auth::Tokens::RevisionOf(call.token)
                                                        : call.principal.revision;
-    // AuthEnable does not count as a revision, but tokens exist only after it.
+    // This member is behind if the token has a newer auth revision. While authentication is
+    // disabled here, an equal one counts too, because AuthEnable does not raise the revision.
     behind = named != Principal::kByServiceAccount &&
              (users->enabled ? named > users->revision : named >= users->revision);
   } else if (parts_.options.certificates_name_users && !call.common_name.empty()) {

@@ -28,18 +28,18 @@ class Authenticator {
   };
   explicit Authenticator(const Parts& parts) : parts_(parts) {}
 
-  // Returns a method that sets Call::principal. It starts `method` if the client has the required
-  // permissions and ServiceContext::Admit accepts the call.
+  // Wraps `method` with authentication. The wrapper sets Call::principal, and refuses the call
+  // unless the client has the permissions of `rule` and ServiceContext::Admit accepts it.
   RpcMethod Guard(const Method& rule, RpcMetrics* metrics, RpcMethod method) const;
 
-  // Returns a function with which a stream checks whether its token has expired. A token that kvd
-  // has recorded stays valid as long as the stream.
+  // Returns a function that tells a stream whether its token has expired. Unless
+  // Principal::ends_with_token is set, that function always returns false.
   std::function<bool()> TokenEnded(const Call& call) const;
 
  private:
   struct Verdict {
     absl::Status status;
-    bool behind = false;  // The token is newer than the users of this member.
+    bool behind = false;  // The token has an auth revision that this member has not applied.
   };
   Verdict Identify(Call& call, Need need) const;
 

@@ -1,5 +1,5 @@
-// Members of the JSON objects that the audit log and the log of slow requests print. Each result
-// begins with a comma. docs/monitoring.md lists the fields.
+// Formats JSON fields for the audit log and the slow request log. Each result begins with a comma.
+// docs/monitoring.md lists the fields.
 #pragma once
 
 #include <string>

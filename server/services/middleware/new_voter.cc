@@ -9,14 +9,14 @@
 namespace kv::api {
 namespace {
 
-// The leader looks for learners to promote once a second.
+// How long a call waits for this learner's promotion. The leader promotes once a second.
 constexpr absl::Duration kVoteWait = absl::Seconds(3);
 constexpr absl::Duration kVoteCheckInterval = absl::Milliseconds(50);
 
 using StartMethod = decltype(RpcMethod::start);
 
-// Wraps the client's call on a learner, and holds back the refusal "not supported for learner". A
-// method sends this refusal before it reads or writes any message, so it can be started again.
+// Wraps a call on a learner, intercepts kNotSupportedForLearner, and restarts the method after a
+// promotion. That is safe, because methods send this error before they read or write a message.
 class LearnerCall final : public RpcCall, public std::enable_shared_from_this<LearnerCall> {
  public:
   LearnerCall(ServiceContext* context, std::shared_ptr<const StartMethod> start,
@@ -46,11 +46,12 @@ class LearnerCall final : public RpcCall, public std::enable_shared_from_this<Le
     Post([self = shared_from_this(), wait] { self->Decide(wait); });
   }
 
-  // `wait` is how much longer the call may wait for the promotion of this member.
+  // Restarts the method if this member is now a voter. Otherwise polls for up to `wait` if a
+  // promotion is expected, and then refuses the call.
   void Decide(absl::Duration wait) {
     const bool wanted = call_.client_waits() && !context_->stopping();
     if (wanted && !context_->learner()) return (*start_)(client_, std::move(message_));
-    // The member may have become a voter since the check above.
+    // Read learner() again, because the promotion may have been applied since the line above.
     const bool votes_soon = context_->added_as_voter() || !context_->learner();
     if (wanted && votes_soon && wait > absl::ZeroDuration()) {
       return context_->After(kVoteCheckInterval, [self = shared_from_this(), wait] {

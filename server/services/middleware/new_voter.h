@@ -11,7 +11,7 @@
 
 namespace kv::api {
 
-// Wraps `method` as described above. Requests that a learner serves are not delayed.
+// Wraps `method` so that a learner catches up, and retries as a voter, before it refuses a call.
 RpcMethod ServeAsNewVoter(ServiceContext* context, RpcMethod method);
 
 }  // namespace kv::api

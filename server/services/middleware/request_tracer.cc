@@ -20,7 +20,7 @@ class RequestTracer::Trace final : public CallTrace {
     operations.clear();
     if (method.list_operations != nullptr) method.list_operations(request, operations);
     entry_ = tracer.parts_.audit->Begin(call.client(), method.method, request, operations);
-    writes_ = entry_ && !entry_->text.empty() && !method.streams;  // An administrative change.
+    writes_ = entry_ && !entry_->text.empty() && !method.streams;  // Admin changes are writes.
     if (operations.empty()) return;
     const auto write = std::ranges::find_if(operations, &Operation::writes);
     writes_ = write != operations.end();
@@ -104,7 +104,7 @@ class RequestTracer::Trace final : public CallTrace {
   std::unique_ptr<AuditLog::Entry> entry_;
   bool writes_ = false;
   bool responded_ = false;
-  // The beginning of the first key that the request writes, or else of its first key.
+  // The first key that the request writes, or else reads, truncated to kActivityNameBytesMax.
   std::string key_;
 };
 

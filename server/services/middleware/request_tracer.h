@@ -1,5 +1,5 @@
-// Follows each request to its response, for the audit log, the log of slow requests and the sample
-// of the load. Thread-safe. RpcService connects it to all methods that take one request.
+// Traces requests for the audit log, the slow request log and the Activity statistics. Thread-safe.
+// RpcService traces all methods except client streams.
 #pragma once
 
 #include <cstddef>
@@ -29,7 +29,7 @@ struct TracedMethod {
 
 class RequestTracer {
  public:
-  struct Parts {  // The parts outlive every call.
+  struct Parts {  // Dependencies. They must outlive every call.
     Runtime* runtime = nullptr;
     Metrics* metrics = nullptr;
     AuditLog* audit = nullptr;
@@ -42,7 +42,7 @@ class RequestTracer {
 
   // Registers a method. All methods must be registered before the first call.
   const TracedMethod& Add(const TracedMethod& method) { return methods_.emplace_back(method); }
-  // `method` is a result of Add. `call` must be valid until the call has ended.
+  // Starts a trace. `method` must come from Add, and `call` must stay valid until the RPC ends.
   std::unique_ptr<CallTrace> Begin(const TracedMethod& method, const Call& call,
                                    const google::protobuf::Message& request, size_t bytes);
 
@@ -54,7 +54,7 @@ class RequestTracer {
   std::deque<TracedMethod> methods_;
   Mutex mutex_;
   LogLimit slow_lines_ ABSL_GUARDED_BY(mutex_) = {.interval = absl::Seconds(1), .burst = 10};
-  uint64_t unlogged_ ABSL_GUARDED_BY(mutex_) = 0;  // Slow requests since the last line.
+  uint64_t unlogged_ ABSL_GUARDED_BY(mutex_) = 0;  // Slow requests skipped by the rate limit.
 };
 
 }  // namespace kv::api

@@ -33,8 +33,8 @@ class RpcService {
   RpcService(const google::protobuf::ServiceDescriptor* descriptor, Runtime* runtime,
              Metrics* metrics, RpcMethods* methods, AccessGuard guard, RequestTracer* tracer);
 
-  // Each of these adds a member function of `service`, which must outlive the methods. `method`
-  // must exist in the .proto file and have this type.
+  // The Add functions register a member function of `service` as the handler of `method`. Its
+  // streaming type must match the .proto file. `service` must outlive the registered methods.
   template <typename Service, typename Request, typename Response>
   void AddUnary(const Method& method, Service* service,
                 void (Service::*function)(const Call&, Request, Done<Response>)) {
@@ -53,8 +53,8 @@ class RpcService {
     Add(method, RpcType::kUnary,
         Unary<Request, Response>(runtime_, MetricsOf(method), start, TraceOf<Request>(method)));
   }
-  // Adds a unary method that may wait indefinitely. Its service writes one message to a stream,
-  // so that it is notified when the client disconnects.
+  // Adds a unary method that may wait indefinitely. The handler responds through a Writer, because
+  // Writer::OnGone tells it when the client disconnects.
   template <typename Service, typename Request, typename Response>
   void AddWaiting(const Method& method, Service* service,
                   void (Service::*function)(const Call&, Request, Writer<Response>*)) {

@@ -24,11 +24,11 @@ namespace {
 using etcdserverpb::WatchCreateRequest;
 using etcdserverpb::WatchResponse;
 
-// A stream is full from when its queue reaches kFullBytes until the queue falls to kResumeBytes.
-// The queue may exceed the limit by one message.
+// A stream stops taking events when its send queue reaches kFullBytes, and resumes at kResumeBytes.
+// The queue may exceed kFullBytes by one message.
 constexpr size_t kFullBytes = size_t{64} << 10;
 constexpr size_t kResumeBytes = size_t{16} << 10;
-// The queue is charged to the memory budget in steps, because charging costs more than queuing.
+// The queue's size is charged to the memory budget in multiples of this, to make updates rare.
 constexpr size_t kCountedBytes = size_t{4} << 10;
 // Memory of a watcher in the hub, besides two copies of its range.
 constexpr size_t kWatcherBytes = 512;
@@ -71,7 +71,7 @@ WatchResponse Cancellation(int64_t id, std::string_view reason = {}) {
 }
 
 WatchSpec SpecOf(const WatchCreateRequest& request) {
-  // An empty key means the smallest possible one. Without a range end no event ever matches it.
+  // Treat an empty key as "\0", the smallest valid key.
   const std::string key = request.key().empty() ? std::string(1, '\0') : request.key();
   WatchSpec spec;
   spec.range = KeyRange::FromRequest(key, request.range_end());
@@ -105,7 +105,7 @@ class WatchService::Stream final : public WaitingCall,
         reader_(reader),
         writer_(writer) {}
 
-  // Must be called first, after the constructor.
+  // Registers the stream with the hub. Call it right after the constructor.
   void Open(absl::Duration progress_interval) {
     id_ = parts_.hub.Open(shared_from_this(), progress_interval, principal_);
   }
@@ -136,8 +136,8 @@ class WatchService::Stream final : public WaitingCall,
     if (full_) return true;
     if (!queued_.crowded()) return false;
     held_back_ = true;
-    // OnTaken clears writing_ and then reads held_back_; this function does the reverse. So at
-    // least one of them sees the change of the other, and the hub is always resumed.
+    // This function sets held_back_, then reads writing_. OnTaken clears writing_, then reads
+    // held_back_. At least one sees the other's write, so the call of Resume is never lost.
     if (writing_) return true;
     held_back_ = false;
     return false;
@@ -170,14 +170,14 @@ class WatchService::Stream final : public WaitingCall,
     Send(std::move(response), revision);
   }
 
-  // Splits the events of a revision only if the client asked for fragments. The size is etcd's.
+  // Sends the events in one response, or in fragments of etcd's size if the client asked for them.
   void OnEvents(const WatchEvents& batch) override {
     WatchResponse response;
     response.set_watch_id(batch.id);
     const size_t bytes_max = parts_.options.request_bytes_max + kFragmentOverhead;
     for (size_t begin = 0; begin < batch.events.size();) {
       response.set_fragment(false);
-      std::string bytes = EncodeAppliedState(response, batch.revision);
+      std::string bytes = EncodeAt(response, batch.revision);
       const size_t bare = bytes.size();
       size_t capacity = bare;
       for (const SharedEvent* event : batch.events.subspan(begin)) {
@@ -196,8 +196,8 @@ class WatchService::Stream final : public WaitingCall,
       }
       if (end < batch.events.size()) {
         response.set_fragment(true);
-        // The header's revision must not be newer than the events of the next fragment.
-        bytes.replace(0, bare, EncodeAppliedState(response, batch.events[end - 1]->revision()));
+        // Give the header the last sent event's revision, so that it is not ahead of unsent events.
+        bytes.replace(0, bare, EncodeAt(response, batch.events[end - 1]->revision()));
       }
       // The statistics attribute the whole message to the key of one sampled event.
       const size_t sampled = begin + static_cast<size_t>(batch.revision) % (end - begin);
@@ -261,7 +261,7 @@ class WatchService::Stream final : public WaitingCall,
         }
         return parts_.context.CatchUp([self = shared_from_this(), entry = std::move(entry),
                                        spec = std::move(spec)](const absl::Status&) mutable {
-          const MutexLock lock(self->mutex_);  // The hub exists while the stream has not ended.
+          const MutexLock lock(self->mutex_);  // Blocks End, so the hub stays alive.
           if (!self->ended_) self->CreateWatcher(std::move(spec), entry.get());
         });
       }
@@ -274,15 +274,13 @@ class WatchService::Stream final : public WaitingCall,
     }
   }
 
-  // Encodes the message without its events. They are its last field, so they can be appended.
-  std::string EncodeAppliedState(WatchResponse& response, Revision revision) const {
+  // Fills the header and encodes `response`. Callers may append encoded events to the result.
+  std::string EncodeAt(WatchResponse& response, Revision revision) const {
     parts_.context.FillHeader(response.mutable_header());
     response.mutable_header()->set_revision(revision);
     return response.SerializeAsString();
   }
-  void Send(WatchResponse response, Revision revision) {
-    Put(EncodeAppliedState(response, revision));
-  }
+  void Send(WatchResponse response, Revision revision) { Put(EncodeAt(response, revision)); }
 
   void Put(std::string bytes) {
     const MutexLock lock(mutex_);
@@ -338,7 +336,7 @@ class WatchService::Stream final : public WaitingCall,
   const uint16_t port_;
   const std::function<bool()> token_ended_;
   const std::weak_ptr<CallMemory> memory_;
-  HeldMemory queued_;          // Resized under the mutex.
+  HeldMemory queued_;          // Charges waiting_ to the memory budget. Resized under mutex_.
   WatchHub::StreamId id_ = 0;  // Constant after Open.
 
   // `full_` and `writing_` are written only under the mutex.

@@ -40,7 +40,7 @@ class WatchService {
  private:
   class Stream;
 
-  // The interval plus up to 10 %, so that the streams do not all report progress at once.
+  // Returns watch_progress_interval plus up to 10 % jitter, so that streams do not report at once.
   absl::Duration ProgressInterval() const;
 
   const Parts parts_;

@@ -68,26 +68,11 @@ absl::Status RefuseMisspelled(std::string_view setting, std::string_view meant) 
 // Whether a KVD_… or ETCD_… variable is not meant as a setting. Kubernetes sets some for each
 // Service, such as KVD_SERVICE_HOST. Those in kOthers belong to etcd's images and to our tests.
 bool IsForOthers(std::string_view variable) {
-  static constexpr std::array kOthers = std::to_array<std::string_view>({"ETCD_UNSUPPORTED_ARCH",
-                                                                         "ETCD_VERSION",
-                                                                         "KVD_BIN",
-                                                                         "KVD_CRASH_STRIDE",
-                                                                         "KVD_E2E_DIR",
-                                                                         "KVD_E2E_INSIDE",
-                                                                         "KVD_ENDPOINT",
-                                                                         "KVD_ENDPOINTS",
-                                                                         "KVD_ETCD",
-                                                                         "KVD_ETCDCTL",
-                                                                         "KVD_HELM",
-                                                                         "KVD_KUBECONFORM",
-                                                                         "KVD_MARKS",
-                                                                         "KVD_MUTANT",
-                                                                         "KVD_REWRITE",
-                                                                         "KVD_SCRIPT",
-                                                                         "KVD_SIM_SEEDS",
-                                                                         "KVD_STEPS",
-                                                                         "KVD_WATCH_ENDPOINT",
-                                                                         "KVD_WATCH_SCRIPT"});
+  static constexpr std::array kOthers = std::to_array<std::string_view>(
+      {"ETCD_UNSUPPORTED_ARCH", "ETCD_VERSION", "KVD_BIN", "KVD_CRASH_STRIDE", "KVD_E2E_DIR",
+       "KVD_E2E_INSIDE", "KVD_ENDPOINT", "KVD_ENDPOINTS", "KVD_ETCD", "KVD_MARKS", "KVD_MUTANT",
+       "KVD_REWRITE", "KVD_SCRIPT", "KVD_SIM_SEEDS", "KVD_STEPS", "KVD_WATCH_ENDPOINT",
+       "KVD_WATCH_SCRIPT"});
   return variable.find("_PORT") != std::string_view::npos || variable.ends_with("_SERVICE_HOST") ||
          variable.ends_with("_SEED") || std::ranges::find(kOthers, variable) != kOthers.end();
 }

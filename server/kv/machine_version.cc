@@ -7,7 +7,7 @@ namespace kv {
 constexpr uint32_t kNewestOfRelease = 1;
 [[maybe_unused]] constexpr uint32_t kOldestOfRelease = 1;
 
-// server/CMakeLists.txt defines these macros to imitate later releases for tests/upgrade.
+// server/CMakeLists.txt defines these macros to imitate later releases for the upgrade tests.
 #if defined(KVD_AFTER_NEXT)
 const uint32_t kMachineVersion = kNewestOfRelease + 2;
 const uint32_t kOldestMachineVersion = kNewestOfRelease + 1;

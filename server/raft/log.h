@@ -84,7 +84,6 @@ class Log {
   };
 
   uint64_t BytesThrough(Index index) const;
-  void Push(EntryPtr entry);
 
   Position base_;
   uint64_t base_bytes_ = 0;

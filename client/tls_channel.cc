@@ -149,7 +149,7 @@ std::optional<int> AwaitAlert(SSL_CTX& side, const Url& server) {
 }
 
 std::string DescribeAlert(const Options& options, int alert) {
-  // Any of these alerts may mean a missing certificate, because TLS 1.2 has no specific one.
+  // TLS 1.2 has no alert for a missing certificate, so any of these may indicate that case.
   const bool missing = alert == SSL_AD_CERTIFICATE_REQUIRED || alert == SSL_AD_BAD_CERTIFICATE ||
                        alert == SSL_AD_HANDSHAKE_FAILURE;
   const auto own = tls::ParseCertificates({.content = options.cert_pem});

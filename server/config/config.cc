@@ -294,8 +294,9 @@ absl::Status CheckReloads(const Flags& flags, const Settings& runtime) {
   return absl::OkStatus();
 }
 
-// Checks that --initial-cluster lists this member with its --initial-advertise-peer-urls. If they
-// match only after DNS resolution, it advertises the listed URLs, which the other members know.
+// Checks that --initial-cluster lists this member with its --initial-advertise-peer-urls. If the
+// listed and advertised URLs match only after DNS resolution, the member advertises the listed
+// URLs, which the other members know.
 absl::Status MatchListed(const ConfigSources& sources, Config& config) {
   const auto self = std::ranges::find(config.initial_cluster, config.name, &ListedMember::name);
   if (self == config.initial_cluster.end()) {

@@ -6,7 +6,7 @@
 // tick). A proposal that is committed on this member is answered after the machine has applied it,
 // even if that is after the timeout. Callbacks run on the replica's loops and on threads of the
 // network, so they must not block. The raft loop runs callbacks for a few milliseconds at a time,
-// however many requests end together. Destroying a Replica without Stop answers all requests but
+// even if many requests end together. Destroying a Replica without Stop answers all requests but
 // syncs nothing.
 #pragma once
 

@@ -31,7 +31,7 @@ class Keyring {
 
   bool encrypts() const;
   const std::string& id() const { return keys_.front().id; }  // The id is not confidential.
-  // Returns an object name, 32 hex digits: a keyed hash of `sha256`, which does not reveal it.
+  // Returns an object name of 32 hex digits. It is a keyed hash, so it does not reveal `sha256`.
   std::string NameFor(std::string_view sha256) const;
 
   ObjectStore::Source Seal(std::string name, ObjectStore::Source content) const;

@@ -276,7 +276,8 @@ absl::Status Contexts::Save() const {
   file["contexts"] = by_name;
   std::error_code error;
   const std::string target = fs::weakly_canonical(Path(), error);  // Keeps a symbolic link.
-  // Follow a non-root user's symlink only to that user's files, or root could overwrite any file.
+  // Follow a non-root user's symlink only if it points to that user's files. Otherwise the user
+  // could trick root into overwriting any file.
   const uid_t user = OwnedPath(Path(), OwnedPath::Use::kOpen).user();
   const bool leaves_user = user != 0 && user != OwnedPath(target).user();
   const std::string& path = error || leaves_user ? Path() : target;

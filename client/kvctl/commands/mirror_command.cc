@@ -134,7 +134,7 @@ class OrderedWriter {
     if (!may_read_) return txn;
     if (!guard_.empty()) RequireRevision(txn, guard_, pb::Compare::EQUAL, guard_revision_);
     // Also require that the first key is unchanged. A restarted mirror does not know the guard, but
-    // it rewrites that key, and so fences this transaction.
+    // it writes the first key again. So this transaction fails if it arrives late.
     const pb::RequestOp& first = txn.success(0);
     RequireRevision(
         txn,

@@ -30,7 +30,8 @@ std::shared_ptr<const ServiceAccounts::Issuer> ServiceAccounts::issuer() {
 bool ServiceAccounts::Verify(std::string_view token, const Claims& claims) {
   const std::shared_ptr<const Issuer> known = issuer();
   if (known == nullptr || claims.issuer != known->name ||
-      claims.expires == absl::InfiniteFuture() || claims.audiences != std::vector{audience_} ||
+      claims.expires == absl::InfiniteFuture() || claims.audiences.size() != 1 ||
+      claims.audiences.front() != audience_ ||
       !claims.subject.starts_with("system:serviceaccount:")) {
     return false;
   }

@@ -226,8 +226,8 @@ absl::Status FillRestoredList(const ConfigSources& sources, Config& config) {
 
 absl::Status FillDefaults(const ConfigSources& sources, Config& config) {
   // As in etcd, ignore the default value of --initial-cluster if --name is not "default".
-  if (config.name != "default" && !config.name.empty() &&
-      config.initial_cluster == std::vector<ListedMember>{{"default", {EtcdDefaultPeerUrl()}}}) {
+  const std::vector<ListedMember> etcd_default = {{"default", {EtcdDefaultPeerUrl()}}};
+  if (config.name != "default" && !config.name.empty() && config.initial_cluster == etcd_default) {
     config.initial_cluster.clear();
   }
   RETURN_IF_ERROR(FillDiscovery(sources, config));

@@ -14,6 +14,7 @@
 #include <stdexcept>
 
 #include "absl/status/status.h"
+#include "base/check.h"
 #include "proto/etcd/election.pb.h"
 #include "proto/etcd/lock.pb.h"
 #include "proto/etcd/rpc.pb.h"
@@ -55,7 +56,7 @@ std::string Print(const Message& message) {
   google::protobuf::TextFormat::Printer printer;
   printer.SetSingleLineMode(true);
   std::string text;
-  printer.PrintToString(message, &text);
+  KV_CHECK(printer.PrintToString(message, &text));
   return std::string(Trim(text));
 }
 

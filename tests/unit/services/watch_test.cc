@@ -29,6 +29,7 @@
 #include <thread>
 #include <vector>
 
+#include "base/check.h"
 #include "base/status.h"
 #include "proto/etcd/rpc.grpc.pb.h"
 #include "server/rpc/errors.h"
@@ -61,7 +62,7 @@ std::string Show(WatchResponse response) {
   google::protobuf::TextFormat::Printer printer;
   printer.SetSingleLineMode(true);
   std::string text;
-  printer.PrintToString(response, &text);
+  KV_CHECK(printer.PrintToString(response, &text));
   while (text.ends_with(' ')) text.pop_back();
   return text;
 }

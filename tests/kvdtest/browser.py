@@ -51,7 +51,9 @@ class Browser(webdriver.Chrome):
 
     def texts(self, selector):
         """The text of each matching element, with single spaces."""
-        texts = self.evaluate("[...document.querySelectorAll(arguments[0])].map(each => each.innerText)", selector)
+        texts = self.evaluate(
+            "[...document.querySelectorAll(arguments[0])].map(each => each.innerText ?? each.textContent)", selector
+        )
         return [" ".join(text.split()) for text in texts]
 
     def see(self, selector, *parts):

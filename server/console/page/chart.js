@@ -12,9 +12,9 @@ function pointAt(time) {
   redraw();
 }
 
-// Returns round values from 0 to at least `peak`.
+// Returns round, whole numbers from 0 to at least `peak`.
 function gridValues(peak) {
-  const unit = 10 ** Math.floor(Math.log10(peak / 4));
+  const unit = 10 ** Math.max(0, Math.floor(Math.log10(peak / 4)));
   const step = unit * [1, 2, 5, 10].find(factor => 4 * unit * factor >= peak);
   return Array.from({length: Math.ceil(peak / step) + 1}, (_, index) => index * step);
 }

@@ -103,6 +103,8 @@ def test_healthy_then_member_down_then_no_quorum_then_cut_off_and_back(console):
     page.see(".member", "Leader", "Version", "Lag", "Memory", "Disk")
     page.see(".backup", "Continuous backup is off")
     page.see(".chart svg")
+    page.evaluate("document.querySelector('.chart svg').dispatchEvent(new PointerEvent('pointermove'))")
+    page.see(".chart h3", "Latency at ")
     console.check_page()
 
     m3.kill()

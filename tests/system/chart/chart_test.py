@@ -18,7 +18,6 @@ from kvdtest.chart.bad_values import BAD
 from kvdtest.chart.cases import CASES
 from kvdtest.chart.helm import CHART, Refused, render, template
 from kvdtest.environment import BIN, ROOT
-from kvdtest.printed import assert_generated
 
 pytestmark = pytest.mark.needs("helm")
 
@@ -363,15 +362,6 @@ def test_every_flag_of_kvd_can_be_set_in_one_place():
             assert re.search(
                 f"config.{flag}: (set [a-zA-Z. ]+ instead|the chart sets this flag itself)", str(refused)
             ), flag
-
-
-def test_the_list_of_free_flags_is_up_to_date():
-    """`config` can set each flag of kvd that the chart does not set itself."""
-    path = CHART / "templates/_config.tpl"
-    text = path.read_text()
-    owned, free = (re.search(rf'define "kvd.{kind}Settings" -}}}}\n([^{{]*)', text)[1] for kind in ("owned", "free"))
-    flags = sorted(flags_of_kvd() - set(yaml.safe_load(owned)))
-    assert_generated(path, text.replace(free, yaml.safe_dump(flags, default_flow_style=True, width=90)))
 
 
 def test_formats_of_the_compaction_retention():

@@ -7,6 +7,7 @@
 #include <openssl/err.h>
 #include <sys/epoll.h>
 #include <sys/socket.h>
+#include <sys/syscall.h>
 #include <unistd.h>
 #include <algorithm>
 #include <array>
@@ -76,8 +77,9 @@ bool Poller::Poll(uint64_t deadline) {
   const uint64_t pause = deadline - std::min(deadline, Now());
   const timespec timeout{.tv_sec = 0, .tv_nsec = static_cast<long>(std::min(pause, kSecond - 1))};
   std::array<epoll_event, 256> events;
-  const int ready =
-      epoll_pwait2(epoll_, events.data(), static_cast<int>(events.size()), &timeout, nullptr);
+  // glibc 2.34 has no function for this call.
+  const long ready =
+      syscall(SYS_epoll_pwait2, epoll_, events.data(), events.size(), &timeout, nullptr, 0);
   for (int i = 0; i < ready; ++i) {
     auto* connection = static_cast<Connection*>(events[static_cast<size_t>(i)].data.ptr);
     connection->dirty_ = true;  // There may be window updates to send, or data that was blocked.

@@ -481,7 +481,7 @@ class Client::Attempts : public std::enable_shared_from_this<Client::Attempts> {
     };
     const bool closed = says("Socket closed") || says("Connection reset by peer") ||
                         says("Broken pipe") || says("Endpoint read failed");
-    maybe_refused_[at_] = endpoint().tls() && (closed || says(" alert "));
+    maybe_refused_[at_] = endpoint().tls() && (closed || says(" alert ") || says("Unwrap failed"));
     if (!closed || endpoint().worked()) {
       reasons_[at_] = Reason(status);
       return;

@@ -78,7 +78,9 @@ TEST_CASE("a rollback is promised only while the machine version cannot have ris
       member.set_role(version == kDown ? MemberStatus::DOWN : MemberStatus::FOLLOWER);
       member.set_machine_version(version);
     }
-    return DiagnoseUpgrade(cluster, /*machine_version=*/1, confirmed).ShortDebugString();
+    const std::string text =
+        DiagnoseUpgrade(cluster, /*machine_version=*/1, confirmed).ShortDebugString();
+    return text.substr(text.find("machine_version"));  // Newer releases of protobuf add a prefix.
   };
   CHECK(diagnose({1, 1, kDown}, true) == "machine_version: 1");
   const std::string begun = "machine_version: 1 in_progress: true";

@@ -105,7 +105,7 @@ class Stream {
   }
   grpc::Status Cancel() {
     context_.TryCancel();
-    return Finish();
+    return {Finish().error_code(), "CANCELLED"};  // The text depends on the release of gRPC.
   }
 
  private:

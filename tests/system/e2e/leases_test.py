@@ -192,8 +192,8 @@ def test_every_member_renews_leases_and_reports_the_remaining_ttl(cluster):
 
 def test_leases_and_their_keys_survive_the_crash_of_all_members(cluster):
     lease = grant(cluster, 3000)
-    short = grant(cluster, 2)
     cluster.kvctl("put", "k1", "x", f"--lease={lease}")
+    short = grant(cluster, 10)
     cluster.kvctl("put", "k2", "x", f"--lease={short}")
     for member in cluster.members:
         member.kill()

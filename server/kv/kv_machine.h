@@ -183,8 +183,7 @@ class KvMachine : public StateMachine {
   Permissions PermissionsWithLeases(const Principal& principal) const;
 
   AppliedState applied_state() const;
-  // The machine version of the cluster, as of applied(). Only a command raises it.
-  uint32_t cluster_version() const;
+  uint32_t cluster_version() const override;
   Maintenance maintenance() const;       // Alarms and downgrade, as of applied().
   uint64_t data_bytes() const override;  // The size of the data that counts for the quota.
   // Returns the clusters that this cluster has replaced, encoded by server/cluster. Reads the disk,

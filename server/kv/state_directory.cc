@@ -33,6 +33,13 @@ std::optional<uint64_t> NumberOf(std::string_view name) {
   return number;
 }
 
+// Returns what follows the directory's name in STATE. Version N has N digits, because the file has
+// no checksum, and a flipped bit must not look like another version.
+std::string VersionSuffix(uint32_t version) {
+  constexpr uint32_t kDigitsMax = 100;
+  return version == 1 ? "" : fmt::format(" {:0{}}", version, std::clamp(version, 2U, kDigitsMax));
+}
+
 }  // namespace
 
 StateDirectory::StateDirectory(rocksdb::Env* env, std::string data_dir, DatabaseOptions options,
@@ -52,15 +59,19 @@ absl::StatusOr<StateDirectory::State> StateDirectory::ReadStateFile(rocksdb::Env
   const std::string name = text->substr(0, space);
   const std::optional<uint32_t> version =
       space == std::string::npos ? 1 : ParseNumber<uint32_t>(text->substr(space + 1));
-  if (!NumberOf(name) || !version) {
-    return MakeStatus(absl::StatusCode::kDataLoss,
-                      "{} is damaged: it does not contain the name of a state directory", path);
+  // Release 0.1.0 writes a single digit before it stops at a version that it does not support.
+  const bool sound = version.value_or(0) != 0 &&
+                     (*text == name + VersionSuffix(*version) || text->size() == name.size() + 2);
+  if (!NumberOf(name) || !sound) {
+    return MakeStatus(
+        absl::StatusCode::kDataLoss,
+        "{} is damaged: it does not contain the name of a state directory and its version", path);
   }
   return State{.name = name, .machine_version = *version};
 }
 
 absl::Status StateDirectory::WriteStateFile(State& state, uint32_t machine_version) {
-  const std::string version = machine_version == 1 ? "" : fmt::format(" {}", machine_version);
+  const std::string version = VersionSuffix(machine_version);
   RETURN_IF_ERROR(WriteFileAtomically(env_, PathOf(kStateFile), state.name + version + "\n"));
   state.machine_version = machine_version;
   return absl::OkStatus();

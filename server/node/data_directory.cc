@@ -399,7 +399,9 @@ absl::StatusOr<MemberData> DataDirectory::OpenLogAndState() {
         "is from another disk: restore the right one, or replace the member",
         Path("member"), identity_.member_id);
   }
-  auto stored = log.ok() ? Recover(contents, *data.log, *data.floor, *data.machine) : log;
+  auto stored = log.ok()
+                    ? Recover(identity_.member_id, contents, *data.log, *data.floor, *data.machine)
+                    : log;
   if (IsDamage(stored.status())) {
     MARK("repair.log_is_damaged_at_start");
     OnLogDamage(stored.status());

@@ -165,7 +165,7 @@ bool Core::FitsLimits(const Message& message, Term term) const {
         } else if constexpr (std::is_same_v<M, AppendReply>) {
           return term > 0 && IsSoundReply(m, term);
         } else if constexpr (std::is_same_v<M, Heartbeat>) {
-          return term > 0 && m.commit <= kIndexMax;
+          return term > 0 && m.commit <= kIndexMax && m.leader_commit <= kIndexMax;
         } else if constexpr (std::is_same_v<M, SnapshotOffer>) {
           return term > 0 && IsSoundOffer(m, term);
         } else if constexpr (std::is_same_v<M, ReadReply>) {
@@ -384,10 +384,25 @@ void Core::TakeCommitted(Output& output) {
   }
   if (health_ == Health::kStalled || IsPausedForRepair()) return;
   Index through = std::min(commit_, log_.stable());
+  if (std::max(through, given_) < commit_ && MayApplyAhead()) {
+    MARK("raft.apply_ahead_of_disk");
+    through = commit_;
+  }
   if (MUTANT("raft.apply_before_durable")) through = commit_;
   if (through <= given_) return;
   output.committed.reserve(through - given_);
   while (given_ < through) output.committed.push_back(log_.At(++given_));
+}
+
+// RULE 107. Under these conditions, a crash leaves a log that is a prefix of the applied entries,
+// with their term and their configuration. Recovery takes any other gap for damage.
+bool Core::MayApplyAhead() const {
+  const Index stable = log_.stable();
+  const bool same_term = log_.TermAt(stable) == term() || MUTANT("raft.apply_ahead_of_the_term");
+  const bool same_members = log_.members_index() <= stable || MUTANT("raft.apply_ahead_of_members");
+  const bool same_base = !log_.IsResetPending() || MUTANT("raft.apply_ahead_of_the_reset");
+  return apply_ahead_ && same_term && same_members && same_base &&
+         HasQuorumWithout(members(), self_);
 }
 
 // Returns the last index to drop so that about max_log_bytes / 2 remain for slow followers, or 0.
@@ -482,7 +497,11 @@ void Core::KeepForStragglers(Index through, Output& output) {
 // A pending AppendReply does not count, because the caller sends Write::after_sync itself.
 bool Core::AwaitsDisk() const {
   if (std::holds_alternative<Candidate>(role_) || adopting_) return true;
-  return commit_ > given_ || (IsLeader() && commit_ < log_.last_index());
+  return commit_ > std::min(given_, log_.stable()) || (IsLeader() && commit_ < log_.last_index());
+}
+
+uint64_t Core::AwaitedWrites() const {
+  return apply_ahead_ ? log_.WritesBeyond(commit_) : last_write_ - persisted_;
 }
 
 const CoreStatus& Core::status() const { return status_; }
@@ -539,7 +558,9 @@ std::vector<FollowerStatus> Core::Followers() const {
 void Core::CheckInvariants() const {
   log_.CheckInvariants();
   KV_CHECK(log_.base().index <= applied_ && applied_ <= given_);
-  KV_CHECK(given_ <= commit_ && commit_ <= log_.last_index() && given_ <= log_.stable());
+  KV_CHECK(given_ <= commit_ && commit_ <= log_.last_index());
+  KV_CHECK(given_ <= log_.stable() ||
+           (apply_ahead_ && log_.TermAt(given_) == log_.TermAt(log_.stable())));
   KV_CHECK(log_.last().term <= hard_state_.term && hard_state_.term <= kTermMax);
   KV_CHECK(hard_state_durable_.term <= hard_state_given_.term);
   KV_CHECK(hard_state_given_.term <= hard_state_.term);

@@ -43,7 +43,8 @@ struct Options {
   // The size limit of an Append, so that it does not delay heartbeats. One entry may exceed it.
   uint64_t max_append_bytes = uint64_t{128} << 10;
   // The limits for unanswered appends to one follower. The last append may exceed the byte limit.
-  size_t max_inflight_appends = 64;
+  // The count is high, so that a follower keeps receiving entries during a slow sync.
+  size_t max_inflight_appends = 2048;
   uint64_t max_inflight_bytes = uint64_t{8} << 20;
   // The size limit of the log in memory. A leader whose log has reached it refuses proposals.
   uint64_t max_log_bytes = uint64_t{32} << 20;
@@ -141,8 +142,8 @@ struct Output {
   // write->after_sync. If the write fails, the process must exit.
   std::optional<Write> write;
 
-  // Apply these entries in order, then call Applied(). They are committed, and durable on this
-  // member. Each entry is handed out once.
+  // Apply these entries in order, then call Applied(). They are committed, and each is handed out
+  // once. Before AllowApplyAhead, they are also durable on this member.
   std::vector<EntryPtr> committed;
 
   // Every Read() ends in exactly one of `reads` and `dropped_reads`, unless the core is destroyed.
@@ -232,6 +233,9 @@ class Core {
   // The length must be at most half of every voter's Options::SilentTicksAfterHeartbeat. There is
   // no lease if the length is 0, or without Options::lease_reads.
   void SetLeaderLease(Time length) { leader_lease_length_ = length; }
+  // From now on, committed entries need not wait for this member's disk (RULES 106 to 108). The
+  // caller's recovery must then accept a state that is ahead of the log.
+  void AllowApplyAhead() { apply_ahead_ = true; }
   void Tick();
   void Step(Envelope received);
   // Appends all `commands` (at least one) or none. Set `forwarded` if a follower sent any of them.
@@ -271,6 +275,8 @@ class Core {
   // Returns whether Persisted() would bring new output now. If not, the caller may delay that call
   // until the next input.
   bool AwaitsDisk() const;
+  // Counts the writes in flight, except those whose entries can already be applied.
+  uint64_t AwaitedWrites() const;
 
   // Returns when to call TakeOutput again, because commit_notice_delay or round_delay has held a
   // message back until then. Returns 0 if no message is held back.
@@ -370,6 +376,7 @@ class Core {
   // The assembly of the output (core.cc).
   void TakeWrite(Output& output);
   void TakeCommitted(Output& output);
+  bool MayApplyAhead() const;
   void ForgetOldEntries(Output& output);
   Index BeforeTail() const;
   bool WantsBefore(MemberId id, const Progress& follower, Index index) const;
@@ -412,6 +419,7 @@ class Core {
   void BecomeLeader();
   void TickLeader(Leader& leader);
   bool IsIdle(const Leader& leader) const;
+  Index CommitFor(const Progress& follower) const;
   void SendHeartbeat(MemberId to, Progress& follower, ReadRound round);
   void AppendOwn(EntryKind kind, std::string data);
   void FollowMembers(Leader& leader);  // Makes leader.followers match the configuration.
@@ -467,9 +475,11 @@ class Core {
   Flow flow_ = Flow::kOpen;  // The last value passed to SetFlow.
 
   Log log_;
-  // Invariant: base <= applied_ <= given_ <= commit_ <= last index, and given_ <= stable.
+  // Invariant: base <= applied_ <= given_ <= commit_ <= last index.
   Index commit_ = 0;
-  Index given_ = 0;  // The last index that was handed out in Output::committed.
+  Index leader_commit_ = 0;   // The highest Heartbeat::leader_commit. It may exceed the last index.
+  bool apply_ahead_ = false;  // If false, given_ <= log_.stable().
+  Index given_ = 0;           // The last index that was handed out in Output::committed.
   Index applied_ = 0;
   // The state machine is flushed through this index. It may be ahead of applied_, because
   // DropThrough and Applied are separate calls.

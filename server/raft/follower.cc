@@ -49,7 +49,9 @@ void Core::On(MemberId from, Append& append) {
   // §3.5: commit only the entries that this append has verified, not the whole log.
   Index verified = end;
   if (MUTANT("raft.commit_past_the_append")) verified = log_.last_index();
-  CommitThrough(std::min(append.commit, verified));
+  // A heartbeat with a later commit index may have overtaken this append.
+  const Index told = MUTANT("raft.early_commit_notice_forgotten") ? 0 : leader_commit_;
+  CommitThrough(std::min(std::max(append.commit, told), verified));
   Index match = end;
   if (MUTANT("raft.acknowledge_the_whole_log")) match = log_.last_index();
   Send(from, AppendReply{.verdict = Accepted{.match = match}, .flow = FlowHere()});
@@ -89,6 +91,11 @@ void Core::On(MemberId from, const Heartbeat& heartbeat) {
       return;
     }
     CommitThrough(heartbeat.commit);
+    // RULE 108: a log that ends in the leader's term is a prefix of the leader's log.
+    leader_commit_ = std::max(leader_commit_, heartbeat.leader_commit);
+    if (log_.last().term == term() || MUTANT("raft.commit_notice_for_another_log")) {
+      CommitThrough(std::min(leader_commit_, log_.last_index()));
+    }
     replicated_ = std::max(replicated_, std::min(heartbeat.replicated, commit_));
   }
   repair_offer_ = heartbeat.repair;

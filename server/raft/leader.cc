@@ -89,16 +89,23 @@ void Core::TickDisk(Leader& leader) {
   if (TransferLeadership(0) == TransferRefusal::kNone) MARK("raft.hand_over_from_a_hanging_disk");
 }
 
+// Returns the index through which a heartbeat lets the follower commit.
+Index Core::CommitFor(const Progress& follower) const {
+  const bool ahead = apply_ahead_ && follower.state() == Progress::State::kReplicate;
+  return std::min(ahead ? follower.next() - 1 : follower.match(), commit_);
+}
+
 void Core::SendHeartbeat(MemberId to, Progress& follower, ReadRound round) {
   // The commit index stops at the follower's match, because a heartbeat does not compare the logs.
   Index commit = std::min(follower.match(), commit_);
   if (MUTANT("raft.heartbeat_tells_too_much")) commit = commit_;
-  follower.commit_told = std::max(follower.commit_told, commit);
+  follower.commit_told = std::max(follower.commit_told, CommitFor(follower));
   Send(to, Heartbeat{.commit = commit,
                      .round = round,
                      .replicated = replicated_,
                      .lease = options_.lease_reads,
-                     .repair = OfferFor(to)});
+                     .repair = OfferFor(to),
+                     .leader_commit = apply_ahead_ ? commit_ : 0});
 }
 
 void Core::AppendOwn(EntryKind kind, std::string data) {
@@ -167,7 +174,7 @@ void Core::SendAppends(Leader& leader) {
   bool untold = false;
   for (auto& [id, follower] : leader.followers) {
     SendAppendsTo(id, follower);
-    if (std::min(follower.match(), commit_) <= follower.commit_told) continue;
+    if (CommitFor(follower) <= follower.commit_told) continue;
     if (due || follower.commit_told < leader.awaited) {
       SendHeartbeat(id, follower, /*round=*/0);
     } else {

@@ -163,7 +163,10 @@ void Log::DropThrough(Index index) {
 LogUpdate Log::TakeUnwritten(WriteId id) {
   LogUpdate update;
   if (!HasUnwritten()) return update;
-  if (std::exchange(reset_unwritten_, false)) update.reset = base_;
+  if (std::exchange(reset_unwritten_, false)) {
+    update.reset = base_;
+    reset_write_ = id;
+  }
   update.entries.reserve(last_index() + 1 - unwritten_);
   for (Index index = unwritten_; index <= last_index(); ++index) {
     update.entries.push_back(At(index));
@@ -173,7 +176,14 @@ LogUpdate Log::TakeUnwritten(WriteId id) {
   return update;
 }
 
+size_t Log::WritesBeyond(Index index) const {
+  const auto covered = [index](const InFlight& write) { return write.last <= index; };
+  const auto newest = in_flight_.rbegin();
+  return static_cast<size_t>(std::find_if(newest, in_flight_.rend(), covered) - newest);
+}
+
 void Log::Persisted(WriteId id) {
+  if (id >= reset_write_) reset_write_ = 0;
   while (!in_flight_.empty() && in_flight_.front().id <= id) {
     stable_ = std::max(stable_, in_flight_.front().last);
     in_flight_.pop_front();

@@ -63,6 +63,9 @@ class Log {
   // Whether there are changes that TakeUnwritten has not returned yet.
   bool HasUnwritten() const { return reset_unwritten_ || unwritten_ <= last_index(); }
   bool IsSettled() const { return !HasUnwritten() && in_flight_.empty(); }
+  // Whether the log on disk may still be the one from before the last Reset.
+  bool IsResetPending() const { return reset_unwritten_ || reset_write_ != 0; }
+  size_t WritesBeyond(Index index) const;  // Counts the writes in flight that have later entries.
   LogUpdate TakeUnwritten(WriteId id);
   // Write `id` and all earlier ones are durable.
   void Persisted(WriteId id);
@@ -93,6 +96,7 @@ class Log {
   Index stable_ = 0;     // Invariant: base_.index <= stable_ < unwritten_.
   Index unwritten_ = 1;  // The first index that no write contains. Invariant: <= last_index() + 1.
   bool reset_unwritten_ = false;
+  WriteId reset_write_ = 0;  // The write in flight that contains the last reset, or 0.
   std::deque<InFlight> in_flight_;
 };
 

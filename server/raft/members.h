@@ -74,6 +74,11 @@ bool IsQuorum(const Members& members, const Holds& holds) {
   return majority(members.voters) && (!members.IsJoint() || majority(members.outgoing));
 }
 
+// Whether entries can commit without the disk of member `id`.
+inline bool HasQuorumWithout(const Members& members, MemberId id) {
+  return IsQuorum(members, [id](MemberId voter) { return voter != id; });
+}
+
 // Returns how many more voters may fail before the quorum is lost. `is_up(id)` says whether a voter
 // works. The result is negative if the quorum is already lost.
 template <typename IsUp>

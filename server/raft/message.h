@@ -102,6 +102,7 @@ struct Heartbeat {
   Index replicated = 0;  // All members but new ones have the entries through this index.
   bool lease = false;    // The reply extends the leader lease, so the receiver must withhold votes.
   RepairOffer repair = RepairOffer::kLater;
+  Index leader_commit = 0;  // The leader's commit index, or 0 before Core::AllowApplyAhead.
   friend bool operator==(const Heartbeat&, const Heartbeat&) = default;
 };
 struct HeartbeatReply {

@@ -103,6 +103,7 @@ struct Encoder {
     to->set_commit(message.commit);
     to->set_round(message.round);
     to->set_no_lease(!message.lease);
+    to->set_leader_commit(message.leader_commit);
     to->set_replicated(message.replicated);
     to->set_repair(static_cast<uint32_t>(message.repair));
   }
@@ -181,7 +182,8 @@ std::optional<raft::Message> DecodeMessage(const pb::Envelope& in) {
                              .round = in.heartbeat().round(),
                              .replicated = in.heartbeat().replicated(),
                              .lease = !in.heartbeat().no_lease(),
-                             .repair = AtMost(in.heartbeat().repair(), raft::RepairOffer::kNone)};
+                             .repair = AtMost(in.heartbeat().repair(), raft::RepairOffer::kNone),
+                             .leader_commit = in.heartbeat().leader_commit()};
     case pb::Envelope::kHeartbeatReply:
       return raft::HeartbeatReply{
           .round = in.heartbeat_reply().round(),

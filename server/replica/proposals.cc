@@ -139,7 +139,7 @@ void Proposals::Submit() {
   // While one write is being synced and the next one waits, another write would only wait, too. So
   // proposals gather and become one append and one write. They wait for a tick at most, because
   // followers can commit them even if this disk hangs.
-  if (may_wait_for_disk_ && core_.last_write() - core_.persisted() >= kWritesInFlight) {
+  if (may_wait_for_disk_ && core_.AwaitedWrites() >= kWritesInFlight) {
     MARK("replica.proposals_gather");
     return;
   }

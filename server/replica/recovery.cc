@@ -8,9 +8,21 @@
 #include "base/status.h"
 
 namespace kv {
+namespace {
 
-absl::StatusOr<raft::StoredState> Recover(LogStore::Contents contents, LogStore& store,
-                                          Floor& floor, const StateMachine& machine) {
+// Whether RULE 107 has allowed this state beside a log that ends at `last`.
+bool WasAppliedAhead(MemberId self, Position last, const StateMachine& machine) {
+  if (MUTANT("replica.state_ahead_is_damage")) return false;
+  const Position applied = machine.applied();
+  return machine.cluster_version() >= kQuorumVersion && applied.index > last.index &&
+         applied.term == last.term && raft::HasQuorumWithout(machine.members(), self);
+}
+
+}  // namespace
+
+absl::StatusOr<raft::StoredState> Recover(MemberId self, LogStore::Contents contents,
+                                          LogStore& store, Floor& floor,
+                                          const StateMachine& machine) {
   Position applied = machine.applied();
   if (contents.hard_state.term < applied.term) {
     return MakeStatus(absl::StatusCode::kDataLoss,
@@ -34,8 +46,10 @@ absl::StatusOr<raft::StoredState> Recover(LogStore::Contents contents, LogStore&
                              .applied = applied.index,
                              .commit = floor.mark().commit};
   }
-  if (contents.adopting == applied) {
-    MARK("replica.finish_adoption_at_start");
+  const bool adopted = contents.adopting == applied;
+  if (adopted || WasAppliedAhead(self, contents.last(), machine)) {
+    if (adopted) MARK("replica.finish_adoption_at_start");
+    if (!adopted) MARK("replica.state_ahead_of_log");
     std::vector<LogUpdate> updates(1);
     updates[0].reset = applied;
     RETURN_IF_ERROR(floor.LowerFor(updates));

@@ -324,6 +324,7 @@ void Replica::TickLater() {
   loop_->PostAfter(options_.tick, [this] {
     loop_->AssertCurrent();
     core_.SetTime(absl::ToInt64Nanoseconds(loop_->Now()));
+    if (parts_.machine->cluster_version() >= kQuorumVersion) core_.AllowApplyAhead();
     core_.Tick();
     proposals_->OnTick();
     loop_->OnTick();

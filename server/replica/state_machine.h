@@ -44,6 +44,10 @@ inline absl::Status AppliedWithoutResponse(std::string_view why) {
 // The error for a request that a damaged member cannot serve. Clients may try another member.
 inline absl::Status DamagedMemberError() { return ToStatus(api::Error::kDamagedMember); }
 
+// From this machine version on, a member applies entries without waiting for its own disk, and
+// repeats a write that a change of the leader has lost. Release 0.1.0 supports neither.
+inline constexpr uint32_t kQuorumVersion = 2;
+
 struct Committed {
   EntryPtr entry;
   bool wants_reply = false;  // Whether a request on this member waits for the reply.
@@ -71,6 +75,8 @@ class StateMachine {
   virtual absl::Status CheckCommand(std::string_view command) const = 0;
 
   virtual Position applied() const = 0;  // Thread-safe.
+  // The cluster's machine version at applied(). Only a command raises it. Thread-safe.
+  virtual uint32_t cluster_version() const = 0;
   // The position up to which the state survives a power loss. The log may drop entries through it.
   // Thread-safe.
   virtual absl::StatusOr<Position> Durable() const = 0;

@@ -12,7 +12,7 @@ namespace kv {
 namespace {
 
 // The newest machine version that can be exported. A newer state may have data that would be lost.
-constexpr uint32_t kExportedMachineVersion = 1;
+constexpr uint32_t kExportedMachineVersion = 2;
 constexpr size_t kStepBytes = size_t{4} << 20;
 constexpr size_t kStepEvents = 4096;
 
@@ -108,7 +108,7 @@ absl::StatusOr<SnapshotInfo> ConvertIn(rocksdb::Env* env, const std::string& scr
   if (info.header.machine_version > kExportedMachineVersion) {
     return MakeStatus(
         absl::StatusCode::kFailedPrecondition,
-        "{} needs machine version {}, but this kvctl converts only version {}; use the "
+        "{} needs machine version {}, but this kvctl converts at most version {}; use the "
         "kvctl of the release that made it",
         path, info.header.machine_version, kExportedMachineVersion);
   }

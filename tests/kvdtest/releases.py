@@ -19,6 +19,16 @@ def upgrade_status(cluster, **options):
     return json.loads(answer or "{}").get("upgrade", {})
 
 
+def await_raised(cluster):
+    """Waits until the cluster has the newest machine version that its members support, and returns that."""
+
+    def version():
+        status = upgrade_status(cluster)
+        return status.get("in_progress") is False and status["machine_version"]
+
+    return await_condition("the machine version to rise", version)
+
+
 def await_restorable(cluster, revision):
     await_condition(
         f"revision {revision} to be restorable",

@@ -669,11 +669,7 @@ void SimDisk::RotFile(const std::string& path) {
   const uint64_t how = scheduler_->Below(3);
   if (how == 0 || bytes.empty()) return RemoveFile(env(), path).IgnoreError();
   const size_t at = scheduler_->Below(bytes.size());
-  // The machine version in STATE has no checksum. A member refuses a wrong one, and changes
-  // nothing.
-  const bool is_version = path.ends_with("/STATE") && at > bytes.find(' ');
-  if (how == 1 || is_version)
-    return WriteFileAtomically(env(), path, bytes.substr(0, at)).IgnoreError();
+  if (how == 1) return WriteFileAtomically(env(), path, bytes.substr(0, at)).IgnoreError();
   bytes[at] = static_cast<char>(bytes[at] ^ (1 << scheduler_->Below(8)));
   std::unique_ptr<rocksdb::RandomRWFile> file;
   KV_CHECK(env()->NewRandomRWFile(path, &file, {}).ok() && file->Write(0, bytes).ok() &&

@@ -94,16 +94,10 @@ std::string RepairLines(const kvd::v1::ClusterStatusResponse& status) {
   return lines;
 }
 
-// Describes the upgrade. Returns "" if the cluster stays at the first state machine version.
+// Describes the upgrade. Returns "" if none is in progress.
 std::string UpgradeLine(const kvd::v1::Upgrade& upgrade) {
   const uint32_t version = upgrade.machine_version();
-  if (!upgrade.in_progress()) {
-    if (version <= 1) return "";
-    return fmt::format(
-        "Upgrade: complete; the cluster has machine version {}, and there is no way back to a "
-        "release with a lower one\n",
-        version);
-  }
+  if (!upgrade.in_progress()) return "";
   const std::string waits =
       upgrade.waits_for().empty()
           ? ""

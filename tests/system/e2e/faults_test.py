@@ -16,6 +16,7 @@ from kvdtest.faults import DiskFaults
 from kvdtest.grpc_client import Connection
 from kvdtest.load import assert_acknowledged, write_new_keys
 from kvdtest.protos import etcd
+from kvdtest.releases import await_raised
 
 
 def test_a_disk_that_hangs_is_reported_while_it_hangs(new_cluster):
@@ -29,7 +30,8 @@ def test_a_disk_that_hangs_is_reported_while_it_hangs(new_cluster):
     disk.begin("hang")
     # If the member with this disk is the leader, it first hands over the leadership.
     cluster.kvctl("put", "k", "v", endpoints=rest[0].endpoint, check=False, timeout="2s")
-    hangs = r"syncing the log has taken \d+ s so far"
+    # The rise of the machine version after the start also syncs files other than the log.
+    hangs = r"syncing [a-z ]+ has taken \d+ s so far"
     await_condition("a log line about the disk", lambda: re.search(f"slow disk: {hangs}", slow.log()))
     assert re.search(f"slow disk: {hangs}", cluster.kvctl("status", check=False).stdout)
     assert re.search(rf"\[ \]disk is slow: {hangs}", fetch(slow, "/readyz?verbose")[1])
@@ -39,6 +41,27 @@ def test_a_disk_that_hangs_is_reported_while_it_hangs(new_cluster):
     )
     disk.end("hang")
     assert slow.await_exit() == 0
+
+
+@pytest.mark.core
+def test_a_follower_serves_while_its_disk_hangs(new_cluster):
+    # After an election the follower would need its disk, so a busy machine must not cause one.
+    cluster = new_cluster(3, ["--election-timeout=3000"])
+    disks = {member: DiskFaults(member) for member in cluster.members}
+    for disk in disks.values():
+        disk.start_member()
+    await_raised(cluster)
+    leader = cluster.leader()
+    slow = next(member for member in cluster.members if member is not leader)
+    cluster.kvctl("put", "k", "before", endpoints=slow.endpoint)
+    disks[slow].begin("hang")
+    for value in "abc":
+        cluster.kvctl("put", "k", value, endpoints=slow.endpoint)
+        assert cluster.kvctl("get", "k", endpoints=slow.endpoint).stdout == f"k\n{value}\n"
+    slow.kill()
+    slow.start()
+    cluster.await_healthy()
+    assert cluster.kvctl("get", "k", endpoints=slow.endpoint).stdout == "k\nc\n"
 
 
 def test_a_disk_that_cannot_be_read_fails_requests_but_clients_see_no_paths(new_cluster):

@@ -85,7 +85,7 @@ def upgrade(machines, package):
     replace(machines[0], f"apt install --allow-downgrades ./{DEB.name}")
     for machine in machines:
         replace(machine, "apt install ./next.deb")
-    machines[0].repeat("kvctl status | grep -i 'no way back'")
+    machines[0].repeat("kvctl status -w json | grep 'in_progress.: *false'")
 
 
 def test_a_member_that_has_data_prints_how_to_bring_it_into_the_cluster():

@@ -12,10 +12,9 @@ import tempfile
 import pytest
 
 from kvdtest.backups import flags
-from kvdtest.cluster import await_condition
 from kvdtest.environment import BIN, KVD
 from kvdtest.members import join, joiners
-from kvdtest.releases import AFTER_NEXT, NEXT, RELEASES, await_restorable, restoring, upgrade_status
+from kvdtest.releases import AFTER_NEXT, NEXT, RELEASES, await_raised, await_restorable, restoring
 from kvdtest.stores import QUICK_ELECTION, Store, answers, assert_same, files_below, run, single, snapshot
 
 TOO_OLD = r"needs machine version \d+, but this release is too old"
@@ -71,7 +70,7 @@ def upgrade(cluster, program):
     """Starts the only member with `program`, and waits until the machine version has risen."""
     cluster.program = program
     cluster.start()
-    await_condition("the raise", lambda: upgrade_status(cluster).get("in_progress") is False)
+    await_raised(cluster)
 
 
 def test_a_release_that_is_too_old_or_too_new_leaves_the_disk_alone():
@@ -82,7 +81,6 @@ def test_a_release_that_is_too_old_or_too_new_leaves_the_disk_alone():
             member.kill()
             assert_refused(member, AFTER_NEXT, TOO_NEW)
             upgrade(cluster, NEXT)
-            assert "there is no way back" in cluster.kvctl("status").stdout
             member.kill()
             assert_refused(member, KVD, TOO_OLD)
             upgrade(cluster, AFTER_NEXT)

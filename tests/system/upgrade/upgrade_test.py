@@ -15,7 +15,7 @@ from kvdtest.cluster import await_condition
 from kvdtest.environment import BIN, KVD
 from kvdtest.json_client import b64
 from kvdtest.members import ids_by_name, join
-from kvdtest.releases import NEXT, await_restorable, restoring, upgrade_status
+from kvdtest.releases import NEXT, await_raised, await_restorable, restoring, upgrade_status
 from kvdtest.stores import EVERYTHING, PASSWORD, Store
 from kvdtest.workload import Workload, revision_of
 
@@ -70,8 +70,8 @@ def await_status_line(cluster, text):
     await_condition(f"the status {text!r}", lambda: text in cluster.kvctl("status", check=False).stdout)
 
 
-def raised(cluster):
-    return any("raising the cluster to it" in member.log() for member in cluster.members)
+def raised_above(cluster, version):
+    return any(f"version {version + 1}: raising the cluster to it" in member.log() for member in cluster.members)
 
 
 def assert_restores(program, source, expected):
@@ -86,6 +86,7 @@ def test_no_client_loses_anything_in_an_upgrade_with_a_rollback(monkeypatch, new
     cluster.flags += flags(backup)
     cluster.program = OLD
     cluster.start().kvctl("user", "add", f"root:{PASSWORD}")
+    version = await_raised(cluster)
     cluster.kvctl("auth", "enable")
     monkeypatch.setenv("KVCTL_USER", f"root:{PASSWORD}")
     m1, m2, m3 = cluster.members
@@ -113,7 +114,7 @@ def test_no_client_loses_anything_in_an_upgrade_with_a_rollback(monkeypatch, new
     learner.await_log("ready to serve")
     step(m2, NEW)
     step(m3, NEW)
-    assert not raised(cluster)  # The learner still runs the old release.
+    assert not raised_above(cluster, version)  # The learner still runs the old release.
     assert learner.stop() == 0
     cluster.program = NEW
     learner.start()
@@ -165,7 +166,7 @@ def test_snapshots_pass_between_the_releases(new_cluster, sender, receiver):
 def test_the_version_rises_only_while_all_members_run_the_new_release(new_cluster):
     cluster = new_cluster(3)
     m1, m2, m3 = cluster.start().members
-    version = upgrade_status(cluster)["machine_version"]
+    version = await_raised(cluster)
     replace(cluster, m1, NEXT)
     replace(cluster, m2, NEXT)
     await_upgrade_status(cluster, in_progress=True, waits_for=["m3"], rollback_possible=True)
@@ -179,17 +180,18 @@ def test_the_version_rises_only_while_all_members_run_the_new_release(new_cluste
     cluster.program = KVD
     m1.start()
     await_upgrade_status(cluster, in_progress=True, waits_for=["m1"], rollback_possible=True)
-    assert not raised(cluster)
+    assert not raised_above(cluster, version)
 
     replace(cluster, m1, NEXT)
     await_upgrade_status(cluster, machine_version=version + 1, in_progress=False, rollback_possible=False)
-    await_status_line(cluster, "there is no way back")
+    assert "Upgrade:" not in cluster.kvctl("status").stdout
 
 
 def test_a_member_without_a_quorum_promises_no_rollback(new_cluster):
     # It cannot know whether the others have raised the version.
     cluster = new_cluster(5)
     m1, _, *others = cluster.start().members
+    await_raised(cluster)
     replace(cluster, m1, NEXT)
     await_upgrade_status(cluster, rollback_possible=True)
     for member in others:

@@ -237,6 +237,8 @@ TEST_CASE("a missing or invalid state directory is refused") {
   };
   std::ofstream(state) << "state-000009\n";
   CHECK(refusal().find("state-000009, which") != std::string::npos);
+  std::ofstream(state) << "state-000001 03\n";  // One bit differs from "02".
+  CHECK(refusal().find("STATE is damaged") != std::string::npos);
   std::ofstream(state) << "../../etc\n";
   CHECK(refusal().find("does not contain the name of a state directory") != std::string::npos);
   const StateDirectory directory(fixture.options().env, fixture.options().data_dir, {}, {});
@@ -337,7 +339,7 @@ TEST_CASE("STATE names the machine version, however the state has reached it") {
   }
   SECTION("if the member crashed before the database had it") {
     other.Close();
-    std::ofstream(other.path() + "/STATE") << "state-000001 2\n";
+    std::ofstream(other.path() + "/STATE") << "state-000001 2\n";  // As 0.1.0 writes it.
     other.Open();
     CHECK(named(other) == 2);
     REQUIRE(other.Do(CLUSTER_VERSION, version).status.ok());

@@ -111,7 +111,7 @@ Taken TakeBackup() {
   etcdserverpb::LeaseGrantRequest grant;
   grant.set_id(kLease);
   grant.set_ttl(1000);
-  Must(lone.Do(kvd::internal::LEASE_GRANT, grant, kMachineVersion));
+  Must(lone.Do(kvd::internal::LEASE_GRANT, grant, kOldestMachineVersion));
   for (int round = 0; round < 2; ++round) {
     for (int i = 0; i < kKeys; ++i) {
       Must(lone.Put(fmt::format("key{}", i), fmt::format("value {} of {}", round, i),

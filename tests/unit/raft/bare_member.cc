@@ -57,7 +57,7 @@ StoredState BareDisk::Recover() const {
             .entries = entries,
             .applied = applied.index};
   }
-  KV_CHECK(adopting == applied, "the log ends before what the machine applied");
+  KV_CHECK(adopting == applied || MayLack(applied), "the log ends before what the machine applied");
   return {.hard_state = hard_state,
           .base = applied,
           .base_members = applied_members,

@@ -31,6 +31,10 @@ struct BareDisk {
   void Drop(Position through);
   // Makes the snapshot the machine's state. The log is untouched.
   void Adopt(Position at, const Members& members);
+  // Whether recovery accepts a state at this position although the log ends before it.
+  bool MayLack(Position position) const {
+    return position.index > last_index() && TermAt(last_index()) == position.term;
+  }
   // Returns the state for a start, by the same rule as server/replica/recovery.h.
   StoredState Recover() const;
 };

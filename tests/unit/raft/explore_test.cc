@@ -43,6 +43,7 @@ struct Swarm {
   uint64_t late_news = 0;              // Percent of the writes whose end the core hears of later.
   uint64_t snapshot_failures = 0;      // Percent.
   bool disks_hang = false;             // One at a time, until another does.
+  bool apply_ahead = false;            // After three of four starts.
   std::array<uint64_t, 20> weights{};  // By Action.
 };
 
@@ -119,6 +120,7 @@ Swarm DrawSwarm(SplitMix64& chance) {
   // reads.
   swarm.options.lease_reads = chance.Below(2) == 0;
   if (swarm.options.lease_reads) swarm.options.silent_ticks = swarm.options.election_ticks;
+  swarm.apply_ahead = chance.Below(3) != 0;
   return swarm;
 }
 
@@ -261,6 +263,7 @@ class World {
   }
   void Start(Node& node) {
     node.member.Start(chance_.Next());
+    if (swarm_.apply_ahead && chance_.Below(4) != 0) node.member.core().AllowApplyAhead();
     ++node.life;
     node.term = node.member.core().term();
     node.commit = node.member.core().commit();
@@ -617,7 +620,10 @@ class World {
     for (const EntryPtr& entry : output.committed) {
       KV_CHECK(entry->index <= recorder_.last_committed(), "given out before it was committed");
       recorder_.SawCommitted(entry, node.member.core().term());
-      KV_CHECK(member.disk().Holds(entry->position()), "given out before it was durable here");
+      const bool ahead = swarm_.apply_ahead && entry->kind != EntryKind::kMembers &&
+                         member.disk().MayLack(entry->position());
+      KV_CHECK(ahead || member.disk().Holds(entry->position()),
+               "given out before it was durable here");
     }
     for (const ReadGrant& grant : output.reads) {
       const auto read = open_reads_.find(grant.id);

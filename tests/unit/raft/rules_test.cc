@@ -970,6 +970,79 @@ TEST_CASE("52 entries are handed out once, in order, committed and durable on th
   CHECK(cluster.record(2).committed.size() == 2);
 }
 
+BareCluster ApplyingAhead(const Options& options = {}) {
+  BareCluster cluster = Led(options);
+  for (const MemberId id : cluster.Ids()) cluster.core(id).AllowApplyAhead();
+  return cluster;
+}
+
+TEST_CASE("106 a member applies committed entries that its own disk lacks, until its log is full") {
+  for (const MemberId slow : Ids{1, 2}) {
+    Options options;
+    options.max_log_bytes = 4000;
+    BareCluster cluster = ApplyingAhead(options);
+    cluster.HoldWrites(slow);
+    for (int i = 0; i < 40; ++i) {
+      cluster.Propose(1, {std::string(200, 'x')});
+      cluster.Settle();
+      if (i < 5) CHECK(cluster[slow].applied() == cluster.core(1).log().last());
+      for (const MemberId id : cluster.Ids()) cluster.Flush(id);
+      if (slow != 1) cluster.Tick(1);
+    }
+    CHECK(cluster.core(slow).log().bytes() < 5000);
+
+    const Position applied = cluster[slow].applied();
+    REQUIRE(cluster[slow].disk().last_index() == 2);
+    cluster.Crash(slow);
+    cluster.Restart(slow);
+    CHECK(cluster.core(slow).log().last() == applied);
+  }
+}
+
+TEST_CASE("107 some entries still wait for this member's disk") {
+  BareCluster cluster = ApplyingAhead();
+  cluster.HoldMachine(2);
+  const Position last{.index = 2, .term = 2};
+  const auto command = [](Index index, Term term) {
+    return MakeEntry(index, term, EntryKind::kCommand, "x");
+  };
+  SECTION("those of a new term") { Hear(cluster, 3, 2, 3, AppendOf(last, {command(3, 3)}, 3)); }
+  SECTION("a configuration") {
+    const EntryPtr members =
+        MakeEntry(3, 2, EntryKind::kMembers, Encode(cluster.core(2).members()));
+    Hear(cluster, 1, 2, 2, AppendOf(last, {members}, 3));
+  }
+  SECTION("those after a snapshot") {
+    const Position snapshot{.index = 9, .term = 2};
+    Hear(cluster, 1, 2, 2, Offer(snapshot, cluster.core(2).members()));
+    REQUIRE(cluster.FinishAdoption(2));
+    Hear(cluster, 1, 2, 2, AppendOf(snapshot, {command(10, 2)}, 10));
+  }
+  CHECK(cluster[2].committed().empty());
+  FinishWrites(cluster, 2);
+  CHECK(cluster[2].committed().size() == 1);
+}
+
+TEST_CASE("108 a heartbeat commits unacknowledged entries, but only those of the leader's log") {
+  BareCluster cluster = ApplyingAhead();
+  const Append append =
+      AppendOf({.index = 2, .term = 2}, {MakeEntry(3, 2, EntryKind::kCommand, "x")});
+  const Heartbeat notice{.commit = 2, .leader_commit = 5};
+  Hear(cluster, 1, 2, 2, notice);  // It has overtaken the append.
+  Hear(cluster, 1, 2, 2, append);
+  CHECK(cluster.core(2).commit() == 3);
+
+  Hear(cluster, 1, 3, 2, append);
+  SECTION("of the same leader") {
+    Hear(cluster, 1, 3, 2, notice);
+    CHECK(cluster.core(3).commit() == 3);
+  }
+  SECTION("of the next leader") {
+    Hear(cluster, 2, 3, 3, notice);
+    CHECK(cluster.core(3).commit() == 2);
+  }
+}
+
 TEST_CASE("53 the commit index only grows, and followers learn of it at once") {
   BareCluster cluster = Led();
   cluster.ForgetRecords();

@@ -87,7 +87,7 @@ class Cluster {
     auto floor = Floor::Open(rocksdb::Env::Default(), FloorPath(member), OwnerOf(id), *contents);
     KV_CHECK(floor.ok(), Describe(floor.status()));
     absl::StatusOr<raft::StoredState> found =
-        Recover(*std::move(contents), *store, **floor, *member.machine);
+        Recover(id, *std::move(contents), *store, **floor, *member.machine);
     KV_CHECK(found.ok(), Describe(found.status()));
     member.network = std::make_unique<FakeNetwork>(&board, id, member.directory);
     Replica::Parts parts;

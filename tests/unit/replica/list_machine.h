@@ -4,6 +4,7 @@
 #include <rocksdb/env.h>
 
 #include <algorithm>
+#include <atomic>
 #include <string>
 #include <vector>
 
@@ -63,6 +64,8 @@ class ListMachine final : public StateMachine {
     MutexLock lock(mutex_);
     return durable_.applied;
   }
+  uint32_t cluster_version() const override { return cluster_version_; }
+  void SetClusterVersion(uint32_t version) { cluster_version_ = version; }
   uint64_t data_bytes() const override { return 0; }
   raft::Members members() const override {
     MutexLock lock(mutex_);
@@ -126,6 +129,7 @@ class ListMachine final : public StateMachine {
   }
 
  private:
+  std::atomic<uint32_t> cluster_version_ = 1;
   mutable Mutex mutex_;
   State state_ ABSL_GUARDED_BY(mutex_);
   State durable_ ABSL_GUARDED_BY(mutex_);

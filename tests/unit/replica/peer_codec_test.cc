@@ -41,7 +41,7 @@ std::vector<raft::Message> OneOfEach() {
       raft::AppendReply{.verdict = raft::Rejected{.prev = 9, .hint = {.index = 5, .term = 2}},
                         .flow = raft::Flow::kOpen},
       raft::Heartbeat{.commit = 7, .round = 3},
-      raft::Heartbeat{.commit = 7, .round = 3, .lease = true},
+      raft::Heartbeat{.commit = 7, .round = 3, .lease = true, .leader_commit = 9},
       raft::HeartbeatReply{.round = 3, .flow = raft::Flow::kHold},
       raft::SnapshotOffer{.at = {.index = 9, .term = 3}, .members = std::string("m\0m", 3)},
       raft::TimeoutNow{},

@@ -38,8 +38,9 @@ struct Disk {
   }
 };
 
-std::unique_ptr<test::ListMachine> MachineAt(Position position) {
-  auto machine = std::make_unique<test::ListMachine>(test::FoundersOf({1}));
+std::unique_ptr<test::ListMachine> MachineAt(Position position,
+                                             const raft::Members& members = test::FoundersOf({1})) {
+  auto machine = std::make_unique<test::ListMachine>(members);
   Index index = machine->applied().index;
   while (index < position.index) {
     ++index;
@@ -57,7 +58,7 @@ TEST_CASE("the log is replayed after the machine's position") {
   disk.Write({1, 1, 2, 2});
   disk.Open();
   auto machine = MachineAt({.index = 4, .term = 2});
-  auto found = Recover(disk.contents, *disk.store, *disk.floor, *machine);
+  auto found = Recover(1, disk.contents, *disk.store, *disk.floor, *machine);
   REQUIRE(found.ok());
   CHECK(found->applied == 4);
   CHECK(found->base == Position{.index = 1, .term = 1});
@@ -73,7 +74,7 @@ TEST_CASE("a crash after the machine adopted a snapshot resets the log to it") {
   REQUIRE(disk.store->BeginAdopting({.index = 9, .term = 2}).ok());
   disk.Open();
   auto machine = MachineAt({.index = 9, .term = 2});
-  auto found = Recover(disk.contents, *disk.store, *disk.floor, *machine);
+  auto found = Recover(1, disk.contents, *disk.store, *disk.floor, *machine);
   REQUIRE(found.ok());
   CHECK(found->applied == 9);
   CHECK(found->base == Position{.index = 9, .term = 2});
@@ -81,7 +82,7 @@ TEST_CASE("a crash after the machine adopted a snapshot resets the log to it") {
   // The reset itself survives: the next start finds a log that begins there.
   disk.Open();
   CHECK(disk.contents.base == Position{.index = 9, .term = 2});
-  CHECK(Recover(disk.contents, *disk.store, *disk.floor, *machine).ok());
+  CHECK(Recover(1, disk.contents, *disk.store, *disk.floor, *machine).ok());
 }
 
 TEST_CASE("a crash before the machine adopted a snapshot changes nothing") {
@@ -91,7 +92,7 @@ TEST_CASE("a crash before the machine adopted a snapshot changes nothing") {
   REQUIRE(disk.store->BeginAdopting({.index = 9, .term = 2}).ok());
   disk.Open();
   auto machine = MachineAt({.index = 3, .term = 1});
-  auto found = Recover(disk.contents, *disk.store, *disk.floor, *machine);
+  auto found = Recover(1, disk.contents, *disk.store, *disk.floor, *machine);
   REQUIRE(found.ok());
   CHECK(found->applied == 3);
   CHECK(found->entries.size() == 4);
@@ -103,12 +104,36 @@ TEST_CASE("a log that ends before the state is an error with both positions") {
   disk.Write({1, 1});
   disk.Open();
   auto machine = MachineAt({.index = 9, .term = 1});
-  auto found = Recover(disk.contents, *disk.store, *disk.floor, *machine);
+  auto found = Recover(1, disk.contents, *disk.store, *disk.floor, *machine);
   REQUIRE(!found.ok());
   CHECK(found.status().code() == absl::StatusCode::kDataLoss);
   std::string sentence(kv::Message(found.status()));
   CHECK(sentence.find("index 9, term 1") != std::string::npos);
   CHECK(sentence.find("(1, 3]") != std::string::npos);
+}
+
+TEST_CASE("a state may be ahead of the log only if the member could apply without its disk") {
+  Disk disk;
+  disk.Open();
+  disk.Write({1, 2, 2});
+  const LogUpdate vote{.hard_state = HardState{.term = 3, .vote = 2}, .reset = {}, .entries = {}};
+  REQUIRE(disk.store->Commit({&vote, 1}).ok());
+  disk.Open();
+  const auto recover = [&disk](Term term, const raft::Members& members, uint32_t version) {
+    const auto machine = MachineAt({.index = 9, .term = term}, members);
+    machine->SetClusterVersion(version);
+    return Recover(1, disk.contents, *disk.store, *disk.floor, *machine).status();
+  };
+  const raft::Members three = test::FoundersOf({1, 2, 3});
+  CHECK(absl::IsDataLoss(recover(2, three, 1)));
+  CHECK(absl::IsDataLoss(recover(1, three, kQuorumVersion)));
+  CHECK(absl::IsDataLoss(recover(3, three, kQuorumVersion)));
+  CHECK(absl::IsDataLoss(recover(2, test::FoundersOf({1, 2}), kQuorumVersion)));
+
+  REQUIRE(recover(2, three, kQuorumVersion).ok());
+  disk.Open();
+  CHECK(disk.contents.base == Position{.index = 9, .term = 2});
+  CHECK(disk.contents.hard_state == *vote.hard_state);
 }
 
 TEST_CASE("a log with another term at the applied index does not match") {
@@ -117,7 +142,7 @@ TEST_CASE("a log with another term at the applied index does not match") {
   disk.Write({1, 1, 1, 1, 2});
   disk.Open();
   auto machine = MachineAt({.index = 4, .term = 2});
-  CHECK(!Recover(disk.contents, *disk.store, *disk.floor, *machine).ok());
+  CHECK(!Recover(1, disk.contents, *disk.store, *disk.floor, *machine).ok());
 }
 
 TEST_CASE("a state of a term that the log has never seen is an error") {
@@ -127,7 +152,7 @@ TEST_CASE("a state of a term that the log has never seen is an error") {
   REQUIRE(disk.store->BeginAdopting({.index = 9, .term = 3}).ok());
   disk.Open();
   auto machine = MachineAt({.index = 9, .term = 3});
-  CHECK(!Recover(disk.contents, *disk.store, *disk.floor, *machine).ok());
+  CHECK(!Recover(1, disk.contents, *disk.store, *disk.floor, *machine).ok());
 }
 
 }  // namespace kv

@@ -93,7 +93,7 @@ LoneMember::LoneMember(Options options, Cluster cluster)
   LogStore::Contents contents = Must(log->Load());
   auto floor = OpenFloor(log_path, contents);
   machine_ = Must(KvMachine::Open(std::move(machine)));
-  raft::StoredState found = Must(Recover(std::move(contents), *log, *floor, *machine_));
+  raft::StoredState found = Must(Recover(kId, std::move(contents), *log, *floor, *machine_));
 
   Replica::Parts parts;
   parts.runtime = &runtime_;

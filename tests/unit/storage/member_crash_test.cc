@@ -12,6 +12,7 @@
 #include <catch2/catch_test_macros.hpp>
 #include <deque>
 #include <iostream>
+#include <map>
 
 #include "base/status.h"
 #include "proto/etcd/rpc.pb.h"
@@ -32,7 +33,7 @@ constexpr Index kLast = 260;
 
 raft::Members Founders() {
   raft::Members members;
-  members.voters = {1};
+  members.voters = {1, 2, 3};
   return members;
 }
 
@@ -209,8 +210,8 @@ absl::StatusOr<Member> OpenMember(FaultDisk& disk, std::atomic<bool>* broken = n
     contents.hard_state = *begin.hard_state;
     contents.base = kFounding;
   }
-  ASSIGN_OR_RETURN(member.found,
-                   Recover(std::move(contents), *member.store, *member.floor, **member.machine));
+  ASSIGN_OR_RETURN(member.found, Recover(kOwner.member_id, std::move(contents), *member.store,
+                                         *member.floor, **member.machine));
   return member;
 }
 
@@ -468,6 +469,48 @@ TEST_CASE("a member recovers log, floor and state after a power cut at any point
       "member, seed {}: {} operations, {} adoptions, {} cuts, {} of them "
       "twice\n",
       seed, disk.operations(), workload.adoptions(), count.cuts, count.nested);
+}
+
+TEST_CASE("a member whose state overtakes its log recovers after a power cut at any point") {
+  const uint64_t seed = test::Seed();
+  Dice dice(seed);
+  FaultDisk disk;
+  Member member = OpenMember(disk).value();
+  kvd::internal::ClusterVersion raise;
+  raise.set_version(kQuorumVersion);
+  std::map<Index, std::string> states = {{1, Describe(**member.machine)}};
+  std::map<size_t, Index> durable = {{0, 1}};  // The key is a number of disk operations.
+  LogUpdate unsynced;
+  for (Index index = 2; index <= 12; ++index) {
+    const EntryPtr entry = index > 2 ? SomeEntry(index, 1, dice)
+                                     : MakeEntry(index, 1, EntryKind::kCommand,
+                                                 Command(kvd::internal::CLUSTER_VERSION, raise));
+    unsynced.entries.push_back(entry);
+    if (index % 6 == 2) {
+      REQUIRE(member.store->Commit({&unsynced, 1}).ok());
+      unsynced.entries.clear();
+      durable[disk.operations()] = index;
+      REQUIRE(member.floor->Raise(index, *member.store).ok());
+    }
+    member.machine->Apply({entry});
+    member.machine->Work();
+    states[index] = Describe(**member.machine);
+    if (index % 6 != 0) continue;
+    REQUIRE((*member.machine)->Flush().ok());
+    durable[disk.operations()] = index;
+  }
+  member = {};
+  const auto judge = [&](FaultDisk& after, size_t operations) -> Verdict {
+    const auto opened = OpenMember(after);
+    if (!opened.ok()) return {.failure = kv::Describe(opened.status()), .found = ""};
+    const Index last = opened->found.base.index + opened->found.entries.size();
+    const std::string state = Describe(**opened->machine);
+    const bool sound = last >= std::prev(durable.upper_bound(operations))->second &&
+                       state == states.at(opened->found.applied);
+    const std::string found = fmt::format("the log ends at {}", last);
+    return {.failure = sound ? "" : found + ", and the state is " + state, .found = found};
+  };
+  CutEverywhere(fmt::format("ahead, seed {}", seed), disk.trace(), seed, CrashStride(2), judge);
 }
 
 }  // namespace

@@ -310,11 +310,12 @@ class Core {
 
  private:
   struct Follower {};
-  struct PreCandidate {
-    std::map<MemberId, Vote> votes;
-  };
   struct Candidate {
     std::map<MemberId, Vote> votes;
+  };
+  struct PreCandidate {
+    std::map<MemberId, Vote> votes;
+    std::optional<Candidate> timed_out;  // Its election in this term, which late votes can win.
   };
   // A request for a read index. `number` is the ReadId if the request comes from Core::Read, and
   // ReadRequest::number if it is from a follower.
@@ -389,6 +390,7 @@ class Core {
   void ResetElectionTimer();
   bool MayCampaign() const;
   bool HearsFromLeader() const;
+  bool IsSyncingVote() const;
   bool IsSilent() const;  // Whether this member withholds its vote because of a leader lease.
   bool IsUpToDate(Position last) const;
   bool Outranks(MemberId rival, Position last) const;

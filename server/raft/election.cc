@@ -24,7 +24,15 @@ void Core::PeerDown(MemberId peer) {
   RefreshStatus();
 }
 
+// RULE 109. If a quorum needs a disk whose syncs outlast the election timeout, each new term would
+// make that disk's vote worthless, and no election would end.
+bool Core::IsSyncingVote() const {
+  if (MUTANT("raft.new_term_overtakes_slow_vote")) return false;
+  return leader_ == 0 && hard_state_.vote != 0 && hard_state_durable_ != hard_state_;
+}
+
 void Core::TickElection() {
+  if (IsSyncingVote()) return;
   if (early_ticks_ > 0) {
     --early_ticks_;
     if (!IsSilent() && MayCampaign()) return StartPreVote();
@@ -93,9 +101,12 @@ bool Core::AnswerRemoved(MemberId from) {
 }
 
 void Core::StartPreVote() {
+  std::optional<Candidate> timed_out;
+  if (const auto* candidate = std::get_if<Candidate>(&role_)) timed_out = *candidate;
+  if (const auto* asking = std::get_if<PreCandidate>(&role_)) timed_out = asking->timed_out;
   BecomeFollower(hard_state_.term, 0);
   ResetElectionTimer();
-  role_ = PreCandidate{.votes = {{self_, Vote::kGranted}}};
+  role_ = PreCandidate{.votes = {{self_, Vote::kGranted}}, .timed_out = std::move(timed_out)};
   for (const MemberId id : log_.members().All()) {
     if (id == self_ || !log_.members().IsVoter(id)) continue;
     Send(id, PreVoteRequest{.proposed = hard_state_.term + 1, .last = log_.last()});
@@ -157,7 +168,7 @@ void Core::CountVotes() {
 }
 
 void Core::On(MemberId from, const PreVoteRequest& request) {
-  if (AnswerRemoved(from)) return;
+  if (AnswerRemoved(from) || IsSyncingVote()) return;
   if (HearsFromLeader()) MARK("raft.pre_vote_refused_for_a_leader");
   bool grants =
       request.proposed > hard_state_.term && !HearsFromLeader() && IsUpToDate(request.last);
@@ -207,6 +218,11 @@ void Core::On(MemberId from, const VoteRequest& request) {
 }
 
 void Core::On(MemberId from, const VoteReply& reply) {
+  const auto* asking = std::get_if<PreCandidate>(&role_);
+  if (asking != nullptr && asking->timed_out && reply.vote == Vote::kGranted) {
+    MARK("raft.late_vote_counts");
+    role_ = Candidate(*asking->timed_out);
+  }
   auto* candidate = std::get_if<Candidate>(&role_);
   if (candidate == nullptr) return;
   if (!candidate->votes.try_emplace(from, reply.vote).second) {  // The first reply counts.

@@ -545,13 +545,18 @@ void Replica::Stop(absl::Duration drain, absl::AnyInvocable<void() &&> stopped) 
     proposals_->Drain();
     changes_->Drain();
     // If no member can take over, there is no successor, and CloseIfDrained does not wait for one.
-    if (core_.status().role == raft::Role::kLeader) core_.TransferLeadership(0);
+    if (core_.TransferLeadership(0) == raft::TransferRefusal::kNone) {
+      shutdown_->election_deadline = loop_->Now() + options_.raft.election_ticks * options_.tick;
+    }
   });
 }
 
 bool Replica::CloseIfDrained() {
   if (!shutdown_) return false;
-  if (core_.status().successor != 0 || !proposals_->drained() || loop_->has_parked_answers()) {
+  // The successor may need this member's vote, and closing the connections could drop it.
+  const bool votes = core_.status().leader == 0 && loop_->Now() < shutdown_->election_deadline;
+  if (votes || core_.status().successor != 0 || !proposals_->drained() ||
+      loop_->has_parked_answers()) {
     if (loop_->Now() < shutdown_->deadline) return false;
     MARK("replica.stopped_before_it_was_drained");
   }

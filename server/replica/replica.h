@@ -137,6 +137,7 @@ class Replica {
   struct Shutdown {  // A Stop that is in progress.
     absl::Duration deadline;
     absl::AnyInvocable<void() &&> stopped;
+    absl::Duration election_deadline{};  // A leader waits for its successor's election until then.
   };
 
 #define KV_RAFT_LOOP ABSL_EXCLUSIVE_LOCKS_REQUIRED(*loop_)

@@ -66,6 +66,7 @@ DIRECTED = {
     "raft.early_election_without_rank",
     "raft.lease_of_old_members",
     "raft.match_goes_back",
+    "raft.new_term_overtakes_slow_vote",
     "raft.old_vote_replies_count",
     "raft.own_vote_before_durable",
     "raft.snapshot_forgets_outgoing",

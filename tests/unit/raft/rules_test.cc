@@ -283,6 +283,25 @@ TEST_CASE("11 votes count once per voter, in their term and role") {
   CHECK(RoleOf(cluster, 1) == Role::kLeader);
 }
 
+TEST_CASE("109 an election ends although a necessary vote takes many timeouts to sync") {
+  for (const MemberId slow : Ids{1, 2}) {
+    BareCluster cluster = Three();
+    cluster.Crash(3);
+    cluster.HoldWrites(slow);
+    cluster.Campaign(1);
+    for (int tick = 0; tick < 60; ++tick) {
+      cluster.Settle();
+      cluster.Tick(1);
+      cluster.Tick(2);
+    }
+    cluster.Settle();
+    REQUIRE(cluster.FinishWrite(slow));
+    cluster.Settle();
+    CHECK(RoleOf(cluster, 1) == Role::kLeader);
+    CHECK(cluster.core(1).term() == 2);
+  }
+}
+
 const Members kJoint{.voters = {1, 4, 5}, .outgoing = {1, 2, 3}};
 
 TEST_CASE("12 an election needs the majorities of the newest configuration in the log") {

@@ -215,10 +215,12 @@ absl::Status Uploader::LeaveTimeline(const Repository& repository,
   };
   if (parts_.replica.leading() && fork_ == Fork::kNone) {
     fork_ = Fork::kProposed;
-    parts_.replica.Propose(LandmarkCommand(), kQuorumTimeout,
-                           [this, confirm](ProposalResult result) {
-                             loop_->Post(std::bind_front(confirm, std::move(result)));
-                           });
+    parts_.replica.Propose(
+        LandmarkCommand(), kQuorumTimeout,
+        [this, confirm](ProposalResult result) {
+          loop_->Post(std::bind_front(confirm, std::move(result)));
+        },
+        Replica::Route::kThisLeader);
   }
   return MakeStatus(absl::StatusCode::kFailedPrecondition,
                     "{} has log entries that this member does not have; if they come from a copy "

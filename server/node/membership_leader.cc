@@ -200,7 +200,8 @@ void MembershipLeader::OnPermit(const MemberRequest& request, absl::Duration tim
         if (result.error != ReplicaError::kNone)
           return caller.Answer(Unavailable(Describe(result.error)));
         caller.Answer(MemberAnswer(result.reply.status.ok(), Message(result.reply.status)));
-      });
+      },
+      Replica::Route::kThisLeader);
 }
 
 cluster::Permits::Facts MembershipLeader::PermitFacts() const {
@@ -215,7 +216,8 @@ void MembershipLeader::RevokeOverduePermit() {
   if (!overdue || std::exchange(revoking_, true)) return;
   context_.Info(fmt::format("revoking the permit to stop: member={:x}", overdue->member));
   replica_.Propose(StopPermitCommand(*overdue, true), kLeaderTimeout,
-                   OnLoop(context_.handle, [this](const ProposalResult&) { revoking_ = false; }));
+                   OnLoop(context_.handle, [this](const ProposalResult&) { revoking_ = false; }),
+                   Replica::Route::kThisLeader);
 }
 
 // The leader's periodic work.
@@ -302,7 +304,10 @@ void MembershipLeader::RecordAcknowledged(const ReplicaStatus& status) {
                                               .followers = status.followers,
                                               .recorded = machine_.maintenance().acknowledged});
   // No retry: if the entry is lost, the next call proposes it again.
-  if (news) replica_.Propose(AcknowledgedCommand(*news), kLeaderTimeout, [](ProposalResult) {});
+  if (!news) return;
+  replica_.Propose(
+      AcknowledgedCommand(*news), kLeaderTimeout, [](ProposalResult) {},
+      Replica::Route::kThisLeader);
 }
 
 }  // namespace kv

@@ -29,6 +29,8 @@ class VerifyResponse;
 namespace kv {
 
 inline constexpr char kProposeCall[] = "propose";
+// A ProposeRequest with a term has its own call, because release 0.1.0 would ignore the term.
+inline constexpr char kProposeInTermCall[] = "propose-in-term";
 inline constexpr char kChangeMembersCall[] = "change-members";
 inline constexpr char kVerifyCall[] = "verify";
 

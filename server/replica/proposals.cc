@@ -67,6 +67,20 @@ std::optional<std::vector<ProposalResult>> ResultsOf(const absl::StatusOr<std::s
   return std::vector<ProposalResult>(count, {.error = ReplicaError::kNoLeader});
 }
 
+// Returns the followers that will soon apply the committed entries themselves. Any other follower
+// may get a snapshot instead, or may be removed first.
+std::vector<raft::FollowerStatus> FollowersThatKeepUp(const raft::Core& core) {
+  if (core.members().IsJoint() || !core.status().members_committed) return {};
+  std::vector<raft::FollowerStatus> followers = core.Followers();
+  if (MUTANT("replica.lagging_origin_gets_no_reply")) return followers;
+  std::erase_if(followers, [&core](const raft::FollowerStatus& follower) {
+    return !follower.active || follower.state != raft::Progress::State::kReplicate ||
+           follower.flow != raft::Flow::kOpen || follower.match < core.log().base().index ||
+           follower.next <= core.commit();
+  });
+  return followers;
+}
+
 }  // namespace
 
 bool Proposals::Admit(Proposal& proposal, Inflight& inflight, const ReplicaOptions& options,
@@ -99,7 +113,9 @@ void Proposals::Serve(pb::ProposeRequest& request, PeerCompletion caller, Inflig
   for (pb::Proposal& forwarded : *request.mutable_proposals()) {
     Proposal proposal{.command = std::move(*forwarded.mutable_command()),
                       .deadline = loop_.Now() + DecodeTimeout(forwarded.deadline_ms()),
-                      .forwarded = true};
+                      .leader_only = true,
+                      .term = MUTANT("replica.forwarded_term_unchecked") ? 0 : request.term(),
+                      .origin = request.term() == 0 ? 0 : request.header().from_member_id()};
     proposal.completion = Completion<ProposalResult>(
         [together, slot](ProposalResult result) { together->Answer(slot, std::move(result)); },
         {.error = ReplicaError::kStopped});
@@ -123,13 +139,7 @@ void Proposals::Submit() {
   if (gathered_.empty()) return;
   const raft::CoreStatus& status = core_.status();
   if (status.role != raft::Role::kLeader) {
-    // Fail forwarded proposals with kNoLeader. Their sender retries them at the new leader.
-    for (Proposal& proposal : gathered_) {
-      if (!proposal.forwarded) continue;
-      MARK("replica.refuse_forwarded");
-      Fail(proposal.completion, ReplicaError::kNoLeader);
-    }
-    std::erase_if(gathered_, [](const Proposal& proposal) { return proposal.forwarded; });
+    RefuseMisdirected();
     if (status.leader != 0 && pause_ == Pause::kNone && !WaitsForMore()) {
       ForwardGathered(status.leader);
     }
@@ -145,6 +155,7 @@ void Proposals::Submit() {
   }
   if (WaitsForMore()) return;
   may_wait_for_disk_ = true;
+  RefuseMisdirected();
   AppendGathered();
   if (pause_ == Pause::kLogFull) {
     MARK("replica.log_full");
@@ -157,10 +168,29 @@ void Proposals::Submit() {
   }
 }
 
+// Fails the proposals that were meant for the leader of another term. A follower then retries them.
+void Proposals::RefuseMisdirected() {
+  const bool leads = core_.status().role == raft::Role::kLeader;
+  const auto misdirected = [leads, term = core_.term()](const Proposal& proposal) {
+    return proposal.leader_only && (!leads || (proposal.term != 0 && proposal.term != term));
+  };
+  for (Proposal& proposal : gathered_) {
+    if (!misdirected(proposal)) continue;
+    MARK("replica.refuse_forwarded");
+    Fail(proposal.completion, ReplicaError::kNoLeader);
+  }
+  std::erase_if(gathered_, misdirected);
+}
+
+bool Proposals::RepeatsLostWrites() {
+  if (!repeats_) repeats_ = parts_.machine->cluster_version() >= kQuorumVersion;
+  return repeats_;
+}
+
 bool Proposals::WaitsForMore() {
   if (draining_ || gathered_.empty()) return false;
   size_t sent = appended_.size();
-  for (const Forward& forward : forwards_) sent += forward.proposals.size();
+  for (const auto& [first, forward] : forwards_) sent += forward.open;
   const std::optional<absl::Duration> until = linger_.Until(gathered_.size(), sent, loop_.Now());
   if (until) loop_.WakeUpAt(*until);
   return until.has_value();
@@ -188,7 +218,7 @@ void Proposals::AppendGathered() {
     const uint64_t size = proposal.command.size() + sizeof(Entry);
     bytes += size;
     flusher_.pacer().Took(size);
-    forwarded = forwarded || proposal.forwarded;
+    forwarded = forwarded || proposal.leader_only;
     commands.push_back(std::move(proposal.command));
   }
   if (commands.empty()) return;
@@ -201,9 +231,12 @@ void Proposals::AppendGathered() {
       continue;
     }
     proposal.completion.Otherwise({.error = ReplicaError::kUnknown});
-    appended_.insert_or_assign(
-        appended_.end(), index++,
-        Appended{result.first.term, proposal.deadline, std::move(proposal.completion), now});
+    const bool may_repeat = !proposal.leader_only || MUTANT("replica.old_leader_repeats_all");
+    appended_.emplace_hint(
+        appended_.end(), std::pair(result.first.term, index),
+        Appended{may_repeat ? core_.log().At(index) : nullptr, suffix.size(), proposal.origin,
+                 proposal.deadline, std::move(proposal.completion), now});
+    ++index;
   }
   gathered_.erase(gathered_.begin(), gathered_.begin() + std::ssize(taken));
 }
@@ -211,67 +244,99 @@ void Proposals::AppendGathered() {
 void Proposals::ForwardGathered(MemberId leader) {
   auto next = gathered_.begin();
   // Do not count calls to an earlier leader: they may never be answered.
-  auto under_way = std::ranges::count(forwards_, leader, &Forward::to);
+  auto under_way = std::ranges::count_if(forwards_, [this](const auto& sent) {
+    return sent.second.term == core_.term() && !sent.second.answered;
+  });
   for (; next != gathered_.end() && under_way < kForwardsMax; ++under_way) {
-    const auto forward =
-        forwards_.insert(forwards_.end(), Forward{.to = leader, .sent_at = loop_.Now()});
+    const uint64_t first = next_number_;
+    Forward& forward = forwards_[first];
+    forward = {.term = core_.term(), .sent_at = loop_.Now(), .tracked = RepeatsLostWrites()};
     auto request = NewForward<pb::ProposeRequest>(peers_.self(), leader);
+    if (forward.tracked) request.set_term(forward.term);
     absl::Duration longest = absl::ZeroDuration();
-    for (size_t bytes = 0; next != gathered_.end(); ++next) {
+    for (size_t bytes = 0; next != gathered_.end(); ++next, ++next_number_) {
       if (bytes > 0 && bytes + next->command.size() > kForwardBytesMax) break;
       const absl::Duration left = loop_.TimeLeft(next->deadline);
       longest = std::max(longest, left);
       bytes += next->command.size() + kProposalOverhead;
       // Copy the command instead of moving it, because a retry may need it.
       pb::Proposal* copy = request.add_proposals();
-      copy->set_command(next->command);
+      copy->set_command(forward.tracked ? ids_.WithId(next_number_, next->command) : next->command);
       copy->set_deadline_ms(EncodeTimeout(left));
       next->completion.Otherwise({.error = ReplicaError::kUnknown});
-      forward->proposals.push_back(std::move(*next));
+      forward.proposals.push_back(std::move(*next));
     }
-    auto answered = loop_.Bind([this, forward](std::optional<std::vector<ProposalResult>> results) {
-      OnForwardAnswered(*forward, std::move(results));
-      forwards_.erase(forward);
+    forward.open = forward.proposals.size();
+    auto answered = loop_.Bind([this, first](std::optional<std::vector<ProposalResult>> results) {
+      OnForwardAnswered(first, std::move(results));
     });
     // The network's thread decodes the answer, because it may have many megabytes.
-    peers_.CallLeader(kProposeCall, request.SerializeAsString(), longest,
-                      [answered, count = forward->proposals.size()](const auto& answer) mutable {
+    peers_.CallLeader(forward.tracked ? kProposeInTermCall : kProposeCall,
+                      request.SerializeAsString(), longest,
+                      [answered, count = forward.open](const auto& answer) mutable {
                         answered(ResultsOf(answer, count));
                       });
   }
   gathered_.erase(gathered_.begin(), next);
 }
 
-void Proposals::OnForwardAnswered(Forward& forward,
+void Proposals::OnForwardAnswered(uint64_t first,
                                   std::optional<std::vector<ProposalResult>> results) {
+  const auto found = forwards_.find(first);
+  if (found == forwards_.end()) return;
+  Forward& forward = found->second;
+  forward.answered = true;
   if (!results || results->size() != forward.proposals.size()) {
     MARK("replica.forward_outcome_unknown");
-    const Phases phases{.followers_ms = Millis(loop_.Now() - forward.sent_at)};
-    for (Proposal& proposal : forward.proposals) {
-      Fail(proposal.completion, ReplicaError::kUnknown, phases);
-    }
-    return;
+    results.emplace(forward.proposals.size(), ProposalResult{.error = ReplicaError::kUnknown});
   }
-  std::vector<Proposal> again;  // The proposals that certainly were not appended.
+  const std::ptrdiff_t newer = std::ssize(gathered_);
   for (size_t i = 0; i < results->size(); ++i) {
-    Proposal& proposal = forward.proposals[i];
+    Proposal& waiting = forward.proposals[i];
+    if (!waiting.completion) continue;
     ProposalResult& result = (*results)[i];
+    const Index index = result.position.index;
+    if (result.error == ReplicaError::kUnknown) {
+      waiting.committed = index;
+      if (!forward.tracked || (index != 0 && index <= forward.hidden)) GiveUp(forward, waiting);
+      continue;
+    }
+    Proposal proposal = forward.Take(waiting);
     if (result.error == ReplicaError::kNone) {
-      const Index index = result.position.index;
       loop_.AnswerWhenApplied(index, proposal.deadline, proposal.completion, std::move(result));
-    } else if (!ShouldRetry(result.error)) {
-      Fail(proposal.completion, result.error, result.phases);
-    } else if (proposal.completion) {
+    } else if (ShouldRetry(result.error) ||
+               (result.error == ReplicaError::kNotAccepted && RepeatsLostWrites())) {
       MARK("replica.forward_to_one_that_does_not_lead");
-      proposal.completion.Otherwise({.error = ReplicaError::kStopped});
-      again.push_back(std::move(proposal));
+      // If the leader that refused is still the leader, wait for a tick before the retry.
+      if (core_.term() == forward.term) pause_ = Pause::kRefused;
+      Retry(std::move(proposal));
+    } else {
+      Fail(proposal.completion, result.error, result.phases);
     }
   }
-  if (again.empty()) return;
-  // If the leader that refused is still the leader, wait for a tick before the retry.
-  if (core_.status().leader == forward.to) pause_ = Pause::kRefused;
-  std::ranges::move(gathered_, std::back_inserter(again));
-  gathered_ = std::move(again);
+  // The retries go first, because they have waited longest.
+  std::rotate(gathered_.begin(), gathered_.begin() + newer, gathered_.end());
+  if (forward.open == 0) forwards_.erase(found);
+}
+
+Proposals::Proposal Proposals::Forward::Take(Proposal& proposal) {
+  --open;
+  return std::move(proposal);
+}
+
+// Queues a proposal that certainly had no effect.
+void Proposals::Retry(Proposal proposal) {
+  // After a pause of this process, the deadline may have passed long before the next tick.
+  if (proposal.deadline <= loop_.Now()) return Fail(proposal.completion, ReplicaError::kNoLeader);
+  proposal.completion.Otherwise({.error = ReplicaError::kStopped});
+  gathered_.push_back(std::move(proposal));
+}
+
+void Proposals::GiveUp(Forward& forward, Proposal& proposal) {
+  if (!proposal.completion) return;
+  Proposal taken = forward.Take(proposal);
+  Fail(taken.completion, ReplicaError::kUnknown,
+       {.followers_ms = Millis(loop_.Now() - forward.sent_at)});
 }
 
 Phases Proposals::Appended::PhasesUntil(absl::Duration now) const {
@@ -281,8 +346,8 @@ Phases Proposals::Appended::PhasesUntil(absl::Duration now) const {
 
 void Proposals::OnSynced(Index after) {
   const absl::Duration now = loop_.Now();
-  for (auto own = appended_.upper_bound(after);
-       own != appended_.end() && own->first <= core_.log().stable(); ++own) {
+  for (auto own = appended_.upper_bound({core_.term(), after});
+       own != appended_.end() && own->first.second <= core_.log().stable(); ++own) {
     own->second.synced_at = now;
   }
 }
@@ -291,40 +356,110 @@ std::vector<Applier::Work> Proposals::OnCommitted(std::vector<EntryPtr> entries)
   const absl::Duration now = loop_.Now();
   std::vector<Applier::Work> work;
   work.reserve(entries.size());
+  const std::pair before(gathered_.size(), forwards_.size());
+  std::optional<std::vector<raft::FollowerStatus>> keep_up;
+  const auto applies_itself = [&](MemberId origin) {
+    if (origin == 0 || MUTANT("replica.origin_waits_for_leaders_apply")) return false;
+    if (!keep_up) keep_up = FollowersThatKeepUp(core_);
+    return std::ranges::count(*keep_up, origin, &raft::FollowerStatus::id) > 0;
+  };
   for (EntryPtr& entry : entries) {
+    const Position at = entry->position();
     Applier::Work& next = work.emplace_back();
-    if (const auto own = appended_.begin(); own != appended_.end() && own->first == entry->index) {
-      if (own->second.term == entry->term || MUTANT("replica.replies_crossed")) {
-        next.completion = std::move(own->second.completion);
-        next.phases = own->second.PhasesUntil(now);
-        next.committed_at = now;
-      } else {
-        MARK("replica.proposal_overwritten");
-        Fail(own->second.completion, ReplicaError::kNotAccepted, own->second.PhasesUntil(now));
-      }
-      appended_.erase(own);
-    }
     next.entry = std::move(entry);
+    next.committed_at = now;
+    while (!appended_.empty() && appended_.begin()->first <= std::pair(at.term, at.index)) {
+      auto& [key, own] = *appended_.begin();
+      if (key.second != at.index || (key.first != at.term && !MUTANT("replica.replies_crossed"))) {
+        OnOverwritten(own);
+      } else if (applies_itself(own.origin)) {
+        // End the call now. Otherwise calls pile up while this member's apply loop is blocked.
+        loop_.Answer(own.completion, {.error = ReplicaError::kUnknown, .position = at});
+      } else {
+        next.completion = std::move(own.completion);
+        next.phases = own.PhasesUntil(now);
+      }
+      appended_.erase(appended_.begin());
+    }
+    if (!forwards_.empty()) MatchForwarded(next, now);
   }
+  if (!work.empty()) SettleForwards(work.back().entry->term);
+  // Submit has already run in this batch. It must run again for a retry, or for a free call.
+  if (!gathered_.empty() && before != std::pair(gathered_.size(), forwards_.size())) loop_.WakeUp();
   return work;
 }
 
-// The outcome is unknown: the snapshot may contain these entries, but it has no replies.
-void Proposals::OnSnapshot(Index through) {
-  while (!appended_.empty() && appended_.begin()->first <= through) {
-    MARK("replica.snapshot_passes_waiter");
-    Fail(appended_.begin()->second.completion, ReplicaError::kUnknown);
+// If this process has forwarded the entry's command, lets its own machine answer the proposal.
+void Proposals::MatchForwarded(Applier::Work& work, absl::Duration now) {
+  const std::optional<uint64_t> number = ids_.NumberOf(work.entry->data);
+  if (!number || *number < forwards_.begin()->first) return;
+  auto& [first, forward] = *std::prev(forwards_.upper_bound(*number));
+  const uint64_t slot = *number - first;
+  if (slot >= forward.proposals.size() || !forward.proposals[slot].completion) return;
+  work.completion = forward.Take(forward.proposals[slot]).completion;
+  work.phases = {.followers_ms = Millis(now - forward.sent_at)};
+}
+
+// This member has reached a committed entry of the term `committed`. Retries the open commands of
+// earlier terms. They cannot follow that entry, because the terms in a log never fall.
+void Proposals::SettleForwards(Term committed) {
+  for (auto& [first, forward] : forwards_) {
+    if (forward.term >= committed) break;
+    if (!std::exchange(forward.tracked, false) && !MUTANT("replica.repeats_without_id")) continue;
+    for (Proposal& proposal : forward.proposals) {
+      if (proposal.completion && forward.hidden == 0) {
+        MARK("replica.lost_forward_is_repeated");
+        Retry(forward.Take(proposal));
+      } else if (forward.answered) {  // An open call may still bring the hidden outcome.
+        GiveUp(forward, proposal);
+      }
+    }
+  }
+  std::erase_if(forwards_, [](const auto& sent) { return sent.second.open == 0; });
+}
+
+void Proposals::OnOverwritten(Appended& own) {
+  MARK("replica.proposal_overwritten");
+  if (own.entry == nullptr || !RepeatsLostWrites()) {
+    return Fail(own.completion, ReplicaError::kNotAccepted, own.PhasesUntil(loop_.Now()));
+  }
+  Retry({.command = own.entry->data.substr(0, own.entry->data.size() - own.suffix_bytes),
+         .deadline = own.deadline,
+         .completion = std::move(own.completion)});
+}
+
+// A snapshot has no replies, and it does not say which commands it contains.
+void Proposals::OnSnapshot(Position at) {
+  while (!appended_.empty() && appended_.begin()->first <= std::pair(at.term, at.index)) {
+    if (auto& [key, own] = *appended_.begin(); key.second > at.index) {
+      OnOverwritten(own);
+    } else {
+      MARK("replica.snapshot_passes_waiter");
+      Fail(own.completion, ReplicaError::kUnknown);
+    }
     appended_.erase(appended_.begin());
   }
+  for (auto& [first, forward] : forwards_) {
+    if (forward.term > at.term || MUTANT("replica.snapshot_hides_nothing")) break;
+    forward.hidden = at.index;
+    // The other proposals go on waiting, because their entries may follow the snapshot.
+    for (Proposal& proposal : forward.proposals) {
+      const bool inside = proposal.committed != 0 && proposal.committed <= at.index;
+      if (inside || MUTANT("replica.snapshot_hides_all")) GiveUp(forward, proposal);
+    }
+  }
+  SettleForwards(at.term);
+  loop_.WakeUp();
 }
 
 void Proposals::OnStatusChange() {
   Resume();
+  if (MUTANT("replica.repeats_at_new_term")) SettleForwards(core_.term());
   if (core_.status().role == raft::Role::kLeader || appended_.empty()) return;
   // These proposals go on waiting, because the next leader may commit their entries.
   MARK("replica.lose_leadership_with_waiters");
   if (MUTANT("replica.lost_leadership_refuses_writes")) {
-    for (auto& [index, own] : std::exchange(appended_, {})) {
+    for (auto& [key, own] : std::exchange(appended_, {})) {
       Fail(own.completion, ReplicaError::kNotAccepted);
     }
   }
@@ -339,20 +474,19 @@ void Proposals::OnTick() {
     Fail(proposal.completion, overloaded ? ReplicaError::kOverloaded : ReplicaError::kNoLeader);
   }
   std::erase_if(gathered_, [now](const Proposal& proposal) { return proposal.deadline <= now; });
-  for (auto& [index, own] : appended_) {
+  for (auto& [key, own] : appended_) {
     if (own.deadline > now) continue;
     MARK("replica.proposal_outlives_its_deadline");
     if (MUTANT("replica.late_write_is_refused")) Fail(own.completion, ReplicaError::kNotAccepted);
     Fail(own.completion, ReplicaError::kUnknown, own.PhasesUntil(now));
   }
   std::erase_if(appended_, [now](const auto& own) { return own.second.deadline <= now; });
-  for (Forward& forward : forwards_) {
+  for (auto& [first, forward] : forwards_) {
     for (Proposal& proposal : forward.proposals) {
-      if (proposal.deadline > now) continue;
-      Fail(proposal.completion, ReplicaError::kUnknown,
-           {.followers_ms = Millis(now - forward.sent_at)});
+      if (proposal.deadline <= now) GiveUp(forward, proposal);
     }
   }
+  std::erase_if(forwards_, [](const auto& sent) { return sent.second.open == 0; });
   may_wait_for_disk_ = false;
   linger_.OnTick();
   Resume();

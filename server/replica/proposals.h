@@ -1,21 +1,23 @@
 // The proposals of this member, from their arrival until they are committed or have failed.
 //
-// A leader appends them to the log in batches. A follower forwards them to the leader, and sends a
-// command again only if it certainly had no effect. So a command is applied at most once, and only
-// the error kUnknown leaves open whether it was. Runs on the raft loop. The destructor answers all
-// proposals: with kStopped, or with kUnknown if they were appended or forwarded.
+// A leader appends them to the log in batches, and a follower forwards them to the leader. A member
+// proposes a command again only if it certainly had no effect (README.md, "A change of the
+// leader"). So a command is applied at most once, and only the error kUnknown leaves open whether
+// it was. Runs on the raft loop. The destructor answers all proposals: with kStopped, or with
+// kUnknown if they were appended or forwarded.
 #pragma once
 
-#include <list>
 #include <map>
 #include <optional>
 #include <string>
+#include <utility>
 #include <vector>
 
 #include "server/replica/applier.h"
 #include "server/replica/flusher.h"
 #include "server/replica/linger.h"
 #include "server/replica/peer_directory.h"
+#include "server/replica/proposal_id.h"
 #include "server/replica/raft_loop.h"
 #include "server/replica/replica_parts.h"
 #include "server/replica/result.h"
@@ -27,7 +29,11 @@ class Proposals {
   struct Proposal {
     std::string command;
     absl::Duration deadline;
-    bool forwarded = false;  // Another member sent the proposal, so it is never forwarded again.
+    // The proposal is never forwarded or repeated: a follower sent it, or a leader decided it.
+    bool leader_only = false;
+    Term term = 0;        // If not 0, the command may be appended only in this term.
+    MemberId origin = 0;  // If not 0, this follower looks for the command in its own log.
+    Index committed = 0;  // On that follower: the index, if the leader has reported the commit.
     Completion<ProposalResult> completion{};
   };
   // Counts the proposal in `inflight` until it is answered. If that would exceed the limit, answers
@@ -42,7 +48,8 @@ class Proposals {
         loop_(loop),
         core_(core),
         peers_(peers),
-        flusher_(flusher) {}
+        flusher_(flusher),
+        ids_(MUTANT("replica.ids_repeat") ? 0 : parts.runtime->Random()) {}
 
   void Add(Proposal proposal);
   // Admits and adds the proposals that a follower has forwarded.
@@ -52,7 +59,7 @@ class Proposals {
   void OnSynced(Index after);  // Sets synced_at for the proposals in (after, stable index].
   // Pairs each entry with the completion that waits for its reply, if there is one.
   std::vector<Applier::Work> OnCommitted(std::vector<EntryPtr> entries);
-  void OnSnapshot(Index through);  // Fails the proposals at indexes <= `through` with kUnknown.
+  void OnSnapshot(Position at);  // Fails the proposals whose outcome it hides with kUnknown.
   void OnStatusChange();
   void OnTick();  // Fails the proposals whose deadline has passed.
   void Resume() { pause_ = Pause::kNone; }
@@ -71,8 +78,10 @@ class Proposals {
     kPaced,    // The leader's pacer allows no more. This pause also ends after Pacer::kInterval.
     kRefused,  // The leader has not taken the proposals that this follower forwarded.
   };
-  struct Appended {  // A proposal that was appended in `term` and waits for its commit.
-    Term term = 0;
+  struct Appended {  // A proposal that was appended and waits for its commit.
+    EntryPtr entry;  // It has the command for a retry. Null if the proposal is leader_only.
+    size_t suffix_bytes = 0;
+    MemberId origin = 0;
     absl::Duration deadline;
     Completion<ProposalResult> completion;
     absl::Duration appended_at;
@@ -80,16 +89,29 @@ class Proposals {
 
     Phases PhasesUntil(absl::Duration now) const;
   };
-  struct Forward {  // A batch that was sent to the leader `to` and is not answered yet.
-    MemberId to = 0;
+  struct Forward {  // A batch that was sent to the leader of `term`, and has open proposals.
+    Term term = 0;
     absl::Duration sent_at;
+    bool tracked = false;   // The commands have ids, and this member looks for them in its log.
+    bool answered = false;  // The call has ended.
+    Index hidden = 0;       // If not 0, a snapshot through this index may contain the commands.
+    size_t open = 0;        // The number of proposals that still have their completion.
     std::vector<Proposal> proposals{};
+
+    Proposal Take(Proposal& proposal);  // Moves an open proposal out of the batch.
   };
 
+  bool RepeatsLostWrites();
   bool WaitsForMore();
+  void RefuseMisdirected();
   void AppendGathered();
   void ForwardGathered(MemberId leader);
-  void OnForwardAnswered(Forward& forward, std::optional<std::vector<ProposalResult>> results);
+  void OnForwardAnswered(uint64_t first, std::optional<std::vector<ProposalResult>> results);
+  void MatchForwarded(Applier::Work& work, absl::Duration now);
+  void SettleForwards(Term committed);
+  void OnOverwritten(Appended& own);
+  void Retry(Proposal proposal);
+  void GiveUp(Forward& forward, Proposal& proposal);
   void Fail(Completion<ProposalResult>& completion, ReplicaError error, const Phases& phases = {});
 
   const ReplicaOptions& options_;
@@ -98,9 +120,13 @@ class Proposals {
   raft::Core& core_;
   PeerDirectory& peers_;
   Flusher& flusher_;
+  const ProposalIds ids_;
+  uint64_t next_number_ = 0;  // Each attempt to forward a proposal gets a new number.
   std::vector<Proposal> gathered_;
-  std::map<Index, Appended> appended_;
-  std::list<Forward> forwards_;
+  // The key has the term, because a leader that is elected again may use an index twice.
+  std::map<std::pair<Term, Index>, Appended> appended_;
+  std::map<uint64_t, Forward> forwards_;  // The key is the number of the first proposal.
+  bool repeats_ = false;  // Caches RepeatsLostWrites, because a version never falls.
   Linger linger_;
   Pause pause_ = Pause::kNone;
   bool pace_timer_set_ = false;

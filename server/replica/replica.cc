@@ -187,10 +187,12 @@ void Replica::ServeCall(const char* method, auto serve) {
 }
 
 void Replica::ServeCalls() {
-  ServeCall<pb::ProposeRequest>(kProposeCall, [this](auto& request, PeerCompletion caller) {
-    loop_->AssertCurrent();
-    proposals_->Serve(request, std::move(caller), inflight_proposals_);
-  });
+  for (const char* method : {kProposeCall, kProposeInTermCall}) {
+    ServeCall<pb::ProposeRequest>(method, [this](auto& request, PeerCompletion caller) {
+      loop_->AssertCurrent();
+      proposals_->Serve(request, std::move(caller), inflight_proposals_);
+    });
+  }
   ServeCall<pb::ChangeMembersRequest>(kChangeMembersCall,
                                       [this](auto& request, PeerCompletion caller) {
                                         loop_->AssertCurrent();
@@ -205,9 +207,10 @@ void Replica::ServeCalls() {
   });
 }
 
-void Replica::Propose(std::string command, absl::Duration timeout, ProposalDone done) {
+void Replica::Propose(std::string command, absl::Duration timeout, ProposalDone done, Route route) {
   Proposals::Proposal proposal{.command = std::move(command),
                                .deadline = loop_->Now() + timeout,
+                               .leader_only = route == Route::kThisLeader,
                                .completion = {std::move(done), {.error = ReplicaError::kStopped}}};
   if (stopping_.load()) return;
   if (!Proposals::Admit(proposal, inflight_proposals_, options_, parts_.metrics)) return;
@@ -409,7 +412,7 @@ void Replica::HandleOutput(raft::Output&& output) {
   for (MemberId member : output.need_snapshot) snapshots_->Send(member);
   if (output.adopt) {
     const Index index = output.adopt->at.index;
-    proposals_->OnSnapshot(index);
+    proposals_->OnSnapshot(output.adopt->at);
     changes_->OnSnapshot(index);
     snapshots_->Adopt(*output.adopt, *log_, *applier_, [this, index] {
       loop_->AssertCurrent();
@@ -495,8 +498,9 @@ void Replica::RaiseClusterVersion() {
   if (!command) return;
   spdlog::info("all members support machine version {}: raising the cluster to it", least);
   raise_deadline_ = loop_->Now() + kRaiseTimeout;
-  // `forwarded` keeps the command from going to another leader, which must decide for itself.
-  proposals_->Add({.command = *std::move(command), .deadline = raise_deadline_, .forwarded = true});
+  // `leader_only` keeps the command from going to another leader, which must decide for itself.
+  proposals_->Add(
+      {.command = *std::move(command), .deadline = raise_deadline_, .leader_only = true});
 }
 
 void Replica::AddAddress(MemberId member, std::vector<std::string> urls) {

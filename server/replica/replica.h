@@ -47,6 +47,9 @@ class Replica {
   using ReadDone = absl::AnyInvocable<void(ReadResult) &&>;
   using MembersDone = absl::AnyInvocable<void(MembersResult) &&>;
   using TransferDone = absl::AnyInvocable<void(ReplicaError) &&>;
+  // kThisLeader is for a leader's own decisions, which the next leader must make anew. Such a
+  // command is never forwarded or repeated: it fails with kNoLeader or kNotAccepted instead.
+  enum class Route : uint8_t { kAnyLeader, kThisLeader };
 
   // `stored` comes from Recover (recovery.h). Deletes all files in outgoing/ and incoming/.
   Replica(LocalIdentity self, ReplicaOptions options, Parts parts, raft::StoredState stored);
@@ -67,8 +70,10 @@ class Replica {
 
   // Replicates one command and returns the machine's reply. This member has applied the command by
   // then, unless the timeout expired first. Two commands are ordered only if the first was answered
-  // before the second was proposed.
-  void Propose(std::string command, absl::Duration timeout, ProposalDone done);
+  // before the second was proposed. From kQuorumVersion on, a command that a change of the leader
+  // has lost is proposed again.
+  void Propose(std::string command, absl::Duration timeout, ProposalDone done,
+               Route route = Route::kAnyLeader);
 
   // A linearizable read barrier: calls `done` when this member has applied every write that any
   // member acknowledged before Read was called.

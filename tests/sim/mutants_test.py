@@ -72,9 +72,20 @@ DIRECTED = {
     "raft.snapshot_forgets_outgoing",
     "raft.transfer_never_ends",
     "replica.forwarded_command_unchecked",
+    "replica.forwarded_term_unchecked",
+    "replica.ids_repeat",
+    "replica.lagging_origin_gets_no_reply",
     "replica.old_leader_is_awaited",
+    "replica.old_leader_repeats_all",
+    "replica.origin_waits_for_leaders_apply",
     "replica.recover_by_index_alone",
     "replica.removal_not_verified",
+    "replica.repeats_at_new_term",
+    "replica.repeats_without_id",
+    "replica.replies_crossed",
+    "replica.snapshot_hides_all",
+    "replica.snapshot_hides_nothing",
+    "replica.unknown_forward_is_repeated",
 }
 
 # A test is a program in BIN, and optionally some of its files.

@@ -42,13 +42,17 @@ TEST_CASE("a committed write survives although the leader never stored it") {
 }
 
 TEST_CASE("a leader whose disk hangs briefly stays leader, and its own log catches up") {
-  Story story(3);
+  const uint32_t version = GENERATE(1U, kQuorumVersion);
+  Story story(3, 7, [version](ClusterOptions& options) { options.machine_version = version; });
+  story.RunFor(5 * kSecond);
   Host& leader = story.Leader();
+  REQUIRE(leader.machine().cluster_version() == version);
   leader.process->runtime->Hold(LoopKind::kLog);
   const OperationId put = story.AskPut(leader, "k", "v");
   story.RunFor(kSecond);
   CHECK(story.cluster().Leader() == &leader);
-  CHECK_FALSE(story.operation(put).returned.has_value());  // It responds after applying the entry.
+  // At version 1, the leader applies an entry only when its own disk has it.
+  CHECK(story.operation(put).returned.has_value() == (version == kQuorumVersion));
   leader.process->runtime->Release(LoopKind::kLog);
   CHECK(Story::IsDone(story.Outcome(put)));
   story.CheckHistory();
@@ -386,14 +390,31 @@ TEST_CASE("a follower responds to a write that it forwarded") {
   story.CheckHistory();
 }
 
-TEST_CASE("a forwarded write is not repeated if the response is lost") {
+TEST_CASE("a forwarded write succeeds although the leader's response is lost") {
   Story story(3);
   Host& follower = story.Follower();
+  story.cluster().Await(
+      "the version to rise", [&] { return follower.machine().cluster_version() >= kQuorumVersion; },
+      30 * kSecond);
   story.wire().options().lost_answer_permille = 1000;
-  const OperationId put = story.AskPut(follower, "k", "v");
-  CHECK(story.Outcome(put).outcome == Outcome::kUnknown);
+  CHECK(Story::IsDone(story.Put(follower, "k", "v")));
   story.wire().options().lost_answer_permille = 0;
   CHECK(story.Get(follower, "k") == "v");
+  story.CheckHistory();
+}
+
+TEST_CASE("a leader that applies late delays no write of a follower") {
+  Story story(3);
+  Host& leader = story.Leader();
+  Host& follower = story.Follower();
+  story.cluster().Await(
+      "the version to rise", [&] { return follower.machine().cluster_version() >= kQuorumVersion; },
+      30 * kSecond);
+  leader.process->runtime->Hold(LoopKind::kApply);
+  story.PutMany(follower, 20);
+  // The calls have ended. Otherwise they would soon fill the connection.
+  CHECK(leader.replica().Status().proposals_pending < 10);
+  leader.process->runtime->Release(LoopKind::kApply);
   story.CheckHistory();
 }
 

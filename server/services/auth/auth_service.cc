@@ -234,9 +234,10 @@ void AuthService::Describe(const Call& call, Request request, Done<Response> don
                              done = std::move(done)](absl::Status status) mutable {
         const std::shared_ptr<const Users> state = parts_.machine.users();
         Response response;
-        if (status.ok())
+        if (status.ok()) {
           status =
               AuthReader{*state, principal, Permissions(state, principal)}.Fill(request, response);
+        }
         if (!status.ok()) return std::move(done)(std::move(status));
         parts_.context.FillCurrentHeader(response.mutable_header());
         std::move(done)(std::move(response));
@@ -267,7 +268,7 @@ void AuthService::KeepTokens() {
     After(kKeepTokensEvery, &AuthService::KeepTokens);
   };
   parts_.replica.Propose(*std::move(command), RequestTimeout(parts_.options),
-                         OnLoop(handle_, proposed));
+                         OnLoop(handle_, proposed), Replica::Route::kThisLeader);
 }
 
 // Proposes a command that records tokens in the Raft log, then answers the waiting logins. They

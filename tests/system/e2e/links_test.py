@@ -8,7 +8,10 @@ import pytest
 from kvdtest.cluster import await_condition, fetch
 from kvdtest.environment import BIN
 from kvdtest.faults import with_clock_step
+from kvdtest.load import Load
+from kvdtest.releases import await_raised
 from kvdtest.slow_link import distant_cluster
+from kvdtest.users import Client
 
 
 def applied(member):
@@ -40,6 +43,31 @@ def test_members_80_ms_apart_serve_with_the_default_timing():  # A round trip ta
         cluster.start()
         # A machine that stalls can cause an election. If the delay itself does, no attempt succeeds.
         assert any(serves_without_an_election(cluster) for _ in range(3))
+
+
+@pytest.mark.parametrize("paused", [False, True], ids=["killed", "paused"])
+def test_the_loss_of_the_leader_fails_no_write_at_a_follower(paused):
+    with distant_cluster(delay=0.02) as cluster:
+        cluster.start()
+        await_raised(cluster)
+        leader = cluster.leader()
+        client = Client(next(m for m in cluster.members if m is not leader))
+        revisions = {}
+
+        def put(number):
+            revisions[f"w/{number}"] = client.do("KV/Put", key=f"w/{number}").header.revision
+            return True
+
+        with Load(*[put] * 50) as load:
+            load.await_more(200)
+            if paused:
+                leader.signal(signal.SIGSTOP)
+                load.await_more(200)
+            leader.kill()
+            load.await_more(200)
+        stored = client.do("KV/Range", key="w/", range_end="w0").kvs
+        assert {kv.key.decode(): kv.mod_revision for kv in stored} == revisions
+        assert {kv.version for kv in stored} == {1}
 
 
 def test_a_follower_catches_up_over_a_narrow_link_under_load():

@@ -73,8 +73,10 @@ def test_the_time_goes_to_the_disk_that_hangs(new_cluster):
             timed_out = slow_request(leader, phase)
             disks[hangs].end("hang")
             assert isinstance(forwarded.read_answer(), Message)
-        for line in timed_out, slow_request(follower, f"forwarded {phase}"):
-            assert line[f"{phase}_ms"] > 300, line
+        assert timed_out[f"{phase}_ms"] > 300, timed_out
+        # A follower knows the time of the leader's disk only if the response came from the leader.
+        line = slow_request(follower, f"forwarded {phase}")
+        assert max(line[f"{phase}_ms"], line["followers_ms"]) > 300, line
         assert (timed_out["followers_ms"] == 0) == (hangs is leader), timed_out
 
 

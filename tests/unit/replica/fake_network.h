@@ -29,7 +29,9 @@ class Switchboard {
     return isolated_.contains(a) || isolated_.contains(b) || !members_.contains(b);
   }
 
-  bool lose_answers = false;  // Calls are carried out, but their answers are lost.
+  bool lose_answers = false;           // Calls are carried out, but their answers are lost.
+  absl::Duration call_delay = kDelay;  // The time until a new call reaches the callee.
+  absl::Duration answer_delay = kDelay;
   int calls = 0;
   int envelopes = 0;
   std::function<bool(const raft::Envelope&)> drop;  // May be empty.
@@ -75,9 +77,9 @@ class FakeNetwork final : public Network {
   void Call(const std::string& address, const std::string& method, std::string request,
             absl::Duration, CallDone done) override {
     ++board_->calls;
-    board_->wire_->PostAfter(Switchboard::kDelay, [board = board_, from = self_, address, method,
-                                                   request = std::move(request),
-                                                   done = std::move(done)]() mutable {
+    board_->wire_->PostAfter(board_->call_delay, [board = board_, from = self_, address, method,
+                                                  request = std::move(request),
+                                                  done = std::move(done)]() mutable {
       FakeNetwork* callee = nullptr;
       for (auto& [member, network] : board->members_) {
         if (Switchboard::AddressOf(member) == address) callee = network;
@@ -90,7 +92,7 @@ class FakeNetwork final : public Network {
           std::move(request), absl::Seconds(1),
           [board, done = std::move(done)](absl::StatusOr<std::string> answer) mutable {
             if (board->lose_answers) answer = absl::UnknownError("lost");
-            board->wire_->PostAfter(Switchboard::kDelay,
+            board->wire_->PostAfter(board->answer_delay,
                                     [done = std::move(done), answer = std::move(answer)]() mutable {
                                       std::move(done)(std::move(answer));
                                     });

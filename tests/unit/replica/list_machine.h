@@ -10,6 +10,7 @@
 
 #include "base/check.h"
 #include "base/mutex.h"
+#include "server/replica/proposal_id.h"
 #include "server/replica/state_machine.h"
 #include "storage/disk/files.h"
 
@@ -39,10 +40,10 @@ class ListMachine final : public StateMachine {
       state_.applied = entry.position();
       Reply reply;
       if (entry.kind == EntryKind::kCommand) {
-        state_.commands.push_back(entry.data);
-        if (committed.wants_reply) reply.body = "did " + entry.data;
-        if (committed.wants_reply && entry.data == "large") reply.body.resize(size_t{20} << 20);
-        if (entry.data == "refuse") reply.status = absl::FailedPreconditionError("as asked");
+        const std::string& command = state_.commands.emplace_back(WithoutId(entry.data));
+        if (committed.wants_reply) reply.body = "did " + command;
+        if (committed.wants_reply && command == "large") reply.body.resize(size_t{20} << 20);
+        if (command == "refuse") reply.status = absl::FailedPreconditionError("as asked");
       } else if (entry.kind == EntryKind::kMembers) {
         state_.members = *raft::DecodeMembers(entry.data);
       }
@@ -54,7 +55,8 @@ class ListMachine final : public StateMachine {
   raft::Health health() const override { return raft::Health::kSound; }
   absl::Status DryRun(std::string_view) override { return absl::OkStatus(); }
   absl::Status CheckCommand(std::string_view command) const override {
-    return command == "malformed" ? absl::InvalidArgumentError("as asked") : absl::OkStatus();
+    return WithoutId(command) == "malformed" ? absl::InvalidArgumentError("as asked")
+                                             : absl::OkStatus();
   }
   Position applied() const override {
     MutexLock lock(mutex_);
@@ -129,6 +131,10 @@ class ListMachine final : public StateMachine {
   }
 
  private:
+  static std::string_view WithoutId(std::string_view command) {
+    return command.substr(command.starts_with(ProposalIds::kField) ? ProposalIds::kBytes : 0);
+  }
+
   std::atomic<uint32_t> cluster_version_ = 1;
   mutable Mutex mutex_;
   State state_ ABSL_GUARDED_BY(mutex_);

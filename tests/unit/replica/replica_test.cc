@@ -106,7 +106,7 @@ TEST_CASE("the machine's error reaches the caller unchanged") {
   }
 }
 
-TEST_CASE("large replies to forwarded commands are bounded, and the others still arrive") {
+TEST_CASE("the leader's large replies to a follower are bounded, and the others still arrive") {
   Cluster cluster({1, 2, 3});
   const MemberId follower = cluster.FollowerOf(cluster.AwaitLeader());
   const auto first = cluster.Propose(follower, "large");
@@ -227,7 +227,7 @@ TEST_CASE("a proposal that cannot commit in time has an unknown outcome") {
   CHECK(put->answers == 1);
 }
 
-TEST_CASE("a proposal that another leader overwrote fails with kNotAccepted") {
+TEST_CASE("at version 1, a proposal that another leader overwrote fails with kNotAccepted") {
   Cluster cluster({1, 2, 3});
   MemberId old_leader = cluster.AwaitLeader();
   cluster.board.Isolate(old_leader);
@@ -257,7 +257,7 @@ TEST_CASE("losing the leadership alone does not fail a proposal") {
   CHECK(Count(cluster.machine(follower).commands(), "inherited") == 1);
 }
 
-TEST_CASE("a forwarded proposal whose answer is lost is never sent again") {
+TEST_CASE("at version 1, a forwarded proposal whose answer is lost is never sent again") {
   Cluster cluster({1, 2, 3});
   MemberId follower = cluster.FollowerOf(cluster.AwaitLeader());
   cluster.board.lose_answers = true;

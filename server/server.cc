@@ -223,6 +223,7 @@ NodeConfig Server::MakeNodeConfig() {
   backup_store_.AddTo(node);
   node.now = absl::Now;
   node.measure_disk = [this] { return MeasureDiskSpace(config_.data_dir, std::nullopt); };
+  node.processor_load = [this] { return processor_.load(); };
   node.fatal = EndProcess;
   node.restart = RestartProcess;
   node.removed = [this](std::string_view message) {
@@ -241,6 +242,7 @@ void Server::WatchDisk() {
   KeepDescriptors();
   const std::optional<DiskHang> hang = FindDiskHang();
   const absl::Duration now = runtime_.Uptime();
+  processor_.Measure(now);  // It shares this timer, which saves an idle member a wake-up.
   if (hang && now - disk_reported_ >= kDiskReportInterval) {
     disk_reported_ = now;
     spdlog::warn("slow disk: {}{}", hang->text,
@@ -381,6 +383,7 @@ void Server::Reload(const Config& now) {
 
 void Server::Stop(std::function<void()> stopped) {
   NotifySystemd("STOPPING=1");
+  if (serving_) node_.replica().AnnounceStop();
   if (!config_.stop.waits() || !platform_.status.ok()) return ShutDown(std::move(stopped));
   cluster::ShutdownDriver::Parts parts{
       .runtime = &runtime_,

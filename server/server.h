@@ -23,6 +23,7 @@
 #include "server/process/login_sources.h"
 #include "server/process/platform.h"
 #include "server/process/port_security.h"
+#include "server/process/processor_meter.h"
 #include "server/runtime/thread_runtime.h"
 #include "server/services/services.h"
 #include "server/services/waiting_port.h"
@@ -87,6 +88,7 @@ class Server {
   std::atomic<bool> failed_ = false;
   ThreadRuntime runtime_{config_.busy_poll.value_or(false)};
   absl::Duration disk_reported_ = -absl::InfiniteDuration();  // Used on `disk_loop_` only.
+  ProcessorMeter processor_;
   // Runs WatchDisk, even while the disk blocks other loops or the fields below are destroyed.
   const std::unique_ptr<Loop> disk_loop_ = runtime_.NewSequence("disk-watch");
   api::Metrics metrics_;

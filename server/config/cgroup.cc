@@ -32,10 +32,10 @@ void Lower(std::optional<uint64_t>& limit, std::optional<uint64_t> value) {
 void ReadGroup(const ReadText& read_file, std::string_view controller, std::string_view group,
                CgroupLimits& limits) {
   const bool version2 = controller.empty();
-  const auto number = [&](std::string_view file, size_t index = 0) {
-    return NumberIn(
-        read_file, fmt::format("{}{}{}{}/{}", kMount, version2 ? "" : "/", controller, group, file),
-        index);
+  const std::string folder =
+      fmt::format("{}{}{}{}/", kMount, version2 ? "" : "/", controller, group);
+  const auto number = [&](const char* file, size_t index = 0) {
+    return NumberIn(read_file, folder + file, index);
   };
   if (version2 || controller == "memory") {
     const auto bytes = number(version2 ? "memory.max" : "memory.limit_in_bytes");
@@ -44,7 +44,14 @@ void ReadGroup(const ReadText& read_file, std::string_view controller, std::stri
   if (version2 || controller == "cpu") {
     const auto quota = number(version2 ? "cpu.max" : "cpu.cfs_quota_us");
     const auto period = version2 ? number("cpu.max", 1) : number("cpu.cfs_period_us");
-    if (quota && period && *period > 0) Lower(limits.millicpus, *quota * 1000 / *period);
+    if (!quota || !period || *period == 0) return;
+    Lower(limits.millicpus, *quota * 1000 / *period);
+    for (const std::string& line : Split(read_file(folder + "cpu.stat").value_or(""), '\n')) {
+      const uint64_t value = ParseNumber<uint64_t>(line.substr(line.find(' ') + 1)).value_or(0);
+      if (line.starts_with("nr_throttled ")) limits.throttled_periods_us += value * *period;
+      if (!line.starts_with(version2 ? "throttled_usec " : "throttled_time ")) continue;
+      limits.throttled_us = limits.throttled_us.value_or(0) + (version2 ? value : value / 1000);
+    }
   }
 }
 

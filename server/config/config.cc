@@ -427,6 +427,23 @@ absl::Status Validate(const Config& config) {
   return absl::OkStatus();
 }
 
+// Takes this member's priority from the list. An unknown name is no error, because members can be
+// added later.
+void DeriveLeaderPriority(Config& config) {
+  const DiscoveryConfig& discovery = config.discovery;
+  const auto& listed = discovery.on() ? discovery.join : config.initial_cluster;
+  for (const auto& [name, priority] : config.leader_priorities) {
+    if (name == config.name) {
+      config.node.leader_priority = priority;
+    } else if (std::ranges::count(listed, name, &ListedMember::name) == 0 &&
+               !name.starts_with(discovery.statefulset + "-")) {
+      config.warnings.push_back(fmt::format(
+          "--leader-priority names {}, but the other settings list no such member; check the name",
+          name));
+    }
+  }
+}
+
 // Computes the fields of `config.node`, `services` and `stop` that no flag sets directly.
 void DeriveOptions(Config& config) {
   NodeConfig& node = config.node;
@@ -489,6 +506,7 @@ absl::StatusOr<CommandLine> LoadConfig(const ConfigSources& sources) {
   RETURN_IF_ERROR(CheckSecurity(config));
   if (!config.discovery.on()) RETURN_IF_ERROR(FillOwnEntry(sources, config));
   DeriveOptions(config);
+  DeriveLeaderPriority(config);
   if (default_data_dir) RETURN_IF_ERROR(RefuseDefaultDirOfEtcd(sources, config));
   return line;
 }

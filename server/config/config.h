@@ -13,6 +13,7 @@
 
 #include <cstdint>
 #include <functional>
+#include <map>
 #include <optional>
 #include <string>
 #include <string_view>
@@ -101,6 +102,9 @@ struct Config {
   // The settings of the cluster.
   std::vector<ListedMember> initial_cluster;  // The list is sorted by name. Empty with discovery.
   bool initial_cluster_is_new = false;        // --initial-cluster-state=new was given explicitly.
+
+  // --leader-priority, if it is a list.
+  std::map<std::string, uint32_t> leader_priorities;
 
   tls::Settings client_tls;
   tls::Settings peer_tls;

@@ -33,6 +33,22 @@ absl::Status ReadLogLevel(std::string_view text, spdlog::level::level_enum& targ
   return absl::OkStatus();
 }
 
+absl::Status ReadLeaderPriority(std::string_view text, Config& config) {
+  if (text.find('=') == std::string_view::npos) {
+    return ReadNumber(text, 0U, kLeaderPriorityMax, "", config.node.leader_priority);
+  }
+  for (const std::string& item : SplitAtCommas(text)) {
+    const std::vector<std::string> pair = Split(item, '=');
+    if (pair.size() != 2 || pair[0].empty()) {
+      return InvalidArgument("must be a number, or a list such as m1=2,m2=1");
+    }
+    const auto [at, added] = config.leader_priorities.emplace(Trim(pair[0]), 0);
+    if (!added) return InvalidArgument("must name {} only once", at->first);
+    RETURN_IF_ERROR(ReadNumber(Trim(pair[1]), 0U, kLeaderPriorityMax, "", at->second));
+  }
+  return absl::OkStatus();
+}
+
 absl::Status ReadLogFormat(std::string_view text, LogFormat& target) {
   target = text == "json" ? LogFormat::kJson : LogFormat::kText;
   const bool known = text.empty() || text == "json" || text == "text" || text == "console";
@@ -226,6 +242,9 @@ Flags UsedFlags(Config& config) {
        kConsensus},
       {"election-timeout", Into(config.services.election_timeout, ReadMilliseconds, 50000),
        "time without a leader before an election starts, in milliseconds", "1000", kConsensus},
+      {"leader-priority", Into(config, ReadLeaderPriority),
+       "the healthy voter with the highest number leads: 0 to 1000, or a list such as m1=2,m3=0",
+       "1", kConsensus},
       {"lease-reads", Into(config.node.raft.lease_reads),
        "answer linearizable reads without asking the other members; relies on clocks", "false",
        kConsensus},

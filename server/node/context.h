@@ -74,6 +74,8 @@ struct NodeConfig {
 
   absl::Duration tick = absl::Milliseconds(100);
   raft::Options raft;
+  uint32_t leader_priority = kDefaultLeaderPriority;
+  std::function<ProcessorLoad()> processor_load;  // It must not block. May be empty.
   size_t inflight_bytes_max = size_t{64} << 20;
   size_t command_fields_max = SIZE_MAX;  // The most protobuf fields in a forwarded command.
   size_t flush_log_bytes = size_t{16} << 20;

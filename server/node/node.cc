@@ -102,6 +102,7 @@ void Node::MakeReplica(MemberData data) {
   ReplicaOptions options;
   options.tick = config.tick;
   options.raft = config.raft;
+  options.leader_priority = config.leader_priority;
   options.inflight_bytes_max = config.inflight_bytes_max;
   options.flush_log_bytes = config.flush_log_bytes;
   options.data_dir = disk_.Path("member");
@@ -121,6 +122,7 @@ void Node::MakeReplica(MemberData data) {
   parts.log_store = std::move(data.log);
   parts.floor = std::move(data.floor);
   parts.fatal = config.fatal;
+  parts.processor_load = config.processor_load;
   parts.acknowledged_in_log = [machine = machine_.get()](MemberId member) {
     const std::map<MemberId, Index> recorded = machine->maintenance().acknowledged;
     const auto at = recorded.find(member);

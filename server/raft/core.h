@@ -244,9 +244,11 @@ class Core {
   // Requests a linearizable read. `id` must differ from those of all open reads. A follower
   // forwards the request to the leader.
   void Read(ReadId id);
-  // If `to` is 0, selects the healthiest active voter with the longest log. The transfer ends when
+  // If `to` is 0, selects the successor by RULE 110. The transfer ends when
   // a newer term begins, or fails after election_ticks. status().successor is set meanwhile.
   TransferRefusal TransferLeadership(MemberId to);
+  // Ranks the members as successors: a higher number is better. A missing member has 0.
+  void SetPreferences(std::map<MemberId, uint32_t> ranks) { preferences_ = std::move(ranks); }
   void Persisted(WriteId id);           // This write and all earlier ones are durable.
   void Applied(Index index);            // The machine has applied all entries through `index`.
   void DropThrough(Position position);  // The state machine is flushed through `position`.
@@ -275,6 +277,7 @@ class Core {
   // Returns whether Persisted() would bring new output now. If not, the caller may delay that call
   // until the next input.
   bool AwaitsDisk() const;
+  bool DiskHangs() const;  // Whether this member is a leader that hands over by RULE 87.
   // Counts the writes in flight, except those whose entries can already be applied.
   uint64_t AwaitedWrites() const;
 
@@ -465,6 +468,7 @@ class Core {
   SplitMix64 random_;
   Time now_ = 0;
   Time leader_lease_length_ = 0;
+  std::map<MemberId, uint32_t> preferences_;
 
   HardState hard_state_;
   std::variant<Follower, PreCandidate, Candidate, Leader> role_;

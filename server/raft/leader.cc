@@ -1,5 +1,6 @@
 // The leader: proposals, replication, commit, reads, membership changes, leadership transfer.
 #include <algorithm>
+#include <tuple>
 #include <utility>
 
 #include "base/check.h"
@@ -76,16 +77,21 @@ bool Core::IsIdle(const Leader& leader) const {
          });
 }
 
-// Transfers the leadership if the leader's disk hangs. The followers could still commit entries,
-// but the leader applies only entries on its own disk, so it could not answer clients.
+bool Core::DiskHangs() const {
+  const auto* leader = std::get_if<Leader>(&role_);
+  return leader != nullptr &&
+         leader->disk_elapsed >= kHangingDiskElections * options_.election_ticks;
+}
+
+// Transfers the leadership if the leader's disk hangs. The followers still commit entries, but the
+// leader cannot drop them from its memory, and may be unable to apply them.
 void Core::TickDisk(Leader& leader) {
   const Index stable = log_.stable();
   if (stable >= commit_ || std::exchange(leader.stable_seen, stable) != stable) {
     leader.disk_elapsed = 0;
     return;
   }
-  if (++leader.disk_elapsed < kHangingDiskElections * options_.election_ticks) return;
-  leader.disk_elapsed = 0;
+  if (++leader.disk_elapsed % (kHangingDiskElections * options_.election_ticks) != 0) return;
   if (TransferLeadership(0) == TransferRefusal::kNone) MARK("raft.hand_over_from_a_hanging_disk");
 }
 
@@ -325,20 +331,23 @@ void Core::StepDownDismissed(Leader& leader) {
   RefreshStatus();
 }
 
-// Returns the active voter with the best health, and then the longest log; 0 if there is none.
+// Selects a successor by RULE 110. Returns 0 if no voter is active.
 MemberId Core::BestSuccessor(const Leader& leader) const {
+  // A dismissed leader steps down at once, so it cannot send the rest of its log.
+  const Index enough = IsDismissed(leader) ? log_.last_index() : commit_;
+  const auto rank = [&](MemberId id) {
+    const Progress& follower = leader.followers.at(id);
+    const bool ranked =
+        follower.responsive && follower.match() >= enough && preferences_.contains(id);
+    return std::tuple(-static_cast<int>(follower.health), ranked ? preferences_.at(id) : 0,
+                      follower.match());
+  };
   MemberId best = 0;
-  Index furthest = 0;
-  Health health = Health::kStalled;
   for (const MemberId id : log_.members().voters) {
     if (id == self_) continue;
     const Progress& follower = leader.followers.at(id);
     if (!follower.active && !follower.was_active) continue;
-    if (follower.health > health) continue;
-    if (best != 0 && follower.health == health && follower.match() <= furthest) continue;
-    health = follower.health;
-    best = id;
-    furthest = follower.match();
+    if (best == 0 || rank(id) > rank(best)) best = id;
   }
   return best;
 }

@@ -41,6 +41,7 @@ LogWriter::LogWriter(ReplicaParts& parts, Done done)
 }
 
 void LogWriter::Submit(raft::Write write) {
+  meter_.Begin();
   loop_->Post([this, write = std::move(write)]() mutable {
     loop_->AssertCurrent();
     queued_.push_back(std::move(write));
@@ -51,6 +52,7 @@ void LogWriter::Submit(raft::Write write) {
 void LogWriter::CommitQueued() {
   loop_->AssertCurrent();
   if (failed_ || queued_.empty()) return;
+  meter_.Begin();
   std::vector<raft::Write> writes;
   std::vector<LogUpdate> updates;
   size_t entries = 0;
@@ -76,6 +78,7 @@ void LogWriter::CommitQueued() {
                    absl::ToInt64Milliseconds(took));
     }
   }
+  meter_.End(/*synced=*/!updates.empty());
   done_(std::move(writes));
   RaiseFloorLater();
   if (!queued_.empty()) loop_->Post([] {});  // The next batch writes the rest.
@@ -96,7 +99,18 @@ void LogWriter::RaiseFloorLater() {
 
 void LogWriter::RaiseFloor() {
   if (failed_) return;
+  const absl::Duration begun = parts_.runtime->Uptime();
   Succeeded(floor_->Raise(commit_, *store_), "writing the log's floor");
+  meter_.Exclude(parts_.runtime->Uptime() - begun);
+}
+
+void LogWriter::ProbeDisk() {
+  meter_.Begin();
+  loop_->Post([this] {
+    loop_->AssertCurrent();
+    meter_.Begin();
+    meter_.End(!failed_ && Succeeded(floor_->Rewrite(), "writing the log's floor"));
+  });
 }
 
 void LogWriter::BeginAdopting(Position position, Loop::Task recorded) {

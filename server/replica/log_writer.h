@@ -14,6 +14,7 @@
 
 #include "absl/base/thread_annotations.h"
 #include "server/replica/replica_parts.h"
+#include "server/replica/sync_meter.h"
 
 namespace kv {
 
@@ -44,6 +45,9 @@ class LogWriter {
 
   void SetBaseMembers(Position base, std::string members);
 
+  SyncMeter& meter() { return meter_; }
+  void ProbeDisk();  // Makes one sync for the meter. Thread-safe.
+
   // Frees memory by starting to flush the write buffers of the log store.
   void Rest();
 
@@ -68,6 +72,7 @@ class LogWriter {
 
   const ReplicaParts& parts_;
   const Done done_;
+  SyncMeter meter_{*parts_.runtime};
 
   // The loop is the last member, so that it is destroyed first, with its queued tasks.
   const std::unique_ptr<Loop> loop_;

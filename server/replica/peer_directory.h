@@ -32,6 +32,7 @@ class PeerDirectory {
   // What a member said about itself in its last handshake; null if there was none.
   const LocalIdentity* IdentityOf(MemberId member) const;
   const LocalIdentity& self() const { return self_; }
+  PeerAddress AddressOf(MemberId member) const;  // An unknown member has no URLs.
 
   // Asks `member` whether it is sending a snapshot to this member. Yields false without an answer.
   void VerifySnapshot(MemberId member, Completion<bool> completion);
@@ -55,7 +56,6 @@ class PeerDirectory {
   // The response is empty if the member did not answer.
   using Verified = absl::AnyInvocable<void(const kvd::internal::VerifyResponse&) &&>;
   void Verify(MemberId member, std::vector<std::string> urls, Verified done);
-  PeerAddress AddressOf(MemberId member) const;  // An unknown member has no URLs.
 
   const LocalIdentity& self_;
   Network& network_;

@@ -13,6 +13,7 @@
 #include "server/replica/proposals.h"
 #include "server/replica/reads.h"
 #include "server/replica/snapshots.h"
+#include "server/replica/vitals_exchange.h"
 
 namespace kv {
 namespace {
@@ -100,6 +101,9 @@ Replica::Replica(LocalIdentity self, ReplicaOptions options, Parts parts, raft::
   proposals_ = std::make_unique<Proposals>(options_, parts_, *loop_, core_, *peers_, *flusher_);
   reads_ = std::make_unique<Reads>(parts_.metrics, *loop_, core_);
   changes_ = std::make_unique<MembershipChanges>(*parts_.machine, *loop_, core_, *peers_);
+  vitals_ = std::make_unique<VitalsExchange>(
+      options_.leader_priority,
+      VitalsExchange::Parts{parts_, *loop_, core_, *peers_, *log_, *board_});
 }
 
 // Stops the raft loop and the log loop before any field is destroyed, because they post to the
@@ -143,6 +147,7 @@ void Replica::Start() {
     const LocalIdentity* before = peers_->IdentityOf(peer.member_id);
     const bool restarted = before != nullptr && before->boot_epoch < peer.boot_epoch;
     if (restarted && !MUTANT("replica.restart_unnoticed")) core_.PeerDown(peer.member_id);
+    if (restarted) vitals_->OnPeerRestart();
     peers_->OnHandshake(std::move(peer));
     SetMembers(core_.members());
   });
@@ -198,6 +203,10 @@ void Replica::ServeCalls() {
                                         loop_->AssertCurrent();
                                         changes_->Serve(request, std::move(caller));
                                       });
+  ServeCall<pb::VitalsRequest>(kVitalsCall, [this](auto& request, PeerCompletion caller) {
+    loop_->AssertCurrent();
+    caller.Answer(vitals_->Serve(request.probe_disk()));
+  });
   ServeCall<pb::VerifyRequest>(kVerifyCall, [this](auto& request, PeerCompletion caller) {
     loop_->AssertCurrent();
     pb::VerifyResponse response;
@@ -324,10 +333,11 @@ void Replica::OnEnvelope(raft::Envelope envelope) {
 }
 
 void Replica::TickLater() {
-  loop_->PostAfter(options_.tick, [this] {
+  loop_->PostAfter(options_.tick, [this, due = loop_->Now() + options_.tick] {
     loop_->AssertCurrent();
     core_.SetTime(absl::ToInt64Nanoseconds(loop_->Now()));
     if (parts_.machine->cluster_version() >= kQuorumVersion) core_.AllowApplyAhead();
+    vitals_->OnTick(std::max(loop_->Now(), due) - due);
     core_.Tick();
     proposals_->OnTick();
     loop_->OnTick();
@@ -372,6 +382,7 @@ void Replica::ReportHealth() {
   const raft::Health state = parts_.machine->health();
   const raft::Health log = log_damaged_ ? raft::Health::kDamaged : raft::Health::kSound;
   core_.SetHealth(std::max(state, log), state != raft::Health::kSound && repair_allowed_);
+  vitals_->SetDamaged(std::max(state, log) != raft::Health::kSound);
 }
 
 void Replica::RecordBaseMembers() {
@@ -464,6 +475,7 @@ void Replica::OnStatusChange(const raft::CoreStatus& status) {
   loop_->WakeUp();
   if (status.removed) spdlog::warn("raft: this member was removed from the cluster");
   SetMembers(status.members);
+  vitals_->OnStatusChange(status);
   const MemberId before = leader();
   board_->PublishCore(status, loop_->Now());
   if (status.leader == before) return;
@@ -540,6 +552,13 @@ ReplicaStatus Replica::Status() const {
 
 bool Replica::answers_delayed() const { return loop_->answers_delayed(); }
 
+void Replica::AnnounceStop() {
+  loop_->Post([this] {
+    loop_->AssertCurrent();
+    vitals_->SetStopping();
+  });
+}
+
 void Replica::Stop(absl::Duration drain, absl::AnyInvocable<void() &&> stopped) {
   stopping_.store(true);
   loop_->Post([this, drain, stopped = std::move(stopped)]() mutable {
@@ -548,6 +567,7 @@ void Replica::Stop(absl::Duration drain, absl::AnyInvocable<void() &&> stopped) 
     shutdown_ = Shutdown{loop_->Now() + drain, std::move(stopped)};
     proposals_->Drain();
     changes_->Drain();
+    vitals_->SetStopping();
     // If no member can take over, there is no successor, and CloseIfDrained does not wait for one.
     if (core_.TransferLeadership(0) == raft::TransferRefusal::kNone) {
       shutdown_->election_deadline = loop_->Now() + options_.raft.election_ticks * options_.tick;

@@ -39,6 +39,7 @@ class Proposals;
 class RaftLoop;
 class Reads;
 class Snapshots;
+class VitalsExchange;
 
 class Replica {
  public:
@@ -64,6 +65,9 @@ class Replica {
   // answers the rest, syncs the log and its floor, and calls `stopped`. The replica does nothing
   // afterwards. Do not destroy it from within `stopped`. Call it once.
   void Stop(absl::Duration drain, absl::AnyInvocable<void() &&> stopped);
+
+  // Tells the other members that this one will stop soon, so that it gets no leadership.
+  void AnnounceStop();
 
   // The next four functions work on any member: a follower forwards the request to the leader, and
   // waits for one if there is none.
@@ -205,6 +209,7 @@ class Replica {
   std::unique_ptr<Proposals> proposals_ ABSL_PT_GUARDED_BY(*loop_);
   std::unique_ptr<Reads> reads_ ABSL_PT_GUARDED_BY(*loop_);
   std::unique_ptr<MembershipChanges> changes_ ABSL_PT_GUARDED_BY(*loop_);
+  std::unique_ptr<VitalsExchange> vitals_ ABSL_PT_GUARDED_BY(*loop_);
 };
 
 }  // namespace kv

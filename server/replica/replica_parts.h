@@ -12,6 +12,7 @@
 #include "server/raft/core.h"
 #include "server/replica/network.h"
 #include "server/replica/state_machine.h"
+#include "server/replica/vitals.h"
 #include "server/runtime/runtime.h"
 #include "storage/log/floor.h"
 #include "storage/log/log_store.h"
@@ -21,6 +22,7 @@ namespace kv {
 struct ReplicaOptions {
   absl::Duration tick = absl::Milliseconds(100);  // The value of --heartbeat-interval.
   raft::Options raft;
+  uint32_t leader_priority = kDefaultLeaderPriority;
   size_t inflight_bytes_max = size_t{64} << 20;  // The size limit for all unanswered proposals.
   // The state machine is flushed at the latest after this many bytes of applied log entries.
   size_t flush_log_bytes = size_t{16} << 20;
@@ -66,6 +68,7 @@ struct ReplicaParts {
   // raft loop, once per change and in their order. term(), leader() and Status() already return the
   // new values. May be empty.
   std::function<void(MemberId leader)> on_leader_change;
+  std::function<ProcessorLoad()> processor_load;  // Runs on the raft loop. May be empty.
   ReplicaMetrics metrics;
 };
 

@@ -38,6 +38,16 @@ void StatusBoard::PublishFollowers(const raft::Core& core) {
   status_.followers_commit = core.commit();
 }
 
+void StatusBoard::PublishVitals(ClusterVitals vitals) {
+  MutexLock lock(mutex_);
+  status_.vitals = std::make_shared<const ClusterVitals>(std::move(vitals));
+}
+
+void StatusBoard::PublishTransfer(LeaderTransfer transfer) {
+  MutexLock lock(mutex_);
+  status_.last_transfer = std::make_shared<const LeaderTransfer>(std::move(transfer));
+}
+
 ReplicaStatus StatusBoard::Get() const {
   MutexLock lock(mutex_);
   return status_;

@@ -3,11 +3,13 @@
 
 #include <atomic>
 #include <cstdint>
+#include <memory>
 #include <vector>
 
 #include "absl/time/time.h"
 #include "base/mutex.h"
 #include "server/raft/core.h"
+#include "server/replica/vitals.h"
 
 namespace kv {
 
@@ -26,6 +28,9 @@ struct ReplicaStatus {
   absl::Duration leaderless = absl::ZeroDuration();  // Time without a leader; 0 if there is one.
   std::vector<raft::FollowerStatus> followers;       // The leader's view, at most one tick old.
   Index followers_commit = 0;                        // The commit index when `followers` was taken.
+  // The pointers keep a copy of the status cheap. Each is null until there is a first value.
+  std::shared_ptr<const ClusterVitals> vitals;
+  std::shared_ptr<const LeaderTransfer> last_transfer;
 };
 
 class StatusBoard {
@@ -35,6 +40,8 @@ class StatusBoard {
   void PublishCore(const raft::CoreStatus& core, absl::Duration now);
   void PublishLog(const raft::Core& core);
   void PublishFollowers(const raft::Core& core);
+  void PublishVitals(ClusterVitals vitals);
+  void PublishTransfer(LeaderTransfer transfer);
 
   ReplicaStatus Get() const;  // Fills only the fields that come from the core.
   // The last committed index that `member` has acknowledged to this leader; 0 on a follower.

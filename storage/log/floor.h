@@ -67,6 +67,9 @@ class Floor {
   // the floor first, durably. Otherwise does nothing.
   absl::Status LowerFor(std::span<const LogUpdate> updates);
 
+  // Writes and syncs the unchanged floor, to measure an idle disk.
+  absl::Status Rewrite() { return Write(mark_); }
+
   const Mark& mark() const { return mark_; }
 
  private:

@@ -98,6 +98,7 @@ EXPLORED_APART = {
     "forming": ["cluster_test"],
     "founding": ["cluster_test", "founding_explore_test"],
     "join": ["reconciler_test"],
+    "leadership": ["replica_test leader_policy_test vitals_exchange_test"],
     "lone_voter": ["cluster_test"],
     "permit": ["reconciler_test", "kv_test maintenance_test"],
     "rights": ["kv_test rights_test", "sim_test users_test"],

@@ -16,6 +16,7 @@
 
 #include "base/status.h"
 #include "base/text.h"
+#include "server/config/cgroup.h"
 
 namespace kv {
 namespace {
@@ -513,6 +514,34 @@ TEST_CASE("memory and threads depend on the limits of the container") {
     CHECK(line->config.memory_limit_bytes / kMiB == row.limit);
     CHECK(line->config.services.processors == row.processors);
   }
+}
+
+TEST_CASE("a leader priority is a number, or a list by name") {
+  const auto load = [](const std::string& value) {
+    return Load({"--name=a", "--leader-priority=" + value}, {});
+  };
+  CHECK(load("0")->config.node.leader_priority == 0);
+  CHECK(load("b=2,a=7")->config.node.leader_priority == 7);
+  CHECK(load("b=2")->config.node.leader_priority == 1);
+  CHECK(load("a=2")->config.warnings.empty());
+  CHECK(load("b=2")->config.warnings.at(0).starts_with("--leader-priority names b, but"));
+  CHECK(Error(load("a=1,a=1")).find("must name a only once") != std::string::npos);
+  for (const char* bad : {"-1", "1001", "a=", "=1", "a=1,2", "a=1=2"}) CHECK_FALSE(load(bad).ok());
+}
+
+TEST_CASE("the throttled time comes from the control groups that have a CPU limit") {
+  Files files = {{"/sys/fs/cgroup/pod/cpu.max", "1000 100000\n"},
+                 {"/sys/fs/cgroup/pod/cpu.stat", "nr_throttled 3\nthrottled_usec 70\n"},
+                 {"/sys/fs/cgroup/cpu/old/cpu.cfs_quota_us", "1000\n"},
+                 {"/sys/fs/cgroup/cpu/old/cpu.cfs_period_us", "100000\n"},
+                 {"/sys/fs/cgroup/cpu/old/cpu.stat", "throttled_time 9000\n"}};
+  const auto throttled = [&files](const char* group) {
+    files["/proc/self/cgroup"] = group;
+    return ReadCgroupLimits([&files](const std::string& path) { return files[path]; }).throttled_us;
+  };
+  CHECK(throttled("0::/pod/kvd") == 70U);
+  CHECK(throttled("1:cpu,cpuacct:/old") == 9U);
+  CHECK_FALSE(throttled("0::/free"));
 }
 
 TEST_CASE("a CPU limit turns polling off, unless the flag is given") {

@@ -647,6 +647,22 @@ TEST_CASE("87 a leader whose disk hangs while the others go on hands over") {
   CHECK(RoleOf(stuck, 1) == Role::kLeader);
 }
 
+TEST_CASE("110 the preferred voter succeeds a leader, unless it lacks committed entries") {
+  for (const MemberId hanging : {MemberId{1}, MemberId{3}}) {
+    BareCluster cluster = Led();
+    cluster.core(1).SetPreferences({{2, 1}, {3, 2}});
+    cluster.HoldWrites(hanging);
+    cluster.Propose(1, {"x"});
+    cluster.Settle();
+    if (hanging == 3) cluster.Transfer(1, 0);
+    for (int i = 0; i < 21 && RoleOf(cluster, 1) == Role::kLeader; ++i) {
+      cluster.Tick(1);
+      cluster.Settle();
+    }
+    CHECK(RoleOf(cluster, hanging == 3 ? 2 : 3) == Role::kLeader);
+  }
+}
+
 TEST_CASE("31 a new leader appends an empty entry at once") {
   BareCluster cluster = Three({1});
   cluster.Elect(1);

@@ -1,0 +1,57 @@
+// Measures how long the log takes to sync, also while a sync hangs. Thread-safe, without a lock.
+#pragma once
+
+#include <algorithm>
+#include <atomic>
+#include <cstdint>
+#include <optional>
+
+#include "server/runtime/runtime.h"
+
+namespace kv {
+
+class SyncMeter {
+ public:
+  explicit SyncMeter(Runtime& runtime) : runtime_(runtime) {}
+
+  // A write waits for the disk. Starts the clock unless it runs. A call of End must follow.
+  void Begin() {
+    if (int64_t idle = kNever; begun_ == kNever) begun_.compare_exchange_strong(idle, Now());
+  }
+  // Only the log loop calls End and Exclude.
+  void End(bool synced) {
+    const int64_t begun = begun_.exchange(kNever);
+    if (!synced) return;
+    ended_ = Now();
+    total_ += (ended_ - begun) * kCountLimit + 1;
+  }
+  // Takes the time of another sync off the clock, so that two syncs do not count as one.
+  void Exclude(absl::Duration time) {
+    if (begun_ != kNever) begun_ = std::min(Now(), begun_ + absl::ToInt64Microseconds(time));
+  }
+
+  // Returns the mean time of the syncs since the last call, if there were any.
+  std::optional<absl::Duration> TakeMean() {
+    const int64_t total = total_.exchange(0);
+    if (total % kCountLimit == 0) return std::nullopt;
+    return absl::Microseconds(total / kCountLimit) / (total % kCountLimit);
+  }
+  absl::Duration pending() const { return Since(begun_, absl::ZeroDuration()); }
+  absl::Duration age() const { return Since(ended_, absl::InfiniteDuration()); }
+
+ private:
+  static constexpr int64_t kNever = -1;
+  static constexpr int64_t kCountLimit = 1 << 20;
+
+  int64_t Now() const { return absl::ToInt64Microseconds(runtime_.Uptime()); }
+  absl::Duration Since(int64_t time, absl::Duration never) const {
+    return time == kNever ? never : absl::Microseconds(Now() - time);
+  }
+
+  Runtime& runtime_;
+  std::atomic<int64_t> begun_ = kNever;
+  std::atomic<int64_t> ended_ = kNever;
+  std::atomic<int64_t> total_ = 0;  // Microseconds * kCountLimit + the number of syncs.
+};
+
+}  // namespace kv

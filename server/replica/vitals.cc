@@ -1,0 +1,69 @@
+#include "server/replica/vitals.h"
+
+#include <fmt/format.h>
+
+#include <algorithm>
+#include <utility>
+#include <vector>
+
+#include "base/mark.h"
+
+namespace kv {
+namespace {
+
+constexpr absl::Duration kSlowProcessor = absl::Milliseconds(50);
+constexpr absl::Duration kSlowLink = absl::Milliseconds(250);  // A distant site takes less.
+// The period of a CPU limit. A timer can fall in step with it, and then is never late.
+constexpr absl::Duration kThrottlePeriod = absl::Milliseconds(100);
+
+}  // namespace
+
+std::optional<absl::Duration> DelayOf(SlowCause cause, MemberId id, const VitalsByMember& all,
+                                      const raft::Members& members) {
+  const Vitals& vitals = all.at(id);
+  if (cause == SlowCause::kDisk) return vitals.sync_time;
+  if (cause == SlowCause::kProcessor) {
+    if (!vitals.processor.throttled || !vitals.processor_delay) return vitals.processor_delay;
+    return std::max(*vitals.processor_delay, *vitals.processor.throttled * kThrottlePeriod);
+  }
+  std::vector<absl::Duration> trips(members.IsVoter(id) ? 1 : 0);
+  for (const auto& [peer, trip] : vitals.round_trips) {
+    if (members.IsVoter(peer)) trips.push_back(trip);
+  }
+  std::ranges::sort(trips);
+  const size_t last = members.voters.size() / 2;
+  return last < trips.size() ? std::optional(trips[last]) : std::nullopt;
+}
+
+Slowness FindSlowness(MemberId id, const VitalsByMember& all, const raft::Members& members) {
+  // The processor comes first, because a starved member also measures long syncs and round trips.
+  for (const auto& [cause, limit] :
+       {std::pair(SlowCause::kProcessor, kSlowProcessor), std::pair(SlowCause::kDisk, kSlowDisk),
+        std::pair(SlowCause::kLink, kSlowLink)}) {
+    const std::optional<absl::Duration> delay = DelayOf(cause, id, all, members);
+    if (!delay || *delay < limit) continue;
+    bool outlier = MUTANT("leadership.slow_without_comparison");
+    for (const MemberId voter : members.voters) {
+      const auto other = all.contains(voter) ? DelayOf(cause, voter, all, members) : std::nullopt;
+      if (other && *other * kMuchWorse <= *delay) outlier = true;
+    }
+    if (outlier || *delay >= kSevereDelay) return {cause, *delay, outlier};
+  }
+  return {};
+}
+
+std::string DescribeSlowness(const Vitals& vitals) {
+  const SlowCause cause = vitals.slow.cause;
+  const int64_t ms = absl::ToInt64Milliseconds(vitals.slow.delay);
+  const double throttled = vitals.processor.throttled.value_or(0);
+  if (cause == SlowCause::kNone) return "";
+  if (cause == SlowCause::kDisk) return fmt::format("a slow disk (a sync takes {} ms)", ms);
+  if (cause == SlowCause::kLink) return fmt::format("a slow link (a round trip takes {} ms)", ms);
+  if (throttled * kThrottlePeriod < kSlowProcessor) {
+    return fmt::format("a slow processor (its work waits {} ms)", ms);
+  }
+  return fmt::format("a slow processor (its CPU limit throttles it up to {:.0f} % of the time)",
+                     100 * throttled);
+}
+
+}  // namespace kv

@@ -1,0 +1,224 @@
+#include "server/replica/vitals_exchange.h"
+
+#include <spdlog/spdlog.h>
+
+#include <algorithm>
+#include <utility>
+
+#include "proto/internal/peer.pb.h"
+
+namespace kv {
+namespace {
+
+namespace pb = kvd::internal;
+
+constexpr absl::Duration kVitalsRound = absl::Seconds(1);
+constexpr absl::Duration kVitalsTimeout = absl::Seconds(3);
+constexpr size_t kSamplesKept = 5;
+
+// Adds a sample, and returns the third highest one, which is the median of a full window. With
+// fewer than three samples, returns the lowest.
+absl::Duration AddSample(std::deque<absl::Duration>& window, absl::Duration sample) {
+  window.push_back(sample);
+  if (window.size() > kSamplesKept) window.pop_front();
+  std::vector<absl::Duration> sorted(window.begin(), window.end());
+  std::ranges::sort(sorted, std::greater<>());
+  return sorted[std::min(sorted.size() - 1, kSamplesKept / 2)];
+}
+
+uint32_t WireTime(absl::Duration time) {
+  return static_cast<uint32_t>(std::clamp<int64_t>(absl::ToInt64Microseconds(time), 0, UINT32_MAX));
+}
+
+void EncodeSlowness(const Slowness& slowness, pb::VitalsResponse::Slowness* out) {
+  out->set_cause(static_cast<uint32_t>(slowness.cause));
+  out->set_delay(WireTime(slowness.delay));
+  out->set_outlier(slowness.outlier);
+}
+
+Slowness DecodeSlowness(const pb::VitalsResponse::Slowness& in) {
+  if (in.cause() > static_cast<uint32_t>(SlowCause::kLink)) return {};
+  return {static_cast<SlowCause>(in.cause()), absl::Microseconds(in.delay()), in.outlier()};
+}
+
+Vitals DecodeVitals(const pb::VitalsResponse& in, const raft::Members& members) {
+  Vitals vitals{.sync_age = absl::Microseconds(in.sync_age()),
+                .sync_pending = absl::Microseconds(in.sync_pending()),
+                .priority = std::min(in.priority(), kLeaderPriorityMax),
+                .available = in.available(),
+                .slow = DecodeSlowness(in.slow()),
+                .settled = in.settled(),
+                .overload = DecodeSlowness(in.overload()),
+                .cooldown = absl::Microseconds(in.cooldown())};
+  if (in.has_sync_time()) vitals.sync_time = absl::Microseconds(in.sync_time());
+  if (in.has_processor_delay()) vitals.processor_delay = absl::Microseconds(in.processor_delay());
+  if (in.has_processor_use()) vitals.processor.use = in.processor_use() / 1e6;
+  if (in.has_throttled()) vitals.processor.throttled = in.throttled() / 1e6;
+  for (const auto& trip : in.round_trips()) {
+    if (members.IsMember(trip.to()))
+      vitals.round_trips[trip.to()] = absl::Microseconds(trip.time());
+  }
+  return vitals;
+}
+
+}  // namespace
+
+VitalsExchange::VitalsExchange(uint32_t priority, Parts parts)
+    : parts_(parts), self_(parts.core.self()), policy_(self_, parts.loop.Now()) {
+  facts_.vitals[self_] = {.priority = priority, .settled = false};
+}
+
+std::string VitalsExchange::Serve(bool probe_disk) {
+  const Vitals& own = Refresh();
+  pb::VitalsResponse out;
+  if (own.sync_time) out.set_sync_time(WireTime(*own.sync_time));
+  out.set_sync_age(WireTime(own.sync_age));
+  out.set_sync_pending(WireTime(own.sync_pending));
+  if (own.processor_delay) out.set_processor_delay(WireTime(*own.processor_delay));
+  if (own.processor.use) out.set_processor_use(WireTime(absl::Seconds(*own.processor.use)));
+  if (own.processor.throttled) out.set_throttled(WireTime(absl::Seconds(*own.processor.throttled)));
+  for (const auto& [id, time] : own.round_trips) {
+    auto* trip = out.add_round_trips();
+    trip->set_to(id);
+    trip->set_time(WireTime(time));
+  }
+  out.set_priority(own.priority);
+  out.set_available(own.available);
+  EncodeSlowness(own.slow, out.mutable_slow());
+  out.set_settled(own.settled);
+  EncodeSlowness(own.overload, out.mutable_overload());
+  out.set_cooldown(WireTime(own.cooldown));
+  if (probe_disk) ProbeDisk();
+  return out.SerializeAsString();
+}
+
+void VitalsExchange::ProbeDisk() {
+  const SyncMeter& meter = parts_.log.meter();
+  const bool idle = meter.pending() == absl::ZeroDuration() && meter.age() > kVitalsRound / 4;
+  if (idle && !stopping_ && !damaged_) parts_.log.ProbeDisk();
+}
+
+Vitals& VitalsExchange::Refresh() {
+  const raft::CoreStatus& status = parts_.core.status();
+  facts_.now = parts_.loop.Now();
+  facts_.leading = status.established && status.members_committed && !status.members.IsJoint();
+  Vitals& own = facts_.vitals.at(self_);
+  own.sync_age = parts_.log.meter().age();
+  own.sync_pending = parts_.log.meter().pending();
+  own.available = (!stopping_ && !damaged_ && !behind_) || MUTANT("leadership.always_available");
+  return own;
+}
+
+void VitalsExchange::Measure() {
+  behind_ = parts_.core.applied() < earlier_commit_;
+  Vitals& own = Refresh();
+  std::optional<absl::Duration> sync = parts_.log.meter().TakeMean();
+  if (!sync && own.sync_pending >= kSlowDisk) sync = own.sync_pending;
+  if (sync) own.sync_time = AddSample(syncs_, *sync);
+  own.processor_delay = AddSample(delays_, std::exchange(lateness_, {}) / std::exchange(ticks_, 0));
+  if (parts_.replica.processor_load) own.processor = parts_.replica.processor_load();
+  if (std::optional<double>& share = own.processor.throttled; share) {
+    share = absl::ToDoubleSeconds(AddSample(throttles_, absl::Seconds(*share)));
+  }
+  facts_.members = parts_.core.members();
+  const auto gone = [this](const auto& each) {
+    return each.first != self_ && !facts_.members.IsMember(each.first);
+  };
+  std::erase_if(facts_.vitals, gone);
+  std::erase_if(own.round_trips, gone);
+  std::erase_if(peers_, gone);
+  facts_.up_to_date.clear();
+  for (const raft::FollowerStatus& follower : parts_.core.Followers()) {
+    const bool connected = follower.active && follower.state == raft::Progress::State::kReplicate;
+    if (connected && follower.match >= earlier_commit_) facts_.up_to_date.insert(follower.id);
+  }
+}
+
+void VitalsExchange::OnTick(absl::Duration lateness) {
+  lateness_ += lateness;
+  ++ticks_;
+  const absl::Duration now = parts_.loop.Now();
+  if (now >= next_round_) {
+    // Keep the pace if ticks are late, but do not make up for a long pause.
+    next_round_ = (now - next_round_ < kVitalsRound / 2 ? next_round_ : now) + kVitalsRound;
+    Measure();
+    policy_.Observe(facts_);
+    parts_.board.PublishVitals(policy_.Conclude(facts_));
+    // Without writes, only probes show whether a slow disk has recovered, and how the others
+    // compare.
+    const bool suspect =
+        !syncs_.empty() && std::max(syncs_.back(), *Refresh().sync_time) >= kSlowDisk;
+    if (suspect) ProbeDisk();
+    std::map<MemberId, uint32_t> preferences;
+    for (const MemberId id : facts_.members.All()) {
+      if (id != self_) Ask(id, suspect || policy_.wants_probes());
+      const Vitals vitals = facts_.vitals.contains(id) ? facts_.vitals.at(id) : Vitals();
+      preferences[id] = vitals.available && !vitals.slow ? vitals.priority + 1 : 0;
+    }
+    parts_.core.SetPreferences(std::move(preferences));
+  }
+  if (now <= next_round_ - kVitalsRound / 2) earlier_commit_ = parts_.core.commit();
+}
+
+void VitalsExchange::Ask(MemberId id, bool probe_disk) {
+  const std::vector<std::string> urls = parts_.peers.AddressOf(id).AllUrls();
+  if (urls.empty() || parts_.peers.IdentityOf(id) == nullptr) return;
+  Peer& peer = peers_[id];
+  if (std::exchange(peer.asked, true)) return;
+  auto request = NewForward<pb::VitalsRequest>(parts_.peers.self(), id);
+  request.set_probe_disk(probe_disk);
+  parts_.replica.network->Call(
+      urls[peer.failures % urls.size()], kVitalsCall, request.SerializeAsString(), kVitalsTimeout,
+      parts_.loop.Bind([this, id, begun = parts_.loop.Now()](const auto& answer) {
+        OnAnswer(id, parts_.loop.Now() - begun, answer);
+      }));
+}
+
+void VitalsExchange::OnAnswer(MemberId id, absl::Duration trip,
+                              const absl::StatusOr<std::string>& answer) {
+  Vitals& own = Refresh();
+  Peer& peer = peers_[id];
+  peer.asked = false;
+  const auto response = ParseAnswer<pb::VitalsResponse>(answer);
+  if (!response) {
+    ++peer.failures;
+    facts_.vitals.erase(id);
+    own.round_trips.erase(id);
+    return;
+  }
+  facts_.vitals[id] = DecodeVitals(*response, facts_.members);
+  AddSample(peer.trips, trip);
+  own.round_trips[id] = std::ranges::min(peer.trips);  // Longer ones have waited for a processor.
+  // Begin a transfer only on an answer of the successor, because its vitals are newest then.
+  const std::optional<LeaderPolicy::Move> move = policy_.Decide(facts_);
+  if (!move || move->to != id || parts_.core.status().successor != 0) return;
+  if (parts_.core.TransferLeadership(id) != raft::TransferRefusal::kNone) return;
+  MARK("leadership.hand_over");
+  policy_.OnTransferBegun(*move, facts_.now);
+  reason_ = move->reason;
+}
+
+void VitalsExchange::OnStatusChange(const raft::CoreStatus& status) {
+  std::string reason = std::exchange(reason_, {});
+  if (std::exchange(successor_, status.successor) != status.successor && successor_ != 0) {
+    orderly_ = !parts_.core.DiskHangs();
+    const std::string& name = parts_.peers.self().name;
+    if (reason.empty()) {
+      reason = stopping_   ? name + " is stopping"
+               : damaged_  ? name + " has a damaged disk"
+               : !orderly_ ? name + " has a disk that hangs"
+                           : "move-leader or a change of members asked for it";
+    }
+    spdlog::info("raft: handing the leadership over to {}, because {}",
+                 NameInCluster(status.members, successor_), reason);
+    parts_.board.PublishTransfer({status.term, successor_, std::move(reason)});
+  }
+  if (status.leader == self_) {
+    led_ = true;
+    if (successor_ == 0) orderly_ = false;
+  } else if (status.leader != 0 && std::exchange(led_, false)) {
+    policy_.OnDeposed(!orderly_, parts_.loop.Now());
+  }
+}
+
+}  // namespace kv

@@ -1,0 +1,68 @@
+// Measures this member's vitals, asks the other members for theirs once a second, and carries out
+// the decisions of the LeaderPolicy. Publishes on the StatusBoard. Runs on the raft loop.
+#pragma once
+
+#include <deque>
+#include <map>
+
+#include "server/replica/leader_policy.h"
+#include "server/replica/log_writer.h"
+#include "server/replica/peer_directory.h"
+#include "server/replica/status_board.h"
+
+namespace kv {
+
+inline constexpr char kVitalsCall[] = "vitals";
+
+class VitalsExchange {
+ public:
+  struct Parts {
+    const ReplicaParts& replica;
+    RaftLoop& loop;
+    raft::Core& core;
+    PeerDirectory& peers;
+    LogWriter& log;
+    StatusBoard& board;
+  };
+  VitalsExchange(uint32_t priority, Parts parts);
+
+  void OnTick(absl::Duration lateness);
+  void OnStatusChange(const raft::CoreStatus& status);
+  // A leader that has lost its quorum to a restart of other members has not failed.
+  void OnPeerRestart() { led_ = led_ && parts_.core.status().leader != 0; }
+  void SetDamaged(bool damaged) { damaged_ = damaged; }
+  void SetStopping() { stopping_ = true; }
+  std::string Serve(bool probe_disk);  // Returns a serialized VitalsResponse.
+
+ private:
+  using Window = std::deque<absl::Duration>;  // The last samples, oldest first.
+  struct Peer {
+    Window trips;
+    bool asked = false;   // A call is in flight.
+    size_t failures = 0;  // Selects the URL.
+  };
+
+  void Measure();
+  Vitals& Refresh();  // Updates the facts that need no sample. Returns this member's vitals.
+  void ProbeDisk();
+  void Ask(MemberId id, bool probe_disk);
+  void OnAnswer(MemberId id, absl::Duration trip, const absl::StatusOr<std::string>& answer);
+
+  const Parts parts_;
+  const MemberId self_;
+  LeaderPolicy policy_;
+  LeaderPolicy::Facts facts_;
+  std::map<MemberId, Peer> peers_;
+  Window syncs_, delays_, throttles_;
+  absl::Duration next_round_;
+  absl::Duration lateness_;  // The sum for the `ticks_` of this round.
+  int ticks_ = 0;
+  Index earlier_commit_ = 0;  // The commit index half a round before the next one.
+  bool behind_ = false, damaged_ = false, stopping_ = false;
+  bool led_ = false;        // This member is the last leader that it knows of.
+  bool orderly_ = false;    // It was handing over, and not because its disk hung.
+  MemberId successor_ = 0;  // The target of the transfer in progress.
+  std::string reason_;      // The policy's reason for the transfer that has just begun.
+};
+
+}  // namespace kv

@@ -1,0 +1,71 @@
+#include "server/replica/vitals_exchange.h"
+
+#include <catch2/catch_test_macros.hpp>
+
+#include "tests/unit/replica/cluster.h"
+
+namespace kv::test {
+namespace {
+
+// An idle cluster in which a follower has just restarted with the highest priority.
+struct PreferredFollower : Cluster {
+  PreferredFollower() : Cluster({1, 2, 3}) {
+    members.at(preferred).options.leader_priority = 2;
+    Crash(preferred);
+    Start(preferred);
+    for (auto& [id, member] : members) {
+      for (const MemberId peer : {id % 3 + 1, (id + 1) % 3 + 1}) {
+        member.network->handlers().peer_met({.member_id = peer});
+      }
+    }
+  }
+  MemberId LeaderAfter(int seconds) {
+    runtime.RunFor(absl::Seconds(seconds));
+    return AwaitLeader();
+  }
+  const MemberId first = AwaitLeader();
+  const MemberId preferred = FollowerOf(first);
+};
+
+TEST_CASE_METHOD(PreferredFollower, "the preferred member takes over, and then the disks rest") {
+  REQUIRE(LeaderAfter(10) == preferred);
+  REQUIRE(LeaderAfter(60) == preferred);
+  const ReplicaStatus status = replica(first).Status();
+  CHECK(status.last_transfer->reason ==
+        fmt::format("m{} has a higher leader priority (2) than m{} (1)", preferred, first));
+  CHECK(status.vitals->members.at(preferred).round_trips.at(first) == absl::Milliseconds(2));
+  for (const auto& [id, vitals] : status.vitals->members)
+    CHECK(vitals.sync_age > absl::Seconds(50));
+}
+
+TEST_CASE_METHOD(PreferredFollower, "a member that cannot lead gets no leadership") {
+  SECTION("stopping") { replica(preferred).AnnounceStop(); }
+  SECTION("damaged") { replica(preferred).SetLogDamaged(true); }
+  SECTION("without vitals") {
+    members.at(preferred).network->Handle(
+        kVitalsCall, [](auto, auto, Network::Answer answer) { std::move(answer)(NotServed()); });
+  }
+  for (int i = 0; i < 20; ++i) {
+    Propose(first, "a write, so that all disks sync");
+    REQUIRE(LeaderAfter(1) == first);
+  }
+  CHECK(replica(first).Status().last_transfer == nullptr);
+}
+
+TEST_CASE_METHOD(PreferredFollower,
+                 "a lost leadership causes a back-off, but move-leader does not") {
+  for (int i = 0; i < 4; ++i) {
+    REQUIRE(LeaderAfter(10) == preferred);
+    replica(preferred).TransferLeadership(first, absl::Seconds(1), [](ReplicaError) {});
+    REQUIRE(LeaderAfter(1) == first);
+  }
+  REQUIRE(LeaderAfter(10) == preferred);
+  board.Isolate(preferred);
+  AwaitLeader(preferred);
+  board.Heal();
+  CHECK(LeaderAfter(25) != preferred);
+  CHECK(LeaderAfter(15) == preferred);
+}
+
+}  // namespace
+}  // namespace kv::test

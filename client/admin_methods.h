@@ -12,6 +12,8 @@ inline constexpr Method<kvd::v1::RecoverPlanRequest, kvd::v1::RecoverPlanRespons
     "/kvd.v1.Admin/RecoverPlan", Kind::kRead};
 inline constexpr Method<kvd::v1::ForgetClusterRequest, kvd::v1::ForgetClusterResponse>
     kForgetCluster{"/kvd.v1.Admin/ForgetCluster", Kind::kWrite};
+inline constexpr Method<kvd::v1::DebugInfoRequest, kvd::v1::DebugInfoResponse> kDebugInfo{
+    "/kvd.v1.Admin/DebugInfo", Kind::kRead};
 inline constexpr Method<kvd::v1::ClusterStatusRequest, kvd::v1::ClusterStatusResponse>
     kClusterStatus{"/kvd.v1.Admin/ClusterStatus", Kind::kRead};
 inline constexpr Method<kvd::v1::ActivityRequest, kvd::v1::ActivityResponse> kActivity{

@@ -181,6 +181,26 @@ api::AdminOptions Server::MakeAdminOptions() {
   return options;
 }
 
+api::AdminHandlers Server::MakeHandlers() {
+  api::AdminHandlers handlers = MakeAdminHandlers(&node_, &security_, config_);
+  // The route has its own thread and a bounded queue. A scrape must not block the client port.
+  handlers.debug_info = [this, scrape = admin_.RoutesForClientPort().at("/metrics")](
+                            api::Done<kvd::v1::DebugInfoResponse> done) {
+    scrape({}, [this, done = std::move(done)](api::HttpResponse page) mutable {
+      if (page.code != 200) return std::move(done)(absl::ResourceExhaustedError(page.body));
+      kvd::v1::DebugInfoResponse info;
+      info.set_metrics(std::move(page.body));
+      info.mutable_settings()->insert(config_.shown_fixed.begin(), config_.shown_fixed.end());
+      {
+        const MutexLock lock(mutex_);
+        info.mutable_settings()->insert(shown_reloadable_.begin(), shown_reloadable_.end());
+      }
+      std::move(done)(std::move(info));
+    });
+  };
+  return handlers;
+}
+
 PeerNetworkOptions Server::MakeNetworkOptions() {
   PeerNetworkOptions options;
   options.listen_urls = Texts(config_.listen_peer_urls);
@@ -279,9 +299,10 @@ std::string Server::Waits() const {
 
 void Server::ReadClusterJson(api::Done<std::string> done) {
   // When not serving, answer directly, because a shutdown blocks `loop_`.
-  if (!serving_)
+  if (!serving_) {
     return std::move(done)(
         api::ToJson(api::DiagnoseWaiting(fmt::format("{}", fmt::join(WaitsOf(node_), "; ")))));
+  }
   loop_->Post([this, done = std::move(done)]() mutable {
     if (!serving_) return ReadClusterJson(std::move(done));
     services_->monitor().ClusterStatus(api::Monitor::Encoding::kJson, std::move(done));
@@ -291,8 +312,8 @@ void Server::ReadClusterJson(api::Done<std::string> done) {
 void Server::OpenWaitingPort() {
   if (phase_ == Phase::kShuttingDown || serving_ || waiting_port_) return;
   waiting_port_ = std::make_unique<api::WaitingPort>(
-      &runtime_, &metrics_, MakeAdminHandlers(&node_, &security_, config_),
-      [this] { return Waits(); }, config_.services.auth, config_.services.audit);
+      &runtime_, &metrics_, MakeHandlers(), [this] { return Waits(); }, config_.services.auth,
+      config_.services.audit);
   const absl::Status status = waiting_port_->Start(options_.listen_client_urls, security_.client());
   if (!status.ok())
     spdlog::warn("cannot answer status requests during startup: {}", Message(status));
@@ -322,7 +343,7 @@ void Server::Serve() {
                                      .metrics = &metrics_,
                                      .probes = &admin_.probes(),
                                      .leases = &node_.leases(),
-                                     .admin = MakeAdminHandlers(&node_, &security_, config_),
+                                     .admin = MakeHandlers(),
                                      .jwt = logins_.jwt(),
                                      .service_accounts = logins_.service_accounts(),
                                      .network = &network_});
@@ -379,6 +400,8 @@ void Server::Reload(const Config& now) {
     spdlog::info("quota-backend-bytes changed from {} to {}", options_.quota_bytes, bytes);
     options_.quota_bytes = bytes;
   });
+  const MutexLock lock(mutex_);
+  shown_reloadable_ = now.shown_reloadable;
 }
 
 void Server::Stop(std::function<void()> stopped) {

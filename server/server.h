@@ -13,6 +13,7 @@
 #include <vector>
 
 #include "absl/status/status.h"
+#include "base/mutex.h"
 #include "server/admin/admin_server.h"
 #include "server/admin/metrics.h"
 #include "server/cluster/shutdown_driver.h"
@@ -66,6 +67,7 @@ class Server {
   };
 
   api::AdminOptions MakeAdminOptions();
+  api::AdminHandlers MakeHandlers();
   NodeConfig MakeNodeConfig();
   PeerNetworkOptions MakeNetworkOptions();
   void OpenWaitingPort();
@@ -83,6 +85,8 @@ class Server {
   const Config config_;
   const std::function<void(int exit_status)> ended_;
   std::vector<std::string> warnings_ = config_.warnings;  // Reload does not log these again.
+  Mutex mutex_;
+  Variables shown_reloadable_ ABSL_GUARDED_BY(mutex_) = config_.shown_reloadable;
   std::atomic<Phase> phase_ = Phase::kRunning;
   std::atomic<bool> serving_ = false;
   std::atomic<bool> failed_ = false;

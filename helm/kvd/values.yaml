@@ -5,6 +5,9 @@
 replicaCount: 3
 # -- Permits an even number of members. It tolerates no more failures than one member less.
 allowEvenReplicas: false
+# -- The leader priority of each pod, from pod 0 on, such as `[2, 1, 0]`. The healthy voter with the
+# highest one leads. Further pods have 1.
+leaderPriorities: []
 
 # -- Replaces the chart's name in the names and labels of the objects.
 nameOverride: ""

@@ -128,6 +128,15 @@ spec:
           for: 2m
           labels:
             severity: critical
+        - alert: KvdSlowMember
+          annotations:
+            description: '{{ $labels.instance }} has a slow {{ $labels.cause }}.'
+            runbook_url: docs/alerts.md#kvdslowmember
+            summary: A member of kvd is slow.
+          expr: avg_over_time(kvd_member_slow{job="kvd-peer", namespace="kvd"}[5m]) > 0.5
+          for: 5m
+          labels:
+            severity: warning
         - alert: KvdSlowSync
           annotations:
             description: On {{ $labels.instance }}, 1% of the log syncs take more than {{

@@ -312,6 +312,29 @@ void AddPeers(const Gauges& g, std::map<MemberId, PeerConnection> peers, Metrics
   }
 }
 
+void AddSpeed(const Gauges& g, MetricsPage& page) {
+  if (!g.replica.vitals) return;
+  const Vitals& vitals = g.replica.vitals->members.at(g.member_id);
+  for (const char* cause : {"disk", "processor", "link"}) {
+    page.AddGauge("kvd_member_slow", "1 if the status reports this member as slow for this cause.",
+                  ReportedCause(vitals.slow, g.slow_tolerance) == cause, {{"cause", cause}});
+  }
+  if (vitals.sync_time) {
+    page.AddGauge(
+        "kvd_disk_sync_seconds",
+        "Recent median time of a log sync. A sync that hangs counts with its time so far.",
+        absl::ToDoubleSeconds(*vitals.sync_time));
+  }
+  if (vitals.processor_delay) {
+    page.AddGauge("kvd_processor_delay_seconds", "Recent median delay of this member's timers.",
+                  absl::ToDoubleSeconds(*vitals.processor_delay));
+  }
+  page.AddGauge(
+      "kvd_processor_throttled_ratio",
+      "Share of the time for which a CPU limit stops the process; 0 if no limit is known.",
+      vitals.processor.throttled.value_or(0));
+}
+
 void AddDiskHealth(MetricsPage& page, const kvd::v1::DiskHealth& disk) {
   page.AddGauge("kvd_disk_damaged", "1 if the member knows of damage on its disk.",
                 !disk.damage().empty());
@@ -343,6 +366,11 @@ class PerPeer {
 };
 
 }  // namespace
+
+std::string ReportedCause(const Slowness& slow, absl::Duration tolerance) {
+  constexpr std::array kCauses = {"", "disk", "processor", "link"};  // In the order of SlowCause.
+  return slow.delay < tolerance ? "" : kCauses[static_cast<size_t>(slow.cause)];
+}
 
 uint64_t ResidentBytes() {
   return static_cast<uint64_t>(ProcessStat(24)) * static_cast<uint64_t>(sysconf(_SC_PAGESIZE));
@@ -683,6 +711,7 @@ std::string Metrics::Scrape() {
       const Gauges gauges = state_->gauges();
       AddGauges(gauges, page);
       AddStorage(gauges, page);
+      AddSpeed(gauges, page);
       AddBackup(gauges.backup, page);
       AddPeers(gauges, std::move(connections), page);
     }

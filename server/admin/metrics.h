@@ -48,7 +48,11 @@ struct Gauges {
   bool corrupt_alarm = false;
   uint64_t audit_lines_lost = 0;
   kvd::v1::ContinuousBackup backup = {};  // Empty if the backup is off.
+  absl::Duration slow_tolerance = {};     // --slow-member-tolerance
 };
+
+// Returns "disk", "processor" or "link", or "" if the member is not slow beyond the tolerance.
+std::string ReportedCause(const Slowness& slow, absl::Duration tolerance);
 
 // The requests for keys and leases since the start of the process.
 struct RequestTotals {

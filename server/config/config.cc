@@ -69,6 +69,16 @@ absl::Status Apply(const Flag& flag, const Setting& given, Config& config) {
                          Message(status), flag.fallback);
 }
 
+// Returns the value for a bug report. It hides tokens, the prefixes of keys, values that kvd has
+// not checked, and anything that looks like a URL with a password or a query.
+std::string ShownValue(const Flag& flag, const std::string& value) {
+  bool hidden = flag.stance != FlagStance::kUsed || value.find_first_of("@?") != std::string::npos;
+  for (const char* word : {"-token", "-password", "-secret", "-key", "-prefix"}) {
+    hidden = hidden || flag.name.ends_with(word);
+  }
+  return hidden || Utf8Bytes(value) < value.size() ? "(hidden)" : value;
+}
+
 std::string JoinUrls(const std::vector<Url>& urls) {
   return fmt::format("{}", fmt::join(Texts(urls), ","));
 }
@@ -373,6 +383,8 @@ absl::Status ApplySources(const Flags& flags, const ConfigSources& sources, Sett
       const auto at = settings->find(flag.name);
       if (at == settings->end()) continue;
       RETURN_IF_ERROR(Apply(flag, at->second, config));
+      Variables& shown = flag.reloads ? config.shown_reloadable : config.shown_fixed;
+      shown.emplace(flag.name, ShownValue(flag, at->second.value));
       const auto of_etcd = etcd.find(flag.name);
       if (of_etcd != etcd.end() && flag.stance != FlagStance::kIgnored) {
         note_etcd(at->second, of_etcd->second);

@@ -136,6 +136,11 @@ struct Config {
   std::vector<std::string> warnings;
   std::vector<std::string> etcd_variables;  // The names of the ETCD_ variables that were used.
 
+  // The flags that are set, without secrets, for `kvctl debug bundle`. Only the second map
+  // changes at a reload.
+  Variables shown_fixed;
+  Variables shown_reloadable;
+
   bool HasPeerSecret() const {
     return !peer_tls.secret_file.empty() || !discovery.peer_secret_name.empty();
   }

@@ -32,8 +32,9 @@ class CallSession {
   // Checks the timeouts, and must be called several times within the shortest one. Returns false if
   // a response has waited a second for the client.
   virtual bool Tick();
-  virtual void Drain() = 0;  // Accepts no more requests; finishes after the last response.
-  virtual void OnClose();    // The connection is closed.
+  virtual void Drain() = 0;         // Accepts no more requests; finishes after the last response.
+  virtual void AskToReconnect() {}  // See HttpServer::AskClientsToReconnect.
+  virtual void OnClose();           // The connection is closed.
   virtual bool wants_input() const = 0;
   virtual size_t bytes() const = 0;   // Memory besides that of calls, which count themselves.
   virtual bool finished() const = 0;  // There will be no more input or output.

@@ -250,6 +250,12 @@ void HttpConnection::Shed() {
   memory_->OnShed();
 }
 
+void HttpConnection::AskToReconnect() {
+  if (session_ == nullptr || stage_ != Stage::kOpen) return;
+  session_->AskToReconnect();
+  SendSoon();
+}
+
 void HttpConnection::Drain() {
   if (session_ == nullptr) return Close();
   if (stage_ != Stage::kOpen) return;

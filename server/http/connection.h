@@ -34,6 +34,7 @@ class HttpConnection {
   void Send();
   void Continue();  // Resumes the I/O that did not fit into the previous time slice.
   void Tick();
+  void AskToReconnect();
   void Drain();  // Closes after the last response.
   void Close();  // Closes at once. The kernel still sends what the socket has taken.
   void Abort();  // Closes at once, and drops the output that the client has not received.

@@ -24,6 +24,7 @@ class Http2Session final : public CallSession, private Http2Endpoint::Owner {
   bool Tick() override;
   bool Shed() override;
   void Drain() override;
+  void AskToReconnect() override { Drain(); }
   void OnClose() override;
 
  private:

@@ -127,6 +127,12 @@ void HttpLoop::MakeRoom() {
   for (auto loser = group.begin(); loser != last; ++loser) connections_[loser->index]->Close();
 }
 
+void HttpLoop::AskClientsToReconnect() {
+  event_loop_->Post([this] {
+    for (const auto& connection : connections_) connection->AskToReconnect();
+  });
+}
+
 void HttpLoop::BeginStop(absl::Duration grace) {
   event_loop_->Post([this, grace] {
     stage_ = Stage::kStopping;

@@ -41,10 +41,11 @@ class HttpLoop {
   HttpLoop(const HttpLoop&) = delete;
   HttpLoop& operator=(const HttpLoop&) = delete;
 
-  // Other threads may call the next four functions.
+  // Other threads may call the next five functions.
   // Listen calls `on_accept` on this loop with each new connection.
   void Listen(Descriptor listener, std::function<void(Descriptor)> on_accept);
   void Adopt(tls::Established connection, Serves serves);  // Serves the connection on this loop.
+  void AskClientsToReconnect();
   void BeginStop(absl::Duration grace);
   void Join();  // Blocks until the last connection and call have ended. Call BeginStop first.
 

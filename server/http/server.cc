@@ -80,6 +80,10 @@ size_t HttpServer::queued_response_bytes() const {
   return budget_ == nullptr ? 0 : static_cast<size_t>(budget_->queued_bytes());
 }
 
+void HttpServer::AskClientsToReconnect() {
+  for (const auto& loop : loops_) loop->AskClientsToReconnect();
+}
+
 void HttpServer::Stop(absl::Duration grace) {
   for (const auto& loop : loops_) loop->BeginStop(grace);
   for (const auto& loop : loops_) loop->Join();

@@ -106,6 +106,10 @@ class HttpServer {
   absl::Status Start(Runtime* runtime, const HttpOptions& options, RpcMethods methods,
                      HttpRoutes routes = {});
 
+  // Sends GOAWAY on each HTTP/2 connection. Running calls continue, and new connections are served.
+  // HTTP/1 connections stay, because closing one can fail a request. Does not block.
+  void AskClientsToReconnect();
+
   // Accepts no new calls, lets running calls finish for at most `grace`, and cancels the rest.
   // Blocks until the last service has ended its call.
   void Stop(absl::Duration grace);

@@ -161,8 +161,29 @@ void AddDamage(const MemberStatus& member, Cluster& cluster) {
              disk.next_step());
 }
 
+const char* HowToSpeedUp(const kvd::v1::MemberVitals& vitals) {
+  if (vitals.slow_cause() == "disk") {
+    return "Look for an IOPS limit of its volume, and for other programs that use the disk. `kvctl "
+           "top --by client` shows the load.";
+  }
+  if (vitals.slow_cause() == "link") {
+    return "Check the network between it and the other members. If its distance explains the "
+           "delay, set its `--slow-member-tolerance` above that delay.";
+  }
+  return vitals.processor_throttled() > 0 ? "Raise or remove the CPU limit of its container. "
+                                            "`kvctl top --by client` shows the load."
+                                          : "Look for other programs that use the processors of "
+                                            "its machine. `kvctl top --by client` shows the load.";
+}
+
 void CheckMember(const MemberStatus& member, Cluster& cluster, const HistoryShare& history) {
   const std::string& name = member.name();
+  const kvd::v1::MemberVitals& vitals = member.vitals();
+  if (!vitals.slow_cause().empty()) {
+    AddProblem(cluster, Problem::WARNING,
+               fmt::format("member {} has {}", name, vitals.slow_description()),
+               HowToSpeedUp(vitals));
+  }
   if (member.leader_id() == 0 && cluster.spare_voters() >= 0 && HasLeader(cluster)) {
     AddProblem(
         cluster, Problem::WARNING,
@@ -200,6 +221,7 @@ void CheckMember(const MemberStatus& member, Cluster& cluster, const HistoryShar
                "Replace its files. kvd loads them without a restart.");
   }
   for (const std::string& warning : member.warnings()) {
+    if (vitals.slow_cause() == "disk" && warning.starts_with("slow disk")) continue;  // Said above.
     AddProblem(cluster, Problem::WARNING, fmt::format("{}: {}", name, warning), "");
   }
 }

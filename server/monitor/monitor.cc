@@ -1,6 +1,5 @@
 #include "server/monitor/monitor.h"
 
-#include <fmt/format.h>
 #include <google/protobuf/util/json_util.h>
 
 #include <algorithm>
@@ -13,6 +12,7 @@
 #include "server/monitor/diagnosis.h"
 #include "server/monitor/heavy_hitters.h"
 #include "server/replica/forward.h"
+#include "server/replica/leader_policy.h"
 #include "server/replica/serve_on_loop.h"
 #include "server/rpc/errors.h"
 #include "storage/mvcc/live_bytes.h"
@@ -20,10 +20,13 @@
 namespace kv::api {
 namespace {
 
+using kvd::internal::KnownEvents;
 using kvd::internal::ReportRequest;
 using kvd::v1::MemberStatus;
 
 constexpr char kReportCall[] = "report";
+constexpr char kEventsCall[] = "events";
+constexpr absl::Duration kEventsInterval = absl::Milliseconds(200);
 constexpr absl::Duration kReportTimeout = absl::Milliseconds(1500);  // The console asks every 2 s.
 constexpr absl::Duration kSurveyPause = absl::Milliseconds(250);
 // At most this many clients wait for a survey. Further ones get the last result, if it is recent.
@@ -42,9 +45,27 @@ LocalIdentity IdsOf(const Replica& replica) {
 void AddRecord(const raft::Members& members, MemberId id, MemberStatus& status) {
   const MemberRecord record = RecordOf(members, id).value_or(MemberRecord());
   status.set_id(id);
-  status.set_name(record.name.empty() ? fmt::format("{:x}", id) : record.name);
+  status.set_name(NameInCluster(members, id));
   status.set_voter(members.IsVoter(id));
   status.mutable_client_urls()->Assign(record.client_urls.begin(), record.client_urls.end());
+}
+
+void AddVitals(const Vitals& vitals, const raft::Members& members, absl::Duration tolerance,
+               kvd::v1::MemberVitals& wire) {
+  const auto ms = [](absl::Duration time) { return absl::ToDoubleMilliseconds(time); };
+  if (vitals.sync_time) wire.set_sync_ms(ms(*vitals.sync_time));
+  if (vitals.processor_delay) wire.set_processor_delay_ms(ms(*vitals.processor_delay));
+  if (vitals.processor.use) wire.set_processor_use(*vitals.processor.use);
+  if (vitals.processor.throttled) wire.set_processor_throttled(*vitals.processor.throttled);
+  for (const auto& [id, time] : vitals.round_trips) {
+    kvd::v1::MemberVitals::RoundTrip& trip = *wire.add_round_trips();
+    trip.set_to(NameInCluster(members, id));
+    trip.set_ms(ms(time));
+  }
+  std::sort(wire.mutable_round_trips()->begin(), wire.mutable_round_trips()->end(),
+            [](const auto& a, const auto& b) { return a.to() < b.to(); });
+  wire.set_slow_cause(ReportedCause(vitals.slow, tolerance));
+  if (!wire.slow_cause().empty()) wire.set_slow_description(DescribeSlowness(vitals));
 }
 
 }  // namespace
@@ -65,11 +86,16 @@ Monitor::Monitor(Parts parts)
 void Monitor::Start() {
   handle_->Open(loop_.get());
   loop_->Post([this] { RecordHistory(); });
-  if (parts_.network == nullptr) return;
-  parts_.network->Handle(
-      kReportCall,
-      ServeOnLoop(handle_, [this](const std::string& request, absl::Duration,
-                                  PeerCompletion caller) { Serve(request, std::move(caller)); }));
+  if (parts_.network != nullptr) {
+    parts_.network->Handle(kEventsCall,
+                           ServeOnLoop(handle_, std::bind_front(&Monitor::ServeEvents, this)));
+    parts_.network->Handle(
+        kReportCall,
+        ServeOnLoop(handle_, [this](const std::string& request, absl::Duration,
+                                    PeerCompletion caller) { Serve(request, std::move(caller)); }));
+  }
+  // This comes last, so that of two members that start together, one reaches the other.
+  loop_->Post([this] { PollEvents(); });
 }
 
 void Monitor::Stop() {
@@ -78,6 +104,14 @@ void Monitor::Stop() {
   reader_->Stop();
   status_.callers.clear();
   activity_.callers.clear();
+}
+
+std::future<void> Monitor::AnnounceStop() {
+  FindEvents();
+  events_.RecordStop(parts_.now());
+  const auto pending = std::make_shared<std::promise<void>>();
+  ShareEvents(pending);
+  return pending->get_future();  // It becomes ready when the promise is destroyed.
 }
 
 void Monitor::ClusterStatus(Encoding encoding, Done<std::string> done) {
@@ -134,6 +168,7 @@ void Monitor::OnReport(Survey& survey, size_t member, const absl::StatusOr<std::
   Report& report = survey.reports[member];
   if (std::optional<Report> parsed = ParseAnswer<Report>(answer)) {
     report = *std::move(parsed);
+    events_.Merge(report.events());
   } else if (report.status().role() == MemberStatus::DOWN) {  // No other URL has answered.
     report.mutable_status()->set_error(
         std::string(answer.ok() ? "its report is malformed" : Message(answer.status())));
@@ -206,6 +241,7 @@ void Monitor::DiagnoseAndAnswer(const raft::Members& members,
 void Monitor::AnswerStatus(kvd::v1::ClusterStatusResponse cluster, bool confirmed) {
   *cluster.mutable_upgrade() =
       DiagnoseUpgrade(cluster, parts_.machine->cluster_version(), confirmed);
+  *cluster.mutable_events() = events_.List();
   status_.protobuf = cluster.SerializeAsString();
   status_.json = ToJson(cluster);
   AnswerCallers(status_);
@@ -233,6 +269,8 @@ void Monitor::ReportTo(PeerCompletion caller, bool activity) {
   *report.mutable_status() = OwnStatus();
   if (!activity) {
     *report.mutable_status()->mutable_history() = history_.series();
+    if (FindEvents()) ShareEvents();
+    *report.mutable_events() = events_.List();
     return caller.Answer(report.SerializeAsString());
   }
   auto complete = [this, report = std::move(report), caller = std::move(caller)](
@@ -276,6 +314,10 @@ MemberStatus Monitor::OwnStatus() const {
     alarm.set_type(etcdserverpb::AlarmType_Name(raised.type));
     alarm.set_member_id(raised.member);
   }
+  if (replica.vitals) {
+    AddVitals(replica.vitals->members.at(id), replica.core.members, parts_.slow_tolerance,
+              *status.mutable_vitals());
+  }
   parts_.describe(status);
   return status;
 }
@@ -286,6 +328,53 @@ void Monitor::RecordHistory() {
   history_.Add({parts_.runtime->Uptime(), now, parts_.metrics->Totals(), parts_.hub->counts()});
   const absl::Duration left = History::kInterval - (now - absl::UnixEpoch()) % History::kInterval;
   loop_->PostAfter(left + kClockStep, [this] { RecordHistory(); });
+}
+
+void Monitor::PollEvents() {
+  if (FindEvents()) ShareEvents();
+  loop_->PostAfter(kEventsInterval, [this] { PollEvents(); });
+}
+
+bool Monitor::FindEvents() {
+  const ReplicaStatus replica = parts_.replica->Status();
+  return events_.Observe(
+      {.now = parts_.now(),
+       .uptime = parts_.runtime->Uptime(),
+       .term = replica.core.term,
+       .leader = replica.core.leader,
+       .transfer = replica.last_transfer ? *replica.last_transfer : LeaderTransfer(),
+       .mixed_cluster = parts_.machine->cluster_version() < kQuorumVersion,
+       .members = parts_.machine->members(),
+       .alarms = parts_.machine->maintenance().alarms,
+       .disk = parts_.disk_health ? parts_.disk_health() : kvd::v1::DiskHealth()});
+}
+
+// A failed call is not repeated, because the next exchange or survey carries all events again.
+void Monitor::ShareEvents(const std::shared_ptr<void>& pending) {
+  const raft::Members members = parts_.replica->Status().core.members;
+  const auto merge = [this, pending](const absl::StatusOr<std::string>& answer) {
+    if (const auto known = ParseAnswer<KnownEvents>(answer)) events_.Merge(known->events());
+  };
+  for (const MemberId id : members.All()) {
+    const std::optional<MemberRecord> record = RecordOf(members, id);
+    if (id == parts_.replica->id() || !record || parts_.network == nullptr) continue;
+    auto request = NewForward<KnownEvents>(IdsOf(*parts_.replica), id);
+    *request.mutable_events() = events_.List();
+    for (const std::string& url : record->peer_urls) {
+      parts_.network->Call(url, kEventsCall, request.SerializeAsString(), kReportTimeout,
+                           OnLoop(handle_, merge));
+    }
+  }
+}
+
+void Monitor::ServeEvents(const std::string& request, absl::Duration, PeerCompletion caller) {
+  auto known = ParseForward<KnownEvents>(request, IdsOf(*parts_.replica));
+  if (!known || parts_.machine->members().IsRemoved(known->header().from_member_id())) {
+    return caller.Answer(NotServed());
+  }
+  events_.Merge(known->events());
+  *known->mutable_events() = events_.List();
+  caller.Answer(known->SerializeAsString());
 }
 
 void ServeDamageReports(Network& network, std::function<kvd::v1::DiskHealth()> read) {

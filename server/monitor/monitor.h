@@ -8,6 +8,7 @@
 #pragma once
 
 #include <functional>
+#include <future>
 #include <memory>
 #include <string>
 #include <vector>
@@ -15,6 +16,7 @@
 #include "server/admin/metrics.h"
 #include "server/monitor/activity.h"
 #include "server/monitor/diagnosis.h"
+#include "server/monitor/event_log.h"
 #include "server/monitor/history.h"
 #include "server/replica/replica.h"
 #include "server/rpc/call.h"
@@ -36,12 +38,17 @@ class Monitor {
     std::function<absl::Time()> now;
     // Adds limits, disk, memory, certificates and warnings to this member's status.
     std::function<void(kvd::v1::MemberStatus&)> describe;
+    std::function<kvd::v1::DiskHealth()> disk_health;  // May be empty.
+    absl::Duration slow_tolerance;                     // --slow-member-tolerance
   };
   explicit Monitor(Parts parts);
   ~Monitor() { Stop(); }
 
   void Start();
   void Stop();  // Answers the callers that wait, and all later ones, with an error.
+  // Sends the event of this member's shutdown to the others. Call it once, right after Stop. The
+  // result becomes ready when all calls have ended. It has no value, so only wait for it.
+  std::future<void> AnnounceStop();
 
   enum class Encoding { kProtobuf, kJson };
   void ClusterStatus(Encoding encoding, Done<std::string> done);  // A kvd.v1.ClusterStatusResponse.
@@ -78,8 +85,14 @@ class Monitor {
   void ReportTo(PeerCompletion caller, bool activity);
   kvd::v1::MemberStatus OwnStatus() const;
   void RecordHistory();
+  void PollEvents();
+  bool FindEvents();  // Returns whether there is a new event.
+  // Exchanges events with all other members. Holds `pending` until all calls have ended.
+  void ShareEvents(const std::shared_ptr<void>& pending = nullptr);
+  void ServeEvents(const std::string& request, absl::Duration timeout, PeerCompletion caller);
 
   const Parts parts_;
+  EventLog events_{parts_.replica->id()};
   History history_;
   HistoryShare share_;
   uint64_t share_data_bytes_ = 0;    // The size of the data when `share_` was measured.

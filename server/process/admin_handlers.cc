@@ -228,6 +228,7 @@ api::AdminHandlers MakeAdminHandlers(Node* node, const PortSecurity* security,
                         });
   };
   handlers.describe = std::bind_front(DescribeProcess, node, security);
+  handlers.disk_health = [node] { return DiskHealthOf(*node); };
   return handlers;
 }
 

@@ -1,11 +1,14 @@
 #include "server/services/services.h"
 
+#include <spdlog/spdlog.h>
+
 #include <algorithm>
 #include <functional>
 #include <utility>
 
 #include "base/status.h"
 #include "proto/internal/parse.h"
+#include "server/limits/goaway_timer.h"
 #include "server/limits/memory_guard.h"
 #include "server/monitor/monitor.h"
 #include "server/rpc/errors.h"
@@ -22,6 +25,8 @@ using etcdserverpb::NOSPACE;
 constexpr absl::Duration kProbeReadTimeout = absl::Seconds(3);
 // The timeout of the raft_loop probe's read. A timeout error also proves that the loop runs.
 constexpr absl::Duration kProbeLoopTimeout = absl::Milliseconds(100);
+// The longest that a shutdown waits for the peers to receive its event.
+constexpr std::chrono::milliseconds kStopEventWait{250};
 constexpr Index kLagMax = 5000;  // Committed entries that a ready member may still have to apply.
 
 // The transport accepts messages larger than request_bytes_max by this much, so that clients get
@@ -59,7 +64,7 @@ class Services::Running {
         memory_guard_(parts.machine),
         services_(options, parts_,
                   {.queued_response_bytes = [this] { return server_.queued_response_bytes(); },
-                   .each_second = [this] { memory_guard_.Measure(); },
+                   .each_second = [this] { EachSecond(); },
                    // In effect no limit: watchers exhaust the clients' memory budget first.
                    .watch = {.watcher_bytes_max = options.memory_bytes_max}}) {}
   ~Running() { Stop(absl::ZeroDuration()); }
@@ -86,6 +91,7 @@ class Services::Running {
     started_ = false;
     if (parts_.probes != nullptr) parts_.probes->Close("the member is stopping");
     monitor_.Stop();
+    monitor_.AnnounceStop().wait_for(kStopEventWait);
     services_.BeginStop();
     server_.Stop(grace);
     if (parts_.probes != nullptr) parts_.probes->AwaitIdle();
@@ -101,6 +107,23 @@ class Services::Running {
     parts.admin.memory = [this] { return ReadMemory(); };
     parts.admin.monitor = &monitor_;
     return parts;
+  }
+
+  // gRPC health ignores this check, because a client with one endpoint would stop sending requests.
+  absl::Status CheckKeepsUp() const {
+    const auto vitals = parts_.replica->Status().vitals;
+    if (vitals == nullptr || vitals->falls_behind.empty()) return absl::OkStatus();
+    const absl::Duration delay = vitals->members.at(parts_.replica->id()).slow.delay;
+    if (delay < options_.slow_tolerance) return absl::OkStatus();
+    return absl::UnavailableError(vitals->falls_behind);
+  }
+
+  void EachSecond() {
+    memory_guard_.Measure();
+    const absl::Status keeps_up = CheckKeepsUp();
+    if (!goaway_.Due(keeps_up.ok(), parts_.runtime->Uptime())) return;
+    spdlog::warn("asking clients to reconnect (GOAWAY), because {}", Message(keeps_up));
+    server_.AskClientsToReconnect();
   }
 
   // Returns the memory usage. Runs on a network thread, so it must not touch the disk.
@@ -122,6 +145,8 @@ class Services::Running {
     status.set_disk_used_bytes(space.disk().used);
     status.set_disk_free_bytes(space.disk().free);
     *status.mutable_memory() = ReadMemory();
+    const auto vitals = parts_.replica->Status().vitals;
+    if (vitals != nullptr) status.set_yields_leadership(vitals->yields_leadership);
     if (parts_.admin.describe) parts_.admin.describe(status);
     const absl::Status audit = services_.audit().CheckNoLinesLost();
     if (!audit.ok()) status.add_warnings(std::string(Message(audit)));
@@ -151,7 +176,8 @@ class Services::Running {
             .no_space_alarm = maintenance.Raised(NOSPACE),
             .corrupt_alarm = maintenance.Raised(CORRUPT),
             .audit_lines_lost = options_.audit.lost_lines(),
-            .backup = described.backup()};
+            .backup = described.backup(),
+            .slow_tolerance = options_.slow_tolerance};
   }
 
   void OpenProbes() {
@@ -184,6 +210,7 @@ class Services::Running {
       return MakeStatus(absl::StatusCode::kUnavailable,
                         "{} committed entries are not applied yet, limit {}", lag, kLagMax);
     });
+    add_check(ProbeKind::kReady, "keeps_up", [this] { return CheckKeepsUp(); });
     add_check(ProbeKind::kReady, "not_draining", [this] {
       return services_.draining() ? absl::UnavailableError("the member is shutting down")
                                   : absl::OkStatus();
@@ -245,6 +272,7 @@ class Services::Running {
   const Options options_;
   const Parts parts_;
   MemoryGuard memory_guard_;  // Only the services loop uses it.
+  GoAwayTimer goaway_;        // Only the services loop uses it.
   ServiceSet services_;
   ServiceContext& context_ = services_.context();
   Monitor monitor_{{.runtime = parts_.runtime,
@@ -255,7 +283,9 @@ class Services::Running {
                     .metrics = parts_.metrics,
                     .activity = &services_.activity(),
                     .now = parts_.sources.now,
-                    .describe = std::bind_front(&Running::Describe, this)}};
+                    .describe = std::bind_front(&Running::Describe, this),
+                    .disk_health = parts_.admin.disk_health,
+                    .slow_tolerance = options_.slow_tolerance}};
   std::optional<JsonGateway> json_;
   HttpServer server_;
   bool started_ = false;

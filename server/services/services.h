@@ -72,6 +72,7 @@ struct Options {
   bool certificates_name_users = false;                   // --client-cert-auth
   uint64_t processors = 1;                                // The processors that kvd may use.
   absl::Duration slow_request = absl::Milliseconds(300);  // --warning-unary-request-duration
+  absl::Duration slow_tolerance = {};                     // --slow-member-tolerance
   AuditFile audit = {};
 };
 

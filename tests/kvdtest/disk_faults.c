@@ -2,7 +2,8 @@
 // any machine and without root.
 //
 // $DISK_FAULTS is a folder. While it contains the file "hang", syncs wait. While it contains "eio",
-// reads of RocksDB's tables (*.sst) and of large values (*.blob) fail.
+// reads of RocksDB's tables (*.sst) and of large values (*.blob) fail. With "slow", a sync takes
+// 300 ms longer, and with "very-slow" a second.
 #define _GNU_SOURCE
 #include <errno.h>
 #include <stdio.h>
@@ -29,13 +30,19 @@ static int has_data(int file) {
                         memcmp(path + length - 5, ".blob", 5) == 0);
 }
 
-int fsync(int file) {
+static void delay_sync(void) {
   while (has("hang")) usleep(10000);
+  if (has("slow")) usleep(300000);
+  if (has("very-slow")) sleep(1);
+}
+
+int fsync(int file) {
+  delay_sync();
   return (int)syscall(SYS_fsync, file);
 }
 
 int fdatasync(int file) {
-  while (has("hang")) usleep(10000);
+  delay_sync();
   return (int)syscall(SYS_fdatasync, file);
 }
 

@@ -1,6 +1,9 @@
-"""Faults of disks and clocks."""
+"""Faults of disks, processors and clocks."""
 
+import contextlib
+import signal
 import subprocess
+import threading
 
 from kvdtest.environment import ROOT
 
@@ -18,7 +21,7 @@ def with_clock_step(file):
 
 
 class DiskFaults:
-    """Makes the disk of one member hang or fail, with a library that its process loads."""
+    """Makes the disk of one member slow, hang or fail, with a library that its process loads."""
 
     def __init__(self, member):
         self.member = member
@@ -34,3 +37,32 @@ class DiskFaults:
 
     def end(self, fault):
         (self.folder / fault).unlink()
+
+
+def start_with_disk_faults(cluster):
+    """Starts all members, and returns the DiskFaults of each."""
+    disks = {member: DiskFaults(member) for member in cluster.members}
+    for disk in disks.values():
+        disk.start_member()
+    cluster.await_healthy()
+    return disks
+
+
+@contextlib.contextmanager
+def starved(member):
+    """Lets the member's process run for only 20 ms of every 320."""
+    ended = threading.Event()
+
+    def starve(process):
+        while not ended.wait(0.02):
+            process.send_signal(signal.SIGSTOP)
+            ended.wait(0.3)
+            process.send_signal(signal.SIGCONT)
+
+    thread = threading.Thread(target=starve, args=[member.process])
+    thread.start()
+    try:
+        yield
+    finally:
+        ended.set()
+        thread.join()

@@ -10,7 +10,7 @@ import pytest
 
 from kvdtest.certificates import RSA, Authority, write_secret
 from kvdtest.cluster import Cluster
-from kvdtest.environment import BIN, ROOT, SANITIZED, clean_environment
+from kvdtest.environment import BIN, ROOT, SANITIZED, TOLERATE_SLOW_MEMBERS, clean_environment
 from kvdtest.ports import releasing_ports
 from kvdtest.s3_servers import CREDENTIALS
 
@@ -42,6 +42,7 @@ def failing_on_sanitizer_reports():
 @pytest.fixture(scope="session", autouse=True)
 def session_environment():
     clean_environment()
+    os.environ.update(TOLERATE_SLOW_MEMBERS)
 
 
 @pytest.fixture(autouse=True)

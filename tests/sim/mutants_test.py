@@ -94,6 +94,7 @@ SCENARIOS = "sim_test scenario_test lease_reads_test failover_test repair_test"
 # areas, and their own tests are tried first.
 EXPLORED_APART = {
     "budget": ["client_memory_test"],
+    "events": ["monitor_test event_log_test"],
     "force": ["cluster_test"],
     "forming": ["cluster_test"],
     "founding": ["cluster_test", "founding_explore_test"],

@@ -36,7 +36,7 @@ enum Exit : int {
   kNotHealthy = 5,
   kInterrupted = 5,  // A signal has arrived, or the server has closed a stream.
   kInputOutput = 6,
-  kPartial = 7,  // An export has skipped keys. etcdctl does not have this code.
+  kPartial = 7,  // An export or a bundle is incomplete. etcdctl does not have this code.
   kBadArguments = 128,
 };
 

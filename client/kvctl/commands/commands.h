@@ -29,6 +29,8 @@ Command BackupCommand();                     // backup key|list|verify|restore|e
 Command BackupHistoryCommand();              // backup history
 Command ContextCommand();                    // context set|use|unset|list|show|delete
 Command StatusCommand();                     // status
+Command EventsCommand();                     // events
+Command DebugCommand();                      // debug bundle
 Command TopCommand();                        // top
 Command CheckCommand();                      // check perf|datascale|cluster
 Command CheckClusterCommand();               // check cluster

@@ -116,6 +116,13 @@ Outcome MoveLeader(const Arguments& arguments) {
     PrintResult(arguments,
                 fmt::format("Leadership transferred from {:x} to {:x}\n", leader, target),
                 {{"from", fmt::format("{:x}", leader)}, {"to", fmt::format("{:x}", target)}});
+    // Without an answer, as from etcd, there is no warning.
+    const auto cluster = session.CallAt(endpoint, client::kClusterStatus, {});
+    for (const kvd::v1::MemberStatus& member : cluster.response.members()) {
+      if (member.id() != target || member.yields_leadership().empty()) continue;
+      Warn(fmt::format("{} will hand the leadership over again, because {}", member.name(),
+                       member.yields_leadership()));
+    }
     return kOk;
   }
   return InvalidArgument("no leader endpoint given at [{}]",

@@ -37,6 +37,7 @@ const Row kClusterHead = {"endpoint", "name", "id",      "role",   "term",    "i
                           "applied",  "lag",  "db size", "memory", "version", "errors"};
 
 constexpr size_t kClusterLeft = 4;  // The first columns are text, the others numbers.
+constexpr int kEventsInStatus = 5;
 
 void PrintMembers(const std::vector<Row>& rows, const Style& style) {
   const Fit fit{style.width,
@@ -50,6 +51,32 @@ void PrintMembers(const std::vector<Row>& rows, const Style& style) {
                            : role == "leader" ? Colour::kGreen
                                               : Colour::kNone);
   }
+}
+
+std::string MillisecondsText(double ms) { return fmt::format("{:.{}f} ms", ms, ms < 10 ? 1 : 0); }
+
+std::string VitalsTable(const kvd::v1::ClusterStatusResponse& status, const Style& style) {
+  const auto percent = [](double share) { return fmt::format("{:.0f} %", 100 * share); };
+  std::vector<Row> rows;
+  for (const kvd::v1::MemberStatus& member : status.members()) {
+    const kvd::v1::MemberVitals& v = member.vitals();
+    const char* none = member.has_vitals() ? "-" : "unknown";
+    std::vector<std::string> trips;
+    for (const auto& trip : v.round_trips())
+      trips.push_back(trip.to() + " " + MillisecondsText(trip.ms()));
+    rows.push_back(
+        {member.name(), v.slow_cause().empty() ? none : v.slow_cause(),
+         v.has_sync_ms() ? MillisecondsText(v.sync_ms()) : "unknown",
+         v.has_processor_use() ? percent(v.processor_use()) : "unknown",
+         v.has_processor_delay_ms() ? MillisecondsText(v.processor_delay_ms()) : "unknown",
+         v.has_processor_throttled() ? percent(v.processor_throttled()) : none,
+         trips.empty() ? none : fmt::format("{}", fmt::join(trips, ", "))});
+  }
+  if (rows.empty()) return "";
+  const Row head = {"name", "slow", "sync", "cpu use", "cpu delay", "throttled", "round trips"};
+  const Fit fit{style.width, {"round trips", "cpu delay", "throttled"}};
+  return "\n" +
+         (style.format == Format::kTable ? Table(head, rows, fit) : Columns(head, rows, 2, fit));
 }
 
 // The newest revision among the members that answer, or 0 if none serves.
@@ -137,7 +164,16 @@ std::string ClusterJson(const std::string& context, const ClusterSurvey& cluster
   if (!context.empty()) json["context"] = context;
   json["leader"] = fmt::format("{:x}", cluster.leader);
   json["members"] = nlohmann::ordered_json::array();
-  for (const auto& line : cluster.members) json["members"].push_back(MemberJson(cluster, line));
+  const auto as_json = [](const auto& message) {
+    return nlohmann::ordered_json::parse(JsonLineOf(message));
+  };
+  for (const MemberSurvey& line : cluster.members) {
+    auto& row = json["members"].emplace_back(MemberJson(cluster, line));
+    for (const kvd::v1::MemberStatus& member : status.members()) {
+      if (member.id() == line.id && member.has_vitals()) row["vitals"] = as_json(member.vitals());
+    }
+  }
+  for (const auto& event : status.events()) json["events"].push_back(as_json(event));
   if (const int64_t revision = NewestRevision(cluster)) json["revision"] = revision;
   if (const kvd::v1::Upgrade& upgrade = status.upgrade(); status.has_upgrade()) {
     json["upgrade"] = {{"machine_version", upgrade.machine_version()},
@@ -172,37 +208,14 @@ std::string ClusterFields(const std::vector<Row>& rows) {
   return out;
 }
 
-// Asks one member for the problems that its console shows. Empty for servers other than kvd.
-kvd::v1::ClusterStatusResponse AskForDiagnosis(const Session& session,
-                                               const ClusterSurvey& cluster) {
-  const MemberSurvey* asked = nullptr;
-  for (const MemberSurvey& line : cluster.members) {
-    if (line.status && line.memory && (asked == nullptr || line.id == cluster.leader))
-      asked = &line;
-  }
-  // Prefer a member with a damaged disk, because a leader on kvd 0.1.0 does not report damage.
-  for (const MemberSurvey& line : cluster.members) {
-    if (line.status && Errors(line).find("damaged disk") != std::string::npos) asked = &line;
-  }
-  kvd::v1::ClusterStatusResponse status;
-  if (asked != nullptr) {
-    if (const auto member = session.Connect(asked->endpoint); member.ok()) {
-      status = (*member)
-                   ->CallAndWait(client::kClusterStatus, kvd::v1::ClusterStatusRequest(),
-                                 session.call_options())
-                   .response;
-    }
-  }
-  return status;
-}
-
 // Adds this session's connection flags to the kvctl commands in `advice`, so that a pasted command
 // reaches the same cluster.
 std::string WithSessionFlags(const Session& session, std::string advice) {
   const std::string flags = session.command_line().substr(std::string_view("kvctl").size());
-  for (const char* command : {"`kvctl compaction", "`kvctl alarm disarm", "`kvctl member remove",
-                              "`kvctl member add", "`kvctl member promote", "`kvctl export",
-                              "`kvctl snapshot save", "`kvctl tree", "`kvctl endpoint hashkv"}) {
+  for (const char* command :
+       {"`kvctl compaction", "`kvctl alarm disarm", "`kvctl member remove", "`kvctl member add",
+        "`kvctl member promote", "`kvctl export", "`kvctl snapshot save", "`kvctl tree",
+        "`kvctl top --by", "`kvctl endpoint hashkv"}) {
     const size_t begin = advice.find(command);
     const size_t end = begin == std::string::npos ? begin : advice.find('`', begin + 1);
     if (end != std::string::npos) advice.insert(end, flags);
@@ -245,7 +258,11 @@ Outcome ShowClusterStatus(const Arguments& arguments) {
     rows.push_back(ClusterRow(cluster, line));
     if (!line.status || !Errors(line).empty()) healthy = false;
   }
-  const kvd::v1::ClusterStatusResponse diagnosis = AskForDiagnosis(session, cluster);
+  const auto asked = AskForDiagnosis(session, cluster);
+  if (!asked.ok() && !absl::IsUnimplemented(asked.status())) {
+    Warn("slow members and other problems are unknown: " + Text(asked.status()));
+  }
+  const kvd::v1::ClusterStatusResponse diagnosis = asked.value_or(kvd::v1::ClusterStatusResponse());
   const int64_t revision = NewestRevision(cluster);
   switch (session.style().format) {
     case Format::kJson:
@@ -259,35 +276,79 @@ Outcome ShowClusterStatus(const Arguments& arguments) {
       PrintMembers(rows, session.style());
       if (revision > 0) Print(fmt::format("Revision: {}\n", revision));
       Print(BackupLine(diagnosis) + RepairLines(diagnosis) + UpgradeLine(diagnosis.upgrade()));
+      Print(VitalsTable(diagnosis, session.style()));
+      if (diagnosis.events().empty()) break;
+      Print("\nRecent events (`kvctl events` lists all):\n" +
+            EventLines(diagnosis, kEventsInStatus));
   }
   FlushOutput().IgnoreError();
   PrintProblems(session, diagnosis, cluster);
   if (cluster.leader == 0) return Fail(kNotHealthy, "the cluster has no leader");
-  if (healthy) return kOk;
-  return Fail(kNotHealthy, Interactive() ? "the cluster has errors; see below the table"
-                                         : "the cluster has errors; see the last column");
+  std::vector<std::string> slow;
+  for (const kvd::v1::MemberStatus& member : diagnosis.members()) {
+    const std::string& cause = member.vitals().slow_cause();
+    if (!cause.empty()) slow.push_back(fmt::format("{} ({})", member.name(), cause));
+  }
+  if (healthy && slow.empty()) return kOk;
+  if (healthy) return Fail(kNotHealthy, fmt::format("slow members: {}", fmt::join(slow, ", ")));
+  return Fail(kNotHealthy, Interactive() ? "the cluster has errors; see below the first table"
+                                         : "the cluster has errors; see the column ERRORS");
+}
+
+Outcome ShowEvents(const Arguments& arguments) {
+  if (!arguments.rest.empty()) return InvalidArgument("events takes no arguments");
+  ASSIGN_OR_RETURN(const Session session, Session::Open(arguments));
+  RETURN_IF_ERROR(session.RequireFormat({Format::kSimple, Format::kJson}));
+  ASSIGN_OR_RETURN(const ClusterSurvey cluster, SurveyCluster(session));
+  ASSIGN_OR_RETURN(const auto status, AskForDiagnosis(session, cluster));
+  if (status.events().empty())
+    return Fail(kBadFeature, "kvd 0.1.0 records no events; upgrade the members");
+  for (const kvd::v1::MemberStatus& member : status.members()) {
+    if (member.role() != kvd::v1::MemberStatus::DOWN) continue;
+    Warn(fmt::format("member {} is down, so its last events may be missing", member.name()));
+  }
+  if (WantsJson(arguments)) {
+    for (const kvd::v1::ClusterEvent& event : status.events()) Print(JsonLineOf(event));
+  } else {
+    Print(EventLines(status));
+  }
+  return kOk;
 }
 
 }  // namespace
 
+Command EventsCommand() {
+  return {
+      .name = "events",
+      .group = "Cluster",
+      .summary = "Lists recent elections, restarts, alarms and other events",
+      .text =
+          "Prints the last 100 events of the cluster with time and reason, oldest first. The\n"
+          "members keep them in memory, so they are lost if all members stop at the same time.\n\n"
+          "Examples:\n"
+          "  kvctl events\n"
+          "  kvctl events -w json",
+      .run = ShowEvents};
+}
+
 Command StatusCommand() {
-  return {.name = "status",
-          .group = "Cluster",
-          .summary = "Shows the state of all members in one table",
-          .text =
-              "Asks the endpoints and all other members of the cluster. Lag is the number of log "
-              "entries of the\nleader that the member has not applied yet. A process that does not "
-              "serve "
-              "yet says what it waits\nfor; if it waits forever, see `kvctl recover "
-              "plan`.\nThe line \"Upgrade\" says whether a rollback is still possible.\nProblems "
-              "and their next steps follow on standard error.\n\n"
-              "Exit codes: 5 if a member is down or has errors, or if there is no leader; 2 if no "
-              "member "
-              "answers.\n\n"
-              "Examples:\n"
-              "  kvctl status\n"
-              "  kvctl --endpoints db1:2379 status -w json",
-          .run = ShowClusterStatus};
+  return {
+      .name = "status",
+      .group = "Cluster",
+      .summary = "Shows the state and the speed of all members",
+      .text =
+          "Asks the endpoints and all other members of the cluster. Lag is the number of log "
+          "entries of the\nleader that the member has not applied yet. A process that does not "
+          "serve "
+          "yet says what it waits\nfor; if it waits forever, see `kvctl recover "
+          "plan`.\nThe line \"Upgrade\" says whether a rollback is still possible.\nProblems "
+          "and their next steps follow on standard error.\n\n"
+          "Exit codes: 5 if a member is down, is slow or has errors, or if there is no leader;\n"
+          "2 if no member answers.\n\n"
+          "Examples:\n"
+          "  kvctl status\n"
+          "  kvctl --endpoints db1:2379 status -w json",
+      .run = ShowClusterStatus};
 }
 
 }  // namespace kv::kvctl

@@ -1,10 +1,13 @@
 #include "client/kvctl/remote/survey.h"
 
+#include <fmt/format.h>
+
 #include <algorithm>
 #include <set>
 #include <tuple>
 #include <utility>
 
+#include "absl/strings/ascii.h"
 #include "client/admin_methods.h"
 
 namespace kv::kvctl {
@@ -161,6 +164,37 @@ class Surveyor {
 
 absl::StatusOr<ClusterSurvey> SurveyCluster(const Session& session) {
   return Surveyor(session).Take();
+}
+
+absl::StatusOr<kvd::v1::ClusterStatusResponse> AskForDiagnosis(const Session& session,
+                                                               const ClusterSurvey& cluster) {
+  std::vector<MemberSurvey> members = cluster.members;
+  std::ranges::sort(members, {}, [&](const auto& line) { return line.id != cluster.leader; });
+  absl::StatusOr<kvd::v1::ClusterStatusResponse> best = absl::UnimplementedError(
+      "no endpoint is a member of kvd that serves clients; see `kvctl status`");
+  for (const MemberSurvey& line : members) {
+    if (!line.status || !line.memory) continue;
+    auto answer = session.CallAt(line.endpoint, client::kClusterStatus, {});
+    if (answer.ok() && answer.response.events_size() > 0) return std::move(answer.response);
+    if (best.ok()) continue;
+    best = std::move(answer.response);
+    if (!answer.ok()) best = StatusOf(answer);
+  }
+  return best;
+}
+
+std::string EventLines(const kvd::v1::ClusterStatusResponse& status, int count) {
+  std::string lines;
+  for (int i = std::max(0, status.events_size() - count); i < status.events_size(); ++i) {
+    const kvd::v1::ClusterEvent& event = status.events(i);
+    lines +=
+        fmt::format("{}  {:10}  {}: {}\n",
+                    absl::FormatTime("%Y-%m-%dT%H:%M:%SZ", absl::FromUnixMillis(event.time_ms()),
+                                     absl::UTCTimeZone()),
+                    absl::AsciiStrToLower(kvd::v1::ClusterEvent::Kind_Name(event.kind())),
+                    event.summary(), event.reason());
+  }
+  return lines;
 }
 
 std::string_view Role(const pb::StatusResponse& status) {

@@ -1,6 +1,7 @@
 // Asks every member of a cluster for its status; used by status, top and check.
 #pragma once
 
+#include <climits>
 #include <optional>
 #include <string>
 #include <string_view>
@@ -36,6 +37,13 @@ struct ClusterSurvey {
 // Asks the endpoints of the session, then all other members at the addresses that they published.
 // Unavailable if no member answers.
 absl::StatusOr<ClusterSurvey> SurveyCluster(const Session& session);
+
+// Asks a member for what its console shows. Prefers the leader, but avoids release 0.1.0, which
+// knows no events and fewer problems. Unimplemented if the servers are not kvd, or none serves.
+absl::StatusOr<kvd::v1::ClusterStatusResponse> AskForDiagnosis(const Session& session,
+                                                               const ClusterSurvey& cluster);
+// Formats the newest `count` events, one on each line, oldest first.
+std::string EventLines(const kvd::v1::ClusterStatusResponse& status, int count = INT_MAX);
 
 std::string_view Role(const pb::StatusResponse& status);
 // The state of a process that does not serve (such as BLANK or HALTED), and what it waits for.

@@ -126,6 +126,17 @@ groups:
             {{ $labels.instance }} refuses writes, because only {{ $value | humanize1024 }}B of its disk are free.
           runbook_url: docs/alerts.md#kvddiskfull
 
+      # The average, because a member near a limit is slow only most of the time.
+      - alert: KvdSlowMember
+        expr: avg_over_time(kvd_member_slow{job="kvd"}[5m]) > 0.5
+        for: 5m
+        labels: {severity: warning}
+        annotations:
+          summary: A member of kvd is slow.
+          description: >-
+            {{ $labels.instance }} has a slow {{ $labels.cause }}.
+          runbook_url: docs/alerts.md#kvdslowmember
+
       - alert: KvdSlowSync
         expr: |
           histogram_quantile(0.99, rate(etcd_disk_wal_fsync_duration_seconds_bucket{job="kvd"}[5m])) > 0.25

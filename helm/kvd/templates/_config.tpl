@@ -30,6 +30,7 @@ max-voters: membership.maxVoters
 max-catching-up: membership.maxCatchingUp
 heartbeat-interval: raft.heartbeatInterval
 election-timeout: raft.electionTimeout
+leader-priority: leaderPriorities
 quota-backend-bytes: storage.quotaBackendBytes
 memory-limit-fraction: storage.memoryLimitFraction
 auto-compaction-mode: compaction.mode
@@ -83,7 +84,7 @@ runtime-config-file: ""
   console, cors, enable-grpc-gateway, enable-log-rotation, grpc-keepalive-interval, grpc-keepalive-min-time,
   grpc-keepalive-timeout, host-whitelist, lease-reads, log-format, log-outputs, log-rotation-config-json,
   max-concurrent-streams, max-learners, max-request-bytes, max-txn-ops, memory-bytes, scrub-interval,
-  tls-max-version, tls-min-version, warning-unary-request-duration, watch-progress-notify-interval]
+  slow-member-tolerance, tls-max-version, tls-min-version, warning-unary-request-duration, watch-progress-notify-interval]
 {{- end -}}
 
 {{/* Numbers in a values file are floats. Printed directly, a large one would become 1e+07. */}}
@@ -141,6 +142,11 @@ force-new-cluster: {{ printf "%s=%s" .pod .cluster }}
 -}}
 {{- if not (or $v.bootstrap.token $v.bootstrap.tokenSecret.name) -}}
 {{- $_ := set $config "initial-cluster-token" (printf "%s/%s" (include "kvd.namespace" .) $name) -}}
+{{- end -}}
+{{- $priorities := list -}}
+{{- range $ordinal, $priority := $v.leaderPriorities -}}
+{{- $priorities = append $priorities (printf "%s-%d=%d" $name $ordinal (int64 $priority)) -}}
+{{- $_ := set $config "leader-priority" (join "," $priorities) -}}
 {{- end -}}
 {{- if and $v.restore.enabled $v.restore.source.upload -}}
 {{- $_ := set $config "restore-from" "-" -}}

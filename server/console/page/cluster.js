@@ -1,10 +1,10 @@
-// The view "Cluster": problems, quorum, members, backup and load. The server finds and words the problems.
+// The view "Cluster": problems, quorum, members, backup, load and events. The server finds and words the problems.
 
 import {onClientPort} from './api.js';
 import {h} from './dom.js';
-import {capitalize, count, duration, hexId, plural, size, utcTime, visible} from './format.js';
+import {capitalize, count, duration, hexId, milliseconds, plural, size, utcTime, visible} from './format.js';
 import {loadCharts} from './load.js';
-import {badge, facts, meter, muted, prose} from './widgets.js';
+import {badge, card, facts, meter, muted, prose, table} from './widgets.js';
 
 export const title = 'Cluster';
 
@@ -46,6 +46,23 @@ function totals(members) {
   ]);
 }
 
+function vitalFacts(vitals = {}) {
+  const {processor_throttled: throttled, round_trips: trips} = vitals;
+  const time = ms => milliseconds(Math.round(ms * 10) / 10);
+  const percent = share => `${Math.round(100 * share)} %`;
+  const known = (value, format) => value === undefined ? muted('unknown') : format(value);
+  const marked = (cause, content) => vitals.slow_cause === cause ? h('strong.slow.warning', content) : content;
+  return [
+    ['Sync', marked('disk', known(vitals.sync_ms, time))],
+    ['Processor', marked('processor', [
+      known(vitals.processor_use, use => `${percent(use)} used`),
+      vitals.processor_delay_ms !== undefined && `, ${time(vitals.processor_delay_ms)} delay`,
+      throttled !== undefined && `, ${percent(throttled)} throttled`,
+    ])],
+    trips && ['Round trips', marked('link', trips.map(({to, ms = 0}) => `${visible(to)} ${time(ms)}`).join(', '))],
+  ];
+}
+
 function memberFacts(member) {
   const {data_bytes: data, data_bytes_max: quota, disk_used_bytes: used = 0, disk_free_bytes: free = 0} = member;
   const usage = (part, whole) => meter(part, whole, part / whole > 0.8 ? 'warning' : 'accent');
@@ -59,6 +76,7 @@ function memberFacts(member) {
     facts('rows', [
       ['Data', size(data), quota && [muted(` of ${size(quota)}`), usage(data, quota)]],
       ['Disk', size(used), muted(`, ${size(free)} free`), usage(used, Number(used) + Number(free))],
+      ...vitalFacts(member.vitals),
       ...(member.certificates ?? []).map(({port, seconds_left: left}) =>
         [`Certificate of the ${port} port`, left > 0 ? `expires in ${duration(left)}` : badge('Expired', 'critical')]),
     ]),
@@ -72,6 +90,7 @@ function memberCard(member, allAlarms) {
     h('div.name',
       h('h3', visible(member.name)),
       [...alarms].map(type => badge(`Alarm ${type}`, 'critical')),
+      member.vitals?.slow_cause && badge(`Slow ${visible(member.vitals.slow_cause)}`, 'warning'),
       isUp(member) && !member.leader_id && badge('No leader', 'warning'),
       badge(capitalize(role.toLowerCase()), {LEADER: 'accent', DOWN: 'critical'}[role])),
     h('p.muted', [...member.client_urls ?? [], hexId(member.id)].map(visible).join(' · ')),
@@ -98,6 +117,20 @@ function backupCard({backup, members}) {
     ]));
 }
 
+function eventsCard({events = []}) {
+  return card({id: 'events', title: 'Events', hint: 'The last 100, newest first. They are lost if all members stop at the same time.'},
+    h('div.scroll', {tabindex: 0}, table({
+      columns: [
+        ['Time', event => utcTime(Math.floor(event.time_ms / 1000))],
+        ['Event', event => [badge(capitalize(String(event.kind).toLowerCase())), ' ', visible(event.summary)], 'wide'],
+        ['Reason', event => visible(event.reason), 'wide'],
+      ],
+      rows: [...events].reverse(),
+      keyOf: event => event.id,
+      ifEmpty: 'No event is known.',
+    })));
+}
+
 export function show(status) {
   const {members = []} = status;
   const self = members.find(member => member.id === status.member_id);
@@ -111,6 +144,7 @@ export function show(status) {
       h('ul.members', members.map(member => memberCard(member, alarms))),
       backupCard(status),
       loadCharts(status),
+      eventsCard(status),
     ],
     h('footer.muted',
       self && h('p', `Cluster ${hexId(status.cluster_id)}, as member ${visible(self.name)} sees it.`),

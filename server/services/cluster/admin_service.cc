@@ -22,6 +22,7 @@ void AdminService::AddTo(RpcService& rpcs) {
   rpcs.AddUnary("Admin/NodeStatus", this, &AdminService::NodeStatus);
   rpcs.AddUnary("Admin/RecoverPlan", this, &AdminService::RecoverPlan);
   rpcs.AddUnary("Admin/ForgetCluster", this, &AdminService::ForgetCluster);
+  if (handlers_.debug_info) rpcs.AddUnary("Admin/DebugInfo", this, &AdminService::DebugInfo);
   if (handlers_.monitor == nullptr) return;
   rpcs.AddUnary("Admin/ClusterStatus", this, &AdminService::ClusterStatus);
   rpcs.AddUnary("Admin/Activity", this, &AdminService::ClusterActivity);
@@ -64,6 +65,11 @@ void AdminService::ForgetCluster(const Call& call, kvd::v1::ForgetClusterRequest
         MakeStatus(absl::StatusCode::kInvalidArgument, "cluster_id is not provided"));
   }
   handlers_.forget(request.cluster_id(), std::move(done));
+}
+
+void AdminService::DebugInfo(const Call&, const kvd::v1::DebugInfoRequest&,
+                             Done<kvd::v1::DebugInfoResponse> done) {
+  handlers_.debug_info(std::move(done));
 }
 
 void AdminService::ClusterStatus(const Call&, const kvd::v1::ClusterStatusRequest&,

@@ -22,6 +22,8 @@ struct AdminHandlers {
   std::function<void(uint64_t cluster_id, Done<kvd::v1::ForgetClusterResponse>)> forget;
   // Adds the backup, the certificates and the warnings of a member. Optional.
   std::function<void(kvd::v1::MemberStatus&)> describe = {};
+  std::function<kvd::v1::DiskHealth()> disk_health = {};                  // Optional.
+  std::function<void(Done<kvd::v1::DebugInfoResponse>)> debug_info = {};  // Optional.
   Monitor* monitor = nullptr;  // If null, the methods about the whole cluster are not served.
 };
 
@@ -38,6 +40,8 @@ class AdminService {
                    Done<kvd::v1::RecoverPlanResponse> done);
   void ForgetCluster(const Call& call, kvd::v1::ForgetClusterRequest request,
                      Done<kvd::v1::ForgetClusterResponse> done);
+  void DebugInfo(const Call& call, const kvd::v1::DebugInfoRequest& request,
+                 Done<kvd::v1::DebugInfoResponse> done);
   void ClusterStatus(const Call& call, const kvd::v1::ClusterStatusRequest& request,
                      Done<Encoded<kvd::v1::ClusterStatusResponse>> done);
   void ClusterActivity(const Call& call, const kvd::v1::ActivityRequest& request,

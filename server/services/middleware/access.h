@@ -109,6 +109,7 @@ inline constexpr auto kAccessRules = std::to_array<AccessRule>({
     {"Admin/NodeStatus", Need::kLogin, {}, ServedBy::kProcess},
     {"Admin/RecoverPlan", Need::kRoot, {}, ServedBy::kProcess},
     {"Admin/ForgetCluster", Need::kRoot, "give up cluster {cluster_id}", ServedBy::kProcess},
+    {"Admin/DebugInfo", Need::kRoot, {}, ServedBy::kProcess},
     {"Admin/ClusterStatus", Need::kLogin, {}, ServedBy::kMembers},
     {"Admin/Activity", Need::kRoot, {}, ServedBy::kMembers},
 

@@ -9,6 +9,8 @@ BAD = [
     ({"replicaCount": 2.5}, "replicaCount"),
     ({"replicaCount": 2}, "an even number of members tolerates no more failures than 1"),
     ({"replicaCount": 9}, "replicaCount=9 is more than membership.maxVoters=7"),
+    ({"leaderPriorities": [1, -1]}, "leaderPriorities"),
+    ({"config": {"leader-priority": 2}}, "leaderPriorities"),
     ({"nameOverride": "Big"}, "nameOverride"),
     ({"fullnameOverride": "-x"}, "fullnameOverride"),
     ({"namespaceOverride": "a_b"}, "namespaceOverride"),

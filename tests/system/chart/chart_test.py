@@ -77,6 +77,11 @@ def test_rendered_objects_match_the_golden_files(case):
     assert lines(text) == lines(golden.read_text())
 
 
+def test_leader_priorities_go_to_the_pods_by_their_ordinals():
+    assert "leader-priority" not in settings_of(render())
+    assert settings_of(render({"leaderPriorities": [2, 1, 0]}))["leader-priority"] == "kvd-0=2,kvd-1=1,kvd-2=0"
+
+
 def test_rendering_is_deterministic():
     for values, files in CASES.values():
         assert template(values, files=files) == template(values, files=files)

@@ -10,7 +10,9 @@ import pytest
 
 from kvdtest.cluster import Cluster, await_condition, fetch
 from kvdtest.console import NARROW, POD, WIDE, Client
+from kvdtest.faults import start_with_disk_faults
 from kvdtest.json_client import b64
+from kvdtest.load import write_new_keys
 
 pytestmark = [pytest.mark.needs("chromium", "chromedriver"), pytest.mark.xdist_group("browser")]
 
@@ -95,12 +97,24 @@ def console(stack, browser):
     console.check_at_end()
 
 
+def test_a_slow_disk_is_a_problem(console, new_cluster):
+    cluster = new_cluster(1, ["--slow-member-tolerance=0s"])
+    ((member, disk),) = start_with_disk_faults(cluster).items()
+    console.stack.callback(console.page.get, "about:blank")
+    disk.begin("very-slow")
+    write_new_keys(cluster)
+    console.page.open(member)
+    console.page.see(".verdict.warning", "Member m1 has a slow disk")
+    console.page.see(".member", "Slow disk")
+
+
 def test_healthy_then_member_down_then_no_quorum_then_cut_off_and_back(console):
     page, m1, _ = console.start(members=3)
     _, m2, m3 = console.cluster.members
     page.open(m1)
     page.see(".verdict.good", "healthy", "3 of 3 voters up", "can lose 1 voter")
-    page.see(".member", "Leader", "Version", "Lag", "Memory", "Disk")
+    page.see(".member", "Leader", "Version", "Lag", "Memory", "Disk", "Sync", "% used", "Round trips")
+    page.see("#events", "m3 started", "became leader at term")
     page.see(".backup", "Continuous backup is off")
     page.see(".chart svg")
     page.evaluate("document.querySelector('.chart svg').dispatchEvent(new PointerEvent('pointermove'))")

@@ -15,7 +15,7 @@ import tempfile
 import pytest
 
 from kvdtest.cluster import await_condition
-from kvdtest.environment import BIN, ROOT
+from kvdtest.environment import BIN, ROOT, TOLERATE_SLOW_MEMBERS
 from kvdtest.namespaces import NAMESPACES, require_namespaces
 from kvdtest.printed import blocks, transcript
 
@@ -38,7 +38,7 @@ class Shell:
                 stdin=subprocess.PIPE,
                 text=True,
                 cwd=self.folder,
-                env={"PATH": f"{no_build}:{os.environ['PATH']}", "HOME": self.folder},
+                env={"PATH": f"{no_build}:{os.environ['PATH']}", "HOME": self.folder, **TOLERATE_SLOW_MEMBERS},
             )
         )
         stack.callback(self.process.kill)

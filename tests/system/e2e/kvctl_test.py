@@ -496,6 +496,8 @@ def test_every_command_takes_json(cli, new_cluster):
         "peer-key",
         "backup key",
         "defrag",
+        "events",
+        "debug bundle",
         "move-leader m1",
         "edit k",
         "export",

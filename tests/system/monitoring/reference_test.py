@@ -33,7 +33,12 @@ SECTIONS = {
     "The process": ("process_", "os_"),
 }
 # Labels whose values are a short, fixed list.
-LISTED = {("kvd_alarm", "type"), ("kvd_memory_bytes", "use"), ("kvd_requests_refused_total", "reason")}
+LISTED = {
+    ("kvd_alarm", "type"),
+    ("kvd_member_slow", "cause"),
+    ("kvd_memory_bytes", "use"),
+    ("kvd_requests_refused_total", "reason"),
+}
 
 
 def unit_of(name):

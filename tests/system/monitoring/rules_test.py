@@ -170,6 +170,8 @@ CASES = [
     ("the disk fills slowly", OK | disk(rising(-1, 900), rising(1, 100)), "", "DiskFullSoon"),
     ("the disk stays nearly full", OK | disk(110, 100), "DiskFullSoon", "DiskFull"),
     ("the disk is full", OK | disk(90, 100), "DiskFullSoon DiskFull", ""),
+    ("a member is mostly slow", OK | series("kvd_member_slow", "1 1 1 0 " * 20, 'cause="disk"'), "SlowMember", ""),
+    ("a member is slow for a while", OK | series("kvd_member_slow", "0x9 1x2 0x67", 'cause="disk"'), "", "SlowMember"),
     ("slow syncs", OK | durations(SYNC, 20), "SlowSync", ""),
     ("few slow syncs", OK | durations(SYNC, 5), "", "SlowSync"),
     ("slow batches", OK | durations(APPLY, 20), "SlowApply", ""),

@@ -9,6 +9,20 @@ namespace {
 
 using kvd::v1::MemberStatus;
 
+TEST_CASE("the advice for a slow processor names the CPU limit only if it throttles") {
+  for (const double throttled : {0.0, 0.8}) {
+    kvd::v1::ClusterStatusResponse cluster;
+    MemberStatus& member = *cluster.add_members();
+    member.set_id(1);
+    member.set_leader_id(1);
+    member.mutable_vitals()->set_slow_cause("processor");
+    member.mutable_vitals()->set_processor_throttled(throttled);
+    Diagnose({.voters = {1}}, cluster);
+    REQUIRE(cluster.problems_size() == 1);
+    CHECK(cluster.problems(0).next_step().starts_with("Raise or remove") == (throttled > 0));
+  }
+}
+
 TEST_CASE("the diagnosis names each problem, the critical ones first") {
   raft::Members members{.voters = {1, 2, 3}, .learners = {4}};
   kvd::v1::ClusterStatusResponse cluster;

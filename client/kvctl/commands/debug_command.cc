@@ -1,0 +1,147 @@
+// `kvctl debug bundle`. It calls only methods whose responses have no keys, values or secrets.
+#include <fcntl.h>
+#include <fmt/format.h>
+#include <unistd.h>
+#include <zlib.h>
+
+#include <cerrno>
+#include <cstring>
+#include <map>
+#include <nlohmann/json.hpp>
+
+#include "absl/strings/ascii.h"
+#include "base/owned_path.h"
+#include "base/version.h"
+#include "client/admin_methods.h"
+#include "client/kvctl/commands/commands.h"
+#include "client/kvctl/remote/survey.h"
+
+namespace kv::kvctl {
+namespace {
+
+struct Bundle {
+  std::map<std::string, std::string> files;  // Paths must be shorter than 80 bytes.
+  std::vector<std::string> missing;          // What could not be collected, and why.
+};
+
+// Returns the files as an archive in the ustar format of POSIX, inside the folder kvd-bundle.
+std::string TarOf(const Bundle& bundle, absl::Time now) {
+  constexpr size_t kBlock = 512;
+  constexpr size_t kChecksumAt = 148;
+  std::string tar;
+  for (const auto& [path, content] : bundle.files) {
+    std::string header = "kvd-bundle/" + path;
+    header.resize(100);
+    // Mode, user, group, size, time, spaces in place of the checksum, and the type "regular file".
+    header += fmt::format("0000644 0000000 0000000 {:011o} {:011o} {:8}0", content.size(),
+                          absl::ToUnixSeconds(now), "");
+    header.resize(257);
+    header += fmt::format("ustar{}00", '\0');
+    header.resize(kBlock);
+    unsigned sum = 0;
+    for (const char byte : header) sum += static_cast<unsigned char>(byte);
+    fmt::format_to(&header[kChecksumAt], "{:07o}", sum);
+    tar.append(header).append(content).append(-content.size() % kBlock, '\0');
+  }
+  return tar.append(2 * kBlock, '\0');
+}
+
+// Creates a gzip file. Returns errno or 0. It replaces no file, and leaves none after an error.
+int WriteNewGzip(const OwnedPath& path, const std::string& content) {
+  const int descriptor = path.Call(
+      [](const char* name) { return open(name, O_WRONLY | O_CREAT | O_EXCL | O_CLOEXEC, 0600); });
+  if (descriptor < 0) return errno;
+  gzFile file = gzdopen(descriptor, "wb");
+  const bool written = gzfwrite(content.data(), content.size(), 1, file) == 1;
+  if (gzclose(file) == Z_OK && written) return 0;
+  const int error = errno != 0 ? errno : EIO;
+  path.Call(unlink);
+  return error;
+}
+
+nlohmann::json AsJson(const google::protobuf::Message& message) {
+  return nlohmann::json::parse(JsonLineOf(message));
+}
+
+void AddToBundle(const Session& session, const MemberSurvey& line, size_t number, Bundle& bundle) {
+  std::string name = line.name.empty() ? line.endpoint : line.name;
+  if (name.empty()) name = fmt::format("member {:x}", line.id);
+  const auto lacks = [&](std::string_view what, std::string_view why) {
+    bundle.missing.push_back(fmt::format("{} of {}: {}", what, name, why));
+  };
+  if (!line.status && !line.node_status) return lacks("all files", line.error);
+  // A name comes from the server. It must not leave the folder, and it need not be unique.
+  std::string folder = fmt::format("{}-{}", number, name.substr(0, 48));
+  for (char& c : folder) c = absl::ascii_isalnum(static_cast<uint8_t>(c)) ? c : '-';
+  const auto process = session.CallAt(line.endpoint, client::kNodeStatus, {});
+  if (!process.ok()) return lacks("all files", ErrorText(process));
+  bundle.files[folder + "/process.json"] = AsJson(process.response).dump(2) + "\n";
+  const auto info = session.CallAt(line.endpoint, client::kDebugInfo, {});
+  if (!info.ok()) {
+    return lacks("the settings and metrics",
+                 absl::IsUnimplemented(info.status) ? "its release cannot report them"
+                 : absl::IsPermissionDenied(info.status)
+                     ? "permission denied; log in as a user with the role root"
+                     : ErrorText(info));
+  }
+  bundle.files[folder + "/settings.json"] =
+      AsJson(info.response).value("settings", nlohmann::json::object()).dump(2) + "\n";
+  bundle.files[folder + "/metrics.txt"] = info.response.metrics();
+}
+
+Outcome WriteBundle(const Arguments& arguments) {
+  if (arguments.rest.size() > 1) return InvalidArgument("debug bundle takes at most one file name");
+  const absl::Time now = absl::Now();
+  const std::string time = absl::FormatTime("%Y%m%dT%H%M%SZ", now, absl::UTCTimeZone());
+  const std::string path =
+      arguments.rest.empty() ? fmt::format("kvd-bundle-{}.tar.gz", time) : arguments.rest[0];
+  ASSIGN_OR_RETURN(const Session session, Session::Open(arguments));
+  ASSIGN_OR_RETURN(const ClusterSurvey cluster, SurveyCluster(session));
+  Bundle bundle;
+  if (const auto status = AskForDiagnosis(session, cluster); status.ok()) {
+    bundle.files["status.json"] = AsJson(*status).dump(2) + "\n";
+    bundle.files["events.txt"] = EventLines(*status);
+  } else {
+    bundle.missing.push_back("the status and the events: " + Text(status.status()));
+  }
+  if (cluster.voters == 0)
+    bundle.missing.emplace_back("members outside --endpoints: no endpoint sent the member list");
+  for (size_t i = 0; i < cluster.members.size(); ++i)
+    AddToBundle(session, cluster.members[i], i + 1, bundle);
+  std::string& about = bundle.files["about.txt"];
+  about = fmt::format("Written by kvctl {} ({}) at {}.\n", api::kKvdVersion, api::kCommit, time);
+  for (const std::string& part : bundle.missing) about += fmt::format("Missing: {}\n", part);
+  if (const int error = WriteNewGzip(OwnedPath(path), TarOf(bundle, now))) {
+    return Fail(kInputOutput,
+                fmt::format("cannot write {}: {}; name another file", path, std::strerror(error)));
+  }
+  for (const std::string& part : bundle.missing) Warn("the bundle lacks " + part);
+  PrintResult(
+      arguments,
+      fmt::format("Wrote {}. It has the names, addresses and file paths of the members.\n", path),
+      {{"file", path}});
+  return bundle.missing.empty() ? kOk : kPartial;
+}
+
+}  // namespace
+
+Command DebugCommand() {
+  const Command bundle{
+      .name = "bundle",
+      .summary = "Writes one archive for a bug report",
+      .arguments = "[file]",
+      .text =
+          "Collects status, events, metrics and settings of all members, without keys, values or\n"
+          "secrets. Needs the role root. The default file is kvd-bundle-TIME.tar.gz.\n\n"
+          "Exit codes: 7 if the archive was written but lacks a part; 6 if the file exists.\n\n"
+          "Examples:\n"
+          "  kvctl debug bundle\n"
+          "  kvctl debug bundle report.tar.gz",
+      .run = WriteBundle};
+  return {.name = "debug",
+          .group = "Cluster",
+          .summary = "Collects facts for a bug report",
+          .children = {bundle}};
+}
+
+}  // namespace kv::kvctl

@@ -1,0 +1,66 @@
+// The recent events of the cluster, as one member knows them. It finds events by comparing the
+// member's successive states, and merges them with the events of other members. It is pure logic,
+// keeps everything in memory, and is not thread-safe.
+#pragma once
+
+#include <cstdint>
+#include <optional>
+#include <string>
+#include <vector>
+
+#include "absl/time/time.h"
+#include "proto/kvd/v1/admin.pb.h"
+#include "server/kv/maintenance.h"
+#include "server/raft/members.h"
+#include "server/replica/vitals.h"
+
+namespace kv::api {
+
+class EventLog {
+ public:
+  using Event = kvd::v1::ClusterEvent;
+  using Events = google::protobuf::RepeatedPtrField<Event>;
+  static constexpr int kEventsMax = 100;  // Older events are dropped.
+
+  struct Facts {
+    absl::Time now{};
+    absl::Duration uptime{};
+    Term term = 0;
+    MemberId leader = 0;
+    LeaderTransfer transfer{};   // The last transfer that this member began.
+    bool mixed_cluster = false;  // A member may run release 0.1.0, which records no transfers.
+    raft::Members members{};     // The applied configuration.
+    std::vector<RaisedAlarm> alarms{};
+    kvd::v1::DiskHealth disk{};
+  };
+
+  explicit EventLog(MemberId self) : self_(self) {}
+
+  // Records what has changed since the last call. The first call records the member's start.
+  // Returns whether there is a new event.
+  bool Observe(Facts facts);
+  void RecordStop(absl::Time now);  // Observe must have been called.
+  void Merge(const Events& events);
+  Events List() const;  // The oldest event comes first.
+
+ private:
+  void ObserveLeader(const Facts& before);
+  void ObserveMembers(const raft::Members& before);
+  void ObserveAlarm(const RaisedAlarm& alarm, bool raised);
+  void ObserveDisk(const kvd::v1::DiskHealth& before);
+  std::string WhyElected() const;
+  const Event* Newest(Event::Kind kind, MemberId member) const;
+  // `occasion` tells the events about one member apart. If it is empty, their time does.
+  void Record(Event::Kind kind, MemberId member, const std::string& occasion,
+              const std::string& summary, const std::string& reason,
+              std::optional<absl::Time> time = {});
+  bool Insert(const Event& event);
+
+  const MemberId self_;
+  std::optional<Facts> facts_;
+  MemberId last_leader_ = 0;  // It stays set while there is no leader.
+  bool has_news_ = false;
+  std::vector<Event> events_;  // Sorted by time.
+};
+
+}  // namespace kv::api

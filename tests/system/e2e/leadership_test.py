@@ -1,0 +1,108 @@
+"""The leadership leaves a slow member and follows the priorities. A slow member sheds its clients."""
+
+import re
+import time
+
+from kvdtest.cluster import await_condition, fetch, with_mounts
+from kvdtest.faults import start_with_disk_faults, starved
+from kvdtest.grpc_client import GOAWAY, Connection
+from kvdtest.protos import etcd
+from kvdtest.users import Client
+
+STRICT = "--slow-member-tolerance=0s"
+
+
+def await_leader(cluster, member):
+    await_condition(f"{member.name} to lead", lambda: cluster.leader() is member)
+
+
+def test_the_highest_priority_leads_and_move_leader_says_so(new_cluster):
+    cluster = new_cluster(3, ["--leader-priority=m1=0,m2=2"]).start()
+    m1, m2, _ = cluster.members
+    await_leader(cluster, m2)
+    reason = "because m2 has a higher leader priority (2) than m1 (0)"
+    warning = f"m1 will hand the leadership over again, {reason}"
+    await_condition("the warning", lambda: warning in cluster.kvctl("move-leader", "m1", check=False).stderr)
+    await_leader(cluster, m2)
+    assert f"handing the leadership over to m2, {reason}" in m1.log()
+    assert cluster.kvctl("move-leader", "m2").stderr == ""
+
+
+def test_a_starved_leader_is_replaced(new_cluster):
+    # With this timeout, no election comes first.
+    cluster = new_cluster(3, ["--election-timeout=3000"]).start()
+    leader = cluster.leader()
+    with starved(leader):
+        leader.await_log(f"handing the leadership over to m., because {leader.name} has a slow processor")
+        cluster.leader(but=[leader])
+
+
+def test_a_cpu_limit_that_is_set_later_is_named(new_cluster, folder):
+    cluster = new_cluster(3, [STRICT])
+    limited, *rest = cluster.members
+    limited.start(prefix=with_mounts(f"mount --bind {folder} /sys/fs/cgroup"))
+    for member in rest:
+        member.start()
+    cluster.await_healthy()
+    (folder / "cpu.max").write_text("10000 100000\n")
+
+    def named():
+        periods = int(time.monotonic() * 7)  # Eight cores are stopped in seven of ten periods.
+        (folder / "next").write_text(f"nr_throttled {periods}\nthrottled_usec {periods * 8 * 90_000}\n")
+        (folder / "next").rename(folder / "cpu.stat")
+        return re.search(r"its CPU limit throttles it up to \d\d %", fetch(limited, "/readyz/keeps_up")[1])
+
+    await_condition("the throttling to be named", named)
+
+
+def test_a_leader_whose_disk_hangs_hands_over_by_priority(new_cluster):
+    cluster = new_cluster(3, ["--leader-priority=m1=3,m3=2"])
+    disks = start_with_disk_faults(cluster)
+    m1, m2, m3 = cluster.members
+    await_leader(cluster, m1)
+    disks[m1].begin("hang")
+    cluster.kvctl("put", "k", "v", endpoints=m2.endpoint, check=False)
+    m1.await_log("handing the leadership over to m3, because m1 has a disk that hangs")
+    await_leader(cluster, m3)
+
+
+def test_an_idle_member_whose_disk_hangs_gets_no_leadership(new_cluster):
+    cluster = new_cluster(3, ["--leader-priority=m1=2", STRICT])
+    disks = start_with_disk_faults(cluster)
+    m1, m2, _ = cluster.members
+    await_leader(cluster, m1)
+    await_condition("a transfer", lambda: cluster.kvctl("move-leader", "m2", check=False).returncode == 0)
+    disks[m1].begin("hang")
+    before = len(m2.log())
+    await_condition("the probe to find the disk", lambda: "a slow disk" in fetch(m1, "/readyz/keeps_up")[1])
+    assert "over to m1" not in m2.log()[before:]
+    disks[m1].end("hang")
+    await_leader(cluster, m1)
+
+
+def test_a_member_with_a_slow_disk_sheds_its_clients_but_still_serves(new_cluster):
+    cluster = new_cluster(3, [STRICT])
+    disks = start_with_disk_faults(cluster)
+    slow = cluster.leader()
+    create = etcd.WatchRequest(create_request={"key": b"watched"})
+    with Connection(slow.endpoint, timeout=120) as watch:
+        watch.send(watch.request("/etcdserverpb.Watch/Watch", create, close=False))
+        assert watch.read_answer().created
+        disks[slow].begin("slow")
+
+        def unready():
+            cluster.kvctl("put", "k", "v", check=False)
+            return "the member has a slow disk" in fetch(slow, "/readyz")[1]
+
+        await_condition("the member to be unready", unready)
+        successor = cluster.leader(but=[slow])
+        goaway = next(payload for kind, _, _, payload in iter(watch.read_frame, None) if kind == GOAWAY)
+        assert goaway[4:] == bytes(4)  # NO_ERROR
+        Client(slow).do("KV/Put", key="watched", value="v")
+        assert watch.read_answer().events
+    assert [fetch(slow, path)[0] for path in ("/livez", "/health", "/readyz?exclude=keeps_up")] == [200] * 3
+    health = Client(slow).do("/grpc.health.v1.Health/Check")
+    assert health.status == health.SERVING
+    successor.kill()
+    await_condition("the needed member to be ready", lambda: fetch(slow, "/readyz")[0] == 200)
+    assert slow.log().count("(GOAWAY)") == 1

@@ -4,7 +4,7 @@ kv_module(sim SRCS
   swarm.cc run.cc run_faults.cc run_api.cc operators.cc member_port.cc platform.cc pods.cc pods_run.cc
   watchers.cc lockers.cc tenants.cc replayable_rocksdb.cc blocking_sequence.cc
   backup_checker.cc backups.cc
-       recovery_run.cc repair_run.cc
+       recovery_run.cc repair_run.cc sick_run.cc
   DEPS kv_node kv_replay kv_peers kv_watch kv_services kv_fault_disk kv_describe)
 
 add_executable(kvsim kvsim.cc)
@@ -18,7 +18,7 @@ target_compile_definitions(kvsim PRIVATE KVD_COMMIT_FILE="${PROJECT_BINARY_DIR}/
 
 if(KVD_SANITIZE MATCHES address)
   kv_add_test(sim_sanitized sim kvsim --seeds 1..40)
-  foreach(mode pods recovery repair)
+  foreach(mode pods recovery repair sick)
     kv_add_test(sim_${mode}_sanitized sim kvsim --${mode} --seeds 1..10)
   endforeach()
 endif()

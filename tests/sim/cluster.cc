@@ -191,6 +191,10 @@ NodeConfig Cluster::ConfigOf(const Host& host, Process* process) {
   config.machine_version =
       host.machine_version != 0 ? host.machine_version : options_.machine_version;
   if (host.election_ticks != 0) config.raft.election_ticks = host.election_ticks;
+  if (const auto at = static_cast<size_t>(host.number - 1);
+      at < options_.leader_priorities.size()) {
+    config.leader_priority = options_.leader_priorities[at];
+  }
   config.state_check_interval = absl::Nanoseconds(options_.state_check_interval);
   // The steps of a scrub depend on the files, and so on the threads of RocksDB.
   if (options_.real_rocksdb) config.scrub_interval = absl::ZeroDuration();
@@ -209,6 +213,7 @@ NodeConfig Cluster::ConfigOf(const Host& host, Process* process) {
     if (std::this_thread::get_id() == thread) Exit(*process, sentence);
   };
   if (configure) configure(host, config);
+  process->priority = config.leader_priority;
   return config;
 }
 
@@ -361,6 +366,21 @@ void Cluster::LosePower(Host& host) {
   if (tracing()) Note(&host, "loses power");
   host.disk->CutPower();
   if (host.up()) End(host);
+}
+
+void Cluster::AfterIfAlive(Host& host, Time delay, std::function<void(Host&)> task) {
+  scheduler_.After(delay, [&host, life = host.process->number, task = std::move(task)] {
+    if (host.up() && host.process->number == life) task(host);
+  });
+}
+
+void Cluster::Starve(Host& host, Time waits, Time runs) {
+  host.process->starved = true;
+  host.process->runtime->Pause();
+  AfterIfAlive(host, waits, [](Host& same) { same.process->runtime->Continue(); });
+  AfterIfAlive(host, waits + runs, [this, waits, runs](Host& same) {
+    if (same.process->starved) Starve(same, waits, runs);
+  });
 }
 
 void Cluster::Stop(Host& host, absl::Duration drain) {
@@ -714,6 +734,7 @@ void Cluster::After(SimLoop& loop) {
       Note(process->host, fmt::format("becomes leader in term {}", core.term()));
     }
   } else if (loop.kind() == LoopKind::kApply && process->node->machine().IsTrusted()) {
+    CheckOldReleaseCanStart(*process->host);
     InvariantsOf(*process->node)
         .AfterApply(process->life, process->host->id, process->node->machine(), scheduler_.now());
     if (process->host->dies_adopting) DieIfAdopting(*process);
@@ -727,6 +748,21 @@ void Cluster::Recognize(Process& process) {
   const bool member = identity.state == cluster::State::kMember;
   process.host->id = member && identity.initialized ? identity.member_id : 0;
   if (!member) process.host->rotten = false;  // The cluster does not count on this disk any more.
+}
+
+// Until the machine version rises, a member may go back to a release that refuses a state that is
+// ahead of its log.
+void Cluster::CheckOldReleaseCanStart(const Host& host) {
+  if (host.machine().cluster_version() >= kQuorumVersion || DiskOf(host.id) == nullptr) return;
+  const Index applied = host.machine().applied().index;
+  const bool from_snapshot =
+      host.damaged || applied > host.core().commit() || applied <= host.core().log().base().index;
+  if (from_snapshot) return;
+  const std::optional<SimDisk::Held> held = host.disk->DurableEntry(applied);
+  if (held && !held->term && held->base.index < applied) {
+    FailRun(fmt::format("{} applied entry {} ahead of its disk at machine version 1", host.name,
+                        applied));
+  }
 }
 
 // Only while it adopts a snapshot is the state ahead of the core's commit index.

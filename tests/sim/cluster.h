@@ -58,6 +58,7 @@ struct ClusterOptions {
   bool trace_wire = false;  // The timeline also shows every envelope.
   // Of the members. It is ahead of a new cluster, so that the leader must raise the version.
   uint32_t machine_version = kMachineVersion + 1;
+  std::vector<uint32_t> leader_priorities;  // Of the first hosts. Other hosts have the default.
 };
 
 struct Host;
@@ -74,7 +75,9 @@ struct Process {
   std::unique_ptr<MemberPort> port;  // Null until it serves.
   std::optional<absl::Status> started;
   std::vector<int> listed;  // The numbers of the hosts in its --initial-cluster.
+  uint32_t priority = 0;    // Its --leader-priority.
   bool stopping = false;
+  bool starved = false;  // See Cluster::Starve.
   Life life;
 
   bool serving() const { return started && started->ok(); }
@@ -145,6 +148,10 @@ class Cluster {
   void Start(Host& host);
   void Crash(Host& host);      // Kills the process. The machine's page cache survives.
   void LosePower(Host& host);  // Also loses everything that was not synced.
+  // Lets the process alternately wait and run for these times, until its `starved` is cleared.
+  void Starve(Host& host, Time waits, Time runs);
+  // Runs `task` after `delay`, unless the current process of `host` has ended by then.
+  void AfterIfAlive(Host& host, Time delay, std::function<void(Host&)> task);
   // Replaces the disk of `host`, which must be down, by an older copy of it.
   void PutBack(Host& host, std::unique_ptr<SimDisk> disk);
   // The same with a blank disk.
@@ -202,6 +209,7 @@ class Cluster {
   void End(Host& host);
   void After(SimLoop& loop);
   void Recognize(Process& process);
+  void CheckOldReleaseCanStart(const Host& host);
   void DieIfAdopting(const Process& process);
   InvariantChecker& InvariantsOf(Node& node);
   const SimDisk* DiskOf(MemberId id);

@@ -8,6 +8,7 @@
 //   kvsim --backups ...      runs with a continuous backup (backups.h)
 //   kvsim --repair ...       runs with damaged disks (repair_run.h)
 //   kvsim --recovery ...     runs with disasters and an operator (recovery_run.h)
+//   kvsim --sick ...         runs with one sick member, which check latency (sick_run.h)
 //   kvsim --calm --seeds ... the fixed load without faults for measuring speed
 //
 // The last line is `seed N ok digest H` or `seed N FAILED ...` (with --seeds, a summary).
@@ -32,6 +33,7 @@
 #include "tests/sim/recovery_run.h"
 #include "tests/sim/repair_run.h"
 #include "tests/sim/run.h"
+#include "tests/sim/sick_run.h"
 
 namespace kv::sim {
 namespace {
@@ -48,6 +50,7 @@ struct Settings {
   bool backups = false;
   bool recovery = false;
   bool repair = false;
+  bool sick = false;
   bool marks = false;  // Count how often the runs reach each MARK.
 };
 
@@ -130,6 +133,10 @@ RunResult RunHere(uint64_t seed, const Settings& settings) {
   if (settings.repair) {
     return RunHere(seed, settings,
                    std::make_unique<RepairRun>(seed, settings.timeline, settings.wire));
+  }
+  if (settings.sick) {
+    return RunHere(seed, settings,
+                   std::make_unique<SickRun>(seed, settings.timeline, settings.wire));
   }
   if (settings.recovery) {
     return RunHere(seed, settings,
@@ -344,6 +351,7 @@ int Main(int argc, char** argv) {
   app.add_flag("--backups", settings.backups, "Run members with a continuous backup");
   app.add_flag("--repair", settings.repair, "Damage disks, and wait for their repair");
   app.add_flag("--recovery", settings.recovery, "Run disasters, and follow the recovery plan");
+  app.add_flag("--sick", settings.sick, "Make one member sick, and check what clients notice");
   app.add_flag("--calm", settings.calm, "Run five members without faults, to measure speed");
   app.add_flag("--marks", settings.marks, "Print how often each mark in the code was reached");
   app.add_flag("--shrink", shrink, "Search for a smaller run that still fails");

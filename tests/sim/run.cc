@@ -47,7 +47,18 @@ RunResult ResultOf(Cluster& cluster, const History& history, uint64_t faults) {
           .faults = faults};
 }
 
+bool HasPreferredLeader(Cluster& cluster) {
+  const Host* leader = cluster.Leader();
+  return leader != nullptr && std::ranges::none_of(cluster.hosts(), [leader](const Host& host) {
+           return host.serving() && host.process->priority > leader->process->priority &&
+                  leader->core().members().IsVoter(host.id);
+         });
+}
+
 RunResult Run::Execute() {
+  for (Host& host : cluster_.hosts()) {
+    if (swarm_.upgrade_after) host.machine_version = 1;
+  }
   // No network faults while the cluster is founded: slots_test.cc and tests/unit/cluster test that.
   const WireOptions wild = cluster_.wire().options();
   cluster_.wire().Calm();
@@ -58,6 +69,7 @@ RunResult Run::Execute() {
   watchers_.Start();
   lockers_.Start(swarm_.lockers);
   if (swarm_.hoarder) Hoard();
+  if (swarm_.upgrade_after) scheduler_.After(*swarm_.upgrade_after, [this] { Upgrade(); });
   NextFault();
   if (backups_) return ExecuteWithBackups();
   scheduler_.RunFor(swarm_.faults_for);
@@ -67,6 +79,7 @@ RunResult Run::Execute() {
   CheckMemberCalls();
   CheckOldDisks();
   CheckLeasesEnd();
+  AwaitPreferredLeader();
   CheckRest();
   CheckMemoryIsFreed();
   CheckReads();
@@ -120,6 +133,7 @@ void Run::Heal() {
     if (!host.up()) continue;
     if (host.serving()) cluster_.SetQuota(host, 0);
     SimRuntime& runtime = *host.process->runtime;
+    host.process->starved = false;
     runtime.SetClockRate(1000);
     if (runtime.paused()) runtime.Continue();
     for (const LoopKind kind : {LoopKind::kLog, LoopKind::kApply}) {
@@ -199,6 +213,16 @@ void Run::CheckProgress() {
     if (history_.operation(probe).answer.refusal == Refusal::kNone) return;
   }
   FailRun("the cluster refuses writes after the faults stopped");
+}
+
+void Run::AwaitPreferredLeader() {
+  cluster_.AwaitCaughtUp(
+      "the voter with the highest priority to become leader",
+      [this] {
+        StartFallen();
+        return HasPreferredLeader(cluster_);
+      },
+      kPreferredLeaderTimeout);
 }
 
 // Restarts dead members with an old copy of their disk. If all serving members know that the member
@@ -311,13 +335,19 @@ void Run::CheckRest() {
   const auto led = [this] { return cluster_.Leader() != nullptr; };
   if (!led()) FailRun("an idle cluster lost its leader");
   const uint64_t members = cluster_.Leader()->core().members().All().size();
+  const Term term = cluster_.Leader()->core().term();
   scheduler_.RunFor(20 * timeout);
+  if (!led() || cluster_.Leader()->core().term() != term) {
+    FailRun("the leadership of an idle cluster does not come to rest");
+  }
   const uint64_t ticks = 20 * static_cast<uint64_t>(cluster_.options().raft.election_ticks);
   uint64_t others = 0;  // Removed members that nobody has told keep sending vote requests.
   for (const Host& host : cluster_.hosts()) {
     if (host.up()) ++others;
   }
-  const uint64_t most = 100 + ticks * 4 * (members + others);
+  // Once a second, each member asks each other member for its vitals.
+  const uint64_t vitals = others * (members - 1) * static_cast<uint64_t>(20 * timeout / kSecond);
+  const uint64_t most = 100 + ticks * 4 * (members + others) + vitals;
   if (cluster_.wire().messages() - before <= most) return;
   std::string kinds;
   const auto& sent = cluster_.invariants().sent();

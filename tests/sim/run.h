@@ -42,6 +42,11 @@ struct RunResult {
 // Call at the end of a run.
 RunResult ResultOf(Cluster& cluster, const History& history, uint64_t faults);
 
+// Whether there is a leader, and no serving voter has a higher priority.
+bool HasPreferredLeader(Cluster& cluster);
+// Longer than the longest back-off of a member that has lost the leadership.
+inline constexpr Time kPreferredLeaderTimeout = 1200 * kSecond;
+
 class Run {
  public:
   explicit Run(const Swarm& swarm);
@@ -64,6 +69,10 @@ class Run {
   void Pause();
   void HoldLoop();
   void SlowDisk();
+  void Starve();
+  void DieAhead();
+  void Upgrade();
+  void ChangeClockRate();
   void FailSync();
   void FillDisk();
   void Rot();
@@ -89,6 +98,7 @@ class Run {
   void Heal();
   void StartFallen();
   void CheckProgress();
+  void AwaitPreferredLeader();
   Time TimeToJoin() const;  // The most that a new member may need.
   void AskUntil(const std::function<const MemberOperation&(Host&)>& ask,
                 const std::function<bool(const raft::Members&)>& are);

@@ -75,11 +75,12 @@ void Run::Do(Fault fault) {
       return HoldLoop();
     case Fault::kSlowDisk:
       return SlowDisk();
+    case Fault::kStarve:
+      return Starve();
+    case Fault::kDieAhead:
+      return DieAhead();
     case Fault::kClockRate:
-      if (Host* host = DrawServing()) {
-        host->process->runtime->SetClockRate(800 + static_cast<int64_t>(scheduler_.Below(451)));
-      }
-      return;
+      return ChangeClockRate();
     case Fault::kIsolate:
     case Fault::kCutOneWay:
     case Fault::kPartition:
@@ -194,7 +195,61 @@ void Run::SlowDisk() {
   Host* host = DrawVictim();
   if (host == nullptr) return;
   Delay& delay = host->process->runtime->delay(LoopKind::kLog);
-  delay.spread = delay.spread < 20 * kMillisecond ? 200 * kMillisecond : kMillisecond;
+  const bool was_fast = delay.spread < 20 * kMillisecond;
+  delay.spread = was_fast ? 200 * kMillisecond : kMillisecond;
+  if (was_fast) delay.at_once_permille = 0;
+  if (cluster_.tracing()) cluster_.Note(host, was_fast ? "has a slow disk" : "has a fast disk");
+}
+
+void Run::Starve() {
+  Host* host = DrawVictim();
+  if (host == nullptr || host->process->starved) return;
+  if (cluster_.tracing()) cluster_.Note(host, "is starved");
+  const Time waits = scheduler_.Draw({.least = 50 * kMillisecond, .spread = 400 * kMillisecond});
+  cluster_.Starve(*host, waits, 20 * kMillisecond);
+  const Time span = static_cast<Time>(1 + scheduler_.Below(12)) * kSecond;
+  cluster_.AfterIfAlive(*host, span, [](Host& same) { same.process->starved = false; });
+}
+
+// The log of a member hangs while the cluster commits. Then its state reaches the disk, as it does
+// when a memtable is full, and the member dies.
+void Run::DieAhead() {
+  Host* host = DrawVictim();
+  if (host == nullptr) return;
+  host->process->runtime->Hold(LoopKind::kLog);
+  if (cluster_.tracing()) cluster_.Note(host, "has a hanging log");
+  const Time span = scheduler_.Draw({.least = 20 * kMillisecond,
+                                     .spread = 500 * kMillisecond,
+                                     .tail_permille = 300,
+                                     .tail = 4 * kSecond});
+  cluster_.AfterIfAlive(*host, span, [this](Host& same) {
+    if (!faulty_) return;
+    if (cluster_.tracing()) cluster_.Note(&same, "flushes its state");
+    if (!same.disk->full() && !same.process->stopping) same.machine().Flush().IgnoreError();
+    const uint64_t how = scheduler_.Below(8);
+    if (how == 0) return LosePowerEverywhere();
+    how < 4 ? cluster_.Crash(same) : cluster_.LosePower(same);
+    RestartLater(same);
+  });
+}
+
+// Restarts the founders with the new release, one after the other.
+void Run::Upgrade() {
+  const auto old = std::ranges::find(cluster_.hosts(), 1U, &Host::machine_version);
+  if (!faulty_ || old == cluster_.hosts().end()) return;
+  if (cluster_.tracing()) cluster_.Note(&*old, "is upgraded");
+  old->machine_version = 0;
+  if (old->up()) {
+    cluster_.Crash(*old);
+    cluster_.Start(*old);
+  }
+  scheduler_.After(300 * kMillisecond, [this] { Upgrade(); });
+}
+
+void Run::ChangeClockRate() {
+  Host* host = DrawServing();
+  if (host == nullptr) return;
+  host->process->runtime->SetClockRate(800 + static_cast<int64_t>(scheduler_.Below(451)));
 }
 
 void Run::FailSync() {
@@ -290,24 +345,16 @@ void Run::LeaveWriterAlone() {
   const Time timeout = cluster_.election_timeout();
   const Time apart = scheduler_.Draw({.least = 2 * timeout, .spread = 4 * timeout});
   const Time hangs = scheduler_.Draw({.least = 0, .spread = 2 * timeout});
-  const auto again = [this](Time after, int number, uint64_t life, auto task) {
-    scheduler_.After(after, [this, number, life, task] {
-      Host& host = cluster_.host(number);
-      if (host.up() && host.process->number == life) task(host);
-    });
-  };
-  const int number = leader->number;
-  const uint64_t life = leader->process->number;
   for (int i = 0; i < 4; ++i) {
     const Time when = scheduler_.Draw({.least = 0, .spread = timeout});
-    again(when, number, life, [this](Host& host) {
+    cluster_.AfterIfAlive(*leader, when, [this](Host& host) {
       if (!host.serving()) return;
       history_.Issue(host, {.kind = Kind::kPut, .key = "lonely", .value = "l"}, absl::Seconds(8));
     });
   }
-  again(apart, number, life, [this](Host&) { cluster_.wire().Heal(); });
-  again(apart + hangs, number, life,
-        [](Host& host) { host.process->runtime->Release(LoopKind::kLog); });
+  cluster_.AfterIfAlive(*leader, apart, [this](Host&) { cluster_.wire().Heal(); });
+  cluster_.AfterIfAlive(*leader, apart + hangs,
+                        [](Host& host) { host.process->runtime->Release(LoopKind::kLog); });
 }
 
 // A firewall makes a living member look dead to most or all others.

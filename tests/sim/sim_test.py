@@ -1,7 +1,7 @@
 """Runs the simulation, which is the program kvsim in KVD_BIN.
 
-The seeds begin at 1, or at KVD_FIRST_SEED. KVD_SIM_SEEDS sets their number; each of MODES runs a third.
-From 1000 seeds on, a few long runs without faults follow.
+The seeds begin at 1, or at KVD_FIRST_SEED. KVD_SIM_SEEDS sets their number; each of MODES runs a third,
+and --sick an eighth. From 1000 seeds on, a few long runs without faults follow.
 """
 
 import os
@@ -68,6 +68,11 @@ def test_random_runs_pass_and_reach_every_mark():
 def test_random_runs_of_a_mode_pass_and_reach_its_marks(mode):
     wanted = {name for name in names("MARK") if name.startswith(MODES[mode])}
     assert wanted <= reached_marks(seeds(SEEDS // 3), mode=mode)
+
+
+@pytest.mark.sim
+def test_clients_do_not_notice_one_sick_member():
+    kvsim(seeds(SEEDS // 8), mode="sick")
 
 
 @pytest.mark.sim

@@ -42,6 +42,8 @@ constexpr std::array<std::string_view, kFaults> kFaultNames = {
     "quota",
     "burst-of-reads",
     "reject",
+    "starve",
+    "die-ahead",
 };
 
 constexpr Time kNarrowLink = 200'000;  // Bytes per second. The clients can write more.
@@ -178,6 +180,18 @@ void DrawServiceClients(Draw& draw, Swarm& swarm) {
   cluster.watch.page_bytes = std::min<size_t>(cluster.watch.page_bytes, 100);
 }
 
+// Has its own random numbers, so that it changes no other setting of a seed.
+void DrawSickMembers(uint64_t seed, Swarm& swarm) {
+  Draw draw(seed ^ 0x51c4);
+  DrawWeights(draw, swarm, {{Fault::kStarve, 8}, {Fault::kDieAhead, 16}});
+  const uint64_t versions = draw.Below(8);
+  if (versions == 0) swarm.cluster.machine_version = 1;
+  if (versions == 1) swarm.upgrade_after = draw.OneOf(1, 3, 5) * kSecond;
+  if (draw.Below(3) > 0) return;
+  swarm.cluster.leader_priorities.resize(kHostsMax);
+  for (uint32_t& priority : swarm.cluster.leader_priorities) priority = draw.OneOf(0U, 1U, 2U, 9U);
+}
+
 void DrawBackups(Draw& draw, BackupsOptions& backups) {
   backup::Options& member = backups.member;
   member.interval = absl::Milliseconds(draw.OneOf(150, 400, 400, 1000));
@@ -256,6 +270,7 @@ Swarm DrawSwarm(uint64_t seed) {
   for (Delay& delay : cluster.delays) {
     delay.at_once_permille = draw.OneOf(uint64_t{0}, uint64_t{0}, uint64_t{500}, uint64_t{950});
   }
+  DrawSickMembers(seed, swarm);
   if (cluster.real_rocksdb) return swarm;
   WeightOf(swarm, Fault::kQuota) = draw.Sometimes(8);
   swarm.members_by_api = draw.Below(3) == 0;

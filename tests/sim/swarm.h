@@ -44,8 +44,10 @@ enum class Fault : uint8_t {
   kQuota,
   kBurstOfReads,
   kReject,
+  kStarve,
+  kDieAhead,
 };
-inline constexpr size_t kFaults = 31;
+inline constexpr size_t kFaults = 33;
 std::string_view NameOf(Fault fault);
 std::optional<Fault> FaultNamed(std::string_view name);
 
@@ -74,6 +76,8 @@ struct Swarm {
   bool tenants = false;  // Users are enabled.
   bool hoarder = false;  // A client opens calls and does not read them.
   Time faults_for = 20 * kSecond;
+  // If set, the founders begin with machine version 1, and are upgraded after this time.
+  std::optional<Time> upgrade_after;
   bool members_by_api = false;  // Members are changed through the API only.
   Delay between_faults{.least = 50 * kMillisecond, .spread = 2 * kSecond};
   std::array<uint64_t, kFaults> weights{};  // Relative frequency, by Fault.

@@ -1,4 +1,4 @@
-"""Draws latency against the number of nodes as SVG, with two logarithmic axes."""
+"""Draws the plots of the benchmarks as SVG."""
 
 import math
 import statistics
@@ -47,4 +47,45 @@ def latency_plot(stores, limit):
                   text(RIGHT - 65 * number, 46, f"&#9679; {name}", "end", color)]
         parts += [f'<circle cx="{x(nodes)}" cy="{y(ms)}" r="3" fill="{color}" opacity="0.6"/>'
                   for nodes, rounds in store.items() for ms in rounds]
+    return "\n".join([*parts, "</svg>\n"])
+
+
+def timeline_panel(stores, left, top, first, last):
+    width, height = 295, 110
+
+    def x(second):
+        return round(left + width * (second - first) / (last - first), 1)
+
+    def y(ms):
+        return round(top + height * (1 - math.log(max(ms, 0.5) / 0.5, 20_000)), 1)
+
+    parts = [f'<path d="M{x(0)} {top}H{x(last)}v{height}H{x(0)}z" fill="#f3f4f6"/>']
+    for ms, label in {1: "1 ms", 10: "10 ms", 100: "100 ms", 1000: "1 s", 10_000: "10 s"}.items():
+        parts += [f'<path d="M{left} {y(ms)}h{width}" stroke="#d8dee4"/>', text(left - 6, y(ms) + 4, label, "end")]
+    parts += [text(x(second), top + height + 15, f"{second} s") for second in range(0, last + 1, 5)]
+    for name, (points, failures) in sorted(stores.items()):
+        style = f'fill="none" stroke="{COLORS[name]}" stroke-width="2" stroke-linejoin="round"'
+        parts.append(f'<polyline points="{" ".join(f"{x(at)},{y(ms)}" for at, ms in points)}" {style}/>')
+        parts += [f'<path d="M{x(at)} {y(ms)}m-4 -4l8 8m0 -8l-8 8" {style}/>' for at, ms in failures]
+    return parts
+
+
+def timeline_plot(panels, first, last):
+    """Draws latency from the second `first` to `last`, with two panels in a row.
+
+    `panels` is {(title of the row, title): {store: (points, failures)}}. Both lists have (second, milliseconds).
+    """
+    height = 60 + 180 * math.ceil(len(panels) / 2)
+    parts = [f'<svg xmlns="http://www.w3.org/2000/svg" viewBox="0 0 730 {height}" font-family="sans-serif" '
+             'font-size="12">',
+             f'<rect width="730" height="{height}" fill="white"/>',
+             text(58, 22, "Mean time of a put, for each half second", "start"),
+             text(58, 40, "The fault begins at 0 s and stays. A cross is a failed request.", "start", "#57606a")]
+    parts += [text(713 - 60 * number, 22, f"&#9679; {name}", "end", color)
+              for number, (name, color) in enumerate(COLORS.items())]
+    for number, ((row, title), stores) in enumerate(panels.items()):
+        left, top = 58 + 360 * (number % 2), 100 + 180 * (number // 2)
+        if number % 2 == 0:
+            parts.append(f'<g font-weight="bold">{text(left, top - 26, row, "start")}</g>')
+        parts += [text(left, top - 9, title, "start", "#57606a"), *timeline_panel(stores, left, top, first, last)]
     return "\n".join([*parts, "</svg>\n"])

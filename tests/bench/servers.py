@@ -37,7 +37,9 @@ class Servers:
                           f"--peer-trusted-ca-file={ca.cert}", "--peer-client-cert-auth"]
         ports = free_ports(2 * count)
         self.client, self.peer = ports[:count], ports[count:]
+        self.advertised_peer = self.peer
         self.processes = [None] * count
+        self.prepare()
         for number in range(count):
             self.start(number)
 
@@ -47,18 +49,23 @@ class Servers:
     def __exit__(self, *_):
         self.stop()
 
-    def start(self, number):
-        cluster = ",".join(f"m{n}={self.scheme}://127.0.0.1:{p}" for n, p in enumerate(self.peer))
-        command = [
+    def prepare(self):
+        """A hook for subclasses. It runs before the first member starts."""
+
+    def command(self, number):
+        cluster = ",".join(f"m{n}={self.scheme}://127.0.0.1:{p}" for n, p in enumerate(self.advertised_peer))
+        return [
             self.program, f"--name=m{number}", f"--data-dir={self.folder}/m{number}",
             f"--listen-client-urls={self.scheme}://127.0.0.1:{self.client[number]}",
             f"--advertise-client-urls={self.scheme}://127.0.0.1:{self.client[number]}",
             f"--listen-peer-urls={self.scheme}://127.0.0.1:{self.peer[number]}",
-            f"--initial-advertise-peer-urls={self.scheme}://127.0.0.1:{self.peer[number]}",
+            f"--initial-advertise-peer-urls={self.scheme}://127.0.0.1:{self.advertised_peer[number]}",
             f"--initial-cluster={cluster}", f"--quota-backend-bytes={64 << 30}", *self.flags,
         ]
+
+    def start(self, number):
         log = open(self.folder / f"m{number}.log", "ab")
-        self.processes[number] = subprocess.Popen(command, stdout=log, stderr=log)
+        self.processes[number] = subprocess.Popen(self.command(number), stdout=log, stderr=log)
         log.close()
 
     @property

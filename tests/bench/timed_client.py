@@ -1,0 +1,92 @@
+"""A client that times single requests to one member, and what faults.py and sites.py do with it."""
+
+import collections
+import time
+
+from kvdtest.cluster import await_condition
+from kvdtest.grpc_client import GOAWAY, Connection
+from kvdtest.protos import request_for
+from kvdtest.releases import await_raised
+
+DEADLINE = 5  # Seconds.
+
+# `sent` is in seconds, and `took` in milliseconds.
+Sample = collections.namedtuple("Sample", "sent took ok")
+
+
+class NotAccepted(Exception):
+    """A GOAWAY has said that the server will not process the current call."""
+
+
+class DrainingConnection(Connection):
+    """Finishes its current call after a GOAWAY, as gRPC's libraries do."""
+
+    draining = False
+
+    def read_frame(self):
+        while (received := super().read_frame()) and received[0] == GOAWAY:
+            self.draining = True
+            if int.from_bytes(received[3][:4], "big") < self.next_stream - 2:
+                raise NotAccepted
+        return received
+
+
+class Client:
+    """Stays with one member, and never repeats a request that the member has accepted."""
+
+    def __init__(self, servers, number):
+        self.endpoint = f"127.0.0.1:{servers.client[number]}"
+        self.connection = None
+
+    def call(self, method, **fields):
+        """Returns the response, or None after any error."""
+        path = f"/etcdserverpb.{method}"
+        try:
+            if not self.connection or self.connection.draining:
+                self.connection = DrainingConnection(self.endpoint, timeout=DEADLINE + 1)
+            return self.connection.call(path, request_for(path, **fields), extra=[("grpc-timeout", f"{DEADLINE}S")])
+        except NotAccepted:
+            return self.call(method, **fields)
+        except OSError:
+            self.connection = None
+            return None
+
+    def timed(self, method, **fields):
+        sent = time.monotonic()
+        response = self.call(method, **fields)
+        return Sample(sent, 1000 * (time.monotonic() - sent), response is not None)
+
+    def put(self, key="key"):
+        return self.timed("KV/Put", key=key, value="v" * 256)
+
+    def get(self, key="key"):
+        return self.timed("KV/Range", key=key)
+
+    def status(self):
+        return self.call("Maintenance/Status")
+
+    def is_at_leader(self):
+        status = self.status()
+        return status is not None and status.leader == status.header.member_id
+
+
+def await_leader(servers, among=range(3)):
+    """Waits until one of these members is the leader, and returns its number."""
+    return await_condition("a leader", lambda: [n for n in among if Client(servers, n).is_at_leader()])[0]
+
+
+def await_ready(servers):
+    """A new cluster of kvd tolerates a sick member only after its machine version has risen."""
+    await_condition("all members to serve", lambda: all(Client(servers, n).put().ok for n in range(3)))
+    if servers.kind == "kvd":
+        await_raised(servers)
+
+
+def milliseconds(value):
+    return f"{value:.1f} ms" if value < 10 else f"{value:,.0f} ms".replace(",", " ")
+
+
+def print_table(head, rows):
+    print("\n| " + " | ".join(head) + " |\n" + "|---" * len(head) + "|")
+    for row in rows:
+        print("| " + " | ".join(row) + " |")

@@ -481,6 +481,7 @@ void DeriveOptions(Config& config) {
     services.memory_bytes_max = limit / 4;
     services.range_bytes_max = std::min(services.range_bytes_max, services.memory_bytes_max / 2);
     services.deletion_bytes_max = std::min(services.deletion_bytes_max, limit / 4);
+    services.large_deletion_bytes_max = std::min(services.large_deletion_bytes_max, limit / 4);
   }
 }
 

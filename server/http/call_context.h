@@ -54,6 +54,7 @@ struct Call {
   bool require_leader = false;   // The client has sent the metadata `hasleader: true`.
   bool local = false;            // The client has connected over the loopback interface.
   bool api_version_ok = true;    // Metadata `client-api-version` is absent or UTF-8.
+  bool long_running = false;     // A service sets it to raise the server's timeout.
   Principal principal;           // The Authenticator sets it before the service starts.
   size_t fields_max = SIZE_MAX;  // The limit on the fields of a request, including nested ones.
   size_t response_bytes_max = SIZE_MAX;  // The largest response that the transport can send.

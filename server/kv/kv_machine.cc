@@ -555,7 +555,9 @@ std::vector<Reply> KvMachine::Apply(std::span<const Committed> run) {
   const bool compacts = batch.compacted() != state.compacted;
   const std::shared_ptr<ApplyListener> listener = this->apply_listener();
   AppliedRevisions revisions{.before = state.revision, .after = batch.revision(), .events = {}};
-  if (listener != nullptr && revisions.after > revisions.before && listener->WantsEvents()) {
+  // The listener reads a large deletion from the history, because it has no room for the events.
+  if (listener != nullptr && revisions.after > revisions.before && listener->WantsEvents() &&
+      std::cmp_less_equal(batch.changes(), kCommandKeysMax)) {
     absl::StatusOr<std::vector<RevisionEvents>> events = batch.Events();
     revisions.complete = events.ok();  // If false, the listener reads the history instead.
     if (events.ok()) revisions.events = *std::move(events);
@@ -625,7 +627,8 @@ Reply KvMachine::Execute(Batch& batch, const CommandView& command, const Committ
     }
     case kvd::internal::DELETE_RANGE: {
       const auto request = BodyOf<etcdserverpb::DeleteRangeRequest>(command);
-      return request.ok() ? DoDeleteRange(batch, *request, wants_reply) : Refused(request.status());
+      return request.ok() ? DoDeleteRange(batch, *request, command.min_version, wants_reply)
+                          : Refused(request.status());
     }
     case kvd::internal::TXN: {
       const auto request = BodyOf<etcdserverpb::TxnRequest>(command);

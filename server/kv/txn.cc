@@ -25,8 +25,6 @@ using etcdserverpb::RequestOp;
 using etcdserverpb::TxnRequest;
 using etcdserverpb::TxnResponse;
 
-// Each range counts as this many extra keys, for the cost of opening its iterator.
-constexpr int64_t kRangeKeys = 16;
 // The cost (Batch::cost) of reading a key.
 constexpr uint64_t kReadKeyCost = 64;
 
@@ -35,20 +33,21 @@ class CommandWork {
  public:
   // kNone is for reads outside the apply loop, which delay no command and can be cancelled.
   enum class Limits { kEnforced, kNone };
-  explicit CommandWork(Limits limits = Limits::kEnforced) : limited_(limits == Limits::kEnforced) {}
+  explicit CommandWork(Limits limits = Limits::kEnforced, int64_t keys_max = kCommandKeysMax)
+      : limited_(limits == Limits::kEnforced), keys_max_(keys_max) {}
 
   bool exceeded() const { return exceeded_; }
   uint64_t cost() const { return static_cast<uint64_t>(keys_) * kReadKeyCost + compared_bytes_; }
 
   absl::Status AddKeys(int64_t keys) {
     keys_ += keys;
-    if (!limited_ || keys_ <= kCommandKeysMax) return absl::OkStatus();
+    if (!limited_ || keys_ <= keys_max_) return absl::OkStatus();
     exceeded_ = true;
     return MakeStatus(absl::StatusCode::kResourceExhausted,
                       "the request compares and deletes more than {} keys, the limit for one "
                       "request; nothing was changed; use smaller ranges, or delete them with "
                       "\"kvctl del --in-parts\"",
-                      kCommandKeysMax);
+                      keys_max_);
   }
   absl::Status KeepValue(const KeyRecord& record) {
     kept_bytes_ += record.value_bytes();
@@ -71,6 +70,7 @@ class CommandWork {
 
  private:
   const bool limited_;
+  const int64_t keys_max_;
   bool exceeded_ = false;
   int64_t keys_ = 0;
   uint64_t kept_bytes_ = 0;
@@ -443,8 +443,10 @@ Reply DoPut(Batch& batch, const PutView& put, bool wants_reply) {
   return Replied(budget, response);
 }
 
-Reply DoDeleteRange(Batch& batch, const DeleteRangeRequest& request, bool wants_reply) {
-  CommandWork work;
+Reply DoDeleteRange(Batch& batch, const DeleteRangeRequest& request, uint32_t min_version,
+                    bool wants_reply) {
+  CommandWork work(CommandWork::Limits::kEnforced,
+                   min_version >= kLargeDeletionVersion ? kLargeDeletionKeysMax : kCommandKeysMax);
   if (absl::Status status = CheckDeletion(ReadSource(batch, 0), request, work); !status.ok()) {
     return Refused(std::move(status));
   }

@@ -30,6 +30,11 @@ namespace kv {
 
 // The most keys that one command may compare and delete. A key in two ranges counts twice.
 inline constexpr int64_t kCommandKeysMax = 100'000;
+// Each range counts as this many extra keys, for the cost of opening its iterator.
+inline constexpr int64_t kRangeKeys = 16;
+// A DELETE_RANGE command with this min_version has a higher limit (server/limits/deletions.h).
+inline constexpr uint32_t kLargeDeletionVersion = 2;
+inline constexpr int64_t kLargeDeletionKeysMax = 2'000'000;
 // The most bytes of values that one transaction may write again with `ignore_value`.
 inline constexpr uint64_t kKeptBytesMax = uint64_t{16} << 20;
 // The most bytes of values that the comparisons of one transaction may read.
@@ -45,7 +50,7 @@ inline constexpr uint64_t kReplyBytesMax = uint64_t{32} << 20;
 // the error is AppliedWithoutResponse. Calling CheckReply before proposing makes that rare.
 Reply DoPut(Batch& batch, const PutView& put, bool wants_reply);
 Reply DoDeleteRange(Batch& batch, const etcdserverpb::DeleteRangeRequest& request,
-                    bool wants_reply);
+                    uint32_t min_version, bool wants_reply);
 Reply DoTxn(Batch& batch, const etcdserverpb::TxnRequest& request, bool wants_reply);
 
 // Fails with RESOURCE_EXHAUSTED if, with the keys of `view`, the response to the command would have

@@ -18,6 +18,7 @@ void MemoryGuard::Measure() {
     if (word == "MemTotal:") file >> total;
   }
   if (!(file >> available)) return;
+  available_bytes_ = available << 10;
   if (size_ == CacheSize::kFull && available < total / 20) {
     spdlog::warn(
         "the machine is short of memory: {} of {} MiB are available; the caches shrink to a "

@@ -4,6 +4,9 @@
 // container's memory limit is ignored here, because the caches are sized for it at startup.
 #pragma once
 
+#include <atomic>
+#include <cstdint>
+
 #include "storage/db/database.h"
 
 namespace kv {
@@ -19,10 +22,13 @@ class MemoryGuard {
 
   // Reads /proc/meminfo, and sets the size of the caches. Call it about once a second.
   void Measure();
+  // MemAvailable at the last Measure, or 0 if it is unknown. Thread-safe.
+  uint64_t available_bytes() const { return available_bytes_; }
 
  private:
   KvMachine* const machine_;
   CacheSize size_ = CacheSize::kFull;
+  std::atomic<uint64_t> available_bytes_ = 0;
 };
 
 }  // namespace kv::api

@@ -82,7 +82,7 @@ class ServiceSet {
   AuthService auth_{{options_, context_, *parts_.runtime, *parts_.replica, *parts_.machine,
                      parts_.sources, tokens_, audit_}};
   KvService kv_{{options_, context_, *parts_.runtime, *parts_.replica, *parts_.machine,
-                 *parts_.metrics, reads_, space_, waiting_}};
+                 *parts_.metrics, reads_, space_, waiting_, parts_.admin.monitor}};
   SmallKvService small_kv_{&context_, &kv_};
   BrowseService browse_{{*parts_.runtime, *parts_.machine, *parts_.leases, reads_}};
   AdminService admin_{parts_.admin};

@@ -145,6 +145,8 @@ class Services::Running {
     status.set_disk_used_bytes(space.disk().used);
     status.set_disk_free_bytes(space.disk().free);
     *status.mutable_memory() = ReadMemory();
+    status.set_spare_memory_bytes(
+        std::min(options_.large_deletion_bytes_max, memory_guard_.available_bytes() / 2));
     const auto vitals = parts_.replica->Status().vitals;
     if (vitals != nullptr) status.set_yields_leadership(vitals->yields_leadership);
     if (parts_.admin.describe) parts_.admin.describe(status);
@@ -271,7 +273,7 @@ class Services::Running {
 
   const Options options_;
   const Parts parts_;
-  MemoryGuard memory_guard_;  // Only the services loop uses it.
+  MemoryGuard memory_guard_;  // Only the services loop calls Measure.
   GoAwayTimer goaway_;        // Only the services loop uses it.
   ServiceSet services_;
   ServiceContext& context_ = services_.context();

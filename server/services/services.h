@@ -68,6 +68,9 @@ struct Options {
   size_t range_bytes_max = size_t{256} << 20;
   // Memory that each member may need to apply one deletion of many keys.
   size_t deletion_bytes_max = size_t{1} << 30;
+  // The same for a large deletion (deletions.h). The machine's available memory limits it too.
+  uint64_t large_deletion_bytes_max = uint64_t{8} << 30;
+  SnapshotFormat snapshot_format = SnapshotFormat::kKvd;  // --snapshot-format
   auth::Settings auth = {};
   bool certificates_name_users = false;                   // --client-cert-auth
   uint64_t processors = 1;                                // The processors that kvd may use.

@@ -512,17 +512,19 @@ void WatchHub::Advance(std::vector<RevisionEvents> revisions, Revision through) 
     Gathered& gathered = gathered_[i];
     Watcher& watcher = *gathered.watcher;
     watcher.gathered = 0;
-    if (watcher.stream->sink->full()) {
+    if (const bool full = watcher.stream->sink->full(); full || gathered.events.empty()) {
       MARK("watch.stalls_in_step");
       Revision next = std::max(watcher.next, sent + 1);
       if (MUTANT("watch.stalled_begins_again")) next = watcher.next;
       watcher.next = next;
       watcher.begun = true;
-      Move(watcher, Watcher::State::kBlocked);
+      Move(watcher, full ? Watcher::State::kBlocked : Watcher::State::kUnsynced);
+      if (!full) StepLater();
     } else {
       Send(watcher, gathered.events, through);
     }
     gathered.events.clear();
+    if (gathered.events.capacity() > 4 * options_.page_events) gathered.events.shrink_to_fit();
   }
   TrimRecent();
 }
@@ -537,8 +539,16 @@ void WatchHub::Gather(const SharedEvent& event) {
       if (gathering_ == gathered_.size()) gathered_.emplace_back();
       gathered_[gathering_].watcher = &watcher;
       watcher.gathered = static_cast<uint32_t>(++gathering_);
+    } else if (gathered_[watcher.gathered - 1].events.empty()) {
+      return;
     }
-    gathered_[watcher.gathered - 1].events.push_back(&event);
+    std::vector<const SharedEvent*>& events = gathered_[watcher.gathered - 1].events;
+    events.push_back(&event);
+    // Drop a list that grows too long. Its watcher then catches up like one that is behind.
+    if (events.size() > options_.page_events &&
+        events.size() * gathering_ > options_.gathered_events_max) {
+      events = std::vector<const SharedEvent*>();
+    }
   });
 }
 

@@ -109,6 +109,8 @@ struct WatchHubOptions {
   size_t page_events = 1000;                     // Events per page of the history.
   size_t page_bytes = size_t{1} << 20;           // Bytes per page of the history, and per response.
   size_t watcher_bytes_max = size_t{512} << 20;  // Memory for all watchers together.
+  // The events that the hub lists for all watchers at a time, beyond one page for each.
+  size_t gathered_events_max = size_t{8} << 20;
 };
 
 class WatchHub {

@@ -171,10 +171,11 @@ std::vector<Batch::Deleted> Batch::DeleteRange(const KeyRange& range) {
     }
     Require(iterator.status());
   }
+  auto next = pending_.end();  // The keys ascend, so this hint saves a search for each one.
   for (const Deleted& each : deleted) {
     // try_emplace inserts only if the key is not pending. each.record is then the stored record.
-    const auto at = pending_.try_emplace(each.key, PendingKey{.base = each.record, .versions = {}});
-    Delete(*at.first);
+    next = pending_.try_emplace(next, each.key, PendingKey{.base = each.record, .versions = {}});
+    Delete(*next++);
   }
   return deleted;
 }

@@ -62,7 +62,8 @@ void ServiceContext::CatchUp(Then then) const {
 }
 
 absl::Duration ServiceContext::TimeFor(const Call& call) const {
-  return std::min(call.timeout, RequestTimeout(options_));
+  return std::min(call.timeout,
+                  RequestTimeout(options_) + absl::Minutes(call.long_running ? 1 : 0));
 }
 
 void ServiceContext::FillHeader(etcdserverpb::ResponseHeader* header) const {

@@ -19,6 +19,7 @@
 #include "server/kv/range.h"
 #include "server/kv/txn.h"
 #include "server/limits/deletions.h"
+#include "server/monitor/monitor.h"
 #include "server/rpc/errors.h"
 #include "server/services/common/answers.h"
 #include "server/services/common/validate.h"
@@ -226,16 +227,48 @@ void AddCost(const KvMachine& machine, const TxnRequest& request, Cost& cost) {
   }
 }
 
-// Runs `check` on a reading thread, and proposes the command if it passes.
+// Returns the memory for a large deletion (deletions.h), or 0 if the request has the usual limits.
+template <typename Request>
+absl::StatusOr<uint64_t> CheckDeletionsBy(const KvService::Parts& parts, const Principal& principal,
+                                          const View& view, const Request& request) {
+  if constexpr (std::is_same_v<Request, DeleteRangeRequest>) {
+    if (parts.monitor != nullptr && parts.machine.cluster_version() >= kLargeDeletionVersion &&
+        parts.context.PermissionsOf(principal).CheckRoot().ok()) {
+      return MeasureLargeDeletion(view, request, parts.options.deletion_bytes_max);
+    }
+  }
+  RETURN_IF_ERROR(CheckDeletions(view, request, parts.options.deletion_bytes_max));
+  return uint64_t{0};
+}
+
+Task<> AskForSpareMemory(Monitor& monitor, uint64_t bytes) {
+  const absl::StatusOr<std::string> answer = co_await Await<absl::StatusOr<std::string>>(
+      [&](auto done) { monitor.ClusterStatus(Monitor::Encoding::kProtobuf, std::move(done)); });
+  CO_RETURN_IF_ERROR(answer.status());
+  kvd::v1::ClusterStatusResponse cluster;
+  if (!cluster.ParseFromString(*answer))
+    co_return absl::InternalError("the members' status is malformed; nothing was changed");
+  co_return CheckSpareMemory(cluster, bytes);
+}
+
+// Runs `check` on a reading thread, and proposes the command if it passes. `check` returns the
+// result of CheckDeletionsBy.
 template <typename Response, typename Check>
 Task<Encoded<Response>> CheckThenPropose(const KvService::Parts& parts, Throttle& throttle,
                                          Call call, Check check, uint64_t cost,
                                          std::string command) {
-  const absl::Duration deadline = parts.runtime.Uptime() + parts.context.TimeFor(call);
+  const absl::Duration began = parts.runtime.Uptime();
   // Wait for a read index first, because on a stale state `check` could count too few keys.
   CO_RETURN_IF_ERROR(co_await parts.context.ReadIndex(call));
-  CO_RETURN_IF_ERROR(co_await RunRead(parts.reads, ReadScheduler::Long(call), std::move(check)));
-  call.timeout = deadline - parts.runtime.Uptime();
+  CO_ASSIGN_OR_RETURN(const uint64_t large_bytes,
+                      co_await RunRead(parts.reads, ReadScheduler::Long(call), std::move(check)));
+  if (large_bytes > 0) {
+    CO_RETURN_IF_ERROR(co_await AskForSpareMemory(*parts.monitor, large_bytes));
+    command = EncodeCommand(kvd::internal::DELETE_RANGE, std::string(ReadCommand(command)->body),
+                            kLargeDeletionVersion);
+    call.long_running = true;
+  }
+  call.timeout = began + parts.context.TimeFor(call) - parts.runtime.Uptime();
   if (call.timeout <= absl::ZeroDuration()) co_return ToStatus(Error::kTooManyRequests);
   co_return co_await Await<absl::StatusOr<Encoded<Response>>>([&](auto done) {
     parts.context.ProposeThrottled<Response>(throttle, call, cost, std::move(command),
@@ -260,11 +293,11 @@ void ProposeChecked(const KvService::Parts& parts, Throttle& throttle, const Cal
     return parts.context.ProposeThrottled(throttle, call, cost.bytes, std::move(command),
                                           std::move(done));
   }
-  auto check = [=, &parts, message = std::move(request.message)](
-                   const ShouldContinue& wanted) -> absl::Status {
+  auto check = [=, &parts, principal = call.principal, message = std::move(request.message)](
+                   const ShouldContinue& wanted) -> absl::StatusOr<uint64_t> {
     const View view = parts.machine.Latest().WithCancel(wanted);
-    RETURN_IF_ERROR(CheckDeletions(view, message, parts.options.deletion_bytes_max));
-    return returns_much ? OfRead(CheckReply(view, message, reply_max)) : absl::OkStatus();
+    if (returns_much) RETURN_IF_ERROR(OfRead(CheckReply(view, message, reply_max)));
+    return CheckDeletionsBy(parts, principal, view, message);
   };
   CheckThenPropose<Response>(parts, throttle, call, std::move(check), cost.bytes,
                              std::move(command))

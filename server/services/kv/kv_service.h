@@ -27,6 +27,7 @@ class KvService {
     ReadScheduler& reads;
     SpaceGuard& space;
     WaitingCalls& waiting;
+    Monitor* monitor;  // If null, large deletions are refused.
   };
   explicit KvService(const Parts& parts) : parts_(parts) {}
 

@@ -508,6 +508,24 @@ TEST_CASE("a command that compares, deletes or reads too many keys is refused") 
   CHECK(fixture.machine().applied_state().keys == kCount - 60'000 + 1);
 }
 
+TEST_CASE("a large deletion needs machine version 2, in the command and in the cluster") {
+  constexpr int kCount = static_cast<int>(kCommandKeysMax) + 1000;
+  MachineFixture fixture;
+  PutKeys(fixture, kCount);
+  const auto keys_after = [&fixture](uint32_t min_version) {
+    const std::string body = DeletionOf(0, kCount).SerializeAsString();
+    fixture.Apply(
+        {fixture.Append(EntryKind::kCommand, EncodeCommand(DELETE_RANGE, body, min_version))});
+    return fixture.machine().applied_state().keys;
+  };
+  CHECK(keys_after(2) == kCount);
+  kvd::internal::ClusterVersion raise;
+  raise.set_version(2);
+  fixture.Do(kvd::internal::CLUSTER_VERSION, raise);
+  CHECK(keys_after(1) == kCount);
+  CHECK(keys_after(2) == 0);
+}
+
 TEST_CASE("a transaction that compares too many bytes is refused") {
   using etcdserverpb::Compare;
   MachineFixture fixture;

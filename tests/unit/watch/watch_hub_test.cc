@@ -356,6 +356,7 @@ TEST_CASE("every watcher receives the complete history of its range") {
     options.inbox_bytes_max = dice.OneIn(2) ? 1500 : 1 << 20;
     options.page_events = 1 + dice.Below(20);
     options.page_bytes = 1 + dice.Below(400);
+    if (round % 3 == 2) options.gathered_events_max = options.page_events = 1;
     Member member(options);
     std::vector<std::pair<WatchHub::StreamId, std::shared_ptr<Sink>>> streams;
     const auto resume = [&](size_t i) {

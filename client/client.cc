@@ -141,8 +141,19 @@ struct Target {
   bool tls = false;
 };
 
+// Rewrites the forms that etcd's client accepts too: ":2379", "[127.0.0.1]:2379", and a URL's path.
+std::string StandardForm(std::string text) {
+  const bool is_url = text.starts_with("http://") || text.starts_with("https://");
+  const size_t host = is_url ? text.find("//") + 2 : 0;
+  if (is_url) text.resize(std::min(text.size(), text.find('/', host)));
+  if (text.rfind(':') == host) text.insert(host, "127.0.0.1");
+  const size_t end = text.find("]:");
+  if (text[host] == '[' && end < text.find(':', host)) text.erase(end, 1).erase(host, 1);
+  return text;
+}
+
 absl::StatusOr<Target> ParseEndpoint(const std::string& endpoint, bool tls_by_default) {
-  const absl::StatusOr<Url> url = ParseUrlOrSocket(endpoint);
+  const absl::StatusOr<Url> url = ParseUrlOrSocket(StandardForm(endpoint));
   if (!url.ok()) {
     return MakeStatus(Code::kInvalidArgument,
                       "endpoint \"{}\" {}; write it as host:port, for example 127.0.0.1:2379 or "
@@ -509,7 +520,7 @@ class Client::Attempts : public std::enable_shared_from_this<Client::Attempts> {
     // Give up early only if connections are refused. A slow server gets the whole timeout.
     bool refused = status.error_code() == grpc::StatusCode::UNAVAILABLE;
     bool all_tried = tried_ + 1 >= state_->endpoints.size();
-    if (refused && all_tried && Clock::now() >= connect_until_) {
+    if (refused && all_tried && Clock::now() >= connect_until_ && !state_->options.awaits_server) {
       state_->Failed(at_);
       return Finish(Unreachable(), WriteOutcome::kNotDone);
     }

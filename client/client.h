@@ -36,6 +36,7 @@ struct Options {
   // How long a call tries to connect, over all endpoints together, while connections are refused.
   // A server that is only slow to accept gets the whole timeout of the call.
   absl::Duration dial_timeout = absl::Seconds(2);
+  bool awaits_server = false;  // Retries refused connections until the timeout of the call.
   // The client uses at least 10 s, because servers reject faster pings.
   absl::Duration keepalive_time = absl::Seconds(10);
   absl::Duration keepalive_timeout = absl::Seconds(6);

@@ -35,7 +35,7 @@ kv_protos(request_messages
   PROTOS etcd/auth etcd/election etcd/kv etcd/lock etcd/rpc internal/command internal/peer kvd/v1/kv
   DEPS protobuf::libprotobuf)
 kv_protos(admin_messages COLD
-  PROTOS etcd/lease grpc/health grpc/reflection grpc/reflection_v1alpha internal/report kvd/v1/admin
+  PROTOS etcd/lease etcd/wal grpc/health grpc/reflection grpc/reflection_v1alpha internal/report kvd/v1/admin
          kvd/v1/browse
   DEPS kv_request_messages)
 kv_module(proto SRCS internal/parse.cc DEPS kv_request_messages kv_admin_messages)

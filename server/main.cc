@@ -1,12 +1,13 @@
 // The main function of kvd: loads the configuration, runs a Server and handles signals.
 //
 // Exit status: 0 after SIGTERM or SIGINT, or if the member was removed from its cluster; 1 if it
-// cannot start or continue; 2 if the settings are wrong, if the disk has data of etcd or of an
-// unsupported version, or if root starts kvd on another user's data. With 2, no data has changed.
+// cannot start or continue; 2 if the settings are wrong, if kvd cannot use the data on the disk, or
+// if root starts kvd on another user's data. With 2, no data has changed.
 #include <fcntl.h>
 #include <fmt/format.h>
 #include <netdb.h>
 #include <poll.h>
+#include <rocksdb/env.h>
 #include <sched.h>
 #include <signal.h>
 #include <spdlog/spdlog.h>
@@ -24,6 +25,8 @@
 #include <cstdio>
 #include <cstdlib>
 #include <cstring>
+#include <filesystem>
+#include <functional>
 #include <map>
 #include <optional>
 #include <string>
@@ -39,12 +42,12 @@
 #include "base/text.h"
 #include "base/user_name.h"
 #include "server/config/config.h"
-#include "server/node/move_from_etcd.h"
 #include "server/node/refusal.h"
 #include "server/process/crash_report.h"
 #include "server/process/process_log.h"
 #include "server/runtime/signal_stack.h"
 #include "server/server.h"
+#include "storage/etcd/directory.h"
 
 // Options of jemalloc. Its background thread returns unused memory also while kvd is idle.
 // It has one arena, because work moves between the threads of a pool, and memory that is free in
@@ -119,6 +122,8 @@ kv::ConfigSources Sources(int argc, char** argv, SettingsFiles* files) {
   sources.read_file = [files](const std::string& path) { return files->Read(path); };
   sources.exists = [](const std::string& path) { return access(path.c_str(), F_OK) == 0; };
   sources.resolve = Resolve;
+  sources.program = std::filesystem::path(argv[0]).filename();
+  sources.pending_members = std::bind_front(kv::ReadPendingMembers, rocksdb::Env::Default());
   cpu_set_t allowed;
   const bool known = sched_getaffinity(0, sizeof allowed, &allowed) == 0;
   sources.processors = known ? static_cast<uint64_t>(CPU_COUNT(&allowed))
@@ -177,9 +182,10 @@ int ReportConfigError(const absl::Status& status) {
 // Fails if root would follow another user's symlink, or create files that the data's owner cannot
 // open. A member whose identity file belongs to root may always start.
 absl::Status CheckRootMayUseData(const kv::Config& config) {
-  const std::string& data_dir = config.data_dir;
+  const std::string& data_dir =
+      config.node.etcd_dir.empty() ? config.data_dir : config.node.etcd_dir;
   struct stat about{};
-  const std::string identity = data_dir + "/identity";
+  const std::string identity = config.data_dir + "/identity";
   const bool has_member = lstat(identity.c_str(), &about) == 0;
   if (!has_member && kv::OwnedPath(identity).has_foreign_link()) {
     return kv::FinalRefusal(fmt::format(
@@ -189,12 +195,8 @@ absl::Status CheckRootMayUseData(const kv::Config& config) {
   }
   const bool exists = has_member || stat(data_dir.c_str(), &about) == 0;
   if (geteuid() != 0 || !exists || about.st_uid == 0) return absl::OkStatus();
-  // For a data directory of etcd, print the migration steps instead of advising chown.
-  if (access((data_dir + "/member/snap").c_str(), F_OK) == 0) {
-    kv::NodeConfig node = config.node;
-    node.peer_urls = Texts(config.initial_advertise_peer_urls);
-    return kv::FinalRefusal(kv::HowToMoveFromEtcd(node));
-  }
+  // etcd's image runs as root on volumes of any owner, and so does Kubespray's service.
+  if (config.as_etcd) return absl::OkStatus();
   return kv::FinalRefusal(fmt::format(
       "the data in {0} belongs to user {1}, who could not open the files that kvd "
       "creates as root; start kvd as that user, or take the data over: chown -R root {2}",
@@ -304,7 +306,8 @@ int main(int argc, char** argv) {
   if (const absl::Status owned = CheckRootMayUseData(line->config); !owned.ok()) {
     return ReportConfigError(owned);
   }
-  umask(umask(0) | S_IRWXO);  // Other users of the machine must not read the data.
+  // Other users of the machine must not read the data. Audits of etcd expect the mode 0700.
+  umask(umask(0) | S_IRWXO | (line->config.node.etcd_dir.empty() ? 0 : S_IRWXG));
   DisableCoreDumps();
   files.StopWaiting();
   const int exit_status = Run(std::move(line->config), sources);

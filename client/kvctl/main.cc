@@ -32,8 +32,10 @@ int Run(std::vector<std::string> words) {
   if (!words.empty() && words[0] == "__complete") {
     return ShowCandidates({words.begin() + 1, words.end()});
   }
+  if (CalledAsEtcd()) MoveCommandToFront(Root(), GlobalFlags(), words);
   absl::StatusOr<Arguments> arguments = Parse(Root(), GlobalFlags(), words);
   if (!arguments.ok()) return FailBadly(arguments.status());
+  arguments->as_etcd = CalledAsEtcd();
   if (arguments->help || arguments->command->run == nullptr) {
     Print(Help(*arguments));
     return kOk;

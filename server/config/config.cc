@@ -19,6 +19,7 @@
 #include "server/config/sources.h"
 #include "server/config/values.h"
 #include "server/node/move_from_etcd.h"
+#include "storage/etcd/directory.h"
 #include "storage/snapshot/restore.h"
 
 namespace kv {
@@ -181,16 +182,53 @@ void FillLimits(const ConfigSources& sources, Config& config) {
   config.services.request_bytes_max = fitting;
 }
 
-// Fails if etcd's default directory NAME.etcd exists, so that kvd does not silently start empty.
-absl::Status RefuseDefaultDirOfEtcd(const ConfigSources& sources, const Config& config) {
-  NodeConfig node = config.node;
-  node.peer_urls = Texts(config.initial_advertise_peer_urls);
-  node.data_dir = node.name + ".etcd";
-  if (!sources.exists(node.data_dir)) return absl::OkStatus();
-  return InvalidArgument(
-      "{0}.etcd exists, and --data-dir is not set. To start without that data, set "
-      "--data-dir={0}.kvd.\n{1}",
-      node.name, HowToMoveFromEtcd(node));
+absl::Status FillDataDirectory(const ConfigSources& sources, Config& config) {
+  std::string dir(WithoutTrailingSlashes(config.data_dir));
+  if (dir.empty()) {
+    dir = config.name + (config.as_etcd ? ".etcd" : ".kvd");
+    // kvd must not silently start empty beside the default directory of its other name.
+    const std::string other = config.name + (config.as_etcd ? ".kvd" : ".etcd");
+    if (sources.exists(other)) {
+      return InvalidArgument(
+          "{0} exists, and --data-dir is not set. To use that data, set --data-dir={0}. To start "
+          "without it, set --data-dir={1}",
+          other, dir);
+    }
+  }
+  config.data_dir = ResolveDataDirectory(dir, config.as_etcd, sources.exists);
+  if (config.data_dir != dir) config.node.etcd_dir = dir;
+  return absl::OkStatus();
+}
+
+// As in etcd, the members of a converted or restored directory override the flags. For example,
+// kubeadm's first machine lists only itself, and would create a cluster of its own.
+absl::Status UsePendingMembers(std::string_view text, Config& config) {
+  const std::string found = fmt::format("{} has the members {}", config.node.etcd_dir, text);
+  std::vector<ListedMember> members;
+  if (const absl::Status read = ReadMemberList(text, members); !read.ok()) {
+    return InvalidArgument("{}: {}; restore the backup with another list", found, Message(read));
+  }
+  if (members.size() == 1) {
+    const auto is_other = [&config](const ListedMember& each) { return each.name != config.name; };
+    if (std::erase_if(config.initial_cluster, is_other) == 0) return absl::OkStatus();
+    config.warnings.push_back(fmt::format(
+        "this member serves alone, because {} has no other member; that overrides "
+        "--initial-cluster. Add the others with \"member add\" and empty data directories",
+        config.node.etcd_dir));
+    return absl::OkStatus();
+  }
+  auto self = std::ranges::find(members, config.name, &ListedMember::name);
+  if (self == members.end())
+    self = std::ranges::find(members, config.initial_advertise_peer_urls, &ListedMember::peer_urls);
+  if (self == members.end()) {
+    return InvalidArgument("{}, but --name={}; set --name to one of them", found, config.name);
+  }
+  if (!config.initial_cluster.empty() && config.initial_cluster != members)
+    config.warnings.push_back(found + "; they override --initial-cluster");
+  config.name = self->name;
+  config.initial_advertise_peer_urls = self->peer_urls;
+  config.initial_cluster = std::move(members);
+  return absl::OkStatus();
 }
 
 bool HasMemberData(const ConfigSources& sources, const Config& config) {
@@ -234,19 +272,21 @@ absl::Status FillRestoredList(const ConfigSources& sources, Config& config) {
   return absl::OkStatus();
 }
 
-absl::Status FillDefaults(const ConfigSources& sources, Config& config) {
+// Decides the name of this member and its data directory.
+absl::Status FillMember(const ConfigSources& sources, Config& config) {
   // As in etcd, ignore the default value of --initial-cluster if --name is not "default".
   const std::vector<ListedMember> etcd_default = {{"default", {EtcdDefaultPeerUrl()}}};
   if (config.name != "default" && !config.name.empty() && config.initial_cluster == etcd_default) {
     config.initial_cluster.clear();
   }
   RETURN_IF_ERROR(FillDiscovery(sources, config));
+  if (config.name.empty()) config.name = "default";
+  return FillDataDirectory(sources, config);
+}
+
+absl::Status FillDefaults(const ConfigSources& sources, Config& config) {
   FillLimits(sources, config);
   ShareMemory(config);
-  if (config.name.empty()) config.name = "default";
-  config.data_dir = WithoutTrailingSlashes(config.data_dir);
-  if (config.data_dir.empty()) config.data_dir = config.name + ".kvd";
-  RETURN_IF_ERROR(FillRestoredList(sources, config));
   if (config.listen_client_urls.empty())
     config.listen_client_urls = {{"localhost", 2379, DefaultScheme(config.client_tls)}};
   const bool listens_by_default = config.listen_peer_urls.empty();
@@ -331,9 +371,9 @@ absl::Status MatchListed(const ConfigSources& sources, Config& config) {
 
 // Checks this member's entry in --initial-cluster. If the member already has data, a wrong entry is
 // replaced with a warning: as in etcd, the list matters only for bootstrap.
-absl::Status FillOwnEntry(const ConfigSources& sources, Config& config) {
+absl::Status FillOwnEntry(const ConfigSources& sources, bool has_data, Config& config) {
   absl::Status listed = MatchListed(sources, config);
-  if (listed.ok() || !HasMemberData(sources, config)) return listed;
+  if (listed.ok() || !has_data) return listed;
   config.node.initial_cluster_error = listed;
   config.warnings.push_back(
       fmt::format("--initial-cluster is ignored, because {} has the data of a member, and the "
@@ -400,6 +440,21 @@ absl::Status ApplySources(const Flags& flags, const ConfigSources& sources, Sett
     config.warnings.push_back(
         fmt::format("kvd uses {} together with {}; etcd would use only the file",
                     fmt::join(origins, ", "), config_file->value));
+  }
+  return absl::OkStatus();
+}
+
+// The start script of Bitnami's image enables authentication if one of these variables is set.
+// Ignoring them would open the store to everybody.
+absl::Status RefuseBitnamiPassword(const Variables& environment, const Config& config) {
+  if (!config.services.auth.root_password_file.empty()) return absl::OkStatus();
+  for (const char* name : {"ETCD_ROOT_PASSWORD", "ETCD_ROOT_PASSWORD_FILE"}) {
+    if (!environment.contains(name) || environment.at(name).empty()) continue;
+    return InvalidArgument(
+        "{} is a setting of Bitnami's image, which kvd does not support; name a file with the "
+        "password in --auth-root-password-file. Also set --data-dir to the old data, which that "
+        "image keeps in /bitnami/etcd/data",
+        name);
   }
   return absl::OkStatus();
 }
@@ -485,6 +540,15 @@ void DeriveOptions(Config& config) {
   }
 }
 
+std::string VersionText(bool as_etcd) {
+  if (as_etcd) {
+    return fmt::format("etcd Version: {}\nGit SHA: {}\nThis program is kvd {}.\n", api::kApiVersion,
+                       api::kCommit, api::kKvdVersion);
+  }
+  return fmt::format("kvd version {}\nAPI version {}\ncommit {}\narchitecture {}\n",
+                     api::kKvdVersion, api::kApiVersion, api::kCommit, api::kArchitecture);
+}
+
 }  // namespace
 
 // Sets the flag defaults that differ from the defaults in the modules' option structs.
@@ -499,6 +563,9 @@ Config::Config() {
 absl::StatusOr<CommandLine> LoadConfig(const ConfigSources& sources) {
   CommandLine line;
   Config& config = line.config;
+  config.as_etcd = sources.program == "etcd";
+  if (config.as_etcd) config.logging.format = LogFormat::kJson;
+  if (config.as_etcd) config.services.snapshot_format = api::SnapshotFormat::kEtcd;
   const Flags flags = MakeFlags(config);
   ASSIGN_OR_RETURN(const Arguments arguments, ReadArguments(flags, sources.arguments));
   if (arguments.help) {
@@ -506,22 +573,31 @@ absl::StatusOr<CommandLine> LoadConfig(const ConfigSources& sources) {
     return line;
   }
   if (arguments.version) {
-    line.print = fmt::format("kvd version {}\nAPI version {}\ncommit {}\narchitecture {}\n",
-                             api::kKvdVersion, api::kApiVersion, api::kCommit, api::kArchitecture);
+    line.print = VersionText(config.as_etcd);
     return line;
   }
   RETURN_IF_ERROR(ApplySources(flags, sources, arguments.settings, config));
   RETURN_IF_ERROR(CheckBackup(sources, config));
-  const bool default_data_dir = config.data_dir.empty();
+  RETURN_IF_ERROR(FillMember(sources, config));
+  NodeConfig& node = config.node;
+  const absl::StatusOr<std::string> pending =
+      node.etcd_dir.empty() ? std::string()
+                            : sources.pending_members(node.etcd_dir, node.etcd_wal_dir);
+  const bool overrides = pending.ok() && !pending->empty() && !config.discovery.on();
+  RETURN_IF_ERROR(overrides ? UsePendingMembers(Trim(*pending), config)
+                            : FillRestoredList(sources, config));
   RETURN_IF_ERROR(FillDefaults(sources, config));
   WarnAboutWildcards(config);
   RETURN_IF_ERROR(Validate(config));
   RETURN_IF_ERROR(CheckSecurity(config));
-  if (!config.discovery.on()) RETURN_IF_ERROR(FillOwnEntry(sources, config));
+  RETURN_IF_ERROR(RefuseBitnamiPassword(sources.environment, config));
+  const bool has_data = overrides || !pending.ok() || HasMemberData(sources, config);
+  if (!config.discovery.on()) RETURN_IF_ERROR(FillOwnEntry(sources, has_data, config));
   DeriveOptions(config);
   DeriveLeaderPriority(config);
-  if (default_data_dir) RETURN_IF_ERROR(RefuseDefaultDirOfEtcd(sources, config));
-  return line;
+  if (pending.ok()) return line;
+  node.peer_urls = Texts(config.initial_advertise_peer_urls);
+  return InvalidArgument(HowToMoveFromEtcd(node, pending.status()));
 }
 
 }  // namespace kv

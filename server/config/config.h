@@ -88,7 +88,8 @@ struct Config {
 
   // The settings of this member.
   std::string name;      // The default name is "default".
-  std::string data_dir;  // The default is <name>.kvd.
+  std::string data_dir;  // The directory of kvd's files. See also NodeConfig::etcd_dir.
+  bool as_etcd = false;  // The program is called as `etcd`, which changes some defaults.
   std::vector<Url> listen_client_urls;
   std::vector<Url> listen_client_http_urls;  // If set, listen_client_urls serve only gRPC.
   std::vector<Url> advertise_client_urls;
@@ -156,9 +157,13 @@ struct ConfigSources {
   // Resolves a host name to its addresses. The results are only compared for equality.
   std::function<std::vector<std::string>(const std::string& host)> resolve =
       [](const std::string& host) { return std::vector{host}; };
-  std::string host_name;      // The machine's name, which identifies its entry in --join.
-  uint64_t processors = 1;    // The number of the machine's processors.
-  uint64_t memory_bytes = 0;  // The machine's memory, or 0 if it is unknown.
+  std::string host_name;        // The machine's name, which identifies its entry in --join.
+  uint64_t processors = 1;      // The number of the machine's processors.
+  uint64_t memory_bytes = 0;    // The machine's memory, or 0 if it is unknown.
+  std::string program = "kvd";  // The name by which the program was called, without its path.
+  // See ReadPendingMembers in storage/etcd/directory.h.
+  std::function<absl::StatusOr<std::string>(const std::string& dir, const std::string& wal_dir)>
+      pending_members = [](const std::string&, const std::string&) { return std::string(); };
 };
 
 struct CommandLine {

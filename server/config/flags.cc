@@ -49,6 +49,12 @@ absl::Status ReadLeaderPriority(std::string_view text, Config& config) {
   return absl::OkStatus();
 }
 
+absl::Status ReadSnapshotFormat(std::string_view text, api::SnapshotFormat& target) {
+  target = text == "etcd" ? api::SnapshotFormat::kEtcd : api::SnapshotFormat::kKvd;
+  return text == "etcd" || text == "kvd" ? absl::OkStatus()
+                                         : InvalidArgument("must be kvd or etcd");
+}
+
 absl::Status ReadLogFormat(std::string_view text, LogFormat& target) {
   target = text == "json" ? LogFormat::kJson : LogFormat::kText;
   const bool known = text.empty() || text == "json" || text == "text" || text == "console";
@@ -121,6 +127,12 @@ constexpr std::string_view kOther = "Other";
 absl::Status ReadMemberName(std::string_view text, Config& config) {
   config.name = text;
   return CheckName(text);
+}
+
+FlagResult ReadWalDir(std::string_view text, Config& config) {
+  config.node.etcd_wal_dir = text;
+  if (text.empty()) return absl::OkStatus();
+  return Adjusted("kvd keeps its own log in --data-dir");
 }
 
 absl::Status ReadInitialClusterToken(std::string_view text, Config& config) {
@@ -203,8 +215,11 @@ Flags UsedFlags(Config& config) {
   using enum cli::Type;
   return {
       {"name", Into(config, ReadMemberName), "unique name of this member", "default", kMember},
-      {"data-dir", Into(config.data_dir), "directory for the log and the data", "<name>.kvd",
-       kMember},
+      {"data-dir", Into(config.data_dir), "directory for the log and the data",
+       config.as_etcd ? "<name>.etcd" : "<name>.kvd", kMember},
+      {"wal-dir", Into(config, ReadWalDir),
+       "where etcd has kept its log; kvd reads it only to convert etcd's data directory",
+       "<data-dir>/member/wal", kMember},
       {"listen-client-urls", Into(config.listen_client_urls, ReadListenUrls),
        "addresses on which to accept client requests", "http://localhost:2379", kMember},
       {"listen-client-http-urls", Into(config.listen_client_http_urls, ReadListenUrls),
@@ -269,6 +284,9 @@ Flags UsedFlags(Config& config) {
       {"scrub-interval", Into(config.node.scrub_interval, ReadLongDuration, absl::ZeroDuration()),
        "time in which the member reads all its files once, to find damage; 0s: never", "24h",
        kLimits},
+      {"snapshot-format", Into(config.services.snapshot_format, ReadSnapshotFormat),
+       "format of the file that \"snapshot save\" gets: kvd, or etcd for etcdutl",
+       "kvd; etcd under the name etcd", kLimits},
       {"max-learners", IntoNearest(config.services.learners_max, 0, raft::kMembersMax),
        "maximum number of learners added with \"member add --learner\"", "1", kLimits},
       {"max-concurrent-streams", Into(config, ReadMaxConcurrentStreams),
@@ -292,7 +310,7 @@ Flags UsedFlags(Config& config) {
       {"log-level", Into(config.logging.level, ReadLogLevel),
        "minimum level of log lines: debug, info, warn or error", "info", kLogging, kReloads},
       {"log-format", Into(config.logging.format, ReadLogFormat), "form of log lines: text or json",
-       "text", kLogging},
+       config.as_etcd ? "json" : "text", kLogging},
       {"log-outputs", Into(config, ReadLogOutputs).As(kList),
        "where to write the log: stderr, stdout, or the path of a file", "stderr", kLogging},
       {"enable-log-rotation", Into(config, ReadEnableLogRotation).As(kBool),
@@ -331,7 +349,6 @@ Flags ForeignFlags() {
   constexpr std::string_view kProxy = "kvd has no proxy mode";
   constexpr std::string_view kDiscovery = "list the members in --initial-cluster instead";
   Flags flags = {
-      {"wal-dir", kIgnored, kString, "the log is in --data-dir"},
       {"snapshot-count", kIgnored, kString, kSnapshots},
       {"snapshot-catchup-entries", kIgnored, kString, kSnapshots},
       {"max-snapshots", kIgnored, kString, "kvd keeps no snapshots"},
@@ -347,7 +364,7 @@ Flags ForeignFlags() {
       {"experimental-enable-lease-checkpoint-persist", kIgnored, kBool, kLeases},
       {"experimental-stop-grpc-service-on-defrag", kIgnored, kBool, kStorage},
       {"experimental-txn-mode-write-with-shared-buffer", kIgnored, kBool, kStorage},
-      {"next-cluster-version-compatible", kIgnored, kBool, "kvd cannot read the data of etcd"},
+      {"next-cluster-version-compatible", kIgnored, kBool, kStorage},
       {"downgrade-check-time", kIgnored, kString, "an enabled downgrade changes nothing in kvd"},
       {"feature-gates", kIgnored, kString, "kvd has no feature gates"},
       {"compaction-batch-limit", kIgnored, kString, kStorage},

@@ -41,7 +41,11 @@ struct DiskHealth {
 
 struct NodeConfig {
   std::string name = "default";
-  std::string data_dir;                                // The path has no trailing slash.
+  std::string data_dir;  // The path has no trailing slash.
+  // In the etcd layout (storage/etcd/directory.h), this is --data-dir, and `data_dir` is below it.
+  // Otherwise it is empty.
+  std::string etcd_dir{};
+  std::string etcd_wal_dir{};                          // --wal-dir
   std::vector<cluster::ListedMember> initial_cluster;  // Sorted by name. Includes this member.
   // An error if --initial-cluster does not list this member correctly. Only blank disks need it.
   absl::Status initial_cluster_error;

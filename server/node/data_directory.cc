@@ -15,12 +15,12 @@
 #include "server/backup/restore.h"
 #include "server/cluster/hello.h"
 #include "server/node/cluster_of_one.h"
-#include "server/node/move_from_etcd.h"
 #include "server/node/refusal.h"
 #include "server/replica/forward.h"
 #include "server/replica/recovery.h"
 #include "storage/disk/disk_error.h"
 #include "storage/disk/files.h"
+#include "storage/etcd/directory.h"
 #include "storage/etcd/import.h"
 
 namespace kv {
@@ -120,10 +120,7 @@ absl::Status DataDirectory::Write(cluster::Identity identity) {
 // Locking and loading the disk.
 
 absl::StatusOr<bool> DataDirectory::TryLock() {
-  // Refuse a data directory of etcd before creating LOCK in it. Detect it by member/snap, because
-  // etcd's --wal-dir can move member/wal.
-  ASSIGN_OR_RETURN(const bool of_etcd, FileExists(env_, Path("member/snap")));
-  if (of_etcd) return FinalRefusal(HowToMoveFromEtcd(config_));
+  if (!config_.etcd_dir.empty()) RETURN_IF_ERROR(PrepareLayout());
   RETURN_IF_ERROR(CheckVersion());
   RETURN_IF_ERROR(CreateDirectories(env_, config_.data_dir));
   const std::string path = Path("LOCK");
@@ -134,6 +131,23 @@ absl::StatusOr<bool> DataDirectory::TryLock() {
   if (locked.ToString().find("open a file for lock") == std::string::npos) return false;
   return FromRocks(
       locked, fmt::format("cannot lock {}; check the directory's owner and permissions", path));
+}
+
+// A conversion runs only now, after the process has checked its settings, certificates and ports.
+// So etcd can still start if kvd refuses one of them.
+absl::Status DataDirectory::PrepareLayout() {
+  if (IsEtcdDirectory(env_, config_.etcd_dir)) {
+    context_.Info("converting the data of etcd: data-dir=" + config_.etcd_dir);
+    context_.Report(identity_.state, {"the conversion of etcd's data"});
+  }
+  const auto warnings = PrepareEtcdLayout(env_, config_.etcd_dir, config_.etcd_wal_dir);
+  if (!warnings.ok()) {
+    // FAILED_PRECONDITION would keep the process up, but it has no directory yet.
+    return MakeStatus(absl::StatusCode::kAborted, "cannot prepare the data directory {}: {}",
+                      config_.etcd_dir, Message(warnings.status()));
+  }
+  for (const std::string& warning : *warnings) context_.Warn(warning);
+  return absl::OkStatus();
 }
 
 // Fails if this release does not support the data's version. Load and Open handle damaged files.
@@ -297,7 +311,7 @@ absl::Status DataDirectory::CheckIdentity(bool has_member) const {
 // Loads and verifies the backup in restore/, if any. Deletes it only once the state made from it is
 // durable, so that a start after a crash can make the state again.
 absl::Status DataDirectory::LoadBackup() {
-  if (identity_.initialized) return RemoveRestore(env_, config_.data_dir);
+  if (identity_.initialized) return RemoveUsedRestore();
   // Discard an interrupted restore, because FirstBackup repeats it.
   if (!config_.restore_from.empty()) RETURN_IF_ERROR(AbandonRestore(env_, config_.data_dir));
   ASSIGN_OR_RETURN(const std::optional<PendingRestore> restore,
@@ -317,6 +331,18 @@ absl::Status DataDirectory::LoadBackup() {
   context_.Info(fmt::format("this disk holds a restored backup of {} for a new cluster: {}",
                             OriginOf(restore->order.cluster_id), backup_));
   return absl::OkStatus();
+}
+
+// A crash can leave restore/ behind before the member first runs, or during a forced recovery,
+// whose restore has no SHA-256. Any other one comes from an operator, who expects its data.
+absl::Status DataDirectory::RemoveUsedRestore() {
+  const auto restore = FindRestore(env_, config_.data_dir).value_or(std::nullopt);
+  const bool has_run = opened_ && (!opened_->stored.entries.empty() ||
+                                   opened_->stored.base.index > cluster::kRestoredPosition.index);
+  if (has_run && restore && !restore->order.sha256.empty()) {
+    return FinalRefusal(BackupBesideMember(config_.data_dir));
+  }
+  return RemoveRestore(env_, config_.data_dir);
 }
 
 // Fails if restore/ does not hold the backup that the founding record lists for this disk.
@@ -728,7 +754,11 @@ void DataDirectory::EndAsDamaged() {
   MARK("repair.running_member_gives_up_its_id");
   std::string message =
       fmt::format("damaged disk: member {:x} never votes again; kvd restarts", identity_.member_id);
-  RecordEnd(cluster::State::kStale, message);
+  // After a restart without any file, this process could create a new, empty cluster.
+  if (!RecordEnd(cluster::State::kStale, message) && !env_->FileExists(Path("member")).ok()) {
+    return config_.fatal(
+        fmt::format("the files in {} were deleted while kvd was running", config_.data_dir));
+  }
   (config_.restart ? config_.restart : config_.fatal)(message);
 }
 
@@ -784,6 +814,9 @@ bool DataDirectory::RecordEnd(cluster::State state, std::string& message) {
   identity_.state = state;
   identity_.formed = false;
   if (config_.discovery) identity_.next_uuid = NewUuid();
+  // `kubeadm reset` removes the member, and empties its directory at once. It must stay empty.
+  if (state == cluster::State::kRemoved && env_->FileExists(Path("identity")).IsNotFound())
+    return true;
   const absl::Status written = Write(identity_);
   if (!written.ok()) message += fmt::format(" (which could not be recorded: {})", Message(written));
   return written.ok();

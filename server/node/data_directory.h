@@ -48,7 +48,7 @@ class DataDirectory {
   DataDirectory& operator=(const DataDirectory&) = delete;
 
   // Creates and locks the directory. Returns false if another process holds the lock. Fails without
-  // a change if this release is too old or too new for the data.
+  // a change if this release is too old or too new for the data. Converts a directory of etcd.
   absl::StatusOr<bool> TryLock();
   // Reads or creates the identity, counts this start, and checks restored data. Call it after
   // TryLock. It may give up a cluster of one (cluster_of_one.h). If the log or the identity is
@@ -101,6 +101,7 @@ class DataDirectory {
   void RemoveOldCopies();
 
  private:
+  absl::Status PrepareLayout();
   absl::Status CheckVersion() const;
   absl::Status LoadIdentity();
   absl::Status LoadWithoutIdentity(const absl::Status& damage);
@@ -113,6 +114,7 @@ class DataDirectory {
   absl::Status GiveUpCluster();
   absl::Status CheckIdentity(bool has_member) const;
   absl::Status LoadBackup();
+  absl::Status RemoveUsedRestore();
   bool RestoresFromFile() const;
   absl::Status CheckPromisedBackup() const;
   absl::StatusOr<std::optional<PendingRestore>> FirstBackup();

@@ -5,6 +5,7 @@
 #include <vector>
 
 #include "base/quoting.h"
+#include "base/status.h"
 
 namespace kv {
 namespace {
@@ -40,20 +41,29 @@ std::string StepsWithList(const NodeConfig& config, const std::string& new_dir) 
 
 }  // namespace
 
-std::string HowToMoveFromEtcd(const NodeConfig& config) {
-  const std::string& old_dir = config.data_dir;
+std::string HowToMoveFromEtcd(const NodeConfig& config, const absl::Status& reason) {
+  const std::string& old_dir = config.etcd_dir;
+  const std::string refusal = fmt::format(
+      "{} is a data directory of etcd. kvd cannot convert it, and has not changed it: {}.", old_dir,
+      Message(reason));
+  // A restore of this database could lose writes. etcd 3.4 records its index only with a write.
+  if (absl::IsDataLoss(reason)) {
+    return refusal +
+           " Start etcd there again, and stop its clients. Then put any key, stop etcd with "
+           "SIGTERM, and start kvd with the same flags. If etcd does not start, restore a backup.";
+  }
+  if (!absl::IsFailedPrecondition(reason)) return std::string(Message(reason));
   const std::string new_dir = ShellQuoted(old_dir + ".kvd");
   const std::string restore = fmt::format(
-      "{} is a data directory of etcd. kvd cannot use it, and has not changed it. These steps move "
-      "the data to kvd, with all revisions. Follow them on one member only, or you get several "
-      "clusters. If you have followed those of another member, start this one with an empty "
-      "--data-dir.\n"
+      "{} These steps move the data to kvd, with all revisions. Follow them on one member only, or "
+      "you get several clusters. If you have followed those of another member, start this one with "
+      "an empty --data-dir.\n"
       "1. Stop all clients that write. Check that this member is up to date: \"etcdctl endpoint "
       "status --cluster\" shows the same raft index for all. Then stop all members of etcd.\n"
       "2. Restore the data of this member. If etcd's directory is a volume, choose a new "
       "--data-dir on a volume too.\n"
       "    kvctl snapshot restore {} --data-dir={} --bump-revision=0\n",
-      old_dir, ShellQuoted(old_dir), new_dir);
+      refusal, ShellQuoted(old_dir), new_dir);
   if (!config.discovery) return restore + StepsWithList(config, new_dir);
   return restore + fmt::format(
                        "3. Start kvd here with this flag after its other ones.\n"

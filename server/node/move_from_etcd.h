@@ -1,4 +1,4 @@
-// The error for an operator who starts kvd on the data directory of etcd.
+// The error for an operator who starts kvd on a directory of etcd that kvd cannot convert.
 #pragma once
 
 #include <string>
@@ -7,8 +7,8 @@
 
 namespace kv {
 
-// The commands that move the data of this directory to a cluster of kvd with these settings.
+// The `reason` from ReadPendingMembers, and the commands that move the data of `config.etcd_dir`.
 // Several lines; each command stands alone on an indented line, and can be pasted into a shell.
-std::string HowToMoveFromEtcd(const NodeConfig& config);
+std::string HowToMoveFromEtcd(const NodeConfig& config, const absl::Status& reason);
 
 }  // namespace kv

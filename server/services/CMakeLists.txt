@@ -9,4 +9,4 @@ kv_module(services
        middleware/audit_log.cc middleware/authenticator.cc middleware/log_json.cc middleware/new_voter.cc
        middleware/operations.cc middleware/request_tracer.cc middleware/rpc_service.cc watch/watch_service.cc
   DEPS kv_monitor kv_auth kv_limits kv_rpc kv_kv kv_watch kv_replica kv_raft kv_entry kv_base kv_proto
-       kv_value_text absl::status absl::statusor absl::time absl::any_invocable fmt::fmt)
+       kv_etcd_files kv_value_text absl::status absl::statusor absl::time absl::any_invocable fmt::fmt)

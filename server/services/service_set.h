@@ -89,7 +89,7 @@ class ServiceSet {
   LeaseService lease_{{options_, context_, *parts_.runtime, *parts_.replica, *parts_.machine,
                        *parts_.leases, reads_, space_, activity_, waiting_, authenticator_}};
   MaintenanceService maintenance_{
-      {context_, *parts_.runtime, *parts_.replica, *parts_.machine, reads_, space_}};
+      {options_, context_, *parts_.runtime, *parts_.replica, *parts_.machine, reads_, space_}};
   ClusterService cluster_{{options_, context_, *parts_.runtime, *parts_.replica, *parts_.machine}};
   WatchService watch_{
       {options_, context_, *parts_.runtime, activity_, waiting_, hub_, authenticator_, audit_}};

@@ -39,6 +39,8 @@ class ServiceAccounts;
 
 namespace kv::api {
 
+enum class SnapshotFormat { kKvd, kEtcd };
+
 struct Options {
   std::vector<std::string> listen_client_urls = {};
   std::vector<std::string> listen_client_http_urls = {};

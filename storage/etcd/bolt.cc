@@ -159,6 +159,18 @@ absl::Status BoltReader::Damaged(std::string_view how) const {
                     path_, current_page_, how);
 }
 
+absl::StatusOr<std::vector<std::string>> BoltReader::Buckets() {
+  constexpr size_t kBucketsMax = 100;  // etcd has ten.
+  std::vector<std::string> names;
+  const auto add = [&](std::string_view name, std::string_view, uint32_t) {
+    names.emplace_back(name);
+    return names.size() > kBucketsMax ? Damaged("there are too many buckets") : absl::OkStatus();
+  };
+  Traversal buckets{.visit = add, .pages_left = pages_};
+  RETURN_IF_ERROR(VisitPage(root_, 0, buckets));
+  return names;
+}
+
 absl::StatusOr<bool> BoltReader::Visit(std::string_view bucket, Visitor visit) {
   std::optional<std::string> found;
   uint64_t found_in = 0;

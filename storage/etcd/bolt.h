@@ -37,6 +37,7 @@ class BoltReader {
   // error. Returns whether the bucket exists.
   using Visitor = absl::FunctionRef<absl::Status(std::string_view key, std::string_view value)>;
   absl::StatusOr<bool> Visit(std::string_view bucket, Visitor visit);
+  absl::StatusOr<std::vector<std::string>> Buckets();  // The names, in ascending order.
 
   // Returns the error with which a visitor reports damage in the current page.
   absl::Status Damaged(std::string_view how) const;

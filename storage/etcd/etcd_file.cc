@@ -63,6 +63,7 @@ absl::StatusOr<std::optional<EtcdReader>> EtcdReader::Open(rocksdb::Env* env,
   if (!bolt) return std::nullopt;
   EtcdReader reader(*std::move(bolt), path);
   const auto read = [&reader](std::string_view name, std::string_view value) {
+    if (name == "consistent_index" && value.size() == 8) reader.applied_ = ReadBigEndian(value);
     if (name != kScheduledCompactionRow && name != kFinishedCompactionRow) return absl::OkStatus();
     const std::optional<ChangeId> at = DecodeChangeId(value);
     if (!at) return reader.bolt_.Damaged("the compacted revision is malformed");
@@ -119,6 +120,23 @@ absl::StatusOr<EtcdMetadata> EtcdReader::ReadMetadata() {
   RETURN_IF_ERROR(ReadLeases(metadata.leases));
   RETURN_IF_ERROR(ReadUsers(metadata.users));
   return metadata;
+}
+
+absl::StatusOr<std::string> EtcdReader::ContentSum() {
+  Sha256 sum;
+  const auto add = [&sum](std::string_view key, std::string_view value) {
+    for (const std::string_view part : {key, value}) {
+      sum.Append(BigEndian(part.size()));
+      sum.Append(part);
+    }
+    return absl::OkStatus();
+  };
+  sum.Append(BigEndian(static_cast<uint64_t>(compacted_)));
+  for (const auto bucket : {kKeyBucket, kLeaseBucket, kAuthBucket, kUserBucket, kRoleBucket}) {
+    sum.Append(bucket);
+    RETURN_IF_ERROR(bolt_.Visit(bucket, add).status());
+  }
+  return HexOf(sum.Finish());
 }
 
 absl::Status EtcdReader::ReadLeases(std::vector<Lease>& leases) {
@@ -244,9 +262,9 @@ absl::Status EtcdWriter::Add(std::string_view key, const RecordView& record) {
   return bolt_.Add(row, pair.SerializeAsString());
 }
 
-absl::Status EtcdWriter::Finish(const EtcdMetadata& metadata) {
-  // etcd takes its revision from the last row or compaction. If both are too low, add an empty row.
-  if (metadata.revision > std::max(last_row_, metadata.compacted)) {
+absl::Status EtcdWriter::Finish(const EtcdMetadata& metadata, Trailer trailer) {
+  // etcdutl takes the revision from the last row, also for --bump-revision. So add an empty row.
+  if (metadata.revision > last_row_) {
     RETURN_IF_ERROR(bolt_.Add(EncodeChangeId(metadata.revision, 0), ""));
   }
   RETURN_IF_ERROR(bolt_.EndBucket(kKeyBucket));
@@ -257,7 +275,7 @@ absl::Status EtcdWriter::Finish(const EtcdMetadata& metadata) {
   RETURN_IF_ERROR(bolt_.Add("consistent_index", BigEndian(1)));
   if (compacted) RETURN_IF_ERROR(bolt_.Add(kFinishedCompactionRow, compaction));
   if (compacted) RETURN_IF_ERROR(bolt_.Add(kScheduledCompactionRow, compaction));
-  RETURN_IF_ERROR(bolt_.Add("storageVersion", "3.6.0"));  // etcd 3.6 refuses a file of 3.7.
+  RETURN_IF_ERROR(bolt_.Add("storageVersion", kWrittenStorageVersion));
   RETURN_IF_ERROR(bolt_.Add("term", BigEndian(1)));
   RETURN_IF_ERROR(bolt_.EndBucket(kMetaBucket));
 
@@ -275,7 +293,7 @@ absl::Status EtcdWriter::Finish(const EtcdMetadata& metadata) {
     RETURN_IF_ERROR(bolt_.EndBucket(empty));
   }
   RETURN_IF_ERROR(bolt_.Finish());
-  return AppendChecksum();
+  return trailer == Trailer::kChecksum ? AppendChecksum() : absl::OkStatus();
 }
 
 absl::Status EtcdWriter::WriteUsers(const Users& users) {

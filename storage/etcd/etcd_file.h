@@ -1,5 +1,5 @@
 // The content of etcd's database file, for etcd 3.4 to 3.7: versions of keys, leases and users.
-// This is the only code that knows etcd's buckets and the encoding of their rows. The functions
+// Only this code and summary.cc know etcd's buckets and the encoding of their rows. The functions
 // block. Format: README.md.
 #pragma once
 
@@ -40,9 +40,14 @@ class EtcdReader {
   absl::StatusOr<EtcdMetadata> ReadMetadata();
   // The names of the alarms that were active, such as "NOSPACE".
   absl::StatusOr<std::vector<std::string>> ReadAlarms();
+  // The SHA-256 of keys, leases, users and the compacted revision, as text. Unlike the checksum of
+  // the file, it is equal on all machines on which etcdutl has restored the same backup.
+  absl::StatusOr<std::string> ContentSum();
 
   // The compacted revision, or -1 if etcd never compacted.
   Revision compacted() const { return compacted_; }
+  // The index of the last entry of etcd's log that the file is known to contain.
+  uint64_t applied() const { return applied_; }
   // The first uncompacted revision for which VisitVersions found no row. etcd leaves no such gap.
   std::optional<Revision> gap() const { return gap_; }
   uint64_t bytes() const { return bolt_.bytes(); }
@@ -57,9 +62,13 @@ class EtcdReader {
   BoltReader bolt_;
   std::string path_;
   Revision compacted_ = -1;
+  uint64_t applied_ = 0;
   Revision last_row_ = 1;
   std::optional<Revision> gap_;
 };
+
+// The storage version of the files that EtcdWriter writes. etcd 3.6 refuses a file of 3.7.
+inline constexpr std::string_view kWrittenStorageVersion = "3.6.0";
 
 // Writes the file that `etcdctl snapshot save` would, for etcdutl 3.6 and 3.7.
 class EtcdWriter {
@@ -69,8 +78,9 @@ class EtcdWriter {
 
   // The versions must come in the order of the changes, and have their values.
   absl::Status Add(std::string_view key, const RecordView& record);
-  // Adds the metadata and the checksum. The content of the file is durable when it returns.
-  absl::Status Finish(const EtcdMetadata& metadata);
+  // Adds the metadata. With Trailer::kChecksum, it also adds the checksum and syncs the file.
+  enum class Trailer { kChecksum, kNone };
+  absl::Status Finish(const EtcdMetadata& metadata, Trailer trailer = Trailer::kChecksum);
 
  private:
   EtcdWriter(rocksdb::Env* env, BoltWriter bolt, std::string path)

@@ -15,6 +15,7 @@ namespace {
 constexpr uint32_t kExportedMachineVersion = 2;
 constexpr size_t kStepBytes = size_t{4} << 20;
 constexpr size_t kStepEvents = 4096;
+constexpr size_t kSortBufferBytes = size_t{16} << 20;
 
 // Copies the versions that were live at the compacted revision into `sorted`, keyed by revision.
 // etcd's file needs them in revision order, but kvd can iterate over them only in key order.
@@ -45,6 +46,7 @@ absl::Status SortOldVersions(const View& compacted, Database& sorted, const OnPr
 absl::Status WriteOldVersions(const Database& sorted, const AppliedState& applied,
                               EtcdWriter& writer, const OnProgress& progress) {
   uint64_t done = 0;
+  size_t step_bytes = 0;
   const auto rows = sorted.View()->Scan(HistoryLower(0), HistoryUpper(applied.compacted));
   for (; rows->Valid(); rows->Next()) {
     ByteReader row(rows->value());
@@ -52,7 +54,10 @@ absl::Status WriteOldVersions(const Database& sorted, const AppliedState& applie
     RecordView record;
     if (!DecodeKeyRecord(row.rest(), record)) return DamagedStateError("has a malformed version");
     RETURN_IF_ERROR(writer.Add(key, record));
-    if (++done % kStepEvents != 0) continue;
+    ++done;
+    step_bytes += rows->value().size();
+    if (step_bytes < kStepBytes) continue;
+    step_bytes = 0;
     RETURN_IF_ERROR(progress("writing the keys", done, static_cast<uint64_t>(applied.keys)));
   }
   return rows->status();
@@ -75,29 +80,29 @@ absl::Status WriteHistory(const View& view, EtcdWriter& writer, const OnProgress
   }
 }
 
-// Writes the state in `scratch`/state to `scratch`/etcd.
-absl::Status WriteEtcdFile(rocksdb::Env* env, const std::string& scratch,
-                           const OnProgress& progress) {
-  ASSIGN_OR_RETURN(StateBuilder state, StateBuilder::Open(env, scratch + "/state"));
-  ASSIGN_OR_RETURN(const Mvcc* store, state.Read());
-  const View view = store->Latest();
+// Writes the view to `scratch`/etcd.
+absl::Status WriteEtcdFile(rocksdb::Env* env, const View& view, const std::string& scratch,
+                           EtcdWriter::Trailer trailer, const OnProgress& progress) {
   const AppliedState& applied = view.applied_state();
   ASSIGN_OR_RETURN(EtcdWriter writer, EtcdWriter::Create(env, scratch + "/etcd"));
   if (applied.compacted > 1) {
     DatabaseOptions options;
     options.write_ahead_log = false;
+    options.memtable_bytes = kSortBufferBytes;
     ASSIGN_OR_RETURN(const std::unique_ptr<Database> sorted,
                      OpenRocksDatabase(env, scratch + "/sorted", options));
     RETURN_IF_ERROR(SortOldVersions(view.AtRevision(applied.compacted), *sorted, progress));
     RETURN_IF_ERROR(WriteOldVersions(*sorted, applied, writer, progress));
   }
+  RETURN_IF_ERROR(RemoveDirectory(env, scratch + "/sorted"));
   RETURN_IF_ERROR(WriteHistory(view, writer, progress));
-  EtcdMetadata metadata{
-      .revision = applied.revision, .compacted = applied.compacted, .leases = store->Leases()};
+  EtcdMetadata metadata{.revision = applied.revision, .compacted = applied.compacted, .leases = {}};
+  ASSIGN_OR_RETURN(const auto leases, view.Leases());
+  for (const auto& [id, lease] : leases) metadata.leases.push_back(lease);
   std::ranges::sort(metadata.leases, {},
                     [](const Lease& lease) { return static_cast<uint64_t>(lease.id); });
   ASSIGN_OR_RETURN(metadata.users, UsersOf(view));
-  return writer.Finish(metadata);
+  return writer.Finish(metadata, trailer);
 }
 
 absl::StatusOr<SnapshotInfo> ConvertIn(rocksdb::Env* env, const std::string& scratch,
@@ -112,7 +117,10 @@ absl::StatusOr<SnapshotInfo> ConvertIn(rocksdb::Env* env, const std::string& scr
         "kvctl of the release that made it",
         path, info.header.machine_version, kExportedMachineVersion);
   }
-  RETURN_IF_ERROR(WriteEtcdFile(env, scratch, progress));
+  ASSIGN_OR_RETURN(StateBuilder state, StateBuilder::Open(env, scratch + "/state"));
+  ASSIGN_OR_RETURN(const Mvcc* store, state.Read());
+  RETURN_IF_ERROR(
+      WriteEtcdFile(env, store->Latest(), scratch, EtcdWriter::Trailer::kChecksum, progress));
   RETURN_IF_ERROR(Rename(env, scratch + "/etcd", target));
   return info;
 }
@@ -134,6 +142,18 @@ absl::StatusOr<SnapshotInfo> ConvertToEtcd(rocksdb::Env* env, const std::string&
   const absl::Status removed = RemoveDirectory(env, scratch);
   if (info.ok() && !removed.ok()) info->warnings.emplace_back(Message(removed));
   return info;
+}
+
+absl::StatusOr<std::unique_ptr<SnapshotFileSource>> ExportToEtcd(rocksdb::Env* env,
+                                                                 const View& view,
+                                                                 const std::string& scratch,
+                                                                 const OnProgress& progress) {
+  RETURN_IF_ERROR(CreateDirectory(env, scratch));
+  // The source adds the checksum. A sync of this large file would delay the syncs of the log.
+  RETURN_IF_ERROR(WriteEtcdFile(env, view, scratch, EtcdWriter::Trailer::kNone, progress));
+  ASSIGN_OR_RETURN(const uint64_t bytes, FileBytes(env, scratch + "/etcd"));
+  return std::make_unique<SnapshotFileSource>(env, scratch + "/etcd", bytes,
+                                              kWrittenStorageVersion);
 }
 
 }  // namespace kv

@@ -1,6 +1,7 @@
-// Converts a snapshot file from kvd's format to etcd's, with all key versions, leases and users.
+// Converts a snapshot file or a state to etcd's format, with all key versions, leases and users.
 #pragma once
 
+#include <memory>
 #include <string>
 
 #include "absl/status/statusor.h"
@@ -8,11 +9,20 @@
 
 namespace kv {
 
+class View;
+
 // Verifies the snapshot file `path`, and writes the new file `target`, which etcdutl 3.6 and 3.7
 // restore. The file appears only when it is complete and durable. Meanwhile the directory
 // `target`.part holds the extracted snapshot, a sorted copy of its keys, and the new file. Memory
 // is bounded. Returns the description of the snapshot file. Blocks.
 absl::StatusOr<SnapshotInfo> ConvertToEtcd(rocksdb::Env* env, const std::string& path,
                                            const std::string& target, const OnProgress& progress);
+
+// Writes the same file from a view of the newest revision, in the new directory `scratch`. The
+// result streams the file and owns the directory. After an error, the caller removes it. Blocks.
+absl::StatusOr<std::unique_ptr<SnapshotFileSource>> ExportToEtcd(rocksdb::Env* env,
+                                                                 const View& view,
+                                                                 const std::string& scratch,
+                                                                 const OnProgress& progress);
 
 }  // namespace kv

@@ -92,7 +92,7 @@ class EtcdImport {
 
   absl::Status Verify() {
     RETURN_IF_ERROR(Lock());
-    RETURN_IF_ERROR(VerifySum());
+    if (!options_.converts) RETURN_IF_ERROR(VerifySum());
     ASSIGN_OR_RETURN(std::optional<EtcdReader> reader, EtcdReader::Open(env_, path_));
     if (!reader) return Changed();
     // Estimate the extracted size. Without history, skip updates, as they replace an older version.
@@ -121,7 +121,11 @@ class EtcdImport {
                              : "The members of etcd differed: check that this file has the data "
                                "that you want"));
     }
-    if (const auto warning = WarningAboutV2Keys(env_, path_)) info_.warnings.push_back(*warning);
+    if (options_.converts) {
+      ASSIGN_OR_RETURN(info_.sha256, reader->ContentSum());
+    } else if (const auto warning = WarningAboutV2Keys(env_, path_)) {
+      info_.warnings.push_back(*warning);
+    }
     reader_ = std::move(reader);
     return absl::OkStatus();
   }

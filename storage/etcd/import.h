@@ -17,6 +17,9 @@ struct ImportOptions {
   bool history = true;
   Checksums checksums = Checksums::kAllFiles;  // This option applies only to a file of etcd.
   OnProgress progress = IgnoreProgress;
+  // True for the conversion of a directory (directory.h), which has checked etcd's log. Then
+  // SnapshotInfo::sha256 is EtcdReader::ContentSum.
+  bool converts = false;
 };
 
 // `path` may also be etcd's data directory. The returned extractor reads nothing before its first

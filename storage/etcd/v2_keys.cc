@@ -8,6 +8,7 @@
 
 #include "base/status.h"
 #include "storage/disk/files.h"
+#include "storage/etcd/wal.h"
 
 namespace kv {
 namespace {
@@ -31,21 +32,6 @@ bool HasV2Write(std::string_view bytes) {
   return false;
 }
 
-// Returns the paths of the files with this suffix, the oldest first.
-absl::StatusOr<std::vector<std::string>> FilesWithSuffix(rocksdb::Env* env,
-                                                         const std::string& folder,
-                                                         std::string_view suffix) {
-  std::vector<std::string> paths;
-  ASSIGN_OR_RETURN(const bool exists, FileExists(env, folder));
-  if (!exists) return paths;
-  ASSIGN_OR_RETURN(const std::vector<std::string> names, ListDirectory(env, folder));
-  for (const std::string& name : names) {
-    if (name.ends_with(suffix)) paths.push_back(fmt::format("{}/{}", folder, name));
-  }
-  std::ranges::sort(paths);
-  return paths;
-}
-
 absl::StatusOr<bool> FileMatches(rocksdb::Env* env, const std::string& path,
                                  bool (*matches)(std::string_view)) {
   InputFile file(env, path);
@@ -58,6 +44,8 @@ absl::StatusOr<bool> FileMatches(rocksdb::Env* env, const std::string& path,
   }
   return true;
 }
+
+}  // namespace
 
 absl::StatusOr<bool> HasV2Keys(rocksdb::Env* env, const std::string& member) {
   bool found = false;
@@ -75,8 +63,6 @@ absl::StatusOr<bool> HasV2Keys(rocksdb::Env* env, const std::string& member) {
   }
   return found;
 }
-
-}  // namespace
 
 std::optional<std::string> WarningAboutV2Keys(rocksdb::Env* env, const std::string& database) {
   if (!database.ends_with("snap/db")) return std::nullopt;

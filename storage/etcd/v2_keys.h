@@ -5,11 +5,16 @@
 #include <optional>
 #include <string>
 
+#include "absl/status/statusor.h"
+
 namespace rocksdb {
 class Env;
 }  // namespace rocksdb
 
 namespace kv {
+
+// Whether the snapshots or the WAL in `member`, which is DIR/member, have v2 keys.
+absl::StatusOr<bool> HasV2Keys(rocksdb::Env* env, const std::string& member);
 
 // Returns a warning if etcd's snapshots or WAL beside `database` (member/snap/db) have v2 keys, or
 // are unreadable. It does not replay the WAL, so the keys may have been deleted since.

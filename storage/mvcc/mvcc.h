@@ -168,6 +168,8 @@ class View {
   absl::StatusOr<std::optional<std::string>> FindAttached(int64_t lease,
                                                           std::string_view from) const;
 
+  // Reads all leases as they were when the view was made.
+  absl::StatusOr<std::map<int64_t, Lease>> Leases() const;
   // Returns a metadata row (Batch::SetMetadata) as it was when the view was made.
   absl::StatusOr<std::optional<std::string>> GetMetadata(std::string_view name) const;
 

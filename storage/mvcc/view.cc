@@ -274,6 +274,8 @@ size_t BytesOf(const KeyEvent& event) {
   return bytes;
 }
 
+absl::StatusOr<std::map<int64_t, Lease>> View::Leases() const { return Mvcc::ReadLeases(*data_); }
+
 absl::StatusOr<std::vector<RevisionEvents>> View::History(Revision first, size_t events_max,
                                                           size_t bytes_max,
                                                           const KeyRange& keys) const {

@@ -229,6 +229,13 @@ absl::StatusOr<std::optional<PendingRestore>> FindRestore(rocksdb::Env* env,
   return PendingRestore{.order = options, .snapshot = SnapshotIn(restore)};
 }
 
+std::string BackupBesideMember(const std::string& data_dir) {
+  return fmt::format(
+      "{} has both a member and a restored backup. To use the backup, restore it into an empty "
+      "data directory. To keep the member, delete {}",
+      data_dir, DirectoryIn(data_dir));
+}
+
 absl::Status RemoveRestore(rocksdb::Env* env, const std::string& data_dir) {
   RETURN_IF_ERROR(AbandonRestore(env, data_dir));
   return RemoveDirectory(env, DirectoryIn(data_dir));

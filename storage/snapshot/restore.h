@@ -102,6 +102,8 @@ struct PendingRestore {
 // empty data directory would not be what the operator wants.
 absl::StatusOr<std::optional<PendingRestore>> FindRestore(rocksdb::Env* env,
                                                           const std::string& data_dir);
+// The error's text if an operator has copied a prepared restore into the directory of a member.
+std::string BackupBesideMember(const std::string& data_dir);
 // Removes the prepared restore and the remains of an interrupted one. After a crash a part may be
 // left: call it again, and do not call FindRestore before that.
 absl::Status RemoveRestore(rocksdb::Env* env, const std::string& data_dir);

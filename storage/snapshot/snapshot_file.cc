@@ -38,10 +38,24 @@ absl::StatusOr<std::string> NextPiece(InputFile& input, uint64_t bytes) {
   return piece;
 }
 
+absl::Status RefusePackedFile(rocksdb::Env* env, const std::string& path) {
+  constexpr std::tuple<std::string_view, size_t, std::string_view> kSignatures[] = {
+      {"gzip", 0, "\x1f\x8b"},         {"zip", 0, "PK\3\4"}, {"xz", 1, "7zXZ"}, {"bzip2", 0, "BZh"},
+      {"zstd", 0, "\x28\xb5\x2f\xfd"}, {"tar", 257, "ustar"}};
+  const std::string head = InputFile(env, path).Take(kSnapshotFileBlockBytes).value_or("");
+  for (const auto& [program, offset, signature] : kSignatures) {
+    if (head.starts_with(kSnapshotFileKind) || head.find(signature, offset) != offset) continue;
+    return MakeStatus(absl::StatusCode::kFailedPrecondition,
+                      "{} is packed with {}; unpack it, and use the backup in it", path, program);
+  }
+  return absl::OkStatus();
+}
+
 // The size of the snapshot file without its checksum.
 absl::StatusOr<uint64_t> ContentBytes(rocksdb::Env* env, const std::string& path) {
   ASSIGN_OR_RETURN(const uint64_t size, FileBytes(env, path));
   if (size == 0) return NotASnapshotFile(path, "it is empty");
+  RETURN_IF_ERROR(RefusePackedFile(env, path));
   if (size % kSnapshotFileBlockBytes != Sha256::kBytes) {
     return NotASnapshotFile(path,
                             fmt::format("its size of {} bytes is impossible for a backup", size));
@@ -231,6 +245,15 @@ SnapshotFileSource::SnapshotFileSource(rocksdb::Env* env, Snapshot snapshot,
   left_ += SnapshotFilePadding(left_);
 }
 
+SnapshotFileSource::SnapshotFileSource(rocksdb::Env* env, const std::string& file, uint64_t bytes,
+                                       std::string_view version)
+    : env_(env),
+      path_(ParentDirectory(file)),
+      left_(bytes),
+      files_(env, {}),
+      etcd_file_(std::in_place, env, file),
+      version_(version) {}
+
 SnapshotFileSource::~SnapshotFileSource() {
   // Errors are ignored, because the next startup removes leftover directories.
   RemoveDirectory(env_, path_).IgnoreError();
@@ -240,7 +263,7 @@ absl::StatusOr<SnapshotFileSource::Piece> SnapshotFileSource::Next() {
   if (left_ == 0) return Piece{.bytes = std::exchange(ended_, true) ? "" : sum_.Finish()};
   std::string bytes = std::exchange(header_, {});
   if (bytes.empty()) {
-    ASSIGN_OR_RETURN(bytes, files_.Next());
+    ASSIGN_OR_RETURN(bytes, etcd_file_ ? NextPiece(*etcd_file_, left_) : files_.Next());
   }
   if (bytes.empty()) bytes.assign(left_, '\0');  // Only the padding is left.
   sum_.Append(bytes);

@@ -8,6 +8,7 @@
 #include <cstdint>
 #include <functional>
 #include <memory>
+#include <optional>
 #include <string>
 #include <string_view>
 #include <vector>
@@ -51,6 +52,9 @@ inline constexpr std::string_view kSnapshotFileVersion = "kvd-1";
 class SnapshotFileSource {
  public:
   SnapshotFileSource(rocksdb::Env* env, Snapshot snapshot, SnapshotFileHeader header);
+  // Streams etcd's database `file` instead, which has `bytes` bytes. Owns its parent directory.
+  SnapshotFileSource(rocksdb::Env* env, const std::string& file, uint64_t bytes,
+                     std::string_view version);
   ~SnapshotFileSource();
   SnapshotFileSource(const SnapshotFileSource&) = delete;
   SnapshotFileSource& operator=(const SnapshotFileSource&) = delete;
@@ -61,6 +65,7 @@ class SnapshotFileSource {
   };
   // Returns the next piece of the stream. The last non-empty piece is exactly the SHA-256.
   absl::StatusOr<Piece> Next();
+  const std::string& version() const { return version_; }  // The storage version for etcd's API.
 
  private:
   rocksdb::Env* const env_;
@@ -68,6 +73,8 @@ class SnapshotFileSource {
   std::string header_;  // Empty once Next has returned the header.
   uint64_t left_;       // The remaining bytes of header, files and padding.
   SnapshotReader files_;
+  std::optional<InputFile> etcd_file_;  // If set, there are no header, files and padding.
+  const std::string version_{kSnapshotFileVersion};
   Sha256 sum_;
   bool ended_ = false;  // Whether Next has returned the checksum.
 };

@@ -1,12 +1,33 @@
 """Finds other programs in PATH."""
 
+import atexit
 import functools
 import glob
 import os
+import pathlib
 import re
+import shutil
 import subprocess
+import tempfile
 
 import pytest
+
+from kvdtest.environment import BIN, KVD
+
+
+@functools.cache
+def folder_of_aliases():
+    folder = pathlib.Path(tempfile.mkdtemp(prefix="kvd-aliases-"))
+    atexit.register(shutil.rmtree, folder, ignore_errors=True)
+    folder.chmod(0o755)
+    for name, program in ("etcd", KVD), ("etcdctl", BIN / "kvctl"), ("etcdutl", BIN / "kvctl"):
+        (folder / name).symlink_to(program)
+    return folder
+
+
+def alias(name):
+    """The path of kvd as etcd, or of kvctl as etcdctl or etcdutl. All three are in one folder."""
+    return folder_of_aliases() / name
 
 
 @functools.cache

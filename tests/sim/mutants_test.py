@@ -86,6 +86,7 @@ DIRECTED = {
     "replica.snapshot_hides_all",
     "replica.snapshot_hides_nothing",
     "replica.unknown_forward_is_repeated",
+    "storage.conversion_leaves_etcd_a_gap",
 }
 
 # A test is a program in BIN, and optionally some of its files.
@@ -114,6 +115,7 @@ DIRECTED_TESTS = {
     "node": [SCENARIOS],
     "raft": ["raft_test", SCENARIOS, "raft_explore_test"],
     "replica": ["replica_test", SCENARIOS],
+    "storage": ["storage_crash_test conversion_crash_test"],
 }
 
 

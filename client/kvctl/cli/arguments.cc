@@ -6,6 +6,9 @@
 #include <algorithm>
 #include <optional>
 #include <set>
+#include <utility>
+
+#include "client/kvctl/cli/terminal.h"
 
 namespace kv::kvctl {
 namespace {
@@ -43,7 +46,7 @@ std::vector<Flag> WithHelp(std::vector<Flag> flags) {
 
 // Returns a name such as "kvctl member add".
 std::string FullName(const Arguments& arguments) {
-  return arguments.path.empty() ? "kvctl" : "kvctl " + arguments.path;
+  return std::string(ProgramName()) + (arguments.path.empty() ? "" : " " + arguments.path);
 }
 
 // Returns the names that begin with `word`. If there are none, returns the most similar names.
@@ -72,7 +75,7 @@ absl::Status UnknownCommand(const Arguments& arguments, const std::string& word)
   }
   const std::string help =
       !meant.empty()           ? fmt::format("did you mean {}?", fmt::join(meant, " or "))
-      : arguments.path.empty() ? "see `kvctl --help`"
+      : arguments.path.empty() ? fmt::format("see `{} --help`", ProgramName())
                                : fmt::format("available commands: {}", fmt::join(all, ", "));
   return InvalidArgument("unknown command \"{}\" for \"{}\"; {}", word, FullName(arguments), help);
 }
@@ -131,6 +134,29 @@ void Arguments::Set(Field field, std::string_view text, Source source) {
   std::erase_if(settings_, [&](const Setting& old) { return old.field == field; });
   settings_.push_back({field, std::string(text), source});
   std::visit([&](auto member) { Store(text, this->*member); }, field);
+}
+
+void MoveCommandToFront(const Command& root, const std::vector<Flag>& global,
+                        std::vector<std::string>& words) {
+  std::vector<Flag> known = WithHelp(global);
+  const Command* command = &root;
+  auto front = words.begin();
+  bool is_value = false;
+  for (auto word = front; word != words.end() && *word != "--"; ++word) {
+    if (std::exchange(is_value, false)) continue;
+    if (word->starts_with('-')) {
+      const bool is_long = word->starts_with("--");
+      const auto flag = is_long ? std::ranges::find(known, word->substr(2), &Flag::name)
+                                : std::ranges::find(known, word->back(), &Flag::letter);
+      is_value = (is_long ? word->find('=') == word->npos : word->size() == 2) &&
+                 (flag == known.end() || flag->type != cli::Type::kBool);
+      continue;
+    }
+    command = FindChild(*command, *word);
+    if (command == nullptr) return;
+    known.insert(known.end(), command->flags.begin(), command->flags.end());
+    std::rotate(front++, word, word + 1);
+  }
 }
 
 absl::StatusOr<Arguments> Parse(const Command& root, const std::vector<Flag>& global,

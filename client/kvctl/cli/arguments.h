@@ -74,6 +74,7 @@ class Arguments : public Options {
   std::vector<std::string> rest;    // All words that are neither commands nor flags.
   std::optional<size_t> separator;  // How many words of `rest` stand before `--`.
   std::vector<Flag> flags;  // The flags of the parents, then of the command, but no global flags.
+  bool as_etcd = false;     // Whether the program was called as etcdctl or etcdutl.
 
   bool Given(Field field) const { return Find(field).source != Source::kDefault; }
   bool OnCommandLine(Field field) const { return Find(field).source == Source::kCommandLine; }
@@ -95,6 +96,11 @@ class Arguments : public Options {
 
   std::vector<Setting> settings_;
 };
+
+// Moves the names of the command before all flags, because etcdctl accepts a command's flags before
+// its name. As there, a flag that is not known yet takes the next word as its value.
+void MoveCommandToFront(const Command& root, const std::vector<Flag>& global,
+                        std::vector<std::string>& words);
 
 // Parses `words`, the command line without the program's name. The message of an error is for the
 // user. `root` has no flags of its own, and must outlive the result.

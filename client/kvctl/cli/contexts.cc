@@ -312,6 +312,10 @@ bool IsConnectionFlag(std::string_view name) {
 }
 
 absl::StatusOr<NamedContext> ChooseCluster(const Variables& environment, Arguments& arguments) {
+  if (CalledAsEtcd()) {
+    if (arguments.context.empty()) return NamedContext();
+    return InvalidArgument("etcdctl has no contexts; use kvctl, or --endpoints");
+  }
   ASSIGN_OR_RETURN(NamedContext context, FindContext(arguments));
   if (!context.name.empty() && arguments.OnCommandLine(&Options::context)) {
     DropVariablesOfOtherCluster(environment, context, arguments);

@@ -54,10 +54,10 @@ struct Options {
 
   // The flags for backups and snapshot files.
   std::string from_backup, key_file, cluster_id, scratch_dir, from_time, to_time, to, name;
-  std::string data_dir, wal_dir, initial_cluster, initial_cluster_token,
+  std::string data_dir, wal_dir, memory_map_size, initial_cluster, initial_cluster_token,
       initial_advertise_peer_urls;
   int64_t from_revision{}, to_revision{}, bump_revision{};
-  bool mark_compacted{}, follow{}, skip_hash_check{};
+  bool mark_compacted{}, follow{}, skip_hash_check{}, force{};
 };
 
 }  // namespace kv::kvctl

@@ -2,11 +2,14 @@
 
 #include <sys/prctl.h>
 #include <termios.h>
+#include <unistd.h>
 
 #include <cerrno>
 #include <csignal>
 #include <cstdio>
 #include <map>
+
+#include "client/kvctl/cli/terminal.h"
 
 namespace kv::kvctl {
 namespace {
@@ -68,9 +71,14 @@ class EchoOff {
 void DisableCoreFiles() { prctl(PR_SET_DUMPABLE, 0); }
 
 std::optional<std::string> AskPassword(const std::string& prompt) {
+  std::string password;
+  if (CalledAsEtcd() && isatty(STDIN_FILENO) == 0) {  // Scripts pipe the password into etcdctl.
+    std::puts(prompt.c_str());
+    for (char c = 0; read(STDIN_FILENO, &c, 1) == 1 && c != '\n';) password += c;
+    return password.empty() ? std::nullopt : std::optional(WithoutLineEnd(password));
+  }
   FILE* terminal = std::fopen("/dev/tty", "r+");
   if (terminal == nullptr) return std::nullopt;
-  std::string password;
   {
     const EchoOff hidden(fileno(terminal));
     std::fputs(prompt.c_str(), terminal);

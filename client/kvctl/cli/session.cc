@@ -265,7 +265,10 @@ void Print(std::string_view text, Colour colour) {
 
 void ClearScreen() { WriteOutput("\033[H\033[2J"); }
 
-bool WantsJson(const Arguments& arguments) { return arguments.write_out == "json"; }
+bool WantsJson(const Arguments& arguments) {
+  // The commands that ask here ignore --write-out in etcdctl.
+  return arguments.write_out == "json" && !CalledAsEtcd();
+}
 
 void PrintResult(const Arguments& arguments, std::string_view text, const JsonFields& fields) {
   if (!WantsJson(arguments)) return Print(text);
@@ -280,12 +283,13 @@ absl::Status FlushOutput() {
 
 bool Fancy(int descriptor) {
   return isatty(descriptor) != 0 && EnvironmentVariable("NO_COLOR").empty() &&
-         EnvironmentVariable("TERM") != "dumb";
+         EnvironmentVariable("TERM") != "dumb" && !CalledAsEtcd();
 }
 
 int Fail(Exit code, std::string_view text) {
   PrintLabelled("Error:", Colour::kRed, text);
-  return code;
+  // etcdctl logs in while it connects.
+  return CalledAsEtcd() && text.starts_with(api::Error::kAuthFailed.text) ? kBadConnection : code;
 }
 
 int Fail(const absl::Status& status) {
@@ -409,7 +413,11 @@ absl::StatusOr<Session> Session::Open(Arguments arguments, bool sends_password) 
   client::Options& options = session.options_;
   RETURN_IF_ERROR(AddTls(arguments, "", options));
   const bool logs_in = !arguments.user.empty() || !arguments.auth_jwt_token.empty();
-  session.protects_secrets_ = (logs_in || sends_password) && !arguments.insecure_credentials;
+  // Scripts for etcdctl use --cluster with a password. Allow that if they use no TLS anyway.
+  const bool plain_script = CalledAsEtcd() && !options.tls &&
+                            !absl::StrContains(arguments.TextOf(&Options::endpoints), "https:");
+  session.protects_secrets_ =
+      (logs_in || sends_password) && !arguments.insecure_credentials && !plain_script;
   ASSIGN_OR_RETURN(options.endpoints, EndpointsFrom(arguments, session.protects_secrets_));
   // Verify certificates against the --discovery-srv domain, because SRV targets can be forged.
   if (!arguments.insecure_discovery) {
@@ -424,6 +432,7 @@ absl::StatusOr<Session> Session::Open(Arguments arguments, bool sends_password) 
   ASSIGN_OR_RETURN(options.receive_bytes_max,
                    ByteLimit(arguments.max_recv_bytes, "max-recv-bytes", 0));
   options.dial_timeout = arguments.dial_timeout;
+  options.awaits_server = CalledAsEtcd();
   options.keepalive_time = arguments.keepalive_time;
   options.keepalive_timeout = arguments.keepalive_timeout;
   RETURN_IF_ERROR(AddUser(arguments, "", options));
@@ -504,6 +513,7 @@ absl::Status Session::RequireFormat(std::initializer_list<Format> supported) con
 std::optional<std::string> Session::WhyNoLeader() const {
   Session quick = *this;
   quick.command_timeout_ = absl::Seconds(1);
+  quick.options_.awaits_server = false;
   quick.options_.dial_timeout = absl::Milliseconds(500);
   const absl::StatusOr<ClusterSurvey> cluster = SurveyCluster(quick);
   if (!cluster.ok() || cluster->leader != 0 || cluster->voters == 0) return std::nullopt;

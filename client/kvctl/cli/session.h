@@ -73,8 +73,8 @@ bool Interrupted();
 const std::atomic<bool>& InterruptFlag();  // The variable that Interrupted() reads.
 // Calls `task` after each `period`, until the returned thread is destroyed.
 std::jthread RunEvery(absl::Duration period, std::function<void()> task);
-// Whether to print colours and progress bars to this file descriptor: it is a terminal, and
-// NO_COLOR is not set.
+// Whether to print colours and progress bars to this file descriptor: it is a terminal,
+// NO_COLOR is not set, and the name is kvctl.
 bool Fancy(int descriptor);
 
 // Returns `otherwise` if the variable is not set or is empty.

@@ -4,11 +4,18 @@
 #include <sys/stat.h>
 #include <unistd.h>
 
+#include <cerrno>
+
 namespace kv::kvctl {
+
+std::string_view ProgramName() {
+  const std::string_view name = program_invocation_short_name;
+  return name == "etcdctl" || name == "etcdutl" ? name : "kvctl";
+}
 
 bool Interactive() {
   static const bool both = isatty(STDIN_FILENO) != 0 && isatty(STDOUT_FILENO) != 0;
-  return both;
+  return both && !CalledAsEtcd();
 }
 
 bool OutputIsPiped() {

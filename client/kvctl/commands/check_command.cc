@@ -228,9 +228,11 @@ std::vector<Flag> LoadFlags(std::string_view prefix) {
 }  // namespace
 
 Command CheckCommand() {
-  std::vector<Flag> perf = LoadFlags("/kvctl-check-perf/");
+  std::vector<Flag> perf =
+      LoadFlags(CalledAsEtcd() ? "/etcdctl-check-perf/" : "/kvctl-check-perf/");
   perf.emplace_back("duration", &Options::duration, "duration of the load", "1m");
-  std::vector<Flag> datascale = LoadFlags("/kvctl-check-datascale/");
+  std::vector<Flag> datascale =
+      LoadFlags(CalledAsEtcd() ? "/etcdctl-check-datascale/" : "/kvctl-check-datascale/");
   datascale.emplace_back("metrics-url", &Options::metrics_url,
                          "URL of the first endpoint's metrics (default: /metrics on its port, "
                          "or two ports above)");

@@ -43,6 +43,8 @@ std::vector<Command> UtilityCommands();      // version peer-key completion opti
 
 // The root of the command tree: kvctl itself.
 const Command& Root();
+// Returns the commands of etcdctl or etcdutl, as ProgramName() says. `root` has those of kvctl.
+Command EtcdRoot(Command root);
 // Sets flags from the KVCTL_… and ETCDCTL_… variables of this process. See AddEnvironment.
 absl::Status AddKvctlVariables(Arguments& arguments,
                                absl::FunctionRef<void(std::string_view)> warn);

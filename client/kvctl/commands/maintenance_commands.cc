@@ -113,6 +113,10 @@ Outcome MoveLeader(const Arguments& arguments) {
     request.set_targetid(target);
     auto answer = session.CallAt(endpoint, client::kMoveLeader, request);
     if (!answer.ok()) return Fail(answer);
+    if (CalledAsEtcd() && session.style().format == Format::kJson) {
+      Print(GoJson(answer.response) + "\n");
+      return kOk;
+    }
     PrintResult(arguments,
                 fmt::format("Leadership transferred from {:x} to {:x}\n", leader, target),
                 {{"from", fmt::format("{:x}", leader)}, {"to", fmt::format("{:x}", target)}});

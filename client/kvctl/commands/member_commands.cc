@@ -67,10 +67,11 @@ std::string AddedText(const std::string& name, const pb::MemberAddResponse& resp
     }
   }
   return fmt::format(
-      "Member {:16x} added{} to cluster {:16x}\n\nKVD_NAME=\"{}\"\nKVD_INITIAL_CLUSTER=\"{}\"\n"
-      "KVD_INITIAL_ADVERTISE_PEER_URLS=\"{}\"\nKVD_INITIAL_CLUSTER_STATE=\"existing\"\n",
+      "Member {0:16x} added{1} to cluster {2:16x}\n\n{6}_NAME=\"{3}\"\n"
+      "{6}_INITIAL_CLUSTER=\"{4}\"\n{6}_INITIAL_ADVERTISE_PEER_URLS=\"{5}\"\n"
+      "{6}_INITIAL_CLUSTER_STATE=\"existing\"\n",
       added.id(), added.islearner() ? " as learner" : "", response.header().cluster_id(), name,
-      cluster, advertised);
+      cluster, advertised, CalledAsEtcd() ? "ETCD" : "KVD");
 }
 
 Outcome AddMember(const Arguments& arguments) {

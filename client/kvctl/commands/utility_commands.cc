@@ -1,5 +1,6 @@
 #include <fmt/format.h>
 
+#include "absl/strings/str_replace.h"
 #include "base/secret_key.h"
 #include "base/version.h"
 #include "client/kvctl/cli/completion.h"
@@ -11,6 +12,11 @@ namespace kv::kvctl {
 namespace {
 
 Outcome PrintVersion(const Arguments& arguments) {
+  if (CalledAsEtcd()) {
+    Print(fmt::format("{} version: {}\nAPI version: {}\n", ProgramName(), api::kApiVersion,
+                      api::kApiMinorVersion));
+    return kOk;
+  }
   PrintResult(
       arguments,
       fmt::format("kvctl version: {}\nAPI version: {}\ncommit: {}\narchitecture: {}\n",
@@ -34,7 +40,8 @@ Outcome PrintOptions(const Arguments&) {
       "KVCTL_<NAME>, for example KVCTL_ENDPOINTS or KVCTL_WRITE_OUT. A flag overrides its\n"
       "variable, and both override the context (`kvctl context --help`).\n"
       "kvctl also reads ETCDCTL_<NAME>. Those for endpoints, TLS and the login count\n"
-      "only without KVCTL_ENDPOINTS and --context.\n" +
+      "only without KVCTL_ENDPOINTS and --context. Under the name etcdctl, only ETCDCTL_<NAME> "
+      "counts.\n" +
       FlagTable(GlobalFlags()));
   return kOk;
 }
@@ -50,7 +57,7 @@ Outcome PrintCompletion(const Arguments& arguments) {
                                     "bash, zsh or fish",
                                     arguments.rest[0]));
   }
-  Print(std::string(script));
+  Print(absl::StrReplaceAll(std::string(script), {{"kvctl", std::string(ProgramName())}}));
   return kOk;
 }
 
@@ -132,7 +139,7 @@ const Command& Root() {
              UtilityCommands()}) {
       made.children.insert(made.children.end(), commands.begin(), commands.end());
     }
-    return made;
+    return CalledAsEtcd() ? EtcdRoot(made) : made;
   }();
   return root;
 }
@@ -144,12 +151,14 @@ absl::Status AddKvctlVariables(Arguments& arguments,
   environment.erase("ETCDCTL_API");
   for (const Flag& flag : GlobalFlags()) {
     // Skip the connection variables, which ChooseCluster reads, and flags that etcdctl lacks.
-    if (IsConnectionFlag(flag.name) || flag.name == "context" || flag.name == "yes") {
+    if ((IsConnectionFlag(flag.name) && !CalledAsEtcd()) || flag.name == "context" ||
+        flag.name == "yes") {
       environment.erase(VariableOf("ETCDCTL", flag.name));
     }
   }
   absl::Status status;
   for (const std::string_view prefix : {"ETCDCTL", "KVCTL"}) {  // The later prefix wins.
+    if (prefix == "KVCTL" && CalledAsEtcd()) break;
     status.Update(AddEnvironment(Root(), GlobalFlags(), environment, prefix, arguments, warnings));
   }
   for (const std::string& warning : warnings) warn(warning);

@@ -27,7 +27,7 @@ struct WatchOptions {
 absl::StatusOr<WatchOptions> WatchOptionsFrom(Arguments arguments) {
   const bool own =
       !EnvironmentVariable("KVCTL_WATCH_KEY", EnvironmentVariable("KVCTL_WATCH_RANGE_END")).empty();
-  const std::string prefix = own ? "KVCTL" : "ETCDCTL";
+  const std::string prefix = own && !CalledAsEtcd() ? "KVCTL" : "ETCDCTL";
   const std::string key = EnvironmentVariable((prefix + "_WATCH_KEY").c_str());
   const std::string range_end = EnvironmentVariable((prefix + "_WATCH_RANGE_END").c_str());
   if (key.empty() && !range_end.empty()) {

@@ -6,6 +6,7 @@
 #include <unistd.h>
 
 #include <cerrno>
+#include <cstdio>
 #include <filesystem>
 
 #include "base/descriptor.h"
@@ -14,15 +15,19 @@
 #include "base/text.h"
 #include "client/kvctl/cli/session.h"
 #include "client/kvctl/offline/owner_env.h"
+#include "storage/etcd/directory.h"
 
 namespace kv::kvctl {
 namespace {
 
 constexpr std::string_view kBumpDefault = "1000000000";
 
-absl::StatusOr<RestoreOptions> RestoreOptionsFrom(const Arguments& arguments, bool follows) {
+absl::StatusOr<RestoreOptions> RestoreOptionsFrom(const Arguments& arguments,
+                                                  RestoreSource source) {
+  const bool follows = source == RestoreSource::kRunningEtcd;
+  const bool keeps = follows || (arguments.as_etcd && source != RestoreSource::kBackup);
   const int64_t bump =
-      follows && !arguments.Given(&Options::bump_revision) ? 0 : arguments.bump_revision;
+      keeps && !arguments.Given(&Options::bump_revision) ? 0 : arguments.bump_revision;
   const bool mark = arguments.Given(&Options::mark_compacted) ? arguments.mark_compacted : bump > 0;
   if (bump < 0) return InvalidArgument("--bump-revision must not be negative");
   if (follows && (bump > 0 || mark)) {
@@ -40,9 +45,9 @@ absl::StatusOr<RestoreOptions> RestoreOptionsFrom(const Arguments& arguments, bo
 // Returns --data-dir, or else the directory that kvd would use by default.
 std::string DataDirOf(const Arguments& arguments) {
   std::string data_dir = arguments.data_dir;
-  if (data_dir.empty() && !arguments.Given(&Options::name))
+  if (data_dir.empty() && !arguments.Given(&Options::name) && !arguments.as_etcd)
     data_dir = EnvironmentVariable("KVD_DATA_DIR");
-  if (data_dir.empty()) data_dir = arguments.name + ".kvd";
+  if (data_dir.empty()) data_dir = arguments.name + (arguments.as_etcd ? ".etcd" : ".kvd");
   return std::string(WithoutTrailingSlashes(data_dir));
 }
 
@@ -76,9 +81,10 @@ std::vector<Flag> RestoreFlags(std::vector<Flag> further) {
   further.insert(
       further.begin(),
       {{"data-dir", &Options::data_dir,
-        "directory to create (default: $KVD_DATA_DIR, or NAME.kvd)"},
+        "directory to create (default: $KVD_DATA_DIR, or NAME.kvd; etcdutl: NAME.etcd)"},
        {"name", &Options::name, "the --name of kvd, for the default of --data-dir", "default"},
-       {"bump-revision", &Options::bump_revision, "add this number to the revision", kBumpDefault},
+       {"bump-revision", &Options::bump_revision, "add this number to the revision (etcdutl: 0)",
+        kBumpDefault},
        {"mark-compacted", &Options::mark_compacted,
         "mark old revisions as compacted; required by --bump-revision", "true"},
        {"initial-cluster", &Options::initial_cluster,
@@ -88,13 +94,19 @@ std::vector<Flag> RestoreFlags(std::vector<Flag> further) {
 
 Outcome RunRestore(const Arguments& arguments, RestoreSource source, const Restore& restore) {
   const bool follows = source == RestoreSource::kRunningEtcd;
-  ASSIGN_OR_RETURN(RestoreOptions options, RestoreOptionsFrom(arguments, follows));
+  ASSIGN_OR_RETURN(RestoreOptions options, RestoreOptionsFrom(arguments, source));
   const std::string& list = arguments.initial_cluster;
   std::vector<ListedMember> members;
   if (const absl::Status read = ReadMemberList(list, members); !list.empty() && !read.ok()) {
     return InvalidArgument("--initial-cluster=\"{}\": {}", list, Message(read));
   }
-  const std::string data_dir = DataDirOf(arguments);
+  const auto exists = [](const std::string& path) { return access(path.c_str(), F_OK) == 0; };
+  const std::string given_dir = DataDirOf(arguments);
+  const std::string data_dir = ResolveDataDirectory(given_dir, arguments.as_etcd, exists);
+  if (data_dir != given_dir && !exists(data_dir)) {
+    const absl::Status empty = CheckRestoreTarget(OwnerEnv(), given_dir);
+    if (!empty.ok()) return Fail(kError, Message(empty));
+  }
 
   CreatePrivateFiles();
   const absl::StatusOr<Descriptor> lock =
@@ -105,6 +117,10 @@ Outcome RunRestore(const Arguments& arguments, RestoreSource source, const Resto
   const absl::StatusOr<SnapshotInfo> snapshot = restore(data_dir, options);
   if (!snapshot.ok()) return Fail(kError, Message(snapshot.status()));
   for (const std::string& warning : snapshot->warnings) Warn(warning);
+  if (data_dir != given_dir) {
+    const absl::Status laid_out = PrepareEtcdLayout(OwnerEnv(), given_dir, "").status();
+    if (!laid_out.ok()) return Fail(kError, Message(laid_out));
+  }
   const SnapshotFileHeader& header = snapshot->header;
   const Revision next =
       header.revision + static_cast<Revision>(options.BumpFor(header.revision)) + 1;
@@ -116,7 +132,11 @@ Outcome RunRestore(const Arguments& arguments, RestoreSource source, const Resto
   }
   std::string text =
       fmt::format("Restored {} keys at revision {} of {} into {}; the next revision will be {}.\n",
-                  header.keys, header.revision, OriginOf(header.cluster_id), data_dir, next);
+                  header.keys, header.revision, OriginOf(header.cluster_id), given_dir, next);
+  if (arguments.as_etcd) {  // etcdutl prints nothing on standard output.
+    std::fputs(text.c_str(), stderr);
+    return kOk;
+  }
   JsonFields fields = {{"data_dir", data_dir},
                        {"keys", header.keys},
                        {"revision", header.revision},

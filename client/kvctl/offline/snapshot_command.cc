@@ -24,6 +24,7 @@
 #include "server/backup/restore.h"
 #include "storage/etcd/export.h"
 #include "storage/etcd/import.h"
+#include "storage/etcd/summary.h"
 #include "storage/snapshot/restore.h"
 #include "storage/snapshot/snapshot_file.h"
 
@@ -107,9 +108,11 @@ Outcome ShowSnapshotStatus(const Arguments& arguments) {
   RETURN_IF_ERROR(session.CanShow(SnapshotStatus()));
   const std::string& path = arguments.rest.front();
   if (IsEtcdFile(rocksdb::Env::Default(), path)) {
-    return Fail(kError, fmt::format("{} is a file of etcd; \"etcdutl snapshot status\" describes "
-                                    "it, and \"kvctl snapshot restore\" takes it",
-                                    path));
+    const absl::StatusOr<EtcdSummary> file = SummarizeEtcdFile(rocksdb::Env::Default(), path);
+    RETURN_IF_ERROR(AsGeneralError(file.status()));
+    Print(*Show(SnapshotStatus{file->hash, file->last_row, file->keys, file->bytes, file->version},
+                session.style()));
+    return kOk;
   }
   absl::StatusOr<SnapshotInfo> snapshot =
       ReadSnapshotFile(rocksdb::Env::Default(), path, SumCheck::kYes);
@@ -177,11 +180,13 @@ absl::StatusOr<SnapshotInfo> RestoreFollowing(Arguments arguments, const std::st
   return FollowIntoRestore(session, data_dir, arguments.initial_cluster);
 }
 
-Outcome RestoreSnapshot(const Arguments& arguments) {
+Outcome RestoreSnapshot(const Arguments& given) {
+  Arguments arguments = given;
   if (arguments.rest.size() != 1)
     return InvalidArgument("snapshot restore requires exactly one argument");
-  if (arguments.Given(&Options::wal_dir)) {
-    return InvalidArgument("--wal-dir is not supported: kvd keeps its log in the data directory");
+  if (!arguments.wal_dir.empty()) Warn("--wal-dir is ignored: kvd keeps its log in --data-dir");
+  if (arguments.as_etcd && !arguments.follow && arguments.initial_cluster.empty()) {
+    arguments.initial_cluster = "default=http://localhost:2380";  // The member is alone.
   }
   const std::string& source = arguments.rest.front();
   const bool follows = arguments.follow;
@@ -261,7 +266,8 @@ Command RestoreCommand() {
             "not needed: a new cluster has random IDs"},
            {"initial-advertise-peer-urls", &Options::initial_advertise_peer_urls,
             "not needed: --initial-cluster has the URLs"},
-           {"wal-dir", &Options::wal_dir, "not supported"}}),
+           {"initial-memory-map-size", &Options::memory_map_size, "not needed: kvd maps no file"},
+           {"wal-dir", &Options::wal_dir, "not needed: the log is in the data directory"}}),
       .run = RestoreSnapshot,
       .offline = true};
 }

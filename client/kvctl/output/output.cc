@@ -430,6 +430,21 @@ std::optional<std::string> Show(const std::vector<EndpointHash>& list, const Sty
   return ShowList(text, style);
 }
 
+std::optional<std::string> Show(const pb::HashKVResponse& of_file, const Style& style) {
+  const Row row = {std::to_string(of_file.hash()), std::to_string(of_file.hash_revision()),
+                   std::to_string(of_file.compact_revision())};
+  if (style.format == Format::kJson) {
+    return fmt::format("{{\"hash\":{},\"hashRevision\":{},\"compactRevision\":{}}}\n", row[0],
+                       row[1], row[2]);
+  }
+  return ShowList(
+      {.head = {"hash", "hash revision", "compact revision"},
+       .rows = {row},
+       .fields = fmt::format("\"Hash\" : {}\n\"Hash revision\" : {}\n\"Compact revision\" : {}\n",
+                             row[0], row[1], row[2])},
+      style);
+}
+
 std::optional<std::string> Show(const SnapshotStatus& s, const Style& style) {
   if (style.format == Format::kJson) {
     return fmt::format(

@@ -120,5 +120,6 @@ std::optional<std::string> Show(const std::vector<EndpointHealth>& list, const S
 std::optional<std::string> Show(const std::vector<EndpointStatus>& list, const Style& style);
 std::optional<std::string> Show(const std::vector<EndpointHash>& list, const Style& style);
 std::optional<std::string> Show(const SnapshotStatus& status, const Style& style);
+std::optional<std::string> Show(const pb::HashKVResponse& of_file, const Style& style);
 
 }  // namespace kv::kvctl

@@ -18,6 +18,7 @@
 #include "storage/disk/disk_error.h"
 #include "storage/disk/disk_watch.h"
 #include "storage/disk/files.h"
+#include "storage/etcd/export.h"
 #include "storage/snapshot/snapshot_file.h"
 
 namespace kv::api {
@@ -57,31 +58,65 @@ absl::Status CheckAlarmAction(const AlarmRequest& request) {
                     static_cast<int>(request.action()));
 }
 
-absl::StatusOr<std::unique_ptr<SnapshotFileSource>> OpenSnapshotFile(
-    const MaintenanceService::Parts& parts, uint64_t number) {
-  const KvMachineOptions& machine = parts.machine.options();
-  // The directory `outgoing` is emptied at every start, so a crash leaves no copy behind.
-  const std::string path = fmt::format("{}/outgoing/backup-{}", machine.data_dir, number);
+using OpenedFile = absl::StatusOr<std::unique_ptr<SnapshotFileSource>>;
+
+// Fails before the temporary files of an export make the SpaceGuard refuse writes.
+absl::Status CheckRoomToExport(const std::optional<DiskSpace>& disk, uint64_t backlog_bytes) {
+  constexpr uint64_t kMarginBytes = uint64_t{128} << 20;
+  // As in the SpaceGuard, the backlog counts as free and not as used.
+  if (!disk || disk->free + 2 * backlog_bytes > disk->used + kMarginBytes) return absl::OkStatus();
+  return MakeStatus(absl::StatusCode::kResourceExhausted,
+                    "the member's disk has no room for a backup in etcd's format: kvd uses {} MiB "
+                    "with the unfinished file, and {} MiB are free; it needs {} MiB more free than "
+                    "used. Enlarge the disk, or start the member with --snapshot-format=kvd",
+                    disk->used >> 20, disk->free >> 20, kMarginBytes >> 20);
+}
+
+OpenedFile OpenInEtcdFormat(const MaintenanceService::Parts& parts, const std::string& path,
+                            const SnapshotStreams::Check& check) {
+  const OnProgress may_continue = [&,
+                                   measure = parts.options.measure_disk](auto...) -> absl::Status {
+    RETURN_IF_ERROR(check());
+    if (parts.machine.health() != raft::Health::kSound) {
+      return absl::DataLossError("this member's state is damaged; save a backup of another member");
+    }
+    return CheckRoomToExport(measure ? measure() : std::nullopt, parts.replica.backlog_bytes());
+  };
+  RETURN_IF_ERROR(may_continue("", 0, 0));
+  return ExportToEtcd(parts.machine.options().env, parts.machine.Latest(), path, may_continue);
+}
+
+OpenedFile OpenInKvdFormat(const MaintenanceService::Parts& parts, const std::string& path) {
   absl::StatusOr<KvMachine::Copied> copied = parts.machine.Copy(path);
-  if (!copied.ok()) {
-    RemoveDirectory(machine.env, path).IgnoreError();
-    return copied.status();
-  }
+  RETURN_IF_ERROR(copied.status());
   SnapshotFileHeader header{.cluster_id = parts.replica.cluster_id(),
                             .machine_version = copied->cluster_version,
                             .revision = copied->head.revision,
                             .compacted = copied->head.compacted,
                             .keys = copied->head.keys,
                             .manifest = copied->snapshot.manifest};
-  return std::make_unique<SnapshotFileSource>(machine.env, std::move(copied->snapshot),
-                                              std::move(header));
+  return std::make_unique<SnapshotFileSource>(parts.machine.options().env,
+                                              std::move(copied->snapshot), std::move(header));
+}
+
+OpenedFile OpenSnapshotFile(const MaintenanceService::Parts& parts, uint64_t number,
+                            const SnapshotStreams::Check& check) {
+  const KvMachineOptions& machine = parts.machine.options();
+  // The directory `outgoing` is emptied at every start, so a crash leaves no copy behind.
+  const std::string path = fmt::format("{}/outgoing/backup-{}", machine.data_dir, number);
+  OpenedFile file = parts.options.snapshot_format == SnapshotFormat::kEtcd
+                        ? OpenInEtcdFormat(parts, path, check)
+                        : OpenInKvdFormat(parts, path);
+  if (!file.ok()) RemoveDirectory(machine.env, path).IgnoreError();
+  return file;
 }
 
 }  // namespace
 
 MaintenanceService::MaintenanceService(const Parts& parts)
-    : parts_(parts), snapshot_streams_(&parts.runtime, [this, number = uint64_t{0}]() mutable {
-        return OpenSnapshotFile(parts_, ++number);
+    : parts_(parts),
+      snapshot_streams_(&parts.runtime, [this, number = uint64_t{0}](const auto& check) mutable {
+        return OpenSnapshotFile(parts_, ++number, check);
       }) {}
 
 void MaintenanceService::Status(const Call&, StatusRequest, Done<StatusResponse> done) {
@@ -165,7 +200,9 @@ void MaintenanceService::Defragment(const Call&, DefragmentRequest, Done<Defragm
 
 void MaintenanceService::Snapshot(const Call& call, SnapshotRequest,
                                   Writer<SnapshotResponse>* writer) {
-  snapshot_streams_.Send(writer, [this, principal = call.principal] {
+  snapshot_streams_.Send(writer, [this, principal = call.principal, waits = call.client_waits] {
+    if (parts_.context.stopping()) return ToStatus(Error::kStopped);
+    if (!waits()) return CanceledError();
     return parts_.context.PermissionsOf(principal).CheckRoot();
   });
 }

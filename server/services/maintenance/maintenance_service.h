@@ -13,6 +13,7 @@ namespace kv::api {
 class MaintenanceService {
  public:
   struct Parts {
+    const Options& options;
     ServiceContext& context;
     Runtime& runtime;
     Replica& replica;
@@ -35,7 +36,7 @@ class MaintenanceService {
   void Defragment(const Call& call, etcdserverpb::DefragmentRequest request,
                   Done<etcdserverpb::DefragmentResponse> done);
   // Streams a snapshot file of this member's state, even on a learner or without a leader. It has
-  // kvd's format (storage/snapshot/snapshot_file.h), with etcd's framing and final checksum.
+  // the format of Options::snapshot_format, with etcd's framing and final checksum.
   void Snapshot(const Call& call, etcdserverpb::SnapshotRequest request,
                 Writer<etcdserverpb::SnapshotResponse>* writer);
   // Fails unless this member is the leader. Responds when the target has become leader.

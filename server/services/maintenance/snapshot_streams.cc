@@ -17,13 +17,16 @@ class SnapshotStreams::Stream : public std::enable_shared_from_this<Stream> {
       : loop_(loop), writer_(writer), slot_(std::move(slot)) {}
   ~Stream() { End(ToStatus(Error::kStopped)); }
 
+  // Runs on the copier, and then passes the call to the loop.
   void Begin(const Open& open, const Check& check) {
-    absl::StatusOr<std::unique_ptr<SnapshotFileSource>> source = open();
+    absl::StatusOr<std::unique_ptr<SnapshotFileSource>> source = open(check);
     if (!source.ok()) return End(source.status());
     source_ = *std::move(source);
     if (absl::Status allowed = check(); !allowed.ok()) return End(std::move(allowed));
-    WatchProgress();
-    SendNext();
+    loop_->Post([self = shared_from_this()] {
+      self->WatchProgress();
+      self->SendNext();
+    });
   }
 
  private:
@@ -35,7 +38,7 @@ class SnapshotStreams::Stream : public std::enable_shared_from_this<Stream> {
     SnapshotResponse response;
     response.set_remaining_bytes(piece->left);
     response.set_blob(std::move(piece->bytes));
-    response.set_version(std::string(kSnapshotFileVersion));
+    response.set_version(source_->version());
     writer_->Write(std::move(response), [self = shared_from_this()](bool taken) mutable {
       Loop* const loop = self->loop_;
       loop->Post([self = std::move(self), taken] {
@@ -75,7 +78,9 @@ class SnapshotStreams::Stream : public std::enable_shared_from_this<Stream> {
 };
 
 SnapshotStreams::SnapshotStreams(Runtime* runtime, Open open)
-    : open_(std::move(open)), loop_(runtime->NewSequence("backup")) {}
+    : open_(std::move(open)),
+      loop_(runtime->NewSequence("backup")),
+      copier_(runtime->NewSequence("backup-copy")) {}
 
 SnapshotStreams::~SnapshotStreams() = default;
 
@@ -87,11 +92,14 @@ void SnapshotStreams::Send(Writer<SnapshotResponse>* writer, Check check) {
   }
   std::shared_ptr<void> slot(nullptr, [streams = streams_](void*) { --*streams; });
   auto stream = std::make_shared<Stream>(loop_.get(), writer, std::move(slot));
-  loop_->Post([this, stream = std::move(stream), check = std::move(check)] {
+  copier_->Post([this, stream = std::move(stream), check = std::move(check)] {
     stream->Begin(open_, check);
   });
 }
 
-void SnapshotStreams::Stop() { loop_->Stop(); }
+void SnapshotStreams::Stop() {
+  copier_->Stop();
+  loop_->Stop();
+}
 
 }  // namespace kv::api

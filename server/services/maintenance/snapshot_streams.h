@@ -1,8 +1,9 @@
 // Streams snapshot files to clients. Each call copies the state, sends the copy, and deletes it.
 //
-// One loop does all this work, so it occupies at most one thread. At most kStreamsMax copies exist
-// at a time; further requests are refused. A call whose client takes no data for kIdleTimeout is
-// ended, because its copy keeps files on the disk that the store no longer needs.
+// One loop makes the copies, and another one sends them, because a copy in etcd's format takes
+// long. At most kStreamsMax calls run at a time; further requests are refused. A call whose client
+// takes no data for kIdleTimeout is ended, because its copy takes disk space. The time to make the
+// copy does not count.
 #pragma once
 
 #include <atomic>
@@ -26,15 +27,17 @@ class SnapshotStreams {
   static constexpr size_t kStreamsMax = 4;
   static constexpr absl::Duration kIdleTimeout = absl::Minutes(5);
 
-  // Takes a snapshot of the state and opens it for streaming. May block on the disk.
-  using Open = std::function<absl::StatusOr<std::unique_ptr<SnapshotFileSource>>()>;
+  // Fails if the call must end, for example because the client has lost its permission.
+  using Check = std::function<absl::Status()>;
+  // Takes a snapshot of the state and opens it for streaming. May block on the disk. If it takes
+  // long, it calls the Check now and then, and returns its error.
+  using Open = std::function<absl::StatusOr<std::unique_ptr<SnapshotFileSource>>(const Check&)>;
   SnapshotStreams(Runtime* runtime, Open open);
   ~SnapshotStreams();
 
-  // Streams a snapshot to `writer`. `check` rechecks the permission after the snapshot is taken.
-  using Check = std::function<absl::Status()>;
+  // Streams a snapshot to `writer`. `check` also runs after the snapshot is taken.
   void Send(Writer<etcdserverpb::SnapshotResponse>* writer, Check check);
-  // Ends all streams and refuses new ones. May be called twice.
+  // Ends all streams and refuses new ones. Waits for a running Open. May be called twice.
   void Stop();
 
  private:
@@ -43,6 +46,7 @@ class SnapshotStreams {
   const Open open_;
   const std::shared_ptr<std::atomic<size_t>> streams_ = std::make_shared<std::atomic<size_t>>(0);
   const std::unique_ptr<Loop> loop_;
+  const std::unique_ptr<Loop> copier_;
 };
 
 }  // namespace kv::api

@@ -190,8 +190,6 @@ def test_a_damaged_or_foreign_file_is_refused(new_cluster):
         status = cluster.kvctl("snapshot", "status", str(path), check=False)
         assert status.returncode == 1, name
         assert words in status.stderr, name
-    flagged = restore(good, cluster.folder / "x", "--wal-dir=/tmp/x")
-    assert flagged.returncode == 128
     flagged = restore(good, cluster.folder / "x", "--bump-revision=5", "--mark-compacted=false")
     assert flagged.returncode == 128
     flagged = restore(good, cluster.folder / "x", "--initial-cluster=http://localhost:2380")

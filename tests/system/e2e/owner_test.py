@@ -228,7 +228,7 @@ def test_kvd_does_not_begin_in_the_directory_of_the_service(host):
         (member.data_dir / "member/snap").mkdir(parents=True)
         member.start()
         assert member.await_exit() == 2
-        assert re.search(f"(?s)is a data directory of etcd.*--initial-cluster=m1={member.peer_url}", member.log())
+        assert "is a data directory of etcd" in member.log()
 
 
 def test_only_an_existing_member_runs_behind_a_link(host):

@@ -246,8 +246,7 @@ def test_a_directory_of_etcd_stops_the_start(new_cluster):
     assert READY not in member.log()
     assert member.await_exit() == 2
     assert not (cluster.folder / "a.kvd").exists()
-    assert "kvctl snapshot restore a.etcd --data-dir=a.etcd.kvd" in member.log()
-    assert f"--data-dir=a.etcd.kvd --initial-cluster=a={member.peer_url}" in member.log()
+    assert "To use that data, set --data-dir=a.etcd." in member.log()
 
 
 def test_permissions_of_the_data_and_of_secrets(new_cluster):

@@ -155,7 +155,7 @@ def test_a_bundle_has_all_members_and_no_secret(new_cluster):
         "--audit-log=stdout",
         "--audit-prefix=planted",
         "--cors=https://ann:planted@example.org",
-        "--distributed-tracing-address=planted",
+        "--feature-gates=planted",
         "--backup-url=s3://bucket/kvd?endpoint=http://127.0.0.1:1&sse=aws:kms&sse-kms-key-id=planted",
         "--warning-unary-request-duration=1us",
     ]

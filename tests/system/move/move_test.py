@@ -15,7 +15,6 @@ import os
 import pathlib
 import re
 import select
-import shlex
 import shutil
 import signal
 import socket
@@ -171,6 +170,16 @@ def test_everything_arrives_and_survives_the_way_back(folder):
         assert file.read_bytes() == (folder / f"{version} there").read_bytes()
 
 
+def test_a_member_streams_the_same_file_as_convert_writes(folder):
+    with single() as kvd:
+        member = kvd.members[0]
+        snapshot("restore", backup(folder), "--data-dir", member.data_dir, "--bump-revision=0")
+        snapshot("convert", started(member).save(folder / "kvd.db"), "--to", "etcd", folder / "converted.db")
+        member.stop()
+        streamed = started(member, "--snapshot-format=etcd").save(folder / "streamed.db")
+    assert streamed.read_bytes() == (folder / "converted.db").read_bytes()
+
+
 def test_by_default_the_revision_is_raised_and_the_history_is_compacted(folder):
     expected = newest(recorded())
     file = backup(folder)
@@ -235,24 +244,6 @@ def test_a_member_waits_for_a_backup_from_standard_input(folder):
         shutil.rmtree(first.data_dir)
         first.start()
         check_all_serve(cluster)
-
-
-def test_kvd_on_the_directory_of_etcd_prints_commands_that_move_it(folder, new_cluster):
-    cluster = new_cluster(3)
-    first = cluster.members[0]
-    before = files_below(etcd_directory(folder, first.data_dir))
-    first.start()
-    assert first.await_exit() == 2
-    restore, alone, *adding = map(shlex.split, re.findall(r"^    (.*)$", first.log(), re.M))
-    assert "may lack the last 100 ms" in run(BIN / restore[0], *restore[1:]).stderr
-    started(first, *alone)
-    for member, add, flags in zip(cluster.members[1:], adding[::2], adding[1::2], strict=True):
-        await_condition(
-            "the member to be added", lambda: run(BIN / add[0], *add[1:], ROOT, check=False).returncode == 0
-        )
-        started(member, *flags)
-    check_all_serve(cluster)
-    assert files_below(first.data_dir) == before
 
 
 @pytest.fixture
@@ -374,7 +365,6 @@ def test_a_disk_without_room(folder):
 
 
 def test_commands_for_the_other_format_say_so(folder):
-    assert "is a file of etcd" in snapshot("status", backup(folder), check=False).stderr
     out = folder / "out"
     assert "is a file of etcd" in snapshot("convert", backup(folder), "--to=etcd", out, check=False).stderr
     out.write_text("precious")

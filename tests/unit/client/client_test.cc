@@ -227,13 +227,14 @@ TEST_CASE("a read is retried if another endpoint may answer it") {
 }
 
 TEST_CASE("invalid endpoints are refused with the reason") {
-  for (const char* good : {"127.0.0.1:2379", "http://db:2379", "https://db:2379/", "[::1]:2379",
-                           "unix:/run/kvd.sock", "unix:///run/kvd.sock"}) {
+  for (const char* good :
+       {"127.0.0.1:2379", "http://db:2379", "https://db:2379/", "[::1]:2379", "unix:/run/kvd.sock",
+        "unix:///run/kvd.sock", ":2379", "http://db:2379/v3", "https://[127.0.0.1]:2379"}) {
     INFO(good);
     CHECK(Client::Check(To({good})).ok());
   }
-  for (const char* bad : {"", "db", "db:", "db:port", ":2379", "ftp://db:2379", "http://db:2379/v3",
-                          "unix:", "[::1]"}) {
+  for (const char* bad : {"", "db", "db:", "db:port", ":", "::1", "http://", "ftp://db:2379",
+                          "db:2379/v3", "unix:", "[::1]"}) {
     INFO(bad);
     absl::Status status = Client::Check(To({bad}));
     CHECK(status.code() == Code::kInvalidArgument);

@@ -955,10 +955,10 @@ TEST_CASE("variables of etcd count last, and are named") {
        "learners",
        "3"},
       {{},
-       {{"ETCD_ROOT_PASSWORD", "secret"}},
+       {{"KVD_ROOT_PASSWORD", "secret"}},
        "",
        "warnings",
-       "ETCD_ROOT_PASSWORD is ignored, because kvd has no such setting; did you mean "
+       "KVD_ROOT_PASSWORD is ignored, because kvd has no such setting; did you mean "
        "KVD_AUTH_ROOT_PASSWORD_FILE?"},
       {{},
        {{"ETCD_VERSION", "3.5"}, {"ETCD_SERVICE_HOST", "a"}, {"ETCD_PORT", "b"}},

@@ -337,16 +337,6 @@ TEST_CASE("starts are refused with a sentence where the disk does not fit") {
     CHECK(Contains(nodes.Damage("a"), "identity is missing"));
     CHECK_FALSE(fs::exists(data + "/identity"));
   }
-  SECTION("it is the data directory of an etcd member") {
-    fs::remove_all(data);
-    fs::create_directories(data + "/member/snap");
-    fs::create_directories(data + "/member/wal");
-    nodes.Start("a");
-    CHECK(Contains(nodes.Refusal("a"), "is a data directory of etcd"));
-    CHECK(Contains(nodes.Refusal("a"), "kvctl snapshot restore " + data));
-    CHECK_FALSE(fs::exists(data + "/LOCK"));
-    CHECK_FALSE(fs::exists(data + "/identity"));
-  }
   SECTION("the log is gone") {
     fs::remove_all(data + "/member/log");
     nodes.Start("a");

@@ -90,7 +90,7 @@ class Copies {
 TEST_CASE("a backup's copy exists as long as its stream; the number of copies is limited") {
   test::FakeRuntime runtime;
   Copies copies;
-  SnapshotStreams backups(&runtime, [&copies] { return copies.Open(); });
+  SnapshotStreams backups(&runtime, [&copies](const auto&) { return copies.Open(); });
   std::deque<SnapshotClient> clients(SnapshotStreams::kStreamsMax + 2);
   for (size_t i = 0; i <= SnapshotStreams::kStreamsMax; ++i)
     backups.Send(clients[i].NewWriter(), absl::OkStatus);
@@ -132,7 +132,7 @@ TEST_CASE("a backup's copy exists as long as its stream; the number of copies is
 TEST_CASE("a client that takes no data loses its backup, a slow one does not") {
   test::FakeRuntime runtime;
   Copies copies;
-  SnapshotStreams backups(&runtime, [&copies] { return copies.Open(); });
+  SnapshotStreams backups(&runtime, [&copies](const auto&) { return copies.Open(); });
   SnapshotClient still;
   SnapshotClient slow;
   backups.Send(still.NewWriter(), absl::OkStatus);
@@ -156,7 +156,7 @@ TEST_CASE("a client that takes no data loses its backup, a slow one does not") {
 TEST_CASE("a client that loses its right while the copy is made gets nothing") {
   test::FakeRuntime runtime;
   Copies copies;
-  SnapshotStreams backups(&runtime, [&copies] { return copies.Open(); });
+  SnapshotStreams backups(&runtime, [&copies](const auto&) { return copies.Open(); });
   SnapshotClient client;
   backups.Send(client.NewWriter(), [&copies] {
     return copies.there() == 0 ? absl::OkStatus() : absl::PermissionDeniedError("no");
@@ -170,9 +170,10 @@ TEST_CASE("a client that loses its right while the copy is made gets nothing") {
 
 TEST_CASE("a failed copy ends its call and does not count towards the limit") {
   test::FakeRuntime runtime;
-  SnapshotStreams backups(&runtime, []() -> absl::StatusOr<std::unique_ptr<SnapshotFileSource>> {
-    return absl::UnavailableError("no room");
-  });
+  SnapshotStreams backups(&runtime,
+                          [](const auto&) -> absl::StatusOr<std::unique_ptr<SnapshotFileSource>> {
+                            return absl::UnavailableError("no room");
+                          });
   for (size_t i = 0; i < 2 * SnapshotStreams::kStreamsMax; ++i) {
     SnapshotClient client;
     backups.Send(client.NewWriter(), absl::OkStatus);

@@ -3,5 +3,5 @@ kv_test(storage_test LABEL unit
        rocks_database_test.cc snapshot_file_test.cc snapshot_test.cc
   DEPS kv_etcd_files kv_crash)
 kv_test(storage_crash_test LABEL crash LONG
-  SRCS log_crash_test.cc state_crash_test.cc DEPS kv_storage kv_crash)
+  SRCS conversion_crash_test.cc log_crash_test.cc state_crash_test.cc DEPS kv_etcd_files kv_crash)
 kv_test(member_crash_test LABEL crash LONG SRCS member_crash_test.cc DEPS kv_replica kv_kv kv_crash)

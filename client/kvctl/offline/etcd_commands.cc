@@ -1,0 +1,100 @@
+// The commands that kvctl has under the names etcdctl and etcdutl.
+#include <rocksdb/env.h>
+#include <unistd.h>
+
+#include "base/version.h"
+#include "client/kvctl/cli/session.h"
+#include "client/kvctl/commands/commands.h"
+#include "storage/etcd/summary.h"
+
+namespace kv::kvctl {
+namespace {
+
+// Runs `defrag --data-dir` and `migrate`. They succeed, because scripts run them before a start.
+Outcome LeaveDirectoryAlone(const Arguments& arguments) {
+  if (arguments.data_dir.empty() || access((arguments.data_dir + "/member").c_str(), F_OK) != 0) {
+    return Fail(
+        kError,
+        fmt::format("cannot find a member in --data-dir=\"{}\"; check the path and its permissions",
+                    arguments.data_dir));
+  }
+  if (arguments.path == "migrate" && arguments.to != api::kApiMinorVersion) {
+    return Fail(kError, fmt::format("this is kvd, which has only --target-version={}; to go to "
+                                    "etcd, restore a backup with etcd's own etcdutl",
+                                    api::kApiMinorVersion));
+  }
+  Warn(fmt::format("nothing was changed, because kvd needs no \"{}\"", arguments.path));
+  return kOk;
+}
+
+Outcome ShowFileHash(const Arguments& arguments) {
+  if (arguments.rest.size() != 1) return Fail(kError, "hashkv needs one argument: a file of etcd");
+  ASSIGN_OR_RETURN(const Session session, Session::OpenOffline(arguments));
+  RETURN_IF_ERROR(session.CanShow(pb::HashKVResponse()));
+  const auto file = SummarizeEtcdFile(rocksdb::Env::Default(), arguments.rest[0], arguments.rev);
+  RETURN_IF_ERROR(AsGeneralError(file.status()));
+  pb::HashKVResponse hash;
+  hash.set_hash(file->keys_hash);
+  hash.set_hash_revision(file->revision);
+  hash.set_compact_revision(file->compacted);
+  Print(*Show(hash, session.style()));
+  return kOk;
+}
+
+// Other commands must go, because they would make abbreviations ambiguous.
+void KeepCommands(Command& parent, std::string_view names) {
+  std::erase_if(parent.children, [kept = Split(names, ' ')](const Command& child) {
+    return std::ranges::count(kept, child.name) == 0;
+  });
+}
+
+Command& ChildNamed(Command& parent, std::string_view name) {
+  return *std::ranges::find(parent.children, name, &Command::name);
+}
+
+}  // namespace
+
+Command EtcdRoot(Command root) {
+  const Flag data_dir{"data-dir", &Options::data_dir, "data directory of a stopped member"};
+  root.summary = "This is kvctl, the client of kvd, with the commands of etcd's program.";
+  ChildNamed(root, "version").summary = "Prints the version of etcd whose API kvd has";
+  ChildNamed(ChildNamed(root, "snapshot"), "status").offline = true;
+  Command& defrag = ChildNamed(root, "defrag");
+  defrag.flags.push_back(data_dir);
+  defrag.offline = ProgramName() == "etcdutl";
+  defrag.run = [online = defrag.run](const Arguments& given) {
+    return given.command->offline || !given.data_dir.empty() ? LeaveDirectoryAlone(given)
+                                                             : online(given);
+  };
+  if (ProgramName() == "etcdctl") {
+    KeepCommands(
+        root,
+        "alarm auth check compaction completion defrag del downgrade elect endpoint get help lease "
+        "lock make-mirror member move-leader options put role snapshot txn user version watch");
+    return root;
+  }
+  KeepCommands(root, "completion defrag help snapshot version");
+  KeepCommands(ChildNamed(root, "snapshot"), "restore status");
+  root.children.push_back(
+      {.name = "hashkv",
+       .summary = "Prints etcd's hash of the keys in a file of etcd",
+       .arguments = "<filename>",
+       .flags = {{"rev", &Options::rev, "compute the hash up to this revision (0: latest)"}},
+       .run = ShowFileHash,
+       .offline = true});
+  root.children.push_back(
+      {.name = "migrate",
+       .summary = "No-op, for compatibility: kvd upgrades its files automatically",
+       .flags = {data_dir,
+                 {"target-version", &Options::to, "version of etcd"},
+                 {"force", &Options::force, "has no effect"}},
+       .run = LeaveDirectoryAlone,
+       .offline = true});
+  for (Command& command : root.children) {
+    command.group = "Commands";
+    command.flags.emplace_back("timeout", &Options::timeout, "has no effect");
+  }
+  return root;
+}
+
+}  // namespace kv::kvctl

@@ -1,0 +1,203 @@
+#include "storage/etcd/directory.h"
+
+#include <fcntl.h>
+#include <rocksdb/env.h>
+#include <sys/file.h>
+
+#include <cerrno>
+
+#include "base/descriptor.h"
+#include "base/mark.h"
+#include "base/status.h"
+#include "storage/etcd/etcd_file.h"
+#include "storage/etcd/import.h"
+#include "storage/etcd/v2_keys.h"
+#include "storage/etcd/wal.h"
+#include "storage/snapshot/restore.h"
+
+namespace kv {
+namespace {
+
+constexpr char kKvdFiles[] = "/member/kvd";
+constexpr char kKvdFilesPart[] = "/member/kvd.part";
+constexpr char kEtcdFiles[] = "/member/etcd";
+constexpr char kEtcdSnap[] = "/member/snap";
+constexpr char kEtcdWal[] = "/member/wal";
+constexpr char kEtcdDatabase[] = "/member/snap/db";
+constexpr std::string_view kGuardText =
+    "kvd uses this data directory. This file stops etcd, which would start with missing data.\n"
+    "To go back to etcd, see \"Run kvd in etcd's place\" in the documentation of kvd.\n";
+
+// Env has no flock. An error of open() is ignored, because the next access reports it.
+absl::StatusOr<Descriptor> LockAgainst(std::string_view other, const std::string& path, int mode) {
+  Descriptor lock(open(path.c_str(), O_RDONLY | O_CLOEXEC));
+  if (flock(lock.get(), mode | LOCK_NB) == 0 || errno != EWOULDBLOCK) return lock;
+  return MakeStatus(absl::StatusCode::kAborted, "{} is in use by {}; stop that process first", path,
+                    other);
+}
+
+absl::StatusOr<EtcdReader> OpenDatabaseIn(rocksdb::Env* env, const std::string& dir) {
+  ASSIGN_OR_RETURN(std::optional<EtcdReader> reader, EtcdReader::Open(env, dir + kEtcdDatabase));
+  if (!reader) return absl::DataLossError(dir + kEtcdDatabase + " is damaged");
+  return *std::move(reader);
+}
+
+// Returns the members if the database is known to have all data of its cluster.
+absl::StatusOr<std::string> CheckConvertible(rocksdb::Env* env, const std::string& dir,
+                                             const std::string& wal_dir) {
+  for (const char* name : {kKvdFiles, "/member/log", "/member/etcd/snap"}) {
+    if (!env->FileExists(dir + name).ok()) continue;
+    return MakeStatus(absl::StatusCode::kAlreadyExists,
+                      "{0}/member has files of both etcd and kvd, and either may have writes that "
+                      "the other lacks. To keep kvd's data, move snap and wal out of it. To keep "
+                      "etcd's data, move everything else out of it",
+                      dir);
+  }
+  ASSIGN_OR_RETURN(const EtcdLog log,
+                   ReadEtcdLog(env, wal_dir.empty() ? dir + kEtcdWal : wal_dir, dir + kEtcdSnap));
+  ASSIGN_OR_RETURN(const EtcdReader reader, OpenDatabaseIn(env, dir));
+  if (!log.restored_list.empty()) return log.restored_list;
+  if (log.members != std::set{log.member_id}) {
+    return FailedPrecondition("its cluster has other members, which may have newer data");
+  }
+  if (reader.applied() < log.last_write || reader.applied() > log.last_index) {
+    return MakeStatus(absl::StatusCode::kDataLoss,
+                      "its database is at entry {}, but its write-ahead log ends at entry {}",
+                      reader.applied(), log.last_index);
+  }
+  if (HasV2Keys(env, dir + "/member").value_or(false)) {
+    return FailedPrecondition("clients have written keys with the v2 API, which kvd does not have");
+  }
+  return "default=http://localhost:2380";
+}
+
+// Writes kvd.part, and changes no file of etcd.
+absl::StatusOr<std::vector<std::string>> ImportDatabase(rocksdb::Env* env, const std::string& dir,
+                                                        const std::string& wal_dir) {
+  ASSIGN_OR_RETURN(const std::string members, CheckConvertible(env, dir, wal_dir));
+  const std::string part = dir + kKvdFilesPart;
+  RETURN_IF_ERROR(RemoveDirectory(env, part));
+  absl::StatusOr<SnapshotInfo> info = PrepareRestore(
+      env, OpenSnapshotFile(env, dir + kEtcdDatabase, {.converts = true}), part, {}, members);
+  if (info.ok()) return std::move(info->warnings);
+  RemoveDirectory(env, part).IgnoreError();  // etcd may need the space.
+  return info.status();
+}
+
+absl::Status MoveIfExists(rocksdb::Env* env, const std::string& from, const std::string& to) {
+  ASSIGN_OR_RETURN(const bool exists, FileExists(env, from));
+  if (exists) RETURN_IF_ERROR(Rename(env, from, to));
+  return SyncDirectory(env, ParentDirectory(from));
+}
+
+// Replaces etcd's files by the complete kvd.part. Each step may be repeated.
+absl::Status SwitchToKvd(rocksdb::Env* env, const std::string& dir) {
+  // For a moment, member/snap is missing, and etcd would start with an empty database. But etcd
+  // refuses a directory that has both "member" and "proxy".
+  if (!MUTANT("storage.conversion_leaves_etcd_a_gap")) {
+    RETURN_IF_ERROR(WriteFileAtomically(env, dir + "/proxy", kGuardText));
+  }
+  const std::string aside = dir + kEtcdFiles;
+  RETURN_IF_ERROR(CreateDirectory(env, aside));
+  if (IsEtcdDirectory(env, dir)) RETURN_IF_ERROR(Rename(env, dir + kEtcdSnap, aside + "/snap"));
+  RETURN_IF_ERROR(MoveIfExists(env, dir + kEtcdWal, aside + "/wal"));
+  RETURN_IF_ERROR(WriteFileAtomically(env, dir + kEtcdSnap, kGuardText));
+  RETURN_IF_ERROR(RemoveFile(env, dir + "/proxy"));
+  return Rename(env, dir + kKvdFilesPart, dir + kKvdFiles);
+}
+
+bool WasSwitchInterrupted(rocksdb::Env* env, const std::string& dir) {
+  return env->FileExists(dir + kKvdFilesPart).ok() &&
+         env->FileExists(dir + kEtcdFiles + "/snap").ok();
+}
+
+// Fails if a start would ignore data that the operator expects to be served.
+absl::Status CheckNothingIsIgnored(rocksdb::Env* env, const std::string& dir,
+                                   const std::string& wal_dir) {
+  const auto has = [&](const char* name) { return env->FileExists(dir + name).ok(); };
+  if (has(kEtcdSnap) && has("/restore/ORDER")) {
+    return absl::AlreadyExistsError(BackupBesideMember(dir));
+  }
+  if (has(kKvdFiles) || has("/restore") || WasSwitchInterrupted(env, dir)) return absl::OkStatus();
+  ASSIGN_OR_RETURN(const auto segments,
+                   FilesWithSuffix(env, wal_dir.empty() ? dir + kEtcdWal : wal_dir, ".wal"));
+  if (segments.empty() && !has("/proxy")) return absl::OkStatus();
+  return MakeStatus(absl::StatusCode::kAlreadyExists,
+                    "{0} has no data, but {1} is left from an earlier member. Check --data-dir and "
+                    "its volume. To start without data, move {1} away",
+                    dir, segments.empty() ? dir + "/proxy" : wal_dir);
+}
+
+}  // namespace
+
+std::string ResolveDataDirectory(const std::string& dir, bool as_etcd,
+                                 const std::function<bool(const std::string& path)>& exists) {
+  for (const char* name : {kKvdFiles, kKvdFilesPart, kEtcdSnap, kEtcdWal}) {
+    if (exists(dir + name)) return dir + kKvdFiles;
+  }
+  // kvd's messages name the inner directory, so operators may pass that one.
+  const bool is_plain =
+      exists(dir + "/identity") || exists(dir + "/member/log") || dir.ends_with(kKvdFiles);
+  return as_etcd && !is_plain ? dir + kKvdFiles : dir;
+}
+
+bool IsEtcdDirectory(rocksdb::Env* env, const std::string& dir) {
+  bool is_directory = false;
+  if (env->IsDirectory(dir + kEtcdSnap, &is_directory).ok() && is_directory) return true;
+  return env->FileExists(dir + kEtcdWal).ok() && !WasSwitchInterrupted(env, dir);
+}
+
+absl::StatusOr<std::string> ReadPendingMembers(rocksdb::Env* env, const std::string& dir,
+                                               const std::string& wal_dir) {
+  if (IsEtcdDirectory(env, dir)) {
+    ASSIGN_OR_RETURN(const Descriptor lock, LockAgainst("etcd", dir + kEtcdDatabase, LOCK_SH));
+    return CheckConvertible(env, dir, wal_dir);
+  }
+  RETURN_IF_ERROR(CheckNothingIsIgnored(env, dir, wal_dir));
+  bool is_pending = false;
+  std::optional<std::string> list;
+  for (const char* name : {kKvdFiles, kKvdFilesPart, ""}) {
+    is_pending = is_pending || env->FileExists(dir + name + "/restore").ok();
+    if (!is_pending || list) continue;
+    ASSIGN_OR_RETURN(list, ReadFile(env, fmt::format("{}{}/{}", dir, name, kInitialClusterFile)));
+  }
+  return list.value_or("");
+}
+
+absl::StatusOr<std::vector<std::string>> PrepareEtcdLayout(rocksdb::Env* env,
+                                                           const std::string& dir,
+                                                           const std::string& wal_dir) {
+  std::vector<std::string> warnings;
+  RETURN_IF_ERROR(CreateDirectories(env, dir + "/member"));
+  ASSIGN_OR_RETURN(const Descriptor lock, LockAgainst("another kvd", dir + "/member", LOCK_EX));
+  ASSIGN_OR_RETURN(const Descriptor database, LockAgainst("etcd", dir + kEtcdDatabase, LOCK_SH));
+  const bool converts = IsEtcdDirectory(env, dir);
+  if (converts) {
+    ASSIGN_OR_RETURN(warnings, ImportDatabase(env, dir, wal_dir));
+  }
+  if (converts || WasSwitchInterrupted(env, dir)) {
+    RETURN_IF_ERROR(SwitchToKvd(env, dir));
+    warnings.push_back(fmt::format(
+        "converted the data of etcd in {0}, so etcd cannot start there any more. Its old files are "
+        "in {0}{1}; delete them once you have a new backup",
+        dir, kEtcdFiles));
+  }
+  const std::string files = dir + kKvdFiles;
+  ASSIGN_OR_RETURN(const bool has_files, FileExists(env, files));
+  ASSIGN_OR_RETURN(const bool has_guard, FileExists(env, dir + kEtcdSnap));
+  if (has_guard && !has_files) {
+    return FailedPrecondition(
+        "{} is missing; put it back, or move {}/member away to start without data", files, dir);
+  }
+  RETURN_IF_ERROR(CreateDirectory(env, files));
+  if (has_guard) return warnings;
+  // `kvctl snapshot restore` cannot know that kvd will be called as etcd.
+  for (const std::string_view name : {{"restore"}, kUnfinishedRestore, kInitialClusterFile}) {
+    RETURN_IF_ERROR(
+        MoveIfExists(env, fmt::format("{}/{}", dir, name), fmt::format("{}/{}", files, name)));
+  }
+  RETURN_IF_ERROR(WriteFileAtomically(env, dir + kEtcdSnap, kGuardText));
+  return warnings;
+}
+
+}  // namespace kv

@@ -1,0 +1,148 @@
+#include "storage/etcd/wal.h"
+
+#include <fmt/ranges.h>
+#include <google/protobuf/util/json_util.h>
+
+#include <algorithm>
+#include <map>
+
+#include "base/entry.h"
+#include "base/status.h"
+#include "proto/etcd/wal.pb.h"
+
+namespace kv {
+namespace {
+
+constexpr uint64_t kWalRecordBytesMax = uint64_t{256} << 20;
+
+class WalReader {
+ public:
+  absl::Status ReadSnapshot(rocksdb::Env* env, const std::string& path) {
+    ASSIGN_OR_RETURN(const auto bytes, ReadFile(env, path, kWalRecordBytesMax));
+    etcdwal::SnapshotFile file;
+    const bool intact = bytes && file.ParseFromString(*bytes) &&
+                        Crc32c(file.data()) == file.crc() && snapshot_.ParseFromString(file.data());
+    return intact ? absl::OkStatus() : absl::DataLossError(path + " is damaged");
+  }
+
+  absl::Status ReadSegment(rocksdb::Env* env, const std::string& path) {
+    InputFile file(env, path);
+    while (true) {
+      ASSIGN_OR_RETURN(const std::string head, file.Take(sizeof(uint64_t)));
+      const uint64_t frame = ByteReader(head).U64();
+      if (frame == 0) return absl::OkStatus();  // etcd preallocates the file.
+      const uint64_t size = frame << 8 >> 8;
+      const uint64_t padded = size + (frame >> 56 & 7);
+      ASSIGN_OR_RETURN(const std::string bytes, file.Take(std::min(padded, kWalRecordBytesMax)));
+      etcdwal::Record record;
+      if (bytes.size() != padded || !record.ParseFromArray(bytes.data(), static_cast<int>(size)) ||
+          !AddRecord(record)) {
+        return MakeStatus(absl::StatusCode::kDataLoss, "{} is damaged after entry {}", path,
+                          log_.last_index);
+      }
+    }
+  }
+
+  absl::StatusOr<EtcdLog> Finish(const std::string& wal_dir) {
+    const etcdwal::Snapshot::Metadata& base = snapshot_.metadata();
+    if (log_.last_index == 0 || first_index_ > base.index() + 1) {
+      return MakeStatus(absl::StatusCode::kDataLoss,
+                        "the write-ahead log in {} is missing or incomplete", wal_dir);
+    }
+    log_.last_write = std::max(log_.last_write, base.index());
+    log_.members.insert(base.members().voters().begin(), base.members().voters().end());
+    log_.members.insert(base.members().learners().begin(), base.members().learners().end());
+    for (const auto& [index, change] : changes_) {
+      if (index <= base.index() || change.type() == etcdwal::MemberChange::UPDATE) continue;
+      if (change.type() != etcdwal::MemberChange::REMOVE) {
+        log_.members.insert(change.member_id());
+      } else if (index <= state_.commit()) {
+        log_.members.erase(change.member_id());
+      }
+    }
+    // The log of a new cluster begins in the same way, but has no snapshot.
+    if (state_.term() == 1 && changes_.size() == log_.last_index &&
+        base.index() == log_.last_index) {
+      log_.restored_list = ListOfAddedMembers();
+    }
+    return log_;
+  }
+
+ private:
+  bool AddRecord(const etcdwal::Record& record) {
+    // etcd deletes old files, so the chain of checksums begins at any value.
+    if (record.type() == etcdwal::Record::CHECKSUM && crc_ == 0) crc_ = record.crc();
+    crc_ = Crc32c(record.data(), crc_);
+    if (!record.has_type() || crc_ != record.crc()) return false;
+    if (record.type() == etcdwal::Record::ENTRY) return AddEntry(record.data());
+    if (record.type() == etcdwal::Record::HARD_STATE) return state_.ParseFromString(record.data());
+    if (record.type() != etcdwal::Record::METADATA) return true;
+    etcdwal::Metadata metadata;
+    if (!metadata.ParseFromString(record.data())) return false;
+    log_.member_id = metadata.member_id();
+    return true;
+  }
+
+  bool AddEntry(const std::string& bytes) {
+    etcdwal::Entry entry;
+    if (!entry.ParseFromString(bytes) || entry.index() == 0 || entry.type() > 1) return false;
+    const uint64_t index = entry.index();
+    if (index > log_.last_index + 1 || index < first_index_) first_index_ = index;
+    // An entry replaces all earlier records from its index on.
+    log_.last_index = index;
+    log_.last_write = std::min(log_.last_write, index - 1);
+    changes_.erase(changes_.lower_bound(index), changes_.end());
+    if (entry.type() == 1) return changes_[index].ParseFromString(entry.data());
+    etcdwal::Request request;
+    if (!request.ParseFromString(entry.data())) return false;
+    if (!request.has_v2() && !request.unknown_fields().empty()) log_.last_write = index;
+    return true;
+  }
+
+  std::string ListOfAddedMembers() const {
+    google::protobuf::util::JsonParseOptions options;
+    options.ignore_unknown_fields = true;
+    std::vector<std::string> list;
+    for (const auto& [index, change] : changes_) {
+      etcdwal::Member member;
+      if (!google::protobuf::util::JsonStringToMessage(change.member(), &member, options).ok())
+        return "";
+      for (const std::string& url : member.peer_urls()) list.push_back(member.name() + "=" + url);
+    }
+    return fmt::format("{}", fmt::join(list, ","));
+  }
+
+  EtcdLog log_;
+  uint32_t crc_ = 0;
+  uint64_t first_index_ = 1;  // From this index on, the log has no gap.
+  etcdwal::HardState state_;
+  etcdwal::Snapshot snapshot_;
+  std::map<uint64_t, etcdwal::MemberChange> changes_;  // By the index of their entries.
+};
+
+}  // namespace
+
+absl::StatusOr<EtcdLog> ReadEtcdLog(rocksdb::Env* env, const std::string& wal_dir,
+                                    const std::string& snap_dir) {
+  WalReader reader;
+  ASSIGN_OR_RETURN(const auto snapshots, FilesWithSuffix(env, snap_dir, ".snap"));
+  if (!snapshots.empty()) RETURN_IF_ERROR(reader.ReadSnapshot(env, snapshots.back()));
+  ASSIGN_OR_RETURN(const auto segments, FilesWithSuffix(env, wal_dir, ".wal"));
+  for (const std::string& path : segments) RETURN_IF_ERROR(reader.ReadSegment(env, path));
+  return reader.Finish(wal_dir);
+}
+
+absl::StatusOr<std::vector<std::string>> FilesWithSuffix(rocksdb::Env* env,
+                                                         const std::string& folder,
+                                                         std::string_view suffix) {
+  std::vector<std::string> paths;
+  ASSIGN_OR_RETURN(const bool exists, FileExists(env, folder));
+  if (!exists) return paths;
+  ASSIGN_OR_RETURN(const std::vector<std::string> names, ListDirectory(env, folder));
+  for (const std::string& name : names) {
+    if (name.ends_with(suffix)) paths.push_back(fmt::format("{}/{}", folder, name));
+  }
+  return paths;
+}
+
+}  // namespace kv

@@ -1,0 +1,37 @@
+// Summarizes the write-ahead log and the newest Raft snapshot of etcd 3.4 to 3.7. kvd never applies
+// that log. It only needs to know whether the database beside it has all data of the cluster. The
+// functions block. Format: README.md.
+#pragma once
+
+#include <cstdint>
+#include <set>
+#include <string>
+#include <string_view>
+#include <vector>
+
+#include "absl/status/statusor.h"
+#include "storage/disk/files.h"
+
+namespace kv {
+
+struct EtcdLog {
+  uint64_t member_id = 0;
+  std::set<uint64_t> members;  // Voters and learners. A removal counts only once it is committed.
+  uint64_t last_index = 0;
+  uint64_t last_write = 0;  // No entry after this index can change a key, lease, user or role.
+  // If `etcdutl snapshot restore` has made the log and no election has followed: the
+  // --initial-cluster of that restore. Otherwise it is empty.
+  std::string restored_list;
+};
+
+// Verifies all checksums, and holds one record in memory at a time. Returns DataLoss if the log is
+// missing, damaged or incomplete, also if a crash has torn its last record.
+absl::StatusOr<EtcdLog> ReadEtcdLog(rocksdb::Env* env, const std::string& wal_dir,
+                                    const std::string& snap_dir);
+
+// Returns the paths of etcd's files with this suffix, the oldest first. `folder` may be missing.
+absl::StatusOr<std::vector<std::string>> FilesWithSuffix(rocksdb::Env* env,
+                                                         const std::string& folder,
+                                                         std::string_view suffix);
+
+}  // namespace kv

@@ -38,6 +38,7 @@ kv_protos(admin_messages COLD
   PROTOS etcd/lease etcd/wal grpc/health grpc/reflection grpc/reflection_v1alpha internal/report kvd/v1/admin
          kvd/v1/browse
   DEPS kv_request_messages)
+kv_protos(trace_messages PROTOS otlp/trace DEPS protobuf::libprotobuf)
 kv_module(proto SRCS internal/parse.cc DEPS kv_request_messages kv_admin_messages)
 kv_module(value_text COLD SRCS value_text.cc DEPS kv_base kv_proto nlohmann_json::nlohmann_json absl::time)
 

@@ -1,9 +1,9 @@
 foreach(folder runtime raft replica kv watch backup cluster repair node kube tls auth http peers rpc
-             limits console admin monitor services config process)
+             limits console admin tracing monitor services config process)
   add_subdirectory(${folder})
 endforeach()
 
-kv_module(server COLD SRCS server.cc DEPS kv_process kv_peer_sockets)
+kv_module(server COLD SRCS server.cc DEPS kv_process kv_peer_sockets kv_tracing)
 
 add_library(kvd_main OBJECT main.cc)
 kv_fast_build(kvd_main ON)

@@ -285,6 +285,12 @@ absl::Status Server::Start() {
   RETURN_IF_ERROR(api::CheckListenUrls(options_.listen_client_urls));
   RETURN_IF_ERROR(api::CheckListenUrls(options_.listen_client_http_urls));
   RETURN_IF_ERROR(admin_.Start());
+  if (config_.tracing.enabled && config_.tracing.collector) {
+    spans_ = std::make_unique<tracing::SpanExporter>(
+        tracing::SpanExporter::Parts{&runtime_, &metrics_, std::make_unique<TcpTransport>(),
+                                     absl::Now},
+        config_.tracing);
+  }
   const auto disk_health = [this] { return DiskHealthOf(node_); };
   api::ServeDamageReports(network_, disk_health);
   metrics_.WatchDisk(disk_health);
@@ -346,7 +352,8 @@ void Server::Serve() {
                                      .admin = MakeHandlers(),
                                      .jwt = logins_.jwt(),
                                      .service_accounts = logins_.service_accounts(),
-                                     .network = &network_});
+                                     .network = &network_,
+                                     .spans = spans_.get()});
   serving_ = true;
   if (const absl::Status status = services_->Start(); !status.ok()) return End(status);
   admin_.SetStarted();
@@ -460,6 +467,7 @@ void Server::StopAll() {
   services_.reset();
   network_.Stop();
   admin_.Stop();
+  if (spans_) spans_->Drain();
   if (!failed_) spdlog::info("stopped");  // After a failure, the error must be the last log line.
 }
 

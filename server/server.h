@@ -28,6 +28,7 @@
 #include "server/runtime/thread_runtime.h"
 #include "server/services/services.h"
 #include "server/services/waiting_port.h"
+#include "server/tracing/span_exporter.h"
 
 namespace kv {
 
@@ -96,6 +97,7 @@ class Server {
   // Runs WatchDisk, even while the disk blocks other loops or the fields below are destroyed.
   const std::unique_ptr<Loop> disk_loop_ = runtime_.NewSequence("disk-watch");
   api::Metrics metrics_;
+  std::unique_ptr<tracing::SpanExporter> spans_;  // Start sets it, if distributed tracing is on.
   Platform platform_{&runtime_, config_};
   PortSecurity security_;
   api::AdminServer admin_;

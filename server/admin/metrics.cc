@@ -457,6 +457,13 @@ struct Metrics::State {
       NewCounter("kvd_slow_requests_total",
                  "Requests that took longer than --warning-unary-request-duration.")
           .Add({});
+  Counter& spans_exported =
+      NewCounter("kvd_spans_exported_total", "Spans that the collector of traces has accepted.")
+          .Add({});
+  Counter& spans_dropped =
+      NewCounter("kvd_spans_dropped_total",
+                 "Spans that did not fit into the queue, or that the collector did not confirm.")
+          .Add({});
 
   Counter& leases_granted =
       NewCounter("etcd_debugging_lease_granted_total", "Leases granted.").Add({});
@@ -678,6 +685,11 @@ void Metrics::CountDelete() { state_->deletes.Increment(); }
 void Metrics::CountTxn() { state_->txns.Increment(); }
 
 void Metrics::CountSlowRequest() { state_->slow_requests.Increment(); }
+
+void Metrics::CountSpans(int64_t exported, int64_t dropped) {
+  state_->spans_exported.Increment(static_cast<double>(exported));
+  state_->spans_dropped.Increment(static_cast<double>(dropped));
+}
 
 void Metrics::CountProbe(std::string_view type, std::string_view name, bool ok) {
   state_->probes

@@ -100,6 +100,7 @@ class Metrics {
   void CountDelete();
   void CountTxn();
   void CountSlowRequest();
+  void CountSpans(int64_t exported, int64_t dropped);
   // Counts one result of a probe. `type` is livez or readyz.
   void CountProbe(std::string_view type, std::string_view name, bool ok);
   void CountHealth(bool ok);  // Counts one result of /health.

@@ -515,6 +515,9 @@ void DeriveLeaderPriority(Config& config) {
 void DeriveOptions(Config& config) {
   NodeConfig& node = config.node;
   api::Options& services = config.services;
+  tracing::Settings& spans = config.tracing;
+  if (spans.service_name.empty()) spans.service_name = config.as_etcd ? "etcd" : "kvd";
+  if (spans.instance_id.empty()) spans.instance_id = config.name;
   node.name = config.name;
   node.data_dir = config.data_dir;
   node.version = api::kKvdVersion;

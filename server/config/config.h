@@ -28,6 +28,7 @@
 #include "server/node/node.h"
 #include "server/services/services.h"
 #include "server/tls/settings.h"
+#include "server/tracing/settings.h"
 #include "storage/backup/plan.h"
 
 namespace kv {
@@ -125,6 +126,7 @@ struct Config {
   uint64_t memory_limit_bytes = 0;     // The container's memory limit, or 0 if it is unknown.
 
   LogConfig logging;
+  kv::tracing::Settings tracing;
 
   // The file that kvd reads again every ten seconds. Empty if there is none.
   std::string runtime_config_file;

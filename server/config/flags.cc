@@ -122,6 +122,7 @@ constexpr std::string_view kCluster = "Cluster";
 constexpr std::string_view kConsensus = "Consensus";
 constexpr std::string_view kLimits = "Limits";
 constexpr std::string_view kLogging = "Logging";
+constexpr std::string_view kTraces = "Traces";
 constexpr std::string_view kOther = "Other";
 
 absl::Status ReadMemberName(std::string_view text, Config& config) {
@@ -171,6 +172,25 @@ FlagResult ReadGrpcKeepaliveTimeout(std::string_view text, Config& config) {
 absl::Status ReadEnableLogRotation(std::string_view text, Config& config) {
   if (ParseBool(text) == true) config.logging.rotation = LogRotation();
   return absl::OkStatus();
+}
+
+// A wrong address only gets a warning, because etcd starts with any address.
+FlagResult ReadCollector(std::string_view text, std::optional<Url>& target) {
+  if (text.empty()) return absl::OkStatus();
+  if (text.starts_with("dns:///")) text.remove_prefix(std::string_view("dns:///").size());
+  if (const absl::StatusOr<Url> url = ParseUrlOrSocket(text); url.ok() && !url->has_tls()) {
+    target = *url;
+    return absl::OkStatus();
+  }
+  target.reset();
+  return Adjusted(
+      "kvd exports no traces; give HOST:PORT or unix://PATH of a collector without TLS");
+}
+
+FlagResult ReadSamplingRate(std::string_view text, tracing::Settings& target) {
+  absl::Status status = ReadNumber(text, 0U, tracing::kSampleAll, "", target.sampling_rate);
+  if (status.ok() || target.enabled) return status;  // etcd also checks it only if it is used.
+  return Adjusted("it has no effect without --enable-distributed-tracing");
 }
 
 absl::Status ReadAuditPrefix(std::string_view text, Config& config) {
@@ -330,6 +350,17 @@ Flags UsedFlags(Config& config) {
        kLogging},
       {"audit-prefix", Into(config, ReadAuditPrefix).As(kList),
        "prefixes of keys whose reads --audit-log also gets", "none", kLogging},
+      {"enable-distributed-tracing", Into(config.tracing.enabled),
+       "send the spans of requests to an OpenTelemetry collector", "false", kTraces},
+      {"distributed-tracing-address", Into(config.tracing.collector, ReadCollector),
+       "address at which the collector accepts OTLP over gRPC, without TLS", "localhost:4317",
+       kTraces},
+      {"distributed-tracing-service-name", Into(config.tracing.service_name),
+       "service.name of the spans", "kvd; etcd under the name etcd", kTraces},
+      {"distributed-tracing-instance-id", Into(config.tracing.instance_id),
+       "service.instance.id of the spans", "same as --name", kTraces},
+      {"distributed-tracing-sampling-rate", Into(config.tracing, ReadSamplingRate),
+       "how many of a million requests without a traceparent get spans", "0", kTraces},
   };
 }
 
@@ -344,7 +375,6 @@ Flags ForeignFlags() {
   constexpr std::string_view kHashes = "members compare their data every --compact-hash-check-time";
   constexpr std::string_view kLeases = "kvd always saves the remaining time of leases";
   constexpr std::string_view kNoV2 = "kvd has no v2 API";
-  constexpr std::string_view kTracing = "kvd exports no traces";
   constexpr std::string_view kAlways = "this is always on";
   constexpr std::string_view kProxy = "kvd has no proxy mode";
   constexpr std::string_view kDiscovery = "list the members in --initial-cluster instead";
@@ -388,11 +418,6 @@ Flags ForeignFlags() {
       {"log-package-levels", kIgnored, kString, kLogLevel},
       {"debug", kIgnored, kBool, kLogLevel},
       {"warning-apply-duration", kIgnored, kString, "use --warning-unary-request-duration instead"},
-      {"enable-distributed-tracing", kIgnored, kBool, kTracing},
-      {"distributed-tracing-address", kIgnored, kString, kTracing},
-      {"distributed-tracing-service-name", kIgnored, kString, kTracing},
-      {"distributed-tracing-instance-id", kIgnored, kString, kTracing},
-      {"distributed-tracing-sampling-rate", kIgnored, kString, kTracing},
       {"proxy-failure-wait", kIgnored, kString, kProxy},
       {"proxy-refresh-interval", kIgnored, kString, kProxy},
       {"proxy-dial-timeout", kIgnored, kString, kProxy},

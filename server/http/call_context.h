@@ -11,6 +11,7 @@
 
 #include "absl/time/time.h"
 #include "base/principal.h"
+#include "server/http/trace_parent.h"
 #include "server/runtime/fair_queue.h"
 #include "server/runtime/phases.h"
 
@@ -60,6 +61,7 @@ struct Call {
   size_t response_bytes_max = SIZE_MAX;  // The largest response that the transport can send.
   ClientWaits client_waits;
   ConnectionId connection;
+  TraceParent trace_parent = {};
   std::weak_ptr<CallMemory> memory;  // The account for memory that a service holds (HeldMemory).
   // The service records the durations of its phases here, before it responds. Null for streams.
   Phases* phases = nullptr;

@@ -115,6 +115,8 @@ void CallSession::OnMetadata(HttpCall& call, std::string_view name, std::string_
     call.kept_header_bytes_ += value.size();
   } else if (name == "client-api-version") {
     call.call_.api_version_ok = Utf8Bytes(value) == value.size();
+  } else if (name == "traceparent") {
+    call.call_.trace_parent = ParseTraceParent(value);
   }
 }
 

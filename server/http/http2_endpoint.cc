@@ -315,9 +315,10 @@ bool Http2Endpoint::HasRoomFor(size_t bytes) {
   return (output_->empty() || output_->size() + bytes <= room_) && frames_left_-- > 0;
 }
 
-void Http2Endpoint::Request(Http2Stream& stream, std::string_view method) {
+void Http2Endpoint::Request(Http2Stream& stream, std::string_view method,
+                            std::string_view authority) {
   const std::array headers = {Literal(":method", "POST"), Literal(":scheme", "http"),
-                              Header(":path", method),    Literal(":authority", "member"),
+                              Header(":path", method),    Header(":authority", authority),
                               Literal("te", "trailers"),  Literal("content-type", kContentType)};
   stream.id = nghttp2_submit_request(session_, nullptr, headers.data(), headers.size(),
                                      &Callbacks::kBody, &stream);

@@ -88,7 +88,7 @@ class Http2Endpoint {
   bool FillOutput(std::string& output, size_t room);
 
   // Each of the next four functions sends a stream's headers. The body comes from NextBody.
-  void Request(Http2Stream& stream, std::string_view method);
+  void Request(Http2Stream& stream, std::string_view method, std::string_view authority);
   void Respond(const Http2Stream& stream);
   void RespondWithStatus(const Http2Stream& stream, const absl::Status& status);
   using Headers = std::span<const std::pair<std::string_view, std::string>>;

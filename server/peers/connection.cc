@@ -22,12 +22,13 @@ constexpr absl::Duration kTryNewKey = absl::Seconds(2);       // See outdated().
 }  // namespace
 
 Connection::Connection(Runtime* runtime, std::unique_ptr<Pipe> pipe, std::string_view method,
-                       const Limits& limits, std::shared_ptr<Handler> handler)
+                       const Limits& limits, std::shared_ptr<Handler> handler,
+                       std::string_view authority)
     : runtime_(runtime),
       ahead_bytes_(limits.ahead_bytes),
       begun_(runtime->Uptime()),
       pipe_(std::move(pipe)),
-      stream_(method, limits.message_bytes),
+      stream_(method, limits.message_bytes, authority),
       last_input_(begun_),
       handler_(std::move(handler)) {}
 

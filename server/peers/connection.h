@@ -1,4 +1,5 @@
 // One streaming RPC between two members: a Pipe, the GrpcStream on it, and a Handler for its input.
+// The exporter of spans also uses it, to call a collector.
 //
 // One loop reads the connection and runs the handler. Any thread may send: the bytes go to the
 // socket on that thread, so that a message needs no thread switch at its sender.
@@ -49,7 +50,8 @@ class Connection final : public std::enable_shared_from_this<Connection> {
 
   // The caller's end.
   Connection(Runtime* runtime, std::unique_ptr<Pipe> pipe, std::string_view method,
-             const Limits& limits, std::shared_ptr<Handler> handler);
+             const Limits& limits, std::shared_ptr<Handler> handler,
+             std::string_view authority = GrpcStream::kAnyMember);
   // The callee's end. Its memory counts against `budget`, which may close it to free memory.
   Connection(Runtime* runtime, std::unique_ptr<Pipe> pipe, const Limits& limits, Answerer answerer,
              std::shared_ptr<api::MemoryBudget> budget);

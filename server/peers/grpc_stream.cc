@@ -7,7 +7,8 @@
 
 namespace kv {
 
-GrpcStream::GrpcStream(std::string_view method, size_t message_bytes_max)
+GrpcStream::GrpcStream(std::string_view method, size_t message_bytes_max,
+                       std::string_view authority)
     : calls_(!method.empty()),
       message_bytes_max_(message_bytes_max),
       endpoint_(this, {.is_client = calls_,
@@ -15,7 +16,7 @@ GrpcStream::GrpcStream(std::string_view method, size_t message_bytes_max)
                        .streams_max = calls_ ? 0U : 1U,
                        .window_bytes = 8 << 20,
                        .header_bytes_max = 16 << 10}) {
-  if (calls_) endpoint_.Request(stream_, method);
+  if (calls_) endpoint_.Request(stream_, method, authority);
 }
 
 absl::Status GrpcStream::Receive(std::string_view bytes, absl::Duration now) {

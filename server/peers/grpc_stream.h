@@ -23,7 +23,10 @@ class GrpcStream final : private api::Http2Endpoint::Owner {
  public:
   // `method` is /package.Service/Method for the caller's end, or kAnswers for the callee's end.
   static constexpr std::string_view kAnswers = "";
-  GrpcStream(std::string_view method, size_t message_bytes_max);
+  // A caller sends `authority` as the callee's name. Members ignore it, but a proxy routes by it.
+  static constexpr std::string_view kAnyMember = "member";
+  GrpcStream(std::string_view method, size_t message_bytes_max,
+             std::string_view authority = kAnyMember);
 
   // Parses bytes from the other end. After an error, close the connection. `now` is the uptime, for
   // FloodGuard's rate limit.

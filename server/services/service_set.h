@@ -75,8 +75,9 @@ class ServiceSet {
                         .service_accounts = parts_.service_accounts,
                         .sources = parts_.sources}};
   AuditLog audit_{parts_.runtime, options_.audit};
-  RequestTracer tracer_{{parts_.runtime, parts_.metrics, &audit_, &activity_, parts_.sources.now},
-                        options_.slow_request};
+  RequestTracer tracer_{
+      {parts_.runtime, parts_.metrics, &audit_, &activity_, parts_.sources.now, parts_.spans},
+      options_.slow_request};
   Authenticator authenticator_{
       {options_, context_, *parts_.machine, parts_.sources, tokens_, audit_}};
   AuthService auth_{{options_, context_, *parts_.runtime, *parts_.replica, *parts_.machine,

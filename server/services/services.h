@@ -21,6 +21,7 @@
 #include "server/auth/settings.h"
 #include "server/http/server.h"
 #include "server/replica/replica.h"
+#include "server/rpc/span_sink.h"
 #include "server/runtime/runtime.h"
 #include "server/services/cluster/admin_service.h"
 #include "server/services/maintenance/auto_compactor.h"
@@ -100,6 +101,7 @@ class Services {
     auth::ServiceAccounts* service_accounts = nullptr;
     auth::Sources sources = {};
     Network* network = nullptr;  // The Monitor uses it to query the other members.
+    SpanSink* spans = nullptr;   // Null if distributed tracing is off.
   };
   Services(const Options& options, const Parts& parts);
   ~Services();  // Calls Stop with no grace period.

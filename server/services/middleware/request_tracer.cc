@@ -16,6 +16,7 @@ class RequestTracer::Trace final : public CallTrace {
   Trace(RequestTracer& tracer, const TracedMethod& method, const Call& call,
         const google::protobuf::Message& request, size_t bytes)
       : tracer_(tracer), method_(method), call_(call), request_bytes_(bytes) {
+    sampled_ = tracer.parts_.spans != nullptr && tracer.parts_.spans->Sample(call.trace_parent);
     thread_local Operations operations;  // Reused to avoid an allocation for each call.
     operations.clear();
     if (method.list_operations != nullptr) method.list_operations(request, operations);
@@ -34,6 +35,7 @@ class RequestTracer::Trace final : public CallTrace {
       activity->Count(writes_ ? Activity::Kind::kWrite : Activity::Kind::kRead, call_.client(),
                       key_, first ? 1 : 0, (first ? request_bytes_ : 0) + message.size());
     }
+    if (sampled_) AddToSpan(status, message, took);
     if (!first) return;
     if (entry_) {
       tracer_.parts_.audit->Finish(*entry_, status,
@@ -45,6 +47,22 @@ class RequestTracer::Trace final : public CallTrace {
   }
 
  private:
+  void AddToSpan(const absl::Status& status, std::string_view message, absl::Duration took) {
+    sampled_bytes_ += message.size();
+    if (method_.streams && !message.empty()) return;  // The span of a stream ends with its status.
+    sampled_ = false;
+    tracer_.parts_.spans->Add({.parent = call_.trace_parent,
+                               .method = method_.span_name,
+                               .key = key_,
+                               .address = call_.address,
+                               .port = call_.port,
+                               .request_bytes = request_bytes_,
+                               .response_bytes = sampled_bytes_,
+                               .status = status,
+                               .phases = phases,
+                               .took = took});
+  }
+
   void LogSlow(const std::string& result, size_t response_bytes, float total_ms) const {
     tracer_.parts_.metrics->CountSlowRequest();
     uint64_t unlogged = 0;
@@ -104,6 +122,8 @@ class RequestTracer::Trace final : public CallTrace {
   std::unique_ptr<AuditLog::Entry> entry_;
   bool writes_ = false;
   bool responded_ = false;
+  bool sampled_ = false;      // The request has a span that has not ended.
+  size_t sampled_bytes_ = 0;  // The size of the responses in that span.
   // The first key that the request writes, or else reads, truncated to kActivityNameBytesMax.
   std::string key_;
 };

@@ -1,5 +1,5 @@
-// Traces requests for the audit log, the slow request log and the Activity statistics. Thread-safe.
-// RpcService traces all methods except client streams.
+// Traces requests for the audit log, the slow request log, the Activity statistics and distributed
+// tracing. Thread-safe. RpcService traces all methods except client streams.
 #pragma once
 
 #include <cstddef>
@@ -7,6 +7,7 @@
 #include <deque>
 #include <functional>
 #include <memory>
+#include <string>
 #include <utility>
 
 #include "absl/time/time.h"
@@ -15,6 +16,7 @@
 #include "server/admin/metrics.h"
 #include "server/monitor/activity.h"
 #include "server/rpc/call.h"
+#include "server/rpc/span_sink.h"
 #include "server/services/middleware/audit_log.h"
 
 namespace kv::api {
@@ -25,6 +27,7 @@ struct TracedMethod {
   ListOperations list_operations;
   const google::protobuf::Descriptor* response_type;
   bool streams;
+  std::string span_name;  // package.Service/Method
 };
 
 class RequestTracer {
@@ -36,6 +39,7 @@ class RequestTracer {
     // `activity` and `now` are unset in a process that is not a member.
     Activity* activity = nullptr;
     std::function<absl::Time()> now = {};
+    SpanSink* spans = nullptr;  // Null if distributed tracing is off.
   };
   // A request is slow if it takes longer than `slow`, unless its method is not timed (access.h).
   RequestTracer(Parts parts, absl::Duration slow) : parts_(std::move(parts)), slow_(slow) {}

@@ -45,8 +45,9 @@ const MethodDescriptor& RpcService::Find(const Method& method) const {
 
 const TracedMethod& RpcService::Describe(const Method& method) const {
   const MethodDescriptor& found = Find(method);
-  return tracer_->Add(
-      {method, OperationsOf(found.input_type()), found.output_type(), found.server_streaming()});
+  return tracer_->Add({method, OperationsOf(found.input_type()), found.output_type(),
+                       found.server_streaming(),
+                       fmt::format("{}/{}", descriptor_->full_name(), method.name())});
 }
 
 RpcMetrics* RpcService::MetricsOf(const Method& method) const {

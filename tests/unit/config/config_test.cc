@@ -129,6 +129,12 @@ std::string Show(const Config& config, std::string_view what) {
       {"ping-timeout", [&] { return Milliseconds(config.services.keepalive_timeout); }},
       {"watch-progress", [&] { return Milliseconds(config.services.watch_progress_interval); }},
       {"slow-request", [&] { return Milliseconds(config.services.slow_request); }},
+      {"tracing",
+       [&] {
+         const auto& [enabled, collector, service, instance, rate] = config.tracing;
+         return fmt::format("{} {} {} {} {}", enabled, collector ? collector->Text() : "none",
+                            service, instance, rate);
+       }},
       {"json-log", [&] { return fmt::to_string(config.logging.format == LogFormat::kJson); }},
       {"memory", [&] { return fmt::format("{}", config.memory_bytes); }},
       {"level",
@@ -1182,6 +1188,27 @@ TEST_CASE("without --data-dir, a directory of etcd stops the start") {
   CHECK(Load({"--data-dir=d"}, {}, "", {{"default.etcd", ""}}).ok());
 }
 
+TEST_CASE("the settings of tracing stop the start only where they stop etcd") {
+  const std::string on = "--enable-distributed-tracing";
+  for (const auto& [given, used] :
+       std::map<std::string, std::string>{{"", "http://localhost:4317"},
+                                          {"dns:///otel:1", "http://otel:1"},
+                                          {"[::1]:1", "http://[::1]:1"},
+                                          {"unix:///run/otel", "unix:///run/otel"},
+                                          {"https://otel:1", "none"},
+                                          {"otel", "none"}}) {
+    const auto line = Load({on, "--distributed-tracing-address=" + given});
+    REQUIRE(Error(line) == "");
+    CHECK(Show(line->config, "tracing") == "true " + used + " kvd default 0");
+    CHECK(line->config.warnings.empty() == (used != "none"));
+  }
+  for (const char* rate :
+       {"--distributed-tracing-sampling-rate=-1", "--distributed-tracing-sampling-rate=1000001"}) {
+    CHECK(Load({rate}).ok());
+    CHECK(Error(Load({rate, on})).find("from 0 to 1000000") != std::string::npos);
+  }
+}
+
 // A line of etcd_flags.txt.
 struct EtcdFlag {
   std::string name;
@@ -1276,8 +1303,8 @@ TEST_CASE("every flag of etcd 3.4 to 3.7 has an effect, or a warning, or stops t
   // kvd does not call its own client port, so it needs no certificate for that.
   const std::regex must_act(
       "(?!client-(cert|key)-file).*(cert|-file|tls|cipher|cors|whitelist|auth|bcrypt|gateway|-urls|"
-      "initial-cluster|data-dir|quota|auto-compaction|progress-notify|hash-check-time|log-output)."
-      "*");
+      "initial-cluster|data-dir|quota|auto-compaction|progress-notify|hash-check-time|log-output|"
+      "tracing).*");
   for (const EtcdFlag& flag : EtcdFlags()) {
     const Environment others = NeededBeside(flag.name);
     const absl::StatusOr<CommandLine> without = Load({}, others);

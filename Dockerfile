@@ -1,6 +1,8 @@
 # Builds an image that contains only kvd, kvctl and the libraries that they need. The name is the one
 # that the Helm chart uses by default:
 #   docker build -t kvd:0.1.0 .   or   podman build -t docker.io/library/kvd:0.1.0 .
+# A second image has the names and the layout of etcd's image:
+#   docker build --target as-etcd -t localhost/kvd/etcd:3.7.3-kvd.0.1.0 .
 FROM debian:trixie-slim AS build
 COPY packaging/build-packages.txt /
 # The image gets its libraries from this stage, so they need their security updates.
@@ -17,8 +19,21 @@ COPY client client
 ARG KVD_COMMIT
 RUN cmake --preset release && cmake --build --preset release && cmake --install build/release
 COPY packaging/image.py packaging/libraries.py packaging/
-RUN python3 packaging/image.py root /usr/local/bin /image
+RUN python3 packaging/image.py root /usr/local/bin /image && \
+    python3 packaging/image.py etcd-root /usr/local/bin /image-as-etcd
 
+FROM scratch AS as-etcd
+LABEL org.opencontainers.image.title="kvd" \
+      org.opencontainers.image.description="kvd under the names etcd, etcdctl and etcdutl" \
+      org.opencontainers.image.licenses="Apache-2.0"
+COPY --from=build /image-as-etcd /
+USER 0
+WORKDIR /var/lib/etcd
+ENV PATH=/usr/local/sbin:/usr/local/bin:/usr/sbin:/usr/bin:/sbin:/bin
+EXPOSE 2379 2380
+CMD ["/usr/local/bin/etcd"]
+
+# The last stage is the default.
 FROM scratch
 LABEL org.opencontainers.image.title="kvd" \
       org.opencontainers.image.description="A replicated key-value store that speaks the etcd v3 API" \

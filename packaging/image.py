@@ -1,10 +1,11 @@
 #!/usr/bin/env python3
-"""Builds the content of the container image: kvd, kvctl, shared libraries, certificates, licences.
+"""Builds the content of the two container images: kvd, kvctl, shared libraries, certificates, licences.
 
     packaging/image.py root BIN FOLDER            writes the root file system (for the Dockerfile)
+    packaging/image.py etcd-root BIN FOLDER       the same for the image with etcd's names
     packaging/image.py archive BIN TAG FILE       writes an image archive that docker and podman can load
 
-The second command needs no container tool. The result is reproducible: files are sorted, and have
+The last command needs no container tool. The result is reproducible: files are sorted, and have
 no times.
 """
 
@@ -35,10 +36,19 @@ SETTINGS = {
     "Cmd": [f"--data-dir=/{DATA}", "--listen-client-urls=http://0.0.0.0:2379",
             "--advertise-client-urls=http://localhost:2379"],
 }
+# As in etcd's own image. The default data directory is in the working directory, so that must be the same too.
+ETCD_SETTINGS = {
+    "User": "0",
+    "WorkingDir": "/var/lib/etcd",
+    "Env": ["PATH=/usr/local/sbin:/usr/local/bin:/usr/sbin:/usr/bin:/sbin:/bin"],
+    "ExposedPorts": {f"{port}/tcp": {} for port in (2379, 2380)},
+    "Cmd": ["/usr/local/bin/etcd"],
+}
+# A compose file may name these users of etcd's image.
+ETCD_USERS = {"root": 0, "nonroot": 65532, "nobody": 65534}
 
 
-def lay_out(binaries, root):
-    libraries.copy_programs(binaries, root / "usr/bin")
+def add_system_files(binaries, root):
     for library in libraries.shared_libraries(binaries):
         copy(library, root / library.relative_to("/"), 0o755)
     libraries.copy_licences(libraries.packages(binaries), root / "usr/share/doc/kvd/licenses")
@@ -47,9 +57,28 @@ def lay_out(binaries, root):
         raise SystemExit(f"packaging/image.py: {BUNDLE} is missing, and S3 needs it; install ca-certificates")
     copy(BUNDLE, root / BUNDLE.relative_to("/"))
     (root / "etc/nsswitch.conf").write_text("hosts: files dns\n")
-    for folder, mode in (("tmp", 0o1777), (DATA, 0o700)):
+    (root / "tmp").mkdir()
+    (root / "tmp").chmod(0o1777)
+
+
+def lay_out(binaries, root):
+    add_system_files(binaries, root)
+    libraries.copy_programs(binaries, root / "usr/bin")
+    (root / DATA).mkdir(0o700, parents=True)
+
+
+def lay_out_as_etcd(binaries, root):
+    add_system_files(binaries, root)
+    programs = root / "usr/local/bin"
+    libraries.copy_programs(binaries, programs)
+    for name, program in libraries.ETCD_NAMES.items():
+        # With a symbolic link, the process would have the name kvd after it has restarted itself.
+        (programs / name).hardlink_to(programs / program)
+    for folder in "var/etcd", "var/lib/etcd":
         (root / folder).mkdir(parents=True)
-        (root / folder).chmod(mode)
+    users = ETCD_USERS.items()
+    (root / "etc/passwd").write_text("".join(f"{name}:x:{uid}:{uid}::/:/sbin/nologin\n" for name, uid in users))
+    (root / "etc/group").write_text("".join(f"{name}:x:{uid}:\n" for name, uid in users))
 
 
 def pack(root, target, mode="w", prefix="", mtime=0):
@@ -63,16 +92,17 @@ def pack(root, target, mode="w", prefix="", mtime=0):
             tar.addfile(entry, io.BytesIO(path.read_bytes()) if entry.isfile() else None)
 
 
-def archive(binaries, tag, target):
+def archive(binaries, tag, target, fill=lay_out, settings=SETTINGS):
+    """Writes an image into the file `target`. `fill(binaries, root)` makes its root file system."""
     buffer = io.BytesIO()
     with tempfile.TemporaryDirectory() as folder:
-        lay_out(binaries, pathlib.Path(folder))
+        fill(binaries, pathlib.Path(folder))
         pack(pathlib.Path(folder), buffer)
     layer = buffer.getvalue()
     config = json.dumps({
         "architecture": libraries.architecture(),
         "os": "linux",
-        "config": SETTINGS,
+        "config": settings,
         "rootfs": {"type": "layers", "diff_ids": ["sha256:" + hashlib.sha256(layer).hexdigest()]},
         "history": [{"created_by": "packaging/image.py"}],
     }, sort_keys=True).encode()
@@ -93,6 +123,8 @@ def main(arguments):
         root = pathlib.Path(arguments[2])
         lay_out(pathlib.Path(arguments[1]), root)
         os.chown(root / DATA, USER, USER)
+    elif len(arguments) == 3 and arguments[0] == "etcd-root":
+        lay_out_as_etcd(pathlib.Path(arguments[1]), pathlib.Path(arguments[2]))
     elif len(arguments) == 4 and arguments[0] == "archive":
         archive(pathlib.Path(arguments[1]), arguments[2], arguments[3])
     else:

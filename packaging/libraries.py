@@ -13,6 +13,8 @@ import subprocess
 
 ROOT = pathlib.Path(__file__).resolve().parent.parent
 PROGRAMS = ("kvd", "kvctl")
+# Under these names, the programs behave like those of etcd.
+ETCD_NAMES = {"etcd": "kvd", "etcdctl": "kvctl", "etcdutl": "kvctl"}
 # Packages whose code is compiled into the programs: static libraries and headers.
 BUILT_IN = {"libboost-dev", "libcli11-dev", "libjemalloc-dev", "librocksdb-dev",
             "nlohmann-json3-dev"}

@@ -18,7 +18,7 @@ import tempfile
 import image
 import libraries
 import manuals
-from libraries import PROGRAMS, ROOT, copy, run
+from libraries import ETCD_NAMES, PROGRAMS, ROOT, copy, run
 
 HERE = ROOT / "packaging"
 COMPLETIONS = {"bash": "bash-completion/completions/kvctl", "zsh": "zsh/vendor-completions/_kvctl",
@@ -36,8 +36,9 @@ class Release:
     def __init__(self, binaries, dist):
         self.binaries, self.dist = binaries, dist
         printed = run(binaries / "kvd", "--version")
-        self.version, self.commit, self.architecture = (
-            re.search(rf"^{word} (\S+)$", printed, re.M)[1] for word in ("kvd version", "commit", "architecture"))
+        self.version, self.api_version, self.commit, self.architecture = (
+            re.search(rf"^{word} (\S+)$", printed, re.M)[1]
+            for word in ("kvd version", "API version", "commit", "architecture"))
         # The files have the time of the commit, so that the same commit gives the same files.
         self.time = int(os.environ.get("SOURCE_DATE_EPOCH") or run("git", "-C", ROOT, "log", "-1", "--format=%ct"))
         self.name = f"kvd-{self.version}-linux-{self.architecture}"
@@ -81,6 +82,11 @@ class Release:
             run("patchelf", "--force-rpath", "--set-rpath", "$ORIGIN/../lib", work / "libexec" / program)
             (work / "lib" / program).symlink_to(loader)
             copy(HERE / "run", work / "bin" / program, 0o755)
+        # These names are not in bin, where they could hide the programs of etcd from a user who still needs them.
+        for name, program in ETCD_NAMES.items():
+            (work / "lib" / name).symlink_to(loader)
+            (work / "libexec" / name).symlink_to(program)
+            copy(HERE / "run", work / "as-etcd" / name, 0o755)
         self.add_manuals(work / "share", libraries.packages(self.binaries))
         copy(ROOT / "LICENSE", work / "LICENSE")
         write(work / "share/kvd/kvd.yaml", manuals.config_file(self.binaries))
@@ -98,6 +104,12 @@ class Release:
     def make_image(self, _):
         # The chart means this name by kvd:VERSION. The file is not compressed, because podman 4.3 could not load it.
         image.archive(self.binaries, f"docker.io/library/kvd:{self.version}", self.dist / f"{self.name}.image.tar")
+
+    def make_image_as_etcd(self, _):
+        # kubeadm needs a name that ends with /etcd, and a tag that is a semantic version and rises with each release.
+        # With localhost, a node that lacks the image cannot pull a stranger's.
+        image.archive(self.binaries, f"localhost/kvd/etcd:{self.api_version}-kvd.{self.version}",
+                      self.dist / "kvd-as-etcd-image.tar", image.lay_out_as_etcd, image.ETCD_SETTINGS)
 
     def make_chart(self, work):
         # A packaged chart is a tar archive of its folder. Debian has no helm, which would make the same.
@@ -122,7 +134,8 @@ def main(arguments):
     release = Release(binaries, dist)
     dist.mkdir(parents=True)
     for make in (release.make_deb, release.make_tar_archive, release.make_symbols, release.make_image,
-                 release.make_chart, release.make_bill_of_materials, release.make_checksums):
+                 release.make_image_as_etcd, release.make_chart, release.make_bill_of_materials,
+                 release.make_checksums):
         with tempfile.TemporaryDirectory() as work:
             make(pathlib.Path(work))
     print(f"kvd {release.version}, commit {release.commit}:")

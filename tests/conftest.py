@@ -9,7 +9,21 @@ import pytest
 pytest.register_assert_rewrite("kvdtest")
 pytest_plugins = ["kvdtest.fixtures", "kvdtest.namespaces", "kvdtest.k8s.options"]
 
-LONG_MARKERS = {"long", "compilers", "conda", "damage", "fuzz", "k8s", "move", "mutants", "package", "s3", "upgrade"}
+LONG_MARKERS = {
+    "long",
+    "apps",
+    "compilers",
+    "conda",
+    "containers",
+    "damage",
+    "fuzz",
+    "k8s",
+    "move",
+    "mutants",
+    "package",
+    "s3",
+    "upgrade",
+}
 LONG_TIMEOUT = 4 * 3600
 SANITIZED_FOLDERS = {"console", "e2e", "hostile", "monitoring", "move", "upgrade"}
 # With CI=true, a skip for any other reason is a failure, because nobody reads a run that has passed.

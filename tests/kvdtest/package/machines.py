@@ -30,13 +30,13 @@ DOWNLOADS = "etcd-client etcd-server man-db patroni python3-etcd postgresql"
 
 DEB = next(DIST.glob("*.deb"), None)
 # The markers of each test that needs these machines.
-MARKERS = [
+NEEDS_MACHINES = [
     pytest.mark.long,
-    pytest.mark.package,
     pytest.mark.xdist_group("machines"),
     pytest.mark.skipif(os.geteuid() != 0, reason="needs root, to start machines"),
     pytest.mark.skipif(not (DIST / "SHA256SUMS").exists(), reason="build/dist has no release; run ./dev package"),
 ]
+MARKERS = [*NEEDS_MACHINES, pytest.mark.package]
 # The package needs the libraries of the Debian release on which it was made.
 RELEASE = platform.freedesktop_os_release().get("VERSION_CODENAME")
 
@@ -71,7 +71,7 @@ def in_folder(folder, script):
     )
 
 
-def debian(release):
+def debian(release, downloads):
     folder = ROOT / "build/machines" / release
     if not folder.exists():
         new = folder.with_suffix(".new")
@@ -87,11 +87,13 @@ def debian(release):
         new.rename(folder)
     if release == RELEASE:
         shutil.copy(DEB, folder / "tmp")
-        in_folder(folder, f"apt-get update; apt-get install --download-only {DOWNLOADS} /tmp/{DEB.name}; rm /tmp/*.deb")
+        in_folder(folder, f"apt-get update; apt-get install --download-only {downloads} /tmp/{DEB.name}; rm /tmp/*.deb")
     return folder
 
 
 class Machine:
+    downloads = DOWNLOADS
+
     def __init__(self, network, name):
         self.network, self.name = network, name
         self.folder = pathlib.Path(tempfile.mkdtemp(dir=network.folder))
@@ -116,7 +118,8 @@ class Machine:
         for file in DIST.iterdir():
             shutil.copy(file, self.disk / "root")
 
-    def boot(self):
+    def boot(self, *options):
+        """`options` are for systemd-nspawn."""
         # --keep-unit uses the cgroup of its caller, so each machine gets one of its own.
         enter = "".join(f"mkdir -p {group}; echo $$ > {group}/cgroup.procs; " for group in self.cgroups())
         with open(self.folder / "console", "ab") as console:
@@ -137,6 +140,7 @@ class Machine:
                     f"--machine={self.network.namespace(self.name)}",
                     f"--hostname={self.name}",
                     f"--network-namespace-path=/run/netns/{self.network.namespace(self.name)}",
+                    *options,
                 ],
                 stdin=subprocess.DEVNULL,
                 stdout=console,
@@ -186,6 +190,9 @@ class Machine:
         except AssertionError:
             return self.run(script)  # For its output.
 
+    def logs(self):
+        return self.run("journalctl -n 40 -u kvd -u patroni -u etcd", check=False)
+
     def power_off(self):
         """Kills all processes at once."""
         if self.process.poll() is None:
@@ -204,9 +211,10 @@ class Machine:
 class Network(contextlib.ExitStack):
     """Links the machines host1, host2 and host3. After a failure, it prints their logs."""
 
-    def __init__(self, release=RELEASE):
+    def __init__(self, release=RELEASE, machine_class=Machine):
         super().__init__()
-        self.debian, self.machines = debian(release), []
+        self.machine_class = machine_class
+        self.debian, self.machines = debian(release, machine_class.downloads), []
 
     def namespace(self, name):
         return f"kvd-{os.getpid()}-{name}"
@@ -244,12 +252,12 @@ class Network(contextlib.ExitStack):
     def __exit__(self, kind, *rest):
         for machine in self.machines if kind else ():
             if machine.process:
-                print(f"--- {machine.name}\n{machine.run('journalctl -n 40 -u kvd -u patroni -u etcd', check=False)}")
+                print(f"--- {machine.name}\n{machine.logs()}")
         return super().__exit__(kind, *rest)
 
     def machine(self, name, boot=True):
         """A new machine. An earlier one with this name must be off."""
-        machine = Machine(self, name)
+        machine = self.machine_class(self, name)
         self.machines.append(machine)
         self.callback(machine.discard)
         if boot:

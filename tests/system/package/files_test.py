@@ -91,3 +91,14 @@ def test_the_tar_archive_runs_on_debian_13():
                 printf 'backup-url: file:///var/backups/kvd\\nbackup-verify-interval: 1m\\n' >> /etc/kvd/kvd.yaml
                 systemctl restart kvd""")
         machine.repeat("kvctl status | grep 'last verified: 2'")
+
+
+def test_the_tar_archive_has_the_names_of_etcd():
+    with Network() as network:
+        machine = network.machine("host1")
+        machine.run(commands("Other distributions")[0])
+        assert machine.run(commands("Under the names of etcd")[1]).startswith("etcd Version: ")
+        machine.run("systemd-run --same-dir etcd")
+        machine.repeat("etcdctl put greeting hello")
+        machine.run("""pgrep -x etcd; ls default.etcd/member/kvd
+            etcdctl snapshot save saved.db; etcdutl snapshot restore saved.db --data-dir new; ls new/member/kvd""")

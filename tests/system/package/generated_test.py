@@ -24,7 +24,7 @@ from kvdtest.printed import assert_generated
 
 VERSION = re.search(r"project\(kvd VERSION (\S+)", (ROOT / "CMakeLists.txt").read_text())[1]
 # The version in the chart, and in the names of images and files.
-COPY = re.compile(r"(^(?:version|appVersion): |\bkvd[:_-])\d+\.\d+\.\d+", re.M)
+COPY = re.compile(r"(^(?:version|appVersion): |\bkvd[:_.-])\d+\.\d+\.\d+", re.M)
 
 
 def printed(program, *arguments):
@@ -61,19 +61,21 @@ def test_everything_has_the_version_of_the_top_cmake_file():
         assert_generated(path, COPY.sub(rf"\g<1>{VERSION}", path.read_text()))
 
 
-def test_the_released_image_has_the_settings_of_the_dockerfile():
-    last_stage = (ROOT / "Dockerfile").read_text().replace("\\\n", "").split("\nFROM ")[-1]
-    line = dict(re.findall(r"^([A-Z]+) (.*)", last_stage, re.M))
-    assert image.SETTINGS == {
+@pytest.mark.parametrize("stage, settings", [(-1, image.SETTINGS), (-2, image.ETCD_SETTINGS)], ids=["kvd", "as_etcd"])
+def test_the_released_image_has_the_settings_of_the_dockerfile(stage, settings):
+    text = (ROOT / "Dockerfile").read_text().replace("\\\n", "").split("\nFROM ")[stage]
+    line = dict(re.findall(r"^([A-Z]+) (.*)", text, re.M))
+    found = {
         "User": line["USER"],
         "WorkingDir": line["WORKDIR"],
         "Env": [line["ENV"]],
-        "StopSignal": line["STOPSIGNAL"],
+        "StopSignal": line.get("STOPSIGNAL"),
         "ExposedPorts": {f"{port}/tcp": {} for port in line["EXPOSE"].split()},
-        "Volumes": {line["VOLUME"]: {}},
-        "Entrypoint": json.loads(line["ENTRYPOINT"]),
+        "Volumes": {path: {} for path in line.get("VOLUME", "").split()},
+        "Entrypoint": json.loads(line.get("ENTRYPOINT", "[]")),
         "Cmd": json.loads(line["CMD"]),
     }
+    assert settings == {name: value for name, value in found.items() if value}
 
 
 @pytest.mark.core

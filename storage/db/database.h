@@ -28,6 +28,9 @@ struct ReadOptions;
 
 namespace kv {
 
+// From this size on, a key is long: requests for other keys must avoid reading or comparing it.
+inline constexpr size_t kLongKeyBytes = 4096;
+
 // Changes that take effect atomically. A later change of a key replaces an earlier one. All bytes
 // are in one buffer, so a write of a thousand rows does not allocate per row.
 class WriteSet {

@@ -30,6 +30,7 @@
 #include "base/status.h"
 #include "storage/db/database.h"
 #include "storage/db/file_ledger.h"
+#include "storage/db/long_keys.h"
 #include "storage/disk/checked_file.h"
 #include "storage/disk/disk_error.h"
 #include "storage/disk/files.h"
@@ -69,6 +70,7 @@ rocksdb::BlockBasedTableOptions TableOptions(const DatabaseOptions& options) {
   table.format_version = 5;
   table.checksum = rocksdb::kXXH3;
   table.block_size = 8 << 10;
+  if (!options.write_ahead_log) table.flush_block_policy_factory = NewBlockPolicyFactory();
   table.filter_policy.reset(rocksdb::NewBloomFilterPolicy(10));
   table.whole_key_filtering = true;
   table.partition_filters = false;
@@ -88,6 +90,8 @@ void SetOptionsOfState(const DatabaseOptions& options, rocksdb::Options& rocks) 
   // Allow 1.5 * memtable_bytes, so that the replica's flush (after about memtable_bytes of log
   // entries) comes first. If RocksDB flushed just before it, every other file would be tiny.
   rocks.write_buffer_size = options.memtable_bytes / 2 * 3;
+  rocks.comparator = StateComparator();
+  rocks.memtable_factory = NewMemtableFactory();
   rocks.memtable_prefix_bloom_size_ratio = 0.07;
   rocks.memtable_whole_key_filtering = true;
   // Keep one memtable insert hint per table (the first key byte). This speeds up inserts, because a

@@ -4,6 +4,7 @@
 #include <utility>
 
 #include "base/check.h"
+#include "base/mark.h"
 #include "base/status.h"
 #include "storage/disk/files.h"
 
@@ -26,6 +27,7 @@ Counts::Buckets::iterator Counts::BucketOf(std::string_view key) {
 }
 
 bool Counts::Add(std::string_view key, int64_t delta) {
+  if (key.size() >= kLongKeyBytes && !MUTANT("db.count_reads_long_keys")) NoteLongKey();
   const Buckets::iterator bucket = BucketOf(key);
   if (bucket->second + delta < 0) return false;
   bucket->second += delta;
@@ -80,13 +82,13 @@ Counts::Sum Counts::SumOf(const KeyRange& range) const {
       sum.whole += bucket->second;
     } else if (bucket->second > 0) {
       const std::string& first = bucket->first;
-      const std::string end = last ? "" : next->first;
+      const std::string& end = (last ? buckets_.begin() : next)->first;  // The first key is empty.
       Part part{.range = {.first = begins_inside ? first : range.first,
                           .end = ends_inside ? end : range.end},
                 .rest = std::nullopt,
                 .bucket_keys = bucket->second};
-      if (begins_inside) part.rest = {.first = range.end, .end = end};
-      if (ends_inside) part.rest = {.first = first, .end = range.first};
+      if (begins_inside && !had_long_key_) part.rest = {.first = range.end, .end = end};
+      if (ends_inside && !had_long_key_) part.rest = {.first = first, .end = range.first};
       sum.ends.push_back(std::move(part));
     }
   }
@@ -148,6 +150,7 @@ void Counts::Persist(WriteSet& writes) {
     writes.Put(BucketKey(first), EncodeU64(static_cast<uint64_t>(bucket->second)));
   }
   dirty_.clear();
+  if (had_long_key_) writes.Put(MetadataKey(kLongKeysRow), {});
 }
 
 bool Counts::Load(std::string_view row_key, std::string_view row_value) {
@@ -171,6 +174,7 @@ void Counts::Forget(std::string_view row_key) {
 }
 
 void Counts::Append(std::string_view key) {
+  if (key.size() >= kLongKeyBytes) NoteLongKey();
   auto bucket = std::prev(buckets_.end());
   if (bucket->second >= kBucketKeysMax / 2) {
     bucket = buckets_.emplace_hint(buckets_.end(), std::string(key), 0);

@@ -20,6 +20,9 @@
 
 namespace kv {
 
+// This metadata row exists if the store has ever had a long key (kLongKeyBytes).
+inline constexpr std::string_view kLongKeysRow = "long-keys";
+
 class Counts {
  public:
   static constexpr int64_t kBucketKeysMax = 512;
@@ -31,6 +34,9 @@ class Counts {
 
   // Returns false if a bucket's count would become negative, which means that the counts are wrong.
   bool Add(std::string_view key, int64_t delta);
+
+  // From now on, no Part has a `rest`, which could hold long keys or their tombstones.
+  void NoteLongKey() { had_long_key_ = true; }
 
   // A part of a bucket.
   struct Part {
@@ -79,6 +85,7 @@ class Counts {
   // The first bucket begins before every key, so the map is never empty.
   Buckets buckets_;
   int64_t keys_ = 0;
+  bool had_long_key_ = false;
   std::set<std::string> oversized_;
   std::set<std::string> dirty_;  // First keys of buckets to write, or to delete if they are gone.
 };

@@ -125,6 +125,8 @@ absl::StatusOr<std::shared_ptr<Mvcc>> Mvcc::Open(std::shared_ptr<Database> datab
   ASSIGN_OR_RETURN(found.compaction, DecodeCompaction(*compaction));
   ASSIGN_OR_RETURN(const bool loaded, LoadCounts(found));
   if (!loaded) RETURN_IF_ERROR(RebuildCounts(found));
+  ASSIGN_OR_RETURN(const auto long_keys, found.data->Get(MetadataKey(kLongKeysRow)));
+  if (long_keys) found.counts.NoteLongKey();
   ASSIGN_OR_RETURN(found.leases, ReadLeases(*found.data));
   ASSIGN_OR_RETURN(const std::optional<std::string> size, found.data->Get(MetadataKey(kSizeRow)));
   if (!size) return DamagedStateError("does not contain its size");
@@ -419,15 +421,21 @@ absl::Status Mvcc::SplitOversized() {
       data = data_;
     }
     if (!bucket) return absl::OkStatus();
-    const int64_t left = bucket->keys / 2;
+    int64_t left = bucket->keys / 2;
     const auto keys = data->Scan(CurrentLower(bucket->range), CurrentUpper(bucket->range));
     for (int64_t passed = 0; passed < left && keys->Valid(); ++passed) keys->Next();
+    std::string middle(keys->Valid() ? KeyOfCurrent(keys->key()) : "");
+    // Prefer a short key, because each change of a bucket compares or copies its first key.
+    for (int64_t at = left; middle.size() >= kLongKeyBytes && keys->Valid(); keys->Next(), ++at) {
+      if (keys->key().size() > kLongKeyBytes) continue;
+      middle = KeyOfCurrent(keys->key());
+      left = at;
+    }
     // On damage, stop splitting instead of failing the write. Large buckets only slow down counts.
     can_split_ = !absl::IsDataLoss(keys->status());
     if (!can_split_) break;
     RETURN_IF_ERROR(keys->status());
-    KV_CHECK(keys->Valid(), "a bucket has fewer keys than its count");
-    std::string middle(KeyOfCurrent(keys->key()));
+    KV_CHECK(!middle.empty(), "a bucket has fewer keys than its count");
     const MutexLock lock(state_mutex_);
     counts_.Split(bucket->range.first, std::move(middle), bucket->keys - left);
   }

@@ -19,7 +19,7 @@
 
 namespace kv::api {
 
-// A parsed request with its encoded bytes, which a write proposes to the Raft log unchanged.
+// A parsed request with its encoding, which has no padding. A write proposes it to the Raft log.
 template <typename Message>
 struct Received {
   Message message;

@@ -208,8 +208,8 @@ TEST_CASE("bytes that are not a valid request fail with Internal") {
   }
   const grpc::Status stream = CallRaw(member.channel(), "/etcdserverpb.KV/RangeStream", "\xff");
   CHECK(stream.error_code() == grpc::StatusCode::INTERNAL);
-  // A protobuf group. etcd's messages have none, and the machine could not parse it.
-  CHECK_FALSE(CallRaw(member.channel(), "/etcdserverpb.KV/Put", "\x0a\x01k\x7b\x7c").ok());
+  // The machine could not parse this protobuf group, but the member drops it as an unknown field.
+  CHECK(CallRaw(member.channel(), "/etcdserverpb.KV/Put", "\x0a\x01k\x7b\x7c").ok());
   CHECK(member.Put("k", "v").ok());
 }
 

@@ -558,7 +558,6 @@ std::string VersionText(bool as_etcd) {
 Config::Config() {
   node.initial_cluster_token = "kvd-cluster";
   node.restore_order.bump = kRevisionBump;
-  services.allowed_origins = {"*"};
   services.concurrent_streams_max = UINT32_MAX;
   stop.leave_timeout = absl::Seconds(45);
 }

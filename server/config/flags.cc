@@ -109,12 +109,17 @@ FlagResult ReadLogRotation(std::string_view text, Config& config) {
                               fmt::join(ignored, ", ")));
 }
 
-// Parses an allowlist into `target`. If it is empty or contains "*", it stores `all` instead.
-FlagResult ReadAllowList(std::string_view text, std::vector<std::string> all,
-                         std::vector<std::string>& target) {
+// An empty `target` allows all hosts.
+FlagResult ReadHostAllowList(std::string_view text, std::vector<std::string>& target) {
   FlagResult result = ReadAllowed(text, target);
-  if (target.empty() || std::ranges::count(target, "*") > 0) target = std::move(all);
+  if (std::ranges::count(target, "*") > 0) target.clear();
   return result;
+}
+
+FlagResult ReadOrigins(std::string_view text, std::vector<std::string>& target) {
+  if (!text.empty()) return ReadAllowed(text, target);
+  target.clear();
+  return absl::OkStatus();
 }
 
 constexpr std::string_view kMember = "Member";
@@ -256,10 +261,9 @@ Flags UsedFlags(Config& config) {
        "serve the API as JSON under /v3/ on the client port", "true", kMember},
       {"console", Into(config.services.console),
        "serve the web console: /ui/ on the client port, / on the admin port", "true", kMember},
-      {"cors", Into(config.services.allowed_origins, ReadAllowList, std::vector<std::string>{"*"}),
-       "origins of web pages that may read responses of the client port", "*", kMember},
-      ForSecurity({"host-whitelist",
-                   Into(config.services.allowed_hosts, ReadAllowList, std::vector<std::string>{}),
+      {"cors", Into(config.services.allowed_origins, ReadOrigins),
+       "origins of web pages that may use the client port; * allows all", "none", kMember},
+      ForSecurity({"host-whitelist", Into(config.services.allowed_hosts, ReadHostAllowList),
                    "host names that HTTP requests without TLS may use; does not apply to gRPC", "*",
                    kMember}),
       {"initial-advertise-peer-urls", Into(config.initial_advertise_peer_urls, ReadUrls),

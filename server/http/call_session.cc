@@ -71,7 +71,7 @@ void CallSession::OnHeader(HttpCall& call, std::string_view name, std::string_vi
   } else if (name == ":authority" || name == "host") {
     const std::vector<std::string>& hosts = loop_->options().allowed_hosts;
     call.host_listed_ = !hosts.empty() && IsHostAllowed(hosts, value);
-    if (connection_->tls() != nullptr) authority_ = value.substr(0, kAuthorityBytesMax);
+    authority_ = value.substr(0, kAuthorityBytesMax);
   } else if (name == "content-type") {
     call.is_grpc_ = IsGrpc(value);
   } else if (name == "grpc-timeout") {
@@ -93,6 +93,8 @@ void CallSession::OnHeader(HttpCall& call, std::string_view name, std::string_vi
   } else if (name == "origin" && call.plain_ != nullptr) {
     call.plain_->origin = value;
     call.kept_header_bytes_ += value.size();
+  } else if (name == "sec-fetch-site" && call.plain_ != nullptr) {
+    call.plain_->same_origin = value == "same-origin";
   } else {
     OnMetadata(call, name, value);
   }
@@ -129,6 +131,26 @@ void CallSession::OnPath(HttpCall& call, std::string_view path) {
   call.kept_header_bytes_ += path.size();
 }
 
+// Prevents CSRF: a browser lets any page post to any address, even with its client certificate.
+bool CallSession::IsOriginAllowed(const HttpCall& call) const {
+  const PlainHttp& plain = *call.plain_;
+  const HttpOptions& options = loop_->options();
+  const tls::Stream* tls = connection_->tls();
+  if (std::ranges::count(options.allowed_origins, plain.origin) > 0) return true;
+  const bool same_host = plain.origin == (tls != nullptr ? "https://" : "http://") + authority_;
+  if (tls != nullptr && tls->has_certificate()) return options.serves_pages && same_host;
+  if (!options.checks_origin || std::ranges::count(options.allowed_origins, "*") > 0) return true;
+  if (!options.serves_pages) return false;
+  // A proxy may change the host. Browsers send this header only over HTTPS and to localhost.
+  if (plain.same_origin) return true;
+  // Requests for scripts have an origin too. Without them, the console cannot show the refusal.
+  if (call.verb_ == HttpCall::Verb::kGet && ParseTarget(plain.target).path.ends_with(".js"))
+    return true;
+  // An attacker can point the name of a page at 127.0.0.1 (DNS rebinding).
+  return same_host && (tls != nullptr || !call.call_.local || call.host_listed_ ||
+                       IsHostAllowed({"localhost", "127.0.0.1", "::1"}, authority_));
+}
+
 // Checks the headers of a non-gRPC request, and looks up its JSON method. If there is none, Route
 // responds after the body has arrived, so that an HTTP/1 connection can be reused.
 void CallSession::OnPlainHeaders(HttpCall& call) {
@@ -144,13 +166,11 @@ void CallSession::OnPlainHeaders(HttpCall& call) {
         {421,
          "the host name of the request is not allowed; add it to --host-whitelist, or use TLS\n"});
   }
-  // Refuse unlisted origins to prevent CSRF: a browser sends its client certificate for any page.
-  const bool own_page = options.serves_pages && plain.origin == "https://" + authority_;
-  if (!plain.origin.empty() && !own_page && connection_->tls() != nullptr &&
-      connection_->tls()->has_certificate() &&
-      std::ranges::count(options.allowed_origins, plain.origin) == 0) {
-    return Respond(
-        call, {403, "this web page may not use a client certificate; add its origin to --cors\n"});
+  if (!plain.origin.empty() && !IsOriginAllowed(call)) {
+    const std::string text = "kvd refuses requests from web pages of " +
+                             plain.origin.substr(0, kAuthorityBytesMax) +
+                             "; to allow them, add that origin to --cors";
+    return Respond(call, {403, R"({"message":)" + QuoteJson(text) + "}\n", "application/json"});
   }
   plain.AddCors(options.allowed_origins);
   if (!call.refusal_.ok()) {

@@ -78,6 +78,7 @@ class CallSession {
  private:
   void OnPath(HttpCall& call, std::string_view path);
   static void OnMetadata(HttpCall& call, std::string_view name, std::string_view value);
+  bool IsOriginAllowed(const HttpCall& call) const;
   void Route(HttpCall& call);
   void PassMessage(HttpCall& call, HttpCall::Next next);
   void Submit(HttpCall& call);
@@ -90,7 +91,7 @@ class CallSession {
   void Cancel(HttpCall& call);  // Tells the service that the client is gone.
   void Remove(HttpCall& call);
 
-  std::string authority_;  // :authority or Host of the newest request. Set only with TLS.
+  std::string authority_;  // :authority or Host of the newest request.
 };
 
 }  // namespace kv::api

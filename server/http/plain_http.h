@@ -51,6 +51,7 @@ struct PlainHttp {
 
   std::string target;  // Path and query.
   std::string origin;
+  bool same_origin = false;  // The browser has sent Sec-Fetch-Site: same-origin.
   JsonSplitter splitter;
   std::optional<absl::Duration> respond_by;  // The uptime at which a route's handler times out.
 

@@ -50,6 +50,7 @@ HttpOptions ClientPortOptions(const Options& options) {
   front.reuse_connections = true;
   front.allowed_origins = options.allowed_origins;
   front.allowed_hosts = options.allowed_hosts;
+  front.checks_origin = true;
   front.serves_pages = options.console;
   return front;
 }

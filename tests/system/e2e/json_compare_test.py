@@ -224,7 +224,7 @@ def exchange(endpoint, path, body, method, headers, lines, vary):
 
 
 def responses(program=None):
-    with Cluster(1) as cluster:
+    with Cluster(1, ["--cors=*"]) as cluster:  # That is the default of etcd.
         cluster.program = program or cluster.program
         cluster.start()
         return [

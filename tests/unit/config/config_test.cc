@@ -982,7 +982,7 @@ TEST_CASE("values are read as Go reads them") {
       {{"--name=a", "--"}, {}, "", "name", "a"},
       {{"--version=false", "--name=a"}, {}, "", "name", "a"},
       {{"-v", "--snapshot", "--force=x", "--name=a"}, {}, "", "name", "a"},
-      {{"--force-new-cluster=F", "--enable-grpc-gateway=F"}, {}, "", "json", "false * "},
+      {{"--force-new-cluster=F", "--enable-grpc-gateway=F"}, {}, "", "json", "false  "},
       {{"--watch-progress-notify-interval=5000µs"}, {}, "", "watch-progress", "5"},
       {{"--auto-compaction-retention=010"}, {}, "", "compaction", "10h 0"},
       {{"--memory-limit-fraction=0.08"}, {}, "", "warnings", ""},
@@ -1056,7 +1056,7 @@ TEST_CASE("the file is read as etcd reads it") {
   check("watch-progress-notify-interval: 5s", "watch-progress", "5000");
   check("max-learners: 2\nexperimental-max-learners: 3", "learners", "2");
   check("quota-backend-bytes: 8.589934592e+09", "quota", "8589934592");
-  check("enable-grpc-gateway: no\nforce-new-cluster: off\nproxy: off", "json", "false * ");
+  check("enable-grpc-gateway: no\nforce-new-cluster: off\nproxy: off", "json", "false  ");
   check("Name: a", "name", "a");
   check(R"({"name": "a"})", "name", "a");
   check("name: a\nname: b", "name", "b");

@@ -21,8 +21,8 @@ constexpr size_t kHashBytes = 60;
 constexpr int kImportedCostMax = 14;  // A hash of this cost takes about a second.
 constexpr size_t kRememberedMax = 50'000;
 constexpr size_t kJobsOfConnectionMax = 256;
-constexpr size_t kJobsOfAddressMax = 4096;
-constexpr size_t kJobsForShortcutMax = 8;  // An address with this many jobs bypasses the cache.
+constexpr size_t kJobsOfClientMax = 4096;
+constexpr size_t kJobsForShortcutMax = 8;  // A client with this many jobs bypasses the cache.
 
 std::string NewSalt(int cost, const std::string& secret) {
   std::array<char, CRYPT_GENSALT_OUTPUT_SIZE> salt{};
@@ -97,19 +97,19 @@ bool Passwords::WasRight(const Job& job) const {
   return known != right_.end() && SameSecret(known->second, Hmac(key_, job.hash + job.password));
 }
 
-void Passwords::Add(const ConnectionId& client, Job job) {
+void Passwords::Add(const ConnectionId& from, Job job) {
   absl::StatusOr<std::string> result = job.hash;
   {
     const MutexLock lock(mutex_);
-    const size_t of_address = queue_.SizeOf(client.address);
-    const size_t of_connection = queue_.SizeOf(client);
+    const size_t of_client = queue_.SizeOf(from.client);
+    const size_t of_connection = queue_.SizeOf(from);
     // Use the cache only if the client has few jobs queued, so it cannot test many users at once.
     const bool shortcut = job.user && !closed_.contains(*job.user) && of_connection == 0 &&
-                          of_address < kJobsForShortcutMax;
-    if (of_connection >= kJobsOfConnectionMax || of_address >= kJobsOfAddressMax) {
+                          of_client < kJobsForShortcutMax;
+    if (of_connection >= kJobsOfConnectionMax || of_client >= kJobsOfClientMax) {
       result = ToStatus(api::Error::kTooManyRequests);
     } else if (shortcut && WasRight(job)) {
-      Trust(client.address);
+      Trust(from.client);
     } else {
       if (shortcut) {
         job.client_waits = {};  // Hash even if the client leaves: the delay reveals the cache miss.
@@ -117,8 +117,8 @@ void Passwords::Add(const ConnectionId& client, Job job) {
         closed_.insert(*job.user);
       }
       // Queue at cost 0, because the job may hit the cache. UpdatePenalty charges for real hashes.
-      queue_.Push({.item = std::move(job), .from = client, .cost = 0});
-      UpdatePenalty(client.address);
+      queue_.Push({.item = std::move(job), .from = from, .cost = 0});
+      UpdatePenalty(from.client);
       return threads_->Post([this] { RunNext(); });
     }
   }
@@ -126,45 +126,45 @@ void Passwords::Add(const ConnectionId& client, Job job) {
 }
 
 // Penalty = computed hashes + queued jobs (if untrusted). So a login overtakes bursts of guesses.
-void Passwords::UpdatePenalty(uint64_t address) {
-  size_t work = trusted_.contains(address) ? 0 : queue_.SizeOf(address);
-  if (const auto computed = computed_.find(address); computed != computed_.end()) {
+void Passwords::UpdatePenalty(uint64_t client) {
+  size_t work = trusted_.contains(client) ? 0 : queue_.SizeOf(client);
+  if (const auto computed = computed_.find(client); computed != computed_.end()) {
     work += computed->second;
   }
-  queue_.SetPenalty(address, work);
+  queue_.SetPenalty(client, work);
 }
 
-void Passwords::Trust(uint64_t address) {
+void Passwords::Trust(uint64_t client) {
   if (trusted_.size() >= kRememberedMax) trusted_.clear();
-  trusted_.insert(address);
+  trusted_.insert(client);
 }
 
 void Passwords::RunNext() {
   Job job;
-  uint64_t address = 0;
+  uint64_t client = 0;
   {
     const MutexLock lock(mutex_);
-    address = queue_.front().from.address;
+    client = queue_.front().from.client;
     job = queue_.Pop();
-    UpdatePenalty(address);
+    UpdatePenalty(client);
   }
-  absl::StatusOr<std::string> result = Run(address, job);
+  absl::StatusOr<std::string> result = Run(client, job);
   {
     const MutexLock lock(mutex_);
     if (job.user && job.closed_shortcut) closed_.erase(*job.user);
-    if (job.user && result.ok()) Trust(address);
+    if (job.user && result.ok()) Trust(client);
     if (queue_.empty() || computed_.size() >= kRememberedMax) computed_.clear();
-    UpdatePenalty(address);
+    UpdatePenalty(client);
   }
   std::move(job.done)(std::move(result));
 }
 
-absl::StatusOr<std::string> Passwords::Run(uint64_t address, const Job& job) {
+absl::StatusOr<std::string> Passwords::Run(uint64_t client, const Job& job) {
   if (!job.client_waits()) return absl::CancelledError("the client canceled the request");
   {
     const MutexLock lock(mutex_);
     if (WasRight(job)) return job.hash;
-    ++computed_[address];
+    ++computed_[client];
   }
   std::string hash =
       Bcrypt(job.password, job.hash.empty() ? NewSalt(cost_, sources_.secret()) : job.hash);

@@ -1,6 +1,6 @@
 // Hashes and checks passwords with bcrypt, on a work queue. Thread-safe.
 //
-// A hash takes about 80 ms, so jobs wait in a FairQueue. The client address that has caused the
+// A hash takes about 80 ms, so jobs wait in a FairQueue. The client that has caused the
 // least work goes first.
 //
 // Correct passwords are cached as HMACs, and accepted without bcrypt. An attacker could guess
@@ -58,11 +58,11 @@ class Passwords {
     bool closed_shortcut = false;
   };
 
-  void Add(const ConnectionId& client, Job job);
+  void Add(const ConnectionId& from, Job job);
   void RunNext();
-  absl::StatusOr<std::string> Run(uint64_t address, const Job& job);
-  void UpdatePenalty(uint64_t address) ABSL_EXCLUSIVE_LOCKS_REQUIRED(mutex_);
-  void Trust(uint64_t address) ABSL_EXCLUSIVE_LOCKS_REQUIRED(mutex_);
+  absl::StatusOr<std::string> Run(uint64_t client, const Job& job);
+  void UpdatePenalty(uint64_t client) ABSL_EXCLUSIVE_LOCKS_REQUIRED(mutex_);
+  void Trust(uint64_t client) ABSL_EXCLUSIVE_LOCKS_REQUIRED(mutex_);
   bool WasRight(const Job& job) const ABSL_EXCLUSIVE_LOCKS_REQUIRED(mutex_);
 
   const int cost_;
@@ -70,9 +70,9 @@ class Passwords {
   const std::string key_ = sources_.secret();
   Mutex mutex_;
   FairQueue<Job> queue_ ABSL_GUARDED_BY(mutex_);
-  // How many hashes were computed for each address since the queue was last empty.
+  // How many hashes were computed for each client since the queue was last empty.
   std::map<uint64_t, size_t> computed_ ABSL_GUARDED_BY(mutex_);
-  std::set<uint64_t> trusted_ ABSL_GUARDED_BY(mutex_);  // Addresses that sent a right password.
+  std::set<uint64_t> trusted_ ABSL_GUARDED_BY(mutex_);  // Clients that sent a right password.
   std::set<size_t> closed_ ABSL_GUARDED_BY(mutex_);     // The users for whom the cache is off.
   // The cache of correct passwords. It maps a bcrypt hash to the keyed hash of its password.
   std::map<std::string, std::string> right_ ABSL_GUARDED_BY(mutex_);

@@ -11,6 +11,9 @@ namespace {
 
 // Memory of a call besides its messages, in the transport and in its service.
 constexpr size_t kCallBytes = 2 << 10;
+// What a call needs in addition if it takes a stream of requests, and if it is not gRPC.
+constexpr size_t kStreamCallBytes = 1 << 10;
+constexpr size_t kPlainCallBytes = 1 << 10;
 constexpr size_t kProgressBytes = 64 << 10;
 
 // Returns the message size, or 0 below 1 KiB, so that small messages skip the shared counters.
@@ -108,7 +111,10 @@ void HttpCall::Recount() {
   if (out_.message) bytes += out_.message->size();
   const int64_t before = std::exchange(large_out_bytes_, LargeBytes(out_));
   memory_.connection->AddResponses(large_out_bytes_ - before);
-  if (running_) bytes += request_bytes_;
+  if (running_) {
+    bytes += request_bytes_ + (method_->takes_stream ? kStreamCallBytes : 0) +
+             (plain_ != nullptr ? kPlainCallBytes : 0);
+  }
   if (open_) bytes += status_bytes_;
   if (running_ || open_) bytes += kCallBytes + kept_header_bytes_;
   loop_->Recount(*memory_.connection, std::exchange(held_bytes_, bytes), bytes);

@@ -25,6 +25,8 @@ constexpr size_t kStatusBytesMax = 2 << 10;
 // the connection. So a client with large requests and many watches keeps its watches.
 constexpr int64_t kHeavyCall = 64;
 constexpr size_t kAuthorityBytesMax = 300;  // Every valid host and port fits.
+// A closed connection may have 100 000 calls. To end them at once would pause all other clients.
+constexpr size_t kCancelsPerBatch = 1024;
 constexpr absl::Duration kUnreadPause = absl::Seconds(1);
 
 absl::Status Shortened(const absl::Status& status) {
@@ -49,7 +51,7 @@ HttpCall& CallSession::NewCall() {
   call->call_.local = connection_->peer().local;
   call->call_.address = connection_->peer().text;
   call->call_.port = connection_->peer().port;
-  call->call_.connection = {.address = connection_->peer().number, .session = this};
+  call->call_.connection = {.client = connection_->memory()->client(), .session = this};
   call->call_.fields_max = loop_->options().message_fields_max;
   call->last_progress_ = loop_->now();
   if (const tls::Stream* tls = connection_->tls()) call->call_.common_name = tls->common_name();
@@ -395,13 +397,13 @@ void CallSession::ResetStream(HttpCall& call) {
 
 void CallSession::Cancel(HttpCall& call) {
   call.cancelled_.store(true, std::memory_order_relaxed);
-  if (call.out_.ready) loop_->Defer(std::move(call.out_.ready), false);
+  if (call.out_.ready) call.loop_->Defer(std::move(call.out_.ready), false);
   call.out_ = {};
   call.in_ = {};
   // std::exchange frees the splitter's buffer. An assignment would keep its capacity.
   if (call.plain_ != nullptr) std::exchange(call.plain_->splitter, {});
-  if (call.next_) loop_->Defer(std::exchange(call.next_, nullptr), std::nullopt);
-  if (call.on_gone_) loop_->Defer(std::exchange(call.on_gone_, nullptr));
+  if (call.next_) call.loop_->Defer(std::exchange(call.next_, nullptr), std::nullopt);
+  if (call.on_gone_) call.loop_->Defer(std::exchange(call.on_gone_, nullptr));
 }
 
 void CallSession::OnStreamClose(HttpCall& call) {
@@ -427,12 +429,24 @@ void CallSession::Remove(HttpCall& call) {
 }
 
 void CallSession::OnClose() {
-  for (const auto& call : std::exchange(calls_, {})) {
+  for (const auto& call : calls_) {
     call->open_ = false;
     call->session_ = nullptr;
+  }
+  CancelFrom(0, std::exchange(calls_, {}));
+}
+
+void CallSession::CancelFrom(size_t first, std::vector<std::shared_ptr<HttpCall>> calls) {
+  const size_t end = std::min(calls.size(), first + kCancelsPerBatch);
+  for (size_t i = first; i < end; ++i) {
+    const std::shared_ptr<HttpCall> call = std::move(calls[i]);
     Cancel(*call);
     call->Recount();
   }
+  if (end == calls.size()) return;
+  EventLoop& loop = *calls.back()->event_loop_;
+  loop.PostAfter(absl::ZeroDuration(),
+                 [end, calls = std::move(calls)]() mutable { CancelFrom(end, std::move(calls)); });
 }
 
 bool CallSession::Tick() {

@@ -88,7 +88,9 @@ class CallSession {
   absl::Status CheckTime(const HttpCall& call) const;
   // Ends the call for the client, with this status if one can still be sent.
   void Drop(HttpCall& call, const absl::Status& status);
-  void Cancel(HttpCall& call);  // Tells the service that the client is gone.
+  static void Cancel(HttpCall& call);  // Tells the service that the client is gone.
+  // Cancels the calls from the index `first` on, in several batches of their loop if they are many.
+  static void CancelFrom(size_t first, std::vector<std::shared_ptr<HttpCall>> calls);
   void Remove(HttpCall& call);
 
   std::string authority_;  // :authority or Host of the newest request.

@@ -36,23 +36,23 @@ void MemoryBudget::Relieve() {
   std::vector<std::shared_ptr<ConnectionMemory>> losers;
   {
     const MutexLock lock(mutex_);
-    std::unordered_map<uint64_t, int64_t> clients;  // The total weight of each client address.
+    std::unordered_map<uint64_t, int64_t> clients;  // The total weight of each client.
     int64_t excess = -bytes_max_;
     for (const ConnectionMemory* each : connections_) {
       excess += each->bytes();
-      clients[each->client_] += each->Weight();
+      clients[each->client()] += each->Weight();
     }
-    // Rank by the total per address first, so a client cannot hide behind many small connections.
+    // Rank by the total per client first, so a client cannot hide behind many small connections.
     if (MUTANT("budget.clients_not_counted")) clients.clear();
     // The client address breaks ties, so that the choice does not depend on the hash set's order.
     const auto weight = [&clients](const ConnectionMemory* each) {
-      return std::tuple(clients[each->client_], each->Weight(), each->client_);
+      return std::tuple(clients[each->client()], each->Weight(), each->address_);
     };
     while (excess > 0 && !connections_.empty()) {
       ConnectionMemory* const heaviest = *std::ranges::max_element(connections_, {}, weight);
       connections_.erase(heaviest);
       excess -= heaviest->bytes();
-      clients[heaviest->client_] -= heaviest->Weight();
+      clients[heaviest->client()] -= heaviest->Weight();
       if (auto loser = heaviest->weak_from_this().lock()) losers.push_back(std::move(loser));
     }
   }
@@ -63,8 +63,9 @@ void MemoryBudget::Relieve() {
   }
 }
 
-ConnectionMemory::ConnectionMemory(std::shared_ptr<MemoryBudget> budget, uint64_t client, Shed shed)
-    : budget_(std::move(budget)), client_(client), shed_(std::move(shed)) {
+ConnectionMemory::ConnectionMemory(std::shared_ptr<MemoryBudget> budget, uint64_t address,
+                                   Shed shed)
+    : budget_(std::move(budget)), address_(address), shed_(std::move(shed)) {
   budget_->Enter(this);
 }
 

@@ -11,8 +11,8 @@
 // holds with HeldMemory.
 //
 // No request is refused because other clients hold much. When the budget is used up, the client
-// address that holds the most loses its heaviest call or connection. A client that does not read
-// its responses counts several times. So clients that hold little are never affected.
+// that holds the most loses its heaviest call or connection. A client that does not read its
+// responses counts several times. So clients that hold little are never affected.
 #pragma once
 
 #include <atomic>
@@ -63,8 +63,8 @@ class ConnectionMemory : public std::enable_shared_from_this<ConnectionMemory> {
   // Runs on any thread, without a lock.
   using Shed = std::function<void(std::shared_ptr<ConnectionMemory>)>;
 
-  // `client` identifies the client's address.
-  ConnectionMemory(std::shared_ptr<MemoryBudget> budget, uint64_t client, Shed shed);
+  // `address` identifies the client's address.
+  ConnectionMemory(std::shared_ptr<MemoryBudget> budget, uint64_t address, Shed shed);
   ~ConnectionMemory() { budget_->Leave(this); }
   ConnectionMemory(const ConnectionMemory&) = delete;
   ConnectionMemory& operator=(const ConnectionMemory&) = delete;
@@ -90,6 +90,10 @@ class ConnectionMemory : public std::enable_shared_from_this<ConnectionMemory> {
            service_bytes_.load(std::memory_order_relaxed);
   }
   bool crowded() const { return budget_->crowded(); }
+  // The ConnectionId::client that this connection counts for: at first its address, and then the
+  // user of its newest call with a valid login.
+  uint64_t client() const { return client_.load(std::memory_order_relaxed); }
+  void SetClient(uint64_t client) { client_.store(client, std::memory_order_relaxed); }
   // Counts large responses from when a service makes them until they are sent, for busy_reading.
   void AddResponses(int64_t bytes) {
     if (bytes != 0) response_bytes_.fetch_add(bytes, std::memory_order_relaxed);
@@ -114,7 +118,8 @@ class ConnectionMemory : public std::enable_shared_from_this<ConnectionMemory> {
   int64_t Weight() const;
 
   const std::shared_ptr<MemoryBudget> budget_;
-  const uint64_t client_;
+  const uint64_t address_;
+  std::atomic<uint64_t> client_ = address_;
   const Shed shed_;
   bool open_ = true;  // Only the connection's loop uses it.
   std::atomic<int64_t> loop_bytes_ = 0;

@@ -109,16 +109,16 @@ void HttpLoop::MakeRoom() {
   Use loses = silent > idle ? Use::kSilent : Use::kIdle;
   // If both groups have fewer than `count` connections, close busy connections instead.
   if (std::max(silent, idle) < count) loses = Use::kBusy;
-  // Within the group, close the oldest connections of the addresses that have the most.
+  // Within the group, close the oldest connections of the clients that have the most.
   struct Candidate {
-    size_t newer;  // The number of newer connections in the group from the same address.
+    size_t newer;  // The number of newer connections in the group from the same client.
     size_t index;
   };
   std::vector<Candidate> group;
   std::unordered_map<uint64_t, size_t> seen;
   for (size_t i = connections_.size(); i-- > 0;) {
     const HttpConnection& connection = *connections_[i];
-    if (connection.use() == loses) group.push_back({seen[connection.peer().number]++, i});
+    if (connection.use() == loses) group.push_back({seen[connection.memory()->client()]++, i});
   }
   const auto last = group.begin() + count;
   std::ranges::nth_element(group, last, [](const Candidate& a, const Candidate& b) {

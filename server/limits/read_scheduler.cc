@@ -146,11 +146,9 @@ void ReadScheduler::Wake(LongRead& read, bool ended) {
 }
 
 void ReadScheduler::EndOldest() {
-  std::map<uint64_t, int> counts;  // The number of paused reads of each address.
-  for (const auto& [number, read] : paused_) ++counts[read->connection.address];
-  const auto count = [&counts](const auto& read) {
-    return counts[read.second->connection.address];
-  };
+  std::map<uint64_t, int> counts;  // The number of paused reads of each client.
+  for (const auto& [number, read] : paused_) ++counts[read->connection.client];
+  const auto count = [&counts](const auto& read) { return counts[read.second->connection.client]; };
   LongRead* const oldest = std::ranges::max_element(paused_, {}, count)->second;
   long_reads_.RemoveIf([oldest](const Waiting& read) { return read.paused == oldest; });
   Wake(*oldest, /*ended=*/true);

@@ -5,7 +5,7 @@
 //
 // A long read runs for a time slice of 10 ms. Then it pauses if reads of other connections wait. A
 // paused read keeps its thread and its partial result. If a new read finds no free thread, the
-// scheduler aborts the oldest paused read of the client address with the most paused reads. In the
+// scheduler aborts the oldest paused read of the client with the most paused reads. In the
 // simulation no read pauses, because time does not pass during a task.
 #pragma once
 

@@ -1,13 +1,13 @@
-// A queue that is fair to clients: weighted fair queuing on two levels, between client addresses
-// and between the connections of each address.
+// A queue that is fair to clients: weighted fair queuing on two levels, between clients and
+// between the connections of each client. A client is a user, or else a network address.
 //
-// The items of one connection keep their order. Each item has a cost. All addresses that wait get
-// the same share of the total cost, and so do the connections of one address. So a cheap item
+// The items of one connection keep their order. Each item has a cost. All clients that wait get
+// the same share of the total cost, and so do the connections of one client. So a cheap item
 // overtakes expensive ones, no item starves, and a client with many items delays mostly itself.
 // Equal costs result in round robin. The algorithm is self-clocked fair queuing (Golestani, 1994).
 //
 // The queue is a deterministic value. It has no clock and no lock, and it does not prefer a client
-// for the number of its address or connection.
+// for its number, or for that of its connection.
 #pragma once
 
 #include <algorithm>
@@ -23,7 +23,7 @@
 namespace kv {
 
 struct ConnectionId {
-  uint64_t address = 0;           // The client's RemoteAddress::number.
+  uint64_t client = 0;            // RemoteAddress::number, or after a login a hash of the user.
   const void* session = nullptr;  // The pointer is only compared, never dereferenced.
   friend auto operator<=>(const ConnectionId&, const ConnectionId&) = default;
 };
@@ -43,13 +43,13 @@ class FairQueue {
       : size_max_(size_max), bytes_max_(bytes_max) {}
 
   // Adds an item at the end of its connection's queue. Returns the items that were shed to keep the
-  // bounds, possibly the new one. To shed an item, the queue picks the address with the highest
+  // bounds, possibly the new one. To shed an item, the queue picks the client with the highest
   // total cost, then its connection with the highest total cost, and then the newest item.
   std::vector<Item> Push(Entry entry) {
     Insert(End::kBack, std::move(entry));
     std::vector<Item> shed;
     while (size_ > size_max_ || bytes_ > bytes_max_) {
-      const Entries& entries = addresses_.heaviest().connections.heaviest().entries;
+      const Entries& entries = clients_.heaviest().connections.heaviest().entries;
       shed.push_back(Remove(std::prev(entries.end()), Position::kKeep));
     }
     return shed;
@@ -58,17 +58,17 @@ class FairQueue {
   void PushFront(Entry entry) { Insert(End::kFront, std::move(entry)); }
 
   // The next item. The queue must not be empty.
-  const Entry& front() const { return addresses_.next().front(); }
+  const Entry& front() const { return clients_.next().front(); }
   Item Pop() {
-    return Remove(addresses_.next().connections.next().entries.begin(), Position::kServed);
+    return Remove(clients_.next().connections.next().entries.begin(), Position::kServed);
   }
 
   // Removes and returns the items for which `matches` is true. Looks at all items.
   template <typename Matches>
   std::vector<Item> RemoveIf(Matches matches) {
     std::vector<typename Entries::const_iterator> found;
-    for (const auto& address : addresses_.by_finish) {
-      const auto& connections = addresses_.flows.at(address.second).connections;
+    for (const auto& client : clients_.by_finish) {
+      const auto& connections = clients_.flows.at(client.second).connections;
       for (const auto& connection : connections.by_finish) {
         const Entries& entries = connections.flows.at(connection.second).entries;
         for (auto entry = entries.begin(); entry != entries.end(); ++entry) {
@@ -81,22 +81,22 @@ class FairQueue {
     return removed;
   }
 
-  // Moves a connection and its address to the back, as if they had just begun to wait.
+  // Moves a connection and its client to the back, as if they had just begun to wait.
   void Defer(ConnectionId connection) {
-    Change(connection, Position::kLast, [](Address&, Connection&) {});
+    Change(connection, Position::kLast, [](Client&, Connection&) {});
   }
-  // Delays an address as if its next item cost `penalty` more, until the address has no items.
-  void SetPenalty(uint64_t address, uint64_t penalty) {
-    addresses_.Change(address, Position::kKeep, [&](Address& flow) { flow.penalty = penalty; });
+  // Delays a client as if its next item cost `penalty` more, until the client has no items.
+  void SetPenalty(uint64_t client, uint64_t penalty) {
+    clients_.Change(client, Position::kKeep, [&](Client& flow) { flow.penalty = penalty; });
   }
 
   bool empty() const { return size_ == 0; }
   size_t size() const { return size_; }
-  size_t SizeOf(uint64_t address) const { return addresses_.SizeOf(address); }
+  size_t SizeOf(uint64_t client) const { return clients_.SizeOf(client); }
   size_t SizeOf(ConnectionId connection) const {
-    const auto address = addresses_.flows.find(connection.address);
-    if (address == addresses_.flows.end()) return 0;
-    return address->second.connections.SizeOf(connection.session);
+    const auto client = clients_.flows.find(connection.client);
+    if (client == clients_.flows.end()) return 0;
+    return client->second.connections.SizeOf(connection.session);
   }
 
  private:
@@ -106,7 +106,7 @@ class FairQueue {
   // virtual time advanced (kServed).
   enum class Position { kKeep, kLast, kServed };
 
-  // An address or a connection that has items.
+  // A client or a connection that has items.
   struct Flow {
     size_t size = 0;
     uint64_t backlog = 0;  // The total cost of the flow's items.
@@ -116,7 +116,7 @@ class FairQueue {
     uint64_t sequence = 0;  // Breaks ties between flows. It is 0 for a new flow.
   };
 
-  // The flows that compete with each other: all addresses, or the connections of one address.
+  // The flows that compete with each other: all clients, or the connections of one client.
   template <typename Key, typename Child>
   struct Level {
     const Child& next() const { return flows.at(by_finish.begin()->second); }
@@ -156,24 +156,24 @@ class FairQueue {
     const Entry& front() const { return entries.front(); }
     Entries entries;
   };
-  struct Address : Flow {
+  struct Client : Flow {
     const Entry& front() const { return connections.next().front(); }
     Level<const void*, Connection> connections;
   };
 
   template <typename Function>
   void Change(ConnectionId id, Position position, Function change) {
-    addresses_.Change(id.address, position, [&](Address& address) {
-      address.connections.Change(id.session, position,
-                                 [&](Connection& connection) { change(address, connection); });
+    clients_.Change(id.client, position, [&](Client& client) {
+      client.connections.Change(id.session, position,
+                                [&](Connection& connection) { change(client, connection); });
     });
   }
 
   void Insert(End end, Entry entry) {
     ++size_;
     bytes_ += entry.bytes;
-    Change(entry.from, Position::kKeep, [&](Flow& address, Connection& connection) {
-      for (Flow* flow : {&address, static_cast<Flow*>(&connection)}) {
+    Change(entry.from, Position::kKeep, [&](Flow& client, Connection& connection) {
+      for (Flow* flow : {&client, static_cast<Flow*>(&connection)}) {
         ++flow->size;
         flow->backlog += entry.cost;
       }
@@ -186,8 +186,8 @@ class FairQueue {
     --size_;
     bytes_ -= entry->bytes;
     Entries removed;
-    Change(entry->from, position, [&](Flow& address, Connection& connection) {
-      for (Flow* flow : {&address, static_cast<Flow*>(&connection)}) {
+    Change(entry->from, position, [&](Flow& client, Connection& connection) {
+      for (Flow* flow : {&client, static_cast<Flow*>(&connection)}) {
         --flow->size;
         flow->backlog -= entry->cost;
       }
@@ -200,7 +200,7 @@ class FairQueue {
   size_t bytes_max_ = SIZE_MAX;
   size_t size_ = 0;
   size_t bytes_ = 0;
-  Level<uint64_t, Address> addresses_;
+  Level<uint64_t, Client> clients_;
 };
 
 }  // namespace kv

@@ -96,7 +96,7 @@ void Handshaker::Begin(std::unique_ptr<Handshake> handshake) {
 void Handshaker::OnReady(uint64_t number) {
   const auto found = open_.find(number);
   if (found == open_.end() || std::exchange(found->second->ready, true)) return;
-  ready_.Push({.item = number, .from = {.address = found->second->from.number}});
+  ready_.Push({.item = number, .from = {.client = found->second->from.number}});
   if (!std::exchange(runs_, true)) loop_->Post([this] { RunNext(); });
 }
 

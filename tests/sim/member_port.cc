@@ -51,7 +51,7 @@ SimCall::SimCall(MemberPort* port, uint64_t number, api::Call metadata, Receiver
       receiver_(std::make_shared<Receiver>(std::move(receiver))),
       budget_(port->budget_) {
   call_ = std::move(metadata);
-  call_.connection.address = number % kClientAddresses;
+  call_.connection.client = number % kClientAddresses;
   // The budget may call this while a service holds its mutex.
   const auto shed = [this](const std::shared_ptr<api::ConnectionMemory>&) {
     shed_ = true;

@@ -176,6 +176,7 @@ void DrawServiceClients(Draw& draw, Swarm& swarm) {
   if (!swarm.hoarder) return;
   // A few lists of all keys fit, and so does each response to a watcher.
   cluster.port.budget_bytes = 16'000 + 3 * swarm.workload.keys * (swarm.workload.value_bytes + 80);
+  cluster.port.budget_bytes += swarm.lockers * size_t{4200};  // Each may wait for a lock.
   cluster.port.crowded = false;
   cluster.watch.page_bytes = std::min<size_t>(cluster.watch.page_bytes, 100);
 }

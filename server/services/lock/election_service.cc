@@ -30,6 +30,9 @@ using v3electionpb::ResignResponse;
 
 namespace {
 
+// Memory of an Observe stream with its watch, besides the copies of the name.
+constexpr size_t kObserverBytes = 3 << 10;
+
 absl::Status NoLeaderKey() { return absl::UnknownError("\"leader\" field must be provided"); }
 absl::Status NotLeader() { return absl::UnknownError("election: not leader"); }
 
@@ -191,6 +194,7 @@ class ElectionService::Observer final : public WaitingCall,
   const ElectionService* const service_;
   const Call call_;
   const std::string prefix_;
+  const HeldMemory own_memory_{call_.memory, kObserverBytes + 4 * prefix_.size()};
   bool has_leader_ = false;  // Needs no mutex, because only one step runs at a time.
 
   std::atomic<bool> full_ = false;  // Whether responses are queued. Written under mutex_.

@@ -8,6 +8,7 @@
 
 #include "base/mark.h"
 #include "base/mutex.h"
+#include "server/http/client_memory.h"
 #include "server/services/lock/key_watch.h"
 
 namespace kv::api {
@@ -18,6 +19,9 @@ using etcdserverpb::TxnRequest;
 using etcdserverpb::TxnResponse;
 
 namespace {
+
+// Memory of a waiter with its coroutines and its watch, besides the copies of the name.
+constexpr size_t kWaiterBytes = 4 << 10;
 
 // Calls `done` at the first event, or when the watch is lost.
 struct FirstEvent final : KeyListener {
@@ -175,6 +179,7 @@ class LockQueue::Waiter final : public WaitingCall, public std::enable_shared_fr
     txn.add_success()->mutable_request_delete_range()->set_key(place_.key);
     const auto call = std::make_shared<Call>();  // Not call_, which may be canceled already.
     call->principal = call_.principal;
+    call->connection = call_.connection;
     inner()->Txn(*call, std::move(txn)).Start([call](const absl::StatusOr<TxnResponse>&) {});
   }
 
@@ -182,6 +187,7 @@ class LockQueue::Waiter final : public WaitingCall, public std::enable_shared_fr
   const Call call_;
   const PlaceRequest request_;
   const std::string prefix_ = PrefixOf(request_.name);
+  const HeldMemory held_{call_.memory, kWaiterBytes + 4 * prefix_.size()};
   Place place_;  // Its key and revision are constant after BeginWaiting.
 
   Mutex mutex_;

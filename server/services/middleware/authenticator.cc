@@ -20,6 +20,15 @@ struct AcceptedToken {
 };
 thread_local AcceptedToken last_accepted;
 
+// Makes the call and its connection count for the call's user in all budgets and queues.
+void CountForUser(Call& call) {
+  // With these bits, the number would be an IPv6 multicast network. No client connects from one.
+  constexpr uint64_t kNoAddress = 0xff00'0000'0000'00ff;
+  const uint64_t user = std::hash<std::string>()(call.principal.user) | kNoAddress;
+  if (std::exchange(call.connection.client, user) == user) return;
+  if (const auto memory = call.memory.lock()) memory->connection->SetClient(user);
+}
+
 }  // namespace
 
 Authenticator::Verdict Authenticator::Identify(Call& call, Need need) const {
@@ -31,6 +40,7 @@ Authenticator::Verdict Authenticator::Identify(Call& call, Need need) const {
     if (need != Need::kRoot && last_accepted.users == users && last_accepted.time == time &&
         last_accepted.connection == call.connection && last_accepted.token == call.token) {
       call.principal = last_accepted.principal;
+      CountForUser(call);
       return {};
     }
     call.principal = parts_.tokens.Use(call.token, time);

@@ -49,7 +49,7 @@ struct Reads {
             std::function<bool()> must_wait = nullptr) {
     const auto kind = must_wait ? ReadScheduler::Kind::kPoint : ReadScheduler::Kind::kLong;
     scheduler.Run(
-        {kind, {.address = address}, {}, nullptr, std::move(must_wait)},
+        {kind, {.client = address}, {}, nullptr, std::move(must_wait)},
         [read = std::move(read)](const ShouldContinue& wanted) {
           read(wanted);
           return absl::OkStatus();
@@ -164,7 +164,7 @@ TEST_CASE("a waiting read whose client has left can be freed at once") {
   const auto cancelled = std::make_shared<std::atomic<bool>>(false);
   const auto held = std::make_shared<int>();
   reads.scheduler.Run(
-      {ReadScheduler::Kind::kLong, {.address = 2}, ClientWaits(cancelled)},
+      {ReadScheduler::Kind::kLong, {.client = 2}, ClientWaits(cancelled)},
       [held](const ShouldContinue&) { return absl::OkStatus(); }, [](const absl::Status&) {});
   reads.scheduler.DropAbandoned();
   CHECK(held.use_count() == 2);

@@ -25,7 +25,7 @@ struct Commands {
   Commands& operator=(const Commands&) = delete;
 
   void Take(char name, uint64_t cost, size_t bytes = 1) {
-    const ConnectionId connection{.address = static_cast<uint64_t>(name), .session = nullptr};
+    const ConnectionId connection{.client = static_cast<uint64_t>(name), .session = nullptr};
     throttle.Acquire(connection, cost, bytes, [this, name](Throttle::Ticket ticket) {
       begun += ticket == nullptr ? std::string{'(', name, ')'} : std::string(1, name);
       if (ticket != nullptr) held.push_back(std::move(ticket));

@@ -6,6 +6,10 @@
 
 namespace kv {
 
+// Users with the role of this name may see who causes the cluster's load. It is an ordinary role,
+// so etcd's tools can manage it. The prefix keeps existing roles from gaining that right.
+inline constexpr char kObserverRole[] = "kvd:observer";
+
 struct Principal {
   // Values of `revision` for a principal that authenticated without a password.
   static constexpr uint64_t kByCertificate = UINT64_MAX;

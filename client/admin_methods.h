@@ -1,4 +1,4 @@
-// The methods of the service kvd.v1.Admin, for Client::Call.
+// The methods of the services kvd.v1.Admin and kvd.v1.Quotas, for Client::Call.
 #pragma once
 
 #include "client/client.h"
@@ -18,5 +18,12 @@ inline constexpr Method<kvd::v1::ClusterStatusRequest, kvd::v1::ClusterStatusRes
     kClusterStatus{"/kvd.v1.Admin/ClusterStatus", Kind::kRead};
 inline constexpr Method<kvd::v1::ActivityRequest, kvd::v1::ActivityResponse> kActivity{
     "/kvd.v1.Admin/Activity", Kind::kRead};
+
+inline constexpr Method<kvd::v1::Quota, kvd::v1::QuotaChangeResponse> kQuotaSet{
+    "/kvd.v1.Quotas/Set", Kind::kWrite};
+inline constexpr Method<kvd::v1::QuotaRemoveRequest, kvd::v1::QuotaChangeResponse> kQuotaRemove{
+    "/kvd.v1.Quotas/Remove", Kind::kWrite};
+inline constexpr Method<kvd::v1::QuotaListRequest, kvd::v1::QuotaListResponse> kQuotaList{
+    "/kvd.v1.Quotas/List", Kind::kRead};
 
 }  // namespace kv::client

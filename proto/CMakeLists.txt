@@ -36,7 +36,7 @@ kv_protos(request_messages
   DEPS protobuf::libprotobuf)
 kv_protos(admin_messages COLD
   PROTOS etcd/lease etcd/wal grpc/health grpc/reflection grpc/reflection_v1alpha internal/report kvd/v1/admin
-         kvd/v1/browse
+         kvd/v1/browse kvd/v1/quota
   DEPS kv_request_messages)
 kv_protos(trace_messages PROTOS otlp/trace DEPS protobuf::libprotobuf)
 kv_module(proto SRCS internal/parse.cc DEPS kv_request_messages kv_admin_messages)

@@ -407,6 +407,12 @@ void Server::Reload(const Config& now) {
     spdlog::info("quota-backend-bytes changed from {} to {}", options_.quota_bytes, bytes);
     options_.quota_bytes = bytes;
   });
+  loop_->Post([this, quotas = now.services.quotas] {
+    if (quotas == options_.quotas) return;
+    if (services_) services_->DeclareQuotas(quotas);
+    spdlog::info("quotas changed: the settings now declare {}", quotas.size());
+    options_.quotas = quotas;
+  });
   const MutexLock lock(mutex_);
   shown_reloadable_ = now.shown_reloadable;
 }

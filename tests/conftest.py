@@ -17,6 +17,7 @@ LONG_MARKERS = {
     "containers",
     "damage",
     "fuzz",
+    "hostile",
     "k8s",
     "move",
     "mutants",

@@ -119,6 +119,10 @@ storage:
 # -- How much history to keep. periodic: a duration; revision: a number of revisions. 0 keeps all.
 compaction: {mode: periodic, retention: 1h}
 
+# -- Quotas by prefix, such as `/shop/: {bytes: 1Gi, keys: 100000, writes-per-second: 500}`. Prefixes
+# may not overlap. Changes apply without a restart.
+quotas: {}
+
 # -- debug, info, warn or error. Changes apply without a restart.
 logLevel: info
 

@@ -101,6 +101,17 @@ spec:
           for: 10m
           labels:
             severity: warning
+        - alert: KvdPrefixNearQuota
+          annotations:
+            description: A prefix uses {{ $value | humanizePercentage }} of its quota. `kvctl
+              quota list` names it.
+            runbook_url: docs/alerts.md#kvdprefixnearquota
+            summary: A prefix in kvd is near its quota.
+          expr: max by (job, namespace) (kvd_quota_fullest_ratio{job="kvd-peer", namespace="kvd"})
+            >= 0.8
+          for: 2m
+          labels:
+            severity: warning
         - alert: KvdDiskFullSoon
           annotations:
             description: The disk of {{ $labels.instance }} is nearly full, or will be full

@@ -107,6 +107,7 @@ absl::Status AdminServer::Start() {
   HttpOptions http;
   http.listen_urls = options_.urls;
   http.tls = options_.tls;
+  http.serves_pages = true;
   http.thread_name = "admin";
   http.connections_max = options_.connections_max;
   http.handshake_timeout = http.idle_call_timeout = options_.request_timeout;

@@ -20,12 +20,14 @@
 #include <utility>
 
 #include "absl/base/thread_annotations.h"
+#include "absl/strings/escaping.h"
 #include "absl/strings/numbers.h"
 #include "absl/strings/str_split.h"
 #include "base/mutex.h"
 #include "base/status.h"
 #include "base/version.h"
 #include "proto/etcd/errors.h"
+#include "proto/quota_share.h"
 
 namespace kv::api {
 namespace {
@@ -58,11 +60,13 @@ constexpr absl::Duration kSlowApply = absl::Milliseconds(100);
 constexpr std::array kRpcTypes = {"unary", "client_stream", "server_stream", "bidi_stream"};
 
 // The status codes as grpc-go's Prometheus library spells them, because alerting rules use them.
-constexpr std::array<std::string_view, 17> kCodes = {
-    "OK",       "Canceled",       "Unknown",          "InvalidArgument",   "DeadlineExceeded",
-    "NotFound", "AlreadyExists",  "PermissionDenied", "ResourceExhausted", "FailedPrecondition",
-    "Aborted",  "OutOfRange",     "Unimplemented",    "Internal",          "Unavailable",
-    "DataLoss", "Unauthenticated"};
+// The last name is not a code of gRPC. It keeps a tenant at its quota from raising those alerts.
+constexpr size_t kQuotaCode = 17;
+constexpr std::array<std::string_view, kQuotaCode + 1> kCodes = {
+    "OK",       "Canceled",        "Unknown",          "InvalidArgument",   "DeadlineExceeded",
+    "NotFound", "AlreadyExists",   "PermissionDenied", "ResourceExhausted", "FailedPrecondition",
+    "Aborted",  "OutOfRange",      "Unimplemented",    "Internal",          "Unavailable",
+    "DataLoss", "Unauthenticated", "QuotaExceeded"};
 
 // The errors that kvd_requests_refused_total counts, each with its `reason` label.
 constexpr auto kRefusals = std::to_array<std::pair<EtcdError, const char*>>({
@@ -238,6 +242,31 @@ void AddStorage(const Gauges& g, MetricsPage& page) {
        {std::pair{"NOSPACE", g.no_space_alarm}, {"CORRUPT", g.corrupt_alarm}}) {
     page.AddGauge("kvd_alarm", "1 if any member has raised the alarm.", raised, {{"type", type}});
   }
+}
+
+void AddQuotas(const QuotaReport& report, MetricsPage& page) {
+  double fullest = 0;
+  for (const kvd::v1::QuotaStatus& status : report.quotas) {
+    fullest = std::max(fullest, UsedPercent(status));
+    if (!report.public_prefixes) continue;
+    const kvd::v1::Quota& quota = status.quota();
+    const MetricsPage::Labels prefix = {{"prefix", absl::CHexEscape(quota.prefix())}};
+    page.AddGauge("kvd_quota_used_bytes", "Bytes below a prefix, with the history.", status.bytes(),
+                  prefix);
+    page.AddGauge("kvd_quota_history_bytes", "Bytes of the history below a prefix.",
+                  status.history_bytes(), prefix);
+    page.AddGauge("kvd_quota_used_keys", "Keys below a prefix.", status.keys(), prefix);
+    page.AddGauge("kvd_quota_limit_bytes", "Limit of the bytes. 0: none.", quota.bytes(), prefix);
+    page.AddGauge("kvd_quota_limit_keys", "Limit of the keys. 0: none.", quota.keys(), prefix);
+    page.AddGauge("kvd_quota_limit_writes_per_second", "Limit of the rate of puts. 0: none.",
+                  quota.writes_per_second(), prefix);
+    page.AddCounter("kvd_quota_writes_total", "Puts of the whole cluster below a prefix.",
+                    status.writes(), prefix);
+    page.AddCounter("kvd_quota_refusals_total", "Requests to this member that a quota has refused.",
+                    status.refusals(), prefix);
+  }
+  page.AddGauge("kvd_quota_fullest_ratio", "Used share of the bytes or keys of the fullest quota.",
+                fullest / 100);
 }
 
 void AddBackup(const kvd::v1::ContinuousBackup& backup, MetricsPage& page) {
@@ -515,7 +544,8 @@ class Metrics::CountedRpc final : public RpcMetrics {
   void Started() override { started_.Increment(); }
 
   void Handled(const absl::Status& status, absl::Duration took) override {
-    HandledWith(status.code()).Increment();
+    const bool by_quota = !status.ok() && Message(status).starts_with("quota exceeded for prefix ");
+    (by_quota ? HandledAt(kQuotaCode) : HandledWith(status.code())).Increment();
     for (size_t i = 0; !status.ok() && i < kRefusals.size(); ++i) {
       if (Message(status) == kRefusals[i].first.text) ++state_->refusals[i];
     }
@@ -555,7 +585,9 @@ class Metrics::CountedRpc final : public RpcMetrics {
 
  private:
   Counter& HandledWith(absl::StatusCode code) {
-    const auto index = static_cast<size_t>(code) < kCodes.size() ? static_cast<size_t>(code) : 2;
+    return HandledAt(static_cast<size_t>(code) < kQuotaCode ? static_cast<size_t>(code) : 2);
+  }
+  Counter& HandledAt(size_t index) {
     Counter* counter = handled_[index].load(std::memory_order_acquire);
     if (counter == nullptr) {
       prometheus::Labels labels = labels_;
@@ -723,6 +755,7 @@ std::string Metrics::Scrape() {
       const Gauges gauges = state_->gauges();
       AddGauges(gauges, page);
       AddStorage(gauges, page);
+      AddQuotas(gauges.quotas, page);
       AddSpeed(gauges, page);
       AddBackup(gauges.backup, page);
       AddPeers(gauges, std::move(connections), page);

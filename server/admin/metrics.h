@@ -27,6 +27,11 @@
 
 namespace kv::api {
 
+struct QuotaReport {
+  std::vector<kvd::v1::QuotaStatus> quotas = {};
+  bool public_prefixes = false;  // Whether callers without a login may see the prefixes.
+};
+
 // The state of a member at the time of a scrape.
 struct Gauges {
   ReplicaStatus replica;
@@ -49,6 +54,7 @@ struct Gauges {
   uint64_t audit_lines_lost = 0;
   kvd::v1::ContinuousBackup backup = {};  // Empty if the backup is off.
   absl::Duration slow_tolerance = {};     // --slow-member-tolerance
+  QuotaReport quotas = {};
 };
 
 // Returns "disk", "processor" or "link", or "" if the member is not slow beyond the tolerance.

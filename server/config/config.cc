@@ -50,8 +50,9 @@ bool IsEtcdDefault(const Flag& flag, std::string_view value) {
 
 absl::Status Apply(const Flag& flag, const Setting& given, Config& config) {
   const bool secret = flag.name == "discovery-user" || flag.name == "discovery-password";
+  const bool is_long = flag.name == "quotas";  // Its errors name the invalid quota instead.
   const std::string setting =
-      secret ? given.origin : fmt::format("{}=\"{}\"", given.origin, given.value);
+      secret || is_long ? given.origin : fmt::format("{}=\"{}\"", given.origin, given.value);
   if (flag.type == cli::Type::kBool && !ParseBool(given.value)) {
     return InvalidArgument(setting + ": must be true or false");
   }
@@ -74,7 +75,7 @@ absl::Status Apply(const Flag& flag, const Setting& given, Config& config) {
 // not checked, and anything that looks like a URL with a password or a query.
 std::string ShownValue(const Flag& flag, const std::string& value) {
   bool hidden = flag.stance != FlagStance::kUsed || value.find_first_of("@?") != std::string::npos;
-  for (const char* word : {"-token", "-password", "-secret", "-key", "-prefix"}) {
+  for (const char* word : {"-token", "-password", "-secret", "-key", "-prefix", "quotas"}) {
     hidden = hidden || flag.name.ends_with(word);
   }
   return hidden || Utf8Bytes(value) < value.size() ? "(hidden)" : value;

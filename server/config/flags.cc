@@ -12,6 +12,7 @@
 #include "absl/strings/ascii.h"
 #include "base/status.h"
 #include "server/config/backup.h"
+#include "server/config/declared_quotas.h"
 #include "server/config/discovery.h"
 #include "server/config/security.h"
 #include "server/config/values.h"
@@ -293,6 +294,12 @@ Flags UsedFlags(Config& config) {
       {"quota-backend-bytes",
        IntoNumber(config.services.quota_bytes, INT64_MIN, INT64_MAX, "bytes"),
        "maximum size of the data in bytes; 0: two fifths of the disk", "0", kLimits, kReloads},
+      {"quotas", Into(config.services.quotas, ReadDeclaredQuotas).As(cli::Type::kString),
+       "quotas of prefixes in YAML: {/shop/: {bytes: 1GiB, keys: 1000, writes-per-second: 50}}",
+       "none", kLimits, kReloads},
+      {"public-quota-prefixes", Into(config.services.public_quota_prefixes),
+       "name the prefixes of quotas in metrics and problems, even if clients need a login", "false",
+       kLimits},
       {"max-request-bytes", IntoNearest(config.services.request_bytes_max, 1024, 64 << 20, "bytes"),
        "maximum size of a client request in bytes", "1572864", kLimits},
       {"max-txn-ops", IntoNearest(config.services.txn_ops_max, 0, 1000000),
@@ -495,12 +502,12 @@ std::string FlagsHelp(const Flags& flags) {
       "A setting can be given in five places. The first place in this list wins:\n"
       "  1. a flag, for example --data-dir\n"
       "  2. an environment variable, for example KVD_DATA_DIR\n"
-      "  3. the YAML file of --runtime-config-file; only log-level, quota-backend-bytes and\n"
-      "     force-new-cluster are allowed there\n"
+      "  3. the YAML file of --runtime-config-file; only log-level, quota-backend-bytes, quotas\n"
+      "     and force-new-cluster are allowed there\n"
       "  4. the YAML file of --config-file, for example data-dir: /var/lib/kvd\n"
       "  5. an environment variable of etcd, for example ETCD_DATA_DIR\n"
       "kvd reads the files again on SIGHUP, and every 10 seconds if there is a runtime file. Then\n"
-      "log-level and quota-backend-bytes change at once, all other settings at the next start.\n\n"
+      "log-level, quota-backend-bytes and quotas change at once, all others at the next start.\n\n"
       "Default values are in brackets. Commas separate the values of a list.\n";
   std::vector<std::pair<std::string_view, std::string>> lines;
   for (const Flag& flag : flags) {

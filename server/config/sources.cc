@@ -234,6 +234,11 @@ class FileReader {
       const std::optional<int64_t> number = ParseInteger(value.Scalar());
       return flag.type == kDuration && number ? fmt::format("{}ns", *number) : value.Scalar();
     }
+    if (flag.name == "quotas") {  // The value of this flag is YAML itself.
+      YAML::Node one_line = value;
+      one_line.SetStyle(YAML::EmitterStyle::Flow);
+      return YAML::Dump(one_line);
+    }
     if (!value.IsSequence() || flag.type != kList) {
       return InvalidArgument("{}: the key \"{}\" must be {}, not {}", Where(key), key.Scalar(),
                              flag.type == kList   ? "one value or a list of them"

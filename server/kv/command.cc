@@ -77,11 +77,13 @@ std::optional<CommandView> ReadCommand(std::string_view bytes) {
     if (number == Command::kKindFieldNumber) command.kind = narrow;
     if (number == Command::kMinVersionFieldNumber) command.min_version = narrow;
     if (number == Command::kLoginRevisionFieldNumber) command.login_revision = value;
+    if (number == Command::kOverRateFieldNumber) command.over_rate = value != 0;
     if (number == Command::kTimeMsFieldNumber) command.time_ms = static_cast<int64_t>(value);
   };
   const auto on_bytes = [&command](int number, std::string_view value) {
     if (number == Command::kBodyFieldNumber) command.body = value;
     if (number == Command::kUserFieldNumber) command.user = value;
+    if (number == Command::kRateChargesFieldNumber) command.rate_charges = value;
   };
   if (!VisitFields(bytes, on_integer, on_bytes)) return std::nullopt;
   return command;

@@ -33,6 +33,8 @@ struct CommandView {
   std::optional<std::string_view> user = {};  // Unset if kvd itself issued the command.
   uint64_t login_revision = 0;
   int64_t time_ms = 0;  // The Unix time in milliseconds, or 0 if the command has none.
+  std::string_view rate_charges = {};
+  bool over_rate = false;
 };
 // Returns nothing if the bytes are not a Command.
 std::optional<CommandView> ReadCommand(std::string_view bytes);

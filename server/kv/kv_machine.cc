@@ -15,6 +15,7 @@
 #include "proto/internal/command.pb.h"
 #include "proto/internal/parse.h"
 #include "server/kv/errors.h"
+#include "server/kv/quota_commands.h"
 #include "server/kv/txn.h"
 #include "server/runtime/completion.h"
 #include "storage/disk/disk_error.h"
@@ -65,6 +66,8 @@ const google::protobuf::Descriptor& BodyTypeOf(uint32_t kind) {
       return *kvd::internal::LeaseCheckpoints::descriptor();
     case kvd::internal::ACKNOWLEDGED:
       return *kvd::internal::Acknowledged::descriptor();
+    case kvd::internal::QUOTA_CORRECTION:
+      return *kvd::internal::QuotaCorrection::descriptor();
     case kvd::internal::ROLE_GRANT_PERMISSION:
       return *etcdserverpb::AuthRoleGrantPermissionRequest::descriptor();
     default:  // Other bodies have no nested messages, so any type without them will do.
@@ -478,7 +481,8 @@ absl::Status KvMachine::Explain(const std::shared_ptr<Mvcc>& used, absl::Status 
 absl::Status KvMachine::DryRun(std::string_view bytes) {
   using enum kvd::internal::Kind;
   // Run only commands that read keys. They change only `batch`, which is discarded.
-  constexpr std::array<uint32_t, 5> kReading = {PUT, DELETE_RANGE, TXN, LEASE_REVOKE, LEASE_EXPIRE};
+  constexpr auto kReading =
+      std::to_array<uint32_t>({PUT, DELETE_RANGE, TXN, LEASE_REVOKE, LEASE_EXPIRE, QUOTA_SET});
   const std::optional<CommandView> command = ReadCommand(bytes);
   if (!command || std::ranges::count(kReading, command->kind) == 0) return absl::OkStatus();
   const std::shared_ptr<Mvcc> store = this->store();
@@ -632,7 +636,8 @@ Reply KvMachine::Execute(Batch& batch, const CommandView& command, const Committ
     }
     case kvd::internal::TXN: {
       const auto request = BodyOf<etcdserverpb::TxnRequest>(command);
-      return request.ok() ? DoTxn(batch, *request, wants_reply) : Refused(request.status());
+      return request.ok() ? DoTxn(batch, *request, command.over_rate, wants_reply)
+                          : Refused(request.status());
     }
     case kvd::internal::COMPACT:
       return ExecuteCompaction(batch, command, wants_reply);
@@ -640,7 +645,14 @@ Reply KvMachine::Execute(Batch& batch, const CommandView& command, const Committ
     case kvd::internal::LEASE_REVOKE:
     case kvd::internal::LEASE_EXPIRE:
     case kvd::internal::LEASE_CHECKPOINT:
-      return DoLeaseCommand(batch, command, committed.entry->position(), lease_changes);
+      return DoLeaseCommand(batch, command, committed.entry->position(),
+                            LeaseOwnerOf(command, *pending_.users, pending_.cluster_version),
+                            lease_changes);
+    case kvd::internal::QUOTA_SET:
+    case kvd::internal::QUOTA_REMOVE:
+    case kvd::internal::QUOTA_CORRECTION:
+      if (command.min_version < kQuotaVersion) return Refused(UnknownKindError(command.kind));
+      return DoQuotaCommand(batch, command, committed.entry->index);
     case kvd::internal::CLUSTER_VERSION:
       return ExecuteClusterVersion(batch, command);
     case kvd::internal::ALARM:
@@ -902,15 +914,6 @@ absl::StatusOr<std::unique_ptr<RangePages>> KvMachine::OpenRange(etcdserverpb::R
                                       std::move(request), page_bytes, sort_bytes_max);
 }
 
-absl::StatusOr<etcdserverpb::TxnResponse> KvMachine::ReadTxn(
-    const etcdserverpb::TxnRequest& request, uint64_t bytes_max,
-    ShouldContinue should_continue) const {
-  etcdserverpb::TxnResponse response;
-  const View view = store()->Latest().WithCancel(std::move(should_continue));
-  RETURN_IF_ERROR(AnswerTxn(view, request, bytes_max, response));
-  return response;
-}
-
 absl::StatusOr<etcdserverpb::HashKVResponse> KvMachine::HashKv(
     Revision revision, ShouldContinue should_continue) const {
   ASSIGN_OR_RETURN(const View view, At(revision));
@@ -955,6 +958,7 @@ Permissions KvMachine::PermissionsWithLeases(const Principal& principal) const {
   return {users(), principal, std::bind_front(&View::FindAttached, Latest())};
 }
 
+std::shared_ptr<const Quotas> KvMachine::quotas() const { return store()->quotas(); }
 AppliedState KvMachine::applied_state() const { return store()->applied_state(); }
 
 uint32_t KvMachine::cluster_version() const {

@@ -7,6 +7,7 @@
 
 #include <cstdint>
 #include <functional>
+#include <map>
 #include <memory>
 #include <optional>
 #include <span>
@@ -37,8 +38,6 @@ namespace etcdserverpb {
 class HashKVResponse;
 class RangeRequest;
 class RangeResponse;
-class TxnRequest;
-class TxnResponse;
 }  // namespace etcdserverpb
 
 namespace kv {
@@ -153,10 +152,6 @@ class KvMachine : public StateMachine {
   absl::StatusOr<std::unique_ptr<RangePages>> OpenRange(
       etcdserverpb::RangeRequest request, uint64_t page_bytes, ShouldContinue should_continue = {},
       uint64_t sort_bytes_max = kResponseBytesMax) const;
-  // Answers a transaction that contains only ranges.
-  absl::StatusOr<etcdserverpb::TxnResponse> ReadTxn(const etcdserverpb::TxnRequest& request,
-                                                    uint64_t bytes_max = kResponseBytesMax,
-                                                    ShouldContinue should_continue = {}) const;
   // Computes a hash of the keys at `revision`; 0 means the current one. It is the same before and
   // after a compaction.
   absl::StatusOr<etcdserverpb::HashKVResponse> HashKv(Revision revision,
@@ -174,6 +169,8 @@ class KvMachine : public StateMachine {
   std::optional<Lease> FindLease(int64_t id) const;
   std::vector<Lease> Leases(int64_t from = INT64_MIN, size_t most = SIZE_MAX) const;
   size_t lease_count() const;
+  int64_t CountLeasesOf(const std::string& owner) const { return store()->CountLeasesOf(owner); }
+  std::map<std::string, int64_t> LeaseOwners() const { return store()->LeaseOwners(); }
 
   // Returns the users and roles. Their changes are visible before any later change of a key. So a
   // reader that checks permissions after reading never returns data written after a revocation.
@@ -182,6 +179,7 @@ class KvMachine : public StateMachine {
   // Returns permissions that also check the keys of leases. These checks read from the disk.
   Permissions PermissionsWithLeases(const Principal& principal) const;
 
+  std::shared_ptr<const Quotas> quotas() const;  // Null if there are none.
   AppliedState applied_state() const;
   uint32_t cluster_version() const override;
   Maintenance maintenance() const;       // Alarms and downgrade, as of applied().

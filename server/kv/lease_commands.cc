@@ -20,6 +20,8 @@ using Kind = LeaseChange::Kind;
 
 // The memory overhead that End charges to its budget per deleted key, besides key and value.
 constexpr uint64_t kEndedKeyBytes = 1024;
+// The first machine version in which leases have owners.
+constexpr uint32_t kLeaseOwnerVersion = 2;
 
 // Deletes a lease and its keys in one revision, and subtracts their bytes from `budget`. If the
 // budget runs out, returns false and leaves the lease with its other keys and 1 s to live.
@@ -52,12 +54,18 @@ std::optional<Lease> FindGranted(const Batch& batch, int64_t id, uint64_t grante
 }
 
 Reply Grant(Batch& batch, const etcdserverpb::LeaseGrantRequest& request, Position at,
-            Changes& changes) {
+            const LeaseOwner& owner, Changes& changes) {
   if (request.id() == 0) return Refused(ToStatus(api::Error::kLeaseNotFound));
   if (request.ttl() > kLeaseTtlMax) return Refused(ToStatus(api::Error::kLeaseTtlTooLarge));
-  if (batch.FindLease(request.id())) return Refused(ToStatus(api::Error::kLeaseExists));
+  if (batch.HasLease(request.id())) return Refused(ToStatus(api::Error::kLeaseExists));
+  if (owner.limited) {
+    absl::Status share =
+        CheckLeaseShare(owner.name, batch.CountLeasesOf(owner.name), batch.leases());
+    if (!share.ok()) return Refused(std::move(share));
+  }
   if (batch.leases() >= kLeasesMax) return Refused(ToStatus(api::Error::kTooManyRequests));
-  const Lease lease{.id = request.id(), .ttl = request.ttl(), .remaining = 0, .granted = at.index};
+  const Lease lease{
+      .id = request.id(), .ttl = request.ttl(), .granted = at.index, .owner = owner.name};
   batch.SetLease(lease);
   changes.push_back({.kind = Kind::kGranted, .lease = lease});
   etcdserverpb::LeaseGrantResponse response;
@@ -113,12 +121,34 @@ Reply Checkpoint(Batch& batch, const kvd::internal::LeaseCheckpoints& checkpoint
 
 }  // namespace
 
-Reply DoLeaseCommand(Batch& batch, const CommandView& command, Position at, Changes& changes) {
+LeaseOwner LeaseOwnerOf(const CommandView& command, const Users& users, uint32_t cluster_version) {
+  if (!command.user || !users.enabled) return {};
+  if (cluster_version < kLeaseOwnerVersion && !MUTANT("kv.lease_owner_in_version_1")) return {};
+  const User* user = users.Find(*command.user);  // A certificate may name an unknown user.
+  return {.name = std::string(*command.user),
+          .limited = user == nullptr || !user->roles.contains(kRoot)};
+}
+
+absl::Status CheckLeaseShare(std::string_view user, int64_t owned, size_t total) {
+  const int64_t of_others = static_cast<int64_t>(total) - owned;
+  const int64_t share = std::max<int64_t>(kSharedLeases - of_others, 0) / 2;
+  if (owned < share) return absl::OkStatus();
+  return MakeStatus(absl::StatusCode::kResourceExhausted,
+                    "too many leases: user {} owns {}, and its share is {}; revoke unused leases, "
+                    "or ask root to check `kvctl lease owners`",
+                    user, owned, share);
+}
+
+Reply DoLeaseCommand(Batch& batch, const CommandView& command, Position at, const LeaseOwner& owner,
+                     Changes& changes) {
+  if (command.kind == kvd::internal::LEASE_GRANT) {
+    const auto request = BodyOf<etcdserverpb::LeaseGrantRequest>(command);
+    return request.ok() ? Grant(batch, *request, at, owner, changes) : Refused(request.status());
+  }
   const auto with = [&]<typename Body>(Reply (*apply)(Batch&, const Body&, Position, Changes&)) {
     const absl::StatusOr<Body> body = BodyOf<Body>(command);
     return body.ok() ? apply(batch, *body, at, changes) : Refused(body.status());
   };
-  if (command.kind == kvd::internal::LEASE_GRANT) return with(Grant);
   if (command.kind == kvd::internal::LEASE_REVOKE) return with(Revoke);
   return command.kind == kvd::internal::LEASE_EXPIRE ? with(Expire) : with(Checkpoint);
 }

@@ -7,11 +7,14 @@
 
 #include <cstddef>
 #include <cstdint>
+#include <string>
+#include <string_view>
 #include <vector>
 
 #include "server/kv/command.h"
 #include "server/replica/state_machine.h"
 #include "storage/mvcc/mvcc.h"
+#include "storage/mvcc/users.h"
 
 namespace kv {
 
@@ -28,9 +31,24 @@ struct LeaseChange {
   Lease lease;  // The new state, or the last one if the lease is gone.
 };
 
+// The user for whom a command grants a lease.
+struct LeaseOwner {
+  std::string name = {};  // The value for Lease::owner.
+  bool limited = false;   // CheckLeaseShare applies, because the user lacks the role root.
+};
+LeaseOwner LeaseOwnerOf(const CommandView& command, const Users& users, uint32_t cluster_version);
+
+// Users without the role root share this many leases. The rest of kLeasesMax is reserved for root.
+inline constexpr int64_t kSharedLeases = 1'000'000;
+// Returns RESOURCE_EXHAUSTED if `user`, who owns `owned` of the cluster's `total` leases, may not
+// get another. A user's share is half of what the others leave of kSharedLeases. So one large
+// application needs no setting, and leaves room for the next.
+// A change of this rule needs a new machine version.
+absl::Status CheckLeaseShare(std::string_view user, int64_t owned, size_t total);
+
 // Applies a LEASE_ command to the batch. It may take several revisions. Appends its effects to
 // `changes`. `at` is the position of the log entry.
-Reply DoLeaseCommand(Batch& batch, const CommandView& command, Position at,
+Reply DoLeaseCommand(Batch& batch, const CommandView& command, Position at, const LeaseOwner& owner,
                      std::vector<LeaseChange>& changes);
 
 }  // namespace kv

@@ -214,6 +214,9 @@ absl::Status CheckAlarms(const Maintenance& state, const CommandView& command) {
     case kvd::internal::ACKNOWLEDGED:
     case kvd::internal::REQUIRE_TLS:
     case kvd::internal::CLUSTER_VERSION:
+    case kvd::internal::QUOTA_SET:
+    case kvd::internal::QUOTA_REMOVE:
+    case kvd::internal::QUOTA_CORRECTION:
     case kvd::internal::LEASE_CHECKPOINT:  // It changes no key, and lease renewals depend on it.
       return absl::OkStatus();
     default:

@@ -41,6 +41,9 @@ class Permissions {
   // Fails unless the login is valid.
   const absl::Status& CheckLogin() const { return login_status_; }
   absl::Status CheckRoot() const;
+  // Whether the user may see the load, with names of keys and users: root and kObserverRole may.
+  bool MayObserve() const { return unlimited_ || HasRole(kObserverRole); }
+  absl::Status CheckObserver() const { return MayObserve() ? absl::OkStatus() : CheckRoot(); }
   bool HasRole(std::string_view role) const;
   bool MayWriteAnyKey() const;
 

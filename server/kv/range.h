@@ -37,7 +37,7 @@ class ReadSource {
   KeyIterator NewIterator(const KeyRange& range, Direction direction) const;
   absl::StatusOr<int64_t> Count(const KeyRange& range) const;
   // Always returns false for a view, because only puts need this check.
-  bool HasLease(int64_t id) const { return batch_ != nullptr && batch_->FindLease(id); }
+  bool HasLease(int64_t id) const { return batch_ != nullptr && batch_->HasLease(id); }
 
  private:
   const View* view_ = nullptr;

@@ -230,6 +230,53 @@ absl::Status Check(const ReadSource& source, const AppliedState& state, const Tx
   return absl::OkStatus();
 }
 
+// Adds the writes of the branches on `path`, or of all branches if that is null.
+void AddWrites(const TxnRequest& request, PathReader* path, Writes& writes) {
+  const bool succeeded = path != nullptr && *(*path)++;
+  for (const bool branch : {true, false}) {
+    if (path != nullptr && branch != succeeded) continue;
+    for (const RequestOp& op : branch ? request.success() : request.failure()) {
+      if (op.has_request_put()) writes.puts.push_back(ViewOf(op.request_put()));
+      if (op.has_request_txn()) AddWrites(op.request_txn(), path, writes);
+      if (!op.has_request_delete_range()) continue;
+      const DeleteRangeRequest& range = op.request_delete_range();
+      writes.deletions.push_back(KeyRange::FromRequest(range.key(), range.range_end()));
+    }
+  }
+}
+
+Writes WritesOnPath(const TxnRequest& request, const Path& path) {
+  Writes writes;
+  PathReader taken = path.begin();
+  AddWrites(request, &taken, writes);
+  return writes;
+}
+
+absl::Status AnswerBranch(const View& view, const TxnRequest& request, PathReader& path,
+                          uint64_t& bytes_left, TxnResponse& response) {
+  response.set_succeeded(*path++);
+  response.mutable_header();
+  for (const RequestOp& op : response.succeeded() ? request.success() : request.failure()) {
+    etcdserverpb::ResponseOp& answer = *response.add_responses();
+    if (op.has_request_range()) {
+      etcdserverpb::RangeResponse& range = *answer.mutable_response_range();
+      range.mutable_header()->set_revision(view.revision());
+      const Revision at = op.request_range().revision();
+      const View then = at > 0 ? view.AtRevision(at) : view;
+      RETURN_IF_ERROR(AnswerRange(ReadSource(then), op.request_range(), bytes_left, range));
+      bytes_left -= std::min<uint64_t>(bytes_left, range.ByteSizeLong());
+    } else if (op.has_request_txn()) {
+      RETURN_IF_ERROR(
+          AnswerBranch(view, op.request_txn(), path, bytes_left, *answer.mutable_response_txn()));
+    } else if (op.has_request_delete_range()) {
+      answer.mutable_response_delete_range()->mutable_header()->set_revision(view.revision());
+    } else {
+      return absl::InternalError("a transaction with writes was sent to the read path");
+    }
+  }
+  return absl::OkStatus();
+}
+
 absl::Status ReplyTooLargeError() {
   return AppliedWithoutResponse(
       fmt::format("its response is larger than {} bytes; read the changed keys in smaller ranges",
@@ -427,6 +474,30 @@ absl::Status CheckReply(const View& view, const TxnRequest& request, uint64_t by
   return ReplyEstimate(view, bytes_max).Add(request, taken);
 }
 
+Writes WritesOf(const etcdserverpb::PutRequest& request) { return {.puts = {ViewOf(request)}}; }
+
+Writes WritesOf(const DeleteRangeRequest& request) {
+  return {.deletions = {KeyRange::FromRequest(request.key(), request.range_end())}};
+}
+
+Writes WritesOf(const TxnRequest& request) {
+  Writes writes;
+  AddWrites(request, nullptr, writes);
+  return writes;
+}
+
+absl::StatusOr<Writes> ChosenWrites(const View& view, const TxnRequest& request) {
+  CommandWork work;
+  Path path;
+  RETURN_IF_ERROR(EvaluateCompares(ReadSource(view), request, work, path));
+  Writes writes = WritesOnPath(request, path);
+  if (!writes.puts.empty()) return writes;  // A view cannot check their leases.
+  // No rate limits a transaction without puts. So one that will fail must not enter the log.
+  PathReader checked = path.begin();
+  RETURN_IF_ERROR(Check(ReadSource(view), view.applied_state(), request, checked, work));
+  return writes;
+}
+
 bool OrdersValues(const Compare& compare) {
   return compare.target() == Compare::VALUE &&
          (compare.result() == Compare::GREATER || compare.result() == Compare::LESS);
@@ -434,9 +505,12 @@ bool OrdersValues(const Compare& compare) {
 
 Reply DoPut(Batch& batch, const PutView& put, bool wants_reply) {
   CommandWork work(CommandWork::Limits::kNone);  // One put rewrites at most one value.
-  if (absl::Status status = CheckPut(ReadSource(batch, 0), put, work); !status.ok()) {
-    return Refused(std::move(status));
+  const ReadSource source(batch, 0);
+  absl::Status status = CheckPut(source, put, work);
+  if (status.ok() && batch.quotas() != nullptr) {
+    status = CheckQuotas(*batch.quotas(), source, {.puts = {put}});
   }
+  if (!status.ok()) return Refused(std::move(status));
   ReplyBudget budget(wants_reply);
   PutResponse response;
   Put(batch, put, budget, response);
@@ -456,7 +530,7 @@ Reply DoDeleteRange(Batch& batch, const DeleteRangeRequest& request, uint32_t mi
   return Replied(budget, response);
 }
 
-Reply DoTxn(Batch& batch, const TxnRequest& request, bool wants_reply) {
+Reply DoTxn(Batch& batch, const TxnRequest& request, bool over_rate, bool wants_reply) {
   const ReadSource source(batch, 0);
   CommandWork work;
   Path path;
@@ -465,6 +539,11 @@ Reply DoTxn(Batch& batch, const TxnRequest& request, bool wants_reply) {
   if (status.ok()) {
     PathReader checked = path.begin();
     status = Check(source, batch.applied_state(), request, checked, work);
+  }
+  if (status.ok() && batch.quotas() != nullptr && !MUTANT("usage.only_the_service_checks")) {
+    const Writes writes = WritesOnPath(request, path);
+    status = CheckQuotas(*batch.quotas(), source, writes);
+    if (over_rate) status.Update(CheckNoRateApplies(*batch.quotas(), writes));
   }
   batch.AddCost(work.cost());
   if (!status.ok()) {
@@ -489,21 +568,9 @@ absl::Status AnswerTxn(const View& view, const TxnRequest& request, uint64_t byt
   RETURN_IF_ERROR(EvaluateCompares(now, request, work, path));
   PathReader checked = path.begin();
   RETURN_IF_ERROR(Check(now, view.applied_state(), request, checked, work));
-  response.set_succeeded(path.front());
   response.mutable_header()->set_revision(view.revision());
-  for (const RequestOp& op : path.front() ? request.success() : request.failure()) {
-    if (!op.has_request_range()) {
-      return MakeStatus(absl::StatusCode::kInternal,
-                        "a transaction with writes was sent to the read path");
-    }
-    etcdserverpb::RangeResponse& answer = *response.add_responses()->mutable_response_range();
-    answer.mutable_header()->set_revision(view.revision());
-    const Revision at = op.request_range().revision();
-    const View then = at > 0 ? view.AtRevision(at) : view;
-    RETURN_IF_ERROR(AnswerRange(ReadSource(then), op.request_range(), bytes_max, answer));
-    bytes_max -= std::min<uint64_t>(bytes_max, answer.ByteSizeLong());
-  }
-  return absl::OkStatus();
+  PathReader taken = path.begin();
+  return AnswerBranch(view, request, taken, bytes_max, response);
 }
 
 }  // namespace kv

@@ -15,6 +15,7 @@
 #include "absl/status/status.h"
 #include "absl/status/statusor.h"
 #include "server/kv/command.h"
+#include "server/kv/quota_check.h"
 #include "server/kv/range.h"
 #include "server/replica/state_machine.h"
 #include "storage/mvcc/mvcc.h"
@@ -22,6 +23,7 @@
 namespace etcdserverpb {
 class Compare;
 class DeleteRangeRequest;
+class PutRequest;
 class TxnRequest;
 class TxnResponse;
 }  // namespace etcdserverpb
@@ -51,7 +53,8 @@ inline constexpr uint64_t kReplyBytesMax = uint64_t{32} << 20;
 Reply DoPut(Batch& batch, const PutView& put, bool wants_reply);
 Reply DoDeleteRange(Batch& batch, const etcdserverpb::DeleteRangeRequest& request,
                     uint32_t min_version, bool wants_reply);
-Reply DoTxn(Batch& batch, const etcdserverpb::TxnRequest& request, bool wants_reply);
+Reply DoTxn(Batch& batch, const etcdserverpb::TxnRequest& request, bool over_rate,
+            bool wants_reply);
 
 // Fails with RESOURCE_EXHAUSTED if, with the keys of `view`, the response to the command would have
 // more than `bytes_max` bytes or scan more than kReadRowsMax keys. Call it before the command is
@@ -64,7 +67,15 @@ absl::Status CheckReply(const View& view, const etcdserverpb::TxnRequest& reques
 // Whether the comparison applies < or > to values, and so reads them whatever their length.
 bool OrdersValues(const etcdserverpb::Compare& compare);
 
-// Answers a transaction that has only ranges, from a view of the newest revision. Thread-safe.
+// Returns all writes of a request, in both branches of each transaction.
+Writes WritesOf(const etcdserverpb::PutRequest& request);
+Writes WritesOf(const etcdserverpb::DeleteRangeRequest& request);
+Writes WritesOf(const etcdserverpb::TxnRequest& request);
+// Returns the writes of the branches that the comparisons choose in `view`.
+absl::StatusOr<Writes> ChosenWrites(const View& view, const etcdserverpb::TxnRequest& request);
+
+// Answers a transaction from a view of the newest revision. Its chosen branches must have no put,
+// and their deletions must find no key. Thread-safe.
 absl::Status AnswerTxn(const View& view, const etcdserverpb::TxnRequest& request,
                        uint64_t bytes_max, etcdserverpb::TxnResponse& response);
 

@@ -22,7 +22,7 @@ class Throttle {
  public:
   // The limit for the total cost of all outstanding tickets.
   static constexpr uint64_t kCostMax = uint64_t{4} << 20;
-  // The queue sheds work when it exceeds this many items or bytes.
+  // By default, the queue sheds work when it exceeds this many items or bytes.
   static constexpr size_t kWaitingMax = 1000;
   static constexpr size_t kWaitingBytesMax = size_t{32} << 20;
 
@@ -30,6 +30,9 @@ class Throttle {
   using Ticket = std::shared_ptr<void>;
   // Called once, from any thread. A null ticket means that the queue was full and shed the work.
   using Begin = absl::AnyInvocable<void(Ticket) &&>;
+
+  Throttle() = default;
+  Throttle(size_t waiting_max, size_t waiting_bytes_max) : queue_(waiting_max, waiting_bytes_max) {}
 
   // Calls `begin` when the work may begin, possibly at once. The `cost` of a command is the bytes
   // that each member is expected to write. Work that costs kCostMax or more runs alone. `bytes` is

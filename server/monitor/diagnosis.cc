@@ -4,12 +4,15 @@
 #include <fmt/ranges.h>
 
 #include <algorithm>
+#include <cmath>
 #include <map>
 #include <string>
 #include <tuple>
 #include <utility>
 #include <vector>
 
+#include "absl/strings/escaping.h"
+#include "proto/quota_share.h"
 #include "server/replica/forward.h"
 
 namespace kv::api {
@@ -309,6 +312,24 @@ void Diagnose(const raft::Members& members, Cluster& cluster, const HistoryShare
     if (Answers(member)) CheckMember(member, cluster, history);
   }
   CheckBackup(cluster);
+}
+
+void DiagnoseQuotas(const std::vector<kvd::v1::QuotaStatus>& quotas, bool public_prefixes,
+                    Cluster& cluster) {
+  const auto full = std::ranges::count_if(
+      quotas, [](const auto& quota) { return UsedPercent(quota) >= double{kFullPercent}; });
+  if (full == 0) return;
+  const kvd::v1::QuotaStatus& fullest = *std::ranges::max_element(quotas, {}, UsedPercent);
+  std::string summary = fmt::format(
+      "{} uses {:.0f} % of its quota",
+      public_prefixes ? "the prefix " + absl::CHexEscape(fullest.quota().prefix()) : "a prefix",
+      std::floor(UsedPercent(fullest)));
+  if (full > 1) summary += fmt::format("; {} prefixes use {} % or more", full, kFullPercent);
+  AddProblem(
+      cluster, Problem::WARNING, summary,
+      fmt::format("`kvctl quota list` shows the use. Raise the limit {}, or delete keys. Deleted "
+                  "and replaced values count until a compaction.",
+                  fullest.declared() ? "in the setting `quotas`" : "with `kvctl quota set`"));
 }
 
 kvd::v1::Upgrade DiagnoseUpgrade(const Cluster& cluster, uint32_t machine_version, bool confirmed) {

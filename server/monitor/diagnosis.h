@@ -2,9 +2,10 @@
 // them as they are. Pure functions.
 #pragma once
 
-#include <string_view>
-
 #include <cstdint>
+#include <string_view>
+#include <vector>
+
 #include "proto/kvd/v1/admin.pb.h"
 #include "server/raft/members.h"
 
@@ -23,6 +24,10 @@ bool IsShortOfSpace(const kvd::v1::ClusterStatusResponse& cluster);
 // Adds lag, spare voters and problems to `cluster`, which must have the status of all `members`.
 void Diagnose(const raft::Members& members, kvd::v1::ClusterStatusResponse& cluster,
               const HistoryShare& history = {});
+
+// Adds one problem for all quotas that are nearly full. It may name the prefix of the fullest one.
+void DiagnoseQuotas(const std::vector<kvd::v1::QuotaStatus>& quotas, bool public_prefixes,
+                    kvd::v1::ClusterStatusResponse& cluster);
 
 // Reports the progress of a rolling upgrade. `machine_version` is the cluster version that this
 // member has applied. `confirmed` means that a linearizable read has shown it to be current.

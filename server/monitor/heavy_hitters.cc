@@ -9,6 +9,7 @@
 #include <string_view>
 #include <utility>
 
+#include "proto/quota_share.h"
 #include "server/monitor/activity.h"
 
 namespace kv::api {
@@ -145,6 +146,24 @@ void MergeRows(const std::string& member, const Rows& rows, auto order, int most
   if (all.size() > most) all.DeleteSubrange(most, all.size() - most);
 }
 
+// Takes the use from the member that has applied most, and the refusals from all members.
+void MergeQuotas(const std::vector<kvd::internal::Report>& reports,
+                 kvd::v1::ActivityResponse& response) {
+  if (reports.empty()) return;
+  std::map<std::string_view, int64_t> refusals;
+  for (const kvd::internal::Report& report : reports) {
+    for (const auto& row : report.quotas()) refusals[row.quota().prefix()] += row.refusals();
+  }
+  const auto applied = [](const auto& report) { return report.status().applied_index(); };
+  auto& rows = *response.mutable_quotas();
+  rows = std::ranges::max_element(reports, {}, applied)->quotas();
+  for (auto& row : rows) row.set_refusals(refusals[row.quota().prefix()]);
+  std::sort(rows.pointer_begin(), rows.pointer_end(), [](const auto* a, const auto* b) {
+    const double more = UsedPercent(*a) - UsedPercent(*b);
+    return more != 0 ? more > 0 : a->quota().prefix() < b->quota().prefix();
+  });
+}
+
 }  // namespace
 
 kvd::v1::ActivityResponse FindHeavyHitters(const std::vector<kvd::internal::Report>& reports) {
@@ -161,6 +180,7 @@ kvd::v1::ActivityResponse FindHeavyHitters(const std::vector<kvd::internal::Repo
   }
   all.WriteTo(response.mutable_total());
   AddRows(all, response);
+  MergeQuotas(reports, response);
   return response;
 }
 

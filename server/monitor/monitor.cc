@@ -228,6 +228,8 @@ void Monitor::DiagnoseAndAnswer(const raft::Members& members,
                                 kvd::v1::ClusterStatusResponse cluster) {
   share_.compacted = parts_.machine->applied_state().compacted;
   Diagnose(members, cluster, share_);
+  const QuotaReport report = parts_.quotas();
+  DiagnoseQuotas(report.quotas, report.public_prefixes, cluster);
   if (!DiagnoseUpgrade(cluster, parts_.machine->cluster_version(), false).in_progress()) {
     return AnswerStatus(std::move(cluster), /*confirmed=*/false);
   }
@@ -273,6 +275,7 @@ void Monitor::ReportTo(PeerCompletion caller, bool activity) {
     *report.mutable_events() = events_.List();
     return caller.Answer(report.SerializeAsString());
   }
+  for (kvd::v1::QuotaStatus& quota : parts_.quotas().quotas) report.add_quotas()->Swap(&quota);
   auto complete = [this, report = std::move(report), caller = std::move(caller)](
                       const std::vector<LaggingWatcher>& watchers) mutable {
     parts_.activity->AddTo(report, parts_.runtime->Uptime());

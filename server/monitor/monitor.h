@@ -40,6 +40,7 @@ class Monitor {
     std::function<void(kvd::v1::MemberStatus&)> describe;
     std::function<kvd::v1::DiskHealth()> disk_health;  // May be empty.
     absl::Duration slow_tolerance;                     // --slow-member-tolerance
+    std::function<QuotaReport()> quotas = [] { return QuotaReport(); };
   };
   explicit Monitor(Parts parts);
   ~Monitor() { Stop(); }

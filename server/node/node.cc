@@ -10,6 +10,7 @@
 #include "base/status.h"
 #include "proto/internal/command.pb.h"
 #include "server/cluster/hello.h"
+#include "server/kv/rate_limiter.h"
 
 namespace kv {
 namespace {
@@ -114,6 +115,7 @@ void Node::MakeReplica(MemberData data) {
   if (config.backup.now) {
     options.command_suffix = [&config] { return EncodeCommandTime(config.backup.NowMillis()); };
   }
+  options.admit_command = std::bind_front(&RateLimiter::Admit, RateLimiter(machine_.get()));
   Replica::Parts parts;
   parts.runtime = &context_.runtime;
   parts.network = &context_.network;

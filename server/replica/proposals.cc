@@ -97,6 +97,11 @@ bool Proposals::Admit(Proposal& proposal, Inflight& inflight, const ReplicaOptio
 
 void Proposals::Add(Proposal proposal) {
   if (draining_) return Fail(proposal.completion, ReplicaError::kStopped);
+  if (options_.admit_command) {
+    absl::Status admitted = options_.admit_command(proposal.command, loop_.Now());
+    if (!admitted.ok())
+      return loop_.Answer(proposal.completion, {.reply = Refused(std::move(admitted))});
+  }
   gathered_.push_back(std::move(proposal));
 }
 

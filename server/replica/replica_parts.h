@@ -34,6 +34,9 @@ struct ReplicaOptions {
   std::function<std::optional<std::string>(uint32_t version)> raise_cluster_version;
   // Returns bytes that the leader adds to each new command. Runs on the raft loop. May be empty.
   std::function<std::string()> command_suffix;
+  // May refuse or extend a command before it is appended or forwarded. `now` is the uptime. Runs on
+  // the raft loop. May be empty.
+  std::function<absl::Status(std::string& command, absl::Duration now)> admit_command;
 };
 
 // Callbacks for metrics. They run on the replica's loops. Each may be empty.

@@ -77,6 +77,7 @@ void ServiceSet::BeginStop() {
   loop_->Stop();  // The loop calls `health_`, so it must stop first.
   health_.Stop();
   maintenance_.Stop();
+  quota_keeper_.Stop();
   waiting_.Stop();
 }
 
@@ -138,6 +139,11 @@ void ServiceSet::AddOperatorServices() {
   RpcService browse = Add("kvd.v1.Browse");
   browse_.AddTo(browse);
 
+  RpcService quotas = Add("kvd.v1.Quotas");
+  quotas.AddUnary("Quotas/Set", &quotas_, &QuotaService::Set);
+  quotas.AddUnary("Quotas/Remove", &quotas_, &QuotaService::Remove);
+  quotas.AddUnary("Quotas/List", &quotas_, &QuotaService::List);
+
   RpcService users = Add("etcdserverpb.Auth");
   auth_.Start(users);
 
@@ -176,6 +182,7 @@ void ServiceSet::Refresh() {
   environment_.each_second();
   audit_.ReportDropped();
   Compact();
+  quota_keeper_.Tick();
   FollowReplica();
   loop_->PostAfter(kRefreshInterval, [this] { Refresh(); });
 }

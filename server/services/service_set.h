@@ -7,12 +7,14 @@
 #include <memory>
 #include <string>
 
+#include "server/limits/quota_keeper.h"
 #include "server/runtime/loop_handle.h"
 #include "server/services/auth/auth_service.h"
 #include "server/services/cluster/cluster_service.h"
 #include "server/services/grpc/health_service.h"
 #include "server/services/grpc/reflection_service.h"
 #include "server/services/kv/browse_service.h"
+#include "server/services/kv/quota_service.h"
 #include "server/services/kv/small_kv_service.h"
 #include "server/services/lock/election_service.h"
 #include "server/services/lock/lock_service.h"
@@ -40,6 +42,8 @@ class ServiceSet {
 
   ServiceContext& context() { return context_; }
   SpaceGuard& space() { return space_; }
+  QuotaGuard& quota_guard() { return quota_guard_; }
+  QuotaKeeper& quota_keeper() { return quota_keeper_; }
   Activity& activity() { return activity_; }
   WatchHub& hub() { return hub_; }
   const AuditLog& audit() const { return audit_; }
@@ -61,6 +65,8 @@ class ServiceSet {
   const std::unique_ptr<Executor> long_pool_;
   ReadScheduler reads_;
   SpaceGuard space_{{parts_.replica, parts_.machine, options_.measure_disk}, options_.quota_bytes};
+  QuotaGuard quota_guard_{parts_.machine};
+  QuotaKeeper quota_keeper_{{parts_.runtime, parts_.replica, parts_.machine}, options_.quotas};
   Activity activity_{parts_.runtime->Uptime()};
   WaitingCalls waiting_;
   ServiceContext context_;
@@ -83,7 +89,8 @@ class ServiceSet {
   AuthService auth_{{options_, context_, *parts_.runtime, *parts_.replica, *parts_.machine,
                      parts_.sources, tokens_, audit_}};
   KvService kv_{{options_, context_, *parts_.runtime, *parts_.replica, *parts_.machine,
-                 *parts_.metrics, reads_, space_, waiting_, parts_.admin.monitor}};
+                 *parts_.metrics, reads_, space_, quota_guard_, waiting_, parts_.admin.monitor}};
+  QuotaService quotas_{{options_, context_, *parts_.machine, reads_, quota_guard_}};
   SmallKvService small_kv_{&context_, &kv_};
   BrowseService browse_{{*parts_.runtime, *parts_.machine, *parts_.leases, reads_}};
   AdminService admin_{parts_.admin};

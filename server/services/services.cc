@@ -86,6 +86,7 @@ class Services::Running {
 
   void Drain() { services_.Drain(); }
   void SetQuota(int64_t bytes) { services_.space().SetQuota(bytes); }
+  void DeclareQuotas(const std::vector<Quota>& quotas) { services_.quota_keeper().Declare(quotas); }
 
   void Stop(absl::Duration grace) {
     if (!started_) return;
@@ -153,6 +154,18 @@ class Services::Running {
     if (parts_.admin.describe) parts_.admin.describe(status);
     const absl::Status audit = services_.audit().CheckNoLinesLost();
     if (!audit.ok()) status.add_warnings(std::string(Message(audit)));
+    const std::string declared = services_.quota_keeper().warning();
+    if (!declared.empty()) status.add_warnings(declared);
+  }
+
+  // Metrics and problems need no login, so they hide the prefixes of a store that needs one.
+  bool HasPublicPrefixes() const {
+    return options_.public_quota_prefixes ||
+           !(parts_.machine->users()->enabled || context_.users_required() ||
+             options_.certificates_name_users);
+  }
+  QuotaReport ReadQuotaReport() {
+    return {services_.quota_guard().Describe(), HasPublicPrefixes()};
   }
 
   Gauges ReadGauges() {
@@ -180,7 +193,8 @@ class Services::Running {
             .corrupt_alarm = maintenance.Raised(CORRUPT),
             .audit_lines_lost = options_.audit.lost_lines(),
             .backup = described.backup(),
-            .slow_tolerance = options_.slow_tolerance};
+            .slow_tolerance = options_.slow_tolerance,
+            .quotas = ReadQuotaReport()};
   }
 
   void OpenProbes() {
@@ -288,7 +302,8 @@ class Services::Running {
                     .now = parts_.sources.now,
                     .describe = std::bind_front(&Running::Describe, this),
                     .disk_health = parts_.admin.disk_health,
-                    .slow_tolerance = options_.slow_tolerance}};
+                    .slow_tolerance = options_.slow_tolerance,
+                    .quotas = [this] { return ReadQuotaReport(); }}};
   std::optional<JsonGateway> json_;
   HttpServer server_;
   bool started_ = false;
@@ -300,6 +315,7 @@ Services::~Services() = default;
 absl::Status Services::Start() { return running_->Start(); }
 void Services::Drain() { running_->Drain(); }
 void Services::SetQuota(int64_t bytes) { running_->SetQuota(bytes); }
+void Services::DeclareQuotas(const std::vector<Quota>& quotas) { running_->DeclareQuotas(quotas); }
 void Services::Stop(absl::Duration grace) { running_->Stop(grace); }
 Monitor& Services::monitor() { return running_->monitor(); }
 int Services::port() const { return running_->port(); }

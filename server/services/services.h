@@ -27,6 +27,7 @@
 #include "server/services/maintenance/auto_compactor.h"
 #include "server/services/middleware/audit_log.h"
 #include "storage/disk/disk_space.h"
+#include "storage/mvcc/quotas.h"
 
 namespace kv {
 class KvMachine;
@@ -59,6 +60,8 @@ struct Options {
   int64_t quota_bytes = 0;                // --quota-backend-bytes; 0 or less means no quota.
   size_t learners_max = 1;                // --max-learners
   AutoCompaction auto_compaction = {};    // --auto-compaction-*
+  bool public_quota_prefixes = false;     // --public-quota-prefixes
+  std::vector<Quota> quotas = {};         // --quotas
 
   uint32_t concurrent_streams_max = 1024;                // The limit for each connection.
   absl::Duration keepalive_min_time = absl::Seconds(5);  // The least time between client pings.
@@ -113,6 +116,7 @@ class Services {
 
   // Replaces Options::quota_bytes.
   void SetQuota(int64_t bytes);
+  void DeclareQuotas(const std::vector<Quota>& quotas);  // Replaces Options::quotas.
 
   // Reports "not ready" to probes and grpc.health.v1, but keeps serving requests.
   void Drain();

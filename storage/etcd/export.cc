@@ -122,6 +122,7 @@ absl::StatusOr<SnapshotInfo> ConvertIn(rocksdb::Env* env, const std::string& scr
   RETURN_IF_ERROR(
       WriteEtcdFile(env, store->Latest(), scratch, EtcdWriter::Trailer::kChecksum, progress));
   RETURN_IF_ERROR(Rename(env, scratch + "/etcd", target));
+  if (store->Latest().quotas() != nullptr) info.warnings.emplace_back(kEtcdFormatLacksQuotas);
   return info;
 }
 

@@ -11,6 +11,10 @@ namespace kv {
 
 class View;
 
+inline constexpr char kEtcdFormatLacksQuotas[] =
+    "the backup lacks the quotas of prefixes, because etcd's format has none; to keep them, "
+    "declare them in the settings, or use a backup with --snapshot-format=kvd";
+
 // Verifies the snapshot file `path`, and writes the new file `target`, which etcdutl 3.6 and 3.7
 // restore. The file appears only when it is complete and durable. Meanwhile the directory
 // `target`.part holds the extracted snapshot, a sorted copy of its keys, and the new file. Memory

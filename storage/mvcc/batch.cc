@@ -51,6 +51,7 @@ Batch::Batch(Mvcc& store) : store_(store) {
   base_ = store.data_;
   state_ = store.state_;
   base_revision_ = state_.revision;
+  if (store.quotas_ != nullptr) quotas_ = std::make_shared<Quotas>(*store.quotas_);
   lease_count_ = store.leases_.size();
 }
 
@@ -198,6 +199,13 @@ void Batch::Write(PendingKeys::value_type& key, std::shared_ptr<KeyRecord> recor
   if (const std::string& value = record->value; value.size() >= kApartBytesMin) {
     record->apart = {.bytes = static_cast<uint32_t>(value.size()), .checksum = Crc32c(value)};
   }
+  if (const auto quota = quotas_ ? quotas_->Find(key.first) : std::nullopt) {
+    quotas_->use(*quota).Add({.was_live = old != nullptr,
+                              .is_live = !record->tombstone,
+                              .value_bytes = record->value_bytes(),
+                              .key = key.first,
+                              .previous = old ? ViewOf(*old) : RecordView{}});
+  }
   changes_.push_back({.key = &key, .record = record, .previous = old});
   versions.push_back(std::move(record));
 }
@@ -207,13 +215,30 @@ std::optional<Lease> Batch::FindLease(int64_t id) const {
   return at != leases_.end() ? at->second : store_.FindLease(id);
 }
 
+bool Batch::HasLease(int64_t id) const {
+  if (const auto at = leases_.find(id); at != leases_.end()) return at->second.has_value();
+  const MutexLock lock(store_.state_mutex_);
+  return store_.leases_.contains(id);
+}
+
+int64_t Batch::CountLeasesOf(const std::string& owner) const {
+  const auto at = lease_owners_.find(owner);
+  const bool changed = at != lease_owners_.end() && !MUTANT("kv.lease_share_ignores_the_batch");
+  return store_.CountLeasesOf(owner) + (changed ? at->second : 0);
+}
+
 void Batch::SetLease(const Lease& lease) {
-  if (!FindLease(lease.id)) ++lease_count_;
+  if (HasLease(lease.id)) EraseLease(lease.id);
+  ++lease_count_;
+  ++lease_owners_[lease.owner];
   leases_.insert_or_assign(lease.id, lease);
 }
 
 void Batch::EraseLease(int64_t id) {
-  if (FindLease(id)) --lease_count_;
+  if (const std::optional<Lease> lease = FindLease(id)) {
+    --lease_count_;
+    --lease_owners_[lease->owner];
+  }
   leases_.insert_or_assign(id, std::nullopt);
 }
 
@@ -245,6 +270,12 @@ std::vector<std::string> Batch::Attached(int64_t lease, size_t max, std::string_
   keys.erase(std::ranges::unique(keys).begin(), keys.end());
   if (keys.size() > max) keys.resize(max);
   return keys;
+}
+
+Quotas& Batch::ChangeQuotas() {
+  if (quotas_ == nullptr) quotas_ = std::make_shared<Quotas>();
+  changes_quotas_ = true;
+  return *quotas_;
 }
 
 void Batch::SetMetadata(std::string_view name, std::string value) {

@@ -109,6 +109,7 @@ std::string EncodeLease(const Lease& lease) {
   PutVarint(out, static_cast<uint64_t>(lease.ttl));
   PutVarint(out, static_cast<uint64_t>(lease.remaining));
   PutVarint(out, lease.granted);
+  out += lease.owner;
   return out;
 }
 
@@ -118,6 +119,7 @@ std::optional<Lease> DecodeLease(int64_t id, std::string_view bytes) {
       !TakeVarint(bytes, lease.granted)) {
     return std::nullopt;
   }
+  lease.owner = bytes;
   return lease;
 }
 

@@ -78,6 +78,9 @@ struct Lease {
   int64_t ttl = 0;        // Granted time to live, in seconds.
   int64_t remaining = 0;  // The seconds left at the latest checkpoint, or 0 for the whole TTL.
   uint64_t granted = 0;   // The log index of the grant. It tells apart leases with the same id.
+  // The user who asked for the lease. Empty if the lease was granted without authentication, before
+  // machine version 2, or by etcd.
+  std::string owner = {};
   friend bool operator==(const Lease&, const Lease&) = default;
 };
 std::string EncodeLease(const Lease& lease);  // Omits the id, which is in the row's key.

@@ -127,6 +127,7 @@ absl::StatusOr<std::shared_ptr<Mvcc>> Mvcc::Open(std::shared_ptr<Database> datab
   if (!loaded) RETURN_IF_ERROR(RebuildCounts(found));
   ASSIGN_OR_RETURN(const auto long_keys, found.data->Get(MetadataKey(kLongKeysRow)));
   if (long_keys) found.counts.NoteLongKey();
+  ASSIGN_OR_RETURN(found.quotas, ReadQuotas(*found.data, found.state.revision));
   ASSIGN_OR_RETURN(found.leases, ReadLeases(*found.data));
   ASSIGN_OR_RETURN(const std::optional<std::string> size, found.data->Get(MetadataKey(kSizeRow)));
   if (!size) return DamagedStateError("does not contain its size");
@@ -147,11 +148,14 @@ Mvcc::Mvcc(std::shared_ptr<Database> database, const MvccOptions& options, Found
       data_(std::move(found.data)),
       state_(found.state),
       counts_(std::move(found.counts)),
+      quotas_(std::move(found.quotas)),
       leases_(std::move(found.leases)),
       compaction_(found.compaction),
       revision_(found.state.revision),
       row_bytes_(found.row_bytes),
-      lease_bytes_(kLeaseBytes * leases_.size()) {}
+      lease_bytes_(kLeaseBytes * leases_.size()) {
+  for (const auto& [id, lease] : leases_) ++lease_owners_[lease.owner];
+}
 
 // Loads the persisted key counts, and replays the later history, because a crash may have left them
 // behind the applied state. Returns false if the counts must be rebuilt.
@@ -270,6 +274,22 @@ size_t Mvcc::lease_count() const {
   return leases_.size();
 }
 
+int64_t Mvcc::CountLeasesOf(const std::string& owner) const {
+  const MutexLock lock(state_mutex_);
+  const auto at = lease_owners_.find(owner);
+  return at != lease_owners_.end() ? at->second : 0;
+}
+
+std::map<std::string, int64_t> Mvcc::LeaseOwners() const {
+  const MutexLock lock(state_mutex_);
+  return lease_owners_;
+}
+
+std::shared_ptr<const Quotas> Mvcc::quotas() const {
+  const MutexLock lock(state_mutex_);
+  return quotas_;
+}
+
 AppliedState Mvcc::applied_state() const {
   const MutexLock lock(state_mutex_);
   return state_;
@@ -278,6 +298,7 @@ AppliedState Mvcc::applied_state() const {
 View Mvcc::Latest(const KeyRange* counted) const {
   const MutexLock lock(state_mutex_);
   View view(shared_from_this(), data_, state_, state_.revision);
+  view.quotas_ = quotas_;
   if (counted != nullptr) {
     view.prepared_ = View::PreparedCount{.range = *counted, .sum = counts_.SumOf(*counted)};
   }
@@ -348,6 +369,10 @@ absl::Status Mvcc::Commit(Batch batch, Position applied, uint64_t digest) {
   KV_CHECK(batch.sub_ == 0, "a command of the batch has no Finish");
   batch.state_.applied = applied;
   batch.state_.digest = digest;
+  if (batch.changes_quotas_) {
+    batch.SetMetadata(kQuotasRow, batch.quotas_->Encode(batch.revision()));
+    if (batch.quotas_->size() == 0) batch.quotas_.reset();
+  }
   auto [writes, grown, replaced] = batch.EncodeRows();
   RETURN_IF_ERROR(batch.status());
   bool with_state = true;
@@ -369,7 +394,7 @@ absl::Status Mvcc::Commit(Batch batch, Position applied, uint64_t digest) {
   Publish(batch);
   changes_since_persisted_ += batch.changes_.size();
   RETURN_IF_ERROR(SplitOversized());
-  // Invariant: the counts are persisted before a compaction deletes history that LoadCounts needs.
+  // Invariant: the counts are persisted before a compaction deletes history that Open needs.
   if (compacts) return PersistCounts();
   if (changes_since_persisted_ < kChangesUnpersistedMin) return absl::OkStatus();
   size_t rows = 0;
@@ -392,6 +417,7 @@ void Mvcc::Publish(const Batch& batch) {
   const MutexLock lock(state_mutex_);
   data_.swap(data);
   state_ = batch.state_;
+  quotas_ = batch.quotas_;
   for (const auto& [key, pending] : batch.pending_) {
     if (pending.versions.empty()) continue;
     const int64_t delta =
@@ -405,6 +431,10 @@ void Mvcc::Publish(const Batch& batch) {
     } else {
       leases_.erase(id);
     }
+  }
+  for (const auto& [owner, difference] : batch.lease_owners_) {
+    const int64_t count = lease_owners_[owner] += difference;
+    if (count == 0) lease_owners_.erase(owner);
   }
   lease_bytes_ = kLeaseBytes * leases_.size();
   revision_.store(state_.revision, std::memory_order_release);
@@ -442,9 +472,13 @@ absl::Status Mvcc::SplitOversized() {
   return absl::OkStatus();
 }
 
+// Writes the counts of keys, and the use of quotas.
 absl::Status Mvcc::PersistCounts() {
   changes_since_persisted_ = 0;
   WriteSet writes;
+  if (const auto table = quotas(); table && !MUTANT("usage.compaction_before_the_row")) {
+    writes.Put(MetadataKey(kQuotasRow), table->Encode(revision_));
+  }
   {
     const MutexLock lock(state_mutex_);
     counts_.Persist(writes);

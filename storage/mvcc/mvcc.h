@@ -27,6 +27,7 @@
 #include "storage/mvcc/counts.h"
 #include "storage/mvcc/key_record.h"
 #include "storage/mvcc/keys.h"
+#include "storage/mvcc/quotas.h"
 #include "storage/mvcc/record_cache.h"
 #include "storage/mvcc/values.h"
 
@@ -168,6 +169,12 @@ class View {
   absl::StatusOr<std::optional<std::string>> FindAttached(int64_t lease,
                                                           std::string_view from) const;
 
+  // The quotas of a view from Mvcc::Latest, or null if there are none.
+  const std::shared_ptr<const Quotas>& quotas() const { return quotas_; }
+  // Returns quotas(), which must not be null, with their true use. Reads the whole history, and the
+  // keys of each quota that was never measured, but no large value.
+  absl::StatusOr<Quotas> MeasureQuotas() const;
+
   // Reads all leases as they were when the view was made.
   absl::StatusOr<std::map<int64_t, Lease>> Leases() const;
   // Returns a metadata row (Batch::SetMetadata) as it was when the view was made.
@@ -212,6 +219,7 @@ class View {
   AppliedState state_;
   Revision revision_;
   std::optional<PreparedCount> prepared_;
+  std::shared_ptr<const Quotas> quotas_;
 };
 
 // A run of commands. Each command reads the changes of those before it. Commit writes them all at
@@ -262,11 +270,17 @@ class Batch {
   std::vector<Deleted> DeleteRange(const KeyRange& range);
   // These functions manage only the leases. Put and DeleteRange attach and detach the keys.
   std::optional<Lease> FindLease(int64_t id) const;
+  bool HasLease(int64_t id) const;  // Unlike FindLease, it allocates nothing.
   size_t leases() const { return lease_count_; }
+  int64_t CountLeasesOf(const std::string& owner) const;
   void SetLease(const Lease& lease);
   void EraseLease(int64_t id);
   // Returns, in order, up to `max` keys of the lease at read_revision(), starting at `from`.
   std::vector<std::string> Attached(int64_t lease, size_t max, std::string_view from = {}) const;
+
+  // The quotas with all changes so far. Null if there are none.
+  const Quotas* quotas() const { return quotas_.get(); }
+  Quotas& ChangeQuotas();
 
   void SetCompacted(Revision revision) { state_.compacted = revision; }
   void SetTime(int64_t time_ms) { state_.time_ms = time_ms; }
@@ -321,9 +335,12 @@ class Batch {
   uint64_t* rows_left_ = nullptr;
   PendingKeys pending_;
   std::vector<Change> changes_;
+  std::shared_ptr<Quotas> quotas_;
+  bool changes_quotas_ = false;  // The history does not show this change, so Commit writes the row.
   std::map<std::string, std::string, std::less<>> metadata_;
   std::map<int64_t, std::optional<Lease>> leases_;  // The changed leases. nullopt means erased.
   size_t lease_count_ = 0;
+  std::map<std::string, int64_t> lease_owners_;  // The differences to Mvcc::lease_owners_.
   // Keys that this batch attached to a lease. Later commands may have detached them again.
   std::map<int64_t, std::vector<const PendingKeys::value_type*>> attached_;
 };
@@ -382,6 +399,10 @@ class Mvcc : public std::enable_shared_from_this<Mvcc> {
   // Returns up to `most` leases in the order of their ids, starting at the id `from`.
   std::vector<Lease> Leases(int64_t from = INT64_MIN, size_t most = SIZE_MAX) const;
   size_t lease_count() const;
+  std::shared_ptr<const Quotas> quotas() const;  // Null if there are none.
+  int64_t CountLeasesOf(const std::string& owner) const;
+  // Returns the number of leases for each Lease::owner that has any, including the empty one.
+  std::map<std::string, int64_t> LeaseOwners() const;
 
   // Returns the applied state that would remain after a power loss now.
   absl::StatusOr<AppliedState> DurableState() const;
@@ -429,6 +450,7 @@ class Mvcc : public std::enable_shared_from_this<Mvcc> {
     AppliedState state;
     Compaction compaction;
     Counts counts;
+    std::shared_ptr<const Quotas> quotas;
     std::map<int64_t, Lease> leases;
     uint64_t row_bytes = 0;
   };
@@ -468,12 +490,14 @@ class Mvcc : public std::enable_shared_from_this<Mvcc> {
   size_t changes_since_persisted_ ABSL_GUARDED_BY(write_mutex_) = 0;
   uint64_t deleted_bytes_ ABSL_GUARDED_BY(write_mutex_) = 0;  // Reclaim resets this counter.
 
-  // Guards what readers copy. Invariant: data_, state_, counts_ and leases_ have the same position.
+  // Guards what readers copy. Invariant: data_ and the next four fields have the same position.
   mutable Mutex state_mutex_;
   std::shared_ptr<const DatabaseView> data_ ABSL_GUARDED_BY(state_mutex_);
   AppliedState state_ ABSL_GUARDED_BY(state_mutex_);
   Counts counts_ ABSL_GUARDED_BY(state_mutex_);
+  std::shared_ptr<const Quotas> quotas_ ABSL_GUARDED_BY(state_mutex_);
   std::map<int64_t, Lease> leases_ ABSL_GUARDED_BY(state_mutex_);
+  std::map<std::string, int64_t> lease_owners_ ABSL_GUARDED_BY(state_mutex_);  // Counts leases_.
   Compaction compaction_ ABSL_GUARDED_BY(state_mutex_);
   std::atomic<Revision> revision_{0};  // A copy of state_.revision that needs no lock.
   // The parts of data_bytes(): tables k, h, v, w and a (written under write_mutex_), and leases.

@@ -37,15 +37,19 @@ struct Options {
   bool ignore_value{}, ignore_lease{}, dry_run{}, in_parts{}, only_missing{}, without_lease{};
 
   // The flags for leases, locks and users.
-  std::string new_user_password;
+  std::string owner, new_user_password;
   int64_t ttl{};
-  bool keys{}, once{}, holder{}, listen{}, no_password{}, detail{};
+  bool keys{}, once{}, holder{}, listen{}, no_password{}, observe{}, detail{};
 
   // The flags for members, and those of top and check.
   std::string peer_urls, by, load, metrics_url;
   absl::Duration interval, duration;
   int64_t count{}, members{};
   bool cluster{}, learner{}, auto_compact{}, auto_defrag{};
+
+  // The limits of a quota.
+  std::string quota_bytes;
+  int64_t quota_keys{}, writes_per_second{};
 
   // The flags for a second cluster.
   std::string dest_cacert, dest_cert, dest_key, dest_user, dest_password, dest_prefix;

@@ -32,6 +32,7 @@ Command StatusCommand();                     // status
 Command EventsCommand();                     // events
 Command DebugCommand();                      // debug bundle
 Command TopCommand();                        // top
+Command QuotaCommand();                      // quota set|list|remove
 Command CheckCommand();                      // check perf|datascale|cluster
 Command CheckClusterCommand();               // check cluster
 Command MirrorCommand();                     // make-mirror

@@ -8,6 +8,7 @@
 #include <optional>
 #include <string>
 
+#include "base/byte_size.h"
 #include "client/kvctl/cli/requests.h"
 #include "client/kvctl/cli/session.h"
 #include "client/kvctl/commands/commands.h"
@@ -53,17 +54,10 @@ struct KeyFilter {
   }
 };
 
-// Reads a size in bytes, which may have the suffix k or M.
 absl::StatusOr<int64_t> SizeFrom(const Arguments& arguments, std::string Options::* field,
                                  std::string_view flag, int64_t fallback) {
   if (!arguments.Given(field)) return fallback;
-  std::string_view text = arguments.*field;
-  if (text.ends_with('B')) text.remove_suffix(1);
-  const int64_t unit = text.ends_with('M')                          ? 1'000'000
-                       : text.ends_with('k') || text.ends_with('K') ? 1000
-                                                                    : 1;
-  if (unit > 1) text.remove_suffix(1);
-  if (const auto number = ParseNumber<uint32_t>(text)) return *number * unit;
+  if (const auto bytes = ParseBytes(arguments.*field)) return *bytes;
   return InvalidArgument("--{}={} is not a size; write a whole number, such as 500, 10k or 1M",
                          flag, arguments.*field);
 }

@@ -1,14 +1,101 @@
 #include <fmt/format.h>
 
 #include <cstdio>
+#include <deque>
+#include <future>
 
 #include "client/kvctl/cli/session.h"
 #include "client/kvctl/commands/commands.h"
 #include "client/lease_keeper.h"
 #include "proto/etcd/errors.h"
+#include "proto/kvd/v1/browse.pb.h"
 
 namespace kv::kvctl {
 namespace {
+
+using OwnersPage = kvd::v1::LeaseOwnersResponse;
+constexpr client::Method<kvd::v1::LeaseOwnersRequest, OwnersPage> kLeaseOwners{
+    "/kvd.v1.Browse/LeaseOwners", client::Kind::kRead};
+constexpr size_t kRevokesInFlight = 256;
+
+// Calls `visit` for each page of Browse.LeaseOwners. Returns a header from before the first page.
+absl::StatusOr<pb::ResponseHeader> VisitOwners(
+    const Session& session, const std::string& owner,
+    const std::function<absl::Status(const OwnersPage&)>& visit) {
+  // Browse may be stale. After this linearizable read, the member has all earlier grants.
+  const auto fresh = session.Call(client::kLeaseTimeToLive, {});
+  RETURN_IF_ERROR(StatusOf(fresh));
+  kvd::v1::LeaseOwnersRequest request;
+  request.set_owner(owner);
+  while (true) {
+    const auto page = session.Call(kLeaseOwners, request);
+    if (absl::IsUnimplemented(page.status)) {
+      return absl::UnimplementedError(
+          page.endpoint + " records no owners of leases; that needs a kvd newer than 0.1.0");
+    }
+    RETURN_IF_ERROR(StatusOf(page));
+    RETURN_IF_ERROR(visit(page.response));
+    if (!page.response.has_next()) return fresh.response.header();
+    request.set_from(page.response.next());
+  }
+}
+
+// Revokes the leases of a page, and counts them in `revoked`. Skips leases that have ended.
+absl::Status RevokePage(client::Client& to, const client::CallOptions& options,
+                        const OwnersPage& page, int64_t& revoked) {
+  using Answer = client::Answer<pb::LeaseRevokeResponse>;
+  std::deque<std::future<Answer>> asked;
+  for (int next = 0; next < page.ids_size() || !asked.empty(); asked.pop_front()) {
+    while (next < page.ids_size() && asked.size() < kRevokesInFlight) {
+      pb::LeaseRevokeRequest request;
+      request.set_id(page.ids(next++));
+      const auto answered = std::make_shared<std::promise<Answer>>();
+      asked.push_back(answered->get_future());
+      to.Call(client::kLeaseRevoke, request, options,
+              [answered](Answer answer) { answered->set_value(std::move(answer)); });
+    }
+    const Answer answer = asked.front().get();
+    if (absl::IsNotFound(answer.status)) continue;
+    if (!answer.ok())
+      return absl::UnknownError(ErrorText(answer) + "; run the command again to revoke the rest");
+    ++revoked;
+  }
+  return absl::OkStatus();
+}
+
+Outcome RevokeLeasesOfOwner(const Arguments& arguments) {
+  if (!arguments.rest.empty()) return InvalidArgument("give either a lease ID or --owner");
+  ASSIGN_OR_RETURN(const Session session, Session::Open(arguments));
+  RETURN_IF_ERROR(session.RequireFormat({Format::kSimple, Format::kJson}));
+  const std::string name = PrintableName(arguments.owner);
+  RETURN_IF_ERROR(session.Confirm("Revoke all leases of user " + name + ", and delete their keys"));
+  const std::unique_ptr<client::Client> to = session.Connect();
+  int64_t revoked = 0;
+  const auto revoke = [&](const OwnersPage& page) {
+    return RevokePage(*to, session.call_options(), page, revoked);
+  };
+  RETURN_IF_ERROR(VisitOwners(session, arguments.owner, revoke).status());
+  PrintResult(arguments, fmt::format("revoked {} leases of user {}\n", revoked, name),
+              {{"revoked", revoked}});
+  return kOk;
+}
+
+Outcome ListLeaseOwners(const Arguments& arguments) {
+  if (!arguments.rest.empty()) return InvalidArgument("lease owners takes no arguments");
+  ASSIGN_OR_RETURN(const Session session, Session::Open(arguments));
+  RETURN_IF_ERROR(session.RequireFormat({Format::kSimple, Format::kJson}));
+  const auto print = [&arguments](const OwnersPage& page) {
+    PrintResult(arguments, " LEASES  OWNER\n", {});
+    for (const OwnersPage::Owner& owner : page.owners()) {
+      const std::string name = owner.name().empty() ? "(none)" : PrintableName(owner.name());
+      PrintResult(arguments, fmt::format("{:7}  {}\n", owner.leases(), name),
+                  {{"owner", owner.name()}, {"leases", owner.leases()}});
+    }
+    return absl::OkStatus();
+  };
+  RETURN_IF_ERROR(VisitOwners(session, /*owner=*/"", print).status());
+  return kOk;
+}
 
 absl::StatusOr<int64_t> LeaseIdFrom(const Arguments& arguments, std::string_view what) {
   if (arguments.rest.size() != 1) {
@@ -32,6 +119,7 @@ Outcome GrantLease(const Arguments& arguments) {
 }
 
 Outcome RevokeLease(const Arguments& arguments) {
+  if (!arguments.owner.empty()) return RevokeLeasesOfOwner(arguments);
   ASSIGN_OR_RETURN(const int64_t id, LeaseIdFrom(arguments, "revoke"));
   pb::LeaseRevokeRequest request;
   request.set_id(id);
@@ -52,7 +140,18 @@ Outcome ShowTimeToLive(const Arguments& arguments) {
 }
 
 Outcome ListLeases(const Arguments& arguments) {
-  return CallAndShow(Session::Open(arguments), client::kLeaseLeases, pb::LeaseLeasesRequest());
+  if (arguments.owner.empty())
+    return CallAndShow(Session::Open(arguments), client::kLeaseLeases, {});
+  ASSIGN_OR_RETURN(const Session session, Session::Open(arguments));
+  pb::LeaseLeasesResponse list;
+  RETURN_IF_ERROR(session.CanShow(list));
+  const auto add = [&list](const OwnersPage& page) {
+    for (const int64_t id : page.ids()) list.add_leases()->set_id(id);
+    return absl::OkStatus();
+  };
+  ASSIGN_OR_RETURN(*list.mutable_header(), VisitOwners(session, arguments.owner, add));
+  Print(*Show(list, session.style()));
+  return kOk;
 }
 
 // Renews the lease until it expires or is revoked.
@@ -109,7 +208,9 @@ Command LeaseCommand() {
               {.name = "revoke",
                .summary = "Revokes a lease and deletes its keys",
                .arguments = "<leaseID>",
-               .text = "Examples:\n  kvctl lease revoke 694d6ee9ac06945d",
+               .text = "Examples:\n  kvctl lease revoke 694d6ee9ac06945d\n  kvctl lease revoke "
+                       "--owner shop",
+               .flags = {{"owner", &Options::owner, "revoke all leases of this user (needs root)"}},
                .run = RevokeLease},
               {.name = "timetolive",
                .summary = "Prints the remaining time of a lease",
@@ -117,7 +218,13 @@ Command LeaseCommand() {
                .text = "Examples:\n  kvctl lease timetolive 694d6ee9ac06945d --keys",
                .flags = {{"keys", &Options::keys, "print the keys of the lease as well"}},
                .run = ShowTimeToLive},
-              {.name = "list", .summary = "Lists the IDs of all leases", .run = ListLeases},
+              {.name = "list",
+               .summary = "Lists the IDs of your leases; for root, of all leases",
+               .flags = {{"owner", &Options::owner, "list the leases of this user (needs root)"}},
+               .run = ListLeases},
+              {.name = "owners",
+               .summary = "Counts the leases of each user (needs root)",
+               .run = ListLeaseOwners},
               {.name = "keep-alive",
                .summary = "Renews a lease until it expires or is revoked",
                .arguments = "<leaseID>",

@@ -19,6 +19,7 @@
 #include "client/kvctl/commands/commands.h"
 #include "client/lease_keeper.h"
 #include "client/watcher.h"
+#include "proto/kvd/v1/browse.pb.h"
 
 namespace kv::kvctl {
 namespace {
@@ -193,6 +194,16 @@ pb::RangeRequest CandidatesOf(const std::string& name) {
   return request;
 }
 
+// Returns the owner of the key's lease, or "" if it has none or the server does not tell.
+std::string OwnerOfLease(const Session& session, const mvccpb::KeyValue& key) {
+  constexpr client::Method<kvd::v1::ValueRequest, kvd::v1::ValueResponse> kBrowseValue{
+      "/kvd.v1.Browse/Value", client::Kind::kRead};
+  kvd::v1::ValueRequest request;
+  request.set_key(key.key());
+  const auto found = session.Call(kBrowseValue, request);
+  return found.ok() && found.response.lease() == key.lease() ? found.response.lease_owner() : "";
+}
+
 Outcome ShowHolder(const Arguments& arguments) {
   if (arguments.rest.size() != 1)
     return InvalidArgument("lock --holder takes only the name of the lock");
@@ -215,6 +226,8 @@ Outcome ShowHolder(const Arguments& arguments) {
   const std::string id = fmt::format("{:016x}", holder.lease());
   const int64_t waiting = found.response.count() - 1;
   std::string text = fmt::format("Holder:  {}\n", PrintableName(holder.key()));
+  const std::string user = OwnerOfLease(session, holder);
+  if (!user.empty()) text += fmt::format("User:    {}\n", PrintableName(user));
   if (!holder.value().empty()) text += fmt::format("Value:   {}\n", PrintableName(holder.value()));
   text += holder.lease() == 0 ? "Lease:   none, so the key never expires\n"
                               : fmt::format("Lease:   {}, expires in {} s unless it is renewed\n",
@@ -224,6 +237,7 @@ Outcome ShowHolder(const Arguments& arguments) {
               {{"held", true},
                {"key", Base64(holder.key())},
                {"value", Base64(holder.value())},
+               {"user", user},
                {"lease", id},
                {"ttl", left.response.ttl()},
                {"waiting", waiting}});

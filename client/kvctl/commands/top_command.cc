@@ -3,6 +3,7 @@
 
 #include <algorithm>
 #include <chrono>
+#include <cmath>
 #include <cstdio>
 #include <cstdlib>
 #include <map>
@@ -14,6 +15,7 @@
 #include "client/kvctl/commands/commands.h"
 #include "client/kvctl/remote/survey.h"
 #include "proto/etcd/errors.h"
+#include "proto/quota_share.h"
 
 namespace kv::kvctl {
 namespace {
@@ -161,8 +163,45 @@ std::string ClientTable(const kvd::v1::ActivityResponse& activity) {
                  rows, 2);
 }
 
+class QuotaTop {
+ public:
+  // Returns the table, with the most refused quotas first. Rates are since the last call.
+  std::string Refresh(const kvd::v1::ActivityResponse& activity) {
+    const Clock::time_point now = Clock::now();
+    const std::chrono::duration<double> passed = now - std::exchange(refreshed_, now);
+    const auto before = std::exchange(last_, {});
+    std::multimap<int64_t, Row, std::greater<>> by_refusals;
+    for (const kvd::v1::QuotaStatus& use : activity.quotas()) {
+      const auto old = before.find(use.quota().prefix());
+      const int64_t writes = old == before.end() ? -1 : use.writes() - old->second.writes();
+      const int64_t refusals = old == before.end() ? -1 : use.refusals() - old->second.refusals();
+      const auto rate = [passed](int64_t count) {  // It is also negative after a restart.
+        return count < 0 ? "-" : fmt::format("{:.1f}", static_cast<double>(count) / passed.count());
+      };
+      const int64_t limit = use.quota().writes_per_second();
+      by_refusals.emplace(
+          refusals,
+          Row{NameCell(use.quota().prefix(), ""),
+              use.measuring() ? "?" : fmt::format("{:.0f}%", std::floor(UsedPercent(use))),
+              use.measuring() ? "?" : SignedBytes(use.bytes()), std::to_string(use.keys()),
+              rate(writes) + (limit == 0 ? "" : fmt::format(" of {}", limit)), rate(refusals),
+              std::to_string(use.refusals())});
+      last_[use.quota().prefix()] = use;
+    }
+    std::vector<Row> rows;
+    for (const auto& [refusals, row] : by_refusals) rows.push_back(row);
+    rows.resize(std::min(rows.size(), kActivityRowsMax));
+    return Columns({"prefix", "used", "bytes", "keys", "writes/s", "refusals/s", "refusals"}, rows,
+                   1);
+  }
+
+ private:
+  Clock::time_point refreshed_;
+  std::map<std::string, kvd::v1::QuotaStatus> last_;  // By prefix.
+};
+
 absl::StatusOr<std::string> ActivityTable(const Session& session, client::Client& cluster,
-                                          std::string_view by) {
+                                          std::string_view by, QuotaTop& quotas) {
   const auto activity =
       cluster.CallAndWait(client::kActivity, kvd::v1::ActivityRequest(), session.call_options());
   if (absl::IsUnimplemented(activity.status)) {
@@ -171,13 +210,15 @@ absl::StatusOr<std::string> ActivityTable(const Session& session, client::Client
   }
   if (absl::IsPermissionDenied(activity.status) ||
       Message(activity.status).starts_with(api::Error::kUserEmpty.text)) {
-    return InvalidArgument("permission denied: --by {} needs a user with the role root; set --user",
-                           by);
+    return InvalidArgument(
+        "permission denied: --by {} needs a user with the role root or kvd:observer; set --user",
+        by);
   }
   if (!activity.ok()) return absl::Status(activity.status.code(), ErrorText(activity));
   if (session.style().format == Format::kJson) return JsonLineOf(activity.response);
-  std::string text =
-      by == "prefix" ? PrefixTable(activity.response) : ClientTable(activity.response);
+  std::string text = by == "quota"    ? quotas.Refresh(activity.response)
+                     : by == "prefix" ? PrefixTable(activity.response)
+                                      : ClientTable(activity.response);
   for (const std::string& member : activity.response.missing_members()) {
     text += fmt::format("The load of member {} is missing, because it is down.\n", member);
   }
@@ -192,16 +233,17 @@ Outcome RunTop(const Arguments& arguments) {
   const int64_t count = arguments.count;
   if (count < 0) return InvalidArgument("--count must not be negative");
   const std::string& by = arguments.by;
-  if (by != "member" && by != "prefix" && by != "client") {
-    return InvalidArgument("--by must be member, prefix or client");
+  if (by != "member" && by != "prefix" && by != "client" && by != "quota") {
+    return InvalidArgument("--by must be member, prefix, client or quota");
   }
   ASSIGN_OR_RETURN(const Session session, Session::Open(arguments));
   RETURN_IF_ERROR(session.RequireFormat({Format::kSimple, Format::kJson}));
   const bool json = WantsJson(arguments);
   Top top;
+  QuotaTop quotas;
   const auto cluster = session.Connect();
   const auto refresh = [&] {
-    return by == "member" ? top.Refresh(session) : ActivityTable(session, *cluster, by);
+    return by == "member" ? top.Refresh(session) : ActivityTable(session, *cluster, by, quotas);
   };
   absl::StatusOr<std::string> table = refresh();
   RETURN_IF_ERROR(table.status());
@@ -226,24 +268,26 @@ Outcome RunTop(const Arguments& arguments) {
 }  // namespace
 
 Command TopCommand() {
-  return {.name = "top",
-          .group = "Cluster",
-          .summary = "Shows the load by member, prefix or client, updated continuously",
-          .text =
-              "writes/s counts new revisions, entries/s applied log entries, both since the last "
-              "update. On a\nterminal the table is redrawn in place; otherwise each update is "
-              "appended.\n\n"
-              "With --by prefix or --by client, the table has the 20 busiest ones of the whole "
-              "cluster. Their rates\nare estimates from a sample of the last ten seconds. This "
-              "needs the role root.\n\n"
-              "Examples:\n"
-              "  kvctl top\n"
-              "  kvctl top --by prefix\n"
-              "  kvctl top --interval 10s --count 6 > rates.txt",
-          .flags = {{"by", &Options::by, "one row for each member, prefix or client", "member"},
-                    {"interval", &Options::interval, "time between updates", "2s"},
-                    {"count", &Options::count, "exit after this number of updates (0: never)"}},
-          .run = RunTop};
+  return {
+      .name = "top",
+      .group = "Cluster",
+      .summary = "Shows the load by member, prefix, client or quota, continuously",
+      .text =
+          "writes/s counts new revisions, entries/s applied log entries, both since the last "
+          "update. On a\nterminal the table is redrawn in place; otherwise each update is "
+          "appended.\n\n"
+          "With --by prefix or --by client, the table has the 20 busiest ones of the whole "
+          "cluster. Their rates\nare estimates from a sample of the last ten seconds. This "
+          "needs the role root or kvd:observer.\n\n"
+          "--by quota shows 20 quotas: first those that refuse writes, then the fullest.\n\n"
+          "Examples:\n"
+          "  kvctl top\n"
+          "  kvctl top --by prefix\n"
+          "  kvctl top --interval 10s --count 6 > rates.txt",
+      .flags = {{"by", &Options::by, "one row for each member, prefix, client or quota", "member"},
+                {"interval", &Options::interval, "time between updates", "2s"},
+                {"count", &Options::count, "exit after this number of updates (0: never)"}},
+      .run = RunTop};
 }
 
 }  // namespace kv::kvctl

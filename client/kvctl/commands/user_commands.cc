@@ -4,6 +4,7 @@
 #include <iostream>
 
 #include "absl/strings/ascii.h"
+#include "base/principal.h"
 #include "client/auth_methods.h"
 #include "client/kvctl/cli/password.h"
 #include "client/kvctl/cli/requests.h"
@@ -86,8 +87,97 @@ absl::StatusOr<std::string> ReadNewPassword(const Arguments& arguments) {
   return *password;
 }
 
+// Whether the role `name` exists with exactly the permission `wanted`. Fails if it exists with
+// other permissions, because the new user or the role's users would get more than was asked for.
+absl::StatusOr<bool> CanReuseRole(const Session& session, const std::string& name,
+                                  const authpb::Permission& wanted) {
+  if (name == "root" || name == kObserverRole) {
+    return InvalidArgument("the role {} cannot be limited to a prefix; choose another name", name);
+  }
+  pb::AuthRoleGetRequest request;
+  request.set_role(name);
+  const auto role = session.Call(client::kRoleGet, request);
+  if (Message(role.status) == api::Error::kRoleNotFound.text) return false;
+  RETURN_IF_ERROR(StatusOf(role));
+  const auto& granted = role.response.perm();
+  if (granted.size() == 1 && granted[0].SerializeAsString() == wanted.SerializeAsString())
+    return true;
+  return MakeStatus(absl::StatusCode::kAlreadyExists,
+                    "the role {0} already exists with other permissions, so nothing was changed; "
+                    "choose another name, or, if no user needs the role, run `{1} role delete {0}`",
+                    ShellQuoted(name), session.command_line());
+}
+
+absl::Status AddRoleWith(const Session& session, const std::string& name,
+                         const authpb::Permission& permission) {
+  pb::AuthRoleAddRequest role;
+  role.set_name(name);
+  RETURN_IF_ERROR(StatusOf(session.Call(client::kRoleAdd, role)));
+  pb::AuthRoleGrantPermissionRequest grant;
+  grant.set_name(name);
+  *grant.mutable_perm() = permission;
+  return StatusOf(session.Call(client::kRoleGrantPermission, grant));
+}
+
+absl::Status GiveRole(const Session& session, const std::string& user, const std::string& role) {
+  pb::AuthUserGrantRoleRequest grant;
+  grant.set_user(user);
+  grant.set_role(role);
+  return StatusOf(session.Call(client::kUserGrantRole, grant));
+}
+
+absl::Status MakeObserver(const Session& session, const std::string& user) {
+  pb::AuthRoleAddRequest role;
+  role.set_name(kObserverRole);
+  const auto added = session.Call(client::kRoleAdd, role);
+  if (Message(added.status) != api::Error::kRoleAlreadyExists.text)
+    RETURN_IF_ERROR(StatusOf(added));
+  return GiveRole(session, user, kObserverRole);
+}
+
+// Runs `user add` with --prefix or --observe. etcd's API cannot do that in one atomic request.
+Outcome CreateUserWithRoles(const Arguments& arguments, const pb::AuthUserAddRequest& request) {
+  ASSIGN_OR_RETURN(const Session session, Session::Open(arguments, !request.password().empty()));
+  const auto change = [](const pb::AuthUserAddResponse& response, const std::string& lines) {
+    return Change{.response = response, .text = lines, .has_fields = true};
+  };
+  RETURN_IF_ERROR(session.CanShow(change({}, "")));
+  const std::string& name = request.name();
+  const std::string& prefix = arguments.key_prefix;
+  auto permission = KeysBelow<authpb::Permission>(prefix);
+  permission.set_permtype(authpb::Permission::READWRITE);
+  bool has_role = false;
+  if (!prefix.empty()) {
+    ASSIGN_OR_RETURN(has_role, CanReuseRole(session, name, permission));
+  }
+  const auto user = session.Call(client::kUserAdd, request);
+  if (!user.ok()) return Fail(user);
+  std::string text = fmt::format("User {} created\n", name);
+  absl::Status status;
+  if (!prefix.empty()) {
+    if (!has_role) status = AddRoleWith(session, name, permission);
+    if (status.ok()) status = GiveRole(session, name, name);
+    text += fmt::format("Role {} lets it read and write the keys that begin with {}\n", name,
+                        GoQuoted(prefix));
+  }
+  if (arguments.observe && status.ok()) {
+    status = MakeObserver(session, name);
+    text += fmt::format("Role {} lets it see the load of the cluster\n", kObserverRole);
+  }
+  if (!status.ok()) {
+    return Fail(kError, fmt::format("the user {0} was created, but may lack its roles: {1}; run "
+                                    "`{2} user delete {0}`, and try again",
+                                    ShellQuoted(name), Text(status), session.command_line()));
+  }
+  Print(*Show(change(user.response, text), session.style()));
+  return kOk;
+}
+
 Outcome CreateUser(const Arguments& arguments) {
   DisableCoreFiles();
+  if (arguments.Given(&Options::key_prefix) && arguments.key_prefix.empty()) {
+    return InvalidArgument("--prefix is empty; name the user's keys, such as --prefix /shop/");
+  }
   const std::string& word = arguments.rest[0];
   pb::AuthUserAddRequest request;
   request.set_name(word);
@@ -106,6 +196,8 @@ Outcome CreateUser(const Arguments& arguments) {
     ASSIGN_OR_RETURN(const std::string password, ReadNewPassword(arguments));
     request.set_password(password);
   }
+  if (arguments.observe || !arguments.key_prefix.empty())
+    return CreateUserWithRoles(arguments, request);
   return ChangeUsers(arguments, client::kUserAdd, request, "User " + request.name() + " created");
 }
 
@@ -287,11 +379,17 @@ Command UserCommand() {
           {.name = "add",
            .summary = "Creates a user",
            .arguments = "<name[:password]>",
-           .text = "A new user has no permissions until it gets a role.\n\n"
+           .text = "A new user has no permissions until it gets a role. --prefix gives it a role "
+                   "with its own name,\nand --observe gives it the role kvd:observer.\n\n"
                    "Examples:\n"
-                   "  kvctl user add ann\n"
+                   "  kvctl user add shop --prefix /shop/\n"
+                   "  kvctl user add oncall --observe\n"
                    "  kvctl user add ann --interactive=false < password.txt",
            .flags = {interactive,
+                     {"prefix", &Options::key_prefix,
+                      "the user may read and write the keys that begin with this prefix"},
+                     {"observe", &Options::observe,
+                      "the user may see the load, with names of keys and users, but no values"},
                      {"new-user-password", &Options::new_user_password, "password of the new user"},
                      {"no-password", &Options::no_password,
                       "the user logs in with a certificate or a ServiceAccount"}},

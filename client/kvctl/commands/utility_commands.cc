@@ -130,7 +130,7 @@ const Command& Root() {
              {FindCommand(), HistoryCommand(), RevertCommand(), ImportCommand(), ExportCommand()},
              BrowseCommands(),
              {StatusCommand(), EventsCommand(), TopCommand(), DebugCommand()},
-             {ContextCommand(), EndpointCommand(), MemberCommand()},
+             {ContextCommand(), EndpointCommand(), MemberCommand(), QuotaCommand()},
              {BackupCommand(), SnapshotCommand()},
              RecoveryCommands(),
              MaintenanceCommands(),

@@ -98,6 +98,17 @@ groups:
             It is near the limit, or will reach it within four hours.
           runbook_url: docs/alerts.md#kvdquotafullsoon
 
+      # The metrics of each prefix would not do, because a cluster with users hides them.
+      - alert: KvdPrefixNearQuota
+        expr: max by (job, namespace) (kvd_quota_fullest_ratio{job="kvd"}) >= 0.8
+        for: 2m
+        labels: {severity: warning}
+        annotations:
+          summary: A prefix in kvd is near its quota.
+          description: >-
+            A prefix uses {{ $value | humanizePercentage }} of its quota. `kvctl quota list` names it.
+          runbook_url: docs/alerts.md#kvdprefixnearquota
+
       # For kvd, a disk is full when less is free than kvd uses.
       - alert: KvdDiskFullSoon
         expr: |

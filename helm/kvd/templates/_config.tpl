@@ -32,6 +32,7 @@ heartbeat-interval: raft.heartbeatInterval
 election-timeout: raft.electionTimeout
 leader-priority: leaderPriorities
 quota-backend-bytes: storage.quotaBackendBytes
+quotas: quotas
 memory-limit-fraction: storage.memoryLimitFraction
 auto-compaction-mode: compaction.mode
 auto-compaction-retention: compaction.retention
@@ -85,8 +86,9 @@ runtime-config-file: ""
   distributed-tracing-service-name, enable-distributed-tracing, enable-grpc-gateway, enable-log-rotation,
   grpc-keepalive-interval, grpc-keepalive-min-time, grpc-keepalive-timeout, host-whitelist,
   lease-reads, log-format, log-outputs, log-rotation-config-json, max-concurrent-streams, max-learners,
-  max-request-bytes, max-txn-ops, memory-bytes, scrub-interval, slow-member-tolerance, snapshot-format,
-  tls-max-version, tls-min-version, wal-dir, warning-unary-request-duration, watch-progress-notify-interval]
+  max-request-bytes, max-txn-ops, memory-bytes, public-quota-prefixes, scrub-interval, slow-member-tolerance,
+  snapshot-format, tls-max-version, tls-min-version, wal-dir, warning-unary-request-duration,
+  watch-progress-notify-interval]
 {{- end -}}
 
 {{/* Numbers in a values file are floats. Printed directly, a large one would become 1e+07. */}}
@@ -99,6 +101,12 @@ runtime-config-file: ""
 {{- define "kvd.runtimeConfig" -}}
 quota-backend-bytes: {{ include "kvd.quota" . }}
 log-level: {{ .Values.logLevel }}
+{{- with .Values.quotas }}
+quotas:
+{{- range $prefix, $limits := . }}{{ if $limits }}
+  {{ quote $prefix }}: {{ toJson $limits }}
+{{- end }}{{ end }}
+{{- end }}
 {{- with .Values.recovery.forceNewCluster }}{{ if .pod }}
 force-new-cluster: {{ printf "%s=%s" .pod .cluster }}
 {{- end }}{{ end }}

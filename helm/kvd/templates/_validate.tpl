@@ -29,6 +29,16 @@
 {{- if and (eq $v.membership.desiredReplicas.source "apiserver") (not $v.rbac.create) (not $v.serviceAccount.name) -}}
 {{- fail "membership.desiredReplicas.source=apiserver needs permission to get the StatefulSet: set rbac.create=true, or set serviceAccount.name to an account that has it, or use source=file" -}}
 {{- end -}}
+{{- $before := "" -}}
+{{- range $prefix, $limits := $v.quotas }}{{ if $limits -}}
+{{- if or (not $prefix) (gt (len $prefix) 256) -}}
+{{- fail (printf "quotas: the prefix %q must have 1 to 256 bytes" $prefix) -}}
+{{- end -}}
+{{- if and $before (hasPrefix $before $prefix) -}}
+{{- fail (printf "quotas: the prefixes %s and %s overlap; remove one of them" $before $prefix) -}}
+{{- end -}}
+{{- $before = $prefix -}}
+{{- end }}{{ end -}}
 {{- if and $v.bootstrap.token $v.bootstrap.tokenSecret.name -}}
 {{- fail "bootstrap.token and bootstrap.tokenSecret.name are both set; remove one of them" -}}
 {{- end -}}

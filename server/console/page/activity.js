@@ -1,4 +1,4 @@
-// The view "Activity": the prefixes and clients that cause the load, slow requests and lagging watchers.
+// The view "Activity": the prefixes and clients that cause the load, quotas, slow requests and lagging watchers.
 
 import {call} from './api.js';
 import {h} from './dom.js';
@@ -34,12 +34,28 @@ function phases(request) {
 }
 
 // A card with the first rows of a table. The parameter `all` names the card that shows all rows.
-function listCard(params, {id, title, rows = [], ...definition}) {
+function listCard(params, {id, title, hint, rows = [], ...definition}) {
   const all = params.all === id;
   const controls = rows.length > SHORT_LIST &&
     button(all ? 'Show fewer' : `Show all ${rows.length}`, () => navigate('activity', {...params, all: all ? '' : id}));
-  return card({id, title, controls}, table({rows: all ? rows : rows.slice(0, SHORT_LIST), ...definition}));
+  return card({id, title, hint, controls}, table({rows: all ? rows : rows.slice(0, SHORT_LIST), ...definition}));
 }
+
+// A number with its limit. JSON has both as strings, and a limit of 0 means no limit.
+function quotaUse(format, used = 0, limit = 0) {
+  if (!Number(limit)) return format(used);
+  const tone = used / limit >= 1 ? 'critical' : used / limit >= 0.8 ? 'warning' : 'accent';
+  return [`${format(used)} of ${format(limit)}`, meter(used, limit, tone)];
+}
+
+const QUOTA_COLUMNS = [
+  ['Prefix', row => prefixLink(row.quota.prefix)],
+  ['Bytes', row => row.measuring ? muted('measuring') : quotaUse(size, row.bytes, row.quota.bytes), 'number'],
+  ['History', row => row.measuring ? muted('–') : size(row.history_bytes), 'number'],
+  ['Keys', row => quotaUse(count, row.keys, row.quota.keys), 'number'],
+  ['Max writes/s', ({quota}) => Number(quota.writes_per_second) ? count(quota.writes_per_second) : muted('–'), 'number'],
+  ['Refusals', row => count(row.refusals), 'number'],
+];
 
 export function show(activity, params) {
   const {total = {}, missing_members: missing} = activity;
@@ -70,6 +86,10 @@ export function show(activity, params) {
         ['Busiest prefix', row => prefixLink(row.busiest_prefix), 'wide'],
         ...rateColumns,
       ],
+    }),
+    activity.quotas && listCard(params, {
+      id: 'quotas', title: 'Quotas', hint: 'Bytes include the history. Each member counts refusals since its start.',
+      rows: activity.quotas, keyOf: row => row.quota.prefix, columns: QUOTA_COLUMNS,
     }),
     listCard(params, {
       id: 'slow', title: 'Slow requests',

@@ -15,6 +15,8 @@ function timeLeft({seconds_left: left, ttl_seconds: ttl}) {
   return [left === undefined ? 'unknown' : duration(left), muted(` of ${duration(ttl)}`), meter(left, ttl)];
 }
 
+const ownerOf = ({owner}) => owner && muted(' of user ', keyName(fromBase64(owner), 60));
+
 function leaseKeys({keys = [], key_count: total = 0}) {
   if (!total) return muted('No keys');
   return [
@@ -28,7 +30,7 @@ function queue({candidates = [], candidate_count: total}) {
     h('ol.queue', candidates.map(({key, value, lease = {}}, position) => h('li', {key},
       position ? badge('Waits') : badge('Holds', 'good'),
       h('span', value && [h('strong', keyName(fromBase64(value), 60)), ' '],
-        muted('lease ', h('span.mono', hexId(lease.id)))),
+        muted('lease ', h('span.mono', hexId(lease.id))), ownerOf(lease)),
       h('span.number', timeLeft(lease))))),
     total > candidates.length && h('p.detail', `The queue has ${count(total - candidates.length)} more.`),
   ];
@@ -47,7 +49,7 @@ export function show([{locks, incomplete}, {leases, next}], {from}) {
     card({id: 'leases', title: 'Leases'},
       table({
         columns: [
-          ['ID', lease => h('span.mono', hexId(lease.id)), 'third'],
+          ['ID', lease => [h('span.mono', hexId(lease.id)), ownerOf(lease)], 'third'],
           ['Keys', leaseKeys, 'wide'],
           ['Time left', timeLeft, 'number'],
         ],

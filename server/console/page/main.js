@@ -64,7 +64,8 @@ function body() {
   const {result, error} = content;
   if (error && api.needsLogin(error)) return loginForm();
   if (error?.code === api.PERMISSION_DENIED) {
-    return message('Permission denied', view === activity ? 'This view needs the role `root`.' : error.message);
+    const reason = view === activity ? 'This view needs the role `root` or `kvd:observer`.' : error.message;
+    return message('Permission denied', reason);
   }
   if (error?.httpStatus === 404) {
     return message('The JSON API is off', 'This view needs it. Start the member with `--enable-grpc-gateway=true`.');

@@ -14,6 +14,14 @@ namespace {
 
 constexpr int kLeaderlessElections = 3;  // LeaderLost waits for this many election timeouts.
 
+// A user's write needs no ticket if the unanswered writes, with this one, have at most this size.
+constexpr uint64_t kLightLoadBytes = 16 << 10;
+// The tickets admit about 128 small writes at a time, or 512 KiB.
+constexpr uint64_t kUserWriteCost = Throttle::kCostMax / 128;
+constexpr uint64_t kUserByteCost = Throttle::kCostMax / (512 << 10);
+constexpr size_t kUserWritesWaitingMax = 20'000;
+constexpr size_t kUserBytesWaitingMax = size_t{64} << 20;
+
 }  // namespace
 
 absl::Duration RequestTimeout(const Options& options) {
@@ -27,7 +35,8 @@ ServiceContext::ServiceContext(const Options& options, Runtime& runtime, Replica
       replica_(replica),
       machine_(machine),
       space_(space),
-      pool_(pool) {
+      pool_(pool),
+      user_writes_(kUserWritesWaitingMax, kUserBytesWaitingMax) {
   Refresh();
 }
 
@@ -104,6 +113,31 @@ size_t ServiceContext::ExpectedBytes(const etcdserverpb::RangeRequest& request) 
                             static_cast<uint64_t>(keys) * (machine_.data_bytes() / all));
 }
 
+void ServiceContext::Submit(const Call& call, std::string command, Replica::ProposalDone done) {
+  const size_t bytes = command.size();
+  if (call.principal.user.empty() || !had_quotas_.load(std::memory_order_relaxed) ||
+      replica_.inflight_bytes() + bytes <= kLightLoadBytes ||
+      PermissionsOf(call.principal).CheckRoot().ok()) {
+    return replica_.Propose(std::move(command), TimeFor(call), std::move(done));
+  }
+  auto propose = [this, deadline = runtime_.Uptime() + TimeFor(call), command = std::move(command),
+                  done = std::move(done)](Throttle::Ticket ticket) mutable {
+    const absl::Duration timeout = deadline - runtime_.Uptime();
+    if (ticket == nullptr || timeout <= absl::ZeroDuration()) {
+      ticket.reset();
+      return std::move(done)({.error = ReplicaError::kOverloaded});
+    }
+    replica_.Propose(
+        std::move(command), timeout,
+        [ticket = std::move(ticket), done = std::move(done)](ProposalResult result) mutable {
+          ticket.reset();
+          std::move(done)(std::move(result));
+        });
+  };
+  user_writes_.Acquire(call.connection, kUserWriteCost + bytes * kUserByteCost, bytes,
+                       std::move(propose));
+}
+
 void ServiceContext::RaiseNoSpace(const Call& call, int64_t bytes, Then then) {
   space_.RaiseAlarm(bytes, TimeFor(call), [then = std::move(then)]() mutable {
     std::move(then)(ToStatus(Error::kNoSpace));
@@ -143,6 +177,9 @@ absl::Status ServiceContext::CheckNotSteppedAside() const {
              : absl::OkStatus();
 }
 
-void ServiceContext::Refresh() { was_learner_ = machine_.members().IsLearner(replica_.id()); }
+void ServiceContext::Refresh() {
+  was_learner_ = machine_.members().IsLearner(replica_.id());
+  had_quotas_ = machine_.quotas() != nullptr;
+}
 
 }  // namespace kv::api

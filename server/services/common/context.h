@@ -73,7 +73,7 @@ class ServiceContext {
       if (!result.reply.status.ok()) return std::move(done)(std::move(result.reply.status));
       std::move(done)(Encoded<Response>{WithHeader(std::move(result.reply.body))});
     };
-    replica_.Propose(WithPrincipal(command, call.principal), TimeFor(call), std::move(respond));
+    Submit(call, WithPrincipal(command, call.principal), std::move(respond));
   }
 
   template <typename Response>
@@ -136,16 +136,22 @@ class ServiceContext {
   bool LeaderLost() const;
   // Returns Unavailable if this member's state is untrusted, or is damaged while others can serve.
   absl::Status CheckNotSteppedAside() const;
-  // Updates the cache behind learner(). Call it about once a second.
+  // Updates the caches behind learner() and Propose. Call it about once a second.
   void Refresh();
 
  private:
+  // Passes the command to the replica. In a cluster with quotas, users other than root take turns
+  // under load, because the log is first come, first served.
+  void Submit(const Call& call, std::string command, Replica::ProposalDone done);
+
   const Options& options_;
   Runtime& runtime_;
   Replica& replica_;
   KvMachine& machine_;
   SpaceGuard& space_;
   Executor& pool_;
+  Throttle user_writes_;
+  std::atomic<bool> had_quotas_ = false;  // Whether the cluster had a quota at Refresh.
   std::atomic<bool> stopping_ = false;
   std::atomic<bool> was_learner_ = false;  // Whether this member was a learner at Refresh.
 };

@@ -157,11 +157,7 @@ int64_t PutCost(const Ops& ops) {
   return cost;
 }
 
-template <typename Predicate>
-bool AllRanges(const TxnRequest& request, Predicate predicate) {
-  auto holds = [&](const RequestOp& op) {
-    return op.has_request_range() && predicate(op.request_range());
-  };
+bool AllOps(const TxnRequest& request, bool (*holds)(const RequestOp&)) {
   return std::all_of(request.success().begin(), request.success().end(), holds) &&
          std::all_of(request.failure().begin(), request.failure().end(), holds);
 }
@@ -258,11 +254,13 @@ int64_t QuotaCost(const TxnRequest& request) {
 }
 
 bool OnlyReads(const TxnRequest& request) {
-  return AllRanges(request, [](const RangeRequest&) { return true; });
+  return AllOps(request, [](const RequestOp& op) {
+    return op.has_request_range() || (op.has_request_txn() && OnlyReads(op.request_txn()));
+  });
 }
 
 bool OnlySerializable(const TxnRequest& request) {
-  return AllRanges(request, [](const RangeRequest& range) { return range.serializable(); });
+  return AllOps(request, [](const RequestOp& op) { return op.request_range().serializable(); });
 }
 
 }  // namespace kv::api

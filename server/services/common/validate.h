@@ -43,8 +43,7 @@ absl::StatusOr<std::string> DowngradeTarget(std::string_view version);
 int64_t QuotaCost(const etcdserverpb::PutRequest& request);
 int64_t QuotaCost(const etcdserverpb::TxnRequest& request);
 
-// Whether all operations are reads, so that the transaction need not enter the log. A nested
-// transaction counts as a write.
+// Whether all operations are reads, also the nested ones. Then the transaction skips the log.
 bool OnlyReads(const etcdserverpb::TxnRequest& request);
 // Whether all operations are serializable reads.
 bool OnlySerializable(const etcdserverpb::TxnRequest& request);

@@ -96,6 +96,9 @@ class Browser {
     response.set_mod_revision(record->mod);
     response.set_version(record->version);
     response.set_lease(record->lease);
+    // The lease of an old version may have ended, and another user may have its ID now.
+    if (view.revision() == view_.revision())
+      response.set_lease_owner(Describe(record->lease).owner());
     response.set_format(decoded.format);
     response.set_decoded(std::move(decoded.text));
     return response;
@@ -112,15 +115,38 @@ class Browser {
         break;
       }
       if (!wanted_()) return CanceledError();
-      if (!permissions_.CheckLease(Permissions::Access::kRead, lease.id).ok()) continue;
+      const bool own = permissions_.unlimited() || lease.owner == principal_.user;
+      if (!own && !permissions_.CheckLease(Permissions::Access::kRead, lease.id).ok()) continue;
       LeaseInfo info = Describe(lease.id);
       ASSIGN_OR_RETURN(const int64_t keys, VisitKeys(lease.id, [&info](std::string_view key) {
                          info.set_key_count(info.key_count() + 1);
                          if (info.keys_size() < kShownKeysMax)
                            info.add_keys(std::string(key.substr(0, kShownBytesMax)));
                        }));
-      // Show a lease without keys only to root, because any user who knows its ID can revoke it.
-      if (keys > 0 || permissions_.unlimited()) *response.add_leases() = std::move(info);
+      // Hide others' leases without keys, because any user who knows the ID can revoke them.
+      if (keys > 0 || own) *response.add_leases() = std::move(info);
+    }
+    return response;
+  }
+
+  absl::StatusOr<LeaseOwnersResponse> Read(const LeaseOwnersRequest& request) const {
+    RETURN_IF_ERROR(permissions_.CheckRoot());
+    LeaseOwnersResponse response;
+    for (const auto& [name, leases] : machine_.LeaseOwners()) {
+      if (!request.owner().empty() && name != request.owner()) continue;
+      LeaseOwnersResponse::Owner& owner = *response.add_owners();
+      owner.set_name(name);
+      owner.set_leases(leases);
+    }
+    if (request.owner().empty() || response.owners().empty()) return response;
+    std::vector<Lease> page =
+        machine_.Leases(request.has_from() ? request.from() : INT64_MIN, kScannedLeasesMax + 1);
+    if (page.size() > kScannedLeasesMax) {
+      response.set_next(page.back().id);
+      page.pop_back();
+    }
+    for (const Lease& lease : page) {
+      if (lease.owner == request.owner()) response.add_ids(lease.id);
     }
     return response;
   }
@@ -266,7 +292,9 @@ class Browser {
   LeaseInfo Describe(int64_t lease) const {
     LeaseInfo info;
     info.set_id(lease);
-    info.set_ttl_seconds(machine_.FindLease(lease).value_or(Lease()).ttl);
+    const Lease found = machine_.FindLease(lease).value_or(Lease());
+    info.set_ttl_seconds(found.ttl);
+    info.set_owner(found.owner);
     return info;
   }
 
@@ -329,6 +357,8 @@ void BrowseService::AddTo(RpcService& rpcs) {
   rpcs.AddUnary("Browse/Children", this, &BrowseService::Read<ChildrenRequest, ChildrenResponse>);
   rpcs.AddUnary("Browse/Value", this, &BrowseService::Read<ValueRequest, ValueResponse>);
   rpcs.AddUnary("Browse/Leases", this, &BrowseService::ReadWithTtls<LeasesRequest, LeasesResponse>);
+  rpcs.AddUnary("Browse/LeaseOwners", this,
+                &BrowseService::Read<LeaseOwnersRequest, LeaseOwnersResponse>);
   rpcs.AddUnary("Browse/Locks", this, &BrowseService::ReadWithTtls<LocksRequest, LocksResponse>);
   rpcs.AddUnary("Browse/Salvage", this, &BrowseService::Read<SalvageRequest, SalvageResponse>);
 }

@@ -10,6 +10,7 @@
 #include <string>
 #include <type_traits>
 #include <utility>
+#include <variant>
 
 #include "base/check.h"
 #include "base/status.h"
@@ -17,6 +18,7 @@
 #include "server/kv/errors.h"
 #include "server/kv/kv_machine.h"
 #include "server/kv/range.h"
+#include "server/kv/rate_limiter.h"
 #include "server/kv/txn.h"
 #include "server/limits/deletions.h"
 #include "server/monitor/monitor.h"
@@ -47,9 +49,14 @@ constexpr uint64_t kBurstAtOnceBytesMax = uint64_t{4} << 10;  // kAtOnceBytesMax
 constexpr uint64_t kPageBytes = uint64_t{1} << 20;
 
 bool IsPointRead(const RangeRequest& range) { return ReadsOneCurrentKey(range); }
+bool IsPointRead(const PutRequest&) { return true; }
+bool IsPointRead(const DeleteRangeRequest& deletion) { return deletion.range_end().empty(); }
 
 bool IsPointRead(const TxnRequest& txn) {
-  auto one_key = [](const RequestOp& op) { return ReadsOneCurrentKey(op.request_range()); };
+  auto one_key = [](const RequestOp& op) {
+    return !op.has_request_txn() && IsPointRead(op.request_range()) &&
+           IsPointRead(op.request_delete_range());
+  };
   return txn.compare_size() + txn.success_size() + txn.failure_size() <= kPointOpsMax &&
          std::all_of(txn.compare().begin(), txn.compare().end(),
                      [](const auto& compare) { return compare.range_end().empty(); }) &&
@@ -99,17 +106,32 @@ absl::StatusOr<Encoded<RangeResponse>> ReadFromDisk(const KvService::Parts& part
                       parts.machine.Range(request, parts.context.UnpagedBytesMax(), wanted));
 }
 
+size_t ExpectedBytes(const ServiceContext& context, const TxnRequest& request) {
+  size_t bytes = 0;
+  for (const auto* ops : {&request.success(), &request.failure()}) {
+    for (const RequestOp& op : *ops) {
+      bytes += op.has_request_txn() ? ExpectedBytes(context, op.request_txn())
+                                    : context.ExpectedBytes(op.request_range());
+    }
+  }
+  return bytes;
+}
+
+// Answers a transaction that changes nothing in `view`.
+absl::StatusOr<Encoded<TxnResponse>> ReadTxn(const KvService::Parts& parts, const View& view,
+                                             const TxnRequest& request, const ReadBudget& budget) {
+  const size_t bytes_max = std::min(parts.context.UnpagedBytesMax(), budget.response_bytes_max);
+  const HeldMemory held(budget.memory, std::min(ExpectedBytes(parts.context, request), bytes_max));
+  TxnResponse response;
+  RETURN_IF_ERROR(AnswerTxn(view, request, bytes_max, response));
+  return EncodeAnswer<TxnResponse>(parts.context, std::move(response));
+}
+
 absl::StatusOr<Encoded<TxnResponse>> ReadFromDisk(const KvService::Parts& parts,
                                                   const TxnRequest& request,
                                                   const ReadBudget& budget,
                                                   const ShouldContinue& wanted) {
-  const size_t bytes_max = std::min(parts.context.UnpagedBytesMax(), budget.response_bytes_max);
-  size_t bytes = 0;
-  for (const auto* ops : {&request.success(), &request.failure()}) {
-    for (const RequestOp& op : *ops) bytes += parts.context.ExpectedBytes(op.request_range());
-  }
-  const HeldMemory held(budget.memory, std::min(bytes, bytes_max));
-  return EncodeAnswer(parts.context, parts.machine.ReadTxn(request, bytes_max, wanted));
+  return ReadTxn(parts, parts.machine.Latest().WithCancel(wanted), request, budget);
 }
 
 bool ClientIsBusy(const std::weak_ptr<CallMemory>& memory) {
@@ -164,8 +186,9 @@ struct Cost {
   uint64_t bytes = 0;     // The cost for the Throttle.
   int64_t deletions = 0;  // The number of deletions of single keys.
   bool deletes_range = false;
-  uint64_t read_keys = 0;  // A lower bound of the keys in the ranges that the command reads.
-  uint64_t returned = 0;   // An upper bound of the key-values in the response.
+  uint64_t read_keys = 0;      // A lower bound of the keys in the ranges that the command reads.
+  uint64_t compared_keys = 0;  // The same for the ranges that it compares.
+  uint64_t returned = 0;       // An upper bound of the key-values in the response.
 };
 
 // The assumed size of a compared or rewritten value. Finding the real size needs a disk read.
@@ -209,7 +232,7 @@ void AddCost(const KvMachine& machine, const DeleteRangeRequest& request, Cost& 
 
 void AddCost(const KvMachine& machine, const TxnRequest& request, Cost& cost) {
   for (const etcdserverpb::Compare& compare : request.compare()) {
-    AddRange(machine, compare.key(), compare.range_end(), kReadCost, cost);
+    cost.compared_keys += AddRange(machine, compare.key(), compare.range_end(), kReadCost, cost);
     if (OrdersValues(compare)) cost.bytes += kValueCost;
   }
   for (const auto* ops : {&request.success(), &request.failure()}) {
@@ -279,11 +302,14 @@ Task<Encoded<Response>> CheckThenPropose(const KvService::Parts& parts, Throttle
 // Proposes a DELETE_RANGE or a TXN, unless it deletes too much or its response would be too large.
 template <typename Request, typename Response>
 void ProposeChecked(const KvService::Parts& parts, Throttle& throttle, const Call& call,
-                    kvd::internal::Kind kind, Received<Request> request,
+                    Received<Request> request, std::string_view rate_charges,
                     Done<Encoded<Response>> done) {
+  constexpr auto kKind =
+      std::is_same_v<Request, TxnRequest> ? kvd::internal::TXN : kvd::internal::DELETE_RANGE;
   Cost cost;
   AddCost(parts.machine, request.message, cost);
-  std::string command = EncodeCommand(kind, std::move(request.bytes));
+  std::string command = EncodeCommand(kKind, std::move(request.bytes));
+  command += rate_charges;
   // Propose small commands directly, because `check` below costs a read index and a disk read.
   const uint64_t reply_max = std::min<uint64_t>(kReplyBytesMax, call.response_bytes_max);
   const uint64_t fitting = reply_max / (parts.options.request_bytes_max + kKeyValueFrameBytes);
@@ -302,6 +328,119 @@ void ProposeChecked(const KvService::Parts& parts, Throttle& throttle, const Cal
   CheckThenPropose<Response>(parts, throttle, call, std::move(check), cost.bytes,
                              std::move(command))
       .Start(std::move(done));
+}
+
+void ProposeChecked(const KvService::Parts& parts, Throttle& throttle, const Call& call,
+                    Received<PutRequest> request, std::string_view rate_charges,
+                    Done<Encoded<PutResponse>> done) {
+  std::string command = EncodeCommand(kvd::internal::PUT, std::move(request.bytes));
+  command += rate_charges;
+  uint64_t cost = 0;
+  if (request.message.ignore_value()) {
+    // Where applications share the cluster, assume the largest value.
+    cost = parts.machine.quotas() == nullptr ? kValueCost : parts.options.request_bytes_max;
+  }
+  parts.context.ProposeThrottled(throttle, call, cost, std::move(command), std::move(done));
+}
+
+// The ranges of a transaction delay all other writes, so they count against the rate too.
+template <typename Request>
+std::string RateChargesOf(const KvService::Parts& parts, const Request& request,
+                          const Quotas& quotas, QuotaDemands demands, OverRate then) {
+  constexpr uint64_t kKeysPerWrite = 20;
+  Cost cost;
+  if constexpr (std::is_same_v<Request, TxnRequest>) AddCost(parts.machine, request, cost);
+  const auto writes = static_cast<int64_t>((cost.read_keys + cost.compared_keys) / kKeysPerWrite);
+  for (QuotaDemand& demand : demands) demand.puts += writes;
+  return EncodeRateCharges(quotas, demands, then);
+}
+
+absl::StatusOr<bool> ChangesKeys(const View& view, const Writes& writes) {
+  if (!writes.puts.empty()) return true;
+  for (const KeyRange& range : writes.deletions) {
+    KeyIterator keys = view.NewIterator(range, Direction::kAscending);
+    if (keys.Next()) return true;
+    RETURN_IF_ERROR(keys.status());
+  }
+  return false;
+}
+
+// The outcome of a write in a View: its response if it changes nothing, or else its rate charges.
+template <typename Response>
+using Preview = std::variant<Encoded<Response>, std::string>;
+
+template <typename Response, typename Request>
+absl::StatusOr<Preview<Response>> PreviewWrite(const KvService::Parts& parts, const Call& call,
+                                               const View& view, const Request& request) {
+  constexpr bool kIsTxn = std::is_same_v<Request, TxnRequest>;
+  RETURN_IF_ERROR(parts.context.PermissionsOf(call.principal).Check(request));
+  if (view.quotas() == nullptr) return std::string();
+  const Quotas& quotas = *view.quotas();
+  Writes writes = WritesOf(request);
+  const QuotaDemands demands = DemandsOf(quotas, writes);
+  if constexpr (kIsTxn) {
+    ASSIGN_OR_RETURN(writes, ChosenWrites(view, request));
+  }
+  RETURN_IF_ERROR(CheckQuotas(quotas, ReadSource(view), writes));
+  ASSIGN_OR_RETURN(const bool changes, ChangesKeys(view, writes));
+  if (changes) {
+    return RateChargesOf(parts, request, quotas, demands,
+                         writes.puts.empty() ? OverRate::kMark : OverRate::kRefuse);
+  }
+  if constexpr (kIsTxn) {
+    return ReadTxn(parts, view, request, {call.memory, call.response_bytes_max});
+  } else {
+    return Encoded<Response>{parts.context.WithHeader(RepliedAt(view.revision(), Response()).body)};
+  }
+}
+
+// Tries a write in a linearizable view. Proposes it only if it fits its quotas and changes a key.
+template <typename Response, typename Request>
+Task<Encoded<Response>> PreviewThenPropose(const KvService::Parts& parts, Throttle& throttle,
+                                           Call call, Received<Request> request) {
+  const absl::Duration began = parts.runtime.Uptime();
+  CO_RETURN_IF_ERROR(co_await parts.context.ReadIndex(call));
+  ReadScheduler::Request from = ReadScheduler::Long(call);
+  if (IsPointRead(request.message)) from.kind = ReadScheduler::Kind::kPoint;
+  auto read = [&](const ShouldContinue& wanted) {
+    const View view = parts.machine.Latest().WithCancel(wanted);
+    return PreviewWrite<Response>(parts, call, view, request.message);
+  };
+  absl::StatusOr<Preview<Response>> preview = co_await RunRead(parts.reads, from, std::move(read));
+  CO_RETURN_IF_ERROR(OfRead(preview.status()));
+  if (auto* response = std::get_if<Encoded<Response>>(&*preview)) co_return std::move(*response);
+  call.timeout -= parts.runtime.Uptime() - began;
+  if (call.timeout <= absl::ZeroDuration()) co_return ToStatus(Error::kTooManyRequests);
+  co_return co_await Await<absl::StatusOr<Encoded<Response>>>([&](Done<Encoded<Response>> done) {
+    ProposeChecked(parts, throttle, call, std::move(request), std::get<std::string>(*preview),
+                   std::move(done));
+  });
+}
+
+// Keeps floods below a quota out of the log. A put gets a preview if it may not fit. A deletion
+// always gets one: no limit refuses it, so deletions of missing keys could fill the log.
+template <typename Request, typename Response>
+void ProposeWrite(const KvService::Parts& parts, Throttle& throttle, const Call& call,
+                  Received<Request> request, Done<Encoded<Response>> done) {
+  std::string rate_charges;
+  if (const std::shared_ptr<const Quotas> quotas = parts.machine.quotas()) {
+    done = [&parts, done = std::move(done)](absl::StatusOr<Encoded<Response>> response) mutable {
+      if (!response.ok()) parts.quotas.CountIfRefusal(response.status());
+      std::move(done)(std::move(response));
+    };
+    const Writes writes = WritesOf(request.message);
+    const QuotaDemands demands = DemandsOf(*quotas, writes);
+    const auto is_affected = [&](const KeyRange& range) {
+      return !demands.empty() || quotas->FindOverlap(range).has_value();
+    };
+    if (std::ranges::any_of(writes.deletions, is_affected) ||
+        !std::ranges::all_of(demands, std::bind_front(SurelyFits, std::cref(*quotas)))) {
+      return PreviewThenPropose<Response>(parts, throttle, call, std::move(request))
+          .Start(std::move(done));
+    }
+    rate_charges = RateChargesOf(parts, request.message, *quotas, demands, OverRate::kRefuse);
+  }
+  ProposeChecked(parts, throttle, call, std::move(request), rate_charges, std::move(done));
 }
 
 // Fails a write with kNoSpace, which takes precedence over validation errors, as in etcd. Only a
@@ -391,9 +530,7 @@ void KvService::Put(const Call& call, Received<PutRequest> request,
   }
   if (!status.ok()) return std::move(done)(std::move(status));
   parts_.metrics.CountPut(request.message.key().size() + request.message.value().size());
-  parts_.context.ProposeThrottled(throttle_, call, request.message.ignore_value() ? kValueCost : 0,
-                                  EncodeCommand(kvd::internal::PUT, std::move(request.bytes)),
-                                  std::move(done));
+  ProposeWrite(parts_, throttle_, call, std::move(request), std::move(done));
 }
 
 void KvService::DeleteRange(const Call& call, Received<DeleteRangeRequest> request,
@@ -405,8 +542,7 @@ void KvService::DeleteRange(const Call& call, Received<DeleteRangeRequest> reque
   status.Update(CheckEntryBytes(request.bytes.size(), parts_.options.request_bytes_max));
   if (!status.ok()) return std::move(done)(std::move(status));
   parts_.metrics.CountDelete();
-  ProposeChecked(parts_, throttle_, call, kvd::internal::DELETE_RANGE, std::move(request),
-                 std::move(done));
+  ProposeWrite(parts_, throttle_, call, std::move(request), std::move(done));
 }
 
 void KvService::Txn(const Call& call, Received<TxnRequest> request,
@@ -429,7 +565,7 @@ void KvService::Txn(const Call& call, Received<TxnRequest> request,
     const bool serializable = OnlySerializable(request.message);
     return Answer(parts_, call, serializable, std::move(request.message), std::move(done));
   }
-  ProposeChecked(parts_, throttle_, call, kvd::internal::TXN, std::move(request), std::move(done));
+  ProposeWrite(parts_, throttle_, call, std::move(request), std::move(done));
 }
 
 void KvService::Compact(const Call& call, Received<CompactionRequest> request,

@@ -6,6 +6,7 @@
 #pragma once
 
 #include "proto/etcd/rpc.pb.h"
+#include "server/limits/quota_guard.h"
 #include "server/limits/read_scheduler.h"
 #include "server/limits/space_guard.h"
 #include "server/limits/throttle.h"
@@ -26,6 +27,7 @@ class KvService {
     Metrics& metrics;
     ReadScheduler& reads;
     SpaceGuard& space;
+    QuotaGuard& quotas;
     WaitingCalls& waiting;
     Monitor* monitor;  // If null, large deletions are refused.
   };

@@ -33,9 +33,9 @@ using etcdserverpb::LeaseRevokeResponse;
 using etcdserverpb::LeaseTimeToLiveRequest;
 using etcdserverpb::LeaseTimeToLiveResponse;
 
-// Once the cluster has this many leases, users without any write permission get no more. Every user
-// may grant leases, as in etcd, but read-only users must not exhaust leases or the quota.
-constexpr size_t kLeasesForReadersMax = 10'000;
+// The most leases of a user without any write permission. Every user may grant leases, as in etcd,
+// but read-only users must not exhaust leases or the quota.
+constexpr int64_t kLeasesForReadersMax = 10'000;
 // The bytes that a lease counts against the quota, as in etcd.
 constexpr int64_t kLeaseCost = 64;
 // A keep-alive stream reads no further request while this many have no response.
@@ -266,29 +266,74 @@ absl::Status AppendKeysOfLease(const LeaseService::Parts& parts, const Call& cal
   });
 }
 
+// Fails if the user may get no further lease.
+absl::Status CheckLeaseLimits(const LeaseService::Parts& parts, const Principal& principal) {
+  const Permissions permissions = parts.context.PermissionsOf(principal);
+  if (permissions.unlimited()) return absl::OkStatus();
+  const int64_t owned = parts.machine.CountLeasesOf(principal.user);
+  // Leases without an owner count too, because machine version 1 records no owners.
+  if (!permissions.MayWriteAnyKey() &&
+      owned + parts.machine.CountLeasesOf("") >= kLeasesForReadersMax) {
+    return ToStatus(Error::kTooManyRequests);
+  }
+  // The machine checks the share too. This check keeps a flood out of the log.
+  return CheckLeaseShare(principal.user, owned, parts.machine.lease_count());
+}
+
+// Lists the leases of a user without the role root, ordered by id. A lease without an owner is
+// listed if it has keys and the user may read them all. This is a long read.
+absl::StatusOr<Encoded<LeaseLeasesResponse>> ListOwnLeases(const LeaseService::Parts& parts,
+                                                           const Principal& principal,
+                                                           const ShouldContinue& wanted) {
+  constexpr size_t kPageLeases = 1000;  // Writes wait while the store copies a page.
+  const View view = parts.machine.Latest();
+  const Permissions permissions(parts.machine.users(), principal,
+                                std::bind_front(&View::FindAttached, &view));
+  RETURN_IF_ERROR(permissions.CheckLogin());
+  LeaseLeasesResponse response;
+  response.mutable_header()->set_revision(view.revision());
+  for (int64_t from = INT64_MIN;;) {
+    const std::vector<Lease> page = parts.machine.Leases(from, kPageLeases);
+    for (const Lease& lease : page) {
+      if (!wanted()) return OfRead(CanceledError());
+      if (lease.owner == principal.user) response.add_leases()->set_id(lease.id);
+      if (!lease.owner.empty()) continue;
+      const absl::Status readable = permissions.CheckLease(Permissions::Access::kRead, lease.id);
+      if (absl::IsPermissionDenied(readable)) continue;
+      RETURN_IF_ERROR(readable);
+      ASSIGN_OR_RETURN(const std::optional<std::string> key, view.FindAttached(lease.id, {}));
+      if (key) response.add_leases()->set_id(lease.id);
+    }
+    if (page.size() < kPageLeases || page.back().id == INT64_MAX) break;
+    from = page.back().id + 1;
+  }
+  return EncodeAnswer<LeaseLeasesResponse>(parts.context, std::move(response));
+}
+
 }  // namespace
 
 LeaseService::LeaseService(const Parts& parts)
-    : parts_(parts),
-      ttl_min_(LeaseTtlMin(parts.options.election_timeout)),
-      next_id_(parts.runtime.Random()) {}
+    : parts_(parts), ttl_min_(LeaseTtlMin(parts.options.election_timeout)) {}
 
 Task<Encoded<LeaseGrantResponse>> LeaseService::Grant(const Call& call, LeaseGrantRequest request) {
-  if (parts_.machine.lease_count() >= kLeasesForReadersMax &&
-      !parts_.context.PermissionsOf(call.principal).MayWriteAnyKey()) {
-    co_return ToStatus(Error::kTooManyRequests);
-  }
+  CO_RETURN_IF_ERROR(CheckLeaseLimits(parts_, call.principal));
   if (!parts_.space.HasRoom(kLeaseCost)) {
     co_return co_await Await<absl::Status>(
         [&](auto done) { parts_.context.RaiseNoSpace(call, kLeaseCost, std::move(done)); });
   }
   if (request.ttl() > kLeaseTtlMax) co_return ToStatus(Error::kLeaseTtlTooLarge);
-  request.DiscardUnknownFields();
+  if (request.id() != 0 && !parts_.context.PermissionsOf(call.principal).MayWriteAnyKey()) {
+    // A user who may write no key gets only requests into the log that will probably succeed.
+    CO_RETURN_IF_ERROR(co_await parts_.context.ReadIndex(call));
+    CO_RETURN_IF_ERROR(parts_.context.PermissionsOf(call.principal).CheckLogin());
+    if (parts_.machine.FindLease(request.id())) co_return ToStatus(Error::kLeaseExists);
+  }
   request.set_ttl(std::max(request.ttl(), ttl_min_));
   const bool any_id = request.id() == 0;
   while (true) {
-    // As in etcd, an id that the server chooses is positive.
-    if (any_id) request.set_id(static_cast<int64_t>(next_id_++ & uint64_t{INT64_MAX}));
+    // As in etcd, an id that the server chooses is positive. It must not be predictable, because
+    // any user who knows the id of a lease without keys can revoke it, or attach a key to it.
+    if (any_id) request.set_id(static_cast<int64_t>(parts_.runtime.Random() >> 1));
     auto response = co_await parts_.context.Propose<LeaseGrantResponse>(
         call, EncodeCommand(kvd::internal::LEASE_GRANT, request.SerializeAsString()));
     const bool taken_or_zero = response.status() == ToStatus(Error::kLeaseExists) ||
@@ -299,7 +344,18 @@ Task<Encoded<LeaseGrantResponse>> LeaseService::Grant(const Call& call, LeaseGra
 
 Task<Encoded<LeaseRevokeResponse>> LeaseService::Revoke(const Call& call,
                                                         LeaseRevokeRequest request) {
-  request.DiscardUnknownFields();  // Otherwise any user could fill the log with padding.
+  // As in Grant, keep the failing requests of a user who may write no key out of the log.
+  if (!parts_.context.PermissionsOf(call.principal).MayWriteAnyKey()) {
+    CO_RETURN_IF_ERROR(co_await parts_.context.ReadIndex(call));
+    const auto find = [&](const ShouldContinue&) -> absl::StatusOr<bool> {
+      const Permissions permissions = parts_.machine.PermissionsWithLeases(call.principal);
+      RETURN_IF_ERROR(permissions.CheckLease(Permissions::Access::kWrite, request.id()));
+      return parts_.machine.FindLease(request.id()).has_value();
+    };
+    CO_ASSIGN_OR_RETURN(const bool exists,
+                        co_await RunRead(parts_.reads, ReadScheduler::Long(call), find));
+    if (!exists) co_return ToStatus(Error::kLeaseNotFound);
+  }
   const auto command = EncodeCommand(kvd::internal::LEASE_REVOKE, request.SerializeAsString());
   for (bool first = true;; first = false) {
     auto response = co_await parts_.context.Propose<LeaseRevokeResponse>(call, command);
@@ -351,6 +407,13 @@ Task<Encoded<LeaseTimeToLiveResponse>> LeaseService::TimeToLive(const Call& call
 Task<Encoded<LeaseLeasesResponse>> LeaseService::Leases(const Call& call,
                                                         etcdserverpb::LeaseLeasesRequest) {
   CO_RETURN_IF_ERROR(co_await parts_.context.ReadIndex(call));
+  if (!parts_.context.PermissionsOf(call.principal).unlimited()) {
+    const auto own = [&](const ShouldContinue& wanted) {
+      return ListOwnLeases(parts_, call.principal, wanted);
+    };
+    parts_.reads.DropAbandoned();
+    co_return co_await RunRead(parts_.reads, ReadScheduler::Long(call), own);
+  }
   // Only one call sorts at a time, because renewals wait while the lease loop sorts all leases.
   Throttle::Ticket ticket = co_await Await<Throttle::Ticket>([&](auto done) {
     sorts_.Acquire(call.connection, Throttle::kCostMax, /*bytes=*/0, std::move(done));
@@ -361,16 +424,12 @@ Task<Encoded<LeaseLeasesResponse>> LeaseService::Leases(const Call& call,
       [&](auto done) { parts_.leases.InOrder(std::move(done)); });
   ticket.reset();
   const HeldMemory held(call.memory, ids.size() * sizeof(int64_t));
-  const auto list =
-      [&](const ShouldContinue& wanted) -> absl::StatusOr<Encoded<LeaseLeasesResponse>> {
+  const auto list = [&](const ShouldContinue&) -> absl::StatusOr<Encoded<LeaseLeasesResponse>> {
+    // The user may have lost the role root while the call waited.
+    RETURN_IF_ERROR(parts_.context.PermissionsOf(call.principal).CheckRoot());
     LeaseLeasesResponse response;
     response.mutable_header()->set_revision(parts_.machine.applied_state().revision);
-    const Permissions permissions = parts_.machine.PermissionsWithLeases(call.principal);
-    for (const int64_t id : ids) {
-      if (!permissions.unlimited() && !wanted()) return OfRead(CanceledError());
-      RETURN_IF_ERROR(permissions.CheckLease(Permissions::Access::kRead, id));
-      response.add_leases()->set_id(id);
-    }
+    for (const int64_t id : ids) response.add_leases()->set_id(id);
     return EncodeAnswer<LeaseLeasesResponse>(parts_.context, std::move(response));
   };
   parts_.reads.DropAbandoned();

@@ -4,7 +4,6 @@
 // LeaseManager asks it.
 #pragma once
 
-#include <atomic>
 #include <cstdint>
 
 #include "proto/etcd/rpc.pb.h"
@@ -47,6 +46,7 @@ class LeaseService {
                  Writer<etcdserverpb::LeaseKeepAliveResponse>* writer);
   Task<Encoded<etcdserverpb::LeaseTimeToLiveResponse>> TimeToLive(
       const Call& call, etcdserverpb::LeaseTimeToLiveRequest request);
+  // Lists all leases for root. Any other user sees no lease of another owner.
   Task<Encoded<etcdserverpb::LeaseLeasesResponse>> Leases(const Call& call,
                                                           etcdserverpb::LeaseLeasesRequest request);
 
@@ -54,9 +54,6 @@ class LeaseService {
   const Parts parts_;
   const int64_t ttl_min_;
   Throttle sorts_;  // Limits the calls that sort all leases.
-  // The next lease id. It starts at a random value, so that members choose different ids. Ids are
-  // sequential for write locality in tables sorted by id.
-  std::atomic<uint64_t> next_id_;
 };
 
 }  // namespace kv::api

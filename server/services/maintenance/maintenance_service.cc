@@ -1,6 +1,7 @@
 #include "server/services/maintenance/maintenance_service.h"
 
 #include <fmt/format.h>
+#include <spdlog/spdlog.h>
 
 #include <algorithm>
 #include <memory>
@@ -83,6 +84,7 @@ OpenedFile OpenInEtcdFormat(const MaintenanceService::Parts& parts, const std::s
     return CheckRoomToExport(measure ? measure() : std::nullopt, parts.replica.backlog_bytes());
   };
   RETURN_IF_ERROR(may_continue("", 0, 0));
+  if (parts.machine.quotas() != nullptr) spdlog::warn("{}", kEtcdFormatLacksQuotas);
   return ExportToEtcd(parts.machine.options().env, parts.machine.Latest(), path, may_continue);
 }
 

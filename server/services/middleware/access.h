@@ -15,6 +15,7 @@ enum class Need {
   // The service checks the keys or names in the request (server/kv/permissions.h).
   kPermissions,
   kPermissionsForEachMessage,  // Like kPermissions, but the stream itself is never refused.
+  kObserver,                   // The user must have the role root or kvd:observer.
   kRoot,                       // The user must have the role root.
 };
 
@@ -47,8 +48,8 @@ inline constexpr auto kAccessRules = std::to_array<AccessRule>({
     {"Watch/Watch", Need::kPermissionsForEachMessage},
 
     {"Lease/LeaseGrant", Need::kLogin},
-    // To revoke or renew a lease, a user must be allowed to write all its keys. To list its keys or
-    // all leases, the user must be allowed to read the keys.
+    // To revoke or renew a lease, a user must be allowed to write all its keys. To list its keys,
+    // the user must be allowed to read them.
     {"Lease/LeaseRevoke", Need::kPermissions},
     {"Lease/LeaseKeepAlive", Need::kPermissions},
     {"Lease/LeaseTimeToLive", Need::kPermissions},
@@ -66,8 +67,13 @@ inline constexpr auto kAccessRules = std::to_array<AccessRule>({
     {"Browse/Children", Need::kPermissions, {}, ServedBy::kMembers},
     {"Browse/Value", Need::kPermissions, {}, ServedBy::kMembers},
     {"Browse/Leases", Need::kPermissions, {}, ServedBy::kMembers},
+    {"Browse/LeaseOwners", Need::kRoot, {}, ServedBy::kMembers},
     {"Browse/Locks", Need::kPermissions, {}, ServedBy::kMembers},
     {"Browse/Salvage", Need::kPermissions, {}, ServedBy::kMembers},
+
+    {"Quotas/Set", Need::kRoot, "set the quota of {prefix}"},
+    {"Quotas/Remove", Need::kRoot, "remove the quota of {prefix}"},
+    {"Quotas/List", Need::kLogin},  // It lists only the quotas that the user may see.
 
     {"Cluster/MemberList", Need::kLogin},
     {"Cluster/MemberAdd", Need::kRoot, "add a member at {peerURLs} (learner: {isLearner})"},
@@ -111,7 +117,7 @@ inline constexpr auto kAccessRules = std::to_array<AccessRule>({
     {"Admin/ForgetCluster", Need::kRoot, "give up cluster {cluster_id}", ServedBy::kProcess},
     {"Admin/DebugInfo", Need::kRoot, {}, ServedBy::kProcess},
     {"Admin/ClusterStatus", Need::kLogin, {}, ServedBy::kMembers},
-    {"Admin/Activity", Need::kRoot, {}, ServedBy::kMembers},
+    {"Admin/Activity", Need::kObserver, {}, ServedBy::kMembers},
 
     {"Health/Check", Need::kNothing, {}, ServedBy::kProcess},
     {"Health/Watch", Need::kNothing, {}, ServedBy::kProcess},
@@ -131,6 +137,7 @@ inline constexpr auto kUntimedMethods = std::to_array<std::string_view>({
     "Admin/Activity",
     "Browse/Children",
     "Browse/Leases",
+    "Browse/LeaseOwners",
     "Browse/Locks",
     "Browse/Salvage",
 });

@@ -37,7 +37,8 @@ Authenticator::Verdict Authenticator::Identify(Call& call, Need need) const {
   absl::Time time;
   if (!call.token.empty()) {
     time = parts_.sources.now();
-    if (need != Need::kRoot && last_accepted.users == users && last_accepted.time == time &&
+    const bool needs_role = need == Need::kRoot || need == Need::kObserver;
+    if (!needs_role && last_accepted.users == users && last_accepted.time == time &&
         last_accepted.connection == call.connection && last_accepted.token == call.token) {
       call.principal = last_accepted.principal;
       CountForUser(call);
@@ -62,6 +63,8 @@ Authenticator::Verdict Authenticator::Identify(Call& call, Need need) const {
     last_accepted.token = call.token;
     last_accepted.principal = call.principal;
   }
+  if (permissions.CheckLogin().ok()) CountForUser(call);
+  if (need == Need::kObserver) return {permissions.CheckObserver(), behind};
   return {need == Need::kRoot ? permissions.CheckRoot() : permissions.CheckLogin(), behind};
 }
 

@@ -44,6 +44,8 @@ BAD = [
         "config.listen-client-urls: the chart sets this flag itself",
     ),
     ({"config": {"shutdown-guard-max-wait": "600s"}}, "set shutdown.quorumGuardMaxWait instead"),
+    ({"quotas": {"/a/": {"keys": 1}, "/a/b/": {"keys": 1}}}, "the prefixes /a/ and /a/b/ overlap"),
+    ({"quotas": {"/a/": {"bytes": "1.5Gi"}}}, "bytes"),
     ({"config": {"quota-backend-bytes": 1}}, "set storage.quotaBackendBytes instead"),
     ({"config": {"busy-poll": True}}, "set busyPoll instead"),
     ({"config": {"max-votes": 3}}, "config.max-votes: kvd has no such flag"),

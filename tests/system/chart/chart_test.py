@@ -17,6 +17,7 @@ import yaml
 from kvdtest.chart.bad_values import BAD
 from kvdtest.chart.cases import CASES
 from kvdtest.chart.helm import CHART, Refused, render, template
+from kvdtest.cluster import await_condition
 from kvdtest.environment import BIN, ROOT
 
 pytestmark = pytest.mark.needs("helm")
@@ -163,6 +164,15 @@ def test_quota_and_log_level_do_not_restart_pods():
     changed = render({"logLevel": "debug", "storage": {"quotaBackendBytes": "1Gi"}})
     assert pod_of(plain) == pod_of(changed)
     assert runtime_settings_of(changed) == {"log-level": "debug", "quota-backend-bytes": 2**30}
+
+
+def test_kvd_reads_the_quotas_of_the_chart(new_cluster, folder):
+    objects = render({"quotas": {"/a/": {"bytes": "1Gi", "keys": 10**7}, "b: ": {"bytes": 10**12}, "/a/old/": None}})
+    assert pod_of(objects) == pod_of(render()), "a change of the quotas would restart the pods"
+    (folder / "runtime.yaml").write_text(objects["ConfigMap", "kvd-runtime"]["data"]["kvd.yaml"])
+    cluster = new_cluster(1, [f"--runtime-config-file={folder}/runtime.yaml"]).start()
+    wanted = r"\n/a/ .* of 1.1 GB .* of 10000000 .*\nb: .* of 1.0 TB"
+    await_condition("both quotas", lambda: re.search(wanted, cluster.kvctl("quota", "list").stdout))
 
 
 def test_force_new_cluster_does_not_restart_pods():

@@ -1,5 +1,5 @@
 """Tests kvd as the store of a real kube-apiserver, and kills kvd's leader during the test. The
-API server connects with a client certificate.
+API server connects with a client certificate. A quota stops a flood of custom resources.
 """
 
 import json
@@ -99,6 +99,39 @@ def objects(numbers):
     )
 
 
+DEFINITION = """
+apiVersion: apiextensions.k8s.io/v1
+kind: CustomResourceDefinition
+metadata: {name: reports.example.com}
+spec:
+  group: example.com
+  scope: Cluster
+  names: {plural: reports, kind: Report}
+  versions: [{name: v1, served: true, storage: true, schema: {openAPIV3Schema: {type: object}}}]
+"""
+REPORT = "---\napiVersion: example.com/v1\nkind: Report\nmetadata: {name: r%d}\n"
+NODE_LEASE = """---
+apiVersion: coordination.k8s.io/v1
+kind: Lease
+metadata: {name: node, namespace: kube-node-lease}
+spec: {holderIdentity: node, renewTime: "2030-01-01T00:00:%02d.000000Z"}
+"""
+
+
+def a_quota_stops_custom_resources_but_not_node_leases(cluster, server):
+    cluster.kvctl("quota", "set", "/registry/example.com/", "--keys=10")
+    await_condition("the new resource", lambda: server.run("get", "reports", check=False).returncode == 0)
+    apply = "apply", "--server-side", "--validate=false", "-f", "-"
+    flood = server.run(*apply, stdin="".join(REPORT % n + NODE_LEASE % n for n in range(20)), check=False)
+    assert flood.stderr.count("quota exceeded for prefix ") == 10, flood.stderr
+    assert "/registry/example.com/" in flood.stderr
+    assert flood.stdout.count("report.example.com/") == 10
+    assert flood.stdout.count("lease.coordination.k8s.io/node") == 20
+    assert server.ready()
+    server.run("delete", "report", "r0", "--wait=false")
+    server.run(*apply, stdin=REPORT % 20)
+
+
 def test_kube_apiserver_keeps_its_objects_when_the_leader_dies(cluster, folder):
     wanted = {f"configmap/c{n}" for n in range(400)}
     thirds = {f"configmap/c{n}" for n in range(0, 400, 3)}
@@ -106,6 +139,7 @@ def test_kube_apiserver_keeps_its_objects_when_the_leader_dies(cluster, folder):
         with open(folder / "heard", "w") as heard:
             watcher = subprocess.Popen(server.command("get", "configmaps", "-o", "name", "--watch"), stdout=heard)
         try:
+            server.run("create", "-f", "-", stdin=DEFINITION)
             server.run("create", "-f", "-", stdin=objects(range(200)))
             old = server.run("get", "configmap", "c1", "-o", "json").stdout
             cluster.leader().kill()
@@ -130,5 +164,6 @@ def test_kube_apiserver_keeps_its_objects_when_the_leader_dies(cluster, folder):
         finally:
             watcher.kill()
             watcher.wait()
+        a_quota_stops_custom_resources_but_not_node_leases(cluster, server)
     with ApiServer(cluster.endpoints, folder) as server:
         assert server.names() & wanted == wanted - thirds, "a second API server finds other objects"

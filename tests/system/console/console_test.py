@@ -28,7 +28,8 @@ class PrefixProxy(http.server.BaseHTTPRequestHandler):
             return self.send_error(404)
         body = self.rfile.read(int(self.headers.get("Content-Length", 0)))
         with Client(self.server.member) as client:
-            client.request(self.command, self.path.removeprefix("/proxy"), body or None)
+            headers = {name: value for name, value in self.headers.items() if name != "Host"}
+            client.request(self.command, self.path.removeprefix("/proxy"), body or None, headers)
             response = client.getresponse()
             self.send_response_only(response.status)
             self.send_header("Content-Type", response.getheader("Content-Type"))
@@ -197,6 +198,9 @@ def test_behind_a_proxy_with_a_path_prefix(console, stack):
 def test_login_with_few_rights_and_expired_token(console):
     page, member, root = console.start()
     root.enable_users({"alice": ["a/", "z/"]})
+    await_condition(
+        "version 2", lambda: json.loads(fetch(member, "/cluster.json")[1])["upgrade"]["machine_version"] > 1
+    )
     for name in "a/lock", "private/lock", "z/lock":
         root.campaign(name, "", TTL=3600)
     page.open(member)
@@ -219,10 +223,17 @@ def test_login_with_few_rights_and_expired_token(console):
     page.open(member, "keys?key=private/new")
     page.see("#value", "may not read")
     page.click("Activity")
-    page.see("main", "needs the role root")
+    page.see("main", "needs the role root or kvd:observer")
     page.click("Leases")
-    page.see("#locks", "a/lock", "z/lock")
+    page.see("#locks", "a/lock", "z/lock", "of user root")
+    page.see("#leases tr", "a/lock", "of user root")
     assert "private" not in page.texts("main")[0]
+
+    root.call("auth/role/add", name="kvd:observer")
+    root.call("auth/user/grant", user="alice", role="kvd:observer")
+    page.click("Activity")
+    page.see("main", "Slow requests")
+    page.click("Leases")
 
     root.call("auth/user/changepw", name="alice", password="secret")  # Ends her token.
     page.see("form", "Your login has expired")
@@ -390,6 +401,18 @@ def test_leases_and_locks(console):
     page.see("#locks", "Holds second")
     page.click("services/web")
     page.see("#value", "address", "Lease abc")
+
+
+def test_a_full_quota_is_a_problem_and_shows_its_refusals(console):
+    page, member, client = console.start()
+    console.cluster.kvctl("quota", "set", "/<b>/", "--keys=2", "--bytes=1MB")
+    client.put_many(["/<b>/1", "/<b>/2"], "value")
+    console.cluster.kvctl("put", "/<b>/3", "value", check=False)
+    page.open(member)
+    page.see("main", "/<b>/ uses 100 % of its quota")
+    page.open(member, "activity")
+    page.see("#quotas tbody tr", "/<b>/", "150 B of 1", "2 of 2")
+    assert page.texts("#quotas [data-label=Refusals]") == ["1"]
 
 
 def test_activity_names_the_one_of_fifty_clients_that_floods_a_prefix(console, stack):

@@ -32,6 +32,8 @@ FLAGS = ["--bcrypt-cost=4"]
 OPEN = {"Authenticate", "AuthStatus", "Check", "ServerReflectionInfo", "Health/Watch"}
 # The last three leave out what the user may not read; browse_test.py checks that.
 FOR_ANY_USER = {"LeaseGrant", "MemberList", "Status", "NodeStatus", "ClusterStatus", "Children", "Leases", "Locks"}
+FOR_ANY_USER.add("LeaseLeases")  # lease_owners_test.py checks what it leaves out.
+FOR_ANY_USER.add("List")  # It shows a user only the quotas of its own prefixes.
 # Requests for the key k or the lease 7, which holds it. A method without a row gets an empty
 # request, and must be refused to all but root.
 BY_KEYS = {
@@ -45,7 +47,6 @@ BY_KEYS = {
     "Txn": {"failure": [{"request_txn": {"success": [{"request_range": {"key": "k"}}]}}]},
     "Watch": {"create_request": {"key": "k"}},
     "LeaseTimeToLive": {"ID": 7, "keys": True},
-    "LeaseLeases": {},
 }
 OTHER_REQUESTS = {
     "Alarm": {"action": "DEACTIVATE"},
@@ -172,7 +173,8 @@ def test_random_requests_get_the_answers_of_etcd():
             lines.append(f"{user or '-'} {method} {json.dumps(request)}: {answer}\n")
     if os.environ.get("KVD_REWRITE"):
         golden.write_text("".join(lines))
-    expected = golden.read_text().splitlines(keepends=True)
+    # kvd leaves out the leases of others, where etcd refuses the whole list.
+    expected = golden.read_text().replace(f"LeaseLeases {{}}: 7 {DENIED}", "LeaseLeases {}: ok").splitlines(True)
     assert [pair for pair in zip(lines, expected, strict=True) if pair[0] != pair[1]][:5] == []
 
 

@@ -14,6 +14,7 @@ import pytest
 
 from kvdtest.cluster import with_mounts
 from kvdtest.environment import uses_tls
+from kvdtest.floods import indexed_headers, open_streams
 from kvdtest.grpc_client import (
     CONTINUATION,
     DATA,
@@ -36,32 +37,6 @@ pytestmark = pytest.mark.usefixtures("plain_and_tls")
 
 MEGABYTE = "x" * 1_000_000
 KV = "/etcdserverpb.KV/"
-# HPACK references to the six headers that indexed_headers() sent first.
-REFERENCES = bytes(0x80 | number for number in range(67, 61, -1))
-
-
-def indexed_headers(path):
-    """The headers of a call. They enter the connection's table, so that REFERENCES can repeat them."""
-    fields = [
-        (":method", "POST"),
-        (":scheme", "http"),
-        (":path", path),
-        (":authority", "kvd"),
-        ("content-type", "application/grpc"),
-        ("te", "trailers"),
-    ]
-    return b"".join(header(name, value, indexed=True) for name, value in fields)
-
-
-def open_streams(path, count, message=None):
-    """The frames of `count` calls with few bytes each. Without a message, they stay open."""
-    out = []
-    for number in range(count):
-        stream = 2 * number + 1
-        out.append(frame(HEADERS, END_HEADERS, stream, REFERENCES if number else indexed_headers(path)))
-        if message is not None:
-            out.append(frame(DATA, END_STREAM, stream, envelope(message)))
-    return b"".join(out)
 
 
 def unread_in_kernel(port):

@@ -81,6 +81,7 @@ def test_the_page_is_complete_and_up_to_date():
     with Cluster(3) as cluster:
         cluster.start()
         cluster.kvctl("put", "key", "value")
+        await_condition("a quota", lambda: cluster.kvctl("quota", "set", "k", "--keys=9", check=False).stdout)
         fetch(cluster.members[0], "/readyz")
 
         def complete():

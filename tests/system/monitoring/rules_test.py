@@ -164,6 +164,8 @@ CASES = [
     ("the limit is five hours away", OK | data(rising(2, 240)), "", "QuotaFullSoon"),
     ("the data stays near the limit", OK | data(950), "QuotaFullSoon", ""),
     ("a new member receives the data", OK | data("0+100x5 500x75"), "", "QuotaFullSoon"),
+    ("a prefix uses 80% of its quota", OK | series("kvd_quota_fullest_ratio", 0.8), "PrefixNearQuota", ""),
+    ("a prefix uses 79% of its quota", OK | series("kvd_quota_fullest_ratio", 0.79), "", "PrefixNearQuota"),
     ("there is no limit", OK | data(rising(4), limit=0), "", "QuotaFullSoon"),
     ("kvd fills the disk", OK | disk(rising(-2, 1000), rising(2)), "DiskFullSoon", "DiskFull"),
     ("another program fills the disk", OK | disk(rising(-3, 900), 100), "DiskFullSoon", "DiskFull"),

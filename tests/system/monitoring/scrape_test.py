@@ -96,6 +96,7 @@ def test_from_a_healthy_cluster_to_no_cluster(new_cluster, stack):
     prometheus = stack.enter_context(Prometheus(jobs, groups))
 
     clients_work(cluster, prometheus)
+    a_prefix_is_full(cluster, prometheus)
     a_lock_waits(cluster, prometheus)
     all_queries_return_data(groups, prometheus)
     await_alerts(prometheus, prefix="")
@@ -161,6 +162,13 @@ def clients_work(cluster, prometheus):
         with Holder(cluster, "watch", "key", "--rev=1", endpoints=first) as watcher:
             assert watcher.line() == "PUT\n"
     await_changes(prometheus, CHANGED_BY_CLIENTS)
+
+
+def a_prefix_is_full(cluster, prometheus):
+    await_condition("a quota", lambda: cluster.kvctl("quota", "set", "key", "--keys=1", check=False).stdout)
+    assert "quota exceeded" in cluster.kvctl("put", "key2", "value", check=False).stderr
+    assert "100%" in await_alerts(prometheus, "KvdPrefixNearQuota")["KvdPrefixNearQuota"]
+    cluster.kvctl("quota", "set", "key", "--keys=100", "--bytes=1MB")
 
 
 def a_lock_waits(cluster, prometheus):

@@ -91,6 +91,7 @@ std::string ShowSecurity(const Config& config, std::string_view what) {
        fmt::format("{} {} {}", config.services.auth.bcrypt_cost,
                    Milliseconds(config.services.auth.token_ttl),
                    config.services.auth.jwt ? config.services.auth.jwt->sign_method : "simple")},
+      {"etcd_wal_dir", config.node.etcd_wal_dir},
       {"json", fmt::format("{} {} {}", config.services.json_gateway,
                            fmt::join(config.services.allowed_origins, ","),
                            fmt::join(config.services.allowed_hosts, ","))}};
@@ -919,7 +920,7 @@ TEST_CASE("errors name the setting, the allowed values and the next step") {
        {},
        "log-level: warn\nname: x",
        "kvd.yaml:2: name cannot change while kvd runs; --runtime-config-file may only contain "
-       "quota-backend-bytes, log-level, force-new-cluster; move this one to --config-file"},
+       "quota-backend-bytes, quotas, log-level, force-new-cluster; move this one to --config-file"},
       {{},
        {{"KVD_RUNTIME_CONFIG_FILE", "other.yaml"}},
        "",

@@ -23,6 +23,7 @@
 
 #include "base/status.h"
 #include "proto/etcd/rpc.pb.h"
+#include "server/kv/txn.h"
 #include "tests/support/script.h"
 #include "tests/unit/kv/machine_fixture.h"
 
@@ -353,7 +354,10 @@ class Vocabulary {
           RangeOf(line), static_cast<uint64_t>(std::stoll(line.Get("bytes-max", "2147483647")))));
     } else if (line.command == "read") {
       size_t at = 1;
-      out = Told(machine.ReadTxn(TxnOf(block.input, at, 2)));
+      absl::StatusOr<etcdserverpb::TxnResponse> response = etcdserverpb::TxnResponse();
+      const absl::Status read =
+          AnswerTxn(machine.Latest(), TxnOf(block.input, at, 2), kResponseBytesMax, *response);
+      out = Told(read.ok() ? response : read);
     } else if (line.command == "pages") {
       out = Pages(line);
     } else if (line.command == "leases") {

@@ -193,7 +193,8 @@ TEST_CASE("a transaction enters the log unless it only reads") {
   CHECK(OnlyReads(Parse<TxnRequest>("compare{key:'a'} success{request_range{key:'a'}}")));
   CHECK_FALSE(OnlyReads(Parse<TxnRequest>("failure{request_put{key:'a'}}")));
   CHECK_FALSE(OnlyReads(Parse<TxnRequest>("success{request_delete_range{key:'a'}}")));
-  CHECK_FALSE(OnlyReads(Parse<TxnRequest>("success{request_txn{}}")));
+  CHECK(OnlyReads(Parse<TxnRequest>("success{request_txn{}}")));
+  CHECK_FALSE(OnlyReads(Parse<TxnRequest>("success{request_txn{failure{request_put{key:'a'}}}}")));
   CHECK(OnlySerializable(Parse<TxnRequest>("success{request_range{key:'a' serializable:true}}")));
   CHECK_FALSE(OnlySerializable(Parse<TxnRequest>(
       "success{request_range{key:'a' serializable:true}} failure{request_range{key:'a'}}")));

@@ -1,0 +1,136 @@
+// The command `kvctl quota`.
+#include <fmt/format.h>
+
+#include <cmath>
+
+#include "base/byte_size.h"
+#include "client/admin_methods.h"
+#include "client/kvctl/cli/session.h"
+#include "client/kvctl/commands/commands.h"
+#include "proto/quota_share.h"
+
+namespace kv::kvctl {
+namespace {
+
+int FailQuotaCall(const auto& answer) {
+  if (!absl::IsUnimplemented(answer.status)) return Fail(answer);
+  return Fail(kBadFeature, answer.endpoint + " has no quotas; they need a kvd newer than 0.1.0");
+}
+
+absl::StatusOr<kvd::v1::Quota> QuotaFrom(const Arguments& arguments) {
+  if (arguments.rest.size() != 1) return InvalidArgument("quota set needs one prefix as argument");
+  kvd::v1::Quota quota;
+  if (arguments.Given(&Options::quota_bytes)) {
+    const std::optional<int64_t> bytes = ParseBytes(arguments.quota_bytes);
+    if (!bytes) {
+      return InvalidArgument(
+          "--bytes={} is not a size; write a whole number, such as 500MB or 1GiB",
+          arguments.quota_bytes);
+    }
+    quota.set_bytes(*bytes);
+  }
+  if (arguments.Given(&Options::quota_keys)) quota.set_keys(arguments.quota_keys);
+  if (arguments.Given(&Options::writes_per_second)) {
+    quota.set_writes_per_second(arguments.writes_per_second);
+  }
+  if (quota.ByteSizeLong() == 0) {
+    return InvalidArgument("quota set needs --bytes, --keys or --writes-per-second");
+  }
+  quota.set_prefix(arguments.rest[0]);
+  return quota;
+}
+
+Outcome SetQuota(const Arguments& arguments) {
+  ASSIGN_OR_RETURN(const kvd::v1::Quota quota, QuotaFrom(arguments));
+  ASSIGN_OR_RETURN(const Session session, Session::Open(arguments));
+  const auto answer = session.Call(client::kQuotaSet, quota);
+  if (!answer.ok()) return FailQuotaCall(answer);
+  PrintResult(arguments, fmt::format("Quota of {} set\n", PrintableName(quota.prefix())),
+              {{"prefix", quota.prefix()}});
+  if (quota.bytes() == 0) return kOk;
+  const auto list = session.Call(client::kQuotaList, {});
+  if (list.ok() && !list.response.compacts_automatically()) {
+    Warn(
+        "the bytes include the history, and kvd does not compact it automatically; start the "
+        "members with --auto-compaction-retention=1h, unless a client such as kube-apiserver "
+        "compacts");
+  }
+  return kOk;
+}
+
+Outcome RemoveQuota(const Arguments& arguments) {
+  if (arguments.rest.size() != 1)
+    return InvalidArgument("quota remove needs one prefix as argument");
+  ASSIGN_OR_RETURN(const Session session, Session::Open(arguments));
+  kvd::v1::QuotaRemoveRequest request;
+  request.set_prefix(arguments.rest[0]);
+  const auto answer = session.Call(client::kQuotaRemove, request);
+  if (!answer.ok()) return FailQuotaCall(answer);
+  PrintResult(arguments, fmt::format("Quota of {} removed\n", PrintableName(request.prefix())),
+              {{"prefix", request.prefix()}});
+  return kOk;
+}
+
+Row QuotaRow(const kvd::v1::QuotaStatus& use) {
+  const kvd::v1::Quota& limit = use.quota();
+  const auto size = [](int64_t bytes) { return HumanBytes(static_cast<uint64_t>(bytes)); };
+  return {
+      PrintableName(limit.prefix()),
+      use.measuring() ? "?" : fmt::format("{:.0f}%", std::floor(UsedPercent(use))),
+      (use.measuring() ? "?" : size(use.bytes())) +
+          (limit.bytes() == 0 ? "" : " of " + size(limit.bytes())),
+      use.measuring() ? "?" : size(use.history_bytes()),
+      std::to_string(use.keys()) + (limit.keys() == 0 ? "" : fmt::format(" of {}", limit.keys())),
+      limit.writes_per_second() == 0 ? "-" : std::to_string(limit.writes_per_second()),
+      use.declared() ? "settings" : "command"};
+}
+
+Outcome ListQuotas(const Arguments& arguments) {
+  if (!arguments.rest.empty()) return InvalidArgument("quota list accepts no arguments");
+  ASSIGN_OR_RETURN(const Session session, Session::Open(arguments));
+  RETURN_IF_ERROR(session.RequireFormat({Format::kSimple, Format::kTable, Format::kJson}));
+  const auto answer = session.Call(client::kQuotaList, {});
+  if (!answer.ok()) return FailQuotaCall(answer);
+  const Row head = {"prefix", "used", "bytes", "history", "keys", "max writes/s", "set by"};
+  std::vector<Row> rows;
+  for (const kvd::v1::QuotaStatus& quota : answer.response.quotas())
+    rows.push_back(QuotaRow(quota));
+  const Fit fit{session.style().width, {"history", "set by"}};
+  Print(WantsJson(arguments)                       ? JsonLineOf(answer.response)
+        : session.style().format == Format::kTable ? Table(head, rows, fit)
+                                                   : Columns(head, rows, 1, fit));
+  return kOk;
+}
+
+}  // namespace
+
+Command QuotaCommand() {
+  return {
+      .name = "quota",
+      .group = "Cluster",
+      .summary = "Limits the bytes, keys and writes below a prefix",
+      .children = {
+          {.name = "set",
+           .summary = "Creates a quota, or changes some of its limits",
+           .arguments = "<prefix>",
+           .text = "0 removes a limit. Prefixes may not overlap. This needs the role root.\n\n"
+                   "Examples:\n"
+                   "  kvctl quota set /shop/ --bytes 1GiB --keys 100000 --writes-per-second 500",
+           .flags = {{"bytes", &Options::quota_bytes, "maximum size, with the history"},
+                     {"keys", &Options::quota_keys, "maximum number of keys"},
+                     {"writes-per-second", &Options::writes_per_second, "maximum rate of puts"}},
+           .run = SetQuota},
+          {.name = "list",
+           .summary = "Lists the quotas with their limits and their use",
+           .text = "A ? means that the leader is still measuring the data of a new quota.\n"
+                   "`kvctl top --by quota` shows the writes and the refusals.",
+           .run = ListQuotas},
+          {.name = "remove",
+           .summary = "Removes a quota, and keeps the keys",
+           .arguments = "<prefix>",
+           .text = "Examples:\n  kvctl quota remove /shop/",
+           .run = RemoveQuota},
+      }};
+}
+
+}  // namespace kv::kvctl

@@ -1,0 +1,32 @@
+// The commands that create, change, correct and remove quotas (storage/mvcc/quotas.h).
+#pragma once
+
+#include <cstdint>
+#include <string>
+
+#include "server/kv/command.h"
+#include "server/replica/state_machine.h"
+#include "storage/mvcc/mvcc.h"
+
+namespace kvd::v1 {
+class Quota;
+}
+
+namespace kv {
+
+inline constexpr uint32_t kQuotaVersion = 2;  // The first machine version that has quotas.
+
+// Fails with INVALID_ARGUMENT if the prefix is empty or too long, or if a limit is negative.
+absl::Status CheckQuota(const Quota& quota);
+// Fails if `quotas` has no quota with this prefix, and cannot take one.
+absl::Status CheckRoomForQuota(const Quotas& quotas, const std::string& prefix);
+
+kvd::v1::Quota QuotaMessage(const Quota& quota);
+Quota QuotaOf(const kvd::v1::Quota& message);
+std::string SetQuotaCommand(const kvd::v1::Quota& quota);
+std::string RemoveQuotaCommand(const std::string& prefix);
+
+// Applies QUOTA_SET, QUOTA_REMOVE or QUOTA_CORRECTION. `index` is that of the command's entry.
+Reply DoQuotaCommand(Batch& batch, const CommandView& command, Index index);
+
+}  // namespace kv

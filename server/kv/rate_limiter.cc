@@ -1,0 +1,56 @@
+#include "server/kv/rate_limiter.h"
+
+#include <algorithm>
+#include <utility>
+
+#include "proto/internal/command.pb.h"
+#include "server/kv/kv_machine.h"
+#include "storage/disk/files.h"
+
+namespace kv {
+
+std::string EncodeRateCharges(const Quotas& quotas, const QuotaDemands& demands, OverRate then) {
+  kvd::internal::Command more;
+  for (const QuotaDemand& demand : demands) {
+    if (quotas[demand.quota].writes_per_second == 0) continue;
+    std::string& charges = *more.mutable_rate_charges();
+    if (charges.empty()) PutU8(charges, static_cast<uint8_t>(then));
+    PutBytes(charges, quotas[demand.quota].prefix);
+    PutU32(charges, static_cast<uint32_t>(demand.puts));
+  }
+  return more.SerializeAsString();
+}
+
+absl::Status RateLimiter::Admit(std::string& command, absl::Duration now) {
+  const std::optional<CommandView> view = ReadCommand(command);
+  if (!view || view->rate_charges.empty() || view->over_rate) return absl::OkStatus();
+  const std::shared_ptr<const Quotas> quotas = machine_->quotas();
+  if (quotas == nullptr) return absl::OkStatus();
+  if (buckets_.size() > 2 * kQuotasMax) buckets_.clear();  // Most belong to removed quotas.
+  ByteReader charges(view->rate_charges);
+  const auto then = static_cast<OverRate>(charges.U8());
+  absl::InlinedVector<std::pair<Bucket*, double>, 1> due;
+  for (size_t i = 0; i < kQuotasMax && charges.ok() && !charges.AtEnd(); ++i) {
+    const std::optional<size_t> index = quotas->FindPrefix(charges.Bytes());
+    const double puts = charges.U32();
+    if (!index || (*quotas)[*index].writes_per_second == 0) continue;
+    const Quota& quota = (*quotas)[*index];
+    const auto rate = static_cast<double>(quota.writes_per_second);
+    Bucket& bucket = buckets_[quota.prefix];
+    // A new rate begins with a full bucket. Otherwise a lower one could refuse for a long time.
+    const double left = bucket.taken - rate * absl::ToDoubleSeconds(now - bucket.at);
+    bucket = {rate, rate == bucket.rate ? std::max(left, 0.0) : 0, now};
+    due.emplace_back(&bucket, puts);
+    // A full bucket admits a transaction of any size, and then needs longer to fill.
+    if (bucket.taken == 0 || bucket.taken + puts <= rate) continue;
+    if (then == OverRate::kRefuse) return RateError(quota);
+    kvd::internal::Command mark;
+    mark.set_over_rate(true);
+    command += mark.SerializeAsString();
+    return absl::OkStatus();
+  }
+  for (const auto& [bucket, puts] : due) bucket->taken += puts;
+  return absl::OkStatus();
+}
+
+}  // namespace kv

@@ -1,0 +1,39 @@
+#include "server/limits/quota_guard.h"
+
+#include "base/status.h"
+#include "server/kv/quota_check.h"
+#include "server/kv/quota_commands.h"
+
+namespace kv::api {
+
+void QuotaGuard::CountIfRefusal(const absl::Status& error) {
+  constexpr std::string_view kEndOfHead = "\": ";
+  const size_t end = Message(error).rfind(kEndOfHead);
+  if (!absl::IsResourceExhausted(error) || end == std::string_view::npos) return;
+  const MutexLock lock(mutex_);
+  if (refusals_.size() > 2 * kQuotasMax) refusals_.clear();  // Most belong to removed quotas.
+  ++refusals_[std::string(Message(error).substr(0, end + kEndOfHead.size()))];
+}
+
+std::vector<kvd::v1::QuotaStatus> QuotaGuard::Describe() const {
+  const std::shared_ptr<const Quotas> quotas = machine_->quotas();
+  std::vector<kvd::v1::QuotaStatus> all(quotas == nullptr ? 0 : quotas->size());
+  for (size_t i = 0; i < all.size(); ++i) {
+    const Quotas::Entry& quota = (*quotas)[i];
+    const QuotaUse& use = quotas->use(i);
+    kvd::v1::QuotaStatus& status = all[i];
+    *status.mutable_quota() = QuotaMessage(quota);
+    status.set_declared(quota.declared);
+    status.set_keys(use.keys);
+    status.set_bytes(use.bytes());
+    status.set_history_bytes(quota.measured ? use.history_bytes : 0);
+    status.set_measuring(!quota.measured);
+    status.set_writes(use.writes);
+    const MutexLock lock(mutex_);
+    const auto refused = refusals_.find(QuotaErrorHead(quota.prefix));
+    if (refused != refusals_.end()) status.set_refusals(refused->second);
+  }
+  return all;
+}
+
+}  // namespace kv::api

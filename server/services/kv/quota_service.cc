@@ -1,0 +1,69 @@
+#include "server/services/kv/quota_service.h"
+
+#include <utility>
+
+#include "base/text.h"
+#include "server/kv/quota_commands.h"
+
+namespace kv::api {
+
+void QuotaService::Set(const Call& call, kvd::v1::Quota request, Done<Changed> done) {
+  request.DiscardUnknownFields();
+  Change(call, QuotaOf(request), SetQuotaCommand(request)).Start(std::move(done));
+}
+
+void QuotaService::Remove(const Call& call, kvd::v1::QuotaRemoveRequest request,
+                          Done<Changed> done) {
+  Change(call, {.prefix = request.prefix()}, RemoveQuotaCommand(request.prefix()))
+      .Start(std::move(done));
+}
+
+Task<QuotaService::Changed> QuotaService::Change(Call call, Quota checked, std::string command) {
+  CO_RETURN_IF_ERROR(CheckQuota(checked));
+  // A new cluster begins with version 1, and its leader raises that within a few ticks.
+  for (int waits = 0; parts_.machine.cluster_version() < kQuotaVersion; ++waits) {
+    if (waits == 20) {
+      co_return FailedPrecondition(
+          "quotas need machine version {}; upgrade and start all members, and check the version "
+          "with \"kvctl status\"",
+          kQuotaVersion);
+    }
+    co_await Await<bool>([&](auto done) {
+      parts_.context.After(absl::Milliseconds(100),
+                           [done = std::move(done)]() mutable { std::move(done)(true); });
+    });
+    CO_RETURN_IF_ERROR(co_await parts_.context.ReadIndex(call));
+  }
+  co_return co_await parts_.context.Propose<kvd::v1::QuotaChangeResponse>(call, std::move(command));
+}
+
+void QuotaService::List(const Call& call, kvd::v1::QuotaListRequest,
+                        Done<kvd::v1::QuotaListResponse> done) {
+  parts_.context.Read(call, [this, call, done = std::move(done)](absl::Status status) mutable {
+    if (!status.ok()) return std::move(done)(std::move(status));
+    const auto list = [this, principal = call.principal](const ShouldContinue&) {
+      return absl::StatusOr<kvd::v1::QuotaListResponse>(VisibleTo(principal));
+    };
+    parts_.reads.Run(ReadScheduler::Long(call), list, std::move(done));
+  });
+}
+
+kvd::v1::QuotaListResponse QuotaService::VisibleTo(const Principal& principal) const {
+  using enum Permissions::Access;
+  const Permissions permissions = parts_.context.PermissionsOf(principal);
+  kvd::v1::QuotaListResponse response;
+  parts_.context.FillCurrentHeader(response.mutable_header());
+  for (kvd::v1::QuotaStatus& status : parts_.guard.Describe()) {
+    const std::string& prefix = status.quota().prefix();
+    const std::string end = EndOfPrefix(prefix);
+    if (permissions.MayObserve() || permissions.CheckKeys(kRead, prefix, end).ok() ||
+        permissions.CheckKeys(kWrite, prefix, end).ok()) {
+      *response.add_quotas() = std::move(status);
+    }
+  }
+  const AutoCompaction& policy = parts_.options.auto_compaction;
+  response.set_compacts_automatically(policy.period > absl::ZeroDuration() || policy.revisions > 0);
+  return response;
+}
+
+}  // namespace kv::api

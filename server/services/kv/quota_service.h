@@ -1,0 +1,35 @@
+// The service kvd.v1.Quotas: sets, removes and lists the quotas of prefixes.
+#pragma once
+
+#include "proto/kvd/v1/quota.pb.h"
+#include "server/limits/quota_guard.h"
+#include "server/limits/read_scheduler.h"
+#include "server/services/common/context.h"
+
+namespace kv::api {
+
+class QuotaService {
+ public:
+  struct Parts {
+    const Options& options;
+    ServiceContext& context;
+    KvMachine& machine;
+    ReadScheduler& reads;
+    QuotaGuard& guard;
+  };
+  explicit QuotaService(const Parts& parts) : parts_(parts) {}
+
+  using Changed = Encoded<kvd::v1::QuotaChangeResponse>;
+  void Set(const Call& call, kvd::v1::Quota request, Done<Changed> done);
+  void Remove(const Call& call, kvd::v1::QuotaRemoveRequest request, Done<Changed> done);
+  void List(const Call& call, kvd::v1::QuotaListRequest request,
+            Done<kvd::v1::QuotaListResponse> done);
+
+ private:
+  Task<Changed> Change(Call call, Quota checked, std::string command);
+  kvd::v1::QuotaListResponse VisibleTo(const Principal& principal) const;
+
+  const Parts parts_;
+};
+
+}  // namespace kv::api

@@ -1,0 +1,139 @@
+"""How an operator sets, declares and monitors quotas. quota_test.py tests their enforcement."""
+
+import json
+import re
+import signal
+import subprocess
+
+import pytest
+
+from kvdtest.cluster import Holder, await_condition, fetch
+from kvdtest.environment import BIN
+from kvdtest.metrics import metric
+from kvdtest.printed import blocks
+from kvdtest.users import Client
+
+
+def cells(line):
+    return "|".join(re.split(r"  +", line.strip()))
+
+
+def await_list(cluster, *wanted):
+    def rows():
+        return tuple(cells(line) for line in cluster.kvctl("quota", "list").stdout.splitlines()[1:])
+
+    await_condition(f"the quotas {wanted}", lambda: rows() == wanted)
+
+
+def status(cluster):
+    return cluster.kvctl("status").stderr
+
+
+def test_set_changes_only_the_given_limits_and_warns_about_history(new_cluster):
+    cluster = new_cluster(1).start()
+    assert cluster.kvctl("quota", "set", "/a/", "--keys=4", "--writes-per-second=500").stderr == ""
+    for text, size in ("3GiB", 3 << 30), ("2Ti", 2 << 40), ("5M", 5_000_000), ("77", 77), ("1kB", 1000):
+        advice = cluster.kvctl("quota", "set", "/a/", "--bytes", text).stderr
+        (listed,) = json.loads(cluster.kvctl("quota", "list", "-w", "json").stdout)["quotas"]
+        assert int(listed["quota"]["bytes"]) == size
+    for flags in [], *([f"--bytes={text}"] for text in ("", "-1", "1.5G", "1m", "1Gx", "9999999TiB")):
+        assert cluster.kvctl("quota", "set", "/a/", *flags, check=False).returncode == 128, flags
+    for _ in range(2):
+        cluster.kvctl("put", "/a/k", "x" * 32)
+    await_list(cluster, "/a/|25%|200 B of 1.0 kB|100 B|1 of 4|500|command")
+
+    cluster.members[0].stop()
+    cluster.flags.append(re.search(r"--auto[\w=-]+", advice)[0])
+    assert cluster.start().kvctl("quota", "set", "/a/", "--bytes=2k", "--keys=0").stderr == ""
+    await_list(cluster, "/a/|10%|200 B of 2.0 kB|100 B|1|500|command")
+    cluster.kvctl("quota", "remove", "/a/")
+    await_list(cluster)
+
+
+def test_status_top_and_metrics_show_a_quota_that_fills(cluster):
+    await_condition("a quota", lambda: cluster.kvctl("quota", "set", "/a/", "--keys=9", check=False).stdout)
+    cluster.kvctl("quota", "set", "/b/", "--keys=5")
+    for keys in range(1, 6):
+        cluster.kvctl("put", f"/b/{keys}", "x" * 32)
+        cluster.await_caught_up()
+        assert (f"/b/ uses {20 * keys} % of its quota" in status(cluster)) == (keys >= 4)
+    await_list(cluster, "/a/|0%|0 B|0 B|0 of 9|-|command", "/b/|100%|500 B|0 B|5 of 5|-|command")
+    for member in cluster.members:
+        assert "quota exceeded" in Client(member).ask("KV/Put", key="/b/6")
+        assert metric(member, "kvd_quota_refusals_total", prefix="/b/") == 1
+        assert metric(member, "kvd_quota_used_keys", prefix="/b/") == 5
+        await_condition("the count", lambda: metric(member, "grpc_server_handled_total", grpc_code="QuotaExceeded"))
+        assert not metric(member, "grpc_server_handled_total", grpc_code="ResourceExhausted")
+    with Holder(cluster, "top", "--by=quota", "--interval=100ms") as top:
+        await_condition("the sum of the refusals", lambda: cells(top.line()) == "/b/|100%|500 B|5|0.0|0.0|3")
+        assert top.line().startswith("/a/")
+        cluster.kvctl("put", "/b/6", "", check=False)
+        await_condition("a rate", lambda: re.search(r"\|0\.0\|(?!0\.0)[\d.]+\|4$", cells(top.line())))
+    cluster.kvctl("quota", "set", "/b/", "--keys=7")
+    await_condition("the end of the problem", lambda: "quota" not in status(cluster))
+
+
+@pytest.mark.parametrize("public", [False, True])
+def test_with_users_only_a_flag_shows_prefixes_without_a_login(new_cluster, folder, public):
+    settings = folder / "kvd.yaml"
+    settings.write_text("")
+    cluster = new_cluster(1, [f"--runtime-config-file={settings}", f"--public-quota-prefixes={public}"]).start()
+    (member,) = cluster.members
+    Client(member).do("/kvd.v1.Quotas/Set", prefix=b'/acme/"\xff\n', keys=1)
+    Client(member).enable().do("KV/Put", key=b'/acme/"\xff\n')
+    settings.write_text("quotas: {/acme/: {keys: 5}}")  # It overlaps the other quota.
+    member.signal(signal.SIGHUP)
+    member.await_log("declared.*/acme/")
+    problems = [each["summary"] for each in json.loads(fetch(member, "/cluster.json")[1])["problems"]]
+    assert ["acme" in text for text in problems if "quota" in text] == [False, public]
+    assert ("acme" in fetch(member, "/metrics")[1]) == public
+    assert metric(member, "kvd_quota_used_keys") == (1 if public else None)
+    assert metric(member, "kvd_quota_fullest_ratio") == 1
+
+
+def test_declared_quotas_follow_the_settings_file(new_cluster, folder):
+    settings = folder / "kvd.yaml"
+    settings.write_text(blocks("docs/quotas.md", "Declare quotas")[0])
+    cluster = new_cluster(1, [f"--config-file={settings}"]).start()
+    (member,) = cluster.members
+    await_list(
+        cluster, "/jobs/|0%|0 B|0 B|0 of 5000|-|settings", "/shop/|0%|0 B of 1.1 GB|0 B|0 of 100000|500|settings"
+    )
+    assert Client(member).do("/kvd.v1.Admin/DebugInfo").settings["quotas"] == "(hidden)"
+    for prefix in "/own/", "a, {b}":
+        cluster.kvctl("quota", "set", prefix, "--keys=1")
+    settings.write_text("quotas:\n  /shop/: &small\n    keys: 7\n  a, {b}: *small\n")
+    member.signal(signal.SIGHUP)
+    small = (f"{prefix}|0%|0 B|0 B|0 of 7|-|settings" for prefix in ("/shop/", "a, {b}"))
+    await_list(cluster, "/own/|0%|0 B|0 B|0 of 1|-|command", *small)
+
+
+def test_wrong_declarations_stop_the_start(folder):
+    for text, error in {
+        "[/a/]": "must be a map such as {/shop/",
+        "{/a/: 5}": "the quota of /a/: must be a map",
+        "&loop {/a/: *loop}": 'the quota of /a/: "/a/" must be bytes, keys or',
+        "{/a/: {bytes: lots}}": "the quota of /a/: bytes must be a whole number",
+        "{/a/: {keys: -1}}": "the quota of /a/: keys must be a whole number",
+        "{'': {keys: 1}}": "the quota of : ",
+        "{/a/b/: {keys: 1}, /c/: {keys: 1}, /a/: {keys: 1}}": "the prefixes /a/ and /a/b/ overlap",
+        json.dumps({f"/{n}/": {"keys": 1} for n in range(1001)}): "must have at most 1000 quotas",
+    }.items():
+        (folder / "kvd.yaml").write_text(f"quotas: {text}\n")
+        result = subprocess.run([BIN / "kvd", "--config-file=kvd.yaml"], cwd=folder, capture_output=True, text=True)
+        assert result.returncode == 2 and f"kvd.yaml:1: quotas: {error}" in result.stderr
+
+
+@pytest.mark.parametrize("form", ["kvd", "etcd"])
+def test_a_backup_in_the_format_of_etcd_warns_that_it_lacks_the_quotas(new_cluster, folder, form):
+    cluster = new_cluster(1, [f"--snapshot-format={form}"]).start()
+    warning = "lacks the quotas"
+    assert warning not in cluster.kvctl("snapshot", "save", f"{folder}/without").stderr
+    cluster.kvctl("quota", "set", "/a/", "--keys=1")
+    assert (warning in cluster.kvctl("snapshot", "save", f"{folder}/with").stderr) == (form == "etcd")
+    if form == "etcd":
+        cluster.members[0].await_log(warning)
+        return
+    for name in "without", "with":
+        converted = cluster.kvctl("snapshot", "convert", "--to=etcd", f"{folder}/{name}", f"{folder}/{name}.db")
+        assert (warning in converted.stderr) == (name == "with")

@@ -51,6 +51,8 @@ OF_SCENARIOS = {
 # Random runs of kvsim rarely reach these bugs, so their DIRECTED_TESTS are tried first.
 DIRECTED = {
     "acknowledged.unheeded",
+    "kv.lease_owner_in_version_1",
+    "kv.lease_share_ignores_the_batch",
     "lease.clocks_are_trusted",
     "mvcc.compaction_leaves_values",
     "mvcc.milestone_of_the_last_change",
@@ -95,6 +97,7 @@ SCENARIOS = "sim_test scenario_test lease_reads_test failover_test repair_test"
 # areas, and their own tests are tried first.
 EXPLORED_APART = {
     "budget": ["client_memory_test"],
+    "db": ["kv_test long_keys_test"],
     "events": ["monitor_test event_log_test"],
     "force": ["cluster_test"],
     "forming": ["cluster_test"],
@@ -105,6 +108,7 @@ EXPLORED_APART = {
     "permit": ["reconciler_test", "kv_test maintenance_test"],
     "rights": ["kv_test rights_test", "sim_test users_test"],
     "reconciler": ["reconciler_test"],
+    "usage": ["sim_test quota_use_test"],
 }
 # The tests for the bugs in DIRECTED.
 DIRECTED_TESTS = {

@@ -10,7 +10,7 @@
 namespace kv::bench {
 
 struct Request {
-  const char* path = nullptr;  // "/package.Service/Method"; a literal.
+  const char* path = nullptr;  // "/package.Service/Method"; it must outlive the load.
   std::string message;         // Serialized protobuf.
 };
 

@@ -12,8 +12,10 @@
 #include <CLI/CLI.hpp>
 #include <cstdio>
 #include <cstring>
+#include <fstream>
 #include <map>
 #include <random>
+#include <sstream>
 
 #include "proto/etcd/rpc.pb.h"
 #include "server/raft/random.h"
@@ -42,6 +44,8 @@ struct Options {
   int64_t limit = 0;
   double reads = 0.9;
   std::string watched = "others";  // Watch the keys that the load writes ("written"), or others.
+  std::string path;                // The method of `repeat`.
+  std::string request_file;
 };
 
 constexpr int64_t kRenewedLease = 4711;
@@ -59,9 +63,15 @@ class Workload {
       : name_(std::move(name)), options_(options), random_(options.plan.seed) {
     value_.resize(options.value_bytes);
     for (char& byte : value_) byte = static_cast<char>(random_());
+    if (name_ == "repeat") {
+      std::ostringstream request;
+      request << std::ifstream(options.request_file, std::ios::binary).rdbuf();
+      value_ = request.str();
+    }
   }
 
   Request Next() {
+    if (name_ == "repeat") return {.path = options_.path.c_str(), .message = value_};
     if (name_ == "put") return Put();
     if (name_ == "range") return Range();
     if (name_ == "txn") return Txn();
@@ -310,7 +320,7 @@ int Main(int argc, char** argv) {
   Options options;
   int result = 0;
   for (const char* name :
-       {"put", "range", "txn", "mixed", "lease-grant", "lease-keepalive", "snapshot"}) {
+       {"put", "range", "txn", "mixed", "lease-grant", "lease-keepalive", "snapshot", "repeat"}) {
     CLI::App* command = app.add_subcommand(name);
     AddOptions(*command, options);
     if (std::string_view(name) == "range" || std::string_view(name) == "mixed") {
@@ -330,6 +340,12 @@ int Main(int argc, char** argv) {
     }
     if (std::string_view(name) == "mixed") {
       command->add_option("--reads", options.reads, "Share of reads")->check(CLI::Range(0.0, 1.0));
+    }
+    if (std::string_view(name) == "repeat") {
+      command->add_option("path", options.path, "/package.Service/Method")->required();
+      command->add_option("request", options.request_file, "A file with the encoded request")
+          ->check(CLI::ExistingFile)
+          ->required();
     }
     command->callback([&options, &result, name] {
       if (options.plan.duration == 0 && options.plan.total == 0) {

@@ -171,6 +171,19 @@ absl::StatusOr<etcdserverpb::RangeResponse> AnswerCurrent(const Mvcc::Current& c
   return response;
 }
 
+// Describes the batch for the listener, which may be null.
+AppliedRevisions RevisionsFor(ApplyListener* listener, Revision before, const Batch& batch) {
+  AppliedRevisions revisions{.before = before, .after = batch.revision(), .events = {}};
+  // The listener reads a large deletion from the history, because it has no room for the events.
+  if (listener != nullptr && revisions.after > revisions.before && listener->WantsEvents() &&
+      std::cmp_less_equal(batch.changes(), kCommandKeysMax)) {
+    absl::StatusOr<std::vector<RevisionEvents>> events = batch.Events();
+    revisions.complete = events.ok();  // If false, the listener reads the history instead.
+    if (events.ok()) revisions.events = *std::move(events);
+  }
+  return revisions;
+}
+
 Reply ExecuteCompaction(Batch& batch, const CommandView& command, bool wants_reply) {
   const auto request = BodyOf<etcdserverpb::CompactionRequest>(command);
   if (!request.ok()) return Refused(request.status());
@@ -557,15 +570,7 @@ std::vector<Reply> KvMachine::Apply(std::span<const Committed> run) {
   if (record_) record_(state, recorded);
   const bool changes_metadata = batch.changes_metadata();
   const bool compacts = batch.compacted() != state.compacted;
-  const std::shared_ptr<ApplyListener> listener = this->apply_listener();
-  AppliedRevisions revisions{.before = state.revision, .after = batch.revision(), .events = {}};
-  // The listener reads a large deletion from the history, because it has no room for the events.
-  if (listener != nullptr && revisions.after > revisions.before && listener->WantsEvents() &&
-      std::cmp_less_equal(batch.changes(), kCommandKeysMax)) {
-    absl::StatusOr<std::vector<RevisionEvents>> events = batch.Events();
-    revisions.complete = events.ok();  // If false, the listener reads the history instead.
-    if (events.ok()) revisions.events = *std::move(events);
-  }
+  AppliedRevisions revisions = RevisionsFor(apply_listener().get(), state.revision, batch);
   compactions_->CountChanges(batch.changes());
   if (!Require(store->Commit(std::move(batch), applied, digest))) return {};
   // Flush if a permission was revoked. Otherwise a crash could undo the revocation, and

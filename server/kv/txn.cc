@@ -563,7 +563,10 @@ Reply DoTxn(Batch& batch, const TxnRequest& request, bool over_rate, bool wants_
 absl::Status AnswerTxn(const View& view, const TxnRequest& request, uint64_t bytes_max,
                        TxnResponse& response) {
   const ReadSource now(view);
-  CommandWork work(CommandWork::Limits::kNone);
+  // Nesting allows thousands of comparisons, so such a transaction has the limits of a write.
+  const bool nested = std::ranges::any_of(request.success(), &RequestOp::has_request_txn) ||
+                      std::ranges::any_of(request.failure(), &RequestOp::has_request_txn);
+  CommandWork work(nested ? CommandWork::Limits::kEnforced : CommandWork::Limits::kNone);
   Path path;
   RETURN_IF_ERROR(EvaluateCompares(now, request, work, path));
   PathReader checked = path.begin();

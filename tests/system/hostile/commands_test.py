@@ -1,5 +1,6 @@
 """Attacks with commands that are short and cost much: each member applies them, again at each restart."""
 
+import itertools
 import sys
 
 from kvdtest.grpc_client import Connection
@@ -125,9 +126,9 @@ def test_transactions_that_compare_a_large_value_many_times():
     with Siege() as siege:
         siege.cluster.kvctl("put", "large", stdin="x" * MIB)
         with Connection(siege.cluster.endpoints) as attacker:
-            for result in "GREATER", "NOT_EQUAL":
+            for result, puts in itertools.product(["GREATER", "NOT_EQUAL"], [[], [put("k", "v")]]):
                 inner = txn(compares=[etcd.Compare(result=result, target="VALUE", key="large")] * 60)
-                outer = txn(nested=[inner] * 60)
+                outer = txn(puts, nested=[inner] * 60)
                 assert (attacker.call("/etcdserverpb.KV/Txn", outer) is None) == (result == "GREATER")
                 attacker.send(b"".join(attacker.request("/etcdserverpb.KV/Txn", outer) for _ in range(15)))
                 attacker.await_ends(15)

@@ -49,7 +49,9 @@ bool IsEtcdDefault(const Flag& flag, std::string_view value) {
 }
 
 absl::Status Apply(const Flag& flag, const Setting& given, Config& config) {
-  const bool secret = flag.name == "discovery-user" || flag.name == "discovery-password";
+  // The URL of a hosted collector often contains a token.
+  const bool secret = flag.name == "discovery-user" || flag.name == "discovery-password" ||
+                      flag.name == "distributed-tracing-address";
   const bool is_long = flag.name == "quotas";  // Its errors name the invalid quota instead.
   const std::string setting =
       secret || is_long ? given.origin : fmt::format("{}=\"{}\"", given.origin, given.value);

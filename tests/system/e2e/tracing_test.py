@@ -225,3 +225,10 @@ def test_a_fault_of_the_cluster_is_an_error_and_only_an_enabled_member_exports(n
     status = collector.await_key("on").status
     assert status.code == status.CODE_ERROR and status.message
     assert collector.with_key("off") == []
+
+
+@pytest.mark.parametrize("flag", ["--distributed-tracing-address", "--experimental-distributed-tracing-address"])
+def test_the_warning_about_an_address_does_not_log_its_password(new_cluster, flag):
+    (member,) = new_cluster(1, [f"{flag}=https://ann:planted@collector:4317"]).start().members
+    member.await_log("kvd exports no traces")
+    assert "planted" not in member.log()

@@ -1,5 +1,5 @@
 kv_module(client COLD
-  SRCS client.cc lease_keeper.cc tls_channel.cc watcher.cc
+  SRCS rpc_client.cc lease_keeper.cc tls_channel.cc watcher.cc
   DEPS kv_x509 kv_base kv_proto gRPC::grpc++ absl::any_invocable absl::status absl::statusor
        absl::strings absl::time)
 

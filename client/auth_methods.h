@@ -1,8 +1,8 @@
-// The methods of the service etcdserverpb.Auth, for Client::Call. The client calls Authenticate
+// The methods of the service etcdserverpb.Auth, for RpcClient::Call. The client calls Authenticate
 // itself.
 #pragma once
 
-#include "client/client.h"
+#include "client/rpc_client.h"
 
 namespace kv::client {
 

@@ -13,7 +13,7 @@ constexpr absl::Duration kRenewPauseMin = absl::Milliseconds(500);
 
 }  // namespace
 
-Answer<pb::LeaseKeepAliveResponse> RenewLease(Client* client, int64_t id,
+Answer<pb::LeaseKeepAliveResponse> RenewLease(RpcClient* client, int64_t id,
                                               const CallOptions& options) {
   pb::LeaseKeepAliveRequest request;
   request.set_id(id);
@@ -27,7 +27,7 @@ Answer<pb::LeaseKeepAliveResponse> RenewLease(Client* client, int64_t id,
   return answer;
 }
 
-LeaseKeeper::LeaseKeeper(Client* client, int64_t id, Options options)
+LeaseKeeper::LeaseKeeper(RpcClient* client, int64_t id, Options options)
     : client_(client),
       id_(id),
       options_(std::move(options)),

@@ -14,12 +14,12 @@
 
 #include "absl/status/status.h"
 #include "absl/time/time.h"
-#include "client/client.h"
+#include "client/rpc_client.h"
 
 namespace kv::client {
 
 // Renews a lease once. A TTL of 0 in the response means that the lease does not exist.
-Answer<pb::LeaseKeepAliveResponse> RenewLease(Client* client, int64_t id,
+Answer<pb::LeaseKeepAliveResponse> RenewLease(RpcClient* client, int64_t id,
                                               const CallOptions& options);
 
 // Thread-safe.
@@ -37,7 +37,7 @@ class LeaseKeeper {
   };
 
   // Sends the first renewal immediately. `client` must outlive the keeper.
-  LeaseKeeper(Client* client, int64_t id, Options options);
+  LeaseKeeper(RpcClient* client, int64_t id, Options options);
   // Cancels the renewals. The lease is not revoked; it expires unless another client renews it.
   ~LeaseKeeper();
   LeaseKeeper(const LeaseKeeper&) = delete;
@@ -59,7 +59,7 @@ class LeaseKeeper {
   bool Pause(Clock::duration pause);
 
   // These fields are constant after construction.
-  Client* const client_;
+  RpcClient* const client_;
   const int64_t id_;
   const Options options_;
 

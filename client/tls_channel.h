@@ -1,4 +1,4 @@
-// The TLS of a Client. It verifies servers by the same rules as kvd (base/x509/chain.h).
+// The TLS of a RpcClient. It verifies servers by the same rules as kvd (base/x509/chain.h).
 #pragma once
 
 #include <grpcpp/security/credentials.h>
@@ -11,7 +11,7 @@
 
 #include "absl/status/status.h"
 #include "base/url.h"
-#include "client/client.h"
+#include "client/rpc_client.h"
 
 namespace kv::client {
 

@@ -45,7 +45,7 @@ absl::Status WhyCanceled(const pb::WatchResponse& response) {
 
 }  // namespace
 
-Watcher::Watcher(Client* client, pb::WatchCreateRequest request, Reconnect reconnect)
+Watcher::Watcher(RpcClient* client, pb::WatchCreateRequest request, Reconnect reconnect)
     : client_(client),
       reconnect_(reconnect),
       request_(std::move(request)),

@@ -17,7 +17,7 @@
 
 #include "absl/status/status.h"
 #include "absl/time/time.h"
-#include "client/client.h"
+#include "client/rpc_client.h"
 
 namespace kv::client {
 
@@ -31,7 +31,7 @@ class Watcher {
   enum class Reconnect { kYes, kNo };
 
   // `client` must outlive the watcher. Each watcher has its own stream, so a watch id is ignored.
-  Watcher(Client* client, pb::WatchCreateRequest request, Reconnect reconnect = Reconnect::kYes);
+  Watcher(RpcClient* client, pb::WatchCreateRequest request, Reconnect reconnect = Reconnect::kYes);
   ~Watcher();
   Watcher(const Watcher&) = delete;
   Watcher& operator=(const Watcher&) = delete;
@@ -59,7 +59,7 @@ class Watcher {
   pb::WatchResponse End(absl::Status status, pb::WatchResponse last);
 
   // These fields are constant after construction.
-  Client* const client_;
+  RpcClient* const client_;
   const Reconnect reconnect_;
 
   // Only the thread that calls Next uses these fields.
@@ -75,8 +75,8 @@ class Watcher {
 
   std::mutex mutex_;
   std::condition_variable woken_;
-  bool canceled_ = false;                   // Guarded by mutex_.
-  std::unique_ptr<Client::Stream> stream_;  // Changed only by the thread of Next, under mutex_.
+  bool canceled_ = false;                      // Guarded by mutex_.
+  std::unique_ptr<RpcClient::Stream> stream_;  // Changed only by the thread of Next, under mutex_.
 };
 
 }  // namespace kv::client

@@ -47,7 +47,7 @@ absl::Status AddUser(const Arguments& arguments, const std::string& prefix,
   if (!options.token.empty() || !user.empty() || arguments.Given(&Options::password)) {
     DisableCoreFiles();
   }
-  if (!options.token.empty()) return client::Client::Check(options);
+  if (!options.token.empty()) return client::RpcClient::Check(options);
   if (user.empty()) return absl::OkStatus();
   const size_t colon = user.find(':');
   options.user = user.substr(0, colon);
@@ -426,7 +426,7 @@ absl::StatusOr<Session> Session::Open(Arguments arguments, bool sends_password) 
   if (options.endpoints.empty()) {
     return absl::UnavailableError("no endpoint is given; set --endpoints");
   }
-  RETURN_IF_ERROR(client::Client::Check(options));
+  RETURN_IF_ERROR(client::RpcClient::Check(options));
   ASSIGN_OR_RETURN(options.send_bytes_max, ByteLimit(arguments.max_request_bytes,
                                                      "max-request-bytes", options.send_bytes_max));
   ASSIGN_OR_RETURN(options.receive_bytes_max,
@@ -451,24 +451,24 @@ client::CallOptions Session::call_options() const {
               std::max(command_timeout_ / shares, std::min(command_timeout_, absl::Seconds(1)))};
 }
 
-std::unique_ptr<client::Client> Session::Connect() const {
+std::unique_ptr<client::RpcClient> Session::Connect() const {
   client::Options options = options_;
   options.diagnose = [session = *this](const absl::Status& error) {
     return MayLackLeader(error) ? session.WhyNoLeader() : std::nullopt;
   };
-  return std::make_unique<client::Client>(std::move(options));
+  return std::make_unique<client::RpcClient>(std::move(options));
 }
 
-absl::StatusOr<std::unique_ptr<client::Client>> Session::Connect(
+absl::StatusOr<std::unique_ptr<client::RpcClient>> Session::Connect(
     const std::string& endpoint) const {
   client::Options options = options_;
   options.endpoints = {endpoint};
-  RETURN_IF_ERROR(client::Client::Check(options));
+  RETURN_IF_ERROR(client::RpcClient::Check(options));
   if (!MayLogInAt(endpoint)) {
     options.user = options.password = options.token = "";
     options.why_no_login = fmt::format("{} requires a login, but {}", endpoint, kNoSecrets);
   }
-  return std::make_unique<client::Client>(std::move(options));
+  return std::make_unique<client::RpcClient>(std::move(options));
 }
 
 std::function<void(const absl::Status&)> Session::OutageWarning() const {
@@ -528,7 +528,7 @@ std::optional<std::string> Session::WhyNoLeader() const {
 }
 
 bool Session::MayLogInAt(const std::string& endpoint) const {
-  return !protects_secrets_ || client::Client::IsEncryptedOrListed(options_, endpoint);
+  return !protects_secrets_ || client::RpcClient::IsEncryptedOrListed(options_, endpoint);
 }
 
 std::vector<std::string> Session::EndpointsOf(const pb::Member& member) const {
@@ -538,7 +538,7 @@ std::vector<std::string> Session::EndpointsOf(const pb::Member& member) const {
   return urls;
 }
 
-absl::StatusOr<std::unique_ptr<client::Client>> Session::ConnectElsewhere(
+absl::StatusOr<std::unique_ptr<client::RpcClient>> Session::ConnectElsewhere(
     const Arguments& arguments, const std::string& endpoints) const {
   const std::string prefix = "dest-";
   Arguments other;  // --dest-user becomes --user, and so on.
@@ -549,21 +549,21 @@ absl::StatusOr<std::unique_ptr<client::Client>> Session::ConnectElsewhere(
   client::Options options;
   options.endpoints = SplitAtCommas(endpoints);
   RETURN_IF_ERROR(AddTls(other, prefix, options));
-  RETURN_IF_ERROR(client::Client::Check(options));
+  RETURN_IF_ERROR(client::RpcClient::Check(options));
   options.dial_timeout = options_.dial_timeout;
   options.keepalive_time = options_.keepalive_time;
   options.keepalive_timeout = options_.keepalive_timeout;
   options.send_bytes_max = options_.send_bytes_max;
   RETURN_IF_ERROR(AddUser(other, prefix, options));
-  return std::make_unique<client::Client>(std::move(options));
+  return std::make_unique<client::RpcClient>(std::move(options));
 }
 
-absl::StatusOr<std::unique_ptr<client::Client>> Session::ConnectAlike(
+absl::StatusOr<std::unique_ptr<client::RpcClient>> Session::ConnectAlike(
     const std::string& endpoints) const {
   client::Options options = options_;
   options.endpoints = SplitAtCommas(endpoints);
-  RETURN_IF_ERROR(client::Client::Check(options));
-  return std::make_unique<client::Client>(std::move(options));
+  RETURN_IF_ERROR(client::RpcClient::Check(options));
+  return std::make_unique<client::RpcClient>(std::move(options));
 }
 
 absl::StatusOr<uint64_t> Session::MemberIdFrom(const Arguments& arguments) const {

@@ -19,10 +19,10 @@
 #include "absl/status/status.h"
 #include "absl/status/statusor.h"
 #include "base/quoting.h"
-#include "client/client.h"
 #include "client/kvctl/cli/arguments.h"
 #include "client/kvctl/cli/terminal.h"
 #include "client/kvctl/output/output.h"
+#include "client/rpc_client.h"
 
 namespace kv::kvctl {
 
@@ -101,10 +101,10 @@ class Session {
   client::CallOptions call_options() const;
   // Returns a client that fails over between all endpoints. If a call times out while the cluster
   // has no leader, the text of WhyNoLeader() replaces the error message.
-  std::unique_ptr<client::Client> Connect() const;
+  std::unique_ptr<client::RpcClient> Connect() const;
   // Returns a client for one endpoint, or an error if its URL is invalid. By default, the client
   // sends credentials only if the endpoint uses TLS or is in --endpoints.
-  absl::StatusOr<std::unique_ptr<client::Client>> Connect(const std::string& endpoint) const;
+  absl::StatusOr<std::unique_ptr<client::RpcClient>> Connect(const std::string& endpoint) const;
   // Sends one request to any of the endpoints, and waits for the answer. All these calls share one
   // connection and one login. It is not thread-safe.
   template <typename Method>
@@ -123,10 +123,11 @@ class Session {
   }
   // Returns a client for another cluster ("host:port,host:port"). TLS and login come from the
   // --dest-… flags. Timeouts and the request size limit come from this session.
-  absl::StatusOr<std::unique_ptr<client::Client>> ConnectElsewhere(
+  absl::StatusOr<std::unique_ptr<client::RpcClient>> ConnectElsewhere(
       const Arguments& arguments, const std::string& endpoints) const;
   // A client for another cluster, with all settings of this session.
-  absl::StatusOr<std::unique_ptr<client::Client>> ConnectAlike(const std::string& endpoints) const;
+  absl::StatusOr<std::unique_ptr<client::RpcClient>> ConnectAlike(
+      const std::string& endpoints) const;
   // Asks the members whether they have a leader, which takes about a second. If they have none,
   // returns a message with the next step.
   std::optional<std::string> WhyNoLeader() const;
@@ -166,7 +167,7 @@ class Session {
   bool protects_secrets_ = false;
   bool asks_ = false;
   // Call() creates this client lazily, because OnInterrupt must run before gRPC starts threads.
-  mutable std::shared_ptr<client::Client> client_;
+  mutable std::shared_ptr<client::RpcClient> client_;
 };
 
 // Whether the message starts with etcd's error "required revision has been compacted".

@@ -163,7 +163,7 @@ class ClusterCheck {
   const Arguments& arguments_;
   const Session& session_;
   const int64_t wanted_;  // The expected number of voters, or 0 for any number.
-  const std::unique_ptr<client::Client> client_;
+  const std::unique_ptr<client::RpcClient> client_;
   const std::string key_;
   std::map<std::string, bool> is_learner_;  // The keys are the endpoints of all members.
   int64_t revision_ = 0;

@@ -115,7 +115,7 @@ class LoadCheck {
   const Arguments& arguments_;
   const Session& session_;
   const std::string prefix_;
-  const std::unique_ptr<client::Client> client_;
+  const std::unique_ptr<client::RpcClient> client_;
 };
 
 // Prints the errors of the report. Returns true if there are none.

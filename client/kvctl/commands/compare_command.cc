@@ -41,7 +41,7 @@ std::vector<std::string> DifferentFields(const mvccpb::KeyValue& a, const mvccpb
 
 class Comparison {
  public:
-  Comparison(client::Client* first, client::Client* second, const client::CallOptions& call,
+  Comparison(client::RpcClient* first, client::RpcClient* second, const client::CallOptions& call,
              const Arguments& arguments)
       : arguments_(arguments),
         clients_{first, second},
@@ -187,7 +187,7 @@ class Comparison {
   }
 
   const Arguments& arguments_;
-  const std::array<client::Client*, 2> clients_;
+  const std::array<client::RpcClient*, 2> clients_;
   const std::array<StoreQueries, 2> stores_;
   const client::CallOptions call_;
   const int64_t shown_max_;
@@ -195,8 +195,8 @@ class Comparison {
   std::vector<std::string> compared_;
 };
 
-absl::StatusOr<std::unique_ptr<client::Client>> ConnectToSecond(const Arguments& arguments,
-                                                                const Session& first) {
+absl::StatusOr<std::unique_ptr<client::RpcClient>> ConnectToSecond(const Arguments& arguments,
+                                                                   const Session& first) {
   const bool own_settings = std::ranges::any_of(
       DestinationFlags(), [&arguments](const Flag& flag) { return arguments.Given(flag.field); });
   if (own_settings) return first.ConnectElsewhere(arguments, arguments.rest[1]);
@@ -215,8 +215,8 @@ Outcome CompareStores(const Arguments& arguments) {
   }
   ASSIGN_OR_RETURN(const Session session, Session::OpenAt(arguments, arguments.rest[0]));
   RETURN_IF_ERROR(session.RequireFormat({Format::kSimple, Format::kJson}));
-  const std::unique_ptr<client::Client> first = session.Connect();
-  ASSIGN_OR_RETURN(const std::unique_ptr<client::Client> second,
+  const std::unique_ptr<client::RpcClient> first = session.Connect();
+  ASSIGN_OR_RETURN(const std::unique_ptr<client::RpcClient> second,
                    ConnectToSecond(arguments, session));
   Comparison comparison(first.get(), second.get(), session.call_options(), arguments);
   RETURN_IF_ERROR(comparison.CompareKeys(arguments.key_prefix, arguments.rev));

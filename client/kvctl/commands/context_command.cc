@@ -42,7 +42,7 @@ Outcome SetContext(const Arguments& arguments) {
   if (context.contains("endpoints")) {
     client::Options options;
     options.endpoints = SplitAtCommas(context["endpoints"]);
-    RETURN_IF_ERROR(client::Client::Check(options));
+    RETURN_IF_ERROR(client::RpcClient::Check(options));
   }
   std::string text = fmt::format("Saved context {} in {}.\n", name, Contexts::Path());
   if (contexts.current != name)

@@ -57,7 +57,7 @@ class KeyGroups {
 // Returns the number of keys that the request would delete. If they are more than `unlisted_max`,
 // prints them by prefix.
 absl::StatusOr<int64_t> PreviewDeletion(const Arguments& arguments, const Session& session,
-                                        client::Client* client,
+                                        client::RpcClient* client,
                                         const pb::DeleteRangeRequest& request,
                                         int64_t unlisted_max) {
   pb::RangeRequest range;
@@ -79,7 +79,7 @@ absl::StatusOr<int64_t> PreviewDeletion(const Arguments& arguments, const Sessio
 
 // Prompts before a large deletion. Returns whether it prompted; fails if the user declines.
 absl::StatusOr<bool> ConfirmDeletion(const Arguments& arguments, const Session& session,
-                                     client::Client* client,
+                                     client::RpcClient* client,
                                      const pb::DeleteRangeRequest& request) {
   if (!session.asks() || request.range_end().empty()) return false;
   const absl::StatusOr<int64_t> keys =

@@ -21,7 +21,7 @@ constexpr client::Method<kvd::v1::SalvageRequest, kvd::v1::SalvageResponse> kSal
 
 // Warns and returns true if disk damage keeps the member from applying its log. The export then
 // lacks the acknowledged writes after `revision`.
-absl::StatusOr<bool> WarnOfSkippedWrites(const Session& session, client::Client& client,
+absl::StatusOr<bool> WarnOfSkippedWrites(const Session& session, client::RpcClient& client,
                                          int64_t revision) {
   const auto status =
       client.CallAndWait(client::kStatus, pb::StatusRequest(), session.call_options());
@@ -33,8 +33,8 @@ absl::StatusOr<bool> WarnOfSkippedWrites(const Session& session, client::Client&
 }
 
 // Exports the range `rest`, and warns of unreadable keys. `saved` keys were already exported.
-Outcome ExportReadable(const Session& session, client::Client& client, const pb::RangeRequest& rest,
-                       int64_t saved) {
+Outcome ExportReadable(const Session& session, client::RpcClient& client,
+                       const pb::RangeRequest& rest, int64_t saved) {
   kvd::v1::SalvageRequest request;
   request.set_key(rest.key());
   request.set_range_end(rest.range_end());

@@ -97,7 +97,7 @@ class HistoryPrinter {
   bool printed_ = false;
 };
 
-absl::StatusOr<pb::RangeResponse> ReadKeyAt(client::Client* client, const Session& session,
+absl::StatusOr<pb::RangeResponse> ReadKeyAt(client::RpcClient* client, const Session& session,
                                             const std::string& key, int64_t revision) {
   pb::RangeRequest request;
   request.set_key(key);
@@ -108,7 +108,7 @@ absl::StatusOr<pb::RangeResponse> ReadKeyAt(client::Client* client, const Sessio
 }
 
 // Warns if the server is an etcd release that sends progress notifications before pending events.
-void WarnOfEarlyProgress(client::Client* client, const Session& session) {
+void WarnOfEarlyProgress(client::RpcClient* client, const Session& session) {
   const std::string version =
       client->CallAndWait(client::kStatus, {}, session.call_options()).response.version();
   const auto is_before = [&version](std::string_view series, int patch) {
@@ -121,7 +121,7 @@ void WarnOfEarlyProgress(client::Client* client, const Session& session) {
 }
 
 // Adds the key's changes after revision `after` to `history`, up to the version read in `now`.
-absl::Status AddChanges(client::Client* client, const Session& session, const std::string& key,
+absl::Status AddChanges(client::RpcClient* client, const Session& session, const std::string& key,
                         int64_t after, const pb::RangeResponse& now, HistoryPrinter& history) {
   const bool exists = !now.kvs().empty();
   const int64_t last = exists ? now.kvs(0).mod_revision() : now.header().revision();

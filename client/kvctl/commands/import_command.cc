@@ -52,8 +52,8 @@ struct ImportPlan {
 // compare-and-swap would need read permission.
 class Import {
  public:
-  Import(const ImportPlan& options, const Session& session, client::Client& client, std::FILE* file,
-         Progress start)
+  Import(const ImportPlan& options, const Session& session, client::RpcClient& client,
+         std::FILE* file, Progress start)
       : options_(options),
         session_(session),
         client_(client),
@@ -324,7 +324,7 @@ class Import {
   // These fields are constant after construction.
   const ImportPlan options_;
   const Session& session_;
-  client::Client& client_;
+  client::RpcClient& client_;
 
   // Only the main thread uses these fields.
   LineReader reader_;
@@ -356,7 +356,7 @@ class Import {
 };
 
 absl::StatusOr<Progress> ResumePoint(const Arguments& arguments, const ImportPlan& options,
-                                     client::Client& client) {
+                                     client::RpcClient& client) {
   client::CallOptions call = options.call;
   call.timeout = arguments.timeout;
   client::Answer<pb::StatusResponse> status;
@@ -417,7 +417,7 @@ Outcome RunImport(const Arguments& arguments) {
   }
   CatchInterrupts();
 
-  std::unique_ptr<client::Client> client = session.Connect();
+  std::unique_ptr<client::RpcClient> client = session.Connect();
   absl::StatusOr<Progress> start = ResumePoint(arguments, options, *client);
   int code = kOk;
   if (!start.ok()) {

@@ -41,7 +41,7 @@ absl::StatusOr<pb::ResponseHeader> VisitOwners(
 }
 
 // Revokes the leases of a page, and counts them in `revoked`. Skips leases that have ended.
-absl::Status RevokePage(client::Client& to, const client::CallOptions& options,
+absl::Status RevokePage(client::RpcClient& to, const client::CallOptions& options,
                         const OwnersPage& page, int64_t& revoked) {
   using Answer = client::Answer<pb::LeaseRevokeResponse>;
   std::deque<std::future<Answer>> asked;
@@ -69,7 +69,7 @@ Outcome RevokeLeasesOfOwner(const Arguments& arguments) {
   RETURN_IF_ERROR(session.RequireFormat({Format::kSimple, Format::kJson}));
   const std::string name = PrintableName(arguments.owner);
   RETURN_IF_ERROR(session.Confirm("Revoke all leases of user " + name + ", and delete their keys"));
-  const std::unique_ptr<client::Client> to = session.Connect();
+  const std::unique_ptr<client::RpcClient> to = session.Connect();
   int64_t revoked = 0;
   const auto revoke = [&](const OwnersPage& page) {
     return RevokePage(*to, session.call_options(), page, revoked);
@@ -155,7 +155,7 @@ Outcome ListLeases(const Arguments& arguments) {
 }
 
 // Renews the lease until it expires or is revoked.
-int RenewUntilGone(client::Client& to, const Session& session, int64_t id) {
+int RenewUntilGone(client::RpcClient& to, const Session& session, int64_t id) {
   bool renewed = false;
   client::LeaseKeeper keeper(&to, id,
                              {.left = absl::ZeroDuration(),
@@ -181,7 +181,7 @@ Outcome KeepLeaseAlive(const Arguments& arguments) {
   ASSIGN_OR_RETURN(const int64_t id, LeaseIdFrom(arguments, "keep-alive"));
   ASSIGN_OR_RETURN(const Session session, Session::Open(arguments));
   RETURN_IF_ERROR(session.CanShow(pb::LeaseKeepAliveResponse()));
-  const std::unique_ptr<client::Client> to = session.Connect();
+  const std::unique_ptr<client::RpcClient> to = session.Connect();
   if (!arguments.once) return RenewUntilGone(*to, session, id);
   auto answer = client::RenewLease(to.get(), id, session.call_options());
   if (!answer.ok()) return Fail(kBadConnection, ErrorText(answer));

@@ -60,7 +60,7 @@ struct LeaseSession {
 
   Session session;
   Wakeups* wakeups = nullptr;
-  client::Client* client = nullptr;
+  client::RpcClient* client = nullptr;
   int64_t lease = 0;
 };
 

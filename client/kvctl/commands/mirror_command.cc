@@ -67,7 +67,7 @@ using NextRevision = std::atomic<int64_t>;
 // an unknown outcome is not retried.
 class OrderedWriter {
  public:
-  OrderedWriter(client::Client* to, const MirrorPlan& plan)
+  OrderedWriter(client::RpcClient* to, const MirrorPlan& plan)
       : to_(to), cluster_(plan.to_cluster), prefix_(plan.to_prefix), call_(plan.call) {}
 
   // Commits `changes`, which must consist of one or more single-key puts or deletes.
@@ -181,7 +181,7 @@ class OrderedWriter {
     return answer.ok() ? absl::OkStatus() : Failure(answer);
   }
 
-  client::Client* const to_;
+  client::RpcClient* const to_;
   const uint64_t cluster_;
   const std::string prefix_;
   const client::CallOptions call_;
@@ -194,7 +194,7 @@ class OrderedWriter {
 
 class Mirror {
  public:
-  Mirror(client::Client* from, client::Client* to, MirrorPlan plan,
+  Mirror(client::RpcClient* from, client::RpcClient* to, MirrorPlan plan,
          std::shared_ptr<NextRevision> next)
       : from_(from), to_(to, plan), plan_(std::move(plan)), next_(std::move(next)) {}
 
@@ -289,7 +289,7 @@ class Mirror {
     return absl::OkStatus();
   }
 
-  client::Client* const from_;
+  client::RpcClient* const from_;
   OrderedWriter to_;
   const MirrorPlan plan_;
   const std::shared_ptr<NextRevision> next_;
@@ -307,7 +307,7 @@ bool FeedsBack(const MirrorPlan& plan) {
 
 // Whether both clients may reach the same cluster: alternating reads must then see non-decreasing
 // revisions. The cluster ID is not enough, because etcd derives it from peer URLs and token.
-bool SameCluster(client::Client* from, client::Client* to, const client::CallOptions& call) {
+bool SameCluster(client::RpcClient* from, client::RpcClient* to, const client::CallOptions& call) {
   const auto first = StoreQueries(from, call).LatestRevision();
   const auto second = StoreQueries(to, call).LatestRevision();
   const auto third = StoreQueries(from, call).LatestRevision();
@@ -327,7 +327,7 @@ std::string NextStep(int64_t next, bool needs_copy) {
 }
 
 // Polls the cluster ID, and exits if it changes. An idle mirror would not notice that otherwise.
-std::jthread ExitOnOtherCluster(std::string_view side, uint64_t id, client::Client* cluster) {
+std::jthread ExitOnOtherCluster(std::string_view side, uint64_t id, client::RpcClient* cluster) {
   return RunEvery(kClusterCheckEvery, [=] {
     const auto answer = cluster->CallAndWait(client::kStatus, {},
                                              {.timeout = kClusterCheckEvery, .diagnose = false});
@@ -356,15 +356,15 @@ Outcome MakeMirror(const Arguments& arguments) {
   plan.json = WantsJson(arguments);
   const auto next = std::make_shared<NextRevision>(plan.revision);
   BlockInterrupts();  // OnInterrupt comes later, because the password prompt handles Ctrl-C.
-  ASSIGN_OR_RETURN(const std::unique_ptr<client::Client> to,
+  ASSIGN_OR_RETURN(const std::unique_ptr<client::RpcClient> to,
                    session.ConnectElsewhere(arguments, arguments.rest[0]));
   OnInterrupt([next] {
     std::_Exit(Fail(kInterrupted, "interrupted" + NextStep(*next, /*needs_copy=*/false)));
   });
-  const std::unique_ptr<client::Client> from = session.Connect();
+  const std::unique_ptr<client::RpcClient> from = session.Connect();
   // A watcher retries forever, so check first that both clusters can be reached.
   std::vector<uint64_t> ids;
-  for (client::Client* one : {from.get(), to.get()}) {
+  for (client::RpcClient* one : {from.get(), to.get()}) {
     auto found = one->CallAndWait(client::kStatus, pb::StatusRequest(), plan.call);
     if (!found.ok()) return Fail(found);
     ids.push_back(found.response.header().cluster_id());

@@ -200,7 +200,7 @@ class QuotaTop {
   std::map<std::string, kvd::v1::QuotaStatus> last_;  // By prefix.
 };
 
-absl::StatusOr<std::string> ActivityTable(const Session& session, client::Client& cluster,
+absl::StatusOr<std::string> ActivityTable(const Session& session, client::RpcClient& cluster,
                                           std::string_view by, QuotaTop& quotas) {
   const auto activity =
       cluster.CallAndWait(client::kActivity, kvd::v1::ActivityRequest(), session.call_options());

@@ -104,7 +104,7 @@ bool PrintEvents(client::Watcher& watcher, const WatchOptions& options, WatchOut
 
 // One of the watches that `watch -i` reads from standard input.
 struct RunningWatch {
-  RunningWatch(client::Client* client, WatchOptions entered, WatchOutput* output)
+  RunningWatch(client::RpcClient* client, WatchOptions entered, WatchOutput* output)
       : options(std::move(entered)), watcher(client, options.request), thread([this, output] {
           if (PrintEvents(watcher, options, *output)) return;
           FlushOutput().IgnoreError();
@@ -120,7 +120,7 @@ struct RunningWatch {
   std::thread thread;
 };
 
-Outcome WatchLines(client::Client* client, WatchOutput* output) {
+Outcome WatchLines(client::RpcClient* client, WatchOutput* output) {
   static const Command commands = {
       .name = "", .children = {{.name = "watch", .flags = WatchFlags()}, {.name = "progress"}}};
   std::list<RunningWatch> watches;
@@ -151,7 +151,7 @@ Outcome RunWatch(const Arguments& arguments) {
                                                : WatchOptionsFrom(arguments));
 
   // A watcher retries forever, so check first that the cluster can be reached.
-  const std::unique_ptr<client::Client> client = session.Connect();
+  const std::unique_ptr<client::RpcClient> client = session.Connect();
   auto found = client->CallAndWait(client::kStatus, pb::StatusRequest(), session.call_options());
   if (!found.ok()) return Fail(found);
   if (lines) return WatchLines(client.get(), &output);

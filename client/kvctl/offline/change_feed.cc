@@ -44,7 +44,8 @@ bool Transfer(Call call, int file, std::string& bytes, int64_t& offset) {
 
 }  // namespace
 
-absl::StatusOr<std::unique_ptr<ChangeFeed>> ChangeFeed::Open(client::Client* client, int64_t first,
+absl::StatusOr<std::unique_ptr<ChangeFeed>> ChangeFeed::Open(client::RpcClient* client,
+                                                             int64_t first,
                                                              const std::string& path) {
   const OwnedPath owned(path);
   Descriptor file(owned.Call([](const char* name) { return CreateExclusively(name, 0600); }));
@@ -55,7 +56,7 @@ absl::StatusOr<std::unique_ptr<ChangeFeed>> ChangeFeed::Open(client::Client* cli
   return std::unique_ptr<ChangeFeed>(new ChangeFeed(client, std::move(request), std::move(file)));
 }
 
-ChangeFeed::ChangeFeed(client::Client* client, etcdserverpb::WatchCreateRequest request,
+ChangeFeed::ChangeFeed(client::RpcClient* client, etcdserverpb::WatchCreateRequest request,
                        Descriptor file)
     : watcher_(client, std::move(request), client::Watcher::Reconnect::kNo),
       file_(std::move(file)),

@@ -23,7 +23,7 @@ namespace kv::kvctl {
 class ChangeFeed {
  public:
   // Watches from revision `first`. Creates and unlinks `path`. `client` must outlive the feed.
-  static absl::StatusOr<std::unique_ptr<ChangeFeed>> Open(client::Client* client, int64_t first,
+  static absl::StatusOr<std::unique_ptr<ChangeFeed>> Open(client::RpcClient* client, int64_t first,
                                                           const std::string& path);
   ~ChangeFeed();
 
@@ -34,7 +34,7 @@ class ChangeFeed {
   absl::Status status();
 
  private:
-  ChangeFeed(client::Client* client, etcdserverpb::WatchCreateRequest request, Descriptor file);
+  ChangeFeed(client::RpcClient* client, etcdserverpb::WatchCreateRequest request, Descriptor file);
   absl::Status Fill();
 
   client::Watcher watcher_;

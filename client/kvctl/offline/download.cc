@@ -21,8 +21,8 @@ class SnapshotOutput {
   SnapshotFileChecker checker_;
 };
 
-absl::StatusOr<std::string> DownloadInto(auto file, client::Client& client, absl::Duration timeout,
-                                         const OnProgress& progress) {
+absl::StatusOr<std::string> DownloadInto(auto file, client::RpcClient& client,
+                                         absl::Duration timeout, const OnProgress& progress) {
   std::string version;
   uint64_t done = 0;
   const auto take = [&](const pb::SnapshotResponse& response) {
@@ -40,7 +40,7 @@ absl::StatusOr<std::string> DownloadInto(auto file, client::Client& client, absl
 
 }  // namespace
 
-absl::StatusOr<std::string> DownloadSnapshot(client::Client& client, const std::string& path,
+absl::StatusOr<std::string> DownloadSnapshot(client::RpcClient& client, const std::string& path,
                                              absl::Duration timeout, const OnProgress& progress) {
   if (path == "-") return DownloadInto(SnapshotOutput(), client, timeout, progress);
   ASSIGN_OR_RETURN(SnapshotFileWriter file, SnapshotFileWriter::Create(OwnerEnv(), path));

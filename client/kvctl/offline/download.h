@@ -4,14 +4,14 @@
 #include <string>
 
 #include "absl/status/statusor.h"
-#include "client/client.h"
+#include "client/rpc_client.h"
 #include "storage/snapshot/snapshot_file.h"
 
 namespace kv::kvctl {
 
 // Downloads a snapshot to `path` ("-" for stdout), and verifies its checksum. Blocks. Returns the
 // server's version, which may be empty. Error messages are meant for the user.
-absl::StatusOr<std::string> DownloadSnapshot(client::Client& client, const std::string& path,
+absl::StatusOr<std::string> DownloadSnapshot(client::RpcClient& client, const std::string& path,
                                              absl::Duration timeout, const OnProgress& progress);
 
 }  // namespace kv::kvctl

@@ -54,7 +54,7 @@ absl::Status NothingRestored(const absl::Status& why) {
 // One attempt to import. It fails with Aborted if it has missed changes; a retry may succeed.
 class LiveImport {
  public:
-  LiveImport(const Session& session, client::Client* client, const std::string& data_dir)
+  LiveImport(const Session& session, client::RpcClient* client, const std::string& data_dir)
       : client_(client),
         source_(client, session.call_options()),
         download_(fmt::format("{}/{}", data_dir, kRestoreDownloadFile)) {}
@@ -291,7 +291,7 @@ class LiveImport {
   }
 
   rocksdb::Env* const env_ = OwnerEnv();
-  client::Client* const client_;
+  client::RpcClient* const client_;
   const StoreQueries source_;
   const std::string download_;
   ProgressLine line_;
@@ -305,7 +305,7 @@ class LiveImport {
 
 // A client for the first endpoint that serves. An attempt uses no other one, so that the snapshot,
 // the changes and the leases come from the same store.
-absl::StatusOr<std::unique_ptr<client::Client>> ConnectToOne(const Session& session) {
+absl::StatusOr<std::unique_ptr<client::RpcClient>> ConnectToOne(const Session& session) {
   pb::RangeRequest request;
   request.set_key(std::string(1, '\0'));
   const auto answer = session.Call(client::kRange, request);
@@ -318,7 +318,7 @@ absl::StatusOr<std::unique_ptr<client::Client>> ConnectToOne(const Session& sess
 absl::StatusOr<SnapshotInfo> FollowIntoRestore(const Session& session, const std::string& data_dir,
                                                std::string_view initial_cluster) {
   for (int attempt = 1;; ++attempt) {
-    const absl::StatusOr<std::unique_ptr<client::Client>> client = ConnectToOne(session);
+    const absl::StatusOr<std::unique_ptr<client::RpcClient>> client = ConnectToOne(session);
     absl::Status why = client.status();
     if (client.ok()) {
       LiveImport importer(session, client->get(), data_dir);

@@ -323,7 +323,7 @@ class Revert {
   const Arguments& arguments_;
   const Session& session_;
   pb::RangeRequest range_;  // The range to revert, with the old revision.
-  const std::unique_ptr<client::Client> client_;
+  const std::unique_ptr<client::RpcClient> client_;
   const StoreQueries store_;
   const KvMachine* backup_ = nullptr;  // The old state, or null if it is read from the cluster.
   uint64_t other_cluster_ = 0;         // The backup's cluster ID if it is unexpected, or 0.

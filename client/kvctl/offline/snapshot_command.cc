@@ -33,7 +33,7 @@ namespace {
 
 // A member that can send a snapshot.
 struct SnapshotSource {
-  std::unique_ptr<client::Client> client;
+  std::unique_ptr<client::RpcClient> client;
   std::optional<std::string> warning = {};  // Set if no quorum has confirmed the state.
 };
 

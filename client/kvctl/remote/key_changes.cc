@@ -28,7 +28,7 @@ absl::Status VisitBothSides(NextPair before, NextPair after,
   return absl::OkStatus();
 }
 
-absl::Status VisitChanges(client::Client* client, const client::CallOptions& call,
+absl::Status VisitChanges(client::RpcClient* client, const client::CallOptions& call,
                           pb::RangeRequest range, int64_t before, int64_t after,
                           absl::FunctionRef<absl::Status(const KeyChange&)> visit) {
   range.set_revision(before);

@@ -8,7 +8,7 @@
 #include "absl/functional/function_ref.h"
 #include "absl/status/status.h"
 #include "absl/status/statusor.h"
-#include "client/client.h"
+#include "client/rpc_client.h"
 
 namespace kv::kvctl {
 
@@ -30,7 +30,7 @@ absl::Status VisitBothSides(NextPair before, NextPair after,
 // Calls `visit` in key order for each key of `range` that was written or deleted between the two
 // revisions, even if it has the same value again. Revision 0 is the latest one. Reads both sides in
 // pages, and shows its progress. Stops at the first error, whose message is for the user.
-absl::Status VisitChanges(client::Client* client, const client::CallOptions& call,
+absl::Status VisitChanges(client::RpcClient* client, const client::CallOptions& call,
                           etcdserverpb::RangeRequest range, int64_t before, int64_t after,
                           absl::FunctionRef<absl::Status(const KeyChange&)> visit);
 

@@ -35,7 +35,7 @@ void LoadReport::Add(double seconds) {
   squares += from_mean * (seconds - mean);
 }
 
-LoadReport RunLoad(client::Client& client, const LoadPlan& plan,
+LoadReport RunLoad(client::RpcClient& client, const LoadPlan& plan,
                    const std::function<bool(int64_t answered)>& tick) {
   std::mutex mutex;  // Guards `answered` and `report`.
   std::condition_variable changed;

@@ -7,7 +7,7 @@
 #include <map>
 #include <string>
 
-#include "client/client.h"
+#include "client/rpc_client.h"
 
 namespace kv::kvctl {
 
@@ -41,7 +41,7 @@ struct LoadPlan {
 //
 // Returns when all puts are answered. Calls `tick` about once a second with the number of responses
 // so far; if it returns false, no more puts are sent.
-LoadReport RunLoad(client::Client& client, const LoadPlan& plan,
+LoadReport RunLoad(client::RpcClient& client, const LoadPlan& plan,
                    const std::function<bool(int64_t answered)>& tick);
 
 }  // namespace kv::kvctl

@@ -18,7 +18,7 @@ constexpr size_t kPairBytes = 32;  // Approximate overhead of a pair in a respon
 
 }  // namespace
 
-Pages::Pages(client::Client* client, pb::RangeRequest request, client::CallOptions call)
+Pages::Pages(client::RpcClient* client, pb::RangeRequest request, client::CallOptions call)
     : client_(client),
       request_(std::move(request)),
       call_(call),
@@ -84,7 +84,7 @@ absl::Status Pages::LoadPage() {
   return absl::OkStatus();
 }
 
-client::Answer<pb::DeleteRangeResponse> DeleteInParts(client::Client* client,
+client::Answer<pb::DeleteRangeResponse> DeleteInParts(client::RpcClient* client,
                                                       const pb::DeleteRangeRequest& request,
                                                       const client::CallOptions& call) {
   client::Answer<pb::DeleteRangeResponse> whole;

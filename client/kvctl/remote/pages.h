@@ -5,8 +5,8 @@
 #include <optional>
 
 #include "absl/status/statusor.h"
-#include "client/client.h"
 #include "client/kvctl/output/progress_line.h"
+#include "client/rpc_client.h"
 #include "proto/etcd/rpc.pb.h"
 
 namespace kv::kvctl {
@@ -18,7 +18,7 @@ class Pages {
  public:
   // `client` must outlive this object. The limit of the request applies to all pages together
   // (0: no limit). Revision 0 means the latest revision when the first page is read.
-  Pages(client::Client* client, etcdserverpb::RangeRequest request, client::CallOptions call);
+  Pages(client::RpcClient* client, etcdserverpb::RangeRequest request, client::CallOptions call);
 
   // The next pair, valid until the next call; nullptr at the end. The message of an error is for
   // the user.
@@ -36,7 +36,7 @@ class Pages {
   client::Answer<etcdserverpb::RangeResponse> RequestPage();
   absl::Status LoadPage();
 
-  client::Client* const client_;
+  client::RpcClient* const client_;
   etcdserverpb::RangeRequest request_;
   const client::CallOptions call_;
   etcdserverpb::RangeResponse page_;
@@ -54,7 +54,7 @@ class Pages {
 // delete too many keys at once. The response counts all deleted keys. On failure the answer is that
 // of the request that failed; the parts before it stay deleted.
 client::Answer<etcdserverpb::DeleteRangeResponse> DeleteInParts(
-    client::Client* client, const etcdserverpb::DeleteRangeRequest& request,
+    client::RpcClient* client, const etcdserverpb::DeleteRangeRequest& request,
     const client::CallOptions& call);
 
 }  // namespace kv::kvctl

@@ -9,14 +9,15 @@
 #include <vector>
 
 #include "absl/status/statusor.h"
-#include "client/client.h"
+#include "client/rpc_client.h"
 
 namespace kv::kvctl {
 
 class StoreQueries {
  public:
   // `client` must outlive this object.
-  StoreQueries(client::Client* client, client::CallOptions call) : client_(client), call_(call) {}
+  StoreQueries(client::RpcClient* client, client::CallOptions call)
+      : client_(client), call_(call) {}
 
   // The revision that a linearizable read sees. The user must be allowed to read `key`.
   absl::StatusOr<int64_t> LatestRevision(const std::string& key = {'\0'}) const;
@@ -40,7 +41,7 @@ class StoreQueries {
   absl::StatusOr<typename Method::Response> Ask(const Method& method,
                                                 const typename Method::Request& request) const;
 
-  client::Client* client_;
+  client::RpcClient* client_;
   client::CallOptions call_;
 };
 

@@ -16,7 +16,7 @@ namespace {
 MemberSurvey AskMember(const Session& session, const std::string& endpoint) {
   const auto connected = session.Connect(endpoint);
   if (!connected.ok()) return {.endpoint = endpoint, .error = Text(connected.status())};
-  client::Client& member = **connected;
+  client::RpcClient& member = **connected;
   MemberSurvey line{.endpoint = endpoint};
   client::CallOptions call = session.call_options();
   // Use a short timeout, so that a member that is down does not delay the survey.

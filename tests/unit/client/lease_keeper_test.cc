@@ -117,7 +117,7 @@ struct Heard {
 
 TEST_CASE("a lease is renewed until the cluster reports that it does not exist") {
   LeaseServer server(Plan{{.ttl = 1}, {.ttl = 1}, kGone});
-  Client client(LeaseOptions({server.endpoint()}));
+  RpcClient client(LeaseOptions({server.endpoint()}));
   Heard heard;
   LeaseKeeper keeper(&client, 77, heard.Options());
   CHECK(keeper.Wait().code() == absl::StatusCode::kNotFound);
@@ -128,7 +128,7 @@ TEST_CASE("a lease is renewed until the cluster reports that it does not exist")
 
 TEST_CASE("a lease with an unknown TTL is given up if the first renewal fails") {
   LeaseServer server(Plan{{.status = {grpc::StatusCode::PERMISSION_DENIED, "no"}}});
-  Client client(LeaseOptions({server.endpoint()}));
+  RpcClient client(LeaseOptions({server.endpoint()}));
   Heard heard;
   LeaseKeeper keeper(&client, 77, heard.Options());
   CHECK(keeper.Wait().code() == absl::StatusCode::kPermissionDenied);
@@ -139,7 +139,7 @@ TEST_CASE("a failed renewal is retried at any endpoint while the lease may exist
   // Either endpoint may be asked first. The keeper leaves the one that refuses.
   LeaseServer refuses(Plan{kRefused});
   LeaseServer renews(Plan{{.ttl = 600}});
-  Client client(LeaseOptions({refuses.endpoint(), renews.endpoint()}));
+  RpcClient client(LeaseOptions({refuses.endpoint(), renews.endpoint()}));
   std::mutex mutex;
   std::condition_variable changed;
   bool renewed = false;
@@ -164,7 +164,7 @@ TEST_CASE("a failed renewal is retried at any endpoint while the lease may exist
 
 TEST_CASE("a lease that could not be renewed in time is reported as lost") {
   LeaseServer server(Plan{{.ttl = 1}, kRefused});
-  Client client(LeaseOptions({server.endpoint()}));
+  RpcClient client(LeaseOptions({server.endpoint()}));
   Heard heard;
   const auto begin = std::chrono::steady_clock::now();
   LeaseKeeper keeper(&client, 77, heard.Options(absl::Seconds(3600)));
@@ -177,7 +177,7 @@ TEST_CASE("a lease that could not be renewed in time is reported as lost") {
 
 TEST_CASE("a canceled keeper returns Cancelled and does not call `ended`") {
   LeaseServer server(Plan{{.ttl = 600}});
-  Client client(LeaseOptions({server.endpoint()}));
+  RpcClient client(LeaseOptions({server.endpoint()}));
   Heard heard;
   {
     LeaseKeeper keeper(&client, 77, heard.Options(absl::Seconds(600)));

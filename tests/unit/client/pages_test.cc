@@ -94,7 +94,7 @@ TEST_CASE("pages become smaller if values become larger") {
   std::vector<size_t> sizes(1000, 10);
   sizes.insert(sizes.end(), 40, size_t{1} << 20);
   Shelf shelf(sizes);
-  client::Client client(To(shelf));
+  client::RpcClient client(To(shelf));
   Pages pages(&client, Everything(), {.timeout = absl::Seconds(600)});
   for (size_t i = 0; i < sizes.size(); ++i) {
     const absl::StatusOr<const mvccpb::KeyValue*> pair = pages.Next();
@@ -108,7 +108,7 @@ TEST_CASE("pages become smaller if values become larger") {
 
 TEST_CASE("a range of any size can be deleted in parts") {
   Shelf shelf(std::vector<size_t>(25'000, 1));
-  client::Client client(To(shelf));
+  client::RpcClient client(To(shelf));
   etcdserverpb::DeleteRangeRequest request;
   request.set_key(KeyOf(10));
   request.set_range_end(KeyOf(24'000));
@@ -121,7 +121,7 @@ TEST_CASE("a range of any size can be deleted in parts") {
 
 TEST_CASE("reading a value that is larger than the response limit fails") {
   Shelf shelf({10, kAnswerBytesMax + 1});
-  client::Client client(To(shelf));
+  client::RpcClient client(To(shelf));
   Pages pages(&client, Everything(), {.timeout = absl::Seconds(600)});
   REQUIRE(pages.Next().ok());
   CHECK(pages.Next().status().code() == absl::StatusCode::kResourceExhausted);

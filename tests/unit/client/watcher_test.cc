@@ -165,7 +165,7 @@ TEST_CASE("a watcher resumes at any endpoint without losing or repeating events"
   second.Plan({Serve(60, 1, {GrpcCode::INTERNAL, "stream terminated"}),
                Serve(60, 5, {GrpcCode::UNKNOWN, "Stream removed"}),
                Serve(60, 4, {GrpcCode::CANCELLED, ""})});
-  Client client(WatchOptions({first.endpoint(), second.endpoint()}));
+  RpcClient client(WatchOptions({first.endpoint(), second.endpoint()}));
   Watcher watcher(&client, From(3));
   CHECK(HearUntil(watcher, 60) == Revisions(3, 60));
   CHECK(first.starts().size() > 3);
@@ -184,7 +184,7 @@ TEST_CASE("a watcher reports each outage once, and no quick failover") {
   }
   WatchServer server;
   server.Plan(acts);
-  Client client(WatchOptions({server.endpoint()}));
+  RpcClient client(WatchOptions({server.endpoint()}));
   Watcher watcher(&client, From(1));
   std::vector<std::string> reports;
   watcher.OnOutage([&](const absl::Status& failure) { reports.emplace_back(failure.message()); });
@@ -202,7 +202,7 @@ TEST_CASE("a watcher switches to another endpoint when its server stops") {
     return grpc::Status::OK;
   }});
   second.Plan({Serve(9, 9, {GrpcCode::UNAVAILABLE, ""})});
-  Client client(WatchOptions({first->endpoint(), second.endpoint()}));
+  RpcClient client(WatchOptions({first->endpoint(), second.endpoint()}));
   Watcher watcher(&client, From(0));
   CHECK(HearUntil(watcher, 6) == Revisions(6, 6));
   first.reset();
@@ -220,7 +220,7 @@ TEST_CASE("a watcher without a start revision loses no events while it is discon
                  return grpc::Status(GrpcCode::UNAVAILABLE, "");
                },
                Serve(8, 8, {GrpcCode::UNAVAILABLE, ""})});
-  Client client(WatchOptions({server.endpoint()}));
+  RpcClient client(WatchOptions({server.endpoint()}));
   Watcher watcher(&client, From(0));
   CHECK(HearUntil(watcher, 8) == Revisions(6, 8));
   CHECK(server.starts()[0] == 0);
@@ -236,7 +236,7 @@ TEST_CASE("a watcher resumes after the last progress notification") {
                  return grpc::Status(GrpcCode::UNAVAILABLE, "");
                },
                Serve(52, 52, {GrpcCode::UNAVAILABLE, ""})});
-  Client client(WatchOptions({server.endpoint()}));
+  RpcClient client(WatchOptions({server.endpoint()}));
   Watcher watcher(&client, From(0));
   const auto progress = watcher.Next();
   REQUIRE(progress);
@@ -267,7 +267,7 @@ TEST_CASE(
                  WaitForTheEnd(stream);
                  return grpc::Status::OK;
                }});
-  Client client(WatchOptions({server.endpoint()}));
+  RpcClient client(WatchOptions({server.endpoint()}));
   Watcher watcher(&client, From(6));
   const auto news = watcher.Next();
   REQUIRE(news);
@@ -290,7 +290,7 @@ TEST_CASE("a watcher ends with an error if its revision is compacted") {
                  WaitForTheEnd(stream);
                  return grpc::Status::OK;
                }});
-  Client client(WatchOptions({server.endpoint()}));
+  RpcClient client(WatchOptions({server.endpoint()}));
   Watcher watcher(&client, From(3));
   CHECK(HearUntil(watcher, 4) == Revisions(3, 4));
   const auto last = watcher.Next();
@@ -307,7 +307,7 @@ TEST_CASE("a watcher ends if the server refuses the watch") {
   server.Plan({[](const pb::WatchCreateRequest&, ServerStream*) {
     return grpc::Status(GrpcCode::PERMISSION_DENIED, "etcdserver: permission denied");
   }});
-  Client client(WatchOptions({server.endpoint()}));
+  RpcClient client(WatchOptions({server.endpoint()}));
   Watcher watcher(&client, From(0));
   const auto last = watcher.Next();
   REQUIRE(last);
@@ -328,7 +328,7 @@ TEST_CASE("another thread can request progress and cancel a watcher") {
     }
     return grpc::Status::OK;
   }});
-  Client client(WatchOptions({server.endpoint()}));
+  RpcClient client(WatchOptions({server.endpoint()}));
   Watcher watcher(&client, From(0));
   CHECK(HearUntil(watcher, 6) == Revisions(6, 6));
   std::thread other([&] { watcher.AskProgress(); });
@@ -345,7 +345,7 @@ TEST_CASE("another thread can request progress and cancel a watcher") {
 TEST_CASE("a watcher can be canceled while no endpoint answers") {
   Options options = WatchOptions({WatchServer().endpoint()});
   options.dial_timeout = absl::Milliseconds(10);
-  Client client(options);
+  RpcClient client(options);
   Watcher watcher(&client, From(0));
   std::thread other([&] { watcher.Cancel(); });
   CHECK_FALSE(watcher.Next());

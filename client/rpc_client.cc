@@ -1,4 +1,4 @@
-#include "client/client.h"
+#include "client/rpc_client.h"
 
 #include <arpa/inet.h>
 #include <grpcpp/alarm.h>
@@ -279,7 +279,7 @@ Verdict Judge(Kind kind, Code code, std::string_view text) {
   }
 }
 
-class Client::Endpoint {
+class RpcClient::Endpoint {
  public:
   Endpoint(std::string name, Target target, std::shared_ptr<grpc::Channel> channel)
       : name_(std::move(name)),
@@ -317,7 +317,7 @@ class Client::Endpoint {
   std::optional<std::string> refusal_;
 };
 
-struct Client::State {
+struct RpcClient::State {
   Options options;
   std::vector<std::unique_ptr<Endpoint>> endpoints;
   std::atomic<size_t> current = 0;  // The endpoint that calls start with.
@@ -361,7 +361,7 @@ struct Client::State {
 };
 
 // One call with all its attempts. The callbacks of gRPC own it.
-class Client::Attempts : public std::enable_shared_from_this<Client::Attempts> {
+class RpcClient::Attempts : public std::enable_shared_from_this<RpcClient::Attempts> {
  public:
   Attempts(State* state, const char* path, Kind kind, std::string request,
            const CallOptions& options, Done<std::string> done)
@@ -377,7 +377,7 @@ class Client::Attempts : public std::enable_shared_from_this<Client::Attempts> {
         maybe_refused_(state->endpoints.size()),
         done_(std::move(done)) {}
 
-  // Destroys `sent_`, which references the channel, before it wakes ~Client. Otherwise this gRPC
+  // Destroys `sent_`, which references the channel, before it wakes ~RpcClient. Otherwise this gRPC
   // thread could release the last reference to the channel, which deadlocks.
   ~Attempts() {
     sent_.reset();
@@ -627,7 +627,7 @@ class Client::Attempts : public std::enable_shared_from_this<Client::Attempts> {
   Done<std::string> done_;
 };
 
-absl::Status Client::Check(const Options& options) {
+absl::Status RpcClient::Check(const Options& options) {
   if (options.endpoints.empty()) {
     return absl::InvalidArgumentError("no endpoint is given; set --endpoints");
   }
@@ -638,7 +638,7 @@ absl::Status Client::Check(const Options& options) {
   return CheckTlsOptions(options);
 }
 
-bool Client::IsEncryptedOrListed(const Options& options, const std::string& endpoint) {
+bool RpcClient::IsEncryptedOrListed(const Options& options, const std::string& endpoint) {
   const absl::StatusOr<Target> target = ParseEndpoint(endpoint, options.tls);
   if (!target.ok()) return false;
   return target->tls || std::ranges::any_of(options.endpoints, [&](const std::string& each) {
@@ -647,7 +647,7 @@ bool Client::IsEncryptedOrListed(const Options& options, const std::string& endp
          });
 }
 
-Client::Client(Options options) : state_(std::make_unique<State>()) {
+RpcClient::RpcClient(Options options) : state_(std::make_unique<State>()) {
   state_->options = std::move(options);
   for (const std::string& endpoint : state_->options.endpoints) {
     auto target = ParseEndpoint(endpoint, state_->options.tls);
@@ -657,17 +657,17 @@ Client::Client(Options options) : state_(std::make_unique<State>()) {
   }
 }
 
-Client::~Client() {
+RpcClient::~RpcClient() {
   std::unique_lock lock(state_->mutex);
   state_->drained.wait(lock, [this] { return state_->calls == 0; });
 }
 
-std::optional<std::string> Client::CauseOf(const absl::Status& error) const {
+std::optional<std::string> RpcClient::CauseOf(const absl::Status& error) const {
   return state_->options.diagnose ? state_->options.diagnose(error) : std::nullopt;
 }
 
-void Client::CallBytes(const char* path, Kind kind, std::string request, const CallOptions& options,
-                       Done<std::string> done) {
+void RpcClient::CallBytes(const char* path, Kind kind, std::string request,
+                          const CallOptions& options, Done<std::string> done) {
   {
     std::lock_guard lock(state_->mutex);
     ++state_->calls;
@@ -676,7 +676,7 @@ void Client::CallBytes(const char* path, Kind kind, std::string request, const C
       ->Try();
 }
 
-struct Client::Stream::Call {
+struct RpcClient::Stream::Call {
   enum Tag : int { kStarted, kRead, kWritten, kFinished };
   // gRPC returns a tag and never dereferences it. NOLINTNEXTLINE(performance-no-int-to-ptr)
   static void* TagOf(int tag) { return reinterpret_cast<void*>(static_cast<intptr_t>(tag)); }
@@ -705,7 +705,7 @@ struct Client::Stream::Call {
 };
 
 // Starts the call at the current endpoint.
-Client::Stream::Stream(std::unique_ptr<Call> call, State* state, const char* path)
+RpcClient::Stream::Stream(std::unique_ptr<Call> call, State* state, const char* path)
     : call_(std::move(call)), state_(state), endpoint_(state->current) {
   call_->token = state_->AddToken(&call_->context);
   call_->stream =
@@ -714,13 +714,13 @@ Client::Stream::Stream(std::unique_ptr<Call> call, State* state, const char* pat
   Await(Call::kStarted);
 }
 
-Client::Stream::~Stream() {
+RpcClient::Stream::~Stream() {
   Cancel();
   if (!call_->finished) Finish().IgnoreError();
 }
 
 // Blocks until the operation `wanted` completes. Returns whether it succeeded.
-bool Client::Stream::Await(int wanted) {
+bool RpcClient::Stream::Await(int wanted) {
   void* tag = nullptr;
   bool ok = false;
   while (call_->queue.Next(&tag, &ok)) {
@@ -733,19 +733,19 @@ bool Client::Stream::Await(int wanted) {
   return false;
 }
 
-void Client::Stream::Write(std::string request) {
+void RpcClient::Stream::Write(std::string request) {
   std::lock_guard lock(call_->mutex);
   call_->waiting.push_back(std::move(request));
   call_->WriteNext();
 }
 
-std::optional<std::string> Client::Stream::Read() {
+std::optional<std::string> RpcClient::Stream::Read() {
   call_->stream->Read(&call_->read, Call::TagOf(Call::kRead));
   if (!Await(Call::kRead)) return std::nullopt;
   return ToString(call_->read);
 }
 
-absl::Status Client::Stream::Finish() {
+absl::Status RpcClient::Stream::Finish() {
   {
     std::lock_guard lock(call_->mutex);
     call_->over = true;
@@ -761,9 +761,9 @@ absl::Status Client::Stream::Finish() {
   return state_->StatusFrom(call_->status);
 }
 
-void Client::Stream::Cancel() { call_->context.TryCancel(); }
+void RpcClient::Stream::Cancel() { call_->context.TryCancel(); }
 
-absl::StatusOr<std::unique_ptr<Client::Stream>> Client::OpenStream(
+absl::StatusOr<std::unique_ptr<RpcClient::Stream>> RpcClient::OpenStream(
     const char* path, const std::vector<std::pair<std::string, std::string>>& metadata,
     const CallOptions& options) {
   // Finds an endpoint that answers, and gets a token if needed.
@@ -774,7 +774,7 @@ absl::StatusOr<std::unique_ptr<Client::Stream>> Client::OpenStream(
   return std::unique_ptr<Stream>(new Stream(std::move(call), state_.get(), path));
 }
 
-Answer<std::string> Client::StreamBytesAndWait(
+Answer<std::string> RpcClient::StreamBytesAndWait(
     const char* path, std::string request, const CallOptions& options,
     std::function<absl::Status(const std::string&)> each) {
   const Clock::time_point deadline = Clock::now() + Clamp(options.timeout);

@@ -1,5 +1,5 @@
 // Tests the client against test servers in this process.
-#include "client/client.h"
+#include "client/rpc_client.h"
 
 #include <grpcpp/server.h>
 #include <grpcpp/server_builder.h>
@@ -231,23 +231,23 @@ TEST_CASE("invalid endpoints are refused with the reason") {
        {"127.0.0.1:2379", "http://db:2379", "https://db:2379/", "[::1]:2379", "unix:/run/kvd.sock",
         "unix:///run/kvd.sock", ":2379", "http://db:2379/v3", "https://[127.0.0.1]:2379"}) {
     INFO(good);
-    CHECK(Client::Check(To({good})).ok());
+    CHECK(RpcClient::Check(To({good})).ok());
   }
   for (const char* bad : {"", "db", "db:", "db:port", ":", "::1", "http://", "ftp://db:2379",
                           "db:2379/v3", "unix:", "[::1]"}) {
     INFO(bad);
-    absl::Status status = Client::Check(To({bad}));
+    absl::Status status = RpcClient::Check(To({bad}));
     CHECK(status.code() == Code::kInvalidArgument);
     CHECK(std::string(status.message()).find("host:port") != std::string::npos);
   }
-  CHECK_FALSE(Client::Check(To({})).ok());
+  CHECK_FALSE(RpcClient::Check(To({})).ok());
 }
 
 TEST_CASE("a read is retried at the next endpoint") {
   FakeServer first;
   FakeServer second;
   first.Say({Unavailable("etcdserver: leader changed")});
-  Client client(To({first.endpoint(), second.endpoint()}));
+  RpcClient client(To({first.endpoint(), second.endpoint()}));
   auto answer = client.CallAndWait(kRange, pb::RangeRequest(), kPatient);
   REQUIRE(answer.ok());
   CHECK(answer.endpoint == second.endpoint());
@@ -263,7 +263,7 @@ TEST_CASE("after an attempt timed out, the next endpoint gets all the remaining 
   FakeServer first;
   FakeServer second;
   first.Say({{grpc::StatusCode::DEADLINE_EXCEEDED, "too long"}});
-  Client client(To({first.endpoint(), second.endpoint()}));
+  RpcClient client(To({first.endpoint(), second.endpoint()}));
   const CallOptions call{.timeout = absl::Hours(10), .attempt_timeout = absl::Hours(1)};
   REQUIRE(client.CallAndWait(kRange, pb::RangeRequest(), call).ok());
   CHECK(first.time_left() < std::chrono::hours(2));
@@ -274,7 +274,7 @@ TEST_CASE("a read with a single endpoint is retried until it succeeds") {
   FakeServer server;
   server.Say({Unavailable("etcdserver: no leader"), Unavailable("etcdserver: no leader"),
               Unavailable("etcdserver: request timed out")});
-  Client client(To({server.endpoint()}));
+  RpcClient client(To({server.endpoint()}));
   CHECK(client.CallAndWait(kRange, pb::RangeRequest(), kPatient).ok());
   CHECK(server.ranges == 4);
 }
@@ -283,7 +283,7 @@ TEST_CASE("a write with an unknown outcome is sent once and reported") {
   FakeServer first;
   FakeServer second;
   first.Say({Unavailable("etcdserver: request timed out")});
-  Client client(To({first.endpoint(), second.endpoint()}));
+  RpcClient client(To({first.endpoint(), second.endpoint()}));
   auto answer = client.CallAndWait(kPut, pb::PutRequest(), kPatient);
   CHECK(answer.status.code() == Code::kUnavailable);
   CHECK(answer.outcome == WriteOutcome::kUnknown);
@@ -297,7 +297,7 @@ TEST_CASE("a write that was refused before it was carried out is retried") {
   FakeServer server;
   server.Say({Unavailable("etcdserver: no leader"),
               {grpc::StatusCode::UNKNOWN, "etcdserver: too many requests"}});
-  Client client(To({server.endpoint()}));
+  RpcClient client(To({server.endpoint()}));
   auto answer = client.CallAndWait(kPut, pb::PutRequest(), kPatient);
   CHECK(answer.ok());
   CHECK(answer.outcome == WriteOutcome::kDone);
@@ -306,7 +306,7 @@ TEST_CASE("a write that was refused before it was carried out is retried") {
 
 TEST_CASE("a write is sent once, to the next endpoint, if the first one refuses connections") {
   FakeServer living;
-  Client client(To({DeadEndpoint(), living.endpoint()}));
+  RpcClient client(To({DeadEndpoint(), living.endpoint()}));
   auto answer = client.CallAndWait(kPut, pb::PutRequest(), kPatient);
   CHECK(answer.ok());
   CHECK(answer.endpoint == living.endpoint());
@@ -318,7 +318,7 @@ TEST_CASE(
   std::vector<std::string> dead = {DeadEndpoint(), DeadEndpoint()};
   Options options = To(dead);
   options.dial_timeout = absl::Milliseconds(100);
-  Client client(options);
+  RpcClient client(options);
   auto put = client.CallAndWait(kPut, pb::PutRequest(), kPatient);
   CHECK(put.status.code() == Code::kUnavailable);
   CHECK(put.outcome == WriteOutcome::kNotDone);
@@ -332,7 +332,8 @@ TEST_CASE(
 std::string ErrorOfPut(const std::string& endpoint) {
   Options options = To({endpoint});
   options.dial_timeout = absl::Milliseconds(300);
-  const absl::Status status = Client(options).CallAndWait(kPut, pb::PutRequest(), kPatient).status;
+  const absl::Status status =
+      RpcClient(options).CallAndWait(kPut, pb::PutRequest(), kPatient).status;
   return {status.message().data(), status.message().size()};
 }
 
@@ -358,7 +359,7 @@ TEST_CASE("many calls can be in flight and each is answered once") {
   FakeServer server;
   std::atomic<int> answered = 0;
   {
-    Client client(To({server.endpoint()}));
+    RpcClient client(To({server.endpoint()}));
     for (int i = 0; i < 200; ++i) {
       client.Call(kPut, pb::PutRequest(), kPatient,
                   [&answered](Answer<pb::PutResponse> answer) { answered += answer.ok() ? 1 : 0; });
@@ -372,7 +373,7 @@ TEST_CASE("calls in flight are answered when the server stops") {
   auto server = std::make_unique<FakeServer>();
   std::atomic<int> answered = 0;
   {
-    Client client(To({server->endpoint()}));
+    RpcClient client(To({server->endpoint()}));
     REQUIRE(client.CallAndWait(kRange, pb::RangeRequest(), kPatient).ok());
     for (int i = 0; i < 100; ++i) {
       client.Call(kPut, pb::PutRequest(), kPatient,
@@ -385,7 +386,7 @@ TEST_CASE("calls in flight are answered when the server stops") {
 
 TEST_CASE("the responses of a stream arrive in order") {
   FakeServer server;
-  Client client(To({DeadEndpoint(), server.endpoint()}));
+  RpcClient client(To({DeadEndpoint(), server.endpoint()}));
   std::string keys;
   const auto take = [&keys](const pb::RangeStreamResponse& part) {
     keys += part.range_response().kvs(0).key();
@@ -408,7 +409,7 @@ TEST_CASE("a token is requested first and renewed when the server rejects it") {
   Options options = To({server.endpoint()});
   options.user = "ann";
   options.password = "secret";
-  Client client(options);
+  RpcClient client(options);
   REQUIRE(client.CallAndWait(kPut, pb::PutRequest(), kPatient).ok());
   CHECK(server.last_token() == "token-1");
   server.Say({{grpc::StatusCode::UNAUTHENTICATED, "etcdserver: invalid auth token"}});
@@ -421,7 +422,7 @@ TEST_CASE("a wrong password fails the call before it is sent") {
   Options options = To({server.endpoint()});
   options.user = "ann";
   options.password = "guess";
-  Client client(options);
+  RpcClient client(options);
   auto answer = client.CallAndWait(kPut, pb::PutRequest(), kPatient);
   CHECK(answer.status.code() == Code::kInvalidArgument);
   CHECK(answer.outcome == WriteOutcome::kNotDone);

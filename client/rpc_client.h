@@ -174,7 +174,7 @@ Verdict Judge(Kind kind, absl::StatusCode code, std::string_view text);
 // If `error` says that no endpoint can be reached, returns the reason for the first endpoint.
 std::optional<std::string> WhyUnreachable(const absl::Status& error);
 
-class Client {
+class RpcClient {
   struct State;
 
  public:
@@ -183,11 +183,11 @@ class Client {
   static absl::Status Check(const Options& options);
   // Whether `endpoint` uses TLS, or equals one of `options.endpoints` after normalization.
   static bool IsEncryptedOrListed(const Options& options, const std::string& endpoint);
-  explicit Client(Options options);
+  explicit RpcClient(Options options);
   // Waits until all calls in flight have finished or timed out.
-  ~Client();
-  Client(const Client&) = delete;
-  Client& operator=(const Client&) = delete;
+  ~RpcClient();
+  RpcClient(const RpcClient&) = delete;
+  RpcClient& operator=(const RpcClient&) = delete;
 
   template <typename Request, typename Response>
   void Call(const Method<Request, Response>& method, const Request& request,
@@ -240,7 +240,7 @@ class Client {
     void Cancel();                      // Makes Read return nullopt soon.
 
    private:
-    friend class Client;
+    friend class RpcClient;
     struct Call;
     Stream(std::unique_ptr<Call> call, State* state, const char* path);
     bool Await(int tag);

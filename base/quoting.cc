@@ -25,7 +25,9 @@ std::string Visible(std::string_view text) {
       visible += bytes;
       continue;
     }
-    for (const char byte : bytes) visible += fmt::format("\\x{:02x}", static_cast<uint8_t>(byte));
+    constexpr std::string_view kHex = "0123456789abcdef";  // fmt is slow for a large binary value.
+    for (const char c : bytes)
+      visible += {'\\', 'x', kHex[static_cast<uint8_t>(c) >> 4], kHex[c & 15]};
   }
   return visible;
 }

@@ -40,7 +40,14 @@ kv_protos(admin_messages COLD
   DEPS kv_request_messages)
 kv_protos(trace_messages PROTOS otlp/trace DEPS protobuf::libprotobuf)
 kv_module(proto SRCS internal/parse.cc DEPS kv_request_messages kv_admin_messages)
-kv_module(value_text COLD SRCS value_text.cc DEPS kv_base kv_proto nlohmann_json::nlohmann_json absl::time)
+
+# Each line of the table becomes a string literal.
+set_property(DIRECTORY APPEND PROPERTY CMAKE_CONFIGURE_DEPENDS kubernetes/fields.txt)
+file(STRINGS kubernetes/fields.txt lines REGEX "^[^#]")
+list(JOIN lines "\",\n\"" lines)
+file(CONFIGURE OUTPUT ${gen}/kubernetes/fields.inc CONTENT "\"${lines}\"\n")
+kv_module(value_text COLD SRCS kubernetes/object_yaml.cc value_text.cc
+  DEPS kv_base kv_proto nlohmann_json::nlohmann_json absl::time)
 
 # Only tests and examples use stubs.
 kv_protos(small_kv_grpc COLD GRPC PROTOS kvd/v1/kv DEPS kv_request_messages gRPC::grpc++)

@@ -53,9 +53,8 @@ void SuggestDecode(const pb::RangeResponse& response, const Style& style) {
 
 std::vector<Flag> GetCommandFlags() {
   std::vector<Flag> flags = GetFlags();
-  flags.emplace_back(
-      "decode", &Options::decode,
-      "indent JSON, name the metadata of Kubernetes objects, dump other bytes in hex");
+  flags.emplace_back("decode", &Options::decode,
+                     "indent JSON, show Kubernetes objects as YAML, dump other bytes in hex");
   return flags;
 }
 

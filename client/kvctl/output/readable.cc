@@ -97,8 +97,10 @@ std::vector<DiffLine> AlignLines(TextLines a, TextLines b) {
   return lines;
 }
 
+// The dash of a YAML list counts, because it has the same indentation as the key of the list.
 size_t IndentOf(std::string_view line) {
-  return std::min(line.find_first_not_of(' '), line.size());
+  const size_t spaces = std::min(line.find_first_not_of(' '), line.size());
+  return spaces + (line.substr(spaces).starts_with("- ") ? 1 : 0);
 }
 
 std::vector<bool> LinesToShow(const std::vector<DiffLine>& lines) {

@@ -1,7 +1,9 @@
 """Tests kvd as the store of a real kube-apiserver, and kills kvd's leader during the test. The
 API server connects with a client certificate. A quota stops a flood of custom resources.
+`kvctl get --decode` shows the same objects as kubectl.
 """
 
+import gzip
 import json
 import os
 import secrets
@@ -11,6 +13,8 @@ import sys
 import pytest
 
 from kvdtest.cluster import await_condition
+from kvdtest.decoded import RECORDED, comparable, decoded_objects, parse_yaml
+from kvdtest.environment import ROOT
 from kvdtest.ports import free_ports
 
 pytestmark = [pytest.mark.needs("kube-apiserver", "kubectl"), pytest.mark.usefixtures("tls")]
@@ -132,6 +136,34 @@ def a_quota_stops_custom_resources_but_not_node_leases(cluster, server):
     server.run(*apply, stdin=REPORT % 20)
 
 
+def remove_defaults(shown):
+    """Removes the fields that the API server does not store, but adds when it reads."""
+    if shown["kind"] == "PersistentVolumeClaim":
+        del shown["status"]["phase"]
+    if shown["kind"] == "Job":
+        del shown["metadata"]["labels"]
+    for claim in shown.get("spec", {}).get("volumeClaimTemplates", []):
+        del claim["apiVersion"], claim["kind"]
+
+
+def decoded_objects_equal_those_of_kubectl(cluster, server):
+    server.run("create", "--validate=false", "-f", str(ROOT / "tests/system/compat/kinds.yaml"))
+    revision = json.loads(cluster.kvctl("get", "none", "-w", "json").stdout)["header"]["revision"]
+    stored = decoded_objects(cluster, f"--rev={revision}").values()
+    decoded = {(each["apiVersion"], each["metadata"].get("uid")): each for each in stored}
+    resources = server.run("api-resources", "--verbs=watch", "-o", "name").stdout.split()
+    listed = server.run("get", ",".join(resources), "--all-namespaces", "--show-managed-fields", "-o", "yaml").stdout
+    kinds = set()
+    for shown in parse_yaml(listed)["items"]:
+        key = shown["apiVersion"], shown["metadata"]["uid"]
+        # Skip an object that has changed since, or that the API server has converted to another version.
+        if int(shown["metadata"].pop("resourceVersion")) <= revision and key in decoded:
+            remove_defaults(shown)
+            assert comparable(decoded[key]) == comparable(shown)
+            kinds.add(shown["kind"])
+    assert len(kinds) >= 45 and {"Pod", "Node", "Event"} <= kinds, kinds
+
+
 def test_kube_apiserver_keeps_its_objects_when_the_leader_dies(cluster, folder):
     wanted = {f"configmap/c{n}" for n in range(400)}
     thirds = {f"configmap/c{n}" for n in range(0, 400, 3)}
@@ -165,5 +197,7 @@ def test_kube_apiserver_keeps_its_objects_when_the_leader_dies(cluster, folder):
             watcher.kill()
             watcher.wait()
         a_quota_stops_custom_resources_but_not_node_leases(cluster, server)
+    cluster.kvctl("import", "-", stdin=gzip.decompress(RECORDED.read_bytes()).decode())
     with ApiServer(cluster.endpoints, folder) as server:
         assert server.names() & wanted == wanted - thirds, "a second API server finds other objects"
+        decoded_objects_equal_those_of_kubectl(cluster, server)

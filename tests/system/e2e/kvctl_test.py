@@ -286,6 +286,7 @@ def test_values_are_readable(session):
     decoded = session.out("get", key, "--decode")
     for line in "kind: Pod", f"  name: {name}", f"  namespace: {namespace}":
         assert line in decoded.splitlines()
+    assert re.search(r"fieldsV1: \(\d+ bytes, not shown\)", decoded)
     assert session.out("get", "/v/json", "--decode", "--print-value-only") == '{\n  "a": [\n    1,\n    2\n  ]\n}\n'
     assert session.out("get", "/v/binary", "--decode") == f"/v/binary\n000000  {'00 01 61 62 63':47}  ..abc\n"
 

@@ -178,6 +178,7 @@ api::AdminOptions Server::MakeAdminOptions() {
     return phase_ == Phase::kWaiting ? shutdown_driver_->waits_for() : "";
   };
   if (config_.services.console) options.console = std::bind_front(&Server::ReadClusterJson, this);
+  options.console_read_only = config_.console_read_only;
   return options;
 }
 

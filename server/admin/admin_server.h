@@ -26,6 +26,7 @@ struct AdminOptions {
   size_t connections_max = 256;           // At the limit, a new connection evicts another.
   absl::Duration request_timeout = absl::Seconds(5);  // For reading a request or a response.
   absl::Duration probe_timeout = absl::Seconds(4);    // Below the usual timeout of probers.
+  bool console_read_only = false;
   // The functions below are optional, and run on any thread.
   //
   // Whether the process waits for other founders, a leader or an operator. /startupz then succeeds,

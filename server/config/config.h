@@ -100,6 +100,7 @@ struct Config {
   // not replace the URLs that the member has already published.
   bool peer_urls_are_guessed = false;
   std::vector<Url> listen_metrics_urls;  // The admin port; off when empty.
+  bool console_read_only = false;
 
   // The settings of the cluster.
   std::vector<ListedMember> initial_cluster;  // The list is sorted by name. Empty with discovery.

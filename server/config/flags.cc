@@ -262,6 +262,8 @@ Flags UsedFlags(Config& config) {
        "serve the API as JSON under /v3/ on the client port", "true", kMember},
       {"console", Into(config.services.console),
        "serve the web console: /ui/ on the client port, / on the admin port", "true", kMember},
+      {"console-read-only", Into(config.console_read_only),
+       "the console does not offer to change keys; the API still does", "false", kMember},
       {"cors", Into(config.services.allowed_origins, ReadOrigins),
        "origins of web pages that may use the client port; * allows all", "none", kMember},
       ForSecurity({"host-whitelist", Into(config.services.allowed_hosts, ReadHostAllowList),

@@ -25,9 +25,11 @@ HttpResponse Serve(const ConsoleFile& file) {
 
 }  // namespace
 
-HttpRoutes ConsoleRoutes(const std::string& folder, ReadClusterJson read_cluster) {
+HttpRoutes ConsoleRoutes(const std::string& folder, bool read_only, ReadClusterJson read_cluster) {
   HttpRoutes routes;
-  for (const ConsoleFile& file : ConsoleFiles()) {
+  std::vector<ConsoleFile> files = ConsoleFiles();
+  files.push_back({"settings.json", read_only ? R"({"read_only":true})" : "{}"});
+  for (const ConsoleFile& file : files) {
     const std::string path = file.name == "index.html" ? folder : folder + std::string(file.name);
     routes[path] = [path, file](const HttpRequest& request, HttpRespond respond) {
       std::move(respond)(request.path == path ? Serve(file)
@@ -43,10 +45,11 @@ HttpRoutes ConsoleRoutes(const std::string& folder, ReadClusterJson read_cluster
     });
   };
   if (folder == "/") return routes;
-  // Redirect /ui to /ui/. The Location is relative, so that it also works behind a proxy.
-  routes[folder.substr(0, folder.size() - 1)] = [folder](const HttpRequest&, HttpRespond respond) {
+  // Redirect / and /ui to /ui/. The Location is relative, so that it also works behind a proxy.
+  routes["/"] = [folder](const HttpRequest&, HttpRespond respond) {
     std::move(respond)({.code = 302, .body = "", .headers = {{"Location", folder.substr(1)}}});
   };
+  routes[folder.substr(0, folder.size() - 1)] = routes.at("/");
   return routes;
 }
 

@@ -18,7 +18,8 @@ using ReadClusterJson =
     std::function<void(absl::AnyInvocable<void(absl::StatusOr<std::string>) &&>)>;
 
 // Returns the console's routes below the URL path `folder`, which is "/" or "/ui/".
-HttpRoutes ConsoleRoutes(const std::string& folder, ReadClusterJson read_cluster);
+// The page learns `read_only` from settings.json.
+HttpRoutes ConsoleRoutes(const std::string& folder, bool read_only, ReadClusterJson read_cluster);
 
 struct ConsoleFile {
   std::string_view name;

@@ -206,8 +206,11 @@ void CallSession::Route(HttpCall& call) {
   if (const size_t slash = request.path.rfind('/'); route == routes.end() && slash > 0) {
     route = routes.find(request.path.substr(0, slash + 1));
   }
-  if (route == routes.end()) return Respond(call, {404, "404 page not found\n"});
-  if (call.verb_ != HttpCall::Verb::kGet && call.verb_ != HttpCall::Verb::kHead) {
+  const bool reads = call.verb_ == HttpCall::Verb::kGet || call.verb_ == HttpCall::Verb::kHead;
+  // "/" exists only for browsers. A client that posts to it gets etcd's response.
+  if (route == routes.end() || (!reads && request.path == "/"))
+    return Respond(call, {404, "404 page not found\n"});
+  if (!reads) {
     call.plain_->headers.emplace_back("Allow", "GET, HEAD");
     return Respond(call, {405, "Method Not Allowed\n"});
   }

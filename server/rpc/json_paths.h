@@ -67,6 +67,7 @@ inline constexpr auto kJsonPaths = std::to_array<JsonPath>({
     // The remaining paths exist only in kvd, for the console.
     {"kvd/activity", "kvd.v1.Admin.Activity"},
     {"kvd/browse/children", "kvd.v1.Browse.Children"},
+    {"kvd/browse/search", "kvd.v1.Browse.Search"},
     {"kvd/browse/value", "kvd.v1.Browse.Value"},
     {"kvd/browse/leases", "kvd.v1.Browse.Leases"},
     {"kvd/browse/locks", "kvd.v1.Browse.Locks"},

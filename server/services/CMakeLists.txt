@@ -3,8 +3,8 @@ kv_module(services
   SRCS service_set.cc services.cc waiting_port.cc auth/auth_service.cc cluster/admin_service.cc
        cluster/cluster_service.cc cluster/member_changes.cc common/context.cc common/inner_calls.cc
        common/validate.cc common/waiting_calls.cc grpc/health_service.cc grpc/reflection_service.cc
-       kv/browse_service.cc kv/kv_service.cc kv/quota_service.cc kv/small_kv_service.cc lease/lease_service.cc
-       lock/election_service.cc lock/key_watch.cc lock/lock_queue.cc lock/lock_service.cc
+       kv/browse_service.cc kv/kv_service.cc kv/name_search.cc kv/quota_service.cc kv/small_kv_service.cc
+       lease/lease_service.cc lock/election_service.cc lock/key_watch.cc lock/lock_queue.cc lock/lock_service.cc
        maintenance/auto_compactor.cc maintenance/maintenance_service.cc maintenance/snapshot_streams.cc
        middleware/audit_log.cc middleware/authenticator.cc middleware/log_json.cc middleware/new_voter.cc
        middleware/operations.cc middleware/request_tracer.cc middleware/rpc_service.cc watch/watch_service.cc

@@ -160,6 +160,12 @@ class View {
   absl::StatusOr<int64_t> Count(const KeyRange& range) const;
   // Finds the names of the first keys in `range`, even if files are damaged (key_search.h).
   absl::StatusOr<KeySearch> SearchKeys(const KeyRange& range) const;
+  // Visits the newest milestone (past.h) up to the view's revision of each key in `range` that has
+  // one, in key order. If the key does not exist in the view, that milestone is its deletion. It
+  // may be compacted. Stops when `visit` returns false or an error.
+  absl::Status VisitMilestones(
+      const KeyRange& range,
+      const std::function<absl::StatusOr<bool>(const MilestoneId&)>& visit) const;
 
   // Calls `visit` for the live keys that were attached to a lease when the view was made, in order.
   // Stops at its first error, and returns that.

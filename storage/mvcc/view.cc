@@ -250,6 +250,25 @@ absl::StatusOr<KeySearch> View::SearchKeys(const KeyRange& range) const {
   return search;
 }
 
+absl::Status View::VisitMilestones(
+    const KeyRange& range,
+    const std::function<absl::StatusOr<bool>(const MilestoneId&)>& visit) const {
+  if (range.empty()) return absl::OkStatus();
+  const auto rows = data_->Scan(MilestoneLower(range), MilestoneUpper(range));
+  while (rows->Valid()) {
+    const std::optional<MilestoneId> milestone = ParseMilestoneKey(rows->key());
+    if (!milestone) return MalformedRow("milestone");
+    if (milestone->revision > revision_) {
+      rows->Seek(MilestoneKey(milestone->key, revision_));
+      continue;
+    }
+    ASSIGN_OR_RETURN(const bool more, visit(*milestone));
+    if (!more) break;
+    rows->Seek(MilestonesEnd(milestone->key));
+  }
+  return rows->status();
+}
+
 absl::Status View::VisitAttached(
     int64_t lease, const std::function<absl::Status(std::string_view key)>& visit) const {
   const auto rows = data_->Scan(AttachedKey(lease, {}), AttachedUpper(lease));

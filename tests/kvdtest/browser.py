@@ -71,6 +71,39 @@ class Browser(webdriver.Chrome):
         find = "[...document.querySelectorAll('a, button')].find(each => each.innerText.startsWith(arguments[0]))"
         await_condition(f"a link or button {label!r}", lambda: self.evaluate(find, label)).click()
 
+    def press(self, *labels):
+        """Clicks the enabled buttons with exactly these labels, one after the other."""
+        for label in labels:
+            path = f"//button[.='{label}' and not(@aria-disabled='true')]"
+            await_condition(f"the button {label!r}", lambda path=path: self.find_elements("xpath", path))[0].click()
+
+    def use_scheme(self, scheme):
+        features = [{"name": "prefers-color-scheme", "value": scheme}]
+        self.execute_cdp_cmd("Emulation.setEmulatedMedia", {"features": features})
+
+    def faint_texts(self):
+        """The texts whose contrast is below 4.5, which WCAG AA asks for."""
+        return self.execute_script("""
+            const canvas = new OffscreenCanvas(1, 1).getContext('2d', {willReadFrequently: true});
+            const paint = color => {  // Returns the luminance of the result.
+              canvas.fillStyle = color;
+              canvas.fillRect(0, 0, 1, 1);
+              const [r, g, b] = [...canvas.getImageData(0, 0, 1, 1).data].map(byte => byte / 255)
+                .map(part => part <= 0.04045 ? part / 12.92 : ((part + 0.055) / 1.055) ** 2.4);
+              return 0.2126 * r + 0.7152 * g + 0.0722 * b;
+            };
+            const paintBackground = element => {
+              if (element.parentElement) paintBackground(element.parentElement);
+              canvas.globalAlpha *= getComputedStyle(element).opacity;
+              return paint(getComputedStyle(element).backgroundColor);
+            };
+            return [...document.querySelectorAll('#console :not([aria-disabled=true])')].filter(element => {
+              if (![...element.childNodes].some(node => node.data?.trim())) return false;
+              canvas.globalAlpha = 1;
+              const ratio = (paintBackground(element) + 0.05) / (paint(getComputedStyle(element).color) + 0.05);
+              return Math.max(ratio, 1 / ratio) < 4.5;
+            }).map(element => element.textContent);""")
+
     def type(self, name, text):
         field = await_condition(f"the field {name}", lambda: self.find_elements("name", name))[0]
         field.clear()

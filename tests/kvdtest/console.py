@@ -35,6 +35,12 @@ class Client(JsonClient):
         """Returns the revision."""
         return self.call("kv/put", key=b64(key), value=b64(value), **fields)["header"]["revision"]
 
+    def get(self, key):
+        """Returns the value and the lease, or None."""
+        for found in self.call("kv/range", key=b64(key)).get("kvs", []):
+            return base64.b64decode(found.get("value", "")), int(found.get("lease", 0))
+        return None
+
     def put_many(self, keys, value):
         puts = [{"request_put": {"key": b64(key), "value": b64(value)}} for key in keys]
         for start in range(0, len(puts), 100):

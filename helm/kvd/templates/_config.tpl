@@ -82,13 +82,13 @@ runtime-config-file: ""
 {{- define "kvd.freeSettings" -}}
 [audit-log, audit-prefix, auth-token, auth-token-ttl, backup-verify-interval, bcrypt-cost, cipher-suites,
   client-cert-allowed-cn, client-cert-allowed-hostname, client-crl-file, compact-hash-check-time,
-  console, cors, distributed-tracing-address, distributed-tracing-instance-id, distributed-tracing-sampling-rate,
-  distributed-tracing-service-name, enable-distributed-tracing, enable-grpc-gateway, enable-log-rotation,
-  grpc-keepalive-interval, grpc-keepalive-min-time, grpc-keepalive-timeout, host-whitelist,
-  lease-reads, log-format, log-outputs, log-rotation-config-json, max-concurrent-streams, max-learners,
-  max-request-bytes, max-txn-ops, memory-bytes, public-quota-prefixes, scrub-interval, slow-member-tolerance,
-  snapshot-format, tls-max-version, tls-min-version, wal-dir, warning-unary-request-duration,
-  watch-progress-notify-interval]
+  console, console-read-only, cors, distributed-tracing-address, distributed-tracing-instance-id,
+  distributed-tracing-sampling-rate, distributed-tracing-service-name, enable-distributed-tracing,
+  enable-grpc-gateway, enable-log-rotation, grpc-keepalive-interval, grpc-keepalive-min-time,
+  grpc-keepalive-timeout, host-whitelist, lease-reads, log-format, log-outputs, log-rotation-config-json,
+  max-concurrent-streams, max-learners, max-request-bytes, max-txn-ops, memory-bytes, public-quota-prefixes,
+  scrub-interval, slow-member-tolerance, snapshot-format, tls-max-version, tls-min-version,
+  wal-dir, warning-unary-request-duration, watch-progress-notify-interval]
 {{- end -}}
 
 {{/* Numbers in a values file are floats. Printed directly, a large one would become 1e+07. */}}

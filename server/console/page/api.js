@@ -9,12 +9,16 @@ const TIMEOUT_MS = 10000;
 // Several clusters may share one origin behind a proxy.
 const SESSION_ITEM = `kvd login ${location.pathname}`;
 
-// Returns {user, token} after a login, {expired: true} after the member has refused the token, otherwise {}.
+// Returns {user, token} after a login, {expired: USER} after the member has refused the token, otherwise {}.
 export const session = () => JSON.parse(sessionStorage.getItem(SESSION_ITEM)) ?? {};
 const setSession = value => sessionStorage.setItem(SESSION_ITEM, JSON.stringify(value));
 
 export const needsLogin = error =>
   error.code === UNAUTHENTICATED || /user name is empty|revision of auth store is old/.test(error.message);
+
+// Whether a failed write was certainly not applied. The codes are those of docs/api.md, "Did a failed write happen?".
+export const wasNotApplied = error =>
+  [3, 5, 6, 7, 8, 9, 11, 12, 15, 16].includes(error.code) || error.message === 'etcdserver: no leader';
 
 // Throws an Error if the request fails. The Error has a `code` if kvd has refused the call.
 async function request(url, {signal = AbortSignal.timeout(TIMEOUT_MS), ...options} = {}) {
@@ -28,18 +32,19 @@ async function request(url, {signal = AbortSignal.timeout(TIMEOUT_MS), ...option
 }
 
 async function post(path, body, signal) {
-  const {token} = session();
+  const {user, token} = session();
   const headers = {'Content-Type': 'application/json', ...token && {Authorization: token}};
   try {
     return await request(`../v3/${path}`, {method: 'POST', headers, body, signal});
   } catch (error) {
     if (!token || !needsLogin(error)) throw error;
-    if (session().token === token) setSession({expired: true});
+    if (session().token === token) setSession({expired: user});
     return post(path, body, signal);  // Succeeds if the cluster no longer asks for a login.
   }
 }
 
 export const clusterStatus = async () => (await request('cluster.json')).json();
+export const isReadOnly = async () => Boolean((await (await request('settings.json')).json()).read_only);
 export const call = async (path, fields = {}) => (await post(path, JSON.stringify(fields))).json();
 
 // Sends all `messages` on one stream, and yields the lines of the response.

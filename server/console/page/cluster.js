@@ -25,13 +25,14 @@ function quorum({members = [], spare_voters: spare = 0}) {
       : spare === 0 ? 'The quorum has no spare voter.' : `The quorum can lose ${plural(spare, 'voter')}.`));
 }
 
-function verdict(status) {
+function verdict(status, stale) {
   const row = (tone, summary, text) => h('li', {class: tone},
     h('span.sign', {role: 'img', 'aria-label': tone}, {good: '✓', warning: '!', critical: '✕'}[tone]),
     h('div', h('h2', prose(summary)), text && h('p', prose(text))));
   return h('section.card.verdict', {class: health(status).tone},
     h('ul', status.problems?.map(problem => row(toneOf(problem), capitalize(problem.summary), problem.next_step)) ??
-      row('good', 'The cluster is healthy', 'No member reports a problem.')),
+      (stale ? row('warning', 'The state of the cluster is unknown', 'It was healthy before the page was cut off.')
+        : row('good', 'The cluster is healthy', 'No member reports a problem.'))),
     quorum(status));
 }
 
@@ -131,13 +132,13 @@ function eventsCard({events = []}) {
     })));
 }
 
-export function show(status) {
+export function show(status, {stale}) {
   const {members = []} = status;
   const self = members.find(member => member.id === status.member_id);
   const alarms = members.flatMap(member => member.alarms ?? []);
   return [
     h('h1.spoken', title),
-    verdict(status),
+    verdict(status, stale),
     members.length > 0 && [
       totals(members),
       h('h2.spoken', 'Members'),

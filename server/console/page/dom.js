@@ -56,6 +56,7 @@ function updateElement(element, {attributes, style, children}) {
   for (const name of Object.keys({...old, ...attributes})) {
     const value = attributes[name];
     if (value === old[name]) continue;
+    if (name === 'value' && value === element.value) continue;  // Does not disturb the user's typing.
     if (name.startsWith('on') || name === 'value') element[name] = value;
     else if (value === undefined) element.removeAttribute(name);
     else element.setAttribute(name, value);

@@ -48,13 +48,17 @@ export function valueText(bytes) {
   }));
 }
 
-// A key or name on one line, cut after `limit` bytes. parseKey() is the reverse.
+// Like valueText(), but without ambiguity: parseEscaped() returns the same bytes.
+export const escapedText = bytes => valueText(bytes.replace(/\\(?=x)/g, escapeBytes));
+export const needsEscapes = bytes => toUtf8(valueText(bytes)) !== bytes;
+
+// A key or name on one line, cut after `limit` bytes.
 export function keyText(bytes, limit = 160) {
-  const text = valueText(bytes.slice(0, limit).replace(/[\n\t]|\\(?=x)/g, escapeBytes));
+  const text = escapedText(bytes.slice(0, limit)).replace(/[\n\t]/g, escapeBytes);
   return bytes.length > limit ? `${text}…` : text;
 }
 
-export const parseKey = text => toUtf8(text).replace(/\\x([0-9a-fA-F]{2})/g, (_, digits) => byteFromHex(digits));
+export const parseEscaped = text => toUtf8(text).replace(/\\x([0-9a-fA-F]{2})/g, (_, digits) => byteFromHex(digits));
 
 export function hexDump(bytes) {
   return (bytes.match(/[^]{1,16}/g) ?? []).map((row, number) => [

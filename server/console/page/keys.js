@@ -1,34 +1,47 @@
 // The view "Keys". It loads one page of one level of the tree, so the size of the store does not matter.
 
-import {call} from './api.js';
-import {changesCard} from './changes.js';
+import {call, isReadOnly} from './api.js';
+import {changesCard, pause as pauseChanges} from './changes.js';
 import {h} from './dom.js';
-import {count, fromBase64, keyText, parseKey, size} from './format.js';
+import {createKey, editorCard, undoBar} from './editor.js';
+import {count, fromBase64, keyText, parseEscaped, size} from './format.js';
 import {link, navigate} from './route.js';
+import {forgetSearch, loadMatches, matchList} from './search.js';
 import {loadValue, valueCard} from './value.js';
-import {directoryOf, heading, keyName, meter, pager, table} from './widgets.js';
+import {VERBATIM, badge, button, choice, directoryOf, heading, keyName, meter, pager, table} from './widgets.js';
 
 export const title = 'Keys';
-export {pause} from './changes.js';
+
+export function pause() {
+  pauseChanges();
+  forgetSearch();
+}
 
 export async function load(params) {
   const {prefix = '', from = ''} = params;
-  const [page, value] = await Promise.all([
+  const [page, found, value, readOnly] = await Promise.all([
     call('kvd/browse/children', {prefix: btoa(prefix), from: btoa(from)}),
+    loadMatches(params),
     params.key && loadValue(params),
+    isReadOnly(),
   ]);
-  return {page, value};
+  return {page, found, value, readOnly};
 }
 
-function prefixForm(prefix) {
+function searchForm(params, readOnly) {
   const onsubmit = event => {
     event.preventDefault();
-    navigate('keys', {prefix: parseKey(event.target.elements.prefix.value)});
+    const {prefix, text} = event.target.elements;
+    forgetSearch();
+    navigate('keys', {prefix: parseEscaped(prefix.value), text: parseEscaped(text.value), deleted: params.deleted});
   };
+  const field = (name, label) =>
+    h('input.mono', {name, value: keyText(params[name] ?? '', 2000), 'aria-label': label, placeholder: `${label}…`, ...VERBATIM});
   return h('form.search', {role: 'search', onsubmit},
-    h('input.mono', {name: 'prefix', value: keyText(prefix, 2000), 'aria-label': 'Prefix',
-      placeholder: 'Keys that start with…', autocomplete: 'off', autocapitalize: 'off', spellcheck: false}),
-    h('button', 'Show'));
+    field('prefix', 'Key starts with'),
+    field('text', 'Key contains'),
+    h('button', 'Search'),
+    readOnly ? badge('Read-only') : button('New key', () => createKey(params.prefix ?? ''), 'primary'));
 }
 
 // Links to the last ten levels of the prefix.
@@ -42,7 +55,7 @@ function path(prefix) {
   return h('nav.path', {'aria-label': 'Path'}, link('keys', {}, 'All keys'), levels);
 }
 
-function tree({children = [], next, readable}, {prefix = '', from, key: chosen}) {
+function tree({children = [], readable}, {prefix = '', from, key: chosen}) {
   const largest = Math.max(...children.map(child => child.bytes ?? 0));
   const name = child => {
     const key = fromBase64(child.key);
@@ -50,8 +63,7 @@ function tree({children = [], next, readable}, {prefix = '', from, key: chosen})
     return child.directory ? link('keys', {prefix: key}, label, {class: 'entry directory'})
       : link('keys', {prefix, from, key}, label, {class: 'entry', 'aria-current': key === chosen});
   };
-  return h('section.card', {id: 'tree'},
-    path(prefix),
+  return [
     h('div.scroll', {key: `${prefix} ${from}`}, table({
       columns: [
         ['Name', name],
@@ -63,13 +75,24 @@ function tree({children = [], next, readable}, {prefix = '', from, key: chosen})
       ifEmpty: readable ? 'There are no keys here.' : 'Your user may not read keys with this prefix.',
     })),
     children.some(child => child.estimated) && h('p.footnote', '≈ marks an estimate from a sample of the keys.'),
-    pager(from, fromBase64(next), start => navigate('keys', {prefix, from: start})));
+  ];
 }
 
-export function show({page, value}, params) {
-  const {prefix = ''} = params;
-  return [
-    heading('h1', title, `At revision ${count(page.revision)}. Choose a key to see its value.`, prefixForm(prefix)),
-    h('div.browser', tree(page, params), value && valueCard(value, params), changesCard(prefix, page)),
+function listCard({page, found}, params) {
+  const {prefix = '', text, deleted = '', from} = params;
+  return h('section.card', {id: 'tree'},
+    h('div.heading', path(prefix),
+      choice('Keys', [['', 'Existing'], ['1', 'Deleted']], deleted, chosen => navigate('keys', {prefix, text, deleted: chosen}))),
+    found ? matchList(found, params) : tree(page, params),
+    pager(from, fromBase64((found ?? page).next), start => navigate('keys', {prefix, text, deleted, from: start})));
+}
+
+export function show(data, params) {
+  const {page, value, readOnly} = data;
+  const changes = changesCard(params.prefix ?? '', page);  // Keeps the watch alive behind the editor, too.
+  return editorCard() || [
+    heading('h1', title, `At revision ${count(page.revision)}. Choose a key to see its value.`, searchForm(params, readOnly)),
+    !readOnly && undoBar(),
+    h('div.browser', listCard(data, params), value && valueCard(value, params, readOnly), changes),
   ];
 }

@@ -60,7 +60,7 @@ const content = new Poller(async () => {
 const message = (title, text) => h('section.card.dialog', h('h1', title), h('p.muted', prose(text)));
 
 function body() {
-  if (!view.load) return status.result ? view.show(status.result) : empty('Loading…');
+  if (!view.load) return status.result ? view.show(status.result, {stale: Boolean(status.error)}) : empty('Loading…');
   const {result, error} = content;
   if (error && api.needsLogin(error)) return loginForm();
   if (error?.code === api.PERMISSION_DENIED) {

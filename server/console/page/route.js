@@ -21,7 +21,7 @@ export function currentRoute() {
 
 export function navigate(view, params) {
   history.pushState(params, '', href(view, params));
-  dispatchEvent(new Event('popstate'));
+  refresh();
 }
 
 export function link(view, params, content, attributes) {
@@ -35,3 +35,5 @@ export function link(view, params, content, attributes) {
 
 // Renders the current view again, without loading its data.
 export const redraw = () => dispatchEvent(new Event('redraw'));
+// Loads the data of the current view again.
+export const refresh = () => dispatchEvent(new Event('popstate'));

@@ -1,33 +1,36 @@
 // One key in the view "Keys": its value, its older versions, and the difference between two versions.
 // The parameter `revisions` lists the steps back from the newest version. The last one is shown.
+// A deleted key shows its last version, so the steps also lead across deletions.
 
 import {NOT_FOUND, OUT_OF_RANGE, PERMISSION_DENIED, call} from './api.js';
-import {diffLines} from './diff.js';
+import {diffListing} from './diff.js';
 import {h} from './dom.js';
-import {count, fromBase64, hexDump, hexId, plural, size, valueText, visible} from './format.js';
+import {editKey, proposeChange} from './editor.js';
+import {count, fromBase64, hexDump, hexId, size, valueText, visible} from './format.js';
 import {link, navigate} from './route.js';
-import {button, card, choice, empty, facts, keyName} from './widgets.js';
+import {button, card, choice, empty, facts, keyName, notice} from './widgets.js';
 
 // Longer values are cut, because browsers need seconds to lay them out.
-const MAX_CHARACTERS = 100000, MAX_HEX_BYTES = 16384, MAX_DIFF_LINES = 2000;
+const MAX_CHARACTERS = 100000, MAX_HEX_BYTES = 16384;
 
 const DECODED_LABELS = {JSON: 'JSON', KUBERNETES: 'Kubernetes'};
 const MISSING = {
-  [NOT_FOUND]: 'The key does not exist.',
-  [OUT_OF_RANGE]: 'Compaction has removed the older version.',
+  [NOT_FOUND]: 'The key does not exist, and the history since the last compaction has no version of it.',
+  [OUT_OF_RANGE]: 'Compaction has removed the older history.',
   [PERMISSION_DENIED]: 'Your user may not read this key.',
 };
 
 const revisionsOf = params => params.revisions?.match(/\d+/g) ?? [];
-const revisionBefore = version => version.version > 1 && String(BigInt(version.mod_revision) - 1n);
+const revisionBefore = version => !version.missing && String(BigInt(version.mod_revision) - 1n);
 
 // Returns a ValueResponse with its `bytes`, or {missing: REASON}.
 async function loadVersion(key, revision) {
   try {
-    const version = await call('kvd/browse/value', {key: btoa(key), revision});
+    const version = await call('kvd/browse/value', {key: btoa(key), revision, or_deleted: true});
     return {...version, bytes: fromBase64(version.value)};
   } catch (error) {
     if (!MISSING[error.code]) throw error;
+    if (revision && error.code === NOT_FOUND) return {missing: 'The history has no older version.'};
     return {missing: MISSING[error.code]};
   }
 }
@@ -52,17 +55,14 @@ function content(version, tab) {
 }
 
 async function difference(key, version) {
-  if (!revisionBefore(version)) return empty('This is the first version of the key.');
+  if (version.version === '1') return empty('This is the first version of the key.');
   const previous = await loadVersion(key, revisionBefore(version));
   if (previous.missing) return empty(previous.missing);
   if (previous.bytes === version.bytes) return empty('The previous version has the same value.');
   const [before, after] = [previous, version].map(each => textOf(each, naturalTab(each)));
-  const lines = diffLines(before.text, after.text);
-  const cut = before.cut || after.cut || lines.length > MAX_DIFF_LINES;
+  const cut = before.cut || after.cut;
   return [
-    listing('diff', lines.slice(0, MAX_DIFF_LINES).map(({sign, text, skipped}) => skipped
-      ? h('span.muted', `⋯ ${plural(skipped, 'unchanged line')}`)
-      : h({'+': 'ins.good', '-': 'del.critical', ' ': 'span'}[sign], `${sign} ${text}`))),
+    diffListing(before.text, after.text),
     h('p.footnote', `From version ${count(previous.version)} to version ${count(version.version)}.`,
       cut && ' The values are long, so this covers only their start.'),
   ];
@@ -73,7 +73,9 @@ export async function loadValue(params) {
   const version = await loadVersion(params.key, revisionsOf(params).at(-1));
   if (version.missing) return {version, body: empty(version.missing)};
   const tab = ['text', 'hex', 'diff'].includes(params.tab) ? params.tab : naturalTab(version);
-  return {version, tab, body: tab === 'diff' ? await difference(params.key, version) : content(version, tab)};
+  const newest = revisionsOf(params).length ? await loadVersion(params.key) : version;
+  const current = newest.missing || newest.delete_revision ? null : newest;
+  return {version, current, tab, body: tab === 'diff' ? await difference(params.key, version) : content(version, tab)};
 }
 
 function download({bytes, mod_revision: revision}) {
@@ -83,16 +85,31 @@ function download({bytes, mod_revision: revision}) {
   URL.revokeObjectURL(href);
 }
 
-export function valueCard({version, tab, body}, params) {
+function actions(key, version, current) {
+  if (version.mod_revision !== current?.mod_revision) {
+    return button('Restore this version', () => proposeChange(key, current, version));
+  }
+  // Protobuf contains the lengths of its fields, so an edit as text would corrupt it.
+  const obstacle = current.format === 'KUBERNETES' ? 'Edit this object with kubectl.'
+    : current.bytes.length > MAX_CHARACTERS && `To change a value of more than ${size(MAX_CHARACTERS)}, use kvctl put.`;
+  return [
+    button('Edit', !obstacle && (() => editKey(key, current))),
+    button('Delete', () => proposeChange(key, current, null)),
+    obstacle && h('span.detail', obstacle),
+  ];
+}
+
+export function valueCard({version, current, tab, body}, params, readOnly) {
   const revisions = revisionsOf(params);
   const older = revisionBefore(version);
   const open = steps => () => navigate('keys', {...params, revisions: steps.join()});
   const tabs = [['text', 'Text'], ['hex', 'Hex'], ['diff', 'Difference']];
   if (version.decoded) tabs.unshift(['decoded', DECODED_LABELS[version.format]]);
-  const close = link('keys', {prefix: params.prefix, from: params.from}, 'Close');
+  const close = link('keys', {...params, key: '', revisions: '', tab: ''}, 'Close');
   return card({id: 'value', title: keyName(params.key, 400), controls: close},
+    version.delete_revision && notice(`Revision ${count(version.delete_revision)} deleted the key. This was its last value.`),
     !version.missing && facts('inline', [
-      ['Version', count(version.version), !revisions.length && ' (newest)'],
+      ['Version', count(version.version), version === current && ' (newest)'],
       ['Value size', size(version.bytes.length)],
       ['Changed', `revision ${count(version.mod_revision)}`],
       ['Created', `revision ${count(version.create_revision)}`],
@@ -103,5 +120,6 @@ export function valueCard({version, tab, body}, params) {
       button('Older', older && open([...revisions, older])),
       button('Newer', revisions.length > 0 && open(revisions.slice(0, -1))),
       button('Download', !version.missing && (() => download(version)))),
-    h('div', {key: params.key}, body));
+    h('div', {key: params.key}, body),
+    !readOnly && !version.missing && h('div.toolbar.actions', actions(params.key, version, current)));
 }

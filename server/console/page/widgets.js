@@ -18,8 +18,11 @@ export const directoryOf = key => key.slice(0, key.lastIndexOf('/') + 1);
 export const keyLink = key => link('keys', {prefix: directoryOf(key), key}, keyName(key));
 
 // Without `onclick` the button is disabled. It does not use `disabled`, because that drops the focus.
-export const button = (label, onclick) =>
-  h('button', {type: 'button', onclick: onclick || undefined, 'aria-disabled': !onclick}, label);
+export const button = (label, onclick, style) =>
+  h('button', {type: 'button', class: style, onclick: onclick || undefined, 'aria-disabled': !onclick}, label);
+
+// The attributes of a field for keys or values, which the browser must not correct, store or send elsewhere.
+export const VERBATIM = {autocomplete: 'off', autocapitalize: 'off', autocorrect: 'off', spellcheck: false};
 
 // One button for each [value, label] of `options`.
 export function choice(label, options, current, onchoose) {

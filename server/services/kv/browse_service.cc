@@ -16,6 +16,7 @@
 #include "server/kv/range.h"
 #include "server/services/common/answers.h"
 #include "server/services/common/inner_calls.h"
+#include "server/services/kv/name_search.h"
 #include "server/services/middleware/rpc_service.h"
 #include "storage/disk/disk_error.h"
 #include "storage/mvcc/key_search.h"
@@ -81,23 +82,36 @@ class Browser {
     return response;
   }
 
+  absl::StatusOr<SearchResponse> Read(const SearchRequest& request) const {
+    RETURN_IF_ERROR(permissions_.CheckLogin());
+    return SearchNames(view_, permissions_.Readable(RangeBelow(request.prefix())), request);
+  }
+
   absl::StatusOr<ValueResponse> Read(const ValueRequest& request) const {
     RETURN_IF_ERROR(permissions_.CheckKeys(Permissions::Access::kRead, request.key(), {}));
     ASSIGN_OR_RETURN(const View view, ViewAt(request.revision()));
-    ASSIGN_OR_RETURN(const KeyRecordPtr record, view.Get(request.key()));
+    ASSIGN_OR_RETURN(KeyRecordPtr record, view.Get(request.key()));
+    ValueResponse response;
+    const auto read_deleted = [&](const MilestoneId& deletion) -> absl::StatusOr<bool> {
+      if (deletion.revision <= view.applied_state().compacted) return false;
+      response.set_delete_revision(deletion.revision);
+      ASSIGN_OR_RETURN(record, view.AtRevision(deletion.revision - 1).Get(request.key()));
+      return false;
+    };
+    if (record == nullptr && request.or_deleted())
+      RETURN_IF_ERROR(view.VisitMilestones(KeyRange::FromRequest(request.key(), {}), read_deleted));
     if (record == nullptr) {
       return MakeStatus(absl::StatusCode::kNotFound, "key not found at revision {}",
                         view.revision());
     }
     DecodedValue decoded = DecodeValue(record->value);
-    ValueResponse response;
     response.set_value(record->value);
     response.set_create_revision(record->create);
     response.set_mod_revision(record->mod);
     response.set_version(record->version);
     response.set_lease(record->lease);
     // The lease of an old version may have ended, and another user may have its ID now.
-    if (view.revision() == view_.revision())
+    if (view.revision() == view_.revision() && response.delete_revision() == 0)
       response.set_lease_owner(Describe(record->lease).owner());
     response.set_format(decoded.format);
     response.set_decoded(std::move(decoded.text));
@@ -355,6 +369,7 @@ Task<Response> BrowseService::ReadWithTtls(const Call& call, Request request) {
 
 void BrowseService::AddTo(RpcService& rpcs) {
   rpcs.AddUnary("Browse/Children", this, &BrowseService::Read<ChildrenRequest, ChildrenResponse>);
+  rpcs.AddUnary("Browse/Search", this, &BrowseService::Read<SearchRequest, SearchResponse>);
   rpcs.AddUnary("Browse/Value", this, &BrowseService::Read<ValueRequest, ValueResponse>);
   rpcs.AddUnary("Browse/Leases", this, &BrowseService::ReadWithTtls<LeasesRequest, LeasesResponse>);
   rpcs.AddUnary("Browse/LeaseOwners", this,

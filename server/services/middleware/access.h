@@ -65,6 +65,7 @@ inline constexpr auto kAccessRules = std::to_array<AccessRule>({
     {"Election/Resign", Need::kPermissions},
 
     {"Browse/Children", Need::kPermissions, {}, ServedBy::kMembers},
+    {"Browse/Search", Need::kPermissions, {}, ServedBy::kMembers},
     {"Browse/Value", Need::kPermissions, {}, ServedBy::kMembers},
     {"Browse/Leases", Need::kPermissions, {}, ServedBy::kMembers},
     {"Browse/LeaseOwners", Need::kRoot, {}, ServedBy::kMembers},
@@ -136,6 +137,7 @@ inline constexpr auto kUntimedMethods = std::to_array<std::string_view>({
     "Admin/ClusterStatus",
     "Admin/Activity",
     "Browse/Children",
+    "Browse/Search",
     "Browse/Leases",
     "Browse/LeaseOwners",
     "Browse/Locks",

@@ -37,6 +37,7 @@ Operation Of(const v3electionpb::ProclaimRequest& r) { return {kPut, r.leader().
 Operation Of(const v3electionpb::ResignRequest& r) { return {kDelete, r.leader().key()}; }
 Operation Of(const v3electionpb::LeaderRequest& r) { return Below(kRead, r.name()); }
 Operation Of(const kvd::v1::ChildrenRequest& r) { return Below(kRead, r.prefix()); }
+Operation Of(const kvd::v1::SearchRequest& r) { return Below(kRead, r.prefix()); }
 Operation Of(const kvd::v1::ValueRequest& r) { return {kRead, r.key()}; }
 Operation Of(const kvd::v1::LeasesRequest&) { return Below(kRead, ""); }
 Operation Of(const kvd::v1::LocksRequest&) { return Below(kRead, ""); }
@@ -101,7 +102,7 @@ ListOperations OperationsOf(const google::protobuf::Descriptor* type) {
       v3electionpb::CampaignRequest, v3electionpb::ProclaimRequest, v3electionpb::ResignRequest,
       v3electionpb::LeaderRequest, kvd::v1::GetRequest, kvd::v1::PutRequest, kvd::v1::DeleteRequest,
       kvd::v1::ScanRequest, kvd::v1::ChildrenRequest, kvd::v1::ValueRequest, kvd::v1::LeasesRequest,
-      kvd::v1::LocksRequest, kvd::v1::SalvageRequest>(type);
+      kvd::v1::LocksRequest, kvd::v1::SalvageRequest, kvd::v1::SearchRequest>(type);
 }
 
 }  // namespace kv::api

@@ -32,7 +32,8 @@ class PrefixProxy(http.server.BaseHTTPRequestHandler):
             client.request(self.command, self.path.removeprefix("/proxy"), body or None, headers)
             response = client.getresponse()
             self.send_response_only(response.status)
-            self.send_header("Content-Type", response.getheader("Content-Type"))
+            for name in "Content-Type", "Location":
+                self.send_header(name, response.getheader(name, ""))
             self.end_headers()
             self.wfile.write(response.read())
 
@@ -135,11 +136,16 @@ def test_healthy_then_member_down_then_no_quorum_then_cut_off_and_back(console):
     m1.kill()
     page.see("[role=alert]", "cut off", "The data below is from")
     page.see(".stale .member", "m1")
+    for scheme in "dark", "light":
+        page.use_scheme(scheme)
+        assert page.faint_texts() == [], scheme
     console.check_page()
 
     console.cluster.start()
     page.see(".verdict.good", "healthy")
     assert page.texts("[role=alert], .stale") == []
+    m1.kill()
+    page.see(".stale .verdict", "is unknown", "was healthy")
 
 
 def test_backup(console, stack):
@@ -189,7 +195,7 @@ def test_behind_a_proxy_with_a_path_prefix(console, stack):
     proxy.member = member
     threading.Thread(target=proxy.serve_forever).start()
     stack.callback(proxy.shutdown)
-    page.get(f"http://127.0.0.1:{proxy.server_port}/proxy/ui/")
+    page.get(f"http://127.0.0.1:{proxy.server_port}/proxy/")
     page.see(".member", "m1")
     page.click("Keys")
     page.see("#tree", "greeting")
@@ -253,6 +259,7 @@ def test_kubernetes_objects(console):
     for label in "pods/", "app1/", "r1-kvd-0":
         page.click(label)
     page.see("#value", POD, "kind: Pod", "name: r1-kvd-0", "namespace: app1")
+    page.see(".actions [aria-disabled=true]", "Edit")
     page.click("Hex")
     page.see("pre", "000000 6b 38 73 00")
     console.check_page()
@@ -346,6 +353,120 @@ def test_versions_and_their_differences(console):
     client.call("kv/compaction", revision=revisions[1])
     page.click("Newer")
     page.see("#value", "Version 2", "Compaction has removed")
+
+
+def test_create_edit_delete_and_undo_never_overwrite_an_unseen_change(console):
+    page, member, client = console.start()
+    page.open(member, "keys")
+    page.press("New key")
+    page.type("name", "k")
+    page.type("text", '["ü", 1]')
+    page.press("Review")
+    assert (page.texts("del, ins"), client.get("k")) == (['+ ["ü", 1]'], None)
+    client.put("k", MARKUP)
+    page.press("Create")
+    page.see("#editor", "Conflict", f"- {MARKUP}")
+    assert client.get("k") == (MARKUP.encode(), 0)
+    console.check_page()
+    page.press("Apply anyway", "Edit")
+    assert client.get("k") == ('["ü", 1]'.encode(), 0)
+
+    page.type("text", '["ü", 2')
+    page.press("Review")
+    page.see("#editor", "JSON object or array, but")
+    assert page.texts("mark") == ["1]", "2"]
+    page.press("Save", "Undo")
+    client.put("k", "theirs")
+    page.press("Save")
+    page.see("#editor", "Conflict", "- theirs", '+ ["ü", 1]')
+    page.press("Cancel")
+    page.see("#value", "theirs")
+
+    page.press("Delete", "Delete", "Undo")
+    assert client.get("k") is None
+    client.call("kv/compaction", revision=client.put("other"))
+    page.press("Create")
+    page.see("#saved", "Created k")
+    assert client.get("k") == (b"theirs", 0)
+
+
+def test_an_edit_keeps_all_other_bytes_and_the_lease_and_survives_a_lost_response(console):
+    page, member, client = console.start()
+    value = bytes(range(256)) + "\r\n\\x41\\\0ü\ufeff\ufffd".encode()
+    client.call("lease/grant", ID=7, TTL=3600)
+    client.put(b"\xff", value, lease=7)
+    page.open(member, "keys?key=%ff")
+    page.press("Edit")
+    page.find_element("name", "text").send_keys("!")
+    page.execute_script("""const send = fetch;
+            fetch = (url, options) => !url.endsWith('/txn') ? send(url, options)
+              : send(url, options).then(() => { fetch = send; throw new Error(); });""")
+    page.press("Review", "Save")
+    page.see("#editor", "may have been applied")
+    page.press("Try again")
+    page.see("#value", "Version 2")
+    assert client.get(b"\xff") == (value + b"!", 7)
+
+    page.press("Delete", "Delete", "Undo", "Create", "Undo")
+    assert client.get(b"\xff") == (value + b"!", 7)
+    page.press("Delete", "Undo")
+    client.call("lease/revoke", ID=7)
+    page.press("Create", "Create without a lease", "Dismiss")
+    assert client.get(b"\xff") == (value + b"!", 0)
+
+
+def test_a_change_needs_the_rights_of_the_user_and_survives_a_new_login(console):
+    page, member, root = console.start()
+    root.enable_users({"alice": ["a/"]})
+    page.open(member, "keys")
+    page.log_in("alice")
+    page.press("New key")
+    page.type("name", "b/k")
+    page.type("text", "typed")
+    page.press("Review", "Create")
+    page.see("#editor", "refused", "needs the rights")
+    page.press("Back to editing")
+    page.type("name", "a/k")
+    root.call("auth/user/changepw", name="alice", password="secret")  # Ends her token.
+    page.log_in("alice")
+    page.press("Review", "Create", "Dismiss")
+    assert (root.get("a/k"), root.get("b/k")) == ((b"typed", 0), None)
+
+
+def test_search_and_restore_an_old_version_of_a_deleted_key(console):
+    page, member, client = console.start()
+    client.put_many(["a/Shop/1", "b/other"], "")
+    for value in "first life", "second life":
+        client.put("c/workshop", value)
+        client.call("kv/deleterange", key=b64("c/workshop"))
+    page.open(member, "keys")
+    page.type("text", "shop\n")
+    page.see("#tree", "Searched")
+    assert page.texts(".entry") == ["a/Shop/1"]
+    page.press("Deleted")
+    page.click("c/workshop")
+    page.see("#value", "Revision 6 deleted", "second life")
+    page.press("Older")
+    page.see("#value", "Revision 4 deleted", "first life")
+    page.press("Restore this version", "Create")
+    page.see("#tree", "No deleted key matches")
+    assert client.get("c/workshop") == (b"first life", 0)
+
+
+def test_a_flag_makes_even_an_open_page_read_only(console):
+    page, member, client = console.start()
+    client.put("k", "kept")
+    page.open(member, "keys?key=k")
+    page.press("Delete")
+    member.stop()
+    member.start("--console-read-only")
+    member.await_log("ready to serve client requests", times=2)
+    await_condition("the page to reconnect", lambda: not page.texts(".cut-off, .notice"))
+    page.press("Delete")
+    page.see("#editor", "The console is read-only")
+    page.press("Cancel")
+    page.see("main", "Read-only", "kept")
+    assert not {"New key", "Edit", "Delete"} & set(page.texts("button"))
 
 
 def test_live_changes_survive_a_flood(console):

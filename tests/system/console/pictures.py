@@ -10,6 +10,7 @@ import json
 import math
 import pathlib
 import random
+import tempfile
 import threading
 import time
 
@@ -76,9 +77,15 @@ def load(members):
         thread.join()
 
 
+@contextlib.contextmanager
+def backup_flags():
+    with tempfile.TemporaryDirectory() as folder, tempfile.NamedTemporaryFile("w") as key:
+        print(b64(random.randbytes(32)), file=key, flush=True)
+        yield [f"--backup-url=file://{folder}", f"--backup-key-file={key.name}"]
+
+
 def save(page, path, scheme="light", width=WIDE):
-    features = [{"name": "prefers-color-scheme", "value": scheme}]
-    page.execute_cdp_cmd("Emulation.setEmulatedMedia", {"features": features})
+    page.use_scheme(scheme)
     page.resize(width)
     page.resize(width, page.evaluate("document.documentElement.scrollHeight"))
     page.save_screenshot(str(path))
@@ -104,6 +111,36 @@ def views(page, member):
         page.open(member, route)
         page.see(selector)
         yield name
+    yield from changes(page, member)
+
+
+def changes(page, member):
+    """Finds, edits and deletes a key, and yields the name of each step."""
+    page.open(member, "keys?text=config&key=/config/shop")
+    page.see("#tree", "Searched")
+    yield "search"
+    page.press("New key")
+    yield "new-key"
+    page.press("Cancel", "Edit")
+    text = page.evaluate("document.querySelector('textarea').value")
+    page.type("text", text.replace("5", "12"))
+    yield "edit"
+    page.press("Review")
+    yield "review"
+    with Client(member, "root") as root:
+        root.put("/config/shop", text.replace("true", "false"))
+    page.press("Save")
+    page.see("#editor", "Conflict")
+    yield "conflict"
+    page.press("Cancel")
+    page.see("#value", "false")
+    page.press("Delete")
+    yield "delete"
+    page.press("Delete")
+    page.see("#saved")
+    page.open(member, "keys?deleted=1&key=/config/shop")
+    page.see("#tree", "A deleted key")
+    yield "deleted"
 
 
 def failures(page, m1, m2, m3):
@@ -142,7 +179,7 @@ def main():
     )
     parser.add_argument("--seconds", type=int, default=240, help="how long the load fills the charts, at most 900")
     options = parser.parse_args()
-    with Cluster(3, ["--bcrypt-cost=4"]) as cluster, Browser() as page:
+    with backup_flags() as flags, Cluster(3, ["--bcrypt-cost=4", *flags]) as cluster, Browser() as page:
         members = cluster.start().members
         with Client(members[0]) as root:
             fill(root)
@@ -156,7 +193,8 @@ def main():
             time.sleep(options.seconds)
             page.open(members[0])
             page.see(".verdict.good")
-            save(page, ROOT / "docs/console.png")
+            page.resize(WIDE, page.evaluate("document.getElementById('events').offsetTop") - 1)
+            page.save_screenshot(str(ROOT / "docs/console.png"))
             if options.all:
                 save_all(page, options.all, views(page, members[0]))
         if options.all:

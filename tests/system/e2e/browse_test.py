@@ -1,6 +1,7 @@
 """Tests kvd.v1.Browse, the service behind the console's views of keys, leases and locks."""
 
 import base64
+import itertools
 import json
 import os
 import random
@@ -36,7 +37,7 @@ def pages(client, method, **fields):
     while True:
         page = browse(client, method, **fields)
         assert "code" not in page, page
-        yield from page.get(method, [])
+        yield from page.get("matches" if method == "search" else method, [])
         if "next" not in page:
             return
         fields["from"] = page["next"]
@@ -73,6 +74,68 @@ def test_each_user_sees_the_tree_of_exactly_the_readable_keys(root):
             assert got == list(expected.items()), f"KVD_SEED={seed}, user {number}, prefix {prefix}"
 
 
+def search(client, **fields):
+    return [(base64.b64decode(each["key"]), int(each["mod_revision"])) for each in pages(client, "search", **fields)]
+
+
+@pytest.mark.core
+def test_a_search_finds_exactly_the_readable_keys_that_exist_or_are_deleted(root):
+    seed = int(os.environ.get("KVD_SEED", os.environ.get("KVD_FIRST_SEED", 1)))
+    draw = random.Random(seed)
+    last = {}  # Key -> whether its last change deleted it, and the revision.
+    for step in range(40):
+        keys = sorted({bytes(draw.choices(b"\0/aAb\xff", k=draw.randint(1, 4))) for _ in range(100)})
+        deletes = {key: key in last and not last[key][0] and draw.random() < 0.7 for key in keys}
+        writes = [{"request_delete_range" if deletes[key] else "request_put": {"key": key}} for key in keys]
+        revision = root.do("KV/Txn", success=writes).header.revision
+        last.update({key: (deletes[key], revision) for key in keys})
+        if step == 20:
+            compacted = revision
+    root.do("KV/Compact", revision=compacted)
+    root.add_user("ann", (READ, "/", "0"), (READ, "a", "b"), (WRITE, "\0", "\0"))
+    users = (root, b""), (root.login("ann"), (b"/", b"a"))
+    for (user, readable), prefix, text, deleted in itertools.product(
+        users, (b"", b"a", b"\xff"), (b"", b"Ab", b"\0\xff"), (False, True)
+    ):
+        expected = [
+            (key, revision)
+            for key, (gone, revision) in sorted(last.items())
+            if key.startswith(readable) and key.startswith(prefix) and text.lower() in key.lower()
+            if gone == deleted and (not gone or revision > compacted)
+        ]
+        assert search(user, prefix=prefix, text=text, deleted=deleted) == expected, f"KVD_SEED={seed}"
+
+
+def test_a_search_without_matches_ends_its_page_after_bounded_work(root):
+    put_all(root, [(f"k{number:04}", "") for number in range(9000)])
+    revision = root.do("KV/DeleteRange", key="k", range_end="l").header.revision
+    assert browse(root, "search", text=b"8999", deleted=True).keys() == {"next", "revision"}
+    assert search(root, text=b"8999", deleted=True) == [(b"k8999", revision)]
+
+
+def test_the_last_version_of_a_deleted_key_is_found_until_it_is_compacted(root):
+    def last_version(revision):
+        found = browse(root, "value", key=b"k", revision=revision, or_deleted=True)
+        return found.get("code") or (base64.b64decode(found["value"]), int(found.get("delete_revision", 0)))
+
+    for value in "old", "new":  # Revisions 2 to 5.
+        root.do("KV/Put", key="k", value=value)
+        root.do("KV/DeleteRange", key="k")
+    not_found = 5
+    assert browse(root, "value", key=b"k")["code"] == not_found
+    assert [last_version(at) for at in (1, 2, 3, 4, 0)] == [
+        not_found,
+        (b"old", 0),
+        (b"old", 3),
+        (b"new", 0),
+        (b"new", 5),
+    ]
+    root.do("KV/Compact", revision=4, physical=True)
+    assert last_version(0) == (b"new", 5)
+    root.do("KV/Compact", revision=5)
+    assert last_version(0) == not_found
+
+
 def test_the_size_of_a_large_prefix_is_estimated_from_all_its_parts(root):
     store = {f"d/{number:05}": "v" * (10 if number < 15000 else 900) for number in range(20000)}
     put_all(root, store.items())
@@ -87,7 +150,7 @@ def test_values_are_decoded_without_loss(root):
     metadata = (
         field(1, "web") + field(3, "shop") + field(8, field(1, 86400)) + field(11, field(1, "app") + field(2, "a\nb"))
     )
-    spec = field(2, field(1, "nginx") + field(2, 80))
+    spec = field(2, field(1, "nginx") + field(6, field(3, 80)))
     pod = b"k8s\0" + field(1, field(1, "v1") + field(2, "Pod")) + field(2, field(1, metadata) + field(2, spec))
     for value, form, text in (
         (
@@ -98,8 +161,9 @@ def test_values_are_decoded_without_loss(root):
         (
             pod,
             "KUBERNETES",
-            "apiVersion: v1\nkind: Pod\nmetadata:\n  name: web\n  namespace: shop\n"
-            '  creationTimestamp: 1970-01-02T00:00:00Z\n  labels:\n    app: "a\\nb"\n2:\n  2:\n    1: nginx\n    2: 80\n',
+            "apiVersion: v1\nkind: Pod\nmetadata:\n"
+            '  creationTimestamp: "1970-01-02T00:00:00Z"\n  labels:\n    app: |-\n      a\n      b\n'
+            "  name: web\n  namespace: shop\nspec:\n  containers:\n  - name: nginx\n    ports:\n    - containerPort: 80\n",
         ),
         ("{no", "TEXT", None),
         (pod[:-1], None, None),

@@ -181,6 +181,7 @@ def test_every_way_to_read_below_an_audited_prefix_has_a_line(audit):
         ("/kvd.v1.Browse/Value", {"key": "/secret/a"}),
         ("/kvd.v1.Browse/Salvage", {"key": "/", "range_end": "0"}),
         ("/kvd.v1.Browse/Children", {"prefix": ""}),
+        ("/kvd.v1.Browse/Search", {"text": "a"}),
         ("/kvd.v1.Browse/Locks", {}),
         ("Lease/LeaseTimeToLive", {"ID": 1, "keys": True}),
     ]

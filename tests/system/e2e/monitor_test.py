@@ -92,6 +92,8 @@ def test_kvctl_status_names_no_problem_that_has_just_ended(new_cluster):
 def test_a_flag_turns_the_console_off():
     for flags, found in ([], 200), (["--console=false"], 404):
         with Cluster(1, flags).start() as cluster:
+            with JsonClient(cluster.endpoints) as client:
+                assert client.ask("/", method="GET").getheader("Location") == (None if flags else "ui/")
             for path, status in ("/", found), ("/cluster.json", found), ("/other", 404):
                 assert fetch(cluster.members[0], path)[0] == status, path
                 with JsonClient(cluster.endpoints) as client:

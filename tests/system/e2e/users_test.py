@@ -33,6 +33,7 @@ OPEN = {"Authenticate", "AuthStatus", "Check", "ServerReflectionInfo", "Health/W
 # The last three leave out what the user may not read; browse_test.py checks that.
 FOR_ANY_USER = {"LeaseGrant", "MemberList", "Status", "NodeStatus", "ClusterStatus", "Children", "Leases", "Locks"}
 FOR_ANY_USER.add("LeaseLeases")  # lease_owners_test.py checks what it leaves out.
+FOR_ANY_USER.add("Search")  # browse_test.py checks what it leaves out.
 FOR_ANY_USER.add("List")  # It shows a user only the quotas of its own prefixes.
 # Requests for the key k or the lease 7, which holds it. A method without a row gets an empty
 # request, and must be refused to all but root.

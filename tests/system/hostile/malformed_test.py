@@ -270,7 +270,7 @@ def test_allowed_http1_is_served(member):
             assert codes(port, single_bytes(data + LAST)) == [200, 200], data[:200]
             assert codes(member.admin_port, [data]) == [404], data[:200]
         assert codes(port, [b"".join(requests) + LAST]) == [200] * (len(requests) + 1)
-    for line, code in (b"OPTIONS *", 200), (b"BREW /livez", 405), (b"GET http://kvd", 404):
+    for line, code in (b"OPTIONS *", 200), (b"BREW /livez", 405), (b"GET http://kvd", 302):
         assert codes(port, [http1(line + b" HTTP/1.1", HOST, body=LAST)]) == [code, 200]
 
 

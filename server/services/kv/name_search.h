@@ -1,0 +1,17 @@
+// Browse.Search: finds existing or deleted keys by a part of their name.
+#pragma once
+
+#include <vector>
+
+#include "absl/status/statusor.h"
+#include "proto/kvd/v1/browse.pb.h"
+#include "storage/mvcc/mvcc.h"
+
+namespace kv::api {
+
+// Returns one page of the matches in `ranges`, which are sorted and do not overlap. There is no
+// index, so a page also ends after a fixed amount of work. Fails if a read of `view` fails.
+absl::StatusOr<kvd::v1::SearchResponse> SearchNames(const View& view, std::vector<KeyRange> ranges,
+                                                    const kvd::v1::SearchRequest& request);
+
+}  // namespace kv::api

@@ -9,7 +9,7 @@ kv_module(http_client COLD
   SRCS http_client.cc
   DEPS PkgConfig::curl absl::status absl::statusor absl::strings absl::time fmt::fmt)
 kv_module(x509
-  SRCS x509/certificates.cc x509/chain.cc x509/names.cc
+  SRCS x509/certificates.cc x509/chain.cc x509/issue.cc x509/names.cc
   DEPS kv_base OpenSSL::SSL absl::strings absl::time)
 
 # The commit for --version. A build outside git, such as the Dockerfile's, gets its commit from the

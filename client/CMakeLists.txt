@@ -24,7 +24,7 @@ kv_module(kvctl COLD
        kvctl/output/readable.cc kvctl/output/table.cc kvctl/output/tree.cc kvctl/remote/admin_port.cc
        kvctl/remote/key_changes.cc kvctl/remote/load.cc kvctl/remote/pages.cc kvctl/remote/store_queries.cc
        kvctl/remote/survey.cc kvctl/commands/debug_command.cc kvctl/offline/etcd_commands.cc
-       kvctl/commands/quota_command.cc
+       kvctl/commands/quota_command.cc kvctl/offline/cluster_folder.cc kvctl/offline/init_commands.cc
   DEPS kv_client kv_command_line kv_etcd_files fmt::fmt nlohmann_json::nlohmann_json kv_http_client Threads::Threads
        kv_replay kv_value_text PkgConfig::cares PkgConfig::utf8proc resolv yaml-cpp::yaml-cpp ZLIB::ZLIB)
 

@@ -50,14 +50,12 @@ def config_file(binaries):
         # value means the default. Each setting is also a flag; see man kvd.
         #
         # As installed, kvd is a cluster of one member, which only this machine can reach. To make a
-        # cluster of three machines, add the same three lines on each:
+        # secured cluster of three machines, run this command once:
         #
-        #     join: host1,host2,host3
-        #     peer-secret-file: /etc/kvd/peer.secret
-        #     auth-root-password-file: /etc/kvd/root.password
+        #     kvctl init host1 host2 host3
         #
-        # With join, kvd takes its name and addresses from that list, and listens to the network.
-        # /usr/share/doc/kvd/docs/install.md shows how to make the two files.
+        # It writes a replacement of this file for each machine, and prints the next steps. See
+        # /usr/share/doc/kvd/docs/install.md.
         """)
     for title, settings in settings_of(binaries).items():
         if title == "Other":  # These name files with settings, which such a file cannot do.

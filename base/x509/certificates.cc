@@ -3,7 +3,6 @@
 #include <fcntl.h>
 #include <openssl/err.h>
 #include <openssl/pem.h>
-#include <openssl/rand.h>
 #include <openssl/ssl.h>
 #include <openssl/x509v3.h>
 #include <sys/stat.h>
@@ -13,11 +12,9 @@
 #include <cstring>
 #include <ctime>
 
-#include "base/check.h"
 #include "base/descriptor.h"
 #include "base/status.h"
 #include "base/user_name.h"
-#include "base/x509/names.h"
 
 namespace kv::tls {
 namespace {
@@ -51,12 +48,6 @@ absl::StatusOr<std::vector<Owned<Object>>> ParseAll(const File& file,
   if (objects.empty() || !at_end) return Invalid(file, expected);
   ERR_clear_error();
   return objects;
-}
-
-void AddExtension(X509* certificate, int kind, const std::string& value) {
-  X509_EXTENSION* extension = X509V3_EXT_conf_nid(nullptr, nullptr, kind, value.c_str());
-  if (extension != nullptr) X509_add_ext(certificate, extension, -1);
-  X509_EXTENSION_free(extension);
 }
 
 }  // namespace
@@ -180,37 +171,6 @@ absl::Time ExpiryOf(const Chain& chain) {
     first = std::min(first, TimeOf(X509_get0_notAfter(each.get())));
   }
   return first;
-}
-
-std::string MakeSelfSigned(const std::vector<std::string>& hosts, int years) {
-  constexpr int kClockSkewSeconds = 3600;
-  const Owned<EVP_PKEY> key(EVP_PKEY_Q_keygen(nullptr, nullptr, "EC", "P-256"));
-  const Owned<X509> owner(X509_new());
-  X509* const certificate = owner.get();
-  uint64_t serial = 0;
-  RAND_bytes(reinterpret_cast<unsigned char*>(&serial), sizeof serial);
-  X509_set_version(certificate, X509_VERSION_3);
-  ASN1_INTEGER_set_uint64(X509_get_serialNumber(certificate), serial);
-  X509_time_adj_ex(X509_getm_notBefore(certificate), 0, -kClockSkewSeconds, nullptr);
-  X509_time_adj_ex(X509_getm_notAfter(certificate), 365 * years, 0, nullptr);
-  X509_NAME* subject = X509_get_subject_name(certificate);
-  X509_NAME_add_entry_by_txt(subject, "O", MBSTRING_ASC,
-                             reinterpret_cast<const unsigned char*>("kvd"), -1, -1, 0);
-  X509_set_issuer_name(certificate, subject);
-  std::string names = "DNS:localhost";
-  for (const std::string& host : hosts) names += (IsAddress(host) ? ",IP:" : ",DNS:") + host;
-  AddExtension(certificate, NID_subject_alt_name, names);
-  AddExtension(certificate, NID_ext_key_usage, "serverAuth,clientAuth");
-  const Owned<BIO> out(BIO_new(BIO_s_mem()));
-  const bool made =
-      X509_set_pubkey(certificate, key.get()) == 1 &&
-      X509_sign(certificate, key.get(), EVP_sha256()) > 0 &&
-      PEM_write_bio_X509(out.get(), certificate) == 1 &&
-      PEM_write_bio_PrivateKey(out.get(), key.get(), nullptr, nullptr, 0, nullptr, nullptr) == 1;
-  KV_CHECK(made, "OpenSSL cannot make a certificate: " + TakeError());
-  std::string text(BIO_ctrl_pending(out.get()), '\0');
-  BIO_read(out.get(), text.data(), static_cast<int>(text.size()));
-  return text;
 }
 
 }  // namespace kv::tls

@@ -51,7 +51,4 @@ std::string CommonName(const X509& certificate);  // Empty if the subject has no
 absl::Time TimeOf(const ASN1_TIME* time);         // Returns the infinite future if `time` is null.
 absl::Time ExpiryOf(const Chain& chain);          // Returns the earliest expiry time in the chain.
 
-// Returns a new private key and a self-signed certificate for `hosts`, as one PEM text.
-std::string MakeSelfSigned(const std::vector<std::string>& hosts, int years);
-
 }  // namespace kv::tls

@@ -1,5 +1,6 @@
 #include "base/x509/names.h"
 
+#include <arpa/inet.h>
 #include <openssl/x509v3.h>
 
 #include <algorithm>
@@ -121,6 +122,18 @@ bool Permits(const std::vector<Name>& permitted, const std::vector<Name>& exclud
 }  // namespace
 
 bool IsAddress(const std::string& host) { return !AddressBytes(host).empty(); }
+
+std::vector<std::string> HostsOf(const X509& certificate) {
+  std::vector<std::string> hosts;
+  for (const auto& [kind, value] : NamesOf(certificate)) {
+    if (kind == GEN_DNS) hosts.push_back(value);
+    if (kind != GEN_IPADD || (value.size() != 4 && value.size() != 16)) continue;
+    char text[INET6_ADDRSTRLEN] = {};
+    inet_ntop(value.size() == 4 ? AF_INET : AF_INET6, value.data(), text, sizeof text);
+    hosts.emplace_back(text);
+  }
+  return hosts;
+}
 
 bool IsValidFor(const X509& certificate, const std::string& host) {
   const std::string address = AddressBytes(host.substr(0, host.find('%')));  // Drops an IPv6 zone.

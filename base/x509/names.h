@@ -5,10 +5,12 @@
 #include <openssl/types.h>
 
 #include <string>
+#include <vector>
 
 namespace kv::tls {
 
 bool IsAddress(const std::string& host);  // Whether `host` is an IPv4 or IPv6 address.
+std::vector<std::string> HostsOf(const X509& certificate);  // Its host names and IP addresses.
 
 // Whether a name of the certificate matches the host name or IP address. A wildcard stands for
 // exactly one label, the first.

@@ -14,6 +14,7 @@
 #include "absl/time/clock.h"
 #include "base/descriptor.h"
 #include "base/status.h"
+#include "base/x509/issue.h"
 #include "base/x509/names.h"
 #include "storage/disk/disk_watch.h"
 #include "storage/disk/files.h"
@@ -67,7 +68,13 @@ absl::Status Credentials::RenewSelfSigned() const {
                       return IsValidFor(*old->front(), host);
                     });
   if (good) return absl::OkStatus();
-  return WriteKeyFile({path, MakeSelfSigned(options_.hosts, options_.protocol.self_signed_years)});
+  CertificateRequest request{
+      .kind = CertificateRequest::Kind::kAutoTls,
+      .hosts = options_.hosts,
+      .expires = absl::Now() + options_.protocol.self_signed_years * absl::Hours(365 * 24)};
+  request.hosts.emplace(request.hosts.begin(), "localhost");
+  ASSIGN_OR_RETURN(const PemPair made, IssueCertificate(request, nullptr));
+  return WriteKeyFile({path, made.certificate + made.key});
 }
 
 absl::StatusOr<Files> Credentials::Read() const {

@@ -47,6 +47,11 @@ struct Options {
   int64_t count{}, members{};
   bool cluster{}, learner{}, auto_compact{}, auto_defrag{};
 
+  // The flags of init and cert.
+  std::string dir, config_dir, backup_url;
+  std::vector<std::string> san;
+  int64_t days{};
+
   // The limits of a quota.
   std::string quota_bytes;
   int64_t quota_keys{}, writes_per_second{};

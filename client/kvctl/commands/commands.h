@@ -28,6 +28,7 @@ Command SnapshotCommand();                   // snapshot save|status|restore|con
 Command BackupCommand();                     // backup key|list|verify|restore|export
 Command BackupHistoryCommand();              // backup history
 Command ContextCommand();                    // context set|use|unset|list|show|delete
+std::vector<Command> InitCommands();         // init cert
 Command StatusCommand();                     // status
 Command EventsCommand();                     // events
 Command DebugCommand();                      // debug bundle

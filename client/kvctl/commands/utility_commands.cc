@@ -131,6 +131,7 @@ const Command& Root() {
              BrowseCommands(),
              {StatusCommand(), EventsCommand(), TopCommand(), DebugCommand()},
              {ContextCommand(), EndpointCommand(), MemberCommand(), QuotaCommand()},
+             InitCommands(),
              {BackupCommand(), SnapshotCommand()},
              RecoveryCommands(),
              MaintenanceCommands(),

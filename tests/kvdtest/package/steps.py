@@ -22,16 +22,15 @@ def await_three_voters(machine):
 
 
 def three_members(network):
-    """Installs the package on three new machines, and makes them one cluster."""
+    """Installs the package on three new machines, and makes them one cluster. The first has the folder of `kvctl init`."""
     machines = [network.machine(host) for host in HOSTS]
-    secrets, settings, context = commands("Three machines")
+    start, use, context = commands("Three machines")
     for machine in machines:
         install(machine)
-    machines[0].run(secrets)
-    for machine in machines:
-        machine.run(settings)
-    for machine in machines:
-        machine.repeat(context)
+    machines[0].run(start)
+    machines[0].repeat(use)
+    for machine in machines[1:]:
+        machine.run(context)
     await_three_voters(machines[0])
     return machines
 

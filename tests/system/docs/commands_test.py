@@ -102,7 +102,7 @@ def test_secure_a_cluster(shell):
     await_condition("the first write of root", lambda: shell.enter(write_as_root)[1])
     shell.succeed(add_a_user)
     for command, refusal in (
-        ("kvctl get greeting", "user name is empty; log in with --user"),
+        ("kvctl --context= --cacert kvd-cluster/ca.crt get greeting", "user name is empty; log in with --user"),
         ("kvctl --user cart --password-file cart.password get greeting", "permission denied"),
     ):
         assert refusal in shell.enter(command)[0]

@@ -296,8 +296,10 @@ def test_values_are_readable(session):
 
     session.put({key: pod.replace(b"Running", b"Unknown")})
     for changes in session.out("diff", key, "--rev", old), session.out("history", key):
-        assert re.search(r"- +1: Running\n +\+ +1: Unknown\n", changes)
+        assert re.search(r"- +phase: Running\n +\+ +phase: Unknown\n", changes)
         assert len(changes) < 600, changes
+    session.put({key: pod.replace(b"/dev/termination-log", b"/tmp/termination-log")})
+    assert re.search(r"\n +containers:\n +- ", session.out("diff", key, "--rev", old)), "the diff names the list"
 
 
 def test_find(session):
@@ -518,6 +520,11 @@ def test_every_command_takes_json(cli, new_cluster):
         "context delete c",
         "auth enable",
         "auth disable --user=root:r",
+        "init a",
+        "cert host b",
+        "cert client c",
+        "cert renew",
+        "cert ca --dir=other",
     ):
         assert cli.objects(*command.split()), command
     result = cluster.kvctl("check", "perf", "--duration=1s", "--auto-compact", "-w", "json", check=False)

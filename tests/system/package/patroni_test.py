@@ -41,7 +41,7 @@ class Patroni:
             machine
             for machine in self.machines
             if machine.run(
-                f"kvctl --context kvd --endpoints {machine.name}:2379 endpoint status | cut -d, -f9 | grep true",
+                f"kvctl --context kvd --endpoints https://{machine.name}:2379 endpoint status | cut -d, -f9 | grep true",
                 check=False,
             )
         )

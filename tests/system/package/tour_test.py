@@ -24,15 +24,18 @@ def test_three_members_are_secured_restored_replaced_upgraded_and_purged():
     with Network() as network:
         machines = three_members(network)
         first = machines[0]
-        assert first.run("kvctl --endpoints 127.0.0.1:2379 get greeting", check=False) is None, "no login"
-        encrypt(machines)
+        anonymous = "kvctl --endpoints https://127.0.0.1:2379 --cacert /etc/kvd/ca.crt get greeting || true"
+        for machine in machines:
+            assert "user name is empty" in machine.run(anonymous)
+            assert set(machine.run("stat -c %U:%G:%a /etc/kvd/*.{key,secret,password}").split()) == {"root:kvd:640"}
+        renew(machines)
         restore(machines)
 
         machines[2].power_off()
         old_members = first.run("kvctl member list")
         machines[2] = network.machine("host3")
         install(machines[2])
-        machines[2].run(commands("Replace a machine")[0])
+        first.run(commands("Replace a machine")[0])
         await_three_voters(first)
         assert first.run("kvctl member list") != old_members
 
@@ -44,13 +47,13 @@ def test_three_members_are_secured_restored_replaced_upgraded_and_purged():
             machine.run("test -e /var/lib/kvd/identity; ! pgrep -x kvd")
 
 
-def encrypt(machines):
-    certificate, settings, context = commands("Encrypt the connections of clients")
-    machines[0].run(certificate)
+def renew(machines):
+    machines[0].run(commands("Renew the certificates", "docs/secure.md")[0])
     for machine in machines:
-        machine.run(settings)
+        machines[0].repeat(f"""openssl s_client -connect {machine.name}:2379 </dev/null >shown
+            openssl x509 <shown | cmp - kvd-cluster/hosts/{machine.name}/server.crt""")
     for machine in machines:
-        assert not re.search("(?i)warning", machine.repeat(context))
+        assert not re.search("(?i)warning", machine.repeat("kvctl status"))
 
 
 def restore(machines):
@@ -66,10 +69,7 @@ def restore(machines):
 
 
 def back_up(machines):
-    key, settings = commands("Back up continuously")
-    machines[0].run(key)
-    for machine in machines:
-        machine.run(settings)
+    machines[0].run(commands("Back up continuously")[0])
     machines[0].repeat("kvctl status | grep 'Backup: restorable' | grep -v 'not encrypted'")
 
 
@@ -91,21 +91,19 @@ def upgrade(machines, package):
 def test_a_member_that_has_data_prints_how_to_bring_it_into_the_cluster():
     with Network() as network:
         machines = [network.machine(host) for host in HOSTS]
-        secrets, settings, context = commands("Three machines")
+        start, use, _ = commands("Three machines")
         for machine in machines:
             install(machine)
-        machines[1].run("kvctl put early bird")
-        machines[0].run(secrets)
-        for machine in machines:
-            machine.run(settings)
+        machines[1].run("kvctl put early bird; cp /etc/kvd/kvd.yaml old.yaml")
+        machines[0].run(start)
         machines[1].repeat("systemctl is-failed kvd")
         save, aside, restore, _ = re.findall(
             r"^ +((?:kvctl|mkdir) .*)", machines[1].run("journalctl -u kvd -o cat"), re.M
         )
-        machines[1].run(f"""sed -i.new -E '/^(join|peer-secret-file|auth-root-password-file):/d' /etc/kvd/kvd.yaml
+        machines[1].run(f"""mv /etc/kvd/kvd.yaml /etc/kvd/kvd.yaml.new; cp old.yaml /etc/kvd/kvd.yaml
                 systemctl start kvd; {save}; systemctl stop kvd; {aside}; {restore}
                 mv /etc/kvd/kvd.yaml.new /etc/kvd/kvd.yaml; systemctl start kvd""")
-        machines[0].repeat(context)
+        machines[0].repeat(use)
         await_three_voters(machines[0])
         assert value(machines[0], "early") == "bird"
 

@@ -1,0 +1,83 @@
+#include "base/x509/issue.h"
+
+#include <openssl/bn.h>
+#include <openssl/pem.h>
+#include <openssl/x509v3.h>
+
+#include "base/x509/names.h"
+
+namespace kv::tls {
+namespace {
+
+bool SetRandomSerial(X509* certificate) {
+  const std::unique_ptr<BIGNUM, decltype(&BN_free)> serial(BN_new(), BN_free);
+  return BN_rand(serial.get(), 127, BN_RAND_TOP_ONE, BN_RAND_BOTTOM_ANY) == 1 &&
+         BN_to_ASN1_INTEGER(serial.get(), X509_get_serialNumber(certificate)) != nullptr;
+}
+
+bool AddToSubject(X509* certificate, const char* field, const std::string& value) {
+  const auto* bytes = reinterpret_cast<const unsigned char*>(value.c_str());
+  return value.empty() || X509_NAME_add_entry_by_txt(X509_get_subject_name(certificate), field,
+                                                     MBSTRING_UTF8, bytes, -1, -1, 0) == 1;
+}
+
+// Strict verifiers, such as that of Python 3.13, require the key usage and both key identifiers.
+bool AddExtensions(const CertificateRequest& request, X509* certificate, X509* issuer) {
+  using enum CertificateRequest::Kind;
+  X509V3_CTX context{};
+  X509V3_set_ctx(&context, issuer, certificate, nullptr, nullptr, 0);
+  const auto add = [&](int id, const char* value) {
+    X509_EXTENSION* extension = X509V3_EXT_conf_nid(nullptr, &context, id, value);
+    const bool added = extension != nullptr && X509_add_ext(certificate, extension, -1) == 1;
+    X509_EXTENSION_free(extension);
+    return added;
+  };
+  std::string names;
+  for (const std::string& host : request.hosts) {
+    names += (IsAddress(host) ? ",IP:" : ",DNS:") + host;
+  }
+  if (!names.empty() && !add(NID_subject_alt_name, names.substr(1).c_str())) return false;
+  if (request.kind == kAutoTls) return add(NID_ext_key_usage, "serverAuth,clientAuth");
+  if (!add(NID_subject_key_identifier, "hash")) return false;
+  if (request.kind == kCa) {
+    return add(NID_basic_constraints, "critical,CA:TRUE,pathlen:0") &&
+           add(NID_key_usage, "critical,keyCertSign,cRLSign");
+  }
+  return add(NID_basic_constraints, "critical,CA:FALSE") &&
+         add(NID_key_usage, "critical,digitalSignature") &&
+         add(NID_ext_key_usage, request.kind == kServer ? "serverAuth" : "clientAuth") &&
+         add(NID_authority_key_identifier, "keyid,issuer");
+}
+
+std::string TakeText(BIO* buffer) {
+  std::string text(BIO_ctrl_pending(buffer), '\0');
+  BIO_read(buffer, text.data(), static_cast<int>(text.size()));
+  return text;
+}
+
+}  // namespace
+
+absl::StatusOr<PemPair> IssueCertificate(const CertificateRequest& request, const Signer* signer) {
+  constexpr int kClockSkewSeconds = 3600;
+  const Owned<EVP_PKEY> key(EVP_PKEY_Q_keygen(nullptr, nullptr, "EC", "P-256"));
+  const Owned<X509> owner(X509_new());
+  X509* const certificate = owner.get();
+  X509* const issuer = signer == nullptr ? certificate : signer->certificate.get();
+  const Owned<BIO> pem(BIO_new(BIO_s_mem())), key_pem(BIO_new(BIO_s_mem()));
+  const bool made =
+      X509_set_version(certificate, X509_VERSION_3) == 1 && SetRandomSerial(certificate) &&
+      X509_gmtime_adj(X509_getm_notBefore(certificate), -kClockSkewSeconds) != nullptr &&
+      ASN1_TIME_set(X509_getm_notAfter(certificate), absl::ToTimeT(request.expires)) != nullptr &&
+      AddToSubject(certificate, "O", "kvd") &&
+      AddToSubject(certificate, "CN", request.common_name) &&
+      X509_set_issuer_name(certificate, X509_get_subject_name(issuer)) == 1 &&
+      X509_set_pubkey(certificate, key.get()) == 1 && AddExtensions(request, certificate, issuer) &&
+      X509_sign(certificate, (signer == nullptr ? key : signer->key).get(), EVP_sha256()) > 0 &&
+      PEM_write_bio_X509(pem.get(), certificate) == 1 &&
+      PEM_write_bio_PrivateKey(key_pem.get(), key.get(), nullptr, nullptr, 0, nullptr, nullptr) ==
+          1;
+  if (!made) return absl::UnknownError("OpenSSL cannot make a certificate: " + TakeError());
+  return PemPair{TakeText(pem.get()), TakeText(key_pem.get())};
+}
+
+}  // namespace kv::tls

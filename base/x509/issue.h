@@ -1,0 +1,38 @@
+// Makes certificates, each with a new P-256 key. They are valid from one hour before the call,
+// because the clock of a verifier may be behind.
+#pragma once
+
+#include <string>
+#include <vector>
+
+#include "absl/time/time.h"
+#include "base/x509/certificates.h"
+
+namespace kv::tls {
+
+struct CertificateRequest {
+  // A CA signs no other CA. A server's certificate cannot log in, and a client's cannot serve.
+  // kAutoTls is self-signed, and has both of these uses.
+  enum class Kind { kCa, kServer, kClient, kAutoTls };
+  static constexpr size_t kNameBytesMax = 64;  // The limit of RFC 5280.
+
+  Kind kind = Kind::kServer;
+  std::string common_name = {};         // UTF-8, at most kNameBytesMax. May be empty.
+  std::vector<std::string> hosts = {};  // Host names and IP addresses.
+  absl::Time expires = {};
+};
+
+// A CA's certificate, with the key that matches it.
+struct Signer {
+  Owned<X509> certificate;
+  Owned<EVP_PKEY> key;
+};
+
+struct PemPair {
+  std::string certificate, key;
+};
+
+// If `signer` is null, the new key signs its own certificate.
+absl::StatusOr<PemPair> IssueCertificate(const CertificateRequest& request, const Signer* signer);
+
+}  // namespace kv::tls

@@ -1,0 +1,134 @@
+#include "client/kvctl/offline/cluster_folder.h"
+
+#include <openssl/x509v3.h>
+#include <sys/stat.h>
+
+#include <algorithm>
+#include <cerrno>
+#include <cstring>
+#include <filesystem>
+
+#include "absl/time/clock.h"
+#include "base/owned_path.h"
+#include "base/secret_key.h"
+#include "base/x509/names.h"
+#include "client/kvctl/cli/session.h"
+#include "client/kvctl/offline/owner_env.h"
+
+namespace kv::kvctl {
+namespace {
+
+constexpr std::string_view kReplaceCa = "see \"Replace the CA\" in docs/secure.md";
+
+std::string UtcDay(absl::Time time) {
+  return absl::FormatTime("%Y-%m-%d", time, absl::UTCTimeZone());
+}
+
+}  // namespace
+
+std::string ClusterFolder::Path(const std::string& file) const {
+  return std::filesystem::path(path_) / file;
+}
+
+bool ClusterFolder::Has(const std::string& file) const {
+  struct stat about{};
+  return lstat(Path(file).c_str(), &about) == 0;
+}
+
+std::vector<std::string> ClusterFolder::List(const std::string& directory) const {
+  std::vector<std::string> names;
+  std::error_code ignored;
+  for (const auto& entry : std::filesystem::directory_iterator(Path(directory), ignored)) {
+    names.push_back(entry.path().filename());
+  }
+  std::ranges::sort(names);
+  return names;
+}
+
+absl::Status ClusterFolder::Write(const std::string& file, std::string_view content) const {
+  const mode_t mask = umask(077);
+  const absl::Status written = WriteAsOwner(Path(file), content, /*create_parents=*/true);
+  umask(mask);
+  RETURN_IF_ERROR(AsGeneralError(written));
+  // The package's kvd.yaml has the group root, and keeps it when a copy overwrites the file.
+  const bool is_public = file.ends_with(".crt") || file.ends_with("/kvd.yaml");
+  if (!is_public && !file.starts_with("hosts/")) return absl::OkStatus();
+  const auto set_mode = [&](const char* name) { return chmod(name, is_public ? 0644 : 0640); };
+  if (OwnedPath(Path(file)).Call(set_mode) == 0) return absl::OkStatus();
+  return FailedPrecondition("cannot set the mode of {}: {}", Path(file), std::strerror(errno));
+}
+
+std::vector<CertificateHolder> ClusterFolder::Holders() const {
+  std::vector<CertificateHolder> holders;
+  for (const std::string& name : List("hosts")) holders.push_back({name, true});
+  for (const std::string& name : List("clients")) holders.push_back({name, false});
+  std::erase_if(holders, [this](const auto& holder) { return !Has(holder.Stem() + ".crt"); });
+  return holders;
+}
+
+absl::Status ClusterFolder::CreateCa(int64_t days) const {
+  if (Has("ca.crt") || Has("ca.key")) {
+    return FailedPrecondition("{} already has a CA; use another --dir, or {}", path_, kReplaceCa);
+  }
+  // The name is unique, because a client may trust the CAs of several clusters.
+  const tls::CertificateRequest request{.kind = tls::CertificateRequest::Kind::kCa,
+                                        .common_name = "kvd CA " + NewSecretKey().substr(0, 12),
+                                        .expires = absl::Now() + days * absl::Hours(24)};
+  ASSIGN_OR_RETURN(const tls::PemPair ca, tls::IssueCertificate(request, nullptr));
+  if (List("").empty()) RETURN_IF_ERROR(Write(".gitignore", "# This folder has secrets.\n*\n"));
+  RETURN_IF_ERROR(Write("ca.key", ca.key));
+  return Write("ca.crt", ca.certificate);
+}
+
+absl::StatusOr<tls::Signer> ClusterFolder::LoadCa(const tls::File& certificate) const {
+  ASSIGN_OR_RETURN(tls::Chain trusted, tls::ParseCertificates(certificate));
+  ASSIGN_OR_RETURN(const tls::File key_file, tls::ReadKeyFile(Path("ca.key")));
+  ASSIGN_OR_RETURN(tls::Owned<EVP_PKEY> key, tls::ParsePrivateKey(key_file));
+  for (tls::Owned<X509>& ca : trusted) {  // The file has two CAs while one replaces the other.
+    if (X509_check_ca(ca.get()) == 1 && X509_check_private_key(ca.get(), key.get()) == 1) {
+      return tls::Signer{std::move(ca), std::move(key)};
+    }
+  }
+  return FailedPrecondition("{} is not the key of a CA in {}; restore both files, or {}",
+                            key_file.path, certificate.path, kReplaceCa);
+}
+
+absl::StatusOr<std::string> ClusterFolder::Issue(const CertificateHolder& holder,
+                                                 std::vector<std::string> hosts,
+                                                 int64_t days) const {
+  if (!Has("ca.crt")) {
+    return FailedPrecondition(
+        "cannot find {}; set --dir to the folder of `kvctl init`, or run `kvctl cert ca`",
+        Path("ca.crt"));
+  }
+  ASSIGN_OR_RETURN(const tls::File trusted, tls::ReadKeyFile(Path("ca.crt")));
+  ASSIGN_OR_RETURN(const tls::Signer ca, LoadCa(trusted));
+  const absl::Time ca_expires = tls::TimeOf(X509_get0_notAfter(ca.certificate.get()));
+  if (ca_expires < absl::Now()) {
+    return FailedPrecondition("the CA expired on {}; {}", UtcDay(ca_expires), kReplaceCa);
+  }
+  if (Has(holder.Stem() + ".crt")) {
+    ASSIGN_OR_RETURN(const tls::File file, tls::ReadKeyFile(Path(holder.Stem() + ".crt")));
+    ASSIGN_OR_RETURN(const tls::Chain current, tls::ParseCertificates(file));
+    for (const std::string& host : tls::HostsOf(*current.front())) hosts.push_back(host);
+  }
+  std::ranges::sort(hosts);
+  hosts.erase(std::ranges::unique(hosts).begin(), hosts.end());
+  using enum tls::CertificateRequest::Kind;
+  const tls::CertificateRequest request{
+      .kind = holder.is_host ? kServer : kClient,
+      .common_name = holder.name.substr(0, tls::CertificateRequest::kNameBytesMax),
+      .hosts = std::move(hosts),
+      .expires = std::min(absl::Now() + days * absl::Hours(24), ca_expires)};
+  if (request.expires == ca_expires) {
+    Warn(fmt::format("the certificate of {} expires with the CA, on {}; {}", holder.name,
+                     UtcDay(ca_expires), kReplaceCa));
+  }
+  ASSIGN_OR_RETURN(const tls::PemPair pair, tls::IssueCertificate(request, &ca));
+  RETURN_IF_ERROR(Write(holder.Directory() + "/ca.crt", trusted.content));
+  RETURN_IF_ERROR(Write(holder.Stem() + ".key", pair.key));
+  RETURN_IF_ERROR(Write(holder.Stem() + ".crt", pair.certificate));
+  return UtcDay(request.expires);
+}
+
+}  // namespace kv::kvctl

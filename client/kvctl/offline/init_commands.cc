@@ -1,0 +1,394 @@
+// The commands `kvctl init` and `kvctl cert ca|host|client|renew`.
+#include <fmt/ranges.h>
+#include <yaml-cpp/yaml.h>
+
+#include <algorithm>
+#include <filesystem>
+
+#include "absl/strings/ascii.h"
+#include "base/file.h"
+#include "base/secret_key.h"
+#include "base/url.h"
+#include "base/x509/names.h"
+#include "client/kvctl/cli/contexts.h"
+#include "client/kvctl/cli/session.h"
+#include "client/kvctl/commands/commands.h"
+#include "client/kvctl/offline/cluster_folder.h"
+#include "storage/objects/object_store.h"
+
+namespace kv::kvctl {
+namespace {
+
+constexpr int64_t kCaDays = 3650;
+constexpr size_t kInitHostsMax = 7;  // The default of kvd's --max-voters.
+// The only setting that differs between hosts. With it, a member finds its entry in `join` whatever
+// the name of its machine is.
+constexpr std::string_view kOwnAddress = "initial-advertise-peer-urls";
+
+bool IsDnsLabel(const std::string& label) {
+  return !label.empty() && label.size() <= 63 && label.front() != '-' && label.back() != '-' &&
+         label.find_first_not_of("abcdefghijklmnopqrstuvwxyz0123456789-_") == label.npos;
+}
+
+bool IsHost(const std::string& host) {
+  if (host.find_first_not_of("0123456789abcdef.:") == host.npos && tls::IsAddress(host)) {
+    return host != "0.0.0.0" && host != "::";
+  }
+  const std::vector<std::string> labels = Split(host, '.');
+  return !host.empty() && host.size() <= 253 && std::ranges::all_of(labels, IsDnsLabel) &&
+         !ParseNumber<uint64_t>(labels.back());
+}
+
+absl::StatusOr<std::vector<std::string>> ReadHosts(const std::vector<std::string>& words,
+                                                   bool allow_wildcards = false) {
+  std::vector<std::string> hosts =
+      SplitAtCommas(absl::AsciiStrToLower(fmt::to_string(fmt::join(words, ","))));
+  for (const std::string& host : hosts) {
+    if (!IsHost(host.substr(allow_wildcards && host.starts_with("*.") ? 2 : 0))) {
+      return InvalidArgument(
+          "\"{}\" must be the name or the IP address of a machine, without a scheme or a port",
+          host);
+    }
+    if (std::ranges::count(hosts, host) > 1) return InvalidArgument("{} is listed twice", host);
+  }
+  return hosts;
+}
+
+// Checks the flags that the commands share, before any file is written.
+absl::StatusOr<ClusterFolder> FolderFrom(const Arguments& arguments) {
+  if (arguments.days < 1 || arguments.days > 10 * kCaDays) {
+    return InvalidArgument("--days must be between 1 and {}", 10 * kCaDays);
+  }
+  if (arguments.dir.empty()) return InvalidArgument("--dir must name a folder");
+  RETURN_IF_ERROR(ReadHosts(arguments.san, /*allow_wildcards=*/true).status());
+  return ClusterFolder(arguments.dir);
+}
+
+absl::StatusOr<std::string> IssueForHost(const Arguments& arguments, const ClusterFolder& folder,
+                                         const std::string& host) {
+  ASSIGN_OR_RETURN(auto names, ReadHosts(arguments.san, /*allow_wildcards=*/true));
+  names.insert(names.end(), {host, "localhost", "127.0.0.1", "::1"});
+  return folder.Issue({host}, std::move(names), arguments.days);
+}
+
+std::string Bracketed(const std::string& host) {
+  return host.find(':') == host.npos ? host : "[" + host + "]";
+}
+
+std::string SettingLine(std::string_view name, const std::string& value) {
+  return fmt::format("{}: {}\n", name, YAML::Dump(YAML::Node(value)));
+}
+
+// Returns the text of a kvd.yaml, with the address of `host` as its own.
+std::string SettingsFor(const std::string& host, std::string_view settings) {
+  std::string text;
+  for (const std::string& line : Split(Trim(settings), '\n')) {
+    // With another host's name, the new member would replace that host's member.
+    if (line.starts_with("name:") || line.starts_with("advertise-client-urls:")) continue;
+    text += line.starts_with(kOwnAddress) ? SettingLine(kOwnAddress, Url{host, 2380}.Text())
+                                          : line + "\n";
+  }
+  return text;
+}
+
+std::string NewSettings(const Arguments& arguments, std::vector<std::string> hosts) {
+  const auto file = [&arguments](std::string_view setting, const char* name) {
+    return SettingLine(setting, std::filesystem::path(arguments.config_dir) / name);
+  };
+  std::ranges::transform(hosts, hosts.begin(), Bracketed);
+  std::string text = "# The settings of kvd, from kvctl init. kvd --help lists all settings.\n\n";
+  text += SettingLine("data-dir", arguments.data_dir);
+  text += SettingLine("join", fmt::to_string(fmt::join(hosts, ",")));
+  if (hosts.size() == 1) text += "initial-cluster-state: new\n";
+  text +=
+      "\n# The secret encrypts the connections between members, although the URL has http://.\n";
+  text += SettingLine(kOwnAddress, "") + file("peer-secret-file", "peer.secret");
+  text += "\n# Clients need TLS and a login.\n" + file("cert-file", "server.crt");
+  text += file("key-file", "server.key") + file("auth-root-password-file", "root.password");
+  text += "\n# How long old revisions stay for watches, kvctl history and kvctl revert.\n";
+  text += "auto-compaction-retention: 1h\n";
+  text +=
+      "\n# The continuous backup needs s3://BUCKET/PREFIX, or a directory that all hosts share.\n";
+  text += arguments.backup_url.empty() ? "#backup-url: file:///mnt/backups/kvd\n#"
+                                       : SettingLine("backup-url", arguments.backup_url);
+  return text + file("backup-key-file", "backup.key");
+}
+
+// The steps that start new hosts. The commands fit only the paths of the package.
+std::string StartAdvice(const ClusterFolder& folder, const std::vector<std::string>& hosts,
+                        std::string_view settings) {
+  if (settings.find(" /etc/kvd/server.crt") == settings.npos) {
+    return "Put the files of each new host where its kvd.yaml says. Start kvd with "
+           "--config-file.\n";
+  }
+  std::string text = "Install the package of kvd on each new host. Then run:\n";
+  for (const std::string& host : hosts) {
+    text += fmt::format("  scp -p {}/* {}\n  ssh root@{} systemctl restart --no-block kvd\n",
+                        ShellQuoted(folder.Path("hosts/" + host)),
+                        ShellQuoted("root@" + Bracketed(host) + ":/etc/kvd/"), host);
+  }
+  return text;
+}
+
+Context OperatorContext(const ClusterFolder& folder, const std::vector<std::string>& hosts) {
+  std::vector<Url> endpoints;
+  for (const std::string& host : hosts) endpoints.push_back({host, 2379, Url::Scheme::kHttps});
+  std::error_code ignored;
+  return {{"endpoints", fmt::to_string(fmt::join(Texts(endpoints), ","))},
+          {"cacert", std::filesystem::canonical(folder.Path("ca.crt"), ignored)},
+          {"user", "root"},
+          {"password-file", std::filesystem::canonical(folder.Path("root.password"), ignored)}};
+}
+
+// Returns the date on which the certificates of the hosts expire.
+absl::StatusOr<std::string> WriteCluster(const Arguments& arguments, const ClusterFolder& folder,
+                                         const std::vector<std::string>& hosts,
+                                         std::string_view settings) {
+  RETURN_IF_ERROR(folder.CreateCa(std::max(kCaDays, arguments.days + 1)));
+  const std::string password = NewSecretKey(), peer = NewSecretKey(), backup = NewSecretKey();
+  RETURN_IF_ERROR(folder.Write("root.password", password));
+  std::string expires;
+  for (const std::string& host : hosts) {
+    const std::string directory = CertificateHolder{host}.Directory();
+    RETURN_IF_ERROR(folder.Write(directory + "/root.password", password));
+    RETURN_IF_ERROR(folder.Write(directory + "/peer.secret", peer));
+    RETURN_IF_ERROR(folder.Write(directory + "/backup.key", backup));
+    RETURN_IF_ERROR(folder.Write(directory + "/kvd.yaml", SettingsFor(host, settings)));
+    ASSIGN_OR_RETURN(expires, IssueForHost(arguments, folder, host));
+  }
+  return expires;
+}
+
+Outcome InitCluster(const Arguments& arguments) {
+  ASSIGN_OR_RETURN(const ClusterFolder folder, FolderFrom(arguments));
+  ASSIGN_OR_RETURN(const std::vector<std::string> hosts, ReadHosts(arguments.rest));
+  if (hosts.empty() || hosts.size() > kInitHostsMax) {
+    return InvalidArgument("init needs 1 to {} hosts: kvctl init host1 host2 host3", kInitHostsMax);
+  }
+  if (!arguments.backup_url.empty() && !IsObjectStoreUrl(arguments.backup_url)) {
+    return InvalidArgument("--backup-url must be s3://BUCKET/PREFIX or file:///PATH");
+  }
+  if (!folder.List("").empty()) {
+    return FailedPrecondition(
+        "{} is not empty, and init replaces no secret; to add a host, run `kvctl cert host`; for "
+        "another cluster, set --dir and --name",
+        arguments.dir);
+  }
+  const std::string& name = arguments.name;
+  if (name.empty()) return InvalidArgument("--name must not be empty");
+  ASSIGN_OR_RETURN(Contexts contexts, Contexts::Load());
+  if (contexts.by_name.contains(name)) {
+    return FailedPrecondition(
+        "the context {0} exists; set another --name, or run `kvctl context delete {0}`",
+        ShellQuoted(name));
+  }
+  if (hosts.size() % 2 == 0) {
+    Warn(fmt::format("{} members tolerate no more failures than {}", hosts.size(),
+                     hosts.size() - 1));
+  }
+  const std::string settings = NewSettings(arguments, hosts);
+  const absl::StatusOr<std::string> expires = WriteCluster(arguments, folder, hosts, settings);
+  contexts.by_name[name] = OperatorContext(folder, hosts);
+  if (contexts.current.empty()) contexts.current = name;
+  if (const absl::Status done = expires.ok() ? contexts.Save() : expires.status(); !done.ok()) {
+    return FailedPrecondition("{}; the next attempt needs an empty --dir", Message(done));
+  }
+  const bool current = contexts.current == name;
+  PrintResult(
+      arguments,
+      fmt::format(
+          "Wrote {}. Keep it safe: it has the CA's key, root's password and the backup key.\n"
+          "Saved the context {}{}.\n"
+          "The certificates expire on {}. Run `kvctl cert renew` before that.\n\n"
+          "{}\nThen look at the cluster:\n  kvctl {}status\n",
+          arguments.dir, name, current ? ", and made it the current one" : "", *expires,
+          StartAdvice(folder, hosts, settings),
+          current ? "" : "--context " + ShellQuoted(name) + " "),
+      {{"dir", arguments.dir}, {"context", name}, {"expires", *expires}});
+  return kOk;
+}
+
+void PrintIssued(const Arguments& arguments, const std::string& stem, const std::string& expires) {
+  PrintResult(arguments,
+              fmt::format("Wrote {}.crt and its key. It expires on {}.\n", stem, expires),
+              {{"certificate", stem + ".crt"}, {"key", stem + ".key"}, {"expires", expires}});
+}
+
+Outcome CreateCaOnly(const Arguments& arguments) {
+  if (!arguments.rest.empty()) return InvalidArgument("cert ca takes no argument");
+  ASSIGN_OR_RETURN(const ClusterFolder folder, FolderFrom(arguments));
+  RETURN_IF_ERROR(folder.CreateCa(arguments.days));
+  PrintResult(arguments, fmt::format("Wrote {} and its key.\n", folder.Path("ca.crt")),
+              {{"certificate", folder.Path("ca.crt")}, {"key", folder.Path("ca.key")}});
+  return kOk;
+}
+
+// Adds `host` to `join` in a kvd.yaml. With the old list, an empty disk could found a second
+// cluster.
+absl::Status AddToJoin(const ClusterFolder& folder, const std::string& file,
+                       const std::string& host) {
+  if (!folder.Has(file)) return absl::OkStatus();
+  ASSIGN_OR_RETURN(const std::string settings, ReadWholeFile(folder.Path(file)));
+  std::string text;
+  bool listed = false;
+  for (std::string line : Split(Trim(settings), '\n')) {
+    if (line.starts_with("join: ") && !line.starts_with("join: [") && line.find('#') == line.npos) {
+      std::erase_if(line, [](char c) { return c == '"' || c == '\'' || c == ' '; });
+      std::vector<std::string> hosts = SplitAtCommas(line.substr(line.find(':') + 1));
+      if (std::ranges::count(hosts, Bracketed(host)) == 0) hosts.push_back(Bracketed(host));
+      text += SettingLine("join", fmt::to_string(fmt::join(hosts, ",")));
+      listed = true;
+    } else if (line != "initial-cluster-state: new") {
+      text += line + "\n";
+    }
+  }
+  if (!listed)
+    Warn(fmt::format("cannot edit `join` in {}; add {} by hand", folder.Path(file), host));
+  return folder.Write(file, text);
+}
+
+// Gives `host` the files of `model` that it lacks, and returns the advice for its start.
+absl::StatusOr<std::string> CopyHost(const ClusterFolder& folder, const CertificateHolder& model,
+                                     const CertificateHolder& host) {
+  const std::string from = model.Directory() + "/", to = host.Directory() + "/";
+  for (const std::string& file : folder.List(from)) {
+    if (file == "kvd.yaml" || folder.Has(to + file)) continue;
+    if (folder.Has(from + file + "/.")) continue;  // A directory may have the data of a member.
+    ASSIGN_OR_RETURN(const std::string content, ReadWholeFile(folder.Path(from + file)));
+    RETURN_IF_ERROR(folder.Write(to + file, content));
+  }
+  for (const CertificateHolder& other : folder.Holders()) {
+    RETURN_IF_ERROR(AddToJoin(folder, other.Directory() + "/kvd.yaml", host.name));
+  }
+  // The settings come last, because they mark the folder of a host as complete.
+  ASSIGN_OR_RETURN(const std::string settings, ReadWholeFile(folder.Path(from + "kvd.yaml")));
+  RETURN_IF_ERROR(folder.Write(to + "kvd.yaml", SettingsFor(host.name, settings)));
+  return fmt::format(
+      "Copied the settings and secrets of {}, and added {} to `join` in each kvd.yaml.\n{}"
+      "Then copy kvd.yaml to each other host, and restart them one after the other.\n",
+      model.name, host.name, StartAdvice(folder, {host.name}, settings));
+}
+
+Outcome IssueHostCertificate(const Arguments& arguments) {
+  ASSIGN_OR_RETURN(const ClusterFolder folder, FolderFrom(arguments));
+  ASSIGN_OR_RETURN(const std::vector<std::string> hosts, ReadHosts(arguments.rest));
+  if (hosts.empty()) return InvalidArgument("cert host needs the name or address of a machine");
+  const auto has_settings = [&folder](const CertificateHolder& holder) {
+    return folder.Has(holder.Directory() + "/kvd.yaml");
+  };
+  const std::vector<CertificateHolder> holders = folder.Holders();
+  const auto model = std::ranges::find_if(holders, has_settings);
+  for (const std::string& name : hosts) {
+    const CertificateHolder host{name};
+    ASSIGN_OR_RETURN(const std::string expires, IssueForHost(arguments, folder, name));
+    PrintIssued(arguments, folder.Path(host.Stem()), expires);
+    if (model == holders.end() || has_settings(host)) continue;
+    ASSIGN_OR_RETURN(const std::string advice, CopyHost(folder, *model, host));
+    PrintResult(arguments, advice, {});
+  }
+  return kOk;
+}
+
+Outcome IssueClientCertificate(const Arguments& arguments) {
+  ASSIGN_OR_RETURN(const ClusterFolder folder, FolderFrom(arguments));
+  const std::string user = arguments.rest.size() == 1 ? arguments.rest[0] : "";
+  if (user.empty() || user.size() > tls::CertificateRequest::kNameBytesMax || user[0] == '.' ||
+      user.find('/') != user.npos || PrintableName(user) != user) {
+    return InvalidArgument(
+        "cert client needs one user name: 1 to {} printable bytes, without a slash or a leading "
+        "dot",
+        tls::CertificateRequest::kNameBytesMax);
+  }
+  const CertificateHolder holder{.name = user, .is_host = false};
+  ASSIGN_OR_RETURN(const std::string expires, folder.Issue(holder, {}, arguments.days));
+  PrintIssued(arguments, folder.Path(holder.Stem()), expires);
+  return kOk;
+}
+
+Outcome RenewCertificates(const Arguments& arguments) {
+  ASSIGN_OR_RETURN(const ClusterFolder folder, FolderFrom(arguments));
+  const std::vector<CertificateHolder> holders = folder.Holders();
+  if (holders.empty()) {
+    return FailedPrecondition("{} has no certificate; set --dir to the folder of `kvctl init`",
+                              arguments.dir);
+  }
+  for (const std::string& name : arguments.rest) {
+    if (std::ranges::count(holders, name, &CertificateHolder::name) > 0) continue;
+    return FailedPrecondition(
+        "{} has no certificate for {}; `kvctl cert host` or `kvctl cert client` issues one",
+        arguments.dir, name);
+  }
+  for (const CertificateHolder& holder : holders) {
+    if (!arguments.rest.empty() && std::ranges::count(arguments.rest, holder.name) == 0) continue;
+    ASSIGN_OR_RETURN(const std::string expires, folder.Issue(holder, {}, arguments.days));
+    PrintIssued(arguments, folder.Path(holder.Stem()), expires);
+  }
+  PrintResult(arguments,
+              "Copy each certificate with its key to its machine. kvd needs no restart.\n", {});
+  return kOk;
+}
+
+}  // namespace
+
+// NOLINTNEXTLINE(readability-function-size): a table.
+std::vector<Command> InitCommands() {
+  const Flag dir{"dir", &Options::dir, "folder of the cluster's CA and files", "kvd-cluster"};
+  const Flag days{"days", &Options::days, "lifetime of each certificate", "365"};
+  const Flag san{"san", &Options::san,
+                 "further names and addresses by which clients reach the hosts"};
+  Command cert{
+      .name = "cert",
+      .group = "Cluster",
+      .summary = "Issues and renews certificates for hosts and clients",
+      .text =
+          "These commands only write files into the folder of `kvctl init`. Clients trust\n"
+          "its CA, so they need no change when a host gets a new certificate.",
+      .children = {
+          {.name = "ca",
+           .summary = "Creates only a CA, for a cluster that already runs",
+           .flags = {dir, {"days", &Options::days, "lifetime of the CA", "3650"}},
+           .run = CreateCaOnly},
+          {.name = "client",
+           .summary = "Issues a certificate with which a client logs in",
+           .arguments = "<user>",
+           .text = "The members need the settings trusted-ca-file and client-cert-auth.",
+           .flags = {dir, days},
+           .run = IssueClientCertificate},
+          {.name = "host",
+           .summary = "Issues a certificate for a new host, or adds names to one",
+           .arguments = "<host>...",
+           .text = "A new host also gets the settings and secrets of the first host in the folder.",
+           .flags = {dir, days, san},
+           .run = IssueHostCertificate},
+          {.name = "renew",
+           .summary = "Replaces certificates and their keys, by default all but the CA",
+           .arguments = "[host or user]...",
+           .text = "Examples:\n"
+                   "  kvctl cert renew\n"
+                   "  scp -p kvd-cluster/hosts/host1/server.* root@host1:/etc/kvd/",
+           .flags = {dir, days},
+           .run = RenewCertificates}}};
+  for (Command& child : cert.children) child.offline = true;
+  return {
+      {.name = "init",
+       .group = "Cluster",
+       .summary = "Writes the settings, secrets and certificates of a new cluster",
+       .arguments = "<host>...",
+       .text = "Writes a CA and a folder for each host, and saves a context that logs in as root.\n"
+               "It contacts no host, but prints the commands that start the cluster.\n\n"
+               "Examples:\n"
+               "  kvctl init host1 host2 host3\n"
+               "  kvctl init 10.0.0.1 10.0.0.2 10.0.0.3 --san kvd.example.com",
+       .flags = {dir,
+                 days,
+                 san,
+                 {"name", &Options::name, "name of the new context", "kvd"},
+                 {"backup-url", &Options::backup_url, "where the members back up all changes"},
+                 {"config-dir", &Options::config_dir, "where each host has its files", "/etc/kvd"},
+                 {"data-dir", &Options::data_dir, "where each host has its data", "/var/lib/kvd"}},
+       .run = InitCluster,
+       .offline = true},
+      cert};
+}
+
+}  // namespace kv::kvctl

@@ -1,0 +1,207 @@
+"""`kvctl init` and `kvctl cert`: real members run on the files that they write."""
+
+import json
+import os
+import pathlib
+import socket
+import ssl
+import subprocess
+import time
+
+import pytest
+import yaml
+
+from kvdtest.certificates import PAST, Authority
+from kvdtest.cluster import Member, await_condition
+from kvdtest.environment import BIN, TIMEOUT
+from kvdtest.ports import free_ports
+from kvdtest.printed import blocks
+
+FOLDER = pathlib.Path("kvd-cluster")
+IN_PLACE = "--config-dir . --data-dir data"
+
+
+@pytest.fixture(autouse=True)
+def operator(folder, monkeypatch):
+    monkeypatch.chdir(folder)
+    os.environ.update(
+        XDG_CONFIG_HOME=str(folder), PATH=f"{BIN}:{os.environ['PATH']}", KVCTL_COMMAND_TIMEOUT="20s", no_proxy="*"
+    )
+
+
+def run(script, succeeds=True):
+    """Returns the output. With succeeds=None, any exit status is allowed."""
+    done = subprocess.run(["sh", "-ec", script], stdout=subprocess.PIPE, stderr=subprocess.STDOUT, text=True)
+    assert succeeds in (None, done.returncode == 0), f"{script}\n{done.stdout}"
+    return done.stdout
+
+
+def files():
+    return {path: path.read_bytes() for path in pathlib.Path().rglob("*") if path.is_file()}
+
+
+def addresses(count):
+    """The ports are fixed, so each test has its own loopback addresses. A reserved port makes them unique."""
+    high, low = divmod(free_ports(1)[0], 256)
+    return [f"127.{high}.{low}.{number + 1}" for number in range(count)]
+
+
+class Host(Member):
+    """A member that runs in its folder of `kvctl init`."""
+
+    def __init__(self, cluster, address):
+        super().__init__(cluster, address)
+        self.files = FOLDER / "hosts" / address
+        cluster.members.append(self)
+        self.start()
+
+    def arguments(self):
+        return ["--config-file=kvd.yaml", "--bcrypt-cost=4"]
+
+    def start(self):
+        super().start(prefix=["env", f"--chdir={self.files}"])
+
+    def connect(self, ca, name):
+        """Verifies the member as Python 3.13 does by default."""
+        context = ssl.create_default_context(cafile=ca)
+        context.verify_flags |= ssl.VERIFY_X509_STRICT
+        return context.wrap_socket(socket.create_connection((self.name, 2379), TIMEOUT), server_hostname=name)
+
+    def await_its_certificate(self, ca):
+        def is_served():
+            with self.connect(ca, self.name) as connection:
+                return connection.getpeercert(True) == ssl.PEM_cert_to_DER_cert((self.files / "server.crt").read_text())
+
+        await_condition(f"the new certificate of {self.name}", is_served)
+
+
+def await_voters(count):
+    await_condition(f"{count} voters", lambda: run("kvctl member list", None).count(":2379, false") == count)
+
+
+@pytest.mark.core
+def test_a_cluster_starts_secured_renews_its_certificates_and_grows(new_cluster):
+    cluster, (*first, fourth) = new_cluster(0), addresses(4)
+    run(f"kvctl init {' '.join(first)} {IN_PLACE} --san '*.example.com' --backup-url file://{cluster.folder}")
+    hosts = [Host(cluster, address) for address in first]
+    await_voters(3)
+    run("kvctl put k v; cp kvd-cluster/ca.crt first.crt")
+    assert "user name is empty" in run("kvctl --user= get k", False)
+
+    with hosts[0].connect("first.crt", "localhost") as old:
+        old.sendall(b"GET /version HTTP/1.1\r\nHost: localhost\r\n\r\n")
+        run("kvctl cert renew --days 400")
+        for host in hosts:
+            host.await_its_certificate("first.crt")
+        old.sendall(b"GET /version HTTP/1.1\r\nHost: localhost\r\nConnection: close\r\n\r\n")
+        assert old.makefile().read().count("200 OK") == 2
+    for name in "localhost", "127.0.0.1", "::1", "kvd.example.com":
+        with hosts[0].connect("first.crt", name) as new:
+            assert round((ssl.cert_time_to_seconds(new.getpeercert()["notAfter"]) - time.time()) / 86400) == 400
+    with pytest.raises(ssl.SSLCertVerificationError):
+        hosts[0].connect("first.crt", first[1])
+
+    run(f"kvctl cert host {fourth}")
+    Host(cluster, fourth)
+    await_voters(4)
+    assert run(f"kvctl --context kvd --endpoints https://{fourth}:2379 get k") == "k\nv\n"
+    assert not [host.name for host in cluster.members if "not encrypted" in host.log() or "key-id=" not in host.log()]
+
+
+@pytest.mark.needs("etcdctl")
+def test_the_page_replaces_the_ca_and_sets_up_client_certificates(new_cluster):
+    (address,) = addresses(1)
+    run(f"kvctl init {address} {IN_PLACE}")
+    host = Host(new_cluster(0), address)
+    await_voters(1)
+    issue, settings = blocks("docs/secure.md", "Client certificates")
+    run(issue + blocks("docs/secure.md", "Replace the CA")[0] + "kvctl put k v; kvctl cert renew")
+    host.stop()
+    run(f"cp new-ca.crt {host.files}/ca.crt; echo '{settings.replace('/etc/kvd/', '')}' >> {host.files}/kvd.yaml")
+    host.start()
+    await_voters(1)
+
+    def flags(stem):
+        return f"--endpoints https://{address}:2379 --cacert new-ca.crt --cert {stem}.crt --key {stem}.key"
+
+    cart = f"etcdctl --dial-timeout 20s --command-timeout 20s {flags(FOLDER / 'clients/cart/client')}"
+    run(f"{cart} put shop/open yes")
+    assert "permission denied" in run(f"{cart} get k", False)
+    run("kvctl cert host root")
+    assert "certificate" in run(f"kvctl --context= {flags(FOLDER / 'hosts/root/server')} get k", False)
+
+
+@pytest.mark.parametrize("umask", ["000", "077"])
+def test_the_files_fit_the_package_and_only_the_operator_has_the_key_of_the_ca(umask):
+    printed = run(f"umask {umask}; kvctl init Host1,10.0.0.2 fd00::3")
+    for command in blocks("docs/install.md", "Three machines")[0].splitlines()[2:4]:
+        assert command.replace("$host", "host1") in printed
+    host = FOLDER / "hosts/fd00::3"
+    assert {path.name: path.stat().st_mode & 0o777 for path in (FOLDER, FOLDER / "ca.key", host, *host.iterdir())} == {
+        **dict.fromkeys([FOLDER.name, host.name], 0o700),
+        **dict.fromkeys(["kvd.yaml", "ca.crt", "server.crt"], 0o644),
+        **dict.fromkeys(["server.key", "peer.secret", "root.password", "backup.key"], 0o640),
+        "ca.key": 0o600,
+    }
+    for key in FOLDER / "ca.key", host / "server.key":
+        assert list(files().values()).count(key.read_bytes()) == 1
+    settings = yaml.safe_load((host / "kvd.yaml").read_text())
+    assert settings["join"] == "host1,10.0.0.2,[fd00::3]"
+    assert settings["initial-advertise-peer-urls"] == "http://[fd00::3]:2380"
+    assert settings["auto-compaction-retention"] == "1h"
+    assert "initial-cluster-state" not in settings
+
+
+def test_a_new_host_enters_every_list_and_a_certificate_keeps_its_names():
+    run("kvctl init fd00::1 --san old.example; echo 'name: first' >> kvd-cluster/hosts/fd00::1/kvd.yaml")
+    run("kvctl cert host b c; kvctl cert host fd00::1 --san new.example")
+    for host, name in ("fd00::1", "first"), ("b", None), ("c", None):
+        settings = yaml.safe_load((FOLDER / "hosts" / host / "kvd.yaml").read_text())
+        assert (settings["join"], settings.get("name")) == ("[fd00::1],b,c", name)
+        assert "initial-cluster-state" not in settings
+    names = run("openssl x509 -noout -ext subjectAltName -in kvd-cluster/hosts/fd00::1/server.crt")
+    assert "old.example" in names and "new.example" in names and names.count("IP Address") == 3
+
+
+def test_a_second_cluster_has_its_own_secrets_and_does_not_become_current():
+    assert "kvctl --context two status" in run("kvctl init a; kvctl init a --dir two --name two")
+    assert json.loads(run("kvctl context show -w json"))["name"] == "kvd"
+    assert len({content for path, content in files().items() if path.suffix in (".key", ".secret", ".password")}) == 10
+
+
+def test_a_refused_command_changes_no_file():
+    run("kvctl init a; kvctl cert ca --dir mixed; cp kvd-cluster/ca.key mixed")
+    expired = Authority(pathlib.Path("expired").resolve(), dates=PAST)
+    run(f"mkdir old; cp {expired.cert} old/ca.crt; cp {expired.own.key} old/ca.key")
+    before = files()
+    for command, error in {
+        "init b --name new": "kvd-cluster is not empty",
+        "init b --dir new": "the context kvd exists",
+        "init --dir new --name new": "1 to 7 hosts",
+        "init b B --dir new --name new": "b is listed twice",
+        "init b --dir new --name new --san URI:x": "without a scheme or a port",
+        "init b --dir new --name new --backup-url /mnt": "file:///PATH",
+        "cert host b:2379": "without a scheme or a port",
+        "cert host ../b": "must be the name",
+        "cert host 10.0.0.256": "must be the name",
+        "cert client ../b": "without a slash",
+        f"cert client {'x' * 65}": "1 to 64",
+        "cert ca": "already has a CA",
+        "cert renew a b": "no certificate for b",
+        "cert renew --days 0": "between 1 and",
+        "cert host b --dir new": "cannot find new/ca.crt",
+        "cert host b --dir mixed": "is not the key of a CA",
+        "cert host b --dir old": "the CA expired on 2021-01-01",
+    }.items():
+        assert error in run(f"kvctl {command}", False)
+        assert files() == before, command
+
+
+def test_a_running_cluster_gets_only_certificates_and_none_outlives_the_ca():
+    run(blocks("docs/secure.md", "A cluster that already runs")[0])
+    host, before = FOLDER / "hosts/host2", files()
+    assert sorted(os.listdir(host)) == ["ca.crt", "server.crt", "server.key"]
+    assert "expires with the CA" in run("kvctl cert renew host2 --days 4000")
+    assert {path for path, _ in files().items() - before.items()} == {host / "server.crt", host / "server.key"}
+    expiry = "openssl x509 -noout -enddate -in"
+    assert run(f"{expiry} {host}/server.crt") == run(f"{expiry} {FOLDER}/ca.crt")

@@ -1,13 +1,61 @@
 #include "base/socket_address.h"
 
 #include <arpa/inet.h>
+#include <ifaddrs.h>
+#include <netdb.h>
 #include <netinet/in.h>
 #include <sys/socket.h>
 
 #include <array>
 #include <cstring>
+#include <memory>
+
+#include "base/descriptor.h"
 
 namespace kv {
+namespace {
+
+// Returns null for a host name. The port is arbitrary.
+std::unique_ptr<addrinfo, void (*)(addrinfo*)> ParseNumericHost(const std::string& ip) {
+  addrinfo hints{};
+  hints.ai_flags = AI_NUMERICHOST;
+  addrinfo* found = nullptr;
+  return {getaddrinfo(ip.c_str(), "9", &hints, &found) == 0 ? found : nullptr, freeaddrinfo};
+}
+
+// Returns an empty string unless `address` has the same family as `like`.
+std::string NumericHost(const sockaddr* address, const addrinfo& like) {
+  std::array<char, NI_MAXHOST> text{};
+  if (address == nullptr || address->sa_family != like.ai_family) return {};
+  getnameinfo(address, like.ai_addrlen, text.data(), text.size(), nullptr, 0, NI_NUMERICHOST);
+  return text.data();
+}
+
+}  // namespace
+
+// A trial with bind() would not do, because with ip_nonlocal_bind it accepts every address.
+bool IsOwnAddress(const std::string& ip) {
+  const auto wanted = ParseNumericHost(ip);
+  ifaddrs* all = nullptr;
+  if (wanted == nullptr || getifaddrs(&all) != 0) return false;
+  bool found = false;
+  for (const ifaddrs* each = all; each != nullptr && !found; each = each->ifa_next) {
+    found = NumericHost(each->ifa_addr, *wanted) == NumericHost(wanted->ai_addr, *wanted);
+  }
+  freeifaddrs(all);
+  return found;
+}
+
+std::string SourceAddressFor(const std::string& ip) {
+  const auto to = ParseNumericHost(ip);
+  if (to == nullptr) return {};
+  const Descriptor probe(socket(to->ai_family, SOCK_DGRAM | SOCK_CLOEXEC, 0));
+  sockaddr_storage storage{};
+  auto* from = reinterpret_cast<sockaddr*>(&storage);
+  socklen_t length = sizeof storage;
+  if (connect(probe.get(), to->ai_addr, to->ai_addrlen) != 0) return {};
+  return getsockname(probe.get(), from, &length) == 0 ? NumericHost(from, *to) : "";
+}
 
 RemoteAddress RemoteAddressOf(int socket) {
   sockaddr_storage address{};

@@ -1,4 +1,4 @@
-// The machine at the other end of a connected socket.
+// The addresses of this machine, and of the machine at the other end of a connected socket.
 #pragma once
 
 #include <cstdint>
@@ -15,5 +15,11 @@ struct RemoteAddress {
 };
 
 RemoteAddress RemoteAddressOf(int socket);
+
+// Whether a network interface of this machine has the IP address `ip`. False for a host name.
+bool IsOwnAddress(const std::string& ip);
+// Returns the IP address from which this machine would connect to `ip`. It sends no packet.
+// Returns an empty string if `ip` is a host name, or if there is no route.
+std::string SourceAddressFor(const std::string& ip);
 
 }  // namespace kv

@@ -37,6 +37,7 @@
 
 #include "base/owned_path.h"
 #include "base/quoting.h"
+#include "base/socket_address.h"
 #include "base/standard_files.h"
 #include "base/status.h"
 #include "base/text.h"
@@ -122,6 +123,8 @@ kv::ConfigSources Sources(int argc, char** argv, SettingsFiles* files) {
   sources.read_file = [files](const std::string& path) { return files->Read(path); };
   sources.exists = [](const std::string& path) { return access(path.c_str(), F_OK) == 0; };
   sources.resolve = Resolve;
+  sources.is_own_address = kv::IsOwnAddress;
+  sources.source_address = kv::SourceAddressFor;
   sources.program = std::filesystem::path(argv[0]).filename();
   sources.pending_members = std::bind_front(kv::ReadPendingMembers, rocksdb::Env::Default());
   cpu_set_t allowed;

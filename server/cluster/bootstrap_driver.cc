@@ -213,6 +213,15 @@ void BootstrapDriver::ServeHello(const std::string& request, PeerCompletion call
   const absl::StatusOr<Hello> hello = DecodeHello(request);
   if (!hello.ok()) return caller.Answer(hello.status());
   if (hello->to_name != options_.name) {
+    // The process has called itself, for example through NAT or an alias of its host.
+    if (hello->from.name == options_.name && options_.discovery &&
+        !options_.discovery->counts_slots()) {
+      return caller.Answer(MakeStatus(
+          absl::StatusCode::kNotFound,
+          "the address belongs to \"{}\", which is the name of this process; if the entry of "
+          "--join means this machine, set --name={}",
+          options_.name, hello->to_name));
+    }
     return caller.Answer(MakeStatus(
         absl::StatusCode::kNotFound, "the address belongs to \"{}\"; check {}", options_.name,
         options_.discovery ? "the names of the others" : "--initial-cluster"));

@@ -160,6 +160,13 @@ struct ConfigSources {
   // Resolves a host name to its addresses. The results are only compared for equality.
   std::function<std::vector<std::string>(const std::string& host)> resolve =
       [](const std::string& host) { return std::vector{host}; };
+  // See IsOwnAddress and SourceAddressFor in base/socket_address.h.
+  std::function<bool(const std::string& ip)> is_own_address = [](const std::string&) {
+    return false;
+  };
+  std::function<std::string(const std::string& ip)> source_address = [](const std::string&) {
+    return "";
+  };
   std::string host_name;        // The machine's name, which identifies its entry in --join.
   uint64_t processors = 1;      // The number of the machine's processors.
   uint64_t memory_bytes = 0;    // The machine's memory, or 0 if it is unknown.

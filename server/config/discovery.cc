@@ -157,6 +157,37 @@ const ListedMember* OwnSlot(const ConfigSources& sources, const Config& config) 
   return nullptr;
 }
 
+// Finds the entry of --join that has an IP address of this machine, and that fits
+// --listen-peer-urls. Returns null if there is none.
+absl::StatusOr<const ListedMember*> SlotAtOwnAddress(const ConfigSources& sources,
+                                                     const Config& config) {
+  const ListedMember* found = nullptr;
+  for (const ListedMember& listed : config.discovery.join) {
+    const Url& url = listed.peer_urls.front();
+    const bool own = sources.is_own_address(url.host);
+    const auto accepts = [&](const Url& listens) {
+      return listens.port == url.port && (IsWildcard(listens) ? own : listens.host == url.host);
+    };
+    const std::vector<Url>& listen = config.listen_peer_urls;
+    if (listen.empty() ? !own : std::ranges::none_of(listen, accepts)) continue;
+    if (found != nullptr) {
+      if (url.IsLocal()) return nullptr;  // This is a further member of a cluster on loopback.
+      return InvalidArgument("--join lists this machine as {} and as {}; choose one with --name",
+                             found->name, listed.name);
+    }
+    found = &listed;
+  }
+  return found;
+}
+
+// The host at which the others reach a machine that --join does not list. A list of IP addresses
+// suggests that they cannot resolve its name. But a certificate may be valid only for that name.
+std::string UnlistedHost(const ConfigSources& sources, const Config& config) {
+  const std::string ip = sources.source_address(config.discovery.join[0].peer_urls[0].host);
+  const bool certified = !config.client_tls.cert_file.empty() || !config.peer_tls.cert_file.empty();
+  return ip.empty() || certified ? sources.host_name : ip;
+}
+
 // Sets the defaults of --listen-client-urls and --listen-peer-urls.
 void ListenOn(const std::string& client_host, Url peer, Config& config) {
   if (config.listen_client_urls.empty()) {
@@ -178,6 +209,13 @@ absl::Status FillJoin(const ConfigSources& sources, Config& config) {
     return listed.peer_urls.front().IsLocal();
   });
   const ListedMember* slot = OwnSlot(sources, config);
+  if (slot == nullptr && config.name.empty() && config.initial_advertise_peer_urls.empty()) {
+    ASSIGN_OR_RETURN(slot, SlotAtOwnAddress(sources, config));
+    // The member may have had its host's name, as with 0.1.0. The new name must not lose its data.
+    const std::string earlier = sources.host_name + ".kvd";
+    if ((slot != nullptr || !all_local) && config.data_dir.empty() && sources.exists(earlier))
+      config.data_dir = earlier;
+  }
   if (slot != nullptr) {
     const Url url = slot->peer_urls.front();
     config.name = slot->name;
@@ -190,7 +228,7 @@ absl::Status FillJoin(const ConfigSources& sources, Config& config) {
     }
   } else {
     if (config.initial_advertise_peer_urls.empty()) {
-      const std::string host = all_local ? "localhost" : sources.host_name;
+      const std::string host = all_local ? "localhost" : UnlistedHost(sources, config);
       if (host.empty()) {
         return InvalidArgument(
             "--join does not list this member, and the machine has no host name; set "

@@ -5,6 +5,8 @@ one.
 import json
 import re
 import shutil
+import socket
+import subprocess
 
 import pytest
 
@@ -178,3 +180,40 @@ def test_a_single_listed_member_founds_a_cluster_only_with_initial_cluster_state
         assert alone.stop() == 0
         alone.start()
         cluster.await_healthy()
+
+
+@pytest.mark.namespaces
+def test_members_find_their_own_ip_addresses(new_cluster):
+    # The whole network is reachable on loopback, but only 10.9.0.1 is an address of this machine.
+    subprocess.run("ip address add 10.9.0.1/24 dev lo".split(), check=True)
+    cluster = new_cluster(2)
+    first, second = cluster.members
+
+    def start(member, *flags):
+        member.arguments = lambda: [f"--listen-client-urls=http://{member.endpoint}"]
+        member.start(*flags, prefix=["env", f"--chdir={member.folder}"])
+
+    start(first, "--join=10.9.0.2:7000", "--listen-peer-urls=http://10.9.0.2:7000", "--initial-cluster-state=new")
+    start(second, "--join=10.9.0.2:7000", f"--name={socket.gethostname()}")  # The default of 0.1.0.
+    await_condition("two voters", lambda: voters(cluster) == sorted(["10.9.0.2", socket.gethostname()]))
+    assert "http://10.9.0.1:2380" in cluster.kvctl("member", "list").stdout
+    assert "--join lists only 1 of 2 voters" in cluster.kvctl("status", check=False).stderr
+    before = identity(second)
+    second.stop()
+    start(second, "--join=10.9.0.2:7000")
+    await_condition("the addresses as names", lambda: voters(cluster) == ["10.9.0.1", "10.9.0.2"])
+    second.stop()
+    start(second, "--join=10.9.0.2:7000,10.9.0.1")
+    await_condition("the listed names", lambda: voters(cluster) == ["10.9.0.1", "10.9.0.2"])
+    assert identity(second) == before
+
+
+def test_a_process_that_reaches_itself_says_which_name_it_needs(stack):
+    cluster = stack.enter_context(joiners(1, flags=["--initial-cluster-state=new"]))
+    (member,) = cluster.members
+    member.start("--name=other")
+    advice = "if the entry of --join means this machine, set --name=m1"
+    await_condition("the advice", lambda: advice in cluster.kvctl("status", check=False).stdout)
+    member.stop()
+    member.start("--name=m1")
+    cluster.await_healthy()

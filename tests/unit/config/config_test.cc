@@ -45,6 +45,10 @@ absl::StatusOr<CommandLine> Load(std::vector<std::string> arguments, Environment
   sources.resolve = [](const std::string& host) -> std::vector<std::string> {
     return {host == "localhost" ? "127.0.0.1" : host == "host2" ? "10.0.0.2" : host};
   };
+  sources.is_own_address = [](const std::string& ip) { return ip == "10.7.0.2"; };
+  sources.source_address = [](const std::string& ip) {
+    return ip.starts_with("10.7.") ? "10.7.0.2" : "";
+  };
   return LoadConfig(sources);
 }
 
@@ -1163,6 +1167,26 @@ TEST_CASE("addresses that etcd takes") {
             .ends_with("use different ports"));
   CHECK(Error(Load({"--join=a,b", "--initial-advertise-peer-urls=http://0.0.0.0:1"}))
             .ends_with("host name of the machine"));
+}
+
+TEST_CASE("--join finds this machine by its IP address") {
+  const std::string twice = "--join=10.7.0.2:1,10.7.0.2:2";
+  CheckAccepted({
+      {{"--join=10.7.0.1,10.7.0.2"}, {}, "", "name", "10.7.0.2"},
+      {{"--join=10.7.0.1,10.7.0.2"}, {}, "", "advertise-client", "http://10.7.0.2:2379"},
+      {{"--join=a=10.7.0.1,b=10.7.0.2"}, {}, "", "name", "b"},
+      {{"--join=10.7.0.1,10.7.0.2", "--name=x"}, {}, "", "name", "x"},
+      {{twice, "--listen-peer-urls=http://0.0.0.0:2"}, {}, "", "name", "10.7.0.2:2"},
+      {{"--join=10.7.0.1"}, {}, "", "name", "10.7.0.2"},
+      {{"--join=10.7.0.1"}, {}, "", "advertise-peer", "http://10.7.0.2:2380"},
+      {{"--join=10.7.0.1", "--cert-file=c", "--key-file=k"},
+       {},
+       "",
+       "advertise-client",
+       "https://host2:2379"},
+  });
+  CHECK(Error(Load({twice})) ==
+        "--join lists this machine as 10.7.0.2:1 and as 10.7.0.2:2; choose one with --name");
 }
 
 TEST_CASE("--join with only loopback addresses listens on loopback") {

@@ -6,6 +6,7 @@
 #include <iterator>
 #include <utility>
 
+#include "absl/strings/escaping.h"
 #include "base/mark.h"
 #include "proto/internal/command.pb.h"
 #include "proto/kvd/v1/admin.pb.h"
@@ -68,8 +69,12 @@ void Uploader::Tick() {
 
 void Uploader::Round() {
   ProposeTimestamp();
+  const absl::Duration began = parts_.runtime.Uptime();
   const absl::Status status = TryRound();
   const absl::Duration now = parts_.runtime.Uptime();
+  // A slow round does not count, because it may have overwritten another member's `head` unseen.
+  if (!status.ok() || !uploads_ || now - began > RoundPeriod(parts_.options) / 2)
+    alone_since_ = now;
   if (!status.ok()) {
     waiting_since_ = now;  // Delay a takeover, so the leader uploads first after an outage.
     if (!absl::IsCancelled(status) && error_limit_.Allow(now))
@@ -83,6 +88,11 @@ void Uploader::Round() {
   if (error.empty() && !published_.error.empty()) spdlog::info("backup: the store works again");
   published_ = {stored_, complete ? parts_.Now() : published_.complete_at, error, TimelineId(),
                 other_timelines_};
+  // If the next round hangs, this claim expires before a member that takes over can make its own.
+  if (now - alone_since_ >= kTakeOverIntervals * parts_.options.interval) {
+    published_.alone_until = began + (kTakeOverIntervals - 1) * parts_.options.interval;
+    if (MUTANT("backup.alone_for_ever")) published_.alone_until = absl::InfiniteDuration();
+  }
 }
 
 // If no applied command has a timestamp yet, as in an idle cluster, the leader proposes a no-op to
@@ -237,6 +247,7 @@ void Uploader::LearnHead(const TimelineEnd& end) {
     SetLastPoint(head_, end.last, end.digest);
     head_.gap_through = end.last.index;
   }
+  if (read.uploader != parts_.replica.id()) alone_since_ = parts_.runtime.Uptime();
   if (read == stored_) return;
   stored_ = read;
   stored_since_ = waiting_since_ = parts_.runtime.Uptime();
@@ -383,6 +394,8 @@ void Uploader::Describe(kvd::v1::ContinuousBackup& status) const {
   const MutexLock lock(mutex_);
   const Point& restorable = published_.head.restorable;
   status.set_uploads(uploads_ && published_.head.uploader == parts_.replica.id());
+  status.set_uploads_alone(parts_.runtime.Uptime() < published_.alone_until);
+  status.set_url(absl::CHexEscape(parts_.options.url.substr(0, parts_.options.url.find('?'))));
   status.set_restorable_time(absl::ToUnixSeconds(restorable.time));
   status.set_restorable_revision(restorable.revision);
   status.set_first_time(absl::ToUnixSeconds(published_.head.first.time));

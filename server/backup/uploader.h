@@ -74,6 +74,7 @@ class Uploader {
   absl::Status authentic_;  // An error if the stored `head` object could not be authenticated.
   absl::Duration stored_since_;
   absl::Duration waiting_since_;  // When this member began to wait for another member's upload.
+  absl::Duration alone_since_;    // Since then, this member has uploaded and seen no other upload.
   Index filled_through_ = 0;      // This member has tried to fill the gaps up to this index.
   LogLimit error_limit_{.interval = absl::Minutes(1)};
 
@@ -83,6 +84,7 @@ class Uploader {
     std::string error = {};
     uint64_t timeline = 0;
     std::vector<uint64_t> other_timelines = {};
+    absl::Duration alone_until = {};  // ContinuousBackup.uploads_alone is true until this uptime.
   };
   mutable Mutex mutex_;
   Published published_ ABSL_GUARDED_BY(mutex_);

@@ -11,6 +11,7 @@
 #include "base/mark.h"
 #include "base/status.h"
 #include "server/cluster/discovery_bootstrap.h"
+#include "server/cluster/hello.h"
 #include "server/kv/machine_version.h"
 
 namespace kv::cluster {
@@ -385,13 +386,25 @@ absl::Status Bootstrap::CheckPeer(const Peer& peer, const NodeStatus& node_statu
 
 absl::Status Bootstrap::CheckPeerConfig(const NodeStatus& node_status) const {
   if (node_status.config_hash == config_hash_ && !config_hash_.empty()) return absl::OkStatus();
+  const bool counts_slots = options_.discovery && options_.discovery->counts_slots();
+  if (!counts_slots && !node_status.list.empty()) {
+    if (const std::string own = ListText(required_); node_status.list != own) {
+      return FailedPrecondition(
+          "has a different {}: it lists {}, but this member lists {}; make them equal", Source(),
+          node_status.list, own);
+    }
+    return absl::FailedPreconditionError(
+        options_.discovery
+            ? "lists the same members, but in --initial-cluster, or with a different "
+              "--bootstrap-max-founders or --restore-from"
+            : "lists the same members, but not in --initial-cluster");
+  }
   if (!options_.discovery) return FailedPrecondition("has a different --initial-cluster");
   if (node_status.config_hash.empty())
     return FailedPrecondition("does not know yet how many members are wanted");
   return absl::FailedPreconditionError(
-      options_.discovery->counts_slots()
-          ? "has a different number of wanted members or of founders"
-          : "has a different --join, --bootstrap-max-founders or --restore-from");
+      counts_slots ? "has a different number of wanted members or of founders"
+                   : "has a different --join, --bootstrap-max-founders or --restore-from");
 }
 
 std::optional<std::vector<Founder>> Bootstrap::AnsweringFounders() const {
@@ -728,7 +741,9 @@ NodeStatus Bootstrap::node_status() const {
   // Do not report HALTED if `lost_` is set, because the process still looks for members.
   if (!halt_error_.ok() && !lost_) node_status.state = State::kHalted;
   node_status.config_hash = config_hash_;
-  if (!IsMember()) node_status.backup = options_.backup;
+  if (IsMember()) return node_status;
+  node_status.backup = options_.backup;
+  node_status.list = ListText(required_);
   return node_status;
 }
 

@@ -134,6 +134,7 @@ void SetNodeStatus(const NodeStatus& from, pb::NodeStatus* to) {
   to->set_leader_id(from.leader);
   if (from.holds) SetHolding(*from.holds, to->mutable_holds());
   to->set_backup(from.backup);
+  to->set_list(from.list);
   to->set_superseded_by(from.superseded_by);
   SetAncestors(from.ancestors, to->mutable_ancestors());
 }
@@ -162,6 +163,7 @@ std::optional<NodeStatus> GetNodeStatus(const pb::NodeStatus& from) {
   node_status.leader = from.leader_id();
   if (from.has_holds()) node_status.holds = GetHolding(from.holds());
   node_status.backup = from.backup();
+  node_status.list = from.list();
   node_status.superseded_by = from.superseded_by();
   node_status.ancestors = GetAncestors(from.ancestors());
   return node_status;
@@ -246,6 +248,17 @@ absl::Status DecodeVerdict(std::string_view bytes) {
   if (!ParseFromPeer(bytes, response)) return Malformed("answer to prepare or commit");
   if (response.refusal().empty()) return absl::OkStatus();
   return absl::FailedPreconditionError(response.refusal());
+}
+
+std::string ListText(const std::vector<ListedMember>& list) {
+  std::string text;
+  for (const ListedMember& listed : list) {
+    for (const std::string& url : listed.peer_urls) {
+      const bool bare = url == fmt::format("http://{}:2380", listed.name);
+      text += (text.empty() ? "" : ",") + listed.name + (bare ? "" : "=" + url);
+    }
+  }
+  return text;
 }
 
 std::string HashToken(std::string_view token) { return Hmac(token, "kvd initial cluster token"); }

@@ -36,6 +36,9 @@ absl::StatusOr<FoundingRecord> DecodeRecordRequest(std::string_view bytes);
 std::string EncodeVerdict(const absl::Status& verdict);
 absl::Status DecodeVerdict(std::string_view bytes);
 
+// Formats a list in the syntax of --join. Different lists have different texts.
+std::string ListText(const std::vector<ListedMember>& list);
+
 // HMAC-SHA256 with the token as the key, because the token itself is never sent.
 std::string HashToken(std::string_view token);
 // Hashes what all founders must share: the token, the protocol version and --initial-cluster.

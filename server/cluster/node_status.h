@@ -60,6 +60,7 @@ struct NodeStatus {
   std::string backup{};               // See Founder::backup. Empty once the disk is a member.
   uint64_t superseded_by = 0;         // See Identity::superseded_by.
   std::vector<Ancestor> ancestors{};  // The clusters that `cluster_id` replaced, oldest first.
+  std::string list{};                 // The ListText of the list in `config_hash`, if it is known.
   friend bool operator==(const NodeStatus&, const NodeStatus&) = default;
 };
 

@@ -280,6 +280,49 @@ void CheckBackup(Cluster& cluster) {
   }
 }
 
+// Comparing URLs would not do: equal paths can be separate disks, and different ones the same.
+void CheckBackupIsShared(Cluster& cluster) {
+  std::map<uint64_t, std::vector<std::string>> timelines;  // Each one has its own uploader.
+  for (const MemberStatus& member : cluster.members()) {
+    const kvd::v1::ContinuousBackup& backup = member.backup();
+    if (!backup.uploads_alone()) continue;
+    timelines[backup.timeline()].push_back(member.name() + " to " + backup.url());
+  }
+  for (const auto& [timeline, uploads] : timelines) {
+    if (uploads.size() < 2) continue;
+    AddProblem(
+        cluster, Problem::WARNING,
+        fmt::format("members upload separate backups: {}", fmt::join(uploads, ", ")),
+        "They do not see each other's files. Give all members the same `--backup-url`. If it "
+        "is a directory, mount the same shared file system there on every machine.");
+  }
+}
+
+void CheckLists(size_t voters, Cluster& cluster) {
+  std::map<std::string, std::vector<std::string>> lists;
+  for (const MemberStatus& member : cluster.members()) {
+    if (!member.settings().join().empty()) lists[member.settings().join()].push_back(member.name());
+  }
+  for (const auto& [list, names] : lists) {
+    const auto listed = static_cast<size_t>(std::ranges::count(list, ',')) + 1;
+    if (listed > voters / 2) continue;
+    AddProblem(cluster, Problem::WARNING,
+               fmt::format("--join lists only {} of {} voters on {}", listed, voters,
+                           fmt::join(names, " and ")),
+               "If the listed members lose their disks, they can create a second cluster. List all "
+               "members in `--join`, and restart the changed ones, one at a time.");
+  }
+  if (lists.size() < 2) return;
+  std::vector<std::string> parts;
+  for (const auto& [list, names] : lists) {
+    parts.push_back(fmt::format("{} on {}", list, fmt::join(names, " and ")));
+  }
+  AddProblem(cluster, Problem::WARNING,
+             fmt::format("the members differ in --join: {}", fmt::join(parts, "; ")),
+             "A member that loses its disk asks only the machines in its list. Give all members "
+             "the same `--join`, and restart the changed ones, one at a time.");
+}
+
 }  // namespace
 
 bool IsShortOfSpace(const Cluster& cluster) {
@@ -312,6 +355,8 @@ void Diagnose(const raft::Members& members, Cluster& cluster, const HistoryShare
     if (Answers(member)) CheckMember(member, cluster, history);
   }
   CheckBackup(cluster);
+  CheckBackupIsShared(cluster);
+  CheckLists(members.voters.size(), cluster);
 }
 
 void DiagnoseQuotas(const std::vector<kvd::v1::QuotaStatus>& quotas, bool public_prefixes,

@@ -144,8 +144,31 @@ kvd::v1::RecoverPlanResponse MakePlan(const Node& node, const cluster::RecoveryF
   return response;
 }
 
+// Whether a port has TLS, and all ports without TLS are closed to other machines.
+bool NeedsTls(const std::vector<Url>& ports) {
+  return std::ranges::any_of(ports, &Url::has_tls) &&
+         std::ranges::all_of(ports, [](const Url& url) { return url.has_tls() || url.IsLocal(); });
+}
+
+kvd::v1::MemberSettings SettingsOf(const Config& config) {
+  kvd::v1::MemberSettings settings;
+  if (config.node.discovery) settings.set_join(cluster::ListText(config.node.discovery->slots));
+  const api::AutoCompaction& compaction = config.services.auto_compaction;
+  settings.set_auto_compaction(compaction.period > absl::ZeroDuration() ||
+                               compaction.revisions > 0);
+  std::vector<Url> ports = config.listen_client_urls;
+  for (const Url& url : config.listen_client_http_urls) ports.push_back(url);
+  settings.set_client_tls(NeedsTls(ports));
+  settings.set_authenticates_clients(NeedsTls(ports) && !config.client_tls.trusted_ca_file.empty());
+  settings.set_authenticates_peers(
+      config.HasPeerSecret() ||
+      (NeedsTls(config.listen_peer_urls) && !config.peer_tls.trusted_ca_file.empty()));
+  return settings;
+}
+
 void DescribeProcess(const Node* node, const PortSecurity* security,
-                     kvd::v1::MemberStatus& status) {
+                     const kvd::v1::MemberSettings& settings, kvd::v1::MemberStatus& status) {
+  *status.mutable_settings() = settings;
   if (node->uploader() != nullptr) node->uploader()->Describe(*status.mutable_backup());
   for (const std::string& warning : security->warnings()) status.add_warnings(warning);
   const MembershipStatus membership = node->membership_status();
@@ -227,7 +250,7 @@ api::AdminHandlers MakeAdminHandlers(Node* node, const PortSecurity* security,
                           caller.Answer(status);
                         });
   };
-  handlers.describe = std::bind_front(DescribeProcess, node, security);
+  handlers.describe = std::bind_front(DescribeProcess, node, security, SettingsOf(config));
   handlers.disk_health = [node] { return DiskHealthOf(*node); };
   return handlers;
 }

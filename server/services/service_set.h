@@ -47,6 +47,7 @@ class ServiceSet {
   Activity& activity() { return activity_; }
   WatchHub& hub() { return hub_; }
   const AuditLog& audit() const { return audit_; }
+  const AuthService& auth_service() const { return auth_; }
   bool draining() const { return draining_; }
 
  private:

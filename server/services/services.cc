@@ -154,6 +154,10 @@ class Services::Running {
     if (parts_.admin.describe) parts_.admin.describe(status);
     const absl::Status audit = services_.audit().CheckNoLinesLost();
     if (!audit.ok()) status.add_warnings(std::string(Message(audit)));
+    const absl::Status root = services_.auth_service().CheckRootPasswordFile();
+    if (!root.ok()) status.add_warnings(std::string(Message(root)));
+    if (parts_.machine->users()->enabled)
+      status.mutable_settings()->set_authenticates_clients(true);
     const std::string declared = services_.quota_keeper().warning();
     if (!declared.empty()) status.add_warnings(declared);
   }

@@ -4,12 +4,21 @@
 
 #include <algorithm>
 
+#include "proto/kvd/v1/admin.pb.h"
+#include "server/backup/uploader.h"
 #include "tests/sim/blocking_sequence.h"
 
 namespace kv::sim {
 namespace {
 
 constexpr uint64_t kAmpleSpareBytes = uint64_t{1} << 30;
+
+bool UploadsAlone(const Host& host) {
+  if (!host.serving() || host.process->node->uploader() == nullptr) return false;
+  kvd::v1::ContinuousBackup status;
+  host.process->node->uploader()->Describe(status);
+  return status.uploads_alone();
+}
 
 // Sizes by name.
 std::map<std::string, uint64_t> JournalFilesOf(const Host& host) {
@@ -181,6 +190,9 @@ void Backups::Heal() {
 void Backups::NextFault() {
   scheduler_.After(scheduler_.Draw(options_.between_faults), [this] {
     if (!faulty_) return;
+    if (std::ranges::count_if(cluster_.hosts(), UploadsAlone) > 1) {
+      FailRun("the status says that the members do not share their store");
+    }
     Host* host = cluster_.HostOf(checker_.head().uploader);
     if (host == nullptr || scheduler_.Below(3) == 0) host = cluster_.DrawServing();
     const Time span =

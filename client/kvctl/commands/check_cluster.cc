@@ -10,6 +10,7 @@
 #include "client/kvctl/cli/requests.h"
 #include "client/kvctl/cli/session.h"
 #include "client/kvctl/commands/commands.h"
+#include "client/kvctl/commands/production_advice.h"
 #include "client/kvctl/remote/survey.h"
 #include "client/watcher.h"
 
@@ -32,6 +33,10 @@ class ClusterCheck {
       ReadEverywhere();
       Delete();
       Watch();
+    }
+    for (const auto& [topic, text] : advice_) {
+      PrintResult(arguments_, fmt::format("ADVICE: {}: {}\n", topic, text),
+                  {{"topic", topic}, {"advice", text}});
     }
     PrintResult(arguments_, passed_ ? "PASS\n" : "FAIL\n", {{"passed", passed_}});
     return passed_;
@@ -69,14 +74,15 @@ class ClusterCheck {
       Report(voters == wanted_,
              fmt::format("the cluster has {} voting members, expected {}", voters, wanted_));
     }
-    CheckLeader();
-  }
-
-  void CheckLeader() {
     const absl::StatusOr<ClusterSurvey> cluster = SurveyCluster(session_);
     if (!cluster.ok()) return Report(false, Text(cluster.status()));
+    CheckLeader(*cluster);
+    advice_ = ProductionAdvice(list.response, AskForDiagnosis(session_, *cluster));
+  }
+
+  void CheckLeader(const ClusterSurvey& cluster) {
     std::set<uint64_t> leaders;
-    for (const MemberSurvey& line : cluster->members) {
+    for (const MemberSurvey& line : cluster.members) {
       if (!line.status) {
         Report(false, fmt::format("no status from member {} at {}: {}", line.name, line.endpoint,
                                   line.error));
@@ -166,6 +172,7 @@ class ClusterCheck {
   const std::unique_ptr<client::RpcClient> client_;
   const std::string key_;
   std::map<std::string, bool> is_learner_;  // The keys are the endpoints of all members.
+  std::vector<Advice> advice_;
   int64_t revision_ = 0;
   bool passed_ = true;
 };
@@ -185,7 +192,9 @@ Command CheckClusterCommand() {
           "Tests that all members respond and agree, and that reads, writes and watches work",
       .text =
           "Writes a key, reads it at every member, deletes it, and checks that a watch reports "
-          "both changes.\nThe exit code is 1 if any test fails.\n\n"
+          "both changes.\nThen prints ADVICE where the cluster differs from the checklist in "
+          "docs/production.md.\nThe exit code is 1 if any test fails. Advice does not change "
+          "it.\n\n"
           "Examples:\n"
           "  kvctl check cluster --members 3",
       .flags = {{"members", &Options::members, "expected number of voting members (0: any)", "0"}},

@@ -137,7 +137,12 @@ class Surveyor {
               });
     for (MemberSurvey& line : lines_) {
       if (used.contains(Address(line.endpoint))) continue;
-      if (known && line.status) line.error = "not in the member list";
+      if (known && line.status) {
+        const uint64_t id = line.status->header().cluster_id();
+        line.error = "not in the member list";
+        if (id != members.header().cluster_id())
+          line.error += fmt::format("; it belongs to another cluster, {:x}", id);
+      }
       cluster.members.push_back(line);
     }
     uint64_t term = 0;

@@ -300,17 +300,33 @@ void AuthService::KeepRootPassword() {
   if (std::exchange(root_file_error_, password.status()) != password.status() && !password.ok()) {
     spdlog::warn("--auth-root-password-file: {}", Message(password.status()));
   }
-  if (!password.ok() || (state->enabled && !parts_.replica.leading())) {
-    return After(kRootPasswordPoll, &AuthService::KeepRootPassword);
-  }
+  if (!password.ok()) return After(kRootPasswordPoll, &AuthService::KeepRootPassword);
   const User* root = state->Find(kRoot);
   const std::string hash = root == nullptr ? "" : root->password_hash;
   if (!state->enabled) return SetRootPassword(*password, hash);
-  passwords_.Verify({}, kRoot, *password, hash, OnLoop(handle_, [=, this](const auto& verified) {
-                      if (absl::IsUnauthenticated(verified.status()))
-                        return SetRootPassword(*password, hash);
-                      After(kRootPasswordPoll, &AuthService::KeepRootPassword);
-                    }));
+  // A follower compares each pair only once, because every mismatch costs a bcrypt hash.
+  if (!parts_.replica.leading() && last_compared_ == hash + *password) {
+    return After(kRootPasswordPoll, &AuthService::KeepRootPassword);
+  }
+  const auto compared = [=, this](const absl::StatusOr<std::string>& verified) {
+    const bool differs = absl::IsUnauthenticated(verified.status());
+    if (differs && parts_.replica.leading()) return SetRootPassword(*password, hash);
+    if (differs || verified.ok()) {
+      last_compared_ = hash + *password;
+      root_file_differs_ = differs;
+    }
+    if (differs) spdlog::warn("{}", Message(CheckRootPasswordFile()));
+    After(kRootPasswordPoll, &AuthService::KeepRootPassword);
+  };
+  passwords_.Verify({}, kRoot, *password, hash, OnLoop(handle_, compared));
+}
+
+// The status needs no login, so it gets only this verdict. A digest would allow offline guessing.
+absl::Status AuthService::CheckRootPasswordFile() const {
+  if (!root_file_differs_) return absl::OkStatus();
+  return absl::FailedPreconditionError(
+      "--auth-root-password-file does not contain root's current password, so the password changes "
+      "if this member becomes the leader; give all members the same file");
 }
 
 void AuthService::SetRootPassword(std::string password, std::string replaced_hash) {

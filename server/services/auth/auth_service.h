@@ -45,6 +45,8 @@ class AuthService {
   // and the leader rotates the signing key.
   void StartKeepingTokens();
   void Stop();  // Must be called after the last request has ended.
+  // Returns an error if --auth-root-password-file does not contain root's current password.
+  absl::Status CheckRootPasswordFile() const;
 
  private:
   // The responses to all changes have only a header, so one type serves for all.
@@ -76,11 +78,14 @@ class AuthService {
   const Parts parts_;
   Throttle throttle_;
 
-  // Only `loop_` uses these four fields.
+  // Only `loop_` uses these five fields.
   bool keeping_tokens_ = false;  // KeepTokens will run again.
   bool recording_ = false;       // RecordTokens is waiting for its command, or pausing after it.
   std::vector<Loop::Task> unrecorded_;  // The responses to logins that wait for RecordTokens.
   absl::Status root_file_error_;        // KeepRootPassword's last read error, to log it once.
+  std::string last_compared_;  // The hash and the password that `root_file_differs_` describes.
+
+  std::atomic<bool> root_file_differs_ = false;
 
   const std::shared_ptr<LoopHandle> handle_ = std::make_shared<LoopHandle>();
   const std::unique_ptr<Loop> loop_;

@@ -411,6 +411,7 @@ def test_check_cluster_passes_with_all_members_and_fails_without_one(new_cluster
     assert result.stdout.splitlines()[-1] == "PASS", result.stdout
     assert result.stdout.count("PASS: read it at ") == 3
     assert "PASS: a watch reported the write and the deletion\n" in result.stdout
+    assert "ADVICE: machines: 3 voters run on localhost" in result.stdout and "ADVICE: voters" not in result.stdout
     assert pairs(cluster, "/kvctl-check-cluster/") == {}
     result = cluster.kvctl("check", "cluster", "--members=4", check=False)
     assert result.returncode == 1
@@ -419,6 +420,8 @@ def test_check_cluster_passes_with_all_members_and_fails_without_one(new_cluster
     follower.kill()
     result = cluster.kvctl("check", "cluster", check=False)
     assert result.returncode == 1
+    assert re.search(rf"ADVICE: unknown: .*\({follower.name}\)\n", result.stdout)
+    assert f"ADVICE: problems: member {follower.name} is down" in result.stdout
     assert re.search(r"FAIL: no status from member .* at 127\.0\.0\.1:", result.stdout)
     assert result.stdout.splitlines()[-1] == "FAIL"
 

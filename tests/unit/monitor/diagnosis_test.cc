@@ -49,6 +49,15 @@ TEST_CASE("the diagnosis names each problem, the critical ones first") {
     members = {.voters = {1, 2, 3}, .outgoing = {1, 4}};
     spare = 0;
   }
+  SECTION("separate backups beside release 0.1.0 and another timeline") {
+    member(1)->mutable_backup()->set_restorable_revision(9);
+    for (const int id : {2, 3, 4}) {
+      member(id)->mutable_backup()->set_uploads_alone(true);
+      member(id)->mutable_backup()->set_url("file:///b");
+      member(id)->mutable_backup()->set_timeline(id == 4 ? 8U : 7U);
+    }
+    expected = {"members upload separate backups: m2 to file:///b, m3 to file:///b"};
+  }
   SECTION("no leader") {
     for (int id = 1; id <= 4; ++id) member(id)->set_leader_id(0);
     expected = {"no leader, so writes wait or fail"};

@@ -1,0 +1,112 @@
+"""Tests what kvd says about the setup of a cluster: settings that differ, and the checklist for production."""
+
+import json
+import os
+import re
+
+from kvdtest.backups import backup, flags, new_key, replace, write
+from kvdtest.certificates import Authority, write_secret
+from kvdtest.cluster import await_condition, fetch, with_mounts
+from kvdtest.environment import ROOT
+from kvdtest.members import joiners
+
+
+def status(member):
+    return json.loads(fetch(member, "/cluster.json")[1] or "{}")
+
+
+def problems(member):
+    return [problem["summary"] for problem in status(member).get("problems", [])]
+
+
+def restart(member, *more):
+    member.stop()
+    member.start(*more)
+    member.cluster.await_healthy()
+
+
+def advice(cluster):
+    lines = map(json.loads, cluster.kvctl("check", "cluster", "-w", "json").stdout.splitlines())
+    return {line["topic"]: line["advice"] for line in lines if "advice" in line}
+
+
+def test_status_shows_lists_that_differ(stack):
+    cluster = stack.enter_context(joiners(2))
+    m1, m2 = cluster.members
+    right = cluster.initial_cluster()
+    wrong = right + ",127.0.0.9"
+    m1.start()
+    m2.start(f"--join={wrong}")
+    waits = f"has a different --join: it lists {wrong}, but this member lists {right}; make them equal"
+    await_condition("both lists", lambda: waits in cluster.kvctl("status", check=False).stdout)
+    restart(m2)
+    await_condition("no problem", lambda: problems(m1) == [])
+    restart(m2, f"--join={wrong}")
+    warning = f"Warning: the members differ in --join: {right} on m1; {wrong} on m2\n"
+    await_condition("the warning", lambda: warning in cluster.kvctl("status", check=False).stderr)
+
+
+def test_status_names_the_member_with_another_root_password(new_cluster):
+    cluster = new_cluster(2, ["--bcrypt-cost=4", "--leader-priority=m1=1,m2=0"])
+    m1, m2 = cluster.members
+    for member in cluster.members:
+        (member.folder / "root").write_text(f"canary-{member.name}")
+        member.start(f"--auth-root-password-file={member.folder / 'root'}")
+    differs = "--auth-root-password-file does not contain root's current password"
+    await_condition("the problem", lambda: [text.split(",")[0] for text in problems(m1)] == [f"m2: {differs}"])
+    m2.await_log(differs)
+    assert not re.search(r"canary|\$2b\$", json.dumps(status(m2)) + m2.log())
+    replace(m2.folder / "root", "canary-m1")
+    await_condition("no problem", lambda: problems(m1) == [])
+
+
+def test_status_finds_a_backup_directory_that_is_not_shared(new_cluster, folder):
+    url = f"file://{folder}"
+    cluster = new_cluster(2, [*flags(url), "--backup-interval=300ms"])
+    m1, m2 = cluster.members
+    m1.start()
+    m2.start(prefix=with_mounts(f"mount -t tmpfs none {folder}"))
+    await_condition("the problem", lambda: f"members upload separate backups: m1 to {url}, m2 to {url}" in problems(m1))
+    # Another path to the same directory is no problem.
+    (m2.folder / "link").symlink_to(folder)
+    restart(m2, f"--backup-url=file://{m2.folder}/link")
+    write(cluster, "put", "k", "v")
+
+    def one_uploads():
+        now = status(m1)
+        return "problems" not in now and sum("uploads_alone" in each["backup"] for each in now["members"]) == 1
+
+    await_condition("one uploader", one_uploads)
+
+
+def test_the_advice_of_check_cluster_ends_when_it_is_followed(new_cluster, folder):
+    cluster = new_cluster(1, ["--bcrypt-cost=4", "--heartbeat-interval=20", "--election-timeout=200"]).start()
+    first = advice(cluster)
+    assert set(first) == {"voters", "peers", "tls", "login", "compaction", "backup"}
+    assert first["backup"] == "there is no continuous backup; set --backup-url (m1)"
+
+    ca = Authority(folder / "ca")
+    server = ca.issue("server")
+    (folder / "root").write_text("password")
+    cluster.client_scheme = "https"
+    cluster.flags += [
+        f"--cert-file={server.cert}",
+        f"--key-file={server.key}",
+        f"--peer-secret-file={write_secret(folder / 'secret')}",
+        f"--auth-root-password-file={folder / 'root'}",
+        "--auto-compaction-retention=1h",
+    ]
+    os.environ.update(KVCTL_CACERT=str(ca.cert), KVCTL_USER="root:password")
+    restart(cluster.members[0], *flags(f"file://{folder}/plain"))
+    await_condition("the new client URL", lambda: "https://" in cluster.kvctl("member", "list").stdout)
+    second = {"voters", "backup-key", "verification"}
+    await_condition("advice on the backup", lambda: set(advice(cluster)) == second)
+
+    url, key = f"file://{folder}/encrypted", new_key(folder / "key")
+    restart(cluster.members[0], *flags(url, key))
+    write(cluster, "put", "k", "v")
+    backup("verify", url, f"--key-file={key}", f"--scratch-dir={folder}")
+    await_condition("no advice on settings", lambda: set(advice(cluster)) == {"voters"})
+
+    rows = re.findall(r"(?m)^\| `([a-z][a-z-]+)` \|", (ROOT / "docs/production.md").read_text())
+    assert set(rows) == {*first, *second, "machines", "problems"}

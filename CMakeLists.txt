@@ -1,6 +1,11 @@
 cmake_minimum_required(VERSION 3.25)
 project(kvd VERSION 0.1.0 LANGUAGES CXX)
 
+# A project that includes this one gets only the client, and installs nothing of it. See docs/cpp.md.
+string(COMPARE NOTEQUAL "${PROJECT_SOURCE_DIR}" "${CMAKE_SOURCE_DIR}" included)
+option(KVD_CLIENT_ONLY "Build only the library kvd::client." ${included})
+option(KVD_INSTALL_CLIENT "Install kvd::client, its headers and the .proto files." ${PROJECT_IS_TOP_LEVEL})
+
 # CMakePresets.json has the usual combinations of these options.
 option(KVD_SIMULATION "Compile the marks and mutants of base/mark.h. Not for production." OFF)
 option(KVD_TESTS "Build the unit tests and the simulation. Needs KVD_SIMULATION and Catch2 3." OFF)
@@ -11,6 +16,11 @@ if(KVD_TESTS AND NOT KVD_SIMULATION)
 endif()
 if(PROJECT_IS_TOP_LEVEL AND NOT CMAKE_BUILD_TYPE AND NOT CMAKE_CONFIGURATION_TYPES)
   set(CMAKE_BUILD_TYPE Release CACHE STRING "Release, RelWithDebInfo, MinSizeRel or Debug." FORCE)
+endif()
+
+if(KVD_CLIENT_ONLY)
+  add_subdirectory(client)
+  return()
 endif()
 
 set(CMAKE_CXX_STANDARD 20)
@@ -127,7 +137,7 @@ endfunction()
 foreach(folder base proto storage server client)
   add_subdirectory(${folder})
 endforeach()
-install(TARGETS kvd kvctl)
+install(TARGETS kvd kvctl COMPONENT programs)
 
 if(EXISTS ${PROJECT_SOURCE_DIR}/tests)  # The Dockerfile does not copy the tests.
   enable_testing()

@@ -17,7 +17,8 @@ COPY server server
 COPY client client
 # For --version: --build-arg KVD_COMMIT=$(git rev-parse --short=12 HEAD)
 ARG KVD_COMMIT
-RUN cmake --preset release && cmake --build --preset release && cmake --install build/release
+RUN cmake --preset release && cmake --build --preset release --target kvd kvctl && \
+    cmake --install build/release --component programs
 COPY packaging/image.py packaging/libraries.py packaging/
 RUN python3 packaging/image.py root /usr/local/bin /image && \
     python3 packaging/image.py etcd-root /usr/local/bin /image-as-etcd

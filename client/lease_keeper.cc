@@ -79,7 +79,7 @@ absl::Status LeaseKeeper::Keep() {
       if (options_.renewed) options_.renewed(answer.response);
     } else if (ttl_ == absl::ZeroDuration()) {
       return answer.status;
-    } else if (Clock::now() >= until_) {
+    } else if (Clock::now() >= until_.load()) {
       return absl::DeadlineExceededError("the lease could not be renewed in time: " +
                                          std::string(answer.status.message()));
     }
@@ -93,8 +93,7 @@ CallOptions LeaseKeeper::RenewalOptions() const {
   if (ttl_ == absl::ZeroDuration()) return call;
   // Limit an attempt to TTL / 3, so that time is left to fail over to another endpoint.
   const absl::Duration share = std::max(ttl_ / 3, kRenewPauseMin);
-  const absl::Duration left = absl::FromChrono(until_ - Clock::now());
-  call.timeout = std::min({call.timeout, share, std::max(left, kRenewPauseMin)});
+  call.timeout = std::min({call.timeout, share, std::max(left(), kRenewPauseMin)});
   call.attempt_timeout = std::min(call.attempt_timeout, call.timeout);
   call.diagnose = false;  // A diagnosis would delay the report that the lease is lost.
   return call;

@@ -1,10 +1,11 @@
 // Keeps a lease alive: renews it after each third of its TTL, at any endpoint that answers, until
 // it expires, is revoked, or could not be renewed in time.
 //
-// The remaining time is counted from when a renewal was sent. So the keeper reports the end of the
-// lease no later than the cluster ends it.
+// The remaining time is counted from when a renewal was sent. So left() reaches zero before the
+// lease expires. Wait() and `ended` report that up to a second later.
 #pragma once
 
+#include <atomic>
 #include <chrono>
 #include <condition_variable>
 #include <cstdint>
@@ -48,6 +49,8 @@ class LeaseKeeper {
   absl::Status Wait();
   // Stops the renewals. The destructor waits for a renewal in flight.
   void Cancel();
+  // The time until the lease can expire. It is negative if that is unknown or has passed.
+  absl::Duration left() const { return absl::FromChrono(until_.load() - Clock::now()); }
 
  private:
   using Clock = std::chrono::steady_clock;
@@ -63,8 +66,8 @@ class LeaseKeeper {
   const int64_t id_;
   const Options options_;
 
-  // Only the keeper's thread uses these fields.
-  Clock::time_point until_;  // The earliest time that the lease can expire, if ttl_ is not 0.
+  // Only the keeper's thread changes these fields.
+  std::atomic<Clock::time_point> until_;  // The earliest expiry of the lease, if ttl_ is not 0.
   absl::Duration ttl_ = absl::ZeroDuration();
 
   std::mutex mutex_;

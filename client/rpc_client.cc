@@ -82,6 +82,11 @@ absl::Status ToStatus(const grpc::Status& status) {
   return absl::Status(code, text);
 }
 
+// Whether a server has answered a call of Status. etcd 3.6.5 allows that method only for root.
+bool Answered(const absl::Status& status) {
+  return status.ok() || absl::IsPermissionDenied(status);
+}
+
 bool Contains(std::string_view text, std::string_view part) {
   return text.find(part) != std::string_view::npos;
 }
@@ -235,6 +240,11 @@ std::shared_ptr<grpc::Channel> OpenChannel(const Options& options, const Target&
 std::optional<std::string> WhyUnreachable(const absl::Status& error) {
   const auto reason = error.GetPayload(kUnreachablePayload);
   return reason ? std::optional(std::string(*reason)) : std::nullopt;
+}
+
+CallOptions SplitTimeout(absl::Duration timeout, size_t endpoints) {
+  const absl::Duration share = timeout / static_cast<int64_t>(endpoints);
+  return {timeout, std::max(share, std::min(timeout, absl::Seconds(1)))};
 }
 
 Verdict Judge(Kind kind, Code code, std::string_view text) {
@@ -697,6 +707,7 @@ struct RpcClient::Stream::Call {
   grpc::ByteBuffer read;
   grpc::Status status;
   bool finished = false;
+  std::atomic<bool> canceled = false;  // If set, the endpoint has not failed.
 
   std::mutex mutex;  // Guards the fields below, and calls of Write.
   std::deque<std::string> waiting;
@@ -756,19 +767,22 @@ absl::Status RpcClient::Stream::Finish() {
   Await(Call::kFinished);
   call_->queue.Shutdown();
   Await(-1);
-  if (!call_->status.ok()) state_->Failed(endpoint_);
+  if (!call_->status.ok() && !call_->canceled) state_->Failed(endpoint_);
   if (state_->TokenIsStale(call_->status.error_message())) state_->ForgetToken(call_->token);
   return state_->StatusFrom(call_->status);
 }
 
-void RpcClient::Stream::Cancel() { call_->context.TryCancel(); }
+void RpcClient::Stream::Cancel() {
+  call_->canceled = true;
+  call_->context.TryCancel();
+}
 
 absl::StatusOr<std::unique_ptr<RpcClient::Stream>> RpcClient::OpenStream(
     const char* path, const std::vector<std::pair<std::string, std::string>>& metadata,
     const CallOptions& options) {
   // Finds an endpoint that answers, and gets a token if needed.
   Answer<pb::StatusResponse> ready = CallAndWait(kStatus, pb::StatusRequest(), options);
-  if (!ready.ok()) return ready.status;
+  if (!Answered(ready.status)) return ready.status;
   auto call = std::make_unique<Stream::Call>();
   for (const auto& [name, value] : metadata) call->context.AddMetadata(name, value);
   return std::unique_ptr<Stream>(new Stream(std::move(call), state_.get(), path));
@@ -796,7 +810,7 @@ Answer<std::string> RpcClient::StreamBytesAndWait(
     left.timeout = absl::FromChrono(begun_by - Clock::now());
     left.diagnose = false;  // StreamAndWait runs the diagnosis.
     const Answer<pb::StatusResponse> ready = CallAndWait(kStatus, pb::StatusRequest(), left);
-    if (!ready.ok()) return answer(ready.status, ready.endpoint);
+    if (!Answered(ready.status)) return answer(ready.status, ready.endpoint);
 
     auto call = std::make_unique<Stream::Call>();
     call->context.set_deadline(WallTime(deadline));

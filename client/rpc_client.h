@@ -24,8 +24,6 @@
 #include "absl/status/status.h"
 #include "absl/status/statusor.h"
 #include "absl/time/time.h"
-#include "proto/etcd/election.pb.h"
-#include "proto/etcd/lock.pb.h"
 #include "proto/etcd/rpc.pb.h"
 
 namespace kv::client {
@@ -92,6 +90,9 @@ struct CallOptions {
   bool diagnose = true;
 };
 
+// Splits a timeout among the endpoints, so that a read can fail over from a hung server.
+CallOptions SplitTimeout(absl::Duration timeout, size_t endpoints);
+
 enum class Kind { kRead, kWrite };
 
 // A method of the API. Only methods of Kind::kRead may be repeated if their outcome is unknown.
@@ -128,11 +129,6 @@ inline constexpr Method<pb::LeaseTimeToLiveRequest, pb::LeaseTimeToLiveResponse>
     "/etcdserverpb.Lease/LeaseTimeToLive", Kind::kRead};
 inline constexpr Method<pb::LeaseLeasesRequest, pb::LeaseLeasesResponse> kLeaseLeases{
     "/etcdserverpb.Lease/LeaseLeases", Kind::kRead};
-// Lock and Campaign may be retried if the lease is not 0, because a lease is queued only once.
-inline constexpr Method<v3lockpb::LockRequest, v3lockpb::LockResponse> kLock{"/v3lockpb.Lock/Lock",
-                                                                             Kind::kRead};
-inline constexpr Method<v3electionpb::CampaignRequest, v3electionpb::CampaignResponse> kCampaign{
-    "/v3electionpb.Election/Campaign", Kind::kRead};
 inline constexpr Method<pb::MemberListRequest, pb::MemberListResponse> kMemberList{
     "/etcdserverpb.Cluster/MemberList", Kind::kRead};
 inline constexpr Method<pb::StatusRequest, pb::StatusResponse> kStatus{

@@ -66,8 +66,9 @@ class Watcher {
   pb::WatchCreateRequest request_;  // start_revision is the next revision, or 0 if unknown.
   pb::WatchResponse fragments_;     // The fragments of an incomplete response.
   std::function<void(const absl::Status&)> on_outage_;
-  int64_t failures_ = 0;  // Attempts that have failed since the last response.
-  absl::Status failure_;  // The error of the last failed attempt.
+  int64_t failures_ = 0;     // Attempts that have failed since the last response.
+  absl::Status failure_;     // The error of the last failed attempt.
+  uint64_t cluster_id_ = 0;  // The cluster that created the watch last.
   absl::Duration pause_;
   absl::Status status_;
   bool attempted_ = false;  // Whether the watcher has tried to open a stream.

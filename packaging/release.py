@@ -2,6 +2,8 @@
 """Packs the programs in BIN into the files of a release. `./dev package` builds them and calls this.
 
     packaging/release.py BIN FOLDER
+
+BIN is the folder bin of `cmake --install`. The folders beside it have the C++ client.
 """
 
 import email.utils
@@ -31,7 +33,7 @@ def write(path, text):
 
 
 class Release:
-    """Each `make_` method writes one file into the folder `dist`. It gets an empty folder to work in."""
+    """Each `make_` method writes one kind of file into the folder `dist`. It gets an empty folder to work in."""
 
     def __init__(self, binaries, dist):
         self.binaries, self.dist = binaries, dist
@@ -68,8 +70,12 @@ class Release:
         self.add_manuals(source / "files/usr/share", libraries.BUILT_IN)
         shutil.rmtree(source / "files/usr/share/doc/kvd/licenses/common-licenses")  # Debian has them.
         write(source / "files/etc/kvd/kvd.yaml", manuals.config_file(self.binaries))
+        for folder in "include", "lib", "share":
+            shutil.copytree(self.binaries.parent / folder, source / "client" / folder)
+        run("strip", "--strip-debug", "--enable-deterministic-archives", source / "client/lib/libkvd_client.a")
         run("dpkg-buildpackage", "--build=binary", "--no-sign", cwd=source)
-        shutil.move(next(work.glob("kvd_*.deb")), self.dist)
+        for package in work.glob("*.deb"):
+            shutil.move(package, self.dist)
 
     def make_tar_archive(self, work):
         libraries.copy_programs(self.binaries, work / "libexec")

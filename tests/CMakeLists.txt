@@ -3,6 +3,11 @@
 # The tests in Python start these programs.
 add_custom_target(programs DEPENDS kvd kvctl kvd_failpoints kvd_next kvd_after_next kvbench greet)
 
+add_executable(library_scenarios EXCLUDE_FROM_ALL system/compat/library_scenarios.cc)
+target_link_libraries(library_scenarios PRIVATE kv_client)
+kv_fast_build(library_scenarios ON)
+add_dependencies(programs library_scenarios)
+
 # Adds the library kv_NAME, which several test programs use. Catch2's macros take long to optimize, so
 # test code is optimized only if LONG says that it runs for a long time.
 function(kv_test_library NAME)

@@ -19,6 +19,7 @@ LONG_MARKERS = {
     "fuzz",
     "hostile",
     "k8s",
+    "library",
     "move",
     "mutants",
     "package",

@@ -10,7 +10,7 @@ def names(macro):
     pattern = re.compile(r"\b" + macro + r'\("([^"]+)"\)')
     return {
         name
-        for folder in ("base", "server", "storage")
+        for folder in ("base", "client", "server", "storage")
         for path in (ROOT / folder).rglob("*")
         if path.suffix in (".h", ".cc")
         for name in pattern.findall(path.read_text())

@@ -12,6 +12,7 @@ import os
 import re
 import resource
 import subprocess
+import sys
 import textwrap
 
 import pytest
@@ -91,11 +92,12 @@ DIRECTED = {
     "storage.conversion_leaves_etcd_a_gap",
 }
 
-# A test is a program in BIN, and optionally some of its files.
+# A test is a program in BIN, and optionally some of its files. It may also be a file for pytest.
 SCENARIOS = "sim_test scenario_test lease_reads_test failover_test repair_test"
 # kvsim founds its clusters from a list and without faults. So it rarely reaches any bug of these
 # areas, and their own tests are tried first.
 EXPLORED_APART = {
+    "library": ["tests/system/compat/cpp_library_test.py"],
     "budget": ["client_memory_test"],
     "db": ["kv_test long_keys_test"],
     "events": ["monitor_test event_log_test"],
@@ -167,8 +169,9 @@ def by_tests(name, tests):
     for test in tests:
         program, *files = test.split()
         only = [",".join(f"[#{file}]" for file in files)] if files else []
+        catch2 = [BIN / program, "--abort", "--filenames-as-tags", *only]
         tried = subprocess.run(
-            [BIN / program, "--abort", "--filenames-as-tags", *only],
+            [sys.executable, "-m", "pytest", "-x", program] if program.endswith(".py") else catch2,
             cwd=ROOT,
             capture_output=True,
             text=True,

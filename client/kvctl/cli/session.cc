@@ -328,10 +328,6 @@ void OnInterrupt(std::function<void()> then) {
   }).detach();
 }
 
-bool IsCompactedError(const absl::Status& status) {
-  return Message(status).starts_with(api::Error::kCompacted.text);
-}
-
 std::string ErrorText(const absl::Status& status, client::WriteOutcome outcome,
                       const std::string& endpoint) {
   std::string text = Text(status);
@@ -444,11 +440,7 @@ absl::StatusOr<Session> Session::Open(Arguments arguments, bool sends_password) 
 }
 
 client::CallOptions Session::call_options() const {
-  // Split the timeout among the endpoints, so that a read can fail over from a hung server.
-  auto shares = static_cast<int64_t>(options_.endpoints.size());
-  return {.timeout = command_timeout_,
-          .attempt_timeout =
-              std::max(command_timeout_ / shares, std::min(command_timeout_, absl::Seconds(1)))};
+  return client::SplitTimeout(command_timeout_, options_.endpoints.size());
 }
 
 std::unique_ptr<client::RpcClient> Session::Connect() const {

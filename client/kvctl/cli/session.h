@@ -2,6 +2,8 @@
 // global flags.
 #pragma once
 
+#include <kvd/client.h>
+
 #include <atomic>
 #include <csignal>
 #include <functional>
@@ -169,9 +171,6 @@ class Session {
   // Call() creates this client lazily, because OnInterrupt must run before gRPC starts threads.
   mutable std::shared_ptr<client::RpcClient> client_;
 };
-
-// Whether the message starts with etcd's error "required revision has been compacted".
-bool IsCompactedError(const absl::Status& status);
 
 // Why a call failed, and what the user can do about it.
 std::string ErrorText(const absl::Status& status, client::WriteOutcome outcome,

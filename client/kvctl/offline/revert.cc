@@ -187,7 +187,7 @@ class Revert {
     if (backup_ == nullptr) {
       const absl::Status status = VisitChanges(client_.get(), session_.call_options(), range_,
                                                range_.revision(), latest_, visit);
-      return IsCompactedError(status) ? CompactedAway() : status;
+      return kvd::IsCompacted(status) ? CompactedAway() : status;
     }
     const View view = backup_->Latest();
     KeyIterator iterator = view.NewIterator(KeyRange::FromRequest(range_.key(), range_.range_end()),
@@ -204,7 +204,7 @@ class Revert {
     now.set_keys_only(only_missing());
     Pages pages(client_.get(), now, session_.call_options());
     const absl::Status status = VisitBothSides(next_old, [&pages] { return pages.Next(); }, visit);
-    return IsCompactedError(status)
+    return kvd::IsCompacted(status)
                ? InvalidArgument("the cluster was compacted meanwhile; run the command again")
                : status;
   }

@@ -2,7 +2,6 @@
 
 #include <fmt/format.h>
 
-#include <algorithm>
 #include <utility>
 
 #include "absl/strings/match.h"
@@ -11,77 +10,25 @@
 namespace kv::kvctl {
 namespace {
 
-constexpr size_t kPageBytes = 1 << 20;
-constexpr int64_t kPageKeysMax = 5000;
 constexpr int64_t kPartKeys = 10'000;
-constexpr size_t kPairBytes = 32;  // Approximate overhead of a pair in a response.
 
 }  // namespace
 
-Pages::Pages(client::RpcClient* client, pb::RangeRequest request, client::CallOptions call)
-    : client_(client),
-      request_(std::move(request)),
-      call_(call),
-      left_(request_.limit() > 0 ? request_.limit() : INT64_MAX) {}
-
 absl::StatusOr<const mvccpb::KeyValue*> Pages::Next() {
-  if (at_ == page_.kvs_size() && more_) {
-    RETURN_IF_ERROR(LoadPage());
+  if (progress_ && read_ > 0 && ends_page() && !on_last_page()) {
+    const double share = static_cast<double>(read_) / static_cast<double>(total());
+    progress_->Show(fmt::format("{} {} of {} keys", ProgressBar(share), read_, total()));
   }
-  if (at_ == page_.kvs_size()) return nullptr;
-  return &page_.kvs(at_++);
-}
-
-client::Answer<pb::RangeResponse> Pages::RequestPage() {
-  for (;;) {
-    request_.set_limit(std::min(page_keys_, left_));
-    // If the page exceeds the response limit or times out, retry with an eighth of the keys. Its
-    // values may be much larger than those of the previous page.
-    client::CallOptions call = call_;
-    if (!first_ && request_.limit() > 1) call.diagnose = false;  // A timeout is retried.
-    auto answer = client_->CallAndWait(client::kRange, request_, call);
-    const bool too_much = absl::IsResourceExhausted(answer.status) ||
-                          (absl::IsDeadlineExceeded(answer.status) && !first_);
-    if (!too_much || request_.limit() == 1) return answer;
-    page_keys_ = std::max<int64_t>(1, request_.limit() / 8);
+  auto pair = RangeReader::Next();
+  ++read_;
+  if (on_last_page()) progress_.reset();
+  if (pair.ok()) return pair;
+  std::string text = ErrorText(pair.status(), client::WriteOutcome::kNotDone, "");
+  if (kvd::IsCompacted(pair.status())) {
+    text +=
+        fmt::format(" (revision {}); run the command again to read a newer revision", revision());
   }
-}
-
-absl::Status Pages::LoadPage() {
-  if (progress_ && !first_) {
-    progress_->Show(fmt::format(
-        "{} {} of {} keys", ProgressBar(static_cast<double>(read_) / static_cast<double>(total_)),
-        read_, total_));
-  }
-  auto answer = RequestPage();
-  if (!answer.ok()) {
-    std::string text = ErrorText(answer);
-    if (IsCompactedError(answer.status)) {
-      text +=
-          fmt::format(" (revision {}); run the command again to read a newer revision", revision());
-    }
-    return absl::Status(answer.status.code(), text);
-  }
-  page_ = std::move(answer.response);
-  at_ = 0;
-  if (request_.revision() == 0) request_.set_revision(page_.header().revision());
-  if (std::exchange(first_, false)) total_ = page_.count();
-  left_ -= page_.kvs_size();
-  more_ = page_.more() && page_.kvs_size() > 0 && left_ > 0;
-  if (!more_) {
-    progress_.reset();
-    return absl::OkStatus();
-  }
-  read_ += page_.kvs_size();
-  request_.set_key(page_.kvs(page_.kvs_size() - 1).key() + std::string(1, '\0'));
-  size_t bytes = 0;
-  for (const mvccpb::KeyValue& pair : page_.kvs()) {
-    bytes += pair.key().size() + pair.value().size() + kPairBytes;
-  }
-  const auto fitting =
-      static_cast<int64_t>(static_cast<size_t>(page_.kvs_size()) * kPageBytes / bytes);
-  page_keys_ = std::clamp<int64_t>(fitting, 1, std::min(kPageKeysMax, page_keys_ * 8));
-  return absl::OkStatus();
+  return absl::Status(pair.status().code(), text);
 }
 
 client::Answer<pb::DeleteRangeResponse> DeleteInParts(client::RpcClient* client,

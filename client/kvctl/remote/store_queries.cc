@@ -48,7 +48,7 @@ absl::StatusOr<int64_t> StoreQueries::LatestRevision(const std::string& key) con
 absl::StatusOr<bool> StoreQueries::IsCompacted(int64_t revision, const std::string& key) const {
   absl::Status status = Ask(client::kRange, CountOf(key, revision)).status();
   if (status.ok()) return false;
-  if (IsCompactedError(status)) return true;
+  if (kvd::IsCompacted(status)) return true;
   return status;
 }
 

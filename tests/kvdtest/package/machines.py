@@ -28,7 +28,7 @@ SERVER = "systemd-sysv dbus iproute2 openssh-server openssl procps"
 # What the pages install.
 DOWNLOADS = "etcd-client etcd-server man-db patroni python3-etcd postgresql"
 
-DEB = next(DIST.glob("*.deb"), None)
+DEB = next(DIST.glob("kvd_*.deb"), None)
 # The markers of each test that needs these machines.
 NEEDS_MACHINES = [
     pytest.mark.long,

@@ -27,7 +27,7 @@ def anchors_of(page):
 
 def links_of(page):
     """The file and the anchor of each relative link or picture of a page."""
-    text = re.sub(r"`[^`\n]*`", "", page.read_text())
+    text = re.sub(r"(?s)```.*?```|`[^`\n]*`", "", page.read_text())
     for path, anchor in re.findall(r'(?:\]\(|src=")(?!\w+:)([^)"#]*)#?([^)"]*)', text):
         yield (page.parent / path).resolve() if path else page, anchor
 

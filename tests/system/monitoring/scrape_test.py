@@ -16,6 +16,7 @@ import pytest
 from kvdtest.cluster import Holder, await_condition, fetch
 from kvdtest.printed import blocks
 from kvdtest.prometheus import ALERTS, DASHBOARD, Prometheus, groups_of, queries_of
+from kvdtest.users import Client
 
 pytestmark = [pytest.mark.needs("prometheus"), pytest.mark.usefixtures("tls")]
 
@@ -174,12 +175,11 @@ def a_prefix_is_full(cluster, prometheus):
 def a_lock_waits(cluster, prometheus):
     with Holder(cluster, "lock", "job") as holder:
         assert holder.line()
-        with Holder(cluster, "lock", "job") as waiter:
+        with Client(cluster.members[0]).open("/v3lockpb.Lock/Lock", {"name": "job"}) as waiter:
             # Two seconds are above the thresholds of all alerts.
-            prometheus.await_data('sum(grpc_server_started_total{job="kvd", grpc_method="Lock"} offset 2s) >= 2')
+            prometheus.await_data('sum(grpc_server_started_total{job="kvd", grpc_method="Lock"} offset 2s) >= 1')
             holder.end(signal.SIGTERM)
-            assert waiter.line()
-            waiter.end(signal.SIGTERM)
+            cluster.kvctl("lease", "revoke", waiter.read_answer().key.decode().removeprefix("job/"))
     await_scrapes(prometheus)
     for labels in 'grpc_method="Lock"', 'grpc_type!="unary"':
         assert prometheus.query(f"grpc_server_handling_seconds_count{{{labels}}} > 0") == []

@@ -15,7 +15,7 @@ def test_the_checksums_cover_all_files():
 
 
 def test_lintian_finds_no_error():
-    print(run("lintian", "--allow-root", "--fail-on=error", DEB))
+    print(run("lintian", "--allow-root", "--fail-on=error", *DIST.glob("*.deb")))
 
 
 def test_the_bill_of_materials_names_shared_and_static_libraries_with_their_licences():
@@ -53,6 +53,18 @@ def test_one_member_from_installation_to_purge():
         assert "has the data of an earlier member" in install(machine)
         assert machine.run("pgrep -x kvd", check=False) is None
         assert "hello" in machine.run("systemctl enable --now kvd; kvctl get greeting")
+
+
+def test_the_first_cpp_program_needs_only_the_packages():
+    program, project, build_and_run = commands("A first program", "docs/cpp.md")
+    with Network() as network:
+        machine = network.machine("host1", boot=False)
+        in_folder(machine.disk, "cd /root; " + commands("From the Debian package", "docs/cpp.md")[0])
+        (machine.disk / "root/hello.cc").write_text(program)
+        (machine.disk / "root/CMakeLists.txt").write_text(project)
+        machine.boot()
+        install(machine)
+        assert machine.run(build_and_run).endswith("\nhello\n")
 
 
 def test_without_systemd_the_package_prints_a_command_that_starts_kvd():

@@ -24,7 +24,7 @@ from kvdtest.printed import assert_generated
 
 VERSION = re.search(r"project\(kvd VERSION (\S+)", (ROOT / "CMakeLists.txt").read_text())[1]
 # The version in the chart, and in the names of images and files.
-COPY = re.compile(r"(^(?:version|appVersion): |\bkvd[:_.-])\d+\.\d+\.\d+", re.M)
+COPY = re.compile(r"(^(?:version|appVersion): |\bkvd[:_.-]|libkvd-dev_)\d+\.\d+\.\d+", re.M)
 
 
 def printed(program, *arguments):

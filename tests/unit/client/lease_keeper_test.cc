@@ -65,7 +65,8 @@ class LeaseServer final : public pb::Lease::Service, public pb::Maintenance::Ser
   }
   grpc::Status Status(grpc::ServerContext*, const pb::StatusRequest*,
                       pb::StatusResponse*) override {
-    return grpc::Status::OK;
+    // etcd 3.6.5 answers like this unless the user is root. Renewals must still work.
+    return {grpc::StatusCode::PERMISSION_DENIED, "etcdserver: permission denied"};
   }
 
  private:

@@ -1,0 +1,49 @@
+// The inside of a kvd::Client. The library's files and kvctl use it to send protobuf requests.
+#pragma once
+
+#include <kvd/client.h>
+
+#include "client/rpc_client.h"
+
+namespace kv::client {
+
+// Thread-safe.
+struct Backend {
+  static const Backend& Of(const kvd::Client& client) { return *client.backend_; }
+  kvd::Client ToClient() &&;
+
+  // Sends a request. kvd::OutcomeUnknown understands its error.
+  template <typename Request, typename Response>
+  absl::StatusOr<Response> Call(const Method<Request, Response>& method,
+                                const Request& request) const {
+    Answer<Response> answer = rpc->CallAndWait(method, request, call);
+    if (answer.ok()) return std::move(answer.response);
+    return ErrorOf(answer.status, answer.outcome, answer.endpoint);
+  }
+  static absl::Status ErrorOf(const absl::Status& error, WriteOutcome outcome,
+                              const std::string& endpoint);
+  // Calls `each` for the responses that have events. Ends like kvd::Client::Watch.
+  absl::Status Watch(pb::WatchCreateRequest request, const std::stop_token& stop,
+                     const std::function<bool(const pb::WatchResponse&)>& each) const;
+  // Like kvd::WatchLeader. A response has the leader's key, or no key.
+  absl::Status WatchLeader(const std::string& name, const std::stop_token& stop,
+                           const std::function<bool(const pb::RangeResponse&)>& each) const;
+
+  std::unique_ptr<RpcClient> rpc;
+  CallOptions call;
+  std::function<void(const absl::Status&)> on_outage = nullptr;  // See Watcher::OnOutage.
+};
+
+template <typename Request = pb::RangeRequest>
+Request RequestFor(const kvd::KeyRange& range) {
+  Request request;
+  request.set_key(range.begin);
+  request.set_range_end(range.end);
+  return request;
+}
+pb::TxnRequest ToProto(const kvd::Txn& txn);
+kvd::KeyValue FromProto(const mvccpb::KeyValue& kv);
+// Reads the oldest key of a lock, which is that of its holder. The count includes the waiters.
+pb::RangeRequest HolderOf(const std::string& name);
+
+}  // namespace kv::client

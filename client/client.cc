@@ -1,0 +1,244 @@
+#include <kvd/client.h>
+
+#include <algorithm>
+#include <climits>
+#include <tuple>
+
+#include "absl/strings/cord.h"
+#include "base/file.h"
+#include "base/mark.h"
+#include "base/status.h"
+#include "base/text.h"
+#include "client/backend.h"
+#include "client/range_reader.h"
+#include "client/watcher.h"
+#include "proto/etcd/errors.h"
+
+namespace kv::client {
+namespace {
+
+constexpr char kOutcomeUnknownPayload[] = "kvd/outcome-unknown";
+
+pb::RequestOp OpToProto(const kvd::Op& op) {
+  pb::RequestOp request;
+  if (op.kind == kvd::Op::kGet) {
+    *request.mutable_request_range() = RequestFor(op.range);
+  } else if (op.kind == kvd::Op::kDelete) {
+    *request.mutable_request_delete_range() = RequestFor<pb::DeleteRangeRequest>(op.range);
+  } else {
+    request.mutable_request_put()->set_key(op.range.begin);
+    request.mutable_request_put()->set_value(op.value);
+    request.mutable_request_put()->set_lease(op.lease);
+  }
+  return request;
+}
+
+}  // namespace
+
+pb::TxnRequest ToProto(const kvd::Txn& txn) {
+  pb::TxnRequest request;
+  for (const kvd::Compare& given : txn.when) {
+    pb::Compare& compare = *request.add_compare();
+    compare.set_key(given.key);
+    // Both enums have the numbers of the protocol.
+    compare.set_target(static_cast<pb::Compare::CompareTarget>(given.field));
+    compare.set_result(static_cast<pb::Compare::CompareResult>(given.relation));
+    if (given.field == kvd::Compare::kVersion) compare.set_version(given.number);
+    if (given.field == kvd::Compare::kCreateRevision) compare.set_create_revision(given.number);
+    if (given.field == kvd::Compare::kModRevision) compare.set_mod_revision(given.number);
+    if (given.field == kvd::Compare::kValue) compare.set_value(given.value);
+  }
+  for (const kvd::Op& op : txn.then) *request.add_success() = OpToProto(op);
+  for (const kvd::Op& op : txn.otherwise) *request.add_failure() = OpToProto(op);
+  return request;
+}
+
+kvd::KeyValue FromProto(const mvccpb::KeyValue& kv) {
+  return {kv.key(), kv.value(), kv.create_revision(), kv.mod_revision(), kv.version(), kv.lease()};
+}
+
+kvd::Client Backend::ToClient() && {
+  kvd::Client client;
+  client.backend_ = std::make_shared<Backend>(std::move(*this));
+  return client;
+}
+
+absl::Status Backend::ErrorOf(const absl::Status& error, WriteOutcome outcome,
+                              const std::string& endpoint) {
+  // etcd can apply the write that fills its database, and still report this error.
+  const bool unknown =
+      outcome != WriteOutcome::kNotDone || Message(error) == api::Error::kNoSpace.text;
+  if (!unknown && (endpoint.empty() || !absl::IsDeadlineExceeded(error))) return error;
+  absl::Status told = MakeStatus(error.code(), "{} (at {}{})", Message(error), endpoint,
+                                 unknown ? "; the write may have been carried out" : "");
+  if (unknown) told.SetPayload(kOutcomeUnknownPayload, absl::Cord());
+  return told;
+}
+
+absl::Status Backend::Watch(pb::WatchCreateRequest request, const std::stop_token& stop,
+                            const std::function<bool(const pb::WatchResponse&)>& each) const {
+  request.set_progress_notify(true);  // An idle watch then rarely resumes at a compacted revision.
+  Watcher watcher(rpc.get(), std::move(request));
+  watcher.OnOutage(on_outage);
+  const std::stop_callback cancel(stop, [&watcher] { watcher.Cancel(); });
+  while (const auto response = watcher.Next()) {
+    if (!response->events().empty() && !each(*response)) return absl::OkStatus();
+  }
+  return watcher.status().ok() ? absl::CancelledError("the watch was stopped") : watcher.status();
+}
+
+}  // namespace kv::client
+
+namespace kvd {
+
+namespace pb = etcdserverpb;
+using kv::client::FromProto;
+using kv::client::RequestFor;
+using kv::client::ToProto;
+
+KeyRange KeyRange::Key(std::string key) { return {.begin = std::move(key)}; }
+KeyRange KeyRange::Prefix(const std::string& prefix) {
+  return {prefix.empty() ? std::string(1, '\0') : prefix, kv::EndOfPrefix(prefix)};
+}
+Compare Compare::ModRevision(std::string key, Revision revision) {
+  return {.key = std::move(key), .number = revision};
+}
+Compare Compare::Value(std::string key, std::string value) {
+  return {.key = std::move(key), .field = kValue, .value = std::move(value)};
+}
+Op Op::Get(KeyRange range) { return {kGet, std::move(range)}; }
+Op Op::Put(std::string key, std::string value, int64_t lease) {
+  return {kPut, KeyRange::Key(std::move(key)), std::move(value), lease};
+}
+Op Op::Delete(KeyRange range) { return {kDelete, std::move(range)}; }
+
+bool OutcomeUnknown(const absl::Status& error) {
+  return error.GetPayload(kv::client::kOutcomeUnknownPayload).has_value();
+}
+
+bool IsCompacted(const absl::Status& error) {
+  return kv::Message(error).starts_with(kv::api::Error::kCompacted.text);
+}
+
+absl::StatusOr<Client> Client::Connect(const ClientOptions& options) {
+  if (options.endpoints.empty()) return absl::InvalidArgumentError("no endpoint is given");
+  if (options.timeout <= absl::ZeroDuration()) {
+    return absl::InvalidArgumentError("the timeout must be a positive duration, such as 5s");
+  }
+  if (options.cert_file.empty() != options.key_file.empty()) {
+    return absl::InvalidArgumentError("a client certificate and its key must be used together");
+  }
+  kv::client::Options rpc;
+  rpc.endpoints = options.endpoints;
+  rpc.user = options.user;
+  rpc.password = options.password;
+  rpc.awaits_server = true;
+  rpc.dial_timeout = std::min(options.timeout, absl::Seconds(30));  // The endpoints share it.
+  rpc.send_bytes_max = INT_MAX;                                     // The server has the limit.
+  for (const auto& [path, pem] :
+       {std::tie(options.ca_file, rpc.ca_pem), std::tie(options.cert_file, rpc.cert_pem),
+        std::tie(options.key_file, rpc.key_pem)}) {
+    if (path.empty()) continue;
+    ASSIGN_OR_RETURN(pem, kv::ReadWholeFile(path));
+    if (pem.empty()) return absl::InvalidArgumentError("the file " + path + " is empty");
+    rpc.tls = true;
+  }
+  RETURN_IF_ERROR(kv::client::RpcClient::Check(rpc));
+  const auto call = kv::client::SplitTimeout(options.timeout, rpc.endpoints.size());
+  return kv::client::Backend{std::make_unique<kv::client::RpcClient>(rpc), call}.ToClient();
+}
+
+absl::StatusOr<Client> Client::FromEnvironment() {
+  kv::Variables variables = kv::ProcessVariables();
+  ClientOptions options{.ca_file = variables["KVCTL_CACERT"],
+                        .cert_file = variables["KVCTL_CERT"],
+                        .key_file = variables["KVCTL_KEY"],
+                        .user = variables["KVCTL_USER"],
+                        .password = variables["KVCTL_PASSWORD"]};
+  if (const std::string& list = variables["KVCTL_ENDPOINTS"]; !list.empty()) {
+    options.endpoints = kv::SplitAtCommas(list);
+  }
+  if (const std::string& timeout = variables["KVCTL_COMMAND_TIMEOUT"]; !timeout.empty()) {
+    options.timeout = kv::ParseDuration(timeout).value_or(absl::ZeroDuration());
+  }
+  if (!options.password.empty()) return Connect(options);
+  if (const size_t colon = options.user.find(':'); colon != std::string::npos) {
+    options.password = options.user.substr(colon + 1);
+    options.user.resize(colon);
+  } else if (const std::string& path = variables["KVCTL_PASSWORD_FILE"]; !path.empty()) {
+    ASSIGN_OR_RETURN(options.password, kv::ReadWholeFile(path));
+    options.password.erase(options.password.find_last_not_of("\r\n") + 1);
+  }
+  return Connect(options);
+}
+
+absl::StatusOr<std::optional<KeyValue>> Client::Get(const std::string& key) const {
+  ASSIGN_OR_RETURN(const auto found, backend_->Call(kv::client::kRange, RequestFor({key})));
+  return found.kvs().empty() ? std::nullopt : std::optional(FromProto(found.kvs(0)));
+}
+
+absl::StatusOr<Revision> Client::Put(const std::string& key, const std::string& value,
+                                     int64_t lease) const {
+  const pb::RequestOp op = kv::client::OpToProto(Op::Put(key, value, lease));
+  ASSIGN_OR_RETURN(const auto response, backend_->Call(kv::client::kPut, op.request_put()));
+  return response.header().revision();
+}
+
+absl::StatusOr<int64_t> Client::Delete(const KeyRange& range) const {
+  const auto request = RequestFor<pb::DeleteRangeRequest>(range);
+  ASSIGN_OR_RETURN(const auto response, backend_->Call(kv::client::kDeleteRange, request));
+  return response.deleted();
+}
+
+absl::StatusOr<bool> Client::CompareAndSwap(const std::string& key, Revision expected,
+                                            const std::string& value) const {
+  const Txn txn{.when = {Compare::ModRevision(key, expected)}, .then = {Op::Put(key, value)}};
+  ASSIGN_OR_RETURN(const TxnResult result, Commit(txn));
+  return result.succeeded;
+}
+
+absl::StatusOr<TxnResult> Client::Commit(const Txn& txn) const {
+  const auto reads = [](const std::vector<Op>& ops) {
+    return std::ranges::all_of(ops, [](const Op& op) { return op.kind == Op::kGet; });
+  };
+  const bool repeatable =
+      reads(txn.then) && (reads(txn.otherwise) || MUTANT("library.repeats_else_branch"));
+  const auto& method = repeatable ? kv::client::kReadOnlyTxn : kv::client::kTxn;
+  ASSIGN_OR_RETURN(const auto response, backend_->Call(method, ToProto(txn)));
+  TxnResult result{.succeeded = response.succeeded(), .revision = response.header().revision()};
+  for (const pb::ResponseOp& op : response.responses()) {
+    for (const auto& pair : op.response_range().kvs()) result.found.push_back(FromProto(pair));
+    result.deleted += op.response_delete_range().deleted();
+  }
+  return result;
+}
+
+absl::StatusOr<Revision> Client::Scan(const KeyRange& range,
+                                      const std::function<bool(const KeyValue&)>& each,
+                                      Revision at) const {
+  pb::RangeRequest request = RequestFor(range);
+  request.set_revision(std::max<Revision>(at, 0));
+  kv::client::RangeReader reader(backend_->rpc.get(), request, backend_->call);
+  for (;;) {
+    ASSIGN_OR_RETURN(const mvccpb::KeyValue* pair, reader.Next());
+    if (pair == nullptr || !each(FromProto(*pair))) return reader.revision();
+  }
+}
+
+absl::Status Client::Watch(const KeyRange& range, Revision from,
+                           const std::function<bool(const std::vector<Event>&)>& each,
+                           const std::stop_token& stop) const {
+  auto request = RequestFor<pb::WatchCreateRequest>(range);
+  request.set_start_revision(from);
+  return backend_->Watch(request, stop, [&each](const pb::WatchResponse& response) {
+    std::vector<Event> events;
+    for (const mvccpb::Event& event : response.events()) {
+      const bool next = !events.empty() && events[0].kv.mod_revision != event.kv().mod_revision();
+      if (next && !each(std::exchange(events, {}))) return false;
+      events.push_back({event.type() == mvccpb::Event::DELETE, FromProto(event.kv())});
+    }
+    return each(events);
+  });
+}
+
+}  // namespace kvd

@@ -1,0 +1,64 @@
+/// @file
+/// Locks and elections. They work together with those of kvctl, etcdctl and etcd's client for Go.
+#pragma once
+
+#include <kvd/lease.h>
+
+namespace kvd {
+
+/// How to wait for a lock, and how to hold it.
+struct LockOptions {
+  std::string value = {};                  ///< What WatchLeader() shows, such as your address.
+  absl::Duration ttl = absl::Seconds(10);  ///< How long the lock outlives a holder that has died.
+  absl::Duration wait = absl::InfiniteDuration();  ///< How long to wait for others. May be zero.
+  std::stop_token stop = {};                       ///< Ends the wait. It does not release a lock.
+};
+
+/// A lock that this program has acquired. An election is a lock whose holder is the leader.
+///
+/// A program can lose its lock at any time, for example while it is paused. So guard each write
+/// with StillHeld or fencing_token. A Lock is thread-safe, and may outlive its Client. Copies refer
+/// to the same lock. The destructor of the last copy calls Release unless you did.
+class Lock {
+ public:
+  /// Waits for the lock. Callers get it in the order of their arrival, and it is not reentrant.
+  /// Each has its own lease, and a key below `name/`. Keep other keys and locks out of that prefix.
+  ///
+  /// Fails with `AlreadyExists` if another caller is still ahead after LockOptions::wait, with
+  /// `Cancelled` after LockOptions::stop, with `Aborted` if the caller's lease or key is lost, or
+  /// with an error of Client. It is safe to try again. A key that remains expires after the TTL.
+  static absl::StatusOr<Lock> Acquire(const Client& client, const std::string& name,
+                                      const LockOptions& options = {});
+
+  const std::string& key() const;  ///< The key of this holder.
+  const Lease& lease() const;      ///< Its lease, for other keys that should end with the lock.
+  /// A number that is larger for each later holder: the KeyValue::create_revision of key(). Send it
+  /// with each write to another system. That system must refuse it once it has seen a larger one.
+  Revision fencing_token() const;
+  /// A condition for Txn::when. It is true only while this holder has the lock.
+  Compare StillHeld() const;
+  /// Like Lease::AwaitLoss. The lock is also lost when its key is deleted. If a member hangs, it
+  /// takes up to 16 s to notice that deletion.
+  bool AwaitLoss(absl::Duration timeout = absl::InfiniteDuration(),
+                 const std::stop_token& stop = {}) const {
+    return lease().AwaitLoss(timeout, stop);
+  }
+  /// Gives the lock to the next caller. After an error, that may happen only after the TTL.
+  absl::Status Release() const { return lease().Revoke(); }
+
+ private:
+  struct State;
+  Lock() = default;
+  std::shared_ptr<State> state_;
+};
+
+/// Calls `each` with the key of the current holder of the lock `name`, and then after each change.
+/// `nullopt` means that nobody holds it. A holder that leaves at once may be skipped.
+///
+/// It is thread-safe, blocks, and ends like Client::Watch, but it survives a compaction. If its
+/// first read fails, it returns that error.
+absl::Status WatchLeader(const Client& client, const std::string& name,
+                         const std::function<bool(const std::optional<KeyValue>&)>& each,
+                         const std::stop_token& stop = {});
+
+}  // namespace kvd

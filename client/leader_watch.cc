@@ -1,0 +1,59 @@
+#include <kvd/lock.h>
+
+#include "client/backend.h"
+
+namespace kv::client {
+
+pb::RangeRequest HolderOf(const std::string& name) {
+  pb::RangeRequest request = RequestFor(kvd::KeyRange::Prefix(name + '/'));
+  request.set_sort_target(pb::RangeRequest::CREATE);
+  request.set_sort_order(pb::RangeRequest::ASCEND);
+  request.set_limit(1);
+  return request;
+}
+
+// This does not call the method Observe, because only a watch resumes without losing events.
+absl::Status Backend::WatchLeader(const std::string& name, const std::stop_token& stop,
+                                  const std::function<bool(const pb::RangeResponse&)>& each) const {
+  std::optional<mvccpb::KeyValue> leader;  // The last report. An empty key means no leader.
+  bool wanted = true;
+  const auto report = [&](const pb::ResponseHeader& header, const mvccpb::KeyValue& now) {
+    if (leader && leader->key() == now.key() && leader->mod_revision() == now.mod_revision())
+      return;
+    leader = now;
+    pb::RangeResponse response;
+    *response.mutable_header() = header;
+    if (!now.key().empty()) *response.add_kvs() = now;
+    wanted = each(response);
+  };
+  const auto until_leader_leaves = [&](const pb::WatchResponse& response) {
+    for (const mvccpb::Event& event : response.events()) {
+      if (!leader->key().empty() && leader->key() != event.kv().key()) continue;
+      if (!wanted || event.type() == mvccpb::Event::DELETE) return false;
+      report(response.header(), event.kv());
+    }
+    return wanted;
+  };
+  while (wanted && !stop.stop_requested()) {
+    const auto found = Call(kRange, HolderOf(name));
+    if (leader && Judge(Kind::kRead, found.status().code(), "").retry) continue;
+    if (!found.ok()) return found.status();
+    report(found->header(), found->kvs().empty() ? mvccpb::KeyValue() : found->kvs(0));
+    if (!wanted) break;
+    auto request = RequestFor<pb::WatchCreateRequest>(kvd::KeyRange::Prefix(name + '/'));
+    request.set_start_revision(found->header().revision() + 1);
+    absl::Status end = Watch(request, stop, until_leader_leaves);
+    if (!end.ok() && !kvd::IsCompacted(end)) return end;
+  }
+  return wanted ? absl::CancelledError("the watch was stopped") : absl::OkStatus();
+}
+
+}  // namespace kv::client
+
+absl::Status kvd::WatchLeader(const Client& client, const std::string& name,
+                              const std::function<bool(const std::optional<KeyValue>&)>& each,
+                              const std::stop_token& stop) {
+  return kv::client::Backend::Of(client).WatchLeader(name, stop, [&each](const auto& found) {
+    return found.kvs().empty() ? each(std::nullopt) : each(kv::client::FromProto(found.kvs(0)));
+  });
+}

@@ -1,0 +1,205 @@
+// kvd::Lease and kvd::Lock. They share a mutex, because each wait for a lock ends with its lease.
+//
+// The client keeps the lock's queue itself, as etcd's client for Go does. The server's method Lock
+// cannot try without waiting, and a waiter there loses its place when its connection breaks.
+#include <kvd/lock.h>
+
+#include <algorithm>
+#include <atomic>
+#include <condition_variable>
+#include <thread>
+
+#include "base/mark.h"
+#include "base/status.h"
+#include "client/backend.h"
+#include "client/lease_keeper.h"
+
+namespace kvd {
+namespace {
+
+using kv::client::Backend;
+
+absl::Duration SteadyTime() {
+  return absl::FromChrono(std::chrono::steady_clock::now().time_since_epoch());
+}
+
+// Lets the client retry a write whose outcome is unknown, because a second one does no harm.
+template <typename Method>
+Method Repeatable(const Method& method) {
+  return {method.path, kv::client::Kind::kRead};
+}
+
+}  // namespace
+
+namespace pb = etcdserverpb;
+
+struct Lease::State {
+  State(Client owner, int64_t lease, absl::Duration left)
+      : client(std::move(owner)),
+        id(lease),
+        keeper(backend.rpc.get(), id,
+               {.left = left, .call = backend.call, .ended = [this](const absl::Status&) {
+                  const std::lock_guard lock(mutex);
+                  lost = true;
+                  changed.notify_all();
+                }}) {}
+  ~State() {
+    if (!revoked) Revoke().IgnoreError();
+  }
+
+  void Lose() {
+    keeper.Cancel();
+    const std::lock_guard lock(mutex);
+    lost = true;
+    changed.notify_all();
+  }
+
+  absl::Status Revoke() {
+    revoked = true;
+    Lose();
+    pb::LeaseRevokeRequest request;
+    request.set_id(id);
+    const absl::Status status =
+        backend.Call(Repeatable(kv::client::kLeaseRevoke), request).status();
+    return absl::IsNotFound(status) ? absl::OkStatus() : status;
+  }
+
+  // Like AwaitLoss, but also returns when `done`, which `mutex` guards, becomes true. It reads the
+  // clock itself, because the keeper's thread may wait for a response when the lease expires.
+  bool Await(absl::Duration timeout, const std::stop_token& stop, const bool& done) {
+    const absl::Duration deadline = SteadyTime() + timeout;
+    std::unique_lock lock(mutex);
+    while (!lost && keeper.left() > absl::ZeroDuration()) {
+      if (done || stop.stop_requested() || SteadyTime() >= deadline) return false;
+      const absl::Duration pause = std::min(deadline - SteadyTime(), keeper.left());
+      changed.wait_for(lock, stop, absl::ToChronoNanoseconds(pause), [&] { return lost || done; });
+    }
+    lost = true;
+    changed.notify_all();
+    keeper.Cancel();
+    return true;
+  }
+
+  const Client client;
+  const Backend& backend = Backend::Of(client);
+  const int64_t id;
+  std::atomic<bool> revoked = false;
+  std::mutex mutex;
+  std::condition_variable_any changed;
+  bool lost = false;               // Guarded by `mutex`.
+  kv::client::LeaseKeeper keeper;  // It comes last, because its thread uses the fields above.
+};
+
+absl::StatusOr<Lease> Lease::Grant(const Client& client, absl::Duration ttl) {
+  pb::LeaseGrantRequest request;
+  request.set_ttl(absl::ToInt64Seconds(absl::Ceil(ttl, absl::Seconds(1))));
+  // The TTL may have begun with the call. If a failover has used much of it, take another lease.
+  for (int attempt = 0; attempt < 3; ++attempt) {
+    const absl::Duration sent = SteadyTime();
+    ASSIGN_OR_RETURN(const auto granted,
+                     Backend::Of(client).Call(Repeatable(kv::client::kLeaseGrant), request));
+    const absl::Duration left = sent + absl::Seconds(granted.ttl()) - SteadyTime();
+    if (left <= absl::Seconds(granted.ttl()) / 2) continue;
+    Lease lease;
+    lease.state_ = std::make_shared<State>(client, granted.id(), left);
+    return lease;
+  }
+  return absl::DeadlineExceededError("granting a lease takes half of its TTL; use a longer TTL");
+}
+
+int64_t Lease::id() const { return state_->id; }
+absl::Status Lease::Revoke() const { return state_->Revoke(); }
+bool Lease::AwaitLoss(absl::Duration timeout, const std::stop_token& stop) const {
+  return state_->Await(timeout, stop, /*done=*/false);
+}
+
+struct Lock::State {
+  State(Lease own, const std::string& lock)
+      : lease(std::move(own)), name(lock), key(fmt::format("{}/{:x}", lock, lease.id())) {}
+
+  Compare KeyExists() const {
+    return {.key = key, .field = Compare::kCreateRevision, .number = token};
+  }
+
+  absl::Status Enqueue(const std::string& value) {
+    const Op get = Op::Get({key});
+    const Txn txn{{Compare::ModRevision(key, 0)}, {Op::Put(key, value, lease.id()), get}, {get}};
+    const auto done = shared.backend.Call(Repeatable(kv::client::kTxn), kv::client::ToProto(txn));
+    if (!done.ok()) return absl::IsNotFound(done.status()) ? Lost() : done.status();
+    for (const pb::ResponseOp& op : done->responses()) {
+      for (const auto& own : op.response_range().kvs()) token = own.create_revision();
+    }
+    return absl::OkStatus();
+  }
+
+  // Sets `held` if no older key exists. Returns a watch for the deletion that matters next: of the
+  // next older key, or else of the own key.
+  absl::StatusOr<pb::WatchCreateRequest> ReadQueue() {
+    pb::TxnRequest request = kv::client::ToProto({.when = {KeyExists()}});
+    if (MUTANT("library.lock_without_key")) request.clear_compare();
+    pb::RangeRequest& older = *request.add_success()->mutable_request_range();
+    older = kv::client::HolderOf(name);
+    older.set_sort_order(pb::RangeRequest::DESCEND);
+    older.set_max_create_revision(token - 1);
+    ASSIGN_OR_RETURN(const auto found, shared.backend.Call(kv::client::kReadOnlyTxn, request));
+    if (found.responses().empty()) return Lost();
+    const auto& ahead = found.responses(0).response_range().kvs();
+    pb::WatchCreateRequest watch;
+    watch.set_key(ahead.empty() ? key : ahead[0].key());
+    watch.set_start_revision(found.header().revision() + 1);
+    watch.add_filters(pb::WatchCreateRequest::NOPUT);
+    const std::lock_guard lock(shared.mutex);
+    held = ahead.empty();
+    shared.changed.notify_all();
+    return watch;
+  }
+
+  // Runs until the lock is lost. After a failed watch or read, it pauses and reads the queue again.
+  void FollowQueue(absl::StatusOr<pb::WatchCreateRequest> watch, const std::stop_token& stop) {
+    while (!absl::IsAborted(watch.status()) && !absl::IsPermissionDenied(watch.status())) {
+      const bool deleted =
+          watch.ok() && shared.backend.Watch(*watch, stop, [](auto&) { return false; }).ok();
+      if (deleted && watch->key() == key) break;
+      const absl::Duration pause = absl::Milliseconds(deleted ? 0 : 500);
+      if (lease.AwaitLoss(pause, stop) || stop.stop_requested()) return;
+      watch = ReadQueue();
+    }
+    shared.Lose();
+  }
+
+  absl::Status Lost() const {
+    return absl::AbortedError("the key " + key + " or its lease was lost; ask for the lock again");
+  }
+
+  const Lease lease;
+  Lease::State& shared = *lease.state_;
+  const std::string name;
+  const std::string key;
+  Revision token = 0;   // Constant after Enqueue.
+  bool held = false;    // Guarded by `shared.mutex`.
+  std::jthread thread;  // It comes last, because it uses the fields above.
+};
+
+absl::StatusOr<Lock> Lock::Acquire(const Client& client, const std::string& name,
+                                   const LockOptions& options) {
+  ASSIGN_OR_RETURN(Lease own, Lease::Grant(client, options.ttl));
+  Lock lock;
+  lock.state_ = std::make_shared<State>(std::move(own), name);
+  State& state = *lock.state_;
+  RETURN_IF_ERROR(state.Enqueue(options.value));
+  ASSIGN_OR_RETURN(const auto watch, state.ReadQueue());
+  state.thread = std::jthread(
+      [&state, watch](const std::stop_token& stop) { state.FollowQueue(watch, stop); });
+  if (state.shared.Await(options.wait, options.stop, state.held)) return state.Lost();
+  if (options.stop.stop_requested()) return absl::CancelledError("the wait for a lock was stopped");
+  const std::lock_guard guard(state.shared.mutex);
+  if (!state.held) return absl::AlreadyExistsError("another client holds the lock " + name);
+  return lock;
+}
+
+const std::string& Lock::key() const { return state_->key; }
+const Lease& Lock::lease() const { return state_->lease; }
+Revision Lock::fencing_token() const { return state_->token; }
+Compare Lock::StillHeld() const { return state_->KeyExists(); }
+
+}  // namespace kvd

@@ -1,0 +1,43 @@
+// Reads a range of any size with several requests.
+#pragma once
+
+#include "client/rpc_client.h"
+
+namespace kv::client {
+
+// Reads a range page by page. All pairs are read at the same revision and come in key order. Only
+// one page is in memory: about 1 MiB. It can be as large as the server's largest response if the
+// values of a page are much larger than those of the page before.
+class RangeReader {
+ public:
+  // `client` must outlive this object. The limit of the request applies to all pages together
+  // (0: no limit). Revision 0 means the latest revision when the first page is read.
+  RangeReader(RpcClient* client, pb::RangeRequest request, CallOptions call);
+
+  // The next pair, valid until the next call; nullptr at the end.
+  absl::StatusOr<const mvccpb::KeyValue*> Next();
+
+  bool ends_page() const { return at_ == page_.kvs_size(); }  // If true, Next may block.
+  bool on_last_page() const { return !more_; }
+
+  // The revision and the total are known after the first call of Next.
+  int64_t revision() const { return request_.revision(); }
+  int64_t total() const { return total_; }  // Keys in the whole range, regardless of the limit.
+
+ private:
+  Answer<pb::RangeResponse> RequestPage();
+  absl::Status LoadPage();
+
+  RpcClient* const client_;
+  pb::RangeRequest request_;
+  const CallOptions call_;
+  pb::RangeResponse page_;
+  int at_ = 0;    // Index of the next pair in page_.
+  int64_t left_;  // Pairs until the limit is reached.
+  int64_t page_keys_ = 100;
+  int64_t total_ = 0;
+  bool first_ = true;
+  bool more_ = true;
+};
+
+}  // namespace kv::client

@@ -1,7 +1,7 @@
 # The tests in C++. pytest runs those in Python; see README.md.
 
 # The tests in Python start these programs.
-add_custom_target(programs DEPENDS kvd kvctl kvd_failpoints kvd_next kvd_after_next kvbench greet)
+add_custom_target(programs DEPENDS kvd kvctl kvd_failpoints kvd_next kvd_after_next kvbench greet recipes)
 
 add_executable(library_scenarios EXCLUDE_FROM_ALL system/compat/library_scenarios.cc)
 target_link_libraries(library_scenarios PRIVATE kv_client)

@@ -8,11 +8,12 @@ import pathlib
 import re
 import shutil
 import subprocess
+import sys
 import tempfile
 
 import pytest
 
-from kvdtest.environment import BIN, KVD
+from kvdtest.environment import BIN, KVD, ROOT
 
 
 @functools.cache
@@ -56,3 +57,14 @@ def download(command, folder, what):
     result = subprocess.run(command, cwd=folder, stdout=subprocess.PIPE, stderr=subprocess.STDOUT, text=True)
     if result.returncode != 0:
         pytest.skip(f"{what} cannot be installed:\n{result.stdout[-2000:]}")
+
+
+@functools.cache
+def python_with_grpc():
+    """The path of a Python with the packages of the examples. The xdist_group "examples" installs them only once."""
+    folder = tempfile.mkdtemp(prefix="kvd-python-")
+    atexit.register(shutil.rmtree, folder, ignore_errors=True)
+    download([sys.executable, "-m", "venv", folder], folder, "a virtual environment")
+    install = [f"{folder}/bin/pip", "install", "--quiet", "-r", ROOT / "client/examples/requirements.txt"]
+    download(install, folder, "the packages of requirements.txt")
+    return f"{folder}/bin/python"

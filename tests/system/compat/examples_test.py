@@ -7,12 +7,11 @@ the packages are not available, the test is skipped.
 import os
 import shutil
 import subprocess
-import sys
 
 import pytest
 
 from kvdtest.environment import BIN, ROOT
-from kvdtest.programs import download
+from kvdtest.programs import download, python_with_grpc
 
 SOURCE = ROOT / "client/examples"
 PROTO = "kvd/v1/kv.proto"
@@ -23,13 +22,7 @@ def make_cpp(_):
 
 
 def make_python(folder):
-    download([sys.executable, "-m", "venv", "environment"], folder, "a virtual environment")
-    python = str(folder / "environment/bin/python")
-    download(
-        [python, "-m", "pip", "install", "--quiet", "-r", str(SOURCE / "requirements.txt")],
-        folder,
-        "the packages of requirements.txt",
-    )
+    python = python_with_grpc()
     subprocess.run(
         [python, "-m", "grpc_tools.protoc", "-I", str(ROOT / "proto"), "--python_out=.", "--grpc_python_out=.", PROTO],
         cwd=folder,
@@ -70,7 +63,7 @@ def make_go(folder):
     "make",
     [
         pytest.param(make_cpp, id="cpp", marks=pytest.mark.core),
-        pytest.param(make_python, id="python"),
+        pytest.param(make_python, id="python", marks=pytest.mark.xdist_group("examples")),
         pytest.param(make_go, id="go", marks=pytest.mark.needs("go")),
     ],
 )

@@ -1,4 +1,4 @@
-"""Runs the commands of the first pages as they are printed: README.md, docs/start.md and docs/secure.md.
+"""Runs the commands of the first pages as they are printed: README.md, docs/start.md, docs/concepts.md and docs/secure.md.
 
 The pages name fixed ports. So each test has a shell with its own network, whose processes all end with it.
 `./dev up` is the real one, but it finds the programs of KVD_BIN already built.
@@ -106,3 +106,17 @@ def test_secure_a_cluster(shell):
         ("kvctl --user cart --password-file cart.password get greeting", "permission denied"),
     ):
         assert refusal in shell.enter(command)[0]
+
+
+def test_concepts(shell):
+    shell.succeed(f"PATH={BIN}:$PATH; kvd &>log &")
+    await_condition("the member", lambda: shell.enter("kvctl endpoint health")[1])
+    steps = transcript("docs/concepts.md", "Concepts")
+    assert len(steps) > 10
+    for command, printed in steps:
+        if command.startswith("kvctl watch"):  # It never ends.
+            shell.succeed(f"touch events; {command} >events &")
+            await_condition("the events", lambda: printed.fullmatch(shell.succeed("cat events")))
+        else:
+            output = shell.succeed(command)
+            assert printed.fullmatch(output), f"{command}\n{output}"

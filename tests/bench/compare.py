@@ -4,6 +4,7 @@ Each round starts both servers one after the other, with empty data directories 
 and runs the same loads on each. The order alternates between rounds. The result shows medians and
 their ratios. Without an etcd binary only kvd is measured. It looks for one in KVD_ETCD
 and in PATH. For the load of a Kubernetes cluster, see `./dev bench --kubernetes --help`.
+For a comparison with an older kvd, see `./dev bench --help --baseline`.
 """
 
 import argparse
@@ -17,8 +18,9 @@ import time
 import urllib.request
 
 from kvdtest.environment import BIN, clean_environment
-from servers import Servers, fill, find_etcd, steal
+from servers import PRODUCTION_HELP, Servers, fill, find_etcd, steal, with_range
 
+UNAUTHENTICATED = "16"  # A gRPC status.
 KEYS = 100_000
 RANGE_KEYS = (90_000, 900_000)
 MEMORY_KEYS = 1_000_000
@@ -175,9 +177,14 @@ def big_round(servers, seconds, idle):
     probe = [BIN / "kvbench", "range", f"--endpoints=127.0.0.1:{servers.client[number]}", "--total=1",
              "--serializable"]
     while True:
-        result = subprocess.run(probe, capture_output=True, text=True)
-        if result.returncode == 0 and json.loads(result.stdout)["answers"].get("0") == 1:
+        result = subprocess.run(probe + servers.bench_flags(), capture_output=True, text=True)
+        statuses = json.loads(result.stdout)["answers"] if result.returncode == 0 else {}
+        if "0" in statuses:
             break
+        if UNAUTHENTICATED in statuses:
+            servers.log_in("app")
+        if time.monotonic() > began + 300:
+            sys.exit(f"{servers.kind} served no read within 300 s of its restart: {statuses or result.stderr}")
         time.sleep(0.005)
     answers["kill -9 to first read, s"] = (time.monotonic() - began, None, None, {})
     return answers
@@ -246,7 +253,7 @@ def compare_once(number, kinds, options):
     for kind, program, secured in runs if number % 2 == 0 else runs[::-1]:
         stolen, all_ticks = steal()
         servers = Servers(kind, program, options.members, options.dir,
-                          options.kvd_flag if kind == "kvd" else (), tls=secured)
+                          options.kvd_flag if kind == "kvd" else (), tls=secured, production=options.production)
         try:
             if options.tls:
                 answers[kind] |= tls_round(servers, options.seconds)
@@ -291,6 +298,7 @@ def main():
                       help="measure puts and gets without and with TLS on both ports instead")
     kind.add_argument("--users", action="store_true",
                       help="measure kvd's processor time per get without and with users instead")
+    parser.add_argument("--production", action="store_true", help=PRODUCTION_HELP)
     parser.add_argument("--gigabytes", type=float, default=1,
                         help="with --large: how much to write of each size (default: 1)")
     parser.add_argument("--value-bytes", type=int, nargs="+", default=[16384, 4096, 256],
@@ -303,6 +311,8 @@ def main():
     parser.add_argument("--dir", default=None, help="parent of the data directories (default: temp folder)")
     parser.add_argument("--json", default=None, help="write all results to this file")
     options = parser.parse_args()
+    if options.production and (options.tls or options.users):
+        parser.error("--tls and --users compare with a cluster that has neither; leave out --production")
     options.members = options.members or (1 if options.api else 3)
     options.only_kvd |= options.users
 
@@ -335,18 +345,18 @@ def report_cost(rounds):
 def report(rounds, options):
     names = list(rounds[0]["kvd"])
     print(f"{options.members} members on one machine, {len(rounds)} interleaved rounds; medians [min..max]")
+    if options.production:
+        print("with TLS, a login and encrypted peers, and without polling")
     print(f"{'load':38} {'kvd':>26} {'etcd':>26} {'kvd/etcd':>20} {'cpu us/op':>17}")
     for name in names:
         columns, cpu = [], []
         for kind in ("kvd", "etcd"):
             values = [r[kind][name][0] for r in rounds if kind in r]
-            columns.append(f"{statistics.median(values):.4g} [{min(values):.4g}..{max(values):.4g}]"
-                           if values else "-")
+            columns.append(with_range(values))
             spent = [r[kind][name][1] for r in rounds if kind in r and r[kind][name][1]]
             cpu.append(f"{statistics.median(spent):.1f}" if spent else "-")
         ratios = [r["kvd"][name][0] / r["etcd"][name][0] for r in rounds if "etcd" in r]
-        ratio = (f"{statistics.median(ratios):.2f} [{min(ratios):.2f}..{max(ratios):.2f}]"
-                 if ratios else "-")
+        ratio = with_range(ratios)
         print(f"{name:38} {columns[0]:>26} {columns[1]:>26} {ratio:>20} {' / '.join(cpu):>17}")
         bad = [code for r in rounds for kind in r for code in r[kind][name][3] if code != "0"]
         if bad:
@@ -357,4 +367,5 @@ def report(rounds, options):
         pathlib.Path(options.json).write_text(json.dumps(rounds, indent=1))
 
 
-main()
+if __name__ == "__main__":
+    main()

@@ -16,9 +16,9 @@ class DistantServers(Servers):
     """Three members, each behind a proxy. `round_trips` has the milliseconds between the members 0 and 1,
     0 and 2, and 1 and 2. Clients connect without a delay."""
 
-    def __init__(self, kind, program, folder, round_trips, priorities=None):
+    def __init__(self, kind, program, folder, round_trips, priorities=None, production=False):
         self.round_trips, self.priorities = round_trips, priorities
-        super().__init__(kind, program, 3, folder)
+        super().__init__(kind, program, 3, folder, production=production)
 
     def prepare(self):
         self.advertised_peer = free_ports(3)

@@ -18,7 +18,7 @@ import time
 from distant import DistantServers
 from kvdtest.environment import BIN, clean_environment
 from plot import timeline_plot
-from servers import Servers, find_etcd
+from servers import PRODUCTION_HELP, Servers, find_etcd, with_range
 from timed_client import Client, Sample, await_leader, await_ready, milliseconds, print_table
 
 FAULTS = {
@@ -74,9 +74,12 @@ def since(begin, samples):
     return [Sample(round(sent - begin, 4), round(took, 3), ok) for sent, took, ok in samples]
 
 
-def measure_sickness(fault, kind, program, folder):
+def measure_sickness(fault, kind, program, folder, production):
     """Returns {clients: {"puts": samples, "gets": samples}}. The fault begins at the time 0."""
-    with concurrent.futures.ThreadPoolExecutor(3) as pool, SlowSyncServers(kind, program, 3, folder) as servers:
+    with (
+        concurrent.futures.ThreadPoolExecutor(3) as pool,
+        SlowSyncServers(kind, program, 3, folder, production=production) as servers,
+    ):
         await_ready(servers)
         leader = await_leader(servers)
         victim = (leader + 1) % 3 if fault == "slow-follower" else leader
@@ -110,10 +113,10 @@ def write_new_keys(client, writer, end):
     return puts
 
 
-def measure_kill(kind, program, folder):
+def measure_kill(kind, program, folder, production):
     with (
         concurrent.futures.ThreadPoolExecutor(WRITERS) as pool,
-        DistantServers(kind, program, folder, [20] * 3) as servers,
+        DistantServers(kind, program, folder, [20] * 3, production=production) as servers,
     ):
         await_ready(servers)
         leader = await_leader(servers)
@@ -197,6 +200,17 @@ def report(results):
     return missed
 
 
+def report_ranges(rounds):
+    """Prints the mean time of a put during each fault, as the median and the range of the rounds."""
+    rows = []
+    for fault, stores in rounds[0].items():
+        for store, loads in stores.items():
+            for clients in loads:
+                means = [mean_put(results[fault][store][clients], 0, SICK_SECONDS) or math.inf for results in rounds]
+                rows.append([FAULTS[fault], CLIENTS[clients], store, with_range(means)])
+    print_table(["fault", "clients of", "store", "put during the fault, ms: median [min..max]"], sorted(rows))
+
+
 def panels_of(results):
     def curve(load):
         starts = [half / 2 for half in range(-2 * HEALTHY_SECONDS, 2 * SICK_SECONDS)]
@@ -220,6 +234,8 @@ def parse_options():
     add("--faults", action="store_true", help=argparse.SUPPRESS)
     add("--only", nargs="+", choices=FAULTS, default=list(FAULTS), help="the faults to measure (default: all)")
     add("--stores", nargs="+", choices=["kvd", "etcd"], default=["kvd", "etcd"], help="default: both, if etcd is found")
+    add("--production", action="store_true", help=PRODUCTION_HELP)
+    add("--rounds", type=int, default=1, help="interleaved rounds; the JSON file and the plot have the last one")
     add("--kvd", default=BIN / "kvd", help="the program to measure")
     add("--dir", help="parent of the data directories (default: temp folder)")
     add("--json", type=pathlib.Path, default="build/faults.json", help="file for all results (default: %(default)s)")
@@ -233,15 +249,15 @@ def parse_options():
     return parser.parse_args()
 
 
-def measure(options):
+def measure(options, number):
     programs = {"kvd": options.kvd, "etcd": find_etcd()}
     if "etcd" in options.stores and not programs["etcd"]:
         print("no etcd binary found, so it is not measured; KVD_ETCD can name one", file=sys.stderr)
         options.stores.remove("etcd")
     results = {}
-    for fault, kind in itertools.product(options.only, options.stores):
+    for fault, kind in itertools.product(options.only, options.stores[:: -1 if number % 2 else 1]):
         print(f"{time.strftime('%T')} {fault}, {kind}", file=sys.stderr)
-        store = (kind, programs[kind], options.dir)
+        store = (kind, programs[kind], options.dir, options.production)
         result = measure_kill(*store) if fault == "killed-leader" else measure_sickness(fault, *store)
         results.setdefault(fault, {})[kind] = result
         options.json.write_text(json.dumps(results))
@@ -251,11 +267,14 @@ def measure(options):
 def main():
     clean_environment()
     options = parse_options()
-    results = {} if options.report else measure(options)
+    rounds = [{}] if options.report else [measure(options, number) for number in range(options.rounds)]
+    results = rounds[-1]
     for file in options.report or ():
         for fault, stores in json.loads(file.read_text()).items():
             results.setdefault(fault, {}).update(stores)
-    missed = report(results)
+    missed = [target for each in rounds for target in report(each)]
+    if len(rounds) > 1:
+        report_ranges(rounds)
     if panels := panels_of(results):
         options.svg.write_text(timeline_plot(panels, -HEALTHY_SECONDS, SICK_SECONDS))
         print(f"\nthe plot is in {options.svg}", file=sys.stderr)

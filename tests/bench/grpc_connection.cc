@@ -12,6 +12,7 @@
 #include <algorithm>
 #include <array>
 #include <cerrno>
+#include <csignal>
 #include <cstring>
 #include <ctime>
 #include <utility>
@@ -89,6 +90,16 @@ bool Poller::Poll(uint64_t deadline) {
   return true;
 }
 
+TlsContext NewTlsContext(const std::string& ca_file) {
+  std::signal(SIGPIPE, SIG_IGN);  // OpenSSL may write to the socket of a member that was killed.
+  constexpr std::array<uint8_t, 3> kHttp2 = {2, 'h', '2'};
+  const TlsContext tls(SSL_CTX_new(TLS_client_method()), SSL_CTX_free);
+  SSL_CTX_set_alpn_protos(tls.get(), kHttp2.data(), kHttp2.size());
+  SSL_CTX_set_read_ahead(tls.get(), 1);  // Saves a system call for each record.
+  SSL_CTX_set_verify(tls.get(), SSL_VERIFY_PEER, nullptr);
+  return SSL_CTX_load_verify_file(tls.get(), ca_file.c_str()) == 1 ? tls : nullptr;
+}
+
 Connection::Connection(Poller& poller, std::string endpoint, std::string token)
     : poller_(poller), authority_(std::move(endpoint)), token_(std::move(token)) {}
 
@@ -140,7 +151,8 @@ std::string Connection::Open(SSL_CTX* tls) {
   epoll_event event{.events = EPOLLIN, .data = {.ptr = this}};
   epoll_ctl(poller_.epoll_, EPOLL_CTL_ADD, socket_, &event);
   poller_.connections_.push_back(this);
-  return {};
+  // A server closes a connection that stays silent, and opening all others may take long.
+  return Flush() ? "" : "cannot write to " + authority_;
 }
 
 void Connection::Call(const char* path, std::string_view request, OnEnd ended, bool keep) {
@@ -236,6 +248,9 @@ ssize_t Connection::Write(const void* bytes, size_t size) {
 ssize_t Connection::TlsResult(int result) const {
   if (result > 0) return result;
   const int error = SSL_get_error(tls_, result);
+  if (error == SSL_ERROR_SSL || error == SSL_ERROR_SYSCALL) {
+    ERR_clear_error();  // Otherwise the other connections of this thread would see the error too.
+  }
   errno = error == SSL_ERROR_WANT_READ || error == SSL_ERROR_WANT_WRITE ? EAGAIN : EIO;
   return -1;
 }

@@ -9,6 +9,7 @@
 
 #include <cstdint>
 #include <functional>
+#include <memory>
 #include <string>
 #include <string_view>
 #include <unordered_map>
@@ -21,6 +22,11 @@ constexpr uint64_t kSecond = 1000 * kMillisecond;
 
 // Nanoseconds of the monotonic clock.
 uint64_t Now();
+
+using TlsContext = std::shared_ptr<SSL_CTX>;
+
+// The TLS settings of a client that trusts this CA. Null if the file cannot be read.
+TlsContext NewTlsContext(const std::string& ca_file);
 
 class Connection;
 

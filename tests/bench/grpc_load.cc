@@ -1,7 +1,6 @@
 #include "tests/bench/grpc_load.h"
 
 #include <algorithm>
-#include <array>
 #include <cmath>
 #include <deque>
 #include <random>
@@ -37,11 +36,11 @@ class Load {
        const LoadMoments& moments)
       : plan_(plan), next_(next), answered_(answered), moments_(moments), random_(plan.seed) {}
   Load(const Load&) = delete;
-  ~Load() { SSL_CTX_free(tls_); }
 
   LoadOutcome Run() {
     const std::string& ca_file = plan_.credentials.ca_file;
-    if (!ca_file.empty() && !PrepareTls(ca_file)) return {.error = "cannot read " + ca_file};
+    if (!ca_file.empty()) tls_ = NewTlsContext(ca_file);
+    if (!ca_file.empty() && !tls_) return {.error = "cannot read " + ca_file};
     std::string error = Connect(plan_.connections, connections_);
     if (error.empty() && plan_.watch.watchers > 0) error = StartWatchers();
     if (!error.empty()) return {.error = error};
@@ -67,22 +66,13 @@ class Load {
  private:
   using Connections = std::vector<std::unique_ptr<Connection>>;
 
-  bool PrepareTls(const std::string& ca_file) {
-    constexpr std::array<uint8_t, 3> kHttp2 = {2, 'h', '2'};
-    tls_ = SSL_CTX_new(TLS_client_method());
-    SSL_CTX_set_alpn_protos(tls_, kHttp2.data(), kHttp2.size());
-    SSL_CTX_set_read_ahead(tls_, 1);  // Saves a system call for each record.
-    SSL_CTX_set_verify(tls_, SSL_VERIFY_PEER, nullptr);
-    return SSL_CTX_load_verify_file(tls_, ca_file.c_str()) == 1;
-  }
-
   // Returns an error, or an empty string.
   std::string Connect(int count, Connections& to) {
     for (int i = 0; i < count; ++i) {
       auto connection = std::make_unique<Connection>(
           poller_, plan_.endpoints[static_cast<size_t>(i) % plan_.endpoints.size()],
           plan_.credentials.token);
-      if (std::string error = connection->Open(tls_); !error.empty()) return error;
+      if (std::string error = connection->Open(tls_.get()); !error.empty()) return error;
       to.push_back(std::move(connection));
     }
     return {};
@@ -182,7 +172,7 @@ class Load {
   const LoadMoments& moments_;
   std::mt19937_64 random_;
   Poller poller_;
-  SSL_CTX* tls_ = nullptr;
+  TlsContext tls_;
   WatchCount watched_;
   Connections connections_;
   Connections watching_;

@@ -3,6 +3,8 @@
 Part "table": the cost of updates and of a list, disk, memory, and the time of a failover.
 Part "nodes": the most nodes at which the 99th percentiles of write latency and of watch delay stay
 below 100 ms. Part "pauses": all waits above 100 ms in a long run, beside the stalls of the machine.
+Part "hold": the load of the part nodes at Kubernetes' own pace, with a compaction every five minutes. A compaction
+keeps the last five minutes, so the one after ten minutes is the first of full size. So the run lasts 12.5 minutes.
 tests/bench/kubernetes_load.h describes the load.
 """
 
@@ -18,7 +20,7 @@ from statistics import median, median_low
 
 from kvdtest.environment import BIN, clean_environment
 from plot import latency_plot
-from servers import Servers, fill, find_etcd, steal
+from servers import PRODUCTION_HELP, Servers, figure, fill, find_etcd, steal, with_range
 
 LIMIT_MS = 100
 LADDER = [1000, 2000, 5000, 10_000, 15_000, 20_000, 30_000, 45_000, 65_000, 100_000, 130_000]
@@ -26,9 +28,9 @@ GENERATED = "WARNING: the objects are GENERATED and compress unlike real ones; -
 
 
 class Store(Servers):
-    def __init__(self, kind, options, pod_bytes=None):
-        program, flags = (options.kvd, options.kvd_flag) if kind == "kvd" else (find_etcd(), ())
-        super().__init__(kind, program, 3, options.dir, flags)
+    def __init__(self, kind, options, pod_bytes=None, kvd=None):
+        program, flags = (kvd or options.kvd, options.kvd_flag) if kind == "kvd" else (find_etcd(), ())
+        super().__init__(kind, program, 3, options.dir, flags, production=options.production)
         self.options = options
         self.object_flags = [f"--objects={options.objects}"] if options.objects else []
         self.object_flags += [f"--pod-bytes={pod_bytes}"] if pod_bytes else []
@@ -44,13 +46,16 @@ class Store(Servers):
         """Fills the store, and lets it finish the background work that the fill has caused."""
         self.await_serving()
         result = self.run("fill", f"--nodes={nodes}")
+        self.settle()
+        return result
+
+    def settle(self):
         deadline = time.monotonic() + self.options.settle
         while time.monotonic() < deadline:
             before = self.cpu_seconds()
             time.sleep(0.5)
             if self.cpu_seconds() - before < 0.1:
                 break
-        return result
 
     def proc(self, name):
         return [pathlib.Path(f"/proc/{p.pid}/{name}").read_text().split() for p in self.processes]
@@ -108,6 +113,10 @@ def worse_p99(step):
     return max(step["latency_ms"]["p99"], step["watch_delay_ms"]["p99"])
 
 
+def longest_wait(run):
+    return max(run["latency_ms"]["max"], run["watch_delay_ms"]["max"])
+
+
 def holds(step):
     return not step["gave_up"] and worse_p99(step) < LIMIT_MS
 
@@ -145,6 +154,24 @@ def nodes_part(kind, options):
     return {"rows": {"most nodes": max((s["nodes"] for s in steps if holds(s)), default=0)}, "steps": steps}
 
 
+def hold_part(kind, options):
+    """Tries the largest size first, each with a new cluster, and ends at the first size that holds."""
+    rows, runs = {}, []
+    for nodes in sorted(options.etcd_nodes if kind == "etcd" else options.nodes, reverse=True):
+        with Store(kind, options, options.pod_bytes) as store:
+            store.grow(nodes)
+            run = store.run("nodes", f"--duration={2.5 * options.compact_every}", "--kill-leader",
+                            f"--compact-every={options.compact_every}", f"--give-up={options.give_up}")
+        runs.append(run)
+        print(f"{describe([run])}; {run['seconds']:.0f} s, {run['compactions']} compactions, steal {run['steal']:.0%}")
+        rows |= {f"{nodes} nodes: p99 of writes or events, ms": worse_p99(run),
+                 f"{nodes} nodes: longest wait, ms": longest_wait(run),
+                 f"{nodes} nodes: pauses above {LIMIT_MS} ms": len(run["pauses"])}
+        if holds(run):
+            break
+    return {"rows": {"most nodes in a long run": nodes if holds(run) else 0, **rows}, "runs": runs}
+
+
 def machine_stalls(path, done):
     """Writes and syncs a block every 10 ms. Returns (start, end) of the turns that took over 50 ms."""
     stalls, last = [], time.time()
@@ -175,16 +202,12 @@ def pauses_part(kind, options):
     own = [p for p in run["pauses"] if p["longest_wait_ms"] - p["machine_ms"] >= LIMIT_MS]
     return {"run": run, "stalls": stalls, "rows": {
         "length of the run for pauses, s": run["seconds"],
-        "longest wait, ms": max(run["latency_ms"]["max"], run["watch_delay_ms"]["max"]),
+        "longest wait, ms": longest_wait(run),
         f"pauses above {LIMIT_MS} ms": len(run["pauses"]),
         "the same without the machine's stalls": len(own)}}
 
 
-PARTS = {"table": table_part, "nodes": nodes_part, "pauses": pauses_part}
-
-
-def figure(value):
-    return f"{value:.0f}" if value >= 100 else f"{value:.3g}"
+PARTS = {"table": table_part, "nodes": nodes_part, "hold": hold_part, "pauses": pauses_part}
 
 
 def report(results, svg):
@@ -198,8 +221,7 @@ def report(results, svg):
         print(f"\n{kind}, medians:", *(describe(ladder[nodes]) for nodes in sorted(ladder)), sep="\n")
     print(f"\n{'medians [min..max]':44} {'kvd':>24} {'etcd':>24} {'kvd/etcd':>9}")
     for name, row in rows.items():
-        kvd, etcd = (f"{figure(median_low(v))} [{figure(min(v))}..{figure(max(v))}]" if v else "-"
-                     for v in row.values())
+        kvd, etcd = (with_range(values, median_low) for values in row.values())
         base = median_low(row["etcd"] or [0])
         ratio = f"{median_low(row['kvd']) / base:.2f}" if base and row["kvd"] else "-"
         print(f"{name:44} {kvd:>24} {etcd:>24} {ratio:>9}")
@@ -220,18 +242,20 @@ def parse_options():
     parser.add_argument("--kubernetes", action="store_true", help=argparse.SUPPRESS)
     add("--parts", "default: table and nodes, or only nodes with --nodes", nargs="+", choices=PARTS)
     add("--stores", "default: both, if etcd is found", nargs="+", choices=["kvd", "etcd"])
-    add("--rounds", "interleaved rounds; pauses runs only in the first", type=int, default=3)
+    add("--rounds", "interleaved rounds; hold and pauses run only in the first", type=int, default=3)
     add("--nodes", f"one size, or the sizes through which a store grows (default: {LADDER})", type=int, nargs="+")
     add("--etcd-nodes", "other sizes for etcd", type=int, nargs="+")
     add("--misses", "stop growing after this many sizes in a row have failed", type=int, default=2)
     add("--give-up", "a size fails at once if a write waits this many seconds", type=float, default=3)
-    add("--pod-bytes", "shorten the pods of the part nodes to this mean size", type=int)
+    add("--pod-bytes", "shorten the pods of the parts nodes and hold to this mean size", type=int)
     add("--seconds", "duration of each load, without warm-up and failover", type=float, default=8)
     add("--settle", "longest wait for idle members after a fill, in seconds", type=float, default=10)
     add("--table-nodes", "nodes in the parts table and pauses", type=int, default=10_000)
     add("--rate", "updates a second in the parts table and pauses", type=int, default=2000)
     add("--idle", "seconds until memory is measured again", type=float, default=45)
     add("--pause-seconds", "duration of the part pauses", type=float, default=600)
+    add("--compact-every", "seconds between compactions in the part hold", type=float, default=300)
+    add("--production", PRODUCTION_HELP, action="store_true")
     add("--objects", "real Kubernetes objects in the format of kvctl import; may be gzipped")
     add("--kvd", "the program to measure", default=BIN / "kvd")
     add("--kvd-flag", "a flag for kvd, for example --kvd-flag=--lease-reads", action="append", default=[])
@@ -241,6 +265,8 @@ def parse_options():
     add("--report", "measure nothing; report the results in these JSON files", type=pathlib.Path, nargs="+")
     options = parser.parse_args()
     options.parts = options.parts or (["nodes"] if options.nodes else ["table", "nodes"])
+    if "hold" in options.parts and not options.nodes:
+        parser.error("the part hold needs --nodes; the part nodes finds the sizes that are worth trying")
     options.nodes = options.nodes or LADDER
     options.etcd_nodes = options.etcd_nodes or options.nodes
     options.stores = options.stores or ["kvd", "etcd"]
@@ -255,7 +281,8 @@ def measure(options):
         print(GENERATED)
     results = []
     runs = [(number, part, kind) for number in range(options.rounds) for part in options.parts
-            for kind in options.stores[::-1 if number % 2 else 1] if part != "pauses" or number == 0]
+            for kind in options.stores[::-1 if number % 2 else 1]
+            if part not in ("hold", "pauses") or number == 0]
     with contextlib.suppress(KeyboardInterrupt):
         for number, part, kind in runs:
             print(f"{time.strftime('%T')} round {number + 1}/{options.rounds}, {part}, {kind}")
@@ -278,4 +305,5 @@ def main():
         report(measure(options), options.svg)
 
 
-main()
+if __name__ == "__main__":
+    main()

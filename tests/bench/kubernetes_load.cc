@@ -65,10 +65,16 @@ pb::RangeRequest AllOf(Kind kind, int64_t page) {
 // The connections of the API servers. If a member dies, its API server connects to the next one.
 class ApiServers {
  public:
-  explicit ApiServers(const std::vector<std::string>& endpoints) : endpoints_(endpoints) {
+  ApiServers(const std::vector<std::string>& endpoints, const Credentials& credentials)
+      : endpoints_(endpoints), token_(credentials.token) {
+    if (!credentials.ca_file.empty()) {
+      tls_ = NewTlsContext(credentials.ca_file);
+      if (!tls_) Fail("cannot read ", credentials.ca_file);
+    }
     for (const std::string& endpoint : endpoints) {
-      connections_.push_back(std::make_unique<Connection>(poller_, endpoint));
-      if (const std::string error = connections_.back()->Open(); !error.empty()) Fail(error);
+      connections_.push_back(std::make_unique<Connection>(poller_, endpoint, token_));
+      const std::string error = connections_.back()->Open(tls_.get());
+      if (!error.empty()) Fail(error);
     }
   }
 
@@ -111,14 +117,17 @@ class ApiServers {
  private:
   void Reconnect(size_t server) {
     for (size_t step = 1; step <= size(); ++step) {
-      auto next = std::make_unique<Connection>(poller_, endpoints_[(server + step) % size()]);
-      if (next->Open().empty())
+      auto next =
+          std::make_unique<Connection>(poller_, endpoints_[(server + step) % size()], token_);
+      if (next->Open(tls_.get()).empty())
         return std::exchange(connections_[server], std::move(next))->Abort();
     }
     Fail("cannot connect to any member");
   }
 
   const std::vector<std::string>& endpoints_;
+  const std::string token_;
+  TlsContext tls_;
   Poller poller_;
   std::vector<std::unique_ptr<Connection>> connections_;
   std::deque<std::pair<uint64_t, std::function<void()>>> retries_;
@@ -718,7 +727,7 @@ void RunKubernetes(const KubernetesPlan& plan) {
   // Reuse the memory of large messages. Page faults would cost more than all other work.
   mallopt(M_MMAP_THRESHOLD, 32 << 20);
   mallopt(M_TRIM_THRESHOLD, 256 << 20);
-  ApiServers servers(plan.endpoints);
+  ApiServers servers(plan.endpoints, plan.credentials);
   const uint64_t nodes = plan.nodes > 0 ? plan.nodes : StoredNodes(servers);
   Json out;
   if (plan.phase == "list") {

@@ -17,12 +17,15 @@
 #include <string>
 #include <vector>
 
+#include "tests/bench/grpc_load.h"
+
 namespace kv::bench {
 
 // `kvbench kubernetes --help` explains the fields. Times are in seconds.
 struct KubernetesPlan {
   std::string phase;
   std::vector<std::string> endpoints;
+  Credentials credentials;
   std::vector<int> pids;
   std::string objects;
   size_t pod_bytes = 0;

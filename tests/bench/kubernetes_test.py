@@ -19,6 +19,7 @@ def test_the_kubernetes_benchmark_runs():
                 sys.executable,
                 pathlib.Path(__file__).with_name("kubernetes.py"),
                 "--stores=kvd",
+                "--production",
                 "--rounds=1",
                 "--nodes=200",
                 "--pod-bytes=500",

@@ -250,12 +250,16 @@ int Measure(const std::string& name, Options& options) {
   return 0;
 }
 
+void AddCredentials(CLI::App& app, Credentials& credentials) {
+  app.add_option("--cacert", credentials.ca_file, "Use TLS, and trust this CA");
+  app.add_option("--token", credentials.token, "Token of a user, from Authenticate");
+}
+
 void AddOptions(CLI::App& app, Options& options) {
   app.add_option("--endpoints", options.plan.endpoints, "host:port of the servers, comma-separated")
       ->delimiter(',')
       ->required();
-  app.add_option("--cacert", options.plan.credentials.ca_file, "Use TLS, and trust this CA");
-  app.add_option("--token", options.plan.credentials.token, "Token of a user, from Authenticate");
+  AddCredentials(app, options.plan.credentials);
   app.add_option("--target", options.target, "Which of the endpoints to use")
       ->check(CLI::IsMember({"all", "leader", "followers"}));
   app.add_option("--conns", options.plan.connections, "Number of connections")
@@ -293,6 +297,7 @@ void AddKubernetes(CLI::App& parent, KubernetesPlan& plan) {
   app.add_option("--endpoints", plan.endpoints, "host:port of the members, comma-separated")
       ->delimiter(',')
       ->required();
+  AddCredentials(app, plan.credentials);
   CLI::Option* pids =
       app.add_option("--pids", plan.pids, "Their processes, in the same order")->delimiter(',');
   app.add_option("--objects", plan.objects, "Real objects, as for kvctl import; may be gzipped")

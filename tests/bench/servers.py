@@ -4,6 +4,7 @@ import json
 import os
 import pathlib
 import shutil
+import statistics
 import subprocess
 import sys
 import tempfile
@@ -11,7 +12,11 @@ import time
 
 from kvdtest.certificates import Authority
 from kvdtest.environment import BIN
+from kvdtest.grpc_client import Connection
 from kvdtest.ports import free_ports
+from kvdtest.protos import request_for
+
+PRODUCTION_HELP = "use TLS, a login and encrypted peers for each store, and turn kvd's polling off"
 
 
 def find_etcd():
@@ -19,9 +24,22 @@ def find_etcd():
 
 
 class Servers:
-    """A new cluster of `count` members of one kind ("kvd" or "etcd"), with empty directories."""
+    """A new cluster of `count` members of one kind ("kvd" or "etcd"), with empty directories.
 
-    def __init__(self, kind, program, count, folder, flags=(), tls=False):
+    `tls` encrypts both ports. `production` also turns kvd's polling off, as the chart does, and makes
+    await_serving enable users. The loads then run as the user "app", unless they need root.
+    """
+
+    start_seconds = 60  # How long await_serving waits.
+
+    def __init__(self, kind, program, count, folder, flags=(), tls=False, production=False):
+        if production:
+            tls = True
+            # kvbench does not log in again, so a token must outlast the pauses between loads.
+            flags = ["--auth-token-ttl=86400", *(["--busy-poll=false"] if kind == "kvd" else []), *flags]
+        self.production = production
+        self.tokens = {}  # By user.
+        self.tls = None  # For clients in Python.
         self.kind = kind
         self.program = program
         self.flags = flags
@@ -31,6 +49,8 @@ class Servers:
         if tls:
             ca = Authority(self.folder / "ca")
             pair = ca.issue("member")
+            self.tls = ca.context()
+            self.tls.set_alpn_protocols(["h2"])
             self.client_flags = [f"--cacert={ca.cert}"]
             self.flags = [*flags, f"--cert-file={pair.cert}", f"--key-file={pair.key}",
                           f"--peer-cert-file={pair.cert}", f"--peer-key-file={pair.key}",
@@ -77,20 +97,48 @@ class Servers:
         return ",".join(str(p.pid) for p in self.processes)
 
     def kvctl(self, *arguments, check=True):
-        return subprocess.run([BIN / "kvctl", f"--endpoints={self.endpoints}", *self.client_flags,
+        login = ["--user=root:root"] if self.tokens else []
+        return subprocess.run([BIN / "kvctl", f"--endpoints={self.endpoints}", *self.client_flags, *login,
                                *arguments], capture_output=True, check=check)
 
     def await_serving(self):
-        deadline = time.monotonic() + 60
-        while self.kvctl("--command-timeout=2s", "endpoint", "health", check=False).returncode != 0:
+        deadline = time.monotonic() + self.start_seconds
+        timeout = f"--command-timeout={self.start_seconds // 30}s"
+        while self.kvctl(timeout, "endpoint", "health", check=False).returncode != 0:
             if time.monotonic() > deadline:
-                sys.exit(f"{self.kind} did not become healthy within 60 s; see {self.folder}")
+                sys.exit(f"{self.kind} did not become healthy within {self.start_seconds} s; see {self.folder}")
             time.sleep(0.1)
+        if self.production:
+            if not self.tokens:
+                self.enable_users()
+            # A member of etcd may forget its tokens when it restarts.
+            for user in ("root", "app"):
+                self.log_in(user)
+
+    def enable_users(self):
+        for line in ("user add root:root", "role add root", "user grant-role root root",
+                     "user add app:app", "role add app", "user grant-role app app",
+                     "role grant-permission app readwrite k --prefix",
+                     "role grant-permission app readwrite w --prefix", "auth enable"):
+            self.kvctl("--command-timeout=60s", *line.split())
+
+    def log_in(self, user):
+        path = "/etcdserverpb.Auth/Authenticate"
+        with Connection(f"127.0.0.1:{self.client[0]}", tls=self.tls) as connection:
+            response = connection.call(path, request_for(path, name=user, password=user))
+        if response is None:
+            sys.exit(f"{self.kind} refused the login of {user}")
+        self.tokens[user] = response.token
+
+    def bench_flags(self, user="app"):
+        return self.client_flags + ([f"--token={self.tokens[user]}"] if self.tokens else [])
 
     def spawn(self, *arguments):
+        # Only root may compact or take a snapshot.
+        user = "root" if arguments[0] in ("kubernetes", "snapshot") else "app"
         return subprocess.Popen(
             [BIN / "kvbench", *map(str, arguments), f"--endpoints={self.endpoints}",
-             f"--pids={self.pids}", *self.client_flags],
+             f"--pids={self.pids}", *self.bench_flags(user)],
             stdout=subprocess.PIPE, stderr=subprocess.PIPE, text=True)
 
     def finish(self, process):
@@ -117,6 +165,17 @@ def steal():
     return int(fields[7]), sum(map(int, fields))
 
 
+def figure(value):
+    return f"{value:.0f}" if value >= 100 else f"{value:.3g}"
+
+
+def with_range(values, middle=statistics.median):
+    """Formats the figures of all rounds as "median [min..max]"."""
+    return f"{figure(middle(values))} [{figure(min(values))}..{figure(max(values))}]" if values else "-"
+
+
 def fill(servers, keys):
-    servers.bench("put", "--conns=10", "--streams=20", "--target=leader", "--sequential",
-                  f"--key-space={keys}", f"--total={keys}")
+    result = servers.bench("put", "--conns=10", "--streams=20", "--target=leader", "--sequential",
+                           f"--key-space={keys}", f"--total={keys}")
+    if result["answers"] != {"0": keys}:
+        print(f"WARNING: {servers.kind} did not store all {keys} keys; responses by gRPC status: {result['answers']}")

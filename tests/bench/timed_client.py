@@ -36,6 +36,10 @@ class Client:
 
     def __init__(self, servers, number):
         self.endpoint = f"127.0.0.1:{servers.client[number]}"
+        self.tls = servers.tls
+        self.headers = [("grpc-timeout", f"{DEADLINE}S")]
+        if servers.tokens:
+            self.headers.append(("token", servers.tokens["app"]))
         self.connection = None
 
     def call(self, method, **fields):
@@ -43,8 +47,8 @@ class Client:
         path = f"/etcdserverpb.{method}"
         try:
             if not self.connection or self.connection.draining:
-                self.connection = DrainingConnection(self.endpoint, timeout=DEADLINE + 1)
-            return self.connection.call(path, request_for(path, **fields), extra=[("grpc-timeout", f"{DEADLINE}S")])
+                self.connection = DrainingConnection(self.endpoint, timeout=DEADLINE + 1, tls=self.tls)
+            return self.connection.call(path, request_for(path, **fields), extra=self.headers)
         except NotAccepted:
             return self.call(method, **fields)
         except OSError:
@@ -77,6 +81,8 @@ def await_leader(servers, among=range(3)):
 
 def await_ready(servers):
     """A new cluster of kvd tolerates a sick member only after its machine version has risen."""
+    if servers.production:
+        servers.await_serving()
     await_condition("all members to serve", lambda: all(Client(servers, n).put().ok for n in range(3)))
     if servers.kind == "kvd":
         await_raised(servers)

@@ -15,6 +15,7 @@ LONG_MARKERS = {
     "compilers",
     "conda",
     "containers",
+    "costs",
     "damage",
     "fuzz",
     "hostile",
@@ -24,6 +25,7 @@ LONG_MARKERS = {
     "mutants",
     "package",
     "s3",
+    "soak",
     "upgrade",
 }
 LONG_TIMEOUT = 4 * 3600

@@ -30,8 +30,9 @@ SERVICE_USER = 65534  # The user id and group id of nobody.
 
 def fetch(member, path):
     """Returns (status, body) of a GET from the member's admin port."""
+    host = getattr(member, "admin_host", "127.0.0.1")
     try:
-        with urllib.request.urlopen(f"http://127.0.0.1:{member.admin_port}{path}", timeout=10) as answer:
+        with urllib.request.urlopen(f"http://{host}:{member.admin_port}{path}", timeout=10) as answer:
             return answer.status, answer.read().decode()
     except urllib.error.HTTPError as error:
         return error.code, error.read().decode()

@@ -211,9 +211,9 @@ class FakeS3(http.server.ThreadingHTTPServer):
     """S3 in memory, with STS at /sts, instance metadata at /latest and container credentials at /v1. A page of a list
     has two names. The host style works with the endpoint localhost, because libcurl resolves *.localhost by itself."""
 
-    def __init__(self):
-        super().__init__(("127.0.0.1", *free_ports(1)), Request)
-        self.endpoint = f"http://127.0.0.1:{self.server_port}"
+    def __init__(self, host="127.0.0.1"):
+        super().__init__((host, *free_ports(1)), Request)
+        self.endpoint = f"http://{host}:{self.server_port}"
         self.url = f"s3://backups/some/prefix?endpoint={self.endpoint}"
         self.root = ""  # The path of the endpoint.
         self.lock = threading.Lock()

@@ -1,4 +1,4 @@
-# Only calls .ci/run and ./dev, so that everything here also runs on a developer's machine.
+# The work is in scripts, so that it also runs on a developer's machine. This workflow has never run.
 name: ci
 
 on:
@@ -38,7 +38,38 @@ jobs:
       - if: github.event_name == 'schedule'
         run: ./dev test long
       - if: github.ref_type == 'tag'
-        run: ./dev package
+        run: ./dev package && ./dev docs
       - if: github.ref_type == 'tag'
         uses: actions/upload-artifact@v4
         with: {name: release, path: build/dist}
+      - if: github.ref_type == 'tag'
+        uses: actions/upload-pages-artifact@v3
+        with: {path: build/site}
+
+  publish:
+    if: github.ref_type == 'tag'
+    needs: dev
+    runs-on: ubuntu-latest
+    permissions: {contents: write, packages: write}
+    env:
+      GH_TOKEN: ${{ github.token }}
+      REGISTRY: ${{ vars.REGISTRY }}
+    steps:
+      - uses: actions/checkout@v4
+      - uses: actions/download-artifact@v4
+        with: {name: release, path: dist}
+      - run: |
+          skopeo login "${REGISTRY:?set this variable of the repository; see packaging/README.md}" \
+            --username "$GITHUB_ACTOR" --password-stdin <<<"$GH_TOKEN"
+          helm registry login "$REGISTRY" --username "$GITHUB_ACTOR" --password-stdin <<<"$GH_TOKEN"
+          packaging/publish dist "${GITHUB_REF_NAME#v}" "$REGISTRY/$GITHUB_REPOSITORY"
+          gh release create "$GITHUB_REF_NAME" dist/* --verify-tag \
+            --notes "Read the [changelog]($GITHUB_SERVER_URL/$GITHUB_REPOSITORY/blob/$GITHUB_REF_NAME/CHANGELOG.md)."
+
+  site:
+    needs: publish
+    runs-on: ubuntu-latest
+    permissions: {pages: write, id-token: write}
+    environment: github-pages
+    steps:
+      - uses: actions/deploy-pages@v4

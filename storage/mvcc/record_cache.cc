@@ -134,10 +134,12 @@ void RecordCache::Set(std::string_view key, KeyRecordPtr record, Revision since)
   const MutexLock lock(shard.mutex);
   shard.changed = since;
   const size_t place = PlaceOf(shard, hash, key);
-  // Cache a large value or new key only if it has an entry. Unread ones would flush the cache.
-  const bool on_demand = record != nullptr && (record->apart || record->version == 1);
-  if (on_demand && shard.slots[place].entry == nullptr) return;
-  Keep(shard, hash, place, Entry::Make(key, std::move(record), since), By::kWriter);
+  By by = By::kWriter;
+  if (record != nullptr && shard.slots[place].entry == nullptr) {
+    if (record->apart) return;  // Large values that nobody reads would flush the cache.
+    if (record->version == 1) by = By::kCreator;
+  }
+  Keep(shard, hash, place, Entry::Make(key, std::move(record), since), by);
 }
 
 void RecordCache::Offer(std::string_view key, KeyRecordPtr record, Revision as_of, By by) {
@@ -155,8 +157,8 @@ void RecordCache::Offer(std::string_view key, KeyRecordPtr record, Revision as_o
 
 void RecordCache::Keep(Shard& shard, uint64_t hash, size_t place, std::unique_ptr<Entry> entry,
                        By by) {
-  const size_t limit =
-      by == By::kReader ? shard.bytes_max : std::max(shard.bytes, shard.bytes_max / 2);
+  const size_t share = shard.bytes_max / (by == By::kReader ? 1 : by == By::kWriter ? 2 : 8);
+  const size_t limit = std::max(shard.bytes, share);
   if (Slot& old = shard.slots[place]; old.entry != nullptr) {
     const size_t bytes = shard.bytes - old.entry->cost() + entry->cost();
     if (bytes <= limit) {
@@ -172,7 +174,8 @@ void RecordCache::Keep(Shard& shard, uint64_t hash, size_t place, std::unique_pt
   if (2 * ++shard.entries > shard.slots.size()) Resize(shard, 2 * shard.slots.size());
   shard.bytes += entry->cost();
   Slot& slot = shard.slots[PlaceOf(shard, hash, entry->key())];
-  slot = {.hash = static_cast<uint32_t>(hash), .used = true, .entry = std::move(entry)};
+  const bool used = by != By::kCreator;
+  slot = {.hash = static_cast<uint32_t>(hash), .used = used, .entry = std::move(entry)};
 }
 
 void RecordCache::EvictOne(Shard& shard) {

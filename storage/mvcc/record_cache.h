@@ -6,7 +6,8 @@
 // ignored. Each call locks the mutex of one shard for a short time.
 //
 // Writes make the cache grow to half of its limit at most. Only reads fill the rest, so a member
-// that nobody reads from takes less memory.
+// that nobody reads from takes less memory. New keys make it grow only to an eighth, because many
+// are never used again, such as the events of Kubernetes.
 //
 // In a large cache most of the time of a lookup is spent waiting for memory. Therefore the table is
 // flat, and an entry is one block of memory with the key and the encoded record. Find returns a
@@ -43,10 +44,10 @@ class RecordCache {
   void Prefetch(std::span<const std::string_view> keys) const;
 
   // Stores the record that a command wrote at revision `since`. An oversized record only removes
-  // the key's old entry. A key's first version, or a record whose value is stored apart, is kept
-  // only if its key has an entry already. One thread calls it, in revision order.
+  // the key's old entry. A record whose value is stored apart is kept only if its key has an entry
+  // already. One thread calls it, in revision order.
   void Set(std::string_view key, KeyRecordPtr record, Revision since);
-  enum class By { kReader, kWriter };
+  enum class By { kReader, kWriter, kCreator };
   // Stores what a view at revision `as_of` returned for `key`, unless it may be outdated.
   void Offer(std::string_view key, KeyRecordPtr record, Revision as_of, By by = By::kReader);
 

@@ -796,15 +796,18 @@ TEST_CASE("a large value enters the cache when it is read, or replaces its key's
   CHECK(cache.Find("k")->record->mod == 3);
 }
 
-TEST_CASE("a new key enters the cache only in place of its absence") {
-  const auto created = RecordAt(2);
+TEST_CASE("new keys are cached, but fill only an eighth and evict no key that is in use") {
+  constexpr size_t kBytes = size_t{8} << 20;
+  const auto created = RecordAt(2, 100);
   created->version = 1;
-  RecordCache cache(size_t{1} << 20);
-  cache.Offer("asked", nullptr, 1);
-  cache.Set("asked", created, 2);
-  cache.Set("other", created, 2);
-  CHECK(cache.Find("asked").value().record != nullptr);
-  CHECK_FALSE(cache.Find("other"));
+  RecordCache cache(kBytes);
+  cache.Offer("in use", RecordAt(1), 1);
+  for (uint64_t key = 0; key < 50'000; ++key) {
+    cache.Set(Key(key), created, 2);
+    REQUIRE(cache.Find("in use"));
+    if (key % 100 == 0) REQUIRE(cache.Find(Key(key)));
+  }
+  CHECK(cache.bytes() <= kBytes / 8);
 }
 
 TEST_CASE("a record that is too large for the cache evicts only its own key") {

@@ -40,13 +40,13 @@ ServiceContext::ServiceContext(const Options& options, Runtime& runtime, Replica
   Refresh();
 }
 
-absl::Status ServiceContext::Admit(const Call& call, ServedBy served_by, bool takes_stream) const {
+absl::Status ServiceContext::Admit(const Call& call, ServedBy served_by, bool for_stream) const {
   if (served_by == ServedBy::kProcess) return absl::OkStatus();
   if (served_by == ServedBy::kVoters && learner()) return ToStatus(Error::kNotSupportedForLearner);
   if (!call.api_version_ok) return ToStatus(Error::kInvalidClientApiVersion);
   // Refuse a stream only after LeaderLost(), not during a normal election. Watchers of a crashed
   // leader reconnect during the election, and etcd's client does not retry after kNoLeader.
-  if (call.require_leader && (takes_stream ? LeaderLost() : replica_.leader() == 0)) {
+  if (call.require_leader && (for_stream ? LeaderLost() : replica_.leader() == 0)) {
     return ToStatus(Error::kNoLeader);
   }
   return absl::OkStatus();

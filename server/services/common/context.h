@@ -39,8 +39,9 @@ class ServiceContext {
                  SpaceGuard& space, Executor& pool);
 
   // Refuses a call, as etcd does, if this member is a learner that may not serve it, the client's
-  // API version is invalid, or a required leader is missing. For `takes_stream`, see RpcMethod.
-  absl::Status Admit(const Call& call, ServedBy served_by, bool takes_stream) const;
+  // API version is invalid, or a required leader is missing. A call `for_stream` opens a stream of
+  // requests, or prepares that. It is admitted during an election.
+  absl::Status Admit(const Call& call, ServedBy served_by, bool for_stream) const;
 
   // Returns the principal's permissions in the applied state. They skip the keys of leases.
   Permissions PermissionsOf(const Principal& principal) const;

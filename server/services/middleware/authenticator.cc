@@ -78,9 +78,10 @@ std::function<bool()> Authenticator::TokenEnded(const Call& call) const {
 
 RpcMethod Authenticator::Guard(const Method& rule, RpcMetrics* metrics, RpcMethod method) const {
   const Need need = rule.need();
-  const bool takes_stream = method.takes_stream;
+  // etcd's client logs in before it opens a stream, with the metadata of that stream.
+  const bool for_stream = method.takes_stream || rule.full_name() == "Auth/Authenticate";
   method.start = [=, this, start = std::move(method.start)](auto call, std::string message) {
-    absl::Status status = parts_.context.Admit(call->call(), rule.served_by(), takes_stream);
+    absl::Status status = parts_.context.Admit(call->call(), rule.served_by(), for_stream);
     const bool uses_keys = need == Need::kPermissions || need == Need::kPermissionsForEachMessage;
     if (uses_keys && !parts_.machine.IsTrusted()) status.Update(DamagedMemberError());
     if (status.ok()) return start(std::move(call), std::move(message));

@@ -333,6 +333,16 @@ TEST_CASE("a stream with hasleader can begin during an election") {
   CHECK(stream.Ask("create_request { key: 'k' }").created());
 }
 
+TEST_CASE("the login for a stream with hasleader is admitted during an election") {
+  // A login waits this long for a leader, and then uses the member's own state.
+  LoneMember member({.election_timeout = absl::Seconds(10)}, Cluster::kWithAbsentVoter);
+  grpc::ClientContext context;
+  context.AddMetadata("hasleader", "true");
+  AuthenticateResponse response;
+  CHECK(Show(Auth::NewStub(member.channel())->Authenticate(&context, {}, &response)) ==
+        Describe(ToStatus(Error::kAuthNotEnabled)));
+}
+
 TEST_CASE("a shutdown ends all watch streams") {
   LoneMember member;
   Stream stream(member.channel());

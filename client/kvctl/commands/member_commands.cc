@@ -23,7 +23,19 @@ absl::StatusOr<std::vector<std::string>> PeerUrls(const Arguments& arguments) {
   return urls;
 }
 
+// The machine version rises as soon as the last member with the old release is gone.
+void WarnIfRollbackEnds(const Session& session, uint64_t id) {
+  const auto cluster = session.Call(client::kClusterStatus, {}).response;
+  const auto& awaited = cluster.upgrade().waits_for();
+  for (const kvd::v1::MemberStatus& member : cluster.members()) {
+    if (member.id() != id || awaited.size() != 1 || awaited[0] != member.name()) continue;
+    Warn(fmt::format("the upgrade waits only for {}, so no rollback is possible after its removal",
+                     member.name()));
+  }
+}
+
 absl::Status ConfirmRemoval(const Session& session, uint64_t id) {
+  WarnIfRollbackEnds(session, id);
   if (!session.asks()) return absl::OkStatus();
   std::string label = fmt::format("{:x}", id);
   const auto list = session.Call(client::kMemberList, pb::MemberListRequest());

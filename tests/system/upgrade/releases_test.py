@@ -12,9 +12,10 @@ import tempfile
 import pytest
 
 from kvdtest.backups import flags
+from kvdtest.cluster import await_condition
 from kvdtest.environment import BIN, KVD
 from kvdtest.members import join, joiners
-from kvdtest.releases import AFTER_NEXT, NEXT, RELEASES, await_raised, await_restorable, restoring
+from kvdtest.releases import AFTER_NEXT, NEXT, RELEASES, await_raised, await_restorable, restoring, upgrade_status
 from kvdtest.stores import QUICK_ELECTION, Store, answers, assert_same, files_below, run, single, snapshot
 
 TOO_OLD = r"needs machine version \d+, but this release is too old"
@@ -130,3 +131,26 @@ def test_a_backup_that_is_too_new_is_not_restored():
                 restored.members[0].await_log(TOO_OLD)
             with restoring(NEXT, source) as restored:
                 assert Store(restored.members[0]).revision() == 3
+
+
+def test_the_removal_of_the_last_old_member_warns_of_the_end_of_the_rollback(cluster):
+    version = await_raised(cluster)
+    upgraded, *old = cluster.members
+    assert upgraded.stop() == 0
+    cluster.program = NEXT
+    upgraded.start()
+
+    def removal(member):
+        done = cluster.kvctl("member", "remove", member.name, endpoints=upgraded.endpoint, check=False)
+        return done.returncode == 0 and done
+
+    for member, is_last in zip(old, (False, True)):
+        waits_for = [each.name for each in cluster.members[1:]]
+        await_condition(
+            f"an upgrade that waits for {waits_for}",
+            lambda: sorted(upgrade_status(cluster, endpoints=upgraded.endpoint).get("waits_for", [])) == waits_for,
+        )
+        assert ("no rollback is possible" in await_condition("the removal", lambda: removal(member)).stderr) == is_last
+        assert member.await_exit() == 0
+        cluster.members.remove(member)
+    assert await_raised(cluster) == version + 1

@@ -18,6 +18,17 @@ constexpr client::Method<kvd::v1::LeaseOwnersRequest, OwnersPage> kLeaseOwners{
     "/kvd.v1.Browse/LeaseOwners", client::Kind::kRead};
 constexpr size_t kRevokesInFlight = 256;
 
+void WarnOfLeasesWithoutOwner(const Session& session) {
+  const OwnersPage all = session.Call(kLeaseOwners, {}).response;
+  for (const OwnersPage::Owner& owner : all.owners()) {
+    if (!owner.name().empty()) continue;
+    Warn(fmt::format(
+        "--owner skips the leases without an owner ({} now); they were granted without a login, "
+        "by etcd, or before machine version 2",
+        owner.leases()));
+  }
+}
+
 // Calls `visit` for each page of Browse.LeaseOwners. Returns a header from before the first page.
 absl::StatusOr<pb::ResponseHeader> VisitOwners(
     const Session& session, const std::string& owner,
@@ -25,6 +36,7 @@ absl::StatusOr<pb::ResponseHeader> VisitOwners(
   // Browse may be stale. After this linearizable read, the member has all earlier grants.
   const auto fresh = session.Call(client::kLeaseTimeToLive, {});
   RETURN_IF_ERROR(StatusOf(fresh));
+  if (!owner.empty()) WarnOfLeasesWithoutOwner(session);
   kvd::v1::LeaseOwnersRequest request;
   request.set_owner(owner);
   while (true) {

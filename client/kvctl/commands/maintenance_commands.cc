@@ -103,12 +103,13 @@ Outcome MoveLeader(const Arguments& arguments) {
   if (arguments.rest.size() != 1) return InvalidArgument("move-leader command needs 1 argument");
   ASSIGN_OR_RETURN(const Session session, Session::Open(arguments));
   ASSIGN_OR_RETURN(const uint64_t target, session.MemberIdFrom(arguments));
+  std::string error;  // Why an endpoint did not answer. It may be the leader.
   // Find the leader among the endpoints, because only the leader accepts MoveLeader.
   for (const std::string& endpoint : session.options().endpoints) {
     auto status = session.CallAt(endpoint, client::kStatus, pb::StatusRequest());
-    if (!status.ok()) return Fail(status);
+    if (!status.ok()) error = ErrorTextWithEndpoint(status);
     const uint64_t leader = status.response.leader();
-    if (status.response.header().member_id() != leader) continue;
+    if (!status.ok() || status.response.header().member_id() != leader) continue;
     pb::MoveLeaderRequest request;
     request.set_targetid(target);
     auto answer = session.CallAt(endpoint, client::kMoveLeader, request);
@@ -129,6 +130,7 @@ Outcome MoveLeader(const Arguments& arguments) {
     }
     return kOk;
   }
+  if (!error.empty()) return Fail(kError, error);
   return InvalidArgument("no leader endpoint given at [{}]",
                          fmt::join(session.options().endpoints, " "));
 }

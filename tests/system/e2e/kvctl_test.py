@@ -755,3 +755,11 @@ def test_the_flag_context_wins_and_sends_no_login_of_another_cluster(clusters):
                 "--context=anonymous", "--endpoints", clusters.staging, code=1, **other, **login
             )
     assert clusters.name("--context=anonymous", KVCTL_USER="root:staging") == "staging"
+
+
+def test_move_leader_passes_over_an_endpoint_that_is_down(cluster):
+    leader = cluster.leader()
+    down, target = (member for member in cluster.members if member is not leader)
+    down.kill()
+    cluster.kvctl("move-leader", target.name, endpoints=f"{down.endpoint},{leader.endpoint},{target.endpoint}")
+    assert cluster.leader() is target

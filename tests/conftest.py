@@ -12,6 +12,7 @@ pytest_plugins = ["kvdtest.fixtures", "kvdtest.namespaces", "kvdtest.k8s.options
 LONG_MARKERS = {
     "long",
     "apps",
+    "arm64",
     "compilers",
     "conda",
     "containers",

@@ -1,12 +1,14 @@
 """The programs that play later releases (server/CMakeLists.txt), and what the upgrade tests share."""
 
 import json
+import subprocess
 
 from kvdtest.backups import backup_metric
 from kvdtest.cluster import await_condition
 from kvdtest.environment import BIN, ROOT
-from kvdtest.members import joiners
-from kvdtest.stores import QUICK_ELECTION
+from kvdtest.members import ids_by_name, joiners
+from kvdtest.stores import EVERYTHING, QUICK_ELECTION, Store
+from kvdtest.workload import revision_of
 
 NEXT = BIN / "kvd_next"  # Supports one more machine version than kvd.
 AFTER_NEXT = BIN / "kvd_after_next"  # Supports two more, but not those of kvd.
@@ -51,3 +53,38 @@ def restoring(program, source, *flags):
     cluster.program = program
     cluster.members[0].start()
     return cluster
+
+
+def overflow_log(cluster, megabytes, but):
+    """Writes more than the log holds, so that a member that is down needs a snapshot."""
+    endpoints = ",".join(m.endpoint for m in cluster.members if m is not but)
+    subprocess.run(
+        [
+            str(BIN / "kvbench"),
+            "put",
+            f"--endpoints={endpoints}",
+            "--conns=4",
+            "--streams=4",
+            "--value-bytes=16000",
+            f"--total={megabytes * 1000 // 16}",
+            "--key-space=3000",
+        ],
+        check=True,
+        capture_output=True,
+    )
+
+
+def make_leader(cluster, member):
+    def leads():
+        cluster.kvctl(
+            "move-leader", f"{ids_by_name(cluster)[member.name]:x}", endpoints=cluster.leader().endpoint, check=False
+        )
+        return cluster.leader() is member
+
+    await_condition(f"{member.name} to lead", leads)
+
+
+def assert_restores(program, source, expected, *flags):
+    with restoring(program, source, *flags) as restored:
+        found = Store(restored.members[0]).call("kv/range", **EVERYTHING, revision=revision_of(expected))
+        assert found["kvs"] == expected["kvs"]

@@ -6,17 +6,25 @@ to kvd.
 
 import os
 import pathlib
-import subprocess
 
 import pytest
 
 from kvdtest.backups import flags
 from kvdtest.cluster import await_condition
-from kvdtest.environment import BIN, KVD
+from kvdtest.environment import KVD
 from kvdtest.json_client import b64
 from kvdtest.members import ids_by_name, join
-from kvdtest.releases import NEXT, await_raised, await_restorable, restoring, upgrade_status
-from kvdtest.stores import EVERYTHING, PASSWORD, Store
+from kvdtest.releases import (
+    NEXT,
+    assert_restores,
+    await_raised,
+    await_restorable,
+    make_leader,
+    overflow_log,
+    restoring,
+    upgrade_status,
+)
+from kvdtest.stores import PASSWORD, Store
 from kvdtest.workload import Workload, revision_of
 
 pytestmark = [pytest.mark.long, pytest.mark.upgrade]
@@ -26,40 +34,11 @@ BASELINE = os.environ.get("KVD_BASELINE")
 OLD, NEW = (pathlib.Path(BASELINE).resolve(), KVD) if BASELINE else (KVD, NEXT)
 
 
-def fill(cluster, megabytes, but):
-    """Writes more than the log holds, so that a member that is down needs a snapshot."""
-    endpoints = ",".join(m.endpoint for m in cluster.members if m is not but)
-    subprocess.run(
-        [
-            str(BIN / "kvbench"),
-            "put",
-            f"--endpoints={endpoints}",
-            "--conns=4",
-            "--streams=4",
-            "--value-bytes=16000",
-            f"--total={megabytes * 1000 // 16}",
-            "--key-space=3000",
-        ],
-        check=True,
-        capture_output=True,
-    )
-
-
 def replace(cluster, member, program):
     assert member.stop() == 0
     cluster.program = program
     member.start()
     Store(member)  # Waits until it serves.
-
-
-def make_leader(cluster, member):
-    def leads():
-        cluster.kvctl(
-            "move-leader", f"{ids_by_name(cluster)[member.name]:x}", endpoints=cluster.leader().endpoint, check=False
-        )
-        return cluster.leader() is member
-
-    await_condition(f"{member.name} to lead", leads)
 
 
 def await_upgrade_status(cluster, **expected):
@@ -72,12 +51,6 @@ def await_status_line(cluster, text):
 
 def raised_above(cluster, version):
     return any(f"version {version + 1}: raising the cluster to it" in member.log() for member in cluster.members)
-
-
-def assert_restores(program, source, expected):
-    with restoring(program, source) as restored:
-        found = Store(restored.members[0]).call("kv/range", **EVERYTHING, revision=revision_of(expected))
-        assert found["kvs"] == expected["kvs"]
 
 
 def test_no_client_loses_anything_in_an_upgrade_with_a_rollback(monkeypatch, new_cluster):
@@ -151,7 +124,7 @@ def test_snapshots_pass_between_the_releases(new_cluster, sender, receiver):
     cluster.await_healthy()
     assert late.stop() == 0
     leader = cluster.leader()
-    fill(cluster, 200, but=late)
+    overflow_log(cluster, 200, but=late)
     cluster.program = receiver
     late.start()
     await_condition("a snapshot", lambda: "installed a snapshot" in late.log())

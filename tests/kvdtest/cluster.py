@@ -7,6 +7,7 @@ Tests wait for conditions, never for a fixed time. The timeouts are generous, so
 fault reaches them.
 """
 
+import http.client
 import json
 import os
 import pathlib
@@ -36,7 +37,7 @@ def fetch(member, path):
             return answer.status, answer.read().decode()
     except urllib.error.HTTPError as error:
         return error.code, error.read().decode()
-    except (urllib.error.URLError, OSError):
+    except (OSError, http.client.HTTPException):  # A member may also die while it responds.
         return 0, ""
 
 

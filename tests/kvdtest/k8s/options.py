@@ -7,6 +7,8 @@ def pytest_addoption(parser):
     add("--hand-image", default="busybox", help="an image with a shell on every node (default: busybox)")
     add("--other-helm", help="a helm of another major version")
     add("--old-chart", help="the folder of a chart without the peer secret")
+    add("--baseline-chart", help="the folder or archive of the chart of the previous release")
+    add("--baseline-image", help="REPOSITORY:TAG of that release on every node")
     add("--chaos", help="the folder of the program `node`, which causes faults of machines")
     add("--control-plane", help="the folder with etcd.pid and kube-apiserver.pid")
     add("--times", type=int, default=3, help="how often each size is installed (default: 3)")

@@ -10,9 +10,9 @@ metadata:
     app.kubernetes.io/name: kvd
     app.kubernetes.io/instance: kvd
     app.kubernetes.io/component: server
-    app.kubernetes.io/version: "0.1.0"
+    app.kubernetes.io/version: "0.2.0"
     app.kubernetes.io/managed-by: Helm
-    helm.sh/chart: kvd-0.1.0
+    helm.sh/chart: kvd-0.2.0
 spec:
   podSelector:
     matchLabels:
@@ -51,9 +51,9 @@ metadata:
     app.kubernetes.io/name: kvd
     app.kubernetes.io/instance: kvd
     app.kubernetes.io/component: server
-    app.kubernetes.io/version: "0.1.0"
+    app.kubernetes.io/version: "0.2.0"
     app.kubernetes.io/managed-by: Helm
-    helm.sh/chart: kvd-0.1.0
+    helm.sh/chart: kvd-0.2.0
 spec:
   maxUnavailable: 1
   unhealthyPodEvictionPolicy: IfHealthyBudget
@@ -74,9 +74,9 @@ metadata:
     app.kubernetes.io/name: kvd
     app.kubernetes.io/instance: kvd
     app.kubernetes.io/component: server
-    app.kubernetes.io/version: "0.1.0"
+    app.kubernetes.io/version: "0.2.0"
     app.kubernetes.io/managed-by: Helm
-    helm.sh/chart: kvd-0.1.0
+    helm.sh/chart: kvd-0.2.0
 automountServiceAccountToken: false
 
 ---
@@ -92,9 +92,9 @@ metadata:
     app.kubernetes.io/name: kvd
     app.kubernetes.io/instance: kvd
     app.kubernetes.io/component: server
-    app.kubernetes.io/version: "0.1.0"
+    app.kubernetes.io/version: "0.2.0"
     app.kubernetes.io/managed-by: Helm
-    helm.sh/chart: kvd-0.1.0
+    helm.sh/chart: kvd-0.2.0
 type: Opaque
 
 ---
@@ -110,9 +110,9 @@ metadata:
     app.kubernetes.io/name: kvd
     app.kubernetes.io/instance: kvd
     app.kubernetes.io/component: server
-    app.kubernetes.io/version: "0.1.0"
+    app.kubernetes.io/version: "0.2.0"
     app.kubernetes.io/managed-by: Helm
-    helm.sh/chart: kvd-0.1.0
+    helm.sh/chart: kvd-0.2.0
 
 ---
 # Source: kvd/templates/configmap.yaml
@@ -125,9 +125,9 @@ metadata:
     app.kubernetes.io/name: kvd
     app.kubernetes.io/instance: kvd
     app.kubernetes.io/component: server
-    app.kubernetes.io/version: "0.1.0"
+    app.kubernetes.io/version: "0.2.0"
     app.kubernetes.io/managed-by: Helm
-    helm.sh/chart: kvd-0.1.0
+    helm.sh/chart: kvd-0.2.0
 data:
   kvd.yaml: |
     auto-compaction-mode: periodic
@@ -176,9 +176,9 @@ metadata:
     app.kubernetes.io/name: kvd
     app.kubernetes.io/instance: kvd
     app.kubernetes.io/component: server
-    app.kubernetes.io/version: "0.1.0"
+    app.kubernetes.io/version: "0.2.0"
     app.kubernetes.io/managed-by: Helm
-    helm.sh/chart: kvd-0.1.0
+    helm.sh/chart: kvd-0.2.0
 data:
   kvd.yaml: |
     quota-backend-bytes: 0
@@ -196,9 +196,9 @@ metadata:
     app.kubernetes.io/name: kvd
     app.kubernetes.io/instance: kvd
     app.kubernetes.io/component: server
-    app.kubernetes.io/version: "0.1.0"
+    app.kubernetes.io/version: "0.2.0"
     app.kubernetes.io/managed-by: Helm
-    helm.sh/chart: kvd-0.1.0
+    helm.sh/chart: kvd-0.2.0
 rules:
   - apiGroups: ["apps"]
     resources: ["statefulsets"]
@@ -224,9 +224,9 @@ metadata:
     app.kubernetes.io/name: kvd
     app.kubernetes.io/instance: kvd
     app.kubernetes.io/component: server
-    app.kubernetes.io/version: "0.1.0"
+    app.kubernetes.io/version: "0.2.0"
     app.kubernetes.io/managed-by: Helm
-    helm.sh/chart: kvd-0.1.0
+    helm.sh/chart: kvd-0.2.0
 roleRef:
   apiGroup: rbac.authorization.k8s.io
   kind: Role
@@ -248,9 +248,9 @@ metadata:
     app.kubernetes.io/name: kvd
     app.kubernetes.io/instance: kvd
     app.kubernetes.io/component: server
-    app.kubernetes.io/version: "0.1.0"
+    app.kubernetes.io/version: "0.2.0"
     app.kubernetes.io/managed-by: Helm
-    helm.sh/chart: kvd-0.1.0
+    helm.sh/chart: kvd-0.2.0
 spec:
   clusterIP: None
   selector:
@@ -276,9 +276,9 @@ metadata:
     app.kubernetes.io/name: kvd
     app.kubernetes.io/instance: kvd
     app.kubernetes.io/component: server
-    app.kubernetes.io/version: "0.1.0"
+    app.kubernetes.io/version: "0.2.0"
     app.kubernetes.io/managed-by: Helm
-    helm.sh/chart: kvd-0.1.0
+    helm.sh/chart: kvd-0.2.0
 spec:
   clusterIP: None
   publishNotReadyAddresses: true
@@ -312,9 +312,9 @@ metadata:
     app.kubernetes.io/name: kvd
     app.kubernetes.io/instance: kvd
     app.kubernetes.io/component: server
-    app.kubernetes.io/version: "0.1.0"
+    app.kubernetes.io/version: "0.2.0"
     app.kubernetes.io/managed-by: Helm
-    helm.sh/chart: kvd-0.1.0
+    helm.sh/chart: kvd-0.2.0
 spec:
   type: ClusterIP
   selector:
@@ -338,9 +338,9 @@ metadata:
     app.kubernetes.io/name: kvd
     app.kubernetes.io/instance: kvd
     app.kubernetes.io/component: server
-    app.kubernetes.io/version: "0.1.0"
+    app.kubernetes.io/version: "0.2.0"
     app.kubernetes.io/managed-by: Helm
-    helm.sh/chart: kvd-0.1.0
+    helm.sh/chart: kvd-0.2.0
 spec:
   replicas: 3
   serviceName: kvd-peer
@@ -377,7 +377,7 @@ spec:
           valueFrom:
             fieldRef:
               fieldPath: metadata.name
-        image: kvd:0.1.0
+        image: kvd:0.2.0
         imagePullPolicy: IfNotPresent
         livenessProbe:
           failureThreshold: 6

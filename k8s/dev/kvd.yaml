@@ -12,9 +12,9 @@ metadata:
     app.kubernetes.io/name: kvd
     app.kubernetes.io/instance: kvd
     app.kubernetes.io/component: server
-    app.kubernetes.io/version: "0.1.0"
+    app.kubernetes.io/version: "0.2.0"
     app.kubernetes.io/managed-by: Helm
-    helm.sh/chart: kvd-0.1.0
+    helm.sh/chart: kvd-0.2.0
 spec:
   maxUnavailable: 1
   unhealthyPodEvictionPolicy: IfHealthyBudget
@@ -35,9 +35,9 @@ metadata:
     app.kubernetes.io/name: kvd
     app.kubernetes.io/instance: kvd
     app.kubernetes.io/component: server
-    app.kubernetes.io/version: "0.1.0"
+    app.kubernetes.io/version: "0.2.0"
     app.kubernetes.io/managed-by: Helm
-    helm.sh/chart: kvd-0.1.0
+    helm.sh/chart: kvd-0.2.0
 automountServiceAccountToken: false
 
 ---
@@ -53,9 +53,9 @@ metadata:
     app.kubernetes.io/name: kvd
     app.kubernetes.io/instance: kvd
     app.kubernetes.io/component: server
-    app.kubernetes.io/version: "0.1.0"
+    app.kubernetes.io/version: "0.2.0"
     app.kubernetes.io/managed-by: Helm
-    helm.sh/chart: kvd-0.1.0
+    helm.sh/chart: kvd-0.2.0
 type: Opaque
 
 ---
@@ -71,9 +71,9 @@ metadata:
     app.kubernetes.io/name: kvd
     app.kubernetes.io/instance: kvd
     app.kubernetes.io/component: server
-    app.kubernetes.io/version: "0.1.0"
+    app.kubernetes.io/version: "0.2.0"
     app.kubernetes.io/managed-by: Helm
-    helm.sh/chart: kvd-0.1.0
+    helm.sh/chart: kvd-0.2.0
 
 ---
 # Source: kvd/templates/configmap.yaml
@@ -86,9 +86,9 @@ metadata:
     app.kubernetes.io/name: kvd
     app.kubernetes.io/instance: kvd
     app.kubernetes.io/component: server
-    app.kubernetes.io/version: "0.1.0"
+    app.kubernetes.io/version: "0.2.0"
     app.kubernetes.io/managed-by: Helm
-    helm.sh/chart: kvd-0.1.0
+    helm.sh/chart: kvd-0.2.0
 data:
   kvd.yaml: |
     auto-compaction-mode: periodic
@@ -137,9 +137,9 @@ metadata:
     app.kubernetes.io/name: kvd
     app.kubernetes.io/instance: kvd
     app.kubernetes.io/component: server
-    app.kubernetes.io/version: "0.1.0"
+    app.kubernetes.io/version: "0.2.0"
     app.kubernetes.io/managed-by: Helm
-    helm.sh/chart: kvd-0.1.0
+    helm.sh/chart: kvd-0.2.0
 data:
   kvd.yaml: |
     quota-backend-bytes: 0
@@ -157,9 +157,9 @@ metadata:
     app.kubernetes.io/name: kvd
     app.kubernetes.io/instance: kvd
     app.kubernetes.io/component: server
-    app.kubernetes.io/version: "0.1.0"
+    app.kubernetes.io/version: "0.2.0"
     app.kubernetes.io/managed-by: Helm
-    helm.sh/chart: kvd-0.1.0
+    helm.sh/chart: kvd-0.2.0
 rules:
   - apiGroups: ["apps"]
     resources: ["statefulsets"]
@@ -185,9 +185,9 @@ metadata:
     app.kubernetes.io/name: kvd
     app.kubernetes.io/instance: kvd
     app.kubernetes.io/component: server
-    app.kubernetes.io/version: "0.1.0"
+    app.kubernetes.io/version: "0.2.0"
     app.kubernetes.io/managed-by: Helm
-    helm.sh/chart: kvd-0.1.0
+    helm.sh/chart: kvd-0.2.0
 roleRef:
   apiGroup: rbac.authorization.k8s.io
   kind: Role
@@ -209,9 +209,9 @@ metadata:
     app.kubernetes.io/name: kvd
     app.kubernetes.io/instance: kvd
     app.kubernetes.io/component: server
-    app.kubernetes.io/version: "0.1.0"
+    app.kubernetes.io/version: "0.2.0"
     app.kubernetes.io/managed-by: Helm
-    helm.sh/chart: kvd-0.1.0
+    helm.sh/chart: kvd-0.2.0
 spec:
   clusterIP: None
   selector:
@@ -237,9 +237,9 @@ metadata:
     app.kubernetes.io/name: kvd
     app.kubernetes.io/instance: kvd
     app.kubernetes.io/component: server
-    app.kubernetes.io/version: "0.1.0"
+    app.kubernetes.io/version: "0.2.0"
     app.kubernetes.io/managed-by: Helm
-    helm.sh/chart: kvd-0.1.0
+    helm.sh/chart: kvd-0.2.0
 spec:
   clusterIP: None
   publishNotReadyAddresses: true
@@ -273,9 +273,9 @@ metadata:
     app.kubernetes.io/name: kvd
     app.kubernetes.io/instance: kvd
     app.kubernetes.io/component: server
-    app.kubernetes.io/version: "0.1.0"
+    app.kubernetes.io/version: "0.2.0"
     app.kubernetes.io/managed-by: Helm
-    helm.sh/chart: kvd-0.1.0
+    helm.sh/chart: kvd-0.2.0
 spec:
   type: ClusterIP
   selector:
@@ -299,9 +299,9 @@ metadata:
     app.kubernetes.io/name: kvd
     app.kubernetes.io/instance: kvd
     app.kubernetes.io/component: server
-    app.kubernetes.io/version: "0.1.0"
+    app.kubernetes.io/version: "0.2.0"
     app.kubernetes.io/managed-by: Helm
-    helm.sh/chart: kvd-0.1.0
+    helm.sh/chart: kvd-0.2.0
 spec:
   replicas: 1
   serviceName: kvd-peer
@@ -338,7 +338,7 @@ spec:
           valueFrom:
             fieldRef:
               fieldPath: metadata.name
-        image: kvd:0.1.0
+        image: kvd:0.2.0
         imagePullPolicy: IfNotPresent
         livenessProbe:
           failureThreshold: 6

@@ -10,9 +10,9 @@ metadata:
     app.kubernetes.io/name: kvd
     app.kubernetes.io/instance: kvd
     app.kubernetes.io/component: server
-    app.kubernetes.io/version: "0.1.0"
+    app.kubernetes.io/version: "0.2.0"
     app.kubernetes.io/managed-by: Helm
-    helm.sh/chart: kvd-0.1.0
+    helm.sh/chart: kvd-0.2.0
 spec:
   podSelector:
     matchLabels:
@@ -48,9 +48,9 @@ metadata:
     app.kubernetes.io/name: kvd
     app.kubernetes.io/instance: kvd
     app.kubernetes.io/component: server
-    app.kubernetes.io/version: "0.1.0"
+    app.kubernetes.io/version: "0.2.0"
     app.kubernetes.io/managed-by: Helm
-    helm.sh/chart: kvd-0.1.0
+    helm.sh/chart: kvd-0.2.0
 spec:
   maxUnavailable: 1
   unhealthyPodEvictionPolicy: IfHealthyBudget
@@ -71,9 +71,9 @@ metadata:
     app.kubernetes.io/name: kvd
     app.kubernetes.io/instance: kvd
     app.kubernetes.io/component: server
-    app.kubernetes.io/version: "0.1.0"
+    app.kubernetes.io/version: "0.2.0"
     app.kubernetes.io/managed-by: Helm
-    helm.sh/chart: kvd-0.1.0
+    helm.sh/chart: kvd-0.2.0
 automountServiceAccountToken: false
 
 ---
@@ -89,9 +89,9 @@ metadata:
     app.kubernetes.io/name: kvd
     app.kubernetes.io/instance: kvd
     app.kubernetes.io/component: server
-    app.kubernetes.io/version: "0.1.0"
+    app.kubernetes.io/version: "0.2.0"
     app.kubernetes.io/managed-by: Helm
-    helm.sh/chart: kvd-0.1.0
+    helm.sh/chart: kvd-0.2.0
 type: Opaque
 ---
 # Source: kvd/templates/secrets-generated.yaml
@@ -106,9 +106,9 @@ metadata:
     app.kubernetes.io/name: kvd
     app.kubernetes.io/instance: kvd
     app.kubernetes.io/component: server
-    app.kubernetes.io/version: "0.1.0"
+    app.kubernetes.io/version: "0.2.0"
     app.kubernetes.io/managed-by: Helm
-    helm.sh/chart: kvd-0.1.0
+    helm.sh/chart: kvd-0.2.0
 type: Opaque
 
 ---
@@ -124,9 +124,9 @@ metadata:
     app.kubernetes.io/name: kvd
     app.kubernetes.io/instance: kvd
     app.kubernetes.io/component: server
-    app.kubernetes.io/version: "0.1.0"
+    app.kubernetes.io/version: "0.2.0"
     app.kubernetes.io/managed-by: Helm
-    helm.sh/chart: kvd-0.1.0
+    helm.sh/chart: kvd-0.2.0
 
 ---
 # Source: kvd/templates/configmap.yaml
@@ -139,9 +139,9 @@ metadata:
     app.kubernetes.io/name: kvd
     app.kubernetes.io/instance: kvd
     app.kubernetes.io/component: server
-    app.kubernetes.io/version: "0.1.0"
+    app.kubernetes.io/version: "0.2.0"
     app.kubernetes.io/managed-by: Helm
-    helm.sh/chart: kvd-0.1.0
+    helm.sh/chart: kvd-0.2.0
 data:
   kvd.yaml: |
     auth-root-password-file: /run/kvd/root/password
@@ -194,9 +194,9 @@ metadata:
     app.kubernetes.io/name: kvd
     app.kubernetes.io/instance: kvd
     app.kubernetes.io/component: server
-    app.kubernetes.io/version: "0.1.0"
+    app.kubernetes.io/version: "0.2.0"
     app.kubernetes.io/managed-by: Helm
-    helm.sh/chart: kvd-0.1.0
+    helm.sh/chart: kvd-0.2.0
 data:
   kvd.yaml: |
     quota-backend-bytes: 0
@@ -214,9 +214,9 @@ metadata:
     app.kubernetes.io/name: kvd
     app.kubernetes.io/instance: kvd
     app.kubernetes.io/component: server
-    app.kubernetes.io/version: "0.1.0"
+    app.kubernetes.io/version: "0.2.0"
     app.kubernetes.io/managed-by: Helm
-    helm.sh/chart: kvd-0.1.0
+    helm.sh/chart: kvd-0.2.0
 rules:
   - apiGroups: ["apps"]
     resources: ["statefulsets"]
@@ -246,9 +246,9 @@ metadata:
     app.kubernetes.io/name: kvd
     app.kubernetes.io/instance: kvd
     app.kubernetes.io/component: server
-    app.kubernetes.io/version: "0.1.0"
+    app.kubernetes.io/version: "0.2.0"
     app.kubernetes.io/managed-by: Helm
-    helm.sh/chart: kvd-0.1.0
+    helm.sh/chart: kvd-0.2.0
 roleRef:
   apiGroup: rbac.authorization.k8s.io
   kind: Role
@@ -270,9 +270,9 @@ metadata:
     app.kubernetes.io/name: kvd
     app.kubernetes.io/instance: kvd
     app.kubernetes.io/component: server
-    app.kubernetes.io/version: "0.1.0"
+    app.kubernetes.io/version: "0.2.0"
     app.kubernetes.io/managed-by: Helm
-    helm.sh/chart: kvd-0.1.0
+    helm.sh/chart: kvd-0.2.0
 spec:
   clusterIP: None
   selector:
@@ -298,9 +298,9 @@ metadata:
     app.kubernetes.io/name: kvd
     app.kubernetes.io/instance: kvd
     app.kubernetes.io/component: server
-    app.kubernetes.io/version: "0.1.0"
+    app.kubernetes.io/version: "0.2.0"
     app.kubernetes.io/managed-by: Helm
-    helm.sh/chart: kvd-0.1.0
+    helm.sh/chart: kvd-0.2.0
 spec:
   clusterIP: None
   publishNotReadyAddresses: true
@@ -334,9 +334,9 @@ metadata:
     app.kubernetes.io/name: kvd
     app.kubernetes.io/instance: kvd
     app.kubernetes.io/component: server
-    app.kubernetes.io/version: "0.1.0"
+    app.kubernetes.io/version: "0.2.0"
     app.kubernetes.io/managed-by: Helm
-    helm.sh/chart: kvd-0.1.0
+    helm.sh/chart: kvd-0.2.0
 spec:
   type: ClusterIP
   selector:
@@ -360,9 +360,9 @@ metadata:
     app.kubernetes.io/name: kvd
     app.kubernetes.io/instance: kvd
     app.kubernetes.io/component: server
-    app.kubernetes.io/version: "0.1.0"
+    app.kubernetes.io/version: "0.2.0"
     app.kubernetes.io/managed-by: Helm
-    helm.sh/chart: kvd-0.1.0
+    helm.sh/chart: kvd-0.2.0
 spec:
   replicas: 3
   serviceName: kvd-peer
@@ -416,7 +416,7 @@ spec:
           value: root
         - name: KVCTL_PASSWORD_FILE
           value: /run/kvd/root/password
-        image: kvd:0.1.0
+        image: kvd:0.2.0
         imagePullPolicy: IfNotPresent
         livenessProbe:
           failureThreshold: 6

@@ -9,9 +9,9 @@ metadata:
     app.kubernetes.io/name: kvd
     app.kubernetes.io/instance: kvd
     app.kubernetes.io/component: server
-    app.kubernetes.io/version: "0.1.0"
+    app.kubernetes.io/version: "0.2.0"
     app.kubernetes.io/managed-by: Helm
-    helm.sh/chart: kvd-0.1.0
+    helm.sh/chart: kvd-0.2.0
 spec:
   podSelector:
     matchLabels:
@@ -50,9 +50,9 @@ metadata:
     app.kubernetes.io/name: kvd
     app.kubernetes.io/instance: kvd
     app.kubernetes.io/component: server
-    app.kubernetes.io/version: "0.1.0"
+    app.kubernetes.io/version: "0.2.0"
     app.kubernetes.io/managed-by: Helm
-    helm.sh/chart: kvd-0.1.0
+    helm.sh/chart: kvd-0.2.0
 spec:
   maxUnavailable: 1
   unhealthyPodEvictionPolicy: IfHealthyBudget
@@ -73,9 +73,9 @@ metadata:
     app.kubernetes.io/name: kvd
     app.kubernetes.io/instance: kvd
     app.kubernetes.io/component: server
-    app.kubernetes.io/version: "0.1.0"
+    app.kubernetes.io/version: "0.2.0"
     app.kubernetes.io/managed-by: Helm
-    helm.sh/chart: kvd-0.1.0
+    helm.sh/chart: kvd-0.2.0
 automountServiceAccountToken: false
 
 ---
@@ -91,9 +91,9 @@ metadata:
     app.kubernetes.io/name: kvd
     app.kubernetes.io/instance: kvd
     app.kubernetes.io/component: server
-    app.kubernetes.io/version: "0.1.0"
+    app.kubernetes.io/version: "0.2.0"
     app.kubernetes.io/managed-by: Helm
-    helm.sh/chart: kvd-0.1.0
+    helm.sh/chart: kvd-0.2.0
 data:
   replicas: "3"
 
@@ -108,9 +108,9 @@ metadata:
     app.kubernetes.io/name: kvd
     app.kubernetes.io/instance: kvd
     app.kubernetes.io/component: server
-    app.kubernetes.io/version: "0.1.0"
+    app.kubernetes.io/version: "0.2.0"
     app.kubernetes.io/managed-by: Helm
-    helm.sh/chart: kvd-0.1.0
+    helm.sh/chart: kvd-0.2.0
 data:
   kvd.yaml: |
     auto-compaction-mode: periodic
@@ -159,9 +159,9 @@ metadata:
     app.kubernetes.io/name: kvd
     app.kubernetes.io/instance: kvd
     app.kubernetes.io/component: server
-    app.kubernetes.io/version: "0.1.0"
+    app.kubernetes.io/version: "0.2.0"
     app.kubernetes.io/managed-by: Helm
-    helm.sh/chart: kvd-0.1.0
+    helm.sh/chart: kvd-0.2.0
 data:
   kvd.yaml: |
     quota-backend-bytes: 0
@@ -179,9 +179,9 @@ metadata:
     app.kubernetes.io/name: kvd
     app.kubernetes.io/instance: kvd
     app.kubernetes.io/component: server
-    app.kubernetes.io/version: "0.1.0"
+    app.kubernetes.io/version: "0.2.0"
     app.kubernetes.io/managed-by: Helm
-    helm.sh/chart: kvd-0.1.0
+    helm.sh/chart: kvd-0.2.0
 spec:
   clusterIP: None
   selector:
@@ -207,9 +207,9 @@ metadata:
     app.kubernetes.io/name: kvd
     app.kubernetes.io/instance: kvd
     app.kubernetes.io/component: server
-    app.kubernetes.io/version: "0.1.0"
+    app.kubernetes.io/version: "0.2.0"
     app.kubernetes.io/managed-by: Helm
-    helm.sh/chart: kvd-0.1.0
+    helm.sh/chart: kvd-0.2.0
 spec:
   clusterIP: None
   publishNotReadyAddresses: true
@@ -243,9 +243,9 @@ metadata:
     app.kubernetes.io/name: kvd
     app.kubernetes.io/instance: kvd
     app.kubernetes.io/component: server
-    app.kubernetes.io/version: "0.1.0"
+    app.kubernetes.io/version: "0.2.0"
     app.kubernetes.io/managed-by: Helm
-    helm.sh/chart: kvd-0.1.0
+    helm.sh/chart: kvd-0.2.0
 spec:
   type: ClusterIP
   selector:
@@ -269,9 +269,9 @@ metadata:
     app.kubernetes.io/name: kvd
     app.kubernetes.io/instance: kvd
     app.kubernetes.io/component: server
-    app.kubernetes.io/version: "0.1.0"
+    app.kubernetes.io/version: "0.2.0"
     app.kubernetes.io/managed-by: Helm
-    helm.sh/chart: kvd-0.1.0
+    helm.sh/chart: kvd-0.2.0
 spec:
   replicas: 3
   serviceName: kvd-peer
@@ -308,7 +308,7 @@ spec:
           valueFrom:
             fieldRef:
               fieldPath: metadata.name
-        image: kvd:0.1.0
+        image: kvd:0.2.0
         imagePullPolicy: IfNotPresent
         livenessProbe:
           failureThreshold: 6
@@ -455,7 +455,7 @@ spec:
       type: RuntimeDefault
   containers:
     - name: check
-      image: kvd:0.1.0
+      image: kvd:0.2.0
       imagePullPolicy: IfNotPresent
       command: ["/usr/bin/kvctl"]
       args:

@@ -55,8 +55,8 @@ class Servers:
             self.flags = [*flags, f"--cert-file={pair.cert}", f"--key-file={pair.key}",
                           f"--peer-cert-file={pair.cert}", f"--peer-key-file={pair.key}",
                           f"--peer-trusted-ca-file={ca.cert}", "--peer-client-cert-auth"]
-        ports = free_ports(2 * count)
-        self.client, self.peer = ports[:count], ports[count:]
+        ports = free_ports(3 * count)
+        self.client, self.peer, self.http = ports[:count], ports[count:-count], ports[-count:]
         self.advertised_peer = self.peer
         self.processes = [None] * count
         self.prepare()
@@ -74,13 +74,17 @@ class Servers:
 
     def command(self, number):
         cluster = ",".join(f"m{n}={self.scheme}://127.0.0.1:{p}" for n, p in enumerate(self.advertised_peer))
+        flags = list(self.flags)
+        if self.kind == "etcd" and self.tls:
+            # If gRPC shares a TLS port with HTTP, etcd serves it more slowly, and advises against that.
+            flags.append(f"--listen-client-http-urls=https://127.0.0.1:{self.http[number]}")
         return [
             self.program, f"--name=m{number}", f"--data-dir={self.folder}/m{number}",
             f"--listen-client-urls={self.scheme}://127.0.0.1:{self.client[number]}",
             f"--advertise-client-urls={self.scheme}://127.0.0.1:{self.client[number]}",
             f"--listen-peer-urls={self.scheme}://127.0.0.1:{self.peer[number]}",
             f"--initial-advertise-peer-urls={self.scheme}://127.0.0.1:{self.advertised_peer[number]}",
-            f"--initial-cluster={cluster}", f"--quota-backend-bytes={64 << 30}", *self.flags,
+            f"--initial-cluster={cluster}", f"--quota-backend-bytes={64 << 30}", *flags,
         ]
 
     def start(self, number):

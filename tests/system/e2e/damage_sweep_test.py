@@ -34,7 +34,7 @@ def files(member):
 
 
 def try_case(number, fault):
-    """Returns the number of files."""
+    """Returns whether more files follow. Their number differs between clusters."""
     with joiners().start() as cluster:
         fill(cluster)
         member = follower_of(cluster)
@@ -42,6 +42,7 @@ def try_case(number, fault):
         writer = write_new_keys(cluster)
         member.stop()
         paths = files(member)
+        number = min(number, len(paths) - 1)
         name = str(paths[number].relative_to(member.data_dir))
         FAULTS[fault](paths[number])
         began = time.monotonic()
@@ -62,10 +63,11 @@ def try_case(number, fault):
             f"{time.monotonic() - began:.0f} s",
             flush=True,
         )
-        return len(paths)
+        return number + 1 < len(paths)
 
 
 @pytest.mark.parametrize("fault", FAULTS)
 def test_each_damaged_file_is_repaired(fault):
-    for number in range(1, try_case(0, fault)):
-        try_case(number, fault)
+    number = 0
+    while try_case(number, fault):
+        number += 1

@@ -796,6 +796,15 @@ TEST_CASE("a large value enters the cache when it is read, or replaces its key's
   CHECK(cache.Find("k")->record->mod == 3);
 }
 
+TEST_CASE("a new key replaces its cached absence") {
+  const auto created = RecordAt(2);
+  created->version = 1;
+  RecordCache cache(size_t{1} << 20);
+  cache.Offer("asked", nullptr, 1);
+  cache.Set("asked", created, 2);
+  CHECK(cache.Find("asked").value().record != nullptr);
+}
+
 TEST_CASE("new keys are cached, but fill only an eighth and evict no key that is in use") {
   constexpr size_t kBytes = size_t{8} << 20;
   const auto created = RecordAt(2, 100);

@@ -148,9 +148,9 @@ void SimCall::Tell(std::optional<std::string> message, std::optional<absl::Statu
 }
 
 // Takes all messages that the service can write without another loop. These were in its memory, so
-// the budget must have known them.
+// the budget must get them back. The total would not show that, because even an idle stream counts.
 void SimCall::CheckQueueIsCounted() {
-  const int64_t counted = memory_.service_bytes;
+  const int64_t before = memory_.service_bytes;
   int64_t queued = 0;
   reading_ = false;
   while (out_.ready && running_) {
@@ -158,6 +158,7 @@ void SimCall::CheckQueueIsCounted() {
     std::move(taken.ready)(true);
     if (out_.message) queued += static_cast<int64_t>(out_.message->size());
   }
+  const int64_t counted = before - memory_.service_bytes;
   if (queued < counted + kUncountedBytesMax) return;
   FailRun(fmt::format("a service queued {} bytes for a client, but the budget knew of {}", queued,
                       counted));

@@ -1,6 +1,6 @@
 """Mutation testing: puts known bugs back, one at a time, and checks that some test fails.
 
-    pytest -m mutants            every mutant; takes five to ten minutes
+    pytest -m mutants            every mutant; takes about half an hour on two cores
     pytest -m mutants -k NAME    only this mutant
 
 A mutant is a MUTANT("name") in the product's code (base/mark.h). It is active only in builds for
@@ -73,6 +73,7 @@ DIRECTED = {
     "raft.old_vote_replies_count",
     "raft.own_vote_before_durable",
     "raft.snapshot_forgets_outgoing",
+    "raft.snapshot_over_longer_log",
     "raft.transfer_never_ends",
     "replica.forwarded_command_unchecked",
     "replica.forwarded_term_unchecked",
@@ -108,7 +109,7 @@ EXPLORED_APART = {
     "leadership": ["replica_test leader_policy_test vitals_exchange_test"],
     "lone_voter": ["cluster_test"],
     "permit": ["reconciler_test", "kv_test maintenance_test"],
-    "rights": ["kv_test rights_test", "sim_test users_test"],
+    "rights": ["kv_test permissions_test", "sim_test users_test"],
     "reconciler": ["reconciler_test"],
     "usage": ["sim_test quota_use_test"],
 }
@@ -189,4 +190,4 @@ def test_the_mutant_is_detected(name, record_property):
     killed = kill(name)
     assert killed, f"neither {SEEDS} seeds nor a test detect it"
     seeds, seconds, failure = killed
-    record_property("result", f"| `{name}` | {seeds} | {seconds:.1f} | {failure} |")  # A row for README.md.
+    record_property("result", f"| `{name}` | {seeds} | {seconds:.1f} | {failure} |")

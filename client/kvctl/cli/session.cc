@@ -508,7 +508,8 @@ std::optional<std::string> Session::WhyNoLeader() const {
   quick.options_.awaits_server = false;
   quick.options_.dial_timeout = absl::Milliseconds(500);
   const absl::StatusOr<ClusterSurvey> cluster = SurveyCluster(quick);
-  if (!cluster.ok() || cluster->leader != 0 || cluster->voters == 0) return std::nullopt;
+  if (!cluster.ok() || !cluster->any_status) return std::nullopt;
+  if (cluster->leader != 0 || cluster->voters == 0) return std::nullopt;
   const auto answering = std::ranges::count_if(cluster->members, [](const MemberSurvey& member) {
     return member.status && member.error.empty() && !member.status->islearner();
   });

@@ -93,6 +93,7 @@ class ClusterCheck {
         Report(false, fmt::format("member {} reports: {}", line.name, errors));
       }
     }
+    if (!cluster.any_status) return Report(false, "the leader is unknown");
     const bool one = leaders.size() == 1 && !leaders.contains(0);
     Report(one, one ? fmt::format("all members agree on the leader {:x}", *leaders.begin())
                     : "the members do not agree on a leader");

@@ -283,6 +283,9 @@ Outcome ShowClusterStatus(const Arguments& arguments) {
   }
   FlushOutput().IgnoreError();
   PrintProblems(session, diagnosis, cluster);
+  if (!cluster.any_status) {
+    return Fail(kNotHealthy, "the leader is unknown: no member that serves clients has answered");
+  }
   if (cluster.leader == 0) return Fail(kNotHealthy, "the cluster has no leader");
   std::vector<std::string> slow;
   for (const kvd::v1::MemberStatus& member : diagnosis.members()) {

@@ -105,6 +105,7 @@ class Surveyor {
 
   ClusterSurvey Assemble(const pb::MemberListResponse& members, bool known) {
     ClusterSurvey cluster;
+    cluster.any_status = AnyServes();
     std::set<std::string> used;
     for (const pb::Member& member : members.members()) {
       MemberSurvey line{.name = member.name(), .id = member.id()};

@@ -30,7 +30,8 @@ struct MemberSurvey {
 struct ClusterSurvey {
   std::vector<MemberSurvey> members;
   int64_t voters = 0;         // The number of voters, or 0 if no member sent the member list.
-  uint64_t leader = 0;        // The ID of the leader, or 0 if there is none.
+  bool any_status = false;    // False if no member sent its status. The leader is then unknown.
+  uint64_t leader = 0;        // The ID of the leader, or 0 if no member named one.
   uint64_t leader_index = 0;  // Last log index of the leader.
 };
 

@@ -3,16 +3,21 @@ completion. The tests of keys also run against etcd, if version 3.7 is in PATH.
 """
 
 import base64
+import contextlib
 import gzip
 import json
 import os
 import pathlib
 import re
+import select
 import shlex
 import shutil
 import signal
+import socket
+import socketserver
 import subprocess
 import tempfile
+import threading
 
 import pytest
 
@@ -471,6 +476,28 @@ def test_status_members_and_a_lost_quorum(cli, new_cluster):
     await_condition("the removal", lambda: cluster.kvctl("member", "remove", "m3", check=False).returncode == 0)
     assert cluster.members[2].await_exit() == 0
     assert "m3" not in cli.out("member", "list", f"--endpoints={cluster.members[0].endpoint}")
+
+
+def test_the_leader_is_unknown_if_only_the_member_list_arrives(cli, new_cluster, stack):
+    member = new_cluster(1, ["--advertise-client-urls=http://127.0.0.1:1"]).start().members[0]
+
+    class LoadBalancer(socketserver.BaseRequestHandler):
+        """Loses some connections, as a Service does while one of its machines is down."""
+
+        def handle(self):
+            with contextlib.suppress(OSError), socket.create_connection(("127.0.0.1", member.client_port)) as backend:
+                others, lost = {backend: self.request, self.request: backend}, False
+                while data := (sender := select.select(others, [], [])[0][0]).recv(1 << 16):
+                    lost = lost or b"Status" in data or b"Range" in data
+                    if not lost:
+                        others[sender].sendall(data)
+
+    balancer = stack.enter_context(socketserver.ThreadingTCPServer(("127.0.0.1", 0), LoadBalancer))
+    threading.Thread(target=balancer.serve_forever).start()
+    stack.callback(balancer.shutdown)
+    cli.env["KVCTL_ENDPOINTS"] = f"127.0.0.1:{balancer.server_address[1]}"
+    assert "no leader" not in cli.run_kvctl("get", "k", "--command-timeout=1s", code=1).stderr
+    assert "the leader is unknown" in cli.run_kvctl("status", code=5).stderr
 
 
 @pytest.mark.core

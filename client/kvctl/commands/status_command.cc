@@ -284,7 +284,7 @@ Outcome ShowClusterStatus(const Arguments& arguments) {
   FlushOutput().IgnoreError();
   PrintProblems(session, diagnosis, cluster);
   if (!cluster.any_status) {
-    return Fail(kNotHealthy, "the leader is unknown: no member that serves clients has answered");
+    return Fail(kNotHealthy, "the leader is unknown: no serving member sent its status");
   }
   if (cluster.leader == 0) return Fail(kNotHealthy, "the cluster has no leader");
   std::vector<std::string> slow;

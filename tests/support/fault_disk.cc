@@ -5,6 +5,7 @@
 
 #include <algorithm>
 #include <cstring>
+#include <latch>
 #include <set>
 #include <thread>
 #include <utility>
@@ -892,5 +893,19 @@ void FaultDisk::FailAt(size_t ordinal, Fault fault, Repeat repeat) {
 }
 bool FaultDisk::failed() const { return system_->failed(); }
 void FaultDisk::Heal() { system_->Heal(); }
+
+// The thread pool starts its jobs in order. Once all its threads meet, the earlier jobs are done.
+void AwaitFlushesAndDeletions() {
+  using Latch = std::shared_ptr<std::latch>;
+  const auto meet = [](void* argument) {
+    const std::unique_ptr<Latch> copy(static_cast<Latch*>(argument));
+    (*copy)->arrive_and_wait();
+  };
+  rocksdb::Env* const env = rocksdb::Env::Default();
+  const int threads = env->GetBackgroundThreads(rocksdb::Env::HIGH);
+  const Latch latch = std::make_shared<std::latch>(threads + 1);
+  for (int i = 0; i < threads; ++i) env->Schedule(meet, new Latch(latch), rocksdb::Env::HIGH);
+  latch->arrive_and_wait();
+}
 
 }  // namespace kv::test

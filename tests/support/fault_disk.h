@@ -148,4 +148,8 @@ class FaultDisk {
   std::unique_ptr<rocksdb::Env> env_;
 };
 
+// Waits for the flushes and file deletions that RocksDB has scheduled in this process. Opening a
+// database schedules a deletion. A test that counts or predicts disk operations must wait for it.
+void AwaitFlushesAndDeletions();
+
 }  // namespace kv::test

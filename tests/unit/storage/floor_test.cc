@@ -26,6 +26,7 @@ struct LogWithFloor {
     auto opened = OpenRocksDatabase(on.env(), "/log", options);
     INFO(Describe(opened.status()));
     REQUIRE(opened.ok());
+    AwaitFlushesAndDeletions();
     return *std::move(opened);
   }
   absl::StatusOr<std::unique_ptr<Floor>> TryFloor(Floor::Owner owner = kOwner) {

@@ -299,6 +299,7 @@ struct DropsAndBatch {
     FaultDisk disk;
     const absl::StatusOr<OpenedLog> log = OpenLog(disk);
     REQUIRE(log.ok());
+    AwaitFlushesAndDeletions();
     const auto commit = [&](Index index, size_t bytes) {
       LogUpdate update;
       update.hard_state = model.hard_state = {.term = 1, .vote = 0};
@@ -315,6 +316,7 @@ struct DropsAndBatch {
     commit(3, 10);
     drop(1);
     const DiskOperation dropped = disk.trace().back();
+    REQUIRE(dropped.kind == DiskOperation::Kind::kWrite);
     first_drop_end = dropped.offset + dropped.bytes->size();
     if (second_drop) drop(2);
     commit(4, 10);

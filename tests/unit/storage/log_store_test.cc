@@ -22,6 +22,7 @@ std::unique_ptr<Database> OpenDatabase(FaultDisk& disk) {
   auto opened = OpenRocksDatabase(disk.env(), "/log", options);
   INFO(Describe(opened.status()));
   REQUIRE(opened.ok());
+  AwaitFlushesAndDeletions();
   return *std::move(opened);
 }
 

@@ -28,6 +28,7 @@ std::unique_ptr<Database> Open(FaultDisk& disk, bool write_ahead_log,
   auto opened = OpenRocksDatabase(disk.env(), path, Options(write_ahead_log));
   INFO(Describe(opened.status()));
   REQUIRE(opened.ok());
+  AwaitFlushesAndDeletions();
   return *std::move(opened);
 }
 

@@ -211,8 +211,11 @@ absl::Status Uploader::LeaveTimeline(const Repository& repository,
                                      std::optional<EntryClaim> claim) {
   uploads_ = false;
   next_choice_ = {};
-  const auto confirm = [this, claim, timeline = timeline_](const ProposalResult& result) {
+  const bool only_lacks_proof = !claim && head_.last.index == 0;
+  const auto confirm = [=, this, timeline = timeline_](const ProposalResult& result) {
     fork_ = Fork::kNone;
+    // A later round may have found the proof, for example with a new key, and joined the timeline.
+    if (only_lacks_proof && head_.last.index != 0) return;
     const absl::StatusOr<Lineage> lineage = Lineage::Read(parts_.machine.Latest());
     if (!lineage.ok() || timeline != timeline_) return;
     if (result.error != ReplicaError::kNone || !parts_.replica.leading()) return;

@@ -515,7 +515,7 @@ std::optional<std::string> Session::WhyNoLeader() const {
   });
   const bool is_kvd =
       std::ranges::any_of(cluster->members, [](auto& member) { return member.memory.has_value(); });
-  return fmt::format("no leader: {} of {} members answer{}; see `kvctl {}`", answering,
+  return fmt::format("no leader found: {} of {} members answer{}; see `kvctl {}`", answering,
                      cluster->voters, answering == 1 ? "s" : "",
                      is_kvd && 2 * answering <= cluster->voters ? "recover plan" : "status");
 }

@@ -130,8 +130,8 @@ class Session {
   // A client for another cluster, with all settings of this session.
   absl::StatusOr<std::unique_ptr<client::RpcClient>> ConnectAlike(
       const std::string& endpoints) const;
-  // Asks the members whether they have a leader, which takes about a second. If they have none,
-  // returns a message with the next step.
+  // Asks the members whether they have a leader, which takes about a second. If those that answer
+  // have none, returns a message with the next step. The others may still have a leader.
   std::optional<std::string> WhyNoLeader() const;
   // Returns a callback for Watcher::OnOutage that prints a warning.
   std::function<void(const absl::Status&)> OutageWarning() const;

@@ -82,8 +82,10 @@ class ClusterCheck {
 
   void CheckLeader(const ClusterSurvey& cluster) {
     std::set<uint64_t> leaders;
+    std::string_view who = "members";
     for (const MemberSurvey& line : cluster.members) {
       if (!line.status) {
+        who = "members that answered";
         Report(false, fmt::format("no status from member {} at {}: {}", line.name, line.endpoint,
                                   line.error));
         continue;
@@ -95,8 +97,8 @@ class ClusterCheck {
     }
     if (!cluster.any_status) return Report(false, "the leader is unknown");
     const bool one = leaders.size() == 1 && !leaders.contains(0);
-    Report(one, one ? fmt::format("all members agree on the leader {:x}", *leaders.begin())
-                    : "the members do not agree on a leader");
+    Report(one, one ? fmt::format("all {} agree on the leader {:x}", who, *leaders.begin())
+                    : fmt::format("the {} do not agree on a leader", who));
   }
 
   bool Write() {

@@ -286,7 +286,7 @@ Outcome ShowClusterStatus(const Arguments& arguments) {
   if (!cluster.any_status) {
     return Fail(kNotHealthy, "the leader is unknown: no serving member sent its status");
   }
-  if (cluster.leader == 0) return Fail(kNotHealthy, "the cluster has no leader");
+  if (cluster.leader == 0) return Fail(kNotHealthy, "the members that answered have no leader");
   std::vector<std::string> slow;
   for (const kvd::v1::MemberStatus& member : diagnosis.members()) {
     const std::string& cause = member.vitals().slow_cause();

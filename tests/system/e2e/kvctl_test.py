@@ -436,11 +436,17 @@ def test_status_members_and_a_lost_quorum(cli, new_cluster):
     cli.put({"leaders/1": "ann"})
     listener = cli.terminal("kvctl", "elect", "--listen", "leaders")
     listener.expect("ann")
-    for member in cluster.members[:2]:
-        member.kill()
+    cluster.members[0].kill()
+    await_condition(
+        "a leader of the other two",
+        lambda: "all members that answered agree" in cli.run_kvctl("check", "cluster", code=1).stdout,
+    )
+    cluster.members[1].kill()
     await_condition("no leader", lambda: not cluster.members[2].status().get("leader"))
     assert "\nm1: Connection refused\n" in cli.shown("status", code=5).text
-    no_leader = "no leader: 1 of 3 members answers; see `kvctl recover plan`"
+    # kvctl cannot tell this from a partition in which m1 and m2 have a leader.
+    assert "the members that answered have no leader" in cli.run_kvctl("status", code=5).stderr
+    no_leader = "no leader found: 1 of 3 members answers; see `kvctl recover plan`"
     for command in (
         ["get", "k"],
         ["put", "k", "v"],
@@ -498,6 +504,7 @@ def test_the_leader_is_unknown_if_only_the_member_list_arrives(cli, new_cluster,
     cli.env["KVCTL_ENDPOINTS"] = f"127.0.0.1:{balancer.server_address[1]}"
     assert "no leader" not in cli.run_kvctl("get", "k", "--command-timeout=1s", code=1).stderr
     assert "the leader is unknown" in cli.run_kvctl("status", code=5).stderr
+    assert "the leader is unknown" in cli.run_kvctl("check", "cluster", "--command-timeout=2s", code=1).stdout
 
 
 @pytest.mark.core

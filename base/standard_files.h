@@ -4,6 +4,8 @@
 #include <fcntl.h>
 #include <unistd.h>
 
+#include <initializer_list>
+
 namespace kv {
 
 // Opens /dev/null for each of the descriptors 0 to 2 that is closed. Otherwise a data file or

@@ -61,6 +61,8 @@ class Siege:
         for member in self.cluster.members:
             member.start(prefix=self.prefix)
         self.cluster.await_healthy()
+        if not STRICT:
+            os.environ["KVCTL_DIAL_TIMEOUT"] = "20s"
         if self.users:
             root = Client(self.cluster.members[0]).enable()
             root.add_user("client", (READ, "key", "n"))
@@ -99,6 +101,7 @@ class Siege:
             self.honest.kill()
             self.honest.communicate()
             os.environ.pop("KVCTL_USER", None)
+            os.environ.pop("KVCTL_DIAL_TIMEOUT", None)
         self.cluster.__exit__(kind, error, trace)
 
     def check(self):

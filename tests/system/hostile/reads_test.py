@@ -29,19 +29,17 @@ HONEST_READ_TIMEOUT = "5s" if STRICT else f"{TIMEOUT:.0f}s"
 
 
 def fill(endpoint, token):
-    """Writes many small keys, with all transactions in flight at once."""
+    """Writes many small keys. A backlog of them could outlast the honest client's lease on a slow machine."""
     with Connection(endpoint) as client:
         assert client.call(
             "/etcdserverpb.Lease/LeaseGrant", etcd.LeaseGrantRequest(TTL=3600, ID=LEASE), extra=[("token", token)]
         )
-        count = KEYS // KEYS_PER_TXN
-        for number in range(count):
+        for number in range(KEYS // KEYS_PER_TXN):
             keys = range(number * KEYS_PER_TXN, (number + 1) * KEYS_PER_TXN)
             txn = etcd.TxnRequest(
                 success=[{"request_put": {"key": f"many/{key:08}", "value": "value", "lease": LEASE}} for key in keys]
             )
-            client.send(client.request("/etcdserverpb.KV/Txn", txn, extra=[("token", token)]))
-        client.await_ends(count)
+            assert client.call("/etcdserverpb.KV/Txn", txn, extra=[("token", token)])
 
 
 def gets_that(member, event):

@@ -42,3 +42,4 @@ dependencies:
   - pytest-timeout
   - pytest-xdist
   - pyyaml
+  - xz

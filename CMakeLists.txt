@@ -51,7 +51,11 @@ endif()
 find_package(spdlog REQUIRED)
 find_package(nlohmann_json REQUIRED)
 find_package(OpenSSL 3 REQUIRED)
+# gRPC asks pkg-config for RE2, which depends on Abseil. On Debian 13, pkgconf 1.8 would need a minute
+# to follow every path through Abseil's libraries.
+set(ENV{PKG_CONFIG_MAXIMUM_TRAVERSE_DEPTH} 3)
 find_package(gRPC REQUIRED)
+unset(ENV{PKG_CONFIG_MAXIMUM_TRAVERSE_DEPTH})
 # gRPC's headers use absl::Mutex. Without NDEBUG, it calls a function that a release of Abseil lacks.
 if(absl_VERSION VERSION_GREATER_EQUAL 20240116)
   target_compile_definitions(gRPC::grpc++ INTERFACE NDEBUG)

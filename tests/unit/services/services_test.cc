@@ -4,9 +4,7 @@
 #include <fmt/format.h>
 #include <google/protobuf/text_format.h>
 #include <grpcpp/alarm.h>
-#include <grpcpp/create_channel.h>
 #include <grpcpp/generic/generic_stub.h>
-#include <grpcpp/security/credentials.h>
 
 #include <atomic>
 #include <catch2/catch_test_macros.hpp>
@@ -579,12 +577,7 @@ TEST_CASE("clients that stop reading a stream hold one page each and do not affe
     grpc::ClientContext context;
     std::unique_ptr<grpc::ClientReader<RangeStreamResponse>> reader;
   };
-  // The client is in this process. By default, it enlarges its windows by the speed and the delay
-  // that it measures, and then holds many pages itself.
-  grpc::ChannelArguments arguments;
-  arguments.SetInt(GRPC_ARG_HTTP2_BDP_PROBE, 0);
-  const auto client = etcdserverpb::KV::NewStub(
-      grpc::CreateCustomChannel(member.address(), grpc::InsecureChannelCredentials(), arguments));
+  const auto client = etcdserverpb::KV::NewStub(member.channel());
   const size_t before = AllocatedBytes();
   std::vector<std::unique_ptr<Stopped>> streams;
   for (int i = 0; i < 20; ++i) {

@@ -23,7 +23,7 @@ absl::StatusOr<Index> FindLockedEntry(const Repository& repository, const Timeli
     if (end.found.head && one.at.index > end.last.index) later.emplace(one.at.index, one.Name());
   }
   for (const auto& [index, name] : later | std::views::reverse) {
-    const absl::Status read = repository.Authenticate(name);
+    absl::Status read = repository.Authenticate(name);
     if (NeedsOtherKey(read)) return index;
     if (read.ok()) break;
     if (!absl::IsDataLoss(read)) return read;

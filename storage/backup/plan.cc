@@ -102,9 +102,10 @@ absl::StatusOr<Planner> Planner::Open(const Repository& repository) {
 void Planner::IgnoreForged(Index vouched) {
   const auto ignores = [this](const auto& object) {
     const absl::Status read = repository_.Authenticate(object.Name());
-    if (IsUnreadable(read) && ignored_.size() < kIgnoredNamed)
+    if (IsUnreadable(read) && ignored_.size() < kIgnoredNamed) {
       ignored_.push_back(
           fmt::format("{}; it is ignored, with any writes that only it has", Message(read)));
+    }
     return IsUnreadable(read);
   };
   std::erase_if(segments_,

@@ -49,7 +49,8 @@ absl::Status CheckFileSize(rocksdb::Env* env, const std::string& directory,
 absl::StatusOr<WrittenFile> MeasureFile(rocksdb::Env* env, const std::string& directory,
                                         const std::string& name) {
   WrittenFile file{.name = name, .crc32c = 0};
-  for (InputFile input(env, directory + "/" + name);;) {
+  InputFile input(env, directory + "/" + name);
+  while (true) {
     ASSIGN_OR_RETURN(const std::string piece, input.Next(size_t{64} << 10));
     if (piece.empty()) return file;
     file.bytes += piece.size();

@@ -148,7 +148,7 @@ absl::StatusOr<Snapshot> VerifySnapshot(rocksdb::Env* env, const std::string& pa
                       "manifest; take a new snapshot, or run the restore again",
                       path, names.size(), files.size());
   }
-  const absl::Status compared = CompareFiles(env, snapshot, names, checksums);
+  absl::Status compared = CompareFiles(env, snapshot, names, checksums);
   if (compared.ok()) return snapshot;
   if (!absl::IsDataLoss(compared)) return compared;
   return MakeStatus(compared.code(), "{}; take a new snapshot, or run the restore again",

@@ -38,7 +38,8 @@ struct SharedStore {
     Batch batch(*store);
     for (int i = 0; i < keys; ++i) batch.Put(fmt::format("{}{:03}", prefix, i), "v", 0);
     batch.Finish();
-    REQUIRE(store->Commit(std::move(batch), {.index = ++index, .term = 1}, 0).ok());
+    const auto committed = store->Commit(std::move(batch), {.index = ++index, .term = 1}, 0);
+    REQUIRE(committed.ok());
   }
   int64_t Count(const KeyRange& range) const { return store->Latest(&range).Count(range).value(); }
 
@@ -65,7 +66,7 @@ TEST_CASE_METHOD(SharedStore,
   rocksdb::PerfContext& counters = *rocksdb::get_perf_context();
   counters.Reset();
   Put("a/", 250);
-  CHECK(counters.block_read_byte < 250 * 4096);
+  CHECK(counters.block_read_byte < uint64_t{250} * 4096);
   counters.Reset();
   CHECK(Count({"", "a0"}) == 250);
   CHECK(Count({"z/", ""}) == 100);

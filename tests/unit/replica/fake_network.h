@@ -2,6 +2,8 @@
 // can isolate members, drop messages and lose the answers to calls.
 #pragma once
 
+#include <rocksdb/env.h>
+
 #include <map>
 #include <memory>
 #include <set>

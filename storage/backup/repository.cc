@@ -57,11 +57,13 @@ void DropForgedClusters(ObjectStore& store, const Keyring& keys, const Repositor
                         std::vector<uint64_t>& ids, uint64_t wanted) {
   const auto is_forged = [&](uint64_t id) { return id != wanted && IsForged({&store, id, keys}); };
   if (!warn || !keys.encrypts() || ids.size() == 1) return;
-  const auto forged = std::ranges::stable_partition(ids, std::not_fn(is_forged));
-  if (forged.size() == ids.size()) return;
+  std::vector<uint64_t> forged;
+  std::vector<uint64_t> kept;
+  for (const uint64_t id : ids) (is_forged(id) ? forged : kept).push_back(id);
+  if (kept.empty()) return;
   for (const uint64_t id : forged)
     warn(fmt::format("ignoring {}: it is forged, renamed or destroyed", store.UrlOf(FolderOf(id))));
-  ids.erase(forged.begin(), forged.end());
+  ids = std::move(kept);
 }
 
 absl::StatusOr<std::vector<uint64_t>> ListClusters(ObjectStore& store) {

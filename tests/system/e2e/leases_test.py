@@ -108,29 +108,27 @@ def test_a_forbidden_renewal_ends_its_stream_after_the_earlier_responses(new_clu
 
 
 @pytest.mark.core
-def test_a_lease_outlives_its_leader_and_expires_at_one_revision(new_cluster):
-    ttl = 6
-    cluster = new_cluster(3).start()
-    lease = grant(cluster, ttl)
-    for key in ("k1", "k2", "k3"):
-        cluster.kvctl("put", key, "x", f"--lease={lease}")
+def test_a_lease_outlives_its_leader_and_expires_at_one_revision(cluster):
+    # Only three requests must fit into the TTL, and a member gives up each of them after 7 s.
+    ttl = 22
     cluster.kvctl("put", "k4", "stays")
-    before = look(cluster)["header"]["revision"]
     leader = cluster.leader()
+    client = Client(leader)
+    lease = client.do("Lease/LeaseGrant", TTL=ttl).ID
+    puts = [{"request_put": {"key": key, "value": "x", "lease": lease}} for key in ("k1", "k2", "k3")]
+    before = client.do("KV/Txn", success=puts).header.revision
     renewed = time.monotonic()
-    cluster.kvctl("lease", "keep-alive", "--once", lease)
+    assert client.do("Lease/LeaseKeepAlive", ID=lease).TTL == ttl
     leader.kill()
-    rest = ",".join(m.endpoint for m in cluster.members if m is not leader)
+    survivor = Client(next(m for m in cluster.members if m is not leader))
 
     def gone():
-        asked = time.monotonic()
-        if look(cluster, endpoints=rest).get("count") == 1:
-            return asked
-        assert look(cluster, f"--rev={before}", endpoints=rest)["count"] == 4
-        return None
+        found = survivor.do("KV/Range", key="k", range_end="l", serializable=True)
+        assert found.count == 4 or found.header.revision != before
+        return found.header.revision > before
 
     # The response may be late, so the time counts when it arrives.
-    await_condition("the lease to expire", gone)
+    await_condition("the lease to expire", gone, ttl + TIMEOUT)
     assert time.monotonic() - renewed >= ttl
     leader.start()
     cluster.await_healthy()
@@ -139,7 +137,7 @@ def test_a_lease_outlives_its_leader_and_expires_at_one_revision(new_cluster):
         for revision, count in ((before, 4), (before + 1, 1)):
             found = look(cluster, f"--rev={revision}", "--consistency=s", endpoints=member.endpoint)
             assert found["count"] == count, f"{member.name} at {revision}"
-        assert left(cluster, lease, endpoints=member.endpoint) == -1
+        assert left(cluster, f"{lease:x}", endpoints=member.endpoint) == -1
     assert len(set(cluster.hashes())) == 1
 
 

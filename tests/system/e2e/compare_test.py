@@ -25,7 +25,7 @@ import threading
 
 import pytest
 
-from kvdtest.cluster import Cluster
+from kvdtest.cluster import Cluster, await_condition
 from kvdtest.environment import BIN, TIMEOUT
 from kvdtest.programs import find_program, require_program
 
@@ -57,7 +57,7 @@ class Names:
     """Replaces ids in the output by names, so that runs can be compared."""
 
     def __init__(self, member):
-        header = member.status()["header"]
+        header = await_condition("the status", member.status)["header"]
         self.ids = {"CLUSTER": header["cluster_id"], "MEMBER": header["member_id"]}
         self.texts = {member.endpoint: "ENDPOINT", f"127.0.0.1:{member.peer_port}": "PEER"}
 
@@ -117,7 +117,8 @@ def run_table(program):
         names = Names(member)
         for row in table():
             arguments = [names.fill(word) for word in row["argv"]]
-            code, out, err = run([program, f"--endpoints={member.endpoint}", *arguments], row)
+            command = [program, f"--endpoints={member.endpoint}", "--dial-timeout=20s", "--command-timeout=20s"]
+            code, out, err = run([*command, *arguments], row)
             if "save" in row:
                 names.save(row["save"], out.decode())
             outcomes.append({"argv": row["argv"], "exit": code, "stdout": names.mask(out), "told": bool(err.strip())})

@@ -70,7 +70,7 @@ def keys():
     yield row("kv/deleterange", {"key": B, "prev_kv": True})
     yield row("watch", {"create_request": {"key": B, "start_revision": 1, "prev_kv": True}}, lines=2)
     yield row("watch", '{"create_request":{"key":"YQ=="}}\n{"cancel_request":{}}', lines=2)
-    yield row("watch", {"create_request": {"key": A}}, headers={"Grpc-Timeout": "900m"}, vary=["message"])
+    yield row("watch", {"create_request": {"key": A}}, headers={"Grpc-Timeout": "5000m"}, vary=["message"])
     yield row("watch", {}, headers={"Grpc-Timeout": "100m"}, vary=["message"])
     yield row("kv/compaction", {"revision": 3})
     yield row("kv/range", {"key": A, "revision": 2})

@@ -62,9 +62,9 @@ def test_two_signals_at_once_stop_kvd_as_one_does(new_cluster):
     member = cluster.members[0]
     member.start()
     cluster.await_healthy()
-    member.signal(signal.SIGTERM)
-    await_condition("the shutdown to begin", lambda: "stopping:" in member.log())
-    member.signal(signal.SIGTERM)
+    # The member finds both signals when it wakes up. They differ, because the kernel would merge equal ones.
+    for number in signal.SIGSTOP, signal.SIGTERM, signal.SIGINT, signal.SIGCONT:
+        member.signal(number)
     assert member.await_exit() == 0
     assert "second signal" not in member.log()
     assert "info stopped" in member.log()

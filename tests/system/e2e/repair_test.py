@@ -74,10 +74,11 @@ def test_the_advice_of_status_frees_a_store_that_is_full_of_history(new_cluster)
     cluster.kvctl("put", "large", stdin="x" * 1_000_000)
     fill(member, "small/", 500, keys=2000)
     advice = await_problem(cluster, r"store is full.*\n  History takes (\d+) % .*")
-    before = member.status()["dbSize"]
+    before = await_condition("the status", member.status)["dbSize"]
     for command in re.findall(r"`(kvctl (?:compaction|alarm) .*?)`", advice[0]):
         shell(command)
-    assert int(advice[1]) == pytest.approx(100 - 100 * member.status()["dbSize"] / before, abs=1.5)
+    after = await_condition("the status", member.status)["dbSize"]
+    assert int(advice[1]) == pytest.approx(100 - 100 * after / before, abs=1.5)
     assert writable(cluster)
 
 

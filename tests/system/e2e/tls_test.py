@@ -103,8 +103,9 @@ def test_only_valid_client_certificates_are_accepted(node):
         (Authority(node.cluster.folder / "other").issue("x"), "unable to get local issuer", "no valid chain"),
         (without_chain, "unable to get local issuer", "no valid chain"),
     )
-    with concurrent.futures.ThreadPoolExecutor(len(cases)) as pool:  # kvctl tries for two seconds.
-        results = pool.map(node.put, [pair for pair, _, _ in cases])
+    # kvctl tries for the whole timeout. It knows the reason only if a handshake has ended by then.
+    with concurrent.futures.ThreadPoolExecutor(len(cases)) as pool:
+        results = pool.map(lambda case: node.put(case[0], "--dial-timeout=10s"), cases)
     for (pair, logged, printed), result in zip(cases, results):
         with pytest.raises(OSError):
             Connection(node.member.endpoint, tls=node.ca.context(pair))

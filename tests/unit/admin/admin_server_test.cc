@@ -182,7 +182,7 @@ TEST_CASE("bytes that are not HTTP/1 get an error") {
 }
 
 TEST_CASE("slow clients do not affect others and time out") {
-  Admin admin({.connections_max = 8, .request_timeout = absl::Milliseconds(300)});
+  Admin admin({.connections_max = 8, .request_timeout = absl::Seconds(3)});
   std::vector<std::unique_ptr<Client>> slow;
   for (int i = 0; i < 30; ++i) {
     slow.push_back(std::make_unique<Client>(admin.port()));

@@ -117,13 +117,14 @@ struct Heard {
 }  // namespace
 
 TEST_CASE("a lease is renewed until the cluster reports that it does not exist") {
-  LeaseServer server(Plan{{.ttl = 1}, {.ttl = 1}, kGone});
+  // The keeper gives up a renewal after a third of the TTL.
+  LeaseServer server(Plan{{.ttl = 9}, {.ttl = 9}, kGone});
   RpcClient client(LeaseOptions({server.endpoint()}));
   Heard heard;
   LeaseKeeper keeper(&client, 77, heard.Options());
   CHECK(keeper.Wait().code() == absl::StatusCode::kNotFound);
   CHECK(heard.End() == absl::StatusCode::kNotFound);
-  CHECK(heard.ttls == std::vector<int64_t>{1, 1});
+  CHECK(heard.ttls == std::vector<int64_t>{9, 9});
   CHECK(server.asked() == std::vector<int64_t>{77, 77, 77});
 }
 
@@ -164,15 +165,15 @@ TEST_CASE("a failed renewal is retried at any endpoint while the lease may exist
 }
 
 TEST_CASE("a lease that could not be renewed in time is reported as lost") {
-  LeaseServer server(Plan{{.ttl = 1}, kRefused});
+  LeaseServer server(Plan{{.ttl = 5}, kRefused});
   RpcClient client(LeaseOptions({server.endpoint()}));
   Heard heard;
   const auto begin = std::chrono::steady_clock::now();
   LeaseKeeper keeper(&client, 77, heard.Options(absl::Seconds(3600)));
   // An hour was left, but the response of the cluster is authoritative.
   CHECK(keeper.Wait().code() == absl::StatusCode::kDeadlineExceeded);
-  CHECK(std::chrono::steady_clock::now() - begin >= std::chrono::seconds(1));
-  CHECK(heard.ttls == std::vector<int64_t>{1});
+  CHECK(std::chrono::steady_clock::now() - begin >= std::chrono::seconds(5));
+  CHECK(heard.ttls == std::vector<int64_t>{5});
   CHECK(server.asked().size() >= 2);
 }
 

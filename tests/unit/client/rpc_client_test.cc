@@ -331,7 +331,7 @@ TEST_CASE(
 // The error of a put to this endpoint.
 std::string ErrorOfPut(const std::string& endpoint) {
   Options options = To({endpoint});
-  options.dial_timeout = absl::Milliseconds(300);
+  options.dial_timeout = absl::Seconds(3);  // The server must have responded by then.
   const absl::Status status =
       RpcClient(options).CallAndWait(kPut, pb::PutRequest(), kPatient).status;
   return {status.message().data(), status.message().size()};

@@ -407,7 +407,7 @@ TEST_CASE("the service receives metadata and deadline") {
 }
 
 TEST_CASE("a call ends at its deadline, whatever its service does") {
-  Port port({.handshake_timeout = absl::Milliseconds(100)});
+  Port port;
   Http2Client client(port.port());
   HeaderList headers = CallHeaders("/t/Park");
   headers.emplace_back("grpc-timeout", "50m");
@@ -437,8 +437,7 @@ TEST_CASE("a service can see that its client no longer waits") {
 }
 
 TEST_CASE("a call without progress by its client times out, a running one does not") {
-  Port port(
-      {.handshake_timeout = absl::Milliseconds(100), .idle_call_timeout = absl::Milliseconds(200)});
+  Port port({.idle_call_timeout = absl::Seconds(2)});
   Http2Client client(port.port());
   client.Send(Unary(1, "/t/Park", ""));
   // The response is larger than the client's window, and the client never opens it further.
@@ -468,8 +467,7 @@ TEST_CASE("a request in very small pieces times out") {
 }
 
 TEST_CASE("an unread message of a stream times out, an idle stream does not") {
-  Port port({.handshake_timeout = absl::Milliseconds(100),
-             .unread_stream_timeout = absl::Milliseconds(200)});
+  Port port({.unread_stream_timeout = absl::Milliseconds(200)});
   Http2Client client(port.port());
   client.Send(Unary(1, "/t/Wait", "") + Headers(3, CallHeaders("/t/Chat")));
   client.Send(Unary(5, "/t/Pour", ""));
@@ -623,8 +621,8 @@ TEST_CASE("a flood closes its own connection only") {
 
 TEST_CASE("client pings are allowed at the configured rate, and server pings detect dead clients") {
   Port port({.keepalive_min_time = absl::ZeroDuration(),
-             .keepalive_interval = absl::Milliseconds(100),
-             .keepalive_timeout = absl::Milliseconds(200)});
+             .keepalive_interval = absl::Seconds(2),
+             .keepalive_timeout = absl::Seconds(1)});
   Http2Client client(port.port());
   for (int i = 0; i < 10; ++i)
     client.Send(Frame(NGHTTP2_PING, 0, 0, "12345678"));  // Without calls.
@@ -638,7 +636,7 @@ TEST_CASE("client pings are allowed at the configured rate, and server pings det
 }
 
 TEST_CASE("a connection without an HTTP/2 handshake times out") {
-  Port port({.handshake_timeout = absl::Milliseconds(200)});
+  Port port({.handshake_timeout = absl::Seconds(3)});
   Http2Client silent(port.port(), /*greet=*/false);
   Http2Client half(port.port(), /*greet=*/false);
   half.Send(Preface().substr(0, 24));

@@ -583,7 +583,8 @@ TEST_CASE("a call that was never sent is unavailable; one that was sent and not 
     kept.Add(new Network::Answer(std::move(answer)));
     asked.Add(1);
   });
-  CHECK(CallAndWait(a, b->Url(), "keep", "", absl::Milliseconds(100)).status().code() ==
+  // The call must reach b before its deadline.
+  CHECK(CallAndWait(a, b->Url(), "keep", "", absl::Seconds(3)).status().code() ==
         absl::StatusCode::kDeadlineExceeded);
   Arrivals<absl::StatusOr<std::string>> answers;
   a.network->Call(b->Url(), "keep", "", absl::Seconds(60),

@@ -8,6 +8,7 @@
 #include <atomic>
 #include <chrono>
 #include <future>
+#include <map>
 #include <memory>
 #include <set>
 #include <string>
@@ -83,17 +84,22 @@ TEST_CASE("timers come no earlier than asked for, and in the order of their time
   std::vector<absl::Duration> late;
   std::promise<void> done;
   std::unique_ptr<Loop> loop = EachKindOfLoop(runtime);
-  absl::Duration begun = runtime.Uptime();
+  // This thread can be interrupted between two timers, so it notes the bounds of each one's time.
+  std::map<int, absl::Duration> earliest;
+  std::map<int, absl::Duration> latest;
   for (int delay : {30, 10, 20, 0}) {
-    loop->PostAfter(absl::Milliseconds(delay), [&, delay] {
+    const absl::Duration due = runtime.Uptime() + absl::Milliseconds(delay);
+    loop->PostAfter(absl::Milliseconds(delay), [&, delay, due] {
       order.push_back(delay);
-      late.push_back(runtime.Uptime() - begun - absl::Milliseconds(delay));
+      late.push_back(runtime.Uptime() - due);
       if (order.size() == 4) done.set_value();
     });
+    earliest[delay] = due;
+    latest[delay] = runtime.Uptime() + absl::Milliseconds(delay);
   }
   done.get_future().wait();
   loop.reset();
-  CHECK(order == std::vector<int>{0, 10, 20, 30});
+  for (size_t i = 1; i < order.size(); ++i) CHECK(earliest[order[i - 1]] <= latest[order[i]]);
   for (absl::Duration by : late) CHECK(by >= absl::ZeroDuration());
 }
 

@@ -232,9 +232,9 @@ TEST_CASE("waiting clients get a lock in order of arrival") {
 
 TEST_CASE("when the holder's lease ends, the next client gets the lock") {
   Locks locks({.election_timeout = absl::Milliseconds(100)});
-  REQUIRE(locks.Grant(1, 1) == "OK");
   REQUIRE(locks.Grant(2) == "OK");
   REQUIRE(locks.Grant(3) == "OK");
+  REQUIRE(locks.Grant(1, 6) == "OK");  // Longer than the timeout of the next request.
   REQUIRE(locks.Take("n", 1)->Await() == "OK");
   const auto second = locks.Take("n", 2);
   REQUIRE(second->Await() == "OK");  // When the lease has expired.

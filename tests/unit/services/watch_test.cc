@@ -306,8 +306,9 @@ TEST_CASE("an invalid request ends the stream and its watches") {
 TEST_CASE("idle watches get progress notifications on request") {
   LoneMember member({.watch_progress_interval = absl::Milliseconds(20)});
   Stream stream(member.channel());
-  REQUIRE(stream.Ask("create_request { key: 'k' progress_notify: true }").created());
+  // In the other order, a notification could come before the second response.
   REQUIRE(stream.Ask("create_request { key: 'k' watch_id: 5 }").created());
+  REQUIRE(stream.Ask("create_request { key: 'k' progress_notify: true }").created());
   REQUIRE(member.Put("other", "v").ok());
   WatchResponse told;
   do {

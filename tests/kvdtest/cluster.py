@@ -58,6 +58,17 @@ def await_condition(what, condition, timeout=TIMEOUT):
         time.sleep(0.05)
 
 
+def readiness(member):
+    """Returns (status, body) of /readyz?verbose. A busy machine can make a member slow, so this first waits
+    until the member keeps up. It waits for no other check."""
+
+    def answer():
+        status, body = fetch(member, "/readyz?verbose")
+        return "[-]keeps_up" not in body and (status, body)
+
+    return await_condition(f"{member.name} to keep up", answer)
+
+
 def with_mounts(commands):
     """The prefix for a command that sees the files as these shell commands mount them. Skips the test without root."""
     prefix = ["unshare", "--mount", "sh", "-ec", f'{commands}; exec "$@"', "-"]
@@ -279,6 +290,18 @@ class Cluster:
 
     def kvctl(self, *arguments, **options):
         return kvctl(*arguments, endpoints=options.pop("endpoints", self.endpoints), **options)
+
+    def status(self, *flags, **options):
+        """Runs `kvctl status`, which must succeed. A busy machine can make a member slow, so this first waits
+        until none is. It waits for the end of no other problem."""
+
+        def answer():
+            result = self.kvctl("status", *flags, check=False, **options)
+            return "Error: slow members: " not in result.stderr and result
+
+        result = await_condition("a status without slow members", answer)
+        assert result.returncode == 0, f"kvctl status exited {result.returncode}: {result.stdout}{result.stderr}"
+        return result
 
     def hashes(self):
         answer = self.kvctl("endpoint", "hashkv", "-w", "json")

@@ -9,8 +9,7 @@ SANITIZED = "SANITIZED_KVD" in os.environ
 KVD = pathlib.Path(os.environ.get("SANITIZED_KVD", BIN / "kvd")).resolve()
 # How long a test waits for a condition, in seconds. Only a real fault may reach this limit.
 TIMEOUT = float(os.environ.get("KVDTEST_TIMEOUT", 120))
-# On a busy machine, any member can truly be slow. With this variable, `kvctl status` and the console do not report
-# that. A test of slow members overrides it with a flag.
+# With this variable, `kvctl status`, the console and /readyz report no slow member.
 TOLERATE_SLOW_MEMBERS = {"KVD_SLOW_MEMBER_TOLERANCE": "1h"}
 
 

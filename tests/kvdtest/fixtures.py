@@ -42,7 +42,8 @@ def failing_on_sanitizer_reports():
 @pytest.fixture(scope="session", autouse=True)
 def session_environment():
     clean_environment()
-    os.environ.update(TOLERATE_SLOW_MEMBERS)
+    if SANITIZED:  # These members are always slow.
+        os.environ.update(TOLERATE_SLOW_MEMBERS)
 
 
 @pytest.fixture(autouse=True)
@@ -112,6 +113,13 @@ def plain_and_tls(request):
     """Runs a test without and with TLS. Sanitizers are slow, so they get only the variant that reaches more code."""
     if request.param == "tls":
         request.getfixturevalue("tls")
+
+
+@pytest.fixture
+def tolerate_slow_members(isolation):
+    """Members that start after this fixture are never reported as slow. Use it only if the test cannot wait for
+    the end of such a report, as `Cluster.status` and `readiness` do."""
+    os.environ.update(TOLERATE_SLOW_MEMBERS)
 
 
 @pytest.fixture

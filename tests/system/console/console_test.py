@@ -110,6 +110,7 @@ def test_a_slow_disk_is_a_problem(console, new_cluster):
     console.page.see(".member", "Slow disk")
 
 
+@pytest.mark.usefixtures("tolerate_slow_members")  # The page that is cut off keeps its last verdict.
 def test_healthy_then_member_down_then_no_quorum_then_cut_off_and_back(console):
     page, m1, _ = console.start(members=3)
     _, m2, m3 = console.cluster.members

@@ -38,7 +38,7 @@ class Shell:
                 stdin=subprocess.PIPE,
                 text=True,
                 cwd=self.folder,
-                env={"PATH": f"{no_build}:{os.environ['PATH']}", "HOME": self.folder, **TOLERATE_SLOW_MEMBERS},
+                env={"PATH": f"{no_build}:{os.environ['PATH']}", "HOME": self.folder},
             )
         )
         stack.callback(self.process.kill)
@@ -88,6 +88,8 @@ def test_readme(shell):
 @pytest.mark.needs("etcdctl")
 def test_first_steps(shell):
     shell.enter_checkout()
+    for name, value in TOLERATE_SLOW_MEMBERS.items():  # The page has `kvctl status`.
+        shell.succeed(f"export {name}={value}")
     steps = transcript("docs/start.md", "First steps")
     assert len(steps) > 10
     for command, printed in steps:

@@ -53,7 +53,7 @@ def test_an_observer_sees_the_load_but_no_value(root):
     kvctl(AS_ROOT, "user", "add", "both", "--no-password", "--observe", "--prefix=/both/")
     assert root.do("Auth/UserGet", name="both").roles == ["both", "kvd:observer"]
     kvctl(AS_ROOT, "user", "add", "oncall:oncall-password", "--observe")
-    kvctl(login, "status")
+    root.member.cluster.status(login)
     await_condition("the busy prefix", lambda: "/shop/" in load())
     oncall = root.login("oncall")
     assert b"planted" not in oncall.do("/kvd.v1.Admin/Activity").SerializeToString()

@@ -410,6 +410,7 @@ def test_completion_of_keys_members_and_contexts(session):
         assert subprocess.run(["fish", "-c", script], capture_output=True).stdout == b"/c/zebra\n"
 
 
+@pytest.mark.usefixtures("tolerate_slow_members")  # It runs `kvctl status` on terminals.
 def test_status_members_and_a_lost_quorum(cli, new_cluster):
     cluster = cli.use(new_cluster(3).start())
     version = cli.objects("version")[0]["version"]
@@ -616,6 +617,7 @@ def test_a_wrong_word_gets_a_suggestion(cli):
 
 
 @pytest.mark.core
+@pytest.mark.usefixtures("tolerate_slow_members")  # It runs `kvctl status` with contexts.
 def test_contexts(cli, new_cluster):
     prod, other = (new_cluster(1, ["--bcrypt-cost=4"]).start() for _ in range(2))
     prod.kvctl("user", "add", "root:secret")
@@ -672,6 +674,7 @@ def test_contexts(cli, new_cluster):
 
 
 @pytest.mark.core
+@pytest.mark.usefixtures("tolerate_slow_members")  # The page has `kvctl status`.
 def test_the_commands_of_the_page_run_as_printed(cli, new_cluster):
     cluster = new_cluster(1).start()
     steps = transcript("docs/kvctl.md", "kvctl")

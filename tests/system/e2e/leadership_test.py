@@ -9,7 +9,7 @@ from kvdtest.grpc_client import GOAWAY, Connection
 from kvdtest.protos import etcd
 from kvdtest.users import Client
 
-STRICT = "--slow-member-tolerance=0s"
+STRICT = "--slow-member-tolerance=0s"  # The default. A run with a sanitizer has another one.
 
 
 def await_leader(cluster, member):

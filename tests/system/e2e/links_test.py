@@ -5,7 +5,7 @@ import subprocess
 
 import pytest
 
-from kvdtest.cluster import await_condition, fetch
+from kvdtest.cluster import await_condition, readiness
 from kvdtest.environment import BIN
 from kvdtest.faults import with_clock_step
 from kvdtest.load import Load
@@ -29,7 +29,7 @@ def serves_without_an_election(cluster):
             cluster.kvctl("put", member.name, "v", endpoints=member.endpoint)
             # The read is linearizable, so a follower asks the leader.
             assert "v" in cluster.kvctl("get", member.name, endpoints=member.endpoint).stdout
-            assert fetch(member, "/readyz")[0] == 200
+            assert readiness(member)[0] == 200
     except AssertionError:
         if term() == before:
             raise

@@ -218,7 +218,7 @@ def test_lines_for_a_full_disk_are_counted_and_the_log_goes_on_in_a_new_file(aud
         client.do("KV/Put", key="lost")
     await_condition("the count", lambda: metric(audit.member, "kvd_audit_lines_lost_total") == 3)
     audit.member.await_log("error the audit log has lost")
-    await_condition("the warning", lambda: "m1: the audit log has lost" in audit.cluster.kvctl("status").stderr)
+    await_condition("the warning", lambda: "m1: the audit log has lost" in audit.cluster.status().stderr)
     audit.path.unlink()
     client.do("KV/Put", key="kept")
     report, kept = audit.lines()

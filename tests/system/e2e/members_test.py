@@ -4,11 +4,10 @@ import json
 import re
 import shutil
 import signal
-import urllib.request
 
 import pytest
 
-from kvdtest.cluster import Member, await_condition
+from kvdtest.cluster import Member, await_condition, readiness
 from kvdtest.json_client import JsonClient, b64
 from kvdtest.load import assert_acknowledged, write_new_keys
 from kvdtest.members import ids_by_name, join, members
@@ -201,8 +200,8 @@ def test_a_stopping_member_can_wait_until_the_quorum_does_not_need_it(new_cluste
         ),
     )
     cluster.kvctl("put", "k", "v", endpoints=leader.endpoint)
-    ready = urllib.request.urlopen(f"http://127.0.0.1:{stops.admin_port}/readyz?verbose")
-    assert "[ ]stopping waits for: without this member only 1 of 3" in ready.read().decode()
+    status, checks = readiness(stops)
+    assert status == 200 and "[ ]stopping waits for: without this member only 1 of 3" in checks
     down.start()
     assert stops.await_exit() == 0
     assert "the leader permits it; it remains a member" in stops.log()

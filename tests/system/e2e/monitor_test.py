@@ -86,7 +86,7 @@ def test_kvctl_status_names_no_problem_that_has_just_ended(new_cluster):
     Client(cluster.members[0]).do("Maintenance/Alarm", action="ACTIVATE", memberID=7, alarm="CORRUPT")
     assert "Critical: alarm CORRUPT" in cluster.kvctl("status", check=False).stderr
     cluster.kvctl("alarm", "disarm")
-    assert "CORRUPT" not in cluster.kvctl("status").stderr
+    assert "CORRUPT" not in cluster.status().stderr
 
 
 def test_a_flag_turns_the_console_off():

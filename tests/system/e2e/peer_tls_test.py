@@ -189,7 +189,7 @@ def test_a_running_cluster_gets_a_secret_and_requires_tls(peers, stack):
             stack.enter_context(stranger.connection)
             assert stranger.is_answered()
         if member is not peers.members[0]:
-            assert "m1: the peer port still accepts connections without TLS" in peers.cluster.kvctl("status").stderr
+            assert "m1: the peer port still accepts connections without TLS" in peers.cluster.status().stderr
         member.stop()
         member.start(peers.secret(member))
         peers.put_through_all()
@@ -353,7 +353,7 @@ def test_a_port_that_authenticates_nobody_is_reported(peers):
         host = "0.0.0.0" if member.name == "m1" else "127.0.0.1"
         member.start("--peer-auto-tls", f"--listen-peer-urls=https://{host}:{member.peer_port}")
     peers.put_through_all()
-    status = peers.cluster.kvctl("status", "-w", "json")
+    status = peers.cluster.status("-w", "json")
     assert len(json.loads(status.stdout)["members"]) == 3
     assert re.search(r"^Warning: m1: the peer port .* does not authenticate callers.*\n$", status.stderr)
     assert "does not authenticate callers" in peers.members[0].log()

@@ -4,6 +4,8 @@ import json
 import os
 import re
 
+import pytest
+
 from kvdtest.backups import backup, flags, new_key, replace, write
 from kvdtest.certificates import Authority, write_secret
 from kvdtest.cluster import await_condition, fetch, with_mounts
@@ -79,6 +81,7 @@ def test_status_finds_a_backup_directory_that_is_not_shared(new_cluster, folder)
     await_condition("one uploader", one_uploads)
 
 
+@pytest.mark.usefixtures("tolerate_slow_members")  # A slow member would add advice.
 def test_the_advice_of_check_cluster_ends_when_it_is_followed(new_cluster, folder):
     cluster = new_cluster(1, ["--bcrypt-cost=4", "--heartbeat-interval=20", "--election-timeout=200"]).start()
     first = advice(cluster)

@@ -26,7 +26,7 @@ def await_list(cluster, *wanted):
 
 
 def status(cluster):
-    return cluster.kvctl("status").stderr
+    return cluster.status().stderr
 
 
 def test_set_changes_only_the_given_limits_and_warns_about_history(new_cluster):

@@ -412,7 +412,7 @@ def test_a_process_that_does_not_serve_reports_what_it_waits_for():
         third.start()
         cluster.await_healthy()
         # Now the port serves client requests.
-        assert status(first).returncode == 0
+        cluster.status(endpoints=first.endpoint)
 
 
 def test_a_cluster_continues_from_one_of_three_disks_and_the_old_disks_are_put_aside():

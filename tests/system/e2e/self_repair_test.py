@@ -43,7 +43,7 @@ def test_a_leader_repairs_its_state_twice_and_then_stays_out(new_cluster):
         assert [kept.name for kept in (member.data_dir / "damaged").iterdir()] == [path.parent.name]
         await_sound(cluster)
     assert identity(member) == before
-    assert f"Repair: {member.name} replaced" in cluster.kvctl("status").stdout
+    assert f"Repair: {member.name} replaced" in cluster.status().stdout
     assert re.search(f"repair +{member.name} replaced damaged files", cluster.kvctl("events").stdout)
     assert gauge(member, "last_repair_timestamp_seconds") > 0
 

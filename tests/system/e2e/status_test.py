@@ -6,20 +6,21 @@ import re
 import shlex
 import signal
 import tarfile
+import time
 
 import pytest
 
 from kvdtest.cluster import await_condition, fetch
 from kvdtest.faults import start_with_disk_faults, starved
 from kvdtest.json_client import b64
-from kvdtest.load import write_new_keys
+from kvdtest.load import Load, write_new_keys
 from kvdtest.members import ids_by_name, join
 from kvdtest.metrics import metric
 from kvdtest.ports import free_ports
 from kvdtest.slow_link import SlowLink
 from kvdtest.users import READWRITE, Client
 
-STRICT = "--slow-member-tolerance=0s"
+STRICT = "--slow-member-tolerance=0s"  # The default. A run with a sanitizer has another one.
 
 
 def await_status(cluster, *patterns, code=5):
@@ -54,6 +55,32 @@ def test_a_delay_within_the_tolerance_is_shown_but_is_no_problem(new_cluster):
     write_new_keys(cluster)
     await_status(cluster, rf"{slow.name} +- +\d{{3,}} ms", f"transfer .*{slow.name} has a slow disk", code=0)
     assert fetch(slow, "/readyz/keeps_up")[0] == 200
+
+
+@pytest.mark.core
+def test_healthy_members_stay_ready_with_and_without_load(cluster):
+    def await_ten_good_seconds():
+        """A verdict needs about five seconds. A true one, on a busy machine, starts the time anew."""
+        since = time.monotonic()
+
+        def lasted():
+            nonlocal since
+            ready = all(fetch(member, "/readyz")[0] == 200 for member in cluster.members)
+            if not ready or any(slow_causes(member) for member in cluster.members):
+                since = time.monotonic()
+            return time.monotonic() - since > 10
+
+        await_condition("ten seconds in which all members are ready and none is slow", lasted)
+
+    def slow_causes(member):
+        return re.findall(r"(?m)^kvd_member_slow\S* 1$", fetch(member, "/metrics")[1])
+
+    client = Client(cluster.members[0])
+    with Load(lambda number: not isinstance(client.ask("KV/Put", key=f"k{number}"), str), pause=0.02) as load:
+        load.await_more(10)
+        await_ten_good_seconds()
+    await_ten_good_seconds()
+    cluster.status()
 
 
 def test_a_starved_member_has_a_slow_processor(new_cluster):

@@ -421,7 +421,7 @@ def test_a_doubtful_certificate_is_reported(node):
     node.server.key.chmod(0o644)
     node.start()
     assert "certificate of the server is not valid" in node.put().stderr
-    status = node.cluster.kvctl("status", "--insecure-skip-tls-verify").stderr
+    status = node.cluster.status("--insecure-skip-tls-verify").stderr
     for warning in "is not valid for 127.0.0.1", "certificate expired", "every user may read":
         assert warning in node.member.log()
         assert warning in status

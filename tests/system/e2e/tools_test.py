@@ -404,6 +404,7 @@ def test_check_deletes_its_keys_and_reports_failure_in_its_exit_status(cluster):
     assert pairs(cluster, "check/") == {"check/mine": "precious"}
 
 
+@pytest.mark.usefixtures("tolerate_slow_members")  # A slow member would change the advice.
 def test_check_cluster_passes_with_all_members_and_fails_without_one(new_cluster):
     cluster = new_cluster(3).start()
     cluster.await_healthy()

@@ -72,9 +72,9 @@ def test_commands_log_in():
             f"lease keep-alive --once {lease}",
             "endpoint health --cluster",
             "member list",
-            "status",
         ):
             cluster.kvctl(ANN, *line.split())
+        cluster.status(ANN)
         with running(cluster, ANN, "elect", "ann/leader", "me") as campaign:
             assert read_words(campaign, 2)[1] == "me"
         backup = f"snapshot save {cluster.folder}/backup"

@@ -4,10 +4,10 @@ import contextlib
 import os
 import resource
 import socket
-import urllib.request
 
 import pytest
 
+from kvdtest.cluster import readiness
 from kvdtest.grpc_client import Connection
 from kvdtest.metrics import metric
 from kvdtest.protos import etcd
@@ -45,9 +45,8 @@ def test_idle_connections_do_not_take_the_descriptors_of_the_store():
         if siege.cluster.client_scheme == "https":  # The connections never got past the handshake.
             assert "handshakes are open" in member.log()
             return
-        admin = f"http://127.0.0.1:{member.admin_port}"
-        with urllib.request.urlopen(f"{admin}/readyz?verbose") as ready:
-            assert "[ ]connections: too many" in ready.read().decode()
+        status, checks = readiness(member)
+        assert status == 200 and "[ ]connections: too many" in checks
         assert metric(member, "kvd_descriptor_shortages_total") > 0
         assert "too many connections on http://" in member.log()
         check_that_the_largest_address_loses_its_oldest(member)

@@ -79,6 +79,7 @@ def dashboard_queries(path):
     ]
 
 
+@pytest.mark.usefixtures("tolerate_slow_members")  # The page of alerts has `kvctl status`.
 def test_from_a_healthy_cluster_to_no_cluster(new_cluster, stack):
     cluster = new_cluster(3, ["--audit-log=stdout"])
     settings = cluster.folder / "runtime.yaml"

@@ -8,7 +8,8 @@ from kvdtest.releases import assert_restores, await_restorable, make_leader, ove
 from kvdtest.stores import PASSWORD, Store, run
 from kvdtest.workload import Workload, revision_of
 
-pytestmark = [pytest.mark.long, pytest.mark.arm64]
+# An emulated member is always slow.
+pytestmark = [pytest.mark.long, pytest.mark.arm64, pytest.mark.usefixtures("tolerate_slow_members")]
 
 ARM_KVD = ROOT / "build/arm64/bin/kvd"
 ARM_KVCTL = ROOT / "build/arm64/bin/kvctl"

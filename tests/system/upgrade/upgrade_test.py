@@ -157,7 +157,7 @@ def test_the_version_rises_only_while_all_members_run_the_new_release(new_cluste
 
     replace(cluster, m1, NEXT)
     await_upgrade_status(cluster, machine_version=version + 1, in_progress=False, rollback_possible=False)
-    assert "Upgrade:" not in cluster.kvctl("status").stdout
+    assert "Upgrade:" not in cluster.status().stdout
 
 
 def test_a_member_without_a_quorum_promises_no_rollback(new_cluster):

@@ -111,6 +111,9 @@ absl::StatusOr<HttpClient::Response> HttpClient::Send(const Request& request) co
     set(CURLOPT_LOW_SPEED_LIMIT, kStalledBytesPerSecond);
   }
   set(CURLOPT_OPENSOCKETFUNCTION, &OpenSocket);
+  set(CURLOPT_TCP_KEEPALIVE, 1L);  // Keeps a NAT from forgetting a connection between requests.
+  set(CURLOPT_TCP_KEEPIDLE, 30L);
+  set(CURLOPT_TCP_KEEPINTVL, 15L);
   set(CURLOPT_PROTOCOLS_STR, "http,https");
   set(CURLOPT_PATH_AS_IS, 1L);
   // Set both options even if they are empty. Otherwise libcurl takes them from the environment.

@@ -1,12 +1,8 @@
 #include "server/http/http1_session.h"
 
 #include <fmt/format.h>
-#include <netinet/in.h>
-#include <netinet/tcp.h>
-#include <sys/socket.h>
 
 #include <algorithm>
-#include <cstdint>
 #include <utility>
 
 #include "server/http/loop.h"
@@ -17,25 +13,10 @@ namespace {
 
 constexpr size_t kEarlyBytesMax = 16 << 10;  // The limit for pipelined requests that wait.
 
-// HTTP/1 has no pings. TCP keepalive finds the clients that disappeared during a quiet watch.
-void EnableTcpKeepalive(int socket, const HttpOptions& options) {
-  constexpr int kProbes = 4;
-  const auto set = [socket](int level, int option, int64_t wanted) {
-    const auto value = static_cast<int>(std::clamp<int64_t>(wanted, 1, INT16_MAX));
-    setsockopt(socket, level, option, &value, sizeof value);
-  };
-  set(IPPROTO_TCP, TCP_KEEPIDLE, absl::ToInt64Seconds(options.keepalive_interval));
-  set(IPPROTO_TCP, TCP_KEEPINTVL, absl::ToInt64Seconds(options.keepalive_timeout / kProbes));
-  set(IPPROTO_TCP, TCP_KEEPCNT, kProbes);
-  set(SOL_SOCKET, SO_KEEPALIVE, 1);
-}
-
 }  // namespace
 
 Http1Session::Http1Session(HttpLoop* loop, HttpConnection* connection)
-    : CallSession(loop, connection), parser_(Http1Parser::Make(this)) {
-  EnableTcpKeepalive(connection->fd(), loop->options());
-}
+    : CallSession(loop, connection), parser_(Http1Parser::Make(this)) {}
 
 bool Http1Session::Receive(std::string_view bytes) {
   input_ += bytes;

@@ -8,8 +8,10 @@
 #include <unistd.h>
 
 #include <cerrno>
+#include <climits>
 #include <cstring>
 #include <memory>
+#include <set>
 #include <utility>
 
 #include "absl/status/status.h"
@@ -18,7 +20,7 @@
 namespace kv::api {
 namespace {
 
-constexpr int kBacklog = 1024;
+constexpr int kBacklog = INT_MAX;  // The kernel lowers it to net.core.somaxconn.
 
 uint16_t PortOf(int socket) {
   sockaddr_storage address{};
@@ -124,7 +126,10 @@ absl::StatusOr<Listeners> OpenListeners(const Url& url) {
   const std::unique_ptr<addrinfo, void (*)(addrinfo*)> addresses(found, freeaddrinfo);
   Listeners listeners{.sockets = {}, .port = url.port};
   int absent = EADDRNOTAVAIL;
+  std::set<std::string> seen;  // The hosts file may list an address twice.
   for (addrinfo* address = found; address != nullptr; address = address->ai_next) {
+    const auto* bytes = reinterpret_cast<const char*>(address->ai_addr);
+    if (!seen.emplace(bytes, address->ai_addrlen).second) continue;
     SetPort(address->ai_addr, listeners.port);
     const int error = Listen(address->ai_addr, address->ai_addrlen, &listeners.sockets);
     if (error == 0) {

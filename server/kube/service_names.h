@@ -17,7 +17,8 @@ namespace kv::kube {
 struct ServiceNamesOptions {
   std::string record;  // _port._tcp.service.namespace.svc; the resolver's search list completes it.
   std::string servers{};  // DNS servers as host:port,…. The default is /etc/resolv.conf.
-  absl::Duration timeout = absl::Seconds(3);  // The timeout of a whole Read.
+  // The timeout of a whole Read. Each domain of the search list may take a slow query.
+  absl::Duration timeout = absl::Seconds(10);
 };
 
 class ServiceNames final : public cluster::NamesSource {

@@ -27,8 +27,10 @@ namespace {
 
 constexpr absl::Duration kLookupTick = absl::Milliseconds(100);
 constexpr int kLookupTimeoutMs = 1000;  // After this time, the next name server is asked.
-constexpr int kLookupReads = 16;        // This is enough for a long DNS response over TCP.
-constexpr int kEmptyReadsMax = 1000;    // Bounds the work for TLS records without content.
+constexpr int kLookupTries = 3;  // For each name server. The timeout doubles with each round.
+constexpr absl::Duration kLookupIpv4After = absl::Milliseconds(500);
+constexpr int kLookupReads = 16;      // This is enough for a long DNS response over TCP.
+constexpr int kEmptyReadsMax = 1000;  // Bounds the work for TLS records without content.
 // TCP_NOTSENT_LOWAT. It is small, because heartbeats cannot overtake bytes that the kernel holds.
 constexpr int kUnsentInKernel = 128 << 10;
 // TCP_USER_TIMEOUT: the kernel closes a connection whose data stays unacknowledged this long.
@@ -110,8 +112,9 @@ class TcpPipe final : public Pipe {
   std::shared_ptr<void> watch_;                // It must be destroyed before the socket.
 };
 
-// Opens one TCP connection: looks the host up, and tries one address after the other. Its timer
-// keeps it alive. All of it runs on one loop.
+// Opens one TCP connection: looks the host up, and tries one address after the other. The addresses
+// share the timeout. The lookup does not count, because slow DNS would then fail every attempt. Its
+// timers keep it alive. All of it runs on one loop.
 class Attempt final : public std::enable_shared_from_this<Attempt> {
  public:
   using Connected = absl::AnyInvocable<void(absl::StatusOr<Descriptor>) &&>;
@@ -123,10 +126,6 @@ class Attempt final : public std::enable_shared_from_this<Attempt> {
   Attempt& operator=(const Attempt&) = delete;
 
   void Begin() {
-    loop_->PostAfter(timeout_, [self = shared_from_this()] {
-      self->End(absl::UnavailableError(self->channel_ != nullptr ? "DNS lookup timed out"
-                                                                 : "connection timed out"));
-    });
     if (!url_.is_unix()) return AddNumericAddress() ? Connect() : LookUp();
     error_ = ENAMETOOLONG;  // The result if there is no address to try.
     if (const std::optional<sockaddr_un> path = api::UnixAddress(url_)) {
@@ -156,16 +155,28 @@ class Attempt final : public std::enable_shared_from_this<Attempt> {
   void LookUp() {
     ares_options options{};
     options.timeout = kLookupTimeoutMs;
+    options.tries = kLookupTries;
     options.sock_state_cb_data = this;
     options.sock_state_cb = [](void* self, ares_socket_t socket, int reads, int writes) {
       static_cast<Attempt*>(self)->OnLookupSocket(socket, reads != 0 || writes != 0);
     };
-    if (ares_init_options(&channel_, &options, ARES_OPT_TIMEOUTMS | ARES_OPT_SOCK_STATE_CB) !=
-        ARES_SUCCESS) {
+    constexpr int kGiven = ARES_OPT_TIMEOUTMS | ARES_OPT_TRIES | ARES_OPT_SOCK_STATE_CB;
+    if (ares_init_options(&channel_, &options, kGiven) != ARES_SUCCESS) {
       channel_ = nullptr;
       return End(absl::UnavailableError("DNS lookups cannot begin: out of memory"));
     }
+    Ask(AF_UNSPEC);
+    // Some name servers never answer queries for IPv6 addresses, and c-ares would wait for them.
+    loop_->PostAfter(kLookupIpv4After, [self = shared_from_this()] {
+      if (self->lookups_ > 0) self->Ask(AF_INET);
+    });
+    TickLookup();
+  }
+
+  void Ask(int family) {
+    ++lookups_;
     ares_addrinfo_hints hints{};
+    hints.ai_family = family;
     hints.ai_socktype = SOCK_STREAM;
     ares_getaddrinfo(
         channel_, url_.host.c_str(), nullptr, &hints,
@@ -173,7 +184,6 @@ class Attempt final : public std::enable_shared_from_this<Attempt> {
           static_cast<Attempt*>(self)->OnLookedUp(status, found);
         },
         this);
-    TickLookup();
   }
 
   void OnLookupSocket(ares_socket_t socket, bool used) {
@@ -205,6 +215,9 @@ class Attempt final : public std::enable_shared_from_this<Attempt> {
     const std::unique_ptr<ares_addrinfo, decltype(&ares_freeaddrinfo)> owner(found,
                                                                              ares_freeaddrinfo);
     if (channel_ == nullptr) return;  // EndLookup is destroying the channel.
+    if (lookups_ == 0) return;        // The other lookup has found addresses.
+    lookups_ = status == ARES_SUCCESS ? 0 : lookups_ - 1;
+    if (lookups_ > 0) return;
     for (const ares_addrinfo_node* node = found == nullptr ? nullptr : found->nodes;
          node != nullptr; node = node->ai_next) {
       AddAddress(node->ai_addr, node->ai_addrlen);
@@ -273,6 +286,7 @@ class Attempt final : public std::enable_shared_from_this<Attempt> {
   Connected dialed_;  // Null once it was called.
 
   ares_channel channel_ = nullptr;  // Null except during the lookup.
+  int lookups_ = 0;                 // How many lookups are awaited.
   std::map<ares_socket_t, std::shared_ptr<void>> lookup_sockets_;
 
   std::vector<std::string> addresses_;  // Each has the bytes of a sockaddr.

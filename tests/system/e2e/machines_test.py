@@ -3,8 +3,11 @@
 import os
 import pathlib
 import socket
+import socketserver
 import struct
+import threading
 
+import pytest
 
 from kvdtest.cluster import await_condition, with_mounts
 from kvdtest.grpc_client import Connection
@@ -29,6 +32,51 @@ def test_quiet_connections_are_probed_before_a_nat_forgets_them(new_cluster, sta
     await_condition("timers at the client port", lambda: probed(member.client_port, 2))
     with Connection(f"127.0.0.1:{member.peer_port}"):
         await_condition("a timer at the peer port", lambda: probed(member.peer_port, 1))
+
+
+class Names(socketserver.BaseRequestHandler):
+    """A name server that knows only db.second.test."""
+
+    def handle(self):
+        question, sock = self.request
+        end = question.index(0, 12) + 1
+        known, wants_ipv4 = question[12:end] == b"\2db\6second\4test\0", question[end + 1] == 1
+        if self.server.fault == "drops AAAA" and not wants_ipv4:
+            return
+        record = struct.pack("!HHHIH4B", 0xC00C, 1, 1, 0, 4, 127, 0, 0, 1) if known and wants_ipv4 else b""
+        head = struct.pack("!HHHHH", 0x8180 if known else 0x8183, 1, bool(record), 0, 0)
+        if not self.server.ended.wait(2.3 if self.server.fault == "slow" else 0):
+            sock.sendto(question[:2] + head + question[12 : end + 4] + record, self.client_address)
+
+
+def with_dns(cluster, stack, fault):
+    """The prefix for a command whose DNS has this fault. The name `db` is 127.0.0.1."""
+    port = cluster.members[0].client_port
+    alive, dead = (f"127.{net}.{port >> 8}.{port & 255}" for net in (53, 54))
+    settings = {
+        "first server dead": f"nameserver {dead}\nnameserver {alive}\nsearch first.test second.test\n",
+        "dead": f"nameserver {dead}\n",
+    }.get(fault, f"nameserver {alive}\nsearch second.test\n")
+    (cluster.folder / "resolv.conf").write_text(settings + "options timeout:1\n")
+    prefix = with_mounts(f"mount --bind {cluster.folder}/resolv.conf /etc/resolv.conf")
+    stack.enter_context(socket.socket(type=socket.SOCK_DGRAM)).bind((dead, 53))
+    server = stack.enter_context(socketserver.ThreadingUDPServer((alive, 53), Names))
+    server.fault, server.ended = fault, threading.Event()
+    threading.Thread(target=server.serve_forever, args=[0.05]).start()
+    stack.callback(server.shutdown)
+    stack.callback(server.ended.set)
+    return prefix
+
+
+@pytest.mark.parametrize("fault", ["slow", "drops AAAA", "first server dead"])
+def test_members_find_each_other_with_bad_dns(new_cluster, stack, fault):
+    cluster = new_cluster(2)
+    prefix = with_dns(cluster, stack, fault)
+    listed = cluster.initial_cluster().replace("127.0.0.1", "db")
+    for member in cluster.members:
+        own = f"--initial-advertise-peer-urls=http://db:{member.peer_port}"
+        member.start(own, f"--initial-cluster={listed}", prefix=prefix)
+    cluster.await_healthy()
 
 
 def test_localhost_may_be_twice_in_the_hosts_file(new_cluster):

@@ -25,6 +25,7 @@
 #include "base/status.h"
 #include "base/text.h"
 #include "base/url.h"
+#include "base/x509/names.h"
 #include "client/tls_channel.h"
 #include "proto/etcd/errors.h"
 
@@ -299,6 +300,7 @@ class RpcClient::Endpoint {
 
   const std::string& name() const { return name_; }
   bool tls() const { return target_.tls; }
+  bool has_host_name() const { return !target_.url.IsLocal() && !tls::IsAddress(target_.url.host); }
   // Whether any call to this endpoint has succeeded.
   bool worked() const { return worked_; }
   void SetWorked() { worked_ = true; }
@@ -503,6 +505,14 @@ class RpcClient::Attempts : public std::enable_shared_from_this<RpcClient::Attem
     const bool closed = says("Socket closed") || says("Connection reset by peer") ||
                         says("Broken pipe") || says("Endpoint read failed");
     maybe_refused_[at_] = endpoint().tls() && (closed || says(" alert ") || says("Unwrap failed"));
+    if (status.error_code() == grpc::StatusCode::DEADLINE_EXCEEDED && !endpoint().Connected()) {
+      // Connect to all endpoints now, so that their DNS lookups do not run one after the other.
+      for (const auto& each : state_->endpoints) each->Connected();
+      if (endpoint().has_host_name()) {  // gRPC does not tell which of the two steps is late.
+        reasons_[at_] = "the DNS lookup or the connection timed out";
+        return;
+      }
+    }
     if (!closed || endpoint().worked()) {
       reasons_[at_] = Reason(status);
       return;

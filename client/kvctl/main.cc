@@ -9,6 +9,7 @@
 #include "base/standard_files.h"
 #include "client/kvctl/cli/arguments.h"
 #include "client/kvctl/cli/completion.h"
+#include "client/kvctl/cli/discovery.h"
 #include "client/kvctl/cli/session.h"
 #include "client/kvctl/commands/commands.h"
 
@@ -46,6 +47,7 @@ int Run(std::vector<std::string> words) {
   }
   // Silence gRPC's log unless --debug is set. This must happen before the first connection.
   setenv("GRPC_VERBOSITY", arguments->debug ? "DEBUG" : "NONE", 0);
+  ShortenDnsTimeout();
   const Outcome outcome = arguments->command->run(*arguments);
   return outcome.ok() ? *outcome : Fail(outcome.status());
 }

@@ -9,6 +9,7 @@
 
 #include <algorithm>
 #include <array>
+#include <cstdlib>
 #include <utility>
 
 // <resolv.h> defines this macro, and other files of a unity build use mvccpb::Event::DELETE.
@@ -36,6 +37,16 @@ std::vector<Record> Lookup(const std::string& name, std::string_view scheme) {
 }
 
 }  // namespace
+
+// c-ares 1.18 ignores `timeout` in resolv.conf, and waits 5 s for a dead name server. It reads only
+// `retrans`, in milliseconds. Newer releases read seconds there, so `timeout` overrides it.
+void ShortenDnsTimeout() {
+  if (res_init() != 0) return;
+  // A name server that drops queries for IPv6 costs all tries: three take 4 s, and four take 8 s.
+  const int tries = _res.retrans <= 2 ? 3 : 4;
+  const std::string options = fmt::format("retrans:400 timeout:{} retry:{}", _res.retrans, tries);
+  setenv("RES_OPTIONS", options.c_str(), 0);
+}
 
 absl::StatusOr<std::vector<std::string>> DiscoverEndpoints(const std::string& domain,
                                                            const std::string& service_name) {

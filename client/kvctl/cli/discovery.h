@@ -8,6 +8,9 @@
 
 namespace kv::kvctl {
 
+// Makes gRPC ask the next name server before a command times out. Call it before any thread starts.
+void ShortenDnsTimeout();
+
 // The targets of the SRV records `_etcd-client-ssl._tcp.DOMAIN` (as https://…), then those of
 // `_etcd-client._tcp.DOMAIN` (as http://…), each sorted by priority. With a service name the
 // records are `_etcd-client-NAME._tcp.DOMAIN`. NotFound if there are no records.

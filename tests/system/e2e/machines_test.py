@@ -5,11 +5,13 @@ import pathlib
 import socket
 import socketserver
 import struct
+import subprocess
 import threading
 
 import pytest
 
 from kvdtest.cluster import await_condition, with_mounts
+from kvdtest.environment import BIN, TIMEOUT
 from kvdtest.grpc_client import Connection
 from kvdtest.json_client import JsonClient
 
@@ -77,6 +79,25 @@ def test_members_find_each_other_with_bad_dns(new_cluster, stack, fault):
         own = f"--initial-advertise-peer-urls=http://db:{member.peer_port}"
         member.start(own, f"--initial-cluster={listed}", prefix=prefix)
     cluster.await_healthy()
+
+
+def put_by_name(cluster, prefix, timeout):
+    endpoint = f"--endpoints=db:{cluster.members[0].client_port}"
+    command = [*prefix, BIN / "kvctl", endpoint, f"--command-timeout={timeout}", "put", "k", "v"]
+    return subprocess.run(command, capture_output=True, text=True, timeout=TIMEOUT)
+
+
+@pytest.mark.parametrize("fault", ["drops AAAA", "first server dead"])
+def test_kvctl_finds_a_member_with_bad_dns(new_cluster, stack, fault):
+    cluster = new_cluster(1).start()
+    prefix = with_dns(cluster, stack, fault)
+    await_condition("a put within the default timeout", lambda: put_by_name(cluster, prefix, "5s").returncode == 0)
+
+
+def test_kvctl_names_dns_if_it_does_not_answer(new_cluster, stack):
+    cluster = new_cluster(1)
+    prefix = with_dns(cluster, stack, "dead")
+    await_condition("an error that names DNS", lambda: "DNS" in put_by_name(cluster, prefix, "1s").stderr)
 
 
 def test_localhost_may_be_twice_in_the_hosts_file(new_cluster):

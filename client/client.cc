@@ -155,7 +155,8 @@ absl::StatusOr<Client> Client::FromEnvironment() {
                         .key_file = variables["KVCTL_KEY"],
                         .user = variables["KVCTL_USER"],
                         .password = variables["KVCTL_PASSWORD"]};
-  if (const std::string& list = variables["KVCTL_ENDPOINTS"]; !list.empty()) {
+  if (std::string& list = variables["KVCTL_ENDPOINTS"]; !list.empty()) {
+    std::erase(list, '"');  // As kvctl does.
     options.endpoints = kv::SplitAtCommas(list);
   }
   if (const std::string& timeout = variables["KVCTL_COMMAND_TIMEOUT"]; !timeout.empty()) {

@@ -132,8 +132,10 @@ bool Arguments::Overrides(Field field, Source source) const {
 
 void Arguments::Set(Field field, std::string_view text, Source source) {
   std::erase_if(settings_, [&](const Setting& old) { return old.field == field; });
-  settings_.push_back({field, std::string(text), source});
-  std::visit([&](auto member) { Store(text, this->*member); }, field);
+  std::string& kept = settings_.emplace_back(Setting{field, std::string(text), source}).text;
+  // etcdctl accepts endpoints in double quotes, which `docker run --env-file` does not remove.
+  if (field == Field(&Options::endpoints)) std::erase(kept, '"');
+  std::visit([&](auto member) { Store(kept, this->*member); }, field);
 }
 
 void MoveCommandToFront(const Command& root, const std::vector<Flag>& global,

@@ -119,3 +119,11 @@ def test_the_kernel_queues_as_many_connections_as_it_allows(new_cluster):
         kernel.send(struct.pack("IHHII", 16 + len(request), 20, 0x301, 0, 0) + request)
         backlog = struct.unpack_from("I", kernel.recv(4096), 76)[0]
     assert backlog == int(pathlib.Path("/proc/sys/net/core/somaxconn").read_text())
+
+
+def test_endpoints_may_be_in_double_quotes(new_cluster):
+    cluster = new_cluster(1).start()
+    for quoted in '"{0}"', '"http://{0}","{0}"', '"{0},{0}"':
+        variables = os.environ | {"KVCTL_ENDPOINTS": quoted.format(cluster.endpoints)}
+        subprocess.run([BIN / "kvctl", "put", "k", "v"], env=variables, check=True, timeout=TIMEOUT)
+    cluster.kvctl("put", "k", "v", endpoints=f'"{cluster.endpoints}"')

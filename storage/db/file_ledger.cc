@@ -2,6 +2,8 @@
 
 #include <algorithm>
 #include <atomic>
+#include <cerrno>
+#include <cstring>
 #include <filesystem>
 #include <utility>
 
@@ -181,6 +183,16 @@ IOStatus FileLedger::RenameFile(const std::string& from, const std::string& to,
   entry.mapped().grows = name != "CURRENT";
   const MutexLock lock(mutex_);
   files_.insert(std::move(entry));
+  return status;
+}
+
+IOStatus FileLedger::LinkFile(const std::string& from, const std::string& to,
+                              const IOOptions& options, IODebugContext* debug) {
+  IOStatus status = target()->LinkFile(from, to, options, debug);
+  // RocksDB knows only EXDEV and ENOTSUP. Match the text, because it keeps no errno.
+  for (const int error : {EPERM, EACCES, ENOSYS, EINVAL, EMLINK}) {
+    if (status.ToString().ends_with(std::strerror(error))) return IOStatus::NotSupported();
+  }
   return status;
 }
 

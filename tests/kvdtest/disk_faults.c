@@ -3,9 +3,11 @@
 //
 // $DISK_FAULTS is a folder. While it contains the file "hang", syncs wait. While it contains "eio",
 // reads of RocksDB's tables (*.sst) and of large values (*.blob) fail. With "slow", a sync takes
-// 300 ms longer, and with "very-slow" a second.
+// 300 ms longer, and with "very-slow" a second. With "no-links", there are no hard links and no
+// preallocation, as in a folder that a virtual machine shares with its host.
 #define _GNU_SOURCE
 #include <errno.h>
+#include <fcntl.h>
 #include <stdio.h>
 #include <stdlib.h>
 #include <string.h>
@@ -22,10 +24,10 @@ static int has(const char* fault) {
 }
 
 static int has_data(int file) {
-  char link[64];
+  char name[64];
   char path[4096];
-  snprintf(link, sizeof link, "/proc/self/fd/%d", file);
-  const ssize_t length = readlink(link, path, sizeof path - 1);
+  snprintf(name, sizeof name, "/proc/self/fd/%d", file);
+  const ssize_t length = readlink(name, path, sizeof path - 1);
   return length > 5 && (memcmp(path + length - 4, ".sst", 4) == 0 ||
                         memcmp(path + length - 5, ".blob", 5) == 0);
 }
@@ -44,6 +46,18 @@ int fsync(int file) {
 int fdatasync(int file) {
   delay_sync();
   return (int)syscall(SYS_fdatasync, file);
+}
+
+int link(const char* from, const char* to) {
+  if (!has("no-links")) return linkat(AT_FDCWD, from, AT_FDCWD, to, 0);
+  errno = EPERM;
+  return -1;
+}
+
+int fallocate(int file, int mode, off_t offset, off_t bytes) {
+  if (!has("no-links")) return (int)syscall(SYS_fallocate, file, mode, offset, bytes);
+  errno = EOPNOTSUPP;
+  return -1;
 }
 
 ssize_t pread64(int file, void* buffer, size_t bytes, off64_t offset) {

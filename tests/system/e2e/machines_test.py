@@ -12,8 +12,10 @@ import pytest
 
 from kvdtest.cluster import await_condition, with_mounts
 from kvdtest.environment import BIN, TIMEOUT
+from kvdtest.faults import DiskFaults
 from kvdtest.grpc_client import Connection
 from kvdtest.json_client import JsonClient
+from kvdtest.members import join
 
 
 def keepalive_timers(port):
@@ -119,6 +121,19 @@ def test_the_kernel_queues_as_many_connections_as_it_allows(new_cluster):
         kernel.send(struct.pack("IHHII", 16 + len(request), 20, 0x301, 0, 0) + request)
         backlog = struct.unpack_from("I", kernel.recv(4096), 76)[0]
     assert backlog == int(pathlib.Path("/proc/sys/net/core/somaxconn").read_text())
+
+
+def test_snapshots_need_no_hard_links(new_cluster):
+    cluster = new_cluster(1)
+    disk = DiskFaults(cluster.members[0])
+    disk.begin("no-links")
+    disk.start_member()
+    cluster.await_healthy()
+    cluster.kvctl("put", "k", "v")
+    cluster.kvctl("snapshot", "save", str(cluster.folder / "backup"))
+    second, _ = join(cluster, "m2")
+    cluster.await_healthy()
+    assert cluster.kvctl("get", "k", endpoints=second.endpoint).stdout == "k\nv\n"
 
 
 def test_endpoints_may_be_in_double_quotes(new_cluster):

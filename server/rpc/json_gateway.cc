@@ -14,6 +14,7 @@
 #include <vector>
 
 #include "absl/strings/ascii.h"
+#include "absl/strings/str_replace.h"
 #include "base/mutex.h"
 #include "base/status.h"
 #include "server/rpc/json_paths.h"
@@ -67,8 +68,13 @@ Converted RequestFromJson(const pb::MethodDescriptor& method, std::string json) 
   pb::util::JsonParseOptions options;
   options.ignore_unknown_fields = true;
   const auto status = pb::util::JsonStringToMessage(json, message.get(), options);
-  if (!status.ok()) return InvalidJson(*method.input_type(), std::string(status.message()));
-  return message->SerializeAsString();
+  if (status.ok()) return message->SerializeAsString();
+  // base64(1) wraps its output, and etcd accepts that. So try again without line breaks. They are
+  // not removed at once, because a password may contain them.
+  const size_t size = json.size();
+  absl::StrReplaceAll({{R"(\\)", R"(\\)"}, {R"(\n)", ""}, {R"(\r)", ""}}, &json);
+  if (json.size() < size) return RequestFromJson(method, std::move(json));
+  return InvalidJson(*method.input_type(), std::string(status.message()));
 }
 
 // Parses `bytes` before printing, because services concatenate encoded fragments that need merging.

@@ -1,5 +1,6 @@
 """Networks and machines that differ from ours: NAT, slow DNS, odd hosts files and simple file systems."""
 
+import base64
 import os
 import pathlib
 import socket
@@ -14,7 +15,7 @@ from kvdtest.cluster import await_condition, with_mounts
 from kvdtest.environment import BIN, TIMEOUT
 from kvdtest.faults import DiskFaults
 from kvdtest.grpc_client import Connection
-from kvdtest.json_client import JsonClient
+from kvdtest.json_client import JsonClient, b64
 from kvdtest.members import join
 
 
@@ -142,3 +143,16 @@ def test_endpoints_may_be_in_double_quotes(new_cluster):
         variables = os.environ | {"KVCTL_ENDPOINTS": quoted.format(cluster.endpoints)}
         subprocess.run([BIN / "kvctl", "put", "k", "v"], env=variables, check=True, timeout=TIMEOUT)
     cluster.kvctl("put", "k", "v", endpoints=f'"{cluster.endpoints}"')
+
+
+def test_json_takes_every_kind_of_base64(new_cluster):
+    value = b"\xfb\xff" * 50
+    wrapped = base64.encodebytes(value).decode()
+    with JsonClient(new_cluster(1).start().endpoints) as client:
+        for text in base64.urlsafe_b64encode(value).decode(), b64(value).rstrip("="), wrapped:
+            put = {"key": b64("k") + "\r\n", "value": text}
+            client.call("kv/txn", success=[{"request_put": put}])
+            assert client.call("kv/range", key=b64("k"))["kvs"][0]["value"] == b64(value)
+        role = 'two\nlines "\\n'  # A text keeps its line break.
+        client.call("auth/role/add", name=role)
+        assert client.call("auth/role/list")["roles"] == [role]

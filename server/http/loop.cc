@@ -41,7 +41,7 @@ uint64_t DescriptorShortages() { return shortages.load(std::memory_order_relaxed
 size_t HandshakesMax(const HttpOptions& options) {
   if (options.tls == nullptr) return 0;
   return std::min({options.connections_max, static_cast<size_t>(ShareDescriptors().clients) / 4,
-                   options.memory_bytes_max / 4 / tls::Handshaker::kBytesMax});
+                   options.memory_bytes_max / 4 / tls::Handshaker::kWaitingBytesMax});
 }
 
 HttpLoop::HttpLoop(Runtime* runtime, const HttpOptions& options, const RpcMethods* methods,

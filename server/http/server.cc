@@ -45,9 +45,11 @@ absl::Status HttpServer::Start(Runtime* runtime, const HttpOptions& options, Rpc
     if (!https || handshaker_ != nullptr) continue;
     handshaker_ = std::make_unique<tls::Handshaker>(
         runtime, options.tls,
-        tls::Handshaker::Options{.open_max = HandshakesMax(options),
-                                 .timeout = options.handshake_timeout,
-                                 .http2 = !methods.empty()});
+        tls::Handshaker::Options{
+            .open_max = HandshakesMax(options),
+            .running_max = options.memory_bytes_max / 4 / tls::Handshaker::kBytesMax,
+            .timeout = options.handshake_timeout,
+            .http2 = !methods.empty()});
   }
   methods_ = std::move(methods);
   routes_ = std::move(routes);

@@ -2,6 +2,7 @@
 
 #include <netinet/in.h>
 #include <netinet/tcp.h>
+#include <poll.h>
 #include <spdlog/spdlog.h>
 #include <sys/socket.h>
 
@@ -20,10 +21,24 @@ namespace {
 
 constexpr char kHandshakeRecord = 22;  // The first byte of TLS (RFC 8446 §5.1).
 constexpr size_t kReceivedMax = 64 << 10;
+constexpr size_t kFewHandshakes =
+    8;  // An address with more open handshakes gets no reserved place.
+// While no reserved place is free, a client has only this long to continue a running handshake.
+constexpr absl::Duration kPatience = absl::Seconds(3);
 constexpr absl::Duration kTick = absl::Milliseconds(100);
 constexpr absl::Duration kLogAgain = absl::Seconds(10);
 // The pseudo-address of outgoing handshakes. It keeps incoming handshakes from evicting them.
 constexpr uint64_t kOwnCalls = UINT64_MAX;
+
+// Fails if a waiting handshake must end. recv() cannot tell that the client has closed the
+// connection, because its ClientHello is still unread.
+absl::Status CheckWaiting(int socket, size_t unread) {
+  pollfd closed{.fd = socket, .events = POLLRDHUP, .revents = 0};
+  if (poll(&closed, 1, 0) > 0) return absl::UnavailableError("it has closed the connection");
+  if (unread <= Handshaker::kWaitingBytesMax) return absl::OkStatus();
+  return absl::ResourceExhaustedError(
+      "its first message is too large to wait for other handshakes");
+}
 
 }  // namespace
 
@@ -36,6 +51,8 @@ struct Handshaker::Handshake {
   RemoteAddress from = {.number = kOwnCalls};
   uint64_t number = 0;
   bool ready = false;
+  bool waits = false;       // It has entered `waiting_`.
+  size_t* place = nullptr;  // Points to `reserved_` or `shared_` while it has such a place.
   size_t received = 0;
   std::string unsent = {};
   std::shared_ptr<void> watch = nullptr;  // It must be destroyed before the socket.
@@ -81,16 +98,22 @@ void Handshaker::Begin(std::unique_ptr<Handshake> handshake) {
     by_address_[handshake->from.number].insert(number);
     open_[number] = std::move(handshake);
     if (!std::exchange(ticks_, true)) loop_->PostAfter(kTick, [this] { Tick(); });
-    if (open_.size() <= options_.open_max) return;
-    const auto loser = std::ranges::max_element(by_address_, {}, [](const auto& entry) {
-      const auto& [address, open] = entry;
-      return std::pair(address == kOwnCalls ? 0 : open.size(), UINT64_MAX - *open.begin());
-    });
-    End(*loser->second.begin(),
-        MakeStatus(absl::StatusCode::kResourceExhausted,
-                   "{} handshakes are open, and its address has begun the most",
-                   options_.open_max));
+    if (open_.size() > options_.open_max) MakeRoom();
   });
+}
+
+// Ends a handshake of the address with the most: the oldest that does not run, or else the oldest.
+void Handshaker::MakeRoom() {
+  const std::set<uint64_t>& most =
+      std::ranges::max_element(by_address_, {}, [](const auto& entry) {
+        const auto& [address, open] = entry;
+        return std::pair(address == kOwnCalls ? 0 : open.size(), UINT64_MAX - *open.begin());
+      })->second;
+  const auto idle = std::ranges::find_if(
+      most, [this](uint64_t each) { return open_.at(each)->place == nullptr; });
+  End(idle != most.end() ? *idle : *most.begin(),
+      MakeStatus(absl::StatusCode::kResourceExhausted,
+                 "{} handshakes are open, and its address has begun the most", options_.open_max));
 }
 
 void Handshaker::OnReady(uint64_t number) {
@@ -105,7 +128,9 @@ void Handshaker::RunNext() {
   runs_ = !ready_.empty();
   if (!runs_) return;
   loop_->Post([this] { RunNext(); });
-  Handshake& handshake = *open_.at(ready_.Pop());
+  const auto found = open_.find(ready_.Pop());
+  if (found == open_.end()) return;
+  Handshake& handshake = *found->second;
   handshake.ready = false;
   const absl::StatusOr<bool> complete = Advance(handshake);
   if (!complete.ok() || *complete) End(handshake.number, complete.status());
@@ -130,6 +155,10 @@ absl::StatusOr<bool> Handshaker::Advance(Handshake& handshake) {
       handshake.received = received.size();
       return absl::UnauthenticatedError("it does not use TLS");
     }
+    if (!handshake.calls() && !TakePlace(handshake)) {
+      RETURN_IF_ERROR(CheckWaiting(socket.get(), received.size()));
+      return false;
+    }
     stream = std::make_unique<Stream>(std::move(context), handshake.options);
   }
   const size_t offered = received.size();
@@ -150,13 +179,42 @@ absl::StatusOr<bool> Handshaker::Advance(Handshake& handshake) {
                     kReceivedMax);
 }
 
+// Returns whether an incoming handshake may run now. Otherwise it waits, without a timeout.
+bool Handshaker::TakePlace(Handshake& handshake) {
+  if (handshake.place == nullptr && !handshake.waits) {
+    const bool few = by_address_.at(handshake.from.number).size() <= kFewHandshakes;
+    if (few && 2 * reserved_ < options_.running_max) {
+      handshake.place = &reserved_;
+      ++reserved_;
+    } else {
+      handshake.waits = true;
+      waiting_.Push({.item = handshake.number, .from = {.client = handshake.from.number}});
+      WakeWaiting();
+    }
+  }
+  const bool runs = handshake.place != nullptr;
+  handshake.deadline = runs ? runtime_->Uptime() + options_.timeout : absl::InfiniteDuration();
+  return runs;
+}
+
+void Handshaker::WakeWaiting() {
+  while (!waiting_.empty() && 2 * shared_ < options_.running_max) {
+    const auto next = open_.find(waiting_.Pop());
+    if (next == open_.end()) continue;
+    next->second->place = &shared_;
+    ++shared_;
+    OnReady(next->first);
+  }
+}
+
 void Handshaker::End(uint64_t number, const absl::Status& result) {
   const std::unique_ptr<Handshake> handshake = std::move(open_.extract(number).mapped());
   handshake->watch.reset();
   std::set<uint64_t>& of_address = by_address_.at(handshake->from.number);
   of_address.erase(number);
   if (of_address.empty()) by_address_.erase(handshake->from.number);
-  if (handshake->ready) ready_.RemoveIf([number](uint64_t each) { return each == number; });
+  if (handshake->place != nullptr) --*handshake->place;
+  WakeWaiting();
   if (result.ok()) return std::move(handshake->done)(std::move(handshake->connection));
 
   std::move(handshake->done)(result);
@@ -172,9 +230,15 @@ void Handshaker::End(uint64_t number, const absl::Status& result) {
 
 void Handshaker::Tick() {
   const absl::Duration now = runtime_->Uptime();
+  const auto ended = [this](uint64_t number) { return !open_.contains(number); };
+  waiting_.RemoveIf(ended);
+  ready_.RemoveIf(ended);
+  const bool full = !waiting_.empty() && 2 * reserved_ >= options_.running_max;
   std::vector<uint64_t> late;
   for (const auto& [number, handshake] : open_) {
-    if (now >= handshake->deadline) late.push_back(number);
+    const bool blocks = full && handshake->place != nullptr && !handshake->ready;
+    const absl::Duration began = handshake->deadline - options_.timeout;
+    if (now >= (blocks ? began + kPatience : handshake->deadline)) late.push_back(number);
   }
   for (const uint64_t number : late) End(number, absl::DeadlineExceededError("timeout"));
   ticks_ = !open_.empty();

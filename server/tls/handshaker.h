@@ -1,8 +1,11 @@
 // Runs the TLS handshakes of one port on a thread of its own, and hands over finished connections.
 // A signature takes milliseconds, which would delay all requests of a loop.
 //
-// The steps of handshakes wait in a FairQueue. If too many handshakes are open, the address with
-// the most loses its oldest. Thread-safe. The destructor closes open handshakes without a callback.
+// Only a limited number of handshakes run, because they need memory. The others wait in a
+// FairQueue, and a newer handshake never ends one that runs. Half of the places are reserved for
+// addresses with few handshakes, so that neither a crowd nor an attack delays them.
+//
+// Thread-safe. The destructor closes open handshakes without a callback.
 #pragma once
 
 #include <cstddef>
@@ -31,12 +34,15 @@ struct Established {
 
 class Handshaker {
  public:
-  // The most memory that a hostile client can make one handshake use.
+  // The most memory that a hostile client can make a running handshake use.
   static constexpr size_t kBytesMax = 256 << 10;
+  // The most input that a waiting handshake may have in its socket. A ClientHello has about 2 KiB.
+  static constexpr size_t kWaitingBytesMax = 8 << 10;
 
   struct Options {
-    size_t open_max = 128;                       // The limit for open handshakes.
-    absl::Duration timeout = absl::Seconds(10);  // The timeout of an incoming handshake.
+    size_t open_max = 128;                       // The limit for all handshakes.
+    size_t running_max = 128;                    // The limit for those that run.
+    absl::Duration timeout = absl::Seconds(10);  // For incoming ones. Waiting does not count.
     bool http2 = true;                           // See Stream::Options.
   };
   // `runtime` must be a ThreadRuntime. Both pointers must outlive the handshaker.
@@ -57,9 +63,12 @@ class Handshaker {
   struct Handshake;
 
   void Begin(std::unique_ptr<Handshake> handshake);
+  void MakeRoom();
   void OnReady(uint64_t number);
   void RunNext();
   absl::StatusOr<bool> Advance(Handshake& handshake);
+  bool TakePlace(Handshake& handshake);
+  void WakeWaiting();
   void End(uint64_t number, const absl::Status& result);
   void Tick();
 
@@ -71,9 +80,13 @@ class Handshaker {
   uint64_t last_number_ = 0;
   std::map<uint64_t, std::unique_ptr<Handshake>> open_;  // The key is the handshake's number.
   std::map<uint64_t, std::set<uint64_t>> by_address_;  // The numbers of each address's handshakes.
-  FairQueue<uint64_t> ready_;                          // The handshakes whose sockets are ready.
-  bool runs_ = false;                                  // RunNext is posted.
-  bool ticks_ = false;                                 // Tick is posted.
+  // The two queues may contain handshakes that have ended. Tick removes them.
+  FairQueue<uint64_t> waiting_;                   // The handshakes that wait for a shared place.
+  FairQueue<uint64_t> ready_;                     // The handshakes whose sockets are ready.
+  size_t reserved_ = 0;                           // The reserved places that are in use.
+  size_t shared_ = 0;                             // The shared places that are in use.
+  bool runs_ = false;                             // RunNext is posted.
+  bool ticks_ = false;                            // Tick is posted.
   std::map<std::string, absl::Duration> logged_;  // When each of the few reasons was last logged.
   const std::unique_ptr<Loop> loop_;
 };

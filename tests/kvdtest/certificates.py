@@ -1,5 +1,6 @@
 """Makes certificates, revocation lists and peer secrets for tests, with the program openssl."""
 
+import contextlib
 import hashlib
 import pathlib
 import secrets
@@ -164,3 +165,11 @@ def call_with_key(endpoint, key, disk="0" * 32):
         "-psk_identity",
         f"{key_id(key)} {disk}",
     ]
+
+
+def client_hello():
+    outgoing, context = ssl.MemoryBIO(), ssl.create_default_context()
+    context.set_ecdh_curve("prime256v1")
+    with contextlib.suppress(ssl.SSLWantReadError):
+        context.wrap_bio(ssl.MemoryBIO(), outgoing, server_hostname="x").do_handshake()
+    return outgoing.read()

@@ -6,26 +6,17 @@ import os
 import pathlib
 import resource
 import socket
-import ssl
 import subprocess
 import time
 
 import pytest
 
-from kvdtest.certificates import call_with_key
+from kvdtest.certificates import call_with_key, client_hello
 from kvdtest.grpc_client import PREFACE, Connection
 from kvdtest.protos import etcd
 from kvdtest.siege import Siege
 
 pytestmark = pytest.mark.usefixtures("tls")
-
-
-def client_hello():
-    outgoing, context = ssl.MemoryBIO(), ssl.create_default_context()
-    context.set_ecdh_curve("prime256v1")
-    with contextlib.suppress(ssl.SSLWantReadError):
-        context.wrap_bio(ssl.MemoryBIO(), outgoing, server_hostname="x").do_handshake()
-    return outgoing.read()
 
 
 def attack(first_bytes, count):

@@ -5,13 +5,13 @@
 #include <algorithm>
 #include <array>
 #include <utility>
+#include <vector>
 
 #include "absl/strings/numbers.h"
 #include "base/check.h"
 #include "base/sha256.h"
 #include "base/status.h"
 #include "base/x509/certificates.h"
-#include "proto/etcd/errors.h"
 
 namespace kv::auth {
 namespace {
@@ -20,8 +20,6 @@ constexpr size_t kPasswordBytesMax = 72;
 constexpr size_t kHashBytes = 60;
 constexpr int kImportedCostMax = 14;  // A hash of this cost takes about a second.
 constexpr size_t kRememberedMax = 50'000;
-constexpr size_t kJobsOfConnectionMax = 256;
-constexpr size_t kJobsOfClientMax = 4096;
 constexpr size_t kJobsForShortcutMax = 8;  // A client with this many jobs bypasses the cache.
 
 std::string NewSalt(int cost, const std::string& secret) {
@@ -40,6 +38,7 @@ std::string Bcrypt(const std::string& password, const std::string& salt) {
 }
 
 absl::Status WrongPassword() { return absl::UnauthenticatedError("wrong password"); }
+absl::Status ClientLeft() { return absl::CancelledError("the client canceled the request"); }
 
 }  // namespace
 
@@ -98,17 +97,12 @@ bool Passwords::WasRight(const Job& job) const {
 }
 
 void Passwords::Add(const ConnectionId& from, Job job) {
-  absl::StatusOr<std::string> result = job.hash;
   {
     const MutexLock lock(mutex_);
-    const size_t of_client = queue_.SizeOf(from.client);
-    const size_t of_connection = queue_.SizeOf(from);
     // Use the cache only if the client has few jobs queued, so it cannot test many users at once.
-    const bool shortcut = job.user && !closed_.contains(*job.user) && of_connection == 0 &&
-                          of_client < kJobsForShortcutMax;
-    if (of_connection >= kJobsOfConnectionMax || of_client >= kJobsOfClientMax) {
-      result = ToStatus(api::Error::kTooManyRequests);
-    } else if (shortcut && WasRight(job)) {
+    const bool shortcut = job.user && !closed_.contains(*job.user) && queue_.SizeOf(from) == 0 &&
+                          queue_.SizeOf(from.client) < kJobsForShortcutMax;
+    if (shortcut && WasRight(job)) {
       Trust(from.client);
     } else {
       if (shortcut) {
@@ -122,7 +116,7 @@ void Passwords::Add(const ConnectionId& from, Job job) {
       return threads_->Post([this] { RunNext(); });
     }
   }
-  std::move(job.done)(std::move(result));
+  std::move(job.done)(std::move(job.hash));
 }
 
 // Penalty = computed hashes + queued jobs (if untrusted). So a login overtakes bursts of guesses.
@@ -144,23 +138,31 @@ void Passwords::RunNext() {
   uint64_t client = 0;
   {
     const MutexLock lock(mutex_);
+    if (queue_.empty()) return;  // The job was abandoned.
     client = queue_.front().from.client;
     job = queue_.Pop();
     UpdatePenalty(client);
   }
   absl::StatusOr<std::string> result = Run(client, job);
+  std::vector<Job> abandoned;
   {
     const MutexLock lock(mutex_);
+    // Only wrong passwords stall the queue. Free the memory of the calls that have ended behind
+    // them.
+    if (absl::IsUnauthenticated(result.status())) {
+      abandoned = queue_.RemoveIf([](const Job& each) { return !each.client_waits(); });
+    }
     if (job.user && job.closed_shortcut) closed_.erase(*job.user);
     if (job.user && result.ok()) Trust(client);
     if (queue_.empty() || computed_.size() >= kRememberedMax) computed_.clear();
     UpdatePenalty(client);
   }
   std::move(job.done)(std::move(result));
+  for (Job& each : abandoned) std::move(each.done)(ClientLeft());
 }
 
 absl::StatusOr<std::string> Passwords::Run(uint64_t client, const Job& job) {
-  if (!job.client_waits()) return absl::CancelledError("the client canceled the request");
+  if (!job.client_waits()) return ClientLeft();
   {
     const MutexLock lock(mutex_);
     if (WasRight(job)) return job.hash;

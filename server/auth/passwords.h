@@ -1,7 +1,7 @@
 // Hashes and checks passwords with bcrypt, on a work queue. Thread-safe.
 //
 // A hash takes about 80 ms, so jobs wait in a FairQueue. The client that has caused the
-// least work goes first.
+// least work goes first. The queue has no limit, because its calls count for the clients' memory.
 //
 // Correct passwords are cached as HMACs, and accepted without bcrypt. An attacker could guess
 // quickly by treating any delay as "wrong". So a cache miss turns the cache off for that user until
@@ -39,8 +39,7 @@ class Passwords {
   // Refuses a text that is no bcrypt hash, or one that would take far too long to check.
   absl::Status CheckHash(const std::string& hash) const;
 
-  // `done` runs once, on any thread. It gets RESOURCE_EXHAUSTED if too many calls of this client
-  // are waiting, and CANCELLED if the client has left.
+  // `done` runs once, on any thread. It gets CANCELLED if the client has left.
   using Done = absl::AnyInvocable<void(absl::StatusOr<std::string> hash) &&>;
   void Hash(const api::Call& call, std::string password, Done done);
   // Fails with UNAUTHENTICATED if the password is wrong. For an unknown user, pass an empty `hash`:

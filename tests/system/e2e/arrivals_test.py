@@ -6,7 +6,11 @@ import socket
 import pytest
 
 from kvdtest.certificates import client_hello
+from kvdtest.cluster import await_condition, fetch
 from kvdtest.environment import TIMEOUT
+from kvdtest.grpc_client import DATA, END_STREAM, Connection
+from kvdtest.protos import etcd
+from kvdtest.users import Client
 
 
 def test_a_crowd_waits_for_its_tls_handshakes(tls, new_cluster, stack):
@@ -23,3 +27,25 @@ def test_a_crowd_waits_for_its_tls_handshakes(tls, new_cluster, stack):
         assert client.recv(1) == hello[:1], "the member has not answered with a handshake record"
         client.close()  # This frees a place.
     assert "handshakes are open" not in member.log()
+
+
+def test_a_crowd_waits_for_its_logins(new_cluster, stack):
+    cluster = new_cluster(1, ["--bcrypt-cost=13"]).start()
+    member = cluster.members[0]
+    Client(member).enable()
+    member.stop()
+    member.start()  # The member has forgotten the password, so all logins wait for one hash.
+    await_condition("the member to be ready", lambda: fetch(member, "/readyz")[0] == 200)
+    login = etcd.AuthenticateRequest(name="root", password="root-password")
+    crowd = [stack.enter_context(Connection(member.endpoint)) for _ in range(10)]
+    bursts = [b"".join(each.request("/etcdserverpb.Auth/Authenticate", login) for _ in range(500)) for each in crowd]
+    for each, burst in zip(crowd, bursts, strict=True):
+        each.send(burst)
+    for each in crowd:
+        tokens, ended = set(), 0
+        while ended < 500:
+            kind, flags, stream, _ = each.read_frame()
+            ended += stream != 0 and flags & END_STREAM
+            if kind == DATA:
+                tokens.add(stream)
+        assert len(tokens) == 500

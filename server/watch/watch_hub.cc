@@ -2,6 +2,7 @@
 
 #include <algorithm>
 #include <map>
+#include <numeric>
 #include <utility>
 
 #include "base/check.h"
@@ -11,8 +12,9 @@
 namespace kv {
 namespace {
 
-// The most unsynced watchers that share one page of history. Bounds how long SendPage runs.
-constexpr size_t kWatchersPerPage = 512;
+// The memory of the unsynced watchers that share one page, which is enough for about 15 000 of
+// them. It bounds the copy of their keys, and how long SendPage runs.
+constexpr size_t kWatcherBytesPerPage = size_t{5} << 20;
 
 size_t CostOf(const KeyRange& range) {
   // Estimate the watcher's memory, including its entries in the stream and in the index.
@@ -24,36 +26,38 @@ bool IsOneKey(const KeyRange& range) {
          range.end.starts_with(range.first);
 }
 
-// Extends `keys` so that it includes the keys of the watcher.
-void Extend(KeyRange& keys, const Watcher& watcher) {
-  const KeyRange& range = watcher.range;
-  keys.first = std::min(keys.first, range.first);
-  if (keys.unbounded()) return;
-  if (watcher.one_key) {
-    if (keys.end <= range.first) keys.end = range.first + '\0';
-  } else if (range.unbounded() || keys.end < range.end) {
-    keys.end = range.end;
+// The events of a page, indexed by key, so that a watcher pays only for its own events.
+class PageIndex {
+ public:
+  // `events` must be in the order of the history, and must outlive the index.
+  explicit PageIndex(std::span<const SharedEvent* const> events)
+      : events_(events), by_key_(events.size()) {
+    std::iota(by_key_.begin(), by_key_.end(), 0);
+    std::ranges::sort(by_key_, {}, [events](size_t i) -> const auto& { return events[i]->key(); });
   }
-}
 
-bool Includes(const KeyRange& keys, const Watcher& watcher) {
-  const KeyRange& range = watcher.range;
-  return keys.Contains(range.first) &&
-         (watcher.one_key || keys.unbounded() || (!range.unbounded() && range.end <= keys.end));
-}
-
-// Returns the key range for which to read a page of history. It covers `first` and the following
-// watchers that can share the page: those less than `revisions` revisions ahead of `first`.
-KeyRange KeysOfPage(const Watcher& first, size_t revisions) {
-  KeyRange keys = KeyRange::FromRequest(first.range.first, {});
-  const Watcher* each = &first;
-  for (size_t looked = 0; each != nullptr && looked < kWatchersPerPage; ++looked) {
-    const Watcher& watcher = *std::exchange(each, each->after);
-    const Revision ahead = watcher.next - first.next;
-    if (ahead >= 0 && std::cmp_less(ahead, revisions)) Extend(keys, watcher);
+  // Returns the events that the watcher lacks, in the order of the history.
+  std::vector<const SharedEvent*> EventsFor(const Watcher& watcher) const {
+    const auto begin = std::ranges::partition_point(
+        by_key_, [&](size_t i) { return events_[i]->key() < watcher.range.first; });
+    const auto end = std::partition_point(
+        begin, by_key_.end(), [&](size_t i) { return watcher.Covers(events_[i]->key()); });
+    std::vector<size_t> found(begin, end);
+    std::ranges::sort(found);
+    std::vector<const SharedEvent*> lacking;
+    for (const size_t i : found) {
+      const SharedEvent* const event = events_[i];
+      if (event->revision() >= watcher.next && watcher.Wants(event->deletion())) {
+        lacking.push_back(event);
+      }
+    }
+    return lacking;
   }
-  return keys;
-}
+
+ private:
+  const std::span<const SharedEvent* const> events_;
+  std::vector<size_t> by_key_;  // Positions in `events_`.
+};
 
 }  // namespace
 
@@ -464,7 +468,7 @@ void WatchHub::CatchUp() {
   if (hub_reads_ || applied_ <= revision_) return;
   MARK("watch.hub_reads_history");
   hub_reads_ = true;
-  ReadPage(KeyRange::Everything(), revision_ + 1, applied_, [this](Page page) {
+  ReadPage(WatchedKeys(), revision_ + 1, applied_, [this](Page page) {
     loop_->AssertCurrent();
     hub_reads_ = false;
     if (!page.status.ok()) {
@@ -534,7 +538,7 @@ void WatchHub::Gather(const SharedEvent& event) {
     loop_->AssertCurrent();
     bool before = event.revision() < watcher.next;
     if (MUTANT("watch.start_unheeded")) before = false;
-    if (before || !watcher.Wants(event.key(), event.deletion())) return;
+    if (before || !watcher.Wants(event.deletion())) return;
     if (watcher.gathered == 0) {
       if (gathering_ == gathered_.size()) gathered_.emplace_back();
       gathered_[gathering_].watcher = &watcher;
@@ -574,65 +578,95 @@ void WatchHub::StepLater() {
   });
 }
 
-// Handles one watcher or one page, so that other tasks of the loop can run between steps.
-void WatchHub::Step() {
-  Watcher* watcher = unsynced_.front();
-  if (watcher == nullptr || watchers_read_) return;
-  if (watcher->stream->sink->full()) {
-    Move(*watcher, Watcher::State::kBlocked);
-  } else if (watcher->next > revision_) {
-    Move(*watcher, Watcher::State::kSynced);
-  } else if (watcher->next > recent_after_) {
-    SendRecent(*watcher);
-  } else {
-    watchers_read_ = true;
-    ReadPage(KeysOfPage(*watcher, options_.page_events), watcher->next, revision_,
-             [this](Page page) {
-               loop_->AssertCurrent();
-               watchers_read_ = false;
-               SendPage(page);
-               StepLater();
-             });
-    return;
+// Returns the unsynced watchers that have waited longest, as many as may share a page.
+std::vector<Watcher*> WatchHub::FirstUnsynced() const {
+  std::vector<Watcher*> first;
+  size_t bytes = 0;
+  for (Watcher* each = unsynced_.front(); each != nullptr && bytes < kWatcherBytesPerPage;
+       each = each->after) {
+    bytes += CostOf(each->range);
+    first.push_back(each);
   }
-  StepLater();
+  return first;
 }
 
-void WatchHub::SendRecent(Watcher& watcher) {
+// Handles one page, so that other tasks of the loop can run between steps.
+void WatchHub::Step() {
+  if (watchers_read_) return;
+  std::vector<const Watcher*> behind;
+  for (Watcher* watcher : FirstUnsynced()) {
+    if (watcher->next > revision_) {
+      Move(*watcher, Watcher::State::kSynced);
+    } else if (watcher->stream->sink->full()) {
+      Move(*watcher, Watcher::State::kBlocked);
+    } else {
+      behind.push_back(watcher);
+    }
+  }
+  if (behind.empty()) return StepLater();
+  // Every second page is for the watcher that is furthest behind, so that it reaches the others and
+  // shares their pages. The other pages go round, so that it cannot stall the others.
+  oldest_first_ = !oldest_first_;
+  const Watcher* const chosen =
+      oldest_first_ ? std::ranges::min(behind, {}, &Watcher::next) : behind.front();
+  const Revision first = chosen->next;
+  const auto reach = static_cast<Revision>(options_.page_events * View::kSkippedPerEvent);
+  std::erase_if(behind, [=](const Watcher* watcher) {
+    if (chosen->alone || watcher->alone) return watcher != chosen;
+    return watcher->next < first || watcher->next - first >= reach;
+  });
+  if (first > recent_after_) {
+    SendRecent(WatchedKeys(behind), first);
+    return StepLater();
+  }
+  watchers_read_ = true;
+  ReadPage(WatchedKeys(behind), first, revision_, [this, shared = behind.size() > 1](Page page) {
+    loop_->AssertCurrent();
+    watchers_read_ = false;
+    page.shared = shared;
+    SendHistory(std::move(page));
+    StepLater();
+  });
+}
+
+// Sends a page that begins at revision `first`, from the hub's memory.
+void WatchHub::SendRecent(WatchedKeys keys, Revision first) {
+  Page page{.keys = std::move(keys), .first = first, .through = revision_};
   std::vector<const SharedEvent*> events;
   size_t bytes = 0;
-  Revision through = revision_;
-  auto at = std::lower_bound(
-      recent_.begin(), recent_.end(), watcher.next,
-      [](const SharedEvent& event, Revision next) { return event.revision() < next; });
-  for (; at != recent_.end(); ++at) {
-    if (bytes >= options_.page_bytes && at->revision() != events.back()->revision()) {
-      through = at->revision() - 1;
+  for (auto at = std::ranges::lower_bound(recent_, first, {}, &SharedEvent::revision);
+       at != recent_.end(); ++at) {
+    const bool enough = bytes >= options_.page_bytes || events.size() >= options_.page_events;
+    if (enough && at->revision() != events.back()->revision()) {
+      page.through = at->revision() - 1;
       break;
     }
-    if (!watcher.Wants(at->key(), at->deletion())) continue;
+    if (!page.keys.Contains(at->key())) continue;
     bytes += at->bytes();
     events.push_back(&*at);
   }
   MARK("watch.told_from_recent");
-  Send(watcher, events, through);
-  watcher.next = through + 1;
-  Move(watcher, watcher.next > revision_ ? Watcher::State::kSynced : Watcher::State::kUnsynced);
+  SendPage(page, events);
 }
 
-// Sends the page to the unsynced watchers that need it. The page was read for the first watcher in
-// the list, unless that watcher was removed meanwhile.
-void WatchHub::SendPage(const Page& page) {
+// Sends a page that was read from the store.
+void WatchHub::SendHistory(Page page) {
   EndForbidden();
   std::deque<SharedEvent> shared;
-  for (const RevisionEvents& revision : page.revisions) {
-    for (const KeyEvent& event : revision.events) shared.emplace_back(revision.revision, event);
-  }
   std::vector<const SharedEvent*> events;
-  std::vector<Watcher*> again;
-  Watcher* each = unsynced_.front();
-  for (size_t looked = 0; each != nullptr && looked < kWatchersPerPage; ++looked) {
-    Watcher& watcher = *std::exchange(each, each->after);
+  for (RevisionEvents& revision : page.revisions) {
+    for (KeyEvent& event : revision.events) {
+      events.push_back(&shared.emplace_back(revision.revision, std::move(event)));
+    }
+  }
+  SendPage(page, events);
+}
+
+// Sends the page's `events` to the unsynced watchers that need them next.
+void WatchHub::SendPage(const Page& page, std::span<const SharedEvent* const> events) {
+  const PageIndex index(events);
+  for (Watcher* each : FirstUnsynced()) {
+    Watcher& watcher = *each;
     if (page.compacted > watcher.next) {
       MARK("watch.compacted_while_behind");
       if (MUTANT("watch.compacted_not_told")) {
@@ -646,8 +680,11 @@ void WatchHub::SendPage(const Page& page) {
     // The page is empty because of a compaction. This watcher is past it and gets a later page.
     if (page.compacted != 0) continue;
     if (watcher.next < page.first || watcher.next > page.through) continue;
-    if (!Includes(page.keys, watcher)) continue;  // This watcher gets a page of its own.
+    if (!page.keys.Includes(watcher)) continue;  // This watcher gets a later page.
+    // The damage that has failed a shared page may be in the keys of another watcher.
+    watcher.alone = !page.status.ok();
     if (!page.status.ok()) {
+      if (page.shared) continue;
       watcher.stream->sink->Failed(watcher.id, page.status);
       Erase(watcher);
       continue;
@@ -656,22 +693,11 @@ void WatchHub::SendPage(const Page& page) {
       Move(watcher, Watcher::State::kBlocked);
       continue;
     }
-    events.clear();
-    for (const SharedEvent& event : shared) {
-      if (event.revision() >= watcher.next && watcher.Wants(event.key(), event.deletion())) {
-        events.push_back(&event);
-      }
-    }
-    Send(watcher, events, page.through);
+    Send(watcher, index.EventsFor(watcher), page.through);
     watcher.next = page.through + 1;
     if (MUTANT("watch.event_lost_at_hand_over")) ++watcher.next;
-    if (watcher.next > revision_) {
-      Move(watcher, Watcher::State::kSynced);
-    } else {
-      again.push_back(&watcher);
-    }
+    Move(watcher, watcher.next > revision_ ? Watcher::State::kSynced : Watcher::State::kUnsynced);
   }
-  for (Watcher* watcher : again) Move(*watcher, Watcher::State::kUnsynced);
 }
 
 // Sends `events` in responses of about page_bytes, never splitting a revision. `events` must be all
@@ -701,20 +727,17 @@ void WatchHub::Send(Watcher& watcher, std::span<const SharedEvent* const> events
   }
 }
 
-void WatchHub::ReadPage(KeyRange keys, Revision first, Revision last, WithPage then) {
+void WatchHub::ReadPage(WatchedKeys keys, Revision first, Revision last, WithPage then) {
   work_->Post([machine = machine_, options = options_, inbox = inbox_, keys = std::move(keys),
                first, last, then = std::move(then)]() mutable {
-    Page page{.status = absl::OkStatus(),
-              .keys = std::move(keys),
-              .first = first,
-              .through = last,
-              .revisions = {}};
+    Page page{.keys = std::move(keys), .first = first, .through = last};
     View view = machine->Latest();
     if (first < view.applied_state().compacted) {
       page.compacted = view.applied_state().compacted;
     } else {
       if (last < view.revision()) view = view.AtRevision(last);
-      auto history = view.History(first, options.page_events, options.page_bytes, page.keys);
+      auto history = view.History(first, options.page_events, options.page_bytes,
+                                  std::bind_front(&WatchedKeys::Contains, &page.keys));
       page.status = history.status();
       if (history.ok()) page.revisions = *std::move(history);
       if (!page.revisions.empty() && page.revisions.back().revision < last) {

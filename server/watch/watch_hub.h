@@ -3,8 +3,8 @@
 // A synced watcher receives each revision as it is applied. A watcher is unsynced if it starts in
 // the past or if its client reads too slowly. It then receives older revisions, a page at a time,
 // until it is synced again. They come from the hub's memory of recent revisions or from the history
-// in the store. If the hub itself was not notified of some revisions, it reads them from the
-// history, too.
+// in the store. The unsynced watchers share each page, which has only the keys that they watch. If
+// the hub itself was not notified of some revisions, it reads them from the history, too.
 //
 // All functions may be called from any thread. The hub works on its own loop, and reads pages of
 // the history on other threads. Watchers never delay the apply loop, and a slow stream never delays
@@ -34,6 +34,7 @@
 #include "server/runtime/loop_handle.h"
 #include "server/runtime/runtime.h"
 #include "server/watch/shared_event.h"
+#include "server/watch/watched_keys.h"
 #include "server/watch/watcher.h"
 #include "server/watch/watcher_index.h"
 
@@ -154,14 +155,15 @@ class WatchHub {
 
  private:
   class Inbox;
-  // The events of `keys` in the revisions [first, through], from the history.
+  // The events of `keys` in the revisions [first, through].
   struct Page {
-    absl::Status status;
-    KeyRange keys;
+    absl::Status status = absl::OkStatus();
+    WatchedKeys keys;
     Revision first = 0;
     Revision through = 0;
     Revision compacted = 0;  // The compacted revision if it is above `first`, or else 0.
-    std::vector<RevisionEvents> revisions;
+    bool shared = false;     // The page was read for more than one watcher.
+    std::vector<RevisionEvents> revisions = {};
   };
   using WithPage = absl::AnyInvocable<void(Page) &&>;
   struct Gathered {
@@ -195,11 +197,13 @@ class WatchHub {
   void Erase(Watcher& watcher) KV_HUB_LOOP;
   void StepLater() KV_HUB_LOOP;
   void Step() KV_HUB_LOOP;
-  void SendRecent(Watcher& watcher) KV_HUB_LOOP;
-  void SendPage(const Page& page) KV_HUB_LOOP;
+  std::vector<Watcher*> FirstUnsynced() const KV_HUB_LOOP;
+  void SendRecent(WatchedKeys keys, Revision first) KV_HUB_LOOP;
+  void SendHistory(Page page) KV_HUB_LOOP;
+  void SendPage(const Page& page, std::span<const SharedEvent* const> events) KV_HUB_LOOP;
   void Send(Watcher& watcher, std::span<const SharedEvent* const> events,
             Revision through) KV_HUB_LOOP;
-  void ReadPage(KeyRange keys, Revision first, Revision last, WithPage then) KV_HUB_LOOP;
+  void ReadPage(WatchedKeys keys, Revision first, Revision last, WithPage then) KV_HUB_LOOP;
 #undef KV_HUB_LOOP
 
   KvMachine* const machine_;
@@ -230,6 +234,7 @@ class WatchHub {
   // A page is being read for the unsynced watchers.
   bool watchers_read_ ABSL_GUARDED_BY(*loop_) = false;
   bool step_posted_ ABSL_GUARDED_BY(*loop_) = false;
+  bool oldest_first_ ABSL_GUARDED_BY(*loop_) = false;  // Where the last page began; see Step.
   // The users and roles against which all watchers were last checked.
   std::shared_ptr<const Users> users_ ABSL_GUARDED_BY(*loop_);
 

@@ -40,11 +40,12 @@ struct Watcher {
   bool fragments : 1 = false;
   bool reports : 1 = false;     // Whether the watcher gets progress notifications.
   bool report_due : 1 = false;  // Nothing was sent since the last notification.
+  bool alone : 1 = false;       // A shared page has failed, so it gets a page of its own next.
 
-  bool Wants(std::string_view key, bool deletion) const {
-    if (!(deletion ? deletions : puts)) return false;
+  bool Covers(std::string_view key) const {
     return one_key ? key == range.first : range.Contains(key);
   }
+  bool Wants(bool deletion) const { return deletion ? deletions : puts; }
 };
 
 // A list of watchers in order of insertion. A watcher is in at most one list.

@@ -188,11 +188,13 @@ class View {
 
   // The changes from revision `first` to the view's revision. Stops after whole revisions as soon
   // as they have `events_max` events or `bytes_max` bytes; the last revision may go beyond the
-  // limits. Empty if there are no changes. Events outside `keys` count for `events_max`, but are
-  // left out, and their values are not read. So a revision in the result may have no events.
+  // limits. Empty if there are no changes. If `wanted` is set, the events of other keys are left
+  // out, and their values are not read. So a revision in the result may have no events. For
+  // `events_max`, kSkippedPerEvent such events count as one.
+  static constexpr size_t kSkippedPerEvent = 16;
   absl::StatusOr<std::vector<RevisionEvents>> History(
       Revision first, size_t events_max, size_t bytes_max = SIZE_MAX,
-      const KeyRange& keys = KeyRange::Everything()) const;
+      const std::function<bool(std::string_view key)>& wanted = nullptr) const;
 
   // Reads and hashes all keys at the view's revision. Compactions up to it do not change the hash.
   absl::StatusOr<uint32_t> HashKeys() const;

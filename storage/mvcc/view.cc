@@ -295,12 +295,13 @@ size_t BytesOf(const KeyEvent& event) {
 
 absl::StatusOr<std::map<int64_t, Lease>> View::Leases() const { return Mvcc::ReadLeases(*data_); }
 
-absl::StatusOr<std::vector<RevisionEvents>> View::History(Revision first, size_t events_max,
-                                                          size_t bytes_max,
-                                                          const KeyRange& keys) const {
+absl::StatusOr<std::vector<RevisionEvents>> View::History(
+    Revision first, size_t events_max, size_t bytes_max,
+    const std::function<bool(std::string_view key)>& wanted) const {
   if (first < state_.compacted) return CompactedError();
   std::vector<RevisionEvents> revisions;
   size_t events = 0;
+  size_t skipped = 0;
   size_t bytes = 0;
   uint64_t previous_bytes = 0;
   const auto cursor = data_->Scan(HistoryLower(first), HistoryUpper(revision_));
@@ -313,11 +314,12 @@ absl::StatusOr<std::vector<RevisionEvents>> View::History(Revision first, size_t
       revisions.push_back({.revision = at->revision, .events = {}});
       previous_bytes = 0;
     }
-    ++events;
-    if (!keys.Contains(row->key)) {
+    if (wanted && !wanted(row->key)) {
+      if (++skipped % kSkippedPerEvent == 0) ++events;
       bytes += row->key.size();
       continue;
     }
+    ++events;
     KeyEvent event{.key = std::string(row->key), .record = nullptr, .previous = nullptr};
     if (!row->is_live) {
       auto tombstone = std::make_shared<KeyRecord>();

@@ -341,7 +341,7 @@ TEST_CASE("the events of a revision hold a bounded amount of the values that it 
   }));
 
   // The values of other keys are not read, so they do not count.
-  const KeyRange last = KeyRange::FromRequest(Key(kKeys - 1), {});
+  const auto last = [](std::string_view key) { return key == Key(kKeys - 1); };
   const std::vector<RevisionEvents> few = store->Latest().History(2, 1000, SIZE_MAX, last).value();
   REQUIRE(few.size() == 2);
   CHECK(few.back().events.size() == 1);

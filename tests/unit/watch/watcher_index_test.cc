@@ -60,7 +60,7 @@ TEST_CASE("the index finds exactly the watchers of a key") {
       const std::string key = AnyKey(dice);
       std::set<const Watcher*> expected;
       for (const auto& watcher : watchers) {
-        if (watcher->Wants(key, false)) expected.insert(watcher.get());
+        if (watcher->Covers(key)) expected.insert(watcher.get());
       }
       REQUIRE(Found(index, key) == expected);
     }

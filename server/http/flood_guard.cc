@@ -41,6 +41,9 @@ double FloodGuard::CostOf(uint8_t type, uint8_t flags, size_t length, size_t ope
     case NGHTTP2_PING:
     case NGHTTP2_GOAWAY:
       return calls_ == Calls::kOne ? 1 : 0;
+    case NGHTTP2_RST_STREAM:
+      return calls_ == Calls::kMany && free_resets_ > 0 && StreamOfFrame() != newest_stream_ ? 0
+                                                                                             : 1;
     case NGHTTP2_WINDOW_UPDATE:
       return 0;
     case NGHTTP2_DATA:
@@ -52,11 +55,20 @@ double FloodGuard::CostOf(uint8_t type, uint8_t flags, size_t length, size_t ope
   }
 }
 
-void FloodGuard::NoteStream(uint8_t type, uint8_t flags) {
-  if (type != NGHTTP2_DATA && type != NGHTTP2_HEADERS) return;
+uint32_t FloodGuard::StreamOfFrame() const {
   uint32_t stream = 0;
   for (size_t i = 5; i < frame_header_.size(); ++i) stream = stream << 8 | frame_header_[i];
-  stream &= INT32_MAX;      // The first bit is reserved.
+  return stream & INT32_MAX;  // The first bit is reserved.
+}
+
+void FloodGuard::NoteStream(uint8_t type, uint8_t flags) {
+  if (type == NGHTTP2_RST_STREAM && free_resets_ > 0) --free_resets_;
+  if (type != NGHTTP2_DATA && type != NGHTTP2_HEADERS) return;
+  const uint32_t stream = StreamOfFrame();
+  if (type == NGHTTP2_HEADERS) {
+    newest_stream_ = stream;
+    ++free_resets_;
+  }
   if (stream == 0) return;  // nghttp2 refuses such a frame.
   if (std::ranges::count(ended_streams_, stream) > 0) continued_ended_stream_ = true;
   if ((flags & NGHTTP2_FLAG_END_STREAM) != 0) {

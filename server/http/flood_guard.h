@@ -14,10 +14,12 @@ namespace kv::api {
 
 class FloodGuard {
  public:
-  // A token bucket for frames that cost the server work and the client nothing: resets, SETTINGS,
-  // PRIORITY, empty DATA and unknown types. The budget is generous because clients whose deadlines
-  // expire reset many streams. Floods consist of millions of frames. SETTINGS cost more if many
-  // streams are open, because each change of the initial window size changes all their windows.
+  // A token bucket for frames that cost the server work and the client nothing: rapid resets,
+  // SETTINGS, PRIORITY, empty DATA and unknown types. Floods consist of millions of frames.
+  // SETTINGS cost more if many streams are open, because each change of the initial window size
+  // changes all their windows. A reset is rapid unless the client has had reason to give up: it has
+  // got a response since, or has waited long enough to open another stream. So a client may cancel
+  // all its calls at once, or each stream after its first message.
   static constexpr int kFrameBudget = 4096;
   static constexpr int kFrameBudgetPerSecond = 512;
 
@@ -34,10 +36,15 @@ class FloodGuard {
 
   // As in etcd, returns false for the third ping that comes within `interval` of the previous one.
   bool AllowPing(absl::Duration interval, absl::Duration now);
-  void ResetPingStrikes() { ping_strikes_ = 0; }  // Call it when the server sends headers or data.
+  // Call it when the server sends headers or data.
+  void OnResponse() {
+    ping_strikes_ = 0;
+    newest_stream_ = 0;
+  }
 
  private:
   double CostOf(uint8_t type, uint8_t flags, size_t length, size_t open_streams) const;
+  uint32_t StreamOfFrame() const;
   void NoteStream(uint8_t type, uint8_t flags);
 
   const Calls calls_;
@@ -51,6 +58,8 @@ class FloodGuard {
   std::array<uint32_t, 16> ended_streams_{};  // A ring buffer of stream ids.
   size_t ended_count_ = 0;
   bool continued_ended_stream_ = false;
+  uint32_t newest_stream_ = 0;  // The stream of the last HEADERS. 0 after a response.
+  size_t free_resets_ = 0;      // Each stream pays for one reset.
 
   absl::Duration last_ping_ = -absl::InfiniteDuration();
   int ping_strikes_ = 0;

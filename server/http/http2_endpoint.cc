@@ -142,7 +142,7 @@ struct Http2Endpoint::Callbacks {
   }
   static int OnFrameSent(nghttp2_session* session, const nghttp2_frame* frame, void* data) {
     if (frame->hd.type != NGHTTP2_HEADERS && frame->hd.type != NGHTTP2_DATA) return 0;
-    Self(data).flood_guard_.ResetPingStrikes();
+    Self(data).flood_guard_.OnResponse();
     Http2Stream* stream = EndsStream(*frame) ? Self(data).Find(frame->hd.stream_id) : nullptr;
     if (stream != nullptr && Self(data).owner_->OnResponseSent(*stream)) {
       nghttp2_submit_rst_stream(session, NGHTTP2_FLAG_NONE, stream->id, NGHTTP2_NO_ERROR);

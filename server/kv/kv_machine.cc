@@ -893,8 +893,8 @@ std::optional<absl::StatusOr<etcdserverpb::RangeResponse>> KvMachine::RangeAtOnc
 }
 
 absl::StatusOr<etcdserverpb::RangeResponse> KvMachine::Range(
-    const etcdserverpb::RangeRequest& request, uint64_t bytes_max,
-    ShouldContinue should_continue) const {
+    const etcdserverpb::RangeRequest& request, uint64_t bytes_max, ShouldContinue should_continue,
+    View::Meter meter) const {
   const std::shared_ptr<Mvcc> store = this->store();
   if (ReadsOneCurrentKey(request)) {
     ASSIGN_OR_RETURN(const Mvcc::Current current, store->GetCurrent(request.key()));
@@ -904,7 +904,7 @@ absl::StatusOr<etcdserverpb::RangeResponse> KvMachine::Range(
   const KeyRange range = KeyRange::FromRequest(request.key(), request.range_end());
   ASSIGN_OR_RETURN(const View view, store->At(request.revision(), &range));
   response.mutable_header()->set_revision(view.applied_state().revision);
-  const View read = view.WithCancel(std::move(should_continue));
+  const View read = view.WithCancel(std::move(should_continue)).WithMeter(std::move(meter));
   RETURN_IF_ERROR(AnswerRange(ReadSource(read), request, bytes_max, response));
   return response;
 }
@@ -912,11 +912,13 @@ absl::StatusOr<etcdserverpb::RangeResponse> KvMachine::Range(
 absl::StatusOr<std::unique_ptr<RangePages>> KvMachine::OpenRange(etcdserverpb::RangeRequest request,
                                                                  uint64_t page_bytes,
                                                                  ShouldContinue should_continue,
-                                                                 uint64_t sort_bytes_max) const {
+                                                                 uint64_t sort_bytes_max,
+                                                                 View::Meter sort_meter) const {
   const KeyRange range = KeyRange::FromRequest(request.key(), request.range_end());
   ASSIGN_OR_RETURN(const View view, store()->At(request.revision(), &range));
-  return std::make_unique<RangePages>(view.WithCancel(std::move(should_continue)),
-                                      std::move(request), page_bytes, sort_bytes_max);
+  return std::make_unique<RangePages>(
+      view.WithCancel(std::move(should_continue)).WithMeter(std::move(sort_meter)),
+      std::move(request), page_bytes, sort_bytes_max);
 }
 
 absl::StatusOr<etcdserverpb::HashKVResponse> KvMachine::HashKv(

@@ -140,18 +140,21 @@ class KvMachine : public StateMachine {
 
   // Range answers a request from the applied state. It is linearizable if the caller waited for a
   // read index. Fails if the key-values take more than `bytes_max`. Long reads stop when
-  // `should_continue` returns false.
+  // `should_continue` returns false. `meter` counts the result's memory (View::WithMeter).
   using ShouldContinue = std::function<bool()>;
   absl::StatusOr<etcdserverpb::RangeResponse> Range(const etcdserverpb::RangeRequest& request,
                                                     uint64_t bytes_max = kResponseBytesMax,
-                                                    ShouldContinue should_continue = {}) const;
+                                                    ShouldContinue should_continue = {},
+                                                    View::Meter meter = {}) const;
   // Answers a request for one key from memory, or returns nothing. Never waits for the disk.
   std::optional<absl::StatusOr<etcdserverpb::RangeResponse>> RangeAtOnce(
       const etcdserverpb::RangeRequest& request, uint64_t bytes_max) const;
   // Returns the response of Range in pages with about `page_bytes` of key-values each.
-  absl::StatusOr<std::unique_ptr<RangePages>> OpenRange(
-      etcdserverpb::RangeRequest request, uint64_t page_bytes, ShouldContinue should_continue = {},
-      uint64_t sort_bytes_max = kResponseBytesMax) const;
+  absl::StatusOr<std::unique_ptr<RangePages>> OpenRange(etcdserverpb::RangeRequest request,
+                                                        uint64_t page_bytes,
+                                                        ShouldContinue should_continue = {},
+                                                        uint64_t sort_bytes_max = kResponseBytesMax,
+                                                        View::Meter sort_meter = {}) const;
   // Computes a hash of the keys at `revision`; 0 means the current one. It is the same before and
   // after a compaction.
   absl::StatusOr<etcdserverpb::HashKVResponse> HashKv(Revision revision,

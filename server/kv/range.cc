@@ -113,6 +113,7 @@ absl::Status AnswerByKey(const ReadSource& source, const RangeRequest& request,
       break;
     }
     if (!request.keys_only() && !iterator.ReadValue()) break;
+    RETURN_IF_ERROR(source.Charge(BytesInResponse(request, iterator.key(), iterator.record())));
     RETURN_IF_ERROR(builder.Add(iterator.key(), iterator.record()));
     ++taken;
   }
@@ -135,6 +136,7 @@ absl::Status AnswerSorted(const ReadSource& source, const RangeRequest& request,
   const auto order = std::bind_front(SortsBefore, std::cref(request));
   std::vector<SortEntry> entries;
   uint64_t bytes = 0;
+  uint64_t charged = 0;  // The most that `bytes` has been.
   int64_t passed = 0;
   int64_t matching = 0;
   const auto cost = [](const SortEntry& each) {
@@ -163,6 +165,9 @@ absl::Status AnswerSorted(const ReadSource& source, const RangeRequest& request,
       }
     }
     RETURN_IF_ERROR(builder.CheckFits(bytes));
+    // Charge twice, because the response copies the entries.
+    if (bytes > charged)
+      RETURN_IF_ERROR(source.Charge(2 * (bytes - std::exchange(charged, bytes))));
     if (cut_first && matching > limit) break;
   }
   RETURN_IF_ERROR(iterator.status());
@@ -239,6 +244,8 @@ absl::Status AnswerRange(const ReadSource& source, const RangeRequest& request, 
     const bool returned =
         record != nullptr && !request.count_only() && Passes(request, ViewOf(*record));
     if (returned && !request.keys_only()) record = source.WithValue(std::move(record));
+    if (returned)
+      RETURN_IF_ERROR(source.Charge(BytesInResponse(request, request.key(), ViewOf(*record))));
     return AnswerOneKey(record.get(), request, bytes_max, response);
   }
   const KeyRange range = KeyRange::FromRequest(request.key(), request.range_end());

@@ -36,6 +36,9 @@ class ReadSource {
   KeyRecordPtr WithValue(KeyRecordPtr record) const;
   KeyIterator NewIterator(const KeyRange& range, Direction direction) const;
   absl::StatusOr<int64_t> Count(const KeyRange& range) const;
+  absl::Status Charge(uint64_t bytes) const {  // See View::WithMeter.
+    return view_ != nullptr ? view_->Charge(bytes) : absl::OkStatus();
+  }
   // Always returns false for a view, because only puts need this check.
   bool HasLease(int64_t id) const { return batch_ != nullptr && batch_->HasLease(id); }
 

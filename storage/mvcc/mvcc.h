@@ -152,6 +152,11 @@ class View {
   // The same view with a way to cancel long reads: `wanted` is called every few thousand rows. When
   // it returns false, the read fails with Cancelled. An empty function never cancels.
   View WithCancel(std::function<bool()> wanted) const;
+  // The same view with a way to count the memory of a result. Whoever builds one from this view
+  // calls Charge as it grows. That fails with Cancelled if `meter` returns false.
+  using Meter = std::function<bool(uint64_t more_bytes)>;
+  View WithMeter(Meter meter) const;
+  absl::Status Charge(uint64_t more_bytes) const;
 
   absl::StatusOr<KeyRecordPtr> Get(std::string_view key) const;  // Null if the key does not exist.
   // The view must outlive the iterator and the value reader.
@@ -228,6 +233,7 @@ class View {
   Revision revision_;
   std::optional<PreparedCount> prepared_;
   std::shared_ptr<const Quotas> quotas_;
+  Meter meter_;
 };
 
 // A run of commands. Each command reads the changes of those before it. Commit writes them all at

@@ -150,6 +150,16 @@ View View::WithCancel(std::function<bool()> wanted) const {
   return view;
 }
 
+View View::WithMeter(Meter meter) const {
+  View view = *this;
+  view.meter_ = std::move(meter);
+  return view;
+}
+
+absl::Status View::Charge(uint64_t more_bytes) const {
+  return !meter_ || meter_(more_bytes) ? absl::OkStatus() : CancelCheck::Error();
+}
+
 absl::StatusOr<KeyRecordPtr> View::Get(std::string_view key) const {
   // Use the cached record, unless it is newer than the view's revision.
   if (auto found = store_->cache_.Find(key); found && found->since <= revision_) {

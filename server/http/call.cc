@@ -40,7 +40,7 @@ bool HttpCall::within_message() const {
 
 void HttpCall::Send(Outgoing outgoing) {
   if (event_loop_->IsCurrent()) return Deliver(std::move(outgoing));
-  memory_.connection->AddQueued(LargeBytes(outgoing));
+  CountQueued(0, LargeBytes(outgoing));
   if (outgoing.status) {
     // Pass the final part in `last_`, because a task that captures only `self` needs no allocation.
     last_ = std::move(outgoing);
@@ -52,8 +52,15 @@ void HttpCall::Send(Outgoing outgoing) {
   }
 }
 
+// Counts a response while it is posted to the loop.
+void HttpCall::CountQueued(int64_t before, int64_t after) {
+  if (before == after) return;
+  memory_.connection->ResizeResponse(before, after);
+  memory_.connection->Add(after - before);
+}
+
 void HttpCall::DeliverQueued(Outgoing outgoing) {
-  memory_.connection->AddQueued(-LargeBytes(outgoing));
+  CountQueued(LargeBytes(outgoing), 0);
   Deliver(std::move(outgoing));
 }
 
@@ -110,7 +117,7 @@ void HttpCall::Recount() {
   if (plain_ != nullptr) bytes += plain_->splitter.bytes();
   if (out_.message) bytes += out_.message->size();
   const int64_t before = std::exchange(large_out_bytes_, LargeBytes(out_));
-  memory_.connection->AddResponses(large_out_bytes_ - before);
+  memory_.connection->ResizeResponse(before, large_out_bytes_);
   if (running_) {
     bytes += request_bytes_ + (method_->takes_stream ? kStreamCallBytes : 0) +
              (plain_ != nullptr ? kPlainCallBytes : 0);

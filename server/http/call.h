@@ -59,6 +59,7 @@ struct Outgoing {
   std::optional<std::string> message;
   absl::AnyInvocable<void(bool) &&> ready;  // Gets true once sent, or false if the client left.
   std::optional<absl::Status> status;
+  std::unique_ptr<SharedTail> tail = nullptr;  // The rest of `message`. Only for gRPC.
 };
 
 inline Outgoing OnlyStatus(absl::Status status) {
@@ -119,6 +120,7 @@ class HttpCall final : public RpcCall,
 
   void RunOnLoop(Task task);
   void Deliver(Outgoing outgoing);
+  void CountQueued(int64_t before, int64_t after);
   void DeliverQueued(Outgoing outgoing);
   void Recount();  // Updates the memory that the loop counts for this call.
   // Records that the client has sent or received `bytes` more bytes.
@@ -148,9 +150,10 @@ class HttpCall final : public RpcCall,
   Verb verb_ = Verb::kOther;
   bool host_listed_ = false;  // Whether HttpOptions::allowed_hosts has the request's host.
   bool is_grpc_ = false;
+  bool resumable_ = false;       // A reset must tell the client to open the stream again.
   absl::Status refusal_;         // Why the call cannot start.
   size_t held_bytes_ = 0;        // The memory that the loop counts for this call.
-  int64_t large_out_bytes_ = 0;  // The size of `out_`, as reported to AddResponses.
+  int64_t large_out_bytes_ = 0;  // The size of `out_`, as reported to ResizeResponse.
   size_t request_bytes_ = 0;     // The size of the message that the service works on.
   size_t status_bytes_ = 0;      // The size of the final headers, until they are sent.
   bool running_ = false;         // The service has started and has not sent its status.
@@ -163,6 +166,7 @@ class HttpCall final : public RpcCall,
 
   bool headers_sent_ = false;  // The response headers are sent or queued.
   Outgoing out_;
+  absl::Duration out_since_;  // When `out_` got its message.
 };
 
 }  // namespace kv::api

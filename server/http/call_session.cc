@@ -27,7 +27,7 @@ constexpr int64_t kHeavyCall = 64;
 constexpr size_t kAuthorityBytesMax = 300;  // Every valid host and port fits.
 // A closed connection may have 100 000 calls. To end them at once would pause all other clients.
 constexpr size_t kCancelsPerBatch = 1024;
-constexpr absl::Duration kUnreadPause = absl::Seconds(1);
+constexpr absl::Duration kResponseTime = absl::Minutes(1);
 
 absl::Status Shortened(const absl::Status& status) {
   const std::string_view text = Message(status);
@@ -226,7 +226,7 @@ void CallSession::Route(HttpCall& call) {
 
 void CallSession::Respond(HttpCall& call, HttpResponse response) {
   if (std::exchange(call.ended_, true)) return;
-  call.last_progress_ = loop_->now();
+  call.last_progress_ = call.out_since_ = loop_->now();
   call.plain_->code = response.code;
   call.plain_->streams = false;
   std::ranges::move(response.headers, std::back_inserter(call.plain_->headers));
@@ -290,6 +290,7 @@ void CallSession::PassMessage(HttpCall& call, HttpCall::Next next) {
 
 void CallSession::Start(HttpCall& call, std::string message) {
   call.running_ = true;
+  call.memory_.request_bytes = message.size();
   ++running_calls_;
   loop_->CallStarted();
   call.Recount();
@@ -317,10 +318,7 @@ void CallSession::Read(HttpCall& call, HttpCall::Next next) {
 void CallSession::Deliver(HttpCall& call, Outgoing outgoing) {
   loop_->Responded();
   const bool ends = outgoing.status.has_value();
-  if (ends) {
-    --running_calls_;
-    if (!call.open_) --abandoned_calls_;
-  }
+  if (ends) --running_calls_;
   if (!call.open_ || call.ended_) {
     if (outgoing.ready) loop_->Defer(std::move(outgoing.ready), false);
     call.Recount();
@@ -329,7 +327,7 @@ void CallSession::Deliver(HttpCall& call, Outgoing outgoing) {
   }
   call.ended_ = ends;
   if (ends) outgoing.status = Shortened(*outgoing.status);
-  call.last_progress_ = loop_->now();
+  call.last_progress_ = call.out_since_ = loop_->now();
   if (outgoing.message) {
     KV_CHECK(!call.out_.message, "a service wrote a message before the previous one was sent");
     call.out_ = std::move(outgoing);
@@ -367,6 +365,7 @@ void CallSession::Submit(HttpCall& call) {
 
 void CallSession::OnMessageSent(HttpCall& call) {
   call.out_.message.reset();
+  call.out_.tail.reset();
   if (call.plain_ != nullptr && !call.plain_->last_line.empty()) {
     call.out_.message = std::exchange(call.plain_->last_line, {});
   }
@@ -413,11 +412,7 @@ void CallSession::OnStreamClose(HttpCall& call) {
   call.open_ = false;
   Cancel(call);
   call.Recount();
-  if (call.running_) {
-    ++abandoned_calls_;
-  } else {
-    Remove(call);
-  }
+  if (!call.running_) Remove(call);
 }
 
 void CallSession::Remove(HttpCall& call) {
@@ -452,17 +447,24 @@ void CallSession::CancelFrom(size_t first, std::vector<std::shared_ptr<HttpCall>
                  [end, calls = std::move(calls)]() mutable { CancelFrom(end, std::move(calls)); });
 }
 
-bool CallSession::Tick() {
+CallSession::Unsent CallSession::Tick() {
   const absl::Duration now = loop_->now();
-  bool reads = true;
+  Unsent unsent;
   // Iterate backwards, because a call that ends may be removed.
   for (size_t i = calls_.size(); i-- > 0;) {
     HttpCall& call = *calls_[i];
-    if (call.out_.message && now >= call.last_progress_ + kUnreadPause) reads = false;
+    if (call.out_.message) {
+      unsent.any = true;
+      if (now >= call.out_since_ + kResponseTime ||
+          (now >= call.last_progress_ + kStallTime && IsOwnWindowClosed(call))) {
+        unsent.stalled_bytes +=
+            call.large_out_bytes_ + (call.out_.tail ? std::ssize(call.out_.tail->bytes()) : 0);
+      }
+    }
     const absl::Status status = CheckTime(call);
     if (!status.ok()) Drop(call, status);
   }
-  return reads;
+  return unsent;
 }
 
 absl::Status CallSession::CheckTime(const HttpCall& call) const {
@@ -479,26 +481,37 @@ absl::Status CallSession::CheckTime(const HttpCall& call) const {
   }
   const bool sends = !call.ended_ && (!call.running_ || call.within_message());
   if (sends && now >= call.last_progress_ + options.idle_call_timeout) {
-    return MakeStatus(StatusCode::kDeadlineExceeded,
+    return MakeStatus(call.running_ ? StatusCode::kUnavailable : StatusCode::kDeadlineExceeded,
                       "the server received only a part of the request within {}",
                       absl::FormatDuration(options.idle_call_timeout));
   }
-  const bool reads = call.ended_ || call.out_.message;
+  // An unread message holds only memory, and the budget evicts its client if others need that. But
+  // a stream of responses to one request may also keep old files of the store.
+  const bool holds_files = call.running_ && !call.ended_ && !call.method_->takes_stream;
+  const bool reads = call.out_.message ? holds_files : call.ended_;
   const absl::Duration timeout =
       call.ended_ ? options.idle_call_timeout : options.unread_stream_timeout;
   if (reads && now >= call.last_progress_ + timeout) {
-    return MakeStatus(StatusCode::kDeadlineExceeded, "the client did not read the response for {}",
+    return MakeStatus(StatusCode::kUnavailable, "the client did not read the response for {}",
                       absl::FormatDuration(timeout));
   }
   return absl::OkStatus();
 }
 
 void CallSession::Drop(HttpCall& call, const absl::Status& status) {
+  call.resumable_ = !absl::IsDeadlineExceeded(status);
   if (call.ended_) {
     ResetStream(call);
   } else {
     Fail(call, status);
   }
+}
+
+std::string_view CallSession::user() const {
+  for (const auto& call : calls_) {
+    if (!call->call_.principal.user.empty()) return call->call_.principal.user;
+  }
+  return {};
 }
 
 bool CallSession::Shed() {
@@ -515,13 +528,16 @@ bool CallSession::Shed() {
   const int64_t bytes = connection_->memory()->bytes();
   if (heaviest != nullptr && heaviest->bytes() >= bytes / kHeavyCall) {
     // A running call gets DEADLINE_EXCEEDED, because its write may have happened. UNAVAILABLE would
-    // make etcd's clients retry a read at once.
-    Drop(*heaviest,
-         MakeStatus(
-             heaviest->running_ ? StatusCode::kDeadlineExceeded : StatusCode::kResourceExhausted,
-             "the server has no memory left for clients, and this request holds the most, "
-             "{} bytes; ask for less at a time",
-             heaviest->bytes()));
+    // make etcd's clients retry a read at once. But only that status makes them resume a stream.
+    StatusCode code = StatusCode::kResourceExhausted;
+    if (heaviest->running_) {
+      const bool streams = heaviest->method_->takes_stream || heaviest->headers_sent_;
+      code = streams ? StatusCode::kUnavailable : StatusCode::kDeadlineExceeded;
+    }
+    Drop(*heaviest, MakeStatus(code,
+                               "the server has no memory left for clients, and this request holds "
+                               "the most, {} bytes; ask for less at a time",
+                               heaviest->bytes()));
     return true;
   }
   return dropped_bytes >= bytes / 2;

@@ -29,9 +29,15 @@ class CallSession {
   virtual bool FillOutput() = 0;
   // Drops the call with the most memory. Returns false if dropping calls frees too little.
   virtual bool Shed();
-  // Checks the timeouts, and must be called several times within the shortest one. Returns false if
-  // a response has waited a second for the client.
-  virtual bool Tick();
+  // A response is stalled if the client has kept its stream's window closed for this long, or has
+  // not read it within a minute.
+  static constexpr absl::Duration kStallTime = absl::Seconds(2);
+  struct Unsent {
+    bool any = false;  // Whether a response is not sent yet.
+    int64_t stalled_bytes = 0;
+  };
+  // Checks the timeouts, and must be called several times within the shortest one.
+  virtual Unsent Tick();
   virtual void Drain() = 0;         // Accepts no more requests; finishes after the last response.
   virtual void AskToReconnect() {}  // See HttpServer::AskClientsToReconnect.
   virtual void OnClose();           // The connection is closed.
@@ -39,6 +45,7 @@ class CallSession {
   virtual size_t bytes() const = 0;   // Memory besides that of calls, which count themselves.
   virtual bool finished() const = 0;  // There will be no more input or output.
   virtual bool idle() const = 0;      // No request is in progress.
+  std::string_view user() const;      // The user of one of the calls. Empty if none has a login.
 
   // HttpCall calls these three functions.
   void Deliver(HttpCall& call, Outgoing outgoing);
@@ -65,6 +72,7 @@ class CallSession {
   virtual void SubmitOutput(HttpCall& call) = 0;
   virtual void SubmitReset(HttpCall& call) = 0;
   virtual bool IsWindowClosed(const HttpCall&) const { return false; }
+  virtual bool IsOwnWindowClosed(const HttpCall&) const { return false; }  // Not the connection's.
   virtual void OpenWindow(HttpCall&) {}  // The service has taken a message.
 
   HttpLoop* const loop_;
@@ -72,7 +80,6 @@ class CallSession {
   // Calls whose stream is open or whose service is running.
   std::vector<std::shared_ptr<HttpCall>> calls_;
   uint32_t running_calls_ = 0;
-  uint32_t abandoned_calls_ = 0;  // Running calls whose stream the client has reset.
   bool draining_ = false;
 
  private:

@@ -1,6 +1,8 @@
 #include "server/http/connection.h"
 
 #include <linux/sockios.h>
+#include <netinet/in.h>
+#include <netinet/tcp.h>
 #include <spdlog/spdlog.h>
 #include <sys/epoll.h>
 #include <sys/ioctl.h>
@@ -27,13 +29,16 @@ constexpr absl::Duration kClosingTime = absl::Seconds(1);
 constexpr size_t kPieceBytes = 2 << 10;
 // The fixed memory of a socket, its HttpConnection and its session.
 constexpr size_t kConnectionBytes = 16 << 10;
-// CheckSocket runs each time that this many bytes were sent.
+// CheckSocket runs each time that this many bytes were sent, and more often if memory is short.
 constexpr size_t kUncheckedBytes = 64 << 10;
-// A client that receives nothing for this long counts as not reading.
-constexpr absl::Duration kReadingPause = absl::Seconds(1);
-// A client that has received this many more bytes counts as reading for the next kReadingPause,
-// even if some of its responses are stalled.
-constexpr size_t kReadingBytes = 64 << 10;
+// Socket buffers below this size do not count as responses, which keeps them off shared counters.
+constexpr size_t kLargeBufferBytes = 4 << 10;
+// The minimum rate: within each kReadingPause, a client must receive kReadingBytes, and at least
+// 1/kReadingPart of its responses. That is 32 KiB a second, and everything within about a minute.
+constexpr absl::Duration kReadingPause = CallSession::kStallTime;
+constexpr int64_t kReadingBytes = 64 << 10;
+constexpr int64_t kReadingPart = 32;
+constexpr int kUnsentBytesMax = 64 << 10;
 // Shed closes a connection whose socket buffers hold at least this fraction (1/8) of its memory.
 constexpr int64_t kHeavyPart = 8;
 
@@ -57,11 +62,13 @@ HttpConnection::HttpConnection(HttpLoop* loop, tls::Established connection, Serv
               if (memory->open()) Shed();
             });
           })),
-      last_taken_(loop->now()),
+      ticked_at_(loop->now()),
       events_(EPOLLIN),
       close_at_(loop->now() + loop->options().handshake_timeout),
       watch_(
           loop->event_loop()->Watch(fd(), events_, [this](uint32_t events) { OnEvent(events); })) {
+  // Without this, the kernel would take megabytes for each client that reads slowly.
+  setsockopt(fd(), IPPROTO_TCP, TCP_NOTSENT_LOWAT, &kUnsentBytesMax, sizeof kUnsentBytesMax);
   ++loop_->options().counts->connections;
   Recount();
 }
@@ -188,9 +195,9 @@ void HttpConnection::Send() {
     CloseAt(loop_->now() + kClosingTime);
     shutdown(fd(), SHUT_WR);
   }
-  if (unread_bytes_ + sent_bytes_ == 0) last_taken_ = loop_->now();
   sent_bytes_ += total;
-  if (blocked || sent_bytes_ >= kUncheckedBytes) CheckSocket();
+  const bool is_tight = loop_->budget()->has_many_responses();
+  if (blocked || sent_bytes_ >= (is_tight ? kLargeBufferBytes : kUncheckedBytes)) CheckSocket();
   Recount();
   const uint32_t events = (WantsInput() ? EPOLLIN : 0U) | (blocked ? EPOLLOUT : 0U);
   if (events != std::exchange(events_, events)) watch_->SetEvents(events);
@@ -199,18 +206,16 @@ void HttpConnection::Send() {
 void HttpConnection::CheckSocket() {
   const size_t unread = BytesIn(fd(), SIOCOUTQ);
   const size_t taken = unread_bytes_ + sent_bytes_ - std::min(unread, unread_bytes_ + sent_bytes_);
-  if (unread == 0 || taken > 0) last_taken_ = loop_->now();
-  progress_bytes_ += taken;
-  if (progress_bytes_ >= kReadingBytes) {
-    progress_bytes_ = 0;
-    reads_until_ = loop_->now() + kReadingPause;
-  }
+  progress_bytes_ += static_cast<int64_t>(taken);
   unread_bytes_ = unread;
   sent_bytes_ = 0;
   waiting_bytes_ = WantsInput() ? 0 : BytesIn(fd(), SIOCINQ);
 }
 
 void HttpConnection::Recount() {
+  const size_t output = socket_.unsent_bytes() + unread_bytes_ + sent_bytes_;
+  const auto large = static_cast<int64_t>(output < kLargeBufferBytes ? 0 : output);
+  memory_->ResizeResponse(std::exchange(large_output_bytes_, large), large);
   const size_t bytes = kConnectionBytes + socket_.bytes() + unprocessed_.size() + unread_bytes_ +
                        waiting_bytes_ + sent_bytes_ + (session_ == nullptr ? 0 : session_->bytes());
   loop_->Recount(*memory_, std::exchange(held_bytes_, bytes), bytes);
@@ -231,16 +236,31 @@ void HttpConnection::Tick() {
     CheckSocket();
     Recount();
   }
-  const absl::Duration pause = loop_->now() - last_taken_;
-  const bool waits = unread_bytes_ > 0 && pause >= kReadingPause;
-  if (waits && pause >= loop_->options().unread_stream_timeout) return Abort();
-  const bool responses_flow = session_->Tick();
-  memory_->SetReads((responses_flow && !waits) || loop_->now() < reads_until_);
+  // If the tick is late, this loop has stalled, and that is not the client's fault.
+  behind_ += std::min(loop_->now() - std::exchange(ticked_at_, loop_->now()), kReadingPause / 2);
+  const CallSession::Unsent unsent = session_->Tick();
+  const bool waits = unsent.any || unread_bytes_ > 0;
+  const int64_t due = std::max(kReadingBytes, memory_->response_bytes() / kReadingPart);
+  if (!waits || progress_bytes_ >= due) {
+    progress_bytes_ = 0;
+    behind_ = absl::ZeroDuration();
+  }
+  // A client may also read some responses only to keep others.
+  memory_->SetReads(behind_ < kReadingPause &&
+                    unsent.stalled_bytes <= memory_->response_bytes() / 2);
+}
+
+void HttpConnection::ReportRefusal(std::string_view limit) const {
+  const ClientName client{peer_.text, peer_.port, session_ == nullptr ? "" : session_->user()};
+  loop_->options().counts->refusals.Add(limit, client, loop_->now());
 }
 
 void HttpConnection::Shed() {
-  if (!loop_->budget()->crowded()) return memory_->OnShed();  // Enough was freed meanwhile.
+  // Enough may have been freed meanwhile.
+  if (!memory_->evicted() && !loop_->budget()->crowded()) return memory_->OnShed();
   ++loop_->options().counts->shed;
+  ReportRefusal(memory_->evicted() ? "slow readers" : "the memory of clients");
+  if (memory_->evicted()) return Abort();  // Every client resumes or retries after that.
   const auto buffered = static_cast<int64_t>(socket_.unsent_bytes() + unread_bytes_);
   const bool by_socket = buffered >= memory_->bytes() / kHeavyPart;
   if (by_socket || stage_ != Stage::kOpen || session_ == nullptr || !session_->Shed()) {
@@ -268,6 +288,7 @@ void HttpConnection::Close() {
   stage_ = Stage::kClosed;
   socket_.Shut();
   if (session_ != nullptr) session_->OnClose();
+  memory_->ResizeResponse(std::exchange(large_output_bytes_, 0), 0);
   loop_->Recount(*memory_, std::exchange(held_bytes_, 0), 0);
   memory_->Close();
   --loop_->options().counts->connections;

@@ -38,6 +38,7 @@ class HttpConnection {
   void Drain();  // Closes after the last response.
   void Close();  // Closes at once. The kernel still sends what the socket has taken.
   void Abort();  // Closes at once, and drops the output that the client has not received.
+  void ReportRefusal(std::string_view limit) const;  // See Refusals::Add.
 
   // Makes the loop call Send at the end of this batch.
   void SendSoon();
@@ -78,14 +79,15 @@ class HttpConnection {
   std::string first_bytes_;               // The input, while it is too short to tell the protocol.
   std::string unprocessed_;               // Input for the next batch, decrypted.
   // The state of the socket's buffers in the kernel, at the last CheckSocket.
-  size_t unread_bytes_ = 0;     // Output that the client has not received.
-  size_t waiting_bytes_ = 0;    // Input that waits while the session accepts none.
-  size_t sent_bytes_ = 0;       // Output that was sent since the last CheckSocket.
-  absl::Duration last_taken_;   // When the client last received bytes, or had received all.
-  size_t progress_bytes_ = 0;   // Output that the client received since `reads_until_` was set.
-  absl::Duration reads_until_;  // The client counts as reading at least until this uptime.
-  size_t held_bytes_ = 0;       // The memory that the loop counts for this connection.
-  uint32_t events_;             // The events that epoll watches for.
+  size_t unread_bytes_ = 0;   // Output that the client has not received.
+  size_t waiting_bytes_ = 0;  // Input that waits while the session accepts none.
+  size_t sent_bytes_ = 0;     // Output that was sent since the last CheckSocket.
+  absl::Duration ticked_at_;
+  absl::Duration behind_;           // How long the client has not reached the minimum rate.
+  int64_t progress_bytes_ = 0;      // The output that it has received in that time.
+  int64_t large_output_bytes_ = 0;  // The buffered output, as reported to ResizeResponse.
+  size_t held_bytes_ = 0;           // The memory that the loop counts for this connection.
+  uint32_t events_;                 // The events that epoll watches for.
   bool sending_soon_ = false;
   // Set when the time slice has run out. The loop calls Continue later for the remaining I/O.
   bool continues_later_ = false;

@@ -165,7 +165,7 @@ struct Http2Endpoint::Callbacks {
     if (body.message == nullptr && body.status == nullptr) return NGHTTP2_ERR_DEFERRED;
     size_t left = 0;
     if (body.message != nullptr) {
-      left = (body.is_grpc ? kPrefixBytes : 0) + body.message->size() - stream->sent_bytes;
+      left = (body.is_grpc ? kPrefixBytes : 0) + body.size() - stream->sent_bytes;
       *flags |= NGHTTP2_DATA_FLAG_NO_COPY;
     }
     if (left <= room && body.status != nullptr) {
@@ -188,13 +188,20 @@ struct Http2Endpoint::Callbacks {
     const Body body = stream == nullptr ? Body() : self.owner_->NextBody(*stream);
     if (body.message == nullptr) return NGHTTP2_ERR_TEMPORAL_CALLBACK_FAILURE;
     if (!self.HasRoomFor(kFrameHeadBytes + size)) return NGHTTP2_ERR_WOULDBLOCK;
-    const MessagePrefix prefix = PrefixOf(body.message->size());
+    const MessagePrefix prefix = PrefixOf(body.size());
     const size_t prefix_size = body.is_grpc ? kPrefixBytes : 0;
-    const size_t prefix_sent = std::min(stream->sent_bytes, prefix_size);
-    const std::string_view start = Text(prefix.data(), prefix_size).substr(prefix_sent, size);
-    self.output_->append(Text(head, kFrameHeadBytes)).append(start);
-    self.output_->append(*body.message, stream->sent_bytes - prefix_sent, size - start.size());
-    const bool message_ends = stream->sent_bytes + size == prefix_size + body.message->size();
+    self.output_->append(Text(head, kFrameHeadBytes));
+    size_t skip = stream->sent_bytes;
+    size_t left = size;
+    for (const std::string_view part :
+         {Text(prefix.data(), prefix_size), std::string_view(*body.message), body.tail}) {
+      const size_t skipped = std::min(skip, part.size());
+      const std::string_view piece = part.substr(skipped, left);
+      self.output_->append(piece);
+      skip -= skipped;
+      left -= piece.size();
+    }
+    const bool message_ends = stream->sent_bytes + size == prefix_size + body.size();
     stream->sent_bytes = message_ends ? 0 : stream->sent_bytes + size;
     stream->framed_bytes = 0;
     self.owner_->OnSent(*stream, size, message_ends);
@@ -356,14 +363,18 @@ void Http2Endpoint::OpenWindow(Http2Stream& stream) {
   nghttp2_session_consume_stream(session_, stream.id, std::exchange(stream.unconsumed_bytes, 0));
 }
 
-void Http2Endpoint::Reset(const Http2Stream& stream) {
+void Http2Endpoint::Reset(const Http2Stream& stream, bool resumable) {
+  const uint32_t code = resumable ? NGHTTP2_INTERNAL_ERROR : NGHTTP2_CANCEL;
   nghttp2_submit_rst_stream(session_, NGHTTP2_FLAG_NONE, stream.id,
-                            stream.malformed ? NGHTTP2_PROTOCOL_ERROR : NGHTTP2_CANCEL);
+                            stream.malformed ? uint32_t{NGHTTP2_PROTOCOL_ERROR} : code);
 }
 
 bool Http2Endpoint::IsWindowClosed(const Http2Stream& stream) const {
-  return nghttp2_session_get_remote_window_size(session_) <= 0 ||
-         nghttp2_session_get_stream_remote_window_size(session_, stream.id) <= 0;
+  return nghttp2_session_get_remote_window_size(session_) <= 0 || IsOwnWindowClosed(stream);
+}
+
+bool Http2Endpoint::IsOwnWindowClosed(const Http2Stream& stream) const {
+  return nghttp2_session_get_stream_remote_window_size(session_, stream.id) <= 0;
 }
 
 bool Http2Endpoint::HasSentAll(const Http2Stream& stream) const {

@@ -51,6 +51,9 @@ class Http2Endpoint {
     const std::string* message = nullptr;  // Null if no message is ready.
     const absl::Status* status = nullptr;  // If not null, the stream ends after `message`.
     bool is_grpc = true;                   // If false, there are no prefixes and no trailers.
+    std::string_view tail = {};            // The rest of `message`.
+
+    size_t size() const { return message->size() + tail.size(); }
   };
 
   // Callbacks from Receive, FillOutput and RejectFlood. They may call the endpoint's other methods.
@@ -98,9 +101,12 @@ class Http2Endpoint {
   void Resume(const Http2Stream& stream) { nghttp2_session_resume_data(session_, stream.id); }
   // Grants flow-control credit for the bytes passed to OnData, so the other end may send more.
   void OpenWindow(Http2Stream& stream);
-  void Reset(const Http2Stream& stream);
+  // gRPC reports a reset as CANCELLED, or with `resumable` as INTERNAL. etcd's clients resume a
+  // watch only after the latter.
+  void Reset(const Http2Stream& stream, bool resumable = false);
   void Detach(const Http2Stream& stream);  // Stops all Owner callbacks for the stream.
   bool IsWindowClosed(const Http2Stream& stream) const;  // Whether flow control blocks the output.
+  bool IsOwnWindowClosed(const Http2Stream& stream) const;  // The same without the connection's.
   bool HasSentAll(const Http2Stream& stream) const;
 
   void Ping() { nghttp2_submit_ping(session_, NGHTTP2_FLAG_NONE, nullptr); }

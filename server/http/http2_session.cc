@@ -14,8 +14,10 @@ using absl::StatusCode;
 namespace {
 
 constexpr size_t kQueuedFramesMax = 10'000;
-constexpr uint32_t kAbandonedCallsMax = 1000;  // Reset but still running calls, per connection.
+constexpr size_t kTightOutputBytes = 66 << 10;  // Four full frames.
 constexpr absl::Duration kFloodClosingTime = absl::Seconds(1);
+constexpr std::string_view kHoldsTheMost =
+    "the server has no memory left for clients, and this connection holds the most";
 
 }  // namespace
 
@@ -37,7 +39,9 @@ bool Http2Session::wants_input() const { return endpoint_.queued_frames() <= kQu
 
 bool Http2Session::FillOutput() {
   std::string& output = loop_->out_buffer();
-  return endpoint_.FillOutput(output, output.capacity());
+  // The socket keeps what the kernel does not take. So write less at a time if memory is short.
+  const bool is_tight = loop_->budget()->has_many_responses();
+  return endpoint_.FillOutput(output, is_tight ? kTightOutputBytes : output.capacity());
 }
 
 bool Http2Session::finished() const {
@@ -53,7 +57,8 @@ void Http2Session::Drain() {
   endpoint_.GoAway();
 }
 
-void Http2Session::OnFlood(std::string_view) {
+void Http2Session::OnFlood(std::string_view reason) {
+  if (reason != kHoldsTheMost) connection_->ReportRefusal("pings, resets and similar frames");
   draining_ = true;
   connection_->CloseAt(loop_->now() + kFloodClosingTime);
   OnClose();
@@ -67,10 +72,10 @@ void Http2Session::OnClose() {
   CallSession::OnClose();
 }
 
-bool Http2Session::Tick() {
+CallSession::Unsent Http2Session::Tick() {
   const absl::Duration now = loop_->now();
   const HttpOptions& options = loop_->options();
-  const bool reads = CallSession::Tick();
+  const Unsent unsent = CallSession::Tick();
   if (last_input_ > pinged_at_) awaits_pong_ = false;
   if (awaits_pong_) {
     if (now >= pinged_at_ + options.keepalive_timeout) connection_->Close();
@@ -80,22 +85,18 @@ bool Http2Session::Tick() {
     awaits_pong_ = true;
     SendSoon();
   }
-  return reads;
+  return unsent;
 }
 
 bool Http2Session::Shed() {
   if (endpoint_.flooded()) return false;
-  if (!CallSession::Shed()) {
-    endpoint_.RejectFlood(
-        "the server has no memory left for clients, and this connection holds the most");
-  }
+  if (!CallSession::Shed()) endpoint_.RejectFlood(kHoldsTheMost);
   return true;
 }
 
 Http2Stream* Http2Session::OnRequest() {
   // A call counts until its service ends, so a client cannot evade the limit by resetting streams.
-  const bool full = running_calls_ >= loop_->options().concurrent_streams_max ||
-                    abandoned_calls_ >= kAbandonedCallsMax;
+  const bool full = running_calls_ >= loop_->options().concurrent_streams_max;
   return draining_ || full ? nullptr : &NewCall();
 }
 
@@ -164,11 +165,13 @@ Http2Endpoint::Body Http2Session::NextBody(Http2Stream& stream) {
   const bool ends = call.out_.status && (is_grpc || call.plain_->last_line.empty());
   return {.message = call.out_.message ? &*call.out_.message : nullptr,
           .status = ends ? &*call.out_.status : nullptr,
-          .is_grpc = is_grpc};
+          .is_grpc = is_grpc,
+          .tail = call.out_.tail ? call.out_.tail->bytes() : std::string_view()};
 }
 
 void Http2Session::OnSent(Http2Stream& stream, size_t bytes, bool message_ends) {
   CallOf(stream).Progress(bytes);
+  if (SharedTail* tail = CallOf(stream).out_.tail.get()) tail->OnSending();
   if (message_ends) OnMessageSent(CallOf(stream));
 }
 

@@ -21,7 +21,7 @@ class Http2Session final : public CallSession, private Http2Endpoint::Owner {
   size_t bytes() const override { return endpoint_.bytes(); }
   bool finished() const override;
   bool idle() const override { return calls_.empty(); }
-  bool Tick() override;
+  Unsent Tick() override;
   bool Shed() override;
   void Drain() override;
   void AskToReconnect() override { Drain(); }
@@ -48,9 +48,12 @@ class Http2Session final : public CallSession, private Http2Endpoint::Owner {
   bool OnResponseSent(Http2Stream& stream) override;
 
   void SubmitOutput(HttpCall& call) override;
-  void SubmitReset(HttpCall& call) override { endpoint_.Reset(call); }
+  void SubmitReset(HttpCall& call) override { endpoint_.Reset(call, call.resumable_); }
   bool IsWindowClosed(const HttpCall& call) const override {
     return endpoint_.IsWindowClosed(call);
+  }
+  bool IsOwnWindowClosed(const HttpCall& call) const override {
+    return endpoint_.IsOwnWindowClosed(call);
   }
   void OpenWindow(HttpCall& call) override;
 

@@ -18,6 +18,8 @@ namespace {
 constexpr size_t kInBytes = 16 << 10;
 constexpr size_t kOutBytes = 256 << 10;
 constexpr absl::Duration kStoppingTick = absl::Milliseconds(20);
+// Only a tick shows that a client has emptied its socket, which makes room for other responses.
+constexpr absl::Duration kFastTick = absl::Milliseconds(50);
 constexpr absl::Duration kBusyShare = absl::Milliseconds(5);  // The time per batch for `busy_`.
 constexpr absl::Duration kReportEvery = absl::Minutes(1);
 constexpr size_t kOpenPerClosed = 256;  // A full loop closes 1/256 of its connections.
@@ -83,7 +85,7 @@ void HttpLoop::Adopt(tls::Established connection, Serves serves) {
     MakeRoom();
     connections_.push_back(std::make_unique<HttpConnection>(this, std::move(connection), serves));
     ++open_connections;
-    if (!ticks_) TickAfter(tick_);
+    TickAfter(tick_);
   });
 }
 
@@ -124,7 +126,10 @@ void HttpLoop::MakeRoom() {
   std::ranges::nth_element(group, last, [](const Candidate& a, const Candidate& b) {
     return a.newer != b.newer ? a.newer > b.newer : a.index < b.index;
   });
-  for (auto loser = group.begin(); loser != last; ++loser) connections_[loser->index]->Close();
+  for (auto loser = group.begin(); loser != last; ++loser) {
+    connections_[loser->index]->ReportRefusal("open files");
+    connections_[loser->index]->Close();
+  }
 }
 
 void HttpLoop::AskClientsToReconnect() {
@@ -166,6 +171,7 @@ void HttpLoop::FinishBatch() {
   if (own_thread) ContinueBusy();
   RunDeferredAndSend();
   if (own_thread && closed_ > 0) RemoveClosed();
+  if (!connections_.empty() && budget_->has_many_responses()) TickAfter(kFastTick);
   if (!busy_.empty() || !deferred_.empty() || !sending_.empty() || closed_ > 0) {
     event_loop_->PostAfter(absl::ZeroDuration(), [] {});  // Wakes the loop for another batch.
   } else if (stage_ == Stage::kStopping && connections_.empty() && running_calls_ == 0) {
@@ -206,20 +212,25 @@ void HttpLoop::RemoveClosed() {
   closed_ = 0;
 }
 
+// Makes sure that the next tick comes within `delay`.
 void HttpLoop::TickAfter(absl::Duration delay) {
-  ticks_ = true;
-  event_loop_->PostAfter(delay, [this] { Tick(); });
+  if (now() + delay >= tick_at_) return;
+  tick_at_ = now() + delay;
+  event_loop_->PostAfter(delay, [this, at = tick_at_] {
+    if (at == tick_at_) Tick();
+  });
 }
 
 void HttpLoop::Tick() {
   // Yield when the time slice is used up, and resume at `ticked_` in the next batch.
   const absl::Duration began = Clock();
+  tick_at_ = absl::InfiniteDuration();
   while (ticked_ < connections_.size()) {
     connections_[ticked_++]->Tick();
     if (ShareIsUsed(began)) return TickAfter(absl::ZeroDuration());
   }
   ticked_ = 0;
-  ticks_ = false;
+  budget_->Review();
   if (!connections_.empty()) TickAfter(stage_ == Stage::kServing ? tick_ : kStoppingTick);
 }
 

@@ -126,9 +126,9 @@ class HttpLoop {
   std::vector<char> in_buffer_;
   std::string out_buffer_;
   std::optional<absl::Duration> now_;
-  bool responded_ = false;  // A call got a response in this batch.
-  bool ticks_ = false;      // The timer of Tick is set.
-  size_t ticked_ = 0;       // How many of `connections_` the current tick has visited.
+  bool responded_ = false;                             // A call got a response in this batch.
+  absl::Duration tick_at_ = absl::InfiniteDuration();  // The uptime of the next tick.
+  size_t ticked_ = 0;  // How many of `connections_` the current tick has visited.
   absl::Duration shortage_reported_ = -absl::InfiniteDuration();
   int64_t unreported_bytes_ = 0;
   size_t running_calls_ = 0;  // This includes calls whose connection is closed.

@@ -78,10 +78,6 @@ std::function<void(Descriptor)> HttpServer::Acceptor(bool with_tls, bool plainte
 
 uint64_t HttpServer::client_bytes() const { return static_cast<uint64_t>(budget_->held_bytes()); }
 
-size_t HttpServer::queued_response_bytes() const {
-  return budget_ == nullptr ? 0 : static_cast<size_t>(budget_->queued_bytes());
-}
-
 void HttpServer::AskClientsToReconnect() {
   for (const auto& loop : loops_) loop->AskClientsToReconnect();
 }

@@ -28,6 +28,7 @@
 #include "absl/time/time.h"
 #include "base/descriptor.h"
 #include "server/http/call.h"
+#include "server/http/refusals.h"
 #include "server/http/routes.h"
 #include "server/runtime/runtime.h"
 
@@ -46,6 +47,7 @@ struct HttpCounts {
   std::atomic<int64_t> connections = 0;  // The connections that are open now.
   std::atomic<uint64_t> shed = 0;        // Calls and connections that were ended to free memory.
   std::atomic<uint64_t> too_large = 0;   // Calls with a message beyond `message_bytes_max`.
+  Refusals refusals;
 };
 
 struct HttpOptions {
@@ -61,10 +63,10 @@ struct HttpOptions {
   // The time from accept until the client must have sent its HTTP/2 settings or HTTP/1 headers. For
   // later HTTP/1 requests, it counts from their first byte.
   absl::Duration handshake_timeout = absl::Seconds(10);
-  // How long a client may take to transfer each 64 KiB of a request or of a unary response.
+  // How long a client may take to send each 64 KiB of a request.
   absl::Duration idle_call_timeout = absl::Minutes(1);
-  // Like `idle_call_timeout`, but for a message of a stream, and for what the socket has buffered.
-  // A stream without messages may stay open without limit.
+  // How long it may take to read each 64 KiB of a server stream. Other responses have no limit, and
+  // neither has a stream without messages.
   absl::Duration unread_stream_timeout = absl::Minutes(5);
 
   // How long a route's handler may take to respond. Then the client gets status 503.
@@ -117,8 +119,6 @@ class HttpServer {
 
   int port() const { return port_; }  // The port of the first URL.
   uint64_t client_bytes() const;      // The memory that clients use. Call Start first.
-  // The size of large responses that are posted to an event loop, and not yet in client_bytes().
-  size_t queued_response_bytes() const;
 
  private:
   HttpLoop& NextLoop();

@@ -36,7 +36,7 @@ absl::StatusOr<uint64_t> MemoryAfter(const View& view,
     }
     left -= bytes;
   }
-  if (!iterator.status().ok()) return OfRead(iterator.status());
+  if (!iterator.status().ok()) return iterator.status();
   return left;
 }
 
@@ -77,7 +77,7 @@ absl::StatusOr<uint64_t> MeasureLargeDeletion(const View& view,
   int64_t keys = kRangeKeys;
   uint64_t bytes = 0;
   for (; keys < kLargeDeletionKeysMax && iterator.Next(); ++keys) bytes += MemoryToDelete(iterator);
-  RETURN_IF_ERROR(OfRead(iterator.status()));
+  RETURN_IF_ERROR(iterator.status());
   if (keys > kCommandKeysMax) return bytes;
   if (bytes > bytes_max) RETURN_IF_ERROR(CheckDeletions(view, request, bytes_max));
   return uint64_t{0};

@@ -3,27 +3,31 @@
 #include <utility>
 #include <vector>
 
+#include "server/http/client_memory.h"
+
 namespace kv::api {
 
-void Throttle::Acquire(const ConnectionId& connection, uint64_t cost, size_t bytes, Begin begin) {
-  std::vector<Begin> shed;
+void Throttle::Acquire(const Call& call, uint64_t cost, Begin begin) {
+  const size_t bytes = WaitingBytes(call.memory);
+  std::vector<Waiting> abandoned;
   {
     const MutexLock lock(mutex_);
-    shed = queue_.Push({std::move(begin), connection, cost, bytes});
+    abandoned = queue_.Sweep([](const Waiting& work) { return !work.client_waits(); });
+    queue_.Push({{call.client_waits, std::move(begin)}, call.connection, cost, bytes});
   }
-  for (Begin& refused : shed) std::move(refused)(nullptr);
+  for (Waiting& work : abandoned) std::move(work.begin)(nullptr);
   BeginWaiting();
 }
 
-size_t Throttle::waiting() const {
+bool Throttle::HasPlenty(uint64_t cost) const {
   const MutexLock lock(mutex_);
-  return queue_.size();
+  return queue_.empty() && running_cost_ + cost <= kCostMax / 2;
 }
 
 void Throttle::BeginWaiting() {
   for (bool first = true;; first = false) {
     uint64_t cost = 0;
-    Begin begin;
+    Waiting work;
     {
       const MutexLock lock(mutex_);
       if (first && beginning_) return;
@@ -32,10 +36,11 @@ void Throttle::BeginWaiting() {
       if (!beginning_) return;
       cost = queue_.front().cost;
       running_cost_ += cost;
-      begin = queue_.Pop();
+      work = queue_.Pop();
     }
     // The ticket points to `this` without owning it. Its deleter releases the cost.
-    std::move(begin)(Ticket(this, [cost](Throttle* throttle) { throttle->Release(cost); }));
+    Ticket ticket(this, [cost](Throttle* throttle) { throttle->Release(cost); });
+    std::move(work.begin)(work.client_waits() ? std::move(ticket) : nullptr);
   }
 }
 

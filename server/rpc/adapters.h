@@ -82,10 +82,17 @@ class MessageStream final : public Reader<Request>, public Writer<Response> {
   }
 
   void Write(Response response, absl::AnyInvocable<void(bool) &&> ready) override {
-    std::string bytes = BytesOf(std::move(response));
-    metrics_->Sent(bytes.size());
-    if (trace_) trace_->OnResponse(absl::OkStatus(), bytes, runtime_->Uptime() - began_);
-    call_->Send({.message = std::move(bytes), .ready = std::move(ready), .status = std::nullopt});
+    Outgoing outgoing{.message = std::nullopt, .ready = std::move(ready), .status = std::nullopt};
+    if constexpr (requires { response.tail; }) {
+      metrics_->Sent(response.size());
+      outgoing.message = std::move(response.bytes);
+      outgoing.tail = std::move(response.tail);
+    } else {
+      metrics_->Sent(outgoing.message.emplace(BytesOf(std::move(response))).size());
+    }
+    if (trace_)
+      trace_->OnResponse(absl::OkStatus(), *outgoing.message, runtime_->Uptime() - began_);
+    call_->Send(std::move(outgoing));
   }
 
   void Finish(absl::Status status) override {

@@ -16,6 +16,7 @@
 #include "absl/status/statusor.h"
 #include "absl/time/time.h"
 #include "server/http/call_context.h"
+#include "server/http/client_memory.h"
 
 namespace kv::api {
 
@@ -30,6 +31,15 @@ struct Received {
 template <typename Message>
 struct Encoded {
   std::string bytes;
+};
+
+// An encoded response whose end, unless `tail` is null, other responses may share.
+template <typename Message>
+struct PartlyShared {
+  std::string bytes;
+  std::unique_ptr<SharedTail> tail = nullptr;
+
+  size_t size() const { return bytes.size() + (tail ? tail->bytes().size() : 0); }
 };
 
 template <typename Response>

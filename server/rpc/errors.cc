@@ -24,8 +24,4 @@ absl::Status ToStatus(ReplicaError error) {
 
 absl::Status CanceledError() { return absl::CancelledError("the client canceled the request"); }
 
-absl::Status OfRead(absl::Status status) {
-  return absl::IsCancelled(status) ? ToStatus(Error::kTooManyRequests) : status;
-}
-
 }  // namespace kv::api

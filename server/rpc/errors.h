@@ -13,8 +13,5 @@ absl::Status ToStatus(ReplicaError error);
 
 // The error for a request whose client has disconnected, has canceled it, or has timed out.
 absl::Status CanceledError();
-// Converts the error of a read for the client. CANCELLED becomes "too many requests": if the client
-// still waits, the server has cancelled its read to make room for other connections.
-absl::Status OfRead(absl::Status status);
 
 }  // namespace kv::api

@@ -167,8 +167,9 @@ class JsonGateway::JsonCall final : public RpcCall, public std::enable_shared_fr
 
   void Send(Outgoing outgoing) override {
     if (outgoing.status) finished_ = true;
-    auto held =
-        std::make_unique<HeldMemory>(call_.memory, outgoing.message ? outgoing.message->size() : 0);
+    if (const auto tail = std::move(outgoing.tail)) *outgoing.message += tail->bytes();
+    auto held = std::make_unique<HeldMemory>(
+        call_.memory, outgoing.message ? outgoing.message->size() : 0, HeldMemory::Use::kResponses);
     Post([self = shared_from_this(), outgoing = std::move(outgoing),
           held = std::move(held)]() mutable {
       held.reset();
@@ -200,7 +201,9 @@ class JsonGateway::JsonCall final : public RpcCall, public std::enable_shared_fr
   void Convert(Converted (*convert)(const pb::MethodDescriptor&, std::string), std::string input,
                absl::AnyInvocable<void(Converted) &&> done) {
     FairPool& pool = gateway_->PoolFor(input.size());
-    auto held = std::make_unique<HeldMemory>(call_.memory, input.capacity());
+    const auto use =
+        convert == ResponseToJson ? HeldMemory::Use::kResponses : HeldMemory::Use::kWork;
+    auto held = std::make_unique<HeldMemory>(call_.memory, input.capacity(), use);
     pool.Post(call_.connection, call_.client_waits,
               [self = shared_from_this(), convert, input = std::move(input), held = std::move(held),
                done = std::move(done)]() mutable {

@@ -6,17 +6,17 @@
 // overtakes expensive ones, no item starves, and a client with many items delays mostly itself.
 // Equal costs result in round robin. The algorithm is self-clocked fair queuing (Golestani, 1994).
 //
-// The queue is a deterministic value. It has no clock and no lock, and it does not prefer a client
-// for its number, or for that of its connection.
+// The queue has no limit. It is a deterministic value. It has no clock and no lock, and it does not
+// prefer a client for its number, or for that of its connection.
 #pragma once
 
 #include <algorithm>
 #include <compare>
 #include <cstddef>
 #include <cstdint>
-#include <iterator>
 #include <list>
 #include <map>
+#include <optional>
 #include <utility>
 #include <vector>
 
@@ -38,24 +38,17 @@ class FairQueue {
     size_t bytes = 0;  // The memory that the item holds while it waits.
   };
 
-  FairQueue() = default;  // Makes an unbounded queue.
-  explicit FairQueue(size_t size_max, size_t bytes_max = SIZE_MAX)
-      : size_max_(size_max), bytes_max_(bytes_max) {}
-
-  // Adds an item at the end of its connection's queue. Returns the items that were shed to keep the
-  // bounds, possibly the new one. To shed an item, the queue picks the client with the highest
-  // total cost, then its connection with the highest total cost, and then the newest item.
-  std::vector<Item> Push(Entry entry) {
-    Insert(End::kBack, std::move(entry));
-    std::vector<Item> shed;
-    while (size_ > size_max_ || bytes_ > bytes_max_) {
-      const Entries& entries = clients_.heaviest().connections.heaviest().entries;
-      shed.push_back(Remove(std::prev(entries.end()), Position::kKeep));
-    }
-    return shed;
+  // Adds an item at the end of its connection's queue.
+  void Push(Entry entry) {
+    ++size_;
+    bytes_ += entry.bytes;
+    unswept_bytes_ += entry.bytes;
+    Change(entry.from, Position::kKeep, [&](Flow& client, Connection& connection) {
+      ++client.size;
+      ++connection.size;
+      connection.entries.push_back(std::move(entry));
+    });
   }
-  // Adds an item at the front of its connection's queue. Sheds nothing.
-  void PushFront(Entry entry) { Insert(End::kFront, std::move(entry)); }
 
   // The next item. The queue must not be empty.
   const Entry& front() const { return clients_.next().front(); }
@@ -63,6 +56,35 @@ class FairQueue {
     return Remove(clients_.next().connections.next().entries.begin(), Position::kServed);
   }
 
+  // Pops the first item in the order of service for which `matches` is true. Looks only at the next
+  // item of a few connections of each client, and gives up after some hundred.
+  template <typename Matches>
+  std::optional<Item> PopFirst(Matches matches) {
+    constexpr int kConnectionsMax = 32;
+    int left = 512;
+    for (const auto& client : clients_.by_finish) {
+      const auto& connections = clients_.flows.at(client.second).connections;
+      int seen = 0;
+      for (const auto& connection : connections.by_finish) {
+        const auto entry = connections.flows.at(connection.second).entries.begin();
+        if (matches(entry->item)) return Remove(entry, Position::kServed);
+        if (--left == 0) return std::nullopt;
+        if (++seen == kConnectionsMax) break;
+      }
+    }
+    return std::nullopt;
+  }
+
+  // Acts like RemoveIf, but only if an eighth of the queue's bytes has arrived since it last did.
+  // So a call before each Push is cheap, and keeps the items of clients that have left from piling
+  // up.
+  template <typename Matches>
+  std::vector<Item> Sweep(Matches matches) {
+    constexpr size_t kLeastBytes = size_t{1} << 20;
+    if (unswept_bytes_ < std::max(bytes_ / 8, kLeastBytes)) return {};
+    unswept_bytes_ = 0;
+    return RemoveIf(matches);
+  }
   // Removes and returns the items for which `matches` is true. Looks at all items.
   template <typename Matches>
   std::vector<Item> RemoveIf(Matches matches) {
@@ -101,7 +123,6 @@ class FairQueue {
 
  private:
   using Entries = std::list<Entry>;
-  enum class End { kFront, kBack };
   // A flow's place after Change: the same (kKeep), at the back (kLast), or at the back with the
   // virtual time advanced (kServed).
   enum class Position { kKeep, kLast, kServed };
@@ -109,9 +130,8 @@ class FairQueue {
   // A client or a connection that has items.
   struct Flow {
     size_t size = 0;
-    uint64_t backlog = 0;  // The total cost of the flow's items.
-    uint64_t start = 0;    // The virtual time at which the next item began to wait.
-    uint64_t finish = 0;   // `start` plus the cost of the next item.
+    uint64_t start = 0;   // The virtual time at which the next item began to wait.
+    uint64_t finish = 0;  // `start` plus the cost of the next item.
     uint64_t penalty = 0;
     uint64_t sequence = 0;  // Breaks ties between flows. It is 0 for a new flow.
   };
@@ -120,15 +140,13 @@ class FairQueue {
   template <typename Key, typename Child>
   struct Level {
     const Child& next() const { return flows.at(by_finish.begin()->second); }
-    const Child& heaviest() const { return flows.at(by_backlog.rbegin()->second); }
     size_t SizeOf(Key key) const { return flows.contains(key) ? flows.at(key).size : 0; }
 
-    // Calls `change` on the flow of `key`, and then updates by_finish and by_backlog.
+    // Calls `change` on the flow of `key`, and then updates by_finish.
     template <typename Function>
     void Change(Key key, Position position, Function change) {
       Child& flow = flows[key];
       by_finish.erase({flow.finish + flow.penalty, flow.sequence});
-      by_backlog.erase({flow.backlog, flow.sequence});
       if (position == Position::kServed) virtual_time = std::max(virtual_time, flow.finish);
       change(flow);
       if (flow.size == 0) {
@@ -143,12 +161,10 @@ class FairQueue {
       }
       flow.finish = flow.start + flow.front().cost;
       by_finish[{flow.finish + flow.penalty, flow.sequence}] = key;
-      by_backlog[{flow.backlog, flow.sequence}] = key;
     }
 
     std::map<Key, Child> flows;
     std::map<std::pair<uint64_t, uint64_t>, Key> by_finish;
-    std::map<std::pair<uint64_t, uint64_t>, Key> by_backlog;
     uint64_t virtual_time = 0;  // The highest Flow::finish of any popped item.
     uint64_t last_sequence = 0;
   };
@@ -169,37 +185,21 @@ class FairQueue {
     });
   }
 
-  void Insert(End end, Entry entry) {
-    ++size_;
-    bytes_ += entry.bytes;
-    Change(entry.from, Position::kKeep, [&](Flow& client, Connection& connection) {
-      for (Flow* flow : {&client, static_cast<Flow*>(&connection)}) {
-        ++flow->size;
-        flow->backlog += entry.cost;
-      }
-      Entries& entries = connection.entries;
-      entries.insert(end == End::kFront ? entries.begin() : entries.end(), std::move(entry));
-    });
-  }
-
   Item Remove(typename Entries::const_iterator entry, Position position) {
     --size_;
     bytes_ -= entry->bytes;
     Entries removed;
     Change(entry->from, position, [&](Flow& client, Connection& connection) {
-      for (Flow* flow : {&client, static_cast<Flow*>(&connection)}) {
-        --flow->size;
-        flow->backlog -= entry->cost;
-      }
+      --client.size;
+      --connection.size;
       removed.splice(removed.end(), connection.entries, entry);
     });
     return std::move(removed.front().item);
   }
 
-  size_t size_max_ = SIZE_MAX;
-  size_t bytes_max_ = SIZE_MAX;
   size_t size_ = 0;
   size_t bytes_ = 0;
+  size_t unswept_bytes_ = 0;
   Level<uint64_t, Client> clients_;
 };
 

@@ -28,7 +28,6 @@ namespace kv::api {
 class ServiceSet {
  public:
   struct Environment {
-    std::function<size_t()> queued_response_bytes = [] { return size_t{0}; };
     std::function<void()> each_second = [] {};  // Runs on the services loop.
     WatchHubOptions watch = {};
   };

@@ -64,8 +64,7 @@ class Services::Running {
         parts_(WithHandlers(parts)),
         memory_guard_(parts.machine),
         services_(options, parts_,
-                  {.queued_response_bytes = [this] { return server_.queued_response_bytes(); },
-                   .each_second = [this] { EachSecond(); },
+                  {.each_second = [this] { EachSecond(); },
                    // In effect no limit: watchers exhaust the clients' memory budget first.
                    .watch = {.watcher_bytes_max = options.memory_bytes_max}}) {}
   ~Running() { Stop(absl::ZeroDuration()); }

@@ -21,8 +21,8 @@ namespace {
 
 constexpr char kHandshakeRecord = 22;  // The first byte of TLS (RFC 8446 §5.1).
 constexpr size_t kReceivedMax = 64 << 10;
-constexpr size_t kFewHandshakes =
-    8;  // An address with more open handshakes gets no reserved place.
+// An address with more open handshakes gets no reserved place.
+constexpr size_t kFewHandshakes = 8;
 // While no reserved place is free, a client has only this long to continue a running handshake.
 constexpr absl::Duration kPatience = absl::Seconds(3);
 constexpr absl::Duration kTick = absl::Milliseconds(100);

@@ -16,6 +16,10 @@ namespace {
 // them. It bounds the copy of their keys, and how long SendPage runs.
 constexpr size_t kWatcherBytesPerPage = size_t{5} << 20;
 
+constexpr absl::Duration kRoomPoll = absl::Milliseconds(5);
+// A poll unblocks streams for this many bytes at most. More would only be blocked again.
+constexpr size_t kBytesPerPoll = size_t{16} << 20;
+
 size_t CostOf(const KeyRange& range) {
   // Estimate the watcher's memory, including its entries in the stream and in the index.
   return sizeof(Watcher) + 128 + 2 * (range.first.size() + range.end.size());
@@ -73,7 +77,8 @@ struct WatchStream {
   Revision header_revision = 0;
   // Watchers by id. Not a hash table, because clients choose the ids and could force collisions.
   std::map<int64_t, std::unique_ptr<Watcher>> watchers;
-  WatcherList blocked;  // Watchers that wait until the sink accepts events.
+  WatcherList blocked;      // Watchers that wait until the sink accepts events.
+  size_t wanted_bytes = 0;  // The room that the stream waits for in WatchHub::without_room_, or 0.
 };
 
 // Passes events from the apply loop to the hub. May outlive the hub.
@@ -384,8 +389,7 @@ void WatchHub::Report(WatchStream& stream) {
 void WatchHub::Resume(StreamId stream) {
   PostFor(stream, [this](WatchStream& found) {
     loop_->AssertCurrent();
-    while (Watcher* watcher = found.blocked.front()) Move(*watcher, Watcher::State::kUnsynced);
-    StepLater();
+    Unblock(found);
   });
 }
 
@@ -449,6 +453,42 @@ void WatchHub::Erase(Watcher& watcher) {
   watcher_bytes_ -= CostOf(watcher.range);
   if (--watchers_open_ == 0) SetWantsEvents(false);
   watcher.stream->watchers.erase(watcher.id);
+}
+
+// Whether the watcher's sink can take `events` now. If not, the caller must block the watcher.
+bool WatchHub::MaySend(const Watcher& watcher, std::span<const SharedEvent* const> events) {
+  WatchStream& stream = *watcher.stream;
+  if (stream.sink->full()) return false;
+  size_t bytes = 0;
+  for (const SharedEvent* event : events) bytes += event->EncodedBytesMax(watcher.previous);
+  if (bytes == 0 || stream.sink->HasRoom(bytes)) return true;
+  MARK("watch.waits_for_room");
+  if (without_room_.empty()) PollForRoom();
+  if (std::exchange(stream.wanted_bytes, bytes) == 0) without_room_.push_back(stream.id);
+  return false;
+}
+
+void WatchHub::Unblock(WatchStream& stream) {
+  while (Watcher* watcher = stream.blocked.front()) Move(*watcher, Watcher::State::kUnsynced);
+  StepLater();
+}
+
+void WatchHub::PollForRoom() {
+  loop_->PostAfter(kRoomPoll, [this] {
+    loop_->AssertCurrent();
+    size_t bytes = 0;
+    for (const StreamId id : std::exchange(without_room_, {})) {
+      WatchStream* const stream = Find(id);
+      if (stream == nullptr) continue;
+      if (bytes < kBytesPerPoll && stream->sink->HasRoom(stream->wanted_bytes)) {
+        bytes += std::exchange(stream->wanted_bytes, 0);
+        Unblock(*stream);
+      } else {
+        without_room_.push_back(id);
+      }
+    }
+    if (!without_room_.empty()) PollForRoom();
+  });
 }
 
 // ---- Revisions from the apply loop ----
@@ -516,7 +556,7 @@ void WatchHub::Advance(std::vector<RevisionEvents> revisions, Revision through) 
     Gathered& gathered = gathered_[i];
     Watcher& watcher = *gathered.watcher;
     watcher.gathered = 0;
-    if (const bool full = watcher.stream->sink->full(); full || gathered.events.empty()) {
+    if (const bool full = !MaySend(watcher, gathered.events); full || gathered.events.empty()) {
       MARK("watch.stalls_in_step");
       Revision next = std::max(watcher.next, sent + 1);
       if (MUTANT("watch.stalled_begins_again")) next = watcher.next;
@@ -689,11 +729,12 @@ void WatchHub::SendPage(const Page& page, std::span<const SharedEvent* const> ev
       Erase(watcher);
       continue;
     }
-    if (watcher.stream->sink->full()) {
+    const std::vector<const SharedEvent*> lacking = index.EventsFor(watcher);
+    if (!MaySend(watcher, lacking)) {
       Move(watcher, Watcher::State::kBlocked);
       continue;
     }
-    Send(watcher, index.EventsFor(watcher), page.through);
+    Send(watcher, lacking, page.through);
     watcher.next = page.through + 1;
     if (MUTANT("watch.event_lost_at_hand_over")) ++watcher.next;
     Move(watcher, watcher.next > revision_ ? Watcher::State::kSynced : Watcher::State::kUnsynced);

@@ -91,6 +91,8 @@ class WatchSink {
   virtual ~WatchSink() = default;
   // Whether the sink accepts no more events for now. It must call Resume once it has space again.
   virtual bool full() const = 0;
+  // Whether there is memory for events of this size. If not, the hub asks again a little later.
+  virtual bool HasRoom(size_t /*bytes*/) const { return true; }
   virtual void Created(int64_t id, Revision revision) = 0;
   virtual void Refused(WatchRefusal refusal, Revision revision) = 0;
   virtual void Canceled(int64_t id, Revision revision) = 0;
@@ -195,6 +197,9 @@ class WatchHub {
   void Move(Watcher& watcher, Watcher::State state) KV_HUB_LOOP;
   void Leave(Watcher& watcher) KV_HUB_LOOP;
   void Erase(Watcher& watcher) KV_HUB_LOOP;
+  bool MaySend(const Watcher& watcher, std::span<const SharedEvent* const> events) KV_HUB_LOOP;
+  void Unblock(WatchStream& stream) KV_HUB_LOOP;
+  void PollForRoom() KV_HUB_LOOP;
   void StepLater() KV_HUB_LOOP;
   void Step() KV_HUB_LOOP;
   std::vector<Watcher*> FirstUnsynced() const KV_HUB_LOOP;
@@ -222,6 +227,9 @@ class WatchHub {
   std::unordered_map<StreamId, std::unique_ptr<WatchStream>> streams_ ABSL_GUARDED_BY(*loop_);
   WatcherIndex synced_ ABSL_GUARDED_BY(*loop_);
   WatcherList unsynced_ ABSL_GUARDED_BY(*loop_);
+  // The streams that wait for memory, the oldest first. PollForRoom's timer runs while there are
+  // any.
+  std::vector<StreamId> without_room_ ABSL_GUARDED_BY(*loop_);
   size_t watcher_bytes_ ABSL_GUARDED_BY(*loop_) = 0;
   // All events of the revisions (recent_after_, revision_], in order.
   std::deque<SharedEvent> recent_ ABSL_GUARDED_BY(*loop_);

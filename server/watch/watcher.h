@@ -17,7 +17,7 @@ struct WatchStream;
 
 struct Watcher {
   // A synced watcher receives each revision as it is applied. An unsynced one must first read older
-  // revisions. A blocked one waits because its client does not read fast enough.
+  // revisions. A blocked one waits because its client does not read fast enough, or for memory.
   enum class State : uint8_t { kSynced, kUnsynced, kBlocked };
 
   KeyRange range;     // The end is empty if `one_key` is set.

@@ -123,6 +123,7 @@ void SimCall::Flush() {
   if (!reading_ || (!out_.message && !out_.status)) return;
   api::Outgoing taken = std::exchange(out_, {});
   if (taken.ready) Post([ready = std::move(taken.ready)]() mutable { std::move(ready)(true); });
+  if (taken.tail) *taken.message += taken.tail->bytes();
   Tell(std::move(taken.message), std::move(taken.status));
   running_ ? Recount() : Close();
 }
@@ -183,6 +184,8 @@ void SimCall::Recount() {
   const size_t bytes = (running_ ? request_bytes_ : 0) + (out_.message ? out_.message->size() : 0);
   const int64_t more = static_cast<int64_t>(bytes) - counted_bytes_;
   counted_bytes_ += more;
+  const auto response = static_cast<int64_t>(out_.message ? out_.message->size() : 0);
+  memory_.connection->ResizeResponse(std::exchange(response_bytes_, response), response);
   memory_.connection->AddOnLoop(more);
   budget_->Add(more);
 }
@@ -243,6 +246,7 @@ void MemberPort::RunDeferred() {
 }
 
 void MemberPort::CheckBudget() const {
+  budget_->Review();
   if (budget_->held_bytes() - others_bytes_ <= budget_bytes_) return;
   int64_t kept = 0;
   for (const auto& [number, call] : calls_) {

@@ -90,6 +90,7 @@ class SimCall final : public api::RpcCall, public std::enable_shared_from_this<S
   std::shared_ptr<api::MemoryBudget> budget_;
   api::CallMemory memory_;
   int64_t counted_bytes_ = 0;
+  int64_t response_bytes_ = 0;  // The part of `counted_bytes_` that the client must read.
   size_t request_bytes_ = 0;
   std::atomic<bool> closed_ = false;
   bool running_ = true;  // The service has not sent its status.
@@ -103,7 +104,7 @@ class SimCall final : public api::RpcCall, public std::enable_shared_from_this<S
 
 struct PortOptions {
   size_t budget_bytes = size_t{512} << 20;
-  bool crowded = false;  // Other clients hold half of the budget, so services queue little.
+  bool crowded = false;  // Other clients hold half of the budget, so responses wait sooner.
 };
 
 class MemberPort {
@@ -135,7 +136,8 @@ class MemberPort {
 
   void Stop();  // Breaks all connections, and stops the services.
 
-  // Fails the run if the calls that the budget has not shed hold more than the budget.
+  // Lets the budget evict slow readers. Fails the run if the calls that the budget has not shed
+  // hold more than the budget.
   void CheckBudget() const;
   // The memory of calls that have ended for their client. It must become 0.
   int64_t lingering_bytes() const;

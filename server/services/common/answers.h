@@ -18,7 +18,7 @@ namespace kv::api {
 template <typename Response>
 absl::StatusOr<Encoded<Response>> EncodeAnswer(const ServiceContext& context,
                                                absl::StatusOr<Response> response) {
-  if (!response.ok()) return OfRead(response.status());
+  if (!response.ok()) return response.status();
   context.FillHeader(response->mutable_header());
   return Encoded<Response>{response->SerializeAsString()};
 }

@@ -14,13 +14,17 @@ namespace {
 
 constexpr int kLeaderlessElections = 3;  // LeaderLost waits for this many election timeouts.
 
-// A user's write needs no ticket if the unanswered writes, with this one, have at most this size.
-constexpr uint64_t kLightLoadBytes = 16 << 10;
-// The tickets admit about 128 small writes at a time, or 512 KiB.
-constexpr uint64_t kUserWriteCost = Throttle::kCostMax / 128;
-constexpr uint64_t kUserByteCost = Throttle::kCostMax / (512 << 10);
-constexpr size_t kUserWritesWaitingMax = 20'000;
-constexpr size_t kUserBytesWaitingMax = size_t{64} << 20;
+// When a write needs a ticket of `writes_`, and what the ticket costs.
+struct WriteShare {
+  uint64_t
+      light_bytes;  // No ticket if the unanswered writes, with this one, have at most this size.
+  uint64_t write_cost;
+  uint64_t bytes_at_a_time;
+};
+// A member has about 8 MiB of writes under way. So the leader has room for those of all members.
+constexpr WriteShare kUsualShare = {4 << 20, Throttle::kCostMax / 16'384, 8 << 20};
+// In a cluster with quotas, users other than root get 128 small writes at a time, or 512 KiB.
+constexpr WriteShare kTenantShare = {16 << 10, Throttle::kCostMax / 128, 512 << 10};
 
 }  // namespace
 
@@ -35,8 +39,7 @@ ServiceContext::ServiceContext(const Options& options, Runtime& runtime, Replica
       replica_(replica),
       machine_(machine),
       space_(space),
-      pool_(pool),
-      user_writes_(kUserWritesWaitingMax, kUserBytesWaitingMax) {
+      pool_(pool) {
   Refresh();
 }
 
@@ -104,38 +107,47 @@ std::string ServiceContext::WithHeader(std::string response) const {
   return response;
 }
 
-size_t ServiceContext::ExpectedBytes(const etcdserverpb::RangeRequest& request) const {
-  if (request.range_end().empty() || request.count_only()) return 0;
-  const int64_t keys =
-      machine_.CountAtLeast(KeyRange::FromRequest(request.key(), request.range_end()));
-  const auto all = static_cast<uint64_t>(std::max<int64_t>(machine_.applied_state().keys, 1));
-  return std::min<uint64_t>(UnpagedBytesMax(),
-                            static_cast<uint64_t>(keys) * (machine_.data_bytes() / all));
-}
-
 void ServiceContext::Submit(const Call& call, std::string command, Replica::ProposalDone done) {
   const size_t bytes = command.size();
-  if (call.principal.user.empty() || !had_quotas_.load(std::memory_order_relaxed) ||
-      replica_.inflight_bytes() + bytes <= kLightLoadBytes ||
-      PermissionsOf(call.principal).CheckRoot().ok()) {
+  const uint64_t load = replica_.inflight_bytes() + bytes;
+  const bool is_tenant = load > kTenantShare.light_bytes && !call.principal.user.empty() &&
+                         had_quotas_.load(std::memory_order_relaxed) &&
+                         !PermissionsOf(call.principal).CheckRoot().ok();
+  const WriteShare& share = is_tenant ? kTenantShare : kUsualShare;
+  if (load <= share.light_bytes) {
     return replica_.Propose(std::move(command), TimeFor(call), std::move(done));
   }
-  auto propose = [this, deadline = runtime_.Uptime() + TimeFor(call), command = std::move(command),
-                  done = std::move(done)](Throttle::Ticket ticket) mutable {
-    const absl::Duration timeout = deadline - runtime_.Uptime();
-    if (ticket == nullptr || timeout <= absl::ZeroDuration()) {
+  const uint64_t cost = share.write_cost + bytes * Throttle::kCostMax / share.bytes_at_a_time;
+  WithTicket(
+      writes_, call, cost, std::move(done),
+      [this, command = std::move(command)](const Call& later, Replica::ProposalDone then) mutable {
+        replica_.Propose(std::move(command), TimeFor(later), std::move(then));
+      });
+}
+
+void ServiceContext::WithTicket(
+    Throttle& throttle, const Call& call, uint64_t cost, Replica::ProposalDone done,
+    absl::AnyInvocable<void(const Call&, Replica::ProposalDone) &&> propose) {
+  auto begin = [this, call = call, began = runtime_.Uptime(), done = std::move(done),
+                propose = std::move(propose)](Throttle::Ticket ticket) mutable {
+    const absl::Duration waited = runtime_.Uptime() - began;
+    call.timeout -= waited;
+    absl::Status status;
+    // Without a leader, each round of tickets would take a full timeout. So fail the whole queue.
+    if (waited >= RequestTimeout(options_) && LeaderLost()) status = ToStatus(Error::kNoLeader);
+    if (call.timeout <= absl::ZeroDuration()) status = ToStatus(Error::kTimeout);
+    if (ticket == nullptr) status = CanceledError();
+    if (!status.ok()) {
       ticket.reset();
-      return std::move(done)({.error = ReplicaError::kOverloaded});
+      return std::move(done)({.error = ReplicaError::kNone, .reply = Refused(std::move(status))});
     }
-    replica_.Propose(
-        std::move(command), timeout,
-        [ticket = std::move(ticket), done = std::move(done)](ProposalResult result) mutable {
+    std::move(propose)(
+        call, [ticket = std::move(ticket), done = std::move(done)](ProposalResult result) mutable {
           ticket.reset();
           std::move(done)(std::move(result));
         });
   };
-  user_writes_.Acquire(call.connection, kUserWriteCost + bytes * kUserByteCost, bytes,
-                       std::move(propose));
+  throttle.Acquire(call, cost, std::move(begin));
 }
 
 void ServiceContext::RaiseNoSpace(const Call& call, int64_t bytes, Then then) {

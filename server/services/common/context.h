@@ -23,7 +23,6 @@
 #include "server/services/services.h"
 
 namespace etcdserverpb {
-class RangeRequest;
 class ResponseHeader;
 }  // namespace etcdserverpb
 
@@ -61,20 +60,13 @@ class ServiceContext {
 
   // The size limit of an unpaged response. Halved, because message and encoding are both in memory.
   size_t UnpagedBytesMax() const { return options_.range_bytes_max / 2; }
-  // Estimates the memory that the values of a range need while an unpaged response is built.
-  size_t ExpectedBytes(const etcdserverpb::RangeRequest& request) const;
 
-  // Proposes the command as the client's user. The machine's reply becomes the response.
+  // Proposes the command as the client's user. The machine's reply becomes the response. If many
+  // writes are under way, the command first waits for its turn, at most until the client's
+  // deadline.
   template <typename Response>
   void Propose(const Call& call, std::string command, Done<Encoded<Response>> done) {
-    auto respond = [this, phases = call.phases,
-                    done = std::move(done)](ProposalResult result) mutable {
-      if (phases != nullptr) phases->Add(result.phases);
-      if (result.error != ReplicaError::kNone) return std::move(done)(ToStatus(result.error));
-      if (!result.reply.status.ok()) return std::move(done)(std::move(result.reply.status));
-      std::move(done)(Encoded<Response>{WithHeader(std::move(result.reply.body))});
-    };
-    Submit(call, WithPrincipal(command, call.principal), std::move(respond));
+    Submit(call, WithPrincipal(command, call.principal), Respond(call, std::move(done)));
   }
 
   template <typename Response>
@@ -88,23 +80,11 @@ class ServiceContext {
   void ProposeThrottled(Throttle& throttle, const Call& call, uint64_t cost, std::string command,
                         Done<Encoded<Response>> done) {
     if (cost == 0) return Propose(call, std::move(command), std::move(done));
-    const absl::Duration deadline = runtime_.Uptime() + TimeFor(call);
-    const size_t bytes = command.size();
-    auto propose = [this, call = call, deadline, command = std::move(command),
-                    done = std::move(done)](Throttle::Ticket ticket) mutable {
-      call.timeout = deadline - runtime_.Uptime();
-      if (ticket == nullptr || call.timeout <= absl::ZeroDuration()) {
-        return std::move(done)(ToStatus(Error::kTooManyRequests));
-      }
-      if (!call.client_waits()) return std::move(done)(CanceledError());
-      Propose<Response>(
-          call, std::move(command),
-          [ticket = std::move(ticket), done = std::move(done)](auto response) mutable {
-            ticket.reset();
-            std::move(done)(std::move(response));
-          });
-    };
-    throttle.Acquire(call.connection, cost, bytes, std::move(propose));
+    WithTicket(throttle, call, cost, Respond(call, std::move(done)),
+               [this, command = WithPrincipal(command, call.principal)](
+                   const Call& later, Replica::ProposalDone respond) mutable {
+                 Submit(later, std::move(command), std::move(respond));
+               });
   }
 
   // Refuses a write because there is no space. Like etcd, it raises this member's NOSPACE alarm
@@ -141,9 +121,21 @@ class ServiceContext {
   void Refresh();
 
  private:
-  // Passes the command to the replica. In a cluster with quotas, users other than root take turns
-  // under load, because the log is first come, first served.
+  template <typename Response>
+  Replica::ProposalDone Respond(const Call& call, Done<Encoded<Response>> done) {
+    return [this, phases = call.phases, done = std::move(done)](ProposalResult result) mutable {
+      if (phases != nullptr) phases->Add(result.phases);
+      if (result.error != ReplicaError::kNone) return std::move(done)(ToStatus(result.error));
+      if (!result.reply.status.ok()) return std::move(done)(std::move(result.reply.status));
+      std::move(done)(Encoded<Response>{WithHeader(std::move(result.reply.body))});
+    };
+  }
+  // Passes the command to the replica. Under load, clients take turns, because the log is first
+  // come, first served.
   void Submit(const Call& call, std::string command, Replica::ProposalDone done);
+  // Calls `propose` once `throttle` has given a ticket, which lasts until the result.
+  void WithTicket(Throttle& throttle, const Call& call, uint64_t cost, Replica::ProposalDone done,
+                  absl::AnyInvocable<void(const Call&, Replica::ProposalDone) &&> propose);
 
   const Options& options_;
   Runtime& runtime_;
@@ -151,7 +143,7 @@ class ServiceContext {
   KvMachine& machine_;
   SpaceGuard& space_;
   Executor& pool_;
-  Throttle user_writes_;
+  Throttle writes_;
   std::atomic<bool> had_quotas_ = false;  // Whether the cluster had a quota at Refresh.
   std::atomic<bool> stopping_ = false;
   std::atomic<bool> was_learner_ = false;  // Whether this member was a learner at Refresh.

@@ -336,9 +336,7 @@ std::vector<LeaseInfo*> LeasesIn(LocksResponse& response) {
 template <typename Request, typename Response>
 Task<Response> BrowseService::Read(const Call& call, Request request) {
   const auto read = [&](const ShouldContinue& wanted) -> absl::StatusOr<Response> {
-    auto response = Browser(parts_.machine, call.principal, wanted).Read(request);
-    RETURN_IF_ERROR(OfRead(response.status()));
-    return response;
+    return Browser(parts_.machine, call.principal, wanted).Read(request);
   };
   co_return co_await RunRead(parts_.reads, ReadScheduler::Long(call), read);
 }

@@ -46,6 +46,7 @@ using etcdserverpb::TxnResponse;
 constexpr int kPointOpsMax = 8;  // The most operations and comparisons in a small transaction.
 constexpr uint64_t kAtOnceBytesMax = uint64_t{64} << 10;
 constexpr uint64_t kBurstAtOnceBytesMax = uint64_t{4} << 10;  // kAtOnceBytesMax under load.
+constexpr size_t kParsedOpBytes = 200;
 constexpr uint64_t kPageBytes = uint64_t{1} << 20;
 
 bool IsPointRead(const RangeRequest& range) { return ReadsOneCurrentKey(range); }
@@ -64,19 +65,24 @@ bool IsPointRead(const TxnRequest& txn) {
          std::all_of(txn.failure().begin(), txn.failure().end(), one_key);
 }
 
-// The parts of a Call that limit the memory of its read.
-struct ReadBudget {
-  std::weak_ptr<CallMemory> memory;
-  size_t response_bytes_max;
-};
+// Whether the read is long. Knowing that at its start spares the short reads its first time slice.
+bool SurelyReadsMany(const KvMachine& machine, const RangeRequest& request) {
+  constexpr int64_t kManyKeys = 2000;
+  const bool is_limited = request.limit() > 0 && request.limit() < kManyKeys;
+  return !request.range_end().empty() && !request.count_only() && !is_limited &&
+         machine.CountAtLeast(KeyRange::FromRequest(request.key(), request.range_end())) >=
+             kManyKeys;
+}
+
+View::Meter MeterOf(const ShouldContinue& wanted) {
+  return [&wanted](uint64_t more) { return wanted.Grow(more); };
+}
 
 // Reads a range page by page into the encoded response, to avoid a second copy in memory.
 absl::StatusOr<Encoded<RangeResponse>> ReadPages(const KvService::Parts& parts,
                                                  const RangeRequest& request,
-                                                 const ReadBudget& budget,
                                                  const ShouldContinue& wanted) {
   const size_t bytes_max = parts.options.range_bytes_max;
-  HeldMemory held(budget.memory);
   ASSIGN_OR_RETURN(const std::unique_ptr<RangePages> pages,
                    parts.machine.OpenRange(request, kPageBytes, wanted));
   Encoded<RangeResponse> response;
@@ -86,94 +92,80 @@ absl::StatusOr<Encoded<RangeResponse>> ReadPages(const KvService::Parts& parts,
     if (last) parts.context.FillHeader(page.mutable_header());
     KV_CHECK(page.AppendToString(&response.bytes));
     if (response.bytes.size() > bytes_max) return TooLargeError(bytes_max);
-    held.Resize(response.bytes.size());
-    if (!wanted()) return CanceledError();
+    if (!last && !wanted.Hold(response.bytes.size())) return CanceledError();
   }
   return response;
 }
 
 absl::StatusOr<Encoded<RangeResponse>> ReadFromDisk(const KvService::Parts& parts,
                                                     const RangeRequest& request,
-                                                    const ReadBudget& budget,
+                                                    size_t /*response_bytes_max*/,
                                                     const ShouldContinue& wanted) {
+  if (SurelyReadsMany(parts.machine, request) && !wanted.Hold(ReadScheduler::kLongReadBytes)) {
+    return CanceledError();
+  }
   // Only a range that is sorted by key and has no filters can be read in pages.
   const bool in_pages = !request.range_end().empty() && !request.count_only() &&
                         request.sort_target() == RangeRequest::KEY &&
                         CheckRangeStream(request).ok();
-  if (in_pages) return ReadPages(parts, request, budget, wanted);
-  const HeldMemory held(budget.memory, parts.context.ExpectedBytes(request));
-  return EncodeAnswer(parts.context,
-                      parts.machine.Range(request, parts.context.UnpagedBytesMax(), wanted));
-}
-
-size_t ExpectedBytes(const ServiceContext& context, const TxnRequest& request) {
-  size_t bytes = 0;
-  for (const auto* ops : {&request.success(), &request.failure()}) {
-    for (const RequestOp& op : *ops) {
-      bytes += op.has_request_txn() ? ExpectedBytes(context, op.request_txn())
-                                    : context.ExpectedBytes(op.request_range());
-    }
-  }
-  return bytes;
+  if (in_pages) return ReadPages(parts, request, wanted);
+  return EncodeAnswer(parts.context, parts.machine.Range(request, parts.context.UnpagedBytesMax(),
+                                                         wanted, MeterOf(wanted)));
 }
 
 // Answers a transaction that changes nothing in `view`.
 absl::StatusOr<Encoded<TxnResponse>> ReadTxn(const KvService::Parts& parts, const View& view,
-                                             const TxnRequest& request, const ReadBudget& budget) {
-  const size_t bytes_max = std::min(parts.context.UnpagedBytesMax(), budget.response_bytes_max);
-  const HeldMemory held(budget.memory, std::min(ExpectedBytes(parts.context, request), bytes_max));
+                                             const TxnRequest& request, size_t response_bytes_max,
+                                             const ShouldContinue& wanted) {
+  const size_t bytes_max = std::min(parts.context.UnpagedBytesMax(), response_bytes_max);
   TxnResponse response;
-  RETURN_IF_ERROR(AnswerTxn(view, request, bytes_max, response));
+  RETURN_IF_ERROR(AnswerTxn(view.WithMeter(MeterOf(wanted)), request, bytes_max, response));
   return EncodeAnswer<TxnResponse>(parts.context, std::move(response));
 }
 
 absl::StatusOr<Encoded<TxnResponse>> ReadFromDisk(const KvService::Parts& parts,
                                                   const TxnRequest& request,
-                                                  const ReadBudget& budget,
+                                                  size_t response_bytes_max,
                                                   const ShouldContinue& wanted) {
-  return ReadTxn(parts, parts.machine.Latest().WithCancel(wanted), request, budget);
+  return ReadTxn(parts, parts.machine.Latest().WithCancel(wanted), request, response_bytes_max,
+                 wanted);
 }
 
-bool ClientIsBusy(const std::weak_ptr<CallMemory>& memory) {
-  const std::shared_ptr<CallMemory> call = memory.lock();
-  return call != nullptr && call->connection->busy_reading();
+// Whether the clients' memory has room for a response to the read of one key.
+bool HasRoomFor(const std::weak_ptr<CallMemory>& memory, const RangeResponse& response) {
+  const size_t bytes = response.kvs().empty() ? 0 : response.kvs(0).value().size();
+  return bytes <= kBurstAtOnceBytesMax || HeldMemory(memory).MayRespond(bytes);
 }
 
 // Answers a read, after a read index unless it is serializable. `answer` may run on the raft loop,
 // so it serves only small cached results and passes other reads to the ReadScheduler. Permissions
 // are checked before a disk read, and again after it to catch a revocation.
 //
-// When one read index releases many reads (a burst), large responses are built only as fast as each
-// client receives them. This protects the raft loop and the clients' memory budget.
+// When one read index releases many reads (a burst), it serves only very small results. This
+// protects the raft loop.
 template <typename Request, typename Response>
 void Answer(const KvService::Parts& parts, const Call& call, bool serializable, Request request,
             Done<Encoded<Response>> done) {
-  using ReadKind = ReadScheduler::Kind;
-  auto answer = [=, &parts, connection = call.connection, client_waits = call.client_waits,
-                 phases = call.phases, principal = call.principal,
-                 budget = ReadBudget{call.memory, call.response_bytes_max},
-                 request = std::move(request),
+  auto answer = [=, &parts, from = ReadScheduler::Long(call), principal = call.principal,
+                 bytes_max = call.response_bytes_max, request = std::move(request),
                  done = std::move(done)](absl::Status status) mutable {
     if (!status.ok()) return std::move(done)(std::move(status));
-    // It is a burst if earlier linearizable reads are still queued on the raft loop or the pool.
-    const bool burst =
-        !serializable && (parts.replica.answers_delayed() || parts.reads.has_paced_reads());
     std::optional<absl::StatusOr<Response>> known;
     if constexpr (std::is_same_v<Request, RangeRequest>) {
+      // It is a burst if earlier linearizable reads are still queued on the raft loop.
+      const bool burst = !serializable && parts.replica.answers_delayed();
       known = parts.machine.RangeAtOnce(request, burst ? kBurstAtOnceBytesMax : kAtOnceBytesMax);
+      if (known && known->ok() && !HasRoomFor(from.memory, **known)) known.reset();
     }
     status = parts.context.PermissionsOf(principal).Check(request);
     if (!status.ok()) return std::move(done)(std::move(status));
     if (known && known->ok())
       return std::move(done)(EncodeAnswer(parts.context, *std::move(known)));
-    ReadScheduler::Request from{IsPointRead(request) ? ReadKind::kPoint : ReadKind::kLong,
-                                connection, std::move(client_waits), phases};
-    if (burst) from.must_wait = std::bind_front(ClientIsBusy, budget.memory);
-    auto read = [&parts, budget, principal = std::move(principal), request = std::move(request)](
+    if (IsPointRead(request)) from.kind = ReadScheduler::Kind::kPoint;
+    auto read = [&parts, bytes_max, principal = std::move(principal), request = std::move(request)](
                     const ShouldContinue& wanted) -> absl::StatusOr<Encoded<Response>> {
-      auto response = ReadFromDisk(parts, request, budget, wanted);
+      auto response = ReadFromDisk(parts, request, bytes_max, wanted);
       RETURN_IF_ERROR(parts.context.PermissionsOf(principal).Check(request));
-      RETURN_IF_ERROR(OfRead(response.status()));
       return response;
     };
     parts.reads.Run(std::move(from), std::move(read), std::move(done));
@@ -183,6 +175,8 @@ void Answer(const KvService::Parts& parts, const Call& call, bool serializable, 
 
 // An estimate of the work to apply a command, and of the size of its response.
 struct Cost {
+  // If set, the estimate reads the disk to learn what it must otherwise assume.
+  const View* view = nullptr;
   uint64_t bytes = 0;     // The cost for the Throttle.
   int64_t deletions = 0;  // The number of deletions of single keys.
   bool deletes_range = false;
@@ -191,16 +185,23 @@ struct Cost {
   uint64_t returned = 0;       // An upper bound of the key-values in the response.
 };
 
-// The assumed size of a compared or rewritten value. Finding the real size needs a disk read.
+// The assumed size of a compared or rewritten value.
 constexpr uint64_t kValueCost = uint64_t{256} << 10;
-// The fixed cost of a range, and the cost of each key in it. The fixed cost is high because a read
-// must also step over recently deleted keys, which CountAtLeast does not count.
+// Where applications share the cluster, one could enlarge the value later. So assume the largest.
+constexpr uint64_t kTenantValueCost = uint64_t{1536} << 10;
+// The assumed cost of a range, and the cost of each key in it. The assumed cost is high, because
+// CountAtLeast misses small ranges, and the recently deleted keys that a read must step over.
 struct RangeCost {
   uint64_t range = 0;
   uint64_t key = 0;
 };
 constexpr RangeCost kReadCost = {.range = uint64_t{256} << 10, .key = 64};
 constexpr RangeCost kDeletionCost = {.range = uint64_t{1} << 20, .key = 1024};
+// The least cost of a range or a value that was measured. It may grow before the command is
+// applied, so the Throttle must not admit more than 128 of them at a time.
+constexpr uint64_t kMeasuredCost = Throttle::kCostMax / 128;
+constexpr uint64_t kMeasuredKeysMax = 2048;
+constexpr double kMicrosecondCost = 256;  // Only the time of a measurement shows deleted keys.
 // Once a transaction costs this much, its remaining ranges are not counted.
 constexpr uint64_t kCountedMax = uint64_t{100} << 20;
 
@@ -208,10 +209,28 @@ constexpr uint64_t kCountedMax = uint64_t{100} << 20;
 uint64_t AddRange(const KvMachine& machine, const std::string& key, const std::string& range_end,
                   const RangeCost& rate, Cost& cost) {
   if (range_end.empty() || cost.bytes >= kCountedMax) return 0;
-  const auto keys =
-      static_cast<uint64_t>(machine.CountAtLeast(KeyRange::FromRequest(key, range_end)));
-  cost.bytes += rate.range + keys * rate.key;
+  const KeyRange range = KeyRange::FromRequest(key, range_end);
+  auto keys = static_cast<uint64_t>(machine.CountAtLeast(range));
+  const bool measures = cost.view != nullptr && keys < kMeasuredKeysMax / 2;
+  if (measures) {
+    KeyIterator iterator = cost.view->NewIterator(range, Direction::kAscending);
+    for (keys = 0; keys < kMeasuredKeysMax && iterator.Next();) ++keys;
+  }
+  cost.bytes += (measures ? kMeasuredCost : rate.range) + keys * rate.key;
   return keys;
+}
+
+// Adds the cost of rewriting or comparing the values of a range.
+void AddValue(const KvMachine& machine, const std::string& key, const std::string& range_end,
+              Cost& cost) {
+  if (machine.quotas() != nullptr) {
+    cost.bytes += kTenantValueCost;
+  } else if (cost.view == nullptr || cost.bytes >= kCountedMax || !range_end.empty()) {
+    cost.bytes += kValueCost;
+  } else {
+    KeyIterator at = cost.view->NewIterator(KeyRange::FromRequest(key, {}), Direction::kAscending);
+    cost.bytes += kMeasuredCost + (at.Next() ? at.record().value_bytes() : 0);
+  }
 }
 
 // The most key-values that a range returns. No response has more than kReadRowsMax.
@@ -230,15 +249,22 @@ void AddCost(const KvMachine& machine, const DeleteRangeRequest& request, Cost& 
   AddRange(machine, request.key(), request.range_end(), kDeletionCost, cost);
 }
 
+void AddCost(const KvMachine& machine, const PutRequest& request, Cost& cost) {
+  if (request.ignore_value()) AddValue(machine, request.key(), {}, cost);
+  if (request.prev_kv()) ++cost.returned;
+}
+
 void AddCost(const KvMachine& machine, const TxnRequest& request, Cost& cost) {
   for (const etcdserverpb::Compare& compare : request.compare()) {
     cost.compared_keys += AddRange(machine, compare.key(), compare.range_end(), kReadCost, cost);
-    if (OrdersValues(compare)) cost.bytes += kValueCost;
+    if (OrdersValues(compare)) AddValue(machine, compare.key(), compare.range_end(), cost);
   }
+  const uint64_t before = cost.bytes;
+  uint64_t most = before;  // Only one of the branches runs.
   for (const auto* ops : {&request.success(), &request.failure()}) {
+    cost.bytes = before;
     for (const RequestOp& op : *ops) {
-      if (op.has_request_put() && op.request_put().ignore_value()) cost.bytes += kValueCost;
-      if (op.has_request_put() && op.request_put().prev_kv()) ++cost.returned;
+      if (op.has_request_put()) AddCost(machine, op.request_put(), cost);
       if (op.has_request_delete_range()) AddCost(machine, op.request_delete_range(), cost);
       if (op.has_request_txn()) AddCost(machine, op.request_txn(), cost);
       if (op.has_request_range()) {
@@ -247,7 +273,20 @@ void AddCost(const KvMachine& machine, const TxnRequest& request, Cost& cost) {
         cost.read_keys += AddRange(machine, range.key(), range.range_end(), kReadCost, cost);
       }
     }
+    most = std::max(most, cost.bytes);
   }
+  cost.bytes = most;
+}
+
+// Returns the cost of a command for the Throttle, as measured in `view`.
+template <typename Request>
+uint64_t MeasureCost(const KvService::Parts& parts, const View& view, const Request& request,
+                     uint64_t assumed) {
+  const absl::Duration began = parts.runtime.Uptime();
+  Cost cost{.view = &view};
+  AddCost(parts.machine, request, cost);
+  const double time = absl::ToDoubleMicroseconds(parts.runtime.Uptime() - began) * kMicrosecondCost;
+  return std::max(cost.bytes, std::min(static_cast<uint64_t>(time), assumed));
 }
 
 // Returns the memory for a large deletion (deletions.h), or 0 if the request has the usual limits.
@@ -274,38 +313,43 @@ Task<> AskForSpareMemory(Monitor& monitor, uint64_t bytes) {
   co_return CheckSpareMemory(cluster, bytes);
 }
 
-// Runs `check` on a reading thread, and proposes the command if it passes. `check` returns the
-// result of CheckDeletionsBy.
+// What the check of a command has found.
+struct Checked {
+  uint64_t cost = 0;         // See MeasureCost.
+  uint64_t large_bytes = 0;  // See CheckDeletionsBy.
+};
+
+// Runs `check` on a reading thread, and proposes the command if it passes.
 template <typename Response, typename Check>
 Task<Encoded<Response>> CheckThenPropose(const KvService::Parts& parts, Throttle& throttle,
-                                         Call call, Check check, uint64_t cost,
-                                         std::string command) {
+                                         Call call, Check check, std::string command) {
   const absl::Duration began = parts.runtime.Uptime();
   // Wait for a read index first, because on a stale state `check` could count too few keys.
   CO_RETURN_IF_ERROR(co_await parts.context.ReadIndex(call));
-  CO_ASSIGN_OR_RETURN(const uint64_t large_bytes,
+  CO_ASSIGN_OR_RETURN(const Checked checked,
                       co_await RunRead(parts.reads, ReadScheduler::Long(call), std::move(check)));
-  if (large_bytes > 0) {
-    CO_RETURN_IF_ERROR(co_await AskForSpareMemory(*parts.monitor, large_bytes));
+  if (checked.large_bytes > 0) {
+    CO_RETURN_IF_ERROR(co_await AskForSpareMemory(*parts.monitor, checked.large_bytes));
     command = EncodeCommand(kvd::internal::DELETE_RANGE, std::string(ReadCommand(command)->body),
                             kLargeDeletionVersion);
     call.long_running = true;
   }
-  call.timeout = began + parts.context.TimeFor(call) - parts.runtime.Uptime();
-  if (call.timeout <= absl::ZeroDuration()) co_return ToStatus(Error::kTooManyRequests);
+  call.timeout -= parts.runtime.Uptime() - began;
+  if (call.timeout <= absl::ZeroDuration()) co_return ToStatus(Error::kTimeout);
   co_return co_await Await<absl::StatusOr<Encoded<Response>>>([&](auto done) {
-    parts.context.ProposeThrottled<Response>(throttle, call, cost, std::move(command),
+    parts.context.ProposeThrottled<Response>(throttle, call, checked.cost, std::move(command),
                                              std::move(done));
   });
 }
 
-// Proposes a DELETE_RANGE or a TXN, unless it deletes too much or its response would be too large.
+// Proposes a write, unless it deletes too much or its response would be too large.
 template <typename Request, typename Response>
 void ProposeChecked(const KvService::Parts& parts, Throttle& throttle, const Call& call,
                     Received<Request> request, std::string_view rate_charges,
                     Done<Encoded<Response>> done) {
-  constexpr auto kKind =
-      std::is_same_v<Request, TxnRequest> ? kvd::internal::TXN : kvd::internal::DELETE_RANGE;
+  constexpr auto kKind = std::is_same_v<Request, PutRequest>   ? kvd::internal::PUT
+                         : std::is_same_v<Request, TxnRequest> ? kvd::internal::TXN
+                                                               : kvd::internal::DELETE_RANGE;
   Cost cost;
   AddCost(parts.machine, request.message, cost);
   std::string command = EncodeCommand(kKind, std::move(request.bytes));
@@ -315,32 +359,25 @@ void ProposeChecked(const KvService::Parts& parts, Throttle& throttle, const Cal
   const uint64_t fitting = reply_max / (parts.options.request_bytes_max + kKeyValueFrameBytes);
   const bool returns_much =
       cost.returned > std::max<uint64_t>(fitting, 1) || cost.read_keys > kReadRowsMax / 2;
-  if (!returns_much && !cost.deletes_range && cost.deletions <= kPointOpsMax) {
+  const bool deletes_much = cost.deletes_range || cost.deletions > kPointOpsMax;
+  // While the throttle has plenty, the assumed cost delays nobody, so it need not be measured.
+  if (!returns_much && !deletes_much && (cost.bytes == 0 || throttle.HasPlenty(cost.bytes))) {
     return parts.context.ProposeThrottled(throttle, call, cost.bytes, std::move(command),
                                           std::move(done));
   }
   auto check = [=, &parts, principal = call.principal, message = std::move(request.message)](
-                   const ShouldContinue& wanted) -> absl::StatusOr<uint64_t> {
+                   const ShouldContinue& wanted) -> absl::StatusOr<Checked> {
     const View view = parts.machine.Latest().WithCancel(wanted);
-    if (returns_much) RETURN_IF_ERROR(OfRead(CheckReply(view, message, reply_max)));
-    return CheckDeletionsBy(parts, principal, view, message);
+    Checked checked;
+    if constexpr (!std::is_same_v<Request, PutRequest>) {
+      if (returns_much) RETURN_IF_ERROR(CheckReply(view, message, reply_max));
+      ASSIGN_OR_RETURN(checked.large_bytes, CheckDeletionsBy(parts, principal, view, message));
+    }
+    checked.cost = MeasureCost(parts, view, message, cost.bytes);
+    return checked;
   };
-  CheckThenPropose<Response>(parts, throttle, call, std::move(check), cost.bytes,
-                             std::move(command))
+  CheckThenPropose<Response>(parts, throttle, call, std::move(check), std::move(command))
       .Start(std::move(done));
-}
-
-void ProposeChecked(const KvService::Parts& parts, Throttle& throttle, const Call& call,
-                    Received<PutRequest> request, std::string_view rate_charges,
-                    Done<Encoded<PutResponse>> done) {
-  std::string command = EncodeCommand(kvd::internal::PUT, std::move(request.bytes));
-  command += rate_charges;
-  uint64_t cost = 0;
-  if (request.message.ignore_value()) {
-    // Where applications share the cluster, assume the largest value.
-    cost = parts.machine.quotas() == nullptr ? kValueCost : parts.options.request_bytes_max;
-  }
-  parts.context.ProposeThrottled(throttle, call, cost, std::move(command), std::move(done));
 }
 
 // The ranges of a transaction delay all other writes, so they count against the rate too.
@@ -371,7 +408,8 @@ using Preview = std::variant<Encoded<Response>, std::string>;
 
 template <typename Response, typename Request>
 absl::StatusOr<Preview<Response>> PreviewWrite(const KvService::Parts& parts, const Call& call,
-                                               const View& view, const Request& request) {
+                                               const View& view, const Request& request,
+                                               const ShouldContinue& wanted) {
   constexpr bool kIsTxn = std::is_same_v<Request, TxnRequest>;
   RETURN_IF_ERROR(parts.context.PermissionsOf(call.principal).Check(request));
   if (view.quotas() == nullptr) return std::string();
@@ -388,7 +426,7 @@ absl::StatusOr<Preview<Response>> PreviewWrite(const KvService::Parts& parts, co
                          writes.puts.empty() ? OverRate::kMark : OverRate::kRefuse);
   }
   if constexpr (kIsTxn) {
-    return ReadTxn(parts, view, request, {call.memory, call.response_bytes_max});
+    return ReadTxn(parts, view, request, call.response_bytes_max, wanted);
   } else {
     return Encoded<Response>{parts.context.WithHeader(RepliedAt(view.revision(), Response()).body)};
   }
@@ -404,13 +442,13 @@ Task<Encoded<Response>> PreviewThenPropose(const KvService::Parts& parts, Thrott
   if (IsPointRead(request.message)) from.kind = ReadScheduler::Kind::kPoint;
   auto read = [&](const ShouldContinue& wanted) {
     const View view = parts.machine.Latest().WithCancel(wanted);
-    return PreviewWrite<Response>(parts, call, view, request.message);
+    return PreviewWrite<Response>(parts, call, view, request.message, wanted);
   };
   absl::StatusOr<Preview<Response>> preview = co_await RunRead(parts.reads, from, std::move(read));
-  CO_RETURN_IF_ERROR(OfRead(preview.status()));
+  CO_RETURN_IF_ERROR(preview.status());
   if (auto* response = std::get_if<Encoded<Response>>(&*preview)) co_return std::move(*response);
   call.timeout -= parts.runtime.Uptime() - began;
-  if (call.timeout <= absl::ZeroDuration()) co_return ToStatus(Error::kTooManyRequests);
+  if (call.timeout <= absl::ZeroDuration()) co_return ToStatus(Error::kTimeout);
   co_return co_await Await<absl::StatusOr<Encoded<Response>>>([&](Done<Encoded<Response>> done) {
     ProposeChecked(parts, throttle, call, std::move(request), std::get<std::string>(*preview),
                    std::move(done));
@@ -452,16 +490,19 @@ void RefuseForSpace(const KvService::Parts& parts, const Call& call, int64_t byt
   parts.context.RaiseNoSpace(call, bytes, std::move(done));
 }
 
-void CountOps(Metrics& metrics, const TxnRequest& request) {
+// Counts the operations in the metrics. Returns their number, with that of the comparisons.
+size_t CountOps(Metrics& metrics, const TxnRequest& request) {
+  auto count = static_cast<size_t>(request.compare_size());
   for (const auto* ops : {&request.success(), &request.failure()}) {
     for (const RequestOp& op : *ops) {
       const PutRequest& put = op.request_put();
       if (op.has_request_range()) metrics.CountRange();
       if (op.has_request_delete_range()) metrics.CountDelete();
       if (op.has_request_put()) metrics.CountPut(put.key().size() + put.value().size());
-      if (op.has_request_txn()) CountOps(metrics, op.request_txn());
+      count += 1 + (op.has_request_txn() ? CountOps(metrics, op.request_txn()) : 0);
     }
   }
+  return count;
 }
 
 // Responds to a physical compaction once the compacted revisions are deleted. That can take long,
@@ -560,7 +601,14 @@ void KvService::Txn(const Call& call, Received<TxnRequest> request,
   }
   if (!status.ok()) return std::move(done)(std::move(status));
   parts_.metrics.CountTxn();
-  CountOps(parts_.metrics, request.message);
+  if (const size_t ops = CountOps(parts_.metrics, request.message); ops > kPointOpsMax) {
+    // The transaction may wait in its parsed form, which is much larger than its encoding.
+    done = [held = std::make_unique<HeldMemory>(call.memory, ops * kParsedOpBytes),
+            done = std::move(done)](absl::StatusOr<Encoded<TxnResponse>> response) mutable {
+      held.reset();
+      std::move(done)(std::move(response));
+    };
+  }
   if (only_reads) {
     const bool serializable = OnlySerializable(request.message);
     return Answer(parts_, call, serializable, std::move(request.message), std::move(done));

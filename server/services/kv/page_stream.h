@@ -26,15 +26,15 @@ Task<> KvService::SendPages(const Call& call, etcdserverpb::RangeRequest request
   HeldMemory held(call.memory);
   const ShouldContinue* wanted = nullptr;  // `read` below sets it anew for each page.
   std::unique_ptr<RangePages> pages;
+  ReadScheduler::Request from = ReadScheduler::Long(call);
   const auto next_page = [&]() -> absl::StatusOr<Response> {
     if (call.require_leader && parts_.context.LeaderLost()) return ToStatus(Error::kNoLeader);
+    if (!from.known_bytes) pages = nullptr;  // The scheduler may read the first page twice.
     absl::StatusOr<std::unique_ptr<RangePages>> opened = std::move(pages);
     if (*opened == nullptr) {
       opened = parts_.machine.OpenRange(
           request, parts_.options.request_bytes_max, [&] { return (*wanted)(); },
-          parts_.context.UnpagedBytesMax());
-      const bool sorts = request.sort_target() != etcdserverpb::RangeRequest::KEY;
-      if (sorts) held.Resize(parts_.context.ExpectedBytes(request));
+          parts_.context.UnpagedBytesMax(), [&](uint64_t more) { return wanted->Grow(more); });
     }
     // Check permissions after OpenRange, so that data written after a revocation is never sent.
     RETURN_IF_ERROR(parts_.context.PermissionsOf(call.principal).Check(request));
@@ -49,13 +49,11 @@ Task<> KvService::SendPages(const Call& call, etcdserverpb::RangeRequest request
   };
   const auto read = [&](const ShouldContinue& current) -> absl::StatusOr<Response> {
     wanted = &current;
-    absl::StatusOr<Response> page = next_page();
-    RETURN_IF_ERROR(OfRead(page.status()));
-    return page;
+    return next_page();
   };
   while (true) {
-    CO_ASSIGN_OR_RETURN(Response page,
-                        co_await RunRead(parts_.reads, ReadScheduler::Long(call), read));
+    CO_ASSIGN_OR_RETURN(Response page, co_await RunRead(parts_.reads, from, read));
+    from.known_bytes = parts_.options.request_bytes_max;
     const bool taken =
         co_await Await<bool>([&](auto ready) { writer->Write(std::move(page), std::move(ready)); });
     if (!taken || pages == nullptr) co_return absl::OkStatus();

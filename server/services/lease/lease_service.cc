@@ -250,7 +250,6 @@ absl::Status AppendKeysOfLease(const LeaseService::Parts& parts, const Call& cal
   const View view = parts.machine.Latest();
   // Get the permissions after the view, so that keys written after a revocation stay hidden.
   const Permissions permissions = parts.context.PermissionsOf(call.principal);
-  HeldMemory held(call.memory);
   size_t counted = 0;
   LeaseTimeToLiveResponse one;
   one.add_keys();
@@ -261,8 +260,7 @@ absl::Status AppendKeysOfLease(const LeaseService::Parts& parts, const Call& cal
     if (response.size() > bytes_max) return TooLargeError(bytes_max);
     if (response.size() < counted + kStepBytes) return absl::OkStatus();
     counted = response.size();
-    held.Resize(counted);
-    return wanted() ? absl::OkStatus() : CanceledError();
+    return wanted.Hold(counted) ? absl::OkStatus() : CanceledError();
   });
 }
 
@@ -295,7 +293,7 @@ absl::StatusOr<Encoded<LeaseLeasesResponse>> ListOwnLeases(const LeaseService::P
   for (int64_t from = INT64_MIN;;) {
     const std::vector<Lease> page = parts.machine.Leases(from, kPageLeases);
     for (const Lease& lease : page) {
-      if (!wanted()) return OfRead(CanceledError());
+      if (!wanted()) return CanceledError();
       if (lease.owner == principal.user) response.add_leases()->set_id(lease.id);
       if (!lease.owner.empty()) continue;
       const absl::Status readable = permissions.CheckLease(Permissions::Access::kRead, lease.id);
@@ -398,7 +396,7 @@ Task<Encoded<LeaseTimeToLiveResponse>> LeaseService::TimeToLive(const Call& call
     if (lease) response.set_grantedttl(lease->ttl);
     auto encoded = EncodeAnswer<LeaseTimeToLiveResponse>(parts_.context, std::move(response));
     if (!lease || !request.keys()) return encoded;
-    RETURN_IF_ERROR(OfRead(AppendKeysOfLease(parts_, call, id, wanted, encoded->bytes)));
+    RETURN_IF_ERROR(AppendKeysOfLease(parts_, call, id, wanted, encoded->bytes));
     return encoded;
   };
   co_return co_await RunRead(parts_.reads, from, describe);
@@ -411,19 +409,16 @@ Task<Encoded<LeaseLeasesResponse>> LeaseService::Leases(const Call& call,
     const auto own = [&](const ShouldContinue& wanted) {
       return ListOwnLeases(parts_, call.principal, wanted);
     };
-    parts_.reads.DropAbandoned();
     co_return co_await RunRead(parts_.reads, ReadScheduler::Long(call), own);
   }
   // Only one call sorts at a time, because renewals wait while the lease loop sorts all leases.
-  Throttle::Ticket ticket = co_await Await<Throttle::Ticket>([&](auto done) {
-    sorts_.Acquire(call.connection, Throttle::kCostMax, /*bytes=*/0, std::move(done));
-  });
-  if (ticket == nullptr) co_return ToStatus(Error::kTooManyRequests);
-  if (!call.client_waits()) co_return CanceledError();
+  Throttle::Ticket ticket = co_await Await<Throttle::Ticket>(
+      [&](auto done) { sorts_.Acquire(call, Throttle::kCostMax, std::move(done)); });
+  if (ticket == nullptr) co_return CanceledError();
   const auto ids = co_await Await<std::vector<int64_t>>(
       [&](auto done) { parts_.leases.InOrder(std::move(done)); });
-  ticket.reset();
   const HeldMemory held(call.memory, ids.size() * sizeof(int64_t));
+  // The ticket lasts until the response, so that a crowd does not wait with a copy of the ids each.
   const auto list = [&](const ShouldContinue&) -> absl::StatusOr<Encoded<LeaseLeasesResponse>> {
     // The user may have lost the role root while the call waited.
     RETURN_IF_ERROR(parts_.context.PermissionsOf(call.principal).CheckRoot());
@@ -432,7 +427,6 @@ Task<Encoded<LeaseLeasesResponse>> LeaseService::Leases(const Call& call,
     for (const int64_t id : ids) response.add_leases()->set_id(id);
     return EncodeAnswer<LeaseLeasesResponse>(parts_.context, std::move(response));
   };
-  parts_.reads.DropAbandoned();
   co_return co_await RunRead(parts_.reads, ReadScheduler::Long(call), list);
 }
 

@@ -89,6 +89,7 @@ class ElectionService::Observer final : public WaitingCall,
   }
 
   bool full() const override { return full_.load(); }
+  bool HasRoom(size_t bytes) const override { return own_memory_.HasRoom(bytes); }
 
   bool OnEvent(Revision store, const SharedEvent& event) override {
     if (event.deletion()) {
@@ -204,7 +205,7 @@ class ElectionService::Observer final : public WaitingCall,
   bool writing_ ABSL_GUARDED_BY(mutex_) = false;
   std::deque<LeaderResponse> untaken_ ABSL_GUARDED_BY(mutex_);
   size_t untaken_bytes_ ABSL_GUARDED_BY(mutex_) = 0;
-  HeldMemory held_ ABSL_GUARDED_BY(mutex_){call_.memory};
+  HeldMemory held_ ABSL_GUARDED_BY(mutex_){call_.memory, 0, HeldMemory::Use::kResponses};
   WatchHub::StreamId watch_ ABSL_GUARDED_BY(mutex_) = 0;
 };
 

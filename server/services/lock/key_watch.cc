@@ -17,6 +17,7 @@ class KeyWatch final : public WatchSink {
   void OpenedAs(WatchHub::StreamId id) { id_ = id; }
 
   bool full() const override { return listener_->full(); }
+  bool HasRoom(size_t bytes) const override { return listener_->HasRoom(bytes); }
 
   void OnEvents(const WatchEvents& batch) override {
     for (const SharedEvent* event : batch.events) {

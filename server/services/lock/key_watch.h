@@ -13,6 +13,7 @@ class KeyListener {
  public:
   virtual ~KeyListener() = default;
   virtual bool full() const { return false; }  // True pauses the delivery of events.
+  virtual bool HasRoom(size_t /*bytes*/) const { return true; }  // See WatchSink.
   // Returns false to end the watch.
   virtual bool OnEvent(Revision store, const SharedEvent& event) = 0;
   // Called when the watch fails. `why` is OK after a compaction: reread the keys and watch again.

@@ -182,7 +182,7 @@ Task<HashKVResponse> MaintenanceService::HashKv(const Call& call, HashKVRequest 
     auto response = parts_.machine.HashKv(request.revision(),
                                           [&] { return !parts_.context.stopping() && wanted(); });
     if (!response.ok() && parts_.context.stopping()) return ToStatus(Error::kStopped);
-    RETURN_IF_ERROR(OfRead(response.status()));
+    RETURN_IF_ERROR(response.status());
     parts_.context.FillHeader(response->mutable_header());
     return response;
   };
@@ -202,11 +202,12 @@ void MaintenanceService::Defragment(const Call&, DefragmentRequest, Done<Defragm
 
 void MaintenanceService::Snapshot(const Call& call, SnapshotRequest,
                                   Writer<SnapshotResponse>* writer) {
-  snapshot_streams_.Send(writer, [this, principal = call.principal, waits = call.client_waits] {
-    if (parts_.context.stopping()) return ToStatus(Error::kStopped);
-    if (!waits()) return CanceledError();
-    return parts_.context.PermissionsOf(principal).CheckRoot();
-  });
+  snapshot_streams_.Send(call, writer,
+                         [this, principal = call.principal, waits = call.client_waits] {
+                           if (parts_.context.stopping()) return ToStatus(Error::kStopped);
+                           if (!waits()) return CanceledError();
+                           return parts_.context.PermissionsOf(principal).CheckRoot();
+                         });
 }
 
 void MaintenanceService::MoveLeader(const Call& call, MoveLeaderRequest request,

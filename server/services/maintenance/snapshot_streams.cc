@@ -12,13 +12,15 @@ using etcdserverpb::SnapshotResponse;
 // One Snapshot call, which runs on the loop. The destructor ends the call if nothing else did.
 class SnapshotStreams::Stream : public std::enable_shared_from_this<Stream> {
  public:
-  // `slot` is one of the kStreamsMax slots. End releases it after deleting the snapshot's files.
-  Stream(Loop* loop, Writer<SnapshotResponse>* writer, std::shared_ptr<void> slot)
-      : loop_(loop), writer_(writer), slot_(std::move(slot)) {}
+  Stream(Loop* loop, Writer<SnapshotResponse>* writer, std::shared_ptr<Throttle> slots)
+      : loop_(loop), writer_(writer), slots_(std::move(slots)) {}
   ~Stream() { End(ToStatus(Error::kStopped)); }
 
-  // Runs on the copier, and then passes the call to the loop.
-  void Begin(const Open& open, const Check& check) {
+  // Runs on the copier, and then passes the call to the loop. End releases `slot` after it has
+  // deleted the snapshot's files.
+  void Begin(Throttle::Ticket slot, const Open& open, const Check& check) {
+    slot_ = std::move(slot);
+    if (slot_ == nullptr) return End(CanceledError());
     absl::StatusOr<std::unique_ptr<SnapshotFileSource>> source = open(check);
     if (!source.ok()) return End(source.status());
     source_ = *std::move(source);
@@ -71,8 +73,9 @@ class SnapshotStreams::Stream : public std::enable_shared_from_this<Stream> {
   }
 
   Loop* const loop_;
-  Writer<SnapshotResponse>* writer_;  // Null after the stream has ended.
-  std::shared_ptr<void> slot_;
+  Writer<SnapshotResponse>* writer_;       // Null after the stream has ended.
+  const std::shared_ptr<Throttle> slots_;  // It must outlive `slot_`.
+  Throttle::Ticket slot_;
   std::unique_ptr<SnapshotFileSource> source_;
   uint64_t taken_ = 0;
 };
@@ -80,24 +83,22 @@ class SnapshotStreams::Stream : public std::enable_shared_from_this<Stream> {
 SnapshotStreams::SnapshotStreams(Runtime* runtime, Open open)
     : open_(std::move(open)),
       loop_(runtime->NewSequence("backup")),
-      copier_(runtime->NewSequence("backup-copy")) {}
+      copier_(runtime->NewSequence("backup-copy")) {
+  to_copier_->Open(copier_.get());
+}
 
-SnapshotStreams::~SnapshotStreams() = default;
+SnapshotStreams::~SnapshotStreams() { to_copier_->Close(); }
 
-void SnapshotStreams::Send(Writer<SnapshotResponse>* writer, Check check) {
-  if (streams_->fetch_add(1) >= kStreamsMax) {
-    --*streams_;
-    writer->Finish(ToStatus(Error::kTooManyRequests));
-    return;
-  }
-  std::shared_ptr<void> slot(nullptr, [streams = streams_](void*) { --*streams; });
-  auto stream = std::make_shared<Stream>(loop_.get(), writer, std::move(slot));
-  copier_->Post([this, stream = std::move(stream), check = std::move(check)] {
-    stream->Begin(open_, check);
-  });
+void SnapshotStreams::Send(const Call& call, Writer<SnapshotResponse>* writer, Check check) {
+  auto begin = [this, stream = std::make_shared<Stream>(loop_.get(), writer, slots_),
+                check = std::move(check)](Throttle::Ticket slot) {
+    stream->Begin(std::move(slot), open_, check);
+  };
+  slots_->Acquire(call, Throttle::kCostMax / kStreamsMax, OnLoop(to_copier_, std::move(begin)));
 }
 
 void SnapshotStreams::Stop() {
+  to_copier_->Close();
   copier_->Stop();
   loop_->Stop();
 }

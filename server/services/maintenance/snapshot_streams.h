@@ -1,12 +1,11 @@
 // Streams snapshot files to clients. Each call copies the state, sends the copy, and deletes it.
 //
 // One loop makes the copies, and another one sends them, because a copy in etcd's format takes
-// long. At most kStreamsMax calls run at a time; further requests are refused. A call whose client
+// long. At most kStreamsMax calls run at a time; further calls wait. A call whose client
 // takes no data for kIdleTimeout is ended, because its copy takes disk space. The time to make the
 // copy does not count.
 #pragma once
 
-#include <atomic>
 #include <cstdint>
 #include <functional>
 #include <memory>
@@ -15,7 +14,9 @@
 #include "absl/status/statusor.h"
 #include "absl/time/time.h"
 #include "proto/etcd/rpc.pb.h"
+#include "server/limits/throttle.h"
 #include "server/rpc/call.h"
+#include "server/runtime/loop_handle.h"
 #include "server/runtime/runtime.h"
 #include "storage/snapshot/snapshot_file.h"
 
@@ -36,7 +37,7 @@ class SnapshotStreams {
   ~SnapshotStreams();
 
   // Streams a snapshot to `writer`. `check` also runs after the snapshot is taken.
-  void Send(Writer<etcdserverpb::SnapshotResponse>* writer, Check check);
+  void Send(const Call& call, Writer<etcdserverpb::SnapshotResponse>* writer, Check check);
   // Ends all streams and refuses new ones. Waits for a running Open. May be called twice.
   void Stop();
 
@@ -44,7 +45,9 @@ class SnapshotStreams {
   class Stream;
 
   const Open open_;
-  const std::shared_ptr<std::atomic<size_t>> streams_ = std::make_shared<std::atomic<size_t>>(0);
+  // These two are shared with the streams, which may outlive this object.
+  const std::shared_ptr<Throttle> slots_ = std::make_shared<Throttle>();
+  const std::shared_ptr<LoopHandle> to_copier_ = std::make_shared<LoopHandle>();
   const std::unique_ptr<Loop> loop_;
   const std::unique_ptr<Loop> copier_;
 };

@@ -7,6 +7,7 @@
 #include <functional>
 #include <memory>
 #include <optional>
+#include <span>
 #include <string>
 #include <string_view>
 #include <utility>
@@ -34,6 +35,7 @@ constexpr size_t kCountedBytes = size_t{4} << 10;
 constexpr size_t kWatcherBytes = 512;
 // A fragment may exceed the maximum request size by this much, as in etcd.
 constexpr size_t kFragmentOverhead = size_t{512} << 10;
+constexpr size_t kSharedBytesMin = size_t{16} << 10;  // To copy fewer bytes is cheaper.
 constexpr int64_t kNoId = -1;
 constexpr double kReportJitter = 0.1;
 
@@ -93,15 +95,16 @@ class WatchService::Stream final : public WaitingCall,
                                    public WatchSink,
                                    public std::enable_shared_from_this<Stream> {
  public:
-  Stream(const Parts& parts, const Call& call, Reader<Request>* reader, Writer<Response>* writer)
+  Stream(WatchService& service, const Call& call, Reader<Request>* reader, Writer<Response>* writer)
       : WaitingCall(call.require_leader),
-        parts_(parts),
+        parts_(service.parts_),
+        last_batches_(service.last_batches_),
         principal_(call.principal),
         address_(call.address),
         port_(call.port),
         token_ended_(parts_.authenticator.TokenEnded(call)),
         memory_(call.memory),
-        queued_(call.memory),
+        queued_(call.memory, 0, HeldMemory::Use::kResponses),
         reader_(reader),
         writer_(writer) {}
 
@@ -125,23 +128,15 @@ class WatchService::Stream final : public WaitingCall,
       const MutexLock lock(mutex_);
       if (std::exchange(ended_, true)) return;
       waiting_.clear();
-      CountWaiting(0);
+      CountWaiting(0, 0);
       writer_->Finish(std::move(status));
     }
     parts_.hub.Close(id_);
     parts_.waiting.Remove(shared_from_this());
   }
 
-  bool full() const override {
-    if (full_) return true;
-    if (!queued_.crowded()) return false;
-    held_back_ = true;
-    // This function sets held_back_, then reads writing_. OnTaken clears writing_, then reads
-    // held_back_. At least one sees the other's write, so the call of Resume is never lost.
-    if (writing_) return true;
-    held_back_ = false;
-    return false;
-  }
+  bool full() const override { return full_; }
+  bool HasRoom(size_t bytes) const override { return queued_.HasRoom(waiting_bytes_ + bytes); }
 
   void Created(int64_t id, Revision revision) override {
     WatchResponse response;
@@ -172,39 +167,29 @@ class WatchService::Stream final : public WaitingCall,
 
   // Sends the events in one response, or in fragments of etcd's size if the client asked for them.
   void OnEvents(const WatchEvents& batch) override {
-    WatchResponse response;
-    response.set_watch_id(batch.id);
+    WatchResponse header;
+    header.set_watch_id(batch.id);
     const size_t bytes_max = parts_.options.request_bytes_max + kFragmentOverhead;
-    for (size_t begin = 0; begin < batch.events.size();) {
-      response.set_fragment(false);
-      std::string bytes = EncodeAt(response, batch.revision);
-      const size_t bare = bytes.size();
-      size_t capacity = bare;
-      for (const SharedEvent* event : batch.events.subspan(begin)) {
-        if (batch.fragments && capacity >= bytes_max) break;
-        capacity += event->EncodedBytesMax(batch.previous);
+    for (std::span rest = batch.events; !rest.empty();) {
+      size_t count = 0;
+      size_t bytes = 0;
+      for (; count < rest.size(); ++count) {
+        const size_t more = rest[count]->EncodedBytesMax(batch.previous);
+        if (batch.fragments && count > 0 && bytes + more >= bytes_max) break;
+        bytes += more;
       }
-      bytes.reserve(capacity);
-      size_t end = begin;
-      for (; end < batch.events.size(); ++end) {
-        const size_t before = bytes.size();
-        batch.events[end]->AppendTo(bytes, batch.previous);
-        if (batch.fragments && end > begin && bytes.size() >= bytes_max) {
-          bytes.resize(before);
-          break;
-        }
-      }
-      if (end < batch.events.size()) {
-        response.set_fragment(true);
-        // Give the header the last sent event's revision, so that it is not ahead of unsent events.
-        bytes.replace(0, bare, EncodeAt(response, batch.events[end - 1]->revision()));
-      }
+      const std::span events = rest.first(count);
+      rest = rest.subspan(count);
+      header.set_fragment(!rest.empty());
+      // A fragment has its last event's revision, so that it is not ahead of unsent events.
+      Response response{
+          EncodeAt(header, rest.empty() ? batch.revision : events.back()->revision())};
+      AddEvents(events, batch.previous, bytes, response);
       // The statistics attribute the whole message to the key of one sampled event.
-      const size_t sampled = begin + static_cast<size_t>(batch.revision) % (end - begin);
-      parts_.activity.Count(Activity::Kind::kEvent, client(), batch.events[sampled]->key(),
-                            end - begin, bytes.size());
-      begin = end;
-      Put(std::move(bytes));
+      const SharedEvent* const sampled = events[static_cast<size_t>(batch.revision) % count];
+      parts_.activity.Count(Activity::Kind::kEvent, client(), sampled->key(), count,
+                            response.size());
+      Put(std::move(response));
     }
   }
 
@@ -280,14 +265,37 @@ class WatchService::Stream final : public WaitingCall,
     response.mutable_header()->set_revision(revision);
     return response.SerializeAsString();
   }
-  void Send(WatchResponse response, Revision revision) { Put(EncodeAt(response, revision)); }
+  void Send(WatchResponse response, Revision revision) { Put({EncodeAt(response, revision)}); }
 
-  void Put(std::string bytes) {
+  // Adds the encoding of `events`, which takes about `bytes`, to the response.
+  void AddEvents(std::span<const SharedEvent* const> events, bool previous, size_t bytes,
+                 Response& response) {
+    const auto append = [&](std::string& encoded) {
+      encoded.reserve(encoded.size() + bytes);
+      for (const SharedEvent* event : events) event->AppendTo(encoded, previous);
+    };
+    const std::shared_ptr<CallMemory> memory = bytes < kSharedBytesMin ? nullptr : memory_.lock();
+    if (memory == nullptr) return append(response.bytes);
+    LastBatch batch;
+    for (const SharedEvent* event : events) {
+      batch.changes.emplace_back(event->revision(), event->record().sub);
+    }
+    LastBatch& last = last_batches_[previous ? 1 : 0];
+    SharedTail::Buffer buffer = last.changes == batch.changes ? last.encoded.lock() : nullptr;
+    if (buffer == nullptr) {
+      std::string encoded;
+      append(encoded);
+      batch.encoded = buffer = SharedTail::Share(*memory, std::move(encoded));
+      last = std::move(batch);
+    }
+    response.tail = std::make_unique<SharedTail>(*memory, std::move(buffer));
+  }
+
+  void Put(Response response) {
     const MutexLock lock(mutex_);
     if (ended_) return;
-    Response response{.bytes = std::move(bytes)};
     if (writing_) {
-      CountWaiting(waiting_bytes_ + response.bytes.size());
+      CountWaiting(waiting_bytes_ + response.size(), own_bytes_ + response.bytes.size());
       waiting_.push_back(std::move(response));
       if (waiting_bytes_ >= kFullBytes) full_ = true;
     } else {
@@ -295,9 +303,10 @@ class WatchService::Stream final : public WaitingCall,
     }
   }
 
-  void CountWaiting(size_t bytes) ABSL_EXCLUSIVE_LOCKS_REQUIRED(mutex_) {
+  void CountWaiting(size_t bytes, size_t own_bytes) ABSL_EXCLUSIVE_LOCKS_REQUIRED(mutex_) {
     waiting_bytes_ = bytes;
-    queued_.Resize(bytes / kCountedBytes * kCountedBytes);
+    own_bytes_ = own_bytes;
+    queued_.Resize(own_bytes / kCountedBytes * kCountedBytes);
   }
 
   void Write(Response response) ABSL_EXCLUSIVE_LOCKS_REQUIRED(mutex_) {
@@ -316,7 +325,7 @@ class WatchService::Stream final : public WaitingCall,
       if (!ended_ && !waiting_.empty()) {
         Response next = std::move(waiting_.front());
         waiting_.pop_front();
-        CountWaiting(waiting_bytes_ - next.bytes.size());
+        CountWaiting(waiting_bytes_ - next.size(), own_bytes_ - next.bytes.size());
         Write(std::move(next));
         if (full_ && waiting_bytes_ <= kResumeBytes) {
           resumes = true;
@@ -325,12 +334,12 @@ class WatchService::Stream final : public WaitingCall,
         }
       }
     }
-    if (!writing_ && held_back_.exchange(false)) resumes = true;
     if (resumes) parts_.hub.Resume(id_);
     if (reads) ReadNext();
   }
 
   const Parts& parts_;
+  std::array<LastBatch, 2>& last_batches_;
   const Principal principal_;
   const std::string address_;
   const uint16_t port_;
@@ -339,23 +348,23 @@ class WatchService::Stream final : public WaitingCall,
   HeldMemory queued_;          // Charges waiting_ to the memory budget. Resized under mutex_.
   WatchHub::StreamId id_ = 0;  // Constant after Open.
 
-  // `full_` and `writing_` are written only under the mutex.
+  // These two are written only under the mutex.
   std::atomic<bool> full_ = false;
-  std::atomic<bool> writing_ = false;
-  mutable std::atomic<bool> held_back_ = false;  // full() paused the hub because memory is short.
+  std::atomic<size_t> waiting_bytes_ = 0;
 
   Mutex mutex_;
   // The reader and the writer are valid until Finish.
   Reader<Request>* const reader_ ABSL_PT_GUARDED_BY(mutex_);
   Writer<Response>* const writer_ ABSL_PT_GUARDED_BY(mutex_);
   bool ended_ ABSL_GUARDED_BY(mutex_) = false;
+  bool writing_ ABSL_GUARDED_BY(mutex_) = false;
   bool reads_on_resume_ ABSL_GUARDED_BY(mutex_) = false;
   std::deque<Response> waiting_ ABSL_GUARDED_BY(mutex_);
-  size_t waiting_bytes_ ABSL_GUARDED_BY(mutex_) = 0;
+  size_t own_bytes_ ABSL_GUARDED_BY(mutex_) = 0;  // `waiting_bytes_` without the shared tails.
 };
 
 void WatchService::Watch(const Call& call, Reader<Request>* reader, Writer<Response>* writer) {
-  const auto stream = std::make_shared<Stream>(parts_, call, reader, writer);
+  const auto stream = std::make_shared<Stream>(*this, call, reader, writer);
   stream->Open(ProgressInterval());
   parts_.waiting.Add(stream);
   stream->Begin();

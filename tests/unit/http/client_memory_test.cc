@@ -1,7 +1,10 @@
-// Which client loses when the memory for clients is used up.
+// When a response waits for memory, and which client loses when the memory for clients is used up.
 #include "server/http/client_memory.h"
 
+#include <algorithm>
+#include <array>
 #include <catch2/catch_test_macros.hpp>
+#include <catch2/generators/catch_generators.hpp>
 #include <memory>
 #include <utility>
 #include <vector>
@@ -21,6 +24,13 @@ class Connections {
     connections_.back()->Add(bytes);
     return number;
   }
+  size_t OpenWithResponses(uint64_t client, int64_t bytes, bool reads = true) {
+    const size_t number = Open(client, bytes);
+    connections_.back()->ResizeResponse(0, bytes);
+    connections_.back()->SetReads(reads);
+    return number;
+  }
+  void Review() { budget_->Review(); }
   ConnectionMemory& operator[](size_t number) { return *connections_[number]; }
   // The connections that were told to shed memory since the last call.
   std::vector<size_t> TakeLosers() { return std::exchange(losers_, {}); }
@@ -32,6 +42,7 @@ class Connections {
 };
 
 using Numbers = std::vector<size_t>;
+constexpr int64_t kMib = 1 << 20;
 
 }  // namespace
 
@@ -81,6 +92,73 @@ TEST_CASE("a closed connection does not lose again") {
   CHECK(connections.TakeLosers() == Numbers{other});
 }
 
+TEST_CASE("a crowd's responses wait for room, nobody loses, and other sizes pass") {
+  const auto [size, other] = GENERATE(table<int64_t, size_t>({{kMib, 60'000}, {60'000, kMib}}));
+  Connections connections(300 * kMib);
+  const size_t idle = connections.Open(1, 0);
+  int64_t built = 0;
+  for (; connections[idle].HasRoom(static_cast<size_t>(size)); built += size) {
+    connections.OpenWithResponses(1, size);
+  }
+  CHECK(built > 99 * kMib);
+  CHECK(built <= 101 * kMib);
+  CHECK(connections[idle].HasRoom(other));
+  CHECK(connections[idle].HasRoom(1000));
+  connections.Review();
+  CHECK(connections.TakeLosers().empty());
+}
+
+TEST_CASE("the responses of one client leave room for those of others") {
+  Connections connections(300 * kMib);
+  const size_t greedy = connections.OpenWithResponses(1, 140 * kMib);
+  const size_t other = connections.Open(2, 0);
+  connections.Review();
+  CHECK_FALSE(connections[greedy].HasRoom(kMib));
+  CHECK(connections[other].HasRoom(kMib));
+}
+
+TEST_CASE("slow readers are evicted only if others wait, and if they hold most of the room") {
+  Connections connections(300 * kMib);
+  const size_t slow = connections.OpenWithResponses(1, 60 * kMib, /*reads=*/false);
+  const size_t slow_and_small = connections.OpenWithResponses(1, kMib, /*reads=*/false);
+  const size_t fast = connections.OpenWithResponses(1, 70 * kMib);
+  CHECK_FALSE(connections[fast].HasRoom(kMib));
+  connections.Review();
+  CHECK(connections.TakeLosers().empty());
+
+  connections[fast].ResizeResponse(70 * kMib, 50 * kMib);
+  connections[fast].Add(-20 * kMib);
+  connections.Review();
+  CHECK(connections.TakeLosers().empty());
+
+  CHECK_FALSE(connections[fast].HasRoom(kMib));
+  connections.Review();
+  CHECK(connections.TakeLosers() == Numbers{slow});
+  CHECK(connections[slow].evicted());
+  CHECK_FALSE(connections[slow_and_small].evicted());
+}
+
+TEST_CASE("bytes that responses share count once, and their slow readers can be evicted") {
+  const auto budget = std::make_shared<MemoryBudget>(30 * kMib);
+  std::array<CallMemory, 40> calls;
+  std::vector<std::unique_ptr<SharedTail>> tails;
+  SharedTail::Buffer buffer;
+  for (CallMemory& call : calls) {
+    call.connection = std::make_shared<ConnectionMemory>(budget, 1, [](const auto&) {});
+    if (buffer == nullptr) buffer = SharedTail::Share(call, std::string(12 * kMib, 'x'));
+    tails.emplace_back(std::make_unique<SharedTail>(call, buffer))->OnSending();
+    call.connection->SetReads(false);
+  }
+  buffer = nullptr;
+  CHECK(budget->held_bytes() == 12 * kMib);
+  CHECK_FALSE(calls[0].connection->HasRoom(kMib));
+  budget->Review();
+  CHECK(std::ranges::count_if(calls, [](const auto& c) { return c.connection->evicted(); }) == 40);
+  tails.clear();
+  CHECK(budget->held_bytes() == 0);
+  CHECK(calls[0].connection->response_bytes() == 0);
+}
+
 TEST_CASE("what a service holds counts until it is destroyed") {
   const auto budget = std::make_shared<MemoryBudget>(1000);
   const auto call = std::make_shared<CallMemory>();
@@ -88,16 +166,16 @@ TEST_CASE("what a service holds counts until it is destroyed") {
   {
     HeldMemory held(call, 400);
     CHECK(call->service_bytes == 400);
-    CHECK_FALSE(held.crowded());
+    CHECK_FALSE(held.crowded(0));
     held.Resize(600);
     CHECK(call->connection->bytes() == 600);
-    CHECK(held.crowded());
+    CHECK(held.crowded(0));
   }
   CHECK(call->service_bytes == 0);
   CHECK(call->connection->bytes() == 0);
   CHECK_FALSE(budget->crowded());
   const HeldMemory internal({}, 400);  // For a request of the server to itself.
-  CHECK_FALSE(internal.crowded());
+  CHECK_FALSE(internal.crowded(0));
 }
 
 }  // namespace kv::api

@@ -436,22 +436,25 @@ TEST_CASE("a service can see that its client no longer waits") {
   CHECK(client.Await(5).Status() == "0");
 }
 
-TEST_CASE("a call without progress by its client times out, a running one does not") {
+TEST_CASE("an incomplete request times out; a running call and an unread response do not") {
   Port port({.idle_call_timeout = absl::Seconds(2)});
   Http2Client client(port.port());
   client.Send(Unary(1, "/t/Park", ""));
-  // The response is larger than the client's window, and the client never opens it further.
+  // The response is larger than the client's window, which the client opens only at the end.
   const std::string request = Framed(Bytes(std::string(80'000, 'x')));
   client.Send(Headers(3, CallHeaders("/t/Echo")));
   for (size_t at = 0; at < request.size(); at += 16'384) {
     client.Send(Data(3, request.substr(at, 16'384), at + 16'384 >= request.size()));
   }
-  CHECK(client.Await(3).reset == NGHTTP2_CANCEL);
+  while (client.reply(3).bytes.empty()) REQUIRE(client.ReadFrame());
   client.Send(Headers(5, CallHeaders("/t/Echo")) + Data(5, Framed("x").substr(0, 3), false));
   CHECK(client.Await(5).Status().starts_with("4 "));
   port.AnswerParked();
-  client.Send(Frame(NGHTTP2_WINDOW_UPDATE, 0, 0, std::string("\0\x10\0\0", 4)));
+  for (const int32_t stream : {0, 3}) {
+    client.Send(Frame(NGHTTP2_WINDOW_UPDATE, 0, stream, std::string("\0\x10\0\0", 4)));
+  }
   CHECK(client.Await(1).Status() == "0");
+  CHECK(client.Await(3).Status() == "0");
 }
 
 TEST_CASE("a request in very small pieces times out") {
@@ -471,7 +474,7 @@ TEST_CASE("an unread message of a stream times out, an idle stream does not") {
   Http2Client client(port.port());
   client.Send(Unary(1, "/t/Wait", "") + Headers(3, CallHeaders("/t/Chat")));
   client.Send(Unary(5, "/t/Pour", ""));
-  CHECK(client.Await(5).reset == NGHTTP2_CANCEL);
+  CHECK(client.Await(5).reset == NGHTTP2_INTERNAL_ERROR);  // etcd's clients resume after it.
   CHECK(port.gone == 0);
   CHECK_FALSE(client.reply(1).reset);
   CHECK_FALSE(client.reply(3).reset);
@@ -541,7 +544,7 @@ TEST_CASE("a client that does not read holds one message and does not affect oth
   }
   client.Send(windows);
   CHECK(client.Await(3).Status() == "0");
-  while (port.poured < 5) std::this_thread::yield();
+  while (port.poured < 5) REQUIRE(client.ReadFrame());
 }
 
 TEST_CASE("a reset call counts as running until its service ends") {
@@ -562,6 +565,28 @@ TEST_CASE("a reset call counts as running until its service ends") {
     client.Await(stream);
   }
   CHECK(AnswersCalls(port));
+}
+
+TEST_CASE("a client may cancel all its calls at once, or each stream after its first message") {
+  constexpr int32_t kEnd = 2 * 3 * FloodGuard::kFrameBudget;
+  Port port({.concurrent_streams_max = UINT32_MAX});
+  Http2Client client(port.port());
+  std::string calls;
+  std::string resets;
+  int32_t stream = 1;
+  for (; stream < kEnd; stream += 2) {
+    calls += Unary(stream, "/t/Park", "");
+    resets += Reset(stream);
+  }
+  REQUIRE(client.Send(calls));
+  for (; stream < 2 * kEnd; resets = Reset(stream), stream += 2) {
+    client.Send(resets + Headers(stream, CallHeaders("/t/Chat")) + Data(stream, Framed(""), false));
+    while (client.reply(stream).bytes.empty()) {
+      REQUIRE(client.ReadFrame());
+      REQUIRE_FALSE(client.reply(stream).reset);
+    }
+  }
+  CHECK_FALSE(client.goaway);
 }
 
 TEST_CASE("a flood closes its own connection only") {

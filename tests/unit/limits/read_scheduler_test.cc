@@ -3,14 +3,17 @@
 #include <array>
 #include <atomic>
 #include <catch2/catch_test_macros.hpp>
+#include <deque>
 #include <functional>
 #include <latch>
 #include <memory>
 #include <string>
 #include <string_view>
+#include <thread>
 #include <utility>
 #include <vector>
 
+#include "server/http/client_memory.h"
 #include "server/runtime/thread_runtime.h"
 #include "tests/support/fake_runtime.h"
 
@@ -45,24 +48,42 @@ struct Reads {
     pool->Stop();
   }
 
-  void Post(uint64_t address, std::function<void(const ShouldContinue&)> read,
-            std::function<bool()> must_wait = nullptr) {
-    const auto kind = must_wait ? ReadScheduler::Kind::kPoint : ReadScheduler::Kind::kLong;
+  void Post(uint64_t address, std::function<void(const ShouldContinue&)> read) {
+    Post({.connection = {.client = address}, .client_waits = {}}, std::move(read));
+  }
+  void Post(ReadScheduler::Request request, std::function<void(const ShouldContinue&)> read) {
     scheduler.Run(
-        {kind, {.client = address}, {}, nullptr, std::move(must_wait)},
+        std::move(request),
         [read = std::move(read)](const ShouldContinue& wanted) {
           read(wanted);
           return absl::OkStatus();
         },
-        [this, address](const absl::Status& status) {
-          if (!status.ok()) refused.push_back(address);
-        });
+        [this](const absl::Status& status) { ++(status.ok() ? answered : refused); });
   }
 
-  std::vector<uint64_t> refused;
+  std::atomic<int> answered = 0;
+  std::atomic<int> refused = 0;
   const std::unique_ptr<Executor> pool;
   ReadScheduler scheduler;
 };
+
+// A call on a connection of its own. All calls belong to one client.
+struct Caller {
+  explicit Caller(const std::shared_ptr<MemoryBudget>& budget) {
+    memory->connection = std::make_shared<ConnectionMemory>(budget, 1, [](const auto&) {});
+  }
+  ReadScheduler::Request request(ReadScheduler::Kind kind = ReadScheduler::Kind::kLong) const {
+    return {kind, {.client = 1, .session = memory.get()}, {}, nullptr, memory};
+  }
+
+  const std::shared_ptr<CallMemory> memory = std::make_shared<CallMemory>();
+};
+
+constexpr size_t kMib = 1 << 20;
+
+void Await(const std::function<bool()>& condition) {
+  while (!condition()) std::this_thread::yield();
+}
 
 TEST_CASE("a long read pauses for another connection") {
   ClockRuntime runtime;
@@ -74,6 +95,8 @@ TEST_CASE("a long read pauses for another connection") {
     Reads reads(&runtime);
     reads.Post(0, [&](const ShouldContinue& wanted) {
       posted.wait();
+      seen.push_back(wanted());
+      runtime.milliseconds += 2;
       seen.push_back(wanted());
       seen.push_back(other_ran);  // Not yet: this time slice is not over.
       runtime.milliseconds += 10;
@@ -88,7 +111,7 @@ TEST_CASE("a long read pauses for another connection") {
     posted.count_down();
     done.wait();
   }
-  CHECK(seen == std::vector<bool>{true, false, true, true});
+  CHECK(seen == std::vector<bool>{true, true, false, true, true});
 }
 
 TEST_CASE("the reads of one connection wait for those of others") {
@@ -113,81 +136,113 @@ TEST_CASE("the reads of one connection wait for those of others") {
   CHECK(order == std::vector<std::string>{"a1", "b1", "a2", "a3"});
 }
 
-TEST_CASE("if all threads have paused reads, a new read takes the place of the oldest") {
+TEST_CASE("long reads wait for a slot and are never ended; short reads and other clients pass") {
+  constexpr int kCrowd = 50;
   ClockRuntime runtime;
-  std::latch begun(4);
-  std::latch last_done(1);
-  std::latch done(4);
-  std::atomic<bool> stop = false;
-  std::array<std::atomic<bool>, 4> ended = {};
-  {
-    Reads reads(&runtime);
-    for (size_t i = 0; i < ended.size(); ++i) {
-      const auto read = [&, i](const ShouldContinue& wanted) {
-        begun.count_down();
-        while (!stop && !ended[i]) {
-          runtime.milliseconds += 10;
-          ended[i] = !wanted();
-        }
-        done.count_down();
-      };
-      reads.Post(i, read);
+  std::atomic<bool> finish = false;
+  std::atomic<int> attempts = 0;
+  std::atomic<int> with_slot = 0;
+  std::atomic<int> ended_with_slot = 0;
+  const auto endless = [&](const ShouldContinue& wanted) {
+    ++attempts;
+    for (int step = 0; !finish; ++step) {
+      runtime.milliseconds += 10;
+      if (!wanted()) {
+        if (step > 1) ++ended_with_slot;
+        return;
+      }
+      if (step == 1) ++with_slot;
     }
-    begun.wait();
-    reads.Post(4, [&](const ShouldContinue&) { last_done.count_down(); });
-    last_done.wait();
-    stop = true;
-    done.wait();
-  }
-  CHECK(ended[0].load());
-  CHECK_FALSE(ended[1].load());
-  CHECK_FALSE(ended[2].load());
-  CHECK_FALSE(ended[3].load());
+  };
+  const std::array<int, kCrowd + 1> sessions = {};
+  Reads reads(&runtime);
+  const auto from = [&](uint64_t client, size_t session) {
+    return ReadScheduler::Request{.connection = {client, &sessions[session]}, .client_waits = {}};
+  };
+  for (size_t i = 0; i < kCrowd; ++i) reads.Post(from(1, i), endless);
+  Await([&] { return attempts >= kCrowd && with_slot >= 4; });
+  reads.Post(from(1, kCrowd), [](const ShouldContinue&) {});
+  Await([&] { return reads.answered == 1; });
+  CHECK(with_slot == 4);
+  reads.Post(from(2, 0), endless);
+  Await([&] { return with_slot == 5; });
+  finish = true;
+  Await([&] { return reads.answered + reads.refused == kCrowd + 2; });
+  CHECK(reads.refused == 0);
+  CHECK(ended_with_slot == 0);
+  CHECK(attempts <= 2 * (kCrowd + 1));
 }
 
-TEST_CASE("if too many long reads wait, the client with the most gets an error") {
+TEST_CASE("no number of waiting reads is refused") {
+  constexpr int kCrowd = 30'000;
   test::FakeRuntime runtime;
   Reads reads(&runtime);
-  while (reads.refused.empty()) reads.Post(1, [](const ShouldContinue&) {});
-  bool other_ran = false;
-  reads.Post(2, [&](const ShouldContinue&) { other_ran = true; });
-  CHECK(reads.refused == std::vector<uint64_t>{1, 1});
-  runtime.RunOne();
-  runtime.RunOne();
-  CHECK(other_ran);
+  for (int i = 0; i < kCrowd; ++i) reads.Post(1, [](const ShouldContinue&) {});
+  runtime.RunFor(absl::Seconds(1));
+  CHECK(reads.answered == kCrowd);
 }
 
-TEST_CASE("a waiting read whose client has left can be freed at once") {
+TEST_CASE("waiting reads whose clients have left do not pile up") {
   test::FakeRuntime runtime;
   Reads reads(&runtime);
-  reads.Post(1, [](const ShouldContinue&) {});  // Takes the only place, so the next one waits.
-  const auto cancelled = std::make_shared<std::atomic<bool>>(false);
+  const auto left = std::make_shared<std::atomic<bool>>(true);
   const auto held = std::make_shared<int>();
-  reads.scheduler.Run(
-      {ReadScheduler::Kind::kLong, {.client = 2}, ClientWaits(cancelled)},
-      [held](const ShouldContinue&) { return absl::OkStatus(); }, [](const absl::Status&) {});
-  reads.scheduler.DropAbandoned();
-  CHECK(held.use_count() == 2);
-  *cancelled = true;
-  reads.scheduler.DropAbandoned();
-  CHECK(held.use_count() == 1);
+  for (int i = 0; i < 30'000; ++i) {
+    reads.Post({.connection = {}, .client_waits = ClientWaits(left)},
+               [held](const ShouldContinue&) {});
+  }
+  CHECK(held.use_count() < 1000);
 }
 
-TEST_CASE("a point read that must wait delays only its own connection") {
+TEST_CASE("a large response waits for room and holds nothing meanwhile; a small one passes") {
+  using enum ReadScheduler::Kind;
   test::FakeRuntime runtime;
+  const auto budget = std::make_shared<MemoryBudget>(100 * kMib);
+  const Caller slow(budget);
+  const Caller caller(budget);
+  HeldMemory unread(slow.memory, 60 * kMib, HeldMemory::Use::kResponses);
   Reads reads(&runtime);
-  bool busy = true;
-  std::string order;
-  reads.Post(1, [&](const ShouldContinue&) { order += 'a'; }, [&] { return busy; });
-  reads.Post(1, [&](const ShouldContinue&) { order += 'b'; }, [] { return false; });
-  reads.Post(2, [&](const ShouldContinue&) { order += 'x'; }, [] { return false; });
-  runtime.RunFor(absl::Milliseconds(10));
-  CHECK(order == "x");
-  CHECK(reads.scheduler.has_paced_reads());
-  busy = false;
-  runtime.RunFor(absl::Milliseconds(10));
-  CHECK(order == "xab");
-  CHECK_FALSE(reads.scheduler.has_paced_reads());
+  std::vector<size_t> answered;
+  for (const auto kind : {kPoint, kLong}) {
+    for (const size_t bytes : {kMib, size_t{100}}) {
+      reads.scheduler.Run(
+          caller.request(kind),
+          [bytes](const ShouldContinue&) -> absl::StatusOr<Encoded<void>> {
+            return Encoded<void>{std::string(bytes, 'x')};
+          },
+          [&](const auto& response) { answered.push_back(response.value().bytes.size()); });
+    }
+  }
+  runtime.RunFor(absl::Seconds(1));
+  CHECK(answered == std::vector<size_t>{100, 100});
+  CHECK(caller.memory->connection->bytes() == 0);
+  unread.Resize(0);
+  runtime.RunFor(absl::Seconds(1));
+  CHECK(answered == std::vector<size_t>{100, 100, kMib, kMib});
+}
+
+TEST_CASE("lists that together exceed the budget all finish within it") {
+  constexpr int kLists = 12;
+  constexpr size_t kBudget = 100 * kMib;
+  ClockRuntime runtime;
+  const auto budget = std::make_shared<MemoryBudget>(kBudget);
+  std::deque<Caller> callers;
+  std::atomic<int> finished = 0;
+  std::atomic<bool> exceeded = false;
+  Reads reads(&runtime);
+  for (int i = 0; i < kLists; ++i) {
+    reads.Post(callers.emplace_back(budget).request(), [&](const ShouldContinue& wanted) {
+      for (size_t bytes = 0; bytes <= 45 * kMib; bytes += kMib) {
+        runtime.milliseconds += 10;
+        if (!wanted.Hold(bytes)) return;
+        if (std::cmp_greater(budget->held_bytes(), kBudget)) exceeded = true;
+      }
+      ++finished;
+    });
+  }
+  Await([&] { return reads.answered == kLists; });
+  CHECK(finished == kLists);
+  CHECK_FALSE(exceeded);
 }
 
 }  // namespace

@@ -1,7 +1,9 @@
 #include "server/limits/throttle.h"
 
 #include <algorithm>
+#include <atomic>
 #include <catch2/catch_test_macros.hpp>
+#include <memory>
 #include <string>
 #include <utility>
 #include <vector>
@@ -10,11 +12,12 @@ namespace kv::api {
 namespace {
 
 constexpr uint64_t kLarge = Throttle::kCostMax;
+constexpr int kManyCommands = 30'000;
 
 // Commands that get their tickets and keep them until the test ends them.
 struct Commands {
   Throttle throttle;
-  std::string begun;  // One letter each; in brackets: refused.
+  std::string begun;  // One letter each; in brackets: without a ticket.
   std::vector<Throttle::Ticket> held;
 
   Commands() = default;
@@ -24,9 +27,11 @@ struct Commands {
   Commands(const Commands&) = delete;
   Commands& operator=(const Commands&) = delete;
 
-  void Take(char name, uint64_t cost, size_t bytes = 1) {
-    const ConnectionId connection{.client = static_cast<uint64_t>(name), .session = nullptr};
-    throttle.Acquire(connection, cost, bytes, [this, name](Throttle::Ticket ticket) {
+  void Take(char name, uint64_t cost, ClientWaits client_waits = {}) {
+    Call call;
+    call.connection.client = static_cast<uint64_t>(name);
+    call.client_waits = std::move(client_waits);
+    throttle.Acquire(call, cost, [this, name](Throttle::Ticket ticket) {
       begun += ticket == nullptr ? std::string{'(', name, ')'} : std::string(1, name);
       if (ticket != nullptr) held.push_back(std::move(ticket));
     });
@@ -80,28 +85,29 @@ TEST_CASE("an expensive command begins although cheaper ones keep coming") {
   CHECK(passed <= 11);
 }
 
-TEST_CASE("when the queue is full, it refuses expensive commands, and clients that sent many") {
+TEST_CASE("commands of clients that have left do not pile up, and others keep their places") {
   Commands commands;
+  const auto left = std::make_shared<std::atomic<bool>>(true);
   commands.Take('a', kLarge);
-  commands.Take('b', 3 * kLarge, Throttle::kWaitingBytesMax / 2);
-  commands.Take('c', kLarge, Throttle::kWaitingBytesMax / 2);
-  CHECK(commands.begun == "a");
-  commands.Take('d', 2 * kLarge);
-  CHECK(commands.begun == "a(b)");
-  for (size_t i = 0; i < Throttle::kWaitingMax; ++i) commands.Take('e', kLarge);
-  CHECK(commands.throttle.waiting() == Throttle::kWaitingMax);
-  CHECK(commands.begun == "a(b)(e)(e)");
+  commands.Take('b', kLarge);
+  for (int i = 0; i < kManyCommands; ++i) commands.Take('x', kLarge, ClientWaits(left));
+  CHECK(std::ranges::count(commands.begun, 'x') > kManyCommands - 1000);
+  commands.EndFirst();
+  CHECK(commands.begun.back() == 'b');
+  commands.EndFirst();
+  CHECK(std::ranges::count(commands.begun, '(') == kManyCommands);
+  CHECK(commands.held.empty());
 }
 
-TEST_CASE("a long queue of commands that end at once needs no stack") {
+TEST_CASE("a long queue of commands is served completely, and needs no stack") {
   Throttle throttle;
   Throttle::Ticket first;
-  throttle.Acquire({}, kLarge, 1, [&first](Throttle::Ticket ticket) { first = std::move(ticket); });
+  throttle.Acquire({}, kLarge, [&first](Throttle::Ticket ticket) { first = std::move(ticket); });
   size_t depth = 0;
   size_t deepest = 0;
-  size_t begun = 0;
-  for (size_t i = 0; i < Throttle::kWaitingMax; ++i) {
-    throttle.Acquire({}, kLarge, 1, [&](Throttle::Ticket ticket) {
+  int begun = 0;
+  for (int i = 0; i < kManyCommands; ++i) {
+    throttle.Acquire({}, kLarge, [&](Throttle::Ticket ticket) {
       deepest = std::max(deepest, ++depth);
       ++begun;
       ticket.reset();
@@ -109,7 +115,7 @@ TEST_CASE("a long queue of commands that end at once needs no stack") {
     });
   }
   first.reset();
-  CHECK(begun == Throttle::kWaitingMax);
+  CHECK(begun == kManyCommands);
   CHECK(deepest == 1);
 }
 

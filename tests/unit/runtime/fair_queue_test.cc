@@ -17,13 +17,8 @@ struct Letters {
     static constexpr std::array<char, 128> kSessions = {};
     return {static_cast<uint64_t>(std::tolower(letter)), &kSessions[static_cast<uint8_t>(letter)]};
   }
-  // Returns the items that were shed.
-  std::string Push(std::string_view letters, uint64_t cost = 1, size_t bytes = 0) {
-    std::string shed;
-    for (const char letter : letters) {
-      for (const char lost : queue.Push({letter, From(letter), cost, bytes})) shed += lost;
-    }
-    return shed;
+  void Push(std::string_view letters, uint64_t cost = 1) {
+    for (const char letter : letters) queue.Push({letter, From(letter), cost});
   }
   std::string Pop(size_t count = SIZE_MAX) {
     std::string order;
@@ -47,8 +42,15 @@ TEST_CASE("the items of a connection keep their order, whatever they cost") {
   FairQueue<int> queue;
   queue.Push({.item = 2, .from = {}, .cost = 100});
   queue.Push({.item = 3, .from = {}, .cost = 1});
-  queue.PushFront({.item = 1, .from = {}, .cost = 10});
-  for (const int expected : {1, 2, 3}) CHECK(queue.Pop() == expected);
+  for (const int expected : {2, 3}) CHECK(queue.Pop() == expected);
+}
+
+TEST_CASE("an item that is passed over keeps its place") {
+  FairQueue<int> queue;
+  for (const int item : {1, 2, 3}) queue.Push({item, {.client = static_cast<uint64_t>(item)}});
+  CHECK(queue.PopFirst([](int) { return false; }) == std::nullopt);
+  CHECK(queue.PopFirst([](int item) { return item > 1; }) == 2);
+  for (const int expected : {1, 3}) CHECK(queue.Pop() == expected);
 }
 
 TEST_CASE("clients share the cost, not the number of items") {
@@ -88,18 +90,6 @@ TEST_CASE("a client saves no credit while it is idle") {
   letters.Pop(5);
   letters.Push("bbb");
   CHECK(letters.Pop() == "ababab");
-}
-
-TEST_CASE("a full queue sheds from the heaviest connection of the heaviest address") {
-  Letters letters{FairQueue<char>(/*size_max=*/7, /*bytes_max=*/100)};
-  CHECK(letters.Push("bbbaAAA").empty());
-  CHECK(letters.Push("c") == "A");
-  CHECK(letters.Push("b") == "b");
-  CHECK(letters.Push("x", /*cost=*/10) == "x");
-  CHECK(letters.queue.size() == 7);
-  letters.Pop();
-  CHECK(letters.Push("aa", 1, /*bytes=*/50).empty());
-  CHECK(letters.Push("b", 1, /*bytes=*/50) == "a");
 }
 
 TEST_CASE("a deferred connection and an address with a penalty let the others pass") {

@@ -93,12 +93,12 @@ TEST_CASE("a backup's copy exists as long as its stream; the number of copies is
   SnapshotStreams backups(&runtime, [&copies](const auto&) { return copies.Open(); });
   std::deque<SnapshotClient> clients(SnapshotStreams::kStreamsMax + 2);
   for (size_t i = 0; i <= SnapshotStreams::kStreamsMax; ++i)
-    backups.Send(clients[i].NewWriter(), absl::OkStatus);
+    backups.Send({}, clients[i].NewWriter(), absl::OkStatus);
   runtime.RunFor(absl::Seconds(1));
   CHECK(copies.there() == SnapshotStreams::kStreamsMax);
-  SnapshotClient& refused = clients[SnapshotStreams::kStreamsMax];
-  REQUIRE(refused.end().has_value());
-  CHECK(Describe(*refused.end()) == "RESOURCE_EXHAUSTED: etcdserver: too many requests");
+  SnapshotClient& waiting = clients[SnapshotStreams::kStreamsMax];
+  CHECK_FALSE(waiting.end().has_value());
+  CHECK_FALSE(waiting.waits());
 
   // The next piece is sent when the client has taken the previous one.
   SnapshotClient& reader = clients[0];
@@ -113,14 +113,15 @@ TEST_CASE("a backup's copy exists as long as its stream; the number of copies is
   gone.Take(false);
   runtime.RunFor(absl::Seconds(1));
   CHECK(gone.end().has_value());
-  CHECK(copies.there() == SnapshotStreams::kStreamsMax - 2);
+  CHECK(waiting.waits());
+  CHECK(copies.there() == SnapshotStreams::kStreamsMax - 1);
 
   // The ended stream no longer counts towards the limit.
   SnapshotClient& later = clients.back();
-  backups.Send(later.NewWriter(), absl::OkStatus);
+  backups.Send({}, later.NewWriter(), absl::OkStatus);
   runtime.RunFor(absl::Seconds(1));
   CHECK(later.waits());
-  CHECK(copies.there() == SnapshotStreams::kStreamsMax - 1);
+  CHECK(copies.there() == SnapshotStreams::kStreamsMax);
   backups.Stop();
   for (SnapshotClient& client : clients) {
     if (client.waits()) client.Take(false);
@@ -135,8 +136,8 @@ TEST_CASE("a client that takes no data loses its backup, a slow one does not") {
   SnapshotStreams backups(&runtime, [&copies](const auto&) { return copies.Open(); });
   SnapshotClient still;
   SnapshotClient slow;
-  backups.Send(still.NewWriter(), absl::OkStatus);
-  backups.Send(slow.NewWriter(), absl::OkStatus);
+  backups.Send({}, still.NewWriter(), absl::OkStatus);
+  backups.Send({}, slow.NewWriter(), absl::OkStatus);
   for (int i = 0; i < 3; ++i) {
     runtime.RunFor(SnapshotStreams::kIdleTimeout * 0.8);
     slow.Take(true);
@@ -158,7 +159,7 @@ TEST_CASE("a client that loses its right while the copy is made gets nothing") {
   Copies copies;
   SnapshotStreams backups(&runtime, [&copies](const auto&) { return copies.Open(); });
   SnapshotClient client;
-  backups.Send(client.NewWriter(), [&copies] {
+  backups.Send({}, client.NewWriter(), [&copies] {
     return copies.there() == 0 ? absl::OkStatus() : absl::PermissionDeniedError("no");
   });
   runtime.RunFor(absl::Seconds(1));
@@ -176,7 +177,7 @@ TEST_CASE("a failed copy ends its call and does not count towards the limit") {
                           });
   for (size_t i = 0; i < 2 * SnapshotStreams::kStreamsMax; ++i) {
     SnapshotClient client;
-    backups.Send(client.NewWriter(), absl::OkStatus);
+    backups.Send({}, client.NewWriter(), absl::OkStatus);
     runtime.RunFor(absl::Seconds(1));
     REQUIRE(client.end().has_value());
     CHECK(client.end()->code() == absl::StatusCode::kUnavailable);

@@ -96,6 +96,7 @@ struct Heard {
 class Sink final : public WatchSink {
  public:
   bool full() const override { return full_; }
+  bool HasRoom(size_t bytes) const override { return bytes <= room; }
   void Created(int64_t id, Revision revision) override {
     ++answered;
     Heard& heard = watchers[id];
@@ -162,6 +163,7 @@ class Sink final : public WatchSink {
   std::optional<int64_t> damaged;  // The only watcher that may fail.
   WatchSpec ordered;               // The one under way.
   bool full_ = false;
+  size_t room = SIZE_MAX;
   int takes = 0;  // Answers until it is full; 0: any number.
   Revision said = 0;
   int answered = 0;  // Orders.
@@ -468,6 +470,49 @@ TEST_CASE("a full sink gets no events until it resumes, and then gets all of the
   CHECK(member.hub().counts().slow == 0);
 }
 
+TEST_CASE("a watcher without room for an event falls behind, and then catches up by itself") {
+  Member member;
+  auto sink = std::make_shared<Sink>();
+  const auto id = OpenSink(member, sink);
+  Order(member, *sink, id, {.range = KeyRange::FromRequest("large", "")});
+  Order(member, *sink, id, {.range = KeyRange::FromRequest("small", "")});
+  sink->room = 1000;
+  member.Put("large", std::string(2000, 'x'));
+  member.Put("large", "1");
+  member.Put("small", "1");
+  member.Follow(1);
+  member.runtime().RunFor(absl::Seconds(1));
+  CHECK(sink->watchers.at(0).events.empty());
+  CHECK(sink->watchers.at(1).events.size() == 1);
+  sink->room = SIZE_MAX;
+  member.runtime().RunFor(absl::Seconds(1));
+  CheckHeard(member, sink->watchers.at(0), member.revision());
+  CHECK(member.hub().counts().slow == 0);
+}
+
+TEST_CASE("watchers that are behind share one pass over the history") {
+  constexpr int kWatchers = 2000;
+  Member member({.page_events = 10});
+  const auto name = [](int node, const char* part) { return fmt::format("/{}/{}", node, part); };
+  for (int node = 0; node < kWatchers; ++node) member.Put(name(node, "status"), "up");
+  member.Put(name(7, "config"), "new");
+  member.Follow(100);
+  member.Settle();
+  std::vector<std::shared_ptr<Sink>> sinks;
+  for (int node = 0; node < kWatchers; ++node) {
+    const auto& sink = sinks.emplace_back(std::make_shared<Sink>());
+    sink->ordered = {.range = KeyRange::FromRequest(name(node, "config"), ""), .start = 2};
+    member.hub().CreateWatcher(OpenSink(member, sink), sink->ordered);
+  }
+  int tasks = 0;
+  while (member.runtime().RunOne()) ++tasks;
+  // Each watcher takes two tasks to be created. A pass takes three for each 160 changes.
+  CHECK(tasks < 2 * kWatchers + 100);
+  CHECK(member.hub().counts().slow == 0);
+  for (const auto& sink : sinks) CheckHeard(member, sink->watchers.at(0), member.revision());
+  CHECK(sinks[7]->watchers.at(0).events.size() == 1);
+}
+
 TEST_CASE("a watcher is cancelled if its revisions are compacted, others continue") {
   Member member({.recent_bytes_max = 0});
   auto sink = std::make_shared<Sink>();
@@ -543,9 +588,11 @@ TEST_CASE(
   Member member;
   auto sink = std::make_shared<Sink>();
   const auto id = OpenSink(member, sink);
-  const std::string key = GENERATE("large", "small");
-  Order(member, *sink, id, {.range = KeyRange::FromRequest(key, "")});
-  if (key == "large") sink->damaged = 0;
+  // Both watchers share the page that has the damage.
+  for (const char* key : {"large", "small"}) {
+    Order(member, *sink, id, {.range = KeyRange::FromRequest(key, "")});
+  }
+  sink->damaged = 0;
   std::string value(4000, 0);
   Dice dice(1);
   for (char& byte : value) byte = static_cast<char>(dice.Next());
@@ -557,8 +604,8 @@ TEST_CASE(
   member.Put("small", "2");
   member.Follow(1);
   member.runtime().RunFor(absl::Seconds(1));
-  CHECK(sink->watchers.at(0).over == (key == "large"));
-  CHECK(sink->watchers.at(0).events.size() == (key == "large" ? 0U : 2U));
+  CHECK(sink->watchers.at(0).over);
+  CHECK(sink->watchers.at(1).events.size() == 2);
 }
 
 TEST_CASE("invalid watch requests are refused") {

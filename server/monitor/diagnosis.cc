@@ -12,6 +12,7 @@
 #include <vector>
 
 #include "absl/strings/escaping.h"
+#include "base/log_limit.h"
 #include "proto/quota_share.h"
 #include "server/replica/forward.h"
 
@@ -357,6 +358,27 @@ void Diagnose(const raft::Members& members, Cluster& cluster, const HistoryShare
   CheckBackup(cluster);
   CheckBackupIsShared(cluster);
   CheckLists(members.voters.size(), cluster);
+}
+
+void DiagnoseRefusals(Cluster& cluster, bool names_clients) {
+  for (MemberStatus& member : *cluster.mutable_members()) {
+    for (kvd::v1::Refusal& refusal : *member.mutable_refusals()) {
+      std::string summary = fmt::format(
+          "member {} has recently refused {} because of its limit for {}", member.name(),
+          refusal.count() == 1 ? "a client" : fmt::format("clients {} times", refusal.count()),
+          refusal.limit());
+      if (names_clients) {
+        const kvd::v1::Client& client = refusal.client();
+        summary += "; the last client was at " + client.address();
+        if (!client.user().empty()) summary += ", with the user " + QuoteForLog(client.user());
+      } else {
+        refusal.clear_client();
+      }
+      AddProblem(
+          cluster, Problem::WARNING, std::move(summary),
+          "`kvctl top` shows the load of each client. The page \"Limits\" explains the limit.");
+    }
+  }
 }
 
 void DiagnoseQuotas(const std::vector<kvd::v1::QuotaStatus>& quotas, bool public_prefixes,

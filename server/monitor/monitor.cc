@@ -244,6 +244,10 @@ void Monitor::AnswerStatus(kvd::v1::ClusterStatusResponse cluster, bool confirme
   *cluster.mutable_upgrade() =
       DiagnoseUpgrade(cluster, parts_.machine->cluster_version(), confirmed);
   *cluster.mutable_events() = events_.List();
+  kvd::v1::ClusterStatusResponse with_clients = cluster;
+  DiagnoseRefusals(with_clients, /*names_clients=*/true);
+  status_.with_clients = with_clients.SerializeAsString();
+  DiagnoseRefusals(cluster, /*names_clients=*/false);
   status_.protobuf = cluster.SerializeAsString();
   status_.json = ToJson(cluster);
   AnswerCallers(status_);
@@ -310,6 +314,13 @@ MemberStatus Monitor::OwnStatus() const {
   status.set_keys(state.keys);
   status.set_leases(static_cast<int64_t>(parts_.machine->lease_count()));
   status.set_connections(parts_.metrics->ForClientPort()->connections);
+  for (const auto& row :
+       parts_.metrics->ForClientPort()->refusals.Recent(parts_.runtime->Uptime())) {
+    kvd::v1::Refusal& refusal = *status.add_refusals();
+    refusal.set_limit(row.limit);
+    refusal.set_count(row.count);
+    *refusal.mutable_client() = ToWire({.address = row.address, .user = row.user});
+  }
   status.set_data_bytes(parts_.machine->data_bytes());
   for (const RaisedAlarm& raised : parts_.machine->maintenance().alarms) {
     if (!etcdserverpb::AlarmType_IsValid(raised.type)) continue;  // Unknown alarms have no effect.

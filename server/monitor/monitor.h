@@ -51,7 +51,8 @@ class Monitor {
   // result becomes ready when all calls have ended. It has no value, so only wait for it.
   std::future<void> AnnounceStop();
 
-  enum class Encoding { kProtobuf, kJson };
+  // Only kWithClients names clients. It is in protobuf, for callers that may observe the load.
+  enum class Encoding { kProtobuf, kWithClients, kJson };
   void ClusterStatus(Encoding encoding, Done<std::string> done);  // A kvd.v1.ClusterStatusResponse.
   void ClusterActivity(Done<std::string> done);                   // A kvd.v1.ActivityResponse.
 
@@ -64,9 +65,11 @@ class Monitor {
         {};  // The clients of the running survey.
     absl::Duration answered_at = -absl::InfiniteDuration();
     std::string protobuf = {};
+    std::string with_clients = {};
     std::string json = {};
 
     const std::string& answer(Encoding encoding) const {
+      if (encoding == Encoding::kWithClients) return with_clients;
       return encoding == Encoding::kJson ? json : protobuf;
     }
   };

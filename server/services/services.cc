@@ -106,6 +106,9 @@ class Services::Running {
  private:
   Parts WithHandlers(Parts parts) {
     parts.admin.memory = [this] { return ReadMemory(); };
+    parts.admin.may_observe = [this](const Principal& principal) {
+      return context_.PermissionsOf(principal).MayObserve();
+    };
     parts.admin.monitor = &monitor_;
     return parts;
   }

@@ -72,9 +72,11 @@ void AdminService::DebugInfo(const Call&, const kvd::v1::DebugInfoRequest&,
   handlers_.debug_info(std::move(done));
 }
 
-void AdminService::ClusterStatus(const Call&, const kvd::v1::ClusterStatusRequest&,
+void AdminService::ClusterStatus(const Call& call, const kvd::v1::ClusterStatusRequest&,
                                  Done<Encoded<kvd::v1::ClusterStatusResponse>> done) {
-  handlers_.monitor->ClusterStatus(Monitor::Encoding::kProtobuf, AsEncoded(std::move(done)));
+  using enum Monitor::Encoding;
+  handlers_.monitor->ClusterStatus(handlers_.may_observe(call.principal) ? kWithClients : kProtobuf,
+                                   AsEncoded(std::move(done)));
 }
 
 void AdminService::ClusterActivity(const Call&, const kvd::v1::ActivityRequest&,

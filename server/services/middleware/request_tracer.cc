@@ -7,6 +7,9 @@
 #include <utility>
 
 #include "base/log_fields.h"
+#include "base/status.h"
+#include "server/http/server.h"
+#include "server/rpc/errors.h"
 #include "server/services/middleware/log_json.h"
 
 namespace kv::api {
@@ -36,6 +39,7 @@ class RequestTracer::Trace final : public CallTrace {
                       key_, first ? 1 : 0, (first ? request_bytes_ : 0) + message.size());
     }
     if (sampled_) AddToSpan(status, message, took);
+    if (!status.ok() && Message(status) == Error::kTooManyRequests.text) ReportRefusal();
     if (!first) return;
     if (entry_) {
       tracer_.parts_.audit->Finish(*entry_, status,
@@ -47,6 +51,14 @@ class RequestTracer::Trace final : public CallTrace {
   }
 
  private:
+  void ReportRefusal() const {
+    const std::string_view method = method_.method.full_name();
+    const std::string limit = fmt::format("{}waiting calls of {}",
+                                          method == "Lease/LeaseGrant" ? "leases or " : "", method);
+    tracer_.parts_.metrics->ForClientPort()->refusals.Add(limit, call_.client(),
+                                                          tracer_.parts_.runtime->Uptime());
+  }
+
   void AddToSpan(const absl::Status& status, std::string_view message, absl::Duration took) {
     sampled_bytes_ += message.size();
     if (method_.streams && !message.empty()) return;  // The span of a stream ends with its status.

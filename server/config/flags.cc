@@ -397,7 +397,7 @@ Flags ForeignFlags() {
       {"max-snapshots", kIgnored, kString, "kvd keeps no snapshots"},
       {"max-wals", kIgnored, kString, "--memory-bytes limits the log"},
       {"initial-election-tick-advance", kIgnored, kBool,
-       "only the sole voter of a cluster starts an election at once"},
+       "after a restart, a member always asks for votes early"},
       {"pre-vote", kIgnored, kBool, kAlways},
       {"strict-reconfig-check", kIgnored, kBool, kAlways},
       {"corrupt-check-time", kIgnored, kString, kHashes},

@@ -107,7 +107,13 @@ Core::Core(MemberId self, const Options& options, StoredState stored, uint64_t s
   if (!stored.first_start) silent_ticks_ = options_.silent_ticks;
   if (MUTANT("raft.vote_right_after_a_restart")) silent_ticks_ = 0;
   status_.self = self_;
-  if (log_.members().IsSoleVoter(self_)) StartPreVote();
+  if (log_.members().IsSoleVoter(self_)) {
+    StartPreVote();
+  } else if (IsSilent() && MayCampaign()) {
+    // All members may have restarted. If a leader lives, it is heard during the silence, or its
+    // followers deny the pre-votes.
+    early_ticks_ = silent_ticks_ + 2 * options_.election_ticks;
+  }
   RefreshStatus();
 }
 

@@ -49,6 +49,19 @@ TEST_CASE("one early election replaces a leader whose process has ended") {
   story.CheckHistory();
 }
 
+TEST_CASE("a cluster that restarts as a whole has a leader within the election timeout") {
+  const int voters = GENERATE(3, 5);
+  const uint64_t seed = GENERATE(range(1U, 5U));
+  CAPTURE(voters, seed);
+  FailoverStory story(voters, seed, /*lease_reads=*/false);
+  for (Host& host : story.cluster().hosts()) story.cluster().Crash(host);
+  const Time begun = story.cluster().scheduler().now();
+  for (Host& host : story.cluster().hosts()) story.cluster().Start(host);
+  REQUIRE(story.IsDone(story.Put(story.Leader(), "k", "new")));
+  CHECK(story.cluster().scheduler().now() - begun < 950 * kMillisecond);
+  story.CheckHistory();
+}
+
 TEST_CASE("a minority behind a rejecting firewall does not depose the leader") {
   const int voters = GENERATE(3, 5);
   const bool lease_reads = GENERATE(false, true);

@@ -13,7 +13,7 @@ namespace kv::api {
 
 class Http1Parser {
  public:
-  static constexpr size_t kHeadBytesMax = 16 << 10;  // The limit for request line and headers.
+  static constexpr size_t kHeadBytesMax = 64 << 10;  // The limit for request line and headers.
 
   struct Head {
     bool is_http11 = false;  // False for HTTP/1.0.

@@ -163,8 +163,8 @@ def forbidden_http1():
         b"\r\n0\r\n" + b"A: b\r\n" * 1000 + b"\r\n",
     ):
         yield 400, http1(LINE, HOST, CHUNKED, body=b"e\r\n" + BODY + end)
-    yield 431, http1(LINE, HOST, *[b"A:"] * 5000, LENGTH)
-    yield 431, b"\r\n" * 10_000 + http1(LINE, HOST, LENGTH)
+    yield 431, http1(LINE, HOST, *[b"A:"] * 20_000, LENGTH)
+    yield 431, b"\r\n" * 40_000 + http1(LINE, HOST, LENGTH)
 
 
 def codes(port, parts):

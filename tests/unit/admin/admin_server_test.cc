@@ -177,7 +177,9 @@ TEST_CASE("bytes that are not HTTP/1 get an error") {
   CHECK(code("GET livez HTTP/1.1\r\n\r\n") == 400);
   CHECK(code("\r\nGET /livez HTTP/1.1\r\nHost: x\r\n\r\n") == 200);
   CHECK(code("GET /livez HTTP/1.0\r\n\r\n") == 200);
-  CHECK(code("GET /livez HTTP/1.1\r\nX: " + std::string(20'000, 'x') + "\r\n\r\n") == 431);
+  CHECK(code("GET /livez HTTP/1.1\r\nX: " + std::string(70'000, 'x') + "\r\n\r\n") == 431);
+  CHECK(code("GET /livez HTTP/1.1\r\nHost: a\r\nCookie: " + std::string(32'000, 'x') +
+             "\r\n\r\n") != 431);
   CHECK(code("GET /" + std::string(100'000, 'x')) == 431);
 }
 

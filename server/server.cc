@@ -283,8 +283,8 @@ absl::Status Server::Start() {
   RETURN_IF_ERROR(logins_.Start());
   // The client port opens much later. Check it now, because the process must not create a cluster
   // if the port is not available.
-  RETURN_IF_ERROR(api::CheckListenUrls(options_.listen_client_urls));
   RETURN_IF_ERROR(api::CheckListenUrls(options_.listen_client_http_urls));
+  RETURN_IF_ERROR(api::ReserveListenUrls(options_.listen_client_urls));
   RETURN_IF_ERROR(admin_.Start());
   if (config_.tracing.enabled && config_.tracing.collector) {
     spans_ = std::make_unique<tracing::SpanExporter>(

@@ -10,17 +10,23 @@
 #include <cerrno>
 #include <climits>
 #include <cstring>
+#include <map>
 #include <memory>
 #include <set>
 #include <utility>
 
 #include "absl/status/status.h"
+#include "base/mutex.h"
 #include "base/status.h"
 
 namespace kv::api {
 namespace {
 
 constexpr int kBacklog = INT_MAX;  // The kernel lowers it to net.core.somaxconn.
+
+// The sockets of ReserveListenUrls, by their URL without TLS. Ports belong to the whole process.
+Mutex reserved_mutex;
+std::map<Url, Listeners> reserved ABSL_GUARDED_BY(reserved_mutex);
 
 uint16_t PortOf(int socket) {
   sockaddr_storage address{};
@@ -110,6 +116,10 @@ absl::StatusOr<Url> ParseListenUrl(std::string_view text) {
 }
 
 absl::StatusOr<Listeners> OpenListeners(const Url& url) {
+  {
+    const MutexLock lock(reserved_mutex);
+    if (auto found = reserved.extract(url.WithTls(false))) return std::move(found.mapped());
+  }
   if (url.is_unix()) return OpenUnixSocket(url);
   addrinfo hints{};
   hints.ai_socktype = SOCK_STREAM;
@@ -148,6 +158,17 @@ absl::Status CheckListenUrls(const std::vector<std::string>& urls) {
   for (const std::string& text : urls) {
     ASSIGN_OR_RETURN(const Url url, ParseListenUrl(text));
     RETURN_IF_ERROR(OpenListeners(url).status());
+  }
+  return absl::OkStatus();
+}
+
+absl::Status ReserveListenUrls(const std::vector<std::string>& urls) {
+  for (const std::string& text : urls) {
+    ASSIGN_OR_RETURN(const Url url, ParseListenUrl(text));
+    ASSIGN_OR_RETURN(Listeners listeners, OpenListeners(url));
+    if (url.port == 0 && !url.is_unix()) continue;  // No client knows this port yet.
+    const MutexLock lock(reserved_mutex);
+    reserved[url.WithTls(false)] = std::move(listeners);
   }
   return absl::OkStatus();
 }

@@ -33,5 +33,8 @@ absl::StatusOr<Listeners> OpenListeners(const Url& url);
 
 // Opens the listening sockets and closes them again: an early check for ports that are in use.
 absl::Status CheckListenUrls(const std::vector<std::string>& urls);
+// Like CheckListenUrls, but keeps the sockets for the next OpenListeners of each URL. Clients that
+// connect meanwhile wait in the kernel's queue. After a refusal, gRPC would pause for seconds.
+absl::Status ReserveListenUrls(const std::vector<std::string>& urls);
 
 }  // namespace kv::api

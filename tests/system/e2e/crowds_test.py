@@ -160,3 +160,11 @@ def test_transactions_with_large_responses_wait_for_room(new_cluster, stack):
     await_condition("all responses", lambda: calls(member, "handled", "Txn") == 8)
     assert "the memory of clients" not in member.cluster.kvctl("status").stderr
     assert "slow readers" in member.cluster.kvctl("status").stderr
+
+
+def test_a_client_that_connects_to_a_starting_member_waits(new_cluster):
+    """After a refused connection, gRPC would pause for seconds."""
+    member = new_cluster(3).members[0]
+    member.start()
+    member.await_log("no cluster yet")
+    Connection(member.endpoint).socket.close()

@@ -1,0 +1,81 @@
+// Command crowd runs many honest clients against a cluster. They use etcd's client at its default settings.
+//
+// crowds.py and fleet.py start it and own the members. It writes requests to them as lines of JSON,
+// and waits for a line on its input after each.
+package main
+
+import (
+	"bufio"
+	"encoding/json"
+	"flag"
+	"log"
+	"os"
+	"slices"
+	"strings"
+	"time"
+)
+
+var (
+	endpoints = flag.String("endpoints", "", "the members, separated by commas")
+	scale     = flag.Float64("scale", 1, "a factor for the number of clients and keys")
+	patience  = flag.Duration("patience", time.Minute, "the deadline of each measurement")
+)
+
+// A program is one row of `./dev bench --crowds`. It gets a new cluster.
+type program struct {
+	Name    string  `json:"name"`
+	About   string  `json:"about"`
+	Cluster cluster `json:"cluster"`
+	run     func()
+}
+
+type cluster struct {
+	Members   int `json:"members"`
+	RoundTrip int `json:"round_trip"` // Milliseconds between members.
+}
+
+var (
+	one     = cluster{Members: 1}
+	three   = cluster{Members: 3}
+	distant = cluster{Members: 3, RoundTrip: 20}
+)
+
+var replies = bufio.NewScanner(os.Stdin)
+
+// ask sends a request to the script, and waits until the script has executed it.
+func ask(verb string, argument any) {
+	check(json.NewEncoder(os.Stdout).Encode([]any{verb, argument}))
+	if !replies.Scan() {
+		os.Exit(1)
+	}
+}
+
+func members() []string { return strings.Split(*endpoints, ",") }
+
+func scaled(count int) int { return max(1, int(float64(count)**scale)) }
+
+// check ends the program after an error outside of a measurement.
+func check(err error) {
+	if err != nil {
+		log.Fatal("the set-up failed: ", err)
+	}
+}
+
+func must[T any](value T, err error) T {
+	check(err)
+	return value
+}
+
+func errorOf[T any](_ T, err error) error { return err }
+
+func main() {
+	log.SetFlags(0)
+	flag.Parse()
+	programs := slices.Concat(outages, overloads)
+	if flag.NArg() == 0 {
+		check(json.NewEncoder(os.Stdout).Encode(programs))
+		return
+	}
+	admin = newClient(members())
+	programs[slices.IndexFunc(programs, func(p program) bool { return p.Name == flag.Arg(0) })].run()
+}

@@ -1,0 +1,74 @@
+package main
+
+import (
+	"context"
+
+	"go.etcd.io/etcd/client/v3/concurrency"
+)
+
+// The crowds that follow an outage or a deployment.
+var outages = []program{
+	{"lists", "50 clients list 10 000 keys of 500 B", one, lists(50, 50, 10_000, 500)},
+	{"large-event", "1 000 clients watch one key; one put of 500 kB", one, broadcast(1000, 1000, 500_000)},
+	{"resume", "400 watchers of quiet keys; 40 000 other changes; a restart", one, resume(400, 40_000)},
+	{"resume-more", "2 000 watchers of quiet keys; 200 000 other changes; a restart", one, resume(2000, 200_000)},
+	{"free-locks", "3 000 different free locks", three, locks(3000, func(i int) string { return key("lock/", i) })},
+	{"deletions", "3 000 deletions of a prefix with one key", three, deletions(3000)},
+	{"distant-deletions", "1 000 such deletions, with 20 ms between members", distant, deletions(1000)},
+}
+
+func lists(callers, connections, keys, size int) func() {
+	return func() {
+		fill("list/", scaled(keys), size)
+		atOnce(scaled(callers), connect(scaled(connections)), get("list/", prefix))
+	}
+}
+
+func broadcast(watchers, connections, size int) func() {
+	return func() {
+		watches := watch(scaled(watchers), connect(scaled(connections)), func(int) string { return "key" })
+		deliver(watches, 1, func(ctx context.Context) error { return errorOf(admin.Put(ctx, "key", value(size))) })
+	}
+}
+
+// After the restart, each watch resumes at the revision of its creation. Then its key changes.
+func resume(watchers, changes int) func() {
+	return func() {
+		nodes := scaled(watchers)
+		config := func(i int) string { return key("/node/", i) + "/config" }
+		watches := watch(nodes, connect(nodes), config)
+		prepare(scaled(changes), 200, func(i int) error {
+			return errorOf(admin.Put(forever, key("/node/", i%nodes)+"/status", value(100)))
+		})
+		ask("stop", []int{0})
+		deliver(watches, 1, func(ctx context.Context) (err error) {
+			ask("start", []int{0})
+			for i := 0; i < nodes && err == nil; i++ {
+				_, err = admin.Put(ctx, config(i), "new")
+			}
+			return err
+		})
+	}
+}
+
+func locks(callers int, name func(i int) string) func() {
+	return func() {
+		clients, sessions := connect(scaled(100)), make([]*concurrency.Session, scaled(callers))
+		prepare(len(sessions), 50, func(i int) (err error) {
+			sessions[i], err = concurrency.NewSession(clients[i%len(clients)])
+			return err
+		})
+		atOnce(len(sessions), clients, func(ctx context.Context, _ *client, i int) error {
+			return lockAndUnlock(ctx, sessions[i], name(i))
+		})
+	}
+}
+
+func deletions(callers int) func() {
+	return func() {
+		fill("job/", scaled(callers), 100)
+		atOnce(scaled(callers), connect(scaled(100)), func(ctx context.Context, c *client, i int) error {
+			return errorOf(c.Delete(ctx, key("job/", i), prefix))
+		})
+	}
+}

@@ -68,7 +68,7 @@ def kib(path, name):
     return 0
 
 
-def new_cluster(kind, options, members=3, round_trip=0, tls=False):
+def new_cluster(kind, options, members=3, round_trip=0, tls=False, flags=()):
     class Cluster(DistantServers if round_trip else Servers):
         def command(self, number):
             if kind == "etcd":
@@ -79,7 +79,7 @@ def new_cluster(kind, options, members=3, round_trip=0, tls=False):
     program = options.kvd if kind == "kvd" else find_etcd()
     if round_trip:
         return Cluster(kind, program, options.dir, [round_trip] * 3)
-    return Cluster(kind, program, members, options.dir, tls=tls)
+    return Cluster(kind, program, members, options.dir, flags, tls)
 
 
 class Driver:

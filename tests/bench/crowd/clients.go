@@ -3,12 +3,17 @@ package main
 import (
 	"context"
 	"crypto/rand"
+	"crypto/tls"
+	"crypto/x509"
 	"errors"
 	"fmt"
+	"os"
+	"sync"
 
 	clientv3 "go.etcd.io/etcd/client/v3"
 	"go.etcd.io/etcd/client/v3/concurrency"
 	"go.uber.org/zap"
+	"google.golang.org/grpc"
 )
 
 type client = clientv3.Client
@@ -20,23 +25,34 @@ var (
 )
 
 // newClient changes only one default: the client writes no log.
-func newClient(endpoints []string) *client {
-	return must(clientv3.New(clientv3.Config{Endpoints: endpoints, Logger: zap.NewNop()}))
+func newClient(endpoints []string, network ...grpc.DialOption) *client {
+	return must(clientv3.New(clientv3.Config{Endpoints: endpoints, TLS: trust(), DialOptions: network, Logger: zap.NewNop()}))
 }
+
+var trust = sync.OnceValue(func() *tls.Config {
+	if *cacert == "" {
+		return nil
+	}
+	authorities := x509.NewCertPool()
+	authorities.AppendCertsFromPEM(must(os.ReadFile(*cacert)))
+	return &tls.Config{RootCAs: authorities}
+})
 
 // connect returns clients that each have an open connection. They share the members evenly.
 func connect(count int) []*client { return connectTo(members(), count) }
 
-func connectTo(endpoints []string, count int) []*client {
+func connectTo(endpoints []string, count int, network ...grpc.DialOption) []*client {
 	clients := make([]*client, count)
 	prepare(count, 20, func(i int) error {
-		clients[i] = newClient([]string{endpoints[i%len(endpoints)]})
+		clients[i] = newClient([]string{endpoints[i%len(endpoints)]}, network...)
 		return errorOf(clients[i].Get(forever, "none"))
 	})
 	return clients
 }
 
 func key(folder string, i int) string { return fmt.Sprintf("%s%07d", folder, i) }
+
+func named(name string) func(int) string { return func(int) string { return name } }
 
 // value returns bytes that do not compress.
 func value(size int) string {

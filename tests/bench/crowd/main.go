@@ -17,6 +17,7 @@ import (
 
 var (
 	endpoints = flag.String("endpoints", "", "the members, separated by commas")
+	cacert    = flag.String("cacert", "", "the authority of the members, if they use TLS")
 	scale     = flag.Float64("scale", 1, "a factor for the number of clients and keys")
 	patience  = flag.Duration("patience", time.Minute, "the deadline of each measurement")
 )
@@ -30,8 +31,10 @@ type program struct {
 }
 
 type cluster struct {
-	Members   int `json:"members"`
-	RoundTrip int `json:"round_trip"` // Milliseconds between members.
+	Members   int      `json:"members"`
+	RoundTrip int      `json:"round_trip"` // Milliseconds between members.
+	TLS       bool     `json:"tls"`
+	Flags     []string `json:"flags,omitempty"`
 }
 
 var (
@@ -71,7 +74,7 @@ func errorOf[T any](_ T, err error) error { return err }
 func main() {
 	log.SetFlags(0)
 	flag.Parse()
-	programs := slices.Concat(outages, overloads)
+	programs := slices.Concat(outages, overloads, oneRequest, oneConnection, allClients)
 	if flag.NArg() == 0 {
 		check(json.NewEncoder(os.Stdout).Encode(programs))
 		return

@@ -8,26 +8,36 @@ import (
 
 // The crowds that follow an outage or a deployment.
 var outages = []program{
-	{"lists", "50 clients list 10 000 keys of 500 B", one, lists(50, 50, 10_000, 500)},
+	{"lists", "50 clients list 10 000 keys of 500 B", one, crowd(50, 50, keys(10_000, 500), get("list/", prefix))},
 	{"large-event", "1 000 clients watch one key; one put of 500 kB", one, broadcast(1000, 1000, 500_000)},
 	{"resume", "400 watchers of quiet keys; 40 000 other changes; a restart", one, resume(400, 40_000)},
 	{"resume-more", "2 000 watchers of quiet keys; 200 000 other changes; a restart", one, resume(2000, 200_000)},
-	{"free-locks", "3 000 different free locks", three, locks(3000, func(i int) string { return key("lock/", i) })},
+	{"free-locks", "3 000 different free locks", three, locks(3000, ownLock, lockAndUnlock)},
 	{"deletions", "3 000 deletions of a prefix with one key", three, deletions(3000)},
 	{"distant-deletions", "1 000 such deletions, with 20 ms between members", distant, deletions(1000)},
 }
 
-func lists(callers, connections, keys, size int) func() {
+func crowd(callers, connections int, setUp func(), do call) func() {
 	return func() {
-		fill("list/", scaled(keys), size)
-		atOnce(scaled(callers), connect(scaled(connections)), get("list/", prefix))
+		setUp()
+		atOnce(scaled(callers), connect(scaled(connections)), do)
+	}
+}
+
+func keys(count, size int) func() { return func() { fill("list/", scaled(count), size) } }
+
+func putKey(times, size int) func(context.Context) error {
+	return func(ctx context.Context) (err error) {
+		for i := 0; i < times && err == nil; i++ {
+			_, err = admin.Put(ctx, "key", value(size))
+		}
+		return err
 	}
 }
 
 func broadcast(watchers, connections, size int) func() {
 	return func() {
-		watches := watch(scaled(watchers), connect(scaled(connections)), func(int) string { return "key" })
-		deliver(watches, 1, func(ctx context.Context) error { return errorOf(admin.Put(ctx, "key", value(size))) })
+		deliver(watch(scaled(watchers), connect(scaled(connections)), named("key")), 1, putKey(1, size))
 	}
 }
 
@@ -51,7 +61,9 @@ func resume(watchers, changes int) func() {
 	}
 }
 
-func locks(callers int, name func(i int) string) func() {
+func ownLock(i int) string { return key("lock/", i) }
+
+func locks(callers int, name func(i int) string, take func(context.Context, *concurrency.Session, string) error) func() {
 	return func() {
 		clients, sessions := connect(scaled(100)), make([]*concurrency.Session, scaled(callers))
 		prepare(len(sessions), 50, func(i int) (err error) {
@@ -59,7 +71,7 @@ func locks(callers int, name func(i int) string) func() {
 			return err
 		})
 		atOnce(len(sessions), clients, func(ctx context.Context, _ *client, i int) error {
-			return lockAndUnlock(ctx, sessions[i], name(i))
+			return take(ctx, sessions[i], name(i))
 		})
 	}
 }

@@ -17,7 +17,7 @@ from kvdtest.environment import BIN, ROOT
 from kvdtest.releases import await_raised
 from servers import Servers, find_etcd
 
-CROWD = ROOT / "build/crowd"
+CROWD = ROOT / "build/bench/crowd"
 CHART_MEMORY_MIB = 1024  # resources.limits.memory in helm/kvd/values.yaml.
 SPARE_KIB = 1 << 20  # A program ends if the machine has less memory left.
 
@@ -87,7 +87,7 @@ class Driver:
 
     def __init__(self, servers, on_report):
         self.servers, self.on_report = servers, on_report
-        self.stopped = set()
+        self.stopped, self.usage = set(), {}
         self.cpu_of_stopped = self.peak_kib = self.cpu_at_begin = 0
 
     def running(self):
@@ -106,19 +106,28 @@ class Driver:
         self.cpu_of_stopped = self.peak_kib = 0
         self.cpu_at_begin = self.cpu_seconds(self.running())
 
-    def report(self, result):
+    def end(self, _):
         self.note_peak()
+        cpu = self.cpu_seconds(self.running()) + self.cpu_of_stopped - self.cpu_at_begin
+        self.usage = {"cpu_seconds": cpu, "peak_mib": self.peak_kib / 1024}
+
+    def report(self, result):
         if dead := sum(not kib(f"/proc/{process.pid}/status", "VmHWM") for process in self.running()):
             result["errors"]["A MEMBER HAS CRASHED"] = dead
-        cpu = self.cpu_seconds(self.running()) + self.cpu_of_stopped - self.cpu_at_begin
-        self.on_report(result | {"cpu_seconds": cpu, "peak_mib": self.peak_kib / 1024})
+        self.on_report(result | self.usage)
 
-    def stop(self, numbers):
+    def await_serving(self, _):
+        self.servers.await_serving()
+
+    def kill(self, numbers):
+        self.stop(numbers, signal.SIGKILL)
+
+    def stop(self, numbers, first_signal=signal.SIGTERM):
         """Stops members as Kubernetes does: with SIGTERM, and with SIGKILL after 30 s."""
         self.note_peak()
         processes = [self.servers.processes[number] for number in numbers]
         for process in processes:
-            process.terminate()
+            os.kill(process.pid, first_signal)
         deadline = time.monotonic() + 30
         for process in processes:
             # WNOWAIT keeps the process in /proc, which has its processor time.

@@ -89,3 +89,45 @@ def timeline_plot(panels, first, last):
             parts.append(f'<g font-weight="bold">{text(left, top - 26, row, "start")}</g>')
         parts += [text(left, top - 9, title, "start", "#57606a"), *timeline_panel(stores, left, top, first, last)]
     return "\n".join([*parts, "</svg>\n"])
+
+
+def recovery_panel(stores, agents, left, top):
+    width, height = 295, 110
+    longest = max((times[-1] for times in stores.values() if times), default=1)
+    step = next(step for step in (0.05, 0.1, 0.2, 0.5, 1, 2, 5, 10, 20, 50, 1000) if 5 * step > longest)
+
+    def x(second):
+        return round(left + width * second / (5 * step), 1)
+
+    def y(count):
+        return round(top + height * (1 - count / agents), 1)
+
+    parts = [text(x(tick * step), top + height + 15, f"{tick * step:g} s") for tick in range(6)]
+    for count in (0, agents // 2, agents):
+        parts += [f'<path d="M{left} {y(count)}h{width}" stroke="#d8dee4"/>',
+                  text(left - 6, y(count) + 4, f"{count:,}".replace(",", " "), "end")]
+    for number, (name, times) in enumerate(stores.items()):
+        # Every tenth agent is enough for a smooth line.
+        counts = [*range(1, len(times), 10), len(times)] if times else []
+        steps = "".join(f"H{x(times[count - 1])}V{y(count)}" for count in counts)
+        result = f"{times[-1]:.2f} s" if len(times) == agents else f"only {len(times)} agents"
+        parts += [f'<path d="M{left} {y(0)}{steps}H{left + width}" fill="none" stroke="{COLORS[name]}" '
+                  'stroke-width="2"/>',
+                  text(left + 130 * number, top - 9, f"&#9679; {name}: {result}", "start", COLORS[name])]
+    return parts
+
+
+def recovery_plot(panels, agents):
+    """Draws how many agents are current over time. `panels` is {title: {store: sorted seconds of the agents}}."""
+    height = 60 + 180 * math.ceil(len(panels) / 2)
+    parts = [f'<svg xmlns="http://www.w3.org/2000/svg" viewBox="0 0 730 {height}" font-family="sans-serif" '
+             'font-size="12">',
+             f'<rect width="730" height="{height}" fill="white"/>',
+             text(58, 22, "Agents that are current", "start"),
+             text(58, 40, "The new processes start at 0 s. Each line is the median round; "
+                  "of three restarts, it is the slowest.", "start", "#57606a")]
+    for number, (title, stores) in enumerate(panels.items()):
+        left, top = 58 + 360 * (number % 2), 100 + 180 * (number // 2)
+        parts += [f'<g font-weight="bold">{text(left, top - 26, title, "start")}</g>',
+                  *recovery_panel(stores, agents, left, top)]
+    return "\n".join([*parts, "</svg>\n"])

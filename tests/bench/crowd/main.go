@@ -80,5 +80,9 @@ func main() {
 		return
 	}
 	admin = newClient(members())
+	if flag.Arg(0) == "fleet" {
+		runFleet()
+		return
+	}
 	programs[slices.IndexFunc(programs, func(p program) bool { return p.Name == flag.Arg(0) })].run()
 }

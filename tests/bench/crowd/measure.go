@@ -17,6 +17,8 @@ type tally struct {
 	Note    string         `json:"note"`
 }
 
+func newTally(label string) *tally { return &tally{Label: label, Errors: map[string]int{}} }
+
 // Numbers and addresses would make each error text unique.
 var numbers = regexp.MustCompile(`\d[\d.:]{3,}`)
 
@@ -31,15 +33,15 @@ func (t *tally) add(err error) {
 }
 
 // measure reports the outcomes and the duration of `work`. The script adds what the members have used.
-func measure(label string, work func(context.Context, *tally)) *tally {
+func measure(label string, work func(context.Context, *tally)) {
 	ask("begin", nil)
 	ctx, cancel := context.WithTimeout(context.Background(), *patience)
 	defer cancel()
-	t, start := &tally{Label: label, Errors: map[string]int{}}, time.Now()
+	t, start := newTally(label), time.Now()
 	work(ctx, t)
 	t.Seconds = time.Since(start).Seconds()
+	ask("end", nil)
 	ask("report", t)
-	return t
 }
 
 // together starts `count` goroutines at the same moment, and waits for them.

@@ -7,8 +7,9 @@ Before each restart, 5 000 other keys change.
 
 An agent is current when it has seen, in both prefixes, a marker that was written after the event. The time counts
 from the start of the new processes, because a member may still serve while it stops. If no member listens, gRPC
-tries again after about 1, 2.6, 5.2 and 9.3 s. So no store recovers from a restart of all members in less than 1.2 s
-after the connections have ended, and a slightly later start can cost seconds.
+tries again after about 1, 2.6, 5.2, 9.3 and 16 s. So no store recovers from a restart of all members in less than
+1.2 s. The members start when the last one has stopped, so a slow shutdown also lengthens these pauses. Only the phase
+that kills the members gives both stores the same outage.
 
 The exit status is 1 if kvd refuses a request, ends a watch, loses a lease, exceeds its memory or is later than etcd.
 """

@@ -92,7 +92,7 @@ def timeline_plot(panels, first, last):
 
 
 def recovery_panel(stores, agents, left, top):
-    width, height = 295, 110
+    width, height = 285, 110
     longest = max((times[-1] for times in stores.values() if times), default=1)
     step = next(step for step in (0.05, 0.1, 0.2, 0.5, 1, 2, 5, 10, 20, 50, 1000) if 5 * step > longest)
 

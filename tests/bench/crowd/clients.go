@@ -39,12 +39,12 @@ var trust = sync.OnceValue(func() *tls.Config {
 })
 
 // connect returns clients that each have an open connection. They share the members evenly.
-func connect(count int) []*client { return connectTo(members(), count) }
+func connect(count int) []*client { return new(link).connect(count) }
 
-func connectTo(endpoints []string, count int, network ...grpc.DialOption) []*client {
+func connectTo(endpoints []string, count int, network *link) []*client {
 	clients := make([]*client, count)
 	prepare(count, 20, func(i int) error {
-		clients[i] = newClient([]string{endpoints[i%len(endpoints)]}, network...)
+		clients[i] = newClient([]string{endpoints[i%len(endpoints)]}, network.dialer())
 		return errorOf(clients[i].Get(forever, "none"))
 	})
 	return clients

@@ -5,6 +5,7 @@ import (
 	"errors"
 	"fmt"
 	"io"
+	"net"
 	"net/http"
 	"slices"
 	"strings"
@@ -72,7 +73,7 @@ var allClients = []program{
 	{"paused-watchers", "300 of 1 000 watchers pause for 10 s; 10 puts of 200 kB", one, pausedWatchers},
 	{"one-lock", "3 000 clients wait for one lock", one, locks(3000, named("lock"), lockAndUnlock)},
 	{"lock-service", "the same with the service Lock", one, locks(3000, named("lock"), lockByService)},
-	{"touches", "3 000 puts with ignore_value", three, crowd(3000, 100, keys(1, 100), do(touch(0)))},
+	{"touches", "3 000 puts with ignore_value", one, crowd(3000, 100, keys(1, 100), do(touch(0)))},
 	{"lease-lists", "3 000 lists of 1 000 leases", one, crowd(3000, 100, func() { grant(1000) }, listLeases)},
 	{"lease-keys", "300 lists of the 10 000 keys of a lease", one, leaseKeys},
 	{"hashes", "30 hashes of 50 MB", one, crowd(30, 30, keys(50_000, kB), hash)},
@@ -145,12 +146,16 @@ func withMetadata(size int, do call) call {
 	}
 }
 
+var jsonClient = http.Client{Transport: &http.Transport{
+	DialContext: func(ctx context.Context, _, address string) (net.Conn, error) { return new(link).dial(ctx, address) },
+}}
+
 func jsonList(cookieBytes int) call {
 	return func(ctx context.Context, _ *client, _ int) error {
 		body := strings.NewReader(`{"key": "bGlzdC8=", "range_end": "bGlzdDA="}`) // The prefix list/.
 		request := must(http.NewRequestWithContext(ctx, "POST", "http://"+members()[0]+"/v3/kv/range", body))
 		request.Header.Set("Cookie", "c="+strings.Repeat("x", cookieBytes))
-		response, err := http.DefaultClient.Do(request)
+		response, err := jsonClient.Do(request)
 		if err != nil {
 			return err
 		}
@@ -281,7 +286,7 @@ func forwardedPuts() {
 		status := must(admin.Status(forever, endpoint))
 		return status.Leader == status.Header.MemberId
 	})
-	atOnce(scaled(300), connectTo(followers, scaled(300)), put(500*kB))
+	atOnce(scaled(300), connectTo(followers, scaled(300), new(link)), put(500*kB))
 }
 
 func streamedList(ctx context.Context, c *client, _ int) error {

@@ -10,6 +10,7 @@ import (
 // A tally counts the outcomes of one measurement.
 type tally struct {
 	mutex   sync.Mutex
+	start   time.Time
 	Label   string         `json:"label"` // Tells the measurements of one program apart.
 	Served  int            `json:"served"`
 	Errors  map[string]int `json:"errors"`
@@ -17,7 +18,9 @@ type tally struct {
 	Note    string         `json:"note"`
 }
 
-func newTally(label string) *tally { return &tally{Label: label, Errors: map[string]int{}} }
+func newTally(label string) *tally {
+	return &tally{start: time.Now(), Label: label, Errors: map[string]int{}}
+}
 
 // Numbers and addresses would make each error text unique.
 var numbers = regexp.MustCompile(`\d[\d.:]{3,}`)
@@ -37,9 +40,9 @@ func measure(label string, work func(context.Context, *tally)) {
 	ask("begin", nil)
 	ctx, cancel := context.WithTimeout(context.Background(), *patience)
 	defer cancel()
-	t, start := newTally(label), time.Now()
+	t := newTally(label)
 	work(ctx, t)
-	t.Seconds = time.Since(start).Seconds()
+	t.Seconds = time.Since(t.start).Seconds()
 	ask("end", nil)
 	ask("report", t)
 }
@@ -73,7 +76,18 @@ type call func(ctx context.Context, c *client, i int) error
 // atOnce measures `count` simultaneous calls, which share the clients evenly.
 func atOnce(count int, clients []*client, do call) {
 	measure("", func(ctx context.Context, t *tally) {
-		together(count, func(i int) { t.add(do(ctx, clients[i%len(clients)], i)) })
+		var started sync.WaitGroup
+		started.Add(count)
+		closeGate()
+		all(func() {
+			together(count, func(i int) {
+				started.Done()
+				t.add(do(ctx, clients[i%len(clients)], i))
+			})
+		}, func() {
+			started.Wait()
+			t.start = openGate()
+		})
 	})
 }
 

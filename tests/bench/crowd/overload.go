@@ -21,8 +21,8 @@ const (
 var overloads = []program{
 	{"overload-gets", "more and more clients get one key", one, overload(1, get(key("list/", 0)), 4, 16, 64, 256)},
 	{"overload-puts", "more and more clients put 256 B", one, overload(0, put(256), 16, 64, 256, 1024)},
-	{"overload-lists", "more and more clients list 500 keys", one, overload(500, get("list/", prefix), 1, 4, 16, 64)},
-	{"overload-long-lists", "the same with 10 000 keys", one, overload(10_000, get("list/", prefix), 1, 2, 4, 8, 50)},
+	{"overload-lists", "more and more clients list 500 keys", one, overload(500, discardedList, 1, 4, 16, 64)},
+	{"overload-long-lists", "the same with 10 000 keys", one, overload(10_000, discardedList, 1, 2, 4, 8, 50)},
 	{"short-reads", "a get and a list of 10 keys, while 50 clients list 10 000 keys", one, shortReads},
 }
 
@@ -46,9 +46,8 @@ func overload(keys int, do call, counts ...int) func() {
 		step := func(callers int, verdict func(rate float64) string) {
 			clients = append(clients, connect(max(0, min(callers, connectionsMax)-len(clients)))...)
 			measure(fmt.Sprint(callers, " clients"), func(ctx context.Context, t *tally) {
-				start := time.Now()
 				repeat(ctx, t, callers, clients, do)
-				rate := float64(t.Served) / time.Since(start).Seconds()
+				rate := float64(t.Served) / time.Since(t.start).Seconds()
 				rates = append(rates, rate)
 				t.Note = fmt.Sprintf("%.0f a second%s", rate, verdict(rate))
 			})
@@ -91,7 +90,7 @@ func shortReads() {
 	}
 }
 
-// discardedList does not decode its response, because that work would delay the short reads in this process.
+// discardedList does not decode its response, because this process would then be slower than the member.
 func discardedList(ctx context.Context, c *client, _ int) error {
 	request := &pb.RangeRequest{Key: []byte("list/"), RangeEnd: []byte("list0")}
 	return c.ActiveConnection().Invoke(ctx, "/etcdserverpb.KV/Range", request, &emptypb.Empty{},

@@ -12,8 +12,8 @@ var outages = []program{
 	{"large-event", "1 000 clients watch one key; one put of 500 kB", one, broadcast(1000, 1000, 500_000)},
 	{"resume", "400 watchers of quiet keys; 40 000 other changes; a restart", one, resume(400, 40_000)},
 	{"resume-more", "2 000 watchers of quiet keys; 200 000 other changes; a restart", one, resume(2000, 200_000)},
-	{"free-locks", "3 000 different free locks", three, locks(3000, ownLock, lockAndUnlock)},
-	{"deletions", "3 000 deletions of a prefix with one key", three, deletions(3000)},
+	{"free-locks", "3 000 different free locks", one, locks(3000, ownLock, lockAndUnlock)},
+	{"deletions", "3 000 deletions of a prefix with one key", one, deletions(3000)},
 	{"distant-deletions", "1 000 such deletions, with 20 ms between members", distant, deletions(1000)},
 }
 

@@ -9,7 +9,8 @@ An agent is current when it has seen, in both prefixes, a marker that was writte
 from the start of the new processes, because a member may still serve while it stops. If no member listens, gRPC
 tries again after about 1, 2.6, 5.2, 9.3 and 16 s. So no store recovers from a restart of all members in less than
 1.2 s. The members start when the last one has stopped, so a slow shutdown also lengthens these pauses. Only the phase
-that kills the members gives both stores the same outage.
+that kills the members gives both stores the same outage. The agents run on the same machine, so use an idle one:
+etcd's client gives a lease up if its first renewal takes 5 s.
 
 The exit status is 1 if kvd refuses a request, ends a watch, loses a lease, exceeds its memory or is later than etcd.
 """
@@ -58,6 +59,7 @@ FIGURES = {
     "the markers are written, s": (lambda event: event["write_seconds"], max),
     "the old processes stop, s": (lambda event: event["stop_seconds"], max),
     "processor time of the members, s": (lambda event: event["cpu_seconds"], sum),
+    "processor time of the agents, s": (lambda event: event["agent_seconds"], sum),
     MEMORY: (lambda event: event["peak_mib"], max),
     **FAILURES,
     "all errors": (errors_with(""), sum),

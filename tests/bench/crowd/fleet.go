@@ -6,10 +6,12 @@ import (
 	"fmt"
 	"math/rand/v2"
 	"net"
+	"runtime/debug"
 	"slices"
 	"strconv"
 	"strings"
 	"sync"
+	"syscall"
 	"time"
 
 	"go.etcd.io/etcd/api/v3/mvccpb"
@@ -54,6 +56,7 @@ type agent struct {
 func ownFolder(agent int) string { return key("/agent/", agent) + "/" }
 
 func runFleet() {
+	debug.SetGCPercent(400) // Real agents do not collect their garbage on the processors of the members.
 	f := &fleet{current: newTally("")}
 	for i := range scaled(fleetSize) {
 		f.agents = append(f.agents, &agent{fleet: f, number: i, seen: map[string]int{}})
@@ -89,7 +92,7 @@ func (f *fleet) restart(phase, verb string, members ...int) {
 // measure reports how long after `start` each agent has seen the markers that were written after it.
 func (f *fleet) measure(phase string, stop, start func()) {
 	ask("begin", nil)
-	stopping := time.Now()
+	stopping, used := time.Now(), processorTime()
 	stop()
 	started := time.Now()
 	start()
@@ -105,6 +108,7 @@ func (f *fleet) measure(phase string, stop, start func()) {
 		}
 	}
 	slices.Sort(times)
+	used = processorTime() - used
 	ask("end", nil)
 	// A restart ends only when the member serves, as in a StatefulSet. Late errors belong to this event too.
 	ask("await_serving", nil)
@@ -117,7 +121,13 @@ func (f *fleet) measure(phase string, stop, start func()) {
 	f.current = newTally("")
 	f.mutex.Unlock()
 	ask("report", map[string]any{"phase": phase, "agents": len(f.agents), "times": times, "errors": errors,
-		"stop_seconds": started.Sub(stopping).Seconds(), "write_seconds": written.Seconds()})
+		"stop_seconds": started.Sub(stopping).Seconds(), "write_seconds": written.Seconds(), "agent_seconds": used.Seconds()})
+}
+
+func processorTime() time.Duration {
+	var usage syscall.Rusage
+	check(syscall.Getrusage(syscall.RUSAGE_SELF, &usage))
+	return time.Duration(usage.Utime.Nano() + usage.Stime.Nano())
 }
 
 // writeMarkers starts another attempt every 250 ms, because a write can hang for seconds during an election.
@@ -229,6 +239,7 @@ func (a *agent) work(c *client) error {
 	if err != nil {
 		return err
 	}
+	defer session.Close() // Frees its lock, if only the client has given up the lease.
 	for session.Ctx().Err() == nil {
 		mutex := concurrency.NewMutex(session, key("/lock/", rand.IntN(lockNames)))
 		for _, step := range []func(context.Context) error{mutex.Lock, mutex.Unlock} {

@@ -55,8 +55,9 @@ def test_all_defaults_of_each_release_together():
         with Cluster(0) as cluster:
             for way in "flags", "variables", "file":
                 member = add_bare(cluster, way)
+                ports = {"2379": str(member.client_port), "2380": str(member.peer_port)}
                 values = {
-                    name: value.replace("2379", str(member.client_port)).replace("2380", str(member.peer_port))
+                    name: re.sub("2379|2380", lambda found: ports[found[0]], value)
                     for name, value in etcd_defaults(release).items()
                 }
                 values["data-dir"] = str(member.data_dir)

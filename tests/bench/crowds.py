@@ -2,7 +2,8 @@
 
 The programs are in tests/bench/crowd, and use etcd's Go client at its default settings. Processor time is the sum
 of all members, and memory is the peak of the largest one. The exit status is 1 if a program gets errors from kvd
-but none from etcd, or if kvd exceeds its memory limit.
+but none from etcd, or if kvd exceeds its memory limit. The exceptions are the requests beyond the limits for one
+request in docs/limits.md.
 """
 
 import argparse
@@ -17,6 +18,8 @@ from kvdtest.environment import clean_environment
 from timed_client import print_table
 
 HEAD = ["program", "store", "served", "failed", "seconds", "processor, s", "memory, MiB", "errors and notes"]
+BEYOND_A_LIMIT = """nested-txn large-list sorted-list json-list large-deletion txn-deletion txn-compare txn-touch txn-list
+    txn-large-list take previous-values""".split()
 
 
 def measure(program, kind, options, rows):
@@ -70,7 +73,7 @@ def main():
     rows, missed = [], []
     for name in names:
         served = {kind: measure(known[name], kind, options, rows) for kind in options.stores}
-        if not served.get("kvd", True) and served.get("etcd", True):
+        if not served.get("kvd", True) and served.get("etcd", True) and name not in BEYOND_A_LIMIT:
             missed.append(name)
     print_table(HEAD, rows)
     print(f"\n{describe_limit(options.memory)}")

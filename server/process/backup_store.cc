@@ -174,6 +174,8 @@ absl::StatusOr<SnapshotInfo> BackupStore::Restore(rocksdb::Env* env, RestoreOpti
 std::optional<int> RunIfVerification(int argc, char** argv) {
   if (argc != kVerifierArguments || std::strcmp(argv[0], kVerifierName) != 0) return std::nullopt;
   prctl(PR_SET_PDEATHSIG, SIGKILL);
+  // No signal comes if the member has died already. Then the pipe for errors has no reader.
+  if (pollfd errors{STDERR_FILENO, 0, 0}; poll(&errors, 1, 0) > 0) return 1;
   prctl(PR_SET_NAME, kVerifierName);
   // Protect the member: lower the verifier's priority, and make it the OOM killer's first victim.
   setpriority(PRIO_PROCESS, 0, kVerifierNice);

@@ -141,6 +141,21 @@ def test_the_verification_has_a_process_with_a_low_priority(site, stack):
     assert priorities["(kvd-verify)"] >= 10
 
 
+def test_a_verification_writes_nothing_if_its_member_has_died_at_its_start(site):
+    site.restart(*flags(site.url))
+    write(site.cluster, "put", "k", "v")
+    cluster_id = site.member.status()["header"]["cluster_id"]
+    site.member.stop()
+    command = ["kvd-verify", site.url, "", f"{cluster_id:x}", site.folder / "removed/verify"]
+    reader, writer = os.pipe()
+    os.close(reader)
+    with open(writer) as without_reader:
+        subprocess.run(command, executable=site.cluster.program, stderr=without_reader)
+    assert not (site.folder / "removed").exists()
+    subprocess.run(command, executable=site.cluster.program, stderr=subprocess.PIPE, check=True)
+    assert (site.folder / "removed").exists()
+
+
 def test_a_key_is_added_and_changed(site):
     site.restart(*flags(site.url))
     plain = write(site.cluster, "put", "k", "plain")

@@ -12,7 +12,7 @@ namespace kv {
 namespace {
 
 // The newest machine version that can be exported. A newer state may have data that would be lost.
-constexpr uint32_t kExportedMachineVersion = 2;
+constexpr uint32_t kExportedMachineVersion = 3;
 constexpr size_t kStepBytes = size_t{4} << 20;
 constexpr size_t kStepEvents = 4096;
 constexpr size_t kSortBufferBytes = size_t{16} << 20;

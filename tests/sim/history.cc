@@ -156,6 +156,7 @@ void Model::Put(const Request& request, int64_t at, Answer& answer) {
           .version = 1,
           .lease = request.lease};
   if (old != nullptr) {
+    if (request.keeps_value) row.value = old->value;
     row.create = old->create;
     row.version = old->version + 1;
   }

@@ -46,12 +46,13 @@ struct Alarm {
 struct Request {
   Kind kind = Kind::kPut;
   std::string key{};
-  std::string end{};        // kDelete, kRange: empty for one key.
-  std::string value{};      // kPut.
-  bool previous = false;    // kPut, kDelete: return the previous rows.
-  int64_t revision = 0;     // kRange: the revision to read; kCompact: the revision to compact to.
-  int64_t limit = 0;        // kRange.
-  bool count_only = false;  // kRange.
+  std::string end{};         // kDelete, kRange: empty for one key.
+  std::string value{};       // kPut.
+  bool keeps_value = false;  // kPut, only by the lock service.
+  bool previous = false;     // kPut, kDelete: return the previous rows.
+  int64_t revision = 0;      // kRange: the revision to read; kCompact: the revision to compact to.
+  int64_t limit = 0;         // kRange.
+  bool count_only = false;   // kRange.
   bool serializable = false;
   int64_t lease = 0;                    // kPut: attaches the key to it; kGrant, kRevoke: the lease.
   int64_t ttl = 0;                      // kGrant: seconds.

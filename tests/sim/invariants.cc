@@ -27,15 +27,19 @@ Request InnerRequestOf(const kvd::internal::Command& command) {
   etcdserverpb::TxnRequest txn;
   KV_CHECK(txn.ParseFromString(command.body()));
   Request request{.kind = Kind::kTxn};
-  request.conditions.push_back({.key = txn.compare(0).key(),
-                                .field = Condition::Field::kCreate,
-                                .number = txn.compare(0).create_revision()});
+  const etcdserverpb::Compare& compare = txn.compare(0);
+  const bool by_put = compare.target() == etcdserverpb::Compare::MOD;
+  request.conditions.push_back(
+      {.key = compare.key(),
+       .field = by_put ? Condition::Field::kMod : Condition::Field::kCreate,
+       .number = by_put ? compare.mod_revision() : compare.create_revision()});
   const etcdserverpb::PutRequest& put = txn.success(0).request_put();
   request.then.push_back(
       txn.success(0).has_request_put()
           ? Request{.kind = Kind::kPut,
                     .key = put.key(),
                     .value = put.value(),
+                    .keeps_value = put.ignore_value(),
                     .lease = put.lease()}
           : Request{.kind = Kind::kDelete, .key = txn.success(0).request_delete_range().key()});
   return request;

@@ -50,7 +50,6 @@ class LockQueue::Waiter final : public WaitingCall, public std::enable_shared_fr
 
   Task<Place> Run() {
     CO_ASSIGN_OR_RETURN(place_.lease, co_await inner()->EnsureLease(call_, request_.lease));
-    if (ended()) co_return absl::CancelledError();
     CO_ASSIGN_OR_RETURN(const bool first, co_await Enqueue());
     if (first) co_return place_;
     if (!BeginWaiting()) {
@@ -62,6 +61,13 @@ class LockQueue::Waiter final : public WaitingCall, public std::enable_shared_fr
     if (!own.ok() && is_lock()) End(own.status());
     CO_RETURN_IF_ERROR(own.status());
     if (own->kvs().empty() || own->kvs(0).create_revision() != place_.revision) co_return Lost();
+    // Another attempt has claimed the key since, although its client may have given it up earlier.
+    // claimed_at_ stays, because that attempt may also have won.
+    if (own->kvs(0).mod_revision() != claimed_at_) {
+      CO_ASSIGN_OR_RETURN(const TxnResponse claim,
+                          co_await inner()->Txn(call_, Claim(/*keeps_value=*/true)));
+      if (!claim.succeeded()) co_return Lost();
+    }
     if (is_lock()) place_.header = own->header();
     co_return place_;
   }
@@ -72,26 +78,38 @@ class LockQueue::Waiter final : public WaitingCall, public std::enable_shared_fr
  private:
   enum class OwnKey : uint8_t { kKeep, kDelete };
 
-  // Creates the key NAME/LEASE unless it exists. Returns whether that key is first in the queue.
+  // Creates the key NAME/LEASE, or claims it if it exists. Yields whether it is first in the queue.
   Task<bool> Enqueue() {
     place_.key = fmt::format("{}{:x}", prefix_, place_.lease);
-    TxnRequest txn = PutIfCreatedAt(0);
-    txn.add_failure()->mutable_request_range()->set_key(place_.key);
-    *txn.add_success()->mutable_request_range() = OldestUnder(prefix_);
-    *txn.add_failure()->mutable_request_range() = OldestUnder(prefix_);
-    CO_ASSIGN_OR_RETURN(const TxnResponse created, co_await inner()->Txn(call_, std::move(txn)));
-    place_.header = created.header();
-    place_.revision = created.header().revision();
-    if (!created.succeeded()) {
+    while (!ended()) {
+      TxnRequest txn = PutIfCreatedAt(0);
+      txn.add_failure()->mutable_request_range()->set_key(place_.key);
+      *txn.add_failure()->mutable_request_range() = OldestUnder(prefix_);
+      CO_ASSIGN_OR_RETURN(const TxnResponse created, co_await inner()->Txn(call_, std::move(txn)));
+      place_.header = created.header();
+      place_.revision = claimed_at_ = created.header().revision();
+      if (created.succeeded()) co_return IsFirst(created);
       const mvccpb::KeyValue& own = created.responses(0).response_range().kvs(0);
       place_.revision = own.create_revision();
-      if (!is_lock() && own.value() != request_.value) {
-        CO_ASSIGN_OR_RETURN(const TxnResponse replaced,
-                            co_await inner()->Txn(call_, PutIfCreatedAt(place_.revision)));
-        if (!replaced.succeeded()) co_return Lost();
+      const bool keeps_value = is_lock() || own.value() == request_.value;
+      if (keeps_value && IsFirst(created)) {
+        // No attempt deletes a key that has never waited. So it stays unchanged, as in etcd.
+        RangeRequest at_creation = NewestBefore(prefix_, place_.revision);
+        at_creation.set_revision(place_.revision);
+        const auto older = co_await inner()->Range(call_, std::move(at_creation));
+        if (older.ok() && older->kvs().empty()) co_return true;
       }
+      if (ended()) break;
+      // The claim outlasts the call, because from its commit on only this attempt can clean up.
+      const Call detached = Detached();
+      CO_ASSIGN_OR_RETURN(const TxnResponse claim,
+                          co_await inner()->Txn(detached, Claim(keeps_value)));
+      claimed_at_ = claim.header().revision();
+      if (!claim.succeeded()) continue;  // The earlier attempt has deleted the key.
+      if (is_lock()) place_.header = claim.header();
+      co_return IsFirst(claim);
     }
-    co_return created.responses(1).response_range().kvs(0).create_revision() == place_.revision;
+    co_return absl::CancelledError();
   }
 
   // Waits until no older key exists. Then reads the client's key, whose lease may have expired.
@@ -131,13 +149,25 @@ class LockQueue::Waiter final : public WaitingCall, public std::enable_shared_fr
                        std::make_shared<FirstEvent>(std::move(done)));
   }
 
+  // The transaction also reads the oldest key, for IsFirst.
   TxnRequest PutIfCreatedAt(Revision revision) const {
     TxnRequest txn = IfCreatedAt(place_.key, revision);
     auto& put = *txn.add_success()->mutable_request_put();
     put.set_key(place_.key);
     put.set_value(request_.value);
     put.set_lease(place_.lease);
+    *txn.add_success()->mutable_request_range() = OldestUnder(prefix_);
     return txn;
+  }
+  TxnRequest Claim(bool keeps_value) const {
+    TxnRequest txn = PutIfCreatedAt(place_.revision);
+    auto& put = *txn.mutable_success(0)->mutable_request_put();
+    put.set_ignore_value(keeps_value);
+    if (keeps_value) put.clear_value();
+    return txn;
+  }
+  bool IsFirst(const TxnResponse& response) const {
+    return response.responses(1).response_range().kvs(0).create_revision() == place_.revision;
   }
 
   InnerCalls* inner() const { return queue_->inner_; }
@@ -173,13 +203,19 @@ class LockQueue::Waiter final : public WaitingCall, public std::enable_shared_fr
     std::move(done)(std::move(place));
   }
 
+  // A call of the same client that has no deadline and cannot be canceled.
+  Call Detached() const {
+    Call call;
+    call.principal = call_.principal;
+    call.connection = call_.connection;
+    return call;
+  }
+
   void DeleteKey() {
     if (queue_->context_->stopping()) return;
-    TxnRequest txn = IfCreatedAt(place_.key, place_.revision);
+    TxnRequest txn = IfPutAt(place_.key, claimed_at_);
     txn.add_success()->mutable_request_delete_range()->set_key(place_.key);
-    const auto call = std::make_shared<Call>();  // Not call_, which may be canceled already.
-    call->principal = call_.principal;
-    call->connection = call_.connection;
+    const auto call = std::make_shared<Call>(Detached());
     inner()->Txn(*call, std::move(txn)).Start([call](const absl::StatusOr<TxnResponse>&) {});
   }
 
@@ -188,7 +224,8 @@ class LockQueue::Waiter final : public WaitingCall, public std::enable_shared_fr
   const PlaceRequest request_;
   const std::string prefix_ = PrefixOf(request_.name);
   const HeldMemory held_{call_.memory, kWaiterBytes + 4 * prefix_.size()};
-  Place place_;  // Its key and revision are constant after BeginWaiting.
+  Place place_;              // Its key and revision are constant after BeginWaiting.
+  Revision claimed_at_ = 0;  // The revision of the put in Enqueue.
 
   Mutex mutex_;
   Done<Place> done_ ABSL_GUARDED_BY(mutex_);  // Null after the response.

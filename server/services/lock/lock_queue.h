@@ -2,6 +2,10 @@
 // a lease. The client with the oldest key is the first in the queue: it holds the lock or is the
 // leader. Every other client watches the next older key only, so that a deleted key wakes one
 // client, not all.
+//
+// A client may repeat its request at another member, so several attempts can share one key. Each
+// attempt claims the key with a put. An attempt that is given up deletes the key only if its own
+// put is still the newest. etcd lacks this rule, and can then give a lock to two clients.
 #pragma once
 
 #include <cstdint>

@@ -8,7 +8,9 @@ import pytest
 
 from kvdtest.cluster import Holder, await_condition
 from kvdtest.environment import BIN, TIMEOUT
+from kvdtest.metrics import metric
 from kvdtest.terminal import Terminal
+from kvdtest.users import Client
 
 
 def keys(cluster, prefix):
@@ -135,3 +137,28 @@ def test_an_election_is_observed(cluster):
                 assert second.end(signal.SIGTERM) == (0, "")
                 leader.start()
         assert listener.end(signal.SIGTERM) == (0, "")
+
+
+@pytest.mark.parametrize("method", ["/v3lockpb.Lock/Lock", "/v3electionpb.Election/Campaign"])
+def test_an_abandoned_attempt_does_not_undo_a_later_one(cluster, method):
+    first, second = Client(cluster.members[0]), Client(cluster.members[1])
+    for lease in 1, 2:
+        first.do("Lease/LeaseGrant", ID=lease, TTL=3600)
+    first.do(method, name="door", lease=1)
+
+    def version():
+        return sum(kv.version for kv in first.do("KV/Range", key="door/2").kvs)
+
+    def transactions():
+        return metric(first.member, "etcd_mvcc_txn_total")
+
+    with first.open(method, {"name": "door", "lease": 2}) as abandoned:
+        await_condition("the first attempt", lambda: version() == 1)
+        with second.open(method, {"name": "door", "lease": 2}) as later:
+            await_condition("the claim", lambda: version() == 2)
+            before = transactions()
+            abandoned.socket.close()
+            await_condition("the clean-up", lambda: transactions() > before)
+            first.do("KV/DeleteRange", key="door/1")
+            assert not isinstance(later.read_answer(), str)
+    assert keys(cluster, "door/") == ["door/2"]

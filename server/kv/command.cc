@@ -69,6 +69,12 @@ std::string EncodeCommandTime(int64_t unix_millis) {
   return more.SerializeAsString();
 }
 
+std::string EncodePredictable(bool predictable) {
+  kvd::internal::Command more;
+  more.set_predictable(predictable);
+  return more.SerializeAsString();
+}
+
 std::optional<CommandView> ReadCommand(std::string_view bytes) {
   using kvd::internal::Command;
   CommandView command;
@@ -78,6 +84,7 @@ std::optional<CommandView> ReadCommand(std::string_view bytes) {
     if (number == Command::kMinVersionFieldNumber) command.min_version = narrow;
     if (number == Command::kLoginRevisionFieldNumber) command.login_revision = value;
     if (number == Command::kOverRateFieldNumber) command.over_rate = value != 0;
+    if (number == Command::kPredictableFieldNumber) command.predictable = value != 0;
     if (number == Command::kTimeMsFieldNumber) command.time_ms = static_cast<int64_t>(value);
   };
   const auto on_bytes = [&command](int number, std::string_view value) {

@@ -25,6 +25,9 @@ std::string WithPrincipal(std::string_view command, const Principal& principal);
 // Returns the bytes to append to an encoded command in order to set its time.
 std::string EncodeCommandTime(int64_t unix_millis);
 
+// Returns the bytes to append to an encoded command in order to set Command.predictable.
+std::string EncodePredictable(bool predictable);
+
 // A decoded command. Its body points into the log entry.
 struct CommandView {
   uint32_t kind = 0;  // A kvd.internal.Kind. Newer members may send kinds that are unknown here.
@@ -35,6 +38,7 @@ struct CommandView {
   int64_t time_ms = 0;  // The Unix time in milliseconds, or 0 if the command has none.
   std::string_view rate_charges = {};
   bool over_rate = false;
+  bool predictable = false;
 };
 // Returns nothing if the bytes are not a Command.
 std::optional<CommandView> ReadCommand(std::string_view bytes);

@@ -6,6 +6,7 @@
 #include "base/check.h"
 #include "base/mark.h"
 #include "base/status.h"
+#include "proto/etcd/rpc.pb.h"
 #include "proto/internal/command.pb.h"
 #include "proto/internal/parse.h"
 #include "proto/internal/peer.pb.h"
@@ -124,6 +125,20 @@ void LeaseManager::OnLeases(std::vector<LeaseChange> changes) {
   });
 }
 
+void LeaseManager::OnCommitted(const Entry& entry) {
+  std::vector<UnappliedLeases::Change> changes = UnappliedLeases::ChangesOf(entry);
+  if (changes.empty() || MUTANT("lease.unapplied_entries_are_ignored")) return;
+  handle_->Post([this, changes = std::move(changes)]() mutable {
+    loop_->AssertCurrent();
+    unapplied_.Add(std::move(changes));
+    unapplied_.DropThrough(machine_.applied().index);
+  });
+}
+
+Lease LeaseManager::WithNewestCheckpoint(const Lease& applied) const {
+  return unapplied_.Predict(applied.id, applied).lease.value_or(applied);
+}
+
 void LeaseManager::OnLeadership() {
   handle_->Post([this] {
     loop_->AssertCurrent();
@@ -146,12 +161,12 @@ void LeaseManager::CheckLeadership() {
   StopLeading();
   listening_.store(true);
   term_ = term;
-  // Confirm the leadership with a read index. After that, this member has applied all entries of
-  // earlier leaders, and no other leader renews leases.
-  replica_.Read(kConfirmTimeout, OnLoop(handle_, [this, term](ReadResult result) {
-                  loop_->AssertCurrent();
-                  OnEstablished(term, result);
-                }));
+  // After the confirmation, this member knows all entries of earlier leaders, and no other leader
+  // renews leases.
+  replica_.ConfirmLeadership(kConfirmTimeout, OnLoop(handle_, [this, term](ReadResult result) {
+                               loop_->AssertCurrent();
+                               OnEstablished(term, result);
+                             }));
 }
 
 void LeaseManager::OnEstablished(uint64_t term, ReadResult result) {
@@ -160,7 +175,9 @@ void LeaseManager::OnEstablished(uint64_t term, ReadResult result) {
     StopLeading();
     return ScheduleTick();
   }
-  lessor_.Begin(machine_.Leases(), Now());
+  std::vector<Lease> leases = machine_.Leases();
+  for (Lease& lease : leases) lease = WithNewestCheckpoint(lease);
+  lessor_.Begin(leases, Now());
   established_ = true;
   ScheduleTick();
 }
@@ -177,7 +194,10 @@ void LeaseManager::OnChanges(const std::vector<LeaseChange>& changes) {
   for (const LeaseChange& change : changes) {
     switch (change.kind) {
       case LeaseChange::Kind::kGranted:
-        lessor_.Granted(change.lease, Now());
+        // The grant of an earlier leader may have a checkpoint already.
+        if (const std::optional<Lease> lease = machine_.FindLease(change.lease.id)) {
+          lessor_.Granted(WithNewestCheckpoint(*lease), Now());
+        }
         break;
       case LeaseChange::Kind::kExpired:
         if (metrics_.expired) metrics_.expired();
@@ -236,6 +256,9 @@ void LeaseManager::OnExpired(uint64_t term, const std::vector<Lease>& leases,
   --expiring_;
   if (term != term_ || !established_) return;
   if (result.error == ReplicaError::kNone && result.reply.status.ok()) {
+    for (const Lease& lease : leases) {  // The machine may have refused a predicted grant.
+      if (!machine_.FindLease(lease.id)) lessor_.Ended(lease.id);
+    }
     lessor_.Retry(leases, Now());  // Requeue leases with too many keys for one command.
     return Expire();
   }
@@ -322,11 +345,12 @@ void LeaseManager::Handle(Request request) {
   if (!leads) return Forward(std::move(request));
   // Confirm the leadership first. A deposed leader may not know it, and a renewal by it would be
   // worthless: the new leader may already have expired the lease.
-  replica_.Read(left, OnLoop(handle_, [this, term = replica_.term(),
-                                       request = std::move(request)](ReadResult result) mutable {
-                  loop_->AssertCurrent();
-                  OnConfirmed(std::move(request), result, term);
-                }));
+  replica_.ConfirmLeadership(
+      left, OnLoop(handle_, [this, term = replica_.term(),
+                             request = std::move(request)](ReadResult result) mutable {
+        loop_->AssertCurrent();
+        OnConfirmed(std::move(request), result, term);
+      }));
 }
 
 void LeaseManager::OnConfirmed(Request request, ReadResult result, uint64_t term) {
@@ -337,23 +361,40 @@ void LeaseManager::OnConfirmed(Request request, ReadResult result, uint64_t term
     OnLeadership();
     return RetryLater(std::move(request));
   }
-  if (request.kind == RequestKind::kRenew) return AnswerRenewal(std::move(request));
+  const std::vector<bool> living = FindLiving(request.ids);
+  if (living.empty()) return RetryLater(std::move(request));
+  if (request.kind == RequestKind::kRenew) return AnswerRenewal(std::move(request), living);
   LeaseAnswer answer;
-  for (const int64_t id : request.ids) {
-    answer.seconds.push_back(machine_.FindLease(id) ? lessor_.SecondsLeft(id, Now())
-                                                    : std::nullopt);
+  for (size_t i = 0; i < living.size(); ++i) {
+    answer.seconds.push_back(living[i] ? lessor_.SecondsLeft(request.ids[i], Now()) : std::nullopt);
   }
   request.completion.Answer(std::move(answer));
 }
 
-void LeaseManager::AnswerRenewal(Request request) {
+// Returns whether each lease exists after all committed entries, and adds it to the lessor if so.
+// The result ends before the first lease for which only the state machine can tell.
+std::vector<bool> LeaseManager::FindLiving(const std::vector<int64_t>& ids) {
+  unapplied_.DropThrough(machine_.applied().index);
+  std::vector<bool> living;
+  for (const int64_t id : ids) {
+    const auto [lease, ended, known] = unapplied_.Predict(id, machine_.FindLease(id));
+    // That alarm makes the machine refuse revocations and expiries.
+    if (!known || (ended && machine_.maintenance().Raised(etcdserverpb::CORRUPT))) break;
+    living.push_back(lease && !ended);
+    if (living.back()) lessor_.Granted(*lease, Now());
+  }
+  ScheduleTick();
+  return living;
+}
+
+void LeaseManager::AnswerRenewal(Request request, const std::vector<bool>& living) {
   LeaseAnswer answer;
   std::vector<Lease> checkpoints;
   std::vector<Lessor::Renewal> clearing;
-  for (const int64_t id : request.ids) {
+  for (size_t i = 0; i < living.size(); ++i) {
     answer.seconds.emplace_back();
-    if (!machine_.FindLease(id)) continue;
-    const std::optional<Lessor::Renewal> renewal = lessor_.Renew(id, Now());
+    if (!living[i]) continue;
+    const std::optional<Lessor::Renewal> renewal = lessor_.Renew(request.ids[i], Now());
     if (!renewal) continue;
     if (metrics_.renewed) metrics_.renewed();
     answer.seconds.back() = renewal->ttl;
@@ -365,28 +406,26 @@ void LeaseManager::AnswerRenewal(Request request) {
   MARK("lease.renewal_takes_checkpoint_back");
   request.completion.Otherwise({.error = ReplicaError::kUnknown});
   const absl::Duration timeout = std::max(request.deadline - Now(), absl::ZeroDuration());
-  replica_.Propose(CheckpointCommand(term_, checkpoints), timeout,
-                   [this, handle = handle_, term = term_, answer = std::move(answer),
-                    clearing = std::move(clearing),
-                    request = std::move(request)](const ProposalResult& result) mutable {
-                     if (result.error != ReplicaError::kNone) {
-                       return request.completion.Answer({.error = result.error});
-                     }
-                     // A damaged member has refused the command.
-                     if (absl::IsUnavailable(result.reply.status)) {
-                       return request.completion.Answer({.error = ReplicaError::kNotAccepted});
-                     }
-                     // The machine ignores checkpoints from another term, so retry in that case.
-                     const bool done = result.position.term == term;
-                     if (done) request.completion.Answer(std::move(answer));
-                     handle->Post([this, done, clearing = std::move(clearing),
-                                   request = std::move(request)]() mutable {
-                       loop_->AssertCurrent();
-                       if (!done) return Handle(std::move(request));
-                       for (const Lessor::Renewal& each : clearing)
-                         lessor_.Cleared(*each.clears, each.after);
-                     });
-                   });
+  replica_.Commit(CheckpointCommand(term_, checkpoints), timeout,
+                  [this, handle = handle_, term = term_, answer = std::move(answer),
+                   clearing = std::move(clearing),
+                   request = std::move(request)](const ProposalResult& result) mutable {
+                    const bool deposed = result.error == ReplicaError::kNoLeader ||
+                                         result.error == ReplicaError::kNotAccepted;
+                    if (result.error != ReplicaError::kNone && !deposed) {
+                      return request.completion.Answer({.error = result.error});
+                    }
+                    // The machine ignores checkpoints from another term, so retry in that case.
+                    const bool done = !deposed && result.position.term == term;
+                    if (done) request.completion.Answer(std::move(answer));
+                    handle->Post([this, done, clearing = std::move(clearing),
+                                  request = std::move(request)]() mutable {
+                      loop_->AssertCurrent();
+                      if (!done) return RetryLater(std::move(request));
+                      for (const Lessor::Renewal& each : clearing)
+                        lessor_.Cleared(*each.clears, each.after);
+                    });
+                  });
 }
 
 void LeaseManager::RetryLater(Request request) {

@@ -2,7 +2,8 @@
 //
 // When this member becomes leader, the manager first confirms the leadership. Then it starts the
 // deadlines of all leases in its Lessor, and proposes commands that delete expired leases. It
-// answers clients' requests on the leader, and forwards them to the leader elsewhere.
+// answers clients' requests on the leader, and forwards them to the leader elsewhere. Neither
+// step waits for the apply loop (unapplied_leases.h).
 //
 // Public functions may be called from any thread and never block. Every `done` is called exactly
 // once; after Close with the error kStopped.
@@ -22,6 +23,7 @@
 #include "absl/time/time.h"
 #include "server/kv/lease_commands.h"
 #include "server/kv/lessor.h"
+#include "server/kv/unapplied_leases.h"
 #include "server/replica/network.h"
 #include "server/replica/result.h"
 #include "server/runtime/completion.h"
@@ -65,6 +67,7 @@ class LeaseManager {
 
   // Reports applied lease changes. The state machine calls it on the apply loop.
   void OnLeases(std::vector<LeaseChange> changes);
+  void OnCommitted(const Entry& entry);  // See ReplicaParts::on_committed.
   // Starts or stops tracking lease deadlines. The replica calls it when the leadership changes.
   void OnLeadership();
 
@@ -96,7 +99,9 @@ class LeaseManager {
   void Forward(Request request) KV_LEASE_LOOP;
   void OnForwarded(Request request, absl::StatusOr<std::string> answer) KV_LEASE_LOOP;
   void OnConfirmed(Request request, ReadResult result, uint64_t term) KV_LEASE_LOOP;
-  void AnswerRenewal(Request request) KV_LEASE_LOOP;
+  std::vector<bool> FindLiving(const std::vector<int64_t>& ids) KV_LEASE_LOOP;
+  void AnswerRenewal(Request request, const std::vector<bool>& living) KV_LEASE_LOOP;
+  Lease WithNewestCheckpoint(const Lease& applied) const KV_LEASE_LOOP;
 
   void CheckLeadership() KV_LEASE_LOOP;
   void OnEstablished(uint64_t term, ReadResult result) KV_LEASE_LOOP;
@@ -125,6 +130,7 @@ class LeaseManager {
   std::atomic<bool> listening_ = false;
 
   Lessor lessor_ ABSL_GUARDED_BY(*loop_);
+  UnappliedLeases unapplied_ ABSL_GUARDED_BY(*loop_);
   uint64_t term_ ABSL_GUARDED_BY(*loop_) = 0;         // The term in which this member leads, or 0.
   bool established_ ABSL_GUARDED_BY(*loop_) = false;  // Whether the lessor has all leases.
   bool tick_scheduled_ ABSL_GUARDED_BY(*loop_) = false;

@@ -41,11 +41,7 @@ void Lessor::Begin(const std::vector<Lease>& leases, absl::Duration now) {
   for (const Lease& lease : leases) {
     Granted(lease, now);
     Entry& entry = leases_.at(lease.id);
-    int64_t left = lease.ttl;
-    if (lease.remaining > 0 && lease.remaining < lease.ttl) {
-      left = lease.remaining;
-      entry.checkpoints = 1;
-    }
+    int64_t left = entry.checkpoints > 0 ? lease.remaining : lease.ttl;
     if (MUTANT("lease.time_lost_at_promotion")) left = 0;
     // Add an election timeout, because the log may lag the old leader's renewals by that much.
     Set(entry, absl::Seconds(left) + election_timeout_, now);
@@ -59,8 +55,12 @@ void Lessor::Clear() {
 }
 
 void Lessor::Granted(const Lease& lease, absl::Duration now) {
-  if (const auto at = leases_.find(lease.id); at != leases_.end()) Forget(at->second);
+  if (const auto at = leases_.find(lease.id); at != leases_.end()) {
+    if (at->second.lease.granted == lease.granted) return;
+    Forget(at->second);
+  }
   Entry& entry = leases_[lease.id] = {.lease = lease};
+  if (lease.remaining > 0 && lease.remaining < lease.ttl) entry.checkpoints = 1;
   Set(entry, absl::Seconds(lease.ttl), now);
 }
 

@@ -40,6 +40,7 @@ class Lessor {
   bool empty() const { return leases_.empty(); }
 
   // These two functions report changes from the log. A newly granted lease has its full TTL.
+  // Granted ignores a grant that it knows already.
   void Granted(const Lease& lease, absl::Duration now);
   void Ended(int64_t id);
 

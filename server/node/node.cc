@@ -136,6 +136,7 @@ void Node::MakeReplica(MemberData data) {
     leases_->OnLeadership();
     if (uploader_ && leader == id) uploader_->Wake();
   };
+  parts.on_committed = [this](const Entry& entry) { leases_->OnCommitted(entry); };
   parts.metrics = config.metrics;
   replica_ = std::make_unique<Replica>(std::move(self), std::move(options), std::move(parts),
                                        std::move(data.stored));

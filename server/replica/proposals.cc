@@ -240,7 +240,7 @@ void Proposals::AppendGathered() {
     appended_.emplace_hint(
         appended_.end(), std::pair(result.first.term, index),
         Appended{may_repeat ? core_.log().At(index) : nullptr, suffix.size(), proposal.origin,
-                 proposal.deadline, std::move(proposal.completion), now});
+                 proposal.awaits_apply, proposal.deadline, std::move(proposal.completion), now});
     ++index;
   }
   gathered_.erase(gathered_.begin(), gathered_.begin() + std::ssize(taken));
@@ -377,6 +377,8 @@ std::vector<Applier::Work> Proposals::OnCommitted(std::vector<EntryPtr> entries)
       auto& [key, own] = *appended_.begin();
       if (key.second != at.index || (key.first != at.term && !MUTANT("replica.replies_crossed"))) {
         OnOverwritten(own);
+      } else if (!own.awaits_apply) {
+        loop_.Answer(own.completion, {.position = at});
       } else if (applies_itself(own.origin)) {
         // End the call now. Otherwise calls pile up while this member's apply loop is blocked.
         loop_.Answer(own.completion, {.error = ReplicaError::kUnknown, .position = at});

@@ -31,8 +31,9 @@ class Proposals {
     absl::Duration deadline;
     // The proposal is never forwarded or repeated: a follower sent it, or a leader decided it.
     bool leader_only = false;
-    Term term = 0;        // If not 0, the command may be appended only in this term.
-    MemberId origin = 0;  // If not 0, this follower looks for the command in its own log.
+    bool awaits_apply = true;  // If false, the leader answers at the commit.
+    Term term = 0;             // If not 0, the command may be appended only in this term.
+    MemberId origin = 0;       // If not 0, this follower looks for the command in its own log.
     Index committed = 0;  // On that follower: the index, if the leader has reported the commit.
     Completion<ProposalResult> completion{};
   };
@@ -82,6 +83,7 @@ class Proposals {
     EntryPtr entry;  // It has the command for a retry. Null if the proposal is leader_only.
     size_t suffix_bytes = 0;
     MemberId origin = 0;
+    bool awaits_apply = true;
     absl::Duration deadline;
     Completion<ProposalResult> completion;
     absl::Duration appended_at;

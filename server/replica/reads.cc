@@ -40,6 +40,12 @@ void Reads::OnGranted(const raft::ReadGrant& grant) {
   if (grant.index <= core_.applied() || MUTANT("replica.read_before_applied")) {
     return Succeed(round.mapped());
   }
+  std::vector<Read>& reads = round.mapped().reads;
+  for (Read& read : reads) {
+    if (!read.awaits_apply) loop_.Answer(read.completion, {.index = core_.applied()});
+  }
+  std::erase_if(reads, [](const Read& read) { return !read.completion; });
+  if (reads.empty()) return;
   MARK("replica.read_waits_for_apply");
   round.mapped().granted_at = loop_.Now();
   granted_.emplace(grant.index, std::move(round.mapped()));

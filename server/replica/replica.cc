@@ -241,6 +241,19 @@ void Replica::Propose(std::string command, absl::Duration timeout, ProposalDone 
   });
 }
 
+void Replica::Commit(std::string command, absl::Duration timeout, ProposalDone done) {
+  Proposals::Proposal proposal{.command = std::move(command),
+                               .deadline = loop_->Now() + timeout,
+                               .leader_only = true,
+                               .awaits_apply = false,
+                               .completion = {std::move(done), {.error = ReplicaError::kStopped}}};
+  if (!Proposals::Admit(proposal, inflight_proposals_, options_, parts_.metrics)) return;
+  loop_->Post([this, posted = std::move(proposal)]() mutable {
+    loop_->AssertCurrent();
+    if (!shutdown_) proposals_->Add(std::move(posted));
+  });
+}
+
 absl::Status Replica::CheckApplies() const {
   const raft::Health health = parts_.machine->health();
   if (health == raft::Health::kSound) return absl::OkStatus();
@@ -250,16 +263,23 @@ absl::Status Replica::CheckApplies() const {
 }
 
 void Replica::Read(absl::Duration timeout, ReadDone done) {
-  const Index applied = apply_progress_.Get();
-  if (stopping_.load() || !leader_lease_->AllowsRead(applied, *parts_.runtime)) {
-    return ReadByRound(timeout, std::move(done));
-  }
-  MARK("replica.read_at_once");
-  std::move(done)({.index = applied});
+  BeginRead(timeout, /*awaits_apply=*/true, std::move(done));
 }
 
-void Replica::ReadByRound(absl::Duration timeout, ReadDone done) {
-  Reads::Read read{loop_->Now() + timeout, {std::move(done), {.error = ReplicaError::kStopped}}};
+void Replica::ConfirmLeadership(absl::Duration timeout, ReadDone done) {
+  // A stalled machine may have lost its state, so the committed entries do not complete it.
+  BeginRead(timeout, parts_.machine->health() == raft::Health::kStalled, std::move(done));
+}
+
+void Replica::BeginRead(absl::Duration timeout, bool awaits_apply, ReadDone done) {
+  const Index applied = apply_progress_.Get();
+  if (!stopping_.load() && leader_lease_->AllowsRead(applied, *parts_.runtime)) {
+    MARK("replica.read_at_once");
+    return std::move(done)({.index = applied});
+  }
+  Reads::Read read{.deadline = loop_->Now() + timeout,
+                   .completion = {std::move(done), {.error = ReplicaError::kStopped}},
+                   .awaits_apply = awaits_apply};
   if (stopping_.load()) return;
   if (inflight_reads_.requests.load(std::memory_order_relaxed) >= kReadsMax) {
     if (parts_.metrics.read_failed) parts_.metrics.read_failed();
@@ -378,6 +398,13 @@ void Replica::AfterBatch() {
   if (!CloseIfDrained()) RequestWakeUp();
 }
 
+// Output::committed would not do, because it can wait for this member's disk.
+void Replica::ReportCommitted() {
+  if (!parts_.on_committed || core_.status().role != raft::Role::kLeader) return;
+  reported_ = std::max(reported_, core_.applied());
+  while (reported_ < core_.commit()) parts_.on_committed(*core_.log().At(++reported_));
+}
+
 void Replica::ReportHealth() {
   const raft::Health state = parts_.machine->health();
   const raft::Health log = log_damaged_ ? raft::Health::kDamaged : raft::Health::kSound;
@@ -414,6 +441,7 @@ void Replica::HandleOutput(raft::Output&& output) {
     changes_->OnCommitted(output.committed);
     applier_->Submit(proposals_->OnCommitted(std::move(output.committed)));
   }
+  ReportCommitted();
   for (const raft::ReadGrant& grant : output.reads) reads_->OnGranted(grant);
   Send(std::move(output.messages));
   // Requeue dropped reads before OnStatusChange, which retries them if the leader has changed.

@@ -83,6 +83,14 @@ class Replica {
   // member acknowledged before Read was called.
   void Read(absl::Duration timeout, ReadDone done);
 
+  // The next two functions let a leader work while its apply loop is busy.
+
+  // Like Propose with Route::kThisLeader, but answers at the commit, and without a reply.
+  void Commit(std::string command, absl::Duration timeout, ProposalDone done);
+  // Like Read, but ReplicaParts::on_committed may have reported a write that is not applied yet.
+  // The caller must check afterwards that this member still leads in the same term.
+  void ConfirmLeadership(absl::Duration timeout, ReadDone done);
+
   // Calls `done` when the leader has applied the change and has left any joint configuration. A
   // change waits for an earlier one to finish.
   void ChangeMembers(raft::MemberChange change, absl::Duration timeout, MembersDone done);
@@ -160,6 +168,7 @@ class Replica {
   void OnApplied(Index index) KV_RAFT_LOOP;
   void OnStatusChange(const raft::CoreStatus& status) KV_RAFT_LOOP;
   void SetMembers(const raft::Members& members) KV_RAFT_LOOP;
+  void ReportCommitted() KV_RAFT_LOOP;
   void ReportHealth() KV_RAFT_LOOP;
   void RecordBaseMembers() KV_RAFT_LOOP;
   void RaiseClusterVersion() KV_RAFT_LOOP;
@@ -169,7 +178,7 @@ class Replica {
 #undef KV_RAFT_LOOP
 
   // Any thread may call these functions.
-  void ReadByRound(absl::Duration timeout, ReadDone done);
+  void BeginRead(absl::Duration timeout, bool awaits_apply, ReadDone done);
   void RequestChange(raft::MemberChange change, std::optional<MemberId> transfer_to,
                      absl::Duration timeout, MembersDone done);
   void Send(std::vector<raft::Envelope> envelopes);
@@ -186,6 +195,7 @@ class Replica {
   ActivityListener listener_ ABSL_GUARDED_BY(*loop_);
   // The deadline of the last proposal to raise the cluster version.
   absl::Duration raise_deadline_ ABSL_GUARDED_BY(*loop_);
+  Index reported_ ABSL_GUARDED_BY(*loop_) = 0;  // The last entry that on_committed has got.
   std::optional<Shutdown> shutdown_ ABSL_GUARDED_BY(*loop_);
 
   // Any thread may use these fields.

@@ -71,6 +71,9 @@ struct ReplicaParts {
   // raft loop, once per change and in their order. term(), leader() and Status() already return the
   // new values. May be empty.
   std::function<void(MemberId leader)> on_leader_change;
+  // While this member leads, called once for each committed entry that it has not applied, in the
+  // order of the log. Runs on the raft loop. May be empty.
+  std::function<void(const Entry&)> on_committed;
   std::function<ProcessorLoad()> processor_load;  // Runs on the raft loop. May be empty.
   ReplicaMetrics metrics;
 };

@@ -19,7 +19,7 @@ from timed_client import print_table
 
 HEAD = ["program", "store", "served", "failed", "seconds", "processor, s", "memory, MiB", "errors and notes"]
 BEYOND_A_LIMIT = """nested-txn large-list sorted-list json-list large-deletion txn-deletion txn-compare txn-touch txn-list
-    txn-large-list take previous-values""".split()
+    txn-large-list take previous-values busy-leases""".split()
 
 
 def measure(program, kind, options, rows):

@@ -31,6 +31,30 @@ struct LockStory : Story {
     RunFor(kSecond);
     return attempt;
   }
+  // Stops the apply loop of every member, as a long entry does.
+  void BeginLongEntry() {
+    AwaitAllCaughtUp();
+    for (Host& each : cluster().hosts()) each.process->runtime->Hold(LoopKind::kApply);
+    AskPut(Leader(), "long", "entry");
+    RunFor(100 * kMillisecond);
+  }
+  void EndLongEntry() {
+    for (Host& each : cluster().hosts()) {
+      if (each.up()) each.process->runtime->Release(LoopKind::kApply);
+    }
+    AwaitAllCaughtUp();
+  }
+  // Returns whether the lease lives, or nothing if no response comes within a second.
+  std::optional<bool> Renew(Host& at, int64_t lease) {
+    const auto lives = AskRenewal(at, lease);
+    RunFor(kSecond);
+    return *lives;
+  }
+  void ReplaceLeader() {
+    Host& old = Leader();
+    cluster().Crash(old);
+    AwaitOtherLeader(old);
+  }
 };
 
 TEST_CASE_METHOD(LockStory, "a follower that wakes up does not give a held lock to the next") {
@@ -61,6 +85,62 @@ TEST_CASE_METHOD(LockStory, "a client that gives up all of its attempts leaves t
   for (const Attempt& attempt : {Lock(Follower(), 2), Lock(Leader(), 2)}) attempt.call->Cancel();
   Outcome(Ask(Leader(), {.kind = Kind::kDelete, .key = "door/1"}));
   CHECK(*Lock(Leader(), 3).holds);
+}
+
+TEST_CASE_METHOD(LockStory, "renewals are answered during a long entry, also by a new leader") {
+  Grant(1, 3);
+  Grant(2, 3);
+  BeginLongEntry();
+  for (int second = 0; second < 20; ++second) {
+    if (second == 10) ReplaceLeader();
+    REQUIRE(Renew(Follower(), 1) == true);
+    if (second == 10) CHECK(Renew(Follower(), 2) == false);  // The old leader has expired it.
+  }
+  EndLongEntry();
+  CHECK(Leader().machine().FindLease(1));
+  CHECK_FALSE(Leader().machine().FindLease(2));
+  CheckHistory();
+}
+
+TEST_CASE_METHOD(LockStory, "a renewal after a checkpoint holds at a leader that applied neither") {
+  const bool checkpoint_is_applied = GENERATE(false, true);
+  Grant(1, 20);
+  if (!checkpoint_is_applied) BeginLongEntry();
+  RunFor(12 * kSecond);
+  if (checkpoint_is_applied) BeginLongEntry();
+  REQUIRE(Renew(Follower(), 1) == true);
+  ReplaceLeader();
+  RunFor(15 * kSecond);
+  EndLongEntry();
+  CHECK(Leader().machine().FindLease(1));
+  CheckHistory();
+}
+
+TEST_CASE_METHOD(LockStory, "a renewal fails as soon as a revocation is committed") {
+  Grant(1, 60);
+  BeginLongEntry();
+  Ask(Follower(), {.kind = Kind::kRevoke, .lease = 1});
+  RunFor(kSecond);
+  CHECK(Renew(Follower(), 1) == false);
+}
+
+TEST_CASE_METHOD(LockStory, "a leader never reports a grant that it has not applied as expired") {
+  Host& leader = Leader();
+  leader.process->runtime->Hold(LoopKind::kApply);
+  etcdserverpb::LeaseGrantRequest request;
+  request.set_id(GENERATE(0, 7));
+  request.set_ttl(60);
+  int64_t lease = 0;
+  Follower().port().Ask<etcdserverpb::LeaseGrantResponse>(
+      "/etcdserverpb.Lease/LeaseGrant", AsRoot(), request,
+      [&lease](const auto& granted) { lease = granted.value().id(); });
+  cluster().Await("the grant", [&] { return lease != 0; }, kSecond);
+  const auto lives = AskRenewal(Follower(), lease);
+  RunFor(200 * kMillisecond);
+  CHECK(lives->has_value() == (request.id() == 0));  // A grant with a chosen id could still fail.
+  leader.process->runtime->Release(LoopKind::kApply);
+  RunFor(kSecond);
+  CHECK(*lives == true);
 }
 
 }  // namespace

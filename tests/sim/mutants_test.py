@@ -28,6 +28,7 @@ SEEDS = 6000
 # A simulated scenario was written for each of these bugs. No other test may take its place.
 OF_SCENARIOS = {
     "acknowledged.by_two_leaders",
+    "lease.unapplied_entries_are_ignored",
     "peers.empty_appends_overtake",
     "raft.answered_heartbeat_forgotten",
     "raft.early_election_ends_silence",
@@ -94,7 +95,7 @@ DIRECTED = {
 }
 
 # A test is a program in BIN, and optionally some of its files. It may also be a file for pytest.
-SCENARIOS = "sim_test scenario_test lease_reads_test failover_test repair_test"
+SCENARIOS = "sim_test scenario_test lease_reads_test failover_test locks_test repair_test"
 # kvsim founds its clusters from a list and without faults. So it rarely reaches any bug of these
 # areas, and their own tests are tried first.
 EXPLORED_APART = {

@@ -333,7 +333,8 @@ Task<Encoded<LeaseGrantResponse>> LeaseService::Grant(const Call& call, LeaseGra
     // any user who knows the id of a lease without keys can revoke it, or attach a key to it.
     if (any_id) request.set_id(static_cast<int64_t>(parts_.runtime.Random() >> 1));
     auto response = co_await parts_.context.Propose<LeaseGrantResponse>(
-        call, EncodeCommand(kvd::internal::LEASE_GRANT, request.SerializeAsString()));
+        call, EncodeCommand(kvd::internal::LEASE_GRANT, request.SerializeAsString()) +
+                  EncodePredictable(any_id));
     const bool taken_or_zero = response.status() == ToStatus(Error::kLeaseExists) ||
                                response.status() == ToStatus(Error::kLeaseNotFound);
     if (!any_id || !taken_or_zero) co_return response;
@@ -342,8 +343,8 @@ Task<Encoded<LeaseGrantResponse>> LeaseService::Grant(const Call& call, LeaseGra
 
 Task<Encoded<LeaseRevokeResponse>> LeaseService::Revoke(const Call& call,
                                                         LeaseRevokeRequest request) {
-  // As in Grant, keep the failing requests of a user who may write no key out of the log.
-  if (!parts_.context.PermissionsOf(call.principal).MayWriteAnyKey()) {
+  // Keep a failing request out of the log, because the leader refuses renewals from its commit on.
+  if (!parts_.context.PermissionsOf(call.principal).unlimited()) {
     CO_RETURN_IF_ERROR(co_await parts_.context.ReadIndex(call));
     const auto find = [&](const ShouldContinue&) -> absl::StatusOr<bool> {
       const Permissions permissions = parts_.machine.PermissionsWithLeases(call.principal);
@@ -354,7 +355,8 @@ Task<Encoded<LeaseRevokeResponse>> LeaseService::Revoke(const Call& call,
                         co_await RunRead(parts_.reads, ReadScheduler::Long(call), find));
     if (!exists) co_return ToStatus(Error::kLeaseNotFound);
   }
-  const auto command = EncodeCommand(kvd::internal::LEASE_REVOKE, request.SerializeAsString());
+  const auto command = EncodeCommand(kvd::internal::LEASE_REVOKE, request.SerializeAsString()) +
+                       EncodePredictable(true);
   for (bool first = true;; first = false) {
     auto response = co_await parts_.context.Propose<LeaseRevokeResponse>(call, command);
     if (response.status() == LeaseHasMoreError()) continue;

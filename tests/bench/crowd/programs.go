@@ -2,6 +2,7 @@ package main
 
 import (
 	"context"
+	"errors"
 
 	"go.etcd.io/etcd/client/v3/concurrency"
 )
@@ -15,6 +16,7 @@ var outages = []program{
 	{"free-locks", "3 000 different free locks", one, locks(3000, ownLock, lockAndUnlock)},
 	{"deletions", "3 000 deletions of a prefix with one key", one, deletions(3000)},
 	{"distant-deletions", "1 000 such deletions, with 20 ms between members", distant, deletions(1000)},
+	{"busy-leases", "30 sessions of 3 s, while root deletes a million keys (needs --memory=0)", three, busyLeases},
 }
 
 func crowd(callers, connections int, setUp func(), do call) func() {
@@ -83,4 +85,23 @@ func deletions(callers int) func() {
 			return errorOf(c.Delete(ctx, key("job/", i), prefix))
 		})
 	}
+}
+
+func busyLeases() {
+	fill("list/", scaled(1_000_000), 10)
+	var sessions []*concurrency.Session
+	for _, c := range connect(30) {
+		sessions = append(sessions, must(concurrency.NewSession(c, concurrency.WithTTL(3))))
+	}
+	measure("", func(ctx context.Context, t *tally) {
+		t.add(errorOf(admin.Delete(ctx, "list/", prefix)))
+		for _, session := range sessions {
+			select {
+			case <-session.Done():
+				t.add(errors.New("the session has ended"))
+			default:
+				t.add(errorOf(admin.KeepAliveOnce(ctx, session.Lease())))
+			}
+		}
+	})
 }

@@ -733,7 +733,9 @@ TEST_CASE("a long lease does not start over with every leader, unless it is rene
   change_leader();
   // The full TTL is restored in the log before the renewal is acknowledged.
   CHECK(nodes.Renew("a", 7, absl::Seconds(20)).seconds.at(0) == 900);
-  CHECK(nodes.Leader()->machine().FindLease(7)->remaining == 0);
+  change_leader();
+  CHECK(nodes.runtime().RunUntil(
+      [&] { return nodes.Leader()->machine().FindLease(7)->remaining == 0; }, absl::Seconds(1)));
   began = nodes.runtime().Uptime();
   for (int i = 0; i < 3; ++i) {
     nodes.runtime().RunFor(absl::Seconds(320));

@@ -1,0 +1,85 @@
+#include "server/kv/unapplied_leases.h"
+
+#include <utility>
+
+#include "proto/etcd/rpc.pb.h"
+#include "proto/internal/command.pb.h"
+#include "server/kv/command.h"
+
+namespace kv {
+
+std::vector<UnappliedLeases::Change> UnappliedLeases::ChangesOf(const Entry& entry) {
+  using enum Change::Kind;
+  if (entry.kind != EntryKind::kCommand) return {};
+  const CommandView command = ReadCommand(entry.data).value_or(CommandView());
+  std::vector<Change> changes;
+  const auto add = [&](Change::Kind kind, Lease lease) {
+    changes.push_back({kind, command.predictable, entry.index, std::move(lease)});
+  };
+  if (command.kind == kvd::internal::LEASE_GRANT) {
+    const auto grant = BodyOf<etcdserverpb::LeaseGrantRequest>(command);
+    if (!grant.ok()) return {};
+    add(kGrant, {.id = grant->id(), .ttl = grant->ttl(), .granted = entry.index});
+  } else if (command.kind == kvd::internal::LEASE_REVOKE) {
+    const auto revoke = BodyOf<etcdserverpb::LeaseRevokeRequest>(command);
+    if (revoke.ok()) add(kRevoke, {.id = revoke->id()});
+  } else if (command.kind == kvd::internal::LEASE_EXPIRE) {
+    const auto expiry = BodyOf<kvd::internal::LeaseExpiry>(command);
+    if (!expiry.ok() || expiry->term() != entry.term) return {};
+    for (const auto& each : expiry->leases()) {
+      add(kExpire, {.id = each.id(), .granted = each.granted()});
+    }
+  } else if (command.kind == kvd::internal::LEASE_CHECKPOINT) {
+    const auto all = BodyOf<kvd::internal::LeaseCheckpoints>(command);
+    if (!all.ok() || all->term() != entry.term) return {};
+    for (const auto& each : all->checkpoints()) {
+      add(kCheckpoint, {.id = each.id(), .remaining = each.remaining(), .granted = each.granted()});
+    }
+  }
+  return changes;
+}
+
+void UnappliedLeases::Add(std::vector<Change> changes) {
+  for (Change& change : changes) {
+    const int64_t id = change.lease.id;
+    in_order_.push_back(by_lease_.emplace(id, std::move(change)));
+  }
+}
+
+void UnappliedLeases::DropThrough(Index applied) {
+  while (!in_order_.empty() && in_order_.front()->second.index <= applied) {
+    by_lease_.erase(in_order_.front());
+    in_order_.pop_front();
+  }
+}
+
+UnappliedLeases::Prediction UnappliedLeases::Predict(int64_t id,
+                                                     std::optional<Lease> applied) const {
+  using enum Change::Kind;
+  Prediction next{.lease = std::move(applied)};
+  for (auto [at, end] = by_lease_.equal_range(id); at != end; ++at) {
+    const Change& change = at->second;
+    const bool exists = next.lease && !next.ended;
+    const bool is_same = next.lease && next.lease->granted == change.lease.granted;
+    switch (change.kind) {
+      case kGrant:
+        if (exists) break;  // The machine refuses the grant, or has applied it just now.
+        if (next.lease || !change.predictable) next.known = false;
+        if (!next.lease) next.lease = change.lease;
+        break;
+      case kRevoke:
+        if (exists && !change.predictable) next.known = false;
+        next.ended = next.lease.has_value();
+        break;
+      case kExpire:
+        if (is_same) next.ended = true;
+        break;
+      case kCheckpoint:
+        if (is_same) next.lease->remaining = change.lease.remaining;
+        break;
+    }
+  }
+  return next;
+}
+
+}  // namespace kv

@@ -1,0 +1,53 @@
+// The changes of leases that are committed, but that this member has not applied yet. With them, a
+// leader can answer renewals while its apply loop is busy.
+//
+// The state machine may still refuse a committed command. So only these changes are predicted:
+//   - an expiry or a checkpoint;
+//   - a grant with a random id, because no client learns that id unless the grant succeeds;
+//   - a revocation whose permission the receiving member has checked. If the user loses it at that
+//     moment, the holder is told of an end that has not happened. That is the safe error.
+//
+// The log in memory bounds the size. Not thread-safe; LeaseManager owns it.
+#pragma once
+
+#include <cstdint>
+#include <deque>
+#include <map>
+#include <optional>
+#include <vector>
+
+#include "base/entry.h"
+#include "storage/mvcc/key_record.h"
+
+namespace kv {
+
+class UnappliedLeases {
+ public:
+  struct Change {
+    enum class Kind : uint8_t { kGrant, kRevoke, kExpire, kCheckpoint };
+    Kind kind = Kind::kGrant;
+    bool predictable = false;  // Command.predictable.
+    Index index = 0;
+    Lease lease;  // Only the fields that the command has.
+  };
+  static std::vector<Change> ChangesOf(const Entry& entry);
+
+  void Add(std::vector<Change> changes);  // Call it in the order of the log.
+  void DropThrough(Index applied);
+
+  // Predict returns the state of a lease after all changes. Read `applied` from the machine after
+  // the last DropThrough. It does no harm if the machine has applied some of the changes by then.
+  struct Prediction {
+    std::optional<Lease> lease;  // It has the newest checkpoint, and is kept if `ended` is set.
+    bool ended = false;
+    bool known = true;  // If false, only the state machine can tell whether the lease exists.
+  };
+  Prediction Predict(int64_t id, std::optional<Lease> applied) const;
+
+ private:
+  using Changes = std::multimap<int64_t, Change>;
+  Changes by_lease_;
+  std::deque<Changes::iterator> in_order_;
+};
+
+}  // namespace kv

@@ -12,6 +12,9 @@
 namespace kv {
 namespace {
 
+// A step ends once it has read this much. It holds a few copies of each key.
+constexpr size_t kStepBytesMax = size_t{1} << 20;
+
 // The rows that a step deletes, and how many bytes that frees.
 struct Deletions {
   WriteSet writes;
@@ -62,9 +65,11 @@ absl::StatusOr<bool> Mvcc::CompactStep(size_t rows_max) {
 
   Deletions step;
   size_t rows = 0;
+  size_t bytes = 0;
   const auto history = data->Scan(HistoryKey(compaction.next.revision, compaction.next.sub),
                                   HistoryUpper(compaction.target));
-  for (; history->Valid() && rows < rows_max; history->Next(), ++rows) {
+  for (; history->Valid() && rows < rows_max && bytes < kStepBytesMax; history->Next(), ++rows) {
+    bytes += history->value().size();
     const std::optional<ChangeId> at = ParseHistoryKey(history->key());
     const std::optional<HistoryRow> row = DecodeHistoryRow(history->value());
     if (!at || !row) {

@@ -434,7 +434,8 @@ class Mvcc : public std::enable_shared_from_this<Mvcc> {
   DatabaseMemory Memory() const;      // The result includes the record cache.
   void SetCacheSize(CacheSize size);  // Resizes both the block cache and the record cache.
 
-  // Deletes up to `rows_max` rows of compacted history. Returns whether there is more to delete.
+  // Deletes up to `rows_max` rows of compacted history, and fewer if their keys are long. Returns
+  // whether there is more to delete.
   absl::StatusOr<bool> CompactStep(size_t rows_max);
   Revision compaction_finished() const;  // All history below this revision is deleted.
   // Begins to free disk space if deleted data takes much of it. Call it about once a second. It may

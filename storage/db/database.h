@@ -123,7 +123,7 @@ class DatabaseView {
   virtual std::unique_ptr<Cursor> NewCursor(std::string_view lower,
                                             std::string_view upper) const = 0;
   // Like NewCursor, but positions the cursor at the first row.
-  std::unique_ptr<Cursor> Scan(std::string_view lower, std::string_view upper) const {
+  virtual std::unique_ptr<Cursor> Scan(std::string_view lower, std::string_view upper) const {
     std::unique_ptr<Cursor> rows = NewCursor(lower, upper);
     rows->Seek(lower);
     return rows;

@@ -4,6 +4,7 @@
 #include "base/check.h"
 #include "base/mark.h"
 #include "base/status.h"
+#include "storage/db/scan_cache.h"
 #include "storage/mvcc/mvcc.h"
 #include "storage/mvcc/values.h"
 
@@ -14,6 +15,7 @@ namespace {
 constexpr uint64_t kChangeCost = 1024;
 // The approximate size of the rows of a change, without its value.
 constexpr size_t kRowsBytes = 256;
+constexpr size_t kBatchScanCacheBytes = size_t{32} << 20;
 
 KeyRecordPtr NewestOf(const PendingKey& pending) {
   if (pending.versions.empty()) return pending.base;
@@ -48,7 +50,7 @@ void ReserveLargeValues(const std::vector<Change>& changes, WriteSet& writes) {
 
 Batch::Batch(Mvcc& store) : store_(store) {
   const MutexLock lock(store.state_mutex_);
-  base_ = store.data_;
+  base_ = WithScanCache(store.data_, kBatchScanCacheBytes);
   state_ = store.state_;
   base_revision_ = state_.revision;
   if (store.quotas_ != nullptr) quotas_ = std::make_shared<Quotas>(*store.quotas_);

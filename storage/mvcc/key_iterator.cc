@@ -20,9 +20,15 @@ KeyIterator::KeyIterator(std::shared_ptr<const DatabaseView> view, KeyRange rang
                          const PendingKeys* pending)
     : view_(std::move(view)), range_(std::move(range)), direction_(direction), at_(at) {
   if (range_.empty()) return;
-  current_ = view_->NewCursor(CurrentLower(range_), CurrentUpper(range_));
+  const auto open = [this](const std::string& lower, const std::string& upper) {
+    if (direction_ == Direction::kAscending) return view_->Scan(lower, upper);
+    std::unique_ptr<Cursor> rows = view_->NewCursor(lower, upper);
+    rows->SeekForPrev(upper);
+    return rows;
+  };
+  current_ = open(CurrentLower(range_), CurrentUpper(range_));
   if (at_ < latest) {
-    milestones_ = view_->NewCursor(MilestoneLower(range_), MilestoneUpper(range_));
+    milestones_ = open(MilestoneLower(range_), MilestoneUpper(range_));
   } else if (pending != nullptr) {
     pending_begin_ = pending->lower_bound(range_.first);
     pending_end_ = range_.unbounded() ? pending->end() : pending->lower_bound(range_.end);
@@ -34,13 +40,6 @@ bool KeyIterator::Ahead(std::string_view a, std::string_view b) const {
 }
 
 void KeyIterator::Start() {
-  if (direction_ == Direction::kAscending) {
-    current_->Seek(CurrentLower(range_));
-    if (milestones_ != nullptr) milestones_->Seek(MilestoneLower(range_));
-  } else {
-    current_->SeekForPrev(CurrentUpper(range_));
-    if (milestones_ != nullptr) milestones_->SeekForPrev(MilestoneUpper(range_));
-  }
   CheckError(*current_);
   ReadMilestone();
 }

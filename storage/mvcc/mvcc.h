@@ -149,6 +149,8 @@ class View {
 
   // A view of the same moment at an earlier revision, which must not be compacted.
   View AtRevision(Revision revision) const;
+  // The same view with a scan cache (db/scan_cache.h). Only one thread at a time may use it.
+  View ForManyRanges() const;
   // The same view with a way to cancel long reads: `wanted` is called every few thousand rows. When
   // it returns false, the read fails with Cancelled. An empty function never cancels.
   View WithCancel(std::function<bool()> wanted) const;

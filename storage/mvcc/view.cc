@@ -4,6 +4,7 @@
 
 #include "base/check.h"
 #include "base/status.h"
+#include "storage/db/scan_cache.h"
 #include "storage/disk/disk_error.h"
 #include "storage/disk/files.h"
 #include "storage/mvcc/key_search.h"
@@ -65,6 +66,10 @@ class CancellableView final : public DatabaseView {
   }
   std::unique_ptr<Cursor> NewCursor(std::string_view lower, std::string_view upper) const override {
     return std::make_unique<CancellableCursor>(data_->NewCursor(lower, upper), check_);
+  }
+  std::unique_ptr<Cursor> Scan(std::string_view lower, std::string_view upper) const override {
+    check_->CountMoves(1);
+    return std::make_unique<CancellableCursor>(data_->Scan(lower, upper), check_);
   }
   absl::Status WithRocks(const ReadRocks& read) const override { return data_->WithRocks(read); }
 
@@ -147,6 +152,14 @@ View View::AtRevision(Revision revision) const {
 View View::WithCancel(std::function<bool()> wanted) const {
   View view = *this;
   if (wanted) view.data_ = std::make_shared<CancellableView>(data_, std::move(wanted));
+  return view;
+}
+
+View View::ForManyRanges() const {
+  // This is less than a batch has, because many reads run at a time.
+  constexpr size_t kScanCacheBytes = size_t{1} << 20;
+  View view = *this;
+  view.data_ = WithScanCache(data_, kScanCacheBytes);
   return view;
 }
 

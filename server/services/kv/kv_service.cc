@@ -127,8 +127,8 @@ absl::StatusOr<Encoded<TxnResponse>> ReadFromDisk(const KvService::Parts& parts,
                                                   const TxnRequest& request,
                                                   size_t response_bytes_max,
                                                   const ShouldContinue& wanted) {
-  return ReadTxn(parts, parts.machine.Latest().WithCancel(wanted), request, response_bytes_max,
-                 wanted);
+  return ReadTxn(parts, parts.machine.Latest().ForManyRanges().WithCancel(wanted), request,
+                 response_bytes_max, wanted);
 }
 
 // Whether the clients' memory has room for a response to the read of one key.
@@ -367,7 +367,7 @@ void ProposeChecked(const KvService::Parts& parts, Throttle& throttle, const Cal
   }
   auto check = [=, &parts, principal = call.principal, message = std::move(request.message)](
                    const ShouldContinue& wanted) -> absl::StatusOr<Checked> {
-    const View view = parts.machine.Latest().WithCancel(wanted);
+    const View view = parts.machine.Latest().ForManyRanges().WithCancel(wanted);
     Checked checked;
     if constexpr (!std::is_same_v<Request, PutRequest>) {
       if (returns_much) RETURN_IF_ERROR(CheckReply(view, message, reply_max));
@@ -441,7 +441,7 @@ Task<Encoded<Response>> PreviewThenPropose(const KvService::Parts& parts, Thrott
   ReadScheduler::Request from = ReadScheduler::Long(call);
   if (IsPointRead(request.message)) from.kind = ReadScheduler::Kind::kPoint;
   auto read = [&](const ShouldContinue& wanted) {
-    const View view = parts.machine.Latest().WithCancel(wanted);
+    const View view = parts.machine.Latest().ForManyRanges().WithCancel(wanted);
     return PreviewWrite<Response>(parts, call, view, request.message, wanted);
   };
   absl::StatusOr<Preview<Response>> preview = co_await RunRead(parts.reads, from, std::move(read));

@@ -2,5 +2,5 @@ kv_test_library(machine_fixture LONG SRCS machine_fixture.cc model.cc DEPS kv_kv
 
 kv_test(kv_test LABEL unit
   SRCS command_test.cc lessor_test.cc machine_test.cc maintenance_test.cc model_test.cc mvcc_test.cc
-       lease_owners_test.cc long_keys_test.cc permissions_test.cc quota_test.cc script_test.cc
+       lease_owners_test.cc long_keys_test.cc permissions_test.cc quota_test.cc scan_cache_test.cc script_test.cc
   DEPS kv_machine_fixture kv_script)

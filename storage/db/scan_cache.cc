@@ -1,0 +1,167 @@
+#include "storage/db/scan_cache.h"
+
+#include <algorithm>
+#include <iterator>
+#include <map>
+#include <string>
+#include <utility>
+
+namespace kv {
+namespace {
+
+// Only forward scans bypass the cache, because a step backwards costs ten times as much.
+constexpr int kUncachedScans = 4;
+constexpr size_t kNodeBytes = 128;  // The memory of a map's node with two strings.
+// A cursor reads ahead. The amount doubles from each read to the next, until the cursor seeks.
+constexpr size_t kReadAheadMin = size_t{1} << 10;
+constexpr size_t kReadAheadMax = size_t{256} << 10;
+
+std::string Successor(std::string_view key) { return std::string(key) + '\0'; }
+
+struct ScannedRows {
+  // Records that `rows` is complete from `lower` to `upper`. That must overlap none of `ranges`.
+  void AddRange(std::string lower, std::string upper) {
+    bytes += kNodeBytes + lower.size() + upper.size();
+    if (auto adjacent = ranges.extract(upper)) upper = std::move(adjacent.mapped());
+    const auto next = ranges.lower_bound(lower);
+    if (next != ranges.begin() && std::prev(next)->second == lower) {
+      std::prev(next)->second = std::move(upper);
+    } else {
+      ranges.emplace_hint(next, std::move(lower), std::move(upper));
+    }
+  }
+
+  std::map<std::string, std::string> ranges;  // Maps each lower bound to its upper bound.
+  std::map<std::string, std::string> rows;
+  size_t bytes = 0;
+};
+
+// It keeps a copy of its row, because another cursor may clear the cache.
+class CachedCursor final : public Cursor {
+ public:
+  CachedCursor(std::shared_ptr<const DatabaseView> data, std::shared_ptr<ScannedRows> known,
+               size_t bytes_max, std::string_view lower, std::string_view upper)
+      : data_(std::move(data)),
+        known_(std::move(known)),
+        bytes_max_(bytes_max),
+        lower_(lower),
+        upper_(upper) {}
+
+  void Seek(std::string_view key) override {
+    read_ahead_ = kReadAheadMin;
+    MoveToFirstFrom(std::max(std::string(key), lower_));
+  }
+  void SeekForPrev(std::string_view key) override {
+    read_ahead_ = kReadAheadMin;
+    MoveToLastBefore(std::min(Successor(key), upper_));
+  }
+  void Next() override { MoveToFirstFrom(Successor(key())); }
+  void Prev() override { MoveToLastBefore(std::string(key())); }
+  bool Valid() const override { return valid_; }
+  std::string_view key() const override { return row_.first; }
+  std::string_view value() const override { return row_.second; }
+  absl::Status status() const override { return status_; }
+
+ private:
+  void MoveToFirstFrom(std::string from) {
+    const auto& ranges = known_->ranges;
+    const auto& rows = known_->rows;
+    for (valid_ = false; !valid_ && status_.ok() && from < upper_;) {
+      const auto next = ranges.upper_bound(from);
+      if (next == ranges.begin() || std::prev(next)->second <= from) {
+        Read(from, next == ranges.end() ? upper_ : std::min(upper_, next->first),
+             /*forwards=*/true);
+        continue;
+      }
+      const auto row = rows.lower_bound(from);
+      const std::string& end = std::prev(next)->second;
+      valid_ = row != rows.end() && row->first < end && row->first < upper_;
+      if (valid_) row_ = *row;
+      if (!valid_) from = end;
+    }
+  }
+
+  void MoveToLastBefore(std::string before) {
+    const auto& ranges = known_->ranges;
+    const auto& rows = known_->rows;
+    for (valid_ = false; !valid_ && status_.ok() && lower_ < before;) {
+      const auto next = ranges.lower_bound(before);
+      if (next == ranges.begin() || std::prev(next)->second < before) {
+        Read(next == ranges.begin() ? lower_ : std::max(lower_, std::prev(next)->second), before,
+             /*forwards=*/false);
+        continue;
+      }
+      auto row = rows.lower_bound(before);
+      const std::string& begin = std::prev(next)->first;
+      valid_ = row != rows.begin() && (--row)->first >= begin && row->first >= lower_;
+      if (valid_) row_ = *row;
+      if (!valid_) before = begin;
+    }
+  }
+
+  // Adds the first or the last rows of a range that is not known yet.
+  void Read(std::string lower, std::string upper, bool forwards) {
+    if (known_->bytes > bytes_max_) *known_ = {};
+    const size_t enough = known_->bytes + read_ahead_;
+    read_ahead_ = std::min(2 * read_ahead_, kReadAheadMax);
+    const std::unique_ptr<Cursor> rows = data_->NewCursor(lower, upper);
+    const std::string* last = nullptr;
+    forwards ? rows->Seek(lower) : rows->SeekForPrev(upper);
+    for (; rows->Valid(); forwards ? rows->Next() : rows->Prev()) {
+      last = &known_->rows.emplace(rows->key(), rows->value()).first->first;
+      known_->bytes += kNodeBytes + rows->key().size() + rows->value().size();
+      if (known_->bytes >= enough) break;
+    }
+    // An error after the first row counts only when a cursor gets that far.
+    const absl::Status status = rows->status();
+    if (last == nullptr && !status.ok()) return status_.Update(status);
+    if (last != nullptr && (rows->Valid() || !status.ok())) {
+      forwards ? upper = Successor(*last) : lower = *last;
+    }
+    known_->AddRange(std::move(lower), std::move(upper));
+  }
+
+  const std::shared_ptr<const DatabaseView> data_;
+  const std::shared_ptr<ScannedRows> known_;
+  const size_t bytes_max_;
+  const std::string lower_;
+  const std::string upper_;
+  size_t read_ahead_ = kReadAheadMin;
+  bool valid_ = false;
+  std::pair<std::string, std::string> row_;
+  absl::Status status_;
+};
+
+class CachedView final : public DatabaseView {
+ public:
+  CachedView(std::shared_ptr<const DatabaseView> data, size_t bytes_max)
+      : data_(std::move(data)), bytes_max_(bytes_max) {}
+
+  absl::StatusOr<std::optional<std::string>> Get(std::string_view key) const override {
+    return data_->Get(key);
+  }
+  std::unique_ptr<Cursor> NewCursor(std::string_view lower, std::string_view upper) const override {
+    if (upper.empty()) return data_->NewCursor(lower, upper);
+    if (known_ == nullptr) known_ = std::make_shared<ScannedRows>();
+    return std::make_unique<CachedCursor>(data_, known_, bytes_max_, lower, upper);
+  }
+  std::unique_ptr<Cursor> Scan(std::string_view lower, std::string_view upper) const override {
+    return ++scans_ <= kUncachedScans ? data_->Scan(lower, upper)
+                                      : DatabaseView::Scan(lower, upper);
+  }
+
+ private:
+  const std::shared_ptr<const DatabaseView> data_;
+  const size_t bytes_max_;
+  mutable int64_t scans_ = 0;
+  mutable std::shared_ptr<ScannedRows> known_;
+};
+
+}  // namespace
+
+std::shared_ptr<const DatabaseView> WithScanCache(std::shared_ptr<const DatabaseView> data,
+                                                  size_t bytes_max) {
+  return std::make_shared<CachedView>(std::move(data), bytes_max);
+}
+
+}  // namespace kv

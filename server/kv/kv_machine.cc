@@ -37,6 +37,8 @@ constexpr size_t kCompactionRowsPerChange = 4;
 constexpr absl::Duration kCompactionRest = absl::Milliseconds(30);
 // The number of commands whose keys are prefetched together. They must fit the processor's cache.
 constexpr size_t kPrefetchedCommands = 64;
+// Up to this Batch::cost, a batch has too few keys to slow down any command (BeginsBatch).
+constexpr uint64_t kSmallBatchCost = uint64_t{64} << 10;
 
 // Adds a value to the digest. The digest covers every applied entry and the revision after it, so
 // members that applied the same entries with the same results have equal digests.
@@ -147,6 +149,16 @@ absl::Status CheckFormat(const std::optional<CommandView>& command, uint32_t clu
 absl::Status UnknownKindError(uint32_t kind) {
   return MakeStatus(absl::StatusCode::kInvalidArgument,
                     "malformed command: its kind {} is unknown; nothing was changed", kind);
+}
+
+// Whether the entry is a transaction that may have many ranges. Each of them passes the keys that
+// its batch has changed so far, so it must be the first of a batch.
+bool BeginsBatch(const Entry& entry) {
+  constexpr size_t kFieldsMax = 128;
+  if (entry.kind != EntryKind::kCommand) return false;
+  const std::optional<CommandView> command = ReadCommand(entry.data);
+  return command && command->kind == kvd::internal::TXN &&
+         HasMoreFields(command->body, *etcdserverpb::TxnRequest::descriptor(), kFieldsMax);
 }
 
 // Prefetches the records that the puts in `run` replace. Loading them is most of a put's cost.
@@ -546,6 +558,7 @@ std::vector<Reply> KvMachine::Apply(std::span<const Committed> run) {
     }
     const Committed& committed = run[i];
     const Entry& entry = *committed.entry;
+    if (batch.cost() > kSmallBatchCost && BeginsBatch(entry)) break;
     KV_CHECK(entry.index == applied.index + 1 && entry.term >= applied.term,
              fmt::format("entry {} of term {} does not follow {} of term {}", entry.index,
                          entry.term, applied.index, applied.term));
@@ -715,7 +728,9 @@ Reply KvMachine::ExecuteTokens(Batch& batch, const CommandView& command) {
   auto ends = std::make_shared<TokenEnds>(*pending_.token_ends);
   if (absl::Status status = ExtendTokens(*ends, command); !status.ok())
     return Refused(std::move(status));
-  batch.SetMetadata(kTokensRow, Encode(*ends));
+  std::string row = Encode(*ends);
+  batch.AddCost(row.size());
+  batch.SetMetadata(kTokensRow, std::move(row));
   {
     const MutexLock lock(mutex_);
     metadata_.token_ends = ends;

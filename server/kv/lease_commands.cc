@@ -27,7 +27,7 @@ constexpr uint32_t kLeaseOwnerVersion = 2;
 // budget runs out, returns false and leaves the lease with its other keys and 1 s to live.
 bool End(Batch& batch, Lease lease, uint64_t& budget) {
   // Asks for one key more than `budget` can allow, to see whether keys remain.
-  for (const std::string& key : batch.Attached(lease.id, budget / kEndedKeyBytes + 2)) {
+  for (const std::string& key : batch.Attached(lease.id, budget / kEndedKeyBytes + 2, {}, budget)) {
     if (budget == 0) {
       lease.remaining = 1;
       batch.SetLease(lease);

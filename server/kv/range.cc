@@ -274,7 +274,8 @@ absl::StatusOr<RangeSize> MeasureRange(const View& view, const RangeRequest& req
       view.NewIterator(KeyRange::FromRequest(request.key(), request.range_end()),
                        descending && !sorted ? Direction::kDescending : Direction::kAscending);
   for (int64_t taken = 0; taken < limit && iterator.Next();) {
-    if (++size.keys > most.keys) break;
+    size.keys += RowMeter::RowsOf(iterator.key());
+    if (size.keys > most.keys) break;
     if (picked_by_sort || !Passes(request, iterator.record())) continue;
     ++taken;
     size.bytes += BytesInResponse(request, iterator.key(), iterator.record());

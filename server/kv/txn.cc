@@ -25,9 +25,6 @@ using etcdserverpb::RequestOp;
 using etcdserverpb::TxnRequest;
 using etcdserverpb::TxnResponse;
 
-// The cost (Batch::cost) of reading a key.
-constexpr uint64_t kReadKeyCost = 64;
-
 // Counts the stored keys and values that a command touches, and refuses it above the limits.
 class CommandWork {
  public:
@@ -37,7 +34,7 @@ class CommandWork {
       : limited_(limits == Limits::kEnforced), keys_max_(keys_max) {}
 
   bool exceeded() const { return exceeded_; }
-  uint64_t cost() const { return static_cast<uint64_t>(keys_) * kReadKeyCost + compared_bytes_; }
+  uint64_t cost() const { return static_cast<uint64_t>(keys_) * Batch::kRowCost + compared_bytes_; }
 
   absl::Status AddKeys(int64_t keys) {
     keys_ += keys;
@@ -555,7 +552,7 @@ Reply DoTxn(Batch& batch, const TxnRequest& request, bool over_rate, bool wants_
   TxnResponse response;
   PathReader taken = path.begin();
   Execute(batch, request, taken, budget, response);
-  batch.AddCost((kReadRowsMax - budget.rows) * kReadKeyCost);
+  batch.AddCost((kReadRowsMax - budget.rows) * Batch::kRowCost);
   response.mutable_header()->set_revision(batch.read_revision());
   return Replied(budget, response);
 }

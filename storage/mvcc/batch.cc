@@ -97,7 +97,7 @@ PendingKeys::value_type& Batch::PendingFor(std::string_view key) {
 
 KeyIterator Batch::NewIterator(const KeyRange& range, Direction direction, Revision at) const {
   KeyIterator iterator(base_, range, direction, at, base_revision_, &pending_);
-  iterator.rows_left_ = rows_left_;
+  iterator.meter_ = &meter_;
   return iterator;
 }
 
@@ -107,7 +107,7 @@ int64_t Batch::Count(const KeyRange& range, Revision at) const {
   if (at < base_revision_) {
     KeyIterator iterator = NewIterator(range, Direction::kAscending, at);
     while (iterator.Next()) ++count;
-    const bool limited = rows_left_ != nullptr && *rows_left_ == 0;
+    const bool limited = !meter_.Take(0);
     if (!limited) Require(iterator.status());
     return count;
   }
@@ -117,12 +117,16 @@ int64_t Batch::Count(const KeyRange& range, Revision at) const {
     sum = store_.counts_.SumOf(range);
   }
   count = sum.whole;
+  meter_.Take(
+      static_cast<uint64_t>(count / (2 * Counts::kBucketKeysMax)));  // SumOf visits buckets.
+  const auto charge = [this](std::string_view key) { meter_.Take(RowMeter::RowsOf(key)); };
   for (const Counts::Part& end : sum.ends) {
-    const absl::StatusOr<int64_t> counted = CountPart(*base_, end);
+    const absl::StatusOr<int64_t> counted = CountPart(*base_, end, charge);
     if (Require(counted.status())) count += *counted;
   }
   const auto last = range.unbounded() ? pending_.end() : pending_.lower_bound(range.end);
   for (auto key = pending_.lower_bound(range.first); key != last; ++key) {
+    meter_.Take(1);
     count +=
         (VersionAt(key->second, at) != nullptr ? 1 : 0) - (key->second.base != nullptr ? 1 : 0);
   }
@@ -244,28 +248,32 @@ void Batch::EraseLease(int64_t id) {
   leases_.insert_or_assign(id, std::nullopt);
 }
 
-std::vector<std::string> Batch::Attached(int64_t lease, size_t max, std::string_view from) const {
+std::vector<std::string> Batch::Attached(int64_t lease, size_t max, std::string_view from,
+                                         size_t bytes_max) const {
   std::vector<std::string> keys;
-  const auto add_pending = [&keys, lease, from](const PendingKeys::value_type& key) {
-    if (key.first < from) return;
-    const KeyRecordPtr newest = NewestOf(key.second);
-    if (newest != nullptr && newest->lease == lease) keys.push_back(key.first);
+  const auto has_lease = [lease](const PendingKey& key) {
+    const KeyRecordPtr newest = NewestOf(key);
+    return newest != nullptr && newest->lease == lease;
   };
   // Bound the scan, so that it does not step over the tombstones of the following leases.
   const auto rows = base_->Scan(AttachedKey(lease, from), AttachedUpper(lease));
-  for (; rows->Valid() && keys.size() < max; rows->Next()) {
+  for (size_t bytes = 0; rows->Valid(); rows->Next()) {
     const std::string_view key = KeyOfAttached(rows->key());
-    if (const auto at = pending_.find(key); at != pending_.end()) {
-      add_pending(*at);
-    } else {
-      keys.emplace_back(key);
-    }
+    meter_.Take(RowMeter::RowsOf(key));
+    if (const auto at = pending_.find(key); at != pending_.end() && !has_lease(at->second))
+      continue;
+    keys.emplace_back(key);
+    if (keys.size() >= max || bytes > bytes_max) break;
+    bytes += key.size();
   }
   Require(rows->status());
+  const bool stopped = rows->Valid();
   if (const auto at = attached_.find(lease); at != attached_.end()) {
     for (const PendingKeys::value_type* key : at->second) {
+      if (key->first < from || (stopped && key->first > KeyOfAttached(rows->key()))) continue;
       // If max == 1, copy only a smaller key. Permission checks make such a call for every put.
-      if (max > 1 || keys.empty() || key->first < keys.back()) add_pending(*key);
+      if (max == 1 && !keys.empty() && key->first >= keys.back()) continue;
+      if (has_lease(key->second)) keys.push_back(key->first);
     }
   }
   std::ranges::sort(keys);

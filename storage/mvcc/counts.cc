@@ -95,7 +95,8 @@ Counts::Sum Counts::SumOf(const KeyRange& range) const {
   return sum;
 }
 
-absl::StatusOr<int64_t> CountPart(const DatabaseView& data, const Counts::Part& part) {
+absl::StatusOr<int64_t> CountPart(const DatabaseView& data, const Counts::Part& part,
+                                  absl::FunctionRef<void(std::string_view)> on_key) {
   const auto open = [&data](const KeyRange& range) {
     return data.Scan(CurrentLower(range), CurrentUpper(range));
   };
@@ -107,6 +108,7 @@ absl::StatusOr<int64_t> CountPart(const DatabaseView& data, const Counts::Part& 
       RETURN_IF_ERROR(inside->status());
       return passed;
     }
+    on_key(inside->key());
     inside->Next();
     if (outside == nullptr) continue;
     if (!outside->Valid()) {

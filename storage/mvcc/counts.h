@@ -91,8 +91,11 @@ class Counts {
 };
 
 // The number of live keys in a part of a bucket. `data` must have the same revision as the counts.
-// Scans the part or the rest of the bucket, whichever has fewer keys.
-absl::StatusOr<int64_t> CountPart(const DatabaseView& data, const Counts::Part& part);
+// Scans the part or the rest of the bucket, whichever has fewer keys. Tells `on_key` each key that
+// it has read in the part.
+absl::StatusOr<int64_t> CountPart(
+    const DatabaseView& data, const Counts::Part& part,
+    absl::FunctionRef<void(std::string_view)> on_key = [](std::string_view) {});
 
 // A cache of recent counts at old revisions. Each page of a list counts the rest of its range,
 // always at the same revision. With an earlier page's count, only the keys in between need a scan,

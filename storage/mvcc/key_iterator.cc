@@ -10,10 +10,15 @@
 namespace kv {
 namespace {
 
-// What one ReadPast charges to the row limit. It takes about as long as scanning this many rows.
-constexpr uint64_t kPastRows = 25;
+// A seek or a Get takes about as long as scanning this many rows.
+constexpr uint64_t kSearchRows = 3;
 
 }  // namespace
+
+bool RowMeter::Take(uint64_t more) {
+  rows += more;
+  return left == nullptr || (*left -= std::min(*left, more)) > 0;
+}
 
 KeyIterator::KeyIterator(std::shared_ptr<const DatabaseView> view, KeyRange range,
                          Direction direction, Revision at, Revision latest,
@@ -75,7 +80,7 @@ bool KeyIterator::Next() {
     started_ = true;
     Start();
   }
-  while (TakeRows(1)) {
+  while (status_.ok()) {
     const bool has_current = current_->Valid();
     const bool has_milestone = milestones_ != nullptr && milestones_->Valid();
     const PendingKeys::value_type* const pending = PendingKeyHere();
@@ -84,6 +89,7 @@ bool KeyIterator::Next() {
     if (has_milestone && (!next || Ahead(milestone_.key, *next))) next = milestone_.key;
     if (pending != nullptr && (!next || Ahead(pending->first, *next))) next = pending->first;
     if (!next) return false;
+    if (!TakeRows(RowMeter::RowsOf(*next))) return false;
     key_.assign(*next);
     const bool in_current = has_current && KeyOfCurrent(current_->key()) == key_;
     const bool in_pending = pending != nullptr && pending->first == key_;
@@ -95,8 +101,7 @@ bool KeyIterator::Next() {
 
 bool KeyIterator::ReadValue() {
   if (record_.has_value()) return true;
-  constexpr uint64_t kBytesPerRow = 256;
-  if (!TakeRows(record_.apart.bytes / kBytesPerRow)) return false;
+  if (!TakeRows(record_.apart.bytes / RowMeter::kBytesPerRow)) return false;
   absl::StatusOr<std::string> value = kv::ReadValue(*view_, record_);
   if (!value.ok()) {
     status_ = value.status();
@@ -109,9 +114,7 @@ bool KeyIterator::ReadValue() {
 
 // Charges `rows` to the row limit. Returns false if the limit is reached, or after an error.
 bool KeyIterator::TakeRows(uint64_t rows) {
-  if (rows_left_ == nullptr || !status_.ok()) return status_.ok();
-  *rows_left_ -= std::min(*rows_left_, rows);
-  if (*rows_left_ > 0) return true;
+  if (meter_ == nullptr || !status_.ok() || meter_->Take(rows)) return status_.ok();
   status_ = MakeStatus(absl::StatusCode::kResourceExhausted, "the read passes too many rows");
   return false;
 }
@@ -126,7 +129,8 @@ void KeyIterator::SkipKey() {
     ascending ? milestones_->Next() : milestones_->Prev();
     ReadMilestone();
     // If one cheap step did not get past the key's milestones, skip the rest with a seek.
-    if (milestones_->Valid() && milestone_.key == key_) {
+    if (milestones_->Valid() && milestone_.key == key_ &&
+        TakeRows(kSearchRows + RowMeter::RowsOf(key_))) {
       if (ascending) {
         milestones_->Seek(MilestonesEnd(key_));
       } else {
@@ -166,12 +170,13 @@ bool KeyIterator::Resolve(bool in_current, const PendingKey* pending) {
 }
 
 bool KeyIterator::ResolvePast(std::optional<ChangeId> latest) {
-  if (!TakeRows(kPastRows)) return false;
-  absl::StatusOr<KeyRecordPtr> found = ReadPast(*view_, key_, latest, at_);
+  uint64_t reads = 1;  // The search for a milestone.
+  absl::StatusOr<KeyRecordPtr> found = ReadPast(*view_, key_, latest, at_, &reads);
   if (!found.ok()) {
     status_ = found.status();
     return false;
   }
+  if (!TakeRows(reads * (kSearchRows + RowMeter::RowsOf(key_)))) return false;
   past_ = *std::move(found);
   if (past_ == nullptr) return false;
   record_ = ViewOf(*past_);

@@ -71,7 +71,17 @@ struct PendingKey {
 };
 using PendingKeys = std::map<std::string, PendingKey, std::less<>>;
 
-// Iterates over the live keys of a range, in order. The cost depends only on the keys visited.
+// Counts the work of a batch's reads, in rows.
+struct RowMeter {
+  static constexpr uint64_t kBytesPerRow = 256;  // Long keys and large values count as more rows.
+  static uint64_t RowsOf(std::string_view key) { return 1 + key.size() / kBytesPerRow; }
+  bool Take(uint64_t more);  // Returns false if `left` is used up.
+
+  uint64_t rows = 0;
+  uint64_t* left = nullptr;  // See Batch::LimitRows.
+};
+
+// Iterates over the live keys of a range, in order.
 class KeyIterator {
  public:
   // Moves to the first or next key. Returns false at the end and after an error.
@@ -107,8 +117,8 @@ class KeyIterator {
   std::unique_ptr<Cursor> current_;
   // Finds the keys that were deleted after at_. Null if at_ is the latest revision.
   std::unique_ptr<Cursor> milestones_;
-  MilestoneId milestone_;          // The position of milestones_.
-  uint64_t* rows_left_ = nullptr;  // See Batch::LimitRows.
+  MilestoneId milestone_;      // The position of milestones_.
+  RowMeter* meter_ = nullptr;  // Only a batch has one.
   // The remaining pending keys. A descending iterator takes them from the back.
   PendingKeys::const_iterator pending_begin_;
   PendingKeys::const_iterator pending_end_;
@@ -261,9 +271,10 @@ class Batch {
   // The revision at which the current command reads.
   Revision read_revision() const { return state_.revision + (changed() ? 1 : 0); }
   // The cost of the commands so far, in bytes: for each change its key, the new and the replaced
-  // value, and one KiB. The batch needs a few times as much memory until it is written. AddCost
-  // counts work that changes nothing.
-  uint64_t cost() const { return cost_; }
+  // value, and one KiB. The batch needs a few times as much memory until it is written. Scanned
+  // rows count too, and AddCost counts other work that changes nothing.
+  static constexpr uint64_t kRowCost = 64;
+  uint64_t cost() const { return cost_ + kRowCost * meter_.rows; }
   void AddCost(uint64_t bytes) { cost_ += bytes; }
 
   // Returns the record at read_revision(), or null. It may lack a value that is stored apart.
@@ -274,7 +285,7 @@ class Batch {
   // Limits how many rows later reads may scan, including rows of keys that are not live. A large
   // value counts as several rows. When `*left` is 0, iterators fail with ResourceExhausted, and
   // counts are too small. A null pointer removes the limit.
-  void LimitRows(uint64_t* left) { rows_left_ = left; }
+  void LimitRows(uint64_t* left) { meter_.left = left; }
 
   // A command that changes a key twice makes two events, as in etcd.
   void Put(std::string_view key, std::string value, int64_t lease);
@@ -292,7 +303,9 @@ class Batch {
   void SetLease(const Lease& lease);
   void EraseLease(int64_t id);
   // Returns, in order, up to `max` keys of the lease at read_revision(), starting at `from`.
-  std::vector<std::string> Attached(int64_t lease, size_t max, std::string_view from = {}) const;
+  // It may end earlier, if the keys before its last one have more than `bytes_max`.
+  std::vector<std::string> Attached(int64_t lease, size_t max, std::string_view from = {},
+                                    size_t bytes_max = SIZE_MAX) const;
 
   // The quotas with all changes so far. Null if there are none.
   const Quotas* quotas() const { return quotas_.get(); }
@@ -348,7 +361,7 @@ class Batch {
   AppliedState state_;
   uint32_t sub_ = 0;
   uint64_t cost_ = 0;
-  uint64_t* rows_left_ = nullptr;
+  mutable RowMeter meter_;
   PendingKeys pending_;
   std::vector<Change> changes_;
   std::shared_ptr<Quotas> quotas_;

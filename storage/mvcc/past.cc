@@ -35,11 +35,13 @@ absl::StatusOr<std::optional<ChangeId>> FindMilestone(const DatabaseView& data,
 }  // namespace
 
 absl::StatusOr<KeyRecordPtr> ReadPast(const DatabaseView& data, std::string_view key,
-                                      std::optional<ChangeId> latest, Revision at) {
+                                      std::optional<ChangeId> latest, Revision at,
+                                      uint64_t* reads) {
   bool has_change = latest.has_value();
   ChangeId change = latest.value_or(ChangeId{});
   bool guided = false;
   for (int steps = 0;; ++steps) {
+    if (reads != nullptr) ++*reads;
     if (!guided && (!has_change || steps == kStepsUnguided)) {
       guided = true;
       ASSIGN_OR_RETURN(const std::optional<ChangeId> milestone, FindMilestone(data, key, at));

@@ -19,9 +19,10 @@ namespace kv {
 
 // Returns the record of `key` at revision `at`; null if the key did not exist then. `at` must not
 // be compacted. `latest` is the change that wrote the key's current record, which is newer than
-// `at`. It is empty if the key has no current record.
+// `at`. It is empty if the key has no current record. Adds its number of database reads to `reads`.
 absl::StatusOr<KeyRecordPtr> ReadPast(const DatabaseView& data, std::string_view key,
-                                      std::optional<ChangeId> latest, Revision at);
+                                      std::optional<ChangeId> latest, Revision at,
+                                      uint64_t* reads = nullptr);
 
 // Calls `visit` for the changes of the revisions `first` to `last`, in order.
 absl::Status VisitHistory(const DatabaseView& data, Revision first, Revision last,

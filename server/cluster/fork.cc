@@ -4,25 +4,21 @@
 #include <fmt/ranges.h>
 
 #include <algorithm>
-#include <array>
 #include <map>
 #include <ranges>
 #include <set>
 
 #include "base/mark.h"
-#include "proto/internal/command.pb.h"
 #include "server/kv/command.h"
+#include "server/kv/command_table.h"
 
 namespace kv::cluster {
 
 bool MayWriteData(const Entry& entry) {
-  using enum kvd::internal::Kind;
-  static constexpr auto kWithoutClient = std::to_array<uint32_t>(
-      {CLUSTER_VERSION, ACKNOWLEDGED, REQUIRE_TLS, STOP_PERMIT, ALARM, COMPACT, SIGNING_KEY,
-       LEASE_EXPIRE, LEASE_CHECKPOINT, TOKEN_EXTENSION});
   if (entry.kind != EntryKind::kCommand) return false;
   const std::optional<CommandView> command = ReadCommand(entry.data);
-  return !command || std::ranges::count(kWithoutClient, command->kind) == 0;
+  const std::optional<CommandTraits> traits = command ? TraitsOf(command->kind) : std::nullopt;
+  return !traits || traits->issuer != CommandTraits::Issuer::kMember;
 }
 
 bool MayHaveWritesAfter(Position kept, Position base, std::span<const EntryPtr> entries) {

@@ -1,7 +1,6 @@
 #include "server/kv/kv_machine.h"
 
 #include <algorithm>
-#include <array>
 #include <atomic>
 #include <map>
 #include <optional>
@@ -14,6 +13,7 @@
 #include "proto/etcd/rpc.pb.h"
 #include "proto/internal/command.pb.h"
 #include "proto/internal/parse.h"
+#include "server/kv/command_table.h"
 #include "server/kv/errors.h"
 #include "server/kv/quota_commands.h"
 #include "server/kv/txn.h"
@@ -55,26 +55,6 @@ uint64_t FoldEntry(uint64_t digest, const Entry& entry, const Batch& batch) {
   digest = Fold(digest, entry.checksum);
   digest = Fold(digest, static_cast<uint64_t>(batch.revision()));
   return Fold(digest, static_cast<uint64_t>(batch.compacted()));
-}
-
-// Returns the protobuf type that HasMoreFields needs to count the fields in a command of `kind`.
-const google::protobuf::Descriptor& BodyTypeOf(uint32_t kind) {
-  switch (kind) {
-    case kvd::internal::TXN:
-      return *etcdserverpb::TxnRequest::descriptor();
-    case kvd::internal::LEASE_EXPIRE:
-      return *kvd::internal::LeaseExpiry::descriptor();
-    case kvd::internal::LEASE_CHECKPOINT:
-      return *kvd::internal::LeaseCheckpoints::descriptor();
-    case kvd::internal::ACKNOWLEDGED:
-      return *kvd::internal::Acknowledged::descriptor();
-    case kvd::internal::QUOTA_CORRECTION:
-      return *kvd::internal::QuotaCorrection::descriptor();
-    case kvd::internal::ROLE_GRANT_PERMISSION:
-      return *etcdserverpb::AuthRoleGrantPermissionRequest::descriptor();
-    default:  // Other bodies have no nested messages, so any type without them will do.
-      return *kvd::internal::RequireTls::descriptor();
-  }
 }
 
 // Reports `error` to `damage` and returns true if data is corrupt or missing, or if the state is
@@ -204,6 +184,29 @@ Reply ExecuteCompaction(Batch& batch, const CommandView& command, bool wants_rep
   if (MUTANT("kv.apply_depends_on_caller") && !wants_reply) return {};
   batch.SetCompacted(request->revision());
   return RepliedAt(batch.revision(), etcdserverpb::CompactionResponse());
+}
+
+Reply ExecuteOnStore(Batch& batch, const CommandView& command, bool wants_reply) {
+  switch (command.kind) {
+    case kvd::internal::PUT: {
+      const std::optional<PutView> put = ReadPut(command.body);
+      return put ? DoPut(batch, *put, wants_reply) : Refused(MalformedCommandError("PutRequest"));
+    }
+    case kvd::internal::DELETE_RANGE: {
+      const auto request = BodyOf<etcdserverpb::DeleteRangeRequest>(command);
+      return request.ok() ? DoDeleteRange(batch, *request, command.min_version, wants_reply)
+                          : Refused(request.status());
+    }
+    case kvd::internal::TXN: {
+      const auto request = BodyOf<etcdserverpb::TxnRequest>(command);
+      return request.ok() ? DoTxn(batch, *request, command.over_rate, wants_reply)
+                          : Refused(request.status());
+    }
+    case kvd::internal::COMPACT:
+      return ExecuteCompaction(batch, command, wants_reply);
+    default:
+      return Refused(UnknownKindError(command.kind));
+  }
 }
 
 }  // namespace
@@ -504,12 +507,9 @@ absl::Status KvMachine::Explain(const std::shared_ptr<Mvcc>& used, absl::Status 
 }
 
 absl::Status KvMachine::DryRun(std::string_view bytes) {
-  using enum kvd::internal::Kind;
-  // Run only commands that read keys. They change only `batch`, which is discarded.
-  constexpr auto kReading =
-      std::to_array<uint32_t>({PUT, DELETE_RANGE, TXN, LEASE_REVOKE, LEASE_EXPIRE, QUOTA_SET});
   const std::optional<CommandView> command = ReadCommand(bytes);
-  if (!command || std::ranges::count(kReading, command->kind) == 0) return absl::OkStatus();
+  const std::optional<CommandTraits> traits = command ? TraitsOf(command->kind) : std::nullopt;
+  if (!traits || traits->reads != CommandTraits::Reads::kKeys) return absl::OkStatus();
   const std::shared_ptr<Mvcc> store = this->store();
   Batch batch(*store);
   const Position at = batch.applied_state().applied;
@@ -633,46 +633,38 @@ void KvMachine::NotifyListener(AppliedRevisions applied) {
 
 Reply KvMachine::Execute(Batch& batch, const CommandView& command, const Committed& committed,
                          std::vector<LeaseChange>& lease_changes) {
-  const bool wants_reply = committed.wants_reply;
+  using enum CommandTraits::Part;
+  const std::optional<CommandTraits> traits = TraitsOf(command.kind);
+  if (!traits) return Refused(UnknownKindError(command.kind));
   if (absl::Status status = Authorize(batch, command); !status.ok())
     return Refused(std::move(status));
-  // Run user and token commands before the alarm check, because they change no key.
-  if (ChangesUsers(command.kind)) return ExecuteUsers(batch, command);
-  if (command.kind == kvd::internal::TOKEN_EXTENSION) return ExecuteTokens(batch, command);
   if (absl::Status status = CheckAlarms(pending_.maintenance, command); !status.ok()) {
     return Refused(std::move(status));
   }
-  switch (command.kind) {
-    case kvd::internal::PUT: {
-      const std::optional<PutView> put = ReadPut(command.body);
-      return put ? DoPut(batch, *put, wants_reply) : Refused(MalformedCommandError("PutRequest"));
-    }
-    case kvd::internal::DELETE_RANGE: {
-      const auto request = BodyOf<etcdserverpb::DeleteRangeRequest>(command);
-      return request.ok() ? DoDeleteRange(batch, *request, command.min_version, wants_reply)
-                          : Refused(request.status());
-    }
-    case kvd::internal::TXN: {
-      const auto request = BodyOf<etcdserverpb::TxnRequest>(command);
-      return request.ok() ? DoTxn(batch, *request, command.over_rate, wants_reply)
-                          : Refused(request.status());
-    }
-    case kvd::internal::COMPACT:
-      return ExecuteCompaction(batch, command, wants_reply);
-    case kvd::internal::LEASE_GRANT:
-    case kvd::internal::LEASE_REVOKE:
-    case kvd::internal::LEASE_EXPIRE:
-    case kvd::internal::LEASE_CHECKPOINT:
+  switch (traits->part) {
+    case kStore:
+      return ExecuteOnStore(batch, command, committed.wants_reply);
+    case kLeases:
       return DoLeaseCommand(batch, command, committed.entry->position(),
                             LeaseOwnerOf(command, *pending_.users, pending_.cluster_version),
                             lease_changes);
-    case kvd::internal::QUOTA_SET:
-    case kvd::internal::QUOTA_REMOVE:
-    case kvd::internal::QUOTA_CORRECTION:
+    case kQuotas:
       if (command.min_version < kQuotaVersion) return Refused(UnknownKindError(command.kind));
       return DoQuotaCommand(batch, command, committed.entry->index);
-    case kvd::internal::CLUSTER_VERSION:
+    case kUsers:
+      return ExecuteUsers(batch, command);
+    case kTokens:
+      return ExecuteTokens(batch, command);
+    case kVersion:
       return ExecuteClusterVersion(batch, command);
+    case kMaintenance:
+      break;
+  }
+  return ExecuteMaintenance(batch, command);
+}
+
+Reply KvMachine::ExecuteMaintenance(Batch& batch, const CommandView& command) {
+  switch (command.kind) {
     case kvd::internal::ALARM:
       return ExecuteMaintenance<etcdserverpb::AlarmRequest>(batch, command, DoAlarm);
     case kvd::internal::DOWNGRADE:
@@ -745,11 +737,10 @@ absl::Status KvMachine::CheckCommand(std::string_view bytes) const {
   RETURN_IF_ERROR(CheckFormat(command, options_.machine_version));
   // Refuse CLUSTER_VERSION: only the leader may propose it, because it stops outdated members.
   const bool raises = command->kind == kvd::internal::CLUSTER_VERSION;
-  const bool known = command->kind != kvd::internal::UNSPECIFIED &&
-                     kvd::internal::Kind_IsValid(static_cast<int>(command->kind));
-  if (!known || raises) return UnknownKindError(command->kind);
+  const std::optional<CommandTraits> traits = TraitsOf(command->kind);
+  if (!traits || raises) return UnknownKindError(command->kind);
   // Limit the field count, because a slow parse would stall every member, also on log replay.
-  if (HasMoreFields(command->body, BodyTypeOf(command->kind), options_.command_fields_max)) {
+  if (HasMoreFields(command->body, *traits->body(), options_.command_fields_max)) {
     return MakeStatus(absl::StatusCode::kInvalidArgument,
                       "malformed command: its body is damaged or has more than {} fields (see "
                       "--max-txn-ops); nothing was changed",

@@ -246,6 +246,7 @@ class KvMachine : public StateMachine {
   Reply ExecuteUsers(Batch& batch, const CommandView& command);
   Reply ExecuteTokens(Batch& batch, const CommandView& command);
   Reply ExecuteClusterVersion(Batch& batch, const CommandView& command);
+  Reply ExecuteMaintenance(Batch& batch, const CommandView& command);
   template <typename Request>
   Reply ExecuteMaintenance(Batch& batch, const CommandView& command,
                            Reply (*change)(Maintenance&, const Request&, Revision));

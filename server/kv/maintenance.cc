@@ -6,6 +6,7 @@
 #include "base/status.h"
 #include "proto/etcd/rpc.pb.h"
 #include "proto/internal/command.pb.h"
+#include "server/kv/command_table.h"
 #include "server/kv/errors.h"
 
 namespace kv {
@@ -27,8 +28,7 @@ bool HoldsPut(const TxnRequest& txn) {
 }
 
 bool MayGrow(const CommandView& command) {
-  if (command.kind == kvd::internal::PUT || command.kind == kvd::internal::LEASE_GRANT) return true;
-  if (command.kind != kvd::internal::TXN) return false;
+  if (command.kind != kvd::internal::TXN) return true;
   const absl::StatusOr<TxnRequest> txn = BodyOf<TxnRequest>(command);
   return txn.ok() && HoldsPut(*txn);
 }
@@ -207,23 +207,11 @@ Reply DoDowngrade(Maintenance& state, const DowngradeRequest& request, Revision 
 
 absl::Status CheckAlarms(const Maintenance& state, const CommandView& command) {
   if (state.alarms.empty()) return absl::OkStatus();
-  switch (command.kind) {
-    case kvd::internal::ALARM:
-    case kvd::internal::DOWNGRADE:
-    case kvd::internal::STOP_PERMIT:
-    case kvd::internal::ACKNOWLEDGED:
-    case kvd::internal::REQUIRE_TLS:
-    case kvd::internal::CLUSTER_VERSION:
-    case kvd::internal::QUOTA_SET:
-    case kvd::internal::QUOTA_REMOVE:
-    case kvd::internal::QUOTA_CORRECTION:
-    case kvd::internal::LEASE_CHECKPOINT:  // It changes no key, and lease renewals depend on it.
-      return absl::OkStatus();
-    default:
-      break;
-  }
+  using Alarms = CommandTraits::Alarms;
+  const Alarms refused_by = TraitsOf(command.kind).value_or(CommandTraits()).refused_by;
+  if (refused_by == Alarms::kNone) return absl::OkStatus();
   if (state.Raised(etcdserverpb::CORRUPT)) return ToStatus(api::Error::kCorrupt);
-  if (state.Raised(etcdserverpb::NOSPACE) && MayGrow(command)) {
+  if (state.Raised(etcdserverpb::NOSPACE) && refused_by == Alarms::kAll && MayGrow(command)) {
     return ToStatus(api::Error::kNoSpace);
   }
   return absl::OkStatus();

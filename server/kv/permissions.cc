@@ -8,6 +8,7 @@
 #include "base/status.h"
 #include "proto/etcd/rpc.pb.h"
 #include "proto/internal/command.pb.h"
+#include "server/kv/command_table.h"
 #include "server/kv/errors.h"
 
 namespace kv {
@@ -162,6 +163,8 @@ absl::Status Permissions::Check(const etcdserverpb::TxnRequest& request) const {
 
 absl::Status Permissions::Check(const CommandView& command) const {
   if (unlimited_ || !login_status_.ok()) return login_status_;
+  const CommandTraits traits = TraitsOf(command.kind).value_or(CommandTraits());
+  if (traits.issuer != CommandTraits::Issuer::kUser) return CheckRoot();
   const auto check = [this](const auto& body) { return body.ok() ? Check(*body) : body.status(); };
   switch (command.kind) {
     case kvd::internal::PUT: {
@@ -180,7 +183,7 @@ absl::Status Permissions::Check(const CommandView& command) const {
       return CheckLease(Access::kWrite, revoke.id());
     }
     default:
-      return CheckRoot();
+      return PermissionDeniedError();
   }
 }
 

@@ -184,10 +184,6 @@ bool OnlyAddsPermissions(const Users& before, const Users& after) {
          std::ranges::all_of(before.roles, role_stays);
 }
 
-bool ChangesUsers(uint32_t kind) {
-  return kind >= kvd::internal::AUTH_ENABLE && kind <= kvd::internal::ROOT_PASSWORD;
-}
-
 absl::Status ChangeUsers(Users& state, const CommandView& command) {
   const auto with = [&](auto change) { return With(state, command, change); };
   switch (command.kind) {

@@ -19,8 +19,7 @@ namespace kv {
 // Whether `after` allows every login and request that `before` allows, with the same signing key.
 bool OnlyAddsPermissions(const Users& before, const Users& after);
 
-bool ChangesUsers(uint32_t kind);
-// Applies a command for which ChangesUsers is true. After an error, `state` must be discarded.
+// Applies a command of CommandTraits::Part::kUsers. After an error, `state` must be discarded.
 absl::Status ChangeUsers(Users& state, const CommandView& command);
 
 // A 128-bit hash of a token. Backups contain these ids, so finding a preimage must be infeasible.

@@ -1,6 +1,10 @@
-// A tag on an error, for a property that its code does not express. Copies of a status keep the
-// tag. A new status with the same text does not have it, and it is not sent to other processes.
+// A tag on an error: a typed reason that its code does not express, and the subject that it
+// concerns. Code decides by tags, and never by the words of a message. Copies of a status keep the
+// tag, and so does a leader's reply to a forwarded command. Clients do not get it.
 #pragma once
+
+#include <optional>
+#include <string>
 
 #include "absl/status/status.h"
 #include "absl/strings/cord.h"
@@ -8,13 +12,24 @@
 namespace kv {
 
 struct StatusTag {
-  const char* name;  // The name must be unique in the program.
+  const char* name;  // The name must be unique, and the same in all releases.
 
-  absl::Status AddTo(absl::Status error) const {
-    error.SetPayload(name, absl::Cord());
+  absl::Status AddTo(absl::Status error, const std::string& subject = {}) const {
+    error.SetPayload(name, absl::Cord(subject));
     return error;
   }
   bool IsOn(const absl::Status& status) const { return status.GetPayload(name).has_value(); }
+  std::optional<std::string> SubjectOf(const absl::Status& status) const {
+    const auto subject = status.GetPayload(name);
+    return subject ? std::optional(std::string(*subject)) : std::nullopt;
+  }
 };
+
+// Returns `error` with the tags of the error that it rephrases.
+inline absl::Status WithTagsOf(const absl::Status& cause, absl::Status error) {
+  cause.ForEachPayload(
+      [&](auto name, const absl::Cord& subject) { error.SetPayload(name, subject); });
+  return error;
+}
 
 }  // namespace kv

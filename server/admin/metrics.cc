@@ -28,6 +28,7 @@
 #include "base/version.h"
 #include "proto/etcd/errors.h"
 #include "proto/quota_share.h"
+#include "server/kv/errors.h"
 
 namespace kv::api {
 namespace {
@@ -544,7 +545,7 @@ class Metrics::CountedRpc final : public RpcMetrics {
   void Started() override { started_.Increment(); }
 
   void Handled(const absl::Status& status, absl::Duration took) override {
-    const bool by_quota = !status.ok() && Message(status).starts_with("quota exceeded for prefix ");
+    const bool by_quota = !status.ok() && kQuotaExceededTag.IsOn(status);
     (by_quota ? HandledAt(kQuotaCode) : HandledWith(status.code())).Increment();
     for (size_t i = 0; !status.ok() && i < kRefusals.size(); ++i) {
       if (Message(status) == kRefusals[i].first.text) ++state_->refusals[i];

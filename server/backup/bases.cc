@@ -34,13 +34,11 @@ absl::Status Failed(std::string_view what, const absl::Status& status) {
   return status.ok() ? status : MakeStatus(status.code(), "{}: {}", what, Message(status));
 }
 
-// Returns the name of the damaged object. It is parsed from `error`, because the verification runs
-// in another process. If `error` names no object, RocksDB rejected `base`, so returns its name.
+// Returns the name of the damaged object. If `error` names none, RocksDB has rejected `base`.
 std::string Culprit(const Repository& repository, const absl::Status& error, const Base& base) {
   const std::string folder = repository.UrlOf("");
-  const size_t at = Message(error).find("the object " + folder);
-  if (at == std::string::npos) return base.Name();
-  return Split(Message(error).substr(Message(error).find(folder, at) + folder.size()), ' ').front();
+  const std::string url = kDamagedObjectTag.SubjectOf(error).value_or("");
+  return url.starts_with(folder) ? url.substr(folder.size()) : base.Name();
 }
 
 absl::Status NoSpaceError() {

@@ -50,9 +50,10 @@ absl::StatusOr<std::unique_ptr<Replay>> Replay::Run(Planner& planner,
     absl::StatusOr<Plan> plan = planner.Choose(options.target);
     const size_t damaged = planner.damage().size();
     if (options.verify && damaged > 0) {
-      return absl::DataLossError(plan.ok() ? planner.damage().front() +
-                                                 "; a restore would try other objects"
-                                           : std::string(Message(plan.status())));
+      return WithTagsOf(planner.first_damage(),
+                        absl::DataLossError(plan.ok() ? planner.damage().front() +
+                                                            "; a restore would try other objects"
+                                                      : std::string(Message(plan.status()))));
     }
     RETURN_IF_ERROR(plan.status());
     options.on_plan(*plan);

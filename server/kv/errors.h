@@ -6,9 +6,13 @@
 
 #include "absl/status/status.h"
 #include "base/status.h"
+#include "base/status_tag.h"
 #include "proto/etcd/errors.h"
 
 namespace kv {
+
+// A quota has refused the request. The subject is its prefix.
+inline constexpr StatusTag kQuotaExceededTag{"kvd/quota-exceeded"};
 
 // The error for a command whose body does not parse as the protobuf message `type`.
 inline absl::Status MalformedCommandError(std::string_view type) {

@@ -11,6 +11,14 @@ namespace {
 
 bool Passes(int64_t use, int64_t limit) { return limit > 0 && use > limit; }
 
+template <typename... Args>
+absl::Status QuotaError(const Quota& quota, fmt::format_string<Args...> why, Args&&... args) {
+  return kQuotaExceededTag.AddTo(
+      MakeStatus(absl::StatusCode::kResourceExhausted, "quota exceeded for prefix \"{}\": {}",
+                 absl::CHexEscape(quota.prefix), fmt::format(why, std::forward<Args>(args)...)),
+      quota.prefix);
+}
+
 absl::Status BytesError(const Quotas::Entry& quota, const QuotaUse& use, int64_t more) {
   const std::string share =
       quota.measured ? fmt::format("{} % of the use is history",
@@ -19,10 +27,10 @@ absl::Status BytesError(const Quotas::Entry& quota, const QuotaUse& use, int64_t
   const char* step = more > quota.bytes                    ? "write less at once"
                      : use.live_bytes + more > quota.bytes ? "delete keys and compact the history"
                                                            : "compact the history";
-  return MakeStatus(absl::StatusCode::kResourceExhausted,
-                    "{}it uses {} of {} bytes, and the request needs {} more; {}; nothing was "
+  return QuotaError(quota,
+                    "it uses {} of {} bytes, and the request needs {} more; {}; nothing was "
                     "changed; {}, or have root raise --bytes with \"kvctl quota set\"",
-                    QuotaErrorHead(quota.prefix), use.bytes(), quota.bytes, more, share, step);
+                    use.bytes(), quota.bytes, more, share, step);
 }
 
 absl::Status CheckDemand(const Quotas::Entry& quota, const QuotaUse& use, const ReadSource& source,
@@ -43,10 +51,10 @@ absl::Status CheckDemand(const Quotas::Entry& quota, const QuotaUse& use, const 
     if (seen.insert(key).second && old != nullptr) --keys;
   }
   if (keys <= 0 || !Passes(use.keys + keys, quota.keys)) return absl::OkStatus();
-  return MakeStatus(absl::StatusCode::kResourceExhausted,
-                    "{}it has {} of {} keys, and the request adds {}; nothing was changed; delete "
+  return QuotaError(quota,
+                    "it has {} of {} keys, and the request adds {}; nothing was changed; delete "
                     "keys, or have root raise --keys with \"kvctl quota set\"",
-                    QuotaErrorHead(quota.prefix), use.keys, quota.keys, keys);
+                    use.keys, quota.keys, keys);
 }
 
 }  // namespace
@@ -88,14 +96,10 @@ absl::Status CheckNoRateApplies(const Quotas& quotas, const Writes& writes) {
 }
 
 absl::Status RateError(const Quota& quota) {
-  return MakeStatus(absl::StatusCode::kResourceExhausted,
-                    "{}its limit of writes per second is {}; nothing was changed; retry after a "
+  return QuotaError(quota,
+                    "its limit of writes per second is {}; nothing was changed; retry after a "
                     "pause, or have root raise --writes-per-second with \"kvctl quota set\"",
-                    QuotaErrorHead(quota.prefix), quota.writes_per_second);
-}
-
-std::string QuotaErrorHead(const std::string& prefix) {
-  return "quota exceeded for prefix \"" + absl::CHexEscape(prefix) + "\": ";
+                    quota.writes_per_second);
 }
 
 }  // namespace kv

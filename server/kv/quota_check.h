@@ -40,7 +40,4 @@ absl::Status CheckQuotas(const Quotas& quotas, const ReadSource& source, const W
 absl::Status CheckNoRateApplies(const Quotas& quotas, const Writes& writes);
 absl::Status RateError(const Quota& quota);
 
-// The message of each refusal begins with this text.
-std::string QuotaErrorHead(const std::string& prefix);
-
 }  // namespace kv

@@ -1,18 +1,16 @@
 #include "server/limits/quota_guard.h"
 
-#include "base/status.h"
-#include "server/kv/quota_check.h"
+#include "server/kv/errors.h"
 #include "server/kv/quota_commands.h"
 
 namespace kv::api {
 
 void QuotaGuard::CountIfRefusal(const absl::Status& error) {
-  constexpr std::string_view kEndOfHead = "\": ";
-  const size_t end = Message(error).rfind(kEndOfHead);
-  if (!absl::IsResourceExhausted(error) || end == std::string_view::npos) return;
+  const std::optional<std::string> prefix = kQuotaExceededTag.SubjectOf(error);
+  if (!prefix) return;
   const MutexLock lock(mutex_);
   if (refusals_.size() > 2 * kQuotasMax) refusals_.clear();  // Most belong to removed quotas.
-  ++refusals_[std::string(Message(error).substr(0, end + kEndOfHead.size()))];
+  ++refusals_[*prefix];
 }
 
 std::vector<kvd::v1::QuotaStatus> QuotaGuard::Describe() const {
@@ -30,7 +28,7 @@ std::vector<kvd::v1::QuotaStatus> QuotaGuard::Describe() const {
     status.set_measuring(!quota.measured);
     status.set_writes(use.writes);
     const MutexLock lock(mutex_);
-    const auto refused = refusals_.find(QuotaErrorHead(quota.prefix));
+    const auto refused = refusals_.find(quota.prefix);
     if (refused != refusals_.end()) status.set_refusals(refused->second);
   }
   return all;

@@ -23,8 +23,7 @@ class QuotaGuard {
  private:
   const KvMachine* const machine_;
   mutable Mutex mutex_;
-  // The key is QuotaErrorHead, because a refusal by the leader arrives only as a text.
-  std::map<std::string, int64_t> refusals_ ABSL_GUARDED_BY(mutex_);
+  std::map<std::string, int64_t> refusals_ ABSL_GUARDED_BY(mutex_);  // By prefix.
 };
 
 }  // namespace kv::api

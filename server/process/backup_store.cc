@@ -60,7 +60,11 @@ absl::Status VerifyNewest(char** argv) {
   return replay->RecordVerification(absl::Now());
 }
 
+// For damage, the first line is the URL of the object, or empty.
 int ReportVerification(const absl::Status& status) {
+  if (absl::IsDataLoss(status)) {
+    fmt::print(stderr, "{}\n", backup::kDamagedObjectTag.SubjectOf(status).value_or(""));
+  }
   fmt::print(stderr, "{}", Message(status));
   return status.ok() ? 0 : absl::IsDataLoss(status) ? kExitDamaged : 1;
 }
@@ -116,7 +120,10 @@ absl::Status VerifyInChild(const BackupConfig& config, uint64_t cluster_id,
     return MakeStatus(absl::StatusCode::kInternal, "its process was ended by signal {}; {}",
                       WTERMSIG(how), text.empty() ? "check the memory limit" : Trim(text));
   }
-  return WEXITSTATUS(how) == kExitDamaged ? absl::DataLossError(text) : absl::UnknownError(text);
+  if (WEXITSTATUS(how) != kExitDamaged) return absl::UnknownError(text);
+  const size_t url_end = text.find('\n');
+  return backup::kDamagedObjectTag.AddTo(absl::DataLossError(text.substr(url_end + 1)),
+                                         text.substr(0, url_end));
 }
 
 }  // namespace

@@ -4,6 +4,7 @@
 #include <cstdint>
 #include <utility>
 
+#include "absl/strings/cord.h"
 #include "base/status.h"
 #include "proto/internal/peer.pb.h"
 
@@ -52,6 +53,10 @@ std::string Encode(std::vector<ProposalResult> results) {
     if (!result.reply.status.ok()) {
       out->set_status_message(result.reply.status.message().data(),
                               result.reply.status.message().size());
+      result.reply.status.ForEachPayload([out](auto tag, const absl::Cord& subject) {
+        out->set_status_tag(std::string(tag));
+        out->set_status_subject(std::string(subject));
+      });
     }
     out->set_body(std::move(result.reply.body));
     out->mutable_position()->set_index(result.position.index);
@@ -76,6 +81,9 @@ std::optional<std::vector<ProposalResult>> DecodeProposalResults(std::string_vie
     if (answer.status_code() != 0) {
       result.reply.status = absl::Status(static_cast<absl::StatusCode>(answer.status_code()),
                                          answer.status_message());
+    }
+    if (!answer.status_tag().empty()) {
+      result.reply.status.SetPayload(answer.status_tag(), absl::Cord(answer.status_subject()));
     }
     result.reply.body = std::move(*answer.mutable_body());
     result.position = {.index = answer.position().index(), .term = answer.position().term()};

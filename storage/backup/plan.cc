@@ -137,6 +137,9 @@ absl::Status Planner::Avoid(const std::string& name, absl::Status error) {
   std::erase_if(bases_, has_name);
   std::erase_if(segments_, has_name);
   damage_.emplace_back(Message(error));
+  first_damage_.Update(kDamagedObjectTag.IsOn(error)
+                           ? error
+                           : kDamagedObjectTag.AddTo(error, repository_.UrlOf(name)));
   return error;
 }
 
@@ -211,7 +214,8 @@ absl::StatusOr<Point> Planner::FindTime(const std::vector<Chain>& chains, absl::
     places.push_back(fmt::format("revision {} (object {})", point.revision,
                                  repository_.UrlOf(segment ? segment->Name() : kHeadObject)));
   }
-  if (points.empty()) return OutOfRange(fmt::format("{} cannot be restored", TimeText(time)));
+  if (points.empty())
+    return kNotCoveredTag.AddTo(OutOfRange(fmt::format("{} cannot be restored", TimeText(time))));
   if (GoesBackTo(time, points.back(), chains)) {
     places.emplace_back("a later moment, which the backup does not cover");
   }
@@ -236,7 +240,7 @@ absl::StatusOr<Point> Planner::FindRevision(const std::vector<Chain>& chains, Re
                       "that expired several leases; use --to-revision={}",
                       revision, point.revision);
   }
-  return OutOfRange(fmt::format("revision {} cannot be restored", revision));
+  return kNotCoveredTag.AddTo(OutOfRange(fmt::format("revision {} cannot be restored", revision)));
 }
 
 absl::StatusOr<Plan> Planner::TryToChoose(const Target& target) {

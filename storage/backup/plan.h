@@ -30,6 +30,9 @@ struct Plan {
   uint64_t stored_bytes() const;  // The total size of the objects to download.
 };
 
+// The error of Planner::Choose if the target is outside of all chains.
+inline constexpr StatusTag kNotCoveredTag{"kvd/not-covered"};
+
 // Makes restore plans for one backup. Not thread-safe. The functions block.
 class Planner {
  public:
@@ -53,6 +56,7 @@ class Planner {
   // plans avoid it. Returns `error`.
   absl::Status Avoid(const std::string& name, absl::Status error);
   const std::vector<std::string>& damage() const { return damage_; }  // One message per object.
+  const absl::Status& first_damage() const { return first_damage_; }  // It has kDamagedObjectTag.
   // Messages about the first few unreadable objects that were ignored because they may be forged.
   const std::vector<std::string>& ignored() const { return ignored_; }
 
@@ -74,6 +78,7 @@ class Planner {
   std::vector<Base> bases_;
   std::vector<Segment> segments_;
   std::vector<std::string> damage_;
+  absl::Status first_damage_;
   std::vector<std::string> ignored_;
 };
 

@@ -51,7 +51,8 @@ absl::Status OtherKeyError(std::string_view url, std::string_view how) {
 bool NeedsOtherKey(const absl::Status& status) { return kOtherKeyTag.IsOn(status); }
 
 absl::Status DamagedObject(std::string_view url, std::string_view how) {
-  return MakeStatus(absl::StatusCode::kDataLoss, "the object {} {}", url, how);
+  return kDamagedObjectTag.AddTo(
+      MakeStatus(absl::StatusCode::kDataLoss, "the object {} {}", url, how), std::string(url));
 }
 
 Keyring::Keyring() : keys_{{std::string(kNoKey), std::string(crypto_kdf_KEYBYTES, '\0')}} {

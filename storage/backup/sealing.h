@@ -13,6 +13,7 @@
 
 #include "absl/status/statusor.h"
 #include "base/secret_key.h"
+#include "base/status_tag.h"
 #include "storage/objects/object_store.h"
 
 namespace rocksdb {
@@ -55,7 +56,8 @@ bool NeedsOtherKey(const absl::Status& status);
 inline bool IsUnreadable(const absl::Status& status) {
   return absl::IsDataLoss(status) || NeedsOtherKey(status);
 }
-// Returns a DataLoss error. `how` continues the sentence "the object URL …".
+inline constexpr StatusTag kDamagedObjectTag{"kvd/damaged-object"};  // The subject is its URL.
+// Returns a DataLoss error with that tag. `how` continues the sentence "the object URL …".
 absl::Status DamagedObject(std::string_view url, std::string_view how);
 
 }  // namespace kv::backup

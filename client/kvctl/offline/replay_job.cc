@@ -128,7 +128,7 @@ Outcome WithScratchState(ReplayJob& job, const std::function<Outcome(backup::Rep
   return WithScratchDirectory(job, [&]() -> Outcome {
     const auto replay = backup::Replay::Run(job.planner, job.options);
     ProgressLine::Clear();  // `use` may write to standard error directly.
-    if (!replay.ok()) return AsGeneralError(replay.status());
+    if (!replay.ok()) return WithTagsOf(replay.status(), AsGeneralError(replay.status()));
     for (const std::string& damage : job.planner.damage()) Warn(damage + "; it was not needed");
     return use(**replay);
   });

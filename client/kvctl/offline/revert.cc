@@ -14,7 +14,6 @@
 #include <utility>
 #include <vector>
 
-#include "absl/strings/match.h"
 #include "base/quoting.h"
 #include "client/kvctl/cli/requests.h"
 #include "client/kvctl/commands/commands.h"
@@ -96,8 +95,7 @@ class Revert {
         range_.set_revision(replay.plan().end.revision);
         return Run();
       });
-      if (!IsSameCluster(origin, cluster) ||
-          !absl::StrContains(outcome.status().message(), "cannot be restored;")) {
+      if (!IsSameCluster(origin, cluster) || !backup::kNotCoveredTag.IsOn(outcome.status())) {
         return outcome;
       }
       return MakeStatus(

@@ -4,7 +4,6 @@
 
 #include <utility>
 
-#include "absl/strings/match.h"
 #include "client/kvctl/cli/session.h"
 
 namespace kv::kvctl {
@@ -60,8 +59,7 @@ client::Answer<pb::DeleteRangeResponse> DeleteInParts(client::RpcClient* client,
     whole.response = std::move(so_far);
     if (whole.ok()) {
       first.set_key(part.range_end());
-    } else if (found.response.kvs_size() > 1 &&
-               absl::StrContains(whole.status.message(), "--in-parts")) {
+    } else if (found.response.kvs_size() > 1 && absl::IsResourceExhausted(whole.status)) {
       first.set_limit(found.response.kvs_size() / 2);  // Too large: retry with half the keys.
       more = true;
     } else {

@@ -3,8 +3,10 @@
 #include <utility>
 
 #include "base/status.h"
+#include "base/status_tag.h"
 #include "server/http/grpc_wire.h"
 #include "server/services/common/answers.h"
+#include "storage/disk/disk_error.h"
 
 namespace kv::api {
 namespace {
@@ -80,7 +82,8 @@ Task<int64_t> InnerCalls::EnsureLease(const Call& call, int64_t lease) {
 }
 
 absl::Status AsUnknown(const absl::Status& status) {
-  return absl::UnknownError(std::string(TextForClients(status)));
+  const absl::Status unknown = absl::UnknownError(std::string(TextForClients(status)));
+  return IsDiskError(status) ? unknown : WithTagsOf(status, unknown);  // Rephrase it only once.
 }
 
 std::string PrefixOf(const std::string& name) { return name + '/'; }

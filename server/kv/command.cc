@@ -85,6 +85,8 @@ std::optional<CommandView> ReadCommand(std::string_view bytes) {
     if (number == Command::kLoginRevisionFieldNumber) command.login_revision = value;
     if (number == Command::kOverRateFieldNumber) command.over_rate = value != 0;
     if (number == Command::kPredictableFieldNumber) command.predictable = value != 0;
+    if (number == Command::kKeysMaxFieldNumber) command.keys_max = value;
+    if (number == Command::kDeletionBytesMaxFieldNumber) command.deletion_bytes_max = value;
     if (number == Command::kTimeMsFieldNumber) command.time_ms = static_cast<int64_t>(value);
   };
   const auto on_bytes = [&command](int number, std::string_view value) {

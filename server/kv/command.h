@@ -39,6 +39,8 @@ struct CommandView {
   std::string_view rate_charges = {};
   bool over_rate = false;
   bool predictable = false;
+  uint64_t keys_max = 0;
+  uint64_t deletion_bytes_max = 0;
 };
 // Returns nothing if the bytes are not a Command.
 std::optional<CommandView> ReadCommand(std::string_view bytes);

@@ -194,13 +194,14 @@ Reply ExecuteOnStore(Batch& batch, const CommandView& command, bool wants_reply)
     }
     case kvd::internal::DELETE_RANGE: {
       const auto request = BodyOf<etcdserverpb::DeleteRangeRequest>(command);
-      return request.ok() ? DoDeleteRange(batch, *request, command.min_version, wants_reply)
+      return request.ok() ? DoDeleteRange(batch, *request, LimitsOf(command), wants_reply)
                           : Refused(request.status());
     }
     case kvd::internal::TXN: {
       const auto request = BodyOf<etcdserverpb::TxnRequest>(command);
-      return request.ok() ? DoTxn(batch, *request, command.over_rate, wants_reply)
-                          : Refused(request.status());
+      return request.ok()
+                 ? DoTxn(batch, *request, LimitsOf(command), command.over_rate, wants_reply)
+                 : Refused(request.status());
     }
     case kvd::internal::COMPACT:
       return ExecuteCompaction(batch, command, wants_reply);

@@ -191,10 +191,12 @@ KeyRecordPtr ReadSource::WithValue(KeyRecordPtr record) const {
 }
 
 absl::StatusOr<KeyRecordPtr> ReadSource::Get(std::string_view key) const {
-  if (view_ != nullptr) return view_->Get(key);
-  if (at_ == 0) return batch_->Get(key);
-  KeyRange single = KeyRange::FromRequest(key, {});
-  KeyIterator iterator = batch_->NewIterator(single, Direction::kAscending, at_);
+  return view_ != nullptr ? view_->Get(key) : GetWithoutValue(key);
+}
+
+absl::StatusOr<KeyRecordPtr> ReadSource::GetWithoutValue(std::string_view key) const {
+  if (batch_ != nullptr && at_ == 0) return batch_->Get(key);
+  KeyIterator iterator = NewIterator(KeyRange::FromRequest(key, {}), Direction::kAscending);
   if (iterator.Next()) return CopyKeyRecord(iterator.record());
   RETURN_IF_ERROR(iterator.status());
   return nullptr;

@@ -33,14 +33,20 @@ class ReadSource {
 
   // Get may omit a large value that is stored outside its record. WithValue loads that value.
   absl::StatusOr<KeyRecordPtr> Get(std::string_view key) const;
+  absl::StatusOr<KeyRecordPtr> GetWithoutValue(std::string_view key) const;  // Never reads one.
   KeyRecordPtr WithValue(KeyRecordPtr record) const;
   KeyIterator NewIterator(const KeyRange& range, Direction direction) const;
   absl::StatusOr<int64_t> Count(const KeyRange& range) const;
   absl::Status Charge(uint64_t bytes) const {  // See View::WithMeter.
     return view_ != nullptr ? view_->Charge(bytes) : absl::OkStatus();
   }
-  // Always returns false for a view, because only puts need this check.
-  bool HasLease(int64_t id) const { return batch_ != nullptr && batch_->HasLease(id); }
+  // A view has no leases. It returns true, and so leaves this check to the state machine.
+  bool HasLease(int64_t id) const { return batch_ == nullptr || batch_->HasLease(id); }
+  // Returns the status of a read. An error also fails the batch, because other members lack it.
+  absl::Status Require(absl::Status read) const {
+    if (batch_ != nullptr) batch_->Require(read);
+    return read;
+  }
 
  private:
   const View* view_ = nullptr;

@@ -5,6 +5,7 @@
 #include <algorithm>
 #include <compare>
 #include <string>
+#include <type_traits>
 #include <utility>
 #include <vector>
 
@@ -12,6 +13,7 @@
 #include "base/mark.h"
 #include "base/status.h"
 #include "proto/etcd/rpc.pb.h"
+#include "proto/internal/command.pb.h"
 
 namespace kv {
 namespace {
@@ -28,48 +30,55 @@ using etcdserverpb::TxnResponse;
 // Counts the stored keys and values that a command touches, and refuses it above the limits.
 class CommandWork {
  public:
-  // kNone is for reads outside the apply loop, which delay no command and can be cancelled.
-  enum class Limits { kEnforced, kNone };
-  explicit CommandWork(Limits limits = Limits::kEnforced, int64_t keys_max = kCommandKeysMax)
-      : limited_(limits == Limits::kEnforced), keys_max_(keys_max) {}
+  // Reads outside the apply loop need no limits, because they delay no command and can be
+  // cancelled.
+  explicit CommandWork(std::optional<WorkLimits> limits) : limits_(limits) {}
 
-  bool exceeded() const { return exceeded_; }
+  bool counts_bytes() const { return limits_ && limits_->deletion_bytes; }
+  int64_t keys() const { return keys_; }
+  uint64_t deletion_bytes() const { return deletion_bytes_; }
   uint64_t cost() const { return static_cast<uint64_t>(keys_) * Batch::kRowCost + compared_bytes_; }
 
   absl::Status AddKeys(int64_t keys) {
     keys_ += keys;
-    if (!limited_ || keys_ <= keys_max_) return absl::OkStatus();
-    exceeded_ = true;
+    if (!limits_ || keys_ <= limits_->keys) return absl::OkStatus();
     return MakeStatus(absl::StatusCode::kResourceExhausted,
                       "the request compares and deletes more than {} keys, the limit for one "
                       "request; nothing was changed; use smaller ranges, or delete them with "
                       "\"kvctl del --in-parts\"",
-                      keys_max_);
+                      limits_->keys);
+  }
+  absl::Status Delete(std::string_view key, const RecordView& record) {
+    deletion_bytes_ += MemoryToDelete(key, record);
+    if (!counts_bytes() || deletion_bytes_ <= *limits_->deletion_bytes) return absl::OkStatus();
+    return MakeStatus(
+        absl::StatusCode::kResourceExhausted,
+        "to delete these keys takes more than {} bytes of memory, the limit for one request; "
+        "nothing was changed; delete them in parts, for example with \"kvctl del --in-parts\"",
+        *limits_->deletion_bytes);
   }
   absl::Status KeepValue(const KeyRecord& record) {
     kept_bytes_ += record.value_bytes();
-    if (!limited_ || kept_bytes_ <= kKeptBytesMax) return absl::OkStatus();
-    exceeded_ = true;
+    if (!limits_ || kept_bytes_ <= kKeptBytesMax) return absl::OkStatus();
     return MakeStatus(absl::StatusCode::kResourceExhausted,
                       "the transaction keeps values of more than {} bytes with ignore_value, the "
                       "limit for one transaction; nothing was changed; split it into smaller ones",
                       kKeptBytesMax);
   }
-  absl::Status CompareValue(uint64_t bytes) {
+  absl::Status CompareBytes(uint64_t bytes) {
     compared_bytes_ += bytes;
-    if (!limited_ || compared_bytes_ <= kComparedBytesMax) return absl::OkStatus();
-    exceeded_ = true;
-    return MakeStatus(absl::StatusCode::kResourceExhausted,
-                      "the transaction compares values of more than {} bytes, the limit for one "
-                      "transaction; nothing was changed; compare revisions instead",
-                      kComparedBytesMax);
+    if (!limits_ || compared_bytes_ <= kComparedBytesMax) return absl::OkStatus();
+    return MakeStatus(
+        absl::StatusCode::kResourceExhausted,
+        "the transaction compares keys and values of more than {} bytes, the limit for one "
+        "transaction; nothing was changed; compare revisions, or use smaller ranges",
+        kComparedBytesMax);
   }
 
  private:
-  const bool limited_;
-  const int64_t keys_max_;
-  bool exceeded_ = false;
+  const std::optional<WorkLimits> limits_;
   int64_t keys_ = 0;
+  uint64_t deletion_bytes_ = 0;
   uint64_t kept_bytes_ = 0;
   uint64_t compared_bytes_ = 0;
 };
@@ -126,7 +135,7 @@ absl::StatusOr<bool> Holds(const ReadSource& source, const Compare& compare, Com
     ASSIGN_OR_RETURN(KeyRecordPtr record, source.Get(compare.key()));
     if (record == nullptr) return HoldsForMissingKey(compare);
     if (NeedsValue(compare, ViewOf(*record))) {
-      RETURN_IF_ERROR(work.CompareValue(record->value_bytes()));
+      RETURN_IF_ERROR(work.CompareBytes(record->value_bytes()));
       record = source.WithValue(std::move(record));
     }
     return Holds(compare, ViewOf(*record));
@@ -138,13 +147,14 @@ absl::StatusOr<bool> Holds(const ReadSource& source, const Compare& compare, Com
   while (iterator.Next()) {
     any = true;
     RETURN_IF_ERROR(work.AddKeys(1));
+    if (work.counts_bytes()) RETURN_IF_ERROR(work.CompareBytes(iterator.key().size()));
     if (NeedsValue(compare, iterator.record())) {
-      RETURN_IF_ERROR(work.CompareValue(iterator.record().value_bytes()));
+      RETURN_IF_ERROR(work.CompareBytes(iterator.record().value_bytes()));
       if (!iterator.ReadValue()) break;
     }
     if (!Holds(compare, iterator.record())) return false;
   }
-  RETURN_IF_ERROR(iterator.status());
+  RETURN_IF_ERROR(source.Require(iterator.status()));
   return any || HoldsForMissingKey(compare);
 }
 
@@ -181,17 +191,26 @@ absl::Status CheckRead(const RangeRequest& request, const AppliedState& state) {
 absl::Status CheckPut(const ReadSource& source, const PutView& put, CommandWork& work) {
   if (put.lease != 0 && !source.HasLease(put.lease)) return ToStatus(api::Error::kLeaseNotFound);
   if (!put.ignore_value && !put.ignore_lease) return absl::OkStatus();
-  ASSIGN_OR_RETURN(const KeyRecordPtr record, source.Get(put.key));
+  ASSIGN_OR_RETURN(const KeyRecordPtr record, source.GetWithoutValue(put.key));
   if (record == nullptr) return ToStatus(api::Error::kKeyNotFound);
   return put.ignore_value ? work.KeepValue(*record) : absl::OkStatus();
 }
 
 absl::Status CheckDeletion(const ReadSource& source, const DeleteRangeRequest& request,
                            CommandWork& work) {
-  if (request.range_end().empty()) return absl::OkStatus();
-  ASSIGN_OR_RETURN(const int64_t keys,
-                   source.Count(KeyRange::FromRequest(request.key(), request.range_end())));
-  return work.AddKeys(kRangeKeys + keys);
+  if (request.range_end().empty()) {
+    if (!work.counts_bytes()) return absl::OkStatus();
+    ASSIGN_OR_RETURN(const KeyRecordPtr record, source.GetWithoutValue(request.key()));
+    return record == nullptr ? absl::OkStatus() : work.Delete(request.key(), ViewOf(*record));
+  }
+  RETURN_IF_ERROR(work.AddKeys(kRangeKeys));
+  KeyIterator iterator = source.NewIterator(
+      KeyRange::FromRequest(request.key(), request.range_end()), Direction::kAscending);
+  while (iterator.Next()) {
+    RETURN_IF_ERROR(work.AddKeys(1));
+    RETURN_IF_ERROR(work.Delete(iterator.key(), iterator.record()));
+  }
+  return source.Require(iterator.status());
 }
 
 PutView ViewOf(const etcdserverpb::PutRequest& put) {
@@ -459,16 +478,27 @@ class ReplyEstimate {
 
 }  // namespace
 
-absl::Status CheckReply(const View& view, const DeleteRangeRequest& request, uint64_t bytes_max) {
-  return ReplyEstimate(view, bytes_max).Add(request);
+WorkLimits LimitsOf(const CommandView& command) {
+  if (command.min_version >= kWorkLimitsVersion) {
+    return {
+        .keys = static_cast<int64_t>(std::min<uint64_t>(command.keys_max, kLargeDeletionKeysMax)),
+        .deletion_bytes = command.deletion_bytes_max};
+  }
+  const bool is_large =
+      command.kind == kvd::internal::DELETE_RANGE && command.min_version == kLargeDeletionVersion;
+  return {.keys = is_large ? kLargeDeletionKeysMax : kCommandKeysMax};
 }
 
-absl::Status CheckReply(const View& view, const TxnRequest& request, uint64_t bytes_max) {
-  CommandWork work(CommandWork::Limits::kNone);
-  Path path;
-  RETURN_IF_ERROR(EvaluateCompares(ReadSource(view), request, work, path));
-  PathReader taken = path.begin();
-  return ReplyEstimate(view, bytes_max).Add(request, taken);
+std::string EncodeLimits(const WorkLimits& limits, uint32_t cluster_version) {
+  kvd::internal::Command more;
+  if (cluster_version >= kWorkLimitsVersion) {
+    more.set_min_version(kWorkLimitsVersion);
+    more.set_keys_max(static_cast<uint64_t>(limits.keys));
+    more.set_deletion_bytes_max(limits.deletion_bytes.value_or(UINT64_MAX));
+  } else if (limits.keys > kCommandKeysMax) {
+    more.set_min_version(kLargeDeletionVersion);
+  }
+  return more.SerializeAsString();
 }
 
 Writes WritesOf(const etcdserverpb::PutRequest& request) { return {.puts = {ViewOf(request)}}; }
@@ -483,17 +513,40 @@ Writes WritesOf(const TxnRequest& request) {
   return writes;
 }
 
-absl::StatusOr<Writes> ChosenWrites(const View& view, const TxnRequest& request) {
-  CommandWork work;
-  Path path;
-  RETURN_IF_ERROR(EvaluateCompares(ReadSource(view), request, work, path));
-  Writes writes = WritesOnPath(request, path);
-  if (!writes.puts.empty()) return writes;  // A view cannot check their leases.
-  // No rate limits a transaction without puts. So one that will fail must not enter the log.
-  PathReader checked = path.begin();
-  RETURN_IF_ERROR(Check(ReadSource(view), view.applied_state(), request, checked, work));
-  return writes;
+template <typename Request>
+absl::StatusOr<Trial> TryWrite(const View& view, const Request& request, const WorkLimits& limits,
+                               std::optional<uint64_t> reply_bytes_max) {
+  const ReadSource source(view);
+  ReplyEstimate reply(view, reply_bytes_max.value_or(0));
+  CommandWork work(limits);
+  Trial trial;
+  if constexpr (std::is_same_v<Request, TxnRequest>) {
+    Path path;
+    RETURN_IF_ERROR(EvaluateCompares(source, request, work, path));
+    PathReader estimated = path.begin();
+    if (reply_bytes_max) RETURN_IF_ERROR(reply.Add(request, estimated));
+    PathReader checked = path.begin();
+    trial.refusal = Check(source, view.applied_state(), request, checked, work);
+    const bool is_own = absl::IsInvalidArgument(trial.refusal) || absl::IsOutOfRange(trial.refusal);
+    if (!is_own) RETURN_IF_ERROR(trial.refusal);
+    trial.writes = WritesOnPath(request, path);
+  } else {
+    trial.writes = WritesOf(request);
+  }
+  if constexpr (std::is_same_v<Request, DeleteRangeRequest>) {
+    if (reply_bytes_max) RETURN_IF_ERROR(reply.Add(request));
+    RETURN_IF_ERROR(CheckDeletion(source, request, work));
+  }
+  trial.keys = work.keys();
+  trial.deletion_bytes = work.deletion_bytes();
+  return trial;
 }
+template absl::StatusOr<Trial> TryWrite(const View&, const etcdserverpb::PutRequest&,
+                                        const WorkLimits&, std::optional<uint64_t>);
+template absl::StatusOr<Trial> TryWrite(const View&, const DeleteRangeRequest&, const WorkLimits&,
+                                        std::optional<uint64_t>);
+template absl::StatusOr<Trial> TryWrite(const View&, const TxnRequest&, const WorkLimits&,
+                                        std::optional<uint64_t>);
 
 bool OrdersValues(const Compare& compare) {
   return compare.target() == Compare::VALUE &&
@@ -501,7 +554,7 @@ bool OrdersValues(const Compare& compare) {
 }
 
 Reply DoPut(Batch& batch, const PutView& put, bool wants_reply) {
-  CommandWork work(CommandWork::Limits::kNone);  // One put rewrites at most one value.
+  CommandWork work(std::nullopt);  // One put rewrites at most one value.
   const ReadSource source(batch, 0);
   absl::Status status = CheckPut(source, put, work);
   if (status.ok() && batch.quotas() != nullptr) {
@@ -514,10 +567,9 @@ Reply DoPut(Batch& batch, const PutView& put, bool wants_reply) {
   return Replied(budget, response);
 }
 
-Reply DoDeleteRange(Batch& batch, const DeleteRangeRequest& request, uint32_t min_version,
+Reply DoDeleteRange(Batch& batch, const DeleteRangeRequest& request, const WorkLimits& limits,
                     bool wants_reply) {
-  CommandWork work(CommandWork::Limits::kEnforced,
-                   min_version >= kLargeDeletionVersion ? kLargeDeletionKeysMax : kCommandKeysMax);
+  CommandWork work(limits);
   if (absl::Status status = CheckDeletion(ReadSource(batch, 0), request, work); !status.ok()) {
     return Refused(std::move(status));
   }
@@ -527,12 +579,12 @@ Reply DoDeleteRange(Batch& batch, const DeleteRangeRequest& request, uint32_t mi
   return Replied(budget, response);
 }
 
-Reply DoTxn(Batch& batch, const TxnRequest& request, bool over_rate, bool wants_reply) {
+Reply DoTxn(Batch& batch, const TxnRequest& request, const WorkLimits& limits, bool over_rate,
+            bool wants_reply) {
   const ReadSource source(batch, 0);
-  CommandWork work;
+  CommandWork work(limits);
   Path path;
   absl::Status status = EvaluateCompares(source, request, work, path);
-  if (!work.exceeded()) batch.Require(status);
   if (status.ok()) {
     PathReader checked = path.begin();
     status = Check(source, batch.applied_state(), request, checked, work);
@@ -563,7 +615,7 @@ absl::Status AnswerTxn(const View& view, const TxnRequest& request, uint64_t byt
   // Nesting allows thousands of comparisons, so such a transaction has the limits of a write.
   const bool nested = std::ranges::any_of(request.success(), &RequestOp::has_request_txn) ||
                       std::ranges::any_of(request.failure(), &RequestOp::has_request_txn);
-  CommandWork work(nested ? CommandWork::Limits::kEnforced : CommandWork::Limits::kNone);
+  CommandWork work(nested ? std::optional(WorkLimits()) : std::nullopt);
   Path path;
   RETURN_IF_ERROR(EvaluateCompares(now, request, work, path));
   PathReader checked = path.begin();

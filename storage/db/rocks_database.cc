@@ -611,6 +611,10 @@ class RocksDatabase : public Database {
     if (sync == Sync::kYes) open_->ledger->DeletePostponed();
     rocksdb::WriteBatch& batch = batch_;
     batch.Clear();
+    // Reserve the memory of a large batch, because growing would double it.
+    constexpr size_t kRowFrameBytes = 12;
+    const size_t bytes = writes.bytes() + kRowFrameBytes * writes.size();
+    if (bytes > kBatchBytesKept) batch = rocksdb::WriteBatch(bytes);
     for (const WriteSet::Change& change : writes.changes()) {
       rocksdb::Status added;
       rocksdb::ColumnFamilyHandle* const family = open_->FamilyOf(change.key);
@@ -627,7 +631,7 @@ class RocksDatabase : public Database {
     options.disableWAL = !write_ahead_log_;
     options.sync = sync == Sync::kYes;
     const rocksdb::Status written = open_->db->Write(options, &batch);
-    if (batch.GetDataSize() > kBatchBytesKept) batch_ = rocksdb::WriteBatch();
+    if (bytes > kBatchBytesKept) batch_ = rocksdb::WriteBatch();
     return open_->Failed(written, "write to");
   }
 

@@ -39,14 +39,36 @@ void WriteLeases(const std::map<int64_t, std::optional<Lease>>& leases, WriteSet
   }
 }
 
+// The bytes of a key in the rows of its deletion: in the tables k, h and v, and with a lease in a.
+// Table v has two bytes for each zero.
+size_t KeyBytesInRows(std::string_view key, int64_t lease) {
+  return (lease == 0 ? 3 : 4) * key.size() + static_cast<size_t>(std::ranges::count(key, '\0'));
+}
+
+// Reserves the memory for large values and for deletions, because growing would double it.
 template <typename Change>
-void ReserveLargeValues(const std::vector<Change>& changes, WriteSet& writes) {
+void ReserveRows(const std::vector<Change>& changes, WriteSet& writes) {
   size_t large = 0;
-  for (const Change& change : changes) large += change.record->apart.bytes;
+  for (const Change& change : changes) {
+    large += change.record->apart.bytes;
+    if (!change.record->tombstone || change.previous == nullptr) continue;
+    large += KeyBytesInRows(change.key->first, change.previous->lease) +
+             EncodedBytes(ViewOf(*change.previous));
+  }
   if (large > 0) writes.Reserve(large + changes.size() * kRowsBytes);
 }
 
 }  // namespace
+
+// The rows exist three times: in the WriteSet, in RocksDB's batch and in its memtable. Key and
+// value are also in the pending change and in its event. A value that is stored apart is not
+// copied.
+uint64_t MemoryToDelete(std::string_view key, const RecordView& record) {
+  constexpr uint64_t kOverheadBytes = 1300;
+  const uint64_t value = record.value_bytes() < kApartBytesMin ? record.value_bytes() : 0;
+  return kOverheadBytes + 3 * (KeyBytesInRows(key, record.lease) + value) +
+         2 * (key.size() + value);
+}
 
 Batch::Batch(Mvcc& store) : store_(store) {
   const MutexLock lock(store.state_mutex_);
@@ -349,7 +371,7 @@ void Batch::Rows::Replace(size_t bytes) {
 Batch::Rows Batch::EncodeRows() const {
   Rows rows;
   WriteSet& writes = rows.writes;
-  ReserveLargeValues(changes_, writes);
+  ReserveRows(changes_, writes);
   std::string row;
   std::string bytes;
   for (const auto& [key, pending] : pending_) {

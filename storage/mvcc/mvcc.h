@@ -374,6 +374,10 @@ class Batch {
   std::map<int64_t, std::vector<const PendingKeys::value_type*>> attached_;
 };
 
+// Returns the bytes of memory that a Batch and its Commit need to delete this key. The result of
+// commands depends on it, so a change needs a new machine version.
+uint64_t MemoryToDelete(std::string_view key, const RecordView& record);
+
 // The size of a range of keys.
 struct Footprint {
   int64_t keys = 0;        // The exact number of live keys.

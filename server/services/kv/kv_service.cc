@@ -18,9 +18,8 @@
 #include "server/kv/errors.h"
 #include "server/kv/kv_machine.h"
 #include "server/kv/range.h"
-#include "server/kv/rate_limiter.h"
 #include "server/kv/txn.h"
-#include "server/limits/deletions.h"
+#include "server/limits/admission.h"
 #include "server/monitor/monitor.h"
 #include "server/rpc/errors.h"
 #include "server/services/common/answers.h"
@@ -43,7 +42,6 @@ using etcdserverpb::RequestOp;
 using etcdserverpb::TxnRequest;
 using etcdserverpb::TxnResponse;
 
-constexpr int kPointOpsMax = 8;  // The most operations and comparisons in a small transaction.
 constexpr uint64_t kAtOnceBytesMax = uint64_t{64} << 10;
 constexpr uint64_t kBurstAtOnceBytesMax = uint64_t{4} << 10;  // kAtOnceBytesMax under load.
 constexpr size_t kParsedOpBytes = 200;
@@ -173,137 +171,7 @@ void Answer(const KvService::Parts& parts, const Call& call, bool serializable, 
   serializable ? answer(absl::OkStatus()) : parts.context.Read(call, std::move(answer));
 }
 
-// An estimate of the work to apply a command, and of the size of its response.
-struct Cost {
-  // If set, the estimate reads the disk to learn what it must otherwise assume.
-  const View* view = nullptr;
-  uint64_t bytes = 0;     // The cost for the Throttle.
-  int64_t deletions = 0;  // The number of deletions of single keys.
-  bool deletes_range = false;
-  uint64_t read_keys = 0;      // A lower bound of the keys in the ranges that the command reads.
-  uint64_t compared_keys = 0;  // The same for the ranges that it compares.
-  uint64_t returned = 0;       // An upper bound of the key-values in the response.
-};
-
-// The assumed size of a compared or rewritten value.
-constexpr uint64_t kValueCost = uint64_t{256} << 10;
-// Where applications share the cluster, one could enlarge the value later. So assume the largest.
-constexpr uint64_t kTenantValueCost = uint64_t{1536} << 10;
-// The assumed cost of a range, and the cost of each key in it. The assumed cost is high, because
-// CountAtLeast misses small ranges, and the recently deleted keys that a read must step over.
-struct RangeCost {
-  uint64_t range = 0;
-  uint64_t key = 0;
-};
-constexpr RangeCost kReadCost = {.range = uint64_t{256} << 10, .key = 64};
-constexpr RangeCost kDeletionCost = {.range = uint64_t{1} << 20, .key = 1024};
-// The least cost of a range or a value that was measured. It may grow before the command is
-// applied, so the Throttle must not admit more than 128 of them at a time.
-constexpr uint64_t kMeasuredCost = Throttle::kCostMax / 128;
-constexpr uint64_t kMeasuredKeysMax = 2048;
-constexpr double kMicrosecondCost = 256;  // Only the time of a measurement shows deleted keys.
-// Once a transaction costs this much, its remaining ranges are not counted.
-constexpr uint64_t kCountedMax = uint64_t{100} << 20;
-
-// Adds the cost of a range. Returns the number of keys that it counted.
-uint64_t AddRange(const KvMachine& machine, const std::string& key, const std::string& range_end,
-                  const RangeCost& rate, Cost& cost) {
-  if (range_end.empty() || cost.bytes >= kCountedMax) return 0;
-  const KeyRange range = KeyRange::FromRequest(key, range_end);
-  auto keys = static_cast<uint64_t>(machine.CountAtLeast(range));
-  const bool measures = cost.view != nullptr && keys < kMeasuredKeysMax / 2;
-  if (measures) {
-    KeyIterator iterator = cost.view->NewIterator(range, Direction::kAscending);
-    for (keys = 0; keys < kMeasuredKeysMax && iterator.Next();) ++keys;
-  }
-  cost.bytes += (measures ? kMeasuredCost : rate.range) + keys * rate.key;
-  return keys;
-}
-
-// Adds the cost of rewriting or comparing the values of a range.
-void AddValue(const KvMachine& machine, const std::string& key, const std::string& range_end,
-              Cost& cost) {
-  if (machine.quotas() != nullptr) {
-    cost.bytes += kTenantValueCost;
-  } else if (cost.view == nullptr || cost.bytes >= kCountedMax || !range_end.empty()) {
-    cost.bytes += kValueCost;
-  } else {
-    KeyIterator at = cost.view->NewIterator(KeyRange::FromRequest(key, {}), Direction::kAscending);
-    cost.bytes += kMeasuredCost + (at.Next() ? at.record().value_bytes() : 0);
-  }
-}
-
-// The most key-values that a range returns. No response has more than kReadRowsMax.
-uint64_t MostReturned(const std::string& range_end, int64_t limit) {
-  if (range_end.empty()) return 1;
-  return limit > 0 ? std::min(static_cast<uint64_t>(limit), kReadRowsMax) : kReadRowsMax;
-}
-
-void AddCost(const KvMachine& machine, const DeleteRangeRequest& request, Cost& cost) {
-  if (request.range_end().empty()) {
-    ++cost.deletions;
-  } else {
-    cost.deletes_range = true;
-  }
-  if (request.prev_kv()) cost.returned += MostReturned(request.range_end(), /*limit=*/0);
-  AddRange(machine, request.key(), request.range_end(), kDeletionCost, cost);
-}
-
-void AddCost(const KvMachine& machine, const PutRequest& request, Cost& cost) {
-  if (request.ignore_value()) AddValue(machine, request.key(), {}, cost);
-  if (request.prev_kv()) ++cost.returned;
-}
-
-void AddCost(const KvMachine& machine, const TxnRequest& request, Cost& cost) {
-  for (const etcdserverpb::Compare& compare : request.compare()) {
-    cost.compared_keys += AddRange(machine, compare.key(), compare.range_end(), kReadCost, cost);
-    if (OrdersValues(compare)) AddValue(machine, compare.key(), compare.range_end(), cost);
-  }
-  const uint64_t before = cost.bytes;
-  uint64_t most = before;  // Only one of the branches runs.
-  for (const auto* ops : {&request.success(), &request.failure()}) {
-    cost.bytes = before;
-    for (const RequestOp& op : *ops) {
-      if (op.has_request_put()) AddCost(machine, op.request_put(), cost);
-      if (op.has_request_delete_range()) AddCost(machine, op.request_delete_range(), cost);
-      if (op.has_request_txn()) AddCost(machine, op.request_txn(), cost);
-      if (op.has_request_range()) {
-        const RangeRequest& range = op.request_range();
-        if (!range.count_only()) cost.returned += MostReturned(range.range_end(), range.limit());
-        cost.read_keys += AddRange(machine, range.key(), range.range_end(), kReadCost, cost);
-      }
-    }
-    most = std::max(most, cost.bytes);
-  }
-  cost.bytes = most;
-}
-
-// Returns the cost of a command for the Throttle, as measured in `view`.
-template <typename Request>
-uint64_t MeasureCost(const KvService::Parts& parts, const View& view, const Request& request,
-                     uint64_t assumed) {
-  const absl::Duration began = parts.runtime.Uptime();
-  Cost cost{.view = &view};
-  AddCost(parts.machine, request, cost);
-  const double time = absl::ToDoubleMicroseconds(parts.runtime.Uptime() - began) * kMicrosecondCost;
-  return std::max(cost.bytes, std::min(static_cast<uint64_t>(time), assumed));
-}
-
-// Returns the memory for a large deletion (deletions.h), or 0 if the request has the usual limits.
-template <typename Request>
-absl::StatusOr<uint64_t> CheckDeletionsBy(const KvService::Parts& parts, const Principal& principal,
-                                          const View& view, const Request& request) {
-  if constexpr (std::is_same_v<Request, DeleteRangeRequest>) {
-    if (parts.monitor != nullptr && parts.machine.cluster_version() >= kLargeDeletionVersion &&
-        parts.context.PermissionsOf(principal).CheckRoot().ok()) {
-      return MeasureLargeDeletion(view, request, parts.options.deletion_bytes_max);
-    }
-  }
-  RETURN_IF_ERROR(CheckDeletions(view, request, parts.options.deletion_bytes_max));
-  return uint64_t{0};
-}
-
-Task<> AskForSpareMemory(Monitor& monitor, uint64_t bytes) {
+Task<uint64_t> AskForSpareMemory(Monitor& monitor, uint64_t bytes) {
   const absl::StatusOr<std::string> answer = co_await Await<absl::StatusOr<std::string>>(
       [&](auto done) { monitor.ClusterStatus(Monitor::Encoding::kProtobuf, std::move(done)); });
   CO_RETURN_IF_ERROR(answer.status());
@@ -313,172 +181,90 @@ Task<> AskForSpareMemory(Monitor& monitor, uint64_t bytes) {
   co_return CheckSpareMemory(cluster, bytes);
 }
 
-// What the check of a command has found.
-struct Checked {
-  uint64_t cost = 0;         // See MeasureCost.
-  uint64_t large_bytes = 0;  // See CheckDeletionsBy.
-};
-
-// Runs `check` on a reading thread, and proposes the command if it passes.
-template <typename Response, typename Check>
-Task<Encoded<Response>> CheckThenPropose(const KvService::Parts& parts, Throttle& throttle,
-                                         Call call, Check check, std::string command) {
-  const absl::Duration began = parts.runtime.Uptime();
-  // Wait for a read index first, because on a stale state `check` could count too few keys.
-  CO_RETURN_IF_ERROR(co_await parts.context.ReadIndex(call));
-  CO_ASSIGN_OR_RETURN(const Checked checked,
-                      co_await RunRead(parts.reads, ReadScheduler::Long(call), std::move(check)));
-  if (checked.large_bytes > 0) {
-    CO_RETURN_IF_ERROR(co_await AskForSpareMemory(*parts.monitor, checked.large_bytes));
-    command = EncodeCommand(kvd::internal::DELETE_RANGE, std::string(ReadCommand(command)->body),
-                            kLargeDeletionVersion);
-    call.long_running = true;
-  }
-  call.timeout -= parts.runtime.Uptime() - began;
-  if (call.timeout <= absl::ZeroDuration()) co_return ToStatus(Error::kTimeout);
-  co_return co_await Await<absl::StatusOr<Encoded<Response>>>([&](auto done) {
-    parts.context.ProposeThrottled<Response>(throttle, call, checked.cost, std::move(command),
-                                             std::move(done));
-  });
+template <typename Request>
+WriteAdmission<Request> AdmissionOf(const KvService::Parts& parts, const Call& call,
+                                    const Request& request) {
+  return {.machine = parts.machine,
+          .request = request,
+          .request_bytes_max = parts.options.request_bytes_max,
+          .reply_bytes_max = std::min<uint64_t>(kReplyBytesMax, call.response_bytes_max),
+          .deletion_bytes_max = parts.options.deletion_bytes_max};
 }
 
-// Proposes a write, unless it deletes too much or its response would be too large.
 template <typename Request, typename Response>
-void ProposeChecked(const KvService::Parts& parts, Throttle& throttle, const Call& call,
-                    Received<Request> request, std::string_view rate_charges,
-                    Done<Encoded<Response>> done) {
+void ProposeAdmitted(const KvService::Parts& parts, Throttle& throttle, const Call& call,
+                     Received<Request> request, const AdmittedWrite& admitted,
+                     Done<Encoded<Response>> done) {
   constexpr auto kKind = std::is_same_v<Request, PutRequest>   ? kvd::internal::PUT
                          : std::is_same_v<Request, TxnRequest> ? kvd::internal::TXN
                                                                : kvd::internal::DELETE_RANGE;
-  Cost cost;
-  AddCost(parts.machine, request.message, cost);
   std::string command = EncodeCommand(kKind, std::move(request.bytes));
-  command += rate_charges;
-  // Propose small commands directly, because `check` below costs a read index and a disk read.
-  const uint64_t reply_max = std::min<uint64_t>(kReplyBytesMax, call.response_bytes_max);
-  const uint64_t fitting = reply_max / (parts.options.request_bytes_max + kKeyValueFrameBytes);
-  const bool returns_much =
-      cost.returned > std::max<uint64_t>(fitting, 1) || cost.read_keys > kReadRowsMax / 2;
-  const bool deletes_much = cost.deletes_range || cost.deletions > kPointOpsMax;
-  // While the throttle has plenty, the assumed cost delays nobody, so it need not be measured.
-  if (!returns_much && !deletes_much && (cost.bytes == 0 || throttle.HasPlenty(cost.bytes))) {
-    return parts.context.ProposeThrottled(throttle, call, cost.bytes, std::move(command),
-                                          std::move(done));
-  }
-  auto check = [=, &parts, principal = call.principal, message = std::move(request.message)](
-                   const ShouldContinue& wanted) -> absl::StatusOr<Checked> {
-    const View view = parts.machine.Latest().ForManyRanges().WithCancel(wanted);
-    Checked checked;
-    if constexpr (!std::is_same_v<Request, PutRequest>) {
-      if (returns_much) RETURN_IF_ERROR(CheckReply(view, message, reply_max));
-      ASSIGN_OR_RETURN(checked.large_bytes, CheckDeletionsBy(parts, principal, view, message));
-    }
-    checked.cost = MeasureCost(parts, view, message, cost.bytes);
-    return checked;
-  };
-  CheckThenPropose<Response>(parts, throttle, call, std::move(check), std::move(command))
-      .Start(std::move(done));
+  command += admitted.rate_charges;
+  if (admitted.limits) command += EncodeLimits(*admitted.limits, parts.machine.cluster_version());
+  parts.context.ProposeThrottled(throttle, call, admitted.cost, std::move(command),
+                                 std::move(done));
 }
 
-// The ranges of a transaction delay all other writes, so they count against the rate too.
-template <typename Request>
-std::string RateChargesOf(const KvService::Parts& parts, const Request& request,
-                          const Quotas& quotas, QuotaDemands demands, OverRate then) {
-  constexpr uint64_t kKeysPerWrite = 20;
-  Cost cost;
-  if constexpr (std::is_same_v<Request, TxnRequest>) AddCost(parts.machine, request, cost);
-  const auto writes = static_cast<int64_t>((cost.read_keys + cost.compared_keys) / kKeysPerWrite);
-  for (QuotaDemand& demand : demands) demand.puts += writes;
-  return EncodeRateCharges(quotas, demands, then);
-}
-
-absl::StatusOr<bool> ChangesKeys(const View& view, const Writes& writes) {
-  if (!writes.puts.empty()) return true;
-  for (const KeyRange& range : writes.deletions) {
-    KeyIterator keys = view.NewIterator(range, Direction::kAscending);
-    if (keys.Next()) return true;
-    RETURN_IF_ERROR(keys.status());
-  }
-  return false;
-}
-
-// The outcome of a write in a View: its response if it changes nothing, or else its rate charges.
-template <typename Response>
-using Preview = std::variant<Encoded<Response>, std::string>;
-
+// Tries a write on a reading thread. Returns its response if it needs no entry of the log.
 template <typename Response, typename Request>
-absl::StatusOr<Preview<Response>> PreviewWrite(const KvService::Parts& parts, const Call& call,
-                                               const View& view, const Request& request,
-                                               const ShouldContinue& wanted) {
-  constexpr bool kIsTxn = std::is_same_v<Request, TxnRequest>;
-  RETURN_IF_ERROR(parts.context.PermissionsOf(call.principal).Check(request));
-  if (view.quotas() == nullptr) return std::string();
-  const Quotas& quotas = *view.quotas();
-  Writes writes = WritesOf(request);
-  const QuotaDemands demands = DemandsOf(quotas, writes);
-  if constexpr (kIsTxn) {
-    ASSIGN_OR_RETURN(writes, ChosenWrites(view, request));
-  }
-  RETURN_IF_ERROR(CheckQuotas(quotas, ReadSource(view), writes));
-  ASSIGN_OR_RETURN(const bool changes, ChangesKeys(view, writes));
-  if (changes) {
-    return RateChargesOf(parts, request, quotas, demands,
-                         writes.puts.empty() ? OverRate::kMark : OverRate::kRefuse);
-  }
-  if constexpr (kIsTxn) {
+absl::StatusOr<std::variant<AdmittedWrite, Encoded<Response>>> RunTrial(
+    const KvService::Parts& parts, const Call& call, const Request& request,
+    const ShouldContinue& wanted) {
+  const View view = parts.machine.Latest().ForManyRanges().WithCancel(wanted);
+  const Permissions permissions = parts.context.PermissionsOf(call.principal);
+  RETURN_IF_ERROR(permissions.Check(request));
+  const bool is_root = parts.monitor != nullptr && permissions.unlimited();
+  ASSIGN_OR_RETURN(AdmittedWrite admitted,
+                   AdmissionOf(parts, call, request).ByTrial(view, is_root, parts.runtime));
+  if (!admitted.changes_nothing) return admitted;
+  if constexpr (std::is_same_v<Request, TxnRequest>) {
     return ReadTxn(parts, view, request, call.response_bytes_max, wanted);
   } else {
     return Encoded<Response>{parts.context.WithHeader(RepliedAt(view.revision(), Response()).body)};
   }
 }
 
-// Tries a write in a linearizable view. Proposes it only if it fits its quotas and changes a key.
 template <typename Response, typename Request>
-Task<Encoded<Response>> PreviewThenPropose(const KvService::Parts& parts, Throttle& throttle,
-                                           Call call, Received<Request> request) {
+Task<Encoded<Response>> TryThenPropose(const KvService::Parts& parts, Throttle& throttle, Call call,
+                                       Received<Request> request) {
   const absl::Duration began = parts.runtime.Uptime();
   CO_RETURN_IF_ERROR(co_await parts.context.ReadIndex(call));
   ReadScheduler::Request from = ReadScheduler::Long(call);
   if (IsPointRead(request.message)) from.kind = ReadScheduler::Kind::kPoint;
   auto read = [&](const ShouldContinue& wanted) {
-    const View view = parts.machine.Latest().ForManyRanges().WithCancel(wanted);
-    return PreviewWrite<Response>(parts, call, view, request.message, wanted);
+    return RunTrial<Response>(parts, call, request.message, wanted);
   };
-  absl::StatusOr<Preview<Response>> preview = co_await RunRead(parts.reads, from, std::move(read));
-  CO_RETURN_IF_ERROR(preview.status());
-  if (auto* response = std::get_if<Encoded<Response>>(&*preview)) co_return std::move(*response);
+  CO_ASSIGN_OR_RETURN(auto tried, co_await RunRead(parts.reads, from, std::move(read)));
+  if (auto* response = std::get_if<Encoded<Response>>(&tried)) co_return std::move(*response);
+  AdmittedWrite& admitted = std::get<AdmittedWrite>(tried);
+  if (admitted.large_deletion_bytes > 0) {
+    CO_ASSIGN_OR_RETURN(const uint64_t spare,
+                        co_await AskForSpareMemory(*parts.monitor, admitted.large_deletion_bytes));
+    admitted.limits->deletion_bytes = spare;
+    call.long_running = true;
+  }
   call.timeout -= parts.runtime.Uptime() - began;
   if (call.timeout <= absl::ZeroDuration()) co_return ToStatus(Error::kTimeout);
   co_return co_await Await<absl::StatusOr<Encoded<Response>>>([&](Done<Encoded<Response>> done) {
-    ProposeChecked(parts, throttle, call, std::move(request), std::get<std::string>(*preview),
-                   std::move(done));
+    ProposeAdmitted(parts, throttle, call, std::move(request), admitted, std::move(done));
   });
 }
 
-// Keeps floods below a quota out of the log. A put gets a preview if it may not fit. A deletion
-// always gets one: no limit refuses it, so deletions of missing keys could fill the log.
 template <typename Request, typename Response>
 void ProposeWrite(const KvService::Parts& parts, Throttle& throttle, const Call& call,
                   Received<Request> request, Done<Encoded<Response>> done) {
-  std::string rate_charges;
-  if (const std::shared_ptr<const Quotas> quotas = parts.machine.quotas()) {
+  const std::shared_ptr<const Quotas> quotas = parts.machine.quotas();
+  if (quotas != nullptr) {
     done = [&parts, done = std::move(done)](absl::StatusOr<Encoded<Response>> response) mutable {
       if (!response.ok()) parts.quotas.CountIfRefusal(response.status());
       std::move(done)(std::move(response));
     };
-    const Writes writes = WritesOf(request.message);
-    const QuotaDemands demands = DemandsOf(*quotas, writes);
-    const auto is_affected = [&](const KeyRange& range) {
-      return !demands.empty() || quotas->FindOverlap(range).has_value();
-    };
-    if (std::ranges::any_of(writes.deletions, is_affected) ||
-        !std::ranges::all_of(demands, std::bind_front(SurelyFits, std::cref(*quotas)))) {
-      return PreviewThenPropose<Response>(parts, throttle, call, std::move(request))
-          .Start(std::move(done));
-    }
-    rate_charges = RateChargesOf(parts, request.message, *quotas, demands, OverRate::kRefuse);
   }
-  ProposeChecked(parts, throttle, call, std::move(request), rate_charges, std::move(done));
+  if (const auto admitted =
+          AdmissionOf(parts, call, request.message).AtOnce(quotas.get(), throttle)) {
+    return ProposeAdmitted(parts, throttle, call, std::move(request), *admitted, std::move(done));
+  }
+  TryThenPropose<Response>(parts, throttle, call, std::move(request)).Start(std::move(done));
 }
 
 // Fails a write with kNoSpace, which takes precedence over validation errors, as in etcd. Only a

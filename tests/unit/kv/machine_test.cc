@@ -498,7 +498,7 @@ TEST_CASE("a command that compares, deletes or reads too many keys is refused") 
     range.set_min_mod_revision(1 << 30);
   }
   *reads.add_success()->mutable_request_put() = PutOf("put", "beside");
-  CHECK(Describe(CheckReply(fixture.machine().Latest(), reads, kReplyBytesMax))
+  CHECK(Describe(TryWrite(fixture.machine().Latest(), reads, {}, kReplyBytesMax).status())
             .starts_with("RESOURCE_EXHAUSTED: the ranges of the request pass more than 200000"));
   CHECK(
       Describe(fixture.Do(TXN, reads).status).starts_with("UNKNOWN: the request was applied, but"));
@@ -506,6 +506,26 @@ TEST_CASE("a command that compares, deletes or reads too many keys is refused") 
 
   CHECK(refusal(DELETE_RANGE, DeletionOf(0, 60'000)) == "OK");
   CHECK(fixture.machine().applied_state().keys == kCount - 60'000 + 1);
+}
+
+TEST_CASE("a command's limit of memory refuses a deletion, but older commands have none") {
+  MachineFixture fixture;
+  kvd::internal::ClusterVersion version;
+  version.set_version(kWorkLimitsVersion);
+  REQUIRE(fixture.Do(kvd::internal::CLUSTER_VERSION, version).status.ok());
+  REQUIRE(fixture.Do(PUT, PutOf(std::string(1000, 'k'), "v")).status.ok());
+  etcdserverpb::DeleteRangeRequest all;
+  all.set_key("k");
+  all.set_range_end("l");
+  const auto erase = [&](uint32_t proposed_in) {
+    const std::string command =
+        EncodeCommand(DELETE_RANGE, all) + EncodeLimits({.deletion_bytes = 10'000}, proposed_in);
+    return fixture.Apply({fixture.Append(EntryKind::kCommand, command)}).front().status;
+  };
+  CHECK(absl::IsResourceExhausted(erase(kWorkLimitsVersion)));
+  CHECK(fixture.machine().applied_state().keys == 1);
+  CHECK(erase(kWorkLimitsVersion - 1).ok());
+  CHECK(fixture.machine().applied_state().keys == 0);
 }
 
 TEST_CASE("a large deletion needs machine version 2, in the command and in the cluster") {

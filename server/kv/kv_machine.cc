@@ -646,7 +646,7 @@ Reply KvMachine::Execute(Batch& batch, const CommandView& command, const Committ
     case kStore:
       return ExecuteOnStore(batch, command, committed.wants_reply);
     case kLeases:
-      return DoLeaseCommand(batch, command, committed.entry->position(),
+      return DoLeaseCommand(batch, command, committed.entry->position(), pending_.cluster_version,
                             LeaseOwnerOf(command, *pending_.users, pending_.cluster_version),
                             lease_changes);
     case kQuotas:

@@ -11,6 +11,7 @@
 #include "proto/etcd/rpc.pb.h"
 #include "proto/internal/command.pb.h"
 #include "server/kv/errors.h"
+#include "server/kv/txn.h"
 
 namespace kv {
 namespace {
@@ -20,12 +21,14 @@ using Kind = LeaseChange::Kind;
 
 // The memory overhead that End charges to its budget per deleted key, besides key and value.
 constexpr uint64_t kEndedKeyBytes = 1024;
+// From kWorkLimitsVersion on, the memory is at most this multiple of the budget.
+constexpr uint64_t kMemoryPerEndedByte = 4;
 // The first machine version in which leases have owners.
 constexpr uint32_t kLeaseOwnerVersion = 2;
 
 // Deletes a lease and its keys in one revision, and subtracts their bytes from `budget`. If the
 // budget runs out, returns false and leaves the lease with its other keys and 1 s to live.
-bool End(Batch& batch, Lease lease, uint64_t& budget) {
+bool End(Batch& batch, Lease lease, uint32_t version, uint64_t& budget) {
   // Asks for one key more than `budget` can allow, to see whether keys remain.
   for (const std::string& key : batch.Attached(lease.id, budget / kEndedKeyBytes + 2, {}, budget)) {
     if (budget == 0) {
@@ -37,6 +40,8 @@ bool End(Batch& batch, Lease lease, uint64_t& budget) {
     uint64_t bytes = kEndedKeyBytes;
     for (const Batch::Deleted& deleted : batch.DeleteRange(KeyRange::FromRequest(key, {}))) {
       bytes += deleted.key.size() + deleted.record->value_bytes();
+      if (version < kWorkLimitsVersion) continue;
+      bytes = std::max(bytes, MemoryToDelete(key, ViewOf(*deleted.record)) / kMemoryPerEndedByte);
     }
     budget -= std::min(budget, bytes);
     if (MUTANT("lease.ends_in_pieces")) batch.Finish();
@@ -75,11 +80,11 @@ Reply Grant(Batch& batch, const etcdserverpb::LeaseGrantRequest& request, Positi
 }
 
 Reply Revoke(Batch& batch, const etcdserverpb::LeaseRevokeRequest& request, Position,
-             Changes& changes) {
+             uint32_t version, Changes& changes) {
   const std::optional<Lease> lease = batch.FindLease(request.id());
   if (!lease) return Refused(ToStatus(api::Error::kLeaseNotFound));
   uint64_t budget = kLeaseEndBytesMax;
-  if (!End(batch, *lease, budget)) return Refused(LeaseHasMoreError());
+  if (!End(batch, *lease, version, budget)) return Refused(LeaseHasMoreError());
   changes.push_back({.kind = Kind::kRevoked, .lease = *lease});
   return RepliedAt(batch.revision(), etcdserverpb::LeaseRevokeResponse());
 }
@@ -93,21 +98,21 @@ bool IsOf(uint64_t term, Position at) {
   return false;
 }
 
-Reply Expire(Batch& batch, const kvd::internal::LeaseExpiry& expiry, Position at,
+Reply Expire(Batch& batch, const kvd::internal::LeaseExpiry& expiry, Position at, uint32_t version,
              Changes& changes) {
   if (!IsOf(expiry.term(), at)) return {};
   uint64_t budget = kLeaseEndBytesMax;
   for (const auto& expired : expiry.leases()) {
     const std::optional<Lease> lease = FindGranted(batch, expired.id(), expired.granted());
     if (!lease) continue;
-    if (!End(batch, *lease, budget)) break;  // The leader proposes the rest again.
+    if (!End(batch, *lease, version, budget)) break;  // The leader proposes the rest again.
     changes.push_back({.kind = Kind::kExpired, .lease = *lease});
   }
   return {};
 }
 
 Reply Checkpoint(Batch& batch, const kvd::internal::LeaseCheckpoints& checkpoints, Position at,
-                 Changes& changes) {
+                 uint32_t /*version*/, Changes& changes) {
   if (!IsOf(checkpoints.term(), at)) return {};
   for (const auto& checkpoint : checkpoints.checkpoints()) {
     std::optional<Lease> lease = FindGranted(batch, checkpoint.id(), checkpoint.granted());
@@ -139,15 +144,16 @@ absl::Status CheckLeaseShare(std::string_view user, int64_t owned, size_t total)
                     user, owned, share);
 }
 
-Reply DoLeaseCommand(Batch& batch, const CommandView& command, Position at, const LeaseOwner& owner,
-                     Changes& changes) {
+Reply DoLeaseCommand(Batch& batch, const CommandView& command, Position at,
+                     uint32_t cluster_version, const LeaseOwner& owner, Changes& changes) {
   if (command.kind == kvd::internal::LEASE_GRANT) {
     const auto request = BodyOf<etcdserverpb::LeaseGrantRequest>(command);
     return request.ok() ? Grant(batch, *request, at, owner, changes) : Refused(request.status());
   }
-  const auto with = [&]<typename Body>(Reply (*apply)(Batch&, const Body&, Position, Changes&)) {
+  const auto with = [&]<typename Body>(
+                        Reply (*apply)(Batch&, const Body&, Position, uint32_t, Changes&)) {
     const absl::StatusOr<Body> body = BodyOf<Body>(command);
-    return body.ok() ? apply(batch, *body, at, changes) : Refused(body.status());
+    return body.ok() ? apply(batch, *body, at, cluster_version, changes) : Refused(body.status());
   };
   if (command.kind == kvd::internal::LEASE_REVOKE) return with(Revoke);
   return command.kind == kvd::internal::LEASE_EXPIRE ? with(Expire) : with(Checkpoint);

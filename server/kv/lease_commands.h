@@ -19,9 +19,9 @@
 namespace kv {
 
 // The most bytes that one expiry or revoke command deletes, counting key + value + 1 KiB per key.
-// This bounds the memory that every member needs to apply it. Larger deletions take several
-// revisions: the leader proposes LEASE_EXPIRE again, and LEASE_REVOKE fails with LeaseHasMoreError
-// and is retried.
+// A long key counts more. This bounds the memory that every member needs to apply it. Larger
+// deletions take several revisions: the leader proposes LEASE_EXPIRE again, and LEASE_REVOKE fails
+// with LeaseHasMoreError and is retried.
 inline constexpr uint64_t kLeaseEndBytesMax = uint64_t{32} << 20;
 
 // The effect of a command on a lease, for the leader's Lessor.
@@ -48,7 +48,8 @@ absl::Status CheckLeaseShare(std::string_view user, int64_t owned, size_t total)
 
 // Applies a LEASE_ command to the batch. It may take several revisions. Appends its effects to
 // `changes`. `at` is the position of the log entry.
-Reply DoLeaseCommand(Batch& batch, const CommandView& command, Position at, const LeaseOwner& owner,
+Reply DoLeaseCommand(Batch& batch, const CommandView& command, Position at,
+                     uint32_t cluster_version, const LeaseOwner& owner,
                      std::vector<LeaseChange>& changes);
 
 }  // namespace kv

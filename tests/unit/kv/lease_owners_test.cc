@@ -75,7 +75,7 @@ TEST_CASE("the machine enforces the share of leases within a batch, except for r
     const std::string bytes = GrantCommandOf(user, ++id);
     const CommandView command = ReadCommand(bytes).value_or(CommandView());
     std::vector<LeaseChange> changes;
-    return DoLeaseCommand(batch, command, {}, LeaseOwnerOf(command, users, 2), changes).status;
+    return DoLeaseCommand(batch, command, {}, 2, LeaseOwnerOf(command, users, 2), changes).status;
   };
   CHECK(grant("ann").ok());
   CHECK(absl::IsResourceExhausted(grant("ann")));

@@ -304,6 +304,8 @@ Flags UsedFlags(Config& config) {
        kLimits},
       {"max-request-bytes", IntoNearest(config.services.request_bytes_max, 1024, 64 << 20, "bytes"),
        "maximum size of a client request in bytes", "1572864", kLimits},
+      {"max-key-bytes", IntoNearest(config.services.key_bytes_max, 1024, 64 << 20, "bytes"),
+       "maximum size of the key of a put in bytes", "16384", kLimits},
       {"max-txn-ops", IntoNearest(config.services.txn_ops_max, 0, 1000000),
        "maximum number of operations in a transaction", "128", kLimits},
       {"auto-compaction-mode", Into(config, ReadAutoCompactionMode),

@@ -27,6 +27,7 @@
 #include "server/services/maintenance/auto_compactor.h"
 #include "server/services/middleware/audit_log.h"
 #include "storage/disk/disk_space.h"
+#include "storage/mvcc/keys.h"
 #include "storage/mvcc/quotas.h"
 
 namespace kv {
@@ -55,13 +56,14 @@ struct Options {
   // Measures the disk of the data directory (space_guard.h). If unset, the disk has no limit.
   std::function<std::optional<DiskSpace>()> measure_disk = {};
   absl::Duration election_timeout = absl::Seconds(1);
-  size_t request_bytes_max = 1536 << 10;  // --max-request-bytes
-  size_t txn_ops_max = 128;               // --max-txn-ops
-  int64_t quota_bytes = 0;                // --quota-backend-bytes; 0 or less means no quota.
-  size_t learners_max = 1;                // --max-learners
-  AutoCompaction auto_compaction = {};    // --auto-compaction-*
-  bool public_quota_prefixes = false;     // --public-quota-prefixes
-  std::vector<Quota> quotas = {};         // --quotas
+  size_t request_bytes_max = 1536 << 10;       // --max-request-bytes
+  size_t key_bytes_max = kDefaultKeyBytesMax;  // --max-key-bytes
+  size_t txn_ops_max = 128;                    // --max-txn-ops
+  int64_t quota_bytes = 0;                     // --quota-backend-bytes; 0 or less means no quota.
+  size_t learners_max = 1;                     // --max-learners
+  AutoCompaction auto_compaction = {};         // --auto-compaction-*
+  bool public_quota_prefixes = false;          // --public-quota-prefixes
+  std::vector<Quota> quotas = {};              // --quotas
 
   uint32_t concurrent_streams_max = 1024;                // The limit for each connection.
   absl::Duration keepalive_min_time = absl::Seconds(5);  // The least time between client pings.

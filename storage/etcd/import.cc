@@ -4,6 +4,7 @@
 #include <rocksdb/env.h>
 #include <sys/file.h>
 
+#include <algorithm>
 #include <cerrno>
 #include <memory>
 #include <utility>
@@ -95,8 +96,10 @@ class EtcdImport {
     if (!options_.converts) RETURN_IF_ERROR(VerifySum());
     ASSIGN_OR_RETURN(std::optional<EtcdReader> reader, EtcdReader::Open(env_, path_));
     if (!reader) return Changed();
+    size_t longest_key = 0;
     // Estimate the extracted size. Without history, skip updates, as they replace an older version.
     const auto measure = [&](std::string_view key, KeyRecord& record) {
+      longest_key = std::max(longest_key, key.size());
       const bool stays =
           options_.history || record.version == 1 || record.mod <= reader->compacted();
       if (stays) info_.extracted_bytes += BytesOf(key, record);
@@ -109,6 +112,12 @@ class EtcdImport {
                         "{} lacks revision {}, which is not compacted, so its history cannot be "
                         "restored; use another backup, or restore it without --bump-revision=0",
                         path_, *reader->gap());
+    }
+    if (longest_key > kDefaultKeyBytesMax) {
+      info_.warnings.push_back(fmt::format(
+          "etcd had a key of {0} bytes, but kvd's default limit is {1}. Clients can read and "
+          "delete longer keys. To put them, start all members with --max-key-bytes={0}",
+          longest_key, kDefaultKeyBytesMax));
     }
     ASSIGN_OR_RETURN(metadata_, reader->ReadMetadata());
     info_.header.revision = metadata_.revision;

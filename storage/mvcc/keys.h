@@ -24,6 +24,8 @@ namespace kv {
 // adds one. Signed, as in etcd's API.
 using Revision = int64_t;
 
+inline constexpr size_t kDefaultKeyBytesMax = size_t{16} << 10;  // See --max-key-bytes.
+
 // The keys from `first` (included) to `end` (excluded). An empty `end` means no upper bound.
 struct KeyRange {
   std::string first;

@@ -86,9 +86,9 @@ runtime-config-file: ""
   distributed-tracing-sampling-rate, distributed-tracing-service-name, enable-distributed-tracing,
   enable-grpc-gateway, enable-log-rotation, grpc-keepalive-interval, grpc-keepalive-min-time,
   grpc-keepalive-timeout, host-whitelist, lease-reads, log-format, log-outputs, log-rotation-config-json,
-  max-concurrent-streams, max-learners, max-request-bytes, max-txn-ops, memory-bytes, public-quota-prefixes,
-  scrub-interval, slow-member-tolerance, snapshot-format, tls-max-version, tls-min-version,
-  wal-dir, warning-unary-request-duration, watch-progress-notify-interval]
+  max-concurrent-streams, max-key-bytes, max-learners, max-request-bytes, max-txn-ops, memory-bytes,
+  public-quota-prefixes, scrub-interval, slow-member-tolerance, snapshot-format, tls-max-version,
+  tls-min-version, wal-dir, warning-unary-request-duration, watch-progress-notify-interval]
 {{- end -}}
 
 {{/* Numbers in a values file are floats. Printed directly, a large one would become 1e+07. */}}

@@ -222,6 +222,24 @@ absl::Status CheckEntryBytes(size_t request_bytes, size_t bytes_max) {
   return absl::OkStatus();
 }
 
+absl::Status CheckKeyBytes(const PutRequest& request, size_t bytes_max) {
+  if (request.key().size() <= bytes_max) return absl::OkStatus();
+  return MakeStatus(absl::StatusCode::kInvalidArgument,
+                    "the key has {} bytes, but the limit is {}; nothing was changed; use a shorter "
+                    "key, or raise --max-key-bytes on all members",
+                    request.key().size(), bytes_max);
+}
+
+absl::Status CheckKeyBytes(const TxnRequest& request, size_t bytes_max) {
+  for (const Ops* ops : {&request.success(), &request.failure()}) {
+    for (const RequestOp& op : *ops) {
+      if (op.has_request_put()) RETURN_IF_ERROR(CheckKeyBytes(op.request_put(), bytes_max));
+      if (op.has_request_txn()) RETURN_IF_ERROR(CheckKeyBytes(op.request_txn(), bytes_max));
+    }
+  }
+  return absl::OkStatus();
+}
+
 absl::StatusOr<std::string> DowngradeTarget(std::string_view version) {
   // The format is major.minor or major.minor.patch. A suffix with '-' or '+' may follow the patch.
   std::string_view rest = version;

@@ -33,6 +33,10 @@ absl::Status CheckTxn(const etcdserverpb::TxnRequest& request, size_t ops_max);
 size_t EntryBytes(size_t request_bytes);
 absl::Status CheckEntryBytes(size_t request_bytes, size_t bytes_max);
 
+// Applies --max-key-bytes to all puts. Longer keys that exist can be read and deleted.
+absl::Status CheckKeyBytes(const etcdserverpb::PutRequest& request, size_t bytes_max);
+absl::Status CheckKeyBytes(const etcdserverpb::TxnRequest& request, size_t bytes_max);
+
 // Normalizes a downgrade target such as "3.6" or "3.6.5" to "3.6.0". Fails unless its minor version
 // is kApiMinor - 1.
 absl::StatusOr<std::string> DowngradeTarget(std::string_view version);

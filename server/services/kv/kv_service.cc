@@ -352,6 +352,7 @@ void KvService::Put(const Call& call, Received<PutRequest> request,
     return RefuseOrRepeat(&KvService::Put, call, std::move(request), std::move(done));
   }
   status.Update(CheckEntryBytes(request.bytes.size(), parts_.options.request_bytes_max));
+  status.Update(CheckKeyBytes(request.message, parts_.options.key_bytes_max));
   if (const int64_t bytes = QuotaCost(request.message); !parts_.space.HasRoom(bytes)) {
     return RefuseForSpace(parts_, call, bytes, status, std::move(done));
   }
@@ -381,6 +382,7 @@ void KvService::Txn(const Call& call, Received<TxnRequest> request,
   const bool only_reads = OnlyReads(request.message);
   if (!only_reads) {
     status.Update(CheckEntryBytes(request.bytes.size(), parts_.options.request_bytes_max));
+    status.Update(CheckKeyBytes(request.message, parts_.options.key_bytes_max));
   }
   if (const int64_t bytes = QuotaCost(request.message); !parts_.space.HasRoom(bytes)) {
     return RefuseForSpace(parts_, call, bytes, status, std::move(done));

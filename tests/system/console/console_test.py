@@ -286,7 +286,7 @@ def test_pages_and_the_prefix_box(console):
 
 
 def test_hostile_keys_values_and_names(console, stack):
-    page, member, root = console.start("--warning-unary-request-duration=1us")
+    page, member, root = console.start("--warning-unary-request-duration=1us", f"--max-key-bytes={2**20}")
     user = MARKUP + "\u202e" + "u" * 200
     root.enable_users({user: ["<"]})
     cases = [  # A key and its value, then how the page shows them.

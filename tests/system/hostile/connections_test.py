@@ -171,7 +171,7 @@ def test_the_budget_follows_the_limit_of_a_container(stack):
     container = with_mounts(f"""
             mount -t tmpfs tmpfs /sys/fs/cgroup; cd /sys/fs/cgroup; mkdir memory
             echo {limit} > memory.max; cp memory.max memory/memory.limit_in_bytes""")
-    with Siege(users=uses_tls(), memory_max=limit, prefix=container) as siege:
+    with Siege(flags=["--max-key-bytes=100000"], users=uses_tls(), memory_max=limit, prefix=container) as siege:
         for key in range(100):
             siege.cluster.kvctl("put", f"large{key}", stdin=MEGABYTE)
         attack(stack, siege, open_streams(KV + "Range", 1000, etcd.RangeRequest(key="large0")))

@@ -86,7 +86,7 @@ TEST_CASE("requests are answered as by etcd") {
   for (const std::string file :
        {"tests/unit/services/contract_rows.txt", "tests/unit/services/random_rows.txt",
         "tests/unit/services/sort_rows.txt"}) {
-    LoneMember member;
+    LoneMember member(Options{.key_bytes_max = SIZE_MAX});  // etcd has no such limit.
     for (const ContractRow& row : LoadContractRows(file)) {
       CAPTURE(file, row.line, row.method, row.request);
       CHECK(AskContractRow(member.channel(), row) == row.answer);
@@ -622,7 +622,7 @@ TEST_CASE("a deletion that needs too much memory fails and deletes nothing") {
 }
 
 TEST_CASE("the memory for a deletion follows from its own keys, not from the rest of the store") {
-  LoneMember member(Options{.deletion_bytes_max = size_t{4} << 20});
+  LoneMember member(Options{.key_bytes_max = SIZE_MAX, .deletion_bytes_max = size_t{4} << 20});
   for (int i = 0; i < 5; ++i) {
     REQUIRE(member.Put(fmt::format("long-key{}{}", i, std::string(200'000, 'x')), "x").ok());
     REQUIRE(member.Put(fmt::format("large-value{}", i), std::string(1'000'000, 'x')).ok());

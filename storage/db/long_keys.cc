@@ -1,13 +1,6 @@
 #include "storage/db/long_keys.h"
 
-#include <endian.h>
-
-#include <algorithm>
-#include <cstring>
-#include <map>
-
 #include "base/mark.h"
-#include "base/mutex.h"
 #include "base/text.h"
 #include "storage/db/database.h"
 
@@ -17,55 +10,6 @@ namespace {
 // RocksDB appends a tag to each key: the row's sequence number, shifted by 8 bits, and its type.
 constexpr size_t kTagBytes = 8;
 std::string_view Untagged(rocksdb::Slice key) { return {key.data(), key.size() - kTagBytes}; }
-uint64_t TagOf(rocksdb::Slice key) {
-  uint64_t tag = 0;
-  std::memcpy(&tag, key.data() + key.size() - kTagBytes, kTagBytes);
-  return le64toh(tag);
-}
-// Whether the tag belongs to exactly one put or deletion. The targets of seeks have another type,
-// or the lowest or the highest sequence number.
-bool IsUnique(uint64_t tag) { return (tag & 0xff) <= 1 && tag >> 8 != 0 && ~tag >> 8 != 0; }
-
-class MemtableFactory final : public rocksdb::SkipListFactory, rocksdb::MemTableRep::KeyComparator {
- public:
-  using SkipListFactory::CreateMemTableRep;
-  rocksdb::MemTableRep* CreateMemTableRep(const KeyComparator&, rocksdb::Allocator* allocator,
-                                          const rocksdb::SliceTransform* prefix,
-                                          rocksdb::Logger* log) override {
-    return SkipListFactory::CreateMemTableRep(*this, allocator, prefix, log);
-  }
-
-  // A row begins with the size of its key, as a varint.
-  rocksdb::Slice decode_key(const char* row) const override {
-    for (size_t size = 0, shift = 0;; shift += 7) {
-      size |= static_cast<size_t>(*row & 0x7f) << shift;
-      if ((*row++ & 0x80) == 0) return {row, size};
-    }
-  }
-  int operator()(const char* row, const rocksdb::Slice& b) const override {
-    const rocksdb::Slice a = decode_key(row);
-    if (const int order = Untagged(a).compare(Untagged(b)); order != 0) return order;
-    const uint64_t tag_a = TagOf(a), tag_b = TagOf(b);
-    return int{tag_a < tag_b} - int{tag_a > tag_b};  // The newer row comes first.
-  }
-  // Debian builds RocksDB with assertions. They call this for each two rows that a search passes.
-  int operator()(const char* row, const char* other) const override {
-    constexpr size_t kOrdersMax = 4096;
-    const rocksdb::Slice a = decode_key(row), b = decode_key(other);
-    if (std::min(a.size(), b.size()) < kLongKeyBytes) return (*this)(row, b);
-    const bool unique = IsUnique(TagOf(a)) && IsUnique(TagOf(b));
-    if (!unique || MUTANT("db.long_keys_compared_again")) return (*this)(row, b);
-    const MutexLock lock(mutex_);
-    if (orders_.size() == kOrdersMax) orders_.clear();
-    const auto [known, is_new] = orders_.try_emplace({TagOf(a), TagOf(b)});
-    if (is_new) known->second = (*this)(row, b);
-    return known->second;
-  }
-
- private:
-  mutable Mutex mutex_;
-  mutable std::map<std::pair<uint64_t, uint64_t>, int> orders_ ABSL_GUARDED_BY(mutex_);
-};
 
 struct BytewiseOrder final : rocksdb::Comparator {
   using Slice = rocksdb::Slice;
@@ -128,10 +72,6 @@ struct BlockPolicyFactory final : rocksdb::FlushBlockBySizePolicyFactory {
 const rocksdb::Comparator* StateComparator() {
   static const auto* const order = new BytewiseOrder();  // RocksDB's threads may outlive main.
   return order;
-}
-
-std::shared_ptr<rocksdb::MemTableRepFactory> NewMemtableFactory() {
-  return std::make_shared<MemtableFactory>();
 }
 
 std::shared_ptr<rocksdb::FlushBlockPolicyFactory> NewBlockPolicyFactory() {

@@ -4,7 +4,6 @@
 
 #include <rocksdb/comparator.h>
 #include <rocksdb/flush_block_policy.h>
-#include <rocksdb/memtablerep.h>
 
 #include <memory>
 
@@ -12,8 +11,6 @@ namespace kv {
 
 // The bytewise order. In an index, its separator after a long key is close to that key.
 const rocksdb::Comparator* StateComparator();
-// RocksDB's skip list with a cache for comparisons of long keys. Each database needs its own.
-std::shared_ptr<rocksdb::MemTableRepFactory> NewMemtableFactory();
 // Ends the blocks of an SST file so that its index stays small, and before a large row.
 std::shared_ptr<rocksdb::FlushBlockPolicyFactory> NewBlockPolicyFactory();
 

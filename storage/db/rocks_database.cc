@@ -91,7 +91,6 @@ void SetOptionsOfState(const DatabaseOptions& options, rocksdb::Options& rocks) 
   // entries) comes first. If RocksDB flushed just before it, every other file would be tiny.
   rocks.write_buffer_size = options.memtable_bytes / 2 * 3;
   rocks.comparator = StateComparator();
-  rocks.memtable_factory = NewMemtableFactory();
   rocks.memtable_prefix_bloom_size_ratio = 0.07;
   rocks.memtable_whole_key_filtering = true;
   // Keep one memtable insert hint per table (the first key byte). This speeds up inserts, because a

@@ -4,7 +4,6 @@
 
 #include <algorithm>
 #include <catch2/catch_test_macros.hpp>
-#include <ctime>
 #include <map>
 #include <string>
 
@@ -83,23 +82,6 @@ TEST_CASE_METHOD(SharedStore, "a bucket of short keys does not begin with a long
   Put(LongPrefix(kLongKeyBytes), 999);
   CHECK(Count({"m/", "m0"}) == 999);
   CHECK(Count({"z/", ""}) == 100);
-}
-
-// RocksDB does not count compared bytes. So this compares processor time, with a wide margin.
-TEST_CASE_METHOD(SharedStore, "a search of the memtable does not compare the long keys again") {
-  const auto least_processor_time = [this] {
-    const auto rows = database->View()->NewCursor("k", "l");
-    std::clock_t least = CLOCKS_PER_SEC;
-    for (int round = 0; round < 20; ++round) {
-      const std::clock_t began = std::clock();
-      for (int i = 0; i < 50; ++i) rows->Seek(CurrentKey("z/"));
-      least = std::min(least, std::clock() - began);
-    }
-    return least;
-  };
-  const std::clock_t before = least_processor_time();
-  Put(LongPrefix(1'000'000), 30);
-  CHECK(least_processor_time() <= 15 * before);
 }
 
 TEST_CASE_METHOD(SharedStore, "long keys keep their order in memtables and files") {

@@ -10,8 +10,11 @@
 namespace kv {
 namespace {
 
-// A seek or a Get takes about as long as scanning this many rows.
-constexpr uint64_t kSearchRows = 3;
+// One ReadPast and one seek take about as long as scanning so many rows.
+constexpr uint64_t kPastRows = 19;
+constexpr uint64_t kSeekRows = 6;
+// A seek or a Get copies and compares its keys many times. So many of their bytes count as a row.
+constexpr uint64_t kSearchedBytesPerRow = 64;
 
 }  // namespace
 
@@ -130,7 +133,8 @@ void KeyIterator::SkipKey() {
     ReadMilestone();
     // If one cheap step did not get past the key's milestones, skip the rest with a seek.
     if (milestones_->Valid() && milestone_.key == key_ &&
-        TakeRows(kSearchRows + RowMeter::RowsOf(key_))) {
+        TakeRows(kSeekRows +
+                 (key_.size() + range_.first.size() + range_.end.size()) / kSearchedBytesPerRow)) {
       if (ascending) {
         milestones_->Seek(MilestonesEnd(key_));
       } else {
@@ -176,7 +180,8 @@ bool KeyIterator::ResolvePast(std::optional<ChangeId> latest) {
     status_ = found.status();
     return false;
   }
-  if (!TakeRows(reads * (kSearchRows + RowMeter::RowsOf(key_)))) return false;
+  const uint64_t long_bytes = key_.size() - std::min(key_.size(), RowMeter::kBytesPerRow);
+  if (!TakeRows(kPastRows + reads * long_bytes / kSearchedBytesPerRow)) return false;
   past_ = *std::move(found);
   if (past_ == nullptr) return false;
   record_ = ViewOf(*past_);

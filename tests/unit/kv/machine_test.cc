@@ -508,6 +508,29 @@ TEST_CASE("a command that compares, deletes or reads too many keys is refused") 
   CHECK(fixture.machine().applied_state().keys == kCount - 60'000 + 1);
 }
 
+TEST_CASE("a write reads thousands of old versions, but pays for long bounds of their range") {
+  MachineFixture fixture;
+  etcdserverpb::TxnRequest fill;
+  for (int key = 0; key < 5000; ++key) {
+    *fill.add_success()->mutable_request_put() = PutOf(fmt::format("k{}", key), "v");
+  }
+  etcdserverpb::DeleteRangeRequest all;
+  all.set_key("k");
+  all.set_range_end("l");
+  for (int round = 0; round < 12; ++round) {
+    REQUIRE(fixture.Do(TXN, fill).status.ok());
+    if (round >= 10) REQUIRE(fixture.Do(DELETE_RANGE, all).status.ok());
+  }
+  etcdserverpb::TxnRequest read;
+  etcdserverpb::RangeRequest& range = *read.add_success()->mutable_request_range();
+  range.set_key("k");
+  range.set_range_end("l");
+  range.set_revision(2);
+  CHECK(fixture.Do(TXN, read).status.ok());
+  range.mutable_range_end()->append(100'000, 'x');
+  CHECK(absl::IsUnknown(fixture.Do(TXN, read).status));
+}
+
 TEST_CASE("a command's limit of memory refuses a deletion, but older commands have none") {
   MachineFixture fixture;
   kvd::internal::ClusterVersion version;

@@ -1,5 +1,7 @@
 #include "storage/mvcc/keys.h"
 
+#include <algorithm>
+
 namespace kv {
 namespace {
 
@@ -21,12 +23,14 @@ constexpr char kEnd = '\x01';
 constexpr char kBehindEnd = '\x02';
 
 void AppendEscaped(std::string& out, std::string_view key) {
-  size_t at = 0;
-  for (size_t zero; (zero = key.find(kZero, at)) != std::string_view::npos; at = zero + 1) {
-    out.append(key.substr(at, zero + 1 - at));
-    out.push_back(kZeroEscaped);
+  if (key.find(kZero) == std::string_view::npos) {
+    out.append(key);
+    return;
   }
-  out.append(key.substr(at));
+  for (const char byte : key) {
+    out.push_back(byte);
+    if (byte == kZero) out.push_back(kZeroEscaped);
+  }
 }
 
 // `more` is the number of bytes that the caller will append.
@@ -158,16 +162,19 @@ std::string_view KeyOfCurrent(std::string_view bytes) { return bytes.substr(1); 
 std::optional<MilestoneId> ParseMilestoneKey(std::string_view bytes) {
   if (bytes.size() < 11 || bytes.front() != kMilestoneTable) return std::nullopt;
   MilestoneId version;
-  version.key.reserve(bytes.size());
   const std::string_view tail = bytes.substr(bytes.size() - 8);
-  std::string_view escaped = bytes.substr(1, bytes.size() - 11);
+  const std::string_view escaped = bytes.substr(1, bytes.size() - 11);
   if (bytes[bytes.size() - 10] != kZero || bytes[bytes.size() - 9] != kEnd) return std::nullopt;
-  for (size_t zero; (zero = escaped.find(kZero)) != std::string_view::npos;) {
-    if (zero + 1 >= escaped.size() || escaped[zero + 1] != kZeroEscaped) return std::nullopt;
-    version.key.append(escaped.substr(0, zero + 1));
-    escaped.remove_prefix(zero + 2);
+  version.key = escaped;
+  char* const key = version.key.data();
+  size_t size = std::min(escaped.find(kZero), escaped.size());
+  for (size_t at = size; at < escaped.size(); ++at) {
+    key[size++] = escaped[at];
+    if (escaped[at] != kZero) continue;
+    ++at;
+    if (at == escaped.size() || escaped[at] != kZeroEscaped) return std::nullopt;
   }
-  version.key.append(escaped);
+  version.key.resize(size);
   version.revision = static_cast<Revision>(~ReadBigEndian(tail));
   return version;
 }

@@ -146,16 +146,26 @@ absl::Status Permissions::Check(const etcdserverpb::DeleteRangeRequest& request)
 
 absl::Status Permissions::Check(const etcdserverpb::TxnRequest& request) const {
   if (unlimited_ || !login_status_.ok()) return login_status_;
+  std::set<int64_t> leases;
+  RETURN_IF_ERROR(CheckOps(request, leases));
+  for (const int64_t lease : leases) RETURN_IF_ERROR(CheckLease(Access::kWrite, lease));
+  return absl::OkStatus();
+}
+
+absl::Status Permissions::CheckOps(const etcdserverpb::TxnRequest& request,
+                                   std::set<int64_t>& leases) const {
   for (const etcdserverpb::Compare& compare : request.compare()) {
     RETURN_IF_ERROR(CheckKeys(Access::kRead, compare.key(), compare.range_end()));
   }
   for (const auto* ops : {&request.success(), &request.failure()}) {
     for (const etcdserverpb::RequestOp& op : *ops) {
       if (op.has_request_range()) RETURN_IF_ERROR(Check(op.request_range()));
-      if (op.has_request_put()) RETURN_IF_ERROR(Check(op.request_put()));
+      const etcdserverpb::PutRequest& put = op.request_put();
+      if (op.has_request_put()) RETURN_IF_ERROR(CheckPut(put.key(), /*lease=*/0, put.prev_kv()));
+      if (put.lease() != 0) leases.insert(put.lease());
       if (op.has_request_delete_range()) RETURN_IF_ERROR(Check(op.request_delete_range()));
       if (MUTANT("rights.nested_txn_unchecked")) continue;
-      if (op.has_request_txn()) RETURN_IF_ERROR(Check(op.request_txn()));
+      if (op.has_request_txn()) RETURN_IF_ERROR(CheckOps(op.request_txn(), leases));
     }
   }
   return absl::OkStatus();

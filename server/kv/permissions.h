@@ -8,6 +8,7 @@
 #include <functional>
 #include <memory>
 #include <optional>
+#include <set>
 #include <string>
 #include <string_view>
 #include <vector>
@@ -64,6 +65,8 @@ class Permissions {
 
  private:
   std::optional<std::string_view> FirstDenied(Access access, std::string_view from) const;
+  // Checks only the keys, and collects the leases of the puts.
+  absl::Status CheckOps(const etcdserverpb::TxnRequest& request, std::set<int64_t>& leases) const;
   absl::Status CheckPut(std::string_view key, int64_t lease, bool prev_kv) const;
 
   const std::shared_ptr<const Users> state_;

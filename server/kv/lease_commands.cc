@@ -84,8 +84,9 @@ Reply Revoke(Batch& batch, const etcdserverpb::LeaseRevokeRequest& request, Posi
   const std::optional<Lease> lease = batch.FindLease(request.id());
   if (!lease) return Refused(ToStatus(api::Error::kLeaseNotFound));
   uint64_t budget = kLeaseEndBytesMax;
-  if (!End(batch, *lease, version, budget)) return Refused(LeaseHasMoreError());
-  changes.push_back({.kind = Kind::kRevoked, .lease = *lease});
+  const bool ended = End(batch, *lease, version, budget);
+  changes.push_back({.kind = ended ? Kind::kRevoked : Kind::kPartlyRevoked, .lease = *lease});
+  if (!ended) return Refused(LeaseHasMoreError());
   return RepliedAt(batch.revision(), etcdserverpb::LeaseRevokeResponse());
 }
 

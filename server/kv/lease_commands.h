@@ -26,7 +26,8 @@ inline constexpr uint64_t kLeaseEndBytesMax = uint64_t{32} << 20;
 
 // The effect of a command on a lease, for the leader's Lessor.
 struct LeaseChange {
-  enum class Kind : uint8_t { kGranted, kRevoked, kExpired, kCheckpointed };
+  // After kPartlyRevoked, the lease exists with the rest of its keys.
+  enum class Kind : uint8_t { kGranted, kPartlyRevoked, kRevoked, kExpired, kCheckpointed };
   Kind kind = Kind::kGranted;
   Lease lease;  // The new state, or the last one if the lease is gone.
 };

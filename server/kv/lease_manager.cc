@@ -206,6 +206,9 @@ void LeaseManager::OnChanges(const std::vector<LeaseChange>& changes) {
       case LeaseChange::Kind::kRevoked:
         lessor_.Ended(change.lease.id);
         break;
+      case LeaseChange::Kind::kPartlyRevoked:  // The member that revokes it may die now.
+        lessor_.ExpireNow(change.lease, Now());
+        break;
       case LeaseChange::Kind::kCheckpointed:
         break;
     }

@@ -71,6 +71,12 @@ void Lessor::Ended(int64_t id) {
   leases_.erase(at);
 }
 
+void Lessor::ExpireNow(const Lease& lease, absl::Duration now) {
+  const auto at = leases_.find(lease.id);
+  if (at == leases_.end() || at->second.lease.granted != lease.granted) return;
+  if (!at->second.taken) Set(at->second, absl::ZeroDuration(), now);
+}
+
 std::optional<Lessor::Renewal> Lessor::Renew(int64_t id, absl::Duration now) {
   const auto at = leases_.find(id);
   if (at == leases_.end()) return std::nullopt;

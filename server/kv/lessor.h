@@ -43,6 +43,7 @@ class Lessor {
   // Granted ignores a grant that it knows already.
   void Granted(const Lease& lease, absl::Duration now);
   void Ended(int64_t id);
+  void ExpireNow(const Lease& lease, absl::Duration now);
 
   // Renew resets the lease to its full TTL. Returns nothing if the lease is missing or expired. If
   // `clears` is set, commit that checkpoint before answering the client. Otherwise a new leader

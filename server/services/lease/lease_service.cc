@@ -361,6 +361,11 @@ Task<Encoded<LeaseRevokeResponse>> LeaseService::Revoke(const Call& call,
     auto response = co_await parts_.context.Propose<LeaseRevokeResponse>(call, command);
     if (response.status() == LeaseHasMoreError()) continue;
     if (first || response.ok() || absl::IsUnknown(response.status())) co_return response;
+    if (response.status() == ToStatus(Error::kLeaseNotFound)) {  // The leader has deleted the rest.
+      const Reply revoked =
+          RepliedAt(parts_.machine.applied_state().revision, LeaseRevokeResponse());
+      co_return Encoded<LeaseRevokeResponse>{parts_.context.WithHeader(revoked.body)};
+    }
     // Return Unknown, because an earlier iteration has already deleted some keys.
     co_return MakeStatus(absl::StatusCode::kUnknown,
                          "the revoke deleted a part of the lease's keys, and then failed: "

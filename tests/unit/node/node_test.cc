@@ -714,6 +714,26 @@ TEST_CASE("a leader that is cut off renews nothing, and the next one does") {
   CHECK(nodes.Renew(cut, 7, absl::Seconds(20)).seconds.at(0) == 30);
 }
 
+TEST_CASE("the leader finishes a revocation that has deleted only a part of the keys") {
+  Nodes nodes({"a"});
+  nodes.StartAll();
+  nodes.AwaitAllServe();
+  nodes.Do("a", GrantCommand(7, 900));
+  for (int key = 0; key < 34; ++key) {
+    nodes.Do("a", PutCommand(std::to_string(key), std::string(size_t{1} << 20, 'v'), 7));
+  }
+  etcdserverpb::LeaseRevokeRequest revoke;
+  revoke.set_id(7);
+  absl::Status first_part;
+  nodes.Leader()->replica().Propose(
+      EncodeCommand(kvd::internal::LEASE_REVOKE, revoke.SerializeAsString()), absl::Seconds(5),
+      [&](const ProposalResult& result) { first_part = result.reply.status; });
+  REQUIRE(nodes.runtime().RunUntil([&] { return first_part == LeaseHasMoreError(); },
+                                   absl::Seconds(5)));
+  CHECK_FALSE(nodes.Renew("a", 7, absl::Seconds(5)).seconds.at(0));
+  CHECK(nodes.runtime().RunUntil([&] { return nodes.AllEmpty(); }, absl::Seconds(5)));
+}
+
 TEST_CASE("a long lease does not start over with every leader, unless it is renewed") {
   Nodes nodes({"a", "b", "c"});
   nodes.StartAll();

@@ -351,7 +351,7 @@ TEST_CASE("a lease that is not renewed expires with its keys") {
   CHECK(page.find("etcd_debugging_lease_revoked_total 1") != std::string::npos);
 }
 
-TEST_CASE("a revoke that fails after it has deleted keys does not say that nothing happened") {
+TEST_CASE("a revoke succeeds if another one deletes the rest of its keys") {
   LoneMember member;
   LeaseGrantRequest grant;
   grant.set_ttl(1000);
@@ -373,9 +373,7 @@ TEST_CASE("a revoke that fails after it has deleted keys does not say that nothi
   Http2Client client(member.services().port());
   client.Send(Unary(1, path, revoke.SerializeAsString()) +
               Unary(3, path, revoke.SerializeAsString()));
-  const std::string first = client.Await(1).Status();
-  CAPTURE(first);
-  CHECK(first.starts_with(client.Await(3).Status() == "0" ? "2 the revoke deleted a part" : "0"));
+  CHECK(client.Await(1).Status() == "0");
   CHECK(member.machine().applied_state().keys == 0);
 }
 

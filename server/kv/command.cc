@@ -69,9 +69,9 @@ std::string EncodeCommandTime(int64_t unix_millis) {
   return more.SerializeAsString();
 }
 
-std::string EncodePredictable(bool predictable) {
+std::string EncodeAuthorized() {
   kvd::internal::Command more;
-  more.set_predictable(predictable);
+  more.set_authorized(true);
   return more.SerializeAsString();
 }
 
@@ -84,7 +84,7 @@ std::optional<CommandView> ReadCommand(std::string_view bytes) {
     if (number == Command::kMinVersionFieldNumber) command.min_version = narrow;
     if (number == Command::kLoginRevisionFieldNumber) command.login_revision = value;
     if (number == Command::kOverRateFieldNumber) command.over_rate = value != 0;
-    if (number == Command::kPredictableFieldNumber) command.predictable = value != 0;
+    if (number == Command::kAuthorizedFieldNumber) command.authorized = value != 0;
     if (number == Command::kKeysMaxFieldNumber) command.keys_max = value;
     if (number == Command::kDeletionBytesMaxFieldNumber) command.deletion_bytes_max = value;
     if (number == Command::kTimeMsFieldNumber) command.time_ms = static_cast<int64_t>(value);

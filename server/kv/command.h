@@ -25,8 +25,8 @@ std::string WithPrincipal(std::string_view command, const Principal& principal);
 // Returns the bytes to append to an encoded command in order to set its time.
 std::string EncodeCommandTime(int64_t unix_millis);
 
-// Returns the bytes to append to an encoded command in order to set Command.predictable.
-std::string EncodePredictable(bool predictable);
+// Returns the bytes to append to an encoded command in order to set Command.authorized.
+std::string EncodeAuthorized();
 
 // A decoded command. Its body points into the log entry.
 struct CommandView {
@@ -38,7 +38,7 @@ struct CommandView {
   int64_t time_ms = 0;  // The Unix time in milliseconds, or 0 if the command has none.
   std::string_view rate_charges = {};
   bool over_rate = false;
-  bool predictable = false;
+  bool authorized = false;
   uint64_t keys_max = 0;
   uint64_t deletion_bytes_max = 0;
 };

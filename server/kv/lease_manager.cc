@@ -380,9 +380,11 @@ std::vector<bool> LeaseManager::FindLiving(const std::vector<int64_t>& ids) {
   unapplied_.DropThrough(machine_.applied().index);
   std::vector<bool> living;
   for (const int64_t id : ids) {
-    const auto [lease, ended, known] = unapplied_.Predict(id, machine_.FindLease(id));
-    // That alarm makes the machine refuse revocations and expiries.
-    if (!known || (ended && machine_.maintenance().Raised(etcdserverpb::CORRUPT))) break;
+    const auto [lease, granted, ended, known] = unapplied_.Predict(id, machine_.FindLease(id));
+    // These alarms make the machine refuse the change.
+    if (granted && !machine_.maintenance().alarms.empty()) break;
+    if (ended && machine_.maintenance().Raised(etcdserverpb::CORRUPT)) break;
+    if (!known) break;
     living.push_back(lease && !ended);
     if (living.back()) lessor_.Granted(*lease, Now());
   }

@@ -14,11 +14,13 @@ std::vector<UnappliedLeases::Change> UnappliedLeases::ChangesOf(const Entry& ent
   const CommandView command = ReadCommand(entry.data).value_or(CommandView());
   std::vector<Change> changes;
   const auto add = [&](Change::Kind kind, Lease lease) {
-    changes.push_back({kind, command.predictable, entry.index, std::move(lease)});
+    changes.push_back({kind, command.authorized, entry.index, std::move(lease)});
   };
-  if (command.kind == kvd::internal::LEASE_GRANT) {
+  if (command.kind == kvd::internal::ALARM) {
+    add(kAlarm, {});
+  } else if (command.kind == kvd::internal::LEASE_GRANT) {
     const auto grant = BodyOf<etcdserverpb::LeaseGrantRequest>(command);
-    if (!grant.ok()) return {};
+    if (!grant.ok() || grant->id() == 0) return {};
     add(kGrant, {.id = grant->id(), .ttl = grant->ttl(), .granted = entry.index});
   } else if (command.kind == kvd::internal::LEASE_REVOKE) {
     const auto revoke = BodyOf<etcdserverpb::LeaseRevokeRequest>(command);
@@ -42,12 +44,14 @@ std::vector<UnappliedLeases::Change> UnappliedLeases::ChangesOf(const Entry& ent
 void UnappliedLeases::Add(std::vector<Change> changes) {
   for (Change& change : changes) {
     const int64_t id = change.lease.id;
+    if (change.kind == Change::Kind::kAlarm) ++alarms_;
     in_order_.push_back(by_lease_.emplace(id, std::move(change)));
   }
 }
 
 void UnappliedLeases::DropThrough(Index applied) {
   while (!in_order_.empty() && in_order_.front()->second.index <= applied) {
+    if (in_order_.front()->second.kind == Change::Kind::kAlarm) --alarms_;
     by_lease_.erase(in_order_.front());
     in_order_.pop_front();
   }
@@ -64,11 +68,12 @@ UnappliedLeases::Prediction UnappliedLeases::Predict(int64_t id,
     switch (change.kind) {
       case kGrant:
         if (exists) break;  // The machine refuses the grant, or has applied it just now.
-        if (next.lease || !change.predictable) next.known = false;
+        next.granted = true;
+        if (next.lease) next.known = false;  // The lessor can hold only one lease with this id.
         if (!next.lease) next.lease = change.lease;
         break;
       case kRevoke:
-        if (exists && !change.predictable) next.known = false;
+        if (exists && !change.authorized) next.known = false;
         next.ended = next.lease.has_value();
         break;
       case kExpire:
@@ -77,8 +82,11 @@ UnappliedLeases::Prediction UnappliedLeases::Predict(int64_t id,
       case kCheckpoint:
         if (is_same) next.lease->remaining = change.lease.remaining;
         break;
+      case kAlarm:
+        break;
     }
   }
+  if (alarms_ > 0 && (next.granted || next.ended)) next.known = false;
   return next;
 }
 

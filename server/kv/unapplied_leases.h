@@ -1,11 +1,11 @@
 // The changes of leases that are committed, but that this member has not applied yet. With them, a
 // leader can answer renewals while its apply loop is busy.
 //
-// The state machine may still refuse a committed command. So only these changes are predicted:
-//   - an expiry or a checkpoint;
-//   - a grant with a random id, because no client learns that id unless the grant succeeds;
-//   - a revocation whose permission the receiving member has checked. If the user loses it at that
-//     moment, the holder is told of an end that has not happened. That is the safe error.
+// The state machine may still refuse a committed command. So nothing is predicted while an alarm
+// changes, nor for a revocation whose permission no member has checked. A prediction can then be
+// wrong only if a user's login, permissions or share of leases change at that moment. Neither error
+// gives a lock two holders: a living lease is reported as ended, or a lease without keys is
+// renewed.
 //
 // The log in memory bounds the size. Not thread-safe; LeaseManager owns it.
 #pragma once
@@ -24,9 +24,9 @@ namespace kv {
 class UnappliedLeases {
  public:
   struct Change {
-    enum class Kind : uint8_t { kGrant, kRevoke, kExpire, kCheckpoint };
+    enum class Kind : uint8_t { kGrant, kRevoke, kExpire, kCheckpoint, kAlarm };
     Kind kind = Kind::kGrant;
-    bool predictable = false;  // Command.predictable.
+    bool authorized = false;  // Command.authorized.
     Index index = 0;
     Lease lease;  // Only the fields that the command has.
   };
@@ -39,6 +39,7 @@ class UnappliedLeases {
   // the last DropThrough. It does no harm if the machine has applied some of the changes by then.
   struct Prediction {
     std::optional<Lease> lease;  // It has the newest checkpoint, and is kept if `ended` is set.
+    bool granted = false;        // An unapplied change creates the lease.
     bool ended = false;
     bool known = true;  // If false, only the state machine can tell whether the lease exists.
   };
@@ -48,6 +49,7 @@ class UnappliedLeases {
   using Changes = std::multimap<int64_t, Change>;
   Changes by_lease_;
   std::deque<Changes::iterator> in_order_;
+  size_t alarms_ = 0;  // The number of changes of the kind kAlarm.
 };
 
 }  // namespace kv

@@ -333,8 +333,7 @@ Task<Encoded<LeaseGrantResponse>> LeaseService::Grant(const Call& call, LeaseGra
     // any user who knows the id of a lease without keys can revoke it, or attach a key to it.
     if (any_id) request.set_id(static_cast<int64_t>(parts_.runtime.Random() >> 1));
     auto response = co_await parts_.context.Propose<LeaseGrantResponse>(
-        call, EncodeCommand(kvd::internal::LEASE_GRANT, request.SerializeAsString()) +
-                  EncodePredictable(any_id));
+        call, EncodeCommand(kvd::internal::LEASE_GRANT, request.SerializeAsString()));
     const bool taken_or_zero = response.status() == ToStatus(Error::kLeaseExists) ||
                                response.status() == ToStatus(Error::kLeaseNotFound);
     if (!any_id || !taken_or_zero) co_return response;
@@ -355,8 +354,8 @@ Task<Encoded<LeaseRevokeResponse>> LeaseService::Revoke(const Call& call,
                         co_await RunRead(parts_.reads, ReadScheduler::Long(call), find));
     if (!exists) co_return ToStatus(Error::kLeaseNotFound);
   }
-  const auto command = EncodeCommand(kvd::internal::LEASE_REVOKE, request.SerializeAsString()) +
-                       EncodePredictable(true);
+  const auto command =
+      EncodeCommand(kvd::internal::LEASE_REVOKE, request.SerializeAsString()) + EncodeAuthorized();
   for (bool first = true;; first = false) {
     auto response = co_await parts_.context.Propose<LeaseRevokeResponse>(call, command);
     if (response.status() == LeaseHasMoreError()) continue;

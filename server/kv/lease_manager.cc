@@ -1,6 +1,7 @@
 #include "server/kv/lease_manager.h"
 
 #include <algorithm>
+#include <map>
 #include <utility>
 
 #include "base/check.h"
@@ -25,6 +26,8 @@ constexpr absl::Duration kTickInterval = absl::Milliseconds(100);
 constexpr absl::Duration kRetryInterval = absl::Milliseconds(50);
 constexpr absl::Duration kConfirmTimeout = absl::Seconds(5);
 constexpr absl::Duration kProposeTimeout = absl::Seconds(5);
+// A renewal waits so long for the entry that clears a checkpoint. The log may be full.
+constexpr absl::Duration kClearTimeout = absl::Seconds(1);
 // The delay before an expiry is proposed again after an alarm has refused it.
 constexpr absl::Duration kRefusedRetryInterval = absl::Seconds(1);
 // These limits keep a mass expiry from crowding out the writes of clients.
@@ -395,7 +398,7 @@ std::vector<bool> LeaseManager::FindLiving(const std::vector<int64_t>& ids) {
 void LeaseManager::AnswerRenewal(Request request, const std::vector<bool>& living) {
   LeaseAnswer answer;
   std::vector<Lease> checkpoints;
-  std::vector<Lessor::Renewal> clearing;
+  std::map<size_t, Lessor::Renewal> clearing;  // By the position in the answer.
   for (size_t i = 0; i < living.size(); ++i) {
     answer.seconds.emplace_back();
     if (!living[i]) continue;
@@ -405,32 +408,29 @@ void LeaseManager::AnswerRenewal(Request request, const std::vector<bool>& livin
     answer.seconds.back() = renewal->ttl;
     if (!renewal->clears) continue;
     checkpoints.push_back(*renewal->clears);
-    clearing.push_back(*renewal);
+    clearing.emplace(i, *renewal);
   }
   if (checkpoints.empty()) return request.completion.Answer(std::move(answer));
   MARK("lease.renewal_takes_checkpoint_back");
   request.completion.Otherwise({.error = ReplicaError::kUnknown});
-  const absl::Duration timeout = std::max(request.deadline - Now(), absl::ZeroDuration());
+  const absl::Duration timeout =
+      std::clamp(request.deadline - Now(), absl::ZeroDuration(), kClearTimeout);
+  auto committed = [this, term = term_, answer = std::move(answer), clearing = std::move(clearing),
+                    request = std::move(request)](const ProposalResult& result) mutable {
+    loop_->AssertCurrent();
+    // The machine ignores checkpoints from another term.
+    if (!LeadsIn(term)) return RetryLater(std::move(request));
+    for (const auto& [position, renewal] : clearing) {
+      if (result.error == ReplicaError::kNone) {
+        lessor_.Cleared(*renewal.clears, renewal.after);
+      } else {
+        answer.seconds[position] = renewal.ttl_until_cleared;
+      }
+    }
+    request.completion.Answer(std::move(answer));
+  };
   replica_.Commit(CheckpointCommand(term_, checkpoints), timeout,
-                  [this, handle = handle_, term = term_, answer = std::move(answer),
-                   clearing = std::move(clearing),
-                   request = std::move(request)](const ProposalResult& result) mutable {
-                    const bool deposed = result.error == ReplicaError::kNoLeader ||
-                                         result.error == ReplicaError::kNotAccepted;
-                    if (result.error != ReplicaError::kNone && !deposed) {
-                      return request.completion.Answer({.error = result.error});
-                    }
-                    // The machine ignores checkpoints from another term, so retry in that case.
-                    const bool done = !deposed && result.position.term == term;
-                    if (done) request.completion.Answer(std::move(answer));
-                    handle->Post([this, done, clearing = std::move(clearing),
-                                  request = std::move(request)]() mutable {
-                      loop_->AssertCurrent();
-                      if (!done) return RetryLater(std::move(request));
-                      for (const Lessor::Renewal& each : clearing)
-                        lessor_.Cleared(*each.clears, each.after);
-                    });
-                  });
+                  OnLoop(handle_, std::move(committed)));
 }
 
 void LeaseManager::RetryLater(Request request) {

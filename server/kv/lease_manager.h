@@ -72,7 +72,8 @@ class LeaseManager {
   void OnLeadership();
 
   // Renews leases for their full TTLs, which are returned as `seconds`. The leader first confirms
-  // its leadership, once for all of them. `ids` must not be empty.
+  // its leadership, once for all of them. `ids` must not be empty. If a checkpoint cannot be
+  // cleared in time, `seconds` is only what a new leader would give.
   void Renew(std::vector<int64_t> ids, absl::Duration timeout, Done done);
   // Like Renew, but only returns the remaining times.
   void TimeLeft(std::vector<int64_t> ids, absl::Duration timeout, Done done);

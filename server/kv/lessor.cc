@@ -86,6 +86,7 @@ std::optional<Lessor::Renewal> Lessor::Renew(int64_t id, absl::Duration now) {
   if (entry.checkpoints > entry.cleared) {
     renewal.clears = entry.lease;
     renewal.clears->remaining = 0;
+    renewal.ttl_until_cleared = entry.lease.remaining;
     renewal.after = entry.checkpoints;
   }
   Set(entry, absl::Seconds(entry.lease.ttl), now);
@@ -147,6 +148,9 @@ std::vector<Lease> Lessor::TakeCheckpoints(absl::Duration now, size_t max) {
     ScheduleCheckpoint(entry, now);
     if (lease.remaining <= 0 || lease.remaining >= lease.ttl) continue;
     MARK("lease.checkpoint");
+    if (entry.checkpoints == entry.cleared || lease.remaining < entry.lease.remaining) {
+      entry.lease.remaining = lease.remaining;
+    }
     ++entry.checkpoints;
     due.push_back(lease);
   }

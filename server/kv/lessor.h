@@ -50,8 +50,9 @@ class Lessor {
   // would start from an older checkpoint and expire the lease early.
   struct Renewal {
     int64_t ttl = 0;
-    std::optional<Lease> clears;  // A checkpoint with the full TTL.
-    uint64_t after = 0;           // The value to pass to Cleared.
+    std::optional<Lease> clears;    // A checkpoint with the full TTL.
+    int64_t ttl_until_cleared = 0;  // The least time that a new leader would give without it.
+    uint64_t after = 0;             // The value to pass to Cleared.
   };
   std::optional<Renewal> Renew(int64_t id, absl::Duration now);
   // Reports that Renewal::clears is in the log, after all earlier checkpoints of the lease.
@@ -73,7 +74,7 @@ class Lessor {
  private:
   using Times = std::set<std::pair<absl::Duration, int64_t>>;
   struct Entry {
-    Lease lease;
+    Lease lease;  // `remaining` is that of the lowest checkpoint that is not cleared.
     // The time of expiry, with the clock margin. It is in ends_ unless `taken` is set.
     absl::Duration ends = absl::ZeroDuration();
     absl::Duration checkpoint = absl::InfiniteDuration();  // It is in checkpoints_ if finite.

@@ -15,7 +15,9 @@ struct LockStory : Story {
     std::shared_ptr<bool> holds = std::make_shared<bool>(false);
   };
 
-  LockStory() : Story(3) { RunFor(5 * kSecond); }  // The machine version rises meanwhile.
+  explicit LockStory(const std::function<void(ClusterOptions&)>& set = {}) : Story(3, 7, set) {
+    RunFor(5 * kSecond);  // The machine version rises meanwhile.
+  }
 
   void Grant(int64_t lease, int64_t ttl) {
     REQUIRE(IsDone(Outcome(Ask(Leader(), {.kind = Kind::kGrant, .lease = lease, .ttl = ttl}))));
@@ -114,6 +116,22 @@ TEST_CASE_METHOD(LockStory, "a renewal after a checkpoint holds at a leader that
   EndLongEntry();
   CHECK(Leader().machine().FindLease(1));
   CheckHistory();
+}
+
+TEST_CASE("a renewal that cannot clear its checkpoint promises only what a new leader gives") {
+  LockStory story([](ClusterOptions& options) { options.raft.max_log_bytes = 3000; });
+  story.Grant(1, 20);
+  story.RunFor(11 * kSecond);
+  story.BeginLongEntry();
+  story.AskPut(story.Leader(), "fills the log", std::string(4000, 'x'));
+  story.RunFor(kSecond);
+  const auto lives = story.AskRenewal(story.Follower(), 1);
+  story.RunFor(2 * kSecond);
+  CHECK(*lives == true);
+  story.ReplaceLeader();
+  story.EndLongEntry();
+  story.RunFor(30 * kSecond);
+  story.CheckHistory();
 }
 
 TEST_CASE_METHOD(LockStory, "a renewal fails as soon as a revocation is committed") {

@@ -84,9 +84,14 @@ bool KeyIterator::Next() {
     Start();
   }
   while (status_.ok()) {
+    const PendingKeys::value_type* const pending = PendingKeyHere();
+    if (pending != nullptr && pending->second.versions.empty() &&
+        TakeRows(1)) {  // It was only read.
+      direction_ == Direction::kAscending ? ++pending_begin_ : --pending_end_;
+      continue;
+    }
     const bool has_current = current_->Valid();
     const bool has_milestone = milestones_ != nullptr && milestones_->Valid();
-    const PendingKeys::value_type* const pending = PendingKeyHere();
     std::optional<std::string_view> next;
     if (has_current) next = KeyOfCurrent(current_->key());
     if (has_milestone && (!next || Ahead(milestone_.key, *next))) next = milestone_.key;

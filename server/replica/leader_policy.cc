@@ -85,9 +85,16 @@ std::optional<LeaderPolicy::Move> LeaderPolicy::MoveTo(MemberId to, const Facts&
     const auto delay = DelayOf(slowness.cause, to, facts.vitals, facts.members);
     return delay && *delay * kMuchWorse <= slowness.delay;
   };
+  const size_t reached = VotersReached(to, facts.vitals, facts.members);
+  if (reached <= facts.members.voters.size() / 2) return std::nullopt;
   own.slow = FindSlowness(self_, facts.vitals, facts.members);
   if (own.slow && improves(own.slow) && !MUTANT("leadership.slow_leader_stays")) {
     return Move{to, own.slow, fmt::format("{} has {}", name(self_), DescribeSlowness(own))};
+  }
+  // The clients of a voter that the successor does not reach would have no leader.
+  if (reached < VotersReached(self_, facts.vitals, facts.members) &&
+      !MUTANT("leadership.reach_ignored")) {
+    return std::nullopt;
   }
   if (priority > own.priority && !MUTANT("leadership.priority_ignored")) {
     return Move{to,
@@ -135,7 +142,8 @@ std::optional<LeaderPolicy::Move> LeaderPolicy::BestMove(const Facts& facts, boo
   const auto rank = [&](MemberId id) {
     const Vitals& vitals = facts.vitals.at(id);
     const auto trip = DelayOf(SlowCause::kLink, id, facts.vitals, facts.members);
-    return std::tuple(vitals.priority > 0, vitals.settled, vitals.priority,
+    return std::tuple(VotersReached(id, facts.vitals, facts.members), vitals.priority > 0,
+                      vitals.settled, vitals.priority,
                       -absl::ToInt64Milliseconds(trip.value_or(absl::InfiniteDuration())));
   };
   std::optional<Move> best;
@@ -178,6 +186,17 @@ void LeaderPolicy::OnDeposed(bool failed, absl::Duration now) {
   }
   attempts_ = wish_rounds_ = 0;
   retry_at_ = now;
+}
+
+std::map<MemberId, uint32_t> LeaderPolicy::RankSuccessors(const Facts& facts) {
+  std::map<MemberId, uint32_t> ranks;
+  for (const auto& [id, vitals] : facts.vitals) {
+    const auto reached = static_cast<uint32_t>(VotersReached(id, facts.vitals, facts.members));
+    if (reached <= facts.members.voters.size() / 2) continue;
+    const bool healthy = vitals.available && !vitals.slow;
+    ranks[id] = healthy ? reached * (kLeaderPriorityMax + 1) + vitals.priority : reached;
+  }
+  return ranks;
 }
 
 ClusterVitals LeaderPolicy::Conclude(const Facts& facts) const {

@@ -37,6 +37,9 @@ class LeaderPolicy {
   void OnTransferBegun(const Move& move, absl::Duration now);
   // Another member has succeeded this one. `failed`: by an election, or because the disk hung.
   void OnDeposed(bool failed, absl::Duration now);
+  // For Core::SetPreferences. Ranks the members that reach a quorum: by their health, then by the
+  // voters that they reach, then by their priority.
+  static std::map<MemberId, uint32_t> RankSuccessors(const Facts& facts);
   ClusterVitals Conclude(const Facts& facts) const;
 
  private:

@@ -35,6 +35,12 @@ std::optional<absl::Duration> DelayOf(SlowCause cause, MemberId id, const Vitals
   return last < trips.size() ? std::optional(trips[last]) : std::nullopt;
 }
 
+size_t VotersReached(MemberId id, const VitalsByMember& all, const raft::Members& members) {
+  return static_cast<size_t>(std::ranges::count_if(members.voters, [&](MemberId voter) {
+    return voter == id || all.at(id).round_trips.contains(voter);
+  }));
+}
+
 Slowness FindSlowness(MemberId id, const VitalsByMember& all, const raft::Members& members) {
   // The processor comes first, because a starved member also measures long syncs and round trips.
   for (const auto& [cause, limit] :

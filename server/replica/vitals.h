@@ -78,6 +78,8 @@ struct LeaderTransfer {
 // round trip to the nearest quorum.
 std::optional<absl::Duration> DelayOf(SlowCause cause, MemberId id, const VitalsByMember& all,
                                       const raft::Members& members);
+// Counts the voters that answer member `id`, and that member itself if it votes.
+size_t VotersReached(MemberId id, const VitalsByMember& all, const raft::Members& members);
 // Judges member `id` at this moment. To report a member, use Vitals::slow, which has lasted.
 Slowness FindSlowness(MemberId id, const VitalsByMember& all, const raft::Members& members);
 // Describes `vitals.slow`, to follow "m1 has": "a slow disk (a sync takes 300 ms)".

@@ -149,20 +149,17 @@ void VitalsExchange::OnTick(absl::Duration lateness) {
     const bool suspect =
         !syncs_.empty() && std::max(syncs_.back(), *Refresh().sync_time) >= kSlowDisk;
     if (suspect) ProbeDisk();
-    std::map<MemberId, uint32_t> preferences;
     for (const MemberId id : facts_.members.All()) {
       if (id != self_) Ask(id, suspect || policy_.wants_probes());
-      const Vitals vitals = facts_.vitals.contains(id) ? facts_.vitals.at(id) : Vitals();
-      preferences[id] = vitals.available && !vitals.slow ? vitals.priority + 1 : 0;
     }
-    parts_.core.SetPreferences(std::move(preferences));
+    parts_.core.SetPreferences(LeaderPolicy::RankSuccessors(facts_));
   }
   if (now <= next_round_ - kVitalsRound / 2) earlier_commit_ = parts_.core.commit();
 }
 
 void VitalsExchange::Ask(MemberId id, bool probe_disk) {
   const std::vector<std::string> urls = parts_.peers.AddressOf(id).AllUrls();
-  if (urls.empty() || parts_.peers.IdentityOf(id) == nullptr) return;
+  if (urls.empty()) return;
   Peer& peer = peers_[id];
   if (std::exchange(peer.asked, true)) return;
   auto request = NewForward<pb::VitalsRequest>(parts_.peers.self(), id);

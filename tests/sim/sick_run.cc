@@ -31,7 +31,6 @@ ClusterOptions DrawSickCluster(uint64_t seed, bool trace, bool trace_wire) {
   ClusterOptions options;
   options.seed = chance.Next();
   options.voters = chance.Below(4) == 0 ? 5 : 3;
-  // On a SimNetwork, two followers never shake hands, so they do not measure their round trip.
   options.real_links = true;
   options.raft.lease_reads = chance.Below(4) == 0;
   options.wire.ordered = true;

@@ -127,6 +127,33 @@ TEST_CASE_METHOD(Policies, "a distant member is healthy, but leads only by its p
   CHECK(Ready(1));
 }
 
+TEST_CASE_METHOD(Policies, "only a slow leader hands over to a member that reaches fewer voters") {
+  const Fault cut = [](MemberId id, Vitals& vitals) { vitals.round_trips.erase(5 - id); };
+  facts.vitals[2].priority = 2;
+  CHECK(Run(60, cut) == 0);
+  SECTION("the link returns") { CHECK(Run(10) == 1); }
+  SECTION("the leader becomes slow") {
+    CHECK(Run(10, [&](MemberId id, Vitals& vitals) {
+            cut(id, vitals);
+            Disks({1})(id, vitals);
+          }) == 1);
+  }
+  CHECK(leader == 2);
+}
+
+TEST_CASE_METHOD(Policies, "the reach of a successor counts more than its priority") {
+  const MemberId last_lost = GENERATE(1U, 3U);
+  facts.vitals[2].priority = kLeaderPriorityMax;
+  Run(3, [&](MemberId id, Vitals& vitals) {
+    Disks({1})(id, vitals);
+    for (MemberId to = 1; id == 2 && to <= last_lost; ++to) vitals.round_trips.erase(to);
+  });
+  CHECK(leader == 3);
+  auto ranks = LeaderPolicy::RankSuccessors(facts);
+  CHECK(ranks[3] > ranks[2]);
+  CHECK((ranks[2] > ranks[1]) == (last_lost == 1));  // A slow member beats one without a quorum.
+}
+
 TEST_CASE_METHOD(Policies, "ten minutes of overload cause one transfer") {
   facts.vitals[1].priority = GENERATE(1U, 2U);
   int transfers = 0;

@@ -13,11 +13,6 @@ struct PreferredFollower : Cluster {
     members.at(preferred).options.leader_priority = 2;
     Crash(preferred);
     Start(preferred);
-    for (auto& [id, member] : members) {
-      for (const MemberId peer : {id % 3 + 1, (id + 1) % 3 + 1}) {
-        member.network->handlers().peer_met({.member_id = peer});
-      }
-    }
   }
   MemberId LeaderAfter(int seconds) {
     runtime.RunFor(absl::Seconds(seconds));

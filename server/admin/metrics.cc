@@ -345,7 +345,7 @@ void AddPeers(const Gauges& g, std::map<MemberId, PeerConnection> peers, Metrics
 void AddSpeed(const Gauges& g, MetricsPage& page) {
   if (!g.replica.vitals) return;
   const Vitals& vitals = g.replica.vitals->members.at(g.member_id);
-  for (const char* cause : {"disk", "processor", "link"}) {
+  for (const char* cause : {"disk", "processor", "link", "apply"}) {
     page.AddGauge("kvd_member_slow", "1 if the status reports this member as slow for this cause.",
                   ReportedCause(vitals.slow, g.slow_tolerance) == cause, {{"cause", cause}});
   }
@@ -398,7 +398,8 @@ class PerPeer {
 }  // namespace
 
 std::string ReportedCause(const Slowness& slow, absl::Duration tolerance) {
-  constexpr std::array kCauses = {"", "disk", "processor", "link"};  // In the order of SlowCause.
+  // In the order of SlowCause.
+  constexpr std::array kCauses = {"", "disk", "processor", "link", "apply"};
   return slow.delay < tolerance ? "" : kCauses[static_cast<size_t>(slow.cause)];
 }
 

@@ -7,6 +7,7 @@
 #include <string_view>
 #include <utility>
 
+#include "absl/cleanup/cleanup.h"
 #include "base/check.h"
 #include "base/mark.h"
 #include "base/status.h"
@@ -550,6 +551,9 @@ std::vector<Reply> KvMachine::Apply(std::span<const Committed> run) {
   replies.reserve(run.size());
   std::vector<AppliedEntry> recorded;
 
+  // The commit counts for the last entry, because an expensive entry ends its batch.
+  const absl::Cleanup idle = [this] { applying_.store(0, std::memory_order_relaxed); };
+
   // Limit the batch by cost, not by the number or size of commands, because a short command can
   // rewrite a large value.
   Batch batch(*store);
@@ -563,6 +567,7 @@ std::vector<Reply> KvMachine::Apply(std::span<const Committed> run) {
     KV_CHECK(entry.index == applied.index + 1 && entry.term >= applied.term,
              fmt::format("entry {} of term {} does not follow {} of term {}", entry.index,
                          entry.term, applied.index, applied.term));
+    applying_.store(entry.index, std::memory_order_relaxed);
     Reply reply = ApplyEntry(batch, committed, lease_changes);
     if (!batch.status().ok()) {
       // Entry i failed. Drop the batch and reapply entries [0, i), which may be acknowledged.

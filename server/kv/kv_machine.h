@@ -5,6 +5,7 @@
 // etcdserverpb messages whose header contains only the revision; server/services adds the rest.
 #pragma once
 
+#include <atomic>
 #include <cstdint>
 #include <functional>
 #include <map>
@@ -117,6 +118,7 @@ class KvMachine : public StateMachine {
   std::shared_ptr<const Database> database() const;  // For verifying the database files.
   absl::Status CheckCommand(std::string_view command) const override;
   Position applied() const override;
+  Index applying() const override { return applying_.load(std::memory_order_relaxed); }
   absl::StatusOr<Position> Durable() const override;
   raft::Members members() const override;
   absl::Status Flush() override;
@@ -257,6 +259,7 @@ class KvMachine : public StateMachine {
   // Only the apply loop uses these fields.
   StateDirectory directory_;
   Recorder record_;
+  std::atomic<Index> applying_ = 0;
   Metadata pending_;  // The metadata including the changes of the current batch.
 
   mutable Mutex mutex_;

@@ -165,7 +165,33 @@ void AddDamage(const MemberStatus& member, Cluster& cluster) {
              disk.next_step());
 }
 
+// Returns the request that holds the apply loops of all members that answer, or null.
+const kvd::v1::LongRequest* FindStall(const Cluster& cluster) {
+  const kvd::v1::LongRequest* request = nullptr;
+  for (const MemberStatus& member : cluster.members()) {
+    if (!Answers(member)) continue;
+    if (request == nullptr) request = &member.long_request();
+    if (request->index() == 0 || request->index() != member.long_request().index()) return nullptr;
+  }
+  return request;
+}
+
+void AddStall(const kvd::v1::LongRequest& request, Cluster& cluster) {
+  const std::string& user = request.client().user();
+  AddProblem(cluster, Problem::CRITICAL,
+             fmt::format("writes wait, because all members that answer are still applying log "
+                         "entry {}: a {} request of {} bytes{}",
+                         request.index(), request.kind(), request.size(),
+                         user.empty() ? "" : " from the user " + QuoteForLog(user)),
+             "Wait until it ends, because a member that restarts applies it again. If the request "
+             "should be cheap, check the disks of the members.");
+}
+
 const char* HowToSpeedUp(const kvd::v1::MemberVitals& vitals) {
+  if (vitals.slow_cause() == "apply") {
+    return "Check how fast its disk reads and writes. If all members are slow, `kvctl top --by "
+           "client` shows the load.";
+  }
   if (vitals.slow_cause() == "disk") {
     return "Look for an IOPS limit of its volume, and for other programs that use the disk. `kvctl "
            "top --by client` shows the load.";
@@ -183,7 +209,8 @@ const char* HowToSpeedUp(const kvd::v1::MemberVitals& vitals) {
 void CheckMember(const MemberStatus& member, Cluster& cluster, const HistoryShare& history) {
   const std::string& name = member.name();
   const kvd::v1::MemberVitals& vitals = member.vitals();
-  if (!vitals.slow_cause().empty()) {
+  const bool stall_explains = vitals.slow_cause() == "apply" && FindStall(cluster) != nullptr;
+  if (!vitals.slow_cause().empty() && !stall_explains) {
     AddProblem(cluster, Problem::WARNING,
                fmt::format("member {} has {}", name, vitals.slow_description()),
                HowToSpeedUp(vitals));
@@ -360,8 +387,9 @@ void Diagnose(const raft::Members& members, Cluster& cluster, const HistoryShare
   CheckLists(members.voters.size(), cluster);
 }
 
-void DiagnoseRefusals(Cluster& cluster, bool names_clients) {
+void DiagnoseClients(Cluster& cluster, bool names_clients) {
   for (MemberStatus& member : *cluster.mutable_members()) {
+    if (!names_clients && member.has_long_request()) member.mutable_long_request()->clear_client();
     for (kvd::v1::Refusal& refusal : *member.mutable_refusals()) {
       std::string summary = fmt::format(
           "member {} has recently refused {} because of its limit for {}", member.name(),
@@ -379,6 +407,7 @@ void DiagnoseRefusals(Cluster& cluster, bool names_clients) {
           "`kvctl top` shows the load of each client. The page \"Limits\" explains the limit.");
     }
   }
+  if (const kvd::v1::LongRequest* stall = FindStall(cluster)) AddStall(*stall, cluster);
 }
 
 void DiagnoseQuotas(const std::vector<kvd::v1::QuotaStatus>& quotas, bool public_prefixes,

@@ -25,9 +25,9 @@ bool IsShortOfSpace(const kvd::v1::ClusterStatusResponse& cluster);
 void Diagnose(const raft::Members& members, kvd::v1::ClusterStatusResponse& cluster,
               const HistoryShare& history = {});
 
-// Adds a problem for each limit that has refused clients. Without `names_clients`, it also removes
-// the clients from `cluster`.
-void DiagnoseRefusals(kvd::v1::ClusterStatusResponse& cluster, bool names_clients);
+// Adds the problems that name a client: a request that stalls all members, and each limit that has
+// refused clients. Without `names_clients`, it also removes the clients from `cluster`.
+void DiagnoseClients(kvd::v1::ClusterStatusResponse& cluster, bool names_clients);
 
 // Adds one problem for all quotas that are nearly full. It may name the prefix of the fullest one.
 void DiagnoseQuotas(const std::vector<kvd::v1::QuotaStatus>& quotas, bool public_prefixes,

@@ -9,6 +9,7 @@
 #include "base/status.h"
 #include "base/version.h"
 #include "proto/etcd/rpc.pb.h"
+#include "proto/internal/command.pb.h"
 #include "server/monitor/diagnosis.h"
 #include "server/monitor/heavy_hitters.h"
 #include "server/replica/forward.h"
@@ -66,6 +67,16 @@ void AddVitals(const Vitals& vitals, const raft::Members& members, absl::Duratio
             [](const auto& a, const auto& b) { return a.to() < b.to(); });
   wire.set_slow_cause(ReportedCause(vitals.slow, tolerance));
   if (!wire.slow_cause().empty()) wire.set_slow_description(DescribeSlowness(vitals));
+}
+
+void AddLongRequest(const Entry& entry, MemberStatus& status) {
+  const std::optional<CommandView> command = ReadCommand(entry.data);
+  if (entry.kind != EntryKind::kCommand || !command) return;
+  kvd::v1::LongRequest& request = *status.mutable_long_request();
+  request.set_index(entry.index);
+  request.set_kind(kvd::internal::Kind_Name(command->kind));
+  request.set_size(command->body.size());
+  *request.mutable_client() = ToWire({.address = "", .user = command->user.value_or("")});
 }
 
 }  // namespace
@@ -245,9 +256,9 @@ void Monitor::AnswerStatus(kvd::v1::ClusterStatusResponse cluster, bool confirme
       DiagnoseUpgrade(cluster, parts_.machine->cluster_version(), confirmed);
   *cluster.mutable_events() = events_.List();
   kvd::v1::ClusterStatusResponse with_clients = cluster;
-  DiagnoseRefusals(with_clients, /*names_clients=*/true);
+  DiagnoseClients(with_clients, /*names_clients=*/true);
   status_.with_clients = with_clients.SerializeAsString();
-  DiagnoseRefusals(cluster, /*names_clients=*/false);
+  DiagnoseClients(cluster, /*names_clients=*/false);
   status_.protobuf = cluster.SerializeAsString();
   status_.json = ToJson(cluster);
   AnswerCallers(status_);
@@ -331,6 +342,8 @@ MemberStatus Monitor::OwnStatus() const {
   if (replica.vitals) {
     AddVitals(replica.vitals->members.at(id), replica.core.members, parts_.slow_tolerance,
               *status.mutable_vitals());
+    const EntryPtr& entry = replica.vitals->long_entry;
+    if (entry && entry->index == parts_.machine->applying()) AddLongRequest(*entry, status);
   }
   parts_.describe(status);
   return status;

@@ -25,10 +25,27 @@ Applier::Applier(const ReplicaParts& parts, Applied applied)
       loop_(parts_.runtime->NewLoop("kvd-apply", {.after_batch = [this] { ApplyQueued(); }})) {}
 
 void Applier::Submit(std::vector<Work> work) {
+  {
+    const MutexLock lock(mutex_);
+    waiting_.emplace_back(work.back().entry->index, work.back().committed_at);
+  }
   loop_->Post([this, work = std::move(work)]() mutable {
     loop_->AssertCurrent();
     std::move(work.begin(), work.end(), std::back_inserter(queued_));
   });
+}
+
+void Applier::EndWaits(Index through, absl::Duration now) {
+  const MutexLock lock(mutex_);
+  longest_wait_ = std::max(longest_wait_, now - waiting_.front().second);
+  while (!waiting_.empty() && waiting_.front().first <= through) waiting_.pop_front();
+}
+
+absl::Duration Applier::TakeLongestWait() {
+  const absl::Duration now = parts_.runtime->Uptime();
+  const MutexLock lock(mutex_);
+  if (!waiting_.empty()) longest_wait_ = std::max(longest_wait_, now - waiting_.front().second);
+  return std::exchange(longest_wait_, {});
 }
 
 void Applier::ApplyQueued() {
@@ -48,12 +65,13 @@ size_t Applier::ApplySome(std::span<Work> run) {
   }
   absl::Duration begun = parts_.runtime->Uptime();
   std::vector<Reply> replies = parts_.machine->Apply(committed);
+  KV_CHECK(replies.size() <= run.size(), "one reply for each applied entry");
+  if (!replies.empty()) run = run.first(replies.size());
+  const absl::Duration now = parts_.runtime->Uptime();
+  EndWaits(run.back().entry->index, now);
   // No replies: damage has stalled the state machine. Skip the entries, because a repair snapshot
   // will contain them. Their requests fail with kUnknown.
   if (replies.empty()) return run.size();
-  KV_CHECK(replies.size() <= run.size(), "one reply for each applied entry");
-  run = run.first(replies.size());
-  const absl::Duration now = parts_.runtime->Uptime();
   const absl::Duration took = now - begun;
   if (parts_.metrics.applied) parts_.metrics.applied(took, run.size());
   if (took > kSlowApply) {

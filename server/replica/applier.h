@@ -6,12 +6,14 @@
 #pragma once
 
 #include <cstddef>
+#include <deque>
 #include <functional>
 #include <memory>
 #include <span>
 #include <vector>
 
 #include "absl/base/thread_annotations.h"
+#include "base/mutex.h"
 #include "server/replica/replica_parts.h"
 #include "server/replica/result.h"
 #include "server/runtime/completion.h"
@@ -33,7 +35,7 @@ class Applier {
 
   Applier(const ReplicaParts& parts, Applied applied);
 
-  // Queues entries, which must come in the order of the log. Thread-safe.
+  // Queues one or more entries, which must come in the order of the log. Thread-safe.
   void Submit(std::vector<Work> work);
   // Calls `done` on the apply loop with the result of StateMachine::DryRun.
   void DryRun(std::string command, absl::AnyInvocable<void(absl::Status) &&> done);
@@ -42,11 +44,20 @@ class Applier {
   void Adopt(Snapshot snapshot, Loop::Task adopted);
   // Calls `closed` after applying all submitted entries.
   void Close(Loop::Task closed);
+  // Returns the longest wait of a submitted entry since the last call. An entry that is not applied
+  // yet counts with its time so far. Thread-safe.
+  absl::Duration TakeLongestWait();
 
  private:
   void ApplyQueued();
   // Applies the first entries of `run`, and returns their number.
   size_t ApplySome(std::span<Work> run) ABSL_EXCLUSIVE_LOCKS_REQUIRED(*loop_);
+  void EndWaits(Index through, absl::Duration now);
+
+  Mutex mutex_;
+  // For each call of Submit that is not finished: its last index, and the time of its commit.
+  std::deque<std::pair<Index, absl::Duration>> waiting_ ABSL_GUARDED_BY(mutex_);
+  absl::Duration longest_wait_ ABSL_GUARDED_BY(mutex_);
 
   std::vector<Work> queued_ ABSL_GUARDED_BY(*loop_);
   bool failed_ ABSL_GUARDED_BY(*loop_) = false;

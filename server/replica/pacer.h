@@ -30,6 +30,7 @@ class Pacer {
   void FlushBegins(uint64_t bytes, absl::Duration now);
   void FlushEnds(absl::Duration now);
   bool flushing() const { return flushing_; }
+  absl::Duration flush_began() const { return flush_began_; }
 
   // Whether an entry may be appended now, to a log of this size.
   bool Admits(uint64_t log_bytes, absl::Duration now);

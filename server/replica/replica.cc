@@ -102,8 +102,8 @@ Replica::Replica(LocalIdentity self, ReplicaOptions options, Parts parts, raft::
   reads_ = std::make_unique<Reads>(parts_.metrics, *loop_, core_);
   changes_ = std::make_unique<MembershipChanges>(*parts_.machine, *loop_, core_, *peers_);
   vitals_ = std::make_unique<VitalsExchange>(
-      options_.leader_priority,
-      VitalsExchange::Parts{parts_, *loop_, core_, *peers_, *log_, *board_});
+      options_.leader_priority, VitalsExchange::Parts{parts_, *loop_, core_, *peers_, *log_,
+                                                      *applier_, flusher_->pacer(), *board_});
 }
 
 // Stops the raft loop and the log loop before any field is destroyed, because they post to the

@@ -75,6 +75,8 @@ class StateMachine {
   virtual absl::Status CheckCommand(std::string_view command) const = 0;
 
   virtual Position applied() const = 0;  // Thread-safe.
+  // The index of the entry that Apply is executing, or 0. Thread-safe.
+  virtual Index applying() const { return 0; }
   // The cluster's machine version at applied(). Only a command raises it. Thread-safe.
   virtual uint32_t cluster_version() const = 0;
   // The position up to which the state survives a power loss. The log may drop entries through it.

@@ -13,6 +13,7 @@ namespace {
 
 constexpr absl::Duration kSlowProcessor = absl::Milliseconds(50);
 constexpr absl::Duration kSlowLink = absl::Milliseconds(250);  // A distant site takes less.
+constexpr absl::Duration kSlowApplyLoop = absl::Milliseconds(250);
 // The period of a CPU limit. A timer can fall in step with it, and then is never late.
 constexpr absl::Duration kThrottlePeriod = absl::Milliseconds(100);
 
@@ -22,6 +23,7 @@ std::optional<absl::Duration> DelayOf(SlowCause cause, MemberId id, const Vitals
                                       const raft::Members& members) {
   const Vitals& vitals = all.at(id);
   if (cause == SlowCause::kDisk) return vitals.sync_time;
+  if (cause == SlowCause::kApply) return vitals.apply_delay;
   if (cause == SlowCause::kProcessor) {
     if (!vitals.processor.throttled || !vitals.processor_delay) return vitals.processor_delay;
     return std::max(*vitals.processor_delay, *vitals.processor.throttled * kThrottlePeriod);
@@ -43,19 +45,25 @@ size_t VotersReached(MemberId id, const VitalsByMember& all, const raft::Members
 
 Slowness FindSlowness(MemberId id, const VitalsByMember& all, const raft::Members& members) {
   // The processor comes first, because a starved member also measures long syncs and round trips.
+  // The apply loop comes last, because it shows lost progress, whatever the cause is.
+  Slowness severe;
   for (const auto& [cause, limit] :
        {std::pair(SlowCause::kProcessor, kSlowProcessor), std::pair(SlowCause::kDisk, kSlowDisk),
-        std::pair(SlowCause::kLink, kSlowLink)}) {
+        std::pair(SlowCause::kLink, kSlowLink), std::pair(SlowCause::kApply, kSlowApplyLoop)}) {
     const std::optional<absl::Duration> delay = DelayOf(cause, id, all, members);
     if (!delay || *delay < limit) continue;
+    // One long entry stays in the median for seconds after the member has caught up.
+    if (cause == SlowCause::kApply && all.at(id).last_apply_delay < limit) continue;
+    if (cause == SlowCause::kApply && MUTANT("leadership.apply_lag_unnoticed")) continue;
     bool outlier = MUTANT("leadership.slow_without_comparison");
     for (const MemberId voter : members.voters) {
       const auto other = all.contains(voter) ? DelayOf(cause, voter, all, members) : std::nullopt;
       if (other && *other * kMuchWorse <= *delay) outlier = true;
     }
-    if (outlier || *delay >= kSevereDelay) return {cause, *delay, outlier};
+    if (outlier) return {cause, *delay, outlier};
+    if (!severe && *delay >= kSevereDelay) severe = {cause, *delay};
   }
-  return {};
+  return severe;
 }
 
 std::string DescribeSlowness(const Vitals& vitals) {
@@ -65,6 +73,9 @@ std::string DescribeSlowness(const Vitals& vitals) {
   if (cause == SlowCause::kNone) return "";
   if (cause == SlowCause::kDisk) return fmt::format("a slow disk (a sync takes {} ms)", ms);
   if (cause == SlowCause::kLink) return fmt::format("a slow link (a round trip takes {} ms)", ms);
+  if (cause == SlowCause::kApply) {
+    return fmt::format("a slow apply loop (entries wait {} ms to be applied or flushed)", ms);
+  }
   if (throttled * kThrottlePeriod < kSlowProcessor) {
     return fmt::format("a slow processor (its work waits {} ms)", ms);
   }

@@ -1,5 +1,6 @@
-// The vitals of a member: how fast its disk, its processor and its links are. Also the pure verdict
-// whether a member is slow, and why. VitalsExchange measures the values. An empty value is unknown.
+// The vitals of a member: how fast its disk, processor, links and apply loop are. Also the pure
+// verdict whether a member is slow, and why. VitalsExchange measures the values. An empty value is
+// unknown.
 #pragma once
 
 #include <cstdint>
@@ -8,6 +9,7 @@
 #include <string>
 
 #include "absl/time/time.h"
+#include "base/entry.h"
 #include "server/raft/members.h"
 
 namespace kv {
@@ -19,7 +21,8 @@ inline constexpr absl::Duration kSlowDisk = absl::Milliseconds(100);  // No shor
 inline constexpr absl::Duration kSevereDelay = absl::Milliseconds(500);
 inline constexpr int kMuchWorse = 4;  // The factor between a slow member and a better one.
 
-enum class SlowCause : uint8_t { kNone, kDisk, kProcessor, kLink };  // Members send these numbers.
+// Members send these numbers.
+enum class SlowCause : uint8_t { kNone, kDisk, kProcessor, kLink, kApply };
 
 struct Slowness {
   SlowCause cause = SlowCause::kNone;
@@ -45,6 +48,10 @@ struct Vitals {
   ProcessorLoad processor{};
   // For each member that answers, the shortest of the last five round trips.
   std::map<MemberId, absl::Duration> round_trips{};
+  // The longest time for which a committed entry has waited for the state machine: the median of
+  // the last five seconds, and the value of the last second. Release 0.2.0 does not report it.
+  std::optional<absl::Duration> apply_delay{};
+  absl::Duration last_apply_delay{};
   uint32_t priority = kDefaultLeaderPriority;
   bool available = true;  // The member is not stopping, damaged, or behind with applying.
 
@@ -65,6 +72,7 @@ struct ClusterVitals {
   // Why clients should prefer other members. Empty unless those are a healthy quorum.
   std::string falls_behind;
   std::string yields_leadership;  // Why this member would not stay the leader, or empty.
+  EntryPtr long_entry{};  // The entry that this member has been applying for a second, or null.
 };
 
 // A transfer of the leadership that this member began. If it succeeded, `to` leads in `term` + 1.

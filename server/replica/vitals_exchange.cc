@@ -14,6 +14,7 @@ namespace pb = kvd::internal;
 
 constexpr absl::Duration kVitalsRound = absl::Seconds(1);
 constexpr absl::Duration kVitalsTimeout = absl::Seconds(3);
+constexpr absl::Duration kLongFlush = absl::Seconds(2);
 constexpr size_t kSamplesKept = 5;
 
 // Adds a sample, and returns the third highest one, which is the median of a full window. With
@@ -37,13 +38,14 @@ void EncodeSlowness(const Slowness& slowness, pb::VitalsResponse::Slowness* out)
 }
 
 Slowness DecodeSlowness(const pb::VitalsResponse::Slowness& in) {
-  if (in.cause() > static_cast<uint32_t>(SlowCause::kLink)) return {};
+  if (in.cause() > static_cast<uint32_t>(SlowCause::kApply)) return {};
   return {static_cast<SlowCause>(in.cause()), absl::Microseconds(in.delay()), in.outlier()};
 }
 
 Vitals DecodeVitals(const pb::VitalsResponse& in, const raft::Members& members) {
   Vitals vitals{.sync_age = absl::Microseconds(in.sync_age()),
                 .sync_pending = absl::Microseconds(in.sync_pending()),
+                .last_apply_delay = absl::Microseconds(in.last_apply_delay()),
                 .priority = std::min(in.priority(), kLeaderPriorityMax),
                 .available = in.available(),
                 .slow = DecodeSlowness(in.slow()),
@@ -52,6 +54,7 @@ Vitals DecodeVitals(const pb::VitalsResponse& in, const raft::Members& members) 
                 .cooldown = absl::Microseconds(in.cooldown())};
   if (in.has_sync_time()) vitals.sync_time = absl::Microseconds(in.sync_time());
   if (in.has_processor_delay()) vitals.processor_delay = absl::Microseconds(in.processor_delay());
+  if (in.has_apply_delay()) vitals.apply_delay = absl::Microseconds(in.apply_delay());
   if (in.has_processor_use()) vitals.processor.use = in.processor_use() / 1e6;
   if (in.has_throttled()) vitals.processor.throttled = in.throttled() / 1e6;
   for (const auto& trip : in.round_trips()) {
@@ -82,6 +85,8 @@ std::string VitalsExchange::Serve(bool probe_disk) {
     trip->set_to(id);
     trip->set_time(WireTime(time));
   }
+  if (own.apply_delay) out.set_apply_delay(WireTime(*own.apply_delay));
+  out.set_last_apply_delay(WireTime(own.last_apply_delay));
   out.set_priority(own.priority);
   out.set_available(own.available);
   EncodeSlowness(own.slow, out.mutable_slow());
@@ -120,6 +125,13 @@ void VitalsExchange::Measure() {
   if (std::optional<double>& share = own.processor.throttled; share) {
     share = absl::ToDoubleSeconds(AddSample(throttles_, absl::Seconds(*share)));
   }
+  own.last_apply_delay = parts_.applier.TakeLongestWait();
+  // The log keeps each entry until a flush. So a flush that hangs stops a leader too.
+  const absl::Duration flush = facts_.now - parts_.pacer.flush_began();
+  if (parts_.pacer.flushing() && flush >= kLongFlush) {
+    own.last_apply_delay = std::max(own.last_apply_delay, flush);
+  }
+  own.apply_delay = AddSample(apply_delays_, own.last_apply_delay);
   facts_.members = parts_.core.members();
   const auto gone = [this](const auto& each) {
     return each.first != self_ && !facts_.members.IsMember(each.first);
@@ -134,6 +146,14 @@ void VitalsExchange::Measure() {
   }
 }
 
+void VitalsExchange::Publish() {
+  ClusterVitals vitals = policy_.Conclude(facts_);
+  const Index before = std::exchange(applying_, parts_.replica.machine->applying());
+  const raft::Log& log = parts_.core.log();
+  if (applying_ == before && applying_ > log.base().index) vitals.long_entry = log.At(applying_);
+  parts_.board.PublishVitals(std::move(vitals));
+}
+
 void VitalsExchange::OnTick(absl::Duration lateness) {
   lateness_ += lateness;
   ++ticks_;
@@ -143,7 +163,7 @@ void VitalsExchange::OnTick(absl::Duration lateness) {
     next_round_ = (now - next_round_ < kVitalsRound / 2 ? next_round_ : now) + kVitalsRound;
     Measure();
     policy_.Observe(facts_);
-    parts_.board.PublishVitals(policy_.Conclude(facts_));
+    Publish();
     // Without writes, only probes show whether a slow disk has recovered, and how the others
     // compare.
     const bool suspect =

@@ -5,8 +5,10 @@
 #include <deque>
 #include <map>
 
+#include "server/replica/applier.h"
 #include "server/replica/leader_policy.h"
 #include "server/replica/log_writer.h"
+#include "server/replica/pacer.h"
 #include "server/replica/peer_directory.h"
 #include "server/replica/status_board.h"
 
@@ -22,6 +24,8 @@ class VitalsExchange {
     raft::Core& core;
     PeerDirectory& peers;
     LogWriter& log;
+    Applier& applier;
+    const Pacer& pacer;
     StatusBoard& board;
   };
   VitalsExchange(uint32_t priority, Parts parts);
@@ -43,6 +47,7 @@ class VitalsExchange {
   };
 
   void Measure();
+  void Publish();
   Vitals& Refresh();  // Updates the facts that need no sample. Returns this member's vitals.
   void ProbeDisk();
   void Ask(MemberId id, bool probe_disk);
@@ -53,11 +58,12 @@ class VitalsExchange {
   LeaderPolicy policy_;
   LeaderPolicy::Facts facts_;
   std::map<MemberId, Peer> peers_;
-  Window syncs_, delays_, throttles_;
+  Window syncs_, delays_, throttles_, apply_delays_;
   absl::Duration next_round_;
   absl::Duration lateness_;  // The sum for the `ticks_` of this round.
   int ticks_ = 0;
   Index earlier_commit_ = 0;  // The commit index half a round before the next one.
+  Index applying_ = 0;        // StateMachine::applying in the last round.
   bool behind_ = false, damaged_ = false, stopping_ = false;
   bool led_ = false;        // This member is the last leader that it knows of.
   bool orderly_ = false;    // It was handing over, and not because its disk hung.

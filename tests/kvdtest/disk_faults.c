@@ -5,6 +5,8 @@
 // reads of RocksDB's tables (*.sst) and of large values (*.blob) fail. With "slow", a sync takes
 // 300 ms longer, and with "very-slow" a second. With "no-links", there are no hard links and no
 // preallocation, as in a folder that a virtual machine shares with its host.
+// With "slow-reads", a read of those files takes 300 ms longer. With "hanging-reads", it waits.
+// With "hanging-values", only the reads of large values wait, so that flushes still finish.
 #define _GNU_SOURCE
 #include <errno.h>
 #include <fcntl.h>
@@ -23,14 +25,15 @@ static int has(const char* fault) {
   return access(path, F_OK) == 0;
 }
 
-static int has_data(int file) {
+static int has_suffix(int file, const char* suffix) {
   char name[64];
   char path[4096];
   snprintf(name, sizeof name, "/proc/self/fd/%d", file);
-  const ssize_t length = readlink(name, path, sizeof path - 1);
-  return length > 5 && (memcmp(path + length - 4, ".sst", 4) == 0 ||
-                        memcmp(path + length - 5, ".blob", 5) == 0);
+  const ssize_t start = readlink(name, path, sizeof path - 1) - (ssize_t)strlen(suffix);
+  return start > 0 && memcmp(path + start, suffix, strlen(suffix)) == 0;
 }
+
+static int has_data(int file) { return has_suffix(file, ".sst") || has_suffix(file, ".blob"); }
 
 static void delay_sync(void) {
   while (has("hang")) usleep(10000);
@@ -61,6 +64,9 @@ int fallocate(int file, int mode, off_t offset, off_t bytes) {
 }
 
 ssize_t pread64(int file, void* buffer, size_t bytes, off64_t offset) {
+  while (has("hanging-values") && has_suffix(file, ".blob")) usleep(10000);
+  while (has("hanging-reads") && has_data(file)) usleep(10000);
+  if (has("slow-reads") && has_data(file)) usleep(300000);
   if (has("eio") && has_data(file)) {
     errno = EIO;
     return -1;

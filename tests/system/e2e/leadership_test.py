@@ -1,7 +1,10 @@
 """The leadership leaves a slow member and follows the priorities. A slow member sheds its clients."""
 
+import os
 import re
 import time
+
+import pytest
 
 from kvdtest.cluster import await_condition, fetch, with_mounts
 from kvdtest.faults import start_with_disk_faults, starved
@@ -106,3 +109,59 @@ def test_a_member_with_a_slow_disk_sheds_its_clients_but_still_serves(new_cluste
     successor.kill()
     await_condition("the needed member to be ready", lambda: fetch(slow, "/readyz")[0] == 200)
     assert slow.log().count("(GOAWAY)") == 1
+
+
+def start_with_values_in_files(cluster, count):
+    """Stores the keys 0, 1, ... so that a put with ignore_value reads the disk. Returns the DiskFaults."""
+    disks = start_with_disk_faults(cluster)
+    for number in range(count):
+        Client(cluster.members[0]).do("KV/Put", key=str(number), value=os.urandom(20_000))
+    for member in cluster.members:
+        cluster.kvctl("snapshot", "save", str(member.folder / "flushed"), endpoints=member.endpoint)
+    for member in cluster.members:
+        member.kill()
+    for disk in disks.values():
+        disk.start_member()
+    cluster.await_healthy()
+    return disks
+
+
+def problems_for(client):
+    return "\n".join(problem.summary for problem in client.do("/kvd.v1.Admin/ClusterStatus").problems)
+
+
+@pytest.mark.parametrize("fault", ["slow-reads", "hanging-reads"])
+def test_a_leader_that_lags_with_applying_is_replaced_and_named(new_cluster, fault):
+    cluster = new_cluster(3, [STRICT])
+    disks = start_with_values_in_files(cluster, 200)
+    sick = cluster.leader()
+    client = Client(next(member for member in cluster.members if member is not sick))
+    disks[sick].begin(fault)
+    for number in range(200):
+        client.do("KV/Put", key=str(number), ignore_value=True)
+    cluster.leader(but=[sick])
+    await_condition("the problem", lambda: f"member {sick.name} has a slow apply loop" in problems_for(client))
+    for _ in range(40):  # More than the log holds.
+        client.do("KV/Put", key="large", value=bytes(1_000_000))
+    disks[sick].end(fault)
+    cluster.await_caught_up()
+
+
+def test_a_request_that_stalls_all_members_is_named_with_its_user(new_cluster):
+    cluster = new_cluster(3)
+    disks = start_with_values_in_files(cluster, 1)
+    anonymous = Client(cluster.members[0])
+    anonymous.add_user("tenant", ("READWRITE", "0"))
+    root, tenant = anonymous.enable(), anonymous.login("tenant")
+    for disk in disks.values():
+        disk.begin("hanging-values")
+    with tenant.open("KV/Put", {"key": "0", "ignore_value": True}) as put:
+        named = r'still applying log entry \d+: a PUT request of \d+ bytes from the user "tenant"'
+        await_condition("the problem", lambda: re.search(named, problems_for(root)))
+        assert re.search(named, cluster.kvctl("status", "--user=root:root-password", check=False).stderr)
+        public = str(tenant.do("/kvd.v1.Admin/ClusterStatus"))
+        assert "a PUT request" in public and "tenant" not in public
+        for disk in disks.values():
+            disk.end("hanging-values")
+        assert put.read_answer().header.revision
+    await_condition("the end of the problem", lambda: "still applying" not in problems_for(root))

@@ -29,6 +29,7 @@ struct Policies {
         vitals = {.sync_time = Milliseconds(2),
                   .sync_age = {},
                   .processor_delay = Milliseconds(1),
+                  .apply_delay = Milliseconds(1),
                   .priority = vitals.priority};
         for (const MemberId to : {id % 3 + 1, (id + 1) % 3 + 1}) {
           vitals.round_trips[to] = id == 1 || to == 1 ? distance_of_1 : Milliseconds(2);
@@ -85,6 +86,12 @@ TEST_CASE_METHOD(Policies, "a leader that stays slow hands over to the highest p
   SECTION("CPU limit") {
     fault = [](MemberId id, Vitals& vitals) { vitals.processor.throttled = id == 1 ? 0.9 : 0; };
     text = "a slow processor (its CPU limit throttles it up to 90 % of the time)";
+  }
+  SECTION("apply loop") {
+    fault = [](MemberId id, Vitals& vitals) {
+      vitals.apply_delay = vitals.last_apply_delay = Milliseconds(id == 1 ? 300 : 1);
+    };
+    text = "a slow apply loop (entries wait 300 ms to be applied or flushed)";
   }
   SECTION("link") {
     distance_of_1 = Milliseconds(400);

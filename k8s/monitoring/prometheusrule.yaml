@@ -130,8 +130,8 @@ spec:
             severity: warning
         - alert: KvdDiskFull
           annotations:
-            description: '{{ $labels.instance }} refuses writes, because only {{ $value |
-              humanize1024 }}B of its disk are free.'
+            description: '{{ $labels.instance }} is short of space: only {{ $value | humanize1024
+              }}B of its disk are free.'
             runbook_url: docs/alerts.md#kvddiskfull
             summary: A disk of kvd is full.
           expr: |

@@ -3,9 +3,11 @@
 #include <spdlog/spdlog.h>
 
 #include <algorithm>
+#include <functional>
 #include <limits>
 #include <string>
 #include <utility>
+#include <vector>
 
 #include "base/mark.h"
 #include "proto/etcd/rpc.pb.h"
@@ -21,18 +23,21 @@ constexpr int64_t kUnlimited = std::numeric_limits<int64_t>::max();
 constexpr int64_t kPercentAgain = 90;
 // The minimum QuotaCost of a put. With less room than this, the store counts as full.
 constexpr int64_t kLeastCost = 256;
-// The disk space reserved for the Raft log is min(kLogBytes, disk size / 4).
-constexpr uint64_t kLogBytes = uint64_t{256} << 20;
 // Reclaim space more eagerly once kvd uses 1/3 of the disk, because writes stop at 1/2.
 constexpr uint64_t kCarefulShare = 3;
 // Each value is written three times: to the log, to the log's files, and to the state's files.
 constexpr int64_t kCopies = 3;
 
-}  // namespace
-
-int64_t SpaceGuard::LimitOf(uint64_t disk_bytes) {
-  return static_cast<int64_t>((disk_bytes - std::min(kLogBytes, disk_bytes / 4)) / 5 * 2);
+// Returns the highest value that `count` of the disks reach. If there are fewer disks, all count.
+int64_t ReachedBy(ptrdiff_t count, std::vector<DiskSpace> disks,
+                  uint64_t (DiskSpace::*value)() const) {
+  count = std::min(count, std::ssize(disks));
+  if (count <= 0) return kUnlimited;
+  std::ranges::sort(disks, std::greater<>(), value);
+  return static_cast<int64_t>(std::invoke(value, disks.begin()[count - 1]));
 }
+
+}  // namespace
 
 SpaceGuard::SpaceGuard(Parts parts, int64_t quota_bytes)
     : parts_(std::move(parts)), quota_bytes_(quota_bytes) {
@@ -53,12 +58,10 @@ bool SpaceGuard::HasRoom(int64_t bytes) const {
   return (limit == 0 || written < limit) && written < disk_limit_.load(std::memory_order_relaxed);
 }
 
-void SpaceGuard::Measure() {
-  const int64_t quota = quota_bytes_;
-  int64_t limit = quota > 0 ? quota : kUnlimited;
-  int64_t disk_limit = kUnlimited;
+std::optional<DiskSpace> SpaceGuard::MeasureOwnDisk() {
   auto space = Mvcc::Space::kEnough;
-  if (auto disk = parts_.measure_disk ? parts_.measure_disk() : std::nullopt) {
+  std::optional<DiskSpace> disk = parts_.measure_disk ? parts_.measure_disk() : std::nullopt;
+  if (disk) {
     disk_used_ = disk->used;
     disk_free_ = disk->free;
     // Count log entries kept for lagging members as free: the replica deletes them when space is
@@ -66,32 +69,61 @@ void SpaceGuard::Measure() {
     const uint64_t backlog = std::min(parts_.replica->backlog_bytes(), disk->used);
     disk->used -= backlog;
     disk->free += backlog;
-    limit = std::min(limit, LimitOf(disk->total()));
-    const auto members = static_cast<int64_t>(parts_.machine->members().All().size());
-    const int64_t room = static_cast<int64_t>(disk->free) - static_cast<int64_t>(disk->used);
-    disk_limit = static_cast<int64_t>(parts_.machine->data_bytes()) + room / kCopies / members;
-    if (room <= 0 && !was_short_) {
+    parts_.replica->SetDiskSpace(*disk);
+    const bool is_short = disk->IsShortFor(parts_.machine->data_bytes());
+    if (is_short && !was_short_) {
       spdlog::warn(
-          "the disk is short of space: kvd uses {} bytes, and {} are free; this member refuses "
-          "writes that add data until more is free than used",
+          "the disk is short of space: kvd uses {} bytes, and {} are free; writes that add data "
+          "need a quorum of voters with room; enlarge the disk, or delete other files on it",
           disk->used, disk->free);
     }
-    was_short_ = room <= 0;
+    was_short_ = is_short;
     if (disk->used > disk->total() / kCarefulShare) space = Mvcc::Space::kShort;
   }
-  limit_ = limit == kUnlimited ? 0 : limit;
-  disk_limit_ = disk_limit;
   parts_.machine->Reclaim(space);
+  return disk;
+}
+
+void SpaceGuard::Measure() {
+  const MemberId self = parts_.replica->id();
+  const raft::Members members = parts_.machine->members();
+  const auto known = parts_.replica->Status().vitals;
+  VitalsByMember vitals = known ? known->members : VitalsByMember();
+  vitals[self].disk = MeasureOwnDisk();
+  std::vector<DiskSpace> disks;
+  const ptrdiff_t quorum = std::ssize(members.voters) / 2 + 1;
+  ptrdiff_t needed = quorum;
+  for (const MemberId id : members.voters) {
+    const auto reaches = [id](const auto& other) { return other.second.round_trips.contains(id); };
+    if (const std::optional<DiskSpace>& disk = vitals[id].disk) {
+      disks.push_back(*disk);
+    } else if (needed > 1 && std::ranges::any_of(vitals, reaches)) {
+      --needed;  // The voter runs release 0.2.0, or is behind a cut link. Assume that it has room.
+    }
+  }
+  const int64_t setting = quota_bytes_;
+  const int64_t quota = setting > 0 ? setting : kUnlimited;
+  const int64_t limit = std::min(quota, ReachedBy(needed, disks, &DiskSpace::data_limit));
+  limit_ = limit == kUnlimited ? 0 : limit;
+  // An alarm may last until an operator ends it. So assume for it that the unknown disks have room.
+  const ptrdiff_t unknown = std::ssize(members.voters) - std::ssize(disks);
+  alarm_limit_ = std::min(quota, ReachedBy(quorum - unknown, disks, &DiskSpace::data_limit));
+  // All members admit writes at the same time, so each gets a share of the spare space.
+  const int64_t shares = kCopies * std::max<int64_t>(std::ssize(members.All()), 1);
+  disk_limit_ = static_cast<int64_t>(parts_.machine->data_bytes()) +
+                ReachedBy(needed, disks, &DiskSpace::spare) / shares;
+}
+
+// Writes in flight do not count here, because they may fail.
+bool SpaceGuard::NeedsAlarm(int64_t bytes) const {
+  return static_cast<int64_t>(parts_.machine->data_bytes()) + bytes >= alarm_limit_ &&
+         parts_.machine->members().IsVoter(parts_.replica->id());
 }
 
 void SpaceGuard::RaiseAlarm(int64_t bytes, absl::Duration timeout,
                             absl::AnyInvocable<void() &&> done) {
   const RaisedAlarm alarm{.type = etcdserverpb::NOSPACE, .member = parts_.replica->id()};
-  const int64_t limit = this->limit();
-  // Writes in flight do not count here, because they may fail.
-  const bool fits =
-      limit == 0 || static_cast<int64_t>(parts_.machine->data_bytes()) + bytes < limit;
-  if (fits || parts_.machine->maintenance().Raised(alarm)) return std::move(done)();
+  if (!NeedsAlarm(bytes) || parts_.machine->maintenance().Raised(alarm)) return std::move(done)();
   if (MUTANT("quota.refuses_in_silence")) return std::move(done)();
   MARK("quota.member_without_space");
   parts_.replica->Propose(
@@ -107,15 +139,21 @@ void SpaceGuard::KeepAlarm() {
   const RaisedAlarm mine{.type = etcdserverpb::NOSPACE, .member = parts_.replica->id()};
   const int64_t limit = this->limit();
   const auto data = static_cast<int64_t>(machine.data_bytes());
-  if (!state.Raised(mine) && limit != 0 && data + kLeastCost >= limit) {
+  if (!state.Raised(mine) && NeedsAlarm(kLeastCost)) {
     spdlog::warn(
         "no space: the store has {} bytes of data, and its limit is {}; all members refuse writes "
-        "that add data; delete keys and compact, or give the member more space",
+        "that add data; delete keys and compact, or give the members more space",
         data, limit);
     return Propose(RaiseAlarmCommand(mine));
   }
   const bool fits = limit != 0 && data < limit / 100 * kPercentAgain && data < disk_limit_;
   if (state.Raised(mine) && fits && quota_bytes_ <= 0) {
+    // All voters raise the alarm for the same disks, and one that is down cannot clear its own.
+    const auto vitals = parts_.replica->Status().vitals;
+    for (const RaisedAlarm& alarm : state.alarms) {
+      const bool is_down = vitals && !vitals->members.contains(alarm.member);
+      if (is_down && alarm.type == mine.type) return Propose(EndAlarmCommand(alarm));
+    }
     spdlog::info("there is space again: {} bytes of data, the limit is {}", data, limit);
     return Propose(EndAlarmCommand(mine));
   }

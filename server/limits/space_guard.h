@@ -1,14 +1,15 @@
-// Keeps a member from filling its disk or its quota.
+// Keeps the cluster from filling the disks of a quorum, or this member's quota.
 //
 // The guard checks both data size and free disk space, because deleted data stays in the files
-// until RocksDB compacts them. Quotas and disks may differ between members.
+// until RocksDB compacts them. A minority of full disks stops no write.
 //
-//  1. When the data (Mvcc::data_bytes) of a member reaches its limit, the member raises its NOSPACE
-//     alarm. Then all members refuse writes that add data. Deletions and compactions always pass.
-//  2. A member refuses writes of its own clients while less of its disk is free than it uses. The
-//     space is needed to clean up: a deletion first writes the old versions once more, and a
-//     compaction needs space for its result. This raises no alarm, because it ends by itself, or is
-//     the fault of another program.
+//  1. When the data (Mvcc::data_bytes) reaches the quota of a voter, or no quorum of disks can take
+//     more, the voter raises its NOSPACE alarm. Then all members refuse writes that add data.
+//     Deletions and compactions always pass. A learner raises no alarm.
+//  2. A member refuses writes of its own clients unless a quorum of the voters that answer has
+//     room. A disk needs as much free space as kvd uses, to clean up: a deletion first writes the
+//     old versions once more, and a compaction needs space for its result. This raises no alarm,
+//     because it ends by itself, or is the fault of another program.
 //
 // The data can exceed the limit by the writes that the member does not know of: those of other
 // members until the alarm is raised, and its own that timed out and are committed later.
@@ -34,10 +35,6 @@ namespace kv::api {
 // Thread-safe.
 class SpaceGuard {
  public:
-  // Returns the data limit for a disk: (disk_bytes - space reserved for the log) * 2/5. The rest is
-  // for deleted data that is not reclaimed yet.
-  static int64_t LimitOf(uint64_t disk_bytes);
-
   struct Parts {
     Replica* replica = nullptr;
     KvMachine* machine = nullptr;
@@ -47,15 +44,15 @@ class SpaceGuard {
 
   // Whether the member has space for a write whose QuotaCost is `bytes`. A cost of 0 always fits.
   bool HasRoom(int64_t bytes) const;
-  // The maximum size of the data: the quota or the disk's limit, whichever is less. 0 if unlimited.
+  // The most data that fits both the quota and the disks of a quorum. 0 if unlimited.
   int64_t limit() const { return limit_.load(std::memory_order_relaxed); }
   DiskSpace disk() const { return {disk_used_, disk_free_}; }  // The result of the last Measure.
   // The quota takes effect at the next Measure. 0 or less means no quota.
   void SetQuota(int64_t bytes) { quota_bytes_ = bytes; }
 
-  // Raises this member's alarm if a refused write of `bytes` exceeds limit(). Always calls `done`.
+  // Raises this member's alarm if a refused write of `bytes` meets rule 1. Always calls `done`.
   void RaiseAlarm(int64_t bytes, absl::Duration timeout, absl::AnyInvocable<void() &&> done);
-  // Raises this member's NOSPACE alarm when the data reaches limit(), and clears it below 90 %.
+  // Raises this member's NOSPACE alarm by rule 1, and clears it below 90 % of limit().
   // With a quota, only an operator clears it, as in etcd. The leader also clears alarms of removed
   // members. Call it often, because other members keep writing until the alarm is raised.
   void KeepAlarm();
@@ -64,13 +61,16 @@ class SpaceGuard {
   void Measure();
 
  private:
+  std::optional<DiskSpace> MeasureOwnDisk();
   uint64_t Written() const;
+  bool NeedsAlarm(int64_t bytes) const;
   void Propose(std::string command);
 
   const Parts parts_;
   std::atomic<int64_t> quota_bytes_;
   std::atomic<int64_t> limit_ = 0;
-  std::atomic<int64_t> disk_limit_ = 0;  // The most Written() that the free disk space allows.
+  std::atomic<int64_t> alarm_limit_ = 0;  // The size of the data at which rule 1 applies.
+  std::atomic<int64_t> disk_limit_ = 0;   // The most Written() that the free disk space allows.
   std::atomic<uint64_t> disk_used_ = 0;
   std::atomic<uint64_t> disk_free_ = 0;
   bool was_short_ = false;  // The disk was short of space at the last Measure.

@@ -15,6 +15,7 @@
 #include "base/log_limit.h"
 #include "proto/quota_share.h"
 #include "server/replica/forward.h"
+#include "storage/disk/disk_space.h"
 
 namespace kv::api {
 namespace {
@@ -158,6 +159,39 @@ void AddDown(const raft::Members& members, const MemberStatus& member, Cluster& 
   AddProblem(cluster, Problem::WARNING, fmt::format("member {} is down", member.name()), step);
 }
 
+bool LacksRoom(const MemberStatus& member) {
+  const DiskSpace disk{.used = member.disk_used_bytes(), .free = member.disk_free_bytes()};
+  return disk.total() > 0 && disk.IsShortFor(member.data_bytes());
+}
+
+// Whether a short disk may be needed only because a voter is down. Then the operator must not
+// delete keys: the disk has no reserve for that, and if it fills up, the quorum is lost.
+bool ShortDiskReplacesVoter(const Cluster& cluster) {
+  const auto is_short = [&](const MemberStatus& each) {
+    return Answers(each) && LacksRoom(each, cluster);
+  };
+  const auto is_down = [&](const MemberStatus& each) { return !Answers(each); };
+  return std::ranges::any_of(cluster.members(), is_short) &&
+         std::ranges::any_of(cluster.members(), is_down);
+}
+
+void AddLackOfRoom(const raft::Members& members, const MemberStatus& member, Cluster& cluster) {
+  const int spare = raft::SpareVoters(members, [&cluster](MemberId id) {
+    return Answers(*FindMember(cluster, id)) && !LacksRoom(*FindMember(cluster, id));
+  });
+  std::string step = "Enlarge the disk, or delete other files on it.";
+  if (spare < 0 && ShortDiskReplacesVoter(cluster)) {
+    step += " Or start the members that are down. Until then, a large deletion can fill the disk.";
+  }
+  if (spare == 0) step.insert(0, "If one more voter fails, writes stop. ");
+  if (spare < 0) step.insert(0, "No quorum of voters has room, so writes that add data fail. ");
+  AddProblem(
+      cluster, spare < 0 ? Problem::CRITICAL : Problem::WARNING,
+      fmt::format("the disk of member {} is short of space: kvd uses {} MiB, and {} MiB are free",
+                  member.name(), member.disk_used_bytes() >> 20, member.disk_free_bytes() >> 20),
+      step);
+}
+
 void AddDamage(const MemberStatus& member, Cluster& cluster) {
   const kvd::v1::DiskHealth& disk = member.disk_health();
   AddProblem(cluster, disk.needs_operator() ? Problem::CRITICAL : Problem::WARNING,
@@ -221,15 +255,8 @@ void CheckMember(const MemberStatus& member, Cluster& cluster, const HistoryShar
         fmt::format("member {} knows no leader, so its clients cannot write", name),
         "If that lasts more than a few seconds, check the network between it and the leader.");
   }
-  if (member.disk_used_bytes() > member.disk_free_bytes()) {
-    AddProblem(
-        cluster, Problem::CRITICAL,
-        fmt::format("the disk of member {} is short of space, so its clients cannot add data",
-                    name),
-        "Enlarge the disk, or delete other files on it. kvd needs as much free space as it uses.");
-  }
   const uint64_t percent = PercentOfLimit(member);
-  if (percent >= kFullPercent && member.alarms().empty()) {
+  if (percent >= kFullPercent && member.alarms().empty() && !ShortDiskReplacesVoter(cluster)) {
     AddProblem(cluster, Problem::WARNING,
                fmt::format("the data of member {} has reached {} % of its limit", name, percent),
                HowToFreeSpace(cluster, history));
@@ -378,6 +405,7 @@ void Diagnose(const raft::Members& members, Cluster& cluster, const HistoryShare
     } else if (!Answers(member)) {
       AddDown(members, member, cluster);
     }
+    if (LacksRoom(member)) AddLackOfRoom(members, member, cluster);
   }
   for (const MemberStatus& member : cluster.members()) {
     if (Answers(member)) CheckMember(member, cluster, history);

@@ -43,6 +43,16 @@ void StatusBoard::PublishVitals(ClusterVitals vitals) {
   status_.vitals = std::make_shared<const ClusterVitals>(std::move(vitals));
 }
 
+void StatusBoard::PublishDisk(DiskSpace disk) {
+  MutexLock lock(mutex_);
+  disk_ = disk;
+}
+
+std::optional<DiskSpace> StatusBoard::disk() const {
+  MutexLock lock(mutex_);
+  return disk_;
+}
+
 void StatusBoard::PublishTransfer(LeaderTransfer transfer) {
   MutexLock lock(mutex_);
   status_.last_transfer = std::make_shared<const LeaderTransfer>(std::move(transfer));

@@ -42,7 +42,9 @@ class StatusBoard {
   void PublishFollowers(const raft::Core& core);
   void PublishVitals(ClusterVitals vitals);
   void PublishTransfer(LeaderTransfer transfer);
+  void PublishDisk(DiskSpace disk);  // Any thread may call it.
 
+  std::optional<DiskSpace> disk() const;
   ReplicaStatus Get() const;  // Fills only the fields that come from the core.
   // The last committed index that `member` has acknowledged to this leader; 0 on a follower.
   Index AcknowledgedBy(MemberId member) const;
@@ -56,6 +58,7 @@ class StatusBoard {
   std::atomic<int64_t> leaderless_since_;  // Uptime (ns) when the leader was lost, or else -1.
   mutable Mutex mutex_;
   ReplicaStatus status_ ABSL_GUARDED_BY(mutex_);
+  std::optional<DiskSpace> disk_ ABSL_GUARDED_BY(mutex_);
 };
 
 }  // namespace kv

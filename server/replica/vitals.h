@@ -11,6 +11,7 @@
 #include "absl/time/time.h"
 #include "base/entry.h"
 #include "server/raft/members.h"
+#include "storage/disk/disk_space.h"
 
 namespace kv {
 
@@ -52,6 +53,7 @@ struct Vitals {
   // the last five seconds, and the value of the last second. Release 0.2.0 does not report it.
   std::optional<absl::Duration> apply_delay{};
   absl::Duration last_apply_delay{};
+  std::optional<DiskSpace> disk{};  // Release 0.2.0 does not report it.
   uint32_t priority = kDefaultLeaderPriority;
   bool available = true;  // The member is not stopping, damaged, or behind with applying.
 

@@ -55,6 +55,7 @@ Vitals DecodeVitals(const pb::VitalsResponse& in, const raft::Members& members) 
   if (in.has_sync_time()) vitals.sync_time = absl::Microseconds(in.sync_time());
   if (in.has_processor_delay()) vitals.processor_delay = absl::Microseconds(in.processor_delay());
   if (in.has_apply_delay()) vitals.apply_delay = absl::Microseconds(in.apply_delay());
+  if (in.has_disk_used()) vitals.disk = {.used = in.disk_used(), .free = in.disk_free()};
   if (in.has_processor_use()) vitals.processor.use = in.processor_use() / 1e6;
   if (in.has_throttled()) vitals.processor.throttled = in.throttled() / 1e6;
   for (const auto& trip : in.round_trips()) {
@@ -87,6 +88,10 @@ std::string VitalsExchange::Serve(bool probe_disk) {
   }
   if (own.apply_delay) out.set_apply_delay(WireTime(*own.apply_delay));
   out.set_last_apply_delay(WireTime(own.last_apply_delay));
+  if (own.disk) {
+    out.set_disk_used(own.disk->used);
+    out.set_disk_free(own.disk->free);
+  }
   out.set_priority(own.priority);
   out.set_available(own.available);
   EncodeSlowness(own.slow, out.mutable_slow());
@@ -110,6 +115,7 @@ Vitals& VitalsExchange::Refresh() {
   Vitals& own = facts_.vitals.at(self_);
   own.sync_age = parts_.log.meter().age();
   own.sync_pending = parts_.log.meter().pending();
+  own.disk = parts_.board.disk();
   own.available = (!stopping_ && !damaged_ && !behind_) || MUTANT("leadership.always_available");
   return own;
 }

@@ -1,6 +1,7 @@
 // Measures the disk space that a member uses and the space that is left for it.
 #pragma once
 
+#include <algorithm>
 #include <cstdint>
 #include <optional>
 #include <string>
@@ -8,11 +9,19 @@
 namespace kv {
 
 struct DiskSpace {
+  static constexpr uint64_t kLogBytes = uint64_t{256} << 20;  // The most that the Raft log needs.
+
   // The bytes that the member's files take. A file with several hard links counts once.
   uint64_t used = 0;
   uint64_t free = 0;  // The bytes that are available to any program.
 
   uint64_t total() const { return used + free; }  // The most that the member can use.
+  // The most data that fits: 2/5 of the space beside the log. The rest is for deleted data that is
+  // not reclaimed yet.
+  uint64_t data_limit() const { return (total() - std::min(kLogBytes, total() / 4)) / 5 * 2; }
+  // The free space beyond that which a clean-up of the files may need.
+  uint64_t spare() const { return free - std::min(free, used); }
+  bool IsShortFor(uint64_t data_bytes) const { return used > free || data_bytes > data_limit(); }
 };
 
 // Returns the disk usage, or nullopt if it cannot be read. Calls lstat on every file below

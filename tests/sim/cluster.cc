@@ -456,7 +456,7 @@ void Cluster::Serve(Host& host) {
   options.certificates_name_users = true;
   options.auth.bcrypt_cost = 4;  // The least.
   options.measure_disk = [&host]() -> std::optional<DiskSpace> {
-    if (host.disk_bytes == 0 || !host.serving()) return std::nullopt;
+    if (host.disk_bytes == 0 || !host.serving()) return DiskSpace{.free = uint64_t{1} << 40};
     const uint64_t used = host.machine().SizeOnDisk();
     return DiskSpace{.used = used, .free = host.disk_bytes - std::min(host.disk_bytes, used)};
   };
@@ -473,7 +473,7 @@ void Cluster::SetQuota(Host& host, int64_t bytes) {
 }
 
 void Cluster::SetDiskSize(Host& host, uint64_t bytes) {
-  if (bytes > 0) invariants_.MayRunOutOfSpace(host.id);
+  for (const Host& each : hosts_) invariants_.MayRunOutOfSpace(each.id);
   host.disk_bytes = bytes;
   host.port().services().space().Measure();
 }

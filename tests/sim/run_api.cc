@@ -43,7 +43,7 @@ void Run::SetQuota() {
   }
   if (small_disk) {
     uint64_t disk = bytes;
-    while (api::SpaceGuard::LimitOf(disk) < static_cast<int64_t>(bytes)) disk += 1000;
+    while (DiskSpace{.free = disk}.data_limit() < bytes) disk += 1000;
     cluster_.SetDiskSize(*host, disk);
   } else {
     cluster_.SetQuota(*host, static_cast<int64_t>(bytes));

@@ -674,14 +674,58 @@ TEST_CASE("if disks are slower than the load, all puts wait a little and none lo
   CHECK(longest < (quorum_is_fast ? 50 : 2000) * kMillisecond);
 }
 
-TEST_CASE("a follower with the smallest disk stops all writes until there is space again") {
+TEST_CASE("a small disk stops writes only while the quorum needs it, and raises no alarm") {
+  Story story(3);
+  Host& leader = story.Leader();
+  Host& small = story.Follower();
+  Host& other = story.cluster().host(6 - leader.number - small.number);
+  const auto refuses = [&](Host& host) {
+    story.RunFor(5 * kSecond);
+    return story.Put(host, "k", std::string(900, 'x')).answer.refusal == Refusal::kNoSpace;
+  };
+  REQUIRE_FALSE(refuses(leader));
+  story.cluster().SetDiskSize(small, 1000);
+  CHECK_FALSE(refuses(leader));
+  CHECK_FALSE(refuses(small));
+  story.cluster().CutBetween(small, other);
+  CHECK_FALSE(refuses(small));
+  story.wire().Heal();
+  story.cluster().Crash(other);
+  CHECK(refuses(leader));
+  CHECK(leader.machine().maintenance().alarms.empty());
+  story.cluster().Start(other);
+  CHECK_FALSE(refuses(leader));
+  story.cluster().Crash(small);
+  CHECK_FALSE(refuses(leader));
+  story.CheckHistory();
+}
+
+TEST_CASE("the alarm of a member that is down ends when the others have room again") {
+  Story story(3);
+  Host& leader = story.Leader();
+  Host& down = story.Follower();
+  REQUIRE(Story::IsDone(story.Put(leader, "k", std::string(900, 'x'))));
+  for (Host& host : story.cluster().hosts()) story.cluster().SetDiskSize(host, 1000);
+  story.RunFor(10 * kSecond);
+  REQUIRE(leader.machine().maintenance().alarms.size() == 3);
+  story.cluster().Crash(down);
+  story.RunFor(5 * kSecond);
+  for (Host& host : story.cluster().hosts()) {
+    if (host.up()) story.cluster().SetDiskSize(host, 1'000'000);
+  }
+  story.RunFor(10 * kSecond);
+  CHECK(leader.machine().maintenance().alarms.empty());
+}
+
+TEST_CASE("a majority of small disks stops all writes until there is space again") {
   constexpr uint64_t kDiskBytes = 200'000;
   Story story(3);
   story.RunFor(2 * kSecond);
   Host& leader = story.Leader();
   Host& small = story.Follower();
-  story.cluster().SetDiskSize(leader, 10 * kDiskBytes);
-  story.cluster().SetDiskSize(small, kDiskBytes);
+  for (Host& host : story.cluster().hosts()) {
+    story.cluster().SetDiskSize(host, &host == &leader ? 10 * kDiskBytes : kDiskBytes);
+  }
   for (int round = 0; round < 2; ++round) {
     while (story.Put(leader, "k", std::string(900, 'x')).answer.refusal != Refusal::kNoSpace) {
       REQUIRE(small.machine().SizeOnDisk() < kDiskBytes);
@@ -707,8 +751,10 @@ TEST_CASE("the entries that a leader keeps for an absent follower do not make it
                          .machine = &leader.machine(),
                          .measure_disk = [] { return DiskSpace{.used = kHalf, .free = kHalf}; }},
                         /*quota_bytes=*/0);
-  CHECK_FALSE(space.HasRoom(1));
   story.cluster().Crash(story.Follower());
+  story.RunFor(3 * kSecond);
+  space.Measure();
+  CHECK_FALSE(space.HasRoom(1));
   for (int i = 0; i < 100 && leader.replica().backlog_bytes() == 0; ++i) story.PutMany(leader, 1);
   space.Measure();
   CHECK(space.HasRoom(1));
@@ -1208,13 +1254,12 @@ TEST_CASE("a full member raises NOSPACE once, and all members refuse puts until 
   story.CheckHistory();
 }
 
-TEST_CASE(
-    "a small disk fills up, is emptied and fills up again, and the cluster needs no operator") {
+TEST_CASE("small disks fill up, are emptied and fill up again, and the cluster needs no operator") {
   Story story(3);
   Host& small = story.Follower();
   story.cluster().SetDiskSize(small, 100'000);
-  const RaisedAlarm full{.type = 1, .member = small.id};
-  const auto raised = [&] { return story.Leader().machine().maintenance().Raised(full); };
+  story.cluster().SetDiskSize(story.Follower(1), 100'000);
+  const auto raised = [&] { return !story.Leader().machine().maintenance().alarms.empty(); };
   for (int round = 0; round < 3; ++round) {
     // Clients talk to the leader, whose disk is large. One key is overwritten in the last round.
     int puts = 0;
@@ -1222,7 +1267,7 @@ TEST_CASE(
         story.Put(story.Leader(), fmt::format("k{}", round < 2 ? puts : 0), std::string(900, 'x'))
             .answer.refusal == Refusal::kNone) {
       REQUIRE(++puts < 100);
-      if (puts % 5 == 0) story.cluster().scheduler().RunFor(2 * kSecond);
+      story.RunFor(kSecond);  // A burst would be refused earlier, without an alarm.
     }
     REQUIRE(raised());
     CHECK(small.machine().data_bytes() < 50'000);

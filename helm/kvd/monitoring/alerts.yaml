@@ -134,7 +134,7 @@ groups:
         annotations:
           summary: A disk of kvd is full.
           description: >-
-            {{ $labels.instance }} refuses writes, because only {{ $value | humanize1024 }}B of its disk are free.
+            {{ $labels.instance }} is short of space: only {{ $value | humanize1024 }}B of its disk are free.
           runbook_url: docs/alerts.md#kvddiskfull
 
       # The average, because a member near a limit is slow only most of the time.

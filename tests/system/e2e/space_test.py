@@ -100,8 +100,8 @@ def test_one_key_cannot_fill_the_disk():
     check_small_disks([1000], 100_000, keys=1)
 
 
-def test_the_smallest_disk_counts():
-    check_small_disks([2000, 1000, 2000], 200_000)
+def test_the_disks_of_a_quorum_count():
+    check_small_disks([1000, 1000, 2000], 200_000)
 
 
 def test_a_quota_that_is_larger_than_the_disk():

@@ -79,7 +79,7 @@ TEST_CASE("the diagnosis names each problem, the critical ones first") {
     member(3)->mutable_certificates(0)->set_port("peer");
     member(3)->mutable_certificates(0)->set_seconds_left(4000);
     member(4)->set_disk_used_bytes(1);
-    expected = {"the disk of member m4 is short of space, so its clients cannot add data",
+    expected = {"the disk of member m4 is short of space: kvd uses 0 MiB, and 0 MiB are free",
                 "the data of member m1 has reached 85 % of its limit",
                 "member m2 is 49000 log entries behind",
                 "the certificate of the peer port of member m3 expires in less than 2 h"};

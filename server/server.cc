@@ -9,6 +9,7 @@
 
 #include <algorithm>
 #include <cerrno>
+#include <cstring>
 #include <filesystem>
 #include <functional>
 #include <future>
@@ -28,6 +29,7 @@
 #include "server/process/admin_handlers.h"
 #include "server/process/process_log.h"
 #include "server/process/restart.h"
+#include "storage/disk/disk_error.h"
 #include "storage/disk/disk_watch.h"
 
 namespace kv {
@@ -245,8 +247,15 @@ NodeConfig Server::MakeNodeConfig() {
   node.now = absl::Now;
   node.measure_disk = [this] { return MeasureDiskSpace(config_.data_dir, std::nullopt); };
   node.processor_load = [this] { return processor_.load(); };
-  node.fatal = EndProcess;
-  node.restart = RestartProcess;
+  node.disk_was_full = RestartedForFullDisk();
+  node.fatal = [this](std::string_view error) {
+    RestartIfDiskIsFull(error);
+    EndProcess(error);
+  };
+  TheDiskErrorHook() = [fatal = node.fatal](const absl::Status& error) {
+    fatal(fmt::format("disk error: the state cannot be read or written: {}", Message(error)));
+  };
+  node.restart = [](std::string_view reason) { RestartProcess(reason, /*disk_full=*/false); };
   node.removed = [this](std::string_view message) {
     spdlog::warn("{}", message);
     removed_ = true;
@@ -256,6 +265,14 @@ NodeConfig Server::MakeNodeConfig() {
   node.metrics = metrics_.ForReplica();
   node.lease_metrics = metrics_.ForLeases();
   return node;
+}
+
+// After a failed write, only a new start knows what the disk has. That start waits for free space.
+// The text of the error decides, because RocksDB keeps no errno.
+void Server::RestartIfDiskIsFull(std::string_view error) const {
+  if (phase_ != Phase::kRunning || error.find(std::strerror(ENOSPC)) == error.npos) return;
+  RestartProcess(fmt::format("{}; kvd restarts, and waits for free space", error),
+                 /*disk_full=*/true);
 }
 
 // Periodically logs any hanging disk operation, because the blocked thread cannot log it.
@@ -327,6 +344,7 @@ void Server::OpenWaitingPort() {
 }
 
 void Server::OnStarted(absl::Status status) {
+  if (!status.ok() && node_.identity().initialized) RestartIfDiskIsFull(Message(status));
   if (!status.ok()) return End(status);
   security_.OnMember(&network_, &node_.replica(), &node_.machine());
   // Run Serve on `loop_`, because it would deadlock on the node's loop: it closes `waiting_port_`,

@@ -43,6 +43,10 @@ const MemberStatus* FindMember(const Cluster& cluster, MemberId id) {
   return found == cluster.members().end() ? nullptr : &*found;
 }
 
+const MemberStatus& NewestMember(const Cluster& cluster) {
+  return *std::ranges::max_element(cluster.members(), {}, &MemberStatus::applied_index);
+}
+
 // Inserts a problem into `cluster`, keeping the most severe problems first.
 void AddProblem(Cluster& cluster, Problem::Severity severity, std::string summary,
                 std::string next_step) {
@@ -114,10 +118,8 @@ void CheckQuorum(Cluster& cluster) {
 }
 
 void CheckAlarms(Cluster& cluster, const HistoryShare& history) {
-  const MemberStatus& newest =
-      *std::ranges::max_element(cluster.members(), {}, &MemberStatus::applied_index);
   std::map<std::string, std::vector<std::string>> raised;
-  for (const kvd::v1::Alarm& alarm : newest.alarms()) {
+  for (const kvd::v1::Alarm& alarm : NewestMember(cluster).alarms()) {
     const MemberStatus* member = FindMember(cluster, alarm.member_id());
     raised[alarm.type()].push_back(member == nullptr ? fmt::format("member {:x}", alarm.member_id())
                                                      : member->name());
@@ -159,9 +161,10 @@ void AddDown(const raft::Members& members, const MemberStatus& member, Cluster& 
   AddProblem(cluster, Problem::WARNING, fmt::format("member {} is down", member.name()), step);
 }
 
-bool LacksRoom(const MemberStatus& member) {
+bool LacksRoom(const MemberStatus& member, const Cluster& cluster) {
   const DiskSpace disk{.used = member.disk_used_bytes(), .free = member.disk_free_bytes()};
-  return disk.total() > 0 && disk.IsShortFor(member.data_bytes());
+  return member.disk_health().awaited_free_bytes() > 0 ||
+         (disk.total() > 0 && disk.IsShortFor(NewestMember(cluster).data_bytes()));
 }
 
 // Whether a short disk may be needed only because a voter is down. Then the operator must not
@@ -177,7 +180,7 @@ bool ShortDiskReplacesVoter(const Cluster& cluster) {
 
 void AddLackOfRoom(const raft::Members& members, const MemberStatus& member, Cluster& cluster) {
   const int spare = raft::SpareVoters(members, [&cluster](MemberId id) {
-    return Answers(*FindMember(cluster, id)) && !LacksRoom(*FindMember(cluster, id));
+    return Answers(*FindMember(cluster, id)) && !LacksRoom(*FindMember(cluster, id), cluster);
   });
   std::string step = "Enlarge the disk, or delete other files on it.";
   if (spare < 0 && ShortDiskReplacesVoter(cluster)) {
@@ -185,11 +188,14 @@ void AddLackOfRoom(const raft::Members& members, const MemberStatus& member, Clu
   }
   if (spare == 0) step.insert(0, "If one more voter fails, writes stop. ");
   if (spare < 0) step.insert(0, "No quorum of voters has room, so writes that add data fail. ");
-  AddProblem(
-      cluster, spare < 0 ? Problem::CRITICAL : Problem::WARNING,
-      fmt::format("the disk of member {} is short of space: kvd uses {} MiB, and {} MiB are free",
-                  member.name(), member.disk_used_bytes() >> 20, member.disk_free_bytes() >> 20),
-      step);
+  std::string state = fmt::format("short of space: kvd uses {} MiB, and {} MiB are free",
+                                  member.disk_used_bytes() >> 20, member.disk_free_bytes() >> 20);
+  if (!Answers(member)) {
+    state = fmt::format("full: the member starts by itself when {} MiB are free",
+                        member.disk_health().awaited_free_bytes() >> 20);
+  }
+  AddProblem(cluster, spare < 0 ? Problem::CRITICAL : Problem::WARNING,
+             fmt::format("the disk of member {} is {}", member.name(), state), step);
 }
 
 void AddDamage(const MemberStatus& member, Cluster& cluster) {
@@ -402,10 +408,10 @@ void Diagnose(const raft::Members& members, Cluster& cluster, const HistoryShare
   for (const MemberStatus& member : cluster.members()) {
     if (!member.disk_health().damage().empty()) {
       AddDamage(member, cluster);
-    } else if (!Answers(member)) {
+    } else if (!Answers(member) && !LacksRoom(member, cluster)) {
       AddDown(members, member, cluster);
     }
-    if (LacksRoom(member)) AddLackOfRoom(members, member, cluster);
+    if (LacksRoom(member, cluster)) AddLackOfRoom(members, member, cluster);
   }
   for (const MemberStatus& member : cluster.members()) {
     if (Answers(member)) CheckMember(member, cluster, history);

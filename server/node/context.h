@@ -37,6 +37,7 @@ struct DiskHealth {
   bool needs_operator = false;
   absl::Time last_repair = absl::UnixEpoch();
   absl::Time last_scrub = absl::UnixEpoch();
+  uint64_t awaited_free_bytes = 0;
 };
 
 struct NodeConfig {
@@ -98,6 +99,7 @@ struct NodeConfig {
 
   std::function<absl::Time()> now = absl::UnixEpoch;       // The wall clock.
   std::function<std::optional<DiskSpace>()> measure_disk;  // If empty, the disk has no limit.
+  bool disk_was_full = false;  // A full disk has ended the last process, so wait for free space.
   OpenDatabase open_database;  // If empty, the node opens RocksDB with its Env.
   // Optional callback that opens the ports. Called after the identity is read, before any traffic.
   std::function<absl::Status()> disk_taken;

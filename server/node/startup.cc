@@ -2,29 +2,81 @@
 
 #include <fmt/format.h>
 
+#include <algorithm>
+
 #include "base/status.h"
 #include "server/cluster/hello.h"
 #include "server/replica/recovery.h"
+#include "storage/disk/files.h"
 
 namespace kv {
 namespace {
 
 constexpr absl::Duration kLockRetry = absl::Seconds(1);
+constexpr absl::Duration kSpacePoll = absl::Seconds(1);
+// The least time between two starts, in case that the disk fills up again at once.
+constexpr absl::Duration kFullDiskPause = absl::Seconds(3);
 constexpr absl::Duration kBackupPoll = absl::Milliseconds(200);
 constexpr absl::Duration kOldDriverLasts = absl::Seconds(10);
+
+// Tries to create about as many files as a start does. Many file systems do not report their
+// inodes.
+bool HasFreeInodes(rocksdb::Env* env, const std::string& scratch) {
+  constexpr int kInodes = 32;
+  absl::Status made = CreateDirectory(env, scratch);
+  for (int i = 0; i < kInodes && made.ok(); ++i)
+    made = CreateDirectory(env, fmt::format("{}/{}", scratch, i));
+  RemoveDirectory(env, scratch).IgnoreError();
+  return !absl::IsResourceExhausted(made);
+}
 
 }  // namespace
 
 void Startup::Start() {
   const absl::StatusOr<bool> locked = disk_.TryLock();
   if (!locked.ok()) return done_(locked.status());
-  if (*locked) return LoadDisk();
+  if (*locked) return context_.config.disk_was_full ? BeginToAwaitSpace() : LoadDisk();
   if (wait_log_limit_.Allow(context_.runtime.Uptime())) {
     context_.Warn(
         fmt::format("another process uses the data directory; waiting until it ends: data-dir={}",
                     context_.config.data_dir));
   }
   context_.After(kLockRetry, [this] { Start(); });
+}
+
+void Startup::BeginToAwaitSpace() {
+  // Unfinished snapshots may be what fills the disk. Each start deletes them anyway.
+  for (const char* folder : {"member/incoming", "member/outgoing"}) {
+    RemoveDirectory(context_.env, disk_.Path(folder)).IgnoreError();
+  }
+  // Open the peer port, so that the status at other members can name the cause.
+  const auto identity = cluster::ReadIdentity(context_.env, disk_.Path("identity"));
+  if (identity.ok() && *identity) {
+    disk_.set_identity(**identity);
+    if (const absl::Status opened = OpenPorts(); !opened.ok()) return done_(opened);
+  }
+  AwaitSpace(context_.runtime.Uptime() + kFullDiskPause);
+}
+
+void Startup::AwaitSpace(absl::Duration earliest) {
+  const absl::Duration now = context_.runtime.Uptime();
+  const DiskSpace disk = context_.config.measure_disk().value_or(DiskSpace());
+  // A start may write the whole log once more, into the state.
+  const uint64_t mib = (std::min(disk.used, DiskSpace::kLogBytes - 1) >> 20) + 1;
+  if (now >= earliest && disk.free >= mib << 20 &&
+      HasFreeInodes(context_.env, disk_.Path("member/outgoing"))) {
+    context_.Info("the disk has free space again");
+    context_.SetDiskHealth({});
+    context_.Report(disk_.identity().state, {});
+    return LoadDisk();
+  }
+  const std::string wanted = fmt::format(
+      "{} MiB of free space and for free inodes in {}, because the disk was full; {} MiB are free",
+      mib, context_.config.data_dir, disk.free >> 20);
+  if (wait_log_limit_.Allow(now)) context_.Warn("waiting for " + wanted);
+  context_.SetDiskHealth({.awaited_free_bytes = mib << 20});
+  context_.Report(disk_.identity().state, {wanted});
+  context_.After(kSpacePoll, [this, earliest] { AwaitSpace(earliest); });
 }
 
 void Startup::LoadDisk() {

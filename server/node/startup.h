@@ -2,6 +2,7 @@
 //
 //   1. It locks the data directory, loads the identity, and lets the owner open the ports.
 //      Before the ports open, it may give up a cluster of one (cluster_of_one.h).
+//      If a full disk has ended the last process, it waits for free space before it writes.
 //   2. With --force-new-cluster, it recovers a lost cluster (recovery.h).
 //   3. If the disk is no member, it founds or joins a cluster (server/cluster/bootstrap.h).
 //      With --restore-from=-, a founder then waits for its backup.
@@ -45,6 +46,8 @@ class Startup {
   cluster::BootstrapDriver* bootstrap() { return bootstrap_.get(); }  // Null before step 3.
 
  private:
+  void BeginToAwaitSpace();
+  void AwaitSpace(absl::Duration earliest);
   void LoadDisk();
   absl::Status OpenPorts();
   void BecomeMember();

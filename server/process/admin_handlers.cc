@@ -201,6 +201,7 @@ kvd::v1::DiskHealth DiskHealthOf(const Node& node) {
   wire.set_next_step(disk.next_step);
   wire.set_needs_operator(disk.needs_operator);
   wire.set_last_repair_time(absl::ToUnixSeconds(disk.last_repair));
+  wire.set_awaited_free_bytes(disk.awaited_free_bytes);
   wire.set_last_scrub_time(absl::ToUnixSeconds(disk.last_scrub));
   return wire;
 }

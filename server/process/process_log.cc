@@ -31,7 +31,6 @@
 #include "server/http/plain_http.h"
 #include "server/process/crash_report.h"
 #include "server/runtime/thread_runtime.h"
-#include "storage/disk/disk_error.h"
 
 namespace kv {
 namespace {
@@ -287,9 +286,6 @@ absl::Status OpenProcessLog(const LogConfig& config) {
     spdlog::critical("{}", failure);
     FlushProcessLog();
     std::abort();  // FailCheck would first write to standard error, which may block.
-  };
-  TheDiskErrorHook() = [](const absl::Status& error) {
-    EndProcess(fmt::format("disk error: the state cannot be read or written: {}", Message(error)));
   };
   std::set_terminate(OnUncaughtException);
   ReportCrashes(config.outputs, config.format == LogFormat::kJson);

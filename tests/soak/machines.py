@@ -52,20 +52,10 @@ class Machine(Member):
         return [*usual, "--join=" + ",".join(f"{m.name}={m.host}:{m.peer_port}" for m in self.cluster.members)]
 
     def start(self):
-        self.earlier_log = len(self.log())
         super().start(prefix=[*self.enter, *self.faults.prefix])
 
-    def supervise(self):
-        """Starts a member that has exited because its disk was full, as docs/repair.md says. Other exits fail."""
-        if self.exit_status() is None:
-            return
-        if "No space left" not in self.log()[self.earlier_log :][-3000:]:
-            self.check_no_exit()
-        self.await_exit()
-        self.start()
-
     def kill(self):
-        self.supervise()
+        self.check_no_exit()
         super().kill()
 
     def flush(self):

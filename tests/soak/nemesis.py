@@ -73,7 +73,7 @@ class Nemesis:
         for member in self.cluster.members:
             if member.busy.acquire(blocking=False):
                 try:
-                    member.supervise()
+                    member.check_no_exit()
                 finally:
                     member.busy.release()
         return len([lane.result() for lane in self.lanes if lane.done()]) == len(self.lanes)
@@ -136,7 +136,7 @@ class Nemesis:
     def pause(self, chance):
         member = self.shuffled(chance, self.cluster.members)[0]
         with member.busy, self.recording("pause", member.name):
-            member.supervise()
+            member.check_no_exit()
             member.signal(signal.SIGSTOP)
             self.wait(chance.uniform(0.5, 12))
             member.signal(signal.SIGCONT)
@@ -162,7 +162,7 @@ class Nemesis:
                 member.flush()
             self.wait(chance.uniform(5, 15))
             assert resize(size)
-            member.supervise()
+            member.check_no_exit()
 
     # ---- destroyed copies
 

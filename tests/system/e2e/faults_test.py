@@ -6,7 +6,6 @@ The test of a full disk needs root.
 import os
 import re
 import signal
-import subprocess
 
 import pytest
 
@@ -183,43 +182,3 @@ def test_a_corrupt_log_is_reported_with_its_file_and_a_remedy(cluster):
     victim.await_log("kvctl member remove")
     assert re.search(r"damaged disk: .*/log", victim.log())
     cluster.await_healthy([m for m in cluster.members if m is not victim])
-
-
-def test_a_member_stops_on_a_full_disk_and_restarts_with_free_space(new_cluster):
-    mount = None
-    cluster = new_cluster(3)
-    full = cluster.members[2]
-    full.data_dir.mkdir()
-    mounted = subprocess.run(["mount", "-t", "tmpfs", "-o", "size=256m", "tmpfs", full.data_dir], capture_output=True)
-    if mounted.returncode != 0:
-        pytest.skip("cannot mount a small file system (needs root)")
-    mount = full.data_dir
-    try:
-        cluster.start()
-        filler = mount / "filler"
-        free = os.statvfs(mount)
-        filler.write_bytes(b"x" * (free.f_bavail * free.f_bsize - (4 << 20)))
-        value = os.urandom(256 * 1024).hex()
-        rest = [m for m in cluster.members if m is not full]
-        ends = ",".join(m.endpoint for m in rest)
-
-        def put_until_it_stops():
-            # If the full disk is the leader's, this put may get no response.
-            cluster.kvctl("put", f"fill/{put_until_it_stops.count}", stdin=value, endpoints=ends, check=False)
-            put_until_it_stops.count += 1
-            return full.process.poll() is not None
-
-        put_until_it_stops.count = 0
-        await_condition("the member with the full disk to stop", put_until_it_stops)
-        assert full.await_exit() != 0
-        assert re.search(r"(?i)no space|disk", full.log())
-        cluster.await_healthy(rest)
-        filler.unlink()
-        full.start()
-        await_condition("its restart", lambda: full.process.poll() is not None or full.status())
-        cluster.await_caught_up()
-        assert len(set(cluster.hashes())) == 1
-    finally:
-        if full.process is not None:
-            full.kill()
-        subprocess.run(["umount", mount], check=True)

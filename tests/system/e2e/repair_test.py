@@ -159,9 +159,12 @@ def test_a_disk_that_is_completely_full(new_cluster, stack):
                 ).returncode
             ),
         )
-        assert member.await_exit() != 0
+        member.await_log("waiting for .* of free space")
         assert "No space left on device" in member.log()
-    cluster.start()
+        assert member.stop() == 0
+        member.start()
+        await_condition("the reason", lambda: "the disk was full" in cluster.kvctl("status", check=False).stdout)
+    cluster.await_healthy()
     assert writable(cluster)
     assert_has_data(member)
 

@@ -6,13 +6,18 @@ The tests of small disks need root.
 
 import contextlib
 import json
+import os
+import re
+import shutil
 import subprocess
+import tempfile
 
 import pytest
 
-from kvdtest.cluster import Cluster, await_condition
+from kvdtest.cluster import Cluster, await_condition, fetch
 from kvdtest.metrics import metric
 from kvdtest.space import NO_SPACE, fill
+from kvdtest.users import Client
 
 
 def delete_and_compact(cluster, prefix):
@@ -106,3 +111,49 @@ def test_the_disks_of_a_quorum_count():
 
 def test_a_quota_that_is_larger_than_the_disk():
     check_small_disks([1000], 1_000_000, flags=["--quota-backend-bytes=8000000000"])
+
+
+def test_one_full_disk_stops_no_write_and_its_member_returns():
+    with Cluster(3) as cluster, contextlib.ExitStack() as stack:
+        healthy, _, full = cluster.members
+        small_disk(full, 600)
+        stack.callback(subprocess.run, ["umount", "-l", full.data_dir], check=False)
+        cluster.start()
+        stack.callback(full.kill)
+        other_program = stack.enter_context(tempfile.TemporaryFile(dir=full.data_dir))
+
+        def leave_free(size):
+            taken = os.fstat(other_program.fileno()).st_size + shutil.disk_usage(full.data_dir).free - size
+            os.posix_fallocate(other_program.fileno(), 0, taken)
+
+        def put(member):
+            Client(member).do("KV/Put", key="k", value=os.urandom(500_000))
+
+        def await_problem(pattern):
+            def status():
+                return cluster.kvctl("status", endpoints=healthy.endpoint, check=False).stderr
+
+            found = await_condition(pattern, lambda: re.search(pattern, status()))
+            assert "If one more voter fails, writes stop" in found.string
+            assert "delete keys" not in found.string
+            return found
+
+        for _ in range(80):
+            put(healthy)
+        leave_free(50 << 20)
+        await_problem("the disk of member m3 is short of space")
+        for member in cluster.members:
+            Client(member).do("KV/Put", key="small")
+
+        await_condition("the disk to fill up", lambda: put(healthy) or "of free space" in full.log())
+        wanted = await_problem(r"the disk of member m3 is full: the member starts by itself when (\d+) MiB are free")
+        put(healthy)
+        assert [fetch(full, path)[0] for path in ("/livez", "/startupz", "/readyz")] == [200, 200, 503]
+        assert full.log().count("name=m3 data-dir=") == 2, "it restarts only once"
+
+        other_program.truncate(os.fstat(other_program.fileno()).st_size - (int(wanted[1]) << 20))
+        full.await_log("the disk has free space again")
+        other_program.close()
+        cluster.await_caught_up()
+        assert len(set(cluster.hashes())) == 1
+        assert cluster.kvctl("alarm", "list").stdout == ""

@@ -657,7 +657,7 @@ TEST_CASE("if disks are slower than the load, all puts wait a little and none lo
   });
   Host& leader = story.Leader();
   const auto flush_slowly = [](Host& host) {
-    host.process->runtime->delay(LoopKind::kWork).least = 3 * kSecond;
+    host.process->runtime->delay(LoopKind::kFiles).least = 3 * kSecond;
   };
   if (slow_leader) flush_slowly(leader);
   for (int nth = 0; nth < slow_followers; ++nth) flush_slowly(story.Follower(nth));
@@ -672,6 +672,54 @@ TEST_CASE("if disks are slower than the load, all puts wait a little and none lo
   const bool quorum_is_fast = !slow_leader && slow_followers == 1;
   // Without pacing, a put would wait for a whole flush of three seconds.
   CHECK(longest < (quorum_is_fast ? 50 : 2000) * kMillisecond);
+}
+
+TEST_CASE("a priority does not take the leader from the clients behind a cut link") {
+  Story story(3, 7, [](ClusterOptions& options) {
+    options.real_links = true;
+    options.leader_priorities = {3, 2, 1};
+  });
+  const auto await_leader = [&](int number) {
+    story.cluster().Await(
+        "the leader", [&] { return story.cluster().Leader() == &story.host(number); },
+        60 * kSecond);
+  };
+  story.cluster().Crash(story.host(1));
+  await_leader(2);
+  story.cluster().CutBetween(story.host(1), story.host(3));
+  story.cluster().Start(story.host(1));
+  story.RunFor(60 * kSecond);
+  CHECK(story.Leader().number == 2);
+  for (Host& host : story.cluster().hosts()) story.PutMany(host, 1);
+  story.wire().Heal();
+  await_leader(1);
+}
+
+TEST_CASE("a passing or common delay of the apply loop moves no leadership") {
+  Story story(3);
+  story.RunFor(10 * kSecond);
+  Host& leader = story.Leader();
+  const Term term = leader.core().term();
+  const auto hold = [&](Host& host, Time time) {
+    host.process->runtime->Hold(LoopKind::kApply);
+    story.cluster().AfterIfAlive(
+        host, time, [](Host& same) { same.process->runtime->Release(LoopKind::kApply); });
+  };
+  SECTION("one long entry at the leader") { hold(leader, 3 * kSecond); }
+  SECTION("one long entry at all members, which the leader finishes last") {
+    for (Host& host : story.cluster().hosts()) hold(host, (&host == &leader ? 23 : 20) * kSecond);
+  }
+  SECTION("all members are slow") {
+    for (Host& host : story.cluster().hosts()) {
+      host.process->runtime->delay(LoopKind::kApply).least =
+          (&host == &leader ? 250 : 100) * kMillisecond;
+    }
+  }
+  for (int i = 0; i < 300; ++i) {
+    story.AskPut(leader, "k", "v");
+    story.RunFor(100 * kMillisecond);
+  }
+  CHECK(story.Leader().core().term() == term);
 }
 
 TEST_CASE("a small disk stops writes only while the quorum needs it, and raises no alarm") {

@@ -13,6 +13,10 @@ LoopKind KindOf(std::string_view name) {
   if (name == "kvd-log") return LoopKind::kLog;
   if (name == "kvd-apply") return LoopKind::kApply;
   if (name == "node") return LoopKind::kNode;
+  if (name == "kvd-flush" || name == "kvd-copy" || name == "kvd-backlog" ||
+      name == "machine-work") {
+    return LoopKind::kFiles;
+  }
   return LoopKind::kWork;
 }
 

@@ -149,8 +149,9 @@ class Scheduler {
 };
 
 // The loops of a member. Each kind has its own delays and can be held on its own.
-enum class LoopKind : uint8_t { kRaft, kLog, kApply, kWork, kNode };
-inline constexpr size_t kLoopKinds = 5;
+// kFiles are the loops that flush, copy and compact the state.
+enum class LoopKind : uint8_t { kRaft, kLog, kApply, kWork, kNode, kFiles };
+inline constexpr size_t kLoopKinds = 6;
 
 class SimRuntime;
 

@@ -451,6 +451,7 @@ class SimDatabase final : public Database {
     disk_->scheduler_->AddWork(kDiskWork);
     if (disk_->life_ != life_) return Gone();
     if (disk_->full_) return Full();
+    if (disk_->flushes_fail_) return absl::UnavailableError("input/output error");
     store_->MakeDurable();
     return absl::OkStatus();
   }

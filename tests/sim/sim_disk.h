@@ -61,6 +61,7 @@ class SimDisk {
   void SetFull(bool full);
   bool full() const { return full_; }
   void FailNextSync(SyncFault fault) { next_sync_ = fault; }
+  void FailFlushes(bool fail) { flushes_fail_ = fail; }
   // Makes one of `one_in` unsynced writes durable, as RocksDB does when a memtable is full.
   void FlushByItself(uint64_t one_in) { flush_one_in_ = one_in; }
   // Gives checkpoints a second file that changes rarely, so that they share files as RocksDB's do.
@@ -106,6 +107,7 @@ class SimDisk {
   uint64_t state_store_ = 0;  // The store that was last opened without one.
   uint64_t life_ = 1;         // Number of the current process; databases of earlier ones fail.
   bool full_ = false;
+  bool flushes_fail_ = false;
   bool lasting_file_ = false;
   SyncFault next_sync_ = SyncFault::kNone;
   uint64_t flush_one_in_ = 0;

@@ -83,12 +83,14 @@ void DrawCluster(Draw& draw, ClusterOptions& cluster) {
   cluster.flush_log_bytes =
       std::max<size_t>(kEntry, cluster.raft.max_log_bytes / draw.OneOf(size_t{2}, size_t{4}));
   cluster.flush_by_itself_one_in = draw.OneOf(uint64_t{0}, uint64_t{10}, uint64_t{100});
-  for (size_t kind = 0; kind < kLoopKinds; ++kind) {
+  for (size_t kind = 0; kind < static_cast<size_t>(LoopKind::kFiles); ++kind) {
     Delay& delay = cluster.delays[kind];
     delay.spread = draw.OneOf(5, 50, 500) * kMicrosecond;
     delay.tail_permille = draw.Sometimes(10);
     delay.tail = draw.OneOf(1, 20, 200) * kMillisecond;
   }
+  cluster.delays[static_cast<size_t>(LoopKind::kFiles)] =
+      cluster.delays[static_cast<size_t>(LoopKind::kWork)];
   cluster.delays[static_cast<size_t>(LoopKind::kLog)].spread =
       draw.OneOf(50, 500, 2000, 10'000) * kMicrosecond;
   cluster.thorough = draw.OneOf(uint64_t{8}, uint64_t{64}, uint64_t{256});

@@ -34,51 +34,75 @@ void Lockers::Think() {
     Host* host = cluster_->DrawServing();
     if (host == nullptr) return Think();
     const auto ttl = static_cast<int64_t>(2 + scheduler_.Below(4));
-    history_->Issue(*host, {.kind = Kind::kGrant, .lease = ++last_lease_, .ttl = ttl},
-                    absl::Seconds(2), [this](const Operation& grant) {
-                      grant.outcome == Outcome::kAnswered ? Acquire(grant.request.lease) : Think();
+    // A member's clock may run a quarter too fast.
+    const Candidate candidate{.lease = ++last_lease_,
+                              .campaigns = scheduler_.Below(2) == 0,
+                              .safe_until = scheduler_.now() + ttl * kSecond * 3 / 4};
+    history_->Issue(*host, {.kind = Kind::kGrant, .lease = candidate.lease, .ttl = ttl},
+                    absl::Seconds(2), [this, candidate](const Operation& grant) {
+                      grant.outcome == Outcome::kAnswered ? Acquire(candidate) : Think();
                     });
   });
 }
 
-void Lockers::Acquire(int64_t lease) {
+void Lockers::Acquire(Candidate candidate) {
   Host* host = cluster_->DrawServing();
   if (host == nullptr || stopped_) return Think();
   const auto waits = std::make_shared<bool>(true);
   std::shared_ptr<SimCall> call;
-  if (scheduler_.Below(2) == 0) {
+  if (!candidate.campaigns) {
     v3lockpb::LockRequest lock;
     lock.set_name("lock");
-    lock.set_lease(lease);
+    lock.set_lease(candidate.lease);
     call = host->port().Ask<v3lockpb::LockResponse>(
-        "/v3lockpb.Lock/Lock", AsRoot(), lock, [this, waits](const auto& locked) {
-          *waits = false;
-          if (!locked.ok()) return Think();
+        "/v3lockpb.Lock/Lock", AsRoot(), lock, [this, waits, candidate](const auto& locked) {
+          if (!std::exchange(*waits, false)) return;
+          if (!locked.ok()) return RetryOrGiveUp(candidate);
           const int64_t revision = locked->header().revision();
           holds_.push_back({.key = locked->key(), .first = revision, .last = revision});
           if (scheduler_.Below(8) == 0) return Think();
           v3lockpb::UnlockRequest unlock;
           unlock.set_key(locked->key());
-          SendLater("/v3lockpb.Lock/Unlock", unlock.SerializeAsString(), [this] { Think(); });
+          Keep(candidate, locked->key(), [this, unlock] {
+            SendLater("/v3lockpb.Lock/Unlock", unlock.SerializeAsString(), [this] { Think(); });
+          });
         });
   } else {
     v3electionpb::CampaignRequest campaign;
     campaign.set_name(kElectionName);
-    campaign.set_lease(lease);
+    campaign.set_lease(candidate.lease);
     call = host->port().Ask<v3electionpb::CampaignResponse>(
-        "/v3electionpb.Election/Campaign", AsRoot(), campaign, [this, waits](const auto& won) {
-          *waits = false;
-          if (!won.ok()) return Think();
+        "/v3electionpb.Election/Campaign", AsRoot(), campaign,
+        [this, waits, candidate](const auto& won) {
+          if (!std::exchange(*waits, false)) return;
+          if (!won.ok()) return RetryOrGiveUp(candidate);
           holds_.push_back({.key = won->leader().key(),
                             .first = won->leader().rev(),
                             .last = cluster_->invariants().newest_revision()});
-          Lead(won->leader(), scheduler_.Below(4));
+          Keep(candidate, won->leader().key(),
+               [this, leader = won->leader()] { Lead(leader, scheduler_.Below(4)); });
         });
   }
-  scheduler_.After(scheduler_.Draw(kLockerPatience), [this, waits, call] {
-    if (!*waits) return;
-    call->Cancel();
-    Think();
+  scheduler_.After(scheduler_.Draw(kLockerPatience), [this, waits, call, candidate] {
+    if (!std::exchange(*waits, false)) return;
+    // The member may learn only after the retry that its client has gone.
+    scheduler_.After(scheduler_.Draw({.spread = kSecond}), [call] { call->Cancel(); });
+    RetryOrGiveUp(candidate);
+  });
+}
+
+void Lockers::RetryOrGiveUp(Candidate candidate) {
+  if (scheduler_.now() >= candidate.safe_until || scheduler_.Below(4) == 0) return Think();
+  scheduler_.After(kLockerPause.least, [this, candidate] { Acquire(candidate); });
+}
+
+void Lockers::Keep(Candidate candidate, std::string key, std::function<void()> then) {
+  const Time pause = scheduler_.Draw(kLockerPause);
+  scheduler_.After(pause, [this, candidate, key = std::move(key), then = std::move(then)] {
+    const int64_t now = cluster_->invariants().newest_revision();
+    if (scheduler_.now() < candidate.safe_until)
+      holds_.push_back({.key = key, .first = now, .last = now});
+    then();
   });
 }
 
@@ -112,7 +136,7 @@ std::optional<std::string> Lockers::Check(const Model& model) const {
     int64_t revision = hold.last;
     while (revision >= hold.first && !IsOldest(model, hold.key, revision)) --revision;
     if (revision >= hold.first) continue;
-    return fmt::format("a client got {} by revision {}, although its key was not the oldest",
+    return fmt::format("a client held {} at revision {}, although its key was not the oldest",
                        hold.key, hold.last);
   }
   return std::nullopt;

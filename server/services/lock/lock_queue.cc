@@ -214,6 +214,7 @@ class LockQueue::Waiter final : public WaitingCall, public std::enable_shared_fr
   void DeleteKey() {
     if (queue_->context_->stopping()) return;
     TxnRequest txn = IfPutAt(place_.key, claimed_at_);
+    if (MUTANT("lock.clean_up_undoes_a_retry")) txn = IfCreatedAt(place_.key, place_.revision);
     txn.add_success()->mutable_request_delete_range()->set_key(place_.key);
     const auto call = std::make_shared<Call>(Detached());
     inner()->Txn(*call, std::move(txn)).Start([call](const absl::StatusOr<TxnResponse>&) {});

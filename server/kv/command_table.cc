@@ -51,6 +51,7 @@ std::optional<CommandTraits> TraitsOf(uint32_t kind) {
     case ROLE_REVOKE_PERMISSION: return Row<etcd::AuthRoleRevokePermissionRequest>(kUsers, kAdmin);
     case SIGNING_KEY:            return Row<own::SigningKey>(kUsers, kMember);
     case ROOT_PASSWORD:          return Row<own::Password>(kUsers, kAdmin);
+    case DECLARE_USERS:          return Row<own::UserDeclaration>(kUsers, kAdmin);
     case TOKEN_EXTENSION:        return Row<own::TokenExtension>(kTokens, kMember);
     case QUOTA_SET:              return Row<kvd::v1::Quota>(kQuotas, kAdmin, kNone, kKeys);
     case QUOTA_REMOVE:           return Row<kvd::v1::QuotaRemoveRequest>(kQuotas, kAdmin);

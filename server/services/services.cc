@@ -125,8 +125,11 @@ class Services::Running {
   void EachSecond() {
     memory_guard_.Measure();
     const absl::Status keeps_up = CheckKeepsUp();
-    if (!goaway_.Due(keeps_up.ok(), parts_.runtime->Uptime())) return;
-    spdlog::warn("asking clients to reconnect (GOAWAY), because {}", Message(keeps_up));
+    const bool slow = goaway_.Due(keeps_up.ok(), parts_.runtime->Uptime());
+    const bool leaderless = goaway_.DueWithoutLeader(parts_.replica->leaderless());
+    if (!slow && !leaderless) return;
+    spdlog::warn("asking clients to reconnect (GOAWAY), because {}",
+                 slow ? Message(keeps_up) : "this member has no leader");
     server_.AskClientsToReconnect();
   }
 

@@ -111,6 +111,23 @@ def test_a_member_with_a_slow_disk_sheds_its_clients_but_still_serves(new_cluste
     assert slow.log().count("(GOAWAY)") == 1
 
 
+def test_a_member_without_a_leader_sheds_its_clients_and_keeps_their_watches(cluster):
+    alone, *others = cluster.members
+    create = etcd.WatchRequest(create_request={"key": b"watched"})
+    with Connection(alone.endpoint, timeout=120) as watch:
+        watch.send(watch.request("/etcdserverpb.Watch/Watch", create, close=False))
+        assert watch.read_answer().created
+        for member in others:
+            member.kill()
+        goaway = next(payload for kind, _, _, payload in iter(watch.read_frame, None) if kind == GOAWAY)
+        assert goaway[4:] == bytes(4)  # NO_ERROR
+        Client(alone).do("KV/Range", key="watched", serializable=True)
+        for member in others:
+            member.start()
+        await_condition("a put", lambda: cluster.kvctl("put", "watched", "v", check=False).returncode == 0)
+        assert watch.read_answer().events
+
+
 def start_with_values_in_files(cluster, count):
     """Stores the keys 0, 1, ... so that a put with ignore_value reads the disk. Returns the DiskFaults."""
     disks = start_with_disk_faults(cluster)

@@ -22,4 +22,17 @@ TEST_CASE("one GOAWAY follows 20 s of unreadiness, and another only after a minu
   CHECK(sent(false, 22) == 1);
 }
 
+TEST_CASE("a GOAWAY follows each 20 s without a leader, and none follows an election") {
+  GoAwayTimer timer;
+  const auto sent = [&](int seconds) {
+    int count = 0;
+    for (int i = 0; i <= seconds; ++i) count += timer.DueWithoutLeader(absl::Seconds(i)) ? 1 : 0;
+    return count;
+  };
+  CHECK(sent(19) == 0);
+  CHECK(sent(19) == 0);
+  CHECK(sent(65) == 3);
+  CHECK(sent(20) == 1);
+}
+
 }  // namespace kv::api

@@ -105,6 +105,7 @@ Bootstrap::Output DiscoveryBootstrap::OnDesiredCount(const DesiredCount& desired
   if (IsMember() || !discovery_.counts_slots()) return {};
   const absl::Status counted = CheckCount(desired);
   waits_.desired = Message(counted);
+  waits_.finish_update = desired.finish_update;
   std::vector<ListedMember> required;
   if (counted.ok()) required = discovery_.Slots(desired.first, desired.count);
   if (required == required_) return {};
@@ -417,6 +418,11 @@ std::vector<std::string> DiscoveryBootstrap::Missing() const {
   if (!options_.backup.empty() && !required_.empty() && !IsRequired(options_.name)) {
     add(fmt::format("a cluster with this backup; \"{}\" is not one of the members that create it",
                     options_.name));
+  }
+  if (!missing.empty() && !waits_.finish_update.empty()) {
+    add("the update of the other pods, which Kubernetes does not continue while no pod is ready; "
+        "run: " +
+        waits_.finish_update);
   }
   if (!IsCoordinator() && missing.empty()) {
     add(fmt::format("\"{}\" to found the cluster", required_.front().name));

@@ -49,6 +49,7 @@ class DiscoveryBootstrap final : public Bootstrap {
     std::string names;
     std::string marker;
     std::string alone;
+    std::string finish_update;  // See DesiredCount.
   };
 
   void SetSlots(std::vector<ListedMember> required, std::vector<ListedMember> candidates);

@@ -32,6 +32,9 @@ struct DesiredCount {
   uint64_t count = 0;
   uint64_t first = 0;
   std::string reason{};
+  // Not empty if the platform's update cannot continue, because no process is ready. It is the
+  // command that replaces the remaining old processes.
+  std::string finish_update{};
   // Whether `slot` is in [first, first + count). Requires `kind == kCount`.
   bool Wants(uint64_t slot) const { return slot >= first && slot - first < count; }
   friend bool operator==(const DesiredCount&, const DesiredCount&) = default;

@@ -21,6 +21,30 @@ DesiredCount Unknown(std::string reason) {
   return {.kind = DesiredCount::Kind::kUnknown, .reason = std::move(reason)};
 }
 
+// A rolling update replaces the next pod only when the last one is ready, and a founder is ready
+// only when all founders run. If an old pod cannot start, they wait for each other. The members
+// have no right to delete pods, so this returns the command for the operator.
+std::string FinishUpdateCommand(const nlohmann::json& set) {
+  const auto at = [&set](const char* pointer, auto absent) {
+    return set.value(nlohmann::json::json_pointer(pointer), absent);
+  };
+  try {
+    if (at("/status/readyReplicas", 0) > 0 ||
+        at("/status/updatedReplicas", 0) >= at("/status/replicas", 0) ||
+        at("/spec/updateStrategy/rollingUpdate/partition", 0) > 0) {
+      return "";
+    }
+    std::string selector;
+    for (const auto& [label, value] : set.at("spec").at("selector").at("matchLabels").items()) {
+      selector += fmt::format("{}={},", label, value.get<std::string>());
+    }
+    return fmt::format("kubectl -n {} delete pod -l '{}controller-revision-hash!={}'",
+                       at("/metadata/namespace", ""), selector, at("/status/updateRevision", ""));
+  } catch (const nlohmann::json::exception&) {
+    return "";
+  }
+}
+
 DesiredCount ReadSpec(const std::string& body) {
   const nlohmann::json object = nlohmann::json::parse(body, nullptr, false);
   const auto number = [&object](const char* pointer) -> std::optional<uint64_t> {
@@ -38,7 +62,8 @@ DesiredCount ReadSpec(const std::string& body) {
   }
   return {.kind = DesiredCount::Kind::kCount,
           .count = *replicas,
-          .first = number("/spec/ordinals/start").value_or(0)};
+          .first = number("/spec/ordinals/start").value_or(0),
+          .finish_update = FinishUpdateCommand(object)};
 }
 
 DesiredCount ReadNumberFile(const std::string& path) {

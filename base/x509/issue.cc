@@ -4,6 +4,7 @@
 #include <openssl/pem.h>
 #include <openssl/x509v3.h>
 
+#include "base/status.h"
 #include "base/x509/names.h"
 
 namespace kv::tls {
@@ -56,6 +57,19 @@ std::string TakeText(BIO* buffer) {
 }
 
 }  // namespace
+
+absl::StatusOr<Signer> FindSigner(const File& certificates, const File& key) {
+  ASSIGN_OR_RETURN(Chain trusted, ParseCertificates(certificates));
+  ASSIGN_OR_RETURN(Owned<EVP_PKEY> parsed, ParsePrivateKey(key));
+  for (Owned<X509>& ca : trusted) {
+    if (X509_check_ca(ca.get()) == 1 && X509_check_private_key(ca.get(), parsed.get()) == 1) {
+      return Signer{std::move(ca), std::move(parsed)};
+    }
+    TakeError();  // A mismatch must not become the reason of this thread's next error.
+  }
+  return MakeStatus(absl::StatusCode::kNotFound, "{} is not the key of a CA in {}", key.path,
+                    certificates.path);
+}
 
 absl::StatusOr<PemPair> IssueCertificate(const CertificateRequest& request, const Signer* signer) {
   constexpr int kClockSkewSeconds = 3600;

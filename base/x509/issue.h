@@ -28,6 +28,10 @@ struct Signer {
   Owned<EVP_PKEY> key;
 };
 
+// Returns the CA of `certificates` to which `key` belongs. A file has two CAs while one replaces
+// the other. Fails with NOT_FOUND if both files are valid, but there is no such CA.
+absl::StatusOr<Signer> FindSigner(const File& certificates, const File& key);
+
 struct PemPair {
   std::string certificate, key;
 };

@@ -81,16 +81,10 @@ absl::Status ClusterFolder::CreateCa(int64_t days) const {
 }
 
 absl::StatusOr<tls::Signer> ClusterFolder::LoadCa(const tls::File& certificate) const {
-  ASSIGN_OR_RETURN(tls::Chain trusted, tls::ParseCertificates(certificate));
-  ASSIGN_OR_RETURN(const tls::File key_file, tls::ReadKeyFile(Path("ca.key")));
-  ASSIGN_OR_RETURN(tls::Owned<EVP_PKEY> key, tls::ParsePrivateKey(key_file));
-  for (tls::Owned<X509>& ca : trusted) {  // The file has two CAs while one replaces the other.
-    if (X509_check_ca(ca.get()) == 1 && X509_check_private_key(ca.get(), key.get()) == 1) {
-      return tls::Signer{std::move(ca), std::move(key)};
-    }
-  }
-  return FailedPrecondition("{} is not the key of a CA in {}; restore both files, or {}",
-                            key_file.path, certificate.path, kReplaceCa);
+  ASSIGN_OR_RETURN(const tls::File key, tls::ReadKeyFile(Path("ca.key")));
+  absl::StatusOr<tls::Signer> ca = tls::FindSigner(certificate, key);
+  if (!absl::IsNotFound(ca.status())) return ca;
+  return FailedPrecondition("{}; restore both files, or {}", Message(ca.status()), kReplaceCa);
 }
 
 absl::StatusOr<std::string> ClusterFolder::Issue(const CertificateHolder& holder,

@@ -49,6 +49,7 @@ struct DiscoveryConfig {
   std::string marker_name;
   std::string peer_secret_name;  // The Secret with the members' keys, if any.
   std::string auth_secret_name;  // The Secret with the password of root, if any.
+  std::string ca_secret_name;    // The Secret with the CA for --auto-tls, if any.
   uint64_t max_founders = 3;     // How many members bootstrap the cluster, at most.
   bool reinitialize = false;     // --bootstrap-on-total-loss=reinitialize
 
@@ -110,6 +111,7 @@ struct Config {
   std::map<std::string, uint32_t> leader_priorities;
 
   tls::Settings client_tls;
+  std::vector<std::string> auto_tls_hosts;
   tls::Settings peer_tls;
   tls::Protocol tls_protocol;
 

@@ -331,6 +331,10 @@ Flags DiscoveryFlags(Config& config) {
           {"auth-secret-name", Into(config.discovery.auth_secret_name, ReadKubernetesName),
            "Secret that the members copy to --auth-root-password-file; they fill it if it is empty",
            "none", kKubernetes}),
+      ForSecurity(
+          {"auto-tls-secret-name", Into(config.discovery.ca_secret_name, ReadKubernetesName),
+           "Secret with the CA that signs for --auto-tls; the members fill it if it is empty",
+           "none", kKubernetes}),
       {"bootstrap-on-total-loss",
        Into(config.discovery.reinitialize, ReadEither, "reinitialize", "halt"),
        "if all members lost their data: halt, or reinitialize: create a new, empty cluster", "halt",

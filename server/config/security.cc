@@ -22,6 +22,11 @@ absl::Status ReadTlsVersion(std::string_view text, tls::Version& target) {
   return absl::OkStatus();
 }
 
+absl::Status ReadHosts(std::string_view text, std::vector<std::string>& target) {
+  target = SplitList(text);
+  return absl::OkStatus();
+}
+
 const Url* FindWithTls(const std::vector<Url>& urls, bool tls) {
   const auto found = std::ranges::find(urls, tls, &Url::has_tls);
   return found == urls.end() ? nullptr : &*found;
@@ -212,6 +217,8 @@ Flags SecurityFlags(Config& config) {
        "accept only client certificates that are valid for one of these hosts", "any", kClientTls},
       {"auto-tls", Into(client.auto_tls),
        "make a self-signed certificate if there is no --cert-file", "false", kClientTls},
+      {"auto-tls-hosts", Into(config.auto_tls_hosts, ReadHosts),
+       "further host names and IP addresses for that certificate", "none", kClientTls},
       {"client-cert-file", kIgnored, kString, kNoClient},
       {"client-key-file", kIgnored, kString, kNoClient},
 
@@ -289,6 +296,11 @@ absl::Status CheckSecurity(Config& config) {
       return InvalidArgument(
           "--peer-secret-name and --peer-secret-file exclude each other; remove one");
     }
+  }
+  if (!config.discovery.ca_secret_name.empty() &&
+      (config.discovery.statefulset.empty() || !config.client_tls.auto_tls)) {
+    return InvalidArgument(
+        "--auto-tls-secret-name needs --kubernetes-statefulset and --auto-tls, and no --cert-file");
   }
   if (config.HasPeerSecret() && !config.peer_tls.trusted_ca_file.empty()) {
     config.warnings.emplace_back(

@@ -39,7 +39,8 @@ ApiClient::Done WithContent(Secret::Done done) {
 Secret::Secret(ApiClient* client, std::string_view name_space, std::string_view name)
     : client_(client),
       name_(name),
-      path_(fmt::format("/api/v1/namespaces/{}/secrets/{}", name_space, name)) {}
+      path_(fmt::format("/api/v1/namespaces/{}/secrets/{}", name_space, name)),
+      config_map_path_(fmt::format("/api/v1/namespaces/{}/configmaps/{}", name_space, name)) {}
 
 void Secret::Read(Done done) { client_->Get(path_, WithContent(std::move(done))); }
 
@@ -47,6 +48,27 @@ void Secret::Write(const Content& content, Done done) {
   nlohmann::json patch = {{"metadata", {{"resourceVersion", content.version}}}};
   for (const auto& [key, value] : content.data) patch["data"][key] = absl::Base64Escape(value);
   client_->Patch(path_, patch.dump(), WithContent(std::move(done)));
+}
+
+void Secret::Publish(const std::string& key, const std::string& value,
+                     absl::AnyInvocable<void(absl::Status) &&> done) {
+  auto report = [done = std::move(done)](const absl::StatusOr<ApiAnswer>& answer) mutable {
+    std::move(done)(!answer.ok() || answer->code == 200
+                        ? answer.status()
+                        : absl::UnavailableError(Describe(*answer)));
+  };
+  client_->Get(config_map_path_, [this, key, value, report = std::move(report)](
+                                     const absl::StatusOr<ApiAnswer>& answer) mutable {
+    if (!answer.ok() || answer->code != 200) return report(answer);
+    const nlohmann::json stored = nlohmann::json::parse(answer->body, nullptr, false);
+    const auto entry = nlohmann::json::json_pointer("/data") / key;
+    if (stored.contains(entry) && stored[entry] == value) return report(answer);
+    nlohmann::json patch;
+    patch[entry] = value;
+    client_->Patch(config_map_path_,
+                   patch.dump(-1, ' ', false, nlohmann::json::error_handler_t::replace),
+                   std::move(report));
+  });
 }
 
 }  // namespace kv::kube

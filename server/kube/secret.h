@@ -27,12 +27,16 @@ class Secret {
   // Sets the entries of `content`, and returns the new content. Fails with ABORTED if the stored
   // version is no longer `content.version`.
   void Write(const Content& content, Done done);
+  // Sets an entry of the ConfigMap with the same name, unless it has this value already.
+  void Publish(const std::string& key, const std::string& value,
+               absl::AnyInvocable<void(absl::Status) &&> done);
   const std::string& name() const { return name_; }
 
  private:
   ApiClient* const client_;
   const std::string name_;
   const std::string path_;
+  const std::string config_map_path_;
 };
 
 }  // namespace kv::kube

@@ -30,10 +30,10 @@ std::string Environment(const char* variable) {
 Platform::Platform(Runtime* runtime, const Config& config) : worker(runtime) {
   const DiscoveryConfig& discovery = config.discovery;
   if (discovery.statefulset.empty()) return;
-  const bool asks_server = discovery.desired_from == DiscoveryConfig::DesiredFrom::kApiServer ||
-                           discovery.marker || !discovery.peer_secret_name.empty() ||
-                           !discovery.auth_secret_name.empty() ||
-                           !config.services.auth.kubernetes_audience.empty();
+  const bool asks_server =
+      discovery.desired_from == DiscoveryConfig::DesiredFrom::kApiServer || discovery.marker ||
+      !discovery.peer_secret_name.empty() || !discovery.auth_secret_name.empty() ||
+      !discovery.ca_secret_name.empty() || !config.services.auth.kubernetes_audience.empty();
   if (asks_server) {
     absl::StatusOr<kube::ApiClientOptions> options = kube::InPod(Environment);
     if (!options.ok()) {
@@ -66,6 +66,7 @@ Platform::Platform(Runtime* runtime, const Config& config) : worker(runtime) {
   };
   peer_secret = secret(discovery.peer_secret_name);
   root_secret = secret(discovery.auth_secret_name);
+  ca_secret = secret(discovery.ca_secret_name);
 }
 
 void NotifySystemd(std::string_view state) {

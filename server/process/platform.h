@@ -28,6 +28,7 @@ struct Platform {
   std::unique_ptr<cluster::MarkerStore> marker;
   std::unique_ptr<kube::Secret> peer_secret;  // The keys that authenticate peers.
   std::unique_ptr<kube::Secret> root_secret;  // The password of root.
+  std::unique_ptr<kube::Secret> ca_secret;    // The CA of the client ports.
 };
 
 // Sends the state of this process, READY=1 or STOPPING=1, to systemd, which waits for it if the

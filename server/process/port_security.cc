@@ -28,6 +28,10 @@ std::unique_ptr<tls::Credentials> MakeCredentials(const Config& config, const st
   }
   tls::Credentials::Options options{
       .port = port, .settings = std::move(settings), .protocol = config.tls_protocol};
+  if (port == "client" && options.settings.auto_tls) {
+    options.hosts = config.auto_tls_hosts;
+    options.settings.auto_tls = config.discovery.ca_secret_name.empty();  // Or GeneratedCa signs.
+  }
   for (const Url& url : advertised) {
     if (url.has_tls()) options.hosts.push_back(url.TlsName());
   }
@@ -71,9 +75,12 @@ std::string PortSecurity::Path(std::string_view name) const {
   return fmt::format("{}/{}", config_.data_dir, name);
 }
 
+bool PortSecurity::UsesSecretObject(const tls::Credentials& port) const {
+  return (&port == peer_.get() ? platform_.peer_secret : platform_.ca_secret) != nullptr;
+}
+
 bool PortSecurity::ReadsDataDirectory(const tls::Credentials& port) const {
-  return port.options().settings.auto_tls ||
-         (port.has_secret() && !config_.discovery.peer_secret_name.empty());
+  return port.options().settings.auto_tls || UsesSecretObject(port);
 }
 
 absl::Status PortSecurity::LoadFiles() {
@@ -86,17 +93,17 @@ absl::Status PortSecurity::LoadFiles() {
 absl::Status PortSecurity::OnDiskTaken(std::string disk_uuid) {
   RETURN_IF_ERROR(LoadTlsRequired());
   if (peer_ != nullptr) peer_->SetDisk(std::move(disk_uuid));
-  const bool has_secret_object = platform_.peer_secret != nullptr;
   for (tls::Credentials* port : Ports()) {
     if (!ReadsDataDirectory(*port)) continue;
     const absl::Status loaded = port->Load();
-    // Ignore a missing or damaged copy of the peer keys if ReadSecret will fetch them again.
-    if (port != peer_.get() || !has_secret_object) RETURN_IF_ERROR(loaded);
+    // Ignore a missing or damaged file if the Secret will replace it.
+    if (!UsesSecretObject(*port)) RETURN_IF_ERROR(loaded);
   }
   for (const std::string& warning : {DescribeOpenPeerPort(), DescribeSharedCa()}) {
     if (!warning.empty()) spdlog::warn("{}", warning);
   }
-  if (has_secret_object) loop_->Post([this] { ReadSecret(); });
+  if (platform_.ca_secret != nullptr) ca_.emplace(GeneratedCa::Parts{platform_, *client_, handle_});
+  if (platform_.peer_secret != nullptr) loop_->Post([this] { ReadSecret(); });
   loop_->Post([this] { Tick(); });
   return absl::OkStatus();
 }
@@ -151,7 +158,9 @@ void PortSecurity::OnMember(Network* network, Replica* replica, const KvMachine*
 
 void PortSecurity::Tick() {
   if (enforcer_) enforcer_->Tick();
-  std::vector<std::string> warnings = {DescribeOpenPeerPort(), DescribeSharedCa(), secret_failure_};
+  if (ca_) ca_->Tick();
+  std::vector<std::string> warnings = {DescribeOpenPeerPort(), DescribeSharedCa(), secret_failure_,
+                                       ca_ ? ca_->warning() : ""};
   std::erase(warnings, "");
   for (tls::Credentials* port : Ports()) {
     port->Reload();

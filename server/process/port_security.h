@@ -3,7 +3,7 @@
 //
 //   <data>/tls-required            this member refuses peers without TLS (tls_enforcer.h)
 //   <data>/peer-secret             on Kubernetes: a copy of the Secret's keys
-//   <data>/client.pem, peer.pem    self-signed certificates, with their keys
+//   <data>/client.pem, peer.pem    the certificates that kvd has made, with their keys
 #pragma once
 
 #include <functional>
@@ -16,6 +16,7 @@
 #include "absl/status/status.h"
 #include "base/mutex.h"
 #include "server/config/config.h"
+#include "server/process/generated_ca.h"
 #include "server/process/platform.h"
 #include "server/process/tls_enforcer.h"
 #include "server/runtime/loop_handle.h"
@@ -47,6 +48,7 @@ class PortSecurity {
 
  private:
   std::vector<tls::Credentials*> Ports() const;
+  bool UsesSecretObject(const tls::Credentials& port) const;
   bool ReadsDataDirectory(const tls::Credentials& port) const;
   std::string Path(std::string_view name) const;
   absl::Status LoadTlsRequired();
@@ -74,6 +76,7 @@ class PortSecurity {
   int empty_polls_ = 0;       // How often the Secret was empty although a cluster exists.
   std::string secret_failure_;
   std::optional<TlsEnforcer> enforcer_;
+  std::optional<GeneratedCa> ca_;
 
   mutable Mutex mutex_;
   std::vector<std::string> warnings_ ABSL_GUARDED_BY(mutex_);

@@ -14,6 +14,7 @@
 #include "server/rpc/errors.h"
 #include "server/rpc/json_gateway.h"
 #include "server/services/service_set.h"
+#include "server/tls/credentials.h"
 
 namespace kv::api {
 namespace {
@@ -270,7 +271,15 @@ class Services::Running {
     if (context_.users_required()) {
       add_check(ProbeKind::kReady, "users", [this] { return context_.CheckUsersReady(); });
     }
+    if (options_.tls != nullptr && options_.tls->context() == nullptr) {
+      add_check(ProbeKind::kReady, "certificate", [this] { return CheckHasCertificate(); });
+    }
     parts_.probes->Open(std::move(set));
+  }
+
+  absl::Status CheckHasCertificate() const {
+    if (options_.tls->context() != nullptr) return absl::OkStatus();
+    return absl::UnavailableError("the client port has no certificate yet; the log says why");
   }
 
   absl::Status ReadOneKey() const {

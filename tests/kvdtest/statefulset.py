@@ -123,6 +123,8 @@ class Api(http.server.BaseHTTPRequestHandler):
             "configmaps/kvd-cluster": pods.marker,
             "secrets/kvd-peer": pods.secret,
             "secrets/kvd-root": pods.root_secret,
+            "secrets/kvd-auto-ca": pods.ca_secret,
+            "configmaps/kvd-auto-ca": pods.published_ca,
             "/openid/v1/jwks": pods.key_set,
         }.get(self.path.removeprefix("/api/v1/namespaces/default/"))
 
@@ -131,7 +133,10 @@ class Api(http.server.BaseHTTPRequestHandler):
         if pods.api_refuses:
             self.answer(pods.api_refuses, {"message": "not now"})
         elif self.path == "/apis/apps/v1/namespaces/default/statefulsets/kvd":
-            self.answer(200, {"metadata": {"name": "kvd"}, "spec": {"replicas": pods.says}})
+            spec = {"replicas": pods.says, "selector": {"matchLabels": {"app": "kvd"}}}
+            self.answer(
+                200, {"metadata": {"name": "kvd", "namespace": "default"}, "spec": spec, "status": pods.rollout}
+            )
         elif self.stored():
             self.answer(200, self.stored())
         else:
@@ -140,10 +145,10 @@ class Api(http.server.BaseHTTPRequestHandler):
     def do_PATCH(self):
         pods = self.server.pods
         patch = json.loads(self.rfile.read(int(self.headers["Content-Length"])))
-        version = patch["metadata"]["resourceVersion"]
         with pods.lock:
             stored = self.stored()
-            if version != stored["metadata"]["resourceVersion"]:
+            version = stored["metadata"]["resourceVersion"]
+            if patch.get("metadata", {}).get("resourceVersion", version) != version:
                 return self.answer(409, {"message": "the object has been modified"})
             stored["data"] = {**stored.get("data", {}), **patch["data"]}
             stored["metadata"]["resourceVersion"] = str(int(version) + 1)
@@ -187,7 +192,7 @@ class Pod(Member):
             "--membership-replace-after-inactive=3s",
             "--desired-replicas-poll-interval=1s",
             *(["--peer-secret-name=kvd-peer"] if self.cluster.secret else []),
-            *self.cluster.flags,
+            *(flag.replace("{endpoint}", self.endpoint) for flag in self.cluster.flags),
         ]
 
     def end(self):
@@ -206,10 +211,12 @@ class Pods(Cluster):
         self.environment = environment or (lambda pod: {})
         self.lock = threading.Lock()
         self.wanted = self.says = wanted
+        self.rollout = {}  # The status of the StatefulSet.
         self.api_refuses = 0  # An HTTP status that the API server returns for every GET. 0: none.
         self.marker = {"metadata": {"name": "kvd-cluster", "resourceVersion": "1"}}
         self.secret = empty_secret()  # None: new processes do without.
         self.root_secret = empty_secret()
+        self.ca_secret, self.published_ca = empty_secret(), empty_secret()
         self.key_set = {"keys": []}
         self.cores = []  # The only cores that new processes may use. Empty: all.
         self.servers = contextlib.ExitStack()

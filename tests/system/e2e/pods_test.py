@@ -295,3 +295,54 @@ def test_root_gets_a_password_and_pods_log_in_as_their_service_accounts(stack):
         await_condition("the second key", lambda: read(second) == "ok")
         await_condition("the end of the first key", lambda: known.ask("KV/Range", key="k") == INVALID)
         assert INVALID in ask_again(watch, etcd.WatchRequest(create_request={"key": "k"})).cancel_reason
+
+
+def test_a_founder_names_the_command_that_finishes_a_stuck_update():
+    with Pods(3) as pods:
+        pod = pods.pod(2)
+        pods.rollout = {"replicas": 3, "updatedReplicas": 1, "updateRevision": "kvd-new"}
+        pods.run(pod)
+
+        def waits():
+            return pods.kvctl("status", endpoints=pod.endpoint, check=False).stdout
+
+        command = "kubectl -n default delete pod -l 'app=kvd,controller-revision-hash!=kvd-new'"
+        await_condition("the command", lambda: command in waits())
+        pods.rollout["readyReplicas"] = 2  # The old pods serve, and this one cannot reach them.
+        await_condition("the end of the advice", lambda: "kvd-0" in (text := waits()) and "kubectl" not in text)
+
+
+def test_members_share_a_generated_ca(folder):
+    flags = ["--listen-client-urls=https://{endpoint}", "--auto-tls", "--auto-tls-secret-name=kvd-auto-ca"]
+    with Pods(3, flags) as pods:
+
+        def await_puts(ca):
+            (folder / "ca.crt").write_text(ca)
+            for pod in pods.members:
+                put = ("put", "k", "v", f"--cacert={folder}/ca.crt")
+                await_condition(
+                    f"a put at {pod.name}",
+                    lambda: pods.kvctl(*put, endpoints=f"https://{pod.endpoint}", check=False).returncode == 0,
+                )
+
+        pods.tend()
+        await_condition("the published CA", lambda: "data" in pods.published_ca)
+        (first,) = pods.published_ca["data"].values()
+        await_puts(first)
+        assert "PRIVATE" not in first
+
+        stored = pods.ca_secret.pop("data")
+        await_condition("the same CA in the emptied Secret", lambda: pods.ca_secret.get("data") == stored)
+
+        pods.api_refuses = 503
+        pods.pod(0).kill()
+        pods.tend()
+        await_puts(first)
+        pods.api_refuses = 0
+
+        second = Authority(folder / "second")
+        both = first + second.cert.read_text()
+        entries = {"ca.crt": both.encode(), "ca.key": second.own.key.read_bytes()}
+        pods.ca_secret["data"] = {name: base64.b64encode(value).decode() for name, value in entries.items()}
+        await_puts(second.cert.read_text())
+        await_condition("both CAs for the clients", lambda: pods.published_ca["data"] == {"ca.crt": both})

@@ -157,6 +157,11 @@ class WatchService::Stream final : public WaitingCall,
     Send(std::move(response), 0);
   }
   void Failed(int64_t id, const absl::Status& status) override {
+    // The stream began before authentication was enabled, when no client could get a token. After
+    // UNAVAILABLE, a client logs in and resumes its watches. A cancellation would end them.
+    if (principal_.anonymous() && absl::IsPermissionDenied(status)) {
+      return End(absl::UnavailableError("authentication was enabled; log in, and watch again"));
+    }
     Send(Cancellation(id, TextForClients(status)), 0);
   }
   void Progress(std::optional<int64_t> id, Revision revision) override {

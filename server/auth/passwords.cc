@@ -11,7 +11,6 @@
 #include "base/check.h"
 #include "base/sha256.h"
 #include "base/status.h"
-#include "base/x509/certificates.h"
 
 namespace kv::auth {
 namespace {
@@ -51,10 +50,10 @@ absl::Status CheckPassword(std::string_view password) {
       "the password contains a NUL byte, and bcrypt would ignore the rest; choose another one");
 }
 
-absl::StatusOr<std::string> ReadRootPassword(const std::string& path) {
-  ASSIGN_OR_RETURN(tls::File file, tls::ReadKeyFile(path));
-  file.content.erase(file.content.find_last_not_of("\r\n") + 1);
-  if (!file.content.empty() && CheckPassword(file.content).ok()) return file.content;
+absl::StatusOr<std::string> ReadPassword(const std::string& path, const Sources& sources) {
+  ASSIGN_OR_RETURN(std::string password, sources.read_file(path));
+  password.erase(password.find_last_not_of("\r\n") + 1);
+  if (!password.empty() && CheckPassword(password).ok()) return password;
   return MakeStatus(absl::StatusCode::kInvalidArgument, "{} must have 1 to 72 bytes without NUL",
                     path);
 }

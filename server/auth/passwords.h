@@ -28,8 +28,8 @@ namespace kv::auth {
 
 // Refuses a password that bcrypt would truncate.
 absl::Status CheckPassword(std::string_view password);
-// Returns the password in the file of --auth-root-password-file, without the line end.
-absl::StatusOr<std::string> ReadRootPassword(const std::string& path);
+// Returns the password in a file, without the line end.
+absl::StatusOr<std::string> ReadPassword(const std::string& path, const Sources& sources = {});
 
 class Passwords {
  public:

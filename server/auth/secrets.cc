@@ -2,11 +2,15 @@
 
 #include <openssl/crypto.h>
 #include <openssl/rand.h>
+#include <unistd.h>
 
+#include <cerrno>
 #include <ctime>
 
 #include "absl/strings/escaping.h"
 #include "base/check.h"
+#include "base/status.h"
+#include "base/x509/certificates.h"
 
 namespace kv::auth {
 
@@ -15,6 +19,13 @@ std::string RandomSecret() {
   KV_CHECK(RAND_priv_bytes(reinterpret_cast<unsigned char*>(secret.data()), kSecretBytes) == 1,
            "OpenSSL gave no random numbers");
   return secret;
+}
+
+absl::StatusOr<std::string> ReadSecretFile(const std::string& path) {
+  const bool missing = access(path.c_str(), F_OK) != 0 && errno == ENOENT;
+  const absl::StatusOr<tls::File> file = tls::ReadKeyFile(path);
+  if (file.ok()) return file->content;
+  return missing ? absl::NotFoundError(file.status().message()) : file.status();
 }
 
 absl::Time CoarseNow() {

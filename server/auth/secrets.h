@@ -7,6 +7,7 @@
 #include <string>
 #include <string_view>
 
+#include "absl/status/statusor.h"
 #include "absl/time/time.h"
 
 namespace kv::auth {
@@ -16,11 +17,14 @@ inline constexpr size_t kSecretBytes = 32;
 std::string RandomSecret();
 // Returns the wall-clock time with a resolution of a few milliseconds. Cheaper than absl::Now.
 absl::Time CoarseNow();
+// Fails with NOT_FOUND if the file does not exist.
+absl::StatusOr<std::string> ReadSecretFile(const std::string& path);
 
-// The clock and the random source for passwords and tokens. The simulation replaces both.
+// The clock, the random source and the files for logins. The simulation replaces them.
 struct Sources {
   std::function<absl::Time()> now = CoarseNow;
   std::function<std::string()> secret = RandomSecret;  // Returns kSecretBytes bytes.
+  std::function<absl::StatusOr<std::string>(const std::string& path)> read_file = ReadSecretFile;
 };
 
 // Compares in constant time, so the duration does not reveal where the secrets differ.

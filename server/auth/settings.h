@@ -22,6 +22,7 @@ struct Settings {
   std::optional<JwtSettings> jwt = {};          // If set, JWTs replace kvd's own tokens.
   // If it is set, authentication is always enabled, and root has the password in this file.
   std::string root_password_file = {};
+  std::string users_file = {};           // Declares users (users_file.h). It need not exist.
   std::string kubernetes_audience = {};  // If set, service accounts log in with this audience.
 };
 

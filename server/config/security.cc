@@ -263,6 +263,8 @@ Flags SecurityFlags(Config& config) {
 
       {"auth-root-password-file", Into(config.services.auth.root_password_file),
        "enable users for good, and give root the password in this file", "none", kUsers},
+      {"auth-users-file", Into(config.services.auth.users_file),
+       "YAML file that declares users and their prefixes; changes need no restart", "none", kUsers},
       {"auth-token", Into(config, ReadTokenKind),
        "simple, or jwt,sign-method=RS256,priv-key=FILE[,pub-key=FILE]...[,ttl=5m]", "simple",
        kUsers},

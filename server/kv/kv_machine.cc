@@ -15,6 +15,7 @@
 #include "proto/internal/command.pb.h"
 #include "proto/internal/parse.h"
 #include "server/kv/command_table.h"
+#include "server/kv/declared_users.h"
 #include "server/kv/errors.h"
 #include "server/kv/quota_commands.h"
 #include "server/kv/txn.h"
@@ -641,7 +642,10 @@ Reply KvMachine::Execute(Batch& batch, const CommandView& command, const Committ
                          std::vector<LeaseChange>& lease_changes) {
   using enum CommandTraits::Part;
   const std::optional<CommandTraits> traits = TraitsOf(command.kind);
-  if (!traits) return Refused(UnknownKindError(command.kind));
+  // Release 0.2.0 does not know this kind, and all members must give the same reply.
+  const bool too_early =
+      command.kind == kvd::internal::DECLARE_USERS && command.min_version < kDeclaredUsersVersion;
+  if (!traits || too_early) return Refused(UnknownKindError(command.kind));
   if (absl::Status status = Authorize(batch, command); !status.ok())
     return Refused(std::move(status));
   if (absl::Status status = CheckAlarms(pending_.maintenance, command); !status.ok()) {
@@ -741,10 +745,12 @@ absl::Status KvMachine::CheckCommand(std::string_view bytes) const {
   const std::optional<CommandView> command = ReadCommand(bytes);
   // Check against this build's version, because the sender's cluster version may be ahead.
   RETURN_IF_ERROR(CheckFormat(command, options_.machine_version));
-  // Refuse CLUSTER_VERSION: only the leader may propose it, because it stops outdated members.
-  const bool raises = command->kind == kvd::internal::CLUSTER_VERSION;
+  // Only the leader may propose these two: CLUSTER_VERSION stops outdated members, and
+  // DECLARE_USERS needs the consent of a quorum.
+  const bool of_leader = command->kind == kvd::internal::CLUSTER_VERSION ||
+                         command->kind == kvd::internal::DECLARE_USERS;
   const std::optional<CommandTraits> traits = TraitsOf(command->kind);
-  if (!traits || raises) return UnknownKindError(command->kind);
+  if (!traits || of_leader) return UnknownKindError(command->kind);
   // Limit the field count, because a slow parse would stall every member, also on log replay.
   if (HasMoreFields(command->body, *traits->body(), options_.command_fields_max)) {
     return MakeStatus(absl::StatusCode::kInvalidArgument,

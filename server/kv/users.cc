@@ -6,6 +6,7 @@
 #include "base/status.h"
 #include "proto/etcd/rpc.pb.h"
 #include "proto/internal/command.pb.h"
+#include "server/kv/declared_users.h"
 #include "server/kv/errors.h"
 #include "storage/disk/files.h"
 
@@ -213,6 +214,8 @@ absl::Status ChangeUsers(Users& state, const CommandView& command) {
       return with(SetSigningKey);
     case kvd::internal::ROOT_PASSWORD:
       return with(SetRootPassword);
+    case kvd::internal::DECLARE_USERS:
+      return with(DeclareUsers);
     default:
       return MalformedCommandError("change of users");
   }

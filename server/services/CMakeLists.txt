@@ -1,6 +1,6 @@
 # The services that clients call.
 kv_module(services
-  SRCS service_set.cc services.cc waiting_port.cc auth/auth_service.cc cluster/admin_service.cc
+  SRCS service_set.cc services.cc waiting_port.cc auth/auth_service.cc auth/user_keeper.cc cluster/admin_service.cc
        cluster/cluster_service.cc cluster/member_changes.cc common/context.cc common/inner_calls.cc
        common/validate.cc common/waiting_calls.cc grpc/health_service.cc grpc/reflection_service.cc
        kv/browse_service.cc kv/kv_service.cc kv/name_search.cc kv/quota_service.cc kv/small_kv_service.cc

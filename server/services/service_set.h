@@ -87,7 +87,7 @@ class ServiceSet {
   Authenticator authenticator_{
       {options_, context_, *parts_.machine, parts_.sources, tokens_, audit_}};
   AuthService auth_{{options_, context_, *parts_.runtime, *parts_.replica, *parts_.machine,
-                     parts_.sources, tokens_, audit_}};
+                     parts_.sources, tokens_, audit_, parts_.network}};
   KvService kv_{{options_, context_, *parts_.runtime, *parts_.replica, *parts_.machine,
                  *parts_.metrics, reads_, space_, quota_guard_, waiting_, parts_.admin.monitor}};
   QuotaService quotas_{{options_, context_, *parts_.machine, reads_, quota_guard_}};

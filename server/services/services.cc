@@ -162,6 +162,7 @@ class Services::Running {
     if (!audit.ok()) status.add_warnings(std::string(Message(audit)));
     const absl::Status root = services_.auth_service().CheckRootPasswordFile();
     if (!root.ok()) status.add_warnings(std::string(Message(root)));
+    for (const std::string& warning : user_keeper_.Warnings()) status.add_warnings(warning);
     if (parts_.machine->users()->enabled)
       status.mutable_settings()->set_authenticates_clients(true);
     const std::string declared = services_.quota_keeper().warning();
@@ -274,6 +275,9 @@ class Services::Running {
     if (options_.tls != nullptr && options_.tls->context() == nullptr) {
       add_check(ProbeKind::kReady, "certificate", [this] { return CheckHasCertificate(); });
     }
+    if (!options_.auth.users_file.empty()) {
+      add_check(ProbeKind::kReady, "declared_users", [this] { return user_keeper_.CheckReady(); });
+    }
     parts_.probes->Open(std::move(set));
   }
 
@@ -310,6 +314,7 @@ class Services::Running {
   GoAwayTimer goaway_;        // Only the services loop uses it.
   ServiceSet services_;
   ServiceContext& context_ = services_.context();
+  const UserKeeper& user_keeper_ = services_.auth_service().user_keeper();
   Monitor monitor_{{.runtime = parts_.runtime,
                     .network = parts_.network,
                     .replica = parts_.replica,

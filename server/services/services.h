@@ -105,7 +105,7 @@ class Services {
     const auth::JwtKeys* jwt = nullptr;
     auth::ServiceAccounts* service_accounts = nullptr;
     auth::Sources sources = {};
-    Network* network = nullptr;  // The Monitor uses it to query the other members.
+    Network* network = nullptr;  // The Monitor and the UserKeeper query other members with it.
     SpanSink* spans = nullptr;   // Null if distributed tracing is off.
   };
   Services(const Options& options, const Parts& parts);

@@ -47,7 +47,7 @@ void WaitingPort::CheckRoot(const Call& call, absl::AnyInvocable<void(absl::Stat
   auto hashed = [this, call, given,
                  done = std::move(done)](const absl::StatusOr<std::string>& hash) mutable {
     if (!hash.ok()) return std::move(done)(hash.status());
-    const absl::StatusOr<std::string> password = auth::ReadRootPassword(root_password_file_);
+    const absl::StatusOr<std::string> password = auth::ReadPassword(root_password_file_);
     if (!password.ok()) {
       return std::move(done)(MakeStatus(absl::StatusCode::kFailedPrecondition,
                                         "cannot check the password of root: {}",

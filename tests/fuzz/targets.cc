@@ -18,6 +18,7 @@
 #include "proto/internal/peer.pb.h"
 #include "proto/value_text.h"
 #include "server/auth/tokens.h"
+#include "server/auth/users_file.h"
 #include "server/cluster/hello.h"
 #include "server/cluster/join.h"
 #include "server/config/config.h"
@@ -233,6 +234,7 @@ void Settings(std::string_view input) {
     sources.arguments = arguments;
     LoadConfig(sources).IgnoreError();
   }
+  auth::ReadUsersFile("f", {.read_file = sources.read_file}).IgnoreError();
 }
 
 // A handshake at the peer port, a token, or a file with keys. None may be accepted as genuine.

@@ -73,6 +73,7 @@ trusted-ca-file: tls.client.requireCertificates
 client-cert-auth: tls.client.requireCertificates
 auth-root-password-file: auth.secretName
 auth-secret-name: auth.enabled
+auth-users-file: auth.users
 auth-kubernetes: auth.serviceAccountAudience
 config-file: ""
 runtime-config-file: ""

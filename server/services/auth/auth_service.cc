@@ -30,6 +30,19 @@ absl::Status ManagedByFlag(std::string_view rule) {
                     "this member runs with --auth-root-password-file: {}", rule);
 }
 
+// Returns the user and the role that a request changes or grants. Each may be empty.
+template <Kind kKind, typename Request>
+std::pair<std::string_view, std::string_view> UserAndRoleOf(const Request& request) {
+  if constexpr (kKind == Kind::USER_DELETE) return {request.name(), ""};
+  if constexpr (kKind == Kind::USER_GRANT_ROLE) return {request.user(), request.role()};
+  if constexpr (kKind == Kind::USER_REVOKE_ROLE) return {request.name(), ""};
+  if constexpr (kKind == Kind::ROLE_ADD) return {"", request.name()};
+  if constexpr (kKind == Kind::ROLE_DELETE) return {"", request.role()};
+  if constexpr (kKind == Kind::ROLE_GRANT_PERMISSION) return {"", request.name()};
+  if constexpr (kKind == Kind::ROLE_REVOKE_PERMISSION) return {"", request.role()};
+  return {};
+}
+
 // Fills the responses of the methods that only read.
 struct AuthReader {
   const Users& state;
@@ -114,9 +127,11 @@ void AuthService::Start(RpcService& rpcs) {
   rpcs.AddUnary("Auth/RoleList", this,
                 &Self::Describe<pb::AuthRoleListRequest, pb::AuthRoleListResponse>);
   if (parts_.context.users_required()) After(absl::ZeroDuration(), &Self::KeepRootPassword);
+  user_keeper_.Start();
 }
 
 void AuthService::Stop() {
+  user_keeper_.Stop();
   handle_->Close();
   loop_->Stop();
 }
@@ -176,6 +191,9 @@ void AuthService::Pass(const Call& call, Request request, Changed done) {
   if (kKind == Kind::AUTH_DISABLE && parts_.context.users_required()) {
     return std::move(done)(ManagedByFlag("users cannot be disabled"));
   }
+  const auto [user, role] = UserAndRoleOf<kKind>(request);
+  const absl::Status allowed = user_keeper_.CheckChange(user, role);
+  if (!allowed.ok()) return std::move(done)(allowed);
   Change(call, kKind, request.SerializeAsString(), std::move(done));
 }
 
@@ -195,6 +213,8 @@ void AuthService::ChangePassword(const Call& call, pb::AuthUserChangePasswordReq
     return std::move(done)(
         ManagedByFlag("change the password of root in that file, or its Secret"));
   }
+  const absl::Status allowed = user_keeper_.CheckChange(request.name(), "");
+  if (!allowed.ok()) return std::move(done)(allowed);
   ChangeWithHash(call, Kind::USER_CHANGE_PASSWORD, std::move(request), std::move(done));
 }
 
@@ -296,7 +316,7 @@ void AuthService::RecordTokens() {
 void AuthService::KeepRootPassword() {
   const std::shared_ptr<const Users> state = parts_.machine.users();
   const absl::StatusOr<std::string> password =
-      auth::ReadRootPassword(parts_.options.auth.root_password_file);
+      auth::ReadPassword(parts_.options.auth.root_password_file);
   if (std::exchange(root_file_error_, password.status()) != password.status() && !password.ok()) {
     spdlog::warn("--auth-root-password-file: {}", Message(password.status()));
   }

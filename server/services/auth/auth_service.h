@@ -17,6 +17,7 @@
 #include "server/limits/throttle.h"
 #include "server/rpc/call.h"
 #include "server/runtime/loop_handle.h"
+#include "server/services/auth/user_keeper.h"
 #include "server/services/common/context.h"
 
 namespace kv::api {
@@ -35,11 +36,12 @@ class AuthService {
     const auth::Sources& sources;
     auth::Tokens& tokens;
     AuditLog& audit;
+    Network* network;
   };
   explicit AuthService(const Parts& parts);
   ~AuthService() { Stop(); }
 
-  // Registers the methods, and starts to keep root's password equal to --auth-root-password-file.
+  // Registers the methods, and starts to follow --auth-root-password-file and --auth-users-file.
   void Start(RpcService& rpcs);
   // Starts periodic work that runs until authentication is disabled: it records the use of tokens,
   // and the leader rotates the signing key.
@@ -47,6 +49,7 @@ class AuthService {
   void Stop();  // Must be called after the last request has ended.
   // Returns an error if --auth-root-password-file does not contain root's current password.
   absl::Status CheckRootPasswordFile() const;
+  const UserKeeper& user_keeper() const { return user_keeper_; }
 
  private:
   // The responses to all changes have only a header, so one type serves for all.
@@ -90,6 +93,8 @@ class AuthService {
   const std::shared_ptr<LoopHandle> handle_ = std::make_shared<LoopHandle>();
   const std::unique_ptr<Loop> loop_;
   auth::Passwords passwords_;
+  UserKeeper user_keeper_{{parts_.options, parts_.runtime, parts_.replica, parts_.machine,
+                           parts_.network, parts_.sources, passwords_, parts_.audit}};
 };
 
 }  // namespace kv::api

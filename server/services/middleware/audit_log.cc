@@ -164,6 +164,14 @@ void AuditLog::LoginFailed(const Call& call, std::string_view user, std::string_
                reason);
 }
 
+void AuditLog::Declared(const std::string& action, const absl::Status& status) {
+  Entry entry;
+  entry.text = "the leader used --auth-users-file to " + action;
+  if (file_.write) entry.fields = ClientFields({}, "DeclareUsers") + BytesField("action", action);
+  entry.keys = OperationsField({});
+  Finish(entry, status, {});
+}
+
 void AuditLog::WriteRefusal(const ClientName& client, std::string_view method,
                             const absl::Status& status) {
   if (!file_.write || !Admit(refusals_)) return;

@@ -61,6 +61,8 @@ class AuditLog {
   // Logs a call that was refused before its request was read, for example for lack of a login.
   void Refused(const Call& call, const Method& method, const absl::Status& status);
   void LoginFailed(const Call& call, std::string_view user, std::string_view reason);
+  // Logs a change that this leader has proposed because of --auth-users-file.
+  void Declared(const std::string& action, const absl::Status& status);
 
   // Logs how many lines were rate-limited or could not be written, at most every ten seconds.
   void ReportDropped();

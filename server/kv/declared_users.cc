@@ -1,0 +1,115 @@
+#include "server/kv/declared_users.h"
+
+#include <functional>
+#include <map>
+#include <set>
+#include <string>
+#include <vector>
+
+#include "base/mark.h"
+#include "base/principal.h"
+#include "base/text.h"
+#include "server/kv/errors.h"
+
+namespace kv {
+namespace {
+
+std::string OwnRole(std::string_view user) { return std::string(kDeclaredRolePrefix).append(user); }
+
+// Whether `role` is a declared role that `user` must not have.
+bool IsRoleOfAnother(std::string_view user, std::string_view role) {
+  return role.starts_with(kDeclaredRolePrefix) && (user == kRoot || role != OwnRole(user));
+}
+
+std::set<std::string, std::less<>> DeclaredRoles(const UserDeclaration::User& user) {
+  std::set<std::string, std::less<>> roles(user.roles().begin(), user.roles().end());
+  roles.insert(OwnRole(user.name()));
+  return roles;
+}
+
+std::vector<Permission> DeclaredPermissions(const UserDeclaration::User& user) {
+  std::map<std::string, int32_t> types;
+  for (const std::string& prefix : user.read()) types[prefix] = Permission::kRead;
+  for (const std::string& prefix : user.readwrite()) types[prefix] = Permission::kReadWrite;
+  std::vector<Permission> sorted;
+  for (const auto& [prefix, type] : types) sorted.push_back({type, prefix, EndOfPrefix(prefix)});
+  return sorted;
+}
+
+bool IsInForce(const Users& state, const UserDeclaration::User& wanted) {
+  const User* user = state.Find(wanted.name());
+  const auto role = state.roles.find(OwnRole(wanted.name()));
+  if (user == nullptr || role == state.roles.end()) return false;
+  if (wanted.no_password() && !user->no_password) return false;
+  if (!wanted.hash().empty() && wanted.hash() != user->password_hash) return false;
+  return user->roles == DeclaredRoles(wanted) &&
+         role->second.permissions == DeclaredPermissions(wanted);
+}
+
+void DeclareUser(Users& state, const UserDeclaration::User& wanted) {
+  const auto [entry, added] = state.users.try_emplace(wanted.name());
+  User& user = entry->second;
+  const bool new_hash = !wanted.hash().empty() && wanted.hash() != user.password_hash;
+  if (added || new_hash || (wanted.no_password() && !user.no_password)) {
+    user.password_hash = wanted.hash();
+    user.no_password = wanted.no_password();
+    user.password_revision = state.revision;
+  }
+  user.roles = DeclaredRoles(wanted);
+  if (user.roles.contains(kObserverRole)) state.roles.try_emplace(kObserverRole);
+  Role& role = state.roles[OwnRole(wanted.name())];
+  role.permissions = DeclaredPermissions(wanted);
+  UpdateRanges(role);
+}
+
+}  // namespace
+
+bool IsDeclared(const Users& state, std::string_view user) {
+  const User* found = state.Find(user);
+  return user != kRoot && found != nullptr && found->roles.contains(OwnRole(user));
+}
+
+UserDeclaration ChangesFor(const Users& state, const UserDeclaration& wanted) {
+  // A member without a valid file lets root grant a declared role to another user.
+  std::set<std::string_view> shared_roles;
+  for (const auto& [name, user] : state.users) {
+    for (const std::string& role : user.roles) {
+      if (IsRoleOfAnother(name, role)) shared_roles.insert(role);
+    }
+  }
+  UserDeclaration changes;
+  changes.set_revision(state.revision);
+  std::set<std::string> wanted_roles;
+  for (const UserDeclaration::User& user : wanted.users()) {
+    const std::string role = OwnRole(user.name());
+    wanted_roles.insert(role);
+    if (!IsInForce(state, user) || shared_roles.contains(role)) *changes.add_users() = user;
+  }
+  for (const auto& [name, role] : state.roles) {
+    if (name.starts_with(kDeclaredRolePrefix) && !wanted_roles.contains(name)) {
+      changes.add_removed(name.substr(kDeclaredRolePrefix.size()));
+    }
+  }
+  return changes;
+}
+
+absl::Status DeclareUsers(Users& state, const UserDeclaration& changes) {
+  if (changes.revision() != state.revision && !MUTANT("declared.revision_unchecked")) {
+    return absl::AbortedError("the users have changed since the leader compared them");
+  }
+  ++state.revision;
+  for (const std::string& name : changes.removed()) {
+    if (IsDeclared(state, name)) state.users.erase(name);
+    state.roles.erase(OwnRole(name));
+  }
+  for (const UserDeclaration::User& user : changes.users()) {
+    if (user.name().empty() || user.name() == kRoot) return MalformedCommandError("declared user");
+    DeclareUser(state, user);
+  }
+  for (auto& [name, user] : state.users) {
+    std::erase_if(user.roles, std::bind_front(IsRoleOfAnother, name));
+  }
+  return absl::OkStatus();
+}
+
+}  // namespace kv

@@ -461,8 +461,14 @@ void Cluster::Serve(Host& host) {
     return DiskSpace{.used = used, .free = host.disk_bytes - std::min(host.disk_bytes, used)};
   };
   Process& process = *host.process;
+  PortOptions port = options_.port;
+  if (options_.read_file) {
+    options.auth.users_file = "users";
+    port.network = process.network.get();
+    port.read_file = std::bind_front(options_.read_file, host.number);
+  }
   process.port = std::make_unique<MemberPort>(process.runtime.get(), process.node.get(), options,
-                                              options_.watch, options_.port);
+                                              options_.watch, port);
 }
 
 void Cluster::SetQuota(Host& host, int64_t bytes) {

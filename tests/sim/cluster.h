@@ -59,6 +59,8 @@ struct ClusterOptions {
   // Of the members. It is ahead of a new cluster, so that the leader must raise the version.
   uint32_t machine_version = kMachineVersion + 1;
   std::vector<uint32_t> leader_priorities;  // Of the first hosts. Other hosts have the default.
+  // If set, members run with --auth-users-file=users, and read their files with it.
+  std::function<absl::StatusOr<std::string>(int host, const std::string& path)> read_file = {};
 };
 
 struct Host;

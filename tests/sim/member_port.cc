@@ -16,7 +16,7 @@ constexpr uint64_t kClientAddresses = 3;  // For the fair queues.
 
 absl::Status ConnectionBroke() { return absl::UnavailableError("the connection broke"); }
 
-api::Services::Parts PartsOf(SimRuntime* runtime, Node* node) {
+api::Services::Parts PartsOf(SimRuntime* runtime, Node* node, const PortOptions& port) {
   // One for all members, because nothing reads them and they take long to make.
   static auto* const metrics = new api::Metrics();
   const auto now = [runtime] {
@@ -32,7 +32,8 @@ api::Services::Parts PartsOf(SimRuntime* runtime, Node* node) {
           .machine = &node->machine(),
           .metrics = metrics,
           .leases = &node->leases(),
-          .sources = {.now = now, .secret = secret}};
+          .sources = {.now = now, .secret = secret, .read_file = port.read_file},
+          .network = port.network};
 }
 
 }  // namespace
@@ -196,7 +197,7 @@ MemberPort::MemberPort(SimRuntime* runtime, Node* node, const api::Options& opti
       budget_bytes_(static_cast<int64_t>(port.budget_bytes)),
       others_bytes_(port.crowded ? budget_bytes_ / 2 + 1 : 0),
       budget_(std::make_shared<api::MemoryBudget>(port.budget_bytes)),
-      services_(std::make_unique<api::ServiceSet>(options, PartsOf(runtime, node),
+      services_(std::make_unique<api::ServiceSet>(options, PartsOf(runtime, node, port),
                                                   api::ServiceSet::Environment{.watch = watch})),
       methods_(services_->TakeMethods()),
       loop_(runtime->NewLoop("front")) {

@@ -23,6 +23,7 @@
 #include "tests/sim/scheduler.h"
 
 namespace kv {
+class Network;
 class Node;
 struct WatchHubOptions;
 }  // namespace kv
@@ -105,6 +106,9 @@ class SimCall final : public api::RpcCall, public std::enable_shared_from_this<S
 struct PortOptions {
   size_t budget_bytes = size_t{512} << 20;
   bool crowded = false;  // Other clients hold half of the budget, so responses wait sooner.
+  // These two are needed only with --auth-users-file.
+  Network* network = nullptr;
+  std::function<absl::StatusOr<std::string>(const std::string& path)> read_file = {};
 };
 
 class MemberPort {

@@ -102,6 +102,7 @@ EXPLORED_APART = {
     "library": ["tests/system/compat/cpp_library_test.py"],
     "budget": ["client_memory_test"],
     "db": ["kv_test long_keys_test"],
+    "declared": ["sim_test declared_users_test"],
     "events": ["monitor_test event_log_test"],
     "force": ["cluster_test"],
     "forming": ["cluster_test"],

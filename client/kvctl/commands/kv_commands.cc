@@ -18,15 +18,45 @@ std::string ReadStdin() {
   return all;
 }
 
+// Grants a lease of --ttl seconds, and puts the key with it.
+Outcome PutWithTtl(const Arguments& arguments, pb::PutRequest request) {
+  ASSIGN_OR_RETURN(const Session session, Session::Open(arguments));
+  RETURN_IF_ERROR(session.CanShow(pb::PutResponse()));
+  pb::LeaseGrantRequest grant;
+  grant.set_ttl(arguments.ttl);
+  const auto lease = session.Call(client::kLeaseGrant, grant);
+  if (!lease.ok()) {
+    return Fail(kError, "cannot grant a lease, so the key was not written: " + Text(lease.status));
+  }
+  request.set_lease(lease.response.id());
+  const auto put = session.Call(client::kPut, request);
+  // Keep the lease if the put may have happened, because a revocation would delete the key.
+  if (put.outcome == client::WriteOutcome::kNotDone) {
+    pb::LeaseRevokeRequest revoke;
+    revoke.set_id(request.lease());
+    session.Call(client::kLeaseRevoke, revoke);  // After an error, the lease expires by itself.
+  }
+  if (!put.ok()) return Fail(put);
+  Print(*Show(put.response, session.style()));
+  return kOk;
+}
+
 Outcome PutKey(const Arguments& arguments) {
   bool value_missing = false;
   ASSIGN_OR_RETURN(pb::PutRequest request, PutRequestFrom(arguments, &value_missing));
+  const bool expires = arguments.Given(&Options::ttl);
+  if (expires && arguments.ttl < 1) return InvalidArgument("--ttl must be at least 1 second");
+  if (expires && (request.lease() != 0 || request.ignore_lease())) {
+    return InvalidArgument(
+        "--ttl grants a new lease; do not use it with --lease or --ignore-lease");
+  }
   if (value_missing) {
     request.set_value(ReadStdin());
     if (request.value().empty()) {
       return InvalidArgument("put command needs 1 argument and input from stdin or 2 arguments");
     }
   }
+  if (expires) return PutWithTtl(arguments, std::move(request));
   return CallAndShow(Session::Open(arguments), client::kPut, request);
 }
 
@@ -49,6 +79,12 @@ void SuggestDecode(const pb::RangeResponse& response, const Style& style) {
                           [](const auto& pair) { return Visible(pair.value()) != pair.value(); })) {
     Print("(Control characters are shown as \\xNN. --decode makes values readable.)\n");
   }
+}
+
+std::vector<Flag> PutCommandFlags() {
+  std::vector<Flag> flags = PutFlags();
+  flags.emplace_back("ttl", &Options::ttl, "attach a new lease that ends after this many seconds");
+  return flags;
 }
 
 std::vector<Flag> GetCommandFlags() {
@@ -121,9 +157,10 @@ std::vector<Command> KvCommands() {
                "Examples:\n"
                "  kvctl put greeting hello\n"
                "  kvctl put config < config.json\n"
+               "  kvctl put session/ann online --ttl 60\n"
                "  kvctl put offset -- -5\n"
                "  kvctl put greeting hi --prev-kv -w json",
-       .flags = PutFlags(),
+       .flags = PutCommandFlags(),
        .run = PutKey,
        .suggested_for = {"set"}},
       {.name = "get",

@@ -201,3 +201,20 @@ def test_leases_and_their_keys_survive_the_crash_of_all_members(cluster):
     await_condition("the short lease to expire", lambda: look(cluster)["count"] == 1)
     assert left(cluster, lease) > 2900
     assert "attached keys([k1])" in cluster.kvctl("lease", "timetolive", lease, "--keys").stdout
+
+
+def test_put_with_a_ttl_leaves_a_lease_only_if_it_succeeds(new_cluster):
+    cluster = new_cluster(1).start()
+    for flags, code in (
+        ("v --ttl=0", 128),
+        ("v --ttl=600 --lease=1", 128),
+        ("v --ttl=600 --ignore-lease", 128),
+        ("v --ttl=600 -w table", 4),
+        ("v --ttl=99999999999", 1),
+        ("--ttl=600 --ignore-value", 1),  # The put fails, because the key does not exist.
+    ):
+        assert cluster.kvctl("put", "k", *flags.split(), check=False).returncode == code, flags
+    assert cluster.kvctl("put", "k", "--ttl=600", stdin="v").stdout == "OK\n"
+    _, lease = cluster.kvctl("lease", "list").stdout.splitlines()
+    shown = cluster.kvctl("lease", "timetolive", lease, "--keys").stdout
+    assert "TTL(600s)" in shown and "keys([k])" in shown

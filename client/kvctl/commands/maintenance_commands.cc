@@ -6,6 +6,7 @@
 #include "client/admin_methods.h"
 #include "client/kvctl/cli/session.h"
 #include "client/kvctl/commands/commands.h"
+#include "proto/etcd/errors.h"
 
 namespace kv::kvctl {
 namespace {
@@ -104,35 +105,45 @@ Outcome MoveLeader(const Arguments& arguments) {
   ASSIGN_OR_RETURN(const Session session, Session::Open(arguments));
   ASSIGN_OR_RETURN(const uint64_t target, session.MemberIdFrom(arguments));
   std::string error;  // Why an endpoint did not answer. It may be the leader.
-  // Find the leader among the endpoints, because only the leader accepts MoveLeader.
+  // Prefer the leader, because a follower of etcd or kvd 0.2.0 refuses MoveLeader. Keep the
+  // connection, because a load balancer may pass a new one to another member.
+  const client::CallOptions call{.timeout = session.call_options().timeout};
+  std::unique_ptr<client::RpcClient> chosen;
+  uint64_t leader = 0;
   for (const std::string& endpoint : session.options().endpoints) {
-    auto status = session.CallAt(endpoint, client::kStatus, pb::StatusRequest());
+    ASSIGN_OR_RETURN(auto member, session.Connect(endpoint));
+    const auto status = member->CallAndWait(client::kStatus, {}, call);
     if (!status.ok()) error = ErrorTextWithEndpoint(status);
-    const uint64_t leader = status.response.leader();
-    if (!status.ok() || status.response.header().member_id() != leader) continue;
-    pb::MoveLeaderRequest request;
-    request.set_targetid(target);
-    auto answer = session.CallAt(endpoint, client::kMoveLeader, request);
-    if (!answer.ok()) return Fail(answer);
-    if (CalledAsEtcd() && session.style().format == Format::kJson) {
-      Print(GoJson(answer.response) + "\n");
-      return kOk;
-    }
-    PrintResult(arguments,
-                fmt::format("Leadership transferred from {:x} to {:x}\n", leader, target),
-                {{"from", fmt::format("{:x}", leader)}, {"to", fmt::format("{:x}", target)}});
-    // Without an answer, as from etcd, there is no warning.
-    const auto cluster = session.CallAt(endpoint, client::kClusterStatus, {});
-    for (const kvd::v1::MemberStatus& member : cluster.response.members()) {
-      if (member.id() != target || member.yields_leadership().empty()) continue;
-      Warn(fmt::format("{} will hand the leadership over again, because {}", member.name(),
-                       member.yields_leadership()));
-    }
+    if (status.response.leader() == 0 || status.response.islearner()) continue;
+    leader = status.response.leader();
+    const bool is_leader = status.response.header().member_id() == leader;
+    if (is_leader || !CalledAsEtcd()) chosen = std::move(member);
+    if (is_leader) break;
+  }
+  pb::MoveLeaderRequest request;
+  request.set_targetid(target);
+  client::Answer<pb::MoveLeaderResponse> answer;
+  if (chosen) answer = chosen->CallAndWait(client::kMoveLeader, request, call);
+  if (!chosen || Message(answer.status) == api::Error::kNotLeader.text) {
+    if (!error.empty()) return Fail(kError, error);
+    return InvalidArgument("no leader endpoint given at [{}]",
+                           fmt::join(session.options().endpoints, " "));
+  }
+  if (!answer.ok()) return Fail(answer);
+  if (CalledAsEtcd() && session.style().format == Format::kJson) {
+    Print(GoJson(answer.response) + "\n");
     return kOk;
   }
-  if (!error.empty()) return Fail(kError, error);
-  return InvalidArgument("no leader endpoint given at [{}]",
-                         fmt::join(session.options().endpoints, " "));
+  PrintResult(arguments, fmt::format("Leadership transferred from {:x} to {:x}\n", leader, target),
+              {{"from", fmt::format("{:x}", leader)}, {"to", fmt::format("{:x}", target)}});
+  // Without an answer, as from etcd, there is no warning.
+  const auto cluster = chosen->CallAndWait(client::kClusterStatus, {}, call);
+  for (const kvd::v1::MemberStatus& member : cluster.response.members()) {
+    if (member.id() != target || member.yields_leadership().empty()) continue;
+    Warn(fmt::format("{} will hand the leadership over again, because {}", member.name(),
+                     member.yields_leadership()));
+  }
+  return kOk;
 }
 
 }  // namespace
@@ -175,10 +186,12 @@ std::vector<Command> MaintenanceCommands() {
        .group = kGroup,
        .summary = "Transfers leadership to another member",
        .arguments = "<member>",
-       .text = "--endpoints must include the current leader. <member> is a name or an ID.\n\n"
-               "Examples:\n"
-               "  kvctl move-leader m2\n"
-               "  kvctl move-leader 8e9e05c52164694d",
+       .text =
+           "<member> is a name or an ID. With etcd, with kvd 0.2.0 and under the name etcdctl,\n"
+           "--endpoints must include the current leader.\n\n"
+           "Examples:\n"
+           "  kvctl move-leader m2\n"
+           "  kvctl move-leader 8e9e05c52164694d",
        .run = MoveLeader}};
 }
 

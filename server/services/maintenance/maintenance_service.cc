@@ -212,7 +212,7 @@ void MaintenanceService::Snapshot(const Call& call, SnapshotRequest,
 
 void MaintenanceService::MoveLeader(const Call& call, MoveLeaderRequest request,
                                     Done<MoveLeaderResponse> done) {
-  if (!parts_.replica.leading()) return std::move(done)(ToStatus(Error::kNotLeader));
+  // Unlike in etcd, a follower forwards the request, because a client may reach only one member.
   const MemberId target = request.targetid();
   if (!parts_.machine.members().IsVoter(target)) {
     return std::move(done)(ToStatus(Error::kBadLeaderTransferee));

@@ -4,6 +4,7 @@
 #include <array>
 #include <cstdio>
 
+#include "client/admin_methods.h"
 #include "client/kvctl/cli/requests.h"
 #include "client/kvctl/cli/session.h"
 #include "client/kvctl/commands/commands.h"
@@ -176,9 +177,14 @@ Outcome CheckDatascale(const Arguments& arguments) {
   LoadCheck check(arguments, session);
   RETURN_IF_ERROR(check.RefuseUsedPrefix());
   const std::string endpoint = session.options().endpoints[0];
-  auto status = session.CallAt(endpoint, client::kStatus, pb::StatusRequest());
+  // Use one connection, so that a load balancer passes both measurements to the same member.
+  ASSIGN_OR_RETURN(const auto member, session.Connect(endpoint));
+  auto status = member->CallAndWait(client::kStatus, {}, session.call_options());
   if (!status.ok()) return Fail(status);
-  const auto memory = [&] {
+  const auto memory = [&]() -> absl::StatusOr<double> {
+    const auto node = member->CallAndWait(client::kNodeStatus, {}, session.call_options()).response;
+    if (node.has_memory() && arguments.metrics_url.empty())
+      return static_cast<double>(node.memory().resident());
     return ResidentMemory(endpoint, arguments.metrics_url, status.response.header().member_id());
   };
   const absl::StatusOr<double> before = memory();
@@ -234,8 +240,7 @@ Command CheckCommand() {
   std::vector<Flag> datascale =
       LoadFlags(CalledAsEtcd() ? "/etcdctl-check-datascale/" : "/kvctl-check-datascale/");
   datascale.emplace_back("metrics-url", &Options::metrics_url,
-                         "URL of the first endpoint's metrics (default: /metrics on its port, "
-                         "or two ports above)");
+                         "URL of the first endpoint's metrics (default: ask the endpoint itself)");
   return {
       .name = "check",
       .group = "Other",
@@ -256,8 +261,7 @@ Command CheckCommand() {
            .summary = "Measures the memory that the first endpoint uses for 10 thousand to 3 "
                       "million pairs of 1 KiB",
            .text = "Examples:\n"
-                   "  kvctl check datascale --load m --metrics-url "
-                   "http://127.0.0.1:2381/metrics",
+                   "  kvctl check datascale --load m",
            .flags = std::move(datascale),
            .run = CheckDatascale},
           CheckClusterCommand()}};

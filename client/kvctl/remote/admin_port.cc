@@ -6,7 +6,6 @@
 #include <optional>
 #include <string_view>
 #include <utility>
-#include <vector>
 
 #include "base/http_client.h"
 #include "base/url.h"
@@ -39,18 +38,6 @@ bool IsValidUrl(std::string_view url) {
   return url.starts_with(kScheme) && ParseUrl(url.substr(0, url.find('/', kScheme.size()))).ok();
 }
 
-// Returns the likely URLs of the metrics: on the client port, and two ports above it.
-std::vector<std::string> Guesses(const std::string& endpoint) {
-  const absl::StatusOr<Url> client = ParseUrl(endpoint);
-  if (!client.ok() || client->scheme == Url::Scheme::kHttps) return {};
-  Url admin = *client;
-  admin.port += 2;
-  std::vector pages{fmt::format("{}{}/metrics", kScheme, client->HostPort())};
-  const bool wrapped = admin.port < client->port;
-  if (!wrapped) pages.push_back(fmt::format("{}{}/metrics", kScheme, admin.HostPort()));
-  return pages;
-}
-
 }  // namespace
 
 absl::StatusOr<double> ResidentMemory(const std::string& endpoint, const std::string& url,
@@ -59,9 +46,13 @@ absl::StatusOr<double> ResidentMemory(const std::string& endpoint, const std::st
     return InvalidArgument("invalid --metrics-url {}; use http://HOST:PORT/metrics", url);
   }
   const std::string mine = fmt::format("server_id=\"{:x}\"", member_id);
-  for (const std::string& place : url.empty() ? Guesses(endpoint) : std::vector{url}) {
-    const std::optional<std::string> page = Fetch(place);
-    if (!page || (url.empty() && page->find(mine) == std::string::npos)) continue;
+  std::optional<std::string> page;
+  if (!url.empty()) {
+    page = Fetch(url);
+  } else if (const auto own = ParseUrl(endpoint); own.ok() && !own->has_tls()) {
+    page = Fetch(fmt::format("{}{}", kScheme, own->HostPort()));
+  }
+  if (page && (!url.empty() || page->find(mine) != std::string::npos)) {
     if (const auto bytes = Metric(*page, "process_resident_memory_bytes")) return *bytes;
   }
   return absl::UnavailableError(

@@ -163,6 +163,8 @@ kvd::v1::MemberSettings SettingsOf(const Config& config) {
   settings.set_authenticates_peers(
       config.HasPeerSecret() ||
       (NeedsTls(config.listen_peer_urls) && !config.peer_tls.trusted_ca_file.empty()));
+  settings.set_kubernetes_statefulset(config.discovery.statefulset);
+  settings.set_kubernetes_node(config.discovery.kubernetes_node);
   return settings;
 }
 

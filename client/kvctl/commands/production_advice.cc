@@ -3,6 +3,7 @@
 #include <fmt/format.h>
 #include <fmt/ranges.h>
 
+#include <algorithm>
 #include <map>
 
 #include "base/status.h"
@@ -11,7 +12,12 @@
 namespace kv::kvctl {
 namespace {
 
-void AdviseOnVoters(const etcdserverpb::MemberListResponse& list, std::vector<Advice>& advice) {
+bool RunsInPod(const kvd::v1::MemberStatus& member) {
+  return !member.settings().kubernetes_statefulset().empty();
+}
+
+void AdviseOnVoters(const etcdserverpb::MemberListResponse& list, bool in_pods,
+                    std::vector<Advice>& advice) {
   std::map<std::string, int> hosts;
   int voters = 0;
   for (const etcdserverpb::Member& member : list.members()) {
@@ -21,7 +27,9 @@ void AdviseOnVoters(const etcdserverpb::MemberListResponse& list, std::vector<Ad
     if (url.ok()) ++hosts[url->IsLocal() ? "localhost" : url->host];
   }
   if (voters < 3 || voters % 2 == 0) {
-    advice.push_back({"voters", fmt::format("the number of voters is {}; run 3 or 5", voters)});
+    advice.push_back(
+        {"voters", fmt::format("the number of voters is {}; {} 3 or 5", voters,
+                               in_pods ? "set the chart's value replicaCount to" : "run")});
   }
   for (const auto& [host, count] : hosts) {
     if (count == 1) continue;
@@ -30,10 +38,25 @@ void AdviseOnVoters(const etcdserverpb::MemberListResponse& list, std::vector<Ad
   }
 }
 
+// The peer URLs do not show that pods share a node, because each pod has a host name of its own.
+void AdviseOnNodes(const kvd::v1::ClusterStatusResponse& cluster, std::vector<Advice>& advice) {
+  std::map<std::string, std::vector<std::string>> nodes;
+  for (const kvd::v1::MemberStatus& member : cluster.members()) {
+    if (member.voter()) nodes[member.settings().kubernetes_node()].push_back(member.name());
+  }
+  for (const auto& [node, names] : nodes) {
+    if (node.empty() || names.size() == 1) continue;
+    advice.push_back(
+        {"machines", fmt::format("{} voters run on the node {}; provide a node for each voter, "
+                                 "then set the chart's value spread.mode=hard ({})",
+                                 names.size(), node, fmt::join(names, ", "))});
+  }
+}
+
 void AdviseOnSettings(const kvd::v1::ClusterStatusResponse& cluster, std::vector<Advice>& advice) {
   std::map<std::pair<std::string, std::string>, std::vector<std::string>> findings;
   for (const kvd::v1::MemberStatus& member : cluster.members()) {
-    const auto expect = [&](bool good, const char* topic, const char* text) {
+    const auto expect = [&](bool good, const char* topic, const std::string& text) {
       if (!good) findings[{topic, text}].push_back(member.name());
       return good;
     };
@@ -41,19 +64,26 @@ void AdviseOnSettings(const kvd::v1::ClusterStatusResponse& cluster, std::vector
                 "a member that is down or runs kvd 0.1.0 reports no settings"))
       continue;
     const kvd::v1::MemberSettings& settings = member.settings();
+    // The chart refuses these flags in `config`, because it sets them from its own values.
+    const auto set = [&](const std::string& flags, const std::string& value) {
+      return "; set " + (RunsInPod(member) ? "the chart's value " + value : flags);
+    };
     expect(settings.authenticates_peers(), "peers",
-           "the peer port accepts any caller; set --peer-secret-file");
+           "the peer port accepts any caller" + set("--peer-secret-file", "peer.secretName"));
     expect(settings.client_tls(), "tls",
-           "clients connect without TLS; set --cert-file and --key-file, and use https:// URLs");
+           "clients connect without TLS" + set("--cert-file and --key-file, and use https:// URLs",
+                                               "tls.client.generate=true"));
     expect(settings.authenticates_clients(), "login",
-           "clients need no login; set --auth-root-password-file");
+           "clients need no login" + set("--auth-root-password-file", "auth.enabled=true"));
     expect(settings.auto_compaction(), "compaction",
-           "the history grows until a client compacts it; set --auto-compaction-retention=1h, "
-           "unless the client is Kubernetes");
-    if (!expect(member.has_backup(), "backup", "there is no continuous backup; set --backup-url"))
+           "the history grows until a client compacts it" +
+               set("--auto-compaction-retention=1h", "compaction.retention=1h") +
+               ", unless the client is Kubernetes");
+    if (!expect(member.has_backup(), "backup",
+                "there is no continuous backup" + set("--backup-url", "backup.url")))
       continue;
     expect(member.backup().encrypted(), "backup-key",
-           "the backup is not encrypted; set --backup-key-file");
+           "the backup is not encrypted" + set("--backup-key-file", "backup.secretName"));
   }
   for (const auto& [what, names] : findings) {
     advice.push_back({what.first, fmt::format("{} ({})", what.second, fmt::join(names, ", "))});
@@ -66,15 +96,20 @@ std::vector<Advice> ProductionAdvice(
     const etcdserverpb::MemberListResponse& list,
     const absl::StatusOr<kvd::v1::ClusterStatusResponse>& cluster) {
   std::vector<Advice> advice;
-  AdviseOnVoters(list, advice);
+  if (list.members().empty()) return advice;  // The cluster has not answered.
+  const bool in_pods = cluster.ok() && std::ranges::any_of(cluster->members(), RunsInPod);
+  AdviseOnVoters(list, in_pods, advice);
   if (!cluster.ok()) {
     advice.push_back(
         {"unknown", fmt::format("the settings were not checked: {}", Message(cluster.status()))});
     return advice;
   }
+  AdviseOnNodes(*cluster, advice);
   AdviseOnSettings(*cluster, advice);
   if (cluster->has_backup() && cluster->backup().verified_time() == 0) {
-    advice.push_back({"verification", "the backup was never verified; run `kvctl backup verify`"});
+    advice.push_back(
+        {"verification", fmt::format("the backup was never verified; run `kvctl backup verify`{}",
+                                     in_pods ? " in a pod" : "")});
   }
   for (const kvd::v1::Problem& problem : cluster->problems()) {
     advice.push_back({"problems", problem.summary() + "; see `kvctl status`"});

@@ -14,6 +14,7 @@ initial-cluster-token: bootstrap.token or bootstrap.tokenSecret
 join: ""
 kubernetes-statefulset: ""
 kubernetes-namespace: ""
+kubernetes-node: ""
 kubernetes-peer-service: ""
 desired-replicas-source: membership.desiredReplicas.source
 desired-replicas-file: ""

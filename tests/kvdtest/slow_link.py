@@ -72,11 +72,14 @@ class SlowLink:
         self.listener = socket.create_server(("127.0.0.1", port))
         threading.Thread(target=self.accept, daemon=True).start()
 
+    def next_target(self):
+        return self.target
+
     def accept(self):
         while True:
             caller, _ = self.listener.accept()
             try:
-                callee = socket.create_connection(("127.0.0.1", self.target))
+                callee = socket.create_connection(("127.0.0.1", self.next_target()))
             except OSError:
                 caller.close()
                 continue

@@ -507,9 +507,13 @@ std::optional<std::string> Session::WhyNoLeader() const {
   quick.command_timeout_ = absl::Seconds(1);
   quick.options_.awaits_server = false;
   quick.options_.dial_timeout = absl::Milliseconds(500);
-  const absl::StatusOr<ClusterSurvey> cluster = SurveyCluster(quick);
-  if (!cluster.ok() || !cluster->any_status) return std::nullopt;
-  if (cluster->leader != 0 || cluster->voters == 0) return std::nullopt;
+  const ClusterSurvey endpoints = SurveyEndpoints(quick);
+  if (!endpoints.any_status || endpoints.leader != 0) return std::nullopt;
+  const absl::StatusOr<ClusterSurvey> cluster = CompleteSurvey(quick, endpoints);
+  if (!cluster.ok() || cluster->leader != 0 || cluster->voters == 0) return std::nullopt;
+  if (!std::ranges::all_of(cluster->members, &MemberSurvey::asked)) {
+    return "no leader found: no endpoint knows a leader; see `kvctl status`";
+  }
   const auto answering = std::ranges::count_if(cluster->members, [](const MemberSurvey& member) {
     return member.status && member.error.empty() && !member.status->islearner();
   });

@@ -130,14 +130,13 @@ class Session {
   // A client for another cluster, with all settings of this session.
   absl::StatusOr<std::unique_ptr<client::RpcClient>> ConnectAlike(
       const std::string& endpoints) const;
-  // Asks the members whether they have a leader, which takes about a second. If those that answer
+  // Asks the members whether they have a leader, which can take seconds. If those that answer
   // have none, returns a message with the next step. The others may still have a leader.
   std::optional<std::string> WhyNoLeader() const;
   // Returns a callback for Watcher::OnOutage that prints a warning.
   std::function<void(const absl::Status&)> OutageWarning() const;
-  // Returns the member's client URLs that may receive credentials, or all URLs if none may.
-  std::vector<std::string> EndpointsOf(const pb::Member& member) const;
-  absl::StatusOr<std::vector<std::string>> MemberEndpoints() const;  // The URLs of all members.
+  // The URLs of all members. Only --cluster may use them, because they may be unreachable.
+  absl::StatusOr<std::vector<std::string>> MemberEndpoints() const;
 
   // Resolves the command's only argument, a member name or a hexadecimal ID, to a member ID.
   absl::StatusOr<uint64_t> MemberIdFrom(const Arguments& arguments) const;
@@ -160,6 +159,8 @@ class Session {
 
  private:
   bool MayLogInAt(const std::string& endpoint) const;
+  // Returns the member's client URLs that may receive credentials, or all URLs if none may.
+  std::vector<std::string> EndpointsOf(const pb::Member& member) const;
 
   Style style_;
   std::string context_;

@@ -2,11 +2,12 @@
 #include <fmt/format.h>
 #include <unistd.h>
 
+#include <algorithm>
 #include <chrono>
-#include <map>
 #include <set>
 #include <thread>
 
+#include "client/admin_methods.h"
 #include "client/kvctl/cli/requests.h"
 #include "client/kvctl/cli/session.h"
 #include "client/kvctl/commands/commands.h"
@@ -30,11 +31,12 @@ class ClusterCheck {
   bool Run() {
     CheckMembers();
     if (Write()) {
-      ReadEverywhere();
+      ReadAtEndpoints();
       Delete();
       Watch();
+      CheckReplication();
     }
-    for (const auto& [topic, text] : advice_) {
+    for (const auto& [topic, text] : ProductionAdvice(list_, cluster_.diagnosis)) {
       PrintResult(arguments_, fmt::format("ADVICE: {}: {}\n", topic, text),
                   {{"topic", topic}, {"advice", text}});
     }
@@ -47,6 +49,10 @@ class ClusterCheck {
     passed_ = passed_ && good;
     PrintResult(arguments_, fmt::format("{}: {}\n", good ? "PASS" : "FAIL", text),
                 {{"passed", good}, {"test", text}});
+  }
+
+  void Note(const std::string& text) const {
+    PrintResult(arguments_, fmt::format("NOTE: {}\n", text), {{"note", text}});
   }
 
   void CheckMembers() {
@@ -64,9 +70,6 @@ class ClusterCheck {
       } else {
         ++voters;
       }
-      for (const std::string& url : session_.EndpointsOf(member)) {
-        is_learner_[url] = member.islearner();
-      }
     }
     if (wanted_ == 0) {
       Report(voters > 0, fmt::format("the cluster has {} voting members", voters));
@@ -77,7 +80,18 @@ class ClusterCheck {
     const absl::StatusOr<ClusterSurvey> cluster = SurveyCluster(session_);
     if (!cluster.ok()) return Report(false, Text(cluster.status()));
     CheckLeader(*cluster);
-    advice_ = ProductionAdvice(list.response, AskForDiagnosis(session_, *cluster));
+    list_ = list.response;
+    cluster_ = *cluster;
+    const absl::Status& diagnosed = cluster_.diagnosis.status();
+    if (!diagnosed.ok() && !absl::IsUnimplemented(diagnosed)) {
+      Report(false, "cannot get the status of the cluster: " + Text(diagnosed));
+    }
+  }
+
+  static std::string Label(const MemberSurvey& line) {
+    if (line.id == 0) return line.endpoint;
+    return fmt::format("member {}{}", line.name.empty() ? fmt::format("{:x}", line.id) : line.name,
+                       line.endpoint.empty() ? "" : " at " + line.endpoint);
   }
 
   void CheckLeader(const ClusterSurvey& cluster) {
@@ -86,8 +100,8 @@ class ClusterCheck {
     for (const MemberSurvey& line : cluster.members) {
       if (!line.status) {
         who = "members that answered";
-        Report(false, fmt::format("no status from member {} at {}: {}", line.name, line.endpoint,
-                                  line.error));
+        const std::string text = fmt::format("no status from {}: {}", Label(line), Errors(line));
+        line.asked ? Report(false, text) : Note(text);
         continue;
       }
       leaders.insert(line.status->leader());
@@ -112,16 +126,17 @@ class ClusterCheck {
     return put.ok();
   }
 
-  // Reads the test key at `endpoint`. A learner serves only serializable reads, which may be stale,
+  // Reads the test key at a member. A learner serves only serializable reads, which may be stale,
   // so it is polled until it has the write or --command-timeout expires.
-  client::Answer<pb::RangeResponse> ReadAt(const std::string& endpoint, bool learner) const {
+  client::Answer<pb::RangeResponse> ReadAt(client::RpcClient& member, bool learner) const {
     constexpr std::chrono::milliseconds kLearnerPause(50);
     pb::RangeRequest request;
     request.set_key(key_);
     request.set_serializable(learner);
     const auto began = std::chrono::steady_clock::now();
     for (;;) {
-      auto read = session_.CallAt(endpoint, client::kRange, request);
+      auto read =
+          member.CallAndWait(client::kRange, request, {.timeout = session_.call_options().timeout});
       const bool behind = learner && read.ok() && read.response.header().revision() < revision_;
       const absl::Duration waited = absl::FromChrono(std::chrono::steady_clock::now() - began);
       if (!behind || waited >= session_.call_options().timeout) return read;
@@ -129,9 +144,11 @@ class ClusterCheck {
     }
   }
 
-  void ReadEverywhere() {
-    for (const auto& [endpoint, learner] : is_learner_) {
-      const auto read = ReadAt(endpoint, learner);
+  void ReadAtEndpoints() {
+    for (const MemberSurvey& line : cluster_.members) {
+      if (!line.status || !line.connection) continue;
+      const std::string& endpoint = line.endpoint;
+      const auto read = ReadAt(*line.connection, line.status->islearner());
       const bool found = read.ok() && read.response.kvs_size() == 1 &&
                          read.response.kvs(0).value() == key_ &&
                          read.response.kvs(0).mod_revision() == revision_;
@@ -169,13 +186,38 @@ class ClusterCheck {
                              : "a watch did not report the write and the deletion in time");
   }
 
+  // Refreshes the diagnosis until it satisfies `done`. Returns false after the timeout.
+  bool AwaitDiagnosis(absl::Duration timeout, const auto& done) {
+    const auto deadline = std::chrono::steady_clock::now() + absl::ToChronoNanoseconds(timeout);
+    while (!done(*cluster_.diagnosis)) {
+      if (std::chrono::steady_clock::now() >= deadline) return false;
+      std::this_thread::sleep_for(std::chrono::milliseconds(250));
+      auto answer = client_->CallAndWait(client::kClusterStatus, {}, {.diagnose = false});
+      if (answer.ok()) cluster_.diagnosis = std::move(answer.response);
+    }
+    return true;
+  }
+
+  // Checks the members at which kvctl cannot read, because they are not among the endpoints.
+  void CheckReplication() {
+    for (const MemberSurvey& line : cluster_.members) {
+      if (!line.status || line.connection) continue;
+      const bool applied = AwaitDiagnosis(session_.call_options().timeout, [&](const auto& now) {
+        const auto member = std::ranges::find(now.members(), line.id, &kvd::v1::MemberStatus::id);
+        return member != now.members().end() && member->revision() >= revision_;
+      });
+      Report(applied, Label(line) + (applied ? " has applied the write"
+                                             : " did not confirm the write in time"));
+    }
+  }
+
   const Arguments& arguments_;
   const Session& session_;
   const int64_t wanted_;  // The expected number of voters, or 0 for any number.
   const std::unique_ptr<client::RpcClient> client_;
   const std::string key_;
-  std::map<std::string, bool> is_learner_;  // The keys are the endpoints of all members.
-  std::vector<Advice> advice_;
+  pb::MemberListResponse list_;
+  ClusterSurvey cluster_;
   int64_t revision_ = 0;
   bool passed_ = true;
 };
@@ -194,10 +236,10 @@ Command CheckClusterCommand() {
       .summary =
           "Tests that all members respond and agree, and that reads, writes and watches work",
       .text =
-          "Writes a key, reads it at every member, deletes it, and checks that a watch reports "
-          "both changes.\nThen prints ADVICE where the cluster differs from the checklist in "
-          "docs/production.md.\nThe exit code is 1 if any test fails. Advice does not change "
-          "it.\n\n"
+          "Writes a key, reads it at each endpoint, deletes it, and checks that a watch reports\n"
+          "both changes. The other members must apply the write.\n"
+          "Then prints ADVICE where the cluster differs from the checklist in docs/production.md.\n"
+          "The exit code is 1 if any test fails. Advice does not change it.\n\n"
           "Examples:\n"
           "  kvctl check cluster --members 3",
       .flags = {{"members", &Options::members, "expected number of voting members (0: any)", "0"}},

@@ -1,6 +1,7 @@
 // `kvctl debug bundle`. It calls only methods whose responses have no keys, values or secrets.
 #include <fcntl.h>
 #include <fmt/format.h>
+#include <fmt/ranges.h>
 #include <unistd.h>
 #include <zlib.h>
 
@@ -22,6 +23,7 @@ namespace {
 struct Bundle {
   std::map<std::string, std::string> files;  // Paths must be shorter than 80 bytes.
   std::vector<std::string> missing;          // What could not be collected, and why.
+  std::vector<std::string> not_asked;        // The members that are not among the endpoints.
 };
 
 // Returns the files as an archive in the ustar format of POSIX, inside the folder kvd-bundle.
@@ -46,16 +48,21 @@ std::string TarOf(const Bundle& bundle, absl::Time now) {
   return tar.append(2 * kBlock, '\0');
 }
 
+// Compresses `content` into the descriptor, and closes it. Returns errno or 0.
+int WriteGzip(int descriptor, const std::string& content) {
+  gzFile file = gzdopen(descriptor, "wb");
+  const bool written = gzfwrite(content.data(), content.size(), 1, file) == 1;
+  if (gzclose(file) == Z_OK && written) return 0;
+  return errno != 0 ? errno : EIO;
+}
+
 // Creates a gzip file. Returns errno or 0. It replaces no file, and leaves none after an error.
 int WriteNewGzip(const OwnedPath& path, const std::string& content) {
   const int descriptor = path.Call(
       [](const char* name) { return open(name, O_WRONLY | O_CREAT | O_EXCL | O_CLOEXEC, 0600); });
   if (descriptor < 0) return errno;
-  gzFile file = gzdopen(descriptor, "wb");
-  const bool written = gzfwrite(content.data(), content.size(), 1, file) == 1;
-  if (gzclose(file) == Z_OK && written) return 0;
-  const int error = errno != 0 ? errno : EIO;
-  path.Call(unlink);
+  const int error = WriteGzip(descriptor, content);
+  if (error != 0) path.Call(unlink);
   return error;
 }
 
@@ -69,14 +76,16 @@ void AddToBundle(const Session& session, const MemberSurvey& line, size_t number
   const auto lacks = [&](std::string_view what, std::string_view why) {
     bundle.missing.push_back(fmt::format("{} of {}: {}", what, name, why));
   };
-  if (!line.status && !line.node_status) return lacks("all files", line.error);
+  if (line.status && line.endpoint.empty()) return bundle.not_asked.push_back(name);
+  if (!line.connection) return lacks("all files", line.error);
   // A name comes from the server. It must not leave the folder, and it need not be unique.
   std::string folder = fmt::format("{}-{}", number, name.substr(0, 48));
   for (char& c : folder) c = absl::ascii_isalnum(static_cast<uint8_t>(c)) ? c : '-';
-  const auto process = session.CallAt(line.endpoint, client::kNodeStatus, {});
+  const client::CallOptions call{.timeout = session.call_options().timeout};
+  const auto process = line.connection->CallAndWait(client::kNodeStatus, {}, call);
   if (!process.ok()) return lacks("all files", ErrorText(process));
   bundle.files[folder + "/process.json"] = AsJson(process.response).dump(2) + "\n";
-  const auto info = session.CallAt(line.endpoint, client::kDebugInfo, {});
+  const auto info = line.connection->CallAndWait(client::kDebugInfo, {}, call);
   if (!info.ok()) {
     return lacks("the settings and metrics",
                  absl::IsUnimplemented(info.status) ? "its release cannot report them"
@@ -95,10 +104,14 @@ Outcome WriteBundle(const Arguments& arguments) {
   const std::string time = absl::FormatTime("%Y%m%dT%H%M%SZ", now, absl::UTCTimeZone());
   const std::string path =
       arguments.rest.empty() ? fmt::format("kvd-bundle-{}.tar.gz", time) : arguments.rest[0];
+  const bool to_stdout = path == "-";
+  if (to_stdout && isatty(STDOUT_FILENO) != 0) {
+    return InvalidArgument("standard output is a terminal; redirect it into a file or a program");
+  }
   ASSIGN_OR_RETURN(const Session session, Session::Open(arguments));
   ASSIGN_OR_RETURN(const ClusterSurvey cluster, SurveyCluster(session));
   Bundle bundle;
-  if (const auto status = AskForDiagnosis(session, cluster); status.ok()) {
+  if (const auto& status = cluster.diagnosis; status.ok()) {
     bundle.files["status.json"] = AsJson(*status).dump(2) + "\n";
     bundle.files["events.txt"] = EventLines(*status);
   } else {
@@ -108,19 +121,31 @@ Outcome WriteBundle(const Arguments& arguments) {
     bundle.missing.emplace_back("members outside --endpoints: no endpoint sent the member list");
   for (size_t i = 0; i < cluster.members.size(); ++i)
     AddToBundle(session, cluster.members[i], i + 1, bundle);
+  const Exit code = bundle.missing.empty() ? kOk : kPartial;  // One endpoint is no failure.
+  if (!bundle.not_asked.empty()) {
+    bundle.missing.push_back(fmt::format(
+        "the settings and metrics of {}: a member outside --endpoints reports only its status",
+        fmt::join(bundle.not_asked, ", ")));
+  }
   std::string& about = bundle.files["about.txt"];
   about = fmt::format("Written by kvctl {} ({}) at {}.\n", api::kKvdVersion, api::kCommit, time);
   for (const std::string& part : bundle.missing) about += fmt::format("Missing: {}\n", part);
-  if (const int error = WriteNewGzip(OwnedPath(path), TarOf(bundle, now))) {
-    return Fail(kInputOutput,
-                fmt::format("cannot write {}: {}; name another file", path, std::strerror(error)));
+  const std::string tar = TarOf(bundle, now);
+  const std::string target = to_stdout ? "the bundle to standard output" : path;
+  if (const int error =
+          to_stdout ? WriteGzip(dup(STDOUT_FILENO), tar) : WriteNewGzip(OwnedPath(path), tar)) {
+    return Fail(kInputOutput, fmt::format("cannot write {}: {}; name another file", target,
+                                          std::strerror(error)));
   }
   for (const std::string& part : bundle.missing) Warn("the bundle lacks " + part);
-  PrintResult(
-      arguments,
-      fmt::format("Wrote {}. It has the names, addresses and file paths of the members.\n", path),
-      {{"file", path}});
-  return bundle.missing.empty() ? kOk : kPartial;
+  const std::string done =
+      fmt::format("Wrote {}. It has the names, addresses and file paths of the members.\n", target);
+  if (to_stdout) {
+    fmt::print(stderr, "{}", done);
+  } else {
+    PrintResult(arguments, done, {{"file", path}});
+  }
+  return code;
 }
 
 }  // namespace
@@ -131,12 +156,15 @@ Command DebugCommand() {
       .summary = "Writes one archive for a bug report",
       .arguments = "[file]",
       .text =
-          "Collects status, events, metrics and settings of all members, without keys, values or\n"
-          "secrets. Needs the role root. The default file is kvd-bundle-TIME.tar.gz.\n\n"
-          "Exit codes: 7 if the archive was written but lacks a part; 6 if the file exists.\n\n"
+          "Collects the status and events of all members, and the metrics and settings of each\n"
+          "endpoint. The archive has no keys, values or secrets. Needs the role root.\n"
+          "The default file is kvd-bundle-TIME.tar.gz. The file - is standard output.\n\n"
+          "Exit codes: 7 if the archive was written, but a member is down or has refused a part;\n"
+          "6 if the file exists.\n\n"
           "Examples:\n"
           "  kvctl debug bundle\n"
-          "  kvctl debug bundle report.tar.gz",
+          "  kvctl debug bundle report.tar.gz\n"
+          "  kubectl -n kvd exec kvd-0 -- kvctl debug bundle - > report.tar.gz",
       .run = WriteBundle};
   return {.name = "debug",
           .group = "Cluster",

@@ -20,14 +20,13 @@ Row ClusterRow(const ClusterSurvey& cluster, const MemberSurvey& line) {
              line.id == 0 ? "-" : fmt::format("{:x}", line.id)};
   if (line.status) {
     const pb::StatusResponse& s = *line.status;
-    row.insert(row.end(),
-               {std::string(Role(s)), std::to_string(s.raftterm()), std::to_string(s.raftindex()),
-                std::to_string(s.raftappliedindex()), std::to_string(Lag(cluster, s)),
-                HumanBytes(static_cast<uint64_t>(s.dbsize())),
-                line.memory ? HumanBytes(line.memory->resident()) : "-", line.version});
+    row.insert(row.end(), {Role(line), std::to_string(s.raftterm()), std::to_string(s.raftindex()),
+                           std::to_string(s.raftappliedindex()), std::to_string(Lag(cluster, s)),
+                           HumanBytes(static_cast<uint64_t>(s.dbsize())),
+                           line.memory ? HumanBytes(line.memory->resident()) : "-", line.version});
   } else {
-    row.insert(row.end(), {line.node_status ? StateOf(*line.node_status) : "down", "-", "-", "-",
-                           "-", "-", "-", line.node_status ? line.version : "-"});
+    row.insert(row.end(),
+               {Role(line), "-", "-", "-", "-", "-", "-", line.node_status ? line.version : "-"});
   }
   row.push_back(Errors(line));
   return row;
@@ -137,10 +136,9 @@ std::string UpgradeLine(const kvd::v1::Upgrade& upgrade) {
 nlohmann::ordered_json MemberJson(const ClusterSurvey& cluster, const MemberSurvey& line) {
   nlohmann::ordered_json json = {{"endpoint", line.endpoint}, {"name", line.name}};
   json["id"] = fmt::format("{:x}", line.id);
-  json["role"] = line.node_status ? StateOf(*line.node_status) : "down";
+  json["role"] = Role(line);
   if (const auto& status = line.status) {
-    json.update({{"role", Role(*status)},
-                 {"term", status->raftterm()},
+    json.update({{"term", status->raftterm()},
                  {"index", status->raftindex()},
                  {"applied", status->raftappliedindex()},
                  {"lag", Lag(cluster, *status)},
@@ -256,9 +254,11 @@ Outcome ShowClusterStatus(const Arguments& arguments) {
   bool healthy = true;
   for (const MemberSurvey& line : cluster.members) {
     rows.push_back(ClusterRow(cluster, line));
+    // etcd cannot report on other members. That is no fault of the cluster.
+    if (!line.asked && absl::IsUnimplemented(cluster.diagnosis.status())) continue;
     if (!line.status || !Errors(line).empty()) healthy = false;
   }
-  const auto asked = AskForDiagnosis(session, cluster);
+  const auto& asked = cluster.diagnosis;
   if (!asked.ok() && !absl::IsUnimplemented(asked.status())) {
     Warn("slow members and other problems are unknown: " + Text(asked.status()));
   }
@@ -303,7 +303,7 @@ Outcome ShowEvents(const Arguments& arguments) {
   ASSIGN_OR_RETURN(const Session session, Session::Open(arguments));
   RETURN_IF_ERROR(session.RequireFormat({Format::kSimple, Format::kJson}));
   ASSIGN_OR_RETURN(const ClusterSurvey cluster, SurveyCluster(session));
-  ASSIGN_OR_RETURN(const auto status, AskForDiagnosis(session, cluster));
+  ASSIGN_OR_RETURN(const auto status, cluster.diagnosis);
   if (status.events().empty())
     return Fail(kBadFeature, "kvd 0.1.0 records no events; upgrade the members");
   for (const kvd::v1::MemberStatus& member : status.members()) {
@@ -340,12 +340,11 @@ Command StatusCommand() {
       .group = "Cluster",
       .summary = "Shows the state and the speed of all members",
       .text =
-          "Asks the endpoints and all other members of the cluster. Lag is the number of log "
-          "entries of the\nleader that the member has not applied yet. A process that does not "
-          "serve "
-          "yet says what it waits\nfor; if it waits forever, see `kvctl recover "
-          "plan`.\nThe line \"Upgrade\" says whether a rollback is still possible.\nProblems "
-          "and their next steps follow on standard error.\n\n"
+          "Asks the endpoints. One of them asks the other members, so one address is enough.\n"
+          "Lag is the number of committed log entries that the member has not applied yet.\n"
+          "An endpoint that does not serve yet says what it waits for. If it waits forever, see\n"
+          "`kvctl recover plan`. The line \"Upgrade\" says whether a rollback is still possible.\n"
+          "Problems and their next steps follow on standard error.\n\n"
           "Exit codes: 5 if a member is down, is slow or has errors, or if there is no leader;\n"
           "2 if no member answers.\n\n"
           "Examples:\n"

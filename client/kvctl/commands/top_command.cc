@@ -51,10 +51,10 @@ MemberRates RatesBetween(const pb::StatusResponse& before, const pb::StatusRespo
 Row TopRow(const ClusterSurvey& cluster, const MemberSurvey& line,
            const std::optional<MemberRates>& rates) {
   const std::string name = line.name.empty() ? Address(line.endpoint) : line.name;
-  if (!line.status) return {name, "down", "-", "-", "-", "-", "-", "-", "-", Errors(line)};
+  if (!line.status) return {name, Role(line), "-", "-", "-", "-", "-", "-", "-", Errors(line)};
   const pb::StatusResponse& now = *line.status;
   return {name,
-          std::string(Role(now)),
+          Role(line),
           std::to_string(now.header().revision()),
           rates ? fmt::format("{:.1f}", rates->writes) : "-",
           rates ? fmt::format("{:.1f}", rates->entries) : "-",
@@ -67,9 +67,7 @@ Row TopRow(const ClusterSurvey& cluster, const MemberSurvey& line,
 
 std::string TopJson(const ClusterSurvey& cluster, const MemberSurvey& line,
                     const std::optional<MemberRates>& rates) {
-  JsonFields fields = {{"name", line.name},
-                       {"role", std::string(line.status ? Role(*line.status) : "down")},
-                       {"errors", Errors(line)}};
+  JsonFields fields = {{"name", line.name}, {"role", Role(line)}, {"errors", Errors(line)}};
   if (line.status) {
     fields.insert(fields.end(), {{"revision", line.status->header().revision()},
                                  {"lag", Lag(cluster, *line.status)},

@@ -9,12 +9,13 @@
 
 #include "absl/strings/ascii.h"
 #include "client/admin_methods.h"
+#include "proto/etcd/errors.h"
 
 namespace kv::kvctl {
 namespace {
 
 MemberSurvey AskMember(const Session& session, const std::string& endpoint) {
-  const auto connected = session.Connect(endpoint);
+  auto connected = session.Connect(endpoint);
   if (!connected.ok()) return {.endpoint = endpoint, .error = Text(connected.status())};
   client::RpcClient& member = **connected;
   MemberSurvey line{.endpoint = endpoint};
@@ -29,6 +30,7 @@ MemberSurvey AskMember(const Session& session, const std::string& endpoint) {
                        node_status.response.warnings().end());
   if (node_status.ok() && node_status.response.waits_size() > 0) {
     line.id = node_status.response.member_id();
+    line.connection = *std::move(connected);
     line.node_status = std::move(node_status.response);
     return line;
   }
@@ -42,6 +44,7 @@ MemberSurvey AskMember(const Session& session, const std::string& endpoint) {
     if (answer.ok()) {
       line.id = answer.response.header().member_id();
       if (line.version.empty()) line.version = answer.response.version();
+      line.connection = *std::move(connected);
       line.status = std::move(answer.response);
     }
   }
@@ -49,144 +52,159 @@ MemberSurvey AskMember(const Session& session, const std::string& endpoint) {
   return line;
 }
 
-class Surveyor {
- public:
-  explicit Surveyor(const Session& session) : session_(session) {}
-
-  absl::StatusOr<ClusterSurvey> Take() {
-    AskEndpoints(session_.options().endpoints);
-    if (!AnyServes() &&
-        std::ranges::any_of(lines_, [](auto& l) { return l.node_status.has_value(); })) {
-      return Assemble(pb::MemberListResponse(), /*known=*/false);
-    }
-    auto members = session_.Connect()->CallAndWait(client::kMemberList, pb::MemberListRequest(),
-                                                   MemberListOptions());
-    std::vector<std::string> more;
-    for (const pb::Member& member : members.response.members()) {
-      if (Seen(member.id()) != nullptr) continue;
-      for (const std::string& url : session_.EndpointsOf(member)) more.push_back(url);
-    }
-    AskEndpoints(more);
-    if (!AnyServes() && !members.ok()) {
-      return absl::UnavailableError(ErrorText(members));
-    }
-    return Assemble(members.response, members.ok());
+void FindLeaderAndCommitIndex(ClusterSurvey& cluster) {
+  uint64_t term = cluster.commit_index = 0;
+  for (const MemberSurvey& line : cluster.members) {
+    if (!line.status || !line.error.empty()) continue;
+    cluster.commit_index = std::max(cluster.commit_index, line.status->raftindex());
+    if (line.status->raftterm() < term) continue;
+    if (line.status->raftterm() > term) cluster.leader = 0;
+    term = line.status->raftterm();
+    if (line.status->leader() != 0) cluster.leader = line.status->leader();
   }
+}
 
- private:
-  client::CallOptions MemberListOptions() const {
-    client::CallOptions call = session_.call_options();
-    call.timeout = std::min(call.timeout, 2 * session_.options().dial_timeout);
-    call.diagnose = false;  // The diagnosis would call SurveyCluster recursively.
-    return call;
+// Prefers the leader, but avoids release 0.1.0, which knows no events and fewer problems.
+void AskForDiagnosis(const Session& session, ClusterSurvey& cluster) {
+  // The server waits up to 3 s for members that hang.
+  const absl::Duration timeout = std::max(session.call_options().timeout, absl::Seconds(4));
+  std::vector<MemberSurvey> lines = cluster.members;
+  std::erase_if(lines, [](const MemberSurvey& line) { return !line.status; });
+  if (lines.empty()) return;
+  // If the endpoints belong to several clusters, the first one counts.
+  const uint64_t cluster_id = lines.front().status->header().cluster_id();
+  std::ranges::sort(lines, {}, [&](const auto& line) { return line.id != cluster.leader; });
+  for (const MemberSurvey& line : lines) {
+    if (line.status->header().cluster_id() != cluster_id) continue;
+    auto answer = line.connection->CallAndWait(client::kClusterStatus, {}, {.timeout = timeout});
+    const bool has_events = answer.response.events_size() > 0;
+    if (absl::IsUnimplemented(answer.status) || (cluster.diagnosis.ok() && !has_events)) continue;
+    cluster.diagnosis = std::move(answer.response);
+    if (!answer.ok()) cluster.diagnosis = StatusOf(answer);
+    if (has_events) return;
   }
+}
 
-  bool AnyServes() const {
-    return std::ranges::any_of(lines_, [](auto& line) { return line.status.has_value(); });
+// Returns the member list in the form of a diagnosis. Its members have no role and no state.
+absl::StatusOr<kvd::v1::ClusterStatusResponse> AskForMemberList(const Session& session) {
+  client::CallOptions call = session.call_options();
+  call.timeout = std::min(call.timeout, 2 * session.options().dial_timeout);
+  call.diagnose = false;  // Session::WhyNoLeader would start another survey.
+  const auto answer = session.Connect()->CallAndWait(client::kMemberList, {}, call);
+  if (!answer.ok()) return absl::UnavailableError(ErrorText(answer));
+  kvd::v1::ClusterStatusResponse list;
+  list.set_cluster_id(answer.response.header().cluster_id());
+  for (const pb::Member& listed : answer.response.members()) {
+    kvd::v1::MemberStatus& member = *list.add_members();
+    member.set_id(listed.id());
+    member.set_name(listed.name());
+    member.set_voter(!listed.islearner());
+    *member.mutable_client_urls() = listed.clienturls();
   }
+  return list;
+}
 
-  // Queries the endpoints that were not asked yet, and adds the results to `lines_`.
-  void AskEndpoints(std::vector<std::string> endpoints) {
-    std::erase_if(endpoints, [this](auto& url) { return !asked_.insert(Address(url)).second; });
-    for (MemberSurvey& line :
-         AskAll(endpoints, [this](const std::string& url) { return AskMember(session_, url); })) {
-      // Skip a member that has already answered at another endpoint.
-      if (line.status && Seen(line.id) != nullptr) continue;
-      lines_.push_back(std::move(line));
-    }
+// Converts a member's report to the response that its Maintenance.Status would give.
+pb::StatusResponse AsStatusResponse(const kvd::v1::MemberStatus& member) {
+  pb::StatusResponse status;
+  status.mutable_header()->set_revision(member.revision());
+  status.set_leader(member.leader_id());
+  status.set_islearner(member.role() == kvd::v1::MemberStatus::LEARNER);
+  status.set_raftterm(member.term());
+  status.set_raftindex(member.commit_index());
+  status.set_raftappliedindex(member.applied_index());
+  status.set_dbsize(static_cast<int64_t>(member.data_bytes()));
+  status.set_dbsizeinuse(status.dbsize());
+  if (member.leader_id() == 0) status.add_errors(std::string(api::Error::kNoLeader.text));
+  for (const std::string& warning : member.warnings()) {
+    if (warning.starts_with("slow disk")) status.add_errors(warning);
   }
-
-  MemberSurvey* Seen(uint64_t id) {
-    for (MemberSurvey& line : lines_) {
-      if (line.status && line.id == id) return &line;
-    }
-    return nullptr;
+  if (!member.disk_health().damage().empty()) status.add_errors("damaged disk");
+  for (const kvd::v1::Alarm& alarm : member.alarms()) {
+    status.add_errors(fmt::format("memberID:{} alarm:{}", alarm.member_id(), alarm.type()));
   }
+  return status;
+}
 
-  ClusterSurvey Assemble(const pb::MemberListResponse& members, bool known) {
-    ClusterSurvey cluster;
-    cluster.any_status = AnyServes();
-    std::set<std::string> used;
-    for (const pb::Member& member : members.members()) {
-      MemberSurvey line{.name = member.name(), .id = member.id()};
-      if (!member.islearner()) ++cluster.voters;
-      if (MemberSurvey* seen = Seen(member.id())) {
-        line.endpoint = seen->endpoint;
-        line.status = seen->status;
-        line.version = seen->version;
-        line.memory = seen->memory;
-        line.warnings = seen->warnings;
-      } else {
-        for (const std::string& url : member.clienturls()) {
-          for (const MemberSurvey& tried : lines_) {
-            if (Address(tried.endpoint) != Address(url)) continue;
-            line.endpoint = tried.endpoint;
-            line.node_status = tried.node_status;
-            if (tried.node_status) line.version = tried.version;
-            line.warnings = tried.warnings;
-            line.error = tried.status ? "another member answers at this address" : tried.error;
-          }
-        }
-        if (line.endpoint.empty()) line.error = "has published no client URL";
-      }
-      used.insert(Address(line.endpoint));
-      cluster.members.push_back(std::move(line));
-    }
-    std::sort(cluster.members.begin(), cluster.members.end(),
-              [](const MemberSurvey& a, const MemberSurvey& b) {
-                return std::tie(a.name, a.id) < std::tie(b.name, b.id);
-              });
-    for (MemberSurvey& line : lines_) {
-      if (used.contains(Address(line.endpoint))) continue;
-      if (known && line.status) {
-        const uint64_t id = line.status->header().cluster_id();
-        line.error = "not in the member list";
-        if (id != members.header().cluster_id())
-          line.error += fmt::format("; it belongs to another cluster, {:x}", id);
-      }
-      cluster.members.push_back(line);
-    }
-    uint64_t term = 0;
-    for (const MemberSurvey& line : cluster.members) {
-      if (!line.status || line.status->raftterm() < term) continue;
-      if (line.status->raftterm() > term) cluster.leader = 0;
-      term = line.status->raftterm();
-      if (line.status->leader() != 0) cluster.leader = line.status->leader();
-    }
-    for (const MemberSurvey& line : cluster.members) {
-      if (line.status && (line.id == cluster.leader || cluster.leader == 0)) {
-        cluster.leader_index = std::max(cluster.leader_index, line.status->raftindex());
-      }
-    }
-    return cluster;
+// Removes the line of `member` from `lines` and returns it. Returns an empty line if there is none.
+MemberSurvey TakeLineOf(const kvd::v1::MemberStatus& member, std::vector<MemberSurvey>& lines) {
+  auto found = std::ranges::find(lines, member.id(), &MemberSurvey::id);
+  if (found == lines.end()) {
+    found = std::ranges::find_if(lines, [&](const MemberSurvey& line) {
+      return !line.status &&
+             std::ranges::count(member.client_urls(), Address(line.endpoint), Address) > 0;
+    });
   }
+  if (found == lines.end()) return {};
+  MemberSurvey line = std::move(*found);
+  lines.erase(found);
+  return line;
+}
 
-  const Session& session_;
-  std::set<std::string> asked_;  // Addresses of all endpoints asked so far.
-  std::vector<MemberSurvey> lines_;
-};
+// Adds what the diagnosis or the member list says about a member.
+MemberSurvey WithReport(MemberSurvey line, const kvd::v1::MemberStatus& member) {
+  line.name = member.name();
+  line.id = member.id();
+  const bool reported = member.role() != kvd::v1::MemberStatus::ROLE_UNSPECIFIED;
+  if (reported && member.role() != kvd::v1::MemberStatus::DOWN && !line.node_status) {
+    // Replace an endpoint's own numbers too. They are older, which would look like lag.
+    pb::StatusResponse status = AsStatusResponse(member);
+    if (line.status) *status.mutable_errors() = line.status->errors();
+    line.status = std::move(status);
+    line.version = member.version();
+    line.memory = member.memory();
+  } else if (line.endpoint.empty()) {
+    line.asked = reported;
+    line.error = reported ? member.error() : "not checked; add it to --endpoints";
+  }
+  return line;
+}
 
 }  // namespace
 
-absl::StatusOr<ClusterSurvey> SurveyCluster(const Session& session) {
-  return Surveyor(session).Take();
+ClusterSurvey SurveyEndpoints(const Session& session) {
+  ClusterSurvey cluster;
+  std::set<uint64_t> seen;
+  for (MemberSurvey& line : AskAll(session.options().endpoints, [&](const std::string& url) {
+         return AskMember(session, url);
+       })) {
+    // Skip a member that has already answered at another endpoint.
+    if (line.status && !seen.insert(line.id).second) continue;
+    cluster.members.push_back(std::move(line));
+  }
+  cluster.any_status = !seen.empty();
+  FindLeaderAndCommitIndex(cluster);
+  return cluster;
 }
 
-absl::StatusOr<kvd::v1::ClusterStatusResponse> AskForDiagnosis(const Session& session,
-                                                               const ClusterSurvey& cluster) {
-  std::vector<MemberSurvey> members = cluster.members;
-  std::ranges::sort(members, {}, [&](const auto& line) { return line.id != cluster.leader; });
-  absl::StatusOr<kvd::v1::ClusterStatusResponse> best = absl::UnimplementedError(
-      "no endpoint is a member of kvd that serves clients; see `kvctl status`");
-  for (const MemberSurvey& line : members) {
-    if (!line.status || !line.memory) continue;
-    auto answer = session.CallAt(line.endpoint, client::kClusterStatus, {});
-    if (answer.ok() && answer.response.events_size() > 0) return std::move(answer.response);
-    if (best.ok()) continue;
-    best = std::move(answer.response);
-    if (!answer.ok()) best = StatusOf(answer);
+absl::StatusOr<ClusterSurvey> CompleteSurvey(const Session& session, ClusterSurvey cluster) {
+  const auto waits = [](const MemberSurvey& line) { return line.node_status.has_value(); };
+  if (!cluster.any_status && std::ranges::any_of(cluster.members, waits)) return cluster;
+  AskForDiagnosis(session, cluster);
+  const auto list = cluster.diagnosis.ok() ? cluster.diagnosis : AskForMemberList(session);
+  if (!list.ok() && cluster.any_status) return cluster;
+  RETURN_IF_ERROR(list.status());
+  std::vector<MemberSurvey> lines = std::exchange(cluster.members, {});
+  for (const kvd::v1::MemberStatus& member : list->members()) {
+    if (member.voter()) ++cluster.voters;
+    cluster.members.push_back(WithReport(TakeLineOf(member, lines), member));
   }
-  return best;
+  std::ranges::sort(cluster.members, {}, [](auto& line) { return std::tie(line.name, line.id); });
+  for (MemberSurvey& line : lines) {
+    if (line.status) {
+      const uint64_t id = line.status->header().cluster_id();
+      line.error = "not in the member list";
+      if (id != list->cluster_id())
+        line.error += fmt::format("; it belongs to another cluster, {:x}", id);
+    }
+    cluster.members.push_back(std::move(line));
+  }
+  FindLeaderAndCommitIndex(cluster);
+  return cluster;
+}
+
+absl::StatusOr<ClusterSurvey> SurveyCluster(const Session& session) {
+  return CompleteSurvey(session, SurveyEndpoints(session));
 }
 
 std::string EventLines(const kvd::v1::ClusterStatusResponse& status, int count) {
@@ -203,9 +221,11 @@ std::string EventLines(const kvd::v1::ClusterStatusResponse& status, int count) 
   return lines;
 }
 
-std::string_view Role(const pb::StatusResponse& status) {
-  if (status.header().member_id() == status.leader()) return "leader";
-  return status.islearner() ? "learner" : "follower";
+std::string Role(const MemberSurvey& line) {
+  if (line.node_status) return StateOf(*line.node_status);
+  if (!line.status) return line.asked ? "down" : "unknown";
+  if (line.id == line.status->leader()) return "leader";
+  return line.status->islearner() ? "learner" : "follower";
 }
 
 std::string StateOf(const kvd::v1::NodeStatusResponse& node_status) {
@@ -224,7 +244,7 @@ std::string WaitsOf(const kvd::v1::NodeStatusResponse& node_status) {
 
 uint64_t Lag(const ClusterSurvey& cluster, const pb::StatusResponse& status) {
   uint64_t applied = status.raftappliedindex();
-  return cluster.leader_index > applied ? cluster.leader_index - applied : 0;
+  return cluster.commit_index > applied ? cluster.commit_index - applied : 0;
 }
 
 std::string Address(std::string endpoint) {

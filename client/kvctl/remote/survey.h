@@ -1,7 +1,11 @@
-// Asks every member of a cluster for its status; used by status, top and check.
+// Collects the status of all members of a cluster; used by status, top, check and debug.
+//
+// It connects only to --endpoints, because the members' own URLs may be unreachable from here, as
+// behind a port-forward. One member of kvd reports on the others.
 #pragma once
 
 #include <climits>
+#include <memory>
 #include <optional>
 #include <string>
 #include <string_view>
@@ -15,7 +19,11 @@
 namespace kv::kvctl {
 
 struct MemberSurvey {
-  std::string endpoint = {};  // Empty if the member has published no client URL.
+  std::string endpoint = {};  // Empty if the member is not among the endpoints.
+  // Set if the process has answered at `endpoint`. Use it for further calls, because a load
+  // balancer may pass a new connection to another member.
+  std::shared_ptr<client::RpcClient> connection = {};
+  bool asked = true;  // False if neither kvctl nor another member has asked this member.
   std::string name = {};
   uint64_t id = 0;
   std::optional<pb::StatusResponse> status = {};
@@ -32,25 +40,28 @@ struct ClusterSurvey {
   int64_t voters = 0;         // The number of voters, or 0 if no member sent the member list.
   bool any_status = false;    // False if no member sent its status. The leader is then unknown.
   uint64_t leader = 0;        // The ID of the leader, or 0 if no member named one.
-  uint64_t leader_index = 0;  // Last log index of the leader.
+  uint64_t commit_index = 0;  // The highest commit index among the members.
+  // What the console shows. Unimplemented if the servers are not kvd, or none serves.
+  absl::StatusOr<kvd::v1::ClusterStatusResponse> diagnosis = absl::UnimplementedError(
+      "no endpoint is a member of kvd that serves clients; see `kvctl status`");
 };
 
-// Asks the endpoints of the session, then all other members at the addresses that they published.
-// Unavailable if no member answers.
+// Asks each endpoint about itself. The result has no diagnosis and no number of voters.
+ClusterSurvey SurveyEndpoints(const Session& session);
+// Adds these two, and the members that are not among the endpoints. Unavailable if nothing answers.
+absl::StatusOr<ClusterSurvey> CompleteSurvey(const Session& session, ClusterSurvey cluster);
+// Takes both steps.
 absl::StatusOr<ClusterSurvey> SurveyCluster(const Session& session);
 
-// Asks a member for what its console shows. Prefers the leader, but avoids release 0.1.0, which
-// knows no events and fewer problems. Unimplemented if the servers are not kvd, or none serves.
-absl::StatusOr<kvd::v1::ClusterStatusResponse> AskForDiagnosis(const Session& session,
-                                                               const ClusterSurvey& cluster);
 // Formats the newest `count` events, one on each line, oldest first.
 std::string EventLines(const kvd::v1::ClusterStatusResponse& status, int count = INT_MAX);
 
-std::string_view Role(const pb::StatusResponse& status);
+// The member's role in Raft, the state of a process that does not serve, "down" or "unknown".
+std::string Role(const MemberSurvey& line);
 // The state of a process that does not serve (such as BLANK or HALTED), and what it waits for.
 std::string StateOf(const kvd::v1::NodeStatusResponse& node_status);
 std::string WaitsOf(const kvd::v1::NodeStatusResponse& node_status);
-// How many log entries of the leader the member has not applied yet.
+// How many committed log entries the member has not applied yet.
 uint64_t Lag(const ClusterSurvey& cluster, const pb::StatusResponse& status);
 // Why the member has no status, and the errors that it reports.
 std::string Errors(const MemberSurvey& line);

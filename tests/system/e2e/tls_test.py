@@ -282,7 +282,6 @@ def test_kvctl_sends_no_secret_to_a_url_without_tls_that_it_has_learned(node):
             "endpoint status --cluster",
             "endpoint hashkv --cluster",
             "defrag --cluster",
-            "check cluster",
         ):
             result = node.cluster.kvctl(*secure, login, *line.split(), check=False)
             assert "kvctl sends no password or token" in result.stdout + result.stderr
@@ -294,7 +293,7 @@ def test_kvctl_sends_no_secret_to_a_url_without_tls_that_it_has_learned(node):
         node.cluster.kvctl(*flags, "--user=root:canary", "endpoint", "health", "--cluster")
 
 
-def test_kvctl_status_prefers_the_url_with_tls(node, new_cluster):
+def test_kvctl_prefers_the_url_with_tls(node, new_cluster):
     cluster = new_cluster(3, ["--bcrypt-cost=4"])
     links = []
     for member in cluster.members:
@@ -311,15 +310,17 @@ def test_kvctl_status_prefers_the_url_with_tls(node, new_cluster):
     cluster.kvctl("auth", "enable")
 
     def asked_without_login():
-        table = cluster.kvctl(
+        done = cluster.kvctl(
+            "endpoint",
             "status",
+            "--cluster",
             "--user=root:canary",
             f"--cacert={node.ca.cert}",
             check=False,
             endpoints=f"https://{cluster.members[0].endpoint}",
-        ).stdout
+        )
         assert not [sent for link in links for sent, _ in list(link.recordings) if b"canary" in sent]
-        return cluster.members[1].endpoint in table and table.count("kvctl sends no password") == 1
+        return cluster.members[1].endpoint in done.stdout and done.stderr.count("kvctl sends no password") == 1
 
     await_condition("the status of all members", asked_without_login)
 

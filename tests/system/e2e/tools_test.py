@@ -504,4 +504,6 @@ def test_requests_and_streams_pass_over_a_learner(cluster, learner):
 
 
 def test_check_cluster_reads_at_a_learner(cluster, learner):
-    assert f"PASS: read it at http://{learner.endpoint}\n" in cluster.kvctl("check", "cluster", "--members=1").stdout
+    check, voter = ("check", "cluster", "--members=1"), cluster.members[0].endpoint
+    assert f"PASS: read it at {learner.endpoint}\n" in kvctl(*check, endpoints=f"{voter},{learner.endpoint}").stdout
+    assert "PASS: member standby has applied the write\n" in kvctl(*check, endpoints=voter).stdout

@@ -35,6 +35,7 @@ class ClusterCheck {
       Delete();
       Watch();
       CheckReplication();
+      CheckBackup();
     }
     for (const auto& [topic, text] : ProductionAdvice(list_, cluster_.diagnosis)) {
       PrintResult(arguments_, fmt::format("ADVICE: {}: {}\n", topic, text),
@@ -211,6 +212,36 @@ class ClusterCheck {
     }
   }
 
+  // Waits for the write to reach the backup, because a new cluster has not tried an upload yet.
+  // An error does not end the wait, because the next upload may succeed.
+  void CheckBackup() {
+    if (!cluster_.diagnosis.ok() || !cluster_.diagnosis->has_backup()) return;
+    FlushOutput().IgnoreError();
+    const absl::Duration timeout = arguments_.Given(&Options::command_timeout)
+                                       ? session_.call_options().timeout
+                                       : absl::Seconds(30);
+    const auto fails = [](const auto& member) { return !member.backup().error().empty(); };
+    const bool uploaded = AwaitDiagnosis(timeout, [&](const auto& now) {
+      return now.backup().restorable_revision() >= revision_ &&
+             std::ranges::none_of(now.members(), fails);
+    });
+    if (uploaded) return Report(true, "the backup contains the write");
+    const auto& members = cluster_.diagnosis->members();
+    if (const auto member = std::ranges::find_if(members, fails); member != members.end()) {
+      return Report(false, fmt::format("the backup fails on {}: {}", member->name(),
+                                       member->backup().error()));
+    }
+    // A member reports its timeline only after its first requests to the store have ended.
+    const kvd::v1::ContinuousBackup& backup = cluster_.diagnosis->backup();
+    if (backup.timeline() == 0 && backup.restorable_time() == 0) {
+      return Report(
+          false,
+          fmt::format("the backup store {} has not answered; check that the members can reach it",
+                      backup.url()));
+    }
+    Note("the backup reports no error, but does not contain the write yet; see `kvctl status`");
+  }
+
   const Arguments& arguments_;
   const Session& session_;
   const int64_t wanted_;  // The expected number of voters, or 0 for any number.
@@ -237,7 +268,8 @@ Command CheckClusterCommand() {
           "Tests that all members respond and agree, and that reads, writes and watches work",
       .text =
           "Writes a key, reads it at each endpoint, deletes it, and checks that a watch reports\n"
-          "both changes. The other members must apply the write.\n"
+          "both changes. The other members must apply the write. If there is a continuous backup,\n"
+          "waits up to 30s (or --command-timeout) for the upload, and fails if it does not work.\n"
           "Then prints ADVICE where the cluster differs from the checklist in docs/production.md.\n"
           "The exit code is 1 if any test fails. Advice does not change it.\n\n"
           "Examples:\n"

@@ -5,12 +5,15 @@ import os
 import re
 
 import pytest
+import yaml
 
 from kvdtest.backups import backup, flags, new_key, replace, write
 from kvdtest.certificates import Authority, write_secret
 from kvdtest.cluster import await_condition, fetch, with_mounts
 from kvdtest.environment import ROOT
 from kvdtest.members import joiners
+from kvdtest.s3_servers import FakeS3
+from kvdtest.statefulset import Pods
 
 
 def status(member):
@@ -113,3 +116,57 @@ def test_the_advice_of_check_cluster_ends_when_it_is_followed(new_cluster, folde
 
     rows = re.findall(r"(?m)^\| `([a-z][a-z-]+)` \|", (ROOT / "docs/production.md").read_text())
     assert set(rows) == {*first, *second, "machines", "problems"}
+
+
+@pytest.mark.namespaces
+def test_pods_get_advice_on_nodes_and_on_values_that_the_chart_has(folder):
+    def environment(pod):
+        if pod.name == "kvd-0":
+            return {"KVD_KUBERNETES_NODE": "a.example"}
+        return {"KVD_KUBERNETES_NODE": "a.example", "KVD_BACKUP_URL": f"file://{folder}"}
+
+    pods = Pods(2, ["--backup-interval=100ms"], environment)
+    pods.secret = None
+    with pods:
+        pods.await_members()
+        found = advice(pods)
+    assert found["machines"].startswith("2 voters run on the node a.example;")
+    values = yaml.safe_load((ROOT / "helm/kvd/values.yaml").read_text())
+    for topic in "voters", "machines", "peers", "login", "compaction", "backup", "backup-key", "tls":
+        assert "--" not in found[topic]
+        group = values
+        for key in re.search(r"the chart's value ([\w.]+)", found[topic])[1].split("."):
+            assert key in group, found[topic]
+            group = group[key]
+
+
+@pytest.mark.usefixtures("s3_credentials")
+@pytest.mark.parametrize("code", ["NoSuchBucket", "AccessDenied"])
+def test_check_cluster_fails_until_the_backup_works(new_cluster, stack, code):
+    s3 = stack.enter_context(FakeS3())
+    s3.fault = lambda request: (404, code) if code == "NoSuchBucket" else request.command == "PUT" and (403, code)
+    cluster = new_cluster(1, flags(s3.url)).start()
+
+    def fails():
+        done = cluster.kvctl("check", "cluster", check=False, timeout="2s")
+        return done.returncode == 1 and re.search(f"FAIL: the backup fails on m1: .*{code}", done.stdout)
+
+    await_condition("the failure", fails)
+    s3.fault = lambda request: None
+    assert "PASS: the backup contains the write" in cluster.kvctl("check", "cluster").stdout
+
+
+@pytest.mark.usefixtures("s3_credentials")
+def test_check_cluster_tells_a_silent_backup_store_from_a_pending_upload(new_cluster, stack):
+    s3 = stack.enter_context(FakeS3())
+    cluster = new_cluster(1, [f"--backup-url={s3.url}", "--backup-interval=10m"])
+
+    def ends_with(code, text):
+        done = cluster.kvctl("check", "cluster", check=False, timeout="1s")
+        return done.returncode == code and text in done.stdout
+
+    with s3.lock:
+        cluster.start()
+        await_condition("the failure", lambda: ends_with(1, "FAIL: the backup"))
+    restart(cluster.members[0])
+    await_condition("the note", lambda: ends_with(0, "NOTE: the backup reports no error"))

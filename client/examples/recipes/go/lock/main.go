@@ -7,6 +7,7 @@ import (
 	"fmt"
 	"log"
 	"os"
+	"time"
 
 	clientv3 "go.etcd.io/etcd/client/v3"
 	"go.etcd.io/etcd/client/v3/concurrency"
@@ -22,7 +23,9 @@ func writeReport(client *clientv3.Client) (held bool, err error) {
 	if err := lock.Lock(clientv3.WithRequireLeader(session.Ctx())); err != nil {
 		return false, err
 	}
-	own, err := client.Get(session.Ctx(), lock.Key())
+	ctx, cancel := context.WithTimeout(session.Ctx(), 5*time.Second)
+	defer cancel()
+	own, err := client.Get(ctx, lock.Key())
 	if err != nil || len(own.Kvs) == 0 {
 		return false, err
 	}

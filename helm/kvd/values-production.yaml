@@ -10,7 +10,7 @@ resources:
   limits: {memory: 4Gi}
 terminationGracePeriodSeconds: 660
 shutdown: {quorumGuardMaxWait: 600s}
-# For a continuous backup (docs/kubernetes.md), add:
+# For a continuous backup (docs/kubernetes-backups.md), add:
 # backup: {url: "s3://bucket/kvd", secretName: kvd-backup}
 # With the Prometheus operator, add:
 # metrics: {serviceMonitor: {enabled: true}, prometheusRule: {enabled: true}, dashboard: {enabled: true}}

@@ -42,8 +42,8 @@ automountServiceAccountToken: false
 
 ---
 # Source: kvd/templates/secrets-generated.yaml
-# The members fill this Secret with a random value. It has no data here, so that helm and kubectl
-# apply never overwrite that value.
+# The members fill this object. It has no data here, so that helm and kubectl apply never overwrite
+# what the members wrote.
 apiVersion: v1
 kind: Secret
 metadata:
@@ -77,55 +77,6 @@ metadata:
 
 ---
 # Source: kvd/templates/configmap.yaml
-apiVersion: v1
-kind: ConfigMap
-metadata:
-  name: kvd
-  namespace: kvd
-  labels:
-    app.kubernetes.io/name: kvd
-    app.kubernetes.io/instance: kvd
-    app.kubernetes.io/component: server
-    app.kubernetes.io/version: "0.2.0"
-    app.kubernetes.io/managed-by: Helm
-    helm.sh/chart: kvd-0.2.0
-data:
-  kvd.yaml: |
-    auto-compaction-mode: periodic
-    auto-compaction-retention: 1h
-    bootstrap-marker: configmap
-    bootstrap-marker-name: kvd-cluster
-    bootstrap-max-founders: 3
-    bootstrap-on-total-loss: reinitialize
-    busy-poll: false
-    data-dir: /var/lib/kvd/data
-    desired-replicas-file: /etc/kvd/topology/replicas
-    desired-replicas-poll-interval: 10s
-    desired-replicas-source: apiserver
-    election-timeout: 1000
-    heartbeat-interval: 100
-    initial-cluster-token: kvd/kvd
-    kubernetes-namespace: kvd
-    kubernetes-peer-service: kvd-peer
-    kubernetes-statefulset: kvd
-    listen-client-urls: http://0.0.0.0:2379
-    listen-metrics-urls: http://0.0.0.0:2381
-    listen-peer-urls: http://0.0.0.0:2380
-    max-catching-up: 2
-    max-voters: 7
-    membership-replace-after-inactive: 10s
-    membership-stability-window: 30s
-    membership-unreachable-before-remove: 30s
-    memory-limit-fraction: 0.5
-    peer-secret-name: kvd-peer
-    shutdown-delay: 5s
-    shutdown-drain-timeout: 15s
-    shutdown-guard-max-wait: 120s
-    shutdown-leave-timeout: 45s
-    standby-learners: false
-    termination-grace-period: 180s
----
-# Source: kvd/templates/configmap.yaml
 # Settings that members read again while they run. Changes reach them within two minutes, without a
 # restart.
 apiVersion: v1
@@ -147,7 +98,8 @@ data:
 
 ---
 # Source: kvd/templates/role.yaml
-# Access to named objects only. No permission to create or list objects.
+# Access to named objects only. No permission to create or list objects. The rules do not depend on
+# the values, because pods of an earlier revision need them too.
 apiVersion: rbac.authorization.k8s.io/v1
 kind: Role
 metadata:
@@ -167,11 +119,11 @@ rules:
     verbs: ["get"]
   - apiGroups: [""]
     resources: ["configmaps"]
-    resourceNames: ["kvd-cluster"]
+    resourceNames: [kvd-cluster, kvd-auto-ca]
     verbs: ["get", "patch"]
   - apiGroups: [""]
     resources: ["secrets"]
-    resourceNames: ["kvd-peer"]
+    resourceNames: [kvd-peer, kvd-root, kvd-auto-ca]
     verbs: ["get", "patch"]
 
 ---
@@ -251,7 +203,7 @@ spec:
     - name: peer
       port: 2380
       targetPort: peer
-      appProtocol: grpc
+      appProtocol: tls
     - name: client
       port: 2379
       targetPort: client
@@ -322,11 +274,46 @@ spec:
   template:
     metadata:
       annotations:
-        checksum/config: d15b3aa1846883f894038c7f7938e900a3b040b5cf273221004b9da8155e04d3
+        kvd/settings: |
+          auth-users-file: /etc/kvd/users.yaml
+          auto-compaction-mode: periodic
+          auto-compaction-retention: 1h
+          bootstrap-marker: configmap
+          bootstrap-marker-name: kvd-cluster
+          bootstrap-max-founders: 3
+          bootstrap-on-total-loss: reinitialize
+          busy-poll: false
+          data-dir: /var/lib/kvd/data
+          desired-replicas-file: /etc/kvd/topology/replicas
+          desired-replicas-poll-interval: 10s
+          desired-replicas-source: apiserver
+          election-timeout: 1000
+          heartbeat-interval: 100
+          initial-cluster-token: kvd/kvd
+          kubernetes-namespace: kvd
+          kubernetes-peer-service: kvd-peer
+          kubernetes-statefulset: kvd
+          listen-client-urls: http://0.0.0.0:2379
+          listen-metrics-urls: http://0.0.0.0:2381
+          listen-peer-urls: http://0.0.0.0:2380
+          max-catching-up: 2
+          max-voters: 7
+          membership-replace-after-inactive: 10s
+          membership-stability-window: 30s
+          membership-unreachable-before-remove: 30s
+          memory-limit-fraction: 0.5
+          peer-secret-name: kvd-peer
+          shutdown-delay: 5s
+          shutdown-drain-timeout: 15s
+          shutdown-guard-max-wait: 120s
+          shutdown-leave-timeout: 45s
+          standby-learners: false
+          termination-grace-period: 180s
       labels:
         app.kubernetes.io/component: server
         app.kubernetes.io/instance: kvd
         app.kubernetes.io/name: kvd
+        kvd/unsecured: "true"
     spec:
       automountServiceAccountToken: false
       containers:
@@ -338,6 +325,10 @@ spec:
           valueFrom:
             fieldRef:
               fieldPath: metadata.name
+        - name: KVD_KUBERNETES_NODE
+          valueFrom:
+            fieldRef:
+              fieldPath: spec.nodeName
         image: kvd:0.2.0
         imagePullPolicy: IfNotPresent
         livenessProbe:
@@ -392,6 +383,8 @@ spec:
         - mountPath: /var/run/secrets/kubernetes.io/serviceaccount
           name: apiserver
           readOnly: true
+        - mountPath: /run/kvd/users
+          name: users
       enableServiceLinks: false
       securityContext:
         fsGroup: 65532
@@ -424,8 +417,18 @@ spec:
       - name: config
         projected:
           sources:
+          - downwardAPI:
+              items:
+              - fieldRef:
+                  apiVersion: v1
+                  fieldPath: metadata.annotations['kvd/settings']
+                path: kvd.yaml
           - configMap:
-              name: kvd
+              items:
+              - key: users.yaml
+                path: users.yaml
+              name: kvd-users
+              optional: true
           - configMap:
               items:
               - key: kvd.yaml
@@ -451,3 +454,8 @@ spec:
               - fieldRef:
                   fieldPath: metadata.namespace
                 path: namespace
+      - name: users
+        secret:
+          defaultMode: 288
+          optional: true
+          secretName: kvd-users

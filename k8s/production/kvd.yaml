@@ -32,8 +32,38 @@ spec:
         - {port: client, protocol: TCP}
     - ports:
         - {port: client, protocol: TCP}
+      from:
+        # The pods of this namespace.
+        - podSelector: {}
     - ports:
         - {port: admin, protocol: TCP}
+---
+# Source: kvd/templates/networkpolicy.yaml
+# Opens the client port to all. It skips pods of an earlier revision that lack TLS or the login.
+apiVersion: networking.k8s.io/v1
+kind: NetworkPolicy
+metadata:
+  name: kvd-secured
+  namespace: kvd
+  labels:
+    app.kubernetes.io/name: kvd
+    app.kubernetes.io/instance: kvd
+    app.kubernetes.io/component: server
+    app.kubernetes.io/version: "0.2.0"
+    app.kubernetes.io/managed-by: Helm
+    helm.sh/chart: kvd-0.2.0
+spec:
+  podSelector:
+    matchLabels:
+      app.kubernetes.io/name: kvd
+      app.kubernetes.io/instance: kvd
+      app.kubernetes.io/component: server
+    matchExpressions:
+      - {key: kvd/unsecured, operator: DoesNotExist}
+  policyTypes: [Ingress]
+  ingress:
+    - ports:
+        - {port: client, protocol: TCP}
 
 ---
 # Source: kvd/templates/poddisruptionbudget.yaml
@@ -78,8 +108,8 @@ automountServiceAccountToken: false
 
 ---
 # Source: kvd/templates/secrets-generated.yaml
-# The members fill this Secret with a random value. It has no data here, so that helm and kubectl
-# apply never overwrite that value.
+# The members fill this object. It has no data here, so that helm and kubectl apply never overwrite
+# what the members wrote.
 apiVersion: v1
 kind: Secret
 metadata:
@@ -95,8 +125,8 @@ metadata:
 type: Opaque
 ---
 # Source: kvd/templates/secrets-generated.yaml
-# The members fill this Secret with a random value. It has no data here, so that helm and kubectl
-# apply never overwrite that value.
+# The members fill this object. It has no data here, so that helm and kubectl apply never overwrite
+# what the members wrote.
 apiVersion: v1
 kind: Secret
 metadata:
@@ -109,6 +139,9 @@ metadata:
     app.kubernetes.io/version: "0.2.0"
     app.kubernetes.io/managed-by: Helm
     helm.sh/chart: kvd-0.2.0
+  annotations:
+    argocd.argoproj.io/sync-options: Prune=false,Delete=false
+    helm.sh/resource-policy: keep
 type: Opaque
 
 ---
@@ -130,59 +163,6 @@ metadata:
 
 ---
 # Source: kvd/templates/configmap.yaml
-apiVersion: v1
-kind: ConfigMap
-metadata:
-  name: kvd
-  namespace: kvd
-  labels:
-    app.kubernetes.io/name: kvd
-    app.kubernetes.io/instance: kvd
-    app.kubernetes.io/component: server
-    app.kubernetes.io/version: "0.2.0"
-    app.kubernetes.io/managed-by: Helm
-    helm.sh/chart: kvd-0.2.0
-data:
-  kvd.yaml: |
-    auth-root-password-file: /run/kvd/root/password
-    auth-secret-name: kvd-root
-    auto-compaction-mode: periodic
-    auto-compaction-retention: 1h
-    bootstrap-marker: configmap
-    bootstrap-marker-name: kvd-cluster
-    bootstrap-max-founders: 3
-    bootstrap-on-total-loss: halt
-    busy-poll: false
-    cert-file: /run/kvd/tls/tls.crt
-    data-dir: /var/lib/kvd/data
-    desired-replicas-file: /etc/kvd/topology/replicas
-    desired-replicas-poll-interval: 10s
-    desired-replicas-source: apiserver
-    election-timeout: 1000
-    heartbeat-interval: 100
-    initial-cluster-token: kvd/kvd
-    key-file: /run/kvd/tls/tls.key
-    kubernetes-namespace: kvd
-    kubernetes-peer-service: kvd-peer
-    kubernetes-statefulset: kvd
-    listen-client-urls: https://0.0.0.0:2379
-    listen-metrics-urls: http://0.0.0.0:2381
-    listen-peer-urls: http://0.0.0.0:2380
-    max-catching-up: 2
-    max-voters: 7
-    membership-replace-after-inactive: 10s
-    membership-stability-window: 30s
-    membership-unreachable-before-remove: 30s
-    memory-limit-fraction: 0.5
-    peer-secret-name: kvd-peer
-    shutdown-delay: 5s
-    shutdown-drain-timeout: 15s
-    shutdown-guard-max-wait: 600s
-    shutdown-leave-timeout: 45s
-    standby-learners: false
-    termination-grace-period: 660s
----
-# Source: kvd/templates/configmap.yaml
 # Settings that members read again while they run. Changes reach them within two minutes, without a
 # restart.
 apiVersion: v1
@@ -201,10 +181,29 @@ data:
   kvd.yaml: |
     quota-backend-bytes: 0
     log-level: info
+---
+# Source: kvd/templates/configmap.yaml
+# The declared users. Changes reach the members within two minutes, without a restart.
+apiVersion: v1
+kind: ConfigMap
+metadata:
+  name: kvd-users
+  namespace: kvd
+  labels:
+    app.kubernetes.io/name: kvd
+    app.kubernetes.io/instance: kvd
+    app.kubernetes.io/component: server
+    app.kubernetes.io/version: "0.2.0"
+    app.kubernetes.io/managed-by: Helm
+    helm.sh/chart: kvd-0.2.0
+data:
+  users.yaml: |
+    {}
 
 ---
 # Source: kvd/templates/role.yaml
-# Access to named objects only. No permission to create or list objects.
+# Access to named objects only. No permission to create or list objects. The rules do not depend on
+# the values, because pods of an earlier revision need them too.
 apiVersion: rbac.authorization.k8s.io/v1
 kind: Role
 metadata:
@@ -224,15 +223,11 @@ rules:
     verbs: ["get"]
   - apiGroups: [""]
     resources: ["configmaps"]
-    resourceNames: ["kvd-cluster"]
+    resourceNames: [kvd-cluster, kvd-auto-ca]
     verbs: ["get", "patch"]
   - apiGroups: [""]
     resources: ["secrets"]
-    resourceNames: ["kvd-peer"]
-    verbs: ["get", "patch"]
-  - apiGroups: [""]
-    resources: ["secrets"]
-    resourceNames: ["kvd-root"]
+    resourceNames: [kvd-peer, kvd-root, kvd-auto-ca]
     verbs: ["get", "patch"]
 
 ---
@@ -312,11 +307,11 @@ spec:
     - name: peer
       port: 2380
       targetPort: peer
-      appProtocol: grpc
+      appProtocol: tls
     - name: client
       port: 2379
       targetPort: client
-      appProtocol: grpc
+      appProtocol: tls
     - name: admin
       port: 2381
       targetPort: admin
@@ -383,7 +378,45 @@ spec:
   template:
     metadata:
       annotations:
-        checksum/config: db7d9b19489383854c3771838f62af3e9a7029a85c66961beac0557afbd74711
+        kvd/settings: |
+          auth-root-password-file: /run/kvd/root/password
+          auth-secret-name: kvd-root
+          auth-users-file: /etc/kvd/users.yaml
+          auto-compaction-mode: periodic
+          auto-compaction-retention: 1h
+          bootstrap-marker: configmap
+          bootstrap-marker-name: kvd-cluster
+          bootstrap-max-founders: 3
+          bootstrap-on-total-loss: halt
+          busy-poll: false
+          cert-file: /run/kvd/tls/tls.crt
+          data-dir: /var/lib/kvd/data
+          desired-replicas-file: /etc/kvd/topology/replicas
+          desired-replicas-poll-interval: 10s
+          desired-replicas-source: apiserver
+          election-timeout: 1000
+          heartbeat-interval: 100
+          initial-cluster-token: kvd/kvd
+          key-file: /run/kvd/tls/tls.key
+          kubernetes-namespace: kvd
+          kubernetes-peer-service: kvd-peer
+          kubernetes-statefulset: kvd
+          listen-client-urls: https://0.0.0.0:2379
+          listen-metrics-urls: http://0.0.0.0:2381
+          listen-peer-urls: http://0.0.0.0:2380
+          max-catching-up: 2
+          max-voters: 7
+          membership-replace-after-inactive: 10s
+          membership-stability-window: 30s
+          membership-unreachable-before-remove: 30s
+          memory-limit-fraction: 0.5
+          peer-secret-name: kvd-peer
+          shutdown-delay: 5s
+          shutdown-drain-timeout: 15s
+          shutdown-guard-max-wait: 600s
+          shutdown-leave-timeout: 45s
+          standby-learners: false
+          termination-grace-period: 660s
       labels:
         app.kubernetes.io/component: server
         app.kubernetes.io/instance: kvd
@@ -408,6 +441,10 @@ spec:
           valueFrom:
             fieldRef:
               fieldPath: metadata.name
+        - name: KVD_KUBERNETES_NODE
+          valueFrom:
+            fieldRef:
+              fieldPath: spec.nodeName
         - name: KVCTL_ENDPOINTS
           value: https://localhost:2379
         - name: KVCTL_CACERT
@@ -470,6 +507,8 @@ spec:
         - mountPath: /var/run/secrets/kubernetes.io/serviceaccount
           name: apiserver
           readOnly: true
+        - mountPath: /run/kvd/users
+          name: users
         - mountPath: /run/kvd/tls
           name: tls
         - mountPath: /run/kvd/root
@@ -506,8 +545,18 @@ spec:
       - name: config
         projected:
           sources:
+          - downwardAPI:
+              items:
+              - fieldRef:
+                  apiVersion: v1
+                  fieldPath: metadata.annotations['kvd/settings']
+                path: kvd.yaml
           - configMap:
-              name: kvd
+              items:
+              - key: users.yaml
+                path: users.yaml
+              name: kvd-users
+              optional: true
           - configMap:
               items:
               - key: kvd.yaml
@@ -531,6 +580,11 @@ spec:
               - fieldRef:
                   fieldPath: metadata.namespace
                 path: namespace
+      - name: users
+        secret:
+          defaultMode: 288
+          optional: true
+          secretName: kvd-users
       - name: tls
         secret:
           defaultMode: 288

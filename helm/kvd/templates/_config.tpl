@@ -68,7 +68,9 @@ peer-cert-allowed-hostname: peer.secretName
 peer-auto-tls: peer.secretName
 cert-file: tls.client
 key-file: tls.client
-auto-tls: tls.client
+auto-tls: tls.client.generate
+auto-tls-hosts: tls.client.extraDnsNames
+auto-tls-secret-name: tls.client.generate
 self-signed-cert-validity: tls.client
 trusted-ca-file: tls.client.requireCertificates
 client-cert-auth: tls.client.requireCertificates
@@ -121,7 +123,7 @@ force-new-cluster: {{ printf "%s=%s" .pod .cluster }}
 {{- $loss := $v.bootstrap.onTotalLoss | default (ternary "halt" "reinitialize" $v.persistence.enabled) -}}
 {{- $config := dict
   "data-dir" "/var/lib/kvd/data"
-  "listen-client-urls" (printf "%s://0.0.0.0:2379" (include "kvd.scheme" .))
+  "listen-client-urls" (print (include "kvd.scheme" .) "://0.0.0.0:2379" (ternary "" ",http://0.0.0.0:2379" (not $v.tls.client.allowPlaintext)))
   "listen-peer-urls" "http://0.0.0.0:2380"
   "listen-metrics-urls" "http://0.0.0.0:2381"
   "kubernetes-statefulset" $name

@@ -81,11 +81,11 @@ annotations:
 {{- if or (eq .Values.membership.desiredReplicas.source "apiserver") .Values.rbac.create .Values.auth.serviceAccountAudience -}}yes{{- end -}}
 {{- end -}}
 
-{{/* Converts a size such as 10Gi to bytes. */}}
+{{/* Converts a size such as 10Gi to bytes. The API server writes 1.1Gi in thousandths, with the unit m. */}}
 {{- define "kvd.bytes" -}}
 {{- /* Numbers in a values file are floats. Printed directly, a large one would become 4.29e+09. */ -}}
 {{- $text := ternary (printf "%d" (int64 .)) (toString .) (kindIs "float64" .) -}}
-{{- $units := dict "Ki" 1024 "Mi" 1048576 "Gi" 1073741824 "Ti" 1099511627776 "k" 1000 "M" 1000000 "G" 1000000000 "T" 1000000000000 -}}
+{{- $units := dict "m" 0.001 "Ki" 1024 "Mi" 1048576 "Gi" 1073741824 "Ti" 1099511627776 "k" 1000 "M" 1000000 "G" 1000000000 "T" 1000000000000 -}}
 {{- $unit := regexFind "[A-Za-z]+$" $text -}}
 {{- $number := trimSuffix $unit $text -}}
 {{- if $unit -}}

@@ -9,11 +9,16 @@
 metadata:
   labels:
     {{- include "kvd.selector" . | nindent 4 }}
+    {{- if not (include "kvd.openToAllNamespaces" .) }}
+    kvd/unsecured: "true"
+    {{- end }}
     {{- with merge (deepCopy $v.podLabels) $v.commonLabels }}
     {{- toYaml . | nindent 4 }}
     {{- end }}
   annotations:
-    checksum/config: {{ include "kvd.config" . | sha256sum }}
+    {{- /* In a ConfigMap, new settings would also reach old pods, which lack the mounts for them. */}}
+    kvd/settings: |
+      {{- include "kvd.config" . | nindent 6 }}
     {{- with $v.podAnnotations }}
     {{- toYaml . | nindent 4 }}
     {{- end }}
@@ -80,6 +85,10 @@ spec:
           valueFrom:
             fieldRef:
               fieldPath: metadata.name
+        - name: KVD_KUBERNETES_NODE
+          valueFrom:
+            fieldRef:
+              fieldPath: spec.nodeName
         {{- if or $v.bootstrap.token $v.bootstrap.tokenSecret.name }}
         - name: KVD_INITIAL_CLUSTER_TOKEN
           valueFrom:
@@ -87,8 +96,12 @@ spec:
               name: {{ $v.bootstrap.tokenSecret.name | default (printf "%s-bootstrap" $name) }}
               key: {{ ternary $v.bootstrap.tokenSecret.key "token" (ne $v.bootstrap.tokenSecret.name "") }}
         {{- end }}
-        {{- if include "kvd.tlsSecret" . }}
+        {{- if include "kvd.tls" . }}
         - {name: KVCTL_ENDPOINTS, value: "https://localhost:2379"}
+        - {name: KVCTL_CACERT, value: {{ if $v.tls.client.generate }}/var/lib/kvd/data/client.pem{{ else }}/run/kvd/tls/ca.crt{{ end }}}
+        {{- else if $v.auth.enabled }}
+        {{- /* With --cluster, kvctl logs in at every member, and no member has TLS. */}}
+        - {name: KVCTL_INSECURE_CREDENTIALS, value: "true"}
         {{- end }}
         {{- if and $v.restore.enabled $v.restore.source.upload }}
         - {name: KVD_DATA_DIR, value: {{ get (include "kvd.config" . | fromYaml) "data-dir" | quote }}}
@@ -134,7 +147,14 @@ spec:
     - name: config
       projected:
         sources:
-          - configMap: {name: {{ $name }}}
+          - downwardAPI:
+              items:
+                - path: kvd.yaml
+                  fieldRef: {apiVersion: v1, fieldPath: "metadata.annotations['kvd/settings']"}
+          - configMap:
+              name: {{ $name }}-users
+              optional: true
+              items: [{key: users.yaml, path: users.yaml}]
           - configMap:
               name: {{ $name }}-runtime
               items: [{key: kvd.yaml, path: runtime/kvd.yaml}]
@@ -170,4 +190,31 @@ spec:
     {{- with $v.extraVolumes }}
     {{- toYaml . | nindent 4 }}
     {{- end }}
+{{- end -}}
+
+{{/* Kubernetes cannot change these templates, so they have none of the chart's own labels. */}}
+{{- define "kvd.claimTemplates" -}}
+{{- if .Values.persistence.enabled -}}
+- apiVersion: v1
+  kind: PersistentVolumeClaim
+  metadata:
+    name: data
+    {{- with .Values.persistence.labels }}
+    labels:
+      {{- toYaml . | nindent 6 }}
+    {{- end }}
+    {{- with .Values.persistence.annotations }}
+    annotations:
+      {{- toYaml . | nindent 6 }}
+    {{- end }}
+  spec:
+    accessModes:
+      {{- toYaml .Values.persistence.accessModes | nindent 6 }}
+    {{- with default .Values.persistence.storageClass .Values.global.storageClass }}
+    storageClassName: {{ . }}
+    {{- end }}
+    resources:
+      requests:
+        storage: {{ .Values.persistence.size }}
+{{- end -}}
 {{- end -}}

@@ -1,4 +1,4 @@
-{{/* The Secret with the certificate of the client port. Empty: no TLS. */}}
+{{/* The Secret with the certificate of the client port. Empty: no TLS, or the members make the certificate. */}}
 {{- define "kvd.tlsSecret" -}}
 {{- if .Values.tls.client.issuerRef -}}
 {{- include "kvd.fullname" . }}-tls
@@ -7,23 +7,81 @@
 {{- end -}}
 {{- end -}}
 
-{{/* Not empty if clients use TLS and must authenticate. TLS alone keeps no client out. */}}
+{{/* Not empty if the client port has TLS. */}}
+{{- define "kvd.tls" -}}
+{{- if or (include "kvd.tlsSecret" .) .Values.tls.client.generate }}true{{ end -}}
+{{- end -}}
+
+{{/* Not empty if clients must authenticate. TLS alone keeps no client out. */}}
+{{- define "kvd.authenticates" -}}
+{{- if or .Values.auth.enabled .Values.tls.client.requireCertificates }}true{{ end -}}
+{{- end -}}
+
+{{/* Not empty if clients must use TLS and authenticate. */}}
 {{- define "kvd.openToAllNamespaces" -}}
-{{- if and (include "kvd.tlsSecret" .) (or .Values.auth.enabled .Values.tls.client.requireCertificates) }}true{{ end -}}
+{{- if and (include "kvd.tls" .) (not .Values.tls.client.allowPlaintext) }}{{ include "kvd.authenticates" . }}{{ end -}}
 {{- end -}}
 
 {{- define "kvd.scheme" -}}
-{{- if include "kvd.tlsSecret" . }}https{{ else }}http{{ end -}}
+{{- if include "kvd.tls" . }}https{{ else }}http{{ end -}}
 {{- end -}}
 
-{{/* A list of the Secrets that the members fill, by the suffixes of their names. */}}
-{{- define "kvd.generatedSecrets" -}}
-{{- if not .Values.peer.secretName }}
-- -peer
+{{/* What a service mesh may assume about the client port. */}}
+{{- define "kvd.clientProtocol" -}}
+{{- if .Values.tls.client.allowPlaintext }}tcp{{ else if include "kvd.tls" . }}tls{{ else }}grpc{{ end -}}
+{{- end -}}
+
+{{/* A list of the names of the Services and pods, as clients may write them. */}}
+{{- define "kvd.dnsNames" -}}
+{{- $name := include "kvd.fullname" . -}}
+{{- $ns := include "kvd.namespace" . -}}
+{{- range $host := list $name (print $name "-headless") (print "*." $name "-peer") }}
+{{- range list "" (print "." $ns) (print "." $ns ".svc") (print "." $ns ".svc." ($.Values.clusterDomain | default "cluster.local")) }}
+{{- /* Many verifiers refuse a wildcard above a single label. */}}
+{{- if or . (not (hasPrefix "*" $host)) }}
+- {{ print $host . | quote }}
 {{- end }}
-{{- if and .Values.auth.enabled (not .Values.auth.secretName) }}
-- -root
 {{- end }}
+{{- end }}
+{{- range .Values.tls.client.extraDnsNames }}
+- {{ quote . }}
+{{- end }}
+{{- end -}}
+
+{{- define "kvd.usersSecret" -}}
+{{- tpl (.Values.auth.usersSecretName | default (print (include "kvd.fullname" .) "-users")) . -}}
+{{- end -}}
+
+{{/* The content of --auth-users-file. */}}
+{{- define "kvd.users" -}}
+{{- $users := dict -}}
+{{- range $key, $user := .Values.auth.users }}{{ if kindIs "map" $user -}}
+{{- if ne 1 (len (compact (list $user.passwordKey $user.serviceAccount $user.certificate))) -}}
+{{- fail (printf "auth.users.%s needs exactly one way to log in: passwordKey, serviceAccount or certificate" $key) -}}
+{{- end -}}
+{{- $name := $key -}}
+{{- $entry := pick $user "read" "readwrite" "roles" -}}
+{{- if $user.passwordKey -}}
+{{- $_ := set $entry "password-file" (print "/run/kvd/users/" $user.passwordKey) -}}
+{{- else if $user.serviceAccount -}}
+{{- $account := tpl $user.serviceAccount $ -}}
+{{- if not (regexMatch "^([-a-z0-9]+/)?[-.a-z0-9]+$" $account) -}}
+{{- fail (printf "auth.users.%s.serviceAccount=%s must be NAME or NAMESPACE/NAME" $key $account) -}}
+{{- else if not $.Values.auth.serviceAccountAudience -}}
+{{- fail (printf "auth.users.%s.serviceAccount needs auth.serviceAccountAudience, such as kvd" $key) -}}
+{{- end -}}
+{{- $name = print "system:serviceaccount:" (ternary (replace "/" ":" $account) (print $.Release.Namespace ":" $account) (contains "/" $account)) -}}
+{{- else if not $.Values.tls.client.requireCertificates -}}
+{{- fail (printf "auth.users.%s.certificate needs tls.client.requireCertificates=true" $key) -}}
+{{- end -}}
+{{- if eq $name "root" -}}
+{{- fail "auth.users.root: auth.enabled creates this user; choose another name, with roles: [root]" -}}
+{{- else if hasKey $users $name -}}
+{{- fail (printf "auth.users declares %s twice; merge the two entries" $name) -}}
+{{- end -}}
+{{- $_ := set $users $name $entry -}}
+{{- end }}{{ end -}}
+{{- toYaml $users -}}
 {{- end -}}
 
 {{/* The flags of kvd for the peer secret, TLS and users. */}}
@@ -37,7 +95,12 @@ peer-secret-name: {{ $name }}-peer
 {{- if include "kvd.tlsSecret" . }}
 cert-file: /run/kvd/tls/tls.crt
 key-file: /run/kvd/tls/tls.key
+{{- else if .Values.tls.client.generate }}
+auto-tls: true
+auto-tls-secret-name: {{ $name }}-auto-ca
+auto-tls-hosts: {{ include "kvd.dnsNames" . | fromYamlArray | join "," | quote }}
 {{- end }}
+auth-users-file: /etc/kvd/users.yaml
 {{- if .Values.tls.client.requireCertificates }}
 trusted-ca-file: /run/kvd/tls/ca.crt
 client-cert-auth: true
@@ -53,11 +116,8 @@ auth-kubernetes: {{ quote . }}
 {{- end }}
 {{- end -}}
 
-{{/* The environment that lets kvctl connect as root, in the members' pods and in `helm test`. */}}
+{{/* The environment that lets kvctl log in as root, in the members' pods and in `helm test`. */}}
 {{- define "kvd.kvctlEnv" -}}
-{{- if include "kvd.tlsSecret" . }}
-- {name: KVCTL_CACERT, value: /run/kvd/tls/ca.crt}
-{{- end }}
 {{- if .Values.tls.client.requireCertificates }}
 - {name: KVCTL_CERT, value: /run/kvd/tls/tls.crt}
 - {name: KVCTL_KEY, value: /run/kvd/tls/tls.key}
@@ -65,10 +125,6 @@ auth-kubernetes: {{ quote . }}
 {{- if .Values.auth.enabled }}
 - {name: KVCTL_USER, value: root}
 - {name: KVCTL_PASSWORD_FILE, value: /run/kvd/root/password}
-{{- if not (include "kvd.tlsSecret" .) }}
-{{- /* `kvctl status` and `helm test` log in at every member, and no member has TLS. */}}
-- {name: KVCTL_INSECURE_CREDENTIALS, value: "true"}
-{{- end }}
 {{- end }}
 {{- end -}}
 
@@ -86,6 +142,9 @@ missing entry in the events of the pod. The mode is 0440, because kvd warns of w
 {{- end -}}
 
 {{- define "kvd.memberSecretVolumes" -}}
+{{- /* Always mounted, so that the first user needs no restart either. */}}
+- name: users
+  secret: {secretName: {{ include "kvd.usersSecret" . | quote }}, defaultMode: 288, optional: true}
 {{- with include "kvd.backupSecret" . }}
 {{- /* All entries, because some are optional. */}}
 - name: backup
@@ -110,6 +169,10 @@ missing entry in the events of the pod. The mode is 0440, because kvd warns of w
 {{- with include "kvd.tlsSecret" . }}
 {{- $pair := ternary (list "tls.crt" "tls.key") list $.Values.tls.client.requireCertificates }}
 {{- include "kvd.secretVolume" (concat (list "tls" . "ca.crt") $pair) }}
+{{- end }}
+{{- if .Values.tls.client.generate }}
+- name: tls
+  configMap: {name: {{ include "kvd.fullname" . }}-auto-ca, items: [{key: ca.crt, path: ca.crt}]}
 {{- end }}
 {{- if .Values.auth.enabled }}
 {{- $secret := .Values.auth.secretName | default (printf "%s-root" (include "kvd.fullname" .)) }}

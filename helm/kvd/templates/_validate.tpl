@@ -83,19 +83,40 @@
 {{- fail "rbac.create=false needs auth.secretName, because the members cannot store root's password themselves; create a Secret with the entry \"password\"" -}}
 {{- end -}}
 {{- if or (eq $v.peer.secretName (print $name "-peer")) (eq $v.auth.secretName (print $name "-root")) -}}
-{{- fail (printf "the Secrets %s-peer and %s-root belong to the chart, and helm may delete them; use another name in peer.secretName and auth.secretName" $name $name) -}}
+{{- fail (printf "the Secrets %s-peer and %s-root belong to the chart; use another name in peer.secretName and auth.secretName" $name $name) -}}
 {{- end -}}
 {{- if and $v.tls.client.secretName $v.tls.client.issuerRef -}}
 {{- fail "tls.client.secretName and tls.client.issuerRef are both set; set one of them to an empty value" -}}
 {{- end -}}
-{{- if and $v.tls.client.extraDnsNames (not $v.tls.client.issuerRef) -}}
-{{- fail "tls.client.extraDnsNames needs tls.client.issuerRef; without it, put the names into your own certificate" -}}
+{{- if and $v.tls.client.generate (include "kvd.tlsSecret" .) -}}
+{{- fail "tls.client.generate excludes tls.client.secretName and tls.client.issuerRef; keep only one source of the certificate" -}}
 {{- end -}}
-{{- if and (or $v.tls.client.requireCertificates $v.auth.serviceAccountAudience) (not (include "kvd.tlsSecret" .)) -}}
-{{- fail "tls.client.requireCertificates and auth.serviceAccountAudience need TLS; set tls.client.secretName or tls.client.issuerRef" -}}
+{{- if and $v.tls.client.generate (not $v.rbac.create) -}}
+{{- fail "tls.client.generate needs rbac.create=true, because the members store their CA in a Secret" -}}
 {{- end -}}
-{{- if and (or $v.auth.secretName $v.auth.serviceAccountAudience) (not $v.auth.enabled) -}}
-{{- fail "auth.secretName and auth.serviceAccountAudience need auth.enabled=true" -}}
+{{- if and $v.tls.client.extraDnsNames (not $v.tls.client.issuerRef) (not $v.tls.client.generate) -}}
+{{- fail "tls.client.extraDnsNames needs tls.client.issuerRef or tls.client.generate; otherwise put the names into your own certificate" -}}
+{{- end -}}
+{{- if and $v.tls.client.requireCertificates (not (include "kvd.tlsSecret" .)) -}}
+{{- fail "tls.client.requireCertificates needs a CA of yours, which also signs for the clients; set tls.client.secretName or tls.client.issuerRef" -}}
+{{- end -}}
+{{- if and (or $v.tls.client.allowPlaintext $v.auth.serviceAccountAudience) (not (include "kvd.tls" .)) -}}
+{{- fail "tls.client.allowPlaintext and auth.serviceAccountAudience need TLS; set tls.client.generate=true, tls.client.secretName or tls.client.issuerRef" -}}
+{{- end -}}
+{{- if and $v.tls.client.allowPlaintext (or $v.tls.client.requireCertificates $v.auth.serviceAccountAudience) -}}
+{{- fail "tls.client.allowPlaintext excludes tls.client.requireCertificates and auth.serviceAccountAudience; first move all clients to TLS, and set it to false" -}}
+{{- end -}}
+{{- if and $v.auth.secretName (not $v.auth.enabled) -}}
+{{- fail "auth.secretName needs auth.enabled=true" -}}
+{{- end -}}
+{{- if and (ne $v.service.type "ClusterIP") (not (include "kvd.authenticates" .)) (not $v.service.allowUnauthenticated) -}}
+{{- fail (printf "service.type=%s would let clients outside Kubernetes read and change every key without a login; set auth.enabled=true, or accept that with service.allowUnauthenticated=true" $v.service.type) -}}
+{{- end -}}
+{{- if and (or $v.service.nodePort $v.service.externalTrafficPolicy) (eq $v.service.type "ClusterIP") -}}
+{{- fail "service.nodePort and service.externalTrafficPolicy need service.type=NodePort or LoadBalancer" -}}
+{{- end -}}
+{{- if and (or $v.service.loadBalancerSourceRanges $v.service.loadBalancerClass) (ne $v.service.type "LoadBalancer") -}}
+{{- fail "service.loadBalancerSourceRanges and service.loadBalancerClass need service.type=LoadBalancer" -}}
 {{- end -}}
 {{- $force := $v.recovery.forceNewCluster -}}
 {{- if ne (empty $force.pod) (empty $force.cluster) -}}

@@ -1,6 +1,4 @@
 {{- if .Values.tls.client.issuerRef }}
-{{- $name := include "kvd.fullname" . }}
-{{- $ns := include "kvd.namespace" . }}
 apiVersion: cert-manager.io/v1
 kind: Certificate
 metadata:
@@ -17,12 +15,6 @@ spec:
     - client auth
     {{- end }}
   dnsNames:
-    - {{ quote $name }}
-    - {{ $name }}.{{ $ns }}.svc
-    - {{ $name }}-headless.{{ $ns }}.svc
-    - "*.{{ $name }}-peer.{{ $ns }}.svc"
+    {{- include "kvd.dnsNames" . | trim | nindent 4 }}
     - localhost
-    {{- range .Values.tls.client.extraDnsNames }}
-    - {{ quote . }}
-    {{- end }}
 {{- end }}

@@ -1,11 +1,3 @@
-apiVersion: v1
-kind: ConfigMap
-metadata:
-  {{- include "kvd.metadata" (list . "") | nindent 2 }}
-data:
-  kvd.yaml: |
-    {{- include "kvd.config" . | nindent 4 }}
----
 # Settings that members read again while they run. Changes reach them within two minutes, without a
 # restart.
 apiVersion: v1
@@ -15,3 +7,16 @@ metadata:
 data:
   kvd.yaml: |
     {{- include "kvd.runtimeConfig" . | nindent 4 }}
+{{- $users := include "kvd.users" . }}
+{{- /* Without this ConfigMap the users stay, as the login does after a rollback of auth.enabled. */}}
+{{- if or .Values.auth.enabled (ne $users "{}") }}
+---
+# The declared users. Changes reach the members within two minutes, without a restart.
+apiVersion: v1
+kind: ConfigMap
+metadata:
+  {{- include "kvd.metadata" (list . "-users") | nindent 2 }}
+data:
+  users.yaml: |
+    {{- $users | nindent 4 }}
+{{- end }}

@@ -25,9 +25,9 @@ spec:
         - podSelector:
             matchLabels:
               {{- include "kvd.testLabels" . | nindent 14 }}
-      {{- else if not (include "kvd.openToAllNamespaces" .) }}
+      {{- else }}
       from:
-        # Only pods of this namespace, unless clients use TLS and must authenticate.
+        # The pods of this namespace.
         - podSelector: {}
       {{- end }}
     - ports:
@@ -36,4 +36,22 @@ spec:
       from:
         {{- toYaml . | nindent 8 }}
       {{- end }}
+{{- if and (include "kvd.openToAllNamespaces" .) (not .Values.networkPolicy.allowClientsFrom) }}
+---
+# Opens the client port to all. It skips pods of an earlier revision that lack TLS or the login.
+apiVersion: networking.k8s.io/v1
+kind: NetworkPolicy
+metadata:
+  {{- include "kvd.metadata" (list . "-secured") | nindent 2 }}
+spec:
+  podSelector:
+    matchLabels:
+      {{- include "kvd.selector" . | nindent 6 }}
+    matchExpressions:
+      - {key: kvd/unsecured, operator: DoesNotExist}
+  policyTypes: [Ingress]
+  ingress:
+    - ports:
+        - {port: client, protocol: TCP}
+{{- end }}
 {{- end }}

@@ -1,5 +1,7 @@
 {{- if .Values.rbac.create }}
-# Access to named objects only. No permission to create or list objects.
+{{- $name := include "kvd.fullname" . }}
+# Access to named objects only. No permission to create or list objects. The rules do not depend on
+# the values, because pods of an earlier revision need them too.
 apiVersion: rbac.authorization.k8s.io/v1
 kind: Role
 metadata:
@@ -7,16 +9,14 @@ metadata:
 rules:
   - apiGroups: ["apps"]
     resources: ["statefulsets"]
-    resourceNames: [{{ include "kvd.fullname" . | quote }}]
+    resourceNames: [{{ quote $name }}]
     verbs: ["get"]
   - apiGroups: [""]
     resources: ["configmaps"]
-    resourceNames: [{{ printf "%s-cluster" (include "kvd.fullname" .) | quote }}]
+    resourceNames: [{{ $name }}-cluster, {{ $name }}-auto-ca]
     verbs: ["get", "patch"]
-  {{- range include "kvd.generatedSecrets" . | fromYamlArray }}
   - apiGroups: [""]
     resources: ["secrets"]
-    resourceNames: [{{ print (include "kvd.fullname" $) . | quote }}]
+    resourceNames: [{{ $name }}-peer, {{ $name }}-root, {{ $name }}-auto-ca]
     verbs: ["get", "patch"]
-  {{- end }}
 {{- end }}

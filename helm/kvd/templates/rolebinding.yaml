@@ -11,4 +11,9 @@ subjects:
   - kind: ServiceAccount
     name: {{ include "kvd.serviceAccount" . }}
     namespace: {{ include "kvd.namespace" . }}
+  {{- if include "kvd.formerServiceAccount" . }}
+  - kind: ServiceAccount
+    name: {{ include "kvd.fullname" . }}
+    namespace: {{ include "kvd.namespace" . }}
+  {{- end }}
 {{- end }}

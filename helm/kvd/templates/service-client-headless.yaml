@@ -18,5 +18,5 @@ spec:
     - name: client
       port: 2379
       targetPort: client
-      appProtocol: {{ if include "kvd.tlsSecret" . }}tls{{ else }}grpc{{ end }}
+      appProtocol: {{ include "kvd.clientProtocol" . }}
 {{- end }}

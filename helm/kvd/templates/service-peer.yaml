@@ -19,11 +19,11 @@ spec:
     - name: peer
       port: 2380
       targetPort: peer
-      appProtocol: grpc
+      appProtocol: tls
     - name: client
       port: 2379
       targetPort: client
-      appProtocol: grpc
+      appProtocol: {{ include "kvd.clientProtocol" . }}
     - name: admin
       port: 2381
       targetPort: admin

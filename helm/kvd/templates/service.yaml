@@ -5,6 +5,15 @@ metadata:
   {{- include "kvd.metadata" (list . "" .Values.service.annotations) | nindent 2 }}
 spec:
   type: {{ .Values.service.type }}
+  {{- with .Values.service.loadBalancerSourceRanges }}
+  loadBalancerSourceRanges: {{ toYaml . | nindent 4 }}
+  {{- end }}
+  {{- with .Values.service.loadBalancerClass }}
+  loadBalancerClass: {{ quote . }}
+  {{- end }}
+  {{- with .Values.service.externalTrafficPolicy }}
+  externalTrafficPolicy: {{ . }}
+  {{- end }}
   {{- with .Values.service.ipFamilyPolicy }}
   ipFamilyPolicy: {{ . }}
   {{- end }}
@@ -20,4 +29,7 @@ spec:
     - name: client
       port: {{ .Values.service.port }}
       targetPort: client
-      appProtocol: {{ if include "kvd.tlsSecret" . }}tls{{ else }}grpc{{ end }}
+      appProtocol: {{ include "kvd.clientProtocol" . }}
+      {{- with .Values.service.nodePort }}
+      nodePort: {{ . }}
+      {{- end }}

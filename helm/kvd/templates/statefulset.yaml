@@ -1,4 +1,5 @@
 {{- include "kvd.validate" . -}}
+{{- include "kvd.validateUpgrade" . -}}
 {{- $template := fromYaml (include "kvd.podTemplate" .) -}}
 apiVersion: apps/v1
 kind: StatefulSet
@@ -21,23 +22,7 @@ spec:
       {{- include "kvd.selector" . | nindent 6 }}
   template:
     {{- toYaml (mergeOverwrite $template (deepCopy .Values.podTemplate.merge)) | nindent 4 }}
-  {{- if .Values.persistence.enabled }}
+  {{- with include "kvd.claimTemplates" . }}
   volumeClaimTemplates:
-    - apiVersion: v1
-      kind: PersistentVolumeClaim
-      metadata:
-        name: data
-        {{- with .Values.persistence.annotations }}
-        annotations:
-          {{- toYaml . | nindent 10 }}
-        {{- end }}
-      spec:
-        accessModes:
-          {{- toYaml .Values.persistence.accessModes | nindent 10 }}
-        {{- with default .Values.persistence.storageClass .Values.global.storageClass }}
-        storageClassName: {{ . }}
-        {{- end }}
-        resources:
-          requests:
-            storage: {{ .Values.persistence.size }}
+    {{- . | nindent 4 }}
   {{- end }}

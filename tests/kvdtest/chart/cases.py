@@ -1,4 +1,4 @@
-"""Values that the chart must accept, by name. The first three are rendered in k8s/, the others in golden files."""
+"""Values that the chart must accept, by name. The first three are rendered in k8s/, the last two in golden files."""
 
 from kvdtest.chart.helm import CHART
 
@@ -6,6 +6,7 @@ CASES = {
     "default": ({}, ()),
     "dev": ({}, [CHART / "values-dev.yaml"]),
     "production": ({}, [CHART / "values-production.yaml"]),
+    "quickstart": ({}, [CHART / "../../client/examples/kubernetes/kvd-values.yaml"]),
     "file-source": (
         {
             "membership": {"desiredReplicas": {"source": "file"}},
@@ -29,6 +30,10 @@ CASES = {
             "extraEnv": [{"name": "A", "value": "b"}],
             "service": {
                 "type": "LoadBalancer",
+                "nodePort": 32379,
+                "loadBalancerSourceRanges": ["192.0.2.0/24"],
+                "loadBalancerClass": "example.com/lb",
+                "externalTrafficPolicy": "Local",
                 "annotations": {"lb": "y"},
                 "ipFamilies": ["IPv6"],
                 "ipFamilyPolicy": "PreferDualStack",
@@ -52,7 +57,7 @@ CASES = {
                 "source": {"url": "s3://bucket/old", "clusterId": "1e5", "time": "2026-05-04T12:30:00Z"},
             },
             "config": {"max-txn-ops": 256},
-            "persistence": {"storageClass": "fast", "size": "100Gi"},
+            "persistence": {"storageClass": "fast", "size": "100Gi", "labels": {"backup": "no"}},
             "tls": {
                 "client": {
                     "issuerRef": {"name": "my-ca", "kind": "ClusterIssuer"},

@@ -29,3 +29,8 @@ def render(*arguments, **options):
     """The rendered objects by (kind, name)."""
     rendered = yaml.safe_load_all(template(*arguments, **options))
     return {(o["kind"], o["metadata"]["name"]): o for o in rendered if o}
+
+
+def settings_file(objects, name="kvd"):
+    """The content of the pods' --config-file."""
+    return objects["StatefulSet", name]["spec"]["template"]["metadata"]["annotations"]["kvd/settings"]

@@ -7,7 +7,7 @@ import shlex
 import pytest
 import yaml
 
-from kvdtest.chart.helm import CHART, render
+from kvdtest.chart.helm import CHART, render, settings_file
 from kvdtest.environment import BIN, ROOT
 from kvdtest.json_client import b64
 from kvdtest.printed import blocks
@@ -57,7 +57,7 @@ def test_the_application_gets_the_address_of_the_service(application, field):
     port = objects["Service", "kvd"]["spec"]["ports"][0]["port"]
     (address,) = yaml.safe_load(values)["externalEtcd"][field]
     assert address.removeprefix("http://") == f"kvd.{namespace}.svc.cluster.local:{port}"
-    assert yaml.safe_load(objects["ConfigMap", "kvd"]["data"]["kvd.yaml"])["restore-from"] == "-"
+    assert yaml.safe_load(settings_file(objects))["restore-from"] == "-"
 
 
 def test_kvd_and_apisix_read_the_secret_that_the_page_creates():
@@ -87,7 +87,7 @@ def test_the_commands_move_the_data(stack, folder, etcd_program, application, pa
         etcd.kvctl("put", "route", value)
 
     objects = install(application, "default", password)
-    (folder / "settings").write_text(objects["ConfigMap", "kvd"]["data"]["kvd.yaml"])
+    (folder / "settings").write_text(settings_file(objects))
     pods = stack.enter_context(Pods(3, [f"--config-file={folder}/settings"]))
     first = pods.pod(0)
     (folder / "hosts").write_text(f"127.0.0.1 {application.lower()}-etcd\n{pods.pod(2).address} kvd\n")

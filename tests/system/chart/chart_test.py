@@ -16,22 +16,29 @@ import yaml
 
 from kvdtest.chart.bad_values import BAD
 from kvdtest.chart.cases import CASES
-from kvdtest.chart.helm import CHART, Refused, render, template
+from kvdtest.chart.helm import CHART, Refused, render, settings_file, template
 from kvdtest.cluster import await_condition
 from kvdtest.environment import BIN, ROOT
+from kvdtest.printed import blocks
 
 pytestmark = pytest.mark.needs("helm")
 
 
 GOLDEN = pathlib.Path(__file__).resolve().parent / "golden"
+SECURED = {"tls": {"client": {"generate": True}}, "auth": {"enabled": True}}
 
 
 def pod_of(objects, name="kvd"):
     return objects["StatefulSet", name]["spec"]["template"]
 
 
+def helm_test_pod(objects):
+    (pod,) = (thing for (kind, _), thing in objects.items() if kind == "Pod")
+    return pod
+
+
 def settings_of(objects, name="kvd"):
-    return yaml.safe_load(objects["ConfigMap", name]["data"]["kvd.yaml"])
+    return yaml.safe_load(settings_file(objects, name))
 
 
 def runtime_settings_of(objects, name="kvd"):
@@ -96,27 +103,24 @@ def test_only_the_peer_service_publishes_pods_that_are_not_ready():
         assert "publishNotReadyAddresses" not in objects["Service", service]["spec"]
 
 
-def test_the_role_grants_access_to_three_named_objects():
-    rules = render()["Role", "kvd"]["rules"]
-    assert rules == [
-        {"apiGroups": ["apps"], "resources": ["statefulsets"], "resourceNames": ["kvd"], "verbs": ["get"]},
-        {"apiGroups": [""], "resources": ["configmaps"], "resourceNames": ["kvd-cluster"], "verbs": ["get", "patch"]},
-        {"apiGroups": [""], "resources": ["secrets"], "resourceNames": ["kvd-peer"], "verbs": ["get", "patch"]},
-    ]
+def test_the_role_grants_the_same_named_objects_to_each_revision():
+    for values in {}, SECURED, CASES["everything"][0]:
+        rules = render(values)["Role", "kvd"]["rules"]
+        assert [(*rule["resources"], rule["resourceNames"], rule["verbs"]) for rule in rules] == [
+            ("statefulsets", ["kvd"], ["get"]),
+            ("configmaps", ["kvd-cluster", "kvd-auto-ca"], ["get", "patch"]),
+            ("secrets", ["kvd-peer", "kvd-root", "kvd-auto-ca"], ["get", "patch"]),
+        ]
 
 
-def test_members_can_write_only_the_empty_secrets_that_they_fill():
-    for values, files in CASES.values():
-        objects = render(values, files=files)
-        filled = {name for flag, name in settings_of(objects).items() if flag.endswith("-secret-name")}
-        assert filled == {
-            name
-            for rule in objects.get(("Role", "kvd"), {}).get("rules", [])
-            if rule["resources"] == ["secrets"]
-            for name in rule["resourceNames"]
-        }
-        for name in filled:
-            assert set(objects["Secret", name]) == {"apiVersion", "kind", "metadata", "type"}
+def test_the_secrets_that_members_fill_are_empty_and_outlive_a_rollback():
+    objects = render(SECURED)
+    filled = {name for flag, name in settings_of(objects).items() if flag.endswith("-secret-name")}
+    assert filled == {"kvd-peer", "kvd-root", "kvd-auto-ca"}
+    for name in filled:
+        assert set(objects["Secret", name]) == {"apiVersion", "kind", "metadata", "type"}
+    for name in filled - {"kvd-peer"}:  # The volumes have a copy of that one.
+        assert objects["Secret", name]["metadata"]["annotations"]["helm.sh/resource-policy"] == "keep"
 
 
 def test_a_generated_password_stays_in_memory():
@@ -150,13 +154,64 @@ def test_scaling_does_not_restart_pods():
             assert pod == pods[0]
 
 
-def test_a_changed_setting_restarts_the_pods():
-    annotations = [
-        pod_of(render(values))["metadata"]["annotations"]["checksum/config"]
-        for values in ({}, {"raft": {"electionTimeout": 2000}})
-    ]
-    before, after = annotations
-    assert before != after
+def test_a_setting_that_needs_a_restart_reaches_only_new_pods():
+    before, after = render(), render({"backup": {"url": "s3://b", "secretName": "missing"}})
+    assert pod_of(before) != pod_of(after)
+    assert [key for key in before if before[key] != after[key]] == [("StatefulSet", "kvd")]
+
+
+def test_the_ports_say_their_protocol():
+    for tls, client in ({}, "grpc"), ({"generate": True}, "tls"), ({"generate": True, "allowPlaintext": True}, "tcp"):
+        services = [thing for (kind, _), thing in render({"tls": {"client": tls}}).items() if kind == "Service"]
+        ports = {(port["name"], port["appProtocol"]) for service in services for port in service["spec"]["ports"]}
+        assert ports == {("client", client), ("peer", "tls"), ("admin", "http")}
+
+
+def test_a_changed_test_pod_has_another_name():
+    changes = {}, SECURED, {"image": {"tag": "1"}}, {"service": {"port": 1}}
+    assert len({helm_test_pod(render(values))["metadata"]["name"] for values in changes}) == len(changes)
+
+
+def test_the_certificate_has_all_names_of_the_service():
+    wanted = {"kvd", "kvd.shop", "kvd.shop.svc", "kvd.shop.svc.cluster.local", "*.kvd-peer.shop.svc"}
+    assert wanted <= set(settings_of(render(SECURED, namespace="shop"))["auto-tls-hosts"].split(","))
+    issued = render({"tls": {"client": {"issuerRef": {"name": "ca"}}}}, namespace="shop")
+    assert wanted <= set(issued["Certificate", "kvd"]["spec"]["dnsNames"])
+
+
+def test_kvd_reads_the_users_of_the_chart(new_cluster, folder):
+    users = {
+        "shop": {"passwordKey": "p", "readwrite": ["/shop/"]},
+        "a": {"serviceAccount": "{{ .Release.Name }}-web", "read": ["no: "]},
+        "b": {"serviceAccount": "jobs/worker", "roles": ["kvd:observer"]},
+        "removed": None,
+    }
+    auth = {"serviceAccountAudience": "kvd"}
+    objects = render(SECURED | {"auth": auth | {"users": users}})
+    assert pod_of(objects) == pod_of(render(SECURED | {"auth": auth})), "a change of the users would restart the pods"
+    (folder / "p").write_text("secret")
+    text = objects["ConfigMap", "kvd-users"]["data"]["users.yaml"]
+    (folder / "users.yaml").write_text(text.replace("/run/kvd/users", str(folder)))
+    cluster = new_cluster(1, [f"--auth-users-file={folder}/users.yaml"]).start()
+    wanted = ["shop", "system:serviceaccount:default:kvd-web", "system:serviceaccount:jobs:worker"]
+    await_condition("the users", lambda: cluster.kvctl("user", "list").stdout.split() == wanted)
+
+
+def test_removing_the_last_user_deletes_it_but_removing_the_login_does_not():
+    assert render(SECURED)["ConfigMap", "kvd-users"]["data"]["users.yaml"].strip() == "{}"
+    assert ("ConfigMap", "kvd-users") not in render()
+
+
+def test_the_quickstart_shows_the_files_of_its_example():
+    files = [ROOT / "client/examples/kubernetes" / name for name in ("kvd-values.yaml", "greeter.py")]
+    assert blocks("docs/quickstart.md", "How it works") == [file.read_text() for file in files]
+    render(files=files[:1])
+
+
+def test_the_chart_accepts_the_values_of_the_pages(folder):
+    for heading in "Users", "A ServiceAccount", "A LoadBalancer or a NodePort":
+        (folder / "values.yaml").write_text(blocks("docs/connecting.md", heading)[0])
+        assert render(SECURED, files=[folder / "values.yaml"]) != render(SECURED)
 
 
 def test_quota_and_log_level_do_not_restart_pods():
@@ -296,28 +351,37 @@ def test_a_name_that_is_invalid_for_a_service_is_refused():
 
 def test_the_test_pod_reaches_the_members():
     objects = render({"networkPolicy": {"allowClientsFrom": [{"podSelector": {}}]}})
-    labels = objects["Pod", "kvd-test"]["metadata"]["labels"]
+    labels = helm_test_pod(objects)["metadata"]["labels"]
     allowed = [peer for rule in objects["NetworkPolicy", "kvd"]["spec"]["ingress"] for peer in rule.get("from", [])]
     assert {"podSelector": {"matchLabels": labels}} in allowed
 
 
 def test_other_namespaces_reach_the_client_port_only_with_tls_and_authentication():
-    everybody = {"ports": [{"port": "client", "protocol": "TCP"}]}
-    neighbours = everybody | {"from": [{"podSelector": {}}]}
     users = {"auth": {"enabled": True}}
-    cases = [({}, neighbours), (users, neighbours)]
+    cases = [({}, False), (users, False)]
     for tls in {"secretName": "mine"}, {"issuerRef": {"name": "ca"}}:
         cases += [
-            ({"tls": {"client": tls}}, neighbours),
-            ({"tls": {"client": tls}} | users, everybody),
-            ({"tls": {"client": tls | {"requireCertificates": True}}}, everybody),
+            ({"tls": {"client": tls}}, False),
+            ({"tls": {"client": tls | {"allowPlaintext": True}}} | users, False),
+            ({"tls": {"client": tls}} | users, True),
+            ({"tls": {"client": tls | {"requireCertificates": True}}}, True),
         ]
-    for values, wanted in cases:
-        assert wanted in render(values)["NetworkPolicy", "kvd"]["spec"]["ingress"], values
+    # An upgrade changes the policy at once, so the policy must skip the unsecured pods of other revisions.
+    opening = render(SECURED)["NetworkPolicy", "kvd-secured"]["spec"]
+    assert opening["ingress"] == [{"ports": [{"port": "client", "protocol": "TCP"}]}]
+    assert opening["podSelector"]["matchExpressions"] == [{"key": "kvd/unsecured", "operator": "DoesNotExist"}]
+    for values, secured in cases:
+        objects = render(values)
+        assert (
+            opening["ingress"][0] | {"from": [{"podSelector": {}}]}
+            in objects["NetworkPolicy", "kvd"]["spec"]["ingress"]
+        )
+        assert (("NetworkPolicy", "kvd-secured") in objects) == secured, values
+        assert ("kvd/unsecured" not in pod_of(objects)["metadata"]["labels"]) == secured, values
 
 
 def test_kvctl_logs_in_without_tls_only_if_the_members_have_none():
-    for tls, wanted in ({}, 2), ({"secretName": "mine"}, 0):  # In the members and in `helm test`.
+    for tls, wanted in ({}, 1), ({"secretName": "mine"}, 0):
         text = template({"auth": {"enabled": True}, "tls": {"client": tls}})
         assert text.count("KVCTL_INSECURE_CREDENTIALS") == wanted
 
@@ -427,7 +491,7 @@ def test_the_token_comes_from_a_secret_or_from_the_name():
 def test_pods_meet_the_restricted_security_standard():
     for values, files in CASES.values():
         objects = render(values, files=files)
-        specs = [pod_of(objects)["spec"], objects["Pod", "kvd-test"]["spec"]]
+        specs = [pod_of(objects)["spec"], helm_test_pod(objects)["spec"]]
         for spec in specs:
             assert spec["securityContext"]["runAsNonRoot"]
             assert spec["securityContext"]["seccompProfile"]["type"] == "RuntimeDefault"

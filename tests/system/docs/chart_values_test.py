@@ -19,10 +19,9 @@ INTRODUCTION = """\
 
 The settings of the [Helm chart](../helm/kvd/README.md). Change one with `--set NAME=VALUE`, or in a copy of
 [values.yaml](../helm/kvd/values.yaml). [Flags of kvd](flags.md) that have no setting here go into `config`.
-
-| value | default | meaning |
-|---|---|---|
+`<name>` stands for the name of the objects, which is `kvd` for a release named `kvd`.
 """
+TABLE = "\n{}\n\n| value | default | meaning |\n|---|---|---|\n"
 
 
 def meaning_of(key):
@@ -32,16 +31,18 @@ def meaning_of(key):
     return re.sub(r"`[^`]*`|([<*])", lambda found: "\\" + found[1] if found[1] else found[0], text)
 
 
-def rows_of(mapping, prefix="", group_has_meaning=False):
+def rows_of(mapping, prefix=""):
     """A row for each value, and for each group that has a comment. A mapping on one line counts as one value."""
     for key, value in mapping.value:
         name, meaning = prefix + key.value, meaning_of(key)
+        if heading := re.search(r"(## .*)\n\n(?:# .*\n)*\Z", VALUES[: key.start_mark.index]):
+            yield TABLE.format(heading[1])
         if isinstance(value, yaml.MappingNode) and not value.flow_style:
             if meaning:
                 yield f"| `{name}` | | {meaning} |\n"
-            yield from rows_of(value, name + ".", bool(meaning))
+            yield from rows_of(value, name + ".")
         else:
-            assert meaning or group_has_meaning, f"values.yaml does not explain {name}; put a comment `# -- …` above it"
+            assert meaning, f"values.yaml does not explain {name}; put a comment `# -- …` above it"
             yield f"| `{name}` | `{VALUES[value.start_mark.index : value.end_mark.index]}` | {meaning} |\n"
 
 

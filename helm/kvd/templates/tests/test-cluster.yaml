@@ -1,15 +1,4 @@
-# `helm test` writes a key, reads it from every member, and watches it. It does not check the number
-# of members, because `kubectl scale` may have changed it.
-apiVersion: v1
-kind: Pod
-metadata:
-  name: {{ include "kvd.fullname" . }}-test
-  namespace: {{ include "kvd.namespace" . }}
-  labels:
-    {{- include "kvd.testLabels" . | nindent 4 }}
-  annotations:
-    helm.sh/hook: test
-    helm.sh/hook-delete-policy: before-hook-creation,hook-succeeded
+{{- define "kvd.testSpec" -}}
 spec:
   restartPolicy: Never
   automountServiceAccountToken: false
@@ -18,6 +7,14 @@ spec:
     {{- toYaml .Values.podSecurityContext | nindent 4 }}
   {{- with concat .Values.global.imagePullSecrets .Values.image.pullSecrets }}
   imagePullSecrets:
+    {{- toYaml . | nindent 4 }}
+  {{- end }}
+  {{- with .Values.nodeSelector }}
+  nodeSelector:
+    {{- toYaml . | nindent 4 }}
+  {{- end }}
+  {{- with .Values.tolerations }}
+  tolerations:
     {{- toYaml . | nindent 4 }}
   {{- end }}
   containers:
@@ -33,9 +30,28 @@ spec:
         {{- toYaml .Values.containerSecurityContext | nindent 8 }}
   {{- with include "kvd.testSecretVolumes" . }}
       env:
-        {{- include "kvd.kvctlEnv" $ | trim | nindent 8 }}
+        {{- if include "kvd.tls" $ }}
+        - {name: KVCTL_CACERT, value: /run/kvd/tls/ca.crt}
+        {{- end }}
+        {{- with include "kvd.kvctlEnv" $ }}{{ trim . | nindent 8 }}{{ end }}
       volumeMounts:
         {{- include "kvd.secretMounts" . | trim | nindent 8 }}
   volumes:
     {{- trim . | nindent 4 }}
   {{- end }}
+{{- end -}}
+
+# `helm test` runs `kvctl check cluster`. It does not check the number of members, because
+# `kubectl scale` may have changed it.
+apiVersion: v1
+kind: Pod
+metadata:
+  # `helm template | kubectl apply` creates this pod too, and cannot change it. So each spec has its own name.
+  name: {{ include "kvd.fullname" . }}-test-{{ include "kvd.testSpec" . | sha256sum | trunc 6 }}
+  namespace: {{ include "kvd.namespace" . }}
+  labels:
+    {{- include "kvd.testLabels" . | nindent 4 }}
+  annotations:
+    helm.sh/hook: test
+    helm.sh/hook-delete-policy: before-hook-creation,hook-succeeded
+{{ include "kvd.testSpec" . }}

@@ -115,8 +115,8 @@ stringData:
 
 ---
 # Source: kvd/templates/secrets-generated.yaml
-# The members fill this Secret with a random value. It has no data here, so that helm and kubectl
-# apply never overwrite that value.
+# The members fill this object. It has no data here, so that helm and kubectl apply never overwrite
+# what the members wrote.
 apiVersion: v1
 kind: Secret
 metadata:
@@ -156,72 +156,6 @@ metadata:
 
 ---
 # Source: kvd/templates/configmap.yaml
-apiVersion: v1
-kind: ConfigMap
-metadata:
-  name: kvd
-  namespace: default
-  labels:
-    app.kubernetes.io/name: kvd
-    app.kubernetes.io/instance: kvd
-    app.kubernetes.io/component: server
-    app.kubernetes.io/version: "0.2.0"
-    app.kubernetes.io/managed-by: Helm
-    helm.sh/chart: kvd-0.2.0
-    team: storage
-  annotations:
-    note: x
-data:
-  kvd.yaml: |
-    auth-kubernetes: kvd
-    auth-root-password-file: /run/kvd/root/password
-    auto-compaction-mode: periodic
-    auto-compaction-retention: 1h
-    backup-interval: 5s
-    backup-key-file: /run/kvd/backup/keys
-    backup-retention: 30d
-    backup-url: s3://bucket/kvd?endpoint=https://s3.example&region=r
-    bootstrap-marker: configmap
-    bootstrap-marker-name: kvd-cluster
-    bootstrap-max-founders: 3
-    bootstrap-on-total-loss: halt
-    busy-poll: true
-    cert-file: /run/kvd/tls/tls.crt
-    client-cert-auth: true
-    data-dir: /var/lib/kvd/data
-    desired-replicas-file: /etc/kvd/topology/replicas
-    desired-replicas-poll-interval: 10s
-    desired-replicas-source: apiserver
-    election-timeout: 1000
-    heartbeat-interval: 100
-    key-file: /run/kvd/tls/tls.key
-    kubernetes-namespace: default
-    kubernetes-peer-service: kvd-peer
-    kubernetes-statefulset: kvd
-    listen-client-urls: https://0.0.0.0:2379
-    listen-metrics-urls: http://0.0.0.0:2381
-    listen-peer-urls: http://0.0.0.0:2380
-    max-catching-up: 2
-    max-txn-ops: 256
-    max-voters: 7
-    membership-replace-after-inactive: 10s
-    membership-stability-window: 30s
-    membership-unreachable-before-remove: 30s
-    memory-limit-fraction: 0.5
-    peer-secret-name: kvd-peer
-    restore-bump-revision: 1000000000
-    restore-cluster-id: "1e5"
-    restore-from: s3://bucket/old
-    restore-to-time: "2026-05-04T12:30:00Z"
-    shutdown-delay: 5s
-    shutdown-drain-timeout: 15s
-    shutdown-guard-max-wait: 120s
-    shutdown-leave-timeout: 45s
-    standby-learners: false
-    termination-grace-period: 180s
-    trusted-ca-file: /run/kvd/tls/ca.crt
----
-# Source: kvd/templates/configmap.yaml
 # Settings that members read again while they run. Changes reach them within two minutes, without a
 # restart.
 apiVersion: v1
@@ -243,6 +177,27 @@ data:
   kvd.yaml: |
     quota-backend-bytes: 0
     log-level: info
+---
+# Source: kvd/templates/configmap.yaml
+# The declared users. Changes reach the members within two minutes, without a restart.
+apiVersion: v1
+kind: ConfigMap
+metadata:
+  name: kvd-users
+  namespace: default
+  labels:
+    app.kubernetes.io/name: kvd
+    app.kubernetes.io/instance: kvd
+    app.kubernetes.io/component: server
+    app.kubernetes.io/version: "0.2.0"
+    app.kubernetes.io/managed-by: Helm
+    helm.sh/chart: kvd-0.2.0
+    team: storage
+  annotations:
+    note: x
+data:
+  users.yaml: |
+    {}
 
 ---
 # Source: kvd/templates/extra-objects.yaml
@@ -253,7 +208,8 @@ metadata:
 
 ---
 # Source: kvd/templates/role.yaml
-# Access to named objects only. No permission to create or list objects.
+# Access to named objects only. No permission to create or list objects. The rules do not depend on
+# the values, because pods of an earlier revision need them too.
 apiVersion: rbac.authorization.k8s.io/v1
 kind: Role
 metadata:
@@ -276,11 +232,11 @@ rules:
     verbs: ["get"]
   - apiGroups: [""]
     resources: ["configmaps"]
-    resourceNames: ["kvd-cluster"]
+    resourceNames: [kvd-cluster, kvd-auto-ca]
     verbs: ["get", "patch"]
   - apiGroups: [""]
     resources: ["secrets"]
-    resourceNames: ["kvd-peer"]
+    resourceNames: [kvd-peer, kvd-root, kvd-auto-ca]
     verbs: ["get", "patch"]
 
 ---
@@ -375,11 +331,11 @@ spec:
     - name: peer
       port: 2380
       targetPort: peer
-      appProtocol: grpc
+      appProtocol: tls
     - name: client
       port: 2379
       targetPort: client
-      appProtocol: grpc
+      appProtocol: tls
     - name: admin
       port: 2381
       targetPort: admin
@@ -406,6 +362,10 @@ metadata:
     note: x
 spec:
   type: LoadBalancer
+  loadBalancerSourceRanges: 
+    - 192.0.2.0/24
+  loadBalancerClass: "example.com/lb"
+  externalTrafficPolicy: Local
   ipFamilyPolicy: PreferDualStack
   ipFamilies: 
     - IPv6
@@ -419,6 +379,7 @@ spec:
       port: 2379
       targetPort: client
       appProtocol: tls
+      nodePort: 32379
 
 ---
 # Source: kvd/templates/statefulset.yaml
@@ -457,7 +418,55 @@ spec:
   template:
     metadata:
       annotations:
-        checksum/config: 0a0970277871be52d613c66c1aac17bbbf913819bad3eef5a60c992c41331755
+        kvd/settings: |
+          auth-kubernetes: kvd
+          auth-root-password-file: /run/kvd/root/password
+          auth-users-file: /etc/kvd/users.yaml
+          auto-compaction-mode: periodic
+          auto-compaction-retention: 1h
+          backup-interval: 5s
+          backup-key-file: /run/kvd/backup/keys
+          backup-retention: 30d
+          backup-url: s3://bucket/kvd?endpoint=https://s3.example&region=r
+          bootstrap-marker: configmap
+          bootstrap-marker-name: kvd-cluster
+          bootstrap-max-founders: 3
+          bootstrap-on-total-loss: halt
+          busy-poll: true
+          cert-file: /run/kvd/tls/tls.crt
+          client-cert-auth: true
+          data-dir: /var/lib/kvd/data
+          desired-replicas-file: /etc/kvd/topology/replicas
+          desired-replicas-poll-interval: 10s
+          desired-replicas-source: apiserver
+          election-timeout: 1000
+          heartbeat-interval: 100
+          key-file: /run/kvd/tls/tls.key
+          kubernetes-namespace: default
+          kubernetes-peer-service: kvd-peer
+          kubernetes-statefulset: kvd
+          listen-client-urls: https://0.0.0.0:2379
+          listen-metrics-urls: http://0.0.0.0:2381
+          listen-peer-urls: http://0.0.0.0:2380
+          max-catching-up: 2
+          max-txn-ops: 256
+          max-voters: 7
+          membership-replace-after-inactive: 10s
+          membership-stability-window: 30s
+          membership-unreachable-before-remove: 30s
+          memory-limit-fraction: 0.5
+          peer-secret-name: kvd-peer
+          restore-bump-revision: 1000000000
+          restore-cluster-id: "1e5"
+          restore-from: s3://bucket/old
+          restore-to-time: "2026-05-04T12:30:00Z"
+          shutdown-delay: 5s
+          shutdown-drain-timeout: 15s
+          shutdown-guard-max-wait: 120s
+          shutdown-leave-timeout: 45s
+          standby-learners: false
+          termination-grace-period: 180s
+          trusted-ca-file: /run/kvd/tls/ca.crt
         pod: annotation
       labels:
         app.kubernetes.io/component: server
@@ -476,6 +485,10 @@ spec:
           valueFrom:
             fieldRef:
               fieldPath: metadata.name
+        - name: KVD_KUBERNETES_NODE
+          valueFrom:
+            fieldRef:
+              fieldPath: spec.nodeName
         - name: KVD_INITIAL_CLUSTER_TOKEN
           valueFrom:
             secretKeyRef:
@@ -557,6 +570,8 @@ spec:
         - mountPath: /var/run/secrets/kubernetes.io/serviceaccount
           name: apiserver
           readOnly: true
+        - mountPath: /run/kvd/users
+          name: users
         - mountPath: /run/kvd/backup
           name: backup
         - mountPath: /run/kvd/tls
@@ -601,8 +616,18 @@ spec:
       - name: config
         projected:
           sources:
+          - downwardAPI:
+              items:
+              - fieldRef:
+                  apiVersion: v1
+                  fieldPath: metadata.annotations['kvd/settings']
+                path: kvd.yaml
           - configMap:
-              name: kvd
+              items:
+              - key: users.yaml
+                path: users.yaml
+              name: kvd-users
+              optional: true
           - configMap:
               items:
               - key: kvd.yaml
@@ -626,6 +651,11 @@ spec:
               - fieldRef:
                   fieldPath: metadata.namespace
                 path: namespace
+      - name: users
+        secret:
+          defaultMode: 288
+          optional: true
+          secretName: kvd-users
       - name: backup
         secret:
           defaultMode: 288
@@ -653,6 +683,8 @@ spec:
       kind: PersistentVolumeClaim
       metadata:
         name: data
+        labels:
+          backup: "no"
       spec:
         accessModes:
           - ReadWriteOnce
@@ -690,11 +722,18 @@ spec:
     - client auth
   dnsNames:
     - "kvd"
-    - kvd.default.svc
-    - kvd-headless.default.svc
+    - "kvd.default"
+    - "kvd.default.svc"
+    - "kvd.default.svc.cluster.local"
+    - "kvd-headless"
+    - "kvd-headless.default"
+    - "kvd-headless.default.svc"
+    - "kvd-headless.default.svc.cluster.local"
+    - "*.kvd-peer.default"
     - "*.kvd-peer.default.svc"
-    - localhost
+    - "*.kvd-peer.default.svc.cluster.local"
     - "kvd.example"
+    - localhost
 
 ---
 # Source: kvd/templates/podmonitor.yaml
@@ -764,12 +803,13 @@ spec:
         - {action: replace, sourceLabels: [__meta_kubernetes_pod_name], targetLabel: instance}
 ---
 # Source: kvd/templates/tests/test-cluster.yaml
-# `helm test` writes a key, reads it from every member, and watches it. It does not check the number
-# of members, because `kubectl scale` may have changed it.
+# `helm test` runs `kvctl check cluster`. It does not check the number of members, because
+# `kubectl scale` may have changed it.
 apiVersion: v1
 kind: Pod
 metadata:
-  name: kvd-test
+  # `helm template | kubectl apply` creates this pod too, and cannot change it. So each spec has its own name.
+  name: kvd-test-eebb40
   namespace: default
   labels:
     app.kubernetes.io/name: kvd
@@ -790,6 +830,10 @@ spec:
     runAsUser: 65532
     seccompProfile:
       type: RuntimeDefault
+  nodeSelector:
+    disk: fast
+  tolerations:
+    - operator: Exists
   containers:
     - name: check
       image: registry.example/kvd:1.2.3

@@ -32,7 +32,7 @@ spec:
     - ports:
         - {port: client, protocol: TCP}
       from:
-        # Only pods of this namespace, unless clients use TLS and must authenticate.
+        # The pods of this namespace.
         - podSelector: {}
     - ports:
         - {port: admin, protocol: TCP}
@@ -97,55 +97,6 @@ metadata:
 data:
   replicas: "3"
 
----
-# Source: kvd/templates/configmap.yaml
-apiVersion: v1
-kind: ConfigMap
-metadata:
-  name: kvd
-  namespace: default
-  labels:
-    app.kubernetes.io/name: kvd
-    app.kubernetes.io/instance: kvd
-    app.kubernetes.io/component: server
-    app.kubernetes.io/version: "0.2.0"
-    app.kubernetes.io/managed-by: Helm
-    helm.sh/chart: kvd-0.2.0
-data:
-  kvd.yaml: |
-    auto-compaction-mode: periodic
-    auto-compaction-retention: 1h
-    bootstrap-marker: none
-    bootstrap-marker-name: kvd-cluster
-    bootstrap-max-founders: 3
-    bootstrap-on-total-loss: halt
-    busy-poll: false
-    data-dir: /var/lib/kvd/data
-    desired-replicas-file: /etc/kvd/topology/replicas
-    desired-replicas-poll-interval: 10s
-    desired-replicas-source: file
-    election-timeout: 1000
-    heartbeat-interval: 100
-    initial-cluster-token: default/kvd
-    kubernetes-namespace: default
-    kubernetes-peer-service: kvd-peer
-    kubernetes-statefulset: kvd
-    listen-client-urls: http://0.0.0.0:2379
-    listen-metrics-urls: http://0.0.0.0:2381
-    listen-peer-urls: http://0.0.0.0:2380
-    max-catching-up: 2
-    max-voters: 7
-    membership-replace-after-inactive: 10s
-    membership-stability-window: 30s
-    membership-unreachable-before-remove: 30s
-    memory-limit-fraction: 0.5
-    peer-secret-file: /run/kvd/peer/keys
-    shutdown-delay: 5s
-    shutdown-drain-timeout: 15s
-    shutdown-guard-max-wait: 120s
-    shutdown-leave-timeout: 45s
-    standby-learners: false
-    termination-grace-period: 180s
 ---
 # Source: kvd/templates/configmap.yaml
 # Settings that members read again while they run. Changes reach them within two minutes, without a
@@ -221,7 +172,7 @@ spec:
     - name: peer
       port: 2380
       targetPort: peer
-      appProtocol: grpc
+      appProtocol: tls
     - name: client
       port: 2379
       targetPort: client
@@ -292,11 +243,46 @@ spec:
   template:
     metadata:
       annotations:
-        checksum/config: 4135ce867d0c6c762460068546df50487b12df110b128f5fbe5b52d2ecf902aa
+        kvd/settings: |
+          auth-users-file: /etc/kvd/users.yaml
+          auto-compaction-mode: periodic
+          auto-compaction-retention: 1h
+          bootstrap-marker: none
+          bootstrap-marker-name: kvd-cluster
+          bootstrap-max-founders: 3
+          bootstrap-on-total-loss: halt
+          busy-poll: false
+          data-dir: /var/lib/kvd/data
+          desired-replicas-file: /etc/kvd/topology/replicas
+          desired-replicas-poll-interval: 10s
+          desired-replicas-source: file
+          election-timeout: 1000
+          heartbeat-interval: 100
+          initial-cluster-token: default/kvd
+          kubernetes-namespace: default
+          kubernetes-peer-service: kvd-peer
+          kubernetes-statefulset: kvd
+          listen-client-urls: http://0.0.0.0:2379
+          listen-metrics-urls: http://0.0.0.0:2381
+          listen-peer-urls: http://0.0.0.0:2380
+          max-catching-up: 2
+          max-voters: 7
+          membership-replace-after-inactive: 10s
+          membership-stability-window: 30s
+          membership-unreachable-before-remove: 30s
+          memory-limit-fraction: 0.5
+          peer-secret-file: /run/kvd/peer/keys
+          shutdown-delay: 5s
+          shutdown-drain-timeout: 15s
+          shutdown-guard-max-wait: 120s
+          shutdown-leave-timeout: 45s
+          standby-learners: false
+          termination-grace-period: 180s
       labels:
         app.kubernetes.io/component: server
         app.kubernetes.io/instance: kvd
         app.kubernetes.io/name: kvd
+        kvd/unsecured: "true"
     spec:
       automountServiceAccountToken: false
       containers:
@@ -308,6 +294,10 @@ spec:
           valueFrom:
             fieldRef:
               fieldPath: metadata.name
+        - name: KVD_KUBERNETES_NODE
+          valueFrom:
+            fieldRef:
+              fieldPath: spec.nodeName
         image: kvd:0.2.0
         imagePullPolicy: IfNotPresent
         livenessProbe:
@@ -359,6 +349,8 @@ spec:
           readOnly: true
         - mountPath: /tmp
           name: tmp
+        - mountPath: /run/kvd/users
+          name: users
         - mountPath: /run/kvd/peer
           name: peer
       enableServiceLinks: false
@@ -393,8 +385,18 @@ spec:
       - name: config
         projected:
           sources:
+          - downwardAPI:
+              items:
+              - fieldRef:
+                  apiVersion: v1
+                  fieldPath: metadata.annotations['kvd/settings']
+                path: kvd.yaml
           - configMap:
-              name: kvd
+              items:
+              - key: users.yaml
+                path: users.yaml
+              name: kvd-users
+              optional: true
           - configMap:
               items:
               - key: kvd.yaml
@@ -407,6 +409,11 @@ spec:
               name: kvd-topology
       - emptyDir: {}
         name: tmp
+      - name: users
+        secret:
+          defaultMode: 288
+          optional: true
+          secretName: kvd-users
       - name: peer
         secret:
           defaultMode: 288
@@ -427,12 +434,13 @@ spec:
             storage: 10Gi
 ---
 # Source: kvd/templates/tests/test-cluster.yaml
-# `helm test` writes a key, reads it from every member, and watches it. It does not check the number
-# of members, because `kubectl scale` may have changed it.
+# `helm test` runs `kvctl check cluster`. It does not check the number of members, because
+# `kubectl scale` may have changed it.
 apiVersion: v1
 kind: Pod
 metadata:
-  name: kvd-test
+  # `helm template | kubectl apply` creates this pod too, and cannot change it. So each spec has its own name.
+  name: kvd-test-317a89
   namespace: default
   labels:
     app.kubernetes.io/name: kvd

@@ -1,0 +1,72 @@
+{{/* What is installed already. `helm template` sees nothing of it, so the chart must work without. */}}
+
+{{/* An object of this release as JSON, or nothing. Arguments: root, API version, kind, name. */}}
+{{- define "kvd.installed" -}}
+{{- $root := first . -}}
+{{- $object := lookup (index . 1) (index . 2) (include "kvd.namespace" $root) (index . 3) -}}
+{{- if eq (dig "metadata" "annotations" "meta.helm.sh/release-name" "" $object) $root.Release.Name -}}
+{{- if eq (dig "metadata" "labels" "app.kubernetes.io/component" "" $object) "server" }}{{ toJson $object }}{{ end -}}
+{{- end -}}
+{{- end -}}
+
+{{/* The chart's default ServiceAccount as JSON, if it exists although the values name another one. */}}
+{{- define "kvd.formerServiceAccount" -}}
+{{- $name := include "kvd.fullname" . -}}
+{{- if and .Values.rbac.create (ne $name (include "kvd.serviceAccount" .)) -}}
+{{- include "kvd.installed" (list . "v1" "ServiceAccount" $name) -}}
+{{- end -}}
+{{- end -}}
+
+{{/* The values of `persistence` that a list of claim templates stands for, as JSON. */}}
+{{- define "kvd.persistenceOf" -}}
+{{- range . -}}
+{{- toJson (dict "size" .spec.resources.requests.storage "storageClass" (.spec.storageClassName | default "")
+  "accessModes" .spec.accessModes "labels" (.metadata.labels | default dict) "annotations" (.metadata.annotations | default dict)) -}}
+{{- end -}}
+{{- end -}}
+
+{{/* Refuses an upgrade that would fail halfway or do harm, before helm changes any object. */}}
+{{- define "kvd.validateUpgrade" -}}
+{{- $name := include "kvd.fullname" . -}}
+{{- $ns := include "kvd.namespace" . -}}
+{{- with include "kvd.installed" (list . "apps/v1" "StatefulSet" $name) -}}
+{{- $set := fromJson . -}}
+{{- $old := include "kvd.persistenceOf" $set.spec.volumeClaimTemplates -}}
+{{- $new := include "kvd.persistenceOf" (include "kvd.claimTemplates" $ | fromYamlArray) -}}
+{{- if ne (empty $old) (empty $new) -}}
+{{- fail "persistence.enabled cannot change in a running release. Nothing was changed. Save a snapshot, and restore it into a new release" -}}
+{{- end -}}
+{{- range $key, $was := fromJson ($old | default "{}") -}}
+{{- $wanted := get (fromJson $new) $key -}}
+{{- $orphan := printf "  kubectl -n %s delete statefulset %s --cascade=orphan" $ns $name -}}
+{{- if ne $key "size" -}}
+{{- if not (deepEqual $was $wanted) -}}
+{{- fail (printf "persistence.%s: the StatefulSet has %s, and Kubernetes cannot change that. Nothing was changed. Keep that value. To change it for new volumes only, run this command and repeat the upgrade; the pods keep running:\n%s" $key (toJson $was) $orphan) -}}
+{{- end -}}
+{{- else if lt (include "kvd.bytes" $wanted | int64) (include "kvd.bytes" $was | int64) -}}
+{{- fail (printf "persistence.size=%s: the volumes have %s, and cannot shrink. Nothing was changed. Add --set persistence.size=%s" $wanted $was $was) -}}
+{{- else if ne (include "kvd.bytes" $wanted) (include "kvd.bytes" $was) -}}
+{{- $claims := "" -}}
+{{- range until (max 1 $set.spec.replicas | int) }}{{ $claims = printf "%s data-%s-%d" $claims $name . }}{{ end -}}
+{{- $patch := printf `  kubectl -n %s patch pvc%s -p '{"spec":{"resources":{"requests":{"storage":"%s"}}}}' &&` $ns $claims $wanted -}}
+{{- fail (printf "persistence.size=%s: the volumes have %s, and helm cannot resize them. Nothing was changed. To keep the size, add --set persistence.size=%s. To grow the volumes, run these commands and repeat the upgrade; the pods keep running:\n%s\n%s" $wanted $was $was $patch $orphan) -}}
+{{- end -}}
+{{- end -}}
+{{- /* The Service changes at once, but the pods change one by one, or never. */ -}}
+{{- if and (ne $.Values.service.type "ClusterIP") (not $.Values.service.allowUnauthenticated) -}}
+{{- $inside := eq (dig "spec" "type" "ClusterIP" (lookup "v1" "Service" $ns $name)) "ClusterIP" -}}
+{{- $authenticates := regexMatch `"KVCTL_(USER|CERT)"` (toJson $set.spec.template) -}}
+{{- if and $inside (not (and $authenticates (eq (int $set.status.updatedReplicas) (int $set.status.replicas)))) -}}
+{{- fail (printf "service.type=%s could expose running pods that need no login. Nothing was changed. Upgrade without it first, and wait until all pods are updated" $.Values.service.type) -}}
+{{- end -}}
+{{- end -}}
+{{- else -}}
+{{- if .Release.IsUpgrade -}}
+{{- range (lookup "apps/v1" "StatefulSet" $ns "").items -}}
+{{- if and (ne .metadata.name $name) (deepEqual .spec.selector.matchLabels (include "kvd.selector" $ | fromYaml)) -}}
+{{- fail (printf "the new name %s would replace the cluster %s with an empty one. Nothing was changed. Set fullnameOverride=%s" $name .metadata.name .metadata.name) -}}
+{{- end -}}
+{{- end -}}
+{{- end -}}
+{{- end -}}
+{{- end -}}

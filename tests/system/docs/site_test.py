@@ -67,6 +67,9 @@ def test_tabs_search_and_reference_need_no_other_host(folder, stack):
     browser.get(f"{site}/docs/upgrade.html?q=Consul")
     await_text("ol li pre", "apt install")  # The command of a numbered step.
     await_text(".md-search-result", "Take Consul")
+    for word in "Quickstart", "GitOps", "mTLS", "LoadBalancer":
+        browser.get(f"{site}/docs/upgrade.html?q={word.lower()}")
+        await_text(".md-search-result :is(h1, h2)", word)
 
     browser.get(f"{site}/reference/index.html")
     browser.find_element("link text", "kvd::Lock").click()

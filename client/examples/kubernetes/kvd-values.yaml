@@ -1,0 +1,7 @@
+tls:
+  client: {generate: true}
+auth:
+  enabled: true
+  serviceAccountAudience: kvd
+  users:
+    greeter: {serviceAccount: greeter, readwrite: [/greeter/]}

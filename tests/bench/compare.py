@@ -34,16 +34,20 @@ def loads(seconds):
     return [
         ("put 100x10", "per_second", ["put", *wide]),
         ("put 1x1", "per_second", ["put", "--target=leader", *timed]),
-        ("put 4000/s open loop, p99", "p99",
-         ["put", "--rate=4000", "--conns=10", "--streams=100", "--target=leader", *timed]),
+        (
+            "put 4000/s open loop, p99",
+            "p99",
+            ["put", "--rate=4000", "--conns=10", "--streams=100", "--target=leader", *timed],
+        ),
         ("linearizable get 100x10", "per_second", ["range", *wide]),
-        ("linearizable get 10x10", "per_second",
-         ["range", "--conns=10", "--streams=10", "--target=leader", *timed]),
-        ("serializable get 10x10", "per_second",
-         ["range", "--serializable", "--conns=10", "--streams=10", "--target=leader", *timed]),
+        ("linearizable get 10x10", "per_second", ["range", "--conns=10", "--streams=10", "--target=leader", *timed]),
+        (
+            "serializable get 10x10",
+            "per_second",
+            ["range", "--serializable", "--conns=10", "--streams=10", "--target=leader", *timed],
+        ),
         ("txn 10x10", "per_second", ["txn", "--conns=10", "--streams=10", "--target=leader", *timed]),
-        ("mixed 90/10 10x10", "per_second",
-         ["mixed", "--conns=10", "--streams=10", "--target=leader", *timed]),
+        ("mixed 90/10 10x10", "per_second", ["mixed", "--conns=10", "--streams=10", "--target=leader", *timed]),
     ]
 
 
@@ -52,8 +56,7 @@ def figure(result, name):
 
 
 def row(result, which):
-    return (figure(result, which), result.get("server_cpu_us_per_op"), result["latency_ms"]["p99"],
-            result["answers"])
+    return (figure(result, which), result.get("server_cpu_us_per_op"), result["latency_ms"]["p99"], result["answers"])
 
 
 def ordinary_round(servers, seconds):
@@ -63,8 +66,11 @@ def ordinary_round(servers, seconds):
 
 
 def wide_loads(servers, seconds, suffix):
-    return {name + suffix: row(servers.bench(*arguments), which)
-            for name, which, arguments in loads(seconds) if name.endswith("100x10")}
+    return {
+        name + suffix: row(servers.bench(*arguments), which)
+        for name, which, arguments in loads(seconds)
+        if name.endswith("100x10")
+    }
 
 
 def tls_round(servers, seconds):
@@ -78,15 +84,21 @@ def users_round(servers, seconds):
     each run is compared with its neighbour. Returns the pair with the median ratio."""
     servers.await_serving()
     fill(servers, KEYS)
-    for line in ("user add root:root", "user add reader:reader", "role add reader",
-                 "role grant-permission reader read k --prefix", "user grant-role reader reader"):
+    for line in (
+        "user add root:root",
+        "user add reader:reader",
+        "role add reader",
+        "role grant-permission reader read k --prefix",
+        "user grant-role reader reader",
+    ):
         servers.kvctl(*line.split())
     name, which, gets = next(load for load in loads(0.5) if load[0].endswith("get 100x10"))
 
     def with_users():
         servers.kvctl("auth", "enable")
-        with urllib.request.urlopen(f"http://127.0.0.1:{servers.client[0]}/v3/auth/authenticate",
-                                    b'{"name": "reader", "password": "reader"}') as response:
+        with urllib.request.urlopen(
+            f"http://127.0.0.1:{servers.client[0]}/v3/auth/authenticate", b'{"name": "reader", "password": "reader"}'
+        ) as response:
             result = servers.bench(*gets, "--token=" + json.load(response)["token"])
         servers.kvctl("--user=root:root", "auth", "disable")
         return row(result, which)
@@ -94,7 +106,11 @@ def users_round(servers, seconds):
     pairs = []
     for _ in range(round(1.5 * seconds)):
         plain, users, users_again, plain_again = (
-            row(servers.bench(*gets), which), with_users(), with_users(), row(servers.bench(*gets), which))
+            row(servers.bench(*gets), which),
+            with_users(),
+            with_users(),
+            row(servers.bench(*gets), which),
+        )
         pairs += [(plain, users), (plain_again, users_again)]
     pairs.sort(key=lambda pair: pair[1][1] / pair[0][1])
     return dict(zip((name, name + ", users"), pairs[len(pairs) // 2]))
@@ -106,40 +122,55 @@ def one_round(servers, seconds):
     fill(servers, KEYS)
     timed = ["--target=leader", f"--duration={seconds}", f"--warmup={min(2, seconds / 4)}"]
     keys = [*timed, f"--key-space={KEYS}"]
-    return {f"{name}, p50 ms": row(servers.bench(*arguments), "p50") for name, arguments in [
-        ("linearizable get", ["range", *keys]),
-        ("serializable get", ["range", "--serializable", *keys]),
-        ("put", ["put", *keys]),
-        ("lease keep-alive", ["lease-keepalive", *timed])]}
+    return {
+        f"{name}, p50 ms": row(servers.bench(*arguments), "p50")
+        for name, arguments in [
+            ("linearizable get", ["range", *keys]),
+            ("serializable get", ["range", "--serializable", *keys]),
+            ("put", ["put", *keys]),
+            ("lease keep-alive", ["lease-keepalive", *timed]),
+        ]
+    }
 
 
 def api_round(servers, seconds):
     """Measures watchers, leases, transactions, and puts during a backup."""
     servers.await_serving()
     # Measure memory first, before other loads use some.
-    idle = servers.bench("range", "--total=1", "--serializable", "--watchers=100000",
-                         "--watch-streams=1000", "--watch-conns=10")
+    idle = servers.bench(
+        "range", "--total=1", "--serializable", "--watchers=100000", "--watch-streams=1000", "--watch-conns=10"
+    )
     answers = {"RSS with 100000 idle watchers, MiB": (idle["rss_bytes"][0] / (1 << 20), None, None, {})}
     fill(servers, KEYS)
     common = ["--conns=10", "--streams=10", f"--duration={seconds}", f"--warmup={min(2, seconds / 4)}"]
     watchers = ["--watchers=1000", "--watch-streams=100", "--watch-conns=10"]
     wide = [*common, f"--key-space={KEYS}"]
     for name, which, arguments in [
-            ("watch fan-out, events/s", "events_per_second",
-             ["put", *common, "--key-space=1", *watchers, "--watched=written"]),
-            ("lease grant", "per_second", ["lease-grant", *common]),
-            ("txn (compare, put)", "per_second", ["txn", *wide]),
-            ("put", "per_second", ["put", *wide]),
-            ("put, 1000 watchers of other keys", "per_second", ["put", *wide, *watchers]),
-            ("put again", "per_second", ["put", *wide])]:
+        (
+            "watch fan-out, events/s",
+            "events_per_second",
+            ["put", *common, "--key-space=1", *watchers, "--watched=written"],
+        ),
+        ("lease grant", "per_second", ["lease-grant", *common]),
+        ("txn (compare, put)", "per_second", ["txn", *wide]),
+        ("put", "per_second", ["put", *wide]),
+        ("put, 1000 watchers of other keys", "per_second", ["put", *wide, *watchers]),
+        ("put again", "per_second", ["put", *wide]),
+    ]:
         answers[name] = row(servers.bench(*arguments), which)
     fill(servers, SNAPSHOT_KEYS)
     # The puts are sent at a fixed rate for longer than the backup takes. The disk alone can cause
     # slow puts, too, so the same load runs without a backup first.
-    for name, backup_too in [("slowest put without backup, ms", False),
-                             ("slowest put during a backup, ms", True)]:
-        puts = servers.spawn("put", "--conns=4", "--streams=10", "--rate=500", "--duration=15",
-                             "--warmup=1", f"--key-space={SNAPSHOT_KEYS}")
+    for name, backup_too in [("slowest put without backup, ms", False), ("slowest put during a backup, ms", True)]:
+        puts = servers.spawn(
+            "put",
+            "--conns=4",
+            "--streams=10",
+            "--rate=500",
+            "--duration=15",
+            "--warmup=1",
+            f"--key-space={SNAPSHOT_KEYS}",
+        )
         if backup_too:
             time.sleep(3)
             backup = servers.bench("snapshot", "--total=1")
@@ -153,8 +184,16 @@ def big_round(servers, seconds, idle):
     """Measures a large store: ranges by page, memory, and a restart after kill -9."""
     servers.await_serving()
     answers = {}
-    page = ["range", "--whole-range", "--limit=1000", "--conns=2", "--streams=2", "--target=leader",
-            f"--duration={seconds}", "--warmup=0.5"]
+    page = [
+        "range",
+        "--whole-range",
+        "--limit=1000",
+        "--conns=2",
+        "--streams=2",
+        "--target=leader",
+        f"--duration={seconds}",
+        "--warmup=0.5",
+    ]
     for keys in RANGE_KEYS:
         fill(servers, keys)
         answers[f"range limit=1000 of {keys} keys"] = row(servers.bench(*page), "per_second")
@@ -162,11 +201,16 @@ def big_round(servers, seconds, idle):
     answers[f"count of {keys} keys"] = row(result, "per_second")
     fill(servers, MEMORY_KEYS)
     time.sleep(idle)
-    rss = statistics.median(
-        servers.bench("range", "--total=1", "--serializable")["rss_bytes"]) / (1 << 20)
+    rss = statistics.median(servers.bench("range", "--total=1", "--serializable")["rss_bytes"]) / (1 << 20)
     answers[f"RSS with {MEMORY_KEYS} keys, MiB"] = (rss, None, None, {})
-    gets = ["range", "--conns=10", "--streams=10", "--target=leader", f"--key-space={MEMORY_KEYS}",
-            f"--duration={seconds}"]
+    gets = [
+        "range",
+        "--conns=10",
+        "--streams=10",
+        "--target=leader",
+        f"--key-space={MEMORY_KEYS}",
+        f"--duration={seconds}",
+    ]
     servers.bench(*gets, "--seed=2")  # Fills the caches, by another sequence of keys.
     answers[f"linearizable get of {MEMORY_KEYS} keys"] = row(servers.bench(*gets), "per_second")
     number = len(servers.processes) - 1
@@ -174,8 +218,7 @@ def big_round(servers, seconds, idle):
     servers.processes[number].wait()
     began = time.monotonic()
     servers.start(number)
-    probe = [BIN / "kvbench", "range", f"--endpoints=127.0.0.1:{servers.client[number]}", "--total=1",
-             "--serializable"]
+    probe = [BIN / "kvbench", "range", f"--endpoints=127.0.0.1:{servers.client[number]}", "--total=1", "--serializable"]
     while True:
         result = subprocess.run(probe + servers.bench_flags(), capture_output=True, text=True)
         statuses = json.loads(result.stdout)["answers"] if result.returncode == 0 else {}
@@ -223,10 +266,20 @@ def large_round(servers, gigabytes, value_sizes):
         parts = max(1, round(gigabytes / 2))
         puts = int(gigabytes * 1e9 / parts / value_bytes)
         written = settled_bytes_written(servers)
-        results = [servers.bench(
-            "put", "--conns=10", "--streams=10", "--target=leader", f"--total={puts}",
-            f"--value-bytes={value_bytes}", f"--key-bytes={key_bytes}",
-            f"--key-space={int(1.14 * puts * parts)}", f"--seed={part + 1}") for part in range(parts)]
+        results = [
+            servers.bench(
+                "put",
+                "--conns=10",
+                "--streams=10",
+                "--target=leader",
+                f"--total={puts}",
+                f"--value-bytes={value_bytes}",
+                f"--key-bytes={key_bytes}",
+                f"--key-space={int(1.14 * puts * parts)}",
+                f"--seed={part + 1}",
+            )
+            for part in range(parts)
+        ]
         written = settled_bytes_written(servers) - written
         rates = [result["per_second"] * value_bytes / 1e6 for result in results]
         statuses = {code: 1 for result in results for code in result["answers"]}
@@ -234,26 +287,43 @@ def large_round(servers, gigabytes, value_sizes):
         answers[f"{size}, MB/s"] = (statistics.mean(rates), None, None, statuses)
         if parts > 1:
             answers[f"{size}, last 2 GB / first"] = (rates[-1] / rates[0], None, None, {})
-        answers[f"{size}, longest wait, ms"] = (
-            max(result["latency_ms"]["max"] for result in results), None, None, {})
+        answers[f"{size}, longest wait, ms"] = (max(result["latency_ms"]["max"] for result in results), None, None, {})
         answers[f"{size}, written / value bytes"] = (
-            written / len(servers.processes) / (parts * puts * value_bytes), None, None, {})
-        reads = servers.bench("range", "--conns=10", "--streams=10", "--target=leader", "--duration=5",
-                              f"--key-bytes={key_bytes}",
-                              f"--key-space={int(1.14 * puts * parts)}")
+            written / len(servers.processes) / (parts * puts * value_bytes),
+            None,
+            None,
+            {},
+        )
+        reads = servers.bench(
+            "range",
+            "--conns=10",
+            "--streams=10",
+            "--target=leader",
+            "--duration=5",
+            f"--key-bytes={key_bytes}",
+            f"--key-space={int(1.14 * puts * parts)}",
+        )
         answers[f"{size}, linearizable gets"] = row(reads, "per_second")
     return answers
 
 
 def compare_once(number, kinds, options):
     # --tls starts each server twice: without TLS and with it.
-    runs = [(kind, program, secured) for kind, program in kinds
-            for secured in ((False, True) if options.tls else (False,))]
+    runs = [
+        (kind, program, secured) for kind, program in kinds for secured in ((False, True) if options.tls else (False,))
+    ]
     answers = {kind: {} for kind, _ in kinds}
     for kind, program, secured in runs if number % 2 == 0 else runs[::-1]:
         stolen, all_ticks = steal()
-        servers = Servers(kind, program, options.members, options.dir,
-                          options.kvd_flag if kind == "kvd" else (), tls=secured, production=options.production)
+        servers = Servers(
+            kind,
+            program,
+            options.members,
+            options.dir,
+            options.kvd_flag if kind == "kvd" else (),
+            tls=secured,
+            production=options.production,
+        )
         try:
             if options.tls:
                 answers[kind] |= tls_round(servers, options.seconds)
@@ -273,8 +343,7 @@ def compare_once(number, kinds, options):
             servers.stop()
         stolen_now, all_now = steal()
         share = 100 * (stolen_now - stolen) / max(1, all_now - all_ticks)
-        print(f"round {number + 1}/{options.rounds} {kind}: done, {share:.1f} % CPU steal",
-              file=sys.stderr)
+        print(f"round {number + 1}/{options.rounds} {kind}: done, {share:.1f} % CPU steal", file=sys.stderr)
     return answers
 
 
@@ -283,31 +352,46 @@ def main():
     parser = argparse.ArgumentParser(prog="./dev bench", description=__doc__)
     parser.add_argument("--rounds", type=int, default=5, help="number of rounds (default: 5)")
     parser.add_argument("--seconds", type=float, default=6, help="duration of each load (default: 6)")
-    parser.add_argument("--members", type=int, default=None,
-                        help="members of each cluster (default: 3, or 1 with --api)")
+    parser.add_argument(
+        "--members", type=int, default=None, help="members of each cluster (default: 3, or 1 with --api)"
+    )
     kind = parser.add_mutually_exclusive_group()
-    kind.add_argument("--big", action="store_true",
-                      help="measure a store of a million keys instead: ranges, memory, restart")
-    kind.add_argument("--one", action="store_true",
-                      help="measure one client that waits for each answer instead")
-    kind.add_argument("--api", action="store_true",
-                      help="measure watchers, leases, transactions and backups instead")
-    kind.add_argument("--large", action="store_true",
-                      help="measure large values instead: throughput, waits, bytes written")
-    kind.add_argument("--tls", action="store_true",
-                      help="measure puts and gets without and with TLS on both ports instead")
-    kind.add_argument("--users", action="store_true",
-                      help="measure kvd's processor time per get without and with users instead")
+    kind.add_argument(
+        "--big", action="store_true", help="measure a store of a million keys instead: ranges, memory, restart"
+    )
+    kind.add_argument("--one", action="store_true", help="measure one client that waits for each answer instead")
+    kind.add_argument("--api", action="store_true", help="measure watchers, leases, transactions and backups instead")
+    kind.add_argument(
+        "--large", action="store_true", help="measure large values instead: throughput, waits, bytes written"
+    )
+    kind.add_argument(
+        "--tls", action="store_true", help="measure puts and gets without and with TLS on both ports instead"
+    )
+    kind.add_argument(
+        "--users", action="store_true", help="measure kvd's processor time per get without and with users instead"
+    )
     parser.add_argument("--production", action="store_true", help=PRODUCTION_HELP)
-    parser.add_argument("--gigabytes", type=float, default=1,
-                        help="with --large: how much to write of each size (default: 1)")
-    parser.add_argument("--value-bytes", type=int, nargs="+", default=[16384, 4096, 256],
-                        help="with --large: sizes of the values (default: 16384 4096 256)")
-    parser.add_argument("--idle", type=float, default=60,
-                        help="with --big: seconds to wait before memory is measured (default: 60)")
+    parser.add_argument(
+        "--gigabytes", type=float, default=1, help="with --large: how much to write of each size (default: 1)"
+    )
+    parser.add_argument(
+        "--value-bytes",
+        type=int,
+        nargs="+",
+        default=[16384, 4096, 256],
+        help="with --large: sizes of the values (default: 16384 4096 256)",
+    )
+    parser.add_argument(
+        "--idle", type=float, default=60, help="with --big: seconds to wait before memory is measured (default: 60)"
+    )
     parser.add_argument("--only-kvd", action="store_true", help="do not measure etcd")
-    parser.add_argument("--kvd-flag", action="append", default=[], metavar="FLAG",
-                        help="a flag for kvd, for example --kvd-flag=--lease-reads")
+    parser.add_argument(
+        "--kvd-flag",
+        action="append",
+        default=[],
+        metavar="FLAG",
+        help="a flag for kvd, for example --kvd-flag=--lease-reads",
+    )
     parser.add_argument("--dir", default=None, help="parent of the data directories (default: temp folder)")
     parser.add_argument("--json", default=None, help="write all results to this file")
     options = parser.parse_args()
@@ -336,10 +420,11 @@ def report_cost(rounds):
         for name in names:
             plain, _, feature = name.partition(", ")
             if feature:
-                rate, cpu = (statistics.median(r[kind][name][n] / r[kind][plain][n] for r in rounds)
-                             for n in (0, 1))
-                print(f"{kind}, {plain}: with {feature}, {rate:.1%} of the rate and {cpu:.1%} of the "
-                      "processor time per request")
+                rate, cpu = (statistics.median(r[kind][name][n] / r[kind][plain][n] for r in rounds) for n in (0, 1))
+                print(
+                    f"{kind}, {plain}: with {feature}, {rate:.1%} of the rate and {cpu:.1%} of the "
+                    "processor time per request"
+                )
 
 
 def report(rounds, options):

@@ -39,8 +39,10 @@ class Store(Servers):
         stolen, ticks = steal()
         result = self.bench("kubernetes", phase, *arguments, *self.object_flags)
         stolen_now, ticks_now = steal()
-        return result | {"steal": (stolen_now - stolen) / max(1, ticks_now - ticks),
-                         "disk_bytes": [disk_bytes(self.folder / f"m{n}") for n in range(3)]}
+        return result | {
+            "steal": (stolen_now - stolen) / max(1, ticks_now - ticks),
+            "disk_bytes": [disk_bytes(self.folder / f"m{n}") for n in range(3)],
+        }
 
     def grow(self, nodes):
         """Fills the store, and lets it finish the background work that the fill has caused."""
@@ -88,11 +90,13 @@ def table_part(kind, options):
         fill(small, 10 * options.table_nodes)
         loaded, idle = small.memory_mb(), pool.submit(idle_memory)
         with Store(kind, options) as store:
-            runs = {"fill": store.grow(options.table_nodes),
-                    "steady": store.run("updates", f"--rate={options.rate}", duration),
-                    "list": store.run("list"),
-                    "fast": store.run("updates", duration),
-                    "failover": store.run("updates", "--rate=200", "--duration=0.5", "--kill-leader")}
+            runs = {
+                "fill": store.grow(options.table_nodes),
+                "steady": store.run("updates", f"--rate={options.rate}", duration),
+                "list": store.run("list"),
+                "fast": store.run("updates", duration),
+                "failover": store.run("updates", "--rate=200", "--duration=0.5", "--kill-leader"),
+            }
         rows = {
             "as fast as possible: updates a second": runs["fast"]["per_second"],
             "as fast as possible: CPU of an update, us": runs["fast"]["server_cpu_us_per_op"],
@@ -105,7 +109,8 @@ def table_part(kind, options):
             "files of a member, MB": median(runs["list"]["disk_bytes"]) / 1e6,
             f"memory with {10 * options.table_nodes} values of 256 B, MB": loaded,
             f"the same {options.idle:g} s later, MB": idle.result(),
-            "kill -9 of the leader to next write, s": runs["failover"].get("failover_seconds", float("inf"))}
+            "kill -9 of the leader to next write, s": runs["failover"].get("failover_seconds", float("inf")),
+        }
     return {"rows": rows, "runs": runs}
 
 
@@ -123,17 +128,20 @@ def holds(step):
 
 def describe(steps):
     """One line with the medians of steps of one size. Resources are those of the member that uses most."""
+
     def middle(figure):
         return median([figure(step) for step in steps if figure(step) is not None] or [float("nan")])
 
-    return (f"{steps[0]['nodes']:7} nodes: held {sum(map(holds, steps))}/{len(steps)}, "
-            f"p99 write {middle(lambda s: s['latency_ms']['p99']):.1f} ms, "
-            f"watch {middle(lambda s: s['watch_delay_ms']['p99']):.1f} ms; "
-            f"list {middle(lambda s: s.get('list_seconds')):.1f} s, "
-            f"failover {middle(lambda s: s.get('failover_seconds')):.2f} s; "
-            f"a member: {middle(lambda s: max(s['cores'])):.2f} cores, "
-            f"{middle(lambda s: max(s['rss_bytes'])) / 1e6:.0f} MB memory, "
-            f"{middle(lambda s: max(s['disk_bytes'])) / 1e6:.0f} MB disk")
+    return (
+        f"{steps[0]['nodes']:7} nodes: held {sum(map(holds, steps))}/{len(steps)}, "
+        f"p99 write {middle(lambda s: s['latency_ms']['p99']):.1f} ms, "
+        f"watch {middle(lambda s: s['watch_delay_ms']['p99']):.1f} ms; "
+        f"list {middle(lambda s: s.get('list_seconds')):.1f} s, "
+        f"failover {middle(lambda s: s.get('failover_seconds')):.2f} s; "
+        f"a member: {middle(lambda s: max(s['cores'])):.2f} cores, "
+        f"{middle(lambda s: max(s['rss_bytes'])) / 1e6:.0f} MB memory, "
+        f"{middle(lambda s: max(s['disk_bytes'])) / 1e6:.0f} MB disk"
+    )
 
 
 def nodes_part(kind, options):
@@ -141,8 +149,7 @@ def nodes_part(kind, options):
     with Store(kind, options, options.pod_bytes) as store:
         for nodes in sorted(options.etcd_nodes if kind == "etcd" else options.nodes):
             filled = store.grow(nodes)
-            step = store.run("nodes", f"--duration={options.seconds}", "--kill-leader",
-                             f"--give-up={options.give_up}")
+            step = store.run("nodes", f"--duration={options.seconds}", "--kill-leader", f"--give-up={options.give_up}")
             steps.append(step | {"fill_seconds": filled["seconds"]})
             print(describe([step]) + f"; fill {filled['seconds']:.0f} s, steal {step['steal']:.0%}")
             misses = 0 if holds(step) else misses + 1
@@ -160,13 +167,20 @@ def hold_part(kind, options):
     for nodes in sorted(options.etcd_nodes if kind == "etcd" else options.nodes, reverse=True):
         with Store(kind, options, options.pod_bytes) as store:
             store.grow(nodes)
-            run = store.run("nodes", f"--duration={2.5 * options.compact_every}", "--kill-leader",
-                            f"--compact-every={options.compact_every}", f"--give-up={options.give_up}")
+            run = store.run(
+                "nodes",
+                f"--duration={2.5 * options.compact_every}",
+                "--kill-leader",
+                f"--compact-every={options.compact_every}",
+                f"--give-up={options.give_up}",
+            )
         runs.append(run)
         print(f"{describe([run])}; {run['seconds']:.0f} s, {run['compactions']} compactions, steal {run['steal']:.0%}")
-        rows |= {f"{nodes} nodes: p99 of writes or events, ms": worse_p99(run),
-                 f"{nodes} nodes: longest wait, ms": longest_wait(run),
-                 f"{nodes} nodes: pauses above {LIMIT_MS} ms": len(run["pauses"])}
+        rows |= {
+            f"{nodes} nodes: p99 of writes or events, ms": worse_p99(run),
+            f"{nodes} nodes: longest wait, ms": longest_wait(run),
+            f"{nodes} nodes: pauses above {LIMIT_MS} ms": len(run["pauses"]),
+        }
         if holds(run):
             break
     return {"rows": {"most nodes in a long run": nodes if holds(run) else 0, **rows}, "runs": runs}
@@ -189,22 +203,34 @@ def machine_stalls(path, done):
 def pauses_part(kind, options):
     with concurrent.futures.ThreadPoolExecutor() as pool, Store(kind, options) as store:
         store.grow(options.table_nodes)
-        load = pool.submit(store.run, "updates", f"--rate={options.rate}", f"--duration={options.pause_seconds}",
-                           f"--compact-every={options.pause_seconds / 4}")
+        load = pool.submit(
+            store.run,
+            "updates",
+            f"--rate={options.rate}",
+            f"--duration={options.pause_seconds}",
+            f"--compact-every={options.pause_seconds / 4}",
+        )
         stalls = machine_stalls(store.folder / "probe", load.done)
         run = load.result()
     for pause in run["pauses"]:
         start, end = pause["unix_time"], pause["unix_time"] + pause["ms"] / 1000
         pause["machine_ms"] = 1000 * sum(max(0, min(end, b) - max(start, a)) for a, b in stalls)
-        print(f"  {time.strftime('%T', time.localtime(start))}, second {pause['second_of_run']:.1f}: "
-              f"waits of up to {pause['longest_wait_ms']} ms during {pause['ms']} ms; "
-              f"the machine stalled for {pause['machine_ms']:.0f} ms")
+        print(
+            f"  {time.strftime('%T', time.localtime(start))}, second {pause['second_of_run']:.1f}: "
+            f"waits of up to {pause['longest_wait_ms']} ms during {pause['ms']} ms; "
+            f"the machine stalled for {pause['machine_ms']:.0f} ms"
+        )
     own = [p for p in run["pauses"] if p["longest_wait_ms"] - p["machine_ms"] >= LIMIT_MS]
-    return {"run": run, "stalls": stalls, "rows": {
-        "length of the run for pauses, s": run["seconds"],
-        "longest wait, ms": longest_wait(run),
-        f"pauses above {LIMIT_MS} ms": len(run["pauses"]),
-        "the same without the machine's stalls": len(own)}}
+    return {
+        "run": run,
+        "stalls": stalls,
+        "rows": {
+            "length of the run for pauses, s": run["seconds"],
+            "longest wait, ms": longest_wait(run),
+            f"pauses above {LIMIT_MS} ms": len(run["pauses"]),
+            "the same without the machine's stalls": len(own),
+        },
+    }
 
 
 PARTS = {"table": table_part, "nodes": nodes_part, "hold": hold_part, "pauses": pauses_part}
@@ -226,8 +252,15 @@ def report(results, svg):
         ratio = f"{median_low(row['kvd']) / base:.2f}" if base and row["kvd"] else "-"
         print(f"{name:44} {kvd:>24} {etcd:>24} {ratio:>9}")
     if ladders:
-        svg.write_text(latency_plot({kind: {nodes: list(map(worse_p99, steps)) for nodes, steps in ladder.items()}
-                                     for kind, ladder in ladders.items()}, LIMIT_MS))
+        svg.write_text(
+            latency_plot(
+                {
+                    kind: {nodes: list(map(worse_p99, steps)) for nodes, steps in ladder.items()}
+                    for kind, ladder in ladders.items()
+                },
+                LIMIT_MS,
+            )
+        )
         print(f"the plot is in {svg}")
     if not all(result["real_objects"] for result in results):
         print(GENERATED)
@@ -280,17 +313,28 @@ def measure(options):
     if not options.objects:
         print(GENERATED)
     results = []
-    runs = [(number, part, kind) for number in range(options.rounds) for part in options.parts
-            for kind in options.stores[::-1 if number % 2 else 1]
-            if part not in ("hold", "pauses") or number == 0]
+    runs = [
+        (number, part, kind)
+        for number in range(options.rounds)
+        for part in options.parts
+        for kind in options.stores[:: -1 if number % 2 else 1]
+        if part not in ("hold", "pauses") or number == 0
+    ]
     with contextlib.suppress(KeyboardInterrupt):
         for number, part, kind in runs:
             print(f"{time.strftime('%T')} round {number + 1}/{options.rounds}, {part}, {kind}")
             result = PARTS[part](kind, options)
             for name, value in result["rows"].items():
                 print(f"  {name}: {figure(value)}")
-            results.append({"part": part, "store": kind, "real_objects": bool(options.objects),
-                            "arguments": sys.argv[1:], **result})
+            results.append(
+                {
+                    "part": part,
+                    "store": kind,
+                    "real_objects": bool(options.objects),
+                    "arguments": sys.argv[1:],
+                    **result,
+                }
+            )
             options.json.write_text(json.dumps(results, indent=1))
     return results
 

@@ -9,10 +9,12 @@ LEFT, RIGHT, TOP, BOTTOM = 70, 680, 65, 370
 
 def axis(values, start, end):
     """Returns round ticks that enclose the values, and a function from a value to its position."""
-    ticks = [digit * 10 ** power for power in range(-3, 9) for digit in (1, 2, 5)]
+    ticks = [digit * 10**power for power in range(-3, 9) for digit in (1, 2, 5)]
     low, high = max(t for t in ticks if t <= min(values)), min(t for t in ticks if t > max(values))
-    return ([tick for tick in ticks if low <= tick <= high],
-            lambda value: round(start + (end - start) * math.log(value / low, high / low), 1))
+    return (
+        [tick for tick in ticks if low <= tick <= high],
+        lambda value: round(start + (end - start) * math.log(value / low, high / low), 1),
+    )
 
 
 def text(x, y, words, anchor="middle", color="#24292f"):
@@ -22,31 +24,43 @@ def text(x, y, words, anchor="middle", color="#24292f"):
 def latency_plot(stores, limit):
     """`stores` is {name: {nodes: [milliseconds of each round]}}."""
     # A run that gave up during its warm-up has no latency.
-    stores = {name: {nodes: rounds for nodes, rounds in store.items() if all(rounds)}
-              for name, store in stores.items()}
+    stores = {name: {nodes: rounds for nodes, rounds in store.items() if all(rounds)} for name, store in stores.items()}
     sizes = [size for store in stores.values() for size in store.items()]
     x_ticks, x = axis([nodes for nodes, _ in sizes] or [1], LEFT, RIGHT)
     y_ticks, y = axis([limit, *(ms for _, rounds in sizes for ms in rounds)], BOTTOM, TOP)
-    parts = ['<svg xmlns="http://www.w3.org/2000/svg" viewBox="0 0 730 425" font-family="sans-serif" font-size="13">',
-             '<rect width="730" height="425" fill="white"/>',
-             text(LEFT, 26, "99th percentile of write latency or watch delay, whichever is higher, in ms", "start"),
-             text(LEFT, 46, "Dots are single rounds, lines are medians.", "start", "#57606a"),
-             text((LEFT + RIGHT) / 2, BOTTOM + 42, "Kubernetes nodes")]
+    parts = [
+        '<svg xmlns="http://www.w3.org/2000/svg" viewBox="0 0 730 425" font-family="sans-serif" font-size="13">',
+        '<rect width="730" height="425" fill="white"/>',
+        text(LEFT, 26, "99th percentile of write latency or watch delay, whichever is higher, in ms", "start"),
+        text(LEFT, 46, "Dots are single rounds, lines are medians.", "start", "#57606a"),
+        text((LEFT + RIGHT) / 2, BOTTOM + 42, "Kubernetes nodes"),
+    ]
     for tick in x_ticks:
-        parts += [f'<path d="M{x(tick)} {TOP}V{BOTTOM}" stroke="#e5e7eb"/>',
-                  text(x(tick), BOTTOM + 20, f"{tick:,}".replace(",", " "))]
+        parts += [
+            f'<path d="M{x(tick)} {TOP}V{BOTTOM}" stroke="#e5e7eb"/>',
+            text(x(tick), BOTTOM + 20, f"{tick:,}".replace(",", " ")),
+        ]
     for tick in y_ticks:
-        parts += [f'<path d="M{LEFT} {y(tick)}H{RIGHT}" stroke="#e5e7eb"/>',
-                  text(LEFT - 8, y(tick) + 4, f"{tick:g}", "end")]
-    parts += [f'<path d="M{LEFT} {y(limit)}H{RIGHT}" stroke="#24292f" stroke-dasharray="6 4"/>',
-              text(RIGHT + 6, y(limit) + 4, "limit", "start")]
+        parts += [
+            f'<path d="M{LEFT} {y(tick)}H{RIGHT}" stroke="#e5e7eb"/>',
+            text(LEFT - 8, y(tick) + 4, f"{tick:g}", "end"),
+        ]
+    parts += [
+        f'<path d="M{LEFT} {y(limit)}H{RIGHT}" stroke="#24292f" stroke-dasharray="6 4"/>',
+        text(RIGHT + 6, y(limit) + 4, "limit", "start"),
+    ]
     for number, (name, store) in enumerate(stores.items()):
         color = COLORS[name]
         line = " ".join(f"{x(nodes)},{y(statistics.median(store[nodes]))}" for nodes in sorted(store))
-        parts += [f'<polyline points="{line}" fill="none" stroke="{color}" stroke-width="2"/>',
-                  text(RIGHT - 65 * number, 46, f"&#9679; {name}", "end", color)]
-        parts += [f'<circle cx="{x(nodes)}" cy="{y(ms)}" r="3" fill="{color}" opacity="0.6"/>'
-                  for nodes, rounds in store.items() for ms in rounds]
+        parts += [
+            f'<polyline points="{line}" fill="none" stroke="{color}" stroke-width="2"/>',
+            text(RIGHT - 65 * number, 46, f"&#9679; {name}", "end", color),
+        ]
+        parts += [
+            f'<circle cx="{x(nodes)}" cy="{y(ms)}" r="3" fill="{color}" opacity="0.6"/>'
+            for nodes, rounds in store.items()
+            for ms in rounds
+        ]
     return "\n".join([*parts, "</svg>\n"])
 
 
@@ -76,13 +90,16 @@ def timeline_plot(panels, first, last):
     `panels` is {(title of the row, title): {store: (points, failures)}}. Both lists have (second, milliseconds).
     """
     height = 60 + 180 * math.ceil(len(panels) / 2)
-    parts = [f'<svg xmlns="http://www.w3.org/2000/svg" viewBox="0 0 730 {height}" font-family="sans-serif" '
-             'font-size="12">',
-             f'<rect width="730" height="{height}" fill="white"/>',
-             text(58, 22, "Mean time of a put, for each half second", "start"),
-             text(58, 40, "The fault begins at 0 s and stays. A cross is a failed request.", "start", "#57606a")]
-    parts += [text(713 - 60 * number, 22, f"&#9679; {name}", "end", color)
-              for number, (name, color) in enumerate(COLORS.items())]
+    parts = [
+        f'<svg xmlns="http://www.w3.org/2000/svg" viewBox="0 0 730 {height}" font-family="sans-serif" font-size="12">',
+        f'<rect width="730" height="{height}" fill="white"/>',
+        text(58, 22, "Mean time of a put, for each half second", "start"),
+        text(58, 40, "The fault begins at 0 s and stays. A cross is a failed request.", "start", "#57606a"),
+    ]
+    parts += [
+        text(713 - 60 * number, 22, f"&#9679; {name}", "end", color)
+        for number, (name, color) in enumerate(COLORS.items())
+    ]
     for number, ((row, title), stores) in enumerate(panels.items()):
         left, top = 58 + 360 * (number % 2), 100 + 180 * (number // 2)
         if number % 2 == 0:
@@ -104,30 +121,41 @@ def recovery_panel(stores, agents, left, top):
 
     parts = [text(x(tick * step), top + height + 15, f"{tick * step:g} s") for tick in range(6)]
     for count in (0, agents // 2, agents):
-        parts += [f'<path d="M{left} {y(count)}h{width}" stroke="#d8dee4"/>',
-                  text(left - 6, y(count) + 4, f"{count:,}".replace(",", " "), "end")]
+        parts += [
+            f'<path d="M{left} {y(count)}h{width}" stroke="#d8dee4"/>',
+            text(left - 6, y(count) + 4, f"{count:,}".replace(",", " "), "end"),
+        ]
     for number, (name, times) in enumerate(stores.items()):
         # Every tenth agent is enough for a smooth line.
         counts = [*range(1, len(times), 10), len(times)] if times else []
         steps = "".join(f"H{x(times[count - 1])}V{y(count)}" for count in counts)
         result = f"{times[-1]:.2f} s" if len(times) == agents else f"only {len(times)} agents"
-        parts += [f'<path d="M{left} {y(0)}{steps}H{left + width}" fill="none" stroke="{COLORS[name]}" '
-                  'stroke-width="2"/>',
-                  text(left + 130 * number, top - 9, f"&#9679; {name}: {result}", "start", COLORS[name])]
+        parts += [
+            f'<path d="M{left} {y(0)}{steps}H{left + width}" fill="none" stroke="{COLORS[name]}" stroke-width="2"/>',
+            text(left + 130 * number, top - 9, f"&#9679; {name}: {result}", "start", COLORS[name]),
+        ]
     return parts
 
 
 def recovery_plot(panels, agents):
     """Draws how many agents are current over time. `panels` is {title: {store: sorted seconds of the agents}}."""
     height = 60 + 180 * math.ceil(len(panels) / 2)
-    parts = [f'<svg xmlns="http://www.w3.org/2000/svg" viewBox="0 0 730 {height}" font-family="sans-serif" '
-             'font-size="12">',
-             f'<rect width="730" height="{height}" fill="white"/>',
-             text(58, 22, "Agents that are current", "start"),
-             text(58, 40, "The new processes start at 0 s. Each line is the median round; "
-                  "of three restarts, it is the slowest.", "start", "#57606a")]
+    parts = [
+        f'<svg xmlns="http://www.w3.org/2000/svg" viewBox="0 0 730 {height}" font-family="sans-serif" font-size="12">',
+        f'<rect width="730" height="{height}" fill="white"/>',
+        text(58, 22, "Agents that are current", "start"),
+        text(
+            58,
+            40,
+            "The new processes start at 0 s. Each line is the median round; of three restarts, it is the slowest.",
+            "start",
+            "#57606a",
+        ),
+    ]
     for number, (title, stores) in enumerate(panels.items()):
         left, top = 58 + 360 * (number % 2), 100 + 180 * (number // 2)
-        parts += [f'<g font-weight="bold">{text(left, top - 26, title, "start")}</g>',
-                  *recovery_panel(stores, agents, left, top)]
+        parts += [
+            f'<g font-weight="bold">{text(left, top - 26, title, "start")}</g>',
+            *recovery_panel(stores, agents, left, top),
+        ]
     return "\n".join([*parts, "</svg>\n"])

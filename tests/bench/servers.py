@@ -52,9 +52,15 @@ class Servers:
             self.tls = ca.context()
             self.tls.set_alpn_protocols(["h2"])
             self.client_flags = [f"--cacert={ca.cert}"]
-            self.flags = [*flags, f"--cert-file={pair.cert}", f"--key-file={pair.key}",
-                          f"--peer-cert-file={pair.cert}", f"--peer-key-file={pair.key}",
-                          f"--peer-trusted-ca-file={ca.cert}", "--peer-client-cert-auth"]
+            self.flags = [
+                *flags,
+                f"--cert-file={pair.cert}",
+                f"--key-file={pair.key}",
+                f"--peer-cert-file={pair.cert}",
+                f"--peer-key-file={pair.key}",
+                f"--peer-trusted-ca-file={ca.cert}",
+                "--peer-client-cert-auth",
+            ]
         ports = free_ports(3 * count)
         self.client, self.peer, self.http = ports[:count], ports[count:-count], ports[-count:]
         self.advertised_peer = self.peer
@@ -79,12 +85,16 @@ class Servers:
             # If gRPC shares a TLS port with HTTP, etcd serves it more slowly, and advises against that.
             flags.append(f"--listen-client-http-urls=https://127.0.0.1:{self.http[number]}")
         return [
-            self.program, f"--name=m{number}", f"--data-dir={self.folder}/m{number}",
+            self.program,
+            f"--name=m{number}",
+            f"--data-dir={self.folder}/m{number}",
             f"--listen-client-urls={self.scheme}://127.0.0.1:{self.client[number]}",
             f"--advertise-client-urls={self.scheme}://127.0.0.1:{self.client[number]}",
             f"--listen-peer-urls={self.scheme}://127.0.0.1:{self.peer[number]}",
             f"--initial-advertise-peer-urls={self.scheme}://127.0.0.1:{self.advertised_peer[number]}",
-            f"--initial-cluster={cluster}", f"--quota-backend-bytes={64 << 30}", *flags,
+            f"--initial-cluster={cluster}",
+            f"--quota-backend-bytes={64 << 30}",
+            *flags,
         ]
 
     def start(self, number):
@@ -102,8 +112,11 @@ class Servers:
 
     def kvctl(self, *arguments, check=True):
         login = ["--user=root:root"] if self.tokens else []
-        return subprocess.run([BIN / "kvctl", f"--endpoints={self.endpoints}", *self.client_flags, *login,
-                               *arguments], capture_output=True, check=check)
+        return subprocess.run(
+            [BIN / "kvctl", f"--endpoints={self.endpoints}", *self.client_flags, *login, *arguments],
+            capture_output=True,
+            check=check,
+        )
 
     def await_serving(self):
         deadline = time.monotonic() + self.start_seconds
@@ -120,10 +133,17 @@ class Servers:
                 self.log_in(user)
 
     def enable_users(self):
-        for line in ("user add root:root", "role add root", "user grant-role root root",
-                     "user add app:app", "role add app", "user grant-role app app",
-                     "role grant-permission app readwrite k --prefix",
-                     "role grant-permission app readwrite w --prefix", "auth enable"):
+        for line in (
+            "user add root:root",
+            "role add root",
+            "user grant-role root root",
+            "user add app:app",
+            "role add app",
+            "user grant-role app app",
+            "role grant-permission app readwrite k --prefix",
+            "role grant-permission app readwrite w --prefix",
+            "auth enable",
+        ):
             self.kvctl("--command-timeout=60s", *line.split())
 
     def log_in(self, user):
@@ -141,9 +161,17 @@ class Servers:
         # Only root may compact or take a snapshot.
         user = "root" if arguments[0] in ("kubernetes", "snapshot") else "app"
         return subprocess.Popen(
-            [BIN / "kvbench", *map(str, arguments), f"--endpoints={self.endpoints}",
-             f"--pids={self.pids}", *self.bench_flags(user)],
-            stdout=subprocess.PIPE, stderr=subprocess.PIPE, text=True)
+            [
+                BIN / "kvbench",
+                *map(str, arguments),
+                f"--endpoints={self.endpoints}",
+                f"--pids={self.pids}",
+                *self.bench_flags(user),
+            ],
+            stdout=subprocess.PIPE,
+            stderr=subprocess.PIPE,
+            text=True,
+        )
 
     def finish(self, process):
         output, complaint = process.communicate()
@@ -179,7 +207,8 @@ def with_range(values, middle=statistics.median):
 
 
 def fill(servers, keys):
-    result = servers.bench("put", "--conns=10", "--streams=20", "--target=leader", "--sequential",
-                           f"--key-space={keys}", f"--total={keys}")
+    result = servers.bench(
+        "put", "--conns=10", "--streams=20", "--target=leader", "--sequential", f"--key-space={keys}", f"--total={keys}"
+    )
     if result["answers"] != {"0": keys}:
         print(f"WARNING: {servers.kind} did not store all {keys} keys; responses by gRPC status: {result['answers']}")

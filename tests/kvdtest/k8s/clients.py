@@ -27,7 +27,8 @@ class Clients:
 
     started = itertools.count()
 
-    def __init__(self, endpoint, judged=True):
+    def __init__(self, endpoint, judged=True, pause=0):
+        self.pause = pause  # Seconds between two requests of a client.
         self.endpoint = endpoint
         self.judged = judged
         self.prefix = f"/w{next(Clients.started)}/"
@@ -61,7 +62,7 @@ class Clients:
         )
         threading.Thread(target=self.listen, daemon=True).start()
         self.last_read = time.monotonic()
-        self.load = Load(self.write, self.read)
+        self.load = Load(self.write, self.read, pause=self.pause)
         return self
 
     def revision(self):

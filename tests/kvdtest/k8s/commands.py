@@ -20,10 +20,11 @@ def kubectl_json(*arguments):
 def await_condition(what, condition, timeout=TIMEOUT):
     """Waits until `condition` returns True. Any other value describes the state for the error."""
     deadline = time.monotonic() + timeout
-    last = None
+    last, pause = None, 0.5
     while time.monotonic() < deadline:
         last = condition()
         if last is True:
             return
-        time.sleep(0.5)
+        time.sleep(pause)
+        pause = min(2 * pause, 3)  # Each poll starts kubectl, which competes with the pods of a local cluster.
     raise AssertionError(f"waited {timeout} s in vain for {what}: {last}")

@@ -9,6 +9,7 @@ def pytest_addoption(parser):
     add("--old-chart", help="the folder of a chart without the peer secret")
     add("--baseline-chart", help="the folder or archive of the chart of the previous release")
     add("--baseline-image", help="REPOSITORY:TAG of that release on every node")
+    add("--registry", help="a registry to which docker can push, and from which the nodes can pull")
     add("--chaos", help="the folder of the program `node`, which causes faults of machines")
     add("--control-plane", help="the folder with etcd.pid and kube-apiserver.pid")
     add("--times", type=int, default=3, help="how often each size is installed (default: 3)")

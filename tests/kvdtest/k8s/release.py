@@ -1,11 +1,14 @@
 """An installation of the chart on a real Kubernetes cluster."""
 
 import json
+import re
+import shlex
 import time
 
 import pytest
 
 from kvdtest.chart.helm import CHART
+from kvdtest.environment import ROOT
 from kvdtest.k8s.clients import Clients, kvctl
 from kvdtest.k8s.commands import TIMEOUT, await_condition, kubectl_json, sh
 from kvdtest.metrics import metric_in
@@ -16,6 +19,10 @@ VALUES = {
     "persistence": {"size": "1Gi"},
     "minReadySeconds": 0,
 }
+
+
+def image_values(image):
+    return dict(zip(("repository", "tag"), image.rsplit(":", 1)))
 
 
 class Release:
@@ -48,8 +55,7 @@ class Release:
         return kubectl_json("-n", self.namespace, "get", *arguments)
 
     def values(self, overrides):
-        repository, tag = self.options.image.rsplit(":", 1)
-        return json.dumps({**VALUES, "image": {"repository": repository, "tag": tag}, **overrides})
+        return json.dumps({**VALUES, "image": image_values(self.options.image), **overrides})
 
     def install(self, *flags, wait=True, chart=CHART, **overrides):
         waits = ("--wait", "--timeout", "5m") if wait else ()
@@ -174,6 +180,37 @@ class Release:
             ),
         )
 
+    def kill_process(self, pod):
+        """Sends SIGKILL to kvd, and waits until the same pod is ready with a new process."""
+
+        def container():
+            return self.pods()[pod]["status"]["containerStatuses"][0]
+
+        old = container()["containerID"]
+        script = f"kill -9 $(grep -l {old.split('/')[-1]} /proc/[0-9]*/cgroup | cut -d/ -f3)"
+        spec = json.dumps({"spec": {"hostPID": True, "nodeName": self.node_of(pod)}})
+        flags = (f"--image={self.options.hand_image}", "--image-pull-policy=IfNotPresent", f"--overrides={spec}")
+        self.k("run", "killer", "--restart=Never", *flags, "--", "sh", "-c", script)
+        await_condition(f"{pod} to return", lambda: (now := container())["containerID"] != old and now["ready"] or now)
+        self.k("delete", "pod", "killer")
+
+    def await_updated(self, count=3):
+        """Waits until all pods have the newest template, and are ready."""
+
+        def updated():
+            found = self.get("statefulset", "kvd")
+            status = found["status"]
+            current = status.get("observedGeneration") == found["metadata"]["generation"]
+            return current and status.get("updatedReplicas") == count or status
+
+        await_condition("the update", updated)
+        self.ready(count)
+
+    def shell(self, commands, check=True):
+        """Runs the commands of a page at the top of the checkout, in the namespace of this release."""
+        commands = re.sub(r"-n kvd(?= )", f"-n {self.namespace}", commands)
+        return sh("bash", "-ec", f"cd {shlex.quote(str(ROOT))}\n{commands}", check=check)
+
     def in_volume(self, pod, command):
         """Runs a shell command in the volume of a pod that is down, at /volume."""
         claim = f"data-{pod}"
@@ -228,8 +265,8 @@ class Release:
             lines.append(f"--- {pod}\n{self.log(pod)}")
         return "\n".join(lines)
 
-    def load(self):
-        return Clients(self.endpoint())
+    def load(self, pause=0):
+        return Clients(self.endpoint(), pause=pause)
 
     def lasting_endpoint(self):
         """The endpoint of a Service that is not the chart's, and outlives an uninstallation."""

@@ -19,10 +19,10 @@ from kvdtest.printed import blocks
 from kvdtest.s3_servers import Seaweed
 
 
-def settle(load):
+def settle(load, writes=20):
     """Some writes, so that there is something to lose."""
-    least = len(load.acknowledged) + 20
-    await_condition("twenty more writes", lambda: len(load.acknowledged) >= least or "few")
+    least = len(load.acknowledged) + writes
+    await_condition("more writes", lambda: len(load.acknowledged) >= least or "few")
 
 
 def judge(release, load, cluster_id, members):
@@ -435,7 +435,7 @@ def s3_server():
 
 
 def restore_as_the_page_says(release, url, lost):
-    text = blocks("docs/kubernetes.md", "From the continuous backup")[0]
+    text = blocks("docs/kubernetes-repair.md", "From the continuous backup")[0]
     for example, value in {
         "\\\n": "",
         "-n kvd": f"-n {release.namespace}",

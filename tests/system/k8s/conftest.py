@@ -6,7 +6,7 @@ import time
 import pytest
 
 from kvdtest.k8s.commands import sh
-from kvdtest.k8s.release import Release
+from kvdtest.k8s.release import Release, image_values
 
 
 @pytest.fixture(autouse=True)
@@ -23,6 +23,14 @@ def options(pytestconfig):
 def chaos_driver(options):
     if not options.chaos:
         pytest.skip("needs --chaos, to cause faults of machines")
+
+
+@pytest.fixture
+def baseline(options):
+    """The arguments of Release.install for the previous release."""
+    if not options.baseline_chart or not options.baseline_image:
+        pytest.skip("needs --baseline-chart and --baseline-image")
+    return {"chart": options.baseline_chart, "image": image_values(options.baseline_image)}
 
 
 @pytest.fixture

@@ -6,21 +6,10 @@ import pytest
 
 from kvdtest.chart.helm import CHART
 from kvdtest.k8s.commands import await_condition, sh
+from kvdtest.k8s.release import image_values
 from kvdtest.k8s.steps import check_secured, create_tls_secret, in_pod, judge, settle
 
 pytestmark = [pytest.mark.long, pytest.mark.k8s, pytest.mark.needs("kubectl", "helm"), pytest.mark.xdist_group("k8s")]
-
-
-def image_values(image):
-    return dict(zip(("repository", "tag"), image.rsplit(":", 1)))
-
-
-@pytest.fixture
-def baseline(options):
-    """The arguments of Release.install for the previous release."""
-    if not options.baseline_chart or not options.baseline_image:
-        pytest.skip("needs --baseline-chart and --baseline-image")
-    return {"chart": options.baseline_chart, "image": image_values(options.baseline_image)}
 
 
 def await_images(release, *wanted):

@@ -1,0 +1,213 @@
+"""Changes the values of a running release, to right and to wrong ones. README.md describes each test."""
+
+import json
+import re
+import secrets
+
+import pytest
+
+from kvdtest.chart.helm import CHART, template
+from kvdtest.k8s.clients import kvctl
+from kvdtest.k8s.commands import await_condition, sh
+from kvdtest.k8s.steps import await_kvctl, await_said, in_pod, judge, lose_volumes, read_secret, settle
+from kvdtest.printed import blocks
+
+pytestmark = [pytest.mark.long, pytest.mark.k8s, pytest.mark.needs("kubectl", "helm"), pytest.mark.xdist_group("k8s")]
+
+PAUSE = 2  # These scenarios measure no gaps, so a light load is enough.
+# A right and a wrong change for each group of values.yaml, and for those of its first group that reach the pods.
+CHANGES = {
+    "image": ("image.pullPolicy=Never", "image.tag=missing"),
+    "resources": ("resources.limits.memory=600Mi", "resources.requests.cpu=1000"),
+    "tls": ("tls.client.generate=true,tls.client.allowPlaintext=true", "tls.client.secretName=missing"),
+    "auth": ("auth.enabled=true", "auth.enabled=true,auth.secretName=missing"),
+    "backup": (
+        "backup.url=file:///b,backup.secretName=mine,extraVolumes[0].name=b,"
+        "extraVolumeMounts[0].name=b,extraVolumeMounts[0].mountPath=/b",
+        "backup.url=s3://bucket,backup.secretName=missing",
+    ),
+    "limits": ("config.max-txn-ops=256,quotas./a/.keys=5", "config.max-txn-ops=many"),
+    "restore": (
+        "restore.enabled=true,restore.source.upload=true,bootstrap.token=other",
+        "restore.enabled=true,restore.source.pvc.claim=missing,restore.source.pvc.file=f",
+    ),
+    "peer": ("peer.secretName=mine", "peer.secretName=other-key"),
+    "account": ("serviceAccount.name=other", "serviceAccount.create=false,serviceAccount.name=missing"),
+    "placement": ("tolerations[0].operator=Exists", "nodeSelector.missing=label"),
+    "shutdown": ("shutdown.delay=3s", "probes.readiness.initialDelaySeconds=3000"),
+    "membership": ("membership.desiredReplicas.source=file,raft.electionTimeout=2000", "raft.electionTimeout=1"),
+    "names": ("commonLabels.team=a", "fullnameOverride=other"),
+    "additions": (
+        "extraEnv[0].name=A,extraEnv[0].value=b",
+        "initContainers[0].name=a,initContainers[0].image=localhost/no:1",
+    ),
+}
+REFUSED = {"membership": "electionTimeout", "names": "would replace the cluster"}
+
+
+def upgrade(release, *flags, check=True):
+    return sh(release.helm, "upgrade", "kvd", CHART, "-n", release.namespace, "--reuse-values", *flags, check=check)
+
+
+def roll_back(release):
+    sh(release.helm, "rollback", "kvd", "1", "-n", release.namespace)
+    release.await_updated()
+
+
+def uids(release):
+    return {name: pod["metadata"]["uid"] for name, pod in release.pods().items()}
+
+
+def restart_old_pods_midway(release, load, *flags):
+    """Upgrades only kvd-2. Then one old pod gets a new process, and the other is created again."""
+    before = uids(release)
+    upgrade(release, "--set=updateStrategy.partition=2", *flags)
+    await_condition("the end of the old kvd-2", lambda: uids(release).get("kvd-2") != before["kvd-2"])
+    # The kubelet refreshes the files of a pod that has changed. Otherwise that would take a minute.
+    release.k("annotate", "pod", "kvd-0", "--overwrite", f"refresh={secrets.token_hex(4)}")
+    release.kill_process("kvd-0")
+    settle(load, 3)
+    release.k("delete", "pod", "kvd-1", "--grace-period=1")
+    await_condition(
+        "a put at kvd-1",
+        lambda: in_pod(release, "kvd-1", "put", "k", "v", "--user=load:secret", check=False).returncode == 0,
+    )
+    settle(load, 3)
+
+
+def log_the_load_in(release, monkeypatch):
+    in_pod(release, "kvd-0", "user", "add", "load:secret")
+    in_pod(release, "kvd-0", "user", "grant-role", "load", "root")
+    monkeypatch.setenv("KVCTL_USER", "load:secret")
+
+
+@pytest.mark.parametrize("group", CHANGES)
+def test_a_change_of(group, release, monkeypatch, report):
+    right, wrong = CHANGES[group]
+    release.install()
+    for name, key in ("mine", read_secret(release, "kvd-peer")["keys"]), ("other-key", secrets.token_hex(32)):
+        release.k("create", "secret", "generic", name, f"--from-literal=keys={key}")
+    log_the_load_in(release, monkeypatch)
+    cluster, ids = release.cluster_id(), release.ids()
+    with release.load(PAUSE) as load:
+        if group in REFUSED:
+            assert REFUSED[group] in upgrade(release, f"--set={wrong}", check=False).stderr
+        else:
+            restart_old_pods_midway(release, load, f"--set={wrong}")
+            roll_back(release)
+        restart_old_pods_midway(release, load, f"--set={right}")
+        release.ready(3)
+        roll_back(release)
+        settle(load, 3)
+    judge(release, load, cluster, 3)
+    assert release.ids() == ids, "a member was replaced"
+    report(load.report())
+
+
+def test_old_pods_survive_a_wrong_value(baseline, release, monkeypatch, report):
+    release.install(**baseline, bootstrap={"token": "mine"}, membership={"desiredReplicas": {"source": "file"}})
+    log_the_load_in(release, monkeypatch)
+    cluster = release.cluster_id()
+    image = f"--set-json=image={json.dumps(json.loads(release.values({}))['image'])}"
+    others = "--set=bootstrap.token=,membership.desiredReplicas.source=apiserver,auth.users.a.passwordKey=a"
+    with release.load(PAUSE) as load:
+        restart_old_pods_midway(release, load, image, others, f"--set={CHANGES['backup'][1]}")
+        roll_back(release)
+        upgrade(release, image, others, "--set=auth.enabled=true")
+        release.await_updated()
+        settle(load, 3)
+    judge(release, load, cluster, 3)
+    report(load.report())
+
+
+def test_larger_volumes(release, report):
+    def versions():
+        return [each["metadata"]["resourceVersion"] for each in release.get("service,networkpolicy,role")["items"]]
+
+    release.install()
+    cluster, pods, before = release.cluster_id(), uids(release), versions()
+    refusal = upgrade(release, "-f", CHART / "values-production.yaml", check=False).stderr
+    assert versions() == before
+    patch, orphan, repeat = blocks("docs/kubernetes.md", "Grow the volumes")[0].splitlines()
+    assert f"{patch} &&\n  {orphan}" in refusal.replace(release.namespace, "kvd")
+    with release.load(PAUSE) as load:
+        patched = release.shell(patch, check=False)
+        assert patched.returncode == 0 or "must support resize" in patched.stderr
+        release.shell(orphan)
+        settle(load, 3)
+        release.shell(repeat)
+        release.await_updated()
+        assert uids(release) == pods and not release.restarts()
+        release.shell(blocks("docs/kubernetes-repair.md", "Lost volume")[0])
+        release.ready(3)
+    assert release.get("pvc", "data-kvd-1")["spec"]["resources"]["requests"]["storage"] == "50Gi"
+    judge(release, load, cluster, 3)
+    report("resized" if patched.returncode == 0 else "this StorageClass cannot resize", load.report())
+
+
+def test_first_install_with_a_missing_image(release, report):
+    release.install(wait=False, image={"repository": "localhost/missing"})
+    await_condition("three pods", lambda: len(release.pods()) == 3)
+    release.install(wait=False)
+    await_condition("the advice", lambda: "run: kubectl" in release.log("kvd-2"))
+    release.shell(re.search("run: (kubectl .*)", release.log("kvd-2"))[1])
+    release.ready(3)
+    report()
+
+
+def test_restore_from_a_local_file(release, folder, report):
+    release.install()
+    lost = release.cluster_id()
+    in_pod(release, "kvd-0", "put", "k", "v")
+    assert kvctl(release.endpoint(), "snapshot", "save", folder / "last.db", timeout="60s").returncode == 0
+    lose_volumes(release, pods := sorted(release.pods()))
+    await_said(release, pods, "no disk holds data, but cluster")
+    (text,) = blocks("docs/kubernetes-repair.md", "From a file on your machine")
+    *first, forget, send = (
+        text.replace("1f2e3d4c5b6a7988", f"{lost:x}").replace("last.db", f"{folder}/last.db").splitlines()
+    )
+    release.shell("\n".join(first))
+    await_condition("forget", lambda: (done := release.shell(forget, check=False)).returncode == 0 or done.stderr)
+    release.shell(send)
+    release.ready(3)
+    assert in_pod(release, "kvd-2", "get", "k").stdout == "k\nv\n"
+    report()
+
+
+def test_the_password_outlives_the_release(release, report):
+    secured = {"auth": {"enabled": True}, "tls": {"client": {"generate": True}}}
+    release.install()
+    exposed = upgrade(release, "--set=auth.enabled=true,service.type=NodePort", check=False)
+    assert "could expose running pods" in exposed.stderr
+    release.install(**secured).await_updated()
+    upgrade(release, "--set=service.type=NodePort")
+    made = [read_secret(release, name) for name in ("kvd-root", "kvd-auto-ca")]
+    roll_back(release)
+    notes = sh(release.helm, "get", "notes", "kvd", "-n", release.namespace).stdout
+    assert "Status: true" in release.shell(re.search("kubectl .* auth status", notes)[0]).stdout
+    release.shell(blocks("docs/connecting.md", "Turn the login off")[0])
+    in_pod(release, "kvd-0", "put", "k", "v")
+    for _ in range(2):  # Only the second uninstallation has the Secrets in its manifest.
+        release.uninstall()
+        release.install(**secured).ready(3)
+    assert [read_secret(release, name) for name in ("kvd-root", "kvd-auto-ca")] == made
+    await_kvctl(release, "kvd-0", "get", "k")
+    report()
+
+
+def test_apply_twice(release, report):
+    secured = {"auth": {"enabled": True}, "tls": {"client": {"generate": True}}}
+    for values in {}, {}, secured, secured:
+        text = template(json.loads(release.values(values)), namespace=release.namespace)
+        sh("kubectl", "apply", "-f", "-", stdin=text)
+        release.await_updated()
+        await_kvctl(release, "kvd-0", "put", "k", "v")
+    release.k("delete", "statefulset", "kvd")
+    report()
+
+
+def test_helm_test_fails_without_the_bucket(release, report):
+    release.install(backup={"url": "s3://missing/kvd?endpoint=http://127.0.0.1:1"})
+    tested = sh(release.helm, "test", "kvd", "-n", release.namespace, "--logs", check=False)
+    assert tested.returncode != 0 and re.search("(?i)fail.*backup|backup.*fail", tested.stdout), tested.stdout
+    report()

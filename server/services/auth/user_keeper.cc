@@ -169,8 +169,8 @@ Task<> UserKeeper::Reconcile(std::shared_ptr<const Users> state, std::shared_ptr
       const std::string stored = existing == nullptr ? "" : existing->password_hash;
       CO_ASSIGN_OR_RETURN(*user.mutable_hash(),
                           co_await HashFor(user.name(), password->second, stored));
-    } else if (existing == nullptr && !user.no_password()) {
-      continue;  // A new user waits for its password. An existing one keeps its old password.
+    } else if (!IsDeclared(*state, user.name()) && !user.no_password()) {
+      continue;  // A new declaration waits for its password. A declared user keeps its old one.
     }
     *wanted.add_users() = std::move(user);
   }

@@ -149,6 +149,15 @@ def test_a_missing_password_holds_no_other_change_back(new_cluster):
     assert "shop" not in await_warning(cluster, "a password file of --auth-users-file is missing")
 
 
+def test_a_user_is_not_taken_over_without_its_password(new_cluster):
+    cluster = new_cluster(1)
+    root = started(cluster, gone={})
+    root.add_user("manual")
+    declare(cluster.members, manual={"password-file": "/missing"})
+    await_users(root, "manual")
+    assert "kvd:declared:manual" not in root.do("Auth/UserGet", name="manual").roles
+
+
 def test_a_member_waits_for_its_users_but_not_for_ever(new_cluster):
     (member,) = members = new_cluster(1).members
     declare(members, shop={"password-file": "/missing"})

@@ -47,9 +47,11 @@ void AdviseOnNodes(const kvd::v1::ClusterStatusResponse& cluster, std::vector<Ad
   for (const auto& [node, names] : nodes) {
     if (node.empty() || names.size() == 1) continue;
     advice.push_back(
-        {"machines", fmt::format("{} voters run on the node {}; provide a node for each voter, "
-                                 "then set the chart's value spread.mode=hard ({})",
-                                 names.size(), node, fmt::join(names, ", "))});
+        {"machines",
+         fmt::format("{} voters run on the node {}; provide a node for each voter, "
+                     "then set the chart's value spread.mode=hard; a pod with a local volume "
+                     "moves only if you replace that volume ({})",
+                     names.size(), node, fmt::join(names, ", "))});
   }
 }
 
@@ -68,13 +70,15 @@ void AdviseOnSettings(const kvd::v1::ClusterStatusResponse& cluster, std::vector
     const auto set = [&](const std::string& flags, const std::string& value) {
       return "; set " + (RunsInPod(member) ? "the chart's value " + value : flags);
     };
+    const std::string in_order = " as in docs/connecting.md#secure-a-running-application";
     expect(settings.authenticates_peers(), "peers",
            "the peer port accepts any caller" + set("--peer-secret-file", "peer.secretName"));
     expect(settings.client_tls(), "tls",
-           "clients connect without TLS" + set("--cert-file and --key-file, and use https:// URLs",
-                                               "tls.client.generate=true"));
-    expect(settings.authenticates_clients(), "login",
-           "clients need no login" + set("--auth-root-password-file", "auth.enabled=true"));
+           "clients connect without TLS" +
+               set("--cert-file and --key-file, and use https:// URLs", "tls.client" + in_order));
+    expect(
+        settings.authenticates_clients(), "login",
+        "clients need no login" + set("--auth-root-password-file", "auth.enabled=true" + in_order));
     expect(settings.auto_compaction(), "compaction",
            "the history grows until a client compacts it" +
                set("--auto-compaction-retention=1h", "compaction.retention=1h") +

@@ -37,6 +37,34 @@ spec:
         - podSelector: {}
     - ports:
         - {port: admin, protocol: TCP}
+---
+# Source: kvd/templates/networkpolicy.yaml
+# Opens the client port of the pods that require TLS and a login. Their label decides, and not the
+# values, because pods of several revisions may run.
+apiVersion: networking.k8s.io/v1
+kind: NetworkPolicy
+metadata:
+  name: kvd-secured
+  namespace: kvd
+  labels:
+    app.kubernetes.io/name: kvd
+    app.kubernetes.io/instance: kvd
+    app.kubernetes.io/component: server
+    app.kubernetes.io/version: "0.2.0"
+    app.kubernetes.io/managed-by: Helm
+    helm.sh/chart: kvd-0.2.0
+spec:
+  podSelector:
+    matchLabels:
+      app.kubernetes.io/name: kvd
+      app.kubernetes.io/instance: kvd
+      app.kubernetes.io/component: server
+    matchExpressions:
+      - {key: kvd/secured, operator: In, values: ["true"]}
+  policyTypes: [Ingress]
+  ingress:
+    - ports:
+        - {port: client, protocol: TCP}
 
 ---
 # Source: kvd/templates/poddisruptionbudget.yaml
@@ -81,8 +109,8 @@ automountServiceAccountToken: false
 
 ---
 # Source: kvd/templates/secrets-generated.yaml
-# The members fill this object. It has no data here, so that helm and kubectl apply never overwrite
-# what the members wrote.
+# The members fill this object if they need it. It has no data here, so that helm and kubectl apply
+# never overwrite what the members wrote.
 apiVersion: v1
 kind: Secret
 metadata:
@@ -96,7 +124,46 @@ metadata:
     app.kubernetes.io/managed-by: Helm
     helm.sh/chart: kvd-0.2.0
 type: Opaque
-
+---
+# Source: kvd/templates/secrets-generated.yaml
+# The members fill this object if they need it. It has no data here, so that helm and kubectl apply
+# never overwrite what the members wrote.
+apiVersion: v1
+kind: Secret
+metadata:
+  name: kvd-root
+  namespace: kvd
+  labels:
+    app.kubernetes.io/name: kvd
+    app.kubernetes.io/instance: kvd
+    app.kubernetes.io/component: server
+    app.kubernetes.io/version: "0.2.0"
+    app.kubernetes.io/managed-by: Helm
+    helm.sh/chart: kvd-0.2.0
+  annotations:
+    argocd.argoproj.io/sync-options: Prune=false,Delete=false
+    helm.sh/resource-policy: keep
+type: Opaque
+---
+# Source: kvd/templates/secrets-generated.yaml
+# The members fill this object if they need it. It has no data here, so that helm and kubectl apply
+# never overwrite what the members wrote.
+apiVersion: v1
+kind: Secret
+metadata:
+  name: kvd-auto-ca
+  namespace: kvd
+  labels:
+    app.kubernetes.io/name: kvd
+    app.kubernetes.io/instance: kvd
+    app.kubernetes.io/component: server
+    app.kubernetes.io/version: "0.2.0"
+    app.kubernetes.io/managed-by: Helm
+    helm.sh/chart: kvd-0.2.0
+  annotations:
+    argocd.argoproj.io/sync-options: Prune=false,Delete=false
+    helm.sh/resource-policy: keep
+type: Opaque
 ---
 # Source: kvd/templates/configmap-cluster.yaml
 # Records which cluster the volumes belong to. The members write it. It has no data here, so that
@@ -134,6 +201,26 @@ data:
   kvd.yaml: |
     quota-backend-bytes: 0
     log-level: info
+
+---
+# Source: kvd/templates/secrets-generated.yaml
+# The members fill this object if they need it. It has no data here, so that helm and kubectl apply
+# never overwrite what the members wrote.
+apiVersion: v1
+kind: ConfigMap
+metadata:
+  name: kvd-auto-ca
+  namespace: kvd
+  labels:
+    app.kubernetes.io/name: kvd
+    app.kubernetes.io/instance: kvd
+    app.kubernetes.io/component: server
+    app.kubernetes.io/version: "0.2.0"
+    app.kubernetes.io/managed-by: Helm
+    helm.sh/chart: kvd-0.2.0
+  annotations:
+    argocd.argoproj.io/sync-options: Prune=false,Delete=false
+    helm.sh/resource-policy: keep
 
 ---
 # Source: kvd/templates/role.yaml
@@ -352,7 +439,7 @@ spec:
         app.kubernetes.io/component: server
         app.kubernetes.io/instance: kvd
         app.kubernetes.io/name: kvd
-        kvd/unsecured: "true"
+        kvd/secured: "false"
     spec:
       automountServiceAccountToken: false
       containers:

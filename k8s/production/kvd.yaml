@@ -39,7 +39,8 @@ spec:
         - {port: admin, protocol: TCP}
 ---
 # Source: kvd/templates/networkpolicy.yaml
-# Opens the client port to all. It skips pods of an earlier revision that lack TLS or the login.
+# Opens the client port of the pods that require TLS and a login. Their label decides, and not the
+# values, because pods of several revisions may run.
 apiVersion: networking.k8s.io/v1
 kind: NetworkPolicy
 metadata:
@@ -59,7 +60,7 @@ spec:
       app.kubernetes.io/instance: kvd
       app.kubernetes.io/component: server
     matchExpressions:
-      - {key: kvd/unsecured, operator: DoesNotExist}
+      - {key: kvd/secured, operator: NotIn, values: ["false"]}
   policyTypes: [Ingress]
   ingress:
     - ports:
@@ -108,8 +109,8 @@ automountServiceAccountToken: false
 
 ---
 # Source: kvd/templates/secrets-generated.yaml
-# The members fill this object. It has no data here, so that helm and kubectl apply never overwrite
-# what the members wrote.
+# The members fill this object if they need it. It has no data here, so that helm and kubectl apply
+# never overwrite what the members wrote.
 apiVersion: v1
 kind: Secret
 metadata:
@@ -125,8 +126,8 @@ metadata:
 type: Opaque
 ---
 # Source: kvd/templates/secrets-generated.yaml
-# The members fill this object. It has no data here, so that helm and kubectl apply never overwrite
-# what the members wrote.
+# The members fill this object if they need it. It has no data here, so that helm and kubectl apply
+# never overwrite what the members wrote.
 apiVersion: v1
 kind: Secret
 metadata:
@@ -143,7 +144,26 @@ metadata:
     argocd.argoproj.io/sync-options: Prune=false,Delete=false
     helm.sh/resource-policy: keep
 type: Opaque
-
+---
+# Source: kvd/templates/secrets-generated.yaml
+# The members fill this object if they need it. It has no data here, so that helm and kubectl apply
+# never overwrite what the members wrote.
+apiVersion: v1
+kind: Secret
+metadata:
+  name: kvd-auto-ca
+  namespace: kvd
+  labels:
+    app.kubernetes.io/name: kvd
+    app.kubernetes.io/instance: kvd
+    app.kubernetes.io/component: server
+    app.kubernetes.io/version: "0.2.0"
+    app.kubernetes.io/managed-by: Helm
+    helm.sh/chart: kvd-0.2.0
+  annotations:
+    argocd.argoproj.io/sync-options: Prune=false,Delete=false
+    helm.sh/resource-policy: keep
+type: Opaque
 ---
 # Source: kvd/templates/configmap-cluster.yaml
 # Records which cluster the volumes belong to. The members write it. It has no data here, so that
@@ -199,6 +219,26 @@ metadata:
 data:
   users.yaml: |
     {}
+
+---
+# Source: kvd/templates/secrets-generated.yaml
+# The members fill this object if they need it. It has no data here, so that helm and kubectl apply
+# never overwrite what the members wrote.
+apiVersion: v1
+kind: ConfigMap
+metadata:
+  name: kvd-auto-ca
+  namespace: kvd
+  labels:
+    app.kubernetes.io/name: kvd
+    app.kubernetes.io/instance: kvd
+    app.kubernetes.io/component: server
+    app.kubernetes.io/version: "0.2.0"
+    app.kubernetes.io/managed-by: Helm
+    helm.sh/chart: kvd-0.2.0
+  annotations:
+    argocd.argoproj.io/sync-options: Prune=false,Delete=false
+    helm.sh/resource-policy: keep
 
 ---
 # Source: kvd/templates/role.yaml
@@ -421,6 +461,7 @@ spec:
         app.kubernetes.io/component: server
         app.kubernetes.io/instance: kvd
         app.kubernetes.io/name: kvd
+        kvd/secured: "true"
     spec:
       affinity:
         podAntiAffinity:

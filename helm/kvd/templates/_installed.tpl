@@ -9,11 +9,28 @@
 {{- end -}}
 {{- end -}}
 
-{{/* The chart's default ServiceAccount as JSON, if it exists although the values name another one. */}}
-{{- define "kvd.formerServiceAccount" -}}
+{{/* A list of the ServiceAccounts that earlier revisions have created for their pods, and that this one does not create. */}}
+{{- define "kvd.formerServiceAccounts" -}}
+{{- if .Values.rbac.create -}}
+{{- $created := ternary (include "kvd.serviceAccount" .) "" .Values.serviceAccount.create -}}
+{{- range (lookup "rbac.authorization.k8s.io/v1" "RoleBinding" (include "kvd.namespace" .) (include "kvd.fullname" .)).subjects -}}
+{{- if and (ne .name $created) (include "kvd.installed" (list $ "v1" "ServiceAccount" .name)) }}
+- {{ quote .name }}
+{{- end -}}
+{{- end -}}
+{{- end -}}
+{{- end -}}
+
+{{/* Pods of the chart 0.2.0 lack the label kvd/secured. Not empty if the installed policies open their client port to
+all. If there are no policies to ask, the values decide, as they did in 0.2.0. */}}
+{{- define "kvd.unlabelledPodsAreSecured" -}}
 {{- $name := include "kvd.fullname" . -}}
-{{- if and .Values.rbac.create (ne $name (include "kvd.serviceAccount" .)) -}}
-{{- include "kvd.installed" (list . "v1" "ServiceAccount" $name) -}}
+{{- $main := include "kvd.installed" (list . "networking.k8s.io/v1" "NetworkPolicy" $name) -}}
+{{- $secured := include "kvd.installed" (list . "networking.k8s.io/v1" "NetworkPolicy" (print $name "-secured")) -}}
+{{- if not $main -}}
+{{- include "kvd.openToAllNamespaces" . -}}
+{{- else if or (contains `{"ports":[{"port":"client"` $main) (contains `"NotIn"` $secured) -}}
+true
 {{- end -}}
 {{- end -}}
 
@@ -62,9 +79,12 @@
 {{- end -}}
 {{- else -}}
 {{- if .Release.IsUpgrade -}}
-{{- range (lookup "apps/v1" "StatefulSet" $ns "").items -}}
-{{- if and (ne .metadata.name $name) (deepEqual .spec.selector.matchLabels (include "kvd.selector" $ | fromYaml)) -}}
-{{- fail (printf "the new name %s would replace the cluster %s with an empty one. Nothing was changed. Set fullnameOverride=%s" $name .metadata.name .metadata.name) -}}
+{{- range uniq (list $ns .Release.Namespace) -}}
+{{- range (lookup "apps/v1" "StatefulSet" . "").items -}}
+{{- $ofRelease := eq (dig "metadata" "annotations" "meta.helm.sh/release-name" "" .) $.Release.Name -}}
+{{- if and $ofRelease (regexMatch (printf "^%s-[0-9]+[.]" $.Chart.Name) (dig "metadata" "labels" "helm.sh/chart" "" .)) -}}
+{{- fail (printf "the new name %s/%s would replace the cluster %s/%s with an empty one. Nothing was changed. Keep nameOverride, fullnameOverride and namespaceOverride as they were. To add a second cluster to a parent chart, give its dependency an alias" $ns $name .metadata.namespace .metadata.name) -}}
+{{- end -}}
 {{- end -}}
 {{- end -}}
 {{- end -}}

@@ -9,9 +9,7 @@
 metadata:
   labels:
     {{- include "kvd.selector" . | nindent 4 }}
-    {{- if not (include "kvd.openToAllNamespaces" .) }}
-    kvd/unsecured: "true"
-    {{- end }}
+    kvd/secured: {{ include "kvd.openToAllNamespaces" . | default "false" | quote }}
     {{- with merge (deepCopy $v.podLabels) $v.commonLabels }}
     {{- toYaml . | nindent 4 }}
     {{- end }}

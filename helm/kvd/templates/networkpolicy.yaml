@@ -36,9 +36,10 @@ spec:
       from:
         {{- toYaml . | nindent 8 }}
       {{- end }}
-{{- if and (include "kvd.openToAllNamespaces" .) (not .Values.networkPolicy.allowClientsFrom) }}
+{{- if not .Values.networkPolicy.allowClientsFrom }}
 ---
-# Opens the client port to all. It skips pods of an earlier revision that lack TLS or the login.
+# Opens the client port of the pods that require TLS and a login. Their label decides, and not the
+# values, because pods of several revisions may run.
 apiVersion: networking.k8s.io/v1
 kind: NetworkPolicy
 metadata:
@@ -48,7 +49,11 @@ spec:
     matchLabels:
       {{- include "kvd.selector" . | nindent 6 }}
     matchExpressions:
-      - {key: kvd/unsecured, operator: DoesNotExist}
+      {{- if include "kvd.unlabelledPodsAreSecured" . }}
+      - {key: kvd/secured, operator: NotIn, values: ["false"]}
+      {{- else }}
+      - {key: kvd/secured, operator: In, values: ["true"]}
+      {{- end }}
   policyTypes: [Ingress]
   ingress:
     - ports:

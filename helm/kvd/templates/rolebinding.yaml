@@ -8,12 +8,9 @@ roleRef:
   kind: Role
   name: {{ include "kvd.fullname" . }}
 subjects:
+  {{- range prepend (include "kvd.formerServiceAccounts" . | fromYamlArray) (include "kvd.serviceAccount" .) | uniq }}
   - kind: ServiceAccount
-    name: {{ include "kvd.serviceAccount" . }}
-    namespace: {{ include "kvd.namespace" . }}
-  {{- if include "kvd.formerServiceAccount" . }}
-  - kind: ServiceAccount
-    name: {{ include "kvd.fullname" . }}
-    namespace: {{ include "kvd.namespace" . }}
+    name: {{ . }}
+    namespace: {{ include "kvd.namespace" $ }}
   {{- end }}
 {{- end }}

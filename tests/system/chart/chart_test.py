@@ -121,6 +121,7 @@ def test_the_secrets_that_members_fill_are_empty_and_outlive_a_rollback():
         assert set(objects["Secret", name]) == {"apiVersion", "kind", "metadata", "type"}
     for name in filled - {"kvd-peer"}:  # The volumes have a copy of that one.
         assert objects["Secret", name]["metadata"]["annotations"]["helm.sh/resource-policy"] == "keep"
+        assert render()["Secret", name] == objects["Secret", name]
 
 
 def test_a_generated_password_stays_in_memory():
@@ -366,18 +367,17 @@ def test_other_namespaces_reach_the_client_port_only_with_tls_and_authentication
             ({"tls": {"client": tls}} | users, True),
             ({"tls": {"client": tls | {"requireCertificates": True}}}, True),
         ]
-    # An upgrade changes the policy at once, so the policy must skip the unsecured pods of other revisions.
-    opening = render(SECURED)["NetworkPolicy", "kvd-secured"]["spec"]
-    assert opening["ingress"] == [{"ports": [{"port": "client", "protocol": "TCP"}]}]
-    assert opening["podSelector"]["matchExpressions"] == [{"key": "kvd/unsecured", "operator": "DoesNotExist"}]
-    for values, secured in cases:
-        objects = render(values)
-        assert (
-            opening["ingress"][0] | {"from": [{"podSelector": {}}]}
-            in objects["NetworkPolicy", "kvd"]["spec"]["ingress"]
-        )
-        assert (("NetworkPolicy", "kvd-secured") in objects) == secured, values
-        assert ("kvd/unsecured" not in pod_of(objects)["metadata"]["labels"]) == secured, values
+    everybody = {"ports": [{"port": "client", "protocol": "TCP"}]}
+    revisions = [(render(values), secured) for values, secured in cases]
+    for objects, _ in revisions:
+        assert everybody | {"from": [{"podSelector": {}}]} in objects["NetworkPolicy", "kvd"]["spec"]["ingress"]
+        opening = objects["NetworkPolicy", "kvd-secured"]["spec"]
+        assert opening["ingress"] == [everybody]
+        (rule,) = opening["podSelector"]["matchExpressions"]
+        # An upgrade changes the policy at once, so it must be right for the pods of each revision.
+        for other, secured in revisions:
+            listed = pod_of(other)["metadata"]["labels"][rule["key"]] in rule["values"]
+            assert (listed == (rule["operator"] == "In")) == secured
 
 
 def test_kvctl_logs_in_without_tls_only_if_the_members_have_none():

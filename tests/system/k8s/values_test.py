@@ -36,7 +36,7 @@ CHANGES = {
     "placement": ("tolerations[0].operator=Exists", "nodeSelector.missing=label"),
     "shutdown": ("shutdown.delay=3s", "probes.readiness.initialDelaySeconds=3000"),
     "membership": ("membership.desiredReplicas.source=file,raft.electionTimeout=2000", "raft.electionTimeout=1"),
-    "names": ("commonLabels.team=a", "fullnameOverride=other"),
+    "names": ("commonLabels.team=a", "nameOverride=other"),
     "additions": (
         "extraEnv[0].name=A,extraEnv[0].value=b",
         "initContainers[0].name=a,initContainers[0].image=localhost/no:1",
@@ -113,11 +113,37 @@ def test_old_pods_survive_a_wrong_value(baseline, release, monkeypatch, report):
     with release.load(PAUSE) as load:
         restart_old_pods_midway(release, load, image, others, f"--set={CHANGES['backup'][1]}")
         roll_back(release)
-        upgrade(release, image, others, "--set=auth.enabled=true")
+        upgrade(release, image, others)
         release.await_updated()
         settle(load, 3)
     judge(release, load, cluster, 3)
     report(load.report())
+
+
+@pytest.mark.parametrize("secured", [False, True])
+def test_policy_for_old_pods(secured, baseline, release, report):
+    values = {"tls": {"client": {"secretName": "missing"}}, "auth": {"enabled": True}}
+    pending = {"nodeSelector": {"missing": "label"}}  # The policy does not depend on running pods.
+    release.install(wait=False, **baseline, **pending, **(values if secured else {}))
+    for change in values, {}, values:
+        release.install(wait=False, **pending, **change)
+        (rule,) = release.get("networkpolicy", "kvd-secured")["spec"]["podSelector"]["matchExpressions"]
+        assert (rule["operator"] == "NotIn") == secured, "NotIn also selects the pods without the label"
+    report()
+
+
+def test_objects_of_old_pods_stay(options, release, report):
+    release.helm = options.other_helm or release.helm
+    release.install(replicaCount=0, serviceAccount={"name": "a"}, tls={"client": {"generate": True}})
+    before = release.get("serviceaccount", "a")["metadata"]["uid"]
+    for account in {"create": False, "name": "a"}, {"name": "b"}, {}:
+        release.install(replicaCount=0, serviceAccount=account)
+        assert "a" in [subject["name"] for subject in release.get("rolebinding", "kvd")["subjects"]]
+    for value in "nameOverride", "fullnameOverride", "namespaceOverride":
+        assert "would replace the cluster" in upgrade(release, f"--set={value}=other", check=False).stderr
+    sh(release.helm, "rollback", "kvd", "1", "-n", release.namespace)
+    assert release.get("serviceaccount", "a")["metadata"]["uid"] == before
+    report()
 
 
 def test_larger_volumes(release, report):
@@ -187,9 +213,8 @@ def test_the_password_outlives_the_release(release, report):
     assert "Status: true" in release.shell(re.search("kubectl .* auth status", notes)[0]).stdout
     release.shell(blocks("docs/connecting.md", "Turn the login off")[0])
     in_pod(release, "kvd-0", "put", "k", "v")
-    for _ in range(2):  # Only the second uninstallation has the Secrets in its manifest.
-        release.uninstall()
-        release.install(**secured).ready(3)
+    release.uninstall()
+    release.install(**secured).ready(3)
     assert [read_secret(release, name) for name in ("kvd-root", "kvd-auto-ca")] == made
     await_kvctl(release, "kvd-0", "get", "k")
     report()

@@ -115,8 +115,8 @@ stringData:
 
 ---
 # Source: kvd/templates/secrets-generated.yaml
-# The members fill this object. It has no data here, so that helm and kubectl apply never overwrite
-# what the members wrote.
+# The members fill this object if they need it. It has no data here, so that helm and kubectl apply
+# never overwrite what the members wrote.
 apiVersion: v1
 kind: Secret
 metadata:
@@ -133,7 +133,50 @@ metadata:
   annotations:
     note: x
 type: Opaque
-
+---
+# Source: kvd/templates/secrets-generated.yaml
+# The members fill this object if they need it. It has no data here, so that helm and kubectl apply
+# never overwrite what the members wrote.
+apiVersion: v1
+kind: Secret
+metadata:
+  name: kvd-root
+  namespace: default
+  labels:
+    app.kubernetes.io/name: kvd
+    app.kubernetes.io/instance: kvd
+    app.kubernetes.io/component: server
+    app.kubernetes.io/version: "0.2.0"
+    app.kubernetes.io/managed-by: Helm
+    helm.sh/chart: kvd-0.2.0
+    team: storage
+  annotations:
+    argocd.argoproj.io/sync-options: Prune=false,Delete=false
+    helm.sh/resource-policy: keep
+    note: x
+type: Opaque
+---
+# Source: kvd/templates/secrets-generated.yaml
+# The members fill this object if they need it. It has no data here, so that helm and kubectl apply
+# never overwrite what the members wrote.
+apiVersion: v1
+kind: Secret
+metadata:
+  name: kvd-auto-ca
+  namespace: default
+  labels:
+    app.kubernetes.io/name: kvd
+    app.kubernetes.io/instance: kvd
+    app.kubernetes.io/component: server
+    app.kubernetes.io/version: "0.2.0"
+    app.kubernetes.io/managed-by: Helm
+    helm.sh/chart: kvd-0.2.0
+    team: storage
+  annotations:
+    argocd.argoproj.io/sync-options: Prune=false,Delete=false
+    helm.sh/resource-policy: keep
+    note: x
+type: Opaque
 ---
 # Source: kvd/templates/configmap-cluster.yaml
 # Records which cluster the volumes belong to. The members write it. It has no data here, so that
@@ -205,6 +248,28 @@ apiVersion: v1
 kind: ConfigMap
 metadata:
   name: mine
+
+---
+# Source: kvd/templates/secrets-generated.yaml
+# The members fill this object if they need it. It has no data here, so that helm and kubectl apply
+# never overwrite what the members wrote.
+apiVersion: v1
+kind: ConfigMap
+metadata:
+  name: kvd-auto-ca
+  namespace: default
+  labels:
+    app.kubernetes.io/name: kvd
+    app.kubernetes.io/instance: kvd
+    app.kubernetes.io/component: server
+    app.kubernetes.io/version: "0.2.0"
+    app.kubernetes.io/managed-by: Helm
+    helm.sh/chart: kvd-0.2.0
+    team: storage
+  annotations:
+    argocd.argoproj.io/sync-options: Prune=false,Delete=false
+    helm.sh/resource-policy: keep
+    note: x
 
 ---
 # Source: kvd/templates/role.yaml
@@ -472,6 +537,7 @@ spec:
         app.kubernetes.io/component: server
         app.kubernetes.io/instance: kvd
         app.kubernetes.io/name: kvd
+        kvd/secured: "true"
         pod: label
         team: storage
     spec:

@@ -36,6 +36,34 @@ spec:
         - podSelector: {}
     - ports:
         - {port: admin, protocol: TCP}
+---
+# Source: kvd/templates/networkpolicy.yaml
+# Opens the client port of the pods that require TLS and a login. Their label decides, and not the
+# values, because pods of several revisions may run.
+apiVersion: networking.k8s.io/v1
+kind: NetworkPolicy
+metadata:
+  name: kvd-secured
+  namespace: default
+  labels:
+    app.kubernetes.io/name: kvd
+    app.kubernetes.io/instance: kvd
+    app.kubernetes.io/component: server
+    app.kubernetes.io/version: "0.2.0"
+    app.kubernetes.io/managed-by: Helm
+    helm.sh/chart: kvd-0.2.0
+spec:
+  podSelector:
+    matchLabels:
+      app.kubernetes.io/name: kvd
+      app.kubernetes.io/instance: kvd
+      app.kubernetes.io/component: server
+    matchExpressions:
+      - {key: kvd/secured, operator: In, values: ["true"]}
+  policyTypes: [Ingress]
+  ingress:
+    - ports:
+        - {port: client, protocol: TCP}
 
 ---
 # Source: kvd/templates/poddisruptionbudget.yaml
@@ -282,7 +310,7 @@ spec:
         app.kubernetes.io/component: server
         app.kubernetes.io/instance: kvd
         app.kubernetes.io/name: kvd
-        kvd/unsecured: "true"
+        kvd/secured: "false"
     spec:
       automountServiceAccountToken: false
       containers:

@@ -10,7 +10,11 @@ KEY = b"/greeter/greeting"
 
 tls = grpc.ssl_channel_credentials((FILES / "ca.crt").read_bytes())
 # The keepalive replaces a connection to a machine that has died.
-keepalive = [("grpc.keepalive_time_ms", 10_000), ("grpc.keepalive_timeout_ms", 3_000)]
+keepalive = [
+    ("grpc.keepalive_time_ms", 10_000),
+    ("grpc.keepalive_timeout_ms", 3_000),
+    ("grpc.http2.ping_timeout_ms", 3_000),  # Newer releases of gRPC use this timeout.
+]
 kv = KVStub(grpc.secure_channel("kvd:2379", tls, keepalive))
 
 while True:

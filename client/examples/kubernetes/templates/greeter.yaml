@@ -14,6 +14,7 @@ spec:
       labels: {app: greeter}
     spec:
       serviceAccountName: greeter
+      imagePullSecrets: {{ (.Values.global).imagePullSecrets | default list | toJson }}
       containers:
         - name: greeter
           image: {{ required "add --set registry=$REGISTRY" .Values.registry }}/greeter:1

@@ -43,10 +43,15 @@ spec:
     {{- toYaml . | nindent 4 }}
   {{- end }}
   {{- $apart := dict }}
-  {{- if and (eq $v.spread.mode "hard") (not $v.topologySpreadConstraints) }}
+  {{- if not $v.topologySpreadConstraints }}
   {{- $others := dict "matchLabels" (include "kvd.selector" . | fromYaml) }}
   {{- $term := dict "topologyKey" $v.spread.hostKey "labelSelector" $others }}
+  {{- if eq $v.spread.mode "hard" }}
   {{- $_ := set $apart "podAntiAffinity" (dict "requiredDuringSchedulingIgnoredDuringExecution" (list $term)) }}
+  {{- else }}
+  {{- /* The scheduler ignores both constraints below on a node without a zone. */}}
+  {{- $_ := set $apart "podAntiAffinity" (dict "preferredDuringSchedulingIgnoredDuringExecution" (list (dict "weight" 100 "podAffinityTerm" $term))) }}
+  {{- end }}
   {{- end }}
   {{- with merge (deepCopy $v.affinity) $apart }}
   affinity:

@@ -178,6 +178,8 @@ def test_first_install_with_a_missing_image(release, report):
     await_condition("the advice", lambda: "run: kubectl" in release.log("kvd-2"))
     release.shell(re.search("run: (kubectl .*)", release.log("kvd-2"))[1])
     release.ready(3)
+    nodes = {release.node_of(pod) for pod in release.pods()}
+    assert len(nodes) == min(3, len(release.get("nodes")["items"])), "pods share a node, although another is free"
     report()
 
 

@@ -81,6 +81,7 @@ StateDirectory DirectoryOf(const KvMachineOptions& options) {
                         {.write_ahead_log = false,
                          .memtable_bytes = options.memtable_bytes,
                          .block_cache_bytes = options.block_cache_bytes,
+                         .read_only = options.read_only,
                          .on_background_error = failed,
                          .on_damage = damaged},
                         options.open_database);
@@ -251,8 +252,10 @@ class KvMachine::Compactions : public std::enable_shared_from_this<Compactions> 
     PostStep(/*rests=*/false);
   }
 
-  // Runs Mvcc::Reclaim on a worker thread, unless the previous Reclaim is still running.
+  // Runs Mvcc::Reclaim on a worker thread, unless the previous Reclaim is still running. Also
+  // continues a compaction that an error has interrupted.
   void Reclaim(Mvcc::Space space) {
+    if (interrupted_.exchange(false)) Start();
     if (reclaiming_.exchange(true)) return;
     work_([weak = weak_from_this(), space] {
       const std::shared_ptr<Compactions> self = weak.lock();
@@ -305,6 +308,7 @@ class KvMachine::Compactions : public std::enable_shared_from_this<Compactions> 
     }
     const absl::StatusOr<bool> more = store->CompactStep(kCompactionRows);
     Check(store, more.status());
+    interrupted_ = !more.ok();
     AnswerWaiters();
     bool rests = false;
     {
@@ -351,6 +355,7 @@ class KvMachine::Compactions : public std::enable_shared_from_this<Compactions> 
   const std::function<void(const absl::Status&)> failed_;
   const std::shared_ptr<StateDamage> damage_;
   std::atomic<bool> reclaiming_ = false;
+  std::atomic<bool> interrupted_ = false;
   std::atomic<size_t> changes_ = 0;  // The number of key changes since the last step.
 
   Mutex mutex_;
@@ -421,7 +426,7 @@ absl::Status KvMachine::CreateFromSnapshot(const KvMachineOptions& options, Posi
 }
 
 absl::StatusOr<std::unique_ptr<KvMachine>> KvMachine::Open(KvMachineOptions options) {
-  KV_CHECK(options.work, "KvMachineOptions::work is not set");
+  KV_CHECK(options.work || options.read_only, "KvMachineOptions::work is not set");
   StateDirectory directory = DirectoryOf(options);
   ASSIGN_OR_RETURN(std::shared_ptr<Database> database, directory.Open());
   ASSIGN_OR_RETURN(std::shared_ptr<Mvcc> store, OpenStore(options, std::move(database)));
@@ -463,7 +468,7 @@ KvMachine::KvMachine(KvMachineOptions options, StateDirectory directory,
       pending_(metadata),
       store_(std::move(store)),
       metadata_(std::move(metadata)) {
-  compactions_->Use(this->store());
+  if (!options_.read_only) compactions_->Use(this->store());
 }
 
 KvMachine::~KvMachine() { compactions_->Close(); }

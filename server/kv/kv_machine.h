@@ -79,6 +79,7 @@ struct KvMachineOptions {
   // Receives all findings of damage. If it is null, damage that blocks an entry is fatal.
   std::shared_ptr<StateDamage> damage = nullptr;
   std::string damaged_dir = {};  // The directory where Adopt leaves the files of a damaged state.
+  bool read_only = false;        // Open changes no file, and the machine may only be read.
 };
 
 class KvMachine : public StateMachine {

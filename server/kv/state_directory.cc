@@ -91,7 +91,7 @@ absl::StatusOr<std::optional<uint32_t>> StateDirectory::ReadMachineVersion(
 
 absl::Status StateDirectory::RaiseMachineVersion(uint32_t machine_version) {
   KV_CHECK(current_ != nullptr, "there is no current state");
-  if (machine_version <= current_->machine_version) return absl::OkStatus();
+  if (machine_version <= current_->machine_version || options_.read_only) return absl::OkStatus();
   return WriteStateFile(*current_, machine_version);
 }
 
@@ -142,9 +142,9 @@ absl::StatusOr<std::shared_ptr<Database>> StateDirectory::Open() {
   const std::string& name = state.name;
   // Sync the rename of STATE, in case the last process crashed in Switch. Otherwise a power loss
   // could restore the old STATE, which names a directory that RemoveOthers deletes below.
-  RETURN_IF_ERROR(SyncDirectory(env_, data_dir_));
+  if (!options_.read_only) RETURN_IF_ERROR(SyncDirectory(env_, data_dir_));
   ASSIGN_OR_RETURN(std::shared_ptr<Database> database, OpenAt(name));
-  RETURN_IF_ERROR(RemoveOthers(name));
+  if (!options_.read_only) RETURN_IF_ERROR(RemoveOthers(name));
   current_ = std::move(next_);
   current_->machine_version = state.machine_version;
   return database;

@@ -201,6 +201,10 @@ class Database {
   // Returns DataLoss if a file that the next start needs is missing, replaced or too short. Reads
   // no rows, so it is quick. Thread-safe.
   virtual absl::Status CheckFilesExist() const = 0;
+  // Verifies again, from the disk, the files that `finding` may concern: the tables that it names
+  // and all small files, or all files if there is a write-ahead log. If they are sound, it resumes
+  // the compactions that damage has stopped. Thread-safe.
+  virtual absl::Status Recheck(std::string_view /*finding*/) const { return CheckFilesExist(); }
   virtual uint64_t SizeOnDisk() const = 0;  // Size of the live files, in bytes.
   // RocksDB's estimate of the pending compaction bytes.
   virtual uint64_t CompactionDebt() const { return 0; }
@@ -217,6 +221,7 @@ struct DatabaseOptions {
   int background_jobs = 2;                     // One job flushes, and the remaining jobs compact.
 
   bool create_if_missing = true;
+  bool read_only = false;  // No file changes. Write succeeds, but discards its changes.
   // Called once, from any thread, when a background write fails. The owner must end the process.
   std::function<void(const absl::Status&)> on_background_error;
   // Called from any thread, whenever an operation or a compaction of the open database finds a

@@ -253,6 +253,16 @@ struct OpenDatabase {
           .PermitUncheckedError();
     });
   }
+  absl::Status ResumeCompactions() {
+    if (!compaction_failed.exchange(false)) return absl::OkStatus();
+    std::map<size_t, std::future<void>> stopped;
+    {
+      const MutexLock lock(mutex);
+      stopped.swap(stops);
+    }
+    stopped.clear();  // Waits for the threads of StopCompactions.
+    return Failed(db->EnableAutoCompaction(families), "compact");
+  }
   void Close() {
     closed = true;
     std::map<size_t, std::future<void>> awaited;  // The futures are awaited after the unlock.
@@ -293,10 +303,10 @@ struct OpenDatabase {
     return Report(result);
   }
   // Verifies the live files' checksums. Skips the SST and blob files that `wanted` rejects.
-  absl::Status CheckFiles(absl::FunctionRef<bool(const std::string& name)> wanted) {
+  absl::Status CheckFiles(absl::FunctionRef<bool(const std::string& name)> wanted, ReadFrom from = ReadFrom::kPageCache) {
     for (const LiveFile& file : LiveFiles()) {
       if (IsDataFile(file.name) && !wanted(file.name)) continue;
-      RETURN_IF_ERROR(Confirm(file, CheckedFile(&env, path, file).ReadAll().status()));
+      RETURN_IF_ERROR(Confirm(file, CheckedFile(&env, path, file, from).ReadAll().status()));
     }
     return absl::OkStatus();
   }
@@ -381,22 +391,20 @@ void AddBackgroundThreads(rocksdb::Env* env, const DatabaseOptions& options) {
                                     rocksdb::Env::Priority::LOW);
 }
 
-enum class Access { kAll, kReadOnly };
-
 // Opens the database at `open.path` with its column families.
-rocksdb::Status Open(Access access, OpenDatabase& open) {
+rocksdb::Status Open(OpenDatabase& open) {
   const DatabaseOptions& options = open.configured;
-  if (access == Access::kAll) AddBackgroundThreads(&open.env, options);
+  if (!options.read_only) AddBackgroundThreads(&open.env, options);
   const rocksdb::BlockBasedTableOptions table = TableOptions(options);
   rocksdb::Options rocks = RocksOptions(&open.env, options, table);
-  rocks.create_if_missing = access == Access::kAll;
+  rocks.create_if_missing = !options.read_only;
   rocks.listeners.push_back(std::make_shared<BackgroundErrors>(open, options.on_background_error));
   std::vector<rocksdb::ColumnFamilyDescriptor> families = {
       {rocksdb::kDefaultColumnFamilyName, rocks}};
   if (!options.write_ahead_log) families.emplace_back(kHistoryFamily, HistoryOptions(rocks, table));
   std::conditional_t<(ROCKSDB_MAJOR < 10), rocksdb::DB*, std::unique_ptr<rocksdb::DB>> opened = {};
   const rocksdb::Status status =
-      access == Access::kReadOnly
+      options.read_only
           ? rocksdb::DB::OpenForReadOnly(rocks, open.path, families, &open.families, &opened)
           : rocksdb::DB::Open(rocks, open.path, families, &open.families, &opened);
   open.db = std::unique_ptr<rocksdb::DB>(std::exchange(opened, nullptr));
@@ -607,6 +615,7 @@ class RocksDatabase : public Database {
 
   absl::Status Write(const WriteSet& writes, Sync sync) override {
     KV_CHECK(sync == Sync::kNo || write_ahead_log_, "a synced write needs a write-ahead log");
+    if (open_->configured.read_only) return absl::OkStatus();
     if (sync == Sync::kYes) open_->ledger->DeletePostponed();
     rocksdb::WriteBatch& batch = batch_;
     batch.Clear();
@@ -665,11 +674,12 @@ class RocksDatabase : public Database {
     // Open the checkpoint read-only, so that the caller can see which writes it contains.
     DatabaseOptions options;
     options.write_ahead_log = false;
+    options.read_only = true;
     options.on_damage = [weak = std::weak_ptr(open_)](const absl::Status& error) {
       if (const auto original = weak.lock()) original->CheckOriginals(error);
     };
     auto copy = std::make_shared<OpenDatabase>(env_, path, options);
-    RETURN_IF_ERROR(copy->Failed(Open(Access::kReadOnly, *copy), "open"));
+    RETURN_IF_ERROR(copy->Failed(Open(*copy), "open"));
     return std::make_shared<RocksView>(std::make_shared<const PinnedSnapshot>(std::move(copy)));
   }
 
@@ -700,6 +710,15 @@ class RocksDatabase : public Database {
     }
     open_->ledger->DeletePostponed();
     return absl::OkStatus();
+  }
+
+  absl::Status Recheck(std::string_view finding) const override {
+    const auto wanted = [&](const std::string& name) {
+      return write_ahead_log_ || finding.find(name) != finding.npos;
+    };
+    RETURN_IF_ERROR(CheckFilesExist());
+    RETURN_IF_ERROR(open_->CheckFiles(wanted, ReadFrom::kDisk));
+    return open_->ResumeCompactions();
   }
 
   uint64_t SizeOnDisk() const override {
@@ -884,8 +903,9 @@ absl::StatusOr<std::vector<WrittenFile>> DescribeCopy(rocksdb::Env* env, const s
   if (is_database) {
     DatabaseOptions options;
     options.write_ahead_log = false;
+    options.read_only = true;
     OpenDatabase copy(env, path, options);
-    const rocksdb::Status status = Open(Access::kReadOnly, copy);
+    const rocksdb::Status status = Open(copy);
     if (!status.ok()) return DescribeOpenFailure(env, path, status);
     for (const WrittenFile& file : copy.LiveFiles()) {
       RETURN_IF_ERROR(CheckFileSize(env, path, file));
@@ -908,11 +928,13 @@ absl::StatusOr<std::unique_ptr<Database>> OpenRocksDatabase(rocksdb::Env* env,
                                                             const std::string& path,
                                                             const DatabaseOptions& options) {
   RETURN_IF_ERROR(CheckPresence(env, path, options.create_if_missing));
-  RETURN_IF_ERROR(CreateDirectory(env, path));
-  RETURN_IF_ERROR(SyncWhatRecoveryReads(env, path));
   auto open = std::make_shared<OpenDatabase>(env, path, options);
-  RETURN_IF_ERROR(open->ledger->Inherit());
-  const rocksdb::Status status = Open(Access::kAll, *open);
+  if (!options.read_only) {
+    RETURN_IF_ERROR(CreateDirectory(env, path));
+    RETURN_IF_ERROR(SyncWhatRecoveryReads(env, path));
+    RETURN_IF_ERROR(open->ledger->Inherit());
+  }
+  const rocksdb::Status status = Open(*open);
   if (!status.ok()) return DescribeOpenFailure(env, path, status);
   return std::make_unique<RocksDatabase>(std::move(open), env, options.write_ahead_log);
 }

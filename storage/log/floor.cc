@@ -79,19 +79,23 @@ Floor::~Floor() = default;
 
 absl::StatusOr<std::unique_ptr<Floor>> Floor::Open(rocksdb::Env* env, const std::string& path,
                                                    Owner owner,
-                                                   const LogStore::Contents& contents) {
+                                                   const LogStore::Contents& contents, bool read_only) {
   std::unique_ptr<Floor> floor(new Floor(env, path, owner));
   ASSIGN_OR_RETURN(const bool exists, FileExists(env, path));
   if (exists) {
+    // If the last process died in Write, the newest slot may be visible but not durable. Sync it,
+    // so that a power loss cannot undo it after it was used.
+    if (!read_only) RETURN_IF_ERROR(SyncFile(env, path));
     RETURN_IF_ERROR(floor->Read());
     RETURN_IF_ERROR(floor->Check(contents));
-  } else if (contents.empty()) {
+  } else if (contents.empty() && !read_only) {
     RETURN_IF_ERROR(floor->Create());
   } else {
     return MakeStatus(absl::StatusCode::kDataLoss,
                       "{} is missing, but the Raft log beside it ends at index {} (term {})", path,
                       contents.last().index, contents.last().term);
   }
+  if (read_only) return floor;
   RETURN_IF_ERROR(FromRocks(env->NewRandomRWFile(path, &floor->file_, rocksdb::EnvOptions()),
                             fmt::format("cannot open {}", path)));
   return floor;
@@ -127,9 +131,6 @@ absl::Status Floor::LowerFor(std::span<const LogUpdate> updates) {
 }
 
 absl::Status Floor::Read() {
-  // If the last process died in Write, the newest slot may be visible but not durable. Sync it, so
-  // that a power loss cannot undo it after it was used.
-  RETURN_IF_ERROR(SyncFile(env_, path_));
   ASSIGN_OR_RETURN(const Slot newest, ReadNewestSlot(env_, path_));
   if (newest.owner != owner_) {
     return MakeStatus(absl::StatusCode::kFailedPrecondition,
@@ -184,6 +185,7 @@ absl::Status Floor::Check(const LogStore::Contents& contents) const {
 }
 
 absl::Status Floor::Write(const Mark& mark) {
+  if (file_ == nullptr) return absl::OkStatus();  // The floor is read-only.
   const uint64_t sequence = sequence_ + 1;
   const std::string slot = EncodeSlot(mark, sequence);
   const std::string what = fmt::format("cannot write {}", path_);

@@ -50,10 +50,10 @@ class Floor {
   // Reads the floor from the file `path` (<data>/member/log/FLOOR in production) and checks the log
   // against it. If the file is missing, it is created for an empty log; a log with content is
   // refused. Every error names the file and both positions. Call it with the result
-  // of LogStore::Load, before anything changes the log.
+  // of LogStore::Load, before anything changes the log. With `read_only`, the file never changes.
   static absl::StatusOr<std::unique_ptr<Floor>> Open(rocksdb::Env* env, const std::string& path,
                                                      Owner owner,
-                                                     const LogStore::Contents& contents);
+                                                     const LogStore::Contents& contents, bool read_only = false);
   // Returns the owner that the file names. Fails if the file is missing or damaged.
   static absl::StatusOr<Owner> ReadOwner(rocksdb::Env* env, const std::string& path);
   ~Floor();

@@ -47,11 +47,6 @@ void BootstrapDriver::Start(Done done) {
   Serve(kPrepareCall, &BootstrapDriver::ServePrepare);
   Serve(kCommitCall, &BootstrapDriver::ServeCommit);
   Serve(kJoinCall, &BootstrapDriver::ServeJoin);  // A running member replaces this handler.
-  // Old development builds join by calling "claim". Answer them with a protocol version error.
-  parts_.network->Handle("claim", [](const std::string&, absl::Duration, Network::Answer answer) {
-    std::move(answer)(MakeStatus(absl::StatusCode::kUnavailable, "the joining process {}",
-                                 Message(CheckProtocol(1, 1))));
-  });
   if (bootstrap_->IsMember() && bootstrap_->halt_error().ok()) return Finish(absl::OkStatus());
   if (!bootstrap_->halt_error().ok()) return Tick();
   std::vector<std::string> others;

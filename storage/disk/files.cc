@@ -20,7 +20,7 @@ namespace {
 
 // A record has kind, magic, format, minimum reader and length before its body, and a CRC after it.
 constexpr size_t kKindBytes = 12;
-constexpr std::string_view kMagic = ".kvd";  // Development builds wrote zeros here.
+constexpr std::string_view kMagic = ".kvd";
 static_assert(kRecordHeadBytes == kKindBytes + kMagic.size() + 3 * sizeof(uint32_t));
 constexpr size_t kFrameBytes = kRecordHeadBytes + sizeof(uint32_t);
 constexpr uint64_t kPieceBytes = size_t{1} << 20;
@@ -309,13 +309,7 @@ absl::StatusOr<Record> DecodeRecord(std::string_view bytes, std::string_view kin
   ByteReader reader(bytes.substr(0, bytes.size() - sizeof(uint32_t)));
   std::string found(reader.Take(kKindBytes));
   while (!found.empty() && found.back() == '\0') found.pop_back();
-  if (reader.Take(kMagic.size()) != kMagic) {
-    return MakeStatus(absl::StatusCode::kFailedPrecondition,
-                      "{} was written by a development build of kvd, whose data this kvd cannot "
-                      "read; run \"kvctl export\" on a cluster of that build, and \"kvctl import\" "
-                      "on a new cluster with empty data directories",
-                      origin);
-  }
+  if (reader.Take(kMagic.size()) != kMagic) return FailedPrecondition("{} is not a file of kvd", origin);
   Record record{.kind = found};
   record.format = reader.U32();
   record.minimum_reader = reader.U32();

@@ -126,8 +126,8 @@ std::string EncodeRecord(const Record& record);
 // RecordBytes computes the length of an encoded record from its first kRecordHeadBytes bytes.
 inline constexpr size_t kRecordHeadBytes = 28;
 uint64_t RecordBytes(std::string_view head);
-// Decodes a record of the given kind. Fails if the record is damaged, has another kind, is from a
-// development build or needs a newer reader. The error names `origin` (a path) and the next step.
+// Decodes a record of the given kind. Fails if the record is damaged, has another kind or needs a
+// newer reader. The error names `origin` (a path) and the next step.
 // `known_format` is the newest format that the caller understands.
 absl::StatusOr<Record> DecodeRecord(std::string_view bytes, std::string_view kind,
                                     std::string_view origin, uint32_t known_format = kDiskFormat);

@@ -93,7 +93,7 @@ TEST_CASE("a record that needs a newer reader is refused with both formats") {
 }
 
 // Every disk, snapshot and backup begins with a record.
-TEST_CASE("a record of a development build is refused, although it names format 1") {
+TEST_CASE("a record without the magic is refused, although it names format 1") {
   std::string bytes = "identity";
   bytes.resize(16, '\0');
   PutU32(bytes, 1);
@@ -102,7 +102,7 @@ TEST_CASE("a record of a development build is refused, although it names format 
   PutU32(bytes, Crc32c(bytes));
   const auto refused = DecodeRecord(bytes, "identity", "/data/identity");
   REQUIRE(refused.status().code() == absl::StatusCode::kFailedPrecondition);
-  CHECK(Says(refused.status(), "/data/identity was written by a development build"));
+  CHECK(Says(refused.status(), "/data/identity is not a file of kvd"));
   CHECK(Says(refused.status(), "kvctl export"));
 }
 

@@ -35,6 +35,7 @@
 #include <utility>
 #include <vector>
 
+#include "base/descriptor.h"
 #include "base/owned_path.h"
 #include "base/quoting.h"
 #include "base/socket_address.h"
@@ -82,6 +83,14 @@ class SettingsFiles {
     return text;
   }
 
+  bool Exists(const std::string& path) {
+    if (access(path.c_str(), F_OK) == 0) return true;
+    if (errno == EIO) error_ = absl::ErrnoToStatus(errno, "cannot access " + path);
+    return false;
+  }
+  // Fails if an answer of Exists may be wrong. kvd could then choose an empty directory.
+  const absl::Status& error() const { return error_; }
+
   // From now on, Read does not wait for the writer of a pipe.
   void StopWaiting() { wait_ = 0; }
 
@@ -102,6 +111,7 @@ class SettingsFiles {
   }
 
   std::map<std::string, std::string> pipes_;  // What was read from each pipe, by path.
+  absl::Status error_;
   int wait_ = kPipeTimeoutMs;
 };
 
@@ -121,7 +131,7 @@ kv::ConfigSources Sources(int argc, char** argv, SettingsFiles* files) {
   sources.arguments.assign(argv + 1, argv + argc);
   sources.environment = kv::ProcessVariables();
   sources.read_file = [files](const std::string& path) { return files->Read(path); };
-  sources.exists = [](const std::string& path) { return access(path.c_str(), F_OK) == 0; };
+  sources.exists = [files](const std::string& path) { return files->Exists(path); };
   sources.resolve = Resolve;
   sources.is_own_address = kv::IsOwnAddress;
   sources.source_address = kv::SourceAddressFor;
@@ -179,7 +189,29 @@ void Reload(const kv::ConfigSources& sources, kv::Server& server, std::string& l
 
 int ReportConfigError(const absl::Status& status) {
   std::fprintf(stderr, "kvd: %s\n", std::string(kv::Message(status)).c_str());
-  return 2;
+  return kv::IsIoError(kv::Message(status)) ? 1 : 2;  // An init system should retry after EIO.
+}
+
+// Prints the plan of a start. Returns the exit status of a refusal, 1 for a wait, and otherwise 0.
+int DryRun(kv::Config config) {
+  using Step = kv::StartPlan::Step;
+  for (const std::string& warning : config.warnings) fmt::print(stderr, "warning: {}\n", warning);
+  // The files of a running member change while they are read, and would look damaged.
+  const kv::Descriptor lock(open(config.node.Path("LOCK").c_str(), O_RDONLY | O_CLOEXEC));
+  if (lock.get() >= 0 && lockf(lock.get(), F_TEST, 0) != 0 && errno == EACCES) {
+    fmt::print("wait: another process uses {}\n", config.data_dir);
+    return 1;
+  }
+  config.node.now = absl::Now;
+  const kv::DiskFacts facts = kv::Inspect(rocksdb::Env::Default(), config.node);
+  const bool may_pass = kv::IsIoError(kv::Message(facts.voting_error()));
+  const kv::StartPlan plan =
+      DecideStart(facts, config.node, may_pass ? absl::ZeroDuration() : absl::InfiniteDuration());
+  fmt::print("{}: {}\n", ToString(plan.step), plan.reason);
+  for (const absl::Status& error : {facts.identity_error, facts.log_error, facts.state_error}) {
+    if (kv::IsDamage(error)) fmt::print("finding: {}\n", kv::Message(error));
+  }
+  return plan.step == Step::kRefuse || plan.step == Step::kHalt ? plan.exit_status : 0;
 }
 
 // Fails if root would follow another user's symlink, or create files that the data's owner cannot
@@ -189,14 +221,14 @@ absl::Status CheckRootMayUseData(const kv::Config& config) {
       config.node.etcd_dir.empty() ? config.data_dir : config.node.etcd_dir;
   struct stat about{};
   const std::string identity = config.data_dir + "/identity";
-  const bool has_member = lstat(identity.c_str(), &about) == 0;
-  if (!has_member && kv::OwnedPath(identity).has_foreign_link()) {
+  const bool has_identity = lstat(identity.c_str(), &about) == 0;
+  if (!has_identity && kv::OwnedPath(identity).has_foreign_link()) {
     return kv::FinalRefusal(fmt::format(
         "the path {} has a link that another user may have made, so root creates no member there; "
         "start kvd as that user, or set --data-dir to a path without the link",
         data_dir));
   }
-  const bool exists = has_member || stat(data_dir.c_str(), &about) == 0;
+  const bool exists = has_identity || stat(data_dir.c_str(), &about) == 0;
   if (geteuid() != 0 || !exists || about.st_uid == 0) return absl::OkStatus();
   // etcd's image runs as root on volumes of any owner, and so does Kubespray's service.
   if (config.as_etcd) return absl::OkStatus();
@@ -301,6 +333,7 @@ int main(int argc, char** argv) {
   SettingsFiles files;
   kv::ConfigSources sources = Sources(argc, argv, &files);
   absl::StatusOr<kv::CommandLine> line = kv::LoadConfig(sources);
+  if (!files.error().ok()) return ReportConfigError(files.error());
   if (!line.ok()) return ReportConfigError(line.status());
   if (line->print) {
     std::fputs(line->print->c_str(), stdout);
@@ -309,6 +342,7 @@ int main(int argc, char** argv) {
   if (const absl::Status owned = CheckRootMayUseData(line->config); !owned.ok()) {
     return ReportConfigError(owned);
   }
+  if (line->dry_run) return DryRun(std::move(line->config));
   // Other users of the machine must not read the data. Audits of etcd expect the mode 0700.
   umask(umask(0) | S_IRWXO | (line->config.node.etcd_dir.empty() ? 0 : S_IRWXG));
   DisableCoreDumps();

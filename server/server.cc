@@ -228,7 +228,6 @@ PeerNetworkOptions Server::MakeNetworkOptions() {
 
 NodeConfig Server::MakeNodeConfig() {
   NodeConfig node = config_.node;
-  node.peer_urls = Texts(config_.initial_advertise_peer_urls);
   node.peer_urls_are_guessed = config_.peer_urls_are_guessed;
   node.log_memtable_bytes = std::min(node.log_memtable_bytes, MostLogMemtableBytes(node.data_dir));
   if (node.discovery) {

@@ -164,7 +164,7 @@ std::vector<ListedMember> Bootstrap::peers() const {
 
 Bootstrap::Output Bootstrap::Tick() {
   Output output;
-  if (IsMember()) return output;
+  if (IsMember() || !halt_error_.ok()) return output;
   ++round_;
   if (!JoinsAsAdded()) {
     SayHello(output);
@@ -298,6 +298,7 @@ Bootstrap::Output Bootstrap::OnHelloResponse(const std::string& name, uint64_t r
 
 Bootstrap::Output Bootstrap::OnHelloRequest(const NodeStatus& from) {
   Output output;
+  if (!halt_error_.ok() && !lost_) return output;
   if (!IsMember() && !JoinsAsAdded() && from.state == State::kMember &&
       peers_.contains(from.name)) {
     OnMemberMet(from, output);
@@ -443,6 +444,13 @@ std::optional<std::vector<Founder>> Bootstrap::AnsweringFounders() const {
 
 // Founding: backups.
 
+Bootstrap::Output Bootstrap::OnBackup(BackupVerdict verdict) {
+  Output output;
+  backup_ = std::move(verdict);
+  if (!proposal_ && !JoinsAsAdded()) ProposeIfAllAnswered(output);
+  return output;
+}
+
 bool Bootstrap::BeganWithOwnBackup(const NodeStatus& member) const {
   return member.record && BackupsOf(member.record->founders).contains(options_.backup);
 }
@@ -526,6 +534,10 @@ void Bootstrap::ProposeIfAllAnswered(Output& output) {
   if (!may_found || !IsCoordinator() || !CheckNotBound(identity_.node_uuid).ok()) return;
   std::optional<std::vector<Founder>> founders = AnsweringFounders();
   if (!founders || !MayPropose(*founders) || !CheckNoUnlistedBackup().ok()) return;
+  if (!backup_.wait.empty() && !HoldsBackup(*founders)) {
+    if (identity_.state == State::kBlank) output.restore = backup_.restore;
+    return;
+  }
   // Reuse the record that this disk has stored, for example before a crash, if it still applies.
   const bool again = identity_.state == State::kPromised &&
                      identity_.record->token_hash == options_.token_hash &&
@@ -642,7 +654,11 @@ absl::Status Bootstrap::CheckRecord(const FoundingRecord& record) const {
     return FailedPrecondition("\"{}\" is {} of cluster {}", options_.name, is,
                               Id(identity_.cluster_id));
   }
+  if (!halt_error_.ok())
+    return FailedPrecondition("\"{}\" has halted: {}", options_.name, Message(halt_error_));
   RETURN_IF_ERROR(CheckMayPromise());
+  if (!backup_.wait.empty() && !HoldsBackup(record.founders))
+    return FailedPrecondition("\"{}\" waits: {}", options_.name, backup_.wait);
   if (record.token_hash != options_.token_hash)
     return FailedPrecondition("a different --initial-cluster-token");
   if (!HasExpectedFounders(record)) {
@@ -752,6 +768,9 @@ std::vector<std::string> Bootstrap::Missing() const {
   std::vector<std::string> missing;
   if (IsMember()) return missing;
   if (absl::Status restore = CheckRestore(); !restore.ok()) return {std::string(Message(restore))};
+  if (!backup_.wait.empty() && identity_.cluster_id == 0 && !JoinsAsAdded() &&
+      !HoldsBackup(RequiredDisks()))
+    missing.push_back(backup_.wait);
   for (const auto& [name, peer] : peers_) {
     if (peer.reason.empty() || (!peer.required && !peer.named && !required_.empty())) continue;
     missing.push_back(

@@ -86,6 +86,13 @@ struct BootstrapOptions {
   bool cluster_exists = false;  // --initial-cluster-state=existing
   std::string backup{};         // See Founder::backup. If it is set, `cluster_exists` is ignored.
   bool log_damaged = false;     // The disk is stale, but may have writes that no other disk has.
+  bool asks_backup = false;     // No empty cluster is founded before OnBackup allows it.
+};
+
+// What blank disks may do beside the continuous backup.
+struct BackupVerdict {
+  std::string wait{};    // Why they must not found an empty cluster. Empty if they may.
+  uint64_t restore = 0;  // The cluster that the coordinator restores once all have answered, or 0.
 };
 
 // Returns the part of a process's status that follows from its settings and its identity.
@@ -114,6 +121,7 @@ class Bootstrap {
     bool read_names = false;             // Answered by OnNames.
     // The disk of a former member must become blank. If this is set, no other field is.
     bool begin_anew = false;
+    uint64_t restore = 0;  // This disk must restore the backup of that cluster, and begin again.
     // If this is an error, the process must exit with it. Always OK under discovery.
     absl::Status halt;
   };
@@ -136,6 +144,7 @@ class Bootstrap {
   Output OnHelloRequest(const NodeStatus& from);
   Output OnPrepareRequest(const FoundingRecord& record);
   Output OnCommitRequest(const FoundingRecord& record);
+  Output OnBackup(BackupVerdict verdict);
   // Handles `kvctl cluster forget`. If the verdict is OK, the output has a marker to write.
   Output OnForgetRequest(uint64_t cluster_id);
   // Only discovery uses these inputs. Each read or write of the marker gets exactly one result.
@@ -144,7 +153,10 @@ class Bootstrap {
   virtual Output OnMarkerRead(const absl::StatusOr<Marker>& /*marker*/) { return {}; }
   virtual Output OnMarkerWritten(const absl::Status& /*status*/) { return {}; }
   // Halts this process with `error`, an inconsistency that the caller has found.
-  void Halt(absl::Status error) { halt_error_ = std::move(error); }
+  void Halt(absl::Status error) {
+    halt_error_ = std::move(error);
+    lost_ = false;
+  }
 
   // Returns the reason for rejecting join requests while this process does not run as a member.
   std::string WhyNotAdmit() const;
@@ -238,6 +250,7 @@ class Bootstrap {
   std::optional<Proposal> proposal_;  // Only the coordinator has a proposal.
   bool joining_ = false;              // A response to kJoin is outstanding.
   std::string join_wait_;             // Why no member has admitted this disk yet.
+  BackupVerdict backup_{options_.asks_backup ? "an answer from the store of --backup-url" : ""};
   absl::Status halt_error_;
   bool lost_ = false;  // `halt_error_` says that all disks are lost. Reset if a member appears.
 

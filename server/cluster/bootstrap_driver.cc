@@ -39,7 +39,10 @@ BootstrapDriver::BootstrapDriver(Parts parts, BootstrapOptions options, Identity
 
 BootstrapDriver::~BootstrapDriver() { Close(); }
 
-void BootstrapDriver::Close() { handle_->Close(); }
+void BootstrapDriver::Close() {
+  closed_ = true;
+  handle_->Close();
+}
 
 void BootstrapDriver::Start(Done done) {
   done_ = std::move(done);
@@ -78,9 +81,10 @@ void BootstrapDriver::Tick() {
 
 void BootstrapDriver::CarryOut(Bootstrap::Output output, PeerCompletion caller) {
   // A finished driver must not change the disk again, for example after a failed sync.
-  if (finished_ && (output.persist || output.begin_anew)) return;
+  const bool hands_over = output.begin_anew || output.restore != 0;
+  if (closed_ || (finished_ && (output.persist || hands_over))) return;
   if (output.persist) {
-    absl::Status written = WriteIdentity(parts_.env, parts_.identity_path, *output.persist);
+    absl::Status written = parts_.persist(*output.persist);
     if (!written.ok()) return Finish(std::move(written));
   }
   const State reached = output.persist ? output.persist->state : State::kBlank;
@@ -96,9 +100,9 @@ void BootstrapDriver::CarryOut(Bootstrap::Output output, PeerCompletion caller) 
   } else if (bootstrap_->IsMember() && bootstrap_->halt_error().ok()) {
     Finish(absl::OkStatus());
   }
-  if (output.begin_anew) {
+  if (hands_over) {
     finished_ = true;
-    parts_.begin_anew();
+    output.begin_anew ? parts_.begin_anew() : parts_.restore(output.restore);
   }
 }
 
@@ -268,7 +272,9 @@ void BootstrapDriver::Halt(std::string reason) {
 }
 
 // False while halted, even after Finish, so that Tick keeps reporting the reason.
-bool BootstrapDriver::IsDone() const { return finished_ && bootstrap_->halt_error().ok(); }
+bool BootstrapDriver::IsDone() const {
+  return closed_ || (finished_ && bootstrap_->halt_error().ok());
+}
 
 void BootstrapDriver::Report() {
   const std::vector<std::string> missing = bootstrap_->Missing();

@@ -1,4 +1,4 @@
-// BootstrapDriver carries out what Bootstrap decides: it writes the identity, sends requests to
+// BootstrapDriver carries out what Bootstrap decides: it stores the identity, sends requests to
 // other processes, reads what the platform says, and answers Hello, Prepare and Commit.
 //
 // Everything runs on the node's loop; only the sync of an identity blocks. Once the disk is a
@@ -7,6 +7,7 @@
 // Requests that arrive after Close get the error "the member is stopping".
 #pragma once
 
+#include <atomic>
 #include <functional>
 #include <map>
 #include <memory>
@@ -23,10 +24,6 @@
 #include "server/runtime/loop_handle.h"
 #include "server/runtime/runtime.h"
 
-namespace rocksdb {
-class Env;
-}
-
 namespace kv::cluster {
 
 class BootstrapDriver {
@@ -34,9 +31,8 @@ class BootstrapDriver {
   struct Parts {
     Runtime* runtime = nullptr;
     Network* network = nullptr;
-    Loop* loop = nullptr;  // Outlives the driver's tasks.
-    rocksdb::Env* env = nullptr;
-    std::string identity_path;
+    Loop* loop = nullptr;                                  // Outlives the driver's tasks.
+    std::function<absl::Status(const Identity&)> persist;  // Stores the identity durably.
     DesiredSource* desired = nullptr;  // Null if the platform provides no count.
     NamesSource* names = nullptr;      // Null if the platform provides no names.
     MarkerStore* marker = nullptr;     // Null unless Discovery::has_marker is set.
@@ -44,8 +40,9 @@ class BootstrapDriver {
     std::function<void(std::string_view line)> warn;
     // Adds the leader id and the log summary of a running member to a Hello response.
     std::function<void(NodeStatus&)> add_running_status;
-    // Called when the disk must become blank. The driver then stops.
+    // Called when the disk must become blank, or restore a backup. The driver then stops.
     std::function<void()> begin_anew;
+    std::function<void(uint64_t cluster_id)> restore;
     // Called about once a second until the disk is a member, with what it waits for.
     std::function<void(State state, const std::vector<std::string>& waits)> report;
   };
@@ -64,6 +61,7 @@ class BootstrapDriver {
   void Close();
   // Marks the process as HALTED and reports `reason` periodically. May be called before Start.
   void Halt(std::string reason);
+  void OnBackup(BackupVerdict verdict) { CarryOut(bootstrap_->OnBackup(std::move(verdict))); }
 
   // Gives up a lost cluster. `done` gets the refusal, or the result of writing the marker.
   using Forgotten = absl::AnyInvocable<void(absl::Status) &&>;
@@ -94,7 +92,8 @@ class BootstrapDriver {
   const BootstrapOptions options_;
   const std::unique_ptr<Bootstrap> bootstrap_;
   Done done_;
-  bool finished_ = false;  // `done_` or `parts_.begin_anew` was called.
+  bool finished_ = false;  // `done_`, `parts_.begin_anew` or `parts_.restore` was called.
+  std::atomic<bool> closed_ = false;
   bool ticking_ = false;
   bool reading_desired_ = false;
   bool reading_names_ = false;

@@ -123,7 +123,7 @@ bool DiscoveryBootstrap::IsNamed(std::string_view name) const {
 bool DiscoveryBootstrap::MustKnowNames() const {
   if (MUTANT("founding.names_unheeded")) return false;
   if (!discovery_.counts_slots() || !IsCoordinator()) return false;
-  return !discovery_.has_marker || (discovery_.reinitialize && IsMarkedAsFormed());
+  return !discovery_.has_marker || (MayReplaceMarked() && IsMarkedAsFormed());
 }
 
 Bootstrap::Output DiscoveryBootstrap::OnNames(
@@ -248,8 +248,6 @@ absl::Status DiscoveryBootstrap::CheckMayJoin(const NodeStatus& member) const {
 // Founding.
 
 absl::Status DiscoveryBootstrap::CheckMayPromise() const {
-  if (!halt_error_.ok())
-    return FailedPrecondition("\"{}\" has halted: {}", options_.name, Message(halt_error_));
   if (joining_ || !Members().empty()) {
     return FailedPrecondition("\"{}\" has met a cluster and joins it", options_.name);
   }
@@ -263,7 +261,8 @@ bool DiscoveryBootstrap::MayPropose(const std::vector<Founder>& founders) {
   if (MustKnowNames() && !names_) return false;
   if (discovery_.has_marker) return MarkerAllowsFounding();
   // A single founder needs the operator's consent: --initial-cluster-state=new, or a backup.
-  if (founders_ > 1 || discovery_.may_found_alone || HoldsBackup(founders)) return true;
+  if (founders_ > 1 || discovery_.may_found_alone || HoldsBackup(founders) || backup_.restore != 0)
+    return true;
   waits_.alone = fmt::format(
       "\"{}\" would found alone, and no marker shows whether it had a cluster before; if it had "
       "none, start it once with --initial-cluster-state=new",
@@ -275,18 +274,23 @@ bool DiscoveryBootstrap::IsMarkedAsFormed() const {
   return marker_ && marker_->phase == Marker::Phase::kFormed;
 }
 
+bool DiscoveryBootstrap::MayReplaceMarked() const {
+  return discovery_.reinitialize ||
+         (backup_.restore != 0 && marker_ && IsSameCluster(marker_->cluster_id, backup_.restore));
+}
+
 bool DiscoveryBootstrap::MarkerAllowsFounding() const {
   if (MUTANT("founding.marker_unheeded")) return true;
   if (!marker_) return false;
   if (MUTANT("founding.formed_is_refounded")) return true;
-  return !IsMarkedAsFormed() || discovery_.reinitialize;
+  return !IsMarkedAsFormed() || MayReplaceMarked();
 }
 
 // Halts the process if the marker names a cluster, but all wanted slots answer as non-members.
 bool DiscoveryBootstrap::IsTotalLoss() {
   if (!halt_error_.ok() && !lost_) return true;
   const std::optional<std::vector<Founder>> founders = AnsweringFounders();
-  lost_ = discovery_.has_marker && IsMarkedAsFormed() && !discovery_.reinitialize &&
+  lost_ = discovery_.has_marker && IsMarkedAsFormed() && !MayReplaceMarked() &&
           IsRequired(options_.name) && founders;
   if (MUTANT("founding.formed_is_refounded")) lost_ = false;
   halt_error_ = absl::OkStatus();
@@ -399,6 +403,7 @@ std::string DiscoveryBootstrap::WhyStale() const {
 }
 
 std::vector<std::string> DiscoveryBootstrap::Missing() const {
+  if (lost_ && !backup_.wait.empty()) return {std::string(Message(halt_error_)), backup_.wait};
   if (!halt_error_.ok()) return {std::string(Message(halt_error_))};
   if (IsMember()) return {};
   if (identity_.state == State::kRemoved) return {WhyRemoved()};

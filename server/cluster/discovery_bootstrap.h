@@ -65,6 +65,7 @@ class DiscoveryBootstrap final : public Bootstrap {
   // Fails if this disk must not ask to join the cluster of `member` now.
   absl::Status CheckMayJoin(const NodeStatus& member) const;
 
+  bool MayReplaceMarked() const;  // Whether a new cluster may replace the one in the marker.
   bool MarkerAllowsFounding() const;
   bool IsMarkedAsFormed() const;
   bool IsTotalLoss();

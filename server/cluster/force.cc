@@ -7,6 +7,7 @@
 #include <utility>
 
 #include "base/mark.h"
+#include "base/text.h"
 #include "server/cluster/fork.h"
 
 namespace kv::cluster {
@@ -34,8 +35,8 @@ ForceDecision WouldLoseWrites(const ForceFacts& facts, std::string_view why) {
       .reason = fmt::format(
           "--force-new-cluster would lose writes: {}. Next: start this member without the flag, "
           "and follow "
-          "\"kvctl recover plan\". To lose those writes instead, use --force-new-cluster={}={:x}{}",
-          why, facts.self.name, facts.given_up, kDiscardNewer)};
+          "\"kvctl recover plan\". To lose those writes instead, use --force-new-cluster={}={}",
+          why, facts.self.name, NewOrder(facts.self, facts.given_up, kDiscardNewer))};
 }
 
 ForceDecision DecideByData(const ForceFacts& facts) {
@@ -48,6 +49,11 @@ ForceDecision DecideByData(const ForceFacts& facts) {
   }
   if (facts.self.holds->log_damaged) {
     return WouldLoseWrites(facts, "the log or the identity on this disk is damaged");
+  }
+  for (const auto& [who, status] : facts.others.processes) {
+    if (!status.ok() || !status->unreadable || status->holds) continue;
+    return WouldLoseWrites(facts,
+                           "the disk of " + who.name + " cannot be read now, and may be newer");
   }
   const Position own = facts.self.holds->last;
   const auto refuse = [&](const std::string& source, Position last) {
@@ -72,6 +78,22 @@ ForceDecision DecideByData(const ForceFacts& facts) {
 }
 
 }  // namespace
+
+std::optional<uint16_t> NumberOfOrder(std::string_view order) {
+  const size_t colon = order.rfind(':');
+  return colon == order.npos ? std::nullopt : ParseNumber<uint16_t>(order.substr(colon + 1));
+}
+
+uint32_t NextOrder(const std::vector<std::string>& refused) {
+  uint32_t next = 0;
+  for (const auto& order : refused) next = std::max(next, NumberOfOrder(order).value_or(1) + 1U);
+  return next;
+}
+
+std::string NewOrder(const NodeStatus& disk, uint64_t given_up, std::string_view suffix) {
+  const std::string order = fmt::format("{:x}{}", given_up, suffix);
+  return disk.next_order == 0 ? order : fmt::format("{}:{}", order, disk.next_order);
+}
 
 ForceDecision DecideForceNewCluster(const ForceFacts& facts) {
   const std::optional<Marker>& marker = facts.marker;

@@ -135,6 +135,9 @@ void SetNodeStatus(const NodeStatus& from, pb::NodeStatus* to) {
   if (from.holds) SetHolding(*from.holds, to->mutable_holds());
   to->set_backup(from.backup);
   to->set_list(from.list);
+  to->set_unreadable(from.unreadable);
+  to->set_stuck(from.stuck);
+  to->set_next_order(from.next_order);
   to->set_superseded_by(from.superseded_by);
   SetAncestors(from.ancestors, to->mutable_ancestors());
 }
@@ -164,6 +167,9 @@ std::optional<NodeStatus> GetNodeStatus(const pb::NodeStatus& from) {
   if (from.has_holds()) node_status.holds = GetHolding(from.holds());
   node_status.backup = from.backup();
   node_status.list = from.list();
+  node_status.unreadable = from.unreadable();
+  node_status.stuck = from.stuck();
+  node_status.next_order = from.next_order();
   node_status.superseded_by = from.superseded_by();
   node_status.ancestors = GetAncestors(from.ancestors());
   return node_status;

@@ -87,7 +87,9 @@ LoneDecision DecideMayLeadAlone(const LoneVoter& self, const Others& others,
   if (!others.uncounted.empty() && waited < kDoubtfulWaitMax) open.push_back(others.uncounted);
   for (const auto& [who, node_status] : seen) {
     std::string reason;
-    if (node_status.ok()) {
+    if (node_status.ok() && node_status->unreadable && node_status->cluster_id == 0) {
+      reason = "its disk cannot be read";
+    } else if (node_status.ok()) {
       LoneDecision heard = Hear(self, *node_status);
       if (heard.kind == LoneKind::kStale) {
         MARK("lone_voter.is_told");

@@ -61,6 +61,9 @@ struct NodeStatus {
   uint64_t superseded_by = 0;         // See Identity::superseded_by.
   std::vector<Ancestor> ancestors{};  // The clusters that `cluster_id` replaced, oldest first.
   std::string list{};                 // The ListText of the list in `config_hash`, if it is known.
+  bool unreadable = false;            // The disk returns I/O errors, which may pass.
+  bool stuck = false;  // An entry of the log has waited for seconds to be committed or applied.
+  uint32_t next_order = 0;  // See NextOrder in force.h.
   friend bool operator==(const NodeStatus&, const NodeStatus&) = default;
 };
 

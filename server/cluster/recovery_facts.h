@@ -23,6 +23,8 @@ struct BackupEnd {
   bool complete = false;  // If objects are missing, a restore must name the revision.
   std::vector<Ancestor> ancestors{};
   bool foreign = false;  // This backup timeline diverges from the log of the member that read it.
+  bool absent = false;   // The store answers, and has no backup. `error` says so.
+  friend bool operator==(const BackupEnd&, const BackupEnd&) = default;
 };
 
 struct RecoveryFacts {

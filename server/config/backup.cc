@@ -71,7 +71,10 @@ absl::Status CheckBackup(const ConfigSources& sources, Config& config) {
     return InvalidArgument(
         "--restore-to-time and --restore-to-revision both choose a state; remove one");
   }
+  config.node.backup.url = backup.url;
   if (backup.url.empty()) {
+    if (config.node.on_total_loss == OnTotalLoss::kRestore)
+      return InvalidArgument("--bootstrap-on-total-loss=restore needs --backup-url; add it");
     if (backup.key_file.empty() || restores) return absl::OkStatus();
     return InvalidArgument(
         "--backup-key-file is set, but there is no backup without --backup-url; add it");

@@ -234,8 +234,9 @@ absl::Status UsePendingMembers(std::string_view text, Config& config) {
   return absl::OkStatus();
 }
 
-bool HasMemberData(const ConfigSources& sources, const Config& config) {
-  return sources.read_file(config.data_dir + "/member/STATE").ok();
+// The same test as for DiskFacts::has_member.
+bool HasMember(const ConfigSources& sources, const std::string& data_dir) {
+  return sources.exists(data_dir + "/member");
 }
 
 // Defaults --initial-cluster to the list that `snapshot restore` has saved. etcd's documentation
@@ -244,14 +245,15 @@ absl::Status FillRestoredList(const ConfigSources& sources, Config& config) {
   if (config.discovery.on() || config.initial_cluster.size() > 1) return absl::OkStatus();
   const std::string path = fmt::format("{}/{}", config.data_dir, kInitialClusterFile);
   const absl::StatusOr<std::string> text = sources.read_file(path);
-  if (!text.ok()) return absl::OkStatus();
+  if (!text.ok() && !sources.exists(path)) return absl::OkStatus();
+  if (!text.ok()) return InvalidArgument("cannot read {}: {}", path, Message(text.status()));
   std::vector<ListedMember> restored;
   if (const absl::Status read = ReadMemberList(*text, restored); !read.ok()) {
     return InvalidArgument("{}, the --initial-cluster of the restore: {}; correct the file", path,
                            Message(read));
   }
   if (restored.size() < 2) return absl::OkStatus();
-  const bool is_member = HasMemberData(sources, config);
+  const bool is_member = HasMember(sources, config.data_dir);
   if (!config.initial_cluster.empty()) {
     if (is_member) return absl::OkStatus();
     config.warnings.push_back(fmt::format(
@@ -524,6 +526,7 @@ void DeriveOptions(Config& config) {
   node.name = config.name;
   node.data_dir = config.data_dir;
   node.version = api::kKvdVersion;
+  node.peer_urls = Texts(config.initial_advertise_peer_urls);
   node.client_urls = Texts(config.advertise_client_urls);
   for (const ListedMember& listed : config.initial_cluster) {
     node.initial_cluster.push_back({.name = listed.name, .peer_urls = Texts(listed.peer_urls)});
@@ -581,6 +584,7 @@ absl::StatusOr<CommandLine> LoadConfig(const ConfigSources& sources) {
     line.print = VersionText(config.as_etcd);
     return line;
   }
+  line.dry_run = arguments.dry_run;
   RETURN_IF_ERROR(ApplySources(flags, sources, arguments.settings, config));
   RETURN_IF_ERROR(CheckBackup(sources, config));
   RETURN_IF_ERROR(FillMember(sources, config));
@@ -596,12 +600,12 @@ absl::StatusOr<CommandLine> LoadConfig(const ConfigSources& sources) {
   RETURN_IF_ERROR(Validate(config));
   RETURN_IF_ERROR(CheckSecurity(config));
   RETURN_IF_ERROR(RefuseBitnamiPassword(sources.environment, config));
-  const bool has_data = overrides || !pending.ok() || HasMemberData(sources, config);
+  const bool has_data = overrides || !pending.ok() || HasMember(sources, config.data_dir);
   if (!config.discovery.on()) RETURN_IF_ERROR(FillOwnEntry(sources, has_data, config));
   DeriveOptions(config);
   DeriveLeaderPriority(config);
   if (pending.ok()) return line;
-  node.peer_urls = Texts(config.initial_advertise_peer_urls);
+  if (IsIoError(Message(pending.status()))) return pending.status();
   return InvalidArgument(HowToMoveFromEtcd(node, pending.status()));
 }
 

@@ -52,7 +52,6 @@ struct DiscoveryConfig {
   std::string auth_secret_name;  // The Secret with the password of root, if any.
   std::string ca_secret_name;    // The Secret with the CA for --auto-tls, if any.
   uint64_t max_founders = 3;     // How many members bootstrap the cluster, at most.
-  bool reinitialize = false;     // --bootstrap-on-total-loss=reinitialize
 
   bool on() const { return !join.empty() || !statefulset.empty(); }
 };
@@ -181,6 +180,7 @@ struct ConfigSources {
 
 struct CommandLine {
   std::optional<std::string> print;  // The text for --help or --version. kvd prints it and exits.
+  bool dry_run = false;
   Config config;
 };
 

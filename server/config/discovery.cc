@@ -114,9 +114,18 @@ absl::Status ReadPath(std::string_view text, std::string& target) {
   return text.empty() ? InvalidArgument("must name a file") : absl::OkStatus();
 }
 
-// Reads NAME=CLUSTER, which "kvctl recover plan" prints.
+absl::Status ReadOnTotalLoss(std::string_view text, OnTotalLoss& target) {
+  using enum OnTotalLoss;
+  target = text == "restore" ? kRestore : text == "reinitialize" ? kReinitialize : kHalt;
+  if (target != kHalt || text == "halt") return absl::OkStatus();
+  return InvalidArgument("must be halt, restore or reinitialize");
+}
+
+// Reads NAME=CLUSTER[:discard-newer][:NUMBER], which "kvctl recover plan" prints.
 absl::Status ReadForce(std::string_view text, Config& config) {
   if (!ParseBool(text).value_or(true)) return absl::OkStatus();  // "false" is etcd's default.
+  config.node.force_order = text;
+  if (cluster::NumberOfOrder(text)) text = text.substr(0, text.rfind(':'));
   config.node.force_discards_newer = text.ends_with(cluster::kDiscardNewer);
   if (config.node.force_discards_newer) text.remove_suffix(cluster::kDiscardNewer.size());
   const size_t equals = text.rfind('=');
@@ -338,10 +347,6 @@ Flags DiscoveryFlags(Config& config) {
           {"auto-tls-secret-name", Into(config.discovery.ca_secret_name, ReadKubernetesName),
            "Secret with the CA that signs for --auto-tls; the members fill it if it is empty",
            "none", kKubernetes}),
-      {"bootstrap-on-total-loss",
-       Into(config.discovery.reinitialize, ReadEither, "reinitialize", "halt"),
-       "if all members lost their data: halt, or reinitialize: create a new, empty cluster", "halt",
-       kKubernetes},
       {"membership-stability-window",
        Into(config.node.reconciler.stability_window, ReadDuration, absl::Seconds(1)),
        "how long a lower desired number of members must last before members are removed", "30s",
@@ -351,9 +356,14 @@ Flags DiscoveryFlags(Config& config) {
        "how long a surplus member must be unreachable before it is removed", "30s", kKubernetes},
 
       {"force-new-cluster", Into(config, ReadForce).As(kOptional),
-       "NAME=CLUSTER[:discard-newer]: member NAME replaces a cluster that lost its quorum; see "
+       "NAME=CLUSTER[:discard-newer][:NUMBER]: member NAME replaces a cluster that lost its "
+       "quorum; see "
        "kvctl recover plan",
        "none", kRecovery, /*may_reload=*/true},
+      {"bootstrap-on-total-loss", Into(config.node.on_total_loss, ReadOnTotalLoss),
+       "if all members lost their data: halt, restore the newest state under --backup-url, or "
+       "reinitialize: create an empty cluster",
+       "halt", kRecovery},
       {"restore-from", Into(config.node.restore_from, ReadPath),
        "file or URL of a backup to create the cluster from, or - to wait for one; needs --join or "
        "Kubernetes",
@@ -425,7 +435,7 @@ void DeriveDiscovery(Config& config) {
   discovery.founders_max = node.restore_from.empty() ? settings.max_founders : 1;
   discovery.has_marker = !settings.statefulset.empty() && settings.marker;
   discovery.may_found_alone = config.initial_cluster_is_new;
-  discovery.reinitialize = settings.reinitialize;
+  discovery.reinitialize = node.on_total_loss == OnTotalLoss::kReinitialize;
   node.count_decides =
       !settings.statefulset.empty() && settings.desired_from != DiscoveryConfig::DesiredFrom::kNone;
   if (node.count_decides) config.stop.slot = cluster::SlotNumber(settings.statefulset, config.name);

@@ -519,6 +519,8 @@ std::string FlagsHelp(const Flags& flags) {
     lines.emplace_back(flag.group,
                        fmt::format("  --{} [{}]\n      {}\n", flag.name, flag.fallback, flag.help));
   }
+  lines.emplace_back(kOther,
+                     "  --dry-run\n      print what a start would do and why; change nothing\n");
   lines.emplace_back(kOther, "  -h, --help\n      show this help\n");
   lines.emplace_back(kOther, "  --version\n      show the version\n");
   text += cli::UnderHeadings(lines) + '\n';

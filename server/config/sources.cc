@@ -301,7 +301,9 @@ absl::StatusOr<Arguments> ReadArguments(const Flags& flags,
     result.version |= name == "version" && (value.empty() || ParseBool(value.substr(1)) != false);
     const Flag* flag = FindFlag(flags, name);
     if (flag == nullptr) {
-      if (name != "version") words.push_back(argument);
+      const bool dry_run = name == "dry-run" && value.empty();
+      result.dry_run |= dry_run;
+      if (name != "version" && !dry_run) words.push_back(argument);
       continue;
     }
     words.push_back(fmt::format("--{}{}", flag->name, value));

@@ -28,6 +28,7 @@ struct Arguments {
   Settings settings;
   bool help = false;
   bool version = false;
+  bool dry_run = false;
 };
 
 // Reads --flag=value, --flag value, and both with one dash, as programs in Go do. The last one

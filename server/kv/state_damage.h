@@ -1,7 +1,9 @@
 // StateDamage is what a member knows about damage in its current state. Any thread may report a
-// finding. Only the first finding of the worst kind is kept. Thread-safe.
+// finding. Only the first finding of the worst kind is kept, but an I/O error yields to wrong
+// bytes. Thread-safe.
 #pragma once
 
+#include <algorithm>
 #include <atomic>
 #include <cstdint>
 #include <functional>
@@ -10,6 +12,7 @@
 #include <utility>
 
 #include "base/mutex.h"
+#include "storage/disk/files.h"
 
 namespace kv {
 
@@ -40,7 +43,8 @@ class StateDamage {
 
   void Report(Kind kind, std::string_view text) {
     const MutexLock lock(mutex_);
-    if (kind > kind_) Set(kind, text);
+    const bool says_more = IsIoError(text_) && !IsIoError(text) && kind != Kind::kRemembered;
+    if (kind > kind_ || says_more) Set(std::max(kind, kind_.load()), text);
   }
   void OnReplaced() {
     const MutexLock lock(mutex_);
@@ -48,10 +52,10 @@ class StateDamage {
     ++repairs_;
     Set(Kind::kNone, "");
   }
-  // Clears kRemembered. Call it once this process has verified all files of the state.
-  void OnFilesVerified() {
+  // Clears a finding whose files are sound again, unless a worse one has come meanwhile.
+  void Withdraw(std::string_view text) {
     const MutexLock lock(mutex_);
-    if (kind_ == Kind::kRemembered) Set(Kind::kNone, "");
+    if (kind_ <= Kind::kFiles && text == text_) Set(Kind::kNone, "");
   }
 
  private:

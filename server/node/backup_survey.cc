@@ -93,7 +93,9 @@ void BackupSurvey::ReadStore(const std::shared_ptr<Request>& request, uint64_t f
   absl::StatusOr<std::vector<uint64_t>> ids =
       keys.ok() ? backup::ListClusters(*options.store) : keys.status();
   if (!ids.ok()) {
-    add(ToBackupEnd(options, 0, ids.status()));
+    cluster::BackupEnd end = ToBackupEnd(options, 0, ids.status());
+    end.absent = keys.ok() && absl::IsNotFound(ids.status());
+    add(std::move(end));
   } else {
     const auto is_first = [first](uint64_t id) { return IsSameCluster(id, first); };
     if (first != 0 && std::ranges::none_of(*ids, is_first)) ids->push_back(first);

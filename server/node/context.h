@@ -12,6 +12,7 @@
 #include <vector>
 
 #include "absl/time/time.h"
+#include "base/check.h"
 #include "base/mutex.h"
 #include "server/backup/options.h"
 #include "server/cluster/bootstrap.h"
@@ -29,6 +30,9 @@ namespace kv {
 enum class LineLevel { kInfo, kWarn };
 
 inline constexpr std::string_view kRestoreFromKvctl = "-";
+
+// What blank disks do if the marker or the continuous backup shows that there was a cluster.
+enum class OnTotalLoss { kHalt, kRestore, kReinitialize };
 
 // What a node knows about damage on its disk, as kvd.v1.DiskHealth describes it.
 struct DiskHealth {
@@ -69,11 +73,14 @@ struct NodeConfig {
   // unless it is the disk's cluster or, after a fork, the successor.
   uint64_t force_new_cluster = 0;
   bool force_discards_newer = false;  // --force-new-cluster has the suffix kDiscardNewer.
+  std::string force_order;            // Its whole text. An order that was refused never acts.
+  OnTotalLoss on_total_loss = OnTotalLoss::kHalt;
   // The snapshot file or backup URL from which a single founder restores under discovery, if any.
   // With kRestoreFromKvctl, the founder waits until kvctl has restored into its data directory.
   std::string restore_from;
   RestoreOptions restore_order;
-  // Replaces AddRestore if `restore_from` is the URL of a continuous backup, and not a file.
+  // Replaces AddRestore for a continuous backup: that of `restore_from`, or else that of
+  // RestoreOptions::cluster_id under --backup-url.
   std::function<absl::StatusOr<SnapshotInfo>(rocksdb::Env*, RestoreOptions)> restore_backup;
   backup::Options backup;
 
@@ -117,6 +124,9 @@ struct NodeConfig {
   std::function<void()> superseded;
   ReplicaMetrics metrics;
   LeaseMetrics lease_metrics;
+
+  std::string Path(std::string_view file) const { return data_dir + "/" + std::string(file); }
+  bool fetches_backup() const { return !restore_from.empty() && restore_from != kRestoreFromKvctl; }
 };
 
 // The membership of a process, as an operator sees it.
@@ -127,6 +137,10 @@ struct MembershipStatus {
   std::vector<std::string> warnings;  // Problems to fix, although the process serves.
   DiskHealth disk;
 };
+
+// The phase of a node:  kStarting --> kRunning --> kHalted,  kStarting <--> kHalted,  and from each
+// of them to kStopping. The replica runs from kRunning on, until the node halts or has stopped.
+enum class NodePhase { kStarting, kRunning, kHalted, kStopping };
 
 // State shared by a node's components, which run on `loop`. Node owns it, and it outlives them.
 class NodeContext {
@@ -140,10 +154,23 @@ class NodeContext {
   void Info(std::string_view line) const { config.log(LineLevel::kInfo, line); }
   void Warn(std::string_view line) const { config.log(LineLevel::kWarn, line); }
 
+  NodePhase phase() const { return phase_; }
+  bool active() const { return phase_ <= NodePhase::kRunning; }  // Whether new work may start.
+  // The only function that changes the phase. A node that stops stays in that phase.
+  void Enter(NodePhase next) {
+    if (phase_ == NodePhase::kStopping) return;
+    KV_CHECK(next >= phase_ || (phase_ == NodePhase::kHalted && next == NodePhase::kStarting));
+    phase_ = next;
+  }
+  // Ends the process, and starts it again.
+  void Restart(std::string_view why) const {
+    (config.restart ? config.restart : config.fatal)(why);
+  }
+
   // Runs `task` on the loop after `delay`, if the node is still active then.
   void After(absl::Duration delay, Loop::Task task) {
     loop->PostAfter(delay, [this, task = std::move(task)]() mutable {
-      if (active) std::move(task)();
+      if (active()) std::move(task)();
     });
   }
 
@@ -170,12 +197,12 @@ class NodeContext {
   Network& network;
   rocksdb::Env* const env;
   const NodeConfig config;
-  bool active = true;  // False once the node stops or halts. No new work may start then.
   const std::shared_ptr<LoopHandle> handle = std::make_shared<LoopHandle>();
   const std::unique_ptr<Executor> work = runtime.NewWorkQueue("machine-work", /*threads_max=*/2);
   const std::unique_ptr<Loop> loop = runtime.NewSequence("node");
 
  private:
+  NodePhase phase_ = NodePhase::kStarting;
   mutable Mutex mutex_;
   MembershipStatus status_ ABSL_GUARDED_BY(mutex_);
 };

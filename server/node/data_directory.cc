@@ -5,6 +5,8 @@
 #include <rocksdb/env.h>
 
 #include <algorithm>
+#include <cerrno>
+#include <cstring>
 #include <iterator>
 #include <span>
 #include <utility>
@@ -13,12 +15,9 @@
 #include "base/mark.h"
 #include "base/status.h"
 #include "server/backup/restore.h"
+#include "server/cluster/force.h"
 #include "server/cluster/hello.h"
-#include "server/node/cluster_of_one.h"
-#include "server/node/refusal.h"
 #include "server/replica/forward.h"
-#include "server/replica/recovery.h"
-#include "storage/disk/disk_error.h"
 #include "storage/disk/files.h"
 #include "storage/etcd/directory.h"
 #include "storage/etcd/import.h"
@@ -27,32 +26,7 @@ namespace kv {
 namespace {
 
 constexpr size_t kLogBlockCacheBytes = size_t{1} << 20;  // Small: the log is read only at startup.
-constexpr std::string_view kAside = "removed-";
-// Directory prefix for the data of a replaced cluster. Only an operator may delete that data.
-constexpr std::string_view kSuperseded = "superseded-";
-
 constexpr std::string_view kDamagedFiles = "damaged";
-constexpr std::string_view kHistoryFile = "repairs";
-constexpr std::string_view kFloorFile = "member/log/FLOOR";
-
-// Whether an error of opening a database means that data is gone.
-bool IsDamage(const absl::Status& error) {
-  return absl::IsDataLoss(error) || absl::IsNotFound(error);
-}
-
-// Returns the entries of a damaged log if it contains the last applied position, otherwise none.
-raft::StoredState Salvage(LogStore::Contents log, const KvMachine& machine) {
-  const Position applied = machine.applied();
-  if (!log.Holds(applied)) {
-    log.base = applied;
-    log.entries.clear();
-  }
-  return {.hard_state = log.hard_state,
-          .base = log.base,
-          .base_members = machine.members(),
-          .entries = std::move(log.entries),
-          .applied = applied.index};
-}
 
 std::string_view WithoutScheme(std::string_view url) {
   return url.substr(std::min(url.find(':'), url.size()));
@@ -91,18 +65,13 @@ DataDirectory::DataDirectory(NodeContext& context, OnLeases on_leases,
       peer_urls_(config_.peer_urls) {}
 
 DataDirectory::~DataDirectory() {
-  opened_.reset();
   if (lock_ != nullptr) env_->UnlockFile(lock_);
-}
-
-std::string DataDirectory::Path(std::string_view name) const {
-  return fmt::format("{}/{}", config_.data_dir, name);
 }
 
 std::string DataDirectory::AsidePath() const {
   const bool is_stale = identity_.state == cluster::State::kStale && identity_.superseded_by == 0;
   if (is_stale && log_damaged()) return Path(kDamagedFiles);
-  const std::string_view prefix = identity_.superseded_by == 0 ? kAside : kSuperseded;
+  const std::string_view prefix = identity_.superseded_by == 0 ? kRemovedPrefix : kSupersededPrefix;
   return Path(fmt::format("{}{:x}", prefix, identity_.member_id));
 }
 
@@ -120,83 +89,52 @@ absl::Status DataDirectory::Write(cluster::Identity identity) {
 // Locking and loading the disk.
 
 absl::StatusOr<bool> DataDirectory::TryLock() {
-  if (!config_.etcd_dir.empty()) RETURN_IF_ERROR(PrepareLayout());
-  RETURN_IF_ERROR(CheckVersion());
+  if (!config_.etcd_dir.empty()) {
+    ASSIGN_OR_RETURN(const auto warnings,
+                     PrepareEtcdLayout(env_, config_.etcd_dir, config_.etcd_wal_dir));
+    for (const std::string& warning : warnings) context_.Warn(warning);
+  }
   RETURN_IF_ERROR(CreateDirectories(env_, config_.data_dir));
   const std::string path = Path("LOCK");
   const rocksdb::Status locked = env_->LockFile(path, &lock_);
   if (locked.ok()) return true;
   lock_ = nullptr;
-  // LockFile opens the file, then locks it. If the open succeeded, another process has the lock.
-  if (locked.ToString().find("open a file for lock") == std::string::npos) return false;
-  return FromRocks(
-      locked, fmt::format("cannot lock {}; check the directory's owner and permissions", path));
+  // RocksDB keeps no errno. The second text means another node in this process.
+  const std::string text = locked.ToString();
+  if (text.ends_with(std::strerror(EAGAIN)) || text.find("lock hold by") != text.npos) return false;
+  return FromRocks(locked, fmt::format("cannot lock {}; check the directory's owner and "
+                                       "permissions, and that its file system has locks",
+                                       path));
 }
 
-// A conversion runs only now, after the process has checked its settings, certificates and ports.
-// So etcd can still start if kvd refuses one of them.
-absl::Status DataDirectory::PrepareLayout() {
-  if (IsEtcdDirectory(env_, config_.etcd_dir)) {
-    context_.Info("converting the data of etcd: data-dir=" + config_.etcd_dir);
-    context_.Report(identity_.state, {"the conversion of etcd's data"});
+absl::Status DataDirectory::Load(const DiskFacts& facts, const StartPlan& plan) {
+  using Step = StartPlan::Step;
+  const std::string next_uuid = identity_.next_uuid;  // A leader may have admitted it already.
+  identity_ = facts.identity;
+  if (plan.step == Step::kRefuse) return absl::OkStatus();
+  if (identity_.node_uuid.empty()) identity_.node_uuid = NewUuid();
+  if (plan.damage_confirmed && identity_.superseded_by == 0) {
+    identity_.state = cluster::State::kStale;
+    identity_.formed = false;
   }
-  const auto warnings = PrepareEtcdLayout(env_, config_.etcd_dir, config_.etcd_wal_dir);
-  if (!warnings.ok()) {
-    // FAILED_PRECONDITION would keep the process up, but it has no directory yet.
-    return MakeStatus(absl::StatusCode::kAborted, "cannot prepare the data directory {}: {}",
-                      config_.etcd_dir, Message(warnings.status()));
+  const bool leaves = plan.step == Step::kRejoin || plan.step == Step::kGiveUp ||
+                      identity_.state == cluster::State::kStale;
+  if (leaves && identity_.next_uuid.empty())
+    identity_.next_uuid = next_uuid.empty() ? NewUuid() : next_uuid;
+  unreadable_ = plan.unreadable;
+  holding_ = unreadable_ ? std::nullopt : facts.holds;
+  ancestors_ = facts.ancestors;
+  refused_orders_ = facts.refused_orders;
+  backup_ = facts.restore && !identity_.initialized ? facts.restore->Describe() : "";
+  if (plan.step == Step::kGiveUp) return MakeBlank();
+  if (facts.error.ok()) LoadHistory(facts.history);
+  if (IsDamage(facts.voting_error())) {
+    OnLogDamage(facts.voting_error());
+  } else if (plan.step != Step::kHalt && identity_.initialized &&
+             identity_.state == cluster::State::kMember) {
+    WithdrawLogDamage(/*repaired=*/false);
   }
-  for (const std::string& warning : *warnings) context_.Warn(warning);
-  return absl::OkStatus();
-}
-
-// Fails if this release does not support the data's version. Load and Open handle damaged files.
-absl::Status DataDirectory::CheckVersion() const {
-  const auto named = StateDirectory::ReadMachineVersion(env_, Path("member"));
-  if (IsDiskError(named.status()) && !IsDamage(named.status())) return named.status();
-  std::optional<uint32_t> version = named.value_or(std::nullopt);
-  if (!version) {
-    const auto restore = FindRestore(env_, config_.data_dir);
-    if (IsDiskError(restore.status())) return restore.status();
-    if (!restore.ok() || !*restore) return absl::OkStatus();
-    version = (*restore)->order.machine_version;
-  }
-  const absl::Status supported =
-      CheckMachineVersion("the data in " + config_.data_dir, *version, config_.machine_version);
-  if (supported.ok()) return absl::OkStatus();
-  return FinalRefusal(fmt::format("{}; nothing was changed", Message(supported)));
-}
-
-absl::Status DataDirectory::Load() {
-  LoadHistory();
-  RETURN_IF_ERROR(LoadIdentity());
-  // Open the log early, to detect damage before answering peers. Open() reports other errors.
-  if (identity_.state == cluster::State::kMember && identity_.initialized) {
-    if (!opened_) {
-      if (absl::StatusOr<MemberData> data = OpenLogAndState(); data.ok())
-        opened_ = *std::move(data);
-    }
-    // A damaged log makes the disk STALE, except after a fork, where the operator must decide.
-    if (log_damaged() && identity_.superseded_by == 0 && !MUTANT("repair.damaged_log_waits")) {
-      identity_.state = cluster::State::kStale;
-      identity_.formed = false;
-      identity_.next_uuid = NewUuid();
-    }
-  }
-  return LoadBackup();
-}
-
-absl::Status DataDirectory::LoadIdentity() {
-  const std::string path = Path("identity");
-  ASSIGN_OR_RETURN(const bool has_member, FileExists(env_, Path("member")));
-  auto read = cluster::ReadIdentity(env_, path);
-  if (has_member && read.ok() && !*read) read = absl::DataLossError(path + " is missing");
-  if (has_member && absl::IsDataLoss(read.status())) return LoadWithoutIdentity(read.status());
-  ASSIGN_OR_RETURN(std::optional<cluster::Identity> identity, std::move(read));
-  if (!identity) identity.emplace().node_uuid = NewUuid();
-  identity_ = *std::move(identity);
-  ASSIGN_OR_RETURN(const bool gives_up, ShouldGiveUpCluster(has_member));
-  if (gives_up) return GiveUpCluster();
+  damage_confirmed_ = plan.damage_confirmed;
   // Prefer the published peer URLs to guessed ones, so that a guess never changes the member's
   // address. If only the scheme differs, use the guessed URLs, so that TLS can be turned on or off.
   if (config_.peer_urls_are_guessed && !identity_.published_urls.empty() &&
@@ -207,259 +145,40 @@ absl::Status DataDirectory::LoadIdentity() {
                     "--initial-advertise-peer-urls is not set: peer-urls={}",
                     fmt::join(peer_urls_, ",")));
   }
-  RETURN_IF_ERROR(CheckIdentity(has_member));
-  const bool ended =
-      identity_.state == cluster::State::kRemoved || identity_.state == cluster::State::kStale;
-  if (ended && identity_.next_uuid.empty()) identity_.next_uuid = NewUuid();
+  if (plan.removes_restore) RETURN_IF_ERROR(RemoveRestore(env_, config_.data_dir));
   ++identity_.boot_epoch;
-  return Write(identity_);
+  return plan.step == Step::kHalt || plan.damage_confirmed ? absl::OkStatus() : Write(identity_);
 }
 
-// Replaces a lost identity in memory by a STALE one, with the ids from the log's FLOOR file.
-absl::Status DataDirectory::LoadWithoutIdentity(const absl::Status& damage) {
-  OnLogDamage(damage);
-  const absl::StatusOr<Floor::Owner> owner = Floor::ReadOwner(env_, Path(kFloorFile));
-  if (!owner.ok()) {
-    return FailedPrecondition("{}, and the log does not name its member either; {}",
-                              Message(damage), kReplaceMemberStep);
-  }
-  identity_.state = cluster::State::kStale;
-  identity_.node_uuid = NewUuid();
-  identity_.next_uuid = NewUuid();
-  identity_.boot_epoch = 1;
-  identity_.cluster_id = owner->cluster_id;
-  identity_.member_id = owner->member_id;
-  identity_.name = config_.name;
-  identity_.initialized = true;
-  return absl::OkStatus();
-}
-
-// Whether to discard an unused cluster of one. Runs before the ports open, so no peer sees it.
-absl::StatusOr<bool> DataDirectory::ShouldGiveUpCluster(bool has_member) {
-  if (identity_.state == cluster::State::kMember && !has_member) {
-    // If the data was moved aside, a crash has interrupted GiveUpCluster.
-    ASSIGN_OR_RETURN(const bool moved, FileExists(env_, AsidePath()));
-    if (moved) return true;
-  }
-  if (!IsFoundedAloneButListsOthers(config_, identity_)) return false;
-  if (identity_.initialized) {
-    ASSIGN_OR_RETURN(opened_, OpenLogAndState());
-  }
-  if (history_.damaged()) return false;  // Keep damaged data: it may only appear to be empty.
-  return ShouldGiveUpClusterOfOne(config_, identity_, opened_ ? &*opened_ : nullptr);
-}
-
-absl::Status DataDirectory::GiveUpCluster() {
-  opened_.reset();
-  context_.Info(fmt::format(
-      "giving up the cluster of one on this disk, because it was never written to and the settings "
-      "name other members: cluster={:x} data-dir={}",
-      identity_.cluster_id, config_.data_dir));
-  // `next_uuid` need not be stored first: no peer sees it until the blank identity is durable.
-  identity_.next_uuid = NewUuid();
-  return MakeBlank();
-}
-
-absl::Status DataDirectory::CheckIdentity(bool has_member) const {
-  const cluster::State state = identity_.state;
-  const bool renamed = state != cluster::State::kBlank && identity_.name != config_.name;
-  const auto& list = config_.discovery ? config_.discovery->slots : config_.initial_cluster;
-  const bool listed = std::ranges::count(list, identity_.name, &cluster::ListedMember::name) > 0;
-  // Allow a rename if the old name is no longer listed: with --join, names default to the host.
-  const bool has_moved = identity_.initialized && !list.empty() && !listed;
-  if (config_.discovery && renamed && !has_moved) {
-    return FailedPrecondition(
-        "{} holds the data of \"{}\", and this is \"{}\"; start each member with its own volume",
-        config_.data_dir, identity_.name, config_.name);
-  }
-  if (state == cluster::State::kRemoved && !config_.discovery) {
-    return FailedPrecondition(
-        "this member was removed from its cluster and cannot come back: member={:x} "
-        "cluster={:x}; empty {} and add it as a new one with \"kvctl member add {}\"",
-        identity_.member_id, identity_.cluster_id, config_.data_dir, config_.name);
-  }
-  if (state == cluster::State::kStale && !config_.discovery && !log_damaged()) {
-    if (identity_.superseded_by != 0) {
-      return FailedPrecondition("cluster {:x} was given up, and cluster {:x} replaces it; {}",
-                                identity_.cluster_id, identity_.superseded_by, StaleNextStep());
-    }
-    return FailedPrecondition("{} is older than what its member {:x} acknowledged: {}",
-                              config_.data_dir, identity_.member_id, StaleNextStep());
-  }
-  if ((state == cluster::State::kBlank || state == cluster::State::kPromised) && has_member) {
-    return FailedPrecondition(
-        "{} says that this disk is {}, but {} exists; one of them is from another disk: restore "
-        "the right one, or start with an empty data directory",
-        Path("identity"), ToString(state), Path("member"));
-  }
-  if (state == cluster::State::kPromised && config_.initial_cluster_exists &&
-      !HoldsBackup(identity_.record->founders)) {
-    return FailedPrecondition(
-        "{} has promised to found a cluster, and the founding has not finished; finish it with "
-        "--initial-cluster-state=new, or empty the data directory to join another cluster",
-        Path("identity"));
-  }
-  if (state == cluster::State::kMember && renamed && listed) {
-    return FailedPrecondition(
-        "{} holds the data of member \"{}\", which --initial-cluster lists beside this one, "
-        "\"{}\"; correct --data-dir or --name",
-        config_.data_dir, identity_.name, config_.name);
-  }
-  return absl::OkStatus();
-}
-
-// Loads and verifies the backup in restore/, if any. Deletes it only once the state made from it is
-// durable, so that a start after a crash can make the state again.
-absl::Status DataDirectory::LoadBackup() {
-  if (identity_.initialized) return RemoveUsedRestore();
-  // Discard an interrupted restore, because FirstBackup repeats it.
-  if (!config_.restore_from.empty()) RETURN_IF_ERROR(AbandonRestore(env_, config_.data_dir));
-  ASSIGN_OR_RETURN(const std::optional<PendingRestore> restore,
-                   FindRestore(env_, config_.data_dir));
-  if (restore) backup_ = restore->order.Describe();
-  RETURN_IF_ERROR(CheckPromisedBackup());
-  if (!restore) return absl::OkStatus();
-  if (RestoresFromFile() && identity_.state == cluster::State::kBlank) {
-    return FailedPrecondition(
-        "there are two backups: --restore-from={}, and one that was restored into {} ({}). To use "
-        "the restored one, remove the --restore-* flags on all members. To discard it, empty the "
-        "data directory",
-        config_.restore_from, config_.data_dir, backup_);
-  }
-  // Verify the backup now, before other founders promise to create a cluster from it.
-  RETURN_IF_ERROR(VerifySnapshot(env_, restore->snapshot, restore->order.checksums).status());
-  context_.Info(fmt::format("this disk holds a restored backup of {} for a new cluster: {}",
-                            OriginOf(restore->order.cluster_id), backup_));
-  return absl::OkStatus();
-}
-
-// A crash can leave restore/ behind before the member first runs, or during a forced recovery,
-// whose restore has no SHA-256. Any other one comes from an operator, who expects its data.
-absl::Status DataDirectory::RemoveUsedRestore() {
-  const auto restore = FindRestore(env_, config_.data_dir).value_or(std::nullopt);
-  const bool has_run = opened_ && (!opened_->stored.entries.empty() ||
-                                   opened_->stored.base.index > cluster::kRestoredPosition.index);
-  if (has_run && restore && !restore->order.sha256.empty()) {
-    return FinalRefusal(BackupBesideMember(config_.data_dir));
-  }
-  return RemoveRestore(env_, config_.data_dir);
-}
-
-// Fails if restore/ does not hold the backup that the founding record lists for this disk.
-absl::Status DataDirectory::CheckPromisedBackup() const {
-  if (identity_.state == cluster::State::kBlank) return absl::OkStatus();
-  const cluster::Founder* self =
-      identity_.record ? identity_.record->Find(identity_.name) : nullptr;
-  const std::string promised = self == nullptr ? "" : self->backup;
-  if (promised == backup_) return absl::OkStatus();
-  if (!promised.empty()) {
-    return FailedPrecondition(
-        "{} has promised to found a cluster with a backup ({}), but {} does not hold it "
-        "any more; empty the data directory and restore the backup again",
-        config_.data_dir, promised, Path("restore"));
-  }
-  // Allow an unexpected backup in two cases. A disk that has joined will discard it. A single
-  // founder may have received it after its promise, from FirstBackup or ForcedRecovery.
-  if (identity_.state == cluster::State::kMember &&
-      (!identity_.record || identity_.record->founders.size() == 1)) {
-    return absl::OkStatus();
-  }
-  return FailedPrecondition(
-      "{} holds a backup to be restored, and a disk that is {} already; restore into an "
-      "empty data directory",
-      config_.data_dir, ToString(identity_.state));
-}
-
-bool DataDirectory::RestoresFromFile() const {
-  return !config_.restore_from.empty() && config_.restore_from != kRestoreFromKvctl;
-}
-
-absl::StatusOr<bool> DataDirectory::AwaitsBackup() {
-  const bool only_founder = identity_.record && identity_.record->founders.size() == 1;
-  if (config_.restore_from != kRestoreFromKvctl || !only_founder || identity_.initialized) {
-    return false;
-  }
-  ASSIGN_OR_RETURN(const bool prepared, RequestRestore(env_, config_.data_dir));
-  return !prepared;
+absl::Status DataDirectory::RefuseOrder() {
+  if (std::ranges::count(refused_orders_, config_.force_order) == 0)
+    refused_orders_.push_back(config_.force_order);
+  const std::string lines = fmt::format("{}", fmt::join(refused_orders_, "\n"));
+  return WriteRecord(env_, Path(kRefusedOrdersFile), {.kind = kRefusedOrdersKind, .body = lines});
 }
 
 // Log and state.
 
-absl::StatusOr<MemberData> DataDirectory::Open(const std::optional<raft::Members>& joined) {
-  if (!identity_.initialized) {
-    MARK("node.lay_down");
-    // A member that joined starts with the member list from the join response. Replication updates
-    // that list before the member becomes a voter.
-    RETURN_IF_ERROR(CreateData(
-        identity_.record ? FoundingMembers(*identity_.record, config_.discovery.has_value())
-                         : joined.value_or(raft::Members())));
-  }
-  if (!opened_) {
-    ASSIGN_OR_RETURN(opened_, OpenLogAndState());
-  }
-  if (identity_.state == cluster::State::kMember && log_damaged()) {
-    return absl::DataLossError(history_.log_damage);
-  }
-  opened_->stored.first_start = identity_.boot_epoch == 1;
-  return *std::exchange(opened_, std::nullopt);
-}
-
-absl::StatusOr<MemberData> DataDirectory::OpenLogAndState() {
+absl::StatusOr<MemberData> DataDirectory::Open(LogAccess access) {
   const absl::Duration begun = context_.runtime.Uptime();
-  MemberData data;
-  LogStore::Contents contents;
-  const absl::Status log = OpenLog(/*create=*/false, data, contents);
-  if (!IsDamage(log)) RETURN_IF_ERROR(log);
-  if (!log.ok()) OnLogDamage(log);
-  const Position last = contents.last();
-  ASSIGN_OR_RETURN(data.machine,
-                   log.ok() ? OpenState(contents) : KvMachine::Open(MachineOptions()));
+  DatabaseOptions log = LogOptions();
+  log.read_only = access == LogAccess::kReadOnly;
+  MemberData data = OpenMemberData(identity_, log, MachineOptions());
   OnStateDamage();
-  const raft::Members members = data.machine->members();
-  // Refuse a state that does not list this member. Check only founders, because a member that
-  // joined may have stopped while replaying configurations from before it was added.
-  if (identity_.record && data.machine->IsTrusted() && !members.IsMember(identity_.member_id) &&
-      !members.IsRemoved(identity_.member_id)) {
-    return FailedPrecondition(
-        "{} holds the state of a cluster that does not know member {:x}; it "
-        "is from another disk: restore the right one, or replace the member",
-        Path("member"), identity_.member_id);
-  }
-  auto stored = log.ok()
-                    ? Recover(identity_.member_id, contents, *data.log, *data.floor, *data.machine)
-                    : log;
-  if (IsDamage(stored.status())) {
-    MARK("repair.log_is_damaged_at_start");
-    OnLogDamage(stored.status());
-    stored = Salvage(std::move(contents), *data.machine);
-  } else if (stored.ok() && identity_.state == cluster::State::kMember) {
-    WithdrawLogDamage(/*repaired=*/false);
-  }
-  ASSIGN_OR_RETURN(data.stored, std::move(stored));
-  Remember(data);
-  context_.Info(fmt::format("log and state are open: log={} term={} state={} took={}ms", last.index,
-                            data.stored.hard_state.term, data.stored.applied,
+  const bool is_known = log.read_only && log_damaged() && !IsIoError(Message(data.log_error));
+  if (!is_known || !IsDamage(data.log_error)) RETURN_IF_ERROR(data.log_error);
+  if (data.machine == nullptr) return data.state_error;
+  holding_ = data.Summary();
+  ancestors_ = cluster::DecodeAncestors(data.machine->Ancestors());
+  data.stored.first_start = identity_.boot_epoch == 1;
+  context_.Info(fmt::format("log and state are open: log={} term={} state={} took={}ms",
+                            holding_->last.index, holding_->term, data.stored.applied,
                             absl::ToInt64Milliseconds(context_.runtime.Uptime() - begun)));
   return data;
 }
 
-absl::StatusOr<std::unique_ptr<KvMachine>> DataDirectory::OpenState(const LogStore::Contents& log) {
-  absl::StatusOr<std::unique_ptr<KvMachine>> machine = KvMachine::Open(MachineOptions());
-  if (machine.ok() && (*machine)->applied().index < log.base.index) {
-    machine =
-        MakeStatus(absl::StatusCode::kDataLoss,
-                   "the state in {} has lost writes: it is at entry {}, but had reached entry {}",
-                   Path("member"), (*machine)->applied().index, log.base.index);
-  }
-  if (!IsDamage(machine.status())) return machine;
-  MARK("repair.state_cannot_be_opened");
-  return KvMachine::OpenPlaceholder(MachineOptions(), log.base,
-                                    raft::DecodeMembers(log.base_members).value_or(raft::Members()),
-                                    Message(machine.status()));
-}
-
-absl::Status DataDirectory::Inspect() {
-  ASSIGN_OR_RETURN(const MemberData data, Open(std::nullopt));
+absl::Status DataDirectory::ReplayLog() {
+  ASSIGN_OR_RETURN(const MemberData data, Open(LogAccess::kReadOnly));
   std::vector<Committed> committed;
   for (const EntryPtr& entry : data.stored.entries) {
     if (entry->index > data.stored.applied && entry->index <= data.stored.commit)
@@ -469,31 +188,20 @@ absl::Status DataDirectory::Inspect() {
        !run.empty() && data.machine->health() != raft::Health::kStalled;) {
     run = run.subspan(data.machine->Apply(run).size());
   }
-  Remember(data);
+  holding_ = data.Summary();
   return absl::OkStatus();
-}
-
-void DataDirectory::Remember(const MemberData& data) {
-  const raft::StoredState& stored = data.stored;
-  const AppliedState state = data.machine->applied_state();
-  const bool is_applied = state.applied.index >= stored.commit;
-  holding_ = {.term = stored.hard_state.term,
-              .last = stored.entries.empty() ? stored.base : stored.entries.back()->position(),
-              .commit = std::max(stored.applied, stored.commit),
-              .revision = is_applied ? state.revision : 0,
-              .members = NewestMembers(stored),
-              .time_ms = is_applied ? state.time_ms : 0,
-              .stale = identity_.state == cluster::State::kStale};
-  ancestors_ = cluster::DecodeAncestors(data.machine->Ancestors());
 }
 
 void DataDirectory::Describe(cluster::NodeStatus& status) const {
   status.superseded_by = identity_.superseded_by;
+  status.unreadable = unreadable_ || (identity_.initialized && history_.unreadable());
+  status.next_order = cluster::NextOrder(refused_orders_);
   // Report no data until log and state are created. Any existing files will be replaced.
   if (!identity_.initialized) return;
   if (!status.holds) {
     status.holds = holding_;
     status.ancestors = ancestors_;
+    if (holding_) status.holds->stale = identity_.state == cluster::State::kStale;
   }
   if (!status.holds) return;
   status.holds->state_damaged = state_damage_->kind() != StateDamage::Kind::kNone;
@@ -502,8 +210,17 @@ void DataDirectory::Describe(cluster::NodeStatus& status) const {
 
 // Creates log and state, and then stores `identity_.initialized`. Leftovers of a crashed attempt
 // are deleted first. That is safe, because an uninitialized member has sent no Raft message.
-absl::Status DataDirectory::CreateData(const raft::Members& members) {
-  ASSIGN_OR_RETURN(const std::optional<PendingRestore> restore, FirstBackup());
+absl::Status DataDirectory::CreateData(const std::optional<raft::Members>& joined) {
+  MARK("node.lay_down");
+  // A member that joined starts with the member list from the join response. Replication updates
+  // that list before the member becomes a voter.
+  const raft::Members members =
+      identity_.record ? FoundingMembers(*identity_.record, config_.discovery.has_value())
+                       : joined.value_or(raft::Members());
+  // A disk with a backup joins only a cluster that began with the same one.
+  if (!identity_.record) RETURN_IF_ERROR(RemoveRestore(env_, config_.data_dir));
+  ASSIGN_OR_RETURN(const std::optional<PendingRestore> restore,
+                   FindRestore(env_, config_.data_dir));
   const Position at = restore ? cluster::kRestoredPosition : cluster::kFoundingPosition;
   RETURN_IF_ERROR(RemoveDirectory(env_, Path("member")));
   RETURN_IF_ERROR(CreateDirectory(env_, Path("member")));
@@ -511,7 +228,9 @@ absl::Status DataDirectory::CreateData(const raft::Members& members) {
   {
     MemberData data;
     LogStore::Contents none;
-    RETURN_IF_ERROR(OpenLog(/*create=*/true, data, none));
+    DatabaseOptions log = LogOptions();
+    log.create_if_missing = true;
+    RETURN_IF_ERROR(OpenLog(identity_, log, MachineOptions(), data, none));
     LogUpdate begin;
     begin.hard_state = HardState{.term = at.term, .vote = 0};
     begin.reset = at;
@@ -528,14 +247,11 @@ absl::Status DataDirectory::CreateData(const raft::Members& members) {
   return RemoveRestore(env_, config_.data_dir);
 }
 
-// Returns the backup to create the first state from, or nullopt. A disk that joined uses none. Only
-// a single founder fetches the backup of --restore-from.
-absl::StatusOr<std::optional<PendingRestore>> DataDirectory::FirstBackup() {
-  if (!identity_.record) return std::optional<PendingRestore>();
-  ASSIGN_OR_RETURN(std::optional<PendingRestore> restore, FindRestore(env_, config_.data_dir));
-  if (restore || !RestoresFromFile() || identity_.record->founders.size() > 1) return restore;
+absl::Status DataDirectory::FetchBackup(uint64_t cluster_id) {
+  const std::string& source = cluster_id == 0 ? config_.restore_from : config_.backup.url;
   RestoreOptions options = config_.restore_order;
-  context_.Report(identity_.state, {"the restore of the backup " + config_.restore_from});
+  options.cluster_id = cluster_id;
+  context_.Report(identity_.state, {"the restore of the backup " + source});
   // Start above all revisions under --backup-url, which an earlier restore may have used.
   if (config_.backup.store != nullptr) {
     const absl::Status read = backup::BeginAboveClusters(*config_.backup.store, options);
@@ -550,19 +266,17 @@ absl::StatusOr<std::optional<PendingRestore>> DataDirectory::FirstBackup() {
                                                           {.history = !options.mark_compacted}),
                                          config_.machine_version),
                 config_.data_dir, options);
-  // If the object store is unavailable, exit instead of halting, so that a restart retries.
-  if (absl::IsUnavailable(backup.status())) return backup.status();
   if (!backup.ok()) {
     return FailedPrecondition(
-        "the cluster cannot begin with the backup {}: {}; name a good one, and start "
-        "this member again",
-        config_.restore_from, Message(backup.status()));
+        "the cluster cannot begin with the backup {}: {}; kvd tries again. If the error stays, "
+        "name a "
+        "good one, and start this member again",
+        source, Message(backup.status()));
   }
   for (const std::string& warning : backup->warnings) context_.Warn(warning);
   context_.Info(fmt::format("beginning with a backup of {}: path={} revision={}",
-                            OriginOf(backup->header.cluster_id), config_.restore_from,
-                            backup->header.revision));
-  return FindRestore(env_, config_.data_dir);
+                            OriginOf(backup->header.cluster_id), source, backup->header.revision));
+  return absl::OkStatus();
 }
 
 absl::Status DataDirectory::CreateState(Position at, raft::Members members,
@@ -592,34 +306,16 @@ absl::Status DataDirectory::CreateState(Position at, raft::Members members,
                                         .ancestors = cluster::EncodeAncestors(ancestors)});
 }
 
-// Opens the log and its floor into `data`, and reads the log into `contents`. If only the floor
-// fails, `data.log` and `contents` are still set.
-absl::Status DataDirectory::OpenLog(bool create, MemberData& data, LogStore::Contents& contents) {
-  DatabaseOptions options{
-      .write_ahead_log = true,
-      .memtable_bytes = config_.log_memtable_bytes,
-      .block_cache_bytes = kLogBlockCacheBytes,
-      .create_if_missing = create,
-      .on_background_error =
-          [this](const absl::Status& status) {
-            config_.fatal(fmt::format("the log cannot be written: {}", Message(status)));
-          },
-      .on_damage = OnLoop(context_.handle, std::bind_front(&DataDirectory::OnLogDamage, this))};
-  const std::string path = Path("member/log");
-  ASSIGN_OR_RETURN(std::unique_ptr<Database> database,
-                   config_.open_database ? config_.open_database(path, options)
-                                         : OpenRocksDatabase(env_, path, options));
-  data.log = std::make_unique<LogStore>(std::move(database));
-  ASSIGN_OR_RETURN(contents, data.log->Load());
-  if (!create && contents.empty()) {
-    return MakeStatus(absl::StatusCode::kDataLoss, "the Raft log in {} has lost all its entries",
-                      path);
-  }
-  ASSIGN_OR_RETURN(data.floor, Floor::Open(env_, Path(kFloorFile),
-                                           {.cluster_id = identity_.cluster_id,
-                                            .member_id = identity_.member_id},
-                                           contents));
-  return absl::OkStatus();
+DatabaseOptions DataDirectory::LogOptions() {
+  return {.write_ahead_log = true,
+          .memtable_bytes = config_.log_memtable_bytes,
+          .block_cache_bytes = kLogBlockCacheBytes,
+          .create_if_missing = false,
+          .on_background_error =
+              [this](const absl::Status& status) {
+                config_.fatal(fmt::format("the log cannot be written: {}", Message(status)));
+              },
+          .on_damage = OnLoop(context_.handle, std::bind_front(&DataDirectory::OnLogDamage, this))};
 }
 
 KvMachineOptions DataDirectory::MachineOptions() {
@@ -646,15 +342,18 @@ KvMachineOptions DataDirectory::MachineOptions() {
 
 // Damage.
 
-void DataDirectory::LoadHistory() {
+void DataDirectory::LoadHistory(const repair::History& stored) {
   using Kind = StateDamage::Kind;
-  history_ = repair::History::Read(env_, Path(kHistoryFile));
+  if (std::exchange(history_, stored) == stored) return;
   context_.handle->Post(history_changed_);
   if (history_.damaged()) {
     context_.Warn("damaged disk, found before this start: " +
                   (log_damaged() ? history_.log_damage : history_.state_damage));
   }
+  // An I/O error may have passed. If not, the next read of that file reports it again.
+  if (IsIoError(history_.state_damage)) return OnStateDamage();
   if (history_.state_damage.empty() || MUTANT("repair.damage_is_forgotten")) return;
+  had_state_damage_ = true;
   state_damage_->Report(history_.diverged ? Kind::kDiverged : Kind::kRemembered,
                         history_.state_damage);
 }
@@ -672,7 +371,9 @@ void DataDirectory::UpdateHistory(repair::History next) {
     context_.Info("repair: the files of this member are sound again");
   }
   history_ = std::move(next);
-  const absl::Status written = history_.Write(env_, Path(kHistoryFile));
+  damage_confirmed_ = false;
+  const absl::Status written =
+      WasEmptied() ? absl::OkStatus() : history_.Write(env_, Path(kHistoryFile));
   if (!written.ok()) context_.Warn(Message(written));
   context_.handle->Post(history_changed_);
 }
@@ -688,7 +389,7 @@ void DataDirectory::OnStateDamage() {
 
 void DataDirectory::OnLogDamage(const absl::Status& damage) {
   repair::History next = history_;
-  if (!log_damaged()) next.log_damage = Message(damage);
+  if (repair::SaysMore(Message(damage), next.log_damage)) next.log_damage = Message(damage);
   UpdateHistory(std::move(next));
 }
 
@@ -707,6 +408,11 @@ void DataDirectory::ForgetDamage() {
   if (log_damaged() && !identity_.record)
     next.CountRepair(config_.now());  // The disk has joined again.
   UpdateHistory(std::move(next));
+}
+
+void DataDirectory::DropCaches() {
+  for (const char* part : {"", "/member", "/member/log"})
+    DropFromPageCache(env_, config_.data_dir + part);
 }
 
 bool DataDirectory::CheckSmallFiles() {
@@ -731,6 +437,12 @@ void DataDirectory::RemoveDamagedFilesIfShort() {
   context_.Info(fmt::format("repair: deleted {}, because the disk is short of space", path));
 }
 
+// `kubeadm reset` removes the member, and empties its directory at once. It must stay empty.
+bool DataDirectory::WasEmptied() const {
+  return env_->FileExists(Path("identity")).IsNotFound() &&
+         env_->FileExists(Path("member")).IsNotFound();
+}
+
 // Retiring this disk's member.
 
 void DataDirectory::EndAsRemoved() {
@@ -746,7 +458,7 @@ void DataDirectory::EndAsStale(std::string_view evidence) {
   MARK("node.ends_as_stale");
   EndAs(cluster::State::kStale,
         fmt::format("this disk is older than what its member acknowledged: {}; {}", evidence,
-                    StaleNextStep()));
+                    StaleNextStep(identity_, config_)));
 }
 
 void DataDirectory::EndAsDamaged() {
@@ -755,11 +467,12 @@ void DataDirectory::EndAsDamaged() {
   std::string message =
       fmt::format("damaged disk: member {:x} never votes again; kvd restarts", identity_.member_id);
   // After a restart without any file, this process could create a new, empty cluster.
-  if (!RecordEnd(cluster::State::kStale, message) && !env_->FileExists(Path("member")).ok()) {
+  if (WasEmptied()) {
     return config_.fatal(
         fmt::format("the files in {} were deleted while kvd was running", config_.data_dir));
   }
-  (config_.restart ? config_.restart : config_.fatal)(message);
+  RecordEnd(cluster::State::kStale, message);
+  context_.Restart(message);
 }
 
 void DataDirectory::SetSupersededBy(uint64_t by) {
@@ -770,40 +483,13 @@ void DataDirectory::SetSupersededBy(uint64_t by) {
 std::string DataDirectory::GiveUpForSuccessor() {
   std::string message =
       fmt::format("cluster {:x} was given up, and cluster {:x} replaces it: this member stops; {}",
-                  identity_.cluster_id, identity_.superseded_by, StaleNextStep());
+                  identity_.cluster_id, identity_.superseded_by, StaleNextStep(identity_, config_));
   RecordEnd(cluster::State::kStale, message);
   return message;
 }
 
-std::string DataDirectory::StaleNextStep() const {
-  if (identity_.superseded_by != 0) {
-    if (!config_.discovery) {
-      return fmt::format(
-          "to join the new cluster, run \"kvctl member add {} --peer-urls={}\" on one of its "
-          "members, and start "
-          "with an empty data directory and --initial-cluster-state=existing; keep {} if you may "
-          "still need its data",
-          config_.name, fmt::join(peer_urls_, ","), config_.data_dir);
-    }
-    return fmt::format(
-        "its next start asks to join the new cluster as a new member; the old data is kept in {}",
-        AsidePath());
-  }
-  if (config_.discovery) {
-    return fmt::format(
-        "an old copy of it was restored, or it lost synced data. This member stops. Its next start "
-        "asks to join as a new member. The old data in {} is kept until a leader accepts it",
-        config_.data_dir);
-  }
-  return fmt::format(
-      "an old copy of it was restored, or it lost synced data. It must not vote any more: on a "
-      "live member \"kvctl member remove {:x}\" and \"kvctl member add {}\", then start with an "
-      "empty data directory instead of {}",
-      identity_.member_id, config_.name, config_.data_dir);
-}
-
 void DataDirectory::EndAs(cluster::State state, std::string message) {
-  if (!context_.active || identity_.state != cluster::State::kMember) return;
+  if (!context_.active() || identity_.state != cluster::State::kMember) return;
   const bool in_order =
       RecordEnd(state, message) && state == cluster::State::kRemoved && config_.removed;
   (in_order ? config_.removed : config_.fatal)(message);
@@ -814,9 +500,8 @@ bool DataDirectory::RecordEnd(cluster::State state, std::string& message) {
   identity_.state = state;
   identity_.formed = false;
   if (config_.discovery) identity_.next_uuid = NewUuid();
-  // `kubeadm reset` removes the member, and empties its directory at once. It must stay empty.
   if (state == cluster::State::kRemoved && env_->FileExists(Path("identity")).IsNotFound())
-    return true;
+    return true;  // See WasEmptied.
   const absl::Status written = Write(identity_);
   if (!written.ok()) message += fmt::format(" (which could not be recorded: {})", Message(written));
   return written.ok();
@@ -832,7 +517,7 @@ absl::Status DataDirectory::MakeBlank() {
     // Delete the data that was moved aside earlier, so that only one old copy remains.
     ASSIGN_OR_RETURN(const std::vector<std::string> names, ListDirectory(env_, config_.data_dir));
     for (const std::string& name : names) {
-      if (name.starts_with(kAside) || (name == kDamagedFiles && log_damaged()))
+      if (name.starts_with(kRemovedPrefix) || (name == kDamagedFiles && log_damaged()))
         RETURN_IF_ERROR(RemoveDirectory(env_, Path(name)));
     }
     const std::string aside = AsidePath();
@@ -840,6 +525,7 @@ absl::Status DataDirectory::MakeBlank() {
                               fmt::format("cannot rename {} to {}", member, aside)));
   }
   RETURN_IF_ERROR(SyncDirectory(env_, config_.data_dir));
+  unreadable_ = false;
   cluster::Identity blank;
   blank.node_uuid = identity_.next_uuid;
   blank.boot_epoch = 1;
@@ -851,7 +537,7 @@ void DataDirectory::RemoveOldCopies() {
   const absl::StatusOr<std::vector<std::string>> names = ListDirectory(env_, config_.data_dir);
   if (!names.ok()) return;
   for (const std::string& name : *names) {
-    if (!name.starts_with(kAside)) continue;
+    if (!name.starts_with(kRemovedPrefix)) continue;
     // Capture the context instead of `this`, because the task may outlive this object.
     context_.work->Post([context = &context_, path = Path(name)] {
       const absl::Status removed = RemoveDirectory(context->env, path);

@@ -1,6 +1,6 @@
 // DataDirectory is the disk of a node. It holds the lock and the identity, creates and opens log
 // and state, and records the end of the disk's member. Its functions block on the disk, and run on
-// the node's loop. FAILED_PRECONDITION means that the disk contradicts itself or the settings.
+// the node's loop. It decides nothing: start_plan.h does.
 //
 //   <data>/LOCK        held while the process lives
 //   <data>/identity    who this disk is (server/cluster/identity.h)
@@ -10,6 +10,7 @@
 //   <data>/superseded-*/  data of a cluster that was given up; only an operator deletes it
 //   <data>/repairs     the disk's damage and its last repairs (server/repair/history.h)
 //   <data>/damaged/    the files that the last repair has replaced, while there is space
+//   <data>/refused-orders  the values of --force-new-cluster that must never act
 #pragma once
 
 #include <functional>
@@ -20,23 +21,13 @@
 #include <vector>
 
 #include "absl/status/statusor.h"
-#include "server/cluster/identity.h"
-#include "server/node/context.h"
-#include "server/repair/history.h"
+#include "server/node/start_plan.h"
 
 namespace rocksdb {
 class FileLock;
 }
 
 namespace kv {
-
-// The open log and state of a member.
-struct MemberData {
-  std::unique_ptr<LogStore> log;
-  std::unique_ptr<Floor> floor;
-  raft::StoredState stored;
-  std::unique_ptr<KvMachine> machine;
-};
 
 class DataDirectory {
  public:
@@ -47,25 +38,26 @@ class DataDirectory {
   DataDirectory(const DataDirectory&) = delete;
   DataDirectory& operator=(const DataDirectory&) = delete;
 
-  // Creates and locks the directory. Returns false if another process holds the lock. Fails without
-  // a change if this release is too old or too new for the data. Converts a directory of etcd.
+  // Creates and locks the directory. Returns false if another process holds the lock. Converts a
+  // directory of etcd.
   absl::StatusOr<bool> TryLock();
-  // Reads or creates the identity, counts this start, and checks restored data. Call it after
-  // TryLock. It may give up a cluster of one (cluster_of_one.h). If the log or the identity is
-  // damaged, identity() is STALE, but only in memory, so an operator can still restore the files.
-  absl::Status Load();
-  // Whether Open must wait until kvctl has restored the data with which the cluster begins.
-  absl::StatusOr<bool> AwaitsBackup();
-  // Opens the log and the state of a member, and creates them at the first call. A disk that has
-  // joined then needs `joined`, the members that admitted it. A placeholder replaces a state that
-  // cannot be opened. A stale disk with a damaged log returns the remaining entries, and its `log`
-  // and `floor` may be null.
-  absl::StatusOr<MemberData> Open(const std::optional<raft::Members>& joined);
+  bool locked() const { return lock_ != nullptr; }
+  // Takes over the facts. Unless the plan refuses or halts, it also counts this start. Confirmed
+  // damage makes identity() STALE, but only in memory, so the files can still come back.
+  absl::Status Load(const DiskFacts& facts, const StartPlan& plan);
+  // Puts a backup into restore/: that of --restore-from, or else that of this cluster.
+  absl::Status FetchBackup(uint64_t cluster_id = 0);
+  // Creates the log and the state. A disk that has joined needs the members that admitted it.
+  absl::Status CreateData(const std::optional<raft::Members>& joined);
+  // Opens the log and the state. With kReadOnly, a damaged log yields its remaining entries.
+  enum class LogAccess { kWrite, kReadOnly };
+  absl::StatusOr<MemberData> Open(LogAccess access);
   // Applies the committed log, so that Describe knows the revision. The replica must not run.
-  absl::Status Inspect();
+  absl::Status ReplayLog();
+  // Records that the present --force-new-cluster must never act.
+  absl::Status RefuseOrder();
 
   const cluster::Identity& identity() const { return identity_; }
-  void set_identity(cluster::Identity written) { identity_ = std::move(written); }
   // Stores the identity durably. After an error, identity() is unchanged.
   absl::Status Write(cluster::Identity identity);
   const std::vector<std::string>& peer_urls() const { return peer_urls_; }
@@ -73,14 +65,19 @@ class DataDirectory {
   // Adds the damage flags and `superseded_by` to `status`. If `status.holds` is empty, also fills
   // in the summary of log and state from when they were opened.
   void Describe(cluster::NodeStatus& status) const;
-  std::string Path(std::string_view name) const;
+  std::string Path(std::string_view name) const { return config_.Path(name); }
 
   const repair::History& history() const { return history_; }
   bool log_damaged() const { return !history_.log_damage.empty(); }  // Or a damaged identity.
+  // Whether the findings of history() were read again after a pause. Each change resets it.
+  bool damage_confirmed() const { return damage_confirmed_; }
+  void ConfirmDamage() { damage_confirmed_ = true; }
+  bool had_state_damage() const { return had_state_damage_; }  // An earlier process found some.
   StateDamage& state_damage() { return *state_damage_; }
   // Checks the files STATE, identity and FLOOR, and records any damage. Returns true if identity
   // and FLOOR are intact.
   bool CheckSmallFiles();
+  void DropCaches();  // Makes the next reads of the log and the small files come from the disk.
   void WithdrawLogDamage(bool repaired);
   void RemoveDamagedFilesIfShort();  // Deletes damaged/ before it can cause the alarm NOSPACE.
 
@@ -101,34 +98,18 @@ class DataDirectory {
   void RemoveOldCopies();
 
  private:
-  absl::Status PrepareLayout();
-  absl::Status CheckVersion() const;
-  absl::Status LoadIdentity();
-  absl::Status LoadWithoutIdentity(const absl::Status& damage);
-  void LoadHistory();
+  void LoadHistory(const repair::History& stored);
   void UpdateHistory(repair::History next);
   void ForgetDamage();  // Call it when the disk gets new files.
   void OnStateDamage();
   void OnLogDamage(const absl::Status& damage);
-  absl::StatusOr<bool> ShouldGiveUpCluster(bool has_member);
-  absl::Status GiveUpCluster();
-  absl::Status CheckIdentity(bool has_member) const;
-  absl::Status LoadBackup();
-  absl::Status RemoveUsedRestore();
-  bool RestoresFromFile() const;
-  absl::Status CheckPromisedBackup() const;
-  absl::StatusOr<std::optional<PendingRestore>> FirstBackup();
-  absl::Status CreateData(const raft::Members& members);
   absl::Status CreateState(Position at, raft::Members members,
                            const std::optional<PendingRestore>& restore);
-  absl::StatusOr<MemberData> OpenLogAndState();
-  absl::Status OpenLog(bool create, MemberData& data, LogStore::Contents& contents);
-  absl::StatusOr<std::unique_ptr<KvMachine>> OpenState(const LogStore::Contents& log);
-  void Remember(const MemberData& data);
+  DatabaseOptions LogOptions();
   KvMachineOptions MachineOptions();
+  bool WasEmptied() const;
   void EndAs(cluster::State state, std::string message);
   bool RecordEnd(cluster::State state, std::string& message);
-  std::string StaleNextStep() const;
   std::string AsidePath() const;  // Where the data of this member goes when the disk becomes blank.
   std::string NewUuid();
 
@@ -144,7 +125,10 @@ class DataDirectory {
   cluster::Identity identity_;
   std::vector<std::string> peer_urls_;
   std::string backup_;
-  std::optional<MemberData> opened_;  // The data that Load has opened, until Open returns it.
+  std::vector<std::string> refused_orders_;
+  bool damage_confirmed_ = false;
+  bool had_state_damage_ = false;
+  bool unreadable_ = false;  // See StartPlan.
   std::optional<cluster::Holding> holding_;
   std::vector<cluster::Ancestor> ancestors_;
   bool copies_removed_ = false;

@@ -200,16 +200,17 @@ void Membership::TickMarker() {
 }
 
 void Membership::CarryOut(const cluster::MarkerProtocol::Output& output) {
-  if (!context_.active) return;
+  if (!context_.active()) return;
   if (!output.halt.ok()) return formed_(output.halt);
   if (output.superseded_by != 0) return superseded_(output.superseded_by);
   if (!output.warning.empty()) context_.Warn(output.warning);
   if (output.formed) {
     cluster::Identity identity = disk_.identity();
     identity.formed = true;
-    absl::Status written = disk_.Write(std::move(identity));
+    const absl::Status written = disk_.Write(std::move(identity));
+    if (!written.ok()) return context_.config.fatal(Message(written));
     FAILPOINT("forming.formed", true);
-    formed_(std::move(written));
+    formed_(written);
   }
   if (output.read) {
     context_.config.marker->Read(

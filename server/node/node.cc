@@ -16,6 +16,7 @@ namespace kv {
 namespace {
 
 constexpr absl::Duration kDataPoll = absl::Milliseconds(20);
+constexpr absl::Duration kStuckAfter = absl::Seconds(3);
 constexpr absl::Duration kLastUploadMax = absl::Seconds(2);
 
 }  // namespace
@@ -57,7 +58,7 @@ Node::~Node() {
 void Node::Start(absl::AnyInvocable<void(absl::Status) &&> started) {
   context_.loop->Post([this, started = std::move(started)]() mutable {
     started_ = std::move(started);
-    if (context_.active) startup_.Start();
+    startup_.Start();
   });
 }
 
@@ -66,6 +67,7 @@ void Node::Run(MemberData data) {
     OnSuperseded(identity().superseded_by);
     return RunAsSuperseded(data.stored.base, std::move(data.stored.entries));
   }
+  context_.Enter(NodePhase::kRunning);
   const cluster::NodeStatus self = startup_.node_status();  // This copy is never updated.
   machine_ = std::move(data.machine);
   commit_at_start_ = data.stored.commit;
@@ -86,7 +88,10 @@ void Node::Run(MemberData data) {
   state_check_->Start();
   membership_ = std::make_unique<Membership>(context_, disk_, *replica_, *machine_, self);
   const auto superseded = std::bind_front(&Node::OnSuperseded, this);
-  membership_->Start([this](absl::Status formed) { OnStarted(std::move(formed)); }, superseded);
+  const auto formed = [this](const absl::Status& marker) {
+    marker.ok() ? OnStarted(marker) : Halt(std::string(Message(marker)));
+  };
+  membership_->Start(formed, superseded);
   peer_watch_.emplace(context_, *replica_, [this] { return startup_.node_status(); }, superseded);
   peer_watch_->Survey();
 }
@@ -142,24 +147,15 @@ void Node::MakeReplica(MemberData data) {
                                        std::move(data.stored));
 }
 
-// Passes `status` to the callback of Start, or halts instead: if the log is damaged, or after an
-// inconsistency under discovery, where exiting would only cause a restart loop.
 void Node::OnStarted(absl::Status status) {
   if (started_ == nullptr) return;
   auto started = std::exchange(started_, nullptr);
-  const bool contradiction = absl::IsFailedPrecondition(status) || absl::IsDataLoss(status);
-  const bool is_damaged =
-      absl::IsDataLoss(status) && disk_.identity().initialized && disk_.log_damaged();
-  if (is_damaged || (contradiction && context_.config.discovery))
-    return Halt(std::string(Message(status)));
   if (status.ok()) context_.Report(cluster::State::kMember, {});
   std::move(started)(std::move(status));
 }
 
 // Marks the node as HALTED. If there is a replica, stops it and then posts `stopped` to the loop.
 void Node::Halt(std::string reason, Loop::Task stopped) {
-  halted_ = true;
-  context_.active = false;
   if (replica_) {
     replica_->Stop(absl::ZeroDuration(), [this, stopped = std::move(stopped)]() mutable {
       context_.handle->Post(std::move(stopped));
@@ -170,7 +166,7 @@ void Node::Halt(std::string reason, Loop::Task stopped) {
 
 // Cluster `by` has replaced ours. Stops the replica, then compares its final log with that of `by`.
 void Node::OnSuperseded(uint64_t by) {
-  if (!context_.active || identity().state != cluster::State::kMember) return;
+  if (!context_.active() || identity().state != cluster::State::kMember) return;
   disk_.SetSupersededBy(by);
   context_.SetWarnings({});
   Halt(fmt::format("cluster {:x} was given up; checking whether cluster {:x} has all writes of "
@@ -197,7 +193,7 @@ void Node::AwaitData(absl::AnyInvocable<void() &&> done) {
 }
 
 void Node::LookForData(absl::AnyInvocable<void() &&> done) {
-  if (!context_.active) return;
+  if (!context_.active()) return;
   const bool trusted = machine_->IsTrusted();
   const Position applied = machine_->applied();
   const bool replays =
@@ -223,10 +219,11 @@ void Node::Stop(absl::Duration drain, absl::AnyInvocable<void() &&> stopped) {
     std::move(stopped)();
   };
   context_.loop->Post([this, drain, close = std::move(close)]() mutable {
-    context_.active = false;
+    const bool runs = context_.phase() == NodePhase::kRunning;
+    context_.Enter(NodePhase::kStopping);
     repair_.Close();
     if (superseded_) superseded_->Close();
-    if (!replica_ || halted_) return close();
+    if (!runs) return close();
     AfterLastUpload([this, drain, closed = OnLoop(context_.handle, std::move(close))]() mutable {
       replica_->Stop(drain, std::move(closed));
     });
@@ -249,7 +246,11 @@ void Node::AfterLastUpload(Loop::Task then) {
 void Node::AddRunningStatus(cluster::NodeStatus& node_status) const {
   if (!replica_) return disk_.Describe(node_status);
   const ReplicaStatus status = replica_->Status();
-  node_status.leader = halted_ ? 0 : replica_->leader();
+  node_status.leader = node_status.state == cluster::State::kHalted ? 0 : replica_->leader();
+  const absl::Duration now = context_.runtime.Uptime();
+  if (status.applied.index >= awaited_.first)
+    awaited_ = {std::min(status.last.index, status.applied.index + 1), now};
+  node_status.stuck = now - awaited_.second > kStuckAfter;
   node_status.ancestors = cluster::DecodeAncestors(machine_->Ancestors());
   node_status.holds = cluster::Holding{.term = status.core.term,
                                        .last = status.last,

@@ -51,7 +51,7 @@ class Node {
 
   // Calls `started` once, on the node's loop, unless the node stops first. OK means that replica()
   // and machine() may be used, and that the marker, if there is one, has confirmed the cluster.
-  // After a contradiction under discovery, the node halts instead (see membership_status()).
+  // It is not called while the node is halted (see membership_status()).
   void Start(absl::AnyInvocable<void(absl::Status) &&> started);
 
   // Calls `done` on the node's loop when the state has the cluster's data, with all entries that
@@ -108,7 +108,8 @@ class Node {
   SelfRepair repair_{context_, disk_, [this] { return startup_.node_status(); }};
   BackupSurvey backups_{context_};
   absl::AnyInvocable<void(absl::Status) &&> started_;
-  bool halted_ = false;
+  // The next entry to apply, and when a status first showed it in the log.
+  mutable std::pair<Index, absl::Duration> awaited_;
   Index commit_at_start_ = 0;
   std::unique_ptr<KvMachine> machine_;
   // `leases_` and `uploader_` form a reference cycle with `replica_`. So ~Node closes both,

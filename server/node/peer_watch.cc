@@ -78,7 +78,7 @@ void PeerWatch::Survey() {
 }
 
 void PeerWatch::OnSurvey(const std::vector<PeerStatus>& seen) {
-  if (!context_.active) return;
+  if (!context_.active()) return;
   const cluster::NodeStatus self = read_self_();
   if (const uint64_t by = SupersededBy(self.cluster_id, seen); by != 0) return superseded_(by);
 

@@ -27,10 +27,11 @@ void ForcedRecovery::Start() {
 }
 
 absl::Status ForcedRecovery::ReadOwnLog() {
-  RETURN_IF_ERROR(disk_.Inspect());
+  RETURN_IF_ERROR(disk_.ReplayLog());
   facts_ = {.self = self_,
             .given_up = context_.config.force_new_cluster,
             .discards_newer = context_.config.force_discards_newer};
+  facts_.self.holds.reset();
   disk_.Describe(facts_.self);
   if (facts_.self.holds->last == cluster::kFoundingPosition) {
     return FailedPrecondition(
@@ -63,7 +64,7 @@ void ForcedRecovery::Survey() {
 }
 
 void ForcedRecovery::Decide() {
-  if (!context_.active) return;
+  if (!context_.active()) return;
   const cluster::ForceDecision decision = cluster::DecideForceNewCluster(facts_);
   switch (decision.kind) {
     case cluster::ForceDecision::Kind::kRefused:
@@ -96,7 +97,7 @@ void ForcedRecovery::ReadBackups() {
 
 // Copies the state with the whole log applied, because any entry may have been acknowledged.
 absl::StatusOr<RestoreOptions> ForcedRecovery::SnapshotOwnData() {
-  ASSIGN_OR_RETURN(const MemberData data, disk_.Open(std::nullopt));
+  ASSIGN_OR_RETURN(const MemberData data, disk_.Open(DataDirectory::LogAccess::kReadOnly));
   std::vector<EntryPtr> rest;
   std::ranges::copy_if(
       data.stored.entries, std::back_inserter(rest),
@@ -176,7 +177,7 @@ void SoleVoterCheck::Survey(const cluster::Others& others) {
 
 void SoleVoterCheck::Decide(const cluster::Others& others,
                             const std::vector<cluster::PeerStatus>& seen) {
-  if (!context_.active) return;
+  if (!context_.active()) return;
   const absl::Duration now = context_.runtime.Uptime();
   const cluster::LoneDecision decision =
       cluster::DecideMayLeadAlone(voter_, others, seen, now - begun_);

@@ -21,7 +21,7 @@ namespace kv {
 // (server/cluster/force.h).
 class ForcedRecovery {
  public:
-  // After OK, the startup continues with the disk's identity, which may have changed.
+  // After OK, the disk has a new identity, unless the cluster was given up before.
   using Done = absl::AnyInvocable<void(absl::Status) &&>;
   ForcedRecovery(NodeContext& context, DataDirectory& disk, cluster::NodeStatus self, Done done)
       : context_(context), disk_(disk), self_(std::move(self)), done_(std::move(done)) {}

@@ -12,7 +12,6 @@ namespace kv {
 
 inline constexpr StatusTag kFinalRefusalTag{"kvd/final-refusal"};
 
-// The code is INVALID_ARGUMENT, because FAILED_PRECONDITION would keep the process up as HALTED.
 inline absl::Status FinalRefusal(const std::string& message) {
   return kFinalRefusalTag.AddTo(absl::InvalidArgumentError(message));
 }

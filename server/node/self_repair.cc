@@ -15,7 +15,6 @@ namespace kv {
 namespace {
 
 constexpr absl::Duration kFileCheckInterval = absl::Seconds(5);
-constexpr absl::Duration kDamageSurveyInterval = absl::Seconds(1);
 
 }  // namespace
 
@@ -23,6 +22,7 @@ void SelfRepair::Watch(Replica& replica, KvMachine& machine, LogStore& log) {
   replica_ = &replica;
   machine_ = &machine;
   log_ = &log;
+  trusts_files_ = !disk_.had_state_damage();
   if (context_.config.scrub_interval > absl::ZeroDuration()) {
     scrubber_.emplace(context_.runtime, context_.config.scrub_interval, [&machine, &log] {
       const std::shared_ptr<const Database> unowned(std::shared_ptr<void>(), &log.database());
@@ -37,11 +37,12 @@ void SelfRepair::Watch(Replica& replica, KvMachine& machine, LogStore& log) {
 void SelfRepair::Close() {
   closed_ = true;
   scrubber_.reset();
+  rechecks_.reset();
 }
 
 void SelfRepair::StartScrubber() {
   if (!scrubber_ || MUTANT("repair.no_scrubber")) return;
-  const auto ended = [this, after_rewrite = rewritten_](const absl::Status& result) {
+  const auto ended = [this](const absl::Status& result) {
     if (!IsRunning() || absl::IsDataLoss(result)) return;
     if (!result.ok()) {
       return context_.Warn(
@@ -49,10 +50,6 @@ void SelfRepair::StartScrubber() {
     }
     health_.last_scrub = context_.config.now();
     Publish();
-    disk_.state_damage().OnFilesVerified();
-    const bool log_is_sound = after_rewrite && rewritten_ && disk_.CheckSmallFiles() &&
-                              log_->database().CheckFilesExist().ok();
-    if (log_is_sound) disk_.WithdrawLogDamage(/*repaired=*/true);
   };
   scrubber_->Start(OnLoop(context_.handle, ended));
 }
@@ -76,28 +73,94 @@ void SelfRepair::OnChange() {
   const bool log_damaged = !history.log_damage.empty();
   rewritten_ = rewritten_ && log_damaged;
   if (IsRunning()) {
-    replica_->AllowRepair(!history.state_damage.empty() && !history.suspect);
+    replica_->AllowRepair(false);
     replica_->SetLogDamaged(log_damaged);
-    // Flush the state from memory now, because the next start may be unable to replay the log.
-    if (history.damaged()) machine_->Flush().IgnoreError();
-    // Flush the log's memtable, unless its directory is gone: a failed write ends the process.
-    if (log_damaged && FileExists(context_.env, disk_.Path("member/log")).value_or(false))
-      log_->ReleaseBuffers().IgnoreError();
   }
   ++changes_;
+  found_at_ = context_.runtime.Uptime();
   most_free_bytes_ = 0;
   if (!history.damaged()) health_ = {.last_scrub = health_.last_scrub};
   Publish();
-  if (history.damaged()) Survey();
+  if (history.damaged()) Survey(repair::PauseAfter({}));
 }
 
-void SelfRepair::Survey() {
+// Reads the files of the findings again. Startup does that for a member that does not run.
+void SelfRepair::Recheck() {
+  if (!IsRunning()) return Survey(repair::PauseAfter({}));
+  if (rechecks_ == nullptr) rechecks_ = context_.runtime.NewSequence("recheck");
+  const absl::Duration begun = context_.runtime.Uptime();
+  auto done = OnLoop(context_.handle, [this, begun, change = changes_](bool log, bool state) {
+    if (closed_ || change != changes_ || !IsRunning() || WithdrawIfPassed(log, state)) return;
+    const repair::History& history = disk_.history();
+    if (begun - found_at_ >= repair::TimeToConfirm(history.log_damage + history.state_damage))
+      Confirm();
+    Survey(repair::PauseAfter(context_.runtime.Uptime() - begun));
+  });
+  disk_.DropCaches();
+  const bool checks_log = disk_.log_damaged() && disk_.CheckSmallFiles();
+  rechecks_->Post([this, done, checks_log, finding = disk_.state_damage().finding()]() mutable {
+    bool state = false;
+    if (finding.kind == StateDamage::Kind::kLost) {
+      const auto opened = KvMachine::Open(ReadOnlyState(context_.env, context_.config));
+      state = opened.ok() && (*opened)->applied().index >= machine_->applied().index;
+    } else if (finding.kind != StateDamage::Kind::kNone) {
+      state = StateDirectory::CheckStateFile(context_.env, disk_.Path("member")).ok() &&
+              machine_->database()->Recheck(finding.text).ok();
+    }
+    done(checks_log && log_->database().Recheck({}).ok(), state);
+  });
+}
+
+// Returns true if a finding has ended, so that OnChange follows.
+bool SelfRepair::WithdrawIfPassed(bool log_is_sound, bool state_is_sound) {
+  using Kind = StateDamage::Kind;
+  if (MUTANT("repair.errors_never_pass")) return false;
+  // A log that has lost entries is sound only after it was rewritten from memory.
+  const bool has_lost = disk_.damage_confirmed() && !IsIoError(disk_.history().log_damage);
+  if (log_is_sound && (rewritten_ || !has_lost)) {
+    disk_.WithdrawLogDamage(/*repaired=*/has_lost);
+    StartScrubber();
+    return true;
+  }
+  const StateDamage::Finding finding = disk_.state_damage().finding();
+  if (finding.kind == Kind::kNone || finding.kind == Kind::kDiverged) return false;
+  const bool wrong_bytes = finding.kind != Kind::kRemembered && !IsIoError(finding.text);
+  if (!state_is_sound) trusts_files_ |= wrong_bytes;  // The files show this damage.
+  if (!state_is_sound || (wrong_bytes && !trusts_files_)) return false;
+  if (finding.kind <= Kind::kFiles) {
+    MARK("repair.error_has_passed");
+    trusts_files_ &= !wrong_bytes;
+    disk_.state_damage().Withdraw(finding.text);
+    StartScrubber();
+    return true;
+  }
+  // A stalled machine has dropped entries, and its memory may be inconsistent. A start replays
+  // them.
+  if (disk_.log_damaged()) return false;
+  MARK("repair.stall_has_passed");
+  context_.Restart("repair: the state can be read again; kvd restarts");
+  return true;
+}
+
+void SelfRepair::Confirm() {
+  const repair::History& history = disk_.history();
+  replica_->AllowRepair(!history.state_damage.empty() && !history.suspect);
+  if (disk_.damage_confirmed()) return;
+  disk_.ConfirmDamage();
+  // Flush the state from memory now, because the next start may be unable to replay the log.
+  machine_->Flush().IgnoreError();
+  // Flush the log's memtable, unless its directory is gone: a failed write ends the process.
+  if (disk_.log_damaged() && FileExists(context_.env, disk_.Path("member/log")).value_or(false))
+    log_->ReleaseBuffers().IgnoreError();
+}
+
+void SelfRepair::Survey(absl::Duration pause) {
   SurveyAll(context_, read_self_(), {},
-            [this, change = changes_](std::vector<cluster::PeerStatus> others) {
+            [this, pause, change = changes_](std::vector<cluster::PeerStatus> others) {
               if (closed_ || change != changes_) return;
               Decide(std::move(others));
-              context_.loop->PostAfter(kDamageSurveyInterval, [this, change] {
-                if (!closed_ && change == changes_) Survey();
+              context_.loop->PostAfter(pause, [this, change] {
+                if (!closed_ && change == changes_) Recheck();
               });
             });
 }
@@ -105,25 +168,25 @@ void SelfRepair::Survey() {
 void SelfRepair::Decide(std::vector<cluster::PeerStatus> others) {
   using Action = repair::Decision::Action;
   const NodeConfig& config = context_.config;
-  repair::Decision decision =
-      repair::DecideRepair({.self = read_self_(),
-                            .others = std::move(others),
-                            .history = disk_.history(),
-                            .votes = IsRunning(),
-                            .readable = IsRunning() && machine_->IsTrusted(),
-                            .discovers = config.discovery.has_value(),
-                            .missing_bytes = MissingBytes(),
-                            .data_dir = config.data_dir,
-                            .backup_url = config.backup.url,
-                            .backup_key_file = config.backup.key_file});
+  repair::Decision decision = repair::DecideRepair(
+      {.self = read_self_(),
+       .others = std::move(others),
+       .history = disk_.history(),
+       .votes = IsRunning(),
+       .readable = IsRunning() && machine_->IsTrusted(),
+       .discovers = config.discovery.has_value(),
+       .missing_bytes = MissingBytes(),
+       .data_dir = config.data_dir,
+       .backup_url = config.backup.url,
+       .backup_key_file = config.backup.key_file,
+       .confirmed = disk_.damage_confirmed() || disk_.identity().state == cluster::State::kStale});
   if (decision.next_step != health_.next_step) context_.Warn("damaged disk: " + decision.next_step);
   health_.next_step = std::move(decision.next_step);
   health_.needs_operator = decision.needs_operator;
   Publish();
   if (decision.action == Action::kGiveUpId) return disk_.EndAsDamaged();
   if (decision.action != Action::kRewrite || std::exchange(rewritten_, true)) return;
-  disk_.Write(disk_.identity()).IgnoreError();  // Rewrite the identity. OnChange rewrote the log.
-  StartScrubber();
+  disk_.Write(disk_.identity()).IgnoreError();  // Rewrite the identity. Confirm rewrote the log.
 }
 
 // Returns how many more free bytes are needed to receive a snapshot as large as the current state.

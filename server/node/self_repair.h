@@ -27,10 +27,13 @@ class SelfRepair {
   void Close();
 
  private:
-  bool IsRunning() const { return replica_ != nullptr && context_.active; }
+  bool IsRunning() const { return replica_ != nullptr && context_.active(); }
   void StartScrubber();
   void CheckFiles();
-  void Survey();
+  void Recheck();
+  bool WithdrawIfPassed(bool log_is_sound, bool state_is_sound);
+  void Confirm();
+  void Survey(absl::Duration pause);
   void Decide(std::vector<cluster::PeerStatus> others);
   uint64_t MissingBytes();
   void Publish();
@@ -42,6 +45,11 @@ class SelfRepair {
   KvMachine* machine_ = nullptr;
   LogStore* log_ = nullptr;
   std::optional<repair::Scrubber> scrubber_;
+  std::unique_ptr<Loop> rechecks_;  // Reads the files of a finding again. Null until it is needed.
+  absl::Duration found_at_;
+  // Whether sound files disprove a finding of wrong bytes in the state. False after they have done
+  // so once, because some damage lies within files whose checksums are right.
+  bool trusts_files_ = true;
   DiskHealth health_;
   uint64_t changes_ = 0;  // Counts the calls of OnChange, to recognize outdated surveys.
   // The peak free disk space since OnChange. Using the peak ignores a partly received snapshot.

@@ -6,6 +6,7 @@
 
 #include "base/status.h"
 #include "server/cluster/hello.h"
+#include "server/node/refusal.h"
 #include "server/replica/recovery.h"
 #include "storage/disk/files.h"
 
@@ -17,6 +18,8 @@ constexpr absl::Duration kSpacePoll = absl::Seconds(1);
 // The least time between two starts, in case that the disk fills up again at once.
 constexpr absl::Duration kFullDiskPause = absl::Seconds(3);
 constexpr absl::Duration kBackupPoll = absl::Milliseconds(200);
+constexpr absl::Duration kStorePoll = absl::Seconds(5);
+constexpr absl::Duration kStoreTimeout = absl::Minutes(1);
 constexpr absl::Duration kOldDriverLasts = absl::Seconds(10);
 
 // Tries to create about as many files as a start does. Many file systems do not report their
@@ -33,110 +36,175 @@ bool HasFreeInodes(rocksdb::Env* env, const std::string& scratch) {
 }  // namespace
 
 void Startup::Start() {
-  const absl::StatusOr<bool> locked = disk_.TryLock();
-  if (!locked.ok()) return done_(locked.status());
-  if (*locked) return context_.config.disk_was_full ? BeginToAwaitSpace() : LoadDisk();
+  using enum StartPlan::Step;
+  if (context_.phase() == NodePhase::kStopping) return;
+  // Another process may be changing the files. Without LOCK there is none, and a refusal should
+  // create nothing.
+  if (FileExists(context_.env, disk_.Path("LOCK")).value_or(false) && !Lock()) return;
+  const absl::Duration now = context_.runtime.Uptime();
+  if (failing_) disk_.DropCaches();
+  const DiskFacts facts = Inspect(context_.env, context_.config, /*verify=*/disk_.locked());
+  const absl::Duration took = context_.runtime.Uptime() - now;
+  const bool is_io = IsIoError(Message(facts.voting_error()));
+  if (!failing_ || failing_->second != is_io) failing_ = {now, is_io};
+  const StartPlan plan = DecideStart(facts, context_.config, now - failing_->first);
+  if (facts.voting_error().ok()) failing_.reset();
+  if (plan.step != kRefuse && !disk_.locked()) {
+    if (plan.step == kConvert) {
+      context_.Info(plan.reason);
+      context_.Report(cluster::State::kBlank, {"the conversion of etcd's data"});
+    }
+    if (Lock()) Start();
+    return;
+  }
+  // The settings, the lock and the keys of the ports also depend on the disk, so begin anew.
+  if (plan_ && plan.step != kHalt && !plan.damage_confirmed)
+    return context_.Restart("the cause of the halt has gone; kvd restarts");
+  const bool waits = plan.step == kHalt || (plan.step == kRejoin && plan.damage_confirmed);
+  if (std::exchange(plan_, plan) != plan) Execute(facts);
+  if (waits && !context_.config.disk_was_full) Later(repair::PauseAfter(took), [this] { Start(); });
+}
+
+bool Startup::Lock() {
+  const absl::StatusOr<bool> locked = disk_.locked() ? true : disk_.TryLock();
+  if (!locked.ok()) done_(locked.status());
+  if (locked.value_or(true)) return locked.ok();
   if (wait_log_limit_.Allow(context_.runtime.Uptime())) {
     context_.Warn(
         fmt::format("another process uses the data directory; waiting until it ends: data-dir={}",
                     context_.config.data_dir));
   }
   context_.After(kLockRetry, [this] { Start(); });
+  return false;
 }
 
-void Startup::BeginToAwaitSpace() {
+void Startup::Execute(const DiskFacts& facts) {
+  using enum StartPlan::Step;
+  const StartPlan plan = *plan_;
+  DropBootstrap();
+  context_.Enter(NodePhase::kStarting);
+  if (plan.step != kRefuse && plan.step != kHalt) context_.Info("start: " + plan.reason);
+  absl::Status status = disk_.Load(facts, plan);
+  const bool listens = status.ok() && plan.step != kRefuse && plan.step != kGiveUp;
+  if (listens && !std::exchange(ports_open_, true) && context_.config.disk_taken)
+    status = context_.config.disk_taken();
+  if (!status.ok()) return done_(status);
+  // A stale disk may be the last copy, so a recovery plan needs its revision.
+  const bool is_stale = disk_.identity().state == cluster::State::kStale;
+  if (is_stale && !plan.unreadable && (plan.step == kRejoin || plan.step == kHalt) &&
+      !context_.config.disk_was_full)
+    disk_.ReplayLog().IgnoreError();
+  switch (plan.step) {
+    case kRefuse:
+      return done_(plan.exit_status == 2 ? FinalRefusal(plan.reason)
+                                         : absl::FailedPreconditionError(plan.reason));
+    case kHalt:
+      if (!context_.config.disk_was_full) return Halt(plan.reason);
+      return AwaitSpace(context_.runtime.Uptime() + kFullDiskPause);
+    case kConvert:  // Lock has converted the directory, so these files have come since then.
+      return context_.Restart("the data directory has changed; kvd restarts");
+    case kGiveUp:  // Load has done it.
+      plan_.reset();
+      return Start();
+    case kForce:
+      return Force();
+    case kBootstrap:
+    case kRejoin:
+    case kResume:
+      return BecomeMember();
+  }
+}
+
+// Runs `task` after `pause`, also if the node is halted, unless it has begun something else.
+void Startup::Later(absl::Duration pause, Loop::Task task) {
+  context_.loop->PostAfter(pause, [this, drivers = drivers_, task = std::move(task)]() mutable {
+    if (drivers == drivers_ && context_.phase() != NodePhase::kStopping) std::move(task)();
+  });
+}
+
+// Waits after a failed read. Any other error ends the process.
+void Startup::Fail(const absl::Status& error) {
+  if (!absl::IsDataLoss(error) || !IsIoError(Message(error))) return done_(error);
+  plan_ = {StartPlan::Step::kHalt, std::string(Message(error))};
+  Halt(plan_->reason);
+  Later(repair::PauseAfter({}), [this] { Start(); });
+}
+
+void Startup::AwaitSpace(absl::Duration earliest) {
   // Unfinished snapshots may be what fills the disk. Each start deletes them anyway.
   for (const char* folder : {"member/incoming", "member/outgoing"}) {
     RemoveDirectory(context_.env, disk_.Path(folder)).IgnoreError();
   }
-  // Open the peer port, so that the status at other members can name the cause.
-  const auto identity = cluster::ReadIdentity(context_.env, disk_.Path("identity"));
-  if (identity.ok() && *identity) {
-    disk_.set_identity(**identity);
-    if (const absl::Status opened = OpenPorts(); !opened.ok()) return done_(opened);
-  }
-  AwaitSpace(context_.runtime.Uptime() + kFullDiskPause);
-}
-
-void Startup::AwaitSpace(absl::Duration earliest) {
-  const absl::Duration now = context_.runtime.Uptime();
   const DiskSpace disk = context_.config.measure_disk().value_or(DiskSpace());
   // A start may write the whole log once more, into the state.
   const uint64_t mib = (std::min(disk.used, DiskSpace::kLogBytes - 1) >> 20) + 1;
-  if (now >= earliest && disk.free >= mib << 20 &&
+  if (context_.runtime.Uptime() >= earliest && disk.free >= mib << 20 &&
       HasFreeInodes(context_.env, disk_.Path("member/outgoing"))) {
-    context_.Info("the disk has free space again");
-    context_.SetDiskHealth({});
-    context_.Report(disk_.identity().state, {});
-    return LoadDisk();
+    return context_.Restart("the disk has free space again; kvd restarts");
   }
-  const std::string wanted = fmt::format(
-      "{} MiB of free space and for free inodes in {}, because the disk was full; {} MiB are free",
-      mib, context_.config.data_dir, disk.free >> 20);
-  if (wait_log_limit_.Allow(now)) context_.Warn("waiting for " + wanted);
   context_.SetDiskHealth({.awaited_free_bytes = mib << 20});
-  context_.Report(disk_.identity().state, {wanted});
-  context_.After(kSpacePoll, [this, earliest] { AwaitSpace(earliest); });
+  Halt(fmt::format(
+      "waiting for {} MiB of free space and for free inodes in {}, because the disk was full", mib,
+      context_.config.data_dir));
+  Later(kSpacePoll, [this, earliest] { AwaitSpace(earliest); });
 }
 
-void Startup::LoadDisk() {
-  absl::Status status = disk_.Load();
-  if (status.ok()) status = OpenPorts();
-  if (!status.ok()) return done_(status);
-  const cluster::Identity& identity = disk_.identity();
-  const bool holds_data = identity.initialized && (identity.state == cluster::State::kMember ||
-                                                   identity.state == cluster::State::kStale);
-  // The id that --force-new-cluster must name. After a fork, it is the successor's id.
-  const uint64_t replaceable =
-      identity.superseded_by != 0 ? identity.superseded_by : identity.cluster_id;
-  if (!holds_data) return BecomeMember();
-  if (context_.config.force_new_cluster != replaceable) {
-    // Read a stale disk's log for status reports, as it may be the last copy. Join even on error.
-    if (identity.state == cluster::State::kStale) disk_.Inspect().IgnoreError();
-    return BecomeMember();
-  }
-  forced_recovery_.emplace(context_, disk_, node_status(), [this](const absl::Status& recovered) {
-    recovered.ok() ? BecomeMember() : done_(recovered);
+void Startup::Force() {
+  forced_recovery_.emplace(context_, disk_, node_status(), [this](const absl::Status& outcome) {
+    if (outcome.ok() && !disk_.identity().initialized) return BecomeMember();
+    if (IsIoError(Message(outcome))) return Fail(outcome);
+    if (const absl::Status recorded = disk_.RefuseOrder(); !recorded.ok()) return done_(recorded);
+    if (outcome.ok()) {  // The cluster was given up before, so plan again without the order.
+      plan_.reset();
+      return Start();
+    }
+    const bool stays_up = context_.config.discovery.has_value();
+    stays_up ? Halt(std::string(Message(outcome))) : done_(outcome);
   });
   forced_recovery_->Start();
 }
 
-absl::Status Startup::OpenPorts() {
-  if (std::exchange(ports_open_, true) || !context_.config.disk_taken) return absl::OkStatus();
-  return context_.config.disk_taken();
-}
-
 void Startup::BecomeMember() {
-  const bool rejoins = context_.config.discovery && !disk_.history().suspect;
-  if (disk_.log_damaged() && disk_.identity().state == cluster::State::kStale && !rejoins) {
-    return done_(absl::DataLossError("this member has a damaged disk, and must not vote"));
-  }
-  MakeBootstrap(disk_.identity());
+  MakeBootstrap();
+  if (MustAskBackup(context_.config)) AskBackup({}, context_.runtime.Uptime());
   bootstrap_->Start([this](const absl::Status& status) {
-    if (!context_.active) return;
-    disk_.set_identity(bootstrap_->identity());
-    status.ok() ? AwaitBackup() : done_(status);
+    if (context_.active()) status.ok() ? AwaitBackup() : done_(status);
   });
 }
 
-void Startup::MakeBootstrap(cluster::Identity identity) {
+void Startup::MakeBootstrap() {
   cluster::BootstrapDriver::Parts parts{
       .runtime = &context_.runtime,
       .network = &context_.network,
       .loop = context_.loop.get(),
-      .env = context_.env,
-      .identity_path = disk_.Path("identity"),
+      .persist =
+          [this](const cluster::Identity& identity) {
+            return RestartIfDiskHasChanged() ? absl::AbortedError("the disk has changed")
+                                             : disk_.Write(identity);
+          },
       .desired = context_.config.desired,
       .names = context_.config.names,
       .marker = context_.config.marker,
       .log = std::bind_front(&NodeContext::Info, &context_),
       .warn = std::bind_front(&NodeContext::Warn, &context_),
       .add_running_status = add_running_status_,
-      // Post the call, because BeginAnew replaces the driver that runs this callback.
-      .begin_anew = [this] { context_.loop->Post([this] { BeginAnew(); }); },
-      .report = std::bind_front(&NodeContext::Report, &context_)};
+      // Post these calls, because they replace the driver that runs the callback.
+      .begin_anew = [this] { Later({}, [this] { BeginAnew(); }); },
+      .restore = [this](uint64_t id) { Later({}, [this, id] { FetchBackup(id); }); },
+      .report =
+          [this](cluster::State state, const std::vector<std::string>& waits) {
+            if (!RestartIfDiskHasChanged()) context_.Report(state, waits);
+          }};
   bootstrap_ = std::make_unique<cluster::BootstrapDriver>(std::move(parts), MakeBootstrapOptions(),
-                                                          std::move(identity));
+                                                          disk_.identity());
+}
+
+void Startup::DropBootstrap() {
+  ++drivers_;
+  if (bootstrap_ == nullptr) return;
+  bootstrap_->Close();
+  // Keep the old driver alive, because its next tick is already posted.
+  context_.loop->PostAfter(kOldDriverLasts, [old = std::move(bootstrap_)] {});
 }
 
 cluster::BootstrapOptions Startup::MakeBootstrapOptions() const {
@@ -152,7 +220,8 @@ cluster::BootstrapOptions Startup::MakeBootstrapOptions() const {
                                     .machine_version = config.machine_version,
                                     .cluster_exists = config.initial_cluster_exists,
                                     .backup = disk_.backup(),
-                                    .log_damaged = disk_.log_damaged()};
+                                    .log_damaged = disk_.log_damaged(),
+                                    .asks_backup = MustAskBackup(config)};
   if (options.discovery) options.discovery->has_marker = config.marker != nullptr;
   if (!config.discovery) {
     options.config_hash =
@@ -161,21 +230,59 @@ cluster::BootstrapOptions Startup::MakeBootstrapOptions() const {
   return options;
 }
 
+// A missing volume may be mounted while a blank disk waits. Its member must not be overwritten.
+bool Startup::RestartIfDiskHasChanged() {
+  const bool is_blank = context_.active() && disk_.identity().cluster_id == 0;
+  if (!is_blank || !FileExists(context_.env, disk_.Path("member")).value_or(true)) return false;
+  context_.Restart("the data directory has changed; kvd restarts");
+  return true;
+}
+
 void Startup::BeginAnew() {
-  if (!context_.active) return;
+  DropBootstrap();
   if (const absl::Status blank = disk_.MakeBlank(); !blank.ok()) return done_(blank);
   context_.Info(fmt::format("this disk starts again as a new, blank disk: uuid={}",
                             disk_.identity().node_uuid));
-  bootstrap_->Close();
-  // Keep the old driver alive, because its next tick is already posted.
-  context_.loop->PostAfter(kOldDriverLasts, [old = std::move(bootstrap_)] {});
   BecomeMember();
 }
 
+// Reads the backup until the disk is a member. All reads since `since` have returned `before`.
+void Startup::AskBackup(std::vector<cluster::BackupEnd> before, absl::Duration since) {
+  if (disk_.identity().cluster_id != 0) return;
+  const absl::Duration asked = context_.runtime.Uptime();
+  backups_.Read(
+      0, kStoreTimeout,
+      [=, this, drivers = drivers_](std::vector<cluster::BackupEnd> ends, Revision) mutable {
+        if (drivers != drivers_ || !context_.active()) return;
+        if (ends != before) since = context_.runtime.Uptime();
+        bootstrap_->OnBackup(DecideBesideBackup(ends, context_.config, asked - since));
+        Later(kStorePoll, [=, this] { AskBackup(ends, since); });
+      });
+}
+
+// Plans again afterwards, because a restore takes long, and the disk then holds a backup.
+void Startup::FetchBackup(uint64_t cluster_id) {
+  const absl::Duration begun = context_.runtime.Uptime();
+  const absl::Status fetched = disk_.FetchBackup(cluster_id);
+  plan_.reset();
+  if (fetched.ok()) return Start();
+  Halt(std::string(Message(fetched)));
+  // A damaged backup must not be downloaded all the time.
+  Later(2 * kStorePoll + 10 * (context_.runtime.Uptime() - begun), [this] { Start(); });
+}
+
+// Only a single founder uses --restore-from. The other members replicate its data.
 void Startup::AwaitBackup() {
-  const absl::StatusOr<bool> waits = disk_.AwaitsBackup();
-  if (!waits.ok()) return done_(waits.status());
-  if (!*waits) return OpenData();
+  const NodeConfig& config = context_.config;
+  const cluster::Identity& identity = disk_.identity();
+  const bool only_founder = identity.record && identity.record->founders.size() == 1;
+  if (config.restore_from.empty() || !only_founder || identity.initialized) return OpenData();
+  const absl::StatusOr<bool> prepared = config.fetches_backup()
+                                            ? FileExists(context_.env, disk_.Path("restore"))
+                                            : RequestRestore(context_.env, config.data_dir);
+  if (!prepared.ok()) return Fail(prepared.status());
+  if (*prepared) return OpenData();
+  if (config.fetches_backup()) return FetchBackup(0);
   const std::string wanted = fmt::format(
       "a backup to create the cluster from; run \"kvctl snapshot restore - --data-dir {} < FILE\" "
       "on the machine or in the pod of \"{}\"",
@@ -189,8 +296,14 @@ void Startup::OpenData() {
   const cluster::Identity& identity = disk_.identity();
   const bool may_be_old =
       context_.config.discovery && identity.initialized && identity.superseded_by == 0;
-  absl::StatusOr<MemberData> data = disk_.Open(bootstrap_->joined());
-  if (!data.ok() || !may_be_old) return done_(std::move(data));
+  absl::Status ready =
+      identity.initialized ? absl::OkStatus() : disk_.CreateData(bootstrap_->joined());
+  // An order that was set before this disk joined its cluster must not act at a later start.
+  if (context_.config.force_new_cluster == identity.cluster_id) ready.Update(disk_.RefuseOrder());
+  absl::StatusOr<MemberData> data =
+      ready.ok() ? disk_.Open(DataDirectory::LogAccess::kWrite) : ready;
+  if (!data.ok()) return Fail(data.status());
+  if (!may_be_old) return done_(std::move(data));
   const raft::StoredState& stored = data->stored;
   const cluster::LoneVoter voter{
       .cluster_id = identity.cluster_id,
@@ -203,13 +316,9 @@ void Startup::OpenData() {
 }
 
 void Startup::Halt(std::string reason) {
-  if (const absl::Status opened = OpenPorts(); !opened.ok())
-    return context_.config.fatal(Message(opened));
+  context_.Enter(NodePhase::kHalted);
   if (bootstrap_) return bootstrap_->Halt(std::move(reason));
-  cluster::Identity identity = disk_.identity();
-  // Without discovery, pose as a member, because the driver would otherwise try to found or join.
-  if (!context_.config.discovery) identity.state = cluster::State::kMember;
-  MakeBootstrap(std::move(identity));
+  MakeBootstrap();
   bootstrap_->Halt(std::move(reason));
   bootstrap_->Start([](const absl::Status&) {});
 }

@@ -1,14 +1,8 @@
-// Startup takes a node from its settings to the open data of a member:
+// Startup takes a node from its settings to the open data of a member. It inspects the disk
+// (disk_facts.h), lets DecideStart choose a step (start_plan.h), and executes that step. While the
+// step waits for the disk, it repeats the first two, and restarts the process when it can go on.
 //
-//   1. It locks the data directory, loads the identity, and lets the owner open the ports.
-//      Before the ports open, it may give up a cluster of one (cluster_of_one.h).
-//      If a full disk has ended the last process, it waits for free space before it writes.
-//   2. With --force-new-cluster, it recovers a lost cluster (recovery.h).
-//   3. If the disk is no member, it founds or joins a cluster (server/cluster/bootstrap.h).
-//      With --restore-from=-, a founder then waits for its backup.
-//   4. It opens log and state. The only voter of a cluster then asks for others (recovery.h).
-//
-// From step 3 on it answers the Hellos of other processes, for as long as the node lives. It runs
+// Once the ports are open it answers the Hellos of other processes, while the node lives. It runs
 // on the node's loop. The owner calls Close, stops the loop, and then destroys it.
 #pragma once
 
@@ -43,17 +37,23 @@ class Startup {
   void Close();
 
   cluster::NodeStatus node_status() const;
-  cluster::BootstrapDriver* bootstrap() { return bootstrap_.get(); }  // Null before step 3.
+  cluster::BootstrapDriver* bootstrap() { return bootstrap_.get(); }  // May be null.
 
  private:
-  void BeginToAwaitSpace();
+  bool Lock();
+  void Execute(const DiskFacts& facts);
+  void Later(absl::Duration pause, Loop::Task task);
+  void Fail(const absl::Status& error);
   void AwaitSpace(absl::Duration earliest);
-  void LoadDisk();
-  absl::Status OpenPorts();
+  void Force();
   void BecomeMember();
-  void MakeBootstrap(cluster::Identity identity);
+  void MakeBootstrap();
+  void DropBootstrap();
   cluster::BootstrapOptions MakeBootstrapOptions() const;
+  bool RestartIfDiskHasChanged();
   void BeginAnew();
+  void AskBackup(std::vector<cluster::BackupEnd> before, absl::Duration since);
+  void FetchBackup(uint64_t cluster_id);
   void AwaitBackup();
   void OpenData();
 
@@ -62,7 +62,12 @@ class Startup {
   const AddRunningStatus add_running_status_;
   const Done done_;
   LogLimit wait_log_limit_;
+  std::optional<StartPlan> plan_;  // The plan that is being executed.
+  // Since when the inspections have failed, and whether with I/O errors.
+  std::optional<std::pair<absl::Duration, bool>> failing_;
+  uint64_t drivers_ = 0;  // Counts the calls of DropBootstrap, which cancel the tasks of Later.
   bool ports_open_ = false;
+  BackupSurvey backups_{context_};
   std::optional<ForcedRecovery> forced_recovery_;
   std::unique_ptr<cluster::BootstrapDriver> bootstrap_;
   std::optional<SoleVoterCheck> sole_voter_check_;

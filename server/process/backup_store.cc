@@ -129,7 +129,7 @@ absl::Status VerifyInChild(const BackupConfig& config, uint64_t cluster_id,
 }  // namespace
 
 void BackupStore::AddTo(NodeConfig& node) {
-  if (IsObjectStoreUrl(node.restore_from)) {
+  if (node.restore_from.empty() || IsObjectStoreUrl(node.restore_from)) {
     node.restore_backup = std::bind_front(&BackupStore::Restore, this);
   }
   node.backup.now = absl::Now;  // Snapshot files need timestamps even without a backup.
@@ -137,7 +137,6 @@ void BackupStore::AddTo(NodeConfig& node) {
   // value() cannot fail, because LoadConfig has checked the URL.
   store_ = OpenObjectStore(config_.backup.url, ProcessVariables(), &cancelled_).value();
   node.backup.store = store_.get();
-  node.backup.url = config_.backup.url;
   std::error_code ignored;  // An empty path stays empty.
   node.backup.key_file = std::filesystem::absolute(config_.backup.key_file, ignored);
   node.backup.read_keys =
@@ -151,10 +150,11 @@ absl::Status BackupStore::CheckKeys() const {
 }
 
 absl::StatusOr<SnapshotInfo> BackupStore::Restore(rocksdb::Env* env, RestoreOptions restore) const {
-  ASSIGN_OR_RETURN(const auto store,
-                   OpenObjectStore(config_.node.restore_from, ProcessVariables(), &cancelled_));
-  ASSIGN_OR_RETURN(backup::Planner planner, OpenPlanner(store.get(), config_.backup.key_file,
-                                                        config_.backup.restore_cluster_id));
+  const bool is_own = config_.node.restore_from.empty();
+  const std::string& url = is_own ? config_.backup.url : config_.node.restore_from;
+  const uint64_t id = is_own ? restore.cluster_id : config_.backup.restore_cluster_id;
+  ASSIGN_OR_RETURN(const auto store, OpenObjectStore(url, ProcessVariables(), &cancelled_));
+  ASSIGN_OR_RETURN(backup::Planner planner, OpenPlanner(store.get(), config_.backup.key_file, id));
   if (const absl::Status read = backup::BeginAboveClusters(*store, restore); !read.ok()) {
     if (restore.bump == kRevisionBump) {
       return MakeStatus(

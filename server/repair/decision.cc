@@ -9,6 +9,7 @@
 
 #include "base/mark.h"
 #include "base/quoting.h"
+#include "storage/disk/files.h"
 
 namespace kv::repair {
 namespace {
@@ -54,7 +55,7 @@ Help FindHelp(const Facts& facts) {
 }
 
 std::string HowToReplace(const Facts& facts) {
-  if (facts.discovers) return "start the member with an empty data directory or volume.";
+  if (facts.discovers) return "stop the member, move its data directory away, and start it.";
   return fmt::format(
       "stop this member, and move {} away. At another member, run `kvctl member remove {:x}` and "
       "`kvctl member add {} --peer-urls={}`. Start this member with the settings that the last "
@@ -107,11 +108,7 @@ Decision DecideForRunningLog(const Help& help) {
       Action::kRewrite);
 }
 
-}  // namespace
-
-Decision DecideRepair(const Facts& facts) {
-  if (facts.self.cluster_id == 0) return Rejoin();  // The disk is already blank again.
-  const Help help = FindHelp(facts);
+Decision DecideForDamage(const Facts& facts, const Help& help) {
   const bool log_damaged = !facts.history.log_damage.empty();
   const bool is_last = help.all_answer && !help.sound_copy;
   const bool can_copy_state = facts.history.state_damage.empty();
@@ -162,6 +159,24 @@ Decision DecideRepair(const Facts& facts) {
   }
   if (facts.discovers) return Rejoin();
   return Manual("The member must not vote again. Check its disk. Then " + HowToReplace(facts));
+}
+
+}  // namespace
+
+Decision DecideRepair(const Facts& facts) {
+  constexpr std::string_view kRetries =
+      "The member reads its files again, and goes on by itself if the error passes.";
+  const bool is_blank = facts.self.cluster_id == 0 && facts.self.state != cluster::State::kHalted;
+  if (is_blank) return Rejoin();
+  if (!facts.confirmed) return Automatic(kRetries);
+  Decision decision = DecideForDamage(facts, FindHelp(facts));
+  if (!facts.history.unreadable()) return decision;
+  // With a list, a lost id needs an operator. So an error that may still pass never costs the id.
+  if (decision.action == Action::kGiveUpId && !facts.discovers &&
+      IsIoError(facts.history.log_damage))
+    decision = Manual("Check its disk. Then " + HowToReplace(facts), Action::kRewrite);
+  decision.next_step = fmt::format("{} If the error stays: {}", kRetries, decision.next_step);
+  return decision;
 }
 
 }  // namespace kv::repair

@@ -1,12 +1,30 @@
 #include "server/repair/history.h"
 
+#include <algorithm>
 #include <utility>
 
+#include "base/mark.h"
+#include "base/status.h"
 #include "storage/disk/files.h"
 
 namespace kv::repair {
 
 constexpr char kHistoryKind[] = "kvd repairs";
+
+absl::Duration TimeToConfirm(std::string_view finding) {
+  if (MUTANT("repair.one_read_is_enough")) return absl::ZeroDuration();
+  return absl::Seconds(IsIoError(finding) ? 30 : 1);
+}
+
+absl::Duration PauseAfter(absl::Duration took) {
+  return std::clamp(10 * took, absl::Seconds(1), absl::Seconds(20));
+}
+
+bool SaysMore(std::string_view finding, std::string_view known) {
+  return known.empty() || (IsIoError(known) && !IsIoError(finding));
+}
+
+bool History::unreadable() const { return IsIoError(log_damage) || IsIoError(state_damage); }
 
 void History::CountRepair(absl::Time now) { repair_before = std::exchange(last_repair, now); }
 
@@ -17,16 +35,17 @@ void History::UpdateSuspect(absl::Time now) {
   suspect = damaged() && (suspect || is_third);
 }
 
-History History::Read(rocksdb::Env* env, const std::string& path) {
-  const std::optional<Record> record = ReadRecord(env, path, kHistoryKind).value_or(std::nullopt);
-  if (!record) return {};
-  ByteReader reader(record->body);
-  return {.state_damage = std::string(reader.Bytes()),
-          .log_damage = std::string(reader.Bytes()),
-          .diverged = reader.U8() != 0,
-          .suspect = reader.U8() != 0,
-          .last_repair = absl::FromUnixSeconds(static_cast<int64_t>(reader.U64())),
-          .repair_before = absl::FromUnixSeconds(static_cast<int64_t>(reader.U64()))};
+absl::StatusOr<History> History::Read(rocksdb::Env* env, const std::string& path) {
+  const absl::StatusOr<std::optional<Record>> record = ReadRecord(env, path, kHistoryKind);
+  if (IsIoError(Message(record.status()))) return record.status();
+  if (!record.ok() || !*record) return History();
+  ByteReader reader((*record)->body);
+  return History{.state_damage = std::string(reader.Bytes()),
+                 .log_damage = std::string(reader.Bytes()),
+                 .diverged = reader.U8() != 0,
+                 .suspect = reader.U8() != 0,
+                 .last_repair = absl::FromUnixSeconds(static_cast<int64_t>(reader.U64())),
+                 .repair_before = absl::FromUnixSeconds(static_cast<int64_t>(reader.U64()))};
 }
 
 absl::Status History::Write(rocksdb::Env* env, const std::string& path) const {

@@ -5,7 +5,7 @@
 
 #include <string>
 
-#include "absl/status/status.h"
+#include "absl/status/statusor.h"
 #include "absl/time/time.h"
 
 namespace rocksdb {
@@ -13,6 +13,13 @@ class Env;
 }
 
 namespace kv::repair {
+
+// For how long each new read must fail before a finding counts as damage.
+absl::Duration TimeToConfirm(std::string_view finding);
+// The pause before the next of these reads, if the last one has taken the time `took`.
+absl::Duration PauseAfter(absl::Duration took);
+// Whether `finding` should replace `known`, which may be empty. Wrong bytes say more than EIO.
+bool SaysMore(std::string_view finding, std::string_view known);
 
 struct History {
   std::string state_damage = {};  // Describes the damage of the state, if any.
@@ -23,10 +30,12 @@ struct History {
   absl::Time repair_before = absl::UnixEpoch();
 
   bool damaged() const { return !state_damage.empty() || !log_damage.empty(); }
+  bool unreadable() const;  // Whether a finding is an I/O error, which may pass.
   void CountRepair(absl::Time now);
   void UpdateSuspect(absl::Time now);  // Call it when `state_damage` or `log_damage` changes.
 
-  static History Read(rocksdb::Env* env, const std::string& path);
+  // Fails only after an I/O error.
+  static absl::StatusOr<History> Read(rocksdb::Env* env, const std::string& path);
   absl::Status Write(rocksdb::Env* env, const std::string& path) const;  // Syncs the file.
   friend bool operator==(const History&, const History&) = default;
 };

@@ -303,7 +303,8 @@ struct OpenDatabase {
     return Report(result);
   }
   // Verifies the live files' checksums. Skips the SST and blob files that `wanted` rejects.
-  absl::Status CheckFiles(absl::FunctionRef<bool(const std::string& name)> wanted, ReadFrom from = ReadFrom::kPageCache) {
+  absl::Status CheckFiles(absl::FunctionRef<bool(const std::string& name)> wanted,
+                          ReadFrom from = ReadFrom::kPageCache) {
     for (const LiveFile& file : LiveFiles()) {
       if (IsDataFile(file.name) && !wanted(file.name)) continue;
       RETURN_IF_ERROR(Confirm(file, CheckedFile(&env, path, file, from).ReadAll().status()));

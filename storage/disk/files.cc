@@ -309,7 +309,8 @@ absl::StatusOr<Record> DecodeRecord(std::string_view bytes, std::string_view kin
   ByteReader reader(bytes.substr(0, bytes.size() - sizeof(uint32_t)));
   std::string found(reader.Take(kKindBytes));
   while (!found.empty() && found.back() == '\0') found.pop_back();
-  if (reader.Take(kMagic.size()) != kMagic) return FailedPrecondition("{} is not a file of kvd", origin);
+  if (reader.Take(kMagic.size()) != kMagic)
+    return FailedPrecondition("{} is not a file of kvd", origin);
   Record record{.kind = found};
   record.format = reader.U32();
   record.minimum_reader = reader.U32();

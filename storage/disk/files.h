@@ -30,7 +30,7 @@ class ByteReader;
 
 // The last part of an error about damaged data of a member: the next step for the operator.
 inline constexpr std::string_view kReplaceMemberStep =
-    "check the disk, then remove this member and add it again with an empty data directory; if no "
+    "check the disk, move the data directory away, then remove this member and add it again; if no "
     "other member has the data, restore a backup with \"kvctl snapshot restore\"";
 // Converts a RocksDB status to a disk error (disk_error.h). The message is "<what>: <RocksDB's
 // text>", so `what` must name the file and the failed action.

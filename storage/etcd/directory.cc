@@ -111,6 +111,15 @@ bool WasSwitchInterrupted(rocksdb::Env* env, const std::string& dir) {
          env->FileExists(dir + kEtcdFiles + "/snap").ok();
 }
 
+absl::Status CheckGuardHasFiles(rocksdb::Env* env, const std::string& dir) {
+  ASSIGN_OR_RETURN(const bool has_files, FileExists(env, dir + kKvdFiles));
+  ASSIGN_OR_RETURN(const bool has_guard, FileExists(env, dir + kEtcdSnap));
+  if (!has_guard || has_files) return absl::OkStatus();
+  return MakeStatus(absl::StatusCode::kNotFound,
+                    "{0}{1} is missing; put it back, or move {0}/member away to start without data",
+                    dir, kKvdFiles);
+}
+
 // Fails if a start would ignore data that the operator expects to be served.
 absl::Status CheckNothingIsIgnored(rocksdb::Env* env, const std::string& dir,
                                    const std::string& wal_dir) {
@@ -119,6 +128,7 @@ absl::Status CheckNothingIsIgnored(rocksdb::Env* env, const std::string& dir,
     return absl::AlreadyExistsError(BackupBesideMember(dir));
   }
   if (has(kKvdFiles) || has("/restore") || WasSwitchInterrupted(env, dir)) return absl::OkStatus();
+  RETURN_IF_ERROR(CheckGuardHasFiles(env, dir));
   ASSIGN_OR_RETURN(const auto segments,
                    FilesWithSuffix(env, wal_dir.empty() ? dir + kEtcdWal : wal_dir, ".wal"));
   if (segments.empty() && !has("/proxy")) return absl::OkStatus();
@@ -147,6 +157,10 @@ bool IsEtcdDirectory(rocksdb::Env* env, const std::string& dir) {
   return env->FileExists(dir + kEtcdWal).ok() && !WasSwitchInterrupted(env, dir);
 }
 
+bool NeedsConversion(rocksdb::Env* env, const std::string& dir) {
+  return IsEtcdDirectory(env, dir) || WasSwitchInterrupted(env, dir);
+}
+
 absl::StatusOr<std::string> ReadPendingMembers(rocksdb::Env* env, const std::string& dir,
                                                const std::string& wal_dir) {
   if (IsEtcdDirectory(env, dir)) {
@@ -157,7 +171,8 @@ absl::StatusOr<std::string> ReadPendingMembers(rocksdb::Env* env, const std::str
   bool is_pending = false;
   std::optional<std::string> list;
   for (const char* name : {kKvdFiles, kKvdFilesPart, ""}) {
-    is_pending = is_pending || env->FileExists(dir + name + "/restore").ok();
+    ASSIGN_OR_RETURN(const bool has_restore, FileExists(env, dir + name + "/restore"));
+    is_pending |= has_restore;
     if (!is_pending || list) continue;
     ASSIGN_OR_RETURN(list, ReadFile(env, fmt::format("{}{}/{}", dir, name, kInitialClusterFile)));
   }
@@ -183,12 +198,8 @@ absl::StatusOr<std::vector<std::string>> PrepareEtcdLayout(rocksdb::Env* env,
         dir, kEtcdFiles));
   }
   const std::string files = dir + kKvdFiles;
-  ASSIGN_OR_RETURN(const bool has_files, FileExists(env, files));
+  RETURN_IF_ERROR(CheckGuardHasFiles(env, dir));
   ASSIGN_OR_RETURN(const bool has_guard, FileExists(env, dir + kEtcdSnap));
-  if (has_guard && !has_files) {
-    return FailedPrecondition(
-        "{} is missing; put it back, or move {}/member away to start without data", files, dir);
-  }
   RETURN_IF_ERROR(CreateDirectory(env, files));
   if (has_guard) return warnings;
   // `kvctl snapshot restore` cannot know that kvd will be called as etcd.

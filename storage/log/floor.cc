@@ -78,8 +78,8 @@ Floor::Floor(rocksdb::Env* env, std::string path, Owner owner)
 Floor::~Floor() = default;
 
 absl::StatusOr<std::unique_ptr<Floor>> Floor::Open(rocksdb::Env* env, const std::string& path,
-                                                   Owner owner,
-                                                   const LogStore::Contents& contents, bool read_only) {
+                                                   Owner owner, const LogStore::Contents& contents,
+                                                   bool read_only) {
   std::unique_ptr<Floor> floor(new Floor(env, path, owner));
   ASSIGN_OR_RETURN(const bool exists, FileExists(env, path));
   if (exists) {

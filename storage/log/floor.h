@@ -53,7 +53,8 @@ class Floor {
   // of LogStore::Load, before anything changes the log. With `read_only`, the file never changes.
   static absl::StatusOr<std::unique_ptr<Floor>> Open(rocksdb::Env* env, const std::string& path,
                                                      Owner owner,
-                                                     const LogStore::Contents& contents, bool read_only = false);
+                                                     const LogStore::Contents& contents,
+                                                     bool read_only = false);
   // Returns the owner that the file names. Fails if the file is missing or damaged.
   static absl::StatusOr<Owner> ReadOwner(rocksdb::Env* env, const std::string& path);
   ~Floor();

@@ -191,10 +191,6 @@ absl::StatusOr<std::string> BeginRestore(rocksdb::Env* env, const std::string& d
   return SnapshotIn(unfinished);
 }
 
-absl::Status AbandonRestore(rocksdb::Env* env, const std::string& data_dir) {
-  return RemoveDirectory(env, UnfinishedIn(data_dir));
-}
-
 absl::Status FinishRestore(rocksdb::Env* env, const std::string& data_dir,
                            const RestoreOptions& options) {
   const std::string unfinished = UnfinishedIn(data_dir);
@@ -206,14 +202,6 @@ absl::Status FinishRestore(rocksdb::Env* env, const std::string& data_dir,
 absl::StatusOr<std::optional<PendingRestore>> FindRestore(rocksdb::Env* env,
                                                           const std::string& data_dir) {
   const std::string restore = DirectoryIn(data_dir);
-  const std::string unfinished = UnfinishedIn(data_dir);
-  ASSIGN_OR_RETURN(const bool interrupted, FileExists(env, unfinished));
-  if (interrupted) {
-    return MakeStatus(absl::StatusCode::kFailedPrecondition,
-                      "{} was left by an interrupted restore; run the restore again, or remove the "
-                      "directory to start without the backup",
-                      unfinished);
-  }
   ASSIGN_OR_RETURN(const bool exists, FileExists(env, restore));
   if (!exists) return std::nullopt;
   // Make FinishRestore's rename durable, in case that process crashed before its sync.
@@ -232,13 +220,19 @@ absl::StatusOr<std::optional<PendingRestore>> FindRestore(rocksdb::Env* env,
 std::string BackupBesideMember(const std::string& data_dir) {
   return fmt::format(
       "{} has both a member and a restored backup. To use the backup, restore it into an empty "
-      "data directory. To keep the member, delete {}",
+      "data directory. To keep the member, move {} away",
       data_dir, DirectoryIn(data_dir));
 }
 
 absl::Status RemoveRestore(rocksdb::Env* env, const std::string& data_dir) {
-  RETURN_IF_ERROR(AbandonRestore(env, data_dir));
-  return RemoveDirectory(env, DirectoryIn(data_dir));
+  RETURN_IF_ERROR(RemoveDirectory(env, UnfinishedIn(data_dir)));
+  ASSIGN_OR_RETURN(const bool exists, FileExists(env, DirectoryIn(data_dir)));
+  if (!exists) return absl::OkStatus();
+  // Rename it first, because a part of it would look like a damaged backup of an operator.
+  const std::string used = fmt::format("{}/{}{}", data_dir, kRemovedPrefix, kDirectory);
+  RETURN_IF_ERROR(RemoveDirectory(env, used));
+  RETURN_IF_ERROR(Rename(env, DirectoryIn(data_dir), used));
+  return RemoveDirectory(env, used);
 }
 
 }  // namespace kv

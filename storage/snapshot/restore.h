@@ -32,6 +32,8 @@ inline constexpr uint64_t kRevisionBump = 1'000'000'000;
 inline constexpr std::string_view kInitialClusterFile = "initial-cluster";
 inline constexpr std::string_view kRestoreDownloadFile = "restore.download";
 inline constexpr std::string_view kUnfinishedRestore = "restore.part";
+// A member deletes the directories with this prefix once it votes.
+inline constexpr char kRemovedPrefix[] = "removed-";
 // The highest revision that a restore accepts. No cluster reaches it, and it is far from overflow.
 inline constexpr Revision kRevisionMax = Revision{1} << 62;
 
@@ -91,21 +93,17 @@ absl::StatusOr<std::string> BeginRestore(rocksdb::Env* env, const std::string& d
 absl::Status FinishRestore(rocksdb::Env* env, const std::string& data_dir,
                            const RestoreOptions& options);
 
-// Removes the remains of an interrupted restore.
-absl::Status AbandonRestore(rocksdb::Env* env, const std::string& data_dir);
-
 struct PendingRestore {
   RestoreOptions order;
   std::string snapshot;  // Path of the snapshot's directory; not verified yet.
 };
-// Returns the prepared restore, or nullopt. Fails if a restore was interrupted: starting with an
-// empty data directory would not be what the operator wants.
+// Returns the prepared restore, or nullopt. It does not look for kUnfinishedRestore.
 absl::StatusOr<std::optional<PendingRestore>> FindRestore(rocksdb::Env* env,
                                                           const std::string& data_dir);
 // The error's text if an operator has copied a prepared restore into the directory of a member.
 std::string BackupBesideMember(const std::string& data_dir);
-// Removes the prepared restore and the remains of an interrupted one. After a crash a part may be
-// left: call it again, and do not call FindRestore before that.
+// Removes the prepared restore and the remains of an interrupted one. After a crash, restore/ is
+// whole or gone.
 absl::Status RemoveRestore(rocksdb::Env* env, const std::string& data_dir);
 
 }  // namespace kv

@@ -51,7 +51,8 @@ bool IsFinal(const std::string& refusal) {
 }
 
 bool IsSafeToRefuse(const Host& host) {
-  return host.rotten || host.retired || host.disk->full() || IsFinal(host.refusal);
+  return host.rotten || host.retired || host.disk->full() ||
+         host.disk->passing_errors().permille > 0 || IsFinal(host.refusal);
 }
 
 // Puts the lines that members log into the timeline.
@@ -118,15 +119,16 @@ Cluster::Cluster(const ClusterOptions& options)
   scheduler_.SetObserver([this](SimLoop& loop) { After(loop); });
   scheduler_.SetExitObserver([this](SimLoop& loop, std::string_view reason) {
     const Process& process = *static_cast<Process*>(loop.runtime().owner);
-    if (!process.host->disk->full()) {
+    if (!process.host->disk->full() && !process.host->disk->passing_errors().writes) {
       FailRun(fmt::format("{} exited although its disk has space: {}", process.host->name, reason));
     }
     Exit(process, reason);
   });
-  // A full disk is the only fault of the simulation that may reach the state machine. The hook is
+  // Only a full disk and failing writes may end the process from the state machine. The hook is
   // global, so only one Cluster may exist at a time.
   TheDiskErrorHook() = [](const absl::Status& error) {
-    if (absl::IsResourceExhausted(error)) throw ProcessExit{Describe(error)};
+    if (absl::IsResourceExhausted(error) || absl::IsUnavailable(error))
+      throw ProcessExit{Describe(error)};
   };
   wire_.tap = [this](const raft::Envelope& envelope) {
     invariants_.Sent(envelope);
@@ -211,6 +213,13 @@ NodeConfig Cluster::ConfigOf(const Host& host, Process* process) {
   config.fatal = [this, process, thread = std::this_thread::get_id()](std::string_view sentence) {
     // RocksDB's own threads may notice the power loss at any time. The process is ending anyway.
     if (std::this_thread::get_id() == thread) Exit(*process, sentence);
+  };
+  config.restart = [this, process](std::string_view sentence) {
+    if (tracing()) Note(process->host, fmt::format("restarts: {}", sentence));
+    AfterIfAlive(*process->host, 0, [this](Host& same) {
+      Crash(same);
+      Start(same);
+    });
   };
   if (configure) configure(host, config);
   process->priority = config.leader_priority;
@@ -717,7 +726,7 @@ void Cluster::After(SimLoop& loop) {
   if (loop.kind() == LoopKind::kNode && !process->host->rotten && !process->host->damaged &&
       process->host->process.get() == process) {
     const std::string damage = process->node->membership_status().disk.damage;
-    if (!damage.empty())
+    if (!damage.empty() && !IsIoError(damage))
       FailRun(fmt::format("{} reports damage on an intact disk: {}", process->host->name, damage));
   }
   if (!process->serving() || process->host->process.get() != process) return;

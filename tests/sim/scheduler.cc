@@ -267,7 +267,7 @@ std::unique_ptr<Loop> SimRuntime::NewLoop(std::string_view name, LoopOptions opt
 }
 
 std::unique_ptr<Loop> SimRuntime::NewSequence(std::string_view name) {
-  const bool uses_object_store = name == "uploader" || name == "bases";
+  const bool uses_object_store = name == "uploader" || name == "bases" || name == "backup-survey";
   return uses_object_store ? std::make_unique<BlockingSequence>(this) : NewLoop(name);
 }
 

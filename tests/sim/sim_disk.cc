@@ -94,8 +94,10 @@ class SimStore {
 
   // Fails, and tells the owner of the database, if `found` is true.
   absl::Status Check(bool found) const {
-    if (!found) return absl::OkStatus();
-    absl::Status error = DiskError(absl::DataLossError("a simulated file is damaged"));
+    const bool fails = read_fails && read_fails();
+    if (!found && !fails) return absl::OkStatus();
+    absl::Status error = DiskError(absl::DataLossError(
+        fails ? "a simulated read: Input/output error" : "a simulated file is damaged"));
     if (on_damage) on_damage(error);
     return error;
   }
@@ -103,6 +105,7 @@ class SimStore {
     return Check(rot && unreadable.contains(key));
   }
 
+  std::function<bool()> read_fails;
   std::optional<Rot> rot;
   std::set<std::string, std::less<>> unreadable;
   std::function<void(const absl::Status&)> on_damage;
@@ -414,8 +417,8 @@ class SimScrubPass final : public ScrubPass {
 
 class SimDatabase final : public Database {
  public:
-  SimDatabase(SimDisk* disk, std::shared_ptr<SimStore> store)
-      : disk_(disk), life_(disk->life_), store_(std::move(store)) {}
+  SimDatabase(SimDisk* disk, std::shared_ptr<SimStore> store, bool read_only)
+      : disk_(disk), life_(disk->life_), store_(std::move(store)), read_only_(read_only) {}
 
   absl::StatusOr<std::optional<std::string>> Get(std::string_view key) const override {
     return At(key, store_->last());
@@ -432,6 +435,9 @@ class SimDatabase final : public Database {
              "a synced write needs a write-ahead log");
     disk_->scheduler_->AddWork(kDiskWork);
     if (disk_->life_ != life_) return Gone();
+    if (read_only_) return absl::OkStatus();
+    if (disk_->errors_.writes && store_->write_ahead_log())
+      return absl::UnavailableError("Input/output error");
     if (disk_->full_ && store_->write_ahead_log()) return Full();
     if (sync == Sync::kYes) {
       ++disk_->syncs_;
@@ -451,7 +457,8 @@ class SimDatabase final : public Database {
     disk_->scheduler_->AddWork(kDiskWork);
     if (disk_->life_ != life_) return Gone();
     if (disk_->full_) return Full();
-    if (disk_->flushes_fail_) return absl::UnavailableError("input/output error");
+    if (disk_->flushes_fail_ || disk_->errors_.writes)
+      return absl::UnavailableError("Input/output error");
     store_->MakeDurable();
     return absl::OkStatus();
   }
@@ -475,6 +482,9 @@ class SimDatabase final : public Database {
   absl::Status CheckFilesExist() const override {
     return store_->Check(store_->rot == Rot::kMissing);
   }
+  absl::Status Recheck(std::string_view) const override {
+    return store_->Check(store_->rot.has_value());
+  }
   // Includes rows that are only in memory.
   uint64_t SizeOnDisk() const override { return store_->Bytes(); }
   DatabaseMemory Memory() const override { return {}; }
@@ -491,6 +501,7 @@ class SimDatabase final : public Database {
   SimDisk* const disk_;
   const uint64_t life_;
   const std::shared_ptr<SimStore> store_;
+  const bool read_only_;
 };
 
 SimDisk::SimDisk(Scheduler* scheduler, bool real_rocksdb)
@@ -527,7 +538,7 @@ absl::StatusOr<std::unique_ptr<Database>> SimDisk::Open(const std::string& path,
     store = stores_.at(id);
     if (store->rot >= Rot::kManifest) return absl::DataLossError(path + " is damaged");
     // What recovery has read must not be lost later (storage/README.md).
-    if (options.write_ahead_log) store->MakeDurable();
+    if (options.write_ahead_log && !options.read_only) store->MakeDurable();
   } else {
     store = std::make_shared<SimStore>(options.write_ahead_log);
     if (image) store->Decode(*image);
@@ -537,9 +548,28 @@ absl::StatusOr<std::unique_ptr<Database>> SimDisk::Open(const std::string& path,
     PutU64(bytes, id);
     RETURN_IF_ERROR(WriteFileAtomically(env(), path + std::string(kStore), bytes));
   }
-  store->on_damage = options.on_damage;
-  (options.write_ahead_log ? log_store_ : state_store_) = id;
-  return std::make_unique<SimDatabase>(this, std::move(store));
+  store->read_fails = [this, log = options.write_ahead_log] {
+    return FailsRead(log ? errors_.log : errors_.state);
+  };
+  if (!options.read_only) {
+    store->on_damage = options.on_damage;
+    (options.write_ahead_log ? log_store_ : state_store_) = id;
+  }
+  return std::make_unique<SimDatabase>(this, std::move(store), options.read_only);
+}
+
+// The checks of a run read the disk too, but outside of all loops.
+bool SimDisk::FailsRead(bool part) const {
+  return part && errors_.permille > 0 && scheduler_->current() != nullptr &&
+         scheduler_->Permille(errors_.permille);
+}
+
+void SimDisk::SetPassingErrors(const PassingErrors& errors) {
+  errors_ = errors;
+  files_->FailReads([this] { return FailsRead(errors_.files); });
+  files_->Heal();
+  if (errors_.writes)
+    files_->FailAt(0, test::FaultDisk::Fault::kIoError, test::FaultDisk::Repeat::kEver);
 }
 
 void SimDisk::CutPower() {
@@ -556,6 +586,7 @@ void SimDisk::CutPower() {
     store->RollBackTo(lucky ? store->last() : store->durable());
     store->MakeDurable();
   }
+  SetPassingErrors(errors_);
   if (full_) SetFull(true);
 }
 
@@ -572,6 +603,7 @@ void SimDisk::KillProcess() {
       store->RollBackTo(store->durable());
     }
   }
+  SetPassingErrors(errors_);
   if (full_) SetFull(true);
 }
 

@@ -40,6 +40,15 @@ enum class Rot : uint8_t {
   kMissing,   // The same, and the check of the files sees it.
 };
 
+// I/O errors that change no byte.
+struct PassingErrors {
+  uint64_t permille = 0;  // The share of the reads that fail in the parts below.
+  bool log = true;
+  bool state = true;
+  bool files = true;
+  bool writes = false;  // All writes fail too.
+};
+
 class SimDisk {
  public:
   // `scheduler` draws what survives a power loss. `real_rocksdb`: use RocksDB on the FaultDisk.
@@ -58,6 +67,8 @@ class SimDisk {
   // A copy of the present contents. No process may be running on the disk.
   std::unique_ptr<SimDisk> Copy() const;
 
+  void SetPassingErrors(const PassingErrors& errors);
+  const PassingErrors& passing_errors() const { return errors_; }
   void SetFull(bool full);
   bool full() const { return full_; }
   void FailNextSync(SyncFault fault) { next_sync_ = fault; }
@@ -97,6 +108,7 @@ class SimDisk {
   absl::StatusOr<std::unique_ptr<Database>> Open(const std::string& path,
                                                  const DatabaseOptions& options);
   SimStore* LogStoreHere() const;
+  bool FailsRead(bool part) const;
 
   Scheduler* const scheduler_;
   const bool real_rocksdb_;
@@ -106,6 +118,7 @@ class SimDisk {
   uint64_t log_store_ = 0;    // The store that was last opened with a write-ahead log.
   uint64_t state_store_ = 0;  // The store that was last opened without one.
   uint64_t life_ = 1;         // Number of the current process; databases of earlier ones fail.
+  PassingErrors errors_;
   bool full_ = false;
   bool flushes_fail_ = false;
   bool lasting_file_ = false;

@@ -388,6 +388,7 @@ class FaultDisk::System : public rocksdb::FileSystem {
   IOStatus Read(InodeId inode, uint64_t offset, size_t length, Slice* result, char* scratch) const {
     const std::lock_guard<std::mutex> held(mutex_);
     if (off_) return PowerIsOff();
+    if (read_fails_ && read_fails_()) return IOStatus::IOError("While pread", "Input/output error");
     const std::string& bytes = image_.file(inode).bytes;
     const uint64_t begin = std::min<uint64_t>(offset, bytes.size());
     const size_t count = bytes.copy(scratch, length, begin);
@@ -622,6 +623,7 @@ class FaultDisk::System : public rocksdb::FileSystem {
   size_t failures_ = 0;
   bool failed_ = false;
   bool off_ = false;
+  std::function<bool()> read_fails_;
   InodeId next_inode_ = kRoot + 1;
 
   friend class FaultDisk;
@@ -893,6 +895,11 @@ void FaultDisk::FailAt(size_t ordinal, Fault fault, Repeat repeat) {
 }
 bool FaultDisk::failed() const { return system_->failed(); }
 void FaultDisk::Heal() { system_->Heal(); }
+
+void FaultDisk::FailReads(std::function<bool()> fails) {
+  const std::lock_guard<std::mutex> held(system_->mutex_);
+  system_->read_fails_ = std::move(fails);
+}
 
 // The thread pool starts its jobs in order. Once all its threads meet, the earlier jobs are done.
 void AwaitFlushesAndDeletions() {

@@ -15,6 +15,7 @@
 #include <rocksdb/file_system.h>
 
 #include <cstdint>
+#include <functional>
 #include <map>
 #include <memory>
 #include <mutex>
@@ -141,6 +142,8 @@ class FaultDisk {
   void FailAt(size_t ordinal, Fault fault, Repeat repeat);
   bool failed() const;  // Whether a fault has occurred.
   void Heal();          // Ends the faults. The content of the disk stays.
+  // A read of a file fails with EIO whenever `fails` returns true. No byte changes.
+  void FailReads(std::function<bool()> fails);
 
  private:
   class System;

@@ -1436,7 +1436,7 @@ TEST_CASE("--initial-cluster is ignored once the disk belongs to a member") {
                                               "--initial-cluster=a=http://a:1,b=http://b:1",
                                               "--initial-advertise-peer-urls=http://new:1"};
   CHECK(Error(Load(arguments)).find("make them equal") != std::string::npos);
-  const absl::StatusOr<CommandLine> line = Load(arguments, {}, "", {{"/d/member/STATE", "x"}});
+  const absl::StatusOr<CommandLine> line = Load(arguments, {}, "", {{"/d/member", ""}});
   INFO(Error(line));
   REQUIRE(line.ok());
   CHECK(Join(line->config.initial_cluster) == "a=http://new:1 b=http://b:1");

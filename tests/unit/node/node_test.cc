@@ -5,6 +5,7 @@
 #include <rocksdb/env.h>
 
 #include <algorithm>
+#include <atomic>
 #include <catch2/catch_test_macros.hpp>
 #include <catch2/generators/catch_generators.hpp>
 #include <filesystem>
@@ -14,12 +15,14 @@
 #include <string>
 #include <vector>
 
+#include "absl/cleanup/cleanup.h"
 #include "base/status.h"
 #include "proto/etcd/rpc.pb.h"
 #include "proto/internal/command.pb.h"
 #include "server/replica/forward.h"
 #include "storage/db/database.h"
 #include "storage/mvcc/keys.h"
+#include "tests/support/fault_disk.h"
 #include "tests/support/temporary_directory.h"
 #include "tests/unit/node/hub_network.h"
 
@@ -90,8 +93,7 @@ class Nodes {
     config.log = [&process](LineLevel, std::string_view line) { process.lines.emplace_back(line); };
     config.fatal = [&process](std::string_view sentence) { process.fatal = sentence; };
     process.network = std::make_unique<HubNetwork>(&hub_, config.peer_urls.back());
-    process.node =
-        std::make_unique<Node>(runtime_, *process.network, rocksdb::Env::Default(), config);
+    process.node = std::make_unique<Node>(runtime_, *process.network, env, config);
     process.node->Start([&process](absl::Status status) { process.started = std::move(status); });
   }
   void StartAll() {
@@ -195,6 +197,7 @@ class Nodes {
   std::string DataDir(const std::string& name) const { return scratch_.path(name); }
   FakeRuntime& runtime() { return runtime_; }
   Hub& hub() { return hub_; }
+  rocksdb::Env* env = rocksdb::Env::Default();
 
  private:
   const std::vector<std::string> names_;
@@ -321,6 +324,84 @@ TEST_CASE("a data directory in use is waited for") {
   nodes.Stop("a");
   REQUIRE(nodes.AwaitStarted("twin"));
   CHECK(nodes.process("twin").started->ok());
+}
+
+std::map<std::string, std::string> FilesBelow(const std::string& path) {
+  std::map<std::string, std::string> files;
+  if (!fs::exists(path)) return files;
+  for (const auto& entry : fs::recursive_directory_iterator(path)) {
+    if (!entry.is_directory())
+      files[entry.path()] = *ReadFile(rocksdb::Env::Default(), entry.path(), SIZE_MAX).value();
+  }
+  return files;
+}
+
+TEST_CASE("with any set of files, a refusal changes no byte and a supplied backup stays") {
+  Nodes nodes({"a"});
+  const std::string data = nodes.DataDir("a");
+  const std::string all = nodes.DataDir("all");
+  nodes.Start("a");
+  nodes.AwaitAllServe();
+  nodes.Put("a", "k", "v");
+  REQUIRE(nodes.node("a").machine().Copy(BeginRestore(nodes.env, data).value()).ok());
+  nodes.Stop("a");
+  REQUIRE(FinishRestore(nodes.env, data, {.revision = 2, .sha256 = "supplied"}).ok());
+  fs::rename(data, all);
+  const std::vector<std::string> parts = {"/identity",     "/member",  "/member/log",
+                                          "/member/STATE", "/restore", "/restore/ORDER",
+                                          "/LOCK"};
+  for (size_t missing = 0; missing < size_t{1} << parts.size(); ++missing) {
+    CAPTURE(missing);
+    fs::remove_all(data);
+    fs::copy(all, data, fs::copy_options::recursive);
+    for (size_t i = 0; i < parts.size(); ++i) {
+      if ((missing >> i & 1) != 0) fs::remove_all(data + parts[i]);
+    }
+    const auto before = FilesBelow(data);
+    const auto supplied = FilesBelow(data + "/restore");
+    const bool is_new = !fs::exists(data + "/identity") && !fs::exists(data + "/member");
+    nodes.Start("a");
+    const bool ended = nodes.AwaitStarted("a", absl::Seconds(3));
+    const bool runs = ended && nodes.process("a").started->ok();
+    if (runs && is_new && !supplied.empty()) CHECK(nodes.Get("a", "k") == "v");
+    nodes.Crash("a");
+    if (ended && !runs) CHECK((FilesBelow(data) == before));
+    if (!runs || !is_new) CHECK((FilesBelow(data + "/restore") == supplied));
+  }
+}
+
+TEST_CASE("a member returns with all writes if any one read of its start fails") {
+  std::atomic<int> until_failure = -1;
+  FaultDisk disk(DiskImage(), FaultDisk::Trace::kNone);
+  Nodes nodes({"a"});
+  nodes.env = disk.env();
+  nodes.Start("a");
+  nodes.AwaitAllServe();
+  nodes.Put("a", "flushed", "v");
+  REQUIRE(nodes.node("a").machine().Flush().ok());
+  nodes.Put("a", "logged", "v");
+  nodes.Crash("a");
+  const auto has_ended = [&nodes] {
+    const Nodes::Process& process = nodes.process("a");
+    return !process.fatal.empty() || (process.started && !process.started->ok());
+  };
+  for (int read = 0; until_failure < 0; ++read) {
+    CAPTURE(read);
+    FaultDisk copy(disk.image(), FaultDisk::Trace::kNone);
+    const absl::Cleanup crash = [&nodes] { nodes.Crash("a"); };
+    copy.FailReads([&until_failure] { return until_failure-- == 0; });
+    nodes.env = copy.env();
+    until_failure = read;
+    nodes.Start("a");
+    if (nodes.runtime().RunUntil(has_ended, absl::Seconds(4))) {
+      nodes.Crash("a");
+      nodes.Start("a");
+    }
+    copy.FailReads(nullptr);
+    nodes.AwaitAllServe();
+    CHECK(nodes.Get("a", "flushed") + nodes.Get("a", "logged") == "vv");
+    CHECK(nodes.node("a").membership_status().disk.damage == "");
+  }
 }
 
 TEST_CASE("starts are refused with a sentence where the disk does not fit") {

@@ -103,7 +103,6 @@ TEST_CASE("a record without the magic is refused, although it names format 1") {
   const auto refused = DecodeRecord(bytes, "identity", "/data/identity");
   REQUIRE(refused.status().code() == absl::StatusCode::kFailedPrecondition);
   CHECK(Says(refused.status(), "/data/identity is not a file of kvd"));
-  CHECK(Says(refused.status(), "kvctl export"));
 }
 
 TEST_CASE("a record of another kind is refused with both kinds") {

@@ -29,6 +29,7 @@ std::string DescribeAbsent(const PeerStatus& peer) {
   if (!peer.node_status.ok())
     return fmt::format("{} ({})", name, Message(peer.node_status.status()));
   const State state = peer.node_status->state;
+  if (peer.node_status->unreadable) return name + " (its disk cannot be read now)";
   if (!peer.node_status->backup.empty()) return name + " (its disk holds a restored backup)";
   if (peer.node_status->holds && peer.node_status->holds->log_damaged)
     return name + " (its disk is damaged)";
@@ -63,7 +64,9 @@ class RecoveryPlanner {
     std::set<uint64_t> clusters;
     for (const NodeStatus* disk : disks_) clusters.insert(disk->cluster_id);
     const auto superseded = std::ranges::find_if(disks_, &NodeStatus::superseded_by);
-    if (disks_.empty()) {
+    if (AwaitsUnreadableDisks()) {
+      plan_.verdict = "some disks cannot be read now, so it is unknown where the newest data is";
+    } else if (disks_.empty()) {
       PlanWithoutDisks();
     } else if (superseded != disks_.end()) {
       PlanFork((*superseded)->cluster_id, (*superseded)->superseded_by);
@@ -102,7 +105,8 @@ class RecoveryPlanner {
     std::vector<std::string> unknown;
     for (const PeerStatus& peer : facts_.processes) {
       if (!peer.node_status.ok() ||
-          (!peer.node_status->holds && peer.node_status->cluster_id != 0)) {
+          (!peer.node_status->holds &&
+           (peer.node_status->cluster_id != 0 || peer.node_status->unreadable))) {
         unknown.push_back(DescribeAbsent(peer));
       }
     }
@@ -128,6 +132,39 @@ class RecoveryPlanner {
     if (newest == nullptr) return fmt::format("cluster {:x} (no member answers)", id);
     return fmt::format("cluster {:x} ({}; revision {})", id, fmt::join(NamesIn(id), ", "),
                        newest->holds->revision);
+  }
+
+  // The leader that the members know, unless it reports that it cannot commit or apply. Otherwise
+  // 0.
+  MemberId WorkingLeader() const {
+    MemberId leader = 0;
+    for (const NodeStatus* disk : disks_) {
+      if (disk->leader == disk->member_id && disk->stuck) return 0;
+      if (leader == 0) leader = disk->leader;
+    }
+    return leader;
+  }
+
+  // Adds the harmless steps for disks with I/O errors. Returns true if no other step may follow,
+  // because such a disk may have the newest data.
+  bool AwaitsUnreadableDisks() {
+    std::set<std::string> names;
+    bool unknown = false;
+    for (const auto& [who, status] : facts_.processes) {
+      if (!status.ok() || !status->unreadable) continue;
+      names.insert(who.name);
+      unknown |= !status->holds;
+    }
+    if (names.empty()) return false;
+    Step(
+        "first check the disks of {}. kvd reads them again, and goes on by itself if their errors "
+        "pass. Take further steps only if the errors stay for minutes",
+        fmt::join(names, ", "));
+    if (!unknown || WorkingLeader() != 0) return false;
+    Step(
+        "if the errors of a disk stay, stop its member, and copy its readable files to a new disk. "
+        "Start it there, and ask for a new plan. Keep the old disk");
+    return true;
   }
 
   void PlanWithoutDisks() {
@@ -269,10 +306,17 @@ class RecoveryPlanner {
     std::set<MemberId> running;
     for (const NodeStatus* disk : disks_) {
       if (disk->state == State::kMember) running.insert(disk->member_id);
-      if (disk->leader == 0) continue;
+    }
+    if (const MemberId leader = WorkingLeader(); leader != 0) {
       plan_.verdict = fmt::format("cluster {:x} has a leader ({}) and needs no recovery",
-                                  best.cluster_id, NameOfMember(members, disk->leader));
+                                  best.cluster_id, NameOfMember(members, leader));
       return AddLaterBackups(best);
+    }
+    if (std::ranges::any_of(disks_, &NodeStatus::leader)) {
+      plan_.verdict =
+          fmt::format("cluster {:x} has a leader, but completes no writes", best.cluster_id);
+      return Step(
+          "start the members that are down, and check the disks that \"kvctl status\" names");
     }
     const auto runs = [&running](MemberId id) { return running.contains(id); };
     const auto count = std::ranges::count_if(members.voters, runs);
@@ -377,7 +421,7 @@ class RecoveryPlanner {
     AddForce(best, best.cluster_id, holds.log_damaged ? kDiscardNewer : "");
     for (const NodeStatus* disk : disks_) {
       if (disk == &best || !disk->holds->log_damaged) continue;
-      Step("when {} serves, give {} an empty data directory or volume", best.name, disk->name);
+      Step("when {} serves, stop {}, and move its data directory away", best.name, disk->name);
     }
     AddRejoin();
   }
@@ -475,13 +519,13 @@ class RecoveryPlanner {
       if (IsNewerTimeline(facts_, backup, disk)) suffix = kDiscardNewer;
     }
     if (!on_kubernetes()) {
-      return Step("restart {0} with its usual flags and --force-new-cluster={0}={1:x}{2}",
-                  disk.name, given_up, suffix);
+      return Step("restart {0} with its usual flags and --force-new-cluster={0}={1}", disk.name,
+                  NewOrder(disk, given_up, suffix));
     }
     Step(
         "{} --set recovery.forceNewCluster.pod={} --set-string "
-        "recovery.forceNewCluster.cluster={:x}{} --set restore.enabled=false",
-        HelmUpgrade(), disk.name, given_up, suffix);
+        "recovery.forceNewCluster.cluster={} --set restore.enabled=false",
+        HelmUpgrade(), disk.name, NewOrder(disk, given_up, suffix));
     Step("kubectl -n {} delete pod {}", deployment_.kubernetes_namespace, disk.name);
   }
 
@@ -492,8 +536,8 @@ class RecoveryPlanner {
           "then start the other members, which join by themselves; start one again if it exits");
     }
     Step(
-        "then add each other member with \"kvctl member add NAME --peer-urls=URL\", and start it "
-        "with an empty data directory and --initial-cluster-state=existing");
+        "then add each other member with \"kvctl member add NAME --peer-urls=URL\", move its data "
+        "directory away, and start it with --initial-cluster-state=existing");
   }
 
   void AddGiveUp(uint64_t cluster_id) {
@@ -523,8 +567,8 @@ class RecoveryPlanner {
     const std::string& set = deployment_.statefulset;
     if (!disks_.empty()) {
       Step(
-          "the next commands delete the volumes, so check the backup first, and go on only if that "
-          "succeeds:");
+          "the next commands take the volumes from the pods, so check the backup first, and go on "
+          "only if that succeeds:");
       Step("kubectl -n {} exec {} -- kvctl backup verify {} --scratch-dir {}", space,
            deployment_.name, RestoreArguments(backup), ShellQuoted(deployment_.data_dir));
     }
@@ -537,6 +581,11 @@ class RecoveryPlanner {
         HelmUpgrade(), ShellQuoted("restore.source.url=" + url), backup.cluster_id,
         backup.complete ? 0 : backup.revision);
     for (const NodeStatus* disk : disks_) {
+      // With this policy the volume outlives its claim, so its data is only moved aside.
+      Step(
+          "kubectl patch pv \"$(kubectl -n {} get pvc data-{} -o jsonpath={{.spec.volumeName}})\" "
+          "-p {}",
+          space, disk->name, R"('{"spec":{"persistentVolumeReclaimPolicy":"Retain"}}')");
       Step("kubectl -n {} delete pvc data-{} --wait=false", space, disk->name);
     }
     Step("kubectl -n {} delete pod -l app.kubernetes.io/instance={}", space, set);

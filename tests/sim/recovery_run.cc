@@ -84,6 +84,7 @@ RecoveryRun::RecoveryRun(uint64_t seed, bool trace, bool trace_wire)
 
 void RecoveryRun::Configure(const Host& host, NodeConfig& config) {
   config.force_new_cluster = SiteOf(host).force;
+  config.force_order = SiteOf(host).order;
   if (has_marker_) config.marker = cluster_.platform().marker();
   if (!has_backup_) return;
   config.backup.store = &store_;
@@ -290,8 +291,9 @@ bool RecoveryRun::FollowCommands(const cluster::RecoveryPlan& plan, const Keys& 
             {.revision = ParseNumber<Revision>(WordAfter(plan.steps, "--to-revision "))});
   } else {
     const std::vector<std::string> parts = Split(flag, '=');
-    if (!Force(*std::ranges::find(cluster_.hosts(), parts[0], &Host::name), ParseId(parts[1])))
-      return false;
+    Host& host = *std::ranges::find(cluster_.hosts(), parts[0], &Host::name);
+    SiteOf(host).order = flag;
+    if (!Force(host, ParseId(Split(parts[1], ':')[0]))) return false;
   }
   cluster_.Await("the new cluster", [this] { return Leader() != nullptr; }, kOperatorTimeout);
   const KvMachine& machine = Leader()->machine();
@@ -321,8 +323,7 @@ bool RecoveryRun::Force(Host& host, uint64_t given_up) {
   if (why.find("would lose writes: the backup") == std::string::npos)
     FailRun("kvd refuses its own advice: " + why);
   SwitchOff(host);
-  SiteOf(host).force = 0;
-  cluster_.Start(host);
+  cluster_.Start(host);  // The refused order stays set.
   return false;
 }
 

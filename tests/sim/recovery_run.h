@@ -40,6 +40,7 @@ class RecoveryRun {
   struct Site {
     bool cut_off = false;   // The operator and the hosts that are not cut off cannot reach it.
     bool given_up = false;  // The operator has chosen another history than that of its disk.
+    std::string order;      // The text of --force-new-cluster.
     uint64_t force = 0;     // Its --force-new-cluster, which stays set.
   };
 

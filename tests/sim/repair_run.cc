@@ -1,11 +1,14 @@
 #include "tests/sim/repair_run.h"
 
 #include <fmt/format.h>
+#include <fmt/ranges.h>
 
 #include <algorithm>
 #include <set>
 #include <string>
 #include <vector>
+
+#include "server/cluster/recovery_plan.h"
 
 namespace kv::sim {
 namespace {
@@ -50,20 +53,29 @@ RepairRun::RepairRun(uint64_t seed, bool trace, bool trace_wire)
     options.member.segment_bytes = 1000;
     backups_ = std::make_unique<Backups>(&cluster_, &history_.operations(), options);
   }
-  cluster_.configure = [backups = cluster_.configure](const Host& host, NodeConfig& config) {
+  cluster_.configure = [this, backups = cluster_.configure](const Host& host, NodeConfig& config) {
     if (backups) backups(host, config);
     config.scrub_interval = absl::Nanoseconds(kScrubInterval);
+    if (forced_.contains(host.number)) config.force_new_cluster = cluster_.id();
+    config.force_order = "order";
   };
 }
 
 RunResult RepairRun::Execute() {
-  cluster_.Found();
+  if (scheduler_.Below(4) == 0) {
+    FailForAWhile(10 * kSecond, /*writes=*/scheduler_.Below(2) == 0);
+    AwaitAllSound();
+  } else {
+    cluster_.Found();
+  }
   workload_.Start();
+  RunPassingErrors();
   for (uint64_t rounds = 1 + scheduler_.Below(2); rounds > 0; --rounds) {
     scheduler_.RunFor(scheduler_.Draw({.least = kSecond, .spread = 8 * kSecond}));
     for (const Host& host : cluster_.hosts()) kept_ids_[host.number] = host.id;
     for (uint64_t left = 1 + scheduler_.Below(minority()); left > 0; --left) Damage(DrawHost());
     for (uint64_t left = scheduler_.Below(8); left > 0; --left) Operate();
+    if (scheduler_.Below(3) == 0) FailForAWhile(10 * kSecond, /*writes=*/scheduler_.Below(2) == 0);
     AwaitAllSound();
   }
   workload_.Stop();
@@ -98,6 +110,7 @@ void RepairRun::Damage(Host& host) {
   }
   std::vector<std::string> files = host.disk->Files();
   std::erase_if(files, [loses_id](const std::string& file) {
+    if (file.ends_with(kRefusedOrdersFile)) return true;  // Nothing reveals its deletion.
     // RotDatabase stands for the files of the databases.
     if (file.ends_with("/STORE") || file.find("/state-") != std::string::npos) return true;
     return loses_id != (file.ends_with("/identity") || file.ends_with("/FLOOR"));
@@ -105,6 +118,78 @@ void RepairRun::Damage(Host& host) {
   const std::string& file = files[scheduler_.Below(files.size())];
   cluster_.Note(&host, "gets damage in " + file);
   host.disk->RotFile(file);
+}
+
+void RepairRun::FailForAWhile(Time longest, bool writes, const std::function<void()>& meanwhile) {
+  ++faults_;
+  const auto mostly = [this] { return scheduler_.Below(4) != 0; };
+  std::map<int, Time> ends;
+  for (Host& host : cluster_.hosts()) {
+    if (!mostly()) continue;
+    const PassingErrors errors{
+        .permille = scheduler_.Below(2) == 0 ? 1000 : 1 + scheduler_.Below(60),
+        .log = mostly(),
+        .state = mostly(),
+        .files = mostly(),
+        .writes = writes && mostly()};
+    cluster_.Note(
+        &host, fmt::format("gets I/O errors: permille={} log={} state={} files={} writes={}",
+                           errors.permille, errors.log, errors.state, errors.files, errors.writes));
+    host.disk->SetPassingErrors(errors);
+    ends[host.number] = scheduler_.now() + scheduler_.Draw({.spread = longest});
+    if (host.up() && scheduler_.Below(2) == 0) cluster_.Crash(host);
+  }
+  while (!ends.empty()) {
+    StartFallen();
+    scheduler_.RunFor(300 * kMillisecond);
+    meanwhile();
+    std::erase_if(ends, [this](const auto& end) {
+      if (scheduler_.now() < end.second) return false;
+      cluster_.Note(&cluster_.host(end.first), "has no I/O errors any more");
+      cluster_.host(end.first).disk->SetPassingErrors({});
+      return true;
+    });
+  }
+}
+
+void RepairRun::RunPassingErrors() {
+  scheduler_.RunFor(scheduler_.Draw({.least = kSecond, .spread = 3 * kSecond}));
+  // Errors that last count as damage. Under --join, a member may then get a new id.
+  const bool lasts = scheduler_.Below(4) == 0;
+  for (Host& host : cluster_.hosts()) {
+    host.damaged = lasts;
+    host.rotten = lasts && cluster_.options().join;
+    if (!host.rotten) kept_ids_[host.number] = host.id;
+  }
+  const bool writes = scheduler_.Below(3) == 0;
+  if (Host& behind = DrawHost(); scheduler_.Below(2) == 0) {
+    cluster_.Crash(behind);
+    scheduler_.RunFor(3 * kSecond);
+    // A member whose writes fail is down, and kvd cannot tell that from a lost one.
+    if (!writes && !lasts) forced_.insert(behind.number);
+    behind.rotten |= !forced_.empty();  // It refuses to start.
+  }
+  FailForAWhile((lasts ? 80 : 15) * kSecond, writes, [this] { CheckPlan(DrawHost()); });
+  AwaitAllSound();
+}
+
+// If all processes answer, no disk is lost. So the plan must not force a member, and it may move
+// data away only on the condition that the errors stay.
+void RepairRun::CheckPlan(Host& host) {
+  if (!host.up() || scheduler_.Below(4) != 0) return;
+  host.process->node->GatherFacts(absl::Seconds(1), [this](const cluster::RecoveryFacts& facts) {
+    for (const auto& [who, status] : facts.processes) {
+      if (!status.ok() || (!status->holds && !status->unreadable)) return;
+    }
+    const auto plan = PlanRecovery(
+        facts, {.name = "any", .data_dir = "/data", .discovers = cluster_.options().join});
+    const std::string steps = fmt::format("{}", fmt::join(plan.steps, " | "));
+    const auto says = [&steps](const char* words) { return steps.find(words) != steps.npos; };
+    if (says("--force") || says("empty") || says("delete ") ||
+        (says(" away") && !steps.starts_with("first check the disks")))
+      FailRun(
+          fmt::format("the plan advises harm during passing errors: {}: {}", plan.verdict, steps));
+  });
 }
 
 void RepairRun::Operate() {
@@ -154,6 +239,11 @@ void RepairRun::Operate() {
 
 void RepairRun::StartFallen() {
   for (Host& host : cluster_.hosts()) {
+    if (host.up() && forced_.contains(host.number)) {  // The operator leaves a refused order set.
+      const auto waits = host.process->node->membership_status().waits;
+      if (!waits.empty() && waits[0].find("--force-new-cluster") != std::string::npos)
+        cluster_.Crash(host);
+    }
     if (!host.up()) cluster_.Start(host);
   }
 }

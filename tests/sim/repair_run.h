@@ -5,11 +5,17 @@
 // operator helps. Besides the invariants and the history of the clients, a run checks that no other
 // member reports damage, that a member with a sound log keeps its id, and that all members end up
 // as sound voters with one hash.
+//
+// Any number of disks also return I/O errors for a while, during the founding, during repairs, and
+// in rounds of their own. Those change no byte, so the cluster must return by itself with all
+// writes. Meanwhile the plan must advise no harm, and kvd must refuse a hasty --force-new-cluster.
 #pragma once
 
 #include <cstdint>
+#include <functional>
 #include <map>
 #include <memory>
+#include <set>
 
 #include "tests/sim/backups.h"
 #include "tests/sim/client.h"
@@ -30,6 +36,10 @@ class RepairRun {
   size_t minority() { return (cluster_.hosts().size() - 1) / 2; }
   void Damage(Host& host);
   void Operate();
+  // Returns when the errors have passed. `meanwhile` runs several times a second.
+  void FailForAWhile(Time longest, bool writes, const std::function<void()>& meanwhile = [] {});
+  void RunPassingErrors();
+  void CheckPlan(Host& host);
   void StartFallen();
   bool IsSound(Host& host);
   void AwaitAllSound();
@@ -41,6 +51,7 @@ class RepairRun {
   History history_;
   Workload workload_;
   std::map<int, MemberId> kept_ids_;  // By host. The other hosts may come back with new ids.
+  std::set<int> forced_;              // The hosts that have --force-new-cluster.
   uint64_t faults_ = 0;
 };
 

@@ -297,11 +297,13 @@ absl::Status Server::Start() {
   RETURN_IF_ERROR(security_.LoadFiles());
   RETURN_IF_ERROR(backup_store_.CheckKeys());
   RETURN_IF_ERROR(logins_.Start());
-  // The client port opens much later. Check it now, because the process must not create a cluster
-  // if the port is not available.
+  // The ports open later. Check them now, because the process must neither create a cluster nor
+  // convert the data of etcd if one is not available.
   RETURN_IF_ERROR(api::CheckListenUrls(options_.listen_client_http_urls));
   RETURN_IF_ERROR(api::ReserveListenUrls(options_.listen_client_urls));
   RETURN_IF_ERROR(admin_.Start());
+  if (const absl::Status peer = api::CheckListenUrls(Texts(config_.listen_peer_urls)); !peer.ok())
+    return MakeStatus(peer.code(), "the peer port: {}", Message(peer));
   if (config_.tracing.enabled && config_.tracing.collector) {
     spans_ = std::make_unique<tracing::SpanExporter>(
         tracing::SpanExporter::Parts{&runtime_, &metrics_, std::make_unique<TcpTransport>(),

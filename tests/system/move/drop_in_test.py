@@ -11,6 +11,7 @@ import pathlib
 import re
 import shlex
 import shutil
+import socket
 import tempfile
 
 import pytest
@@ -112,6 +113,12 @@ def test_the_name_etcd_brings_its_version_and_defaults(member):
     assert json.loads(member.log().splitlines()[0])["level"]
     assert os.listdir(member.folder / "m1.etcd") == ["member"]
     assert (member.folder / "m1.etcd").stat().st_mode & 0o777 == 0o700
+
+
+def test_a_taken_peer_port_leaves_the_directory_to_etcd(recorded, member):
+    shutil.copytree(recorded / VERSIONS[-1] / "alone", member.data_dir)
+    with socket.create_server(("127.0.0.1", member.peer_port)):
+        assert "the peer port" in refusal(member)
 
 
 def test_the_password_of_bitnami_is_not_ignored(member, monkeypatch):

@@ -4,6 +4,7 @@
 #include <fmt/ranges.h>
 
 #include <algorithm>
+#include <filesystem>
 #include <functional>
 #include <utility>
 
@@ -393,6 +394,31 @@ absl::Status FillOwnEntry(const ConfigSources& sources, bool has_data, Config& c
   return absl::OkStatus();
 }
 
+// etcd reads only its --config-file, so left-over flags and variables must not act in its place.
+// Removes them from `settings`. Fails if kvd has used their data directory, as 0.2.0 did.
+absl::Status IgnoreAsEtcdDoes(const Flags& flags, const ConfigSources& sources,
+                              const Settings& file, Settings& settings, Config& config) {
+  if (const auto ignored = settings.find("data-dir"); ignored != settings.end()) {
+    const auto& [dir, origin] = ignored->second;
+    const std::string name = file.contains("name") ? file.at("name").value : "default";
+    const std::string used = file.contains("data-dir") ? file.at("data-dir").value : name + ".etcd";
+    std::error_code error;
+    if (dir != used && !std::filesystem::equivalent(dir, used, error) &&
+        HasMember(sources, ResolveDataDirectory(dir, /*as_etcd=*/true, sources.exists))) {
+      return InvalidArgument(
+          "{0} is ignored beside --config-file, as in etcd, but {1} holds a member of kvd. To use "
+          "that data, set data-dir: {1} in the file. To use {2}, remove {0}",
+          origin, dir, used);
+    }
+  }
+  std::erase_if(settings, [&](const auto& each) {
+    if (!IsOfEtcd(*FindFlag(flags, each.first), each.second.value)) return false;
+    config.warnings.push_back(each.second.origin + " is ignored beside --config-file, as in etcd");
+    return true;
+  });
+  return absl::OkStatus();
+}
+
 // Applies each flag from the first source that has it.
 absl::Status ApplySources(const Flags& flags, const ConfigSources& sources, Settings arguments,
                           Config& config) {
@@ -422,6 +448,10 @@ absl::Status ApplySources(const Flags& flags, const ConfigSources& sources, Sett
                    ReadSettingsFile(flags, sources, runtime_file, config.warnings));
   RETURN_IF_ERROR(CheckReloads(flags, runtime));
   if (runtime_file) config.runtime_config_file = runtime_file->value;
+  if (config_file && config.as_etcd) {
+    RETURN_IF_ERROR(IgnoreAsEtcdDoes(flags, sources, file, arguments, config));
+    RETURN_IF_ERROR(IgnoreAsEtcdDoes(flags, sources, file, etcd, config));
+  }
 
   for (const Flag& flag : flags) {
     for (const Settings* settings : {&arguments, &own, &runtime, &file, &etcd}) {
@@ -439,7 +469,7 @@ absl::Status ApplySources(const Flags& flags, const ConfigSources& sources, Sett
   }
   // Warn that etcd ignores flags if there is a --config-file. A setup with --join or
   // --kubernetes-statefulset was not written for etcd, and needs no warning.
-  if (config_file && !arguments.empty() && !config.discovery.on()) {
+  if (config_file && !arguments.empty() && !config.discovery.on() && !config.as_etcd) {
     std::vector<std::string_view> origins;
     for (const auto& [name, given] : arguments) origins.push_back(given.origin);
     config.warnings.push_back(

@@ -484,6 +484,26 @@ Flags MakeFlags(Config& config) {
   return flags;
 }
 
+bool IsOfEtcd(const Flag& flag, std::string_view value) {
+  constexpr std::string_view kNames =
+      " name data-dir wal-dir listen-client-urls listen-client-http-urls advertise-client-urls "
+      "listen-peer-urls listen-metrics-urls enable-grpc-gateway cors host-whitelist "
+      "initial-advertise-peer-urls initial-cluster initial-cluster-token initial-cluster-state "
+      "heartbeat-interval election-timeout quota-backend-bytes max-request-bytes max-txn-ops "
+      "auto-compaction-mode auto-compaction-retention compact-hash-check-time max-learners "
+      "max-concurrent-streams grpc-keepalive-min-time grpc-keepalive-interval "
+      "grpc-keepalive-timeout watch-progress-notify-interval log-level log-format log-outputs "
+      "enable-log-rotation log-rotation-config-json warning-unary-request-duration cert-file "
+      "key-file trusted-ca-file client-cert-auth client-crl-file client-cert-allowed-hostname "
+      "auto-tls peer-cert-file peer-key-file peer-client-cert-file peer-client-key-file "
+      "peer-trusted-ca-file peer-client-cert-auth peer-crl-file peer-cert-allowed-cn "
+      "peer-cert-allowed-hostname peer-auto-tls tls-min-version tls-max-version cipher-suites "
+      "self-signed-cert-validity auth-token auth-token-ttl bcrypt-cost ";
+  if (flag.name == "force-new-cluster") return value.find('=') == value.npos;
+  return flag.stance != FlagStance::kUsed || flag.group == kTraces ||
+         kNames.find(fmt::format(" {} ", flag.name)) != kNames.npos;
+}
+
 std::string_view WithoutExperimental(std::string_view name) {
   constexpr std::string_view kPrefix = "experimental-";
   return name.starts_with(kPrefix) ? name.substr(kPrefix.size()) : name;

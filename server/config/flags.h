@@ -105,6 +105,8 @@ using Flags = std::vector<Flag>;
 // Returns the flags that kvd uses, and then the flags that only etcd has. They write into `config`,
 // which must outlive them.
 Flags MakeFlags(Config& config);
+// Whether etcd has this flag too, and would accept such a value.
+bool IsOfEtcd(const Flag& flag, std::string_view value);
 // Removes one prefix "experimental-". Older releases of etcd had it in the names of many flags.
 std::string_view WithoutExperimental(std::string_view name);
 // Returns null for an unknown name. Also accepts old names of etcd, such as experimental-NAME.

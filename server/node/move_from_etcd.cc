@@ -57,7 +57,8 @@ std::string HowToMoveFromEtcd(const NodeConfig& config, const absl::Status& reas
   const std::string restore = fmt::format(
       "{} These steps move the data to kvd, with all revisions. Follow them on one member only, or "
       "you get several clusters. If you have followed those of another member, start this one with "
-      "an empty --data-dir.\n"
+      "an empty --data-dir. If you use --config-file, put the flags of these steps into that "
+      "file.\n"
       "1. Stop all clients that write. Check that this member is up to date: \"etcdctl endpoint "
       "status --cluster\" shows the same raft index for all. Then stop all members of etcd.\n"
       "2. Restore the data of this member. If etcd's directory is a volume, choose a new "

@@ -216,9 +216,10 @@ recovery: {forceNewCluster: {pod: "", cluster: ""}}
 bootstrap:
   # -- How many members create the cluster. The others join it.
   maxFounders: 3
-  # -- What to do if all volumes are lost, but the ConfigMap <name>-cluster says that there was a
-  # cluster: `halt`, or `reinitialize` to create an empty one. Default: `halt` with persistence,
-  # `reinitialize` without.
+  # -- What to do if all volumes are lost, but the ConfigMap <name>-cluster or the backup shows that
+  # there was a cluster: `halt`, `restore` the newest state under `backup.url`, or `reinitialize` to
+  # create an empty one. Default: `halt` with persistence. Without it, `restore` if there is a
+  # `backup.url`, and otherwise `reinitialize`.
   onTotalLoss: ""
   # -- Keeps members of different releases from creating a cluster together by mistake. Not
   # confidential. Default: namespace/name.

@@ -120,7 +120,8 @@ force-new-cluster: {{ printf "%s=%s" .pod .cluster }}
 {{- define "kvd.config" -}}
 {{- $v := .Values -}}
 {{- $name := include "kvd.fullname" . -}}
-{{- $loss := $v.bootstrap.onTotalLoss | default (ternary "halt" "reinitialize" $v.persistence.enabled) -}}
+{{- $loss := $v.bootstrap.onTotalLoss | default (ternary "halt" (ternary "reinitialize" "restore" (empty $v.backup.url)) $v.persistence.enabled) -}}
+{{- if and (eq $loss "restore") (not $v.backup.url) }}{{ fail "bootstrap.onTotalLoss=restore needs backup.url; set it, or choose halt" }}{{ end -}}
 {{- $config := dict
   "data-dir" "/var/lib/kvd/data"
   "listen-client-urls" (print (include "kvd.scheme" .) "://0.0.0.0:2379" (ternary "" ",http://0.0.0.0:2379" (not $v.tls.client.allowPlaintext)))

@@ -473,6 +473,7 @@ def test_the_default_after_total_loss_depends_on_persistence():
     loss = "bootstrap-on-total-loss"
     assert settings_of(render())[loss] == "halt"
     assert settings_of(render({"persistence": {"enabled": False}}))[loss] == "reinitialize"
+    assert settings_of(render({"persistence": {"enabled": False}, "backup": {"url": "s3://b/p"}}))[loss] == "restore"
 
 
 def test_the_token_comes_from_a_secret_or_from_the_name():

@@ -7,9 +7,13 @@
 // preallocation, as in a folder that a virtual machine shares with its host.
 // With "slow-reads", a read of those files takes 300 ms longer. With "hanging-reads", it waits.
 // With "hanging-values", only the reads of large values wait, so that flushes still finish.
+// With "unreadable", reads fail if the path contains the text in that file. With "unreadable-once",
+// only the next such read fails, and removes that file. With "failing-syncs", all syncs fail.
+// With "no-locks", locking a file fails.
 #define _GNU_SOURCE
 #include <errno.h>
 #include <fcntl.h>
+#include <stdarg.h>
 #include <stdio.h>
 #include <stdlib.h>
 #include <string.h>
@@ -35,6 +39,44 @@ static int has_suffix(int file, const char* suffix) {
 
 static int has_data(int file) { return has_suffix(file, ".sst") || has_suffix(file, ".blob"); }
 
+static int is_named_in(const char* fault, int file, int once) {
+  if (!has(fault)) return 0;
+  char name[4096], part[256] = {0}, path[4096] = {0};
+  snprintf(name, sizeof name, "/proc/self/fd/%d", file);
+  if (readlink(name, path, sizeof path - 1) < 0) return 0;
+  snprintf(name, sizeof name, "%s/%s", getenv("DISK_FAULTS"), fault);
+  const int order = open(name, O_RDONLY);
+  const int named = read(order, part, sizeof part - 1) > 0 && strstr(path, part) != NULL;
+  close(order);
+  return named && (!once || unlink(name) == 0);
+}
+
+static int is_unreadable(int file) {
+  return is_named_in("unreadable", file, 0) || is_named_in("unreadable-once", file, 1);
+}
+
+static int fail(int error) {
+  errno = error;
+  return -1;
+}
+
+// RocksDB reads whole files with this function.
+#undef fread_unlocked
+size_t fread_unlocked(void* buffer, size_t size, size_t count, FILE* file) {
+  if (!is_unreadable(fileno(file))) return fread(buffer, size, count, file);
+  errno = EIO;
+  return 0;
+}
+
+int fcntl(int file, int command, ...) {
+  va_list rest;
+  va_start(rest, command);
+  void* argument = va_arg(rest, void*);
+  va_end(rest);
+  if (command == F_SETLK && has("no-locks")) return fail(ENOLCK);
+  return (int)syscall(SYS_fcntl, file, command, argument);
+}
+
 static void delay_sync(void) {
   while (has("hang")) usleep(10000);
   if (has("slow")) usleep(300000);
@@ -43,11 +85,13 @@ static void delay_sync(void) {
 
 int fsync(int file) {
   delay_sync();
+  if (has("failing-syncs")) return fail(EIO);
   return (int)syscall(SYS_fsync, file);
 }
 
 int fdatasync(int file) {
   delay_sync();
+  if (has("failing-syncs")) return fail(EIO);
   return (int)syscall(SYS_fdatasync, file);
 }
 
@@ -67,10 +111,7 @@ ssize_t pread64(int file, void* buffer, size_t bytes, off64_t offset) {
   while (has("hanging-values") && has_suffix(file, ".blob")) usleep(10000);
   while (has("hanging-reads") && has_data(file)) usleep(10000);
   if (has("slow-reads") && has_data(file)) usleep(300000);
-  if (has("eio") && has_data(file)) {
-    errno = EIO;
-    return -1;
-  }
+  if ((has("eio") && has_data(file)) || is_unreadable(file)) return fail(EIO);
   return syscall(SYS_pread64, file, buffer, bytes, offset);
 }
 

@@ -32,8 +32,8 @@ class DiskFaults:
     def start_member(self):
         self.member.start(prefix=self.prefix)
 
-    def begin(self, fault):
-        (self.folder / fault).touch()
+    def begin(self, fault, paths=""):
+        (self.folder / fault).write_text(paths)
 
     def end(self, fault):
         (self.folder / fault).unlink()

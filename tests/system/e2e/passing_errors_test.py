@@ -1,0 +1,131 @@
+"""Gives real members I/O errors that change no byte. They must return by themselves, with their ids and all writes."""
+
+import signal
+
+import pytest
+
+from kvdtest.cluster import await_condition
+from kvdtest.damage import await_sound, fill, follower_of, gauge
+from kvdtest.faults import start_with_disk_faults
+from kvdtest.members import identity, joiners
+
+
+def await_unrepaired(cluster):
+    await_sound(cluster)
+    for member in cluster.members:
+        assert not gauge(member, "last_repair_timestamp_seconds")
+        assert not (member.data_dir / "damaged").exists()
+
+
+@pytest.mark.core
+def test_one_read_of_the_state_fails_on_each_member(new_cluster):
+    cluster = new_cluster(flags=["--scrub-interval=0s", "--compact-hash-check-time=1h"])
+    disks = start_with_disk_faults(cluster)
+    fill(cluster)
+    for member, disk in disks.items():  # This empties the caches.
+        member.stop()
+        disk.start_member()
+    cluster.await_healthy()
+    for disk in disks.values():
+        disk.begin("unreadable-once", ".sst")
+    cluster.kvctl("put", "k150", "--ignore-value", check=False, timeout="2s")
+    for member in cluster.members:
+        member.await_log("Input/output error")
+    await_unrepaired(cluster)
+    cluster.kvctl("put", "later", "x")
+
+
+def test_one_read_of_the_log_fails_on_a_listed_follower(new_cluster):
+    cluster = new_cluster()
+    disks = start_with_disk_faults(cluster)
+    fill(cluster)
+    member = follower_of(cluster)
+    disks[member].begin("unreadable-once", "/member/log/MANIFEST")
+    member.await_log("Input/output error")
+    await_unrepaired(cluster)
+    assert "restarts" not in member.log()
+
+
+def test_all_io_fails_for_a_while(stack):
+    cluster = stack.enter_context(joiners())
+    disks = start_with_disk_faults(cluster)
+    fill(cluster)
+    for disk in disks.values():
+        disk.begin("unreadable", "/data/")
+        disk.begin("failing-syncs")
+    cluster.kvctl("put", "later", "x", check=False, timeout="1s")
+    await_condition("an exit", lambda: any(member.exit_status() == 1 for member in cluster.members))
+    for member, disk in disks.items():
+        member.signal(signal.SIGKILL)  # Without a quorum, the last member may have nothing to sync.
+        member.await_exit()
+        disk.start_member()
+        member.await_log("HALTED")
+    assert "empty" not in cluster.kvctl("status", check=False).stdout
+    for disk in disks.values():
+        disk.end("failing-syncs")
+        disk.end("unreadable")
+    await_unrepaired(cluster)
+
+
+@pytest.mark.parametrize("paths", ["/member/log/", "/identity"])
+def test_no_older_disk_is_chosen_while_the_newer_ones_are_unreadable(new_cluster, paths):
+    cluster = new_cluster()
+    disks = start_with_disk_faults(cluster)
+    fill(cluster)
+    behind, *others = cluster.members
+    behind.stop()
+    cluster.kvctl("put", "missed", "x")
+    for member in others:
+        member.kill()
+    for member in others:
+        disks[member].begin("unreadable", paths)
+        disks[member].start_member()
+        member.await_log("HALTED")
+    behind.start(f"--force-new-cluster={behind.name}={identity(behind)[0]}")
+    behind.await_log("cannot be read now, and may be newer")
+    assert behind.await_exit() == 1
+    behind.start()
+    plan = await_condition("a plan", lambda: cluster.kvctl("recover", "plan", check=False).stdout)
+    assert "it is unknown where the newest data is" in plan
+    assert "--force" not in plan
+    for member in others:
+        disks[member].end("unreadable")
+    await_unrepaired(cluster)
+    assert cluster.kvctl("get", "missed").stdout == "missed\nx\n"
+
+
+def test_a_single_member_returns_when_its_files_do(new_cluster):
+    cluster = new_cluster(1)
+    ((member, disk),) = start_with_disk_faults(cluster).items()
+    fill(cluster)
+    for name in "identity", "member/STATE", "member/log":
+        member.stop()
+        (member.folder / "log").write_text("")
+        (member.data_dir / name).rename(member.folder / "away")
+        member.start()
+        member.await_log("recover plan")
+        (member.folder / "away").rename(member.data_dir / name)
+        await_unrepaired(cluster)
+    member.stop()
+    disk.begin("unreadable", "/state-")
+    disk.start_member()
+    member.await_log("Input/output error")
+    disk.end("unreadable")
+    await_unrepaired(cluster)
+
+
+def test_the_plan_notices_a_leader_that_commits_nothing(new_cluster):
+    cluster = new_cluster()
+    disks = start_with_disk_faults(cluster)
+    for disk in disks.values():
+        disk.begin("hang")
+    cluster.kvctl("put", "k", "v", check=False, timeout="1s")
+
+    def verdict():
+        plan = cluster.kvctl("recover", "plan", check=False).stdout
+        return "completes no writes" in plan or "can elect a leader" in plan
+
+    await_condition("the verdict", verdict)
+    for disk in disks.values():
+        disk.end("hang")
+    await_condition("the end", lambda: "needs no recovery" in cluster.kvctl("recover", "plan", check=False).stdout)

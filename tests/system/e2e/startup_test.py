@@ -1,0 +1,218 @@
+"""Tests what a start does with unusual directories and settings (docs/startup.md)."""
+
+import json
+import re
+import shutil
+import subprocess
+
+import pytest
+
+from kvdtest.cluster import await_condition
+from kvdtest.damage import await_sound, fill, flip
+from kvdtest.faults import DiskFaults
+from kvdtest.members import identity, joiners
+from kvdtest.ports import free_ports
+from kvdtest.programs import alias
+from kvdtest.releases import await_restorable
+from kvdtest.statefulset import Pods
+from kvdtest.stores import files_below
+
+RESTORE = "--bootstrap-on-total-loss=restore"
+
+
+def dry_run(member, *flags):
+    """Returns the step and the exit status."""
+    before = member.process or files_below(member.folder)
+    command = [member.cluster.program, *member.arguments(), *flags, "--dry-run"]
+    done = subprocess.run(command, capture_output=True, text=True)
+    assert before == (member.process or files_below(member.folder))
+    return done.stdout.partition(":")[0], done.returncode
+
+
+@pytest.mark.core
+def test_a_dry_run_names_the_step_and_changes_no_byte(new_cluster):
+    cluster = new_cluster(1)
+    (member,) = cluster.members
+    others = f"--initial-cluster=m1={member.peer_url},m2=http://127.0.0.1:1"
+    assert dry_run(member) == ("bootstrap", 0)
+    assert not member.data_dir.exists()
+    cluster.start()
+    assert dry_run(member) == ("wait", 1)
+    member.stop()
+    assert dry_run(member, others) == ("give up", 0)
+    cluster.start().kvctl("put", "k", "v")
+    member.kill()
+    assert dry_run(member) == ("resume", 0)
+    assert dry_run(member, others) == ("refuse", 2)
+    assert dry_run(member, f"--force-new-cluster=m1={identity(member)[0]}") == ("force", 0)
+    for path in member.data_dir.glob("member/log/*.log"):
+        path.unlink()
+    assert dry_run(member) == ("halt", 1)
+
+
+def test_a_restored_backup_beside_a_damaged_member_is_kept(new_cluster):
+    cluster = new_cluster(1).start()
+    fill(cluster)
+    (member,) = cluster.members
+    member.stop()
+    cluster.kvctl("snapshot", "restore", str(member.folder / "saved.db"), f"--data-dir={member.folder}/new")
+    shutil.move(member.folder / "new/restore", member.data_dir)
+    flip(member.data_dir / "identity", 40)
+    before = files_below(member.data_dir)
+    member.start()
+    member.await_log("both a member and a restored backup|HALTED")
+    assert files_below(member.data_dir) == before
+    assert member.await_exit() == 2
+
+
+def test_a_member_with_a_new_address_and_an_old_list_repairs_its_state(cluster):
+    fill(cluster)
+    member = cluster.members[2]
+    old_list = f"--initial-cluster={cluster.initial_cluster()}"
+    member.stop()
+    (member.peer_port,) = free_ports(1)
+    member.start(old_list)
+    member.await_log("published this member's name and addresses")
+    member.stop()
+    (member.data_dir / "member/STATE").unlink()
+    member.start(old_list)
+    await_sound(cluster)
+
+
+def test_a_failure_to_lock_is_named(new_cluster):
+    (member,) = new_cluster(1).members
+    disk = DiskFaults(member)
+    disk.begin("no-locks")
+    disk.start_member()
+    member.await_log("cannot lock .*No locks available")
+    assert member.await_exit() == 1
+
+
+def test_a_refused_order_stays_refused_and_the_plan_prints_a_new_one(cluster):
+    member, *others = cluster.members
+    order = f"--force-new-cluster={member.name}={identity(member)[0]}"
+    member.stop()
+    member.start(order)
+    assert member.await_exit() == 1
+    cluster.kvctl("put", "k", "v")
+    for other in others:
+        other.kill()
+    flip(member.data_dir / "refused-orders", 30)
+    member.start(order)
+    member.await_log("this order was refused before")
+    others[0].start()
+    assert cluster.kvctl("get", "k", endpoints=member.endpoint).stdout == "k\nv\n"
+    others[0].kill()
+    new_order = await_condition(
+        "a plan", lambda: re.search(r"--force-new-cluster=\S+", cluster.kvctl("recover", "plan", check=False).stdout)
+    )[0]
+    assert new_order == order + ":2"
+    member.stop()
+    member.start(new_order)
+    cluster.await_healthy([member])
+
+
+def test_as_etcd_only_the_flags_of_kvd_count_beside_a_file(new_cluster, monkeypatch):
+    cluster = new_cluster(1)
+    cluster.program = alias("etcd")
+    (member,) = cluster.start().members
+    cluster.kvctl("put", "k", "v")
+    member.stop()
+    file, other = member.folder / "etcd.yaml", member.folder / "other"
+    file.write_text("".join(flag[2:].replace("=", ": ", 1) + "\n" for flag in member.arguments()))
+    monkeypatch.setenv("ETCD_MAX_REQUEST_BYTES", "1024")
+    left_over = [f"--data-dir={other}", f"--listen-client-urls=http://127.0.0.1:{free_ports(1)[0]}"]
+    member.start(f"--config-file={file}", *left_over, "--max-key-bytes=2000")
+    cluster.await_healthy()
+    assert cluster.kvctl("get", "k").stdout == "k\nv\n"
+    cluster.kvctl("put", "k", "v" * 3000)
+    assert cluster.kvctl("put", "k" * 3000, "v", check=False).returncode != 0
+    member.stop()
+    assert dry_run(member, f"--config-file={file}", f"--data-dir={member.data_dir}/.") == ("resume", 0)
+    member.data_dir.rename(other)
+    member.start(f"--config-file={file}", *left_over)
+    assert member.await_exit() == 2
+    assert f"{other} holds a member of kvd" in member.log()
+
+
+def backup_flags(folder):
+    return [f"--backup-url=file://{folder}/backup", "--backup-interval=100ms"]
+
+
+def put_into_backup(cluster, value):
+    revision = json.loads(cluster.kvctl("put", "k", value, "-w=json").stdout)["header"]["revision"]
+    await_restorable(cluster, revision)
+    return revision
+
+
+def lose_disks(cluster):
+    for member in cluster.members:
+        member.stop()
+        shutil.rmtree(member.folder / "lost", ignore_errors=True)
+        member.data_dir.rename(member.folder / "lost")
+
+
+def await_waiting(cluster, words):
+    for member in cluster.members:
+        member.start()
+    await_condition(words, lambda: words in cluster.kvctl("status", check=False).stdout)
+    assert cluster.kvctl("status", check=False).returncode != 0
+    assert cluster.kvctl("get", "k", check=False, timeout="1s").returncode != 0
+
+
+@pytest.mark.parametrize("joins", [False, True])
+def test_empty_members_wait_beside_their_backup_or_restore_it(new_cluster, stack, folder, joins):
+    cluster = stack.enter_context(joiners()) if joins else new_cluster()
+    cluster.flags = backup_flags(folder)
+    put_into_backup(cluster.start(), "first")
+    lose_disks(cluster)
+    await_waiting(cluster, RESTORE)
+    for member in cluster.members:
+        member.stop()
+    cluster.flags.append(RESTORE)
+    assert cluster.start().kvctl("get", "k").stdout == "k\nfirst\n"
+    assert put_into_backup(cluster, "second") > 10**9
+    lose_disks(cluster)
+    assert cluster.start().kvctl("get", "k").stdout == "k\nsecond\n"
+    assert put_into_backup(cluster, "third") > 2 * 10**9
+
+
+def test_a_waiting_member_takes_the_other_ways_on(new_cluster, folder):
+    cluster = new_cluster(1, backup_flags(folder))
+    (member,) = cluster.members
+    (folder / "backup").touch()
+    await_waiting(cluster, "the backup cannot be read")
+    (folder / "backup").unlink()
+    cluster.await_healthy()
+    put_into_backup(cluster, "first")
+
+    lose_disks(cluster)
+    await_waiting(cluster, "check their mounts")
+    member.data_dir.rename(member.folder / "below")
+    (member.folder / "lost").rename(member.data_dir)
+    cluster.await_healthy()
+    assert cluster.kvctl("get", "k").stdout == "k\nfirst\n"
+
+    lose_disks(cluster)
+    member.start("--bootstrap-on-total-loss=reinitialize")
+    cluster.await_healthy()
+    cluster.kvctl("put", "other", "x")
+    put_into_backup(cluster, "unrelated")
+    lose_disks(cluster)
+    cluster.flags.append(RESTORE)
+    await_waiting(cluster, "unclear which state there is the newest")
+
+
+@pytest.mark.namespaces
+def test_pods_restore_although_the_marker_names_their_lost_cluster(folder):
+    with Pods(3, [*backup_flags(folder), RESTORE]) as pods:
+        pods.await_members()
+        for pod in pods.members:
+            pod.admin_host, pod.admin_port = pod.address, 2381
+        put_into_backup(pods, "first")
+        pods.scale(0)
+        for pod in pods.members:
+            shutil.rmtree(pod.data_dir)
+        pods.scale(3)
+        pods.await_members()
+        assert pods.kvctl("get", "k").stdout == "k\nfirst\n"

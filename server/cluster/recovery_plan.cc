@@ -164,6 +164,7 @@ class RecoveryPlanner {
     Step(
         "if the errors of a disk stay, stop its member, and copy its readable files to a new disk. "
         "Start it there, and ask for a new plan. Keep the old disk");
+    if (disks_.empty()) Step("if no disk can be saved, restore a backup as docs/backups.md says");
     return true;
   }
 

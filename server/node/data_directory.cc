@@ -117,7 +117,7 @@ absl::Status DataDirectory::Load(const DiskFacts& facts, const StartPlan& plan) 
     identity_.state = cluster::State::kStale;
     identity_.formed = false;
   }
-  const bool leaves = plan.step == Step::kRejoin || plan.step == Step::kGiveUp ||
+  const bool leaves = plan.step == Step::kGiveUp || identity_.state == cluster::State::kRemoved ||
                       identity_.state == cluster::State::kStale;
   if (leaves && identity_.next_uuid.empty())
     identity_.next_uuid = next_uuid.empty() ? NewUuid() : next_uuid;

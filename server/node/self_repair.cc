@@ -147,6 +147,8 @@ void SelfRepair::Confirm() {
   replica_->AllowRepair(!history.state_damage.empty() && !history.suspect);
   if (disk_.damage_confirmed()) return;
   disk_.ConfirmDamage();
+  // A flush reads its new file. If the whole disk is unreadable, that would end the process.
+  if (history.unreadable() && !disk_.CheckSmallFiles()) return;
   // Flush the state from memory now, because the next start may be unable to replay the log.
   machine_->Flush().IgnoreError();
   // Flush the log's memtable, unless its directory is gone: a failed write ends the process.

@@ -35,7 +35,7 @@ struct StartPlan {
 };
 std::string_view ToString(StartPlan::Step step);
 
-// `failing_for` is how long each inspection has found this kind of DiskFacts::voting_error.
+// All inspections of the last `failing_for` have found a DiskFacts::voting_error of this kind.
 StartPlan DecideStart(const DiskFacts& facts, const NodeConfig& config, absl::Duration failing_for);
 // The advice for the operator of a STALE disk.
 std::string StaleNextStep(const cluster::Identity& identity, const NodeConfig& config);

@@ -89,11 +89,6 @@ void Startup::Execute(const DiskFacts& facts) {
   if (listens && !std::exchange(ports_open_, true) && context_.config.disk_taken)
     status = context_.config.disk_taken();
   if (!status.ok()) return done_(status);
-  // A stale disk may be the last copy, so a recovery plan needs its revision.
-  const bool is_stale = disk_.identity().state == cluster::State::kStale;
-  if (is_stale && !plan.unreadable && (plan.step == kRejoin || plan.step == kHalt) &&
-      !context_.config.disk_was_full)
-    disk_.ReplayLog().IgnoreError();
   switch (plan.step) {
     case kRefuse:
       return done_(plan.exit_status == 2 ? FinalRefusal(plan.reason)
@@ -101,15 +96,19 @@ void Startup::Execute(const DiskFacts& facts) {
     case kHalt:
       if (!context_.config.disk_was_full) return Halt(plan.reason);
       return AwaitSpace(context_.runtime.Uptime() + kFullDiskPause);
-    case kConvert:  // Lock has converted the directory, so these files have come since then.
+    case kConvert:  // Lock does this step. So files of etcd have appeared after it.
       return context_.Restart("the data directory has changed; kvd restarts");
     case kGiveUp:  // Load has done it.
       plan_.reset();
       return Start();
     case kForce:
       return Force();
-    case kBootstrap:
     case kRejoin:
+      // A stale disk may be the last copy, so a recovery plan needs its revision.
+      if (disk_.identity().state == cluster::State::kStale && !plan.unreadable)
+        disk_.ReplayLog().IgnoreError();
+      return BecomeMember();
+    case kBootstrap:
     case kResume:
       return BecomeMember();
   }
@@ -127,6 +126,8 @@ void Startup::Fail(const absl::Status& error) {
   if (!absl::IsDataLoss(error) || !IsIoError(Message(error))) return done_(error);
   plan_ = {StartPlan::Step::kHalt, std::string(Message(error))};
   Halt(plan_->reason);
+  // No inspection shows whether new files can be read, so try that again without a restart.
+  if (!disk_.identity().initialized) plan_.reset();
   Later(repair::PauseAfter({}), [this] { Start(); });
 }
 

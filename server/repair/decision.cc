@@ -145,7 +145,7 @@ Decision DecideForDamage(const Facts& facts, const Help& help) {
       return Automatic("The member waits until a sound member leads.");
     return Manual(
         "A repair needs a sound leader, and nothing is deleted until then. Start the members that "
-        "are down. If that does not help, run `kvctl recover plan`.");
+        "are down, if any. If that does not help, run `kvctl recover plan`.");
   }
   if (!log_damaged && facts.missing_bytes > 0) {
     return Manual(

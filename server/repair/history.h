@@ -5,7 +5,7 @@
 
 #include <string>
 
-#include "absl/status/statusor.h"
+#include "absl/status/status.h"
 #include "absl/time/time.h"
 
 namespace rocksdb {
@@ -34,8 +34,7 @@ struct History {
   void CountRepair(absl::Time now);
   void UpdateSuspect(absl::Time now);  // Call it when `state_damage` or `log_damage` changes.
 
-  // Fails only after an I/O error.
-  static absl::StatusOr<History> Read(rocksdb::Env* env, const std::string& path);
+  static History Read(rocksdb::Env* env, const std::string& path);
   absl::Status Write(rocksdb::Env* env, const std::string& path) const;  // Syncs the file.
   friend bool operator==(const History&, const History&) = default;
 };

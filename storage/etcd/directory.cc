@@ -65,7 +65,9 @@ absl::StatusOr<std::string> CheckConvertible(rocksdb::Env* env, const std::strin
                       "its database is at entry {}, but its write-ahead log ends at entry {}",
                       reader.applied(), log.last_index);
   }
-  if (HasV2Keys(env, dir + "/member").value_or(false)) {
+  const absl::StatusOr<bool> has_v2_keys = HasV2Keys(env, dir + "/member");
+  if (IsIoError(Message(has_v2_keys.status()))) return has_v2_keys.status();
+  if (has_v2_keys.value_or(false)) {
     return FailedPrecondition("clients have written keys with the v2 API, which kvd does not have");
   }
   return "default=http://localhost:2380";

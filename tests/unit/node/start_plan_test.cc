@@ -143,7 +143,7 @@ TEST_CASE("no combination of facts makes a start do harm") {
 TEST_CASE("a backup is restored only if it is quiet and clearly the newest") {
   NodeConfig config;
   config.on_total_loss = OnTotalLoss::kRestore;
-  const uint64_t first = uint64_t{1} << 60, second = uint64_t{2} << 60;
+  const uint64_t first = 0x1111111111111111, second = 0x2222222222222222;
   std::vector<cluster::BackupEnd> ends = {
       {.url = "u", .cluster_id = first, .revision = 7, .time_ms = 1, .complete = true},
       {.url = "u",

@@ -341,8 +341,9 @@ absl::Status Bootstrap::ContradictionWith(const NodeStatus& member) const {
                                     options_.name);
   return FailedPrecondition(
       "this disk is blank, but \"{}\" is a member of cluster {}: this member's data is lost, or it "
-      "never belonged there; a disk that was emptied cannot come back under its old id. Next: on a "
-      "live member {}, then \"kvctl member add {}\"",
+      "never belonged there; a disk that was emptied cannot come back under its old id. Next: "
+      "check the mount of the data directory; otherwise on a live member {}, then \"kvctl member "
+      "add {}\"",
       member.name, Id(member.cluster_id), remove, options_.name);
 }
 
@@ -447,6 +448,7 @@ std::optional<std::vector<Founder>> Bootstrap::AnsweringFounders() const {
 Bootstrap::Output Bootstrap::OnBackup(BackupVerdict verdict) {
   Output output;
   backup_ = std::move(verdict);
+  if (options_.automatic_restore && backup_.restore == 0) proposal_.reset();
   if (!proposal_ && !JoinsAsAdded()) ProposeIfAllAnswered(output);
   return output;
 }
@@ -538,6 +540,7 @@ void Bootstrap::ProposeIfAllAnswered(Output& output) {
     if (identity_.state == State::kBlank) output.restore = backup_.restore;
     return;
   }
+  if (options_.automatic_restore && !backup_.wait.empty() && backup_.restore == 0) return;
   // Reuse the record that this disk has stored, for example before a crash, if it still applies.
   const bool again = identity_.state == State::kPromised &&
                      identity_.record->token_hash == options_.token_hash &&
@@ -769,7 +772,7 @@ std::vector<std::string> Bootstrap::Missing() const {
   if (IsMember()) return missing;
   if (absl::Status restore = CheckRestore(); !restore.ok()) return {std::string(Message(restore))};
   if (!backup_.wait.empty() && identity_.cluster_id == 0 && !JoinsAsAdded() &&
-      !HoldsBackup(RequiredDisks()))
+      (options_.automatic_restore || !HoldsBackup(RequiredDisks())))
     missing.push_back(backup_.wait);
   for (const auto& [name, peer] : peers_) {
     if (peer.reason.empty() || (!peer.required && !peer.named && !required_.empty())) continue;

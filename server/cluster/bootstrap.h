@@ -87,6 +87,7 @@ struct BootstrapOptions {
   std::string backup{};         // See Founder::backup. If it is set, `cluster_exists` is ignored.
   bool log_damaged = false;     // The disk is stale, but may have writes that no other disk has.
   bool asks_backup = false;     // No empty cluster is founded before OnBackup allows it.
+  bool automatic_restore = false;  // `backup` may be used only while OnBackup says to restore.
 };
 
 // What blank disks may do beside the continuous backup.

@@ -95,6 +95,12 @@ void BackupSurvey::ReadStore(const std::shared_ptr<Request>& request, uint64_t f
   if (!ids.ok()) {
     cluster::BackupEnd end = ToBackupEnd(options, 0, ids.status());
     end.absent = keys.ok() && absl::IsNotFound(ids.status());
+    const std::string url = options.store->UrlOf("");
+    if (end.absent && url.starts_with("file://") &&
+        !context_.env->FileExists(url.substr(url.find('/') + 2)).ok()) {
+      end.absent = false;
+      end.error = fmt::format("the folder of {} does not exist; mount it, or create it", url);
+    }
     add(std::move(end));
   } else {
     const auto is_first = [first](uint64_t id) { return IsSameCluster(id, first); };

@@ -252,6 +252,10 @@ absl::Status DataDirectory::FetchBackup(uint64_t cluster_id) {
   RestoreOptions options = config_.restore_order;
   options.cluster_id = cluster_id;
   context_.Report(identity_.state, {"the restore of the backup " + source});
+  if (cluster_id != 0) {
+    RETURN_IF_ERROR(BeginRestore(env_, config_.data_dir).status());
+    RETURN_IF_ERROR(WriteFileAtomically(env_, Path(kUnfinishedRestore) + kAutomaticFile, ""));
+  }
   // Start above all revisions under --backup-url, which an earlier restore may have used.
   if (config_.backup.store != nullptr) {
     const absl::Status read = backup::BeginAboveClusters(*config_.backup.store, options);

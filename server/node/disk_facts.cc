@@ -66,8 +66,12 @@ absl::Status InspectRestore(rocksdb::Env* env, const std::string& dir, bool veri
   ASSIGN_OR_RETURN(const std::optional<PendingRestore> restore, FindRestore(env, dir));
   if (!restore) return absl::OkStatus();
   if (!facts.machine_version) facts.machine_version = restore->order.machine_version;
-  if (verify && !facts.identity.initialized)
-    RETURN_IF_ERROR(VerifySnapshot(env, restore->snapshot, restore->order.checksums).status());
+  if (verify && !facts.identity.initialized) {
+    ASSIGN_OR_RETURN(const Snapshot snapshot,
+                     VerifySnapshot(env, restore->snapshot, restore->order.checksums));
+    ASSIGN_OR_RETURN(const bool automatic, FileExists(env, dir + "/restore" + kAutomaticFile));
+    if (automatic) facts.automatic_restore = raft::DecodeMembers(snapshot.manifest.members);
+  }
   facts.restore = restore->order;
   return absl::OkStatus();
 }

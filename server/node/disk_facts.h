@@ -18,6 +18,7 @@ inline constexpr char kHistoryFile[] = "repairs";
 inline constexpr char kRefusedOrdersFile[] = "refused-orders";
 inline constexpr char kRefusedOrdersKind[] = "kvd refused";
 inline constexpr char kSupersededPrefix[] = "superseded-";
+inline constexpr char kAutomaticFile[] = "/AUTOMATIC";  // In restore/, if kvd has chosen it.
 inline constexpr char kFloorFile[] = "member/log/FLOOR";
 
 // Whether an error of opening a file or a database means that data is gone or unreadable.
@@ -61,6 +62,8 @@ struct DiskFacts {
   std::vector<std::string> refused_orders;  // See NodeConfig::force_order.
 
   std::optional<RestoreOptions> restore;  // The backup in restore/, if it is sound.
+  // Set if kvd has chosen that backup by itself: the members that its cluster had at the end.
+  std::optional<raft::Members> automatic_restore;
   absl::Status restore_error;
   bool restore_interrupted = false;  // restore.part/ exists.
 

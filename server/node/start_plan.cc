@@ -194,7 +194,7 @@ absl::Status CheckRestoredBackup(const std::string& backup, const cluster::Ident
 }
 
 StartPlan DecideWithoutData(const DiskFacts& facts, const NodeConfig& config) {
-  // kvd repeats a restore that it has begun itself. kvctl begins none beside an identity.
+  // kvd repeats a restore that it has begun itself. kvctl refuses a directory with an identity.
   const bool repeats =
       !config.restore_from.empty() ||
       (config.on_total_loss == OnTotalLoss::kRestore && !facts.identity.node_uuid.empty());
@@ -382,19 +382,26 @@ bool MustAskBackup(const NodeConfig& config) {
          config.on_total_loss != OnTotalLoss::kReinitialize;
 }
 
-cluster::BackupVerdict DecideBesideBackup(const std::vector<cluster::BackupEnd>& ends,
+cluster::BackupVerdict DecideBesideBackup(const DiskFacts& facts,
+                                          const cluster::RecoveryFacts& seen,
                                           const NodeConfig& config, absl::Duration unchanged_for) {
-  if (ends.front().absent) return {};
+  const std::vector<cluster::BackupEnd>& ends = seen.backups;
+  if (ends.front().absent && !facts.automatic_restore) return {};
   const auto wait = [](const std::string& finding, std::string_view step) {
-    return cluster::BackupVerdict{fmt::format(
-        "no empty cluster is founded, because {}. Next: if the data directories should have data, "
-        "check their mounts. Otherwise {}. To begin without data, use another --backup-url, or "
-        "start once with --bootstrap-on-total-loss=reinitialize",
-        finding, step)};
+    return cluster::BackupVerdict{
+        fmt::format("an operator, because {}, and kvd founds no empty cluster then. Next: if the "
+                    "members should have "
+                    "data, stop them, and check their mounts. Otherwise {}. To begin without data, "
+                    "use another --backup-url, or "
+                    "start once with --bootstrap-on-total-loss=reinitialize",
+                    finding, step)};
   };
   for (const cluster::BackupEnd& end : ends) {
     if (!end.error.empty())
-      return wait("the backup cannot be read: " + end.error, "correct that error");
+      return wait("the backup cannot be read: " + end.error,
+                  end.cluster_id == 0
+                      ? "correct that error"
+                      : "correct that error, or move the folder of that cluster out of the backup");
   }
   const cluster::BackupEnd& newest =
       *std::ranges::max_element(ends, {}, &cluster::BackupEnd::revision);
@@ -406,6 +413,17 @@ cluster::BackupVerdict DecideBesideBackup(const std::vector<cluster::BackupEnd>&
   }
   if (config.on_total_loss != OnTotalLoss::kRestore)
     return wait(found, "restore it: start all members with --bootstrap-on-total-loss=restore");
+  for (const auto& [who, status] : seen.processes) {
+    if (!status.ok() || (status->cluster_id == 0 && !status->unreadable)) continue;
+    return {
+        fmt::format("an operator, because {} may still have the data of cluster {:x}. Next: move "
+                    "{} away, and add this member to that cluster again",
+                    who.name, newest.cluster_id, config.data_dir)};
+  }
+  if (facts.automatic_restore && facts.restore->revision != newest.revision)
+    return {
+        "an operator, because the backup has changed since kvd restored it. Next: check the "
+        "mounts; to restore it again, move the files of all members away"};
   // A cluster that is cut off from this process may still upload.
   const absl::Duration quiet = std::max(3 * config.backup.interval, absl::Seconds(5));
   return {

@@ -42,8 +42,9 @@ std::string StaleNextStep(const cluster::Identity& identity, const NodeConfig& c
 
 // Whether blank disks must read the continuous backup before they found a cluster.
 bool MustAskBackup(const NodeConfig& config);
-// Decides what they may do beside the backups `ends`, which have been equal for `unchanged_for`.
-cluster::BackupVerdict DecideBesideBackup(const std::vector<cluster::BackupEnd>& ends,
+// Decides what they may do beside `seen.backups`, which have been equal for `unchanged_for`.
+cluster::BackupVerdict DecideBesideBackup(const DiskFacts& facts,
+                                          const cluster::RecoveryFacts& seen,
                                           const NodeConfig& config, absl::Duration unchanged_for);
 
 }  // namespace kv

@@ -6,6 +6,7 @@
 
 #include "base/status.h"
 #include "server/cluster/hello.h"
+#include "server/node/peer_watch.h"
 #include "server/node/refusal.h"
 #include "server/replica/recovery.h"
 #include "storage/disk/files.h"
@@ -43,12 +44,12 @@ void Startup::Start() {
   if (FileExists(context_.env, disk_.Path("LOCK")).value_or(false) && !Lock()) return;
   const absl::Duration now = context_.runtime.Uptime();
   if (failing_) disk_.DropCaches();
-  const DiskFacts facts = Inspect(context_.env, context_.config, /*verify=*/disk_.locked());
+  facts_ = Inspect(context_.env, context_.config, /*verify=*/disk_.locked());
   const absl::Duration took = context_.runtime.Uptime() - now;
-  const bool is_io = IsIoError(Message(facts.voting_error()));
+  const bool is_io = IsIoError(Message(facts_.voting_error()));
   if (!failing_ || failing_->second != is_io) failing_ = {now, is_io};
-  const StartPlan plan = DecideStart(facts, context_.config, now - failing_->first);
-  if (facts.voting_error().ok()) failing_.reset();
+  const StartPlan plan = DecideStart(facts_, context_.config, now - failing_->first);
+  if (facts_.voting_error().ok()) failing_.reset();
   if (plan.step != kRefuse && !disk_.locked()) {
     if (plan.step == kConvert) {
       context_.Info(plan.reason);
@@ -61,7 +62,7 @@ void Startup::Start() {
   if (plan_ && plan.step != kHalt && !plan.damage_confirmed)
     return context_.Restart("the cause of the halt has gone; kvd restarts");
   const bool waits = plan.step == kHalt || (plan.step == kRejoin && plan.damage_confirmed);
-  if (std::exchange(plan_, plan) != plan) Execute(facts);
+  if (std::exchange(plan_, plan) != plan) Execute();
   if (waits && !context_.config.disk_was_full) Later(repair::PauseAfter(took), [this] { Start(); });
 }
 
@@ -78,13 +79,13 @@ bool Startup::Lock() {
   return false;
 }
 
-void Startup::Execute(const DiskFacts& facts) {
+void Startup::Execute() {
   using enum StartPlan::Step;
   const StartPlan plan = *plan_;
   DropBootstrap();
   context_.Enter(NodePhase::kStarting);
   if (plan.step != kRefuse && plan.step != kHalt) context_.Info("start: " + plan.reason);
-  absl::Status status = disk_.Load(facts, plan);
+  absl::Status status = disk_.Load(facts_, plan);
   const bool listens = status.ok() && plan.step != kRefuse && plan.step != kGiveUp;
   if (listens && !std::exchange(ports_open_, true) && context_.config.disk_taken)
     status = context_.config.disk_taken();
@@ -167,7 +168,7 @@ void Startup::Force() {
 
 void Startup::BecomeMember() {
   MakeBootstrap();
-  if (MustAskBackup(context_.config)) AskBackup({}, context_.runtime.Uptime());
+  if (MustAskBackup(context_.config)) AskBackup();
   bootstrap_->Start([this](const absl::Status& status) {
     if (context_.active()) status.ok() ? AwaitBackup() : done_(status);
   });
@@ -222,7 +223,8 @@ cluster::BootstrapOptions Startup::MakeBootstrapOptions() const {
                                     .cluster_exists = config.initial_cluster_exists,
                                     .backup = disk_.backup(),
                                     .log_damaged = disk_.log_damaged(),
-                                    .asks_backup = MustAskBackup(config)};
+                                    .asks_backup = MustAskBackup(config),
+                                    .automatic_restore = facts_.automatic_restore.has_value()};
   if (options.discovery) options.discovery->has_marker = config.marker != nullptr;
   if (!config.discovery) {
     options.config_hash =
@@ -231,11 +233,12 @@ cluster::BootstrapOptions Startup::MakeBootstrapOptions() const {
   return options;
 }
 
-// A missing volume may be mounted while a blank disk waits. Its member must not be overwritten.
+// A missing volume may be mounted while a blank disk waits. Its files must not be overwritten.
 bool Startup::RestartIfDiskHasChanged() {
-  const bool is_blank = context_.active() && disk_.identity().cluster_id == 0;
-  if (!is_blank || !FileExists(context_.env, disk_.Path("member")).value_or(true)) return false;
-  context_.Restart("the data directory has changed; kvd restarts");
+  if (!context_.active() || disk_.identity().cluster_id != 0) return false;
+  const auto stored = cluster::ReadIdentity(context_.env, disk_.Path("identity"));
+  if (stored.ok() && *stored && (*stored)->node_uuid == disk_.identity().node_uuid) return false;
+  context_.Restart("the data directory has changed, or cannot be read; kvd restarts");
   return true;
 }
 
@@ -247,24 +250,30 @@ void Startup::BeginAnew() {
   BecomeMember();
 }
 
-// Reads the backup until the disk is a member. All reads since `since` have returned `before`.
-void Startup::AskBackup(std::vector<cluster::BackupEnd> before, absl::Duration since) {
+// Reads the backup until the disk is a member. After an automatic restore, it also asks the members
+// that the backup names, because the settings may not list them.
+void Startup::AskBackup() {
   if (disk_.identity().cluster_id != 0) return;
-  const absl::Duration asked = context_.runtime.Uptime();
-  backups_.Read(
-      0, kStoreTimeout,
-      [=, this, drivers = drivers_](std::vector<cluster::BackupEnd> ends, Revision) mutable {
-        if (drivers != drivers_ || !context_.active()) return;
-        if (ends != before) since = context_.runtime.Uptime();
-        bootstrap_->OnBackup(DecideBesideBackup(ends, context_.config, asked - since));
-        Later(kStorePoll, [=, this] { AskBackup(ends, since); });
-      });
+  const auto decide = [this, drivers = drivers_,
+                       asked = context_.runtime.Uptime()](const cluster::RecoveryFacts& seen) {
+    if (drivers != drivers_ || !context_.active()) return;
+    if (std::exchange(backup_ends_, seen.backups) != seen.backups)
+      backup_since_ = context_.runtime.Uptime();
+    bootstrap_->OnBackup(DecideBesideBackup(facts_, seen, context_.config, asked - backup_since_));
+    Later(kStorePoll, [this] { AskBackup(); });
+  };
+  backups_.Read(0, kStoreTimeout, [this, decide](const auto& ends, Revision) {
+    if (!facts_.automatic_restore) return decide({{}, ends});
+    SurveyAll(context_, node_status(), cluster::OthersOf(*facts_.automatic_restore, 0),
+              [=](const auto& processes) { decide({processes, ends}); });
+  });
 }
 
 // Plans again afterwards, because a restore takes long, and the disk then holds a backup.
 void Startup::FetchBackup(uint64_t cluster_id) {
   const absl::Duration begun = context_.runtime.Uptime();
   const absl::Status fetched = disk_.FetchBackup(cluster_id);
+  if (RestartIfDiskHasChanged()) return;
   plan_.reset();
   if (fetched.ok()) return Start();
   Halt(std::string(Message(fetched)));

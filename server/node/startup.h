@@ -41,7 +41,7 @@ class Startup {
 
  private:
   bool Lock();
-  void Execute(const DiskFacts& facts);
+  void Execute();
   void Later(absl::Duration pause, Loop::Task task);
   void Fail(const absl::Status& error);
   void AwaitSpace(absl::Duration earliest);
@@ -52,7 +52,7 @@ class Startup {
   cluster::BootstrapOptions MakeBootstrapOptions() const;
   bool RestartIfDiskHasChanged();
   void BeginAnew();
-  void AskBackup(std::vector<cluster::BackupEnd> before, absl::Duration since);
+  void AskBackup();
   void FetchBackup(uint64_t cluster_id);
   void AwaitBackup();
   void OpenData();
@@ -62,11 +62,14 @@ class Startup {
   const AddRunningStatus add_running_status_;
   const Done done_;
   LogLimit wait_log_limit_;
+  DiskFacts facts_;                // Of the last inspection.
   std::optional<StartPlan> plan_;  // The plan that is being executed.
   // Since when the inspections have failed, and whether with I/O errors.
   std::optional<std::pair<absl::Duration, bool>> failing_;
   uint64_t drivers_ = 0;  // Counts the calls of DropBootstrap, which cancel the tasks of Later.
   bool ports_open_ = false;
+  std::vector<cluster::BackupEnd> backup_ends_;  // All reads since `backup_since_` returned these.
+  absl::Duration backup_since_;
   BackupSurvey backups_{context_};
   std::optional<ForcedRecovery> forced_recovery_;
   std::unique_ptr<cluster::BootstrapDriver> bootstrap_;

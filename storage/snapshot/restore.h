@@ -2,6 +2,7 @@
 //
 //   <data>/restore/ORDER       options of the restore (a record)
 //   <data>/restore/snapshot/   the snapshot, with its manifest
+//   <data>/restore/AUTOMATIC   an empty file: kvd has chosen this backup, not an operator
 //   <data>/initial-cluster     the --initial-cluster of the restore, if it had one; plain text
 //   <data>/restore.download*   a snapshot file from a stream, while it is being restored
 //   <data>/restore.wanted      an empty file: a running kvd waits for a restore (--restore-from=-)

@@ -7,6 +7,7 @@ Tests wait for conditions, never for a fixed time. The timeouts are generous, so
 fault reaches them.
 """
 
+import contextlib
 import http.client
 import json
 import os
@@ -128,6 +129,11 @@ class Member:
 
     def start(self, *extra, prefix=()):
         assert self.process is None, f"{self.name} already runs"
+        for flag in (*self.arguments(), *extra):
+            # Empty members take a missing folder for a missing mount.
+            if self.cluster.makes_backup_folder and str(flag).startswith("--backup-url=file://"):
+                with contextlib.suppress(OSError):
+                    os.makedirs(flag.removeprefix("--backup-url=file://"))
         self.signals = set()
         log = open(self.folder / "log", "ab")
         self.process = subprocess.Popen(
@@ -209,6 +215,8 @@ def kvctl(*arguments, endpoints, check=True, timeout="20s", stdin=None, text=Tru
 
 
 class Cluster:
+    makes_backup_folder = True
+
     def __init__(self, members=3, flags=()):
         base = os.environ.get("KVD_E2E_DIR")
         self.folder = pathlib.Path(tempfile.mkdtemp(prefix="kvd-e2e-", dir=base))

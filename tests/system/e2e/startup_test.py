@@ -180,9 +180,9 @@ def test_empty_members_wait_beside_their_backup_or_restore_it(new_cluster, stack
 def test_a_waiting_member_takes_the_other_ways_on(new_cluster, folder):
     cluster = new_cluster(1, backup_flags(folder))
     (member,) = cluster.members
-    (folder / "backup").touch()
-    await_waiting(cluster, "the backup cannot be read")
-    (folder / "backup").unlink()
+    cluster.makes_backup_folder = False
+    await_waiting(cluster, "mount it, or create it")
+    (folder / "backup").mkdir()
     cluster.await_healthy()
     put_into_backup(cluster, "first")
 
@@ -203,8 +203,19 @@ def test_a_waiting_member_takes_the_other_ways_on(new_cluster, folder):
     await_waiting(cluster, "unclear which state there is the newest")
 
 
+def test_no_backup_is_restored_beside_a_member_that_the_list_lacks(new_cluster, folder):
+    cluster = new_cluster(2, [*backup_flags(folder), RESTORE])
+    put_into_backup(cluster.start(), "first")
+    member = cluster.members[0]
+    member.stop()
+    shutil.rmtree(member.data_dir)
+    member.start(f"--initial-cluster=m1={member.peer_url}")
+    member.await_log("m2 may still have the data")
+
+
 @pytest.mark.namespaces
 def test_pods_restore_although_the_marker_names_their_lost_cluster(folder):
+    (folder / "backup").mkdir()
     with Pods(3, [*backup_flags(folder), RESTORE]) as pods:
         pods.await_members()
         for pod in pods.members:

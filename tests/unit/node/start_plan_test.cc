@@ -151,15 +151,18 @@ TEST_CASE("a backup is restored only if it is quiet and clearly the newest") {
        .revision = 1'000'000'007,
        .time_ms = 2,
        .complete = true}};
+  DiskFacts facts;
+  facts.restore = {.revision = 1'000'000'006};
   absl::Duration quiet = absl::Seconds(30);
-  CHECK(DecideBesideBackup(ends, config, quiet).restore == second);
+  CHECK(DecideBesideBackup(facts, {{}, ends}, config, quiet).restore == second);
   SECTION("it has grown lately") { quiet = absl::Seconds(29); }
   SECTION("the setting is missing") { config.on_total_loss = OnTotalLoss::kHalt; }
   SECTION("the older cluster has written later") { ends[0].time_ms = 3; }
   SECTION("the clusters are unrelated") { ends[1].revision = 5000; }
+  SECTION("an earlier automatic restore is outdated") { facts.automatic_restore.emplace(); }
   SECTION("objects are missing") { ends[1].complete = false; }
   SECTION("another cluster cannot be read") { ends[0].error = "denied"; }
-  const cluster::BackupVerdict verdict = DecideBesideBackup(ends, config, quiet);
+  const cluster::BackupVerdict verdict = DecideBesideBackup(facts, {{}, ends}, config, quiet);
   CHECK(verdict.restore == 0);
   CHECK(!verdict.wait.empty());
 }

@@ -398,8 +398,10 @@ absl::Status FillOwnEntry(const ConfigSources& sources, bool has_data, Config& c
 // Removes them from `settings`. Fails if kvd has used their data directory, as 0.2.0 did.
 absl::Status IgnoreAsEtcdDoes(const Flags& flags, const ConfigSources& sources,
                               const Settings& file, Settings& settings, Config& config) {
-  if (const auto ignored = settings.find("data-dir"); ignored != settings.end()) {
-    const auto& [dir, origin] = ignored->second;
+  const bool by_name = !settings.contains("data-dir") && !file.contains("data-dir");
+  if (const auto ignored = settings.find(by_name ? "name" : "data-dir");
+      ignored != settings.end()) {
+    const std::string dir = ignored->second.value + (by_name ? ".etcd" : "");
     const std::string name = file.contains("name") ? file.at("name").value : "default";
     const std::string used = file.contains("data-dir") ? file.at("data-dir").value : name + ".etcd";
     std::error_code error;
@@ -408,11 +410,15 @@ absl::Status IgnoreAsEtcdDoes(const Flags& flags, const ConfigSources& sources,
       return InvalidArgument(
           "{0} is ignored beside --config-file, as in etcd, but {1} holds a member of kvd. To use "
           "that data, set data-dir: {1} in the file. To use {2}, remove {0}",
-          origin, dir, used);
+          ignored->second.origin, dir, used);
     }
   }
   std::erase_if(settings, [&](const auto& each) {
-    if (!IsOfEtcd(*FindFlag(flags, each.first), each.second.value)) return false;
+    const Flag& flag = *FindFlag(flags, each.first);
+    if (!IsOfEtcd(flag, each.second.value)) return false;
+    const bool differs =
+        !file.contains(each.first) || file.at(each.first).value != each.second.value;
+    if (flag.for_security && differs) config.node.ignored_protection = each.second.origin;
     config.warnings.push_back(each.second.origin + " is ignored beside --config-file, as in etcd");
     return true;
   });

@@ -135,6 +135,26 @@ def test_as_etcd_only_the_flags_of_kvd_count_beside_a_file(new_cluster, monkeypa
     assert f"{other} holds a member of kvd" in member.log()
 
 
+def test_as_etcd_an_upgrade_loses_neither_its_directory_nor_its_protection(new_cluster, monkeypatch):
+    cluster = new_cluster(1)
+    cluster.program = alias("etcd")
+    (member,) = cluster.start().members
+    member.stop()
+    monkeypatch.chdir(member.folder)
+    (member.data_dir / "member/kvd/member/STATE").write_text("state-000001 02\n")  # As 0.2.0 leaves it.
+    member.data_dir.rename("m1.etcd")
+    for text, flag, words in (
+        ("log-level: info", "--name=m1", "m1.etcd holds a member of kvd"),
+        ("name: m1", "--client-cert-auth", "--client-cert-auth no longer counts"),
+    ):
+        (member.folder / "file").write_text(text)
+        done = subprocess.run(
+            [cluster.program, "--config-file=file", flag, "--dry-run"], capture_output=True, text=True
+        )
+        assert done.returncode == 2
+        assert words in done.stdout + done.stderr
+
+
 def backup_flags(folder):
     return [f"--backup-url=file://{folder}/backup", "--backup-interval=100ms"]
 

@@ -5,17 +5,20 @@
 
 #include "absl/strings/escaping.h"
 #include "base/status.h"
+#include "proto/error_texts.h"
 
 namespace kv {
 namespace {
 
 bool Passes(int64_t use, int64_t limit) { return limit > 0 && use > limit; }
 
-template <typename... Args>
-absl::Status QuotaError(const Quota& quota, fmt::format_string<Args...> why, Args&&... args) {
+absl::Status QuotaError(const Quota& quota, std::string_view why, std::string_view step,
+                        std::string_view flag) {
   return kQuotaExceededTag.AddTo(
-      MakeStatus(absl::StatusCode::kResourceExhausted, "quota exceeded for prefix \"{}\": {}",
-                 absl::CHexEscape(quota.prefix), fmt::format(why, std::forward<Args>(args)...)),
+      MakeStatus(absl::StatusCode::kResourceExhausted,
+                 "quota exceeded for prefix \"{}\": {}{}{}, or have root raise {} with \"kvctl "
+                 "quota set\"",
+                 absl::CHexEscape(quota.prefix), why, kBeforeAdviceText, step, flag),
       quota.prefix);
 }
 
@@ -28,9 +31,9 @@ absl::Status BytesError(const Quotas::Entry& quota, const QuotaUse& use, int64_t
                      : use.live_bytes + more > quota.bytes ? "delete keys and compact the history"
                                                            : "compact the history";
   return QuotaError(quota,
-                    "it uses {} of {} bytes, and the request needs {} more; {}; nothing was "
-                    "changed; {}, or have root raise --bytes with \"kvctl quota set\"",
-                    use.bytes(), quota.bytes, more, share, step);
+                    fmt::format("it uses {} of {} bytes, and the request needs {} more; {}",
+                                use.bytes(), quota.bytes, more, share),
+                    step, "--bytes");
 }
 
 absl::Status CheckDemand(const Quotas::Entry& quota, const QuotaUse& use, const ReadSource& source,
@@ -51,10 +54,10 @@ absl::Status CheckDemand(const Quotas::Entry& quota, const QuotaUse& use, const 
     if (seen.insert(key).second && old != nullptr) --keys;
   }
   if (keys <= 0 || !Passes(use.keys + keys, quota.keys)) return absl::OkStatus();
-  return QuotaError(quota,
-                    "it has {} of {} keys, and the request adds {}; nothing was changed; delete "
-                    "keys, or have root raise --keys with \"kvctl quota set\"",
-                    use.keys, quota.keys, keys);
+  return QuotaError(
+      quota,
+      fmt::format("it has {} of {} keys, and the request adds {}", use.keys, quota.keys, keys),
+      "delete keys", "--keys");
 }
 
 }  // namespace
@@ -96,10 +99,8 @@ absl::Status CheckNoRateApplies(const Quotas& quotas, const Writes& writes) {
 }
 
 absl::Status RateError(const Quota& quota) {
-  return QuotaError(quota,
-                    "its limit of writes per second is {}; nothing was changed; retry after a "
-                    "pause, or have root raise --writes-per-second with \"kvctl quota set\"",
-                    quota.writes_per_second);
+  return QuotaError(quota, fmt::format("{} {}", kOverRateText, quota.writes_per_second),
+                    "retry after a pause", "--writes-per-second");
 }
 
 }  // namespace kv

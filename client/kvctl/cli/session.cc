@@ -23,6 +23,7 @@
 #include "client/kvctl/cli/password.h"
 #include "client/kvctl/output/progress_line.h"
 #include "client/kvctl/remote/survey.h"
+#include "proto/error_texts.h"
 #include "proto/etcd/errors.h"
 
 namespace kv::kvctl {
@@ -337,6 +338,10 @@ std::string ErrorText(const absl::Status& status, client::WriteOutcome outcome,
     text += ". Check --endpoints, and that the members are running";
   }
   return text;
+}
+
+bool IsOverRate(const absl::Status& status) {
+  return absl::IsResourceExhausted(status) && Text(status).find(kOverRateText) != std::string::npos;
 }
 
 void CatchInterrupts() {

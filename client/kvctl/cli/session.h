@@ -181,6 +181,9 @@ std::string ErrorText(const client::Answer<Response>& answer) {
   return ErrorText(answer.status, answer.outcome, answer.endpoint);
 }
 
+// Whether a quota's rate has refused a write. Commands with many writes then pause and retry.
+bool IsOverRate(const absl::Status& status);
+
 // Gives an error the exit code 1, whatever code the server has sent.
 inline absl::Status AsGeneralError(const absl::Status& status) {
   return status.ok() ? status : absl::UnknownError(Text(status));

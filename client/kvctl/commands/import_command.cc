@@ -209,7 +209,7 @@ class Import {
     // A put with an unknown outcome can be repeated, because it writes the same value.
     bool again = answer.outcome == client::WriteOutcome::kUnknown ||
                  absl::IsUnavailable(answer.status) || absl::IsDeadlineExceeded(answer.status) ||
-                 text == api::Error::kTooManyRequests.text;
+                 text == api::Error::kTooManyRequests.text || IsOverRate(answer.status);
     if (again) {
       last_error_ = answer.endpoint + ": " + text;
       retries_.push_back({.due = Clock::now() + kRetryPause, .put = std::move(put)});

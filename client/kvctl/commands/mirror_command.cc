@@ -112,10 +112,11 @@ class OrderedWriter {
                                                  bool idempotent) const {
     for (;;) {
       auto answer = to_->CallAndWait(method, request, call_);
-      const bool again =
-          answer.outcome == client::WriteOutcome::kUnknown
-              ? idempotent
-              : absl::IsUnavailable(answer.status) || absl::IsDeadlineExceeded(answer.status);
+      const bool again = answer.outcome == client::WriteOutcome::kUnknown
+                             ? idempotent
+                             : absl::IsUnavailable(answer.status) ||
+                                   absl::IsDeadlineExceeded(answer.status) ||
+                                   IsOverRate(answer.status);
       if (!again || Clock::now() >= until_) return answer;
       std::this_thread::sleep_for(kRetryInterval);
     }

@@ -14,13 +14,16 @@
 #include <utility>
 #include <vector>
 
+#include "absl/time/clock.h"
 #include "base/quoting.h"
+#include "client/admin_methods.h"
 #include "client/kvctl/cli/requests.h"
 #include "client/kvctl/commands/commands.h"
 #include "client/kvctl/offline/replay_job.h"
 #include "client/kvctl/remote/key_changes.h"
 #include "client/kvctl/remote/pages.h"
 #include "client/kvctl/remote/store_queries.h"
+#include "proto/error_texts.h"
 
 namespace kv::kvctl {
 namespace {
@@ -29,6 +32,7 @@ constexpr int64_t kPlanLinesMax = 20;  // The plan lists this many keys, or all 
 // Transaction limits that fit the server's defaults. etcd counts nested operations twice.
 constexpr size_t kRevertKeysAtOnce = 64;
 constexpr size_t kRevertBytesAtOnce = 512 << 10;
+constexpr absl::Duration kOverRatePause = absl::Milliseconds(100);
 
 // What revert does with a key. kLeaseGone and kChangedMeanwhile leave the key unchanged.
 enum Action : size_t { kRestore, kReset, kDelete, kLeaseGone, kChangedMeanwhile, kActions };
@@ -58,6 +62,35 @@ struct GuardedWrite {
   pb::TxnRequest txn;
 
   const std::string& key() const { return txn.compare(0).key(); }
+};
+
+// What the plan adds to the use of one quota.
+struct QuotaNeed {
+  kvd::v1::QuotaStatus use;
+  Tally keys = {};
+  int64_t put_bytes = 0;
+  int64_t deletion_bytes = 0;
+
+  void Add(Action action, const KeyChange& change) {
+    if (!change.key().starts_with(use.quota().prefix())) return;
+    ++keys[action];
+    if (action == kDelete) deletion_bytes += VersionBytes(change.key(), 0);
+    if (action == kRestore || action == kReset)
+      put_bytes += VersionBytes(change.key(), change.before->value().size());
+  }
+
+  // The flags for the limits that are surely too low. Their values suffice in any order of writes.
+  std::string HigherLimits() {
+    const auto passes = [](int64_t used, int64_t more, int64_t limit) {
+      return limit > 0 && more > 0 && used + more > limit;
+    };
+    std::string flags;
+    if (passes(use.bytes(), put_bytes, use.quota().bytes()))
+      flags += fmt::format(" --bytes={}", use.bytes() + put_bytes + deletion_bytes);
+    if (passes(use.keys(), keys[kRestore] - keys[kDelete], use.quota().keys()))
+      flags += fmt::format(" --keys={}", use.keys() + keys[kRestore]);
+    return flags;
+  }
 };
 
 class Revert {
@@ -118,8 +151,13 @@ class Revert {
       return InvalidArgument("revision {} does not exist yet; the latest one is {}",
                              range_.revision(), latest_);
     }
-    RETURN_IF_ERROR(Visit([this](Action action, const KeyChange& change) {
+    // An error is ignored, because etcd has no quotas, and the server checks each write anyway.
+    const auto listed = client_->CallAndWait(client::kQuotaList, {}, session_.call_options());
+    std::vector<QuotaNeed> needs;
+    for (const auto& use : listed.response.quotas()) needs.push_back({.use = use});
+    RETURN_IF_ERROR(Visit([&](Action action, const KeyChange& change) {
       ++planned_[action];
+      for (QuotaNeed& need : needs) need.Add(action, change);
       if (dry_run() || planned_.written() + planned_.left_alone() <= kPlanLinesMax)
         PrintStep(action, change);
       return absl::OkStatus();
@@ -144,7 +182,24 @@ class Revert {
                       "such keys without one",
                       CountOfKeys(planned_[kLeaseGone])));
     }
-    return absl::OkStatus();
+    std::string steps;
+    for (QuotaNeed& need : needs) {
+      if (need.HigherLimits().empty()) continue;
+      steps += fmt::format("\n  {} {}{}",
+                           need.use.declared() ? "in the members' setting `quotas`:"
+                                               : session_.command_line() + " quota set",
+                           ShellQuoted(need.use.quota().prefix()), need.HigherLimits());
+    }
+    if (steps.empty()) return absl::OkStatus();
+    return FailedPrecondition(
+        "the plan exceeds a quota, so nothing was changed.{} Have root raise the quota at least "
+        "this far, and run the command again:{}",
+        CompactionWarning(), steps);
+  }
+
+  // The usual advice for a full quota or store is a compaction, which would destroy the old keys.
+  const char* CompactionWarning() const {
+    return backup_ != nullptr ? "" : " Do not compact the history, because the old keys are in it.";
   }
 
   Outcome Write() {
@@ -172,8 +227,9 @@ class Revert {
       text += fmt::format(", and left {} alone", CountOfKeys(done_.left_alone()));
     PrintResult(arguments_, text + ".\n", done_.Fields());
     if (done_.written() > 0) PrintUndo(session_, arguments_, latest_);
-    if (!status.ok()) return Fail(kError, Text(status) + "; the revert is incomplete");
-    return done_.left_alone() == 0 ? kOk : kError;
+    if (status.ok()) return done_.left_alone() == 0 ? kOk : kError;
+    return Fail(kError,
+                fmt::format("{}; the revert is incomplete.{}", Text(status), CompactionWarning()));
   }
 
   bool only_missing() const { return arguments_.only_missing; }
@@ -285,8 +341,12 @@ class Revert {
     pb::TxnRequest request;
     for (const GuardedWrite& write : writes)
       *request.add_success()->mutable_request_txn() = write.txn;
-    const auto answer = client_->CallAndWait(client::kTxn, request, session_.call_options());
+    client::Answer<pb::TxnResponse> answer;
     const absl::Status& status = answer.status;
+    do {
+      answer = client_->CallAndWait(client::kTxn, request, session_.call_options());
+      if (IsOverRate(status)) absl::SleepFor(kOverRatePause);
+    } while (IsOverRate(status) && writes.size() == 1 && !Interrupted());
     // If the batch exceeds a limit or a lease has just expired, retry each half separately.
     if (writes.size() > 1 && answer.outcome == client::WriteOutcome::kNotDone &&
         (absl::IsInvalidArgument(status) || absl::IsResourceExhausted(status) ||
@@ -297,6 +357,10 @@ class Revert {
     if (absl::IsNotFound(status)) {
       LeaveAlone(writes[0], kLeaseGone, "its lease is gone");
       return absl::OkStatus();
+    }
+    if (absl::IsResourceExhausted(status) && answer.outcome == client::WriteOutcome::kNotDone) {
+      return FailedPrecondition("{}; raise that limit, and run the command again",
+                                Text(status).substr(0, Text(status).find(kBeforeAdviceText)));
     }
     RETURN_IF_ERROR(StatusOf(answer));
     if (answer.response.responses_size() != std::ssize(writes)) {

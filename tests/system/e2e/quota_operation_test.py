@@ -1,7 +1,9 @@
 """How an operator sets, declares and monitors quotas. quota_test.py tests their enforcement."""
 
+import base64
 import json
 import re
+import shlex
 import signal
 import subprocess
 
@@ -137,3 +139,84 @@ def test_a_backup_in_the_format_of_etcd_warns_that_it_lacks_the_quotas(new_clust
     for name in "without", "with":
         converted = cluster.kvctl("snapshot", "convert", "--to=etcd", f"{folder}/{name}", f"{folder}/{name}.db")
         assert (warning in converted.stderr) == (name == "with")
+
+
+def import_keys(cluster, count, size=900):
+    """Writes keys below /a/. Returns the command that reverts to this state."""
+    pairs = ({"key": b"/a/%03d" % number, "value": b"x" * size} for number in range(count))
+    lines = (json.dumps({name: base64.b64encode(text).decode() for name, text in pair.items()}) for pair in pairs)
+    cluster.kvctl("import", "-", stdin="\n".join(lines) + "\n")
+    return "revert", "/a/", "--prefix", f"--rev={cluster.members[0].status()['header']['revision']}"
+
+
+def count_keys(cluster):
+    return len(cluster.kvctl("get", "/a/", "--prefix", "--keys-only").stdout.split())
+
+
+@pytest.mark.parametrize("limit", ["--bytes=100kB", "--keys=50"])
+def test_a_revert_beyond_a_quota_writes_nothing_and_names_the_limit(new_cluster, limit):
+    cluster = new_cluster(1).start()
+    cluster.kvctl("quota", "set", "/a/", "--bytes=1MB")
+    cluster.kvctl("quota", "set", "/other/", "--bytes=1")
+    revert = import_keys(cluster, 80)
+    cluster.kvctl("del", "/a/", "--prefix")
+    cluster.kvctl("quota", "set", "/a/", limit)
+    refused = cluster.kvctl(*revert, check=False)
+    assert (refused.returncode, count_keys(cluster)) == (1, 0)
+    assert "Do not compact" in refused.stderr
+    (advice,) = re.findall("quota set .*", refused.stderr)
+    cluster.kvctl(*shlex.split(advice))
+    cluster.kvctl(*revert)
+    assert count_keys(cluster) == 80
+
+    cluster.kvctl("quota", "set", "/a/", "--bytes=1", "--keys=1")
+    cluster.kvctl("revert", "/a/", "--prefix", "--rev=1")  # A full quota refuses no deletion.
+    assert count_keys(cluster) == 0
+
+
+def test_a_revert_that_meets_a_hidden_quota_advises_no_compaction(new_cluster):
+    cluster = new_cluster(1, ["--bcrypt-cost=4"]).start()
+    cluster.kvctl("quota", "set", "/", "--bytes=100kB")
+    revert = *import_keys(cluster, 80), "--user=a:a"
+    cluster.kvctl("del", "/a/", "--prefix")
+    for command in (
+        "user add root:root",
+        "user add a:a",
+        "role add a",
+        "role grant-permission a readwrite /a/ --prefix",
+        "user grant-role a a",
+        "auth enable",
+    ):
+        cluster.kvctl(*command.split())
+    error = cluster.kvctl(*revert, check=False).stderr
+    assert re.search("quota exceeded.*raise that limit.*incomplete. Do not compact", error)
+    assert error.count("compact") == 1
+    cluster.kvctl("quota", "set", "/", "--bytes=1MB", "--user=root:root")
+    assert "Reverted 63 keys" in cluster.kvctl(*revert).stdout
+
+
+def test_a_revert_in_a_full_store_warns_against_a_compaction(new_cluster):
+    cluster = new_cluster(1).start()
+    (member,) = cluster.members
+    revert = import_keys(cluster, 3)
+    cluster.kvctl("del", "/a/", "--prefix")
+    member.stop()
+    member.start("--quota-backend-bytes=1")
+    await_condition("a full store", lambda: "space exceeded" in cluster.kvctl("put", "k", "v", check=False).stderr)
+    assert re.search("space exceeded; raise that limit.*Do not compact", cluster.kvctl(*revert, check=False).stderr)
+    member.stop()
+    member.start()
+    await_condition("the end of the alarm", lambda: cluster.kvctl("alarm", "disarm", check=False).returncode == 0)
+    cluster.kvctl(*revert)
+    assert count_keys(cluster) == 3
+
+
+def test_import_revert_and_mirror_wait_at_a_rate(new_cluster):
+    cluster, copy = new_cluster(1).start(), new_cluster(1).start()
+    for each in cluster, copy:
+        each.kvctl("quota", "set", "/a/", "--writes-per-second=100")
+    revert = import_keys(cluster, 200, size=1)
+    cluster.kvctl("del", "/a/", "--prefix")
+    cluster.kvctl(*revert)
+    with Holder(cluster, "make-mirror", copy.endpoints):
+        await_condition("all keys in the mirror", lambda: count_keys(copy) == 200)

@@ -36,7 +36,6 @@ void GrpcStream::OnHeader(api::Http2Stream&, std::string_view name, std::string_
   } else if (name == ":status") {
     http_status_ = value;
   } else if (name == "grpc-status") {
-    grpc_status_ = static_cast<int>(absl::StatusCode::kUnknown);
     std::from_chars(value.data(), value.data() + value.size(), grpc_status_);
   } else if (name == "grpc-message") {
     grpc_message_ = value;

@@ -74,7 +74,7 @@ class GrpcStream final : private api::Http2Endpoint::Owner {
   // The values from the headers and trailers of the other end.
   std::string path_;
   std::string http_status_;
-  int grpc_status_ = 0;
+  int grpc_status_ = static_cast<int>(absl::StatusCode::kUnknown);  // If it is missing or invalid.
   std::string grpc_message_;
 
   bool accepted_ = false;

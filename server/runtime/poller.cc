@@ -3,6 +3,8 @@
 #include <sys/eventfd.h>
 
 #include <algorithm>
+#include <cerrno>
+#include <cstring>
 #include <span>
 
 #include "base/check.h"
@@ -18,7 +20,9 @@ Poller::Poller()
 
 void Poller::Control(int operation, int socket, uint32_t events, uint64_t id) const {
   epoll_event event{.events = events, .data = {.u64 = id}};
-  epoll_ctl(epoll_.get(), operation, socket, &event);
+  // Without its events, a socket would hang silently. A failed removal loses no event.
+  KV_CHECK(epoll_ctl(epoll_.get(), operation, socket, &event) == 0 || operation == EPOLL_CTL_DEL,
+           std::string(std::strerror(errno)) + "; check the memory and fs.epoll.max_user_watches");
 }
 
 std::unique_ptr<SocketWatch> Poller::Watch(int socket, uint32_t events, Ready ready) {

@@ -133,6 +133,14 @@ TEST_CASE("a message that is too long, and bytes that are no HTTP/2, end the con
   CHECK((third.closed() && !third.closed()->ok()));
 }
 
+TEST_CASE("a response that ends without a gRPC status is an error") {
+  Call call(1);
+  call.Run();
+  // An empty DATA frame that ends stream 1.
+  REQUIRE(call.caller.Receive({"\0\0\0\0\1\0\0\0\1", 9}).ok());
+  CHECK(absl::IsUnknown(call.caller.closed().value()));
+}
+
 TEST_CASE("random and damaged bytes never end the process") {
   for (uint64_t seed = 1; seed <= 300; ++seed) {
     raft::SplitMix64 chance(seed);

@@ -387,6 +387,35 @@ def test_the_operator_keeps_the_old_history(split, new_cluster):
     split.check_healed(cluster, ["both", "old", "third"])
 
 
+def test_the_correction_of_a_quota_is_no_fork(stack):
+    cluster = stack.enter_context(joiners()).start()
+    a, b, c = cluster.members
+
+    def use():
+        return json.loads(cluster.kvctl("quota", "list", "-w", "json").stdout)["quotas"][0]
+
+    cluster.kvctl("quota", "set", "/a/", "--bytes=1MB")
+    put(c, "/a/k")
+    revision = put(c, "/a/k")
+    await_condition("the measured history", lambda: int(use().get("history_bytes", 0)) > 0)
+    cluster.await_caught_up()
+    c.stop()
+    cluster.await_healthy([a, b])
+    cluster.kvctl("compaction", str(revision))
+    await_condition("the correction", lambda: int(use().get("history_bytes", 0)) == 0)
+    a.kill()
+    b.kill()
+    c.start()
+    flag = force_flag(await_plan([c], "--force-new-cluster="))
+    c.kill()
+    c.start(flag)
+    put(c, "new")
+    a.start()
+    a.await_log("asks to join the new cluster|has forked")
+    assert "has forked" not in a.log()
+    a.await_exit()
+
+
 def test_a_process_that_does_not_serve_reports_what_it_waits_for():
     with joiners() as cluster:
         first, second, third = cluster.members

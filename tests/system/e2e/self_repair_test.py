@@ -143,6 +143,17 @@ def test_a_listed_member_that_loses_its_identity_prints_the_commands(new_cluster
     await_sound(cluster)
 
 
+def test_a_member_restarts_itself_after_its_program_was_replaced(new_cluster):
+    cluster = new_cluster()
+    original, cluster.program = cluster.program, cluster.folder / "kvd"
+    shutil.copy(original, cluster.program)
+    fill(cluster.start())
+    cluster.program.unlink()
+    shutil.copy(original, cluster.program)
+    (follower_of(cluster).data_dir / "identity").unlink()
+    assert "identity is missing" in await_advice(cluster, "must not vote again")
+
+
 def test_a_single_member_serves_what_it_can_and_names_its_backup(new_cluster):
     cluster = new_cluster(1)
     cluster.flags = [f"--backup-url=file://{cluster.folder}/backup", "--backup-interval=100ms"]

@@ -6,6 +6,7 @@
 #include <algorithm>
 #include <cmath>
 #include <map>
+#include <set>
 #include <string>
 #include <tuple>
 #include <utility>
@@ -13,6 +14,7 @@
 
 #include "absl/strings/escaping.h"
 #include "base/log_limit.h"
+#include "base/text.h"
 #include "proto/quota_share.h"
 #include "server/replica/forward.h"
 #include "storage/disk/disk_space.h"
@@ -359,20 +361,37 @@ void CheckBackupIsShared(Cluster& cluster) {
   }
 }
 
-void CheckLists(size_t voters, Cluster& cluster) {
-  std::map<std::string, std::vector<std::string>> lists;
+size_t CountListed(std::string_view list) {
+  std::set<std::string> names;  // A name is repeated for each of its URLs.
+  for (const std::string& entry : SplitAtCommas(list)) names.insert(Split(entry, '=').front());
+  return names.size();
+}
+
+// Empty disks ask only the listed machines before they create a cluster. Counting them is enough,
+// because a listed machine that is gone does not answer, and that prevents a new cluster.
+void CheckLists(Cluster& cluster) {
+  std::set<std::string> all;  // A member and its replacement have the same name.
+  std::map<std::string, std::vector<std::string>> lists, founders;
   for (const MemberStatus& member : cluster.members()) {
+    all.insert(member.name());
+    founders[member.settings().initial_cluster()].push_back(member.name());
     if (!member.settings().join().empty()) lists[member.settings().join()].push_back(member.name());
   }
-  for (const auto& [list, names] : lists) {
-    const auto listed = static_cast<size_t>(std::ranges::count(list, ',')) + 1;
-    if (listed > voters / 2) continue;
+  const auto check = [&](const char* flag, size_t listed, const auto& names, const char* step) {
+    if (listed >= all.size()) return;
     AddProblem(cluster, Problem::WARNING,
-               fmt::format("--join lists only {} of {} voters on {}", listed, voters,
+               fmt::format("{} lists only {} of {} members on {}", flag, listed, all.size(),
                            fmt::join(names, " and ")),
-               "If the listed members lose their disks, they can create a second cluster. List all "
-               "members in `--join`, and restart the changed ones, one at a time.");
+               fmt::format("If the listed members lose their disks, they create a second, empty "
+                           "cluster. {}, and restart the changed members, one at a time.",
+                           step));
+  };
+  for (const auto& [list, names] : founders) {
+    if (names.size() != CountListed(list)) continue;  // All founders must have the same list.
+    check("--initial-cluster", names.size(), names, "Give them `--initial-cluster-state=existing`");
   }
+  for (const auto& [list, names] : lists)
+    check("--join", CountListed(list), names, "List all voters and learners in `--join`");
   if (lists.size() < 2) return;
   std::vector<std::string> parts;
   for (const auto& [list, names] : lists) {
@@ -418,7 +437,7 @@ void Diagnose(const raft::Members& members, Cluster& cluster, const HistoryShare
   }
   CheckBackup(cluster);
   CheckBackupIsShared(cluster);
-  CheckLists(members.voters.size(), cluster);
+  CheckLists(cluster);
 }
 
 void DiagnoseClients(Cluster& cluster, bool names_clients) {

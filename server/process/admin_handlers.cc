@@ -152,7 +152,13 @@ bool NeedsTls(const std::vector<Url>& ports) {
 
 kvd::v1::MemberSettings SettingsOf(const Config& config) {
   kvd::v1::MemberSettings settings;
-  if (config.node.discovery) settings.set_join(cluster::ListText(config.node.discovery->slots));
+  if (config.node.discovery) {
+    settings.set_join(cluster::ListText(config.node.discovery->slots));
+  } else if (!config.node.initial_cluster_exists && !config.as_etcd) {
+    // As etcd, a tool owns the flags. For example, kubeadm's first machine always lists only
+    // itself.
+    settings.set_initial_cluster(cluster::ListText(config.node.initial_cluster));
+  }
   const api::AutoCompaction& compaction = config.services.auto_compaction;
   settings.set_auto_compaction(compaction.period > absl::ZeroDuration() ||
                                compaction.revisions > 0);

@@ -11,7 +11,7 @@ from kvdtest.backups import backup, flags, new_key, replace, write
 from kvdtest.certificates import Authority, write_secret
 from kvdtest.cluster import await_condition, fetch, with_mounts
 from kvdtest.environment import ROOT
-from kvdtest.members import joiners
+from kvdtest.members import join, joiners
 from kvdtest.s3_servers import FakeS3
 from kvdtest.statefulset import Pods
 
@@ -49,6 +49,37 @@ def test_status_shows_lists_that_differ(stack):
     restart(m2, f"--join={wrong}")
     warning = f"Warning: the members differ in --join: {right} on m1; {wrong} on m2\n"
     await_condition("the warning", lambda: warning in cluster.kvctl("status", check=False).stderr)
+
+
+def await_short_list(cluster, warning):
+    """Returns the warnings of the status once they include this one."""
+    return await_condition(warning, lambda: warning in (text := cluster.kvctl("status", check=False).stderr) and text)
+
+
+def test_status_warns_of_learners_that_join_does_not_list(stack):
+    cluster = stack.enter_context(joiners(5, flags=["--max-voters=3", "--standby-learners"]))
+    everybody, cluster.listed = cluster.listed, cluster.listed[:3]
+    for member in cluster.members:
+        member.start()
+    assert "List all voters and learners" in await_short_list(cluster, "--join lists only 3 of 5 members")
+    cluster.listed = everybody
+    for member in cluster.members:
+        member.stop()
+        member.start()
+        await_condition(f"the return of {member.name}", member.status)
+    await_condition("no problem", lambda: status(member).get("members") and problems(member) == [])
+
+
+def test_status_warns_of_founders_that_would_not_ask_an_added_member(new_cluster):
+    cluster = new_cluster(1).start()
+    (founder,) = cluster.members
+    assert "lists only" not in cluster.status().stderr
+    founder.arguments = founder.arguments().copy
+    join(cluster, "added", "--learner")
+    text = await_short_list(cluster, "--initial-cluster lists only 1 of 2 members on m1")
+    founder.stop()
+    founder.start(re.search("Give them `(.*?)`", text)[1])
+    await_condition("no problem", lambda: status(founder).get("members") and problems(founder) == [])
 
 
 def test_status_names_the_member_with_another_root_password(new_cluster):

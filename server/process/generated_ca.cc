@@ -17,7 +17,6 @@ constexpr char kCaCertificate[] = "ca.crt";
 constexpr char kCaKey[] = "ca.key";
 constexpr absl::Duration kYear = absl::Hours(365 * 24);
 constexpr int kCaYears = 10;
-constexpr int kTicksPerPoll = 10;
 
 }  // namespace
 
@@ -36,6 +35,11 @@ void GeneratedCa::OnSecret(absl::StatusOr<kube::Secret::Content> secret) {
     return stored.Publish(kCaCertificate, ca_[kCaCertificate],
                           OnLoop(parts_.loop, std::bind_front(&GeneratedCa::Finish, this)));
   }
+  if (ca_.empty() && ticks_to_create_ > 0) {
+    cluster::MarkerStore* const marker = parts_.platform.marker.get();
+    if (marker == nullptr) return OnMarker(cluster::Marker());
+    return marker->Read(OnLoop(parts_.loop, std::bind_front(&GeneratedCa::OnMarker, this)));
+  }
   secret->data = ca_;  // If the Secret was emptied, a new CA would lock the clients out.
   if (ca_.empty()) {
     // The name is unique, because OpenSSL tries only one of the trusted CAs with the same name.
@@ -48,6 +52,18 @@ void GeneratedCa::OnSecret(absl::StatusOr<kube::Secret::Content> secret) {
     secret->data = {{kCaCertificate, made->certificate}, {kCaKey, made->key}};
   }
   stored.Write(*secret, OnLoop(parts_.loop, std::bind_front(&GeneratedCa::OnSecret, this)));
+}
+
+// Called when a process without the CA finds the Secret empty. If a cluster or a certificate
+// exists, other members may have the CA, and get the time to write it back.
+void GeneratedCa::OnMarker(const absl::StatusOr<cluster::Marker>& marker) {
+  if (!marker.ok()) return Finish(marker.status());
+  if (marker->phase != cluster::Marker::Phase::kFormed && parts_.port.context() == nullptr) {
+    ticks_to_create_ = 0;
+    return Finish(absl::OkStatus());
+  }
+  Finish(absl::NotFoundError("it is empty, and gets a new CA unless a member restores it soon"));
+  ticks_to_create_ -= ticks_to_poll_;
 }
 
 absl::Status GeneratedCa::Sign(Entries ca) {

@@ -33,16 +33,19 @@ class GeneratedCa {
 
  private:
   using Entries = std::map<std::string, std::string>;
+  static constexpr int kTicksPerPoll = 10;
 
   // The steps of one poll.
   void OnSecret(absl::StatusOr<kube::Secret::Content> secret);
+  void OnMarker(const absl::StatusOr<cluster::Marker>& marker);
   absl::Status Sign(Entries ca);
   void Finish(const absl::Status& result);
 
   const Parts parts_;
   Entries ca_;  // The CA that has signed the port's certificate in this process.
   absl::Time renew_at_ = absl::InfinitePast();
-  int ticks_to_poll_ = 1;  // It is 0 during a poll.
+  int ticks_to_poll_ = 1;                    // It is 0 during a poll.
+  int ticks_to_create_ = 3 * kTicksPerPoll;  // How long the Secret must still stay empty.
   std::string warning_;
 };
 

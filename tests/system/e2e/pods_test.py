@@ -312,6 +312,18 @@ def test_a_founder_names_the_command_that_finishes_a_stuck_update():
         await_condition("the end of the advice", lambda: "kvd-0" in (text := waits()) and "kubectl" not in text)
 
 
+def test_a_ca_that_no_member_has_is_replaced():
+    with Pods(
+        1, ["--listen-client-urls=https://{endpoint}", "--auto-tls", "--auto-tls-secret-name=kvd-auto-ca"]
+    ) as pods:
+        pods.tend()
+        first = await_condition("the published CA", lambda: pods.published_ca.get("data"))
+        pods.pod(0).kill()
+        del pods.ca_secret["data"]
+        pods.tend()
+        await_condition("a new CA", lambda: pods.published_ca["data"] != first, timeout=120)
+
+
 def test_members_share_a_generated_ca(folder):
     flags = ["--listen-client-urls=https://{endpoint}", "--auto-tls", "--auto-tls-secret-name=kvd-auto-ca"]
     with Pods(3, flags) as pods:
@@ -333,6 +345,19 @@ def test_members_share_a_generated_ca(folder):
 
         stored = pods.ca_secret.pop("data")
         await_condition("the same CA in the emptied Secret", lambda: pods.ca_secret.get("data") == stored)
+
+        # A restarted member and a new one find the Secret empty before the members that have the CA.
+        pods.pod(0).kill()
+        for slot in 1, 2:
+            pods.pod(slot).signal(signal.SIGSTOP)
+        del pods.ca_secret["data"]
+        for pod in pods.pod(0), pods.pod(3):
+            pods.run(pod)
+            await_condition("a poll", lambda: "data" in pods.ca_secret or "unless a member restores" in pod.log())
+        pods.members.pop().kill()
+        for slot in 1, 2:
+            pods.pod(slot).signal(signal.SIGCONT)
+        assert await_condition("a CA", lambda: pods.ca_secret.get("data")) == stored
 
         pods.api_refuses = 503
         pods.pod(0).kill()

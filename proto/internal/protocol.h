@@ -10,7 +10,6 @@
 
 namespace kv {
 
-// Protocol 1 is refused: only development builds spoke it, and they applied commands differently.
 inline constexpr uint32_t kProtocolMin = 2;
 inline constexpr uint32_t kProtocolMax = 2;
 
@@ -19,11 +18,9 @@ inline constexpr uint32_t kProtocolMax = 2;
 inline absl::Status CheckProtocol(uint32_t min, uint32_t max) {
   if (max >= kProtocolMin && min <= kProtocolMax) return absl::OkStatus();
   return absl::FailedPreconditionError(
-      fmt::format("speaks protocols {} to {}, but this kvd speaks {} to {}; {}", min, max,
-                  kProtocolMin, kProtocolMax,
-                  max < 2 ? "it is a development build; run this kvd there, with an empty data "
-                            "directory"
-                          : "upgrade the older one, one release at a time"));
+      fmt::format("speaks protocols {} to {}, but this kvd speaks {} to {}; upgrade the older one, "
+                  "one release at a time",
+                  min, max, kProtocolMin, kProtocolMax));
 }
 
 }  // namespace kv

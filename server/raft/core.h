@@ -299,7 +299,6 @@ class Core {
   HardState hard_state() const { return hard_state_; }
   Index commit() const { return commit_; }
   Index applied() const { return applied_; }
-  WriteId last_write() const { return last_write_; }
   WriteId persisted() const { return persisted_; }
   const Log& log() const { return log_; }
   const Members& members() const { return log_.members(); }

@@ -189,7 +189,7 @@ TEST_CASE("a copied data directory and another protocol are named") {
   CHECK(HasText(bootstrap.Missing().front(), "speaks protocol"));
   future.protocol_min = future.protocol_max = 1;
   bootstrap.OnHelloResponse("a", 1, future);
-  CHECK(HasText(bootstrap.Missing().front(), "it is a development build"));
+  CHECK(HasText(bootstrap.Missing().front(), "speaks protocols 1 to 1"));
 
   NodeStatus removed = Bootstrap(ListOptions("a"), other, 3).node_status();
   removed.state = State::kRemoved;

@@ -132,8 +132,7 @@ absl::StatusOr<HttpClient::Response> HttpClient::Send(const Request& request) co
   if (result == CURLE_OK) result = Perform(session, transfer.get(), options_.cancelled);
   ReturnSession(session);
   if (result == CURLE_WRITE_ERROR) {
-    return MakeStatus(absl::StatusCode::kUnavailable, "the response is larger than {} bytes",
-                      body.bytes_max);
+    return Unavailable("the response is larger than {} bytes", body.bytes_max);
   }
   if (result != CURLE_OK) {
     const std::string why = error[0] != 0 ? error.data() : curl_easy_strerror(result);

@@ -16,26 +16,24 @@ absl::Status ReadMemberList(std::string_view text, std::vector<ListedMember>& ta
   for (const std::string_view entry : SplitAtCommas(text)) {
     const size_t equals = entry.find('=');
     if (equals == std::string_view::npos) {
-      return absl::InvalidArgumentError(
-          fmt::format("\"{}\" must be name=http://host:port; separate members with commas", entry));
+      return InvalidArgument("\"{}\" must be name=http://host:port; separate members with commas",
+                             entry);
     }
     const std::string name(entry.substr(0, equals));
     if (absl::Status status = CheckName(name); !status.ok()) {
-      return absl::InvalidArgumentError(fmt::format("the name \"{}\" {}", name, Message(status)));
+      return InvalidArgument("the name \"{}\" {}", name, Message(status));
     }
     ASSIGN_OR_RETURN(const Url url, ReadUrl(Trim(entry.substr(equals + 1))));
     const auto [owner, added] = owners.emplace(url, name);
     if (owner->second != name) {
-      return absl::InvalidArgumentError(
-          fmt::format("{} is listed for both \"{}\" and \"{}\"; use different URLs", url.Text(),
-                      owner->second, name));
+      return InvalidArgument("{} is listed for both \"{}\" and \"{}\"; use different URLs",
+                             url.Text(), owner->second, name);
     }
     if (added) listed[name].push_back(url);
   }
   if (listed.empty()) return absl::InvalidArgumentError("must list a member");
   if (listed.size() > kListedMembersMax) {
-    return absl::InvalidArgumentError(
-        fmt::format("must list at most {} members; add others later", kListedMembersMax));
+    return InvalidArgument("must list at most {} members; add others later", kListedMembersMax);
   }
   target.clear();
   for (auto& [name, urls] : listed) {
@@ -49,7 +47,7 @@ absl::StatusOr<Url> ReadUrl(std::string_view text) {
   absl::StatusOr<Url> url = ParseUrlOrSocket(text, /*port_min=*/0);
   if (url.ok() && url->scheme != Url::Scheme::kNone) return url;
   const std::string_view what = url.ok() ? "is not an http URL" : Message(url.status());
-  return absl::InvalidArgumentError(fmt::format("\"{}\" {}; write http://host:port", text, what));
+  return InvalidArgument("\"{}\" {}; write http://host:port", text, what);
 }
 
 absl::Status CheckName(std::string_view name) {
@@ -59,8 +57,8 @@ absl::Status CheckName(std::string_view name) {
       std::ranges::none_of(
           name, [](unsigned char c) { return c < ' ' || c == 0x7f || c == ',' || c == '='; });
   if (good) return absl::OkStatus();
-  return absl::InvalidArgumentError(
-      fmt::format("must be 1 to {} bytes of printable UTF-8 without comma and =", kNameBytesMax));
+  return InvalidArgument("must be 1 to {} bytes of printable UTF-8 without comma and =",
+                         kNameBytesMax);
 }
 
 }  // namespace kv

@@ -35,8 +35,7 @@ bool LooksRandom(std::string_view key) {
 
 absl::StatusOr<SecretKey> ParseKey(const SecretKind& kind, absl::string_view line, size_t number) {
   const auto refuse = [&](std::string_view why) {
-    return MakeStatus(absl::StatusCode::kInvalidArgument, "key {} {}; make a key with \"{}\"",
-                      number, why, kind.command);
+    return InvalidArgument("key {} {}; make a key with \"{}\"", number, why, kind.command);
   };
   std::string key;
   const bool hexadecimal = std::ranges::all_of(line, absl::ascii_isxdigit);
@@ -77,9 +76,8 @@ absl::StatusOr<std::vector<SecretKey>> ParseSecret(const SecretKind& kind, std::
     keys.push_back(std::move(key));
   }
   if (!keys.empty() && keys.size() <= kind.keys_max) return keys;
-  return MakeStatus(absl::StatusCode::kInvalidArgument,
-                    "it has {} keys, but needs 1 to {}, one per line; make a key with \"{}\"",
-                    keys.size(), kind.keys_max, kind.command);
+  return InvalidArgument("it has {} keys, but needs 1 to {}, one per line; make a key with \"{}\"",
+                         keys.size(), kind.keys_max, kind.command);
 }
 
 }  // namespace kv

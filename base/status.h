@@ -18,10 +18,30 @@ absl::Status MakeStatus(absl::StatusCode code, fmt::format_string<Args...> forma
   return absl::Status(code, fmt::format(format, std::forward<Args>(args)...));
 }
 
-template <typename... Args>
-absl::Status FailedPrecondition(fmt::format_string<Args...> format, Args&&... args) {
-  return absl::FailedPreconditionError(fmt::format(format, std::forward<Args>(args)...));
-}
+// Functions that make an error with a fixed code. With several arguments, the first is a format.
+#define KV_DEFINE_ERROR(name, code)                                       \
+  inline absl::Status name(std::string_view message) {                    \
+    return {absl::StatusCode::code, {message.data(), message.size()}};    \
+  }                                                                       \
+  template <typename... Args>                                             \
+    requires(sizeof...(Args) > 0)                                         \
+  absl::Status name(fmt::format_string<Args...> format, Args&&... args) { \
+    return name(fmt::format(format, std::forward<Args>(args)...));        \
+  }
+KV_DEFINE_ERROR(Aborted, kAborted)
+KV_DEFINE_ERROR(AlreadyExists, kAlreadyExists)
+KV_DEFINE_ERROR(DataLoss, kDataLoss)
+KV_DEFINE_ERROR(FailedPrecondition, kFailedPrecondition)
+KV_DEFINE_ERROR(InternalError, kInternal)
+KV_DEFINE_ERROR(InvalidArgument, kInvalidArgument)
+KV_DEFINE_ERROR(NotFound, kNotFound)
+KV_DEFINE_ERROR(OutOfRange, kOutOfRange)
+KV_DEFINE_ERROR(PermissionDenied, kPermissionDenied)
+KV_DEFINE_ERROR(ResourceExhausted, kResourceExhausted)
+KV_DEFINE_ERROR(Unavailable, kUnavailable)
+KV_DEFINE_ERROR(Unimplemented, kUnimplemented)
+KV_DEFINE_ERROR(UnknownError, kUnknown)
+#undef KV_DEFINE_ERROR
 
 inline std::string_view Message(const absl::Status& status) {
   return {status.message().data(), status.message().size()};

@@ -96,10 +96,10 @@ bool Contains(std::string_view text, std::string_view part) {
 absl::Status CheckToken(const std::string& token) {
   const auto bad = std::ranges::find_if(token, [](char c) { return c < ' ' || c > '~'; });
   if (bad == token.end()) return absl::OkStatus();
-  return MakeStatus(Code::kInvalidArgument,
-                    "byte {} of the authentication token is {:#04x}; a token may contain only "
-                    "printable ASCII characters, and no line break",
-                    bad - token.begin() + 1, static_cast<unsigned char>(*bad));
+  return InvalidArgument(
+      "byte {} of the authentication token is {:#04x}; a token may contain only printable ASCII "
+      "characters, and no line break",
+      bad - token.begin() + 1, static_cast<unsigned char>(*bad));
 }
 
 // The error of a kvd process that is not a member yet (server/services/waiting_port.h). Nothing was
@@ -161,10 +161,10 @@ std::string StandardForm(std::string text) {
 absl::StatusOr<Target> ParseEndpoint(const std::string& endpoint, bool tls_by_default) {
   const absl::StatusOr<Url> url = ParseUrlOrSocket(StandardForm(endpoint));
   if (!url.ok()) {
-    return MakeStatus(Code::kInvalidArgument,
-                      "endpoint \"{}\" {}; write it as host:port, for example 127.0.0.1:2379 or "
-                      "https://db.example:2379",
-                      endpoint, Message(url.status()));
+    return InvalidArgument(
+        "endpoint \"{}\" {}; write it as host:port, for example 127.0.0.1:2379 or "
+        "https://db.example:2379",
+        endpoint, Message(url.status()));
   }
   return Target{.address = url->is_unix() ? "unix:" + url->host : url->HostPort(),
                 .url = *url,

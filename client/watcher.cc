@@ -139,7 +139,7 @@ std::optional<pb::WatchResponse> Watcher::Take(pb::WatchResponse response) {
     // A new cluster at the same address may never reach the revision. A moved one continues at it.
     const uint64_t before = std::exchange(cluster_id_, response.header().cluster_id());
     if (before != 0 && before != cluster_id_ && revision + 1 < request_.start_revision()) {
-      return End(MakeStatus(Code::kOutOfRange, "{}: another cluster answers now, at revision {}",
+      return End(OutOfRange("{}: another cluster answers now, at revision {}",
                             api::Error::kCompacted.text, revision),
                  std::move(response));
     }

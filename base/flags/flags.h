@@ -15,16 +15,6 @@
 
 namespace kv {
 
-// The error for wrong input of a user. With several arguments, the first one is a format.
-inline absl::Status InvalidArgument(const std::string& message) {
-  return absl::InvalidArgumentError(message);
-}
-template <typename... Args>
-  requires(sizeof...(Args) > 0)
-absl::Status InvalidArgument(fmt::format_string<Args...> format, Args&&... args) {
-  return InvalidArgument(fmt::format(format, std::forward<Args>(args)...));
-}
-
 namespace cli {
 
 enum class Type {

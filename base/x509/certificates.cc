@@ -29,8 +29,7 @@ Owned<BIO> Reader(const File& file) {
 int NoPassword(char*, int, int, void*) { return -1; }
 
 absl::Status Invalid(const File& file, std::string_view expected) {
-  return MakeStatus(absl::StatusCode::kInvalidArgument, "{} is not {} in PEM format ({})",
-                    file.path, expected, TakeError());
+  return InvalidArgument("{} is not {} in PEM format ({})", file.path, expected, TakeError());
 }
 
 template <typename Object>
@@ -74,7 +73,7 @@ std::string TakeError() {
 absl::StatusOr<File> ReadKeyFile(const std::string& path) {
   if (path.empty()) return File();
   const auto refuse = [&path](std::string_view why) {
-    return MakeStatus(absl::StatusCode::kInvalidArgument, "cannot read {}: {}", path, why);
+    return InvalidArgument("cannot read {}: {}", path, why);
   };
   // Without O_NONBLOCK, opening a named pipe waits for its writer.
   const Descriptor in(open(path.c_str(), O_RDONLY | O_CLOEXEC | O_NONBLOCK | O_NOCTTY));
@@ -126,9 +125,8 @@ absl::StatusOr<Chain> UseCertificate(SSL_CTX& side, const File& cert, const File
   ASSIGN_OR_RETURN(const Owned<EVP_PKEY> private_key, ParsePrivateKey(key));
   if (X509_check_private_key(chain.front().get(), private_key.get()) != 1) {
     ERR_clear_error();
-    return MakeStatus(absl::StatusCode::kInvalidArgument,
-                      "the private key in {} does not match the first certificate in {}", key.path,
-                      cert.path);
+    return InvalidArgument("the private key in {} does not match the first certificate in {}",
+                           key.path, cert.path);
   }
   bool used =
       SSL_CTX_use_cert_and_key(&side, chain.front().get(), private_key.get(), nullptr, 1) == 1;
@@ -139,9 +137,8 @@ absl::StatusOr<Chain> UseCertificate(SSL_CTX& side, const File& cert, const File
   const int code = ERR_GET_REASON(ERR_peek_error());
   const bool weak = code == SSL_R_EE_KEY_TOO_SMALL || code == SSL_R_CA_KEY_TOO_SMALL ||
                     code == SSL_R_CA_MD_TOO_WEAK;
-  return MakeStatus(absl::StatusCode::kInvalidArgument, "cannot use the certificate in {}: {}{}",
-                    cert.path, TakeError(),
-                    weak ? "; RSA keys need 2048 bits, and signatures need SHA-256" : "");
+  return InvalidArgument("cannot use the certificate in {}: {}{}", cert.path, TakeError(),
+                         weak ? "; RSA keys need 2048 bits, and signatures need SHA-256" : "");
 }
 
 std::string CommonName(const X509& certificate) {

@@ -67,8 +67,7 @@ absl::StatusOr<Signer> FindSigner(const File& certificates, const File& key) {
     }
     TakeError();  // A mismatch must not become the reason of this thread's next error.
   }
-  return MakeStatus(absl::StatusCode::kNotFound, "{} is not the key of a CA in {}", key.path,
-                    certificates.path);
+  return NotFound("{} is not the key of a CA in {}", key.path, certificates.path);
 }
 
 absl::StatusOr<PemPair> IssueCertificate(const CertificateRequest& request, const Signer* signer) {

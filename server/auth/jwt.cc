@@ -106,14 +106,13 @@ absl::Status CheckKeyFits(const EVP_PKEY& key, const std::string& method) {
   const bool wants_rsa = method.starts_with("RS") || method.starts_with("PS");
   if (wants_rsa && EVP_PKEY_is_a(&key, "RSA") == 1 && EVP_PKEY_get_bits(&key) >= kRsaBitsMin)
     return absl::OkStatus();
-  return absl::InvalidArgumentError(fmt::format("an RSA key of {} or more bits", kRsaBitsMin));
+  return InvalidArgument("an RSA key of {} or more bits", kRsaBitsMin);
 }
 
 absl::StatusOr<tls::Owned<EVP_PKEY>> ReadJwtKey(const std::string& path, const std::string& method,
                                                 bool is_private) {
   const auto unfit = [&](std::string_view needed) {
-    return MakeStatus(absl::StatusCode::kInvalidArgument, "sign-method={} needs {} in {}", method,
-                      needed, path);
+    return InvalidArgument("sign-method={} needs {} in {}", method, needed, path);
   };
   ASSIGN_OR_RETURN(const tls::File file, tls::ReadKeyFile(path));
   if (method.starts_with("HS")) {
@@ -264,8 +263,7 @@ absl::StatusOr<std::string> JwtKeys::Sign(const Claims& claims) const {
       absl::WebSafeBase64Escape(header.dump()) + "." + absl::WebSafeBase64Escape(all.dump());
   if (const auto signature = key.Sign(text))
     return text + "." + absl::WebSafeBase64Escape(*signature);
-  return MakeStatus(absl::StatusCode::kInternal, "cannot sign with {} and this key: {}", key.method,
-                    tls::TakeError());
+  return InternalError("cannot sign with {} and this key: {}", key.method, tls::TakeError());
 }
 
 bool JwtKeys::Verify(std::string_view token) const {

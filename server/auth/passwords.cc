@@ -54,8 +54,7 @@ absl::StatusOr<std::string> ReadPassword(const std::string& path, const Sources&
   ASSIGN_OR_RETURN(std::string password, sources.read_file(path));
   password.erase(password.find_last_not_of("\r\n") + 1);
   if (!password.empty() && CheckPassword(password).ok()) return password;
-  return MakeStatus(absl::StatusCode::kInvalidArgument, "{} must have 1 to 72 bytes without NUL",
-                    path);
+  return InvalidArgument("{} must have 1 to 72 bytes without NUL", path);
 }
 
 Passwords::Passwords(Runtime* runtime, int cost, int threads, Sources sources)
@@ -70,9 +69,8 @@ absl::Status Passwords::CheckHash(const std::string& hash) const {
       absl::SimpleAtoi(hash.substr(4, 2), &cost) && cost <= cost_max) {
     return absl::OkStatus();
   }
-  return MakeStatus(absl::StatusCode::kInvalidArgument,
-                    "hashedPassword must be a bcrypt hash in base64, with a cost of at most {}",
-                    cost_max);
+  return InvalidArgument(
+      "hashedPassword must be a bcrypt hash in base64, with a cost of at most {}", cost_max);
 }
 
 void Passwords::Hash(const api::Call& call, std::string password, Done done) {

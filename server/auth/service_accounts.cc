@@ -12,9 +12,8 @@ absl::Status ServiceAccounts::SetKeys(const std::string& key_set, std::string_vi
     return absl::FailedPreconditionError("the token of this pod names no issuer");
   }
   if (std::ranges::count(own->audiences, audience_) > 0) {
-    return MakeStatus(absl::StatusCode::kFailedPrecondition,
-                      "--auth-kubernetes={} is the audience of the API server; choose another name",
-                      audience_);
+    return FailedPrecondition(
+        "--auth-kubernetes={} is the audience of the API server; choose another name", audience_);
   }
   ASSIGN_OR_RETURN(JwtKeys keys, JwtKeys::FromKeySet(key_set));
   const MutexLock lock(mutex_);

@@ -77,8 +77,7 @@ absl::Status Replay::Make() {
     RETURN_IF_ERROR(planner_.Avoid(segment.Name(), ApplySegment(segment)));
   }
   if (machine_->applied_state().revision != plan_.end.revision) {
-    return MakeStatus(
-        absl::StatusCode::kDataLoss,
+    return DataLoss(
         "a forged name under {} claims revision {}; \"kvctl backup list\" with the key finds it",
         planner_.repository().UrlOf(""), plan_.end.revision);
   }

@@ -129,10 +129,10 @@ absl::Status Uploader::TryRound() {
   authentic_ = end.found.head ? end.found.authentic : absl::OkStatus();
   if (!encrypts_ && !authentic_.ok()) {
     uploads_ = false;
-    return MakeStatus(absl::StatusCode::kFailedPrecondition,
-                      "{} is encrypted, so this member uploads nothing without a key; set "
-                      "--backup-key-file, or use a new --backup-url",
-                      repository.UrlOf(""));
+    return FailedPrecondition(
+        "{} is encrypted, so this member uploads nothing without a key; set --backup-key-file, or "
+        "use a new --backup-url",
+        repository.UrlOf(""));
   }
   // Accept an end that equals head_. Lineage may lack it, because the journal gets entries first.
   const bool is_known = end.claim.index == head_.last.index && end.claim.digest == head_.digest;
@@ -235,10 +235,10 @@ absl::Status Uploader::LeaveTimeline(const Repository& repository,
         },
         Replica::Route::kThisLeader);
   }
-  return MakeStatus(absl::StatusCode::kFailedPrecondition,
-                    "{} has log entries that this member does not have; if they come from a copy "
-                    "of the cluster, the leader begins a new timeline",
-                    repository.UrlOf(""));
+  return FailedPrecondition(
+      "{} has log entries that this member does not have; if they come from a copy of the cluster, "
+      "the leader begins a new timeline",
+      repository.UrlOf(""));
 }
 
 void Uploader::LearnHead(const TimelineEnd& end) {

@@ -175,9 +175,7 @@ std::optional<NodeStatus> GetNodeStatus(const pb::NodeStatus& from) {
   return node_status;
 }
 
-absl::Status Malformed(std::string_view what) {
-  return MakeStatus(absl::StatusCode::kInvalidArgument, "malformed {}", what);
-}
+absl::Status Malformed(std::string_view what) { return InvalidArgument("malformed {}", what); }
 
 std::string Text(const std::vector<ListedMember>& list) {
   std::string text;

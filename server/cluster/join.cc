@@ -50,8 +50,7 @@ absl::StatusOr<JoinRequest> DecodeJoinRequest(std::string_view bytes) {
   if (!ParseFromPeer(bytes, message))
     return absl::InvalidArgumentError("a join that cannot be read");
   const absl::Status protocol = CheckProtocol(message.protocol_min(), message.protocol_max());
-  if (!protocol.ok())
-    return absl::InvalidArgumentError(fmt::format("a join whose sender {}", Message(protocol)));
+  if (!protocol.ok()) return InvalidArgument("a join whose sender {}", Message(protocol));
   if (message.name().empty() || message.node_uuid().empty() || message.peer_urls().empty()) {
     return absl::InvalidArgumentError("a join without a name, a disk or an address");
   }

@@ -37,9 +37,7 @@ void SurveyPeers(Network* network, const std::shared_ptr<LoopHandle>& handle,
   survey->awaited = 1;  // The Post below counts too, so that an empty survey completes.
   for (const ListedMember& other : others) {
     survey->awaited += other.peer_urls.size();
-    survey->peers.push_back(
-        {.who = other,
-         .node_status = MakeStatus(absl::StatusCode::kUnavailable, "it has no address")});
+    survey->peers.push_back({.who = other, .node_status = Unavailable("it has no address")});
   }
   for (size_t who = 0; who < others.size(); ++who) {
     const std::string hello = EncodeHello({.from = self, .to_name = others[who].name});

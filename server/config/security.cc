@@ -66,7 +66,7 @@ FlagResult ReadCipherSuites(std::string_view text, Config& config) {
 // Checks that the TLS flags of one port are consistent. `prefix` is "--" or "--peer-".
 absl::Status CheckPort(std::string_view prefix, const tls::Settings& port) {
   const auto wrong = [prefix](std::string_view rule) {
-    return InvalidArgument(fmt::format(fmt::runtime(rule), prefix));
+    return InvalidArgument(fmt::runtime(rule), prefix);
   };
   if (port.cert_file.empty() != port.key_file.empty()) {
     return wrong("{0}cert-file and {0}key-file belong together; set both");

@@ -108,7 +108,7 @@ absl::StatusOr<std::string> Gunzip(std::string_view compressed, size_t bytes_max
   constexpr size_t kPartBytes = 16 << 10;
   z_stream stream{};
   if (inflateInit2(&stream, kGzipFormat) != Z_OK) {
-    return MakeStatus(absl::StatusCode::kResourceExhausted, "no memory to decompress a message");
+    return ResourceExhausted("no memory to decompress a message");
   }
   const std::unique_ptr<z_stream, int (*)(z_stream*)> end(&stream, inflateEnd);
   stream.next_in = reinterpret_cast<Bytef*>(const_cast<char*>(compressed.data()));
@@ -124,13 +124,12 @@ absl::StatusOr<std::string> Gunzip(std::string_view compressed, size_t bytes_max
     message.resize(message.size() - stream.avail_out);
   }
   if (message.size() > bytes_max) {
-    return MakeStatus(absl::StatusCode::kResourceExhausted,
-                      "grpc: received message after decompression larger than max {}", bytes_max);
+    return ResourceExhausted("grpc: received message after decompression larger than max {}",
+                             bytes_max);
   }
   if (result != Z_STREAM_END) {
-    return MakeStatus(absl::StatusCode::kInternal,
-                      "cannot decompress a message: its {} bytes are not valid gzip data",
-                      compressed.size());
+    return InternalError("cannot decompress a message: its {} bytes are not valid gzip data",
+                         compressed.size());
   }
   return message;
 }
@@ -147,13 +146,12 @@ std::string MessageDeframer::Take() {
 
 absl::Status MessageDeframer::BeginMessage(size_t bytes_max) {
   if (prefix_[0] != 0 && !accepts_gzip_) {
-    return MakeStatus(absl::StatusCode::kInternal,
-                      "a message is compressed, but the request has no grpc-encoding");
+    return InternalError("a message is compressed, but the request has no grpc-encoding");
   }
   for (size_t i = 1; i < kPrefixBytes; ++i) missing_ = missing_ << 8 | prefix_[i];
   if (missing_ > bytes_max) {
-    return MakeStatus(absl::StatusCode::kResourceExhausted,
-                      "grpc: received message larger than max ({} vs. {})", missing_, bytes_max);
+    return ResourceExhausted("grpc: received message larger than max ({} vs. {})", missing_,
+                             bytes_max);
   }
   message_.reserve(std::min(missing_, kReservedMax));
   return absl::OkStatus();

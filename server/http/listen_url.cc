@@ -58,8 +58,7 @@ absl::Status CannotListen(const Url& url, int error) {
                        : error == EADDRNOTAVAIL            ? "; this machine has no such address"
                        : error == EACCES && !url.is_unix() ? "; ports below 1024 need privileges"
                                                            : "";
-  return MakeStatus(absl::StatusCode::kUnavailable, "cannot listen on {}: {}{}", url.Text(),
-                    std::strerror(error), advice);
+  return Unavailable("cannot listen on {}: {}{}", url.Text(), std::strerror(error), advice);
 }
 
 absl::StatusOr<Listeners> OpenUnixSocket(const Url& url) {
@@ -74,10 +73,9 @@ absl::StatusOr<Listeners> OpenUnixSocket(const Url& url) {
                              connect(probe.get(), address, sizeof path) != 0 &&
                              errno == ECONNREFUSED;
     if (!left_behind) {
-      return MakeStatus(
-          absl::StatusCode::kUnavailable,
-          "cannot listen on {}: the file exists, and another process uses it or it is "
-          "no socket; stop that process, or choose another path",
+      return Unavailable(
+          "cannot listen on {}: the file exists, and another process uses it or it is no socket; "
+          "stop that process, or choose another path",
           url.Text());
     }
     unlink(path.sun_path);
@@ -108,11 +106,10 @@ void SetPort(sockaddr* address, uint16_t port) {
 absl::StatusOr<Url> ParseListenUrl(std::string_view text) {
   absl::StatusOr<Url> url = ParseUrlOrSocket(text, 0);
   if (url.ok() && url->scheme != Url::Scheme::kNone) return url;
-  return MakeStatus(absl::StatusCode::kInvalidArgument,
-                    "cannot listen on {}: a URL to listen on is http://HOST:PORT, "
-                    "https://HOST:PORT or unix:///PATH, for example "
-                    "http://127.0.0.1:2379",
-                    text);
+  return InvalidArgument(
+      "cannot listen on {}: a URL to listen on is http://HOST:PORT, https://HOST:PORT or "
+      "unix:///PATH, for example http://127.0.0.1:2379",
+      text);
 }
 
 absl::StatusOr<Listeners> OpenListeners(const Url& url) {
@@ -129,9 +126,8 @@ absl::StatusOr<Listeners> OpenListeners(const Url& url) {
   const bool every = url.host == "0.0.0.0" || url.host == "::";
   const char* host = every ? nullptr : url.host.c_str();
   if (const int error = getaddrinfo(host, every ? "0" : nullptr, &hints, &found); error != 0) {
-    return MakeStatus(absl::StatusCode::kInvalidArgument,
-                      "cannot listen on {}: the host name cannot be resolved: {}", url.Text(),
-                      gai_strerror(error));
+    return InvalidArgument("cannot listen on {}: the host name cannot be resolved: {}", url.Text(),
+                           gai_strerror(error));
   }
   const std::unique_ptr<addrinfo, void (*)(addrinfo*)> addresses(found, freeaddrinfo);
   Listeners listeners{.sockets = {}, .port = url.port};

@@ -50,8 +50,7 @@ absl::Status JsonSplitter::Add(std::string_view bytes, size_t bytes_max,
     if (!ignored) size = Scan(bytes);
     received_ += size;
     if (received_ > bytes_max) {
-      return MakeStatus(absl::StatusCode::kResourceExhausted,
-                        "the JSON text of the request is larger than {} bytes", bytes_max);
+      return ResourceExhausted("the JSON text of the request is larger than {} bytes", bytes_max);
     }
     if (!ignored) text_ += bytes.substr(0, size);
     if (!ignored && depth_ == 0) Emit(messages);

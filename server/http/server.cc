@@ -17,8 +17,7 @@ HttpServer::~HttpServer() { Stop(absl::ZeroDuration()); }
 absl::Status HttpServer::Start(Runtime* runtime, const HttpOptions& options, RpcMethods methods,
                                HttpRoutes routes) {
   if (options.listen_urls.empty()) {
-    return MakeStatus(absl::StatusCode::kInvalidArgument,
-                      "no URL to serve clients on; set --listen-client-urls");
+    return InvalidArgument("no URL to serve clients on; set --listen-client-urls");
   }
   std::vector<std::pair<Descriptor, std::function<void(Descriptor)>>> listeners;
   std::vector<std::string> urls = options.listen_urls;
@@ -31,8 +30,7 @@ absl::Status HttpServer::Start(Runtime* runtime, const HttpOptions& options, Rpc
     ASSIGN_OR_RETURN(const Url url, ParseListenUrl(text));
     const bool https = url.has_tls();
     if (https && options.tls == nullptr) {
-      return MakeStatus(absl::StatusCode::kInvalidArgument,
-                        "cannot listen on {}: there is no certificate; set --cert-file", text);
+      return InvalidArgument("cannot listen on {}: there is no certificate; set --cert-file", text);
     }
     const bool both = (url.port != 0 || url.is_unix()) &&
                       std::ranges::count(urls, url.WithTls(!https).Text()) > 0;

@@ -58,8 +58,7 @@ ApiClient::ApiClient(Worker* worker, ApiClientOptions options)
 absl::StatusOr<std::string> ApiClient::token() const {
   std::optional<std::string> token = ReadPlatformFile(options_.token_file);
   if (token && !token->empty()) return *std::move(token);
-  return MakeStatus(absl::StatusCode::kUnavailable, "cannot read the token {}",
-                    options_.token_file);
+  return Unavailable("cannot read the token {}", options_.token_file);
 }
 
 void ApiClient::Get(const std::string& path, Done done) {
@@ -79,8 +78,8 @@ absl::StatusOr<ApiAnswer> ApiClient::Send(HttpClient::Request request) const {
   request.headers.push_back("Authorization: Bearer " + bearer);
   absl::StatusOr<ApiAnswer> answer = http_.Send(request);
   if (answer.ok()) return answer;
-  return MakeStatus(absl::StatusCode::kUnavailable, "request to the API server at {} failed: {}",
-                    options_.url, Message(answer.status()));
+  return Unavailable("request to the API server at {} failed: {}", options_.url,
+                     Message(answer.status()));
 }
 
 }  // namespace kv::kube

@@ -28,8 +28,7 @@ absl::StatusOr<Marker> Parse(std::string_view name, const std::string& body) {
   Marker marker;
   if (object.is_object()) marker.version = Text(object, "/metadata/resourceVersion");
   if (marker.version.empty()) {
-    return MakeStatus(absl::StatusCode::kUnavailable,
-                      "the API server returned the ConfigMap {} without a resourceVersion", name);
+    return Unavailable("the API server returned the ConfigMap {} without a resourceVersion", name);
   }
   const std::string id = Text(object, "/data/clusterId");
   const std::string phase = Text(object, "/data/phase");
@@ -41,10 +40,10 @@ absl::StatusOr<Marker> Parse(std::string_view name, const std::string& body) {
   const bool sound =
       !named || (marker.cluster_id != 0 && (phase == "forming" || phase == "formed"));
   if (!sound || std::ranges::count(marker.superseded, 0U) > 0) {
-    return MakeStatus(absl::StatusCode::kDataLoss,
-                      "the ConfigMap {} has invalid values: clusterId=\"{}\" phase=\"{}\" "
-                      "superseded=\"{}\"; somebody edited it, so restore the old values",
-                      name, id, phase, superseded);
+    return DataLoss(
+        "the ConfigMap {} has invalid values: clusterId=\"{}\" phase=\"{}\" superseded=\"{}\"; "
+        "somebody edited it, so restore the old values",
+        name, id, phase, superseded);
   }
   if (!named) return marker;
   marker.phase = phase == "formed" ? Marker::Phase::kFormed : Marker::Phase::kForming;
@@ -62,16 +61,11 @@ ConfigMapMarker::ConfigMapMarker(ApiClient* client, std::string_view name_space,
 
 absl::Status ConfigMapMarker::Check(const absl::StatusOr<ApiAnswer>& answer) const {
   if (!answer.ok() || answer->code == 200) return answer.status();
-  if (answer->code == 409) {
-    return MakeStatus(absl::StatusCode::kAborted, "another process changed the ConfigMap {}",
-                      name_);
-  }
+  if (answer->code == 409) return Aborted("another process changed the ConfigMap {}", name_);
   if (answer->code != 404) {
-    return MakeStatus(absl::StatusCode::kUnavailable, "cannot access the ConfigMap {}: {}", name_,
-                      Describe(*answer));
+    return Unavailable("cannot access the ConfigMap {}: {}", name_, Describe(*answer));
   }
-  return MakeStatus(
-      absl::StatusCode::kNotFound,
+  return NotFound(
       "the ConfigMap {0}, which records whether a cluster exists, is missing; next: \"kubectl "
       "create configmap -n {1} {0}\" if there was never a cluster; otherwise add its id with "
       "--from-literal=clusterId=ID --from-literal=phase=formed",

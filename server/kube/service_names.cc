@@ -68,8 +68,7 @@ void ServiceNames::Read(
 
 absl::StatusOr<std::vector<std::string>> ServiceNames::ReadNow() const {
   const auto failed = [this](std::string_view why) {
-    return MakeStatus(absl::StatusCode::kUnavailable, "cannot resolve the SRV records of {}: {}",
-                      options_.record, why);
+    return Unavailable("cannot resolve the SRV records of {}: {}", options_.record, why);
   };
   std::optional<Answer> answer;  // Set once, at the latest when `channel` is destroyed.
   ares_options settings{};

@@ -16,8 +16,7 @@ inline constexpr StatusTag kQuotaExceededTag{"kvd/quota-exceeded"};
 
 // The error for a command whose body does not parse as the protobuf message `type`.
 inline absl::Status MalformedCommandError(std::string_view type) {
-  return MakeStatus(absl::StatusCode::kInvalidArgument,
-                    "malformed command: its body is not a {}; nothing was changed", type);
+  return InvalidArgument("malformed command: its body is not a {}; nothing was changed", type);
 }
 // An internal error: the revoke deleted only some of the keys and must be proposed again.
 inline absl::Status LeaseHasMoreError() {
@@ -26,9 +25,8 @@ inline absl::Status LeaseHasMoreError() {
 inline absl::Status PermissionDeniedError() { return ToStatus(api::Error::kPermissionDenied); }
 // The error for a read whose response is too large for a message.
 inline absl::Status TooLargeError(uint64_t bytes_max) {
-  return MakeStatus(absl::StatusCode::kResourceExhausted,
-                    "the response is larger than {} bytes; set a limit, or use RangeStream",
-                    bytes_max);
+  return ResourceExhausted("the response is larger than {} bytes; set a limit, or use RangeStream",
+                           bytes_max);
 }
 
 }  // namespace kv

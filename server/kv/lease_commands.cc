@@ -139,10 +139,10 @@ absl::Status CheckLeaseShare(std::string_view user, int64_t owned, size_t total)
   const int64_t of_others = static_cast<int64_t>(total) - owned;
   const int64_t share = std::max<int64_t>(kSharedLeases - of_others, 0) / 2;
   if (owned < share) return absl::OkStatus();
-  return MakeStatus(absl::StatusCode::kResourceExhausted,
-                    "too many leases: user {} owns {}, and its share is {}; revoke unused leases, "
-                    "or ask root to check `kvctl lease owners`",
-                    user, owned, share);
+  return ResourceExhausted(
+      "too many leases: user {} owns {}, and its share is {}; revoke unused leases, or ask root to "
+      "check `kvctl lease owners`",
+      user, owned, share);
 }
 
 Reply DoLeaseCommand(Batch& batch, const CommandView& command, Position at,

@@ -21,16 +21,16 @@ const uint32_t kOldestMachineVersion = kOldestOfRelease;
 
 absl::Status CheckMachineVersion(std::string_view subject, uint32_t version, uint32_t newest) {
   if (version > newest) {
-    return MakeStatus(absl::StatusCode::kFailedPrecondition,
-                      "{} needs machine version {}, but this release is too old: it supports at "
-                      "most version {}; use a newer release",
-                      subject, version, newest);
+    return FailedPrecondition(
+        "{} needs machine version {}, but this release is too old: it supports at most version {}; "
+        "use a newer release",
+        subject, version, newest);
   }
   if (version < kOldestMachineVersion) {
-    return MakeStatus(absl::StatusCode::kFailedPrecondition,
-                      "{} needs machine version {}, but this release is too new: it supports no "
-                      "version below {}; use an older release, and upgrade one release at a time",
-                      subject, version, kOldestMachineVersion);
+    return FailedPrecondition(
+        "{} needs machine version {}, but this release is too new: it supports no version below "
+        "{}; use an older release, and upgrade one release at a time",
+        subject, version, kOldestMachineVersion);
   }
   return absl::OkStatus();
 }

@@ -135,8 +135,7 @@ Reply DoStopPermit(Maintenance& state, const kvd::internal::StopPermit& request,
   bool taken = state.permit && state.permit->member != permit.member;
   if (MUTANT("permit.overwritten")) taken = false;
   if (taken) {
-    return Refused(MakeStatus(absl::StatusCode::kFailedPrecondition,
-                              "member {:x} has the permit to stop", state.permit->member));
+    return Refused(FailedPrecondition("member {:x} has the permit to stop", state.permit->member));
   }
   state.permit = permit;
   return {};
@@ -177,9 +176,8 @@ Reply DoAlarm(Maintenance& state, const AlarmRequest& request, Revision revision
   bool named = false;
   if (request.action() == AlarmRequest::ACTIVATE && alarm.type != etcdserverpb::NONE) {
     if (!raised && state.alarms.size() >= kAlarmsMax) {
-      return Refused(MakeStatus(absl::StatusCode::kResourceExhausted,
-                                "too many alarms: the limit is {}; disarm some of them",
-                                kAlarmsMax));
+      return Refused(
+          ResourceExhausted("too many alarms: the limit is {}; disarm some of them", kAlarmsMax));
     }
     if (!raised) state.alarms.insert(at, alarm);
     named = true;

@@ -15,10 +15,9 @@ bool Passes(int64_t use, int64_t limit) { return limit > 0 && use > limit; }
 absl::Status QuotaError(const Quota& quota, std::string_view why, std::string_view step,
                         std::string_view flag) {
   return kQuotaExceededTag.AddTo(
-      MakeStatus(absl::StatusCode::kResourceExhausted,
-                 "quota exceeded for prefix \"{}\": {}{}{}, or have root raise {} with \"kvctl "
-                 "quota set\"",
-                 absl::CHexEscape(quota.prefix), why, kBeforeAdviceText, step, flag),
+      ResourceExhausted("quota exceeded for prefix \"{}\": {}{}{}, or have root raise {} with "
+                        "\"kvctl quota set\"",
+                        absl::CHexEscape(quota.prefix), why, kBeforeAdviceText, step, flag),
       quota.prefix);
 }
 

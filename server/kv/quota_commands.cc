@@ -44,9 +44,8 @@ absl::Status RemoveQuota(Batch& batch, const CommandView& command) {
   const std::optional<size_t> index = quotas.FindPrefix(request.prefix());
   // A leader with an old state must not remove a quota that a client has created since.
   if (!index || (!command.user && !quotas[*index].declared)) {
-    return MakeStatus(absl::StatusCode::kNotFound,
-                      "no quota has the prefix {}; \"kvctl quota list\" shows the prefixes",
-                      QuoteForLog(request.prefix()));
+    return NotFound("no quota has the prefix {}; \"kvctl quota list\" shows the prefixes",
+                    QuoteForLog(request.prefix()));
   }
   RETURN_IF_ERROR(CheckMayChange(quotas[*index], command));
   quotas.Erase(*index);
@@ -73,14 +72,12 @@ absl::Status CorrectQuotas(Batch& batch, const CommandView& command, Index stamp
 
 absl::Status CheckQuota(const Quota& quota) {
   if (quota.prefix.empty() || quota.prefix.size() > kQuotaPrefixBytesMax) {
-    return MakeStatus(absl::StatusCode::kInvalidArgument,
-                      "the prefix of a quota must have 1 to {} bytes, but has {}",
-                      kQuotaPrefixBytesMax, quota.prefix.size());
+    return InvalidArgument("the prefix of a quota must have 1 to {} bytes, but has {}",
+                           kQuotaPrefixBytesMax, quota.prefix.size());
   }
   if (std::min({quota.bytes, quota.keys, quota.writes_per_second}) >= 0) return absl::OkStatus();
-  return MakeStatus(absl::StatusCode::kInvalidArgument,
-                    "the quota of {} has a negative limit; use 0 for no limit",
-                    QuoteForLog(quota.prefix));
+  return InvalidArgument("the quota of {} has a negative limit; use 0 for no limit",
+                         QuoteForLog(quota.prefix));
 }
 
 absl::Status CheckRoomForQuota(const Quotas& quotas, const std::string& prefix) {

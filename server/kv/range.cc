@@ -305,8 +305,7 @@ absl::Status RangePages::Sort() {
   sorted_ = std::make_unique<RangeResponse>();
   const absl::Status status = AnswerRange(ReadSource(view_), *request_, sort_bytes_max_, *sorted_);
   if (absl::IsResourceExhausted(status)) {
-    return MakeStatus(
-        absl::StatusCode::kResourceExhausted,
+    return ResourceExhausted(
         "to sort the range takes more than {} bytes; set a limit, or remove the sort target",
         sort_bytes_max_);
   }

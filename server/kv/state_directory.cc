@@ -63,8 +63,7 @@ absl::StatusOr<StateDirectory::State> StateDirectory::ReadStateFile(rocksdb::Env
   const bool sound = version.value_or(0) != 0 &&
                      (*text == name + VersionSuffix(*version) || text->size() == name.size() + 2);
   if (!NumberOf(name) || !sound) {
-    return MakeStatus(
-        absl::StatusCode::kDataLoss,
+    return DataLoss(
         "{} is damaged: it does not contain the name of a state directory and its version", path);
   }
   return State{.name = name, .machine_version = *version};
@@ -126,14 +125,11 @@ absl::StatusOr<std::shared_ptr<Database>> StateDirectory::OpenAt(const std::stri
 
 absl::Status StateDirectory::CheckStateFile(rocksdb::Env* env, const std::string& data_dir) {
   ASSIGN_OR_RETURN(const State state, ReadStateFile(env, data_dir));
-  if (state.name.empty()) {
-    return MakeStatus(absl::StatusCode::kDataLoss, "{}/{} is missing", data_dir, kStateFile);
-  }
+  if (state.name.empty()) return DataLoss("{}/{} is missing", data_dir, kStateFile);
   ASSIGN_OR_RETURN(const bool there, FileExists(env, data_dir + "/" + state.name));
   if (there) return absl::OkStatus();
-  return MakeStatus(absl::StatusCode::kDataLoss,
-                    "the state database {0}/{1}, which {0}/{2} names, is missing", data_dir,
-                    state.name, kStateFile);
+  return DataLoss("the state database {0}/{1}, which {0}/{2} names, is missing", data_dir,
+                  state.name, kStateFile);
 }
 
 absl::StatusOr<std::shared_ptr<Database>> StateDirectory::Open() {

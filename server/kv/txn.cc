@@ -42,17 +42,15 @@ class CommandWork {
   absl::Status AddKeys(int64_t keys) {
     keys_ += keys;
     if (!limits_ || keys_ <= limits_->keys) return absl::OkStatus();
-    return MakeStatus(absl::StatusCode::kResourceExhausted,
-                      "the request compares and deletes more than {} keys, the limit for one "
-                      "request; nothing was changed; use smaller ranges, or delete them with "
-                      "\"kvctl del --in-parts\"",
-                      limits_->keys);
+    return ResourceExhausted(
+        "the request compares and deletes more than {} keys, the limit for one request; nothing "
+        "was changed; use smaller ranges, or delete them with \"kvctl del --in-parts\"",
+        limits_->keys);
   }
   absl::Status Delete(std::string_view key, const RecordView& record) {
     deletion_bytes_ += MemoryToDelete(key, record);
     if (!counts_bytes() || deletion_bytes_ <= *limits_->deletion_bytes) return absl::OkStatus();
-    return MakeStatus(
-        absl::StatusCode::kResourceExhausted,
+    return ResourceExhausted(
         "to delete these keys takes more than {} bytes of memory, the limit for one request; "
         "nothing was changed; delete them in parts, for example with \"kvctl del --in-parts\"",
         *limits_->deletion_bytes);
@@ -60,16 +58,15 @@ class CommandWork {
   absl::Status KeepValue(const KeyRecord& record) {
     kept_bytes_ += record.value_bytes();
     if (!limits_ || kept_bytes_ <= kKeptBytesMax) return absl::OkStatus();
-    return MakeStatus(absl::StatusCode::kResourceExhausted,
-                      "the transaction keeps values of more than {} bytes with ignore_value, the "
-                      "limit for one transaction; nothing was changed; split it into smaller ones",
-                      kKeptBytesMax);
+    return ResourceExhausted(
+        "the transaction keeps values of more than {} bytes with ignore_value, the limit for one "
+        "transaction; nothing was changed; split it into smaller ones",
+        kKeptBytesMax);
   }
   absl::Status CompareBytes(uint64_t bytes) {
     compared_bytes_ += bytes;
     if (!limits_ || compared_bytes_ <= kComparedBytesMax) return absl::OkStatus();
-    return MakeStatus(
-        absl::StatusCode::kResourceExhausted,
+    return ResourceExhausted(
         "the transaction compares keys and values of more than {} bytes, the limit for one "
         "transaction; nothing was changed; compare revisions, or use smaller ranges",
         kComparedBytesMax);
@@ -452,18 +449,16 @@ class ReplyEstimate {
     ASSIGN_OR_RETURN(const RangeSize size,
                      MeasureRange(at > 0 ? view_.AtRevision(at) : view_, request, left_));
     if (size.bytes > left_.bytes) {
-      return MakeStatus(
-          absl::StatusCode::kResourceExhausted,
+      return ResourceExhausted(
           "the response would be larger than {} bytes, the limit for a write; nothing was changed; "
           "use smaller ranges, omit prev_kv, or delete with \"kvctl del --in-parts\"",
           bytes_max_);
     }
     if (size.keys > left_.keys) {
-      return MakeStatus(absl::StatusCode::kResourceExhausted,
-                        "the ranges of the request pass more than {} keys, the limit for a write; "
-                        "nothing was changed; use smaller ranges, or delete with \"kvctl del "
-                        "--in-parts\"",
-                        kReadRowsMax);
+      return ResourceExhausted(
+          "the ranges of the request pass more than {} keys, the limit for a write; nothing was "
+          "changed; use smaller ranges, or delete with \"kvctl del --in-parts\"",
+          kReadRowsMax);
     }
     left_.bytes -= size.bytes;
     left_.keys -= size.keys;

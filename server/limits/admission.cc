@@ -219,8 +219,7 @@ absl::StatusOr<uint64_t> CheckSpareMemory(const kvd::v1::ClusterStatusResponse& 
     const uint64_t spare = member.spare_memory_bytes();
     least = std::min(least, spare);
     if (spare >= bytes) continue;
-    return MakeStatus(
-        absl::StatusCode::kResourceExhausted,
+    return ResourceExhausted(
         "to delete these keys takes {} MiB of memory on every member, but member {} {}; nothing "
         "was changed; delete them in parts, for example with \"kvctl del --in-parts\"",
         bytes >> 20, member.name(),

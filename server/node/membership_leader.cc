@@ -18,10 +18,6 @@ constexpr char kAdmitCall[] = "admit";
 constexpr absl::Duration kLeaderTimeout = absl::Seconds(5);
 constexpr absl::Duration kHelloTimeout = absl::Seconds(1);
 
-absl::Status Unavailable(std::string_view why) {
-  return MakeStatus(absl::StatusCode::kUnavailable, "{}", why);
-}
-
 absl::Status NotLeading() { return Unavailable("this member is not the leader"); }
 
 std::string RetryJoin(std::string_view reason) {
@@ -71,8 +67,7 @@ void MembershipLeader::Serve(std::string_view method, const std::string& bytes,
   if (method == kAdmitCall) return OnJoin(bytes, timeout, std::move(caller));
   const std::optional<MemberRequest> request = ParseMessage<MemberRequest>(bytes);
   if (!request || request->member_id() == 0) {
-    return caller.Answer(
-        MakeStatus(absl::StatusCode::kInvalidArgument, "malformed call: {}", method));
+    return caller.Answer(InvalidArgument("malformed call: {}", method));
   }
   if (method == cluster::kLeaveCall) return OnLeave(*request, std::move(caller));
   if (method == cluster::kPermitCall) return OnPermit(*request, timeout, std::move(caller));

@@ -19,16 +19,15 @@ constexpr size_t kCallFrameBytes = 1024;  // The maximum size of a response with
 constexpr size_t kUnsentMax = 4096;       // The limit for queued calls to one address.
 
 absl::Status Unsent(const std::string& target, std::string_view why) {
-  return MakeStatus(absl::StatusCode::kUnavailable, "cannot reach {}: {}", target, why);
+  return Unavailable("cannot reach {}: {}", target, why);
 }
 
 std::string EncodeCallAnswer(uint64_t id, absl::StatusOr<std::string> result,
                              size_t body_bytes_max) {
   // Replace an oversized response by an error, or the caller would close the whole connection.
   if (result.ok() && result->size() > body_bytes_max) {
-    result =
-        MakeStatus(absl::StatusCode::kUnknown, "the answer has {} bytes, more than the limit of {}",
-                   result->size(), body_bytes_max);
+    result = UnknownError("the answer has {} bytes, more than the limit of {}", result->size(),
+                          body_bytes_max);
   }
   pb::CallAnswer answer;
   answer.set_id(id);
@@ -135,8 +134,7 @@ void CallLink::OnEnd(const absl::Status& why) {
     unsent_ = 0;
   }
   const absl::Status lost =
-      MakeStatus(absl::StatusCode::kUnknown, "lost the connection to {} before it answered: {}",
-                 target_, Message(why));
+      UnknownError("lost the connection to {} before it answered: {}", target_, Message(why));
   for (auto& [number, call] : calls) {
     std::move(call.done)(call.sent ? lost : Unsent(target_, Message(why)));
   }
@@ -209,9 +207,8 @@ void CallTable::Session::OnMessage(std::string bytes) {
       std::move(answer), absl::UnknownError("the call was dropped without an answer"));
   const std::shared_ptr<const Network::Serve> serve = table_->Find(call.method());
   if (serve == nullptr) {
-    return completion.Answer(MakeStatus(absl::StatusCode::kUnavailable,
-                                        "this process does not serve the call \"{}\" now",
-                                        call.method()));
+    return completion.Answer(
+        Unavailable("this process does not serve the call \"{}\" now", call.method()));
   }
   (*serve)(std::move(*call.mutable_body()), DecodeTimeout(call.deadline_ms()),
            [completion = std::move(completion)](absl::StatusOr<std::string> result) mutable {

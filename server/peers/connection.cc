@@ -149,10 +149,10 @@ void Connection::Handle(Event event) {
       handler_ = answerer_(*this, event.message);
       if (handler_ != nullptr) return;
       ended_ = true;
-      return Close(MakeStatus(absl::StatusCode::kUnimplemented,
-                              "{} is not served here: use the client port of a member (2379 by "
-                              "default), not its peer port",
-                              event.message));
+      return Close(
+          Unimplemented("{} is not served here: use the client port of a member (2379 by default), "
+                        "not its peer port",
+                        event.message));
     case Event::Kind::kAccepted:
       return handler_->OnAccepted();
     case Event::Kind::kMessage:
@@ -248,8 +248,8 @@ void Connection::Tick() {
   if (absl::Status trusted = pipe_->Check(); !trusted.ok()) {
     Lose(std::move(trusted));
   } else if (silence >= (calls() ? kCalleeSilence : kCallerSilence)) {
-    Lose(MakeStatus(absl::StatusCode::kUnavailable, "it has not answered for {}",
-                    absl::FormatDuration(absl::Trunc(silence, absl::Seconds(1)))));
+    Lose(Unavailable("it has not answered for {}",
+                     absl::FormatDuration(absl::Trunc(silence, absl::Seconds(1)))));
   } else if (!calls() && !stream_.accepted() && now - begun_ >= kMethodTimeout) {
     Lose(MakeStatus(absl::StatusCode::kDeadlineExceeded, "no request headers received within {}",
                     absl::FormatDuration(kMethodTimeout)));

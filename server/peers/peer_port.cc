@@ -30,8 +30,7 @@ constexpr size_t kWarnedMax = 100;  // At most this many warnings are logged wit
 absl::StatusOr<std::string> DialTarget(std::string_view text) {
   const absl::StatusOr<Url> url = ParseUrlOrSocket(text, 0);
   if (url.ok()) return url->has_tls() || url->is_unix() ? url->Text() : url->HostPort();
-  return MakeStatus(absl::StatusCode::kInvalidArgument,
-                    "peer URL \"{}\" must be http://HOST:PORT or https://HOST:PORT", text);
+  return InvalidArgument("peer URL \"{}\" must be http://HOST:PORT or https://HOST:PORT", text);
 }
 
 PeerPort::PeerPort(Runtime* runtime, std::unique_ptr<Transport> transport,

@@ -226,8 +226,7 @@ class Attempt final : public std::enable_shared_from_this<Attempt> {
     loop_->Post([self = shared_from_this(), status] {
       self->EndLookup();
       if (!self->addresses_.empty()) return self->Connect();
-      self->End(MakeStatus(absl::StatusCode::kUnavailable, "DNS lookup failed: {}",
-                           ares_strerror(status)));
+      self->End(Unavailable("DNS lookup failed: {}", ares_strerror(status)));
     });
   }
 
@@ -361,9 +360,8 @@ void TcpTransport::OnHandshake(const std::shared_ptr<Dialing>& dialing,
     return Connect(dialing);
   }
   const bool closed = absl::IsUnavailable(connection.status());
-  std::move(dialing->dialed)(MakeStatus(absl::StatusCode::kUnavailable,
-                                        "TLS handshake failed: {}{}", Message(connection.status()),
-                                        closed ? "; check that it uses TLS, too" : ""));
+  std::move(dialing->dialed)(Unavailable("TLS handshake failed: {}{}", Message(connection.status()),
+                                         closed ? "; check that it uses TLS, too" : ""));
 }
 
 absl::StatusOr<int> TcpTransport::Listen(const std::string& text, Loop& loop, Accept accept) {

@@ -197,7 +197,7 @@ void DescribeProcess(const Node* node, const PortSecurity* security,
 // Wraps `done`, so that it gets an error if the node drops the call during its shutdown.
 template <typename Response>
 Completion<absl::StatusOr<Response>> Answered(api::Done<Response> done) {
-  return {std::move(done), MakeStatus(absl::StatusCode::kUnavailable, "the process is stopping")};
+  return {std::move(done), Unavailable("the process is stopping")};
 }
 
 }  // namespace

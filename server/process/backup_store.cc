@@ -117,8 +117,8 @@ absl::Status VerifyInChild(const BackupConfig& config, uint64_t cluster_id,
   if (!ended) return absl::CancelledError("it took too long, or too much disk space");
   if (how == 0) return absl::OkStatus();
   if (WIFSIGNALED(how)) {
-    return MakeStatus(absl::StatusCode::kInternal, "its process was ended by signal {}; {}",
-                      WTERMSIG(how), text.empty() ? "check the memory limit" : Trim(text));
+    return InternalError("its process was ended by signal {}; {}", WTERMSIG(how),
+                         text.empty() ? "check the memory limit" : Trim(text));
   }
   if (WEXITSTATUS(how) != kExitDamaged) return absl::UnknownError(text);
   const size_t url_end = text.find('\n');

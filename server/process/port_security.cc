@@ -119,10 +119,10 @@ absl::Status PortSecurity::LoadTlsRequired() {
   const bool by_certificates = !config_.peer_tls.trusted_ca_file.empty() &&
                                std::ranges::all_of(config_.listen_peer_urls, &Url::has_tls);
   if (!config_.HasPeerSecret() && !by_certificates) {
-    return MakeStatus(absl::StatusCode::kInvalidArgument,
-                      "{} says that the members of this cluster authenticate each other, but this "
-                      "process has no peer secret; set --peer-secret-file again",
-                      Path(kTlsRequiredFile));
+    return InvalidArgument(
+        "{} says that the members of this cluster authenticate each other, but this process has no "
+        "peer secret; set --peer-secret-file again",
+        Path(kTlsRequiredFile));
   }
   peer_->SetTlsRequired(true);
   return absl::OkStatus();

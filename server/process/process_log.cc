@@ -171,8 +171,7 @@ absl::StatusOr<LogOutput> OpenLogOutput(std::string_view flag, const std::string
   std::string error;
   output("", error);
   if (error.empty()) return output;
-  return MakeStatus(absl::StatusCode::kInvalidArgument,
-                    "cannot open the log file {}: {}; correct {}", name, error, flag);
+  return InvalidArgument("cannot open the log file {}: {}; correct {}", name, error, flag);
 }
 
 // Logs an uncaught exception before the process exits.

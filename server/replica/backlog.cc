@@ -26,13 +26,13 @@ absl::Status Backlog::Append(const raft::Kept& kept) {
     ASSIGN_OR_RETURN(file_, OutputFile::Create(env_, path_));
     last_ = kept.after;
   } else if (kept.after != last_) {
-    return MakeStatus(absl::StatusCode::kInternal, "{} ends at entry {}, cannot append after {}",
-                      path_, last_.index, kept.after.index);
+    return InternalError("{} ends at entry {}, cannot append after {}", path_, last_.index,
+                         kept.after.index);
   }
   // Leave most of the free space to the log and the state.
   if (uint64_t free = 0; env_->GetFreeSpace(path_, &free).ok() && bytes_ > free / 4) {
-    return MakeStatus(absl::StatusCode::kResourceExhausted,
-                      "{} has {} bytes, and only {} are free on its disk", path_, bytes_, free);
+    return ResourceExhausted("{} has {} bytes, and only {} are free on its disk", path_, bytes_,
+                             free);
   }
   std::string bytes;
   for (const EntryPtr& entry : kept.entries) {
@@ -52,7 +52,7 @@ absl::StatusOr<Backlog::Part> Backlog::Read(Index after, uint64_t bytes_max) con
       std::upper_bound(marks_.begin(), marks_.end(), after,
                        [](Index index, const Mark& mark) { return index < mark.before.index; });
   if (from == marks_.begin() || after > last_.index) {
-    return MakeStatus(absl::StatusCode::kNotFound, "{} does not contain entry {}", path_, after);
+    return NotFound("{} does not contain entry {}", path_, after);
   }
   const Mark& begin = *std::prev(from);
   // Read up to a mark, so that the last entry is complete.
@@ -91,7 +91,7 @@ absl::StatusOr<Backlog::Part> Backlog::Read(Index after, uint64_t bytes_max) con
     if (entry->checksum != checksum) break;
     part.entries.push_back(std::move(entry));
   }
-  return MakeStatus(absl::StatusCode::kDataLoss, "{} is corrupt after entry {}", path_, after);
+  return DataLoss("{} is corrupt after entry {}", path_, after);
 }
 
 void Backlog::Clear() {

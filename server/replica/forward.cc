@@ -23,14 +23,12 @@ std::optional<ReplicaError> ErrorOf(uint32_t number) {
 }  // namespace
 
 const absl::Status& OutcomeUnknown() {
-  static const absl::Status status =
-      MakeStatus(absl::StatusCode::kUnknown, "the outcome is unknown");
+  static const absl::Status status = UnknownError("the outcome is unknown");
   return status;
 }
 
 const absl::Status& NotServed() {
-  static const absl::Status status =
-      MakeStatus(absl::StatusCode::kUnavailable, "this member does not serve the request");
+  static const absl::Status status = Unavailable("this member does not serve the request");
   return status;
 }
 

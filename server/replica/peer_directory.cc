@@ -136,8 +136,7 @@ void PeerDirectory::CallLeader(const char* method, std::string request, absl::Du
   const auto peer = addresses_.find(leader);
   const auto urls = peer == addresses_.end() ? std::vector<std::string>() : peer->second.AllUrls();
   if (urls.empty()) {
-    return std::move(done)(MakeStatus(absl::StatusCode::kUnavailable,
-                                      "the address of member {:x} is not known", leader));
+    return std::move(done)(Unavailable("the address of member {:x} is not known", leader));
   }
   size_t used = unreached_->load(std::memory_order_relaxed);
   network_.Call(urls[used % urls.size()], method, std::move(request), timeout,

@@ -25,10 +25,10 @@ absl::StatusOr<raft::StoredState> Recover(MemberId self, LogStore::Contents cont
                                           const StateMachine& machine) {
   Position applied = machine.applied();
   if (contents.hard_state.term < applied.term) {
-    return MakeStatus(absl::StatusCode::kDataLoss,
-                      "the state on disk is at index {}, term {}, but the log ends in term {}: the "
-                      "log lost entries or belongs to another member",
-                      applied.index, applied.term, contents.hard_state.term);
+    return DataLoss(
+        "the state on disk is at index {}, term {}, but the log ends in term {}: the log lost "
+        "entries or belongs to another member",
+        applied.index, applied.term, contents.hard_state.term);
   }
   bool held = contents.Holds(applied);
   if (MUTANT("replica.recover_by_index_alone") && applied.index >= contents.base.index &&
@@ -60,8 +60,7 @@ absl::StatusOr<raft::StoredState> Recover(MemberId self, LogStore::Contents cont
                              .entries = {},
                              .applied = applied.index};
   }
-  return MakeStatus(
-      absl::StatusCode::kDataLoss,
+  return DataLoss(
       "the state on disk is at index {}, term {}, but the log contains entries ({}, {}] up to term "
       "{} and not that position: the log lost entries or belongs to another member",
       applied.index, applied.term, contents.base.index, contents.last().index,

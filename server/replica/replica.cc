@@ -318,7 +318,7 @@ void Replica::RequestChange(raft::MemberChange change, std::optional<MemberId> t
 
 void Replica::AskLeader(const char* method, std::string body, absl::Duration timeout,
                         Network::CallDone done) {
-  PeerCompletion caller(std::move(done), MakeStatus(absl::StatusCode::kUnavailable, "no leader"));
+  PeerCompletion caller(std::move(done), Unavailable("no leader"));
   loop_->Post([this, method, body = std::move(body), deadline = loop_->Now() + timeout,
                caller = std::move(caller)]() mutable {
     loop_->AssertCurrent();
@@ -336,8 +336,7 @@ void Replica::AnswerAsLeader(const char* method, Network::Serve serve) {
         if (!call) return std::move(answer)(NotServed());
         const MemberId from = call->header().from_member_id();
         if (handle->Ask([&] { return machine->members().IsRemoved(from); }).value_or(false)) {
-          return std::move(answer)(
-              MakeStatus(absl::StatusCode::kPermissionDenied, "member {:x} was removed", from));
+          return std::move(answer)(PermissionDenied("member {:x} was removed", from));
         }
         serve(std::move(*call->mutable_body()), timeout, std::move(answer));
       });

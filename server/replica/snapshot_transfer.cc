@@ -22,10 +22,10 @@ absl::Status SnapshotReceiver::Begin(std::string_view manifest) {
   RETURN_IF_ERROR(CreateDirectory(env_, parent));
   uint64_t free = 0;
   if (env_->GetFreeSpace(parent, &free).ok() && free < manifest_.TotalBytes() + kReservedBytes) {
-    return MakeStatus(absl::StatusCode::kResourceExhausted,
-                      "disk full: the snapshot has {} bytes, the disk has {} free; a member needs "
-                      "free space for the snapshot and {} MiB more: use a larger volume",
-                      manifest_.TotalBytes(), free, kReservedBytes >> 20);
+    return ResourceExhausted(
+        "disk full: the snapshot has {} bytes, the disk has {} free; a member needs free space for "
+        "the snapshot and {} MiB more: use a larger volume",
+        manifest_.TotalBytes(), free, kReservedBytes >> 20);
   }
   RETURN_IF_ERROR(CreateDirectory(env_, path_));
   owns_directory_ = true;
@@ -50,8 +50,7 @@ absl::Status SnapshotReceiver::OpenNext() {
 absl::Status SnapshotReceiver::Append(std::string_view piece) {
   while (!piece.empty()) {
     if (file_ == manifest_.files.size()) {
-      return MakeStatus(absl::StatusCode::kInvalidArgument,
-                        "the snapshot has more bytes than its manifest says");
+      return InvalidArgument("the snapshot has more bytes than its manifest says");
     }
     const std::string_view fits = piece.substr(0, manifest_.files[file_].bytes - offset_);
     RETURN_IF_ERROR(open_->Append(fits));
@@ -64,9 +63,8 @@ absl::Status SnapshotReceiver::Append(std::string_view piece) {
 
 absl::StatusOr<Snapshot> SnapshotReceiver::Finish() {
   if (file_ < manifest_.files.size()) {
-    return MakeStatus(absl::StatusCode::kDataLoss,
-                      "the snapshot is truncated: {} ends after {} bytes",
-                      manifest_.files[file_].name, offset_);
+    return DataLoss("the snapshot is truncated: {} ends after {} bytes",
+                    manifest_.files[file_].name, offset_);
   }
   RETURN_IF_ERROR(WriteFileAtomically(env_, path_ + "/" + std::string(kManifestName),
                                       EncodeManifest(manifest_)));

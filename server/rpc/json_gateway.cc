@@ -47,11 +47,9 @@ absl::Status InvalidJson(const pb::Descriptor& type, std::string_view error) {
                                     std::string_view("_.[]()").find(c) != std::string_view::npos;
                            });
   if (!names_field) {
-    return MakeStatus(absl::StatusCode::kInvalidArgument,
-                      "the request is not a valid JSON object of type {}", type.name());
+    return InvalidArgument("the request is not a valid JSON object of type {}", type.name());
   }
-  return MakeStatus(
-      absl::StatusCode::kInvalidArgument,
+  return InvalidArgument(
       "a field of the request has an invalid value {}; keys and values must be base64", field);
 }
 
@@ -60,9 +58,8 @@ Converted RequestFromJson(const pb::MethodDescriptor& method, std::string json) 
   // Estimate the number of elements from the punctuation. Keys and values (base64) contain none.
   const auto begins_element = [](char c) { return c == ',' || c == '{' || c == '['; };
   if (std::ranges::count_if(json, begins_element) > kJsonElementsMax) {
-    return MakeStatus(absl::StatusCode::kInvalidArgument,
-                      "the request has more than {} fields and list elements; split it",
-                      kJsonElementsMax);
+    return InvalidArgument("the request has more than {} fields and list elements; split it",
+                           kJsonElementsMax);
   }
   const auto message = NewMessage(method.input_type());
   pb::util::JsonParseOptions options;

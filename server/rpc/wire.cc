@@ -13,9 +13,9 @@ namespace kv::api {
 namespace {
 
 absl::Status NotAMessageError(std::string_view bytes) {
-  return MakeStatus(absl::StatusCode::kInternal,
-                    "cannot parse the request: its {} bytes are not a valid message of this method",
-                    bytes.size());
+  return InternalError(
+      "cannot parse the request: its {} bytes are not a valid message of this method",
+      bytes.size());
 }
 
 // Unlike DiscardUnknownFields, this allocates nothing, so every request can afford it.
@@ -44,8 +44,7 @@ absl::Status DecodeBounded(const Call& call, const std::string& bytes,
   const auto fields = CountFields(bytes, *message->GetDescriptor(), call.fields_max);
   if (!fields) return NotAMessageError(bytes);
   if (*fields <= call.fields_max) return Decode(bytes, message);
-  return MakeStatus(
-      absl::StatusCode::kInvalidArgument,
+  return InvalidArgument(
       "the request has more than {} fields and list elements; split it, or raise --max-txn-ops",
       call.fields_max);
 }

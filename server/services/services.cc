@@ -235,8 +235,7 @@ class Services::Running {
       const ReplicaStatus status = parts_.replica->Status();
       const Index lag = status.commit - std::min(status.commit, status.applied.index);
       if (lag <= kLagMax) return absl::OkStatus();
-      return MakeStatus(absl::StatusCode::kUnavailable,
-                        "{} committed entries are not applied yet, limit {}", lag, kLagMax);
+      return Unavailable("{} committed entries are not applied yet, limit {}", lag, kLagMax);
     });
     add_check(ProbeKind::kReady, "keeps_up", [this] { return CheckKeepsUp(); });
     add_check(ProbeKind::kReady, "not_draining", [this] {

@@ -49,9 +49,8 @@ void WaitingPort::CheckRoot(const Call& call, absl::AnyInvocable<void(absl::Stat
     if (!hash.ok()) return std::move(done)(hash.status());
     const absl::StatusOr<std::string> password = auth::ReadPassword(root_password_file_);
     if (!password.ok()) {
-      return std::move(done)(MakeStatus(absl::StatusCode::kFailedPrecondition,
-                                        "cannot check the password of root: {}",
-                                        Message(password.status())));
+      return std::move(done)(
+          FailedPrecondition("cannot check the password of root: {}", Message(password.status())));
     }
     const bool is_root = given.first == kRoot;
     if (is_root && auth::SameSecret(given.second, *password)) {
@@ -93,7 +92,7 @@ absl::Status WaitingPort::Start(const std::vector<std::string>& listen_urls,
                   &tracer_);
   admin_.AddTo(rpcs);
   const auto refuse = [this](const auto& call, const auto&) {
-    call->Send(OnlyStatus(absl::UnavailableError(fmt::format("{}{}", kNoMemberHere, reason_()))));
+    call->Send(OnlyStatus(Unavailable("{}{}", kNoMemberHere, reason_())));
   };
   methods.emplace(kAnyPath, RpcMethod{.takes_stream = true, .start = refuse});
   HttpOptions options;

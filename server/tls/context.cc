@@ -25,10 +25,8 @@ absl::StatusOr<std::string> CipherList(const std::vector<std::string>& suites) {
     const std::string standard = suite.ends_with("POLY1305") ? suite + "_SHA256" : suite;
     const std::string name = OPENSSL_cipher_name(standard.c_str());
     if (name == "(NONE)") {
-      return MakeStatus(absl::StatusCode::kInvalidArgument,
-                        "--cipher-suites: {} is unknown; \"openssl ciphers -stdname\" lists the "
-                        "names",
-                        suite);
+      return InvalidArgument(
+          "--cipher-suites: {} is unknown; \"openssl ciphers -stdname\" lists the names", suite);
     }
     if (!name.starts_with("TLS_")) list += name + ":";  // The suites of TLS 1.3 are fixed.
   }
@@ -40,8 +38,7 @@ absl::StatusOr<Owned<SSL_CTX>> NewSide(const Protocol& protocol, bool has_keys) 
   Owned<SSL_CTX> owner(SSL_CTX_new(TLS_method()));
   SSL_CTX* const side = owner.get();
   if (side == nullptr || SSL_CTX_set_cipher_list(side, ciphers.c_str()) != 1) {
-    return MakeStatus(absl::StatusCode::kInvalidArgument, "cannot use the cipher suites {}: {}",
-                      ciphers, TakeError());
+    return InvalidArgument("cannot use the cipher suites {}: {}", ciphers, TakeError());
   }
   SSL_CTX_set_min_proto_version(side, NumberOf(protocol.min));
   SSL_CTX_set_max_proto_version(side, NumberOf(has_keys ? Version::kTls13 : protocol.max));

@@ -37,8 +37,7 @@ absl::Status WriteKeyFile(const File& file) {
   unlink(first.c_str());
   const Descriptor out(open(first.c_str(), O_WRONLY | O_CREAT | O_EXCL | O_CLOEXEC, 0600));
   if (out.get() >= 0) return WriteFileAtomically(WatchedDisk(), file.path, file.content);
-  return MakeStatus(absl::StatusCode::kUnavailable, "cannot create {}: {}", first,
-                    std::strerror(errno));
+  return Unavailable("cannot create {}: {}", first, std::strerror(errno));
 }
 
 absl::Status Credentials::Load() {

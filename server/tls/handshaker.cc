@@ -112,8 +112,8 @@ void Handshaker::MakeRoom() {
   const auto idle = std::ranges::find_if(
       most, [this](uint64_t each) { return open_.at(each)->place == nullptr; });
   End(idle != most.end() ? *idle : *most.begin(),
-      MakeStatus(absl::StatusCode::kResourceExhausted,
-                 "{} handshakes are open, and its address has begun the most", options_.open_max));
+      ResourceExhausted("{} handshakes are open, and its address has begun the most",
+                        options_.open_max));
 }
 
 void Handshaker::OnReady(uint64_t number) {
@@ -175,8 +175,7 @@ absl::StatusOr<bool> Handshaker::Advance(Handshake& handshake) {
   if (sent > 0) unsent.erase(0, static_cast<size_t>(sent));
   RETURN_IF_ERROR(status);
   if (handshake.received <= kReceivedMax) return stream->established() && unsent.empty();
-  return MakeStatus(absl::StatusCode::kResourceExhausted, "it has sent more than {} bytes",
-                    kReceivedMax);
+  return ResourceExhausted("it has sent more than {} bytes", kReceivedMax);
 }
 
 // Returns whether an incoming handshake may run now. Otherwise it waits, without a timeout.

@@ -74,9 +74,8 @@ absl::StatusOr<std::vector<uint64_t>> ListClusters(ObjectStore& store) {
     return true;
   }));
   if (!ids.empty()) return ids;
-  return MakeStatus(absl::StatusCode::kNotFound,
-                    "there is no backup under {}; use the URL that the cluster has as --backup-url",
-                    store.UrlOf(""));
+  return NotFound("there is no backup under {}; use the URL that the cluster has as --backup-url",
+                  store.UrlOf(""));
 }
 
 std::string DescribeFork(const std::vector<uint64_t>& timelines) {
@@ -105,14 +104,14 @@ absl::StatusOr<Repository> Repository::Find(ObjectStore* store, uint64_t cluster
     return Repository(store, cluster_id, std::move(keys), std::move(warn));
   }
   if (cluster_id != 0) {
-    return MakeStatus(absl::StatusCode::kNotFound, "{} has no backup of cluster {:x}, only of {:x}",
-                      store->UrlOf(""), cluster_id, fmt::join(ids, ", "));
+    return NotFound("{} has no backup of cluster {:x}, only of {:x}", store->UrlOf(""), cluster_id,
+                    fmt::join(ids, ", "));
   }
   // Do not default to the newest backup, because its cluster may be empty and created by accident.
-  return MakeStatus(absl::StatusCode::kFailedPrecondition,
-                    "{} has backups of several clusters: {:x}; compare them with \"kvctl backup "
-                    "list\", and name one with --cluster-id (kvd: --restore-cluster-id)",
-                    store->UrlOf(""), fmt::join(ids, ", "));
+  return FailedPrecondition(
+      "{} has backups of several clusters: {:x}; compare them with \"kvctl backup list\", and name "
+      "one with --cluster-id (kvd: --restore-cluster-id)",
+      store->UrlOf(""), fmt::join(ids, ", "));
 }
 
 absl::Status Repository::Put(const std::string& name, ObjectStore::Source content) const {

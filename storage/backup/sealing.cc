@@ -51,8 +51,7 @@ absl::Status OtherKeyError(std::string_view url, std::string_view how) {
 bool NeedsOtherKey(const absl::Status& status) { return kOtherKeyTag.IsOn(status); }
 
 absl::Status DamagedObject(std::string_view url, std::string_view how) {
-  return kDamagedObjectTag.AddTo(
-      MakeStatus(absl::StatusCode::kDataLoss, "the object {} {}", url, how), std::string(url));
+  return kDamagedObjectTag.AddTo(DataLoss("the object {} {}", url, how), std::string(url));
 }
 
 Keyring::Keyring() : keys_{{std::string(kNoKey), std::string(crypto_kdf_KEYBYTES, '\0')}} {
@@ -76,8 +75,7 @@ absl::StatusOr<Keyring> Keyring::Read(rocksdb::Env* env, const std::string& path
   const absl::StatusOr<std::string> text = InputFile(env, path).Take(kFileBytesMax);
   absl::StatusOr<Keyring> ring = text.ok() ? Parse(*text) : text.status();
   if (ring.ok()) return ring;
-  return MakeStatus(absl::StatusCode::kInvalidArgument, "cannot use the key file {}: {}", path,
-                    Message(ring.status()));
+  return InvalidArgument("cannot use the key file {}: {}", path, Message(ring.status()));
 }
 
 bool Keyring::encrypts() const { return id() != kNoKey; }

@@ -114,10 +114,10 @@ absl::StatusOr<std::optional<BoltReader>> BoltReader::Open(rocksdb::Env* env,
   ASSIGN_OR_RETURN(const bool found, reader.FindMeta(file_bytes));
   if (!found) return std::nullopt;
   if (reader.pages_ > file_bytes / reader.page_bytes_) {
-    return MakeStatus(absl::StatusCode::kDataLoss,
-                      "{} is cut off: it has {} bytes, but its meta page announces {} pages of {} "
-                      "bytes; copy or save it again",
-                      path, file_bytes, reader.pages_, reader.page_bytes_);
+    return DataLoss(
+        "{} is cut off: it has {} bytes, but its meta page announces {} pages of {} bytes; copy or "
+        "save it again",
+        path, file_bytes, reader.pages_, reader.page_bytes_);
   }
   return reader;
 }
@@ -153,10 +153,9 @@ absl::StatusOr<std::string> BoltReader::Read(uint64_t offset, uint64_t bytes) co
 }
 
 absl::Status BoltReader::Damaged(std::string_view how) const {
-  return MakeStatus(absl::StatusCode::kDataLoss,
-                    "{} is damaged at page {}: {}; use another backup, or the file of another "
-                    "member of etcd",
-                    path_, current_page_, how);
+  return DataLoss(
+      "{} is damaged at page {}: {}; use another backup, or the file of another member of etcd",
+      path_, current_page_, how);
 }
 
 absl::StatusOr<std::vector<std::string>> BoltReader::Buckets() {

@@ -72,10 +72,10 @@ absl::StatusOr<std::optional<EtcdReader>> EtcdReader::Open(rocksdb::Env* env,
   };
   ASSIGN_OR_RETURN(const bool found, reader.bolt_.Visit(kMetaBucket, read));
   if (found) return reader;
-  return MakeStatus(absl::StatusCode::kFailedPrecondition,
-                    "{} is a bbolt file, but not one of etcd: it has no bucket \"meta\"; use a "
-                    "file that \"etcdctl snapshot save\" made",
-                    path);
+  return FailedPrecondition(
+      "{} is a bbolt file, but not one of etcd: it has no bucket \"meta\"; use a file that "
+      "\"etcdctl snapshot save\" made",
+      path);
 }
 
 absl::Status EtcdReader::VisitVersions(Visitor visit) {
@@ -149,10 +149,10 @@ absl::Status EtcdReader::ReadLeases(std::vector<Lease>& leases) {
       return bolt_.Damaged("a lease is malformed");
     }
     if (leases.size() == kLeasesMax) {
-      return MakeStatus(absl::StatusCode::kFailedPrecondition,
-                        "{} has more than {} leases, which is the limit of kvd; revoke some at "
-                        "etcd, and save a new backup",
-                        path_, kLeasesMax);
+      return FailedPrecondition(
+          "{} has more than {} leases, which is the limit of kvd; revoke some at etcd, and save a "
+          "new backup",
+          path_, kLeasesMax);
     }
     leases.push_back({.id = lease.id(), .ttl = lease.ttl(), .remaining = lease.remainingttl()});
     return absl::OkStatus();
@@ -163,10 +163,10 @@ absl::Status EtcdReader::ReadLeases(std::vector<Lease>& leases) {
 absl::Status EtcdReader::CountUsersBytes(uint64_t& bytes, uint64_t more) const {
   bytes += more;
   if (bytes <= kUsersBytesMax) return absl::OkStatus();
-  return MakeStatus(absl::StatusCode::kFailedPrecondition,
-                    "the users and roles in {} take more than {} MiB, which is the limit of kvd; "
-                    "delete some at etcd, and save a new backup",
-                    path_, kUsersBytesMax >> 20);
+  return FailedPrecondition(
+      "the users and roles in {} take more than {} MiB, which is the limit of kvd; delete some at "
+      "etcd, and save a new backup",
+      path_, kUsersBytesMax >> 20);
 }
 
 absl::Status EtcdReader::ReadUsers(Users& users) {

@@ -111,10 +111,9 @@ absl::StatusOr<SnapshotInfo> ConvertIn(rocksdb::Env* env, const std::string& scr
   ASSIGN_OR_RETURN(SnapshotInfo info,
                    ReadSnapshotFile(env, path, SumCheck::kYes, scratch + "/state", progress));
   if (info.header.machine_version > kExportedMachineVersion) {
-    return MakeStatus(
-        absl::StatusCode::kFailedPrecondition,
-        "{} needs machine version {}, but this kvctl converts at most version {}; use the "
-        "kvctl of the release that made it",
+    return FailedPrecondition(
+        "{} needs machine version {}, but this kvctl converts at most version {}; use the kvctl of "
+        "the release that made it",
         path, info.header.machine_version, kExportedMachineVersion);
   }
   ASSIGN_OR_RETURN(StateBuilder state, StateBuilder::Open(env, scratch + "/state"));
@@ -134,9 +133,8 @@ absl::StatusOr<SnapshotInfo> ConvertToEtcd(rocksdb::Env* env, const std::string&
   for (const std::string& name : {target, scratch}) {
     ASSIGN_OR_RETURN(const bool exists, FileExists(env, name));
     if (!exists) continue;
-    return MakeStatus(absl::StatusCode::kAlreadyExists,
-                      "{} exists already; remove it, or choose another name for the new file",
-                      name);
+    return AlreadyExists("{} exists already; remove it, or choose another name for the new file",
+                         name);
   }
   RETURN_IF_ERROR(CreateDirectory(env, scratch));
   absl::StatusOr<SnapshotInfo> info = ConvertIn(env, scratch, path, target, progress);

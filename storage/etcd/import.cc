@@ -42,24 +42,22 @@ class EtcdImport {
   absl::Status Lock() {
     lock_ = Descriptor(open(path_.c_str(), O_RDONLY | O_CLOEXEC));
     if (flock(lock_.get(), LOCK_SH | LOCK_NB) == 0 || errno != EWOULDBLOCK) return absl::OkStatus();
-    return MakeStatus(absl::StatusCode::kFailedPrecondition,
-                      "{} is in use by a running etcd; stop etcd first, or restore a file that "
-                      "\"etcdctl snapshot save\" made",
-                      path_);
+    return FailedPrecondition(
+        "{} is in use by a running etcd; stop etcd first, or restore a file that \"etcdctl "
+        "snapshot save\" made",
+        path_);
   }
 
   absl::Status Changed() const {
-    return MakeStatus(absl::StatusCode::kDataLoss,
-                      "{} has changed during the restore; run the restore again", path_);
+    return DataLoss("{} has changed during the restore; run the restore again", path_);
   }
 
   absl::Status VerifySum() {
     ASSIGN_OR_RETURN(const uint64_t size, FileBytes(env_, path_));
     const bool has_sum = size % kSnapshotFileBlockBytes == Sha256::kBytes;
     if (!has_sum && size % kSnapshotFileBlockBytes != 0) {
-      return MakeStatus(absl::StatusCode::kDataLoss,
-                        "{} is cut off: a file of etcd cannot have {} bytes; copy or save it again",
-                        path_, size);
+      return DataLoss("{} is cut off: a file of etcd cannot have {} bytes; copy or save it again",
+                      path_, size);
     }
     info_.bytes = size - size % kSnapshotFileBlockBytes;
     ASSIGN_OR_RETURN(info_.sha256,
@@ -108,10 +106,10 @@ class EtcdImport {
     ASSIGN_OR_RETURN(versions_bytes_,
                      VisitVersions(*reader, "verifying the pages", reader->bytes(), measure));
     if (options_.history && reader->gap()) {
-      return MakeStatus(absl::StatusCode::kDataLoss,
-                        "{} lacks revision {}, which is not compacted, so its history cannot be "
-                        "restored; use another backup, or restore it without --bump-revision=0",
-                        path_, *reader->gap());
+      return DataLoss(
+          "{} lacks revision {}, which is not compacted, so its history cannot be restored; use "
+          "another backup, or restore it without --bump-revision=0",
+          path_, *reader->gap());
     }
     if (longest_key > kDefaultKeyBytesMax) {
       info_.warnings.push_back(fmt::format(
@@ -176,10 +174,10 @@ absl::StatusOr<std::string> FileToRestore(rocksdb::Env* env, const std::string& 
     return FromRocks(opened, "cannot read " + path);
   }
   if (!is_directory) return path;
-  return MakeStatus(absl::StatusCode::kFailedPrecondition,
-                    "{} is a directory without etcd's file member/snap/db; use the --data-dir of "
-                    "a stopped etcd, or a file that \"snapshot save\" made",
-                    path);
+  return FailedPrecondition(
+      "{} is a directory without etcd's file member/snap/db; use the --data-dir of a stopped etcd, "
+      "or a file that \"snapshot save\" made",
+      path);
 }
 
 }  // namespace

@@ -76,9 +76,9 @@ absl::Status StateBuilder::ReplaceLeases(const std::vector<Lease>& leases) {
     return batch_->cost() < kBatchCost ? absl::OkStatus() : Commit();
   };
   if (leases.size() > kLeasesMax) {
-    return MakeStatus(absl::StatusCode::kFailedPrecondition,
-                      "the source has {} leases, but kvd holds at most {}; revoke some first",
-                      leases.size(), kLeasesMax);
+    return FailedPrecondition(
+        "the source has {} leases, but kvd holds at most {}; revoke some first", leases.size(),
+        kLeasesMax);
   }
   RETURN_IF_ERROR(Commit());
   std::vector<int64_t> ids;

@@ -68,16 +68,15 @@ absl::StatusOr<EtcdSummary> SummarizeEtcdFile(rocksdb::Env* env, const std::stri
   ASSIGN_OR_RETURN(const SnapshotInfo info, verify({}));
   ASSIGN_OR_RETURN(std::optional<BoltReader> bolt, BoltReader::Open(env, path));
   if (!bolt || HasSnapshotFileHeader(env, path)) {
-    return MakeStatus(absl::StatusCode::kInvalidArgument,
-                      "{} is not a file of etcd; \"kvctl snapshot convert\" makes one", path);
+    return InvalidArgument("{} is not a file of etcd; \"kvctl snapshot convert\" makes one", path);
   }
   EtcdSummary summary{.revision = revision == 0 ? info.header.revision : revision,
                       .compacted = info.header.compacted,
                       .bytes = bolt->bytes()};
   const Revision oldest = std::max<Revision>(summary.compacted, 1);
   if (summary.revision < oldest || summary.revision > info.header.revision) {
-    return MakeStatus(absl::StatusCode::kInvalidArgument, "{} has only the revisions {} to {}",
-                      path, oldest, info.header.revision);
+    return InvalidArgument("{} has only the revisions {} to {}", path, oldest,
+                           info.header.revision);
   }
   RETURN_IF_ERROR(SummarizeRows(*bolt, summary));
   return summary;

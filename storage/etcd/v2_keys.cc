@@ -55,9 +55,7 @@ absl::StatusOr<bool> HasV2Keys(rocksdb::Env* env, const std::string& member) {
   }
   if (found) return true;
   ASSIGN_OR_RETURN(const auto logs, FilesWithSuffix(env, member + "/wal", ".wal"));
-  if (logs.empty()) {
-    return MakeStatus(absl::StatusCode::kNotFound, "its write-ahead log is not in {}/wal", member);
-  }
+  if (logs.empty()) return NotFound("its write-ahead log is not in {}/wal", member);
   for (size_t i = 0; !found && i < logs.size(); ++i) {
     ASSIGN_OR_RETURN(found, FileMatches(env, logs[i], HasV2Write));
   }

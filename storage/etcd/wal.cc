@@ -37,8 +37,7 @@ class WalReader {
       etcdwal::Record record;
       if (bytes.size() != padded || !record.ParseFromArray(bytes.data(), static_cast<int>(size)) ||
           !AddRecord(record)) {
-        return MakeStatus(absl::StatusCode::kDataLoss, "{} is damaged after entry {}", path,
-                          log_.last_index);
+        return DataLoss("{} is damaged after entry {}", path, log_.last_index);
       }
     }
   }
@@ -46,8 +45,7 @@ class WalReader {
   absl::StatusOr<EtcdLog> Finish(const std::string& wal_dir) {
     const etcdwal::Snapshot::Metadata& base = snapshot_.metadata();
     if (log_.last_index == 0 || first_index_ > base.index() + 1) {
-      return MakeStatus(absl::StatusCode::kDataLoss,
-                        "the write-ahead log in {} is missing or incomplete", wal_dir);
+      return DataLoss("the write-ahead log in {} is missing or incomplete", wal_dir);
     }
     log_.last_write = std::max(log_.last_write, base.index());
     log_.members.insert(base.members().voters().begin(), base.members().voters().end());

@@ -46,8 +46,8 @@ absl::StatusOr<Slot> DecodeSlot(std::string_view bytes, std::string_view origin)
 absl::StatusOr<Slot> ReadNewestSlot(rocksdb::Env* env, const std::string& path) {
   ASSIGN_OR_RETURN(const std::optional<std::string> bytes, ReadFile(env, path));
   if (!bytes || bytes->size() != 2 * kSlotBytes) {
-    return MakeStatus(absl::StatusCode::kDataLoss, "{} is damaged: it has {} bytes instead of {}",
-                      path, bytes ? bytes->size() : 0, 2 * kSlotBytes);
+    return DataLoss("{} is damaged: it has {} bytes instead of {}", path, bytes ? bytes->size() : 0,
+                    2 * kSlotBytes);
   }
   std::optional<Slot> newest;
   for (size_t i = 0; i < 2; ++i) {
@@ -59,10 +59,7 @@ absl::StatusOr<Slot> ReadNewestSlot(rocksdb::Env* env, const std::string& path) 
       return slot.status();
     }  // Ignore other errors: they may come from a torn write, which leaves the other slot valid.
   }
-  if (!newest) {
-    return MakeStatus(absl::StatusCode::kDataLoss,
-                      "{} is damaged: the checksums of both its slots are wrong", path);
-  }
+  if (!newest) return DataLoss("{} is damaged: the checksums of both its slots are wrong", path);
   return *newest;
 }
 
@@ -91,9 +88,8 @@ absl::StatusOr<std::unique_ptr<Floor>> Floor::Open(rocksdb::Env* env, const std:
   } else if (contents.empty() && !read_only) {
     RETURN_IF_ERROR(floor->Create());
   } else {
-    return MakeStatus(absl::StatusCode::kDataLoss,
-                      "{} is missing, but the Raft log beside it ends at index {} (term {})", path,
-                      contents.last().index, contents.last().term);
+    return DataLoss("{} is missing, but the Raft log beside it ends at index {} (term {})", path,
+                    contents.last().index, contents.last().term);
   }
   if (read_only) return floor;
   RETURN_IF_ERROR(FromRocks(env->NewRandomRWFile(path, &floor->file_, rocksdb::EnvOptions()),
@@ -133,11 +129,11 @@ absl::Status Floor::LowerFor(std::span<const LogUpdate> updates) {
 absl::Status Floor::Read() {
   ASSIGN_OR_RETURN(const Slot newest, ReadNewestSlot(env_, path_));
   if (newest.owner != owner_) {
-    return MakeStatus(absl::StatusCode::kFailedPrecondition,
-                      "{} belongs to member {:016x} of cluster {:016x}, but this is member {:016x} "
-                      "of cluster {:016x}; use a separate data directory for each member",
-                      path_, newest.owner.member_id, newest.owner.cluster_id, owner_.member_id,
-                      owner_.cluster_id);
+    return FailedPrecondition(
+        "{} belongs to member {:016x} of cluster {:016x}, but this is member {:016x} of cluster "
+        "{:016x}; use a separate data directory for each member",
+        path_, newest.owner.member_id, newest.owner.cluster_id, owner_.member_id,
+        owner_.cluster_id);
   }
   sequence_ = newest.sequence;
   mark_ = newest.mark;
@@ -154,32 +150,31 @@ absl::Status Floor::Create() {
 absl::Status Floor::Check(const LogStore::Contents& contents) const {
   const Position last = contents.last();
   if (last.index < mark_.commit || last.index < mark_.last.index) {
-    return MakeStatus(absl::StatusCode::kDataLoss,
-                      "the Raft log is damaged: it ends at index {} (term {}), but {} records that "
-                      "it reached index {} (term {}) and that index {} was committed",
-                      last.index, last.term, path_, mark_.last.index, mark_.last.term,
-                      mark_.commit);
+    return DataLoss(
+        "the Raft log is damaged: it ends at index {} (term {}), but {} records that it reached "
+        "index {} (term {}) and that index {} was committed",
+        last.index, last.term, path_, mark_.last.index, mark_.last.term, mark_.commit);
   }
   if (contents.hard_state.term < mark_.term) {
-    return MakeStatus(absl::StatusCode::kDataLoss,
-                      "the Raft log is damaged: its hard state has term {}, but {} records that it "
-                      "reached term {}",
-                      contents.hard_state.term, path_, mark_.term);
+    return DataLoss(
+        "the Raft log is damaged: its hard state has term {}, but {} records that it reached term "
+        "{}",
+        contents.hard_state.term, path_, mark_.term);
   }
   if (contents.hard_state.term == mark_.term && mark_.vote != 0 &&
       contents.hard_state.vote != mark_.vote) {
-    return MakeStatus(absl::StatusCode::kDataLoss,
-                      "the Raft log is damaged: its hard state has a vote for member {:016x} in "
-                      "term {}, but {} records a vote for member {:016x}",
-                      contents.hard_state.vote, mark_.term, path_, mark_.vote);
+    return DataLoss(
+        "the Raft log is damaged: its hard state has a vote for member {:016x} in term {}, but {} "
+        "records a vote for member {:016x}",
+        contents.hard_state.vote, mark_.term, path_, mark_.vote);
   }
   const bool comparable = mark_.last.term != 0 && mark_.last.index >= contents.base.index;
   if (comparable && !contents.Holds(mark_.last)) {
-    return MakeStatus(absl::StatusCode::kDataLoss,
-                      "the Raft log is damaged: it covers index {} (term {}) to index {} (term "
-                      "{}), but not index {} of term {}, which {} records as written",
-                      contents.base.index, contents.base.term, last.index, last.term,
-                      mark_.last.index, mark_.last.term, path_);
+    return DataLoss(
+        "the Raft log is damaged: it covers index {} (term {}) to index {} (term {}), but not "
+        "index {} of term {}, which {} records as written",
+        contents.base.index, contents.base.term, last.index, last.term, mark_.last.index,
+        mark_.last.term, path_);
   }
   return absl::OkStatus();
 }

@@ -55,9 +55,8 @@ std::string EncodePair(uint64_t first, uint64_t second) {
 
 template <typename... Args>
 absl::Status DamagedLog(fmt::format_string<Args...> format, Args&&... args) {
-  return MakeStatus(absl::StatusCode::kDataLoss,
-                    "the Raft log (member/log in the data directory) is damaged: {}",
-                    fmt::format(format, std::forward<Args>(args)...));
+  return DataLoss("the Raft log (member/log in the data directory) is damaged: {}",
+                  fmt::format(format, std::forward<Args>(args)...));
 }
 
 struct Pair {
@@ -94,10 +93,10 @@ absl::StatusOr<EntryPtr> DecodeEntry(Index index, std::string_view value) {
     return DamagedLog("the checksum of entry {} (term {}) is wrong", index, entry->term);
   }
   if (kind > static_cast<uint8_t>(EntryKind::kMembers)) {
-    return MakeStatus(absl::StatusCode::kFailedPrecondition,
-                      "entry {} (term {}) of the Raft log has the unknown kind {}; start the "
-                      "release that wrote it, or a newer one",
-                      index, entry->term, kind);
+    return FailedPrecondition(
+        "entry {} (term {}) of the Raft log has the unknown kind {}; start the release that wrote "
+        "it, or a newer one",
+        index, entry->term, kind);
   }
   return entry;
 }

@@ -123,7 +123,7 @@ bool KeyIterator::ReadValue() {
 // Charges `rows` to the row limit. Returns false if the limit is reached, or after an error.
 bool KeyIterator::TakeRows(uint64_t rows) {
   if (meter_ == nullptr || !status_.ok() || meter_->Take(rows)) return status_.ok();
-  status_ = MakeStatus(absl::StatusCode::kResourceExhausted, "the read passes too many rows");
+  status_ = ResourceExhausted("the read passes too many rows");
   return false;
 }
 

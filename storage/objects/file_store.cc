@@ -68,8 +68,7 @@ class FileStore final : public ObjectStore {
   absl::Status Get(const std::string& name, const Sink& sink) override {
     const Descriptor file(open((root_ + name).c_str(), O_RDONLY | O_CLOEXEC));
     if (file.get() < 0 && errno == ENOENT) {
-      return MakeStatus(absl::StatusCode::kNotFound,
-                        "cannot read {}: the object does not exist; check the URL", UrlOf(name));
+      return NotFound("cannot read {}: the object does not exist; check the URL", UrlOf(name));
     }
     if (file.get() < 0) return Failed("read", name);
     std::string piece(kFilePieceBytes, 0);
@@ -135,9 +134,8 @@ class FileStore final : public ObjectStore {
                                          "remove the link, or use a path without it");
     }
     if (error == EACCES || error == EPERM || error == EROFS) {
-      return MakeStatus(absl::StatusCode::kPermissionDenied,
-                        "{}; give user {} access to the directory", what,
-                        std::max(geteuid(), OwnedPath(root_ + name).user()));
+      return PermissionDenied("{}; give user {} access to the directory", what,
+                              std::max(geteuid(), OwnedPath(root_ + name).user()));
     }
     return absl::UnavailableError(what + "; check the path, and that its storage is mounted");
   }

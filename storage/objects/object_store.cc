@@ -43,10 +43,10 @@ absl::StatusOr<std::string> ServiceEndpoint(const std::string& given, const char
       url += "/" + objects::PercentEncode(PercentDecode(steps[i]));
     if (tls || url.starts_with("http://")) return url;
   }
-  return MakeStatus(absl::StatusCode::kInvalidArgument,
-                    "the {} endpoint is not valid; write https://HOST[:PORT][/PATH] or "
-                    "http://HOST[:PORT][/PATH], without credentials",
-                    service);
+  return InvalidArgument(
+      "the {} endpoint is not valid; write https://HOST[:PORT][/PATH] or "
+      "http://HOST[:PORT][/PATH], without credentials",
+      service);
 }
 
 // Returns the AWS_ variables together with the parameters of the query.
@@ -67,7 +67,7 @@ absl::StatusOr<Variables> S3Settings(std::string_view query, Variables settings)
                                     {"AWS_SECRET_ACCESS_KEY", "AWS_ACCESS_KEY_ID"},
                                     {"AWS_WEB_IDENTITY_TOKEN_FILE", "AWS_ROLE_ARN"}}) {
     if (!FirstVariable(settings, {set}).empty() && FirstVariable(settings, {needed}).empty()) {
-      return MakeStatus(absl::StatusCode::kInvalidArgument, "{} is set; set {} too", set, needed);
+      return InvalidArgument("{} is set; set {} too", set, needed);
     }
   }
   return settings;

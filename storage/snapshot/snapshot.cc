@@ -93,17 +93,16 @@ absl::StatusOr<SnapshotManifest> DecodeManifest(std::string_view bytes) {
     file.crc32c = reader.U32();
     const bool in_order = manifest.files.empty() || manifest.files.back().name < file.name;
     if (reader.ok() && (!IsFileName(file.name) || file.name == kManifestName || !in_order)) {
-      return MakeStatus(absl::StatusCode::kInvalidArgument,
-                        "the snapshot is invalid: its manifest has the invalid file name \"{}\"; "
-                        "take a new snapshot",
-                        file.name);
+      return InvalidArgument(
+          "the snapshot is invalid: its manifest has the invalid file name \"{}\"; take a new "
+          "snapshot",
+          file.name);
     }
     manifest.files.push_back(std::move(file));
   }
   if (!record.WasReadBy(reader)) {
-    return MakeStatus(absl::StatusCode::kInvalidArgument,
-                      "the snapshot is invalid: its manifest {}; take a new snapshot",
-                      reader.ok() ? "has unknown extra fields" : "is cut off");
+    return InvalidArgument("the snapshot is invalid: its manifest {}; take a new snapshot",
+                           reader.ok() ? "has unknown extra fields" : "is cut off");
   }
   return manifest;
 }
@@ -131,9 +130,8 @@ absl::StatusOr<Snapshot> VerifySnapshot(rocksdb::Env* env, const std::string& pa
   const std::string manifest_path = fmt::format("{}/{}", path, kManifestName);
   ASSIGN_OR_RETURN(const std::optional<std::string> bytes, ReadFile(env, manifest_path));
   if (!bytes) {
-    return MakeStatus(absl::StatusCode::kNotFound,
-                      "the snapshot {} is incomplete: {} is missing; take a new snapshot", path,
-                      kManifestName);
+    return NotFound("the snapshot {} is incomplete: {} is missing; take a new snapshot", path,
+                    kManifestName);
   }
   Snapshot snapshot{.path = path, .manifest = {}};
   ASSIGN_OR_RETURN(snapshot.manifest, DecodeManifest(*bytes));
@@ -143,10 +141,10 @@ absl::StatusOr<Snapshot> VerifySnapshot(rocksdb::Env* env, const std::string& pa
       files.begin(), files.end(), names.begin(), names.end(),
       [](const ManifestEntry& file, const std::string& name) { return file.name == name; });
   if (!same_names) {
-    return MakeStatus(absl::StatusCode::kDataLoss,
-                      "the snapshot {} is damaged: its {} files do not match the {} files in its "
-                      "manifest; take a new snapshot, or run the restore again",
-                      path, names.size(), files.size());
+    return DataLoss(
+        "the snapshot {} is damaged: its {} files do not match the {} files in its manifest; take "
+        "a new snapshot, or run the restore again",
+        path, names.size(), files.size());
   }
   absl::Status compared = CompareFiles(env, snapshot, names, checksums);
   if (compared.ok()) return snapshot;

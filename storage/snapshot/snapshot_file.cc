@@ -19,16 +19,15 @@ constexpr std::string_view kSnapshotFileKind = "kvd backup";
 constexpr uint64_t kHeaderBytesMax = uint64_t{16} << 20;
 
 absl::Status DamagedSnapshotFile(const std::string& path, std::string_view how) {
-  return MakeStatus(absl::StatusCode::kDataLoss,
-                    "the backup {} is damaged: {}; use another copy of it, or another backup", path,
-                    how);
+  return DataLoss("the backup {} is damaged: {}; use another copy of it, or another backup", path,
+                  how);
 }
 
 absl::Status NotASnapshotFile(const std::string& path, std::string_view why) {
-  return MakeStatus(absl::StatusCode::kFailedPrecondition,
-                    "{} is not a backup of kvd or etcd, or is incomplete: {}; use a file that "
-                    "\"snapshot save\" made",
-                    path, why);
+  return FailedPrecondition(
+      "{} is not a backup of kvd or etcd, or is incomplete: {}; use a file that \"snapshot save\" "
+      "made",
+      path, why);
 }
 
 // Reads at least one and at most `bytes` bytes of a snapshot file.
@@ -45,8 +44,8 @@ absl::Status RefusePackedFile(rocksdb::Env* env, const std::string& path) {
   const std::string head = InputFile(env, path).Take(kSnapshotFileBlockBytes).value_or("");
   for (const auto& [program, offset, signature] : kSignatures) {
     if (head.starts_with(kSnapshotFileKind) || head.find(signature, offset) != offset) continue;
-    return MakeStatus(absl::StatusCode::kFailedPrecondition,
-                      "{} is packed with {}; unpack it, and use the backup in it", path, program);
+    return FailedPrecondition("{} is packed with {}; unpack it, and use the backup in it", path,
+                              program);
   }
   return absl::OkStatus();
 }
@@ -343,14 +342,12 @@ void SnapshotFileChecker::Append(std::string_view bytes) {
 
 absl::Status SnapshotFileChecker::Finish() {
   if (bytes_ % kSnapshotFileBlockBytes != Sha256::kBytes) {
-    return MakeStatus(
-        absl::StatusCode::kDataLoss,
-        "the download of the backup was cut off after {} bytes; save the backup again", bytes_);
+    return DataLoss("the download of the backup was cut off after {} bytes; save the backup again",
+                    bytes_);
   }
   const std::string computed = sum_.Finish();
   if (computed != last_) {
-    return MakeStatus(
-        absl::StatusCode::kDataLoss,
+    return DataLoss(
         "the backup was damaged on its way: its SHA-256 is {} instead of {}; save the backup again",
         HexOf(computed), HexOf(last_));
   }

@@ -25,7 +25,7 @@ std::vector<char*> Pointers(std::vector<std::string>& strings) {
 }
 
 absl::Status CannotRun(const std::string& name, std::string_view why) {
-  return absl::UnknownError(fmt::format("cannot run the program {}: {}", GoQuoted(name), why));
+  return UnknownError("cannot run the program {}: {}", GoQuoted(name), why);
 }
 
 bool IsExecutableFile(const std::string& path) {
@@ -63,12 +63,10 @@ ProgramEnd RunProgram(std::vector<std::string> program, std::vector<std::string>
   int status = 0;
   while (waitpid(child, &status, 0) < 0 && errno == EINTR) {
   }
-  if (WIFSIGNALED(status)) {
-    return {kSignalCode, absl::UnknownError(fmt::format("signal {}", WTERMSIG(status)))};
-  }
+  if (WIFSIGNALED(status)) return {kSignalCode, UnknownError("signal {}", WTERMSIG(status))};
   const int code = WEXITSTATUS(status);
   if (code == 0) return {};
-  return {code, absl::UnknownError(fmt::format("exit status {}", code))};
+  return {code, UnknownError("exit status {}", code)};
 }
 
 }  // namespace kv::kvctl

@@ -73,8 +73,8 @@ absl::Status SetSort(const Arguments& arguments, pb::RangeRequest& request) {
 
 absl::Status CheckBounds(std::string_view kind, int64_t least, int64_t most) {
   if (most <= 0 || least <= most) return absl::OkStatus();
-  return absl::UnimplementedError(
-      fmt::format("--min-{0}-rev ({1}) is greater than --max-{0}-rev ({2})", kind, least, most));
+  return Unimplemented("--min-{0}-rev ({1}) is greater than --max-{0}-rev ({2})", kind, least,
+                       most);
 }
 
 }  // namespace
@@ -167,8 +167,7 @@ std::string RangeAsArguments(const Arguments& arguments) {
 absl::StatusOr<bool> Serializable(const std::string& consistency) {
   if (consistency == "s") return true;
   if (consistency == "l") return false;
-  return absl::UnimplementedError(
-      fmt::format("unknown consistency flag \"{}\"; use l or s", consistency));
+  return Unimplemented("unknown consistency flag \"{}\"; use l or s", consistency);
 }
 
 absl::StatusOr<pb::PutRequest> PutRequestFrom(const Arguments& arguments, bool* value_missing) {

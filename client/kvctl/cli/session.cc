@@ -378,10 +378,9 @@ absl::StatusOr<Session> Session::OpenAt(Arguments arguments, const std::string& 
 absl::StatusOr<Session> Session::OpenOffline(const Arguments& arguments) {
   const std::optional<Format> format = ParseFormat(arguments.write_out);
   if (!format) {
-    return absl::UnimplementedError(
-        fmt::format("unsupported output format \"{}\"; use fields, json, protobuf, "
-                    "simple or table",
-                    arguments.write_out));
+    return Unimplemented(
+        "unsupported output format \"{}\"; use fields, json, protobuf, simple or table",
+        arguments.write_out);
   }
   Session session;
   session.style_ = {.format = *format, .hex = arguments.hex, .width = TerminalWidth()};
@@ -503,8 +502,7 @@ absl::Status Session::ConfirmForCluster(std::string_view question) const {
 
 absl::Status Session::RequireFormat(std::initializer_list<Format> supported) const {
   if (std::ranges::count(supported, style_.format) > 0) return absl::OkStatus();
-  return absl::UnimplementedError(
-      fmt::format("{} not supported as output format", Name(style_.format)));
+  return Unimplemented("{} not supported as output format", Name(style_.format));
 }
 
 std::optional<std::string> Session::WhyNoLeader() const {

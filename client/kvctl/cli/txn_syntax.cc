@@ -44,8 +44,8 @@ bool TakeEscape(std::string_view& text, std::string& out) {
 
 // Returns a syntax error. Fail() maps its code, OutOfRange, to the exit code kInvalidInput.
 absl::Status Malformed(std::string_view line, std::string_view why) {
-  return absl::OutOfRangeError(fmt::format(
-      "malformed comparison: {}: {}; write for example mod(\"key\") > \"0\"", line, why));
+  return OutOfRange("malformed comparison: {}: {}; write for example mod(\"key\") > \"0\"", line,
+                    why);
 }
 
 absl::Status SetTarget(std::string_view line, std::string_view target, const std::string& value,

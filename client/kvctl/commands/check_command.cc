@@ -67,8 +67,8 @@ class LoadCheck {
     auto answer = client_->CallAndWait(client::kRange, request, session_.call_options());
     RETURN_IF_ERROR(StatusOf(answer));
     if (answer.response.kvs_size() == 0) return absl::OkStatus();
-    return absl::OutOfRangeError(fmt::format(
-        "prefix {} has keys. Delete with kvctl del --prefix {} first", GoQuoted(prefix_), prefix_));
+    return OutOfRange("prefix {} has keys. Delete with kvctl del --prefix {} first",
+                      GoQuoted(prefix_), prefix_);
   }
 
   // Runs the load. Shows "N of WHOLE UNIT", where N counts either seconds or responses.
@@ -89,9 +89,9 @@ class LoadCheck {
     client::CallOptions call{.timeout = kCleanUpTimeout};
     auto gone = DeleteInParts(client_.get(), KeysBelow<pb::DeleteRangeRequest>(prefix_), call);
     if (!gone.ok()) {
-      return absl::UnknownError(
-          fmt::format("{}; the keys of the check remain, delete them with `kvctl del --prefix {}`",
-                      ErrorText(gone), prefix_));
+      return UnknownError(
+          "{}; the keys of the check remain, delete them with `kvctl del --prefix {}`",
+          ErrorText(gone), prefix_);
     }
     if (arguments_.auto_compact) {
       const int64_t revision = gone.response.header().revision();

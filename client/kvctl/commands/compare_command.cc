@@ -127,8 +127,8 @@ class Comparison {
   template <typename Value>
   static absl::StatusOr<Value> Of(size_t store, absl::StatusOr<Value> value) {
     if (value.ok()) return value;
-    return MakeStatus(absl::StatusCode::kUnknown, "the {} store: {}",
-                      store == 0 ? "first" : "second", Message(value.status()));
+    return UnknownError("the {} store: {}", store == 0 ? "first" : "second",
+                        Message(value.status()));
   }
 
   absl::StatusOr<std::array<int64_t, 2>> ChooseRevisions(const std::string& key) {

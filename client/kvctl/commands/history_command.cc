@@ -157,9 +157,9 @@ absl::Status AddChanges(client::RpcClient* client, const Session& session, const
     silent_periods = 0;
   }
   if (silent_periods.load() * kAskProgressEvery > timeout) {
-    return absl::UnknownError(fmt::format(
+    return UnknownError(
         "the history is incomplete: nothing arrived for {}; a longer --command-timeout may help",
-        GoDuration(timeout)));
+        GoDuration(timeout));
   }
   return absl::UnknownError("the history is incomplete: " + Text(watcher.status()));
 }

@@ -48,8 +48,7 @@ struct MirrorPlan {
 // as after a compaction, so that the user is told to copy all keys again.
 absl::Status CheckClusterId(std::string_view side, uint64_t id, const pb::ResponseHeader& header) {
   if (header.cluster_id() == 0 || header.cluster_id() == id) return absl::OkStatus();
-  return MakeStatus(absl::StatusCode::kOutOfRange,
-                    "the {} was restored or replaced: its cluster ID has changed from {:x} to {:x}",
+  return OutOfRange("the {} was restored or replaced: its cluster ID has changed from {:x} to {:x}",
                     side, id, header.cluster_id());
 }
 
@@ -98,9 +97,8 @@ class OrderedWriter {
  private:
   template <typename Response>
   static absl::Status Failure(const client::Answer<Response>& answer) {
-    return MakeStatus(
-        absl::StatusCode::kUnknown, "the destination {} failed: {}{}", answer.endpoint,
-        Message(answer.status),
+    return UnknownError(
+        "the destination {} failed: {}{}", answer.endpoint, Message(answer.status),
         answer.outcome == client::WriteOutcome::kUnknown
             ? "; the last write may still arrive, so wait until that member answers or is stopped"
             : "");
@@ -262,10 +260,10 @@ class Mirror {
 
   absl::Status Put(const mvccpb::KeyValue& pair) {
     if (Renamed(pair.key()).empty()) {
-      return MakeStatus(absl::StatusCode::kOutOfRange,
-                        "the key {} would have an empty name at the destination; first delete it, "
-                        "or use --dest-prefix instead of --no-dest-prefix",
-                        GoQuoted(pair.key()));
+      return OutOfRange(
+          "the key {} would have an empty name at the destination; first delete it, or use "
+          "--dest-prefix instead of --no-dest-prefix",
+          GoQuoted(pair.key()));
     }
     const size_t bytes = pair.key().size() + pair.value().size();
     RETURN_IF_ERROR(MakeRoom(bytes));

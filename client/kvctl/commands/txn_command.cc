@@ -23,7 +23,7 @@ absl::Status ReadSection(std::string_view section, bool prompt, Parser parse, Li
     if (Trim(line).empty()) return absl::OkStatus();
     ASSIGN_OR_RETURN(*list->Add(), parse(Trim(line)));
   }
-  return absl::OutOfRangeError(fmt::format("EOF: the {} must end with an empty line", section));
+  return OutOfRange("EOF: the {} must end with an empty line", section);
 }
 
 bool ReadOnly(const pb::TxnRequest& txn) {

@@ -102,10 +102,10 @@ absl::StatusOr<bool> CanReuseRole(const Session& session, const std::string& nam
   const auto& granted = role.response.perm();
   if (granted.size() == 1 && granted[0].SerializeAsString() == wanted.SerializeAsString())
     return true;
-  return MakeStatus(absl::StatusCode::kAlreadyExists,
-                    "the role {0} already exists with other permissions, so nothing was changed; "
-                    "choose another name, or, if no user needs the role, run `{1} role delete {0}`",
-                    ShellQuoted(name), session.command_line());
+  return AlreadyExists(
+      "the role {0} already exists with other permissions, so nothing was changed; choose another "
+      "name, or, if no user needs the role, run `{1} role delete {0}`",
+      ShellQuoted(name), session.command_line());
 }
 
 absl::Status AddRoleWith(const Session& session, const std::string& name,

@@ -16,9 +16,8 @@ namespace kv::kvctl {
 namespace {
 
 absl::Status QueueError(std::string_view action) {
-  return MakeStatus(absl::StatusCode::kInternal,
-                    "cannot {} the queue of changes in the data directory: {}", action,
-                    std::strerror(errno));
+  return InternalError("cannot {} the queue of changes in the data directory: {}", action,
+                       std::strerror(errno));
 }
 
 absl::Status WhyEnded(const absl::Status& watch) {

@@ -183,8 +183,7 @@ class LiveImport {
       if (revision <= known) continue;
       if (revision != state_->revision()) {
         if (revision != state_->revision() + 1) {
-          return MakeStatus(absl::StatusCode::kAborted, "the source has sent revision {} after {}",
-                            revision, state_->revision());
+          return Aborted("the source has sent revision {} after {}", revision, state_->revision());
         }
         sub = 0;
       }
@@ -242,10 +241,9 @@ class LiveImport {
       RETURN_IF_ERROR(AppendNext());
       if (state_->revision() > before) advanced = Clock::now();
       if (Clock::now() - advanced < kStallMax) continue;
-      return MakeStatus(absl::StatusCode::kUnavailable,
-                        "the source is at revision {}, but has sent nothing after revision {} for "
-                        "{} s",
-                        last, before, kStallMax.count());
+      return Unavailable(
+          "the source is at revision {}, but has sent nothing after revision {} for {} s", last,
+          before, kStallMax.count());
     }
     return absl::OkStatus();
   }

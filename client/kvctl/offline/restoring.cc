@@ -57,9 +57,8 @@ absl::StatusOr<Descriptor> LockForRestore(const std::string& data_dir, bool from
   if (from_stream) RETURN_IF_ERROR(CreateDirectories(OwnerEnv(), data_dir));
   Descriptor lock(open(data_dir.c_str(), O_RDONLY | O_DIRECTORY | O_CLOEXEC));
   if (flock(lock.get(), LOCK_EX | LOCK_NB) == 0 || errno != EWOULDBLOCK) return lock;
-  return MakeStatus(absl::StatusCode::kAborted,
-                    "another restore into {} is running; wait until it has ended, or stop it",
-                    data_dir);
+  return Aborted("another restore into {} is running; wait until it has ended, or stop it",
+                 data_dir);
 }
 
 // Deletes the leftovers of an interrupted restore. Unlike RemoveDirectory, it follows no symlinks.

@@ -138,10 +138,7 @@ absl::Status SpoolStandardInput(const std::string& path, ProgressLine& line) {
   std::string buffer(size_t{1} << 20, '\0');
   for (uint64_t bytes = 0;;) {
     const ssize_t count = read(STDIN_FILENO, buffer.data(), buffer.size());
-    if (count < 0) {
-      return MakeStatus(absl::StatusCode::kUnknown, "cannot read standard input: {}",
-                        std::strerror(errno));
-    }
+    if (count < 0) return UnknownError("cannot read standard input: {}", std::strerror(errno));
     if (count == 0 && bytes == 0) {
       return InvalidArgument(
           "standard input is empty; redirect the backup into it, and give \"kubectl exec\" the "

@@ -49,7 +49,7 @@ absl::StatusOr<std::string> LineReader::Next() {
     line += static_cast<char>(c);
   }
   if (c == EOF && std::ferror(file_) != 0) {
-    return absl::DataLossError(fmt::format("cannot be read: {}", std::strerror(errno)));
+    return DataLoss("cannot be read: {}", std::strerror(errno));
   }
   if (c == EOF && line.empty()) return absl::OutOfRangeError("end of file");
   ++lines_;

@@ -26,8 +26,7 @@ constexpr absl::Duration kRecordPausePerToken = absl::Microseconds(2);
 constexpr absl::Duration kRootPasswordPoll = absl::Milliseconds(500);
 
 absl::Status ManagedByFlag(std::string_view rule) {
-  return MakeStatus(absl::StatusCode::kFailedPrecondition,
-                    "this member runs with --auth-root-password-file: {}", rule);
+  return FailedPrecondition("this member runs with --auth-root-password-file: {}", rule);
 }
 
 // Returns the user and the role that a request changes or grants. Each may be empty.

@@ -45,8 +45,7 @@ void AdminService::RecoverPlan(const Call& call, kvd::v1::RecoverPlanRequest req
   constexpr size_t kRowBytesMax = size_t{1} << 20;
   if (request.processes_size() + request.backups_size() > kRowsMax ||
       request.ByteSizeLong() > kRowBytesMax) {
-    return std::move(done)(MakeStatus(
-        absl::StatusCode::kInvalidArgument,
+    return std::move(done)(InvalidArgument(
         "a plan takes at most {} rows and {} bytes; name fewer endpoints", kRowsMax, kRowBytesMax));
   }
   handlers_.plan(call, std::move(request), std::move(done));
@@ -56,13 +55,11 @@ void AdminService::ForgetCluster(const Call& call, kvd::v1::ForgetClusterRequest
                                  Done<kvd::v1::ForgetClusterResponse> done) {
   if (!call.local) {
     return std::move(done)(
-        MakeStatus(absl::StatusCode::kPermissionDenied,
-                   "permission denied: this command only works on the machine where kvd runs, "
-                   "with an endpoint on 127.0.0.1"));
+        PermissionDenied("permission denied: this command only works on the machine where kvd "
+                         "runs, with an endpoint on 127.0.0.1"));
   }
   if (request.cluster_id() == 0) {
-    return std::move(done)(
-        MakeStatus(absl::StatusCode::kInvalidArgument, "cluster_id is not provided"));
+    return std::move(done)(InvalidArgument("cluster_id is not provided"));
   }
   handlers_.forget(request.cluster_id(), std::move(done));
 }

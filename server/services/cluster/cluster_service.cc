@@ -60,8 +60,7 @@ absl::Status StatusOfRefusal(raft::ChangeRefusal refusal) {
       return ToStatus(Error::kMemberNotEnoughStarted);
     case raft::ChangeRefusal::kTooMany:
     case raft::ChangeRefusal::kInvalid:
-      return MakeStatus(absl::StatusCode::kFailedPrecondition, "etcdserver: {}",
-                        raft::Describe(refusal));
+      return FailedPrecondition("etcdserver: {}", raft::Describe(refusal));
     default:
       // Other changes or elections prevented this change until its deadline. Nothing was changed.
       return ToStatus(Error::kTimeout);

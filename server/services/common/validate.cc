@@ -179,13 +179,9 @@ absl::Status CheckRangeStream(const RangeRequest& request) {
   const bool by_key = request.sort_target() == RangeRequest::KEY;
   if (request.sort_order() == RangeRequest::DESCEND ||
       (request.sort_order() != RangeRequest::NONE && !by_key)) {
-    return MakeStatus(absl::StatusCode::kUnimplemented,
-                      "RangeStream does not support custom sort orders");
+    return Unimplemented("RangeStream does not support custom sort orders");
   }
-  if (IsFiltered(request)) {
-    return MakeStatus(absl::StatusCode::kUnimplemented,
-                      "RangeStream does not support revision filters");
-  }
+  if (IsFiltered(request)) return Unimplemented("RangeStream does not support revision filters");
   return absl::OkStatus();
 }
 
@@ -224,10 +220,10 @@ absl::Status CheckEntryBytes(size_t request_bytes, size_t bytes_max) {
 
 absl::Status CheckKeyBytes(const PutRequest& request, size_t bytes_max) {
   if (request.key().size() <= bytes_max) return absl::OkStatus();
-  return MakeStatus(absl::StatusCode::kInvalidArgument,
-                    "the key has {} bytes, but the limit is {}; nothing was changed; use a shorter "
-                    "key, or raise --max-key-bytes on all members",
-                    request.key().size(), bytes_max);
+  return InvalidArgument(
+      "the key has {} bytes, but the limit is {}; nothing was changed; use a shorter key, or raise "
+      "--max-key-bytes on all members",
+      request.key().size(), bytes_max);
 }
 
 absl::Status CheckKeyBytes(const TxnRequest& request, size_t bytes_max) {

@@ -26,8 +26,7 @@ void HealthService::Stop() {
 
 void HealthService::Check(const Call&, const Request& request, Done<Response> done) {
   if (!names_.contains(request.service())) {
-    return std::move(done)(
-        MakeStatus(absl::StatusCode::kNotFound, "unknown service {}", request.service()));
+    return std::move(done)(NotFound("unknown service {}", request.service()));
   }
   Response response;
   {

@@ -100,10 +100,7 @@ class Browser {
     };
     if (record == nullptr && request.or_deleted())
       RETURN_IF_ERROR(view.VisitMilestones(KeyRange::FromRequest(request.key(), {}), read_deleted));
-    if (record == nullptr) {
-      return MakeStatus(absl::StatusCode::kNotFound, "key not found at revision {}",
-                        view.revision());
-    }
+    if (record == nullptr) return NotFound("key not found at revision {}", view.revision());
     DecodedValue decoded = DecodeValue(record->value);
     response.set_value(record->value);
     response.set_create_revision(record->create);

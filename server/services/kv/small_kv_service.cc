@@ -30,13 +30,12 @@ constexpr std::string_view kEnd("\0", 1);  // etcd's range end for "up to the la
 // The error of a write whose if_mod_revision did not match. Nothing was changed.
 absl::Status ConditionFailed(int64_t wanted, int64_t store_revision) {
   if (wanted == 0) {
-    return MakeStatus(absl::StatusCode::kFailedPrecondition,
-                      "the key already exists at revision {}; read it and pass its mod_revision",
-                      store_revision);
+    return FailedPrecondition(
+        "the key already exists at revision {}; read it and pass its mod_revision", store_revision);
   }
-  return MakeStatus(absl::StatusCode::kFailedPrecondition,
-                    "the key's mod_revision at revision {} is not {}; read the key and try again",
-                    store_revision, wanted);
+  return FailedPrecondition(
+      "the key's mod_revision at revision {} is not {}; read the key and try again", store_revision,
+      wanted);
 }
 
 void FillPair(mvccpb::KeyValue* kv, kvd::v1::Pair* pair) {
@@ -59,15 +58,13 @@ absl::StatusOr<RangeRequest> ToRange(const ScanRequest& scan) {
       range.set_range_end(scan.span().end());
       break;
     case ScanRequest::RANGE_NOT_SET:
-      return MakeStatus(absl::StatusCode::kInvalidArgument,
-                        "a scan needs a prefix or a span; an empty prefix selects all keys");
+      return InvalidArgument("a scan needs a prefix or a span; an empty prefix selects all keys");
   }
   if (range.key().empty()) range.set_key(std::string(kEnd));
   if (range.range_end().empty()) range.set_range_end(std::string(kEnd));
   if (scan.limit() < 0 || scan.revision() < 0) {
-    return MakeStatus(absl::StatusCode::kInvalidArgument,
-                      "limit and revision must not be negative; 0 means no limit, and the newest "
-                      "revision");
+    return InvalidArgument(
+        "limit and revision must not be negative; 0 means no limit, and the newest revision");
   }
   range.set_limit(scan.limit());
   range.set_revision(scan.revision());
@@ -118,8 +115,7 @@ void SmallKvService::Put(const Call& call, kvd::v1::PutRequest request,
 
 void SmallKvService::Get(const Call& call, GetRequest request, Done<GetResponse> done) {
   if (request.revision() < 0) {
-    return std::move(done)(MakeStatus(absl::StatusCode::kInvalidArgument,
-                                      "revision must not be negative; 0 means the newest"));
+    return std::move(done)(InvalidArgument("revision must not be negative; 0 means the newest"));
   }
   RangeRequest range;
   range.set_key(request.key());
@@ -129,8 +125,7 @@ void SmallKvService::Get(const Call& call, GetRequest request, Done<GetResponse>
              Converted<RangeResponse>(
                  std::move(done), [](RangeResponse response) -> absl::StatusOr<GetResponse> {
                    if (response.kvs().empty()) {
-                     return MakeStatus(absl::StatusCode::kNotFound, "key not found at revision {}",
-                                       response.header().revision());
+                     return NotFound("key not found at revision {}", response.header().revision());
                    }
                    GetResponse got;
                    got.set_revision(response.header().revision());

@@ -366,10 +366,10 @@ Task<Encoded<LeaseRevokeResponse>> LeaseService::Revoke(const Call& call,
       co_return Encoded<LeaseRevokeResponse>{parts_.context.WithHeader(revoked.body)};
     }
     // Return Unknown, because an earlier iteration has already deleted some keys.
-    co_return MakeStatus(absl::StatusCode::kUnknown,
-                         "the revoke deleted a part of the lease's keys, and then failed: "
-                         "{}; revoke the lease again",
-                         Message(response.status()));
+    co_return UnknownError(
+        "the revoke deleted a part of the lease's keys, and then failed: {}; revoke the lease "
+        "again",
+        Message(response.status()));
   }
 }
 

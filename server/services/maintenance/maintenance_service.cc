@@ -54,9 +54,8 @@ std::string AlarmText(const RaisedAlarm& alarm) {
 
 absl::Status CheckAlarmAction(const AlarmRequest& request) {
   if (AlarmRequest::AlarmAction_IsValid(request.action())) return absl::OkStatus();
-  return MakeStatus(absl::StatusCode::kInvalidArgument,
-                    "unknown alarm action {}; use GET (0), ACTIVATE (1) or DEACTIVATE (2)",
-                    static_cast<int>(request.action()));
+  return InvalidArgument("unknown alarm action {}; use GET (0), ACTIVATE (1) or DEACTIVATE (2)",
+                         static_cast<int>(request.action()));
 }
 
 using OpenedFile = absl::StatusOr<std::unique_ptr<SnapshotFileSource>>;
@@ -66,11 +65,11 @@ absl::Status CheckRoomToExport(const std::optional<DiskSpace>& disk, uint64_t ba
   constexpr uint64_t kMarginBytes = uint64_t{128} << 20;
   // As in the SpaceGuard, the backlog counts as free and not as used.
   if (!disk || disk->free + 2 * backlog_bytes > disk->used + kMarginBytes) return absl::OkStatus();
-  return MakeStatus(absl::StatusCode::kResourceExhausted,
-                    "the member's disk has no room for a backup in etcd's format: kvd uses {} MiB "
-                    "with the unfinished file, and {} MiB are free; it needs {} MiB more free than "
-                    "used. Enlarge the disk, or start the member with --snapshot-format=kvd",
-                    disk->used >> 20, disk->free >> 20, kMarginBytes >> 20);
+  return ResourceExhausted(
+      "the member's disk has no room for a backup in etcd's format: kvd uses {} MiB with the "
+      "unfinished file, and {} MiB are free; it needs {} MiB more free than used. Enlarge the "
+      "disk, or start the member with --snapshot-format=kvd",
+      disk->used >> 20, disk->free >> 20, kMarginBytes >> 20);
 }
 
 OpenedFile OpenInEtcdFormat(const MaintenanceService::Parts& parts, const std::string& path,
@@ -221,8 +220,8 @@ void MaintenanceService::MoveLeader(const Call& call, MoveLeaderRequest request,
       target, parts_.context.TimeFor(call), [done = std::move(done)](ReplicaError error) mutable {
         if (error == ReplicaError::kNone) return std::move(done)(MoveLeaderResponse());
         if (error != ReplicaError::kNotAccepted) return std::move(done)(ToStatus(error));
-        std::move(done)(MakeStatus(absl::StatusCode::kUnknown,
-                                   "etcdserver: request timed out, leader transfer took too long"));
+        std::move(done)(
+            UnknownError("etcdserver: request timed out, leader transfer took too long"));
       });
 }
 

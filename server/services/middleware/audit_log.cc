@@ -181,10 +181,10 @@ void AuditLog::WriteRefusal(const ClientName& client, std::string_view method,
 absl::Status AuditLog::CheckNoLinesLost() const {
   const MutexLock lock(mutex_);
   if (runtime_->Uptime() > lost_at_ + absl::Minutes(10)) return absl::OkStatus();
-  return MakeStatus(absl::StatusCode::kDataLoss,
-                    "the audit log has lost lines ({} since the start); check the space and the "
-                    "speed of the disk of --audit-log",
-                    lost_lines_);
+  return DataLoss(
+      "the audit log has lost lines ({} since the start); check the space and the speed of the "
+      "disk of --audit-log",
+      lost_lines_);
 }
 
 bool AuditLog::Admit(Limit& limit) {

@@ -1,7 +1,5 @@
 #include "base/member_list.h"
 
-#include <fmt/format.h>
-
 #include <algorithm>
 #include <map>
 

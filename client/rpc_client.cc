@@ -13,9 +13,7 @@
 #include <deque>
 #include <mutex>
 #include <thread>
-#include <utility>
 
-#include "absl/status/statusor.h"
 #include "absl/strings/cord.h"
 #include "absl/strings/escaping.h"
 #include "absl/strings/match.h"

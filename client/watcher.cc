@@ -1,8 +1,6 @@
 #include "client/watcher.h"
 
 #include <algorithm>
-#include <chrono>
-#include <utility>
 
 #include "base/status.h"
 #include "proto/etcd/errors.h"

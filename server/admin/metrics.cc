@@ -15,8 +15,6 @@
 #include <array>
 #include <atomic>
 #include <fstream>
-#include <map>
-#include <string>
 #include <utility>
 
 #include "absl/base/thread_annotations.h"

@@ -8,7 +8,6 @@
 #include "base/sha256.h"
 #include "base/status.h"
 #include "proto/internal/command.pb.h"
-#include "server/auth/secrets.h"
 #include "server/kv/kv_machine.h"
 #include "storage/disk/files.h"
 

@@ -2,7 +2,6 @@
 
 #include <algorithm>
 #include <utility>
-#include <vector>
 
 #include "base/status.h"
 #include "proto/internal/command.pb.h"

@@ -8,7 +8,6 @@
 
 #include "base/mark.h"
 #include "base/status.h"
-#include "server/raft/describe.h"
 
 namespace kv::cluster {
 namespace {

@@ -1,7 +1,5 @@
 #include "server/cluster/join.h"
 
-#include <fmt/format.h>
-
 #include <optional>
 #include <utility>
 

@@ -6,7 +6,6 @@
 // whose member was removed. Pure.
 #pragma once
 
-#include <cstdint>
 #include <map>
 #include <optional>
 #include <string>

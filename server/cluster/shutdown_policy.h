@@ -17,7 +17,6 @@
 #include <string_view>
 #include <vector>
 
-#include "absl/status/statusor.h"
 #include "absl/time/time.h"
 #include "server/cluster/join.h"
 #include "server/cluster/platform.h"

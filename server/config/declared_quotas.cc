@@ -5,7 +5,6 @@
 #include <algorithm>
 
 #include "base/byte_size.h"
-#include "base/flags/flags.h"
 #include "server/kv/quota_commands.h"
 
 namespace kv {

@@ -15,7 +15,6 @@
 #include "server/config/declared_quotas.h"
 #include "server/config/discovery.h"
 #include "server/config/security.h"
-#include "server/config/values.h"
 #include "server/raft/members.h"
 
 namespace kv {

@@ -8,7 +8,6 @@
 #include <cmath>
 #include <cstdlib>
 #include <set>
-#include <utility>
 
 #include "base/status.h"
 

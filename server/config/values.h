@@ -12,9 +12,7 @@
 #include <vector>
 
 #include "absl/status/status.h"
-#include "absl/status/statusor.h"
 #include "absl/time/time.h"
-#include "base/flags/flags.h"
 #include "base/text.h"
 #include "server/config/config.h"
 

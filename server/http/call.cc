@@ -1,7 +1,5 @@
 #include "server/http/call.h"
 
-#include <utility>
-
 #include "server/http/call_session.h"
 #include "server/http/loop.h"
 #include "server/http/plain_http.h"

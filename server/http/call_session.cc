@@ -1,7 +1,5 @@
 #include "server/http/call_session.h"
 
-#include <fmt/format.h>
-
 #include <algorithm>
 #include <iterator>
 #include <utility>

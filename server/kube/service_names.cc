@@ -4,15 +4,12 @@
 #define CARES_NO_DEPRECATED
 #include <ares.h>
 #include <arpa/nameser.h>
-#include <fmt/format.h>
 #include <poll.h>
 
 #include <array>
 #include <memory>
 #include <optional>
 #include <set>
-#include <utility>
-#include <vector>
 
 #include "base/status.h"
 

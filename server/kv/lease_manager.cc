@@ -6,7 +6,6 @@
 
 #include "base/check.h"
 #include "base/mark.h"
-#include "base/status.h"
 #include "proto/etcd/rpc.pb.h"
 #include "proto/internal/command.pb.h"
 #include "proto/internal/parse.h"

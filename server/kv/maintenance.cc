@@ -7,7 +7,6 @@
 #include "proto/etcd/rpc.pb.h"
 #include "proto/internal/command.pb.h"
 #include "server/kv/command_table.h"
-#include "server/kv/errors.h"
 
 namespace kv {
 namespace {

@@ -1,7 +1,6 @@
 #include "server/kv/permissions.h"
 
 #include <algorithm>
-#include <set>
 #include <utility>
 
 #include "base/mark.h"

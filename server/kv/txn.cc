@@ -4,12 +4,10 @@
 
 #include <algorithm>
 #include <compare>
-#include <string>
 #include <type_traits>
 #include <utility>
 #include <vector>
 
-#include "base/check.h"
 #include "base/mark.h"
 #include "base/status.h"
 #include "proto/etcd/rpc.pb.h"

@@ -1,7 +1,6 @@
 #include "server/kv/users.h"
 
 #include <algorithm>
-#include <utility>
 
 #include "base/status.h"
 #include "proto/etcd/rpc.pb.h"

@@ -2,7 +2,6 @@
 
 #include <spdlog/spdlog.h>
 
-#include <cstdint>
 #include <fstream>
 #include <string>
 

@@ -1,6 +1,5 @@
 #include "server/limits/read_scheduler.h"
 
-#include <algorithm>
 #include <condition_variable>
 
 #include "absl/time/time.h"

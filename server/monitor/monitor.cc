@@ -10,7 +10,6 @@
 #include "base/version.h"
 #include "proto/etcd/rpc.pb.h"
 #include "proto/internal/command.pb.h"
-#include "server/monitor/diagnosis.h"
 #include "server/monitor/heavy_hitters.h"
 #include "server/replica/forward.h"
 #include "server/replica/leader_policy.h"

@@ -1,7 +1,5 @@
 #include "server/node/backup_survey.h"
 
-#include <fmt/format.h>
-
 #include <algorithm>
 #include <utility>
 

@@ -7,7 +7,6 @@
 #include <spdlog/spdlog.h>
 #include <sys/socket.h>
 
-#include <algorithm>
 #include <cerrno>
 #include <cstring>
 #include <map>
@@ -17,7 +16,6 @@
 #include "base/check.h"
 #include "base/descriptor.h"
 #include "base/status.h"
-#include "base/url.h"
 #include "server/http/listen_url.h"
 #include "server/http/socket.h"
 #include "server/runtime/event_loop.h"

@@ -14,9 +14,7 @@
 
 #include <array>
 #include <atomic>
-#include <climits>
 #include <cstdint>
-#include <cstring>
 #include <ctime>
 #include <string_view>
 #include <utility>

@@ -9,7 +9,6 @@
 #include <spdlog/common.h>
 
 #include <atomic>
-#include <condition_variable>
 #include <cstddef>
 #include <cstdint>
 #include <functional>

@@ -1,8 +1,5 @@
 #include "server/raft/core.h"
 
-#include <algorithm>
-#include <utility>
-
 #include "base/check.h"
 #include "base/mark.h"
 

@@ -1,7 +1,6 @@
 // Elections: pre-vote, vote, and the election that a leadership transfer starts.
 #include <utility>
 
-#include "base/check.h"
 #include "base/mark.h"
 #include "server/raft/core.h"
 

@@ -1,10 +1,5 @@
 #include "server/raft/members.h"
 
-#include <algorithm>
-#include <iterator>
-
-#include "base/mark.h"
-
 namespace kv::raft {
 namespace {
 

@@ -1,7 +1,6 @@
 #include "server/replica/forward.h"
 
 #include <algorithm>
-#include <cstdint>
 #include <utility>
 
 #include "absl/strings/cord.h"

@@ -5,7 +5,6 @@
 #include <iterator>
 #include <memory>
 #include <span>
-#include <utility>
 
 #include "absl/strings/str_cat.h"
 #include "proto/internal/peer.pb.h"

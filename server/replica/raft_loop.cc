@@ -2,8 +2,6 @@
 
 #include <climits>
 
-#include "base/mark.h"
-
 namespace kv {
 namespace {
 

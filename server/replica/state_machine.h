@@ -4,7 +4,6 @@
 // members. Functions are called on the apply loop unless stated otherwise.
 #pragma once
 
-#include <functional>
 #include <span>
 #include <string>
 #include <string_view>

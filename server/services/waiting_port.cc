@@ -1,7 +1,5 @@
 #include "server/services/waiting_port.h"
 
-#include <fmt/format.h>
-
 #include <string_view>
 #include <utility>
 
@@ -9,7 +7,6 @@
 #include "absl/strings/str_split.h"
 #include "base/status.h"
 #include "server/auth/secrets.h"
-#include "server/kv/users.h"
 #include "server/rpc/errors.h"
 #include "server/services/middleware/rpc_service.h"
 

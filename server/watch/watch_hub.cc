@@ -5,7 +5,6 @@
 #include <numeric>
 #include <utility>
 
-#include "base/check.h"
 #include "base/mark.h"
 #include "server/kv/errors.h"
 

@@ -20,7 +20,6 @@
 #include <optional>
 #include <span>
 #include <string>
-#include <string_view>
 #include <unordered_map>
 #include <vector>
 
@@ -30,7 +29,6 @@
 #include "absl/time/time.h"
 #include "server/kv/apply_listener.h"
 #include "server/kv/kv_machine.h"
-#include "server/kv/users.h"
 #include "server/runtime/loop_handle.h"
 #include "server/runtime/runtime.h"
 #include "server/watch/shared_event.h"

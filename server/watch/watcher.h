@@ -3,12 +3,10 @@
 // A member may have a hundred thousand watchers, most of them idle, so their size matters.
 #pragma once
 
-#include <cstddef>
 #include <cstdint>
 #include <memory>
 #include <string_view>
 
-#include "storage/mvcc/key_record.h"
 #include "storage/mvcc/keys.h"
 
 namespace kv {

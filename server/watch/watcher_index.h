@@ -3,7 +3,6 @@
 // total number.
 #pragma once
 
-#include <cstddef>
 #include <cstdint>
 #include <memory>
 #include <string>

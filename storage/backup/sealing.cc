@@ -9,7 +9,6 @@
 #include "base/check.h"
 #include "base/sha256.h"
 #include "base/status.h"
-#include "base/status_tag.h"
 #include "storage/disk/files.h"
 
 namespace kv::backup {

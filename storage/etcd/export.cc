@@ -1,7 +1,6 @@
 #include "storage/etcd/export.h"
 
 #include <algorithm>
-#include <utility>
 
 #include "base/status.h"
 #include "storage/disk/files.h"

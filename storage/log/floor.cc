@@ -3,7 +3,6 @@
 #include <rocksdb/env.h>
 
 #include <algorithm>
-#include <array>
 #include <utility>
 
 #include "base/check.h"

@@ -1,6 +1,5 @@
 #include "storage/log/log_store.h"
 
-#include <algorithm>
 #include <utility>
 
 #include "base/check.h"

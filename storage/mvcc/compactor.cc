@@ -2,7 +2,6 @@
 // compacted revision itself stay, because a watch may start there. But the values that they
 // replaced are dropped, because after a large range deletion these values are most of the store.
 #include <algorithm>
-#include <utility>
 
 #include "base/mark.h"
 #include "base/status.h"

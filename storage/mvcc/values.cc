@@ -1,7 +1,5 @@
 #include "storage/mvcc/values.h"
 
-#include <utility>
-
 #include "base/status.h"
 #include "storage/disk/files.h"
 #include "storage/mvcc/mvcc.h"

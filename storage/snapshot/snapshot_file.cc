@@ -5,12 +5,10 @@
 
 #include <algorithm>
 #include <map>
-#include <optional>
 #include <utility>
 
 #include "base/entry.h"
 #include "base/status.h"
-#include "storage/disk/files.h"
 
 namespace kv {
 namespace {

@@ -1,6 +1,5 @@
 #include "client/kvctl/cli/program.h"
 
-#include <fmt/format.h>
 #include <spawn.h>
 #include <sys/stat.h>
 #include <sys/wait.h>

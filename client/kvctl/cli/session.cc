@@ -7,17 +7,14 @@
 #include <algorithm>
 #include <cerrno>
 #include <condition_variable>
-#include <csignal>
 #include <cstdio>
 #include <cstdlib>
 #include <iostream>
 #include <mutex>
-#include <thread>
 
 #include "absl/strings/ascii.h"
 #include "absl/strings/match.h"
 #include "base/file.h"
-#include "base/quoting.h"
 #include "client/kvctl/cli/contexts.h"
 #include "client/kvctl/cli/discovery.h"
 #include "client/kvctl/cli/password.h"

@@ -8,7 +8,6 @@
 #include <thread>
 
 #include "client/admin_methods.h"
-#include "client/kvctl/cli/requests.h"
 #include "client/kvctl/cli/session.h"
 #include "client/kvctl/commands/commands.h"
 #include "client/kvctl/commands/production_advice.h"

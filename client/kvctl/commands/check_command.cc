@@ -1,8 +1,6 @@
 #include <fmt/format.h>
-#include <unistd.h>
 
 #include <array>
-#include <cstdio>
 
 #include "client/admin_methods.h"
 #include "client/kvctl/cli/requests.h"

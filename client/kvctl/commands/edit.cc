@@ -1,11 +1,9 @@
 // The command `kvctl edit`: opens a value in an editor and writes it back with compare-and-swap.
 #include <fmt/format.h>
-#include <unistd.h>
 
 #include <cerrno>
 #include <cstdio>
 #include <cstring>
-#include <optional>
 #include <string>
 
 #include "base/file.h"

@@ -4,7 +4,6 @@
 #include <sys/stat.h>
 
 #include "absl/time/clock.h"
-#include "client/kvctl/cli/requests.h"
 #include "client/kvctl/cli/session.h"
 #include "client/kvctl/commands/commands.h"
 #include "client/kvctl/offline/owner_env.h"

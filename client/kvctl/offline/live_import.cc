@@ -13,7 +13,6 @@
 #include "client/kvctl/offline/change_feed.h"
 #include "client/kvctl/offline/download.h"
 #include "client/kvctl/offline/owner_env.h"
-#include "client/kvctl/offline/restoring.h"
 #include "client/kvctl/output/progress_line.h"
 #include "client/kvctl/remote/store_queries.h"
 #include "server/backup/restore.h"

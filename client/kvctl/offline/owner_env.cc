@@ -11,7 +11,6 @@
 #include <cstring>
 #include <functional>
 #include <memory>
-#include <string>
 
 #include "base/owned_path.h"
 #include "base/user_name.h"

@@ -5,7 +5,6 @@
 #include <google/protobuf/text_format.h>
 #include <utf8proc.h>
 
-#include <algorithm>
 #include <array>
 #include <cmath>
 #include <iterator>

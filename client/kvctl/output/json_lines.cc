@@ -1,7 +1,5 @@
 #include "client/kvctl/output/json_lines.h"
 
-#include <fmt/format.h>
-
 #include <cerrno>
 #include <cstring>
 #include <nlohmann/json.hpp>

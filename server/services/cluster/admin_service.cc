@@ -1,7 +1,5 @@
 #include "server/services/cluster/admin_service.h"
 
-#include <utility>
-
 #include "base/status.h"
 #include "server/monitor/monitor.h"
 #include "server/services/common/answers.h"

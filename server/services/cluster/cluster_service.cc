@@ -7,7 +7,6 @@
 
 #include "base/mark.h"
 #include "base/status.h"
-#include "server/kv/kv_machine.h"
 #include "server/raft/describe.h"
 #include "server/rpc/errors.h"
 #include "server/services/cluster/member_changes.h"

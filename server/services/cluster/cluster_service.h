@@ -2,7 +2,6 @@
 #pragma once
 
 #include "proto/etcd/rpc.pb.h"
-#include "server/rpc/call.h"
 #include "server/services/common/context.h"
 
 namespace kv::api {

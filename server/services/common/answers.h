@@ -9,7 +9,6 @@
 #include "proto/internal/command.pb.h"
 #include "server/limits/read_scheduler.h"
 #include "server/rpc/call.h"
-#include "server/rpc/errors.h"
 #include "server/rpc/wire.h"
 #include "server/services/common/context.h"
 

@@ -14,7 +14,6 @@
 #include "server/rpc/call.h"
 #include "server/services/kv/kv_service.h"
 #include "server/services/lease/lease_service.h"
-#include "storage/mvcc/mvcc.h"
 
 namespace kv::api {
 

@@ -4,7 +4,6 @@
 
 #include "proto/kvd/v1/browse.pb.h"
 #include "server/limits/read_scheduler.h"
-#include "server/rpc/call.h"
 #include "server/runtime/task.h"
 #include "server/services/services.h"
 

@@ -16,7 +16,6 @@
 #include "server/rpc/errors.h"
 #include "server/services/common/answers.h"
 #include "server/services/common/validate.h"
-#include "storage/disk/disk_error.h"
 #include "storage/disk/disk_watch.h"
 #include "storage/disk/files.h"
 #include "storage/etcd/export.h"

@@ -3,13 +3,9 @@
 #include <fmt/format.h>
 
 #include <algorithm>
-#include <string>
-#include <utility>
 
 #include "base/log_fields.h"
 #include "base/status.h"
-#include "server/http/server.h"
-#include "server/rpc/errors.h"
 #include "server/services/middleware/log_json.h"
 
 namespace kv::api {

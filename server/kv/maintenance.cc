@@ -11,13 +11,7 @@
 namespace kv {
 namespace {
 
-using etcdserverpb::AlarmRequest;
-using etcdserverpb::AlarmResponse;
-using etcdserverpb::DowngradeRequest;
-using etcdserverpb::DowngradeResponse;
-using etcdserverpb::TxnRequest;
-
-bool HoldsPut(const TxnRequest& txn) {
+bool HoldsPut(const etcdserverpb::TxnRequest& txn) {
   const auto holds = [](const etcdserverpb::RequestOp& op) {
     return op.has_request_put() || (op.has_request_txn() && HoldsPut(op.request_txn()));
   };
@@ -28,7 +22,7 @@ bool HoldsPut(const TxnRequest& txn) {
 
 bool MayGrow(const CommandView& command) {
   if (command.kind != kvd::internal::TXN) return true;
-  const absl::StatusOr<TxnRequest> txn = BodyOf<TxnRequest>(command);
+  const absl::StatusOr<etcdserverpb::TxnRequest> txn = BodyOf<etcdserverpb::TxnRequest>(command);
   return txn.ok() && HoldsPut(*txn);
 }
 
@@ -53,8 +47,8 @@ void SetAcknowledged(const std::map<MemberId, Index>& acknowledged,
   }
 }
 
-std::string AlarmCommand(const RaisedAlarm& alarm, AlarmRequest::AlarmAction action) {
-  AlarmRequest request;
+std::string AlarmCommand(const RaisedAlarm& alarm, etcdserverpb::AlarmRequest::AlarmAction action) {
+  etcdserverpb::AlarmRequest request;
   request.set_action(action);
   request.set_memberid(alarm.member);
   request.set_alarm(static_cast<etcdserverpb::AlarmType>(alarm.type));
@@ -79,10 +73,10 @@ bool Maintenance::Raised(const RaisedAlarm& alarm) const {
 }
 
 std::string RaiseAlarmCommand(const RaisedAlarm& alarm) {
-  return AlarmCommand(alarm, AlarmRequest::ACTIVATE);
+  return AlarmCommand(alarm, etcdserverpb::AlarmRequest::ACTIVATE);
 }
 std::string EndAlarmCommand(const RaisedAlarm& alarm) {
-  return AlarmCommand(alarm, AlarmRequest::DEACTIVATE);
+  return AlarmCommand(alarm, etcdserverpb::AlarmRequest::DEACTIVATE);
 }
 
 std::string Encode(const Maintenance& state) {
@@ -167,20 +161,21 @@ Reply DoRequireTls(Maintenance& state, const kvd::internal::RequireTls& request,
   return {};
 }
 
-Reply DoAlarm(Maintenance& state, const AlarmRequest& request, Revision revision) {
-  AlarmResponse response;
+Reply DoAlarm(Maintenance& state, const etcdserverpb::AlarmRequest& request, Revision revision) {
+  etcdserverpb::AlarmResponse response;
   const RaisedAlarm alarm{.type = request.alarm(), .member = request.memberid()};
   const auto at = std::lower_bound(state.alarms.begin(), state.alarms.end(), alarm);
   const bool raised = at != state.alarms.end() && *at == alarm;
   bool named = false;
-  if (request.action() == AlarmRequest::ACTIVATE && alarm.type != etcdserverpb::NONE) {
+  if (request.action() == etcdserverpb::AlarmRequest::ACTIVATE &&
+      alarm.type != etcdserverpb::NONE) {
     if (!raised && state.alarms.size() >= kAlarmsMax) {
       return Refused(
           ResourceExhausted("too many alarms: the limit is {}; disarm some of them", kAlarmsMax));
     }
     if (!raised) state.alarms.insert(at, alarm);
     named = true;
-  } else if (request.action() == AlarmRequest::DEACTIVATE && raised) {
+  } else if (request.action() == etcdserverpb::AlarmRequest::DEACTIVATE && raised) {
     state.alarms.erase(at);
     named = true;
   }
@@ -192,14 +187,15 @@ Reply DoAlarm(Maintenance& state, const AlarmRequest& request, Revision revision
   return RepliedAt(revision, std::move(response));
 }
 
-Reply DoDowngrade(Maintenance& state, const DowngradeRequest& request, Revision revision) {
-  if (request.action() == DowngradeRequest::ENABLE) {
+Reply DoDowngrade(Maintenance& state, const etcdserverpb::DowngradeRequest& request,
+                  Revision revision) {
+  if (request.action() == etcdserverpb::DowngradeRequest::ENABLE) {
     if (!state.downgrade_target.empty()) return Refused(ToStatus(api::Error::kDowngradeInProcess));
     state.downgrade_target = request.version();
-  } else if (request.action() == DowngradeRequest::CANCEL) {
+  } else if (request.action() == etcdserverpb::DowngradeRequest::CANCEL) {
     state.downgrade_target.clear();
   }
-  return RepliedAt(revision, DowngradeResponse());
+  return RepliedAt(revision, etcdserverpb::DowngradeResponse());
 }
 
 absl::Status CheckAlarms(const Maintenance& state, const CommandView& command) {

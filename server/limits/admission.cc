@@ -11,12 +11,6 @@
 namespace kv::api {
 namespace {
 
-using etcdserverpb::DeleteRangeRequest;
-using etcdserverpb::PutRequest;
-using etcdserverpb::RangeRequest;
-using etcdserverpb::RequestOp;
-using etcdserverpb::TxnRequest;
-
 // An estimate of the work to apply a command, and of the size of its response.
 struct Cost {
   // If set, the estimate reads the disk to learn what it must otherwise assume.
@@ -83,7 +77,8 @@ uint64_t MostReturned(const std::string& range_end, int64_t limit) {
   return limit > 0 ? std::min(static_cast<uint64_t>(limit), kReadRowsMax) : kReadRowsMax;
 }
 
-void AddCost(const KvMachine& machine, const DeleteRangeRequest& request, Cost& cost) {
+void AddCost(const KvMachine& machine, const etcdserverpb::DeleteRangeRequest& request,
+             Cost& cost) {
   if (request.range_end().empty()) {
     ++cost.deletions;
   } else {
@@ -93,12 +88,12 @@ void AddCost(const KvMachine& machine, const DeleteRangeRequest& request, Cost& 
   AddRange(machine, request.key(), request.range_end(), kDeletionCost, cost);
 }
 
-void AddCost(const KvMachine& machine, const PutRequest& request, Cost& cost) {
+void AddCost(const KvMachine& machine, const etcdserverpb::PutRequest& request, Cost& cost) {
   if (request.ignore_value()) AddValue(machine, request.key(), {}, cost);
   if (request.prev_kv()) ++cost.returned;
 }
 
-void AddCost(const KvMachine& machine, const TxnRequest& request, Cost& cost) {
+void AddCost(const KvMachine& machine, const etcdserverpb::TxnRequest& request, Cost& cost) {
   for (const etcdserverpb::Compare& compare : request.compare()) {
     cost.compared_keys += AddRange(machine, compare.key(), compare.range_end(), kReadCost, cost);
     if (OrdersValues(compare)) AddValue(machine, compare.key(), compare.range_end(), cost);
@@ -107,12 +102,12 @@ void AddCost(const KvMachine& machine, const TxnRequest& request, Cost& cost) {
   uint64_t most = before;  // Only one of the branches runs.
   for (const auto* ops : {&request.success(), &request.failure()}) {
     cost.bytes = before;
-    for (const RequestOp& op : *ops) {
+    for (const etcdserverpb::RequestOp& op : *ops) {
       if (op.has_request_put()) AddCost(machine, op.request_put(), cost);
       if (op.has_request_delete_range()) AddCost(machine, op.request_delete_range(), cost);
       if (op.has_request_txn()) AddCost(machine, op.request_txn(), cost);
       if (op.has_request_range()) {
-        const RangeRequest& range = op.request_range();
+        const etcdserverpb::RangeRequest& range = op.request_range();
         if (!range.count_only()) cost.returned += MostReturned(range.range_end(), range.limit());
         cost.read_keys += AddRange(machine, range.key(), range.range_end(), kReadCost, cost);
       }
@@ -171,7 +166,7 @@ absl::StatusOr<AdmittedWrite> WriteAdmission<Request>::ByTrial(const View& view,
                                                                Runtime& clock) const {
   Cost assumed;
   AddCost(machine, request, assumed);
-  const bool may_be_large = is_root && std::is_same_v<Request, DeleteRangeRequest> &&
+  const bool may_be_large = is_root && std::is_same_v<Request, etcdserverpb::DeleteRangeRequest> &&
                             machine.cluster_version() >= kLargeDeletionVersion;
   const WorkLimits usual{.deletion_bytes = deletion_bytes_max};
   const WorkLimits large{.keys = kLargeDeletionKeysMax, .deletion_bytes = UINT64_MAX};
@@ -208,9 +203,9 @@ absl::StatusOr<AdmittedWrite> WriteAdmission<Request>::ByTrial(const View& view,
   return admitted;
 }
 
-template struct WriteAdmission<PutRequest>;
-template struct WriteAdmission<DeleteRangeRequest>;
-template struct WriteAdmission<TxnRequest>;
+template struct WriteAdmission<etcdserverpb::PutRequest>;
+template struct WriteAdmission<etcdserverpb::DeleteRangeRequest>;
+template struct WriteAdmission<etcdserverpb::TxnRequest>;
 
 absl::StatusOr<uint64_t> CheckSpareMemory(const kvd::v1::ClusterStatusResponse& cluster,
                                           uint64_t bytes) {

@@ -18,9 +18,6 @@
 namespace kv::api {
 namespace {
 
-using etcdserverpb::CORRUPT;
-using etcdserverpb::NOSPACE;
-
 // The timeout of a health probe's linearizable read. It is shorter than a prober's usual timeout.
 constexpr absl::Duration kProbeReadTimeout = absl::Seconds(3);
 // The timeout of the raft_loop probe's read. A timeout error also proves that the loop runs.
@@ -199,8 +196,8 @@ class Services::Running {
             .leases = parts_.machine->lease_count(),
             .compaction_debt_bytes = parts_.machine->CompactionDebt(),
             .disk = services_.space().disk(),
-            .no_space_alarm = maintenance.Raised(NOSPACE),
-            .corrupt_alarm = maintenance.Raised(CORRUPT),
+            .no_space_alarm = maintenance.Raised(etcdserverpb::NOSPACE),
+            .corrupt_alarm = maintenance.Raised(etcdserverpb::CORRUPT),
             .audit_lines_lost = options_.audit.lost_lines(),
             .backup = described.backup(),
             .slow_tolerance = options_.slow_tolerance,
@@ -249,13 +246,13 @@ class Services::Running {
     };
     add_check(ProbeKind::kReady, "data_corruption", [this, no_alarm] {
       RETURN_IF_ERROR(context_.CheckNotSteppedAside());
-      return no_alarm(CORRUPT, "alarm activated: CORRUPT")();
+      return no_alarm(etcdserverpb::CORRUPT, "alarm activated: CORRUPT")();
     });
     // kHealthSerializable ignores damage: it is a liveness probe, and a restart repairs nothing.
     add_check(ProbeKind::kHealth, "DAMAGE", [this] { return context_.CheckNotSteppedAside(); });
     for (const ProbeKind kind : {ProbeKind::kHealth, ProbeKind::kHealthSerializable}) {
-      add_check(kind, "NOSPACE", no_alarm(NOSPACE, "ALARM NOSPACE"));
-      add_check(kind, "CORRUPT", no_alarm(CORRUPT, "ALARM CORRUPT"));
+      add_check(kind, "NOSPACE", no_alarm(etcdserverpb::NOSPACE, "ALARM NOSPACE"));
+      add_check(kind, "CORRUPT", no_alarm(etcdserverpb::CORRUPT, "ALARM CORRUPT"));
     }
     add(ProbeKind::kHealth, "health", [this, shared_read](Probe::Done done) {
       if (parts_.replica->leader() == 0) {

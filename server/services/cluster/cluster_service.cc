@@ -14,22 +14,10 @@
 namespace kv::api {
 namespace {
 
-using etcdserverpb::Member;
-using etcdserverpb::MemberAddRequest;
-using etcdserverpb::MemberAddResponse;
-using etcdserverpb::MemberListRequest;
-using etcdserverpb::MemberListResponse;
-using etcdserverpb::MemberPromoteRequest;
-using etcdserverpb::MemberPromoteResponse;
-using etcdserverpb::MemberRemoveRequest;
-using etcdserverpb::MemberRemoveResponse;
-using etcdserverpb::MemberUpdateRequest;
-using etcdserverpb::MemberUpdateResponse;
-
 // The delay before a retry if another change of the members is in progress.
 constexpr absl::Duration kRetryDelay = absl::Milliseconds(20);
 
-void Fill(const ShownMember& shown, Member* member) {
+void Fill(const ShownMember& shown, etcdserverpb::Member* member) {
   member->set_id(shown.id);
   member->set_islearner(shown.learner);
   member->set_name(shown.record.name);
@@ -98,47 +86,49 @@ Task<raft::Members> ClusterService::Change(Call call, Plan plan) {
   }
 }
 
-Task<MemberListResponse> ClusterService::MemberList(const Call& call, MemberListRequest request) {
+Task<etcdserverpb::MemberListResponse> ClusterService::MemberList(
+    const Call& call, etcdserverpb::MemberListRequest request) {
   if (request.linearizable()) CO_RETURN_IF_ERROR(co_await parts_.context.ReadIndex(call));
-  co_return AnswerWith<MemberListResponse>(parts_.context, parts_.machine.members());
+  co_return AnswerWith<etcdserverpb::MemberListResponse>(parts_.context, parts_.machine.members());
 }
 
-Task<MemberAddResponse> ClusterService::MemberAdd(const Call& call, MemberAddRequest request) {
+Task<etcdserverpb::MemberAddResponse> ClusterService::MemberAdd(
+    const Call& call, etcdserverpb::MemberAddRequest request) {
   NewMember added{.learner = request.islearner()};
   CO_ASSIGN_OR_RETURN(added.peer_urls,
                       CheckPeerUrls({request.peerurls().begin(), request.peerurls().end()}));
   while (added.id == 0) added.id = parts_.runtime.Random();
   const auto plan = [&](auto& old) { return PlanAdd(old, added, parts_.options.learners_max); };
   CO_ASSIGN_OR_RETURN(const raft::Members members, co_await Change(call, plan));
-  auto response = AnswerWith<MemberAddResponse>(parts_.context, members);
+  auto response = AnswerWith<etcdserverpb::MemberAddResponse>(parts_.context, members);
   // Fill `member` from the request, because a concurrent removal may have taken it from `members`.
-  Member& member = *response.mutable_member();
+  etcdserverpb::Member& member = *response.mutable_member();
   member.set_id(added.id);
   member.mutable_peerurls()->Assign(added.peer_urls.begin(), added.peer_urls.end());
   member.set_islearner(added.learner);
   co_return response;
 }
 
-Task<MemberRemoveResponse> ClusterService::MemberRemove(const Call& call,
-                                                        MemberRemoveRequest request) {
+Task<etcdserverpb::MemberRemoveResponse> ClusterService::MemberRemove(
+    const Call& call, etcdserverpb::MemberRemoveRequest request) {
   const auto plan = [&](auto& old) { return PlanRemove(old, request.id()); };
   CO_ASSIGN_OR_RETURN(const raft::Members members, co_await Change(call, plan));
-  co_return AnswerWith<MemberRemoveResponse>(parts_.context, members);
+  co_return AnswerWith<etcdserverpb::MemberRemoveResponse>(parts_.context, members);
 }
 
-Task<MemberUpdateResponse> ClusterService::MemberUpdate(const Call& call,
-                                                        MemberUpdateRequest request) {
+Task<etcdserverpb::MemberUpdateResponse> ClusterService::MemberUpdate(
+    const Call& call, etcdserverpb::MemberUpdateRequest request) {
   const std::vector<std::string> urls(request.peerurls().begin(), request.peerurls().end());
   const auto plan = [&](auto& old) { return PlanUpdate(old, request.id(), urls); };
   CO_ASSIGN_OR_RETURN(const raft::Members members, co_await Change(call, plan));
-  co_return AnswerWith<MemberUpdateResponse>(parts_.context, members);
+  co_return AnswerWith<etcdserverpb::MemberUpdateResponse>(parts_.context, members);
 }
 
-Task<MemberPromoteResponse> ClusterService::MemberPromote(const Call& call,
-                                                          MemberPromoteRequest request) {
+Task<etcdserverpb::MemberPromoteResponse> ClusterService::MemberPromote(
+    const Call& call, etcdserverpb::MemberPromoteRequest request) {
   const auto plan = [&](auto& old) { return PlanPromote(old, request.id()); };
   CO_ASSIGN_OR_RETURN(const raft::Members members, co_await Change(call, plan));
-  co_return AnswerWith<MemberPromoteResponse>(parts_.context, members);
+  co_return AnswerWith<etcdserverpb::MemberPromoteResponse>(parts_.context, members);
 }
 
 }  // namespace kv::api

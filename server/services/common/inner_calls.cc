@@ -11,16 +11,6 @@
 namespace kv::api {
 namespace {
 
-using etcdserverpb::Compare;
-using etcdserverpb::DeleteRangeRequest;
-using etcdserverpb::DeleteRangeResponse;
-using etcdserverpb::LeaseGrantRequest;
-using etcdserverpb::LeaseGrantResponse;
-using etcdserverpb::RangeRequest;
-using etcdserverpb::RangeResponse;
-using etcdserverpb::TxnRequest;
-using etcdserverpb::TxnResponse;
-
 constexpr int64_t kOwnLeaseTtl = 60;  // Seconds, for leases that EnsureLease grants.
 
 template <typename Response>
@@ -40,44 +30,49 @@ Task<Response> CallKv(KvService* kv,
   co_return Decoded(encoded);
 }
 
-RangeRequest OneUnder(const std::string& prefix, RangeRequest::SortOrder order) {
-  RangeRequest request;
+etcdserverpb::RangeRequest OneUnder(const std::string& prefix,
+                                    etcdserverpb::RangeRequest::SortOrder order) {
+  etcdserverpb::RangeRequest request;
   request.set_key(prefix);
   request.set_range_end(EndOfPrefix(prefix));
-  request.set_sort_target(RangeRequest::CREATE);
+  request.set_sort_target(etcdserverpb::RangeRequest::CREATE);
   request.set_sort_order(order);
   request.set_limit(1);
   return request;
 }
 
-Compare& AddEqual(TxnRequest& txn, const std::string& key, Compare::CompareTarget target) {
-  Compare& compare = *txn.add_compare();
+etcdserverpb::Compare& AddEqual(etcdserverpb::TxnRequest& txn, const std::string& key,
+                                etcdserverpb::Compare::CompareTarget target) {
+  etcdserverpb::Compare& compare = *txn.add_compare();
   compare.set_target(target);
-  compare.set_result(Compare::EQUAL);
+  compare.set_result(etcdserverpb::Compare::EQUAL);
   compare.set_key(key);
   return compare;
 }
 
 }  // namespace
 
-Task<RangeResponse> InnerCalls::Range(const Call& call, RangeRequest request) {
+Task<etcdserverpb::RangeResponse> InnerCalls::Range(const Call& call,
+                                                    etcdserverpb::RangeRequest request) {
   return CallKv(kv_, &KvService::Range, call, std::move(request));
 }
 
-Task<TxnResponse> InnerCalls::Txn(const Call& call, TxnRequest request) {
+Task<etcdserverpb::TxnResponse> InnerCalls::Txn(const Call& call,
+                                                etcdserverpb::TxnRequest request) {
   return CallKv(kv_, &KvService::Txn, call, Receive(std::move(request)));
 }
 
-Task<DeleteRangeResponse> InnerCalls::Delete(const Call& call, DeleteRangeRequest request) {
+Task<etcdserverpb::DeleteRangeResponse> InnerCalls::Delete(
+    const Call& call, etcdserverpb::DeleteRangeRequest request) {
   return CallKv(kv_, &KvService::DeleteRange, call, Receive(std::move(request)));
 }
 
 Task<int64_t> InnerCalls::EnsureLease(const Call& call, int64_t lease) {
   if (lease != 0) co_return lease;
-  LeaseGrantRequest request;
+  etcdserverpb::LeaseGrantRequest request;
   request.set_ttl(kOwnLeaseTtl);
   const auto encoded = co_await lease_->Grant(call, request);
-  CO_ASSIGN_OR_RETURN(const LeaseGrantResponse granted, Decoded(encoded));
+  CO_ASSIGN_OR_RETURN(const etcdserverpb::LeaseGrantResponse granted, Decoded(encoded));
   co_return granted.id();
 }
 
@@ -88,25 +83,25 @@ absl::Status AsUnknown(const absl::Status& status) {
 
 std::string PrefixOf(const std::string& name) { return name + '/'; }
 
-RangeRequest OldestUnder(const std::string& prefix) {
-  return OneUnder(prefix, RangeRequest::ASCEND);
+etcdserverpb::RangeRequest OldestUnder(const std::string& prefix) {
+  return OneUnder(prefix, etcdserverpb::RangeRequest::ASCEND);
 }
 
-RangeRequest NewestBefore(const std::string& prefix, Revision revision) {
-  RangeRequest request = OneUnder(prefix, RangeRequest::DESCEND);
+etcdserverpb::RangeRequest NewestBefore(const std::string& prefix, Revision revision) {
+  etcdserverpb::RangeRequest request = OneUnder(prefix, etcdserverpb::RangeRequest::DESCEND);
   request.set_max_create_revision(revision - 1);
   return request;
 }
 
-TxnRequest IfCreatedAt(const std::string& key, Revision revision) {
-  TxnRequest txn;
-  AddEqual(txn, key, Compare::CREATE).set_create_revision(revision);
+etcdserverpb::TxnRequest IfCreatedAt(const std::string& key, Revision revision) {
+  etcdserverpb::TxnRequest txn;
+  AddEqual(txn, key, etcdserverpb::Compare::CREATE).set_create_revision(revision);
   return txn;
 }
 
-TxnRequest IfPutAt(const std::string& key, Revision revision) {
-  TxnRequest txn;
-  AddEqual(txn, key, Compare::MOD).set_mod_revision(revision);
+etcdserverpb::TxnRequest IfPutAt(const std::string& key, Revision revision) {
+  etcdserverpb::TxnRequest txn;
+  AddEqual(txn, key, etcdserverpb::Compare::MOD).set_mod_revision(revision);
   return txn;
 }
 

@@ -23,16 +23,6 @@
 namespace kv::api {
 namespace {
 
-using etcdserverpb::LeaseGrantRequest;
-using etcdserverpb::LeaseGrantResponse;
-using etcdserverpb::LeaseKeepAliveRequest;
-using etcdserverpb::LeaseKeepAliveResponse;
-using etcdserverpb::LeaseLeasesResponse;
-using etcdserverpb::LeaseRevokeRequest;
-using etcdserverpb::LeaseRevokeResponse;
-using etcdserverpb::LeaseTimeToLiveRequest;
-using etcdserverpb::LeaseTimeToLiveResponse;
-
 // The most leases of a user without any write permission. Every user may grant leases, as in etcd,
 // but read-only users must not exhaust leases or the quota.
 constexpr int64_t kLeasesForReadersMax = 10'000;
@@ -55,7 +45,8 @@ class KeepAliveStream final : public WaitingCall,
                               public std::enable_shared_from_this<KeepAliveStream> {
  public:
   KeepAliveStream(const LeaseService::Parts& parts, const Call& call,
-                  Reader<LeaseKeepAliveRequest>* reader, Writer<LeaseKeepAliveResponse>* writer)
+                  Reader<etcdserverpb::LeaseKeepAliveRequest>* reader,
+                  Writer<etcdserverpb::LeaseKeepAliveResponse>* writer)
       : WaitingCall(call.require_leader),
         parts_(parts),
         principal_(call.principal),
@@ -114,9 +105,10 @@ class KeepAliveStream final : public WaitingCall,
 
   void ReadNext() ABSL_EXCLUSIVE_LOCKS_REQUIRED(mutex_) {
     reading_ = true;
-    reader_->Read([self = shared_from_this()](std::optional<LeaseKeepAliveRequest> request) {
-      request ? self->OnRequest(request->id()) : self->EndAfterResponses(absl::OkStatus());
-    });
+    reader_->Read(
+        [self = shared_from_this()](std::optional<etcdserverpb::LeaseKeepAliveRequest> request) {
+          request ? self->OnRequest(request->id()) : self->EndAfterResponses(absl::OkStatus());
+        });
   }
 
   void OnRequest(int64_t id) {
@@ -194,7 +186,7 @@ class KeepAliveStream final : public WaitingCall,
   }
 
   void WriteNext() ABSL_EXCLUSIVE_LOCKS_REQUIRED(mutex_) {
-    LeaseKeepAliveResponse response;
+    etcdserverpb::LeaseKeepAliveResponse response;
     parts_.context.FillHeader(response.mutable_header());
     response.mutable_header()->set_revision(pending_.front().revision);
     response.set_id(pending_.front().id);
@@ -237,8 +229,8 @@ class KeepAliveStream final : public WaitingCall,
   std::optional<absl::Status> last_status_ ABSL_GUARDED_BY(mutex_);
   HeldMemory memory_ ABSL_GUARDED_BY(mutex_);
   // The reader and the writer are valid until Finish.
-  Reader<LeaseKeepAliveRequest>* const reader_ ABSL_PT_GUARDED_BY(mutex_);
-  Writer<LeaseKeepAliveResponse>* const writer_ ABSL_PT_GUARDED_BY(mutex_);
+  Reader<etcdserverpb::LeaseKeepAliveRequest>* const reader_ ABSL_PT_GUARDED_BY(mutex_);
+  Writer<etcdserverpb::LeaseKeepAliveResponse>* const writer_ ABSL_PT_GUARDED_BY(mutex_);
   bool ended_ ABSL_GUARDED_BY(mutex_) = false;
 };
 
@@ -251,7 +243,7 @@ absl::Status AppendKeysOfLease(const LeaseService::Parts& parts, const Call& cal
   // Get the permissions after the view, so that keys written after a revocation stay hidden.
   const Permissions permissions = parts.context.PermissionsOf(call.principal);
   size_t counted = 0;
-  LeaseTimeToLiveResponse one;
+  etcdserverpb::LeaseTimeToLiveResponse one;
   one.add_keys();
   return view.VisitAttached(lease, [&](std::string_view key) -> absl::Status {
     RETURN_IF_ERROR(permissions.CheckKeys(Permissions::Access::kRead, key, {}));
@@ -280,15 +272,14 @@ absl::Status CheckLeaseLimits(const LeaseService::Parts& parts, const Principal&
 
 // Lists the leases of a user without the role root, ordered by id. A lease without an owner is
 // listed if it has keys and the user may read them all. This is a long read.
-absl::StatusOr<Encoded<LeaseLeasesResponse>> ListOwnLeases(const LeaseService::Parts& parts,
-                                                           const Principal& principal,
-                                                           const ShouldContinue& wanted) {
+absl::StatusOr<Encoded<etcdserverpb::LeaseLeasesResponse>> ListOwnLeases(
+    const LeaseService::Parts& parts, const Principal& principal, const ShouldContinue& wanted) {
   constexpr size_t kPageLeases = 1000;  // Writes wait while the store copies a page.
   const View view = parts.machine.Latest();
   const Permissions permissions(parts.machine.users(), principal,
                                 std::bind_front(&View::FindAttached, &view));
   RETURN_IF_ERROR(permissions.CheckLogin());
-  LeaseLeasesResponse response;
+  etcdserverpb::LeaseLeasesResponse response;
   response.mutable_header()->set_revision(view.revision());
   for (int64_t from = INT64_MIN;;) {
     const std::vector<Lease> page = parts.machine.Leases(from, kPageLeases);
@@ -305,7 +296,7 @@ absl::StatusOr<Encoded<LeaseLeasesResponse>> ListOwnLeases(const LeaseService::P
     if (page.size() < kPageLeases || page.back().id == INT64_MAX) break;
     from = page.back().id + 1;
   }
-  return EncodeAnswer<LeaseLeasesResponse>(parts.context, std::move(response));
+  return EncodeAnswer<etcdserverpb::LeaseLeasesResponse>(parts.context, std::move(response));
 }
 
 }  // namespace
@@ -313,7 +304,8 @@ absl::StatusOr<Encoded<LeaseLeasesResponse>> ListOwnLeases(const LeaseService::P
 LeaseService::LeaseService(const Parts& parts)
     : parts_(parts), ttl_min_(LeaseTtlMin(parts.options.election_timeout)) {}
 
-Task<Encoded<LeaseGrantResponse>> LeaseService::Grant(const Call& call, LeaseGrantRequest request) {
+Task<Encoded<etcdserverpb::LeaseGrantResponse>> LeaseService::Grant(
+    const Call& call, etcdserverpb::LeaseGrantRequest request) {
   CO_RETURN_IF_ERROR(CheckLeaseLimits(parts_, call.principal));
   if (!parts_.space.HasRoom(kLeaseCost)) {
     co_return co_await Await<absl::Status>(
@@ -332,7 +324,7 @@ Task<Encoded<LeaseGrantResponse>> LeaseService::Grant(const Call& call, LeaseGra
     // As in etcd, an id that the server chooses is positive. It must not be predictable, because
     // any user who knows the id of a lease without keys can revoke it, or attach a key to it.
     if (any_id) request.set_id(static_cast<int64_t>(parts_.runtime.Random() >> 1));
-    auto response = co_await parts_.context.Propose<LeaseGrantResponse>(
+    auto response = co_await parts_.context.Propose<etcdserverpb::LeaseGrantResponse>(
         call, EncodeCommand(kvd::internal::LEASE_GRANT, request.SerializeAsString()));
     const bool taken_or_zero = response.status() == ToStatus(Error::kLeaseExists) ||
                                response.status() == ToStatus(Error::kLeaseNotFound);
@@ -340,8 +332,8 @@ Task<Encoded<LeaseGrantResponse>> LeaseService::Grant(const Call& call, LeaseGra
   }
 }
 
-Task<Encoded<LeaseRevokeResponse>> LeaseService::Revoke(const Call& call,
-                                                        LeaseRevokeRequest request) {
+Task<Encoded<etcdserverpb::LeaseRevokeResponse>> LeaseService::Revoke(
+    const Call& call, etcdserverpb::LeaseRevokeRequest request) {
   // Keep a failing request out of the log, because the leader refuses renewals from its commit on.
   if (!parts_.context.PermissionsOf(call.principal).unlimited()) {
     CO_RETURN_IF_ERROR(co_await parts_.context.ReadIndex(call));
@@ -357,13 +349,14 @@ Task<Encoded<LeaseRevokeResponse>> LeaseService::Revoke(const Call& call,
   const auto command =
       EncodeCommand(kvd::internal::LEASE_REVOKE, request.SerializeAsString()) + EncodeAuthorized();
   for (bool first = true;; first = false) {
-    auto response = co_await parts_.context.Propose<LeaseRevokeResponse>(call, command);
+    auto response =
+        co_await parts_.context.Propose<etcdserverpb::LeaseRevokeResponse>(call, command);
     if (response.status() == LeaseHasMoreError()) continue;
     if (first || response.ok() || absl::IsUnknown(response.status())) co_return response;
     if (response.status() == ToStatus(Error::kLeaseNotFound)) {  // The leader has deleted the rest.
       const Reply revoked =
-          RepliedAt(parts_.machine.applied_state().revision, LeaseRevokeResponse());
-      co_return Encoded<LeaseRevokeResponse>{parts_.context.WithHeader(revoked.body)};
+          RepliedAt(parts_.machine.applied_state().revision, etcdserverpb::LeaseRevokeResponse());
+      co_return Encoded<etcdserverpb::LeaseRevokeResponse>{parts_.context.WithHeader(revoked.body)};
     }
     // Return Unknown, because an earlier iteration has already deleted some keys.
     co_return UnknownError(
@@ -373,13 +366,13 @@ Task<Encoded<LeaseRevokeResponse>> LeaseService::Revoke(const Call& call,
   }
 }
 
-void LeaseService::KeepAlive(const Call& call, Reader<LeaseKeepAliveRequest>* reader,
-                             Writer<LeaseKeepAliveResponse>* writer) {
+void LeaseService::KeepAlive(const Call& call, Reader<etcdserverpb::LeaseKeepAliveRequest>* reader,
+                             Writer<etcdserverpb::LeaseKeepAliveResponse>* writer) {
   std::make_shared<KeepAliveStream>(parts_, call, reader, writer)->Begin();
 }
 
-Task<Encoded<LeaseTimeToLiveResponse>> LeaseService::TimeToLive(const Call& call,
-                                                                LeaseTimeToLiveRequest request) {
+Task<Encoded<etcdserverpb::LeaseTimeToLiveResponse>> LeaseService::TimeToLive(
+    const Call& call, etcdserverpb::LeaseTimeToLiveRequest request) {
   const int64_t id = request.id();
   const absl::Duration timeout = parts_.context.TimeFor(call);
   const ReadResult read =
@@ -392,15 +385,16 @@ Task<Encoded<LeaseTimeToLiveResponse>> LeaseService::TimeToLive(const Call& call
   const std::optional<int64_t> seconds = left.seconds.front();  // Empty for an unknown lease.
   ReadScheduler::Request from = ReadScheduler::Long(call);
   if (!request.keys() || !seconds) from.kind = ReadScheduler::Kind::kPoint;
-  const auto describe =
-      [&](const ShouldContinue& wanted) -> absl::StatusOr<Encoded<LeaseTimeToLiveResponse>> {
-    LeaseTimeToLiveResponse response;
+  const auto describe = [&](const ShouldContinue& wanted)
+      -> absl::StatusOr<Encoded<etcdserverpb::LeaseTimeToLiveResponse>> {
+    etcdserverpb::LeaseTimeToLiveResponse response;
     response.mutable_header()->set_revision(parts_.machine.applied_state().revision);
     response.set_id(id);
     const std::optional<Lease> lease = seconds ? parts_.machine.FindLease(id) : std::nullopt;
     response.set_ttl(lease ? *seconds : -1);
     if (lease) response.set_grantedttl(lease->ttl);
-    auto encoded = EncodeAnswer<LeaseTimeToLiveResponse>(parts_.context, std::move(response));
+    auto encoded =
+        EncodeAnswer<etcdserverpb::LeaseTimeToLiveResponse>(parts_.context, std::move(response));
     if (!lease || !request.keys()) return encoded;
     RETURN_IF_ERROR(AppendKeysOfLease(parts_, call, id, wanted, encoded->bytes));
     return encoded;
@@ -408,8 +402,8 @@ Task<Encoded<LeaseTimeToLiveResponse>> LeaseService::TimeToLive(const Call& call
   co_return co_await RunRead(parts_.reads, from, describe);
 }
 
-Task<Encoded<LeaseLeasesResponse>> LeaseService::Leases(const Call& call,
-                                                        etcdserverpb::LeaseLeasesRequest) {
+Task<Encoded<etcdserverpb::LeaseLeasesResponse>> LeaseService::Leases(
+    const Call& call, etcdserverpb::LeaseLeasesRequest) {
   CO_RETURN_IF_ERROR(co_await parts_.context.ReadIndex(call));
   if (!parts_.context.PermissionsOf(call.principal).unlimited()) {
     const auto own = [&](const ShouldContinue& wanted) {
@@ -425,13 +419,14 @@ Task<Encoded<LeaseLeasesResponse>> LeaseService::Leases(const Call& call,
       [&](auto done) { parts_.leases.InOrder(std::move(done)); });
   const HeldMemory held(call.memory, ids.size() * sizeof(int64_t));
   // The ticket lasts until the response, so that a crowd does not wait with a copy of the ids each.
-  const auto list = [&](const ShouldContinue&) -> absl::StatusOr<Encoded<LeaseLeasesResponse>> {
+  const auto list =
+      [&](const ShouldContinue&) -> absl::StatusOr<Encoded<etcdserverpb::LeaseLeasesResponse>> {
     // The user may have lost the role root while the call waited.
     RETURN_IF_ERROR(parts_.context.PermissionsOf(call.principal).CheckRoot());
-    LeaseLeasesResponse response;
+    etcdserverpb::LeaseLeasesResponse response;
     response.mutable_header()->set_revision(parts_.machine.applied_state().revision);
     for (const int64_t id : ids) response.add_leases()->set_id(id);
-    return EncodeAnswer<LeaseLeasesResponse>(parts_.context, std::move(response));
+    return EncodeAnswer<etcdserverpb::LeaseLeasesResponse>(parts_.context, std::move(response));
   };
   co_return co_await RunRead(parts_.reads, ReadScheduler::Long(call), list);
 }

@@ -23,23 +23,6 @@
 
 namespace kv::api {
 
-using etcdserverpb::AlarmRequest;
-using etcdserverpb::AlarmResponse;
-using etcdserverpb::DefragmentRequest;
-using etcdserverpb::DefragmentResponse;
-using etcdserverpb::DowngradeRequest;
-using etcdserverpb::DowngradeResponse;
-using etcdserverpb::HashKVRequest;
-using etcdserverpb::HashKVResponse;
-using etcdserverpb::HashRequest;
-using etcdserverpb::HashResponse;
-using etcdserverpb::MoveLeaderRequest;
-using etcdserverpb::MoveLeaderResponse;
-using etcdserverpb::SnapshotRequest;
-using etcdserverpb::SnapshotResponse;
-using etcdserverpb::StatusRequest;
-using etcdserverpb::StatusResponse;
-
 namespace {
 
 // Formats an alarm as etcd does in Status.errors: Go's text form of the protobuf message.
@@ -51,8 +34,8 @@ std::string AlarmText(const RaisedAlarm& alarm) {
                                                 : std::to_string(alarm.type));
 }
 
-absl::Status CheckAlarmAction(const AlarmRequest& request) {
-  if (AlarmRequest::AlarmAction_IsValid(request.action())) return absl::OkStatus();
+absl::Status CheckAlarmAction(const etcdserverpb::AlarmRequest& request) {
+  if (etcdserverpb::AlarmRequest::AlarmAction_IsValid(request.action())) return absl::OkStatus();
   return InvalidArgument("unknown alarm action {}; use GET (0), ACTIVATE (1) or DEACTIVATE (2)",
                          static_cast<int>(request.action()));
 }
@@ -119,12 +102,13 @@ MaintenanceService::MaintenanceService(const Parts& parts)
         return OpenSnapshotFile(parts_, ++number, check);
       }) {}
 
-void MaintenanceService::Status(const Call&, StatusRequest, Done<StatusResponse> done) {
+void MaintenanceService::Status(const Call&, etcdserverpb::StatusRequest,
+                                Done<etcdserverpb::StatusResponse> done) {
   const ReplicaStatus replica = parts_.replica.Status();
   const AppliedState state = parts_.machine.applied_state();
   // The size is never 0, because etcdctl divides by it.
   const auto bytes = std::max<int64_t>(static_cast<int64_t>(parts_.machine.data_bytes()), 1);
-  StatusResponse response;
+  etcdserverpb::StatusResponse response;
   response.mutable_header()->set_revision(state.revision);
   parts_.context.FillHeader(response.mutable_header());
   response.set_version(std::string(kApiVersion));
@@ -152,18 +136,18 @@ void MaintenanceService::Status(const Call&, StatusRequest, Done<StatusResponse>
   std::move(done)(std::move(response));
 }
 
-Task<Encoded<AlarmResponse>> MaintenanceService::Alarm(const Call& call,
-                                                       Received<AlarmRequest> request) {
+Task<Encoded<etcdserverpb::AlarmResponse>> MaintenanceService::Alarm(
+    const Call& call, Received<etcdserverpb::AlarmRequest> request) {
   CO_RETURN_IF_ERROR(CheckAlarmAction(request.message));
-  if (request.message.action() != AlarmRequest::GET) {
+  if (request.message.action() != etcdserverpb::AlarmRequest::GET) {
     CO_RETURN_IF_ERROR(parts_.context.PermissionsOf(call.principal).CheckRoot());
-    co_return co_await parts_.context.Propose<AlarmResponse>(
+    co_return co_await parts_.context.Propose<etcdserverpb::AlarmResponse>(
         call, EncodeCommand(kvd::internal::ALARM, std::move(request.bytes)));
   }
   // Wait for a read index, so that listing alarms needs a quorum, as in etcd.
   CO_RETURN_IF_ERROR(co_await parts_.context.ReadIndex(call));
   const int32_t type = request.message.alarm();
-  AlarmResponse response;
+  etcdserverpb::AlarmResponse response;
   parts_.context.FillCurrentHeader(response.mutable_header());
   const Maintenance maintenance = parts_.machine.maintenance();
   for (const RaisedAlarm& alarm : maintenance.alarms) {
@@ -172,11 +156,13 @@ Task<Encoded<AlarmResponse>> MaintenanceService::Alarm(const Call& call,
     member->set_memberid(alarm.member);
     member->set_alarm(static_cast<etcdserverpb::AlarmType>(alarm.type));
   }
-  co_return Encoded<AlarmResponse>{response.SerializeAsString()};
+  co_return Encoded<etcdserverpb::AlarmResponse>{response.SerializeAsString()};
 }
 
-Task<HashKVResponse> MaintenanceService::HashKv(const Call& call, HashKVRequest request) {
-  const auto hash = [&](const ShouldContinue& wanted) -> absl::StatusOr<HashKVResponse> {
+Task<etcdserverpb::HashKVResponse> MaintenanceService::HashKv(const Call& call,
+                                                              etcdserverpb::HashKVRequest request) {
+  const auto hash =
+      [&](const ShouldContinue& wanted) -> absl::StatusOr<etcdserverpb::HashKVResponse> {
     auto response = parts_.machine.HashKv(request.revision(),
                                           [&] { return !parts_.context.stopping() && wanted(); });
     if (!response.ok() && parts_.context.stopping()) return ToStatus(Error::kStopped);
@@ -187,19 +173,22 @@ Task<HashKVResponse> MaintenanceService::HashKv(const Call& call, HashKVRequest 
   co_return co_await RunRead(parts_.reads, ReadScheduler::Long(call), hash);
 }
 
-Task<HashResponse> MaintenanceService::Hash(const Call& call, HashRequest) {
-  CO_ASSIGN_OR_RETURN(const HashKVResponse keys, co_await HashKv(call, HashKVRequest()));
-  auto response = WithHeaderOf<HashResponse>(keys);
+Task<etcdserverpb::HashResponse> MaintenanceService::Hash(const Call& call,
+                                                          etcdserverpb::HashRequest) {
+  CO_ASSIGN_OR_RETURN(const etcdserverpb::HashKVResponse keys,
+                      co_await HashKv(call, etcdserverpb::HashKVRequest()));
+  auto response = WithHeaderOf<etcdserverpb::HashResponse>(keys);
   response.set_hash(keys.hash());
   co_return response;
 }
 
-void MaintenanceService::Defragment(const Call&, DefragmentRequest, Done<DefragmentResponse> done) {
-  std::move(done)(DefragmentResponse());
+void MaintenanceService::Defragment(const Call&, etcdserverpb::DefragmentRequest,
+                                    Done<etcdserverpb::DefragmentResponse> done) {
+  std::move(done)(etcdserverpb::DefragmentResponse());
 }
 
-void MaintenanceService::Snapshot(const Call& call, SnapshotRequest,
-                                  Writer<SnapshotResponse>* writer) {
+void MaintenanceService::Snapshot(const Call& call, etcdserverpb::SnapshotRequest,
+                                  Writer<etcdserverpb::SnapshotResponse>* writer) {
   snapshot_streams_.Send(call, writer,
                          [this, principal = call.principal, waits = call.client_waits] {
                            if (parts_.context.stopping()) return ToStatus(Error::kStopped);
@@ -208,8 +197,8 @@ void MaintenanceService::Snapshot(const Call& call, SnapshotRequest,
                          });
 }
 
-void MaintenanceService::MoveLeader(const Call& call, MoveLeaderRequest request,
-                                    Done<MoveLeaderResponse> done) {
+void MaintenanceService::MoveLeader(const Call& call, etcdserverpb::MoveLeaderRequest request,
+                                    Done<etcdserverpb::MoveLeaderResponse> done) {
   // Unlike in etcd, a follower forwards the request, because a client may reach only one member.
   const MemberId target = request.targetid();
   if (!parts_.machine.members().IsVoter(target)) {
@@ -217,32 +206,34 @@ void MaintenanceService::MoveLeader(const Call& call, MoveLeaderRequest request,
   }
   parts_.replica.TransferLeadership(
       target, parts_.context.TimeFor(call), [done = std::move(done)](ReplicaError error) mutable {
-        if (error == ReplicaError::kNone) return std::move(done)(MoveLeaderResponse());
+        if (error == ReplicaError::kNone)
+          return std::move(done)(etcdserverpb::MoveLeaderResponse());
         if (error != ReplicaError::kNotAccepted) return std::move(done)(ToStatus(error));
         std::move(done)(
             UnknownError("etcdserver: request timed out, leader transfer took too long"));
       });
 }
 
-Task<DowngradeResponse> MaintenanceService::Downgrade(const Call& call, DowngradeRequest request) {
-  if (!DowngradeRequest::DowngradeAction_IsValid(request.action())) {
+Task<etcdserverpb::DowngradeResponse> MaintenanceService::Downgrade(
+    const Call& call, etcdserverpb::DowngradeRequest request) {
+  if (!etcdserverpb::DowngradeRequest::DowngradeAction_IsValid(request.action())) {
     co_return absl::UnknownError("etcdserver: unknown method");
   }
   std::string target;
-  if (request.action() != DowngradeRequest::CANCEL) {
+  if (request.action() != etcdserverpb::DowngradeRequest::CANCEL) {
     CO_ASSIGN_OR_RETURN(target, DowngradeTarget(request.version()));
   }
-  if (request.action() == DowngradeRequest::VALIDATE) {
+  if (request.action() == etcdserverpb::DowngradeRequest::VALIDATE) {
     CO_RETURN_IF_ERROR(co_await parts_.context.ReadIndex(call));
     const bool begun = !parts_.machine.maintenance().downgrade_target.empty();
     if (begun) co_return ToStatus(Error::kDowngradeInProcess);
   } else {
     request.set_version(target);
-    const auto applied = co_await parts_.context.Propose<DowngradeResponse>(
+    const auto applied = co_await parts_.context.Propose<etcdserverpb::DowngradeResponse>(
         call, EncodeCommand(kvd::internal::DOWNGRADE, request.SerializeAsString()));
     CO_RETURN_IF_ERROR(applied.status());
   }
-  DowngradeResponse response;
+  etcdserverpb::DowngradeResponse response;
   parts_.context.FillCurrentHeader(response.mutable_header());
   response.set_version(std::string(kApiMinorVersion));
   co_return response;

@@ -35,11 +35,6 @@ LeaseKeeper::LeaseKeeper(RpcClient* client, int64_t id, Options options)
       ttl_(options_.left),
       thread_([this] { Run(); }) {}
 
-LeaseKeeper::~LeaseKeeper() {
-  Cancel();
-  thread_.join();
-}
-
 absl::Status LeaseKeeper::Wait() {
   std::unique_lock lock(mutex_);
   changed_.wait(lock, [this] { return over_; });
@@ -53,16 +48,13 @@ void LeaseKeeper::Cancel() {
 }
 
 void LeaseKeeper::Run() {
-  absl::Status end = Keep();
-  bool tell = false;
-  {
-    const std::lock_guard lock(mutex_);
-    tell = !canceled_;
-    if (canceled_) end = absl::CancelledError("the renewal of the lease was canceled");
-    end_ = end;
-    over_ = true;
-    changed_.notify_all();
-  }
+  const absl::Status end = Keep();
+  std::unique_lock lock(mutex_);
+  const bool tell = !canceled_;
+  end_ = canceled_ ? absl::CancelledError("the renewal of the lease was canceled") : end;
+  over_ = true;
+  changed_.notify_all();
+  lock.unlock();
   if (tell && options_.ended) options_.ended(end);
 }
 
@@ -101,8 +93,7 @@ CallOptions LeaseKeeper::RenewalOptions() const {
 
 bool LeaseKeeper::Pause(Clock::duration pause) {
   std::unique_lock lock(mutex_);
-  changed_.wait_for(lock, pause, [this] { return canceled_; });
-  return !canceled_;
+  return !changed_.wait_for(lock, pause, [this] { return canceled_; });
 }
 
 }  // namespace kv::client

@@ -40,9 +40,7 @@ class LeaseKeeper {
   // Sends the first renewal immediately. `client` must outlive the keeper.
   LeaseKeeper(RpcClient* client, int64_t id, Options options);
   // Cancels the renewals. The lease is not revoked; it expires unless another client renews it.
-  ~LeaseKeeper();
-  LeaseKeeper(const LeaseKeeper&) = delete;
-  LeaseKeeper& operator=(const LeaseKeeper&) = delete;
+  ~LeaseKeeper() { Cancel(); }
 
   // Blocks until the keeper stops. Returns NotFound if the lease does not exist, DeadlineExceeded
   // if a renewal was too late, Cancelled after Cancel(), or the error of the first renewal.
@@ -76,7 +74,7 @@ class LeaseKeeper {
   bool over_ = false;
   absl::Status end_;
 
-  std::thread thread_;  // The thread comes last, because it uses all fields above.
+  std::jthread thread_;  // The thread comes last, because it uses all fields above.
 };
 
 }  // namespace kv::client

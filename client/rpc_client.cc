@@ -247,14 +247,14 @@ CallOptions SplitTimeout(absl::Duration timeout, size_t endpoints) {
 }
 
 Verdict Judge(Kind kind, Code code, std::string_view text) {
+  constexpr Verdict kRetry{.outcome = WriteOutcome::kNotDone, .retry = true};
+  constexpr Verdict kRefused{.outcome = WriteOutcome::kNotDone, .retry = false};
   if (code == Code::kOk) return {.outcome = WriteOutcome::kDone, .retry = false};
   // "Too many requests" is safe to retry. Match the text, because etcd sends the code Unknown.
-  bool overload = text == api::Error::kTooManyRequests.text;
+  if (text == api::Error::kTooManyRequests.text) return kRetry;
   if (kind == Kind::kRead) {
-    bool retry = overload || code == Code::kUnavailable || code == Code::kDeadlineExceeded;
-    return {.outcome = WriteOutcome::kNotDone, .retry = retry};
+    return code == Code::kUnavailable || code == Code::kDeadlineExceeded ? kRetry : kRefused;
   }
-  if (overload) return {.outcome = WriteOutcome::kNotDone, .retry = true};
   switch (code) {
     case Code::kInvalidArgument:
     case Code::kNotFound:
@@ -266,22 +266,17 @@ Verdict Judge(Kind kind, Code code, std::string_view text) {
     case Code::kOutOfRange:
     case Code::kUnimplemented:
     case Code::kDataLoss:  // "corrupt cluster": the CORRUPT alarm rejects all writes.
-      return {.outcome = WriteOutcome::kNotDone, .retry = false};
+      return kRefused;
     case Code::kUnavailable:
       // Retry these errors, because the server sends them before it appends to the Raft log.
-      if (text == api::Error::kNoLeader.text)
-        return {.outcome = WriteOutcome::kNotDone, .retry = true};
-      if (text.starts_with(kNoMemberHere))
-        return {.outcome = WriteOutcome::kNotDone, .retry = true};
-      if (text == api::Error::kNotSupportedForLearner.text ||
+      if (text == api::Error::kNoLeader.text || text.starts_with(kNoMemberHere) ||
+          text == api::Error::kNotSupportedForLearner.text ||
           text == api::Error::kDamagedMember.text) {
-        return {.outcome = WriteOutcome::kNotDone, .retry = true};
+        return kRetry;
       }
       // gRPC has not sent the request, because the server had just closed the connection.
-      if (text.starts_with(kNoConnection))
-        return {.outcome = WriteOutcome::kNotDone, .retry = true};
-      if (text == api::Error::kUnhealthy.text)
-        return {.outcome = WriteOutcome::kNotDone, .retry = false};
+      if (text.starts_with(kNoConnection)) return kRetry;
+      if (text == api::Error::kUnhealthy.text) return kRefused;
       [[fallthrough]];
     default:
       return {.outcome = WriteOutcome::kUnknown, .retry = false};
@@ -415,7 +410,7 @@ class RpcClient::Attempts : public std::enable_shared_from_this<RpcClient::Attem
   // Sends a read before the write to establish the connection, because gRPC reports the reason of a
   // failed connection only to a call. Any response proves that the connection works.
   void Probe() {
-    Run("/etcdserverpb.Maintenance/Status", grpc::ByteBuffer(ToBuffer("")),
+    Run(kStatus.path, ToBuffer(""),
         std::min(deadline_, Clock::now() + Clamp(state_->options.dial_timeout)),
         [this](const grpc::Status& status) {
           if (endpoint().Connected()) {
@@ -650,7 +645,7 @@ absl::Status RpcClient::Check(const Options& options) {
     return absl::InvalidArgumentError("no endpoint is given; set --endpoints");
   }
   for (const std::string& endpoint : options.endpoints) {
-    if (auto target = ParseEndpoint(endpoint, options.tls); !target.ok()) return target.status();
+    RETURN_IF_ERROR(ParseEndpoint(endpoint, options.tls).status());
   }
   RETURN_IF_ERROR(CheckToken(options.token));
   return CheckTlsOptions(options);

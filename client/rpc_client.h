@@ -182,8 +182,6 @@ class RpcClient {
   explicit RpcClient(Options options);
   // Waits until all calls in flight have finished or timed out.
   ~RpcClient();
-  RpcClient(const RpcClient&) = delete;
-  RpcClient& operator=(const RpcClient&) = delete;
 
   template <typename Request, typename Response>
   void Call(const Method<Request, Response>& method, const Request& request,
@@ -194,14 +192,22 @@ class RpcClient {
               });
   }
 
+  // Like Call, but returns the answer as a future.
+  template <typename Request, typename Response>
+  std::future<Answer<Response>> Start(const Method<Request, Response>& method,
+                                      const Request& request, const CallOptions& options) {
+    std::promise<Answer<Response>> answered;
+    auto answer = answered.get_future();
+    Call(method, request, options, [answered = std::move(answered)](Answer<Response> a) mutable {
+      answered.set_value(std::move(a));
+    });
+    return answer;
+  }
+
   template <typename Request, typename Response>
   Answer<Response> CallAndWait(const Method<Request, Response>& method, const Request& request,
                                const CallOptions& options = {}) {
-    std::promise<Answer<Response>> answered;
-    auto answer = answered.get_future();
-    Call(method, request, options,
-         [&answered](Answer<Response> a) { answered.set_value(std::move(a)); });
-    return Diagnosed(answer.get(), options);
+    return Diagnosed(Start(method, request, options).get(), options);
   }
 
   // Calls a server-streaming method and waits for its end. `each` gets the responses in order, on
@@ -227,8 +233,6 @@ class RpcClient {
   class Stream {
    public:
     ~Stream();  // Cancels the stream if it is not finished.
-    Stream(const Stream&) = delete;
-    Stream& operator=(const Stream&) = delete;
 
     void Write(std::string request);    // Queues a request. Does nothing after the stream's end.
     std::optional<std::string> Read();  // Blocks. Returns nullopt at the end of the stream.
@@ -258,10 +262,9 @@ class RpcClient {
 
   template <typename Response>
   static Answer<Response> Parse(Answer<std::string> bytes) {
-    Answer<Response> answer;
-    answer.status = std::move(bytes.status);
-    answer.outcome = bytes.outcome;
-    answer.endpoint = std::move(bytes.endpoint);
+    Answer<Response> answer{.status = std::move(bytes.status),
+                            .outcome = bytes.outcome,
+                            .endpoint = std::move(bytes.endpoint)};
     if (answer.status.ok() && !answer.response.ParseFromString(bytes.response)) {
       answer.status =
           absl::InternalError(answer.endpoint + " sent a response that cannot be parsed");

@@ -51,8 +51,6 @@ Watcher::Watcher(RpcClient* client, pb::WatchCreateRequest request, Reconnect re
   request_.clear_watch_id();
 }
 
-Watcher::~Watcher() = default;
-
 std::optional<pb::WatchResponse> Watcher::Next() {
   while (!over_) {
     if (stream_ == nullptr && !Connect()) {

@@ -32,9 +32,6 @@ class Watcher {
 
   // `client` must outlive the watcher. Each watcher has its own stream, so a watch id is ignored.
   Watcher(RpcClient* client, pb::WatchCreateRequest request, Reconnect reconnect = Reconnect::kYes);
-  ~Watcher();
-  Watcher(const Watcher&) = delete;
-  Watcher& operator=(const Watcher&) = delete;
 
   // Blocks until the next response: events, a progress notification (no events), or the end of the
   // watch (`canceled` is set). After the end it returns nullopt.

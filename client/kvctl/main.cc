@@ -16,8 +16,6 @@
 namespace kv::kvctl {
 namespace {
 
-int FailBadly(const absl::Status& status) { return Fail(kError, Text(status)); }
-
 // Runs `kvctl __complete`. It bypasses Parse, because `words` is an incomplete command line.
 int ShowCandidates(const std::vector<std::string>& words) {
   setenv("GRPC_VERBOSITY", "NONE", 1);
@@ -35,15 +33,14 @@ int Run(std::vector<std::string> words) {
   }
   if (CalledAsEtcd()) MoveCommandToFront(Root(), GlobalFlags(), words);
   absl::StatusOr<Arguments> arguments = Parse(Root(), GlobalFlags(), words);
-  if (!arguments.ok()) return FailBadly(arguments.status());
-  arguments->as_etcd = CalledAsEtcd();
+  if (!arguments.ok()) return Fail(kError, Text(arguments.status()));
   if (arguments->help || arguments->command->run == nullptr) {
     Print(Help(*arguments));
     return kOk;
   }
   if (!arguments->command->offline) {
     const absl::Status status = AddKvctlVariables(*arguments, Warn);
-    if (!status.ok()) return FailBadly(status);
+    if (!status.ok()) return Fail(kError, Text(status));
   }
   // Silence gRPC's log unless --debug is set. This must happen before the first connection.
   setenv("GRPC_VERBOSITY", arguments->debug ? "DEBUG" : "NONE", 0);

@@ -74,7 +74,6 @@ class Arguments : public Options {
   std::vector<std::string> rest;    // All words that are neither commands nor flags.
   std::optional<size_t> separator;  // How many words of `rest` stand before `--`.
   std::vector<Flag> flags;  // The flags of the parents, then of the command, but no global flags.
-  bool as_etcd = false;     // Whether the program was called as etcdctl or etcdutl.
 
   bool Given(Field field) const { return Find(field).source != Source::kDefault; }
   bool OnCommandLine(Field field) const { return Find(field).source == Source::kCommandLine; }

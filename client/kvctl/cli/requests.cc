@@ -15,25 +15,23 @@ constexpr char kZero = '\0';
 // Sets key and range end from the arguments <key> [range_end], --prefix and --from-key.
 template <typename Request>
 absl::Status SetRange(const Arguments& arguments, Request& request) {
-  bool prefix = arguments.prefix;
-  bool from_key = arguments.from_key;
-  if (prefix && from_key) {
+  if (arguments.prefix && arguments.from_key) {
     return InvalidArgument(
         "`--prefix` and `--from-key` cannot be set at the same time, choose one");
   }
   std::string key = arguments.rest[0];
   if (arguments.rest.size() > 1) {
-    if (prefix || from_key) {
+    if (arguments.prefix || arguments.from_key) {
       return InvalidArgument(
           "too many arguments, only accept one argument when `--prefix` or `--from-key` "
           "is set");
     }
     request.set_range_end(arguments.rest[1]);
   }
-  if (from_key || (prefix && key.empty())) {
+  if (arguments.from_key || (arguments.prefix && key.empty())) {
     if (key.empty()) key = kZero;
     request.set_range_end(std::string(1, kZero));
-  } else if (prefix) {
+  } else if (arguments.prefix) {
     request.set_range_end(EndOfPrefix(key));
   }
   request.set_key(key);
@@ -170,8 +168,7 @@ absl::StatusOr<bool> Serializable(const std::string& consistency) {
   return Unimplemented("unknown consistency flag \"{}\"; use l or s", consistency);
 }
 
-absl::StatusOr<pb::PutRequest> PutRequestFrom(const Arguments& arguments, bool* value_missing) {
-  *value_missing = false;
+absl::StatusOr<pb::PutRequest> PutRequestFrom(const Arguments& arguments) {
   const std::vector<std::string>& rest = arguments.rest;
   if (rest.empty()) {
     return InvalidArgument("put command needs 1 argument and input from stdin or 2 arguments");
@@ -184,11 +181,7 @@ absl::StatusOr<pb::PutRequest> PutRequestFrom(const Arguments& arguments, bool* 
   if (request.ignore_value() && rest.size() > 1) {
     return InvalidArgument("put command needs only 1 argument when 'ignore-value' is set");
   }
-  if (rest.size() > 1) {
-    request.set_value(rest[1]);
-  } else {
-    *value_missing = !request.ignore_value();
-  }
+  if (rest.size() > 1) request.set_value(rest[1]);
   const std::string& text = arguments.lease;
   const auto lease = ParseNumber<int64_t>(text, 16);
   if (!lease) return InvalidArgument("bad lease ID \"{}\"; write it in hexadecimal", text);

@@ -20,10 +20,9 @@ Flag RevisionFlag();
 // Adds --prefix and --from-key at the front.
 std::vector<Flag> WithRangeFlags(std::vector<Flag> flags);
 
-// Sets `*value_missing` if the command line has neither a value nor --ignore-value. The value is
-// then read from standard input.
-absl::StatusOr<etcdserverpb::PutRequest> PutRequestFrom(const Arguments& arguments,
-                                                        bool* value_missing);
+// Whether a put has neither a value nor --ignore-value. The value is then read from standard input.
+inline bool LacksValue(const Arguments& put) { return put.rest.size() < 2 && !put.ignore_value; }
+absl::StatusOr<etcdserverpb::PutRequest> PutRequestFrom(const Arguments& arguments);
 absl::StatusOr<etcdserverpb::RangeRequest> RangeRequestFrom(const Arguments& arguments);
 // Sets only the key and the range end. There must be at least one argument.
 absl::StatusOr<etcdserverpb::RangeRequest> KeysFrom(const Arguments& arguments);

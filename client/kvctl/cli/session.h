@@ -107,12 +107,16 @@ class Session {
   // Returns a client for one endpoint, or an error if its URL is invalid. By default, the client
   // sends credentials only if the endpoint uses TLS or is in --endpoints.
   absl::StatusOr<std::unique_ptr<client::RpcClient>> Connect(const std::string& endpoint) const;
-  // Sends one request to any of the endpoints, and waits for the answer. All these calls share one
-  // connection and one login. It is not thread-safe.
+  // The session's own client, whose calls share one connection and one login. It lives as long as
+  // the session. This function is not thread-safe.
+  client::RpcClient* rpc() const {
+    if (client_ == nullptr) client_ = Connect();
+    return client_.get();
+  }
+  // Sends one request through rpc() to any of the endpoints, and waits for the answer.
   template <typename Method>
   auto Call(const Method& method, const typename Method::Request& request) const {
-    if (client_ == nullptr) client_ = Connect();
-    return client_->CallAndWait(method, request, call_options());
+    return rpc()->CallAndWait(method, request, call_options());
   }
   // Like Call, but asks only one endpoint, which gets the whole timeout.
   template <typename Method>
@@ -169,7 +173,7 @@ class Session {
   absl::Duration command_timeout_;
   bool protects_secrets_ = false;
   bool asks_ = false;
-  // Call() creates this client lazily, because OnInterrupt must run before gRPC starts threads.
+  // rpc() creates this client lazily, because OnInterrupt must run before gRPC starts threads.
   mutable std::shared_ptr<client::RpcClient> client_;
 };
 

@@ -85,9 +85,8 @@ absl::Status SetTarget(std::string_view line, std::string_view target, const std
 absl::StatusOr<pb::RequestOp> OperationFrom(const Arguments& arguments) {
   pb::RequestOp op;
   if (arguments.path == "put") {
-    bool value_missing = false;
-    ASSIGN_OR_RETURN(*op.mutable_request_put(), PutRequestFrom(arguments, &value_missing));
-    if (value_missing) return InvalidArgument("the value is missing");
+    ASSIGN_OR_RETURN(*op.mutable_request_put(), PutRequestFrom(arguments));
+    if (LacksValue(arguments)) return InvalidArgument("the value is missing");
   } else if (arguments.path == "get") {
     ASSIGN_OR_RETURN(*op.mutable_request_range(), RangeRequestFrom(arguments));
   } else if (arguments.path == "del") {

@@ -28,8 +28,7 @@ Outcome ShowTree(const Arguments& arguments) {
   pb::RangeRequest request = KeysBelow(prefix);
   request.set_keys_only(!sizes);
   request.set_revision(arguments.rev);
-  const auto client = session.Connect();
-  Pages pages(client.get(), request, session.call_options());
+  Pages pages(session.rpc(), request, session.call_options());
   pages.ShowProgress();
   Tree tree(static_cast<size_t>(arguments.depth), kTreeLinesMax);
   for (;;) {
@@ -109,7 +108,7 @@ Outcome ShowDiff(const Arguments& arguments) {
     }
     return std::ferror(stdout) == 0 ? absl::OkStatus() : absl::CancelledError();
   };
-  const absl::Status status = VisitChanges(session.Connect().get(), session.call_options(), range,
+  const absl::Status status = VisitChanges(session.rpc(), session.call_options(), range,
                                            arguments.rev, arguments.rev2, print);
   if (std::ferror(stdout) != 0) return kInputOutput;  // main() reports the error.
   RETURN_IF_ERROR(AsGeneralError(status));

@@ -22,8 +22,6 @@ class ClusterCheck {
   ClusterCheck(const Arguments& arguments, const Session& session)
       : arguments_(arguments),
         session_(session),
-        wanted_(arguments.members),
-        client_(session.Connect()),
         key_(fmt::format("/kvctl-check-cluster/{}-{}", getpid(),
                          std::chrono::system_clock::now().time_since_epoch().count())) {}
 
@@ -58,7 +56,7 @@ class ClusterCheck {
   void CheckMembers() {
     pb::MemberListRequest request;
     request.set_linearizable(true);
-    auto list = client_->CallAndWait(client::kMemberList, request, session_.call_options());
+    auto list = session_.Call(client::kMemberList, request);
     if (!list.ok()) return Report(false, "cannot list the members: " + ErrorText(list));
     int64_t voters = 0;
     for (const pb::Member& member : list.response.members()) {
@@ -71,11 +69,12 @@ class ClusterCheck {
         ++voters;
       }
     }
-    if (wanted_ == 0) {
+    if (arguments_.members == 0) {
       Report(voters > 0, fmt::format("the cluster has {} voting members", voters));
     } else {
-      Report(voters == wanted_,
-             fmt::format("the cluster has {} voting members, expected {}", voters, wanted_));
+      Report(voters == arguments_.members,
+             fmt::format("the cluster has {} voting members, expected {}", voters,
+                         arguments_.members));
     }
     const absl::StatusOr<ClusterSurvey> cluster = SurveyCluster(session_);
     if (!cluster.ok()) return Report(false, Text(cluster.status()));
@@ -119,7 +118,7 @@ class ClusterCheck {
     pb::PutRequest request;
     request.set_key(key_);
     request.set_value(key_);
-    auto put = client_->CallAndWait(client::kPut, request, session_.call_options());
+    auto put = session_.Call(client::kPut, request);
     revision_ = put.response.header().revision();
     Report(put.ok(), put.ok() ? fmt::format("wrote {} at revision {}", key_, revision_)
                               : "the write failed: " + ErrorText(put));
@@ -161,7 +160,7 @@ class ClusterCheck {
   void Delete() {
     pb::DeleteRangeRequest request;
     request.set_key(key_);
-    auto gone = client_->CallAndWait(client::kDeleteRange, request, session_.call_options());
+    auto gone = session_.Call(client::kDeleteRange, request);
     Report(gone.ok() && gone.response.deleted() == 1,
            gone.ok() ? "deleted the key" : "the deletion failed: " + ErrorText(gone));
   }
@@ -170,7 +169,7 @@ class ClusterCheck {
     pb::WatchCreateRequest request;
     request.set_key(key_);
     request.set_start_revision(revision_);
-    client::Watcher watcher(client_.get(), request);
+    client::Watcher watcher(session_.rpc(), request);
     const std::jthread timeout =
         RunEvery(session_.call_options().timeout, [&] { watcher.Cancel(); });
     std::string seen;
@@ -192,7 +191,7 @@ class ClusterCheck {
     while (!done(*cluster_.diagnosis)) {
       if (std::chrono::steady_clock::now() >= deadline) return false;
       std::this_thread::sleep_for(std::chrono::milliseconds(250));
-      auto answer = client_->CallAndWait(client::kClusterStatus, {}, {.diagnose = false});
+      auto answer = session_.rpc()->CallAndWait(client::kClusterStatus, {}, {.diagnose = false});
       if (answer.ok()) cluster_.diagnosis = std::move(answer.response);
     }
     return true;
@@ -243,8 +242,6 @@ class ClusterCheck {
 
   const Arguments& arguments_;
   const Session& session_;
-  const int64_t wanted_;  // The expected number of voters, or 0 for any number.
-  const std::unique_ptr<client::RpcClient> client_;
   const std::string key_;
   pb::MemberListResponse list_;
   ClusterSurvey cluster_;

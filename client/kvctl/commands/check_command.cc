@@ -168,6 +168,13 @@ Outcome CheckPerf(const Arguments& arguments) {
   return PrintVerdict(arguments, report, load.rate) ? kOk : kError;
 }
 
+int FailToMeasure(const Arguments& arguments, const std::string& when, const absl::Status& why) {
+  const std::string text =
+      "FAIL: Could not read process_resident_memory_bytes " + when + " the put operations.\n";
+  PrintResult(arguments, text, {{"passed", false}});
+  return Fail(kError, Text(why));
+}
+
 Outcome CheckDatascale(const Arguments& arguments) {
   ASSIGN_OR_RETURN(Workload load, WorkloadIn(arguments));
   ASSIGN_OR_RETURN(const Session session, Session::Open(arguments));
@@ -186,12 +193,7 @@ Outcome CheckDatascale(const Arguments& arguments) {
     return ResidentMemory(endpoint, arguments.metrics_url, status.response.header().member_id());
   };
   const absl::StatusOr<double> before = memory();
-  if (!before.ok()) {
-    PrintResult(arguments,
-                "FAIL: Could not read process_resident_memory_bytes before the put operations.\n",
-                {{"passed", false}});
-    return Fail(kError, Text(before.status()));
-  }
+  if (!before.ok()) return FailToMeasure(arguments, "before", before.status());
   PrintResult(
       arguments,
       fmt::format("Start data scale check for work load [{} key-value pairs, 1024 bytes per "
@@ -205,12 +207,7 @@ Outcome CheckDatascale(const Arguments& arguments) {
   const absl::StatusOr<double> after = memory();
   RETURN_IF_ERROR(check.CleanUp());
   if (Interrupted()) return Fail(kNotHealthy, "interrupted; the keys of the check are deleted");
-  if (!after.ok()) {
-    PrintResult(arguments,
-                "FAIL: Could not read process_resident_memory_bytes after the put operations.\n",
-                {{"passed", false}});
-    return Fail(kError, Text(after.status()));
-  }
+  if (!after.ok()) return FailToMeasure(arguments, "after", after.status());
   if (!PrintErrors(arguments, report)) return kError;
   PrintResult(arguments,
               fmt::format("PASS: Approximate system memory used : {:.2f} MB.\n",

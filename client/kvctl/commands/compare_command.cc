@@ -46,8 +46,7 @@ class Comparison {
       : arguments_(arguments),
         clients_{first, second},
         stores_{StoreQueries(first, call), StoreQueries(second, call)},
-        call_(call),
-        shown_max_(arguments.limit) {}
+        call_(call) {}
 
   // If `revision` is 0, compares at the newest revision that both stores have.
   absl::Status CompareKeys(const std::string& prefix, int64_t revision) {
@@ -111,7 +110,7 @@ class Comparison {
       PrintResult(arguments_, fmt::format("The stores are equal. {}\n", compared), fields);
       return kOk;
     }
-    const bool all_shown = shown_max_ == 0 || differences_ <= shown_max_;
+    const bool all_shown = arguments_.limit == 0 || differences_ <= arguments_.limit;
     PrintResult(arguments_,
                 fmt::format("The stores have {} difference{}{}. {}\n", differences_,
                             differences_ == 1 ? "" : "s", all_shown ? "" : "; --limit=0 shows all",
@@ -181,7 +180,7 @@ class Comparison {
   }
 
   void Report(std::string_view thing, std::string_view difference) {
-    if (++differences_ > shown_max_ && shown_max_ != 0) return;
+    if (++differences_ > arguments_.limit && arguments_.limit != 0) return;
     PrintResult(arguments_, fmt::format("{}: {}\n", thing, difference),
                 {{"subject", std::string(thing)}, {"difference", std::string(difference)}});
   }
@@ -190,7 +189,6 @@ class Comparison {
   const std::array<client::RpcClient*, 2> clients_;
   const std::array<StoreQueries, 2> stores_;
   const client::CallOptions call_;
-  const int64_t shown_max_;
   int64_t differences_ = 0;
   std::vector<std::string> compared_;
 };
@@ -215,10 +213,9 @@ Outcome CompareStores(const Arguments& arguments) {
   }
   ASSIGN_OR_RETURN(const Session session, Session::OpenAt(arguments, arguments.rest[0]));
   RETURN_IF_ERROR(session.RequireFormat({Format::kSimple, Format::kJson}));
-  const std::unique_ptr<client::RpcClient> first = session.Connect();
   ASSIGN_OR_RETURN(const std::unique_ptr<client::RpcClient> second,
                    ConnectToSecond(arguments, session));
-  Comparison comparison(first.get(), second.get(), session.call_options(), arguments);
+  Comparison comparison(session.rpc(), second.get(), session.call_options(), arguments);
   RETURN_IF_ERROR(comparison.CompareKeys(arguments.key_prefix, arguments.rev));
   if (!arguments.Given(&Options::key_prefix) && !arguments.Given(&Options::rev)) {
     RETURN_IF_ERROR(comparison.CompareLeases());

@@ -7,6 +7,7 @@
 #include <utility>
 #include <vector>
 
+#include "client/backend.h"
 #include "client/kvctl/cli/requests.h"
 #include "client/kvctl/cli/session.h"
 #include "client/kvctl/commands/commands.h"
@@ -57,14 +58,11 @@ class KeyGroups {
 // Returns the number of keys that the request would delete. If they are more than `unlisted_max`,
 // prints them by prefix.
 absl::StatusOr<int64_t> PreviewDeletion(const Arguments& arguments, const Session& session,
-                                        client::RpcClient* client,
                                         const pb::DeleteRangeRequest& request,
                                         int64_t unlisted_max) {
-  pb::RangeRequest range;
-  range.set_key(request.key());
-  range.set_range_end(request.range_end());
+  pb::RangeRequest range = client::RequestFor({request.key(), request.range_end()});
   range.set_keys_only(true);
-  Pages pages(client, range, session.call_options());
+  Pages pages(session.rpc(), range, session.call_options());
   pages.ShowProgress();
   ASSIGN_OR_RETURN(const mvccpb::KeyValue* pair, pages.Next());
   if (pages.total() <= unlisted_max) return pages.total();
@@ -79,11 +77,10 @@ absl::StatusOr<int64_t> PreviewDeletion(const Arguments& arguments, const Sessio
 
 // Prompts before a large deletion. Returns whether it prompted; fails if the user declines.
 absl::StatusOr<bool> ConfirmDeletion(const Arguments& arguments, const Session& session,
-                                     client::RpcClient* client,
                                      const pb::DeleteRangeRequest& request) {
   if (!session.asks() || request.range_end().empty()) return false;
   const absl::StatusOr<int64_t> keys =
-      PreviewDeletion(arguments, session, client, request, kKeysWithoutQuestion);
+      PreviewDeletion(arguments, session, request, kKeysWithoutQuestion);
   if (absl::IsPermissionDenied(keys.status())) {
     Print("This user may not read the keys, so their number is unknown.\n");
   } else {
@@ -99,19 +96,17 @@ Outcome DeleteKeys(const Arguments& arguments) {
   ASSIGN_OR_RETURN(const pb::DeleteRangeRequest request, DeleteRequestFrom(arguments));
   ASSIGN_OR_RETURN(const Session session, Session::Open(arguments));
   RETURN_IF_ERROR(session.CanShow(pb::DeleteRangeResponse()));
-  const auto client = session.Connect();
   const client::CallOptions call = session.call_options();
   if (arguments.dry_run) {
     RETURN_IF_ERROR(session.RequireFormat({Format::kSimple, Format::kJson}));
-    const absl::StatusOr<int64_t> keys =
-        PreviewDeletion(arguments, session, client.get(), request, 0);
+    const absl::StatusOr<int64_t> keys = PreviewDeletion(arguments, session, request, 0);
     RETURN_IF_ERROR(AsGeneralError(keys.status()));
     PrintResult(arguments,
                 fmt::format("Would delete {} {}.\n", CountOfKeys(*keys), RangeInWords(arguments)),
                 {{"would_delete", *keys}});
     return kOk;
   }
-  ASSIGN_OR_RETURN(const bool asked, ConfirmDeletion(arguments, session, client.get(), request));
+  ASSIGN_OR_RETURN(const bool asked, ConfirmDeletion(arguments, session, request));
   if (arguments.rest.size() > 1 && !arguments.range && !asked) {
     Warn(
         fmt::format("Keys between {} and {} will be deleted. Please interrupt the command within "
@@ -122,9 +117,9 @@ Outcome DeleteKeys(const Arguments& arguments) {
   const bool in_parts = arguments.in_parts;
   int64_t before = 0;  // The revision before the deletion, or 0 if it is unknown.
   if (in_parts && Interactive())
-    before = StoreQueries(client.get(), call).LatestRevision(request.key()).value_or(0);
-  const auto answer = in_parts ? DeleteInParts(client.get(), request, call)
-                               : client->CallAndWait(client::kDeleteRange, request, call);
+    before = StoreQueries(session.rpc(), call).LatestRevision(request.key()).value_or(0);
+  const auto answer = in_parts ? DeleteInParts(session.rpc(), request, call)
+                               : session.Call(client::kDeleteRange, request);
   if (!in_parts) before = answer.response.header().revision() - 1;
   if (answer.ok()) Print(*Show(answer.response, session.style()));
   const int code = answer.ok() ? kOk : Fail(answer);

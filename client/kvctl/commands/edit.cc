@@ -8,6 +8,7 @@
 
 #include "base/file.h"
 #include "base/quoting.h"
+#include "client/backend.h"
 #include "client/kvctl/cli/program.h"
 #include "client/kvctl/cli/session.h"
 #include "client/kvctl/commands/commands.h"
@@ -30,19 +31,13 @@ absl::StatusOr<std::string> WriteTemporaryFile(const std::string& content) {
 
 pb::TxnRequest PutIfUntouched(const std::string& key, const mvccpb::KeyValue* before,
                               const std::string& value) {
-  pb::TxnRequest request;
-  pb::Compare* compare = request.add_compare();
-  compare->set_key(key);
-  compare->set_target(pb::Compare::MOD);
-  compare->set_result(pb::Compare::EQUAL);
-  compare->set_mod_revision(before == nullptr ? 0 : before->mod_revision());
-  pb::PutRequest* put = request.add_success()->mutable_request_put();
-  put->set_key(key);
-  put->set_value(value);
-  put->set_ignore_lease(before != nullptr && before->lease() != 0);
-  pb::RangeRequest* now = request.add_failure()->mutable_request_range();
-  now->set_key(key);
-  now->set_keys_only(true);
+  const int64_t revision = before == nullptr ? 0 : before->mod_revision();
+  const bool has_lease = before != nullptr && before->lease() != 0;
+  pb::TxnRequest request = client::ToProto({.when = {kvd::Compare::ModRevision(key, revision)},
+                                            .then = {kvd::Op::Put(key, value)},
+                                            .otherwise = {kvd::Op::Get({key})}});
+  request.mutable_success(0)->mutable_request_put()->set_ignore_lease(has_lease);
+  request.mutable_failure(0)->mutable_request_range()->set_keys_only(true);
   return request;
 }
 
@@ -69,10 +64,7 @@ Outcome Edit(const Arguments& arguments) {
   if (arguments.rest.size() != 1) return InvalidArgument("edit command needs 1 argument: a key");
   ASSIGN_OR_RETURN(const Session session, Session::Open(arguments));
   const std::string& key = arguments.rest[0];
-  const auto client = session.Connect();
-  pb::RangeRequest range;
-  range.set_key(key);
-  auto found = client->CallAndWait(client::kRange, range, session.call_options());
+  auto found = session.Call(client::kRange, client::RequestFor({key}));
   if (!found.ok()) return Fail(found);
   const mvccpb::KeyValue* before =
       found.response.kvs_size() == 0 ? nullptr : &found.response.kvs(0);
@@ -99,8 +91,7 @@ Outcome Edit(const Arguments& arguments) {
                 {{"changed", false}});
     return kOk;
   }
-  auto answer = client->CallAndWait(client::kTxn, PutIfUntouched(key, before, *value),
-                                    session.call_options());
+  auto answer = session.Call(client::kTxn, PutIfUntouched(key, before, *value));
   if (!answer.ok()) return KeepFile(ErrorText(answer), key, *path);
   if (!answer.response.succeeded()) {
     return KeepFile(fmt::format("{} is not written: {}", GoQuoted(key), Meanwhile(answer.response)),

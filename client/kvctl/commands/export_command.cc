@@ -21,10 +21,8 @@ constexpr client::Method<kvd::v1::SalvageRequest, kvd::v1::SalvageResponse> kSal
 
 // Warns and returns true if disk damage keeps the member from applying its log. The export then
 // lacks the acknowledged writes after `revision`.
-absl::StatusOr<bool> WarnOfSkippedWrites(const Session& session, client::RpcClient& client,
-                                         int64_t revision) {
-  const auto status =
-      client.CallAndWait(client::kStatus, pb::StatusRequest(), session.call_options());
+absl::StatusOr<bool> WarnOfSkippedWrites(const Session& session, int64_t revision) {
+  const auto status = session.Call(client::kStatus, pb::StatusRequest());
   RETURN_IF_ERROR(status.status);
   if (std::ranges::count(status.response.errors(), kStalledText) == 0) return false;
   Warn(
@@ -33,8 +31,7 @@ absl::StatusOr<bool> WarnOfSkippedWrites(const Session& session, client::RpcClie
 }
 
 // Exports the range `rest`, and warns of unreadable keys. `saved` keys were already exported.
-Outcome ExportReadable(const Session& session, client::RpcClient& client,
-                       const pb::RangeRequest& rest, int64_t saved) {
+Outcome ExportReadable(const Session& session, const pb::RangeRequest& rest, int64_t saved) {
   kvd::v1::SalvageRequest request;
   request.set_key(rest.key());
   request.set_range_end(rest.range_end());
@@ -49,7 +46,7 @@ Outcome ExportReadable(const Session& session, client::RpcClient& client,
     ++ranges;
   };
   while (!request.key().empty() && saved < limit) {
-    const auto page = client.CallAndWait(kSalvage, request, session.call_options());
+    const auto page = session.Call(kSalvage, request);
     if (absl::IsUnimplemented(page.status)) {
       return Fail(kError, "the member is too old for --skip-unreadable; upgrade its kvd");
     }
@@ -71,7 +68,7 @@ Outcome ExportReadable(const Session& session, client::RpcClient& client,
     request.set_revision(page.response.revision());
   }
   if (gap) report_gap();
-  ASSIGN_OR_RETURN(const bool stalled, WarnOfSkippedWrites(session, client, request.revision()));
+  ASSIGN_OR_RETURN(const bool stalled, WarnOfSkippedWrites(session, request.revision()));
   if (keys + ranges == 0 && !stalled) return kOk;
   return Fail(kPartial, fmt::format("the export of revision {} is partial (keys saved: {}, keys "
                                     "skipped: {}, ranges skipped: {})",
@@ -93,15 +90,14 @@ Outcome RunExport(const Arguments& arguments) {
   if (skips) request.set_serializable(true);
   ASSIGN_OR_RETURN(const Session session, Session::Open(arguments));
 
-  auto client = session.Connect();
-  std::optional<Pages> pages(std::in_place, client.get(), request, session.call_options());
+  std::optional<Pages> pages(std::in_place, session.rpc(), request, session.call_options());
   pages->ShowProgress();
   for (int64_t saved = 0;; ++saved) {
     absl::StatusOr<const mvccpb::KeyValue*> pair = pages->Next();
     if (Message(pair.status()).starts_with(kDiskErrorText)) {
       request.set_revision(pages->revision());
       pages.reset();  // Removes the progress bar.
-      if (skips) return ExportReadable(session, *client, request, saved);
+      if (skips) return ExportReadable(session, request, saved);
       return Fail(
           kError,
           Text(pair.status()) +
@@ -110,8 +106,7 @@ Outcome RunExport(const Arguments& arguments) {
     RETURN_IF_ERROR(AsGeneralError(pair.status()));
     if (*pair == nullptr) {
       if (!skips) return kOk;
-      ASSIGN_OR_RETURN(const bool stalled,
-                       WarnOfSkippedWrites(session, *client, pages->revision()));
+      ASSIGN_OR_RETURN(const bool stalled, WarnOfSkippedWrites(session, pages->revision()));
       return stalled ? kPartial : kOk;
     }
     Print(FormatLine(**pair));

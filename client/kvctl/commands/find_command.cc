@@ -134,8 +134,7 @@ Outcome FindKeys(const Arguments& arguments) {
   request.set_keys_only(!json && !arguments.long_format && !arguments.Given(&Options::lease) &&
                         !arguments.Given(&Options::min_size) &&
                         !arguments.Given(&Options::max_size));
-  const auto client = session.Connect();
-  Pages pages(client.get(), request, session.call_options());
+  Pages pages(session.rpc(), request, session.call_options());
   if (!OutputIsPiped()) pages.ShowProgress();
   int64_t found = 0;
   while (limit == 0 || found < limit) {

@@ -11,6 +11,7 @@
 #include <string>
 #include <utility>
 
+#include "client/backend.h"
 #include "client/kvctl/cli/session.h"
 #include "client/kvctl/commands/commands.h"
 #include "client/kvctl/output/readable.h"
@@ -97,20 +98,18 @@ class HistoryPrinter {
   bool printed_ = false;
 };
 
-absl::StatusOr<pb::RangeResponse> ReadKeyAt(client::RpcClient* client, const Session& session,
-                                            const std::string& key, int64_t revision) {
-  pb::RangeRequest request;
-  request.set_key(key);
+absl::StatusOr<pb::RangeResponse> ReadKeyAt(const Session& session, const std::string& key,
+                                            int64_t revision) {
+  pb::RangeRequest request = client::RequestFor({key});
   request.set_revision(revision);
-  auto answer = client->CallAndWait(client::kRange, request, session.call_options());
+  auto answer = session.Call(client::kRange, request);
   RETURN_IF_ERROR(StatusOf(answer));
   return std::move(answer.response);
 }
 
 // Warns if the server is an etcd release that sends progress notifications before pending events.
-void WarnOfEarlyProgress(client::RpcClient* client, const Session& session) {
-  const std::string version =
-      client->CallAndWait(client::kStatus, {}, session.call_options()).response.version();
+void WarnOfEarlyProgress(const Session& session) {
+  const std::string version = session.Call(client::kStatus, {}).response.version();
   const auto is_before = [&version](std::string_view series, int patch) {
     return version.starts_with(series) && ParseNumber<int>(version.substr(series.size())) < patch;
   };
@@ -121,17 +120,17 @@ void WarnOfEarlyProgress(client::RpcClient* client, const Session& session) {
 }
 
 // Adds the key's changes after revision `after` to `history`, up to the version read in `now`.
-absl::Status AddChanges(client::RpcClient* client, const Session& session, const std::string& key,
-                        int64_t after, const pb::RangeResponse& now, HistoryPrinter& history) {
+absl::Status AddChanges(const Session& session, const std::string& key, int64_t after,
+                        const pb::RangeResponse& now, HistoryPrinter& history) {
   const bool exists = !now.kvs().empty();
   const int64_t last = exists ? now.kvs(0).mod_revision() : now.header().revision();
   if (after >= last) return absl::OkStatus();
   pb::WatchCreateRequest request;
   request.set_key(key);
   request.set_start_revision(after + 1);
-  client::Watcher watcher(client, request, client::Watcher::Reconnect::kNo);
+  client::Watcher watcher(session.rpc(), request, client::Watcher::Reconnect::kNo);
   // If the key does not exist, only a progress notification tells that no more events will come.
-  if (!exists) WarnOfEarlyProgress(client, session);
+  if (!exists) WarnOfEarlyProgress(session);
   const absl::Duration timeout = std::max(kHistoryTimeout, session.call_options().timeout);
   // The timeout counts only time spent in watcher.Next(), because a pager may block the output.
   std::atomic<bool> waiting = false;
@@ -170,15 +169,14 @@ Outcome ShowHistory(const Arguments& arguments) {
   ASSIGN_OR_RETURN(const Session session, Session::Open(arguments));
   RETURN_IF_ERROR(session.RequireFormat({Format::kSimple, Format::kJson}));
   const std::string& key = arguments.rest[0];
-  const auto client = session.Connect();
-  ASSIGN_OR_RETURN(const pb::RangeResponse now, ReadKeyAt(client.get(), session, key, 0));
-  const StoreQueries store(client.get(), session.call_options());
+  ASSIGN_OR_RETURN(const pb::RangeResponse now, ReadKeyAt(session, key, 0));
+  const StoreQueries store(session.rpc(), session.call_options());
   const absl::StatusOr<bool> compacted = store.IsCompacted(1, key);
   const absl::StatusOr<int64_t> oldest = !compacted.ok() ? compacted.status()
                                          : *compacted    ? store.CompactedRevision(key)
                                                          : 1;
   RETURN_IF_ERROR(AsGeneralError(oldest.status()));
-  ASSIGN_OR_RETURN(const pb::RangeResponse first, ReadKeyAt(client.get(), session, key, *oldest));
+  ASSIGN_OR_RETURN(const pb::RangeResponse first, ReadKeyAt(session, key, *oldest));
   if (*compacted) {
     PrintResult(arguments,
                 fmt::format("(Compaction has removed the history before revision {}.)\n", *oldest),
@@ -186,7 +184,7 @@ Outcome ShowHistory(const Arguments& arguments) {
   }
   HistoryPrinter history(arguments);
   if (!first.kvs().empty()) history.Add(first.kvs(0));
-  const absl::Status status = AddChanges(client.get(), session, key, *oldest, now, history);
+  const absl::Status status = AddChanges(session, key, *oldest, now, history);
   history.Flush();
   RETURN_IF_ERROR(status);
   if (!history.printed())

@@ -15,6 +15,7 @@
 #include <mutex>
 #include <set>
 
+#include "absl/cleanup/cleanup.h"
 #include "base/owned_path.h"
 #include "client/kvctl/cli/session.h"
 #include "client/kvctl/commands/commands.h"
@@ -60,12 +61,9 @@ class Import {
         reader_(file),
         start_(start),
         lines_(start),
-        began_(Clock::now()),
-        moved_(began_),
-        saved_(began_),
         saved_line_(start.line) {}
 
-  int Run(Format format) {
+  int Run() {
     if (int code = SkipImported(); code != kOk) return code;
     std::unique_lock lock(mutex_);
     while (!Stopped() && (!at_end_ || !puts_.empty())) {
@@ -79,7 +77,7 @@ class Import {
     }
     // Wait for the puts in flight, so that a resumed import need not repeat them.
     changed_.wait_for(lock, std::chrono::seconds(5), [this] { return calls_ == 0; });
-    return Conclude(lock, format);
+    return Conclude(lock);
   }
 
  private:
@@ -135,22 +133,18 @@ class Import {
     lock.lock();
     if (line.ok()) lines_.Read(*line);
     if (blank) return Acknowledge(reader_.lines());
-    if (!pair.ok()) {
-      if (absl::IsOutOfRange(pair.status())) {
-        at_end_ = true;
-        return;
-      }
-      bool malformed = absl::IsInvalidArgument(pair.status());
-      return Stop(
-          malformed ? kInvalidInput : kInputOutput,
-          malformed ? fmt::format("{}:{}: {}", options_.file, reader_.lines(), Text(pair.status()))
-                    : fmt::format("{} {}", options_.file, Text(pair.status())));
+    if (absl::IsOutOfRange(pair.status())) {
+      at_end_ = true;
+      return;
     }
+    if (absl::IsInvalidArgument(pair.status())) {
+      return Stop(kInvalidInput,
+                  fmt::format("{}:{}: {}", options_.file, reader_.lines(), Text(pair.status())));
+    }
+    if (!pair.ok()) return Stop(kInputOutput, options_.file + " " + Text(pair.status()));
     if (pair->has_lease) ++leases_;
-    auto put = std::make_shared<Put>();
-    put->line = reader_.lines();
-    put->key = std::move(pair->key);
-    put->value = std::move(pair->value);
+    auto put =
+        std::make_shared<Put>(Put{reader_.lines(), std::move(pair->key), std::move(pair->value)});
     while (puts_.contains(put->key) && !Stopped()) {
       SendDue(lock);
       Wait(lock);
@@ -276,7 +270,7 @@ class Import {
     progress_line_.Show(fmt::format("{} {} keys, {:.0f}/s", ProgressBar(part), imported_, rate));
   }
 
-  int Conclude(std::unique_lock<std::mutex>& lock, Format format) {
+  int Conclude(std::unique_lock<std::mutex>& lock) {
     if (leases_ > 0) {
       Warn(fmt::format(
           "{} pairs have a lease; leases are not imported, so these keys do not expire", leases_));
@@ -284,10 +278,9 @@ class Import {
     if (Interrupted()) Stop(kNotHealthy, "interrupted");
     if (code_ == kOk) {
       if (!options_.progress_path.empty()) OwnedPath(options_.progress_path).Call(unlink);
-      Report(format);
+      Report();
       return kOk;
     }
-    Exit code = code_;
     std::string text = failure_;
     Save(lock);
     const uint64_t line = lines_.progress().line;
@@ -301,13 +294,13 @@ class Import {
     if (line > 0 && !options_.progress_path.empty()) {
       text += fmt::format("; run the same command again to continue from line {}", saved_line_ + 1);
     }
-    return Fail(code, text);
+    return Fail(code_, text);
   }
 
-  void Report(Format format) const {
+  void Report() const {
     double seconds = Seconds(Clock::now() - began_);
     double rate = static_cast<double>(imported_) / std::max(0.001, seconds);
-    if (format == Format::kJson) {
+    if (session_.style().format == Format::kJson) {
       Print(
           fmt::format("{{\"imported\":{},\"skipped_lines\":{},\"repeated\":{},\"seconds\":{:.3f},"
                       "\"rate\":{:.1f}}}\n",
@@ -348,9 +341,9 @@ class Import {
   std::string failure_;
   Exit code_ = kOk;
   ProgressLine progress_line_;
-  const Clock::time_point began_;
-  Clock::time_point moved_;
-  Clock::time_point saved_;
+  const Clock::time_point began_ = Clock::now();
+  Clock::time_point moved_ = began_;
+  Clock::time_point saved_ = began_;
   uint64_t saved_line_;
   Clock::time_point drawn_{};
 };
@@ -364,8 +357,7 @@ absl::StatusOr<Progress> ResumePoint(const Arguments& arguments, const ImportPla
   auto until = Clock::now() + options.timeout;
   do {
     status = client.CallAndWait(client::kStatus, pb::StatusRequest(), call);
-  } while (!status.ok() && absl::IsUnavailable(status.status) && Clock::now() < until &&
-           !Interrupted());
+  } while (absl::IsUnavailable(status.status) && Clock::now() < until && !Interrupted());
   if (!status.ok()) return absl::UnavailableError(ErrorText(status));
   Progress fresh{.line = 0, .cluster_id = status.response.header().cluster_id()};
   if (options.progress_path.empty()) return fresh;
@@ -406,6 +398,9 @@ Outcome RunImport(const Arguments& arguments) {
     return Fail(kInputOutput,
                 fmt::format("cannot open {}: {}", options.file, std::strerror(errno)));
   }
+  const absl::Cleanup close_file = [&] {
+    if (!from_stdin) std::fclose(file);
+  };
   if (from_stdin) {
     options.file = "standard input";
   } else {
@@ -419,16 +414,11 @@ Outcome RunImport(const Arguments& arguments) {
 
   std::unique_ptr<client::RpcClient> client = session.Connect();
   absl::StatusOr<Progress> start = ResumePoint(arguments, options, *client);
-  int code = kOk;
-  if (!start.ok()) {
-    code = absl::IsInvalidArgument(start.status()) ? Fail(kInvalidInput, Text(start.status()))
-                                                   : Fail(start.status());
-  } else {
-    Import import(options, session, *client, file, *start);
-    code = import.Run(session.style().format);
-    client.reset();  // The client's callbacks refer to `import`.
-  }
-  if (!from_stdin) std::fclose(file);
+  if (absl::IsInvalidArgument(start.status())) return Fail(kInvalidInput, Text(start.status()));
+  RETURN_IF_ERROR(start.status());
+  Import import(options, session, *client, file, *start);
+  const int code = import.Run();
+  client.reset();  // The client's callbacks refer to `import`.
   return code;
 }
 

@@ -42,15 +42,14 @@ Outcome PutWithTtl(const Arguments& arguments, pb::PutRequest request) {
 }
 
 Outcome PutKey(const Arguments& arguments) {
-  bool value_missing = false;
-  ASSIGN_OR_RETURN(pb::PutRequest request, PutRequestFrom(arguments, &value_missing));
+  ASSIGN_OR_RETURN(pb::PutRequest request, PutRequestFrom(arguments));
   const bool expires = arguments.Given(&Options::ttl);
   if (expires && arguments.ttl < 1) return InvalidArgument("--ttl must be at least 1 second");
   if (expires && (request.lease() != 0 || request.ignore_lease())) {
     return InvalidArgument(
         "--ttl grants a new lease; do not use it with --lease or --ignore-lease");
   }
-  if (value_missing) {
+  if (LacksValue(arguments)) {
     request.set_value(ReadStdin());
     if (request.value().empty()) {
       return InvalidArgument("put command needs 1 argument and input from stdin or 2 arguments");
@@ -81,45 +80,30 @@ void SuggestDecode(const pb::RangeResponse& response, const Style& style) {
   }
 }
 
-std::vector<Flag> PutCommandFlags() {
-  std::vector<Flag> flags = PutFlags();
-  flags.emplace_back("ttl", &Options::ttl, "attach a new lease that ends after this many seconds");
-  return flags;
-}
-
-std::vector<Flag> GetCommandFlags() {
-  std::vector<Flag> flags = GetFlags();
-  flags.emplace_back("decode", &Options::decode,
-                     "indent JSON, show Kubernetes objects as YAML, dump other bytes in hex");
-  return flags;
-}
-
 Outcome GetKeys(const Arguments& arguments) {
   ASSIGN_OR_RETURN(pb::RangeRequest request, RangeRequestFrom(arguments));
   ASSIGN_OR_RETURN(Session session, Session::Open(arguments));
-  if (request.count_only() && session.style().format != Format::kFields) {
+  Style& style = session.style();
+  if (request.count_only() && style.format != Format::kFields) {
     return InvalidArgument("--count-only is only for `--write-out=fields`");
   }
-  if (arguments.print_value_only) {
-    if (session.style().format != Format::kSimple) {
-      return InvalidArgument("print-value-only is only for `--write-out=simple`");
-    }
-    session.style().values_only = true;
+  style.values_only = arguments.print_value_only;
+  if (style.values_only && style.format != Format::kSimple) {
+    return InvalidArgument("print-value-only is only for `--write-out=simple`");
   }
   if (arguments.rev < 0 && Interactive()) {
     Warn("a negative --rev means the latest revision; `kvctl history KEY` shows the older ones");
   }
-  session.style().decode = arguments.decode;
-  if (session.style().decode &&
-      (session.style().format != Format::kSimple || session.style().hex)) {
+  style.decode = arguments.decode;
+  if (style.decode && (style.format != Format::kSimple || style.hex)) {
     return InvalidArgument("--decode is only for `--write-out=simple`, without --hex");
   }
   RETURN_IF_ERROR(session.CanShow(pb::RangeResponse()));
   const auto answer =
       arguments.stream ? RangeAsStream(session, request) : session.Call(client::kRange, request);
   if (!answer.ok()) return Fail(answer);
-  Print(*Show(answer.response, session.style()));
-  SuggestDecode(answer.response, session.style());
+  Print(*Show(answer.response, style));
+  SuggestDecode(answer.response, style);
   return kOk;
 }
 
@@ -147,6 +131,11 @@ Outcome CompactHistory(const Arguments& arguments) {
 
 std::vector<Command> KvCommands() {
   constexpr std::string_view kGroup = "Keys and values";
+  std::vector<Flag> put = PutFlags();
+  put.emplace_back("ttl", &Options::ttl, "attach a new lease that ends after this many seconds");
+  std::vector<Flag> get = GetFlags();
+  get.emplace_back("decode", &Options::decode,
+                   "indent JSON, show Kubernetes objects as YAML, dump other bytes in hex");
   return {
       {.name = "put",
        .group = kGroup,
@@ -160,7 +149,7 @@ std::vector<Command> KvCommands() {
                "  kvctl put session/ann online --ttl 60\n"
                "  kvctl put offset -- -5\n"
                "  kvctl put greeting hi --prev-kv -w json",
-       .flags = PutCommandFlags(),
+       .flags = put,
        .run = PutKey,
        .suggested_for = {"set"}},
       {.name = "get",
@@ -177,7 +166,7 @@ std::vector<Command> KvCommands() {
            "  kvctl get /debian/ --prefix --keys-only --limit 10\n"
            "  kvctl get a z --sort-by MODIFY --order DESCEND\n"
            "  kvctl get \"\" --prefix --count-only -w fields",
-       .flags = GetCommandFlags(),
+       .flags = get,
        .run = GetKeys},
       DeleteCommand(),
       {.name = "compaction",

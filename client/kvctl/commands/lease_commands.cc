@@ -60,10 +60,7 @@ absl::Status RevokePage(client::RpcClient& to, const client::CallOptions& option
     while (next < page.ids_size() && asked.size() < kRevokesInFlight) {
       pb::LeaseRevokeRequest request;
       request.set_id(page.ids(next++));
-      const auto answered = std::make_shared<std::promise<Answer>>();
-      asked.push_back(answered->get_future());
-      to.Call(client::kLeaseRevoke, request, options,
-              [answered](Answer answer) { answered->set_value(std::move(answer)); });
+      asked.push_back(to.Start(client::kLeaseRevoke, request, options));
     }
     const Answer answer = asked.front().get();
     if (absl::IsNotFound(answer.status)) continue;
@@ -108,9 +105,9 @@ Outcome ListLeaseOwners(const Arguments& arguments) {
   return kOk;
 }
 
-absl::StatusOr<int64_t> LeaseIdFrom(const Arguments& arguments, std::string_view what) {
+absl::StatusOr<int64_t> LeaseIdFrom(const Arguments& arguments) {
   if (arguments.rest.size() != 1) {
-    return InvalidArgument("lease {} command needs a lease ID as argument", what);
+    return InvalidArgument("{} command needs a lease ID as argument", arguments.path);
   }
   if (auto id = ParseNumber<int64_t>(arguments.rest[0], 16)) return *id;
   return InvalidArgument("bad lease ID \"{}\"; write it in hexadecimal", arguments.rest[0]);
@@ -131,7 +128,7 @@ Outcome GrantLease(const Arguments& arguments) {
 
 Outcome RevokeLease(const Arguments& arguments) {
   if (!arguments.owner.empty()) return RevokeLeasesOfOwner(arguments);
-  ASSIGN_OR_RETURN(const int64_t id, LeaseIdFrom(arguments, "revoke"));
+  ASSIGN_OR_RETURN(const int64_t id, LeaseIdFrom(arguments));
   pb::LeaseRevokeRequest request;
   request.set_id(id);
   return CallAndShow(
@@ -140,7 +137,7 @@ Outcome RevokeLease(const Arguments& arguments) {
 }
 
 Outcome ShowTimeToLive(const Arguments& arguments) {
-  ASSIGN_OR_RETURN(const int64_t id, LeaseIdFrom(arguments, "timetolive"));
+  ASSIGN_OR_RETURN(const int64_t id, LeaseIdFrom(arguments));
   pb::LeaseTimeToLiveRequest request;
   request.set_id(id);
   request.set_keys(arguments.keys);
@@ -166,18 +163,14 @@ Outcome ListLeases(const Arguments& arguments) {
 }
 
 // Renews the lease until it expires or is revoked.
-int RenewUntilGone(client::RpcClient& to, const Session& session, int64_t id) {
+int RenewUntilGone(const Session& session, int64_t id) {
   bool renewed = false;
-  client::LeaseKeeper keeper(&to, id,
-                             {.left = absl::ZeroDuration(),
-                              .call = session.call_options(),
-                              .renewed =
-                                  [&](const pb::LeaseKeepAliveResponse& response) {
-                                    renewed = true;
-                                    Print(*Show(response, session.style()));
-                                    FlushOutput().IgnoreError();
-                                  },
-                              .ended = nullptr});
+  const auto print = [&](const pb::LeaseKeepAliveResponse& response) {
+    renewed = true;
+    Print(*Show(response, session.style()));
+    FlushOutput().IgnoreError();
+  };
+  client::LeaseKeeper keeper(session.rpc(), id, {.call = session.call_options(), .renewed = print});
   const absl::Status end = keeper.Wait();
   if (!renewed && end.code() != absl::StatusCode::kNotFound) {
     return Fail(kBadConnection, Text(end));
@@ -189,12 +182,11 @@ int RenewUntilGone(client::RpcClient& to, const Session& session, int64_t id) {
 }
 
 Outcome KeepLeaseAlive(const Arguments& arguments) {
-  ASSIGN_OR_RETURN(const int64_t id, LeaseIdFrom(arguments, "keep-alive"));
+  ASSIGN_OR_RETURN(const int64_t id, LeaseIdFrom(arguments));
   ASSIGN_OR_RETURN(const Session session, Session::Open(arguments));
   RETURN_IF_ERROR(session.CanShow(pb::LeaseKeepAliveResponse()));
-  const std::unique_ptr<client::RpcClient> to = session.Connect();
-  if (!arguments.once) return RenewUntilGone(*to, session, id);
-  auto answer = client::RenewLease(to.get(), id, session.call_options());
+  if (!arguments.once) return RenewUntilGone(session, id);
+  auto answer = client::RenewLease(session.rpc(), id, session.call_options());
   if (!answer.ok()) return Fail(kBadConnection, ErrorText(answer));
   if (answer.response.ttl() <= 0) {
     return Fail(kBadConnection, api::Error::kLeaseNotFound.text);

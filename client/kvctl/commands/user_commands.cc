@@ -193,8 +193,7 @@ Outcome CreateUser(const Arguments& arguments) {
     request.set_name(word.substr(0, colon));
     request.set_password(word.substr(colon + 1));
   } else {
-    ASSIGN_OR_RETURN(const std::string password, ReadNewPassword(arguments));
-    request.set_password(password);
+    ASSIGN_OR_RETURN(*request.mutable_password(), ReadNewPassword(arguments));
   }
   if (arguments.observe || !arguments.key_prefix.empty())
     return CreateUserWithRoles(arguments, request);
@@ -210,10 +209,9 @@ Outcome DeleteUser(const Arguments& arguments) {
 
 Outcome ChangePassword(const Arguments& arguments) {
   DisableCoreFiles();
-  ASSIGN_OR_RETURN(const std::string password, ReadNewPassword(arguments));
   pb::AuthUserChangePasswordRequest request;
   request.set_name(arguments.rest[0]);
-  request.set_password(password);
+  ASSIGN_OR_RETURN(*request.mutable_password(), ReadNewPassword(arguments));
   return ChangeUsers(arguments, client::kUserChangePassword, request, "Password updated");
 }
 
@@ -295,16 +293,14 @@ Outcome ListRoles(const Arguments& arguments) {
 
 // The keys of a permission. `at` is the position of the key among the arguments.
 absl::StatusOr<authpb::Permission> PermittedKeys(const Arguments& arguments, size_t at) {
-  const bool prefix = arguments.prefix;
-  const bool from_key = arguments.from_key;
   const bool has_end = arguments.rest.size() > at + 1;
-  if (prefix + from_key + has_end > 1) {
+  if (arguments.prefix + arguments.from_key + has_end > 1) {
     return InvalidArgument("use only one of --prefix, --from-key and a range end");
   }
   auto keys = KeysBelow<authpb::Permission>(arguments.rest[at]);
-  if (from_key) {
+  if (arguments.from_key) {
     keys.set_range_end(std::string(1, '\0'));
-  } else if (!prefix) {
+  } else if (!arguments.prefix) {
     keys.set_range_end(has_end ? arguments.rest[at + 1] : "");
   }
   return keys;
@@ -316,10 +312,9 @@ Outcome GrantPermission(const Arguments& arguments) {
     return InvalidArgument("invalid permission type {}; use read, write or readwrite",
                            GoQuoted(arguments.rest[1]));
   }
-  ASSIGN_OR_RETURN(const authpb::Permission keys, PermittedKeys(arguments, 2));
   pb::AuthRoleGrantPermissionRequest request;
   request.set_name(arguments.rest[0]);
-  *request.mutable_perm() = keys;
+  ASSIGN_OR_RETURN(*request.mutable_perm(), PermittedKeys(arguments, 2));
   request.mutable_perm()->set_permtype(type);
   return ChangeUsers(arguments, client::kRoleGrantPermission, request,
                      "Role " + request.name() + " updated");

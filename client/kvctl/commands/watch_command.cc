@@ -110,14 +110,11 @@ struct RunningWatch {
           FlushOutput().IgnoreError();
           std::_Exit(kError);  // The main thread is blocked on standard input.
         }) {}
-  ~RunningWatch() {
-    watcher.Cancel();
-    thread.join();
-  }
+  ~RunningWatch() { watcher.Cancel(); }
 
   const WatchOptions options;
   client::Watcher watcher;
-  std::thread thread;
+  std::jthread thread;  // It comes last, so that it is joined first.
 };
 
 Outcome WatchLines(client::RpcClient* client, WatchOutput* output) {
@@ -151,11 +148,10 @@ Outcome RunWatch(const Arguments& arguments) {
                                                : WatchOptionsFrom(arguments));
 
   // A watcher retries forever, so check first that the cluster can be reached.
-  const std::unique_ptr<client::RpcClient> client = session.Connect();
-  auto found = client->CallAndWait(client::kStatus, pb::StatusRequest(), session.call_options());
+  auto found = session.Call(client::kStatus, pb::StatusRequest());
   if (!found.ok()) return Fail(found);
-  if (lines) return WatchLines(client.get(), &output);
-  client::Watcher watcher(client.get(), options.request);
+  if (lines) return WatchLines(session.rpc(), &output);
+  client::Watcher watcher(session.rpc(), options.request);
   if (!PrintEvents(watcher, options, output)) return kError;
   return Fail(kNotHealthy, "watch is canceled by the server");
 }

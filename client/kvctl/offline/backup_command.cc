@@ -17,8 +17,6 @@ namespace {
 
 using backup::Planner;
 
-Outcome ExitWith(const absl::Status& status) { return Fail(kError, Message(status)); }
-
 Outcome VerifyBackup(ReplayJob& job) {
   job.options.verify = true;
   const bool newest = !job.options.target.time && !job.options.target.revision;
@@ -64,7 +62,7 @@ Outcome ExportBackup(ReplayJob& job) {
       if (std::ferror(stdout) != 0) return kInputOutput;  // main() reports the error.
       if (Interrupted()) return Fail(kInterrupted, "interrupted; the export is incomplete");
     }
-    if (!iterator.status().ok()) return ExitWith(iterator.status());
+    if (!iterator.status().ok()) return Fail(kError, Message(iterator.status()));
     if (FlushOutput().ok()) fmt::print(stderr, "Exported {} keys.\n", keys);
     return kOk;
   });
@@ -127,15 +125,14 @@ Outcome ListBackups(const Arguments& arguments) {
   RETURN_IF_ERROR(session.RequireFormat({Format::kSimple, Format::kJson, Format::kTable}));
   ASSIGN_OR_RETURN(const auto store, StoreOf(arguments));
   absl::StatusOr<std::vector<uint64_t>> clusters = backup::ListClusters(*store);
-  if (!clusters.ok()) return ExitWith(clusters.status());
+  RETURN_IF_ERROR(AsGeneralError(clusters.status()));
   ASSIGN_OR_RETURN(const backup::Keyring keys, BackupKeysOf(arguments));
   backup::DropForgedClusters(*store, keys, Warn, *clusters);
   std::vector<Row> rows;
   for (const uint64_t id : *clusters) {
     const uint64_t first = *std::ranges::find_if(*clusters, std::bind_front(IsSameCluster, id));
     if (first != id) Warn(backup::DescribeFork({first, id}));
-    const absl::Status added = AddChains({store.get(), id, keys, Warn}, rows);
-    if (!added.ok()) return ExitWith(added);
+    RETURN_IF_ERROR(AsGeneralError(AddChains({store.get(), id, keys, Warn}, rows)));
   }
   std::ranges::sort(rows, {}, [](const Row& row) { return row[1]; });
   std::vector<std::string> objects;

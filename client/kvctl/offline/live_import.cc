@@ -10,6 +10,7 @@
 
 #include "absl/time/clock.h"
 #include "base/sha256.h"
+#include "client/backend.h"
 #include "client/kvctl/offline/change_feed.h"
 #include "client/kvctl/offline/download.h"
 #include "client/kvctl/offline/owner_env.h"
@@ -58,8 +59,6 @@ class LiveImport {
         source_(client, session.call_options()),
         download_(fmt::format("{}/{}", data_dir, kRestoreDownloadFile)) {}
   ~LiveImport() { RemoveFile(env_, download_).IgnoreError(); }
-  LiveImport(const LiveImport&) = delete;
-  LiveImport& operator=(const LiveImport&) = delete;
 
   absl::StatusOr<SnapshotInfo> Read(const std::string& target) {  // Implements SnapshotExtractor.
     return target.empty() ? Download() : Follow(target);
@@ -303,9 +302,7 @@ class LiveImport {
 // A client for the first endpoint that serves. An attempt uses no other one, so that the snapshot,
 // the changes and the leases come from the same store.
 absl::StatusOr<std::unique_ptr<client::RpcClient>> ConnectToOne(const Session& session) {
-  pb::RangeRequest request;
-  request.set_key(std::string(1, '\0'));
-  const auto answer = session.Call(client::kRange, request);
+  const auto answer = session.Call(client::kRange, client::RequestFor({std::string(1, '\0')}));
   RETURN_IF_ERROR(answer.status);
   return session.Connect(answer.endpoint);
 }

@@ -25,7 +25,7 @@ constexpr std::string_view kBumpDefault = "1000000000";
 absl::StatusOr<RestoreOptions> RestoreOptionsFrom(const Arguments& arguments,
                                                   RestoreSource source) {
   const bool follows = source == RestoreSource::kRunningEtcd;
-  const bool keeps = follows || (arguments.as_etcd && source != RestoreSource::kBackup);
+  const bool keeps = follows || (CalledAsEtcd() && source != RestoreSource::kBackup);
   const int64_t bump =
       keeps && !arguments.Given(&Options::bump_revision) ? 0 : arguments.bump_revision;
   const bool mark = arguments.Given(&Options::mark_compacted) ? arguments.mark_compacted : bump > 0;
@@ -45,9 +45,9 @@ absl::StatusOr<RestoreOptions> RestoreOptionsFrom(const Arguments& arguments,
 // Returns --data-dir, or else the directory that kvd would use by default.
 std::string DataDirOf(const Arguments& arguments) {
   std::string data_dir = arguments.data_dir;
-  if (data_dir.empty() && !arguments.Given(&Options::name) && !arguments.as_etcd)
+  if (data_dir.empty() && !arguments.Given(&Options::name) && !CalledAsEtcd())
     data_dir = EnvironmentVariable("KVD_DATA_DIR");
-  if (data_dir.empty()) data_dir = arguments.name + (arguments.as_etcd ? ".etcd" : ".kvd");
+  if (data_dir.empty()) data_dir = arguments.name + (CalledAsEtcd() ? ".etcd" : ".kvd");
   return std::string(WithoutTrailingSlashes(data_dir));
 }
 
@@ -101,10 +101,9 @@ Outcome RunRestore(const Arguments& arguments, RestoreSource source, const Resto
   }
   const auto exists = [](const std::string& path) { return access(path.c_str(), F_OK) == 0; };
   const std::string given_dir = DataDirOf(arguments);
-  const std::string data_dir = ResolveDataDirectory(given_dir, arguments.as_etcd, exists);
+  const std::string data_dir = ResolveDataDirectory(given_dir, CalledAsEtcd(), exists);
   if (data_dir != given_dir && !exists(data_dir)) {
-    const absl::Status empty = CheckRestoreTarget(OwnerEnv(), given_dir);
-    if (!empty.ok()) return Fail(kError, Message(empty));
+    RETURN_IF_ERROR(AsGeneralError(CheckRestoreTarget(OwnerEnv(), given_dir)));
   }
 
   CreatePrivateFiles();
@@ -117,8 +116,7 @@ Outcome RunRestore(const Arguments& arguments, RestoreSource source, const Resto
   if (!snapshot.ok()) return Fail(kError, Message(snapshot.status()));
   for (const std::string& warning : snapshot->warnings) Warn(warning);
   if (data_dir != given_dir) {
-    const absl::Status laid_out = PrepareEtcdLayout(OwnerEnv(), given_dir, "").status();
-    if (!laid_out.ok()) return Fail(kError, Message(laid_out));
+    RETURN_IF_ERROR(AsGeneralError(PrepareEtcdLayout(OwnerEnv(), given_dir, "").status()));
   }
   const SnapshotFileHeader& header = snapshot->header;
   const Revision next =
@@ -132,7 +130,7 @@ Outcome RunRestore(const Arguments& arguments, RestoreSource source, const Resto
   std::string text =
       fmt::format("Restored {} keys at revision {} of {} into {}; the next revision will be {}.\n",
                   header.keys, header.revision, OriginOf(header.cluster_id), given_dir, next);
-  if (arguments.as_etcd) {  // etcdutl prints nothing on standard output.
+  if (CalledAsEtcd()) {  // etcdutl prints nothing on standard output.
     std::fputs(text.c_str(), stderr);
     return kOk;
   }

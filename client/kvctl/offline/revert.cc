@@ -17,6 +17,7 @@
 #include "absl/time/clock.h"
 #include "base/quoting.h"
 #include "client/admin_methods.h"
+#include "client/backend.h"
 #include "client/kvctl/cli/requests.h"
 #include "client/kvctl/commands/commands.h"
 #include "client/kvctl/offline/replay_job.h"
@@ -44,6 +45,7 @@ class Tally {
   int64_t& operator[](Action action) { return keys_[action]; }
   int64_t written() const { return keys_[kRestore] + keys_[kReset] + keys_[kDelete]; }
   int64_t left_alone() const { return keys_[kLeaseGone] + keys_[kChangedMeanwhile]; }
+  int64_t total() const { return written() + left_alone(); }
 
   JsonFields Fields() const {
     JsonFields fields;
@@ -99,8 +101,7 @@ class Revert {
       : arguments_(arguments),
         session_(session),
         range_(std::move(range)),
-        client_(session.Connect()),
-        store_(client_.get(), session.call_options()) {}
+        store_(session.rpc(), session.call_options()) {}
 
   Outcome Run() {
     RETURN_IF_ERROR(AsGeneralError(Plan()));
@@ -109,10 +110,9 @@ class Revert {
 
   Outcome RunFromBackup() {
     // Get the cluster ID. This also detects a wrong address or login before the long download.
-    pb::RangeRequest probe;
-    probe.set_key(range_.key());
+    pb::RangeRequest probe = client::RequestFor({range_.key()});
     probe.set_count_only(true);
-    const auto answer = client_->CallAndWait(client::kRange, probe, session_.call_options());
+    const auto answer = session_.Call(client::kRange, probe);
     RETURN_IF_ERROR(StatusOf(answer));
     const uint64_t cluster = answer.response.header().cluster_id();
     const auto run = [&](ReplayJob& job) -> Outcome {
@@ -152,30 +152,29 @@ class Revert {
                              range_.revision(), latest_);
     }
     // An error is ignored, because etcd has no quotas, and the server checks each write anyway.
-    const auto listed = client_->CallAndWait(client::kQuotaList, {}, session_.call_options());
+    const auto listed = session_.Call(client::kQuotaList, {});
     std::vector<QuotaNeed> needs;
     for (const auto& use : listed.response.quotas()) needs.push_back({.use = use});
     RETURN_IF_ERROR(Visit([&](Action action, const KeyChange& change) {
       ++planned_[action];
       for (QuotaNeed& need : needs) need.Add(action, change);
-      if (dry_run() || planned_.written() + planned_.left_alone() <= kPlanLinesMax)
-        PrintStep(action, change);
+      if (arguments_.dry_run || planned_.total() <= kPlanLinesMax) PrintStep(action, change);
       return absl::OkStatus();
     }));
-    const int64_t unlisted =
-        dry_run() ? 0 : planned_.written() + planned_.left_alone() - kPlanLinesMax;
+    const int64_t unlisted = arguments_.dry_run ? 0 : planned_.total() - kPlanLinesMax;
     std::string text =
         unlisted > 0 ? fmt::format("... and {} more; --dry-run lists all\n", unlisted) : "";
-    if (planned_.written() + planned_.left_alone() == 0) {
+    if (planned_.total() == 0) {
       text += fmt::format("Nothing {} {} revision {}.\n", RangeInWords(arguments_),
-                          only_missing() ? "is missing since" : "differs from", range_.revision());
+                          arguments_.only_missing ? "is missing since" : "differs from",
+                          range_.revision());
       if (range_.range_end().empty()) text += "For all keys that begin with it, add --prefix.\n";
     } else {
       text += fmt::format("Plan: restore {}, reset {}, delete {}.\n",
                           CountOfKeys(planned_[kRestore]), planned_[kReset], planned_[kDelete]);
     }
     PrintResult(arguments_, text,
-                dry_run() || planned_.written() == 0 ? planned_.Fields() : JsonFields());
+                arguments_.dry_run || planned_.written() == 0 ? planned_.Fields() : JsonFields());
     if (planned_[kLeaseGone] > 0) {
       Warn(
           fmt::format("{} cannot be reverted, because the lease is gone; --without-lease writes "
@@ -203,7 +202,7 @@ class Revert {
   }
 
   Outcome Write() {
-    if (dry_run()) return kOk;
+    if (arguments_.dry_run) return kOk;
     if (planned_.written() == 0) return planned_.left_alone() == 0 ? kOk : kError;
     if (other_cluster_ != 0 && planned_[kReset] + planned_[kDelete] > 0) {
       return Fail(
@@ -232,14 +231,11 @@ class Revert {
                 fmt::format("{}; the revert is incomplete.{}", Text(status), CompactionWarning()));
   }
 
-  bool only_missing() const { return arguments_.only_missing; }
-  bool dry_run() const { return arguments_.dry_run; }
-
   // Visits the keys that may differ. With a backup these are all keys, because equal revisions
   // prove nothing if the backup is of another cluster.
   absl::Status VisitKeys(absl::FunctionRef<absl::Status(const KeyChange&)> visit) {
     if (backup_ == nullptr) {
-      const absl::Status status = VisitChanges(client_.get(), session_.call_options(), range_,
+      const absl::Status status = VisitChanges(session_.rpc(), session_.call_options(), range_,
                                                range_.revision(), latest_, visit);
       return kvd::IsCompacted(status) ? CompactedAway() : status;
     }
@@ -255,8 +251,8 @@ class Revert {
     };
     pb::RangeRequest now = range_;
     now.set_revision(latest_);
-    now.set_keys_only(only_missing());
-    Pages pages(client_.get(), now, session_.call_options());
+    now.set_keys_only(arguments_.only_missing);
+    Pages pages(session_.rpc(), now, session_.call_options());
     const absl::Status status = VisitBothSides(next_old, [&pages] { return pages.Next(); }, visit);
     return kvd::IsCompacted(status)
                ? InvalidArgument("the cluster was compacted meanwhile; run the command again")
@@ -267,7 +263,7 @@ class Revert {
     return VisitKeys([&](const KeyChange& change) -> absl::Status {
       if (Interrupted()) return absl::CancelledError("interrupted");
       const auto& [old, now] = change;
-      if (now != nullptr && only_missing()) return absl::OkStatus();
+      if (now != nullptr && arguments_.only_missing) return absl::OkStatus();
       if (old == nullptr) return visit(kDelete, change);
       if (now != nullptr && now->value() == old->value() && now->lease() == old->lease())
         return absl::OkStatus();
@@ -301,13 +297,13 @@ class Revert {
 
   void PrintStep(Action action, const KeyChange& change) const {
     const std::string key = GoQuoted(change.key());
-    PrintResult(
-        arguments_,
-        action == kLeaseGone
-            ? fmt::format("skip    {}: its lease {:016x} is gone\n", key, change.before->lease())
-            : fmt::format("{:7} {}\n", kActionNames[action], key),
-        dry_run() ? JsonFields{{"action", kActionNames[action]}, {"key", Base64(change.key())}}
-                  : JsonFields());
+    PrintResult(arguments_,
+                action == kLeaseGone ? fmt::format("skip    {}: its lease {:016x} is gone\n", key,
+                                                   change.before->lease())
+                                     : fmt::format("{:7} {}\n", kActionNames[action], key),
+                arguments_.dry_run
+                    ? JsonFields{{"action", kActionNames[action]}, {"key", Base64(change.key())}}
+                    : JsonFields());
   }
 
   absl::Status Add(Action action, const KeyChange& change) {
@@ -344,7 +340,7 @@ class Revert {
     client::Answer<pb::TxnResponse> answer;
     const absl::Status& status = answer.status;
     do {
-      answer = client_->CallAndWait(client::kTxn, request, session_.call_options());
+      answer = session_.Call(client::kTxn, request);
       if (IsOverRate(status)) absl::SleepFor(kOverRatePause);
     } while (IsOverRate(status) && writes.size() == 1 && !Interrupted());
     // If the batch exceeds a limit or a lease has just expired, retry each half separately.
@@ -385,7 +381,6 @@ class Revert {
   const Arguments& arguments_;
   const Session& session_;
   pb::RangeRequest range_;  // The range to revert, with the old revision.
-  const std::unique_ptr<client::RpcClient> client_;
   const StoreQueries store_;
   const KvMachine* backup_ = nullptr;  // The old state, or null if it is read from the cluster.
   uint64_t other_cluster_ = 0;         // The backup's cluster ID if it is unexpected, or 0.

@@ -188,12 +188,11 @@ Outcome RestoreSnapshot(const Arguments& given) {
   if (arguments.rest.size() != 1)
     return InvalidArgument("snapshot restore requires exactly one argument");
   if (!arguments.wal_dir.empty()) Warn("--wal-dir is ignored: kvd keeps its log in --data-dir");
-  if (arguments.as_etcd && !arguments.follow && arguments.initial_cluster.empty()) {
+  if (CalledAsEtcd() && !arguments.follow && arguments.initial_cluster.empty()) {
     arguments.initial_cluster = "default=http://localhost:2380";  // The member is alone.
   }
   const std::string& source = arguments.rest.front();
-  const bool follows = arguments.follow;
-  if (!follows && (source.starts_with("http://") || source.starts_with("https://"))) {
+  if (!arguments.follow && (source.starts_with("http://") || source.starts_with("https://"))) {
     return InvalidArgument(
         "{} is no file; add --follow to restore from a running store, or save a backup first",
         source);
@@ -201,7 +200,7 @@ Outcome RestoreSnapshot(const Arguments& given) {
   if (source == "-" && isatty(STDIN_FILENO) != 0) {
     return InvalidArgument("standard input is a terminal; redirect the backup into it");
   }
-  if (follows) {
+  if (arguments.follow) {
     return RunRestore(arguments, RestoreSource::kRunningEtcd,
                       [&](const std::string& data_dir, const RestoreOptions&) {
                         return RestoreFollowing(arguments, data_dir);

@@ -41,11 +41,12 @@ std::vector<size_t> SurplusColumns(const Row& head, const std::vector<Row>& rows
   return surplus;
 }
 
-// Removes the column of errors, and returns its cells as lines.
+// Removes the column of errors, and returns its cells as lines. The column "name" labels each line.
+// If it is missing or "-", the first column is used.
 std::string TakeErrors(Row& head, std::vector<Row>& rows, const Fit& fit) {
-  const auto column = std::ranges::find(head, fit.errors) - head.begin();
+  const auto column = std::ranges::find(head, "errors") - head.begin();
   if (fit.width == 0 || column == std::ssize(head)) return "";
-  const auto label = static_cast<size_t>(std::ranges::find(head, fit.label) - head.begin());
+  const auto label = static_cast<size_t>(std::ranges::find(head, "name") - head.begin());
   head.erase(head.begin() + column);
   std::string lines;
   for (Row& row : rows) {
@@ -135,19 +136,18 @@ std::string Columns(Row head, std::vector<Row> rows, size_t left, const Fit& fit
       static_cast<size_t>(std::ranges::count_if(surplus, [left](size_t i) { return i < left; }));
   const std::string note = RemoveColumns(surplus, head, rows);
   std::vector<size_t> widths(head.size());
-  std::vector<Row> all = {head};
-  for (std::string& title : all[0]) absl::AsciiStrToUpper(&title);
-  all.insert(all.end(), rows.begin(), rows.end());
-  for (const Row& row : all) {
+  for (std::string& title : head) absl::AsciiStrToUpper(&title);
+  rows.insert(rows.begin(), head);
+  for (const Row& row : rows) {
     for (size_t i = 0; i < row.size(); ++i) widths[i] = std::max(widths[i], Width(row[i]));
   }
   std::string out;
-  for (size_t r = 0; r < all.size(); ++r) {
+  for (const Row& row : rows) {
     std::string text;
-    for (size_t i = 0; i < all[r].size(); ++i) {
-      const std::string& cell = all[r][i];
+    for (size_t i = 0; i < row.size(); ++i) {
+      const std::string& cell = row[i];
       const std::string space(widths[i] - Width(cell), ' ');
-      const bool to_left = i < left || i + 1 == all[r].size();
+      const bool to_left = i < left || i + 1 == row.size();
       text += (i == 0 ? "" : "  ") + (to_left ? cell + space : space + cell);
     }
     text.erase(text.find_last_not_of(' ') + 1);

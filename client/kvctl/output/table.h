@@ -10,14 +10,11 @@ namespace kv::kvctl {
 using Row = std::vector<std::string>;
 
 // Makes a table narrower by leaving columns out. A last line then says so. Columns are named by
-// their titles.
+// their titles. The cells of the column "errors" become lines below the table, because they are
+// long and important.
 struct Fit {
   size_t width = 0;      // The width of the terminal, or 0 for no limit.
   Row dispensable = {};  // The columns that may be dropped, the most important one first.
-  // The cells of this column become lines below the table, because they are long and important.
-  std::string errors = "errors";
-  // The column that labels each error line. If it is missing or "-", the first column is used.
-  std::string label = "name";
 };
 
 // A table with borders, as etcdctl prints it: centred titles in capitals, cells aligned right.

@@ -4,6 +4,7 @@
 
 #include <utility>
 
+#include "client/backend.h"
 #include "client/kvctl/cli/session.h"
 
 namespace kv::kvctl {
@@ -34,18 +35,14 @@ client::Answer<pb::DeleteRangeResponse> DeleteInParts(client::RpcClient* client,
                                                       const pb::DeleteRangeRequest& request,
                                                       const client::CallOptions& call) {
   client::Answer<pb::DeleteRangeResponse> whole;
-  pb::RangeRequest first;  // Finds the keys of the next part.
-  first.set_key(request.key());
-  first.set_range_end(request.range_end());
+  // Finds the keys of the next part.
+  pb::RangeRequest first = client::RequestFor({request.key(), request.range_end()});
   first.set_keys_only(true);
   first.set_limit(kPartKeys);
   for (bool more = true; more;) {
     const auto found = client->CallAndWait(client::kRange, first, call);
     if (!found.ok()) {
-      whole.status = found.status;
-      whole.outcome = client::WriteOutcome::kNotDone;
-      whole.endpoint = found.endpoint;
-      return whole;
+      return {found.status, client::WriteOutcome::kNotDone, whole.response, found.endpoint};
     }
     more = found.response.more() && found.response.kvs_size() > 0;
     pb::DeleteRangeRequest part = request;

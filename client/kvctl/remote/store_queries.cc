@@ -72,19 +72,13 @@ absl::StatusOr<StoreQueries::Ttls> StoreQueries::Leases() const {
 }
 
 absl::StatusOr<StoreQueries::Ttls> StoreQueries::Leases(const std::vector<int64_t>& ids) const {
-  using Answer = client::Answer<pb::LeaseTimeToLiveResponse>;
-  std::deque<std::future<Answer>> asked;
+  std::deque<std::future<client::Answer<pb::LeaseTimeToLiveResponse>>> asked;
   Ttls ttls;
   for (size_t next = 0; next < ids.size() || !asked.empty();) {
     if (next < ids.size() && asked.size() < kLeaseQueriesInFlight) {
       pb::LeaseTimeToLiveRequest request;
       request.set_id(ids[next++]);
-      std::promise<Answer> answered;
-      asked.push_back(answered.get_future());
-      client_->Call(client::kLeaseTimeToLive, request, call_,
-                    [answered = std::move(answered)](Answer answer) mutable {
-                      answered.set_value(std::move(answer));
-                    });
+      asked.push_back(client_->Start(client::kLeaseTimeToLive, request, call_));
       continue;
     }
     ASSIGN_OR_RETURN(const auto lease, ResponseOf(asked.front().get()));

@@ -409,65 +409,69 @@ uint64_t ResidentBytes() {
 struct Metrics::State {
   prometheus::Registry registry;
 
-  Family<Counter>& NewCounter(const char* name, const char* help) {
+  Family<Counter>& CounterFamily(const char* name, const char* help) {
     return prometheus::BuildCounter().Name(name).Help(help).Register(registry);
   }
-  Family<Histogram>& NewHistogram(const char* name, const char* help) {
+  Family<Histogram>& HistogramFamily(const char* name, const char* help) {
     return prometheus::BuildHistogram().Name(name).Help(help).Register(registry);
+  }
+  Counter& NewCounter(const char* name, const char* help) {
+    return CounterFamily(name, help).Add({});
+  }
+  Histogram& NewHistogram(const char* name, const char* help, const Buckets& buckets) {
+    return HistogramFamily(name, help).Add({}, buckets);
   }
 
   Family<Counter>& rpc_started =
-      NewCounter("grpc_server_started_total", "RPCs started on the server.");
+      CounterFamily("grpc_server_started_total", "RPCs started on the server.");
   Family<Counter>& rpc_handled =
-      NewCounter("grpc_server_handled_total", "RPCs completed on the server, by status code.");
+      CounterFamily("grpc_server_handled_total", "RPCs completed on the server, by status code.");
   Family<Counter>& rpc_received =
-      NewCounter("grpc_server_msg_received_total", "Messages received from clients.");
-  Family<Counter>& rpc_sent = NewCounter("grpc_server_msg_sent_total", "Messages sent to clients.");
-  Family<Histogram>& rpc_took = NewHistogram(
+      CounterFamily("grpc_server_msg_received_total", "Messages received from clients.");
+  Family<Counter>& rpc_sent =
+      CounterFamily("grpc_server_msg_sent_total", "Messages sent to clients.");
+  Family<Histogram>& rpc_took = HistogramFamily(
       "grpc_server_handling_seconds",
       "Duration of RPCs on the server, without streams and calls that wait by nature.");
   Counter& client_received_bytes =
-      NewCounter("etcd_network_client_grpc_received_bytes_total", "Bytes received from clients.")
-          .Add({});
+      NewCounter("etcd_network_client_grpc_received_bytes_total", "Bytes received from clients.");
   Counter& client_sent_bytes =
-      NewCounter("etcd_network_client_grpc_sent_bytes_total", "Bytes sent to clients.").Add({});
+      NewCounter("etcd_network_client_grpc_sent_bytes_total", "Bytes sent to clients.");
 
-  Histogram& fsync = NewHistogram("etcd_disk_wal_fsync_duration_seconds",
-                                  "Duration of syncing a batch of log entries to disk.")
-                         .Add({}, DiskBuckets());
+  Histogram& fsync =
+      NewHistogram("etcd_disk_wal_fsync_duration_seconds",
+                   "Duration of syncing a batch of log entries to disk.", DiskBuckets());
   Counter& log_bytes =
-      NewCounter("etcd_disk_wal_write_bytes_total", "Bytes of log entries synced to disk.").Add({});
-  Histogram& apply = NewHistogram("etcd_disk_backend_commit_duration_seconds",
-                                  "Duration of applying a batch of committed entries.")
-                         .Add({}, DiskBuckets());
+      NewCounter("etcd_disk_wal_write_bytes_total", "Bytes of log entries synced to disk.");
+  Histogram& apply =
+      NewHistogram("etcd_disk_backend_commit_duration_seconds",
+                   "Duration of applying a batch of committed entries.", DiskBuckets());
   Counter& slow_apply = NewCounter("etcd_server_slow_apply_total",
-                                   "Batches of entries that took more than 100 ms to apply.")
-                            .Add({});
-  Counter& proposals_failed =
-      NewCounter("etcd_server_proposals_failed_total", "Failed proposals.").Add({});
+                                   "Batches of entries that took more than 100 ms to apply.");
+  Counter& proposals_failed = NewCounter("etcd_server_proposals_failed_total", "Failed proposals.");
   Counter& reads_failed =
-      NewCounter("etcd_server_read_indexes_failed_total", "Failed linearizable reads.").Add({});
+      NewCounter("etcd_server_read_indexes_failed_total", "Failed linearizable reads.");
   Counter& leader_changes =
-      NewCounter("etcd_server_leader_changes_seen_total", "Leader changes seen by this member.")
-          .Add({});
-  Histogram& snapshot_sent = NewHistogram("kvd_snapshot_send_duration_seconds",
-                                          "Duration of sending a snapshot to a follower.")
-                                 .Add({}, Doubling(0.1, 14));
-  Histogram& snapshot_adopted = NewHistogram("kvd_snapshot_adopt_duration_seconds",
-                                             "Duration of installing a snapshot from the leader.")
-                                    .Add({}, Doubling(0.1, 14));
+      NewCounter("etcd_server_leader_changes_seen_total", "Leader changes seen by this member.");
+  Histogram& snapshot_sent =
+      NewHistogram("kvd_snapshot_send_duration_seconds",
+                   "Duration of sending a snapshot to a follower.", Doubling(0.1, 14));
+  Histogram& snapshot_adopted =
+      NewHistogram("kvd_snapshot_adopt_duration_seconds",
+                   "Duration of installing a snapshot from the leader.", Doubling(0.1, 14));
 
   PerPeer<Counter> peer_sent{
-      "To", NewCounter("etcd_network_peer_sent_bytes_total", "Bytes sent to a peer.")};
-  PerPeer<Counter> peer_received{
-      "From", NewCounter("etcd_network_peer_received_bytes_total", "Bytes received from a peer.")};
-  PerPeer<Counter> peer_send_failed{"To", NewCounter("etcd_network_peer_sent_failures_total",
-                                                     "Messages that could not be sent to a peer.")};
-  PerPeer<Counter> peer_receive_failed{
-      "From",
-      NewCounter("etcd_network_peer_received_failures_total", "Malformed messages from a peer.")};
-  PerPeer<Histogram> peer_took{"To", NewHistogram("etcd_network_peer_round_trip_time_seconds",
-                                                  "Round-trip time to a peer.")};
+      "To", CounterFamily("etcd_network_peer_sent_bytes_total", "Bytes sent to a peer.")};
+  PerPeer<Counter> peer_received{"From", CounterFamily("etcd_network_peer_received_bytes_total",
+                                                       "Bytes received from a peer.")};
+  PerPeer<Counter> peer_send_failed{"To",
+                                    CounterFamily("etcd_network_peer_sent_failures_total",
+                                                  "Messages that could not be sent to a peer.")};
+  PerPeer<Counter> peer_receive_failed{"From",
+                                       CounterFamily("etcd_network_peer_received_failures_total",
+                                                     "Malformed messages from a peer.")};
+  PerPeer<Histogram> peer_took{"To", HistogramFamily("etcd_network_peer_round_trip_time_seconds",
+                                                     "Round-trip time to a peer.")};
 
   Family<prometheus::Gauge>& certificate_days =
       prometheus::BuildGauge()
@@ -475,45 +479,35 @@ struct Metrics::State {
           .Help("Days until the certificate of a port expires.")
           .Register(registry);
 
-  Counter& ranges = NewCounter("etcd_mvcc_range_total", "Range requests from clients.").Add({});
-  Counter& puts = NewCounter("etcd_mvcc_put_total", "Put requests from clients.").Add({});
+  Counter& ranges = NewCounter("etcd_mvcc_range_total", "Range requests from clients.");
+  Counter& puts = NewCounter("etcd_mvcc_put_total", "Put requests from clients.");
   Counter& put_bytes = NewCounter("etcd_debugging_mvcc_total_put_size_in_bytes",
-                                  "Bytes of keys and values in put requests.")
-                           .Add({});
-  Counter& deletes = NewCounter("etcd_mvcc_delete_total", "Delete requests from clients.").Add({});
-  Counter& txns = NewCounter("etcd_mvcc_txn_total", "Transactions from clients.").Add({});
+                                  "Bytes of keys and values in put requests.");
+  Counter& deletes = NewCounter("etcd_mvcc_delete_total", "Delete requests from clients.");
+  Counter& txns = NewCounter("etcd_mvcc_txn_total", "Transactions from clients.");
   Counter& slow_requests =
       NewCounter("kvd_slow_requests_total",
-                 "Requests that took longer than --warning-unary-request-duration.")
-          .Add({});
+                 "Requests that took longer than --warning-unary-request-duration.");
   Counter& spans_exported =
-      NewCounter("kvd_spans_exported_total", "Spans that the collector of traces has accepted.")
-          .Add({});
+      NewCounter("kvd_spans_exported_total", "Spans that the collector of traces has accepted.");
   Counter& spans_dropped =
       NewCounter("kvd_spans_dropped_total",
-                 "Spans that did not fit into the queue, or that the collector did not confirm.")
-          .Add({});
+                 "Spans that did not fit into the queue, or that the collector did not confirm.");
 
-  Counter& leases_granted =
-      NewCounter("etcd_debugging_lease_granted_total", "Leases granted.").Add({});
+  Counter& leases_granted = NewCounter("etcd_debugging_lease_granted_total", "Leases granted.");
   Counter& leases_revoked =
-      NewCounter("etcd_debugging_lease_revoked_total", "Leases revoked or expired.").Add({});
+      NewCounter("etcd_debugging_lease_revoked_total", "Leases revoked or expired.");
   Counter& leases_renewed = NewCounter("etcd_debugging_lease_renewed_total",
-                                       "Leases renewed by this member as the leader.")
-                                .Add({});
+                                       "Leases renewed by this member as the leader.");
   Counter& leases_expired = NewCounter("etcd_debugging_server_lease_expired_total",
-                                       "Leases expired while this member was the leader.")
-                                .Add({});
-  Histogram& lease_ttl =
-      NewHistogram("etcd_debugging_lease_ttl_total", "TTL of granted leases in seconds.")
-          .Add({}, Doubling(1, 24));
+                                       "Leases expired while this member was the leader.");
+  Histogram& lease_ttl = NewHistogram("etcd_debugging_lease_ttl_total",
+                                      "TTL of granted leases in seconds.", Doubling(1, 24));
 
   Family<Counter>& probes =
-      NewCounter("etcd_server_healthchecks_total", "Results of probes, by name and status.");
-  Counter& health_good =
-      NewCounter("etcd_server_health_success", "Successful /health requests.").Add({});
-  Counter& health_bad =
-      NewCounter("etcd_server_health_failures", "Failed /health requests.").Add({});
+      CounterFamily("etcd_server_healthchecks_total", "Results of probes, by name and status.");
+  Counter& health_good = NewCounter("etcd_server_health_success", "Successful /health requests.");
+  Counter& health_bad = NewCounter("etcd_server_health_failures", "Failed /health requests.");
 
   const std::shared_ptr<HttpCounts> client_port = std::make_shared<HttpCounts>();
   RefusalCounts refusals{};

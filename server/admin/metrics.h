@@ -75,8 +75,6 @@ class Metrics {
  public:
   Metrics();
   ~Metrics();
-  Metrics(const Metrics&) = delete;
-  Metrics& operator=(const Metrics&) = delete;
 
   // The hooks for Replica::Parts::metrics. This object must outlive the returned functions.
   ReplicaMetrics ForReplica();

@@ -174,9 +174,8 @@ bool ShortDiskReplacesVoter(const Cluster& cluster) {
   const auto is_short = [&](const MemberStatus& each) {
     return Answers(each) && LacksRoom(each, cluster);
   };
-  const auto is_down = [&](const MemberStatus& each) { return !Answers(each); };
   return std::ranges::any_of(cluster.members(), is_short) &&
-         std::ranges::any_of(cluster.members(), is_down);
+         !std::ranges::all_of(cluster.members(), Answers);
 }
 
 void AddLackOfRoom(const raft::Members& members, const MemberStatus& member, Cluster& cluster) {

@@ -88,21 +88,14 @@ struct Monitor::Survey {
   size_t awaited = 0;
 };
 
-Monitor::Monitor(Parts parts)
-    : parts_(std::move(parts)),
-      loop_(parts_.runtime->NewSequence("monitor")),
-      reader_(parts_.runtime->NewWorkQueue("monitor-read", 1)) {}
-
 void Monitor::Start() {
   handle_->Open(loop_.get());
   loop_->Post([this] { RecordHistory(); });
   if (parts_.network != nullptr) {
     parts_.network->Handle(kEventsCall,
                            ServeOnLoop(handle_, std::bind_front(&Monitor::ServeEvents, this)));
-    parts_.network->Handle(
-        kReportCall,
-        ServeOnLoop(handle_, [this](const std::string& request, absl::Duration,
-                                    PeerCompletion caller) { Serve(request, std::move(caller)); }));
+    parts_.network->Handle(kReportCall,
+                           ServeOnLoop(handle_, std::bind_front(&Monitor::Serve, this)));
   }
   // This comes last, so that of two members that start together, one reaches the other.
   loop_->Post([this] { PollEvents(); });
@@ -270,7 +263,7 @@ void Monitor::AnswerCallers(Question& question) const {
   }
 }
 
-void Monitor::Serve(const std::string& request, PeerCompletion caller) {
+void Monitor::Serve(const std::string& request, absl::Duration, PeerCompletion caller) {
   const auto parsed = ParseForward<ReportRequest>(request, IdsOf(*parts_.replica));
   if (!parsed)
     return caller.Answer(absl::UnavailableError("another member answers at its address"));

@@ -42,7 +42,7 @@ class Monitor {
     absl::Duration slow_tolerance;                     // --slow-member-tolerance
     std::function<QuotaReport()> quotas = [] { return QuotaReport(); };
   };
-  explicit Monitor(Parts parts);
+  explicit Monitor(Parts parts) : parts_(std::move(parts)) {}
   ~Monitor() { Stop(); }
 
   void Start();
@@ -85,7 +85,7 @@ class Monitor {
   void DiagnoseAndAnswer(const raft::Members& members, kvd::v1::ClusterStatusResponse cluster);
   void AnswerStatus(kvd::v1::ClusterStatusResponse cluster, bool confirmed);
   void AnswerCallers(Question& question) const;
-  void Serve(const std::string& request, PeerCompletion caller);
+  void Serve(const std::string& request, absl::Duration timeout, PeerCompletion caller);
   void ReportTo(PeerCompletion caller, bool activity);
   kvd::v1::MemberStatus OwnStatus() const;
   void RecordHistory();
@@ -104,8 +104,8 @@ class Monitor {
   Question status_;
   Question activity_{.activity = true};
   const std::shared_ptr<LoopHandle> handle_ = std::make_shared<LoopHandle>();
-  const std::unique_ptr<Loop> loop_;
-  const std::unique_ptr<Executor> reader_;
+  const std::unique_ptr<Loop> loop_ = parts_.runtime->NewSequence("monitor");
+  const std::unique_ptr<Executor> reader_ = parts_.runtime->NewWorkQueue("monitor-read", 1);
 };
 
 // Answers the other members' report requests with this member's disk health, until a Monitor

@@ -102,9 +102,9 @@ class ServiceSet {
   WatchService watch_{
       {options_, context_, *parts_.runtime, activity_, waiting_, hub_, authenticator_, audit_}};
   InnerCalls inner_{&kv_, &lease_};
-  LockQueue lock_queue_{&context_, &waiting_, &inner_, &hub_};
-  LockService lock_{&inner_, &lock_queue_};
-  ElectionService election_{&context_, &waiting_, &inner_, &hub_, &lock_queue_};
+  const LockParts lock_parts_{context_, waiting_, inner_, hub_};
+  LockService lock_{lock_parts_};
+  ElectionService election_{lock_parts_};
   HealthService health_;
   ReflectionService reflection_;
   RpcMethods methods_;

@@ -110,8 +110,6 @@ class Services {
   };
   Services(const Options& options, const Parts& parts);
   ~Services();  // Calls Stop with no grace period.
-  Services(const Services&) = delete;
-  Services& operator=(const Services&) = delete;
 
   // Opens the client port. Fails if a URL is invalid or cannot be listened on.
   absl::Status Start();

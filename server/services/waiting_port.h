@@ -36,8 +36,6 @@ class WaitingPort {
   WaitingPort(Runtime* runtime, Metrics* metrics, AdminHandlers handlers,
               std::function<std::string()> reason, const auth::Settings& settings, AuditFile audit);
   ~WaitingPort();
-  WaitingPort(const WaitingPort&) = delete;
-  WaitingPort& operator=(const WaitingPort&) = delete;
 
   absl::Status Start(const std::vector<std::string>& listen_urls, const tls::Credentials* tls);
   // Cancels all calls and blocks until the handlers have responded. Must not be called on a thread

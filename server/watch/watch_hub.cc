@@ -66,6 +66,12 @@ class PageIndex {
 
 // Only the hub's loop uses this struct.
 struct WatchStream {
+  // The revision for the header of a response without events. It never decreases within a stream.
+  Revision HeaderRevision(Revision revision) {
+    header_revision = std::max(header_revision, revision);
+    return header_revision;
+  }
+
   WatchHub::StreamId id = 0;
   std::shared_ptr<WatchSink> sink;
   absl::Duration report_every;
@@ -178,16 +184,6 @@ void WatchHub::FindLagging(size_t most,
 
 // ---- Streams and their requests ----
 
-namespace {
-
-// The revision for the header of a response without events. It never decreases within a stream.
-Revision HeaderRevision(WatchStream& stream, Revision revision) {
-  stream.header_revision = std::max(stream.header_revision, revision);
-  return stream.header_revision;
-}
-
-}  // namespace
-
 WatchHub::StreamId WatchHub::Open(std::shared_ptr<WatchSink> sink, absl::Duration report_every,
                                   std::optional<Principal> principal) {
   const StreamId id = ++last_stream_;
@@ -286,7 +282,7 @@ void WatchHub::OnCreateWatcher(WatchStream& stream, WatchSpec spec) {
   }
   if (const std::optional<WatchRefusal> refusal = CheckSpec(stream, spec)) {
     if (watchers_open_ == 0) SetWantsEvents(false);
-    stream.sink->Refused(*refusal, HeaderRevision(stream, state.revision));
+    stream.sink->Refused(*refusal, stream.HeaderRevision(state.revision));
     stream.sink->Handled();
     return;
   }
@@ -316,7 +312,7 @@ void WatchHub::OnCreateWatcher(WatchStream& stream, WatchSpec spec) {
   ++watchers_slow_;
   unsynced_.PushBack(watcher);
 
-  stream.sink->Created(watcher.id, HeaderRevision(stream, state.revision));
+  stream.sink->Created(watcher.id, stream.HeaderRevision(state.revision));
   bool synced = watcher.next > revision_;
   if (MUTANT("watch.past_not_read")) synced = true;
   if (watcher.next < state.compacted) {
@@ -339,7 +335,7 @@ void WatchHub::Cancel(StreamId stream, int64_t id) {
     loop_->AssertCurrent();
     if (const auto at = found.watchers.find(id); at != found.watchers.end()) {
       Erase(*at->second);
-      found.sink->Canceled(id, HeaderRevision(found, machine_->applied_state().revision));
+      found.sink->Canceled(id, found.HeaderRevision(machine_->applied_state().revision));
     }
     found.sink->Handled();
   });
@@ -359,7 +355,7 @@ void WatchHub::AskProgress(StreamId stream) {
     for (auto at = found.watchers.begin(); current && at != found.watchers.end(); ++at) {
       current = IsCurrent(*at->second);
     }
-    if (current) found.sink->Progress(std::nullopt, HeaderRevision(found, revision_));
+    if (current) found.sink->Progress(std::nullopt, found.HeaderRevision(revision_));
     found.sink->Handled();
   });
 }
@@ -379,7 +375,7 @@ void WatchHub::Report(WatchStream& stream) {
     if (!watcher->reports) continue;
     if (watcher->report_due && IsCurrent(*watcher) && revision_ >= stream.header_revision &&
         !stream.sink->full()) {
-      stream.sink->Progress(id, HeaderRevision(stream, revision_));
+      stream.sink->Progress(id, stream.HeaderRevision(revision_));
     }
     watcher->report_due = true;
   }
@@ -415,35 +411,23 @@ void WatchHub::SkipTo(Revision revision) {
   recent_bytes_ = 0;
 }
 
+// The list of a watcher that is not synced.
+WatcherList& WatchHub::ListOf(const Watcher& watcher) {
+  if (watcher.state == Watcher::State::kBlocked) return watcher.stream->blocked;
+  return unsynced_;
+}
+
 void WatchHub::Leave(Watcher& watcher) {
-  switch (watcher.state) {
-    case Watcher::State::kSynced:
-      synced_.Remove(watcher);
-      break;
-    case Watcher::State::kUnsynced:
-      unsynced_.Remove(watcher);
-      break;
-    case Watcher::State::kBlocked:
-      watcher.stream->blocked.Remove(watcher);
-      break;
-  }
-  if (watcher.state != Watcher::State::kSynced) --watchers_slow_;
+  if (watcher.state == Watcher::State::kSynced) return synced_.Remove(watcher);
+  ListOf(watcher).Remove(watcher);
+  --watchers_slow_;
 }
 
 void WatchHub::Move(Watcher& watcher, Watcher::State state) {
   Leave(watcher);
   watcher.state = state;
-  switch (state) {
-    case Watcher::State::kSynced:
-      synced_.Add(watcher);
-      return;
-    case Watcher::State::kUnsynced:
-      unsynced_.PushBack(watcher);
-      break;
-    case Watcher::State::kBlocked:
-      watcher.stream->blocked.PushBack(watcher);
-      break;
-  }
+  if (state == Watcher::State::kSynced) return synced_.Add(watcher);
+  ListOf(watcher).PushBack(watcher);
   ++watchers_slow_;
 }
 
@@ -785,9 +769,7 @@ void WatchHub::ReadPage(WatchedKeys keys, Revision first, Revision last, WithPag
         page.through = page.revisions.back().revision;
       }
     }
-    inbox->handle.Post([page = std::move(page), then = std::move(then)]() mutable {
-      std::move(then)(std::move(page));
-    });
+    inbox->handle.Post(std::bind_front(std::move(then), std::move(page)));
   });
 }
 

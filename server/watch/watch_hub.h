@@ -121,8 +121,6 @@ class WatchHub {
   // `machine` and `work` must outlive the hub. `work` may run tasks in any order.
   WatchHub(Runtime* runtime, KvMachine* machine, Executor* work, const WatchHubOptions& options);
   ~WatchHub();
-  WatchHub(const WatchHub&) = delete;
-  WatchHub& operator=(const WatchHub&) = delete;
 
   // Opens a stream. Watchers with progress notifications get one every `report_every`, unless they
   // had events. With a `principal`, a watcher needs the permission to read its keys, and fails when
@@ -192,6 +190,7 @@ class WatchHub {
 
   void SetWantsEvents(bool events) KV_HUB_LOOP;
   void SkipTo(Revision revision) KV_HUB_LOOP;
+  WatcherList& ListOf(const Watcher& watcher) KV_HUB_LOOP;
   void Move(Watcher& watcher, Watcher::State state) KV_HUB_LOOP;
   void Leave(Watcher& watcher) KV_HUB_LOOP;
   void Erase(Watcher& watcher) KV_HUB_LOOP;

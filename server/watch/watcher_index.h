@@ -18,9 +18,6 @@ class WatcherIndex {
  public:
   // `hash` needs a random secret, because clients choose the keys.
   explicit WatcherIndex(KeyedHash hash = KeyedHash()) : hash_(hash), keys_(0, hash) {}
-  ~WatcherIndex() = default;
-  WatcherIndex(const WatcherIndex&) = delete;
-  WatcherIndex& operator=(const WatcherIndex&) = delete;
 
   // The index keeps pointers to the watcher and its range, so neither may move until Remove.
   void Add(Watcher& watcher);

@@ -12,11 +12,8 @@
 namespace kv::api {
 namespace {
 
-bool Before(const ShownMember& a, const ShownMember& b) {
-  const auto first = [](const ShownMember& member) {
-    return member.record.peer_urls.empty() ? std::string() : member.record.peer_urls.front();
-  };
-  return first(a) != first(b) ? first(a) < first(b) : a.id < b.id;
+std::pair<std::string, MemberId> FirstUrlAndId(const ShownMember& member) {
+  return {member.record.peer_urls.empty() ? "" : member.record.peer_urls.front(), member.id};
 }
 
 const ShownMember* Find(const std::vector<ShownMember>& members, MemberId id) {
@@ -28,10 +25,8 @@ const ShownMember* Find(const std::vector<ShownMember>& members, MemberId id) {
 bool IsTaken(const std::vector<ShownMember>& members, MemberId but,
              const std::vector<std::string>& urls) {
   return std::ranges::any_of(members, [&](const ShownMember& member) {
-    return member.id != but && std::ranges::any_of(urls, [&member](const std::string& url) {
-             return std::ranges::find(member.record.peer_urls, url) !=
-                    member.record.peer_urls.end();
-           });
+    return member.id != but &&
+           std::ranges::find_first_of(urls, member.record.peer_urls) != urls.end();
   });
 }
 
@@ -74,11 +69,10 @@ std::vector<ShownMember> ShownMembers(const raft::Members& members) {
   for (const MemberId id : members.All()) {
     ShownMember& member = shown.emplace_back();
     member.id = id;
-    std::optional<MemberRecord> record = RecordOf(members, id);
-    if (record) member.record = *std::move(record);
+    member.record = RecordOf(members, id).value_or(MemberRecord());
     member.learner = members.IsLearner(id) && !member.record.joins_as_voter;
   }
-  std::ranges::sort(shown, Before);
+  std::ranges::sort(shown, {}, FirstUrlAndId);
   return shown;
 }
 
@@ -97,11 +91,9 @@ absl::StatusOr<raft::MemberChange> PlanAdd(const raft::Members& members, const N
   if (taken) return ToStatus(Error::kPeerUrlExists);
   const auto learners = static_cast<size_t>(std::ranges::count_if(shown, &ShownMember::learner));
   if (added.learner && learners >= learners_max) return ToStatus(Error::kTooManyLearners);
-  const MemberRecord record{.name = {},
-                            .peer_urls = added.peer_urls,
-                            .client_urls = {},
-                            .node_uuid = {},
-                            .joins_as_voter = !added.learner};
+  MemberRecord record;
+  record.peer_urls = added.peer_urls;
+  record.joins_as_voter = !added.learner;
   // A voter starts as a learner too, and gets its vote when it has caught up.
   raft::TargetRole role = raft::TargetRole::kLearner;
   if (MUTANT("members.votes_before_it_starts") && !added.learner) role = raft::TargetRole::kVoter;
@@ -129,9 +121,8 @@ absl::StatusOr<raft::MemberChange> PlanUpdate(const raft::Members& members, Memb
   const ShownMember* member = Find(shown, id);
   if (member == nullptr) return ToStatus(Error::kMemberNotFound);
   if (IsTaken(shown, id, peer_urls)) return ToStatus(Error::kPeerUrlExists);
-  ASSIGN_OR_RETURN(peer_urls, CheckPeerUrls(std::move(peer_urls)));
   MemberRecord record = member->record;
-  record.peer_urls = std::move(peer_urls);
+  ASSIGN_OR_RETURN(record.peer_urls, CheckPeerUrls(std::move(peer_urls)));
   return ChangeOf(
       members,
       {.id = id,

@@ -15,13 +15,10 @@ void HealthService::SetServing(bool serving) {
 
 void HealthService::Stop() {
   SetServing(false);
-  std::set<std::shared_ptr<Watcher>> watchers;
-  {
-    MutexLock lock(mutex_);
-    stopped_ = true;
-    watchers = watchers_;
-  }
-  for (const auto& watcher : watchers) End(watcher, ToStatus(Error::kStopped));
+  MutexLock lock(mutex_);
+  stopped_ = true;
+  for (const auto& watcher : watchers_) watcher->writer->Finish(ToStatus(Error::kStopped));
+  watchers_.clear();
 }
 
 void HealthService::Check(const Call&, const Request& request, Done<Response> done) {

@@ -4,18 +4,18 @@
 
 #include "base/text.h"
 #include "server/kv/quota_commands.h"
+#include "server/services/common/answers.h"
 
 namespace kv::api {
 
-void QuotaService::Set(const Call& call, kvd::v1::Quota request, Done<Changed> done) {
+Task<QuotaService::Changed> QuotaService::Set(const Call& call, kvd::v1::Quota request) {
   request.DiscardUnknownFields();
-  Change(call, QuotaOf(request), SetQuotaCommand(request)).Start(std::move(done));
+  return Change(call, QuotaOf(request), SetQuotaCommand(request));
 }
 
-void QuotaService::Remove(const Call& call, kvd::v1::QuotaRemoveRequest request,
-                          Done<Changed> done) {
-  Change(call, {.prefix = request.prefix()}, RemoveQuotaCommand(request.prefix()))
-      .Start(std::move(done));
+Task<QuotaService::Changed> QuotaService::Remove(const Call& call,
+                                                 kvd::v1::QuotaRemoveRequest request) {
+  return Change(call, {.prefix = request.prefix()}, RemoveQuotaCommand(request.prefix()));
 }
 
 Task<QuotaService::Changed> QuotaService::Change(Call call, Quota checked, std::string command) {
@@ -29,23 +29,19 @@ Task<QuotaService::Changed> QuotaService::Change(Call call, Quota checked, std::
           kQuotaVersion);
     }
     co_await Await<bool>([&](auto done) {
-      parts_.context.After(absl::Milliseconds(100),
-                           [done = std::move(done)]() mutable { std::move(done)(true); });
+      parts_.context.After(absl::Milliseconds(100), std::bind_front(std::move(done), true));
     });
     CO_RETURN_IF_ERROR(co_await parts_.context.ReadIndex(call));
   }
   co_return co_await parts_.context.Propose<kvd::v1::QuotaChangeResponse>(call, std::move(command));
 }
 
-void QuotaService::List(const Call& call, kvd::v1::QuotaListRequest,
-                        Done<kvd::v1::QuotaListResponse> done) {
-  parts_.context.Read(call, [this, call, done = std::move(done)](absl::Status status) mutable {
-    if (!status.ok()) return std::move(done)(std::move(status));
-    const auto list = [this, principal = call.principal](const ShouldContinue&) {
-      return absl::StatusOr<kvd::v1::QuotaListResponse>(VisibleTo(principal));
-    };
-    parts_.reads.Run(ReadScheduler::Long(call), list, std::move(done));
-  });
+Task<kvd::v1::QuotaListResponse> QuotaService::List(const Call& call, kvd::v1::QuotaListRequest) {
+  CO_RETURN_IF_ERROR(co_await parts_.context.ReadIndex(call));
+  const auto list = [&](const ShouldContinue&) -> absl::StatusOr<kvd::v1::QuotaListResponse> {
+    return VisibleTo(call.principal);
+  };
+  co_return co_await RunRead(parts_.reads, ReadScheduler::Long(call), list);
 }
 
 kvd::v1::QuotaListResponse QuotaService::VisibleTo(const Principal& principal) const {

@@ -20,10 +20,9 @@ class QuotaService {
   explicit QuotaService(const Parts& parts) : parts_(parts) {}
 
   using Changed = Encoded<kvd::v1::QuotaChangeResponse>;
-  void Set(const Call& call, kvd::v1::Quota request, Done<Changed> done);
-  void Remove(const Call& call, kvd::v1::QuotaRemoveRequest request, Done<Changed> done);
-  void List(const Call& call, kvd::v1::QuotaListRequest request,
-            Done<kvd::v1::QuotaListResponse> done);
+  Task<Changed> Set(const Call& call, kvd::v1::Quota request);
+  Task<Changed> Remove(const Call& call, kvd::v1::QuotaRemoveRequest request);
+  Task<kvd::v1::QuotaListResponse> List(const Call& call, kvd::v1::QuotaListRequest request);
 
  private:
   Task<Changed> Change(Call call, Quota checked, std::string command);

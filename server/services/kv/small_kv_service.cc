@@ -73,6 +73,15 @@ absl::StatusOr<RangeRequest> ToRange(const ScanRequest& scan) {
   return range;
 }
 
+absl::StatusOr<GetResponse> ToGetResponse(RangeResponse range) {
+  const int64_t revision = range.header().revision();
+  if (range.kvs().empty()) return NotFound("key not found at revision {}", revision);
+  GetResponse response;
+  response.set_revision(revision);
+  FillPair(range.mutable_kvs(0), response.mutable_pair());
+  return response;
+}
+
 ScanResponse ToScanned(RangeResponse page, Revision revision, bool) {
   ScanResponse response;
   response.set_revision(revision);
@@ -87,30 +96,23 @@ void SmallKvService::Put(const Call& call, kvd::v1::PutRequest request,
   etcdserverpb::PutRequest put;
   put.set_key(request.key());
   put.set_value(std::move(*request.mutable_value()));
-  const auto answer = [](int64_t revision) {
+  const auto answer = [](const auto& put_or_txn) {
     kvd::v1::PutResponse response;
-    response.set_revision(revision);
+    response.set_revision(put_or_txn.header().revision());
     return response;
   };
   if (!request.has_if_mod_revision()) {
     return kv_->Put(call, Receive(std::move(put)),
-                    Converted<etcdserverpb::PutResponse>(
-                        std::move(done), [answer](const etcdserverpb::PutResponse& response) {
-                          return answer(response.header().revision());
-                        }));
+                    Converted<etcdserverpb::PutResponse>(std::move(done), answer));
   }
   const int64_t wanted = request.if_mod_revision();
   TxnRequest txn = IfPutAt(request.key(), wanted);
   *txn.add_success()->mutable_request_put() = std::move(put);
-  kv_->Txn(
-      call, Receive(std::move(txn)),
-      Converted<TxnResponse>(
-          std::move(done),
-          [answer, wanted](const TxnResponse& response) -> absl::StatusOr<kvd::v1::PutResponse> {
-            const int64_t revision = response.header().revision();
-            if (!response.succeeded()) return ConditionFailed(wanted, revision);
-            return answer(revision);
-          }));
+  const auto convert = [=](const TxnResponse& response) -> absl::StatusOr<kvd::v1::PutResponse> {
+    if (!response.succeeded()) return ConditionFailed(wanted, response.header().revision());
+    return answer(response);
+  };
+  kv_->Txn(call, Receive(std::move(txn)), Converted<TxnResponse>(std::move(done), convert));
 }
 
 void SmallKvService::Get(const Call& call, GetRequest request, Done<GetResponse> done) {
@@ -121,17 +123,7 @@ void SmallKvService::Get(const Call& call, GetRequest request, Done<GetResponse>
   range.set_key(request.key());
   range.set_revision(request.revision());
   range.set_serializable(request.allow_stale());
-  kv_->Range(call, std::move(range),
-             Converted<RangeResponse>(
-                 std::move(done), [](RangeResponse response) -> absl::StatusOr<GetResponse> {
-                   if (response.kvs().empty()) {
-                     return NotFound("key not found at revision {}", response.header().revision());
-                   }
-                   GetResponse got;
-                   got.set_revision(response.header().revision());
-                   FillPair(response.mutable_kvs(0), got.mutable_pair());
-                   return got;
-                 }));
+  kv_->Range(call, std::move(range), Converted<RangeResponse>(std::move(done), ToGetResponse));
 }
 
 void SmallKvService::Delete(const Call& call, DeleteRequest request, Done<DeleteResponse> done) {
@@ -144,25 +136,21 @@ void SmallKvService::Delete(const Call& call, DeleteRequest request, Done<Delete
     return response;
   };
   if (!request.has_if_mod_revision()) {
+    const auto convert = [answer](const DeleteRangeResponse& response) {
+      return answer(response.deleted() > 0, response.header().revision());
+    };
     return kv_->DeleteRange(call, Receive(std::move(one)),
-                            Converted<DeleteRangeResponse>(
-                                std::move(done), [answer](const DeleteRangeResponse& response) {
-                                  return answer(response.deleted() > 0,
-                                                response.header().revision());
-                                }));
+                            Converted<DeleteRangeResponse>(std::move(done), convert));
   }
   const int64_t wanted = request.if_mod_revision();
   TxnRequest txn = IfPutAt(request.key(), wanted);
   *txn.add_success()->mutable_request_delete_range() = std::move(one);
-  kv_->Txn(call, Receive(std::move(txn)),
-           Converted<TxnResponse>(
-               std::move(done),
-               [answer, wanted](const TxnResponse& response) -> absl::StatusOr<DeleteResponse> {
-                 const int64_t revision = response.header().revision();
-                 if (!response.succeeded()) return ConditionFailed(wanted, revision);
-                 return answer(response.responses(0).response_delete_range().deleted() > 0,
-                               revision);
-               }));
+  const auto convert = [=](const TxnResponse& response) -> absl::StatusOr<DeleteResponse> {
+    const int64_t revision = response.header().revision();
+    if (!response.succeeded()) return ConditionFailed(wanted, revision);
+    return answer(response.responses(0).response_delete_range().deleted() > 0, revision);
+  };
+  kv_->Txn(call, Receive(std::move(txn)), Converted<TxnResponse>(std::move(done), convert));
 }
 
 void SmallKvService::Scan(const Call& call, ScanRequest request, Writer<ScanResponse>* writer) {

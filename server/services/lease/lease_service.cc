@@ -301,9 +301,6 @@ absl::StatusOr<Encoded<etcdserverpb::LeaseLeasesResponse>> ListOwnLeases(
 
 }  // namespace
 
-LeaseService::LeaseService(const Parts& parts)
-    : parts_(parts), ttl_min_(LeaseTtlMin(parts.options.election_timeout)) {}
-
 Task<Encoded<etcdserverpb::LeaseGrantResponse>> LeaseService::Grant(
     const Call& call, etcdserverpb::LeaseGrantRequest request) {
   CO_RETURN_IF_ERROR(CheckLeaseLimits(parts_, call.principal));
@@ -318,7 +315,7 @@ Task<Encoded<etcdserverpb::LeaseGrantResponse>> LeaseService::Grant(
     CO_RETURN_IF_ERROR(parts_.context.PermissionsOf(call.principal).CheckLogin());
     if (parts_.machine.FindLease(request.id())) co_return ToStatus(Error::kLeaseExists);
   }
-  request.set_ttl(std::max(request.ttl(), ttl_min_));
+  request.set_ttl(std::max(request.ttl(), LeaseTtlMin(parts_.options.election_timeout)));
   const bool any_id = request.id() == 0;
   while (true) {
     // As in etcd, an id that the server chooses is positive. It must not be predictable, because

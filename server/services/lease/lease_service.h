@@ -34,7 +34,7 @@ class LeaseService {
     WaitingCalls& waiting;
     const Authenticator& authenticator;
   };
-  explicit LeaseService(const Parts& parts);
+  explicit LeaseService(const Parts& parts) : parts_(parts) {}
 
   Task<Encoded<etcdserverpb::LeaseGrantResponse>> Grant(const Call& call,
                                                         etcdserverpb::LeaseGrantRequest request);
@@ -52,7 +52,6 @@ class LeaseService {
 
  private:
   const Parts parts_;
-  const int64_t ttl_min_;
   Throttle sorts_;  // Limits the calls that sort all leases.
 };
 

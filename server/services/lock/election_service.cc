@@ -49,10 +49,10 @@ class ElectionService::Observer final : public WaitingCall,
                                         public KeyListener,
                                         public std::enable_shared_from_this<Observer> {
  public:
-  Observer(const ElectionService* service, Call call, const std::string& name,
+  Observer(const LockParts& parts, Call call, const std::string& name,
            Writer<LeaderResponse>* writer)
       : WaitingCall(call.require_leader),
-        service_(service),
+        parts_(parts),
         call_(std::move(call)),
         prefix_(PrefixOf(name)),
         writer_(writer) {}
@@ -67,7 +67,7 @@ class ElectionService::Observer final : public WaitingCall,
 
   void LookUp() {
     if (over()) return;
-    service_->inner_->Range(call_, OldestUnder(prefix_))
+    parts_.inner.Range(call_, OldestUnder(prefix_))
         .Start([self = shared_from_this()](absl::StatusOr<RangeResponse> response) {
           if (!response.ok()) return self->EndEarly();
           self->OnLookedUp(*std::move(response));
@@ -84,8 +84,8 @@ class ElectionService::Observer final : public WaitingCall,
       watch = watch_;
       std::exchange(writer_, nullptr)->Finish(std::move(status));
     }
-    if (watch != 0) service_->hub_->Close(watch);
-    service_->waiting_->Remove(shared_from_this());
+    if (watch != 0) parts_.hub.Close(watch);
+    parts_.waiting.Remove(shared_from_this());
   }
 
   bool full() const override { return full_.load(); }
@@ -124,11 +124,9 @@ class ElectionService::Observer final : public WaitingCall,
     const auto seen = response.header().revision();
     if (response.kvs().empty()) {
       has_leader_ = false;
-      WatchSpec spec;
-      spec.range = KeyRange::FromRequest(prefix_, EndOfPrefix(prefix_));
-      spec.start = seen + 1;
-      spec.deletions = false;
-      return Watch(std::move(spec));
+      return Watch({.range = KeyRange::FromRequest(prefix_, EndOfPrefix(prefix_)),
+                    .start = seen + 1,
+                    .deletions = false});
     }
     const std::string key = response.kvs(0).key();
     Tell(seen, std::move(*response.mutable_kvs(0)));
@@ -137,21 +135,18 @@ class ElectionService::Observer final : public WaitingCall,
 
   void WatchLeader(const std::string& key, Revision seen) {
     has_leader_ = true;
-    WatchSpec spec;
-    spec.range = KeyRange::FromRequest(key, {});
-    spec.start = seen + 1;
-    Watch(std::move(spec));
+    Watch({.range = KeyRange::FromRequest(key, {}), .start = seen + 1});
   }
 
   void Watch(WatchSpec spec) {
     const MutexLock lock(mutex_);
     if (writer_ == nullptr) return;
-    watch_ = WatchKeys(service_->hub_, call_.principal, std::move(spec), shared_from_this());
+    watch_ = WatchKeys(&parts_.hub, call_.principal, std::move(spec), shared_from_this());
   }
 
   void Tell(Revision revision, mvccpb::KeyValue kv) {
     LeaderResponse response;
-    service_->context_->FillHeader(response.mutable_header());
+    parts_.context.FillHeader(response.mutable_header());
     response.mutable_header()->set_revision(revision);
     *response.mutable_kv() = std::move(kv);
     const MutexLock lock(mutex_);
@@ -189,10 +184,10 @@ class ElectionService::Observer final : public WaitingCall,
       full_ = false;
       watch = watch_;
     }
-    service_->hub_->Resume(watch);
+    parts_.hub.Resume(watch);
   }
 
-  const ElectionService* const service_;
+  const LockParts& parts_;
   const Call call_;
   const std::string prefix_;
   const HeldMemory own_memory_{call_.memory, kObserverBytes + 4 * prefix_.size()};
@@ -212,8 +207,8 @@ class ElectionService::Observer final : public WaitingCall,
 void ElectionService::Campaign(const Call& call, CampaignRequest request,
                                Writer<CampaignResponse>* writer) {
   const std::string name = request.name();
-  queue_->Acquire(
-      call,
+  AcquirePlace(
+      parts_, call,
       {.kind = PlaceRequest::Kind::kElection,
        .name = name,
        .lease = request.lease(),
@@ -235,20 +230,20 @@ void ElectionService::Campaign(const Call& call, CampaignRequest request,
 Task<ProclaimResponse> ElectionService::Proclaim(const Call& call, ProclaimRequest request) {
   if (!request.has_leader()) co_return NoLeaderKey();
   const LeaderKey& leader = request.leader();
-  CO_ASSIGN_OR_RETURN(const int64_t lease, co_await inner_->EnsureLease(call, leader.lease()));
+  CO_ASSIGN_OR_RETURN(const int64_t lease, co_await parts_.inner.EnsureLease(call, leader.lease()));
   TxnRequest txn = IfStillLeader(leader);
   auto& put = *txn.add_success()->mutable_request_put();
   put.set_key(leader.key());
   put.set_value(std::move(*request.mutable_value()));
   put.set_lease(lease);
-  CO_ASSIGN_OR_RETURN(const TxnResponse response, co_await inner_->Txn(call, std::move(txn)));
+  CO_ASSIGN_OR_RETURN(const TxnResponse response, co_await parts_.inner.Txn(call, std::move(txn)));
   if (!response.succeeded()) co_return NotLeader();
   co_return WithHeaderOf<ProclaimResponse>(response);
 }
 
 Task<LeaderResponse> ElectionService::Leader(const Call& call, LeaderRequest request) {
   etcdserverpb::RangeRequest range = OldestUnder(PrefixOf(request.name()));
-  CO_ASSIGN_OR_RETURN(const auto oldest, co_await inner_->Range(call, std::move(range)));
+  CO_ASSIGN_OR_RETURN(const auto oldest, co_await parts_.inner.Range(call, std::move(range)));
   if (oldest.kvs().empty()) co_return absl::UnknownError("election: no leader");
   auto response = WithHeaderOf<LeaderResponse>(oldest);
   *response.mutable_kv() = oldest.kvs(0);
@@ -257,9 +252,9 @@ Task<LeaderResponse> ElectionService::Leader(const Call& call, LeaderRequest req
 
 void ElectionService::Observe(const Call& call, LeaderRequest request,
                               Writer<LeaderResponse>* writer) {
-  const auto observer = std::make_shared<Observer>(this, call, request.name(), writer);
+  const auto observer = std::make_shared<Observer>(parts_, call, request.name(), writer);
   observer->AwaitGone();
-  waiting_->Add(observer);
+  parts_.waiting.Add(observer);
   observer->LookUp();
 }
 
@@ -267,7 +262,7 @@ Task<ResignResponse> ElectionService::Resign(const Call& call, ResignRequest req
   if (!request.has_leader()) co_return NoLeaderKey();
   TxnRequest txn = IfStillLeader(request.leader());
   txn.add_success()->mutable_request_delete_range()->set_key(request.leader().key());
-  CO_ASSIGN_OR_RETURN(const TxnResponse response, co_await inner_->Txn(call, std::move(txn)));
+  CO_ASSIGN_OR_RETURN(const TxnResponse response, co_await parts_.inner.Txn(call, std::move(txn)));
   co_return WithHeaderOf<ResignResponse>(response);
 }
 

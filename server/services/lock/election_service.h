@@ -4,19 +4,14 @@
 
 #include "proto/etcd/election.pb.h"
 #include "server/rpc/call.h"
-#include "server/services/common/context.h"
-#include "server/services/common/inner_calls.h"
 #include "server/services/lock/lock_queue.h"
-#include "server/watch/watch_hub.h"
 
 namespace kv::api {
 
 // Thread-safe.
 class ElectionService {
  public:
-  ElectionService(ServiceContext* context, WaitingCalls* waiting, InnerCalls* inner, WatchHub* hub,
-                  LockQueue* queue)
-      : context_(context), waiting_(waiting), inner_(inner), hub_(hub), queue_(queue) {}
+  explicit ElectionService(const LockParts& parts) : parts_(parts) {}
 
   void Campaign(const Call& call, v3electionpb::CampaignRequest request,
                 Writer<v3electionpb::CampaignResponse>* writer);
@@ -30,11 +25,7 @@ class ElectionService {
  private:
   class Observer;
 
-  ServiceContext* const context_;
-  WaitingCalls* const waiting_;
-  InnerCalls* const inner_;
-  WatchHub* const hub_;
-  LockQueue* const queue_;
+  const LockParts& parts_;
 };
 
 }  // namespace kv::api

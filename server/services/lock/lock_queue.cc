@@ -35,21 +35,19 @@ struct FirstEvent final : KeyListener {
   Task<>::Done done;
 };
 
-}  // namespace
-
-// One call of Acquire. Any thread may call End at any time. End responds at once, and Run stops
-// before its next step.
-class LockQueue::Waiter final : public WaitingCall, public std::enable_shared_from_this<Waiter> {
+// One call of AcquirePlace. Any thread may call End at any time. End responds at once, and Run
+// stops before its next step.
+class LockWaiter final : public WaitingCall, public std::enable_shared_from_this<LockWaiter> {
  public:
-  Waiter(const LockQueue* queue, Call call, PlaceRequest request, Done<Place> done)
+  LockWaiter(const LockParts& parts, Call call, PlaceRequest request, Done<Place> done)
       : WaitingCall(/*needs_leader=*/false),
-        queue_(queue),
+        parts_(parts),
         call_(std::move(call)),
         request_(std::move(request)),
         done_(std::move(done)) {}
 
   Task<Place> Run() {
-    CO_ASSIGN_OR_RETURN(place_.lease, co_await inner()->EnsureLease(call_, request_.lease));
+    CO_ASSIGN_OR_RETURN(place_.lease, co_await parts_.inner.EnsureLease(call_, request_.lease));
     CO_ASSIGN_OR_RETURN(const bool first, co_await Enqueue());
     if (first) co_return place_;
     if (!BeginWaiting()) {
@@ -65,7 +63,7 @@ class LockQueue::Waiter final : public WaitingCall, public std::enable_shared_fr
     // claimed_at_ stays, because that attempt may also have won.
     if (own->kvs(0).mod_revision() != claimed_at_) {
       CO_ASSIGN_OR_RETURN(const TxnResponse claim,
-                          co_await inner()->Txn(call_, Claim(/*keeps_value=*/true)));
+                          co_await parts_.inner.Txn(call_, Claim(/*keeps_value=*/true)));
       if (!claim.succeeded()) co_return Lost();
     }
     if (is_lock()) place_.header = own->header();
@@ -85,7 +83,8 @@ class LockQueue::Waiter final : public WaitingCall, public std::enable_shared_fr
       TxnRequest txn = PutIfCreatedAt(0);
       txn.add_failure()->mutable_request_range()->set_key(place_.key);
       *txn.add_failure()->mutable_request_range() = OldestUnder(prefix_);
-      CO_ASSIGN_OR_RETURN(const TxnResponse created, co_await inner()->Txn(call_, std::move(txn)));
+      CO_ASSIGN_OR_RETURN(const TxnResponse created,
+                          co_await parts_.inner.Txn(call_, std::move(txn)));
       place_.header = created.header();
       place_.revision = claimed_at_ = created.header().revision();
       if (created.succeeded()) co_return IsFirst(created);
@@ -96,14 +95,14 @@ class LockQueue::Waiter final : public WaitingCall, public std::enable_shared_fr
         // No attempt deletes a key that has never waited. So it stays unchanged, as in etcd.
         RangeRequest at_creation = NewestBefore(prefix_, place_.revision);
         at_creation.set_revision(place_.revision);
-        const auto older = co_await inner()->Range(call_, std::move(at_creation));
+        const auto older = co_await parts_.inner.Range(call_, std::move(at_creation));
         if (older.ok() && older->kvs().empty()) co_return true;
       }
       if (ended()) break;
       // The claim outlasts the call, because from its commit on only this attempt can clean up.
       const Call detached = Detached();
       CO_ASSIGN_OR_RETURN(const TxnResponse claim,
-                          co_await inner()->Txn(detached, Claim(keeps_value)));
+                          co_await parts_.inner.Txn(detached, Claim(keeps_value)));
       claimed_at_ = claim.header().revision();
       if (!claim.succeeded()) continue;  // The earlier attempt has deleted the key.
       if (is_lock()) place_.header = claim.header();
@@ -124,14 +123,14 @@ class LockQueue::Waiter final : public WaitingCall, public std::enable_shared_fr
     }
     RangeRequest own;
     own.set_key(place_.key);
-    co_return co_await inner()->Range(call_, std::move(own));
+    co_return co_await parts_.inner.Range(call_, std::move(own));
   }
 
   // Yields a watch for the deletion of the next older key, if there is such a key. This is a
   // coroutine of its own, so that the key's value is freed before the wait.
   Task<std::optional<WatchSpec>> FindPredecessor() {
     CO_ASSIGN_OR_RETURN(const RangeResponse older,
-                        co_await inner()->Range(call_, NewestBefore(prefix_, place_.revision)));
+                        co_await parts_.inner.Range(call_, NewestBefore(prefix_, place_.revision)));
     if (older.kvs().empty()) co_return std::nullopt;
     WatchSpec spec;
     spec.range = KeyRange::FromRequest(older.kvs(0).key(), {});
@@ -145,7 +144,7 @@ class LockQueue::Waiter final : public WaitingCall, public std::enable_shared_fr
   void Watch(WatchSpec spec, Task<>::Done done) {
     const MutexLock lock(mutex_);
     if (done_ == nullptr) return;
-    watch_ = WatchKeys(queue_->hub_, call_.principal, std::move(spec),
+    watch_ = WatchKeys(&parts_.hub, call_.principal, std::move(spec),
                        std::make_shared<FirstEvent>(std::move(done)));
   }
 
@@ -170,7 +169,6 @@ class LockQueue::Waiter final : public WaitingCall, public std::enable_shared_fr
     return response.responses(1).response_range().kvs(0).create_revision() == place_.revision;
   }
 
-  InnerCalls* inner() const { return queue_->inner_; }
   bool is_lock() const { return request_.kind == PlaceRequest::Kind::kLock; }
   absl::Status Lost() const {
     return absl::UnknownError(is_lock() ? "mutex: session is expired" : "election: not leader");
@@ -197,9 +195,9 @@ class LockQueue::Waiter final : public WaitingCall, public std::enable_shared_fr
       watch = watch_;
       waiting = waits_;
     }
-    if (watch != 0) queue_->hub_->Close(watch);
+    if (watch != 0) parts_.hub.Close(watch);
     if (waiting && own_key == OwnKey::kDelete) DeleteKey();
-    queue_->waiting_->Remove(shared_from_this());
+    parts_.waiting.Remove(shared_from_this());
     std::move(done)(std::move(place));
   }
 
@@ -212,15 +210,15 @@ class LockQueue::Waiter final : public WaitingCall, public std::enable_shared_fr
   }
 
   void DeleteKey() {
-    if (queue_->context_->stopping()) return;
+    if (parts_.context.stopping()) return;
     TxnRequest txn = IfPutAt(place_.key, claimed_at_);
     if (MUTANT("lock.clean_up_undoes_a_retry")) txn = IfCreatedAt(place_.key, place_.revision);
     txn.add_success()->mutable_request_delete_range()->set_key(place_.key);
     const auto call = std::make_shared<Call>(Detached());
-    inner()->Txn(*call, std::move(txn)).Start([call](const absl::StatusOr<TxnResponse>&) {});
+    parts_.inner.Txn(*call, std::move(txn)).Start([call](const absl::StatusOr<TxnResponse>&) {});
   }
 
-  const LockQueue* const queue_;
+  const LockParts& parts_;
   const Call call_;
   const PlaceRequest request_;
   const std::string prefix_ = PrefixOf(request_.name);
@@ -234,14 +232,17 @@ class LockQueue::Waiter final : public WaitingCall, public std::enable_shared_fr
   WatchHub::StreamId watch_ ABSL_GUARDED_BY(mutex_) = 0;
 };
 
-void LockQueue::Acquire(const Call& call, PlaceRequest request, const OnGone& on_gone,
-                        Done<Place> done) {
-  const auto waiter = std::make_shared<Waiter>(this, call, std::move(request), std::move(done));
-  on_gone([weak = std::weak_ptr<Waiter>(waiter)] {
+}  // namespace
+
+void AcquirePlace(const LockParts& parts, const Call& call, PlaceRequest request,
+                  const OnClientGone& on_gone, Done<Place> done) {
+  const auto waiter =
+      std::make_shared<LockWaiter>(parts, call, std::move(request), std::move(done));
+  on_gone([weak = std::weak_ptr<LockWaiter>(waiter)] {
     if (const auto gone = weak.lock()) gone->End(absl::CancelledError());
   });
-  waiting_->Add(waiter);
-  waiter->Run().Start(std::bind_front(&Waiter::Respond, waiter));
+  parts.waiting.Add(waiter);
+  waiter->Run().Start(std::bind_front(&LockWaiter::Respond, waiter));
 }
 
 }  // namespace kv::api

@@ -36,25 +36,21 @@ struct Place {
   etcdserverpb::ResponseHeader header;
 };
 
-// Thread-safe.
-class LockQueue {
- public:
-  LockQueue(ServiceContext* context, WaitingCalls* waiting, InnerCalls* inner, WatchHub* hub)
-      : context_(context), waiting_(waiting), inner_(inner), hub_(hub) {}
-
-  // Responds when the client is first in the queue. A lease has at most one place per queue. If the
-  // client disconnects while it waits, its key is deleted. If this member shuts down, the key
-  // stays, so that the client can keep its place and wait on another member.
-  using OnGone = std::function<void(absl::AnyInvocable<void() &&> gone)>;  // See Writer::OnGone.
-  void Acquire(const Call& call, PlaceRequest request, const OnGone& on_gone, Done<Place> done);
-
- private:
-  class Waiter;
-
-  ServiceContext* const context_;
-  WaitingCalls* const waiting_;
-  InnerCalls* const inner_;
-  WatchHub* const hub_;
+// What locks and elections depend on. It must outlive every call.
+struct LockParts {
+  ServiceContext& context;
+  WaitingCalls& waiting;
+  InnerCalls& inner;
+  WatchHub& hub;
 };
+
+// See Writer::OnGone.
+using OnClientGone = std::function<void(absl::AnyInvocable<void() &&> gone)>;
+
+// Responds when the client is first in the queue. A lease has at most one place per queue. If the
+// client disconnects while it waits, its key is deleted. If this member shuts down, the key
+// stays, so that the client can keep its place and wait on another member. Thread-safe.
+void AcquirePlace(const LockParts& parts, const Call& call, PlaceRequest request,
+                  const OnClientGone& on_gone, Done<Place> done);
 
 }  // namespace kv::api

@@ -13,8 +13,8 @@ using v3lockpb::UnlockRequest;
 using v3lockpb::UnlockResponse;
 
 void LockService::Lock(const Call& call, LockRequest request, Writer<LockResponse>* writer) {
-  queue_->Acquire(
-      call,
+  AcquirePlace(
+      parts_, call,
       {.kind = PlaceRequest::Kind::kLock,
        .name = std::move(*request.mutable_name()),
        .lease = request.lease(),
@@ -32,7 +32,7 @@ void LockService::Lock(const Call& call, LockRequest request, Writer<LockRespons
 Task<UnlockResponse> LockService::Unlock(const Call& call, UnlockRequest request) {
   DeleteRangeRequest deletion;
   deletion.set_key(std::move(*request.mutable_key()));
-  CO_ASSIGN_OR_RETURN(const auto deleted, co_await inner_->Delete(call, std::move(deletion)));
+  CO_ASSIGN_OR_RETURN(const auto deleted, co_await parts_.inner.Delete(call, std::move(deletion)));
   co_return WithHeaderOf<UnlockResponse>(deleted);
 }
 

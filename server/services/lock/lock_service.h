@@ -4,7 +4,6 @@
 
 #include "proto/etcd/lock.pb.h"
 #include "server/rpc/call.h"
-#include "server/services/common/inner_calls.h"
 #include "server/services/lock/lock_queue.h"
 
 namespace kv::api {
@@ -12,15 +11,14 @@ namespace kv::api {
 // Thread-safe.
 class LockService {
  public:
-  LockService(InnerCalls* inner, LockQueue* queue) : inner_(inner), queue_(queue) {}
+  explicit LockService(const LockParts& parts) : parts_(parts) {}
 
   void Lock(const Call& call, v3lockpb::LockRequest request,
             Writer<v3lockpb::LockResponse>* writer);
   Task<v3lockpb::UnlockResponse> Unlock(const Call& call, v3lockpb::UnlockRequest request);
 
  private:
-  InnerCalls* const inner_;
-  LockQueue* const queue_;
+  const LockParts& parts_;
 };
 
 }  // namespace kv::api

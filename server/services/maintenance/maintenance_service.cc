@@ -70,16 +70,15 @@ OpenedFile OpenInEtcdFormat(const MaintenanceService::Parts& parts, const std::s
 }
 
 OpenedFile OpenInKvdFormat(const MaintenanceService::Parts& parts, const std::string& path) {
-  absl::StatusOr<KvMachine::Copied> copied = parts.machine.Copy(path);
-  RETURN_IF_ERROR(copied.status());
+  ASSIGN_OR_RETURN(KvMachine::Copied copied, parts.machine.Copy(path));
   SnapshotFileHeader header{.cluster_id = parts.replica.cluster_id(),
-                            .machine_version = copied->cluster_version,
-                            .revision = copied->head.revision,
-                            .compacted = copied->head.compacted,
-                            .keys = copied->head.keys,
-                            .manifest = copied->snapshot.manifest};
+                            .machine_version = copied.cluster_version,
+                            .revision = copied.head.revision,
+                            .compacted = copied.head.compacted,
+                            .keys = copied.head.keys,
+                            .manifest = copied.snapshot.manifest};
   return std::make_unique<SnapshotFileSource>(parts.machine.options().env,
-                                              std::move(copied->snapshot), std::move(header));
+                                              std::move(copied.snapshot), std::move(header));
 }
 
 OpenedFile OpenSnapshotFile(const MaintenanceService::Parts& parts, uint64_t number,
@@ -117,9 +116,7 @@ void MaintenanceService::Status(const Call&, etcdserverpb::StatusRequest,
   response.set_raftindex(replica.commit);
   response.set_raftterm(parts_.replica.term());
   response.set_raftappliedindex(state.applied.index);
-  if (response.leader() == 0) {
-    response.add_errors(std::string(Message(ToStatus(Error::kNoLeader))));
-  }
+  if (response.leader() == 0) response.add_errors(std::string(Error::kNoLeader.text));
   if (const std::optional<DiskHang> hang = FindDiskHang()) {
     response.add_errors(fmt::format("slow disk: {}", hang->text));
   }
@@ -197,21 +194,17 @@ void MaintenanceService::Snapshot(const Call& call, etcdserverpb::SnapshotReques
                          });
 }
 
-void MaintenanceService::MoveLeader(const Call& call, etcdserverpb::MoveLeaderRequest request,
-                                    Done<etcdserverpb::MoveLeaderResponse> done) {
+Task<etcdserverpb::MoveLeaderResponse> MaintenanceService::MoveLeader(
+    const Call& call, etcdserverpb::MoveLeaderRequest request) {
   // Unlike in etcd, a follower forwards the request, because a client may reach only one member.
   const MemberId target = request.targetid();
-  if (!parts_.machine.members().IsVoter(target)) {
-    return std::move(done)(ToStatus(Error::kBadLeaderTransferee));
-  }
-  parts_.replica.TransferLeadership(
-      target, parts_.context.TimeFor(call), [done = std::move(done)](ReplicaError error) mutable {
-        if (error == ReplicaError::kNone)
-          return std::move(done)(etcdserverpb::MoveLeaderResponse());
-        if (error != ReplicaError::kNotAccepted) return std::move(done)(ToStatus(error));
-        std::move(done)(
-            UnknownError("etcdserver: request timed out, leader transfer took too long"));
-      });
+  if (!parts_.machine.members().IsVoter(target)) co_return ToStatus(Error::kBadLeaderTransferee);
+  const ReplicaError error = co_await Await<ReplicaError>([&](auto done) {
+    parts_.replica.TransferLeadership(target, parts_.context.TimeFor(call), std::move(done));
+  });
+  if (error == ReplicaError::kNone) co_return etcdserverpb::MoveLeaderResponse();
+  if (error != ReplicaError::kNotAccepted) co_return ToStatus(error);
+  co_return UnknownError("etcdserver: request timed out, leader transfer took too long");
 }
 
 Task<etcdserverpb::DowngradeResponse> MaintenanceService::Downgrade(

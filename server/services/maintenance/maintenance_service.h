@@ -39,9 +39,9 @@ class MaintenanceService {
   // the format of Options::snapshot_format, with etcd's framing and final checksum.
   void Snapshot(const Call& call, etcdserverpb::SnapshotRequest request,
                 Writer<etcdserverpb::SnapshotResponse>* writer);
-  // Fails unless this member is the leader. Responds when the target has become leader.
-  void MoveLeader(const Call& call, etcdserverpb::MoveLeaderRequest request,
-                  Done<etcdserverpb::MoveLeaderResponse> done);
+  // A follower forwards it to the leader. Responds when the target has become leader.
+  Task<etcdserverpb::MoveLeaderResponse> MoveLeader(const Call& call,
+                                                    etcdserverpb::MoveLeaderRequest request);
   // Checks and records a downgrade as etcd does. It has no other effect in kvd.
   Task<etcdserverpb::DowngradeResponse> Downgrade(const Call& call,
                                                   etcdserverpb::DowngradeRequest request);

@@ -299,13 +299,10 @@ class WatchService::Stream final : public WaitingCall,
   void Put(Response response) {
     const MutexLock lock(mutex_);
     if (ended_) return;
-    if (writing_) {
-      CountWaiting(waiting_bytes_ + response.size(), own_bytes_ + response.bytes.size());
-      waiting_.push_back(std::move(response));
-      if (waiting_bytes_ >= kFullBytes) full_ = true;
-    } else {
-      Write(std::move(response));
-    }
+    if (!writing_) return Write(std::move(response));
+    CountWaiting(waiting_bytes_ + response.size(), own_bytes_ + response.bytes.size());
+    waiting_.push_back(std::move(response));
+    if (waiting_bytes_ >= kFullBytes) full_ = true;
   }
 
   void CountWaiting(size_t bytes, size_t own_bytes) ABSL_EXCLUSIVE_LOCKS_REQUIRED(mutex_) {
@@ -322,24 +319,20 @@ class WatchService::Stream final : public WaitingCall,
   }
 
   void OnTaken() {
-    bool resumes = false;
     bool reads = false;
     {
       const MutexLock lock(mutex_);
       writing_ = false;
-      if (!ended_ && !waiting_.empty()) {
-        Response next = std::move(waiting_.front());
-        waiting_.pop_front();
-        CountWaiting(waiting_bytes_ - next.size(), own_bytes_ - next.bytes.size());
-        Write(std::move(next));
-        if (full_ && waiting_bytes_ <= kResumeBytes) {
-          resumes = true;
-          full_ = false;
-          reads = std::exchange(reads_on_resume_, false);
-        }
-      }
+      if (ended_ || waiting_.empty()) return;
+      Response next = std::move(waiting_.front());
+      waiting_.pop_front();
+      CountWaiting(waiting_bytes_ - next.size(), own_bytes_ - next.bytes.size());
+      Write(std::move(next));
+      if (!full_ || waiting_bytes_ > kResumeBytes) return;
+      full_ = false;
+      reads = std::exchange(reads_on_resume_, false);
     }
-    if (resumes) parts_.hub.Resume(id_);
+    parts_.hub.Resume(id_);
     if (reads) ReadNext();
   }
 

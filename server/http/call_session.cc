@@ -79,16 +79,15 @@ void CallSession::OnHeader(HttpCall& call, std::string_view name, std::string_vi
       call.call_.timeout = *timeout;
       call.deadline_at_ = call.loop_->now() + *timeout;
     } else {
-      call.refusal_ = MakeStatus(StatusCode::kInternal, "malformed grpc-timeout: {}", value);
+      call.refusal_ = InternalError("malformed grpc-timeout: {}", value);
     }
   } else if (name == "grpc-encoding") {
     if (value == "gzip") {
       call.in_.AcceptGzip();
     } else if (value != "identity") {
-      call.refusal_ = MakeStatus(StatusCode::kUnimplemented,
-                                 "this server cannot decompress messages with grpc-encoding {}; "
-                                 "it accepts {}",
-                                 value, kGrpcEncodings);
+      call.refusal_ = Unimplemented(
+          "this server cannot decompress messages with grpc-encoding {}; it accepts {}", value,
+          kGrpcEncodings);
     }
   } else if (name == "origin" && call.plain_ != nullptr) {
     call.plain_->origin = value;
@@ -252,7 +251,7 @@ void CallSession::OnData(HttpCall& call, std::string_view bytes) {
                             : call.plain_->splitter.Add(bytes, bytes_max / 3 * 4, call.in_);
   if (status.ok() && call.plain_ == nullptr && !call.method_->takes_stream &&
       call.in_.count() + (call.in_.within_message() ? 1 : 0) > 1) {
-    status = MakeStatus(StatusCode::kUnimplemented, "this method takes one message, not several");
+    status = Unimplemented("this method takes one message, not several");
   }
   if (status.code() == StatusCode::kResourceExhausted) ++loop_->options().counts->too_large;
   if (!status.ok()) return Fail(call, status);
@@ -268,11 +267,11 @@ void CallSession::OnEndOfStream(HttpCall& call) {
     if (call.next_ && call.in_.count() > 0) PassMessage(call, std::exchange(call.next_, nullptr));
   }
   if (call.in_.within_message()) {
-    Fail(call, MakeStatus(StatusCode::kInternal, "the request ends within a message"));
+    Fail(call, InternalError("the request ends within a message"));
   } else if (call.method_->takes_stream) {
     if (call.next_) loop_->Defer(std::exchange(call.next_, nullptr), std::nullopt);
   } else if (call.in_.count() == 0) {
-    Fail(call, MakeStatus(StatusCode::kUnimplemented, "this method takes one message, not none"));
+    Fail(call, Unimplemented("this method takes one message, not none"));
   } else {
     std::string message = call.in_.Take();
     call.request_bytes_ = message.size();
@@ -474,8 +473,7 @@ absl::Status CallSession::CheckTime(const HttpCall& call) const {
   }
   if (call.plain_ != nullptr && call.plain_->respond_by && !call.ended_) {
     if (now < *call.plain_->respond_by) return absl::OkStatus();
-    return MakeStatus(StatusCode::kUnavailable, "no response within {}",
-                      absl::FormatDuration(options.handler_timeout));
+    return Unavailable("no response within {}", absl::FormatDuration(options.handler_timeout));
   }
   const bool sends = !call.ended_ && (!call.running_ || call.within_message());
   if (sends && now >= call.last_progress_ + options.idle_call_timeout) {
@@ -490,8 +488,8 @@ absl::Status CallSession::CheckTime(const HttpCall& call) const {
   const absl::Duration timeout =
       call.ended_ ? options.idle_call_timeout : options.unread_stream_timeout;
   if (reads && now >= call.last_progress_ + timeout) {
-    return MakeStatus(StatusCode::kUnavailable, "the client did not read the response for {}",
-                      absl::FormatDuration(timeout));
+    return Unavailable("the client did not read the response for {}",
+                       absl::FormatDuration(timeout));
   }
   return absl::OkStatus();
 }

@@ -85,8 +85,6 @@ class ConnectionMemory : public std::enable_shared_from_this<ConnectionMemory> {
   // `address` identifies the client's address.
   ConnectionMemory(std::shared_ptr<MemoryBudget> budget, uint64_t address, Shed shed);
   ~ConnectionMemory() { budget_->Leave(this); }
-  ConnectionMemory(const ConnectionMemory&) = delete;
-  ConnectionMemory& operator=(const ConnectionMemory&) = delete;
 
   // A cheaper Add, only for the connection's loop, which must call MemoryBudget::Add itself.
   void AddOnLoop(int64_t bytes) {

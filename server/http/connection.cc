@@ -68,7 +68,7 @@ HttpConnection::HttpConnection(HttpLoop* loop, tls::Established connection, Serv
       watch_(
           loop->event_loop()->Watch(fd(), events_, [this](uint32_t events) { OnEvent(events); })) {
   // Without this, the kernel would take megabytes for each client that reads slowly.
-  setsockopt(fd(), IPPROTO_TCP, TCP_NOTSENT_LOWAT, &kUnsentBytesMax, sizeof kUnsentBytesMax);
+  socket_.SetOption(IPPROTO_TCP, TCP_NOTSENT_LOWAT, kUnsentBytesMax);
   ++loop_->options().counts->connections;
   Recount();
 }

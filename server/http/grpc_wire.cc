@@ -21,6 +21,38 @@ namespace {
 // bytes arrive, because a client could announce long messages and send nothing.
 constexpr size_t kReservedMax = 16 << 10;
 
+// Decompresses gzip data. Fails if it is invalid, or if the result exceeds `bytes_max`.
+absl::StatusOr<std::string> Gunzip(std::string_view compressed, size_t bytes_max) {
+  constexpr int kGzipFormat = 16 + MAX_WBITS;
+  constexpr size_t kPartBytes = 16 << 10;
+  z_stream stream{};
+  if (inflateInit2(&stream, kGzipFormat) != Z_OK) {
+    return ResourceExhausted("no memory to decompress a message");
+  }
+  const std::unique_ptr<z_stream, int (*)(z_stream*)> end(&stream, inflateEnd);
+  stream.next_in = reinterpret_cast<Bytef*>(const_cast<char*>(compressed.data()));
+  stream.avail_in = static_cast<uInt>(compressed.size());
+  std::string message;
+  int result = Z_OK;
+  while (result == Z_OK && message.size() <= bytes_max) {
+    const size_t before = message.size();
+    message.resize(before + kPartBytes);
+    stream.next_out = reinterpret_cast<Bytef*>(message.data() + before);
+    stream.avail_out = static_cast<uInt>(kPartBytes);
+    result = inflate(&stream, Z_NO_FLUSH);
+    message.resize(message.size() - stream.avail_out);
+  }
+  if (message.size() > bytes_max) {
+    return ResourceExhausted("grpc: received message after decompression larger than max {}",
+                             bytes_max);
+  }
+  if (result != Z_STREAM_END) {
+    return InternalError("cannot decompress a message: its {} bytes are not valid gzip data",
+                         compressed.size());
+  }
+  return message;
+}
+
 }  // namespace
 
 std::optional<absl::Duration> ParseTimeout(std::string_view text) {
@@ -101,37 +133,6 @@ absl::Status MessageDeframer::Add(std::string_view bytes, size_t bytes_max) {
 void MessageDeframer::AddWhole(std::string message) {
   bytes_ += message.size() + sizeof(std::string);
   messages_.push_back(std::move(message));
-}
-
-absl::StatusOr<std::string> Gunzip(std::string_view compressed, size_t bytes_max) {
-  constexpr int kGzipFormat = 16 + MAX_WBITS;
-  constexpr size_t kPartBytes = 16 << 10;
-  z_stream stream{};
-  if (inflateInit2(&stream, kGzipFormat) != Z_OK) {
-    return ResourceExhausted("no memory to decompress a message");
-  }
-  const std::unique_ptr<z_stream, int (*)(z_stream*)> end(&stream, inflateEnd);
-  stream.next_in = reinterpret_cast<Bytef*>(const_cast<char*>(compressed.data()));
-  stream.avail_in = static_cast<uInt>(compressed.size());
-  std::string message;
-  int result = Z_OK;
-  while (result == Z_OK && message.size() <= bytes_max) {
-    const size_t before = message.size();
-    message.resize(before + kPartBytes);
-    stream.next_out = reinterpret_cast<Bytef*>(message.data() + before);
-    stream.avail_out = static_cast<uInt>(kPartBytes);
-    result = inflate(&stream, Z_NO_FLUSH);
-    message.resize(message.size() - stream.avail_out);
-  }
-  if (message.size() > bytes_max) {
-    return ResourceExhausted("grpc: received message after decompression larger than max {}",
-                             bytes_max);
-  }
-  if (result != Z_STREAM_END) {
-    return InternalError("cannot decompress a message: its {} bytes are not valid gzip data",
-                         compressed.size());
-  }
-  return message;
 }
 
 std::string MessageDeframer::Take() {

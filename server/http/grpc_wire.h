@@ -11,7 +11,6 @@
 #include <vector>
 
 #include "absl/status/status.h"
-#include "absl/status/statusor.h"
 #include "absl/time/time.h"
 
 namespace kv::api {
@@ -35,9 +34,6 @@ std::string PercentEncode(std::string_view text);
 constexpr size_t kPrefixBytes = 5;
 using MessagePrefix = std::array<uint8_t, kPrefixBytes>;
 MessagePrefix PrefixOf(size_t message_bytes);
-
-// Decompresses gzip data. Fails if it is invalid, or if the result exceeds `bytes_max`.
-absl::StatusOr<std::string> Gunzip(std::string_view compressed, size_t bytes_max);
 
 // Reassembles the messages of a stream from its bytes, in whatever pieces they arrive.
 class MessageDeframer {

@@ -9,9 +9,6 @@
 #include "server/http/grpc_wire.h"
 
 namespace kv::api {
-
-using absl::StatusCode;
-
 namespace {
 
 constexpr size_t kHeaderOverhead = 32;  // HTTP/2 adds this to the size of each header.
@@ -36,7 +33,7 @@ nghttp2_nv Literal(std::string_view name, std::string_view value) {
   return Header(name, value, NGHTTP2_NV_FLAG_NO_COPY_VALUE);
 }
 
-std::string_view CodeText(StatusCode code) {
+std::string_view CodeText(absl::StatusCode code) {
   constexpr std::array<std::string_view, 17> kCodes = {
       "0", "1", "2", "3", "4", "5", "6", "7", "8", "9", "10", "11", "12", "13", "14", "15", "16"};
   const auto number = static_cast<size_t>(code);
@@ -50,17 +47,15 @@ class StatusHeaders {
   explicit StatusHeaders(const absl::Status& status)
       : message_(PercentEncode(TextForClients(status))),
         headers_{Literal("grpc-status", CodeText(status.code())),
-                 Header("grpc-message", message_, NGHTTP2_NV_FLAG_NO_INDEX)},
-        count_(message_.empty() ? 1 : 2) {}
+                 Header("grpc-message", message_, NGHTTP2_NV_FLAG_NO_INDEX)} {}
   StatusHeaders(const StatusHeaders&) = delete;
   StatusHeaders& operator=(const StatusHeaders&) = delete;
   const nghttp2_nv* data() const { return headers_.data(); }
-  size_t size() const { return count_; }
+  size_t size() const { return message_.empty() ? 1 : 2; }
 
  private:
   const std::string message_;
   const std::array<nghttp2_nv, 2> headers_;
-  const size_t count_;
 };
 
 bool EndsStream(const nghttp2_frame& frame) {
@@ -295,9 +290,9 @@ void Http2Endpoint::OnRequestFrame(Http2Stream& stream, const nghttp2_frame& fra
     if (frame.headers.cat != NGHTTP2_HCAT_REQUEST) {  // The frame has trailers.
       Require(stream, last && fits);
     } else if (!fits) {
-      owner_->OnHeaders(stream, MakeStatus(StatusCode::kResourceExhausted,
-                                           "the headers of the request are larger than {} bytes",
-                                           options_.header_bytes_max));
+      owner_->OnHeaders(stream,
+                        ResourceExhausted("the headers of the request are larger than {} bytes",
+                                          options_.header_bytes_max));
     } else if (Require(stream, stream.check.EndHeaders())) {
       owner_->OnHeaders(stream, absl::OkStatus());
     }
@@ -338,7 +333,7 @@ void Http2Endpoint::Respond(const Http2Stream& stream) {
 void Http2Endpoint::RespondWithStatus(const Http2Stream& stream, const absl::Status& status) {
   const StatusHeaders end(status);
   std::vector headers = {Literal(":status", "200"), Literal("content-type", kContentType)};
-  if (status.code() == StatusCode::kUnimplemented) {
+  if (absl::IsUnimplemented(status)) {
     headers.push_back(Literal("grpc-accept-encoding", kGrpcEncodings));
   }
   headers.insert(headers.end(), end.data(), end.data() + end.size());

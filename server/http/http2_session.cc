@@ -8,9 +8,6 @@
 #include "server/http/plain_http.h"
 
 namespace kv::api {
-
-using absl::StatusCode;
-
 namespace {
 
 constexpr size_t kQueuedFramesMax = 10'000;
@@ -76,13 +73,11 @@ CallSession::Unsent Http2Session::Tick() {
   const absl::Duration now = loop_->now();
   const HttpOptions& options = loop_->options();
   const Unsent unsent = CallSession::Tick();
-  if (last_input_ > pinged_at_) awaits_pong_ = false;
-  if (awaits_pong_) {
+  if (last_input_ <= pinged_at_) {  // The ping is not answered yet.
     if (now >= pinged_at_ + options.keepalive_timeout) connection_->Close();
   } else if (now >= last_input_ + options.keepalive_interval) {
     endpoint_.Ping();
     pinged_at_ = now;
-    awaits_pong_ = true;
     SendSoon();
   }
   return unsent;
@@ -111,8 +106,7 @@ void Http2Session::OnHeaders(Http2Stream& stream, const absl::Status& error) {
     if (const auto any = loop_->methods().find(kAnyPath); any != loop_->methods().end()) {
       call.method_ = &any->second;
     } else {
-      call.refusal_ =
-          MakeStatus(StatusCode::kUnimplemented, "unknown method {}", call.plain_->target);
+      call.refusal_ = Unimplemented("unknown method {}", call.plain_->target);
     }
     call.plain_.reset();
   }
@@ -122,8 +116,7 @@ void Http2Session::OnHeaders(Http2Stream& stream, const absl::Status& error) {
     return endpoint_.RespondPlain(call, code, {}, /*has_body=*/false);
   }
   if (connection_->serves() == Serves::kOnlyHttp) {
-    return Fail(call, MakeStatus(StatusCode::kUnimplemented,
-                                 "this URL does not serve gRPC; use --listen-client-urls"));
+    return Fail(call, Unimplemented("this URL does not serve gRPC; use --listen-client-urls"));
   }
   if (!call.refusal_.ok()) return Fail(call, std::exchange(call.refusal_, absl::OkStatus()));
   if (call.kept_header_bytes_ > 0) call.Recount();

@@ -59,8 +59,7 @@ class Http2Session final : public CallSession, private Http2Endpoint::Owner {
 
   Http2Endpoint endpoint_;
   absl::Duration last_input_;
-  absl::Duration pinged_at_;  // When the server last sent a ping.
-  bool awaits_pong_ = false;
+  absl::Duration pinged_at_ = -absl::InfiniteDuration();  // When the server last sent a ping.
 };
 
 }  // namespace kv::api

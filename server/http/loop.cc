@@ -21,7 +21,6 @@ constexpr absl::Duration kStoppingTick = absl::Milliseconds(20);
 // Only a tick shows that a client has emptied its socket, which makes room for other responses.
 constexpr absl::Duration kFastTick = absl::Milliseconds(50);
 constexpr absl::Duration kBusyShare = absl::Milliseconds(5);  // The time per batch for `busy_`.
-constexpr absl::Duration kReportEvery = absl::Minutes(1);
 constexpr size_t kOpenPerClosed = 256;  // A full loop closes 1/256 of its connections.
 
 // The totals of all loops of the process.
@@ -157,8 +156,7 @@ void HttpLoop::Join() {
 
 void HttpLoop::ReportShortage(std::string_view what) {
   shortages.fetch_add(1, std::memory_order_relaxed);
-  if (now() - shortage_reported_ < kReportEvery) return;
-  shortage_reported_ = now();
+  if (!shortage_log_.Allow(now())) return;
   spdlog::warn(
       "too many connections on {}: {}; connections without requests are closed for new ones; raise "
       "the limit of open files (ulimit -n, or LimitNOFILE in a systemd unit)",

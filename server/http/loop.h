@@ -19,6 +19,7 @@
 
 #include "absl/time/time.h"
 #include "base/descriptor.h"
+#include "base/log_limit.h"
 #include "server/http/call.h"
 #include "server/http/client_memory.h"
 #include "server/http/server.h"
@@ -38,8 +39,6 @@ class HttpLoop {
   HttpLoop(Runtime* runtime, const HttpOptions& options, const RpcMethods* methods,
            const HttpRoutes* routes, std::shared_ptr<MemoryBudget> budget);
   ~HttpLoop();  // Call Join first.
-  HttpLoop(const HttpLoop&) = delete;
-  HttpLoop& operator=(const HttpLoop&) = delete;
 
   // Other threads may call the next five functions.
   // Listen calls `on_accept` on this loop with each new connection.
@@ -129,7 +128,7 @@ class HttpLoop {
   bool responded_ = false;                             // A call got a response in this batch.
   absl::Duration tick_at_ = absl::InfiniteDuration();  // The uptime of the next tick.
   size_t ticked_ = 0;  // How many of `connections_` the current tick has visited.
-  absl::Duration shortage_reported_ = -absl::InfiniteDuration();
+  LogLimit shortage_log_{.interval = absl::Minutes(1)};
   int64_t unreported_bytes_ = 0;
   size_t running_calls_ = 0;  // This includes calls whose connection is closed.
   std::promise<void> stopped_;

@@ -101,8 +101,6 @@ class HttpServer {
  public:
   HttpServer();
   ~HttpServer();  // Stops at once if Stop was not called.
-  HttpServer(const HttpServer&) = delete;
-  HttpServer& operator=(const HttpServer&) = delete;
 
   // Serves methods and routes. A server without methods speaks only HTTP/1. Fails if a URL is
   // invalid or cannot be listened on.

@@ -55,15 +55,16 @@ std::shared_ptr<void> AcceptOn(EventLoop& loop, Descriptor listener, OnAccept ac
 
 Socket::Socket(tls::Established connection)
     : descriptor_(std::move(connection.socket)), tls_(std::move(connection.stream)) {
-  const auto set = [this](int level, int option, int value) {
-    setsockopt(fd(), level, option, &value, sizeof value);
-  };
-  set(IPPROTO_TCP, TCP_NODELAY, 1);
+  SetOption(IPPROTO_TCP, TCP_NODELAY, 1);
   // TCP keepalive, with etcd's times. Without it, a NAT or a firewall silently forgets the
   // connection of a quiet watch. It also finds the clients that have disappeared.
-  set(IPPROTO_TCP, TCP_KEEPIDLE, 30);
-  set(IPPROTO_TCP, TCP_KEEPINTVL, 15);
-  set(SOL_SOCKET, SO_KEEPALIVE, 1);
+  SetOption(IPPROTO_TCP, TCP_KEEPIDLE, 30);
+  SetOption(IPPROTO_TCP, TCP_KEEPINTVL, 15);
+  SetOption(SOL_SOCKET, SO_KEEPALIVE, 1);
+}
+
+void Socket::SetOption(int level, int option, int value) {
+  setsockopt(fd(), level, option, &value, sizeof value);
 }
 
 Socket::Input Socket::Read(std::span<char> buffer, std::string& decrypted) {

@@ -42,7 +42,8 @@ class Socket {
   std::optional<size_t> Flush() { return Send(unsent_); }
   size_t unsent_bytes() const { return unsent_.size(); }
 
-  void Shut();  // Ends the connection in both directions.
+  void SetOption(int level, int option, int value);  // Calls setsockopt, and ignores errors.
+  void Shut();                                       // Ends the connection in both directions.
 
   int fd() const { return descriptor_.get(); }
   tls::Stream* tls() const { return tls_.get(); }  // Null without TLS.

@@ -56,8 +56,6 @@ class Connection final : public std::enable_shared_from_this<Connection> {
   Connection(Runtime* runtime, std::unique_ptr<Pipe> pipe, const Limits& limits, Answerer answerer,
              std::shared_ptr<api::MemoryBudget> budget);
   ~Connection();
-  Connection(const Connection&) = delete;
-  Connection& operator=(const Connection&) = delete;
 
   // Begins to read on `loop`, which keeps the connection alive until its end. The handler may call
   // it again to continue on another loop. Returns false and does nothing if the loop has ended.

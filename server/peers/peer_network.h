@@ -73,8 +73,6 @@ class PeerNetwork final : public Network {
  public:
   PeerNetwork(Runtime* runtime, std::unique_ptr<Transport> transport, PeerNetworkOptions options);
   ~PeerNetwork() override { Stop(); }
-  PeerNetwork(const PeerNetwork&) = delete;
-  PeerNetwork& operator=(const PeerNetwork&) = delete;
 
   // Opens the peer port. An error contains the address.
   absl::Status Listen();

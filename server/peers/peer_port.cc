@@ -61,20 +61,12 @@ void PeerPort::SetPeers(const std::vector<PeerAddress>& peers) {
 }
 
 void PeerPort::Stop() {
-  {
-    MutexLock lock(mutex_);
-    stopping_ = true;
-  }
+  stopping_ = true;
   for (const auto& connection : OpenConnections()) connection->Cut();
   loop_handle_->Close();
   disk_->Stop();
   loop_->Stop();
   transport_->StopListening();
-}
-
-bool PeerPort::stopping() const {
-  MutexLock lock(mutex_);
-  return stopping_;
 }
 
 absl::StatusOr<int> PeerPort::Listen(const std::string& url, const Connection::Answerer& answerer) {

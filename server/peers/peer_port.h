@@ -3,6 +3,7 @@
 // share it.
 #pragma once
 
+#include <atomic>
 #include <map>
 #include <memory>
 #include <string>
@@ -32,7 +33,7 @@ class PeerPort {
   void SetPeers(const std::vector<PeerAddress>& peers);
   // Closes all connections and stops the loops.
   void Stop();
-  bool stopping() const;
+  bool stopping() const { return stopping_; }
 
   // Accepts calls at the URL. Returns the port.
   absl::StatusOr<int> Listen(const std::string& url, const Connection::Answerer& answerer);
@@ -97,9 +98,9 @@ class PeerPort {
   const PeerNetworkOptions options_;
   const Connection::Limits limits_;
   const std::shared_ptr<api::MemoryBudget> budget_;
+  std::atomic<bool> stopping_ = false;
 
   mutable Mutex mutex_;
-  bool stopping_ ABSL_GUARDED_BY(mutex_) = false;
   LocalIdentity self_ ABSL_GUARDED_BY(mutex_);
   std::shared_ptr<const Network::Handlers> handlers_ ABSL_GUARDED_BY(mutex_);  // Start sets them.
   std::map<MemberId, std::string> uuids_ ABSL_GUARDED_BY(mutex_);  // The configured disk ids.

@@ -114,8 +114,6 @@ class SnapshotReceivers::Download final : public Connection::Handler,
     MutexLock lock(receivers_->mutex_);
     receivers_->senders_.erase(from_);
   }
-  Download(const Download&) = delete;
-  Download& operator=(const Download&) = delete;
 
   void OnMessage(std::string bytes) override {
     connection_.lock()->Pause();

@@ -32,24 +32,19 @@ constexpr int kEmptyReadsMax = 1000;  // Bounds the work for TLS records without
 // TCP_NOTSENT_LOWAT. It is small, because heartbeats cannot overtake bytes that the kernel holds.
 constexpr int kUnsentInKernel = 128 << 10;
 // TCP_USER_TIMEOUT: the kernel closes a connection whose data stays unacknowledged this long.
-constexpr unsigned kUnacknowledgedMs = 10'000;
+constexpr int kUnacknowledgedMs = 10'000;
 
 absl::Status NoKeys() {
   return absl::UnavailableError(
       "https:// needs --peer-secret-file, or --peer-cert-file and --peer-key-file");
 }
 
-template <typename Value>
-void Set(int socket, int level, int option, Value value) {
-  setsockopt(socket, level, option, &value, sizeof value);
-}
-
 class TcpPipe final : public Pipe {
  public:
   TcpPipe(tls::Established connection, const tls::Credentials* credentials)
       : socket_(std::move(connection)), credentials_(credentials) {
-    Set(socket_.fd(), IPPROTO_TCP, TCP_NOTSENT_LOWAT, kUnsentInKernel);
-    Set(socket_.fd(), IPPROTO_TCP, TCP_USER_TIMEOUT, kUnacknowledgedMs);
+    socket_.SetOption(IPPROTO_TCP, TCP_NOTSENT_LOWAT, kUnsentInKernel);
+    socket_.SetOption(IPPROTO_TCP, TCP_USER_TIMEOUT, kUnacknowledgedMs);
   }
 
   bool Watch(const std::shared_ptr<LoopHandle>& loop, std::function<void()> ready) override {
@@ -120,8 +115,6 @@ class Attempt final : public std::enable_shared_from_this<Attempt> {
   Attempt(EventLoop* loop, Url url, absl::Duration timeout, Connected dialed)
       : loop_(loop), url_(std::move(url)), timeout_(timeout), dialed_(std::move(dialed)) {}
   ~Attempt() { EndLookup(); }
-  Attempt(const Attempt&) = delete;
-  Attempt& operator=(const Attempt&) = delete;
 
   void Begin() {
     if (!url_.is_unix()) return AddNumericAddress() ? Connect() : LookUp();

@@ -209,9 +209,8 @@ std::string PortSecurity::DescribeSharedCa() const {
   const auto of_clients = client_->context();
   if (!of_peers || !of_clients || !of_peers->MayShareCaWith(*of_clients)) return {};
   return "the peer port and the client port may share a CA: then anybody with a client certificate "
-         "can "
-         "join the cluster and read all data; set --peer-cert-allowed-cn to the members' common "
-         "names";
+         "can join the cluster and read all data; set --peer-cert-allowed-cn to the members' "
+         "common names";
 }
 
 void PortSecurity::ReadSecret() {

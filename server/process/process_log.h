@@ -37,8 +37,6 @@ class LineWriter {
   LineWriter(Runtime* runtime, LogOutput output, size_t queue_bytes_max,
              LogFormat format = LogFormat::kText);
   ~LineWriter() = default;  // Blocks until the current write returns.
-  LineWriter(const LineWriter&) = delete;
-  LineWriter& operator=(const LineWriter&) = delete;
 
   enum class WhenFull { kDrop, kKeep };  // kKeep is for the last line before the process ends.
   // `line` ends with a newline. Never blocks.

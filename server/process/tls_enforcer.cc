@@ -43,10 +43,9 @@ void TlsEnforcer::Tick() {
       // A call to a TLS URL never falls back to plain text.
       const Url url = ParseUrlOrSocket(text).value_or(Url()).WithTls(true);
       ++awaited_;
-      parts_.network->Call(url.Text(), kTlsCheckCall, std::to_string(id), kTlsCheckTimeout,
-                           OnLoop(parts_.loop, [this, name = record->name](const auto& answer) {
-                             OnAnswer(name, answer);
-                           }));
+      parts_.network->Call(
+          url.Text(), kTlsCheckCall, std::to_string(id), kTlsCheckTimeout,
+          OnLoop(parts_.loop, std::bind_front(&TlsEnforcer::OnAnswer, this, record->name)));
     }
   }
   if (awaited_ == 0) EndRound();

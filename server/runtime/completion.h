@@ -56,9 +56,7 @@ class Completion {
       inflight->requests.fetch_sub(1, std::memory_order_relaxed);
       inflight->bytes.fetch_sub(bytes_, std::memory_order_relaxed);
     }
-    Done done = std::move(done_);
-    done_ = nullptr;
-    std::move(done)(std::move(result));
+    std::exchange(done_, nullptr)(std::move(result));
   }
 
   explicit operator bool() const { return done_ != nullptr; }

@@ -26,7 +26,6 @@ constexpr size_t kFewHandshakes = 8;
 // While no reserved place is free, a client has only this long to continue a running handshake.
 constexpr absl::Duration kPatience = absl::Seconds(3);
 constexpr absl::Duration kTick = absl::Milliseconds(100);
-constexpr absl::Duration kLogAgain = absl::Seconds(10);
 // The pseudo-address of outgoing handshakes. It keeps incoming handshakes from evicting them.
 constexpr uint64_t kOwnCalls = UINT64_MAX;
 
@@ -219,10 +218,7 @@ void Handshaker::End(uint64_t number, const absl::Status& result) {
   std::move(handshake->done)(result);
   if (handshake->calls() || (handshake->received == 0 && !absl::IsResourceExhausted(result)))
     return;
-  const absl::Duration now = runtime_->Uptime();
-  const auto [logged, first] = logged_.emplace(Message(result), now);
-  if (!first && now - logged->second < kLogAgain) return;
-  logged->second = now;
+  if (!log_limits_[std::string(Message(result))].Allow(runtime_->Uptime())) return;
   spdlog::warn("TLS handshake with {} {} failed: {}", credentials_->options().port,
                handshake->from.text, Message(result));
 }

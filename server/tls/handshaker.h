@@ -19,6 +19,7 @@
 #include "absl/status/statusor.h"
 #include "absl/time/time.h"
 #include "base/descriptor.h"
+#include "base/log_limit.h"
 #include "server/runtime/fair_queue.h"
 #include "server/runtime/runtime.h"
 #include "server/tls/credentials.h"
@@ -81,13 +82,13 @@ class Handshaker {
   std::map<uint64_t, std::unique_ptr<Handshake>> open_;  // The key is the handshake's number.
   std::map<uint64_t, std::set<uint64_t>> by_address_;  // The numbers of each address's handshakes.
   // The two queues may contain handshakes that have ended. Tick removes them.
-  FairQueue<uint64_t> waiting_;                   // The handshakes that wait for a shared place.
-  FairQueue<uint64_t> ready_;                     // The handshakes whose sockets are ready.
-  size_t reserved_ = 0;                           // The reserved places that are in use.
-  size_t shared_ = 0;                             // The shared places that are in use.
-  bool runs_ = false;                             // RunNext is posted.
-  bool ticks_ = false;                            // Tick is posted.
-  std::map<std::string, absl::Duration> logged_;  // When each of the few reasons was last logged.
+  FairQueue<uint64_t> waiting_;                 // The handshakes that wait for a shared place.
+  FairQueue<uint64_t> ready_;                   // The handshakes whose sockets are ready.
+  size_t reserved_ = 0;                         // The reserved places that are in use.
+  size_t shared_ = 0;                           // The shared places that are in use.
+  bool runs_ = false;                           // RunNext is posted.
+  bool ticks_ = false;                          // Tick is posted.
+  std::map<std::string, LogLimit> log_limits_;  // One for each of the few reasons of a failure.
   const std::unique_ptr<Loop> loop_;
 };
 

@@ -31,8 +31,6 @@ class Stream {
     bool http2 = true;  // Whether a callee accepts h2 besides http/1.1 (ALPN).
   };
   Stream(std::shared_ptr<const Context> context, Options options);
-  Stream(const Stream&) = delete;
-  Stream& operator=(const Stream&) = delete;
 
   // Continues the handshake, and removes the consumed bytes from `received`. Error texts never
   // quote the other end. Send TakeOutput() even after an error, because it may hold an alert.

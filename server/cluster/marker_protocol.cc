@@ -14,29 +14,23 @@ constexpr uint64_t kFormedTicks = 60;
 }  // namespace
 
 MarkerProtocol::Output MarkerProtocol::Tick(bool leads) {
-  Output output;
   leads_ = leads;
   const uint64_t tick = ticks_++;
   if (MUTANT("forming.serves_before_formed") && !formed_) return Learn();
-  if (asking_ || (formed_ && tick % kFormedTicks != 0)) return output;
+  if (asking_ || (formed_ && tick % kFormedTicks != 0)) return {};
   asking_ = true;
-  output.read = true;
-  return output;
+  return {.read = true};
 }
 
 MarkerProtocol::Output MarkerProtocol::OnMarkerRead(const absl::StatusOr<Marker>& marker) {
-  Output output;
   asking_ = false;
   if (!marker.ok()) {
     reason_ = fmt::format("the marker cannot be read: {}", Message(marker.status()));
-    return output;
+    return {};
   }
   const bool own = marker->phase != Marker::Phase::kNone && marker->cluster_id == cluster_id_;
-  if (own && marker->phase == Marker::Phase::kFormed) return formed_ ? output : Learn();
-  if (IsSupersededIn(*marker)) {
-    output.superseded_by = marker->cluster_id;
-    return output;
-  }
+  if (own && marker->phase == Marker::Phase::kFormed) return formed_ ? Output() : Learn();
+  if (IsSupersededIn(*marker)) return {.superseded_by = marker->cluster_id};
   const bool takes_over = supersedes_ != 0 && marker->phase == Marker::Phase::kFormed &&
                           marker->cluster_id == supersedes_;
   if (marker->phase != Marker::Phase::kNone && !own && !takes_over) {
@@ -44,23 +38,20 @@ MarkerProtocol::Output MarkerProtocol::OnMarkerRead(const absl::StatusOr<Marker>
         fmt::format("the marker names cluster {:x}, and this is a member of {:x}",
                     marker->cluster_id, cluster_id_);
     if (formed_) {
-      if (warned_of_ != marker->cluster_id) output.warning = names;
+      if (warned_of_ == marker->cluster_id) return {};
       warned_of_ = marker->cluster_id;
-    } else {
-      if (MUTANT("forming.foreign_marker_overlooked")) return output;
-      output.halt = FailedPrecondition(
-          "{}, which never served: two clusters were founded. Next: empty this data directory and "
-          "start again",
-          names);
+      return {.warning = names};
     }
-    return output;
+    if (MUTANT("forming.foreign_marker_overlooked")) return {};
+    return {.halt = FailedPrecondition("{}, which never served: two clusters were founded. Next: "
+                                       "empty this data directory and start again",
+                                       names)};
   }
   // The marker is empty, names this cluster as forming, or names the cluster that it replaces.
   reason_ = "the leader to commit an entry and to write the marker";
-  if (!leads_) return output;
+  if (!leads_) return {};
   asking_ = true;
-  output.write = marker->Naming(cluster_id_, Marker::Phase::kFormed);
-  return output;
+  return {.write = marker->Naming(cluster_id_, Marker::Phase::kFormed)};
 }
 
 // Whether `marker` names another cluster that replaced `cluster_id_` or its predecessor.
@@ -82,9 +73,7 @@ MarkerProtocol::Output MarkerProtocol::OnMarkerWritten(const absl::Status& statu
 
 MarkerProtocol::Output MarkerProtocol::Learn() {
   formed_ = true;
-  Output output;
-  output.formed = true;
-  return output;
+  return {.formed = true};
 }
 
 std::string MarkerProtocol::Waits() const { return formed_ ? "" : reason_; }

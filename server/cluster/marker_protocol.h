@@ -25,11 +25,11 @@ namespace kv::cluster {
 class MarkerProtocol {
  public:
   struct Output {
-    bool read = false;            // Answered by OnMarkerRead.
-    std::optional<Marker> write;  // Answered by OnMarkerWritten.
-    bool formed = false;          // Identity::formed must be stored now, before serving.
-    std::string warning;          // A line to log, unless it is empty.
-    absl::Status halt;            // If this is an error, the member must stop.
+    bool read = false;              // Answered by OnMarkerRead.
+    std::optional<Marker> write{};  // Answered by OnMarkerWritten.
+    bool formed = false;            // Identity::formed must be stored now, before serving.
+    std::string warning{};          // A line to log, unless it is empty.
+    absl::Status halt{};            // If this is an error, the member must stop.
     // If this is not 0, that cluster has replaced the member's cluster, and the member must stop.
     uint64_t superseded_by = 0;
   };

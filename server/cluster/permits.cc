@@ -45,8 +45,7 @@ Permits::Decision Permits::DecidePermit(const StopPermit& wanted, const Facts& f
   requests_[id] = {.unknown_reason = wanted.unknown_reason, .at = facts.now};
   const bool has_it =
       facts.held && facts.held->member == id && facts.held->boot_epoch == wanted.boot_epoch;
-  if (has_it) return {.verdict = Verdict::kGranted, .reason = {}};
-  if (AllStopForUnknownReason(facts)) return {.verdict = Verdict::kGranted, .reason = {}};
+  if (has_it || AllStopForUnknownReason(facts)) return {.verdict = Verdict::kGranted, .reason = {}};
   bool other_stops = facts.held && facts.held->member != id;
   if (MUTANT("permit.many_at_a_time")) other_stops = false;
   if (other_stops) {

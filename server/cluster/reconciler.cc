@@ -33,10 +33,6 @@ std::string Names(const raft::Members& members, const std::vector<MemberId>& ids
   return fmt::format("{}", fmt::join(names, ", "));
 }
 
-bool Contains(const std::vector<MemberId>& ids, MemberId id) {
-  return std::ranges::find(ids, id) != ids.end();
-}
-
 // Orders members by slot number: kvd-2 before kvd-10.
 bool ComesFirst(const ReconcilerOptions& options, const raft::Members& members, MemberId left,
                 MemberId right) {
@@ -54,8 +50,7 @@ Reconciler::Reconciler(ReconcilerOptions options) : options_(std::move(options))
 
 void Reconciler::CountRead(absl::Duration now, const DesiredCount& desired) {
   if (desired.kind != DesiredCount::Kind::kCount) {
-    if (MUTANT("reconciler.last_count_holds")) return;
-    reading_.reset();
+    if (!MUTANT("reconciler.last_count_holds")) reading_.reset();
     return;
   }
   const bool same = reading_ && reading_->desired.count == desired.count &&
@@ -344,7 +339,7 @@ void Reconciler::RemoveSurplus(const Facts& facts, Output& output) {
   };
   if (ExpectsMoreRequests(facts, removable)) return wait("waiting for others that leave, too");
   std::vector<MemberId> rest = facts.members.voters;
-  std::erase_if(rest, [&removable](MemberId id) { return Contains(removable, id); });
+  for (const MemberId id : removable) std::erase(rest, id);
   const size_t active = CountActive(rest, activities_);
   bool has_quorum = IsMajority(active, rest);
   if (MUTANT("reconciler.quorum_not_guarded")) has_quorum = !rest.empty();
@@ -352,7 +347,7 @@ void Reconciler::RemoveSurplus(const Facts& facts, Output& output) {
     return wait(
         fmt::format("only {} of the {} remaining voters would be active", active, rest.size()));
   }
-  bool removes_leader = Contains(removable, facts.self);
+  bool removes_leader = std::ranges::count(removable, facts.self) > 0;
   if (MUTANT("reconciler.leader_lets_itself_go")) removes_leader = false;
   if (removes_leader) {
     output.hand_over = Successor(facts.members, rest);

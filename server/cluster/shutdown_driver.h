@@ -38,8 +38,6 @@ class ShutdownDriver {
 
   ShutdownDriver(Parts parts, ShutdownOptions options);
   ~ShutdownDriver();
-  ShutdownDriver(const ShutdownDriver&) = delete;
-  ShutdownDriver& operator=(const ShutdownDriver&) = delete;
 
   void Start();  // Begins the shutdown. Call it once.
   // Stops without further waits. Thread-safe.

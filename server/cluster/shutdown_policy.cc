@@ -67,17 +67,10 @@ void ShutdownPolicy::AwaitCount(absl::Duration now, Output& output) {
 }
 
 ShutdownPolicy::Plan ShutdownPolicy::PlanFor(const DesiredCount& count) const {
-  switch (count.kind) {
-    case DesiredCount::Kind::kEnding:
-      return Plan::kStopAll;
-    case DesiredCount::Kind::kCount:
-      if (count.count == 0) return Plan::kStopAll;
-      return count.Wants(*options_.slot) ? Plan::kRestart : Plan::kLeave;
-    case DesiredCount::Kind::kUnknown:
-    case DesiredCount::Kind::kDenied:
-      return Plan::kUnknown;
-  }
-  return Plan::kUnknown;
+  if (count.kind == DesiredCount::Kind::kEnding) return Plan::kStopAll;
+  if (count.kind != DesiredCount::Kind::kCount) return Plan::kUnknown;
+  if (count.count == 0) return Plan::kStopAll;
+  return count.Wants(*options_.slot) ? Plan::kRestart : Plan::kLeave;
 }
 
 ShutdownPolicy::Output ShutdownPolicy::DesiredRead(absl::Duration now, const DesiredCount& count) {
@@ -156,30 +149,17 @@ absl::Duration ShutdownPolicy::LeaveDeadline() const {
 void ShutdownPolicy::CheckTimeouts(absl::Duration now, Output& output) {
   const bool killed_soon =
       options_.grace_period > kGraceMargin && now >= options_.grace_period - kGraceMargin;
-  switch (step_) {
-    case Step::kPermit:
-      if (killed_soon || now - step_began_ >= options_.guard_max_wait) {
-        BeginDelay(now,
-                   fmt::format("no permit within {}; last reason: {}", Seconds(now - step_began_),
-                               waits_for_),
-                   output);
-      }
-      break;
-    case Step::kLeave:
-      if (killed_soon || now >= LeaveDeadline()) {
-        Finish(
-            fmt::format("not removed within {}; the leader will remove it later; last reason: {}",
-                        Seconds(now - step_began_), waits_for_),
-            output);
-      }
-      break;
-    case Step::kDelay:
-      if (killed_soon || now - step_began_ >= options_.delay) Finish("", output);
-      break;
-    case Step::kBegin:
-    case Step::kReadCount:
-    case Step::kDone:
-      break;
+  const absl::Duration waited = now - step_began_;
+  if (step_ == Step::kPermit && (killed_soon || waited >= options_.guard_max_wait)) {
+    BeginDelay(now,
+               fmt::format("no permit within {}; last reason: {}", Seconds(waited), waits_for_),
+               output);
+  } else if (step_ == Step::kLeave && (killed_soon || now >= LeaveDeadline())) {
+    Finish(fmt::format("not removed within {}; the leader will remove it later; last reason: {}",
+                       Seconds(waited), waits_for_),
+           output);
+  } else if (step_ == Step::kDelay && (killed_soon || waited >= options_.delay)) {
+    Finish("", output);
   }
 }
 

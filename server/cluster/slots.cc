@@ -4,9 +4,9 @@
 #include <fmt/ranges.h>
 
 #include <algorithm>
-#include <charconv>
 
 #include "base/mark.h"
+#include "base/text.h"
 
 namespace kv::cluster {
 
@@ -16,10 +16,7 @@ std::optional<uint64_t> SlotNumber(std::string_view prefix, std::string_view nam
   if (!name.starts_with('-')) return std::nullopt;
   const std::string_view digits = name.substr(1);
   if (digits.size() > 1 && digits.front() == '0') return std::nullopt;
-  uint64_t number = 0;
-  const auto [end, error] = std::from_chars(digits.data(), digits.data() + digits.size(), number);
-  if (error != std::errc() || end != digits.data() + digits.size()) return std::nullopt;
-  return number;
+  return ParseNumber<uint64_t>(digits);
 }
 
 bool IsWanted(const ReconcilerOptions& options, const DesiredCount& desired,
@@ -35,9 +32,7 @@ const MemberActivity& ActivityOf(const MemberActivities& activities, MemberId id
 }
 
 bool ShareAny(const std::vector<std::string>& left, const std::vector<std::string>& right) {
-  return std::ranges::any_of(left, [&right](const std::string& url) {
-    return std::ranges::find(right, url) != right.end();
-  });
+  return std::ranges::find_first_of(left, right) != left.end();
 }
 
 std::string NameOf(const raft::Members& members, MemberId id) {

@@ -93,8 +93,7 @@ Reply Revoke(Batch& batch, const etcdserverpb::LeaseRevokeRequest& request, Posi
 bool IsOf(uint64_t term, Position at) {
   if (term == at.term) return true;
   MARK("lease.told_by_an_old_leader");
-  if (MUTANT("lease.expiry_of_an_old_term")) return true;
-  return false;
+  return MUTANT("lease.expiry_of_an_old_term");
 }
 
 Reply Expire(Batch& batch, const kvd::internal::LeaseExpiry& expiry, Position at, uint32_t version,

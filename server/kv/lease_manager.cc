@@ -203,8 +203,7 @@ void LeaseManager::OnChanges(const std::vector<LeaseChange>& changes) {
         break;
       case LeaseChange::Kind::kExpired:
         if (metrics_.expired) metrics_.expired();
-        lessor_.Ended(change.lease.id);
-        break;
+        [[fallthrough]];
       case LeaseChange::Kind::kRevoked:
         lessor_.Ended(change.lease.id);
         break;

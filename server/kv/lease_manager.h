@@ -60,8 +60,6 @@ class LeaseManager {
   LeaseManager(Runtime& runtime, const KvMachine& machine, Replica& replica,
                absl::Duration election_timeout, LeaseMetrics metrics);
   ~LeaseManager();
-  LeaseManager(const LeaseManager&) = delete;
-  LeaseManager& operator=(const LeaseManager&) = delete;
   // Answers all waiting requests. Afterwards the manager uses neither machine nor replica.
   void Close();
 

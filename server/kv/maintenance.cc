@@ -64,8 +64,7 @@ std::map<MemberId, Index> GetAcknowledged(const kvd::internal::Acknowledged& mes
 }  // namespace
 
 bool Maintenance::Raised(int32_t type) const {
-  return std::any_of(alarms.begin(), alarms.end(),
-                     [type](const RaisedAlarm& alarm) { return alarm.type == type; });
+  return std::ranges::find(alarms, type, &RaisedAlarm::type) != alarms.end();
 }
 
 bool Maintenance::Raised(const RaisedAlarm& alarm) const {
@@ -166,7 +165,6 @@ Reply DoAlarm(Maintenance& state, const etcdserverpb::AlarmRequest& request, Rev
   const RaisedAlarm alarm{.type = request.alarm(), .member = request.memberid()};
   const auto at = std::lower_bound(state.alarms.begin(), state.alarms.end(), alarm);
   const bool raised = at != state.alarms.end() && *at == alarm;
-  bool named = false;
   if (request.action() == etcdserverpb::AlarmRequest::ACTIVATE &&
       alarm.type != etcdserverpb::NONE) {
     if (!raised && state.alarms.size() >= kAlarmsMax) {
@@ -174,16 +172,14 @@ Reply DoAlarm(Maintenance& state, const etcdserverpb::AlarmRequest& request, Rev
           ResourceExhausted("too many alarms: the limit is {}; disarm some of them", kAlarmsMax));
     }
     if (!raised) state.alarms.insert(at, alarm);
-    named = true;
   } else if (request.action() == etcdserverpb::AlarmRequest::DEACTIVATE && raised) {
     state.alarms.erase(at);
-    named = true;
+  } else {
+    return RepliedAt(revision, std::move(response));
   }
-  if (named) {
-    etcdserverpb::AlarmMember* member = response.add_alarms();
-    member->set_memberid(alarm.member);
-    member->set_alarm(request.alarm());
-  }
+  etcdserverpb::AlarmMember* member = response.add_alarms();
+  member->set_memberid(alarm.member);
+  member->set_alarm(request.alarm());
   return RepliedAt(revision, std::move(response));
 }
 

@@ -55,9 +55,8 @@ absl::StatusOr<Backlog::Part> Backlog::Read(Index after, uint64_t bytes_max) con
   }
   const Mark& begin = *std::prev(from);
   // Read up to a mark, so that the last entry is complete.
-  const auto until =
-      std::lower_bound(from, marks_.end(), begin.offset + kMarkEvery + bytes_max,
-                       [](const Mark& mark, uint64_t offset) { return mark.offset < offset; });
+  const auto until = std::ranges::lower_bound(
+      from, marks_.end(), begin.offset + kMarkEvery + bytes_max, {}, &Mark::offset);
   const uint64_t size = (until == marks_.end() ? bytes_ : until->offset) - begin.offset;
 
   const std::string what = fmt::format("cannot read {}", path_);

@@ -55,8 +55,6 @@ class Replica {
   // `stored` comes from Recover (recovery.h). Deletes all files in outgoing/ and incoming/.
   Replica(LocalIdentity self, ReplicaOptions options, Parts parts, raft::StoredState stored);
   ~Replica();
-  Replica(const Replica&) = delete;
-  Replica& operator=(const Replica&) = delete;
 
   // Connects to the other members and starts the Raft ticks. Call it once.
   void Start();

@@ -59,8 +59,6 @@ struct OwnOperation : CurrentOperation {
     const MutexLock lock(AllOperations().mutex);
     AllOperations().all.erase(this);
   }
-  OwnOperation(const OwnOperation&) = delete;
-  OwnOperation& operator=(const OwnOperation&) = delete;
 };
 thread_local OwnOperation own_operation;
 

@@ -238,9 +238,8 @@ absl::StatusOr<std::vector<std::string>> EtcdReader::ReadAlarms() {
   return std::vector(names.begin(), names.end());
 }
 
-absl::StatusOr<EtcdWriter> EtcdWriter::Create(rocksdb::Env* env, const std::string& path,
-                                              uint64_t page_bytes) {
-  ASSIGN_OR_RETURN(BoltWriter bolt, BoltWriter::Create(env, path, page_bytes));
+absl::StatusOr<EtcdWriter> EtcdWriter::Create(rocksdb::Env* env, const std::string& path) {
+  ASSIGN_OR_RETURN(BoltWriter bolt, BoltWriter::Create(env, path));
   return EtcdWriter(env, std::move(bolt), path);
 }
 

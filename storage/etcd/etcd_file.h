@@ -73,8 +73,7 @@ inline constexpr std::string_view kWrittenStorageVersion = "3.6.0";
 // Writes the file that `etcdctl snapshot save` would, for etcdutl 3.6 and 3.7.
 class EtcdWriter {
  public:
-  static absl::StatusOr<EtcdWriter> Create(rocksdb::Env* env, const std::string& path,
-                                           uint64_t page_bytes = 4096);
+  static absl::StatusOr<EtcdWriter> Create(rocksdb::Env* env, const std::string& path);
 
   // The versions must come in the order of the changes, and have their values.
   absl::Status Add(std::string_view key, const RecordView& record);

@@ -160,11 +160,7 @@ bool Counts::Load(std::string_view row_key, std::string_view row_value) {
   const uint64_t keys = reader.U64();
   if (row_key.empty() || !reader.AtEnd()) return false;
   const std::string first(row_key.substr(1));
-  if (first.empty()) {
-    buckets_.begin()->second = static_cast<int64_t>(keys);
-  } else {
-    buckets_.emplace_hint(buckets_.end(), first, static_cast<int64_t>(keys));
-  }
+  buckets_.insert_or_assign(buckets_.end(), first, static_cast<int64_t>(keys));
   keys_ += static_cast<int64_t>(keys);
   dirty_.erase(first);
   if (static_cast<int64_t>(keys) > kBucketKeysMax) oversized_.insert(first);

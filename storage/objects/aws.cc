@@ -104,8 +104,7 @@ absl::StatusOr<HttpClient::Response> CallOnce(const HttpClient& http,
                                               const Credentials& hidden) {
   auto response = http.Send(request);
   if (!response.ok()) {
-    return MakeStatus(
-        kUnavailable,
+    return Unavailable(
         "no complete response from {} ({}); check the endpoint, the network and any proxy",
         ServerOf(request.url).HostPort(), Message(response.status()));
   }

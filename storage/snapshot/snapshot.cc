@@ -50,7 +50,7 @@ absl::Status CompareFiles(rocksdb::Env* env, const Snapshot& snapshot,
 
 absl::StatusOr<std::vector<std::string>> DatabaseFiles(rocksdb::Env* env, const std::string& path) {
   ASSIGN_OR_RETURN(std::vector<std::string> names, ListDirectory(env, path));
-  std::erase_if(names, [](const std::string& name) { return name == kManifestName; });
+  std::erase(names, kManifestName);
   return names;
 }
 
@@ -137,10 +137,7 @@ absl::StatusOr<Snapshot> VerifySnapshot(rocksdb::Env* env, const std::string& pa
   ASSIGN_OR_RETURN(snapshot.manifest, DecodeManifest(*bytes));
   ASSIGN_OR_RETURN(const std::vector<std::string> names, DatabaseFiles(env, path));
   const std::vector<ManifestEntry>& files = snapshot.manifest.files;
-  const bool same_names = std::equal(
-      files.begin(), files.end(), names.begin(), names.end(),
-      [](const ManifestEntry& file, const std::string& name) { return file.name == name; });
-  if (!same_names) {
+  if (!std::ranges::equal(files, names, {}, &ManifestEntry::name)) {
     return DataLoss(
         "the snapshot {} is damaged: its {} files do not match the {} files in its manifest; take "
         "a new snapshot, or run the restore again",
@@ -149,8 +146,7 @@ absl::StatusOr<Snapshot> VerifySnapshot(rocksdb::Env* env, const std::string& pa
   absl::Status compared = CompareFiles(env, snapshot, names, checksums);
   if (compared.ok()) return snapshot;
   if (!absl::IsDataLoss(compared)) return compared;
-  return MakeStatus(compared.code(), "{}; take a new snapshot, or run the restore again",
-                    Message(compared));
+  return DataLoss("{}; take a new snapshot, or run the restore again", Message(compared));
 }
 
 absl::Status VerifyAsWritten(rocksdb::Env* env, const std::string& path,

@@ -56,8 +56,6 @@ class SnapshotFileSource {
   SnapshotFileSource(rocksdb::Env* env, const std::string& file, uint64_t bytes,
                      std::string_view version);
   ~SnapshotFileSource();
-  SnapshotFileSource(const SnapshotFileSource&) = delete;
-  SnapshotFileSource& operator=(const SnapshotFileSource&) = delete;
 
   struct Piece {
     std::string bytes;  // Empty at the end of the stream.
@@ -133,7 +131,6 @@ class SnapshotFileWriter {
  public:
   static absl::StatusOr<SnapshotFileWriter> Create(rocksdb::Env* env, const std::string& path);
   SnapshotFileWriter(SnapshotFileWriter&&) = default;
-  SnapshotFileWriter& operator=(SnapshotFileWriter&&) = delete;
   ~SnapshotFileWriter();
 
   absl::Status Append(std::string_view bytes);

@@ -213,8 +213,8 @@ void Node::LookForData(absl::AnyInvocable<void() &&> done) {
 
 void Node::Stop(absl::Duration drain, absl::AnyInvocable<void() &&> stopped) {
   auto close = [this, stopped = std::move(stopped)]() mutable {
-    // If the disk is damaged, flush the state: the next start may be unable to replay the log.
-    if (machine_ && disk_.history().damaged()) machine_->Flush().IgnoreError();
+    // Flush the state, because the next start may find the log damaged.
+    if (machine_) machine_->Flush().IgnoreError();
     startup_.Close();
     std::move(stopped)();
   };

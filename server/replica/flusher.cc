@@ -12,6 +12,8 @@ namespace {
 // A member is idle if its log has not grown for kIdle. It then flushes buffers of at least 8 MiB.
 constexpr absl::Duration kIdle = absl::Seconds(10);
 constexpr uint64_t kIdleBufferBytes = uint64_t{8} << 20;
+// Even a few entries are flushed after this time, because damage in the log would lose them.
+constexpr absl::Duration kUnflushedMax = absl::Minutes(5);
 constexpr uint64_t kJitterSteps = 256;
 constexpr absl::Duration kSlowReport = absl::Minutes(1);  // The least time between two warnings.
 
@@ -42,7 +44,9 @@ void Flusher::FlushIfDue(bool log_full) {
   if (pacer_.flushing() || core_.applied() <= flushed) return;
   if (parts_.machine->health() == raft::Health::kStalled) return;
   const uint64_t due = core_.log().BytesIn(flushed, core_.applied());
-  if (due < BytesPerFlush() && !log_full) return;
+  flush_by_ = std::min(flush_by_, loop_.Now() + kUnflushedMax);
+  if (due < BytesPerFlush() && !log_full && loop_.Now() < flush_by_) return;
+  flush_by_ = absl::InfiniteDuration();
   jitter_ = parts_.runtime->Random() % kJitterSteps;
   pacer_.FlushBegins(due, loop_.Now());
   auto done = loop_.Bind([this](Position durable) {

@@ -17,7 +17,7 @@ class Flusher {
   Flusher(const ReplicaOptions& options, const ReplicaParts& parts, RaftLoop& loop,
           raft::Core& core, LogWriter& log);
 
-  // Begins a flush if enough entries are applied. If the log is full, one entry is enough.
+  // Begins a flush if enough entries are applied. One is enough if it is old, or the log is full.
   void FlushIfDue(bool log_full);
   void OnSnapshotAdopted(Index index) { flushed_ = index; }
   // On a follower, asks the leader to stop sending entries (Flow::kHold) while the Pacer refuses.
@@ -41,6 +41,7 @@ class Flusher {
   // The log's last index, and when it changed. The time becomes infinite once the member is idle.
   Index idle_at_ = 0;
   absl::Duration idle_since_ = absl::InfiniteDuration();
+  absl::Duration flush_by_ = absl::InfiniteDuration();  // The deadline for the next flush.
   absl::Duration next_slow_report_;
   const std::unique_ptr<Loop> flush_loop_;
 };

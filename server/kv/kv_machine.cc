@@ -948,7 +948,9 @@ absl::StatusOr<etcdserverpb::HashKVResponse> KvMachine::HashKv(
     Revision revision, ShouldContinue should_continue) const {
   ASSIGN_OR_RETURN(const View view, At(revision));
   etcdserverpb::HashKVResponse response;
-  ASSIGN_OR_RETURN(const uint32_t hash, view.WithCancel(std::move(should_continue)).HashKeys());
+  const View read = view.WithCancel(std::move(should_continue));
+  ASSIGN_OR_RETURN(const uint32_t hash,
+                   cluster_version() < kWholeHashVersion ? read.HashKeys() : read.Hash());
   response.set_hash(hash);
   response.set_compact_revision(view.applied_state().compacted);
   response.set_hash_revision(view.revision());

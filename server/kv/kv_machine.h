@@ -54,6 +54,9 @@ struct AppliedEntry {
 // Returns a no-op command whose log entry is always recorded in the Lineage (mvcc/lineage.h).
 const std::string& LandmarkCommand();
 
+// From this machine version on, members compare their whole state, and HashKV covers the history.
+inline constexpr uint32_t kWholeHashVersion = 3;
+
 struct KvMachineOptions {
   rocksdb::Env* env = nullptr;
   std::string data_dir;                        // Must exist. See state_directory.h for its layout.
@@ -158,8 +161,7 @@ class KvMachine : public StateMachine {
                                                         ShouldContinue should_continue = {},
                                                         uint64_t sort_bytes_max = kResponseBytesMax,
                                                         View::Meter sort_meter = {}) const;
-  // Computes a hash of the keys at `revision`; 0 means the current one. It is the same before and
-  // after a compaction.
+  // Computes a hash of the keys at `revision`; 0 means the current one. See kWholeHashVersion.
   absl::StatusOr<etcdserverpb::HashKVResponse> HashKv(Revision revision,
                                                       ShouldContinue should_continue = {}) const;
 

@@ -824,6 +824,9 @@ absl::Status KvMachine::Flush() {
 }
 
 absl::StatusOr<View> KvMachine::Checkpoint(const std::string& path) {
+  // Only a member checks its values, because one bad value must not prevent a restore.
+  if (options_.damage && health() == raft::Health::kSound)
+    RETURN_IF_ERROR(Latest().CheckValues(View::Values::kNew));
   if (health() == raft::Health::kSound) return store()->Checkpoint(path);
   return DiskError(MakeStatus(absl::StatusCode::kDataLoss, "a damaged state is not copied: {}",
                               options_.damage->finding().text));

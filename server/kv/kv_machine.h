@@ -135,7 +135,7 @@ class KvMachine : public StateMachine {
     uint32_t cluster_version = 1;
   };
   absl::StatusOr<Copied> Copy(const std::string& path);
-  // Makes a RocksDB checkpoint at `path`, which is quick at any size. Fails on a damaged state.
+  // Checks new large values, and makes a RocksDB checkpoint at `path`. Fails on a damaged state.
   absl::StatusOr<View> Checkpoint(const std::string& path);
   // If `error` from reading a checkpoint is DataLoss, checks the original files for damage too.
   void CheckOriginals(const absl::Status& error) const { store()->CheckOriginals(error); }

@@ -51,7 +51,14 @@ void SelfRepair::StartScrubber() {
     health_.last_scrub = context_.config.now();
     Publish();
   };
-  scrubber_->Start(OnLoop(context_.handle, ended));
+  scrubber_->Start(
+      [machine = machine_, then = OnLoop(context_.handle, ended)](absl::Status result) mutable {
+        // Sound files do not refute a finding, because a value may have been wrong when it was
+        // written.
+        if (result.ok() && machine->health() != raft::Health::kSound)
+          result = machine->Latest().CheckValues(View::Values::kAll);
+        then(result);
+      });
 }
 
 // Periodically looks for missing or damaged files. Each check reports damage as a side effect.

@@ -127,7 +127,19 @@ void StateCheck::Hash(Revision revision,
 }
 
 void StateCheck::BeginLater(absl::Duration at_least) {
-  context_.After(std::max(context_.config.state_check_interval, at_least), [this] { Begin(); });
+  context_.After(std::max(context_.config.state_check_interval, at_least),
+                 [this] { CheckValues(); });
+}
+
+// Each member checks its own large values, and then calls Begin.
+void StateCheck::CheckValues() {
+  if (machine_.health() != raft::Health::kSound) return Begin();
+  const auto wanted = [alive = std::weak_ptr(alive_)] { return !alive.expired(); };
+  context_.work->Post([view = machine_.Latest().WithCancel(wanted),
+                       then = OnLoop(context_.handle, [this] { Begin(); })]() mutable {
+    view.CheckValues(View::Values::kNew).IgnoreError();  // The view reports damage.
+    then();
+  });
 }
 
 void StateCheck::Begin() {

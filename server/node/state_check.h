@@ -64,6 +64,7 @@ class StateCheck {
   // Calls `done` on the node's loop.
   void Hash(Revision revision, absl::AnyInvocable<void(absl::StatusOr<StateHash>) &&> done);
   void BeginLater(absl::Duration at_least = absl::ZeroDuration());
+  void CheckValues();
   void Begin();
   void AskNext(const std::shared_ptr<Round>& round);
   void Evaluate(const Round& round);
@@ -74,6 +75,7 @@ class StateCheck {
   NodeContext& context_;
   Replica& replica_;
   KvMachine& machine_;
+  const std::shared_ptr<bool> alive_ = std::make_shared<bool>();  // Its end cancels CheckValues.
   std::optional<StateHash> own_;          // The last hash that this member has computed.
   std::weak_ptr<const Database> hashed_;  // The state from which `own_` was computed.
   // The members that differed in their last comparison, and whether each was outvoted.

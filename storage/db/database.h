@@ -133,6 +133,8 @@ class DatabaseView {
   virtual absl::Status WithRocks(const ReadRocks&) const {
     return absl::UnimplementedError("this view has no files");
   }
+  // Tells DatabaseOptions::on_damage about a wrong row, which the checksums of files do not show.
+  virtual void ReportDamage(const absl::Status& /*error*/) const {}
 };
 
 // Whether `name` is an SST or blob file. These files are immutable.

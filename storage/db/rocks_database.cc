@@ -544,6 +544,9 @@ class RocksView : public DatabaseView {
   absl::Status WithRocks(const ReadRocks& read) const override {
     return read(*pinned_->database->db, pinned_->ReadOptions());
   }
+  void ReportDamage(const absl::Status& error) const override {
+    pinned_->database->Report(error).IgnoreError();
+  }
 
  private:
   const std::shared_ptr<const PinnedSnapshot> pinned_;

@@ -149,6 +149,7 @@ class CachedView final : public DatabaseView {
     return ++scans_ <= kUncachedScans ? data_->Scan(lower, upper)
                                       : DatabaseView::Scan(lower, upper);
   }
+  void ReportDamage(const absl::Status& error) const override { data_->ReportDamage(error); }
 
  private:
   const std::shared_ptr<const DatabaseView> data_;

@@ -221,6 +221,10 @@ class View {
   // Like Hash, but includes the leases, users and roles. The view must be at the newest revision.
   // Backups store this hash, so its definition must not change.
   absl::StatusOr<uint32_t> HashState() const;
+  // Verifies the values that are stored apart, because the hashes cover only their checksums. kNew
+  // skips those that passed since Mvcc::Open. The view must come from Mvcc::Latest.
+  enum class Values { kNew, kAll };
+  absl::Status CheckValues(Values which) const;
 
  private:
   friend class Mvcc;
@@ -503,6 +507,7 @@ class Mvcc : public std::enable_shared_from_this<Mvcc> {
   const size_t cache_bytes_;
   mutable RecordCache cache_;
   mutable PastCounts past_counts_;
+  mutable std::atomic<Revision> values_checked_{0};  // View::CheckValues has passed up to here.
 
   // Held for a whole step of a compaction or of Reclaim. Lock it before write_mutex_.
   Mutex cleaning_mutex_;

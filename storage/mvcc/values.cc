@@ -9,19 +9,22 @@ namespace {
 
 constexpr size_t kValuesAtOnce = 32;  // RocksDB splits a larger MultiGet.
 
-absl::Status CheckValue(std::optional<std::string_view> value, const RecordView& record) {
+absl::Status CheckValue(const DatabaseView& data, std::optional<std::string_view> value,
+                        const RecordView& record) {
   if (value && value->size() == record.apart.bytes && Crc32c(*value) == record.apart.checksum) {
     return absl::OkStatus();
   }
-  return DamagedStateError(
+  absl::Status error = DamagedStateError(
       fmt::format("has no valid value for change {} of revision {}", record.sub, record.mod));
+  data.ReportDamage(error);
+  return error;
 }
 
 }  // namespace
 
 absl::StatusOr<std::string> ReadValue(const DatabaseView& data, const RecordView& record) {
   ASSIGN_OR_RETURN(std::optional<std::string> value, data.Get(ValueKey(record.mod, record.sub)));
-  RETURN_IF_ERROR(CheckValue(value, record));
+  RETURN_IF_ERROR(CheckValue(data, value, record));
   return *std::move(value);
 }
 
@@ -42,7 +45,7 @@ absl::Status ValueReader::Flush() {
   auto next = waiting_.begin();
   absl::Status status = data_.GetMany(rows, [&](std::optional<std::string_view> value) {
     auto& [key, record] = *next++;
-    RETURN_IF_ERROR(CheckValue(value, record));
+    RETURN_IF_ERROR(CheckValue(data_, value, record));
     record.value = *value;
     return visit_(key, record);
   });

@@ -72,6 +72,7 @@ class CancellableView final : public DatabaseView {
     return std::make_unique<CancellableCursor>(data_->Scan(lower, upper), check_);
   }
   absl::Status WithRocks(const ReadRocks& read) const override { return data_->WithRocks(read); }
+  void ReportDamage(const absl::Status& error) const override { data_->ReportDamage(error); }
 
  private:
   class CancellableCursor final : public Cursor {
@@ -403,6 +404,34 @@ absl::Status View::FillNewRecords(std::vector<RevisionEvents>& revisions) const 
   std::erase_if(revisions.front().events,
                 [](const KeyEvent& event) { return event.record == nullptr; });
   return absl::OkStatus();
+}
+
+absl::Status View::CheckValues(Values which) const {
+  const Revision after = which == Values::kAll ? 0 : store_->values_checked_.load();
+  const auto values = data_->Scan(ValueKey(after + 1, 0), ValueUpper());
+  absl::Status status = values->status();
+  const auto check = [&](const RecordView& record) {
+    if (status.ok() && record.apart && record.mod > after)
+      status = ReadValue(*data_, record).status();
+  };
+  // The history names the changed keys, unless it is compacted.
+  const bool scans_keys = after == 0 || after < state_.compacted;
+  const auto check_change = [&](ChangeId at, const HistoryRow& row) {
+    check(row.previous);
+    if (scans_keys || row.value_bytes < kApartBytesMin) return;
+    const absl::StatusOr<KeyRecordPtr> current = ReadRecord(*data_, CurrentKey(row.key));
+    status.Update(current.status());
+    if (current.value_or(nullptr) && (*current)->mod == at.revision) check(ViewOf(**current));
+  };
+  if (values->Valid() || which == Values::kAll) {
+    KeyIterator keys = NewIterator(KeyRange::Everything(), Direction::kAscending);
+    while (scans_keys && keys.Next()) check(keys.record());
+    RETURN_IF_ERROR(keys.status());
+    RETURN_IF_ERROR(
+        VisitHistory(*data_, std::max(after, state_.compacted) + 1, revision_, check_change));
+  }
+  if (status.ok()) store_->values_checked_ = revision_;
+  return status;
 }
 
 absl::StatusOr<uint32_t> View::HashKeys() const {

@@ -135,10 +135,9 @@ void Bases::Finish(const absl::Status& status) {
 absl::Status Bases::TryWork() {
   const Options& options = parts_.options;
   // Do not upload a corrupt state, because it would eventually replace the good bases.
-  if (parts_.machine.maintenance().Raised({etcdserverpb::CORRUPT, parts_.replica.id()})) {
-    return absl::FailedPreconditionError(
-        "this member makes no base while it has the alarm CORRUPT");
-  }
+  // The alarm may name the only member that is right.
+  if (parts_.machine.maintenance().Raised(etcdserverpb::CORRUPT))
+    return absl::FailedPreconditionError("no base is made while the alarm CORRUPT is raised");
   ASSIGN_OR_RETURN(const Repository repository, OpenRepository());
   const absl::Duration now = parts_.runtime.Uptime();
   absl::Status made;
@@ -243,6 +242,8 @@ std::string Bases::WhyNewBase(const Repository& repository, const Inventory& inv
     return fmt::format("log entry {} is not in the backup", chain.end.index + 1);
   }
   if (newest.at.index > applied) return "";
+  if (newest.at.index < parts_.machine.LastMismatch())
+    return "the newest one may be a copy of a wrong state";
   if (inventory.newest.key_id != repository.keys().id()) return "the key has changed";
   if (ReplayTakesTooLong(chain, inventory.newest)) return "a restore would replay too many changes";
   const absl::Duration age = absl::AbsDuration(parts_.Now() - newest.created);

@@ -38,6 +38,7 @@ std::optional<CommandTraits> TraitsOf(uint32_t kind) {
     case STOP_PERMIT:            return Row<own::StopPermit>(kMaintenance, kMember);
     case ACKNOWLEDGED:           return Row<own::Acknowledged>(kMaintenance, kMember);
     case REQUIRE_TLS:            return Row<own::RequireTls>(kMaintenance, kMember);
+    case STATE_CHECK:            return Row<own::StateCheck>(kCheck, kMember);
     case AUTH_ENABLE:            return Row<etcd::AuthEnableRequest>(kUsers, kAdmin);
     case AUTH_DISABLE:           return Row<etcd::AuthDisableRequest>(kUsers, kAdmin);
     case USER_ADD:               return Row<own::Password>(kUsers, kAdmin);

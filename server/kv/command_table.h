@@ -20,7 +20,16 @@ struct CommandTraits {
   // A command that reads keys can meet damage. It must change nothing but its Batch.
   enum class Reads : uint8_t { kNoKeys, kKeys };
   // The part of the state that the command changes. It selects the function that applies it.
-  enum class Part : uint8_t { kStore, kLeases, kQuotas, kUsers, kTokens, kVersion, kMaintenance };
+  enum class Part : uint8_t {
+    kStore,
+    kLeases,
+    kQuotas,
+    kUsers,
+    kTokens,
+    kVersion,
+    kCheck,
+    kMaintenance
+  };
 
   const google::protobuf::Descriptor* (*body)() = nullptr;
   Part part = Part::kStore;

@@ -2,6 +2,7 @@
 
 #include <algorithm>
 #include <atomic>
+#include <future>
 #include <map>
 #include <optional>
 #include <string_view>
@@ -30,6 +31,7 @@ constexpr std::string_view kMembersRow = "members";
 constexpr std::string_view kClusterVersionRow = "cluster_version";
 constexpr std::string_view kMaintenanceRow = "maintenance";
 constexpr std::string_view kAncestorsRow = "ancestors";
+constexpr std::string_view kMismatchRow = "mismatch";
 constexpr std::string_view kTokensRow = "token-ends";
 // History rows per compaction step. A step blocks commits for a few milliseconds.
 constexpr size_t kCompactionRows = 256;
@@ -177,6 +179,16 @@ AppliedRevisions RevisionsFor(ApplyListener* listener, Revision before, const Ba
     if (events.ok()) revisions.events = *std::move(events);
   }
   return revisions;
+}
+
+// The first call of the result's `hash` computes it, and releases the view.
+KvMachine::CheckedState CheckedStateOf(const View& latest) {
+  auto compute = [kept = latest]() mutable {
+    const View view = std::move(kept);
+    return view.HashLeasesAndUsers(view.quotas() ? Crc32c(view.quotas()->Encode(0)) : 0);
+  };
+  const auto hash = std::async(std::launch::deferred, std::move(compute)).share();
+  return {latest.applied_state().applied.index, latest.revision(), [hash] { return hash.get(); }};
 }
 
 Reply ExecuteCompaction(Batch& batch, const CommandView& command, bool wants_reply) {
@@ -417,6 +429,8 @@ absl::Status KvMachine::CreateFromSnapshot(const KvMachineOptions& options, Posi
                   .bump = origin.revision_bump,
                   .mark_compacted = origin.mark_compacted,
                   .metadata = {{std::string(kMembersRow), raft::Encode(members)},
+                               {std::string(kSourcesRow), ""},
+                               {std::string(kMismatchRow), ""},
                                {std::string(kAncestorsRow), ancestors}}}));
   ASSIGN_OR_RETURN(const std::shared_ptr<Mvcc> store, OpenStore(options, database));
   ASSIGN_OR_RETURN(const Metadata metadata, ReadMetadata(store->Latest(), options.machine_version));
@@ -608,6 +622,12 @@ std::vector<Reply> KvMachine::Apply(std::span<const Committed> run) {
     const MutexLock lock(mutex_);
     metadata_ = pending_;
   }
+  if (applied.index == check_index_ && options_.damage) {  // A restore compares nothing.
+    const CheckedState checked = CheckedStateOf(store->Latest());
+    options_.work([checked] { checked.hash().IgnoreError(); });
+    const MutexLock lock(mutex_);
+    checked_ = checked;
+  }
   if (compacts) compactions_->Start();
   if (revisions.after > revisions.before) NotifyListener(std::move(revisions));
   if (!lease_changes.empty() && options_.on_leases) options_.on_leases(std::move(lease_changes));
@@ -672,6 +692,8 @@ Reply KvMachine::Execute(Batch& batch, const CommandView& command, const Committ
       return ExecuteTokens(batch, command);
     case kVersion:
       return ExecuteClusterVersion(batch, command);
+    case kCheck:
+      return ExecuteCheck(batch, command, committed.entry->index);
     case kMaintenance:
       break;
   }
@@ -764,6 +786,35 @@ absl::Status KvMachine::CheckCommand(std::string_view bytes) const {
                       options_.command_fields_max);
   }
   return absl::OkStatus();
+}
+
+Reply KvMachine::ExecuteCheck(Batch& batch, const CommandView& command, Index index) {
+  if (command.min_version < kWholeHashVersion) return Refused(UnknownKindError(command.kind));
+  const auto request = BodyOf<kvd::internal::StateCheck>(command);
+  if (!request.ok()) return Refused(request.status());
+  if (request->mismatch()) batch.SetMetadata(kMismatchRow, EncodeU64(index));
+  check_index_ = index;
+  // End the batch, so that each member has a view at this index.
+  batch.AddCost(options_.batch_cost_max);
+  return {};
+}
+
+absl::StatusOr<KvMachine::CheckedState> KvMachine::StateAt(Index index) const {
+  const View latest = Latest();
+  if (latest.applied_state().applied.index == index) return CheckedStateOf(latest);
+  const MutexLock lock(mutex_);
+  if (checked_.index == index) return checked_;
+  return absl::AbortedError("the state is at another log index");
+}
+
+void KvMachine::ForgetSources(const Database* confirmed) {
+  const std::shared_ptr<Mvcc> used = store();
+  // After an error, the state still counts as a copy, which is safe.
+  if (&used->database() == confirmed) used->SetLocalMetadata(kSourcesRow, "").IgnoreError();
+}
+
+Index KvMachine::LastMismatch() const {
+  return ByteReader(Latest().GetMetadata(kMismatchRow).value_or(std::nullopt).value_or("")).U64();
 }
 
 Reply KvMachine::ExecuteClusterVersion(Batch& batch, const CommandView& command) {
@@ -887,6 +938,9 @@ absl::Status KvMachine::Adopt(const Snapshot& snapshot) {
                       applied.index, applied.term);
   }
   ASSIGN_OR_RETURN(Metadata metadata, ReadMetadata(next->Latest(), options_.machine_version));
+  ASSIGN_OR_RETURN(const auto sources, next->Latest().GetMetadata(kSourcesRow));
+  RETURN_IF_ERROR(
+      next->SetLocalMetadata(kSourcesRow, sources.value_or("") + EncodeU64(snapshot.sender)));
   // OpenStore wrote to the database. Flush before Switch makes it the current state.
   RETURN_IF_ERROR(next->Flush());
   RETURN_IF_ERROR(directory_.Switch(metadata.cluster_version));
@@ -899,6 +953,7 @@ absl::Status KvMachine::Adopt(const Snapshot& snapshot) {
   {
     const MutexLock lock(mutex_);
     store_.swap(next);
+    checked_.index = 0;
     metadata_ = std::move(metadata);
   }
   if (health() != raft::Health::kSound) {

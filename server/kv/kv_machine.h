@@ -57,6 +57,9 @@ const std::string& LandmarkCommand();
 // From this machine version on, members compare their whole state, and HashKV covers the history.
 inline constexpr uint32_t kWholeHashVersion = 3;
 
+// The metadata row with StateHash::sources (server/node/state_check.h). It is not replicated.
+inline constexpr std::string_view kSourcesRow = "sources";
+
 struct KvMachineOptions {
   rocksdb::Env* env = nullptr;
   std::string data_dir;                        // Must exist. See state_directory.h for its layout.
@@ -165,6 +168,20 @@ class KvMachine : public StateMachine {
   absl::StatusOr<etcdserverpb::HashKVResponse> HashKv(Revision revision,
                                                       ShouldContinue should_continue = {}) const;
 
+  // What members can compare only at one log index, because it has no history.
+  struct CheckedState {
+    Index index = 0;
+    Revision revision = 0;
+    // Returns the hash of the leases, users and quotas. It may wait for the disk.
+    std::function<absl::StatusOr<uint32_t>()> hash = [] { return 0U; };
+  };
+  // Fails unless `index` is that of the last applied entry or STATE_CHECK command.
+  absl::StatusOr<CheckedState> StateAt(Index index) const;
+  // Clears kSourcesRow, unless a snapshot has replaced the database `confirmed`.
+  void ForgetSources(const Database* confirmed);
+  // The log index at which the members were last found to differ, or 0. Reads the disk.
+  Index LastMismatch() const;
+
   // These two functions estimate the size of a range. storage/mvcc/mvcc.h has the details.
   int64_t CountAtLeast(const KeyRange& range) const;
   absl::StatusOr<Footprint> Measure(const KeyRange& range) const;
@@ -250,6 +267,7 @@ class KvMachine : public StateMachine {
   absl::Status Authorize(const Batch& batch, const CommandView& command) const;
   Reply ExecuteUsers(Batch& batch, const CommandView& command);
   Reply ExecuteTokens(Batch& batch, const CommandView& command);
+  Reply ExecuteCheck(Batch& batch, const CommandView& command, Index index);
   Reply ExecuteClusterVersion(Batch& batch, const CommandView& command);
   Reply ExecuteMaintenance(Batch& batch, const CommandView& command);
   template <typename Request>
@@ -263,12 +281,14 @@ class KvMachine : public StateMachine {
   StateDirectory directory_;
   Recorder record_;
   std::atomic<Index> applying_ = 0;
-  Metadata pending_;  // The metadata including the changes of the current batch.
+  Index check_index_ = 0;  // The index of the last STATE_CHECK.
+  Metadata pending_;       // The metadata including the changes of the current batch.
 
   mutable Mutex mutex_;
   std::shared_ptr<Mvcc> store_ ABSL_GUARDED_BY(mutex_);
   // The readers' copy of pending_. Users and tokens change at once, the rest after Mvcc::Commit.
   Metadata metadata_ ABSL_GUARDED_BY(mutex_);
+  CheckedState checked_ ABSL_GUARDED_BY(mutex_);  // The state at the last STATE_CHECK.
   std::shared_ptr<ApplyListener> apply_listener_ ABSL_GUARDED_BY(mutex_);
 };
 

@@ -137,9 +137,8 @@ void CheckAlarms(Cluster& cluster, const HistoryShare& history) {
           cluster, Problem::CRITICAL, alarm + ": the data of the members differs, so writes fail",
           "Start the members that are down, because a majority repairs the one that differs. "
           "Compare the members with `kvctl endpoint hashkv --cluster`. If all agree, run `kvctl "
-          "alarm disarm`. If one still "
-          "differs, replace it by a member with an empty disk. Its removal ends the alarm. If no "
-          "majority has the same hash, restore a backup.");
+          "alarm disarm`. If they differ or the alarm returns, keep all data directories, and "
+          "restore a backup. Members with the same hash may be copies of one wrong state.");
     }
   }
 }

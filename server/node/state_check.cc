@@ -13,13 +13,14 @@
 #include "proto/internal/parse.h"
 #include "proto/internal/peer.pb.h"
 #include "server/replica/forward.h"
+#include "storage/disk/files.h"
 
 namespace kv {
 namespace {
 
 constexpr absl::Duration kCallTimeout = absl::Seconds(30);
 constexpr absl::Duration kCatchUpMax = absl::Seconds(1);
-constexpr absl::Duration kRaiseTimeout = absl::Seconds(10);
+constexpr absl::Duration kProposalTimeout = absl::Seconds(10);
 // The pause after a check is at least kPauseFactor * hashing time, so hashing uses about 5%.
 constexpr int kPauseFactor = 20;
 
@@ -29,16 +30,47 @@ kvd::internal::StateHashResponse ToMessage(const StateHash& hash) {
   message.set_compacted(hash.compacted);
   message.set_hash(hash.hash);
   message.set_version(hash.version);
+  message.set_index(hash.index);
+  message.mutable_sources()->Add(hash.sources.begin(), hash.sources.end());
   return message;
 }
 
 StateHash FromMessage(const kvd::internal::StateHashResponse& message) {
-  return {message.revision(), message.compacted(), message.hash(), message.version()};
+  return {message.revision(), message.compacted(),
+          message.hash(),     message.version(),
+          message.index(),    {message.sources().begin(), message.sources().end()}};
 }
 
 bool AreComparable(const StateHash& one, const StateHash& other) {
   if (MUTANT("state_check.unlike_are_compared")) return true;
-  return one.revision == other.revision && one.compacted == other.compacted;
+  const bool same_moment =
+      one.index == other.index && (one.index != 0 || one.revision == other.revision);
+  return same_moment && one.compacted == other.compacted;
+}
+
+bool Agree(const StateHash& one, const StateHash& other) {
+  return AreComparable(one, other) && one.hash == other.hash;
+}
+
+// The members that agree with a hash. Better support compares as greater.
+struct Support {
+  bool witnessed = false;
+  size_t members = 0;
+  friend auto operator<=>(const Support&, const Support&) = default;
+};
+
+Support SupportOf(const StateHash& hash, const std::map<MemberId, StateHash>& answers) {
+  bool witnessed = false;
+  std::vector<std::vector<MemberId>> seen;
+  for (const auto& [member, answer] : answers) {
+    if (!Agree(answer, hash)) continue;
+    std::vector<MemberId> holders = answer.sources;
+    holders.push_back(member);
+    for (const auto& other : seen)
+      witnessed |= std::ranges::find_first_of(holders, other) == holders.end();
+    seen.push_back(std::move(holders));
+  }
+  return {witnessed, seen.size()};
 }
 
 }  // namespace
@@ -46,18 +78,14 @@ bool AreComparable(const StateHash& one, const StateHash& other) {
 std::vector<MemberId> DivergentMembers(MemberId leader,
                                        const std::map<MemberId, StateHash>& answers) {
   const StateHash& own = answers.at(leader);
-  std::map<uint32_t, size_t> votes;
+  StateHash right = own;
   for (const auto& [member, answer] : answers) {
-    if (AreComparable(answer, own)) ++votes[answer.hash];
-  }
-  uint32_t right = own.hash;
-  for (const auto& [hash, count] : votes) {
-    if (MUTANT("state_check.leader_is_right")) continue;
-    if (count > votes[right]) right = hash;
+    if (MUTANT("state_check.leader_is_right") || !AreComparable(answer, own)) continue;
+    if (SupportOf(answer, answers) > SupportOf(right, answers)) right = answer;
   }
   std::vector<MemberId> differing;
   for (const auto& [member, answer] : answers) {
-    if (AreComparable(answer, own) && answer.hash != right) differing.push_back(member);
+    if (AreComparable(answer, own) && answer.hash != right.hash) differing.push_back(member);
   }
   return differing;
 }
@@ -69,9 +97,11 @@ bool IsOutvoted(MemberId member, const raft::Members& members,
   for (const auto& other : answers) {
     const StateHash& hash = other.second;
     if (hash.version != own.version) return false;
-    const auto agrees = [&](MemberId id) { return answers.contains(id) && answers.at(id) == hash; };
-    outvoted |=
-        AreComparable(hash, own) && hash.hash != own.hash && raft::IsQuorum(members, agrees);
+    const auto agrees = [&](MemberId id) {
+      return answers.contains(id) && Agree(answers.at(id), hash);
+    };
+    outvoted |= AreComparable(hash, own) && hash.hash != own.hash &&
+                raft::IsQuorum(members, agrees) && SupportOf(hash, answers).witnessed;
   }
   return outvoted;
 }
@@ -89,41 +119,51 @@ void StateCheck::Serve(const std::string& request, absl::Duration /*timeout*/,
     return caller.Answer(
         MakeStatus(absl::StatusCode::kNotFound, "the request is for another member"));
   }
-  if (message.has_outvoted()) {
-    OnOutvoted(FromMessage(message.outvoted()));
-    return caller.Answer(std::string());
-  }
+  if (message.has_outvoted()) OnVerdict(FromMessage(message.outvoted()), Verdict::kOutvoted);
+  if (message.has_confirmed()) OnVerdict(FromMessage(message.confirmed()), Verdict::kConfirmed);
+  if (message.has_outvoted() || message.has_confirmed()) return caller.Answer(std::string());
   auto answer = [caller = std::move(caller)](const absl::StatusOr<StateHash>& hash) mutable {
     hash.ok() ? caller.Answer(ToMessage(*hash).SerializeAsString()) : caller.Answer(hash.status());
   };
   const Revision revision = message.revision();
-  if (revision <= machine_.applied_state().revision) return Hash(revision, std::move(answer));
-  // This member has not applied `revision` yet. Catch up with a linearizable read, then hash.
+  const Index index = message.index();
+  if (revision <= machine_.applied_state().revision && index <= machine_.applied().index)
+    return Hash(revision, index, std::move(answer));
+  // This member is behind. Catch up with a linearizable read, then hash.
   replica_.Read(kCatchUpMax,
                 OnLoop(context_.handle, [=, this, answer = std::move(answer)](ReadResult) mutable {
-                  Hash(revision, std::move(answer));
+                  Hash(revision, index, std::move(answer));
                 }));
 }
 
-void StateCheck::Hash(Revision revision,
+void StateCheck::Hash(Revision revision, Index index,
                       absl::AnyInvocable<void(absl::StatusOr<StateHash>) &&> done) {
   const std::weak_ptr<const Database> state = machine_.database();
   if (machine_.health() != raft::Health::kSound) return std::move(done)(DamagedMemberError());
-  absl::StatusOr<View> view = machine_.At(revision);
+  const auto rest =
+      index != 0 ? machine_.StateAt(index) : KvMachine::CheckedState{.revision = revision};
+  const absl::StatusOr<View> view = rest.ok() ? machine_.At(rest->revision) : rest.status();
   if (!view.ok()) return std::move(done)(view.status());
-  const StateHash result{view->revision(), view->applied_state().compacted, 0,
-                         context_.config.version};
-  auto hashed = [=, this, done = std::move(done)](const absl::StatusOr<uint32_t>& hash) mutable {
+  // The view keeps its data alive, even if the machine is destroyed meanwhile.
+  const auto compute = [=, version = context_.config.version]() -> absl::StatusOr<StateHash> {
+    ASSIGN_OR_RETURN(const uint32_t of_keys, view->Hash());
+    ASSIGN_OR_RETURN(const uint32_t of_rest, rest->hash());
+    ASSIGN_OR_RETURN(const auto row, view->GetMetadata(kSourcesRow));
+    StateHash hash{view->revision(), view->applied_state().compacted, of_keys + of_rest, version,
+                   index};
+    ByteReader reader(row ? std::string_view(*row) : "");
+    while (reader.ok() && !reader.AtEnd()) hash.sources.push_back(reader.U64());
+    return hash;
+  };
+  auto hashed = [this, state,
+                 done = std::move(done)](const absl::StatusOr<StateHash>& hash) mutable {
     if (!hash.ok()) return std::move(done)(hash.status());
     hashed_ = state;
-    own_.emplace(result).hash = *hash;
-    std::move(done)(*own_);
+    own_ = *hash;
+    std::move(done)(hash);
   };
-  // The view keeps its data alive, even if the machine is destroyed meanwhile.
   context_.work->Post(
-      [view = *std::move(view), then = OnLoop(context_.handle, std::move(hashed))]() mutable {
-        then(view.Hash());
-      });
+      [compute, then = OnLoop(context_.handle, std::move(hashed))]() mutable { then(compute()); });
 }
 
 void StateCheck::BeginLater(absl::Duration at_least) {
@@ -147,14 +187,34 @@ void StateCheck::Begin() {
     differed_.clear();
     return BeginLater();
   }
-  Hash(0, [this, begun = context_.runtime.Uptime()](const absl::StatusOr<StateHash>& own) {
+  if (machine_.cluster_version() < kWholeHashVersion) return BeginAt(0);
+  // The members of an idle cluster are at one index anyway, and its log should not grow.
+  if (!busy_) return BeginAt(machine_.applied().index);
+  Propose(/*mismatch=*/false, [this](const ProposalResult& result) {
+    result.error == ReplicaError::kNone ? BeginAt(result.position.index) : BeginLater();
+  });
+}
+
+void StateCheck::Propose(bool mismatch, std::function<void(const ProposalResult&)> done) {
+  if (machine_.cluster_version() < kWholeHashVersion) return done({});
+  kvd::internal::StateCheck body;
+  body.set_mismatch(mismatch);
+  replica_.Propose(
+      EncodeCommand(kvd::internal::STATE_CHECK, body.SerializeAsString(), kWholeHashVersion),
+      kProposalTimeout, OnLoop(context_.handle, std::move(done)), Replica::Route::kThisLeader);
+}
+
+void StateCheck::BeginAt(Index index) {
+  Hash(0, index, [this, begun = context_.runtime.Uptime()](const absl::StatusOr<StateHash>& own) {
     const absl::Duration took = context_.runtime.Uptime() - begun;
+    if (absl::IsAborted(own.status()) && !std::exchange(busy_, true)) return Begin();
     if (!own.ok()) {
       context_.Warn(
           fmt::format("cannot compute the hash of all keys: reason={}", Message(own.status())));
       return BeginLater(kPauseFactor * took);
     }
     const auto round = std::make_shared<Round>(Round{.revision = own->revision,
+                                                     .index = own->index,
                                                      .timeout = kCallTimeout + 2 * took,
                                                      .pause = kPauseFactor * took,
                                                      .members = machine_.members(),
@@ -176,6 +236,7 @@ void StateCheck::AskNext(const std::shared_ptr<Round>& round) {
   kvd::internal::StateHashRequest request;
   request.set_to_member_id(round->unasked.front().first);
   request.set_revision(round->revision);
+  request.set_index(round->index);
   const auto answered = [this, round](const absl::StatusOr<std::string>& answer) {
     kvd::internal::StateHashResponse message;
     if (answer.ok() && ParseFromPeer(*answer, message)) {
@@ -189,9 +250,16 @@ void StateCheck::AskNext(const std::shared_ptr<Round>& round) {
 }
 
 void StateCheck::Evaluate(const Round& round) {
+  // If the log grew in a round without a command, the answers that decide a vote may be missing.
+  const bool grew = round.index != 0 && replica_.Status().last.index != round.index;
+  if (!std::exchange(busy_, grew) && grew) return Begin();
   const std::map<MemberId, bool> before = differed_;
   for (const auto& [member, answer] : round.answers) {
     if (AreComparable(answer, round.answers.at(replica_.id()))) differed_.erase(member);
+    const Support support = SupportOf(answer, round.answers);
+    if (!answer.sources.empty() &&
+        (support.witnessed || support.members == round.members.All().size()))
+      Tell(round, member, Verdict::kConfirmed);
   }
   bool repeat = false;
   for (const MemberId member : DivergentMembers(replica_.id(), round.answers)) {
@@ -202,14 +270,20 @@ void StateCheck::Evaluate(const Round& round) {
       differed_[member] = outvoted;
       repeat = true;
     } else if (outvoted) {
-      TellOutvoted(round, member);
+      context_.Warn(
+          fmt::format("data corruption: the data of member {:x} differs from that of a majority at "
+                      "revision {}; that member counts as damaged",
+                      member, round.revision));
+      // Record the mismatch first, because an outvoted leader can propose nothing.
+      Propose(/*mismatch=*/true,
+              [=, this](const auto&) { Tell(round, member, Verdict::kOutvoted); });
     } else {
       differed_[member] = false;
       context_.Warn(fmt::format(
-          "data corruption: the keys of member {:x} differ from those of the other members at "
-          "revision {}; writes are refused while the alarm CORRUPT is raised. Next: compare all "
-          "members with \"kvctl endpoint hashkv --cluster\", because this one may be right; if no "
-          "majority has the same hash, restore a backup",
+          "data corruption: the keys, leases, users or quotas of member {:x} differ from those of "
+          "other members at revision {}; writes are refused while the alarm CORRUPT is raised. "
+          "This member may be the only one that is right. Next: run \"kvctl status\"; you may "
+          "have to restore a backup",
           member, round.revision));
       Raise(member);
     }
@@ -217,16 +291,13 @@ void StateCheck::Evaluate(const Round& round) {
   repeat ? context_.After(context_.config.tick, [this] { Begin(); }) : BeginLater(round.pause);
 }
 
-// Tells `member` that its state has diverged. If the call fails, a later check repeats it.
-void StateCheck::TellOutvoted(const Round& round, MemberId member) {
-  context_.Warn(
-      fmt::format("data corruption: the keys of member {:x} differ from those of a majority at "
-                  "revision {}; that member counts as damaged",
-                  member, round.revision));
-  if (member == replica_.id()) return OnOutvoted(round.answers.at(member));
+// If the call fails, a later check repeats it.
+void StateCheck::Tell(const Round& round, MemberId member, Verdict verdict) {
+  if (member == replica_.id()) return OnVerdict(round.answers.at(member), verdict);
   kvd::internal::StateHashRequest request;
   request.set_to_member_id(member);
-  *request.mutable_outvoted() = ToMessage(round.answers.at(member));
+  *(verdict == Verdict::kOutvoted ? request.mutable_outvoted() : request.mutable_confirmed()) =
+      ToMessage(round.answers.at(member));
   const MemberRecord record = RecordOf(round.members, member).value_or(MemberRecord());
   for (const std::string& url : record.peer_urls) {
     context_.network.Call(url, kStateHashCall, request.SerializeAsString(), kCallTimeout,
@@ -234,12 +305,13 @@ void StateCheck::TellOutvoted(const Round& round, MemberId member) {
   }
 }
 
-void StateCheck::OnOutvoted(const StateHash& hash) {
+void StateCheck::OnVerdict(const StateHash& hash, Verdict verdict) {
   if (hash != own_ || hashed_.lock() != machine_.database()) return;
+  if (verdict == Verdict::kConfirmed) return machine_.ForgetSources(hashed_.lock().get());
   MARK("state_check.member_is_outvoted");
   machine_.options().damage->Report(
       StateDamage::Kind::kDiverged,
-      fmt::format("its keys differ from those of a majority of the voters at revision {}",
+      fmt::format("its data differs from that of a majority of the voters at revision {}",
                   hash.revision));
 }
 
@@ -247,7 +319,8 @@ void StateCheck::Raise(MemberId member) {
   const RaisedAlarm raised{.type = etcdserverpb::CORRUPT, .member = member};
   if (machine_.maintenance().Raised(raised)) return;
   // No retry: the next check finds the difference again.
-  replica_.Propose(RaiseAlarmCommand(raised), kRaiseTimeout, [](const ProposalResult&) {});
+  replica_.Propose(RaiseAlarmCommand(raised), kProposalTimeout, [](const ProposalResult&) {});
+  Propose(/*mismatch=*/true, [](const ProposalResult&) {});
 }
 
 }  // namespace kv

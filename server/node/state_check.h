@@ -1,6 +1,10 @@
-// Detects corrupt members: the leader compares the members' hashes over all keys at one revision.
+// Detects corrupt members: the leader compares the hashes of the members' states at one log index.
 // After a mismatch it compares them again at once. A member that is outvoted both times counts as
 // damaged, and is repaired. Any other repeated mismatch raises the alarm CORRUPT.
+//
+// A snapshot has the errors of its source. So a hash is *witnessed* only if two members have it
+// whose states share no source. A state forgets its sources when its hash is witnessed, or when all
+// members agree. Without the second rule, a cluster that grew from one member would never repair.
 //
 // A check starts one interval after the last one, or later if reading the whole state takes long:
 // it may use five percent of a thread. The members compute their hashes one after the other, so a
@@ -9,6 +13,7 @@
 #pragma once
 
 #include <cstdint>
+#include <functional>
 #include <map>
 #include <memory>
 #include <optional>
@@ -25,22 +30,24 @@ namespace kv {
 
 inline constexpr char kStateHashCall[] = "state-hash";
 
-// One member's hash over all keys at `revision`.
+// One member's hash over its keys and their history up to `revision`.
 struct StateHash {
   int64_t revision = 0;
   int64_t compacted = 0;
   uint32_t hash = 0;
   std::string version = {};  // The release of the member.
+  Index index = 0;  // If not 0, the hash also covers the leases, users and quotas at this index.
+  std::vector<MemberId> sources = {};  // The senders of the snapshots from which the state stems.
   friend bool operator==(const StateHash&, const StateHash&) = default;
 };
 
-// The members whose hash differs from the most frequent one. If there is a tie, the leader's hash
-// counts as correct. Answers with another revision or compaction than the leader's are ignored.
+// The members whose hash is not the best one. A witnessed hash is best, then the most frequent one,
+// then the leader's. Answers of another moment or compaction than the leader's are ignored.
 std::vector<MemberId> DivergentMembers(MemberId leader,
                                        const std::map<MemberId, StateHash>& answers);
 
-// Whether a quorum of voters agrees on a hash that differs from that of `member`. Returns false if
-// the answers come from different releases, because the majority's release may have the bug.
+// Whether a quorum of voters agrees on a witnessed hash that `member` lacks. Returns false if the
+// answers come from different releases, because the majority's release may have the bug.
 bool IsOutvoted(MemberId member, const raft::Members& members,
                 const std::map<MemberId, StateHash>& answers);
 
@@ -53,6 +60,7 @@ class StateCheck {
  private:
   struct Round {
     int64_t revision = 0;
+    Index index = 0;
     absl::Duration timeout;  // The timeout of each call.
     absl::Duration pause;    // The minimum time until the next round.
     raft::Members members;
@@ -61,15 +69,19 @@ class StateCheck {
   };
 
   void Serve(const std::string& request, absl::Duration timeout, PeerCompletion caller);
-  // Calls `done` on the node's loop.
-  void Hash(Revision revision, absl::AnyInvocable<void(absl::StatusOr<StateHash>) &&> done);
+  // Hashes at `index`, or at `revision` if that is 0. Calls `done` on the node's loop.
+  void Hash(Revision revision, Index index,
+            absl::AnyInvocable<void(absl::StatusOr<StateHash>) &&> done);
   void BeginLater(absl::Duration at_least = absl::ZeroDuration());
   void CheckValues();
   void Begin();
+  void Propose(bool mismatch, std::function<void(const ProposalResult&)> done);
+  void BeginAt(Index index);
   void AskNext(const std::shared_ptr<Round>& round);
   void Evaluate(const Round& round);
-  void TellOutvoted(const Round& round, MemberId member);
-  void OnOutvoted(const StateHash& hash);
+  enum class Verdict { kOutvoted, kConfirmed };
+  void Tell(const Round& round, MemberId member, Verdict verdict);
+  void OnVerdict(const StateHash& hash, Verdict verdict);
   void Raise(MemberId member);
 
   NodeContext& context_;
@@ -80,6 +92,7 @@ class StateCheck {
   std::weak_ptr<const Database> hashed_;  // The state from which `own_` was computed.
   // The members that differed in their last comparison, and whether each was outvoted.
   std::map<MemberId, bool> differed_;
+  bool busy_ = false;  // The log grew during the last round.
 };
 
 }  // namespace kv

@@ -118,6 +118,7 @@ void Snapshots::OnReceived(raft::Envelope envelope, Snapshot snapshot) {
                   envelope.from);
     return RemoveLater(std::move(snapshot.path));
   }
+  snapshot.sender = envelope.from;
   const bool is_new = received_.try_emplace(offer->at, snapshot).second;
   if (!is_new) return RemoveLater(std::move(snapshot.path));
   core_.Step(std::move(envelope));

@@ -500,6 +500,21 @@ void Mvcc::SetCacheSize(CacheSize size) {
   cache_.SetLimit(CacheBytes(cache_bytes_, size));
 }
 
+absl::Status Mvcc::SetLocalMetadata(std::string_view name, std::string_view value) {
+  WriteSet writes;
+  writes.Put(MetadataKey(name), value);
+  const MutexLock lock(write_mutex_);
+  return WriteAndRenewView(writes);
+}
+
+absl::Status Mvcc::WriteAndRenewView(const WriteSet& writes) {
+  RETURN_IF_ERROR(database_->Write(writes, Sync::kNo));
+  std::shared_ptr<const DatabaseView> after = database_->View();
+  const MutexLock state_lock(state_mutex_);
+  data_.swap(after);
+  return absl::OkStatus();
+}
+
 absl::Status Mvcc::Flush() {
   {
     const MutexLock lock(write_mutex_);

@@ -221,6 +221,8 @@ class View {
   // Like Hash, but includes the leases, users and roles. The view must be at the newest revision.
   // Backups store this hash, so its definition must not change.
   absl::StatusOr<uint32_t> HashState() const;
+  // Extends `hash` with the leases, users and roles.
+  absl::StatusOr<uint32_t> HashLeasesAndUsers(uint32_t hash) const;
   // Verifies the values that are stored apart, because the hashes cover only their checksums. kNew
   // skips those that passed since Mvcc::Open. The view must come from Mvcc::Latest.
   enum class Values { kNew, kAll };
@@ -441,6 +443,8 @@ class Mvcc : public std::enable_shared_from_this<Mvcc> {
   // Returns the number of leases for each Lease::owner that has any, including the empty one.
   std::map<std::string, int64_t> LeaseOwners() const;
 
+  // Writes a metadata row that is not replicated. The next Flush makes it durable.
+  absl::Status SetLocalMetadata(std::string_view name, std::string_view value);
   // Returns the applied state that would remain after a power loss now.
   absl::StatusOr<AppliedState> DurableState() const;
   absl::Status Flush();  // Makes all earlier Commit calls durable.
@@ -500,6 +504,8 @@ class Mvcc : public std::enable_shared_from_this<Mvcc> {
   absl::StatusOr<uint64_t> MoveValues() ABSL_EXCLUSIVE_LOCKS_REQUIRED(cleaning_mutex_);
   std::optional<Current> FindCached(std::string_view key) const;  // Searches only the record cache.
   void Publish(const Batch& batch);
+  absl::Status WriteAndRenewView(const WriteSet& writes)
+      ABSL_EXCLUSIVE_LOCKS_REQUIRED(write_mutex_);
   absl::Status SplitOversized() ABSL_EXCLUSIVE_LOCKS_REQUIRED(write_mutex_);
   absl::Status PersistCounts() ABSL_EXCLUSIVE_LOCKS_REQUIRED(write_mutex_);
 

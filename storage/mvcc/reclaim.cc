@@ -86,11 +86,8 @@ absl::StatusOr<uint64_t> Mvcc::MoveValues() {
   }
   if (writes.empty()) return 0;
   const MutexLock lock(write_mutex_);
-  RETURN_IF_ERROR(database_->Write(writes, Sync::kNo));
   // Replace data_, because its RocksDB snapshot would keep the old blob files on disk.
-  std::shared_ptr<const DatabaseView> after = database_->View();
-  const MutexLock state_lock(state_mutex_);
-  data_.swap(after);
+  RETURN_IF_ERROR(WriteAndRenewView(writes));
   return writes.bytes();
 }
 

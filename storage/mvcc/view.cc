@@ -455,7 +455,11 @@ absl::StatusOr<uint32_t> View::Hash() const {
 }
 
 absl::StatusOr<uint32_t> View::HashState() const {
-  ASSIGN_OR_RETURN(uint32_t hash, Hash());
+  ASSIGN_OR_RETURN(const uint32_t hash, Hash());
+  return HashLeasesAndUsers(hash);
+}
+
+absl::StatusOr<uint32_t> View::HashLeasesAndUsers(uint32_t hash) const {
   const auto leases = data_->Scan(LeaseLower(), LeaseUpper());
   for (; leases->Valid(); leases->Next())
     hash = Crc32c(leases->value(), Crc32c(leases->key(), hash));

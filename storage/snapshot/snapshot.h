@@ -43,6 +43,7 @@ struct Snapshot {
   SnapshotManifest manifest;
   // Called by SnapshotReader on an error. The live database shares the files, so it must check too.
   std::function<void(const absl::Status&)> on_read_error = {};
+  MemberId sender = 0;  // The member from which the snapshot was received, if any.
 };
 
 std::string EncodeManifest(const SnapshotManifest& manifest);

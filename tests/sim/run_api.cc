@@ -408,6 +408,10 @@ void Run::CheckRottenState() {
     return id != rotten.id && std::ranges::count(holders, id, &Host::id) > 0;
   };
   const bool outvoted = raft::IsQuorum(leader.core().members(), agrees);
+  // A state that still counts as a copy may be no witness.
+  const bool has_copy = std::ranges::any_of(holders, [](const Host* host) {
+    return !host->machine().Latest().GetMetadata(kSourcesRow).value().value_or("").empty();
+  });
   const Time limit =
       100 * kSecond *
       static_cast<Time>(leader.core().members().All().size());  // A call may time out.
@@ -415,7 +419,7 @@ void Run::CheckRottenState() {
   cluster_.Await(
       "a repair or an alarm for a damaged state", [&] { return repaired() || !corrupt().empty(); },
       limit);
-  if (repaired() != outvoted)
+  if (repaired() ? !outvoted : outvoted && !has_copy)
     FailRun(outvoted ? "an outvoted member raises CORRUPT" : "a minority has caused a repair");
   if (outvoted) return;
   scheduler_.RunFor(2 * options.state_check_interval);

@@ -3,8 +3,6 @@
 The tests with a small disk need root.
 """
 
-import ctypes
-import ctypes.util
 import json
 import os
 import re
@@ -16,6 +14,7 @@ import pytest
 
 from kvdtest.cluster import await_condition
 from kvdtest.environment import BIN
+from kvdtest.falsify import falsify
 from kvdtest.members import identity, joiners, voters
 from kvdtest.printed import blocks
 from kvdtest.space import NO_SPACE, fill
@@ -29,34 +28,6 @@ def writable(cluster, **options):
 
 def await_problem(cluster, pattern):
     return await_condition(pattern, lambda: re.search(pattern, cluster.kvctl("status", check=False).stderr))
-
-
-def falsify(member, key, value):
-    """Replaces the end of a value in the state of a stopped member. RocksDB writes it, so all checksums are right."""
-    library = ctypes.CDLL(ctypes.util.find_library("rocksdb"))
-    error, size = ctypes.c_char_p(), ctypes.c_size_t()
-
-    def call(name, *arguments):
-        function = getattr(library, "rocksdb_" + name)
-        function.restype = ctypes.c_void_p
-        result = function(*(ctypes.c_size_t(a) if isinstance(a, int) else a for a in arguments), ctypes.byref(error))
-        assert not error.value, error.value
-        return result
-
-    (path,) = map(bytes, member.data_dir.glob("member/state-*"))
-    options = call("options_create")
-    names = call("list_column_families", options, path, ctypes.byref(size))
-    array = ctypes.c_void_p * size.value
-    families = array()
-    database = call("open_column_families", options, path, size, names, array(*[options] * size.value), families)
-    row = b"k" + key  # See storage/README.md.
-    for family in families:
-        if old := call("get_cf", database, call("readoptions_create"), family, row, len(row), ctypes.byref(size)):
-            new = ctypes.string_at(old, size.value - len(value)) + value
-            call("put_cf", database, call("writeoptions_create"), family, row, len(row), new, len(new))
-            call("flush_cf", database, call("flushoptions_create"), family)
-        call("column_family_handle_destroy", family)
-    call("close", database)
 
 
 def shell(script, endpoints="127.0.0.1:1", code=0):
@@ -235,7 +206,7 @@ def with_values(new_cluster, *values):
         cluster.kvctl("snapshot", "save", "-", endpoints=member.endpoint, text=False)
     for member, value in zip(cluster.members, values):
         member.stop()
-        falsify(member, b"k", value)
+        falsify(member, b"kk", value)
     for member in cluster.members[:2]:
         member.start()
     await_problem(cluster, "alarm CORRUPT")

@@ -219,7 +219,7 @@ def test_a_single_member_that_cannot_replay_its_log_says_what_is_missing(new_clu
     (member,) = cluster.members
     for key in "before", "k150", "after":
         cluster.kvctl("put", key, "x")
-    member.stop()
+    member.kill()  # A clean stop would flush the writes.
     flip_value(member, "k150")
     member.start()
     await_advice(cluster, "cannot apply any write after revision")

@@ -745,6 +745,12 @@ TEST_CASE("most decide who differs, the leader where there is no majority") {
   CHECK_FALSE(IsOutvoted(1, {.voters = {1, 2, 3}}, answers));
   CHECK_FALSE(IsOutvoted(2, {.voters = {1, 2}, .learners = {3}}, answers));
   CHECK_FALSE(IsOutvoted(2, {.voters = {1, 2, 3, 4, 5}}, answers));
+  // Two copies of one state are one witness, also if their source has left.
+  answers[1].sources = answers[3].sources = {9};
+  CHECK_FALSE(IsOutvoted(2, {.voters = {1, 2, 3}}, answers));
+  CHECK_FALSE(IsOutvoted(2, {.voters = {1}, .learners = {2, 3}}, answers));
+  answers[4] = hash(7);
+  CHECK(IsOutvoted(2, {.voters = {1, 2, 3}, .learners = {4}}, answers));
   answers[2].version = "another release";
   CHECK_FALSE(IsOutvoted(2, {.voters = {1, 2, 3}}, answers));
   // A hash of another revision or compaction is ignored.

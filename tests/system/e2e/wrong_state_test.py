@@ -1,0 +1,169 @@
+"""States that are wrong, although the checksums of their files are right."""
+
+import struct
+
+import pytest
+
+from kvdtest import backups
+from kvdtest.cluster import await_condition
+from kvdtest.falsify import falsify
+
+OFTEN = "--compact-hash-check-time=1s"
+NEVER = "--compact-hash-check-time=1h"
+REPAIRED = "repair: the damaged files are replaced"
+
+
+def large_value(revision):
+    return b"w" + struct.pack(">QI", revision, 0)
+
+
+def ask(member, *arguments, **options):
+    return member.cluster.kvctl(*arguments, endpoints=member.endpoint, check=False, **options)
+
+
+def value_at(member, key="k"):
+    return ask(member, "get", key, "--consistency=s", "--print-value-only").stdout.strip()
+
+
+def restart(member, *flags):
+    member.stop()
+    member.start(*flags)
+
+
+def restart_falsified(member, row, end, *flags):
+    member.cluster.await_caught_up()
+    ask(member, "snapshot", "save", "-", text=False)  # This writes the state to its files.
+    member.stop()
+    falsify(member, row, end)
+    member.start(*flags)
+
+
+def make_leader(member):
+    def leads():
+        if status := member.status():
+            member.cluster.kvctl("move-leader", f"{status['header']['member_id']:x}", check=False)
+        return member.cluster.leader() is member
+
+    await_condition(f"{member.name} to lead", leads)
+
+
+def copy_leader_to(member, *flags):
+    repairs = member.log().count(REPAIRED)
+    member.stop()
+    (state,) = member.data_dir.glob("member/state-*")
+    state.rename(member.folder / state.name)
+    member.start(*flags)
+    member.await_log(REPAIRED, times=repairs + 1)
+
+
+def test_a_state_and_its_copy_do_not_outvote_the_right_member(new_cluster):
+    cluster = new_cluster(3, [NEVER]).start()
+    source, copy, right = cluster.members
+    cluster.kvctl("put", "k", "good")
+    restart_falsified(source, b"kk", b"evil")
+    make_leader(source)
+    copy_leader_to(copy)
+    restart(right, OFTEN)
+    make_leader(right)
+    right.await_log("data corruption")
+    assert "counts as damaged" not in right.log()
+    await_condition("the alarm", lambda: "CORRUPT" in cluster.kvctl("alarm", "list").stdout)
+    assert [value_at(member) for member in cluster.members] == ["evil", "evil", "good"]
+    # These are the steps of docs/repair.md for an operator who knows the right member.
+    for member in source, copy:
+        copy_leader_to(member)
+    await_condition("the right value", lambda: {value_at(member) for member in cluster.members} == {"good"})
+    cluster.kvctl("alarm", "disarm")
+    cluster.kvctl("put", "k", "new")
+
+
+@pytest.mark.parametrize("part", ["users", "lease", "quotas"])
+def test_a_member_is_repaired_if_only_this_part_differs(new_cluster, part):
+    cluster = new_cluster(3, [OFTEN]).start()
+    cluster.kvctl("role", "add", "r")
+    cluster.kvctl("role", "grant-permission", "r", "read", "a", "b")
+    lease = int(cluster.kvctl("lease", "grant", "100000").stdout.split()[1], 16)
+    await_condition("a quota", lambda: cluster.kvctl("quota", "set", "q/", "--keys=5", check=False).returncode == 0)
+    cluster.kvctl("put", "q/k", "v")
+    odd = cluster.members[0]
+    restart_falsified(odd, b"l" + struct.pack(">Q", lease) if part == "lease" else b"m" + part.encode(), b"z")
+    odd.await_log(REPAIRED)
+    assert cluster.kvctl("alarm", "list").stdout == ""
+
+
+def test_the_base_of_a_wrong_state_is_replaced(new_cluster, tmp_path):
+    url = f"file://{tmp_path}/store"
+    cluster = new_cluster(3, [NEVER]).start()
+    odd, right, _ = cluster.members
+    cluster.kvctl("put", "k", "good")
+    restart_falsified(odd, b"kk", b"evil", *backups.flags(url))
+    make_leader(odd)
+    odd.await_log("the base is complete")
+    restart(right, OFTEN, *backups.flags(url))
+    make_leader(right)
+    odd.await_log(REPAIRED)
+    await_condition("a new base", lambda: (odd.log() + right.log()).count("the base is complete") > 1)
+    cluster.await_healthy()
+    assert backups.restored_state(url) == backups.state(cluster)
+
+
+def test_a_bad_large_value_is_repaired_although_nobody_reads_it(new_cluster):
+    cluster = new_cluster(3, [OFTEN]).start()
+    cluster.kvctl("put", "k", "x" * 4096)
+    odd = cluster.members[0]
+    restart_falsified(odd, large_value(2), b"y")
+    odd.await_log(REPAIRED)
+    await_condition("the value", lambda: value_at(odd) == "x" * 4096)
+
+
+@pytest.fixture
+def with_bad_values(new_cluster):
+    """A single member that has not noticed the bad values of k2 and k3."""
+    cluster = new_cluster(1, [NEVER]).start()
+    (member,) = cluster.members
+    for revision in 2, 3:
+        cluster.kvctl("put", f"k{revision}", "x" * 4096)
+    cluster.kvctl("put", "other", "v")
+    ask(member, "snapshot", "save", "-", text=False)
+    member.stop()
+    for revision in 2, 3:
+        falsify(member, large_value(revision), b"y")
+    member.start()
+    cluster.await_healthy()
+    return member
+
+
+def test_a_bad_large_value_is_not_copied(with_bad_values):
+    assert ask(with_bad_values, "snapshot", "save", "-", text=False).returncode != 0
+    with_bad_values.await_log("damaged disk: .*no valid value")
+
+
+def test_a_single_member_is_damaged_until_its_bad_values_are_gone(with_bad_values):
+    member = with_bad_values
+    assert ask(member, "get", "k3").returncode != 0
+    member.await_log("damaged disk: .*no valid value")
+    restart(member)
+    member.await_log("damaged disk: .*of revision 2")  # The scrub has read the values too.
+    assert "sound again" not in member.log()
+    await_condition("the other key", lambda: value_at(member, "other") == "v")
+    member.cluster.kvctl("del", "k", "--prefix")
+    member.cluster.kvctl("compaction", "5")
+    restart(member)
+    member.await_log("sound again")
+
+
+def test_hashkv_covers_deleted_keys(new_cluster):
+    cluster = new_cluster(1).start()
+    cluster.kvctl("put", "k", "v")
+    cluster.kvctl("del", "k")
+    await_condition("a hash of the history", lambda: cluster.hashes() != [0])
+
+
+def test_a_clean_stop_leaves_the_keys_in_the_state(new_cluster):
+    cluster = new_cluster(1).start()
+    (member,) = cluster.members
+    cluster.kvctl("put", "k", "good")
+    member.stop()
+    falsify(member, b"kk", b"seen")  # This has no effect if only the log has the key.
+    member.start()
+    assert await_condition("the key", lambda: value_at(member)) == "seen"

@@ -51,14 +51,7 @@ void SelfRepair::StartScrubber() {
     health_.last_scrub = context_.config.now();
     Publish();
   };
-  scrubber_->Start(
-      [machine = machine_, then = OnLoop(context_.handle, ended)](absl::Status result) mutable {
-        // Sound files do not refute a finding, because a value may have been wrong when it was
-        // written.
-        if (result.ok() && machine->health() != raft::Health::kSound)
-          result = machine->Latest().CheckValues(View::Values::kAll);
-        then(result);
-      });
+  scrubber_->Start(OnLoop(context_.handle, ended));
 }
 
 // Periodically looks for missing or damaged files. Each check reports damage as a side effect.
@@ -96,16 +89,19 @@ void SelfRepair::Recheck() {
   if (!IsRunning()) return Survey(repair::PauseAfter({}));
   if (rechecks_ == nullptr) rechecks_ = context_.runtime.NewSequence("recheck");
   const absl::Duration begun = context_.runtime.Uptime();
-  auto done = OnLoop(context_.handle, [this, begun, change = changes_](bool log, bool state) {
-    if (closed_ || change != changes_ || !IsRunning() || WithdrawIfPassed(log, state)) return;
-    const repair::History& history = disk_.history();
-    if (begun - found_at_ >= repair::TimeToConfirm(history.log_damage + history.state_damage))
-      Confirm();
-    Survey(repair::PauseAfter(context_.runtime.Uptime() - begun));
-  });
+  auto done = OnLoop(
+      context_.handle, [this, begun, change = changes_](bool log, bool state, bool bad_value) {
+        trusts_files_ &= !bad_value;
+        if (closed_ || change != changes_ || !IsRunning() || WithdrawIfPassed(log, state)) return;
+        const repair::History& history = disk_.history();
+        if (begun - found_at_ >= repair::TimeToConfirm(history.log_damage + history.state_damage))
+          Confirm();
+        Survey(repair::PauseAfter(context_.runtime.Uptime() - begun));
+      });
   disk_.DropCaches();
   const bool checks_log = disk_.log_damaged() && disk_.CheckSmallFiles();
-  rechecks_->Post([this, done, checks_log, finding = disk_.state_damage().finding()]() mutable {
+  rechecks_->Post([this, done, checks_log, trusts = trusts_files_,
+                   finding = disk_.state_damage().finding()]() mutable {
     bool state = false;
     if (finding.kind == StateDamage::Kind::kLost) {
       const auto opened = KvMachine::Open(ReadOnlyState(context_.env, context_.config));
@@ -114,7 +110,11 @@ void SelfRepair::Recheck() {
       state = StateDirectory::CheckStateFile(context_.env, disk_.Path("member")).ok() &&
               machine_->database()->Recheck(finding.text).ok();
     }
-    done(checks_log && log_->database().Recheck({}).ok(), state);
+    // A value may have been wrong when it was written. Check that before the files are believed.
+    const bool believes = state && !IsIoError(finding.text) &&
+                          (trusts || finding.kind == StateDamage::Kind::kRemembered);
+    const bool bad_value = believes && !machine_->Latest().CheckValues(View::Values::kAll).ok();
+    done(checks_log && log_->database().Recheck({}).ok(), state, bad_value);
   });
 }
 

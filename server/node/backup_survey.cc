@@ -94,7 +94,9 @@ void BackupSurvey::ReadStore(const std::shared_ptr<Request>& request, uint64_t f
     cluster::BackupEnd end = ToBackupEnd(options, 0, ids.status());
     end.absent = keys.ok() && absl::IsNotFound(ids.status());
     const std::string url = options.store->UrlOf("");
-    if (end.absent && url.starts_with("file://") &&
+    // Kubernetes starts no pod without its mounts.
+    const bool in_pod = context_.config.discovery && context_.config.discovery->counts_slots();
+    if (end.absent && !in_pod && url.starts_with("file://") &&
         !context_.env->FileExists(url.substr(url.find('/') + 2)).ok()) {
       end.absent = false;
       end.error = fmt::format("the folder of {} does not exist; mount it, or create it", url);

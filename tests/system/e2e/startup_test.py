@@ -235,7 +235,6 @@ def test_no_backup_is_restored_beside_a_member_that_the_list_lacks(new_cluster, 
 
 @pytest.mark.namespaces
 def test_pods_restore_although_the_marker_names_their_lost_cluster(folder):
-    (folder / "backup").mkdir()
     with Pods(3, [*backup_flags(folder), RESTORE]) as pods:
         pods.await_members()
         for pod in pods.members:

@@ -121,10 +121,9 @@ absl::Status CheckOwnerOfData(const std::string& data_dir) {
     struct stat about{};
     if (stat(path.c_str(), &about) != 0 || about.st_uid == geteuid()) continue;
     if (access(path.c_str(), R_OK | W_OK) == 0 || errno != EACCES) continue;
-    return MakeStatus(
-        absl::StatusCode::kPermissionDenied,
-        "permission denied: {0} belongs to user {1}, but kvd runs as user {2}; run as "
-        "root: chown -R {2} {3}",
+    return PermissionDenied(
+        "permission denied: {0} belongs to user {1}, but kvd runs as user {2}; run as root: chown "
+        "-R {2} {3}",
         path, UserName(about.st_uid), UserName(geteuid()), ShellQuoted(data_dir));
   }
   return absl::OkStatus();

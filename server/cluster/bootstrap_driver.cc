@@ -215,15 +215,14 @@ void BootstrapDriver::ServeHello(const std::string& request, PeerCompletion call
     // The process has called itself, for example through NAT or an alias of its host.
     if (hello->from.name == options_.name && options_.discovery &&
         !options_.discovery->counts_slots()) {
-      return caller.Answer(MakeStatus(
-          absl::StatusCode::kNotFound,
-          "the address belongs to \"{}\", which is the name of this process; if the entry of "
-          "--join means this machine, set --name={}",
-          options_.name, hello->to_name));
+      return caller.Answer(
+          NotFound("the address belongs to \"{}\", which is the name of this process; if the entry "
+                   "of --join means this machine, set --name={}",
+                   options_.name, hello->to_name));
     }
-    return caller.Answer(MakeStatus(
-        absl::StatusCode::kNotFound, "the address belongs to \"{}\"; check {}", options_.name,
-        options_.discovery ? "the names of the others" : "--initial-cluster"));
+    return caller.Answer(
+        NotFound("the address belongs to \"{}\"; check {}", options_.name,
+                 options_.discovery ? "the names of the others" : "--initial-cluster"));
   }
   CarryOut(bootstrap_->OnHelloRequest(hello->from));
   caller.Answer(EncodeHelloAnswer(node_status()));

@@ -134,11 +134,10 @@ absl::StatusOr<Identity> DecodeIdentity(std::string_view bytes, std::string_view
                                  ? CheckFields(identity)
                                  : absl::DataLossError("its fields end too early or too late");
   if (!valid.ok()) {
-    return MakeStatus(
-        absl::StatusCode::kDataLoss,
-        "{} is not a valid identity: {}; restore the file from this disk's own copy, "
-        "or replace the member: move its data directory away, then \"member remove\" and "
-        "\"member add\" on a live member",
+    return DataLoss(
+        "{} is not a valid identity: {}; restore the file from this disk's own copy, or replace "
+        "the member: move its data directory away, then \"member remove\" and \"member add\" on a "
+        "live member",
         origin, Message(valid));
   }
   return identity;

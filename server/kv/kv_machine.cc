@@ -110,30 +110,27 @@ absl::Status CreateStore(Database& database, Position at, const raft::Members& m
 absl::Status CheckBlank(const KvMachineOptions& options, const StateDirectory& directory) {
   ASSIGN_OR_RETURN(const bool exists, directory.Exists());
   if (!exists) return absl::OkStatus();
-  return MakeStatus(absl::StatusCode::kAlreadyExists,
-                    "{} already contains the state of a member; use an empty data directory",
-                    options.data_dir);
+  return AlreadyExists("{} already contains the state of a member; use an empty data directory",
+                       options.data_dir);
 }
 
 // Returns an error if the command is malformed or needs a version above `cluster_version`. The
 // cluster version comes from the log, so all members refuse the same commands.
 absl::Status CheckFormat(const std::optional<CommandView>& command, uint32_t cluster_version) {
   if (!command) {
-    return MakeStatus(absl::StatusCode::kInvalidArgument,
-                      "malformed command: it cannot be decoded; nothing was changed");
+    return InvalidArgument("malformed command: it cannot be decoded; nothing was changed");
   }
   if (command->min_version > cluster_version) {
-    return MakeStatus(absl::StatusCode::kInvalidArgument,
-                      "malformed command: it needs machine version {}, but the cluster runs "
-                      "version {}; nothing was changed",
-                      command->min_version, cluster_version);
+    return InvalidArgument(
+        "malformed command: it needs machine version {}, but the cluster runs version {}; nothing "
+        "was changed",
+        command->min_version, cluster_version);
   }
   return absl::OkStatus();
 }
 
 absl::Status UnknownKindError(uint32_t kind) {
-  return MakeStatus(absl::StatusCode::kInvalidArgument,
-                    "malformed command: its kind {} is unknown; nothing was changed", kind);
+  return InvalidArgument("malformed command: its kind {} is unknown; nothing was changed", kind);
 }
 
 // Whether the entry is a transaction that may have many ranges. Each of them passes the keys that
@@ -738,9 +735,8 @@ Reply KvMachine::ExecuteUsers(Batch& batch, const CommandView& command) {
   std::string row = Encode(*users);
   // Refuse a client's command that grows the row beyond the limit. kvd's own must not fail.
   if (command.user && row.size() > kUsersBytesMax && row.size() > Encode(*pending_.users).size()) {
-    return Refused(MakeStatus(absl::StatusCode::kResourceExhausted,
-                              "users and roles may take {} bytes together; delete some of them",
-                              kUsersBytesMax));
+    return Refused(ResourceExhausted(
+        "users and roles may take {} bytes together; delete some of them", kUsersBytesMax));
   }
   batch.AddCost(row.size());
   batch.SetMetadata(kUsersRow, std::move(row));
@@ -780,10 +776,10 @@ absl::Status KvMachine::CheckCommand(std::string_view bytes) const {
   if (!traits || of_leader) return UnknownKindError(command->kind);
   // Limit the field count, because a slow parse would stall every member, also on log replay.
   if (HasMoreFields(command->body, *traits->body(), options_.command_fields_max)) {
-    return MakeStatus(absl::StatusCode::kInvalidArgument,
-                      "malformed command: its body is damaged or has more than {} fields (see "
-                      "--max-txn-ops); nothing was changed",
-                      options_.command_fields_max);
+    return InvalidArgument(
+        "malformed command: its body is damaged or has more than {} fields (see --max-txn-ops); "
+        "nothing was changed",
+        options_.command_fields_max);
   }
   return absl::OkStatus();
 }
@@ -879,8 +875,7 @@ absl::StatusOr<View> KvMachine::Checkpoint(const std::string& path) {
   if (options_.damage && health() == raft::Health::kSound)
     RETURN_IF_ERROR(Latest().CheckValues(View::Values::kNew));
   if (health() == raft::Health::kSound) return store()->Checkpoint(path);
-  return DiskError(MakeStatus(absl::StatusCode::kDataLoss, "a damaged state is not copied: {}",
-                              options_.damage->finding().text));
+  return DiskError(DataLoss("a damaged state is not copied: {}", options_.damage->finding().text));
 }
 
 absl::StatusOr<Snapshot> KvMachine::Take(const std::string& path) {
@@ -931,11 +926,11 @@ absl::Status KvMachine::Adopt(const Snapshot& snapshot) {
   ASSIGN_OR_RETURN(std::shared_ptr<Mvcc> next, OpenStore(options_, std::move(database)));
   const Position applied = next->applied_state().applied;
   if (applied != snapshot.manifest.position) {
-    return MakeStatus(absl::StatusCode::kDataLoss,
-                      "the snapshot is damaged: its manifest names entry {} of term {}, but its "
-                      "database is at entry {} of term {}; take a new snapshot",
-                      snapshot.manifest.position.index, snapshot.manifest.position.term,
-                      applied.index, applied.term);
+    return DataLoss(
+        "the snapshot is damaged: its manifest names entry {} of term {}, but its database is at "
+        "entry {} of term {}; take a new snapshot",
+        snapshot.manifest.position.index, snapshot.manifest.position.term, applied.index,
+        applied.term);
   }
   ASSIGN_OR_RETURN(Metadata metadata, ReadMetadata(next->Latest(), options_.machine_version));
   ASSIGN_OR_RETURN(const auto sources, next->Latest().GetMetadata(kSourcesRow));

@@ -133,9 +133,8 @@ MemberData OpenMemberData(const cluster::Identity& identity, const DatabaseOptio
   absl::StatusOr<std::unique_ptr<KvMachine>> machine = KvMachine::Open(state);
   if (machine.ok() && data.log_error.ok() && (*machine)->applied().index < contents.base.index) {
     machine =
-        MakeStatus(absl::StatusCode::kDataLoss,
-                   "the state in {} has lost writes: it is at entry {}, but had reached entry {}",
-                   state.data_dir, (*machine)->applied().index, contents.base.index);
+        DataLoss("the state in {} has lost writes: it is at entry {}, but had reached entry {}",
+                 state.data_dir, (*machine)->applied().index, contents.base.index);
   }
   data.state_error = machine.status();
   if (IsDamage(data.state_error) && data.log_error.ok() && !state.read_only) {

@@ -290,7 +290,7 @@ void Node::ForgetCluster(uint64_t cluster_id, absl::AnyInvocable<void(absl::Stat
     if (superseded_) return std::move(done)(superseded_->Forget(cluster_id));
     if (auto* bootstrap = startup_.bootstrap())
       return bootstrap->Forget(cluster_id, std::move(done));
-    std::move(done)(MakeStatus(absl::StatusCode::kUnavailable, "this process has just started"));
+    std::move(done)(Unavailable("this process has just started"));
   });
 }
 

@@ -116,8 +116,7 @@ void StateCheck::Serve(const std::string& request, absl::Duration /*timeout*/,
                        PeerCompletion caller) {
   kvd::internal::StateHashRequest message;
   if (!ParseFromPeer(request, message) || message.to_member_id() != replica_.id()) {
-    return caller.Answer(
-        MakeStatus(absl::StatusCode::kNotFound, "the request is for another member"));
+    return caller.Answer(NotFound("the request is for another member"));
   }
   if (message.has_outvoted()) OnVerdict(FromMessage(message.outvoted()), Verdict::kOutvoted);
   if (message.has_confirmed()) OnVerdict(FromMessage(message.confirmed()), Verdict::kConfirmed);

@@ -819,20 +819,17 @@ absl::Status DescribeOpenFailure(rocksdb::Env* env, const std::string& path,
   const std::string text = absl::StrReplaceAll(status.ToString(), {{".ldb", ".sst"}});
   const auto says = [&text](std::string_view words) { return text.find(words) != text.npos; };
   if (status.IsNoSpace()) {
-    return MakeStatus(
-        absl::StatusCode::kResourceExhausted,
+    return ResourceExhausted(
         "cannot open the database {}: the disk is full; free some space and start kvd again ({})",
         path, text);
   }
   if (status.IsIOError() && (says("lock hold by") || says("While lock file"))) {
-    return MakeStatus(absl::StatusCode::kUnavailable,
-                      "the database {} is open in another process; stop that process first ({})",
-                      path, text);
+    return Unavailable("the database {} is open in another process; stop that process first ({})",
+                       path, text);
   }
   const bool unknown_format = says("format_version") || says("nknown format");
   if (unknown_format && HasNewerTable(env, path)) {
-    return MakeStatus(
-        absl::StatusCode::kFailedPrecondition,
+    return FailedPrecondition(
         "the database {} was written by a newer release; start that release, or a newer one ({})",
         path, text);
   }
@@ -856,14 +853,13 @@ absl::Status CheckPresence(rocksdb::Env* env, const std::string& path, bool crea
       if (!IsDataFile(name) && !name.ends_with(".log")) continue;
       uint64_t size = 0;
       if (!env->GetFileSize(fmt::format("{}/{}", path, name), &size).ok() || size == 0) continue;
-      return MakeStatus(
-          absl::StatusCode::kDataLoss,
+      return DataLoss(
           "the database {} is damaged: it has the file {}, but the file CURRENT is missing", path,
           name);
     }
   }
   if (create_if_missing) return absl::OkStatus();
-  return MakeStatus(absl::StatusCode::kNotFound, "there is no database in {}", path);
+  return NotFound("there is no database in {}", path);
 }
 
 // Syncs the write-ahead log before RocksDB reads it. If the last process died before its sync, the

@@ -34,7 +34,7 @@ absl::Status ReadFailed(const std::string& path, const rocksdb::Status& status) 
 }  // namespace
 
 absl::Status DamagedFile(const std::string& path, std::string_view how) {
-  return DiskError(MakeStatus(absl::StatusCode::kDataLoss, "{} is damaged: {}", path, how));
+  return DiskError(DataLoss("{} is damaged: {}", path, how));
 }
 
 absl::Status CheckFileSize(rocksdb::Env* env, const std::string& directory,

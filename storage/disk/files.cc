@@ -94,9 +94,8 @@ absl::Status FromRocks(const rocksdb::Status& status, std::string_view what) {
   } else if (ShowsDamage(status)) {
     code = absl::StatusCode::kDataLoss;
   } else if (status.IsNoSpace()) {
-    return DiskError(MakeStatus(absl::StatusCode::kResourceExhausted,
-                                "{}: the disk is full; free some space and try again ({})", what,
-                                text));
+    return DiskError(
+        ResourceExhausted("{}: the disk is full; free some space and try again ({})", what, text));
   } else if (status.IsInvalidArgument() || status.IsNotSupported()) {
     code = absl::StatusCode::kFailedPrecondition;
   }
@@ -156,8 +155,7 @@ absl::StatusOr<std::optional<std::string>> ReadFile(rocksdb::Env* env, const std
   uint64_t size = 0;
   RETURN_IF_ERROR(FromRocks(env->GetFileSize(path, &size), what));
   if (size > bytes_max) {
-    return MakeStatus(absl::StatusCode::kDataLoss,
-                      "{} is damaged: it has {} bytes, but the limit is {}", path, size, bytes_max);
+    return DataLoss("{} is damaged: it has {} bytes, but the limit is {}", path, size, bytes_max);
   }
   return InputFile(env, path).Take(size);
 }
@@ -292,19 +290,19 @@ uint64_t RecordBytes(std::string_view head) {
 absl::StatusOr<Record> DecodeRecord(std::string_view bytes, std::string_view kind,
                                     std::string_view origin, uint32_t known_format) {
   if (bytes.size() < kFrameBytes) {
-    return MakeStatus(absl::StatusCode::kDataLoss,
-                      "{} is damaged: it has only {} bytes, too few for a file of kind \"{}\"; "
-                      "replace it with an intact copy",
-                      origin, bytes.size(), kind);
+    return DataLoss(
+        "{} is damaged: it has only {} bytes, too few for a file of kind \"{}\"; replace it with "
+        "an intact copy",
+        origin, bytes.size(), kind);
   }
   ByteReader tail(bytes.substr(bytes.size() - sizeof(uint32_t)));
   const uint32_t stored = tail.U32();
   const uint32_t computed = Crc32c(bytes.substr(0, bytes.size() - sizeof(uint32_t)));
   if (stored != computed) {
-    return MakeStatus(absl::StatusCode::kDataLoss,
-                      "{} is damaged: it has the checksum {:08x} instead of {:08x}; replace it "
-                      "with an intact copy",
-                      origin, computed, stored);
+    return DataLoss(
+        "{} is damaged: it has the checksum {:08x} instead of {:08x}; replace it with an intact "
+        "copy",
+        origin, computed, stored);
   }
   ByteReader reader(bytes.substr(0, bytes.size() - sizeof(uint32_t)));
   std::string found(reader.Take(kKindBytes));
@@ -316,19 +314,17 @@ absl::StatusOr<Record> DecodeRecord(std::string_view bytes, std::string_view kin
   record.minimum_reader = reader.U32();
   record.body = std::string(reader.Bytes());
   if (!reader.AtEnd()) {
-    return MakeStatus(
-        absl::StatusCode::kDataLoss,
+    return DataLoss(
         "{} is damaged: its length does not match its content; replace it with an intact copy",
         origin);
   }
   if (found != kind) {
-    return MakeStatus(absl::StatusCode::kFailedPrecondition,
-                      "{} is a file of kind \"{}\" instead of \"{}\"; put the right file there",
-                      origin, found, kind);
+    return FailedPrecondition(
+        "{} is a file of kind \"{}\" instead of \"{}\"; put the right file there", origin, found,
+        kind);
   }
   if (record.minimum_reader > known_format) {
-    return MakeStatus(
-        absl::StatusCode::kFailedPrecondition,
+    return FailedPrecondition(
         "{} was written by a newer release: it needs a reader of format {}, but this release reads "
         "formats up to {}; start the release that wrote it, or a newer one",
         origin, record.minimum_reader, known_format);

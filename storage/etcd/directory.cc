@@ -32,8 +32,7 @@ constexpr std::string_view kGuardText =
 absl::StatusOr<Descriptor> LockAgainst(std::string_view other, const std::string& path, int mode) {
   Descriptor lock(open(path.c_str(), O_RDONLY | O_CLOEXEC));
   if (flock(lock.get(), mode | LOCK_NB) == 0 || errno != EWOULDBLOCK) return lock;
-  return MakeStatus(absl::StatusCode::kAborted, "{} is in use by {}; stop that process first", path,
-                    other);
+  return Aborted("{} is in use by {}; stop that process first", path, other);
 }
 
 absl::StatusOr<EtcdReader> OpenDatabaseIn(rocksdb::Env* env, const std::string& dir) {
@@ -47,11 +46,11 @@ absl::StatusOr<std::string> CheckConvertible(rocksdb::Env* env, const std::strin
                                              const std::string& wal_dir) {
   for (const char* name : {kKvdFiles, "/member/log", "/member/etcd/snap"}) {
     if (!env->FileExists(dir + name).ok()) continue;
-    return MakeStatus(absl::StatusCode::kAlreadyExists,
-                      "{0}/member has files of both etcd and kvd, and either may have writes that "
-                      "the other lacks. To keep kvd's data, move snap and wal out of it. To keep "
-                      "etcd's data, move everything else out of it",
-                      dir);
+    return AlreadyExists(
+        "{0}/member has files of both etcd and kvd, and either may have writes that the other "
+        "lacks. To keep kvd's data, move snap and wal out of it. To keep etcd's data, move "
+        "everything else out of it",
+        dir);
   }
   ASSIGN_OR_RETURN(const EtcdLog log,
                    ReadEtcdLog(env, wal_dir.empty() ? dir + kEtcdWal : wal_dir, dir + kEtcdSnap));
@@ -61,9 +60,8 @@ absl::StatusOr<std::string> CheckConvertible(rocksdb::Env* env, const std::strin
     return FailedPrecondition("its cluster has other members, which may have newer data");
   }
   if (reader.applied() < log.last_write || reader.applied() > log.last_index) {
-    return MakeStatus(absl::StatusCode::kDataLoss,
-                      "its database is at entry {}, but its write-ahead log ends at entry {}",
-                      reader.applied(), log.last_index);
+    return DataLoss("its database is at entry {}, but its write-ahead log ends at entry {}",
+                    reader.applied(), log.last_index);
   }
   const absl::StatusOr<bool> has_v2_keys = HasV2Keys(env, dir + "/member");
   if (IsIoError(Message(has_v2_keys.status()))) return has_v2_keys.status();
@@ -117,9 +115,8 @@ absl::Status CheckGuardHasFiles(rocksdb::Env* env, const std::string& dir) {
   ASSIGN_OR_RETURN(const bool has_files, FileExists(env, dir + kKvdFiles));
   ASSIGN_OR_RETURN(const bool has_guard, FileExists(env, dir + kEtcdSnap));
   if (!has_guard || has_files) return absl::OkStatus();
-  return MakeStatus(absl::StatusCode::kNotFound,
-                    "{0}{1} is missing; put it back, or move {0}/member away to start without data",
-                    dir, kKvdFiles);
+  return NotFound("{0}{1} is missing; put it back, or move {0}/member away to start without data",
+                  dir, kKvdFiles);
 }
 
 // Fails if a start would ignore data that the operator expects to be served.
@@ -134,10 +131,10 @@ absl::Status CheckNothingIsIgnored(rocksdb::Env* env, const std::string& dir,
   ASSIGN_OR_RETURN(const auto segments,
                    FilesWithSuffix(env, wal_dir.empty() ? dir + kEtcdWal : wal_dir, ".wal"));
   if (segments.empty() && !has("/proxy")) return absl::OkStatus();
-  return MakeStatus(absl::StatusCode::kAlreadyExists,
-                    "{0} has no data, but {1} is left from an earlier member. Check --data-dir and "
-                    "its volume. To start without data, move {1} away",
-                    dir, segments.empty() ? dir + "/proxy" : wal_dir);
+  return AlreadyExists(
+      "{0} has no data, but {1} is left from an earlier member. Check --data-dir and its volume. "
+      "To start without data, move {1} away",
+      dir, segments.empty() ? dir + "/proxy" : wal_dir);
 }
 
 }  // namespace

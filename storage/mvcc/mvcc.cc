@@ -27,18 +27,15 @@ bool IsLive(const KeyRecordPtr& record) { return record != nullptr && !record->t
 }  // namespace
 
 absl::Status DamagedStateError(std::string_view what) {
-  return DiskError(MakeStatus(
-      absl::StatusCode::kDataLoss,
+  return DiskError(DataLoss(
       "the state database (member/state-* in the data directory) is damaged: it {}", what));
 }
 
 absl::Status CompactedError() {
-  return MakeStatus(absl::StatusCode::kOutOfRange,
-                    "etcdserver: mvcc: required revision has been compacted");
+  return OutOfRange("etcdserver: mvcc: required revision has been compacted");
 }
 absl::Status FutureRevisionError() {
-  return MakeStatus(absl::StatusCode::kOutOfRange,
-                    "etcdserver: mvcc: required revision is a future revision");
+  return OutOfRange("etcdserver: mvcc: required revision is a future revision");
 }
 
 std::string EncodeAppliedState(const AppliedState& state) {

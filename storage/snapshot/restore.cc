@@ -51,10 +51,10 @@ absl::StatusOr<RestoreOptions> Decode(const Record& record, const std::string& p
   options.checksums = reader.U8() != 0 ? Checksums::kAllFiles : Checksums::kSmallFiles;
   options.machine_version = reader.U32();
   if (!record.WasReadBy(reader)) {
-    return MakeStatus(absl::StatusCode::kDataLoss,
-                      "{} is damaged: it has the wrong length; empty the data directory and run "
-                      "\"kvctl snapshot restore\" again",
-                      path);
+    return DataLoss(
+        "{} is damaged: it has the wrong length; empty the data directory and run \"kvctl snapshot "
+        "restore\" again",
+        path);
   }
   return options;
 }
@@ -67,10 +67,10 @@ absl::Status CheckFreeSpace(rocksdb::Env* env, const std::string& data_dir, uint
   uint64_t free = 0;
   // Pass if the free space is unknown. A later write then reports a full disk.
   if (!env->GetFreeSpace(existing, &free).ok() || free >= needed) return absl::OkStatus();
-  return MakeStatus(absl::StatusCode::kResourceExhausted,
-                    "cannot restore the backup: it needs about {} MiB, but the disk of {} has "
-                    "only {} MiB free; free some space, or use a larger disk",
-                    (needed >> 20) + 1, data_dir, free >> 20);
+  return ResourceExhausted(
+      "cannot restore the backup: it needs about {} MiB, but the disk of {} has only {} MiB free; "
+      "free some space, or use a larger disk",
+      (needed >> 20) + 1, data_dir, free >> 20);
 }
 
 // Verifies the source and unpacks it into restore.part. Completes `options`.
@@ -80,10 +80,10 @@ absl::StatusOr<SnapshotInfo> Unpack(rocksdb::Env* env, const SnapshotExtractor& 
   const Revision revision = verified.header.revision;
   if (options.BumpFor(revision) >
       static_cast<uint64_t>(kRevisionMax - std::min(kRevisionMax, revision))) {
-    return MakeStatus(absl::StatusCode::kInvalidArgument,
-                      "the revision {} of the backup cannot be raised by {}: the maximum is {}; "
-                      "use a lower --bump-revision",
-                      revision, options.BumpFor(revision), kRevisionMax);
+    return InvalidArgument(
+        "the revision {} of the backup cannot be raised by {}: the maximum is {}; use a lower "
+        "--bump-revision",
+        revision, options.BumpFor(revision), kRevisionMax);
   }
   // The files of an interrupted restore are removed first, so that their space counts as free.
   ASSIGN_OR_RETURN(const bool remains, FileExists(env, UnfinishedIn(data_dir)));
@@ -121,11 +121,10 @@ absl::Status CheckRestoreTarget(rocksdb::Env* env, const std::string& data_dir) 
   if (!exists || requested) return absl::OkStatus();
   ASSIGN_OR_RETURN(const std::vector<std::string> names, ListDirectory(env, data_dir));
   if (std::ranges::count(names, "member") > 0) {
-    return MakeStatus(absl::StatusCode::kFailedPrecondition,
-                      "cannot restore the backup: the data directory {} is not empty (it has the "
-                      "data of a member); "
-                      "stop that member and move its files aside, or use another directory",
-                      data_dir);
+    return FailedPrecondition(
+        "cannot restore the backup: the data directory {} is not empty (it has the data of a "
+        "member); stop that member and move its files aside, or use another directory",
+        data_dir);
   }
   for (const std::string& name : names) {
     // The root directory of a file system has a lost+found.
@@ -134,13 +133,13 @@ absl::Status CheckRestoreTarget(rocksdb::Env* env, const std::string& data_dir) 
     if (name == kUnfinishedRestore || name.starts_with(kInitialClusterFile)) continue;
     if (name.starts_with(kRestoreDownloadFile)) continue;
     const bool waits = std::ranges::count(names, "identity") > 0;
-    return MakeStatus(absl::StatusCode::kFailedPrecondition,
-                      "cannot restore the backup: the data directory {} is not empty (it has {}); "
-                      "use an empty data directory{}",
-                      data_dir, name,
-                      waits ? ". With --restore-from=-, send the backup to the member whose log "
-                              "says \"waiting for a backup\""
-                            : "");
+    return FailedPrecondition(
+        "cannot restore the backup: the data directory {} is not empty (it has {}); use an empty "
+        "data directory{}",
+        data_dir, name,
+        waits ? ". With --restore-from=-, send the backup to the member whose log says \"waiting "
+                "for a backup\""
+              : "");
   }
   return absl::OkStatus();
 }
@@ -209,8 +208,7 @@ absl::StatusOr<std::optional<PendingRestore>> FindRestore(rocksdb::Env* env,
   const std::string path = OrderIn(restore);
   ASSIGN_OR_RETURN(const std::optional<Record> record, ReadRecord(env, path, kRestoreKind));
   if (!record) {
-    return MakeStatus(
-        absl::StatusCode::kDataLoss,
+    return DataLoss(
         "{} is missing; empty the data directory and run \"kvctl snapshot restore\" again", path);
   }
   ASSIGN_OR_RETURN(const RestoreOptions options, Decode(*record, path));

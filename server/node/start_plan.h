@@ -7,7 +7,6 @@
 
 #include <string>
 #include <string_view>
-#include <vector>
 
 #include "server/cluster/recovery_facts.h"
 #include "server/node/disk_facts.h"

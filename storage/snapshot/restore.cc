@@ -3,7 +3,6 @@
 #include <rocksdb/env.h>
 
 #include <algorithm>
-#include <utility>
 #include <vector>
 
 #include "base/status.h"

@@ -89,19 +89,16 @@ void SelfRepair::Recheck() {
   if (!IsRunning()) return Survey(repair::PauseAfter({}));
   if (rechecks_ == nullptr) rechecks_ = context_.runtime.NewSequence("recheck");
   const absl::Duration begun = context_.runtime.Uptime();
-  auto done = OnLoop(
-      context_.handle, [this, begun, change = changes_](bool log, bool state, bool bad_value) {
-        trusts_files_ &= !bad_value;
-        if (closed_ || change != changes_ || !IsRunning() || WithdrawIfPassed(log, state)) return;
-        const repair::History& history = disk_.history();
-        if (begun - found_at_ >= repair::TimeToConfirm(history.log_damage + history.state_damage))
-          Confirm();
-        Survey(repair::PauseAfter(context_.runtime.Uptime() - begun));
-      });
+  auto done = OnLoop(context_.handle, [this, begun, change = changes_](bool log, bool state) {
+    if (closed_ || change != changes_ || !IsRunning() || WithdrawIfPassed(log, state)) return;
+    const repair::History& history = disk_.history();
+    if (begun - found_at_ >= repair::TimeToConfirm(history.log_damage + history.state_damage))
+      Confirm();
+    Survey(repair::PauseAfter(context_.runtime.Uptime() - begun));
+  });
   disk_.DropCaches();
   const bool checks_log = disk_.log_damaged() && disk_.CheckSmallFiles();
-  rechecks_->Post([this, done, checks_log, trusts = trusts_files_,
-                   finding = disk_.state_damage().finding()]() mutable {
+  rechecks_->Post([this, done, checks_log, finding = disk_.state_damage().finding()]() mutable {
     bool state = false;
     if (finding.kind == StateDamage::Kind::kLost) {
       const auto opened = KvMachine::Open(ReadOnlyState(context_.env, context_.config));
@@ -110,11 +107,12 @@ void SelfRepair::Recheck() {
       state = StateDirectory::CheckStateFile(context_.env, disk_.Path("member")).ok() &&
               machine_->database()->Recheck(finding.text).ok();
     }
-    // A value may have been wrong when it was written. Check that before the files are believed.
-    const bool believes = state && !IsIoError(finding.text) &&
-                          (trusts || finding.kind == StateDamage::Kind::kRemembered);
-    const bool bad_value = believes && !machine_->Latest().CheckValues(View::Values::kAll).ok();
-    done(checks_log && log_->database().Recheck({}).ok(), state, bad_value);
+    // A value may have been wrong before its file got a checksum.
+    if (state && !IsIoError(finding.text)) {
+      const View view = machine_->Latest().WithCancel([this] { return !closed_; });
+      state = view.CheckValues(View::Values::kAll).ok();
+    }
+    done(checks_log && log_->database().Recheck({}).ok(), state);
   });
 }
 
@@ -132,7 +130,7 @@ bool SelfRepair::WithdrawIfPassed(bool log_is_sound, bool state_is_sound) {
   const StateDamage::Finding finding = disk_.state_damage().finding();
   if (finding.kind == Kind::kNone || finding.kind == Kind::kDiverged) return false;
   const bool wrong_bytes = finding.kind != Kind::kRemembered && !IsIoError(finding.text);
-  if (!state_is_sound) trusts_files_ |= wrong_bytes;  // The files show this damage.
+  if (!state_is_sound) trusts_files_ |= wrong_bytes;  // A recheck can see this damage.
   if (!state_is_sound || (wrong_bytes && !trusts_files_)) return false;
   if (finding.kind <= Kind::kFiles) {
     MARK("repair.error_has_passed");

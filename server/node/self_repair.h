@@ -3,6 +3,7 @@
 // It runs on the node's loop. server/repair/README.md has the whole path of a repair.
 #pragma once
 
+#include <atomic>
 #include <functional>
 #include <memory>
 #include <optional>
@@ -55,7 +56,7 @@ class SelfRepair {
   // The peak free disk space since OnChange. Using the peak ignores a partly received snapshot.
   uint64_t most_free_bytes_ = 0;
   bool rewritten_ = false;  // Action::kRewrite was carried out for the current finding.
-  bool closed_ = false;
+  std::atomic<bool> closed_ = false;
 };
 
 }  // namespace kv

@@ -35,7 +35,8 @@ Help FindHelp(const Facts& facts) {
     if (other->cluster_id != facts.self.cluster_id) help.other_cluster = other->cluster_id;
     if (other->cluster_id != facts.self.cluster_id || !answering.insert(other->member_id).second)
       continue;
-    const bool sound = !other->holds->state_damaged;
+    const bool sound =
+        !other->holds->state_damaged && other->holds->last != cluster::kFoundingPosition;
     help.sound_copy |= sound;
     if (other->state != cluster::State::kMember) continue;
     if (other->holds->log_damaged && !MUTANT("repair.two_give_up_their_ids")) continue;

@@ -408,6 +408,8 @@ absl::Status View::FillNewRecords(std::vector<RevisionEvents>& revisions) const 
 
 absl::Status View::CheckValues(Values which) const {
   const Revision after = which == Values::kAll ? 0 : store_->values_checked_.load();
+  // A value can still change in a memtable. Only in a file does a checksum protect it.
+  ASSIGN_OR_RETURN(const AppliedState flushed, store_->DurableState());
   const auto values = data_->Scan(ValueKey(after + 1, 0), ValueUpper());
   absl::Status status = values->status();
   const auto check = [&](const RecordView& record) {
@@ -430,7 +432,7 @@ absl::Status View::CheckValues(Values which) const {
     RETURN_IF_ERROR(
         VisitHistory(*data_, std::max(after, state_.compacted) + 1, revision_, check_change));
   }
-  if (status.ok()) store_->values_checked_ = revision_;
+  if (status.ok()) store_->values_checked_ = std::min(revision_, flushed.revision);
   return status;
 }
 

@@ -1,5 +1,9 @@
 """States that are wrong, although the checksums of their files are right."""
 
+import contextlib
+import os
+import pathlib
+import re
 import struct
 
 import pytest
@@ -116,6 +120,25 @@ def test_a_bad_large_value_is_repaired_although_nobody_reads_it(new_cluster):
     await_condition("the value", lambda: value_at(odd) == "x" * 4096)
 
 
+def test_a_value_that_flips_in_memory_after_its_check_is_not_copied(new_cluster):
+    cluster = new_cluster(1, [OFTEN]).start()
+    (member,) = cluster.members
+    value = os.urandom(2048).hex().encode()
+    cluster.kvctl("put", "k", value.decode())
+    for _ in range(3):  # Each takes a second, in which the member checks its values.
+        cluster.kvctl("lease", "grant", "1")
+        await_condition("the expiry", lambda: "found 0" in cluster.kvctl("lease", "list").stdout)
+    process = pathlib.Path(f"/proc/{member.process.pid}")
+    row = re.compile(re.escape(large_value(2)) + b".{8,16}" + value[:32], re.S)
+    with open(process / "mem", "r+b", buffering=0) as memory:
+        for begin, end in re.findall(r"^(\w+)-(\w+) rw", (process / "maps").read_text(), re.M):
+            first, size = int(begin, 16), int(end, 16) - int(begin, 16)
+            with contextlib.suppress(OSError):  # The process may have unmapped it.
+                for found in row.finditer(os.pread(memory.fileno(), min(size, 1 << 28), first)):
+                    os.pwrite(memory.fileno(), b"!", first + found.end())
+    assert ask(member, "snapshot", "save", "-", text=False).returncode != 0
+
+
 @pytest.fixture
 def with_bad_values(new_cluster):
     """A single member that has not noticed the bad values of k2 and k3."""
@@ -148,7 +171,6 @@ def test_a_single_member_is_damaged_until_its_bad_values_are_gone(with_bad_value
     await_condition("the other key", lambda: value_at(member, "other") == "v")
     member.cluster.kvctl("del", "k", "--prefix")
     member.cluster.kvctl("compaction", "5")
-    restart(member)
     member.await_log("sound again")
 
 

@@ -823,6 +823,9 @@ Reply KvMachine::ExecuteClusterVersion(Batch& batch, const CommandView& command)
     const absl::Status supported =
         CheckMachineVersion("the cluster", request->version(), options_.machine_version);
     KV_CHECK(supported.ok(), Message(supported));
+    // 0.2.0 recorded no copies, so all states count as copies of one until they have agreed.
+    if (pending_.cluster_version == kWholeHashVersion - 1)
+      batch.SetMetadata(kSourcesRow, EncodeU64(0));
     pending_.cluster_version = request->version();
     batch.SetMetadata(kClusterVersionRow, EncodeVersion(request->version()));
   }

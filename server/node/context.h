@@ -2,6 +2,7 @@
 // and the status that operators see.
 #pragma once
 
+#include <atomic>
 #include <cstdint>
 #include <functional>
 #include <memory>
@@ -155,7 +156,7 @@ class NodeContext {
   void Info(std::string_view line) const { config.log(LineLevel::kInfo, line); }
   void Warn(std::string_view line) const { config.log(LineLevel::kWarn, line); }
 
-  NodePhase phase() const { return phase_; }
+  NodePhase phase() const { return phase_; }                     // Thread-safe.
   bool active() const { return phase_ <= NodePhase::kRunning; }  // Whether new work may start.
   // The only function that changes the phase. A node that stops stays in that phase.
   void Enter(NodePhase next) {
@@ -203,7 +204,7 @@ class NodeContext {
   const std::unique_ptr<Loop> loop = runtime.NewSequence("node");
 
  private:
-  NodePhase phase_ = NodePhase::kStarting;
+  std::atomic<NodePhase> phase_ = NodePhase::kStarting;
   mutable Mutex mutex_;
   MembershipStatus status_ ABSL_GUARDED_BY(mutex_);
 };

@@ -336,7 +336,9 @@ KvMachineOptions DataDirectory::MachineOptions() {
       .work_after = std::bind_front(&Executor::PostAfter, context_.work.get()),
       .on_background_error =
           [this](const absl::Status& status) {
-            config_.fatal(fmt::format("the state cannot be written: {}", Message(status)));
+            const auto text = fmt::format("the state cannot be written: {}", Message(status));
+            // The flush of a clean stop is optional, because the log has all entries.
+            context_.phase() == NodePhase::kStopping ? context_.Warn(text) : config_.fatal(text);
           },
       .open_database = config_.open_database,
       .on_leases = on_leases_,

@@ -140,6 +140,14 @@ def test_a_disk_that_is_completely_full(new_cluster, stack):
     assert_has_data(member)
 
 
+def test_a_stop_on_a_full_disk_is_clean(new_cluster, stack):
+    cluster, member = on_small_disk(new_cluster, stack)
+    with occupy(stack, member, but=0):
+        assert member.stop() == 0
+    member.start()
+    assert_has_data(member)
+
+
 def assert_has_data(member):
     await_condition(
         f"the data at {member.name}",

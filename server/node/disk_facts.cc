@@ -86,7 +86,7 @@ absl::Status InspectSmallFiles(rocksdb::Env* env, const NodeConfig& config, Disk
   RETURN_IF_ERROR(InspectIdentity(env, config, facts));
   const std::string aside = fmt::format("{}{:x}", kRemovedPrefix, facts.identity.member_id);
   ASSIGN_OR_RETURN(facts.moved_aside, FileExists(env, config.Path(aside)));
-  facts.history = repair::History::Read(env, config.Path(kHistoryFile));
+  ASSIGN_OR_RETURN(facts.history, repair::History::Read(env, config.Path(kHistoryFile)));
   const auto orders = ReadRecord(env, config.Path(kRefusedOrdersFile), kRefusedOrdersKind);
   // A damaged or unreadable file may have named the present order.
   const std::string lines = orders.ok() ? orders->value_or(Record()).body : config.force_order;

@@ -34,16 +34,19 @@ void History::UpdateSuspect(absl::Time now) {
   suspect = damaged() && (suspect || is_third);
 }
 
-History History::Read(rocksdb::Env* env, const std::string& path) {
-  const std::optional<Record> record = ReadRecord(env, path, kHistoryKind).value_or(std::nullopt);
-  if (!record) return {};
-  ByteReader reader(record->body);
-  return {.state_damage = std::string(reader.Bytes()),
-          .log_damage = std::string(reader.Bytes()),
-          .diverged = reader.U8() != 0,
-          .suspect = reader.U8() != 0,
-          .last_repair = absl::FromUnixSeconds(static_cast<int64_t>(reader.U64())),
-          .repair_before = absl::FromUnixSeconds(static_cast<int64_t>(reader.U64()))};
+absl::StatusOr<History> History::Read(rocksdb::Env* env, const std::string& path) {
+  const absl::StatusOr<std::optional<Record>> record = ReadRecord(env, path, kHistoryKind);
+  if (IsIoError(Message(record.status())))
+    return DataLoss("{}; if only this file stays unreadable, move it away",
+                    Message(record.status()));
+  if (!record.ok() || !*record) return History();
+  ByteReader reader((*record)->body);
+  return History{.state_damage = std::string(reader.Bytes()),
+                 .log_damage = std::string(reader.Bytes()),
+                 .diverged = reader.U8() != 0,
+                 .suspect = reader.U8() != 0,
+                 .last_repair = absl::FromUnixSeconds(static_cast<int64_t>(reader.U64())),
+                 .repair_before = absl::FromUnixSeconds(static_cast<int64_t>(reader.U64()))};
 }
 
 absl::Status History::Write(rocksdb::Env* env, const std::string& path) const {

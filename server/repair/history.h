@@ -5,8 +5,8 @@
 
 #include <string>
 
-#include "absl/status/status.h"
 #include "absl/time/time.h"
+#include "base/status.h"
 
 namespace rocksdb {
 class Env;
@@ -34,7 +34,8 @@ struct History {
   void CountRepair(absl::Time now);
   void UpdateSuspect(absl::Time now);  // Call it when `state_damage` or `log_damage` changes.
 
-  static History Read(rocksdb::Env* env, const std::string& path);
+  // Fails only after an I/O error, because a diverged member must not forget that by chance.
+  static absl::StatusOr<History> Read(rocksdb::Env* env, const std::string& path);
   absl::Status Write(rocksdb::Env* env, const std::string& path) const;  // Syncs the file.
   friend bool operator==(const History&, const History&) = default;
 };

@@ -112,6 +112,12 @@ def test_a_single_member_returns_when_its_files_do(new_cluster):
     member.await_log("Input/output error")
     disk.end("unreadable")
     await_unrepaired(cluster)
+    member.stop()
+    disk.begin("unreadable", "/repairs")
+    disk.start_member()
+    member.await_log("if only this file stays unreadable, move it away")
+    (member.data_dir / "repairs").rename(member.folder / "away")
+    await_unrepaired(cluster)
 
 
 def test_the_plan_notices_a_leader_that_commits_nothing(new_cluster):

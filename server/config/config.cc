@@ -418,7 +418,8 @@ absl::Status IgnoreAsEtcdDoes(const Flags& flags, const ConfigSources& sources,
     if (!IsOfEtcd(flag, each.second.value)) return false;
     const bool differs =
         !file.contains(each.first) || file.at(each.first).value != each.second.value;
-    if (flag.for_security && differs) config.node.ignored_protection = each.second.origin;
+    const bool protects = flag.for_security || each.first.starts_with("listen-");
+    if (protects && differs) config.node.ignored_protection = each.second.origin;
     config.warnings.push_back(each.second.origin + " is ignored beside --config-file, as in etcd");
     return true;
   });

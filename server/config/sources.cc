@@ -300,7 +300,7 @@ absl::StatusOr<Arguments> ReadArguments(const Flags& flags,
     result.version |= name == "version" && (value.empty() || ParseBool(value.substr(1)) != false);
     const Flag* flag = FindFlag(flags, name);
     if (flag == nullptr) {
-      const bool dry_run = name == "dry-run" && value.empty();
+      const bool dry_run = name == "dry-run" && (value.empty() || value == "=true");
       result.dry_run |= dry_run;
       if (name != "version" && !dry_run) words.push_back(argument);
       continue;
@@ -339,6 +339,7 @@ absl::StatusOr<Settings> ReadEnvironment(const Flags& flags, const Variables& en
         warnings.push_back(Overridden(given, at->second));
       }
     } else if (!IsForOthers(variable)) {
+      if (variable == "KVD_DRY_RUN") return InvalidArgument("KVD_DRY_RUN: use the flag --dry-run");
       if (const std::string_view meant = MisspelledSecurityFlag(flags, name); !meant.empty()) {
         return RefuseMisspelled(variable, VariableOf(prefix, meant));
       }

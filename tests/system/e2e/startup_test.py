@@ -146,6 +146,7 @@ def test_as_etcd_an_upgrade_loses_neither_its_directory_nor_its_protection(new_c
     for text, flag, words in (
         ("log-level: info", "--name=m1", "m1.etcd holds a member of kvd"),
         ("name: m1", "--client-cert-auth", "--client-cert-auth no longer counts"),
+        ("name: m1", "--listen-client-urls=https://127.0.0.1:1", "--listen-client-urls no longer counts"),
     ):
         (member.folder / "file").write_text(text)
         done = subprocess.run(

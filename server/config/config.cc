@@ -246,8 +246,9 @@ absl::Status FillRestoredList(const ConfigSources& sources, Config& config) {
   if (config.discovery.on() || config.initial_cluster.size() > 1) return absl::OkStatus();
   const std::string path = fmt::format("{}/{}", config.data_dir, kInitialClusterFile);
   const absl::StatusOr<std::string> text = sources.read_file(path);
-  if (!text.ok() && !sources.exists(path)) return absl::OkStatus();
-  if (!text.ok()) return InvalidArgument("cannot read {}: {}", path, Message(text.status()));
+  if (IsIoError(Message(text.status())))
+    return InvalidArgument("cannot read {}: {}", path, Message(text.status()));
+  if (!text.ok()) return absl::OkStatus();
   std::vector<ListedMember> restored;
   if (const absl::Status read = ReadMemberList(*text, restored); !read.ok()) {
     return InvalidArgument("{}, the --initial-cluster of the restore: {}; correct the file", path,

@@ -361,8 +361,8 @@ Flags DiscoveryFlags(Config& config) {
        "kvctl recover plan",
        "none", kRecovery, /*may_reload=*/true},
       {"bootstrap-on-total-loss", Into(config.node.on_total_loss, ReadOnTotalLoss),
-       "if all members lost their data: halt, restore the newest state under --backup-url, or "
-       "reinitialize: create an empty cluster",
+       "if all members lost their data: halt, restore from --backup-url, or reinitialize as an "
+       "empty cluster",
        "halt", kRecovery},
       {"restore-from", Into(config.node.restore_from, ReadPath),
        "file or URL of a backup to create the cluster from, or - to wait for one; needs --join or "

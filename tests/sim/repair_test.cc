@@ -79,7 +79,7 @@ TEST_CASE("a sound learner repairs the only voter after its promotion") {
   Host& voter = story.Leader();
   Host& learner = story.Join(raft::TargetRole::kLearner);
   Damage(voter, /*log=*/false, Rot::kMissing);
-  AwaitFinding(story, voter);
+  story.cluster().Await("advice", [&] { return DiskHealthOf(voter).needs_operator; }, 60 * kSecond);
   CHECK(DiskHealthOf(voter).next_step.find(fmt::format("member promote {:x}", learner.id)) !=
         std::string::npos);
   story.Change(voter, {{.id = learner.id, .role = raft::TargetRole::kVoter, .record = {}}});

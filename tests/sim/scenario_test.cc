@@ -823,8 +823,11 @@ TEST_CASE("a deposed leader does not accuse a follower of having lost entries") 
   story.RunFor(200 * kMillisecond);
   old.process->runtime->SetClockRate(50);  // So that all the rest happens between two ticks.
   cluster.CutBetween(old, follower);
+  cut_from_others(follower);  // It must not win the election.
   Host& next = story.AwaitOtherLeader(old);
-  REQUIRE(&next != &follower);
+  story.wire().Heal();
+  cut_from_others(old);
+  cluster.CutBetween(old, follower);
   story.AwaitCaughtUp(follower);
   cluster.Crash(follower);
   story.PutMany(next, 40);

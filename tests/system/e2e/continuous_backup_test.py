@@ -300,7 +300,9 @@ def test_a_forged_folder_is_ignored_but_not_one_with_another_key(saved):
     assert f"ignoring file://{copy}" in warnings
     assert "forked" not in warnings
     assert restored_state(*saved.source) == saved.last
-    with single(flags(saved.url, new_key(saved.folder / "other"))) as cluster:
+    with single(
+        [*flags(saved.url, new_key(saved.folder / "other")), "--bootstrap-on-total-loss=reinitialize"]
+    ) as cluster:
         write(cluster.start(), "put", "k", "v")
     for head in saved.store.glob("*/head"):
         head.unlink()
@@ -886,7 +888,7 @@ def test_the_backup_of_another_cluster_overwrites_only_when_it_is_named(app):
         assert "mine" in other.kvctl("get", "/app/k1").stdout
         other.kvctl(*revert, re.search(r"--cluster-id=\w+", error)[0])
         assert "old" in other.kvctl("get", "/app/k1").stdout
-    with single(flags(app.s3.url)) as other:
+    with single([*flags(app.s3.url), "--bootstrap-on-total-loss=reinitialize"]) as other:
         write(other.start(), "put", "k", "v")
         assert re.search("cannot be restored.*--cluster-id", other.kvctl(*revert[:4], app.s3.url, check=False).stderr)
     app.cluster.kvctl(*revert)  # It finds its own backup among several.

@@ -176,7 +176,7 @@ def test_pods_get_advice_on_nodes_and_on_values_that_the_chart_has(folder):
 def test_check_cluster_fails_until_the_backup_works(new_cluster, stack, code):
     s3 = stack.enter_context(FakeS3())
     s3.fault = lambda request: (404, code) if code == "NoSuchBucket" else request.command == "PUT" and (403, code)
-    cluster = new_cluster(1, flags(s3.url)).start()
+    cluster = new_cluster(1, [*flags(s3.url), "--bootstrap-on-total-loss=reinitialize"]).start()
 
     def fails():
         done = cluster.kvctl("check", "cluster", check=False, timeout="2s")
@@ -190,7 +190,9 @@ def test_check_cluster_fails_until_the_backup_works(new_cluster, stack, code):
 @pytest.mark.usefixtures("s3_credentials")
 def test_check_cluster_tells_a_silent_backup_store_from_a_pending_upload(new_cluster, stack):
     s3 = stack.enter_context(FakeS3())
-    cluster = new_cluster(1, [f"--backup-url={s3.url}", "--backup-interval=10m"])
+    cluster = new_cluster(
+        1, [f"--backup-url={s3.url}", "--backup-interval=10m", "--bootstrap-on-total-loss=reinitialize"]
+    )
 
     def ends_with(code, text):
         done = cluster.kvctl("check", "cluster", check=False, timeout="1s")

@@ -184,6 +184,7 @@ def test_a_bundle_has_all_members_and_no_secret(new_cluster):
         "--cors=https://ann:planted@example.org",
         "--feature-gates=planted",
         "--backup-url=s3://bucket/kvd?endpoint=http://127.0.0.1:1&sse=aws:kms&sse-kms-key-id=planted",
+        "--bootstrap-on-total-loss=reinitialize",
         "--warning-unary-request-duration=1us",
     ]
     cluster = new_cluster(3, flags).start()

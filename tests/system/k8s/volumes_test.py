@@ -318,15 +318,17 @@ def test_restore_from_s3(options, report):
             "kvd-backup",
             f"--from-literal=ca.crt={ca}",
             f"--from-literal=keys={sh(KVCTL, 'backup', 'key').stdout}",
-            f"--from-literal=credentials={credentials}wrong",
+            f"--from-literal=credentials={credentials}{SECRET}",
         )
         release.install(extraEnv=NO_INSTANCE_ROLE, backup={"url": url, "secretName": "kvd-backup", "privateCa": True})
         pods, lost = sorted(release.pods()), f"{release.cluster_id():x}"
-        in_pod(release, "kvd-0", "put", "/app/greeting", "hello")
-        await_condition(
-            "a warning about the credentials",
-            lambda: "SignatureDoesNotMatch" in in_pod(release, "kvd-0", "status", check=False).stderr,
-        )
+        write_secret(release, "kvd-backup", credentials=credentials + "wrong")
+
+        def warns():
+            in_pod(release, "kvd-0", "put", "/app/greeting", "hello")
+            return "SignatureDoesNotMatch" in in_pod(release, "kvd-0", "status", check=False).stderr
+
+        await_condition("a warning about the credentials", warns)
         write_secret(release, "kvd-backup", credentials=credentials + SECRET)
 
         def await_verified(count):

@@ -619,16 +619,19 @@ std::vector<Reply> KvMachine::Apply(std::span<const Committed> run) {
     const MutexLock lock(mutex_);
     metadata_ = pending_;
   }
-  if (applied.index == check_index_ && options_.damage) {  // A restore compares nothing.
-    const CheckedState checked = CheckedStateOf(store->Latest());
-    options_.work([checked] { checked.hash().IgnoreError(); });
-    const MutexLock lock(mutex_);
-    checked_ = checked;
-  }
+  if (applied.index == check_index_) KeepCheckedState();
   if (compacts) compactions_->Start();
   if (revisions.after > revisions.before) NotifyListener(std::move(revisions));
   if (!lease_changes.empty() && options_.on_leases) options_.on_leases(std::move(lease_changes));
   return replies;
+}
+
+void KvMachine::KeepCheckedState() {
+  if (!options_.damage) return;  // A restore compares nothing.
+  const CheckedState checked = CheckedStateOf(Latest());
+  options_.work([checked] { checked.hash().IgnoreError(); });
+  const MutexLock lock(mutex_);
+  checked_ = checked;
 }
 
 Reply KvMachine::ApplyEntry(Batch& batch, const Committed& committed,

@@ -259,6 +259,7 @@ class KvMachine : public StateMachine {
   std::shared_ptr<ApplyListener> apply_listener() const;
   // Rolls back pending_ after a failed batch. Pass the values from before that batch.
   void UndoPending(std::shared_ptr<const Users> users, std::shared_ptr<const TokenEnds> token_ends);
+  void KeepCheckedState();
   void NotifyListener(AppliedRevisions applied);
   Reply ApplyEntry(Batch& batch, const Committed& committed,
                    std::vector<LeaseChange>& lease_changes);

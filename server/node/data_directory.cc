@@ -374,7 +374,7 @@ void DataDirectory::UpdateHistory(repair::History next) {
   if (next.last_repair != history_.last_repair) {
     context_.Warn("repair: the damaged files are replaced; check the disk");
   } else if (!next.damaged()) {
-    context_.Info("repair: the files of this member are sound again");
+    context_.Info("repair: this member counts as sound again");
   }
   history_ = std::move(next);
   damage_confirmed_ = false;

@@ -89,9 +89,12 @@ void SelfRepair::Recheck() {
   if (!IsRunning()) return Survey(repair::PauseAfter({}));
   if (rechecks_ == nullptr) rechecks_ = context_.runtime.NewSequence("recheck");
   const absl::Duration begun = context_.runtime.Uptime();
-  auto done = OnLoop(context_.handle, [this, begun, change = changes_](bool log, bool state) {
-    if (closed_ || change != changes_ || !IsRunning() || WithdrawIfPassed(log, state)) return;
-    const repair::History& history = disk_.history();
+  auto done = OnLoop(context_.handle, [this, begun, change = changes_, history = disk_.history()](
+                                          bool log, bool state) {
+    // If a recheck can see this damage, a later one can also see its end.
+    trusts_files_ |= !state && !history.state_damage.empty() && !IsIoError(history.state_damage);
+    const bool is_outdated = change != changes_ || history != disk_.history();
+    if (closed_ || is_outdated || !IsRunning() || WithdrawIfPassed(log, state)) return;
     if (begun - found_at_ >= repair::TimeToConfirm(history.log_damage + history.state_damage))
       Confirm();
     Survey(repair::PauseAfter(context_.runtime.Uptime() - begun));
@@ -130,7 +133,6 @@ bool SelfRepair::WithdrawIfPassed(bool log_is_sound, bool state_is_sound) {
   const StateDamage::Finding finding = disk_.state_damage().finding();
   if (finding.kind == Kind::kNone || finding.kind == Kind::kDiverged) return false;
   const bool wrong_bytes = finding.kind != Kind::kRemembered && !IsIoError(finding.text);
-  if (!state_is_sound) trusts_files_ |= wrong_bytes;  // A recheck can see this damage.
   if (!state_is_sound || (wrong_bytes && !trusts_files_)) return false;
   if (finding.kind <= Kind::kFiles) {
     MARK("repair.error_has_passed");
@@ -210,7 +212,8 @@ void SelfRepair::Publish() {
   const repair::History& history = disk_.history();
   const bool both = !history.log_damage.empty() && !history.state_damage.empty();
   health_.damage = history.log_damage + (both ? "; " : "") + history.state_damage;
-  if (IsRunning() && disk_.state_damage().kind() == StateDamage::Kind::kStalled) {
+  if (IsRunning() && history.damaged() &&
+      disk_.state_damage().kind() == StateDamage::Kind::kStalled) {
     health_.damage += fmt::format("; the member cannot apply any write after revision {}",
                                   machine_->applied_state().revision);
   }

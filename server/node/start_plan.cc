@@ -332,13 +332,15 @@ StartPlan DecideStart(const DiskFacts& facts, const NodeConfig& config,
     return RefuseForGood(fmt::format("{}; nothing was changed", Message(supported)));
   if (!facts.error.ok()) return CannotUse(facts.error, config);
   // Only 0.2.0 leaves a member at this version. It obeyed the setting, so an upgrade opens a port.
-  if (facts.has_member && facts.machine_version == 2U && !config.ignored_protection.empty())
+  if (facts.has_member && facts.machine_version == 2U && !config.ignored_protection.empty()) {
     return RefuseForGood(
         config.ignored_protection +
         " no longer counts beside --config-file; move it into the file, or remove it");
-  if (facts.of_etcd && config.fetches_backup())
+  }
+  if (facts.of_etcd && config.fetches_backup()) {
     return RefuseForGood(config.etcd_dir +
                          " has data of etcd; remove --restore-from, or use an empty directory");
+  }
   if (facts.of_etcd)
     return {Step::kConvert, "converting the data of etcd: data-dir=" + config.etcd_dir};
   if (std::optional<StartPlan> plan = DecideForClusterOfOne(facts, config)) return *plan;
@@ -402,11 +404,12 @@ cluster::BackupVerdict DecideBesideBackup(const DiskFacts& facts,
                     finding, step)};
   };
   for (const cluster::BackupEnd& end : ends) {
-    if (!end.error.empty())
+    if (!end.error.empty()) {
       return wait("the backup cannot be read: " + end.error,
                   end.cluster_id == 0
                       ? "correct that error"
                       : "correct that error, or move the folder of that cluster out of the backup");
+    }
   }
   const cluster::BackupEnd& newest =
       *std::ranges::max_element(ends, {}, &cluster::BackupEnd::revision);
@@ -425,10 +428,11 @@ cluster::BackupVerdict DecideBesideBackup(const DiskFacts& facts,
                     "{} away, and add this member to that cluster again",
                     who.name, newest.cluster_id, config.data_dir)};
   }
-  if (facts.automatic_restore && facts.restore->revision != newest.revision)
+  if (facts.automatic_restore && facts.restore->revision != newest.revision) {
     return {
         "an operator, because the backup has changed since kvd restored it. Next: check the "
         "mounts; to restore it again, move the files of all members away"};
+  }
   // A cluster that is cut off from this process may still upload.
   const absl::Duration quiet = std::max(3 * config.backup.interval, absl::Seconds(5));
   return {

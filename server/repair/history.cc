@@ -36,9 +36,10 @@ void History::UpdateSuspect(absl::Time now) {
 
 absl::StatusOr<History> History::Read(rocksdb::Env* env, const std::string& path) {
   const absl::StatusOr<std::optional<Record>> record = ReadRecord(env, path, kHistoryKind);
-  if (IsIoError(Message(record.status())))
+  if (IsIoError(Message(record.status()))) {
     return DataLoss("{}; if only this file stays unreadable, move it away",
                     Message(record.status()));
+  }
   if (!record.ok() || !*record) return History();
   ByteReader reader((*record)->body);
   return History{.state_damage = std::string(reader.Bytes()),

@@ -275,7 +275,9 @@ void Cluster::Start(Host& host) {
         FailRun(fmt::format("two clusters serve: {:x} and {:x}", cluster_id_, cluster_id));
       }
       const KvMachine& machine = process->node->machine();
-      if (cluster_id_ == 0) invariants_.Founded(machine.applied(), machine.members());
+      // A placeholder knows no members.
+      if (machine.IsTrusted() && !std::exchange(founded_, true))
+        invariants_.Founded(machine.applied(), machine.members());
       cluster_id_ = cluster_id;
       return Serve(started);
     }

@@ -227,6 +227,7 @@ class Cluster {
   std::vector<std::unique_ptr<Process>> dying_;
   uint64_t processes_ = 0;
   uint64_t dropped_envelopes_ = 0;
+  bool founded_ = false;
   uint64_t cluster_id_ = 0;
   std::deque<std::string> timeline_;
   std::vector<std::unique_ptr<SimDisk>> replaced_disks_;

@@ -97,7 +97,8 @@ void RepairRun::Damage(Host& host) {
   host.damaged = true;
   if (host.up() && scheduler_.Below(3) == 0) cluster_.Crash(host);
   // With a list, only an operator can replace a member.
-  const bool loses_id = cluster_.options().join && scheduler_.Below(5) < 2;
+  // Without both its identity and its FLOOR, a disk does not know its cluster, and needs one too.
+  const bool loses_id = cluster_.options().join && scheduler_.Below(5) < 2 && !host.rotten;
   if (loses_id) {
     kept_ids_.erase(host.number);
     host.rotten = true;
@@ -186,9 +187,10 @@ void RepairRun::CheckPlan(Host& host) {
     const std::string steps = fmt::format("{}", fmt::join(plan.steps, " | "));
     const auto says = [&steps](const char* words) { return steps.find(words) != steps.npos; };
     if (says("--force") || says("empty") || says("delete ") ||
-        (says(" away") && !steps.starts_with("first check the disks")))
+        (says(" away") && !steps.starts_with("first check the disks"))) {
       FailRun(
           fmt::format("the plan advises harm during passing errors: {}: {}", plan.verdict, steps));
+    }
   });
 }
 

@@ -472,7 +472,7 @@ def follow(release, steps):
                 step, lambda: (result := sh(*shlex.split(step), check=False)).returncode == 0 or result.stderr
             )
         elif step.startswith("kubectl "):
-            sh(*shlex.split(step))
+            sh("sh", "-c", step)
 
 
 def put_in(release, pod, key):

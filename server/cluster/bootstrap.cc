@@ -485,8 +485,7 @@ absl::Status Bootstrap::BackupBesideCluster(const NodeStatus& member) const {
       BeganWithOwnBackup(member) ? ", which began with the same backup" : "",
       options_.discovery
           ? ""
-          : "run \"kvctl member remove\" if it lists this member, run \"kvctl member "
-            "add\", and ");
+          : "run \"kvctl member remove\" if it lists this member, run \"kvctl member add\", and ");
 }
 
 std::vector<Founder> Bootstrap::RequiredDisks() const {

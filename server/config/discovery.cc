@@ -357,8 +357,7 @@ Flags DiscoveryFlags(Config& config) {
 
       {"force-new-cluster", Into(config, ReadForce).As(kOptional),
        "NAME=CLUSTER[:discard-newer][:NUMBER]: member NAME replaces a cluster that lost its "
-       "quorum; see "
-       "kvctl recover plan",
+       "quorum; see kvctl recover plan",
        "none", kRecovery, /*may_reload=*/true},
       {"bootstrap-on-total-loss", Into(config.node.on_total_loss, ReadOnTotalLoss),
        "if all members lost their data: halt, restore from --backup-url, or reinitialize as an "

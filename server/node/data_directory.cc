@@ -273,8 +273,7 @@ absl::Status DataDirectory::FetchBackup(uint64_t cluster_id) {
   if (!backup.ok()) {
     return FailedPrecondition(
         "the cluster cannot begin with the backup {}: {}; kvd tries again. If the error stays, "
-        "name a "
-        "good one, and start this member again",
+        "name a good one, and start this member again",
         source, Message(backup.status()));
   }
   for (const std::string& warning : backup->warnings) context_.Warn(warning);

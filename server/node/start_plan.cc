@@ -361,9 +361,8 @@ std::string StaleNextStep(const cluster::Identity& identity, const NodeConfig& c
     if (!config.discovery) {
       return fmt::format(
           "to join the new cluster, run \"kvctl member add {} --peer-urls={}\" on one of its "
-          "members, and start "
-          "with an empty data directory and --initial-cluster-state=existing; keep {} if you may "
-          "still need its data",
+          "members, and start with an empty data directory and --initial-cluster-state=existing; "
+          "keep {} if you may still need its data",
           config.name, fmt::join(config.peer_urls, ","), config.data_dir);
     }
     return fmt::format(
@@ -397,10 +396,9 @@ cluster::BackupVerdict DecideBesideBackup(const DiskFacts& facts,
   const auto wait = [](const std::string& finding, std::string_view step) {
     return cluster::BackupVerdict{
         fmt::format("an operator, because {}, and kvd founds no empty cluster then. Next: if the "
-                    "members should have "
-                    "data, stop them, and check their mounts. Otherwise {}. To begin without data, "
-                    "use another --backup-url, or "
-                    "start once with --bootstrap-on-total-loss=reinitialize",
+                    "members should have data, stop them, and check their mounts. Otherwise {}. To "
+                    "begin without data, use another --backup-url, or start once with "
+                    "--bootstrap-on-total-loss=reinitialize",
                     finding, step)};
   };
   for (const cluster::BackupEnd& end : ends) {

@@ -23,8 +23,7 @@ absl::Status SetRange(const Arguments& arguments, Request& request) {
   if (arguments.rest.size() > 1) {
     if (arguments.prefix || arguments.from_key) {
       return InvalidArgument(
-          "too many arguments, only accept one argument when `--prefix` or `--from-key` "
-          "is set");
+          "too many arguments, only accept one argument when `--prefix` or `--from-key` is set");
     }
     request.set_range_end(arguments.rest[1]);
   }

@@ -375,9 +375,8 @@ Outcome MakeMirror(const Arguments& arguments) {
   }
   if (ids[0] == ids[1] && FeedsBack(plan) && SameCluster(from.get(), to.get(), plan.call)) {
     return InvalidArgument(
-        "the destination {} is the source cluster {:x}, so copied keys "
-        "would be copied again; name another cluster, or use a --prefix and a "
-        "--dest-prefix that do not begin with each other",
+        "the destination {} is the source cluster {:x}, so copied keys would be copied again; name "
+        "another cluster, or use a --prefix and a --dest-prefix that do not begin with each other",
         arguments.rest[0], ids[0]);
   }
   plan.from_cluster = ids[0];

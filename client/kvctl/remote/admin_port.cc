@@ -57,8 +57,7 @@ absl::StatusOr<double> ResidentMemory(const std::string& endpoint, const std::st
   }
   return absl::UnavailableError(
       "cannot read process_resident_memory_bytes of " + endpoint +
-      "; set --metrics-url to the metrics page of this member (see --listen-metrics-urls of "
-      "kvd)");
+      "; set --metrics-url to the metrics page of this member (see --listen-metrics-urls of kvd)");
 }
 
 }  // namespace kv::kvctl

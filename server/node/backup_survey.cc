@@ -97,7 +97,7 @@ void BackupSurvey::ReadStore(const std::shared_ptr<Request>& request, uint64_t f
     // Kubernetes starts no pod without its mounts.
     const bool in_pod = context_.config.discovery && context_.config.discovery->counts_slots();
     if (end.absent && !in_pod && url.starts_with("file://") &&
-        !context_.env->FileExists(url.substr(url.find('/') + 2)).ok()) {
+        !FileExists(context_.env, url.substr(url.find('/') + 2)).value_or(false)) {
       end.absent = false;
       end.error = fmt::format("the folder of {} does not exist; mount it, or create it", url);
     }

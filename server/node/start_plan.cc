@@ -134,7 +134,7 @@ bool IsFoundedAloneButListsOthers(const NodeConfig& config, const cluster::Ident
 
 std::optional<StartPlan> DecideForClusterOfOne(const DiskFacts& facts, const NodeConfig& config) {
   const cluster::Identity& identity = facts.identity;
-  const StartPlan give_up{
+  StartPlan give_up{
       Step::kGiveUp,
       fmt::format("giving up the cluster of one on this disk, because it was never written to and "
                   "the settings name other members: cluster={:x} data-dir={}",

@@ -17,7 +17,8 @@ PREFIX = {"key": "k", "range_end": "l"}
 @pytest.fixture
 def limited(new_cluster):
     """A client of a member that sees the chart's memory limit, and takes keys of any length."""
-    cluster = new_cluster(1)
+    # A comparison of the data would add to the peak, but only if the machine is slow enough to reach one.
+    cluster = new_cluster(1, ["--compact-hash-check-time=1h"])
     (member,) = cluster.members
     files = "/sys/fs/cgroup/memory.max /sys/fs/cgroup/memory/memory.limit_in_bytes"
     mounts = f"mount -t tmpfs tmpfs /sys/fs/cgroup; mkdir /sys/fs/cgroup/memory; echo {LIMIT} | tee {files}"

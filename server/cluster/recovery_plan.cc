@@ -12,16 +12,11 @@
 #include "base/status.h"
 #include "server/cluster/force.h"
 #include "server/cluster/fork.h"
-#include "server/replica/forward.h"
+#include "server/replica/leader_policy.h"
 #include "storage/mvcc/lineage.h"
 
 namespace kv::cluster {
 namespace {
-
-std::string NameOfMember(const raft::Members& members, MemberId id) {
-  const std::optional<MemberRecord> record = RecordOf(members, id);
-  return record && !record->name.empty() ? record->name : fmt::format("{:x}", id);
-}
 
 // Why a process does not count as a running member: `kvd-1 (its disk is blank)`.
 std::string DescribeAbsent(const PeerStatus& peer) {
@@ -310,7 +305,7 @@ class RecoveryPlanner {
     }
     if (const MemberId leader = WorkingLeader(); leader != 0) {
       plan_.verdict = fmt::format("cluster {:x} has a leader ({}) and needs no recovery",
-                                  best.cluster_id, NameOfMember(members, leader));
+                                  best.cluster_id, NameInCluster(members, leader));
       return AddLaterBackups(best);
     }
     if (std::ranges::any_of(disks_, &NodeStatus::leader)) {
@@ -343,7 +338,7 @@ class RecoveryPlanner {
     std::set<std::string> absent;
     for (const MemberId id : members.voters) {
       if (runs(id)) continue;
-      const std::string name = NameOfMember(members, id);
+      const std::string name = NameInCluster(members, id);
       const auto peer = std::ranges::find(facts_.processes, name,
                                           [](const PeerStatus& each) { return each.who.name; });
       absent.insert(peer == facts_.processes.end() ? name + " (address unknown)"

@@ -89,10 +89,8 @@ ShutdownPolicy::Output ShutdownPolicy::DesiredRead(absl::Duration now, const Des
     }
     return output;
   }
-  const bool changed = !count_ || *count_ != count;
-  count_ = count;
   if (step_ != Step::kReadCount && plan == plan_) return output;
-  if (changed && plan == Plan::kLeave) {
+  if (plan == Plan::kLeave) {
     output.lines.push_back(fmt::format(
         "leaving the cluster: {} members are desired, from slot {} on, and this is slot {}",
         count.count, count.first, *options_.slot));

@@ -92,7 +92,6 @@ class ShutdownPolicy {
   absl::Duration step_began_;
   std::optional<absl::Duration> asked_;  // Time of the last request in this step.
   std::optional<absl::Duration> read_;   // Time of the last read of the desired count.
-  std::optional<DesiredCount> count_;
   bool refused_ = false;  // The leader answered that the member must still wait for its removal.
   std::optional<absl::Duration> reported_;
   std::string waits_for_;

@@ -227,7 +227,6 @@ PeerNetworkOptions Server::MakeNetworkOptions() {
 
 NodeConfig Server::MakeNodeConfig() {
   NodeConfig node = config_.node;
-  node.peer_urls_are_guessed = config_.peer_urls_are_guessed;
   node.log_memtable_bytes = std::min(node.log_memtable_bytes, MostLogMemtableBytes(node.data_dir));
   if (node.discovery) {
     node.desired = platform_.desired.get();

@@ -123,7 +123,7 @@ std::vector<Url> DerivePeerUrls(const ConfigSources& sources, bool listens_by_de
       return self->peer_urls;
     }
   }
-  config.peer_urls_are_guessed = listens_by_default || std::ranges::any_of(listen, IsWildcard);
+  config.node.peer_urls_are_guessed = listens_by_default || std::ranges::any_of(listen, IsWildcard);
   // Drop loopback URLs if there are others, because remote peers cannot use them.
   if (!std::ranges::all_of(listen, &Url::IsLocal)) {
     std::erase_if(listen, std::mem_fn(&Url::IsLocal));

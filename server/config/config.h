@@ -97,9 +97,6 @@ struct Config {
   std::vector<Url> advertise_client_urls;
   std::vector<Url> listen_peer_urls;
   std::vector<Url> initial_advertise_peer_urls;
-  // True if the advertised peer URLs were defaulted to the host name or to localhost. Such URLs do
-  // not replace the URLs that the member has already published.
-  bool peer_urls_are_guessed = false;
   std::vector<Url> listen_metrics_urls;  // The admin port; off when empty.
   bool console_read_only = false;
 

@@ -65,8 +65,9 @@ struct NodeConfig {
   cluster::DesiredSource* desired = nullptr;
   cluster::NamesSource* names = nullptr;
   cluster::MarkerStore* marker = nullptr;
-  std::vector<std::string> peer_urls;    // Advertised to the other members.
-  bool peer_urls_are_guessed = false;    // Guessed URLs do not replace the published ones.
+  std::vector<std::string> peer_urls;  // Advertised to the other members.
+  // `peer_urls` were defaulted to the host name or to localhost, and replace no published URLs.
+  bool peer_urls_are_guessed = false;
   std::vector<std::string> client_urls;  // Advertised to clients.
   std::string version;                   // The release of this build.
   uint32_t machine_version = kMachineVersion;

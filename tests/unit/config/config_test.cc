@@ -1049,8 +1049,9 @@ TEST_CASE("a value that only etcd supports becomes the nearest one, with a warni
 }
 
 TEST_CASE("only a peer URL that somebody has set can move a member") {
-  CHECK(Load({}, {})->config.peer_urls_are_guessed);
-  CHECK_FALSE(Load({"--listen-peer-urls=http://localhost:2380"}, {})->config.peer_urls_are_guessed);
+  CHECK(Load({}, {})->config.node.peer_urls_are_guessed);
+  CHECK_FALSE(
+      Load({"--listen-peer-urls=http://localhost:2380"}, {})->config.node.peer_urls_are_guessed);
 }
 
 TEST_CASE("the file is read as etcd reads it") {

@@ -228,11 +228,9 @@ PeerNetworkOptions Server::MakeNetworkOptions() {
 NodeConfig Server::MakeNodeConfig() {
   NodeConfig node = config_.node;
   node.log_memtable_bytes = std::min(node.log_memtable_bytes, MostLogMemtableBytes(node.data_dir));
-  if (node.discovery) {
-    node.desired = platform_.desired.get();
-    node.names = platform_.names.get();
-    node.marker = platform_.marker.get();
-  }
+  node.desired = platform_.desired.get();
+  node.names = platform_.names.get();
+  node.marker = platform_.marker.get();
   node.disk_taken = [this] {
     RETURN_IF_ERROR(security_.OnDiskTaken(node_.identity().node_uuid));
     return network_.Listen();

@@ -118,9 +118,8 @@ absl::Status ReadUrls(std::string_view text, std::vector<Url>& target) {
 }
 
 absl::Status ReadListenUrls(std::string_view text, std::vector<Url>& target) {
-  std::vector<Url> urls;
-  RETURN_IF_ERROR(ReadUrls(text, urls));
-  for (const Url& url : urls) {
+  RETURN_IF_ERROR(ReadUrls(text, target));
+  for (const Url& url : target) {
     if (!url.is_unix() && url.host != "localhost" && !IsIp(url.host)) {
       return InvalidArgument(
           "\"{}\" must be localhost or an IP address of this machine, for example "
@@ -128,7 +127,6 @@ absl::Status ReadListenUrls(std::string_view text, std::vector<Url>& target) {
           url.host, url.port, url.port);
     }
   }
-  target = std::move(urls);
   return absl::OkStatus();
 }
 

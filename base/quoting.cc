@@ -13,15 +13,19 @@
 namespace kv {
 
 std::string Visible(std::string_view text) {
-  static constexpr RuneSpan kHidden[] = {{0x00, 0x08},     {0x0B, 0x1F},     {0x7F, 0x9F},
-                                         {0x061C, 0x061C}, {0x200B, 0x200B}, {0x200E, 0x200F},
-                                         {0x2028, 0x202E}, {0x2060, 0x2069}, {0xFEFF, 0xFEFF}};
+  // Ranges of code points, with both ends included.
+  static constexpr std::pair<uint32_t, uint32_t> kHidden[] = {
+      {0x00, 0x08},     {0x0B, 0x1F},     {0x7F, 0x9F},     {0x061C, 0x061C}, {0x200B, 0x200B},
+      {0x200E, 0x200F}, {0x2028, 0x202E}, {0x2060, 0x2069}, {0xFEFF, 0xFEFF}};
   std::string visible;
   while (!text.empty()) {
     const Rune rune = FirstRune(text);
     const std::string_view bytes = text.substr(0, rune.bytes);
     text.remove_prefix(rune.bytes);
-    if (rune.valid && !InSpans(rune.point, kHidden)) {
+    const auto hides = [&rune](const auto& span) {
+      return span.first <= rune.point && rune.point <= span.second;
+    };
+    if (rune.valid && std::ranges::none_of(kHidden, hides)) {
       visible += bytes;
       continue;
     }

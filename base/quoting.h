@@ -9,18 +9,6 @@
 
 namespace kv {
 
-// A range of code points, including `last`.
-struct RuneSpan {
-  uint32_t first, last;
-};
-template <size_t kSize>
-bool InSpans(uint32_t point, const RuneSpan (&spans)[kSize]) {
-  for (RuneSpan span : spans) {
-    if (span.first <= point && point <= span.last) return true;
-  }
-  return false;
-}
-
 // Replaces bytes that could control a terminal or hide text by \xNN: invalid UTF-8, control
 // characters except newline and tab, and marks that change the direction of text.
 std::string Visible(std::string_view text);

@@ -4,10 +4,10 @@
 #include <climits>
 #include <tuple>
 
-#include "absl/strings/cord.h"
 #include "base/file.h"
 #include "base/mark.h"
 #include "base/status.h"
+#include "base/status_tag.h"
 #include "base/text.h"
 #include "client/backend.h"
 #include "client/range_reader.h"
@@ -17,7 +17,7 @@
 namespace kv::client {
 namespace {
 
-constexpr char kOutcomeUnknownPayload[] = "kvd/outcome-unknown";
+constexpr StatusTag kOutcomeUnknownTag{"kvd/outcome-unknown"};
 
 pb::RequestOp OpToProto(const kvd::Op& op) {
   pb::RequestOp request;
@@ -71,8 +71,7 @@ absl::Status Backend::ErrorOf(const absl::Status& error, WriteOutcome outcome,
   if (!unknown && (endpoint.empty() || !absl::IsDeadlineExceeded(error))) return error;
   absl::Status told = MakeStatus(error.code(), "{} (at {}{})", Message(error), endpoint,
                                  unknown ? "; the write may have been carried out" : "");
-  if (unknown) told.SetPayload(kOutcomeUnknownPayload, absl::Cord());
-  return told;
+  return unknown ? kOutcomeUnknownTag.AddTo(told) : told;
 }
 
 absl::Status Backend::Watch(pb::WatchCreateRequest request, const std::stop_token& stop,
@@ -113,7 +112,7 @@ Op Op::Put(std::string key, std::string value, int64_t lease) {
 Op Op::Delete(KeyRange range) { return {kDelete, std::move(range)}; }
 
 bool OutcomeUnknown(const absl::Status& error) {
-  return error.GetPayload(kv::client::kOutcomeUnknownPayload).has_value();
+  return kv::client::kOutcomeUnknownTag.IsOn(error);
 }
 
 bool IsCompacted(const absl::Status& error) {

@@ -14,13 +14,13 @@
 #include <mutex>
 #include <thread>
 
-#include "absl/strings/cord.h"
 #include "absl/strings/escaping.h"
 #include "absl/strings/match.h"
 #include "absl/strings/str_join.h"
 #include "absl/strings/str_split.h"
 #include "base/file.h"
 #include "base/status.h"
+#include "base/status_tag.h"
 #include "base/text.h"
 #include "base/url.h"
 #include "base/x509/names.h"
@@ -103,7 +103,7 @@ absl::Status CheckToken(const std::string& token) {
 // The error of a kvd process that is not a member yet (server/services/waiting_port.h). Nothing was
 // carried out.
 constexpr std::string_view kNoMemberHere = "no member serves here: ";
-constexpr char kUnreachablePayload[] = "kvd/unreachable";
+constexpr StatusTag kUnreachableTag{"kvd/unreachable"};
 constexpr std::string_view kNoConnection = "failed to connect to all addresses";
 
 // Removes the text that gRPC puts around the real reason, such as "Connection refused".
@@ -237,8 +237,7 @@ std::shared_ptr<grpc::Channel> OpenChannel(const Options& options, const Target&
 }  // namespace
 
 std::optional<std::string> WhyUnreachable(const absl::Status& error) {
-  const auto reason = error.GetPayload(kUnreachablePayload);
-  return reason ? std::optional(std::string(*reason)) : std::nullopt;
+  return kUnreachableTag.SubjectOf(error);
 }
 
 CallOptions SplitTimeout(absl::Duration timeout, size_t endpoints) {
@@ -563,9 +562,7 @@ class RpcClient::Attempts : public std::enable_shared_from_this<RpcClient::Attem
       if (reasons_[i].empty()) reasons_[i] = "not tried before the timeout";
       text += state_->endpoints[i]->name() + ": " + reasons_[i];
     }
-    absl::Status error = absl::UnavailableError(text);
-    error.SetPayload(kUnreachablePayload, absl::Cord(reasons_.front()));
-    return error;
+    return kUnreachableTag.AddTo(absl::UnavailableError(text), reasons_.front());
   }
 
   // Fails the call with DeadlineExceeded. The outcome is kNotDone, as no attempt is in flight.

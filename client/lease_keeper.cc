@@ -1,6 +1,8 @@
 #include "client/lease_keeper.h"
 
 #include <algorithm>
+#include <condition_variable>
+#include <mutex>
 #include <utility>
 
 #include "proto/etcd/errors.h"
@@ -33,32 +35,20 @@ LeaseKeeper::LeaseKeeper(RpcClient* client, int64_t id, Options options)
       options_(std::move(options)),
       until_(Clock::now() + absl::ToChronoNanoseconds(options_.left)),
       ttl_(options_.left),
-      thread_([this] { Run(); }) {}
+      thread_([this](const std::stop_token& stop) { Run(stop); }) {}
 
-absl::Status LeaseKeeper::Wait() {
-  std::unique_lock lock(mutex_);
-  changed_.wait(lock, [this] { return over_; });
-  return end_;
+void LeaseKeeper::Run(const std::stop_token& stop) {
+  const absl::Status end = Keep(stop);
+  const bool canceled = stop.stop_requested();
+  ended_.set_value(canceled ? absl::CancelledError("the renewal of the lease was canceled") : end);
+  if (!canceled && options_.ended) options_.ended(end);
 }
 
-void LeaseKeeper::Cancel() {
-  const std::lock_guard lock(mutex_);
-  canceled_ = true;
-  changed_.notify_all();
-}
-
-void LeaseKeeper::Run() {
-  const absl::Status end = Keep();
-  std::unique_lock lock(mutex_);
-  const bool tell = !canceled_;
-  end_ = canceled_ ? absl::CancelledError("the renewal of the lease was canceled") : end;
-  over_ = true;
-  changed_.notify_all();
-  lock.unlock();
-  if (tell && options_.ended) options_.ended(end);
-}
-
-absl::Status LeaseKeeper::Keep() {
+absl::Status LeaseKeeper::Keep(const std::stop_token& stop) {
+  std::mutex mutex;
+  std::unique_lock lock(mutex);
+  std::condition_variable_any timer;
+  const auto stopped = [&stop] { return stop.stop_requested(); };
   for (;;) {
     const Clock::time_point sent = Clock::now();
     const auto answer = RenewLease(client_, id_, RenewalOptions());
@@ -76,7 +66,8 @@ absl::Status LeaseKeeper::Keep() {
                                          std::string(answer.status.message()));
     }
     const absl::Duration pause = answer.ok() ? std::max(ttl_ / 3, kRenewPauseMin) : kRenewPauseMin;
-    if (!Pause(absl::ToChronoNanoseconds(pause))) return absl::OkStatus();
+    if (timer.wait_for(lock, stop, absl::ToChronoNanoseconds(pause), stopped))
+      return absl::OkStatus();
   }
 }
 
@@ -89,11 +80,6 @@ CallOptions LeaseKeeper::RenewalOptions() const {
   call.attempt_timeout = std::min(call.attempt_timeout, call.timeout);
   call.diagnose = false;  // A diagnosis would delay the report that the lease is lost.
   return call;
-}
-
-bool LeaseKeeper::Pause(Clock::duration pause) {
-  std::unique_lock lock(mutex_);
-  return !changed_.wait_for(lock, pause, [this] { return canceled_; });
 }
 
 }  // namespace kv::client

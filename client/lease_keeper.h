@@ -7,10 +7,9 @@
 
 #include <atomic>
 #include <chrono>
-#include <condition_variable>
 #include <cstdint>
 #include <functional>
-#include <mutex>
+#include <future>
 #include <thread>
 
 #include "absl/status/status.h"
@@ -23,7 +22,8 @@ namespace kv::client {
 Answer<pb::LeaseKeepAliveResponse> RenewLease(RpcClient* client, int64_t id,
                                               const CallOptions& options);
 
-// Thread-safe.
+// Thread-safe. The destructor cancels the renewals. The lease is not revoked; it expires unless
+// another client renews it.
 class LeaseKeeper {
  public:
   struct Options {
@@ -39,25 +39,21 @@ class LeaseKeeper {
 
   // Sends the first renewal immediately. `client` must outlive the keeper.
   LeaseKeeper(RpcClient* client, int64_t id, Options options);
-  // Cancels the renewals. The lease is not revoked; it expires unless another client renews it.
-  ~LeaseKeeper() { Cancel(); }
 
   // Blocks until the keeper stops. Returns NotFound if the lease does not exist, DeadlineExceeded
   // if a renewal was too late, Cancelled after Cancel(), or the error of the first renewal.
-  absl::Status Wait();
+  absl::Status Wait() const { return end_.get(); }
   // Stops the renewals. The destructor waits for a renewal in flight.
-  void Cancel();
+  void Cancel() { thread_.request_stop(); }
   // The time until the lease can expire. It is negative if that is unknown or has passed.
   absl::Duration left() const { return absl::FromChrono(until_.load() - Clock::now()); }
 
  private:
   using Clock = std::chrono::steady_clock;
 
-  void Run();
-  absl::Status Keep();
+  void Run(const std::stop_token& stop);
+  absl::Status Keep(const std::stop_token& stop);
   CallOptions RenewalOptions() const;
-  // Sleeps for `pause`. Returns false if Cancel() was called.
-  bool Pause(Clock::duration pause);
 
   // These fields are constant after construction.
   RpcClient* const client_;
@@ -68,11 +64,8 @@ class LeaseKeeper {
   std::atomic<Clock::time_point> until_;  // The earliest expiry of the lease, if ttl_ is not 0.
   absl::Duration ttl_ = absl::ZeroDuration();
 
-  std::mutex mutex_;
-  std::condition_variable changed_;
-  bool canceled_ = false;  // mutex_ guards this field and the next two.
-  bool over_ = false;
-  absl::Status end_;
+  std::promise<absl::Status> ended_;
+  const std::shared_future<absl::Status> end_ = ended_.get_future().share();
 
   std::jthread thread_;  // The thread comes last, because it uses all fields above.
 };

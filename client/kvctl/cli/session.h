@@ -118,14 +118,15 @@ class Session {
   auto Call(const Method& method, const typename Method::Request& request) const {
     return rpc()->CallAndWait(method, request, call_options());
   }
-  // Like Call, but asks only one endpoint, which gets the whole timeout.
+  // Like Call, but asks only one endpoint, which gets the whole timeout. The default for
+  // `timeout` is --command-timeout.
   template <typename Method>
-  client::Answer<typename Method::Response> CallAt(const std::string& endpoint,
-                                                   const Method& method,
-                                                   const typename Method::Request& request) const {
+  client::Answer<typename Method::Response> CallAt(
+      const std::string& endpoint, const Method& method, const typename Method::Request& request,
+      std::optional<absl::Duration> timeout = {}) const {
     const auto to = Connect(endpoint);
     if (!to.ok()) return {.status = to.status(), .outcome = client::WriteOutcome::kNotDone};
-    return (*to)->CallAndWait(method, request, {.timeout = command_timeout_});
+    return (*to)->CallAndWait(method, request, {.timeout = timeout.value_or(command_timeout_)});
   }
   // Returns a client for another cluster ("host:port,host:port"). TLS and login come from the
   // --dest-… flags. Timeouts and the request size limit come from this session.

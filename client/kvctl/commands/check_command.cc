@@ -48,10 +48,7 @@ absl::Status ConfirmAutoCompaction(const Arguments& arguments, const Session& se
 class LoadCheck {
  public:
   LoadCheck(const Arguments& arguments, const Session& session)
-      : arguments_(arguments),
-        session_(session),
-        prefix_(arguments.key_prefix),
-        client_(session.Connect()) {
+      : arguments_(arguments), session_(session), prefix_(arguments.key_prefix) {
     CatchInterrupts();
   }
 
@@ -62,7 +59,7 @@ class LoadCheck {
     pb::RangeRequest request = KeysBelow(prefix_);
     request.set_limit(1);
     request.set_keys_only(true);
-    auto answer = client_->CallAndWait(client::kRange, request, session_.call_options());
+    auto answer = session_.Call(client::kRange, request);
     RETURN_IF_ERROR(StatusOf(answer));
     if (answer.response.kvs_size() == 0) return absl::OkStatus();
     return OutOfRange("prefix {} has keys. Delete with kvctl del --prefix {} first",
@@ -75,7 +72,7 @@ class LoadCheck {
     plan.call = session_.call_options();
     ProgressLine line;
     int64_t seconds = 0;
-    return RunLoad(*client_, plan, [&](int64_t answered) {
+    return RunLoad(*session_.rpc(), plan, [&](int64_t answered) {
       ++seconds;
       line.Show(fmt::format("{} of {} {}", count_seconds ? seconds : answered, whole, unit));
       return !Interrupted();
@@ -85,7 +82,7 @@ class LoadCheck {
   // Deletes the keys of the check, and then does --auto-compact and --auto-defrag if they are set.
   absl::Status CleanUp() {
     client::CallOptions call{.timeout = kCleanUpTimeout};
-    auto gone = DeleteInParts(client_.get(), KeysBelow<pb::DeleteRangeRequest>(prefix_), call);
+    auto gone = DeleteInParts(session_.rpc(), KeysBelow<pb::DeleteRangeRequest>(prefix_), call);
     if (!gone.ok()) {
       return UnknownError(
           "{}; the keys of the check remain, delete them with `kvctl del --prefix {}`",
@@ -97,7 +94,7 @@ class LoadCheck {
       pb::CompactionRequest request;
       request.set_revision(revision);
       request.set_physical(true);
-      RETURN_IF_ERROR(StatusOf(client_->CallAndWait(client::kCompact, request, call)));
+      RETURN_IF_ERROR(StatusOf(session_.rpc()->CallAndWait(client::kCompact, request, call)));
       PrintResult(arguments_, fmt::format("Compacted with revision {}\n", revision), {});
     }
     if (!arguments_.auto_defrag) return absl::OkStatus();
@@ -114,7 +111,6 @@ class LoadCheck {
   const Arguments& arguments_;
   const Session& session_;
   const std::string prefix_;
-  const std::unique_ptr<client::RpcClient> client_;
 };
 
 // Prints the errors of the report. Returns true if there are none.

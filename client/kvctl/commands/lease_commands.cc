@@ -52,15 +52,14 @@ absl::StatusOr<pb::ResponseHeader> VisitOwners(
 }
 
 // Revokes the leases of a page, and counts them in `revoked`. Skips leases that have ended.
-absl::Status RevokePage(client::RpcClient& to, const client::CallOptions& options,
-                        const OwnersPage& page, int64_t& revoked) {
+absl::Status RevokePage(const Session& session, const OwnersPage& page, int64_t& revoked) {
   using Answer = client::Answer<pb::LeaseRevokeResponse>;
   std::deque<std::future<Answer>> asked;
   for (int next = 0; next < page.ids_size() || !asked.empty(); asked.pop_front()) {
     while (next < page.ids_size() && asked.size() < kRevokesInFlight) {
       pb::LeaseRevokeRequest request;
       request.set_id(page.ids(next++));
-      asked.push_back(to.Start(client::kLeaseRevoke, request, options));
+      asked.push_back(session.rpc()->Start(client::kLeaseRevoke, request, session.call_options()));
     }
     const Answer answer = asked.front().get();
     if (absl::IsNotFound(answer.status)) continue;
@@ -77,11 +76,8 @@ Outcome RevokeLeasesOfOwner(const Arguments& arguments) {
   RETURN_IF_ERROR(session.RequireFormat({Format::kSimple, Format::kJson}));
   const std::string name = PrintableName(arguments.owner);
   RETURN_IF_ERROR(session.Confirm("Revoke all leases of user " + name + ", and delete their keys"));
-  const std::unique_ptr<client::RpcClient> to = session.Connect();
   int64_t revoked = 0;
-  const auto revoke = [&](const OwnersPage& page) {
-    return RevokePage(*to, session.call_options(), page, revoked);
-  };
+  const auto revoke = [&](const OwnersPage& page) { return RevokePage(session, page, revoked); };
   RETURN_IF_ERROR(VisitOwners(session, arguments.owner, revoke).status());
   PrintResult(arguments, fmt::format("revoked {} leases of user {}\n", revoked, name),
               {{"revoked", revoked}});

@@ -67,11 +67,8 @@ std::string PlanText(const RecoverPlanResponse& plan) {
 // their findings to one endpoint, and returns the merged plan.
 Planned AskForPlan(const Session& session, absl::Duration timeout) {
   const auto ask = [&](const std::string& endpoint,
-                       const kvd::v1::RecoverPlanRequest& request = {}) -> Planned {
-    const auto process = session.Connect(endpoint);
-    if (!process.ok())
-      return {.status = process.status(), .outcome = client::WriteOutcome::kNotDone};
-    return (*process)->CallAndWait(client::kRecoverPlan, request, {.timeout = timeout});
+                       const kvd::v1::RecoverPlanRequest& request = {}) {
+    return session.CallAt(endpoint, client::kRecoverPlan, request, timeout);
   };
   const std::vector<std::string>& endpoints = session.options().endpoints;
   const std::vector<Planned> plans = AskAll(endpoints, ask);

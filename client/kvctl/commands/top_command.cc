@@ -198,10 +198,9 @@ class QuotaTop {
   std::map<std::string, kvd::v1::QuotaStatus> last_;  // By prefix.
 };
 
-absl::StatusOr<std::string> ActivityTable(const Session& session, client::RpcClient& cluster,
-                                          std::string_view by, QuotaTop& quotas) {
-  const auto activity =
-      cluster.CallAndWait(client::kActivity, kvd::v1::ActivityRequest(), session.call_options());
+absl::StatusOr<std::string> ActivityTable(const Session& session, std::string_view by,
+                                          QuotaTop& quotas) {
+  const auto activity = session.Call(client::kActivity, {});
   if (absl::IsUnimplemented(activity.status)) {
     return InvalidArgument("--by {} needs kvd; this server does not record who causes its load",
                            by);
@@ -239,9 +238,8 @@ Outcome RunTop(const Arguments& arguments) {
   const bool json = WantsJson(arguments);
   Top top;
   QuotaTop quotas;
-  const auto cluster = session.Connect();
   const auto refresh = [&] {
-    return by == "member" ? top.Refresh(session) : ActivityTable(session, *cluster, by, quotas);
+    return by == "member" ? top.Refresh(session) : ActivityTable(session, by, quotas);
   };
   absl::StatusOr<std::string> table = refresh();
   RETURN_IF_ERROR(table.status());

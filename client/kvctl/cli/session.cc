@@ -528,13 +528,6 @@ bool Session::MayLogInAt(const std::string& endpoint) const {
   return !protects_secrets_ || client::RpcClient::IsEncryptedOrListed(options_, endpoint);
 }
 
-std::vector<std::string> Session::EndpointsOf(const pb::Member& member) const {
-  std::vector<std::string> urls(member.clienturls().begin(), member.clienturls().end());
-  const auto without_login = [this](const std::string& url) { return !MayLogInAt(url); };
-  if (!std::ranges::all_of(urls, without_login)) std::erase_if(urls, without_login);
-  return urls;
-}
-
 absl::StatusOr<std::unique_ptr<client::RpcClient>> Session::ConnectElsewhere(
     const Arguments& arguments, const std::string& endpoints) const {
   const std::string prefix = "dest-";
@@ -599,8 +592,13 @@ absl::StatusOr<std::vector<std::string>> Session::MemberEndpoints() const {
                               ErrorText(answer));
   }
   std::vector<std::string> endpoints;
+  const auto may_log_in = [this](const std::string& url) { return MayLogInAt(url); };
   for (const pb::Member& member : answer.response.members()) {
-    for (const std::string& url : EndpointsOf(member)) endpoints.push_back(url);
+    // Take the URLs that may receive credentials, or all URLs if none may.
+    const bool takes_all = std::ranges::none_of(member.clienturls(), may_log_in);
+    for (const std::string& url : member.clienturls()) {
+      if (takes_all || may_log_in(url)) endpoints.push_back(url);
+    }
   }
   return endpoints;
 }

@@ -164,8 +164,6 @@ class Session {
 
  private:
   bool MayLogInAt(const std::string& endpoint) const;
-  // Returns the member's client URLs that may receive credentials, or all URLs if none may.
-  std::vector<std::string> EndpointsOf(const pb::Member& member) const;
 
   Style style_;
   std::string context_;

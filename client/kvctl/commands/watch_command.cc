@@ -61,12 +61,6 @@ std::vector<std::string> VariablesOf(const mvccpb::Event& event, int64_t revisio
           "ETCD_WATCH_VALUE=" + GoQuoted(event.kv().value())};
 }
 
-// The output that several watches share.
-struct WatchOutput {
-  const Session& session;
-  std::mutex mutex;  // Held while a response is printed.
-};
-
 void PrintLine(const std::string& line) {
   FlushOutput().IgnoreError();
   std::fputs((line + "\n").c_str(), stderr);
@@ -74,15 +68,16 @@ void PrintLine(const std::string& line) {
 
 // Prints a response and runs the program for each event. Returns false if the program fails.
 bool PrintResponse(const pb::WatchResponse& update, const WatchOptions& options,
-                   const absl::Status& why, WatchOutput& output) {
-  const std::lock_guard lock(output.mutex);
+                   const absl::Status& why, const Session& session) {
+  static std::mutex printing;  // Several watches share the output.
+  const std::lock_guard lock(printing);
   const int64_t revision = update.header().revision();
   if (update.canceled()) {
     PrintLine(fmt::format("watch was canceled ({})", Text(why)));
   } else if (update.events().empty()) {
     Print(fmt::format("progress notify: {}\n", revision));
   }
-  Print(*Show(update, output.session.style()));
+  Print(*Show(update, session.style()));
   FlushOutput().IgnoreError();  // A script may wait for this output.
   if (options.program.empty()) return true;
   for (const mvccpb::Event& event : update.events()) {
@@ -94,19 +89,21 @@ bool PrintResponse(const pb::WatchResponse& update, const WatchOptions& options,
   return true;
 }
 
-bool PrintEvents(client::Watcher& watcher, const WatchOptions& options, WatchOutput& output) {
-  watcher.OnOutage(output.session.OutageWarning());
+bool PrintEvents(client::Watcher& watcher, const WatchOptions& options, const Session& session) {
+  watcher.OnOutage(session.OutageWarning());
   while (const auto update = watcher.Next()) {
-    if (!PrintResponse(*update, options, watcher.status(), output)) return false;
+    if (!PrintResponse(*update, options, watcher.status(), session)) return false;
   }
   return true;
 }
 
 // One of the watches that `watch -i` reads from standard input.
 struct RunningWatch {
-  RunningWatch(client::RpcClient* client, WatchOptions entered, WatchOutput* output)
-      : options(std::move(entered)), watcher(client, options.request), thread([this, output] {
-          if (PrintEvents(watcher, options, *output)) return;
+  RunningWatch(const Session& session, WatchOptions entered)
+      : options(std::move(entered)),
+        watcher(session.rpc(), options.request),
+        thread([this, &session] {
+          if (PrintEvents(watcher, options, session)) return;
           FlushOutput().IgnoreError();
           std::_Exit(kError);  // The main thread is blocked on standard input.
         }) {}
@@ -117,7 +114,7 @@ struct RunningWatch {
   std::jthread thread;  // It comes last, so that it is joined first.
 };
 
-Outcome WatchLines(client::RpcClient* client, WatchOutput* output) {
+Outcome WatchLines(const Session& session) {
   static const Command commands = {
       .name = "", .children = {{.name = "watch", .flags = WatchFlags()}, {.name = "progress"}}};
   std::list<RunningWatch> watches;
@@ -134,7 +131,7 @@ Outcome WatchLines(client::RpcClient* client, WatchOutput* output) {
     }
     ASSIGN_OR_RETURN(Arguments arguments, Parse(commands, {}, words));
     ASSIGN_OR_RETURN(WatchOptions options, WatchOptionsFrom(std::move(arguments)));
-    watches.emplace_back(client, std::move(options), output);
+    watches.emplace_back(session, std::move(options));
   }
   return Fail(kInvalidInput, "error reading watch request line: EOF");
 }
@@ -142,7 +139,6 @@ Outcome WatchLines(client::RpcClient* client, WatchOutput* output) {
 Outcome RunWatch(const Arguments& arguments) {
   ASSIGN_OR_RETURN(const Session session, Session::Open(arguments));
   RETURN_IF_ERROR(session.CanShow(pb::WatchResponse()));
-  WatchOutput output{.session = session, .mutex = {}};
   const bool lines = arguments.interactive;
   ASSIGN_OR_RETURN(WatchOptions options, lines ? absl::StatusOr<WatchOptions>(WatchOptions())
                                                : WatchOptionsFrom(arguments));
@@ -150,9 +146,9 @@ Outcome RunWatch(const Arguments& arguments) {
   // A watcher retries forever, so check first that the cluster can be reached.
   auto found = session.Call(client::kStatus, pb::StatusRequest());
   if (!found.ok()) return Fail(found);
-  if (lines) return WatchLines(session.rpc(), &output);
+  if (lines) return WatchLines(session);
   client::Watcher watcher(session.rpc(), options.request);
-  if (!PrintEvents(watcher, options, output)) return kError;
+  if (!PrintEvents(watcher, options, session)) return kError;
   return Fail(kNotHealthy, "watch is canceled by the server");
 }
 

@@ -32,26 +32,17 @@ std::string AlarmNames(const pb::AlarmResponse& response) {
 }
 
 EndpointHealth AskHealth(const Session& session, const std::string& endpoint) {
-  EndpointHealth health{.endpoint = endpoint, .took = {}, .error = {}};
   auto begin = std::chrono::steady_clock::now();
   pb::RangeRequest request;
   request.set_key("health");
   auto answer = session.CallAt(endpoint, client::kRange, request);
-  health.took = absl::FromChrono(std::chrono::steady_clock::now() - begin);
+  const absl::Duration took = absl::FromChrono(std::chrono::steady_clock::now() - begin);
   // "Permission denied" also proves that a quorum answered.
   bool served = answer.ok() || absl::IsPermissionDenied(answer.status);
-  if (!served) {
-    health.error = ErrorText(answer);
-    return health;
-  }
+  if (!served) return {endpoint, took, ErrorText(answer)};
   auto alarms = session.CallAt(endpoint, client::kAlarmGet, pb::AlarmRequest());
-  if (!alarms.ok()) {
-    health.error = "Unable to fetch the alarm list";
-  } else if (alarms.response.alarms_size() > 0) {
-    health.error = AlarmNames(alarms.response);
-  }
-  health.healthy = health.error.empty();
-  return health;
+  if (!alarms.ok()) return {endpoint, took, "Unable to fetch the alarm list"};
+  return {endpoint, took, alarms.response.alarms().empty() ? "" : AlarmNames(alarms.response)};
 }
 
 Outcome ShowHealth(const Arguments& arguments) {
@@ -62,7 +53,7 @@ Outcome ShowHealth(const Arguments& arguments) {
       AskAll(endpoints, [&](const std::string& endpoint) { return AskHealth(session, endpoint); });
   bool healthy = true;
   for (const EndpointHealth& health : list) {
-    if (health.healthy) continue;
+    if (health.error.empty()) continue;
     healthy = false;
     if (session.style().format == Format::kSimple) {
       fmt::print(stderr, "{} is unhealthy: failed to commit proposal: {}\n", health.endpoint,

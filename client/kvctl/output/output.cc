@@ -366,17 +366,18 @@ std::optional<std::string> Show(const std::vector<EndpointHealth>& list, const S
   std::string simple;
   for (const EndpointHealth& item : list) {
     const std::string took = GoDuration(item.took);
-    if (item.healthy) {  // The caller prints unhealthy endpoints to stderr.
+    const bool healthy = item.error.empty();
+    if (healthy) {  // The caller prints unhealthy endpoints to stderr.
       simple += fmt::format("{} is healthy: successfully committed proposal: took = {}\n",
                             item.endpoint, took);
     }
-    text.rows.push_back({item.endpoint, Bool(item.healthy), took, item.error});
+    text.rows.push_back({item.endpoint, Bool(healthy), took, item.error});
     text.fields +=
         fmt::format("\"Endpoint\" : {}\n\"Health\" : {}\n\"Took\" : {}\n\"Error\" : {}\n\n",
-                    GoQuoted(item.endpoint), item.healthy, took, item.error);
-    text.json.push_back(fmt::format(
-        "{{\"endpoint\":{},\"health\":{},\"took\":\"{}\"{}}}", GoJsonString(item.endpoint),
-        item.healthy, took, item.error.empty() ? "" : ",\"error\":" + GoJsonString(item.error)));
+                    GoQuoted(item.endpoint), healthy, took, item.error);
+    text.json.push_back(fmt::format("{{\"endpoint\":{},\"health\":{},\"took\":\"{}\"{}}}",
+                                    GoJsonString(item.endpoint), healthy, took,
+                                    healthy ? "" : ",\"error\":" + GoJsonString(item.error)));
   }
   return style.format == Format::kSimple ? simple : ShowList(text, style);
 }

@@ -39,9 +39,8 @@ struct Style {
 
 struct EndpointHealth {
   std::string endpoint;
-  bool healthy = false;
   absl::Duration took;
-  std::string error;
+  std::string error;  // Empty if the endpoint is healthy.
 };
 
 struct EndpointStatus {

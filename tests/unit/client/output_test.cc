@@ -176,8 +176,8 @@ TEST_CASE("a table without rows consists of its titles") {
 
 TEST_CASE("health shows the duration or the error") {
   std::vector<EndpointHealth> list = {
-      {.endpoint = "a:1", .healthy = true, .took = absl::Microseconds(4131), .error = ""},
-      {.endpoint = "b:2", .healthy = false, .took = absl::Seconds(5), .error = "no answer"}};
+      {.endpoint = "a:1", .took = absl::Microseconds(4131), .error = ""},
+      {.endpoint = "b:2", .took = absl::Seconds(5), .error = "no answer"}};
   CHECK(*Show(list, {.format = Format::kSimple}) ==
         "a:1 is healthy: successfully committed proposal: took = 4.131ms\n");
   CHECK(*Show(list, {.format = Format::kJson}) ==

@@ -6,6 +6,7 @@
 #include <vector>
 
 #include "absl/status/statusor.h"
+#include "client/backend.h"
 #include "client/kvctl/cli/arguments.h"
 #include "proto/etcd/rpc.pb.h"
 
@@ -40,10 +41,7 @@ absl::StatusOr<bool> Serializable(const std::string& consistency);
 // A request for all keys that begin with `prefix`. An empty prefix means every key.
 template <typename Request = etcdserverpb::RangeRequest>
 Request KeysBelow(const std::string& prefix) {
-  Request request;
-  request.set_key(prefix.empty() ? std::string(1, '\0') : prefix);
-  request.set_range_end(EndOfPrefix(prefix));
-  return request;
+  return client::RequestFor<Request>(kvd::KeyRange::Prefix(prefix));
 }
 
 }  // namespace kv::kvctl

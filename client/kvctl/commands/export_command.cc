@@ -77,15 +77,13 @@ Outcome ExportReadable(const Session& session, const pb::RangeRequest& rest, int
 
 Outcome RunExport(const Arguments& arguments) {
   Arguments ranged = arguments;
-  bool everything = ranged.rest.empty();
-  if (everything) ranged.rest.emplace_back();
+  if (ranged.rest.empty()) {  // The empty key selects all keys, with --prefix or with --from-key.
+    ranged.rest.emplace_back();
+    if (!ranged.from_key) ranged.prefix = true;
+  }
   if (ranged.rest.size() > 2)
     return InvalidArgument("export command needs at most a key and a range_end");
   ASSIGN_OR_RETURN(pb::RangeRequest request, RangeRequestFrom(ranged));
-  if (everything) {
-    request.set_key(std::string(1, '\0'));
-    request.set_range_end(std::string(1, '\0'));
-  }
   const bool skips = arguments.skip_unreadable;
   if (skips) request.set_serializable(true);
   ASSIGN_OR_RETURN(const Session session, Session::Open(arguments));

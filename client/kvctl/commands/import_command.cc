@@ -261,13 +261,9 @@ class Import {
 
   void Draw() {
     double rate = static_cast<double>(imported_) / std::max(0.001, Seconds(Clock::now() - began_));
-    if (options_.bytes_total == 0) {
-      progress_line_.Show(fmt::format("{} keys, {:.0f}/s", imported_, rate));
-      return;
-    }
-    const double part =
-        static_cast<double>(reader_.bytes()) / static_cast<double>(options_.bytes_total);
-    progress_line_.Show(fmt::format("{} {} keys, {:.0f}/s", ProgressBar(part), imported_, rate));
+    const uint64_t total = options_.bytes_total;
+    const std::string bar = total == 0 ? "" : ProgressBar(reader_.bytes(), total) + " ";
+    progress_line_.Show(fmt::format("{}{} keys, {:.0f}/s", bar, imported_, rate));
   }
 
   int Conclude(std::unique_lock<std::mutex>& lock) {

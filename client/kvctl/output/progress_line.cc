@@ -15,9 +15,10 @@ std::atomic<bool> line_is_drawn = false;  // All objects share one line.
 
 }  // namespace
 
-std::string ProgressBar(double part) {
+std::string ProgressBar(uint64_t done, uint64_t total) {
   constexpr size_t kCells = 30;
-  part = std::min(part, 1.0);
+  const double part =
+      std::min(static_cast<double>(done) / static_cast<double>(std::max<uint64_t>(total, 1)), 1.0);
   const auto full = static_cast<size_t>(part * kCells);
   return fmt::format("{:3.0f}% [{}{}]", part * 100, std::string(full, '='),
                      std::string(kCells - full, ' '));
@@ -40,9 +41,7 @@ void ProgressLine::Clear() {
 std::function<absl::Status(std::string_view, uint64_t, uint64_t)> ProgressLine::Reporter() {
   return [this](std::string_view step, uint64_t done, uint64_t total) {
     if (Interrupted()) return absl::CancelledError(fmt::format("interrupted while {}", step));
-    const double part =
-        static_cast<double>(done) / static_cast<double>(std::max<uint64_t>(total, 1));
-    Show(fmt::format("{} {}", ProgressBar(part), step));
+    Show(fmt::format("{} {}", ProgressBar(done, total), step));
     return absl::OkStatus();
   };
 }

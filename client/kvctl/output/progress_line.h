@@ -12,8 +12,8 @@
 
 namespace kv::kvctl {
 
-// Returns a bar such as " 40% [====      ]". `part` is from 0 to 1.
-std::string ProgressBar(double part);
+// Returns a bar such as " 40% [====      ]".
+std::string ProgressBar(uint64_t done, uint64_t total);
 
 class ProgressLine {
  public:

@@ -16,8 +16,8 @@ constexpr int64_t kPartKeys = 10'000;
 
 absl::StatusOr<const mvccpb::KeyValue*> Pages::Next() {
   if (progress_ && read_ > 0 && ends_page() && !on_last_page()) {
-    const double share = static_cast<double>(read_) / static_cast<double>(total());
-    progress_->Show(fmt::format("{} {} of {} keys", ProgressBar(share), read_, total()));
+    const std::string bar = ProgressBar(read_, static_cast<uint64_t>(total()));
+    progress_->Show(fmt::format("{} {} of {} keys", bar, read_, total()));
   }
   auto pair = RangeReader::Next();
   ++read_;

@@ -21,7 +21,7 @@ class Pages : private client::RangeReader {
   void ShowProgress() { progress_.emplace(); }
 
  private:
-  int64_t read_ = 0;
+  uint64_t read_ = 0;
   std::optional<ProgressLine> progress_;
 };
 

@@ -295,8 +295,8 @@ absl::Status Server::Start() {
   RETURN_IF_ERROR(logins_.Start());
   // The ports open later. Check them now, because the process must neither create a cluster nor
   // convert the data of etcd if one is not available.
-  RETURN_IF_ERROR(api::CheckListenUrls(options_.listen_client_http_urls));
-  RETURN_IF_ERROR(api::ReserveListenUrls(options_.listen_client_urls));
+  RETURN_IF_ERROR(api::CheckListenUrls(options_.http.listen_http_urls));
+  RETURN_IF_ERROR(api::ReserveListenUrls(options_.http.listen_urls));
   RETURN_IF_ERROR(admin_.Start());
   if (const absl::Status peer = api::CheckListenUrls(Texts(config_.listen_peer_urls)); !peer.ok())
     return MakeStatus(peer.code(), "the peer port: {}", Message(peer));
@@ -335,7 +335,7 @@ void Server::OpenWaitingPort() {
   waiting_port_ = std::make_unique<api::WaitingPort>(
       &runtime_, &metrics_, MakeHandlers(), [this] { return Waits(); }, config_.services.auth,
       config_.services.audit);
-  const absl::Status status = waiting_port_->Start(options_.listen_client_urls, security_.client());
+  const absl::Status status = waiting_port_->Start(options_.http.listen_urls, security_.client());
   if (!status.ok())
     spdlog::warn("cannot answer status requests during startup: {}", Message(status));
 }
@@ -353,7 +353,7 @@ void Server::Serve() {
   waiting_port_.reset();
   if (phase_ == Phase::kShuttingDown) return;
   options_.routes = admin_.RoutesForClientPort();
-  options_.tls = security_.client();
+  options_.http.tls = security_.client();
   options_.measure_disk = [directory = config_.data_dir,
                            last = std::optional<DiskSpace>()]() mutable {
     return last = MeasureDiskSpace(directory, last);

@@ -576,12 +576,13 @@ void DeriveOptions(Config& config) {
   node.command_fields_max = std::max(kPeerFieldsMax, kFieldsPerTxnOp * services.txn_ops_max);
   config.stop.leaderless_max = 10 * services.election_timeout;
 
-  services.listen_client_urls = Texts(config.listen_client_urls);
-  services.listen_client_http_urls = Texts(config.listen_client_http_urls);
+  services.http.listen_urls = Texts(config.listen_client_urls);
+  services.http.listen_http_urls = Texts(config.listen_client_http_urls);
   services.certificates_name_users = config.client_tls.client_cert_auth;
   if (const uint64_t limit = config.memory_limit_bytes; limit != 0) {
-    services.memory_bytes_max = limit / 4;
-    services.range_bytes_max = std::min(services.range_bytes_max, services.memory_bytes_max / 2);
+    services.http.memory_bytes_max = limit / 4;
+    services.range_bytes_max =
+        std::min(services.range_bytes_max, services.http.memory_bytes_max / 2);
     services.deletion_bytes_max = std::min(services.deletion_bytes_max, limit / 4);
     services.large_deletion_bytes_max = std::min(services.large_deletion_bytes_max, limit / 4);
   }
@@ -602,7 +603,7 @@ std::string VersionText(bool as_etcd) {
 Config::Config() {
   node.initial_cluster_token = "kvd-cluster";
   node.restore_order.bump = kRevisionBump;
-  services.concurrent_streams_max = UINT32_MAX;
+  services.http.concurrent_streams_max = UINT32_MAX;
   stop.leave_timeout = absl::Seconds(45);
 }
 

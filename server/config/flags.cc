@@ -163,15 +163,15 @@ absl::Status ReadAutoCompactionMode(std::string_view text, Config& config) {
 
 absl::Status ReadMaxConcurrentStreams(std::string_view text, Config& config) {
   if (ParseInteger(text) == 0) return absl::OkStatus();  // 0 means no limit.
-  return ReadNumber<uint32_t>(text, 1, UINT32_MAX, "", config.services.concurrent_streams_max);
+  return ReadNumber<uint32_t>(text, 1, UINT32_MAX, "", config.services.http.concurrent_streams_max);
 }
 
 FlagResult ReadGrpcKeepaliveTimeout(std::string_view text, Config& config) {
   // In etcd, a timeout of 0 also resets the interval.
   if (ParseDuration(text) == absl::ZeroDuration()) {
-    config.services.keepalive_interval = Config().services.keepalive_interval;
+    config.services.http.keepalive_interval = Config().services.http.keepalive_interval;
   }
-  return ReadNearestDuration(text, absl::Seconds(1), config.services.keepalive_timeout);
+  return ReadNearestDuration(text, absl::Seconds(1), config.services.http.keepalive_timeout);
 }
 
 absl::Status ReadEnableLogRotation(std::string_view text, Config& config) {
@@ -263,9 +263,9 @@ Flags UsedFlags(Config& config) {
        "serve the web console: /ui/ on the client port, / on the admin port", "true", kMember},
       {"console-read-only", Into(config.console_read_only),
        "the console does not offer to change keys; the API still does", "false", kMember},
-      {"cors", Into(config.services.allowed_origins, ReadOrigins),
+      {"cors", Into(config.services.http.allowed_origins, ReadOrigins),
        "origins of web pages that may use the client port; * allows all", "none", kMember},
-      ForSecurity({"host-whitelist", Into(config.services.allowed_hosts, ReadHostAllowList),
+      ForSecurity({"host-whitelist", Into(config.services.http.allowed_hosts, ReadHostAllowList),
                    "host names that HTTP requests without TLS may use; does not apply to gRPC", "*",
                    kMember}),
       {"initial-advertise-peer-urls", Into(config.initial_advertise_peer_urls, ReadUrls),
@@ -326,9 +326,10 @@ Flags UsedFlags(Config& config) {
       {"max-concurrent-streams", Into(config, ReadMaxConcurrentStreams),
        "maximum number of concurrent requests on a client connection", "4294967295", kLimits},
       {"grpc-keepalive-min-time",
-       IntoNearest(config.services.keepalive_min_time, absl::ZeroDuration()),
+       IntoNearest(config.services.http.keepalive_min_time, absl::ZeroDuration()),
        "minimum interval at which a client may send pings", "5s", kLimits},
-      {"grpc-keepalive-interval", IntoNearest(config.services.keepalive_interval, absl::Seconds(1)),
+      {"grpc-keepalive-interval",
+       IntoNearest(config.services.http.keepalive_interval, absl::Seconds(1)),
        "how long a client connection is idle before the server pings it", "2h", kLimits},
       {"grpc-keepalive-timeout", Into(config, ReadGrpcKeepaliveTimeout).As(kDuration),
        "how long to wait for the ping response before closing the connection", "20s", kLimits},

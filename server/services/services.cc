@@ -31,22 +31,12 @@ constexpr Index kLagMax = 5000;  // Committed entries that a ready member may st
 constexpr size_t kReceiveOverhead = size_t{512} << 10;
 
 HttpOptions ClientPortOptions(const Options& options) {
-  HttpOptions front;
-  front.listen_urls = options.listen_client_urls;
-  front.listen_http_urls = options.listen_client_http_urls;
-  front.tls = options.tls;
+  HttpOptions front = options.http;
   front.loops = FrontLoops(options.processors);
   front.message_bytes_max = options.request_bytes_max + kReceiveOverhead;
   front.message_fields_max =
       std::max(front.message_fields_max, kFieldsPerTxnOp * options.txn_ops_max);
-  front.concurrent_streams_max = options.concurrent_streams_max;
-  front.memory_bytes_max = options.memory_bytes_max;
-  front.keepalive_min_time = options.keepalive_min_time;
-  front.keepalive_interval = options.keepalive_interval;
-  front.keepalive_timeout = options.keepalive_timeout;
   front.reuse_connections = true;
-  front.allowed_origins = options.allowed_origins;
-  front.allowed_hosts = options.allowed_hosts;
   front.checks_origin = true;
   front.serves_pages = options.console;
   return front;
@@ -63,7 +53,7 @@ class Services::Running {
         services_(options, parts_,
                   {.each_second = [this] { EachSecond(); },
                    // In effect no limit: watchers exhaust the clients' memory budget first.
-                   .watch = {.watcher_bytes_max = options.memory_bytes_max}}) {}
+                   .watch = {.watcher_bytes_max = options.http.memory_bytes_max}}) {}
   ~Running() { Stop(absl::ZeroDuration()); }
 
   absl::Status Start() {
@@ -267,7 +257,7 @@ class Services::Running {
     if (context_.users_required()) {
       add_check(ProbeKind::kReady, "users", [this] { return context_.CheckUsersReady(); });
     }
-    if (options_.tls != nullptr && options_.tls->context() == nullptr) {
+    if (options_.http.tls != nullptr && options_.http.tls->context() == nullptr) {
       add_check(ProbeKind::kReady, "certificate", [this] { return CheckHasCertificate(); });
     }
     if (!options_.auth.users_file.empty()) {
@@ -277,7 +267,7 @@ class Services::Running {
   }
 
   absl::Status CheckHasCertificate() const {
-    if (options_.tls->context() != nullptr) return absl::OkStatus();
+    if (options_.http.tls->context() != nullptr) return absl::OkStatus();
     return absl::UnavailableError("the client port has no certificate yet; the log says why");
   }
 

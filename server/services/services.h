@@ -45,14 +45,11 @@ namespace kv::api {
 enum class SnapshotFormat { kKvd, kEtcd };
 
 struct Options {
-  std::vector<std::string> listen_client_urls = {};
-  std::vector<std::string> listen_client_http_urls = {};
-  const tls::Credentials* tls = nullptr;          // Needed for https://. Must outlive the services.
-  bool json_gateway = true;                       // --enable-grpc-gateway
-  bool console = true;                            // --console
-  std::vector<std::string> allowed_origins = {};  // --cors
-  std::vector<std::string> allowed_hosts = {};    // --host-whitelist
-  HttpRoutes routes = {};                         // Probes, metrics, version and console.
+  // The client port. Services::Start sets the fields that follow from the options below.
+  HttpOptions http = {};
+  bool json_gateway = true;  // --enable-grpc-gateway
+  bool console = true;       // --console
+  HttpRoutes routes = {};    // Probes, metrics, version and console.
   // Measures the disk of the data directory (space_guard.h). If unset, the disk has no limit.
   std::function<std::optional<DiskSpace>()> measure_disk = {};
   absl::Duration election_timeout = absl::Seconds(1);
@@ -65,14 +62,8 @@ struct Options {
   bool public_quota_prefixes = false;          // --public-quota-prefixes
   std::vector<Quota> quotas = {};              // --quotas
 
-  uint32_t concurrent_streams_max = 1024;                // The limit for each connection.
-  absl::Duration keepalive_min_time = absl::Seconds(5);  // The least time between client pings.
-  absl::Duration keepalive_interval = absl::Hours(2);    // The time between server pings.
-  absl::Duration keepalive_timeout = absl::Seconds(20);
   absl::Duration watch_progress_interval = absl::Minutes(10);
-  // The limit of the memory for all clients together (server/http/client_memory.h).
-  size_t memory_bytes_max = size_t{512} << 20;
-  // The size limit of one response. It is at most half of memory_bytes_max.
+  // The size limit of one response. It is at most half of http.memory_bytes_max.
   size_t range_bytes_max = size_t{256} << 20;
   // Memory that each member may need to apply one deletion of many keys.
   size_t deletion_bytes_max = size_t{1} << 30;

@@ -50,7 +50,7 @@ class FuzzedMember {
     std::promise<absl::Status> started;
     node_.Start([&started](absl::Status status) { started.set_value(std::move(status)); });
     KV_CHECK(started.get_future().get().ok(), "the member does not start");
-    api::Options options{.listen_client_urls = {"unix://" + socket_path_}};
+    api::Options options{.http = {.listen_urls = {"unix://" + socket_path_}}};
     options.auth.bcrypt_cost = 4;
     api::Services::Parts parts{&runtime_, &node_.replica(), &node_.machine(), &metrics_};
     parts.leases = &node_.leases();

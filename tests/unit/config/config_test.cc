@@ -97,8 +97,8 @@ std::string ShowSecurity(const Config& config, std::string_view what) {
                    config.services.auth.jwt ? config.services.auth.jwt->sign_method : "simple")},
       {"etcd_wal_dir", config.node.etcd_wal_dir},
       {"json", fmt::format("{} {} {}", config.services.json_gateway,
-                           fmt::join(config.services.allowed_origins, ","),
-                           fmt::join(config.services.allowed_hosts, ","))}};
+                           fmt::join(config.services.http.allowed_origins, ","),
+                           fmt::join(config.services.http.allowed_hosts, ","))}};
   return what.empty() ? fmt::format("{}", shown) : shown.at(what);
 }
 
@@ -128,10 +128,10 @@ std::string Show(const Config& config, std::string_view what) {
          return fmt::format("{} {}", before == "0" ? "0s" : before,
                             config.services.auto_compaction.revisions);
        }},
-      {"streams", [&] { return fmt::format("{}", config.services.concurrent_streams_max); }},
-      {"ping-min", [&] { return Milliseconds(config.services.keepalive_min_time); }},
-      {"ping", [&] { return Milliseconds(config.services.keepalive_interval); }},
-      {"ping-timeout", [&] { return Milliseconds(config.services.keepalive_timeout); }},
+      {"streams", [&] { return fmt::format("{}", config.services.http.concurrent_streams_max); }},
+      {"ping-min", [&] { return Milliseconds(config.services.http.keepalive_min_time); }},
+      {"ping", [&] { return Milliseconds(config.services.http.keepalive_interval); }},
+      {"ping-timeout", [&] { return Milliseconds(config.services.http.keepalive_timeout); }},
       {"watch-progress", [&] { return Milliseconds(config.services.watch_progress_interval); }},
       {"slow-request", [&] { return Milliseconds(config.services.slow_request); }},
       {"tracing",

@@ -124,7 +124,7 @@ LoneMember::LoneMember(Options options, Cluster cluster)
     if (leads.get_future().get() != ReplicaError::kNone) throw std::runtime_error("no leader");
   }
 
-  if (options_.listen_client_urls.empty()) options_.listen_client_urls = {"http://127.0.0.1:0"};
+  if (options_.http.listen_urls.empty()) options_.http.listen_urls = {"http://127.0.0.1:0"};
   services_ = std::make_unique<Services>(options_, Services::Parts{.runtime = &runtime_,
                                                                    .replica = replica_.get(),
                                                                    .machine = machine_.get(),

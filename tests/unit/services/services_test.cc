@@ -491,7 +491,7 @@ TEST_CASE("reflection lists the services") {
 TEST_CASE("a server can stop at any time") {
   LoneMember member;
   for (int i = 0; i < 200; ++i) {
-    Services services({.listen_client_urls = {"http://127.0.0.1:0"}},
+    Services services({.http = {.listen_urls = {"http://127.0.0.1:0"}}},
                       {.runtime = &member.runtime(),
                        .replica = &member.replica(),
                        .machine = &member.machine(),
@@ -507,10 +507,10 @@ TEST_CASE("a server can stop at any time") {
 TEST_CASE("a port in use is an error at start") {
   LoneMember first;
   const std::string url = "http://" + first.address();
-  Services second({.listen_client_urls = {url}}, {.runtime = &first.runtime(),
-                                                  .replica = &first.replica(),
-                                                  .machine = &first.machine(),
-                                                  .metrics = &first.metrics()});
+  Services second({.http = {.listen_urls = {url}}}, {.runtime = &first.runtime(),
+                                                     .replica = &first.replica(),
+                                                     .machine = &first.machine(),
+                                                     .metrics = &first.metrics()});
   const absl::Status status = second.Start();
   CHECK(Describe(status) == "UNAVAILABLE: cannot listen on " + url +
                                 ": Address already in use; another process has this port: stop "
@@ -524,10 +524,10 @@ TEST_CASE("invalid listen URLs are an error at start") {
        {"https://127.0.0.1:0", "127.0.0.1:0", "http://127.0.0.1", "http://:0", "http://a:b:0",
         "http://127.0.0.1:70000", "http://no.such.host.invalid:0"}) {
     CAPTURE(url);
-    Services services({.listen_client_urls = {url}}, {.runtime = &member.runtime(),
-                                                      .replica = &member.replica(),
-                                                      .machine = &member.machine(),
-                                                      .metrics = &member.metrics()});
+    Services services({.http = {.listen_urls = {url}}}, {.runtime = &member.runtime(),
+                                                         .replica = &member.replica(),
+                                                         .machine = &member.machine(),
+                                                         .metrics = &member.metrics()});
     const absl::Status status = services.Start();
     CHECK(status.code() == absl::StatusCode::kInvalidArgument);
     CHECK(std::string(Message(status)).starts_with("cannot listen on " + url));
@@ -682,7 +682,7 @@ TEST_CASE("a write whose response would be too large is refused before it is app
 }
 
 TEST_CASE("a write over JSON is refused if its response would exceed the limit for JSON") {
-  LoneMember member(Options{.memory_bytes_max = size_t{32} << 20});
+  LoneMember member(Options{.http = {.memory_bytes_max = size_t{32} << 20}});
   for (int i = 0; i < 5; ++i) {
     REQUIRE(member.Put(fmt::format("k{}", i), std::string(size_t{1} << 20, 'x')).ok());
   }

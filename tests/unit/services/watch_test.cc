@@ -248,7 +248,7 @@ TEST_CASE("clients that do not read use little memory, do not affect others, and
 TEST_CASE(
     "a large value with many watches reaches all of them and leaves memory for other requests") {
   // Less than two of these values for each watch.
-  LoneMember member(Options{.memory_bytes_max = size_t{48} << 20});
+  LoneMember member(Options{.http = {.memory_bytes_max = size_t{48} << 20}});
   std::vector<std::unique_ptr<Stream>> streams;
   for (int i = 0; i < 30; ++i) {
     streams.push_back(std::make_unique<Stream>(member.channel()));

@@ -12,6 +12,7 @@
 #include "proto/etcd/rpc.pb.h"
 #include "server/kv/kv_machine.h"
 #include "server/replica/replica.h"
+#include "server/rpc/errors.h"
 
 namespace kv::api {
 namespace {
@@ -119,15 +120,15 @@ bool SpaceGuard::NeedsAlarm(int64_t bytes) const {
          parts_.machine->members().IsVoter(parts_.replica->id());
 }
 
-void SpaceGuard::RaiseAlarm(int64_t bytes, absl::Duration timeout,
-                            absl::AnyInvocable<void() &&> done) {
+void SpaceGuard::RefuseWrite(int64_t bytes, absl::Duration timeout, OnRefused done) {
+  auto refuse = [done = std::move(done)](const ProposalResult&) mutable {
+    std::move(done)(ToStatus(Error::kNoSpace));
+  };
   const RaisedAlarm alarm{.type = etcdserverpb::NOSPACE, .member = parts_.replica->id()};
-  if (!NeedsAlarm(bytes) || parts_.machine->maintenance().Raised(alarm)) return std::move(done)();
-  if (MUTANT("quota.refuses_in_silence")) return std::move(done)();
+  if (!NeedsAlarm(bytes) || parts_.machine->maintenance().Raised(alarm)) return refuse({});
+  if (MUTANT("quota.refuses_in_silence")) return refuse({});
   MARK("quota.member_without_space");
-  parts_.replica->Propose(
-      RaiseAlarmCommand(alarm), timeout,
-      [done = std::move(done)](const ProposalResult&) mutable { std::move(done)(); });
+  parts_.replica->Propose(RaiseAlarmCommand(alarm), timeout, std::move(refuse));
 }
 
 void SpaceGuard::KeepAlarm() {

@@ -22,6 +22,7 @@
 #include <optional>
 
 #include "absl/functional/any_invocable.h"
+#include "absl/status/status.h"
 #include "absl/time/time.h"
 #include "storage/disk/disk_space.h"
 
@@ -50,8 +51,10 @@ class SpaceGuard {
   // The quota takes effect at the next Measure. 0 or less means no quota.
   void SetQuota(int64_t bytes) { quota_bytes_ = bytes; }
 
-  // Raises this member's alarm if a refused write of `bytes` meets rule 1. Always calls `done`.
-  void RaiseAlarm(int64_t bytes, absl::Duration timeout, absl::AnyInvocable<void() &&> done);
+  // Passes etcd's error for a write of `bytes` without room to `done`. Like etcd, it first raises
+  // this member's alarm, if rule 1 applies.
+  using OnRefused = absl::AnyInvocable<void(absl::Status) &&>;
+  void RefuseWrite(int64_t bytes, absl::Duration timeout, OnRefused done);
   // Raises this member's NOSPACE alarm by rule 1, and clears it below 90 % of limit().
   // With a quota, only an operator clears it, as in etcd. The leader also clears alarms of removed
   // members. Call it often, because other members keep writing until the alarm is raised.

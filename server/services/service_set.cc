@@ -46,7 +46,7 @@ ServiceSet::ServiceSet(const Options& options, const Services::Parts& parts,
               .point_pool = point_pool_.get(),
               .long_pool = long_pool_.get(),
               .running_max = kLongReadsRunning}),
-      context_(options_, *parts.runtime, *parts.replica, *parts.machine, space_, *point_pool_),
+      context_(options_, *parts.runtime, *parts.replica, *parts.machine, *point_pool_),
       hub_(parts.runtime, parts.machine, point_pool_.get(), environment_.watch),
       compactor_(options.auto_compaction),
       loop_(parts.runtime->NewSequence("services")) {}

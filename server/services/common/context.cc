@@ -6,7 +6,6 @@
 #include "base/status.h"
 #include "proto/etcd/rpc.pb.h"
 #include "server/kv/kv_machine.h"
-#include "server/limits/space_guard.h"
 #include "server/replica/forward.h"
 
 namespace kv::api {
@@ -33,13 +32,8 @@ absl::Duration RequestTimeout(const Options& options) {
 }
 
 ServiceContext::ServiceContext(const Options& options, Runtime& runtime, Replica& replica,
-                               KvMachine& machine, SpaceGuard& space, Executor& pool)
-    : options_(options),
-      runtime_(runtime),
-      replica_(replica),
-      machine_(machine),
-      space_(space),
-      pool_(pool) {
+                               KvMachine& machine, Executor& pool)
+    : options_(options), runtime_(runtime), replica_(replica), machine_(machine), pool_(pool) {
   Refresh();
 }
 
@@ -148,12 +142,6 @@ void ServiceContext::WithTicket(
         });
   };
   throttle.Acquire(call, cost, std::move(begin));
-}
-
-void ServiceContext::RaiseNoSpace(const Call& call, int64_t bytes, Then then) {
-  space_.RaiseAlarm(bytes, TimeFor(call), [then = std::move(then)]() mutable {
-    std::move(then)(ToStatus(Error::kNoSpace));
-  });
 }
 
 void ServiceContext::Read(const Call& call, Then then) const {

@@ -28,14 +28,12 @@ class ResponseHeader;
 
 namespace kv::api {
 
-class SpaceGuard;
-
 // Thread-safe. The context outlives every call.
 class ServiceContext {
  public:
   // `pool` runs short tasks that may block on the disk. All arguments must outlive the context.
   ServiceContext(const Options& options, Runtime& runtime, Replica& replica, KvMachine& machine,
-                 SpaceGuard& space, Executor& pool);
+                 Executor& pool);
 
   // Refuses a call, as etcd does, if this member is a learner that may not serve it, the client's
   // API version is invalid, or a required leader is missing. A call `for_stream` opens a stream of
@@ -87,13 +85,9 @@ class ServiceContext {
                });
   }
 
-  // Refuses a write because there is no space. Like etcd, it raises this member's NOSPACE alarm
-  // first, then passes etcd's error to `then`.
-  using Then = absl::AnyInvocable<void(absl::Status) &&>;
-  void RaiseNoSpace(const Call& call, int64_t bytes, Then then);
-
   // Prepares a linearizable read. `then` runs on any thread: with OK when this member has applied
   // everything that the read must see, or with etcd's error.
+  using Then = absl::AnyInvocable<void(absl::Status) &&>;
   void Read(const Call& call, Then then) const;
   // The form of Read for coroutines.
   auto ReadIndex(const Call& call) const {
@@ -141,7 +135,6 @@ class ServiceContext {
   Runtime& runtime_;
   Replica& replica_;
   KvMachine& machine_;
-  SpaceGuard& space_;
   Executor& pool_;
   Throttle writes_;
   std::atomic<bool> had_quotas_ = false;  // Whether the cluster had a quota at Refresh.

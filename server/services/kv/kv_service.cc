@@ -273,7 +273,7 @@ template <typename Response>
 void RefuseForSpace(const KvService::Parts& parts, const Call& call, int64_t bytes,
                     const absl::Status& valid, Done<Encoded<Response>> done) {
   if (!valid.ok()) return std::move(done)(ToStatus(Error::kNoSpace));
-  parts.context.RaiseNoSpace(call, bytes, std::move(done));
+  parts.space.RefuseWrite(bytes, parts.context.TimeFor(call), std::move(done));
 }
 
 // Counts the operations in the metrics. Returns their number, with that of the comparisons.

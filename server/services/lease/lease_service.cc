@@ -305,8 +305,9 @@ Task<Encoded<etcdserverpb::LeaseGrantResponse>> LeaseService::Grant(
     const Call& call, etcdserverpb::LeaseGrantRequest request) {
   CO_RETURN_IF_ERROR(CheckLeaseLimits(parts_, call.principal));
   if (!parts_.space.HasRoom(kLeaseCost)) {
-    co_return co_await Await<absl::Status>(
-        [&](auto done) { parts_.context.RaiseNoSpace(call, kLeaseCost, std::move(done)); });
+    co_return co_await Await<absl::Status>([&](auto done) {
+      parts_.space.RefuseWrite(kLeaseCost, parts_.context.TimeFor(call), std::move(done));
+    });
   }
   if (request.ttl() > kLeaseTtlMax) co_return ToStatus(Error::kLeaseTtlTooLarge);
   if (request.id() != 0 && !parts_.context.PermissionsOf(call.principal).MayWriteAnyKey()) {

@@ -20,6 +20,7 @@
 #include "server/services/middleware/rpc_service.h"
 #include "storage/disk/disk_error.h"
 #include "storage/mvcc/key_search.h"
+#include "storage/mvcc/quotas.h"
 
 namespace kv::api {
 namespace {
@@ -40,10 +41,6 @@ constexpr int64_t kKeysOfLeaseMax = 1000;
 constexpr int64_t kCandidatesMax = 10'000;
 constexpr absl::Duration kTimeLeftTimeout = absl::Seconds(1);
 
-KeyRange RangeBelow(const std::string& prefix) {
-  return KeyRange::FromRequest(prefix, EndOfPrefix(prefix));
-}
-
 KeyRange Intersection(const KeyRange& a, const KeyRange& b) {
   return {std::max(a.first, b.first),
           a.unbounded() || b.unbounded() ? std::max(a.end, b.end) : std::min(a.end, b.end)};
@@ -63,7 +60,7 @@ class Browser {
     RETURN_IF_ERROR(permissions_.CheckLogin());
     ChildrenResponse response;
     response.set_revision(view_.revision());
-    const std::vector<KeyRange> readable = permissions_.Readable(RangeBelow(request.prefix()));
+    const std::vector<KeyRange> readable = permissions_.Readable(RangeOfPrefix(request.prefix()));
     for (const KeyRange& range : readable) {
       if (!response.next().empty()) break;
       RETURN_IF_ERROR(AddChildren(request.prefix().size(),
@@ -84,7 +81,7 @@ class Browser {
 
   absl::StatusOr<SearchResponse> Read(const SearchRequest& request) const {
     RETURN_IF_ERROR(permissions_.CheckLogin());
-    return SearchNames(view_, permissions_.Readable(RangeBelow(request.prefix())), request);
+    return SearchNames(view_, permissions_.Readable(RangeOfPrefix(request.prefix())), request);
   }
 
   absl::StatusOr<ValueResponse> Read(const ValueRequest& request) const {
@@ -174,7 +171,7 @@ class Browser {
                          if (!key.ends_with(suffix)) return;
                          if (key.size() > kShownBytesMax) return response.set_incomplete(true);
                          std::string name(key.substr(0, key.size() - suffix.size()));
-                         if (permissions_.CheckRead(RangeBelow(PrefixOf(name))).ok())
+                         if (permissions_.CheckRead(RangeOfPrefix(PrefixOf(name))).ok())
                            names.insert(std::move(name));
                          if (names.size() <= kLeasesOrLocksMax) return;
                          names.erase(std::prev(names.end()));
@@ -249,7 +246,7 @@ class Browser {
       }
       Footprint size{.keys = 1, .bytes = key.size() + iterator.record().value_bytes()};
       if (directory) {
-        ASSIGN_OR_RETURN(size, machine_.Measure(Intersection(range, RangeBelow(key))));
+        ASSIGN_OR_RETURN(size, machine_.Measure(Intersection(range, RangeOfPrefix(key))));
       }
       ChildrenResponse::Child& child = *children.rbegin();
       child.set_directory(directory);
@@ -275,7 +272,7 @@ class Browser {
 
   // Adds the lock `name` with its candidates, oldest first. The first one holds the lock.
   absl::Status AddLock(const std::string& name, LocksResponse& response) const {
-    const KeyRange range = RangeBelow(PrefixOf(name));
+    const KeyRange range = RangeOfPrefix(PrefixOf(name));
     if (machine_.CountAtLeast(range) > kCandidatesMax) {
       response.set_incomplete(true);
       return absl::OkStatus();

@@ -124,9 +124,7 @@ class ElectionService::Observer final : public WaitingCall,
     const auto seen = response.header().revision();
     if (response.kvs().empty()) {
       has_leader_ = false;
-      return Watch({.range = KeyRange::FromRequest(prefix_, EndOfPrefix(prefix_)),
-                    .start = seen + 1,
-                    .deletions = false});
+      return Watch({.range = RangeOfPrefix(prefix_), .start = seen + 1, .deletions = false});
     }
     const std::string key = response.kvs(0).key();
     Tell(seen, std::move(*response.mutable_kvs(0)));

@@ -7,7 +7,7 @@
 #include "proto/etcd/rpc.pb.h"
 #include "proto/kvd/v1/browse.pb.h"
 #include "proto/kvd/v1/kv.pb.h"
-#include "server/services/common/inner_calls.h"
+#include "storage/mvcc/quotas.h"
 
 namespace kv::api {
 namespace operations {
@@ -90,8 +90,7 @@ ListOperations Find(const google::protobuf::Descriptor* type) {
 }  // namespace operations
 
 KeyRange Operation::range() const {
-  if (!prefix) return KeyRange::FromRequest(key, range_end);
-  return KeyRange::FromRequest(key, EndOfPrefix(std::string(key)));
+  return prefix ? RangeOfPrefix(std::string(key)) : KeyRange::FromRequest(key, range_end);
 }
 
 ListOperations OperationsOf(const google::protobuf::Descriptor* type) {

@@ -5,7 +5,6 @@
 #include <google/protobuf/io/coded_stream.h>
 
 #include <algorithm>
-#include <charconv>
 #include <map>
 #include <optional>
 #include <set>
@@ -13,6 +12,7 @@
 #include <vector>
 
 #include "base/status.h"
+#include "base/text.h"
 #include "base/version.h"
 #include "proto/etcd/rpc.pb.h"
 #include "server/kv/range.h"
@@ -236,22 +236,17 @@ absl::Status CheckKeyBytes(const TxnRequest& request, size_t bytes_max) {
 
 absl::StatusOr<std::string> DowngradeTarget(std::string_view version) {
   // The format is major.minor or major.minor.patch. A suffix with '-' or '+' may follow the patch.
-  std::string_view rest = version;
+  const std::string_view core = version.substr(0, version.find_first_of("-+"));
+  const auto dots = std::ranges::count(core, '.');
+  const bool is_complete = dots == 2 || (dots == 1 && core == version);
+  if (!is_complete || version.ends_with('.')) return ToStatus(Error::kWrongDowngradeVersionFormat);
   std::vector<int> numbers;
-  while (numbers.size() < 3) {
-    int number = 0;
-    const auto read = std::from_chars(rest.data(), rest.data() + rest.size(), number);
-    if (read.ec != std::errc() || number < 0 || rest.front() == '-') break;
-    numbers.push_back(number);
-    rest.remove_prefix(static_cast<size_t>(read.ptr - rest.data()));
-    if (!rest.starts_with('.')) break;
-    if (numbers.size() < 3) rest.remove_prefix(1);
+  for (const std::string& part : Split(core, '.')) {
+    const std::optional<int> number = ParseNumber<int>(part);
+    if (!number) return ToStatus(Error::kWrongDowngradeVersionFormat);
+    numbers.push_back(*number);
   }
-  const bool suffixed = numbers.size() == 3 && (rest.starts_with('-') || rest.starts_with('+'));
-  if (numbers.size() < 2 || !(rest.empty() || suffixed) || version.ends_with('.')) {
-    return ToStatus(Error::kWrongDowngradeVersionFormat);
-  }
-  if (numbers[0] != kApiMajor || numbers[1] + 1 != kApiMinor) {
+  if (numbers[0] != kApiMajor || numbers[1] != kApiMinor - 1) {
     return ToStatus(Error::kInvalidDowngradeTargetVersion);
   }
   return fmt::format("{}.{}.0", numbers[0], numbers[1]);

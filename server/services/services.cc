@@ -70,10 +70,6 @@ class Services::Running {
     return absl::OkStatus();
   }
 
-  void Drain() { services_.Drain(); }
-  void SetQuota(int64_t bytes) { services_.space().SetQuota(bytes); }
-  void DeclareQuotas(const std::vector<Quota>& quotas) { services_.quota_keeper().Declare(quotas); }
-
   void Stop(absl::Duration grace) {
     if (!started_) return;
     started_ = false;
@@ -87,10 +83,9 @@ class Services::Running {
     parts_.metrics->Watch(nullptr);
   }
 
-  Monitor& monitor() { return monitor_; }
-  int port() const { return server_.port(); }
-
  private:
+  friend class Services;
+
   Parts WithHandlers(Parts parts) {
     parts.admin.memory = [this] { return ReadMemory(); };
     parts.admin.may_observe = [this](const Principal& principal) {
@@ -321,11 +316,13 @@ Services::Services(const Options& options, const Parts& parts)
     : running_(std::make_unique<Running>(options, parts)) {}
 Services::~Services() = default;
 absl::Status Services::Start() { return running_->Start(); }
-void Services::Drain() { running_->Drain(); }
-void Services::SetQuota(int64_t bytes) { running_->SetQuota(bytes); }
-void Services::DeclareQuotas(const std::vector<Quota>& quotas) { running_->DeclareQuotas(quotas); }
+void Services::Drain() { running_->services_.Drain(); }
+void Services::SetQuota(int64_t bytes) { running_->services_.space().SetQuota(bytes); }
+void Services::DeclareQuotas(const std::vector<Quota>& quotas) {
+  running_->services_.quota_keeper().Declare(quotas);
+}
 void Services::Stop(absl::Duration grace) { running_->Stop(grace); }
-Monitor& Services::monitor() { return running_->monitor(); }
-int Services::port() const { return running_->port(); }
+Monitor& Services::monitor() { return running_->monitor_; }
+int Services::port() const { return running_->server_.port(); }
 
 }  // namespace kv::api

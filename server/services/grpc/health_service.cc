@@ -41,7 +41,10 @@ void HealthService::Watch(const Call&, const Request& request, Writer<Response>*
   if (stopped_) return writer->Finish(ToStatus(Error::kStopped));
   watchers_.insert(watcher);
   Notify(watcher);
-  writer->OnGone([this, watcher] { End(watcher, absl::CancelledError()); });
+  writer->OnGone([this, watcher] {
+    MutexLock later(mutex_);
+    if (watchers_.erase(watcher) > 0) watcher->writer->Finish(absl::CancelledError());
+  });
 }
 
 HealthService::Status HealthService::StatusOf(const Watcher& watcher) const {
@@ -63,11 +66,6 @@ void HealthService::Notify(const std::shared_ptr<Watcher>& watcher) {
     watcher->writing = false;
     if (watchers_.contains(watcher)) Notify(watcher);
   });
-}
-
-void HealthService::End(const std::shared_ptr<Watcher>& watcher, absl::Status status) {
-  MutexLock lock(mutex_);
-  if (watchers_.erase(watcher) > 0) watcher->writer->Finish(std::move(status));
 }
 
 }  // namespace kv::api

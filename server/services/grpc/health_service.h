@@ -38,7 +38,6 @@ class HealthService {
 
   Status StatusOf(const Watcher& watcher) const ABSL_EXCLUSIVE_LOCKS_REQUIRED(mutex_);
   void Notify(const std::shared_ptr<Watcher>& watcher) ABSL_EXCLUSIVE_LOCKS_REQUIRED(mutex_);
-  void End(const std::shared_ptr<Watcher>& watcher, absl::Status status);
 
   std::set<std::string, std::less<>> names_ = {""};  // Constant once the server listens.
 

@@ -27,7 +27,8 @@ Task<> KvService::SendPages(const Call& call, etcdserverpb::RangeRequest request
   const ShouldContinue* wanted = nullptr;  // `read` below sets it anew for each page.
   std::unique_ptr<RangePages> pages;
   ReadScheduler::Request from = ReadScheduler::Long(call);
-  const auto next_page = [&]() -> absl::StatusOr<Response> {
+  const auto read = [&](const ShouldContinue& current) -> absl::StatusOr<Response> {
+    wanted = &current;
     if (call.require_leader && parts_.context.LeaderLost()) return ToStatus(Error::kNoLeader);
     if (!from.known_bytes) pages = nullptr;  // The scheduler may read the first page twice.
     absl::StatusOr<std::unique_ptr<RangePages>> opened = std::move(pages);
@@ -46,10 +47,6 @@ Task<> KvService::SendPages(const Call& call, etcdserverpb::RangeRequest request
     // Release the files of the view before the client takes the last page.
     if (last) pages = nullptr;
     return response;
-  };
-  const auto read = [&](const ShouldContinue& current) -> absl::StatusOr<Response> {
-    wanted = &current;
-    return next_page();
   };
   while (true) {
     CO_ASSIGN_OR_RETURN(Response page, co_await RunRead(parts_.reads, from, read));

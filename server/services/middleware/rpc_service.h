@@ -57,16 +57,14 @@ class RpcService {
   template <typename Service, typename Request, typename Response>
   void AddWaiting(const Method& method, Service* service,
                   void (Service::*function)(const Call&, Request, Writer<Response>*)) {
-    Add(method, RpcType::kUnary,
-        ServerStream<Request, Response>(runtime_, MetricsOf(method),
-                                        std::bind_front(function, service),
-                                        TraceOf<Request>(method)));
+    AddServerStream(method, service, function, RpcType::kUnary);
   }
   template <typename Service, typename Request, typename Response>
   void AddServerStream(const Method& method, Service* service,
-                       void (Service::*function)(const Call&, Request, Writer<Response>*)) {
+                       void (Service::*function)(const Call&, Request, Writer<Response>*),
+                       RpcType type = RpcType::kServerStream) {
     using Value = std::remove_cvref_t<Request>;
-    Add(method, RpcType::kServerStream,
+    Add(method, type,
         ServerStream<Value, Response>(runtime_, MetricsOf(method),
                                       std::bind_front(function, service), TraceOf<Value>(method)));
   }

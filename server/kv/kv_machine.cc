@@ -189,12 +189,11 @@ KvMachine::CheckedState CheckedStateOf(const View& latest) {
 }
 
 Reply ExecuteCompaction(Batch& batch, const CommandView& command, bool wants_reply) {
-  const auto request = BodyOf<etcdserverpb::CompactionRequest>(command);
-  if (!request.ok()) return Refused(request.status());
-  if (request->revision() <= batch.compacted()) return Refused(CompactedError());
-  if (request->revision() > batch.revision()) return Refused(FutureRevisionError());
+  ASSIGN_OR_RETURN(const auto& request, BodyOf<etcdserverpb::CompactionRequest>(command));
+  if (request.revision() <= batch.compacted()) return CompactedError();
+  if (request.revision() > batch.revision()) return FutureRevisionError();
   if (MUTANT("kv.apply_depends_on_caller") && !wants_reply) return {};
-  batch.SetCompacted(request->revision());
+  batch.SetCompacted(request.revision());
   return RepliedAt(batch.revision(), etcdserverpb::CompactionResponse());
 }
 
@@ -202,23 +201,20 @@ Reply ExecuteOnStore(Batch& batch, const CommandView& command, bool wants_reply)
   switch (command.kind) {
     case kvd::internal::PUT: {
       const std::optional<PutView> put = ReadPut(command.body);
-      return put ? DoPut(batch, *put, wants_reply) : Refused(MalformedCommandError("PutRequest"));
+      return put ? DoPut(batch, *put, wants_reply) : MalformedCommandError("PutRequest");
     }
     case kvd::internal::DELETE_RANGE: {
-      const auto request = BodyOf<etcdserverpb::DeleteRangeRequest>(command);
-      return request.ok() ? DoDeleteRange(batch, *request, LimitsOf(command), wants_reply)
-                          : Refused(request.status());
+      ASSIGN_OR_RETURN(const auto& request, BodyOf<etcdserverpb::DeleteRangeRequest>(command));
+      return DoDeleteRange(batch, request, LimitsOf(command), wants_reply);
     }
     case kvd::internal::TXN: {
-      const auto request = BodyOf<etcdserverpb::TxnRequest>(command);
-      return request.ok()
-                 ? DoTxn(batch, *request, LimitsOf(command), command.over_rate, wants_reply)
-                 : Refused(request.status());
+      ASSIGN_OR_RETURN(const auto& request, BodyOf<etcdserverpb::TxnRequest>(command));
+      return DoTxn(batch, request, LimitsOf(command), command.over_rate, wants_reply);
     }
     case kvd::internal::COMPACT:
       return ExecuteCompaction(batch, command, wants_reply);
     default:
-      return Refused(UnknownKindError(command.kind));
+      return UnknownKindError(command.kind);
   }
 }
 
@@ -640,9 +636,8 @@ Reply KvMachine::ApplyEntry(Batch& batch, const Committed& committed,
   if (entry.kind == EntryKind::kCommand) {
     const std::optional<CommandView> command = ReadCommand(entry.data);
     if (command) batch.SetTime(command->time_ms);
-    absl::Status sound = CheckFormat(command, pending_.cluster_version);
-    Reply reply =
-        sound.ok() ? Execute(batch, *command, committed, lease_changes) : Refused(std::move(sound));
+    const absl::Status sound = CheckFormat(command, pending_.cluster_version);
+    Reply reply = sound.ok() ? Execute(batch, *command, committed, lease_changes) : sound;
     batch.Finish();
     return reply;
   }
@@ -670,12 +665,9 @@ Reply KvMachine::Execute(Batch& batch, const CommandView& command, const Committ
   // Release 0.2.0 does not know this kind, and all members must give the same reply.
   const bool too_early =
       command.kind == kvd::internal::DECLARE_USERS && command.min_version < kDeclaredUsersVersion;
-  if (!traits || too_early) return Refused(UnknownKindError(command.kind));
-  if (absl::Status status = Authorize(batch, command); !status.ok())
-    return Refused(std::move(status));
-  if (absl::Status status = CheckAlarms(pending_.maintenance, command); !status.ok()) {
-    return Refused(std::move(status));
-  }
+  if (!traits || too_early) return UnknownKindError(command.kind);
+  RETURN_IF_ERROR(Authorize(batch, command));
+  RETURN_IF_ERROR(CheckAlarms(pending_.maintenance, command));
   switch (traits->part) {
     case kStore:
       return ExecuteOnStore(batch, command, committed.wants_reply);
@@ -684,7 +676,7 @@ Reply KvMachine::Execute(Batch& batch, const CommandView& command, const Committ
                             LeaseOwnerOf(command, *pending_.users, pending_.cluster_version),
                             lease_changes);
     case kQuotas:
-      if (command.min_version < kQuotaVersion) return Refused(UnknownKindError(command.kind));
+      if (command.min_version < kQuotaVersion) return UnknownKindError(command.kind);
       return DoQuotaCommand(batch, command, committed.entry->index);
     case kUsers:
       return ExecuteUsers(batch, command);
@@ -713,7 +705,7 @@ Reply KvMachine::ExecuteMaintenance(Batch& batch, const CommandView& command) {
     case kvd::internal::REQUIRE_TLS:
       return ExecuteMaintenance<kvd::internal::RequireTls>(batch, command, DoRequireTls);
     default:
-      return Refused(UnknownKindError(command.kind));
+      return UnknownKindError(command.kind);
   }
 }
 
@@ -733,13 +725,12 @@ absl::Status KvMachine::Authorize(const Batch& batch, const CommandView& command
 
 Reply KvMachine::ExecuteUsers(Batch& batch, const CommandView& command) {
   auto users = std::make_shared<Users>(*pending_.users);
-  if (absl::Status status = ChangeUsers(*users, command); !status.ok())
-    return Refused(std::move(status));
+  RETURN_IF_ERROR(ChangeUsers(*users, command));
   std::string row = Encode(*users);
   // Refuse a client's command that grows the row beyond the limit. kvd's own must not fail.
   if (command.user && row.size() > kUsersBytesMax && row.size() > Encode(*pending_.users).size()) {
-    return Refused(ResourceExhausted(
-        "users and roles may take {} bytes together; delete some of them", kUsersBytesMax));
+    return ResourceExhausted("users and roles may take {} bytes together; delete some of them",
+                             kUsersBytesMax);
   }
   batch.AddCost(row.size());
   batch.SetMetadata(kUsersRow, std::move(row));
@@ -754,8 +745,7 @@ Reply KvMachine::ExecuteUsers(Batch& batch, const CommandView& command) {
 
 Reply KvMachine::ExecuteTokens(Batch& batch, const CommandView& command) {
   auto ends = std::make_shared<TokenEnds>(*pending_.token_ends);
-  if (absl::Status status = ExtendTokens(*ends, command); !status.ok())
-    return Refused(std::move(status));
+  RETURN_IF_ERROR(ExtendTokens(*ends, command));
   std::string row = Encode(*ends);
   batch.AddCost(row.size());
   batch.SetMetadata(kTokensRow, std::move(row));
@@ -788,10 +778,9 @@ absl::Status KvMachine::CheckCommand(std::string_view bytes) const {
 }
 
 Reply KvMachine::ExecuteCheck(Batch& batch, const CommandView& command, Index index) {
-  if (command.min_version < kWholeHashVersion) return Refused(UnknownKindError(command.kind));
-  const auto request = BodyOf<kvd::internal::StateCheck>(command);
-  if (!request.ok()) return Refused(request.status());
-  if (request->mismatch()) batch.SetMetadata(kMismatchRow, EncodeU64(index));
+  if (command.min_version < kWholeHashVersion) return UnknownKindError(command.kind);
+  ASSIGN_OR_RETURN(const auto& request, BodyOf<kvd::internal::StateCheck>(command));
+  if (request.mismatch()) batch.SetMetadata(kMismatchRow, EncodeU64(index));
   check_index_ = index;
   // End the batch, so that each member has a view at this index.
   batch.AddCost(options_.batch_cost_max);
@@ -817,33 +806,31 @@ Index KvMachine::LastMismatch() const {
 }
 
 Reply KvMachine::ExecuteClusterVersion(Batch& batch, const CommandView& command) {
-  const auto request = BodyOf<kvd::internal::ClusterVersion>(command);
-  if (!request.ok()) return Refused(request.status());
-  if (request->version() > pending_.cluster_version) {
+  ASSIGN_OR_RETURN(const auto& request, BodyOf<kvd::internal::ClusterVersion>(command));
+  if (request.version() > pending_.cluster_version) {
     // Update the STATE file before the database, so that a crash never leaves the database newer. A
     // release that is too old then sees the version in STATE and refuses to start.
-    RequireDisk(directory_.RaiseMachineVersion(request->version()));
+    RequireDisk(directory_.RaiseMachineVersion(request.version()));
     const absl::Status supported =
-        CheckMachineVersion("the cluster", request->version(), options_.machine_version);
+        CheckMachineVersion("the cluster", request.version(), options_.machine_version);
     KV_CHECK(supported.ok(), Message(supported));
     // 0.2.0 recorded no copies, so all states count as copies of one until they have agreed.
     if (pending_.cluster_version == kWholeHashVersion - 1)
       batch.SetMetadata(kSourcesRow, EncodeU64(0));
-    pending_.cluster_version = request->version();
-    batch.SetMetadata(kClusterVersionRow, EncodeVersion(request->version()));
+    pending_.cluster_version = request.version();
+    batch.SetMetadata(kClusterVersionRow, EncodeVersion(request.version()));
   }
   kvd::internal::ClusterVersion response;
   response.set_version(pending_.cluster_version);
-  return {.status = absl::OkStatus(), .body = response.SerializeAsString()};
+  return Reply(response.SerializeAsString());
 }
 
 template <typename Request>
 Reply KvMachine::ExecuteMaintenance(Batch& batch, const CommandView& command,
                                     Reply (*change)(Maintenance&, const Request&, Revision)) {
-  const auto request = BodyOf<Request>(command);
-  if (!request.ok()) return Refused(request.status());
+  ASSIGN_OR_RETURN(const auto& request, BodyOf<Request>(command));
   Maintenance state = pending_.maintenance;
-  Reply reply = change(state, *request, batch.revision());
+  Reply reply = change(state, request, batch.revision());
   if (state != pending_.maintenance) {
     pending_.maintenance = std::move(state);
     std::string row = Encode(pending_.maintenance);

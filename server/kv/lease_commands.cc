@@ -56,17 +56,16 @@ std::optional<Lease> FindGranted(const Batch& batch, int64_t id, uint64_t grante
   return lease;
 }
 
-Reply Grant(Batch& batch, const etcdserverpb::LeaseGrantRequest& request, Position at,
-            const LeaseOwner& owner, Changes& changes) {
-  if (request.id() == 0) return Refused(ToStatus(api::Error::kLeaseNotFound));
-  if (request.ttl() > kLeaseTtlMax) return Refused(ToStatus(api::Error::kLeaseTtlTooLarge));
-  if (batch.HasLease(request.id())) return Refused(ToStatus(api::Error::kLeaseExists));
+Reply Grant(Batch& batch, const CommandView& command, Position at, const LeaseOwner& owner,
+            Changes& changes) {
+  ASSIGN_OR_RETURN(const auto& request, BodyOf<etcdserverpb::LeaseGrantRequest>(command));
+  if (request.id() == 0) return ToStatus(api::Error::kLeaseNotFound);
+  if (request.ttl() > kLeaseTtlMax) return ToStatus(api::Error::kLeaseTtlTooLarge);
+  if (batch.HasLease(request.id())) return ToStatus(api::Error::kLeaseExists);
   if (owner.limited) {
-    absl::Status share =
-        CheckLeaseShare(owner.name, batch.CountLeasesOf(owner.name), batch.leases());
-    if (!share.ok()) return Refused(std::move(share));
+    RETURN_IF_ERROR(CheckLeaseShare(owner.name, batch.CountLeasesOf(owner.name), batch.leases()));
   }
-  if (batch.leases() >= kLeasesMax) return Refused(ToStatus(api::Error::kTooManyRequests));
+  if (batch.leases() >= kLeasesMax) return ToStatus(api::Error::kTooManyRequests);
   const Lease lease{
       .id = request.id(), .ttl = request.ttl(), .granted = at.index, .owner = owner.name};
   batch.SetLease(lease);
@@ -77,14 +76,14 @@ Reply Grant(Batch& batch, const etcdserverpb::LeaseGrantRequest& request, Positi
   return RepliedAt(batch.revision(), std::move(response));
 }
 
-Reply Revoke(Batch& batch, const etcdserverpb::LeaseRevokeRequest& request, Position,
-             uint32_t version, Changes& changes) {
+Reply Revoke(Batch& batch, const CommandView& command, uint32_t version, Changes& changes) {
+  ASSIGN_OR_RETURN(const auto& request, BodyOf<etcdserverpb::LeaseRevokeRequest>(command));
   const std::optional<Lease> lease = batch.FindLease(request.id());
-  if (!lease) return Refused(ToStatus(api::Error::kLeaseNotFound));
+  if (!lease) return ToStatus(api::Error::kLeaseNotFound);
   uint64_t budget = kLeaseEndBytesMax;
   const bool ended = End(batch, *lease, version, budget);
   changes.push_back({.kind = ended ? Kind::kRevoked : Kind::kPartlyRevoked, .lease = *lease});
-  if (!ended) return Refused(LeaseHasMoreError());
+  if (!ended) return LeaseHasMoreError();
   return RepliedAt(batch.revision(), etcdserverpb::LeaseRevokeResponse());
 }
 
@@ -96,8 +95,9 @@ bool IsOf(uint64_t term, Position at) {
   return MUTANT("lease.expiry_of_an_old_term");
 }
 
-Reply Expire(Batch& batch, const kvd::internal::LeaseExpiry& expiry, Position at, uint32_t version,
+Reply Expire(Batch& batch, const CommandView& command, Position at, uint32_t version,
              Changes& changes) {
+  ASSIGN_OR_RETURN(const auto& expiry, BodyOf<kvd::internal::LeaseExpiry>(command));
   if (!IsOf(expiry.term(), at)) return {};
   uint64_t budget = kLeaseEndBytesMax;
   for (const auto& expired : expiry.leases()) {
@@ -109,8 +109,8 @@ Reply Expire(Batch& batch, const kvd::internal::LeaseExpiry& expiry, Position at
   return {};
 }
 
-Reply Checkpoint(Batch& batch, const kvd::internal::LeaseCheckpoints& checkpoints, Position at,
-                 uint32_t /*version*/, Changes& changes) {
+Reply Checkpoint(Batch& batch, const CommandView& command, Position at, Changes& changes) {
+  ASSIGN_OR_RETURN(const auto& checkpoints, BodyOf<kvd::internal::LeaseCheckpoints>(command));
   if (!IsOf(checkpoints.term(), at)) return {};
   for (const auto& checkpoint : checkpoints.checkpoints()) {
     std::optional<Lease> lease = FindGranted(batch, checkpoint.id(), checkpoint.granted());
@@ -144,17 +144,11 @@ absl::Status CheckLeaseShare(std::string_view user, int64_t owned, size_t total)
 
 Reply DoLeaseCommand(Batch& batch, const CommandView& command, Position at,
                      uint32_t cluster_version, const LeaseOwner& owner, Changes& changes) {
-  if (command.kind == kvd::internal::LEASE_GRANT) {
-    const auto request = BodyOf<etcdserverpb::LeaseGrantRequest>(command);
-    return request.ok() ? Grant(batch, *request, at, owner, changes) : Refused(request.status());
-  }
-  const auto with = [&]<typename Body>(
-                        Reply (*apply)(Batch&, const Body&, Position, uint32_t, Changes&)) {
-    const absl::StatusOr<Body> body = BodyOf<Body>(command);
-    return body.ok() ? apply(batch, *body, at, cluster_version, changes) : Refused(body.status());
-  };
-  if (command.kind == kvd::internal::LEASE_REVOKE) return with(Revoke);
-  return command.kind == kvd::internal::LEASE_EXPIRE ? with(Expire) : with(Checkpoint);
+  using enum kvd::internal::Kind;
+  if (command.kind == LEASE_GRANT) return Grant(batch, command, at, owner, changes);
+  if (command.kind == LEASE_REVOKE) return Revoke(batch, command, cluster_version, changes);
+  if (command.kind == LEASE_EXPIRE) return Expire(batch, command, at, cluster_version, changes);
+  return Checkpoint(batch, command, at, changes);
 }
 
 }  // namespace kv

@@ -127,7 +127,7 @@ Reply DoStopPermit(Maintenance& state, const kvd::internal::StopPermit& request,
   bool taken = state.permit && state.permit->member != permit.member;
   if (MUTANT("permit.overwritten")) taken = false;
   if (taken) {
-    return Refused(FailedPrecondition("member {:x} has the permit to stop", state.permit->member));
+    return FailedPrecondition("member {:x} has the permit to stop", state.permit->member);
   }
   state.permit = permit;
   return {};
@@ -168,8 +168,7 @@ Reply DoAlarm(Maintenance& state, const etcdserverpb::AlarmRequest& request, Rev
   if (request.action() == etcdserverpb::AlarmRequest::ACTIVATE &&
       alarm.type != etcdserverpb::NONE) {
     if (!raised && state.alarms.size() >= kAlarmsMax) {
-      return Refused(
-          ResourceExhausted("too many alarms: the limit is {}; disarm some of them", kAlarmsMax));
+      return ResourceExhausted("too many alarms: the limit is {}; disarm some of them", kAlarmsMax);
     }
     if (!raised) state.alarms.insert(at, alarm);
   } else if (request.action() == etcdserverpb::AlarmRequest::DEACTIVATE && raised) {
@@ -186,7 +185,7 @@ Reply DoAlarm(Maintenance& state, const etcdserverpb::AlarmRequest& request, Rev
 Reply DoDowngrade(Maintenance& state, const etcdserverpb::DowngradeRequest& request,
                   Revision revision) {
   if (request.action() == etcdserverpb::DowngradeRequest::ENABLE) {
-    if (!state.downgrade_target.empty()) return Refused(ToStatus(api::Error::kDowngradeInProcess));
+    if (!state.downgrade_target.empty()) return ToStatus(api::Error::kDowngradeInProcess);
     state.downgrade_target = request.version();
   } else if (request.action() == etcdserverpb::DowngradeRequest::CANCEL) {
     state.downgrade_target.clear();

@@ -117,13 +117,11 @@ std::string RemoveQuotaCommand(const std::string& prefix) {
 }
 
 Reply DoQuotaCommand(Batch& batch, const CommandView& command, Index index) {
-  absl::Status status;
-  if (command.kind == kvd::internal::QUOTA_SET) status = SetQuota(batch, command, index);
-  if (command.kind == kvd::internal::QUOTA_REMOVE) status = RemoveQuota(batch, command);
+  if (command.kind == kvd::internal::QUOTA_SET) RETURN_IF_ERROR(SetQuota(batch, command, index));
+  if (command.kind == kvd::internal::QUOTA_REMOVE) RETURN_IF_ERROR(RemoveQuota(batch, command));
   if (command.kind == kvd::internal::QUOTA_CORRECTION)
-    status = CorrectQuotas(batch, command, index);
-  return status.ok() ? RepliedAt(batch.revision(), kvd::v1::QuotaChangeResponse())
-                     : Refused(std::move(status));
+    RETURN_IF_ERROR(CorrectQuotas(batch, command, index));
+  return RepliedAt(batch.revision(), kvd::v1::QuotaChangeResponse());
 }
 
 }  // namespace kv

@@ -401,8 +401,8 @@ void Execute(Batch& batch, const TxnRequest& request, PathReader& path, ReplyBud
 template <typename Response>
 Reply Replied(const ReplyBudget& budget, const Response& response) {
   if (!budget.wanted) return {};
-  if (!budget.refusal.ok()) return {.status = budget.refusal, .body = {}};
-  return {.status = absl::OkStatus(), .body = response.SerializeAsString()};
+  RETURN_IF_ERROR(budget.refusal);
+  return Reply(response.SerializeAsString());
 }
 
 // Estimates a command's response size without applying it. Add fails once a limit is exceeded.
@@ -549,11 +549,10 @@ bool OrdersValues(const Compare& compare) {
 Reply DoPut(Batch& batch, const PutView& put, bool wants_reply) {
   CommandWork work(std::nullopt);  // One put rewrites at most one value.
   const ReadSource source(batch, 0);
-  absl::Status status = CheckPut(source, put, work);
-  if (status.ok() && batch.quotas() != nullptr) {
-    status = CheckQuotas(*batch.quotas(), source, {.puts = {put}});
+  RETURN_IF_ERROR(CheckPut(source, put, work));
+  if (batch.quotas() != nullptr) {
+    RETURN_IF_ERROR(CheckQuotas(*batch.quotas(), source, {.puts = {put}}));
   }
-  if (!status.ok()) return Refused(std::move(status));
   ReplyBudget budget(wants_reply);
   PutResponse response;
   Put(batch, put, budget, response);
@@ -563,9 +562,7 @@ Reply DoPut(Batch& batch, const PutView& put, bool wants_reply) {
 Reply DoDeleteRange(Batch& batch, const DeleteRangeRequest& request, const WorkLimits& limits,
                     bool wants_reply) {
   CommandWork work(limits);
-  if (absl::Status status = CheckDeletion(ReadSource(batch, 0), request, work); !status.ok()) {
-    return Refused(std::move(status));
-  }
+  RETURN_IF_ERROR(CheckDeletion(ReadSource(batch, 0), request, work));
   ReplyBudget budget(wants_reply);
   DeleteRangeResponse response;
   DeleteRange(batch, request, budget, response);
@@ -590,7 +587,7 @@ Reply DoTxn(Batch& batch, const TxnRequest& request, const WorkLimits& limits, b
   batch.AddCost(work.cost());
   if (!status.ok()) {
     MARK("kv.txn_refused_whole");
-    return Refused(std::move(status));
+    return status;
   }
 
   ReplyBudget budget(wants_reply);

@@ -98,8 +98,7 @@ void Proposals::Add(Proposal proposal) {
   if (draining_) return Fail(proposal.completion, ReplicaError::kStopped);
   if (options_.admit_command) {
     absl::Status admitted = options_.admit_command(proposal.command, loop_.Now());
-    if (!admitted.ok())
-      return loop_.Answer(proposal.completion, {.reply = Refused(std::move(admitted))});
+    if (!admitted.ok()) return loop_.Answer(proposal.completion, {.reply = std::move(admitted)});
   }
   gathered_.push_back(std::move(proposal));
 }
@@ -126,7 +125,7 @@ void Proposals::Serve(pb::ProposeRequest& request, PeerCompletion caller, Inflig
     ++slot;
     absl::Status sound = parts_.machine->CheckCommand(proposal.command);
     if (!sound.ok() && !MUTANT("replica.forwarded_command_unchecked")) {
-      proposal.completion.Answer({.reply = Refused(std::move(sound))});
+      proposal.completion.Answer({.reply = std::move(sound)});
     } else if (Admit(proposal, inflight, options_, parts_.metrics)) {
       Add(std::move(proposal));
     }

@@ -237,7 +237,7 @@ void Replica::Propose(std::string command, absl::Duration timeout, ProposalDone 
                                          const absl::Status& result) mutable {
     applies.Update(result);
     if (applies.ok()) return add(waiting);
-    waiting.completion.Answer({.error = ReplicaError::kNone, .reply = Refused(std::move(applies))});
+    waiting.completion.Answer({.error = ReplicaError::kNone, .reply = std::move(applies)});
   });
 }
 

@@ -23,15 +23,19 @@ namespace kv {
 // The machine's reply to one command: an error, or the bytes of the response message. After an
 // error the command certainly had no effect, unless AppliedWithoutResponse made the error.
 struct Reply {
+  Reply() = default;
+  // The conversion is implicit, so that RETURN_IF_ERROR can refuse a command.
+  Reply(absl::Status error) : status(std::move(error)) {}  // NOLINT(google-explicit-constructor)
+  explicit Reply(std::string response) : body(std::move(response)) {}
+
   absl::Status status;
   std::string body;
 };
-inline Reply Refused(absl::Status status) { return {.status = std::move(status), .body = {}}; }
 // Makes a reply from an etcd response. The header gets the revision; server/services adds the rest.
 template <typename Response>
 Reply RepliedAt(int64_t revision, Response response) {
   response.mutable_header()->set_revision(revision);
-  return {.status = absl::OkStatus(), .body = response.SerializeAsString()};
+  return Reply(response.SerializeAsString());
 }
 
 // The error for a command that took effect, but whose response cannot be sent. Its code is UNKNOWN,

@@ -133,7 +133,7 @@ void ServiceContext::WithTicket(
     if (ticket == nullptr) status = CanceledError();
     if (!status.ok()) {
       ticket.reset();
-      return std::move(done)({.error = ReplicaError::kNone, .reply = Refused(std::move(status))});
+      return std::move(done)({.error = ReplicaError::kNone, .reply = std::move(status)});
     }
     std::move(propose)(
         call, [ticket = std::move(ticket), done = std::move(done)](ProposalResult result) mutable {

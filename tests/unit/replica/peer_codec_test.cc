@@ -177,7 +177,8 @@ TEST_CASE("forwarded requests and their answers are equal after encoding and dec
   CHECK(DecodeTimeout(EncodeTimeout(-absl::Seconds(1))) == absl::ZeroDuration());
 
   std::vector<ProposalResult> results(2);
-  results[0].reply = {.status = absl::OutOfRangeError("why"), .body = "b"};
+  results[0].reply.status = absl::OutOfRangeError("why");
+  results[0].reply.body = "b";
   results[0].position = {.index = 7, .term = 2};
   results[1].error = ReplicaError::kNotAccepted;
   auto answers = DecodeProposalResults(Encode(results));

@@ -18,6 +18,11 @@ inline constexpr StatusTag kQuotaExceededTag{"kvd/quota-exceeded"};
 inline absl::Status MalformedCommandError(std::string_view type) {
   return InvalidArgument("malformed command: its body is not a {}; nothing was changed", type);
 }
+
+inline absl::Status UnknownKindError(uint32_t kind) {
+  return InvalidArgument("malformed command: its kind {} is unknown; nothing was changed", kind);
+}
+
 // An internal error: the revoke deleted only some of the keys and must be proposed again.
 inline absl::Status LeaseHasMoreError() {
   return absl::AbortedError("the lease has too many keys for one command; revoke it again");

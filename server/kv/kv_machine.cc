@@ -129,10 +129,6 @@ absl::Status CheckFormat(const std::optional<CommandView>& command, uint32_t clu
   return absl::OkStatus();
 }
 
-absl::Status UnknownKindError(uint32_t kind) {
-  return InvalidArgument("malformed command: its kind {} is unknown; nothing was changed", kind);
-}
-
 // Whether the entry is a transaction that may have many ranges. Each of them passes the keys that
 // its batch has changed so far, so it must be the first of a batch.
 bool BeginsBatch(const Entry& entry) {
@@ -692,23 +688,6 @@ Reply KvMachine::Execute(Batch& batch, const CommandView& command, const Committ
   return ExecuteMaintenance(batch, command);
 }
 
-Reply KvMachine::ExecuteMaintenance(Batch& batch, const CommandView& command) {
-  switch (command.kind) {
-    case kvd::internal::ALARM:
-      return ExecuteMaintenance<etcdserverpb::AlarmRequest>(batch, command, DoAlarm);
-    case kvd::internal::DOWNGRADE:
-      return ExecuteMaintenance<etcdserverpb::DowngradeRequest>(batch, command, DoDowngrade);
-    case kvd::internal::STOP_PERMIT:
-      return ExecuteMaintenance<kvd::internal::StopPermit>(batch, command, DoStopPermit);
-    case kvd::internal::ACKNOWLEDGED:
-      return ExecuteMaintenance<kvd::internal::Acknowledged>(batch, command, DoAcknowledged);
-    case kvd::internal::REQUIRE_TLS:
-      return ExecuteMaintenance<kvd::internal::RequireTls>(batch, command, DoRequireTls);
-    default:
-      return UnknownKindError(command.kind);
-  }
-}
-
 absl::Status KvMachine::Authorize(const Batch& batch, const CommandView& command) const {
   if (!command.user || !pending_.users->enabled) return absl::OkStatus();
   if (MUTANT("rights.not_checked_in_apply")) return absl::OkStatus();
@@ -825,12 +804,9 @@ Reply KvMachine::ExecuteClusterVersion(Batch& batch, const CommandView& command)
   return Reply(response.SerializeAsString());
 }
 
-template <typename Request>
-Reply KvMachine::ExecuteMaintenance(Batch& batch, const CommandView& command,
-                                    Reply (*change)(Maintenance&, const Request&, Revision)) {
-  ASSIGN_OR_RETURN(const auto& request, BodyOf<Request>(command));
+Reply KvMachine::ExecuteMaintenance(Batch& batch, const CommandView& command) {
   Maintenance state = pending_.maintenance;
-  Reply reply = change(state, request, batch.revision());
+  Reply reply = ChangeMaintenance(state, command, batch.revision());
   if (state != pending_.maintenance) {
     pending_.maintenance = std::move(state);
     std::string row = Encode(pending_.maintenance);

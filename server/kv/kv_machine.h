@@ -271,9 +271,6 @@ class KvMachine : public StateMachine {
   Reply ExecuteCheck(Batch& batch, const CommandView& command, Index index);
   Reply ExecuteClusterVersion(Batch& batch, const CommandView& command);
   Reply ExecuteMaintenance(Batch& batch, const CommandView& command);
-  template <typename Request>
-  Reply ExecuteMaintenance(Batch& batch, const CommandView& command,
-                           Reply (*change)(Maintenance&, const Request&, Revision));
 
   const KvMachineOptions options_;
   const std::shared_ptr<Compactions> compactions_;

@@ -61,6 +61,79 @@ std::map<MemberId, Index> GetAcknowledged(const kvd::internal::Acknowledged& mes
   return acknowledged;
 }
 
+// Takes or releases the permit. Taking fails if another member holds it. Releasing a permit that is
+// not held does nothing.
+Reply DoStopPermit(Maintenance& state, const CommandView& command) {
+  ASSIGN_OR_RETURN(const auto& request, BodyOf<kvd::internal::StopPermit>(command));
+  const StopPermit permit = GetPermit(request);
+  if (request.given_back()) {
+    bool held = state.permit && state.permit->member == permit.member &&
+                state.permit->boot_epoch == permit.boot_epoch;
+    if (MUTANT("permit.any_is_given_back")) held = true;
+    if (held) state.permit.reset();
+    return {};
+  }
+  bool taken = state.permit && state.permit->member != permit.member;
+  if (MUTANT("permit.overwritten")) taken = false;
+  if (taken) {
+    return FailedPrecondition("member {:x} has the permit to stop", state.permit->member);
+  }
+  state.permit = permit;
+  return {};
+}
+
+// Replaces state.acknowledged with the request's indexes, but never lowers a member's index.
+Reply DoAcknowledged(Maintenance& state, const CommandView& command) {
+  ASSIGN_OR_RETURN(const auto& request, BodyOf<kvd::internal::Acknowledged>(command));
+  std::map<MemberId, Index> acknowledged = GetAcknowledged(request);
+  for (auto& [id, index] : acknowledged) {
+    const auto before = state.acknowledged.find(id);
+    if (before != state.acknowledged.end()) index = std::max(index, before->second);
+  }
+  state.acknowledged = std::move(acknowledged);
+  return {};
+}
+
+Reply DoRequireTls(Maintenance& state, const CommandView& command) {
+  ASSIGN_OR_RETURN(const auto& request, BodyOf<kvd::internal::RequireTls>(command));
+  state.tls_required_cluster_id = request.cluster_id();
+  return {};
+}
+
+Reply DoAlarm(Maintenance& state, const CommandView& command, Revision revision) {
+  ASSIGN_OR_RETURN(const auto& request, BodyOf<etcdserverpb::AlarmRequest>(command));
+  etcdserverpb::AlarmResponse response;
+  const RaisedAlarm alarm{.type = request.alarm(), .member = request.memberid()};
+  const auto at = std::lower_bound(state.alarms.begin(), state.alarms.end(), alarm);
+  const bool raised = at != state.alarms.end() && *at == alarm;
+  if (request.action() == etcdserverpb::AlarmRequest::ACTIVATE &&
+      alarm.type != etcdserverpb::NONE) {
+    if (!raised && state.alarms.size() >= kAlarmsMax) {
+      return ResourceExhausted("too many alarms: the limit is {}; disarm some of them", kAlarmsMax);
+    }
+    if (!raised) state.alarms.insert(at, alarm);
+  } else if (request.action() == etcdserverpb::AlarmRequest::DEACTIVATE && raised) {
+    state.alarms.erase(at);
+  } else {
+    return RepliedAt(revision, std::move(response));
+  }
+  etcdserverpb::AlarmMember* member = response.add_alarms();
+  member->set_memberid(alarm.member);
+  member->set_alarm(request.alarm());
+  return RepliedAt(revision, std::move(response));
+}
+
+Reply DoDowngrade(Maintenance& state, const CommandView& command, Revision revision) {
+  ASSIGN_OR_RETURN(const auto& request, BodyOf<etcdserverpb::DowngradeRequest>(command));
+  if (request.action() == etcdserverpb::DowngradeRequest::ENABLE) {
+    if (!state.downgrade_target.empty()) return ToStatus(api::Error::kDowngradeInProcess);
+    state.downgrade_target = request.version();
+  } else if (request.action() == etcdserverpb::DowngradeRequest::CANCEL) {
+    state.downgrade_target.clear();
+  }
+  return RepliedAt(revision, etcdserverpb::DowngradeResponse());
+}
+
 }  // namespace
 
 bool Maintenance::Raised(int32_t type) const {
@@ -115,38 +188,10 @@ std::string StopPermitCommand(const StopPermit& permit, bool given_back) {
   return EncodeCommand(kvd::internal::STOP_PERMIT, body.SerializeAsString());
 }
 
-Reply DoStopPermit(Maintenance& state, const kvd::internal::StopPermit& request, Revision) {
-  const StopPermit permit = GetPermit(request);
-  if (request.given_back()) {
-    bool held = state.permit && state.permit->member == permit.member &&
-                state.permit->boot_epoch == permit.boot_epoch;
-    if (MUTANT("permit.any_is_given_back")) held = true;
-    if (held) state.permit.reset();
-    return {};
-  }
-  bool taken = state.permit && state.permit->member != permit.member;
-  if (MUTANT("permit.overwritten")) taken = false;
-  if (taken) {
-    return FailedPrecondition("member {:x} has the permit to stop", state.permit->member);
-  }
-  state.permit = permit;
-  return {};
-}
-
 std::string AcknowledgedCommand(const std::map<MemberId, Index>& acknowledged) {
   kvd::internal::Acknowledged body;
   SetAcknowledged(acknowledged, &body);
   return EncodeCommand(kvd::internal::ACKNOWLEDGED, body.SerializeAsString());
-}
-
-Reply DoAcknowledged(Maintenance& state, const kvd::internal::Acknowledged& request, Revision) {
-  std::map<MemberId, Index> acknowledged = GetAcknowledged(request);
-  for (auto& [id, index] : acknowledged) {
-    const auto before = state.acknowledged.find(id);
-    if (before != state.acknowledged.end()) index = std::max(index, before->second);
-  }
-  state.acknowledged = std::move(acknowledged);
-  return {};
 }
 
 std::string RequireTlsCommand(uint64_t cluster_id) {
@@ -155,42 +200,13 @@ std::string RequireTlsCommand(uint64_t cluster_id) {
   return EncodeCommand(kvd::internal::REQUIRE_TLS, body.SerializeAsString());
 }
 
-Reply DoRequireTls(Maintenance& state, const kvd::internal::RequireTls& request, Revision) {
-  state.tls_required_cluster_id = request.cluster_id();
-  return {};
-}
-
-Reply DoAlarm(Maintenance& state, const etcdserverpb::AlarmRequest& request, Revision revision) {
-  etcdserverpb::AlarmResponse response;
-  const RaisedAlarm alarm{.type = request.alarm(), .member = request.memberid()};
-  const auto at = std::lower_bound(state.alarms.begin(), state.alarms.end(), alarm);
-  const bool raised = at != state.alarms.end() && *at == alarm;
-  if (request.action() == etcdserverpb::AlarmRequest::ACTIVATE &&
-      alarm.type != etcdserverpb::NONE) {
-    if (!raised && state.alarms.size() >= kAlarmsMax) {
-      return ResourceExhausted("too many alarms: the limit is {}; disarm some of them", kAlarmsMax);
-    }
-    if (!raised) state.alarms.insert(at, alarm);
-  } else if (request.action() == etcdserverpb::AlarmRequest::DEACTIVATE && raised) {
-    state.alarms.erase(at);
-  } else {
-    return RepliedAt(revision, std::move(response));
-  }
-  etcdserverpb::AlarmMember* member = response.add_alarms();
-  member->set_memberid(alarm.member);
-  member->set_alarm(request.alarm());
-  return RepliedAt(revision, std::move(response));
-}
-
-Reply DoDowngrade(Maintenance& state, const etcdserverpb::DowngradeRequest& request,
-                  Revision revision) {
-  if (request.action() == etcdserverpb::DowngradeRequest::ENABLE) {
-    if (!state.downgrade_target.empty()) return ToStatus(api::Error::kDowngradeInProcess);
-    state.downgrade_target = request.version();
-  } else if (request.action() == etcdserverpb::DowngradeRequest::CANCEL) {
-    state.downgrade_target.clear();
-  }
-  return RepliedAt(revision, etcdserverpb::DowngradeResponse());
+Reply ChangeMaintenance(Maintenance& state, const CommandView& command, Revision revision) {
+  if (command.kind == kvd::internal::ALARM) return DoAlarm(state, command, revision);
+  if (command.kind == kvd::internal::DOWNGRADE) return DoDowngrade(state, command, revision);
+  if (command.kind == kvd::internal::STOP_PERMIT) return DoStopPermit(state, command);
+  if (command.kind == kvd::internal::ACKNOWLEDGED) return DoAcknowledged(state, command);
+  if (command.kind == kvd::internal::REQUIRE_TLS) return DoRequireTls(state, command);
+  return UnknownKindError(command.kind);
 }
 
 absl::Status CheckAlarms(const Maintenance& state, const CommandView& command) {

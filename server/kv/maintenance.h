@@ -15,17 +15,6 @@
 #include "server/replica/state_machine.h"
 #include "storage/mvcc/mvcc.h"
 
-namespace etcdserverpb {
-class AlarmRequest;
-class DowngradeRequest;
-}  // namespace etcdserverpb
-
-namespace kvd::internal {
-class Acknowledged;
-class RequireTls;
-class StopPermit;
-}  // namespace kvd::internal
-
 namespace kv {
 
 // The maximum number of raised alarms. Clients may raise alarms of any type for any member.
@@ -74,20 +63,10 @@ std::string StopPermitCommand(const StopPermit& permit, bool given_back);
 std::string AcknowledgedCommand(const std::map<MemberId, Index>& acknowledged);
 
 std::string RequireTlsCommand(uint64_t cluster_id);
-Reply DoRequireTls(Maintenance& state, const kvd::internal::RequireTls& request, Revision revision);
 
-// Replaces state.acknowledged with the request's indexes, but never lowers a member's index.
-Reply DoAcknowledged(Maintenance& state, const kvd::internal::Acknowledged& request,
-                     Revision revision);
-
-// Takes or releases the permit. Taking fails if another member holds it. Releasing a permit that is
-// not held does nothing.
-Reply DoStopPermit(Maintenance& state, const kvd::internal::StopPermit& request, Revision revision);
-
-// These functions change `state` and respond as etcd does. `revision` is for the response header.
-Reply DoAlarm(Maintenance& state, const etcdserverpb::AlarmRequest& request, Revision revision);
-Reply DoDowngrade(Maintenance& state, const etcdserverpb::DowngradeRequest& request,
-                  Revision revision);
+// Applies a command of CommandTraits::Part::kMaintenance. Alarms and downgrades get the responses
+// of etcd, with `revision` in the header.
+Reply ChangeMaintenance(Maintenance& state, const CommandView& command, Revision revision);
 
 // Fails if an alarm forbids the command. CORRUPT forbids every change of keys. NOSPACE forbids
 // commands that may add data.

@@ -142,21 +142,11 @@ absl::Status SetRootPassword(Users& state, const kvd::internal::Password& reques
   return SetPassword(state, root, request.hash());
 }
 
-template <typename State, typename Request>
-absl::Status With(State& state, const CommandView& command,
-                  absl::Status (*change)(State&, const Request&)) {
+template <typename Request>
+absl::Status With(Users& state, const CommandView& command,
+                  absl::Status (*change)(Users&, const Request&)) {
   ASSIGN_OR_RETURN(const Request request, BodyOf<Request>(command));
   return change(state, request);
-}
-
-absl::Status Extend(TokenEnds& ends, const kvd::internal::TokenExtension& request) {
-  const std::optional<TokenEnds> later = DecodeTokenEnds(request.ends());
-  if (!later) return MalformedCommandError(request.GetTypeName());
-  std::erase_if(ends, [&request](const auto& token) { return token.second < request.now(); });
-  for (const auto& [id, end] : *later) {
-    if (ends.size() < kTokenEndsMax || ends.contains(id)) ends[id] = std::max(ends[id], end);
-  }
-  return absl::OkStatus();
 }
 
 }  // namespace
@@ -248,7 +238,14 @@ std::string ExtendTokensCommand(const TokenEnds& later, int64_t now) {
 }
 
 absl::Status ExtendTokens(TokenEnds& ends, const CommandView& command) {
-  return With(ends, command, Extend);
+  ASSIGN_OR_RETURN(const auto& request, BodyOf<kvd::internal::TokenExtension>(command));
+  const std::optional<TokenEnds> later = DecodeTokenEnds(request.ends());
+  if (!later) return MalformedCommandError(request.GetTypeName());
+  std::erase_if(ends, [&request](const auto& token) { return token.second < request.now(); });
+  for (const auto& [id, end] : *later) {
+    if (ends.size() < kTokenEndsMax || ends.contains(id)) ends[id] = std::max(ends[id], end);
+  }
+  return absl::OkStatus();
 }
 
 }  // namespace kv

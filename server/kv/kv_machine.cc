@@ -107,9 +107,10 @@ absl::Status CreateStore(Database& database, Position at, const raft::Members& m
                        {std::string(kClusterVersionRow), EncodeVersion(kOldestMachineVersion)}});
 }
 
-absl::Status CheckBlank(const KvMachineOptions& options, const StateDirectory& directory) {
-  ASSIGN_OR_RETURN(const bool exists, directory.Exists());
-  if (!exists) return absl::OkStatus();
+absl::Status CheckBlank(const KvMachineOptions& options) {
+  ASSIGN_OR_RETURN(const auto version,
+                   StateDirectory::ReadMachineVersion(options.env, options.data_dir));
+  if (!version) return absl::OkStatus();
   return AlreadyExists("{} already contains the state of a member; use an empty data directory",
                        options.data_dir);
 }
@@ -397,7 +398,7 @@ absl::StatusOr<KvMachine::Metadata> KvMachine::ReadMetadata(const View& view,
 absl::Status KvMachine::Create(const KvMachineOptions& options, Position at,
                                const raft::Members& members) {
   StateDirectory directory = DirectoryOf(options);
-  RETURN_IF_ERROR(CheckBlank(options, directory));
+  RETURN_IF_ERROR(CheckBlank(options));
   ASSIGN_OR_RETURN(std::shared_ptr<Database> database, directory.Create());
   RETURN_IF_ERROR(CreateStore(*database, at, members));
   database.reset();
@@ -408,7 +409,7 @@ absl::Status KvMachine::CreateFromSnapshot(const KvMachineOptions& options, Posi
                                            const raft::Members& members, const Snapshot& snapshot,
                                            const Origin& origin) {
   StateDirectory directory = DirectoryOf(options);
-  RETURN_IF_ERROR(CheckBlank(options, directory));
+  RETURN_IF_ERROR(CheckBlank(options));
   ASSIGN_OR_RETURN(std::shared_ptr<Database> database, directory.Link(snapshot));
   ASSIGN_OR_RETURN(const auto earlier, database->View()->Get(MetadataKey(kAncestorsRow)));
   const std::string ancestors =

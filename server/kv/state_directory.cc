@@ -1,7 +1,6 @@
 #include "server/kv/state_directory.h"
 
 #include <algorithm>
-#include <charconv>
 #include <string_view>
 #include <utility>
 #include <vector>
@@ -25,10 +24,7 @@ std::string NameOf(uint64_t number) { return fmt::format("{}{:06}", kPrefix, num
 std::optional<uint64_t> NumberOf(std::string_view name) {
   constexpr size_t kDigitsMin = 6;
   if (!name.starts_with(kPrefix) || name.size() < kPrefix.size() + kDigitsMin) return std::nullopt;
-  uint64_t number = 0;
-  const auto [end, error] = std::from_chars(name.begin() + kPrefix.size(), name.end(), number);
-  if (error != std::errc() || end != name.end()) return std::nullopt;
-  return number;
+  return ParseNumber<uint64_t>(name.substr(kPrefix.size()));
 }
 
 // Returns what follows the directory's name in STATE. Version N has N digits, because the file has
@@ -72,11 +68,6 @@ absl::Status StateDirectory::WriteStateFile(State& state, uint32_t machine_versi
   RETURN_IF_ERROR(WriteFileAtomically(env_, PathOf(kStateFile), state.name + version + "\n"));
   state.machine_version = machine_version;
   return absl::OkStatus();
-}
-
-absl::StatusOr<bool> StateDirectory::Exists() const {
-  ASSIGN_OR_RETURN(const State state, ReadStateFile(env_, data_dir_));
-  return !state.name.empty();
 }
 
 absl::StatusOr<std::optional<uint32_t>> StateDirectory::ReadMachineVersion(

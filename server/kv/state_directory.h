@@ -35,11 +35,8 @@ class StateDirectory {
   StateDirectory(rocksdb::Env* env, std::string data_dir, DatabaseOptions options,
                  OpenDatabase open);
 
-  // Whether there is a state. Fails if STATE is unreadable or malformed.
-  absl::StatusOr<bool> Exists() const;
-
   // The machine version that STATE in `data_dir` names; nothing if there is no STATE. Opens no
-  // database and changes nothing.
+  // database and changes nothing. Fails if STATE is unreadable or malformed.
   static absl::StatusOr<std::optional<uint32_t>> ReadMachineVersion(rocksdb::Env* env,
                                                                     const std::string& data_dir);
   // Durably raises the version in the STATE file to at least `machine_version`. Call it before

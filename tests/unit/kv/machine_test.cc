@@ -241,11 +241,13 @@ TEST_CASE("a missing or invalid state directory is refused") {
   CHECK(refusal().find("STATE is damaged") != std::string::npos);
   std::ofstream(state) << "../../etc\n";
   CHECK(refusal().find("does not contain the name of a state directory") != std::string::npos);
-  const StateDirectory directory(fixture.options().env, fixture.options().data_dir, {}, {});
-  CHECK(directory.Exists().status().code() == absl::StatusCode::kDataLoss);
+  const auto version = [&fixture] {
+    return StateDirectory::ReadMachineVersion(fixture.options().env, fixture.options().data_dir);
+  };
+  CHECK(version().status().code() == absl::StatusCode::kDataLoss);
   std::filesystem::remove(state);
   CHECK(refusal().find("STATE is missing") != std::string::npos);
-  CHECK_FALSE(*directory.Exists());
+  CHECK_FALSE(version().value().has_value());
 }
 
 TEST_CASE("a state is not created twice, and an interrupted creation can be repeated") {

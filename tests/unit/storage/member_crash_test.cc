@@ -97,9 +97,9 @@ class OpenMachine {
       if (broken) *broken = true;
     };
     if (found) {
-      const StateDirectory directory(options.env, options.data_dir, {}, {});
-      ASSIGN_OR_RETURN(const bool exists, directory.Exists());
-      if (!exists) RETURN_IF_ERROR(KvMachine::Create(options, kFounding, Founders()));
+      ASSIGN_OR_RETURN(const auto version,
+                       StateDirectory::ReadMachineVersion(options.env, options.data_dir));
+      if (!version) RETURN_IF_ERROR(KvMachine::Create(options, kFounding, Founders()));
     }
     ASSIGN_OR_RETURN(opened->machine_, KvMachine::Open(options));
     return opened;

@@ -817,8 +817,6 @@ Reply KvMachine::ExecuteMaintenance(Batch& batch, const CommandView& command) {
   return reply;
 }
 
-Position KvMachine::applied() const { return store()->applied_state().applied; }
-
 absl::StatusOr<Position> KvMachine::Durable() const {
   const std::shared_ptr<Mvcc> used = store();
   const absl::StatusOr<AppliedState> state = used->DurableState();
@@ -981,23 +979,9 @@ absl::StatusOr<etcdserverpb::HashKVResponse> KvMachine::HashKv(
   return response;
 }
 
-int64_t KvMachine::CountAtLeast(const KeyRange& range) const {
-  return store()->CountAtLeast(range);
-}
-
-absl::StatusOr<Footprint> KvMachine::Measure(const KeyRange& range) const {
-  return store()->Measure(range);
-}
-
 void KvMachine::AwaitCompacted(Revision revision, CompactionDone done) {
   compactions_->Await(revision, std::move(done));
 }
-
-std::optional<Lease> KvMachine::FindLease(int64_t id) const { return store()->FindLease(id); }
-std::vector<Lease> KvMachine::Leases(int64_t from, size_t most) const {
-  return store()->Leases(from, most);
-}
-size_t KvMachine::lease_count() const { return store()->lease_count(); }
 
 std::shared_ptr<const Users> KvMachine::users() const {
   const MutexLock lock(mutex_);
@@ -1013,9 +997,6 @@ Permissions KvMachine::PermissionsWithLeases(const Principal& principal) const {
   return {users(), principal, std::bind_front(&View::FindAttached, Latest())};
 }
 
-std::shared_ptr<const Quotas> KvMachine::quotas() const { return store()->quotas(); }
-AppliedState KvMachine::applied_state() const { return store()->applied_state(); }
-
 uint32_t KvMachine::cluster_version() const {
   const MutexLock lock(mutex_);
   return metadata_.cluster_version;
@@ -1026,15 +1007,8 @@ Maintenance KvMachine::maintenance() const {
   return metadata_.maintenance;
 }
 
-uint64_t KvMachine::data_bytes() const { return store()->data_bytes(); }
 void KvMachine::Reclaim(Mvcc::Space space) {
   if (health() == raft::Health::kSound) compactions_->Reclaim(space);
 }
-uint64_t KvMachine::CompactionDebt() const { return store()->CompactionDebt(); }
-uint64_t KvMachine::SizeOnDisk() const { return store()->SizeOnDisk(); }
-DatabaseMemory KvMachine::Memory() const { return store()->Memory(); }
-void KvMachine::SetCacheSize(CacheSize size) { store()->SetCacheSize(size); }
-View KvMachine::Latest() const { return store()->Latest(); }
-absl::StatusOr<View> KvMachine::At(Revision revision) const { return store()->At(revision); }
 
 }  // namespace kv

@@ -124,7 +124,7 @@ class KvMachine : public StateMachine {
   bool IsTrusted() const { return damage() < StateDamage::Kind::kLost; }
   std::shared_ptr<const Database> database() const;  // For verifying the database files.
   absl::Status CheckCommand(std::string_view command) const override;
-  Position applied() const override;
+  Position applied() const override { return store()->applied_state().applied; }
   Index applying() const override { return applying_.load(std::memory_order_relaxed); }
   absl::StatusOr<Position> Durable() const override;
   raft::Members members() const override;
@@ -183,17 +183,19 @@ class KvMachine : public StateMachine {
   Index LastMismatch() const;
 
   // These two functions estimate the size of a range. storage/mvcc/mvcc.h has the details.
-  int64_t CountAtLeast(const KeyRange& range) const;
-  absl::StatusOr<Footprint> Measure(const KeyRange& range) const;
+  int64_t CountAtLeast(const KeyRange& range) const { return store()->CountAtLeast(range); }
+  absl::StatusOr<Footprint> Measure(const KeyRange& range) const { return store()->Measure(range); }
 
   // Calls `done` once compaction has deleted the history below `revision`, possibly at once.
   using CompactionDone = absl::AnyInvocable<void(absl::Status) &&>;
   void AwaitCompacted(Revision revision, CompactionDone done);
 
   // These functions read the applied leases. Leases returns up to `most` with id >= `from`.
-  std::optional<Lease> FindLease(int64_t id) const;
-  std::vector<Lease> Leases(int64_t from = INT64_MIN, size_t most = SIZE_MAX) const;
-  size_t lease_count() const;
+  std::optional<Lease> FindLease(int64_t id) const { return store()->FindLease(id); }
+  std::vector<Lease> Leases(int64_t from = INT64_MIN, size_t most = SIZE_MAX) const {
+    return store()->Leases(from, most);
+  }
+  size_t lease_count() const { return store()->lease_count(); }
   int64_t CountLeasesOf(const std::string& owner) const { return store()->CountLeasesOf(owner); }
   std::map<std::string, int64_t> LeaseOwners() const { return store()->LeaseOwners(); }
 
@@ -204,24 +206,30 @@ class KvMachine : public StateMachine {
   // Returns permissions that also check the keys of leases. These checks read from the disk.
   Permissions PermissionsWithLeases(const Principal& principal) const;
 
-  std::shared_ptr<const Quotas> quotas() const;  // Null if there are none.
-  AppliedState applied_state() const;
+  // Null if there are none.
+  std::shared_ptr<const Quotas> quotas() const { return store()->quotas(); }
+  AppliedState applied_state() const { return store()->applied_state(); }
   uint32_t cluster_version() const override;
-  Maintenance maintenance() const;       // Alarms and downgrade, as of applied().
-  uint64_t data_bytes() const override;  // The size of the data that counts for the quota.
+  Maintenance maintenance() const;  // Alarms and downgrade, as of applied().
+  // The size of the data that counts for the quota.
+  uint64_t data_bytes() const override { return store()->data_bytes(); }
   // Returns the clusters that this cluster has replaced, encoded by server/cluster. Reads the disk,
   // and returns an empty string if that fails.
   std::string Ancestors() const;
   // Begins to free disk space if deleted data takes much of it. Call it about once a second.
   // Returns at once.
   void Reclaim(Mvcc::Space space);
-  uint64_t SizeOnDisk() const;      // Size of the state's files, in bytes.
-  uint64_t CompactionDebt() const;  // The estimated bytes of pending RocksDB compactions.
-  DatabaseMemory Memory() const;
-  void SetCacheSize(CacheSize size);  // Installing a snapshot resets the cache size.
+  // Size of the state's files, in bytes.
+  uint64_t SizeOnDisk() const { return store()->SizeOnDisk(); }
+  // The estimated bytes of pending RocksDB compactions.
+  uint64_t CompactionDebt() const { return store()->CompactionDebt(); }
+  DatabaseMemory Memory() const { return store()->Memory(); }
+  // Installing a snapshot resets the cache size.
+  void SetCacheSize(CacheSize size) { store()->SetCacheSize(size); }
   // Views for other reads. They may outlive the machine for a short time.
-  View Latest() const;
-  absl::StatusOr<View> At(Revision revision) const;  // Revision 0 means the current one.
+  View Latest() const { return store()->Latest(); }
+  // Revision 0 means the current one.
+  absl::StatusOr<View> At(Revision revision) const { return store()->At(revision); }
 
   // Sets the listener for applied revisions; null removes it. An Apply call in progress may still
   // notify the previous listener.

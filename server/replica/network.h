@@ -70,41 +70,34 @@ class Network {
  public:
   virtual ~Network() = default;
 
-  using Receive = std::function<void(raft::Envelope)>;
-  // A snapshot was received and verified. It is in incoming/, and belongs to the callee now.
-  using ReceiveSnapshot = std::function<void(raft::Envelope offer, Snapshot snapshot)>;
-  // A connection to the peer was lost, or messages to it were dropped.
-  using PeerLost = std::function<void(MemberId)>;
-  // The peer has refused a connection, and none is open in either direction. Its process has
-  // probably exited, but a firewall looks the same. The report may be repeated.
-  using PeerDown = std::function<void(MemberId)>;
-  // A handshake with a peer succeeded. `peer` is what it says about itself.
-  using PeerMet = std::function<void(LocalIdentity peer)>;
-  // Asks member `from` to confirm that it is the sender of an incoming snapshot. The network
-  // refuses the snapshot unless `done` gets true.
-  using VerifySnapshot = std::function<void(MemberId from, absl::AnyInvocable<void(bool) &&> done)>;
-  // Returns the last index of this member's log, for handshakes.
-  using LastIndex = std::function<Index()>;
-  // Returns the last committed index that a peer is known to have acknowledged. If the peer's log
-  // ends before that index, or its boot_epoch went backwards, its disk has lost data. The handshake
-  // then refuses the peer and tells it why.
-  using AcknowledgedBy = std::function<Index(MemberId)>;
-  // Called when a peer proves that this member's disk has lost data. `evidence` names the peer and
-  // the proof. Only a peer that this member has dialed at its configured address is believed.
-  using FoundStale = std::function<void(std::string evidence)>;
   struct Handlers {
     // The loop to which `receive` posts. The network may read the members' connections there, which
     // saves a switch between threads. May be null.
     std::shared_ptr<LoopHandle> loop{};
-    Receive receive;
-    ReceiveSnapshot receive_snapshot;
-    VerifySnapshot verify_snapshot;  // This handler is optional.
-    PeerLost peer_lost;
-    PeerDown peer_down{};  // This handler and all below it are optional.
-    PeerMet peer_met;
-    LastIndex last_index;
-    AcknowledgedBy acknowledged_by;
-    FoundStale found_stale;
+    std::function<void(raft::Envelope)> receive;
+    // A snapshot was received and verified. It is in incoming/, and belongs to the callee now.
+    std::function<void(raft::Envelope offer, Snapshot snapshot)> receive_snapshot;
+    // Asks member `from` to confirm that it is the sender of an incoming snapshot. The network
+    // refuses the snapshot unless `done` gets true. This handler is optional.
+    std::function<void(MemberId from, absl::AnyInvocable<void(bool) &&> done)> verify_snapshot;
+    // A connection to the peer was lost, or messages to it were dropped.
+    std::function<void(MemberId)> peer_lost;
+
+    // The handlers below are optional.
+    // The peer has refused a connection, and none is open in either direction. Its process has
+    // probably exited, but a firewall looks the same. The report may be repeated.
+    std::function<void(MemberId)> peer_down{};
+    // A handshake with a peer succeeded. `peer` is what it says about itself.
+    std::function<void(LocalIdentity peer)> peer_met;
+    // Returns the last index of this member's log, for handshakes.
+    std::function<Index()> last_index;
+    // Returns the last committed index that a peer is known to have acknowledged. If the peer's log
+    // ends before that index, or its boot_epoch went backwards, its disk has lost data. The
+    // handshake then refuses the peer and tells it why.
+    std::function<Index(MemberId)> acknowledged_by;
+    // Called when a peer proves that this member's disk has lost data. `evidence` names the peer
+    // and the proof. Only a peer that this member has dialed at its configured address is believed.
+    std::function<void(std::string evidence)> found_stale;
   };
   // Starts to exchange Raft messages as the member `self`. Call it at most once.
   virtual void Start(const LocalIdentity& self, Handlers handlers) = 0;

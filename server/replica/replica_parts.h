@@ -65,7 +65,7 @@ struct ReplicaParts {
   // replicated log. A leader also uses its match index. Runs on any thread. May be empty.
   std::function<Index(MemberId)> acknowledged_in_log;
   // Called on any thread when a peer proves that this disk has lost acknowledged data, for example
-  // because an old copy was restored. The member must stop (Network::FoundStale). May be empty.
+  // because an old copy was restored. The member must stop (Network::Handlers). May be empty.
   std::function<void(std::string evidence)> found_stale;
   // Called when the leader that this member knows changes, with 0 if none is known. Runs on the
   // raft loop, once per change and in their order. term(), leader() and Status() already return the

@@ -51,7 +51,10 @@ class ABSL_LOCKABLE RaftLoop {
 
   template <typename Result>
   void Answer(Completion<Result>& completion, Result result) {
-    if (completion) answers_.push_back(AnswerTask(completion, std::move(result)));
+    if (!completion) return;
+    answers_.emplace_back([waiting = std::move(completion), answer = std::move(result)]() mutable {
+      waiting.Answer(std::move(answer));
+    });
   }
   // Answers with the leader's `result` once this member has applied `index`, or at `deadline`.
   template <typename Result>
@@ -82,12 +85,6 @@ class ABSL_LOCKABLE RaftLoop {
   auto UnlessClosed(auto task) {
     return [this, run = std::move(task)](auto&&... arguments) mutable {
       if (!closed_) run(std::forward<decltype(arguments)>(arguments)...);
-    };
-  }
-  template <typename Result>
-  static Loop::Task AnswerTask(Completion<Result>& completion, Result result) {
-    return [waiting = std::move(completion), answer = std::move(result)]() mutable {
-      waiting.Answer(std::move(answer));
     };
   }
 

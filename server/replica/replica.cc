@@ -154,11 +154,12 @@ void Replica::Start() {
   // Combine the index in the replicated log with the match index, which only the leader has.
   handlers.acknowledged_by = [this, handle = loop_->handle()](MemberId peer) -> Index {
     if (MUTANT("acknowledged.unheeded")) return 0;
-    const auto acknowledged = [this, peer] {
-      return std::max(parts_.acknowledged_in_log ? parts_.acknowledged_in_log(peer) : 0,
-                      board_->AcknowledgedBy(peer));
-    };
-    return handle->Ask(acknowledged).value_or(0);
+    Index acknowledged = 0;
+    handle->With([&](Loop&) {
+      acknowledged = std::max(parts_.acknowledged_in_log ? parts_.acknowledged_in_log(peer) : 0,
+                              board_->AcknowledgedBy(peer));
+    });
+    return acknowledged;
   };
   handlers.found_stale = parts_.found_stale;
   handlers.last_index = [board = board_] { return board->Get().last.index; };
@@ -335,9 +336,9 @@ void Replica::AnswerAsLeader(const char* method, Network::Serve serve) {
         std::optional<pb::LeaderCall> call = ParseForward<pb::LeaderCall>(bytes, self);
         if (!call) return std::move(answer)(NotServed());
         const MemberId from = call->header().from_member_id();
-        if (handle->Ask([&] { return machine->members().IsRemoved(from); }).value_or(false)) {
-          return std::move(answer)(PermissionDenied("member {:x} was removed", from));
-        }
+        bool removed = false;
+        handle->With([&](Loop&) { removed = machine->members().IsRemoved(from); });
+        if (removed) return std::move(answer)(PermissionDenied("member {:x} was removed", from));
         serve(std::move(*call->mutable_body()), timeout, std::move(answer));
       });
 }

@@ -3,7 +3,6 @@
 #pragma once
 
 #include <memory>
-#include <optional>
 #include <tuple>
 #include <type_traits>
 #include <utility>
@@ -20,7 +19,7 @@ class LoopHandle {
     MutexLock lock(mutex_);
     loop_ = loop;
   }
-  // After Close returns, no call of Post or Ask is under way.
+  // After Close returns, no call of Post or With is under way.
   void Close() {
     MutexLock lock(mutex_);
     loop_ = nullptr;
@@ -30,19 +29,12 @@ class LoopHandle {
     if (loop_ != nullptr) loop_->Post(std::move(task));
   }
   // Calls `use` with the loop at once, on this thread. Returns false if the handle is closed.
+  // Close blocks meanwhile, so `use` may safely use the loop's owner.
   template <typename Use>
   bool With(Use use) {
     MutexLock lock(mutex_);
     if (loop_ != nullptr) use(*loop_);
     return loop_ != nullptr;
-  }
-  // Returns question(), run on the calling thread, or nullopt if the handle is closed. Close blocks
-  // meanwhile, so `question` may safely use the loop's owner.
-  template <typename Question>
-  auto Ask(Question question) -> std::optional<decltype(question())> {
-    MutexLock lock(mutex_);
-    if (loop_ == nullptr) return std::nullopt;
-    return question();
   }
 
  private:

@@ -151,9 +151,7 @@ absl::StatusOr<std::optional<std::string>> ReadFile(rocksdb::Env* env, const std
                                                     size_t bytes_max) {
   ASSIGN_OR_RETURN(const bool exists, FileExists(env, path));
   if (!exists) return std::nullopt;
-  const std::string what = fmt::format("cannot read {}", path);
-  uint64_t size = 0;
-  RETURN_IF_ERROR(FromRocks(env->GetFileSize(path, &size), what));
+  ASSIGN_OR_RETURN(const uint64_t size, FileBytes(env, path));
   if (size > bytes_max) {
     return DataLoss("{} is damaged: it has {} bytes, but the limit is {}", path, size, bytes_max);
   }

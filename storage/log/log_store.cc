@@ -58,19 +58,13 @@ absl::Status DamagedLog(fmt::format_string<Args...> format, Args&&... args) {
                   fmt::format(format, std::forward<Args>(args)...));
 }
 
-struct Pair {
-  uint64_t first = 0;
-  uint64_t second = 0;
-};
-
+template <typename Pair>  // HardState or Position.
 absl::StatusOr<std::optional<Pair>> ReadPair(const DatabaseView& view, std::string_view key,
                                              std::string_view name) {
   ASSIGN_OR_RETURN(const std::optional<std::string> value, view.Get(key));
   if (!value) return std::nullopt;
   ByteReader reader(*value);
-  Pair pair;
-  pair.first = reader.U64();
-  pair.second = reader.U64();
+  const Pair pair{reader.U64(), reader.U64()};
   const uint32_t stored = reader.U32();
   if (!reader.AtEnd() || stored != Crc32c(std::string_view(*value).substr(0, 16))) {
     return DamagedLog("the checksum of its record \"{}\" is wrong", name);
@@ -143,7 +137,6 @@ bool LogStore::Contents::Holds(Position position) const {
 }
 
 LogStore::LogStore(std::unique_ptr<Database> database) : database_(std::move(database)) {}
-LogStore::~LogStore() = default;
 
 absl::StatusOr<LogStore::Contents> LogStore::Load() {
   KV_CHECK(!loaded_);
@@ -153,13 +146,11 @@ absl::StatusOr<LogStore::Contents> LogStore::Load() {
     RETURN_IF_ERROR(DecodeRecord(*format, kLogKind, "the format record of the Raft log").status());
   }
   Contents contents;
-  ASSIGN_OR_RETURN(const std::optional<Pair> hard_state,
-                   ReadPair(*view, kHardStateKey, "hard state"));
-  ASSIGN_OR_RETURN(const std::optional<Pair> base, ReadPair(*view, kBaseKey, "base"));
-  ASSIGN_OR_RETURN(const std::optional<Pair> adopting, ReadPair(*view, kAdoptingKey, "adopting"));
-  if (hard_state) contents.hard_state = {.term = hard_state->first, .vote = hard_state->second};
-  if (base) contents.base = {.index = base->first, .term = base->second};
-  if (adopting) contents.adopting = Position{.index = adopting->first, .term = adopting->second};
+  ASSIGN_OR_RETURN(const auto hard_state, ReadPair<HardState>(*view, kHardStateKey, "hard state"));
+  ASSIGN_OR_RETURN(const auto base, ReadPair<Position>(*view, kBaseKey, "base"));
+  ASSIGN_OR_RETURN(contents.adopting, ReadPair<Position>(*view, kAdoptingKey, "adopting"));
+  if (hard_state) contents.hard_state = *hard_state;
+  if (base) contents.base = *base;
   ASSIGN_OR_RETURN(const std::optional<std::string> members, view->Get(kBaseMembersKey));
   const std::string prefix = EncodePair(contents.base.index, contents.base.term);
   if (members && members->starts_with(prefix))

@@ -39,7 +39,6 @@ class LogStore {
 
   // `database` must have a write-ahead log.
   explicit LogStore(std::unique_ptr<Database> database);
-  ~LogStore();
 
   // Reads and verifies the log. Call it once, before anything else. An error names the damaged
   // record and the problem.

@@ -109,11 +109,21 @@ IOStatus OpenWithKept(const Open& open) {
   }
 }
 
-class WatchedWritableFile final : public rocksdb::FSWritableFileOwnerWrapper {
+template <typename Wrapper>
+class WatchedHandle : public Wrapper {
  public:
-  using Base = rocksdb::FSWritableFileOwnerWrapper;
-  WatchedWritableFile(std::unique_ptr<rocksdb::FSWritableFile> file, const char* object)
-      : Base(std::move(file)), object_(object) {}
+  template <typename File>
+  WatchedHandle(std::unique_ptr<File> file, const char* object)
+      : Wrapper(std::move(file)), object_(object) {}
+
+ protected:
+  using Base = Wrapper;
+  const char* const object_;
+};
+
+class WatchedWritableFile final : public WatchedHandle<rocksdb::FSWritableFileOwnerWrapper> {
+ public:
+  using WatchedHandle::WatchedHandle;
 
   IOStatus Append(const Slice& data, const IOOptions& options, IODebugContext* debug) override {
     const Watched watched("writing", object_);
@@ -146,16 +156,11 @@ class WatchedWritableFile final : public rocksdb::FSWritableFileOwnerWrapper {
     const Watched watched("closing", object_);
     return Base::Close(options, debug);
   }
-
- private:
-  const char* const object_;
 };
 
-class WatchedRandomRWFile final : public rocksdb::FSRandomRWFileOwnerWrapper {
+class WatchedRandomRWFile final : public WatchedHandle<rocksdb::FSRandomRWFileOwnerWrapper> {
  public:
-  using Base = rocksdb::FSRandomRWFileOwnerWrapper;
-  WatchedRandomRWFile(std::unique_ptr<rocksdb::FSRandomRWFile> file, const char* object)
-      : Base(std::move(file)), object_(object) {}
+  using WatchedHandle::WatchedHandle;
 
   IOStatus Write(uint64_t offset, const Slice& data, const IOOptions& options,
                  IODebugContext* debug) override {
@@ -166,16 +171,11 @@ class WatchedRandomRWFile final : public rocksdb::FSRandomRWFileOwnerWrapper {
     const Watched watched("syncing", object_);
     return Base::Fsync(options, debug);
   }
-
- private:
-  const char* const object_;
 };
 
-class WatchedDirectory final : public rocksdb::FSDirectoryWrapper {
+class WatchedDirectory final : public WatchedHandle<rocksdb::FSDirectoryWrapper> {
  public:
-  using Base = rocksdb::FSDirectoryWrapper;
-  WatchedDirectory(std::unique_ptr<rocksdb::FSDirectory> directory, const char* object)
-      : Base(std::move(directory)), object_(object) {}
+  using WatchedHandle::WatchedHandle;
 
   IOStatus Fsync(const IOOptions& options, IODebugContext* debug) override {
     const Watched watched("syncing", object_);
@@ -186,25 +186,18 @@ class WatchedDirectory final : public rocksdb::FSDirectoryWrapper {
     const Watched watched("syncing", object_);
     return Base::FsyncWithDirOptions(options, debug, how);
   }
-
- private:
-  const char* const object_;
 };
 
-class WatchedRandomAccessFile final : public rocksdb::FSRandomAccessFileOwnerWrapper {
+class WatchedRandomAccessFile final
+    : public WatchedHandle<rocksdb::FSRandomAccessFileOwnerWrapper> {
  public:
-  using Base = rocksdb::FSRandomAccessFileOwnerWrapper;
-  WatchedRandomAccessFile(std::unique_ptr<rocksdb::FSRandomAccessFile> file, const char* object)
-      : Base(std::move(file)), object_(object) {}
+  using WatchedHandle::WatchedHandle;
 
   IOStatus Read(uint64_t offset, size_t bytes, const IOOptions& options, Slice* result,
                 char* scratch, IODebugContext* debug) const override {
     const Watched watched("reading", object_);
     return Base::Read(offset, bytes, options, result, scratch, debug);
   }
-
- private:
-  const char* const object_;
 };
 
 class WatchedFileSystem final : public rocksdb::FileSystemWrapper {

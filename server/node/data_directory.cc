@@ -442,7 +442,6 @@ void DataDirectory::RemoveDamagedFilesIfShort() {
   context_.Info(fmt::format("repair: deleted {}, because the disk is short of space", path));
 }
 
-// `kubeadm reset` removes the member, and empties its directory at once. It must stay empty.
 bool DataDirectory::WasEmptied() const {
   return env_->FileExists(Path("identity")).IsNotFound() &&
          env_->FileExists(Path("member")).IsNotFound();

@@ -42,6 +42,9 @@ class DataDirectory {
   // directory of etcd.
   absl::StatusOr<bool> TryLock();
   bool locked() const { return lock_ != nullptr; }
+  // Whether the identity and the member are gone. Nothing may be written then, because the volume
+  // may only be detached, and `kubeadm reset` needs the directory to stay empty.
+  bool WasEmptied() const;
   // Takes over the facts. Unless the plan refuses or halts, it also counts this start. Confirmed
   // damage makes identity() STALE, but only in memory, so the files can still come back.
   absl::Status Load(const DiskFacts& facts, const StartPlan& plan);
@@ -107,7 +110,6 @@ class DataDirectory {
                            const std::optional<PendingRestore>& restore);
   DatabaseOptions LogOptions();
   KvMachineOptions MachineOptions();
-  bool WasEmptied() const;
   void EndAs(cluster::State state, std::string message);
   bool RecordEnd(cluster::State state, std::string& message);
   std::string AsidePath() const;  // Where the data of this member goes when the disk becomes blank.

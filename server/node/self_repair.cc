@@ -141,9 +141,8 @@ bool SelfRepair::WithdrawIfPassed(bool log_is_sound, bool state_is_sound) {
     StartScrubber();
     return true;
   }
-  // A stalled machine has dropped entries, and its memory may be inconsistent. A start replays
-  // them.
-  if (disk_.log_damaged()) return false;
+  // A stalled machine has dropped entries. A start replays them, so it needs a sound log.
+  if (disk_.log_damaged() && !log_is_sound) return false;
   MARK("repair.stall_has_passed");
   context_.Restart("repair: the state can be read again; kvd restarts");
   return true;
@@ -154,8 +153,8 @@ void SelfRepair::Confirm() {
   replica_->AllowRepair(!history.state_damage.empty() && !history.suspect);
   if (disk_.damage_confirmed()) return;
   disk_.ConfirmDamage();
-  // A flush reads its new file. If the whole disk is unreadable, that would end the process.
-  if (history.unreadable() && !disk_.CheckSmallFiles()) return;
+  // A flush writes and reads a new file. That fails if the whole disk is unreadable or absent.
+  if (disk_.WasEmptied() || (history.unreadable() && !disk_.CheckSmallFiles())) return;
   // Flush the state from memory now, because the next start may be unable to replay the log.
   machine_->Flush().IgnoreError();
   // Flush the log's memtable, unless its directory is gone: a failed write ends the process.
@@ -194,7 +193,8 @@ void SelfRepair::Decide(std::vector<cluster::PeerStatus> others) {
   health_.needs_operator = decision.needs_operator;
   Publish();
   if (decision.action == Action::kGiveUpId) return disk_.EndAsDamaged();
-  if (decision.action != Action::kRewrite || std::exchange(rewritten_, true)) return;
+  if (decision.action != Action::kRewrite || rewritten_ || disk_.WasEmptied()) return;
+  rewritten_ = true;
   disk_.Write(disk_.identity()).IgnoreError();  // Rewrite the identity. Confirm rewrote the log.
 }
 

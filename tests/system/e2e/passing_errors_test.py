@@ -135,3 +135,32 @@ def test_the_plan_notices_a_leader_that_commits_nothing(new_cluster):
     for disk in disks.values():
         disk.end("hang")
     await_condition("the end", lambda: "needs no recovery" in cluster.kvctl("recover", "plan", check=False).stdout)
+
+
+@pytest.mark.parametrize("writes", [False, True])
+def test_a_member_goes_on_when_its_volume_returns(new_cluster, writes):
+    cluster = new_cluster(1).start()
+    (member,) = cluster.members
+    fill(cluster)
+    cluster.kvctl("put", "unflushed", "x")
+    member.data_dir.rename(member.folder / "volume")
+    member.data_dir.mkdir()
+    member.await_log("No other member has a sound copy")
+    if writes:  # The snapshot's flush fails, which stalls the state.
+        cluster.kvctl("snapshot", "save", str(member.folder / "late.db"), check=False)
+    member.data_dir.rmdir()  # This fails if the member has written there.
+    (member.folder / "volume").rename(member.data_dir)
+    await_unrepaired(cluster)
+    cluster.kvctl("put", "later", "x")
+    assert cluster.kvctl("get", "unflushed").stdout == "unflushed\nx\n"
+
+
+def test_a_member_that_the_others_need_leaves_its_emptied_directory_empty(cluster):
+    member, other = (each for each in cluster.members if each is not cluster.leader())
+    other.kill()
+    member.data_dir.rename(member.folder / "volume")
+    member.data_dir.mkdir()
+    member.await_log("cluster needs this member")
+    other.start()
+    assert member.await_exit() == 1
+    assert not list(member.data_dir.iterdir())

@@ -194,7 +194,6 @@ int ReportConfigError(const absl::Status& status) {
 
 // Prints the plan of a start. Returns the exit status of a refusal, 1 for a wait, and otherwise 0.
 int DryRun(kv::Config config) {
-  using Step = kv::StartPlan::Step;
   for (const std::string& warning : config.warnings) fmt::print(stderr, "warning: {}\n", warning);
   // The files of a running member change while they are read, and would look damaged.
   const kv::Descriptor lock(open(config.node.Path("LOCK").c_str(), O_RDONLY | O_CLOEXEC));
@@ -211,7 +210,7 @@ int DryRun(kv::Config config) {
   for (const absl::Status& error : {facts.identity_error, facts.log_error, facts.state_error}) {
     if (kv::IsDamage(error)) fmt::print("finding: {}\n", kv::Message(error));
   }
-  return plan.step == Step::kRefuse || plan.step == Step::kHalt ? plan.exit_status : 0;
+  return plan.acts() ? 0 : plan.exit_status;
 }
 
 // Fails if root would follow another user's symlink, or create files that the data's owner cannot

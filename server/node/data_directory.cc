@@ -130,8 +130,7 @@ absl::Status DataDirectory::Load(const DiskFacts& facts, const StartPlan& plan) 
   if (facts.error.ok()) LoadHistory(facts.history);
   if (IsDamage(facts.voting_error())) {
     OnLogDamage(facts.voting_error());
-  } else if (plan.step != Step::kHalt && identity_.initialized &&
-             identity_.state == cluster::State::kMember) {
+  } else if (plan.acts() && identity_.initialized && identity_.state == cluster::State::kMember) {
     WithdrawLogDamage(/*repaired=*/false);
   }
   damage_confirmed_ = plan.damage_confirmed;
@@ -147,7 +146,7 @@ absl::Status DataDirectory::Load(const DiskFacts& facts, const StartPlan& plan) 
   }
   if (plan.removes_restore) RETURN_IF_ERROR(RemoveRestore(env_, config_.data_dir));
   ++identity_.boot_epoch;
-  return plan.step == Step::kHalt || plan.damage_confirmed ? absl::OkStatus() : Write(identity_);
+  return plan.acts() && !plan.damage_confirmed ? Write(identity_) : absl::OkStatus();
 }
 
 absl::Status DataDirectory::RefuseOrder() {

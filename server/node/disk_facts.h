@@ -49,6 +49,7 @@ KvMachineOptions ReadOnlyState(rocksdb::Env* env, const NodeConfig& config);
 
 struct DiskFacts {
   absl::Status error;        // If this is set, the other facts are incomplete.
+  bool detached = false;     // The directory that this process has locked is gone. Startup sets it.
   bool of_etcd = false;      // The directory has data of etcd that is not converted yet.
   bool has_member = false;   // member/ exists. Only this says whether there is a member here.
   bool moved_aside = false;  // removed-<id>/ has the data of the identity's member.

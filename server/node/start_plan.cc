@@ -302,7 +302,7 @@ StartPlan DecideWithData(const DiskFacts& facts, const NodeConfig& config,
   StartPlan plan = DecideWayOn(facts, config);
   plan.damage_confirmed = !damage.empty();
   plan.unreadable |= IsIoError(damage);
-  plan.removes_restore = plan.step != Step::kHalt && (facts.restore || facts.restore_interrupted);
+  plan.removes_restore = plan.acts() && (facts.restore || facts.restore_interrupted);
   return plan;
 }
 
@@ -324,7 +324,14 @@ bool IsClearlyNewest(const cluster::BackupEnd& newest,
 // convert, because it needs that directory's list of members (storage/etcd/directory.h).
 StartPlan DecideStart(const DiskFacts& facts, const NodeConfig& config,
                       absl::Duration failing_for) {
-  if (config.disk_was_full) return {Step::kHalt, "the disk was full"};
+  if (facts.detached) {
+    return {.step = Step::kHalt,
+            .reason = fmt::format("the files in {} have gone; check its mount. To begin with the "
+                                  "empty directory, restart kvd",
+                                  config.data_dir),
+            .unreadable = true};
+  }
+  if (config.disk_was_full) return {Step::kAwaitSpace, "the disk was full"};
   const absl::Status supported = CheckMachineVersion(
       "the data in " + config.data_dir, facts.machine_version.value_or(config.machine_version),
       config.machine_version);
@@ -351,8 +358,8 @@ StartPlan DecideStart(const DiskFacts& facts, const NodeConfig& config,
 }
 
 std::string_view ToString(StartPlan::Step step) {
-  constexpr std::array kNames = {"refuse",    "halt",   "convert", "give up",
-                                 "bootstrap", "rejoin", "force",   "resume"};
+  constexpr std::array kNames = {"refuse",    "halt",   "halt",  "convert", "give up",
+                                 "bootstrap", "rejoin", "force", "resume"};
   return kNames.at(static_cast<size_t>(step));
 }
 

@@ -15,14 +15,15 @@ namespace kv {
 
 struct StartPlan {
   enum class Step {
-    kRefuse,     // Exit with `exit_status`.
-    kHalt,       // Stay up, report the reason, and inspect the disk again until the plan changes.
-    kConvert,    // Make etcd's data a restored backup, and plan again.
-    kGiveUp,     // Move an unused cluster of one aside, and plan again.
-    kBootstrap,  // Found or join a cluster, and create log and state.
-    kRejoin,     // Keep the data until a leader admits the disk as a new member.
-    kForce,      // Ask the other members, and then continue alone (cluster/force.h).
-    kResume,     // Run as the same member.
+    kRefuse,      // Exit with `exit_status`.
+    kHalt,        // Stay up, report the reason, and inspect the disk again until the plan changes.
+    kAwaitSpace,  // Like kHalt, but wait for free space.
+    kConvert,     // Make etcd's data a restored backup, and plan again.
+    kGiveUp,      // Move an unused cluster of one aside, and plan again.
+    kBootstrap,   // Found or join a cluster, and create log and state.
+    kRejoin,      // Keep the data until a leader admits the disk as a new member.
+    kForce,       // Ask the other members, and then continue alone (cluster/force.h).
+    kResume,      // Run as the same member.
   };
   Step step = Step::kRefuse;
   std::string reason;
@@ -30,6 +31,8 @@ struct StartPlan {
   bool damage_confirmed = false;  // The disk counts as STALE, although its identity is unchanged.
   bool unreadable = false;        // The content of the disk is unknown.
   bool removes_restore = false;   // Delete restore/ and restore.part/, which kvd has left.
+
+  bool acts() const { return step > Step::kAwaitSpace; }  // Otherwise no data may change.
   friend bool operator==(const StartPlan&, const StartPlan&) = default;
 };
 std::string_view ToString(StartPlan::Step step);

@@ -45,6 +45,7 @@ void Startup::Start() {
   const absl::Duration now = context_.runtime.Uptime();
   if (failing_) disk_.DropCaches();
   facts_ = Inspect(context_.env, context_.config, /*verify=*/disk_.locked());
+  facts_.detached = IsDetached();
   const absl::Duration took = context_.runtime.Uptime() - now;
   const bool is_io = IsIoError(Message(facts_.voting_error()));
   if (!failing_ || failing_->second != is_io) failing_ = {now, is_io};
@@ -59,11 +60,11 @@ void Startup::Start() {
     return;
   }
   // The settings, the lock and the keys of the ports also depend on the disk, so begin anew.
-  if (plan_ && plan.step != kHalt && !plan.damage_confirmed)
+  if (plan_ && (plan.acts() || plan.step == kRefuse) && !plan.damage_confirmed)
     return context_.Restart("the cause of the halt has gone; kvd restarts");
   const bool waits = plan.step == kHalt || (plan.step == kRejoin && plan.damage_confirmed);
   if (std::exchange(plan_, plan) != plan) Execute();
-  if (waits && !context_.config.disk_was_full) Later(repair::PauseAfter(took), [this] { Start(); });
+  if (waits) Later(repair::PauseAfter(took), [this] { Start(); });
 }
 
 bool Startup::Lock() {
@@ -79,12 +80,18 @@ bool Startup::Lock() {
   return false;
 }
 
+// A restart would take the empty mount point for a new disk, and might found a cluster there.
+bool Startup::IsDetached() const {
+  return disk_.locked() && !FileExists(context_.env, disk_.Path("LOCK")).value_or(true) &&
+         disk_.WasEmptied();
+}
+
 void Startup::Execute() {
   using enum StartPlan::Step;
   const StartPlan plan = *plan_;
   DropBootstrap();
   context_.Enter(NodePhase::kStarting);
-  if (plan.step != kRefuse && plan.step != kHalt) context_.Info("start: " + plan.reason);
+  if (plan.acts()) context_.Info("start: " + plan.reason);
   absl::Status status = disk_.Load(facts_, plan);
   const bool listens = status.ok() && plan.step != kRefuse && plan.step != kGiveUp;
   if (listens && !std::exchange(ports_open_, true) && context_.config.disk_taken)
@@ -95,7 +102,8 @@ void Startup::Execute() {
       return done_(plan.exit_status == 2 ? FinalRefusal(plan.reason)
                                          : absl::FailedPreconditionError(plan.reason));
     case kHalt:
-      if (!context_.config.disk_was_full) return Halt(plan.reason);
+      return Halt(plan.reason);
+    case kAwaitSpace:
       return AwaitSpace(context_.runtime.Uptime() + kFullDiskPause);
     case kConvert:  // Lock does this step. So files of etcd have appeared after it.
       return context_.Restart("the data directory has changed; kvd restarts");
@@ -133,6 +141,10 @@ void Startup::Fail(const absl::Status& error) {
 }
 
 void Startup::AwaitSpace(absl::Duration earliest) {
+  if (IsDetached()) {
+    plan_.reset();
+    return Start();
+  }
   // Unfinished snapshots may be what fills the disk. Each start deletes them anyway.
   for (const char* folder : {"member/incoming", "member/outgoing"}) {
     RemoveDirectory(context_.env, disk_.Path(folder)).IgnoreError();

@@ -41,6 +41,7 @@ class Startup {
 
  private:
   bool Lock();
+  bool IsDetached() const;
   void Execute();
   void Later(absl::Duration pause, Loop::Task task);
   void Fail(const absl::Status& error);

@@ -164,3 +164,18 @@ def test_a_member_that_the_others_need_leaves_its_emptied_directory_empty(cluste
     other.start()
     assert member.await_exit() == 1
     assert not list(member.data_dir.iterdir())
+
+
+def test_a_halted_member_founds_no_cluster_while_its_volume_is_detached(new_cluster):
+    cluster = new_cluster(1)
+    ((member, disk),) = start_with_disk_faults(cluster).items()
+    fill(cluster)
+    member.stop()
+    disk.begin("unreadable", "/member/log/")
+    disk.start_member()
+    member.await_log("HALTED")
+    member.data_dir.rename(member.folder / "volume")
+    disk.end("unreadable")
+    member.await_log("have gone; check its mount|founds an empty cluster(?s:.*)founds an empty cluster")
+    (member.folder / "volume").rename(member.data_dir)
+    await_unrepaired(cluster)

@@ -7,7 +7,6 @@
 #include <fmt/format.h>
 #include <netdb.h>
 #include <poll.h>
-#include <rocksdb/env.h>
 #include <sched.h>
 #include <signal.h>
 #include <spdlog/spdlog.h>
@@ -49,6 +48,7 @@
 #include "server/process/process_log.h"
 #include "server/runtime/signal_stack.h"
 #include "server/server.h"
+#include "storage/disk/disk_watch.h"
 #include "storage/etcd/directory.h"
 
 // Options of jemalloc. Its background thread returns unused memory also while kvd is idle.
@@ -85,7 +85,8 @@ class SettingsFiles {
 
   bool Exists(const std::string& path) {
     if (access(path.c_str(), F_OK) == 0) return true;
-    if (errno == EIO) error_ = absl::ErrnoToStatus(errno, "cannot access " + path);
+    if (errno == EIO || errno == ESTALE)
+      error_ = absl::ErrnoToStatus(errno, "cannot access " + path);
     return false;
   }
   // Fails if an answer of Exists may be wrong. kvd could then choose an empty directory.
@@ -136,7 +137,7 @@ kv::ConfigSources Sources(int argc, char** argv, SettingsFiles* files) {
   sources.is_own_address = kv::IsOwnAddress;
   sources.source_address = kv::SourceAddressFor;
   sources.program = std::filesystem::path(argv[0]).filename();
-  sources.pending_members = std::bind_front(kv::ReadPendingMembers, rocksdb::Env::Default());
+  sources.pending_members = std::bind_front(kv::ReadPendingMembers, kv::WatchedDisk());
   cpu_set_t allowed;
   const bool known = sched_getaffinity(0, sizeof allowed, &allowed) == 0;
   sources.processors = known ? static_cast<uint64_t>(CPU_COUNT(&allowed))
@@ -202,7 +203,7 @@ int DryRun(kv::Config config) {
     return 1;
   }
   config.node.now = absl::Now;
-  const kv::DiskFacts facts = kv::Inspect(rocksdb::Env::Default(), config.node);
+  const kv::DiskFacts facts = kv::Inspect(kv::WatchedDisk(), config.node);
   const bool may_pass = kv::IsIoError(kv::Message(facts.voting_error()));
   const kv::StartPlan plan =
       DecideStart(facts, config.node, may_pass ? absl::ZeroDuration() : absl::InfiniteDuration());

@@ -374,7 +374,7 @@ class RecoveryPlanner {
     }
     Step(
         "if enough of the missing disks still exist, start their members and stop here: then "
-        "nothing is lost");
+        "nothing is lost. If a member exits with I/O errors, first wait for them to pass");
     AddSwitchOff();
     AddLaterBackups(best);
     for (const BackupEnd& timeline : facts_.backups) {

@@ -9,6 +9,7 @@
 #include "base/quoting.h"
 #include "base/status.h"
 #include "server/replica/forward.h"
+#include "storage/disk/disk_error.h"
 
 namespace kv {
 namespace {
@@ -25,7 +26,11 @@ StartPlan RefuseForGood(std::string reason) {
 // discovery an exit would only cause a restart loop.
 StartPlan CannotUse(const absl::Status& error, const NodeConfig& config) {
   const std::string text(Message(error));
-  if (!IsIoError(text)) return {config.discovery ? Step::kHalt : Step::kRefuse, text};
+  if (!IsIoError(text)) {
+    return {.step = config.discovery ? Step::kHalt : Step::kRefuse,
+            .reason = text,
+            .unreadable = IsDiskError(error) && absl::IsUnavailable(error)};  // A call has failed.
+  }
   return {.step = Step::kHalt,
           .reason = text + "; kvd reads the disk again, and goes on by itself if the error passes",
           .unreadable = true};

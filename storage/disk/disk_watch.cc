@@ -7,6 +7,8 @@
 #include <sys/stat.h>
 #include <unistd.h>
 
+#include <algorithm>
+#include <array>
 #include <atomic>
 #include <cerrno>
 #include <cstring>
@@ -239,6 +241,14 @@ class WatchedFileSystem final : public rocksdb::FileSystemWrapper {
                         IODebugContext* debug) override {
     return Wrap<WatchedDirectory>(
         path, directory, [&] { return target()->NewDirectory(path, options, directory, debug); });
+  }
+  // RocksDB's own function drops the text of an error, and aborts on some, such as ESTALE.
+  IOStatus FileExists(const std::string& path, const IOOptions&, IODebugContext*) override {
+    if (access(path.c_str(), F_OK) == 0) return IOStatus::OK();
+    const int error = errno;
+    if (std::ranges::count(std::array{ENOENT, ENOTDIR, EACCES, ELOOP, ENAMETOOLONG}, error) > 0)
+      return IOStatus::NotFound();
+    return IOStatus::IOError("while stat " + path, std::strerror(error));
   }
   // Calls mkdir with mode 0700 first, as RocksDB's mode is wider. RocksDB reports any error.
   IOStatus CreateDirIfMissing(const std::string& path, const IOOptions& options,

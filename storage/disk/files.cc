@@ -74,7 +74,10 @@ bool ShowsDamage(const rocksdb::Status& status) {
   return std::ranges::any_of(kReads, says) && (has(EIO) || has(EBADMSG) || has(EUCLEAN));
 }
 
-bool IsIoError(std::string_view text) { return text.find(std::strerror(EIO)) != text.npos; }
+bool IsIoError(std::string_view text) {
+  return text.find(std::strerror(EIO)) != text.npos ||
+         text.find(std::strerror(ESTALE)) != text.npos;
+}
 
 void DropFromPageCache(rocksdb::Env* env, const std::string& directory) {
   for (const auto& name : ListDirectory(env, directory).value_or(std::vector<std::string>())) {
@@ -241,8 +244,6 @@ absl::StatusOr<bool> FileExists(rocksdb::Env* env, const std::string& path) {
     uint64_t unused = 0;
     status = env->GetFileSize(path, &unused);
     if (status.ToString().find(std::strerror(EACCES)) == std::string::npos) return false;
-  } else if (status.ToString().find(fmt::format("error({})", EIO)) != std::string::npos) {
-    status = rocksdb::Status::IOError("while stat", std::strerror(EIO));  // See IsIoError.
   }
   RETURN_IF_ERROR(FromRocks(status, fmt::format("cannot access {}", path)));
   return true;

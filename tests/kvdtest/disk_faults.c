@@ -9,7 +9,8 @@
 // With "hanging-values", only the reads of large values wait, so that flushes still finish.
 // With "unreadable", reads fail if the path contains the text in that file. With "unreadable-once",
 // only the next such read fails, and removes that file. With "failing-syncs", all syncs fail.
-// With "no-locks", locking a file fails.
+// With "no-locks", locking a file fails. With "inaccessible", access() and stat() fail if the path
+// contains the text in that file. With "stale", each EIO becomes ESTALE, as on NFS.
 #define _GNU_SOURCE
 #include <errno.h>
 #include <fcntl.h>
@@ -17,6 +18,7 @@
 #include <stdio.h>
 #include <stdlib.h>
 #include <string.h>
+#include <sys/stat.h>
 #include <sys/syscall.h>
 #include <sys/types.h>
 #include <unistd.h>
@@ -26,7 +28,7 @@ static int has(const char* fault) {
   char path[4096];
   if (folder == NULL) return 0;
   snprintf(path, sizeof path, "%s/%s", folder, fault);
-  return access(path, F_OK) == 0;
+  return faccessat(AT_FDCWD, path, F_OK, 0) == 0;
 }
 
 static int has_suffix(int file, const char* suffix) {
@@ -39,11 +41,9 @@ static int has_suffix(int file, const char* suffix) {
 
 static int has_data(int file) { return has_suffix(file, ".sst") || has_suffix(file, ".blob"); }
 
-static int is_named_in(const char* fault, int file, int once) {
+static int is_named_in(const char* fault, const char* path, int once) {
   if (!has(fault)) return 0;
-  char name[4096], part[256] = {0}, path[4096] = {0};
-  snprintf(name, sizeof name, "/proc/self/fd/%d", file);
-  if (readlink(name, path, sizeof path - 1) < 0) return 0;
+  char name[4096], part[256] = {0};
   snprintf(name, sizeof name, "%s/%s", getenv("DISK_FAULTS"), fault);
   const int order = open(name, O_RDONLY);
   const int named = read(order, part, sizeof part - 1) > 0 && strstr(path, part) != NULL;
@@ -52,19 +52,31 @@ static int is_named_in(const char* fault, int file, int once) {
 }
 
 static int is_unreadable(int file) {
-  return is_named_in("unreadable", file, 0) || is_named_in("unreadable-once", file, 1);
+  if (!has("unreadable") && !has("unreadable-once")) return 0;
+  char name[64], path[4096] = {0};
+  snprintf(name, sizeof name, "/proc/self/fd/%d", file);
+  if (readlink(name, path, sizeof path - 1) < 0) return 0;
+  return is_named_in("unreadable", path, 0) || is_named_in("unreadable-once", path, 1);
 }
 
 static int fail(int error) {
-  errno = error;
+  errno = error == EIO && has("stale") ? ESTALE : error;
   return -1;
+}
+
+int access(const char* path, int mode) {
+  return is_named_in("inaccessible", path, 0) ? fail(EIO) : faccessat(AT_FDCWD, path, mode, 0);
+}
+
+int stat(const char* path, struct stat* about) {
+  return is_named_in("inaccessible", path, 0) ? fail(EIO) : fstatat(AT_FDCWD, path, about, 0);
 }
 
 // RocksDB reads whole files with this function.
 #undef fread_unlocked
 size_t fread_unlocked(void* buffer, size_t size, size_t count, FILE* file) {
   if (!is_unreadable(fileno(file))) return fread(buffer, size, count, file);
-  errno = EIO;
+  fail(EIO);
   return 0;
 }
 

@@ -67,8 +67,17 @@ def test_all_io_fails_for_a_while(stack):
     await_unrepaired(cluster)
 
 
-@pytest.mark.parametrize("paths", ["/member/log/", "/identity"])
-def test_no_older_disk_is_chosen_while_the_newer_ones_are_unreadable(new_cluster, paths):
+@pytest.mark.parametrize(
+    "faults",
+    [
+        {"unreadable": "/member/log/"},
+        {"unreadable": "/identity"},
+        {"unreadable": "/member/log/", "stale": ""},
+        {"inaccessible": "/member/log/CURRENT", "stale": ""},
+    ],
+    ids=["log", "identity", "stale reads", "stale names"],
+)
+def test_no_older_disk_is_chosen_while_the_newer_ones_are_unreadable(new_cluster, faults):
     cluster = new_cluster()
     disks = start_with_disk_faults(cluster)
     fill(cluster)
@@ -78,7 +87,8 @@ def test_no_older_disk_is_chosen_while_the_newer_ones_are_unreadable(new_cluster
     for member in others:
         member.kill()
     for member in others:
-        disks[member].begin("unreadable", paths)
+        for fault, paths in faults.items():
+            disks[member].begin(fault, paths)
         disks[member].start_member()
         member.await_log("HALTED")
     behind.start(f"--force-new-cluster={behind.name}={identity(behind)[0]}")
@@ -89,7 +99,8 @@ def test_no_older_disk_is_chosen_while_the_newer_ones_are_unreadable(new_cluster
     assert "it is unknown where the newest data is" in plan
     assert "--force" not in plan
     for member in others:
-        disks[member].end("unreadable")
+        for fault in faults:
+            disks[member].end(fault)
     await_unrepaired(cluster)
     assert cluster.kvctl("get", "missed").stdout == "missed\nx\n"
 

@@ -77,7 +77,9 @@ absl::Status InspectRestore(rocksdb::Env* env, const std::string& dir, bool veri
 }
 
 absl::Status InspectSmallFiles(rocksdb::Env* env, const NodeConfig& config, DiskFacts& facts) {
-  facts.of_etcd = !config.etcd_dir.empty() && NeedsConversion(env, config.etcd_dir);
+  if (!config.etcd_dir.empty()) {
+    ASSIGN_OR_RETURN(facts.of_etcd, NeedsConversion(env, config.etcd_dir));
+  }
   ASSIGN_OR_RETURN(facts.has_member, FileExists(env, config.Path("member")));
   const auto version = StateDirectory::ReadMachineVersion(env, config.Path("member"));
   if (!IsDamage(version.status())) {  // Opening the state reports the damage.

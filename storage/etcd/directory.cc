@@ -22,11 +22,38 @@ constexpr char kKvdFiles[] = "/member/kvd";
 constexpr char kKvdFilesPart[] = "/member/kvd.part";
 constexpr char kEtcdFiles[] = "/member/etcd";
 constexpr char kEtcdSnap[] = "/member/snap";
+constexpr char kEtcdSnapAside[] = "/member/etcd/snap";
 constexpr char kEtcdWal[] = "/member/wal";
 constexpr char kEtcdDatabase[] = "/member/snap/db";
 constexpr std::string_view kGuardText =
     "kvd uses this data directory. This file stops etcd, which would start with missing data.\n"
     "To go back to etcd, see \"Run kvd in etcd's place\" in the documentation of kvd.\n";
+
+// Returns how many of `names` exist in `dir`.
+absl::StatusOr<int> CountFiles(rocksdb::Env* env, const std::string& dir,
+                               std::initializer_list<const char*> names) {
+  int count = 0;
+  for (const char* name : names) {
+    ASSIGN_OR_RETURN(const bool exists, FileExists(env, dir + name));
+    count += exists ? 1 : 0;
+  }
+  return count;
+}
+
+enum class Conversion { kNotNeeded, kNotBegun, kInterrupted };
+
+absl::StatusOr<Conversion> FindConversion(rocksdb::Env* env, const std::string& dir) {
+  ASSIGN_OR_RETURN(bool has_snap, FileExists(env, dir + kEtcdSnap));
+  if (has_snap) {  // After the conversion, the guard has this name.
+    RETURN_IF_ERROR(
+        FromRocks(env->IsDirectory(dir + kEtcdSnap, &has_snap), "cannot access " + dir));
+  }
+  if (has_snap) return Conversion::kNotBegun;
+  ASSIGN_OR_RETURN(const int switched, CountFiles(env, dir, {kKvdFilesPart, kEtcdSnapAside}));
+  if (switched == 2) return Conversion::kInterrupted;
+  ASSIGN_OR_RETURN(const bool has_wal, FileExists(env, dir + kEtcdWal));
+  return has_wal ? Conversion::kNotBegun : Conversion::kNotNeeded;
+}
 
 // Env has no flock. An error of open() is ignored, because the next access reports it.
 absl::StatusOr<Descriptor> LockAgainst(std::string_view other, const std::string& path, int mode) {
@@ -44,8 +71,9 @@ absl::StatusOr<EtcdReader> OpenDatabaseIn(rocksdb::Env* env, const std::string& 
 // Returns the members if the database is known to have all data of its cluster.
 absl::StatusOr<std::string> CheckConvertible(rocksdb::Env* env, const std::string& dir,
                                              const std::string& wal_dir) {
-  for (const char* name : {kKvdFiles, "/member/log", "/member/etcd/snap"}) {
-    if (!env->FileExists(dir + name).ok()) continue;
+  ASSIGN_OR_RETURN(const int of_kvd,
+                   CountFiles(env, dir, {kKvdFiles, "/member/log", kEtcdSnapAside}));
+  if (of_kvd > 0) {
     return AlreadyExists(
         "{0}/member has files of both etcd and kvd, and either may have writes that the other "
         "lacks. To keep kvd's data, move snap and wal out of it. To keep etcd's data, move "
@@ -91,7 +119,7 @@ absl::Status MoveIfExists(rocksdb::Env* env, const std::string& from, const std:
 }
 
 // Replaces etcd's files by the complete kvd.part. Each step may be repeated.
-absl::Status SwitchToKvd(rocksdb::Env* env, const std::string& dir) {
+absl::Status SwitchToKvd(rocksdb::Env* env, const std::string& dir, Conversion conversion) {
   // For a moment, member/snap is missing, and etcd would start with an empty database. But etcd
   // refuses a directory that has both "member" and "proxy".
   if (!MUTANT("storage.conversion_leaves_etcd_a_gap")) {
@@ -99,16 +127,12 @@ absl::Status SwitchToKvd(rocksdb::Env* env, const std::string& dir) {
   }
   const std::string aside = dir + kEtcdFiles;
   RETURN_IF_ERROR(CreateDirectory(env, aside));
-  if (IsEtcdDirectory(env, dir)) RETURN_IF_ERROR(Rename(env, dir + kEtcdSnap, aside + "/snap"));
+  if (conversion == Conversion::kNotBegun)
+    RETURN_IF_ERROR(Rename(env, dir + kEtcdSnap, dir + kEtcdSnapAside));
   RETURN_IF_ERROR(MoveIfExists(env, dir + kEtcdWal, aside + "/wal"));
   RETURN_IF_ERROR(WriteFileAtomically(env, dir + kEtcdSnap, kGuardText));
   RETURN_IF_ERROR(RemoveFile(env, dir + "/proxy"));
   return Rename(env, dir + kKvdFilesPart, dir + kKvdFiles);
-}
-
-bool WasSwitchInterrupted(rocksdb::Env* env, const std::string& dir) {
-  return env->FileExists(dir + kKvdFilesPart).ok() &&
-         env->FileExists(dir + kEtcdFiles + "/snap").ok();
 }
 
 absl::Status CheckGuardHasFiles(rocksdb::Env* env, const std::string& dir) {
@@ -121,16 +145,16 @@ absl::Status CheckGuardHasFiles(rocksdb::Env* env, const std::string& dir) {
 
 // Fails if a start would ignore data that the operator expects to be served.
 absl::Status CheckNothingIsIgnored(rocksdb::Env* env, const std::string& dir,
-                                   const std::string& wal_dir) {
-  const auto has = [&](const char* name) { return env->FileExists(dir + name).ok(); };
-  if (has(kEtcdSnap) && has("/restore/ORDER")) {
-    return absl::AlreadyExistsError(BackupBesideMember(dir));
-  }
-  if (has(kKvdFiles) || has("/restore") || WasSwitchInterrupted(env, dir)) return absl::OkStatus();
+                                   const std::string& wal_dir, Conversion conversion) {
+  ASSIGN_OR_RETURN(const int rivals, CountFiles(env, dir, {kEtcdSnap, "/restore/ORDER"}));
+  if (rivals == 2) return absl::AlreadyExistsError(BackupBesideMember(dir));
+  ASSIGN_OR_RETURN(const int sources, CountFiles(env, dir, {kKvdFiles, "/restore"}));
+  if (sources > 0 || conversion == Conversion::kInterrupted) return absl::OkStatus();
   RETURN_IF_ERROR(CheckGuardHasFiles(env, dir));
   ASSIGN_OR_RETURN(const auto segments,
                    FilesWithSuffix(env, wal_dir.empty() ? dir + kEtcdWal : wal_dir, ".wal"));
-  if (segments.empty() && !has("/proxy")) return absl::OkStatus();
+  ASSIGN_OR_RETURN(const bool has_proxy, FileExists(env, dir + "/proxy"));
+  if (segments.empty() && !has_proxy) return absl::OkStatus();
   return AlreadyExists(
       "{0} has no data, but {1} is left from an earlier member. Check --data-dir and its volume. "
       "To start without data, move {1} away",
@@ -150,23 +174,19 @@ std::string ResolveDataDirectory(const std::string& dir, bool as_etcd,
   return as_etcd && !is_plain ? dir + kKvdFiles : dir;
 }
 
-bool IsEtcdDirectory(rocksdb::Env* env, const std::string& dir) {
-  bool is_directory = false;
-  if (env->IsDirectory(dir + kEtcdSnap, &is_directory).ok() && is_directory) return true;
-  return env->FileExists(dir + kEtcdWal).ok() && !WasSwitchInterrupted(env, dir);
-}
-
-bool NeedsConversion(rocksdb::Env* env, const std::string& dir) {
-  return IsEtcdDirectory(env, dir) || WasSwitchInterrupted(env, dir);
+absl::StatusOr<bool> NeedsConversion(rocksdb::Env* env, const std::string& dir) {
+  ASSIGN_OR_RETURN(const Conversion conversion, FindConversion(env, dir));
+  return conversion != Conversion::kNotNeeded;
 }
 
 absl::StatusOr<std::string> ReadPendingMembers(rocksdb::Env* env, const std::string& dir,
                                                const std::string& wal_dir) {
-  if (IsEtcdDirectory(env, dir)) {
+  ASSIGN_OR_RETURN(const Conversion conversion, FindConversion(env, dir));
+  if (conversion == Conversion::kNotBegun) {
     ASSIGN_OR_RETURN(const Descriptor lock, LockAgainst("etcd", dir + kEtcdDatabase, LOCK_SH));
     return CheckConvertible(env, dir, wal_dir);
   }
-  RETURN_IF_ERROR(CheckNothingIsIgnored(env, dir, wal_dir));
+  RETURN_IF_ERROR(CheckNothingIsIgnored(env, dir, wal_dir, conversion));
   bool is_pending = false;
   std::optional<std::string> list;
   for (const char* name : {kKvdFiles, kKvdFilesPart, ""}) {
@@ -185,12 +205,12 @@ absl::StatusOr<std::vector<std::string>> PrepareEtcdLayout(rocksdb::Env* env,
   RETURN_IF_ERROR(CreateDirectories(env, dir + "/member"));
   ASSIGN_OR_RETURN(const Descriptor lock, LockAgainst("another kvd", dir + "/member", LOCK_EX));
   ASSIGN_OR_RETURN(const Descriptor database, LockAgainst("etcd", dir + kEtcdDatabase, LOCK_SH));
-  const bool converts = IsEtcdDirectory(env, dir);
-  if (converts) {
+  ASSIGN_OR_RETURN(const Conversion conversion, FindConversion(env, dir));
+  if (conversion == Conversion::kNotBegun) {
     ASSIGN_OR_RETURN(warnings, ImportDatabase(env, dir, wal_dir));
   }
-  if (converts || WasSwitchInterrupted(env, dir)) {
-    RETURN_IF_ERROR(SwitchToKvd(env, dir));
+  if (conversion != Conversion::kNotNeeded) {
+    RETURN_IF_ERROR(SwitchToKvd(env, dir, conversion));
     warnings.push_back(fmt::format(
         "converted the data of etcd in {0}, so etcd cannot start there any more. Its old files are "
         "in {0}{1}; delete them once you have a new backup",

@@ -24,10 +24,8 @@ namespace kv {
 std::string ResolveDataDirectory(const std::string& dir, bool as_etcd,
                                  const std::function<bool(const std::string& path)>& exists);
 
-// Whether `dir` has files of etcd that are not converted.
-bool IsEtcdDirectory(rocksdb::Env* env, const std::string& dir);
-// Like IsEtcdDirectory, but also true if a conversion was interrupted.
-bool NeedsConversion(rocksdb::Env* env, const std::string& dir);
+// Whether `dir` has files of etcd that are not converted, or only in part.
+absl::StatusOr<bool> NeedsConversion(rocksdb::Env* env, const std::string& dir);
 
 // Returns the --initial-cluster that `dir` prescribes for the first start after a conversion or a
 // restore, or "" if there is none. A list of one means only that the member is alone. `wal_dir` is

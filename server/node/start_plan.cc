@@ -435,7 +435,8 @@ cluster::BackupVerdict DecideBesideBackup(const DiskFacts& facts,
     if (!status.ok() || (status->cluster_id == 0 && !status->unreadable)) continue;
     return {
         fmt::format("an operator, because {} may still have the data of cluster {:x}. Next: move "
-                    "{} away, and add this member to that cluster again",
+                    "{} away, and add this member to that cluster again. If that cluster is lost, "
+                    "restart this member",
                     who.name, newest.cluster_id, config.data_dir)};
   }
   if (facts.automatic_restore && facts.restore->revision != newest.revision) {

@@ -277,7 +277,15 @@ void Startup::AskBackup() {
   backups_.Read(0, kStoreTimeout, [this, decide](const auto& ends, Revision) {
     if (!facts_.automatic_restore) return decide({{}, ends});
     SurveyAll(context_, node_status(), cluster::OthersOf(*facts_.automatic_restore, 0),
-              [=](const auto& processes) { decide({processes, ends}); });
+              [=, this](const std::vector<cluster::PeerStatus>& processes) {
+                // A silent process keeps its last answer, because it may only be restarting.
+                cluster::RecoveryFacts seen{{}, ends};
+                for (const cluster::PeerStatus& peer : processes) {
+                  if (peer.node_status.ok()) last_answers_.insert_or_assign(peer.who.name, peer);
+                }
+                for (const auto& [name, peer] : last_answers_) seen.processes.push_back(peer);
+                decide(seen);
+              });
   });
 }
 

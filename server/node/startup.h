@@ -7,6 +7,7 @@
 #pragma once
 
 #include <functional>
+#include <map>
 #include <memory>
 #include <optional>
 #include <string>
@@ -71,6 +72,7 @@ class Startup {
   bool ports_open_ = false;
   std::vector<cluster::BackupEnd> backup_ends_;  // All reads since `backup_since_` returned these.
   absl::Duration backup_since_;
+  std::map<std::string, cluster::PeerStatus> last_answers_;  // Of the backup's members, by name.
   BackupSurvey backups_{context_};
   std::optional<ForcedRecovery> forced_recovery_;
   std::unique_ptr<cluster::BootstrapDriver> bootstrap_;

@@ -232,6 +232,12 @@ def test_no_backup_is_restored_beside_a_member_that_the_list_lacks(new_cluster, 
     shutil.rmtree(member.data_dir)
     member.start(f"--initial-cluster=m1={member.peer_url}")
     member.await_log("m2 may still have the data")
+    cluster.members[1].kill()
+    member.await_log("m2 may still have the data", times=3)  # It has asked m2 again between these lines.
+    member.stop()
+    member.start(f"--initial-cluster=m1={member.peer_url}")
+    cluster.await_healthy([member])
+    assert cluster.kvctl("get", "k", endpoints=member.endpoint).stdout == "k\nfirst\n"
 
 
 @pytest.mark.namespaces

@@ -253,3 +253,17 @@ def test_pods_restore_although_the_marker_names_their_lost_cluster(folder):
         pods.scale(3)
         pods.await_members()
         assert pods.kvctl("get", "k").stdout == "k\nfirst\n"
+
+
+def test_a_failed_read_revives_no_refused_order(cluster):
+    member = cluster.members[0]
+    order = f"--force-new-cluster={member.name}={identity(member)[0]}"
+    member.stop()
+    member.start(order)
+    assert member.await_exit() == 1
+    disk = DiskFaults(member)
+    disk.begin("unreadable", "/refused-orders")
+    member.start(order + ":2", prefix=disk.prefix)
+    member.await_log("stays unreadable, remove --force-new-cluster|refused before")
+    member.stop()
+    assert dry_run(member, order) == ("resume", 0)

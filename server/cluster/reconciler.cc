@@ -91,6 +91,7 @@ Reconciler::Output Reconciler::Tick(const Facts& facts) {
   }
   Promote(facts, output);
   if (!output.change) RemoveSurplus(facts, output);
+  if (!output.change) RemoveUnusedLearner(facts, output);
   return output;
 }
 
@@ -364,6 +365,29 @@ void Reconciler::RemoveSurplus(const Facts& facts, Output& output) {
   output.description = fmt::format("removing {}: the desired number of members is {}",
                                    Names(facts.members, removable), reading_->desired.count);
   for (const MemberId id : removable) why_not_removed_[id] = "the removal is in progress";
+}
+
+// A disk that was admitted never uses its new id if its files turn out to be sound.
+void Reconciler::RemoveUnusedLearner(const Facts& facts, Output& output) const {
+  const auto votes = [&](MemberId id) {
+    return facts.members.IsVoter(id) && ActivityOf(activities_, id).active;
+  };
+  if (!IsMajority(CountActive(facts.members.voters, activities_), facts.members.voters)) return;
+  for (const MemberId id : facts.members.learners) {
+    const std::optional<MemberRecord> record = RecordOf(facts.members, id);
+    const MemberActivity& activity = ActivityOf(activities_, id);
+    if (!record || !record->managed || activity.acknowledged ||
+        activity.silent_for < options_.unreachable_before_remove ||
+        std::ranges::none_of(SlotHolders(facts.members, record->name), votes))
+      continue;
+    output.change.emplace().from = facts.members;
+    output.change->targets = {{.id = id, .role = raft::TargetRole::kRemoved, .record = {}}};
+    output.description = fmt::format(
+        "removing {}: it does not answer, and the voter that it was "
+        "to replace is back",
+        NameOf(facts.members, id));
+    return;
+  }
 }
 
 // Picks the lowest caught-up slot as the next leader, because a rolling update restarts it last.

@@ -6,7 +6,7 @@
 //
 // Guarantees:
 // - A change never lowers the number of voters that may fail, unless the desired count fell.
-// - Nothing is removed while the desired count is unknown or 0, or while the platform deletes all.
+// - No slot loses its member while the desired count is unknown or 0, or the platform deletes all.
 // - A change leaves an active majority.
 // - A member that an operator added is never replaced or removed. It is promoted only if it was
 //   added as a voter (MemberRecord::joins_as_voter).
@@ -96,6 +96,7 @@ class Reconciler {
   bool MayRemove(const Facts& facts, MemberId id);
   bool ExpectsMoreRequests(const Facts& facts, const std::vector<MemberId>& removable) const;
   void RemoveSurplus(const Facts& facts, Output& output);
+  void RemoveUnusedLearner(const Facts& facts, Output& output) const;
   MemberId Successor(const raft::Members& members, const std::vector<MemberId>& rest) const;
   void Warn(const Facts& facts, Output& output) const;
 

@@ -149,9 +149,10 @@ absl::StatusOr<Listeners> OpenListeners(const Url& url) {
 }
 
 absl::Status CheckListenUrls(const std::vector<std::string>& urls) {
+  std::vector<Listeners> open;  // The URLs may conflict with each other.
   for (const std::string& text : urls) {
     ASSIGN_OR_RETURN(const Url url, ParseListenUrl(text));
-    RETURN_IF_ERROR(OpenListeners(url).status());
+    ASSIGN_OR_RETURN(open.emplace_back(), OpenListeners(url));
   }
   return absl::OkStatus();
 }

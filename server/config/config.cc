@@ -398,13 +398,14 @@ absl::Status FillOwnEntry(const ConfigSources& sources, bool has_data, Config& c
 // etcd reads only its --config-file, so left-over flags and variables must not act in its place.
 // Removes them from `settings`. Fails if kvd has used their data directory, as 0.2.0 did.
 absl::Status IgnoreAsEtcdDoes(const Flags& flags, const ConfigSources& sources,
-                              const Settings& file, Settings& settings, Config& config) {
-  const bool by_name = !settings.contains("data-dir") && !file.contains("data-dir");
+                              const Settings& valid, Settings& settings, Config& config) {
+  const bool by_name = !settings.contains("data-dir") && !valid.contains("data-dir");
   if (const auto ignored = settings.find(by_name ? "name" : "data-dir");
       ignored != settings.end()) {
     const std::string dir = ignored->second.value + (by_name ? ".etcd" : "");
-    const std::string name = file.contains("name") ? file.at("name").value : "default";
-    const std::string used = file.contains("data-dir") ? file.at("data-dir").value : name + ".etcd";
+    const std::string name = valid.contains("name") ? valid.at("name").value : "default";
+    const std::string used =
+        valid.contains("data-dir") ? valid.at("data-dir").value : name + ".etcd";
     std::error_code error;
     if (dir != used && !std::filesystem::equivalent(dir, used, error) &&
         HasMember(sources, ResolveDataDirectory(dir, /*as_etcd=*/true, sources.exists))) {
@@ -418,7 +419,7 @@ absl::Status IgnoreAsEtcdDoes(const Flags& flags, const ConfigSources& sources,
     const Flag& flag = *FindFlag(flags, each.first);
     if (!IsOfEtcd(flag, each.second.value)) return false;
     const bool differs =
-        !file.contains(each.first) || file.at(each.first).value != each.second.value;
+        !valid.contains(each.first) || valid.at(each.first).value != each.second.value;
     const bool protects = flag.for_security || each.first.starts_with("listen-");
     if (protects && differs) config.node.ignored_protection = each.second.origin;
     config.warnings.push_back(each.second.origin + " is ignored beside --config-file, as in etcd");
@@ -457,8 +458,10 @@ absl::Status ApplySources(const Flags& flags, const ConfigSources& sources, Sett
   RETURN_IF_ERROR(CheckReloads(flags, runtime));
   if (runtime_file) config.runtime_config_file = runtime_file->value;
   if (config_file && config.as_etcd) {
-    RETURN_IF_ERROR(IgnoreAsEtcdDoes(flags, sources, file, arguments, config));
-    RETURN_IF_ERROR(IgnoreAsEtcdDoes(flags, sources, file, etcd, config));
+    Settings valid = own;
+    valid.insert(file.begin(), file.end());
+    RETURN_IF_ERROR(IgnoreAsEtcdDoes(flags, sources, valid, arguments, config));
+    RETURN_IF_ERROR(IgnoreAsEtcdDoes(flags, sources, valid, etcd, config));
   }
 
   for (const Flag& flag : flags) {

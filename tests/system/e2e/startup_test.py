@@ -133,6 +133,8 @@ def test_as_etcd_only_the_flags_of_kvd_count_beside_a_file(new_cluster, monkeypa
     member.start(f"--config-file={file}", *left_over)
     assert member.await_exit() == 2
     assert f"{other} holds a member of kvd" in member.log()
+    monkeypatch.setenv("KVD_DATA_DIR", str(other))
+    assert dry_run(member, f"--config-file={file}", *left_over) == ("resume", 0)
 
 
 def test_as_etcd_an_upgrade_loses_neither_its_directory_nor_its_protection(new_cluster, monkeypatch):

@@ -75,7 +75,7 @@ JoinDecision GrantAgain(const raft::Members& members, MemberId id, const JoinReq
   if (!relied_on) return Granted(id, {});
   return Refused(fmt::format(
       "this disk belongs to {}, but its data is gone: an old copy of the disk was "
-      "restored; {}delete the whole data directory to join as a new member",
+      "restored; {}move the data directory away to join as a new member",
       NameOf(members, id),
       request.added ? "run \"kvctl member remove\" and \"kvctl member add\", then " : ""));
 }

@@ -247,7 +247,12 @@ StartPlan DecideWayOn(const DiskFacts& facts, const NodeConfig& config) {
   const absl::Status& error = facts.voting_error();
   const std::string who =
       fmt::format("member {:x} of cluster {:x}", identity.member_id, identity.cluster_id);
-  if (identity.state == State::kRemoved) return {Step::kRejoin, who + " was removed"};
+  if (identity.state == State::kRemoved) {
+    const bool returns = config.discovery && config.discovery->counts_slots();
+    return {Step::kRejoin,
+            who + " was removed; it joins again " +
+                (returns ? "when its slot is wanted" : "only with an empty directory")};
+  }
   // After a fork, the order must name the successor.
   const bool forked = identity.superseded_by != 0;
   const bool ordered =

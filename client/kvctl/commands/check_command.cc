@@ -2,6 +2,7 @@
 
 #include <array>
 
+#include "base/quoting.h"
 #include "client/admin_methods.h"
 #include "client/kvctl/cli/requests.h"
 #include "client/kvctl/cli/session.h"
@@ -63,7 +64,7 @@ class LoadCheck {
     RETURN_IF_ERROR(StatusOf(answer));
     if (answer.response.kvs_size() == 0) return absl::OkStatus();
     return OutOfRange("prefix {} has keys. Delete with kvctl del --prefix {} first",
-                      GoQuoted(prefix_), prefix_);
+                      GoQuoted(prefix_), ShellQuoted(prefix_));
   }
 
   // Runs the load. Shows "N of WHOLE UNIT", where N counts either seconds or responses.
@@ -86,7 +87,7 @@ class LoadCheck {
     if (!gone.ok()) {
       return UnknownError(
           "{}; the keys of the check remain, delete them with `kvctl del --prefix {}`",
-          ErrorText(gone), prefix_);
+          ErrorText(gone), ShellQuoted(prefix_));
     }
     if (arguments_.auto_compact) {
       const int64_t revision = gone.response.header().revision();

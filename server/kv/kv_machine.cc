@@ -177,12 +177,17 @@ AppliedRevisions RevisionsFor(ApplyListener* listener, Revision before, const Ba
 
 // The first call of the result's `hash` computes it, and releases the view.
 KvMachine::CheckedState CheckedStateOf(const View& latest) {
-  auto compute = [kept = latest]() mutable {
+  auto compute = [kept = latest]() mutable -> absl::StatusOr<uint32_t> {
     const View view = std::move(kept);
-    return view.HashLeasesAndUsers(view.quotas() ? Crc32c(view.quotas()->Encode(0)) : 0);
+    const AppliedState& state = view.applied_state();
+    const std::string head = fmt::format("{} {} {}", state.revision, state.compacted, state.keys);
+    const std::string quotas = view.quotas() ? view.quotas()->Encode(0) : "";
+    ASSIGN_OR_RETURN(const uint32_t of_rows, view.HashAttached(Crc32c(head + quotas)));
+    return view.HashLeasesAndUsers(of_rows);
   };
   const auto hash = std::async(std::launch::deferred, std::move(compute)).share();
-  return {latest.applied_state().applied.index, latest.revision(), [hash] { return hash.get(); }};
+  return {latest.applied_state().applied.index, latest.revision(), latest.applied_state().compacted,
+          [hash] { return hash.get(); }};
 }
 
 Reply ExecuteCompaction(Batch& batch, const CommandView& command, bool wants_reply) {

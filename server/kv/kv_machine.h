@@ -172,7 +172,9 @@ class KvMachine : public StateMachine {
   struct CheckedState {
     Index index = 0;
     Revision revision = 0;
-    // Returns the hash of the leases, users and quotas. It may wait for the disk.
+    Revision compacted = 0;
+    // Returns the hash of these revisions, the leases with their keys, the users and the quotas. It
+    // may wait for the disk.
     std::function<absl::StatusOr<uint32_t>()> hash = [] { return 0U; };
   };
   // Fails unless `index` is that of the last applied entry or STATE_CHECK command.

@@ -150,6 +150,8 @@ void StateCheck::Hash(Revision revision, Index index,
     ASSIGN_OR_RETURN(const auto row, view->GetMetadata(kSourcesRow));
     StateHash hash{view->revision(), view->applied_state().compacted, of_keys + of_rest, version,
                    index};
+    // The hash covers a wrong compacted revision, so that must not exempt a member from the check.
+    if (index != 0 && hash.compacted == rest->compacted) hash.compacted = 0;
     ByteReader reader(row ? std::string_view(*row) : "");
     while (reader.ok() && !reader.AtEnd()) hash.sources.push_back(reader.U64());
     return hash;

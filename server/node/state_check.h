@@ -8,8 +8,8 @@
 //
 // A check starts one interval after the last one, or later if reading the whole state takes long:
 // it may use five percent of a thread. The members compute their hashes one after the other, so a
-// quorum is always free of that work. A check skips members that lag, are damaged, or have another
-// compaction revision. It runs on the node's loop, and reads the keys on the node's thread pool.
+// quorum is always free of that work. A check skips members that lag, are damaged, or have
+// compacted meanwhile. It runs on the node's loop, and reads the keys on the node's thread pool.
 #pragma once
 
 #include <cstdint>
@@ -33,7 +33,7 @@ inline constexpr char kStateHashCall[] = "state-hash";
 // One member's hash over its keys and their history up to `revision`.
 struct StateHash {
   int64_t revision = 0;
-  int64_t compacted = 0;
+  int64_t compacted = 0;  // With `index`, it is 0 unless a compaction has followed that entry.
   uint32_t hash = 0;
   std::string version = {};  // The release of the member.
   Index index = 0;  // If not 0, the hash also covers the leases, users and quotas at this index.

@@ -223,6 +223,8 @@ class View {
   absl::StatusOr<uint32_t> HashState() const;
   // Extends `hash` with the leases, users and roles.
   absl::StatusOr<uint32_t> HashLeasesAndUsers(uint32_t hash) const;
+  // Extends `hash` with the index of the keys that are attached to leases.
+  absl::StatusOr<uint32_t> HashAttached(uint32_t hash) const;
   // Verifies the values that are stored apart, because the hashes cover only their checksums. kNew
   // skips those that passed since Mvcc::Open. The view must come from Mvcc::Latest.
   enum class Values { kNew, kAll };

@@ -470,4 +470,11 @@ absl::StatusOr<uint32_t> View::HashLeasesAndUsers(uint32_t hash) const {
   return Crc32c(users.value_or(""), hash);
 }
 
+absl::StatusOr<uint32_t> View::HashAttached(uint32_t hash) const {
+  const auto rows = data_->Scan(AttachedKey(0, {}), AttachedUpper(-1));
+  for (; rows->Valid(); rows->Next()) hash = Crc32c(rows->key(), hash);
+  RETURN_IF_ERROR(rows->status());
+  return hash;
+}
+
 }  // namespace kv

@@ -5,7 +5,10 @@ import ctypes.util
 
 
 def falsify(member, row, value):
-    """Replaces the end of a row in the state of a stopped member. RocksDB writes it, so all checksums are right."""
+    """Changes a row in the state of a stopped member. RocksDB writes it, so all checksums are right.
+
+    `value` is the row's new end, or a function from the old row to the new one. None deletes the row.
+    """
     library = ctypes.CDLL(ctypes.util.find_library("rocksdb"))
     error, size = ctypes.c_char_p(), ctypes.c_size_t()
 
@@ -24,8 +27,12 @@ def falsify(member, row, value):
     database = call("open_column_families", options, path, size, names, array(*[options] * size.value), families)
     for family in families:
         if old := call("get_cf", database, call("readoptions_create"), family, row, len(row), ctypes.byref(size)):
-            new = ctypes.string_at(old, size.value - len(value)) + value
-            call("put_cf", database, call("writeoptions_create"), family, row, len(row), new, len(new))
+            old = ctypes.string_at(old, size.value)
+            if value is None:
+                call("delete_cf", database, call("writeoptions_create"), family, row, len(row))
+            else:
+                new = value(old) if callable(value) else old[: -len(value)] + value
+                call("put_cf", database, call("writeoptions_create"), family, row, len(row), new, len(new))
             call("flush_cf", database, call("flushoptions_create"), family)
         call("column_family_handle_destroy", family)
     call("close", database)

@@ -21,6 +21,10 @@ def large_value(revision):
     return b"w" + struct.pack(">QI", revision, 0)
 
 
+def flipped(offset):
+    return lambda row: row[:offset] + bytes([row[offset] ^ 1]) + row[offset + 1 :]
+
+
 def ask(member, *arguments, **options):
     return member.cluster.kvctl(*arguments, endpoints=member.endpoint, check=False, **options)
 
@@ -81,16 +85,25 @@ def test_a_state_and_its_copy_do_not_outvote_the_right_member(new_cluster):
     cluster.kvctl("put", "k", "new")
 
 
-@pytest.mark.parametrize("part", ["users", "lease", "quotas"])
+@pytest.mark.parametrize("part", ["users", "lease", "quotas", "attachment", "revision", "compacted"])
 def test_a_member_is_repaired_if_only_this_part_differs(new_cluster, part):
     cluster = new_cluster(3, [OFTEN]).start()
     cluster.kvctl("role", "add", "r")
     cluster.kvctl("role", "grant-permission", "r", "read", "a", "b")
     lease = int(cluster.kvctl("lease", "grant", "100000").stdout.split()[1], 16)
     await_condition("a quota", lambda: cluster.kvctl("quota", "set", "q/", "--keys=5", check=False).returncode == 0)
-    cluster.kvctl("put", "q/k", "v")
+    cluster.kvctl("put", "q/k", "v", f"--lease={lease:x}")
+    for _ in range(2):
+        cluster.kvctl("put", "k", "v")
+    cluster.kvctl("compaction", "2")
     odd = cluster.members[0]
-    restart_falsified(odd, b"l" + struct.pack(">Q", lease) if part == "lease" else b"m" + part.encode(), b"z")
+    changes = {
+        "lease": (b"l" + struct.pack(">Q", lease), b"z"),
+        "attachment": (b"a" + struct.pack(">Q", lease) + b"q/k", None),
+        "revision": (b"mhead", flipped(17)),
+        "compacted": (b"mhead", flipped(24)),
+    }
+    restart_falsified(odd, *changes.get(part, (b"m" + part.encode(), b"z")))
     odd.await_log(REPAIRED)
     assert cluster.kvctl("alarm", "list").stdout == ""
 

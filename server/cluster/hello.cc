@@ -78,6 +78,7 @@ void SetHolding(const Holding& from, pb::Holding* to) {
   to->set_stale(from.stale);
   to->set_state_damaged(from.state_damaged);
   to->set_log_damaged(from.log_damaged);
+  to->set_only_bad_values(from.only_bad_values);
 }
 
 // Returns nothing if this build cannot decode the members.
@@ -92,7 +93,8 @@ std::optional<Holding> GetHolding(const pb::Holding& from) {
                  .time_ms = from.time_ms(),
                  .stale = from.stale(),
                  .state_damaged = from.state_damaged(),
-                 .log_damaged = from.log_damaged()};
+                 .log_damaged = from.log_damaged(),
+                 .only_bad_values = from.only_bad_values()};
 }
 
 void SetAncestors(const std::vector<Ancestor>& from, pb::Ancestors* to) {

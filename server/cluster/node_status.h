@@ -28,7 +28,8 @@ struct Holding {
   int64_t time_ms = 0;      // The time of the applied state (AppliedState::time_ms).
   bool stale = false;       // The disk is State::kStale.
   bool state_damaged = false;
-  bool log_damaged = false;  // The log or the identity is damaged.
+  bool log_damaged = false;      // The log or the identity is damaged.
+  bool only_bad_values = false;  // The state is damaged, but only in large values.
   friend bool operator==(const Holding&, const Holding&) = default;
 };
 

@@ -289,8 +289,13 @@ class RecoveryPlanner {
 
   void PlanOneCluster(const NodeStatus& best) {
     const raft::Members& members = best.holds->members;
-    if (std::ranges::all_of(disks_,
-                            [](const NodeStatus* disk) { return disk->holds->state_damaged; })) {
+    const auto is_damaged = [](const NodeStatus* disk) { return disk->holds->state_damaged; };
+    const bool all_damaged = std::ranges::all_of(disks_, is_damaged);
+    if (all_damaged && best.holds->only_bad_values) {
+      Step(
+          "some values are damaged. As soon as the cluster has a leader, delete the keys that "
+          "\"kvctl export --skip-unreadable\" skips, and compact the history");
+    } else if (all_damaged) {
       plan_.verdict =
           fmt::format("all members of cluster {:x} that answer have damaged data", best.cluster_id);
       if (!UnknownDisks().empty()) {
@@ -384,7 +389,7 @@ class RecoveryPlanner {
       AddRestore(timeline, best.cluster_id);
     }
     if (!indent_.empty()) Choice("otherwise:");
-    if (holds.state_damaged) return PlanAroundDamage(best);
+    if (holds.state_damaged && !holds.only_bad_values) return PlanAroundDamage(best);
     if (backup != nullptr) {
       plan_.loss = fmt::format("writes that were not uploaded, after entry {} (revision {})",
                                backup->last.index, backup->revision);

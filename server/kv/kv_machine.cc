@@ -858,6 +858,11 @@ absl::StatusOr<Snapshot> KvMachine::Take(const std::string& path) {
 
 absl::StatusOr<KvMachine::Copied> KvMachine::Copy(const std::string& path) {
   ASSIGN_OR_RETURN(const View view, Checkpoint(path));
+  return AddManifest(view, path);
+}
+
+absl::StatusOr<KvMachine::Copied> KvMachine::AddManifest(const View& view,
+                                                         const std::string& path) {
   ASSIGN_OR_RETURN(const Metadata metadata, ReadMetadata(view, options_.machine_version));
   absl::StatusOr<Snapshot> snapshot = WriteManifest(
       options_.env, path, view.applied_state().applied, raft::Encode(metadata.members));
@@ -878,7 +883,12 @@ absl::StatusOr<KvMachine::Copied> KvMachine::CopyWith(std::span<const EntryPtr> 
   options.on_leases = nullptr;
   options.damage = nullptr;
   RETURN_IF_ERROR(CreateDirectory(options.env, options.data_dir));
-  ASSIGN_OR_RETURN(const Copied base, Copy(path + ".base"));
+  // Keep bad values, because only a cluster with a leader can delete them.
+  const std::string base_path = path + ".base";
+  const bool usable = health() == raft::Health::kSound || options_.damage->only_bad_values();
+  ASSIGN_OR_RETURN(const View view,
+                   usable ? store()->Checkpoint(base_path) : Checkpoint(base_path));
+  ASSIGN_OR_RETURN(const Copied base, AddManifest(view, base_path));
   absl::StatusOr<Copied> copied;
   {
     ASSIGN_OR_RETURN(const std::unique_ptr<KvMachine> machine,

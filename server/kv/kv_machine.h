@@ -143,7 +143,7 @@ class KvMachine : public StateMachine {
   // If `error` from reading a checkpoint is DataLoss, checks the original files for damage too.
   void CheckOriginals(const absl::Status& error) const { store()->CheckOriginals(error); }
   // Like Copy, but applies `entries` to the copy only. They must start right after applied(). Uses
-  // the temporary directories `path`.base and `path`.state.
+  // the temporary directories `path`.base and `path`.state. It also copies bad values.
   absl::StatusOr<Copied> CopyWith(std::span<const EntryPtr> entries, const std::string& path);
   const KvMachineOptions& options() const { return options_; }
 
@@ -269,6 +269,7 @@ class KvMachine : public StateMachine {
   std::shared_ptr<ApplyListener> apply_listener() const;
   // Rolls back pending_ after a failed batch. Pass the values from before that batch.
   void UndoPending(std::shared_ptr<const Users> users, std::shared_ptr<const TokenEnds> token_ends);
+  absl::StatusOr<Copied> AddManifest(const View& view, const std::string& path);
   void KeepCheckedState();
   void NotifyListener(AppliedRevisions applied);
   Reply ApplyEntry(Batch& batch, const Committed& committed,

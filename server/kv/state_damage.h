@@ -13,6 +13,7 @@
 
 #include "base/mutex.h"
 #include "storage/disk/files.h"
+#include "storage/mvcc/values.h"
 
 namespace kv {
 
@@ -40,10 +41,16 @@ class StateDamage {
     const MutexLock lock(mutex_);
     return {kind_, text_, repairs_};
   }
+  // Whether the finding is a large value that fails its checksum, which a deletion removes.
+  bool only_bad_values() const {
+    const MutexLock lock(mutex_);
+    return kind_ <= Kind::kFiles && IsBadValue(text_);
+  }
 
   void Report(Kind kind, std::string_view text) {
     const MutexLock lock(mutex_);
-    const bool says_more = IsIoError(text_) && !IsIoError(text) && kind != Kind::kRemembered;
+    const bool is_worse = IsIoError(text_) || (IsBadValue(text_) && !IsBadValue(text));
+    const bool says_more = is_worse && !IsIoError(text) && kind != Kind::kRemembered;
     if (kind > kind_ || says_more) Set(std::max(kind, kind_.load()), text);
   }
   void OnReplaced() {
@@ -59,6 +66,7 @@ class StateDamage {
   }
 
  private:
+  static bool IsBadValue(std::string_view text) { return text.find(kBadValueText) != text.npos; }
   void Set(Kind kind, std::string_view text) ABSL_EXCLUSIVE_LOCKS_REQUIRED(mutex_) {
     kind_ = kind;
     text_ = text;

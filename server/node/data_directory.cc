@@ -205,6 +205,7 @@ void DataDirectory::Describe(cluster::NodeStatus& status) const {
   if (!status.holds) return;
   status.holds->state_damaged = state_damage_->kind() != StateDamage::Kind::kNone;
   status.holds->log_damaged = log_damaged();
+  status.holds->only_bad_values = state_damage_->only_bad_values();
 }
 
 // Creates log and state, and then stores `identity_.initialized`. Leftovers of a crashed attempt

@@ -15,7 +15,7 @@ absl::Status CheckValue(const DatabaseView& data, std::optional<std::string_view
     return absl::OkStatus();
   }
   absl::Status error = DamagedStateError(
-      fmt::format("has no valid value for change {} of revision {}", record.sub, record.mod));
+      fmt::format("{} for change {} of revision {}", kBadValueText, record.sub, record.mod));
   data.ReportDamage(error);
   return error;
 }

@@ -187,6 +187,27 @@ def test_a_single_member_is_damaged_until_its_bad_values_are_gone(with_bad_value
     member.await_log("sound again")
 
 
+@pytest.mark.parametrize("noticed", [False, True])
+def test_a_bad_value_does_not_prevent_a_forced_recovery(new_cluster, noticed):
+    cluster = new_cluster(2, [NEVER]).start()
+    last, lost = cluster.members
+    cluster.kvctl("put", "k", "x" * 4096)
+    cluster.kvctl("role", "add", "kept")
+    restart_falsified(last, large_value(2), b"y")
+    cluster.await_healthy()
+    lost.kill()
+    if noticed:
+        assert value_at(last) == ""
+        last.await_log("damaged disk: .*no valid value")
+    order = await_condition("a plan", lambda: re.search(r"--force-new\S+", ask(last, "recover", "plan").stdout))
+    assert ("delete the keys" in order.string) == noticed
+    restart(last, order[0])
+    await_condition("the deletion", lambda: ask(last, "del", "k").returncode == 0)
+    assert ask(last, "compaction", str(last.status()["header"]["revision"])).returncode == 0
+    await_condition("a snapshot", lambda: ask(last, "snapshot", "save", "-", text=False).returncode == 0)
+    assert ask(last, "role", "list").stdout == "kept\n"
+
+
 def test_hashkv_covers_deleted_keys(new_cluster):
     cluster = new_cluster(1).start()
     cluster.kvctl("put", "k", "v")

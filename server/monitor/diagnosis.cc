@@ -135,10 +135,12 @@ void CheckAlarms(Cluster& cluster, const HistoryShare& history) {
     } else if (type == "CORRUPT") {
       AddProblem(
           cluster, Problem::CRITICAL, alarm + ": the data of the members differs, so writes fail",
-          "Start the members that are down, because a majority repairs the one that differs. "
+          "Copy the data directories of the members that are down, because the leader may replace "
+          "their data. Then start them, because a majority repairs the one that differs. "
           "Compare the members with `kvctl endpoint hashkv --cluster`. If all agree, run `kvctl "
           "alarm disarm`. If they differ or the alarm returns, keep all data directories, and "
-          "restore a backup. Members with the same hash may be copies of one wrong state.");
+          "restore a backup from before the fault. Members with the same hash may be copies of one "
+          "wrong state.");
     }
   }
 }

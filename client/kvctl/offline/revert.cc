@@ -66,32 +66,32 @@ struct GuardedWrite {
   const std::string& key() const { return txn.compare(0).key(); }
 };
 
-// What the plan adds to the use of one quota.
+// What the plan adds to the use of one quota. Only a put can be refused, so the peaks at puts
+// count.
 struct QuotaNeed {
   kvd::v1::QuotaStatus use;
-  Tally keys = {};
-  int64_t put_bytes = 0;
-  int64_t deletion_bytes = 0;
+  int64_t bytes = 0;
+  int64_t keys = 0;
+  int64_t peak_bytes = 0;
+  int64_t peak_keys = 0;
 
+  // Call it in the order of the writes.
   void Add(Action action, const KeyChange& change) {
-    if (!change.key().starts_with(use.quota().prefix())) return;
-    ++keys[action];
-    if (action == kDelete) deletion_bytes += VersionBytes(change.key(), 0);
-    if (action == kRestore || action == kReset)
-      put_bytes += VersionBytes(change.key(), change.before->value().size());
+    if (!change.key().starts_with(use.quota().prefix()) || action == kLeaseGone) return;
+    bytes += VersionBytes(change.key(), action == kDelete ? 0 : change.before->value().size());
+    if (action != kReset) keys += action == kDelete ? -1 : 1;
+    if (action != kDelete) peak_bytes = bytes;
+    peak_keys = std::max(peak_keys, keys);
   }
 
-  // The flags for the limits that are surely too low. Their values suffice in any order of writes.
-  std::string HigherLimits() {
-    const auto passes = [](int64_t used, int64_t more, int64_t limit) {
-      return limit > 0 && more > 0 && used + more > limit;
+  // The flags for the limits that are too low.
+  std::string HigherLimits() const {
+    const auto flag = [](std::string_view name, int64_t used, int64_t more, int64_t limit) {
+      const bool passes = limit > 0 && more > 0 && used + more > limit;
+      return passes ? fmt::format(" --{}={}", name, used + more) : "";
     };
-    std::string flags;
-    if (passes(use.bytes(), put_bytes, use.quota().bytes()))
-      flags += fmt::format(" --bytes={}", use.bytes() + put_bytes + deletion_bytes);
-    if (passes(use.keys(), keys[kRestore] - keys[kDelete], use.quota().keys()))
-      flags += fmt::format(" --keys={}", use.keys() + keys[kRestore]);
-    return flags;
+    return flag("bytes", use.bytes(), peak_bytes, use.quota().bytes()) +
+           flag("keys", use.keys(), peak_keys, use.quota().keys());
   }
 };
 
@@ -182,12 +182,13 @@ class Revert {
                       CountOfKeys(planned_[kLeaseGone])));
     }
     std::string steps;
-    for (QuotaNeed& need : needs) {
-      if (need.HigherLimits().empty()) continue;
+    for (const QuotaNeed& need : needs) {
+      const std::string flags = need.HigherLimits();
+      if (flags.empty()) continue;
       steps += fmt::format("\n  {} {}{}",
                            need.use.declared() ? "in the members' setting `quotas`:"
                                                : session_.command_line() + " quota set",
-                           ShellQuoted(need.use.quota().prefix()), need.HigherLimits());
+                           ShellQuoted(need.use.quota().prefix()), flags);
     }
     if (steps.empty()) return absl::OkStatus();
     return FailedPrecondition(

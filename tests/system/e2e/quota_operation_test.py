@@ -141,9 +141,9 @@ def test_a_backup_in_the_format_of_etcd_warns_that_it_lacks_the_quotas(new_clust
         assert (warning in converted.stderr) == (name == "with")
 
 
-def import_keys(cluster, count, size=900):
+def import_keys(cluster, count, size=900, name=b""):
     """Writes keys below /a/. Returns the command that reverts to this state."""
-    pairs = ({"key": b"/a/%03d" % number, "value": b"x" * size} for number in range(count))
+    pairs = ({"key": b"/a/%s%03d" % (name, number), "value": b"x" * size} for number in range(count))
     lines = (json.dumps({name: base64.b64encode(text).decode() for name, text in pair.items()}) for pair in pairs)
     cluster.kvctl("import", "-", stdin="\n".join(lines) + "\n")
     return "revert", "/a/", "--prefix", f"--rev={cluster.members[0].status()['header']['revision']}"
@@ -172,6 +172,22 @@ def test_a_revert_beyond_a_quota_writes_nothing_and_names_the_limit(new_cluster,
     cluster.kvctl("quota", "set", "/a/", "--bytes=1", "--keys=1")
     cluster.kvctl("revert", "/a/", "--prefix", "--rev=1")  # A full quota refuses no deletion.
     assert count_keys(cluster) == 0
+
+
+@pytest.mark.parametrize(("name", "limit"), [(b"a", "--bytes=30kB"), (b"z", "--keys=130")])
+def test_a_revert_that_would_pass_a_quota_midway_writes_nothing(new_cluster, name, limit):
+    cluster = new_cluster(1).start()
+    cluster.kvctl("quota", "set", "/a/", "--bytes=1MB")
+    revert = import_keys(cluster, 80, size=10, name=b"m")
+    cluster.kvctl("del", "/a/", "--prefix")
+    import_keys(cluster, 128, size=10, name=name)
+    cluster.kvctl("quota", "set", "/a/", limit)
+    refused = cluster.kvctl(*revert, check=False)
+    assert (refused.returncode, count_keys(cluster)) == (1, 128)
+    (advice,) = re.findall("quota set .*", refused.stderr)
+    cluster.kvctl(*shlex.split(advice))
+    cluster.kvctl(*revert)
+    assert count_keys(cluster) == 80
 
 
 def test_a_revert_that_meets_a_hidden_quota_advises_no_compaction(new_cluster):

@@ -33,11 +33,15 @@ def add_options(parser):
     add("--dir", help="parent of the data directories (default: temp folder)")
 
 
-def set_up(options):
-    """Builds the Go program, and drops the options that this machine cannot meet."""
+def build_crowd():
     if not shutil.which("go"):
         sys.exit("this benchmark needs go in PATH")
     subprocess.run(["go", "build", "-buildvcs=false", "-o", CROWD], cwd=ROOT / "tests/bench/crowd", check=True)
+
+
+def set_up(options):
+    """Builds the Go program, and drops the options that this machine cannot meet."""
+    build_crowd()
     if "etcd" in options.stores and not find_etcd():
         print("no etcd binary found, so it is not measured; KVD_ETCD can name one", file=sys.stderr)
         options.stores.remove("etcd")

@@ -159,3 +159,41 @@ def recovery_plot(panels, agents):
             *recovery_panel(stores, agents, left, top),
         ]
     return "\n".join([*parts, "</svg>\n"])
+
+
+def ratio_plot(rows):
+    """Draws a line for each row, sorted by its lowest ratio. `rows` is {(title, least ratio or 0): {age: ratio}}."""
+    left, right, top, step = 345, 710, 84, 15
+    bottom = top + step * len(rows)
+    ticks, x = axis([0.5, 3, *(ratio for ages in rows.values() for ratio in ages.values())], left, right)
+    height = bottom + 30
+
+    def dot(at, y, age, color):
+        fill = "white" if age == "new" else color
+        return f'<circle cx="{at}" cy="{y}" r="3.5" fill="{fill}" stroke="{color}" stroke-width="1.5"/>'
+
+    def target(at, y):
+        return f'<path d="M{at} {y - 6}v12" stroke="#57606a" stroke-width="2"/>'
+
+    parts = [
+        f'<svg xmlns="http://www.w3.org/2000/svg" viewBox="0 0 730 {height}" font-family="sans-serif" font-size="12">',
+        f'<rect width="730" height="{height}" fill="white"/>',
+        text(20, 22, "kvd's rate divided by etcd's, for one client", "start"),
+        text(20, 40, "Right of the line, kvd is faster.", "start", "#57606a"),
+        dot(left + 4, 36, "new", COLORS["kvd"]),
+        text(left + 13, 40, "new store", "start"),
+        dot(left + 94, 36, "aged", COLORS["kvd"]),
+        text(left + 103, 40, "aged store, or the named history", "start"),
+        target(right - 46, 36),
+        text(right - 39, 40, "target", "start"),
+    ]
+    parts += [f'<path d="M20 {y}H{right}v{step}H20z" fill="#f3f4f6"/>' for y in range(top, bottom, 2 * step)]
+    for tick in ticks:
+        parts.append(f'<path d="M{x(tick)} {top}V{bottom}" stroke="{"#24292f" if tick == 1 else "#d8dee4"}"/>')
+        if len(ticks) <= 12 or math.log10(tick).is_integer():
+            parts += [text(x(tick), y, f"{tick:g}") for y in (top - 8, bottom + 16)]
+    for number, ((title, least), ages) in enumerate(sorted(rows.items(), key=lambda row: -min(row[1].values()))):
+        y = top + step * (number + 0.5)
+        parts += [text(left - 10, y + 4, title, "end"), *([target(x(least), y)] if least else [])]
+        parts += [dot(x(ratio), y, age, COLORS["kvd" if ratio >= 1 else "etcd"]) for age, ratio in ages.items()]
+    return "\n".join([*parts, "</svg>\n"])

@@ -1,7 +1,7 @@
 // Command crowd runs many honest clients against a cluster. They use etcd's client at its default settings.
 //
 // crowds.py and fleet.py start it and own the members. It writes requests to them as lines of JSON,
-// and waits for a line on its input after each.
+// and waits for a line on its input after each. For matrix.py, it executes commands instead (matrix.go).
 package main
 
 import (
@@ -57,10 +57,10 @@ func members() []string { return strings.Split(*endpoints, ",") }
 
 func scaled(count int) int { return max(1, int(float64(count)**scale)) }
 
-// check ends the program after an error outside of a measurement.
+// check ends the program after an error that no measurement counts.
 func check(err error) {
 	if err != nil {
-		log.Fatal("the set-up failed: ", err)
+		log.Fatal("unexpected error: ", err)
 	}
 }
 
@@ -79,7 +79,15 @@ func main() {
 		check(json.NewEncoder(os.Stdout).Encode(programs))
 		return
 	}
+	if flag.Arg(0) == "matrix-rows" {
+		check(json.NewEncoder(os.Stdout).Encode(matrixRows))
+		return
+	}
 	admin = newClient(members())
+	if flag.Arg(0) == "matrix" {
+		runMatrix()
+		return
+	}
 	if flag.Arg(0) == "fleet" {
 		runFleet()
 		return

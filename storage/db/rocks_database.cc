@@ -29,6 +29,7 @@
 #include "base/mutex.h"
 #include "base/status.h"
 #include "storage/db/database.h"
+#include "storage/db/empty_ranges.h"
 #include "storage/db/file_ledger.h"
 #include "storage/db/long_keys.h"
 #include "storage/disk/checked_file.h"
@@ -221,6 +222,7 @@ struct OpenDatabase {
   std::unique_ptr<rocksdb::DB> db;
   std::vector<rocksdb::ColumnFamilyHandle*> families;  // The second family, if any, is the history.
   std::shared_ptr<rocksdb::Cache> cache;
+  EmptyRanges empty_ranges;
 
   static inline std::atomic<int> count = 0;  // The number of open databases in this process.
 
@@ -241,6 +243,11 @@ struct OpenDatabase {
   // The column family of `key`. A cursor passes its lower bound, as it never leaves its table.
   rocksdb::ColumnFamilyHandle* FamilyOf(std::string_view key) const {
     return key.starts_with(kHistoryTable) ? families.back() : families.front();
+  }
+
+  // Whether `empty_ranges` covers `key`. In the log and the history, no read meets deleted rows.
+  bool HasEmptyRanges(std::string_view key) const {
+    return !configured.write_ahead_log && !key.starts_with(kHistoryTable);
   }
 
   // Disables auto compactions, or RocksDB would retry a failed one every second and stall writes.
@@ -445,65 +452,140 @@ struct PinnedSnapshot {
   const rocksdb::Snapshot* const snapshot;
 };
 
+// A RocksDB iterator over a range. An empty bound is no bound.
+class BoundedIterator {
+ public:
+  BoundedIterator(const OpenDatabase& database, rocksdb::ReadOptions options,
+                  EmptyRanges::Range range)
+      : range_(std::move(range)), lower_(range_.lower), upper_(range_.upper) {
+    if (!lower_.empty()) options.iterate_lower_bound = &lower_;
+    if (!upper_.empty()) options.iterate_upper_bound = &upper_;
+    // Hazard: with range deletions, a RocksDB 7.8 iterator silently skips the rest of a level after
+    // a damaged file. So disable them for the state, which has none. LogStore detects gaps itself.
+    options.ignore_range_deletions = !database.configured.write_ahead_log;
+    iterator_.reset(database.db->NewIterator(options, database.FamilyOf(range_.lower)));
+  }
+  const EmptyRanges::Range& range() const { return range_; }
+  rocksdb::Iterator* get() const { return iterator_.get(); }
+
+ private:
+  const EmptyRanges::Range range_;
+  const rocksdb::Slice lower_;
+  const rocksdb::Slice upper_;
+  std::unique_ptr<rocksdb::Iterator> iterator_;  // Declared last, so that it is destroyed first.
+};
+
+// Its usual iterator gives up after a few dead rows. The cursor then jumps over the ranges that are
+// known to be empty (empty_ranges.h). Elsewhere it searches the next row, and adds what it passed.
 class RocksCursor : public Cursor {
  public:
   RocksCursor(std::shared_ptr<const PinnedSnapshot> moment, std::string_view lower,
               std::string_view upper)
-      : pinned_(std::move(moment)),
-        lower_(lower),
-        upper_(upper),
-        lower_bound_(lower_),
-        upper_bound_(upper_) {
-    Open(true);
+      : pinned_(std::move(moment)), database_(*pinned_->database) {
+    Open({std::string(lower), std::string(upper)});
   }
 
-  void Seek(std::string_view key) override { iterator_->Seek(key); }
-  void SeekForPrev(std::string_view key) override { iterator_->SeekForPrev(key); }
+  void Seek(std::string_view key) override {
+    edge_ = key;
+    Move(/*forwards=*/true, /*steps=*/false);
+  }
+  void SeekForPrev(std::string_view key) override {
+    edge_ = KeyAfter(key);
+    Move(/*forwards=*/false, /*steps=*/false);
+  }
   void Next() override {
-    if (Step()) iterator_->Next();
+    edge_.assign(key()).push_back('\0');
+    Move(/*forwards=*/true, CanStep());
   }
   void Prev() override {
-    if (Step()) iterator_->Prev();
+    edge_ = key();
+    Move(/*forwards=*/false, CanStep());
   }
-  bool Valid() const override { return iterator_->Valid(); }
-  std::string_view key() const override { return iterator_->key().ToStringView(); }
-  std::string_view value() const override { return iterator_->value().ToStringView(); }
-  absl::Status status() const override {
-    return pinned_->database->Failed(iterator_->status(), "walk");
-  }
+  bool Valid() const override { return row_->Valid(); }
+  std::string_view key() const override { return row_->key().ToStringView(); }
+  std::string_view value() const override { return row_->value().ToStringView(); }
+  absl::Status status() const override { return database_.Failed(row_->status(), "walk"); }
 
  private:
   // After this many steps, a cursor stops filling the block cache, which clients need. Such a long
   // scan is a hash, a compaction or an export, and nobody reads its blocks again soon.
   static constexpr size_t kStepsKept = 10'000;
+  // Stepping over this many tombstones and old versions takes about as long as a jump.
+  static constexpr uint64_t kDeadRowsMax = 64;
+  // Many puts cut an empty range into small ones. After this many, a search steps over the rest.
+  static constexpr int kJumpsMax = 64;
 
-  void Open(bool keep) {
+  rocksdb::ReadOptions Options() const {
     rocksdb::ReadOptions options = pinned_->ReadOptions();
-    if (!lower_.empty()) options.iterate_lower_bound = &lower_bound_;
-    if (!upper_.empty()) options.iterate_upper_bound = &upper_bound_;
-    options.fill_cache = keep;
-    const OpenDatabase& database = *pinned_->database;
-    // Hazard: with range deletions, a RocksDB 7.8 iterator silently skips the rest of a level after
-    // a damaged file. So disable them for the state, which has none. LogStore detects gaps itself.
-    options.ignore_range_deletions = !database.configured.write_ahead_log;
-    iterator_.reset(database.db->NewIterator(options, database.FamilyOf(lower_)));
+    options.fill_cache = steps_ < kStepsKept;
+    return options;
   }
-  // Counts a step, and reopens the iterator after kStepsKept steps. Returns false after an error.
-  bool Step() {
-    if (++steps_ != kStepsKept) return true;
-    const std::string here(key());
-    Open(false);
-    iterator_->Seek(here);
-    return iterator_->Valid();
+  void Open(EmptyRanges::Range range) {
+    rocksdb::ReadOptions options = Options();
+    if (database_.HasEmptyRanges(range.lower) && !range.upper.empty())
+      options.max_skippable_internal_keys = kDeadRowsMax;
+    row_ = usual_.emplace(database_, options, std::move(range)).get();
+  }
+  // Counts a step. Returns whether the usual iterator is at the current row.
+  bool CanStep() {
+    if (++steps_ != kStepsKept) return row_ == usual_->get();
+    Open(usual_->range());
+    return false;
+  }
+
+  void Move(bool forwards, bool steps) {
+    row_ = usual_->get();
+    if (steps) {
+      forwards ? row_->Next() : row_->Prev();
+    } else {
+      SeekPast(edge_, forwards);
+    }
+    if (GaveUp()) Jump(forwards);
+  }
+  void SeekPast(const std::string& edge, bool forwards) {
+    if (forwards) return row_->Seek(edge);
+    row_->SeekForPrev(edge);
+    if (row_->Valid() && row_->key() == edge) row_->Prev();
+  }
+  bool GaveUp() const { return !row_->Valid() && row_->status().IsIncomplete(); }
+
+  void Jump(bool forwards) {
+    EmptyRanges& empty = pinned_->database->empty_ranges;
+    const EmptyRanges::Sequence at = pinned_->snapshot->GetSequenceNumber();
+    EmptyRanges::Range passed = usual_->range();
+    (forwards ? passed.lower : passed.upper) = std::clamp(edge_, passed.lower, passed.upper);
+    EmptyRanges::Range rest = passed;
+    const auto next_part = [&] {
+      return forwards ? empty.FirstPart(rest, at) : empty.LastPart(rest, at);
+    };
+    const auto start_of = [forwards](const EmptyRanges::Range& range) -> const std::string& {
+      return forwards ? range.lower : range.upper;
+    };
+    if (const EmptyRanges::Range part = next_part(); start_of(part) != start_of(rest)) {
+      SeekPast(start_of(part), forwards);
+      if (!GaveUp()) return;
+    }
+    int jumps = 0;
+    do {
+      row_ = search_.emplace(database_, Options(), ++jumps < kJumpsMax ? next_part() : rest).get();
+      const EmptyRanges::Range& part = search_->range();
+      SeekPast(start_of(part), forwards);
+      forwards ? rest.lower = part.upper : rest.upper = part.lower;
+    } while (!row_->Valid() && row_->status().ok() && rest.lower < rest.upper);
+    if (!row_->status().ok()) return;
+    if (row_->Valid()) forwards ? passed.upper = key() : passed.lower = KeyAfter(key());
+    uint64_t oldest = 0;
+    database_.db->GetIntProperty(rocksdb::DB::Properties::kOldestSnapshotSequence, &oldest);
+    empty.Add(passed, at, oldest);
   }
 
   const std::shared_ptr<const PinnedSnapshot> pinned_;
-  const std::string lower_;
-  const std::string upper_;
-  const rocksdb::Slice lower_bound_;
-  const rocksdb::Slice upper_bound_;
+  const OpenDatabase& database_;
   size_t steps_ = 0;
-  std::unique_ptr<rocksdb::Iterator> iterator_;  // Declared last, so that it is destroyed first.
+  std::string edge_;  // The last move went to the first row from here on, or the last one before.
+  std::optional<BoundedIterator> usual_;
+  std::optional<BoundedIterator> search_;
+  rocksdb::Iterator* row_ = nullptr;  // The one of the two that has moved last.
 };
 
 class RocksView : public DatabaseView {
@@ -627,10 +709,12 @@ class RocksDatabase : public Database {
     constexpr size_t kRowFrameBytes = 12;
     const size_t bytes = writes.bytes() + kRowFrameBytes * writes.size();
     if (bytes > kBatchBytesKept) batch = rocksdb::WriteBatch(bytes);
+    const EmptyRanges::Sequence sequence = open_->db->GetLatestSequenceNumber() + 1;
     for (const WriteSet::Change& change : writes.changes()) {
       rocksdb::Status added;
       rocksdb::ColumnFamilyHandle* const family = open_->FamilyOf(change.key);
       if (change.value) {
+        if (open_->HasEmptyRanges(change.key)) open_->empty_ranges.OnPut(change.key, sequence);
         added = batch.Put(family, change.key, *change.value);
       } else if (change.upper.empty()) {
         added = batch.Delete(family, change.key);

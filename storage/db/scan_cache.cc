@@ -6,6 +6,8 @@
 #include <string>
 #include <utility>
 
+#include "storage/db/empty_ranges.h"
+
 namespace kv {
 namespace {
 
@@ -15,8 +17,6 @@ constexpr size_t kNodeBytes = 128;  // The memory of a map's node with two strin
 // A cursor reads ahead. The amount doubles from each read to the next, until the cursor seeks.
 constexpr size_t kReadAheadMin = size_t{1} << 10;
 constexpr size_t kReadAheadMax = size_t{256} << 10;
-
-std::string Successor(std::string_view key) { return std::string(key) + '\0'; }
 
 struct ScannedRows {
   // Records that `rows` is complete from `lower` to `upper`. That must overlap none of `ranges`.
@@ -53,9 +53,9 @@ class CachedCursor final : public Cursor {
   }
   void SeekForPrev(std::string_view key) override {
     read_ahead_ = kReadAheadMin;
-    MoveToLastBefore(std::min(Successor(key), upper_));
+    MoveToLastBefore(std::min(KeyAfter(key), upper_));
   }
-  void Next() override { MoveToFirstFrom(Successor(key())); }
+  void Next() override { MoveToFirstFrom(KeyAfter(key())); }
   void Prev() override { MoveToLastBefore(std::string(key())); }
   bool Valid() const override { return valid_; }
   std::string_view key() const override { return row_.first; }
@@ -116,7 +116,7 @@ class CachedCursor final : public Cursor {
     const absl::Status status = rows->status();
     if (last == nullptr && !status.ok()) return status_.Update(status);
     if (last != nullptr && (rows->Valid() || !status.ok())) {
-      forwards ? upper = Successor(*last) : lower = *last;
+      forwards ? upper = KeyAfter(*last) : lower = *last;
     }
     known_->AddRange(std::move(lower), std::move(upper));
   }

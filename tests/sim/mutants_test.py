@@ -101,7 +101,7 @@ SCENARIOS = "sim_test scenario_test lease_reads_test failover_test locks_test re
 EXPLORED_APART = {
     "library": ["tests/system/compat/cpp_library_test.py"],
     "budget": ["client_memory_test"],
-    "db": ["kv_test long_keys_test"],
+    "db": ["kv_test long_keys_test deleted_keys_test"],
     "declared": ["sim_test declared_users_test"],
     "events": ["monitor_test event_log_test"],
     "force": ["cluster_test"],

@@ -1,0 +1,129 @@
+#include "storage/db/empty_ranges.h"
+
+#include <algorithm>
+#include <iterator>
+#include <utility>
+
+#include "base/mark.h"
+#include "base/text.h"
+
+namespace kv {
+namespace {
+
+constexpr size_t kPutsKept = 8192;
+// A snapshot that is this many puts old no longer keeps ranges apart, because each one costs time.
+constexpr size_t kPutsAwaited = 512;
+constexpr size_t kRangesBytesMax = size_t{4} << 20;
+constexpr size_t kRangeBytes = 128;  // The memory of a range without its keys.
+
+}  // namespace
+
+void EmptyRanges::OnPut(std::string_view key, Sequence sequence) {
+  const MutexLock lock(mutex_);
+  if (puts_.size() < kPutsKept) puts_.emplace_back();
+  Put& put = puts_[put_count_++ % kPutsKept];
+  forgotten_ = std::exchange(put.sequence, sequence);
+  put.size = static_cast<uint8_t>(key.copy(put.key.data(), put.key.size()));
+  const auto next = ranges_.upper_bound(key);
+  if (next == ranges_.begin() || std::prev(next)->second.upper <= key) return;
+  Remove(key, KeyAfter(key));
+  ClearIfFull();
+}
+
+void EmptyRanges::Add(const Range& range, Sequence at, Sequence oldest) {
+  const MutexLock lock(mutex_);
+  if (at < forgotten_) return;
+  // Fill only the holes, because older snapshots still use the ranges that are known.
+  std::string_view hole = range.lower;
+  for (auto known = From(hole); known != ranges_.end() && known->first < range.upper; ++known) {
+    Insert(hole, known->first, at);
+    hole = known->second.upper;
+  }
+  Insert(hole, range.upper, at);
+
+  for (size_t age = 1; age <= puts_.size() && !MUTANT("db.empty_range_hides_a_put"); ++age) {
+    const Put& put = puts_[(put_count_ - age) % kPutsKept];
+    if (put.sequence <= at) break;
+    const std::string_view key(put.key.data(), put.size);
+    if (key >= range.upper || key < std::string_view(range.lower).substr(0, key.size())) continue;
+    Remove(key, key.size() < put.key.size() ? KeyAfter(key) : EndOfPrefix(std::string(key)));
+  }
+
+  // Merge neighbours once all snapshots can use both.
+  Sequence shared = oldest;
+  if (put_count_ > kPutsAwaited)
+    shared = std::max(oldest, puts_[(put_count_ - kPutsAwaited) % kPutsKept].sequence);
+  for (auto left = From(range.lower); left != ranges_.end() && left->first < range.upper;) {
+    const auto right = std::next(left);
+    if (right == ranges_.end()) break;
+    const Sequence since = std::max(left->second.since, right->second.since);
+    if (left->second.upper != right->first || since > shared) {
+      left = right;
+      continue;
+    }
+    const std::string upper = std::move(Extract(right).mapped().upper);
+    const std::string lower = std::move(Extract(left).key());
+    Insert(lower, upper, since);
+    left = ranges_.find(lower);
+  }
+  ClearIfFull();
+}
+
+// A part also ends behind a range that is too new for `at`, so that no call walks all of those.
+EmptyRanges::Range EmptyRanges::FirstPart(Range range, Sequence at) const {
+  const MutexLock lock(mutex_);
+  auto known = ranges_.upper_bound(range.lower);
+  if (known != ranges_.begin() && std::prev(known)->second.upper > range.lower) --known;
+  for (; known != ranges_.end() && known->first < range.upper; ++known) {
+    const std::string& end = std::min(known->second.upper, range.upper);
+    if (known->second.since > at) return {std::move(range.lower), end};
+    if (known->first > range.lower) return {std::move(range.lower), known->first};
+    range.lower = end;
+  }
+  return range;
+}
+
+EmptyRanges::Range EmptyRanges::LastPart(Range range, Sequence at) const {
+  const MutexLock lock(mutex_);
+  auto known = std::make_reverse_iterator(ranges_.lower_bound(range.upper));
+  for (; known != ranges_.rend() && known->second.upper > range.lower; ++known) {
+    const std::string& begin = std::max(known->first, range.lower);
+    if (known->second.since > at) return {begin, std::move(range.upper)};
+    if (known->second.upper < range.upper) return {known->second.upper, std::move(range.upper)};
+    range.upper = begin;
+  }
+  return range;
+}
+
+EmptyRanges::Ranges::iterator EmptyRanges::From(std::string_view key) {
+  const auto next = ranges_.lower_bound(key);
+  return next != ranges_.begin() && std::prev(next)->second.upper >= key ? std::prev(next) : next;
+}
+
+// Does nothing if the range is empty.
+void EmptyRanges::Insert(std::string_view lower, std::string_view upper, Sequence since) {
+  if (lower >= upper) return;
+  ranges_.emplace(lower, Known{.upper = std::string(upper), .since = since});
+  bytes_ += kRangeBytes + lower.size() + upper.size();
+}
+
+EmptyRanges::Ranges::node_type EmptyRanges::Extract(Ranges::iterator range) {
+  bytes_ -= kRangeBytes + range->first.size() + range->second.upper.size();
+  return ranges_.extract(range);
+}
+
+void EmptyRanges::Remove(std::string_view lower, std::string_view upper) {
+  for (auto known = From(lower); known != ranges_.end() && known->first < upper;) {
+    const Ranges::node_type old = Extract(known++);
+    Insert(old.key(), lower, old.mapped().since);
+    Insert(upper, old.mapped().upper, old.mapped().since);
+  }
+}
+
+void EmptyRanges::ClearIfFull() {
+  if (bytes_ <= kRangesBytesMax) return;
+  ranges_.clear();
+  bytes_ = 0;
+}
+
+}  // namespace kv

@@ -167,7 +167,7 @@ def test_a_member_goes_on_when_its_volume_returns(new_cluster, writes):
 
 
 def test_a_member_that_the_others_need_leaves_its_emptied_directory_empty(cluster):
-    member, other = (each for each in cluster.members if each is not cluster.leader())
+    member, other = set(cluster.members) - {cluster.leader()}
     other.kill()
     member.data_dir.rename(member.folder / "volume")
     member.data_dir.mkdir()

@@ -215,7 +215,7 @@ void ReconcilerWorld::JudgeRemoved(const raft::MemberChange& change, MemberId id
   if (id == leader_) Break("the leader removes itself");
   if (polled_ && polled_->count > 0 && !IsWanted(options_, *polled_, slot)) return;
   if (IsUp(id)) return Break("a member that answers is taken for lost");
-  const auto votes = [this](MemberId holder) { return members_.IsVoter(holder); };
+  const auto votes = [this](MemberId holder) { return members_.IsVoter(holder) && IsUp(holder); };
   if (members_.IsLearner(id) && std::ranges::any_of(SlotHolders(members_, slot), votes)) return;
   const bool replaced = std::ranges::any_of(change.targets, [&](const raft::MemberTarget& target) {
     if (target.role == raft::TargetRole::kRemoved || target.id == id) return false;

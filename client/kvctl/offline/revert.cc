@@ -81,8 +81,9 @@ struct QuotaNeed {
     bytes += VersionBytes(change.key(), action == kDelete ? 0 : change.before->value().size());
     if (action != kReset) keys += action == kDelete ? -1 : 1;
     if (action != kDelete) peak_bytes = bytes;
-    peak_keys = std::max(peak_keys, keys);
   }
+  // The server counts the keys after a whole transaction, so a deletion can make up for a put.
+  void EndTransaction() { peak_keys = std::max(peak_keys, keys); }
 
   // The flags for the limits that are too low.
   std::string HigherLimits() const {
@@ -91,7 +92,7 @@ struct QuotaNeed {
       return passes ? fmt::format(" --{}={}", name, used + more) : "";
     };
     return flag("bytes", use.bytes(), peak_bytes, use.quota().bytes()) +
-           flag("keys", use.keys(), peak_keys, use.quota().keys());
+           flag("keys", use.keys(), std::max(peak_keys, keys), use.quota().keys());
   }
 };
 
@@ -157,7 +158,10 @@ class Revert {
     for (const auto& use : listed.response.quotas()) needs.push_back({.use = use});
     RETURN_IF_ERROR(Visit([&](Action action, const KeyChange& change) {
       ++planned_[action];
-      for (QuotaNeed& need : needs) need.Add(action, change);
+      for (QuotaNeed& need : needs) {
+        need.Add(action, change);
+        if (planned_.written() % int64_t{kRevertKeysAtOnce} == 0) need.EndTransaction();
+      }
       if (arguments_.dry_run || planned_.total() <= kPlanLinesMax) PrintStep(action, change);
       return absl::OkStatus();
     }));

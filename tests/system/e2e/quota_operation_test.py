@@ -190,6 +190,15 @@ def test_a_revert_that_would_pass_a_quota_midway_writes_nothing(new_cluster, nam
     assert count_keys(cluster) == 80
 
 
+def test_a_revert_swaps_a_key_in_a_full_quota(new_cluster):
+    cluster = new_cluster(1).start()
+    cluster.kvctl("quota", "set", "/a/", "--keys=1")
+    revert = import_keys(cluster, 1, name=b"a")
+    cluster.kvctl("del", "/a/", "--prefix")
+    import_keys(cluster, 1, name=b"z")
+    assert "Reverted 2 keys" in cluster.kvctl(*revert).stdout
+
+
 def test_a_revert_that_meets_a_hidden_quota_advises_no_compaction(new_cluster):
     cluster = new_cluster(1, ["--bcrypt-cost=4"]).start()
     cluster.kvctl("quota", "set", "/", "--bytes=100kB")

@@ -110,6 +110,10 @@ class Api(http.server.BaseHTTPRequestHandler):
 
     protocol_version = "HTTP/1.1"
 
+    def handle(self):
+        with contextlib.suppress(OSError):  # The pod was killed, or its request has timed out.
+            super().handle()
+
     def answer(self, code, body):
         text = json.dumps(body).encode()
         self.send_response(code)
@@ -227,7 +231,8 @@ class Pods(Cluster):
         api = http.server.ThreadingHTTPServer(("127.0.0.1", 6443), Api)
         context = ssl.SSLContext(ssl.PROTOCOL_TLS_SERVER)
         context.load_cert_chain(ACCOUNT / "ca.crt", ACCOUNT / "key")
-        api.socket = context.wrap_socket(api.socket, server_side=True)
+        # Each handshake runs in the thread of its connection. Otherwise one paused pod would block all others.
+        api.socket = context.wrap_socket(api.socket, server_side=True, do_handshake_on_connect=False)
         for server in (names, api):
             server.pods, server.daemon_threads = self, True
             threading.Thread(target=server.serve_forever, daemon=True).start()

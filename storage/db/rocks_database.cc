@@ -32,6 +32,7 @@
 #include "storage/db/empty_ranges.h"
 #include "storage/db/file_ledger.h"
 #include "storage/db/long_keys.h"
+#include "storage/db/memtable_order.h"
 #include "storage/disk/checked_file.h"
 #include "storage/disk/disk_error.h"
 #include "storage/disk/files.h"
@@ -94,9 +95,9 @@ void SetOptionsOfState(const DatabaseOptions& options, rocksdb::Options& rocks) 
   rocks.comparator = StateComparator();
   rocks.memtable_prefix_bloom_size_ratio = 0.07;
   rocks.memtable_whole_key_filtering = true;
-  // Keep one memtable insert hint per table (the first key byte). This speeds up inserts, because a
-  // batch is sorted within each table.
-  rocks.memtable_insert_with_hint_prefix_extractor.reset(rocksdb::NewFixedPrefixTransform(1));
+  // Keep an insert hint for each table and first byte. A batch is sorted within each table, and the
+  // metadata rows that each batch writes begin with different bytes.
+  rocks.memtable_insert_with_hint_prefix_extractor.reset(rocksdb::NewCappedPrefixTransform(2));
 
   // Store large values in blob files, which compactions do not copy. A blob file is deleted once no
   // SST file refers to it. Mvcc::Reclaim rewrites the last live values to get there.
@@ -144,6 +145,7 @@ rocksdb::Options RocksOptions(rocksdb::Env* env, const DatabaseOptions& options,
   // apply the updates of a retried flush in the wrong order.
   rocks.allow_concurrent_memtable_write = false;
   rocks.write_buffer_size = options.memtable_bytes;
+  rocks.memtable_factory = NewMemtableFactory();
   // Flush the state's two column families atomically, so that they are consistent after a crash.
   rocks.atomic_flush = !options.write_ahead_log;
   rocks.max_write_buffer_number = 2;

@@ -1,15 +1,17 @@
 #include "server/kv/encode.h"
 
+#include <google/protobuf/io/coded_stream.h>
 #include <google/protobuf/wire_format_lite.h>
 
 #include <cstdint>
+#include <cstring>
 
 #include "proto/etcd/rpc.pb.h"
-#include "storage/disk/files.h"
 
 namespace kv {
 namespace {
 
+using google::protobuf::io::CodedOutputStream;
 using WireFormat = google::protobuf::internal::WireFormatLite;
 
 // Measures a nested message in a first pass, because protobuf needs its length prefix first.
@@ -18,10 +20,13 @@ struct ByteCounter {
   void Varint(uint64_t value) { bytes += WireFormat::UInt64Size(value); }
   void Raw(std::string_view part) { bytes += part.size(); }
 };
-struct ByteAppender {
-  std::string& bytes;
-  void Varint(uint64_t value) { PutVarint(bytes, value); }
-  void Raw(std::string_view part) { bytes += part; }
+struct ByteWriter {
+  uint8_t* next;
+  void Varint(uint64_t value) { next = CodedOutputStream::WriteVarint64ToArray(value, next); }
+  void Raw(std::string_view part) {
+    std::memcpy(next, part.data(), part.size());
+    next += part.size();
+  }
 };
 
 void WriteInteger(auto& out, int field, int64_t value) {
@@ -48,33 +53,45 @@ void WriteMessage(auto& out, int field, const auto& write_fields) {
   write_fields(out);
 }
 
-void WriteKeyValue(auto& parent, int field, std::string_view key, const auto& record) {
+// Like WriteMessage. It grows `response` once, because appending each byte is slow.
+void AppendMessage(std::string& response, int field, const auto& write_fields) {
+  ByteCounter counter;
+  write_fields(counter);
+  const size_t length = counter.bytes;
+  WriteLength(counter, field, length);
+  response.resize(response.size() + counter.bytes);
+  ByteWriter out{reinterpret_cast<uint8_t*>(response.data() + response.size() - counter.bytes)};
+  WriteLength(out, field, length);
+  write_fields(out);
+}
+
+auto KeyValueFields(std::string_view key, const auto& record) {
   using mvccpb::KeyValue;
-  WriteMessage(parent, field, [&](auto& out) {
+  return [key, &record](auto& out) {
     WriteBytes(out, KeyValue::kKeyFieldNumber, key);
     WriteInteger(out, KeyValue::kCreateRevisionFieldNumber, record.create);
     WriteInteger(out, KeyValue::kModRevisionFieldNumber, record.mod);
     WriteInteger(out, KeyValue::kVersionFieldNumber, record.version);
     WriteBytes(out, KeyValue::kValueFieldNumber, record.value);
     WriteInteger(out, KeyValue::kLeaseFieldNumber, record.lease);
-  });
+  };
 }
 
 }  // namespace
 
 void AppendKeyValue(std::string& response, std::string_view key, const RecordView& record) {
-  ByteAppender out{response};
-  WriteKeyValue(out, etcdserverpb::RangeResponse::kKvsFieldNumber, key, record);
+  AppendMessage(response, etcdserverpb::RangeResponse::kKvsFieldNumber,
+                KeyValueFields(key, record));
 }
 
 void AppendEvent(std::string& response, std::string_view key, const KeyRecord& record,
                  const KeyRecord* previous) {
   using mvccpb::Event;
-  ByteAppender parent{response};
-  WriteMessage(parent, etcdserverpb::WatchResponse::kEventsFieldNumber, [&](auto& out) {
+  AppendMessage(response, etcdserverpb::WatchResponse::kEventsFieldNumber, [&](auto& out) {
     WriteInteger(out, Event::kTypeFieldNumber, record.tombstone ? Event::DELETE : Event::PUT);
-    WriteKeyValue(out, Event::kKvFieldNumber, key, record);
-    if (previous != nullptr) WriteKeyValue(out, Event::kPrevKvFieldNumber, key, *previous);
+    WriteMessage(out, Event::kKvFieldNumber, KeyValueFields(key, record));
+    if (previous != nullptr)
+      WriteMessage(out, Event::kPrevKvFieldNumber, KeyValueFields(key, *previous));
   });
 }
 

@@ -191,8 +191,9 @@ absl::Status CheckPut(const ReadSource& source, const PutView& put, CommandWork&
   return put.ignore_value ? work.KeepValue(*record) : absl::OkStatus();
 }
 
+// If the request has a range, adds its keys to `found`, unless that is null.
 absl::Status CheckDeletion(const ReadSource& source, const DeleteRangeRequest& request,
-                           CommandWork& work) {
+                           CommandWork& work, std::vector<Batch::Deleted>* found = nullptr) {
   if (request.range_end().empty()) {
     if (!work.counts_bytes()) return absl::OkStatus();
     ASSIGN_OR_RETURN(const KeyRecordPtr record, source.GetWithoutValue(request.key()));
@@ -204,6 +205,8 @@ absl::Status CheckDeletion(const ReadSource& source, const DeleteRangeRequest& r
   while (iterator.Next()) {
     RETURN_IF_ERROR(work.AddKeys(1));
     RETURN_IF_ERROR(work.Delete(iterator.key(), iterator.record()));
+    if (found != nullptr)
+      found->push_back({std::string(iterator.key()), CopyKeyRecord(iterator.record())});
   }
   return source.Require(iterator.status());
 }
@@ -331,10 +334,14 @@ void Put(Batch& batch, const PutView& put, ReplyBudget& budget, PutResponse& res
   }
 }
 
+// `deleted` has the keys of the range, if the caller has read them.
 void DeleteRange(Batch& batch, const DeleteRangeRequest& request, ReplyBudget& budget,
-                 DeleteRangeResponse& response) {
-  const std::vector<Batch::Deleted> deleted =
-      batch.DeleteRange(KeyRange::FromRequest(request.key(), request.range_end()));
+                 DeleteRangeResponse& response, std::vector<Batch::Deleted> deleted = {}) {
+  if (deleted.empty()) {
+    deleted = batch.DeleteRange(KeyRange::FromRequest(request.key(), request.range_end()));
+  } else {
+    batch.DeleteAll(deleted);
+  }
   if (!budget.wanted) return;
   response.set_deleted(static_cast<int64_t>(deleted.size()));
   response.mutable_header()->set_revision(batch.read_revision());
@@ -562,10 +569,13 @@ Reply DoPut(Batch& batch, const PutView& put, bool wants_reply) {
 Reply DoDeleteRange(Batch& batch, const DeleteRangeRequest& request, const WorkLimits& limits,
                     bool wants_reply) {
   CommandWork work(limits);
-  RETURN_IF_ERROR(CheckDeletion(ReadSource(batch, 0), request, work));
+  // Keep the keys for the deletion, but only if a limit bounds their memory.
+  std::vector<Batch::Deleted> found;
+  RETURN_IF_ERROR(
+      CheckDeletion(ReadSource(batch, 0), request, work, work.counts_bytes() ? &found : nullptr));
   ReplyBudget budget(wants_reply);
   DeleteRangeResponse response;
-  DeleteRange(batch, request, budget, response);
+  DeleteRange(batch, request, budget, response, std::move(found));
   return Replied(budget, response);
 }
 

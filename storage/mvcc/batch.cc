@@ -200,13 +200,17 @@ std::vector<Batch::Deleted> Batch::DeleteRange(const KeyRange& range) {
     }
     Require(iterator.status());
   }
+  DeleteAll(deleted);
+  return deleted;
+}
+
+void Batch::DeleteAll(std::span<const Deleted> keys) {
   auto next = pending_.end();  // The keys ascend, so this hint saves a search for each one.
-  for (const Deleted& each : deleted) {
+  for (const Deleted& each : keys) {
     // try_emplace inserts only if the key is not pending. each.record is then the stored record.
     next = pending_.try_emplace(next, each.key, PendingKey{.base = each.record, .versions = {}});
     Delete(*next++);
   }
-  return deleted;
 }
 
 void Batch::Delete(PendingKeys::value_type& key) {

@@ -303,6 +303,8 @@ class Batch {
   };
   // Returns the deleted keys in order. Their events have the same order.
   std::vector<Deleted> DeleteRange(const KeyRange& range);
+  // Deletes keys that the caller has just read from an ascending iterator at read_revision().
+  void DeleteAll(std::span<const Deleted> keys);
   // These functions manage only the leases. Put and DeleteRange attach and detach the keys.
   std::optional<Lease> FindLease(int64_t id) const;
   bool HasLease(int64_t id) const;  // Unlike FindLease, it allocates nothing.

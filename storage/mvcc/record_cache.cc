@@ -135,8 +135,9 @@ void RecordCache::Set(std::string_view key, KeyRecordPtr record, Revision since)
   shard.changed = since;
   const size_t place = PlaceOf(shard, hash, key);
   By by = By::kWriter;
-  if (record != nullptr && shard.slots[place].entry == nullptr) {
-    if (record->apart) return;  // Large values that nobody reads would flush the cache.
+  if (shard.slots[place].entry == nullptr) {
+    // Deleted keys and large values that nobody reads would flush the cache.
+    if (record == nullptr || record->apart) return;
     if (record->version == 1) by = By::kCreator;
   }
   Keep(shard, hash, place, Entry::Make(key, std::move(record), since), by);

@@ -44,8 +44,8 @@ class RecordCache {
   void Prefetch(std::span<const std::string_view> keys) const;
 
   // Stores the record that a command wrote at revision `since`. An oversized record only removes
-  // the key's old entry. A record whose value is stored apart is kept only if its key has an entry
-  // already. One thread calls it, in revision order.
+  // the key's old entry. A deletion, or a record whose value is stored apart, is kept only if its
+  // key has an entry already. One thread calls it, in revision order.
   void Set(std::string_view key, KeyRecordPtr record, Revision since);
   enum class By { kReader, kWriter, kCreator };
   // Stores what a view at revision `as_of` returned for `key`, unless it may be outdated.

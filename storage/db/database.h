@@ -212,6 +212,10 @@ class Database {
   virtual uint64_t CompactionDebt() const { return 0; }
   virtual DatabaseMemory Memory() const = 0;
   virtual void SetCacheSize(CacheSize) {}  // Evicts the excess at once. Thread-safe.
+  // Merges files one level down in the background, if cursors have spent more on searching them
+  // than that costs. Skips the history. Call it about once a second. May wait for the compaction of
+  // one file.
+  virtual absl::Status MergeForReads() { return absl::OkStatus(); }
 };
 
 struct DatabaseOptions {

@@ -63,6 +63,10 @@ constexpr int kOpenFilesMax = 512;
 constexpr size_t kBatchBytesKept = size_t{8} << 20;
 // This many files in level 0 of the state start a compaction.
 constexpr int kNewFilesMerged = 24;
+// Reads can start it from this many files on. Each of their seeks in a file pays for the merge of
+// kBytesPerSeek, which takes less time than the seek. The idea is LevelDB's `allowed_seeks`.
+constexpr size_t kNewFilesRead = 4;
+constexpr uint64_t kBytesPerSeek = 64;
 // An SST file is marked for compaction if any window of this many rows is half tombstones.
 constexpr size_t kDeletionWindow = 8192;
 
@@ -225,6 +229,7 @@ struct OpenDatabase {
   std::vector<rocksdb::ColumnFamilyHandle*> families;  // The second family, if any, is the history.
   std::shared_ptr<rocksdb::Cache> cache;
   EmptyRanges empty_ranges;
+  std::atomic<uint64_t> seeks = 0;  // Of cursors in the first family. MergeForReads resets it.
 
   static inline std::atomic<int> count = 0;  // The number of open databases in this process.
 
@@ -479,12 +484,15 @@ class BoundedIterator {
 
 // Its usual iterator gives up after a few dead rows. The cursor then jumps over the ranges that are
 // known to be empty (empty_ranges.h). Elsewhere it searches the next row, and adds what it passed.
-class RocksCursor : public Cursor {
+class RocksCursor final : public Cursor {
  public:
   RocksCursor(std::shared_ptr<const PinnedSnapshot> moment, std::string_view lower,
               std::string_view upper)
       : pinned_(std::move(moment)), database_(*pinned_->database) {
     Open({std::string(lower), std::string(upper)});
+  }
+  ~RocksCursor() override {
+    if (!usual_->range().lower.starts_with(kHistoryTable)) pinned_->database->seeks += seeks_;
   }
 
   void Seek(std::string_view key) override {
@@ -503,8 +511,8 @@ class RocksCursor : public Cursor {
     edge_ = key();
     Move(/*forwards=*/false, CanStep());
   }
-  bool Valid() const override { return row_->Valid(); }
-  std::string_view key() const override { return row_->key().ToStringView(); }
+  bool Valid() const override { return valid_; }
+  std::string_view key() const override { return key_; }
   std::string_view value() const override { return row_->value().ToStringView(); }
   absl::Status status() const override { return database_.Failed(row_->status(), "walk"); }
 
@@ -536,13 +544,22 @@ class RocksCursor : public Cursor {
   }
 
   void Move(bool forwards, bool steps) {
+    // A step seeks too, if its key has many old versions.
+    const uint64_t& seeks_of_thread = rocksdb::get_perf_context()->seek_child_seek_count;
+    const uint64_t seeks_before = seeks_of_thread;
     row_ = usual_->get();
     if (steps) {
       forwards ? row_->Next() : row_->Prev();
     } else {
       SeekPast(edge_, forwards);
     }
-    if (GaveUp()) Jump(forwards);
+    valid_ = row_->Valid();
+    if (!valid_ && GaveUp()) {
+      Jump(forwards);
+      valid_ = row_->Valid();
+    }
+    if (valid_) key_ = row_->key().ToStringView();
+    seeks_ += seeks_of_thread - seeks_before;
   }
   void SeekPast(const std::string& edge, bool forwards) {
     if (forwards) return row_->Seek(edge);
@@ -575,7 +592,10 @@ class RocksCursor : public Cursor {
       forwards ? rest.lower = part.upper : rest.upper = part.lower;
     } while (!row_->Valid() && row_->status().ok() && rest.lower < rest.upper);
     if (!row_->status().ok()) return;
-    if (row_->Valid()) forwards ? passed.upper = key() : passed.lower = KeyAfter(key());
+    if (row_->Valid()) {
+      const std::string_view found = row_->key().ToStringView();
+      forwards ? passed.upper = found : passed.lower = KeyAfter(found);
+    }
     uint64_t oldest = 0;
     database_.db->GetIntProperty(rocksdb::DB::Properties::kOldestSnapshotSequence, &oldest);
     empty.Add(passed, at, oldest);
@@ -584,10 +604,14 @@ class RocksCursor : public Cursor {
   const std::shared_ptr<const PinnedSnapshot> pinned_;
   const OpenDatabase& database_;
   size_t steps_ = 0;
-  std::string edge_;  // The last move went to the first row from here on, or the last one before.
+  uint64_t seeks_ = 0;  // A seek counts once for each memtable, file of level 0, and other level.
+  std::string edge_;    // The last move went to the first row from here on, or the last one before.
   std::optional<BoundedIterator> usual_;
   std::optional<BoundedIterator> search_;
   rocksdb::Iterator* row_ = nullptr;  // The one of the two that has moved last.
+  // The position of `row_`. Readers ask for it several times, and RocksDB's calls are slow.
+  bool valid_ = false;
+  std::string_view key_;
 };
 
 class RocksView : public DatabaseView {
@@ -776,18 +800,20 @@ class RocksDatabase : public Database {
   void CheckOriginals(const absl::Status& error) const override { open_->CheckOriginals(error); }
 
   absl::StatusOr<bool> Reclaim() override {
-    if (open_->compaction_failed) return false;
-    if (Property(rocksdb::DB::Properties::kNumRunningCompactions) > 0) return false;
+    if (!MayMerge()) return false;
     RETURN_IF_ERROR(Flush());  // Tombstones free no space while they are in a memtable.
-    // Avoid CompactRange: with atomic_flush and no WAL, it can lose rows of one column family after
-    // a power loss (before RocksDB 8.1). It also occupies one thread until it has finished.
-    for (rocksdb::ColumnFamilyHandle* family : open_->families) {
-      RETURN_IF_ERROR(BeginLastLevel(family));
-      RETURN_IF_ERROR(open_->Failed(
-          rocksdb::experimental::SuggestCompactRange(open_->db.get(), family, nullptr, nullptr),
-          "compact"));
-    }
+    for (rocksdb::ColumnFamilyHandle* family : open_->families) RETURN_IF_ERROR(BeginMerge(family));
     return true;
+  }
+
+  absl::Status MergeForReads() override {
+    if (open_->seeks == 0) return absl::OkStatus();
+    rocksdb::ColumnFamilyMetaData files;
+    open_->db->GetColumnFamilyMetaData(open_->families.front(), &files);
+    const bool many = files.levels.front().files.size() >= kNewFilesRead;
+    if (many && (open_->seeks * kBytesPerSeek < files.size || !MayMerge())) return absl::OkStatus();
+    open_->seeks = 0;
+    return many ? BeginMerge(open_->families.front()) : absl::OkStatus();
   }
 
   absl::StatusOr<std::unique_ptr<ScrubPass>> Scrub() const override {
@@ -855,6 +881,19 @@ class RocksDatabase : public Database {
                      reader.ReadUnchecked(file.bytes - file.tail.size(), file.tail.size()));
     if (tail == file.tail && !file.was_cut) return absl::OkStatus();
     return DamagedFile(open_->path + "/" + file.name, "it was cut, changed or replaced");
+  }
+
+  bool MayMerge() const {
+    return !open_->compaction_failed &&
+           Property(rocksdb::DB::Properties::kNumRunningCompactions) == 0;
+  }
+  // Avoids CompactRange: with atomic_flush and no WAL, it can lose rows of one column family after
+  // a power loss (before RocksDB 8.1). It also occupies one thread until it has finished.
+  absl::Status BeginMerge(rocksdb::ColumnFamilyHandle* family) {
+    RETURN_IF_ERROR(BeginLastLevel(family));
+    return open_->Failed(
+        rocksdb::experimental::SuggestCompactRange(open_->db.get(), family, nullptr, nullptr),
+        "compact");
   }
 
   // SuggestCompactRange leaves out the lowest level that has files. So if all files are in level 0,

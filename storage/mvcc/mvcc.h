@@ -471,7 +471,8 @@ class Mvcc : public std::enable_shared_from_this<Mvcc> {
   Revision compaction_finished() const;  // All history below this revision is deleted.
   // Begins to free disk space if deleted data takes much of it. Call it about once a second. It may
   // wait for a flush and for the compaction of one file per family. If the disk is short of space,
-  // it begins earlier and does more work for each freed byte.
+  // it begins earlier and does more work for each freed byte. Otherwise it also merges the files
+  // that slow down reads.
   enum class Space { kEnough, kShort };
   absl::Status Reclaim(Space space);
 

@@ -28,6 +28,7 @@ constexpr uint64_t kMovedBetweenMerges = uint64_t{512} << 20;
 
 absl::Status Mvcc::Reclaim(Space space) {
   const MutexLock cleaning(cleaning_mutex_);
+  if (space == Space::kEnough) RETURN_IF_ERROR(database_->MergeForReads());
   const uint64_t data = data_bytes();
   const uint64_t files = SizeOnDisk();
   // Stop if the overhead is acceptable. The factor for a short disk is 1.25 = 50% / 40%: a member

@@ -344,7 +344,7 @@ absl::StatusOr<std::vector<RevisionEvents>> Batch::Events() const {
 }
 
 // Whether `change` gets a milestone row. Only a key's first IsMilestone change in a revision gets
-// one, because ReadPast walks back from there to the version before the revision.
+// one, because PastReader walks back from there to the version before the revision.
 bool Batch::HasMilestone(const Change& change) const {
   if (!IsMilestone(*change.record)) return false;
   if (MUTANT("mvcc.milestone_of_the_last_change")) return true;

@@ -10,7 +10,7 @@
 namespace kv {
 namespace {
 
-// One ReadPast and one seek take about as long as scanning so many rows.
+// One read of the past and one seek take about as long as scanning so many rows.
 constexpr uint64_t kPastRows = 19;
 constexpr uint64_t kSeekRows = 6;
 // A seek or a Get copies and compares its keys many times. So many of their bytes count as a row.
@@ -26,7 +26,11 @@ bool RowMeter::Take(uint64_t more) {
 KeyIterator::KeyIterator(std::shared_ptr<const DatabaseView> view, KeyRange range,
                          Direction direction, Revision at, Revision latest,
                          const PendingKeys* pending)
-    : view_(std::move(view)), range_(std::move(range)), direction_(direction), at_(at) {
+    : view_(std::move(view)),
+      range_(std::move(range)),
+      direction_(direction),
+      at_(at),
+      past_(*view_, at) {
   if (range_.empty()) return;
   const auto open = [this](const std::string& lower, const std::string& upper) {
     if (direction_ == Direction::kAscending) return view_->Scan(lower, upper);
@@ -83,28 +87,31 @@ bool KeyIterator::Next() {
     started_ = true;
     Start();
   }
-  while (status_.ok()) {
-    const PendingKeys::value_type* const pending = PendingKeyHere();
-    if (pending != nullptr && pending->second.versions.empty() &&
-        TakeRows(1)) {  // It was only read.
-      direction_ == Direction::kAscending ? ++pending_begin_ : --pending_end_;
-      continue;
-    }
-    const bool has_current = current_->Valid();
-    const bool has_milestone = milestones_ != nullptr && milestones_->Valid();
-    std::optional<std::string_view> next;
-    if (has_current) next = KeyOfCurrent(current_->key());
-    if (has_milestone && (!next || Ahead(milestone_.key, *next))) next = milestone_.key;
-    if (pending != nullptr && (!next || Ahead(pending->first, *next))) next = pending->first;
-    if (!next) return false;
-    if (!TakeRows(RowMeter::RowsOf(*next))) return false;
-    key_.assign(*next);
-    const bool in_current = has_current && KeyOfCurrent(current_->key()) == key_;
-    const bool in_pending = pending != nullptr && pending->first == key_;
-    if (Resolve(in_current, in_pending ? &pending->second : nullptr)) return true;
-    SkipKey();
+  for (; status_.ok() && FindKey() && TakeRows(RowMeter::RowsOf(key_)); SkipKey()) {
+    if (Resolve()) return true;
   }
   return false;
+}
+
+// Sets key_ to the first key of all sources. Returns false if there is none.
+bool KeyIterator::FindKey() {
+  const PendingKeys::value_type* pending = PendingKeyHere();
+  while (pending != nullptr && pending->second.versions.empty() && TakeRows(1)) {  // Only read.
+    direction_ == Direction::kAscending ? ++pending_begin_ : --pending_end_;
+    pending = PendingKeyHere();
+  }
+  bool found = in_current_ = current_->Valid();
+  if (found) key_ = KeyOfCurrent(current_->key());
+  const auto takes_part = [&](std::string_view key) {
+    if (found && !Ahead(key, key_)) return key == key_;
+    key_ = key;
+    in_current_ = false;
+    return found = true;
+  };
+  // An iterator never has both milestones and pending keys.
+  in_milestones_ = milestones_ != nullptr && milestones_->Valid() && takes_part(milestone_.key);
+  in_pending_ = pending != nullptr && takes_part(pending->first) ? &pending->second : nullptr;
+  return found;
 }
 
 bool KeyIterator::ReadValue() {
@@ -129,68 +136,65 @@ bool KeyIterator::TakeRows(uint64_t rows) {
 
 void KeyIterator::SkipKey() {
   const bool ascending = direction_ == Direction::kAscending;
-  if (current_->Valid() && KeyOfCurrent(current_->key()) == key_) {
+  if (in_pending_ != nullptr) ascending ? ++pending_begin_ : --pending_end_;
+  if (in_current_) {
     ascending ? current_->Next() : current_->Prev();
     CheckError(*current_);
   }
-  if (milestones_ != nullptr && milestones_->Valid() && milestone_.key == key_) {
-    ascending ? milestones_->Next() : milestones_->Prev();
-    ReadMilestone();
-    // If one cheap step did not get past the key's milestones, skip the rest with a seek.
-    if (milestones_->Valid() && milestone_.key == key_ &&
-        TakeRows(kSeekRows +
-                 (key_.size() + range_.first.size() + range_.end.size()) / kSearchedBytesPerRow)) {
-      if (ascending) {
-        milestones_->Seek(MilestonesEnd(key_));
-      } else {
-        milestones_->SeekForPrev(MilestoneLower({.first = key_, .end = {}}));
-      }
-      ReadMilestone();
-    }
+  if (!in_milestones_) return;
+  const std::string key = std::exchange(milestone_.key, {});
+  ascending ? milestones_->Next() : milestones_->Prev();
+  ReadMilestone();
+  // If one cheap step did not get past the key's milestones, skip the rest with a seek.
+  if (!milestones_->Valid() || milestone_.key != key) return;
+  const size_t searched_bytes = key.size() + range_.first.size() + range_.end.size();
+  if (!TakeRows(kSeekRows + searched_bytes / kSearchedBytesPerRow)) return;
+  if (ascending) {
+    milestones_->Seek(MilestonesEnd(key));
+  } else {
+    milestones_->SeekForPrev(MilestoneLower({.first = key, .end = {}}));
   }
-  if (const PendingKeys::value_type* const pending = PendingKeyHere();
-      pending != nullptr && pending->first == key_) {
-    ascending ? ++pending_begin_ : --pending_end_;
-  }
+  ReadMilestone();
 }
 
-bool KeyIterator::Resolve(bool in_current, const PendingKey* pending) {
-  if (pending != nullptr) {
-    for (auto at = pending->versions.rbegin(); at != pending->versions.rend(); ++at) {
+bool KeyIterator::Resolve() {
+  if (in_pending_ != nullptr) {
+    for (auto at = in_pending_->versions.rbegin(); at != in_pending_->versions.rend(); ++at) {
       const KeyRecord& version = **at;
       if (version.mod > at_) continue;
       record_ = ViewOf(version);
       return !version.tombstone;
     }
   }
-  if (in_current) {
+  if (in_current_) {
     if (!DecodeKeyRecord(current_->value(), record_)) {
       status_ = DamagedStateError("has a malformed row in the key table");
       return false;
     }
     if (record_.mod <= at_) return true;
-    return ResolvePast(ChangeId{.revision = record_.mod, .sub = record_.sub});
+    if (record_.create <= at_) return ResolvePast({{.revision = record_.mod, .sub = record_.sub}});
   }
-  if (milestones_ == nullptr) return false;
-  // The key is deleted now. When ascending, milestone_ is that deletion. If it is not after at_,
-  // the key was not live at at_, so skip the history lookup.
-  const bool gone = direction_ == Direction::kAscending && milestone_.revision <= at_;
-  return !gone && ResolvePast(std::nullopt);
+  // The key was live at at_ only if it was deleted since. That deletion has a milestone.
+  if (!in_milestones_) return false;
+  if (milestone_.revision <= at_) {
+    // An ascending cursor is at the key's newest milestone, and a descending one at its oldest.
+    return direction_ == Direction::kDescending && ResolvePast(std::nullopt);
+  }
+  const std::optional<uint32_t> sub = DecodeMilestone(milestones_->value());
+  if (!sub) status_ = DamagedStateError("has a malformed row in the milestone table");
+  return sub && ResolvePast({{.revision = milestone_.revision, .sub = *sub}});
 }
 
-bool KeyIterator::ResolvePast(std::optional<ChangeId> latest) {
-  uint64_t reads = 1;  // The search for a milestone.
-  absl::StatusOr<KeyRecordPtr> found = ReadPast(*view_, key_, latest, at_, &reads);
+bool KeyIterator::ResolvePast(std::optional<ChangeId> later) {
+  const absl::StatusOr<std::optional<RecordView>> found = past_.Read(key_, later);
   if (!found.ok()) {
     status_ = found.status();
     return false;
   }
   const uint64_t long_bytes = key_.size() - std::min(key_.size(), RowMeter::kBytesPerRow);
-  if (!TakeRows(kPastRows + reads * long_bytes / kSearchedBytesPerRow)) return false;
-  past_ = *std::move(found);
-  if (past_ == nullptr) return false;
-  record_ = ViewOf(*past_);
-  return true;
+  if (!TakeRows(kPastRows + past_.reads() * long_bytes / kSearchedBytesPerRow)) return false;
+  if (*found) record_ = **found;
+  return found->has_value();
 }
 
 }  // namespace kv

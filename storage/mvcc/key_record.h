@@ -60,7 +60,7 @@ struct HistoryRow {
   std::string_view key;
   RecordView previous;  // The replaced version. It is meaningful only if was_live.
 };
-// Deletions and every 32nd version of a key have a milestone, which bounds the steps of ReadPast.
+// Deletions and every 32nd version of a key have a milestone, which bounds the steps of past.h.
 inline constexpr int64_t kMilestoneVersions = 32;
 inline bool IsMilestone(const KeyRecord& record) {
   return record.tombstone || record.version % kMilestoneVersions == 0;

@@ -1,6 +1,10 @@
 #include "storage/mvcc/keys.h"
 
+#include <endian.h>
+
 #include <algorithm>
+#include <array>
+#include <bit>
 
 namespace kv {
 namespace {
@@ -60,9 +64,8 @@ std::optional<ChangeId> ParseChangeKey(char table, std::string_view bytes) {
 }  // namespace
 
 void AppendBigEndian(std::string& out, uint64_t value, int bytes) {
-  for (int shift = 8 * (bytes - 1); shift >= 0; shift -= 8) {
-    out.push_back(static_cast<char>((value >> shift) & 0xff));
-  }
+  const auto all = std::bit_cast<std::array<char, 8>>(htobe64(value));
+  out.append(all.data() + all.size() - bytes, static_cast<size_t>(bytes));
 }
 
 uint64_t ReadBigEndian(std::string_view bytes) {

@@ -27,6 +27,7 @@
 #include "storage/mvcc/counts.h"
 #include "storage/mvcc/key_record.h"
 #include "storage/mvcc/keys.h"
+#include "storage/mvcc/past.h"
 #include "storage/mvcc/quotas.h"
 #include "storage/mvcc/record_cache.h"
 #include "storage/mvcc/values.h"
@@ -84,7 +85,8 @@ struct RowMeter {
 // Iterates over the live keys of a range, in order.
 class KeyIterator {
  public:
-  // Moves to the first or next key. Returns false at the end and after an error.
+  // Moves to the first or next key. Returns false at the end and after an error. The key and the
+  // record are valid until the next call, or until the iterator is moved.
   bool Next();
   std::string_view key() const { return key_; }
   const RecordView& record() const { return record_; }  // May lack a value that is stored apart.
@@ -101,13 +103,14 @@ class KeyIterator {
 
   bool Ahead(std::string_view a, std::string_view b) const;  // Whether `a` is visited before `b`.
   void CheckError(const Cursor& cursor);
+  bool FindKey();
   void SkipKey();
   void Start();
   const PendingKeys::value_type* PendingKeyHere() const;
   void ReadMilestone();
   bool TakeRows(uint64_t rows);
-  bool Resolve(bool in_current, const PendingKey* pending);
-  bool ResolvePast(std::optional<ChangeId> latest);
+  bool Resolve();
+  bool ResolvePast(std::optional<ChangeId> later);
 
   std::shared_ptr<const DatabaseView> view_;
   KeyRange range_;
@@ -124,9 +127,13 @@ class KeyIterator {
   PendingKeys::const_iterator pending_end_;
 
   bool started_ = false;
-  std::string key_;
+  std::string_view key_;
+  // Which of the three sources are at key_.
+  bool in_current_ = false;
+  bool in_milestones_ = false;
+  const PendingKey* in_pending_ = nullptr;
   RecordView record_;
-  KeyRecordPtr past_;  // Owner of the data of record_, if that is an old version.
+  PastReader past_;    // Owner of the data of record_, if that is an old version.
   std::string value_;  // The value of record_, if ReadValue had to read it.
   absl::Status status_;
 };

@@ -7,8 +7,10 @@
 namespace kv {
 namespace {
 
-// ReadPast follows this many history rows before it seeks a milestone, which costs about as much.
+// A reader follows this many history rows before it seeks a milestone, which costs about as much.
 constexpr int kStepsUnguided = 4;
+// A cursor takes over after this many consecutive changes, because its seek costs several Gets.
+constexpr int64_t kRunMin = 16;
 
 absl::Status Malformed(Revision revision) {
   return DamagedStateError(fmt::format("has no valid history row for revision {}", revision));
@@ -34,35 +36,54 @@ absl::StatusOr<std::optional<ChangeId>> FindMilestone(const DatabaseView& data,
 
 }  // namespace
 
-absl::StatusOr<KeyRecordPtr> ReadPast(const DatabaseView& data, std::string_view key,
-                                      std::optional<ChangeId> latest, Revision at,
-                                      uint64_t* reads) {
-  bool has_change = latest.has_value();
-  ChangeId change = latest.value_or(ChangeId{});
+absl::StatusOr<std::optional<RecordView>> PastReader::Read(std::string_view key,
+                                                           std::optional<ChangeId> later) {
   bool guided = false;
+  reads_ = 0;
   for (int steps = 0;; ++steps) {
-    if (reads != nullptr) ++*reads;
-    if (!guided && (!has_change || steps == kStepsUnguided)) {
+    if (!guided && (!later || steps == kStepsUnguided)) {
       guided = true;
-      ASSIGN_OR_RETURN(const std::optional<ChangeId> milestone, FindMilestone(data, key, at));
-      if (!milestone && !has_change) return nullptr;
-      if (milestone) change = *milestone;
+      ++reads_;
+      ASSIGN_OR_RETURN(const std::optional<ChangeId> milestone, FindMilestone(*data_, key, at_));
+      if (milestone) later = milestone;
     }
-    ASSIGN_OR_RETURN(const std::optional<std::string> bytes,
-                     data.Get(HistoryKey(change.revision, change.sub)));
-    const std::optional<HistoryRow> row = bytes ? DecodeHistoryRow(*bytes) : std::nullopt;
-    if (!row || row->key != key) return Malformed(change.revision);
-    if (!row->was_live) {
-      // This change created the key. If not yet `guided`, seek an earlier deletion's milestone.
-      if (guided) return nullptr;
-      has_change = false;
-      continue;
-    }
-    bool found = row->previous.mod <= at;
-    if (MUTANT("mvcc.past_ends_early")) found = true;
-    if (found) return CopyKeyRecord(row->previous);
-    change = {.revision = row->previous.mod, .sub = row->previous.sub};
+    if (!later) return std::nullopt;
+    ++reads_;
+    ASSIGN_OR_RETURN(const std::string_view bytes,
+                     steps == 0 ? GetFirstRow(*later) : GetRow(*later));
+    const std::optional<HistoryRow> row = DecodeHistoryRow(bytes);
+    if (!row || row->key != key) return Malformed(later->revision);
+    if (row->was_live && (row->previous.mod <= at_ || MUTANT("mvcc.past_ends_early")))
+      return row->previous;
+    later = {.revision = row->previous.mod, .sub = row->previous.sub};
+    // If the key was created after at_, only a milestone can lead to an earlier deletion.
+    if (!row->was_live || row->previous.create > at_) later.reset();
   }
+}
+
+absl::StatusOr<std::string_view> PastReader::GetRow(ChangeId change) {
+  ASSIGN_OR_RETURN(auto row, data_->Get(HistoryKey(change.revision, change.sub)));
+  row_ = std::move(row).value_or("");
+  return row_;
+}
+
+absl::StatusOr<std::string_view> PastReader::GetFirstRow(ChangeId change) {
+  const bool follows = change.sub == 0
+                           ? change.revision == last_.revision + 1
+                           : change.revision == last_.revision && change.sub == last_.sub + 1;
+  last_ = change;
+  run_ = follows ? run_ + 1 : 0;
+  if (run_ < kRunMin) return GetRow(change);
+  const std::string wanted = HistoryKey(change.revision, change.sub);
+  if (run_ == kRunMin) {
+    history_ = data_->Scan(wanted, HistoryLower(INT64_MAX));
+  } else {
+    history_->Next();
+  }
+  if (history_->Valid() && history_->key() == wanted) return history_->value();
+  // The previous revision has more changes, or the cursor has failed. A Get reports its own error.
+  run_ = 0;
+  return GetRow(change);
 }
 
 absl::Status VisitHistory(const DatabaseView& data, Revision first, Revision last,

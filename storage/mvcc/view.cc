@@ -29,16 +29,22 @@ class CancelCheck {
   explicit CancelCheck(std::function<bool()> wanted) : wanted_(std::move(wanted)) {}
 
   void CountMoves(size_t moves) {
-    const size_t passed = moves_ += moves;
-    if (passed < kMovesBetweenChecks) return;
+    if (Add(moves) < kMovesBetweenChecks) return;
     moves_ = 0;
     if (!wanted_()) cancelled_ = true;
   }
-  void CountBytes(size_t bytes) { moves_ += bytes / kBytesPerMove; }
+  void CountBytes(size_t bytes) { Add(bytes / kBytesPerMove); }
   bool cancelled() const { return cancelled_; }
   static absl::Status Error() { return absl::CancelledError("the read was cancelled"); }
 
  private:
+  // An atomic addition for each row would be slow. If threads race, a check only comes later.
+  size_t Add(size_t moves) {
+    moves += moves_.load(std::memory_order_relaxed);
+    moves_.store(moves, std::memory_order_relaxed);
+    return moves;
+  }
+
   const std::function<bool()> wanted_;
   std::atomic<size_t> moves_ = 0;  // The number of cursor moves since the last check.
   std::atomic<bool> cancelled_ = false;
@@ -183,7 +189,9 @@ absl::StatusOr<KeyRecordPtr> View::Get(std::string_view key) const {
   if (revision_ < state_.revision && (record == nullptr || record->mod > revision_)) {
     std::optional<ChangeId> latest;
     if (record != nullptr) latest = {.revision = record->mod, .sub = record->sub};
-    ASSIGN_OR_RETURN(record, ReadPast(*data_, key, latest, revision_));
+    PastReader past(*data_, revision_);
+    ASSIGN_OR_RETURN(const std::optional<RecordView> found, past.Read(key, latest));
+    record = found ? CopyKeyRecord(*found) : nullptr;
   }
   ASSIGN_OR_RETURN(record, WithValue(*data_, std::move(record)));
   if (revision_ == state_.revision) store_->cache_.Offer(key, record, revision_);

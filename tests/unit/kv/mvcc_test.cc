@@ -643,10 +643,10 @@ TEST_CASE("reading an old version takes few steps, even after many changes and d
     INFO("at revision " << at);
     if (current != nullptr && current->mod <= static_cast<Revision>(at)) continue;
     data.reads = data.searches = 0;
-    const absl::StatusOr<KeyRecordPtr> found =
-        ReadPast(data, key, change, static_cast<Revision>(at));
+    PastReader past(data, static_cast<Revision>(at));
+    const absl::StatusOr<std::optional<RecordView>> found = past.Read(key, change);
     REQUIRE(found.ok());
-    REQUIRE((*found == nullptr ? "" : (*found)->value) == values[at]);
+    REQUIRE(found->value_or(RecordView()).value == values[at]);
     REQUIRE(data.searches <= 1);
     REQUIRE(data.reads <= 2 * kMilestoneVersions);
     // A walk finds the same, both ways.

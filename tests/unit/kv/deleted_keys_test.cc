@@ -1,4 +1,4 @@
-// A read must cost what it returns, and not what was deleted near it (storage/db/empty_ranges.h).
+// A read must cost what it returns, and not what was deleted or overwritten near it.
 // The tests count the steps of RocksDB, so they do not depend on the machine's speed.
 #include <rocksdb/env.h>
 #include <rocksdb/perf_context.h>
@@ -6,10 +6,12 @@
 #include <atomic>
 #include <catch2/catch_test_macros.hpp>
 #include <catch2/generators/catch_generators.hpp>
+#include <map>
 #include <set>
 #include <string>
 #include <thread>
 
+#include "absl/time/clock.h"
 #include "base/status.h"
 #include "storage/mvcc/mvcc.h"
 #include "tests/support/seed.h"
@@ -52,6 +54,13 @@ struct AgingStore {
   }
   std::string First(const KeyRange& range, Direction direction = Direction::kAscending) const {
     return First(store->Latest(&range), range, direction);
+  }
+  static std::map<std::string, std::string> List(const View& view, Direction direction) {
+    std::map<std::string, std::string> found;
+    KeyIterator keys = view.NewIterator(KeyRange::Everything(), direction);
+    while (keys.Next()) found.emplace(keys.key(), keys.record().value);
+    RequireOk(keys.status());
+    return found;
   }
   static void RequireOk(const absl::Status& status) {
     if (!status.ok()) FAIL(Describe(status));
@@ -138,6 +147,75 @@ TEST_CASE_METHOD(AgingStore, "only the first read passes deleted keys, although 
   rocksdb::get_perf_context()->Reset();
   CHECK(First(kQueue).empty());
   CHECK(rocksdb::get_perf_context()->seek_on_memtable_count < 1000);
+}
+
+auto PutItems(int count) {
+  return [count](Batch& batch) {
+    for (int item = 0; item < count; ++item) batch.Put(Item(item), "value", 0);
+  };
+}
+
+TEST_CASE_METHOD(AgingStore, "a list does not pass all old versions of its keys") {
+  for (int version = 0; version < 300; ++version) Apply(PutItems(20));
+  CHECK(StepsOf([&] { List(store->Latest(), Direction::kAscending); }) < kFewSteps);
+}
+
+TEST_CASE_METHOD(AgingStore, "files are merged when lists search them, and not before") {
+  for (int file = 0; file < 20; ++file) {
+    Apply(PutItems(100));
+    RequireOk(store->Flush());
+    RequireOk(store->Reclaim(Mvcc::Space::kEnough));
+  }
+  const auto seeks_of_a_list = [&] {
+    StepsOf([&] { REQUIRE(List(store->Latest(), Direction::kAscending).size() == 100); });
+    return rocksdb::get_perf_context()->seek_child_seek_count;
+  };
+  CHECK(seeks_of_a_list() >= 20 * 100);
+  // RocksDB merges in the background. The deadline only ends a test that has failed.
+  const absl::Time deadline = absl::Now() + absl::Minutes(2);
+  while (seeks_of_a_list() > 10 && absl::Now() < deadline)
+    RequireOk(store->Reclaim(Mvcc::Space::kEnough));
+  CHECK(seeks_of_a_list() <= 10);
+}
+
+TEST_CASE_METHOD(AgingStore, "a list from before a change of all keys does not search for each") {
+  Apply(PutItems(2000));
+  const Revision before = store->applied_state().revision;
+  SECTION("a deletion") { Delete(kQueue.first, kQueue.end); }
+  SECTION("an import") { Apply(PutItems(4000)); }
+  StepsOf([&] { CHECK(List(store->At(before).value(), Direction::kAscending).size() == 2000); });
+  const rocksdb::PerfContext& counts = *rocksdb::get_perf_context();
+  CHECK(counts.get_from_memtable_count + counts.seek_on_memtable_count < 50);
+}
+
+TEST_CASE_METHOD(AgingStore, "each old revision has its keys after runs of changes") {
+  CAPTURE(test::Seed());
+  Dice dice(test::Seed());
+  std::map<std::string, std::string> keys;
+  std::map<Revision, std::map<std::string, std::string>> past;
+  for (int round = 0; round < 120; ++round) {
+    const int first = static_cast<int>(dice.Below(60));
+    const int end = first + static_cast<int>(dice.Below(90));
+    const bool deletes = dice.Below(round < 60 ? 3 : 30) == 0;
+    Apply([&](Batch& batch) {
+      for (int item = first; item < end; ++item) {
+        if (deletes) {
+          batch.DeleteRange(KeyRange::FromRequest(Item(item), {}));
+          keys.erase(Item(item));
+        } else {
+          batch.Put(Item(item), keys[Item(item)] = fmt::format("{} {}", round, item), 0);
+        }
+        if (dice.Below(40) == 0) batch.Put("other", keys["other"] = Item(item), 0);
+        if (dice.Below(4) == 0) batch.Finish();
+      }
+    });
+    past[store->applied_state().revision] = keys;
+    for (const auto& [revision, expected] : past) {
+      if (dice.Below(10) != 0) continue;
+      for (const Direction direction : {Direction::kAscending, Direction::kDescending})
+        REQUIRE(List(store->At(revision).value(), direction) == expected);
+    }
+  }
 }
 
 TEST_CASE_METHOD(AgingStore, "cursors of old and new views find each row among tombstones") {

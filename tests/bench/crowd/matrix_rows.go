@@ -84,8 +84,11 @@ var matrixRows = []row{
 	{Name: "deleted-mutex", About: "Go's Mutex among 50 000 deleted keys", Must: 3, Alone: true, Writes: true, setUp: steps(deletedKeys, openSession), do: useMutex},
 	{Name: "deleted-delete", About: "Delete a prefix with only 50 000 deleted keys", Alone: true, Writes: true, setUp: deletedKeys, do: deleteFolder},
 	{Name: "versions-list", About: "List 100 keys with 300 versions each", Must: 1.2, Alone: true, setUp: versions(100, 300), do: list()},
+	{Name: "versions-files", About: "List 100 keys that changed between 20 snapshots", Alone: true, setUp: versionsInFiles, do: list()},
 	{Name: "versions-get", About: "Get the first of 2 000 versions of a key", Alone: true, in: folder{count: 1, size: usualSize}, setUp: versions(1, 2000), do: getPast},
 	{Name: "past-list", About: "List 50 000 keys before they were overwritten", Must: 1.1, Alone: true, in: overwritten, setUp: overwrite, do: listPast()},
+	{Name: "past-shuffled", About: "List 50 000 keys before scattered overwrites", Alone: true, in: overwritten, setUp: overwriteShuffled, do: listPast()},
+	{Name: "past-deleted", About: "List 50 000 keys before their prefix was deleted", Alone: true, in: overwritten, setUp: deleteLater, do: listPast()},
 	{Name: "past-names", About: "Names of 50 000 keys before they were overwritten", Must: 1.1, Alone: true, in: overwritten, setUp: overwrite, do: listPast(clientv3.WithKeysOnly())},
 	{Name: "present-names", About: "Names of 50 000 keys after they were overwritten", Must: 1.1, Alone: true, in: overwritten, setUp: overwrite, do: list(clientv3.WithKeysOnly())},
 	{Name: "lock-sessions", About: "Lock with a new session, after 5 000 sessions", Alone: true, Writes: true, setUp: endedSessions, do: lockInNewSession},
@@ -108,12 +111,34 @@ func overwrite(s *scene) {
 	s.write(s.folder)
 }
 
+func overwriteShuffled(s *scene) {
+	s.revision = s.now()
+	var names []string
+	for i := range s.count {
+		names = append(names, s.someKey(i))
+	}
+	s.putQuickly(names)
+}
+
+func deleteLater(s *scene) {
+	s.revision = s.now()
+	deleteFolder(s, 0)
+}
+
 func versions(keys, count int) func(*scene) {
 	return func(s *scene) {
 		s.revision = s.now()
 		for range count {
 			s.commit(putsOf(keysOf(s.prefix, 0, keys, ""), usualSize), txnSize, 1)
 		}
+	}
+}
+
+// A snapshot makes kvd write a new file, as it does every five minutes while keys change.
+func versionsInFiles(s *scene) {
+	for range 20 {
+		downloadSnapshot(s, 0)
+		versions(100, 3)(s)
 	}
 }
 

@@ -9,6 +9,7 @@ import argparse
 import concurrent.futures
 import contextlib
 import json
+import math
 import pathlib
 import sys
 import time
@@ -53,7 +54,13 @@ def keys_part(store, options):
 
 def kubernetes_part(store, options):
     store.grow(options.nodes)
-    return steady_rows("Kubernetes", 2000, store.run("updates", "--rate=2000", f"--duration={2 * options.seconds}"))
+    compactions = [f"--compact-every={options.compact_every}"] if options.compact_every else []
+    before = store.written_bytes()
+    result = store.run("updates", "--rate=2000", f"--duration={2 * options.seconds}", *compactions)
+    return steady_rows("Kubernetes", 2000, result) | {
+        "Kubernetes: 99th percentile, ms": result["latency_ms"]["p99"],
+        "Kubernetes: written to the disks, MB": (store.written_bytes() - before) / 1e6,
+    }
 
 
 def idle_part(store, options):
@@ -87,7 +94,7 @@ def report(rounds, names):
     line(f"medians [min..max] of {len(rounds)} rounds", names + [f"kvd/{name}" for name in names[1:]])
     for row in rounds[0]["kvd"]:
         values = [[each[name][row] for each in rounds] for name in names]
-        ratios = [[each["kvd"][row] / each[name][row] for each in rounds] for name in names[1:]]
+        ratios = [[each["kvd"][row] / (each[name][row] or math.nan) for each in rounds] for name in names[1:]]
         line(row, map(with_range, values + ratios))
 
 
@@ -107,6 +114,7 @@ def parse_options():
     add("--seconds", "duration of each load; that of Kubernetes takes twice as long", type=float, default=4)
     add("--keys", "keys in the part keys", type=int, default=100_000)
     add("--nodes", "nodes in the part kubernetes", type=int, default=10_000)
+    add("--compact-every", "seconds between compactions in the part kubernetes", type=float)
     add("--objects", "real Kubernetes objects in the format of kvctl import; may be gzipped")
     add("--settle", "longest wait for idle members after a fill, in seconds", type=float, default=10)
     add("--idle", "seconds until memory is measured again", type=float, default=45)

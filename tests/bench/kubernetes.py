@@ -65,6 +65,9 @@ class Store(Servers):
     def cpu_seconds(self):
         return sum(int(stat[13]) + int(stat[14]) for stat in self.proc("stat")) / os.sysconf("SC_CLK_TCK")
 
+    def written_bytes(self):
+        return sum(int(io[io.index("write_bytes:") + 1]) for io in self.proc("io"))
+
     def memory_mb(self):
         return median(int(statm[1]) for statm in self.proc("statm")) * os.sysconf("SC_PAGESIZE") / 1e6
 

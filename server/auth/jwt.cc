@@ -269,7 +269,8 @@ absl::StatusOr<std::string> JwtKeys::Sign(const Claims& claims) const {
 bool JwtKeys::Verify(std::string_view token) const {
   const auto parts = PartsOf(token);
   json header = parts ? ParseJson(parts->front()) : json();
-  if (!header.is_object()) return false;
+  // kvd knows no extension, so it must refuse each critical one (RFC 7515, section 4.1.11).
+  if (!header.is_object() || header.contains("crit")) return false;
   const bool valid = std::ranges::any_of(keys_, [&](const std::shared_ptr<const Key>& key) {
     return header["alg"] == key->method &&
            key->Verify(token.substr(0, token.rfind('.')), parts->back());

@@ -77,8 +77,8 @@ def base64url(data):
     return base64.urlsafe_b64encode(data).rstrip(b"=").decode()
 
 
-def jwt(claims, *signer, algorithm="RS256"):
+def jwt(claims, *signer, algorithm="RS256", **header):
     """`signer`: the options of `openssl dgst`, such as -sign FILE."""
-    text = ".".join(base64url(json.dumps(part).encode()) for part in ({"alg": algorithm}, claims))
+    text = ".".join(base64url(json.dumps(part).encode()) for part in ({"alg": algorithm, **header}, claims))
     command = ["openssl", "dgst", f"-sha{algorithm[2:]}", "-binary", *signer]
     return f"{text}.{base64url(subprocess.check_output(command, input=text.encode())) if signer else ''}"

@@ -472,6 +472,7 @@ def test_jwt(new_cluster):
     for token in (
         jwt(claims, algorithm="none"),
         jwt(claims),
+        jwt(claims, "-sign", new.key, crit=["only-reads"]),
         jwt(claims, "-sign", curve.key),
         jwt(claims, "-sign", new.key, algorithm="RS512"),
         jwt(claims, "-hmac", new.cert.read_text(), algorithm="HS256"),

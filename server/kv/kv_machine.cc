@@ -704,8 +704,11 @@ absl::Status KvMachine::Authorize(const Batch& batch, const CommandView& command
     if (keys.empty()) return std::nullopt;
     return std::move(keys.front());
   };
-  return Permissions(pending_.users, {std::string(*command.user), command.login_revision}, find)
-      .Check(command);
+  const Permissions permissions(pending_.users,
+                                {std::string(*command.user), command.login_revision}, find);
+  RETURN_IF_ERROR(permissions.Check(command));
+  return pending_.cluster_version < kUserRequiredVersion ? absl::OkStatus()
+                                                         : permissions.CheckUser();
 }
 
 Reply KvMachine::ExecuteUsers(Batch& batch, const CommandView& command) {

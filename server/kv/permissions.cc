@@ -49,6 +49,11 @@ bool Permissions::MayWriteAnyKey() const {
   });
 }
 
+absl::Status Permissions::CheckUser() const {
+  if (unlimited_ || user_ != nullptr || !login_status_.ok()) return login_status_;
+  return PermissionDeniedError();
+}
+
 absl::Status Permissions::CheckRoot() const {
   if (unlimited_ || !login_status_.ok()) return login_status_;
   return user_ == nullptr ? ToStatus(api::Error::kUserNotFound) : PermissionDeniedError();

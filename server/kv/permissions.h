@@ -27,6 +27,9 @@ class TxnRequest;
 
 namespace kv {
 
+// From this machine version on, the machine refuses each command of a certificate without a user.
+inline constexpr uint32_t kUserRequiredVersion = 3;
+
 class Permissions {
  public:
   enum class Access { kRead, kWrite };
@@ -41,6 +44,8 @@ class Permissions {
   bool unlimited() const { return unlimited_; }
   // Fails unless the login is valid.
   const absl::Status& CheckLogin() const { return login_status_; }
+  // Also fails for a certificate without a user, which is a valid login for health checks.
+  absl::Status CheckUser() const;
   absl::Status CheckRoot() const;
   // Whether the user may see the load, with names of keys and users: root and kObserverRole may.
   bool MayObserve() const { return unlimited_ || HasRole(kObserverRole); }

@@ -142,9 +142,9 @@ class KeepAliveStream final : public WaitingCall,
     const Permissions permissions = parts_.machine.PermissionsWithLeases(principal_);
     const absl::Duration until = parts_.runtime.Uptime() + kPermissionCheckSlice;
     size_t allowed = 0;
-    absl::Status status;
+    absl::Status status = permissions.CheckUser();
     for (const int64_t id : ids) {
-      status = permissions.CheckLease(Permissions::Access::kWrite, id);
+      status.Update(permissions.CheckLease(Permissions::Access::kWrite, id));
       if (status.ok()) ++allowed;
       if (!status.ok() || parts_.runtime.Uptime() > until) break;
     }
@@ -260,6 +260,7 @@ absl::Status AppendKeysOfLease(const LeaseService::Parts& parts, const Call& cal
 absl::Status CheckLeaseLimits(const LeaseService::Parts& parts, const Principal& principal) {
   const Permissions permissions = parts.context.PermissionsOf(principal);
   if (permissions.unlimited()) return absl::OkStatus();
+  RETURN_IF_ERROR(permissions.CheckUser());  // Locks and elections grant leases too.
   const int64_t owned = parts.machine.CountLeasesOf(principal.user);
   // Leases without an owner count too, because machine version 1 records no owners.
   if (!permissions.MayWriteAnyKey() &&
@@ -313,7 +314,7 @@ Task<Encoded<etcdserverpb::LeaseGrantResponse>> LeaseService::Grant(
   if (request.id() != 0 && !parts_.context.PermissionsOf(call.principal).MayWriteAnyKey()) {
     // A user who may write no key gets only requests into the log that will probably succeed.
     CO_RETURN_IF_ERROR(co_await parts_.context.ReadIndex(call));
-    CO_RETURN_IF_ERROR(parts_.context.PermissionsOf(call.principal).CheckLogin());
+    CO_RETURN_IF_ERROR(parts_.context.PermissionsOf(call.principal).CheckUser());
     if (parts_.machine.FindLease(request.id())) co_return ToStatus(Error::kLeaseExists);
   }
   request.set_ttl(std::max(request.ttl(), LeaseTtlMin(parts_.options.election_timeout)));
@@ -337,6 +338,7 @@ Task<Encoded<etcdserverpb::LeaseRevokeResponse>> LeaseService::Revoke(
     CO_RETURN_IF_ERROR(co_await parts_.context.ReadIndex(call));
     const auto find = [&](const ShouldContinue&) -> absl::StatusOr<bool> {
       const Permissions permissions = parts_.machine.PermissionsWithLeases(call.principal);
+      RETURN_IF_ERROR(permissions.CheckUser());
       RETURN_IF_ERROR(permissions.CheckLease(Permissions::Access::kWrite, request.id()));
       return parts_.machine.FindLease(request.id()).has_value();
     };

@@ -14,6 +14,7 @@ enum class Need {
   kLogin,  // Any user may call the method.
   // The service checks the keys or names in the request (server/kv/permissions.h).
   kPermissions,
+  kUser,                       // Like kPermissions. Unlike in etcd, a certificate must name a user.
   kPermissionsForEachMessage,  // Like kPermissions, but the stream itself is never refused.
   kObserver,                   // The user must have the role root or kvd:observer.
   kRoot,                       // The user must have the role root.
@@ -47,11 +48,11 @@ inline constexpr auto kAccessRules = std::to_array<AccessRule>({
     {"KV/Scan", Need::kPermissions, {}, ServedBy::kMembers},
     {"Watch/Watch", Need::kPermissionsForEachMessage},
 
-    {"Lease/LeaseGrant", Need::kLogin},
+    {"Lease/LeaseGrant", Need::kUser},
     // To revoke or renew a lease, a user must be allowed to write all its keys. To list its keys,
     // the user must be allowed to read them.
-    {"Lease/LeaseRevoke", Need::kPermissions},
-    {"Lease/LeaseKeepAlive", Need::kPermissions},
+    {"Lease/LeaseRevoke", Need::kUser},
+    {"Lease/LeaseKeepAlive", Need::kUser},
     {"Lease/LeaseTimeToLive", Need::kPermissions},
     {"Lease/LeaseLeases", Need::kPermissions},
 

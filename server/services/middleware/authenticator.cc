@@ -64,6 +64,7 @@ Authenticator::Verdict Authenticator::Identify(Call& call, Need need) const {
     last_accepted.principal = call.principal;
   }
   if (permissions.CheckLogin().ok()) CountForUser(call);
+  if (need == Need::kUser) return {permissions.CheckUser(), behind};
   if (need == Need::kObserver) return {permissions.CheckObserver(), behind};
   return {need == Need::kRoot ? permissions.CheckRoot() : permissions.CheckLogin(), behind};
 }
@@ -82,7 +83,8 @@ RpcMethod Authenticator::Guard(const Method& rule, RpcMetrics* metrics, RpcMetho
   const bool for_stream = method.takes_stream || rule.full_name() == "Auth/Authenticate";
   method.start = [=, this, start = std::move(method.start)](auto call, std::string message) {
     absl::Status status = parts_.context.Admit(call->call(), rule.served_by(), for_stream);
-    const bool uses_keys = need == Need::kPermissions || need == Need::kPermissionsForEachMessage;
+    const bool uses_keys = need == Need::kPermissions || need == Need::kUser ||
+                           need == Need::kPermissionsForEachMessage;
     if (uses_keys && !parts_.machine.IsTrusted()) status.Update(DamagedMemberError());
     if (status.ok()) return start(std::move(call), std::move(message));
     parts_.audit.Refused(call->call(), rule, status);

@@ -18,6 +18,18 @@ std::string GrantCommandOf(const std::string& user, int64_t id) {
                        {user, Principal::kByCertificate});
 }
 
+TEST_CASE("a certificate without a user gets no lease from machine version 3 on") {
+  MachineFixture fixture;
+  REQUIRE(fixture.Do(kvd::internal::ROOT_PASSWORD, kvd::internal::Password()).status.ok());
+  for (const uint32_t version : {2U, 3U}) {
+    kvd::internal::ClusterVersion raise;
+    raise.set_version(version);
+    fixture.Do(kvd::internal::CLUSTER_VERSION, raise);
+    const auto entry = fixture.Append(EntryKind::kCommand, GrantCommandOf("stranger", version));
+    CHECK(fixture.Apply({entry})[0].status.ok() == (version == 2));
+  }
+}
+
 TEST_CASE("a lease has an owner from machine version 2 on, if authentication is enabled") {
   using Owners = std::map<std::string, int64_t>;
   MachineFixture fixture;

@@ -91,6 +91,9 @@ class Services::Running {
     parts.admin.may_observe = [this](const Principal& principal) {
       return context_.PermissionsOf(principal).MayObserve();
     };
+    parts.admin.is_root = [this](const Principal& principal) {
+      return context_.PermissionsOf(principal).unlimited();
+    };
     parts.admin.monitor = &monitor_;
     return parts;
   }

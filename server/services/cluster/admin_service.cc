@@ -1,6 +1,7 @@
 #include "server/services/cluster/admin_service.h"
 
 #include "base/status.h"
+#include "server/monitor/heavy_hitters.h"
 #include "server/monitor/monitor.h"
 #include "server/services/common/answers.h"
 #include "server/services/middleware/rpc_service.h"
@@ -74,9 +75,18 @@ void AdminService::ClusterStatus(const Call& call, const kvd::v1::ClusterStatusR
                                    AsEncoded(std::move(done)));
 }
 
-void AdminService::ClusterActivity(const Call&, const kvd::v1::ActivityRequest&,
+void AdminService::ClusterActivity(const Call& call, const kvd::v1::ActivityRequest&,
                                    Done<Encoded<kvd::v1::ActivityResponse>> done) {
-  handlers_.monitor->ClusterActivity(AsEncoded(std::move(done)));
+  Done<std::string> respond = AsEncoded(std::move(done));
+  if (!handlers_.is_root(call.principal)) {
+    respond = Mapped<std::string>(std::move(respond), [](const std::string& bytes) {
+      kvd::v1::ActivityResponse response;
+      if (!response.ParseFromString(bytes)) return std::string();
+      HideLeaseIds(response);
+      return response.SerializeAsString();
+    });
+  }
+  handlers_.monitor->ClusterActivity(std::move(respond));
 }
 
 }  // namespace kv::api

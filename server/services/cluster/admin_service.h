@@ -25,6 +25,7 @@ struct AdminHandlers {
   std::function<kvd::v1::DiskHealth()> disk_health = {};                  // Optional.
   std::function<void(Done<kvd::v1::DebugInfoResponse>)> debug_info = {};  // Optional.
   std::function<bool(const Principal&)> may_observe = {};  // Required with `monitor`.
+  std::function<bool(const Principal&)> is_root = {};      // Required with `monitor`.
   Monitor* monitor = nullptr;  // If null, the methods about the whole cluster are not served.
 };
 

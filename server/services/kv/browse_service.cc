@@ -112,29 +112,25 @@ class Browser {
     return response;
   }
 
+  // A page ends only at a lease that the user may see, however many others the read must pass. Any
+  // other cursor would tell a hidden ID, at least to a user who searches with many requests.
   absl::StatusOr<LeasesResponse> Read(const LeasesRequest& request) const {
+    constexpr size_t kCopiedLeases = 1000;  // Writes wait while the store copies them.
     RETURN_IF_ERROR(permissions_.CheckLogin());
     LeasesResponse response;
-    size_t scanned = 0;
-    for (const Lease& lease :
-         machine_.Leases(request.has_from() ? request.from() : INT64_MIN, kScannedLeasesMax + 1)) {
-      if (response.leases_size() == kLeasesOrLocksMax || scanned++ == kScannedLeasesMax) {
+    for (int64_t from = request.has_from() ? request.from() : INT64_MIN;;) {
+      const std::vector<Lease> leases = machine_.Leases(from, kCopiedLeases);
+      for (const Lease& lease : leases) {
+        if (!wanted_()) return CanceledError();
+        RETURN_IF_ERROR(AddIfVisible(lease, response));
+        if (response.leases_size() <= kLeasesOrLocksMax) continue;
+        response.mutable_leases()->RemoveLast();
         response.set_next(lease.id);
-        break;
+        return response;
       }
-      if (!wanted_()) return CanceledError();
-      const bool own = permissions_.unlimited() || lease.owner == principal_.user;
-      if (!own && !permissions_.CheckLease(Permissions::Access::kRead, lease.id).ok()) continue;
-      LeaseInfo info = Describe(lease.id);
-      ASSIGN_OR_RETURN(const int64_t keys, VisitKeys(lease.id, [&info](std::string_view key) {
-                         info.set_key_count(info.key_count() + 1);
-                         if (info.keys_size() < kShownKeysMax)
-                           info.add_keys(std::string(key.substr(0, kShownBytesMax)));
-                       }));
-      // Hide others' leases without keys, because any user who knows the ID can revoke them.
-      if (keys > 0 || own) *response.add_leases() = std::move(info);
+      if (leases.size() < kCopiedLeases || leases.back().id == INT64_MAX) return response;
+      from = leases.back().id + 1;
     }
-    return response;
   }
 
   absl::StatusOr<LeaseOwnersResponse> Read(const LeaseOwnersRequest& request) const {
@@ -268,6 +264,22 @@ class Browser {
     });
     if (keys < kKeysOfLeaseMax) RETURN_IF_ERROR(status);
     return keys;
+  }
+
+  absl::Status AddIfVisible(const Lease& lease, LeasesResponse& response) const {
+    const bool own = permissions_.unlimited() || lease.owner == principal_.user;
+    if (!own && !permissions_.CheckLease(Permissions::Access::kRead, lease.id).ok())
+      return absl::OkStatus();
+    LeaseInfo info = Describe(lease.id);
+    const auto add = [&info](std::string_view key) {
+      info.set_key_count(info.key_count() + 1);
+      if (info.keys_size() < kShownKeysMax)
+        info.add_keys(std::string(key.substr(0, kShownBytesMax)));
+    };
+    RETURN_IF_ERROR(VisitKeys(lease.id, add).status());
+    // Hide others' leases without keys, because any user who knows the ID can revoke them.
+    if (info.key_count() > 0 || own) *response.add_leases() = std::move(info);
+    return absl::OkStatus();
   }
 
   // Adds the lock `name` with its candidates, oldest first. The first one holds the lock.

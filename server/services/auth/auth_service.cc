@@ -140,8 +140,34 @@ void AuthService::Authenticate(const Call& call, pb::AuthenticateRequest request
   parts_.context.CatchUp(
       OnLoop(handle_, [this, call, request = std::move(request),
                        done = std::move(done)](const absl::Status& caught_up) mutable {
+        if (!caught_up.ok() && MustCatchUp(request.name()))
+          return AwaitCurrentUsers(call, std::move(request), std::move(done));
         VerifyPassword(call, std::move(request), caught_up.ok(), std::move(done));
       }));
+}
+
+// While there is a leader, the cluster may have deleted the user. It cannot delete root, and root
+// must log in at a member that is stuck, to get its status and to plan a recovery.
+bool AuthService::MustCatchUp(std::string_view user) const {
+  return user != kRoot && parts_.replica.leader() != 0 && parts_.machine.users()->enabled;
+}
+
+// The member may only be busy, or may not know yet that the quorum is lost. So it waits once more.
+// It leaves the client about half of its time, to try another member.
+void AuthService::AwaitCurrentUsers(const Call& call, pb::AuthenticateRequest request,
+                                    LoggedIn done) {
+  auto decide = [this, call, request = std::move(request),
+                 done = std::move(done)](const absl::Status& caught_up) mutable {
+    if (caught_up.ok() || !MustCatchUp(request.name()))
+      return VerifyPassword(call, std::move(request), caught_up.ok(), std::move(done));
+    std::move(done)(absl::UnavailableError(
+        "this member cannot catch up with the leader, so its users may be outdated; log in at "
+        "another member"));
+  };
+  Call wait;
+  const absl::Duration waited = parts_.options.election_timeout;
+  wait.timeout = std::max(parts_.context.TimeFor(call) / 2 - waited, waited / 10);
+  parts_.context.Read(wait, OnLoop(handle_, std::move(decide)));
 }
 
 void AuthService::VerifyPassword(const Call& call, pb::AuthenticateRequest request, bool has_quorum,

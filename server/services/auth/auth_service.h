@@ -57,6 +57,9 @@ class AuthService {
   using LoggedIn = Done<etcdserverpb::AuthenticateResponse>;
 
   void Authenticate(const Call& call, etcdserverpb::AuthenticateRequest request, LoggedIn done);
+  bool MustCatchUp(std::string_view user) const;
+  void AwaitCurrentUsers(const Call& call, etcdserverpb::AuthenticateRequest request,
+                         LoggedIn done);
   void VerifyPassword(const Call& call, etcdserverpb::AuthenticateRequest request, bool has_quorum,
                       LoggedIn done);
   void IssueToken(const Principal& principal, bool has_quorum, LoggedIn done);

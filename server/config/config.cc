@@ -303,6 +303,8 @@ absl::Status FillDefaults(const ConfigSources& sources, Config& config) {
     config.advertise_client_urls =
         DeriveUrls(sources, "--advertise-client-urls", config.listen_client_urls, config);
   }
+  for (const Url& url : config.advertise_client_urls)
+    config.services.http.own_hosts.push_back(url.host);
   if (config.initial_advertise_peer_urls.empty()) {
     config.initial_advertise_peer_urls = DerivePeerUrls(sources, listens_by_default, config);
   }

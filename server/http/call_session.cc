@@ -8,6 +8,7 @@
 #include "base/check.h"
 #include "base/status.h"
 #include "base/text.h"
+#include "base/x509/names.h"
 #include "server/http/loop.h"
 #include "server/http/plain_http.h"
 
@@ -145,9 +146,10 @@ bool CallSession::IsOriginAllowed(const HttpCall& call) const {
   // Requests for scripts have an origin too. Without them, the console cannot show the refusal.
   if (call.verb_ == HttpCall::Verb::kGet && ParseTarget(plain.target).path.ends_with(".js"))
     return true;
-  // An attacker can point the name of a page at 127.0.0.1 (DNS rebinding).
-  return same_host && (tls != nullptr || !call.call_.local || call.host_listed_ ||
-                       IsHostAllowed({"localhost", "127.0.0.1", "::1"}, authority_));
+  // An attacker can point the name of a page at this member (DNS rebinding).
+  return same_host &&
+         (tls != nullptr || call.host_listed_ || IsHostAllowed(options.own_hosts, authority_) ||
+          tls::IsAddress(std::string(HostOfAuthority(authority_))));
 }
 
 // Checks the headers of a non-gRPC request, and looks up its JSON method. If there is none, Route

@@ -131,10 +131,13 @@ HttpRequest ParseTarget(std::string_view target) {
   return request;
 }
 
-bool IsHostAllowed(const std::vector<std::string>& allowed, std::string_view authority) {
-  const std::string_view host = authority.starts_with('[')
-                                    ? authority.substr(1, authority.find(']') - 1)
+std::string_view HostOfAuthority(std::string_view authority) {
+  return authority.starts_with('[') ? authority.substr(1, authority.find(']') - 1)
                                     : authority.substr(0, authority.find(':'));
+}
+
+bool IsHostAllowed(const std::vector<std::string>& allowed, std::string_view authority) {
+  const std::string_view host = HostOfAuthority(authority);
   return std::ranges::any_of(allowed, [host](const std::string& name) {
     return absl::EqualsIgnoreCase(name, {host.data(), host.size()});
   });

@@ -64,6 +64,7 @@ struct PlainHttp {
 HttpRequest ParseTarget(std::string_view target);
 // Whether `allowed` has the host of `authority`, which may end with a port.
 bool IsHostAllowed(const std::vector<std::string>& allowed, std::string_view authority);
-std::string QuoteJson(std::string_view text);  // Replaces bytes that are not UTF-8.
+std::string_view HostOfAuthority(std::string_view authority);  // Without the port and brackets.
+std::string QuoteJson(std::string_view text);                  // Replaces bytes that are not UTF-8.
 
 }  // namespace kv::api

@@ -72,12 +72,14 @@ struct HttpOptions {
   // How long a route's handler may take to respond. Then the client gets status 503.
   absl::Duration handler_timeout = absl::Minutes(1);
 
-  // The next five options apply to requests that are not gRPC.
+  // The next six options apply to requests that are not gRPC.
   bool reuse_connections = false;  // An HTTP/1 connection stays open after a response.
   std::vector<std::string> allowed_origins = {};  // The origins for CORS. "*" allows all.
   std::vector<std::string> allowed_hosts = {};    // If set, the valid Host headers without TLS.
   bool checks_origin = false;  // If false, only requests with a client certificate are checked.
   bool serves_pages = false;   // Pages from this server need not be in `allowed_origins`.
+  // Without TLS, such a page must use one of these names, an allowed host, or an IP address.
+  std::vector<std::string> own_hosts = {"localhost"};
 
   size_t message_bytes_max = size_t{2} << 20;  // The size limit of a received message.
   size_t message_fields_max = 20'000;          // Parsing this many fields takes up to 10 ms.

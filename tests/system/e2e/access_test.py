@@ -2,14 +2,19 @@
 
 import re
 import shlex
+import subprocess
 
 import pytest
 from google.protobuf.message import Message
 
+from kvdtest.certificates import Authority
 from kvdtest.cluster import await_condition
+from kvdtest.faults import DiskFaults
 from kvdtest.grpc_client import field
 from kvdtest.json_client import JsonClient, b64
-from kvdtest.users import DENIED, READ, READWRITE, Client
+from kvdtest.protos import etcd
+from kvdtest.releases import await_raised
+from kvdtest.users import DENIED, READ, READWRITE, Client, ask_again
 
 AS_ROOT = "--user=root:root-password"
 
@@ -139,6 +144,111 @@ def test_a_foreign_web_page_deletes_nothing(new_cluster, cors):
             response = page.ask("/v3/kv/deleterange", {"key": b64("k")}, headers=headers)
             assert (response.status, b"--cors" in response.read()) == ((200, False) if allowed else (403, True))
         assert Client(member).do("KV/Range", key="k").count == (0 if allowed else 1)
+
+
+@pytest.mark.namespaces
+@pytest.mark.needs("ip")
+def test_a_rebound_name_is_refused_on_every_address(new_cluster):
+    """Docker's proxy connects from an address that is not the loopback address."""
+    subprocess.run("ip link set lo up && ip address add 192.0.2.1/32 dev lo", shell=True, check=True)
+    cluster = new_cluster(1)
+    member = cluster.members[0]
+    port = member.client_port
+    member.start(f"--listen-client-urls=http://0.0.0.0:{port}", f"--advertise-client-urls=http://db1.example:{port}")
+    cluster.await_healthy()
+    expected = dict.fromkeys(["evil.example", "192.0.2.1.evil.example", "localhost.evil.example"], 403)
+    expected |= dict.fromkeys(["localhost", "127.0.0.1", "192.0.2.1", "[fd00::1]", "db1.example"], 200)
+    for host, status in expected.items():
+        with JsonClient(f"192.0.2.1:{port}") as page:
+            headers = {"Origin": f"http://{host}:{port}", "Host": f"{host}:{port}"}
+            assert page.ask("/v3/kv/deleterange", {"key": b64("k")}, headers=headers).status == status, host
+
+
+def test_no_page_of_leases_tells_a_hidden_id(root):
+    root.add_user("ann")
+    ann = root.login("ann")
+    for lease in range(1, 121):
+        (ann if lease % 2 else root).do("Lease/LeaseGrant", ID=lease, TTL=1000)
+    first = ann.do("/kvd.v1.Browse/Leases")
+    second = ann.do("/kvd.v1.Browse/Leases", **{"from": first.next})
+    assert [lease.id for lease in [*first.leases, *second.leases]] == list(range(1, 121, 2))
+    assert first.next == second.leases[0].id and not second.HasField("next")
+
+
+def test_an_observer_sees_no_lease_in_the_key_of_a_lock(new_cluster):
+    cluster = new_cluster(1, ["--bcrypt-cost=4", "--warning-unary-request-duration=1us"]).start()
+    root = Client(cluster.members[0]).enable()
+    cluster.kvctl(AS_ROOT, "user", "add", "oncall:oncall-password", "--observe")
+    lease = b"694d7f0a1b2c3d4e"
+
+    def report_for(client):
+        root.do("KV/Put", key=b"jobs/%s/state" % lease)
+        root.do("KV/Put", key=b"lock/" + lease)
+        return client.do("/kvd.v1.Admin/Activity").SerializeToString()
+
+    await_condition("the key in root's report", lambda: b"jobs/%s/" % lease in report_for(root))
+    report = report_for(root.login("oncall"))
+    assert b"jobs/*/" in report and lease not in report
+
+
+def cluster_with_certificates(new_cluster):
+    """Returns three members that accept passwords without TLS, their disks, root, and the user ann with TLS."""
+    # After an election, a follower would need its disk. So a busy machine must not cause one.
+    cluster = new_cluster(3, ["--bcrypt-cost=4", "--election-timeout=3000"])
+    ca = Authority(cluster.folder / "ca")
+    server = ca.issue("server")
+    cluster.flags += [f"--cert-file={server.cert}", f"--key-file={server.key}"]
+    cluster.flags += ["--client-cert-auth", f"--trusted-ca-file={ca.cert}"]
+    disks = {member: DiskFaults(member) for member in cluster.members}
+    for member, disk in disks.items():
+        member.start(f"--listen-client-urls=http://{member.endpoint},https://{member.endpoint}", prefix=disk.prefix)
+    await_raised(cluster)
+    root = Client(cluster.leader()).enable()
+    root.add_user("ann", (READ, "k"))
+    return cluster, disks, root, Client(root.member, tls=ca.context(ca.issue("ann")))
+
+
+def test_the_certificate_of_a_deleted_user_changes_no_lease(new_cluster):
+    _, _, root, ann = cluster_with_certificates(new_cluster)
+    root.do("Lease/LeaseGrant", ID=7, TTL=1000)
+    renewal = etcd.LeaseKeepAliveRequest(ID=7)
+    with ann.open("Lease/LeaseKeepAlive", renewal, close=False) as stream:
+        assert stream.read_answer().TTL == 1000
+        root.do("Auth/UserDelete", name="ann")
+        assert ask_again(stream, renewal) == DENIED
+    for method, lease in ("LeaseGrant", 8), ("LeaseRevoke", 7), ("LeaseKeepAlive", 7):
+        assert ann.ask(f"Lease/{method}", ID=lease) == DENIED
+    before = root.do("Maintenance/Status").raftIndex
+    for _ in range(10):  # The member also appends a few entries of its own.
+        assert ann.ask("/v3lockpb.Lock/Lock", name="k") == DENIED
+    assert root.do("Maintenance/Status").raftIndex < before + 10
+    # These are the calls of `etcdctl endpoint health` and `endpoint status`.
+    assert ann.ask("KV/Range", key="health") == DENIED
+    ann.do("Maintenance/Alarm")
+    ann.do("Maintenance/Status")
+
+
+def test_a_deleted_user_gets_nothing_from_a_follower_whose_disk_hangs(new_cluster):
+    cluster, disks, root, ann = cluster_with_certificates(new_cluster)
+    slow = next(member for member in cluster.members if member is not root.member)
+    Client(slow).login("ann").do("KV/Range", key="k")
+    disks[slow].begin("hang")
+    root.add_user("bob")
+    root.do("Auth/UserDelete", name="bob")  # The follower waits for its disk from here on.
+    root.do("Auth/UserDelete", name="ann")
+    with ann.at(slow).open("Lease/LeaseGrant", {"TTL": 1000}):
+        assert "cannot catch up" in str(Client(slow).ask("Auth/Authenticate", name="ann", password="ann-password"))
+    assert not root.do("Lease/LeaseLeases").leases
+    Client(slow).login("root").do("Maintenance/Status")
+
+
+def test_a_user_logs_in_right_after_the_quorum_is_lost(new_cluster):
+    cluster = new_cluster(3, ["--bcrypt-cost=4"]).start()
+    leader = cluster.leader()
+    Client(leader).enable().add_user("ann", (READ, "k"))
+    for member in set(cluster.members) - {leader}:
+        member.kill()
+    cluster.kvctl("--user=ann:ann-password", "get", "k", "--consistency=s", endpoints=leader.endpoint)
 
 
 def test_a_caller_without_a_login_learns_no_name(root):

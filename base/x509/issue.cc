@@ -4,6 +4,8 @@
 #include <openssl/pem.h>
 #include <openssl/x509v3.h>
 
+#include <algorithm>
+
 #include "base/status.h"
 #include "base/x509/names.h"
 
@@ -91,6 +93,42 @@ absl::StatusOr<PemPair> IssueCertificate(const CertificateRequest& request, cons
           1;
   if (!made) return absl::UnknownError("OpenSSL cannot make a certificate: " + TakeError());
   return PemPair{TakeText(pem.get()), TakeText(key_pem.get())};
+}
+
+absl::StatusOr<std::string> AddRevocations(const File& old, const Chain& revoked,
+                                           const Signer& signer, const Chain& cas) {
+  std::vector<Owned<X509_CRL>> lists;
+  if (!old.path.empty()) {
+    ASSIGN_OR_RETURN(lists, ParseRevocationLists(old));
+  }
+  const X509_NAME* const issuer = X509_get_subject_name(signer.certificate.get());
+  const auto is_from = [](const Owned<X509_CRL>& each, const Owned<X509>& ca) {
+    return X509_NAME_cmp(X509_CRL_get_issuer(each.get()), X509_get_subject_name(ca.get())) == 0;
+  };
+  std::erase_if(lists, [&](const auto& each) {
+    return std::ranges::none_of(cas, [&](const auto& ca) { return is_from(each, ca); });
+  });
+  const auto own = std::ranges::find_if(
+      lists, [&](const auto& each) { return is_from(each, signer.certificate); });
+  X509_CRL* const list = (own != lists.end() ? *own : lists.emplace_back(X509_CRL_new())).get();
+  const std::unique_ptr<ASN1_TIME, decltype(&ASN1_TIME_free)> now(X509_gmtime_adj(nullptr, 0),
+                                                                  ASN1_TIME_free);
+  bool made = X509_CRL_set_issuer_name(list, issuer) == 1 &&
+              X509_CRL_set1_lastUpdate(list, now.get()) == 1 &&
+              X509_CRL_set1_nextUpdate(list, X509_get0_notAfter(signer.certificate.get())) == 1;
+  for (const Owned<X509>& certificate : revoked) {
+    X509_REVOKED* entry = nullptr;
+    if (!made || X509_CRL_get0_by_cert(list, &entry, certificate.get()) == 1) continue;
+    entry = X509_REVOKED_new();
+    made = X509_CRL_add0_revoked(list, entry) == 1 &&
+           X509_REVOKED_set_serialNumber(entry, X509_get_serialNumber(certificate.get())) == 1 &&
+           X509_REVOKED_set_revocationDate(entry, now.get()) == 1;
+  }
+  made = made && X509_CRL_sign(list, signer.key.get(), EVP_sha256()) > 0;
+  const Owned<BIO> pem(BIO_new(BIO_s_mem()));
+  for (const auto& each : lists) made = made && PEM_write_bio_X509_CRL(pem.get(), each.get()) == 1;
+  if (!made) return absl::UnknownError("OpenSSL cannot make a revocation list: " + TakeError());
+  return TakeText(pem.get());
 }
 
 }  // namespace kv::tls

@@ -39,4 +39,10 @@ struct PemPair {
 // If `signer` is null, the new key signs its own certificate.
 absl::StatusOr<PemPair> IssueCertificate(const CertificateRequest& request, const Signer* signer);
 
+// Returns the revocation lists of `old` as PEM, with the `revoked` certificates added to the list
+// of `signer`, which must have issued them. That list expires with its CA. Lists of other issuers
+// than `cas` are dropped. `old` may have no path.
+absl::StatusOr<std::string> AddRevocations(const File& old, const Chain& revoked,
+                                           const Signer& signer, const Chain& cas);
+
 }  // namespace kv::tls

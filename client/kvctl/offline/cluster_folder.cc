@@ -2,6 +2,7 @@
 
 #include <openssl/x509v3.h>
 #include <sys/stat.h>
+#include <unistd.h>
 
 #include <algorithm>
 #include <cerrno>
@@ -51,7 +52,8 @@ absl::Status ClusterFolder::Write(const std::string& file, std::string_view cont
   umask(mask);
   RETURN_IF_ERROR(AsGeneralError(written));
   // The package's kvd.yaml has the group root, and keeps it when a copy overwrites the file.
-  const bool is_public = file.ends_with(".crt") || file.ends_with("/kvd.yaml");
+  const bool is_public =
+      file.ends_with(".crt") || file.ends_with(".crl") || file.ends_with("/kvd.yaml");
   if (!is_public && !file.starts_with("hosts/")) return absl::OkStatus();
   const auto set_mode = [&](const char* name) { return chmod(name, is_public ? 0644 : 0640); };
   if (OwnedPath(Path(file)).Call(set_mode) == 0) return absl::OkStatus();
@@ -119,10 +121,68 @@ absl::StatusOr<std::string> ClusterFolder::Issue(const CertificateHolder& holder
                      UtcDay(ca_expires), kReplaceCa));
   }
   ASSIGN_OR_RETURN(const tls::PemPair pair, tls::IssueCertificate(request, &ca));
+  // The old certificate stays valid, and release 0.2.0 did not record it.
+  if (!holder.is_host) RETURN_IF_ERROR(RecordIssued(holder).status());
   RETURN_IF_ERROR(Write(holder.Directory() + "/ca.crt", trusted.content));
   RETURN_IF_ERROR(Write(holder.Stem() + ".key", pair.key));
   RETURN_IF_ERROR(Write(holder.Stem() + ".crt", pair.certificate));
+  if (!holder.is_host) RETURN_IF_ERROR(RecordIssued(holder).status());
   return UtcDay(request.expires);
+}
+
+absl::StatusOr<tls::File> ClusterFolder::RecordIssued(const CertificateHolder& client) const {
+  const std::string all = "issued/" + client.name + ".crt", newest = client.Stem() + ".crt";
+  ASSIGN_OR_RETURN(tls::File issued, tls::ReadKeyFile(Has(all) ? Path(all) : ""));
+  ASSIGN_OR_RETURN(const tls::File current, tls::ReadKeyFile(Has(newest) ? Path(newest) : ""));
+  issued.path = Path(all);
+  if (issued.content.find(current.content) != std::string::npos) return issued;
+  RETURN_IF_ERROR(Write(all, issued.content += current.content));
+  return issued;
+}
+
+absl::StatusOr<tls::File> ClusterFolder::ReadRevocations() const {
+  // If the list is missing, the copy of a host keeps the earlier revocations.
+  std::string file = "ca.crl";
+  for (const CertificateHolder& holder : Holders()) {
+    if (!Has(file)) file = holder.Directory() + "/ca.crl";
+  }
+  return tls::ReadKeyFile(Has(file) ? Path(file) : "");
+}
+
+absl::StatusOr<size_t> ClusterFolder::Revoke(const CertificateHolder& client) const {
+  ASSIGN_OR_RETURN(const tls::File issued, RecordIssued(client));
+  if (issued.content.empty()) {
+    return FailedPrecondition("{} has no client certificate for {}; check the name and --dir",
+                              path_, client.name);
+  }
+  ASSIGN_OR_RETURN(tls::Chain revoked, tls::ParseCertificates(issued));
+  ASSIGN_OR_RETURN(const tls::File trusted, tls::ReadKeyFile(Path("ca.crt")));
+  ASSIGN_OR_RETURN(const tls::Signer ca, LoadCa(trusted));
+  ASSIGN_OR_RETURN(const tls::Chain cas, tls::ParseCertificates(trusted));
+  bool incomplete = false;
+  std::erase_if(revoked, [&](const tls::Owned<X509>& certificate) {
+    const auto has_issued = [&certificate](const tls::Owned<X509>& issuer) {
+      return X509_check_issued(issuer.get(), certificate.get()) == X509_V_OK;
+    };
+    if (has_issued(ca.certificate)) return false;
+    incomplete = incomplete || std::ranges::any_of(cas, has_issued);
+    return true;
+  });
+  ASSIGN_OR_RETURN(const tls::File old, ReadRevocations());
+  ASSIGN_OR_RETURN(const std::string lists, tls::AddRevocations(old, revoked, ca, cas));
+  RETURN_IF_ERROR(Write("ca.crl", lists));
+  for (const CertificateHolder& holder : Holders()) {
+    if (holder.is_host) RETURN_IF_ERROR(Write(holder.Directory() + "/ca.crl", lists));
+  }
+  const std::string path = Path(client.Stem() + ".crt");
+  if (Has(client.Stem() + ".crt") &&
+      OwnedPath(path).Call([](const char* name) { return unlink(name); }) != 0)
+    return FailedPrecondition("cannot delete {}: {}", path, std::strerror(errno));
+  if (!incomplete) return revoked.size();
+  return FailedPrecondition(
+      "a certificate of {} stays valid, because it is from the old CA in ca.crt; copy {} to each "
+      "host, and remove the old CA; {}",
+      client.name, Path("ca.crl"), kReplaceCa);
 }
 
 }  // namespace kv::kvctl

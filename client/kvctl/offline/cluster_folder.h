@@ -39,8 +39,14 @@ class ClusterFolder {
   // is never after that of the CA. It has the names of the old certificate, and `hosts`.
   absl::StatusOr<std::string> Issue(const CertificateHolder& holder, std::vector<std::string> hosts,
                                     int64_t days) const;
+  // Adds all certificates that the client ever got to ca.crl, here and in the folder of each host.
+  // Then deletes the client's certificate, so that a renewal skips it. Returns their number.
+  absl::StatusOr<size_t> Revoke(const CertificateHolder& client) const;
 
  private:
+  // Adds the client's current certificate, if any, to its file in issued/. Returns that file.
+  absl::StatusOr<tls::File> RecordIssued(const CertificateHolder& client) const;
+  absl::StatusOr<tls::File> ReadRevocations() const;  // The file has no path if there is none.
   absl::StatusOr<tls::Signer> LoadCa(const tls::File& certificate) const;
 
   std::string path_;

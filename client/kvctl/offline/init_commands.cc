@@ -1,4 +1,4 @@
-// The commands `kvctl init` and `kvctl cert ca|host|client|renew`.
+// The commands `kvctl init` and `kvctl cert ca|host|client|renew|revoke`.
 #include <fmt/ranges.h>
 #include <yaml-cpp/yaml.h>
 
@@ -289,17 +289,36 @@ Outcome IssueHostCertificate(const Arguments& arguments) {
   return kOk;
 }
 
-Outcome IssueClientCertificate(const Arguments& arguments) {
-  ASSIGN_OR_RETURN(const ClusterFolder folder, FolderFrom(arguments));
+absl::StatusOr<CertificateHolder> ClientFrom(const Arguments& arguments) {
   const std::string user = arguments.rest.size() == 1 ? arguments.rest[0] : "";
   if (user.empty() || user.size() > tls::CertificateRequest::kNameBytesMax || user[0] == '.' ||
       user.find('/') != user.npos || PrintableName(user) != user) {
     return InvalidArgument(
-        "cert client needs one user name: 1 to {} printable bytes, without a slash or a leading "
-        "dot",
-        tls::CertificateRequest::kNameBytesMax);
+        "{} needs one user name: 1 to {} printable bytes, without a slash or a leading dot",
+        arguments.path, tls::CertificateRequest::kNameBytesMax);
   }
-  const CertificateHolder holder{.name = user, .is_host = false};
+  return CertificateHolder{.name = user, .is_host = false};
+}
+
+Outcome RevokeCertificates(const Arguments& arguments) {
+  if (arguments.dir.empty()) return InvalidArgument("--dir must name a folder");
+  const ClusterFolder folder(arguments.dir);
+  ASSIGN_OR_RETURN(const CertificateHolder holder, ClientFrom(arguments));
+  ASSIGN_OR_RETURN(const size_t count, folder.Revoke(holder));
+  PrintResult(arguments,
+              fmt::format("{} now lists {} certificate{} of {}.\n"
+                          "A member accepts them until it has this file. Copy it to each host.\n"
+                          "If the hosts' kvd.yaml lacks this line, add it, and restart one member "
+                          "after the other:\n"
+                          "  client-crl-file: /etc/kvd/ca.crl\n",
+                          folder.Path("ca.crl"), count, count == 1 ? "" : "s", holder.name),
+              {{"list", folder.Path("ca.crl")}, {"revoked", static_cast<int64_t>(count)}});
+  return kOk;
+}
+
+Outcome IssueClientCertificate(const Arguments& arguments) {
+  ASSIGN_OR_RETURN(const ClusterFolder folder, FolderFrom(arguments));
+  ASSIGN_OR_RETURN(const CertificateHolder holder, ClientFrom(arguments));
   ASSIGN_OR_RETURN(const std::string expires, folder.Issue(holder, {}, arguments.days));
   PrintIssued(arguments, folder.Path(holder.Stem()), expires);
   return kOk;
@@ -339,7 +358,7 @@ std::vector<Command> InitCommands() {
   Command cert{
       .name = "cert",
       .group = "Cluster",
-      .summary = "Issues and renews certificates for hosts and clients",
+      .summary = "Issues, renews and revokes certificates",
       .text =
           "These commands only write files into the folder of `kvctl init`. Clients trust\n"
           "its CA, so they need no change when a host gets a new certificate.",
@@ -367,7 +386,15 @@ std::vector<Command> InitCommands() {
                    "  kvctl cert renew\n"
                    "  scp -p kvd-cluster/hosts/host1/server.* root@host1:/etc/kvd/",
            .flags = {dir, days},
-           .run = RenewCertificates}}};
+           .run = RenewCertificates},
+          {.name = "revoke",
+           .summary = "Revokes all certificates of a client",
+           .arguments = "<user>",
+           .text =
+               "Writes ca.crl for the members' setting client-crl-file. The user and its password\n"
+               "stay. `kvctl cert client` issues a new certificate.",
+           .flags = {dir},
+           .run = RevokeCertificates}}};
   for (Command& child : cert.children) child.offline = true;
   return {
       {.name = "init",

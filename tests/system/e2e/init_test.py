@@ -131,6 +131,33 @@ def test_the_page_replaces_the_ca_and_sets_up_client_certificates(new_cluster):
     assert "certificate" in run(f"kvctl --context= {flags(FOLDER / 'hosts/root/server')} get k", False)
 
 
+def test_the_page_revokes_all_certificates_of_a_user_and_no_other(new_cluster):
+    def get_with(copy, succeeds=None):
+        flags = f"--cacert kvd-cluster/ca.crt --cert {copy}/client.crt --key {copy}/client.key"
+        return run(f"kvctl --context= --endpoints {address}:2379 {flags} get shop/k", succeeds)
+
+    (address,) = addresses(1)
+    run(f"kvctl init {address} {IN_PLACE}")
+    host = Host(new_cluster(0), address)
+    await_voters(1)
+    issue, settings = blocks("docs/secure.md", "Client certificates")
+    run(issue + "cp -r kvd-cluster/clients older; kvctl cert renew; cp -r kvd-cluster/clients newer")
+    revoke, setting = blocks("docs/secure.md", "Revoke a certificate")
+    assert setting in run(revoke)
+    assert "verify OK" in run("openssl crl -noout -in kvd-cluster/ca.crl -CAfile kvd-cluster/ca.crt")
+    host.stop()
+    run(f"echo '{(settings + setting).replace('/etc/kvd/', '')}' >> {host.files}/kvd.yaml")
+    host.start()
+    await_voters(1)  # The context has the new certificate of root.
+    get_with("newer/cart", succeeds=True)
+
+    assert "lists 2 certificates of cart" in run("rm kvd-cluster/ca.crl; kvctl cert revoke cart")
+    for copy in "older/cart", "newer/cart", "older/root", "newer/root":
+        await_condition(f"the refusal of {copy}", lambda: "was revoked" in get_with(copy))
+    assert "cart" not in run("kvctl cert renew")
+    assert "stays valid" in run(blocks("docs/secure.md", "Replace the CA")[0] + "kvctl cert revoke root", False)
+
+
 @pytest.mark.parametrize("umask", ["000", "077"])
 def test_the_files_fit_the_package_and_only_the_operator_has_the_key_of_the_ca(umask):
     printed = run(f"umask {umask}; kvctl init Host1,10.0.0.2 fd00::3")
@@ -186,6 +213,8 @@ def test_a_refused_command_changes_no_file():
         "cert host 10.0.0.256": "must be the name",
         "cert client ../b": "without a slash",
         f"cert client {'x' * 65}": "1 to 64",
+        "cert revoke a": "no client certificate for a",
+        "cert revoke ../b": "without a slash",
         "cert ca": "already has a CA",
         "cert renew a b": "no certificate for b",
         "cert renew --days 0": "between 1 and",

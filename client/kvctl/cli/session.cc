@@ -229,7 +229,7 @@ const std::vector<Flag>& GlobalFlags() {
       {"insecure-credentials", &Options::insecure_credentials,
        "send passwords and tokens also to URLs without TLS that are not in --endpoints"},
       {"max-request-bytes", &Options::max_request_bytes,
-       "maximum size of a request in bytes (0: 2 MiB)"},
+       "maximum size of a request in bytes (0: no limit, but 2 MiB as etcdctl)"},
       {"max-recv-bytes", &Options::max_recv_bytes,
        "maximum size of a response in bytes (0: no limit)"},
       {"debug", &Options::debug, "log connection details to stderr"},
@@ -424,6 +424,7 @@ absl::StatusOr<Session> Session::Open(Arguments arguments, bool sends_password) 
     return absl::UnavailableError("no endpoint is given; set --endpoints");
   }
   RETURN_IF_ERROR(client::RpcClient::Check(options));
+  if (!CalledAsEtcd()) options.send_bytes_max = INT32_MAX;  // The server has the limit.
   ASSIGN_OR_RETURN(options.send_bytes_max, ByteLimit(arguments.max_request_bytes,
                                                      "max-request-bytes", options.send_bytes_max));
   ASSIGN_OR_RETURN(options.receive_bytes_max,

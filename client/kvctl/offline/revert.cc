@@ -25,6 +25,7 @@
 #include "client/kvctl/remote/pages.h"
 #include "client/kvctl/remote/store_queries.h"
 #include "proto/error_texts.h"
+#include "proto/etcd/errors.h"
 
 namespace kv::kvctl {
 namespace {
@@ -231,7 +232,7 @@ class Revert {
       text += fmt::format(", and left {} alone", CountOfKeys(done_.left_alone()));
     PrintResult(arguments_, text + ".\n", done_.Fields());
     if (done_.written() > 0) PrintUndo(session_, arguments_, latest_);
-    if (status.ok()) return done_.left_alone() == 0 ? kOk : kError;
+    if (status.ok()) return done_.left_alone() == 0 && !raced_ ? kOk : kError;
     return Fail(kError,
                 fmt::format("{}; the revert is incomplete.{}", Text(status), CompactionWarning()));
   }
@@ -346,6 +347,8 @@ class Revert {
     const absl::Status& status = answer.status;
     do {
       answer = session_.Call(client::kTxn, request);
+      if (writes.size() == 1 && writes[0].action != kDelete && IsTooLarge(status))
+        answer = PutWithoutGuard(writes[0]);
       if (IsOverRate(status)) absl::SleepFor(kOverRatePause);
     } while (IsOverRate(status) && writes.size() == 1 && !Interrupted());
     // If the batch exceeds a limit or a lease has just expired, retry each half separately.
@@ -378,6 +381,35 @@ class Revert {
     return absl::OkStatus();
   }
 
+  static bool IsTooLarge(const absl::Status& status) {
+    return Message(status) == api::Error::kRequestTooLarge.text;
+  }
+
+  // A value of the largest size leaves no room for a comparison. So this compares before the put,
+  // and afterwards looks for a change in between. It answers as the transaction would.
+  client::Answer<pb::TxnResponse> PutWithoutGuard(const GuardedWrite& write) {
+    pb::TxnRequest check;
+    *check.add_success()->mutable_request_txn()->mutable_compare() = write.txn.compare();
+    client::Answer<pb::TxnResponse> checked = session_.Call(client::kTxn, check);
+    const auto& results = checked.response.responses();
+    if (results.empty() || !results[0].response_txn().succeeded()) return checked;
+    const auto put = session_.Call(client::kPut, write.txn.success(0).request_put());
+    if (!put.ok()) return {.status = put.status, .outcome = put.outcome, .endpoint = put.endpoint};
+    pb::RangeRequest before = client::RequestFor({write.key()});
+    before.set_revision(put.response.header().revision() - 1);
+    before.set_keys_only(true);
+    const auto read = session_.Call(client::kRange, before);
+    const int64_t replaced = read.response.kvs().empty() ? 0 : read.response.kvs(0).mod_revision();
+    if (!read.ok() || replaced != write.txn.compare(0).mod_revision()) {
+      raced_ = true;
+      Warn(
+          fmt::format("another client may have changed {} just before it was reverted; see its "
+                      "revision {}",
+                      GoQuoted(write.key()), before.revision()));
+    }
+    return checked;
+  }
+
   void LeaveAlone(const GuardedWrite& write, Action action, std::string_view why) {
     ++done_[action];
     Warn(fmt::format("left {} alone, because {}", GoQuoted(write.key()), why));
@@ -393,6 +425,7 @@ class Revert {
   std::map<int64_t, bool> leases_ = {{0, true}};  // Whether each lease exists. 0 is "no lease".
   Tally planned_;
   Tally done_;
+  bool raced_ = false;  // A put may have overwritten the change of another client.
   std::vector<GuardedWrite> waiting_;
   size_t waiting_bytes_ = 0;
 };

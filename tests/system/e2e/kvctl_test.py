@@ -27,6 +27,7 @@ from kvdtest.json_client import b64
 from kvdtest.printed import transcript
 from kvdtest.programs import require_program
 from kvdtest.terminal import Terminal
+from kvdtest.users import Client
 
 OBJECTS = ROOT / "tests/kvdtest/kubernetes-objects.jsonl.gz"
 
@@ -800,3 +801,18 @@ def test_move_leader_passes_over_an_endpoint_that_is_down(cluster):
     down.kill()
     cluster.kvctl("move-leader", target.name, endpoints=f"{down.endpoint},{leader.endpoint},{target.endpoint}")
     assert cluster.leader() is target
+
+
+def test_revert_and_import_write_the_largest_value_that_the_server_allows(new_cluster):
+    limit = 3_000_000
+    cluster = new_cluster(1, [f"--max-request-bytes={limit}"]).start()
+    client = Client(cluster.members[0])
+    sizes = range(limit, 0, -8)
+    size = next(size for size in sizes if not isinstance(client.ask("KV/Put", key="k1", value="v" * size), str))
+    revision = client.do("KV/Put", key="k2", value="v").header.revision
+    exported = cluster.folder / "keys.jsonl"
+    exported.write_text(cluster.kvctl("export").stdout)
+    for command in ["revert", "k", "--prefix", f"--rev={revision}"], ["import", str(exported)]:
+        cluster.kvctl("del", "k", "--prefix")
+        assert "Warning" not in cluster.kvctl(*command).stderr
+        assert list(map(len, cluster.kvctl("get", "k", "--prefix", "--print-value-only").stdout.split())) == [size, 1]

@@ -118,4 +118,9 @@ std::string VariableOf(std::string_view prefix, std::string_view flag) {
   return name;
 }
 
+std::string WithoutLineEnd(std::string text) {
+  text.erase(text.find_last_not_of("\r\n") + 1);
+  return text;
+}
+
 }  // namespace kv

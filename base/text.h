@@ -62,4 +62,7 @@ Variables ProcessVariables();
 // The variable for a flag: KVD_DATA_DIR for the flag data-dir and the prefix KVD.
 std::string VariableOf(std::string_view prefix, std::string_view flag);
 
+// Removes the line break that editors and `echo` put after a password.
+std::string WithoutLineEnd(std::string text);
+
 }  // namespace kv

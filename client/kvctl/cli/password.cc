@@ -9,6 +9,7 @@
 #include <cstdio>
 #include <map>
 
+#include "base/text.h"
 #include "client/kvctl/cli/terminal.h"
 
 namespace kv::kvctl {
@@ -105,11 +106,6 @@ absl::StatusOr<std::string> RunPasswordCommand(const std::string& command) {
   if (!failed && !password.empty()) return password;
   return absl::UnknownError(std::string("the --password-command ") +
                             (failed ? "has failed: " : "has printed no password: ") + command);
-}
-
-std::string WithoutLineEnd(std::string text) {
-  text.erase(text.find_last_not_of("\r\n") + 1);
-  return text;
 }
 
 }  // namespace kv::kvctl

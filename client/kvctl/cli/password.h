@@ -14,9 +14,6 @@ void DisableCoreFiles();
 // Prompts on the terminal, without echo. Returns nullopt if there is no terminal.
 std::optional<std::string> AskPassword(const std::string& prompt);
 
-// Removes the line break that editors and `echo` put after a password.
-std::string WithoutLineEnd(std::string text);
-
 // Runs a command with the shell, and returns the first line of its output.
 absl::StatusOr<std::string> RunPasswordCommand(const std::string& command);
 

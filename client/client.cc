@@ -33,6 +33,23 @@ pb::RequestOp OpToProto(const kvd::Op& op) {
   return request;
 }
 
+absl::Status AddLogin(const kvd::ClientOptions& options, Options& rpc) {
+  if (!options.token_file.empty()) {
+    ASSIGN_OR_RETURN(const std::string token, ReadWholeFile(options.token_file));
+    rpc.token = WithoutLineEnd(token);
+    rpc.token_file = options.token_file;
+    return rpc.token.empty() ? InvalidArgument("the file {} is empty", rpc.token_file)
+                             : absl::OkStatus();
+  }
+  rpc.user = options.user;
+  rpc.password = options.password;
+  if (options.password_file.empty()) return absl::OkStatus();
+  ASSIGN_OR_RETURN(const std::string password, ReadWholeFile(options.password_file));
+  rpc.password = WithoutLineEnd(password);
+  rpc.password_file = options.password_file;
+  return absl::OkStatus();
+}
+
 }  // namespace
 
 pb::TxnRequest ToProto(const kvd::Txn& txn) {
@@ -129,8 +146,10 @@ absl::StatusOr<Client> Client::Connect(const ClientOptions& options) {
   }
   kv::client::Options rpc;
   rpc.endpoints = options.endpoints;
-  rpc.user = options.user;
-  rpc.password = options.password;
+  RETURN_IF_ERROR(kv::client::AddLogin(options, rpc));
+  rpc.ca_file = options.ca_file;
+  rpc.cert_file = options.cert_file;
+  rpc.key_file = options.key_file;
   rpc.awaits_server = true;
   rpc.dial_timeout = std::min(options.timeout, absl::Seconds(30));  // The endpoints share it.
   rpc.send_bytes_max = INT_MAX;                                     // The server has the limit.
@@ -153,7 +172,8 @@ absl::StatusOr<Client> Client::FromEnvironment() {
                         .cert_file = variables["KVCTL_CERT"],
                         .key_file = variables["KVCTL_KEY"],
                         .user = variables["KVCTL_USER"],
-                        .password = variables["KVCTL_PASSWORD"]};
+                        .password = variables["KVCTL_PASSWORD"],
+                        .token_file = variables["KVCTL_TOKEN_FILE"]};
   if (std::string& list = variables["KVCTL_ENDPOINTS"]; !list.empty()) {
     std::erase(list, '"');  // As kvctl does.
     options.endpoints = kv::SplitAtCommas(list);
@@ -165,9 +185,8 @@ absl::StatusOr<Client> Client::FromEnvironment() {
   if (const size_t colon = options.user.find(':'); colon != std::string::npos) {
     options.password = options.user.substr(colon + 1);
     options.user.resize(colon);
-  } else if (const std::string& path = variables["KVCTL_PASSWORD_FILE"]; !path.empty()) {
-    ASSIGN_OR_RETURN(options.password, kv::ReadWholeFile(path));
-    options.password.erase(options.password.find_last_not_of("\r\n") + 1);
+  } else {
+    options.password_file = variables["KVCTL_PASSWORD_FILE"];
   }
   return Connect(options);
 }

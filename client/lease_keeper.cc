@@ -19,14 +19,8 @@ Answer<pb::LeaseKeepAliveResponse> RenewLease(RpcClient* client, int64_t id,
                                               const CallOptions& options) {
   pb::LeaseKeepAliveRequest request;
   request.set_id(id);
-  pb::LeaseKeepAliveResponse last;
-  auto answer = client->StreamAndWait(kLeaseKeepAlive, request, options,
-                                      [&last](pb::LeaseKeepAliveResponse response) {
-                                        last = std::move(response);
-                                        return absl::OkStatus();
-                                      });
-  answer.response = std::move(last);
-  return answer;
+  // A member that is cut off from the leader is silent for longer than a short lease lasts.
+  return client->HedgeAndWait(kLeaseKeepAlive, request, options);
 }
 
 LeaseKeeper::LeaseKeeper(RpcClient* client, int64_t id, Options options)
@@ -74,10 +68,9 @@ absl::Status LeaseKeeper::Keep(const std::stop_token& stop) {
 CallOptions LeaseKeeper::RenewalOptions() const {
   CallOptions call = options_.call;
   if (ttl_ == absl::ZeroDuration()) return call;
-  // Limit an attempt to TTL / 3, so that time is left to fail over to another endpoint.
+  // All endpoints get their turn within TTL / 3, so that time is left for a second round.
   const absl::Duration share = std::max(ttl_ / 3, kRenewPauseMin);
   call.timeout = std::min({call.timeout, share, std::max(left(), kRenewPauseMin)});
-  call.attempt_timeout = std::min(call.attempt_timeout, call.timeout);
   call.diagnose = false;  // A diagnosis would delay the report that the lease is lost.
   return call;
 }

@@ -23,6 +23,7 @@
 #include "base/status_tag.h"
 #include "base/text.h"
 #include "base/url.h"
+#include "base/x509/certificates.h"
 #include "base/x509/names.h"
 #include "client/tls_channel.h"
 #include "proto/etcd/errors.h"
@@ -40,6 +41,9 @@ constexpr auto kBackoffMax = std::chrono::milliseconds(500);
 constexpr auto kBeginMax = std::chrono::seconds(10);
 // How long Endpoint::WhyRefused caches its result.
 constexpr auto kAskAgain = std::chrono::seconds(10);
+// The least time between two reads of the files of TLS, and of the token's file.
+constexpr auto kRereadTls = std::chrono::milliseconds(100);
+constexpr auto kRereadToken = std::chrono::seconds(1);
 
 std::chrono::nanoseconds Clamp(absl::Duration duration) {
   return absl::ToChronoNanoseconds(
@@ -205,6 +209,7 @@ grpc::ChannelArguments Arguments(const Options& options) {
 
 // Looks up the host in /etc/hosts. Returns a gRPC target "ipv6:...", or "" if it is not listed.
 std::string TargetInHostsFile(const Url& url) {
+  if (url.is_unix()) return "";
   std::deque<std::string> addresses;
   for (const std::string& line : Split(ReadWholeFile("/etc/hosts").value_or(""), '\n')) {
     const std::vector<std::string> words =
@@ -226,12 +231,23 @@ std::string TargetInHostsFile(const Url& url) {
 // Resolves the host from /etc/hosts if possible, because DNS may be down when the store is down.
 // gRPC's resolvers do not help: the default one always waits for DNS, and in the native one a
 // hanging lookup delays all other lookups.
-std::shared_ptr<grpc::Channel> OpenChannel(const Options& options, const Target& target) {
+std::shared_ptr<grpc::Channel> OpenChannel(const Options& options, const Target& target,
+                                           const std::string& listed) {
   grpc::ChannelArguments arguments = Arguments(options);
-  const std::string listed = target.url.is_unix() ? "" : TargetInHostsFile(target.url);
   if (!listed.empty()) arguments.SetString(GRPC_ARG_DEFAULT_AUTHORITY, target.address);
   return grpc::CreateCustomChannel(listed.empty() ? target.address : listed,
                                    Credentials(options, target), arguments);
+}
+
+// Returns the content of a regular file, or `old` if it has none. A pipe can be read only once.
+std::string Reread(const std::string& path, const std::string& old) {
+  const std::string content = tls::ReadKeyFile(path).value_or(tls::File()).content;
+  return content.empty() ? old : content;
+}
+
+std::string RereadLine(const std::string& path, const std::string& old) {
+  const std::string line = WithoutLineEnd(Reread(path, ""));
+  return line.empty() ? old : line;
 }
 
 }  // namespace
@@ -284,11 +300,12 @@ Verdict Judge(Kind kind, Code code, std::string_view text) {
 
 class RpcClient::Endpoint {
  public:
-  Endpoint(std::string name, Target target, std::shared_ptr<grpc::Channel> channel)
+  Endpoint(std::string name, Target target, Options options)
       : name_(std::move(name)),
         target_(std::move(target)),
-        channel_(std::move(channel)),
-        stub_(channel_) {}
+        options_(std::move(options)),
+        listed_(TargetInHostsFile(target_.url)),
+        channel_(OpenChannel(options_, target_, listed_)) {}
 
   const std::string& name() const { return name_; }
   bool tls() const { return target_.tls; }
@@ -297,24 +314,62 @@ class RpcClient::Endpoint {
   bool worked() const { return worked_; }
   void SetWorked() { worked_ = true; }
   // Starts to connect if there is no connection.
-  bool Connected() { return channel_->GetState(true) == GRPC_CHANNEL_READY; }
-  grpc::GenericStub& stub() { return stub_; }
+  bool Connected() { return channel()->GetState(true) == GRPC_CHANNEL_READY; }
+  grpc::GenericStub stub() { return grpc::GenericStub(channel()); }
+  // Replaces a channel without a connection, if the files of TLS or /etc/hosts have changed.
+  void Refresh() {
+    std::lock_guard lock(channel_mutex_);
+    if (Clock::now() < reread_at_ || channel_->GetState(false) == GRPC_CHANNEL_READY) return;
+    reread_at_ = Clock::now() + kRereadTls;
+    Options now = options_;
+    now.ca_pem = Reread(now.ca_file, now.ca_pem);
+    now.cert_pem = Reread(now.cert_file, now.cert_pem);
+    now.key_pem = Reread(now.key_file, now.key_pem);
+    const bool renewed = (now.ca_pem != options_.ca_pem || now.cert_pem != options_.cert_pem) &&
+                         CheckTlsOptions(now).ok();
+    if (renewed) options_ = std::move(now);
+    const std::string before = std::exchange(listed_, TargetInHostsFile(target_.url));
+    if (!renewed && listed_ == before) return;
+    old_channels_.push_back(std::exchange(channel_, OpenChannel(options_, target_, listed_)));
+  }
+  void CloseOldChannels() {
+    std::vector<std::shared_ptr<grpc::Channel>> unused;  // They are closed after the unlock.
+    std::lock_guard lock(channel_mutex_);
+    for (auto& channel : old_channels_) {
+      if (channel.use_count() == 1) unused.push_back(std::exchange(channel, nullptr));
+    }
+    std::erase(old_channels_, nullptr);
+  }
   // Returns why the server refuses our TLS handshake. Blocks unless the result is cached.
-  std::optional<std::string> WhyRefused(const Options& options) {
+  std::optional<std::string> WhyRefused() {
     std::lock_guard lock(mutex_);
     if (Clock::now() >= ask_again_) {
-      refusal_ = AskWhyClientIsRefused(options, target_.url);
+      refusal_ = AskWhyClientIsRefused(options(), target_.url);
       ask_again_ = Clock::now() + kAskAgain;
     }
     return refusal_;
   }
 
  private:
+  std::shared_ptr<grpc::Channel> channel() {
+    std::lock_guard lock(channel_mutex_);
+    return channel_;
+  }
+  Options options() {
+    std::lock_guard lock(channel_mutex_);
+    return options_;
+  }
+
   const std::string name_;
   const Target target_;
   std::atomic<bool> worked_ = false;
-  const std::shared_ptr<grpc::Channel> channel_;
-  grpc::GenericStub stub_;
+
+  std::mutex channel_mutex_;  // Guards the next five fields.
+  Options options_;           // Those of `channel_`.
+  std::string listed_;        // The addresses of the host in /etc/hosts.
+  std::shared_ptr<grpc::Channel> channel_;
+  std::vector<std::shared_ptr<grpc::Channel>> old_channels_;  // Calls may still use them.
+  Clock::time_point reread_at_;
 
   std::mutex mutex_;  // Guards the fields below.
   Clock::time_point ask_again_;
@@ -328,6 +383,8 @@ struct RpcClient::State {
 
   std::mutex mutex;  // Guards the fields below.
   std::string token;
+  Clock::time_point reread_token_at;
+  std::string password;
   bool authentication_off = false;  // A server reported that authentication is disabled.
   size_t calls = 0;                 // The number of calls in flight.
   std::condition_variable drained;
@@ -345,22 +402,31 @@ struct RpcClient::State {
   }
 
   bool TokenIsStale(const std::string& text) const {
-    if (options.user.empty()) return false;
+    if (options.user.empty() && options.token_file.empty()) return false;
     return text == api::Error::kInvalidAuthToken.text ||
            text == api::Error::kAuthOldRevision.text || text == api::Error::kUserEmpty.text;
   }
   // Clears the rejected token, unless another call has already replaced it.
   void ForgetToken(const std::string& rejected) {
     std::lock_guard lock(mutex);
-    if (token == rejected) token.clear();
+    if (token == rejected && options.token.empty()) token.clear();
+    reread_token_at = {};
     authentication_off = false;
   }
   // Adds the auth token, if there is one, to the metadata of `context`, and returns the token.
   std::string AddToken(grpc::ClientContext* context) {
     std::lock_guard lock(mutex);
-    std::string known = options.token.empty() ? token : options.token;
-    if (!known.empty()) context->AddMetadata("token", known);
-    return known;
+    if (!options.token_file.empty() && Clock::now() >= reread_token_at) {
+      reread_token_at = Clock::now() + kRereadToken;
+      if (std::string now = RereadLine(options.token_file, token); CheckToken(now).ok())
+        token = std::move(now);
+    }
+    if (!token.empty()) context->AddMetadata("token", token);
+    return token;
+  }
+  std::string RereadPassword() {
+    std::lock_guard lock(mutex);
+    return password = RereadLine(options.password_file, password);
   }
 };
 
@@ -376,10 +442,12 @@ class RpcClient::Attempts : public std::enable_shared_from_this<RpcClient::Attem
         attempt_timeout_(Clamp(options.attempt_timeout)),
         deadline_(Clock::now() + Clamp(options.timeout)),
         connect_until_(Clock::now() + Clamp(state->options.dial_timeout)),
-        at_(state->current.load()),
         reasons_(state->endpoints.size()),
         maybe_refused_(state->endpoints.size()),
-        done_(std::move(done)) {}
+        done_(std::move(done)) {
+    std::lock_guard lock(state_->mutex);
+    ++state_->calls;
+  }
 
   // Destroys `sent_`, which references the channel, before it wakes ~RpcClient. Otherwise this gRPC
   // thread could release the last reference to the channel, which deadlocks.
@@ -390,8 +458,23 @@ class RpcClient::Attempts : public std::enable_shared_from_this<RpcClient::Attem
     if (--state_->calls == 0) state_->drained.notify_all();
   }
 
+  void Begin(size_t endpoint) {
+    at_ = endpoint;
+    Try();
+  }
+
+  // Makes the current attempt and each later one fail with Cancelled. Any thread may call it.
+  void Cancel() {
+    std::unique_lock lock(mutex_);
+    canceled_ = true;
+    const std::shared_ptr<Sent> sent = sent_;
+    lock.unlock();  // gRPC may run the callback on this thread.
+    if (sent != nullptr) sent->context.TryCancel();
+  }
+
   void Try() {
     if (Clock::now() >= deadline_) return GiveUp();
+    endpoint().Refresh();
     if (kind_ == Kind::kWrite && !endpoint().Connected()) return Probe();
     if (NeedsToken()) return Authenticate();
     Send();
@@ -424,7 +507,7 @@ class RpcClient::Attempts : public std::enable_shared_from_this<RpcClient::Attem
   void Authenticate() {
     pb::AuthenticateRequest request;
     request.set_name(state_->options.user);
-    request.set_password(state_->options.password);
+    request.set_password(state_->RereadPassword());
     Run(kAuthenticate.path, ToBuffer(request.SerializeAsString()), AttemptDeadline(),
         [this](const grpc::Status& status) {
           pb::AuthenticateResponse response;
@@ -520,7 +603,7 @@ class RpcClient::Attempts : public std::enable_shared_from_this<RpcClient::Attem
   void FindRefusals() {
     for (size_t i = 0; i < reasons_.size(); ++i) {
       if (!maybe_refused_[i]) continue;
-      reasons_[i] = state_->endpoints[i]->WhyRefused(state_->options).value_or(reasons_[i]);
+      reasons_[i] = state_->endpoints[i]->WhyRefused().value_or(reasons_[i]);
     }
   }
 
@@ -581,11 +664,16 @@ class RpcClient::Attempts : public std::enable_shared_from_this<RpcClient::Attem
   template <typename Then>
   void Run(const char* path, const grpc::ByteBuffer& request, Clock::time_point deadline,
            Then then) {
-    sent_ = std::make_unique<Sent>();
+    std::unique_lock lock(mutex_);
+    std::shared_ptr<Sent> before = std::exchange(sent_, std::make_shared<Sent>());
+    const bool canceled = canceled_;
+    lock.unlock();
+    before.reset();
+    if (canceled) return Finish(absl::CancelledError("canceled"), WriteOutcome::kNotDone);
     sent_->context.set_deadline(WallTime(deadline));
     sent_->token = state_->AddToken(&sent_->context);
     if (std::exchange(send_password_, false)) {
-      const std::string credentials = state_->options.user + ":" + state_->options.password;
+      const std::string credentials = state_->options.user + ":" + state_->RereadPassword();
       sent_->context.AddMetadata("authorization", "Basic " + absl::Base64Escape(credentials));
     }
     sent_->request = request;
@@ -623,7 +711,7 @@ class RpcClient::Attempts : public std::enable_shared_from_this<RpcClient::Attem
 
   // Only one callback at a time uses these fields.
   Clock::time_point connect_until_;
-  size_t at_;         // The endpoint in use.
+  size_t at_ = 0;     // The endpoint in use.
   size_t tried_ = 0;  // Endpoints tried in this round.
   Clock::duration backoff_ = kBackoffMin;
   bool timed_out_once_ =
@@ -633,8 +721,11 @@ class RpcClient::Attempts : public std::enable_shared_from_this<RpcClient::Attem
   std::vector<std::string> reasons_;  // The last error of each endpoint.
   std::vector<bool> maybe_refused_;   // Per endpoint: the error may be a refused TLS handshake.
   std::unique_ptr<grpc::Alarm> alarm_;
-  std::unique_ptr<Sent> sent_;
   Done<std::string> done_;
+
+  std::mutex mutex_;  // Guards the fields below. The callback may read `sent_` without it.
+  std::shared_ptr<Sent> sent_;
+  bool canceled_ = false;
 };
 
 absl::Status RpcClient::Check(const Options& options) {
@@ -659,11 +750,12 @@ bool RpcClient::IsEncryptedOrListed(const Options& options, const std::string& e
 
 RpcClient::RpcClient(Options options) : state_(std::make_unique<State>()) {
   state_->options = std::move(options);
+  state_->token = state_->options.token;
+  state_->password = state_->options.password;
   for (const std::string& endpoint : state_->options.endpoints) {
     auto target = ParseEndpoint(endpoint, state_->options.tls);
     if (!target.ok()) continue;  // Check() reports invalid endpoints.
-    state_->endpoints.push_back(
-        std::make_unique<Endpoint>(endpoint, *target, OpenChannel(state_->options, *target)));
+    state_->endpoints.push_back(std::make_unique<Endpoint>(endpoint, *target, state_->options));
   }
 }
 
@@ -672,18 +764,49 @@ RpcClient::~RpcClient() {
   state_->drained.wait(lock, [this] { return state_->calls == 0; });
 }
 
+void RpcClient::CloseOldChannels() {
+  for (const auto& endpoint : state_->endpoints) endpoint->CloseOldChannels();
+}
+
 std::optional<std::string> RpcClient::CauseOf(const absl::Status& error) const {
   return state_->options.diagnose ? state_->options.diagnose(error) : std::nullopt;
 }
 
 void RpcClient::CallBytes(const char* path, Kind kind, std::string request,
                           const CallOptions& options, Done<std::string> done) {
-  {
-    std::lock_guard lock(state_->mutex);
-    ++state_->calls;
-  }
   std::make_shared<Attempts>(state_.get(), path, kind, std::move(request), options, std::move(done))
-      ->Try();
+      ->Begin(state_->current);
+}
+
+Answer<std::string> RpcClient::HedgeBytesAndWait(const char* path, const std::string& request,
+                                                 absl::Duration timeout) {
+  struct Race {
+    std::once_flag decided;
+    std::promise<Answer<std::string>> answer;
+  };
+  const auto race = std::make_shared<Race>();  // The slower calls outlive this function.
+  std::future<Answer<std::string>> future = race->answer.get_future();
+  const Clock::time_point deadline = Clock::now() + Clamp(timeout);
+  const size_t first = state_->current, count = state_->endpoints.size();
+  std::vector<std::shared_ptr<Attempts>> calls;
+  for (size_t i = 0; i < count; ++i) {
+    // Each call fails over by itself, so the error of the first one is final.
+    const auto done = [race, i](Answer<std::string> answer) {
+      if (answer.ok() || i == 0)
+        std::call_once(race->decided, [&] { race->answer.set_value(std::move(answer)); });
+    };
+    const CallOptions left{.timeout = absl::FromChrono(deadline - Clock::now())};
+    calls.push_back(
+        std::make_shared<Attempts>(state_.get(), path, Kind::kRead, request, left, done));
+    calls.back()->Begin((first + i) % count);
+    if (future.wait_for(Clamp(timeout / static_cast<int64_t>(count))) == std::future_status::ready)
+      break;
+  }
+  Answer<std::string> answer = future.get();
+  for (const auto& call : calls) call->Cancel();
+  if (!answer.ok()) state_->Failed(first);
+  CloseOldChannels();
+  return answer;
 }
 
 struct RpcClient::Stream::Call {

@@ -53,6 +53,10 @@ struct Options {
   std::string user;  // If set, the client logs in as this user when it needs a token.
   std::string password;
   std::string token;  // A token to use instead of user and password.
+  // The files from which the fields above were read, if any. The client reads those of TLS again
+  // when it reconnects, the password for each login, and the token once a second. If a file is
+  // missing, empty or invalid, the old content stays in use.
+  std::string ca_file, cert_file, key_file, password_file, token_file;
   // If set, this text replaces the server's error about a missing login.
   std::string why_no_login;
 
@@ -122,7 +126,7 @@ inline constexpr Method<pb::LeaseGrantRequest, pb::LeaseGrantResponse> kLeaseGra
     "/etcdserverpb.Lease/LeaseGrant", Kind::kWrite};
 inline constexpr Method<pb::LeaseRevokeRequest, pb::LeaseRevokeResponse> kLeaseRevoke{
     "/etcdserverpb.Lease/LeaseRevoke", Kind::kWrite};
-// Use this method with StreamAndWait. One request renews the lease once, and may be retried.
+// This method is a stream. One request renews the lease once, and may be retried.
 inline constexpr Method<pb::LeaseKeepAliveRequest, pb::LeaseKeepAliveResponse> kLeaseKeepAlive{
     "/etcdserverpb.Lease/LeaseKeepAlive", Kind::kRead};
 inline constexpr Method<pb::LeaseTimeToLiveRequest, pb::LeaseTimeToLiveResponse> kLeaseTimeToLive{
@@ -207,7 +211,21 @@ class RpcClient {
   template <typename Request, typename Response>
   Answer<Response> CallAndWait(const Method<Request, Response>& method, const Request& request,
                                const CallOptions& options = {}) {
-    return Diagnosed(Start(method, request, options).get(), options);
+    Answer<Response> answer = Start(method, request, options).get();
+    CloseOldChannels();
+    return Diagnosed(std::move(answer), options);
+  }
+
+  // Sends a read as a hedged request (Dean and Barroso, "The Tail at Scale"). If an endpoint has
+  // not answered within its share of the timeout, the next one is asked too. Returns the first
+  // success, or else the first error. So neither several silent members nor a slow cluster fail the
+  // call.
+  template <typename Request, typename Response>
+  Answer<Response> HedgeAndWait(const Method<Request, Response>& method, const Request& request,
+                                const CallOptions& options) {
+    Answer<std::string> answer =
+        HedgeBytesAndWait(method.path, request.SerializeAsString(), options.timeout);
+    return Diagnosed(Parse<Response>(std::move(answer)), options);
   }
 
   // Calls a server-streaming method and waits for its end. `each` gets the responses in order, on
@@ -283,9 +301,12 @@ class RpcClient {
     return answer;
   }
   std::optional<std::string> CauseOf(const absl::Status& error) const;
+  void CloseOldChannels();  // On a thread of gRPC, this would deadlock.
 
   void CallBytes(const char* path, Kind kind, std::string request, const CallOptions& options,
                  Done<std::string> done);
+  Answer<std::string> HedgeBytesAndWait(const char* path, const std::string& request,
+                                        absl::Duration timeout);
   Answer<std::string> StreamBytesAndWait(const char* path, std::string request,
                                          const CallOptions& options,
                                          std::function<absl::Status(const std::string&)> each);

@@ -20,7 +20,8 @@ struct Backend;
 /// The client library.
 namespace kvd {
 
-/// Where a cluster is, and how to log in there.
+/// Where a cluster is, and how to log in there. The client reads the files again while it runs, so
+/// you can replace them. Use absolute paths if your program changes its directory.
 struct ClientOptions {
   /// The members: `host:port`, `http://host:port`, `https://host:port` or `unix:/path`.
   /// `host:port` uses TLS if `ca_file` or `cert_file` is set.
@@ -31,6 +32,9 @@ struct ClientOptions {
   std::string user = {};       ///< If set, the client logs in, and again when its token expires.
   std::string password = {};   ///< The password of `user`. Only TLS hides it from the network.
   absl::Duration timeout = absl::Seconds(5);  ///< The limit for each request, with its retries.
+  std::string password_file = {};  ///< A file with the password of `user`, instead of `password`.
+  std::string token_file =
+      {};  ///< A file with a JWT or a ServiceAccount's token, instead of `user`.
 };
 
 /// Whether a failed write of Client may have happened, or still may. If not, it changed nothing.
@@ -55,7 +59,8 @@ class Client {
   static absl::StatusOr<Client> Connect(const ClientOptions& options = {});
   /// Like Connect, with the options from `KVCTL_ENDPOINTS`, `KVCTL_CACERT`, `KVCTL_CERT`,
   /// `KVCTL_KEY`, `KVCTL_USER` (`name` or `name:password`), `KVCTL_PASSWORD`,
-  /// `KVCTL_PASSWORD_FILE` and `KVCTL_COMMAND_TIMEOUT`. It does not read kvctl's contexts.
+  /// `KVCTL_PASSWORD_FILE`, `KVCTL_TOKEN_FILE` and `KVCTL_COMMAND_TIMEOUT`. It does not read
+  /// kvctl's contexts.
   static absl::StatusOr<Client> FromEnvironment();
 
   /// Returns a key, or `nullopt` if it does not exist.

@@ -121,7 +121,8 @@ bool Arguments::Overrides(Field field, Source source) const {
   constexpr std::pair<Field, Field> kReplacedBy[] = {
       {&Options::password, &Options::password_file},
       {&Options::password_file, &Options::password_command},
-      {&Options::auth_jwt_token, &Options::user},
+      {&Options::token_file, &Options::user},
+      {&Options::auth_jwt_token, &Options::token_file},
       {&Options::discovery_srv, &Options::endpoints}};
   for (const auto& [weaker, stronger] : kReplacedBy) {
     if (weaker == field && Overrides(stronger, source)) return true;

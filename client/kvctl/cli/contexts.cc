@@ -306,7 +306,7 @@ absl::StatusOr<Context> ContextFrom(const Arguments& arguments) {
 }
 
 bool IsConnectionFlag(std::string_view name) {
-  return name == "password" || name == "auth-jwt-token" ||
+  return name == "password" || name == "auth-jwt-token" || name == "token-file" ||
          (std::ranges::count(kContextFlags, name) > 0 && !name.ends_with("-timeout"));
 }
 

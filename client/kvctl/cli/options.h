@@ -16,7 +16,7 @@ struct Options {
   // The global flags.
   std::vector<std::string> endpoints;
   std::string context, write_out, cacert, cert, key, discovery_srv, discovery_srv_name;
-  std::string user, password, password_file, password_command, auth_jwt_token;
+  std::string user, password, password_file, password_command, auth_jwt_token, token_file;
   absl::Duration dial_timeout, command_timeout, keepalive_time, keepalive_timeout;
   int64_t max_request_bytes{}, max_recv_bytes{};
   bool help{}, yes{}, hex{}, debug{}, insecure_transport{}, insecure_skip_tls_verify{};

@@ -37,13 +37,22 @@ absl::StatusOr<std::string> ReadFlagFile(const std::string& path, std::string_vi
   return content;
 }
 
+bool LogsIn(const Arguments& arguments) {
+  return !arguments.user.empty() || !arguments.auth_jwt_token.empty() ||
+         !arguments.token_file.empty();
+}
+
 // Sets the user, password or token in `options`. Errors prepend `prefix` ("dest-") to flag names.
 absl::Status AddUser(const Arguments& arguments, const std::string& prefix,
                      client::Options& options) {
   options.token = arguments.auth_jwt_token;
   const std::string& user = arguments.user;
-  if (!options.token.empty() || !user.empty() || arguments.Given(&Options::password)) {
-    DisableCoreFiles();
+  if (LogsIn(arguments) || arguments.Given(&Options::password)) DisableCoreFiles();
+  if (options.token.empty() && !arguments.token_file.empty()) {
+    ASSIGN_OR_RETURN(const std::string token, ReadFlagFile(arguments.token_file, "token-file"));
+    options.token = WithoutLineEnd(token);
+    options.token_file = arguments.token_file;
+    if (options.token.empty()) return InvalidArgument("--token-file: the file is empty");
   }
   if (!options.token.empty()) return client::RpcClient::Check(options);
   if (user.empty()) return absl::OkStatus();
@@ -68,6 +77,7 @@ absl::Status AddUser(const Arguments& arguments, const std::string& prefix,
     absl::StatusOr<std::string> content =
         ReadFlagFile(arguments.password_file, prefix + "password-file");
     if (content.ok()) options.password = WithoutLineEnd(*content);
+    options.password_file = arguments.password_file;
     return content.status();
   }
   if (arguments.Given(&Options::password_command)) {
@@ -98,6 +108,9 @@ absl::Status AddTls(const Arguments& arguments, const std::string& prefix,
   if (options.cert_pem.empty() != options.key_pem.empty()) {
     return InvalidArgument("--{0}cert and --{0}key must be used together", prefix);
   }
+  options.ca_file = arguments.cacert;
+  options.cert_file = arguments.cert;
+  options.key_file = arguments.key;
   options.skip_verify = arguments.insecure_skip_tls_verify;
   options.tls = !arguments.insecure_transport || options.skip_verify || !options.ca_pem.empty() ||
                 !options.cert_pem.empty();
@@ -220,6 +233,8 @@ const std::vector<Flag>& GlobalFlags() {
       {"password-command", &Options::password_command,
        "shell command whose first line of output is the password of --user"},
       {"auth-jwt-token", &Options::auth_jwt_token, "authentication token, instead of --user"},
+      {"token-file", &Options::token_file,
+       "file that contains the token, such as that of a ServiceAccount"},
       {"discovery-srv", &Options::discovery_srv, "domain to find the endpoints by DNS SRV records",
        "", 'd'},
       {"discovery-srv-name", &Options::discovery_srv_name,
@@ -409,7 +424,7 @@ absl::StatusOr<Session> Session::Open(Arguments arguments, bool sends_password) 
 
   client::Options& options = session.options_;
   RETURN_IF_ERROR(AddTls(arguments, "", options));
-  const bool logs_in = !arguments.user.empty() || !arguments.auth_jwt_token.empty();
+  const bool logs_in = LogsIn(arguments);
   // Scripts for etcdctl use --cluster with a password. Allow that if they use no TLS anyway.
   const bool plain_script = CalledAsEtcd() && !options.tls &&
                             !absl::StrContains(arguments.TextOf(&Options::endpoints), "https:");
@@ -459,7 +474,7 @@ absl::StatusOr<std::unique_ptr<client::RpcClient>> Session::Connect(
   options.endpoints = {endpoint};
   RETURN_IF_ERROR(client::RpcClient::Check(options));
   if (!MayLogInAt(endpoint)) {
-    options.user = options.password = options.token = "";
+    options.user = options.password = options.token = options.token_file = "";
     options.why_no_login = fmt::format("{} requires a login, but {}", endpoint, kNoSecrets);
   }
   return std::make_unique<client::RpcClient>(std::move(options));

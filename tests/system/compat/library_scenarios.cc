@@ -221,6 +221,15 @@ void Shared(const Client& client) {
   Must(waits.get());
 }
 
+// Prints each value of the key k.
+void PrintValues(const Client& client) {
+  const absl::Status end = client.Watch({"k"}, 1, [](const Events& events) {
+    for (const Event& event : events) std::cout << event.kv.value << '\n' << std::flush;
+    return true;
+  });
+  Expect(end.ok(), end.ToString(), __LINE__);
+}
+
 }  // namespace
 }  // namespace kvd
 
@@ -229,6 +238,7 @@ int main(int argc, char** argv) {
       {"api", kvd::Api},
       {"failover", kvd::Failover},
       {"outage", kvd::Outage},
-      {"shared", kvd::Shared}};
+      {"shared", kvd::Shared},
+      {"watch", kvd::PrintValues}};
   scenarios.at(argv[argc - 1])(kvd::Must(kvd::Client::FromEnvironment()));
 }

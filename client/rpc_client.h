@@ -218,8 +218,8 @@ class RpcClient {
 
   // Sends a read as a hedged request (Dean and Barroso, "The Tail at Scale"). If an endpoint has
   // not answered within its share of the timeout, the next one is asked too. Returns the first
-  // success, or else the first error. So neither several silent members nor a slow cluster fail the
-  // call.
+  // success, or else the error of the first request. So neither several silent members nor a slow
+  // cluster fail the call.
   template <typename Request, typename Response>
   Answer<Response> HedgeAndWait(const Method<Request, Response>& method, const Request& request,
                                 const CallOptions& options) {

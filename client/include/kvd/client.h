@@ -33,8 +33,7 @@ struct ClientOptions {
   std::string password = {};   ///< The password of `user`. Only TLS hides it from the network.
   absl::Duration timeout = absl::Seconds(5);  ///< The limit for each request, with its retries.
   std::string password_file = {};  ///< A file with the password of `user`, instead of `password`.
-  std::string token_file =
-      {};  ///< A file with a JWT or a ServiceAccount's token, instead of `user`.
+  std::string token_file = {};     ///< A file with a JWT, instead of `user`.
 };
 
 /// Whether a failed write of Client may have happened, or still may. If not, it changed nothing.

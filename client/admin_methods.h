@@ -18,6 +18,8 @@ inline constexpr Method<kvd::v1::ClusterStatusRequest, kvd::v1::ClusterStatusRes
     kClusterStatus{"/kvd.v1.Admin/ClusterStatus", Kind::kRead};
 inline constexpr Method<kvd::v1::ActivityRequest, kvd::v1::ActivityResponse> kActivity{
     "/kvd.v1.Admin/Activity", Kind::kRead};
+inline constexpr Method<kvd::v1::EraseRequest, kvd::v1::EraseResponse> kErase{"/kvd.v1.Admin/Erase",
+                                                                              Kind::kRead};
 
 inline constexpr Method<kvd::v1::Quota, kvd::v1::QuotaChangeResponse> kQuotaSet{
     "/kvd.v1.Quotas/Set", Kind::kWrite};

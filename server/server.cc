@@ -358,6 +358,9 @@ void Server::Serve() {
                            last = std::optional<DiskSpace>()]() mutable {
     return last = MeasureDiskSpace(directory, last);
   };
+  const auto journal_keeps = [uploader = node_.uploader()](Index index) {
+    return uploader != nullptr && uploader->JournalKeeps(index);
+  };
   services_ = std::make_unique<api::Services>(
       options_, api::Services::Parts{.runtime = &runtime_,
                                      .replica = &node_.replica(),
@@ -369,7 +372,8 @@ void Server::Serve() {
                                      .jwt = logins_.jwt(),
                                      .service_accounts = logins_.service_accounts(),
                                      .network = &network_,
-                                     .spans = spans_.get()});
+                                     .spans = spans_.get(),
+                                     .journal_keeps = journal_keeps});
   serving_ = true;
   if (const absl::Status status = services_->Start(); !status.ok()) return End(status);
   admin_.SetStarted();

@@ -106,6 +106,13 @@ void Journal::DropThrough(Index index) {
   Drop(index);
 }
 
+bool Journal::Keeps(Index index) {
+  const MutexLock lock(mutex_);
+  if (chunks_.empty()) return false;
+  if (chunks_.back().range.segment.from.index < index) Close();
+  return chunks_.front().range.segment.from.index < index;
+}
+
 void Journal::Drop(Index through) {
   for (; !chunks_.empty() && chunks_.front().last() <= through; chunks_.pop_front()) {
     const Chunk& chunk = chunks_.front();

@@ -34,6 +34,9 @@ class Journal {
   // Blocks. Only one thread may call this function and DropThrough.
   std::optional<Entries> ReadAfter(Index index);
   void DropThrough(Index index);
+  // Whether the journal has an entry up to `index`. Later entries then go into a new segment, so
+  // that they do not keep it.
+  bool Keeps(Index index);
 
  private:
   struct Chunk {

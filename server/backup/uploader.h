@@ -33,6 +33,7 @@ class Uploader {
 
   // Begins a round at once, and calls `done` after it. If Close comes first, `done` is not called.
   void Wake(Loop::Task done = [] {});
+  bool JournalKeeps(Index index) { return journal_.Keeps(index); }
   bool uploads() const { return uploads_; }
   void Describe(kvd::v1::ContinuousBackup& status) const;
 

@@ -221,6 +221,8 @@ class KvMachine : public StateMachine {
   // Begins to free disk space if deleted data takes much of it. Call it about once a second.
   // Returns at once.
   void Reclaim(Mvcc::Space space);
+  // See Mvcc::Purge. The caller must hold database() while it uses the pass.
+  absl::StatusOr<std::unique_ptr<PurgePass>> Purge() { return store()->Purge(); }
   // Size of the state's files, in bytes.
   uint64_t SizeOnDisk() const { return store()->SizeOnDisk(); }
   // The estimated bytes of pending RocksDB compactions.

@@ -76,7 +76,7 @@ class Node {
   Replica& replica() { return *replica_; }
   KvMachine& machine() { return *machine_; }
   LeaseManager& leases() { return *leases_; }
-  const backup::Uploader* uploader() const { return uploader_.get(); }  // May be null.
+  backup::Uploader* uploader() const { return uploader_.get(); }  // May be null.
   const cluster::Identity& identity() const { return disk_.identity(); }
 
   // Thread-safe. May be called before Start.

@@ -446,8 +446,9 @@ void Core::ForgetOldEntries(Output& output) {
   const Index base = log_.base().index;
   const Index through =
       std::min({durable_, applied_, log_.stable(), std::max(replicated_, BeforeTail())});
-  if (through <= base || log_.BytesIn(base, through) < options_.max_log_bytes / kDropDivisor)
-    return;
+  if (through <= base) return;
+  const bool early = base < drop_early_ && drop_early_ <= through;
+  if (!early && log_.BytesIn(base, through) < options_.max_log_bytes / kDropDivisor) return;
   KeepForStragglers(through, output);
   log_.DropThrough(through);
   output.drop = log_.base();

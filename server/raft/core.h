@@ -252,6 +252,9 @@ class Core {
   void Persisted(WriteId id);           // This write and all earlier ones are durable.
   void Applied(Index index);            // The machine has applied all entries through `index`.
   void DropThrough(Position position);  // The state machine is flushed through `position`.
+  // Drops the entries through `index` once they are flushed and all members have them, however
+  // little that frees.
+  void DropEarly(Index index) { drop_early_ = index; }
   // Sets the state machine's size, which decides whether a snapshot is cheaper than entries.
   void SetDataBytes(uint64_t bytes) { data_bytes_ = bytes; }
   void SnapshotSent(MemberId to, Position at, bool delivered);
@@ -492,6 +495,7 @@ class Core {
   // All members have the entries through this index, except those that joined later. It only
   // decides what the log keeps; safety does not depend on it.
   Index replicated_ = 0;
+  Index drop_early_ = 0;
   uint64_t data_bytes_ = 0;
   std::optional<SnapshotOffer> adopting_;
   MemberId adopting_from_ = 0;

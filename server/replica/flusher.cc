@@ -65,6 +65,11 @@ void Flusher::FlushIfDue(bool log_full) {
   });
 }
 
+void Flusher::DropEarly(Index index) {
+  core_.DropEarly(index);
+  if (flushed_ < index) FlushIfDue(/*log_full=*/true);
+}
+
 // Followers are paced too, so the write rate adapts to the disks of the fastest quorum. A slower
 // follower falls behind, which delays only its own clients.
 void Flusher::UpdateFlow() {

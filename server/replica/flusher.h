@@ -19,6 +19,8 @@ class Flusher {
 
   // Begins a flush if enough entries are applied. One is enough if it is old, or the log is full.
   void FlushIfDue(bool log_full);
+  // Flushes and drops the entries through `index` as soon as possible.
+  void DropEarly(Index index);
   void OnSnapshotAdopted(Index index) { flushed_ = index; }
   // On a follower, asks the leader to stop sending entries (Flow::kHold) while the Pacer refuses.
   void UpdateFlow();

@@ -145,6 +145,13 @@ void LogWriter::SetBaseMembers(Position base, std::string members) {
   });
 }
 
+void LogWriter::Purge(absl::AnyInvocable<void(std::unique_ptr<PurgePass>) &&> done) {
+  loop_->Post([this, done = std::move(done)]() mutable {
+    loop_->AssertCurrent();
+    if (!failed_) std::move(done)(store_->Purge());
+  });
+}
+
 void LogWriter::Rest() {
   loop_->Post([this] {
     loop_->AssertCurrent();

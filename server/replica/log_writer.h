@@ -45,6 +45,9 @@ class LogWriter {
 
   void SetBaseMembers(Position base, std::string members);
 
+  // Calls `done` with LogStore::Purge, after all earlier drops.
+  void Purge(absl::AnyInvocable<void(std::unique_ptr<PurgePass>) &&> done);
+
   SyncMeter& meter() { return meter_; }
   void ProbeDisk();  // Makes one sync for the meter. Thread-safe.
 

@@ -551,6 +551,16 @@ void Replica::AddAddress(MemberId member, std::vector<std::string> urls) {
   });
 }
 
+void Replica::PurgeLog(Index index, absl::AnyInvocable<void(std::unique_ptr<PurgePass>) &&> done) {
+  loop_->Post([this, index, done = std::move(done)]() mutable {
+    loop_->AssertCurrent();
+    flusher_->DropEarly(index);
+    if (core_.log().base().index < index || core_.log().IsResetPending())
+      return std::move(done)(nullptr);
+    log_->Purge(std::move(done));
+  });
+}
+
 void Replica::NotifyWhenActive(std::function<void()> notify) {
   loop_->Post([this, notify = std::move(notify)]() mutable {
     loop_->AssertCurrent();

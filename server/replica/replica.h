@@ -115,6 +115,10 @@ class Replica {
   // Replaces the function of an earlier call.
   void NotifyWhenActive(std::function<void()> notify);
 
+  // Calls `done` with a pass that removes the entries through `index` from the log's files. While
+  // the state machine or another member still needs them, the pass is null; ask again later.
+  void PurgeLog(Index index, absl::AnyInvocable<void(std::unique_ptr<PurgePass>) &&> done);
+
   // Sets whether the replica may ask the leader for a repair when its machine reports damage.
   void AllowRepair(bool allowed) { repair_allowed_ = allowed; }
   // While the files of the log are damaged, the member avoids the leadership.

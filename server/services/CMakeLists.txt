@@ -5,7 +5,8 @@ kv_module(services
        common/validate.cc common/waiting_calls.cc grpc/health_service.cc grpc/reflection_service.cc
        kv/browse_service.cc kv/kv_service.cc kv/name_search.cc kv/quota_service.cc kv/small_kv_service.cc
        lease/lease_service.cc lock/election_service.cc lock/key_watch.cc lock/lock_queue.cc lock/lock_service.cc
-       maintenance/auto_compactor.cc maintenance/maintenance_service.cc maintenance/snapshot_streams.cc
+       maintenance/auto_compactor.cc maintenance/eraser.cc maintenance/maintenance_service.cc
+       maintenance/snapshot_streams.cc
        middleware/audit_log.cc middleware/authenticator.cc middleware/log_json.cc middleware/new_voter.cc
        middleware/operations.cc middleware/request_tracer.cc middleware/rpc_service.cc watch/watch_service.cc
   DEPS kv_monitor kv_auth kv_limits kv_rpc kv_kv kv_watch kv_replica kv_raft kv_entry kv_base kv_proto

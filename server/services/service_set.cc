@@ -76,6 +76,7 @@ void ServiceSet::BeginStop() {
   loop_->Stop();  // The loop calls `health_`, so it must stop first.
   health_.Stop();
   maintenance_.Stop();
+  eraser_.Stop();
   quota_keeper_.Stop();
   waiting_.Stop();
 }
@@ -134,6 +135,7 @@ void ServiceSet::AddStoreServices() {
 void ServiceSet::AddOperatorServices() {
   RpcService admin = Add("kvd.v1.Admin");
   admin_.AddTo(admin);
+  admin.AddServerStream("Admin/Erase", &eraser_, &Eraser::Erase);
 
   RpcService browse = Add("kvd.v1.Browse");
   browse_.AddTo(browse);

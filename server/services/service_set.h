@@ -18,6 +18,7 @@
 #include "server/services/kv/small_kv_service.h"
 #include "server/services/lock/election_service.h"
 #include "server/services/lock/lock_service.h"
+#include "server/services/maintenance/eraser.h"
 #include "server/services/maintenance/maintenance_service.h"
 #include "server/services/middleware/authenticator.h"
 #include "server/services/middleware/rpc_service.h"
@@ -98,6 +99,8 @@ class ServiceSet {
                        *parts_.leases, reads_, space_, activity_, waiting_, authenticator_}};
   MaintenanceService maintenance_{
       {options_, context_, *parts_.runtime, *parts_.replica, *parts_.machine, reads_, space_}};
+  Eraser eraser_{{options_, context_, *parts_.runtime, *parts_.replica, *parts_.machine,
+                  parts_.journal_keeps}};
   ClusterService cluster_{{options_, context_, *parts_.runtime, *parts_.replica, *parts_.machine}};
   WatchService watch_{
       {options_, context_, *parts_.runtime, activity_, waiting_, hub_, authenticator_, audit_}};

@@ -98,6 +98,7 @@ class Services {
     auth::Sources sources = {};
     Network* network = nullptr;  // The Monitor and the UserKeeper query other members with it.
     SpanSink* spans = nullptr;   // Null if distributed tracing is off.
+    std::function<bool(Index)> journal_keeps = {};  // Optional. See backup::Journal::Keeps.
   };
   Services(const Options& options, const Parts& parts);
   ~Services();  // Calls Stop with no grace period.

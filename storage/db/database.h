@@ -169,6 +169,25 @@ class ScrubPass {
   virtual absl::Status Step() = 0;
 };
 
+struct PurgeStep {
+  bool done = false;
+  std::string awaited = {};  // If set, pause before the next step. It continues "waiting for".
+  uint64_t bytes_left = 0;   // The size of the files that the current phase must still rewrite.
+};
+
+// Rewrites the files of a database until none has a value that was deleted or overwritten before
+// the pass began. Names of keys may remain. Reads and writes go on. The pass may be dropped at any
+// time. Its database must be open during each step. Not thread-safe.
+class PurgePass {
+ public:
+  virtual ~PurgePass() = default;
+  // Blocks on the disk for a flush, or to rewrite a few files. Fails with ResourceExhausted if the
+  // step would use up `spare_bytes` (DiskSpace::spare).
+  virtual absl::StatusOr<PurgeStep> Step(uint64_t /*spare_bytes*/) {
+    return PurgeStep{.done = true};  // A database in memory has no files.
+  }
+};
+
 class Database {
  public:
   virtual ~Database() = default;
@@ -199,6 +218,8 @@ class Database {
   // further down at each call. May wait for the compaction of one file per family. Does nothing and
   // returns false if a compaction is running. The database must have no write-ahead log.
   virtual absl::StatusOr<bool> Reclaim() = 0;
+  // The pass waits for all views that are older than the last write. Run one pass at a time.
+  virtual std::unique_ptr<PurgePass> Purge() { return std::make_unique<PurgePass>(); }
   virtual absl::StatusOr<std::unique_ptr<ScrubPass>> Scrub() const = 0;  // Thread-safe.
   // Returns DataLoss if a file that the next start needs is missing, replaced or too short. Reads
   // no rows, so it is quick. Thread-safe.

@@ -33,6 +33,7 @@
 #include "storage/db/file_ledger.h"
 #include "storage/db/long_keys.h"
 #include "storage/db/memtable_order.h"
+#include "storage/db/purge.h"
 #include "storage/disk/checked_file.h"
 #include "storage/disk/disk_error.h"
 #include "storage/disk/files.h"
@@ -804,6 +805,16 @@ class RocksDatabase : public Database {
     RETURN_IF_ERROR(Flush());  // Tombstones free no space while they are in a memtable.
     for (rocksdb::ColumnFamilyHandle* family : open_->families) RETURN_IF_ERROR(BeginMerge(family));
     return true;
+  }
+
+  std::unique_ptr<PurgePass> Purge() override {
+    open_->ledger->DeletePostponed();
+    return NewRocksPurge(
+        {.db = *open_->db,
+         .families = open_->families,
+         .write_ahead_log = write_ahead_log_,
+         .begin_merge = std::bind_front(&RocksDatabase::BeginMerge, this),
+         .convert = [this](const auto& status) { return open_->Failed(status, "compact"); }});
   }
 
   absl::Status MergeForReads() override {

@@ -202,7 +202,8 @@ absl::Status LogStore::DropThrough(Position position) {
   KV_CHECK(position.index < last_.index || position == last_);
   if (position.index <= base_.index) return absl::OkStatus();
   Draft draft{.writes = {}, .hard_state = hard_state_, .base = position, .last = last_};
-  draft.writes.DeleteRange(EntryKey(base_.index + 1), EntryKey(position.index + 1));
+  // Begin at 0, because a power loss may have undone an earlier drop and kept a later one.
+  draft.writes.DeleteRange(EntryKey(0), EntryKey(position.index + 1));
   Position base = position;
   if (MUTANT("storage.base_not_moved")) base = base_;
   draft.writes.Put(std::string(kBaseKey), EncodePair(base.index, base.term));
@@ -223,7 +224,7 @@ absl::Status LogStore::BeginAdopting(Position position) {
 
 void LogStore::Reset(Draft& draft, Position position) const {
   KV_CHECK(position.index >= draft.base.index, "the base of the log moved backwards");
-  draft.writes.DeleteRange(EntryKey(draft.base.index + 1), std::string(kEntriesEnd));
+  draft.writes.DeleteRange(EntryKey(0), std::string(kEntriesEnd));
   draft.writes.Put(std::string(kBaseKey), EncodePair(position.index, position.term));
   draft.writes.Delete(std::string(kAdoptingKey));
   draft.base = position;

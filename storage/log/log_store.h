@@ -63,6 +63,9 @@ class LogStore {
   // Frees the database's write buffers. Call it when the log is idle. Thread-safe.
   absl::Status ReleaseBuffers() { return database_->ReleaseBuffers(); }
 
+  // Returns a pass that removes the dropped entries from the files. Another thread may run it.
+  std::unique_ptr<PurgePass> Purge() { return database_->Purge(); }
+
   // The durable content, as of Load or the last Commit.
   const HardState& hard_state() const { return hard_state_; }
   Position base() const { return base_; }

@@ -482,6 +482,8 @@ class Mvcc : public std::enable_shared_from_this<Mvcc> {
   // that slow down reads.
   enum class Space { kEnough, kShort };
   absl::Status Reclaim(Space space);
+  // Returns a pass that removes the history below compaction_finished() from the files.
+  absl::StatusOr<std::unique_ptr<PurgePass>> Purge();
 
   // Writes the batch together with `applied` and `digest`. Only the apply loop may call it.
   absl::Status Commit(Batch batch, Position applied, uint64_t digest);

@@ -68,6 +68,12 @@ absl::Status Mvcc::Reclaim(Space space) {
   return absl::OkStatus();
 }
 
+absl::StatusOr<std::unique_ptr<PurgePass>> Mvcc::Purge() {
+  const MutexLock lock(write_mutex_);
+  RETURN_IF_ERROR(WriteAndRenewView({}));  // On an idle member, the pass would wait for data_.
+  return database_->Purge();
+}
+
 // Rewrites the oldest values first, because their blob files are mostly garbage. cleaning_mutex_
 // keeps CompactStep from deleting them meanwhile. Clears moving_ after the last value.
 absl::StatusOr<uint64_t> Mvcc::MoveValues() {

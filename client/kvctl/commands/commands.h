@@ -20,7 +20,7 @@ Command LeaseCommand();                      // lease grant|revoke|timetolive|li
 std::vector<Command> LockCommands();         // lock elect
 Command EndpointCommand();                   // endpoint health|status|hashkv
 Command MemberCommand();                     // member add|list|promote|remove|update
-std::vector<Command> MaintenanceCommands();  // alarm defrag downgrade move-leader
+std::vector<Command> MaintenanceCommands();  // alarm defrag downgrade erase move-leader
 std::vector<Command> BrowseCommands();       // tree diff edit
 Outcome Edit(const Arguments& arguments);    // Runs edit.
 std::vector<Command> RecoveryCommands();     // recover cluster

@@ -6,6 +6,8 @@
 #include "client/admin_methods.h"
 #include "client/kvctl/cli/session.h"
 #include "client/kvctl/commands/commands.h"
+#include "client/kvctl/output/progress_line.h"
+#include "client/kvctl/remote/survey.h"
 #include "proto/etcd/errors.h"
 
 namespace kv::kvctl {
@@ -45,6 +47,7 @@ void ExplainSpace(const Session& session, const std::string& endpoint) {
   const auto size = [](int64_t bytes) { return HumanBytes(static_cast<uint64_t>(bytes)); };
   Print(fmt::format(
       "\nkvd frees space by itself, so it needs no defragmentation.\n"
+      "Deleted values may stay on the disks until you run `kvctl erase`.\n"
       "In use: {1}{2}, for keys, values and their old versions.\n"
       "To get out of NOSPACE, delete keys. This shows what is large:\n"
       "  {0} tree --sizes --depth 2\n"
@@ -80,6 +83,92 @@ Outcome Defragment(const Arguments& arguments) {
   if (code == kOk && !endpoints.empty() && Interactive() && !WantsJson(arguments))
     ExplainSpace(session, endpoints.front());
   return code;
+}
+
+// Connects to every member, through --endpoints or at its own URL. The leader comes first, because
+// a snapshot from it could bring the values back to another member.
+absl::StatusOr<std::vector<MemberSurvey>> ConnectToAllMembers(const Session& session) {
+  ASSIGN_OR_RETURN(const ClusterSurvey cluster, SurveyCluster(session));
+  pb::MemberListRequest request;
+  request.set_linearizable(true);
+  const auto listed = session.Call(client::kMemberList, request);
+  RETURN_IF_ERROR(StatusOf(listed));
+  std::vector<MemberSurvey> members;
+  for (const pb::Member& member : listed.response.members()) {
+    const auto known = std::ranges::find(cluster.members, member.id(), &MemberSurvey::id);
+    MemberSurvey line = known == cluster.members.end() ? MemberSurvey() : *known;
+    for (const std::string& url : member.clienturls()) {
+      if (line.connection != nullptr) break;
+      ASSIGN_OR_RETURN(auto at_url, session.Connect(url));
+      const auto status = at_url->CallAndWait(client::kStatus, {}, session.call_options());
+      if (status.response.header().member_id() == member.id()) line.connection = std::move(at_url);
+    }
+    if (line.connection == nullptr) {
+      return FailedPrecondition(
+          "nothing was erased, because member {} cannot be reached; start it, remove it, or add "
+          "its "
+          "address to --endpoints",
+          member.name().empty() ? fmt::format("{:x}", member.id()) : member.name());
+    }
+    members.insert(member.id() == cluster.leader ? members.begin() : members.end(),
+                   {.connection = line.connection, .name = member.name(), .id = member.id()});
+  }
+  return members;
+}
+
+absl::StatusOr<kvd::v1::EraseResponse> EraseAt(const MemberSurvey& member, absl::Duration timeout) {
+  constexpr absl::Duration kSilentWait = absl::Seconds(20);
+  ProgressLine line;
+  kvd::v1::EraseResponse last;
+  absl::Time since = absl::Now();
+  const auto show = [&](kvd::v1::EraseResponse step) {
+    if (step.member_id() != member.id) return Unavailable("another member has answered");
+    if (step.awaited() != last.awaited()) since = absl::Now();
+    last = std::move(step);
+    if (last.bytes_left() > 0)
+      line.Show(fmt::format("{} rewrites {}", member.name, HumanBytes(last.bytes_left())));
+    if (last.awaited().empty()) return absl::OkStatus();
+    const std::string waits = fmt::format("{} waits for {}", member.name, last.awaited());
+    line.Show(waits);
+    if (!line.visible() && absl::Now() > since + kSilentWait) {
+      Warn(waits);
+      since = absl::InfiniteFuture();
+    }
+    return absl::OkStatus();
+  };
+  const auto end = member.connection->StreamAndWait(client::kErase, {}, {.timeout = timeout}, show);
+  if (end.ok()) return last;
+  if (absl::IsUnimplemented(end.status))
+    return FailedPrecondition("{} cannot erase values; it needs kvd 0.3 or newer", member.name);
+  const bool waited = absl::IsDeadlineExceeded(end.status) && !last.awaited().empty();
+  return FailedPrecondition("the erasure is incomplete: {}: {}", member.name,
+                            waited ? "it still waits for " + last.awaited() : Text(end.status));
+}
+
+Outcome EraseValues(const Arguments& arguments) {
+  if (!arguments.rest.empty())
+    return InvalidArgument("erase takes no argument; it erases all values that are compacted");
+  ASSIGN_OR_RETURN(const Session session, Session::Open(arguments));
+  ASSIGN_OR_RETURN(const std::vector<MemberSurvey> members, ConnectToAllMembers(session));
+  // The time depends on the size of the store, so there is no default timeout.
+  const absl::Duration timeout = arguments.Given(&Options::command_timeout)
+                                     ? session.call_options().timeout
+                                     : absl::InfiniteDuration();
+  for (const MemberSurvey& member : members) {
+    ASSIGN_OR_RETURN(const kvd::v1::EraseResponse erased, EraseAt(member, timeout));
+    if (erased.compacted_revision() == 0)
+      return FailedPrecondition("the history still has all values; run `kvctl compaction` first");
+    PrintResult(arguments,
+                fmt::format("{} has erased the values that were deleted or replaced up to "
+                            "revision {}.\n",
+                            member.name, erased.compacted_revision()),
+                {{"member", member.name}, {"revision", erased.compacted_revision()}});
+    RETURN_IF_ERROR(FlushOutput());
+    for (const std::string& path : erased.set_aside())
+      Warn(
+          fmt::format("{} has set data aside in {}, which may still have them", member.name, path));
+  }
+  return kOk;
 }
 
 Outcome ChangeVersion(const Arguments& arguments, pb::DowngradeRequest::DowngradeAction action,
@@ -169,7 +258,8 @@ std::vector<Command> MaintenanceCommands() {
       {.name = "defrag",
        .group = kGroup,
        .summary = "No-op, for compatibility: kvd reclaims space automatically",
-       .text = "Scripts written for etcd keep working.",
+       .text = "Scripts written for etcd keep working. Unlike in etcd, compacted values may stay\n"
+               "on the disk. `kvctl erase` removes them.",
        .flags = {{"cluster", &Options::cluster, "use all endpoints of the member list"}},
        .run = Defragment},
       {.name = "downgrade",
@@ -182,6 +272,16 @@ std::vector<Command> MaintenanceCommands() {
                               pb::DowngradeRequest::ENABLE),
                     downgrade("validate", "Checks whether a downgrade to a version is allowed",
                               "<version>", pb::DowngradeRequest::VALIDATE)}},
+      {.name = "erase",
+       .group = kGroup,
+       .summary = "Removes compacted values from the disks of all members",
+       .text =
+           "One member after the other rewrites its files, and serves meanwhile. kvctl must reach\n"
+           "each of them. Existing backups keep the values.\n\n"
+           "Examples:\n"
+           "  kvctl compaction 1234\n"
+           "  kvctl erase",
+       .run = EraseValues},
       {.name = "move-leader",
        .group = kGroup,
        .summary = "Transfers leadership to another member",

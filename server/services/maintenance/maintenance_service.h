@@ -32,7 +32,8 @@ class MaintenanceService {
   // The same hash as HashKv, over all keys. A hash over the files would differ between members that
   // hold the same keys.
   Task<etcdserverpb::HashResponse> Hash(const Call& call, etcdserverpb::HashRequest request);
-  // Does nothing: the store reclaims space automatically.
+  // Does nothing: the store reclaims space automatically, and an erasure (eraser.h) takes much
+  // longer than the timeout of `etcdctl defrag`.
   void Defragment(const Call& call, etcdserverpb::DefragmentRequest request,
                   Done<etcdserverpb::DefragmentResponse> done);
   // Streams a snapshot file of this member's state, even on a learner or without a leader. It has

@@ -120,6 +120,7 @@ inline constexpr auto kAccessRules = std::to_array<AccessRule>({
     {"Admin/DebugInfo", Need::kRoot, {}, ServedBy::kProcess},
     {"Admin/ClusterStatus", Need::kLogin, {}, ServedBy::kMembers},
     {"Admin/Activity", Need::kObserver, {}, ServedBy::kMembers},
+    {"Admin/Erase", Need::kRoot, "erase the compacted values", ServedBy::kMembers},
 
     {"Health/Check", Need::kNothing, {}, ServedBy::kProcess},
     {"Health/Watch", Need::kNothing, {}, ServedBy::kProcess},

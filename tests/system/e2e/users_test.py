@@ -490,6 +490,9 @@ def test_jwt(new_cluster):
         jwt({}, "-sign", new.key),
     ):
         assert Client(member, token).ask("KV/Range", key="k") == INVALID, token
+    restart(f"sign-method=RS256,priv-key={new.key}")
+    for old_holder in before, Client(member, jwt(claims, "-sign", old.key)):
+        assert old_holder.ask("KV/Range", key="k") == INVALID
 
 
 def test_members_enable_users_and_follow_the_password_file(new_cluster):

@@ -115,6 +115,13 @@ def test_the_name_etcd_brings_its_version_and_defaults(member):
     assert (member.folder / "m1.etcd").stat().st_mode & 0o777 == 0o700
 
 
+def test_an_erasure_names_the_directory_of_etcd(recorded, member):
+    shutil.copytree(recorded / VERSIONS[-1] / "alone", member.data_dir)
+    started(member)
+    member.cluster.kvctl("compaction", "2", ROOT)
+    assert f"{member.data_dir}/member/etcd," in member.cluster.kvctl("erase", ROOT).stderr
+
+
 def test_a_taken_peer_port_leaves_the_directory_to_etcd(recorded, member):
     shutil.copytree(recorded / VERSIONS[-1] / "alone", member.data_dir)
     with socket.create_server(("127.0.0.1", member.peer_port)):

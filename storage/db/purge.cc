@@ -1,0 +1,209 @@
+#include "storage/db/purge.h"
+
+#include <algorithm>
+#include <set>
+
+#include "base/status.h"
+#include "storage/disk/files.h"
+
+namespace kv {
+namespace {
+
+// One step copies the live values of blob files of this size, but of at least one file.
+constexpr uint64_t kCollectedBytesMax = uint64_t{128} << 20;
+
+PurgeStep AwaitsCompactions() { return {.awaited = "RocksDB's compactions"}; }
+
+// A new file adds to the used space and takes from the free space, so it counts twice.
+absl::Status CheckRoomToCopy(uint64_t bytes, uint64_t spare_bytes) {
+  if (2 * bytes < spare_bytes) return absl::OkStatus();
+  return ResourceExhausted(
+      "the disk has no room to rewrite the files: it needs {} MiB more free than kvd uses; enlarge "
+      "it, or delete other files on it",
+      (2 * bytes >> 20) + 1);
+}
+
+class RocksPurge final : public PurgePass {
+ public:
+  explicit RocksPurge(PurgeParts parts)
+      : parts_(std::move(parts)), db_(parts_.db), sequence_(db_.GetLatestSequenceNumber()) {}
+
+  absl::StatusOr<PurgeStep> Step(uint64_t spare_bytes) override {
+    spare_bytes_ = spare_bytes;
+    return (this->*phase_)();
+  }
+
+ private:
+  using Result = absl::StatusOr<PurgeStep>;
+  using Table = rocksdb::LiveFileMetaData;
+
+  Result Enter(Result (RocksPurge::*phase)()) {
+    phase_ = phase;
+    return (this->*phase_)();
+  }
+
+  Result Flush() {
+    RETURN_IF_ERROR(CheckRoomToCopy(0, spare_bytes_));
+    RETURN_IF_ERROR(parts_.convert(db_.Flush(rocksdb::FlushOptions(), parts_.families)));
+    return Enter(&RocksPurge::AwaitOldReaders);
+  }
+
+  // A compaction keeps each row that a snapshot could see when the compaction began.
+  Result AwaitOldReaders() {
+    const uint64_t oldest = Property(rocksdb::DB::Properties::kOldestSnapshotSequence);
+    if (oldest != 0 && oldest < sequence_) return PurgeStep{.awaited = "a long read or download"};
+    if (IsCompacting()) return AwaitsCompactions();
+    if (const auto blobs = Blobs(); !blobs.empty()) last_old_blob_ = blobs.back().blob_file_number;
+    sequence_ = db_.GetLatestSequenceNumber();
+    return Enter(&RocksPurge::MergeDown);
+  }
+
+  Result MergeDown() {
+    if (IsCompacting()) return AwaitsCompactions();
+    const std::vector<Table> tables = Tables();
+    for (const Table& table : tables) {
+      const auto is_below = [&table](const Table& other) {
+        return other.level > table.level && other.column_family_name == table.column_family_name;
+      };
+      if (table.smallest_seqno > sequence_) continue;
+      if (table.level > 0 && std::ranges::none_of(tables, is_below)) continue;
+      RETURN_IF_ERROR(CheckRoomToCopy(table.size, spare_bytes_));
+      RETURN_IF_ERROR(parts_.begin_merge(FamilyOf(table)));
+      return AwaitsCompactions();
+    }
+    // A table whose sequence numbers are all 0 has one version of each key, and no tombstone.
+    for (const Table& table : tables) {
+      if (table.smallest_seqno <= sequence_ && table.largest_seqno != 0)
+        files_.insert(table.relative_filename);
+    }
+    return Enter(&RocksPurge::RewriteTables);
+  }
+
+  Result RewriteTables() {
+    std::vector<Table> tables = Tables();
+    std::erase_if(tables, [&](const Table& t) { return !files_.contains(t.relative_filename); });
+    if (tables.empty()) return Enter(&RocksPurge::CollectBlobs);
+    uint64_t bytes_left = 0;
+    for (const Table& table : tables) bytes_left += table.size;
+    RETURN_IF_ERROR(CheckRoomToCopy(tables.front().size, spare_bytes_));
+    return Rewrite(tables.front(), bytes_left);
+  }
+
+  // RocksDB's garbage collection copies the values of a given share of the oldest blob files.
+  Result CollectBlobs() {
+    std::vector<rocksdb::BlobMetaData> blobs = Blobs();
+    const auto all = static_cast<double>(blobs.size());
+    while (!blobs.empty() &&
+           (blobs.back().blob_file_number > last_old_blob_ || blobs.back().garbage_blob_count == 0))
+      blobs.pop_back();
+    if (blobs.empty()) return Enter(&RocksPurge::ListFiles);
+    uint64_t bytes_left = 0;
+    uint64_t bytes = 0;
+    double count = 0;
+    for (const rocksdb::BlobMetaData& blob : blobs) {
+      bytes_left += blob.blob_file_size;
+      if (count > 0 && bytes_left > std::min(kCollectedBytesMax, spare_bytes_ / 4)) continue;
+      bytes = bytes_left;
+      ++count;
+    }
+    const std::vector<Table> tables = Tables();
+    const auto table =
+        std::ranges::find(tables, blobs.front().blob_file_number, &Table::oldest_blob_file_number);
+    if (table == tables.end() || table->being_compacted) return AwaitsCompactions();
+    RETURN_IF_ERROR(CheckRoomToCopy(bytes + table->size, spare_bytes_));
+    RETURN_IF_ERROR(SetCollectedShare(std::min((count + 0.5) / all, 1.0)));
+    Result step = Rewrite(*table, bytes_left);
+    RETURN_IF_ERROR(SetCollectedShare(0));
+    return step;
+  }
+
+  // RocksDB deletes a replaced file in the background, and only after its last reader has ended.
+  Result ListFiles() {
+    if (parts_.write_ahead_log) {
+      // This makes RocksDB scan its directory, and so find the logs that its recovery did not use.
+      RETURN_IF_ERROR(parts_.convert(db_.DisableFileDeletions()));
+      RETURN_IF_ERROR(parts_.convert(db_.EnableFileDeletions()));
+    }
+    ASSIGN_OR_RETURN(files_, ReplacedFiles());
+    return Enter(&RocksPurge::AwaitDeletions);
+  }
+  Result AwaitDeletions() {
+    ASSIGN_OR_RETURN(const std::set<std::string> replaced, ReplacedFiles());
+    std::erase_if(files_, [&](const std::string& name) { return !replaced.contains(name); });
+    if (!files_.empty()) return PurgeStep{.awaited = "the readers of " + *files_.begin()};
+    RETURN_IF_ERROR(SyncDirectory(db_.GetEnv(), db_.GetName()));
+    return PurgeStep{.done = true};
+  }
+
+  // The result includes the files that a flush or a compaction is writing.
+  absl::StatusOr<std::set<std::string>> ReplacedFiles() const {
+    ASSIGN_OR_RETURN(const auto names, ListDirectory(db_.GetEnv(), db_.GetName()));
+    std::set<uint64_t> live;
+    for (const Table& table : Tables()) live.insert(table.file_number);
+    for (const rocksdb::BlobMetaData& blob : Blobs()) live.insert(blob.blob_file_number);
+    const uint64_t first_log = Property(rocksdb::DB::Properties::kMinLogNumberToKeep);
+    std::set<std::string> replaced;
+    for (const std::string& name : names) {
+      const uint64_t number = std::strtoull(name.c_str(), nullptr, 10);
+      const bool is_log = parts_.write_ahead_log && name.ends_with(".log");
+      if (is_log ? number < first_log : IsDataFile(name) && !live.contains(number))
+        replaced.insert(name);
+    }
+    return replaced;
+  }
+
+  Result Rewrite(const Table& table, uint64_t bytes_left) {
+    rocksdb::CompactionOptions options;
+    options.compression = rocksdb::kDisableCompressionOption;  // This selects the family's setting.
+    const rocksdb::Status status =
+        db_.CompactFiles(options, FamilyOf(table), {table.name}, table.level);
+    // These two errors mean that an automatic compaction has taken the file.
+    if (status.IsAborted() || status.IsInvalidArgument()) return AwaitsCompactions();
+    RETURN_IF_ERROR(parts_.convert(status));
+    return PurgeStep{.bytes_left = bytes_left};
+  }
+
+  absl::Status SetCollectedShare(double share) {
+    return parts_.convert(
+        db_.SetOptions({{"enable_blob_garbage_collection", fmt::to_string(share > 0)},
+                        {"blob_garbage_collection_age_cutoff", fmt::to_string(share)}}));
+  }
+
+  std::vector<Table> Tables() const {
+    std::vector<Table> tables;
+    db_.GetLiveFilesMetaData(&tables);
+    return tables;
+  }
+  std::vector<rocksdb::BlobMetaData> Blobs() const {  // The oldest comes first.
+    rocksdb::ColumnFamilyMetaData family;
+    db_.GetColumnFamilyMetaData(&family);
+    return std::move(family.blob_files);
+  }
+  rocksdb::ColumnFamilyHandle* FamilyOf(const Table& table) const {
+    return *std::ranges::find(parts_.families, table.column_family_name,
+                              &rocksdb::ColumnFamilyHandle::GetName);
+  }
+  uint64_t Property(const std::string& name) const {
+    uint64_t value = 0;
+    return db_.GetIntProperty(name, &value) ? value : 0;
+  }
+  bool IsCompacting() const {
+    return Property(rocksdb::DB::Properties::kNumRunningCompactions) > 0;
+  }
+
+  const PurgeParts parts_;
+  rocksdb::DB& db_;
+  Result (RocksPurge::*phase_)() = &RocksPurge::Flush;
+  rocksdb::SequenceNumber sequence_;  // The pass handles the rows up to this one.
+  uint64_t last_old_blob_ = 0;        // Later blob files have none of the values to remove.
+  uint64_t spare_bytes_ = 0;
+  std::set<std::string> files_;  // The files that the current phase must get rid of.
+};
+
+}  // namespace
+
+std::unique_ptr<PurgePass> NewRocksPurge(PurgeParts parts) {
+  return std::make_unique<RocksPurge>(std::move(parts));
+}
+
+}  // namespace kv

@@ -48,6 +48,7 @@ class ServiceSet {
   WatchHub& hub() { return hub_; }
   const AuditLog& audit() const { return audit_; }
   const AuthService& auth_service() const { return auth_; }
+  const MaintenanceService& maintenance() const { return maintenance_; }
   bool draining() const { return draining_; }
 
  private:

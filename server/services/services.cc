@@ -151,6 +151,8 @@ class Services::Running {
       status.mutable_settings()->set_authenticates_clients(true);
     const std::string declared = services_.quota_keeper().warning();
     if (!declared.empty()) status.add_warnings(declared);
+    const std::string snapshot = services_.maintenance().SnapshotWarning();
+    if (!snapshot.empty()) status.add_warnings(snapshot);
   }
 
   // Metrics and problems need no login, so they hide the prefixes of a store that needs one.

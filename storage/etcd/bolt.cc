@@ -266,27 +266,13 @@ absl::Status BoltReader::VisitLeaf(std::string_view page, Traversal& traversal) 
   return absl::OkStatus();
 }
 
-absl::StatusOr<BoltWriter> BoltWriter::Create(rocksdb::Env* env, const std::string& path,
-                                              uint64_t page_bytes) {
-  ASSIGN_OR_RETURN(OutputFile empty, OutputFile::Create(env, path));
-  RETURN_IF_ERROR(empty.Finish());
-  std::unique_ptr<rocksdb::RandomRWFile> file;
-  RETURN_IF_ERROR(FromRocks(env->NewRandomRWFile(path, &file, rocksdb::EnvOptions()),
-                            fmt::format("cannot open {}", path)));
-  BoltWriter writer;
-  writer.path_ = path;
-  writer.file_ = std::move(file);
-  writer.page_bytes_ = page_bytes;
-  return writer;
-}
-
-absl::Status BoltWriter::Add(std::string_view key, std::string_view value) {
-  return Append(0, {.key = std::string(key), .value = std::string(value)});
+void BoltWriter::Add(std::string_view key, std::string_view value) {
+  Append(0, {.key = std::string(key), .value = std::string(value)});
 }
 
 // Adds an element, and writes a page once it is full. Holds back two elements for the next page,
 // because bbolt panics on a delete below a branch with one child. Large rows get overflow pages.
-absl::Status BoltWriter::Append(size_t level, Element element) {
+void BoltWriter::Append(size_t level, Element element) {
   if (level == levels_.size()) levels_.emplace_back();
   const auto bytes_of = [](const Element& each) {
     return kElementBytes + each.key.size() + each.value.size();
@@ -295,16 +281,16 @@ absl::Status BoltWriter::Append(size_t level, Element element) {
   open.bytes += bytes_of(element);
   open.elements.push_back(std::move(element));
   const size_t count = open.elements.size();
-  if (count < 4) return absl::OkStatus();
+  if (count < 4) return;
   const uint64_t next = bytes_of(open.elements[count - 2]);
   const uint64_t full = kPageHeaderBytes + open.bytes - next - bytes_of(open.elements[count - 1]);
-  if (full + next <= RoundUp(full, page_bytes_)) return absl::OkStatus();
-  ASSIGN_OR_RETURN(Element written, WritePage(level, count - 2));
-  return Append(level + 1, std::move(written));
+  if (full + next <= RoundUp(full, page_bytes_)) return;
+  Element written = WritePage(level, count - 2);
+  Append(level + 1, std::move(written));
 }
 
 // Writes the first `count` elements of the level. Returns the element for the level above.
-absl::StatusOr<BoltWriter::Element> BoltWriter::WritePage(size_t level, size_t count) {
+BoltWriter::Element BoltWriter::WritePage(size_t level, size_t count) {
   Level& open = levels_[level];
   std::string elements;
   std::string data;
@@ -327,47 +313,40 @@ absl::StatusOr<BoltWriter::Element> BoltWriter::WritePage(size_t level, size_t c
                                                .kind = level == 0 ? kLeafPage : kBranchPage,
                                                .count = static_cast<uint32_t>(count),
                                                .overflow = static_cast<uint32_t>(pages - 1)});
-  RETURN_IF_ERROR(WriteAt(written.child, header + elements + data));
+  pages_.append(header).append(elements).append(data);
+  pages_.resize(RoundUp(pages_.size(), page_bytes_));
   return written;
 }
 
-absl::Status BoltWriter::WriteAt(uint64_t id, std::string page) {
-  page.resize(RoundUp(page.size(), page_bytes_), '\0');
-  const rocksdb::Status status = file_->Write(id * page_bytes_, page);
-  return status.ok() ? absl::OkStatus() : FromRocks(status, fmt::format("cannot write {}", path_));
-}
-
 // Writes what is left on each level, and returns the root page.
-absl::StatusOr<uint64_t> BoltWriter::FinishTree() {
+uint64_t BoltWriter::FinishTree() {
   for (size_t level = 0;; ++level) {
-    ASSIGN_OR_RETURN(Element written, WritePage(level, levels_[level].elements.size()));
+    Element written = WritePage(level, levels_[level].elements.size());
     if (level + 1 == levels_.size()) {
       levels_.resize(1);
       return written.child;
     }
-    RETURN_IF_ERROR(Append(level + 1, std::move(written)));
+    Append(level + 1, std::move(written));
   }
 }
 
-absl::Status BoltWriter::EndBucket(std::string_view name) {
-  ASSIGN_OR_RETURN(buckets_[std::string(name)], FinishTree());
-  return absl::OkStatus();
-}
+void BoltWriter::EndBucket(std::string_view name) { buckets_[std::string(name)] = FinishTree(); }
 
-absl::Status BoltWriter::Finish() {
+std::string BoltWriter::Finish() {
   row_flags_ = kBucketRow;
   for (const auto& [name, root] : buckets_) {
-    RETURN_IF_ERROR(Add(name, EncodeU64(root) + EncodeU64(0)));
+    Add(name, EncodeU64(root) + EncodeU64(0));
   }
-  ASSIGN_OR_RETURN(const uint64_t root, FinishTree());
+  const uint64_t root = FinishTree();
+  std::string meta_pages;
   for (const uint64_t id : {0U, 1U}) {
     // bbolt writes the meta of transaction n to page n mod 2.
     const Meta meta{
         .page_bytes = page_bytes_, .root = root, .pages = next_page_, .transaction = id};
-    RETURN_IF_ERROR(
-        WriteAt(id, EncodePageHeader({.id = id, .kind = kMetaPage}) + EncodeMeta(meta)));
+    meta_pages += EncodePageHeader({.id = id, .kind = kMetaPage}) + EncodeMeta(meta);
+    meta_pages.resize((id + 1) * page_bytes_);
   }
-  return FromRocks(file_->Close(), fmt::format("cannot write {}", path_));
+  return meta_pages;
 }
 
 }  // namespace kv

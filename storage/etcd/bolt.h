@@ -1,6 +1,6 @@
 // Reads and writes files of bbolt, the B+ tree in which etcd keeps its data. Both work as a stream:
 // their memory does not grow with the file. They know only buckets of rows, not buckets in buckets.
-// The functions block. Format: README.md.
+// The reader blocks. Format: README.md.
 #pragma once
 
 #include <cstdint>
@@ -9,6 +9,7 @@
 #include <optional>
 #include <string>
 #include <string_view>
+#include <utility>
 #include <vector>
 
 #include "absl/functional/function_ref.h"
@@ -18,7 +19,6 @@
 namespace rocksdb {
 class Env;
 class RandomAccessFile;
-class RandomRWFile;
 }  // namespace rocksdb
 
 namespace kv {
@@ -59,19 +59,21 @@ class BoltReader {
   uint64_t current_page_ = 0;
 };
 
-// Writes a file without free pages. After an error the writer must not be used again.
+// Encodes a file without free pages. The file consists of the result of Finish, followed by all
+// results of TakePages.
 class BoltWriter {
  public:
-  // Replaces the file `path`. `page_bytes` is a power of two, from 128 to 65536.
-  static absl::StatusOr<BoltWriter> Create(rocksdb::Env* env, const std::string& path,
-                                           uint64_t page_bytes = 4096);
+  // `page_bytes` is a power of two, from 128 to 65536.
+  explicit BoltWriter(uint64_t page_bytes = 4096) : page_bytes_(page_bytes) {}
 
   // Adds a row to the current bucket. The keys must ascend.
-  absl::Status Add(std::string_view key, std::string_view value);
+  void Add(std::string_view key, std::string_view value);
   // Makes the rows added since the last call the bucket `name`, and begins the next bucket.
-  absl::Status EndBucket(std::string_view name);
-  // Writes the list of buckets and the meta pages. The file is not synced.
-  absl::Status Finish();
+  void EndBucket(std::string_view name);
+  // Adds the list of buckets, and returns the meta pages.
+  std::string Finish();
+  // Returns the pages that were completed since the last call.
+  std::string TakePages() { return std::exchange(pages_, {}); }
 
  private:
   struct Element {
@@ -84,13 +86,11 @@ class BoltWriter {
     std::vector<Element> elements;
     uint64_t bytes = 0;
   };
-  absl::Status Append(size_t level, Element element);
-  absl::StatusOr<Element> WritePage(size_t level, size_t count);
-  absl::StatusOr<uint64_t> FinishTree();
-  absl::Status WriteAt(uint64_t id, std::string page);
+  void Append(size_t level, Element element);
+  Element WritePage(size_t level, size_t count);
+  uint64_t FinishTree();
 
-  std::string path_;
-  std::shared_ptr<rocksdb::RandomRWFile> file_;
+  std::string pages_;
   uint64_t page_bytes_ = 0;
   uint64_t next_page_ = 2;  // Pages 0 and 1 are the meta pages.
   std::vector<Level> levels_ = std::vector<Level>(1);

@@ -238,12 +238,7 @@ absl::StatusOr<std::vector<std::string>> EtcdReader::ReadAlarms() {
   return std::vector(names.begin(), names.end());
 }
 
-absl::StatusOr<EtcdWriter> EtcdWriter::Create(rocksdb::Env* env, const std::string& path) {
-  ASSIGN_OR_RETURN(BoltWriter bolt, BoltWriter::Create(env, path));
-  return EtcdWriter(env, std::move(bolt), path);
-}
-
-absl::Status EtcdWriter::Add(std::string_view key, const RecordView& record) {
+void EtcdWriter::Add(std::string_view key, const RecordView& record) {
   last_row_ = record.mod;
   std::string row = EncodeChangeId(record.mod, record.sub);
   mvccpb::KeyValue pair;
@@ -257,56 +252,54 @@ absl::Status EtcdWriter::Add(std::string_view key, const RecordView& record) {
     pair.set_value(std::string(record.value));
     pair.set_lease(record.lease);
   }
-  return bolt_.Add(row, pair.SerializeAsString());
+  bolt_.Add(row, pair.SerializeAsString());
 }
 
-absl::Status EtcdWriter::Finish(const EtcdMetadata& metadata, Trailer trailer) {
+std::string EtcdWriter::Finish(const EtcdMetadata& metadata) {
   // etcdutl takes the revision from the last row, also for --bump-revision. So add an empty row.
   if (metadata.revision > last_row_) {
-    RETURN_IF_ERROR(bolt_.Add(EncodeChangeId(metadata.revision, 0), ""));
+    bolt_.Add(EncodeChangeId(metadata.revision, 0), "");
   }
-  RETURN_IF_ERROR(bolt_.EndBucket(kKeyBucket));
+  bolt_.EndBucket(kKeyBucket);
 
   // Write the meta bucket, in key order. etcdutl overwrites consistent_index and term on restore.
   const bool compacted = metadata.compacted >= 0;
   const std::string compaction = EncodeChangeId(metadata.compacted, 0);
-  RETURN_IF_ERROR(bolt_.Add("consistent_index", BigEndian(1)));
-  if (compacted) RETURN_IF_ERROR(bolt_.Add(kFinishedCompactionRow, compaction));
-  if (compacted) RETURN_IF_ERROR(bolt_.Add(kScheduledCompactionRow, compaction));
-  RETURN_IF_ERROR(bolt_.Add("storageVersion", kWrittenStorageVersion));
-  RETURN_IF_ERROR(bolt_.Add("term", BigEndian(1)));
-  RETURN_IF_ERROR(bolt_.EndBucket(kMetaBucket));
+  bolt_.Add("consistent_index", BigEndian(1));
+  if (compacted) bolt_.Add(kFinishedCompactionRow, compaction);
+  if (compacted) bolt_.Add(kScheduledCompactionRow, compaction);
+  bolt_.Add("storageVersion", kWrittenStorageVersion);
+  bolt_.Add("term", BigEndian(1));
+  bolt_.EndBucket(kMetaBucket);
 
   for (const Lease& lease : metadata.leases) {
     leasepb::Lease stored;
     stored.set_id(lease.id);
     stored.set_ttl(lease.ttl);
     stored.set_remainingttl(lease.remaining);
-    RETURN_IF_ERROR(
-        bolt_.Add(BigEndian(static_cast<uint64_t>(lease.id)), stored.SerializeAsString()));
+    bolt_.Add(BigEndian(static_cast<uint64_t>(lease.id)), stored.SerializeAsString());
   }
-  RETURN_IF_ERROR(bolt_.EndBucket(kLeaseBucket));
-  RETURN_IF_ERROR(WriteUsers(metadata.users));
+  bolt_.EndBucket(kLeaseBucket);
+  WriteUsers(metadata.users);
   for (const std::string_view empty : {"alarm", "cluster", "members", "members_removed"}) {
-    RETURN_IF_ERROR(bolt_.EndBucket(empty));
+    bolt_.EndBucket(empty);
   }
-  RETURN_IF_ERROR(bolt_.Finish());
-  return trailer == Trailer::kChecksum ? AppendChecksum() : absl::OkStatus();
+  return bolt_.Finish();
 }
 
-absl::Status EtcdWriter::WriteUsers(const Users& users) {
-  RETURN_IF_ERROR(bolt_.Add(kAuthEnabledRow, std::string(1, users.enabled ? '\1' : '\0')));
-  RETURN_IF_ERROR(bolt_.Add(kAuthRevisionRow, BigEndian(users.revision)));
-  RETURN_IF_ERROR(bolt_.EndBucket(kAuthBucket));
+void EtcdWriter::WriteUsers(const Users& users) {
+  bolt_.Add(kAuthEnabledRow, std::string(1, users.enabled ? '\1' : '\0'));
+  bolt_.Add(kAuthRevisionRow, BigEndian(users.revision));
+  bolt_.EndBucket(kAuthBucket);
   for (const auto& [name, user] : users.users) {
     authpb::User stored;
     stored.set_name(name);
     stored.set_password(user.password_hash);
     for (const std::string& role : user.roles) stored.add_roles(role);
     stored.mutable_options()->set_no_password(user.no_password);
-    RETURN_IF_ERROR(bolt_.Add(name, stored.SerializeAsString()));
+    bolt_.Add(name, stored.SerializeAsString());
   }
-  RETURN_IF_ERROR(bolt_.EndBucket(kUserBucket));
+  bolt_.EndBucket(kUserBucket);
   for (const auto& [name, role] : users.roles) {
     authpb::Role stored;
     stored.set_name(name);
@@ -316,26 +309,9 @@ absl::Status EtcdWriter::WriteUsers(const Users& users) {
       permission.set_key(each.key);
       permission.set_range_end(each.range_end);
     }
-    RETURN_IF_ERROR(bolt_.Add(name, stored.SerializeAsString()));
+    bolt_.Add(name, stored.SerializeAsString());
   }
-  return bolt_.EndBucket(kRoleBucket);
-}
-
-// Appends the SHA-256. It must reread the file, because the leading meta pages are written last.
-absl::Status EtcdWriter::AppendChecksum() {
-  InputFile input(env_, path_);
-  Sha256 sum;
-  for (;;) {
-    ASSIGN_OR_RETURN(const std::string piece, input.Next());
-    if (piece.empty()) break;
-    sum.Append(piece);
-  }
-  std::unique_ptr<rocksdb::WritableFile> file;
-  rocksdb::Status status = env_->ReopenWritableFile(path_, &file, rocksdb::EnvOptions());
-  if (status.ok()) status = file->Append(sum.Finish());
-  if (status.ok()) status = file->Sync();
-  if (status.ok()) status = file->Close();
-  return FromRocks(status, fmt::format("cannot write {}", path_));
+  bolt_.EndBucket(kRoleBucket);
 }
 
 }  // namespace kv

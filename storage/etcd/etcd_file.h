@@ -70,26 +70,19 @@ class EtcdReader {
 // The storage version of the files that EtcdWriter writes. etcd 3.6 refuses a file of 3.7.
 inline constexpr std::string_view kWrittenStorageVersion = "3.6.0";
 
-// Writes the file that `etcdctl snapshot save` would, for etcdutl 3.6 and 3.7.
+// Encodes the file that `etcdctl snapshot save` would write, for etcdutl 3.6 and 3.7. As with
+// BoltWriter, the result of Finish precedes those of TakePages. The caller adds the checksum.
 class EtcdWriter {
  public:
-  static absl::StatusOr<EtcdWriter> Create(rocksdb::Env* env, const std::string& path);
-
   // The versions must come in the order of the changes, and have their values.
-  absl::Status Add(std::string_view key, const RecordView& record);
-  // Adds the metadata. With Trailer::kChecksum, it also adds the checksum and syncs the file.
-  enum class Trailer { kChecksum, kNone };
-  absl::Status Finish(const EtcdMetadata& metadata, Trailer trailer = Trailer::kChecksum);
+  void Add(std::string_view key, const RecordView& record);
+  std::string Finish(const EtcdMetadata& metadata);
+  std::string TakePages() { return bolt_.TakePages(); }
 
  private:
-  EtcdWriter(rocksdb::Env* env, BoltWriter bolt, std::string path)
-      : env_(env), bolt_(std::move(bolt)), path_(std::move(path)) {}
-  absl::Status WriteUsers(const Users& users);
-  absl::Status AppendChecksum();
+  void WriteUsers(const Users& users);
 
-  rocksdb::Env* env_;
   BoltWriter bolt_;
-  std::string path_;
   Revision last_row_ = 1;
 };
 

@@ -6,6 +6,7 @@
 #include "storage/disk/files.h"
 #include "storage/etcd/etcd_file.h"
 #include "storage/etcd/state_builder.h"
+#include "storage/mvcc/values.h"
 
 namespace kv {
 namespace {
@@ -13,11 +14,13 @@ namespace {
 // The newest machine version that can be exported. A newer state may have data that would be lost.
 constexpr uint32_t kExportedMachineVersion = 3;
 constexpr size_t kStepBytes = size_t{4} << 20;
+constexpr size_t kSentBytesMax = size_t{1} << 20;  // gRPC clients accept 4 MiB by default.
 constexpr size_t kStepEvents = 4096;
 constexpr size_t kSortBufferBytes = size_t{16} << 20;
 
 // Copies the versions that were live at the compacted revision into `sorted`, keyed by revision.
 // etcd's file needs them in revision order, but kvd can iterate over them only in key order.
+// Large values stay in the state, which has them in revision order.
 absl::Status SortOldVersions(const View& compacted, Database& sorted, const OnProgress& progress) {
   WriteSet writes;
   uint64_t done = 0;
@@ -25,9 +28,7 @@ absl::Status SortOldVersions(const View& compacted, Database& sorted, const OnPr
   while (iterator.Next()) {
     ++done;
     if (iterator.record().mod == compacted.revision()) continue;  // WriteHistory adds this version.
-    if (!iterator.ReadValue()) break;
-    RecordView record = iterator.record();
-    record.apart = {};
+    const RecordView& record = iterator.record();
     std::string row;
     PutBytes(row, iterator.key());
     AppendKeyRecord(row, record);
@@ -36,72 +37,99 @@ absl::Status SortOldVersions(const View& compacted, Database& sorted, const OnPr
     RETURN_IF_ERROR(sorted.Write(writes, Sync::kNo));
     writes.Clear();
     RETURN_IF_ERROR(
-        progress("sorting", done, static_cast<uint64_t>(compacted.applied_state().keys)));
+        progress(kSortingStep, done, static_cast<uint64_t>(compacted.applied_state().keys)));
   }
   RETURN_IF_ERROR(iterator.status());
   return sorted.Write(writes, Sync::kNo);
 }
 
-absl::Status WriteOldVersions(const Database& sorted, const AppliedState& applied,
-                              EtcdWriter& writer, const OnProgress& progress) {
-  uint64_t done = 0;
-  size_t step_bytes = 0;
-  const auto rows = sorted.View()->Scan(HistoryLower(0), HistoryUpper(applied.compacted));
-  for (; rows->Valid(); rows->Next()) {
-    ByteReader row(rows->value());
-    const std::string_view key = row.Bytes();
-    RecordView record;
-    if (!DecodeKeyRecord(row.rest(), record)) return DamagedStateError("has a malformed version");
-    RETURN_IF_ERROR(writer.Add(key, record));
-    ++done;
-    step_bytes += rows->value().size();
-    if (step_bytes < kStepBytes) continue;
-    step_bytes = 0;
-    RETURN_IF_ERROR(progress("writing the keys", done, static_cast<uint64_t>(applied.keys)));
-  }
-  return rows->status();
-}
+// Produces the pages of the file that follow its meta pages.
+class EtcdPages {
+ public:
+  // `sorted` is the result of SortOldVersions.
+  EtcdPages(View view, const Database& sorted)
+      : view_(std::move(view)),
+        next_(std::max<Revision>(view_.applied_state().compacted, 1)),
+        old_(sorted.View()->Scan(HistoryLower(0), HistoryUpper(next_))) {}
 
-absl::Status WriteHistory(const View& view, EtcdWriter& writer, const OnProgress& progress) {
-  const Revision first = std::max<Revision>(view.applied_state().compacted, 1);
-  for (Revision next = first;;) {
-    ASSIGN_OR_RETURN(const std::vector<RevisionEvents> revisions,
-                     view.History(next, kStepEvents, kStepBytes));
-    if (revisions.empty()) return absl::OkStatus();
-    for (const RevisionEvents& revision : revisions) {
-      for (const KeyEvent& event : revision.events) {
-        RETURN_IF_ERROR(writer.Add(event.key, ViewOf(*event.record)));
-      }
+  // Returns the next bytes, or none at the end. meta_pages() is valid from then on.
+  absl::StatusOr<std::string> Next() {
+    while (taken_ == pages_.size() && meta_pages_.empty()) {
+      RETURN_IF_ERROR(old_->status());
+      RETURN_IF_ERROR(old_->Valid() ? AddOldVersions() : AddHistory());
+      pages_ = writer_.TakePages();
+      taken_ = 0;
     }
-    next = revisions.back().revision + 1;
-    RETURN_IF_ERROR(progress("writing the history", static_cast<uint64_t>(next - first),
-                             static_cast<uint64_t>(view.revision() + 1 - first)));
+    std::string bytes = pages_.substr(taken_, kSentBytesMax);
+    taken_ += bytes.size();
+    return bytes;
   }
-}
+  const std::string& meta_pages() const { return meta_pages_; }
+  uint64_t revision() const { return static_cast<uint64_t>(revision_); }  // Of the last version.
 
-// Writes the view to `scratch`/etcd.
-absl::Status WriteEtcdFile(rocksdb::Env* env, const View& view, const std::string& scratch,
-                           EtcdWriter::Trailer trailer, const OnProgress& progress) {
-  const AppliedState& applied = view.applied_state();
-  ASSIGN_OR_RETURN(EtcdWriter writer, EtcdWriter::Create(env, scratch + "/etcd"));
-  if (applied.compacted > 1) {
-    DatabaseOptions options;
-    options.write_ahead_log = false;
-    options.memtable_bytes = kSortBufferBytes;
-    ASSIGN_OR_RETURN(const std::unique_ptr<Database> sorted,
-                     OpenRocksDatabase(env, scratch + "/sorted", options));
-    RETURN_IF_ERROR(SortOldVersions(view.AtRevision(applied.compacted), *sorted, progress));
-    RETURN_IF_ERROR(WriteOldVersions(*sorted, applied, writer, progress));
+ private:
+  absl::Status AddOldVersions() {
+    ValueReader values = view_.NewValueReader([this](auto key, const RecordView& record) {
+      writer_.Add(key, record);
+      return absl::OkStatus();
+    });
+    for (size_t bytes = 0; old_->Valid() && bytes < kStepBytes; old_->Next()) {
+      ByteReader row(old_->value());
+      const std::string_view key = row.Bytes();
+      RecordView record;
+      if (!DecodeKeyRecord(row.rest(), record)) return DamagedStateError("has a malformed version");
+      RETURN_IF_ERROR(values.Add(key, record));
+      bytes += old_->value().size() + record.apart.bytes;
+      revision_ = record.mod;
+    }
+    return values.Flush();
   }
-  RETURN_IF_ERROR(RemoveDirectory(env, scratch + "/sorted"));
-  RETURN_IF_ERROR(WriteHistory(view, writer, progress));
-  EtcdMetadata metadata{.revision = applied.revision, .compacted = applied.compacted, .leases = {}};
-  ASSIGN_OR_RETURN(const auto leases, view.Leases());
-  for (const auto& [id, lease] : leases) metadata.leases.push_back(lease);
-  std::ranges::sort(metadata.leases, {},
-                    [](const Lease& lease) { return static_cast<uint64_t>(lease.id); });
-  ASSIGN_OR_RETURN(metadata.users, UsersOf(view));
-  return writer.Finish(metadata, trailer);
+
+  absl::Status AddHistory() {
+    ASSIGN_OR_RETURN(const std::vector<RevisionEvents> revisions,
+                     view_.History(next_, kStepEvents, kStepBytes));
+    if (revisions.empty()) return AddMetadata();
+    for (const RevisionEvents& revision : revisions) {
+      for (const KeyEvent& event : revision.events) writer_.Add(event.key, ViewOf(*event.record));
+    }
+    revision_ = revisions.back().revision;
+    next_ = revision_ + 1;
+    return absl::OkStatus();
+  }
+
+  absl::Status AddMetadata() {
+    const AppliedState& applied = view_.applied_state();
+    EtcdMetadata metadata{.revision = applied.revision, .compacted = applied.compacted};
+    ASSIGN_OR_RETURN(const auto leases, view_.Leases());
+    for (const auto& [id, lease] : leases) metadata.leases.push_back(lease);
+    std::ranges::sort(metadata.leases, {},
+                      [](const Lease& lease) { return static_cast<uint64_t>(lease.id); });
+    ASSIGN_OR_RETURN(metadata.users, UsersOf(view_));
+    meta_pages_ = writer_.Finish(metadata);
+    return absl::OkStatus();
+  }
+
+  const View view_;
+  Revision next_;  // The next revision of the history.
+  Revision revision_ = 0;
+  const std::unique_ptr<Cursor> old_;
+  EtcdWriter writer_;
+  std::string pages_;
+  size_t taken_ = 0;  // Next has returned so many bytes of `pages_`.
+  std::string meta_pages_;
+};
+
+absl::Status WriteEtcdFile(rocksdb::Env* env, const View& view, const std::string& scratch,
+                           const OnProgress& progress) {
+  ASSIGN_OR_RETURN(const auto source, ExportToEtcd(env, view, scratch + "/sorted", progress));
+  ASSIGN_OR_RETURN(OutputFile file, OutputFile::Create(env, scratch + "/etcd"));
+  for (uint64_t done = 0;;) {
+    ASSIGN_OR_RETURN(const SnapshotFileSource::Piece piece, source->Next());
+    if (piece.bytes.empty()) return file.Finish();
+    RETURN_IF_ERROR(file.Append(piece.bytes));
+    done += piece.bytes.size();
+    RETURN_IF_ERROR(progress("writing", done, done + piece.left));
+  }
 }
 
 absl::StatusOr<SnapshotInfo> ConvertIn(rocksdb::Env* env, const std::string& scratch,
@@ -117,8 +145,7 @@ absl::StatusOr<SnapshotInfo> ConvertIn(rocksdb::Env* env, const std::string& scr
   }
   ASSIGN_OR_RETURN(StateBuilder state, StateBuilder::Open(env, scratch + "/state"));
   ASSIGN_OR_RETURN(const Mvcc* store, state.Read());
-  RETURN_IF_ERROR(
-      WriteEtcdFile(env, store->Latest(), scratch, EtcdWriter::Trailer::kChecksum, progress));
+  RETURN_IF_ERROR(WriteEtcdFile(env, store->Latest(), scratch, progress));
   RETURN_IF_ERROR(Rename(env, scratch + "/etcd", target));
   if (store->Latest().quotas() != nullptr) info.warnings.emplace_back(kEtcdFormatLacksQuotas);
   return info;
@@ -146,12 +173,26 @@ absl::StatusOr<std::unique_ptr<SnapshotFileSource>> ExportToEtcd(rocksdb::Env* e
                                                                  const View& view,
                                                                  const std::string& scratch,
                                                                  const OnProgress& progress) {
-  RETURN_IF_ERROR(CreateDirectory(env, scratch));
-  // The source adds the checksum. A sync of this large file would delay the syncs of the log.
-  RETURN_IF_ERROR(WriteEtcdFile(env, view, scratch, EtcdWriter::Trailer::kNone, progress));
-  ASSIGN_OR_RETURN(const uint64_t bytes, FileBytes(env, scratch + "/etcd"));
-  return std::make_unique<SnapshotFileSource>(env, scratch + "/etcd", bytes,
-                                              kWrittenStorageVersion);
+  DatabaseOptions options;
+  options.write_ahead_log = false;
+  options.memtable_bytes = kSortBufferBytes;
+  ASSIGN_OR_RETURN(const auto sorted, OpenRocksDatabase(env, scratch, options));
+  if (const Revision compacted = view.applied_state().compacted; compacted > 1)
+    RETURN_IF_ERROR(SortOldVersions(view.AtRevision(compacted), *sorted, progress));
+  // The meta pages come first, but depend on all others. So make the others twice, and store none.
+  EtcdPages trial(view, *sorted);
+  uint64_t bytes = 0;
+  for (;;) {
+    ASSIGN_OR_RETURN(const std::string pages, trial.Next());
+    if (pages.empty()) break;
+    bytes += pages.size();
+    RETURN_IF_ERROR(
+        progress("measuring", trial.revision(), static_cast<uint64_t>(view.revision())));
+  }
+  return std::make_unique<SnapshotFileSource>(
+      env, scratch, trial.meta_pages(),
+      std::bind_front(&EtcdPages::Next, std::make_shared<EtcdPages>(view, *sorted)), bytes,
+      kWrittenStorageVersion);
 }
 
 }  // namespace kv

@@ -22,8 +22,10 @@ inline constexpr char kEtcdFormatLacksQuotas[] =
 absl::StatusOr<SnapshotInfo> ConvertToEtcd(rocksdb::Env* env, const std::string& path,
                                            const std::string& target, const OnProgress& progress);
 
-// Writes the same file from a view of the newest revision, in the new directory `scratch`. The
-// result streams the file and owns the directory. After an error, the caller removes it. Blocks.
+// Streams the same file from a view of the newest revision, without storing it. The new directory
+// `scratch` gets a sorted copy of the keys, with the values below kApartBytesMin. It grows only in
+// kSortingStep. The result owns the directory. After an error, the caller removes it. Blocks.
+inline constexpr std::string_view kSortingStep = "sorting";
 absl::StatusOr<std::unique_ptr<SnapshotFileSource>> ExportToEtcd(rocksdb::Env* env,
                                                                  const View& view,
                                                                  const std::string& scratch,

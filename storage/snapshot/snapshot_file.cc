@@ -238,20 +238,23 @@ SnapshotFileSource::SnapshotFileSource(rocksdb::Env* env, Snapshot snapshot,
       path_(snapshot.path),
       header_(EncodeSnapshotFileHeader(header)),
       left_(header_.size() + snapshot.manifest.TotalBytes()),
-      files_(env, std::move(snapshot)) {
+      body_([files = std::make_shared<SnapshotReader>(env, std::move(snapshot))] {
+        return files->Next();
+      }) {
   left_ += SnapshotFilePadding(left_);
 }
 
-SnapshotFileSource::SnapshotFileSource(rocksdb::Env* env, const std::string& file, uint64_t bytes,
-                                       std::string_view version)
+SnapshotFileSource::SnapshotFileSource(rocksdb::Env* env, std::string directory, std::string header,
+                                       Body body, uint64_t body_bytes, std::string_view version)
     : env_(env),
-      path_(ParentDirectory(file)),
-      left_(bytes),
-      files_(env, {}),
-      etcd_file_(std::in_place, env, file),
+      path_(std::move(directory)),
+      header_(std::move(header)),
+      left_(header_.size() + body_bytes),
+      body_(std::move(body)),
       version_(version) {}
 
 SnapshotFileSource::~SnapshotFileSource() {
+  body_ = nullptr;  // It may keep a database in the directory open.
   // Errors are ignored, because the next startup removes leftover directories.
   RemoveDirectory(env_, path_).IgnoreError();
 }
@@ -260,7 +263,7 @@ absl::StatusOr<SnapshotFileSource::Piece> SnapshotFileSource::Next() {
   if (left_ == 0) return Piece{.bytes = std::exchange(ended_, true) ? "" : sum_.Finish()};
   std::string bytes = std::exchange(header_, {});
   if (bytes.empty()) {
-    ASSIGN_OR_RETURN(bytes, etcd_file_ ? NextPiece(*etcd_file_, left_) : files_.Next());
+    ASSIGN_OR_RETURN(bytes, body_());
   }
   if (bytes.empty()) bytes.assign(left_, '\0');  // Only the padding is left.
   sum_.Append(bytes);

@@ -52,9 +52,10 @@ inline constexpr std::string_view kSnapshotFileVersion = "kvd-1";
 class SnapshotFileSource {
  public:
   SnapshotFileSource(rocksdb::Env* env, Snapshot snapshot, SnapshotFileHeader header);
-  // Streams etcd's database `file` instead, which has `bytes` bytes. Owns its parent directory.
-  SnapshotFileSource(rocksdb::Env* env, const std::string& file, uint64_t bytes,
-                     std::string_view version);
+  // Streams a file of another format: `header`, and then `body_bytes` from the calls of `body`.
+  using Body = std::function<absl::StatusOr<std::string>()>;
+  SnapshotFileSource(rocksdb::Env* env, std::string directory, std::string header, Body body,
+                     uint64_t body_bytes, std::string_view version);
   ~SnapshotFileSource();
 
   struct Piece {
@@ -70,8 +71,7 @@ class SnapshotFileSource {
   const std::string path_;
   std::string header_;  // Empty once Next has returned the header.
   uint64_t left_;       // The remaining bytes of header, files and padding.
-  SnapshotReader files_;
-  std::optional<InputFile> etcd_file_;  // If set, there are no header, files and padding.
+  Body body_;
   const std::string version_{kSnapshotFileVersion};
   Sha256 sum_;
   bool ended_ = false;  // Whether Next has returned the checksum.

@@ -42,27 +42,28 @@ absl::Status CheckAlarmAction(const etcdserverpb::AlarmRequest& request) {
 
 using OpenedFile = absl::StatusOr<std::unique_ptr<SnapshotFileSource>>;
 
-// Fails before the temporary files of an export make the SpaceGuard refuse writes.
-absl::Status CheckRoomToExport(const std::optional<DiskSpace>& disk, uint64_t backlog_bytes) {
+// Fails before the temporary files of an export, with `more_bytes`, would make the SpaceGuard
+// refuse writes.
+absl::Status CheckRoomToExport(DiskSpace disk, uint64_t backlog_bytes, uint64_t more_bytes) {
   constexpr uint64_t kMarginBytes = uint64_t{128} << 20;
+  const uint64_t needed = disk.used + 2 * more_bytes + kMarginBytes;
   // As in the SpaceGuard, the backlog counts as free and not as used.
-  if (!disk || disk->free + 2 * backlog_bytes > disk->used + kMarginBytes) return absl::OkStatus();
+  if (disk.total() == 0 || disk.free + 2 * backlog_bytes > needed) return absl::OkStatus();
   return ResourceExhausted(
-      "the member's disk has no room for a backup in etcd's format: kvd uses {} MiB with the "
-      "unfinished file, and {} MiB are free; it needs {} MiB more free than used. Enlarge the "
-      "disk, or start the member with --snapshot-format=kvd",
-      disk->used >> 20, disk->free >> 20, kMarginBytes >> 20);
+      "the member's disk has too little room to sort the keys for a backup in etcd's format; "
+      "enlarge the disk, or start the member with --snapshot-format=kvd");
 }
 
 OpenedFile OpenInEtcdFormat(const MaintenanceService::Parts& parts, const std::string& path,
                             const SnapshotStreams::Check& check) {
-  const OnProgress may_continue = [&,
-                                   measure = parts.options.measure_disk](auto...) -> absl::Status {
+  const OnProgress may_continue = [&, measure = parts.options.measure_disk](
+                                      std::string_view step, auto...) -> absl::Status {
     RETURN_IF_ERROR(check());
     if (parts.machine.health() != raft::Health::kSound) {
       return absl::DataLossError("this member's state is damaged; save a backup of another member");
     }
-    return CheckRoomToExport(measure ? measure() : std::nullopt, parts.replica.backlog_bytes());
+    if (step != kSortingStep || !measure) return absl::OkStatus();
+    return CheckRoomToExport(measure().value_or(DiskSpace()), parts.replica.backlog_bytes(), 0);
   };
   RETURN_IF_ERROR(may_continue("", 0, 0));
   if (parts.machine.quotas() != nullptr) spdlog::warn("{}", kEtcdFormatLacksQuotas);
@@ -100,6 +101,17 @@ MaintenanceService::MaintenanceService(const Parts& parts)
       snapshot_streams_(&parts.runtime, [this, number = uint64_t{0}](const auto& check) mutable {
         return OpenSnapshotFile(parts_, ++number, check);
       }) {}
+
+std::string MaintenanceService::SnapshotWarning() const {
+  constexpr uint64_t kSortedInMemory = uint64_t{2} << 20;
+  // The sorted copy has no large value. A quarter more gives the operator time to act.
+  const auto keys = static_cast<uint64_t>(parts_.machine.applied_state().keys);
+  const DiskSpace disk = parts_.space.disk();
+  const uint64_t bytes = std::min({parts_.machine.data_bytes(), disk.used, keys * kApartBytesMin});
+  if (parts_.options.snapshot_format != SnapshotFormat::kEtcd || bytes < kSortedInMemory) return {};
+  const absl::Status room = CheckRoomToExport(disk, parts_.replica.backlog_bytes(), bytes / 4 * 5);
+  return room.ok() ? "" : fmt::format("`snapshot save` may fail: {}", Message(room));
+}
 
 void MaintenanceService::Status(const Call&, etcdserverpb::StatusRequest,
                                 Done<etcdserverpb::StatusResponse> done) {

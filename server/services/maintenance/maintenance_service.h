@@ -23,6 +23,8 @@ class MaintenanceService {
   };
   explicit MaintenanceService(const Parts& parts);
   void Stop() { snapshot_streams_.Stop(); }  // Ends all Snapshot streams.
+  // Returns a warning if the disk will soon lack the room for a Snapshot call, or else nothing.
+  std::string SnapshotWarning() const;
 
   void Status(const Call& call, etcdserverpb::StatusRequest request,
               Done<etcdserverpb::StatusResponse> done);

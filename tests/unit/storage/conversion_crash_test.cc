@@ -18,11 +18,11 @@ namespace {
 void WriteEtcdDirectory(rocksdb::Env* env) {
   REQUIRE(CreateDirectories(env, "/d/member/snap").ok());
   REQUIRE(CreateDirectories(env, "/d/member/wal").ok());
-  EtcdWriter writer = EtcdWriter::Create(env, "/d/member/snap/db").value();
+  EtcdWriter writer;
   const KeyRecord put{.create = 2, .mod = 2, .version = 1, .value = "v"};
-  REQUIRE(writer.Add("a", ViewOf(put)).ok());
-  REQUIRE(writer.Finish({.revision = 2}).ok());
-  REQUIRE(SyncDirectory(env, "/d/member/snap").ok());
+  writer.Add("a", ViewOf(put));
+  const std::string meta_pages = writer.Finish({.revision = 2});
+  REQUIRE(WriteFileAtomically(env, "/d/member/snap/db", meta_pages + writer.TakePages()).ok());
   etcdwal::Entry entry;
   entry.set_type(1);
   entry.set_index(1);

@@ -22,10 +22,11 @@ using BoltRows = std::map<std::string, std::string>;
 constexpr uint64_t kSmallPage = 128;  // So that a few rows make a deep tree.
 
 void WriteBucket(const std::string& path, const BoltRows& rows) {
-  BoltWriter writer = BoltWriter::Create(rocksdb::Env::Default(), path, kSmallPage).value();
-  for (const auto& [key, value] : rows) REQUIRE(writer.Add(key, value).ok());
-  REQUIRE(writer.EndBucket("rows").ok());
-  REQUIRE(writer.Finish().ok());
+  BoltWriter writer(kSmallPage);
+  for (const auto& [key, value] : rows) writer.Add(key, value);
+  writer.EndBucket("rows");
+  const std::string meta_pages = writer.Finish();
+  REQUIRE(WriteFileAtomically(rocksdb::Env::Default(), path, meta_pages + writer.TakePages()).ok());
 }
 
 absl::StatusOr<BoltRows> ReadBucket(const std::string& path) {
@@ -114,9 +115,12 @@ TEST_CASE("bolt: a broken tree is refused with its page") {
 TEST_CASE("import: a missing revision is refused only if the history is needed") {
   const TemporaryDirectory directory;
   rocksdb::Env* const env = rocksdb::Env::Default();
-  EtcdWriter writer = EtcdWriter::Create(env, directory.path("db")).value();
-  for (const Revision revision : {2, 4}) REQUIRE(writer.Add("a", ViewOf(PutAt(revision, 0))).ok());
-  REQUIRE(writer.Finish({.revision = 4}).ok());
+  EtcdWriter writer;
+  for (const Revision revision : {2, 4}) writer.Add("a", ViewOf(PutAt(revision, 0)));
+  std::string file = writer.Finish({.revision = 4});
+  Sha256 sum;
+  sum.Append(file += writer.TakePages());
+  REQUIRE(WriteFileAtomically(env, directory.path("db"), file + sum.Finish()).ok());
   CHECK(Says(OpenSnapshotFile(env, directory.path("db"))({}).status(), "lacks revision 3"));
   CHECK(OpenSnapshotFile(env, directory.path("db"), {.history = false})({}).ok());
 }

@@ -39,7 +39,8 @@ kv_module(kvctl COLD
        kvctl/remote/survey.cc kvctl/commands/debug_command.cc kvctl/offline/etcd_commands.cc
        kvctl/commands/quota_command.cc kvctl/offline/cluster_folder.cc kvctl/offline/init_commands.cc
   DEPS kv_client kv_command_line kv_etcd_files fmt::fmt nlohmann_json::nlohmann_json kv_http_client Threads::Threads
-       kv_replay kv_value_text PkgConfig::cares PkgConfig::utf8proc resolv yaml-cpp::yaml-cpp ZLIB::ZLIB)
+       kv_password_hash kv_replay kv_value_text PkgConfig::cares PkgConfig::utf8proc resolv yaml-cpp::yaml-cpp
+       ZLIB::ZLIB)
 
 add_executable(kvctl kvctl/main.cc)
 kv_fast_build(kvctl ON)

@@ -1,16 +1,14 @@
 #include "server/auth/passwords.h"
 
-#include <crypt.h>
-
 #include <algorithm>
-#include <array>
 #include <utility>
 #include <vector>
 
 #include "absl/strings/numbers.h"
-#include "base/check.h"
+#include "base/password_hash.h"
 #include "base/sha256.h"
 #include "base/status.h"
+#include "base/text.h"
 
 namespace kv::auth {
 namespace {
@@ -20,21 +18,6 @@ constexpr size_t kHashBytes = 60;
 constexpr int kImportedCostMax = 14;  // A hash of this cost takes about a second.
 constexpr size_t kRememberedMax = 50'000;
 constexpr size_t kJobsForShortcutMax = 8;  // A client with this many jobs bypasses the cache.
-
-std::string NewSalt(int cost, const std::string& secret) {
-  std::array<char, CRYPT_GENSALT_OUTPUT_SIZE> salt{};
-  KV_CHECK(crypt_gensalt_rn("$2b$", static_cast<unsigned>(cost), secret.data(),
-                            static_cast<int>(secret.size()), salt.data(), salt.size()) != nullptr,
-           "libxcrypt cannot make a salt for bcrypt");
-  return salt.data();
-}
-
-// `salt` may be a whole hash. Returns an empty string if `salt` is invalid.
-std::string Bcrypt(const std::string& password, const std::string& salt) {
-  const auto memory = std::make_unique<crypt_data>();
-  const char* hash = crypt_rn(password.c_str(), salt.c_str(), memory.get(), sizeof *memory);
-  return hash == nullptr ? "" : hash;
-}
 
 absl::Status WrongPassword() { return absl::UnauthenticatedError("wrong password"); }
 absl::Status ClientLeft() { return absl::CancelledError("the client canceled the request"); }
@@ -73,6 +56,18 @@ absl::Status Passwords::CheckHash(const std::string& hash) const {
       "hashedPassword must be a bcrypt hash in base64, with a cost of at most {}", cost_max);
 }
 
+absl::StatusOr<RootPassword> Passwords::ReadRootPassword(const std::string& path) const {
+  ASSIGN_OR_RETURN(std::string text, Sources().read_file(path));
+  if (!text.starts_with(kPasswordHashPrefix)) {
+    ASSIGN_OR_RETURN(text, ReadPassword(path));
+    return RootPassword{.text = text};
+  }
+  text = std::string(Trim(text).substr(kPasswordHashPrefix.size()));
+  if (CheckHash(text).ok()) return RootPassword{.text = text, .is_hash = true};
+  return InvalidArgument("{} must have a bcrypt hash with a cost of at most {} after \"{}\"", path,
+                         std::max(cost_, kImportedCostMax), kPasswordHashPrefix);
+}
+
 void Passwords::Hash(const api::Call& call, std::string password, Done done) {
   if (absl::Status valid = CheckPassword(password); !valid.ok()) return std::move(done)(valid);
   Add(call.connection, {std::move(password), {}, call.client_waits, std::move(done)});
@@ -83,7 +78,8 @@ void Passwords::Verify(const api::Call& call, std::string_view user, std::string
   // Truncate as bcrypt does, so that longer passwords set under etcd 3.4 still work, as in etcd.
   password = password.substr(0, kPasswordBytesMax);
   if (!CheckPassword(password).ok()) return std::move(done)(WrongPassword());
-  if (hash.empty()) hash = NewSalt(cost_, sources_.secret());  // Takes as long, but never matches.
+  if (hash.empty())
+    hash = NewBcryptSalt(cost_, sources_.secret());  // Takes as long, but never matches.
   Add(call.connection, {std::move(password), std::move(hash), call.client_waits, std::move(done),
                         std::hash<std::string_view>()(user)});
 }
@@ -166,7 +162,7 @@ absl::StatusOr<std::string> Passwords::Run(uint64_t client, const Job& job) {
     ++computed_[client];
   }
   std::string hash =
-      Bcrypt(job.password, job.hash.empty() ? NewSalt(cost_, sources_.secret()) : job.hash);
+      Bcrypt(job.password, job.hash.empty() ? NewBcryptSalt(cost_, sources_.secret()) : job.hash);
   if (!job.hash.empty() && !SameSecret(hash, job.hash)) return WrongPassword();
   const MutexLock lock(mutex_);
   if (right_.size() >= kRememberedMax) right_.clear();

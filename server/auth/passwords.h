@@ -31,6 +31,12 @@ absl::Status CheckPassword(std::string_view password);
 // Returns the password in a file, without the line end.
 absl::StatusOr<std::string> ReadPassword(const std::string& path, const Sources& sources = {});
 
+// The content of --auth-root-password-file: a password, or its hash (base/password_hash.h).
+struct RootPassword {
+  std::string text;
+  bool is_hash = false;
+};
+
 class Passwords {
  public:
   Passwords(Runtime* runtime, int cost, int threads, Sources sources = {});
@@ -38,6 +44,7 @@ class Passwords {
 
   // Refuses a text that is no bcrypt hash, or one that would take far too long to check.
   absl::Status CheckHash(const std::string& hash) const;
+  absl::StatusOr<RootPassword> ReadRootPassword(const std::string& path) const;
 
   // `done` runs once, on any thread. It gets CANCELLED if the client has left.
   using Done = absl::AnyInvocable<void(absl::StatusOr<std::string> hash) &&>;

@@ -40,17 +40,17 @@ void WaitingPort::CheckRoot(const Call& call, absl::AnyInvocable<void(absl::Stat
   }
   const std::pair<std::string, std::string> given =
       absl::StrSplit(credentials, absl::MaxSplits(':', 1));
-  // The hash is discarded. Computing it makes each guess as slow as a login at a member.
-  auto hashed = [this, call, given,
+  const auto root = passwords_->ReadRootPassword(root_password_file_);
+  if (!root.ok()) {
+    return std::move(done)(
+        FailedPrecondition("cannot check the password of root: {}", Message(root.status())));
+  }
+  auto hashed = [this, call, given, root = *root,
                  done = std::move(done)](const absl::StatusOr<std::string>& hash) mutable {
-    if (!hash.ok()) return std::move(done)(hash.status());
-    const absl::StatusOr<std::string> password = auth::ReadPassword(root_password_file_);
-    if (!password.ok()) {
-      return std::move(done)(
-          FailedPrecondition("cannot check the password of root: {}", Message(password.status())));
-    }
+    if (!hash.ok() && !absl::IsUnauthenticated(hash.status()))
+      return std::move(done)(hash.status());
     const bool is_root = given.first == kRoot;
-    if (is_root && auth::SameSecret(given.second, *password)) {
+    if (is_root && (root.is_hash ? hash.ok() : auth::SameSecret(given.second, root.text))) {
       return std::move(done)(absl::OkStatus());
     }
     audit_.LoginFailed(
@@ -58,7 +58,8 @@ void WaitingPort::CheckRoot(const Call& call, absl::AnyInvocable<void(absl::Stat
         is_root ? "wrong password" : "this process is not a member and knows only root");
     std::move(done)(ToStatus(is_root ? Error::kAuthFailed : Error::kPermissionDenied));
   };
-  passwords_->Hash(call, given.second, std::move(hashed));
+  // Without a hash the check fails, but it makes each guess as slow as a login at a member.
+  passwords_->Verify(call, kRoot, given.second, root->is_hash ? root->text : "", std::move(hashed));
 }
 
 RpcMethod WaitingPort::Guard(const Method& rule, RpcMetrics* metrics, RpcMethod method) {

@@ -15,6 +15,7 @@
 #include "absl/strings/ascii.h"
 #include "absl/strings/match.h"
 #include "base/file.h"
+#include "base/password_hash.h"
 #include "client/kvctl/cli/contexts.h"
 #include "client/kvctl/cli/discovery.h"
 #include "client/kvctl/cli/password.h"
@@ -77,6 +78,11 @@ absl::Status AddUser(const Arguments& arguments, const std::string& prefix,
     absl::StatusOr<std::string> content =
         ReadFlagFile(arguments.password_file, prefix + "password-file");
     if (content.ok()) options.password = WithoutLineEnd(*content);
+    if (options.password.starts_with(kPasswordHashPrefix)) {
+      return InvalidArgument(
+          "{} has only a hash of the password; use root.password in the folder of `kvctl init`",
+          arguments.password_file);
+    }
     options.password_file = arguments.password_file;
     return content.status();
   }

@@ -15,6 +15,7 @@
 #include "base/x509/names.h"
 #include "client/kvctl/cli/session.h"
 #include "client/kvctl/offline/owner_env.h"
+#include "storage/disk/files.h"
 
 namespace kv::kvctl {
 namespace {
@@ -54,10 +55,15 @@ absl::Status ClusterFolder::Write(const std::string& file, std::string_view cont
   // The package's kvd.yaml has the group root, and keeps it when a copy overwrites the file.
   const bool is_public =
       file.ends_with(".crt") || file.ends_with(".crl") || file.ends_with("/kvd.yaml");
-  if (!is_public && !file.starts_with("hosts/")) return absl::OkStatus();
+  if (!is_public && !file.starts_with("hosts/") && !file.starts_with("retiring/"))
+    return absl::OkStatus();
   const auto set_mode = [&](const char* name) { return chmod(name, is_public ? 0644 : 0640); };
   if (OwnedPath(Path(file)).Call(set_mode) == 0) return absl::OkStatus();
   return FailedPrecondition("cannot set the mode of {}: {}", Path(file), std::strerror(errno));
+}
+
+absl::Status ClusterFolder::Move(const std::string& from, const std::string& to) const {
+  return AsGeneralError(Rename(OwnerEnv(), Path(from), Path(to)));
 }
 
 std::vector<CertificateHolder> ClusterFolder::Holders() const {

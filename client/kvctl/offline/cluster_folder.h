@@ -32,6 +32,7 @@ class ClusterFolder {
   bool Has(const std::string& file) const;
   std::vector<std::string> List(const std::string& directory) const;  // Sorted. Empty on an error.
   absl::Status Write(const std::string& file, std::string_view content) const;
+  absl::Status Move(const std::string& from, const std::string& to) const;
   std::vector<CertificateHolder> Holders() const;  // Hosts come first.
 
   absl::Status CreateCa(int64_t days) const;  // Never replaces a CA.

@@ -1,4 +1,4 @@
-// The commands `kvctl init` and `kvctl cert ca|host|client|renew|revoke`.
+// The commands `kvctl init`, `kvctl retire` and `kvctl cert ca|host|client|renew|revoke`.
 #include <fmt/ranges.h>
 #include <yaml-cpp/yaml.h>
 
@@ -6,7 +6,9 @@
 #include <filesystem>
 
 #include "absl/strings/ascii.h"
+#include "absl/strings/match.h"
 #include "base/file.h"
+#include "base/password_hash.h"
 #include "base/secret_key.h"
 #include "base/url.h"
 #include "base/x509/names.h"
@@ -140,6 +142,13 @@ Context OperatorContext(const ClusterFolder& folder, const std::vector<std::stri
           {"password-file", std::filesystem::canonical(folder.Path("root.password"), ignored)}};
 }
 
+// Returns the root.password of a host.
+std::string HashFileOf(std::string_view password) {
+  constexpr int kCost = 10;  // The default of kvd's --bcrypt-cost.
+  return fmt::format("{}{}\n", kPasswordHashPrefix,
+                     Bcrypt(std::string(Trim(password)), NewBcryptSalt(kCost, NewSecretKey())));
+}
+
 // Returns the date on which the certificates of the hosts expire.
 absl::StatusOr<std::string> WriteCluster(const Arguments& arguments, const ClusterFolder& folder,
                                          const std::vector<std::string>& hosts,
@@ -147,10 +156,11 @@ absl::StatusOr<std::string> WriteCluster(const Arguments& arguments, const Clust
   RETURN_IF_ERROR(folder.CreateCa(std::max(kCaDays, arguments.days + 1)));
   const std::string password = NewSecretKey(), peer = NewSecretKey(), backup = NewSecretKey();
   RETURN_IF_ERROR(folder.Write("root.password", password));
+  const std::string hash = HashFileOf(password);
   std::string expires;
   for (const std::string& host : hosts) {
     const std::string directory = CertificateHolder{host}.Directory();
-    RETURN_IF_ERROR(folder.Write(directory + "/root.password", password));
+    RETURN_IF_ERROR(folder.Write(directory + "/root.password", hash));
     RETURN_IF_ERROR(folder.Write(directory + "/peer.secret", peer));
     RETURN_IF_ERROR(folder.Write(directory + "/backup.key", backup));
     RETURN_IF_ERROR(folder.Write(directory + "/kvd.yaml", SettingsFor(host, settings)));
@@ -223,10 +233,10 @@ Outcome CreateCaOnly(const Arguments& arguments) {
   return kOk;
 }
 
-// Adds `host` to `join` in a kvd.yaml. With the old list, an empty disk could found a second
-// cluster.
-absl::Status AddToJoin(const ClusterFolder& folder, const std::string& file,
-                       const std::string& host) {
+// Adds `host` to `join` in a kvd.yaml, or removes it. If the list lacks a member, an empty disk
+// could found a second cluster.
+absl::Status EditJoin(const ClusterFolder& folder, const std::string& file, const std::string& host,
+                      bool adds) {
   if (!folder.Has(file)) return absl::OkStatus();
   ASSIGN_OR_RETURN(const std::string settings, ReadWholeFile(folder.Path(file)));
   std::string text;
@@ -236,15 +246,24 @@ absl::Status AddToJoin(const ClusterFolder& folder, const std::string& file,
       std::erase_if(line, [](char c) { return c == '"' || c == '\'' || c == ' '; });
       std::vector<std::string> hosts = SplitAtCommas(line.substr(line.find(':') + 1));
       if (std::ranges::count(hosts, Bracketed(host)) == 0) hosts.push_back(Bracketed(host));
+      if (!adds) std::erase(hosts, Bracketed(host));
       text += SettingLine("join", fmt::to_string(fmt::join(hosts, ",")));
       listed = true;
     } else if (line != "initial-cluster-state: new") {
       text += line + "\n";
     }
   }
-  if (!listed)
-    Warn(fmt::format("cannot edit `join` in {}; add {} by hand", folder.Path(file), host));
+  if (!listed) {
+    Warn(fmt::format("cannot edit `join` in {}; {} {} by hand", folder.Path(file),
+                     adds ? "add" : "remove", host));
+  }
   return folder.Write(file, text);
+}
+
+absl::Status CopyInFolder(const ClusterFolder& folder, const std::string& from,
+                          const std::string& to) {
+  ASSIGN_OR_RETURN(const std::string content, ReadWholeFile(folder.Path(from)));
+  return folder.Write(to, content);
 }
 
 // Gives `host` the files of `model` that it lacks, and returns the advice for its start.
@@ -254,11 +273,10 @@ absl::StatusOr<std::string> CopyHost(const ClusterFolder& folder, const Certific
   for (const std::string& file : folder.List(from)) {
     if (file == "kvd.yaml" || folder.Has(to + file)) continue;
     if (folder.Has(from + file + "/.")) continue;  // A directory may have the data of a member.
-    ASSIGN_OR_RETURN(const std::string content, ReadWholeFile(folder.Path(from + file)));
-    RETURN_IF_ERROR(folder.Write(to + file, content));
+    RETURN_IF_ERROR(CopyInFolder(folder, from + file, to + file));
   }
   for (const CertificateHolder& other : folder.Holders()) {
-    RETURN_IF_ERROR(AddToJoin(folder, other.Directory() + "/kvd.yaml", host.name));
+    RETURN_IF_ERROR(EditJoin(folder, other.Directory() + "/kvd.yaml", host.name, /*adds=*/true));
   }
   // The settings come last, because they mark the folder of a host as complete.
   ASSIGN_OR_RETURN(const std::string settings, ReadWholeFile(folder.Path(from + "kvd.yaml")));
@@ -286,6 +304,144 @@ Outcome IssueHostCertificate(const Arguments& arguments) {
     ASSIGN_OR_RETURN(const std::string advice, CopyHost(folder, *model, host));
     PrintResult(arguments, advice, {});
   }
+  return kOk;
+}
+
+// Writes new secrets into retiring/. The files in retiring/first/ let a member accept the new keys,
+// and those in retiring/last/ complete the change. The hosts' folders do not change.
+absl::Status MakeNewSecrets(const ClusterFolder& folder, const std::string& model) {
+  ASSIGN_OR_RETURN(const std::string old_peer, ReadWholeFile(folder.Path(model + "/peer.secret")));
+  ASSIGN_OR_RETURN(const std::string old_backup, ReadWholeFile(folder.Path(model + "/backup.key")));
+  const std::string password = NewSecretKey(), peer = NewSecretKey(), backup = NewSecretKey();
+  if (!ParsePeerSecret(peer + old_peer).ok()) {
+    return FailedPrecondition("{}/peer.secret must have one key; finish its change first",
+                              folder.Path(model));
+  }
+  const std::pair<std::string, std::string> files[] = {
+      {"new.password", password},
+      {"first/peer.secret", peer + old_peer},
+      {"first/backup.key", fmt::format("{}\n{}", Trim(old_backup), backup)},
+      {"last/peer.secret", peer},
+      {"last/backup.key", backup + old_backup},
+      {"last/root.password", HashFileOf(password)}};
+  for (const auto& [name, text] : files) RETURN_IF_ERROR(folder.Write("retiring/" + name, text));
+  return absl::OkStatus();
+}
+
+// Removes `host` from the contexts of this cluster, because kvctl would send it the new password.
+// Returns the start of a command line that logs in as root.
+absl::StatusOr<std::string> RemoveFromContexts(const ClusterFolder& folder, const std::string& host,
+                                               const std::vector<std::string>& others) {
+  ASSIGN_OR_RETURN(Contexts contexts, Contexts::Load());
+  Context own = OperatorContext(folder, others);
+  std::string command = "kvctl --context=";
+  for (const auto& [flag, value] : own)
+    command += fmt::format(" --{} {}", flag, ShellQuoted(value));
+  for (auto& [name, context] : contexts.by_name) {
+    const auto shares = [&own, settings = context](const char* flag) {
+      std::error_code ignored;
+      return settings.contains(flag) &&
+             std::filesystem::equivalent(settings.at(flag), own[flag], ignored);
+    };
+    if (!shares("cacert") && !shares("password-file")) continue;
+    std::vector<std::string> endpoints = SplitAtCommas(context["endpoints"]);
+    std::erase_if(endpoints, [&host](const std::string& endpoint) {
+      return absl::StrContains("/" + absl::AsciiStrToLower(endpoint) + ":",
+                               "/" + Bracketed(host) + ":");
+    });
+    context["endpoints"] =
+        endpoints.empty() ? own["endpoints"] : fmt::to_string(fmt::join(endpoints, ","));
+    if (shares("password-file")) command = "kvctl --context " + ShellQuoted(name);
+    RETURN_IF_ERROR(contexts.Save());
+  }
+  return command;
+}
+
+// Returns a setting of the kvd.yaml in `directory`, or an empty string.
+std::string SettingOf(const ClusterFolder& folder, const std::string& directory, const char* name) {
+  try {
+    return YAML::LoadFile(folder.Path(directory + "/kvd.yaml"))[name].as<std::string>("");
+  } catch (const YAML::Exception&) {
+    return "";
+  }
+}
+
+// The password comes last. Until the old peer secret is gone, a retired host can join again, and
+// would get the new hash and the key that signs tokens.
+std::string RetireAdvice(const ClusterFolder& folder, const std::vector<std::string>& hosts,
+                         const std::vector<std::string>& others, const std::string& kvctl) {
+  const auto path = [&folder](const std::string& file) { return ShellQuoted(folder.Path(file)); };
+  std::string removals, first, second, last;
+  for (const std::string& host : hosts) {
+    const std::string name = SettingOf(folder, "retiring/host-" + host, "name");
+    removals +=
+        fmt::format("  {} member remove {}\n", kvctl, ShellQuoted(name.empty() ? host : name));
+  }
+  for (const std::string& other : others) {
+    const std::filesystem::path secret = SettingOf(folder, "hosts/" + other, "peer-secret-file");
+    const std::string target = ShellQuoted(
+        fmt::format("root@{}:{}", Bracketed(other), (secret.parent_path() / "").string()));
+    first += fmt::format("  scp -p {}/* {}\n", path("retiring/first"), target);
+    second += fmt::format("  scp -p {} {}\n", path("retiring/last/peer.secret"), target);
+    last += fmt::format("  scp -p {}/* {}\n", path("hosts/" + other), target);
+  }
+  return fmt::format(
+      "Wrote a new password for root, a new peer secret and a new backup key.\n"
+      "The old ones work until you have taken these steps. Each must succeed before the next.\n\n"
+      "1. Remove {0} from the endpoints of all clients and load balancers.\n"
+      "2. Remove {0} from the cluster, unless you have done that already:\n{2}"
+      "3. Let the other members accept the new keys. No step needs a restart:\n{3}  sleep 15\n"
+      "4. Drop the old peer secret:\n{4}  sleep 5\n"
+      "5. Remove any member that has joined meanwhile. The list must have only {9}:\n"
+      "  {1} member list\n"
+      "6. Replace the password and the backup key:\n{5}  cp {6}/new.password {7}\n  sleep 5\n"
+      "7. Check the new password, and delete the old secrets:\n"
+      "  {1} member list && rm -r {6}\n\n"
+      "Then update your copy of {8}, because new backups need the new key.\n"
+      "If a host was stolen or attacked, continue with \"Retire a host\" in docs/secure.md.\n",
+      fmt::join(hosts, " and "), kvctl, removals, first, second, last, path("retiring"),
+      path("root.password"), path(""), fmt::join(others, ", "));
+}
+
+Outcome RetireHosts(const Arguments& arguments) {
+  if (arguments.dir.empty()) return InvalidArgument("--dir must name a folder");
+  const ClusterFolder folder(arguments.dir);
+  ASSIGN_OR_RETURN(const std::vector<std::string> hosts, ReadHosts(arguments.rest));
+  if (hosts.empty()) return InvalidArgument("retire needs a host: kvctl retire host3");
+  std::vector<std::string> others = folder.List("hosts");
+  std::erase_if(others, [&](const auto& h) { return !folder.Has("hosts/" + h + "/kvd.yaml"); });
+  for (const std::string& host : hosts) {
+    if (std::erase(others, host) == 0 && !folder.Has("retiring/host-" + host))
+      return FailedPrecondition("{} has no host {} from `kvctl init`", arguments.dir, host);
+  }
+  if (others.empty()) return FailedPrecondition("no host would remain; add another one first");
+  // Once retiring/hosts exists, a repeated command uses the same secrets.
+  const std::string names = fmt::to_string(fmt::join(hosts, " "));
+  if (!folder.Has("retiring/hosts")) {
+    RETURN_IF_ERROR(MakeNewSecrets(folder, "hosts/" + others.front()));
+    RETURN_IF_ERROR(folder.Write("retiring/hosts", names));
+  }
+  ASSIGN_OR_RETURN(const std::string begun, ReadWholeFile(folder.Path("retiring/hosts")));
+  if (begun != names) {
+    return FailedPrecondition(
+        "finish the steps of `kvctl retire {}` first; copy nothing to a host that is lost too",
+        begun);
+  }
+  std::string kvctl;
+  for (const std::string& host : hosts) {
+    if (folder.Has("hosts/" + host))
+      RETURN_IF_ERROR(folder.Move("hosts/" + host, "retiring/host-" + host));
+    ASSIGN_OR_RETURN(kvctl, RemoveFromContexts(folder, host, others));
+  }
+  for (const std::string& other : others) {
+    const std::string directory = "hosts/" + other + "/";
+    for (const std::string& file : folder.List("retiring/last"))
+      RETURN_IF_ERROR(CopyInFolder(folder, "retiring/last/" + file, directory + file));
+    for (const std::string& host : hosts)
+      RETURN_IF_ERROR(EditJoin(folder, directory + "kvd.yaml", host, /*adds=*/false));
+  }
+  const std::string steps = RetireAdvice(folder, hosts, others, kvctl);
+  PrintResult(arguments, steps, {{"steps", steps}});
   return kOk;
 }
 
@@ -414,6 +570,15 @@ std::vector<Command> InitCommands() {
                  {"config-dir", &Options::config_dir, "where each host has its files", "/etc/kvd"},
                  {"data-dir", &Options::data_dir, "where each host has its data", "/var/lib/kvd"}},
        .run = InitCluster,
+       .offline = true},
+      {.name = "retire",
+       .group = "Cluster",
+       .summary = "Replaces the secrets that a host of kvctl init had",
+       .arguments = "<host>...",
+       .text = "Takes the hosts out of the folder, and writes new secrets for the other hosts.\n"
+               "It contacts no host, but prints the commands to run. Repeat it to see them again.",
+       .flags = {dir},
+       .run = RetireHosts,
        .offline = true},
       cert};
 }

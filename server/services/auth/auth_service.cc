@@ -340,8 +340,8 @@ void AuthService::RecordTokens() {
 // the leader updates it, because the members' files differ during a password change.
 void AuthService::KeepRootPassword() {
   const std::shared_ptr<const Users> state = parts_.machine.users();
-  const absl::StatusOr<std::string> password =
-      auth::ReadPassword(parts_.options.auth.root_password_file);
+  const absl::StatusOr<auth::RootPassword> password =
+      passwords_.ReadRootPassword(parts_.options.auth.root_password_file);
   if (std::exchange(root_file_error_, password.status()) != password.status() && !password.ok()) {
     spdlog::warn("--auth-root-password-file: {}", Message(password.status()));
   }
@@ -350,20 +350,24 @@ void AuthService::KeepRootPassword() {
   const std::string hash = root == nullptr ? "" : root->password_hash;
   if (!state->enabled) return SetRootPassword(*password, hash);
   // A follower compares each pair only once, because every mismatch costs a bcrypt hash.
-  if (!parts_.replica.leading() && last_compared_ == hash + *password) {
+  if (!parts_.replica.leading() && last_compared_ == hash + password->text) {
     return After(kRootPasswordPoll, &AuthService::KeepRootPassword);
   }
   const auto compared = [=, this](const absl::StatusOr<std::string>& verified) {
     const bool differs = absl::IsUnauthenticated(verified.status());
     if (differs && parts_.replica.leading()) return SetRootPassword(*password, hash);
     if (differs || verified.ok()) {
-      last_compared_ = hash + *password;
+      last_compared_ = hash + password->text;
       root_file_differs_ = differs;
     }
     if (differs) spdlog::warn("{}", Message(CheckRootPasswordFile()));
     After(kRootPasswordPoll, &AuthService::KeepRootPassword);
   };
-  passwords_.Verify({}, kRoot, *password, hash, OnLoop(handle_, compared));
+  if (password->is_hash) {
+    return password->text == hash ? compared(hash)
+                                  : compared(absl::UnauthenticatedError("differs"));
+  }
+  passwords_.Verify({}, kRoot, password->text, hash, OnLoop(handle_, compared));
 }
 
 // The status needs no login, so it gets only this verdict. A digest would allow offline guessing.
@@ -374,7 +378,7 @@ absl::Status AuthService::CheckRootPasswordFile() const {
       "if this member becomes the leader; give all members the same file");
 }
 
-void AuthService::SetRootPassword(std::string password, std::string replaced_hash) {
+void AuthService::SetRootPassword(auth::RootPassword password, std::string replaced_hash) {
   const auto proposed = [this](const ProposalResult& result) {
     if (result.error == ReplicaError::kNone && result.reply.status.ok()) {
       spdlog::info("users are enabled, and root has the password in {}",
@@ -390,7 +394,8 @@ void AuthService::SetRootPassword(std::string password, std::string replaced_has
     parts_.replica.Propose(EncodeCommand(Kind::ROOT_PASSWORD, body.SerializeAsString()),
                            RequestTimeout(parts_.options), OnLoop(handle_, proposed));
   };
-  passwords_.Hash({}, std::move(password), OnLoop(handle_, hashed));
+  if (password.is_hash) return hashed(password.text);
+  passwords_.Hash({}, std::move(password.text), OnLoop(handle_, hashed));
 }
 
 }  // namespace kv::api

@@ -78,7 +78,7 @@ class AuthService {
   void KeepTokens();
   void RecordTokens();
   void KeepRootPassword();
-  void SetRootPassword(std::string password, std::string replaced_hash);
+  void SetRootPassword(auth::RootPassword password, std::string replaced_hash);
   void After(absl::Duration delay, void (AuthService::*step)());
 
   const Parts parts_;

@@ -29,7 +29,8 @@ def three_members(network):
         install(machine)
     machines[0].run(start)
     machines[0].repeat(use)
-    for machine in machines[1:]:
+    for host, machine in zip(HOSTS[1:], machines[1:]):
+        machines[0].run(f"scp -p kvd-cluster/root.password root@{host}:/root/kvd.password")
         machine.run(context)
     await_three_voters(machines[0])
     return machines

@@ -3,6 +3,7 @@
 import json
 import os
 import pathlib
+import re
 import socket
 import ssl
 import subprocess
@@ -11,9 +12,11 @@ import time
 import pytest
 import yaml
 
-from kvdtest.certificates import PAST, Authority
+from kvdtest.backups import exported, refusal
+from kvdtest.certificates import PAST, Authority, key_id
 from kvdtest.cluster import Member, await_condition
 from kvdtest.environment import BIN, TIMEOUT
+from kvdtest.load import Load
 from kvdtest.ports import free_ports
 from kvdtest.printed import blocks
 
@@ -49,14 +52,14 @@ def addresses(count):
 class Host(Member):
     """A member that runs in its folder of `kvctl init`."""
 
-    def __init__(self, cluster, address):
+    def __init__(self, cluster, address, parent=FOLDER / "hosts"):
         super().__init__(cluster, address)
-        self.files = FOLDER / "hosts" / address
+        self.files = pathlib.Path(parent, address)
         cluster.members.append(self)
         self.start()
 
     def arguments(self):
-        return ["--config-file=kvd.yaml", "--bcrypt-cost=4"]
+        return ["--config-file=kvd.yaml", "--bcrypt-cost=4", *self.cluster.flags]
 
     def start(self):
         super().start(prefix=["env", f"--chdir={self.files}"])
@@ -115,7 +118,8 @@ def test_the_page_replaces_the_ca_and_sets_up_client_certificates(new_cluster):
     host = Host(new_cluster(0), address)
     await_voters(1)
     issue, settings = blocks("docs/secure.md", "Client certificates")
-    run(issue + blocks("docs/secure.md", "Replace the CA")[0] + "kvctl put k v; kvctl cert renew")
+    run(issue + f"cp -r kvd-cluster/clients/root old; cp {host.files}/server.crt old")
+    run(blocks("docs/secure.md", "Replace the CA")[0] + "kvctl put k v; kvctl cert renew")
     host.stop()
     run(f"cp new-ca.crt {host.files}/ca.crt; echo '{settings.replace('/etc/kvd/', '')}' >> {host.files}/kvd.yaml")
     host.start()
@@ -127,6 +131,8 @@ def test_the_page_replaces_the_ca_and_sets_up_client_certificates(new_cluster):
     cart = f"etcdctl --dial-timeout 20s --command-timeout 20s {flags(FOLDER / 'clients/cart/client')}"
     run(f"{cart} put shop/open yes")
     assert "permission denied" in run(f"{cart} get k", False)
+    assert "certificate" in run(f"kvctl --context= {flags('old/client')} get k", False)
+    run("openssl verify -CAfile new-ca.crt old/server.crt", False)
     run("kvctl cert host root")
     assert "certificate" in run(f"kvctl --context= {flags(FOLDER / 'hosts/root/server')} get k", False)
 
@@ -156,6 +162,83 @@ def test_the_page_revokes_all_certificates_of_a_user_and_no_other(new_cluster):
         await_condition(f"the refusal of {copy}", lambda: "was revoked" in get_with(copy))
     assert "cart" not in run("kvctl cert renew")
     assert "stays valid" in run(blocks("docs/secure.md", "Replace the CA")[0] + "kvctl cert revoke root", False)
+
+
+@pytest.mark.parametrize("hosts_had", ["a hash", "the password"])  # kvctl 0.2.0 gave them the password.
+def test_a_retired_host_keeps_no_access(new_cluster, hosts_had):
+    cluster, names = new_cluster(0, ["--backup-interval=100ms"]), addresses(3)
+    url = f"file://{cluster.folder}/backup"
+    run(f"mkdir {cluster.folder}/backup; kvctl init {' '.join(names)} {IN_PLACE} --backup-url {url}")
+    assert list(files().values()).count((FOLDER / "root.password").read_bytes()) == 1
+    for name in names * (hosts_had == "the password"):
+        run(f"cp kvd-cluster/root.password kvd-cluster/hosts/{name}")
+    run("cp -r kvd-cluster/hosts machines; cp -r kvd-cluster old")
+    *others, retired = (Host(cluster, name, "machines") for name in names)
+    await_voters(3)
+    run(f"kvctl user add app:secret --prefix app/; kvctl move-leader {retired.name}")
+
+    def put_and_upload(value):
+        key = f"--key-file {others[0].files}/backup.key"
+        revision = json.loads(run(f"kvctl put k {value} -w json"))["header"]["revision"]
+        export = f"kvctl backup export {url} {key} --to-revision {revision} && echo restorable!"
+        await_condition("the upload", lambda: "restorable!" in run(export, None))
+        return revision
+
+    put_and_upload("first")
+    before = put_and_upload("before")
+    steps = run(f"kvctl retire {retired.name}")
+    written = {path: content for path, content in files().items() if FOLDER in path.parents}
+    assert run(f"kvctl retire {retired.name}") == steps and all(p.read_bytes() == c for p, c in written.items())
+    assert "finish the steps" in run(f"kvctl retire {others[0].name}", False)
+    assert retired.name not in run("kvctl context show; kvctl cert renew; cat kvd-cluster/hosts/*/kvd.yaml")
+
+    remove, *copies, check = re.findall("^  (.*)", steps, re.M)
+    await_condition("the removal", lambda: "removed from" in run(remove, None))
+    assert retired.await_exit() == 0
+    run(f"rm -r {retired.files}/data")
+    retired.start()  # It still has the peer secret.
+    await_voters(3)
+    with Load(lambda number: run("kvctl --user app:secret put app/k v"), pause=0.2) as load:
+        for command in copies:
+            if retired.name in run(re.sub("^scp (.*) root@(.*):.*", r"cp \1 machines/\2", command)):
+                await_condition("the second removal", lambda: "removed from" in run(remove, None))
+            load.await_more(3)
+    await_condition("the new password", lambda: "started" in run(check, None))
+    put_and_upload("after")
+
+    stolen = f"old/hosts/{retired.name}"
+    for password in "old/root.password", f"{stolen}/root.password":
+        assert "authentication failed" in run(f'kvctl --password "$(cat {password})" get k', False)
+    assert "only a hash" in run(f"kvctl --password-file {others[0].files}/root.password get k", False)
+    assert "does not have that key" in refusal("export", url, f"--key-file={stolen}/backup.key")
+    assert exported(url, f"--key-file={others[0].files}/backup.key", f"--to-revision={before}")["k"] == b"before"
+    others[0].await_log(f"key-id={key_id((others[0].files / 'peer.secret').read_text().strip())}\n")
+    retired.kill()
+    run(f"grep -rF $(tail -c 20 {others[0].files}/root.password) {retired.files}", False)
+    retired.files = pathlib.Path(stolen)  # With an empty disk, it asks to join.
+    (retired.folder / "log").unlink()
+    retired.start()
+    retired.await_log("TLS handshake")
+    assert retired.name not in run("kvctl member list")
+
+
+def test_no_new_secret_goes_to_either_of_two_retired_hosts():
+    run("kvctl init a b c gone1 gone2; echo 'name: other' >> kvd-cluster/hosts/gone2/kvd.yaml")
+    steps = run("kvctl retire gone1 gone2")
+    assert re.findall("member remove (.*)", steps) == ["gone1", "other"]
+    assert re.findall("root@(.*):/etc/kvd/", steps) == list("abc") * 3
+    assert "gone" not in run("kvctl context show; cat kvd-cluster/hosts/*/kvd.yaml; ls kvd-cluster/hosts")
+    assert {path.stat().st_mode & 0o777 for path in FOLDER.glob("retiring/*st/*")} == {0o640}
+
+
+def test_a_host_that_waits_for_the_others_checks_the_password_against_its_hash(new_cluster):
+    names = addresses(3)
+    run(f"kvctl init {' '.join(names)} {IN_PLACE}")
+    host = Host(new_cluster(0), names[0])
+    plan = f"kvctl --endpoints https://{host.name}:2379 recover plan"
+    await_condition("a plan", lambda: "planned!" in run(f"{plan} && echo planned!", None))
+    for wrong in "wrong", f"$(cat {host.files}/root.password)", f"$(cut -d: -f2 {host.files}/root.password)":
+        assert "authentication failed" in run(f'{plan} --password "{wrong}"', False)
 
 
 @pytest.mark.parametrize("umask", ["000", "077"])
@@ -193,7 +276,7 @@ def test_a_new_host_enters_every_list_and_a_certificate_keeps_its_names():
 def test_a_second_cluster_has_its_own_secrets_and_does_not_become_current():
     assert "kvctl --context two status" in run("kvctl init a; kvctl init a --dir two --name two")
     assert json.loads(run("kvctl context show -w json"))["name"] == "kvd"
-    assert len({content for path, content in files().items() if path.suffix in (".key", ".secret", ".password")}) == 10
+    assert len({content for path, content in files().items() if path.suffix in (".key", ".secret", ".password")}) == 12
 
 
 def test_a_refused_command_changes_no_file():
@@ -215,6 +298,9 @@ def test_a_refused_command_changes_no_file():
         f"cert client {'x' * 65}": "1 to 64",
         "cert revoke a": "no client certificate for a",
         "cert revoke ../b": "without a slash",
+        "retire a": "no host would remain",
+        "retire b": "has no host b",
+        "retire ../a": "must be the name",
         "cert ca": "already has a CA",
         "cert renew a b": "no certificate for b",
         "cert renew --days 0": "between 1 and",

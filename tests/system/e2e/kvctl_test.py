@@ -612,7 +612,7 @@ def test_a_wrong_word_gets_a_suggestion(cli):
         ("delete", "del"),
         ("undo", "revert"),
         ("get k --prefx", "--prefix"),
-        ("re", "revert or recover"),
+        ("re", "revert or retire or recover"),
     ):
         assert re.search(rf"; did you mean {meant}\?\n$", cli.run_kvctl(*words.split(), code=1).stderr)
 

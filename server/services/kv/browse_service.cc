@@ -155,15 +155,29 @@ class Browser {
     return response;
   }
 
+  // Returns pairs of Lease::granted and ID. If the IDs decided which leases are left out, a user
+  // could search for a hidden ID with leases of its own.
+  std::vector<std::pair<uint64_t, int64_t>> OldestLeases() const {
+    std::vector<std::pair<uint64_t, int64_t>> oldest;
+    for (int64_t from = INT64_MIN;;) {
+      const std::vector<Lease> page = machine_.Leases(from, kScannedLeasesMax);
+      for (const Lease& lease : page) oldest.emplace_back(lease.granted, lease.id);
+      std::ranges::sort(oldest);
+      oldest.resize(std::min(oldest.size(), kScannedLeasesMax));
+      if (page.size() < kScannedLeasesMax || page.back().id == INT64_MAX) return oldest;
+      from = page.back().id + 1;
+    }
+  }
+
   absl::StatusOr<LocksResponse> Read(const LocksRequest&) const {
     RETURN_IF_ERROR(permissions_.CheckLogin());
     LocksResponse response;
     response.set_incomplete(machine_.lease_count() > kScannedLeasesMax);
     std::set<std::string> names;
     int64_t scanned = 0;
-    for (const Lease& lease : machine_.Leases(INT64_MIN, kScannedLeasesMax)) {
-      const std::string suffix = fmt::format("/{:x}", lease.id);
-      ASSIGN_OR_RETURN(const int64_t keys, VisitKeys(lease.id, [&](std::string_view key) {
+    for (const auto& [granted, id] : OldestLeases()) {
+      const std::string suffix = fmt::format("/{:x}", id);
+      ASSIGN_OR_RETURN(const int64_t keys, VisitKeys(id, [&](std::string_view key) {
                          if (!key.ends_with(suffix)) return;
                          if (key.size() > kShownBytesMax) return response.set_incomplete(true);
                          std::string name(key.substr(0, key.size() - suffix.size()));

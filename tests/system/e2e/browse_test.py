@@ -8,7 +8,7 @@ import random
 
 import pytest
 
-from kvdtest.grpc_client import field
+from kvdtest.grpc_client import Connection, field
 from kvdtest.json_client import JsonClient
 from kvdtest.users import DENIED, READ, WRITE, Client
 
@@ -192,3 +192,17 @@ def test_leases_locks_and_values_of_other_users_are_hidden(root):
     assert [candidate["lease"]["id"] for candidate in lock["candidates"]] == ["2", "1"]
     assert browse(ann, "value", key=b"b/lock/3")["message"] == DENIED
     assert ann.ask("/kvd.v1.Admin/Activity") == DENIED
+
+
+def test_new_leases_with_low_ids_do_not_hide_a_lock(root):
+    """Otherwise a user could search for the hidden ID of the lock's lease."""
+    root.do("Lease/LeaseGrant", TTL=600, ID=0xFFFFF)
+    root.do("KV/Put", key="lock/fffff", value="", lease=0xFFFFF)
+    path, login = "/etcdserverpb.Lease/LeaseGrant", [("token", root.token)]
+    with Connection(root.member.endpoint) as connection:
+        for first in range(1, 10_001, 100):
+            grants = [field(1, 600) + field(2, lease) for lease in range(first, first + 100)]
+            connection.send(b"".join(connection.request(path, grant, extra=login) for grant in grants))
+            connection.await_ends(100)
+    answer = browse(root, "locks")
+    assert answer["incomplete"] and len(answer["locks"]) == 1

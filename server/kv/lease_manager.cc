@@ -296,8 +296,10 @@ void LeaseManager::Checkpoint() {
                    }));
 }
 
-void LeaseManager::Renew(std::vector<int64_t> ids, absl::Duration timeout, Done done) {
-  Begin(RequestKind::kRenew, std::move(ids), timeout, /*forwarded=*/false, std::move(done));
+void LeaseManager::Renew(std::vector<int64_t> ids, absl::Duration timeout, Done done,
+                         std::optional<Principal> client) {
+  Begin(RequestKind::kRenew, std::move(ids), timeout, /*forwarded=*/false, std::move(done),
+        std::move(client));
 }
 
 void LeaseManager::TimeLeft(std::vector<int64_t> ids, absl::Duration timeout, Done done) {
@@ -310,6 +312,12 @@ void LeaseManager::Serve(const std::string& request, absl::Duration timeout,
   if (!ParseFromPeer(request, call)) {
     return caller.Answer(absl::UnavailableError("malformed request about a lease"));
   }
+  // The caller may be stuck with old users, for example because its disk hangs.
+  const std::shared_ptr<const Users> users = machine_.users();
+  if (call.has_users_revision() && call.users_revision() < users->revision &&
+      !Permissions(users, {call.user(), call.login_revision()}).CheckUser().ok()) {
+    return caller.Answer(Encode(LeaseAnswer{.error = ReplicaError::kNotAccepted}));
+  }
   const RequestKind kind = call.ask() == kvd::internal::LeaseCall::TIME_LEFT
                                ? RequestKind::kTimeLeft
                                : RequestKind::kRenew;
@@ -321,7 +329,7 @@ void LeaseManager::Serve(const std::string& request, absl::Duration timeout,
 }
 
 void LeaseManager::Begin(RequestKind kind, std::vector<int64_t> ids, absl::Duration timeout,
-                         bool forwarded, Done done) {
+                         bool forwarded, Done done, std::optional<Principal> client) {
   KV_CHECK(!ids.empty());
   ids.resize(std::clamp<size_t>(kLeasesOfAllRequests / ++*requests_, 1, ids.size()));
   Done counted = [requests = requests_, done = std::move(done)](LeaseAnswer answer) mutable {
@@ -333,7 +341,8 @@ void LeaseManager::Begin(RequestKind kind, std::vector<int64_t> ids, absl::Durat
       .ids = std::move(ids),
       .deadline = Now() + timeout,
       .forwarded = forwarded,
-      .completion = Completion<LeaseAnswer>(std::move(counted), {.error = ReplicaError::kStopped})};
+      .completion = Completion<LeaseAnswer>(std::move(counted), {.error = ReplicaError::kStopped}),
+      .client = std::move(client)};
   handle_->Post([this, request = std::move(request)]() mutable {
     loop_->AssertCurrent();
     Handle(std::move(request));
@@ -444,6 +453,11 @@ void LeaseManager::Forward(Request request) {
                                                    : kvd::internal::LeaseCall::TIME_LEFT);
   call.set_id(request.ids.front());
   call.mutable_more_ids()->Add(request.ids.begin() + 1, request.ids.end());
+  if (request.client && !request.client->anonymous()) {
+    call.set_user(request.client->user);
+    call.set_login_revision(request.client->revision);
+    call.set_users_revision(machine_.users()->revision);
+  }
   const absl::Duration timeout = request.deadline - Now();
   replica_.AskLeader(kLeaseCall, call.SerializeAsString(), timeout,
                      OnLoop(handle_, [this, request = std::move(request)](

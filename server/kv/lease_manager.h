@@ -23,6 +23,7 @@
 #include "absl/time/time.h"
 #include "server/kv/lease_commands.h"
 #include "server/kv/lessor.h"
+#include "server/kv/permissions.h"
 #include "server/kv/unapplied_leases.h"
 #include "server/replica/network.h"
 #include "server/replica/result.h"
@@ -71,8 +72,10 @@ class LeaseManager {
 
   // Renews leases for their full TTLs, which are returned as `seconds`. The leader first confirms
   // its leadership, once for all of them. `ids` must not be empty. If a checkpoint cannot be
-  // cleared in time, `seconds` is only what a new leader would give.
-  void Renew(std::vector<int64_t> ids, absl::Duration timeout, Done done);
+  // cleared in time, `seconds` is only what a new leader would give. Fails with kNotAccepted if
+  // the login of `client` has ended on the leader, but not yet on this member.
+  void Renew(std::vector<int64_t> ids, absl::Duration timeout, Done done,
+             std::optional<Principal> client = {});
   // Like Renew, but only returns the remaining times.
   void TimeLeft(std::vector<int64_t> ids, absl::Duration timeout, Done done);
   // Returns the ids of all leases, ordered by their remaining time. On followers this is the time
@@ -87,12 +90,13 @@ class LeaseManager {
     absl::Duration deadline;  // An instant on the clock of Runtime::Uptime.
     bool forwarded = false;   // Another member sent the request, so it is never forwarded again.
     Completion<LeaseAnswer> completion;
+    std::optional<Principal> client;
   };
   // Answers a forwarded Renew or TimeLeft of another member.
   void Serve(const std::string& request, absl::Duration timeout, PeerCompletion caller);
 #define KV_LEASE_LOOP ABSL_EXCLUSIVE_LOCKS_REQUIRED(*loop_)
   void Begin(RequestKind kind, std::vector<int64_t> ids, absl::Duration timeout, bool forwarded,
-             Done done);
+             Done done, std::optional<Principal> client = {});
   void Handle(Request request) KV_LEASE_LOOP;
   void RetryLater(Request request) KV_LEASE_LOOP;
   void Forward(Request request) KV_LEASE_LOOP;

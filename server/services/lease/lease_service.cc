@@ -100,7 +100,8 @@ class KeepAliveStream final : public WaitingCall,
     if (batch.empty()) return;
     if (batch.size() > 1) MARK("lease.renewals_share_a_round");
     parts_.leases.Renew(std::move(batch), RequestTimeout(parts_.options),
-                        std::bind_front(&KeepAliveStream::OnRenewed, shared_from_this()));
+                        std::bind_front(&KeepAliveStream::OnRenewed, shared_from_this()),
+                        principal_);
   }
 
   void ReadNext() ABSL_EXCLUSIVE_LOCKS_REQUIRED(mutex_) {

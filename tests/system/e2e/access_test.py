@@ -232,13 +232,19 @@ def test_a_deleted_user_gets_nothing_from_a_follower_whose_disk_hangs(new_cluste
     cluster, disks, root, ann = cluster_with_certificates(new_cluster)
     slow = next(member for member in cluster.members if member is not root.member)
     Client(slow).login("ann").do("KV/Range", key="k")
+    root.add_user("carl")
+    root.do("Lease/LeaseGrant", ID=7, TTL=1000)
+    carl, by_token = Client(slow).login("carl"), Client(slow).login("ann")
     disks[slow].begin("hang")
     root.add_user("bob")
     root.do("Auth/UserDelete", name="bob")  # The follower waits for its disk from here on.
     root.do("Auth/UserDelete", name="ann")
     with ann.at(slow).open("Lease/LeaseGrant", {"TTL": 1000}):
         assert "cannot catch up" in str(Client(slow).ask("Auth/Authenticate", name="ann", password="ann-password"))
-    assert not root.do("Lease/LeaseLeases").leases
+    assert len(root.do("Lease/LeaseLeases").leases) == 1
+    for deleted in ann.at(slow), by_token:
+        assert not isinstance(deleted.ask("Lease/LeaseKeepAlive", ID=7), Message)
+    assert carl.do("Lease/LeaseKeepAlive", ID=7).TTL == 1000
     Client(slow).login("root").do("Maintenance/Status")
 
 

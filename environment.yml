@@ -42,4 +42,5 @@ dependencies:
   - pytest-timeout
   - pytest-xdist
   - pyyaml
+  - websocket-client
   - xz

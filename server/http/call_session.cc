@@ -239,6 +239,9 @@ void CallSession::Respond(HttpCall& call, HttpResponse response) {
   SendSoon();
 }
 
+// Base64 makes a request a third larger.
+size_t CallSession::JsonBytesMax() const { return loop_->options().message_bytes_max / 3 * 4; }
+
 void CallSession::OnData(HttpCall& call, std::string_view bytes) {
   if (call.ended_) return;
   // On an idle stream, the timeout restarts with the first bytes of a message.
@@ -246,11 +249,9 @@ void CallSession::OnData(HttpCall& call, std::string_view bytes) {
     call.last_progress_ = loop_->now();
   }
   call.Progress(bytes.size());
-  const size_t bytes_max = loop_->options().message_bytes_max;
-  // The limit for JSON is 4/3 of `bytes_max`, because of base64.
   absl::Status status = call.plain_ == nullptr
-                            ? call.in_.Add(bytes, bytes_max)
-                            : call.plain_->splitter.Add(bytes, bytes_max / 3 * 4, call.in_);
+                            ? call.in_.Add(bytes, loop_->options().message_bytes_max)
+                            : call.plain_->splitter.Add(bytes, JsonBytesMax(), call.in_);
   if (status.ok() && call.plain_ == nullptr && !call.method_->takes_stream &&
       call.in_.count() + (call.in_.within_message() ? 1 : 0) > 1) {
     status = Unimplemented("this method takes one message, not several");

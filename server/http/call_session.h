@@ -66,6 +66,7 @@ class CallSession {
   void ResetStream(HttpCall& call);  // Ends a call without a status.
   void OnStreamClose(HttpCall& call);
 
+  size_t JsonBytesMax() const;  // The limit for one request.
   void SendSoon() { connection_->SendSoon(); }
 
   // Sends the call's output. The first output is preceded by the response headers.

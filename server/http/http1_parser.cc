@@ -188,6 +188,7 @@ class BeastParser final : public Http1Parser, private beast::http::basic_parser<
     line_bytes_ = 0;
     data_left_ = content_length().value_or(0);
     head_.keep_alive = keep_alive();
+    head_.upgrades = head_.is_http11 && upgrade() && data_left_ == 0 && !chunked();
     listener_->OnRequestHead(head_);
   }
 

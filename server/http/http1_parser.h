@@ -19,6 +19,7 @@ class Http1Parser {
     bool is_http11 = false;  // False for HTTP/1.0.
     bool keep_alive = false;
     bool expects_continue = false;
+    bool upgrades = false;  // It is HTTP/1.1, asks for another protocol, and has no body.
   };
 
   // Receives the parts of the request, in this order. It must not destroy the parser meanwhile.

@@ -23,6 +23,7 @@
 #include "server/cluster/join.h"
 #include "server/config/config.h"
 #include "server/config/values.h"
+#include "server/http/websocket.h"
 #include "server/node/node.h"
 #include "server/peers/grpc_stream.h"
 #include "server/replica/forward.h"
@@ -254,6 +255,28 @@ void Credentials(std::string_view input) {
   KV_CHECK(!stream.Handshake(input).ok() || !stream.established(), "a stranger was accepted");
 }
 
+// The frames of a client must mean the same, however their bytes are split.
+void WebSocket(std::string_view input) {
+  struct Recorder : api::websocket::Parser::Listener {
+    void OnMessageData(std::string_view bytes) override { heard += bytes; }
+    void OnMessageEnd() override { heard += "<end>"; }
+    void OnPing(std::string_view payload) override { heard += fmt::format("<ping {}>", payload); }
+    void OnCloseFrame(uint16_t code, std::string_view reason) override {
+      KV_CHECK(reason.size() <= 123, "the reason does not fit a close frame");
+      heard += api::websocket::CloseFrame(code, reason);
+    }
+    std::string heard;
+  };
+  const auto parse = [input](size_t piece) {
+    Recorder recorder;
+    api::websocket::Parser parser(&recorder, /*message_bytes_max=*/500);
+    for (size_t at = 0; at < input.size(); at += piece) parser.Parse(input.substr(at, piece));
+    return recorder.heard;
+  };
+  const std::string whole = parse(input.size());
+  KV_CHECK(parse(1) == whole && parse(3) == whole, "the result depends on the pieces");
+}
+
 void Values(std::string_view input) {
   const std::string text = DecodeValue(input).text;
   KV_CHECK(Utf8Bytes(text) == text.size() && text.find('\033') == std::string::npos,
@@ -268,7 +291,7 @@ const std::map<std::string, void (*)(std::string_view)>& FuzzTargets() {
       {"backups", Backups},   {"commands", Commands},    {"credentials", Credentials},
       {"frames", Frames},     {"peers", Peers},          {"requests", Requests},
       {"settings", Settings}, {"etcd_files", EtcdFiles}, {"values", Values},
-      {"archives", Archives}};
+      {"archives", Archives}, {"websocket", WebSocket}};
   return targets;
 }
 

@@ -8,11 +8,14 @@ import threading
 
 import pytest
 
+from kvdtest import users
 from kvdtest.cluster import Cluster, await_condition, fetch
 from kvdtest.console import NARROW, POD, WIDE, Client
 from kvdtest.faults import start_with_disk_faults
 from kvdtest.json_client import b64
 from kvdtest.load import write_new_keys
+from kvdtest.members import joiners
+from kvdtest.printed import blocks
 
 pytestmark = [pytest.mark.needs("chromium", "chromedriver"), pytest.mark.xdist_group("browser")]
 
@@ -553,3 +556,35 @@ def test_activity_names_the_one_of_fifty_clients_that_floods_a_prefix(console, s
         return len(top) == 2 and all("/apps/flood/" in row and "127.0.1.38" in row for row in top)
 
     await_condition("the prefix and the client at the top of both lists", named)
+
+
+def test_a_standby_has_its_role_and_does_not_count_as_a_voter(console, stack):
+    cluster = stack.enter_context(joiners(4, flags=["--max-voters=3", "--standby-learners"])).start()
+    stack.callback(console.page.get, "about:blank")
+    console.page.open(cluster.members[3])
+    console.page.see(".member", "m4", "Standby", "Lag")
+    console.page.see(".quorum", "3 of 3 voters up")
+
+
+def test_a_page_watches_over_websocket_only_if_its_origin_is_allowed(browser, new_cluster, stack):
+    cluster = new_cluster(1, ["--bcrypt-cost=4"])
+    site = stack.enter_context(http.server.ThreadingHTTPServer(("127.0.0.1", 0), PrefixProxy))
+    threading.Thread(target=site.serve_forever, daemon=True).start()
+    stack.callback(site.shutdown)
+    stack.callback(browser.get, "about:blank")
+    member, allowed = cluster.members[0], f"http://127.0.0.1:{site.server_port}"
+    cluster.flags.append(f"--cors={allowed}")
+    root = users.Client(cluster.start().members[0]).enable()
+    example = blocks("docs/api.md", "WebSocket")[0].replace("localhost:2379", member.endpoint)
+
+    def run_at(url):
+        browser.get(url)
+        prelude = "const token = arguments[0], console = {log: each => heard.push(each)}; window.heard = [];"
+        browser.execute_script(f"{prelude} {example} socket.onerror = () => heard.push('refused');", root.token)
+        return await_condition("a message", lambda: browser.evaluate("heard"))[0]
+
+    assert run_at(f"http://127.0.0.1:{member.admin_port}/version") == "refused"
+    assert "403" in str(browser.get_log("browser"))
+    assert run_at(allowed)["result"]["created"]
+    root.do("KV/Put", key="foo", value="bar")
+    await_condition("the event", lambda: b64("bar") in str(browser.evaluate("heard")))

@@ -8,6 +8,7 @@ import time
 
 import pytest
 
+from kvdtest import websocket
 from kvdtest.grpc_client import DATA, END_HEADERS, END_STREAM, HEADERS, Connection, connect, frame, header
 from kvdtest.json_client import JsonClient, b64
 from kvdtest.siege import LONGEST_WAIT, STRICT, Siege
@@ -96,6 +97,21 @@ def test_many_small_requests(attackers, cluster):
     attack(attackers, cluster, b"GET / HTTP/1.1\r\nHost: x\r\n\r\n" * 3000, 20)
     attack(attackers, cluster, streams("GET", "/metrics"), 5, http2=True)
     attack(attackers, cluster, streams("POST", "/v3/kv/txn", b'{"compare":[' + b"{}," * 300 + b"{}]}"), 10, http2=True)
+
+
+def test_floods_over_websocket(attackers, cluster):
+    def flood(first_byte, payload, frames, connections, **options):
+        data = websocket.upgrade() + websocket.frame(first_byte, payload, **options) * frames
+        attack(attackers, cluster, data, connections)
+
+    text = websocket.FINAL | websocket.TEXT
+    flood(websocket.FINAL | websocket.PING, b"x" * 125, 50_000, 10)
+    flood(text, b"", 300_000, 10)
+    flood(text, b'{"progress_request":{}}', 3000, 20)
+    flood(text, b'{"x":"' + b"x" * 2_000_000, 1, 330, length=2_700_000)
+    flood(text, b'{"create_request":%s}' % LARGE, 5, 300)
+    for _ in range(10):  # Nobody reads these events.
+        cluster.kvctl("put", "large", stdin="x" * 1_000_000)
 
 
 def test_expensive_json(cluster):

@@ -332,7 +332,7 @@ pdb: {unhealthyPodEvictionPolicy: IfHealthyBudget}
 
 ## Membership and Raft
 
-# -- Permits an even number of members. It tolerates no more failures than one member less.
+# -- Permits an even number of voters. It tolerates no more failures than one voter less.
 allowEvenReplicas: false
 
 # -- The leader priority of each pod, from pod 0 on, such as `[2, 1, 0]`. The healthy voter with the
@@ -352,8 +352,8 @@ membership:
   unreachableBeforeRemove: 30s
   # -- How long a member must have been unreachable before a new, empty volume may replace it.
   replaceAfterInactive: 10s
-  # -- Permits more members than maxVoters. The surplus members are learners: they have the data but
-  # no vote.
+  # -- Permits more members than maxVoters. The surplus members are standbys: they serve clients,
+  # but do not vote.
   standbyLearners: false
   # -- How many members may have a vote.
   maxVoters: 7

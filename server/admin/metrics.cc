@@ -178,6 +178,8 @@ void AddGauges(const Gauges& g, MetricsPage& page) {
   page.AddGauge("etcd_server_is_leader", "1 if this member is the leader.",
                 core.leader != 0 && core.leader == g.member_id ? 1 : 0);
   page.AddGauge("etcd_server_is_learner", "1 if this member is a learner.", g.learner ? 1 : 0);
+  page.AddGauge("kvd_member_is_standby", "1 if this member is a learner that serves clients.",
+                g.standby ? 1 : 0);
   page.AddGauge("etcd_server_id", "The member's id, as a label.", 1,
                 {{"server_id", Hex(g.member_id)}});
   page.AddGauge("etcd_server_proposals_committed_total", "Index of the last committed entry.",

@@ -37,6 +37,7 @@ struct Gauges {
   ReplicaStatus replica;
   uint64_t member_id = 0;
   bool learner = false;
+  bool standby = false;
   uint64_t db_bytes = 0;       // The size of the data.
   uint64_t db_file_bytes = 0;  // The size of the files that hold the data.
   DatabaseMemory db_memory;

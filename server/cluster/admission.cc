@@ -4,6 +4,7 @@
 #include <fmt/ranges.h>
 
 #include <algorithm>
+#include <functional>
 #include <utility>
 
 #include "base/mark.h"
@@ -147,20 +148,24 @@ size_t CountCatchingUp(const ReconcilerOptions& options, const raft::Members& me
     const std::optional<MemberRecord> record = RecordOf(members, id);
     const MemberActivity& activity = ActivityOf(activities, id);
     // Do not count unreachable learners, because they would block other joins forever.
-    return record && record->managed && !activity.caught_up &&
+    return record && record->managed && !record->standby && !activity.caught_up &&
            activity.silent_for < options.replace_after_inactive;
   }));
 }
 
 absl::Status CheckMemberLimits(const ReconcilerOptions& options, const raft::Members& members,
-                               bool replaces, const JoinFacts& facts) {
+                               const std::vector<MemberId>& holders, const JoinFacts& facts) {
   const size_t catching_up = CountCatchingUp(options, members, facts.activities);
-  bool too_many = catching_up >= options.max_catching_up;
+  // Future standbys may be slow, and must not delay the replacement of a lost voter.
+  const bool urgent =
+      options.standby_learners &&
+      std::ranges::any_of(holders, std::bind_front(&raft::Members::IsVoter, &members));
+  bool too_many = catching_up >= options.max_catching_up && !urgent;
   if (MUTANT("join.everybody_at_once")) too_many = false;
   if (too_many)
     return FailedPrecondition("waiting for {} learners that are catching up", catching_up);
   const size_t others = members.voters.size() + catching_up;
-  if (!replaces && others >= options.max_voters && !options.standby_learners) {
+  if (holders.empty() && others >= options.max_voters && !options.standby_learners) {
     return FailedPrecondition(
         "the cluster has {} voters, the maximum; set --standby-learners or scale down",
         members.voters.size());
@@ -177,7 +182,7 @@ JoinDecision AddManagedMember(const ReconcilerOptions& options, const raft::Memb
   for (const MemberId holder : holders) {
     if (status.ok()) status = CheckReplaceable(options, members, holder, facts);
   }
-  if (status.ok()) status = CheckMemberLimits(options, members, !holders.empty(), facts);
+  if (status.ok()) status = CheckMemberLimits(options, members, holders, facts);
   if (!status.ok()) return Retry(std::string(Message(status)));
   const MemberId id = facts.fresh_id;
   if (id == 0 || members.IsMember(id) || members.IsRemoved(id))

@@ -89,9 +89,11 @@ Reconciler::Output Reconciler::Tick(const Facts& facts) {
       why_not_removed_[id] = "a membership change is in progress";
     return output;
   }
-  Promote(facts, output);
-  if (!output.change) RemoveSurplus(facts, output);
+  const std::vector<MemberId> removable = FindRemovable(facts);
+  Promote(facts, removable, output);
+  if (!output.change) RemoveSurplus(facts, removable, output);
   if (!output.change) RemoveUnusedLearner(facts, output);
+  if (!output.change && output.hand_over == 0) AddStandby(facts, output);
   return output;
 }
 
@@ -148,14 +150,16 @@ std::optional<Reconciler::Candidate> Reconciler::CandidateOf(const Facts& facts,
   if (!record || id == facts.self || !activity.active || activity.stopping || activity.leaving)
     return std::nullopt;
   const std::optional<absl::Duration> keeps_up_since = tracked_.at(id).keeps_up_since;
-  if (!keeps_up_since) return std::nullopt;
+  if (!keeps_up_since || facts.unfit.contains(id)) return std::nullopt;
   // Promote a member added as a voter without delay or limit: clients already see it as a voter.
   if (std::exchange(record->joins_as_voter, false)) {
     return Candidate{.id = id, .ready_since = *keeps_up_since, .record = Encode(*record)};
   }
   bool managed = record->managed;
   if (MUTANT("reconciler.added_learners_promoted")) managed = true;
-  if (!managed || !MayBeDesired(record->name) || !activity.caught_up) return std::nullopt;
+  // A standby has caught up before, so a new leader need not watch it first.
+  const bool caught_up = activity.caught_up || record->standby;
+  if (!managed || !MayBeDesired(record->name) || !caught_up) return std::nullopt;
   Candidate candidate{.id = id, .ready_since = *keeps_up_since + kKeepsUpFor};
   for (const MemberId holder : SlotHolders(facts.members, record->name)) {
     if (!facts.members.IsVoter(holder)) continue;
@@ -175,17 +179,32 @@ std::optional<Reconciler::Candidate> Reconciler::CandidateOf(const Facts& facts,
 
 // The learners to promote now: up to the maximum number of voters, lowest slots first.
 std::vector<Reconciler::Candidate> Reconciler::Candidates(const Facts& facts,
+                                                          const std::vector<MemberId>& removable,
                                                           Output& output) const {
   std::vector<Candidate> ready;
   for (const MemberId id : facts.members.learners) {
     if (const auto candidate = CandidateOf(facts, id, output)) ready.push_back(*candidate);
   }
   std::ranges::sort(ready, [&](const Candidate& left, const Candidate& right) {
+    if (facts.weak.count(left.id) != facts.weak.count(right.id))
+      return facts.weak.contains(right.id);
     return ComesFirst(options_, facts.members, left.id, right.id);
   });
+  // A standby replaces a voter that is scaled down, because all voters may be. The leader first
+  // hands over, unless it is the only voter.
+  std::vector<MemberId> leaving = removable;
+  std::erase_if(leaving, [&](MemberId id) {
+    return !facts.members.IsVoter(id) || (id == facts.self && !facts.members.IsSoleVoter(id));
+  });
+  if (MUTANT("reconciler.leaving_voters_keep_their_places")) leaving.clear();
   std::vector<Candidate> chosen;
   size_t voters = facts.members.voters.size();
-  for (const Candidate& candidate : ready) {
+  for (Candidate& candidate : ready) {
+    if (candidate.lost == 0 && !candidate.record && voters >= options_.max_voters &&
+        !leaving.empty()) {
+      candidate.lost = leaving.back();
+      leaving.pop_back();
+    }
     if (candidate.lost == 0) {
       bool full = voters >= options_.max_voters && !candidate.record;
       if (MUTANT("reconciler.voters_without_end")) full = false;
@@ -224,8 +243,9 @@ bool Reconciler::ExpectsMoreLearners(const Facts& facts,
   });
 }
 
-void Reconciler::Promote(const Facts& facts, Output& output) const {
-  std::vector<Candidate> chosen = Candidates(facts, output);
+void Reconciler::Promote(const Facts& facts, const std::vector<MemberId>& removable,
+                         Output& output) const {
+  std::vector<Candidate> chosen = Candidates(facts, removable, output);
   if (ExpectsMoreLearners(facts, chosen)) {
     std::erase_if(chosen, [](const Candidate& one) { return one.lost == 0 && !one.record; });
   }
@@ -260,6 +280,24 @@ void Reconciler::Promote(const Facts& facts, Output& output) const {
   output.description = fmt::format("promoting to voter: {}", Names(facts.members, promoted));
   if (!lost.empty())
     output.description += fmt::format(", replacing {}", Names(facts.members, lost));
+}
+
+// A learner that replaces a voter never becomes a standby. Its pod would be ready, and would hide
+// that a voter is missing.
+void Reconciler::AddStandby(const Facts& facts, Output& output) const {
+  const raft::Members& members = facts.members;
+  if (!options_.standby_learners || members.voters.size() < options_.max_voters) return;
+  if (!IsMajority(CountActive(members.voters, activities_), members.voters)) return;
+  for (const MemberId id : members.learners) {
+    std::optional<MemberRecord> record = RecordOf(members, id);
+    if (!record || !record->managed || record->standby || !ActivityOf(activities_, id).caught_up ||
+        SlotHolders(members, record->name).size() > 1)
+      continue;
+    record->standby = true;
+    output.change = RecordChange(members, id, *record);
+    output.description = fmt::format("making a standby: {}", NameOf(members, id));
+    return;
+  }
 }
 
 bool Reconciler::IsCountFresh(absl::Duration now) const {
@@ -330,8 +368,8 @@ bool Reconciler::ExpectsMoreRequests(const Facts& facts,
   });
 }
 
-void Reconciler::RemoveSurplus(const Facts& facts, Output& output) {
-  const std::vector<MemberId> removable = FindRemovable(facts);
+void Reconciler::RemoveSurplus(const Facts& facts, const std::vector<MemberId>& removable,
+                               Output& output) {
   if (removable.empty()) return;
   const auto wait = [&](std::string why) {
     for (const MemberId id : removable) why_not_removed_[id] = why;

@@ -1,5 +1,5 @@
-// Automatic membership changes by the leader: promotes learners that caught up, replaces lost
-// members, and removes surplus members after scaling down.
+// Automatic membership changes by the leader: promotes learners that caught up or makes them
+// standbys, replaces lost members, and removes surplus members after scaling down.
 //
 // Pure: each Tick gets the current facts and returns at most one change. Each leader creates a new
 // Reconciler when it is elected, which starts without memory. Not thread-safe.
@@ -14,6 +14,7 @@
 
 #include <map>
 #include <optional>
+#include <set>
 #include <string>
 #include <vector>
 
@@ -33,7 +34,9 @@ class Reconciler {
     bool settled = false;  // `members` are committed and not joint, and no change is in progress.
     Index commit = 0;
     std::vector<raft::FollowerStatus> followers;
-    MemberId permitted = 0;  // The member that has the permit to stop (permits.h), or 0.
+    MemberId permitted = 0;         // The member that has the permit to stop (permits.h), or 0.
+    std::set<MemberId> unfit = {};  // Standbys that must not vote, such as damaged ones.
+    std::set<MemberId> weak = {};   // Standbys that are slow or short of space. They vote last.
   };
   struct Output {
     std::optional<raft::MemberChange> change;
@@ -76,7 +79,7 @@ class Reconciler {
   // A learner that can become a voter.
   struct Candidate {
     MemberId id = 0;
-    MemberId lost = 0;  // The lost voter that the learner replaces, or 0.
+    MemberId lost = 0;  // The lost or leaving voter that the learner replaces, or 0.
     absl::Duration ready_since;
     // The record after the promotion. Set only if an operator has added the member as a voter.
     std::optional<std::string> record{};
@@ -86,16 +89,18 @@ class Reconciler {
   void TrackFollower(const Facts& facts, const raft::FollowerStatus& follower);
   void ForgetOldRequests(const Facts& facts);
   bool MayBeDesired(std::string_view name) const;
-  std::vector<Candidate> Candidates(const Facts& facts, Output& output) const;
+  std::vector<Candidate> Candidates(const Facts& facts, const std::vector<MemberId>& removable,
+                                    Output& output) const;
   std::optional<Candidate> CandidateOf(const Facts& facts, MemberId id, Output& output) const;
   bool ExpectsMoreLearners(const Facts& facts, const std::vector<Candidate>& chosen) const;
-  void Promote(const Facts& facts, Output& output) const;
+  void Promote(const Facts& facts, const std::vector<MemberId>& removable, Output& output) const;
+  void AddStandby(const Facts& facts, Output& output) const;
   bool IsCountFresh(absl::Duration now) const;
   bool IsCountStable() const;
   std::vector<MemberId> FindRemovable(const Facts& facts);
   bool MayRemove(const Facts& facts, MemberId id);
   bool ExpectsMoreRequests(const Facts& facts, const std::vector<MemberId>& removable) const;
-  void RemoveSurplus(const Facts& facts, Output& output);
+  void RemoveSurplus(const Facts& facts, const std::vector<MemberId>& removable, Output& output);
   void RemoveUnusedLearner(const Facts& facts, Output& output) const;
   MemberId Successor(const raft::Members& members, const std::vector<MemberId>& rest) const;
   void Warn(const Facts& facts, Output& output) const;

@@ -27,7 +27,7 @@ struct ReconcilerOptions {
   absl::Duration stability_window = absl::Seconds(30);
   absl::Duration unreachable_before_remove = absl::Seconds(30);
   absl::Duration replace_after_inactive = absl::Seconds(10);
-  bool standby_learners = false;  // Accept members beyond max_voters, as learners.
+  bool standby_learners = false;  // Accept members beyond max_voters, as standbys.
   size_t max_voters = 7;
   size_t max_catching_up = 2;  // Limit for learners that joined automatically and still lag.
 };

@@ -311,8 +311,8 @@ Flags DiscoveryFlags(Config& config) {
       {"max-catching-up", IntoNumber(config.node.reconciler.max_catching_up, 1, raft::kMembersMax),
        "maximum number of new members that copy the data at the same time", "2", kDiscoveryGroup},
       {"standby-learners", Into(config.node.reconciler.standby_learners),
-       "accept more members than --max-voters, as learners without a vote", "false",
-       kDiscoveryGroup},
+       "accept more members than --max-voters, as standbys: they serve clients, but do not vote",
+       "false", kDiscoveryGroup},
 
       {"kubernetes-statefulset", Into(config.discovery.statefulset, ReadKubernetesName),
        "StatefulSet whose pods are the members; --name is the pod name", "none", kKubernetes},
@@ -431,7 +431,9 @@ void DeriveDiscovery(Config& config) {
         return std::vector{Url{PodHost(settings, name), own.port, own.scheme}.Text()};
       };
   // Only one member restores the backup; the others replicate its data.
-  discovery.founders_max = node.restore_from.empty() ? settings.max_founders : 1;
+  discovery.founders_max = node.restore_from.empty()
+                               ? std::min<size_t>(settings.max_founders, node.reconciler.max_voters)
+                               : 1;
   discovery.has_marker = !settings.statefulset.empty() && settings.marker;
   discovery.may_found_alone = config.initial_cluster_is_new;
   discovery.reinitialize = node.on_total_loss == OnTotalLoss::kReinitialize;

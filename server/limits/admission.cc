@@ -212,6 +212,7 @@ absl::StatusOr<uint64_t> CheckSpareMemory(const kvd::v1::ClusterStatusResponse& 
   uint64_t least = UINT64_MAX;
   for (const kvd::v1::MemberStatus& member : cluster.members()) {
     const uint64_t spare = member.spare_memory_bytes();
+    if (spare == 0 && member.standby()) continue;  // The voters do not wait for it.
     least = std::min(least, spare);
     if (spare >= bytes) continue;
     return ResourceExhausted(

@@ -11,6 +11,7 @@
 #include "base/mark.h"
 #include "proto/etcd/rpc.pb.h"
 #include "server/kv/kv_machine.h"
+#include "server/replica/forward.h"
 #include "server/replica/replica.h"
 #include "server/rpc/errors.h"
 
@@ -58,6 +59,13 @@ bool SpaceGuard::HasRoom(int64_t bytes) const {
   return (limit == 0 || written < limit) && written < disk_limit_.load(std::memory_order_relaxed);
 }
 
+bool SpaceGuard::IsFullStandby() const {
+  const int64_t quota = quota_bytes_;
+  return quota > 0 && static_cast<int64_t>(parts_.machine->data_bytes()) + kLeastCost >= quota &&
+         IsStandby(parts_.machine->members(), parts_.replica->id()) &&
+         !parts_.machine->maintenance().Raised(etcdserverpb::NOSPACE);
+}
+
 std::optional<DiskSpace> SpaceGuard::MeasureOwnDisk() {
   auto space = Mvcc::Space::kEnough;
   std::optional<DiskSpace> disk = parts_.measure_disk ? parts_.measure_disk() : std::nullopt;
@@ -90,6 +98,7 @@ void SpaceGuard::Measure() {
   const auto known = parts_.replica->Status().vitals;
   VitalsByMember vitals = known ? known->members : VitalsByMember();
   vitals[self].disk = MeasureOwnDisk();
+  parts_.replica->SetFullStandby(IsFullStandby());
   std::vector<DiskSpace> disks;
   const ptrdiff_t quorum = std::ssize(members.voters) / 2 + 1;
   ptrdiff_t needed = quorum;

@@ -45,6 +45,8 @@ class SpaceGuard {
 
   // Whether the member has space for a write whose QuotaCost is `bytes`. A cost of 0 always fits.
   bool HasRoom(int64_t bytes) const;
+  // Whether this member is a standby whose own quota refuses all puts, while the voters have room.
+  bool IsFullStandby() const;
   // The most data that fits both the quota and the disks of a quorum. 0 if unlimited.
   int64_t limit() const { return limit_.load(std::memory_order_relaxed); }
   DiskSpace disk() const { return {disk_used_, disk_free_}; }  // The result of the last Measure.

@@ -61,8 +61,12 @@ void AddProblem(Cluster& cluster, Problem::Severity severity, std::string summar
   }
 }
 
-uint64_t PercentOfLimit(const MemberStatus& member) {
+uint64_t PercentOfOwnLimit(const MemberStatus& member) {
   return member.data_bytes_max() == 0 ? 0 : member.data_bytes() * 100 / member.data_bytes_max();
+}
+// The limit of a standby stops no other member, so it is no reason to delete data.
+uint64_t PercentOfLimit(const MemberStatus& member) {
+  return member.standby() ? 0 : PercentOfOwnLimit(member);
 }
 
 std::string HowToFreeSpace(const Cluster& cluster, const HistoryShare& history) {
@@ -150,7 +154,8 @@ void AddDown(const raft::Members& members, const MemberStatus& member, Cluster& 
   std::string step = fmt::format(
       "Start the member. If it runs, check its log, and that {} can reach its peer port.",
       asking == nullptr ? "this member" : asking->name());
-  if (cluster.spare_voters() == 0) step.insert(0, "If one more voter fails, writes stop. ");
+  if (cluster.spare_voters() == 0 && !member.standby())
+    step.insert(0, "If one more voter fails, writes stop. ");
   if (cluster.spare_voters() >= 0) {  // Only a quorum can replace the member.
     step +=
         RecordOf(members, member.id()).value_or(MemberRecord()).managed
@@ -160,7 +165,20 @@ void AddDown(const raft::Members& members, const MemberStatus& member, Cluster& 
                   " If it will not return, run `kvctl member remove {:x}` and add a new member.",
                   member.id());
   }
-  AddProblem(cluster, Problem::WARNING, fmt::format("member {} is down", member.name()), step);
+  if (member.standby() && cluster.spare_voters() >= 0)
+    step += fmt::format(" If it will not return, run `kvctl member remove {:x}`.", member.id());
+  const auto stands_by = [](const MemberStatus& each) {
+    return each.standby() && Answers(each) && each.disk_health().damage().empty() &&
+           PercentOfOwnLimit(each) < 100;
+  };
+  if (member.voter() && cluster.spare_voters() >= 0 &&
+      std::ranges::any_of(cluster.members(), stands_by)) {
+    step +=
+        fmt::format(" To give its vote to a standby, run `kvctl member remove {:x}`.", member.id());
+  }
+  AddProblem(cluster, Problem::WARNING,
+             fmt::format("{} {} is down", member.standby() ? "standby" : "member", member.name()),
+             step);
 }
 
 bool LacksRoom(const MemberStatus& member, const Cluster& cluster) {
@@ -173,16 +191,18 @@ bool LacksRoom(const MemberStatus& member, const Cluster& cluster) {
 // delete keys: the disk has no reserve for that, and if it fills up, the quorum is lost.
 bool ShortDiskReplacesVoter(const Cluster& cluster) {
   const auto is_short = [&](const MemberStatus& each) {
-    return Answers(each) && LacksRoom(each, cluster);
+    return !each.standby() && Answers(each) && LacksRoom(each, cluster);
   };
+  const auto is_down = [](const MemberStatus& each) { return !each.standby() && !Answers(each); };
   return std::ranges::any_of(cluster.members(), is_short) &&
-         !std::ranges::all_of(cluster.members(), Answers);
+         std::ranges::any_of(cluster.members(), is_down);
 }
 
 void AddLackOfRoom(const raft::Members& members, const MemberStatus& member, Cluster& cluster) {
-  const int spare = raft::SpareVoters(members, [&cluster](MemberId id) {
+  const auto has_room = [&cluster](MemberId id) {
     return Answers(*FindMember(cluster, id)) && !LacksRoom(*FindMember(cluster, id), cluster);
-  });
+  };
+  const int spare = member.standby() ? 1 : raft::SpareVoters(members, has_room);
   std::string step = "Enlarge the disk, or delete other files on it.";
   if (spare < 0 && ShortDiskReplacesVoter(cluster)) {
     step += " Or start the members that are down. Until then, a large deletion can fill the disk.";
@@ -267,6 +287,12 @@ void CheckMember(const MemberStatus& member, Cluster& cluster, const HistoryShar
     AddProblem(cluster, Problem::WARNING,
                fmt::format("the data of member {} has reached {} % of its limit", name, percent),
                HowToFreeSpace(cluster, history));
+  }
+  if (member.standby() && PercentOfOwnLimit(member) >= kFullPercent && !IsShortOfSpace(cluster)) {
+    AddProblem(cluster, Problem::WARNING,
+               fmt::format("the data of standby {} has reached {} % of its limit", name,
+                           PercentOfOwnLimit(member)),
+               "Give it the same `--quota-backend-bytes` as the voters.");
   }
   if (member.lag() > kLagWarning) {
     AddProblem(cluster, Problem::WARNING,

@@ -47,6 +47,7 @@ void AddRecord(const raft::Members& members, MemberId id, MemberStatus& status) 
   status.set_id(id);
   status.set_name(NameInCluster(members, id));
   status.set_voter(members.IsVoter(id));
+  status.set_standby(IsStandby(members, id));
   status.mutable_client_urls()->Assign(record.client_urls.begin(), record.client_urls.end());
 }
 

@@ -82,7 +82,8 @@ void Membership::Tick() {
   ReturnOwnPermit();
   AskWhetherRemoved(status);
   LogMissingLeader(status);
-  if (status.core.members.IsVoter(replica_.id())) disk_.RemoveOldCopies();
+  const raft::Members& members = status.core.members;
+  if (members.IsVoter(replica_.id()) || IsStandby(members, replica_.id())) disk_.RemoveOldCopies();
   context_.After(kMembershipTick, [this] { Tick(); });
 }
 

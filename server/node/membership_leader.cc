@@ -242,15 +242,23 @@ void MembershipLeader::Tick() {
 void MembershipLeader::Reconcile(const ReplicaStatus& status) {
   const raft::CoreStatus& core = status.core;
   const std::optional<StopPermit> held = machine_.maintenance().permit;
-  cluster::Reconciler::Output output =
-      leadership_->reconciler.Tick({.now = context_.runtime.Uptime(),
-                                    .self = replica_.id(),
-                                    .members = core.members,
-                                    .settled = core.members_committed && !core.members.IsJoint() &&
-                                               core.successor == 0 && !changing_,
-                                    .commit = status.commit,
-                                    .followers = status.followers,
-                                    .permitted = held ? held->member : 0});
+  cluster::Reconciler::Facts facts{.now = context_.runtime.Uptime(),
+                                   .self = replica_.id(),
+                                   .members = core.members,
+                                   .settled = core.members_committed && !core.members.IsJoint() &&
+                                              core.successor == 0 && !changing_,
+                                   .commit = status.commit,
+                                   .followers = status.followers,
+                                   .permitted = held ? held->member : 0};
+  for (const MemberId id : core.members.learners) {
+    if (!IsStandby(core.members, id)) continue;
+    const bool known = status.vitals && status.vitals->members.contains(id);
+    const Vitals vitals = known ? status.vitals->members.at(id) : Vitals{.available = false};
+    if (!vitals.available) facts.unfit.insert(id);
+    if (vitals.slow || (vitals.disk && vitals.disk->IsShortFor(machine_.data_bytes())))
+      facts.weak.insert(id);
+  }
+  cluster::Reconciler::Output output = leadership_->reconciler.Tick(facts);
   for (const std::string& message : output.messages) {
     if (std::ranges::count(leadership_->logged, message) == 0) context_.Info(message);
   }

@@ -73,6 +73,31 @@ Support SupportOf(const StateHash& hash, const std::map<MemberId, StateHash>& an
   return {witnessed, seen.size()};
 }
 
+std::map<MemberId, StateHash> WithoutStandbys(const raft::Members& members,
+                                              std::map<MemberId, StateHash> answers) {
+  std::erase_if(answers, [&](const auto& each) { return IsStandby(members, each.first); });
+  return answers;
+}
+
+// Returns the members that differ, and whether each is outvoted.
+std::map<MemberId, bool> FindDivergent(MemberId leader, const raft::Members& members,
+                                       const std::map<MemberId, StateHash>& answers) {
+  const StateHash& own = answers.at(leader);
+  std::map<MemberId, StateHash> deciding = WithoutStandbys(members, answers);
+  deciding.emplace(leader, own);  // It may not have applied its promotion yet.
+  std::map<MemberId, bool> divergent;
+  for (const MemberId id : DivergentMembers(leader, deciding))
+    divergent[id] = IsOutvoted(id, members, deciding);
+  const auto agrees = [&](MemberId id) {
+    return answers.contains(id) && Agree(answers.at(id), own);
+  };
+  if (!divergent.empty() || !raft::IsQuorum(members, agrees)) return divergent;
+  for (const auto& [id, answer] : answers) {
+    if (AreComparable(answer, own) && !agrees(id)) divergent[id] = true;
+  }
+  return divergent;
+}
+
 }  // namespace
 
 std::vector<MemberId> DivergentMembers(MemberId leader,
@@ -221,7 +246,10 @@ void StateCheck::BeginAt(Index index) {
                                                      .members = machine_.members(),
                                                      .unasked = {},
                                                      .answers = {{replica_.id(), *own}}});
-    for (const MemberId id : round->members.All()) {
+    std::vector<MemberId> ids = round->members.All();
+    std::ranges::sort(ids, {},
+                      [&](MemberId id) { return std::pair(IsStandby(round->members, id), id); });
+    for (const MemberId id : ids) {
       const MemberRecord record = RecordOf(round->members, id).value_or(MemberRecord());
       if (record.node_uuid.empty()) continue;
       for (const std::string& url : record.peer_urls) round->unasked.emplace_back(id, url);
@@ -257,15 +285,13 @@ void StateCheck::Evaluate(const Round& round) {
   const std::map<MemberId, bool> before = differed_;
   for (const auto& [member, answer] : round.answers) {
     if (AreComparable(answer, round.answers.at(replica_.id()))) differed_.erase(member);
-    const Support support = SupportOf(answer, round.answers);
-    if (!answer.sources.empty() &&
-        (support.witnessed || support.members == round.members.All().size()))
-      Tell(round, member, Verdict::kConfirmed);
   }
+  ConfirmSources(round);
   bool repeat = false;
-  for (const MemberId member : DivergentMembers(replica_.id(), round.answers)) {
+  for (const auto& each : FindDivergent(replica_.id(), round.members, round.answers)) {
     MARK("state_check.member_differs");
-    const bool outvoted = IsOutvoted(member, round.members, round.answers);
+    const MemberId member = each.first;
+    const bool outvoted = each.second;
     const auto earlier = before.find(member);
     if (earlier == before.end() || earlier->second != outvoted) {
       differed_[member] = outvoted;
@@ -290,6 +316,17 @@ void StateCheck::Evaluate(const Round& round) {
     }
   }
   repeat ? context_.After(context_.config.tick, [this] { Begin(); }) : BeginLater(round.pause);
+}
+
+void StateCheck::ConfirmSources(const Round& round) {
+  const auto counts = [&](MemberId id) { return !IsStandby(round.members, id); };
+  const auto all = static_cast<size_t>(std::ranges::count_if(round.members.All(), counts));
+  const auto deciding = WithoutStandbys(round.members, round.answers);
+  for (const auto& [member, answer] : round.answers) {
+    const Support support = SupportOf(answer, deciding);
+    if (!answer.sources.empty() && (support.witnessed || support.members == all))
+      Tell(round, member, Verdict::kConfirmed);
+  }
 }
 
 // If the call fails, a later check repeats it.

@@ -1,6 +1,8 @@
 // Detects corrupt members: the leader compares the hashes of the members' states at one log index.
 // After a mismatch it compares them again at once. A member that is outvoted both times counts as
 // damaged, and is repaired. Any other repeated mismatch raises the alarm CORRUPT.
+// Standbys have no say, and raise no alarm. If the others agree, a standby that differs is
+// outvoted.
 //
 // A snapshot has the errors of its source. So a hash is *witnessed* only if two members have it
 // whose states share no source. A state forgets its sources when its hash is witnessed, or when all
@@ -79,6 +81,7 @@ class StateCheck {
   void BeginAt(Index index);
   void AskNext(const std::shared_ptr<Round>& round);
   void Evaluate(const Round& round);
+  void ConfirmSources(const Round& round);
   enum class Verdict { kOutvoted, kConfirmed };
   void Tell(const Round& round, MemberId member, Verdict verdict);
   void OnVerdict(const StateHash& hash, Verdict verdict);

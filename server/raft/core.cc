@@ -440,7 +440,12 @@ bool Core::WantsBefore(MemberId id, const Progress& follower, Index index) const
 void Core::ForgetOldEntries(Output& output) {
   if (const auto* leader = std::get_if<Leader>(&role_)) {
     Index least = commit_;
-    for (const auto& [id, follower] : leader->followers) least = std::min(least, follower.match());
+    for (const auto& [id, follower] : leader->followers) {
+      // A learner that stays down must not cost the voters their memory and their backlog.
+      const bool left_behind =
+          !follower.active && !follower.was_active && follower.match() < log_.base().index;
+      if (!left_behind || log_.members().IsVoter(id)) least = std::min(least, follower.match());
+    }
     replicated_ = std::max(replicated_, least);
   }
   const Index base = log_.base().index;

@@ -492,7 +492,7 @@ class Core {
   // The state machine is flushed through this index. It may be ahead of applied_, because
   // DropThrough and Applied are separate calls.
   Index durable_ = 0;
-  // All members have the entries through this index, except those that joined later. It only
+  // All members have the entries through this index, except new ones and absent learners. It only
   // decides what the log keeps; safety does not depend on it.
   Index replicated_ = 0;
   Index drop_early_ = 0;

@@ -53,11 +53,16 @@ void Core::StateReplaced(Position at, Members members) {
 void Core::TickRepairs(Leader& leader) {
   if (leader.step_aside_rest > 0) --leader.step_aside_rest;
   StepAside(leader);
+  // A voter does not wait for the repair of a learner, which may be slow.
+  const auto rank = [&](MemberId id) {
+    return std::pair(log_.members().IsVoter(id), id == leader.repairing);
+  };
   MemberId next = 0;
   for (auto& [id, follower] : leader.followers) {
     if (follower.repair_rest > 0) --follower.repair_rest;
     if (health_ != Health::kSound || !follower.wants_repair || !Answers(follower)) continue;
-    if (id == leader.repairing || (next == 0 && !follower.repair_requested)) next = id;
+    if (id != leader.repairing && follower.repair_requested) continue;
+    if (next == 0 || rank(id) > rank(next)) next = id;
   }
   leader.repairing = next;
 }

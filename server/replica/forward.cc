@@ -146,6 +146,7 @@ std::string Encode(const MemberRecord& record) {
   message.set_node_uuid(record.node_uuid);
   message.set_joins_as_voter(record.joins_as_voter);
   message.set_managed(record.managed);
+  message.set_standby(record.standby);
   return message.SerializeAsString();
 }
 
@@ -157,7 +158,12 @@ std::optional<MemberRecord> DecodeMemberRecord(std::string_view bytes) {
                       .client_urls = {message->client_urls().begin(), message->client_urls().end()},
                       .node_uuid = message->node_uuid(),
                       .joins_as_voter = message->joins_as_voter(),
-                      .managed = message->managed()};
+                      .managed = message->managed(),
+                      .standby = message->standby()};
+}
+
+bool IsStandby(const raft::Members& members, MemberId id) {
+  return members.IsLearner(id) && RecordOf(members, id).value_or(MemberRecord()).standby;
 }
 
 std::optional<MemberRecord> RecordOf(const raft::Members& members, MemberId id) {

@@ -98,11 +98,14 @@ struct MemberRecord {
   std::string node_uuid;        // The id of the member's disk. Empty until a disk has joined.
   bool joins_as_voter = false;  // The learner becomes a voter once it has started and caught up.
   bool managed = false;         // The leader promotes, replaces and removes this discovered member.
+  bool standby = false;         // See IsStandby.
   friend bool operator==(const MemberRecord&, const MemberRecord&) = default;
 };
 std::string Encode(const MemberRecord& record);
 std::optional<MemberRecord> DecodeMemberRecord(std::string_view bytes);
 // Returns nothing if the member has no record or an unreadable one.
 std::optional<MemberRecord> RecordOf(const raft::Members& members, MemberId id);
+// A standby is a managed learner for which no vote is left. It serves clients like a follower.
+bool IsStandby(const raft::Members& members, MemberId id);
 
 }  // namespace kv

@@ -123,7 +123,8 @@ class Replica {
   void AllowRepair(bool allowed) { repair_allowed_ = allowed; }
   // While the files of the log are damaged, the member avoids the leadership.
   void SetLogDamaged(bool damaged) { log_damaged_ = damaged; }
-  // Other members get the value with this member's vitals.
+  // Other members get these two values with this member's vitals.
+  void SetFullStandby(bool full) { board_->PublishFullStandby(full); }
   void SetDiskSpace(DiskSpace disk) { board_->PublishDisk(disk); }
   // Fails if this member may not apply entries: damage has stalled it, or a repair may pause it.
   absl::Status CheckApplies() const;

@@ -42,8 +42,10 @@ class StatusBoard {
   void PublishFollowers(const raft::Core& core);
   void PublishVitals(ClusterVitals vitals);
   void PublishTransfer(LeaderTransfer transfer);
-  void PublishDisk(DiskSpace disk);  // Any thread may call it.
+  void PublishDisk(DiskSpace disk);                             // Any thread may call it.
+  void PublishFullStandby(bool full) { full_standby_ = full; }  // Any thread may call it.
 
+  bool full_standby() const { return full_standby_; }
   std::optional<DiskSpace> disk() const;
   ReplicaStatus Get() const;  // Fills only the fields that come from the core.
   // The last committed index that `member` has acknowledged to this leader; 0 on a follower.
@@ -56,6 +58,7 @@ class StatusBoard {
   std::atomic<Term> term_ = 0;
   std::atomic<MemberId> leader_ = 0;
   std::atomic<int64_t> leaderless_since_;  // Uptime (ns) when the leader was lost, or else -1.
+  std::atomic<bool> full_standby_ = false;
   mutable Mutex mutex_;
   ReplicaStatus status_ ABSL_GUARDED_BY(mutex_);
   std::optional<DiskSpace> disk_ ABSL_GUARDED_BY(mutex_);

@@ -55,7 +55,8 @@ struct Vitals {
   absl::Duration last_apply_delay{};
   std::optional<DiskSpace> disk{};  // Release 0.2.0 does not report it.
   uint32_t priority = kDefaultLeaderPriority;
-  bool available = true;  // The member is not stopping, damaged, or behind with applying.
+  // The member is not stopping, damaged, behind with applying, or a standby at its quota.
+  bool available = true;
 
   // The member's own LeaderPolicy sets the remaining fields.
   Slowness slow{};      // The verdict: FindSlowness has found a cause three times in a row.

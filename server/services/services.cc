@@ -10,6 +10,7 @@
 #include "server/limits/goaway_timer.h"
 #include "server/limits/memory_guard.h"
 #include "server/monitor/monitor.h"
+#include "server/replica/forward.h"
 #include "server/rpc/errors.h"
 #include "server/rpc/json_gateway.h"
 #include "server/services/service_set.h"
@@ -172,7 +173,8 @@ class Services::Running {
     if (parts_.admin.describe) parts_.admin.describe(described);
     return {.replica = parts_.replica->Status(),
             .member_id = parts_.replica->id(),
-            .learner = context_.learner(),
+            .learner = parts_.machine->members().IsLearner(parts_.replica->id()),
+            .standby = IsStandby(parts_.machine->members(), parts_.replica->id()),
             // Report at least 1, because etcd's dashboards and alerts divide by db_bytes.
             .db_bytes = std::max<uint64_t>(parts_.machine->data_bytes(), 1),
             .db_file_bytes = parts_.machine->SizeOnDisk(),
@@ -215,7 +217,7 @@ class Services::Running {
     add(ProbeKind::kReady, "serializable_read", local_read);
     add(ProbeKind::kReady, "linearizable_read", shared_read);
     add_check(ProbeKind::kReady, "non_learner", [this] {
-      return context_.learner() ? ToStatus(Error::kNotSupportedForLearner) : absl::OkStatus();
+      return context_.learner() ? ToStatus(Error::kNotSupportedForLearner) : CheckStandbyHasRoom();
     });
     add_check(ProbeKind::kReady, "applied", [this] {
       const ReplicaStatus status = parts_.replica->Status();
@@ -264,6 +266,12 @@ class Services::Running {
       add_check(ProbeKind::kReady, "declared_users", [this] { return user_keeper_.CheckReady(); });
     }
     parts_.probes->Open(std::move(set));
+  }
+
+  // A standby raises no alarm, so it would refuse writes that all other members accept.
+  absl::Status CheckStandbyHasRoom() {
+    if (!services_.space().IsFullStandby()) return absl::OkStatus();
+    return absl::UnavailableError("the data has reached this standby's --quota-backend-bytes");
   }
 
   absl::Status CheckHasCertificate() const {

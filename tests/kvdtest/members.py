@@ -3,7 +3,8 @@
 import json
 import re
 
-from kvdtest.cluster import Cluster, Member
+from kvdtest.cluster import Cluster, Member, await_condition
+from kvdtest.metrics import metric
 
 
 class Joiner(Member):
@@ -36,6 +37,13 @@ def voters(cluster):
         return None
     members = json.loads(listed.stdout)["members"]
     return sorted(m.get("name", "") for m in members if not m.get("isLearner"))
+
+
+def await_standbys(cluster, count):
+    def standbys():
+        return [member for member in cluster.members if member.process and metric(member, "kvd_member_is_standby")]
+
+    await_condition(f"{count} standbys", lambda: len(standbys()) == count)
 
 
 def members(cluster, **options):

@@ -165,6 +165,8 @@ NodeConfig Cluster::ConfigOf(const Host& host, Process* process) {
     config.discovery->slot_urls = [](const std::string& name) { return std::vector{UrlOf(name)}; };
     config.discovery->founders_max = options_.founders_max;
     config.reconciler.slot_prefix = kSlotPrefix;
+    config.reconciler.standby_learners = options_.standbys;
+    if (options_.standbys) config.reconciler.max_voters = 3;
     config.desired = platform_.desired();
     config.names = platform_.names();
     if (options_.marker) config.marker = platform_.marker();
@@ -610,7 +612,8 @@ raft::MemberTarget Cluster::TargetFor(const Host& host, raft::TargetRole role) c
     target.record = Encode(MemberRecord{.name = host.name,
                                         .peer_urls = {host.url},
                                         .client_urls = {"http://" + host.name + ":2379"},
-                                        .node_uuid = host.uuid});
+                                        .node_uuid = host.uuid,
+                                        .standby = options_.standbys});
   }
   return target;
 }

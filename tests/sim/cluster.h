@@ -51,6 +51,8 @@ struct ClusterOptions {
   bool pods = false;
   bool join = false;   // Not for pods: the hosts are started with --join, not --initial-cluster.
   bool marker = true;  // Pods only: the platform stores a cluster marker.
+  // Pods have three voters and standbys. Otherwise the learners of TargetFor are standbys.
+  bool standbys = false;
   size_t founders_max = 3;  // With `pods` or `join`.
   // An operator may create further clusters. Each of them gets an InvariantChecker of its own.
   bool recoveries = false;

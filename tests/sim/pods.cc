@@ -157,13 +157,14 @@ bool Pods::AreAsWanted() {
   Host* leader = cluster_->Leader();
   if (leader == nullptr) return false;
   const raft::Members& members = leader->core().members();
-  if (members.IsJoint() || !members.learners.empty() || members.voters.size() != count_) {
+  const uint64_t voters = cluster_->options().standbys ? std::min<uint64_t>(count_, 3) : count_;
+  if (members.IsJoint() || members.All().size() != count_ || members.voters.size() != voters) {
     return false;
   }
   for (uint64_t slot = 0; slot < count_; ++slot) {
     const Pod& pod = pods_.at(slot);
     if (!pod.exists || pod.ending || !pod.host->serving()) return false;
-    if (!members.IsVoter(pod.host->id)) return false;
+    if (!members.IsVoter(pod.host->id) && !IsStandby(members, pod.host->id)) return false;
     const raft::CoreStatus& core = pod.host->core().status();
     if (core.members != members || !core.members_committed) return false;
   }

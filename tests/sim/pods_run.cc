@@ -38,6 +38,7 @@ ClusterOptions DrawCluster(uint64_t seed, bool trace, bool trace_wire) {
   options.wire.lost_answer_permille = one_of(0U, 50U, 150U);
   options.wire.snapshot_cut_permille = one_of(0U, 200U);
   for (Delay& delay : options.delays) delay.at_once_permille = one_of(0U, 500U, 950U);
+  options.standbys = options.founders_max <= 3 && chance.Below(3) == 0;
   options.trace = trace;
   options.trace_wire = trace_wire;
   return options;

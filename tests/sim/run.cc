@@ -359,12 +359,13 @@ void Run::CheckRest() {
                       kinds));
 }
 
-// In an idle cluster, every voter must answer a linearizable read at the first attempt.
+// In an idle cluster, every voter and standby must answer a linearizable read at the first attempt.
 void Run::CheckReads() {
   for (const MemberId id : cluster_.AwaitLeader().core().members().All()) {
     Host* host = cluster_.HostOf(id);
     if (host == nullptr || !host->serving()) continue;
-    const bool learner = host->machine().members().IsLearner(id);
+    const bool learner =
+        host->machine().members().IsLearner(id) && !IsStandby(host->machine().members(), id);
     const OperationId read = history_.Issue(
         *host, {.kind = Kind::kRange, .key = "probe", .serializable = learner}, absl::Seconds(5));
     if (AwaitResponse(read).outcome != Outcome::kAnswered) {

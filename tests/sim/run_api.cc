@@ -392,7 +392,9 @@ void Run::CheckRottenState() {
     Host* host = cluster_.HostOf(id);
     if (host != nullptr && host->serving()) holders.push_back(host);
   }
-  if (holders.size() < 3) return;  // A majority must show which state is right.
+  // A majority must show which state is right. Standbys have no say.
+  const auto has_say = [&](Host* host) { return !IsStandby(leader.core().members(), host->id); };
+  if (std::ranges::count_if(holders, has_say) < 3) return;
   Host& rotten = *holders[scheduler_.Below(holders.size())];
   if (!rotten.disk->RotKey("probe")) FailRun(rotten.name + " lost a key that was acknowledged");
   if (cluster_.tracing()) cluster_.Note(&rotten, "gets a damaged state");

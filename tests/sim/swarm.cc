@@ -279,6 +279,7 @@ Swarm DrawSwarm(uint64_t seed) {
   swarm.members_by_api = draw.Below(3) == 0;
   const uint64_t asks = 10 + draw.Below(30);
   DrawServiceClients(draw, swarm);
+  cluster.standbys = !swarm.members_by_api && seed % 2 == 1;
   if (!swarm.members_by_api) return swarm;
   WeightOf(swarm, Fault::kAskMembers) = asks;
   // The API's rules do not know about disks, so they cannot protect the last intact copies.

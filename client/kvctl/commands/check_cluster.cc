@@ -147,7 +147,7 @@ class ClusterCheck {
     for (const MemberSurvey& line : cluster_.members) {
       if (!line.status || !line.connection) continue;
       const std::string& endpoint = line.endpoint;
-      const auto read = ReadAt(*line.connection, line.status->islearner());
+      const auto read = ReadAt(*line.connection, line.status->islearner() && !line.standby);
       const bool found = read.ok() && read.response.kvs_size() == 1 &&
                          read.response.kvs(0).value() == key_ &&
                          read.response.kvs(0).mod_revision() == revision_;

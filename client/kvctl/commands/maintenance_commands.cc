@@ -164,9 +164,10 @@ Outcome EraseValues(const Arguments& arguments) {
                             member.name, erased.compacted_revision()),
                 {{"member", member.name}, {"revision", erased.compacted_revision()}});
     RETURN_IF_ERROR(FlushOutput());
-    for (const std::string& path : erased.set_aside())
+    for (const std::string& path : erased.set_aside()) {
       Warn(
           fmt::format("{} has set data aside in {}, which may still have them", member.name, path));
+    }
   }
   return kOk;
 }
@@ -203,7 +204,10 @@ Outcome MoveLeader(const Arguments& arguments) {
     ASSIGN_OR_RETURN(auto member, session.Connect(endpoint));
     const auto status = member->CallAndWait(client::kStatus, {}, call);
     if (!status.ok()) error = ErrorTextWithEndpoint(status);
-    if (status.response.leader() == 0 || status.response.islearner()) continue;
+    if (status.response.leader() == 0) continue;
+    // A standby serves all requests. Another learner refuses both this one and MoveLeader.
+    if (status.response.islearner() && !member->CallAndWait(client::kMemberList, {}, call).ok())
+      continue;
     leader = status.response.leader();
     const bool is_leader = status.response.header().member_id() == leader;
     if (is_leader || !CalledAsEtcd()) chosen = std::move(member);

@@ -145,6 +145,7 @@ MemberSurvey TakeLineOf(const kvd::v1::MemberStatus& member, std::vector<MemberS
 MemberSurvey WithReport(MemberSurvey line, const kvd::v1::MemberStatus& member) {
   line.name = member.name();
   line.id = member.id();
+  line.standby = member.standby();
   const bool reported = member.role() != kvd::v1::MemberStatus::ROLE_UNSPECIFIED;
   if (reported && member.role() != kvd::v1::MemberStatus::DOWN && !line.node_status) {
     // Replace an endpoint's own numbers too. They are older, which would look like lag.
@@ -225,6 +226,7 @@ std::string Role(const MemberSurvey& line) {
   if (line.node_status) return StateOf(*line.node_status);
   if (!line.status) return line.asked ? "down" : "unknown";
   if (line.id == line.status->leader()) return "leader";
+  if (line.standby) return "standby";
   return line.status->islearner() ? "learner" : "follower";
 }
 

@@ -26,6 +26,7 @@ struct MemberSurvey {
   bool asked = true;  // False if neither kvctl nor another member has asked this member.
   std::string name = {};
   uint64_t id = 0;
+  bool standby = false;
   std::optional<pb::StatusResponse> status = {};
   // Set instead of `status` if the process does not serve client requests.
   std::optional<kvd::v1::NodeStatusResponse> node_status = {};

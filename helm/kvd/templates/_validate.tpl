@@ -6,8 +6,9 @@
 {{- fail (printf "%s is not a valid name for a Service: it must start with a letter and contain only a-z, 0-9 and -; set fullnameOverride" $name) -}}
 {{- end -}}
 {{- $replicas := int64 $v.replicaCount -}}
-{{- if and (gt $replicas 0) (eq (mod $replicas 2) 0) (not $v.allowEvenReplicas) -}}
-{{- fail (printf "replicaCount=%d: an even number of members tolerates no more failures than %d; choose an odd number, or set allowEvenReplicas=true" $replicas (sub $replicas 1)) -}}
+{{- $voters := ternary (min $replicas $v.membership.maxVoters) $replicas $v.membership.standbyLearners -}}
+{{- if and (gt $voters 0) (eq (mod $voters 2) 0) (not $v.allowEvenReplicas) -}}
+{{- fail (printf "%s=%d: an even number of voters tolerates no more failures than %d; choose an odd number, or set allowEvenReplicas=true" (ternary "replicaCount" "membership.maxVoters" (eq $voters $replicas)) $voters (sub $voters 1)) -}}
 {{- end -}}
 {{- if and (gt $replicas (int64 $v.membership.maxVoters)) (not $v.membership.standbyLearners) -}}
 {{- fail (printf "replicaCount=%d is more than membership.maxVoters=%d; increase maxVoters, or set membership.standbyLearners=true to run the surplus members without a vote" $replicas (int64 $v.membership.maxVoters)) -}}

@@ -85,7 +85,7 @@ function memberFacts(member) {
 }
 
 function memberCard(member, allAlarms) {
-  const {role = 'unknown'} = member;
+  const role = member.standby && isUp(member) ? 'STANDBY' : member.role ?? 'unknown';
   const alarms = new Set(allAlarms.filter(alarm => alarm.member_id === member.id).map(alarm => alarm.type));
   return h('li.card.member', {key: member.id, class: (!isUp(member) || alarms.size > 0) && 'critical'},
     h('div.name',

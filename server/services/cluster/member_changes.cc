@@ -89,7 +89,8 @@ absl::StatusOr<raft::MemberChange> PlanAdd(const raft::Members& members, const N
   bool taken = IsTaken(shown, 0, added.peer_urls);
   if (MUTANT("members.address_given_twice")) taken = false;
   if (taken) return ToStatus(Error::kPeerUrlExists);
-  const auto learners = static_cast<size_t>(std::ranges::count_if(shown, &ShownMember::learner));
+  const auto learners = static_cast<size_t>(std::ranges::count_if(
+      shown, [](const ShownMember& member) { return member.learner && !member.record.standby; }));
   if (added.learner && learners >= learners_max) return ToStatus(Error::kTooManyLearners);
   MemberRecord record;
   record.peer_urls = added.peer_urls;

@@ -25,6 +25,10 @@ constexpr WriteShare kUsualShare = {4 << 20, Throttle::kCostMax / 16'384, 8 << 2
 // In a cluster with quotas, users other than root get 128 small writes at a time, or 512 KiB.
 constexpr WriteShare kTenantShare = {16 << 10, Throttle::kCostMax / 128, 512 << 10};
 
+bool RefusesAsLearner(const raft::Members& members, MemberId id) {
+  return members.IsLearner(id) && !IsStandby(members, id);
+}
+
 }  // namespace
 
 absl::Duration RequestTimeout(const Options& options) {
@@ -156,7 +160,7 @@ void ServiceContext::Read(const Call& call, Then then) const {
 
 bool ServiceContext::learner() const {
   return was_learner_.load(std::memory_order_relaxed) &&
-         machine_.members().IsLearner(replica_.id());
+         RefusesAsLearner(machine_.members(), replica_.id());
 }
 
 bool ServiceContext::added_as_voter() const {
@@ -178,7 +182,7 @@ absl::Status ServiceContext::CheckNotSteppedAside() const {
 }
 
 void ServiceContext::Refresh() {
-  was_learner_ = machine_.members().IsLearner(replica_.id());
+  was_learner_ = RefusesAsLearner(machine_.members(), replica_.id());
   had_quotas_ = machine_.quotas() != nullptr;
 }
 

@@ -103,7 +103,8 @@ class ServiceContext {
   void BeginStop() { stopping_ = true; }
   bool stopping() const { return stopping_.load(std::memory_order_relaxed); }
 
-  // Whether this member is a learner in its applied state. On a voter, this only reads an atomic.
+  // Whether this member is a learner in its applied state, and no standby. It then refuses most
+  // requests. On other members, this only reads an atomic.
   bool learner() const;
   bool added_as_voter() const;  // True if it joined as a voter, even while still a learner.
   // True after three election timeouts without a leader, or if disk damage keeps this member from
@@ -139,7 +140,7 @@ class ServiceContext {
   Throttle writes_;
   std::atomic<bool> had_quotas_ = false;  // Whether the cluster had a quota at Refresh.
   std::atomic<bool> stopping_ = false;
-  std::atomic<bool> was_learner_ = false;  // Whether this member was a learner at Refresh.
+  std::atomic<bool> was_learner_ = false;  // The result of learner() at Refresh.
 };
 
 }  // namespace kv::api

@@ -137,7 +137,7 @@ void MaintenanceService::Status(const Call&, etcdserverpb::StatusRequest,
   const Maintenance maintenance = parts_.machine.maintenance();
   for (const RaisedAlarm& alarm : maintenance.alarms) response.add_errors(AlarmText(alarm));
   response.set_dbsizeinuse(bytes);  // There is nothing that a defragmentation would free.
-  response.set_islearner(parts_.context.learner());
+  response.set_islearner(parts_.machine.members().IsLearner(parts_.replica.id()));
   response.set_storageversion(std::string(kClusterVersion));
   response.set_dbsizequota(parts_.space.limit());
   response.mutable_downgradeinfo()->set_enabled(!maintenance.downgrade_target.empty());

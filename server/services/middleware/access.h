@@ -21,8 +21,8 @@ enum class Need {
 };
 
 enum class ServedBy {
-  kVoters,
-  kMembers,  // Voters and learners.
+  kVoters,   // Voters and standbys.
+  kMembers,  // Other learners too.
   kProcess,  // Even a non-member. etcd's gRPC metadata, such as `hasleader`, is ignored.
 };
 

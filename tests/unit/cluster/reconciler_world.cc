@@ -203,6 +203,7 @@ void ReconcilerWorld::JudgeChange(const raft::MemberChange& change, const raft::
       if (polled_ && polled_->count > 0 && !IsWanted(options_, *polled_, record->name)) fell = true;
     }
   }
+  if (after > std::max(before, options_.max_voters)) Break("more voters than there may be");
   const size_t up = CountUp(next.voters);
   if (!IsMajority(up, next.voters)) Break("the change leaves no majority that answers");
   const bool lower = Spare(up, after) < Spare(CountUp(members_.voters), before) ||
@@ -232,10 +233,6 @@ void ReconcilerWorld::JudgePromoted(MemberId id) {
   if (!disk.up || disk.lags) Break("a vote for one that lags or does not answer");
   for (const MemberId holder : SlotHolders(members_, disk.slot)) {
     if (holder != id && IsUp(holder)) Break("two living members of one slot");
-  }
-  if (SlotHolders(members_, disk.slot).size() == 1 &&
-      members_.voters.size() >= options_.max_voters) {
-    Break("more voters than there may be");
   }
 }
 
@@ -277,6 +274,9 @@ JoinDecision ReconcilerWorld::Join(const std::string& name, const std::string& t
   if (decision.change) Apply(*decision.change, name + " joins");
   size_t fresh = 0;
   for (const MemberId id : members_.learners) {
+    // Neither a standby nor, with standbys, the replacement of a voter counts for the limit.
+    const bool replaces = SlotHolders(members_, RecordOf(members_, id)->name).size() > 1;
+    if (IsStandby(members_, id) || (replaces && options_.standby_learners)) continue;
     if (IsUp(id) && disks_.at(DiskOf(id)).lags) ++fresh;
   }
   if (fresh > options_.max_catching_up) Break("too many catch up at a time");

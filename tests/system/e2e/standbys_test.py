@@ -1,0 +1,132 @@
+"""Standbys serve like followers, and their trouble stays with them."""
+
+import os
+import re
+import shutil
+import signal
+
+import pytest
+
+from kvdtest.backups import status_text
+from kvdtest.cluster import await_condition, fetch
+from kvdtest.falsify import falsify
+from kvdtest.members import await_standbys, join, joiners, voters
+from kvdtest.metrics import metric
+from kvdtest.protos import etcd
+from kvdtest.users import Client
+
+
+@pytest.fixture
+def start(stack):
+    """Returns a cluster, its voters and its standbys."""
+
+    def started(*flags, voters=3, standbys=2):
+        flags = [f"--max-voters={voters}", "--standby-learners", *flags]
+        cluster = stack.enter_context(joiners(voters + standbys, flags=flags))
+        await_standbys(cluster.start(), standbys)
+        return cluster, cluster.members[:voters], cluster.members[voters:]
+
+    return started
+
+
+def await_readiness(member, status):
+    await_condition(f"status {status} of /readyz at {member.name}", lambda: fetch(member, "/readyz")[0] == status)
+
+
+def test_a_standby_serves_every_request_and_an_added_learner_does_not(start):
+    cluster, voting, (standby, other) = start()
+    await_readiness(standby, 200)
+    client = Client(standby)
+    with Client(other).open("Watch/Watch", etcd.WatchRequest(create_request={"key": "k"})) as watch:
+        assert watch.read_answer().created
+        lease = client.do("Lease/LeaseGrant", TTL=1000).ID
+        client.do("KV/Put", key="k", value="v", lease=lease)
+        assert watch.read_answer().events[0].kv.value == b"v"
+    assert client.do("Lease/LeaseKeepAlive", ID=lease).TTL == 1000
+    client.do("/v3lockpb.Lock/Lock", name="lock", lease=lease)
+    standby.signal(signal.SIGSTOP)
+    Client(voting[0]).do("KV/Put", key="k", value="newer")
+    standby.signal(signal.SIGCONT)
+    assert client.do("KV/Range", key="k").kvs[0].value == b"newer"
+    assert client.do("Maintenance/Status").isLearner and metric(standby, "etcd_server_is_learner") == 1
+    assert len(re.findall("│ +standby +│", cluster.status("-w", "table", endpoints=standby.endpoint).stdout)) == 2
+    for command in ("move-leader", "m2"), ("check", "cluster"), ("compaction", "2"), ("erase",):
+        cluster.kvctl(*command, endpoints=standby.endpoint)
+
+    learner, _ = join(cluster, "added", "--learner")
+    learner.await_log("ready to serve")
+    assert Client(learner).ask("KV/Put", key="k") == "etcdserver: rpc not supported for learner"
+
+
+def test_a_standby_takes_the_vote_only_of_a_removed_voter(start):
+    cluster, (first, second, dead), standbys = start()
+    dead.kill()
+    advice = await_condition("the advice", lambda: re.search("to a standby, run `kvctl (.*?)`", status_text(cluster)))
+    assert "If one more voter fails, writes stop" in advice.string
+    await_condition("the same voters", lambda: voters(cluster) == ["m1", "m2", "m3"])
+    await_condition("the removal", lambda: cluster.kvctl(*advice[1].split(), check=False).returncode == 0)
+    await_standbys(cluster, 1)
+    await_condition("the new voters", lambda: voters(cluster) in (["m1", "m2", "m4"], ["m1", "m2", "m5"]))
+    shutil.rmtree(dead.data_dir)
+    dead.start()
+    await_standbys(cluster, 2)
+    first.kill()
+    cluster.await_healthy([second, *standbys, dead])
+
+
+def test_without_a_quorum_no_standby_is_ready_and_the_plan_uses_its_disk(start):
+    cluster, voting, (standby,) = start(standbys=1)
+    Client(standby).do("KV/Put", key="k", value="v")
+    for member in voting:
+        member.kill()
+        shutil.rmtree(member.data_dir)
+    for member in voting:
+        member.start()
+    await_readiness(standby, 503)
+
+    def plan():
+        return re.search(r"--force-new-cluster=\S+", cluster.kvctl("recover", "plan", check=False).stdout)
+
+    force = await_condition("the plan", plan)[0]
+    standby.stop()
+    standby.start(force)
+    await_standbys(cluster, 1)
+    cluster.await_healthy()
+    assert Client(voting[0]).do("KV/Range", key="k").kvs[0].value == b"v"
+
+
+def test_a_full_and_a_hanging_standby_stop_no_write(start):
+    cluster, voting, (full, hanging) = start()
+    full.stop()
+    full.start("--quota-backend-bytes=2000000")
+    await_readiness(full, 200)
+    hanging.signal(signal.SIGSTOP)
+    for number in range(100):  # More than the log holds.
+        Client(voting[number % 3]).do("KV/Put", key=f"k{number}", value=os.urandom(1_000_000))
+    await_condition("the reason", lambda: "standby's --quota-backend-bytes" in fetch(full, "/readyz?verbose")[1])
+    assert "space exceeded" in Client(full).ask("KV/Put", key="k")
+    assert not Client(voting[0]).do("Maintenance/Alarm").alarms
+    text = await_condition("the problems", lambda: "of standby m4" in (said := status_text(cluster)) and said)
+    assert "standby m5 is down" in text and "compaction" not in text
+    hanging.signal(signal.SIGCONT)
+    await_readiness(hanging, 200)
+    voting[2].kill()
+    cluster.await_healthy(voting[:2])
+    await_condition("the removal", lambda: cluster.kvctl("member", "remove", "m3", check=False).returncode == 0)
+    await_condition("the vote of the sound standby", lambda: voters(cluster) == ["m1", "m2", "m5"])
+
+
+def test_wrong_standbys_are_repaired_although_they_outnumber_the_voters(start):
+    cluster, (voter,), standbys = start("--compact-hash-check-time=1s", "--initial-cluster-state=new", voters=1)
+    cluster.kvctl("put", "k", "good")
+    cluster.await_caught_up()
+    for member in standbys:
+        member.stop()
+        falsify(member, b"kk", b"evil")
+    for member in standbys:
+        member.start()
+    for member in standbys:
+        member.await_log("repair: the damaged files are replaced")
+        cluster.await_healthy([member])
+        assert Client(member).do("KV/Range", key="k").kvs[0].value == b"good"
+    assert not Client(voter).do("Maintenance/Alarm").alarms

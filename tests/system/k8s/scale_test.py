@@ -6,7 +6,8 @@ import pytest
 
 from kvdtest.k8s.commands import await_condition, sh
 from kvdtest.k8s.release import Release
-from kvdtest.k8s.steps import judge, lose_volume, scale_steps, settle, upgrades_keep_the_scale
+from kvdtest.k8s.steps import drain, in_pod, judge, lose_volume, scale_steps, settle, upgrades_keep_the_scale
+from kvdtest.printed import blocks
 
 pytestmark = [pytest.mark.long, pytest.mark.k8s, pytest.mark.needs("kubectl", "helm"), pytest.mark.xdist_group("k8s")]
 
@@ -39,6 +40,36 @@ def test_scale_with_kubectl_and_helm(options, report):
                 settle(load)
             judge(release, load, cluster, release.get("statefulset", "kvd")["spec"]["replicas"])
     report(*said)
+
+
+def test_standbys_come_and_go(release, report):
+    def voters():
+        return sorted(member["name"] for member in release.members() if not member.get("isLearner"))
+
+    values = {"membership": {"maxVoters": 3, "standbyLearners": True}}
+    release.install()
+    cluster = release.cluster_id()
+    with release.load() as load:
+        release.shell(blocks("docs/kubernetes.md", "Standbys")[0])
+        release.ready(7)
+        assert voters() == ["kvd-0", "kvd-1", "kvd-2"]
+        release.install(replicaCount=7, podAnnotations={"changed": "yes"}, **values)
+        release.await_updated(7)
+        node = release.node_of(release.leader())
+        try:
+            drain(node).wait()  # Pods with local volumes cannot move, so the budget lets only the first one go.
+            assert sum(pod["status"]["phase"] == "Running" for pod in release.pods().values()) >= 6
+            settle(load)
+        finally:
+            sh("kubectl", "uncordon", node)
+        release.ready(7)
+        in_pod(release, "kvd-0", "member", "remove", "kvd-2")
+        await_condition("a voter among the pods that will go", lambda: max(voters(), default="") > "kvd-2" or voters())
+        await_condition("the return of kvd-2", lambda: "kvd-2" in release.ids() or "absent")
+        release.ready(7)
+        times = scale_steps(release, load, [3], release.scale)
+    judge(release, load, cluster, 3)
+    report(*times, load.report())
 
 
 def test_scale_from_five_to_one(release, report):

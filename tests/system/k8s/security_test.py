@@ -3,11 +3,13 @@
 import json
 import pathlib
 import secrets
+import ssl
 import tempfile
 
 import pytest
 
-from kvdtest.certificates import Authority, key_id
+from kvdtest.certificates import Authority, call_with_key, key_id
+from kvdtest.environment import BIN
 from kvdtest.k8s.clients import kvctl
 from kvdtest.k8s.commands import await_condition, sh
 from kvdtest.k8s.release import Release
@@ -30,6 +32,8 @@ from kvdtest.k8s.steps import (
     settle,
     write_secret,
 )
+from kvdtest.load import Load
+from kvdtest.printed import blocks
 
 pytestmark = [pytest.mark.long, pytest.mark.k8s, pytest.mark.needs("kubectl", "helm"), pytest.mark.xdist_group("k8s")]
 
@@ -53,6 +57,43 @@ def test_the_peer_key_changes(release, report):
     await_tls_required(release)
     assert read_secret(release, "kvd-peer")["keys"] == new, "helm or a new member has replaced the key"
     report(load.report())
+
+
+def test_a_stolen_volume_opens_nothing(release, folder, report):
+    def ca():
+        return release.get("configmap", "kvd-auto-ca")["data"]["ca.crt"]
+
+    def key_opens(address):
+        return sh(*call_with_key(f"{address}:2380", key), stdin="", check=False).returncode == 0
+
+    def trusts(certificate):
+        (folder / "trusted.crt").write_text(ca())
+        verify = sh("openssl", "verify", "-CAfile", folder / "trusted.crt", stdin=certificate, check=False)
+        return verify.returncode == 0
+
+    release.install(tls={"client": {"generate": True}}, auth={"enabled": True})
+    await_tls_required(release)
+    addresses = [pod["status"]["podIP"] for pod in release.pods().values()]
+    key, password = read_secret(release, "kvd-peer")["keys"].strip(), read_secret(release, "kvd-root")["password"]
+    certificate = ssl.get_server_certificate((addresses[0], 2379))
+    assert trusts(certificate) and key_opens(addresses[0])
+    in_pod(release, "kvd-0", "user", "add", "app:secret", "--prefix=app/")
+    flags = ["--insecure-skip-tls-verify", "--user=app:secret", "--dial-timeout=10s"]
+    put = [BIN / "kvctl", f"--endpoints=https://{release.endpoint()}", *flags, "put", "app/k"]
+    steps = blocks("docs/kubernetes.md", "A stolen volume") + blocks("docs/connecting.md", "Replace the generated CA")
+    with Load(lambda number: sh(*put, number), pause=0.5) as load:
+        release.shell(f"cd {folder}; PATH={BIN}:$PATH\n" + "".join(steps))
+        await_condition("the end of the old CA", lambda: not trusts(certificate))
+        await_kvctl(release, "kvd-0", "status")
+    for address in addresses:
+        assert not key_opens(address)
+        assert trusts(ssl.get_server_certificate((address, 2379)))
+    # The signature of a forged token depends on the hash of this password.
+    expect_refusal(release, "authentication failed", "get", "k", f"--password={password.strip()}")
+    in_pod(release, "kvd-0", "compaction", "2")
+    assert in_pod(release, "kvd-0", "erase").stdout.count("has erased") == 3
+    assert not release.restarts()
+    report(f"{len(load.acknowledged)} puts, none failed")
 
 
 def test_upgrade_to_a_peer_secret(options, report):

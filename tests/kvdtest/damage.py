@@ -12,11 +12,11 @@ from kvdtest.metrics import metric
 VALUES = {f"k{i:03}": random.Random(i).randbytes(4000 if i == 300 else 400) for i in range(301)}
 
 
-def fill(cluster):
-    """Writes VALUES, and gets them into the files of all members."""
+def fill(cluster, pairs=VALUES):
+    """Writes the keys and values, and gets them into the files of all members."""
     lines = (
         json.dumps({"key": base64.b64encode(key.encode()).decode(), "value": base64.b64encode(value).decode()})
-        for key, value in VALUES.items()
+        for key, value in pairs.items()
     )
     cluster.kvctl("import", "-", stdin="\n".join(lines) + "\n")
     cluster.await_caught_up()
@@ -56,13 +56,13 @@ def gauge(member, name):
     return metric(member, f"kvd_disk_{name}")
 
 
-def await_sound(cluster):
+def await_sound(cluster, standbys=()):
     def sound():
         for member in cluster.members:
             member.check_no_exit()
         return (
             all(gauge(m, "damaged") == 0 and values(m) == VALUES for m in cluster.members)
-            and voters(cluster) == [m.name for m in cluster.members]
+            and voters(cluster) == [m.name for m in cluster.members if m not in standbys]
             and cluster.kvctl("status", check=False).returncode == 0
         )
 

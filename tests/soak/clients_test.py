@@ -96,6 +96,8 @@ def test_the_cpp_client_keeps_what_the_go_client_keeps(capsys):
             with capsys.disabled():
                 print(f"{kind}: C++ {cpp}, Go {go}", flush=True)
             # A restore compacts the history, so a watch must end with an error.
-            if cpp["leases"] < go["leases"] or cpp["ended watches" if kind == "restore" else "watches"] < 5:
+            if cpp["leases"] < go["leases"] or cpp["ended watches" if kind == "restore" else "watches"] < len(
+                cluster.members
+            ):
                 worse.append(kind)
         assert not worse

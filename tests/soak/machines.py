@@ -8,12 +8,15 @@ import threading
 from kvdtest.backups import new_key, replace
 from kvdtest.certificates import Authority, write_secret
 from kvdtest.cluster import Cluster, Member
-from kvdtest.damage import await_sound, fill, gauge
+from kvdtest.damage import VALUES, await_sound, fill, gauge
 from kvdtest.faults import DiskFaults
+from kvdtest.members import await_standbys
+from kvdtest.metrics import metric
 from kvdtest.s3_servers import FakeS3
 
 ROUTER = "10.63.0.254"  # The address of the test, the judge and the bucket.
 PASSWORD = "soak"
+VOTERS, STANDBYS = 5, 1
 
 
 def ip(*commands, prefix=()):
@@ -26,6 +29,7 @@ class Machine(Member):
     def __init__(self, cluster, number):
         super().__init__(cluster, f"m{number}")
         self.host = self.admin_host = f"10.63.0.{number}"
+        self.is_standby = False
         self.busy = threading.Lock()  # A fault holds it while the process may be paused or gone.
         self.flips = 0  # On the current disk.
         self.faults = DiskFaults(self)
@@ -63,23 +67,28 @@ class Machine(Member):
         saved = str(self.folder / "saved.db")
         self.cluster.kvctl("snapshot", "save", saved, endpoints=self.endpoint, check=False, timeout="3s")
 
-    def voter_id(self):
-        """The ID of a member that votes and knows of no damage. Otherwise None."""
+    def starts(self):
+        """How often kvd has started. A member that restarts itself keeps its process ID, so only the log tells."""
+        return self.log().count(f": name={self.name} data-dir=")
+
+    def sound_id(self):
+        """The ID of a member that has its role and a leader, and knows of no damage. Otherwise None."""
         status = gauge(self, "damaged") == 0 and self.status()
-        return (
-            status["header"]["member_id"] if status and status.get("leader") and not status.get("isLearner") else None
-        )
+        if not status or not status.get("leader"):
+            return None
+        has_role = metric(self, "kvd_member_is_standby") if self.is_standby else not status.get("isLearner")
+        return status["header"]["member_id"] if has_role else None
 
 
 class SoakCluster(Cluster):
-    """Five members with TLS, a peer secret, users, quotas and an encrypted backup. kvctl logs in as root."""
+    """Voters and a standby with TLS, a peer secret, users, quotas and an encrypted backup. kvctl logs in as root."""
 
     def __init__(self):
         super().__init__(0)
         os.umask(0o077)  # For the files of keys.
         ip(f"address add {ROUTER} dev lo")
         pathlib.Path("/proc/sys/net/ipv4/ip_forward").write_text("1")
-        self.members = [Machine(self, number) for number in range(1, 6)]
+        self.members = [Machine(self, number) for number in range(1, VOTERS + STANDBYS + 1)]
         self.client_scheme = "https"
         self.s3 = FakeS3(ROUTER)
         self.ca = Authority(self.folder / "ca")
@@ -101,6 +110,8 @@ class SoakCluster(Cluster):
             f"--auth-root-password-file={write_secret(self.folder / 'root.password', PASSWORD)}",
             f"--backup-url={self.s3.url}",
             f"--backup-key-file={self.backup_key}",
+            f"--max-voters={VOTERS}",
+            "--standby-learners",
             "--bcrypt-cost=4",
             "--busy-poll=false",
             # The caches must fill early, or their growth would look like a leak.
@@ -118,10 +129,17 @@ class SoakCluster(Cluster):
         replace(self.certificate, pair.cert.read_text() + pair.key.read_text())
         return pair.cert.read_text()
 
+    def await_sound(self):
+        await_sound(self, standbys=[member for member in self.members if member.is_standby])
+
     def start(self):
         super().start()
-        fill(self)
-        await_sound(self)
+        await_standbys(self, STANDBYS)
+        for member in self.members:  # The member that catches up last becomes the standby. No fault may change that.
+            member.is_standby = bool(metric(member, "kvd_member_is_standby"))
+        # The crowd lists these keys. Above 1 MiB, a list must wait for its turn.
+        fill(self, VALUES | {f"list/{number}": os.urandom(500) for number in range(2500)})
+        self.await_sound()
         self.kvctl("user", "add", f"app:{PASSWORD}", "--prefix=/soak/")
         self.kvctl("quota", "set", "/soak/", "--bytes=100MiB", "--keys=10000", "--writes-per-second=1000")
         self.kvctl("put", "/full/first", "1")

@@ -1,4 +1,8 @@
-"""The faults of the soak. Each lane is a thread that causes one fault after the other, so the lanes overlap."""
+"""The faults of the soak, in two phases that take turns.
+
+In the first, each lane is a thread that causes one fault after the other, so the lanes overlap.
+In the second, only one member is sick at a time.
+"""
 
 import concurrent.futures
 import contextlib
@@ -16,26 +20,35 @@ import time
 
 from kvdtest.backups import backup, replace
 from kvdtest.certificates import key_id
-from kvdtest.damage import flip, gauge
+from kvdtest.damage import flip, gauge, values
+from kvdtest.members import identity
 from kvdtest.metrics import metric
+from soak.bystanders import LONGEST_WAIT, Sickness, send_crowd
 from soak.machines import ip
 
 # The longest rest between two faults in seconds, and the faults. A lane takes them in shuffled rounds.
-# Only two lanes destroy a copy, and each waits for the repair. So three of the five copies are always intact.
+# Only two lanes destroy a copy, and each waits for the repair. So three of the five voters are always intact.
 LANES = [
     (60, ["flipped_state", "flipped_log"]),
     (120, ["replaced_member"]),
     (25, ["kill", "pause", "kill_majority"]),
     (25, ["slow_disk", "full_disk"]),
+    (240, ["io_errors"]),
     (25, ["partition", "one_way_partition", "broken_links"]),
     (60, ["new_certificate", "new_peer_key", "new_backup_key"]),
     (120, ["absent_bucket"]),
 ]
 KINDS = [kind for _, kinds in LANES for kind in kinds]
+# The faults that can hit a single member. The first of them may restart its process.
+RESTARTING_KINDS = ["flipped_state", "flipped_log", "replaced_member", "kill", "full_disk", "io_errors"]
+SINGLE_KINDS = [*RESTARTING_KINDS, "pause", "slow_disk", "partition", "one_way_partition"]
+PHASE = 300  # About this many seconds. Both halves of a run need both phases, because resources.py compares them.
 # A replacement needs ten seconds with one leader, which endless faults could prevent. So no new fault begins while
 # another has lasted this many seconds.
 OVERDUE = 75
 PATIENCE = 300  # Seconds until a repair has failed.
+IO_ERROR = "Input/output error"
+DISK_IS_FULL = "kvd restarts, and waits for free space"
 
 
 @dataclasses.dataclass
@@ -49,46 +62,109 @@ class Fault:
 class Nemesis:
     """Causes faults for `seconds`, and longer if a kind has not happened by then."""
 
-    def __init__(self, cluster, seed, seconds):
-        self.cluster, self.seed, self.seconds = cluster, seed, seconds
-        # This process is never restarted, because a restart would hide its leaks.
+    def __init__(self, cluster, seed, seconds, crowd_program=None):
+        self.cluster, self.seed, self.seconds, self.crowd_program = cluster, seed, seconds, crowd_program
+        # After the first fault, this process is never restarted, because a restart would hide its leaks.
         self.survivor, *self.mortals = cluster.members
-        self.repairing = {member: threading.Lock() for member in self.mortals}
-        self.faults = []
+        self.repairing = {member: threading.Lock() for member in cluster.members}
+        self.faults, self.sicknesses = [], []
+        self.single_phases = []  # When each has begun and ended.
+        self.sick = None  # If this is set, a fault hits only this member.
         self.aborted = threading.Event()
 
     def __enter__(self):
-        self.end = time.monotonic() + self.seconds
-        pool = concurrent.futures.ThreadPoolExecutor(len(LANES))
-        self.lanes = [pool.submit(self.run_lane, *lane) for lane in LANES]
-        pool.shutdown(wait=False)
+        self.pool = concurrent.futures.ThreadPoolExecutor(len(LANES) + 1)
+        self.running = self.pool.submit(self.run)
         return self
 
     def __exit__(self, *_):
         self.aborted.set()
-        concurrent.futures.wait(self.lanes)
+        self.pool.shutdown()
 
     def finished(self):
-        """Fails if a lane has failed, or if a member has exited by itself."""
+        """Fails if a fault has failed, or if a member has exited by itself."""
         for member in self.cluster.members:
             if member.busy.acquire(blocking=False):
                 try:
                     member.check_no_exit()
                 finally:
                     member.busy.release()
-        return len([lane.result() for lane in self.lanes if lane.done()]) == len(self.lanes)
+        if not self.running.done():
+            return False
+        self.running.result()
+        return True
 
-    def run_lane(self, rest, kinds):
-        schedule = random.Random(f"{self.seed} {kinds}")
+    def run(self):
+        self.io_errors(random.Random(self.seed), spares_survivor=False)
+        starts = self.survivor.starts()
+        rounds = max(1, round(self.seconds / 2 / PHASE))
+        spent = {self.overlap_faults: 0, self.sicken_members: 0}
+        for number in range(1, rounds + 1):
+            for phase in spent:
+                # A phase finishes its faults, so it ends late. Its next round is shorter by that time.
+                began = time.monotonic()
+                phase(f"{self.seed} {number}", began + self.seconds / 2 * number / rounds - spent[phase])
+                spent[phase] += time.monotonic() - began
+        assert self.survivor.starts() == starts, f"{self.survivor.name} has restarted itself, which hides its leaks"
+
+    def overlap_faults(self, seed, end):
+        lanes = [self.pool.submit(self.run_lane, seed, end, *lane) for lane in LANES]
+        for lane in concurrent.futures.as_completed(lanes):
+            lane.result()
+        self.await_recovery(self.cluster.members)
+
+    def run_lane(self, seed, end, rest, kinds):
+        schedule = random.Random(f"{seed} {kinds}")
         for turn in itertools.count():
             for kind in schedule.sample(kinds, len(kinds)):
-                self.wait(min(schedule.uniform(0, min(rest, self.seconds / 4)), self.end - time.monotonic()))
+                self.wait(min(schedule.uniform(0, min(rest, self.seconds / 8)), end - time.monotonic()))
                 while any(not fault.ended and time.time() - fault.began > OVERDUE for fault in self.faults):
                     self.wait(1)
-                if turn > 0 and time.monotonic() >= self.end:
+                if turn > 0 and time.monotonic() >= end:
                     return
                 # How many numbers a fault draws depends on timing. That must not change the later faults.
                 getattr(self, kind)(random.Random(schedule.random()))
+
+    def sicken_members(self, seed, end):
+        schedule, began = random.Random(seed), time.time()
+        for count, kind in enumerate(itertools.cycle(schedule.sample(SINGLE_KINDS, len(SINGLE_KINDS)))):
+            if count >= len(SINGLE_KINDS) and time.monotonic() >= end:
+                break
+            self.sicken(kind, random.Random(schedule.random()))
+        self.single_phases.append((began, time.time()))
+
+    def sicken(self, kind, chance):
+        """Causes a fault of one member. Half of the time, a crowd arrives at another member meanwhile."""
+        members = self.cluster.members
+        sick = self.sick = self.shuffled(chance, self.mortals if kind in RESTARTING_KINDS else members)[0]
+        role = "standby" if sick.is_standby else "leader" if metric(sick, "etcd_server_is_leader") else "follower"
+        began, crowd = time.time(), None
+        if len(self.sicknesses) % 2 == 0:
+            # The survivor gets no crowd, because that peak of memory would hide a leak.
+            host = chance.choice([member for member in self.mortals if member is not sick])
+            crowd = self.pool.submit(self.crowd, host, chance.uniform(0, 5))
+        getattr(self, kind)(chance)
+        self.await_recovery([sick])
+        outcome = crowd.result() if crowd else (0, {})
+        others = {place: member.name for place, member in enumerate(members) if member is not sick}
+        self.sicknesses.append(Sickness(kind, sick.name, role, others, began, time.time(), *outcome))
+        self.sick = None
+
+    def crowd(self, member, delay):
+        self.wait(delay)
+        with self.recording("crowd", member.name):
+            return send_crowd(self.crowd_program, member)
+
+    def await_recovery(self, members):
+        for member in members:
+            self.until(f"{member.name} to serve again", lambda: member.sound_id() and values(member))
+        self.wait(2)  # The judge's clients pause for up to half a second between two attempts to connect.
+
+    def hold(self, chance, shortest, longest):
+        """Lets a fault last. That of a single member outlasts the limit, or clients could just wait for its end."""
+        if self.sick:
+            shortest, longest = LONGEST_WAIT + 4, LONGEST_WAIT + 8
+        self.wait(chance.uniform(shortest, longest))
 
     def wait(self, seconds):
         if self.aborted.wait(seconds):
@@ -110,23 +186,26 @@ class Nemesis:
         fault.ended = time.time()
 
     def shuffled(self, chance, members):
-        """Half of the time, the leader is moved to the front."""
+        """Moves the sick member to the front. If there is none, it moves the leader there half of the time."""
         members = chance.sample(members, len(members))
-        if chance.random() < 0.5:
+        if self.sick:
+            members.sort(key=lambda member: member is not self.sick)
+        elif chance.random() < 0.5:
             members.sort(key=lambda member: member.busy.locked() or not metric(member, "etcd_server_is_leader"))
         return members
 
     # ---- processes and disks
 
     def kill(self, chance, kind="kill", count=1):
-        members = sorted(self.shuffled(chance, self.mortals)[:count], key=lambda member: member.name)
+        candidates = [member for member in self.mortals if count == 1 or not member.is_standby]
+        members = sorted(self.shuffled(chance, candidates)[:count], key=lambda member: member.name)
         with contextlib.ExitStack() as stack:
             for member in members:
                 stack.enter_context(member.busy)
             stack.enter_context(self.recording(kind, *(member.name for member in members)))
             for member in members:
                 member.kill()
-            self.wait(chance.uniform(0, 12 / count))
+            self.hold(chance, 0, 12 / count)
             for member in members:
                 member.start()
 
@@ -138,14 +217,14 @@ class Nemesis:
         with member.busy, self.recording("pause", member.name):
             member.check_no_exit()
             member.signal(signal.SIGSTOP)
-            self.wait(chance.uniform(0.5, 12))
+            self.hold(chance, 0.5, 12)
             member.signal(signal.SIGCONT)
 
     def slow_disk(self, chance):
         member, how = self.shuffled(chance, self.cluster.members)[0], chance.choice(["slow", "very-slow", "hang"])
         with self.recording("slow_disk", member.name, how):
             member.faults.begin(how)
-            self.wait(chance.uniform(3, 20))
+            self.hold(chance, 3, 20)
             member.faults.end(how)
 
     def full_disk(self, chance):
@@ -155,40 +234,105 @@ class Nemesis:
             command = ["mount", "--options-mode=ignore", "-o", f"remount,size={size}", member.disk]
             return subprocess.run(command, capture_output=True).returncode == 0
 
+        def write_has_failed():
+            member.check_no_exit()
+            fill_up()  # The member may have deleted files.
+            member.flush()
+            return member.log().count(DISK_IS_FULL) > reports
+
+        def fill_up():
+            return resize(shutil.disk_usage(member.disk).used + 4096)
+
         with member.busy, self.recording("full_disk", member.name):
-            size = shutil.disk_usage(member.disk).total
-            self.until("a full disk", lambda: resize(shutil.disk_usage(member.disk).used + 4096))
-            if chance.random() < 0.5:  # Otherwise the space that the log has reserved may outlast the fault.
+            size, reports = shutil.disk_usage(member.disk).total, member.log().count(DISK_IS_FULL)
+            self.until("a full disk", fill_up)
+            # Without a flush, the space that the log has reserved may outlast the fault.
+            if self.sick:
+                self.until(f"a write of {member.name} to fail", write_has_failed)
+            elif chance.random() < 0.5:
                 member.flush()
-            self.wait(chance.uniform(5, 15))
+            self.hold(chance, 5, 15)
             assert resize(size)
             member.check_no_exit()
+
+    def io_errors(self, chance, spares_survivor=True):
+        """Reads fail on all members at once, and half of the time syncs too. No byte changes, and the errors end
+        within 30 seconds. So each member must return by itself, with its ID and without a repair."""
+        members = [self.sick] if self.sick else self.cluster.members
+        errors = {"unreadable": "/data/"} | ({"failing-syncs": ""} if chance.random() < 0.5 else {})
+        plan = dict.fromkeys(members, errors)
+        if spares_survivor and self.survivor in plan:
+            plan[self.survivor] = {"unreadable": "/member/log/MANIFEST"}  # The other errors can restart it.
+
+        def reports():
+            return sum(member.log().count(IO_ERROR) for member in members)
+
+        def restart_after_failed_writes():
+            """Does what systemd does. A failed read can fail a write too, because a flush reads its new table."""
+            for member in members:
+                if (status := member.exit_status()) is None:
+                    continue
+                last = "\n".join(member.log().splitlines()[-5:])
+                assert status == 1 and IO_ERROR in last, f"{member.name} has exited with status {status}:\n{last}"
+                member.await_exit()
+                member.start()
+
+        with contextlib.ExitStack() as stack:
+            for member in members:
+                stack.enter_context(member.busy)
+            # Another lane may have destroyed a copy. That member needs a repair, and perhaps a new ID.
+            intact = {member: identity(member) for member in members if self.repairing[member].acquire(blocking=False)}
+            stack.enter_context(self.recording("io_errors", *(member.name for member in members), *errors))
+            began, reported = time.time(), reports()
+            for member in members:
+                for error, paths in plan[member].items():
+                    member.faults.begin(error, paths)
+            for _ in range(chance.randint(3, 5)):  # Each member reads some files every five seconds.
+                self.wait(4)
+                restart_after_failed_writes()
+            for member in members:
+                for error in plan[member]:
+                    member.faults.end(error)
+            self.wait(1)  # A member whose write has just failed is still exiting.
+            assert reports() > reported, "no member has logged the I/O errors"
+            for member, before in intact.items():
+                self.until(
+                    f"{member.name} to return after I/O errors",
+                    lambda: restart_after_failed_writes() or member.sound_id(),
+                )
+                assert identity(member) == before, f"passing I/O errors have cost {member.name} its ID"
+                repaired = gauge(member, "last_repair_timestamp_seconds") or 0
+                assert repaired < began, f"{member.name} has replaced its files after passing I/O errors"
+                self.repairing[member].release()
 
     # ---- destroyed copies
 
     @contextlib.contextmanager
     def victim(self, chance):
-        """Chooses a member that the other lane is not repairing."""
-        member = next(m for m in self.shuffled(chance, self.mortals) if self.repairing[m].acquire(blocking=False))
+        """Chooses a member for whose repair or return no other lane waits."""
+        members = self.shuffled(chance, self.mortals)
+        member = self.until(
+            "an intact member", lambda: next((m for m in members if self.repairing[m].acquire(blocking=False)), None)
+        )
         yield member
         self.repairing[member].release()
 
-    def await_voter(self, member, but=None):
+    def await_sound(self, member, but=None):
         def sound():
-            found = member.voter_id()
+            found = member.sound_id()
             return found != but and found
 
-        return self.until(f"{member.name} to be a sound voter", sound)
+        return self.until(f"{member.name} to be sound", sound)
 
     def replace_disk(self, member):
-        old = self.await_voter(member)
+        old = self.await_sound(member)
         with self.recording("replaced_member", member.name):
             with member.busy:
                 member.kill()
                 shutil.rmtree(member.data_dir)
                 member.flips = 0
                 member.start()
-            self.await_voter(member, but=old)
+            self.await_sound(member, but=old)
 
     def replaced_member(self, chance):
         with self.victim(chance) as member:
@@ -225,7 +369,7 @@ class Nemesis:
             table, inode = self.until(f"a table of {member.name}", flip_table)
             with self.recording("flipped_state", member.name, table.name):
                 self.until(f"{member.name} to replace {table}", is_gone)
-                self.await_voter(member)
+                self.await_sound(member)
 
     def flipped_log(self, chance):
         """Kills a member, and flips a bit in its write-ahead log. The member may no longer need that part."""
@@ -238,7 +382,7 @@ class Nemesis:
                     flip(path, chance.randrange(used[path] // 2))
                 member.start()
             self.until(f"{member.name} to check its files", lambda: gauge(member, "last_scrub_timestamp_seconds"))
-            self.await_voter(member)
+            self.await_sound(member)
 
     # ---- the network; clients still reach every member
 
@@ -246,11 +390,11 @@ class Nemesis:
         rules = [f"from {source.host} to {target.host} blackhole" for source, target in links]
         with self.recording(kind, *(f"{source.name}>{target.name}" for source, target in links)):
             ip(*(f"rule add {rule}" for rule in rules))
-            self.wait(chance.uniform(2, 15))
+            self.hold(chance, 2, 15)
             ip(*(f"rule delete {rule}" for rule in rules))
 
     def links_of_minority(self, chance):
-        members, count = self.shuffled(chance, self.cluster.members), chance.choice([1, 2])
+        members, count = self.shuffled(chance, self.cluster.members), 1 if self.sick else chance.choice([1, 2])
         return list(itertools.product(members[:count], members[count:]))
 
     def partition(self, chance):

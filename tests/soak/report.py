@@ -5,25 +5,62 @@ import json
 import math
 import time
 
-from soak.nemesis import KINDS
+from soak.bystanders import LONGEST_WAIT
+from soak.nemesis import KINDS, SINGLE_KINDS
 from soak.resources import trends
 
 LEFT, WIDTH, COLUMNS = 140, 740, 370
 BLUE, ORANGE, RED, GRAY = "#1f6fb2", "#e08a1e", "#c0392b", "#555"
+GREEN, PALE_GREEN = "#2e7d32", "#e6f4e6"
+ROWS = [*KINDS, "crowd"]
 
 
 def percentile(values, share):
     return sorted(values)[int(len(values) * share)]
 
 
+def clock(moment):
+    return time.strftime("%T", time.gmtime(moment))
+
+
 class Report:
     def __init__(self, folder, title):
         self.folder, self.title, self.began = folder, title, time.time()
-        self.faults, self.checks = [], []
+        self.faults, self.sicknesses, self.single_phases, self.checks = [], [], [], []
         self.samples = collections.defaultdict(list)  # What resources.measure returned, by the name of a row.
 
     def windows(self):
         return [json.loads(line) for line in (self.folder / "windows.jsonl").read_text().split("\n")[:-1]]
+
+    def complaints(self, windows):
+        return [
+            f"{clock(sickness.began)}, {sickness.kind} of the {sickness.role} {sickness.member}: {complaint}"
+            for sickness in self.sicknesses
+            for complaint in sickness.complaints(windows)
+        ]
+
+    def describe_sicknesses(self, windows):
+        minutes = sum(ended - began for began, ended in self.single_phases) / 60
+        yield (
+            f"For {minutes:.0f} minutes, only one member was sick at a time. The table shows the clients of the other "
+            f"members. They may wait {LONGEST_WAIT} s for a read, a write or an event.\n"
+        )
+        yield "| fault | times | of the leader | longest wait | failed requests | calls of crowds: served | failed |"
+        yield "|---|---|---|---|---|---|---|"
+        for kind in SINGLE_KINDS:
+            if cases := [sickness for sickness in self.sicknesses if sickness.kind == kind]:
+                cells = [
+                    kind.replace("_", " "),
+                    len(cases),
+                    sum(case.role == "leader" for case in cases),
+                    f"{max(case.worst_wait(windows)[0] for case in cases):.1f} s",
+                    sum(len(case.errors(windows)) for case in cases),
+                    sum(case.crowd_served for case in cases),
+                    sum(sum(case.crowd_errors.values()) for case in cases),
+                ]
+                yield f"| {' | '.join(map(str, cells))} |"
+        for complaint in self.complaints(windows):
+            yield f"\n**Failure:** {complaint}."
 
     def write(self, verdict):
         windows, now = self.windows(), time.time()
@@ -37,9 +74,12 @@ class Report:
             f"{total['Writes']} writes and {total['Events']} watch events.",
             f"- {total['Unknown']} more writes got an error or no response. {total['Applied']} of them took effect, "
             f"{total['Late']} in a later window.",
-            f"- {len(self.faults)} faults: {', '.join(f'{k} {counts[k]}' for k in KINDS).replace('_', ' ')}.",
+            f"- {len(self.faults)} faults: {', '.join(f'{k} {counts[k]}' for k in ROWS).replace('_', ' ')}.",
             *(f"- {check}" for check in self.checks),
-            "\n| member | resource | peak in the first half | median in the last fifth | limit |\n|---|---|---|---|---|",
+            "\n## One sick member\n",
+            *self.describe_sicknesses(windows),
+            "\n## Resources\n",
+            "| member | resource | peak in the first half | median in the last fifth | limit |\n|---|---|---|---|---|",
             *(f"| {who} | {' | '.join(map(str, row))} |" for who, rows in self.samples.items() for row in trends(rows)),
         ]
         (self.folder / "report.md").write_text("\n".join(lines) + "\n")
@@ -48,7 +88,7 @@ class Report:
         with open(self.folder / "faults.txt", "w") as file:
             for fault in self.faults:
                 length = f"{fault.ended - fault.began:.1f} s" if fault.ended else "unfinished"
-                print(time.strftime("%T", time.gmtime(fault.began)), length, fault.kind, fault.details, file=file)
+                print(clock(fault.began), length, fault.kind, fault.details, file=file)
 
     def plot(self, windows, now):
         seconds, parts = now - self.began, []
@@ -70,9 +110,12 @@ class Report:
         for window in windows:
             for second, values in window["Microseconds"].items():
                 latencies[int(second) // step * step] += values
-            for second, count in window["Failures"].items():
-                failures[int(second) // step * step] += count
-        bottom, column = 310 + 15 * len(KINDS), WIDTH * step / seconds
+            for error in window["Errors"]:
+                failures[int(error["Sent"]) // step * step] += 1
+        bottom, column = 375 + 15 * len(ROWS), WIDTH * step / seconds
+        text(LEFT + WIDTH, 14, "green: only one member is sick", color=GREEN)
+        for began, ended in self.single_phases:
+            box(x(began), 30, x(ended) - x(began), bottom - 30, PALE_GREEN)
         for power, label in enumerate(["0.1 ms", "1 ms", "10 ms", "100 ms", "1 s", "10 s"], 2):
             box(LEFT, y(10**power), WIDTH, 1, "#e4e4e4")
             text(LEFT - 8, y(10**power), label)
@@ -93,11 +136,18 @@ class Report:
         for moment, count in failures.items():
             height = 50 * count / (count + len(latencies[moment]))
             box(x(moment), 295 - height, column, height, RED)
-        for row, kind in enumerate(KINDS):
-            text(LEFT - 8, 315 + 15 * row, kind.replace("_", " "))
+        for row, words in enumerate(["longest wait at the", "other members", f"0 to {LONGEST_WAIT} s"]):
+            text(LEFT - 8, 319 + 16 * row, words)
+        box(LEFT, 310, WIDTH, 50, "#0000000d")
+        for sickness in self.sicknesses:
+            share = sickness.worst_wait(windows)[0] / LONGEST_WAIT
+            left, height = x(sickness.began), 50 * min(1, share)
+            box(left, 360 - height, x(sickness.ended) - left, height, RED if share > 1 else GREEN)
+        for row, kind in enumerate(ROWS):
+            text(LEFT - 8, 380 + 15 * row, kind.replace("_", " "))
         for fault in self.faults:
             width = max(1, x(fault.ended or now) - x(fault.began))
-            box(x(fault.began), 310 + 15 * KINDS.index(fault.kind), width, 10, GRAY)
+            box(x(fault.began), 375 + 15 * ROWS.index(fault.kind), width, 10, GRAY)
         return (
             f'<svg xmlns="http://www.w3.org/2000/svg" viewBox="0 0 910 {bottom + 28}" font-family="sans-serif" '
             'font-size="12">\n<rect width="100%" height="100%" fill="white"/>\n' + "\n".join(parts) + "\n</svg>\n"

@@ -1,4 +1,4 @@
-"""Runs five members under overlapping faults, while etcd's validators check their responses. See README.md."""
+"""Runs five voters and a standby under faults, while etcd's validators check their responses. See README.md."""
 
 import json
 import os
@@ -12,9 +12,9 @@ import pytest
 
 from kvdtest.backups import backup, backup_metric, single, status_text
 from kvdtest.cluster import await_condition
-from kvdtest.damage import await_sound
 from kvdtest.environment import KVD, ROOT
 from kvdtest.members import members
+from soak.bystanders import Sickness
 from soak.machines import PASSWORD, SoakCluster
 from soak.nemesis import Nemesis
 from soak.report import Report
@@ -33,13 +33,14 @@ OUTPUT = ROOT / "build/soak"
 
 
 @pytest.fixture
-def judge_program(folder):
-    """Builds the judge before the test enters its namespaces, in which go could download nothing."""
-    if "KVDTEST_JUDGE" not in os.environ:
-        build = ["go", "build", "-trimpath", "-buildvcs=false", "-ldflags=-s -w", "-o", folder / "judge"]
-        subprocess.run(build, cwd=ROOT / "tests/soak/judge", check=True)
-        os.environ["KVDTEST_JUDGE"] = str(folder / "judge")
-    return os.environ["KVDTEST_JUDGE"]
+def go_programs(folder):
+    """The folder of the judge and the crowd. They are built outside the namespaces, where go can download modules."""
+    if "KVDTEST_SOAK_PROGRAMS" not in os.environ:
+        for source in ROOT / "tests/soak/judge", ROOT / "tests/bench/crowd":
+            build = ["go", "build", "-trimpath", "-buildvcs=false", "-ldflags=-s -w", "-o", folder / source.name]
+            subprocess.run(build, cwd=source, check=True)
+        os.environ["KVDTEST_SOAK_PROGRAMS"] = str(folder)
+    return pathlib.Path(os.environ["KVDTEST_SOAK_PROGRAMS"])
 
 
 class Judge(subprocess.Popen):
@@ -63,15 +64,18 @@ class Judge(subprocess.Popen):
         self.check()
 
 
-def cause_faults(cluster, judge, report, seconds):
+def cause_faults(cluster, judge, crowd_program, report, seconds):
     await_condition("a window without faults", lambda: judge.check() or report.windows())
-    with Nemesis(cluster, SEED, seconds) as nemesis:
+    with Nemesis(cluster, SEED, seconds, crowd_program) as nemesis:
         report.faults = nemesis.faults
+        report.sicknesses, report.single_phases = nemesis.sicknesses, nemesis.single_phases
         while not nemesis.finished():
             judge.check()
             if sample := measure(nemesis.survivor):
                 report.samples[f"{nemesis.survivor.name}, never restarted"].append(sample)
-            if samples := list(filter(None, map(measure, nemesis.mortals))):
+            # The connections of a crowd would raise the peak, and with it the limit.
+            crowded = any(fault.kind == "crowd" and not fault.ended for fault in nemesis.faults)
+            if not crowded and (samples := list(filter(None, map(measure, nemesis.mortals)))):
                 report.samples["the largest of the others"].append([max(values) for values in zip(*samples)])
             time.sleep(1)
 
@@ -91,7 +95,7 @@ def contents(cluster):
 
 def await_health(cluster):
     try:
-        await_sound(cluster)
+        cluster.await_sound()
         await_condition("the removal of replaced members", lambda: len(members(cluster)) == len(cluster.members))
     except AssertionError as error:
         raise AssertionError(f"{error}; kvctl status says: {status_text(cluster)}") from None
@@ -113,14 +117,14 @@ def check_copies(cluster):
         assert [part for part in expected if restored[part] != expected[part]] == []
 
 
-def soak(judge_program, cluster, folder, seconds):
+def soak(go_programs, cluster, folder, seconds):
     version = subprocess.check_output([KVD, "--version"], text=True).splitlines()[0]
     report = Report(folder, f"{version}, seed {SEED}")
     try:
-        with Judge(judge_program, cluster, folder) as judge:
-            cause_faults(cluster, judge, report, seconds)
+        with Judge(go_programs / "judge", cluster, folder) as judge:
+            cause_faults(cluster, judge, go_programs / "crowd", report, seconds)
             await_health(cluster)
-            report.checks.append("After the last fault, the cluster became healthy without help, with five voters.")
+            report.checks.append("After the last fault, the cluster became healthy, with five voters and a standby.")
             judge.finish()
         assert any(window["QuotaRefusals"] for window in report.windows())
         check_copies(cluster)
@@ -128,10 +132,12 @@ def soak(judge_program, cluster, folder, seconds):
         for member in cluster.members:
             member.check_no_exit()
         if seconds < SHORTEST_RUN:
-            report.checks.append("The run was too short to check the limits below.")
+            report.checks.append("The run was too short to check the limits of the resources.")
         else:
             assert not [(who, found) for who, samples in report.samples.items() if (found := creeping(samples))]
             report.checks.append("No resource is above its limit.")
+        assert not report.complaints(report.windows())
+        report.checks.append("Beside one sick member, the other members' clients went on, and each crowd was served.")
     except BaseException as error:
         report.checks.append(f"**Failure:** {error!r:.500}. Data and logs are in {cluster.folder}.")
         report.write("failed")
@@ -141,28 +147,43 @@ def soak(judge_program, cluster, folder, seconds):
 
 @pytest.mark.namespaces
 @pytest.mark.timeout(SECONDS + 3600)
-def test_the_cluster_survives_everything(judge_program):
+def test_the_cluster_survives_everything(go_programs):
     OUTPUT.mkdir(parents=True, exist_ok=True)
     folder = pathlib.Path(tempfile.mkdtemp(prefix=f"seed-{SEED}-", dir=OUTPUT))
     print(f"KVD_SEED={SEED}; the report is in {folder}")
     with SoakCluster() as cluster:
-        soak(judge_program, cluster.start(), folder, SECONDS)
+        soak(go_programs, cluster.start(), folder, SECONDS)
         for member in cluster.members:
             (folder / f"{member.name}.log").write_text(member.log())
 
 
 @pytest.mark.namespaces
 @pytest.mark.mutants
-def test_the_soak_fails_for_stale_reads(judge_program, folder):
+def test_the_soak_fails_for_stale_reads(go_programs, folder):
     mutant = os.environ["KVD_MUTANT"] = "replica.read_before_applied"
     assert mutant.encode() in KVD.read_bytes(), "this kvd has no mutants; set KVD_BIN=build/dev/bin"
     with SoakCluster() as cluster, pytest.raises(AssertionError, match="linearization: Failure: illegal"):
-        soak(judge_program, cluster.start(), folder, 600)
+        soak(go_programs, cluster.start(), folder, 600)
     assert (folder / "report.md").read_text().startswith("# Soak: failed")
 
 
 def test_the_judge_carries_unknown_writes_and_keys_across_windows():
     subprocess.run(["go", "test", "-trimpath", "-vet=off"], cwd=ROOT / "tests/soak/judge", check=True)
+
+
+def test_waits_and_refusals_count_only_at_the_other_members():
+    def window(began, ended, writes, errors=()):
+        always = range(began, ended)
+        successes = [{}, {"reads": always, "writes": writes, "events": always}]
+        return {"Began": began, "Ended": ended, "Successes": successes, "Errors": errors}
+
+    def complaints(*windows):
+        return list(Sickness("pause", "m1", "leader", {1: "m2"}, 0, 100, 0, {}).complaints(windows))
+
+    assert not complaints(window(0, 10, [4, 8]), window(30, 40, [32, 36]))
+    assert complaints(window(0, 10, [4, 6]), window(30, 40, [34, 36])) == ["the clients of m2 had no writes for 8.0 s"]
+    errors = [{"Member": member, "Sent": 1, "Text": "no space", "Timeout": False} for member in (0, 1)]
+    assert complaints(window(0, 10, [5], errors)) == ["m2 failed 1 requests with `no space`"]
 
 
 def test_a_leak_is_found_but_a_sawtooth_is_not():

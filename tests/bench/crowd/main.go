@@ -1,6 +1,6 @@
 // Command crowd runs many honest clients against a cluster. They use etcd's client at its default settings.
 //
-// crowds.py and fleet.py start it and own the members. It writes requests to them as lines of JSON,
+// crowds.py, fleet.py and the soak start it and own the members. It writes requests to them as lines of JSON,
 // and waits for a line on its input after each. For matrix.py, it executes commands instead (matrix.go).
 package main
 
@@ -81,6 +81,10 @@ func main() {
 	}
 	if flag.Arg(0) == "matrix-rows" {
 		check(json.NewEncoder(os.Stdout).Encode(matrixRows))
+		return
+	}
+	if flag.Arg(0) == "soak" {
+		runSoakCrowd()
 		return
 	}
 	admin = newClient(members())

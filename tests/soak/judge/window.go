@@ -67,8 +67,24 @@ type summary struct {
 	Applied               int // Such writes that took effect in this window.
 	Late                  int // Those of Applied that an earlier window has sent.
 	QuotaRefusals         int
-	Microseconds          map[int64][]int64 // The latency of each successful request, by Unix second.
-	Failures              map[int64]int
+	Microseconds          map[int64][]int64      // The latency of each successful request, by Unix second.
+	Began, Ended          float64                // The clients have run between these moments.
+	Successes             []map[string][]float64 // For each member, the moments of its "reads", "writes" and "events".
+	Errors                []failure
+}
+
+type failure struct {
+	Member  int
+	Sent    float64
+	Text    string
+	Timeout bool
+}
+
+// moment returns the Unix time in seconds.
+func moment() float64 { return float64(time.Now().UnixMilli()) / 1000 }
+
+func (s *summary) noteSuccess(member int, what string) {
+	s.Successes[member][what] = append(s.Successes[member][what], moment())
 }
 
 // A window is the requests for the keys of one new prefix. It covers the revisions after base, up to that of last.
@@ -93,7 +109,7 @@ func newWindow(c *cluster, number int, base int64) *window {
 	return &window{
 		cluster: c, number: number, prefix: prefixOf(number), base: base, began: time.Now(),
 		ids: identity.NewIDProvider(), changes: map[int64][]*clientv3.Event{},
-		summary: summary{Microseconds: map[int64][]int64{}, Failures: map[int64]int{}},
+		summary: summary{Microseconds: map[int64][]int64{}, Errors: []failure{}},
 	}
 }
 
@@ -110,8 +126,12 @@ func (w *window) locked(work func()) {
 func (w *window) run() (err error) {
 	ctx, stop := context.WithCancel(context.Background())
 	var group sync.WaitGroup
+	w.summary.Began = moment()
+	for range w.app {
+		w.summary.Successes = append(w.summary.Successes, map[string][]float64{})
+	}
 	for member := range w.app {
-		group.Go(func() { w.watch(ctx, member) })
+		group.Go(func() { w.keepWatching(ctx, member) })
 		for i := range clientsPerMember {
 			random := rand.New(rand.NewPCG(*seed, uint64(w.number<<16|member<<8|i)))
 			group.Go(func() { w.send(ctx, member, random) })
@@ -124,6 +144,7 @@ func (w *window) run() (err error) {
 		time.Sleep(100 * time.Millisecond)
 		w.locked(func() { least, serves, writes = min(s.Reads, s.Writes, s.Events), s.Writes > writes, s.Writes })
 	}
+	s.Ended = moment()
 	stop()
 	group.Wait()
 	if least < enough {
@@ -167,20 +188,37 @@ func (w *window) readChanges() error {
 	})
 }
 
+// keepWatching replaces each watch that ends. A new member refuses watches until it has caught up.
+func (w *window) keepWatching(ctx context.Context, member int) {
+	for ctx.Err() == nil {
+		if err := w.watch(ctx, member); ctx.Err() == nil {
+			ended := failure{Member: member, Sent: moment(), Text: fmt.Sprint("the watch has ended: ", err)}
+			w.locked(func() { w.summary.Errors = append(w.summary.Errors, ended) })
+			time.Sleep(500 * time.Millisecond)
+		}
+	}
+}
+
 // watch records one watch. etcd's client resumes it after a broken connection.
-func (w *window) watch(ctx context.Context, member int) {
+func (w *window) watch(ctx context.Context, member int) (err error) {
 	watch := model.WatchOperation{Request: model.WatchRequest{
 		Key: w.prefix, Revision: w.base + 1, WithPrefix: true, WithProgressNotify: true, WithPrevKV: true,
 	}}
 	for response := range w.app[member].Watch(ctx, w.prefix, clientv3.WithRev(w.base+1), clientv3.WithPrefix(),
 		clientv3.WithProgressNotify(), clientv3.WithPrevKV()) {
 		// A member that lags may report progress from before the window.
-		if response.Err() == nil && (len(response.Events) > 0 || response.Header.Revision >= w.base) {
+		if err = response.Err(); err == nil && (len(response.Events) > 0 || response.Header.Revision >= w.base) {
 			watch.Responses = append(watch.Responses, client.ToWatchResponse(response, w.began))
-			w.locked(func() { w.summary.Events += len(response.Events) })
+			w.locked(func() {
+				w.summary.Events += len(response.Events)
+				if len(response.Events) > 0 {
+					w.summary.noteSuccess(member, "events")
+				}
+			})
 		}
 	}
 	w.add(report.ClientReport{Watch: []model.WatchOperation{watch}})
+	return err
 }
 
 func (w *window) add(r report.ClientReport) {
@@ -193,22 +231,25 @@ func (w *window) send(running context.Context, member int, random *rand.Rand) {
 	s := sender{window: w, client: w.app[member], random: random, history: model.NewAppendableHistory(w.ids),
 		seen: w.base, modified: map[string]int64{}}
 	for running.Err() == nil {
-		request, count := s.read, &w.summary.Reads
+		request, count, what := s.read, &w.summary.Reads, "reads"
 		if random.IntN(2) == 0 {
-			request, count = s.write, &w.summary.Writes
+			request, count, what = s.write, &w.summary.Writes, "writes"
 		}
 		ctx, cancel := context.WithTimeout(running, requestTimeout)
-		start := w.now()
+		start, sent := w.now(), moment()
 		err := request(ctx, start)
 		latency, second := w.now()-start, time.Now().Unix()
 		cancel()
 		w.locked(func() {
 			if err == nil {
 				*count++
+				w.summary.noteSuccess(member, what)
 				w.serving.Store(int64(member))
 				w.summary.Microseconds[second] = append(w.summary.Microseconds[second], latency.Microseconds())
 			} else if running.Err() == nil {
-				w.summary.Failures[second]++
+				// The member knows the deadline too, and may report its end first.
+				timeout := latency > requestTimeout*9/10
+				w.summary.Errors = append(w.summary.Errors, failure{member, sent, err.Error(), timeout})
 			}
 		})
 		// The clients wake at common moments, so that their requests overlap despite the low rate.

@@ -18,31 +18,32 @@ def applied(member):
     return int((member.status() or {}).get("raftAppliedIndex", 0))
 
 
-def serves_without_an_election(cluster):
-    def term():
-        return await_condition("the status", cluster.leader().status)["raftTerm"]
-
-    cluster.await_healthy()
-    before = term()
-    try:
-        for member in cluster.members:
-            cluster.kvctl("put", member.name, "v", endpoints=member.endpoint)
-            # The read is linearizable, so a follower asks the leader.
-            assert "v" in cluster.kvctl("get", member.name, endpoints=member.endpoint).stdout
-            assert readiness(member)[0] == 200
-    except AssertionError:
-        if term() == before:
-            raise
-        return False
-    return term() == before
+def put_and_get_at_each_member(cluster):
+    for member in cluster.members:
+        cluster.kvctl("put", member.name, "v", endpoints=member.endpoint)
+        # The read is linearizable, so a follower asks the leader.
+        assert cluster.kvctl("get", member.name, endpoints=member.endpoint).stdout == f"{member.name}\nv\n"
 
 
 @pytest.mark.core
-def test_members_80_ms_apart_serve_with_the_default_timing():  # A round trip takes 160 ms.
+def test_members_80_ms_apart_become_ready_and_serve_with_the_default_timing():  # A round trip takes 160 ms.
     with distant_cluster(delay=0.08) as cluster:
         cluster.start()
-        # A machine that stalls can cause an election. If the delay itself does, no attempt succeeds.
-        assert any(serves_without_an_election(cluster) for _ in range(3))
+        await_raised(cluster)  # A machine that stalls can cause an election. From now on, that fails no write.
+        for member in cluster.members:
+            await_condition(f"{member.name} to be ready", lambda: readiness(member)[0] == 200)
+        put_and_get_at_each_member(cluster)
+
+
+@pytest.mark.long
+@pytest.mark.hostile  # That run has an idle machine.
+def test_members_80_ms_apart_keep_their_leader_with_the_default_timing():
+    with distant_cluster(delay=0.08) as cluster:
+        leader = cluster.start().leader()
+        term = leader.status()["raftTerm"]
+        for _ in range(10):
+            put_and_get_at_each_member(cluster)
+        assert leader.status()["raftTerm"] == term
 
 
 @pytest.mark.parametrize("paused", [False, True], ids=["killed", "paused"])

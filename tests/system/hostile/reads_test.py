@@ -86,13 +86,9 @@ def released_gets(siege, leader, connections):
 
 
 def read_responses(clients):
-    """Reads slowly at first, then at full speed. Fails if the leader closes the connection of a client that reads.
-
-    Returns False if the leader has closed one that needed two seconds for a MiB. That attempt proves nothing.
-    """
+    """Reads slowly at first, then at full speed. Fails if the leader closes the connection of a client that reads."""
     begin = time.monotonic()
     received = {client.socket: 0 for client in clients}
-    mib_times = {socket: [begin] for socket in received}
     while received:
         ready, _, _ = select.select(received, [], [], TIMEOUT)
         assert ready, "no more responses arrive"
@@ -101,19 +97,13 @@ def read_responses(clients):
             time.sleep(0.02)  # The pace of the client.
         for socket in ready:
             allowed = int((time.monotonic() - begin) * SLOW_BYTES_PER_SECOND) - received[socket] if slow else MIB
-            count, times = 0, mib_times[socket]
+            count = 0
             with contextlib.suppress(ConnectionResetError):
                 count = len(socket.recv(max(1, min(allowed, MIB))))
-            if count == 0 or received[socket] % MIB + count >= MIB:
-                times.append(time.monotonic())
-            if count == 0:
-                stalled = any(later - earlier >= 2 for earlier, later in zip(times, times[1:]))
-                assert stalled, "the leader has closed the connection of a client that reads"
-                return False
+            assert count > 0, "the leader has closed the connection of a client that reads"
             received[socket] += count
             if received[socket] >= GETS * VALUE_BYTES:
                 del received[socket]
-    return True
 
 
 def attack(path, message):
@@ -156,27 +146,28 @@ def test_point_reads_of_large_values_do_not_go_first():
         honest_get(siege, "Txn", 20 * len(txns), keys[0])
 
 
-def test_many_gets_that_wait_for_the_same_round_of_heartbeats():
-    """The election timeout is long, so that a slow machine keeps its leader while the followers pause.
-    On a fast machine, a leader that builds all responses at once fails by its memory."""
+@contextlib.contextmanager
+def leader_with_a_large_value():
+    """Yields a siege and its leader, which must stay. The election timeout is long, because the followers pause."""
     with Siege(3, ["--election-timeout=5000"]) as siege:
         leader = siege.cluster.leader()
         siege.cluster.kvctl("put", "large", stdin="x" * VALUE_BYTES)
         siege.cluster.kvctl("get", "large", endpoints=leader.endpoint)  # Now it is in the cache.
         term = leader.status()["raftTerm"]
-
-        # Clients that read get all responses, although these exceed the clients' memory.
-        for _ in range(3):
-            with released_gets(siege, leader, connections=20) as clients:
-                if complete := read_responses(clients):
-                    break
-
-        with released_gets(siege, leader, connections=60):  # These do not read.
-            started = gets_that(leader, "started")
-            assert started > 0
-            await_condition("the end of the gets", lambda: gets_that(leader, "handled") >= started)
+        yield siege, leader
         assert leader.status()["raftTerm"] == term
-    if not complete:
-        (pytest.fail if STRICT else pytest.skip)(
-            "the machine is too busy: the reading clients have stalled three times"
-        )
+
+
+def test_many_unread_gets_that_wait_for_the_same_round_of_heartbeats():
+    """A leader that builds all responses at once exceeds the siege's limit of memory."""
+    with leader_with_a_large_value() as (siege, leader), released_gets(siege, leader, connections=60):
+        started = gets_that(leader, "started")
+        assert started > 0
+        await_condition("the end of the gets", lambda: gets_that(leader, "handled") >= started)
+
+
+@pytest.mark.long
+@pytest.mark.hostile  # It needs an idle machine: if the test stalls for two seconds, the leader rightly evicts it.
+def test_clients_that_read_get_all_responses_although_these_exceed_the_memory():
+    with leader_with_a_large_value() as (siege, leader), released_gets(siege, leader, connections=20) as clients:
+        read_responses(clients)

@@ -1,6 +1,7 @@
 """Floods for the hostile tests and for the benchmark of tenants."""
 
 import contextlib
+import itertools
 import socket
 import time
 
@@ -41,15 +42,21 @@ def pace(count, seconds):
         yield
 
 
-def reset_streams(open_connection, address, path):
-    """The member soon ends such a connection, so each burst has a new one."""
+def pace_while(goes_on):
+    while goes_on():
+        time.sleep(1 / BURSTS_PER_SECOND)
+        yield
+
+
+def reset_streams(open_connection, address, path, goes_on):
+    """The member soon ends such a connection, so each burst has a new one. After SECONDS, `goes_on` decides."""
     block = request_headers(path)
     burst = b"".join(
         frame(HEADERS, END_HEADERS, stream, block) + frame(RST_STREAM, 0, stream, CANCEL)
         for stream in range(1, 2 * RESETS_PER_BURST, 2)
     )
     bursts, connections = BURSTS_PER_SECOND * SECONDS, 0
-    for _ in pace(bursts, SECONDS):
+    for _ in itertools.chain(pace(bursts, SECONDS), pace_while(goes_on)):
         with contextlib.suppress(OSError), open_connection(address) as attacker:
             connections += 1
             attacker.send(burst)
@@ -57,8 +64,8 @@ def reset_streams(open_connection, address, path):
     assert connections > bursts / 2, "most connections were refused, so this tests little"
 
 
-def hold_connections(source, port):
-    """Sends one byte on each. They stay open until the member closes them, or all attackers end."""
+def hold_connections(source, port, goes_on):
+    """Sends one byte on each. They stay open until the member closes them, or `goes_on` returns False."""
     with contextlib.ExitStack() as held:
         for _ in pace(HALF_OPEN, SECONDS / 2):
             attacker = held.enter_context(socket.socket())
@@ -68,6 +75,8 @@ def hold_connections(source, port):
                 attacker.connect(("127.0.0.1", port))
                 attacker.send(b"\x16" if uses_tls() else b"P")
         time.sleep(SECONDS / 2)
+        while goes_on():
+            time.sleep(0.1)
 
 
 def indexed_headers(path, token=None):

@@ -1,12 +1,14 @@
 """Floods that last, on both ports of the leader. The honest client must hardly notice them.
 
 With TLS, the resets come from a user with a single right and from somebody with the peer secret, and
-the half-open connections from a stranger. Only the strict run has the full size, and checks the
-latency and that the leader stays.
+the half-open connections from a stranger. A flood goes on until the honest client and a new one have been
+served during it. Only the strict run has the full size, and checks the latency and that the leader stays.
 """
 
 import concurrent.futures
+import functools
 import itertools
+import math
 import multiprocessing
 import os
 import resource
@@ -27,6 +29,12 @@ PROCESSES = 5  # For each port, because one process may not open that many files
 SLOWER_MAX = 5  # The 99th percentile of the honest client, compared with the one before the attack.
 
 
+def goes_on(arrived, ending):
+    """An attacker calls this once its flood has the full size. Two files connect its process with the test."""
+    arrived.touch()
+    return not ending.exists()
+
+
 def attack(attackers):
     """`attackers` returns, for the leader, a function and its arguments for each process."""
     with Siege(3, users=uses_tls()) as siege:
@@ -36,13 +44,28 @@ def attack(attackers):
         time.sleep(SECONDS / 4)  # To measure.
         before = siege.report()
         calls = attackers(leader)
+        ending = siege.cluster.folder / "ending"
+        arrivals = [siege.cluster.folder / f"attacker-{number}" for number in range(len(calls))]
         # Real attackers have processors of their own.
         with concurrent.futures.ProcessPoolExecutor(
             len(calls), multiprocessing.get_context("spawn"), initializer=os.nice, initargs=[19]
         ) as pool:
-            for attacker in [pool.submit(*call) for call in calls]:
-                attacker.result()
-        during = siege.report()
+            floods = {
+                arrived: pool.submit(*call, functools.partial(goes_on, arrived, ending))
+                for arrived, call in zip(arrivals, calls)
+            }
+            try:
+                # The attackers have the lowest priority, so only the timeout of the test limits this wait.
+                for arrived, flood in floods.items():
+                    await_condition("the full flood", lambda: arrived.exists() or flood.done(), timeout=math.inf)
+                during = siege.report()
+                for _ in range(20):
+                    siege.report()  # Each waits for one more answer.
+                siege.cluster.kvctl("put", "during", "flood", endpoints=leader.endpoint)
+            finally:
+                ending.touch()
+            for flood in floods.values():
+                flood.result()
         if STRICT:
             assert leader.status()["raftTerm"] == term
             assert during["p99"] < SLOWER_MAX * before["p99"]

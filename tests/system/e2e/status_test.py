@@ -58,7 +58,7 @@ def test_a_delay_within_the_tolerance_is_shown_but_is_no_problem(new_cluster):
 
 
 @pytest.mark.core
-def test_healthy_members_stay_ready_with_and_without_load(cluster):
+def test_healthy_members_are_ready_for_ten_seconds_with_and_without_load(cluster):
     def await_ten_good_seconds():
         """A verdict needs about five seconds. A true one, on a busy machine, starts the time anew."""
         since = time.monotonic()

@@ -3,6 +3,7 @@
 
 #include <fmt/format.h>
 #include <google/protobuf/wrappers.pb.h>
+#include <sys/resource.h>
 #include <zlib.h>
 
 #include <algorithm>
@@ -828,17 +829,15 @@ TEST_CASE("a port in use is an error at start") {
 }
 
 TEST_CASE("2000 connections need little memory") {
+  // Both ends of each connection are files of this process, and the usual soft limit is 1024.
+  rlimit files{};
+  REQUIRE(getrlimit(RLIMIT_NOFILE, &files) == 0);
+  files.rlim_cur = files.rlim_max;
+  REQUIRE(setrlimit(RLIMIT_NOFILE, &files) == 0);
   Port port({.loops = 2});
   const size_t before = AllocatedBytes();
   std::vector<std::unique_ptr<Http2Client>> clients;
-  for (int i = 0; i < 2000; ++i) {
-    try {
-      clients.push_back(std::make_unique<Http2Client>(port.port()));
-    } catch (const std::runtime_error&) {
-      WARN("only " << i << " connections are allowed here");
-      break;
-    }
-  }
+  for (int i = 0; i < 2000; ++i) clients.push_back(std::make_unique<Http2Client>(port.port()));
   for (const auto& client : clients) client->Send(Unary(1, "/t/Echo", Bytes("x")));
   for (const auto& client : clients) REQUIRE(client->Await(1).Status() == "0");
   // Memory of both ends.

@@ -274,22 +274,42 @@ TEST_CASE("the server reads no requests from a client that does not read events"
   Http2Client client(member.services().port());
   const std::string path = "/etcdserverpb.Watch/Watch";
   REQUIRE(client.Send(Headers(1, CallHeaders(path))));
-  // Each request creates a response. When these fill the stream's queue, further requests wait in
-  // the flow-control window, then in the client.
   WatchRequest order;
   order.mutable_create_request()->set_key("k");
-  std::string orders;
-  for (int i = 0; i < 1000; ++i) orders += Framed(order.SerializeAsString());
-  WatchRequest question;
-  question.mutable_progress_request();
-  for (int i = 0; i < 1000; ++i) orders += Framed(question.SerializeAsString());
-  REQUIRE(orders.size() < 65'535);
-  for (size_t at = 0; at < orders.size(); at += 16'000) {
-    REQUIRE(client.Send(Data(1, orders.substr(at, 16'000), /*end=*/false)));
+  const std::string create = Data(1, Framed(order.SerializeAsString()), /*end=*/false);
+  REQUIRE(client.Send(create));
+  AwaitNoWatcherBut(member, 1);
+
+  // The client never opens its flow-control window, so these events fill its stream's queue.
+  // Another client shows when the server has handled each of them.
+  Stream other(member.channel());
+  const std::string with_id = "create_request { key: 'k' watch_id: 7 }";
+  REQUIRE(other.Ask(with_id).created());
+  for (int i = 0; i < 4; ++i) {
+    REQUIRE(member.Put("k", std::string(100'000, 'x')).ok());
+    REQUIRE(other.Next().events_size() == 1);
   }
-  REQUIRE(client.Send(Reset(1)));
-  AwaitNoWatcherBut(member, 0);
-  CHECK(member.Put("k", "v").ok());
+
+  // The server has begun one read before the queue was full. It must begin no other, although it
+  // has time to refuse as many duplicates of the other client.
+  constexpr uint64_t kRequests = 100;
+  const auto watchers = [&] { return Metric(member, "etcd_debugging_mvcc_watcher_total"); };
+  for (uint64_t i = 0; i < kRequests; ++i) REQUIRE(client.Send(create));
+  while (watchers() < 3) std::this_thread::yield();
+  for (uint64_t i = 0; i < kRequests; ++i) REQUIRE(other.Ask(with_id).canceled());
+  CHECK(watchers() == 3);
+
+  SECTION("it reads them when the client reads again") {
+    const std::string sixteen_mib("\x01\0\0\0", 4);
+    REQUIRE(client.Send(Frame(NGHTTP2_WINDOW_UPDATE, 0, 0, sixteen_mib) +
+                        Frame(NGHTTP2_WINDOW_UPDATE, 0, 1, sixteen_mib)));
+    while (watchers() < 2 + kRequests && !client.closed) client.ReadFrame(/*milliseconds=*/10);
+    CHECK(watchers() == 2 + kRequests);
+  }
+  SECTION("a reset still ends the watches") {
+    REQUIRE(client.Send(Reset(1)));
+    AwaitNoWatcherBut(member, 1);
+  }
 }
 
 TEST_CASE("an invalid request ends the stream and its watches") {

@@ -125,7 +125,7 @@ TEST_CASE("a manifest is decoded as it was encoded, and invalid ones are refused
   CHECK(Says(refused.status(), "format 9"));
 }
 
-TEST_CASE("a manifest that claims a billion files costs no memory") {
+TEST_CASE("a manifest that claims a billion files is refused as cut off") {
   std::string body;
   PutU64(body, 1);
   PutU64(body, 1);

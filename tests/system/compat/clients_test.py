@@ -6,7 +6,7 @@ its library as applications do, and fails if it gets other results than from etc
 packages are not available, the test is skipped.
 
 The Node.js client connects without TLS and without a user. The others need a client certificate and
-a password, which they find in kvctl's environment variables. Java runs only with KVDTEST_JAVA=1.
+a password, which they find in kvctl's environment variables.
 """
 
 import os
@@ -61,9 +61,10 @@ CLIENTS = [
     pytest.param(prepare_go, True, id="go", marks=pytest.mark.needs("go")),
     pytest.param(prepare_python, True, id="python"),
     pytest.param(prepare_node, False, id="node", marks=pytest.mark.needs("node", "npm")),
+    pytest.param(
+        prepare_java, True, id="java", marks=[pytest.mark.long, pytest.mark.apps, pytest.mark.needs("java", "mvn")]
+    ),
 ]
-if os.environ.get("KVDTEST_JAVA"):
-    CLIENTS.append(pytest.param(prepare_java, True, id="java", marks=pytest.mark.needs("java", "mvn")))
 
 
 @pytest.mark.parametrize("prepare, secured", CLIENTS)

@@ -1,5 +1,5 @@
-// Uses kvd with the Java client jetcd, with a client certificate and a password. Run it by hand:
-// KVDTEST_JAVA=1 pytest -k java
+// Uses kvd with the Java client jetcd, with a client certificate and a password.
+// ../clients_test.py runs it.
 
 import static java.nio.charset.StandardCharsets.UTF_8;
 import static java.util.concurrent.TimeUnit.SECONDS;

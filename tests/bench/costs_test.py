@@ -1,4 +1,7 @@
-"""A request costs as many instructions and allocations as costs.json says. costs.py counts them."""
+"""A request makes as many allocations as costs.json says. costs.py counts them.
+
+The test only reports the instructions, because builds with the same path of a request differ by several percent.
+"""
 
 import json
 import os
@@ -14,6 +17,7 @@ from kvdtest.environment import BIN, ROOT
 
 RECORD = pathlib.Path(__file__).with_name("costs.json")
 PROFILES = ROOT / "build/costs"
+TOLERANCE = 0.7  # One more allocation for each request must fail.
 
 
 def toolchain():
@@ -23,15 +27,10 @@ def toolchain():
     return ", ".join([platform.machine(), *map(" ".join, compilers)])
 
 
-def tolerance(name, recorded):
-    """One more allocation for each request must fail."""
-    return 0.04 * recorded if name == "instructions" else 0.7
-
-
 @pytest.mark.long
 @pytest.mark.costs
 @pytest.mark.needs("valgrind", "readelf")
-def test_requests_cost_what_is_recorded(record_property):
+def test_requests_make_the_recorded_allocations(record_property):
     records, key, rewrite = json.loads(RECORD.read_text()), toolchain(), os.environ.get("KVD_REWRITE")
     if key not in records and not rewrite:
         pytest.skip(f"{RECORD.name} has no figures for {key}; KVD_REWRITE=1 records them")
@@ -47,7 +46,7 @@ def test_requests_cost_what_is_recorded(record_property):
             line = f"{request}: {count} {name}, recorded {recorded} ({count / recorded - 1:+.1%})"
             record_property("result", line)
             # A gain must be recorded too, or it would hide the next loss.
-            if abs(count - recorded) > tolerance(name, recorded):
+            if name == "allocations" and abs(count - recorded) > TOLERANCE:
                 changed.append(line)
     if changed:
         advice = f"callgrind_annotate reads the profiles in {PROFILES}. KVD_REWRITE=1 records an intended change."

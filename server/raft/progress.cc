@@ -43,8 +43,9 @@ bool Progress::Accepted(Index match) {
     window_bytes_ -= window_.front().bytes;
     window_.pop_front();
   }
-  // A late reply does not end the probe. Otherwise each late reply would resend a whole window.
-  if ((state_ == State::kProbe && match == match_) ||
+  if (news) window_rejected_ = false;
+  // A late or repeated reply does not end the probe. Otherwise each would resend a whole window.
+  if ((state_ == State::kProbe && match == match_ && !window_rejected_) ||
       (state_ == State::kSnapshot && match_ >= floor_)) {
     state_ = State::kReplicate;
     next_ = match_ + 1;
@@ -61,6 +62,7 @@ bool Progress::Rejected(Index rejected, Index next) {
   }
   if (state_ == State::kProbe && rejected != next_ - 1) return false;
   if (state_ == State::kReplicate && rejected >= next_) return false;
+  window_rejected_ |= state_ == State::kReplicate;
   BecomeProbe();
   next_ = std::clamp(next, match_ + 1, rejected);
   return true;

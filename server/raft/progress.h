@@ -71,6 +71,8 @@ class Progress {
   Index match_ = 0;
   Index next_ = 1;
   bool probe_sent_ = false;
+  // The follower has rejected an append of a window, and match_ has not grown since.
+  bool window_rejected_ = false;
   Index floor_ = 0;    // The requested snapshot will be at this index or later.
   struct Unanswered {  // An append with entries.
     Index last = 0;

@@ -34,7 +34,7 @@ TEST_CASE("an accepted probe begins replication behind it") {
   CHECK(progress.next() == 7);
 }
 
-TEST_CASE("a late reply does not end a probe") {
+TEST_CASE("a late or repeated reply does not end a probe") {
   Progress progress(7);
   progress.Accepted(6);
   progress.Sent(9, 10);
@@ -42,6 +42,8 @@ TEST_CASE("a late reply does not end a probe") {
   progress.Accepted(5);
   CHECK(progress.state() == State::kProbe);
   progress.Accepted(6);
+  CHECK(progress.state() == State::kProbe);
+  progress.Accepted(7);
   CHECK(progress.state() == State::kReplicate);
 }
 

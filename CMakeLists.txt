@@ -121,7 +121,10 @@ function(kv_fast_build TARGET UNOPTIMIZED)
     add_library(${headers} STATIC EXCLUDE_FROM_ALL ${PROJECT_SOURCE_DIR}/base/precompiled.cc)
     target_compile_options(${headers} PRIVATE ${options} "SHELL:-Xclang -fno-pch-timestamp")
     target_link_libraries(${headers} PRIVATE spdlog::spdlog)
-    target_precompile_headers(${headers} PRIVATE ${PROJECT_SOURCE_DIR}/base/precompiled.h ${ARGN})
+    target_precompile_headers(${headers} PRIVATE ${PROJECT_SOURCE_DIR}/base/precompiled.h
+      <proto/etcd/rpc.pb.h> <proto/internal/command.pb.h> <proto/internal/peer.pb.h> <proto/kvd/v1/admin.pb.h> ${ARGN})
+    target_include_directories(${headers} SYSTEM PUBLIC ${PROJECT_BINARY_DIR}/gen ${PROJECT_BINARY_DIR}/gen/proto)
+    add_dependencies(${headers} generate_request_messages generate_admin_messages)
     # The result contains paths of this checkout, so another checkout must not get it from ccache.
     set_target_properties(${headers} PROPERTIES CXX_COMPILER_LAUNCHER "")
   endif()
@@ -131,12 +134,23 @@ endfunction()
 
 # Adds a module: the static library kv_NAME of the files SRCS, which links the libraries DEPS.
 # COLD says that no ordinary request runs its code, so KVD_FAST_BUILD does not optimize it.
+# COLD_SRCS are further files for which that holds.
 function(kv_module NAME)
-  cmake_parse_arguments(ARG "COLD" "" "SRCS;DEPS" ${ARGN})
+  cmake_parse_arguments(ARG "COLD" "" "SRCS;COLD_SRCS;DEPS" ${ARGN})
   add_library(kv_${NAME} STATIC EXCLUDE_FROM_ALL ${ARG_SRCS})
   target_link_libraries(kv_${NAME} PUBLIC kv_flags ${ARG_DEPS})
   kv_fast_build(kv_${NAME} ${ARG_COLD})
+  if(ARG_COLD_SRCS)  # A target has only one precompiled header, which depends on the optimization.
+    add_library(kv_${NAME}_cold OBJECT EXCLUDE_FROM_ALL ${ARG_COLD_SRCS})
+    target_link_libraries(kv_${NAME}_cold PRIVATE kv_flags ${ARG_DEPS})
+    kv_fast_build(kv_${NAME}_cold ON)
+    target_sources(kv_${NAME} PRIVATE $<TARGET_OBJECTS:kv_${NAME}_cold>)
+  endif()
 endfunction()
+
+# The linker keeps the first copy of an inline function. So a program lists these optimized objects before the others.
+set(request_objects services replica kv http mvcc raft storage watch limits peers rpc request_messages)
+list(TRANSFORM request_objects REPLACE ".+" "$<TARGET_OBJECTS:kv_\\0>")
 
 foreach(folder base proto storage server client)
   add_subdirectory(${folder})

@@ -8,7 +8,7 @@
 #include <google/protobuf/extension_set.h>
 #include <google/protobuf/generated_message_reflection.h>
 #include <google/protobuf/message.h>
-#include <rocksdb/env.h>
+#include <rocksdb/db.h>
 #include <spdlog/spdlog.h>
 
 #include "absl/functional/any_invocable.h"

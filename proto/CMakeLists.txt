@@ -19,8 +19,11 @@ function(kv_protos NAME)
     add_custom_command(
       OUTPUT ${files} COMMAND protobuf::protoc ${generator} ${proto}.proto
       DEPENDS ${all_protos} WORKING_DIRECTORY ${CMAKE_CURRENT_SOURCE_DIR})
-    target_sources(kv_${NAME} PRIVATE ${files})
+    list(APPEND generated ${files})
   endforeach()
+  add_custom_target(generate_${NAME} DEPENDS ${generated})  # The precompiled header needs the files first.
+  add_dependencies(kv_${NAME} generate_${NAME})
+  target_sources(kv_${NAME} PRIVATE ${generated})
   target_include_directories(kv_${NAME} SYSTEM PUBLIC ${PROJECT_BINARY_DIR}/gen ${gen})
   target_link_libraries(kv_${NAME} PUBLIC ${ARG_DEPS})
   # The files of messages have static variables with equal names.
@@ -38,7 +41,7 @@ kv_protos(admin_messages COLD
   PROTOS etcd/lease etcd/wal grpc/health grpc/reflection grpc/reflection_v1alpha internal/report kvd/v1/admin
          kvd/v1/browse kvd/v1/quota
   DEPS kv_request_messages)
-kv_protos(trace_messages PROTOS otlp/trace DEPS protobuf::libprotobuf)
+kv_protos(trace_messages COLD PROTOS otlp/trace DEPS protobuf::libprotobuf)
 kv_module(proto SRCS internal/parse.cc DEPS kv_request_messages kv_admin_messages)
 
 # Each line of the table becomes a string literal.

@@ -8,10 +8,7 @@ kv_module(server COLD SRCS server.cc DEPS kv_process kv_peer_sockets kv_tracing)
 add_library(kvd_main OBJECT main.cc)
 kv_fast_build(kvd_main ON)
 target_link_libraries(kvd_main PRIVATE kv_flags kv_server)
-# The linker keeps the first copy of an inline function. So optimized modules come before the others.
-add_executable(kvd
-  $<TARGET_OBJECTS:kv_services> $<TARGET_OBJECTS:kv_replica> $<TARGET_OBJECTS:kv_kv> $<TARGET_OBJECTS:kv_http>
-  $<TARGET_OBJECTS:kv_mvcc> $<TARGET_OBJECTS:kvd_main>)
+add_executable(kvd ${request_objects} $<TARGET_OBJECTS:kvd_main>)
 target_link_libraries(kvd PRIVATE kv_server kv_allocator)
 
 # The same program with the failpoints of base/failpoint.h: the files that contain failpoints are
@@ -20,6 +17,7 @@ add_executable(kvd_failpoints EXCLUDE_FROM_ALL $<TARGET_OBJECTS:kvd_main>
   node/data_directory.cc node/membership.cc cluster/bootstrap_driver.cc)
 target_compile_definitions(kvd_failpoints PRIVATE KVD_FAILPOINTS=1)
 target_compile_options(kvd_failpoints PRIVATE -O0)
+kv_fast_build(kvd_failpoints ON)
 target_link_libraries(kvd_failpoints PRIVATE kv_flags kv_server kv_allocator)
 set_target_properties(kvd_failpoints PROPERTIES
   OUTPUT_NAME kvd RUNTIME_OUTPUT_DIRECTORY ${PROJECT_BINARY_DIR}/failpoints)

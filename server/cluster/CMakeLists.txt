@@ -1,4 +1,4 @@
-kv_module(cluster
+kv_module(cluster COLD
   SRCS acknowledged.cc admission.cc bootstrap.cc bootstrap_driver.cc discovery_bootstrap.cc force.cc fork.cc
        hello.cc identity.cc join.cc lone_voter.cc marker_protocol.cc peer_survey.cc permits.cc reconciler.cc
        recovery_facts.cc recovery_plan.cc shutdown_driver.cc shutdown_policy.cc slots.cc

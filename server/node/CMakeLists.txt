@@ -1,5 +1,5 @@
 # Needs no sockets, so that tests and the simulation can hold many members in one process.
-kv_module(node
+kv_module(node COLD
   SRCS backup_survey.cc data_directory.cc disk_facts.cc membership.cc membership_leader.cc
        move_from_etcd.cc node.cc peer_watch.cc recovery.cc self_repair.cc start_plan.cc startup.cc
        state_check.cc superseded_member.cc

@@ -1,13 +1,13 @@
 # The services that clients call.
 kv_module(services
-  SRCS service_set.cc services.cc waiting_port.cc auth/auth_service.cc auth/user_keeper.cc cluster/admin_service.cc
-       cluster/cluster_service.cc cluster/member_changes.cc common/context.cc common/inner_calls.cc
-       common/validate.cc common/waiting_calls.cc grpc/health_service.cc grpc/reflection_service.cc
-       kv/browse_service.cc kv/kv_service.cc kv/name_search.cc kv/quota_service.cc kv/small_kv_service.cc
-       lease/lease_service.cc lock/election_service.cc lock/key_watch.cc lock/lock_queue.cc lock/lock_service.cc
-       maintenance/auto_compactor.cc maintenance/eraser.cc maintenance/maintenance_service.cc
-       maintenance/snapshot_streams.cc
-       middleware/audit_log.cc middleware/authenticator.cc middleware/log_json.cc middleware/new_voter.cc
-       middleware/operations.cc middleware/request_tracer.cc middleware/rpc_service.cc watch/watch_service.cc
+  SRCS services.cc common/context.cc common/inner_calls.cc common/validate.cc common/waiting_calls.cc
+       kv/kv_service.cc kv/name_search.cc kv/small_kv_service.cc lease/lease_service.cc lock/election_service.cc
+       lock/key_watch.cc lock/lock_queue.cc lock/lock_service.cc middleware/audit_log.cc middleware/authenticator.cc
+       middleware/new_voter.cc middleware/operations.cc middleware/request_tracer.cc middleware/rpc_service.cc
+       watch/watch_service.cc
+  COLD_SRCS service_set.cc waiting_port.cc auth/auth_service.cc auth/user_keeper.cc cluster/admin_service.cc
+       cluster/cluster_service.cc cluster/member_changes.cc grpc/health_service.cc grpc/reflection_service.cc
+       kv/browse_service.cc kv/quota_service.cc maintenance/auto_compactor.cc maintenance/eraser.cc
+       maintenance/maintenance_service.cc maintenance/snapshot_streams.cc middleware/log_json.cc
   DEPS kv_monitor kv_auth kv_limits kv_rpc kv_kv kv_watch kv_replica kv_raft kv_entry kv_base kv_proto
        kv_etcd_files kv_value_text absl::status absl::statusor absl::time absl::any_invocable fmt::fmt)

@@ -1,2 +1,2 @@
 # Exports the spans of requests to an OpenTelemetry collector.
-kv_module(tracing SRCS otlp.cc span_exporter.cc DEPS kv_admin kv_peers kv_trace_messages)
+kv_module(tracing COLD SRCS otlp.cc span_exporter.cc DEPS kv_admin kv_peers kv_trace_messages)

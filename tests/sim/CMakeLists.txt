@@ -1,20 +1,21 @@
 # Simulated clusters (README.md).
-kv_module(sim SRCS
-  scheduler.cc sim_disk.cc sim_network.cc sim_transport.cc history.cc search_order.cc invariants.cc cluster.cc client.cc
-  swarm.cc run.cc run_faults.cc run_api.cc operators.cc member_port.cc platform.cc pods.cc pods_run.cc
-  watchers.cc lockers.cc tenants.cc replayable_rocksdb.cc blocking_sequence.cc
-  backup_checker.cc backups.cc
-       recovery_run.cc repair_run.cc sick_run.cc
+kv_module(sim
+  SRCS blocking_sequence.cc client.cc cluster.cc history.cc invariants.cc member_port.cc replayable_rocksdb.cc
+       scheduler.cc search_order.cc sim_disk.cc sim_network.cc sim_transport.cc watchers.cc
+  COLD_SRCS backup_checker.cc backups.cc lockers.cc operators.cc platform.cc pods.cc pods_run.cc recovery_run.cc
+       repair_run.cc run.cc run_api.cc run_faults.cc sick_run.cc swarm.cc tenants.cc
   DEPS kv_node kv_replay kv_peers kv_watch kv_services kv_fault_disk kv_describe)
 
-add_executable(kvsim kvsim.cc)
-kv_test_settings(kvsim OFF kv_sim CLI11::CLI11 kv_allocator)
+add_library(kvsim_main OBJECT kvsim.cc)
+kv_test_settings(kvsim_main OFF kv_sim CLI11::CLI11)
+add_executable(kvsim $<TARGET_OBJECTS:kv_sim> ${request_objects} $<TARGET_OBJECTS:kvsim_main>)
+target_link_libraries(kvsim PRIVATE kv_sim kv_allocator)
 # kvsim prints the commit from which it was built when a run fails.
 add_custom_target(sim_commit
   COMMAND sh -c "git describe --always --dirty --abbrev=12 > '${PROJECT_BINARY_DIR}/sim_commit' 2>/dev/null || true"
   WORKING_DIRECTORY ${PROJECT_SOURCE_DIR} VERBATIM)
 add_dependencies(kvsim sim_commit)
-target_compile_definitions(kvsim PRIVATE KVD_COMMIT_FILE="${PROJECT_BINARY_DIR}/sim_commit")
+target_compile_definitions(kvsim_main PRIVATE KVD_COMMIT_FILE="${PROJECT_BINARY_DIR}/sim_commit")
 
 if(KVD_SANITIZE MATCHES address)
   kv_add_test(sim_sanitized sim kvsim --seeds 1..40)

@@ -40,7 +40,9 @@ kv_module(kvctl COLD
        kvctl/commands/quota_command.cc kvctl/offline/cluster_folder.cc kvctl/offline/init_commands.cc
   DEPS kv_client kv_command_line kv_etcd_files fmt::fmt nlohmann_json::nlohmann_json kv_http_client Threads::Threads
        kv_password_hash kv_replay kv_value_text PkgConfig::cares PkgConfig::utf8proc resolv yaml-cpp::yaml-cpp
-       ZLIB::ZLIB)
+       ZLIB::ZLIB CLI11::CLI11)
+# CLI11 is slow to compile, so a change of another file should not compile it again.
+set_source_files_properties(kvctl/cli/arguments.cc PROPERTIES SKIP_UNITY_BUILD_INCLUSION ON)
 
 add_executable(kvctl kvctl/main.cc)
 kv_fast_build(kvctl ON)

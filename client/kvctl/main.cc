@@ -34,7 +34,7 @@ int Run(std::vector<std::string> words) {
   if (CalledAsEtcd()) MoveCommandToFront(Root(), GlobalFlags(), words);
   absl::StatusOr<Arguments> arguments = Parse(Root(), GlobalFlags(), words);
   if (!arguments.ok()) return Fail(kError, Text(arguments.status()));
-  if (arguments->help || arguments->command->run == nullptr) {
+  if (arguments->help || arguments->command->run.call == nullptr) {
     Print(Help(*arguments));
     return kOk;
   }
@@ -45,7 +45,7 @@ int Run(std::vector<std::string> words) {
   // Silence gRPC's log unless --debug is set. This must happen before the first connection.
   setenv("GRPC_VERBOSITY", arguments->debug ? "DEBUG" : "NONE", 0);
   ShortenDnsTimeout();
-  const Outcome outcome = arguments->command->run(*arguments);
+  const Outcome outcome = arguments->command->run.call(*arguments);
   return outcome.ok() ? *outcome : Fail(outcome.status());
 }
 

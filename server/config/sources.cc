@@ -90,6 +90,11 @@ std::string_view FlagName(std::string_view argument) {
   return argument.substr(0, argument.find('='));
 }
 
+std::optional<std::string> FlagValue(const std::string& argument) {
+  const size_t equals = argument.find('=');
+  return equals == argument.npos ? std::nullopt : std::optional(argument.substr(equals + 1));
+}
+
 absl::Status UnknownArgument(const Flags& flags, const std::string& argument) {
   if (!argument.starts_with('-')) {
     return InvalidArgument("unexpected argument \"{}\": kvd only takes flags; see kvd --help",
@@ -102,18 +107,13 @@ absl::Status UnknownArgument(const Flags& flags, const std::string& argument) {
                          argument.substr(0, argument.find('=')), Suggest(flags, name, "--"));
 }
 
-// Refuses a flag that lacks its value. CLI11, like Go, would take the next flag as the value, and
-// so drop a setting.
-absl::Status CheckValues(const Flags& flags, const std::vector<std::string>& arguments) {
-  for (auto at = arguments.begin(); at != arguments.end(); ++at) {
-    const Flag* flag = at->find('=') == at->npos ? FindFlag(flags, FlagName(*at)) : nullptr;
-    if (flag == nullptr || flag->type == cli::Type::kBool || flag->type == cli::Type::kOptional)
-      continue;
-    const std::string_view next = at + 1 == arguments.end() ? flag->name : FlagName(at[1]);
-    if (next != "version" && FindFlag(flags, next) == nullptr) continue;
-    return InvalidArgument("flag {0} needs a value; write {0}=VALUE, or see kvd --help", *at);
-  }
-  return absl::OkStatus();
+// Whether `next` is the value of `flag`, which stands before it without a "=". Go would take even
+// another flag as the value, and so drop a setting.
+bool IsValueOf(const Flags& flags, const Flag& flag, std::string_view next) {
+  if (flag.type == cli::Type::kBool) return false;
+  if (flag.type == cli::Type::kOptional) return next == "-" || !next.starts_with('-');
+  const std::string_view name = FlagName(next);
+  return name != "version" && name != "dry-run" && FindFlag(flags, name) == nullptr;
 }
 
 // Reads a YAML file as etcd does: keys in any case, merge keys (<<), and the maps in which etcd has
@@ -290,35 +290,31 @@ std::string Overridden(const Setting& loser, const Setting& winner) {
 absl::StatusOr<Arguments> ReadArguments(const Flags& flags,
                                         const std::vector<std::string>& arguments) {
   Arguments result;
-  std::vector<cli::Flag> used;
-  std::vector<std::string> words;  // The arguments, with flags normalized to --current-name.
   for (const std::string& argument : arguments) {
     const std::string_view name = FlagName(argument);
-    const size_t equals = std::min(argument.find('='), argument.size());
-    const std::string value = argument.substr(equals);  // The value includes its "=".
     result.help |= name == "h" || name == "help";
-    result.version |= name == "version" && (value.empty() || ParseBool(value.substr(1)) != false);
-    const Flag* flag = FindFlag(flags, name);
-    if (flag == nullptr) {
-      const bool dry_run = name == "dry-run" && (value.empty() || value == "=true");
-      result.dry_run |= dry_run;
-      if (name != "version" && !dry_run) words.push_back(argument);
-      continue;
-    }
-    words.push_back(fmt::format("--{}{}", flag->name, value));
-    // Declare only the flags that occur, because CLI11 takes quadratic time in their number.
-    const auto [at, added] = result.settings.try_emplace(std::string(flag->name));
-    if (added) used.push_back(*flag);
-    at->second.origin = argument.substr(0, equals);
+    result.version |= name == "version" && ParseBool(FlagValue(argument).value_or("true")) != false;
   }
   if (result.help || result.version) return result;
-  RETURN_IF_ERROR(CheckValues(flags, arguments));
-  cli::Parsed parsed;
-  std::span<const std::string> left = words;
-  cli::ReadFlags(used, left, parsed);
-  if (parsed.unknown_flag) return UnknownArgument(flags, *parsed.unknown_flag);
-  if (!left.empty() && (left.size() > 1 || left[0] != "--")) return UnknownArgument(flags, left[0]);
-  for (const auto& [name, value] : parsed.values) result.settings[std::string(name)].value = value;
+  for (size_t i = 0; i < arguments.size(); ++i) {
+    const std::string& argument = arguments[i];
+    const bool is_last = i + 1 == arguments.size();
+    const std::string_view name = FlagName(argument);
+    std::optional<std::string> value = FlagValue(argument);
+    if (const Flag* flag = FindFlag(flags, name)) {
+      if (!value && !is_last && IsValueOf(flags, *flag, arguments[i + 1])) value = arguments[++i];
+      if (!value && flag->type != cli::Type::kBool && flag->type != cli::Type::kOptional) {
+        return InvalidArgument("flag {0} needs a value; write {0}=VALUE, or see kvd --help",
+                               argument);
+      }
+      result.settings[std::string(flag->name)] = {.value = value.value_or("true"),
+                                                  .origin = argument.substr(0, argument.find('='))};
+    } else if (name == "dry-run" && value.value_or("true") == "true") {
+      result.dry_run = true;
+    } else if (name != "version" && !(argument == "--" && is_last)) {
+      return UnknownArgument(flags, argument);
+    }
+  }
   return result;
 }
 

@@ -3,8 +3,10 @@
 #include <fmt/format.h>
 #include <fmt/ranges.h>
 
+#include <CLI/CLI.hpp>  // Only this file includes CLI11, because it is slow to compile.
 #include <algorithm>
 #include <set>
+#include <span>
 #include <utility>
 
 #include "client/kvctl/cli/terminal.h"
@@ -24,6 +26,10 @@ void Store(std::string_view text, std::vector<std::string>& to) { to = SplitAtCo
 void Store(std::string_view text, absl::Duration& to) {
   to = ParseDuration(text).value_or(absl::ZeroDuration());
 }
+template <typename Value>
+void Store(std::string_view text, std::optional<Value>& to) {
+  Store(text, to.emplace());
+}
 
 const Command* FindChild(const Command& parent, std::string_view name) {
   for (const Command& child : parent.children) {
@@ -39,7 +45,7 @@ const Command* FindChild(const Command& parent, std::string_view name) {
 }
 
 std::vector<Flag> WithHelp(std::vector<Flag> flags) {
-  flags.emplace_back("help", &Options::help, "show this help", "", 'h');
+  flags.emplace_back("help", &Globals::help, "show this help", "", 'h');
   return flags;
 }
 
@@ -99,7 +105,59 @@ absl::Status UnknownFlag(const Arguments& arguments, const std::vector<Flag>& kn
                          FullName(arguments));
 }
 
+// Removes the switches before the last flag in a group of short flags: `-yw` becomes `-w`.
+std::string LastOfGroup(const Scanner& scanner, std::string word) {
+  while (word.size() > 2) {
+    const Flag* first = scanner.Named(word.substr(0, 2));
+    if (first == nullptr || first->type != cli::Type::kBool) break;
+    word.erase(1, 1);
+  }
+  return word;
+}
+
+// Each value passes CLI11 with this mark before it. Otherwise CLI11 would unescape `[[aa]]`, and
+// take the next word as the value of `--flag=`.
+constexpr char kValueMark = '=';
+
+// Marks the value in `--flag=value` and `-f=value`.
+std::string WithMarkedValue(const Scanner& scanner, const std::string& word) {
+  const size_t equals = word.find('=');
+  const Flag* flag = scanner.Named(word.substr(0, equals));
+  if (equals == word.npos || flag == nullptr) return word;
+  return fmt::format("--{}={}{}", flag->name, kValueMark, word.substr(equals + 1));
+}
+
+// Adds options that store their values in `arguments`, and the first invalid one in `error`.
+void AddOptions(CLI::App& app, std::span<const Flag> flags, Arguments& arguments,
+                absl::Status& error) {
+  for (const Flag& flag : flags) {
+    if (!flag.fallback.empty()) arguments.Set(flag.field, flag.fallback, Source::kDefault);
+    std::string names = fmt::format("--{}", flag.name);
+    if (flag.letter != 0) names += fmt::format(",-{}", flag.letter);
+    CLI::Option* option =
+        flag.type == cli::Type::kBool ? app.add_flag(names) : app.add_option(names);
+    option->take_all()->each([flag, &arguments, &error](std::string value) {
+      if (value.starts_with(kValueMark)) value.erase(0, 1);
+      error.Update(flag.Check(value, fmt::format("\"--{}\"", flag.name), "argument"));
+      const bool appends = flag.type == cli::Type::kList && arguments.Given(flag.field);
+      arguments.Set(flag.field, appends ? arguments.TextOf(flag.field) + "," + value : value);
+    });
+  }
+}
+
 }  // namespace
+
+Handler CheckingUsage(Handler handler) {
+  handler.call = [call = handler.call](const Arguments& arguments) -> Outcome {
+    const std::string_view usage = arguments.command->arguments;
+    const auto is_optional = [](const std::string& word) { return word.starts_with('['); };
+    const auto extra = std::ssize(arguments.rest) - std::ranges::count(usage, '<');
+    if (extra >= 0 && extra <= std::ranges::count_if(Split(usage, ' '), is_optional))
+      return call(arguments);
+    return InvalidArgument("{} expects {}", arguments.path, usage.empty() ? "no arguments" : usage);
+  };
+  return handler;
+}
 
 absl::Status Flag::Check(const std::string& text, std::string_view source,
                          std::string_view noun) const {
@@ -119,11 +177,11 @@ Arguments::Setting Arguments::Find(Field field) const {
 
 bool Arguments::Overrides(Field field, Source source) const {
   constexpr std::pair<Field, Field> kReplacedBy[] = {
-      {&Options::password, &Options::password_file},
-      {&Options::password_file, &Options::password_command},
-      {&Options::token_file, &Options::user},
-      {&Options::auth_jwt_token, &Options::token_file},
-      {&Options::discovery_srv, &Options::endpoints}};
+      {&Globals::password, &Globals::password_file},
+      {&Globals::password_file, &Globals::password_command},
+      {&Globals::token_file, &Globals::user},
+      {&Globals::auth_jwt_token, &Globals::token_file},
+      {&Globals::discovery_srv, &Globals::endpoints}};
   for (const auto& [weaker, stronger] : kReplacedBy) {
     if (weaker == field && Overrides(stronger, source)) return true;
   }
@@ -134,67 +192,130 @@ void Arguments::Set(Field field, std::string_view text, Source source) {
   std::erase_if(settings_, [&](const Setting& old) { return old.field == field; });
   std::string& kept = settings_.emplace_back(Setting{field, std::string(text), source}).text;
   // etcdctl accepts endpoints in double quotes, which `docker run --env-file` does not remove.
-  if (field == Field(&Options::endpoints)) std::erase(kept, '"');
-  std::visit([&](auto member) { Store(kept, this->*member); }, field);
+  if (field == Field(&Globals::endpoints)) std::erase(kept, '"');
+  const auto store = [&](auto member) {
+    if constexpr (std::is_member_pointer_v<decltype(member)>) Store(kept, this->*member);
+  };
+  std::visit(store, field);
+}
+
+cli::Type Arguments::TypeOf(Target target) {
+  using enum cli::Type;
+  constexpr cli::Type kTypes[] = {kBool, kInt, kString, kList, kDuration, kBool, kInt, kString};
+  return kTypes[target.index()];
+}
+
+void Arguments::FillFrom(const Arguments& given) {
+  for (size_t i = 0; i < targets_.size(); ++i) {
+    const auto store = [setting = given.Find(flags[i].field)](auto* target) {
+      constexpr bool kIsOptional = requires { target->has_value(); };
+      if (!kIsOptional || setting.source != Source::kDefault) Store(setting.text, *target);
+    };
+    std::visit(store, targets_[i]);
+  }
+  *this = given;
+}
+
+Scanner::Scanner(const Command& root, const std::vector<Flag>& global) : known(WithHelp(global)) {
+  arguments.command = &root;
+}
+
+Scanner::Word Scanner::Read(const std::string& word) {
+  if (std::exchange(awaited, nullptr) != nullptr) return Word::kValue;
+  if (!arguments.separator && word == "--") {
+    arguments.separator = arguments.rest.size();
+    return Word::kData;
+  }
+  if (!arguments.separator && word.size() > 1 && word[0] == '-') {
+    const Flag* flag = Named(LastOfGroup(*this, word));
+    if (flag != nullptr && flag->type != cli::Type::kBool) awaited = flag;
+    return Word::kFlag;
+  }
+  if (arguments.command->children.empty()) {
+    arguments.rest.push_back(word);
+    return Word::kData;
+  }
+  const Command* child = FindChild(*arguments.command, word);
+  if (child == nullptr) return Word::kUnknownCommand;
+  arguments.command = child;
+  arguments.path += fmt::format("{}{}", arguments.path.empty() ? "" : " ", child->name);
+  arguments.inherited = arguments.flags;
+  for (const auto* flags : {&child->run.flags, &child->flags}) {
+    for (const Flag& flag : *flags) {
+      // A command binds the flag of its parent again, to read it.
+      if (std::ranges::count(arguments.inherited, flag.name, &Flag::name) > 0) continue;
+      arguments.flags.push_back(flag);
+      known.push_back(flag);
+    }
+  }
+  return Word::kCommand;
+}
+
+const Flag* Scanner::Named(std::string_view word) const {
+  const auto found = std::ranges::find_if(known, [word](const Flag& flag) {
+    return word.starts_with("--") ? word.substr(2) == flag.name
+                                  : word.size() == 2 && flag.letter != 0 && word[1] == flag.letter;
+  });
+  return found == known.end() ? nullptr : &*found;
 }
 
 void MoveCommandToFront(const Command& root, const std::vector<Flag>& global,
                         std::vector<std::string>& words) {
-  std::vector<Flag> known = WithHelp(global);
-  const Command* command = &root;
+  Scanner scanner(root, global);
   auto front = words.begin();
   bool is_value = false;
   for (auto word = front; word != words.end() && *word != "--"; ++word) {
     if (std::exchange(is_value, false)) continue;
     if (word->starts_with('-')) {
-      const bool is_long = word->starts_with("--");
-      const auto flag = is_long ? std::ranges::find(known, word->substr(2), &Flag::name)
-                                : std::ranges::find(known, word->back(), &Flag::letter);
-      is_value = (is_long ? word->find('=') == word->npos : word->size() == 2) &&
-                 (flag == known.end() || flag->type != cli::Type::kBool);
+      const Flag* flag = scanner.Named(*word);
+      is_value = (word->starts_with("--") ? word->find('=') == word->npos : word->size() == 2) &&
+                 (flag == nullptr || flag->type != cli::Type::kBool);
       continue;
     }
-    command = FindChild(*command, *word);
-    if (command == nullptr) return;
-    known.insert(known.end(), command->flags.begin(), command->flags.end());
+    if (scanner.Read(*word) != Scanner::Word::kCommand) return;
     std::rotate(front++, word, word + 1);
   }
 }
 
 absl::StatusOr<Arguments> Parse(const Command& root, const std::vector<Flag>& global,
                                 const std::vector<std::string>& words) {
-  std::vector<Flag> flags = WithHelp(global);
-  Arguments arguments;
-  arguments.command = &root;
-  cli::Parsed parsed;
-  for (std::span left(words);; left = left.subspan(1)) {
-    if (!arguments.separator) cli::ReadFlags({flags.begin(), flags.end()}, left, parsed);
-    if (left.empty()) break;
-    if (left[0] == "--" && !arguments.separator && !parsed.unknown_flag) {
-      arguments.separator = arguments.rest.size();
-    } else if (arguments.command->children.empty()) {
-      arguments.rest.push_back(left[0]);
-    } else if (const Command* child = FindChild(*arguments.command, left[0])) {
-      arguments.command = child;
-      arguments.path += fmt::format("{}{}", arguments.path.empty() ? "" : " ", child->name);
-      arguments.flags.insert(arguments.flags.end(), child->flags.begin(), child->flags.end());
-      flags.insert(flags.end(), child->flags.begin(), child->flags.end());
-    } else {
-      if (parsed.unknown_flag) break;  // The word may be the value of the unknown flag.
-      return UnknownCommand(arguments, left[0]);
+  Scanner scanner(root, global);
+  Arguments& arguments = scanner.arguments;
+  absl::Status error;
+  CLI::App app;
+  app.fallthrough()->allow_extras()->set_help_flag();  // kvctl has its own errors and help pages.
+  AddOptions(app, scanner.known, arguments, error);
+  // CLI11 gets the commands and flags, but no data, because it gives `++`, `[a,b]` and `--` other
+  // meanings than etcdctl does. Only the chosen commands are added, which keeps the start fast.
+  CLI::App* command = &app;
+  std::vector<std::string> line;
+  for (auto word = words.begin(); word != words.end() && error.ok(); ++word) {
+    const Scanner::Word kind = scanner.Read(*word);
+    if (kind == Scanner::Word::kCommand) {
+      command = command->add_subcommand(line.emplace_back(arguments.command->name));
+      AddOptions(*command, std::span(arguments.flags).subspan(arguments.inherited.size()),
+                 arguments, error);
+    } else if (kind == Scanner::Word::kUnknownCommand) {
+      error = UnknownCommand(arguments, *word);
+    } else if (kind == Scanner::Word::kFlag) {
+      // CLI11 would read `-y-user` as `-y --user`.
+      if (!word->starts_with("--") && LastOfGroup(scanner, *word).starts_with("--"))
+        return InvalidArgument("unknown shorthand flag: '-' in {}", *word);
+      line.push_back(WithMarkedValue(scanner, *word));
+    } else if (kind == Scanner::Word::kValue) {
+      line.push_back(kValueMark + *word);
     }
   }
-  if (parsed.unknown_flag) return UnknownFlag(arguments, flags, *parsed.unknown_flag);
-  if (parsed.lacks_value) return InvalidArgument("flag needs an argument: " + *parsed.lacks_value);
-  for (const Flag& flag : flags) {
-    if (!flag.fallback.empty()) arguments.Set(flag.field, flag.fallback, Source::kDefault);
+  try {
+    app.parse(std::vector(line.rbegin(), line.rend()));  // CLI11 reads from the back.
+  } catch (const CLI::ParseError& failure) {
+    error = InvalidArgument(scanner.awaited != nullptr ? "flag needs an argument: " + words.back()
+                                                       : failure.what());
   }
-  for (const auto& [name, value] : parsed.values) {
-    const Flag& flag = *std::ranges::find(flags, name, &Flag::name);
-    RETURN_IF_ERROR(flag.Check(value, fmt::format("\"--{}\"", name), "argument"));
-    const bool appends = flag.type == cli::Type::kList && arguments.Given(flag.field);
-    arguments.Set(flag.field, appends ? arguments.TextOf(flag.field) + "," + value : value);
-  }
+  // Report an unknown flag first, because its value may have been taken for a command.
+  const std::vector<std::string> unknown = app.remaining(/*recurse=*/true);
+  if (!unknown.empty()) return UnknownFlag(arguments, scanner.known, unknown[0]);
+  RETURN_IF_ERROR(error);
   return arguments;
 }
 
@@ -202,8 +323,7 @@ absl::Status AddEnvironment(const Command& root, const std::vector<Flag>& global
                             const Variables& environment, std::string_view prefix,
                             Arguments& arguments, std::vector<std::string>& warnings) {
   std::vector<Flag> inherited = global;
-  inherited.insert(inherited.end(), arguments.flags.begin(),
-                   arguments.flags.end() - std::ssize(arguments.command->flags));
+  inherited.insert(inherited.end(), arguments.inherited.begin(), arguments.inherited.end());
   std::set<std::string> known;
   for (const Flag& flag : inherited) {
     std::string name = VariableOf(prefix, flag.name);
@@ -230,7 +350,7 @@ std::string FlagTable(std::vector<Flag> flags) {
   const auto title = [](const Flag& flag) {
     constexpr const char* kTypeNames[] = {"", " int", " string", " strings", " duration"};
     const std::string letter = flag.letter == 0 ? "" : fmt::format("-{},", flag.letter);
-    return fmt::format("{:4}--{}{}", letter, flag.name, kTypeNames[flag.field.index()]);
+    return fmt::format("{:4}--{}{}", letter, flag.name, kTypeNames[static_cast<int>(flag.type)]);
   };
   std::ranges::sort(flags, {}, &Flag::name);
   size_t width = 0;

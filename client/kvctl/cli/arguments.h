@@ -1,8 +1,8 @@
 // The tables that describe the commands and flags of kvctl, and a command line that was read with
 // them. The help pages and the shell completion come from the same tables.
 //
-// The syntax is that of base/flags/flags.h. A command may be shortened as long as it stays
-// unambiguous.
+// The syntax is that of etcdctl: `--flag value`, `--flag=value`, `-w json`, `-wjson` or `-w=json`.
+// A command may be shortened as long as it stays unambiguous.
 #pragma once
 
 #include <cstdint>
@@ -17,29 +17,47 @@
 #include "absl/status/statusor.h"
 #include "base/flags/flags.h"
 #include "base/text.h"
-#include "client/kvctl/cli/options.h"
 
 namespace kv::kvctl {
 
-// The field of Options that a flag sets. The alternatives are in the order of cli::Type.
-using Field = std::variant<bool Options::*, int64_t Options::*, std::string Options::*,
-                           std::vector<std::string> Options::*, absl::Duration Options::*>;
+// The values of the flags that all commands accept. GlobalFlags() describes them.
+struct Globals {
+  std::vector<std::string> endpoints;
+  std::string context, write_out, cacert, cert, key, discovery_srv, discovery_srv_name;
+  std::string user, password, password_file, password_command, auth_jwt_token, token_file;
+  absl::Duration dial_timeout, command_timeout, keepalive_time, keepalive_timeout;
+  int64_t max_request_bytes{}, max_recv_bytes{};
+  bool help{}, yes{}, hex{}, debug{}, insecure_transport{}, insecure_skip_tls_verify{};
+  bool insecure_discovery{}, insecure_credentials{};
+};
 
-// The definition of a flag, for example {"limit", &Options::limit, "maximum results", "100"}.
+// Identifies a flag: a global flag by its field, and the flag of a command by its name. The fields
+// are in the order of cli::Type.
+using Field =
+    std::variant<bool Globals::*, int64_t Globals::*, std::string Globals::*,
+                 std::vector<std::string> Globals::*, absl::Duration Globals::*, std::string_view>;
+
 struct Flag : cli::Flag {
+  // Describes a global flag.
   Flag(std::string_view long_name, Field target, std::string_view description,
        std::string_view default_value = {}, char short_name = 0, std::string_view completions = {})
       : cli::Flag{long_name, static_cast<cli::Type>(target.index()), description, default_value,
                   short_name},
         field(target),
-        choices(SplitAtCommas(completions)) {}
+        choices(completions) {}
+  // Describes the flag of a command. Most commands use Arguments::Bind instead.
+  Flag(std::string_view long_name, cli::Type syntax, std::string_view description,
+       std::string_view default_value = {}, char short_name = 0, std::string_view completions = {})
+      : cli::Flag{long_name, syntax, description, default_value, short_name},
+        field(long_name),
+        choices(completions) {}
 
   // Fails if `text` is not a valid value. The error names `source`, such as a variable.
   absl::Status Check(const std::string& text, std::string_view source,
                      std::string_view noun = "value") const;
 
   Field field;
-  std::vector<std::string> choices;  // Shell completion offers these values.
+  std::string_view choices;  // Shell completion offers these values. Commas separate them.
 };
 
 class Arguments;
@@ -47,14 +65,29 @@ class Arguments;
 // The exit code of a command, or an error for main() to print.
 using Outcome = absl::StatusOr<int>;
 
+// The function of a command, with the flags that the type of its parameter declares.
+struct Handler {
+  Handler() = default;
+  template <typename Own>
+  Handler(Outcome (*function)(const Own&))  // NOLINT(google-explicit-constructor): for tables.
+      : flags(Own().flags),
+        call([function](const auto& given) { return function(given.template As<Own>()); }) {}
+
+  std::vector<Flag> flags;
+  std::function<Outcome(const Arguments&)> call;
+};
+
+// Adds a check that the number of arguments fits the usage line, such as "<key> [range_end]".
+Handler CheckingUsage(Handler handler);
+
 struct Command {
   std::string_view name;
   std::string_view group = "Commands";  // The heading on the help page of the parent.
   std::string_view summary = {};
   std::string_view arguments = {};  // The end of the usage line, such as "<key> [range_end]".
   std::string_view text = {};       // Details and examples.
-  std::vector<Flag> flags = {};
-  std::function<Outcome(const Arguments&)> run = nullptr;
+  std::vector<Flag> flags = {};     // Flags besides those of `run`. The children inherit them.
+  Handler run = {};
   std::vector<Command> children = {};
   bool offline = false;  // If true, the command needs no connection and ignores KVCTL_… variables.
   // Environment variables that the command itself reads, without the prefix.
@@ -66,14 +99,28 @@ struct Command {
 // Where a value came from. Later enumerators take precedence. kEnvironment includes contexts.
 enum class Source { kDefault, kEnvironment, kCommandLine };
 
-// A parsed command line.
-class Arguments : public Options {
+// A parsed command line. A command with flags of its own takes a derived struct:
+//
+//     struct TreeArguments : Arguments {
+//       int64_t depth = Bind(&depth, "depth", "maximum number of levels", "3");
+//     };
+//     Outcome ShowTree(const TreeArguments& arguments);
+class Arguments : public Globals {
  public:
   const Command* command = nullptr;
   std::string path;                 // The full name of the command, such as "endpoint status".
   std::vector<std::string> rest;    // All words that are neither commands nor flags.
   std::optional<size_t> separator;  // How many words of `rest` stand before `--`.
   std::vector<Flag> flags;  // The flags of the parents, then of the command, but no global flags.
+  std::vector<Flag> inherited;  // Only the flags of the parents.
+
+  // Returns this command line as the struct of a command, with its fields filled in.
+  template <typename Own>
+  Own As() const {
+    Own own;
+    own.FillFrom(*this);
+    return own;
+  }
 
   bool Given(Field field) const { return Find(field).source != Source::kDefault; }
   bool OnCommandLine(Field field) const { return Find(field).source == Source::kCommandLine; }
@@ -85,15 +132,46 @@ class Arguments : public Options {
   // Parses `text` into `field`, and records the source. `text` must be empty or valid.
   void Set(Field field, std::string_view text, Source source = Source::kCommandLine);
 
+ protected:
+  // Declares a flag in the initializer of its field. The type of the field is the type of the flag.
+  // A std::optional stays empty unless the user sets the flag; its `fallback` is only for the help.
+  template <typename Value>
+  Value Bind(Value* field, std::string_view name, std::string_view description,
+             std::string_view fallback = {}, char letter = 0, std::string_view choices = {}) {
+    flags.emplace_back(name, TypeOf(field), description, fallback, letter, choices);
+    targets_.emplace_back(field);
+    return Value();
+  }
+
  private:
+  using Target =
+      std::variant<bool*, int64_t*, std::string*, std::vector<std::string>*, absl::Duration*,
+                   std::optional<bool>*, std::optional<int64_t>*, std::optional<std::string>*>;
   struct Setting {
     Field field;
     std::string text;
     Source source;
   };
   Setting Find(Field field) const;
+  static cli::Type TypeOf(Target target);
+  void FillFrom(const Arguments& given);
 
   std::vector<Setting> settings_;
+  std::vector<Target> targets_;  // The field of each of `flags`. FillFrom empties this list.
+};
+
+// Decides by etcdctl's rules what each word of a command line is. The line may be incomplete.
+struct Scanner {
+  enum class Word { kCommand, kUnknownCommand, kFlag, kValue, kData };
+
+  Scanner(const Command& root, const std::vector<Flag>& global);
+  Word Read(const std::string& word);
+  // Finds the flag for "--name" or "-n". Returns null for other words, such as "--name=value".
+  const Flag* Named(std::string_view word) const;
+
+  Arguments arguments;            // The command and its data, without the values of flags.
+  std::vector<Flag> known;        // The flags that are allowed at this point.
+  const Flag* awaited = nullptr;  // The flag whose value is the next word.
 };
 
 // Moves the names of the command before all flags, because etcdctl accepts a command's flags before

@@ -34,7 +34,7 @@ absl::StatusOr<Session> OpenSilently(const std::vector<std::string>& words) {
   alarm(kCompletionSecondsMax);
   ASSIGN_OR_RETURN(Arguments arguments, Parse(Root(), GlobalFlags(), words));
   RETURN_IF_ERROR(AddKvctlVariables(arguments, /*warn=*/[](std::string_view) {}));
-  arguments.Set(&Options::dial_timeout, "500ms");
+  arguments.Set(&Globals::dial_timeout, "500ms");
   return Session::Open(arguments);
 }
 

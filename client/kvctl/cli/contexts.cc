@@ -130,13 +130,13 @@ bool NamesOtherServers(const Context& settings, const Context& context) {
 
 Context ServersIn(const Arguments& arguments) {
   if (!arguments.discovery_srv.empty()) return {{"discovery-srv", arguments.discovery_srv}};
-  if (!arguments.Given(&Options::endpoints)) return {};
-  return {{"endpoints", arguments.TextOf(&Options::endpoints)}};
+  if (!arguments.Given(&Globals::endpoints)) return {};
+  return {{"endpoints", arguments.TextOf(&Globals::endpoints)}};
 }
 
 bool ServersOnCommandLine(const Arguments& arguments) {
-  return arguments.OnCommandLine(&Options::endpoints) ||
-         arguments.OnCommandLine(&Options::discovery_srv);
+  return arguments.OnCommandLine(&Globals::endpoints) ||
+         arguments.OnCommandLine(&Globals::discovery_srv);
 }
 
 // Returns the connection flags that PREFIX_… variables set. File paths are made absolute.
@@ -154,14 +154,14 @@ Context ConnectionIn(const Variables& environment, std::string_view prefix) {
 
 // The context that --context or KVCTL_CONTEXT names, or else the current one.
 absl::StatusOr<NamedContext> FindContext(const Arguments& arguments) {
-  const bool named = arguments.Given(&Options::context);
+  const bool named = arguments.Given(&Globals::context);
   if (named && arguments.context.empty()) return NamedContext();
   const absl::StatusOr<Contexts> contexts = Contexts::Load();
   const std::string name = named || !contexts.ok() ? arguments.context : contexts->current;
   if (contexts.ok() && name.empty()) return NamedContext();
   if (absl::Status status = contexts.ok() ? contexts->RequireKnown(name) : contexts.status();
       !status.ok()) {
-    if (named || !arguments.Given(&Options::endpoints)) return status;
+    if (named || !arguments.Given(&Globals::endpoints)) return status;
     Warn(Text(status));  // Only warn, because --endpoints works without a context.
     return NamedContext();
   }
@@ -316,13 +316,13 @@ absl::StatusOr<NamedContext> ChooseCluster(const Variables& environment, Argumen
     return InvalidArgument("etcdctl has no contexts; use kvctl, or --endpoints");
   }
   ASSIGN_OR_RETURN(NamedContext context, FindContext(arguments));
-  if (!context.name.empty() && arguments.OnCommandLine(&Options::context)) {
+  if (!context.name.empty() && arguments.OnCommandLine(&Globals::context)) {
     DropVariablesOfOtherCluster(environment, context, arguments);
     return context;
   }
   const Context servers = ServersIn(arguments);
   if (!context.name.empty() && NamesOtherServers(servers, context.settings)) {
-    if (arguments.Given(&Options::context) && !ServersOnCommandLine(arguments)) {
+    if (arguments.Given(&Globals::context) && !ServersOnCommandLine(arguments)) {
       return Contradiction(context, VariableOf("KVCTL", servers.begin()->first), ServersOf(servers),
                            ServersOf(context.settings));
     }
@@ -337,10 +337,10 @@ absl::StatusOr<NamedContext> ChooseCluster(const Variables& environment, Argumen
 void ApplyContext(const Context& context, Arguments& arguments) {
   const Arguments given = arguments;
   const bool other_user =
-      given.Given(&Options::user) && context.contains("user") && given.user != context.at("user");
+      given.Given(&Globals::user) && context.contains("user") && given.user != context.at("user");
   const bool has_password = given.user.find(':') != std::string::npos || !given.password.empty() ||
-                            given.Given(&Options::password_file) ||
-                            given.Given(&Options::password_command);
+                            given.Given(&Globals::password_file) ||
+                            given.Given(&Globals::password_command);
   for (const auto& [setting, value] : context) {
     const Flag& flag = GlobalFlag(setting);
     if (given.Overrides(flag.field, Source::kEnvironment)) continue;

@@ -14,7 +14,7 @@ constexpr char kZero = '\0';
 
 // Sets key and range end from the arguments <key> [range_end], --prefix and --from-key.
 template <typename Request>
-absl::Status SetRange(const Arguments& arguments, Request& request) {
+absl::Status SetRange(const RangeArguments& arguments, Request& request) {
   if (arguments.prefix && arguments.from_key) {
     return InvalidArgument(
         "`--prefix` and `--from-key` cannot be set at the same time, choose one");
@@ -37,7 +37,7 @@ absl::Status SetRange(const Arguments& arguments, Request& request) {
   return absl::OkStatus();
 }
 
-absl::Status SetSort(const Arguments& arguments, pb::RangeRequest& request) {
+absl::Status SetSort(const GetArguments& arguments, pb::RangeRequest& request) {
   std::string order = absl::AsciiStrToUpper(arguments.order);
   if (order == "ASCEND") {
     request.set_sort_order(pb::RangeRequest::ASCEND);
@@ -76,72 +76,7 @@ absl::Status CheckBounds(std::string_view kind, int64_t least, int64_t most) {
 
 }  // namespace
 
-Flag ConsistencyFlag() {
-  return {"consistency",
-          &Options::consistency,
-          "l: linearizable; s: serializable (local data of one member, possibly old)",
-          "l",
-          0,
-          "l,s"};
-}
-
-Flag RevisionFlag() { return {"rev", &Options::rev, "read at this revision (0: latest)"}; }
-
-std::vector<Flag> WithRangeFlags(std::vector<Flag> flags) {
-  flags.insert(flags.begin(),
-               {{"prefix", &Options::prefix, "select all keys that begin with <key>"},
-                {"from-key", &Options::from_key,
-                 "select all keys that are greater than or equal to <key> in byte order"}});
-  return flags;
-}
-
-std::vector<Flag> PutFlags() {
-  return {
-      {"lease", &Options::lease, "lease ID (in hexadecimal) to attach to the key", "0"},
-      {"prev-kv", &Options::prev_kv, "print the previous key-value pair"},
-      {"ignore-value", &Options::ignore_value, "keep the current value"},
-      {"ignore-lease", &Options::ignore_lease, "keep the current lease"},
-  };
-}
-
-std::vector<Flag> GetFlags() {
-  return WithRangeFlags({
-      ConsistencyFlag(),
-      {"order", &Options::order, "order of results: ASCEND or DESCEND", "", 0, "ASCEND,DESCEND"},
-      {"sort-by", &Options::sort_by, "sort by CREATE, KEY, MODIFY, VALUE or VERSION", "", 0,
-       "CREATE,KEY,MODIFY,VALUE,VERSION"},
-      {"limit", &Options::limit, "maximum number of results (0: no limit)"},
-      RevisionFlag(),
-      {"keys-only", &Options::keys_only, "print only the keys"},
-      {"count-only", &Options::count_only,
-       "print only the number of keys (requires --write-out=fields)"},
-      {"print-value-only", &Options::print_value_only,
-       "print only the values (requires --write-out=simple)"},
-      {"min-create-rev", &Options::min_create_rev, "minimum create revision"},
-      {"max-create-rev", &Options::max_create_rev, "maximum create revision"},
-      {"min-mod-rev", &Options::min_mod_rev, "minimum modification revision"},
-      {"max-mod-rev", &Options::max_mod_rev, "maximum modification revision"},
-      {"stream", &Options::stream, "receive the result as a stream, for large ranges"},
-  });
-}
-
-std::vector<Flag> DeleteFlags() {
-  return WithRangeFlags({
-      {"prev-kv", &Options::prev_kv, "print the deleted key-value pairs"},
-      {"range", &Options::range, "delete [key, range_end) without the delay of 2 seconds"},
-  });
-}
-
-std::vector<Flag> WatchFlags() {
-  return WithRangeFlags({
-      {"rev", &Options::rev, "start at this revision (0: now)"},
-      {"prev-kv", &Options::prev_kv, "print the previous key-value pair as well"},
-      {"progress-notify", &Options::progress_notify,
-       "print the current revision periodically while nothing changes"},
-  });
-}
-
-std::string RangeInWords(const Arguments& arguments) {
+std::string RangeInWords(const RangeArguments& arguments) {
   const std::string key = ShellQuoted(arguments.rest[0]);
   if (arguments.rest.size() > 1)
     return fmt::format("from {} to {}", key, ShellQuoted(arguments.rest[1]));
@@ -150,7 +85,7 @@ std::string RangeInWords(const Arguments& arguments) {
   return (arguments.prefix ? "under " : "named ") + key;
 }
 
-std::string RangeAsArguments(const Arguments& arguments) {
+std::string RangeAsArguments(const RangeArguments& arguments) {
   std::vector<std::string> words;
   for (const std::string& key : arguments.rest) words.push_back(ShellQuoted(key));
   const bool dashed =
@@ -167,7 +102,7 @@ absl::StatusOr<bool> Serializable(const std::string& consistency) {
   return Unimplemented("unknown consistency flag \"{}\"; use l or s", consistency);
 }
 
-absl::StatusOr<pb::PutRequest> PutRequestFrom(const Arguments& arguments) {
+absl::StatusOr<pb::PutRequest> PutRequestFrom(const PutArguments& arguments) {
   const std::vector<std::string>& rest = arguments.rest;
   if (rest.empty()) {
     return InvalidArgument("put command needs 1 argument and input from stdin or 2 arguments");
@@ -188,7 +123,7 @@ absl::StatusOr<pb::PutRequest> PutRequestFrom(const Arguments& arguments) {
   return request;
 }
 
-absl::StatusOr<pb::RangeRequest> RangeRequestFrom(const Arguments& arguments) {
+absl::StatusOr<pb::RangeRequest> RangeRequestFrom(const GetArguments& arguments) {
   if (arguments.rest.empty()) {
     return InvalidArgument(
         "get command needs one argument as key and an optional argument as range_end");
@@ -215,13 +150,13 @@ absl::StatusOr<pb::RangeRequest> RangeRequestFrom(const Arguments& arguments) {
   return request;
 }
 
-absl::StatusOr<pb::RangeRequest> KeysFrom(const Arguments& arguments) {
+absl::StatusOr<pb::RangeRequest> KeysFrom(const RangeArguments& arguments) {
   pb::RangeRequest request;
   RETURN_IF_ERROR(SetRange(arguments, request));
   return request;
 }
 
-absl::StatusOr<pb::DeleteRangeRequest> DeleteRequestFrom(const Arguments& arguments) {
+absl::StatusOr<pb::DeleteRangeRequest> DeleteRequestFrom(const DeleteArguments& arguments) {
   if (arguments.rest.empty() || arguments.rest.size() > 2) {
     return InvalidArgument(
         "del command needs one argument as key and an optional argument as range_end");
@@ -232,7 +167,7 @@ absl::StatusOr<pb::DeleteRangeRequest> DeleteRequestFrom(const Arguments& argume
   return request;
 }
 
-absl::StatusOr<pb::WatchCreateRequest> WatchRequestFrom(const Arguments& arguments) {
+absl::StatusOr<pb::WatchCreateRequest> WatchRequestFrom(const WatchArguments& arguments) {
   if (arguments.rest.empty() || arguments.rest.size() > 2) {
     return InvalidArgument("bad number of arguments");
   }

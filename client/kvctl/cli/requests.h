@@ -12,28 +12,75 @@
 
 namespace kv::kvctl {
 
-std::vector<Flag> PutFlags();
-std::vector<Flag> GetFlags();
-std::vector<Flag> DeleteFlags();
-std::vector<Flag> WatchFlags();
-Flag ConsistencyFlag();
-Flag RevisionFlag();
-// Adds --prefix and --from-key at the front.
-std::vector<Flag> WithRangeFlags(std::vector<Flag> flags);
+// A group of flags has a virtual base if commands combine it with other groups.
+struct RangeArguments : virtual Arguments {
+  bool prefix = Bind(&prefix, "prefix", "select all keys that begin with <key>");
+  bool from_key = Bind(&from_key, "from-key",
+                       "select all keys that are greater than or equal to <key> in byte order");
+};
+
+struct ConsistencyArguments : virtual Arguments {
+  std::string consistency = Bind(
+      &consistency, "consistency",
+      "l: linearizable; s: serializable (local data of one member, possibly old)", "l", 0, "l,s");
+};
+
+// The flags that get and find share.
+struct FilterArguments : virtual Arguments {
+  int64_t limit = Bind(&limit, "limit", "maximum number of results (0: no limit)");
+  int64_t rev = Bind(&rev, "rev", "read at this revision (0: latest)");
+  int64_t min_create_rev = Bind(&min_create_rev, "min-create-rev", "minimum create revision");
+  int64_t max_create_rev = Bind(&max_create_rev, "max-create-rev", "maximum create revision");
+  int64_t min_mod_rev = Bind(&min_mod_rev, "min-mod-rev", "minimum modification revision");
+  int64_t max_mod_rev = Bind(&max_mod_rev, "max-mod-rev", "maximum modification revision");
+};
+
+struct PutArguments : Arguments {
+  std::string lease = Bind(&lease, "lease", "lease ID (in hexadecimal) to attach to the key", "0");
+  bool prev_kv = Bind(&prev_kv, "prev-kv", "print the previous key-value pair");
+  bool ignore_value = Bind(&ignore_value, "ignore-value", "keep the current value");
+  bool ignore_lease = Bind(&ignore_lease, "ignore-lease", "keep the current lease");
+};
+
+struct GetArguments : RangeArguments, ConsistencyArguments, FilterArguments {
+  std::string order =
+      Bind(&order, "order", "order of results: ASCEND or DESCEND", "", 0, "ASCEND,DESCEND");
+  std::string sort_by = Bind(&sort_by, "sort-by", "sort by CREATE, KEY, MODIFY, VALUE or VERSION",
+                             "", 0, "CREATE,KEY,MODIFY,VALUE,VERSION");
+  bool keys_only = Bind(&keys_only, "keys-only", "print only the keys");
+  bool count_only = Bind(&count_only, "count-only",
+                         "print only the number of keys (requires --write-out=fields)");
+  bool print_value_only = Bind(&print_value_only, "print-value-only",
+                               "print only the values (requires --write-out=simple)");
+  bool stream = Bind(&stream, "stream", "receive the result as a stream, for large ranges");
+};
+
+struct DeleteArguments : RangeArguments {
+  bool prev_kv = Bind(&prev_kv, "prev-kv", "print the deleted key-value pairs");
+  bool range = Bind(&range, "range", "delete [key, range_end) without the delay of 2 seconds");
+};
+
+struct WatchArguments : RangeArguments {
+  int64_t rev = Bind(&rev, "rev", "start at this revision (0: now)");
+  bool prev_kv = Bind(&prev_kv, "prev-kv", "print the previous key-value pair as well");
+  bool progress_notify = Bind(&progress_notify, "progress-notify",
+                              "print the current revision periodically while nothing changes");
+};
 
 // Whether a put has neither a value nor --ignore-value. The value is then read from standard input.
-inline bool LacksValue(const Arguments& put) { return put.rest.size() < 2 && !put.ignore_value; }
-absl::StatusOr<etcdserverpb::PutRequest> PutRequestFrom(const Arguments& arguments);
-absl::StatusOr<etcdserverpb::RangeRequest> RangeRequestFrom(const Arguments& arguments);
+inline bool LacksValue(const PutArguments& put) { return put.rest.size() < 2 && !put.ignore_value; }
+absl::StatusOr<etcdserverpb::PutRequest> PutRequestFrom(const PutArguments& arguments);
+absl::StatusOr<etcdserverpb::RangeRequest> RangeRequestFrom(const GetArguments& arguments);
 // Sets only the key and the range end. There must be at least one argument.
-absl::StatusOr<etcdserverpb::RangeRequest> KeysFrom(const Arguments& arguments);
-absl::StatusOr<etcdserverpb::DeleteRangeRequest> DeleteRequestFrom(const Arguments& arguments);
-absl::StatusOr<etcdserverpb::WatchCreateRequest> WatchRequestFrom(const Arguments& arguments);
+absl::StatusOr<etcdserverpb::RangeRequest> KeysFrom(const RangeArguments& arguments);
+absl::StatusOr<etcdserverpb::DeleteRangeRequest> DeleteRequestFrom(
+    const DeleteArguments& arguments);
+absl::StatusOr<etcdserverpb::WatchCreateRequest> WatchRequestFrom(const WatchArguments& arguments);
 
 // The keys that the arguments select, in words for a sentence: "under /app/".
-std::string RangeInWords(const Arguments& arguments);
+std::string RangeInWords(const RangeArguments& arguments);
 // The selected keys as quoted arguments for a shell, such as "/app/ --prefix".
-std::string RangeAsArguments(const Arguments& arguments);
+std::string RangeAsArguments(const RangeArguments& arguments);
 
 // Parses --consistency: true for "s" (serializable), false for "l" (linearizable).
 absl::StatusOr<bool> Serializable(const std::string& consistency);

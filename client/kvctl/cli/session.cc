@@ -48,7 +48,7 @@ absl::Status AddUser(const Arguments& arguments, const std::string& prefix,
                      client::Options& options) {
   options.token = arguments.auth_jwt_token;
   const std::string& user = arguments.user;
-  if (LogsIn(arguments) || arguments.Given(&Options::password)) DisableCoreFiles();
+  if (LogsIn(arguments) || arguments.Given(&Globals::password)) DisableCoreFiles();
   if (options.token.empty() && !arguments.token_file.empty()) {
     ASSIGN_OR_RETURN(const std::string token, ReadFlagFile(arguments.token_file, "token-file"));
     options.token = WithoutLineEnd(token);
@@ -61,20 +61,20 @@ absl::Status AddUser(const Arguments& arguments, const std::string& prefix,
   options.user = user.substr(0, colon);
   options.password = arguments.password;
   if (!options.password.empty() &&
-      arguments.OnCommandLine(&Options::user) == arguments.OnCommandLine(&Options::password)) {
+      arguments.OnCommandLine(&Globals::user) == arguments.OnCommandLine(&Globals::password)) {
     options.user = user;  // As in etcdctl, this allows a name with a colon.
     return absl::OkStatus();
   }
-  const bool has_password_flag = arguments.OnCommandLine(&Options::password) ||
-                                 arguments.OnCommandLine(&Options::password_file) ||
-                                 arguments.OnCommandLine(&Options::password_command);
+  const bool has_password_flag = arguments.OnCommandLine(&Globals::password) ||
+                                 arguments.OnCommandLine(&Globals::password_file) ||
+                                 arguments.OnCommandLine(&Globals::password_command);
   if (colon != std::string::npos &&
-      (arguments.OnCommandLine(&Options::user) || !has_password_flag)) {
+      (arguments.OnCommandLine(&Globals::user) || !has_password_flag)) {
     options.password = user.substr(colon + 1);
     return absl::OkStatus();
   }
   if (!options.password.empty()) return absl::OkStatus();
-  if (arguments.Given(&Options::password_file)) {
+  if (arguments.Given(&Globals::password_file)) {
     absl::StatusOr<std::string> content =
         ReadFlagFile(arguments.password_file, prefix + "password-file");
     if (content.ok()) options.password = WithoutLineEnd(*content);
@@ -86,7 +86,7 @@ absl::Status AddUser(const Arguments& arguments, const std::string& prefix,
     options.password_file = arguments.password_file;
     return content.status();
   }
-  if (arguments.Given(&Options::password_command)) {
+  if (arguments.Given(&Globals::password_command)) {
     ASSIGN_OR_RETURN(options.password, RunPasswordCommand(arguments.password_command));
     return absl::OkStatus();
   }
@@ -103,9 +103,9 @@ absl::Status AddUser(const Arguments& arguments, const std::string& prefix,
 
 absl::Status AddTls(const Arguments& arguments, const std::string& prefix,
                     client::Options& options) {
-  for (auto [flag, path, content] : {std::tuple{"cacert", &Options::cacert, &options.ca_pem},
-                                     {"cert", &Options::cert, &options.cert_pem},
-                                     {"key", &Options::key, &options.key_pem}}) {
+  for (auto [flag, path, content] : {std::tuple{"cacert", &Globals::cacert, &options.ca_pem},
+                                     {"cert", &Globals::cert, &options.cert_pem},
+                                     {"key", &Globals::key, &options.key_pem}}) {
     if (!arguments.Given(path)) continue;
     ASSIGN_OR_RETURN(*content, ReadFlagFile(arguments.*path, prefix + flag));
     // An empty file would turn TLS off, and expose the password.
@@ -154,7 +154,7 @@ absl::StatusOr<int> ByteLimit(int64_t bytes, std::string_view flag, int fallback
 // Returns the servers that a flag or a variable names, or an empty string.
 std::string ServersNamedIn(const Arguments& arguments) {
   if (!arguments.discovery_srv.empty()) return arguments.discovery_srv;
-  return arguments.Given(&Options::endpoints) ? arguments.TextOf(&Options::endpoints) : "";
+  return arguments.Given(&Globals::endpoints) ? arguments.TextOf(&Globals::endpoints) : "";
 }
 
 std::string CommandLineFor(const Arguments& arguments, const std::string& context) {
@@ -211,49 +211,49 @@ void WriteOutput(std::string_view text) {
 
 const std::vector<Flag>& GlobalFlags() {
   static const std::vector<Flag> flags = {
-      {"context", &Options::context, "use this context instead of the current one"},
-      {"endpoints", &Options::endpoints, "client endpoints of the members, separated by commas",
+      {"context", &Globals::context, "use this context instead of the current one"},
+      {"endpoints", &Globals::endpoints, "client endpoints of the members, separated by commas",
        "127.0.0.1:2379"},
-      {"write-out", &Options::write_out, "output format: fields, json, protobuf, simple or table",
+      {"write-out", &Globals::write_out, "output format: fields, json, protobuf, simple or table",
        "simple", 'w', "fields,json,protobuf,simple,table"},
-      {"yes", &Options::yes, "answer yes to all questions; without a terminal there are none", "",
+      {"yes", &Globals::yes, "answer yes to all questions; without a terminal there are none", "",
        'y'},
-      {"hex", &Options::hex, "print byte strings and IDs in hexadecimal"},
-      {"dial-timeout", &Options::dial_timeout, "how long to try to connect to an endpoint", "2s"},
-      {"command-timeout", &Options::command_timeout, "timeout of a request, including retries",
+      {"hex", &Globals::hex, "print byte strings and IDs in hexadecimal"},
+      {"dial-timeout", &Globals::dial_timeout, "how long to try to connect to an endpoint", "2s"},
+      {"command-timeout", &Globals::command_timeout, "timeout of a request, including retries",
        "5s"},
-      {"keepalive-time", &Options::keepalive_time,
+      {"keepalive-time", &Globals::keepalive_time,
        "interval of keepalive pings (at least 10s is used)", "2s"},
-      {"keepalive-timeout", &Options::keepalive_timeout,
+      {"keepalive-timeout", &Globals::keepalive_timeout,
        "close a connection if a ping is not answered for this long", "6s"},
-      {"insecure-transport", &Options::insecure_transport,
+      {"insecure-transport", &Globals::insecure_transport,
        "disable TLS for endpoints without a scheme", "true"},
-      {"insecure-skip-tls-verify", &Options::insecure_skip_tls_verify,
+      {"insecure-skip-tls-verify", &Globals::insecure_skip_tls_verify,
        "accept any server certificate (insecure, for tests only)"},
-      {"cert", &Options::cert, "client certificate for TLS (PEM file)"},
-      {"key", &Options::key, "client key for TLS (PEM file)"},
-      {"cacert", &Options::cacert, "CA certificates to verify servers (PEM file)"},
-      {"user", &Options::user, "name[:password]; prompts if the password is missing"},
-      {"password", &Options::password, "password of --user"},
-      {"password-file", &Options::password_file, "file that contains the password of --user"},
-      {"password-command", &Options::password_command,
+      {"cert", &Globals::cert, "client certificate for TLS (PEM file)"},
+      {"key", &Globals::key, "client key for TLS (PEM file)"},
+      {"cacert", &Globals::cacert, "CA certificates to verify servers (PEM file)"},
+      {"user", &Globals::user, "name[:password]; prompts if the password is missing"},
+      {"password", &Globals::password, "password of --user"},
+      {"password-file", &Globals::password_file, "file that contains the password of --user"},
+      {"password-command", &Globals::password_command,
        "shell command whose first line of output is the password of --user"},
-      {"auth-jwt-token", &Options::auth_jwt_token, "authentication token, instead of --user"},
-      {"token-file", &Options::token_file,
+      {"auth-jwt-token", &Globals::auth_jwt_token, "authentication token, instead of --user"},
+      {"token-file", &Globals::token_file,
        "file that contains the token, such as that of a ServiceAccount"},
-      {"discovery-srv", &Options::discovery_srv, "domain to find the endpoints by DNS SRV records",
+      {"discovery-srv", &Globals::discovery_srv, "domain to find the endpoints by DNS SRV records",
        "", 'd'},
-      {"discovery-srv-name", &Options::discovery_srv_name,
+      {"discovery-srv-name", &Globals::discovery_srv_name,
        "suffix of the service name for --discovery-srv"},
-      {"insecure-discovery", &Options::insecure_discovery,
+      {"insecure-discovery", &Globals::insecure_discovery,
        "accept endpoints without TLS from --discovery-srv", "true"},
-      {"insecure-credentials", &Options::insecure_credentials,
+      {"insecure-credentials", &Globals::insecure_credentials,
        "send passwords and tokens also to URLs without TLS that are not in --endpoints"},
-      {"max-request-bytes", &Options::max_request_bytes,
+      {"max-request-bytes", &Globals::max_request_bytes,
        "maximum size of a request in bytes (0: no limit, but 2 MiB as etcdctl)"},
-      {"max-recv-bytes", &Options::max_recv_bytes,
+      {"max-recv-bytes", &Globals::max_recv_bytes,
        "maximum size of a response in bytes (0: no limit)"},
-      {"debug", &Options::debug, "log connection details to stderr"},
+      {"debug", &Globals::debug, "log connection details to stderr"},
   };
   return flags;
 }
@@ -264,15 +264,14 @@ const Flag& GlobalFlag(std::string_view name) {
 
 const std::vector<Flag>& DestinationFlags() {
   static const std::vector<Flag> flags = {
-      {"dest-insecure-transport", &Options::dest_insecure_transport,
+      {"dest-insecure-transport", cli::Type::kBool,
        "disable TLS for a destination without a scheme", "true"},
-      {"dest-cacert", &Options::dest_cacert,
-       "CA certificates to verify the destination (PEM file)"},
-      {"dest-cert", &Options::dest_cert, "client certificate for the destination (PEM file)"},
-      {"dest-key", &Options::dest_key, "client key for the destination (PEM file)"},
-      {"dest-user", &Options::dest_user,
+      {"dest-cacert", cli::Type::kString, "CA certificates to verify the destination (PEM file)"},
+      {"dest-cert", cli::Type::kString, "client certificate for the destination (PEM file)"},
+      {"dest-key", cli::Type::kString, "client key for the destination (PEM file)"},
+      {"dest-user", cli::Type::kString,
        "name[:password] at the destination; prompts if the password is missing"},
-      {"dest-password", &Options::dest_password, "password of --dest-user"}};
+      {"dest-password", cli::Type::kString, "password of --dest-user"}};
   return flags;
 }
 
@@ -388,8 +387,8 @@ std::string EnvironmentVariable(const char* name, const std::string& otherwise) 
 }
 
 absl::StatusOr<Session> Session::OpenAt(Arguments arguments, const std::string& endpoints) {
-  arguments.Set(&Options::endpoints, endpoints);
-  arguments.Set(&Options::discovery_srv, "");
+  arguments.Set(&Globals::endpoints, endpoints);
+  arguments.Set(&Globals::discovery_srv, "");
   return Open(arguments);
 }
 
@@ -433,7 +432,7 @@ absl::StatusOr<Session> Session::Open(Arguments arguments, bool sends_password) 
   const bool logs_in = LogsIn(arguments);
   // Scripts for etcdctl use --cluster with a password. Allow that if they use no TLS anyway.
   const bool plain_script = CalledAsEtcd() && !options.tls &&
-                            !absl::StrContains(arguments.TextOf(&Options::endpoints), "https:");
+                            !absl::StrContains(arguments.TextOf(&Globals::endpoints), "https:");
   session.protects_secrets_ =
       (logs_in || sends_password) && !arguments.insecure_credentials && !plain_script;
   ASSIGN_OR_RETURN(options.endpoints, EndpointsFrom(arguments, session.protects_secrets_));

@@ -85,12 +85,14 @@ absl::Status SetTarget(std::string_view line, std::string_view target, const std
 absl::StatusOr<pb::RequestOp> OperationFrom(const Arguments& arguments) {
   pb::RequestOp op;
   if (arguments.path == "put") {
-    ASSIGN_OR_RETURN(*op.mutable_request_put(), PutRequestFrom(arguments));
-    if (LacksValue(arguments)) return InvalidArgument("the value is missing");
+    const auto put = arguments.As<PutArguments>();
+    ASSIGN_OR_RETURN(*op.mutable_request_put(), PutRequestFrom(put));
+    if (LacksValue(put)) return InvalidArgument("the value is missing");
   } else if (arguments.path == "get") {
-    ASSIGN_OR_RETURN(*op.mutable_request_range(), RangeRequestFrom(arguments));
+    ASSIGN_OR_RETURN(*op.mutable_request_range(), RangeRequestFrom(arguments.As<GetArguments>()));
   } else if (arguments.path == "del") {
-    ASSIGN_OR_RETURN(*op.mutable_request_delete_range(), DeleteRequestFrom(arguments));
+    ASSIGN_OR_RETURN(*op.mutable_request_delete_range(),
+                     DeleteRequestFrom(arguments.As<DeleteArguments>()));
   } else {
     return absl::OutOfRangeError("a request begins with put, get or del");
   }
@@ -178,9 +180,9 @@ absl::StatusOr<pb::Compare> ParseCompare(std::string_view line) {
 
 absl::StatusOr<pb::RequestOp> ParseOperation(std::string_view line) {
   static const Command commands = {.name = "txn",
-                                   .children = {{.name = "put", .flags = PutFlags()},
-                                                {.name = "get", .flags = GetFlags()},
-                                                {.name = "del", .flags = DeleteFlags()}}};
+                                   .children = {{.name = "put", .flags = PutArguments().flags},
+                                                {.name = "get", .flags = GetArguments().flags},
+                                                {.name = "del", .flags = DeleteArguments().flags}}};
   const auto words = SplitWords(line);
   const auto arguments = words.ok() ? Parse(commands, {}, *words) : words.status();
   auto op = arguments.ok() ? OperationFrom(*arguments)

@@ -17,8 +17,13 @@ namespace {
 
 constexpr size_t kTreeLinesMax = 10'000;
 
-Outcome ShowTree(const Arguments& arguments) {
-  if (arguments.rest.size() > 1) return InvalidArgument("tree command needs at most a prefix");
+struct TreeArguments : Arguments {
+  int64_t depth = Bind(&depth, "depth", "maximum number of levels (0: all)");
+  bool sizes = Bind(&sizes, "sizes", "show sizes as well (reads all values)");
+  int64_t rev = Bind(&rev, "rev", "read at this revision (0: latest)");
+};
+
+Outcome ShowTree(const TreeArguments& arguments) {
   if (arguments.depth < 0) return InvalidArgument("--depth must not be negative");
   const bool sizes = arguments.sizes;
   ASSIGN_OR_RETURN(const Session session, Session::Open(arguments));
@@ -84,7 +89,13 @@ void PrintChange(const KeyChange& change, bool keys_only) {
   PrintDiff(before->value(), after->value(), /*margin=*/4);
 }
 
-Outcome ShowDiff(const Arguments& arguments) {
+struct DiffArguments : Arguments {
+  int64_t rev = Bind(&rev, "rev", "the older revision (required)");
+  int64_t rev2 = Bind(&rev2, "rev2", "the newer revision (0: latest)");
+  bool keys_only = Bind(&keys_only, "keys-only", "print and compare no values");
+};
+
+Outcome ShowDiff(const DiffArguments& arguments) {
   if (arguments.rest.size() > 1)
     return InvalidArgument("diff takes only a prefix; --rev and --rev2 name the revisions");
   if (arguments.rev <= 0 || arguments.rev2 < 0) {
@@ -130,10 +141,7 @@ std::vector<Command> BrowseCommands() {
            "Examples:\n"
            "  kvctl tree /registry/ --depth 1\n"
            "  kvctl tree --sizes",
-       .flags = {{"depth", &Options::depth, "maximum number of levels (0: all)"},
-                 {"sizes", &Options::sizes, "show sizes as well (reads all values)"},
-                 RevisionFlag()},
-       .run = ShowTree,
+       .run = CheckingUsage(ShowTree),
        .suggested_for = {"ls", "list"}},
       {.name = "diff",
        .group = kGroup,
@@ -146,9 +154,6 @@ std::vector<Command> BrowseCommands() {
                "Examples:\n"
                "  kvctl diff /config/ --rev 1000\n"
                "  kvctl diff --rev 1000 --rev2 1200 --keys-only",
-       .flags = {{"rev", &Options::rev, "the older revision (required)"},
-                 {"rev2", &Options::rev2, "the newer revision (0: latest)"},
-                 {"keys-only", &Options::keys_only, "print and compare no values"}},
        .run = ShowDiff},
       {.name = "edit",
        .group = kGroup,
@@ -160,7 +165,7 @@ std::vector<Command> BrowseCommands() {
                "newline added by the editor is removed.\n\n"
                "Examples:\n"
                "  EDITOR=nano kvctl edit /config/app",
-       .run = Edit},
+       .run = CheckingUsage(Edit)},
   };
 }
 

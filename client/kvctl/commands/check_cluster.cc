@@ -17,9 +17,13 @@
 namespace kv::kvctl {
 namespace {
 
+struct ClusterCheckArguments : Arguments {
+  int64_t members = Bind(&members, "members", "expected number of voting members (0: any)", "0");
+};
+
 class ClusterCheck {
  public:
-  ClusterCheck(const Arguments& arguments, const Session& session)
+  ClusterCheck(const ClusterCheckArguments& arguments, const Session& session)
       : arguments_(arguments),
         session_(session),
         key_(fmt::format("/kvctl-check-cluster/{}-{}", getpid(),
@@ -215,7 +219,7 @@ class ClusterCheck {
   void CheckBackup() {
     if (!cluster_.diagnosis.ok() || !cluster_.diagnosis->has_backup()) return;
     FlushOutput().IgnoreError();
-    const absl::Duration timeout = arguments_.Given(&Options::command_timeout)
+    const absl::Duration timeout = arguments_.Given(&Globals::command_timeout)
                                        ? session_.call_options().timeout
                                        : absl::Seconds(30);
     const auto fails = [](const auto& member) { return !member.backup().error().empty(); };
@@ -240,7 +244,7 @@ class ClusterCheck {
     Note("the backup reports no error, but does not contain the write yet; see `kvctl status`");
   }
 
-  const Arguments& arguments_;
+  const ClusterCheckArguments& arguments_;
   const Session& session_;
   const std::string key_;
   pb::MemberListResponse list_;
@@ -249,7 +253,7 @@ class ClusterCheck {
   bool passed_ = true;
 };
 
-Outcome CheckCluster(const Arguments& arguments) {
+Outcome CheckCluster(const ClusterCheckArguments& arguments) {
   if (arguments.members < 0) return InvalidArgument("--members must not be negative");
   ASSIGN_OR_RETURN(const Session session, Session::Open(arguments));
   return ClusterCheck(arguments, session).Run() ? kOk : kError;
@@ -270,7 +274,6 @@ Command CheckClusterCommand() {
           "The exit code is 1 if any test fails. Advice does not change it.\n\n"
           "Examples:\n"
           "  kvctl check cluster --members 3",
-      .flags = {{"members", &Options::members, "expected number of voting members (0: any)", "0"}},
       .run = CheckCluster};
 }
 

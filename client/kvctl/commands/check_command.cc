@@ -33,7 +33,16 @@ constexpr double kStddev = 0.1;    // Maximum standard deviation of the latency 
 // Deleting millions of keys takes long, and so may a compaction.
 constexpr absl::Duration kCleanUpTimeout = absl::Minutes(10);
 
-absl::StatusOr<Workload> WorkloadIn(const Arguments& arguments) {
+struct LoadArguments : Arguments {
+  static constexpr std::string_view kPrefixHelp =
+      "prefix of the keys that the check writes; all keys below it are deleted at the end";
+  std::string load = Bind(&load, "load", "workload: s(small), m(medium), l(large) or xl(xLarge)",
+                          "s", 0, "s,m,l,xl");
+  bool auto_compact = Bind(&auto_compact, "auto-compact", "compact after the check");
+  bool auto_defrag = Bind(&auto_defrag, "auto-defrag", "defragment after the check");
+};
+
+absl::StatusOr<Workload> WorkloadIn(const LoadArguments& arguments) {
   const std::string& name = arguments.load;
   for (const Workload& load : kWorkloads) {
     if (load.name == name || load.alias == name) return load;
@@ -41,15 +50,15 @@ absl::StatusOr<Workload> WorkloadIn(const Arguments& arguments) {
   return absl::UnimplementedError("unknown load option " + name + "; use s, m, l or xl");
 }
 
-absl::Status ConfirmAutoCompaction(const Arguments& arguments, const Session& session) {
+absl::Status ConfirmAutoCompaction(const LoadArguments& arguments, const Session& session) {
   if (!arguments.auto_compact) return absl::OkStatus();
   return session.ConfirmForCluster("After the check, discard the history of all keys in");
 }
 
 class LoadCheck {
  public:
-  LoadCheck(const Arguments& arguments, const Session& session)
-      : arguments_(arguments), session_(session), prefix_(arguments.key_prefix) {
+  LoadCheck(const LoadArguments& arguments, const Session& session, std::string prefix)
+      : arguments_(arguments), session_(session), prefix_(std::move(prefix)) {
     CatchInterrupts();
   }
 
@@ -109,7 +118,7 @@ class LoadCheck {
   }
 
  private:
-  const Arguments& arguments_;
+  const LoadArguments& arguments_;
   const Session& session_;
   const std::string prefix_;
 };
@@ -144,7 +153,13 @@ bool PrintVerdict(const Arguments& arguments, const LoadReport& report, int64_t 
   return passed;
 }
 
-Outcome CheckPerf(const Arguments& arguments) {
+struct PerfArguments : LoadArguments {
+  absl::Duration duration = Bind(&duration, "duration", "duration of the load", "1m");
+  std::string prefix = Bind(&prefix, "prefix", kPrefixHelp,
+                            CalledAsEtcd() ? "/etcdctl-check-perf/" : "/kvctl-check-perf/");
+};
+
+Outcome CheckPerf(const PerfArguments& arguments) {
   ASSIGN_OR_RETURN(Workload load, WorkloadIn(arguments));
   const absl::Duration time = arguments.duration;
   if (time < absl::Seconds(1) || time > absl::Hours(24)) {
@@ -152,7 +167,7 @@ Outcome CheckPerf(const Arguments& arguments) {
   }
   ASSIGN_OR_RETURN(const Session session, Session::Open(arguments));
   RETURN_IF_ERROR(ConfirmAutoCompaction(arguments, session));
-  LoadCheck check(arguments, session);
+  LoadCheck check(arguments, session, arguments.prefix);
   RETURN_IF_ERROR(check.RefuseUsedPrefix());
   const LoadReport report = check.Run({.key_bytes = 256,
                                        .value_bytes = 1024,
@@ -172,11 +187,20 @@ int FailToMeasure(const Arguments& arguments, const std::string& when, const abs
   return Fail(kError, Text(why));
 }
 
-Outcome CheckDatascale(const Arguments& arguments) {
+struct DatascaleArguments : LoadArguments {
+  std::string metrics_url =
+      Bind(&metrics_url, "metrics-url",
+           "URL of the first endpoint's metrics (default: ask the endpoint itself)");
+  std::string prefix =
+      Bind(&prefix, "prefix", kPrefixHelp,
+           CalledAsEtcd() ? "/etcdctl-check-datascale/" : "/kvctl-check-datascale/");
+};
+
+Outcome CheckDatascale(const DatascaleArguments& arguments) {
   ASSIGN_OR_RETURN(Workload load, WorkloadIn(arguments));
   ASSIGN_OR_RETURN(const Session session, Session::Open(arguments));
   RETURN_IF_ERROR(ConfirmAutoCompaction(arguments, session));
-  LoadCheck check(arguments, session);
+  LoadCheck check(arguments, session, arguments.prefix);
   RETURN_IF_ERROR(check.RefuseUsedPrefix());
   const std::string endpoint = session.options().endpoints[0];
   // Use one connection, so that a load balancer passes both measurements to the same member.
@@ -213,26 +237,9 @@ Outcome CheckDatascale(const Arguments& arguments) {
   return kOk;
 }
 
-std::vector<Flag> LoadFlags(std::string_view prefix) {
-  return {{"load", &Options::load, "workload: s(small), m(medium), l(large) or xl(xLarge)", "s", 0,
-           "s,m,l,xl"},
-          {"prefix", &Options::key_prefix,
-           "prefix of the keys that the check writes; all keys below it are deleted at the end",
-           prefix},
-          {"auto-compact", &Options::auto_compact, "compact after the check"},
-          {"auto-defrag", &Options::auto_defrag, "defragment after the check"}};
-}
-
 }  // namespace
 
 Command CheckCommand() {
-  std::vector<Flag> perf =
-      LoadFlags(CalledAsEtcd() ? "/etcdctl-check-perf/" : "/kvctl-check-perf/");
-  perf.emplace_back("duration", &Options::duration, "duration of the load", "1m");
-  std::vector<Flag> datascale =
-      LoadFlags(CalledAsEtcd() ? "/etcdctl-check-datascale/" : "/kvctl-check-datascale/");
-  datascale.emplace_back("metrics-url", &Options::metrics_url,
-                         "URL of the first endpoint's metrics (default: ask the endpoint itself)");
   return {
       .name = "check",
       .group = "Other",
@@ -247,14 +254,12 @@ Command CheckCommand() {
                    "Examples:\n"
                    "  kvctl check perf\n"
                    "  kvctl check perf --load l --duration 10s",
-           .flags = std::move(perf),
            .run = CheckPerf},
           {.name = "datascale",
            .summary = "Measures the memory that the first endpoint uses for 10 thousand to 3 "
                       "million pairs of 1 KiB",
            .text = "Examples:\n"
                    "  kvctl check datascale --load m",
-           .flags = std::move(datascale),
            .run = CheckDatascale},
           CheckClusterCommand()}};
 }

@@ -39,10 +39,18 @@ std::vector<std::string> DifferentFields(const mvccpb::KeyValue& a, const mvccpb
   return fields;
 }
 
+struct CompareArguments : Arguments {
+  std::optional<std::string> prefix =
+      Bind(&prefix, "prefix", "compare only keys that begin with this prefix");
+  std::optional<int64_t> rev = Bind(&rev, "rev", "compare the keys at this revision");
+  int64_t limit =
+      Bind(&limit, "limit", "maximum number of differences to print (0: no limit)", "100");
+};
+
 class Comparison {
  public:
   Comparison(client::RpcClient* first, client::RpcClient* second, const client::CallOptions& call,
-             const Arguments& arguments)
+             const CompareArguments& arguments)
       : arguments_(arguments),
         clients_{first, second},
         stores_{StoreQueries(first, call), StoreQueries(second, call)},
@@ -185,7 +193,7 @@ class Comparison {
                 {{"subject", std::string(thing)}, {"difference", std::string(difference)}});
   }
 
-  const Arguments& arguments_;
+  const CompareArguments& arguments_;
   const std::array<client::RpcClient*, 2> clients_;
   const std::array<StoreQueries, 2> stores_;
   const client::CallOptions call_;
@@ -204,11 +212,8 @@ absl::StatusOr<std::unique_ptr<client::RpcClient>> ConnectToSecond(const Argumen
   return second.Connect();
 }
 
-Outcome CompareStores(const Arguments& arguments) {
-  if (arguments.rest.size() != 2) {
-    return InvalidArgument("compare expects two arguments: the endpoints of each store");
-  }
-  if (arguments.rev < 0 || arguments.limit < 0) {
+Outcome CompareStores(const CompareArguments& arguments) {
+  if (arguments.rev.value_or(0) < 0 || arguments.limit < 0) {
     return InvalidArgument("--rev and --limit must not be negative");
   }
   ASSIGN_OR_RETURN(const Session session, Session::OpenAt(arguments, arguments.rest[0]));
@@ -216,8 +221,8 @@ Outcome CompareStores(const Arguments& arguments) {
   ASSIGN_OR_RETURN(const std::unique_ptr<client::RpcClient> second,
                    ConnectToSecond(arguments, session));
   Comparison comparison(session.rpc(), second.get(), session.call_options(), arguments);
-  RETURN_IF_ERROR(comparison.CompareKeys(arguments.key_prefix, arguments.rev));
-  if (!arguments.Given(&Options::key_prefix) && !arguments.Given(&Options::rev)) {
+  RETURN_IF_ERROR(comparison.CompareKeys(arguments.prefix.value_or(""), arguments.rev.value_or(0)));
+  if (!arguments.prefix && !arguments.rev) {
     RETURN_IF_ERROR(comparison.CompareLeases());
     RETURN_IF_ERROR(comparison.CompareUsers());
   }
@@ -227,7 +232,7 @@ Outcome CompareStores(const Arguments& arguments) {
 }  // namespace
 
 Command CompareCommand() {
-  Command command{
+  return {
       .name = "compare",
       .group = "Other",
       .summary = "Compares two stores, etcd or kvd, and names what differs",
@@ -243,13 +248,8 @@ Command CompareCommand() {
           "Examples:\n"
           "  kvctl compare etcd:2379 kvd:2379\n"
           "  kvctl compare etcd:2379 kvd:2379 --prefix /registry/pods/ --rev 1234",
-      .flags = {{"prefix", &Options::key_prefix, "compare only keys that begin with this prefix"},
-                {"rev", &Options::rev, "compare the keys at this revision"},
-                {"limit", &Options::limit, "maximum number of differences to print (0: no limit)",
-                 "100"}},
-      .run = CompareStores};
-  std::ranges::copy(DestinationFlags(), std::back_inserter(command.flags));
-  return command;
+      .flags = DestinationFlags(),
+      .run = CheckingUsage(CompareStores)};
 }
 
 }  // namespace kv::kvctl

@@ -63,7 +63,6 @@ Outcome UseContext(const Arguments& arguments) {
 }
 
 Outcome UnsetContext(const Arguments& arguments) {
-  if (!arguments.rest.empty()) return InvalidArgument("context unset takes no argument");
   ASSIGN_OR_RETURN(Contexts contexts, Contexts::Load());
   contexts.current.clear();
   return SaveAndReport(arguments, contexts, "There is no current context.\n");
@@ -99,7 +98,6 @@ Outcome ListContexts(const Arguments& arguments) {
 }
 
 Outcome ShowContext(const Arguments& arguments) {
-  if (arguments.rest.size() > 1) return InvalidArgument("context show takes one argument at most");
   ASSIGN_OR_RETURN(const Contexts contexts, Contexts::Load());
   const std::string name = arguments.rest.empty()
                                ? EnvironmentVariable("KVCTL_CONTEXT", contexts.current)
@@ -151,10 +149,10 @@ Command ContextCommand() {
            {.name = "show",
             .summary = "Shows the settings of a context, by default the current one",
             .arguments = "[context]",
-            .run = ShowContext},
+            .run = CheckingUsage(ShowContext)},
            {.name = "unset",
             .summary = "Leaves no context as the current one",
-            .run = UnsetContext},
+            .run = CheckingUsage(UnsetContext)},
            {.name = "use",
             .summary = "Makes a context the current one",
             .arguments = "<context>",

@@ -99,7 +99,6 @@ void AddToBundle(const Session& session, const MemberSurvey& line, size_t number
 }
 
 Outcome WriteBundle(const Arguments& arguments) {
-  if (arguments.rest.size() > 1) return InvalidArgument("debug bundle takes at most one file name");
   const absl::Time now = absl::Now();
   const std::string time = absl::FormatTime("%Y%m%dT%H%M%SZ", now, absl::UTCTimeZone());
   const std::string path =
@@ -165,7 +164,7 @@ Command DebugCommand() {
           "  kvctl debug bundle\n"
           "  kvctl debug bundle report.tar.gz\n"
           "  kubectl -n kvd exec kvd-0 -- kvctl debug bundle - > report.tar.gz",
-      .run = WriteBundle};
+      .run = CheckingUsage(WriteBundle)};
   return {.name = "debug",
           .group = "Cluster",
           .summary = "Collects facts for a bug report",

@@ -57,7 +57,7 @@ class KeyGroups {
 
 // Returns the number of keys that the request would delete. If they are more than `unlisted_max`,
 // prints them by prefix.
-absl::StatusOr<int64_t> PreviewDeletion(const Arguments& arguments, const Session& session,
+absl::StatusOr<int64_t> PreviewDeletion(const RangeArguments& arguments, const Session& session,
                                         const pb::DeleteRangeRequest& request,
                                         int64_t unlisted_max) {
   pb::RangeRequest range = client::RequestFor({request.key(), request.range_end()});
@@ -76,7 +76,7 @@ absl::StatusOr<int64_t> PreviewDeletion(const Arguments& arguments, const Sessio
 }
 
 // Prompts before a large deletion. Returns whether it prompted; fails if the user declines.
-absl::StatusOr<bool> ConfirmDeletion(const Arguments& arguments, const Session& session,
+absl::StatusOr<bool> ConfirmDeletion(const RangeArguments& arguments, const Session& session,
                                      const pb::DeleteRangeRequest& request) {
   if (!session.asks() || request.range_end().empty()) return false;
   const absl::StatusOr<int64_t> keys =
@@ -92,7 +92,13 @@ absl::StatusOr<bool> ConfirmDeletion(const Arguments& arguments, const Session& 
   return true;
 }
 
-Outcome DeleteKeys(const Arguments& arguments) {
+struct DeleteCommandArguments : DeleteArguments {
+  bool dry_run = Bind(&dry_run, "dry-run", "only show what would be deleted, by prefix");
+  bool in_parts = Bind(&in_parts, "in-parts",
+                       "split a large range into several requests, each with its own revision");
+};
+
+Outcome DeleteKeys(const DeleteCommandArguments& arguments) {
   ASSIGN_OR_RETURN(const pb::DeleteRangeRequest request, DeleteRequestFrom(arguments));
   ASSIGN_OR_RETURN(const Session session, Session::Open(arguments));
   RETURN_IF_ERROR(session.CanShow(pb::DeleteRangeResponse()));
@@ -130,10 +136,6 @@ Outcome DeleteKeys(const Arguments& arguments) {
 }  // namespace
 
 Command DeleteCommand() {
-  std::vector<Flag> flags = DeleteFlags();
-  flags.emplace_back("dry-run", &Options::dry_run, "only show what would be deleted, by prefix");
-  flags.emplace_back("in-parts", &Options::in_parts,
-                     "split a large range into several requests, each with its own revision");
   return {.name = "del",
           .group = "Keys and values",
           .summary = "Deletes a key or a range of keys",
@@ -148,7 +150,6 @@ Command DeleteCommand() {
               "  kvctl del /tmp/ --prefix --dry-run\n"
               "  kvctl del /tmp/ --prefix --prev-kv\n"
               "  kvctl del a b --range",
-          .flags = flags,
           .run = DeleteKeys,
           .suggested_for = {"delete", "rm", "remove"}};
 }

@@ -61,7 +61,6 @@ int KeepFile(std::string_view what, const std::string& key, const std::string& p
 }  // namespace
 
 Outcome Edit(const Arguments& arguments) {
-  if (arguments.rest.size() != 1) return InvalidArgument("edit command needs 1 argument: a key");
   ASSIGN_OR_RETURN(const Session session, Session::Open(arguments));
   const std::string& key = arguments.rest[0];
   auto found = session.Call(client::kRange, client::RequestFor({key}));

@@ -9,7 +9,11 @@
 namespace kv::kvctl {
 namespace {
 
-absl::StatusOr<std::vector<std::string>> EndpointsOf(const Arguments& arguments,
+struct EndpointArguments : Arguments {
+  bool cluster = Bind(&cluster, "cluster", "use all endpoints of the member list");
+};
+
+absl::StatusOr<std::vector<std::string>> EndpointsOf(const EndpointArguments& arguments,
                                                      const Session& session) {
   if (!arguments.cluster) return session.options().endpoints;
   absl::StatusOr<std::vector<std::string>> endpoints = session.MemberEndpoints();
@@ -45,7 +49,7 @@ EndpointHealth AskHealth(const Session& session, const std::string& endpoint) {
   return {endpoint, took, alarms.response.alarms().empty() ? "" : AlarmNames(alarms.response)};
 }
 
-Outcome ShowHealth(const Arguments& arguments) {
+Outcome ShowHealth(const EndpointArguments& arguments) {
   ASSIGN_OR_RETURN(const Session session, Session::Open(arguments));
   RETURN_IF_ERROR(session.CanShow(std::vector<EndpointHealth>()));
   ASSIGN_OR_RETURN(std::vector<std::string> endpoints, EndpointsOf(arguments, session));
@@ -66,7 +70,7 @@ Outcome ShowHealth(const Arguments& arguments) {
 
 // Prints the responses of all endpoints. Failed endpoints are reported on stderr.
 template <typename Item, typename Method>
-Outcome ShowAnswers(const Arguments& arguments, const Method& method,
+Outcome ShowAnswers(const EndpointArguments& arguments, const Method& method,
                     const typename Method::Request& request, std::string_view what,
                     bool repeats_error) {
   ASSIGN_OR_RETURN(const Session session, Session::Open(arguments));
@@ -90,12 +94,16 @@ Outcome ShowAnswers(const Arguments& arguments, const Method& method,
   return repeats_error ? Fail(kError, *error) : kError;
 }
 
-Outcome ShowEndpointStatus(const Arguments& arguments) {
+Outcome ShowEndpointStatus(const EndpointArguments& arguments) {
   return ShowAnswers<EndpointStatus>(arguments, client::kStatus, {}, "status",
                                      /*repeats_error=*/false);
 }
 
-Outcome ShowHashes(const Arguments& arguments) {
+struct HashArguments : EndpointArguments {
+  int64_t rev = Bind(&rev, "rev", "compute the hash up to this revision (0: latest)");
+};
+
+Outcome ShowHashes(const HashArguments& arguments) {
   pb::HashKVRequest request;
   request.set_revision(arguments.rev);
   return ShowAnswers<EndpointHash>(arguments, client::kHashKV, request, "hash",
@@ -109,7 +117,7 @@ Command EndpointCommand() {
       .name = "endpoint",
       .group = "Cluster",
       .summary = "Shows health, status and key hash of each endpoint",
-      .flags = {{"cluster", &Options::cluster, "use all endpoints of the member list"}},
+      .flags = EndpointArguments().flags,
       .children = {
           {.name = "health",
            .summary = "Checks the health of each endpoint",
@@ -136,7 +144,6 @@ Command EndpointCommand() {
                    "Examples:\n"
                    "  kvctl endpoint hashkv --cluster\n"
                    "  kvctl endpoint hashkv --cluster --rev 1000",
-           .flags = {{"rev", &Options::rev, "compute the hash up to this revision (0: latest)"}},
            .run = ShowHashes},
       }};
 }

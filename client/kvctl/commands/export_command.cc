@@ -75,17 +75,25 @@ Outcome ExportReadable(const Session& session, const pb::RangeRequest& rest, int
                                     request.revision(), saved, keys, ranges));
 }
 
-Outcome RunExport(const Arguments& arguments) {
-  Arguments ranged = arguments;
+struct ExportArguments : RangeArguments, ConsistencyArguments {
+  int64_t limit = Bind(&limit, "limit", "maximum number of pairs (0: no limit)");
+  bool skip_unreadable = Bind(&skip_unreadable, "skip-unreadable",
+                              "save what a damaged member can read; implies --consistency=s");
+  int64_t rev = Bind(&rev, "rev", "read at this revision (0: latest)");
+};
+
+Outcome RunExport(const ExportArguments& arguments) {
+  RangeArguments ranged = arguments;
   if (ranged.rest.empty()) {  // The empty key selects all keys, with --prefix or with --from-key.
     ranged.rest.emplace_back();
     if (!ranged.from_key) ranged.prefix = true;
   }
-  if (ranged.rest.size() > 2)
-    return InvalidArgument("export command needs at most a key and a range_end");
-  ASSIGN_OR_RETURN(pb::RangeRequest request, RangeRequestFrom(ranged));
+  ASSIGN_OR_RETURN(const bool serializable, Serializable(arguments.consistency));
+  ASSIGN_OR_RETURN(pb::RangeRequest request, KeysFrom(ranged));
+  request.set_limit(arguments.limit);
+  request.set_revision(std::max<int64_t>(0, arguments.rev));
   const bool skips = arguments.skip_unreadable;
-  if (skips) request.set_serializable(true);
+  request.set_serializable(serializable || skips);
   ASSIGN_OR_RETURN(const Session session, Session::Open(arguments));
 
   std::optional<Pages> pages(std::in_place, session.rpc(), request, session.call_options());
@@ -116,27 +124,21 @@ Outcome RunExport(const Arguments& arguments) {
 }  // namespace
 
 Command ExportCommand() {
-  return {
-      .name = "export",
-      .group = "Keys and values",
-      .summary = "Exports key-value pairs as JSON lines",
-      .arguments = "[key] [range_end]",
-      .text =
-          "Prints one JSON object per line, in key order, with keys and values in base64. All "
-          "pairs are read at\nthe same revision. Without a key, exports everything. `kvctl "
-          "import` reads this format.\n\n"
-          "With --skip-unreadable, it names each skipped key or range on standard error. The "
-          "exit code is\nthen 7.\n\n"
-          "Examples:\n"
-          "  kvctl export > backup.jsonl\n"
-          "  kvctl export /debian/ --prefix | gzip > debian.jsonl.gz\n"
-          "  kvctl export a b --rev 1000",
-      .flags = WithRangeFlags({{"limit", &Options::limit, "maximum number of pairs (0: no limit)"},
-                               {"skip-unreadable", &Options::skip_unreadable,
-                                "save what a damaged member can read; implies --consistency=s"},
-                               RevisionFlag(),
-                               ConsistencyFlag()}),
-      .run = RunExport};
+  return {.name = "export",
+          .group = "Keys and values",
+          .summary = "Exports key-value pairs as JSON lines",
+          .arguments = "[key] [range_end]",
+          .text =
+              "Prints one JSON object per line, in key order, with keys and values in base64. All "
+              "pairs are read at\nthe same revision. Without a key, exports everything. `kvctl "
+              "import` reads this format.\n\n"
+              "With --skip-unreadable, it names each skipped key or range on standard error. The "
+              "exit code is\nthen 7.\n\n"
+              "Examples:\n"
+              "  kvctl export > backup.jsonl\n"
+              "  kvctl export /debian/ --prefix | gzip > debian.jsonl.gz\n"
+              "  kvctl export a b --rev 1000",
+          .run = CheckingUsage(RunExport)};
 }
 
 }  // namespace kv::kvctl

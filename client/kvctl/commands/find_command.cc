@@ -54,15 +54,25 @@ struct KeyFilter {
   }
 };
 
-absl::StatusOr<int64_t> SizeFrom(const Arguments& arguments, std::string Options::* field,
-                                 std::string_view flag, int64_t fallback) {
-  if (!arguments.Given(field)) return fallback;
-  if (const auto bytes = ParseBytes(arguments.*field)) return *bytes;
+absl::StatusOr<int64_t> SizeFrom(const std::optional<std::string>& text, std::string_view flag,
+                                 int64_t fallback) {
+  if (!text) return fallback;
+  if (const auto bytes = ParseBytes(*text)) return *bytes;
   return InvalidArgument("--{}={} is not a size; write a whole number, such as 500, 10k or 1M",
-                         flag, arguments.*field);
+                         flag, *text);
 }
 
-absl::StatusOr<KeyFilter> FilterFrom(const Arguments& arguments) {
+struct FindArguments : FilterArguments {
+  std::optional<std::string> min_size =
+      Bind(&min_size, "min-size", "minimum size of the value, such as 500, 10k or 1M");
+  std::optional<std::string> max_size = Bind(&max_size, "max-size", "maximum size of the value");
+  std::optional<std::string> lease =
+      Bind(&lease, "lease", "only keys with this lease (hexadecimal), with any, or with none", "",
+           0, "any,none");
+  bool long_format = Bind(&long_format, "long", "also print revision, size and lease", "", 'l');
+};
+
+absl::StatusOr<KeyFilter> FilterFrom(const FindArguments& arguments) {
   const std::vector<std::string>& rest = arguments.rest;
   if (rest.size() > 2) {
     return InvalidArgument(
@@ -78,17 +88,17 @@ absl::StatusOr<KeyFilter> FilterFrom(const Arguments& arguments) {
     filter.pattern = rest[0];
     filter.prefix.resize(std::min(wildcard, filter.prefix.find('\\')));
   }
-  ASSIGN_OR_RETURN(filter.size.min, SizeFrom(arguments, &Options::min_size, "min-size", 0));
-  ASSIGN_OR_RETURN(filter.size.max, SizeFrom(arguments, &Options::max_size, "max-size", INT64_MAX));
+  ASSIGN_OR_RETURN(filter.size.min, SizeFrom(arguments.min_size, "min-size", 0));
+  ASSIGN_OR_RETURN(filter.size.max, SizeFrom(arguments.max_size, "max-size", INT64_MAX));
   const auto bounds = [](int64_t min, int64_t max) {
     return Bounds{min, max > 0 ? max : INT64_MAX};
   };
   filter.mod_revision = bounds(arguments.min_mod_rev, arguments.max_mod_rev);
   filter.create_revision = bounds(arguments.min_create_rev, arguments.max_create_rev);
-  const std::string& lease = arguments.lease;
+  const std::string lease = arguments.lease.value_or("");
   if (lease == "any" || lease == "none") {
     filter.has_lease = lease == "any";
-  } else if (arguments.Given(&Options::lease)) {
+  } else if (arguments.lease) {
     filter.lease = ParseNumber<int64_t>(lease, 16);
     if (!filter.lease)
       return InvalidArgument("--lease must be the ID of a lease in hexadecimal, any or none");
@@ -96,7 +106,7 @@ absl::StatusOr<KeyFilter> FilterFrom(const Arguments& arguments) {
   return filter;
 }
 
-std::string FoundLine(const mvccpb::KeyValue& pair, const Arguments& arguments) {
+std::string FoundLine(const mvccpb::KeyValue& pair, const FindArguments& arguments) {
   const std::string lease = pair.lease() == 0 ? "" : fmt::format("{:016x}", pair.lease());
   if (WantsJson(arguments)) {
     return JsonLine({{"key", Base64(pair.key())},
@@ -121,7 +131,7 @@ void ExplainNoMatch(const KeyFilter& filter, int64_t keys) {
     Print("To find a word anywhere in a key, use the pattern '*word*'.\n");
 }
 
-Outcome FindKeys(const Arguments& arguments) {
+Outcome FindKeys(const FindArguments& arguments) {
   ASSIGN_OR_RETURN(const KeyFilter filter, FilterFrom(arguments));
   const int64_t limit = arguments.limit;
   if (limit < 0) return InvalidArgument("--limit must not be negative");
@@ -131,9 +141,8 @@ Outcome FindKeys(const Arguments& arguments) {
   pb::RangeRequest request = KeysBelow(filter.prefix);
   request.set_revision(arguments.rev);
   // Use keys_only unless sizes or leases are needed, because it omits both values and leases.
-  request.set_keys_only(!json && !arguments.long_format && !arguments.Given(&Options::lease) &&
-                        !arguments.Given(&Options::min_size) &&
-                        !arguments.Given(&Options::max_size));
+  request.set_keys_only(!json && !arguments.long_format && !arguments.lease &&
+                        !arguments.min_size && !arguments.max_size);
   Pages pages(session.rpc(), request, session.call_options());
   if (!OutputIsPiped()) pages.ShowProgress();
   int64_t found = 0;
@@ -156,15 +165,6 @@ Outcome FindKeys(const Arguments& arguments) {
 }  // namespace
 
 Command FindCommand() {
-  std::vector<Flag> flags = {
-      {"min-size", &Options::min_size, "minimum size of the value, such as 500, 10k or 1M"},
-      {"max-size", &Options::max_size, "maximum size of the value"},
-      {"lease", &Options::lease, "only keys with this lease (hexadecimal), with any, or with none",
-       "", 0, "any,none"},
-      {"long", &Options::long_format, "also print revision, size and lease", "", 'l'}};
-  for (const Flag& flag : GetFlags()) {
-    if (flag.name.ends_with("rev") || flag.name == "limit") flags.push_back(flag);
-  }
   return {.name = "find",
           .group = "Keys and values",
           .summary = "Finds keys by pattern, size, revision or lease",
@@ -179,7 +179,6 @@ Command FindCommand() {
               "  kvctl find '*.json'\n"
               "  kvctl find /registry/ --min-size 100k --long\n"
               "  kvctl find --lease any --min-mod-rev 1000",
-          .flags = flags,
           .run = FindKeys,
           .suggested_for = {"keys", "scan", "search", "grep"}};
 }

@@ -29,10 +29,14 @@ constexpr absl::Duration kAskProgressEvery = absl::Milliseconds(250);
 // The wait for a watch response. It is long, because the server may scan many other keys' events.
 constexpr absl::Duration kHistoryTimeout = absl::Minutes(1);
 
+struct HistoryArguments : Arguments {
+  int64_t limit = Bind(&limit, "limit", "print only the newest versions (0: all)");
+};
+
 // Prints versions of a key, the oldest first. A deletion has the version number 0.
 class HistoryPrinter {
  public:
-  explicit HistoryPrinter(const Arguments& arguments)
+  explicit HistoryPrinter(const HistoryArguments& arguments)
       : json_(WantsJson(arguments)), limit_(static_cast<size_t>(arguments.limit)) {}
 
   void Add(const mvccpb::KeyValue& version) {
@@ -163,8 +167,7 @@ absl::Status AddChanges(const Session& session, const std::string& key, int64_t 
   return absl::UnknownError("the history is incomplete: " + Text(watcher.status()));
 }
 
-Outcome ShowHistory(const Arguments& arguments) {
-  if (arguments.rest.size() != 1) return InvalidArgument("history needs one argument: a key");
+Outcome ShowHistory(const HistoryArguments& arguments) {
   if (arguments.limit < 0) return InvalidArgument("--limit must not be negative");
   ASSIGN_OR_RETURN(const Session session, Session::Open(arguments));
   RETURN_IF_ERROR(session.RequireFormat({Format::kSimple, Format::kJson}));
@@ -206,8 +209,7 @@ Command HistoryCommand() {
               "Examples:\n"
               "  kvctl history greeting\n"
               "  kvctl history /registry/pods/default/web --limit 10",
-          .flags = {{"limit", &Options::limit, "print only the newest versions (0: all)"}},
-          .run = ShowHistory,
+          .run = CheckingUsage(ShowHistory),
           .suggested_for = {"log", "versions"}};
 }
 

@@ -344,7 +344,13 @@ class Import {
   Clock::time_point drawn_{};
 };
 
-absl::StatusOr<Progress> ResumePoint(const Arguments& arguments, const ImportPlan& options,
+struct ImportArguments : Arguments {
+  int64_t inflight = Bind(&inflight, "inflight", "maximum number of puts in flight", "512");
+  absl::Duration timeout =
+      Bind(&timeout, "timeout", "give up if no put is acknowledged for this long", "1m");
+};
+
+absl::StatusOr<Progress> ResumePoint(const ImportArguments& arguments, const ImportPlan& options,
                                      client::RpcClient& client) {
   client::CallOptions call = options.call;
   call.timeout = arguments.timeout;
@@ -368,7 +374,7 @@ absl::StatusOr<Progress> ResumePoint(const Arguments& arguments, const ImportPla
   return *found;
 }
 
-Outcome RunImport(const Arguments& arguments) {
+Outcome RunImport(const ImportArguments& arguments) {
   if (arguments.rest.size() != 1) {
     return InvalidArgument("import command needs 1 argument: a file, or - for standard input");
   }
@@ -447,9 +453,6 @@ Command ImportCommand() {
           "  kvctl import pairs.jsonl\n"
           "  kvctl --endpoints db1:2379,db2:2379,db3:2379 import pairs.jsonl --inflight 2000\n"
           "  kvctl --endpoints old:2379 export | kvctl --endpoints new:2379 import -",
-      .flags = {{"inflight", &Options::inflight, "maximum number of puts in flight", "512"},
-                {"timeout", &Options::timeout, "give up if no put is acknowledged for this long",
-                 "1m"}},
       .run = RunImport};
 }
 

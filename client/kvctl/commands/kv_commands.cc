@@ -19,11 +19,11 @@ std::string ReadStdin() {
 }
 
 // Grants a lease of --ttl seconds, and puts the key with it.
-Outcome PutWithTtl(const Arguments& arguments, pb::PutRequest request) {
+Outcome PutWithTtl(const Arguments& arguments, pb::PutRequest request, int64_t ttl) {
   ASSIGN_OR_RETURN(const Session session, Session::Open(arguments));
   RETURN_IF_ERROR(session.CanShow(pb::PutResponse()));
   pb::LeaseGrantRequest grant;
-  grant.set_ttl(arguments.ttl);
+  grant.set_ttl(ttl);
   const auto lease = session.Call(client::kLeaseGrant, grant);
   if (!lease.ok()) {
     return Fail(kError, "cannot grant a lease, so the key was not written: " + Text(lease.status));
@@ -41,11 +41,16 @@ Outcome PutWithTtl(const Arguments& arguments, pb::PutRequest request) {
   return kOk;
 }
 
-Outcome PutKey(const Arguments& arguments) {
+struct PutCommandArguments : PutArguments {
+  std::optional<int64_t> ttl =
+      Bind(&ttl, "ttl", "attach a new lease that ends after this many seconds");
+};
+
+Outcome PutKey(const PutCommandArguments& arguments) {
   ASSIGN_OR_RETURN(pb::PutRequest request, PutRequestFrom(arguments));
-  const bool expires = arguments.Given(&Options::ttl);
-  if (expires && arguments.ttl < 1) return InvalidArgument("--ttl must be at least 1 second");
-  if (expires && (request.lease() != 0 || request.ignore_lease())) {
+  const std::optional<int64_t> ttl = arguments.ttl;
+  if (ttl && *ttl < 1) return InvalidArgument("--ttl must be at least 1 second");
+  if (ttl && (request.lease() != 0 || request.ignore_lease())) {
     return InvalidArgument(
         "--ttl grants a new lease; do not use it with --lease or --ignore-lease");
   }
@@ -55,7 +60,7 @@ Outcome PutKey(const Arguments& arguments) {
       return InvalidArgument("put command needs 1 argument and input from stdin or 2 arguments");
     }
   }
-  if (expires) return PutWithTtl(arguments, std::move(request));
+  if (ttl) return PutWithTtl(arguments, std::move(request), *ttl);
   return CallAndShow(Session::Open(arguments), client::kPut, request);
 }
 
@@ -80,7 +85,12 @@ void SuggestDecode(const pb::RangeResponse& response, const Style& style) {
   }
 }
 
-Outcome GetKeys(const Arguments& arguments) {
+struct GetCommandArguments : GetArguments {
+  bool decode = Bind(&decode, "decode",
+                     "indent JSON, show Kubernetes objects as YAML, dump other bytes in hex");
+};
+
+Outcome GetKeys(const GetCommandArguments& arguments) {
   ASSIGN_OR_RETURN(pb::RangeRequest request, RangeRequestFrom(arguments));
   ASSIGN_OR_RETURN(Session session, Session::Open(arguments));
   Style& style = session.style();
@@ -107,7 +117,11 @@ Outcome GetKeys(const Arguments& arguments) {
   return kOk;
 }
 
-Outcome CompactHistory(const Arguments& arguments) {
+struct CompactionArguments : Arguments {
+  bool physical = Bind(&physical, "physical", "wait until the old versions are removed from disk");
+};
+
+Outcome CompactHistory(const CompactionArguments& arguments) {
   if (arguments.rest.size() != 1) return InvalidArgument("compaction command needs 1 argument");
   const std::string& text = arguments.rest[0];
   const auto revision = ParseNumber<int64_t>(text);
@@ -131,11 +145,6 @@ Outcome CompactHistory(const Arguments& arguments) {
 
 std::vector<Command> KvCommands() {
   constexpr std::string_view kGroup = "Keys and values";
-  std::vector<Flag> put = PutFlags();
-  put.emplace_back("ttl", &Options::ttl, "attach a new lease that ends after this many seconds");
-  std::vector<Flag> get = GetFlags();
-  get.emplace_back("decode", &Options::decode,
-                   "indent JSON, show Kubernetes objects as YAML, dump other bytes in hex");
   return {
       {.name = "put",
        .group = kGroup,
@@ -149,7 +158,6 @@ std::vector<Command> KvCommands() {
                "  kvctl put session/ann online --ttl 60\n"
                "  kvctl put offset -- -5\n"
                "  kvctl put greeting hi --prev-kv -w json",
-       .flags = put,
        .run = PutKey,
        .suggested_for = {"set"}},
       {.name = "get",
@@ -166,7 +174,6 @@ std::vector<Command> KvCommands() {
            "  kvctl get /debian/ --prefix --keys-only --limit 10\n"
            "  kvctl get a z --sort-by MODIFY --order DESCEND\n"
            "  kvctl get \"\" --prefix --count-only -w fields",
-       .flags = get,
        .run = GetKeys},
       DeleteCommand(),
       {.name = "compaction",
@@ -178,8 +185,6 @@ std::vector<Command> KvCommands() {
                "Examples:\n"
                "  kvctl compaction 1000\n"
                "  kvctl compaction 1000 --physical",
-       .flags = {{"physical", &Options::physical,
-                  "wait until the old versions are removed from disk"}},
        .run = CompactHistory},
   };
 }

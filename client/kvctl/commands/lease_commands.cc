@@ -70,7 +70,11 @@ absl::Status RevokePage(const Session& session, const OwnersPage& page, int64_t&
   return absl::OkStatus();
 }
 
-Outcome RevokeLeasesOfOwner(const Arguments& arguments) {
+struct LeaseRevokeArguments : Arguments {
+  std::string owner = Bind(&owner, "owner", "revoke all leases of this user (needs root)");
+};
+
+Outcome RevokeLeasesOfOwner(const LeaseRevokeArguments& arguments) {
   if (!arguments.rest.empty()) return InvalidArgument("give either a lease ID or --owner");
   ASSIGN_OR_RETURN(const Session session, Session::Open(arguments));
   RETURN_IF_ERROR(session.RequireFormat({Format::kSimple, Format::kJson}));
@@ -85,7 +89,6 @@ Outcome RevokeLeasesOfOwner(const Arguments& arguments) {
 }
 
 Outcome ListLeaseOwners(const Arguments& arguments) {
-  if (!arguments.rest.empty()) return InvalidArgument("lease owners takes no arguments");
   ASSIGN_OR_RETURN(const Session session, Session::Open(arguments));
   RETURN_IF_ERROR(session.RequireFormat({Format::kSimple, Format::kJson}));
   const auto print = [&arguments](const OwnersPage& page) {
@@ -122,7 +125,7 @@ Outcome GrantLease(const Arguments& arguments) {
   return CallAndShow(Session::Open(arguments), client::kLeaseGrant, request);
 }
 
-Outcome RevokeLease(const Arguments& arguments) {
+Outcome RevokeLease(const LeaseRevokeArguments& arguments) {
   if (!arguments.owner.empty()) return RevokeLeasesOfOwner(arguments);
   ASSIGN_OR_RETURN(const int64_t id, LeaseIdFrom(arguments));
   pb::LeaseRevokeRequest request;
@@ -132,7 +135,11 @@ Outcome RevokeLease(const Arguments& arguments) {
       [&id](const pb::LeaseRevokeResponse& r) { return RevokedLease{.id = id, .response = r}; });
 }
 
-Outcome ShowTimeToLive(const Arguments& arguments) {
+struct TimeToLiveArguments : Arguments {
+  bool keys = Bind(&keys, "keys", "print the keys of the lease as well");
+};
+
+Outcome ShowTimeToLive(const TimeToLiveArguments& arguments) {
   ASSIGN_OR_RETURN(const int64_t id, LeaseIdFrom(arguments));
   pb::LeaseTimeToLiveRequest request;
   request.set_id(id);
@@ -143,7 +150,11 @@ Outcome ShowTimeToLive(const Arguments& arguments) {
                      });
 }
 
-Outcome ListLeases(const Arguments& arguments) {
+struct LeaseListArguments : Arguments {
+  std::string owner = Bind(&owner, "owner", "list the leases of this user (needs root)");
+};
+
+Outcome ListLeases(const LeaseListArguments& arguments) {
   if (arguments.owner.empty())
     return CallAndShow(Session::Open(arguments), client::kLeaseLeases, {});
   ASSIGN_OR_RETURN(const Session session, Session::Open(arguments));
@@ -177,7 +188,11 @@ int RenewUntilGone(const Session& session, int64_t id) {
   return kOk;
 }
 
-Outcome KeepLeaseAlive(const Arguments& arguments) {
+struct KeepAliveArguments : Arguments {
+  bool once = Bind(&once, "once", "renew it once and exit");
+};
+
+Outcome KeepLeaseAlive(const KeepAliveArguments& arguments) {
   ASSIGN_OR_RETURN(const int64_t id, LeaseIdFrom(arguments));
   ASSIGN_OR_RETURN(const Session session, Session::Open(arguments));
   RETURN_IF_ERROR(session.CanShow(pb::LeaseKeepAliveResponse()));
@@ -209,28 +224,24 @@ Command LeaseCommand() {
                .arguments = "<leaseID>",
                .text = "Examples:\n  kvctl lease revoke 694d6ee9ac06945d\n  kvctl lease revoke "
                        "--owner shop",
-               .flags = {{"owner", &Options::owner, "revoke all leases of this user (needs root)"}},
                .run = RevokeLease},
               {.name = "timetolive",
                .summary = "Prints the remaining time of a lease",
                .arguments = "<leaseID>",
                .text = "Examples:\n  kvctl lease timetolive 694d6ee9ac06945d --keys",
-               .flags = {{"keys", &Options::keys, "print the keys of the lease as well"}},
                .run = ShowTimeToLive},
               {.name = "list",
                .summary = "Lists the IDs of your leases; for root, of all leases",
-               .flags = {{"owner", &Options::owner, "list the leases of this user (needs root)"}},
                .run = ListLeases},
               {.name = "owners",
                .summary = "Counts the leases of each user (needs root)",
-               .run = ListLeaseOwners},
+               .run = CheckingUsage(ListLeaseOwners)},
               {.name = "keep-alive",
                .summary = "Renews a lease until it expires or is revoked",
                .arguments = "<leaseID>",
                .text = "Examples:\n"
                        "  kvctl lease keep-alive 694d6ee9ac06945d\n"
                        "  kvctl lease keep-alive --once 694d6ee9ac06945d",
-               .flags = {{"once", &Options::once, "renew it once and exit"}},
                .run = KeepLeaseAlive},
           }};
 }

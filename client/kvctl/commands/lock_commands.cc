@@ -145,7 +145,13 @@ Outcome ShowHolder(const Arguments& arguments) {
   return kOk;
 }
 
-Outcome HoldLock(const Arguments& arguments) {
+struct LockArguments : Arguments {
+  int64_t ttl =
+      Bind(&ttl, "ttl", "seconds until the lock is released if its holder is killed", "10");
+  bool holder = Bind(&holder, "holder", "only show who holds the lock, and how many wait for it");
+};
+
+Outcome HoldLock(const LockArguments& arguments) {
   if (arguments.rest.empty()) {
     return InvalidArgument("lock takes a lock name argument and an optional command to execute");
   }
@@ -167,7 +173,11 @@ Outcome ListenToElection(const Arguments& arguments) {
   return stop.stop_requested() ? kOk : Fail(kError, "elect: observer lost: " + Text(end));
 }
 
-Outcome Elect(const Arguments& arguments) {
+struct ElectArguments : Arguments {
+  bool listen = Bind(&listen, "listen", "observe the election instead of taking part", "", 'l');
+};
+
+Outcome Elect(const ElectArguments& arguments) {
   const size_t count = arguments.rest.size();
   if (count != 1 && count != 2) {
     return InvalidArgument(
@@ -198,10 +208,6 @@ std::vector<Command> LockCommands() {
            "  kvctl lock deploy\n"
            "  kvctl lock deploy --holder\n"
            "  kvctl lock deploy -- sh -c 'echo holding $ETCD_LOCK_KEY'",
-       .flags = {{"ttl", &Options::ttl,
-                  "seconds until the lock is released if its holder is killed", "10"},
-                 {"holder", &Options::holder,
-                  "only show who holds the lock, and how many wait for it"}},
        .run = HoldLock},
       {.name = "elect",
        .group = "Concurrency",
@@ -211,8 +217,6 @@ std::vector<Command> LockCommands() {
                "SIGINT or SIGTERM.\nOther programs see <proposal> as the value of the leader. With "
                "--listen, prints the current leader\nand every change.\n\nExamples:\n  kvctl elect "
                "scheduler host-1\n  kvctl elect -l scheduler",
-       .flags = {{"listen", &Options::listen, "observe the election instead of taking part", "",
-                  'l'}},
        .run = Elect}};
 }
 

@@ -59,7 +59,11 @@ void ExplainSpace(const Session& session, const std::string& endpoint) {
       status.header().revision()));
 }
 
-Outcome Defragment(const Arguments& arguments) {
+struct DefragArguments : Arguments {
+  bool cluster = Bind(&cluster, "cluster", "use all endpoints of the member list");
+};
+
+Outcome Defragment(const DefragArguments& arguments) {
   ASSIGN_OR_RETURN(const Session session, Session::Open(arguments));
   std::vector<std::string> endpoints = session.options().endpoints;
   if (arguments.cluster) {
@@ -151,7 +155,7 @@ Outcome EraseValues(const Arguments& arguments) {
   ASSIGN_OR_RETURN(const Session session, Session::Open(arguments));
   ASSIGN_OR_RETURN(const std::vector<MemberSurvey> members, ConnectToAllMembers(session));
   // The time depends on the size of the store, so there is no default timeout.
-  const absl::Duration timeout = arguments.Given(&Options::command_timeout)
+  const absl::Duration timeout = arguments.Given(&Globals::command_timeout)
                                      ? session.call_options().timeout
                                      : absl::InfiniteDuration();
   for (const MemberSurvey& member : members) {
@@ -172,8 +176,11 @@ Outcome EraseValues(const Arguments& arguments) {
   return kOk;
 }
 
-Outcome ChangeVersion(const Arguments& arguments, pb::DowngradeRequest::DowngradeAction action,
-                      std::string_view verb) {
+Outcome ChangeVersion(const Arguments& arguments) {
+  const std::string_view verb = arguments.command->name;
+  const auto action = verb == "cancel"   ? pb::DowngradeRequest::CANCEL
+                      : verb == "enable" ? pb::DowngradeRequest::ENABLE
+                                         : pb::DowngradeRequest::VALIDATE;
   pb::DowngradeRequest request;
   request.set_action(action);
   if (action != pb::DowngradeRequest::CANCEL) {
@@ -243,15 +250,6 @@ Outcome MoveLeader(const Arguments& arguments) {
 
 std::vector<Command> MaintenanceCommands() {
   constexpr std::string_view kGroup = "Cluster";
-  const auto downgrade = [](std::string_view name, std::string_view summary, std::string_view rest,
-                            pb::DowngradeRequest::DowngradeAction action) {
-    return Command{.name = name,
-                   .summary = summary,
-                   .arguments = rest,
-                   .run = [action, name](const Arguments& arguments) {
-                     return ChangeVersion(arguments, action, name);
-                   }};
-  };
   return {
       {.name = "alarm",
        .group = kGroup,
@@ -264,18 +262,21 @@ std::vector<Command> MaintenanceCommands() {
        .summary = "No-op, for compatibility: kvd reclaims space automatically",
        .text = "Scripts written for etcd keep working. Unlike in etcd, compacted values may stay\n"
                "on the disk. `kvctl erase` removes them.",
-       .flags = {{"cluster", &Options::cluster, "use all endpoints of the member list"}},
        .run = Defragment},
       {.name = "downgrade",
        .group = kGroup,
        .summary = "Validates, enables or cancels a downgrade, for compatibility",
        .text =
            "kvd stores the downgrade and shows it in `endpoint status`. It has no other effect.",
-       .children = {downgrade("cancel", "Cancels the downgrade", "", pb::DowngradeRequest::CANCEL),
-                    downgrade("enable", "Enables a downgrade to a version", "<version>",
-                              pb::DowngradeRequest::ENABLE),
-                    downgrade("validate", "Checks whether a downgrade to a version is allowed",
-                              "<version>", pb::DowngradeRequest::VALIDATE)}},
+       .children = {{.name = "cancel", .summary = "Cancels the downgrade", .run = ChangeVersion},
+                    {.name = "enable",
+                     .summary = "Enables a downgrade to a version",
+                     .arguments = "<version>",
+                     .run = ChangeVersion},
+                    {.name = "validate",
+                     .summary = "Checks whether a downgrade to a version is allowed",
+                     .arguments = "<version>",
+                     .run = ChangeVersion}}},
       {.name = "erase",
        .group = kGroup,
        .summary = "Removes compacted values from the disks of all members",

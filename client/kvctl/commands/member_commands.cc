@@ -10,14 +10,19 @@
 namespace kv::kvctl {
 namespace {
 
-Outcome ListMembers(const Arguments& arguments) {
+Outcome ListMembers(const ConsistencyArguments& arguments) {
   ASSIGN_OR_RETURN(const bool serializable, Serializable(arguments.consistency));
   pb::MemberListRequest request;
   request.set_linearizable(!serializable);
   return CallAndShow(Session::Open(arguments), client::kMemberList, request);
 }
 
-absl::StatusOr<std::vector<std::string>> PeerUrls(const Arguments& arguments) {
+struct PeerUrlArguments : Arguments {
+  std::string peer_urls = Bind(&peer_urls, "peer-urls",
+                               "URLs where other members reach this member, separated by commas");
+};
+
+absl::StatusOr<std::vector<std::string>> PeerUrls(const PeerUrlArguments& arguments) {
   std::vector<std::string> urls = SplitAtCommas(arguments.peer_urls);
   if (urls.empty()) return InvalidArgument("member peer urls not provided");
   return urls;
@@ -86,7 +91,11 @@ std::string AddedText(const std::string& name, const pb::MemberAddResponse& resp
       cluster, advertised, CalledAsEtcd() ? "ETCD" : "KVD");
 }
 
-Outcome AddMember(const Arguments& arguments) {
+struct MemberAddArguments : PeerUrlArguments {
+  bool learner = Bind(&learner, "learner", "add a learner: a member without a vote");
+};
+
+Outcome AddMember(const MemberAddArguments& arguments) {
   if (arguments.rest.empty()) return InvalidArgument("member name not provided");
   if (arguments.rest.size() > 1) return InvalidArgument("too many arguments");
   ASSIGN_OR_RETURN(std::vector<std::string> urls, PeerUrls(arguments));
@@ -113,7 +122,7 @@ Outcome RemoveMember(const Arguments& arguments) {
   return result;
 }
 
-Outcome UpdateMember(const Arguments& arguments) {
+Outcome UpdateMember(const PeerUrlArguments& arguments) {
   ASSIGN_OR_RETURN(std::vector<std::string> urls, PeerUrls(arguments));
   pb::MemberUpdateRequest request;
   for (const std::string& url : urls) request.add_peerurls(url);
@@ -131,8 +140,6 @@ Outcome PromoteMember(const Arguments& arguments) {
 Command MemberCommand() {
   constexpr std::string_view kMemberText =
       "<member> is a name or an ID, as `kvctl member list` shows them.";
-  const Flag peer_urls{"peer-urls", &Options::peer_urls,
-                       "URLs where other members reach this member, separated by commas"};
   return {
       .name = "member",
       .group = "Cluster",
@@ -147,8 +154,6 @@ Command MemberCommand() {
                    "Examples:\n"
                    "  kvctl member add d --peer-urls=http://10.0.0.4:2380\n"
                    "  kvctl member add d --peer-urls=http://10.0.0.4:2380 --learner",
-           .flags = {peer_urls,
-                     {"learner", &Options::learner, "add a learner: a member without a vote"}},
            .run = AddMember},
           {.name = "list",
            .summary = "Lists the members",
@@ -157,7 +162,6 @@ Command MemberCommand() {
                    "Examples:\n"
                    "  kvctl member list -w table\n"
                    "  kvctl member list --consistency s   # works without a quorum",
-           .flags = {ConsistencyFlag()},
            .run = ListMembers},
           {.name = "promote",
            .summary = "Promotes a learner that has caught up to a voting member",
@@ -174,7 +178,6 @@ Command MemberCommand() {
            .summary = "Changes the peer URLs of a member; restart it with the new URLs afterwards",
            .arguments = "<member>",
            .text = kMemberText,
-           .flags = {peer_urls},
            .run = UpdateMember}}};
 }
 

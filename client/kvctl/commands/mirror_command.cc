@@ -333,10 +333,21 @@ std::jthread ExitOnOtherCluster(std::string_view side, uint64_t id, client::RpcC
   });
 }
 
-Outcome MakeMirror(const Arguments& arguments) {
+struct MirrorArguments : Arguments {
+  std::string prefix = Bind(&prefix, "prefix", "copy only keys that begin with this prefix");
+  std::string dest_prefix =
+      Bind(&dest_prefix, "dest-prefix", "prefix at the destination that replaces --prefix");
+  bool no_dest_prefix =
+      Bind(&no_dest_prefix, "no-dest-prefix", "remove the prefix at the destination");
+  int64_t rev = Bind(&rev, "rev", "skip the initial copy and mirror changes from this revision on");
+  int64_t max_txn_ops = Bind(&max_txn_ops, "max-txn-ops",
+                             "maximum number of puts and deletes per transaction", "128");
+};
+
+Outcome MakeMirror(const MirrorArguments& arguments) {
   if (arguments.rest.size() != 1)
     return InvalidArgument("make-mirror takes one destination argument");
-  MirrorPlan plan{.prefix = arguments.key_prefix,
+  MirrorPlan plan{.prefix = arguments.prefix,
                   .to_prefix = arguments.dest_prefix,
                   .revision = std::max<int64_t>(0, arguments.rev),
                   .ops_max = arguments.max_txn_ops,
@@ -390,7 +401,7 @@ Outcome MakeMirror(const Arguments& arguments) {
 }  // namespace
 
 Command MirrorCommand() {
-  Command command{
+  return {
       .name = "make-mirror",
       .group = "Other",
       .summary = "Copies all keys to another cluster and keeps them up to date",
@@ -405,18 +416,8 @@ Command MirrorCommand() {
           "Examples:\n"
           "  kvctl make-mirror other:2379\n"
           "  kvctl make-mirror --prefix /prod/ --dest-prefix /copy/ other:2379",
-      .flags = {{"prefix", &Options::key_prefix, "copy only keys that begin with this prefix"},
-                {"dest-prefix", &Options::dest_prefix,
-                 "prefix at the destination that replaces --prefix"},
-                {"no-dest-prefix", &Options::no_dest_prefix,
-                 "remove the prefix at the destination"},
-                {"rev", &Options::rev,
-                 "skip the initial copy and mirror changes from this revision on"},
-                {"max-txn-ops", &Options::max_txn_ops,
-                 "maximum number of puts and deletes per transaction", "128"}},
+      .flags = DestinationFlags(),
       .run = MakeMirror};
-  std::ranges::copy(DestinationFlags(), std::back_inserter(command.flags));
-  return command;
 }
 
 }  // namespace kv::kvctl

@@ -17,21 +17,27 @@ int FailQuotaCall(const auto& answer) {
   return Fail(kBadFeature, answer.endpoint + " has no quotas; they need a kvd newer than 0.1.0");
 }
 
-absl::StatusOr<kvd::v1::Quota> QuotaFrom(const Arguments& arguments) {
-  if (arguments.rest.size() != 1) return InvalidArgument("quota set needs one prefix as argument");
+struct QuotaArguments : Arguments {
+  std::optional<std::string> bytes = Bind(&bytes, "bytes", "maximum size, with the history");
+  std::optional<int64_t> keys = Bind(&keys, "keys", "maximum number of keys");
+  std::optional<int64_t> writes_per_second =
+      Bind(&writes_per_second, "writes-per-second", "maximum rate of puts");
+};
+
+absl::StatusOr<kvd::v1::Quota> QuotaFrom(const QuotaArguments& arguments) {
   kvd::v1::Quota quota;
-  if (arguments.Given(&Options::quota_bytes)) {
-    const std::optional<int64_t> bytes = ParseBytes(arguments.quota_bytes);
+  if (arguments.bytes) {
+    const std::optional<int64_t> bytes = ParseBytes(*arguments.bytes);
     if (!bytes) {
       return InvalidArgument(
           "--bytes={} is not a size; write a whole number, such as 500MB or 1GiB",
-          arguments.quota_bytes);
+          *arguments.bytes);
     }
     quota.set_bytes(*bytes);
   }
-  if (arguments.Given(&Options::quota_keys)) quota.set_keys(arguments.quota_keys);
-  if (arguments.Given(&Options::writes_per_second)) {
-    quota.set_writes_per_second(arguments.writes_per_second);
+  if (arguments.keys) quota.set_keys(*arguments.keys);
+  if (arguments.writes_per_second) {
+    quota.set_writes_per_second(*arguments.writes_per_second);
   }
   if (quota.ByteSizeLong() == 0) {
     return InvalidArgument("quota set needs --bytes, --keys or --writes-per-second");
@@ -40,7 +46,7 @@ absl::StatusOr<kvd::v1::Quota> QuotaFrom(const Arguments& arguments) {
   return quota;
 }
 
-Outcome SetQuota(const Arguments& arguments) {
+Outcome SetQuota(const QuotaArguments& arguments) {
   ASSIGN_OR_RETURN(const kvd::v1::Quota quota, QuotaFrom(arguments));
   ASSIGN_OR_RETURN(const Session session, Session::Open(arguments));
   const auto answer = session.Call(client::kQuotaSet, quota);
@@ -59,8 +65,6 @@ Outcome SetQuota(const Arguments& arguments) {
 }
 
 Outcome RemoveQuota(const Arguments& arguments) {
-  if (arguments.rest.size() != 1)
-    return InvalidArgument("quota remove needs one prefix as argument");
   ASSIGN_OR_RETURN(const Session session, Session::Open(arguments));
   kvd::v1::QuotaRemoveRequest request;
   request.set_prefix(arguments.rest[0]);
@@ -86,7 +90,6 @@ Row QuotaRow(const kvd::v1::QuotaStatus& use) {
 }
 
 Outcome ListQuotas(const Arguments& arguments) {
-  if (!arguments.rest.empty()) return InvalidArgument("quota list accepts no arguments");
   ASSIGN_OR_RETURN(const Session session, Session::Open(arguments));
   RETURN_IF_ERROR(session.RequireFormat({Format::kSimple, Format::kTable, Format::kJson}));
   const auto answer = session.Call(client::kQuotaList, {});
@@ -116,20 +119,17 @@ Command QuotaCommand() {
            .text = "0 removes a limit. Prefixes may not overlap. This needs the role root.\n\n"
                    "Examples:\n"
                    "  kvctl quota set /shop/ --bytes 1GiB --keys 100000 --writes-per-second 500",
-           .flags = {{"bytes", &Options::quota_bytes, "maximum size, with the history"},
-                     {"keys", &Options::quota_keys, "maximum number of keys"},
-                     {"writes-per-second", &Options::writes_per_second, "maximum rate of puts"}},
-           .run = SetQuota},
+           .run = CheckingUsage(SetQuota)},
           {.name = "list",
            .summary = "Lists the quotas with their limits and their use",
            .text = "A ? means that the leader is still measuring the data of a new quota.\n"
                    "`kvctl top --by quota` shows the writes and the refusals.",
-           .run = ListQuotas},
+           .run = CheckingUsage(ListQuotas)},
           {.name = "remove",
            .summary = "Removes a quota, and keeps the keys",
            .arguments = "<prefix>",
            .text = "Examples:\n  kvctl quota remove /shop/",
-           .run = RemoveQuota},
+           .run = CheckingUsage(RemoveQuota)},
       }};
 }
 

@@ -109,10 +109,9 @@ Planned AskForPlan(const Session& session, absl::Duration timeout) {
 }
 
 Outcome ShowPlan(const Arguments& arguments) {
-  if (!arguments.rest.empty()) return InvalidArgument("too many arguments");
   ASSIGN_OR_RETURN(const Session session, Session::Open(arguments));
   RETURN_IF_ERROR(session.RequireFormat({Format::kSimple, Format::kJson}));
-  Planned planned = AskForPlan(session, arguments.Given(&Options::command_timeout)
+  Planned planned = AskForPlan(session, arguments.Given(&Globals::command_timeout)
                                             ? session.call_options().timeout
                                             : kPlanTimeout);
   if (!planned.ok()) return absl::Status(planned.status.code(), ErrorText(planned));
@@ -123,7 +122,6 @@ Outcome ShowPlan(const Arguments& arguments) {
 }
 
 Outcome ForgetCluster(const Arguments& arguments) {
-  if (arguments.rest.size() != 1) return InvalidArgument("cluster ID is not provided");
   const std::string& text = arguments.rest[0];
   const auto id = ParseNumber<uint64_t>(text, 16);
   if (!id) return InvalidArgument("bad cluster ID arg ({}), expecting ID in Hex", text);
@@ -159,7 +157,7 @@ std::vector<Command> RecoveryCommands() {
                              "  kvctl recover plan\n"
                              "  kvctl --user root --password-file root.password recover plan\n"
                              "  kubectl -n kvd exec kvd-0 -- kvctl recover plan",
-                     .run = ShowPlan}}},
+                     .run = CheckingUsage(ShowPlan)}}},
       {.name = "cluster",
        .group = "Cluster",
        .summary = "Gives up a cluster whose disks are all lost",
@@ -176,7 +174,7 @@ std::vector<Command> RecoveryCommands() {
                     "If kvd runs with --auth-root-password-file, add --user root.\n\n"
                     "Example:\n"
                     "  kubectl -n kvd exec kvd-0 -- kvctl cluster forget 1f2e3d4c5b6a7988",
-            .run = ForgetCluster}}}};
+            .run = CheckingUsage(ForgetCluster)}}}};
 }
 
 }  // namespace kv::kvctl

@@ -298,7 +298,6 @@ Outcome ShowClusterStatus(const Arguments& arguments) {
 }
 
 Outcome ShowEvents(const Arguments& arguments) {
-  if (!arguments.rest.empty()) return InvalidArgument("events takes no arguments");
   ASSIGN_OR_RETURN(const Session session, Session::Open(arguments));
   RETURN_IF_ERROR(session.RequireFormat({Format::kSimple, Format::kJson}));
   ASSIGN_OR_RETURN(const ClusterSurvey cluster, SurveyCluster(session));
@@ -330,7 +329,7 @@ Command EventsCommand() {
           "Examples:\n"
           "  kvctl events\n"
           "  kvctl events -w json",
-      .run = ShowEvents};
+      .run = CheckingUsage(ShowEvents)};
 }
 
 Command StatusCommand() {

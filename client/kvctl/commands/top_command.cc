@@ -222,8 +222,13 @@ absl::StatusOr<std::string> ActivityTable(const Session& session, std::string_vi
   return text;
 }
 
-Outcome RunTop(const Arguments& arguments) {
-  if (!arguments.rest.empty()) return InvalidArgument("top command accepts no arguments");
+struct TopArguments : Arguments {
+  std::string by = Bind(&by, "by", "one row for each member, prefix, client or quota", "member");
+  absl::Duration interval = Bind(&interval, "interval", "time between updates", "2s");
+  int64_t count = Bind(&count, "count", "exit after this number of updates (0: never)");
+};
+
+Outcome RunTop(const TopArguments& arguments) {
   const absl::Duration interval = arguments.interval;
   if (interval < absl::Milliseconds(100))
     return InvalidArgument("--interval must be at least 100ms");
@@ -264,26 +269,22 @@ Outcome RunTop(const Arguments& arguments) {
 }  // namespace
 
 Command TopCommand() {
-  return {
-      .name = "top",
-      .group = "Cluster",
-      .summary = "Shows the load by member, prefix, client or quota, continuously",
-      .text =
-          "writes/s counts new revisions, entries/s applied log entries, both since the last "
-          "update. On a\nterminal the table is redrawn in place; otherwise each update is "
-          "appended.\n\n"
-          "With --by prefix or --by client, the table has the 20 busiest ones of the whole "
-          "cluster. Their rates\nare estimates from a sample of the last ten seconds. This "
-          "needs the role root or kvd:observer.\n\n"
-          "--by quota shows 20 quotas: first those that refuse writes, then the fullest.\n\n"
-          "Examples:\n"
-          "  kvctl top\n"
-          "  kvctl top --by prefix\n"
-          "  kvctl top --interval 10s --count 6 > rates.txt",
-      .flags = {{"by", &Options::by, "one row for each member, prefix, client or quota", "member"},
-                {"interval", &Options::interval, "time between updates", "2s"},
-                {"count", &Options::count, "exit after this number of updates (0: never)"}},
-      .run = RunTop};
+  return {.name = "top",
+          .group = "Cluster",
+          .summary = "Shows the load by member, prefix, client or quota, continuously",
+          .text =
+              "writes/s counts new revisions, entries/s applied log entries, both since the last "
+              "update. On a\nterminal the table is redrawn in place; otherwise each update is "
+              "appended.\n\n"
+              "With --by prefix or --by client, the table has the 20 busiest ones of the whole "
+              "cluster. Their rates\nare estimates from a sample of the last ten seconds. This "
+              "needs the role root or kvd:observer.\n\n"
+              "--by quota shows 20 quotas: first those that refuse writes, then the fullest.\n\n"
+              "Examples:\n"
+              "  kvctl top\n"
+              "  kvctl top --by prefix\n"
+              "  kvctl top --interval 10s --count 6 > rates.txt",
+          .run = CheckingUsage(RunTop)};
 }
 
 }  // namespace kv::kvctl

@@ -30,7 +30,11 @@ bool ReadOnly(const pb::TxnRequest& txn) {
          std::ranges::all_of(txn.failure(), &pb::RequestOp::has_request_range);
 }
 
-Outcome Txn(const Arguments& arguments) {
+struct TxnArguments : Arguments {
+  bool interactive = Bind(&interactive, "interactive", "print a prompt for each section", "", 'i');
+};
+
+Outcome Txn(const TxnArguments& arguments) {
   if (!arguments.rest.empty()) return InvalidArgument("txn command does not accept argument");
   ASSIGN_OR_RETURN(const Session session, Session::Open(arguments));
   RETURN_IF_ERROR(session.CanShow(pb::TxnResponse()));
@@ -47,27 +51,25 @@ Outcome Txn(const Arguments& arguments) {
 }  // namespace
 
 Command TxnCommand() {
-  return {
-      .name = "txn",
-      .group = "Keys and values",
-      .summary = "Runs a transaction that is read from standard input",
-      .text =
-          "The input has three sections, each followed by an empty line: the compares, the "
-          "requests to run if\nall compares are true, and the requests to run otherwise. "
-          "Requests are put, get and del with their\nflags. A compare is target(\"key\") "
-          "operator \"value\". Targets: version, create, mod, value, lease.\nOperators: =, "
-          "!=, >, <.\n\n"
-          "Example:\n"
-          "  $ kvctl txn -i\n"
-          "  compares:\n"
-          "  mod(\"key1\") > \"0\"\n\n"
-          "  success requests (get, put, del):\n"
-          "  put key1 \"overwritten\"\n\n"
-          "  failure requests (get, put, del):\n"
-          "  put key1 \"created\"\n"
-          "  put key2 \"created too\"\n",
-      .flags = {{"interactive", &Options::interactive, "print a prompt for each section", "", 'i'}},
-      .run = Txn};
+  return {.name = "txn",
+          .group = "Keys and values",
+          .summary = "Runs a transaction that is read from standard input",
+          .text =
+              "The input has three sections, each followed by an empty line: the compares, the "
+              "requests to run if\nall compares are true, and the requests to run otherwise. "
+              "Requests are put, get and del with their\nflags. A compare is target(\"key\") "
+              "operator \"value\". Targets: version, create, mod, value, lease.\nOperators: =, "
+              "!=, >, <.\n\n"
+              "Example:\n"
+              "  $ kvctl txn -i\n"
+              "  compares:\n"
+              "  mod(\"key1\") > \"0\"\n\n"
+              "  success requests (get, put, del):\n"
+              "  put key1 \"overwritten\"\n\n"
+              "  failure requests (get, put, del):\n"
+              "  put key1 \"created\"\n"
+              "  put key2 \"created too\"\n",
+          .run = Txn};
 }
 
 }  // namespace kv::kvctl

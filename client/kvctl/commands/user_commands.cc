@@ -65,7 +65,12 @@ Outcome ShowAuthStatus(const Arguments& arguments) {
   });
 }
 
-absl::StatusOr<std::string> ReadNewPassword(const Arguments& arguments) {
+struct PasswordArguments : Arguments {
+  bool interactive = Bind(&interactive, "interactive",
+                          "prompt for the password; false: read it from standard input", "true");
+};
+
+absl::StatusOr<std::string> ReadNewPassword(const PasswordArguments& arguments) {
   if (!arguments.interactive) {
     std::string line;
     std::getline(std::cin, line);
@@ -135,15 +140,27 @@ absl::Status MakeObserver(const Session& session, const std::string& user) {
   return GiveRole(session, user, kObserverRole);
 }
 
+struct UserAddArguments : PasswordArguments {
+  std::optional<std::string> prefix =
+      Bind(&prefix, "prefix", "the user may read and write the keys that begin with this prefix");
+  bool observe = Bind(&observe, "observe",
+                      "the user may see the load, with names of keys and users, but no values");
+  std::string new_user_password =
+      Bind(&new_user_password, "new-user-password", "password of the new user");
+  bool no_password =
+      Bind(&no_password, "no-password", "the user logs in with a certificate or a ServiceAccount");
+};
+
 // Runs `user add` with --prefix or --observe. etcd's API cannot do that in one atomic request.
-Outcome CreateUserWithRoles(const Arguments& arguments, const pb::AuthUserAddRequest& request) {
+Outcome CreateUserWithRoles(const UserAddArguments& arguments,
+                            const pb::AuthUserAddRequest& request) {
   ASSIGN_OR_RETURN(const Session session, Session::Open(arguments, !request.password().empty()));
   const auto change = [](const pb::AuthUserAddResponse& response, const std::string& lines) {
     return Change{.response = response, .text = lines, .has_fields = true};
   };
   RETURN_IF_ERROR(session.CanShow(change({}, "")));
   const std::string& name = request.name();
-  const std::string& prefix = arguments.key_prefix;
+  const std::string prefix = arguments.prefix.value_or("");
   auto permission = KeysBelow<authpb::Permission>(prefix);
   permission.set_permtype(authpb::Permission::READWRITE);
   bool has_role = false;
@@ -173,9 +190,9 @@ Outcome CreateUserWithRoles(const Arguments& arguments, const pb::AuthUserAddReq
   return kOk;
 }
 
-Outcome CreateUser(const Arguments& arguments) {
+Outcome CreateUser(const UserAddArguments& arguments) {
   DisableCoreFiles();
-  if (arguments.Given(&Options::key_prefix) && arguments.key_prefix.empty()) {
+  if (arguments.prefix && arguments.prefix->empty()) {
     return InvalidArgument("--prefix is empty; name the user's keys, such as --prefix /shop/");
   }
   const std::string& word = arguments.rest[0];
@@ -195,8 +212,7 @@ Outcome CreateUser(const Arguments& arguments) {
   } else {
     ASSIGN_OR_RETURN(*request.mutable_password(), ReadNewPassword(arguments));
   }
-  if (arguments.observe || !arguments.key_prefix.empty())
-    return CreateUserWithRoles(arguments, request);
+  if (arguments.observe || arguments.prefix) return CreateUserWithRoles(arguments, request);
   return ChangeUsers(arguments, client::kUserAdd, request, "User " + request.name() + " created");
 }
 
@@ -207,7 +223,7 @@ Outcome DeleteUser(const Arguments& arguments) {
                      "User " + request.name() + " deleted");
 }
 
-Outcome ChangePassword(const Arguments& arguments) {
+Outcome ChangePassword(const PasswordArguments& arguments) {
   DisableCoreFiles();
   pb::AuthUserChangePasswordRequest request;
   request.set_name(arguments.rest[0]);
@@ -223,7 +239,11 @@ Outcome ShowRole(const absl::StatusOr<Session>& session, const std::string& name
   });
 }
 
-Outcome GetUser(const Arguments& arguments) {
+struct UserGetArguments : Arguments {
+  bool detail = Bind(&detail, "detail", "also show the permissions of the roles");
+};
+
+Outcome GetUser(const UserGetArguments& arguments) {
   ASSIGN_OR_RETURN(const Session session, Session::Open(arguments));
   pb::AuthUserGetRequest request;
   request.set_name(arguments.rest[0]);
@@ -291,8 +311,13 @@ Outcome ListRoles(const Arguments& arguments) {
   return CallAndShow(Session::Open(arguments), client::kRoleList, {});
 }
 
+struct PermissionArguments : Arguments {
+  bool prefix = Bind(&prefix, "prefix", "all keys that begin with the key");
+  bool from_key = Bind(&from_key, "from-key", "all keys that are equal to or greater than the key");
+};
+
 // The keys of a permission. `at` is the position of the key among the arguments.
-absl::StatusOr<authpb::Permission> PermittedKeys(const Arguments& arguments, size_t at) {
+absl::StatusOr<authpb::Permission> PermittedKeys(const PermissionArguments& arguments, size_t at) {
   const bool has_end = arguments.rest.size() > at + 1;
   if (arguments.prefix + arguments.from_key + has_end > 1) {
     return InvalidArgument("use only one of --prefix, --from-key and a range end");
@@ -306,7 +331,7 @@ absl::StatusOr<authpb::Permission> PermittedKeys(const Arguments& arguments, siz
   return keys;
 }
 
-Outcome GrantPermission(const Arguments& arguments) {
+Outcome GrantPermission(const PermissionArguments& arguments) {
   authpb::Permission::Type type{};
   if (!authpb::Permission::Type_Parse(absl::AsciiStrToUpper(arguments.rest[1]), &type)) {
     return InvalidArgument("invalid permission type {}; use read, write or readwrite",
@@ -320,7 +345,7 @@ Outcome GrantPermission(const Arguments& arguments) {
                      "Role " + request.name() + " updated");
 }
 
-Outcome RevokePermission(const Arguments& arguments) {
+Outcome RevokePermission(const PermissionArguments& arguments) {
   ASSIGN_OR_RETURN(const authpb::Permission keys, PermittedKeys(arguments, 1));
   pb::AuthRoleRevokePermissionRequest request;
   request.set_role(arguments.rest[0]);
@@ -333,17 +358,6 @@ Outcome RevokePermission(const Arguments& arguments) {
                   KeyRangeText(arguments.rest[1], keys.range_end()), request.role()));
 }
 
-// Wraps `run` in a check that there are `required` arguments, and at most `optional` more.
-std::function<Outcome(const Arguments&)> WithArguments(Outcome (*run)(const Arguments&),
-                                                       size_t required, size_t optional = 0) {
-  return [=](const Arguments& arguments) -> Outcome {
-    const size_t given = arguments.rest.size();
-    if (given >= required && given <= required + optional) return run(arguments);
-    return InvalidArgument("{} expects {}", arguments.path,
-                           required == 0 ? "no arguments" : arguments.command->arguments);
-  };
-}
-
 Command AuthCommand() {
   return {.name = "auth",
           .group = kUsersGroup,
@@ -354,18 +368,16 @@ Command AuthCommand() {
                                 "Example:\n"
                                 "  kvctl user add root\n"
                                 "  kvctl auth enable",
-                        .run = WithArguments(EnableAuth, 0)},
+                        .run = CheckingUsage(EnableAuth)},
                        {.name = "disable",
                         .summary = "Gives all clients all permissions; keeps users and roles",
-                        .run = WithArguments(DisableAuth, 0)},
+                        .run = CheckingUsage(DisableAuth)},
                        {.name = "status",
                         .summary = "Shows whether authentication is enabled",
-                        .run = WithArguments(ShowAuthStatus, 0)}}};
+                        .run = CheckingUsage(ShowAuthStatus)}}};
 }
 
 Command UserCommand() {
-  const Flag interactive{"interactive", &Options::interactive,
-                         "prompt for the password; false: read it from standard input", "true"};
   return {
       .name = "user",
       .group = kUsersGroup,
@@ -380,74 +392,59 @@ Command UserCommand() {
                    "  kvctl user add shop --prefix /shop/\n"
                    "  kvctl user add oncall --observe\n"
                    "  kvctl user add ann --interactive=false < password.txt",
-           .flags = {interactive,
-                     {"prefix", &Options::key_prefix,
-                      "the user may read and write the keys that begin with this prefix"},
-                     {"observe", &Options::observe,
-                      "the user may see the load, with names of keys and users, but no values"},
-                     {"new-user-password", &Options::new_user_password, "password of the new user"},
-                     {"no-password", &Options::no_password,
-                      "the user logs in with a certificate or a ServiceAccount"}},
-           .run = WithArguments(CreateUser, 1)},
+           .run = CheckingUsage(CreateUser)},
           {.name = "delete",
            .summary = "Deletes a user",
            .arguments = "<name>",
-           .run = WithArguments(DeleteUser, 1)},
+           .run = CheckingUsage(DeleteUser)},
           {.name = "get",
            .summary = "Shows the roles of a user",
            .arguments = "<name>",
-           .flags = {{"detail", &Options::detail, "also show the permissions of the roles"}},
-           .run = WithArguments(GetUser, 1)},
-          {.name = "list", .summary = "Lists all users", .run = WithArguments(ListUsers, 0)},
+           .run = CheckingUsage(GetUser)},
+          {.name = "list", .summary = "Lists all users", .run = CheckingUsage(ListUsers)},
           {.name = "passwd",
            .summary = "Changes the password of a user",
            .arguments = "<name>",
-           .flags = {interactive},
-           .run = WithArguments(ChangePassword, 1)},
+           .run = CheckingUsage(ChangePassword)},
           {.name = "grant-role",
            .summary = "Grants a role to a user",
            .arguments = "<user> <role>",
-           .run = WithArguments(GrantRole, 2)},
+           .run = CheckingUsage(GrantRole)},
           {.name = "revoke-role",
            .summary = "Revokes a role from a user",
            .arguments = "<user> <role>",
-           .run = WithArguments(RevokeRole, 2)}}};
+           .run = CheckingUsage(RevokeRole)}}};
 }
 
 Command RoleCommand() {
-  const std::vector<Flag> range = {
-      {"prefix", &Options::prefix, "all keys that begin with the key"},
-      {"from-key", &Options::from_key, "all keys that are equal to or greater than the key"}};
-  return {.name = "role",
-          .group = kUsersGroup,
-          .summary = "Manages roles and their permissions",
-          .children = {
-              {.name = "add",
-               .summary = "Creates a role",
-               .arguments = "<role>",
-               .run = WithArguments(CreateRole, 1)},
-              {.name = "delete",
-               .summary = "Deletes a role and revokes it from all users",
-               .arguments = "<role>",
-               .run = WithArguments(DeleteRole, 1)},
-              {.name = "get",
-               .summary = "Shows the permissions of a role",
-               .arguments = "<role>",
-               .run = WithArguments(GetRole, 1)},
-              {.name = "list", .summary = "Lists all roles", .run = WithArguments(ListRoles, 0)},
-              {.name = "grant-permission",
-               .summary = "Lets a role read or write a key or a range of keys",
-               .arguments = "<role> <read|write|readwrite> <key> [range_end]",
-               .text = "Example:\n"
-                       "  kvctl role grant-permission shop readwrite /shop/ --prefix",
-               .flags = range,
-               .run = WithArguments(GrantPermission, 3, 1)},
-              {.name = "revoke-permission",
-               .summary = "Revokes a permission from a role",
-               .arguments = "<role> <key> [range_end]",
-               .text = "The key or range must be exactly the one that was granted.",
-               .flags = range,
-               .run = WithArguments(RevokePermission, 2, 1)}}};
+  return {
+      .name = "role",
+      .group = kUsersGroup,
+      .summary = "Manages roles and their permissions",
+      .children = {{.name = "add",
+                    .summary = "Creates a role",
+                    .arguments = "<role>",
+                    .run = CheckingUsage(CreateRole)},
+                   {.name = "delete",
+                    .summary = "Deletes a role and revokes it from all users",
+                    .arguments = "<role>",
+                    .run = CheckingUsage(DeleteRole)},
+                   {.name = "get",
+                    .summary = "Shows the permissions of a role",
+                    .arguments = "<role>",
+                    .run = CheckingUsage(GetRole)},
+                   {.name = "list", .summary = "Lists all roles", .run = CheckingUsage(ListRoles)},
+                   {.name = "grant-permission",
+                    .summary = "Lets a role read or write a key or a range of keys",
+                    .arguments = "<role> <read|write|readwrite> <key> [range_end]",
+                    .text = "Example:\n"
+                            "  kvctl role grant-permission shop readwrite /shop/ --prefix",
+                    .run = CheckingUsage(GrantPermission)},
+                   {.name = "revoke-permission",
+                    .summary = "Revokes a permission from a role",
+                    .arguments = "<role> <key> [range_end]",
+                    .text = "The key or range must be exactly the one that was granted.",
+                    .run = CheckingUsage(RevokePermission)}}};
 }
 
 }  // namespace

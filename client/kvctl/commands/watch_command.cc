@@ -24,7 +24,7 @@ struct WatchOptions {
   std::vector<std::string> program;  // Empty if there is no program.
 };
 
-absl::StatusOr<WatchOptions> WatchOptionsFrom(Arguments arguments) {
+absl::StatusOr<WatchOptions> WatchOptionsFrom(WatchArguments arguments) {
   const bool own =
       !EnvironmentVariable("KVCTL_WATCH_KEY", EnvironmentVariable("KVCTL_WATCH_RANGE_END")).empty();
   const std::string prefix = own && !CalledAsEtcd() ? "KVCTL" : "ETCDCTL";
@@ -116,7 +116,8 @@ struct RunningWatch {
 
 Outcome WatchLines(const Session& session) {
   static const Command commands = {
-      .name = "", .children = {{.name = "watch", .flags = WatchFlags()}, {.name = "progress"}}};
+      .name = "",
+      .children = {{.name = "watch", .flags = WatchArguments().flags}, {.name = "progress"}}};
   std::list<RunningWatch> watches;
   std::string line;
   while (std::getline(std::cin, line) && !std::cin.eof()) {
@@ -129,14 +130,19 @@ Outcome WatchLines(const Session& session) {
       for (RunningWatch& each : watches) each.watcher.AskProgress();
       continue;
     }
-    ASSIGN_OR_RETURN(Arguments arguments, Parse(commands, {}, words));
-    ASSIGN_OR_RETURN(WatchOptions options, WatchOptionsFrom(std::move(arguments)));
+    ASSIGN_OR_RETURN(const Arguments arguments, Parse(commands, {}, words));
+    ASSIGN_OR_RETURN(WatchOptions options, WatchOptionsFrom(arguments.As<WatchArguments>()));
     watches.emplace_back(session, std::move(options));
   }
   return Fail(kInvalidInput, "error reading watch request line: EOF");
 }
 
-Outcome RunWatch(const Arguments& arguments) {
+struct WatchCommandArguments : WatchArguments {
+  bool interactive =
+      Bind(&interactive, "interactive", "read watch commands from standard input", "", 'i');
+};
+
+Outcome RunWatch(const WatchCommandArguments& arguments) {
   ASSIGN_OR_RETURN(const Session session, Session::Open(arguments));
   RETURN_IF_ERROR(session.CanShow(pb::WatchResponse()));
   const bool lines = arguments.interactive;
@@ -155,9 +161,6 @@ Outcome RunWatch(const Arguments& arguments) {
 }  // namespace
 
 Command WatchCommand() {
-  std::vector<Flag> flags = WatchFlags();
-  flags.emplace_back("interactive", &Options::interactive,
-                     "read watch commands from standard input", "", 'i');
   return {
       .name = "watch",
       .group = "Keys and values",
@@ -175,7 +178,6 @@ Command WatchCommand() {
           "  kvctl watch greeting\n"
           "  kvctl watch /debian/ --prefix --rev 1000 -w json\n"
           "  kvctl watch config -- sh -c 'echo changed at $ETCD_WATCH_REVISION'",
-      .flags = std::move(flags),
       .run = RunWatch,
       .variables = {"WATCH_KEY", "WATCH_RANGE_END"}};
 }

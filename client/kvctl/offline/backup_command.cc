@@ -17,13 +17,13 @@ namespace {
 
 using backup::Planner;
 
-Outcome VerifyBackup(ReplayJob& job) {
+Outcome VerifyBackup(const ScratchArguments& arguments, ReplayJob& job) {
   job.options.verify = true;
   const bool newest = !job.options.target.time && !job.options.target.revision;
-  Outcome outcome = WithScratchState(job, [&job, newest](backup::Replay& replay) {
+  Outcome outcome = WithScratchState(job, arguments.scratch_dir, [&](backup::Replay& replay) {
     const KvMachine& state = replay.machine();
     PrintResult(
-        job.arguments,
+        arguments,
         fmt::format("Verified: {} keys, {} leases and {} users at {}.\nThe digest matches the "
                     "cluster's. The hash of keys, leases and users matches at revision {}.\n",
                     state.applied_state().keys, state.lease_count(), state.users()->users.size(),
@@ -48,10 +48,14 @@ Outcome VerifyBackup(ReplayJob& job) {
   return outcome;
 }
 
-Outcome ExportBackup(ReplayJob& job) {
-  const std::string& prefix = job.arguments.key_prefix;
+struct BackupExportArguments : ScratchArguments {
+  std::string prefix = Bind(&prefix, "prefix", "export only the keys that begin with this text");
+};
+
+Outcome ExportBackup(const BackupExportArguments& arguments, ReplayJob& job) {
+  const std::string& prefix = arguments.prefix;
   const KeyRange range = KeyRange::FromRequest(prefix, EndOfPrefix(prefix));
-  return WithScratchState(job, [&range](backup::Replay& replay) -> Outcome {
+  return WithScratchState(job, arguments.scratch_dir, [&range](backup::Replay& replay) -> Outcome {
     const View view = replay.machine().Latest();
     KeyIterator iterator = view.NewIterator(range, Direction::kAscending);
     int64_t keys = 0;
@@ -68,11 +72,13 @@ Outcome ExportBackup(ReplayJob& job) {
   });
 }
 
-Outcome RestoreBackup(ReplayJob& job) {
-  const auto restore = [&job](const std::string& data_dir,
-                              RestoreOptions& options) -> absl::StatusOr<SnapshotInfo> {
+struct BackupRestoreArguments : RestoreArguments, ReplayArguments {};
+
+Outcome RestoreBackup(const BackupRestoreArguments& arguments, ReplayJob& job) {
+  const auto restore = [&](const std::string& data_dir,
+                           RestoreOptions& options) -> absl::StatusOr<SnapshotInfo> {
     if (const absl::Status read = backup::BeginAboveClusters(job.store, options); !read.ok()) {
-      if (!job.arguments.Given(&Options::bump_revision)) {
+      if (!arguments.bump_revision) {
         return InvalidArgument(
             Text(read) +
             ". To restore anyway, set --bump-revision above the revisions of that cluster");
@@ -80,9 +86,9 @@ Outcome RestoreBackup(ReplayJob& job) {
       Warn(Text(read));
     }
     return PrepareRestore(OwnerEnv(), backup::ReadRepository(job.planner, job.options), data_dir,
-                          options, job.arguments.initial_cluster);
+                          options, arguments.initial_cluster);
   };
-  return RunRestore(job.arguments, RestoreSource::kBackup, restore);
+  return RunRestore(arguments, RestoreSource::kBackup, restore);
 }
 
 // Adds a row for each chain, which is a range of revisions that can be restored without a gap.
@@ -120,7 +126,7 @@ absl::Status AddChains(const backup::Repository& repository, std::vector<Row>& r
   return absl::OkStatus();
 }
 
-Outcome ListBackups(const Arguments& arguments) {
+Outcome ListBackups(const BackupArguments& arguments) {
   ASSIGN_OR_RETURN(const Session session, Session::OpenOffline(arguments));
   RETURN_IF_ERROR(session.RequireFormat({Format::kSimple, Format::kJson, Format::kTable}));
   ASSIGN_OR_RETURN(const auto store, StoreOf(arguments));
@@ -160,11 +166,13 @@ Outcome PrintBackupKey(const Arguments& arguments) {
   return kOk;
 }
 
-Command WithReplay(std::string_view verb, Outcome (*run)(ReplayJob&), Command command) {
+template <typename Own>
+Command WithReplay(std::string_view verb, Outcome (*run)(const Own&, ReplayJob&), Command command) {
   command.arguments = "<url>";
-  command.flags = WithBackupFlags(std::move(command.flags));
-  command.run = [verb, run](const Arguments& arguments) {
-    return RunReplayJob(verb, run, arguments);
+  command.run.flags = Own().flags;
+  command.run.call = [verb, run](const Arguments& given) {
+    const Own arguments = given.As<Own>();
+    return RunReplayJob(verb, [&](ReplayJob& job) { return run(arguments, job); }, arguments);
   };
   command.offline = true;
   return command;
@@ -179,8 +187,7 @@ std::vector<Command> ReplayCommands() {
           "values. It checks the\nobjects that a restore with the same flags would use. A "
           "success for the newest state is recorded in the backup.\n\n"
           "Examples:\n"
-          "  kvctl backup verify s3://bucket/prefix --key-file backup.key",
-      .flags = {ScratchFlag()}};
+          "  kvctl backup verify s3://bucket/prefix --key-file backup.key"};
   const Command restore{
       .name = "restore",
       .summary = "Restores a continuous backup into a new data directory",
@@ -192,8 +199,7 @@ std::vector<Command> ReplayCommands() {
           "Examples:\n"
           "  kvctl backup restore s3://bucket/prefix --key-file backup.key --data-dir "
           "/var/lib/kvd\n"
-          "  kvctl backup restore file:///mnt/backups --data-dir /var/lib/kvd --to-time '10m ago'",
-      .flags = RestoreFlags({})};
+          "  kvctl backup restore file:///mnt/backups --data-dir /var/lib/kvd --to-time '10m ago'"};
   const Command part{
       .name = "export",
       .summary = "Exports keys from a continuous backup as JSON lines",
@@ -202,10 +208,7 @@ std::vector<Command> ReplayCommands() {
           "`kvctl revert --from-backup` to bring back deleted keys.\n\n"
           "Examples:\n"
           "  kvctl backup export file:///mnt/backups --to-time '10m ago' --prefix /app/ > "
-          "app.jsonl",
-      .flags = {
-          ScratchFlag(),
-          {"prefix", &Options::key_prefix, "export only the keys that begin with this text"}}};
+          "app.jsonl"};
   return {WithReplay("Verifying", VerifyBackup, verify),
           WithReplay("Restoring", RestoreBackup, restore),
           WithReplay("Reading", ExportBackup, part), BackupHistoryCommand()};
@@ -233,8 +236,6 @@ Command BackupCommand() {
                "reads all that a restore needs.\n\n"
                "Examples:\n"
                "  kvctl backup list s3://bucket/prefix --key-file backup.key",
-       .flags = {{"key-file", &Options::key_file,
-                  "the --backup-key-file of kvd (default: $KVD_BACKUP_KEY_FILE)"}},
        .run = ListBackups,
        .offline = true});
   std::ranges::sort(children, {}, &Command::name);

@@ -19,10 +19,18 @@
 namespace kv::kvctl {
 namespace {
 
+struct BackupHistoryArguments : ScratchArguments {
+  std::string prefix = Bind(&prefix, "prefix", "list only the keys that begin with this text");
+  std::optional<std::string> from_time =
+      Bind(&from_time, "from-time", "begin at this time: RFC 3339, or for example \"2h ago\"");
+  std::optional<int64_t> from_revision =
+      Bind(&from_revision, "from-revision", "begin at this revision");
+};
+
 class BackupHistory {
  public:
-  BackupHistory(ReplayJob& job, const backup::Target& from)
-      : job_(job), prefix_(job.arguments.key_prefix), from_(from), to_(job.options.target) {}
+  BackupHistory(const BackupHistoryArguments& arguments, ReplayJob& job, const backup::Target& from)
+      : arguments_(arguments), job_(job), from_(from), to_(job.options.target) {}
 
   Outcome Run() {
     const std::vector<backup::Chain> chains = job_.planner.Chains();
@@ -89,7 +97,7 @@ class BackupHistory {
     reached_ = changes.revision;
     if (!IsWanted({0, reached_ - 1, time}, {0, reached_, time})) return absl::OkStatus();
     for (const KeyEvent& event : changes.events) {
-      if (event.key.starts_with(prefix_)) PrintChange(event, backup::TimeText(time));
+      if (event.key.starts_with(arguments_.prefix)) PrintChange(event, backup::TimeText(time));
     }
     return std::ferror(stdout) != 0 ? FlushOutput() : absl::OkStatus();
   }
@@ -99,7 +107,7 @@ class BackupHistory {
     const std::string change = now.tombstone ? "deleted" : now.version == 1 ? "created" : "changed";
     const std::string lease = now.lease == 0 ? "" : fmt::format("{:016x}", now.lease);
     ++changes_;
-    if (WantsJson(job_.arguments)) {
+    if (WantsJson(arguments_)) {
       return Print(JsonLine({{"time", time},
                              {"revision", reached_},
                              {"change", change},
@@ -121,8 +129,8 @@ class BackupHistory {
     Warn(text);
   }
 
+  const BackupHistoryArguments& arguments_;
   ReplayJob& job_;
-  const std::string prefix_;
   const backup::Target from_;
   const backup::Target to_;
   Revision reached_ = 0;  // The revision of the replayed state.
@@ -130,14 +138,15 @@ class BackupHistory {
   bool complete_ = true;
 };
 
-Outcome ShowBackupHistory(const Arguments& arguments) {
+Outcome ShowBackupHistory(const BackupHistoryArguments& arguments) {
   ASSIGN_OR_RETURN(const Session session, Session::OpenOffline(arguments));
   RETURN_IF_ERROR(session.RequireFormat({Format::kSimple, Format::kJson}));
   ASSIGN_OR_RETURN(const backup::Target from,
-                   TargetOf(arguments, "from", &Options::from_time, &Options::from_revision));
-  const auto list = [&from](ReplayJob& job) {
+                   TargetOf("from", arguments.from_time, arguments.from_revision));
+  const auto list = [&](ReplayJob& job) {
     job.options.on_plan = [](const backup::Plan&) {};  // Do not announce each replay.
-    return WithScratchDirectory(job, [&] { return BackupHistory(job, from).Run(); });
+    return WithScratchDirectory(job, arguments.scratch_dir,
+                                [&] { return BackupHistory(arguments, job, from).Run(); });
   };
   return RunReplayJob("", list, arguments);
 }
@@ -156,12 +165,6 @@ Command BackupHistoryCommand() {
           "To undo a change, give the revision before it to `kvctl revert --from-backup`.\n\n"
           "Examples:\n"
           "  kvctl backup history file:///mnt/backups --prefix /app/ --from-time '2h ago'",
-      .flags = WithBackupFlags(
-          {ScratchFlag(),
-           {"prefix", &Options::key_prefix, "list only the keys that begin with this text"},
-           {"from-time", &Options::from_time,
-            "begin at this time: RFC 3339, or for example \"2h ago\""},
-           {"from-revision", &Options::from_revision, "begin at this revision"}}),
       .run = ShowBackupHistory,
       .offline = true};
 }

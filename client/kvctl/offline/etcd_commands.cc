@@ -10,24 +10,41 @@
 namespace kv::kvctl {
 namespace {
 
+struct DirectoryArguments : Arguments {
+  std::string data_dir = Bind(&data_dir, "data-dir", "data directory of a stopped member");
+};
+
+struct MigrateArguments : DirectoryArguments {
+  std::string to = Bind(&to, "target-version", "version of etcd");
+  bool force = Bind(&force, "force", "has no effect");
+};
+
 // Runs `defrag --data-dir` and `migrate`. They succeed, because scripts run them before a start.
-Outcome LeaveDirectoryAlone(const Arguments& arguments) {
+Outcome LeaveDirectoryAlone(const DirectoryArguments& arguments) {
   if (arguments.data_dir.empty() || access((arguments.data_dir + "/member").c_str(), F_OK) != 0) {
     return Fail(
         kError,
         fmt::format("cannot find a member in --data-dir=\"{}\"; check the path and its permissions",
                     arguments.data_dir));
   }
-  if (arguments.path == "migrate" && arguments.to != api::kApiMinorVersion) {
-    return Fail(kError, fmt::format("this is kvd, which has only --target-version={}; to go to "
-                                    "etcd, restore a backup with etcd's own etcdutl",
-                                    api::kApiMinorVersion));
-  }
   Warn(fmt::format("nothing was changed, because kvd needs no \"{}\"", arguments.path));
   return kOk;
 }
 
-Outcome ShowFileHash(const Arguments& arguments) {
+Outcome Migrate(const MigrateArguments& arguments) {
+  if (arguments.to != api::kApiMinorVersion) {
+    return Fail(kError, fmt::format("this is kvd, which has only --target-version={}; to go to "
+                                    "etcd, restore a backup with etcd's own etcdutl",
+                                    api::kApiMinorVersion));
+  }
+  return LeaveDirectoryAlone(arguments);
+}
+
+struct FileHashArguments : Arguments {
+  int64_t rev = Bind(&rev, "rev", "compute the hash up to this revision (0: latest)");
+};
+
+Outcome ShowFileHash(const FileHashArguments& arguments) {
   if (arguments.rest.size() != 1) return Fail(kError, "hashkv needs one argument: a file of etcd");
   ASSIGN_OR_RETURN(const Session session, Session::OpenOffline(arguments));
   RETURN_IF_ERROR(session.CanShow(pb::HashKVResponse()));
@@ -55,14 +72,14 @@ Command& ChildNamed(Command& parent, std::string_view name) {
 }  // namespace
 
 Command EtcdRoot(Command root) {
-  const Flag data_dir{"data-dir", &Options::data_dir, "data directory of a stopped member"};
   root.summary = "This is kvctl, the client of kvd, with the commands of etcd's program.";
   ChildNamed(root, "version").summary = "Prints the version of etcd whose API kvd has";
   ChildNamed(ChildNamed(root, "snapshot"), "status").offline = true;
   Command& defrag = ChildNamed(root, "defrag");
-  defrag.flags.push_back(data_dir);
+  defrag.flags = DirectoryArguments().flags;
   defrag.offline = ProgramName() == "etcdutl";
-  defrag.run = [online = defrag.run](const Arguments& given) {
+  defrag.run.call = [online = defrag.run.call](const Arguments& arguments) {
+    const auto given = arguments.As<DirectoryArguments>();
     return given.command->offline || !given.data_dir.empty() ? LeaveDirectoryAlone(given)
                                                              : online(given);
   };
@@ -75,24 +92,19 @@ Command EtcdRoot(Command root) {
   }
   KeepCommands(root, "completion defrag help snapshot version");
   KeepCommands(ChildNamed(root, "snapshot"), "restore status");
-  root.children.push_back(
-      {.name = "hashkv",
-       .summary = "Prints etcd's hash of the keys in a file of etcd",
-       .arguments = "<filename>",
-       .flags = {{"rev", &Options::rev, "compute the hash up to this revision (0: latest)"}},
-       .run = ShowFileHash,
-       .offline = true});
+  root.children.push_back({.name = "hashkv",
+                           .summary = "Prints etcd's hash of the keys in a file of etcd",
+                           .arguments = "<filename>",
+                           .run = ShowFileHash,
+                           .offline = true});
   root.children.push_back(
       {.name = "migrate",
        .summary = "No-op, for compatibility: kvd upgrades its files automatically",
-       .flags = {data_dir,
-                 {"target-version", &Options::to, "version of etcd"},
-                 {"force", &Options::force, "has no effect"}},
-       .run = LeaveDirectoryAlone,
+       .run = Migrate,
        .offline = true});
   for (Command& command : root.children) {
     command.group = "Commands";
-    command.flags.emplace_back("timeout", &Options::timeout, "has no effect");
+    command.flags.emplace_back("timeout", cli::Type::kDuration, "has no effect");
   }
   return root;
 }

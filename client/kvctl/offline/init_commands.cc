@@ -27,6 +27,32 @@ constexpr size_t kInitHostsMax = 7;  // The default of kvd's --max-voters.
 // the name of its machine is.
 constexpr std::string_view kOwnAddress = "initial-advertise-peer-urls";
 
+struct FolderArguments : Arguments {
+  std::string dir = Bind(&dir, "dir", "folder of the cluster's CA and files", "kvd-cluster");
+};
+
+struct CaArguments : FolderArguments {
+  int64_t days = Bind(&days, "days", "lifetime of the CA", "3650");
+};
+
+struct CertificateArguments : FolderArguments {
+  int64_t days = Bind(&days, "days", "lifetime of each certificate", "365");
+};
+
+struct HostArguments : CertificateArguments {
+  std::vector<std::string> san =
+      Bind(&san, "san", "further names and addresses by which clients reach the hosts");
+};
+
+struct InitArguments : HostArguments {
+  std::string name = Bind(&name, "name", "name of the new context", "kvd");
+  std::string backup_url = Bind(&backup_url, "backup-url", "where the members back up all changes");
+  std::string config_dir =
+      Bind(&config_dir, "config-dir", "where each host has its files", "/etc/kvd");
+  std::string data_dir =
+      Bind(&data_dir, "data-dir", "where each host has its data", "/var/lib/kvd");
+};
+
 bool IsDnsLabel(const std::string& label) {
   return !label.empty() && label.size() <= 63 && label.front() != '-' && label.back() != '-' &&
          label.find_first_not_of("abcdefghijklmnopqrstuvwxyz0123456789-_") == label.npos;
@@ -57,17 +83,18 @@ absl::StatusOr<std::vector<std::string>> ReadHosts(const std::vector<std::string
 }
 
 // Checks the flags that the commands share, before any file is written.
-absl::StatusOr<ClusterFolder> FolderFrom(const Arguments& arguments) {
-  if (arguments.days < 1 || arguments.days > 10 * kCaDays) {
+absl::StatusOr<ClusterFolder> FolderFrom(const std::string& dir, int64_t days = 1,
+                                         const std::vector<std::string>& san = {}) {
+  if (days < 1 || days > 10 * kCaDays) {
     return InvalidArgument("--days must be between 1 and {}", 10 * kCaDays);
   }
-  if (arguments.dir.empty()) return InvalidArgument("--dir must name a folder");
-  RETURN_IF_ERROR(ReadHosts(arguments.san, /*allow_wildcards=*/true).status());
-  return ClusterFolder(arguments.dir);
+  if (dir.empty()) return InvalidArgument("--dir must name a folder");
+  RETURN_IF_ERROR(ReadHosts(san, /*allow_wildcards=*/true).status());
+  return ClusterFolder(dir);
 }
 
-absl::StatusOr<std::string> IssueForHost(const Arguments& arguments, const ClusterFolder& folder,
-                                         const std::string& host) {
+absl::StatusOr<std::string> IssueForHost(const HostArguments& arguments,
+                                         const ClusterFolder& folder, const std::string& host) {
   ASSIGN_OR_RETURN(auto names, ReadHosts(arguments.san, /*allow_wildcards=*/true));
   names.insert(names.end(), {host, "localhost", "127.0.0.1", "::1"});
   return folder.Issue({host}, std::move(names), arguments.days);
@@ -93,7 +120,7 @@ std::string SettingsFor(const std::string& host, std::string_view settings) {
   return text;
 }
 
-std::string NewSettings(const Arguments& arguments, std::vector<std::string> hosts) {
+std::string NewSettings(const InitArguments& arguments, std::vector<std::string> hosts) {
   const auto file = [&arguments](std::string_view setting, const char* name) {
     return SettingLine(setting, std::filesystem::path(arguments.config_dir) / name);
   };
@@ -150,7 +177,8 @@ std::string HashFileOf(std::string_view password) {
 }
 
 // Returns the date on which the certificates of the hosts expire.
-absl::StatusOr<std::string> WriteCluster(const Arguments& arguments, const ClusterFolder& folder,
+absl::StatusOr<std::string> WriteCluster(const InitArguments& arguments,
+                                         const ClusterFolder& folder,
                                          const std::vector<std::string>& hosts,
                                          std::string_view settings) {
   RETURN_IF_ERROR(folder.CreateCa(std::max(kCaDays, arguments.days + 1)));
@@ -169,8 +197,9 @@ absl::StatusOr<std::string> WriteCluster(const Arguments& arguments, const Clust
   return expires;
 }
 
-Outcome InitCluster(const Arguments& arguments) {
-  ASSIGN_OR_RETURN(const ClusterFolder folder, FolderFrom(arguments));
+Outcome InitCluster(const InitArguments& arguments) {
+  ASSIGN_OR_RETURN(const ClusterFolder folder,
+                   FolderFrom(arguments.dir, arguments.days, arguments.san));
   ASSIGN_OR_RETURN(const std::vector<std::string> hosts, ReadHosts(arguments.rest));
   if (hosts.empty() || hosts.size() > kInitHostsMax) {
     return InvalidArgument("init needs 1 to {} hosts: kvctl init host1 host2 host3", kInitHostsMax);
@@ -224,9 +253,8 @@ void PrintIssued(const Arguments& arguments, const std::string& stem, const std:
               {{"certificate", stem + ".crt"}, {"key", stem + ".key"}, {"expires", expires}});
 }
 
-Outcome CreateCaOnly(const Arguments& arguments) {
-  if (!arguments.rest.empty()) return InvalidArgument("cert ca takes no argument");
-  ASSIGN_OR_RETURN(const ClusterFolder folder, FolderFrom(arguments));
+Outcome CreateCaOnly(const CaArguments& arguments) {
+  ASSIGN_OR_RETURN(const ClusterFolder folder, FolderFrom(arguments.dir, arguments.days));
   RETURN_IF_ERROR(folder.CreateCa(arguments.days));
   PrintResult(arguments, fmt::format("Wrote {} and its key.\n", folder.Path("ca.crt")),
               {{"certificate", folder.Path("ca.crt")}, {"key", folder.Path("ca.key")}});
@@ -287,8 +315,9 @@ absl::StatusOr<std::string> CopyHost(const ClusterFolder& folder, const Certific
       model.name, host.name, StartAdvice(folder, {host.name}, settings));
 }
 
-Outcome IssueHostCertificate(const Arguments& arguments) {
-  ASSIGN_OR_RETURN(const ClusterFolder folder, FolderFrom(arguments));
+Outcome IssueHostCertificate(const HostArguments& arguments) {
+  ASSIGN_OR_RETURN(const ClusterFolder folder,
+                   FolderFrom(arguments.dir, arguments.days, arguments.san));
   ASSIGN_OR_RETURN(const std::vector<std::string> hosts, ReadHosts(arguments.rest));
   if (hosts.empty()) return InvalidArgument("cert host needs the name or address of a machine");
   const auto has_settings = [&folder](const CertificateHolder& holder) {
@@ -403,9 +432,8 @@ std::string RetireAdvice(const ClusterFolder& folder, const std::vector<std::str
       path("root.password"), path(""), fmt::join(others, ", "));
 }
 
-Outcome RetireHosts(const Arguments& arguments) {
-  if (arguments.dir.empty()) return InvalidArgument("--dir must name a folder");
-  const ClusterFolder folder(arguments.dir);
+Outcome RetireHosts(const FolderArguments& arguments) {
+  ASSIGN_OR_RETURN(const ClusterFolder folder, FolderFrom(arguments.dir));
   ASSIGN_OR_RETURN(const std::vector<std::string> hosts, ReadHosts(arguments.rest));
   if (hosts.empty()) return InvalidArgument("retire needs a host: kvctl retire host3");
   std::vector<std::string> others = folder.List("hosts");
@@ -456,9 +484,8 @@ absl::StatusOr<CertificateHolder> ClientFrom(const Arguments& arguments) {
   return CertificateHolder{.name = user, .is_host = false};
 }
 
-Outcome RevokeCertificates(const Arguments& arguments) {
-  if (arguments.dir.empty()) return InvalidArgument("--dir must name a folder");
-  const ClusterFolder folder(arguments.dir);
+Outcome RevokeCertificates(const FolderArguments& arguments) {
+  ASSIGN_OR_RETURN(const ClusterFolder folder, FolderFrom(arguments.dir));
   ASSIGN_OR_RETURN(const CertificateHolder holder, ClientFrom(arguments));
   ASSIGN_OR_RETURN(const size_t count, folder.Revoke(holder));
   PrintResult(arguments,
@@ -472,16 +499,16 @@ Outcome RevokeCertificates(const Arguments& arguments) {
   return kOk;
 }
 
-Outcome IssueClientCertificate(const Arguments& arguments) {
-  ASSIGN_OR_RETURN(const ClusterFolder folder, FolderFrom(arguments));
+Outcome IssueClientCertificate(const CertificateArguments& arguments) {
+  ASSIGN_OR_RETURN(const ClusterFolder folder, FolderFrom(arguments.dir, arguments.days));
   ASSIGN_OR_RETURN(const CertificateHolder holder, ClientFrom(arguments));
   ASSIGN_OR_RETURN(const std::string expires, folder.Issue(holder, {}, arguments.days));
   PrintIssued(arguments, folder.Path(holder.Stem()), expires);
   return kOk;
 }
 
-Outcome RenewCertificates(const Arguments& arguments) {
-  ASSIGN_OR_RETURN(const ClusterFolder folder, FolderFrom(arguments));
+Outcome RenewCertificates(const CertificateArguments& arguments) {
+  ASSIGN_OR_RETURN(const ClusterFolder folder, FolderFrom(arguments.dir, arguments.days));
   const std::vector<CertificateHolder> holders = folder.Holders();
   if (holders.empty()) {
     return FailedPrecondition("{} has no certificate; set --dir to the folder of `kvctl init`",
@@ -507,10 +534,6 @@ Outcome RenewCertificates(const Arguments& arguments) {
 
 // NOLINTNEXTLINE(readability-function-size): a table.
 std::vector<Command> InitCommands() {
-  const Flag dir{"dir", &Options::dir, "folder of the cluster's CA and files", "kvd-cluster"};
-  const Flag days{"days", &Options::days, "lifetime of each certificate", "365"};
-  const Flag san{"san", &Options::san,
-                 "further names and addresses by which clients reach the hosts"};
   Command cert{
       .name = "cert",
       .group = "Cluster",
@@ -521,19 +544,16 @@ std::vector<Command> InitCommands() {
       .children = {
           {.name = "ca",
            .summary = "Creates only a CA, for a cluster that already runs",
-           .flags = {dir, {"days", &Options::days, "lifetime of the CA", "3650"}},
-           .run = CreateCaOnly},
+           .run = CheckingUsage(CreateCaOnly)},
           {.name = "client",
            .summary = "Issues a certificate with which a client logs in",
            .arguments = "<user>",
            .text = "The members need the settings trusted-ca-file and client-cert-auth.",
-           .flags = {dir, days},
            .run = IssueClientCertificate},
           {.name = "host",
            .summary = "Issues a certificate for a new host, or adds names to one",
            .arguments = "<host>...",
            .text = "A new host also gets the settings and secrets of the first host in the folder.",
-           .flags = {dir, days, san},
            .run = IssueHostCertificate},
           {.name = "renew",
            .summary = "Replaces certificates and their keys, by default all but the CA",
@@ -541,7 +561,6 @@ std::vector<Command> InitCommands() {
            .text = "Examples:\n"
                    "  kvctl cert renew\n"
                    "  scp -p kvd-cluster/hosts/host1/server.* root@host1:/etc/kvd/",
-           .flags = {dir, days},
            .run = RenewCertificates},
           {.name = "revoke",
            .summary = "Revokes all certificates of a client",
@@ -549,7 +568,6 @@ std::vector<Command> InitCommands() {
            .text =
                "Writes ca.crl for the members' setting client-crl-file. The user and its password\n"
                "stay. `kvctl cert client` issues a new certificate.",
-           .flags = {dir},
            .run = RevokeCertificates}}};
   for (Command& child : cert.children) child.offline = true;
   return {
@@ -562,13 +580,6 @@ std::vector<Command> InitCommands() {
                "Examples:\n"
                "  kvctl init host1 host2 host3\n"
                "  kvctl init 10.0.0.1 10.0.0.2 10.0.0.3 --san kvd.example.com",
-       .flags = {dir,
-                 days,
-                 san,
-                 {"name", &Options::name, "name of the new context", "kvd"},
-                 {"backup-url", &Options::backup_url, "where the members back up all changes"},
-                 {"config-dir", &Options::config_dir, "where each host has its files", "/etc/kvd"},
-                 {"data-dir", &Options::data_dir, "where each host has its data", "/var/lib/kvd"}},
        .run = InitCluster,
        .offline = true},
       {.name = "retire",
@@ -577,7 +588,6 @@ std::vector<Command> InitCommands() {
        .arguments = "<host>...",
        .text = "Takes the hosts out of the folder, and writes new secrets for the other hosts.\n"
                "It contacts no host, but prints the commands to run. Repeat it to see them again.",
-       .flags = {dir},
        .run = RetireHosts,
        .offline = true},
       cert};

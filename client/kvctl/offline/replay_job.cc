@@ -21,22 +21,6 @@
 
 namespace kv::kvctl {
 
-std::vector<Flag> WithBackupFlags(std::vector<Flag> flags) {
-  flags.insert(
-      flags.end(),
-      {{"key-file", &Options::key_file,
-        "the --backup-key-file of kvd (default: $KVD_BACKUP_KEY_FILE)"},
-       {"cluster-id", &Options::cluster_id, "the cluster, if the URL has backups of several"},
-       {"to-time", &Options::to_time, "read the backup up to this time: RFC 3339, or \"10m ago\""},
-       {"to-revision", &Options::to_revision, "read the backup up to this revision"}});
-  return flags;
-}
-
-Flag ScratchFlag() {
-  return {"scratch-dir", &Options::scratch_dir,
-          "directory with room for all data (default: $TMPDIR, or /tmp)"};
-}
-
 absl::StatusOr<std::unique_ptr<ObjectStore>> StoreOf(const Arguments& arguments) {
   const std::string url =
       arguments.rest.empty() ? EnvironmentVariable("KVD_BACKUP_URL") : arguments.rest.front();
@@ -47,37 +31,36 @@ absl::StatusOr<std::unique_ptr<ObjectStore>> StoreOf(const Arguments& arguments)
   return OpenObjectStore(url, ProcessVariables(), &InterruptFlag());
 }
 
-absl::StatusOr<backup::Keyring> BackupKeysOf(const Arguments& arguments) {
-  const std::string path = arguments.Given(&Options::key_file)
-                               ? arguments.key_file
-                               : EnvironmentVariable("KVD_BACKUP_KEY_FILE");
+absl::StatusOr<backup::Keyring> BackupKeysOf(const BackupArguments& arguments) {
+  const std::string path = arguments.key_file.value_or(EnvironmentVariable("KVD_BACKUP_KEY_FILE"));
   return backup::Keyring::Read(rocksdb::Env::Default(), path);
 }
 
-absl::StatusOr<backup::Target> TargetOf(const Arguments& arguments, std::string_view side,
-                                        std::string Options::* time, int64_t Options::* revision) {
-  backup::Target target;
-  if (arguments.Given(revision)) target.revision = arguments.*revision;
-  if (!arguments.Given(time)) return target;
+absl::StatusOr<backup::Target> TargetOf(std::string_view side,
+                                        const std::optional<std::string>& time,
+                                        std::optional<int64_t> revision) {
+  backup::Target target{.revision = revision};
+  if (!time) return target;
   if (target.revision) {
     return InvalidArgument("--{0}-time and --{0}-revision both choose a state; remove one", side);
   }
-  target.time = backup::ParseTargetTime(arguments.*time, absl::Now());
+  target.time = backup::ParseTargetTime(*time, absl::Now());
   if (target.time) return target;
   return InvalidArgument(
       R"(--{}-time="{}" must be a time such as 2026-01-31T12:00:00Z (RFC 3339), or "10m ago")",
-      side, arguments.*time);
+      side, *time);
 }
 
 Outcome RunReplayJob(std::string_view verb, const std::function<Outcome(ReplayJob&)>& run,
-                     const Arguments& arguments, uint64_t usual_cluster) {
+                     const ReplayArguments& arguments, uint64_t usual_cluster) {
   rocksdb::Env* const env = OwnerEnv();
   ASSIGN_OR_RETURN(const auto store, StoreOf(arguments));
   ASSIGN_OR_RETURN(const backup::Target target,
-                   TargetOf(arguments, "to", &Options::to_time, &Options::to_revision));
+                   TargetOf("to", arguments.to_time, arguments.to_revision));
   ASSIGN_OR_RETURN(const backup::Keyring keys, BackupKeysOf(arguments));
-  const uint64_t cluster_id = ParseNumber<uint64_t>(arguments.cluster_id, 16).value_or(0);
-  if (cluster_id == 0 && arguments.Given(&Options::cluster_id)) {
+  const uint64_t cluster_id =
+      ParseNumber<uint64_t>(arguments.cluster_id.value_or(""), 16).value_or(0);
+  if (cluster_id == 0 && arguments.cluster_id) {
     return InvalidArgument("--cluster-id must be an id that \"kvctl backup list\" prints");
   }
   const auto found = backup::Repository::Find(store.get(), cluster_id, keys, Warn, usual_cluster);
@@ -96,8 +79,7 @@ Outcome RunReplayJob(std::string_view verb, const std::function<Outcome(ReplayJo
     ProgressLine::Clear();
     fmt::print(stderr, "{} {}.\n", verb, backup::DescribePlan(*found, plan));
   };
-  ReplayJob job{arguments,
-                *store,
+  ReplayJob job{*store,
                 *std::move(planner),
                 {.env = env, .target = target, .on_plan = announce, .progress = line.Reporter()}};
   TheDiskErrorHook() = [&job](const absl::Status& error) {
@@ -108,9 +90,9 @@ Outcome RunReplayJob(std::string_view verb, const std::function<Outcome(ReplayJo
   return run(job);
 }
 
-Outcome WithScratchDirectory(ReplayJob& job, const std::function<Outcome()>& use) {
+Outcome WithScratchDirectory(ReplayJob& job, std::string parent,
+                             const std::function<Outcome()>& use) {
   for (const std::string& ignored : job.planner.ignored()) Warn(ignored);
-  std::string parent = job.arguments.scratch_dir;
   if (parent.empty()) parent = EnvironmentVariable("TMPDIR", "/tmp");
   std::random_device random;
   const std::string scratch =
@@ -124,8 +106,9 @@ Outcome WithScratchDirectory(ReplayJob& job, const std::function<Outcome()>& use
   return use();
 }
 
-Outcome WithScratchState(ReplayJob& job, const std::function<Outcome(backup::Replay&)>& use) {
-  return WithScratchDirectory(job, [&]() -> Outcome {
+Outcome WithScratchState(ReplayJob& job, const std::string& parent,
+                         const std::function<Outcome(backup::Replay&)>& use) {
+  return WithScratchDirectory(job, parent, [&]() -> Outcome {
     const auto replay = backup::Replay::Run(job.planner, job.options);
     ProgressLine::Clear();  // `use` may write to standard error directly.
     if (!replay.ok()) return WithTagsOf(replay.status(), AsGeneralError(replay.status()));

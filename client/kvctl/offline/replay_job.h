@@ -14,19 +14,34 @@
 
 namespace kv::kvctl {
 
-// Adds --key-file, --cluster-id, --to-time and --to-revision.
-std::vector<Flag> WithBackupFlags(std::vector<Flag> flags);
-Flag ScratchFlag();
+struct BackupArguments : virtual Arguments {
+  std::optional<std::string> key_file =
+      Bind(&key_file, "key-file", "the --backup-key-file of kvd (default: $KVD_BACKUP_KEY_FILE)");
+};
+
+struct ReplayArguments : BackupArguments {
+  std::optional<std::string> cluster_id =
+      Bind(&cluster_id, "cluster-id", "the cluster, if the URL has backups of several");
+  std::optional<std::string> to_time =
+      Bind(&to_time, "to-time", "read the backup up to this time: RFC 3339, or \"10m ago\"");
+  std::optional<int64_t> to_revision =
+      Bind(&to_revision, "to-revision", "read the backup up to this revision");
+};
+
+struct ScratchArguments : ReplayArguments {
+  std::string scratch_dir = Bind(&scratch_dir, "scratch-dir",
+                                 "directory with room for all data (default: $TMPDIR, or /tmp)");
+};
 
 // Opens the URL that is the only argument, or else $KVD_BACKUP_URL.
 absl::StatusOr<std::unique_ptr<ObjectStore>> StoreOf(const Arguments& arguments);
-absl::StatusOr<backup::Keyring> BackupKeysOf(const Arguments& arguments);
+absl::StatusOr<backup::Keyring> BackupKeysOf(const BackupArguments& arguments);
 // Parses --SIDE-time and --SIDE-revision, where `side` is "from" or "to".
-absl::StatusOr<backup::Target> TargetOf(const Arguments& arguments, std::string_view side,
-                                        std::string Options::* time, int64_t Options::* revision);
+absl::StatusOr<backup::Target> TargetOf(std::string_view side,
+                                        const std::optional<std::string>& time,
+                                        std::optional<int64_t> revision);
 
 struct ReplayJob {
-  const Arguments& arguments;
   ObjectStore& store;
   backup::Planner planner;
   backup::ReplayOptions options;
@@ -34,10 +49,12 @@ struct ReplayJob {
 // Opens the backup that the arguments name, and calls `run`. `verb` ("Restoring") is printed before
 // a replay. --cluster-id defaults to `usual_cluster` if the URL has a backup of it.
 Outcome RunReplayJob(std::string_view verb, const std::function<Outcome(ReplayJob&)>& run,
-                     const Arguments& arguments, uint64_t usual_cluster = 0);
-// Creates a temporary directory for `job.options.directory`, calls `use`, and removes it again.
-Outcome WithScratchDirectory(ReplayJob& job, const std::function<Outcome()>& use);
+                     const ReplayArguments& arguments, uint64_t usual_cluster = 0);
+// Creates a directory in `parent` for `job.options.directory`, calls `use`, and removes it.
+Outcome WithScratchDirectory(ReplayJob& job, std::string parent,
+                             const std::function<Outcome()>& use);
 // Restores the job's target in a scratch directory, and passes that state to `use`.
-Outcome WithScratchState(ReplayJob& job, const std::function<Outcome(backup::Replay&)>& use);
+Outcome WithScratchState(ReplayJob& job, const std::string& parent,
+                         const std::function<Outcome(backup::Replay&)>& use);
 
 }  // namespace kv::kvctl

@@ -20,15 +20,12 @@
 namespace kv::kvctl {
 namespace {
 
-constexpr std::string_view kBumpDefault = "1000000000";
-
-absl::StatusOr<RestoreOptions> RestoreOptionsFrom(const Arguments& arguments,
+absl::StatusOr<RestoreOptions> RestoreOptionsFrom(const RestoreArguments& arguments,
                                                   RestoreSource source) {
   const bool follows = source == RestoreSource::kRunningEtcd;
   const bool keeps = follows || (CalledAsEtcd() && source != RestoreSource::kBackup);
-  const int64_t bump =
-      keeps && !arguments.Given(&Options::bump_revision) ? 0 : arguments.bump_revision;
-  const bool mark = arguments.Given(&Options::mark_compacted) ? arguments.mark_compacted : bump > 0;
+  const int64_t bump = arguments.bump_revision.value_or(keeps ? 0 : int64_t{kRevisionBump});
+  const bool mark = arguments.mark_compacted.value_or(bump > 0);
   if (bump < 0) return InvalidArgument("--bump-revision must not be negative");
   if (follows && (bump > 0 || mark)) {
     return InvalidArgument(
@@ -43,11 +40,12 @@ absl::StatusOr<RestoreOptions> RestoreOptionsFrom(const Arguments& arguments,
 }
 
 // Returns --data-dir, or else the directory that kvd would use by default.
-std::string DataDirOf(const Arguments& arguments) {
+std::string DataDirOf(const RestoreArguments& arguments) {
   std::string data_dir = arguments.data_dir;
-  if (data_dir.empty() && !arguments.Given(&Options::name) && !CalledAsEtcd())
+  if (data_dir.empty() && !arguments.name && !CalledAsEtcd())
     data_dir = EnvironmentVariable("KVD_DATA_DIR");
-  if (data_dir.empty()) data_dir = arguments.name + (CalledAsEtcd() ? ".etcd" : ".kvd");
+  if (data_dir.empty())
+    data_dir = arguments.name.value_or("default") + (CalledAsEtcd() ? ".etcd" : ".kvd");
   return std::string(WithoutTrailingSlashes(data_dir));
 }
 
@@ -76,22 +74,8 @@ void ClearUnfinishedRestore(const std::string& data_dir) {
 
 void CreatePrivateFiles() { umask(077); }
 
-std::vector<Flag> RestoreFlags(std::vector<Flag> further) {
-  further.insert(
-      further.begin(),
-      {{"data-dir", &Options::data_dir,
-        "directory to create (default: $KVD_DATA_DIR, or NAME.kvd; etcdutl: NAME.etcd)"},
-       {"name", &Options::name, "the --name of kvd, for the default of --data-dir", "default"},
-       {"bump-revision", &Options::bump_revision, "add this number to the revision (etcdutl: 0)",
-        kBumpDefault},
-       {"mark-compacted", &Options::mark_compacted,
-        "mark old revisions as compacted; required by --bump-revision", "true"},
-       {"initial-cluster", &Options::initial_cluster,
-        "the members, if kvd is started without --initial-cluster and --join"}});
-  return further;
-}
-
-Outcome RunRestore(const Arguments& arguments, RestoreSource source, const Restore& restore) {
+Outcome RunRestore(const RestoreArguments& arguments, RestoreSource source,
+                   const Restore& restore) {
   const bool follows = source == RestoreSource::kRunningEtcd;
   ASSIGN_OR_RETURN(RestoreOptions options, RestoreOptionsFrom(arguments, source));
   const std::string& list = arguments.initial_cluster;
@@ -141,7 +125,7 @@ Outcome RunRestore(const Arguments& arguments, RestoreSource source, const Resto
   if (!follows && source != RestoreSource::kBackup) {
     text += fmt::format("The backup has the SHA-256 {}.\n", snapshot->sha256);
     fields.emplace_back("sha256", snapshot->sha256);
-    if (!arguments.Given(&Options::bump_revision)) {
+    if (!arguments.bump_revision) {
       text += fmt::format(
           "If an earlier restore or recovery has served clients since this backup, these clients "
           "would miss changes. In that case, empty the directory, and restore again with "

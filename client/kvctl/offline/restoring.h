@@ -13,13 +13,28 @@ namespace kv::kvctl {
 // Makes new files readable only for this user, because they contain all data of the store.
 void CreatePrivateFiles();
 
-std::vector<Flag> RestoreFlags(std::vector<Flag> further);
+struct RestoreArguments : virtual Arguments {
+  std::string data_dir =
+      Bind(&data_dir, "data-dir",
+           "directory to create (default: $KVD_DATA_DIR, or NAME.kvd; etcdutl: NAME.etcd)");
+  std::optional<std::string> name =
+      Bind(&name, "name", "the --name of kvd, for the default of --data-dir", "default");
+  std::optional<int64_t> bump_revision =
+      Bind(&bump_revision, "bump-revision", "add this number to the revision (etcdutl: 0)",
+           "1000000000");
+  std::optional<bool> mark_compacted =
+      Bind(&mark_compacted, "mark-compacted",
+           "mark old revisions as compacted; required by --bump-revision", "true");
+  std::string initial_cluster =
+      Bind(&initial_cluster, "initial-cluster",
+           "the members, if kvd is started without --initial-cluster and --join");
+};
 
 enum class RestoreSource { kFile, kStandardInput, kRunningEtcd, kBackup };
 // Restores into `data_dir`. The function may set RestoreOptions::above.
 using Restore = std::function<absl::StatusOr<SnapshotInfo>(const std::string& data_dir,
                                                            RestoreOptions& options)>;
 // Checks the flags, locks the data directory, calls `restore`, and prints the result.
-Outcome RunRestore(const Arguments& arguments, RestoreSource source, const Restore& restore);
+Outcome RunRestore(const RestoreArguments& arguments, RestoreSource source, const Restore& restore);
 
 }  // namespace kv::kvctl

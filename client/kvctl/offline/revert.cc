@@ -97,9 +97,20 @@ struct QuotaNeed {
   }
 };
 
+struct RevertArguments : RangeArguments, ScratchArguments {
+  std::optional<int64_t> rev = Bind(&rev, "rev", "the revision to go back to");
+  bool dry_run = Bind(&dry_run, "dry-run", "only show the plan, with all keys");
+  bool without_lease =
+      Bind(&without_lease, "without-lease", "if a key's lease is gone, write the key without one");
+  bool only_missing =
+      Bind(&only_missing, "only-missing", "only restore deleted keys; leave existing ones alone");
+  std::optional<std::string> from_backup =
+      Bind(&from_backup, "from-backup", "URL of a continuous backup ('' for $KVD_BACKUP_URL)");
+};
+
 class Revert {
  public:
-  Revert(const Arguments& arguments, const Session& session, pb::RangeRequest range)
+  Revert(const RevertArguments& arguments, const Session& session, pb::RangeRequest range)
       : arguments_(arguments),
         session_(session),
         range_(std::move(range)),
@@ -118,18 +129,19 @@ class Revert {
     RETURN_IF_ERROR(StatusOf(answer));
     const uint64_t cluster = answer.response.header().cluster_id();
     const auto run = [&](ReplayJob& job) -> Outcome {
-      if (arguments_.Given(&Options::rev)) job.options.target.revision = range_.revision();
+      if (arguments_.rev) job.options.target.revision = range_.revision();
       const uint64_t origin = job.planner.repository().cluster_id();
-      if (!IsSameCluster(origin, cluster) && !arguments_.Given(&Options::cluster_id)) {
+      if (!IsSameCluster(origin, cluster) && !arguments_.cluster_id) {
         other_cluster_ = origin;
         Warn(fmt::format("the backup is of cluster {:x}, but kvctl is connected to cluster {:x}",
                          origin, cluster));
       }
-      Outcome outcome = WithScratchState(job, [this](backup::Replay& replay) {
-        backup_ = &replay.machine();
-        range_.set_revision(replay.plan().end.revision);
-        return Run();
-      });
+      Outcome outcome =
+          WithScratchState(job, arguments_.scratch_dir, [this](backup::Replay& replay) {
+            backup_ = &replay.machine();
+            range_.set_revision(replay.plan().end.revision);
+            return Run();
+          });
       if (!IsSameCluster(origin, cluster) || !backup::kNotCoveredTag.IsOn(outcome.status())) {
         return outcome;
       }
@@ -139,8 +151,8 @@ class Revert {
           "--cluster-id to the earlier cluster, which `kvctl backup list` shows",
           Text(outcome.status()), origin);
     };
-    Arguments with_url = arguments_;
-    with_url.rest = {arguments_.from_backup};
+    ReplayArguments with_url = arguments_;
+    with_url.rest = {arguments_.from_backup.value_or("")};
     std::erase(with_url.rest, "");
     with_url.path = "--from-backup";
     return RunReplayJob("Reading", run, with_url, cluster);
@@ -415,7 +427,7 @@ class Revert {
     Warn(fmt::format("left {} alone, because {}", GoQuoted(write.key()), why));
   }
 
-  const Arguments& arguments_;
+  const RevertArguments& arguments_;
   const Session& session_;
   pb::RangeRequest range_;  // The range to revert, with the old revision.
   const StoreQueries store_;
@@ -430,28 +442,25 @@ class Revert {
   size_t waiting_bytes_ = 0;
 };
 
-Outcome RevertKeys(const Arguments& arguments) {
-  if (arguments.rest.empty() || arguments.rest.size() > 2) {
-    return InvalidArgument("revert needs a key, and optionally a range_end");
-  }
-  const bool from_backup = arguments.Given(&Options::from_backup);
-  for (const Flag& flag : WithBackupFlags({ScratchFlag()})) {
+Outcome RevertKeys(const RevertArguments& arguments) {
+  const bool from_backup = arguments.from_backup.has_value();
+  const ScratchArguments backup;
+  for (const Flag& flag : backup.flags) {
     if (from_backup || !arguments.Given(flag.field)) continue;
     return InvalidArgument("--{} needs --from-backup", flag.name);
   }
-  const bool has_target =
-      arguments.Given(&Options::to_time) || arguments.Given(&Options::to_revision);
-  if (from_backup && has_target == arguments.Given(&Options::rev)) {
+  const bool has_target = arguments.to_time || arguments.to_revision;
+  if (from_backup && has_target == arguments.rev.has_value()) {
     return InvalidArgument(
         "--from-backup needs exactly one of --rev, --to-revision and --to-time; `kvctl backup "
         "history` shows revisions and times");
   }
-  if (!has_target && arguments.rev <= 0) {
+  if (!has_target && arguments.rev.value_or(0) <= 0) {
     return InvalidArgument(
         "revert needs --rev with a revision of 1 or more; `kvctl history KEY` shows revisions");
   }
   ASSIGN_OR_RETURN(pb::RangeRequest range, KeysFrom(arguments));
-  range.set_revision(arguments.rev);
+  range.set_revision(arguments.rev.value_or(0));
   ASSIGN_OR_RETURN(const Session session, Session::Open(arguments));
   RETURN_IF_ERROR(session.RequireFormat({Format::kSimple, Format::kJson}));
   Revert revert(arguments, session, std::move(range));
@@ -460,7 +469,7 @@ Outcome RevertKeys(const Arguments& arguments) {
 
 }  // namespace
 
-void PrintUndo(const Session& session, const Arguments& arguments, int64_t revision) {
+void PrintUndo(const Session& session, const RangeArguments& arguments, int64_t revision) {
   if (!Interactive() || session.style().format != Format::kSimple) return;
   Print(fmt::format("To undo: {} revert --rev {} {}\n", session.command_line(), revision,
                     RangeAsArguments(arguments)));
@@ -486,17 +495,7 @@ Command RevertCommand() {
               "  kvctl revert greeting --rev 1000\n"
               "  kvctl revert /config/ --prefix --rev 1000 --dry-run\n"
               "  kvctl revert /config/ --prefix --rev 1000 --only-missing --from-backup s3://b/p",
-          .flags = WithRangeFlags(
-              WithBackupFlags({{"rev", &Options::rev, "the revision to go back to"},
-                               {"dry-run", &Options::dry_run, "only show the plan, with all keys"},
-                               {"without-lease", &Options::without_lease,
-                                "if a key's lease is gone, write the key without one"},
-                               {"only-missing", &Options::only_missing,
-                                "only restore deleted keys; leave existing ones alone"},
-                               {"from-backup", &Options::from_backup,
-                                "URL of a continuous backup ('' for $KVD_BACKUP_URL)"},
-                               ScratchFlag()})),
-          .run = RevertKeys,
+          .run = CheckingUsage(RevertKeys),
           .suggested_for = {"undo", "undelete", "rollback"}};
 }
 

@@ -3,7 +3,7 @@
 
 #include <cstdint>
 
-#include "client/kvctl/cli/arguments.h"
+#include "client/kvctl/cli/requests.h"
 #include "client/kvctl/cli/session.h"
 
 namespace kv::kvctl {
@@ -12,6 +12,6 @@ namespace kv::kvctl {
 inline constexpr int64_t kKeysWithoutQuestion = 100;
 
 // If Interactive(), prints the command that reverts the keys of `arguments` to `revision`.
-void PrintUndo(const Session& session, const Arguments& arguments, int64_t revision);
+void PrintUndo(const Session& session, const RangeArguments& arguments, int64_t revision);
 
 }  // namespace kv::kvctl

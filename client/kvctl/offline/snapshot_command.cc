@@ -85,7 +85,7 @@ Outcome SaveSnapshot(const Arguments& arguments) {
   }
   CreatePrivateFiles();
   // The time depends on the size of the store, so there is no default timeout.
-  const absl::Duration timeout = arguments.Given(&Options::command_timeout)
+  const absl::Duration timeout = arguments.Given(&Globals::command_timeout)
                                      ? session.call_options().timeout
                                      : absl::InfiniteDuration();
   const SnapshotSource source = ChooseSnapshotSource(session);
@@ -150,7 +150,15 @@ absl::Status SpoolStandardInput(const std::string& path, ProgressLine& line) {
   }
 }
 
-absl::StatusOr<SnapshotInfo> RestoreFile(const Arguments& arguments, const std::string& data_dir,
+struct SnapshotRestoreArguments : RestoreArguments {
+  bool follow = Bind(&follow, "follow", "restore from a running etcd, until an interrupt");
+  bool skip_hash_check =
+      Bind(&skip_hash_check, "skip-hash-check", "do not verify the SHA-256 of the file");
+  std::string wal_dir = Bind(&wal_dir, "wal-dir", "not needed: the log is in the data directory");
+};
+
+absl::StatusOr<SnapshotInfo> RestoreFile(const SnapshotRestoreArguments& arguments,
+                                         const std::string& data_dir,
                                          const RestoreOptions& restore_options) {
   rocksdb::Env* const env = OwnerEnv();
   ProgressLine line;
@@ -173,7 +181,8 @@ absl::StatusOr<SnapshotInfo> RestoreFile(const Arguments& arguments, const std::
   return snapshot;
 }
 
-absl::StatusOr<SnapshotInfo> RestoreFollowing(Arguments arguments, const std::string& data_dir) {
+absl::StatusOr<SnapshotInfo> RestoreFollowing(RestoreArguments arguments,
+                                              const std::string& data_dir) {
   // Read the KVCTL_… variables here, because main() skips them for offline commands.
   RETURN_IF_ERROR(AddKvctlVariables(arguments, Warn));
   ASSIGN_OR_RETURN(const Session session, Session::OpenAt(arguments, arguments.rest.front()));
@@ -183,8 +192,8 @@ absl::StatusOr<SnapshotInfo> RestoreFollowing(Arguments arguments, const std::st
   return FollowIntoRestore(session, data_dir, arguments.initial_cluster);
 }
 
-Outcome RestoreSnapshot(const Arguments& given) {
-  Arguments arguments = given;
+Outcome RestoreSnapshot(const SnapshotRestoreArguments& given) {
+  SnapshotRestoreArguments arguments = given;
   if (arguments.rest.size() != 1)
     return InvalidArgument("snapshot restore requires exactly one argument");
   if (!arguments.wal_dir.empty()) Warn("--wal-dir is ignored: kvd keeps its log in --data-dir");
@@ -207,14 +216,14 @@ Outcome RestoreSnapshot(const Arguments& given) {
                       });
   }
   return RunRestore(arguments, source == "-" ? RestoreSource::kStandardInput : RestoreSource::kFile,
-                    std::bind_front(RestoreFile, arguments));
+                    std::bind_front(RestoreFile, std::cref(arguments)));
 }
 
-Outcome ConvertSnapshot(const Arguments& arguments) {
-  if (arguments.rest.size() != 2) {
-    return InvalidArgument(
-        "snapshot convert expects two arguments: the backup, and the file to write");
-  }
+struct ConvertArguments : Arguments {
+  std::string to = Bind(&to, "to", "format of the new file: etcd", "", 0, "etcd");
+};
+
+Outcome ConvertSnapshot(const ConvertArguments& arguments) {
   if (arguments.to != "etcd") return InvalidArgument("snapshot convert needs --to=etcd");
   const std::string& path = arguments.rest[0];
   const std::string& target = arguments.rest[1];
@@ -261,15 +270,11 @@ Command RestoreCommand() {
           "  kvctl snapshot restore backup.db --data-dir=/var/lib/kvd\n"
           "  kvctl snapshot restore https://etcd:2379 --follow --cacert=ca.crt "
           "--data-dir=/var/lib/kvd",
-      .flags = RestoreFlags(
-          {{"follow", &Options::follow, "restore from a running etcd, until an interrupt"},
-           {"skip-hash-check", &Options::skip_hash_check, "do not verify the SHA-256 of the file"},
-           {"initial-cluster-token", &Options::initial_cluster_token,
-            "not needed: a new cluster has random IDs"},
-           {"initial-advertise-peer-urls", &Options::initial_advertise_peer_urls,
-            "not needed: --initial-cluster has the URLs"},
-           {"initial-memory-map-size", &Options::memory_map_size, "not needed: kvd maps no file"},
-           {"wal-dir", &Options::wal_dir, "not needed: the log is in the data directory"}}),
+      .flags = {{"initial-cluster-token", cli::Type::kString,
+                 "not needed: a new cluster has random IDs"},
+                {"initial-advertise-peer-urls", cli::Type::kString,
+                 "not needed: --initial-cluster has the URLs"},
+                {"initial-memory-map-size", cli::Type::kString, "not needed: kvd maps no file"}},
       .run = RestoreSnapshot,
       .offline = true};
 }
@@ -305,8 +310,7 @@ Command SnapshotCommand() {
           "restore it.\nTemporary files beside it need about twice the size of the backup.\n\n"
           "Examples:\n"
           "  kvctl snapshot convert backup.db --to etcd etcd.db",
-      .flags = {{"to", &Options::to, "format of the new file: etcd", "", 0, "etcd"}},
-      .run = ConvertSnapshot,
+      .run = CheckingUsage(ConvertSnapshot),
       .offline = true};
   return {.name = "snapshot",
           .group = "Cluster",

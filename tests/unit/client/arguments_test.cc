@@ -49,25 +49,49 @@ TEST_CASE("the value of a flag may look like anything, too") {
       CHECK(arguments->separator == size_t{1});
     }
   }
-  CHECK_FALSE(Read({"txn", "-i=false"})->interactive);
+  CHECK_FALSE(Read({"txn", "-y=false"})->yes);
 }
 
 TEST_CASE("flags may stand anywhere and in any spelling") {
   for (const std::vector<std::string>& words :
        {std::vector<std::string>{"-w", "json", "get", "a", "--limit", "3", "--prefix"},
+        {"-yw", "json", "get", "a", "--limit=1", "--limit=3", "--prefix"},
         {"get", "-wjson", "--limit=3", "a", "--prefix=true"},
         {"get", "a", "--prefix", "-w=json", "--limit=3"},
         {"--write-out=json", "get", "--prefix", "--limit", "3", "a"}}) {
     auto arguments = Read(words);
     REQUIRE(arguments.ok());
     CHECK(arguments->write_out == "json");
-    CHECK(arguments->limit == 3);
-    CHECK(arguments->prefix);
+    CHECK(arguments->As<GetArguments>().limit == 3);
+    CHECK(arguments->As<GetArguments>().prefix);
     CHECK(arguments->rest == std::vector<std::string>{"a"});
   }
-  CHECK_FALSE(Read({"get", "a", "--prefix=false"})->prefix);
+  CHECK_FALSE(Read({"get", "a", "--prefix=false"})->As<GetArguments>().prefix);
   CHECK(Read({"--endpoints", "a:1, b:2", "get", "k", "--endpoints=c:3"})->endpoints ==
         std::vector<std::string>{"a:1", "b:2", "c:3"});
+}
+
+struct SampleArguments : Arguments {
+  int64_t size = Bind(&size, "size", "a number", "7");
+  std::optional<int64_t> ttl = Bind(&ttl, "ttl", "a number that may be missing", "9");
+};
+
+Outcome AddSample(const SampleArguments& arguments) {
+  return static_cast<int>(arguments.size + arguments.ttl.value_or(100));
+}
+
+TEST_CASE("a command gets its own flags, and as many arguments as its usage line has") {
+  const Command root{.name = "",
+                     .children = {{.name = "add",
+                                   .arguments = "<name[:password]> [end]",
+                                   .run = CheckingUsage(AddSample)}}};
+  const auto run = [&root](const std::vector<std::string>& words) {
+    return root.children[0].run.call(Parse(root, {}, words).value());
+  };
+  CHECK(run({"add", "a"}).value() == 107);
+  CHECK(run({"add", "a", "b", "--size=1", "--ttl=0"}).value() == 1);
+  CHECK(Text(run({"add"}).status()) == "add expects <name[:password]> [end]");
+  CHECK_FALSE(run({"add", "a", "b", "c"}).ok());
 }
 
 TEST_CASE("a short flag has one dash") {
@@ -104,7 +128,7 @@ TEST_CASE("a flag on the command line overrides its environment variable") {
   auto arguments = Read({"endpoint", "status"});
   REQUIRE(AddEnvironment(Root(), GlobalFlags(), environment, "KVCTL", *arguments, warnings).ok());
   CHECK(arguments->write_out == "json");
-  CHECK(arguments->cluster);  // A flag of the parent command.
+  CHECK(arguments->TextOf("cluster") == "true");  // A flag of the parent command.
   CHECK(warnings == std::vector<std::string>{"unrecognized environment variable KVCTL_LIMIT"});
 
   // Also if the value of the variable is invalid or the flag is a list.
@@ -151,20 +175,22 @@ TEST_CASE("every command has help and completion for its flags") {
           for (const Flag& flag : all) {
             INFO(flag.name);
             CHECK(std::ranges::count(all, flag.field, &Flag::field) == 1);
+            CHECK(std::ranges::count(all, flag.name, &Flag::name) == 1);
+            CHECK((flag.letter == 0 || std::ranges::count(all, flag.letter, &Flag::letter) == 1));
             CHECK((flag.fallback.empty() || flag.Check(std::string(flag.fallback), "").ok()));
           }
-          words.emplace_back("--help");  // CLI11 throws if two flags have the same name or letter.
+          words.emplace_back("--help");
           CHECK(Read(words)->help);
           words.pop_back();
           std::string help = Help(*arguments);
           CHECK(help.find(child.summary) != std::string::npos);
-          for (const Flag& flag : child.flags) {
+          for (const Flag& flag : arguments->flags) {
             INFO(flag.name);
             CHECK(help.find("--" + std::string(flag.name)) != std::string::npos);
             CHECK_FALSE(flag.help.empty());
           }
           CHECK(Offered(path, "").contains(std::string(child.name)));
-          for (const Flag& flag : child.flags) {
+          for (const Flag& flag : arguments->flags) {
             INFO(flag.name);
             CHECK(Offered(words, "-").contains("--" + std::string(flag.name)));
           }
@@ -205,7 +231,9 @@ TEST_CASE("the position of -- is known, and so are the variables of watch") {
 }
 
 TEST_CASE("watch arguments become a request") {
-  auto order = [](const std::vector<std::string>& words) { return WatchRequestFrom(*Read(words)); };
+  auto order = [](const std::vector<std::string>& words) {
+    return WatchRequestFrom(Read(words)->As<WatchArguments>());
+  };
   CHECK(order({"watch", "a"})->range_end().empty());
   CHECK(order({"watch", "a", "--prefix"})->range_end() == "b");
   CHECK(order({"watch", "a", "c", "--rev", "7"})->range_end() == "c");
@@ -224,7 +252,7 @@ TEST_CASE("--prefix and --from-key become ranges") {
   CHECK(EndOfPrefix("\xff\xff") == std::string(1, '\0'));
 
   auto range = [](const std::vector<std::string>& words) {
-    return *RangeRequestFrom(*Read(words));
+    return *RangeRequestFrom(Read(words)->As<GetArguments>());
   };
   const std::string zero(1, '\0');
   CHECK(range({"get", "a", "--prefix"}).range_end() == "b");
@@ -235,9 +263,10 @@ TEST_CASE("--prefix and --from-key become ranges") {
   CHECK(range({"get", "a", "--order", "ascend"}).sort_order() == etcdserverpb::RangeRequest::NONE);
   CHECK(range({"get", "a", "--sort-by", "modify"}).sort_target() ==
         etcdserverpb::RangeRequest::MOD);
-  CHECK(RangeRequestFrom(*Read({"get", "a", "--prefix", "--from-key"})).status().code() ==
-        absl::StatusCode::kInvalidArgument);
-  CHECK(RangeRequestFrom(*Read({"get", "a", "--order", "UP"})).status().code() ==
+  CHECK(RangeRequestFrom(Read({"get", "a", "--prefix", "--from-key"})->As<GetArguments>())
+            .status()
+            .code() == absl::StatusCode::kInvalidArgument);
+  CHECK(RangeRequestFrom(Read({"get", "a", "--order", "UP"})->As<GetArguments>()).status().code() ==
         absl::StatusCode::kUnimplemented);
 }
 

@@ -4,7 +4,7 @@ kv_module(base
        url.cc version.cc
   DEPS OpenSSL::Crypto absl::status absl::statusor absl::strings absl::time fmt::fmt)
 target_link_libraries(kv_base PRIVATE PkgConfig::utf8proc)
-kv_module(command_line COLD SRCS flags/flags.cc DEPS absl::status fmt::fmt)
+kv_module(command_line COLD SRCS flags/flags.cc DEPS fmt::fmt)
 kv_module(http_client COLD
   SRCS http_client.cc
   DEPS PkgConfig::curl absl::status absl::statusor absl::strings absl::time fmt::fmt)

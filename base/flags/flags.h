@@ -9,8 +9,6 @@
 #include <utility>
 #include <vector>
 
-#include "base/status.h"
-
 namespace kv::cli {
 
 enum class Type {

@@ -11,9 +11,8 @@
 #include <type_traits>
 #include <vector>
 
-#include "absl/status/status.h"
-#include "absl/status/statusor.h"
 #include "base/flags/flags.h"
+#include "base/status.h"
 #include "server/config/config.h"
 #include "server/config/values.h"
 

@@ -13,9 +13,8 @@
 #include <variant>
 #include <vector>
 
-#include "absl/status/status.h"
-#include "absl/status/statusor.h"
 #include "base/flags/flags.h"
+#include "base/status.h"
 #include "base/text.h"
 
 namespace kv::kvctl {

@@ -1,6 +1,5 @@
 #include "client/kvctl/cli/completion.h"
 
-#include <algorithm>
 #include <optional>
 #include <utility>
 

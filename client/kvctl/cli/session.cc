@@ -392,6 +392,12 @@ absl::StatusOr<Session> Session::OpenAt(Arguments arguments, const std::string& 
   return Open(arguments);
 }
 
+absl::StatusOr<Session> Session::OpenForReport(const Arguments& arguments) {
+  ASSIGN_OR_RETURN(Session session, Open(arguments));
+  RETURN_IF_ERROR(session.RequireFormat({Format::kSimple, Format::kJson}));
+  return session;
+}
+
 absl::StatusOr<Session> Session::OpenOffline(const Arguments& arguments) {
   const std::optional<Format> format = ParseFormat(arguments.write_out);
   if (!format) {
@@ -426,6 +432,7 @@ absl::StatusOr<Session> Session::Open(Arguments arguments, bool sends_password) 
   }
   session.asks_ = Interactive() && !arguments.yes;
   session.command_timeout_ = arguments.command_timeout;
+  if (given.Given(&Globals::command_timeout)) session.given_timeout_ = given.command_timeout;
 
   client::Options& options = session.options_;
   RETURN_IF_ERROR(AddTls(arguments, "", options));

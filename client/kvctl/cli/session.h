@@ -15,7 +15,6 @@
 #include <string_view>
 #include <thread>
 #include <type_traits>
-#include <utility>
 #include <vector>
 
 #include "absl/status/status.h"
@@ -88,6 +87,8 @@ class Session {
  public:
   // Does not connect yet. Set `sends_password` if a request will contain a password.
   static absl::StatusOr<Session> Open(Arguments arguments, bool sends_password = false);
+  // As Open, for a command that prints only the formats simple and json.
+  static absl::StatusOr<Session> OpenForReport(const Arguments& arguments);
   // Reads only the output style, for a command that does not connect.
   static absl::StatusOr<Session> OpenOffline(const Arguments& arguments);
   // As Open, with these endpoints ("host:port,host:port") instead of those of the flags.
@@ -101,6 +102,8 @@ class Session {
   const std::string& command_line() const { return command_line_; }
   const client::Options& options() const { return options_; }
   client::CallOptions call_options() const;
+  // Returns --command-timeout if a flag or a variable sets it. A context does not count.
+  absl::Duration TimeoutOr(absl::Duration usual) const { return given_timeout_.value_or(usual); }
   // Returns a client that fails over between all endpoints. If a call times out while the cluster
   // has no leader, the text of WhyNoLeader() replaces the error message.
   std::unique_ptr<client::RpcClient> Connect() const;
@@ -170,6 +173,7 @@ class Session {
   std::string command_line_;
   client::Options options_;
   absl::Duration command_timeout_;
+  std::optional<absl::Duration> given_timeout_;
   bool protects_secrets_ = false;
   bool asks_ = false;
   // rpc() creates this client lazily, because OnInterrupt must run before gRPC starts threads.

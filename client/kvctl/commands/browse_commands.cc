@@ -26,8 +26,7 @@ struct TreeArguments : Arguments {
 Outcome ShowTree(const TreeArguments& arguments) {
   if (arguments.depth < 0) return InvalidArgument("--depth must not be negative");
   const bool sizes = arguments.sizes;
-  ASSIGN_OR_RETURN(const Session session, Session::Open(arguments));
-  RETURN_IF_ERROR(session.RequireFormat({Format::kSimple, Format::kJson}));
+  ASSIGN_OR_RETURN(const Session session, Session::OpenForReport(arguments));
 
   const std::string prefix = arguments.rest.empty() ? "" : arguments.rest[0];
   pb::RangeRequest request = KeysBelow(prefix);
@@ -103,8 +102,7 @@ Outcome ShowDiff(const DiffArguments& arguments) {
         "diff needs --rev with a revision of 1 or more, and --rev2 must not be negative; "
         "`kvctl history KEY` shows revisions");
   }
-  ASSIGN_OR_RETURN(const Session session, Session::Open(arguments));
-  RETURN_IF_ERROR(session.RequireFormat({Format::kSimple, Format::kJson}));
+  ASSIGN_OR_RETURN(const Session session, Session::OpenForReport(arguments));
   const bool keys_only = arguments.keys_only;
   pb::RangeRequest range = KeysBelow(arguments.rest.empty() ? "" : arguments.rest[0]);
   range.set_keys_only(keys_only);
@@ -129,10 +127,8 @@ Outcome ShowDiff(const DiffArguments& arguments) {
 }  // namespace
 
 std::vector<Command> BrowseCommands() {
-  constexpr std::string_view kGroup = "Keys and values";
   return {
       {.name = "tree",
-       .group = kGroup,
        .summary = "Shows keys as a tree, split at each /, with counts",
        .arguments = "[prefix]",
        .text =
@@ -144,7 +140,6 @@ std::vector<Command> BrowseCommands() {
        .run = CheckingUsage(ShowTree),
        .suggested_for = {"ls", "list"}},
       {.name = "diff",
-       .group = kGroup,
        .summary = "Shows what changed between two revisions",
        .arguments = "[prefix]",
        .text = "Prints a line for each key that was added (+), removed (-) or changed (~). For a\n"
@@ -156,7 +151,6 @@ std::vector<Command> BrowseCommands() {
                "  kvctl diff --rev 1000 --rev2 1200 --keys-only",
        .run = ShowDiff},
       {.name = "edit",
-       .group = kGroup,
        .summary = "Edits the value of a key in a text editor",
        .arguments = "<key>",
        .text = "The editor is $VISUAL, $EDITOR or vi. The value is written only if the key has not "

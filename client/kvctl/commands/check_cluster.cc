@@ -219,9 +219,7 @@ class ClusterCheck {
   void CheckBackup() {
     if (!cluster_.diagnosis.ok() || !cluster_.diagnosis->has_backup()) return;
     FlushOutput().IgnoreError();
-    const absl::Duration timeout = arguments_.Given(&Globals::command_timeout)
-                                       ? session_.call_options().timeout
-                                       : absl::Seconds(30);
+    const absl::Duration timeout = session_.TimeoutOr(absl::Seconds(30));
     const auto fails = [](const auto& member) { return !member.backup().error().empty(); };
     const bool uploaded = AwaitDiagnosis(timeout, [&](const auto& now) {
       return now.backup().restorable_revision() >= revision_ &&

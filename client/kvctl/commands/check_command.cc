@@ -242,7 +242,6 @@ Outcome CheckDatascale(const DatascaleArguments& arguments) {
 Command CheckCommand() {
   return {
       .name = "check",
-      .group = "Other",
       .summary =
           "Tests the cluster: health (cluster), write performance (perf), memory use (datascale)",
       .children = {

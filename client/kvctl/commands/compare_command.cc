@@ -234,7 +234,6 @@ Outcome CompareStores(const CompareArguments& arguments) {
 Command CompareCommand() {
   return {
       .name = "compare",
-      .group = "Other",
       .summary = "Compares two stores, etcd or kvd, and names what differs",
       .arguments = "<endpoints> <endpoints>",
       .text =

@@ -116,7 +116,6 @@ Outcome ShowContext(const Arguments& arguments) {
 Command ContextCommand() {
   Command context{
       .name = "context",
-      .group = "Cluster",
       .summary = "Saves endpoints, certificates and user under a name",
       .text =
           "Contexts are in ~/.config/kvd/config.yaml. Commands use the current one, or the\n"

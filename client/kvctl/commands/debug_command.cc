@@ -165,10 +165,7 @@ Command DebugCommand() {
           "  kvctl debug bundle report.tar.gz\n"
           "  kubectl -n kvd exec kvd-0 -- kvctl debug bundle - > report.tar.gz",
       .run = CheckingUsage(WriteBundle)};
-  return {.name = "debug",
-          .group = "Cluster",
-          .summary = "Collects facts for a bug report",
-          .children = {bundle}};
+  return {.name = "debug", .summary = "Collects facts for a bug report", .children = {bundle}};
 }
 
 }  // namespace kv::kvctl

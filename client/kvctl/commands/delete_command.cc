@@ -137,7 +137,6 @@ Outcome DeleteKeys(const DeleteCommandArguments& arguments) {
 
 Command DeleteCommand() {
   return {.name = "del",
-          .group = "Keys and values",
           .summary = "Deletes a key or a range of keys",
           .arguments = "<key> [range_end]",
           .text =

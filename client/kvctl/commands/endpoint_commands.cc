@@ -115,26 +115,24 @@ Outcome ShowHashes(const HashArguments& arguments) {
 Command EndpointCommand() {
   return {
       .name = "endpoint",
-      .group = "Cluster",
       .summary = "Shows health, status and key hash of each endpoint",
       .flags = EndpointArguments().flags,
       .children = {
           {.name = "health",
            .summary = "Checks the health of each endpoint",
-           .text = "An endpoint is healthy if it answers a linearizable read, which needs a "
-                   "quorum, and no "
-                   "alarm is\nactive. The exit code is 1 if an endpoint is unhealthy.\n\n"
-                   "Examples:\n"
-                   "  kvctl endpoint health --cluster\n"
-                   "  kvctl --endpoints db1:2379,db2:2379 endpoint health -w table",
+           .text =
+               "An endpoint is healthy if it answers a linearizable read, which needs a quorum, "
+               "and no alarm is\nactive. The exit code is 1 if an endpoint is unhealthy.\n\n"
+               "Examples:\n"
+               "  kvctl endpoint health --cluster\n"
+               "  kvctl --endpoints db1:2379,db2:2379 endpoint health -w table",
            .run = ShowHealth},
           {.name = "status",
            .summary = "Shows version, size, leader and Raft state of each endpoint",
            .text = "Columns of the simple format: endpoint, ID, version, storage version, db size, "
-                   "in use, "
-                   "percentage not in use,\nquota, is leader, is learner, raft term, raft index, "
-                   "raft applied index, errors, downgrade\ntarget version, downgrade enabled. "
-                   "`kvctl status` is shorter and shows member names.\n\n"
+                   "in use, percentage not in use,\nquota, is leader, is learner, raft term, raft "
+                   "index, raft applied index, errors, downgrade\ntarget version, downgrade "
+                   "enabled. `kvctl status` is shorter and shows member names.\n\n"
                    "Examples:\n"
                    "  kvctl endpoint status --cluster -w table",
            .run = ShowEndpointStatus},

@@ -125,7 +125,6 @@ Outcome RunExport(const ExportArguments& arguments) {
 
 Command ExportCommand() {
   return {.name = "export",
-          .group = "Keys and values",
           .summary = "Exports key-value pairs as JSON lines",
           .arguments = "[key] [range_end]",
           .text =

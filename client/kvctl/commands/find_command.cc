@@ -135,8 +135,7 @@ Outcome FindKeys(const FindArguments& arguments) {
   ASSIGN_OR_RETURN(const KeyFilter filter, FilterFrom(arguments));
   const int64_t limit = arguments.limit;
   if (limit < 0) return InvalidArgument("--limit must not be negative");
-  ASSIGN_OR_RETURN(const Session session, Session::Open(arguments));
-  RETURN_IF_ERROR(session.RequireFormat({Format::kSimple, Format::kJson}));
+  ASSIGN_OR_RETURN(const Session session, Session::OpenForReport(arguments));
   const bool json = WantsJson(arguments);
   pb::RangeRequest request = KeysBelow(filter.prefix);
   request.set_revision(arguments.rev);
@@ -166,7 +165,6 @@ Outcome FindKeys(const FindArguments& arguments) {
 
 Command FindCommand() {
   return {.name = "find",
-          .group = "Keys and values",
           .summary = "Finds keys by pattern, size, revision or lease",
           .arguments = "[prefix] [pattern]",
           .text =

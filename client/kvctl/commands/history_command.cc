@@ -169,8 +169,7 @@ absl::Status AddChanges(const Session& session, const std::string& key, int64_t 
 
 Outcome ShowHistory(const HistoryArguments& arguments) {
   if (arguments.limit < 0) return InvalidArgument("--limit must not be negative");
-  ASSIGN_OR_RETURN(const Session session, Session::Open(arguments));
-  RETURN_IF_ERROR(session.RequireFormat({Format::kSimple, Format::kJson}));
+  ASSIGN_OR_RETURN(const Session session, Session::OpenForReport(arguments));
   const std::string& key = arguments.rest[0];
   ASSIGN_OR_RETURN(const pb::RangeResponse now, ReadKeyAt(session, key, 0));
   const StoreQueries store(session.rpc(), session.call_options());
@@ -199,7 +198,6 @@ Outcome ShowHistory(const HistoryArguments& arguments) {
 
 Command HistoryCommand() {
   return {.name = "history",
-          .group = "Keys and values",
           .summary = "Shows the old versions of a key, and what changed",
           .arguments = "<key>",
           .text =

@@ -375,9 +375,6 @@ absl::StatusOr<Progress> ResumePoint(const ImportArguments& arguments, const Imp
 }
 
 Outcome RunImport(const ImportArguments& arguments) {
-  if (arguments.rest.size() != 1) {
-    return InvalidArgument("import command needs 1 argument: a file, or - for standard input");
-  }
   ImportPlan options;
   options.file = arguments.rest[0];
   int64_t inflight = arguments.inflight;
@@ -390,8 +387,7 @@ Outcome RunImport(const ImportArguments& arguments) {
     return InvalidArgument("--timeout is {}; it must be between 1s and 720h", GoDuration(timeout));
   }
   options.timeout = absl::ToChronoNanoseconds(timeout);
-  ASSIGN_OR_RETURN(const Session session, Session::Open(arguments));
-  RETURN_IF_ERROR(session.RequireFormat({Format::kSimple, Format::kJson}));
+  ASSIGN_OR_RETURN(const Session session, Session::OpenForReport(arguments));
   options.call = session.call_options();
 
   bool from_stdin = options.file == "-";
@@ -427,33 +423,27 @@ Outcome RunImport(const ImportArguments& arguments) {
 }  // namespace
 
 Command ImportCommand() {
-  return {
-      .name = "import",
-      .group = "Keys and values",
-      .summary = "Imports key-value pairs from a file",
-      .arguments = "<file>",
-      .text =
-          "The file contains one JSON object per line, as `kvctl export` prints them: key and "
-          "value "
-          "in base64.\nOther fields are ignored; leases are not imported. `-` reads standard "
-          "input.\n\n"
-          "The file <file>.progress records how far the import has come. If the import stops "
-          "early, "
-          "the same\ncommand continues where it stopped. The progress file is removed at the end. "
-          "An import from\nstandard input cannot be resumed.\n\n"
-          "The import continues when the leader changes or an endpoint fails. It repeats a put "
-          "whose "
-          "outcome is\nunknown, so the version of a new key may be greater than 1. If a key occurs "
-          "more than once, the last\nline wins; kvctl warns if the put of an earlier line may "
-          "still arrive.\n\n"
-          "Exit codes: 2 if the cluster is unreachable, 3 if a line is malformed, 5 if "
-          "interrupted, "
-          "6 if the\nfile cannot be read.\n\n"
-          "Examples:\n"
-          "  kvctl import pairs.jsonl\n"
-          "  kvctl --endpoints db1:2379,db2:2379,db3:2379 import pairs.jsonl --inflight 2000\n"
-          "  kvctl --endpoints old:2379 export | kvctl --endpoints new:2379 import -",
-      .run = RunImport};
+  return {.name = "import",
+          .summary = "Imports key-value pairs from a file",
+          .arguments = "<file>",
+          .text =
+              "The file contains one JSON object per line, as `kvctl export` prints them: key and "
+              "value in base64.\nOther fields are ignored; leases are not imported. `-` reads "
+              "standard input.\n\n"
+              "The file <file>.progress records how far the import has come. If the import stops "
+              "early, the same\ncommand continues where it stopped. The progress file is removed "
+              "at the end. An import from\nstandard input cannot be resumed.\n\n"
+              "The import continues when the leader changes or an endpoint fails. It repeats a put "
+              "whose outcome is\nunknown, so the version of a new key may be greater than 1. If a "
+              "key occurs more than once, the last\nline wins; kvctl warns if the put of an "
+              "earlier line may still arrive.\n\n"
+              "Exit codes: 2 if the cluster is unreachable, 3 if a line is malformed, 5 if "
+              "interrupted, 6 if the\nfile cannot be read.\n\n"
+              "Examples:\n"
+              "  kvctl import pairs.jsonl\n"
+              "  kvctl --endpoints db1:2379,db2:2379,db3:2379 import pairs.jsonl --inflight 2000\n"
+              "  kvctl --endpoints old:2379 export | kvctl --endpoints new:2379 import -",
+          .run = CheckingUsage(RunImport)};
 }
 
 }  // namespace kv::kvctl

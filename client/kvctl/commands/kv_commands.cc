@@ -144,10 +144,8 @@ Outcome CompactHistory(const CompactionArguments& arguments) {
 }  // namespace
 
 std::vector<Command> KvCommands() {
-  constexpr std::string_view kGroup = "Keys and values";
   return {
       {.name = "put",
-       .group = kGroup,
        .summary = "Sets the value of a key",
        .arguments = "<key> [value]",
        .text = "Reads the value from standard input if it is not given. Put `--` before a key or "
@@ -161,7 +159,6 @@ std::vector<Command> KvCommands() {
        .run = PutKey,
        .suggested_for = {"set"}},
       {.name = "get",
-       .group = kGroup,
        .summary = "Prints a key or a range of keys with their values",
        .arguments = "<key> [range_end]",
        .text =
@@ -177,7 +174,6 @@ std::vector<Command> KvCommands() {
        .run = GetKeys},
       DeleteCommand(),
       {.name = "compaction",
-       .group = kGroup,
        .summary = "Discards old versions of keys up to a revision",
        .arguments = "<revision>",
        .text = "Afterwards, reads at older revisions fail. The latest version of each key stays.\n"

@@ -76,8 +76,7 @@ struct LeaseRevokeArguments : Arguments {
 
 Outcome RevokeLeasesOfOwner(const LeaseRevokeArguments& arguments) {
   if (!arguments.rest.empty()) return InvalidArgument("give either a lease ID or --owner");
-  ASSIGN_OR_RETURN(const Session session, Session::Open(arguments));
-  RETURN_IF_ERROR(session.RequireFormat({Format::kSimple, Format::kJson}));
+  ASSIGN_OR_RETURN(const Session session, Session::OpenForReport(arguments));
   const std::string name = PrintableName(arguments.owner);
   RETURN_IF_ERROR(session.Confirm("Revoke all leases of user " + name + ", and delete their keys"));
   int64_t revoked = 0;
@@ -89,8 +88,7 @@ Outcome RevokeLeasesOfOwner(const LeaseRevokeArguments& arguments) {
 }
 
 Outcome ListLeaseOwners(const Arguments& arguments) {
-  ASSIGN_OR_RETURN(const Session session, Session::Open(arguments));
-  RETURN_IF_ERROR(session.RequireFormat({Format::kSimple, Format::kJson}));
+  ASSIGN_OR_RETURN(const Session session, Session::OpenForReport(arguments));
   const auto print = [&arguments](const OwnersPage& page) {
     PrintResult(arguments, " LEASES  OWNER\n", {});
     for (const OwnersPage::Owner& owner : page.owners()) {
@@ -113,9 +111,6 @@ absl::StatusOr<int64_t> LeaseIdFrom(const Arguments& arguments) {
 }
 
 Outcome GrantLease(const Arguments& arguments) {
-  if (arguments.rest.size() != 1) {
-    return InvalidArgument("lease grant command needs a TTL in seconds as argument");
-  }
   const auto ttl = ParseNumber<int64_t>(arguments.rest[0]);
   if (!ttl) {
     return InvalidArgument("bad TTL \"{}\"; write it in whole seconds", arguments.rest[0]);
@@ -210,7 +205,6 @@ Outcome KeepLeaseAlive(const KeepAliveArguments& arguments) {
 
 Command LeaseCommand() {
   return {.name = "lease",
-          .group = "Leases",
           .summary = "Manages leases: keys with a time to live (TTL)",
           .text = "A key that is put with --lease is deleted when its lease expires or is revoked.",
           .children = {
@@ -218,7 +212,7 @@ Command LeaseCommand() {
                .summary = "Creates a lease and prints its ID",
                .arguments = "<ttl>",
                .text = "The TTL is in seconds.\n\nExamples:\n  kvctl lease grant 60",
-               .run = GrantLease},
+               .run = CheckingUsage(GrantLease)},
               {.name = "revoke",
                .summary = "Revokes a lease and deletes its keys",
                .arguments = "<leaseID>",

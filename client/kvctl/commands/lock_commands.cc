@@ -110,8 +110,7 @@ std::string OwnerOfLease(const Session& session, const mvccpb::KeyValue& key) {
 Outcome ShowHolder(const Arguments& arguments) {
   if (arguments.rest.size() != 1)
     return InvalidArgument("lock --holder takes only the name of the lock");
-  ASSIGN_OR_RETURN(const Session session, Session::Open(arguments));
-  RETURN_IF_ERROR(session.RequireFormat({Format::kSimple, Format::kJson}));
+  ASSIGN_OR_RETURN(const Session session, Session::OpenForReport(arguments));
   const auto found = session.Call(client::kRange, client::HolderOf(arguments.rest[0]));
   if (!found.ok()) return Fail(found);
   if (found.response.kvs().empty()) {
@@ -197,7 +196,6 @@ Outcome Elect(const ElectArguments& arguments) {
 std::vector<Command> LockCommands() {
   return {
       {.name = "lock",
-       .group = "Concurrency",
        .summary = "Acquires a lock and holds it, or shows who holds it",
        .arguments = "<name> [program arguments...]",
        .text =
@@ -210,7 +208,6 @@ std::vector<Command> LockCommands() {
            "  kvctl lock deploy -- sh -c 'echo holding $ETCD_LOCK_KEY'",
        .run = HoldLock},
       {.name = "elect",
-       .group = "Concurrency",
        .summary = "Campaigns for leadership, or observes the current leader",
        .arguments = "<name> [proposal]",
        .text = "Waits until it wins the election, prints the leader's key and stays leader until "

@@ -110,8 +110,7 @@ absl::StatusOr<std::vector<MemberSurvey>> ConnectToAllMembers(const Session& ses
     if (line.connection == nullptr) {
       return FailedPrecondition(
           "nothing was erased, because member {} cannot be reached; start it, remove it, or add "
-          "its "
-          "address to --endpoints",
+          "its address to --endpoints",
           member.name().empty() ? fmt::format("{:x}", member.id()) : member.name());
     }
     members.insert(member.id() == cluster.leader ? members.begin() : members.end(),
@@ -155,9 +154,7 @@ Outcome EraseValues(const Arguments& arguments) {
   ASSIGN_OR_RETURN(const Session session, Session::Open(arguments));
   ASSIGN_OR_RETURN(const std::vector<MemberSurvey> members, ConnectToAllMembers(session));
   // The time depends on the size of the store, so there is no default timeout.
-  const absl::Duration timeout = arguments.Given(&Globals::command_timeout)
-                                     ? session.call_options().timeout
-                                     : absl::InfiniteDuration();
+  const absl::Duration timeout = session.TimeoutOr(absl::InfiniteDuration());
   for (const MemberSurvey& member : members) {
     ASSIGN_OR_RETURN(const kvd::v1::EraseResponse erased, EraseAt(member, timeout));
     if (erased.compacted_revision() == 0)
@@ -249,22 +246,18 @@ Outcome MoveLeader(const Arguments& arguments) {
 }  // namespace
 
 std::vector<Command> MaintenanceCommands() {
-  constexpr std::string_view kGroup = "Cluster";
   return {
       {.name = "alarm",
-       .group = kGroup,
        .summary = "Lists or clears alarms: NOSPACE (quota exceeded), CORRUPT (members have "
                   "different data)",
        .children = {{.name = "disarm", .summary = "Clears all alarms", .run = DisarmAlarms},
                     {.name = "list", .summary = "Lists all active alarms", .run = ListAlarms}}},
       {.name = "defrag",
-       .group = kGroup,
        .summary = "No-op, for compatibility: kvd reclaims space automatically",
        .text = "Scripts written for etcd keep working. Unlike in etcd, compacted values may stay\n"
                "on the disk. `kvctl erase` removes them.",
        .run = Defragment},
       {.name = "downgrade",
-       .group = kGroup,
        .summary = "Validates, enables or cancels a downgrade, for compatibility",
        .text =
            "kvd stores the downgrade and shows it in `endpoint status`. It has no other effect.",
@@ -278,7 +271,6 @@ std::vector<Command> MaintenanceCommands() {
                      .arguments = "<version>",
                      .run = ChangeVersion}}},
       {.name = "erase",
-       .group = kGroup,
        .summary = "Removes compacted values from the disks of all members",
        .text =
            "One member after the other rewrites its files, and serves meanwhile. kvctl must reach\n"
@@ -288,7 +280,6 @@ std::vector<Command> MaintenanceCommands() {
            "  kvctl erase",
        .run = EraseValues},
       {.name = "move-leader",
-       .group = kGroup,
        .summary = "Transfers leadership to another member",
        .arguments = "<member>",
        .text =

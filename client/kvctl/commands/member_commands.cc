@@ -1,4 +1,4 @@
-#include <fmt/format.h>
+#include <fmt/ranges.h>
 
 #include <type_traits>
 
@@ -71,10 +71,8 @@ Outcome ChangeMember(const Arguments& arguments, const Session& session, const M
 std::string AddedText(const std::string& name, const pb::MemberAddResponse& response) {
   const pb::Member& added = response.member();
   std::string cluster;
-  std::string advertised;
   for (const std::string& url : added.peerurls()) {
     cluster += fmt::format("{}{}={}", cluster.empty() ? "" : ",", name, url);
-    advertised += (advertised.empty() ? "" : ",") + url;
   }
   for (const pb::Member& member : response.members()) {
     // A member without a name has not started yet.
@@ -88,7 +86,7 @@ std::string AddedText(const std::string& name, const pb::MemberAddResponse& resp
       "{6}_INITIAL_CLUSTER=\"{4}\"\n{6}_INITIAL_ADVERTISE_PEER_URLS=\"{5}\"\n"
       "{6}_INITIAL_CLUSTER_STATE=\"existing\"\n",
       added.id(), added.islearner() ? " as learner" : "", response.header().cluster_id(), name,
-      cluster, advertised, CalledAsEtcd() ? "ETCD" : "KVD");
+      cluster, fmt::join(added.peerurls(), ","), CalledAsEtcd() ? "ETCD" : "KVD");
 }
 
 struct MemberAddArguments : PeerUrlArguments {
@@ -142,7 +140,6 @@ Command MemberCommand() {
       "<member> is a name or an ID, as `kvctl member list` shows them.";
   return {
       .name = "member",
-      .group = "Cluster",
       .summary = "Lists and changes the members of the cluster",
       .children = {
           {.name = "add",

@@ -401,23 +401,20 @@ Outcome MakeMirror(const MirrorArguments& arguments) {
 }  // namespace
 
 Command MirrorCommand() {
-  return {
-      .name = "make-mirror",
-      .group = "Other",
-      .summary = "Copies all keys to another cluster and keeps them up to date",
-      .arguments = "<destination>",
-      .text =
-          "The destination is host:port; several endpoints are separated by commas. Runs until it "
-          "is "
-          "interrupted\nor fails, and then prints how to continue. Every 30 seconds it prints the "
-          "total number of changes\nwritten. Leases are not copied.\n\n"
-          "The destination may be the source cluster if neither --prefix nor --dest-prefix begins "
-          "with the other.\n\n"
-          "Examples:\n"
-          "  kvctl make-mirror other:2379\n"
-          "  kvctl make-mirror --prefix /prod/ --dest-prefix /copy/ other:2379",
-      .flags = DestinationFlags(),
-      .run = MakeMirror};
+  return {.name = "make-mirror",
+          .summary = "Copies all keys to another cluster and keeps them up to date",
+          .arguments = "<destination>",
+          .text =
+              "The destination is host:port; several endpoints are separated by commas. Runs until "
+              "it is interrupted\nor fails, and then prints how to continue. Every 30 seconds it "
+              "prints the total number of changes\nwritten. Leases are not copied.\n\n"
+              "The destination may be the source cluster if neither --prefix nor --dest-prefix "
+              "begins with the other.\n\n"
+              "Examples:\n"
+              "  kvctl make-mirror other:2379\n"
+              "  kvctl make-mirror --prefix /prod/ --dest-prefix /copy/ other:2379",
+          .flags = DestinationFlags(),
+          .run = MakeMirror};
 }
 
 }  // namespace kv::kvctl

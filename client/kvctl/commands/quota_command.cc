@@ -36,9 +36,7 @@ absl::StatusOr<kvd::v1::Quota> QuotaFrom(const QuotaArguments& arguments) {
     quota.set_bytes(*bytes);
   }
   if (arguments.keys) quota.set_keys(*arguments.keys);
-  if (arguments.writes_per_second) {
-    quota.set_writes_per_second(*arguments.writes_per_second);
-  }
+  if (arguments.writes_per_second) quota.set_writes_per_second(*arguments.writes_per_second);
   if (quota.ByteSizeLong() == 0) {
     return InvalidArgument("quota set needs --bytes, --keys or --writes-per-second");
   }
@@ -110,7 +108,6 @@ Outcome ListQuotas(const Arguments& arguments) {
 Command QuotaCommand() {
   return {
       .name = "quota",
-      .group = "Cluster",
       .summary = "Limits the bytes, keys and writes below a prefix",
       .children = {
           {.name = "set",

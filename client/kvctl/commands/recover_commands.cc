@@ -109,11 +109,8 @@ Planned AskForPlan(const Session& session, absl::Duration timeout) {
 }
 
 Outcome ShowPlan(const Arguments& arguments) {
-  ASSIGN_OR_RETURN(const Session session, Session::Open(arguments));
-  RETURN_IF_ERROR(session.RequireFormat({Format::kSimple, Format::kJson}));
-  Planned planned = AskForPlan(session, arguments.Given(&Globals::command_timeout)
-                                            ? session.call_options().timeout
-                                            : kPlanTimeout);
+  ASSIGN_OR_RETURN(const Session session, Session::OpenForReport(arguments));
+  Planned planned = AskForPlan(session, session.TimeoutOr(kPlanTimeout));
   if (!planned.ok()) return absl::Status(planned.status.code(), ErrorText(planned));
   for (auto& process : *planned.response.mutable_processes()) process.clear_report();
   for (auto& backup : *planned.response.mutable_backups()) backup.clear_ancestors();
@@ -143,7 +140,6 @@ Outcome ForgetCluster(const Arguments& arguments) {
 std::vector<Command> RecoveryCommands() {
   return {
       {.name = "recover",
-       .group = "Cluster",
        .summary = "Shows how to recover a cluster that lost its quorum or its disks",
        .children = {{.name = "plan",
                      .summary = "Shows where the newest data is, what may be lost, and the "
@@ -159,7 +155,6 @@ std::vector<Command> RecoveryCommands() {
                              "  kubectl -n kvd exec kvd-0 -- kvctl recover plan",
                      .run = CheckingUsage(ShowPlan)}}},
       {.name = "cluster",
-       .group = "Cluster",
        .summary = "Gives up a cluster whose disks are all lost",
        .children = {
            {.name = "forget",

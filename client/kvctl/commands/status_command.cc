@@ -298,8 +298,7 @@ Outcome ShowClusterStatus(const Arguments& arguments) {
 }
 
 Outcome ShowEvents(const Arguments& arguments) {
-  ASSIGN_OR_RETURN(const Session session, Session::Open(arguments));
-  RETURN_IF_ERROR(session.RequireFormat({Format::kSimple, Format::kJson}));
+  ASSIGN_OR_RETURN(const Session session, Session::OpenForReport(arguments));
   ASSIGN_OR_RETURN(const ClusterSurvey cluster, SurveyCluster(session));
   ASSIGN_OR_RETURN(const auto status, cluster.diagnosis);
   if (status.events().empty())
@@ -321,7 +320,6 @@ Outcome ShowEvents(const Arguments& arguments) {
 Command EventsCommand() {
   return {
       .name = "events",
-      .group = "Cluster",
       .summary = "Lists recent elections, restarts, alarms and other events",
       .text =
           "Prints the last 100 events of the cluster with time and reason, oldest first. The\n"
@@ -335,7 +333,6 @@ Command EventsCommand() {
 Command StatusCommand() {
   return {
       .name = "status",
-      .group = "Cluster",
       .summary = "Shows the state and the speed of all members",
       .text =
           "Asks the endpoints. One of them asks the other members, so one address is enough.\n"

@@ -238,8 +238,7 @@ Outcome RunTop(const TopArguments& arguments) {
   if (by != "member" && by != "prefix" && by != "client" && by != "quota") {
     return InvalidArgument("--by must be member, prefix, client or quota");
   }
-  ASSIGN_OR_RETURN(const Session session, Session::Open(arguments));
-  RETURN_IF_ERROR(session.RequireFormat({Format::kSimple, Format::kJson}));
+  ASSIGN_OR_RETURN(const Session session, Session::OpenForReport(arguments));
   const bool json = WantsJson(arguments);
   Top top;
   QuotaTop quotas;
@@ -270,7 +269,6 @@ Outcome RunTop(const TopArguments& arguments) {
 
 Command TopCommand() {
   return {.name = "top",
-          .group = "Cluster",
           .summary = "Shows the load by member, prefix, client or quota, continuously",
           .text =
               "writes/s counts new revisions, entries/s applied log entries, both since the last "

@@ -52,7 +52,6 @@ Outcome Txn(const TxnArguments& arguments) {
 
 Command TxnCommand() {
   return {.name = "txn",
-          .group = "Keys and values",
           .summary = "Runs a transaction that is read from standard input",
           .text =
               "The input has three sections, each followed by an empty line: the compares, the "

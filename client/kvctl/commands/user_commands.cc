@@ -15,8 +15,6 @@
 namespace kv::kvctl {
 namespace {
 
-constexpr std::string_view kUsersGroup = "Users";
-
 // Sends a request that changes users or roles. `text` is the line of the simple format.
 template <typename Method>
 Outcome ChangeUsers(const Arguments& arguments, const Method& method,
@@ -360,7 +358,6 @@ Outcome RevokePermission(const PermissionArguments& arguments) {
 
 Command AuthCommand() {
   return {.name = "auth",
-          .group = kUsersGroup,
           .summary = "Enables or disables authentication",
           .children = {{.name = "enable",
                         .summary = "Makes all clients log in",
@@ -380,7 +377,6 @@ Command AuthCommand() {
 Command UserCommand() {
   return {
       .name = "user",
-      .group = kUsersGroup,
       .summary = "Manages users and their roles",
       .children = {
           {.name = "add",
@@ -419,7 +415,6 @@ Command UserCommand() {
 Command RoleCommand() {
   return {
       .name = "role",
-      .group = kUsersGroup,
       .summary = "Manages roles and their permissions",
       .children = {{.name = "add",
                     .summary = "Creates a role",

@@ -63,9 +63,7 @@ Outcome PrintCompletion(const Arguments& arguments) {
 
 Outcome ShowHelp(const Arguments& arguments) {
   absl::StatusOr<Arguments> named = Parse(Root(), GlobalFlags(), arguments.rest);
-  if (!named.ok()) {
-    return Fail(kError, Text(named.status()));
-  }
+  if (!named.ok()) return Fail(kError, Text(named.status()));
   Print(Help(*named));
   return kOk;
 }
@@ -73,10 +71,8 @@ Outcome ShowHelp(const Arguments& arguments) {
 }  // namespace
 
 std::vector<Command> UtilityCommands() {
-  constexpr std::string_view kGroup = "Other";
-  return {
+  std::vector<Command> commands = {
       {.name = "completion",
-       .group = kGroup,
        .summary = "Prints a completion script for bash, zsh or fish",
        .arguments = "<shell>",
        .text = "Examples:\n"
@@ -84,62 +80,56 @@ std::vector<Command> UtilityCommands() {
                "  kvctl completion bash > /etc/bash_completion.d/kvctl\n"
                "  kvctl completion zsh > \"${fpath[1]}/_kvctl\"\n"
                "  kvctl completion fish > ~/.config/fish/completions/kvctl.fish",
-       .run = PrintCompletion,
-       .offline = true},
+       .run = PrintCompletion},
       {.name = "help",
-       .group = kGroup,
        .summary = "Shows help for a command",
        .arguments = "[command]",
-       .run = ShowHelp,
-       .offline = true},
+       .run = ShowHelp},
       {.name = "options",
-       .group = kGroup,
        .summary = "Lists the flags that all commands accept",
-       .run = PrintOptions,
-       .offline = true},
+       .run = PrintOptions},
       {.name = "peer-key",
-       .group = kGroup,
        .summary = "Prints a new random key for kvd's --peer-secret-file",
        .text =
            "All members of a cluster need the same key. Anybody who has it can act as a member.\n\n"
-           "To change the key, put the new one in the first line of the file on every member, and "
-           "keep\n"
-           "the old one in the second line. When all members have logged the new key, delete the "
-           "old\n"
-           "one. No member needs a restart.\n\n"
+           "To change the key, put the new one in the first line of the file on every member,\n"
+           "and keep the old one in the second line. When all members have logged the new key,\n"
+           "delete the old one. No member needs a restart.\n\n"
            "Example:\n"
            "  (umask 077; kvctl peer-key > peer.secret)",
-       .run = PrintPeerKey,
-       .offline = true},
+       .run = PrintPeerKey},
       {.name = "version",
-       .group = kGroup,
        .summary = "Prints the version, commit and architecture, as --version does",
-       .run = PrintVersion,
-       .offline = true},
+       .run = PrintVersion},
   };
+  for (Command& command : commands) command.offline = true;
+  return commands;
 }
 
 const Command& Root() {
   static const Command root = [] {
     Command made{.name = "kvctl",
                  .summary = "Command-line client for kvd and other servers with the etcd v3 API."};
-    for (const std::vector<Command>& commands : std::vector<std::vector<Command>>{
-             KvCommands(),
-             {TxnCommand(), WatchCommand(), LeaseCommand()},
-             LockCommands(),
-             {FindCommand(), HistoryCommand(), RevertCommand(), ImportCommand(), ExportCommand()},
-             BrowseCommands(),
-             {StatusCommand(), EventsCommand(), TopCommand(), DebugCommand()},
-             {ContextCommand(), EndpointCommand(), MemberCommand(), QuotaCommand()},
-             InitCommands(),
-             {BackupCommand(), SnapshotCommand()},
-             RecoveryCommands(),
-             MaintenanceCommands(),
-             {CheckCommand(), CompareCommand(), MirrorCommand()},
-             UserCommands(),
-             UtilityCommands()}) {
-      made.children.insert(made.children.end(), commands.begin(), commands.end());
-    }
+    const auto add = [&made](std::string_view group,
+                             std::initializer_list<std::vector<Command>> tables) {
+      for (const std::vector<Command>& table : tables) {
+        for (const Command& command : table) made.children.emplace_back(command).group = group;
+      }
+    };
+    add("Keys and values", {KvCommands(),
+                            {TxnCommand(), WatchCommand(), FindCommand(), HistoryCommand()},
+                            {RevertCommand(), ImportCommand(), ExportCommand()},
+                            BrowseCommands()});
+    add("Leases", {{LeaseCommand()}});
+    add("Concurrency", {LockCommands()});
+    add("Cluster", {{StatusCommand(), EventsCommand(), TopCommand(), DebugCommand()},
+                    {ContextCommand(), EndpointCommand(), MemberCommand(), QuotaCommand()},
+                    InitCommands(),
+                    {BackupCommand(), SnapshotCommand()},
+                    RecoveryCommands(),
+                    MaintenanceCommands()});
+    add("Other", {{CheckCommand(), CompareCommand(), MirrorCommand()}, UtilityCommands()});
+    add("Users", {UserCommands()});
     return CalledAsEtcd() ? EtcdRoot(made) : made;
   }();
   return root;

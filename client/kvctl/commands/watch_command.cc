@@ -163,7 +163,6 @@ Outcome RunWatch(const WatchCommandArguments& arguments) {
 Command WatchCommand() {
   return {
       .name = "watch",
-      .group = "Keys and values",
       .summary = "Prints changes of a key or a range of keys as they happen",
       .arguments = "[key] [range_end] [-- program arguments...]",
       .text =

@@ -174,7 +174,6 @@ Command WithReplay(std::string_view verb, Outcome (*run)(const Own&, ReplayJob&)
     const Own arguments = given.As<Own>();
     return RunReplayJob(verb, [&](ReplayJob& job) { return run(arguments, job); }, arguments);
   };
-  command.offline = true;
   return command;
 }
 
@@ -224,8 +223,7 @@ Command BackupCommand() {
        .text = "Keep a copy outside the cluster: nobody can restore the backup without the key.\n\n"
                "Examples:\n"
                "  (umask 077; set -C; kvctl backup key > backup.key)",
-       .run = PrintBackupKey,
-       .offline = true});
+       .run = PrintBackupKey});
   children.push_back(
       {.name = "list",
        .summary = "Shows from when to when a continuous backup can restore",
@@ -236,11 +234,10 @@ Command BackupCommand() {
                "reads all that a restore needs.\n\n"
                "Examples:\n"
                "  kvctl backup list s3://bucket/prefix --key-file backup.key",
-       .run = ListBackups,
-       .offline = true});
+       .run = ListBackups});
+  for (Command& child : children) child.offline = true;
   std::ranges::sort(children, {}, &Command::name);
   return {.name = "backup",
-          .group = "Cluster",
           .summary = "Lists, verifies and restores continuous backups",
           .text =
               "The URL is the --backup-url of kvd; its default is $KVD_BACKUP_URL. Endpoint and "

@@ -165,8 +165,7 @@ Command BackupHistoryCommand() {
           "To undo a change, give the revision before it to `kvctl revert --from-backup`.\n\n"
           "Examples:\n"
           "  kvctl backup history file:///mnt/backups --prefix /app/ --from-time '2h ago'",
-      .run = ShowBackupHistory,
-      .offline = true};
+      .run = ShowBackupHistory};
 }
 
 }  // namespace kv::kvctl

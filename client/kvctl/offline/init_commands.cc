@@ -536,7 +536,6 @@ Outcome RenewCertificates(const CertificateArguments& arguments) {
 std::vector<Command> InitCommands() {
   Command cert{
       .name = "cert",
-      .group = "Cluster",
       .summary = "Issues, renews and revokes certificates",
       .text =
           "These commands only write files into the folder of `kvctl init`. Clients trust\n"
@@ -572,7 +571,6 @@ std::vector<Command> InitCommands() {
   for (Command& child : cert.children) child.offline = true;
   return {
       {.name = "init",
-       .group = "Cluster",
        .summary = "Writes the settings, secrets and certificates of a new cluster",
        .arguments = "<host>...",
        .text = "Writes a CA and a folder for each host, and saves a context that logs in as root.\n"
@@ -583,7 +581,6 @@ std::vector<Command> InitCommands() {
        .run = InitCluster,
        .offline = true},
       {.name = "retire",
-       .group = "Cluster",
        .summary = "Replaces the secrets that a host of kvctl init had",
        .arguments = "<host>...",
        .text = "Takes the hosts out of the folder, and writes new secrets for the other hosts.\n"

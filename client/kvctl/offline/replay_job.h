@@ -7,7 +7,6 @@
 #include <memory>
 #include <string>
 #include <string_view>
-#include <vector>
 
 #include "client/kvctl/cli/arguments.h"
 #include "server/backup/replay.h"

@@ -133,12 +133,13 @@ Outcome RunRestore(const RestoreArguments& arguments, RestoreSource source,
           2 * kRevisionBump, kRevisionBump);
     }
   }
-  text += awaited ? "The kvd that waits for it now creates the cluster.\n"
-                  : fmt::format(
-                        "Next: start kvd with --data-dir={}. It creates a new cluster once all "
-                        "members of its "
-                        "--initial-cluster or --join are up. Each of {} an empty data directory.\n",
-                        data_dir, follows ? "the others needs" : "them needs this backup or");
+  text +=
+      awaited
+          ? "The kvd that waits for it now creates the cluster.\n"
+          : fmt::format(
+                "Next: start kvd with --data-dir={}. It creates a new cluster once all members of "
+                "its --initial-cluster or --join are up. Each of {} an empty data directory.\n",
+                data_dir, follows ? "the others needs" : "them needs this backup or");
   PrintResult(arguments, text, fields);
   return kOk;
 }

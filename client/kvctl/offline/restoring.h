@@ -3,7 +3,6 @@
 
 #include <functional>
 #include <string>
-#include <vector>
 
 #include "client/kvctl/cli/arguments.h"
 #include "storage/snapshot/restore.h"

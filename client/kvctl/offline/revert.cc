@@ -6,7 +6,6 @@
 #include "client/kvctl/offline/revert.h"
 
 #include <fmt/format.h>
-#include <fmt/ranges.h>
 
 #include <array>
 #include <map>
@@ -461,8 +460,7 @@ Outcome RevertKeys(const RevertArguments& arguments) {
   }
   ASSIGN_OR_RETURN(pb::RangeRequest range, KeysFrom(arguments));
   range.set_revision(arguments.rev.value_or(0));
-  ASSIGN_OR_RETURN(const Session session, Session::Open(arguments));
-  RETURN_IF_ERROR(session.RequireFormat({Format::kSimple, Format::kJson}));
+  ASSIGN_OR_RETURN(const Session session, Session::OpenForReport(arguments));
   Revert revert(arguments, session, std::move(range));
   return from_backup ? revert.RunFromBackup() : revert.Run();
 }
@@ -477,7 +475,6 @@ void PrintUndo(const Session& session, const RangeArguments& arguments, int64_t 
 
 Command RevertCommand() {
   return {.name = "revert",
-          .group = "Keys and values",
           .summary = "Undoes deletions and changes: makes keys what they were at a revision",
           .arguments = "<key> [range_end]",
           .text =

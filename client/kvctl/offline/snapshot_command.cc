@@ -85,9 +85,7 @@ Outcome SaveSnapshot(const Arguments& arguments) {
   }
   CreatePrivateFiles();
   // The time depends on the size of the store, so there is no default timeout.
-  const absl::Duration timeout = arguments.Given(&Globals::command_timeout)
-                                     ? session.call_options().timeout
-                                     : absl::InfiniteDuration();
+  const absl::Duration timeout = session.TimeoutOr(absl::InfiniteDuration());
   const SnapshotSource source = ChooseSnapshotSource(session);
   const auto version = DownloadSnapshot(*source.client, path, timeout, ProgressLine().Reporter());
   if (!FlushOutput().ok()) return kInputOutput;  // main() reports the error.
@@ -313,7 +311,6 @@ Command SnapshotCommand() {
       .run = CheckingUsage(ConvertSnapshot),
       .offline = true};
   return {.name = "snapshot",
-          .group = "Cluster",
           .summary = "Saves, verifies, restores and converts backups",
           .children = {convert, RestoreCommand(), save, status}};
 }

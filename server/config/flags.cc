@@ -519,20 +519,43 @@ const Flag* FindFlag(const Flags& flags, std::string_view name) {
 }
 
 std::string FlagsHelp(const Flags& flags) {
-  std::string text =
-      "kvd: a replicated key-value store that speaks the etcd v3 API.\n\n"
-      "Usage: kvd [--flag=value]...\n\n"
-      "Without flags, kvd creates a cluster with one member on this machine.\n\n"
-      "A setting can be given in five places. The first place in this list wins:\n"
-      "  1. a flag, for example --data-dir\n"
-      "  2. an environment variable, for example KVD_DATA_DIR\n"
-      "  3. the YAML file of --runtime-config-file; only log-level, quota-backend-bytes, quotas\n"
-      "     and force-new-cluster are allowed there\n"
-      "  4. the YAML file of --config-file, for example data-dir: /var/lib/kvd\n"
-      "  5. an environment variable of etcd, for example ETCD_DATA_DIR\n"
-      "kvd reads the files again on SIGHUP, and every 10 seconds if there is a runtime file. Then\n"
-      "log-level, quota-backend-bytes and quotas change at once, all others at the next start.\n\n"
-      "Default values are in brackets. Commas separate the values of a list.\n";
+  // The text before the five places must fit a screen of 24 lines and 80 columns.
+  std::string text = R"(kvd: a replicated key-value store that speaks the etcd v3 API.
+
+Usage: kvd [--flag=value]...
+
+Start one member, which only this machine can reach, at localhost:2379:
+  kvd --data-dir ./data
+
+Start a cluster without TLS or a login, with this command on each host:
+  kvd --join host1,host2,host3 --data-dir /var/lib/kvd
+
+For production, write settings with TLS and a login, and follow the steps shown:
+  kvctl init host1 host2 host3
+
+Common flags:
+    --data-dir DIR                   where this member keeps its data
+    --join HOST,...                  the members that create the cluster
+    --listen-client-urls URL,...     where clients connect
+    --auto-compaction-retention 1h   how long old values stay (default: forever)
+    --backup-url URL                 back up all changes to S3 or a directory
+    --config-file FILE               read settings from a YAML file
+    --dry-run                        only print what a start would do
+
+Use kvctl to put and get keys. The web console is at http://localhost:2379/ui/.
+
+A setting can be given in five places. The first place in this list wins:
+  1. a flag, for example --data-dir
+  2. an environment variable, for example KVD_DATA_DIR
+  3. the YAML file of --runtime-config-file; only log-level, quota-backend-bytes, quotas
+     and force-new-cluster are allowed there
+  4. the YAML file of --config-file, for example data-dir: /var/lib/kvd
+  5. an environment variable of etcd, for example ETCD_DATA_DIR
+kvd reads the files again on SIGHUP, and every 10 seconds if there is a runtime file. Then
+log-level, quota-backend-bytes and quotas change at once, all others at the next start.
+
+Default values are in brackets. Commas separate the values of a list.
+)";
   std::vector<std::pair<std::string_view, std::string>> lines;
   for (const Flag& flag : flags) {
     if (flag.stance != FlagStance::kUsed) continue;

@@ -11,6 +11,25 @@
 namespace kv::kvctl {
 namespace {
 
+// With the summary and the usage line, this text must fit a screen of 24 lines and 80 columns.
+constexpr std::string_view kFirstScreen = R"(Common commands:
+  kvctl put /app/color blue         # Set a key.
+  kvctl get /app/color              # Print it.
+  kvctl get /app/ --prefix          # Print all keys that begin with /app/.
+  kvctl tree                        # Show which keys exist.
+  kvctl watch /app/ --prefix        # Print changes until you press Ctrl-C.
+  kvctl history /app/color          # Show the old values of a key.
+  kvctl del /app/color              # Delete a key.
+  kvctl status                      # Show the health of all members.
+  kvctl snapshot save backup.db     # Save a backup.
+  kvctl help get                    # Show the flags and examples of a command.
+
+Common flags (`kvctl context` saves the first three):
+  --endpoints HOST:PORT,...   the members (default: 127.0.0.1:2379)
+  --cacert FILE               use TLS, and trust this CA
+  --user NAME                 log in; kvctl asks for the password
+  -w, --write-out json        print JSON, for scripts)";
+
 Outcome PrintVersion(const Arguments& arguments) {
   if (CalledAsEtcd()) {
     Print(fmt::format("{} version: {}\nAPI version: {}\n", ProgramName(), api::kApiVersion,
@@ -109,7 +128,8 @@ std::vector<Command> UtilityCommands() {
 const Command& Root() {
   static const Command root = [] {
     Command made{.name = "kvctl",
-                 .summary = "Command-line client for kvd and other servers with the etcd v3 API."};
+                 .summary = "Command-line client for kvd and other servers with the etcd v3 API.",
+                 .text = kFirstScreen};
     const auto add = [&made](std::string_view group,
                              std::initializer_list<std::vector<Command>> tables) {
       for (const std::vector<Command>& table : tables) {

@@ -73,6 +73,7 @@ Command& ChildNamed(Command& parent, std::string_view name) {
 
 Command EtcdRoot(Command root) {
   root.summary = "This is kvctl, the client of kvd, with the commands of etcd's program.";
+  root.text = "";
   ChildNamed(root, "version").summary = "Prints the version of etcd whose API kvd has";
   ChildNamed(ChildNamed(root, "snapshot"), "status").offline = true;
   Command& defrag = ChildNamed(root, "defrag");

@@ -396,9 +396,9 @@ struct RpcClient::State {
   // Converts a gRPC status. If there are other endpoints, "not supported for learner" becomes
   // Unavailable, so that calls and streams fail over.
   absl::Status StatusFrom(const grpc::Status& status) const {
-    if (status.error_message() != api::Error::kNotSupportedForLearner.text) return ToStatus(status);
-    return {endpoints.size() > 1 ? Code::kUnavailable : Code::kFailedPrecondition,
-            status.error_message()};
+    const bool learner = status.error_message() == api::Error::kNotSupportedForLearner.text;
+    if (learner && endpoints.size() > 1) return absl::UnavailableError(status.error_message());
+    return ToStatus(status);
   }
 
   bool TokenIsStale(const std::string& text) const {

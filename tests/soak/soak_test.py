@@ -127,6 +127,8 @@ def soak(go_programs, cluster, folder, seconds):
             report.checks.append("After the last fault, the cluster became healthy, with five voters and a standby.")
             judge.finish()
         assert any(window["QuotaRefusals"] for window in report.windows())
+        errors = {error["Text"] for window in report.windows() for error in window["Errors"] or ()}
+        assert not [text for text in errors if "the watch has ended" in text and "learner" in text]
         check_copies(cluster)
         report.checks.append("All members have the same hash. A restore has their keys, leases, users and quotas.")
         for member in cluster.members:

@@ -165,7 +165,7 @@ bool ServiceContext::learner() const {
 
 bool ServiceContext::added_as_voter() const {
   const std::optional<MemberRecord> record = RecordOf(machine_.members(), replica_.id());
-  return record && record->joins_as_voter;
+  return record && (record->joins_as_voter || record->managed);
 }
 
 bool ServiceContext::LeaderLost() const {

@@ -13,16 +13,14 @@ namespace {
 constexpr absl::Duration kVoteWait = absl::Seconds(3);
 constexpr absl::Duration kVoteCheckInterval = absl::Milliseconds(50);
 
-using StartMethod = decltype(RpcMethod::start);
-
 // Wraps a call on a learner, intercepts kNotSupportedForLearner, and restarts the method after a
 // promotion. That is safe, because methods send this error before they read or write a message.
 class LearnerCall final : public RpcCall, public std::enable_shared_from_this<LearnerCall> {
  public:
-  LearnerCall(ServiceContext* context, std::shared_ptr<const StartMethod> start,
+  LearnerCall(ServiceContext* context, std::shared_ptr<const RpcMethod> method,
               std::shared_ptr<RpcCall> client, std::string message)
       : context_(context),
-        start_(std::move(start)),
+        method_(std::move(method)),
         client_(std::move(client)),
         message_(std::move(message)) {
     call_ = client_->call();
@@ -50,7 +48,7 @@ class LearnerCall final : public RpcCall, public std::enable_shared_from_this<Le
   // promotion is expected, and then refuses the call.
   void Decide(absl::Duration wait) {
     const bool wanted = call_.client_waits() && !context_->stopping();
-    if (wanted && !context_->learner()) return (*start_)(client_, std::move(message_));
+    if (wanted && !context_->learner()) return method_->start(client_, std::move(message_));
     // Read learner() again, because the promotion may have been applied since the line above.
     const bool votes_soon = context_->added_as_voter() || !context_->learner();
     if (wanted && votes_soon && wait > absl::ZeroDuration()) {
@@ -58,11 +56,13 @@ class LearnerCall final : public RpcCall, public std::enable_shared_from_this<Le
         self->DecideOnLoop(wait - kVoteCheckInterval);
       });
     }
-    client_->Send(OnlyStatus(Refusal()));
+    // etcd's client repeats a refused request elsewhere, but resumes a stream only at UNAVAILABLE.
+    const bool resumes = votes_soon && method_->takes_stream;
+    client_->Send(OnlyStatus(resumes ? absl::UnavailableError(Refusal().message()) : Refusal()));
   }
 
   ServiceContext* const context_;
-  const std::shared_ptr<const StartMethod> start_;
+  const std::shared_ptr<const RpcMethod> method_;
   const std::shared_ptr<RpcCall> client_;
   std::string message_;
 };
@@ -70,11 +70,11 @@ class LearnerCall final : public RpcCall, public std::enable_shared_from_this<Le
 }  // namespace
 
 RpcMethod ServeAsNewVoter(ServiceContext* context, RpcMethod method) {
-  auto start = std::make_shared<const StartMethod>(std::move(method.start));
-  method.start = [context, start](std::shared_ptr<RpcCall> call, std::string message) {
+  auto inner = std::make_shared<const RpcMethod>(method);
+  method.start = [context, inner](std::shared_ptr<RpcCall> call, std::string message) {
     if (context->learner())
-      call = std::make_shared<LearnerCall>(context, start, std::move(call), message);
-    (*start)(std::move(call), std::move(message));
+      call = std::make_shared<LearnerCall>(context, inner, std::move(call), message);
+    inner->start(std::move(call), std::move(message));
   };
   return method;
 }

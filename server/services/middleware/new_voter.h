@@ -2,8 +2,8 @@
 //
 // A learner refuses most requests. But `member promote` returns before the promoted member has
 // applied the change. So a member catches up with the leader before it sends that refusal. If it
-// is a voter then, it serves the request. A member that was added as a voter starts as a learner,
-// too. Once it has caught up, its requests wait a few seconds for its promotion.
+// is a voter then, it serves the request. A member that joins to become a voter starts as a
+// learner, too. Once it has caught up, its requests wait a few seconds for its promotion.
 #pragma once
 
 #include "server/http/call.h"

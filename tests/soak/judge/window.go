@@ -188,7 +188,7 @@ func (w *window) readChanges() error {
 	})
 }
 
-// keepWatching replaces each watch that ends. A new member refuses watches until it has caught up.
+// keepWatching records each watch that ends as an error, and replaces it.
 func (w *window) keepWatching(ctx context.Context, member int) {
 	for ctx.Err() == nil {
 		if err := w.watch(ctx, member); ctx.Err() == nil {

@@ -35,14 +35,16 @@ raft::Members MembersOf(Cluster cluster) {
   raft::Members members;
   members.voters = {LoneMember::kId};
   if (cluster == Cluster::kWithAbsentVoter) members.voters = {kAbsent, LoneMember::kId};
-  if (cluster == Cluster::kAsLearner) {
+  if (cluster == Cluster::kAsLearner || cluster == Cluster::kAsJoiningVoter) {
     members.voters = {kAbsent};
     members.learners = {LoneMember::kId};
   }
-  members.records[LoneMember::kId] = Encode(MemberRecord{.name = "lone",
-                                                         .peer_urls = {"http://127.0.0.1:1"},
-                                                         .client_urls = {"http://127.0.0.1:2"},
-                                                         .node_uuid = std::string(32, 'a')});
+  members.records[LoneMember::kId] =
+      Encode(MemberRecord{.name = "lone",
+                          .peer_urls = {"http://127.0.0.1:1"},
+                          .client_urls = {"http://127.0.0.1:2"},
+                          .node_uuid = std::string(32, 'a'),
+                          .joins_as_voter = cluster == Cluster::kAsJoiningVoter});
   return members;
 }
 

@@ -21,7 +21,7 @@
 namespace kv::api {
 
 // The other members of the cluster. None of them ever runs.
-enum class Cluster { kAlone, kWithAbsentVoter, kAsLearner };
+enum class Cluster { kAlone, kWithAbsentVoter, kAsLearner, kAsJoiningVoter };
 
 class LoneMember {
  public:

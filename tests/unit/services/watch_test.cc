@@ -372,6 +372,12 @@ TEST_CASE("a shutdown ends all watch streams") {
   CHECK_FALSE(stream.Finish().ok());
 }
 
+TEST_CASE("a member that is still joining ends a watch so that etcd's client resumes it") {
+  LoneMember member({}, Cluster::kAsJoiningVoter);
+  Stream stream(member.channel());
+  CHECK(stream.Finish().error_code() == grpc::StatusCode::UNAVAILABLE);
+}
+
 TEST_CASE("a learner refuses watches") {
   LoneMember member({}, Cluster::kAsLearner);
   Stream stream(member.channel());

@@ -1,6 +1,6 @@
 kv_module(replica
-  SRCS applier.cc backlog.cc flusher.cc forward.cc log_writer.cc membership_changes.cc network.cc pacer.cc
-       peer_codec.cc peer_directory.cc proposals.cc raft_loop.cc reads.cc recovery.cc replica.cc
-       snapshot_transfer.cc snapshots.cc status_board.cc leader_policy.cc vitals.cc vitals_exchange.cc
+  SRCS applier.cc backlog.cc flusher.cc forward.cc log_writer.cc network.cc pacer.cc peer_codec.cc peer_directory.cc
+       proposals.cc raft_loop.cc reads.cc replica.cc status_board.cc leader_policy.cc vitals.cc vitals_exchange.cc
+  COLD_SRCS membership_changes.cc recovery.cc snapshot_transfer.cc snapshots.cc
   DEPS kv_raft kv_runtime kv_storage kv_proto absl::any_invocable absl::status absl::statusor absl::time
        fmt::fmt spdlog::spdlog Threads::Threads RocksDB::rocksdb)

@@ -1,6 +1,7 @@
 """The fixtures of all Python tests, and the rules that select and skip them. See README.md."""
 
 import os
+import pathlib
 import re
 import shutil
 
@@ -9,26 +10,9 @@ import pytest
 pytest.register_assert_rewrite("kvdtest")
 pytest_plugins = ["kvdtest.fixtures", "kvdtest.namespaces", "kvdtest.k8s.options"]
 
-LONG_MARKERS = {
-    "long",
-    "apps",
-    "arm64",
-    "compilers",
-    "conda",
-    "containers",
-    "costs",
-    "damage",
-    "fuzz",
-    "hostile",
-    "k8s",
-    "library",
-    "move",
-    "mutants",
-    "package",
-    "s3",
-    "soak",
-    "upgrade",
-}
+# The description of each part of the long tests, by its name.
+PARTS = dict(re.findall(r"^\w+ +(\w+) +(.*)", pathlib.Path(__file__).with_name("tiers.txt").read_text(), re.M))
+LONG_MARKERS = {"long", "k8s", *PARTS}
 LONG_TIMEOUT = 4 * 3600
 SANITIZED_FOLDERS = {"console", "e2e", "hostile", "monitoring", "move", "upgrade"}
 # With CI=true, a skip for any other reason is a failure, because nobody reads a run that has passed.
@@ -40,16 +24,26 @@ ALLOWED_SKIPS = (
     "kube-apiserver is not in PATH",
     r"etcd(ctl|utl)? \d\.[\d.]+ is not in PATH",
     "no schemas of Kubernetes",
-    "the machine is too busy",
 )
+
+
+def pytest_configure(config):
+    for name, description in PARTS.items():
+        config.addinivalue_line("markers", f"{name}: {description}")
 
 
 def add_markers(item):
     folder = item.path.parent.name
     if item.get_closest_marker("long"):
         item.add_marker(pytest.mark.timeout(LONG_TIMEOUT))
-    elif folder in SANITIZED_FOLDERS and not item.get_closest_marker("no_sanitizers"):
-        item.add_marker("sanitizers")
+        if not any(map(item.get_closest_marker, LONG_MARKERS - {"long"})):
+            raise pytest.UsageError(f"no tier runs {item.nodeid}; give it the marker of a part in tests/tiers.txt")
+    else:
+        if folder in SANITIZED_FOLDERS and not item.get_closest_marker("no_sanitizers"):
+            item.add_marker("sanitizers")
+        # Tests find etcd's programs only through these functions, so nobody can forget the marker.
+        if {"require_program", "etcd_programs"} & vars(item.module).keys():
+            item.add_marker("etcd")
     if folder == "hostile":
         item.add_marker("hostile")
         # One worker runs all attacks, because each of them may keep two cores busy.
@@ -76,13 +70,25 @@ def pytest_runtest_setup(item):
                 pytest.skip(f"{program} is not in PATH")
 
 
+def fail_unexpected_skip(report):
+    if not report.skipped or hasattr(report, "wasxfail"):
+        return
+    _, _, reason = report.longrepr
+    if os.environ.get("KVDTEST_NO_SKIPS"):
+        report.outcome, report.longrepr = "failed", f"{reason}; in a long tier, this skip is a failure"
+    elif os.environ.get("CI") == "true" and not any(re.search(allowed, reason) for allowed in ALLOWED_SKIPS):
+        report.outcome, report.longrepr = "failed", f"{reason}; with CI=true, this skip is a failure"
+
+
 @pytest.hookimpl(hookwrapper=True)
 def pytest_runtest_makereport():
-    report = (yield).get_result()
-    if report.skipped and os.environ.get("CI") == "true" and not hasattr(report, "wasxfail"):
-        _, _, reason = report.longrepr
-        if not any(re.search(allowed, reason) for allowed in ALLOWED_SKIPS):
-            report.outcome, report.longrepr = "failed", f"{reason}; with CI=true, this skip is a failure"
+    fail_unexpected_skip((yield).get_result())
+
+
+@pytest.hookimpl(hookwrapper=True)
+def pytest_make_collect_report():
+    """A whole file is skipped if it cannot import a library."""
+    fail_unexpected_skip((yield).get_result())
 
 
 def pytest_terminal_summary(terminalreporter):

@@ -8,12 +8,32 @@ on:
     tags: ["v*"]
   schedule:
     - cron: "17 2 * * *"
+  workflow_dispatch:
 
 permissions:
   contents: read
 
 jobs:
-  dev:
+  # Each change passes the gate. At night, for a tag and on request, the three long tiers run beside it.
+  # Each of their parts is a job, because a whole tier can exceed the limit of six hours.
+  plan:
+    runs-on: ubuntu-latest
+    outputs:
+      parts: ${{ steps.long.outputs.parts || '["gate"]' }}
+    steps:
+      - uses: actions/checkout@v4
+      - id: long
+        if: github.event_name == 'schedule' || github.event_name == 'workflow_dispatch' || github.ref_type == 'tag'
+        run: |
+          parts=$(awk '/^[a-z]/ { print $2 }' tests/tiers.txt | jq -Rnc '["gate", "fresh", inputs]')
+          echo "parts=$parts" >>"$GITHUB_OUTPUT"
+
+  test:
+    needs: plan
+    strategy:
+      fail-fast: false
+      matrix:
+        part: ${{ fromJSON(needs.plan.outputs.parts) }}
     runs-on: ubuntu-latest
     timeout-minutes: 360
     container:
@@ -21,34 +41,33 @@ jobs:
       # Some tests make network and mount namespaces.
       options: --privileged --init
     steps:
-      - run: apt-get update && apt-get install -y -q --no-install-recommends ca-certificates git
+      - run: apt-get update && apt-get install -y -q --no-install-recommends bzip2 ca-certificates git
       - uses: actions/checkout@v4
-        with: {fetch-depth: 0}  # The lint looks for the changed files.
+        with: {fetch-depth: 0}  # The lint looks for the changed files, and the upgrade builds the last release.
       - run: git config --global --add safe.directory "$GITHUB_WORKSPACE"
       - uses: actions/setup-go@v5
         with: {go-version: stable, cache: false}
       - uses: actions/setup-node@v4
         with: {node-version: 20}
       - uses: azure/setup-helm@v4
-      - if: github.event_name == 'schedule'
-        uses: mamba-org/setup-micromamba@v2
+      - uses: mamba-org/setup-micromamba@v2
 
-      - if: github.event_name != 'schedule'
+      - if: matrix.part == 'gate'
         run: .ci/run
-      - if: github.event_name == 'schedule'
-        run: ./dev test long
-      - if: github.ref_type == 'tag'
+      - if: matrix.part != 'gate'
+        run: ./dev test ${{ matrix.part }}
+      - if: matrix.part == 'gate' && github.ref_type == 'tag'
         run: ./dev package && ./dev docs
-      - if: github.ref_type == 'tag'
+      - if: matrix.part == 'gate' && github.ref_type == 'tag'
         uses: actions/upload-artifact@v4
         with: {name: release, path: build/dist}
-      - if: github.ref_type == 'tag'
+      - if: matrix.part == 'gate' && github.ref_type == 'tag'
         uses: actions/upload-pages-artifact@v3
         with: {path: build/site}
 
   publish:
-    if: github.ref_type == 'tag'
-    needs: dev
+    if: github.event_name == 'push' && github.ref_type == 'tag'
+    needs: test
     runs-on: ubuntu-latest
     permissions: {contents: write, packages: write}
     env:

@@ -89,9 +89,9 @@ def test_a_seed_determines_its_run():
 
 
 @pytest.mark.long
-@pytest.mark.compilers
+@pytest.mark.conda
 def test_both_compilers_give_the_same_runs():
-    assert digest(seeds(100)) == digest(seeds(100), program=ROOT / "build/gcc/bin/kvsim")
+    assert digest(seeds(100)) == digest(seeds(100), program=ROOT / "build/conda/bin/kvsim")
 
 
 @pytest.mark.sim

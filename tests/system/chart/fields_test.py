@@ -12,7 +12,7 @@ from kvdtest.chart.cases import CASES
 from kvdtest.chart.helm import template
 from kvdtest.environment import ROOT
 
-pytestmark = [pytest.mark.needs("helm", "kubeconform"), pytest.mark.xdist_group("schemas")]
+pytestmark = [pytest.mark.etcd, pytest.mark.needs("helm", "kubeconform"), pytest.mark.xdist_group("schemas")]
 
 # This Go module has the OpenAPI definitions of Kubernetes.
 KUBERNETES = "k8s.io/kubernetes@v1.37.2"

@@ -17,7 +17,7 @@ from kvdtest.decoded import RECORDED, comparable, decoded_objects, parse_yaml
 from kvdtest.environment import ROOT
 from kvdtest.ports import free_ports
 
-pytestmark = [pytest.mark.needs("kube-apiserver", "kubectl"), pytest.mark.usefixtures("tls")]
+pytestmark = [pytest.mark.etcd, pytest.mark.needs("kube-apiserver", "kubectl"), pytest.mark.usefixtures("tls")]
 
 
 class ApiServer:

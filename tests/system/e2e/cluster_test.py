@@ -72,3 +72,7 @@ def test_the_fixture_fails_and_keeps_the_logs(folder, fault):
 
 def test_an_unexpected_skip_fails_in_ci(folder):
     assert "this skip is a failure" in run_pytest(folder, "pytest.skip('helm is not in PATH')", CI="true")
+
+
+def test_each_skip_fails_in_a_long_tier(folder):
+    assert "this skip is a failure" in run_pytest(folder, "pytest.skip('needs root')", KVDTEST_NO_SKIPS="1")

@@ -76,14 +76,14 @@ def test_an_including_project_gets_only_the_client(folder):
 
 
 @pytest.mark.long
-@pytest.mark.library
+@pytest.mark.package
 def test_the_library_builds_inside_another_project(folder, cluster):
     write_including_project(folder, SHARED_LIBRARY)
     assert run(f"export KVCTL_ENDPOINTS={cluster.endpoints}; {BUILD_AND_RUN}", folder).endswith("\nhello\n")
 
 
 @pytest.mark.long
-@pytest.mark.library
+@pytest.mark.package
 def test_the_installed_library_runs_each_piece_of_the_page(folder, cluster, monkeypatch, stack):
     (folder / "kvd").mkdir()
     for name in "CMakeLists.txt", "base", "client", "proto":

@@ -1,17 +1,15 @@
 """Upgrades a cluster member by member, and rolls it back.
 
-The members go from kvd to kvd_next. If KVD_BASELINE names the kvd of an older release, they go from that
-to kvd.
+The members go from the release in last-release.txt to kvd. `./dev test upgrade` builds that release.
 """
 
-import os
-import pathlib
+import json
 
 import pytest
 
 from kvdtest.backups import flags
 from kvdtest.cluster import await_condition
-from kvdtest.environment import KVD
+from kvdtest.environment import KVD, ROOT
 from kvdtest.json_client import b64
 from kvdtest.members import ids_by_name, join
 from kvdtest.releases import (
@@ -24,14 +22,19 @@ from kvdtest.releases import (
     restoring,
     upgrade_status,
 )
-from kvdtest.stores import PASSWORD, Store
+from kvdtest.stores import PASSWORD, Store, run
 from kvdtest.workload import Workload, revision_of
 
 pytestmark = [pytest.mark.long, pytest.mark.upgrade]
 
 
-BASELINE = os.environ.get("KVD_BASELINE")
-OLD, NEW = (pathlib.Path(BASELINE).resolve(), KVD) if BASELINE else (KVD, NEXT)
+VERSION, COMMIT = (ROOT / "tests/system/upgrade/last-release.txt").read_text().split()
+OLD, NEW = ROOT / f"build/releases/{VERSION}/build/release/bin/kvd", KVD
+
+
+def test_the_old_program_is_the_last_release():
+    printed = run(OLD, "--version").stdout.split()
+    assert VERSION in printed and COMMIT[:12] in printed
 
 
 def replace(cluster, member, program):
@@ -53,6 +56,15 @@ def raised_above(cluster, version):
     return any(f"version {version + 1}: raising the cluster to it" in member.log() for member in cluster.members)
 
 
+def assert_tenant_is_limited(cluster, member):
+    def put(key):
+        return cluster.kvctl(f"--user=tenant:{PASSWORD}", "put", key, "v", endpoints=member.endpoint, check=False)
+
+    assert put("tenant/only").returncode == 0
+    assert "quota exceeded" in put("tenant/second").stderr
+    assert "permission denied" in put("other").stderr
+
+
 def test_no_client_loses_anything_in_an_upgrade_with_a_rollback(monkeypatch, new_cluster):
     cluster = new_cluster(3, ["--bcrypt-cost=4"])
     backup = f"file://{cluster.folder}/backup"
@@ -62,14 +74,20 @@ def test_no_client_loses_anything_in_an_upgrade_with_a_rollback(monkeypatch, new
     version = await_raised(cluster)
     cluster.kvctl("auth", "enable")
     monkeypatch.setenv("KVCTL_USER", f"root:{PASSWORD}")
+    cluster.kvctl("user", "add", f"tenant:{PASSWORD}", "--prefix=tenant/")
+    cluster.kvctl("quota", "set", "tenant/", "--keys=1")
+    cluster.kvctl("quota", "set", "moved/", "--keys=1000000")  # Both releases must count the load's keys alike.
     m1, m2, m3 = cluster.members
     load = Workload(cluster, Store(m1).token)
     load.await_progress()
+    assert_tenant_is_limited(cluster, m1)
+    old_snapshot = Store(m1).save(cluster.folder / "old.db")
 
     def step(member, program):
         replace(cluster, member, program)
         make_leader(cluster, member)  # So that each release leads the other one.
         load.await_progress()
+        assert_tenant_is_limited(cluster, member)
 
     step(m1, NEW)
     step(m2, NEW)
@@ -109,9 +127,16 @@ def test_no_client_loses_anything_in_an_upgrade_with_a_rollback(monkeypatch, new
 
     last = load.finish()
     assert cluster.kvctl("alarm", "list").stdout == ""
+    moved = int(Store(m1).call("kv/range", key=b64("moved/"), range_end=b64("moved0"), count_only=True)["count"])
+    for member in cluster.members:
+        quotas = json.loads(cluster.kvctl("quota", "list", "-w", "json", endpoints=member.endpoint).stdout)
+        assert [int(quota["keys"]) for quota in quotas["quotas"]] == [moved, 1], quotas
     await_restorable(cluster, revision_of(last))
     assert_restores(NEW, backup, last)
     assert_restores(NEW, Store(m1).save(cluster.folder / "last.db"), last)
+    with restoring(NEW, old_snapshot) as restored:
+        restored.await_healthy()
+        assert_tenant_is_limited(restored, restored.members[0])
 
 
 @pytest.mark.parametrize("sender, receiver", [(OLD, NEW), (NEW, OLD)])

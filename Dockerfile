@@ -1,8 +1,8 @@
 # Builds an image that contains only kvd, kvctl and the libraries that they need. The name is the one
 # that the Helm chart uses by default:
-#   docker build -t kvd:0.2.0 .   or   podman build -t docker.io/library/kvd:0.2.0 .
+#   docker build -t kvd:0.3.0 .   or   podman build -t docker.io/library/kvd:0.3.0 .
 # A second image has the names and the layout of etcd's image:
-#   docker build --target as-etcd -t localhost/kvd/etcd:3.7.3-kvd.0.2.0 .
+#   docker build --target as-etcd -t localhost/kvd/etcd:3.7.3-kvd.0.3.0 .
 FROM debian:trixie-slim AS build
 COPY packaging/build-packages.txt /
 # The image gets its libraries from this stage, so they need their security updates.

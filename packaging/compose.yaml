@@ -1,6 +1,6 @@
 # Three members on one machine, to try kvd. Only this machine can reach them. See docs/install.md.
 x-member: &member
-  image: docker.io/library/kvd:0.2.0
+  image: docker.io/library/kvd:0.3.0
   pull_policy: never
   restart: unless-stopped
   command: ["--join=kvd1,kvd2,kvd3", "--data-dir=/var/lib/kvd"]

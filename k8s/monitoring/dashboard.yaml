@@ -10,9 +10,9 @@ metadata:
     app.kubernetes.io/name: kvd
     app.kubernetes.io/instance: kvd
     app.kubernetes.io/component: server
-    app.kubernetes.io/version: "0.2.0"
+    app.kubernetes.io/version: "0.3.0"
     app.kubernetes.io/managed-by: Helm
-    helm.sh/chart: kvd-0.2.0
+    helm.sh/chart: kvd-0.3.0
     grafana_dashboard: "1"
 data:
   kvd-4cf1f0527f47.json: |

@@ -10,9 +10,9 @@ metadata:
     app.kubernetes.io/name: kvd
     app.kubernetes.io/instance: kvd
     app.kubernetes.io/component: server
-    app.kubernetes.io/version: "0.2.0"
+    app.kubernetes.io/version: "0.3.0"
     app.kubernetes.io/managed-by: Helm
-    helm.sh/chart: kvd-0.2.0
+    helm.sh/chart: kvd-0.3.0
 spec:
   groups:
     - name: kvd

@@ -10,9 +10,9 @@ metadata:
     app.kubernetes.io/name: kvd
     app.kubernetes.io/instance: kvd
     app.kubernetes.io/component: server
-    app.kubernetes.io/version: "0.2.0"
+    app.kubernetes.io/version: "0.3.0"
     app.kubernetes.io/managed-by: Helm
-    helm.sh/chart: kvd-0.2.0
+    helm.sh/chart: kvd-0.3.0
 spec:
   podSelector:
     matchLabels:
@@ -50,9 +50,9 @@ metadata:
     app.kubernetes.io/name: kvd
     app.kubernetes.io/instance: kvd
     app.kubernetes.io/component: server
-    app.kubernetes.io/version: "0.2.0"
+    app.kubernetes.io/version: "0.3.0"
     app.kubernetes.io/managed-by: Helm
-    helm.sh/chart: kvd-0.2.0
+    helm.sh/chart: kvd-0.3.0
 spec:
   podSelector:
     matchLabels:
@@ -79,9 +79,9 @@ metadata:
     app.kubernetes.io/name: kvd
     app.kubernetes.io/instance: kvd
     app.kubernetes.io/component: server
-    app.kubernetes.io/version: "0.2.0"
+    app.kubernetes.io/version: "0.3.0"
     app.kubernetes.io/managed-by: Helm
-    helm.sh/chart: kvd-0.2.0
+    helm.sh/chart: kvd-0.3.0
 spec:
   maxUnavailable: 1
   unhealthyPodEvictionPolicy: IfHealthyBudget
@@ -102,9 +102,9 @@ metadata:
     app.kubernetes.io/name: kvd
     app.kubernetes.io/instance: kvd
     app.kubernetes.io/component: server
-    app.kubernetes.io/version: "0.2.0"
+    app.kubernetes.io/version: "0.3.0"
     app.kubernetes.io/managed-by: Helm
-    helm.sh/chart: kvd-0.2.0
+    helm.sh/chart: kvd-0.3.0
 automountServiceAccountToken: false
 
 ---
@@ -120,9 +120,9 @@ metadata:
     app.kubernetes.io/name: kvd
     app.kubernetes.io/instance: kvd
     app.kubernetes.io/component: server
-    app.kubernetes.io/version: "0.2.0"
+    app.kubernetes.io/version: "0.3.0"
     app.kubernetes.io/managed-by: Helm
-    helm.sh/chart: kvd-0.2.0
+    helm.sh/chart: kvd-0.3.0
 type: Opaque
 ---
 # Source: kvd/templates/secrets-generated.yaml
@@ -137,9 +137,9 @@ metadata:
     app.kubernetes.io/name: kvd
     app.kubernetes.io/instance: kvd
     app.kubernetes.io/component: server
-    app.kubernetes.io/version: "0.2.0"
+    app.kubernetes.io/version: "0.3.0"
     app.kubernetes.io/managed-by: Helm
-    helm.sh/chart: kvd-0.2.0
+    helm.sh/chart: kvd-0.3.0
   annotations:
     argocd.argoproj.io/sync-options: Prune=false,Delete=false
     helm.sh/resource-policy: keep
@@ -157,9 +157,9 @@ metadata:
     app.kubernetes.io/name: kvd
     app.kubernetes.io/instance: kvd
     app.kubernetes.io/component: server
-    app.kubernetes.io/version: "0.2.0"
+    app.kubernetes.io/version: "0.3.0"
     app.kubernetes.io/managed-by: Helm
-    helm.sh/chart: kvd-0.2.0
+    helm.sh/chart: kvd-0.3.0
   annotations:
     argocd.argoproj.io/sync-options: Prune=false,Delete=false
     helm.sh/resource-policy: keep
@@ -177,9 +177,9 @@ metadata:
     app.kubernetes.io/name: kvd
     app.kubernetes.io/instance: kvd
     app.kubernetes.io/component: server
-    app.kubernetes.io/version: "0.2.0"
+    app.kubernetes.io/version: "0.3.0"
     app.kubernetes.io/managed-by: Helm
-    helm.sh/chart: kvd-0.2.0
+    helm.sh/chart: kvd-0.3.0
 
 ---
 # Source: kvd/templates/configmap.yaml
@@ -194,9 +194,9 @@ metadata:
     app.kubernetes.io/name: kvd
     app.kubernetes.io/instance: kvd
     app.kubernetes.io/component: server
-    app.kubernetes.io/version: "0.2.0"
+    app.kubernetes.io/version: "0.3.0"
     app.kubernetes.io/managed-by: Helm
-    helm.sh/chart: kvd-0.2.0
+    helm.sh/chart: kvd-0.3.0
 data:
   kvd.yaml: |
     quota-backend-bytes: 0
@@ -213,9 +213,9 @@ metadata:
     app.kubernetes.io/name: kvd
     app.kubernetes.io/instance: kvd
     app.kubernetes.io/component: server
-    app.kubernetes.io/version: "0.2.0"
+    app.kubernetes.io/version: "0.3.0"
     app.kubernetes.io/managed-by: Helm
-    helm.sh/chart: kvd-0.2.0
+    helm.sh/chart: kvd-0.3.0
 data:
   users.yaml: |
     {}
@@ -233,9 +233,9 @@ metadata:
     app.kubernetes.io/name: kvd
     app.kubernetes.io/instance: kvd
     app.kubernetes.io/component: server
-    app.kubernetes.io/version: "0.2.0"
+    app.kubernetes.io/version: "0.3.0"
     app.kubernetes.io/managed-by: Helm
-    helm.sh/chart: kvd-0.2.0
+    helm.sh/chart: kvd-0.3.0
   annotations:
     argocd.argoproj.io/sync-options: Prune=false,Delete=false
     helm.sh/resource-policy: keep
@@ -253,9 +253,9 @@ metadata:
     app.kubernetes.io/name: kvd
     app.kubernetes.io/instance: kvd
     app.kubernetes.io/component: server
-    app.kubernetes.io/version: "0.2.0"
+    app.kubernetes.io/version: "0.3.0"
     app.kubernetes.io/managed-by: Helm
-    helm.sh/chart: kvd-0.2.0
+    helm.sh/chart: kvd-0.3.0
 rules:
   - apiGroups: ["apps"]
     resources: ["statefulsets"]
@@ -281,9 +281,9 @@ metadata:
     app.kubernetes.io/name: kvd
     app.kubernetes.io/instance: kvd
     app.kubernetes.io/component: server
-    app.kubernetes.io/version: "0.2.0"
+    app.kubernetes.io/version: "0.3.0"
     app.kubernetes.io/managed-by: Helm
-    helm.sh/chart: kvd-0.2.0
+    helm.sh/chart: kvd-0.3.0
 roleRef:
   apiGroup: rbac.authorization.k8s.io
   kind: Role
@@ -305,9 +305,9 @@ metadata:
     app.kubernetes.io/name: kvd
     app.kubernetes.io/instance: kvd
     app.kubernetes.io/component: server
-    app.kubernetes.io/version: "0.2.0"
+    app.kubernetes.io/version: "0.3.0"
     app.kubernetes.io/managed-by: Helm
-    helm.sh/chart: kvd-0.2.0
+    helm.sh/chart: kvd-0.3.0
 spec:
   clusterIP: None
   selector:
@@ -333,9 +333,9 @@ metadata:
     app.kubernetes.io/name: kvd
     app.kubernetes.io/instance: kvd
     app.kubernetes.io/component: server
-    app.kubernetes.io/version: "0.2.0"
+    app.kubernetes.io/version: "0.3.0"
     app.kubernetes.io/managed-by: Helm
-    helm.sh/chart: kvd-0.2.0
+    helm.sh/chart: kvd-0.3.0
 spec:
   clusterIP: None
   publishNotReadyAddresses: true
@@ -369,9 +369,9 @@ metadata:
     app.kubernetes.io/name: kvd
     app.kubernetes.io/instance: kvd
     app.kubernetes.io/component: server
-    app.kubernetes.io/version: "0.2.0"
+    app.kubernetes.io/version: "0.3.0"
     app.kubernetes.io/managed-by: Helm
-    helm.sh/chart: kvd-0.2.0
+    helm.sh/chart: kvd-0.3.0
 spec:
   type: ClusterIP
   selector:
@@ -395,9 +395,9 @@ metadata:
     app.kubernetes.io/name: kvd
     app.kubernetes.io/instance: kvd
     app.kubernetes.io/component: server
-    app.kubernetes.io/version: "0.2.0"
+    app.kubernetes.io/version: "0.3.0"
     app.kubernetes.io/managed-by: Helm
-    helm.sh/chart: kvd-0.2.0
+    helm.sh/chart: kvd-0.3.0
 spec:
   replicas: 3
   serviceName: kvd-peer
@@ -494,7 +494,7 @@ spec:
           value: root
         - name: KVCTL_PASSWORD_FILE
           value: /run/kvd/root/password
-        image: kvd:0.2.0
+        image: kvd:0.3.0
         imagePullPolicy: IfNotPresent
         livenessProbe:
           failureThreshold: 6

@@ -9,9 +9,9 @@ metadata:
     app.kubernetes.io/name: kvd
     app.kubernetes.io/instance: kvd
     app.kubernetes.io/component: server
-    app.kubernetes.io/version: "0.2.0"
+    app.kubernetes.io/version: "0.3.0"
     app.kubernetes.io/managed-by: Helm
-    helm.sh/chart: kvd-0.2.0
+    helm.sh/chart: kvd-0.3.0
     team: storage
   annotations:
     note: x
@@ -58,9 +58,9 @@ metadata:
     app.kubernetes.io/name: kvd
     app.kubernetes.io/instance: kvd
     app.kubernetes.io/component: server
-    app.kubernetes.io/version: "0.2.0"
+    app.kubernetes.io/version: "0.3.0"
     app.kubernetes.io/managed-by: Helm
-    helm.sh/chart: kvd-0.2.0
+    helm.sh/chart: kvd-0.3.0
     team: storage
   annotations:
     note: x
@@ -84,9 +84,9 @@ metadata:
     app.kubernetes.io/name: kvd
     app.kubernetes.io/instance: kvd
     app.kubernetes.io/component: server
-    app.kubernetes.io/version: "0.2.0"
+    app.kubernetes.io/version: "0.3.0"
     app.kubernetes.io/managed-by: Helm
-    helm.sh/chart: kvd-0.2.0
+    helm.sh/chart: kvd-0.3.0
     team: storage
   annotations:
     note: x
@@ -103,9 +103,9 @@ metadata:
     app.kubernetes.io/name: kvd
     app.kubernetes.io/instance: kvd
     app.kubernetes.io/component: server
-    app.kubernetes.io/version: "0.2.0"
+    app.kubernetes.io/version: "0.3.0"
     app.kubernetes.io/managed-by: Helm
-    helm.sh/chart: kvd-0.2.0
+    helm.sh/chart: kvd-0.3.0
     team: storage
   annotations:
     note: x
@@ -126,9 +126,9 @@ metadata:
     app.kubernetes.io/name: kvd
     app.kubernetes.io/instance: kvd
     app.kubernetes.io/component: server
-    app.kubernetes.io/version: "0.2.0"
+    app.kubernetes.io/version: "0.3.0"
     app.kubernetes.io/managed-by: Helm
-    helm.sh/chart: kvd-0.2.0
+    helm.sh/chart: kvd-0.3.0
     team: storage
   annotations:
     note: x
@@ -146,9 +146,9 @@ metadata:
     app.kubernetes.io/name: kvd
     app.kubernetes.io/instance: kvd
     app.kubernetes.io/component: server
-    app.kubernetes.io/version: "0.2.0"
+    app.kubernetes.io/version: "0.3.0"
     app.kubernetes.io/managed-by: Helm
-    helm.sh/chart: kvd-0.2.0
+    helm.sh/chart: kvd-0.3.0
     team: storage
   annotations:
     argocd.argoproj.io/sync-options: Prune=false,Delete=false
@@ -168,9 +168,9 @@ metadata:
     app.kubernetes.io/name: kvd
     app.kubernetes.io/instance: kvd
     app.kubernetes.io/component: server
-    app.kubernetes.io/version: "0.2.0"
+    app.kubernetes.io/version: "0.3.0"
     app.kubernetes.io/managed-by: Helm
-    helm.sh/chart: kvd-0.2.0
+    helm.sh/chart: kvd-0.3.0
     team: storage
   annotations:
     argocd.argoproj.io/sync-options: Prune=false,Delete=false
@@ -190,9 +190,9 @@ metadata:
     app.kubernetes.io/name: kvd
     app.kubernetes.io/instance: kvd
     app.kubernetes.io/component: server
-    app.kubernetes.io/version: "0.2.0"
+    app.kubernetes.io/version: "0.3.0"
     app.kubernetes.io/managed-by: Helm
-    helm.sh/chart: kvd-0.2.0
+    helm.sh/chart: kvd-0.3.0
     team: storage
   annotations:
     note: x
@@ -210,9 +210,9 @@ metadata:
     app.kubernetes.io/name: kvd
     app.kubernetes.io/instance: kvd
     app.kubernetes.io/component: server
-    app.kubernetes.io/version: "0.2.0"
+    app.kubernetes.io/version: "0.3.0"
     app.kubernetes.io/managed-by: Helm
-    helm.sh/chart: kvd-0.2.0
+    helm.sh/chart: kvd-0.3.0
     team: storage
   annotations:
     note: x
@@ -232,9 +232,9 @@ metadata:
     app.kubernetes.io/name: kvd
     app.kubernetes.io/instance: kvd
     app.kubernetes.io/component: server
-    app.kubernetes.io/version: "0.2.0"
+    app.kubernetes.io/version: "0.3.0"
     app.kubernetes.io/managed-by: Helm
-    helm.sh/chart: kvd-0.2.0
+    helm.sh/chart: kvd-0.3.0
     team: storage
   annotations:
     note: x
@@ -262,9 +262,9 @@ metadata:
     app.kubernetes.io/name: kvd
     app.kubernetes.io/instance: kvd
     app.kubernetes.io/component: server
-    app.kubernetes.io/version: "0.2.0"
+    app.kubernetes.io/version: "0.3.0"
     app.kubernetes.io/managed-by: Helm
-    helm.sh/chart: kvd-0.2.0
+    helm.sh/chart: kvd-0.3.0
     team: storage
   annotations:
     argocd.argoproj.io/sync-options: Prune=false,Delete=false
@@ -284,9 +284,9 @@ metadata:
     app.kubernetes.io/name: kvd
     app.kubernetes.io/instance: kvd
     app.kubernetes.io/component: server
-    app.kubernetes.io/version: "0.2.0"
+    app.kubernetes.io/version: "0.3.0"
     app.kubernetes.io/managed-by: Helm
-    helm.sh/chart: kvd-0.2.0
+    helm.sh/chart: kvd-0.3.0
     team: storage
   annotations:
     note: x
@@ -315,9 +315,9 @@ metadata:
     app.kubernetes.io/name: kvd
     app.kubernetes.io/instance: kvd
     app.kubernetes.io/component: server
-    app.kubernetes.io/version: "0.2.0"
+    app.kubernetes.io/version: "0.3.0"
     app.kubernetes.io/managed-by: Helm
-    helm.sh/chart: kvd-0.2.0
+    helm.sh/chart: kvd-0.3.0
     team: storage
   annotations:
     note: x
@@ -342,9 +342,9 @@ metadata:
     app.kubernetes.io/name: kvd
     app.kubernetes.io/instance: kvd
     app.kubernetes.io/component: server
-    app.kubernetes.io/version: "0.2.0"
+    app.kubernetes.io/version: "0.3.0"
     app.kubernetes.io/managed-by: Helm
-    helm.sh/chart: kvd-0.2.0
+    helm.sh/chart: kvd-0.3.0
     team: storage
   annotations:
     note: x
@@ -376,9 +376,9 @@ metadata:
     app.kubernetes.io/name: kvd
     app.kubernetes.io/instance: kvd
     app.kubernetes.io/component: server
-    app.kubernetes.io/version: "0.2.0"
+    app.kubernetes.io/version: "0.3.0"
     app.kubernetes.io/managed-by: Helm
-    helm.sh/chart: kvd-0.2.0
+    helm.sh/chart: kvd-0.3.0
     team: storage
   annotations:
     note: x
@@ -418,9 +418,9 @@ metadata:
     app.kubernetes.io/name: kvd
     app.kubernetes.io/instance: kvd
     app.kubernetes.io/component: server
-    app.kubernetes.io/version: "0.2.0"
+    app.kubernetes.io/version: "0.3.0"
     app.kubernetes.io/managed-by: Helm
-    helm.sh/chart: kvd-0.2.0
+    helm.sh/chart: kvd-0.3.0
     team: storage
   annotations:
     lb: "y"
@@ -457,9 +457,9 @@ metadata:
     app.kubernetes.io/name: kvd
     app.kubernetes.io/instance: kvd
     app.kubernetes.io/component: server
-    app.kubernetes.io/version: "0.2.0"
+    app.kubernetes.io/version: "0.3.0"
     app.kubernetes.io/managed-by: Helm
-    helm.sh/chart: kvd-0.2.0
+    helm.sh/chart: kvd-0.3.0
     team: storage
   annotations:
     note: x
@@ -781,9 +781,9 @@ metadata:
     app.kubernetes.io/name: kvd
     app.kubernetes.io/instance: kvd
     app.kubernetes.io/component: server
-    app.kubernetes.io/version: "0.2.0"
+    app.kubernetes.io/version: "0.3.0"
     app.kubernetes.io/managed-by: Helm
-    helm.sh/chart: kvd-0.2.0
+    helm.sh/chart: kvd-0.3.0
     team: storage
   annotations:
     note: x
@@ -823,9 +823,9 @@ metadata:
     app.kubernetes.io/name: kvd
     app.kubernetes.io/instance: kvd
     app.kubernetes.io/component: server
-    app.kubernetes.io/version: "0.2.0"
+    app.kubernetes.io/version: "0.3.0"
     app.kubernetes.io/managed-by: Helm
-    helm.sh/chart: kvd-0.2.0
+    helm.sh/chart: kvd-0.3.0
     team: storage
   annotations:
     note: x
@@ -856,9 +856,9 @@ metadata:
     app.kubernetes.io/name: kvd
     app.kubernetes.io/instance: kvd
     app.kubernetes.io/component: server
-    app.kubernetes.io/version: "0.2.0"
+    app.kubernetes.io/version: "0.3.0"
     app.kubernetes.io/managed-by: Helm
-    helm.sh/chart: kvd-0.2.0
+    helm.sh/chart: kvd-0.3.0
     team: storage
     release: prometheus
   annotations:

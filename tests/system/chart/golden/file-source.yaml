@@ -9,9 +9,9 @@ metadata:
     app.kubernetes.io/name: kvd
     app.kubernetes.io/instance: kvd
     app.kubernetes.io/component: server
-    app.kubernetes.io/version: "0.2.0"
+    app.kubernetes.io/version: "0.3.0"
     app.kubernetes.io/managed-by: Helm
-    helm.sh/chart: kvd-0.2.0
+    helm.sh/chart: kvd-0.3.0
 spec:
   podSelector:
     matchLabels:
@@ -49,9 +49,9 @@ metadata:
     app.kubernetes.io/name: kvd
     app.kubernetes.io/instance: kvd
     app.kubernetes.io/component: server
-    app.kubernetes.io/version: "0.2.0"
+    app.kubernetes.io/version: "0.3.0"
     app.kubernetes.io/managed-by: Helm
-    helm.sh/chart: kvd-0.2.0
+    helm.sh/chart: kvd-0.3.0
 spec:
   podSelector:
     matchLabels:
@@ -78,9 +78,9 @@ metadata:
     app.kubernetes.io/name: kvd
     app.kubernetes.io/instance: kvd
     app.kubernetes.io/component: server
-    app.kubernetes.io/version: "0.2.0"
+    app.kubernetes.io/version: "0.3.0"
     app.kubernetes.io/managed-by: Helm
-    helm.sh/chart: kvd-0.2.0
+    helm.sh/chart: kvd-0.3.0
 spec:
   maxUnavailable: 1
   unhealthyPodEvictionPolicy: IfHealthyBudget
@@ -101,9 +101,9 @@ metadata:
     app.kubernetes.io/name: kvd
     app.kubernetes.io/instance: kvd
     app.kubernetes.io/component: server
-    app.kubernetes.io/version: "0.2.0"
+    app.kubernetes.io/version: "0.3.0"
     app.kubernetes.io/managed-by: Helm
-    helm.sh/chart: kvd-0.2.0
+    helm.sh/chart: kvd-0.3.0
 automountServiceAccountToken: false
 
 ---
@@ -119,9 +119,9 @@ metadata:
     app.kubernetes.io/name: kvd
     app.kubernetes.io/instance: kvd
     app.kubernetes.io/component: server
-    app.kubernetes.io/version: "0.2.0"
+    app.kubernetes.io/version: "0.3.0"
     app.kubernetes.io/managed-by: Helm
-    helm.sh/chart: kvd-0.2.0
+    helm.sh/chart: kvd-0.3.0
 data:
   replicas: "3"
 
@@ -138,9 +138,9 @@ metadata:
     app.kubernetes.io/name: kvd
     app.kubernetes.io/instance: kvd
     app.kubernetes.io/component: server
-    app.kubernetes.io/version: "0.2.0"
+    app.kubernetes.io/version: "0.3.0"
     app.kubernetes.io/managed-by: Helm
-    helm.sh/chart: kvd-0.2.0
+    helm.sh/chart: kvd-0.3.0
 data:
   kvd.yaml: |
     quota-backend-bytes: 0
@@ -158,9 +158,9 @@ metadata:
     app.kubernetes.io/name: kvd
     app.kubernetes.io/instance: kvd
     app.kubernetes.io/component: server
-    app.kubernetes.io/version: "0.2.0"
+    app.kubernetes.io/version: "0.3.0"
     app.kubernetes.io/managed-by: Helm
-    helm.sh/chart: kvd-0.2.0
+    helm.sh/chart: kvd-0.3.0
 spec:
   clusterIP: None
   selector:
@@ -186,9 +186,9 @@ metadata:
     app.kubernetes.io/name: kvd
     app.kubernetes.io/instance: kvd
     app.kubernetes.io/component: server
-    app.kubernetes.io/version: "0.2.0"
+    app.kubernetes.io/version: "0.3.0"
     app.kubernetes.io/managed-by: Helm
-    helm.sh/chart: kvd-0.2.0
+    helm.sh/chart: kvd-0.3.0
 spec:
   clusterIP: None
   publishNotReadyAddresses: true
@@ -222,9 +222,9 @@ metadata:
     app.kubernetes.io/name: kvd
     app.kubernetes.io/instance: kvd
     app.kubernetes.io/component: server
-    app.kubernetes.io/version: "0.2.0"
+    app.kubernetes.io/version: "0.3.0"
     app.kubernetes.io/managed-by: Helm
-    helm.sh/chart: kvd-0.2.0
+    helm.sh/chart: kvd-0.3.0
 spec:
   type: ClusterIP
   selector:
@@ -248,9 +248,9 @@ metadata:
     app.kubernetes.io/name: kvd
     app.kubernetes.io/instance: kvd
     app.kubernetes.io/component: server
-    app.kubernetes.io/version: "0.2.0"
+    app.kubernetes.io/version: "0.3.0"
     app.kubernetes.io/managed-by: Helm
-    helm.sh/chart: kvd-0.2.0
+    helm.sh/chart: kvd-0.3.0
 spec:
   replicas: 3
   serviceName: kvd-peer
@@ -337,7 +337,7 @@ spec:
           valueFrom:
             fieldRef:
               fieldPath: spec.nodeName
-        image: kvd:0.2.0
+        image: kvd:0.3.0
         imagePullPolicy: IfNotPresent
         livenessProbe:
           failureThreshold: 6
@@ -479,7 +479,7 @@ apiVersion: v1
 kind: Pod
 metadata:
   # `helm template | kubectl apply` creates this pod too, and cannot change it. So each spec has its own name.
-  name: kvd-test-317a89
+  name: kvd-test-fc7ada
   namespace: default
   labels:
     app.kubernetes.io/name: kvd
@@ -502,7 +502,7 @@ spec:
       type: RuntimeDefault
   containers:
     - name: check
-      image: kvd:0.2.0
+      image: kvd:0.3.0
       imagePullPolicy: IfNotPresent
       command: ["/usr/bin/kvctl"]
       args:

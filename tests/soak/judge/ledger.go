@@ -1,6 +1,7 @@
 package main
 
 import (
+	"cmp"
 	"fmt"
 	"path/filepath"
 	"slices"
@@ -104,7 +105,7 @@ func (l *ledger) enterWrites(w *window) (map[int64]bool, error) {
 
 // explainRevisions finds the request of each revision. It returns what etcd's tests read from etcd's log.
 func (l *ledger) explainRevisions(w *window, acknowledged map[int64]bool) (persisted []model.EtcdRequest, _ error) {
-	applied := map[change]bool{}
+	applied := map[change][]int64{}
 	for revision := w.base + 1; revision <= w.last.Header.Revision; revision++ {
 		events := w.changes[revision]
 		if len(events) == 0 {
@@ -126,7 +127,7 @@ func (l *ledger) explainRevisions(w *window, acknowledged map[int64]bool) (persi
 				return nil, fmt.Errorf("no request explains revision %d: %+v", revision, changes)
 			}
 			l.unknown[first]--
-			applied[first] = true
+			applied[first] = append(applied[first], revision)
 			w.summary.Applied++
 			if isOutside {
 				w.summary.Late++
@@ -137,14 +138,34 @@ func (l *ledger) explainRevisions(w *window, acknowledged map[int64]bool) (persi
 		}
 		persisted = append(persisted, model.EtcdRequest{Type: model.Txn, Txn: &model.TxnRequest{OperationsOnSuccess: changes}})
 	}
-	// Each unknown write doubles the search. To drop those without a revision only takes explanations away.
-	for i, r := range w.reports {
-		w.reports[i].KeyValue = slices.DeleteFunc(r.KeyValue, func(op porcupine.Operation) bool {
-			first, _ := w.firstChange(op)
-			return op.Output.(model.MaybeEtcdResponse).Error != "" && !applied[first]
-		})
-	}
+	w.resolveUnknownWrites(applied)
 	return persisted, nil
+}
+
+// resolveUnknownWrites gives each unknown write the revision that it has made, and drops the others. That only takes
+// explanations away. Otherwise the search may place such a write too early, and backtrack through the whole window.
+func (w *window) resolveUnknownWrites(applied map[change][]int64) {
+	isUnknown := func(op porcupine.Operation) bool { return op.Output.(model.MaybeEtcdResponse).Error != "" }
+	var unknown []*porcupine.Operation
+	for _, r := range w.reports {
+		for i, op := range r.KeyValue {
+			if isUnknown(op) {
+				unknown = append(unknown, &r.KeyValue[i])
+			}
+		}
+	}
+	// Two deletions of a key are alike. The earlier one can explain each revision that the later one can.
+	slices.SortFunc(unknown, func(a, b *porcupine.Operation) int { return cmp.Compare(a.Call, b.Call) })
+	for _, op := range unknown {
+		if first, _ := w.firstChange(*op); len(applied[first]) > 0 {
+			op.Output = model.MaybeEtcdResponse{Persisted: true, PersistedRevision: applied[first][0]}
+			op.Return = max(op.Return, w.now().Nanoseconds())
+			applied[first] = applied[first][1:]
+		}
+	}
+	for i, r := range w.reports {
+		w.reports[i].KeyValue = slices.DeleteFunc(r.KeyValue, isUnknown)
+	}
 }
 
 // addPlaceholder tells the model of a revision that has changed only keys of earlier windows.
@@ -202,6 +223,7 @@ func (w *window) shiftRevisions() {
 				}
 			}
 			shift(&response.Revision)
+			shift(&response.PersistedRevision)
 			r.KeyValue[i].Output = response
 		}
 		for i, watch := range r.Watch {

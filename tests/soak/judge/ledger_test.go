@@ -59,6 +59,19 @@ func TestTheWindowAfterAnUnknownWrite(t *testing.T) {
 		"a lost write":    {func(s *script) { s.respond(key, nil) }, "lacks the acknowledged write"},
 		"a lost old key":  {func(s *script) { s.keys = nil }, "its events lead to"},
 		"a lost revision": {func(s *script) { s.revision++ }, "has skipped revision"},
+		"applied after its error": {func(s *script) {
+			s.respond(key, errors.New("timeout"))
+			s.apply(key + "2")
+			s.respond(key+"2", nil)
+			s.apply(key)
+			s.keys[1], s.keys[2] = s.keys[2], s.keys[1] // A range is sorted.
+		}, "<nil>"},
+		"applied before its request": {func(s *script) {
+			s.apply(key)
+			s.apply(key + "2")
+			s.respond(key+"2", nil)
+			s.respond(key, errors.New("timeout"))
+		}, "linearization: Failure"},
 		"a lost event": {func(s *script) {
 			s.apply(key)
 			s.respond(key, nil)

@@ -10,6 +10,7 @@ import dataclasses
 import itertools
 import os
 import random
+import re
 import secrets
 import shutil
 import signal
@@ -245,6 +246,7 @@ class Nemesis:
 
         with member.busy, self.recording("full_disk", member.name):
             size, reports = shutil.disk_usage(member.disk).total, member.log().count(DISK_IS_FULL)
+            may_be_empty = self.repairing[member].locked()
             self.until("a full disk", fill_up)
             # Without a flush, the space that the log has reserved may outlast the fault.
             if self.sick:
@@ -253,6 +255,12 @@ class Nemesis:
                 member.flush()
             self.hold(chance, 5, 15)
             assert resize(size)
+            self.wait(1)  # A member whose write has just failed is still exiting.
+            # A member exits if its disk is full at its first start. systemd would start it again.
+            if may_be_empty and member.exit_status() == 1:
+                assert re.search("cannot start: .*the disk is full", member.log()[-2000:]), member.log()[-2000:]
+                member.await_exit()
+                member.start()
             member.check_no_exit()
 
     def io_errors(self, chance, spares_survivor=True):

@@ -523,10 +523,10 @@ class RecoveryPlanner {
       return Step("restart {0} with its usual flags and --force-new-cluster={0}={1}", disk.name,
                   NewOrder(disk, given_up, suffix));
     }
-    Step(
-        "{} --set recovery.forceNewCluster.pod={} --set-string "
-        "recovery.forceNewCluster.cluster={} --set restore.enabled=false",
-        HelmUpgrade(), disk.name, NewOrder(disk, given_up, suffix));
+    AddHelmUpgrade(
+        fmt::format("--set recovery.forceNewCluster.pod={} --set-string "
+                    "recovery.forceNewCluster.cluster={} --set restore.enabled=false",
+                    disk.name, NewOrder(disk, given_up, suffix)));
     Step("kubectl -n {} delete pod {}", deployment_.kubernetes_namespace, disk.name);
   }
 
@@ -565,7 +565,6 @@ class RecoveryPlanner {
 
   void AddRestoreOfPods(const BackupEnd& backup, uint64_t current) {
     const std::string& space = deployment_.kubernetes_namespace;
-    const std::string& set = deployment_.statefulset;
     if (!disks_.empty()) {
       Step(
           "the next commands take the volumes from the pods, so check the backup first, and go on "
@@ -575,12 +574,12 @@ class RecoveryPlanner {
     }
     // Escape commas and backslashes, because Helm splits the value of --set at commas.
     const std::string url = absl::StrReplaceAll(backup.url, {{"\\", "\\\\"}, {",", "\\,"}});
-    Step(
-        "{} --set restore.enabled=true --set {} --set-string restore.source.clusterId={:x} "
+    AddHelmUpgrade(fmt::format(
+        "--set restore.enabled=true --set {} --set-string restore.source.clusterId={:x} "
         "--set restore.source.revision={} --set restore.source.time= "
         "--set recovery.forceNewCluster.pod= --set recovery.forceNewCluster.cluster=",
-        HelmUpgrade(), ShellQuoted("restore.source.url=" + url), backup.cluster_id,
-        backup.complete ? 0 : backup.revision);
+        ShellQuoted("restore.source.url=" + url), backup.cluster_id,
+        backup.complete ? 0 : backup.revision));
     for (const NodeStatus* disk : disks_) {
       // With this policy the volume outlives its claim, so its data is only moved aside.
       Step(
@@ -589,7 +588,8 @@ class RecoveryPlanner {
           space, disk->name, R"('{"spec":{"persistentVolumeReclaimPolicy":"Retain"}}')");
       Step("kubectl -n {} delete pvc data-{} --wait=false", space, disk->name);
     }
-    Step("kubectl -n {} delete pod -l app.kubernetes.io/instance={}", space, set);
+    Step("kubectl -n {0} delete $(kubectl -n {0} get pod -o name | grep -x 'pod/{1}-[0-9]*')",
+         space, deployment_.statefulset);
     Step("repeat the next command until all pods run and it succeeds:");
     AddForget(deployment_.name, current);
   }
@@ -599,9 +599,14 @@ class RecoveryPlanner {
          pod, cluster_id);
   }
 
-  std::string HelmUpgrade() const {
-    return fmt::format("helm upgrade {} helm/kvd -n {} --reuse-values", deployment_.statefulset,
-                       deployment_.kubernetes_namespace);
+  // A member knows its StatefulSet, but not the release or the chart that has created it.
+  void AddHelmUpgrade(std::string_view values) {
+    Step(
+        "if kvd is a subchart, or its Helm release is not named {}, do not run the next command. "
+        "Instead, set its values where you set kvd's other values",
+        deployment_.statefulset);
+    Step("helm upgrade {} helm/kvd -n {} --reuse-values {}", deployment_.statefulset,
+         deployment_.kubernetes_namespace, values);
   }
 
   const RecoveryFacts& facts_;

@@ -234,6 +234,7 @@ def test_apply_twice(release, report):
 
 
 def test_helm_test_fails_without_the_bucket(release, report):
+    release.install()  # New members would wait for the bucket, because it may have a backup.
     release.install(backup={"url": "s3://missing/kvd?endpoint=http://127.0.0.1:1"})
     tested = sh(release.helm, "test", "kvd", "-n", release.namespace, "--logs", check=False)
     assert tested.returncode != 0 and re.search("(?i)fail.*backup|backup.*fail", tested.stdout), tested.stdout

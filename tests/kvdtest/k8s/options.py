@@ -13,6 +13,7 @@ def pytest_addoption(parser):
     add("--chaos", help="the folder of the program `node`, which causes faults of machines")
     add("--control-plane", help="the folder with etcd.pid and kube-apiserver.pid")
     add("--times", type=int, default=3, help="how often each size is installed (default: 3)")
+    add("--pause", type=float, default=0, help="seconds between a client's requests, for small machines (default: 0)")
     add("--scale-within", type=int, default=60, help="seconds until the members follow a new count (default: 60)")
     add("--gaps-within", type=float, default=1.0, help="seconds without responses in a rolling restart (default: 1)")
     add("--uninstall-within", type=int, default=30, help="seconds for helm uninstall (default: 30)")

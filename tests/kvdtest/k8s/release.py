@@ -266,7 +266,7 @@ class Release:
         return "\n".join(lines)
 
     def load(self, pause=0):
-        return Clients(self.endpoint(), pause=pause)
+        return Clients(self.endpoint(), pause=max(pause, self.options.pause))
 
     def lasting_endpoint(self):
         """The endpoint of a Service that is not the chart's, and outlives an uninstallation."""

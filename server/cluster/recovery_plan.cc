@@ -580,6 +580,10 @@ class RecoveryPlanner {
         "--set recovery.forceNewCluster.pod= --set recovery.forceNewCluster.cluster=",
         ShellQuoted("restore.source.url=" + url), backup.cluster_id,
         backup.complete ? 0 : backup.revision));
+    // This comes first, or a pod with a new volume could take the node of another's local volume.
+    Step("kubectl -n {0} delete $(kubectl -n {0} get pod -o name | grep -x 'pod/{1}-[0-9]*')",
+         space, deployment_.statefulset);
+    std::string emptied;
     for (const NodeStatus* disk : disks_) {
       // With this policy the volume outlives its claim, so its data is only moved aside.
       Step(
@@ -587,9 +591,9 @@ class RecoveryPlanner {
           "-p {}",
           space, disk->name, R"('{"spec":{"persistentVolumeReclaimPolicy":"Retain"}}')");
       Step("kubectl -n {} delete pvc data-{} --wait=false", space, disk->name);
+      emptied += " " + disk->name;
     }
-    Step("kubectl -n {0} delete $(kubectl -n {0} get pod -o name | grep -x 'pod/{1}-[0-9]*')",
-         space, deployment_.statefulset);
+    if (!emptied.empty()) Step("kubectl -n {} delete pod{}", space, emptied);
     Step("repeat the next command until all pods run and it succeeds:");
     AddForget(deployment_.name, current);
   }

@@ -91,9 +91,10 @@ absl::Status InspectSmallFiles(rocksdb::Env* env, const NodeConfig& config, Disk
   ASSIGN_OR_RETURN(facts.history, repair::History::Read(env, config.Path(kHistoryFile)));
   const auto orders = ReadRecord(env, config.Path(kRefusedOrdersFile), kRefusedOrdersKind);
   // Wait, because the next refusal would overwrite the orders in the file.
-  if (config.force_new_cluster != 0 && IsIoError(Message(orders.status())))
+  if (config.force_new_cluster != 0 && IsIoError(Message(orders.status()))) {
     return DataLoss("{}; if only this file stays unreadable, remove --force-new-cluster",
                     Message(orders.status()));
+  }
   // A damaged file may have named the present order.
   const std::string lines = orders.ok() ? orders->value_or(Record()).body : config.force_order;
   facts.refused_orders = absl::StrSplit(lines, '\n', absl::SkipEmpty());

@@ -21,7 +21,8 @@ constexpr int kCaYears = 10;
 }  // namespace
 
 void GeneratedCa::Tick() {
-  if (ticks_to_poll_ == 0 || --ticks_to_poll_ > 0) return;
+  if (ticks_to_poll_ == 0) return;
+  if (--ticks_to_poll_ > 0) return;
   parts_.platform.ca_secret->Read(
       OnLoop(parts_.loop, std::bind_front(&GeneratedCa::OnSecret, this)));
 }

@@ -195,10 +195,9 @@ NodeConfig Cluster::ConfigOf(const Host& host, Process* process) {
   config.machine_version =
       host.machine_version != 0 ? host.machine_version : options_.machine_version;
   if (host.election_ticks != 0) config.raft.election_ticks = host.election_ticks;
-  if (const auto at = static_cast<size_t>(host.number - 1);
-      at < options_.leader_priorities.size()) {
+  const auto at = static_cast<size_t>(host.number - 1);
+  if (at < options_.leader_priorities.size())
     config.leader_priority = options_.leader_priorities[at];
-  }
   config.state_check_interval = absl::Nanoseconds(options_.state_check_interval);
   // The steps of a scrub depend on the files, and so on the threads of RocksDB.
   if (options_.real_rocksdb) config.scrub_interval = absl::ZeroDuration();

@@ -170,7 +170,7 @@ TEST_CASE_METHOD(AgingStore, "files are merged when lists search them, and not b
     StepsOf([&] { REQUIRE(List(store->Latest(), Direction::kAscending).size() == 100); });
     return rocksdb::get_perf_context()->seek_child_seek_count;
   };
-  CHECK(seeks_of_a_list() >= 20 * 100);
+  CHECK(seeks_of_a_list() >= uint64_t{20} * 100);
   // RocksDB merges in the background. The deadline only ends a test that has failed.
   const absl::Time deadline = absl::Now() + absl::Minutes(2);
   while (seeks_of_a_list() > 10 && absl::Now() < deadline)

@@ -29,7 +29,7 @@ struct Commands {
 
   void Take(char name, uint64_t cost, ClientWaits client_waits = {}) {
     Call call;
-    call.connection.client = static_cast<uint64_t>(name);
+    call.connection.client = static_cast<unsigned char>(name);
     call.client_waits = std::move(client_waits);
     throttle.Acquire(call, cost, [this, name](Throttle::Ticket ticket) {
       begun += ticket == nullptr ? std::string{'(', name, ')'} : std::string(1, name);

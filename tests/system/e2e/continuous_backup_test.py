@@ -456,6 +456,7 @@ def test_credentials_of_a_web_identity_are_kept_and_renewed(s3):
         )
         await_problem(cluster, "InvalidIdentityToken")
         replace(token, s3.web_token + "\n")
+        cluster.await_healthy()
         write(cluster, "put", "a", "1")
         issued = set(s3.accounts)
         await_rounds(s3, 3)

@@ -3,6 +3,7 @@
 import contextlib
 import os
 import pathlib
+import re
 import resource
 import tempfile
 
@@ -35,6 +36,8 @@ def failing_on_sanitizer_reports():
         os.environ["SANITIZER_FOLDERS"] = f"{folder} {ROOT / 'tests'}"
         yield
         reports = [path.read_text(errors="replace") for path in sorted(pathlib.Path(folder).iterdir())]
+    # LeakSanitizer writes only this if a test kills a process during the search for leaks.
+    reports = [text for text in reports if not re.fullmatch(r"(==\d+==Unable to get registers from .*\n)+", text)]
     if reports:
         pytest.fail("\n".join([f"the sanitizer has reported on {len(reports)} processes:", *reports[:3]]))
 

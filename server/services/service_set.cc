@@ -5,7 +5,6 @@
 #include <utility>
 
 #include "proto/grpc/reflection_v1alpha.pb.h"
-#include "server/services/common/answers.h"
 #include "server/services/middleware/new_voter.h"
 
 namespace kv::api {

@@ -1,6 +1,5 @@
 #include "storage/mvcc/mvcc.h"
 
-#include <array>
 #include <cmath>
 #include <utility>
 

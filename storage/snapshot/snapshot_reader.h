@@ -13,15 +13,13 @@
 
 namespace kv {
 
-inline constexpr size_t kSnapshotPieceBytes = size_t{1} << 20;
-
 class SnapshotReader {
  public:
   SnapshotReader(rocksdb::Env* env, Snapshot snapshot)
       : env_(env), snapshot_(std::move(snapshot)) {}
 
-  // Returns the next bytes, in the order of the manifest: at most kSnapshotPieceBytes, from one
-  // file. Returns "" at the end, and DataLoss if a file no longer matches the manifest.
+  // Returns the next bytes, in the order of the manifest: at most 1 MiB, from one file.
+  // Returns "" at the end, and DataLoss if a file no longer matches the manifest.
   absl::StatusOr<std::string> Next();
 
  private:

@@ -53,7 +53,7 @@ std::string MakeBackup(FaultDisk& disk) {
     const auto piece = source.Next();
     Must(piece.status());
     if (piece->bytes.empty()) return bytes;
-    CHECK(piece->bytes.size() <= kSnapshotPieceBytes);
+    CHECK(piece->bytes.size() <= (size_t{1} << 20));
     CHECK(piece->left <= left);
     left = piece->left;
     bytes += piece->bytes;

@@ -119,7 +119,7 @@ TEST_CASE("progress detects that the input file has changed") {
   CHECK(imported({"one", "two", "three"}) != imported({"onetwo", "", "three"}));
 }
 
-TEST_CASE("the progress file is written atomically and can be read again") {
+TEST_CASE("the progress file can be read again") {
   const test::TemporaryDirectory folder;
   std::string path = folder.path("pairs.progress");
   auto none = LoadProgress(path);

@@ -297,6 +297,7 @@ TEST_CASE("a missing or invalid marker is an error with a next step") {
   CHECK(one.Read().status().code() == absl::StatusCode::kDataLoss);
   server.SetData({{"clusterId", "1"}});
   CHECK(one.Read().status().code() == absl::StatusCode::kDataLoss);
+  CHECK(Message(one.Read().status()).find("restore the old values") != std::string::npos);
   server.code = 404;
   CHECK(one.Read().status().code() == absl::StatusCode::kNotFound);
   CHECK(Message(one.Read().status()).find("kubectl create configmap -n prod kvd-cluster") !=

@@ -39,7 +39,7 @@ TEST_CASE("a command of an unknown kind can be decoded") {
   CHECK(view->body == "b");
 }
 
-TEST_CASE("random bytes are decoded as protobuf does, or refused by both") {
+TEST_CASE("random bytes that kvd accepts are decoded as protobuf does") {
   const uint64_t seed = test::Seed();
   INFO("KVD_SEED=" << seed);
   Dice dice(seed);

@@ -153,7 +153,9 @@ TEST_CASE("acknowledged indexes never decrease, and are removed with their membe
 
 TEST_CASE("a permit to stop is given under every alarm") {
   MachineFixture fixture;
-  REQUIRE(fixture.Do(ALARM, AlarmOf(AlarmRequest::ACTIVATE, etcdserverpb::CORRUPT, 9)).status.ok());
+  for (const auto alarm : {etcdserverpb::NOSPACE, etcdserverpb::CORRUPT}) {
+    REQUIRE(fixture.Do(ALARM, AlarmOf(AlarmRequest::ACTIVATE, alarm, 9)).status.ok());
+  }
   kvd::internal::StopPermit request;
   request.set_member_id(7);
   CHECK(fixture.Do(kvd::internal::STOP_PERMIT, request).status.ok());

@@ -461,7 +461,7 @@ TEST_CASE("milestones are ordered by key, newest first") {
   }
 }
 
-TEST_CASE("key counts are exact while buckets split and merge, and after crashes") {
+TEST_CASE("key counts are exact while buckets split and merge, and after restarts") {
   const uint64_t seed = test::Seed();
   INFO("KVD_SEED=" << seed);
   Dice dice(seed);

@@ -634,7 +634,7 @@ TEST_CASE("a crash between membership and its first data is made good") {
   CHECK(nodes.Get("a", "k") == "v");
 }
 
-TEST_CASE("a name and addresses that changed are published") {
+TEST_CASE("client URLs that changed are published") {
   Nodes nodes({"a", "b", "c"});
   nodes.StartAll();
   nodes.AwaitAllServe();

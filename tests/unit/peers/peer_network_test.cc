@@ -731,21 +731,29 @@ TEST_CASE("a snapshot to an unknown or unreachable member fails") {
 
 TEST_CASE("an interrupted snapshot leaves no files") {
   auto a = std::make_unique<Peer>(1);
-  Peer b(2);
+  Arrivals<int> pieces;
+  std::latch interrupted(1);
+  PeerNetworkOptions options;
+  options.received = [&](MemberId, uint64_t bytes) {
+    if (bytes < 100'000) return;  // This is no piece of the snapshot's large file.
+    pieces.Add(1);
+    interrupted.wait();
+  };
+  Peer b(2, 0, options);
   a->Start();
   b.Start();
   a->network->SetPeers({b.Address()});
   Snapshot snapshot = MakeSnapshot(a->scratch.path("out"), size_t{64} << 20);
   Arrivals<bool> done;
   a->network->SendSnapshot(Offer(snapshot), snapshot, [&](bool delivered) { done.Add(delivered); });
-  while (NothingIn(b.scratch.path("incoming"))) std::this_thread::yield();
+  pieces.Await(1);
+  CHECK(!NothingIn(b.scratch.path("incoming")));
   a->network->Stop();
-  bool delivered = done.Await(1)[0];
+  interrupted.count_down();
+  CHECK(!done.Await(1)[0]);
   b.network->Stop();
-  if (!delivered) {
-    CHECK(b.snapshots.Now().empty());
-    CHECK(NothingIn(b.scratch.path("incoming")));
-  }
+  CHECK(b.snapshots.Now().empty());
+  CHECK(NothingIn(b.scratch.path("incoming")));
 }
 
 TEST_CASE("three replicas on three ports commit proposals made on any of them") {

@@ -1777,6 +1777,10 @@ TEST_CASE("80 a read is granted at the commit index at which its round began") {
   CHECK(cluster.record(1).reads.empty());
   const size_t beats = cluster.CountOnNetwork({.from = 1, .to = 0, .kind = "heartbeat"});
   CHECK(beats == 2);
+  cluster.Propose(1, {"x"});
+  FinishWrites(cluster, 1);
+  Hear(cluster, 3, 1, 2, Match(3));
+  REQUIRE(cluster.core(1).commit() == 3);
   cluster.Deliver({.from = 1, .to = 2, .kind = "heartbeat"});
   CHECK(cluster.record(1).reads.empty());
   cluster.Deliver({.from = 2, .to = 1, .kind = "heartbeat-reply"});

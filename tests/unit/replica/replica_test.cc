@@ -375,14 +375,16 @@ TEST_CASE("a read that was dropped is asked again under another number and then 
     numbers.push_back(request->number);
     return numbers.size() < 3;
   };
-  cluster.board.Isolate(leader);
+  const bool leader_changes = GENERATE(false, true);
+  if (leader_changes) cluster.board.Isolate(leader);
   std::optional<ReadResult> read;
   cluster.replica(follower).Read(absl::Seconds(30), [&](ReadResult result) { read = result; });
-  REQUIRE(cluster.AwaitLeader(leader) != 0);
+  if (leader_changes) REQUIRE(cluster.AwaitLeader(leader) != 0);
   cluster.board.Heal();
-  // It may itself have become the leader: then it answers without asking anybody.
   REQUIRE(cluster.runtime.RunUntil([&] { return read.has_value(); }));
   CHECK(read->error == ReplicaError::kNone);
+  // A follower that has become the leader answers without asking anybody.
+  if (!leader_changes) CHECK(numbers.size() == 3);
   std::sort(numbers.begin(), numbers.end());
   CHECK(std::adjacent_find(numbers.begin(), numbers.end()) == numbers.end());
 }

@@ -442,7 +442,7 @@ TEST_CASE("without a leader, or on a learner, lease calls fail") {
   CHECK(Show(renew(learner)) == Show(Error::kNotSupportedForLearner));
 }
 
-TEST_CASE("the health status follows leader changes and shutdown") {
+TEST_CASE("the health status is SERVING with a leader, and NOT_SERVING during a shutdown") {
   LoneMember member;
   std::string health;
   for (const std::string service : {"", "etcdserverpb.KV", "etcdserverpb.Watch"}) {
@@ -739,7 +739,7 @@ TEST_CASE("a response above the size limit fails, but can be streamed") {
   CHECK(refused->Finish().error_message().starts_with("to sort the range takes more than"));
 }
 
-TEST_CASE("after a client's deadline the outcome of its write is unknown") {
+TEST_CASE("without a leader, a write fails by its client's deadline") {
   LoneMember member({}, Cluster::kWithAbsentVoter);
   grpc::ClientContext context;
   context.set_deadline(std::chrono::system_clock::now() + std::chrono::milliseconds(200));
@@ -829,7 +829,7 @@ TEST_CASE("an exhausted quota raises an alarm, which stays until it is disarmed"
   CHECK(member.Put("small", "v").ok());
 }
 
-TEST_CASE("a shutdown finishes running requests and accepts no new ones") {
+TEST_CASE("a shutdown under load keeps each acknowledged write, and ends all calls") {
   LoneMember member;
   std::atomic<bool> stopping = false;
   std::atomic<int> good = 0;

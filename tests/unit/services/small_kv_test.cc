@@ -181,7 +181,7 @@ TEST_CASE("a scan returns its range in order, at one revision") {
   CHECK(client.Keys(Prefix("a")).empty());
 }
 
-TEST_CASE("all pages of a long scan have the same revision") {
+TEST_CASE("a long scan comes in bounded pages, each with the revision") {
   Options options;
   options.request_bytes_max = 4096;  // Also the size of a page.
   LoneMember member(options);
@@ -193,7 +193,7 @@ TEST_CASE("all pages of a long scan have the same revision") {
   CHECK(pages.size() >= 4);
   int pairs = 0;
   for (const pb::ScanResponse& page : pages) {
-    CHECK(page.revision() == pages[0].revision());
+    CHECK(page.revision() == 21);
     CHECK(page.ByteSizeLong() < 8192);
     pairs += page.pairs_size();
   }

@@ -156,7 +156,7 @@ TEST_CASE("the depth of nested transactions is limited") {
   CHECK(CheckTxn(nested(6), 4) == ToStatus(Error::kTooManyOps));
 }
 
-TEST_CASE("finding duplicate keys does not take quadratic time") {
+TEST_CASE("a duplicate key is found among 120,000 operations") {
   // 60,000 deletes and 60,000 puts of other keys. Comparing all pairs would take 3.6 billion steps.
   TxnRequest request;
   for (int outer = 0; outer < 64; ++outer) {

@@ -63,6 +63,13 @@ TEST_CASE("any flipped, missing or additional byte of a snapshot is found") {
       FaultDisk with(damaged);
       CHECK_FALSE(VerifySnapshot(with.env(), "/outgoing/s").ok());
     }
+    const std::string& bytes = image.file(inode).bytes;
+    for (const std::string& other : {bytes + "x", bytes.substr(0, size - 1)}) {
+      if (other == bytes) continue;  // The file is empty.
+      FaultDisk resized(image);
+      REQUIRE(WriteFileAtomically(resized.env(), path, other).ok());
+      CHECK_FALSE(VerifySnapshot(resized.env(), "/outgoing/s").ok());
+    }
     FaultDisk without(image);
     REQUIRE(without.env()->DeleteFile(path).ok());
     CHECK_FALSE(VerifySnapshot(without.env(), "/outgoing/s").ok());

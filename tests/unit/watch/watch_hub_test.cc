@@ -328,7 +328,7 @@ void CheckHeard(Member& member, const Heard& heard, Revision through) {
     if (at == heard.events.size()) {
       if (heard.over) {
         // The hub cancelled it with a reason, or its client cancelled it.
-        if (heard.compacted != 0) REQUIRE(change.revision >= heard.from);
+        if (heard.compacted != 0) REQUIRE(heard.compacted > heard.from);
         return;
       }
       if (change.revision > through) return;

@@ -24,7 +24,7 @@ import urllib.request
 
 import pytest
 
-from kvdtest.environment import BIN, KVD, TIMEOUT
+from kvdtest.environment import BIN, KVD, STRICT, TIMEOUT
 from kvdtest.ports import free_ports
 
 SERVICE_USER = 65534  # The user id and group id of nobody.
@@ -57,6 +57,15 @@ def await_condition(what, condition, timeout=TIMEOUT):
         if time.monotonic() > deadline:
             raise AssertionError(f"timeout: waited {timeout:.0f} s for {what}")
         time.sleep(0.05)
+
+
+def assert_if_idle(what, attempt):
+    """For an attempt that depends on a time limit of kvd or kvctl. With the marker `hostile`, the test also runs on an
+    idle machine, where the first attempt must succeed. A busy machine can only show that some attempt succeeds."""
+    if STRICT:
+        assert attempt(), f"the first attempt did not give {what}"
+    else:
+        await_condition(what, attempt)
 
 
 def readiness(member):

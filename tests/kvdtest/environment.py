@@ -9,6 +9,8 @@ SANITIZED = "SANITIZED_KVD" in os.environ
 KVD = pathlib.Path(os.environ.get("SANITIZED_KVD", BIN / "kvd")).resolve()
 # How long a test waits for a condition, in seconds. Only a real fault may reach this limit.
 TIMEOUT = float(os.environ.get("KVDTEST_TIMEOUT", 120))
+# The machine is idle, so tests may check times. `./dev test hostile` sets it.
+STRICT = bool(os.environ.get("KVD_HOSTILE_STRICT"))
 # With this variable, `kvctl status`, the console and /readyz report no slow member.
 TOLERATE_SLOW_MEMBERS = {"KVD_SLOW_MEMBER_TOLERANCE": "1h"}
 

@@ -5,7 +5,7 @@ import itertools
 import socket
 import time
 
-from kvdtest.environment import uses_tls
+from kvdtest.environment import STRICT, uses_tls
 from kvdtest.grpc_client import (
     CANCEL,
     CONTINUATION,
@@ -24,7 +24,6 @@ from kvdtest.grpc_client import (
     request_headers,
     settings,
 )
-from kvdtest.siege import STRICT
 
 SECONDS = 60 if STRICT else 2
 BURSTS_PER_SECOND, RESETS_PER_BURST = 10, 1000

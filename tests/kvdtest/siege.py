@@ -19,12 +19,11 @@ import subprocess
 import sys
 
 from kvdtest.cluster import Cluster, await_condition, kvctl
-from kvdtest.environment import ROOT, SANITIZED
+from kvdtest.environment import ROOT, SANITIZED, STRICT
 from kvdtest.users import READ, Client
 
 MIB = 1 << 20
 LONGEST_WAIT = 2.0  # Seconds.
-STRICT = bool(os.environ.get("KVD_HOSTILE_STRICT"))
 STORE_BYTES = 180 * MIB  # For log, write buffers and caches. The default depends on the machine.
 MEMORY_MAX = STORE_BYTES + (512 + 100) * MIB  # With the clients' budget and the rest of the process.
 

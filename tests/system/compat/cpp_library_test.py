@@ -85,7 +85,7 @@ def test_an_outage_leaves_writes_unknown_and_leases_lost(new_cluster):
     run(
         "outage",
         [member],
-        timeout=0.4,
+        timeout=4,
         pause=lambda _: member.signal(signal.SIGSTOP),
         resume=lambda _: member.signal(signal.SIGCONT),
     )

@@ -194,16 +194,9 @@ void Failover(const Client& client) {
   EXPECT(first.AwaitLoss() && Must(waits.get()).fencing_token() == first.fencing_token() + 1);
 }
 
-// Returns a lease that has outlived its TTL. A busy machine may need several attempts.
-Lease Renewed(const Client& client) {
-  for (;;) {
-    const auto lease = Lease::Grant(client, absl::Seconds(2));
-    if (lease.ok() && !lease->AwaitLoss(absl::Milliseconds(2200))) return *lease;
-  }
-}
-
 void Outage(const Client& client) {
-  const Lease lease = Renewed(client);
+  const Lease lease = Must(Lease::Grant(client, absl::Seconds(10)));
+  EXPECT(!lease.AwaitLoss(absl::Seconds(11)));  // It is renewed until the outage.
   Ask("pause");
   EXPECT(OutcomeUnknown(client.Put("k", "v").status()));
   EXPECT(OutcomeUnknown(client.Commit({.otherwise = {Op::Put("k", "v")}}).status()));

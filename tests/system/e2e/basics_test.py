@@ -98,7 +98,7 @@ def test_a_stopping_leader_transfers_leadership_and_exits_0(cluster):
     await_condition("the first writes", lambda: leader.status()["header"]["revision"] > 20)
     assert leader.stop() == 0, leader.log()
     rest = [m for m in cluster.members if m is not leader]
-    assert cluster.leader() is not None
+    assert re.search(f"handing the leadership over to m., because {leader.name} is stopping", leader.log())
     _, errors = writer.communicate(timeout=TIMEOUT)
     assert writer.returncode == 0, errors
     cluster.await_healthy(rest)
@@ -210,7 +210,7 @@ def test_two_of_three_members_wait_for_the_third_and_name_it(new_cluster):
         member.start()
     await_condition(
         "the log to name the missing member",
-        lambda: any(re.search(r"m3", m.log()) and "waiting" in m.log() for m in cluster.members[:2]),
+        lambda: any(re.search(r"waiting for: .*m3", m.log()) for m in cluster.members[:2]),
     )
     assert not (cluster.members[0].status() or {}).get("leader")
     cluster.members[2].start()
@@ -247,10 +247,7 @@ def test_a_data_directory_of_another_cluster_is_refused(new_cluster):
     ours.await_healthy(ours.members[1:])
     ours.kvctl("put", "a", "b", endpoints=ours.members[1].endpoint)
     await_condition(
-        "a refusal in the log",
-        lambda: (
-            "cluster" in ours.members[0].log() and re.search(r"refus|another cluster|differs", ours.members[0].log())
-        ),
+        "a refusal in the log", lambda: any(re.search(r"belongs to cluster \w+, but", m.log()) for m in ours.members)
     )
     got = ours.kvctl("get", "foreign", endpoints=ours.members[1].endpoint)
     assert got.stdout == ""

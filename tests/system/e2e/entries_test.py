@@ -42,7 +42,7 @@ def compact(client):
     client.member.cluster.kvctl("compaction", "--physical", str(revision), timeout="10m")
 
 
-def test_many_comparisons_of_deleted_keys_cost_less_than_writing_them(new_cluster):
+def test_many_comparisons_of_deleted_keys_cost_at_most_twice_as_much_as_writing_them(new_cluster):
     (member,) = new_cluster(1).start().members
     client = Client(member)
     for start in range(0, 20_000, 100):

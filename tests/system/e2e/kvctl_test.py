@@ -21,7 +21,7 @@ import threading
 
 import pytest
 
-from kvdtest.cluster import Cluster, await_condition
+from kvdtest.cluster import Cluster, assert_if_idle, await_condition
 from kvdtest.environment import BIN, KVD, ROOT, TIMEOUT
 from kvdtest.json_client import b64
 from kvdtest.printed import transcript
@@ -412,6 +412,7 @@ def test_completion_of_keys_members_and_contexts(session):
 
 
 @pytest.mark.usefixtures("tolerate_slow_members")  # It runs `kvctl status` on terminals.
+@pytest.mark.hostile  # That run has an idle machine.
 def test_status_members_and_a_lost_quorum(cli, new_cluster):
     cluster = cli.use(new_cluster(3).start())
     version = cli.objects("version")[0]["version"]
@@ -449,28 +450,18 @@ def test_status_members_and_a_lost_quorum(cli, new_cluster):
     # kvctl cannot tell this from a partition in which m1 and m2 have a leader.
     assert "the members that answered have no leader" in cli.run_kvctl("status", code=5).stderr
     no_leader = "no leader found: 1 of 3 members answers; see `kvctl recover plan`"
-    for command in (
-        ["get", "k"],
-        ["put", "k", "v"],
-        ["find"],
-        ["history", "k"],
-        ["member", "list"],
-        ["auth", "enable"],
-    ):
-        # A busy machine may miss the time that kvctl takes to ask.
-        await_condition(
-            f"the error of {command}",
-            lambda: cli.run_kvctl(*command, "--command-timeout=1s", code=1).stderr.startswith(f"Error: {no_leader}"),
-        )
-    await_condition(
-        "the error of import",
-        lambda: (
-            no_leader
-            in cli.run_kvctl(
-                "import", "-", "--timeout=1s", "--command-timeout=1s", stdin='{"key":"aw=="}\n', code=2
-            ).stderr
-        ),
-    )
+
+    def expect_no_leader(*command, **options):
+        def explains():
+            error = cli.run_kvctl(*command, "--command-timeout=1s", **options).stderr
+            return no_leader in error if command[0] == "import" else error.startswith(f"Error: {no_leader}")
+
+        # kvctl gives the members only half a second to explain a timeout, which a busy machine may miss.
+        assert_if_idle(f"the error of {command}", explains)
+
+    for command in "get k", "put k v", "find", "history k", "member list", "auth enable":
+        expect_no_leader(*command.split(), code=1)
+    expect_no_leader("import", "-", "--timeout=1s", stdin='{"key":"aw=="}\n', code=2)
     watch = cli.terminal("kvctl", "watch", "after", "--rev=1")
     watch.expect("The watch keeps trying")
     assert "no leader" in watch.text

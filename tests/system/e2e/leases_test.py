@@ -16,7 +16,7 @@ from kvdtest.protos import etcd
 from kvdtest.slow_link import distant_cluster
 from kvdtest.users import DENIED, READWRITE, Client
 
-OK, NOT_FOUND = "0", "5"  # Status codes of gRPC, as kvbench prints them.
+OK = "0"  # The status code of gRPC, as kvbench prints it.
 
 
 def grant(cluster, ttl):
@@ -44,30 +44,22 @@ def bench(cluster, *arguments):
 @contextlib.contextmanager
 def cluster_with_leases(count):
     """Yields a cluster, its revision and a TTL. The cluster has `count` leases with one key each, and
-    they all expire at the same moment. A slow machine may need longer than the TTL to create them; it
-    then begins again with a longer TTL."""
+    they all expire at the same moment."""
     many = ["--conns=4", "--streams=32", "--sequential", f"--total={count}", f"--key-space={count}"]
-    ttl = 20
-    for _ in range(3):
-        with Cluster(3) as cluster:
-            cluster.start()
-            begun = time.monotonic()
-            codes = bench(cluster, "lease-grant", f"--ttl={ttl}", *many)
-            codes |= bench(cluster, "put", "--leased", "--value-bytes=16", *many)
-            revision = look(cluster, "--limit=1")["header"]["revision"]
-            # A new leader restarts the full TTL of all leases at the same moment.
-            leader = cluster.leader()
-            other = next(m for m in cluster.members if m is not leader)
-            cluster.kvctl("move-leader", other.name, endpoints=leader.endpoint)
-            took = time.monotonic() - begun
-            if took < ttl:
-                assert codes == {OK}, codes
-                yield cluster, revision, ttl
-                return
-        assert codes <= {OK, NOT_FOUND}, codes  # A put fails if its lease has expired.
-        print(f"creating the leases took {took:.0f} s, which is longer than their TTL of {ttl} s", flush=True)
-        ttl = 2 * math.ceil(took)
-    raise AssertionError("in three attempts, creating the leases took longer than their TTL")
+    with Cluster(3) as cluster:
+        cluster.start()
+        # No lease may expire before the last one has its key, so the TTL follows the speed of the machine.
+        begun = time.monotonic()
+        assert bench(cluster, "put", "--value-bytes=16", *many) == {OK}
+        ttl = 20 + math.ceil(6 * (time.monotonic() - begun))
+        assert bench(cluster, "lease-grant", f"--ttl={ttl}", *many) == {OK}
+        assert bench(cluster, "put", "--leased", "--value-bytes=16", *many) == {OK}
+        revision = look(cluster, "--limit=1")["header"]["revision"]
+        # A new leader restarts the full TTL of all leases at the same moment.
+        leader = cluster.leader()
+        other = next(m for m in cluster.members if m is not leader)
+        cluster.kvctl("move-leader", other.name, endpoints=leader.endpoint)
+        yield cluster, revision, ttl
 
 
 def renew_on_one_stream(client, leases):

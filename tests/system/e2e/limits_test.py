@@ -121,7 +121,7 @@ def test_clients_that_stop_reading_use_bounded_memory(new_cluster):
     assert_serves(cluster, member)
 
 
-def test_an_exceeded_quota_stops_puts_on_all_members_until_the_alarm_is_cleared(new_cluster):
+def test_an_exceeded_quota_stops_puts_on_all_members_and_its_alarm_can_be_disarmed(new_cluster):
     cluster = new_cluster(3, flags=["--quota-backend-bytes=33554432"]).start()
     refused = None
     for number in range(120):
@@ -149,7 +149,7 @@ def test_an_exceeded_quota_stops_puts_on_all_members_until_the_alarm_is_cleared(
 
 
 @pytest.mark.core
-def test_invalid_bytes_end_only_their_own_connection(new_cluster):
+def test_a_member_still_serves_after_invalid_bytes_on_each_port(new_cluster):
     cluster = new_cluster(1).start()
     member = cluster.members[0]
     for junk in (

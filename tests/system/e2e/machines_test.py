@@ -11,7 +11,7 @@ import threading
 
 import pytest
 
-from kvdtest.cluster import await_condition, with_mounts
+from kvdtest.cluster import assert_if_idle, await_condition, with_mounts
 from kvdtest.environment import BIN, TIMEOUT
 from kvdtest.faults import DiskFaults
 from kvdtest.grpc_client import Connection
@@ -91,16 +91,18 @@ def put_by_name(cluster, prefix, timeout):
 
 
 @pytest.mark.parametrize("fault", ["drops AAAA", "first server dead"])
+@pytest.mark.hostile  # That run has an idle machine.
 def test_kvctl_finds_a_member_with_bad_dns(new_cluster, stack, fault):
     cluster = new_cluster(1).start()
     prefix = with_dns(cluster, stack, fault)
-    await_condition("a put within the default timeout", lambda: put_by_name(cluster, prefix, "5s").returncode == 0)
+    assert_if_idle("a put within the default timeout", lambda: put_by_name(cluster, prefix, "5s").returncode == 0)
 
 
+@pytest.mark.hostile  # That run has an idle machine.
 def test_kvctl_names_dns_if_it_does_not_answer(new_cluster, stack):
     cluster = new_cluster(1)
     prefix = with_dns(cluster, stack, "dead")
-    await_condition("an error that names DNS", lambda: "DNS" in put_by_name(cluster, prefix, "1s").stderr)
+    assert_if_idle("an error that names DNS", lambda: "DNS" in put_by_name(cluster, prefix, "1s").stderr)
 
 
 def test_localhost_may_be_twice_in_the_hosts_file(new_cluster):

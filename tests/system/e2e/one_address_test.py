@@ -9,7 +9,7 @@ import tarfile
 
 import pytest
 
-from kvdtest.cluster import await_condition
+from kvdtest.cluster import assert_if_idle, await_condition
 from kvdtest.environment import BIN
 from kvdtest.ports import free_ports
 from kvdtest.programs import require_program
@@ -86,6 +86,7 @@ def test_commands_work_through_one_address(cluster, behind):
     await_condition("the new leader", lambda: re.search(rf"{members[1].name} +\w+ +leader", run("status", check=False)))
 
 
+@pytest.mark.hostile  # That run has an idle machine.
 def test_faults_of_other_members_show_through_one_address(cluster):
     leader = cluster.leader()
     asked, killed = followers(cluster)
@@ -99,7 +100,8 @@ def test_faults_of_other_members_show_through_one_address(cluster):
     assert re.findall(r"FAIL: no status from member (m\d)", run("check cluster").stdout) == [killed.name]
     assert run("debug bundle -", text=False).returncode == 7
     leader.signal(signal.SIGSTOP)
-    await_condition("the cause", lambda: "1 of 3 members answers" in run("get k", timeout="1s").stderr)
+    await_condition("no leader", lambda: not asked.status().get("leader"))
+    assert_if_idle("the cause", lambda: "1 of 3 members answers" in run("get k", timeout="1s").stderr)
 
 
 def test_check_datascale_measures_one_member_behind_a_load_balancer(cluster):

@@ -175,8 +175,9 @@ def test_members_with_ip_addresses_need_no_name_server():
             member.start(prefix=machine)
 
         def serves():
+            put = cluster.kvctl("put", "k", "v", check=False)
             assert not select.select([silent], [], [], 0)[0], "a member has asked the name server"
-            return cluster.kvctl("put", "k", "v", check=False).returncode == 0
+            return put.returncode == 0
 
         await_condition("the cluster to serve", serves)
 

@@ -10,6 +10,7 @@ import time
 
 import pytest
 
+from kvdtest import environment
 from kvdtest.cluster import await_condition, fetch
 from kvdtest.faults import start_with_disk_faults, starved
 from kvdtest.json_client import b64
@@ -58,6 +59,7 @@ def test_a_delay_within_the_tolerance_is_shown_but_is_no_problem(new_cluster):
 
 
 @pytest.mark.core
+@pytest.mark.hostile  # That run has an idle machine.
 def test_healthy_members_are_ready_for_ten_seconds_with_and_without_load(cluster):
     def await_ten_good_seconds():
         """A verdict needs about five seconds. A true one, on a busy machine, starts the time anew."""
@@ -67,6 +69,7 @@ def test_healthy_members_are_ready_for_ten_seconds_with_and_without_load(cluster
             nonlocal since
             ready = all(fetch(member, "/readyz")[0] == 200 for member in cluster.members)
             if not ready or any(slow_causes(member) for member in cluster.members):
+                assert not environment.STRICT, "a member is slow or not ready on an idle machine"
                 since = time.monotonic()
             return time.monotonic() - since > 10
 

@@ -376,6 +376,8 @@ def test_a_member_that_is_behind_lets_no_stranger_change_the_members(new_cluster
         for member in others:
             member.signal(signal.SIGCONT)
         assert isinstance(connection.read_answer(), str)  # Refused, or no leader yet.
+    await_condition("a login", lambda: try_login(late))
+    assert len(Client(late).login("root").do("Cluster/MemberList", linearizable=True).members) == 3
 
 
 @pytest.mark.core

@@ -17,10 +17,10 @@ import time
 import pytest
 
 from kvdtest.cluster import await_condition
-from kvdtest.environment import uses_tls
+from kvdtest.environment import STRICT, uses_tls
 from kvdtest.floods import HALF_OPEN, SECONDS, hold_connections, reset_streams
 from kvdtest.grpc_client import ASK, Connection, connect_to_peer_port
-from kvdtest.siege import STRICT, Siege
+from kvdtest.siege import Siege
 
 pytestmark = pytest.mark.usefixtures("plain_and_tls")
 

@@ -9,9 +9,10 @@ import time
 import pytest
 
 from kvdtest import websocket
+from kvdtest.environment import STRICT
 from kvdtest.grpc_client import DATA, END_HEADERS, END_STREAM, HEADERS, Connection, connect, frame, header
 from kvdtest.json_client import JsonClient, b64
-from kvdtest.siege import LONGEST_WAIT, STRICT, Siege
+from kvdtest.siege import LONGEST_WAIT, Siege
 
 LARGE = json.dumps({"key": b64("large")}).encode()
 

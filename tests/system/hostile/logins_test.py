@@ -9,9 +9,10 @@ import time
 from google.protobuf.message import Message
 
 from kvdtest.cluster import await_condition
+from kvdtest.environment import STRICT
 from kvdtest.grpc_client import Connection
 from kvdtest.protos import etcd
-from kvdtest.siege import STRICT, Siege
+from kvdtest.siege import Siege
 from kvdtest.users import READ, WRITE, Client, jwt
 
 

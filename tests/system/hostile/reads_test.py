@@ -8,11 +8,11 @@ import time
 import pytest
 
 from kvdtest.cluster import await_condition
-from kvdtest.environment import TIMEOUT, uses_tls
+from kvdtest.environment import STRICT, TIMEOUT, uses_tls
 from kvdtest.grpc_client import Connection
 from kvdtest.metrics import metric
 from kvdtest.protos import etcd, method_at
-from kvdtest.siege import MIB, STRICT, Siege
+from kvdtest.siege import MIB, Siege
 
 pytestmark = pytest.mark.usefixtures("plain_and_tls")
 

@@ -5,7 +5,7 @@ import socket
 
 import pytest
 
-from kvdtest.cluster import await_condition
+from kvdtest.cluster import assert_if_idle, await_condition
 from kvdtest.environment import SANITIZED
 from kvdtest.floods import open_streams
 from kvdtest.grpc_client import END_STREAM, PING, Connection, field, frame
@@ -94,4 +94,4 @@ def test_a_write_overtakes_the_flood_of_another_user(new_cluster):
         last = noisy.do("KV/Range", key="noisy/k").kvs[0]
         return last.mod_revision - quiet.do("KV/Range", key="quiet/k").kvs[0].mod_revision > 100
 
-    await_condition("a put that overtakes", overtakes)
+    assert_if_idle("a put that overtakes", overtakes)

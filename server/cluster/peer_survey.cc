@@ -4,7 +4,6 @@
 #include <string>
 #include <utility>
 
-#include "base/status.h"
 #include "server/cluster/hello.h"
 #include "server/replica/forward.h"
 

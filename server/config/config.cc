@@ -84,10 +84,6 @@ std::string ShownValue(const Flag& flag, const std::string& value) {
   return hidden || Utf8Bytes(value) < value.size() ? "(hidden)" : value;
 }
 
-std::string JoinUrls(const std::vector<Url>& urls) {
-  return fmt::format("{}", fmt::join(Texts(urls), ","));
-}
-
 // The default of `flag`: the URLs in `listen`, with the host name in place of a wildcard.
 std::vector<Url> DeriveUrls(const ConfigSources& sources, std::string_view flag,
                             std::vector<Url> listen, Config& config) {
@@ -375,7 +371,7 @@ absl::Status MatchListed(const ConfigSources& sources, Config& config) {
   return InvalidArgument(
       "--initial-cluster lists {} with the URLs {}, but "
       "--initial-advertise-peer-urls={}; make them equal",
-      config.name, JoinUrls(self->peer_urls), JoinUrls(advertised));
+      config.name, fmt::join(Texts(self->peer_urls), ","), fmt::join(Texts(advertised), ","));
 }
 
 // Checks this member's entry in --initial-cluster. If the member already has data, a wrong entry is

@@ -9,7 +9,6 @@
 
 #include <algorithm>
 #include <array>
-#include <cstdlib>
 #include <utility>
 
 // <resolv.h> defines this macro, and other files of a unity build use mvccpb::Event::DELETE.

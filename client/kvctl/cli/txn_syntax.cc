@@ -13,15 +13,13 @@
 namespace kv::kvctl {
 namespace {
 
-bool IsSpace(char c) { return absl::ascii_isspace(static_cast<unsigned char>(c)); }
-
 void SkipSpace(std::string_view& text) {
-  while (!text.empty() && IsSpace(text[0])) text.remove_prefix(1);
+  text = std::string_view(std::ranges::find_if_not(text, absl::ascii_isspace), text.end());
 }
 
 // Removes the characters before the first white space from `text`, and returns them.
 std::string_view TakeWord(std::string_view& text) {
-  const std::string_view word(text.begin(), std::ranges::find_if(text, IsSpace));
+  const std::string_view word(text.begin(), std::ranges::find_if(text, absl::ascii_isspace));
   text.remove_prefix(word.size());
   return word;
 }

@@ -1,7 +1,8 @@
 #include <fmt/format.h>
 
 #include <algorithm>
-#include <cstdio>
+#include <iostream>
+#include <iterator>
 
 #include "base/quoting.h"
 #include "client/kvctl/cli/requests.h"
@@ -10,13 +11,6 @@
 
 namespace kv::kvctl {
 namespace {
-
-std::string ReadStdin() {
-  std::string all;
-  char buffer[1 << 16];
-  while (size_t got = std::fread(buffer, 1, sizeof(buffer), stdin)) all.append(buffer, got);
-  return all;
-}
 
 // Grants a lease of --ttl seconds, and puts the key with it.
 Outcome PutWithTtl(const Arguments& arguments, pb::PutRequest request, int64_t ttl) {
@@ -55,7 +49,7 @@ Outcome PutKey(const PutCommandArguments& arguments) {
         "--ttl grants a new lease; do not use it with --lease or --ignore-lease");
   }
   if (LacksValue(arguments)) {
-    request.set_value(ReadStdin());
+    request.set_value(std::string(std::istreambuf_iterator<char>(std::cin), {}));
     if (request.value().empty()) {
       return InvalidArgument("put command needs 1 argument and input from stdin or 2 arguments");
     }

@@ -8,7 +8,6 @@
 
 #include "absl/strings/ascii.h"
 #include "base/text.h"
-#include "client/kvctl/output/go_text.h"
 
 namespace kv::kvctl {
 namespace {

@@ -1,6 +1,5 @@
 #include "server/services/cluster/admin_service.h"
 
-#include "base/status.h"
 #include "server/monitor/heavy_hitters.h"
 #include "server/monitor/monitor.h"
 #include "server/services/common/answers.h"

@@ -689,12 +689,15 @@ TEST_CASE("the cache returns the latest record of a key or nothing") {
   for (const size_t bytes : {size_t{16} * 2000, size_t{16} * 20000, size_t{1} << 24}) {
     RecordCache cache(bytes);
     std::vector<Revision> last(3000);  // By key; 0: never set.
+    std::vector<bool> existed(last.size());
     size_t found = 0;
     for (Revision revision = 1; revision <= 60000; ++revision) {
       const uint64_t key = dice.Below(last.size());
       if (dice.OneIn(2)) {
-        cache.Set(Key(key), dice.OneIn(5) ? nullptr : record_of(revision), revision);
+        const bool deletes = dice.OneIn(5);
+        cache.Set(Key(key), deletes ? nullptr : record_of(revision), revision);
         last[key] = revision;
+        if (!deletes) existed[key] = true;
       }
       const uint64_t asked = dice.Below(last.size());
       const std::string name = Key(asked);
@@ -709,10 +712,10 @@ TEST_CASE("the cache returns the latest record of a key or nothing") {
     }
     CHECK(found > 100);
     CHECK(cache.bytes() <= bytes);
-    // A large cache evicts nothing.
+    // A large cache evicts nothing. No cache keeps the deletion of a key that it does not have.
     if (bytes == size_t{1} << 24) {
       for (size_t key = 0; key < last.size(); ++key) {
-        REQUIRE(cache.Find(Key(key)).has_value() == (last[key] != 0));
+        REQUIRE(cache.Find(Key(key)).has_value() == existed[key]);
       }
     }
   }

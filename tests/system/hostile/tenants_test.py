@@ -5,8 +5,9 @@ import socket
 
 import pytest
 
-from kvdtest.cluster import assert_if_idle, await_condition
+from kvdtest.cluster import await_condition
 from kvdtest.environment import SANITIZED
+from kvdtest.faults import DiskFaults
 from kvdtest.floods import open_streams
 from kvdtest.grpc_client import END_STREAM, PING, Connection, field, frame
 from kvdtest.metrics import metric
@@ -77,21 +78,26 @@ def test_the_user_with_the_most_memory_loses(new_cluster, stack):
 
 
 def test_a_write_overtakes_the_flood_of_another_user(new_cluster):
-    cluster = new_cluster(1, ["--bcrypt-cost=4"]).start()
+    cluster = new_cluster(1, ["--bcrypt-cost=4"])
     (member,) = cluster.members
+    disk = DiskFaults(member)
+    disk.start_member()
     await_raised(cluster)
     cluster.kvctl("quota", "set", "noisy/", "--keys=10")
+    assert member.stop() == 0  # A running member notices the first quota only within a second.
+    disk.start_member()
+    cluster.await_healthy()
     noisy, quiet = tenants(member)
     path, count = "/etcdserverpb.KV/Put", 3000
 
-    def overtakes():
-        """Both users share a connection, so the member receives the quiet user's put last."""
-        with Connection(member.endpoint) as shared:
-            flood = open_streams(path, count, etcd.PutRequest(key="noisy/k"), noisy.token)
-            shared.next_stream = 2 * count + 1
-            shared.send(flood + shared.request(path, etcd.PutRequest(key="quiet/k"), extra=[("token", quiet.token)]))
-            shared.await_ends(count + 1)
-        last = noisy.do("KV/Range", key="noisy/k").kvs[0]
-        return last.mod_revision - quiet.do("KV/Range", key="quiet/k").kvs[0].mod_revision > 100
-
-    assert_if_idle("a put that overtakes", overtakes)
+    # Both users share a connection, so the member receives the quiet user's put last.
+    with Connection(member.endpoint) as shared:
+        flood = open_streams(path, count, etcd.PutRequest(key="noisy/k"), noisy.token)
+        shared.next_stream = 2 * count + 1
+        put = shared.request(path, etcd.PutRequest(key="quiet/k"), extra=[("token", quiet.token)])
+        disk.begin("hang")  # Otherwise a fast member would have no queue.
+        assert survives(shared, flood + put)
+        disk.end("hang")
+        shared.await_ends(count + 1)
+    last = noisy.do("KV/Range", key="noisy/k").kvs[0]
+    assert last.mod_revision - quiet.do("KV/Range", key="quiet/k").kvs[0].mod_revision > count / 2

@@ -150,14 +150,15 @@ class HttpCall final : public RpcCall,
   Verb verb_ = Verb::kOther;
   bool host_listed_ = false;  // Whether HttpOptions::allowed_hosts has the request's host.
   bool is_grpc_ = false;
-  bool resumable_ = false;       // A reset must tell the client to open the stream again.
-  absl::Status refusal_;         // Why the call cannot start.
-  size_t held_bytes_ = 0;        // The memory that the loop counts for this call.
-  int64_t large_out_bytes_ = 0;  // The size of `out_`, as reported to ResizeResponse.
-  size_t request_bytes_ = 0;     // The size of the message that the service works on.
-  size_t status_bytes_ = 0;      // The size of the final headers, until they are sent.
-  bool running_ = false;         // The service has started and has not sent its status.
-  bool ended_ = false;           // The status for the client is already chosen.
+  bool from_etcd_client_ = false;  // It has `client-api-version`, which etcd's Go client sends.
+  bool resumable_ = false;         // A reset must tell the client to open the stream again.
+  absl::Status refusal_;           // Why the call cannot start.
+  size_t held_bytes_ = 0;          // The memory that the loop counts for this call.
+  int64_t large_out_bytes_ = 0;    // The size of `out_`, as reported to ResizeResponse.
+  size_t request_bytes_ = 0;       // The size of the message that the service works on.
+  size_t status_bytes_ = 0;        // The size of the final headers, until they are sent.
+  bool running_ = false;           // The service has started and has not sent its status.
+  bool ended_ = false;             // The status for the client is already chosen.
 
   MessageDeframer in_;
   bool in_closed_ = false;  // The client has closed its side of the stream.

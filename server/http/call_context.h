@@ -37,6 +37,9 @@ class ClientWaits {
   std::weak_ptr<const std::atomic<bool>> cancelled_;  // Valid until the service responds.
 };
 
+// The prefix of WaitingPort's Unavailable errors. It tells clients that the request did not run.
+inline constexpr std::string_view kNoMemberHere = "no member serves here: ";
+
 // The sender of a call, for logs and statistics.
 struct ClientName {
   std::string_view address;

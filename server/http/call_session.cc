@@ -9,6 +9,7 @@
 #include "base/status.h"
 #include "base/text.h"
 #include "base/x509/names.h"
+#include "proto/etcd/errors.h"
 #include "server/http/loop.h"
 #include "server/http/plain_http.h"
 
@@ -34,6 +35,13 @@ absl::Status Shortened(const absl::Status& status) {
   size_t size = kStatusBytesMax;
   while (size > 0 && (text[size] & 0xC0) == 0x80) --size;  // Keeps characters of UTF-8 whole.
   return MakeStatus(status.code(), "{}...", text.substr(0, size));
+}
+
+// etcd's Go client repeats a write at another member only after this exact text (its retry.go).
+absl::Status ForEtcdClient(const absl::Status& status) {
+  const std::string_view text = Message(status);
+  if (!text.starts_with(kNoMemberHere) && text != Error::kDamagedMember.text) return status;
+  return absl::UnavailableError("there is no connection available");
 }
 
 const RpcMethod* FindMethod(const RpcMethods& methods, std::string_view path) {
@@ -116,6 +124,7 @@ void CallSession::OnMetadata(HttpCall& call, std::string_view name, std::string_
     call.call_.token = value;
     call.kept_header_bytes_ += value.size();
   } else if (name == "client-api-version") {
+    call.from_etcd_client_ = true;
     call.call_.api_version_ok = Utf8Bytes(value) == value.size();
   } else if (name == "traceparent") {
     call.call_.trace_parent = ParseTraceParent(value);
@@ -326,6 +335,7 @@ void CallSession::Deliver(HttpCall& call, Outgoing outgoing) {
     return;
   }
   call.ended_ = ends;
+  if (ends && call.from_etcd_client_) outgoing.status = ForEtcdClient(*outgoing.status);
   if (ends) outgoing.status = Shortened(*outgoing.status);
   call.last_progress_ = call.out_since_ = loop_->now();
   if (outgoing.message) {

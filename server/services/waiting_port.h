@@ -27,9 +27,6 @@
 
 namespace kv::api {
 
-// The prefix of this port's Unavailable errors. It tells clients that the request did not run.
-inline constexpr std::string_view kNoMemberHere = "no member serves here: ";
-
 class WaitingPort {
  public:
   // `reason` may be called from any thread. `runtime` and `metrics` must outlive the port.

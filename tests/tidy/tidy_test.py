@@ -35,7 +35,7 @@ ALLOWED_DEPENDENCIES = {
     "server/node": ["server/backup", "server/repair", "storage/etcd"],
     "server/kube": ["server/cluster"],
     "server/tls": ["server/runtime", "storage"],
-    "server/http": ["server/tls"],
+    "server/http": ["server/tls", "proto"],  # It knows the metadata and the errors of etcd's client.
     "server/peers": ["server/http", "server/replica"],
     "server/rpc": ["server/http", "server/replica"],
     "server/auth": ["server/http", "server/kv"],

@@ -6,16 +6,18 @@ The test of a full disk needs root.
 import os
 import re
 import signal
+import subprocess
 
 import pytest
 
 from kvdtest.cluster import await_condition, fetch, kvctl
 from kvdtest.environment import TIMEOUT
-from kvdtest.faults import DiskFaults
+from kvdtest.faults import DiskFaults, start_with_disk_faults
 from kvdtest.grpc_client import Connection
 from kvdtest.load import assert_acknowledged, write_new_keys
 from kvdtest.protos import etcd
 from kvdtest.releases import await_raised
+from kvdtest.users import Client
 
 
 def test_a_disk_that_hangs_is_reported_while_it_hangs(new_cluster):
@@ -61,6 +63,30 @@ def test_a_follower_serves_while_its_disk_hangs(new_cluster):
     slow.start()
     cluster.await_healthy()
     assert cluster.kvctl("get", "k", endpoints=slow.endpoint).stdout == "k\nc\n"
+
+
+@pytest.mark.needs("etcdctl")
+def test_a_member_that_cannot_read_fails_no_write_of_etcds_client(new_cluster):
+    cluster = new_cluster(3)
+    disks = start_with_disk_faults(cluster)
+    sound = cluster.leader()
+    sick = next(member for member in cluster.members if member is not sound)
+    cluster.kvctl("put", "large", os.urandom(50_000).hex())
+    cluster.await_caught_up()
+    cluster.kvctl("snapshot", "save", sick.folder / "backup", endpoints=sick.endpoint)  # Writes the value into a file.
+    assert sick.stop() == 0
+    disks[sick].start_member()
+    cluster.await_healthy()
+    disks[sick].begin("eio")
+    cluster.kvctl("put", "large", "--ignore-value", endpoints=sound.endpoint)
+    sick.await_log("damaged disk: ")
+    await_condition("a refusal", lambda: "this member is damaged" in str(Client(sick).ask("KV/Put", key="other")))
+    # The client sends each request to its next endpoint.
+    endpoints = f"--endpoints={sick.endpoint},{sound.endpoint}"
+    for _ in range(20):
+        put = ["etcdctl", endpoints, f"--command-timeout={TIMEOUT}s", f"--dial-timeout={TIMEOUT}s", "put", "k", "v"]
+        subprocess.run(put, check=True)
+    assert Client(sound).do("KV/Range", key="k").kvs[0].version == 20
 
 
 def test_a_disk_that_cannot_be_read_fails_requests_but_clients_see_no_paths(new_cluster):

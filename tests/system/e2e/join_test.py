@@ -2,6 +2,7 @@
 one.
 """
 
+import contextlib
 import json
 import re
 import shutil
@@ -11,7 +12,11 @@ import subprocess
 import pytest
 
 from kvdtest.cluster import await_condition
+from kvdtest.environment import TIMEOUT
+from kvdtest.grpc_client import Connection
 from kvdtest.members import Joiner, identity, joiners, voters
+from kvdtest.protos import etcd
+from kvdtest.users import Client
 
 
 @pytest.mark.core
@@ -91,6 +96,30 @@ def test_a_fourth_member_joins_and_a_lost_disk_returns_as_a_new_member():
         cluster.await_healthy()
         got = cluster.kvctl("get", "k", "--print-value-only", endpoints=lost.endpoint)
         assert got.stdout == "v\n"
+
+
+@pytest.mark.needs("etcdctl")
+def test_a_process_that_waits_fails_no_write_of_etcds_client(new_cluster):
+    (member,) = new_cluster(1).start().members
+    with joiners() as incomplete:
+        waiting = incomplete.members[0]
+        waiting.start()
+        await_condition("the port", lambda: "no member serves here" in try_put(waiting))
+        # The client sends each request to its next endpoint.
+        endpoints = f"--endpoints={waiting.endpoint},{member.endpoint}"
+        for _ in range(20):
+            put = ["etcdctl", endpoints, f"--command-timeout={TIMEOUT}s", f"--dial-timeout={TIMEOUT}s", "put", "k", "v"]
+            subprocess.run(put, check=True)
+    assert Client(member).do("KV/Range", key="k").kvs[0].version == 20
+
+
+def try_put(member, *metadata):
+    """Returns "OK", the text of the error, or "" if there was no connection."""
+    with contextlib.suppress(ConnectionError), Connection(member.endpoint) as connection:
+        connection.send(connection.request("/etcdserverpb.KV/Put", etcd.PutRequest(key="k"), extra=metadata))
+        answer = connection.read_answer()
+        return answer if isinstance(answer, str) else "OK"
+    return ""
 
 
 def test_an_old_copy_of_a_disk_is_refused_and_returns_as_a_new_member():

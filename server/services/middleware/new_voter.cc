@@ -1,5 +1,6 @@
 #include "server/services/middleware/new_voter.h"
 
+#include <algorithm>
 #include <memory>
 #include <string>
 #include <utility>
@@ -29,7 +30,9 @@ class LearnerCall final : public RpcCall, public std::enable_shared_from_this<Le
   void Send(Outgoing outgoing) override {
     if (outgoing.status != Refusal()) return client_->Send(std::move(outgoing));
     context_->CatchUp([self = shared_from_this()](const absl::Status& caught_up) {
-      self->DecideOnLoop(caught_up.ok() ? kVoteWait : absl::ZeroDuration());
+      // A client with other endpoints needs the rest of its time to try them.
+      const absl::Duration wait = std::min(kVoteWait, self->call_.timeout / 3);
+      self->DecideOnLoop(caught_up.ok() ? wait : absl::ZeroDuration());
     });
   }
   void Fail(absl::Status status) override { client_->Fail(std::move(status)); }
@@ -51,7 +54,7 @@ class LearnerCall final : public RpcCall, public std::enable_shared_from_this<Le
     if (wanted && !context_->learner()) return method_->start(client_, std::move(message_));
     // Read learner() again, because the promotion may have been applied since the line above.
     const bool votes_soon = context_->added_as_voter() || !context_->learner();
-    if (wanted && votes_soon && wait > absl::ZeroDuration()) {
+    if (wanted && votes_soon && wait >= kVoteCheckInterval) {
       return context_->After(kVoteCheckInterval, [self = shared_from_this(), wait] {
         self->DecideOnLoop(wait - kVoteCheckInterval);
       });

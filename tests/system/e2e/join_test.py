@@ -122,6 +122,25 @@ def try_put(member, *metadata):
     return ""
 
 
+@pytest.mark.long
+@pytest.mark.hostile  # That run has an idle machine.
+def test_a_joining_member_refuses_a_write_before_its_deadline():
+    with joiners() as cluster:
+        cluster.start()
+        fourth = Joiner(cluster, "m4")
+        cluster.members.append(fourth)
+        fourth.start("--initial-advertise-peer-urls=http://127.0.0.1:%d" % fourth.peer_port)
+        answers = []
+
+        def serves():
+            answers.append(try_put(fourth, ("grpc-timeout", "1500m")))
+            return answers[-1] == "OK"
+
+        await_condition("the new voter", serves)
+        errors = {answer for answer in answers if not answer.startswith("no member serves here")} - {"", "OK"}
+        assert errors == {"etcdserver: rpc not supported for learner"}
+
+
 def test_an_old_copy_of_a_disk_is_refused_and_returns_as_a_new_member():
     with joiners() as cluster:
         cluster.start()

@@ -11,7 +11,6 @@
 #include "base/quoting.h"
 #include "base/status.h"
 #include "server/cluster/force.h"
-#include "server/cluster/fork.h"
 #include "server/replica/leader_policy.h"
 #include "storage/mvcc/lineage.h"
 
@@ -577,6 +576,7 @@ class RecoveryPlanner {
     AddHelmUpgrade(fmt::format(
         "--set restore.enabled=true --set {} --set-string restore.source.clusterId={:x} "
         "--set restore.source.revision={} --set restore.source.time= "
+        "--set restore.source.upload=false --set restore.source.pvc.claim= "
         "--set recovery.forceNewCluster.pod= --set recovery.forceNewCluster.cluster=",
         ShellQuoted("restore.source.url=" + url), backup.cluster_id,
         backup.complete ? 0 : backup.revision));

@@ -7,6 +7,7 @@ import json
 import os
 import pathlib
 import re
+import shlex
 import subprocess
 import sys
 import tempfile
@@ -213,6 +214,25 @@ def test_the_chart_accepts_the_values_of_the_pages(folder):
     for heading in "Users", "A ServiceAccount", "A LoadBalancer or a NodePort":
         (folder / "values.yaml").write_text(blocks("docs/connecting.md", heading)[0])
         assert render(SECURED, files=[folder / "values.yaml"]) != render(SECURED)
+
+
+def test_each_restore_command_works_after_each_earlier_restore():
+    def options(text):
+        return shlex.split(re.search(r"--reuse-values (.*)", text.replace("\\\n", ""))[1])
+
+    headings = "From the continuous backup", "From a file on your machine", "From a claim, or without data"
+    commands = [options(blocks("docs/kubernetes-repair.md", heading)[0]) for heading in headings]
+    plans = (ROOT / "tests/unit/cluster/recovery/backup.txt").read_text()
+    commands.append(options(re.search(r"helm upgrade .* restore.enabled=true .*", plans)[0]))
+    backup = {"backup": {"url": "s3://bucket/kvd", "secretName": "backup"}}
+    for source in (
+        {"upload": True},
+        {"pvc": {"claim": "old", "file": "old.db"}},
+        {"url": "s3://old/kvd", "clusterId": "ff", "time": "2026-05-04T12:30:00Z"},
+        {"url": "s3://old/kvd", "revision": 7},
+    ):
+        for command in commands:
+            assert render(backup | {"restore": {"source": source}}, extra=command) == render(backup, extra=command)
 
 
 def test_quota_and_log_level_do_not_restart_pods():

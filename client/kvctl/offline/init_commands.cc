@@ -311,7 +311,8 @@ absl::StatusOr<std::string> CopyHost(const ClusterFolder& folder, const Certific
   RETURN_IF_ERROR(folder.Write(to + "kvd.yaml", SettingsFor(host.name, settings)));
   return fmt::format(
       "Copied the settings and secrets of {}, and added {} to `join` in each kvd.yaml.\n{}"
-      "Then copy kvd.yaml to each other host, and restart them one after the other.\n",
+      "Then copy kvd.yaml to each other host. If a host is lost, remove its member with "
+      "\"kvctl retire\".\nWhen all members are up, restart them one after the other.\n",
       model.name, host.name, StartAdvice(folder, {host.name}, settings));
 }
 

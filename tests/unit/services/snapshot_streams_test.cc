@@ -71,8 +71,8 @@ class Copies {
     rocksdb::Env* env = rocksdb::Env::Default();
     const std::string path = directory_.path(std::to_string(++made_));
     RETURN_IF_ERROR(CreateDirectory(env, path));
-    RETURN_IF_ERROR(WriteFileAtomically(env, path + "/000001.sst",
-                                        std::string(5 << 19, 'x')));  // 2.5 pieces.
+    RETURN_IF_ERROR(
+        WriteFileAtomically(env, path + "/000001.sst", std::string(5 << 19, 'x')));  // 2.5 pieces.
     ASSIGN_OR_RETURN(Snapshot snapshot, WriteManifest(env, path, {.index = 3, .term = 1}, ""));
     SnapshotFileHeader header{.manifest = snapshot.manifest};
     return std::make_unique<SnapshotFileSource>(env, std::move(snapshot), std::move(header));

@@ -11,6 +11,7 @@ import pytest
 from kvdtest.certificates import RSA, Authority, write_secret
 from kvdtest.cluster import await_condition, with_mounts
 from kvdtest.environment import BIN, TIMEOUT
+from kvdtest.ports import free_ports
 from kvdtest.users import READ, Client, jwt
 
 
@@ -127,7 +128,11 @@ def test_a_watch_continues_with_a_new_password_or_token(new_cluster, stack, logi
     settings = {"user": "ann", "password_file": file} if login == "password" else {"token_file": file}
     watchers = start_watchers(stack, endpoints=member.endpoint, **settings)
     write("new", revision + 1)
+    # A new password ends the user's open watches. So it changes while the watchers cannot reach the member.
+    port, (member.client_port,) = member.client_port, free_ports(1)
+    restart(member)
     root.do("Auth/UserChangePassword", name="ann", password="new")
+    member.client_port = port
     restart(member)
     root.do("KV/Put", key="k", value="second")
     expect_all(watchers, "second")

@@ -9,7 +9,7 @@ import time
 import pytest
 
 from kvdtest import websocket
-from kvdtest.environment import STRICT
+from kvdtest.environment import SANITIZED, STRICT, TIMEOUT
 from kvdtest.grpc_client import DATA, END_HEADERS, END_STREAM, HEADERS, Connection, connect, frame, header
 from kvdtest.json_client import JsonClient, b64
 from kvdtest.siege import LONGEST_WAIT, Siege
@@ -111,8 +111,9 @@ def test_floods_over_websocket(attackers, cluster):
     flood(text, b'{"progress_request":{}}', 3000, 20)
     flood(text, b'{"x":"' + b"x" * 2_000_000, 1, 330, length=2_700_000)
     flood(text, b'{"create_request":%s}' % LARGE, 5, 300)
-    for _ in range(10):  # Nobody reads these events.
-        cluster.kvctl("put", "large", stdin="x" * 1_000_000)
+    # Nobody reads these events. With a sanitizer, each of them takes tens of seconds to encode.
+    for _ in range(2 if SANITIZED else 10):
+        cluster.kvctl("put", "large", f"--keepalive-timeout={TIMEOUT}s", stdin="x" * 1_000_000, timeout=f"{TIMEOUT}s")
 
 
 def test_expensive_json(cluster):

@@ -153,6 +153,11 @@ class Member:
     def log(self):
         return (self.folder / "log").read_text(errors="replace")
 
+    def has_machine_version_1(self):
+        """Reads the file STATE, which names only higher versions. A request would need a login, and change metrics."""
+        state = self.data_dir / "member/STATE"
+        return state.exists() and len(state.read_bytes().split()) == 1
+
     def exit_status(self):
         """The status of a process that has exited, until the test takes it. Otherwise None."""
         process = self.process
@@ -278,6 +283,8 @@ class Cluster:
         for member in self.members:
             member.start()
         self.await_healthy()
+        # A new cluster serves its first moments with machine version 1, in which a lease has no owner, for example.
+        await_condition("the machine version to rise", lambda: not any(m.has_machine_version_1() for m in self.members))
         return self
 
     def await_healthy(self, members=None):

@@ -208,9 +208,6 @@ def test_behind_a_proxy_with_a_path_prefix(console, stack):
 def test_login_with_few_rights_and_expired_token(console):
     page, member, root = console.start()
     root.enable_users({"alice": ["a/", "z/"]})
-    await_condition(
-        "version 2", lambda: json.loads(fetch(member, "/cluster.json")[1])["upgrade"]["machine_version"] > 1
-    )
     for name in "a/lock", "private/lock", "z/lock":
         root.campaign(name, "", TTL=3600)
     page.open(member)

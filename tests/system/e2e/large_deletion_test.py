@@ -12,7 +12,6 @@ def test_root_deletes_a_tenant_if_every_member_has_the_memory(new_cluster):
     first, second, small = cluster.members
     meminfo = cluster.folder / "meminfo"
     cluster.start()
-    await_condition("version 2", lambda: Client(first).do("/kvd.v1.Admin/ClusterStatus").upgrade.machine_version >= 2)
     for start in range(0, KEYS, 1000):
         Client(first).do("KV/Txn", success=[{"request_put": {"key": b"t/%d" % n}} for n in range(start, start + 1000)])
 

@@ -4,7 +4,6 @@ import json
 
 import pytest
 
-from kvdtest.cluster import await_condition
 from kvdtest.grpc_client import Connection
 from kvdtest.protos import etcd
 from kvdtest.users import DENIED, READ, READWRITE, Client
@@ -15,7 +14,6 @@ ROOT, ANN = "--user=root:root-password", "--user=ann:ann-password"
 @pytest.fixture
 def root(new_cluster):
     client = Client(new_cluster(1, ["--bcrypt-cost=4"]).start().members[0])
-    await_condition("version 2", lambda: client.do("/kvd.v1.Admin/ClusterStatus").upgrade.machine_version >= 2)
     for name in "ann", "bob":
         client.add_user(name, (READWRITE, f"{name}/", f"{name}0"), (READWRITE, "both/", "both0"))
     return client.enable()

@@ -9,7 +9,6 @@ from kvdtest.cluster import await_condition, readiness
 from kvdtest.environment import BIN
 from kvdtest.faults import with_clock_step
 from kvdtest.load import Load
-from kvdtest.releases import await_raised
 from kvdtest.slow_link import distant_cluster
 from kvdtest.users import Client
 
@@ -29,7 +28,6 @@ def put_and_get_at_each_member(cluster):
 def test_members_80_ms_apart_become_ready_and_serve_with_the_default_timing():  # A round trip takes 160 ms.
     with distant_cluster(delay=0.08) as cluster:
         cluster.start()
-        await_raised(cluster)  # A machine that stalls can cause an election. From now on, that fails no write.
         for member in cluster.members:
             await_condition(f"{member.name} to be ready", lambda: readiness(member)[0] == 200)
         put_and_get_at_each_member(cluster)
@@ -50,7 +48,6 @@ def test_members_80_ms_apart_keep_their_leader_with_the_default_timing():
 def test_the_loss_of_the_leader_fails_no_write_at_a_follower(paused):
     with distant_cluster(delay=0.02) as cluster:
         cluster.start()
-        await_raised(cluster)
         leader = cluster.leader()
         client = Client(next(m for m in cluster.members if m is not leader))
         revisions = {}

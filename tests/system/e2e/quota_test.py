@@ -6,7 +6,6 @@ from concurrent.futures import ThreadPoolExecutor
 import pytest
 
 from kvdtest.cluster import await_condition
-from kvdtest.releases import await_raised
 from kvdtest.users import DENIED, READWRITE, Client
 
 SET, REMOVE, LIST = (f"/kvd.v1.Quotas/{name}" for name in ("Set", "Remove", "List"))
@@ -26,7 +25,6 @@ def accepts(client, **put):
 
 @pytest.mark.core
 def test_history_fills_a_quota_and_the_advice_frees_it(cluster, new_cluster):
-    await_raised(cluster)  # A member waits only 2 s for the machine version that quotas need.
     leader = cluster.leader()
     client = Client(next(each for each in cluster.members if each is not leader))
     put = {"key": "/shop/k", "value": "v" * 1929}  # With the key and the overhead, it counts as 2000 bytes.

@@ -155,8 +155,8 @@ class Member:
 
     def has_machine_version_1(self):
         """Reads the file STATE, which names only higher versions. A request would need a login, and change metrics."""
-        state = self.data_dir / "member/STATE"
-        return state.exists() and len(state.read_bytes().split()) == 1
+        files = (self.data_dir / name for name in ("member/STATE", "member/kvd/member/STATE"))  # As kvd, and as etcd.
+        return any(file.exists() and len(file.read_bytes().split()) == 1 for file in files)
 
     def exit_status(self):
         """The status of a process that has exited, until the test takes it. Otherwise None."""
@@ -282,10 +282,13 @@ class Cluster:
     def start(self):
         for member in self.members:
             member.start()
-        self.await_healthy()
-        # A new cluster serves its first moments with machine version 1, in which a lease has no owner, for example.
-        await_condition("the machine version to rise", lambda: not any(m.has_machine_version_1() for m in self.members))
+        self.await_started()
         return self
+
+    def await_started(self):
+        """A new cluster is healthy before it leaves machine version 1, in which a lease has no owner, for example."""
+        self.await_healthy()
+        await_condition("the machine version to rise", lambda: not any(m.has_machine_version_1() for m in self.members))
 
     def await_healthy(self, members=None):
         endpoints = ",".join(m.endpoint for m in members or self.members)

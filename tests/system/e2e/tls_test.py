@@ -450,6 +450,7 @@ def test_a_self_signed_certificate_survives_a_restart(node):
     node.cluster.kvctl("put", "k", "v", f"--cacert={pinned}")
     with urllib.request.urlopen(f"http://127.0.0.1:{node.member.admin_port}/metrics") as metrics:
         assert 'expiry_days{port="client"} 729.' in metrics.read().decode()
+    node.member.stop()  # A running member renames files.
     assert (node.member.data_dir / "client.pem").stat().st_mode & 0o777 == 0o600
     for path in node.member.data_dir.rglob("*"):
         assert path.stat().st_mode & 0o007 == 0, path

@@ -275,6 +275,8 @@ def test_a_removed_member_leaves_its_emptied_directory_empty(new_cluster, name):
         cluster.program = alias("etcd")
     leader = cluster.start().leader()
     member = next(each for each in cluster.members if each is not leader)
+    # The raise of the machine version writes files, so the member must have applied it. The read waits for that.
+    cluster.kvctl("get", "k", endpoints=member.endpoint)
     remove = ["member", "remove", f"{member.status()['header']['member_id']:x}"]
     run("mv", *member.data_dir.iterdir(), member.folder)
     await_condition(

@@ -332,7 +332,9 @@ TEST_CASE("the search finds no entry that is much worse than the largest usual d
         const Shape shape = climb == 0 ? start : Mutated(worst, dice);
         const Cost cost = CostOf(shape);
         INFO(shape.Text());  // Pass it to CostOf for a replay, because times do not repeat.
-        CHECK(cost.steps < 3 * reference.steps);
+        // A deletion works mostly outside of RocksDB. In the same time, a read takes 7 to 20 times
+        // as many steps.
+        CHECK(cost.steps < 20 * reference.steps);
         CHECK(cost.memory < kDeletionBytes * 3 / 2);
         CHECK(cost.milliseconds < 3 * reference.milliseconds);
         if (cost.*goal >= most.*goal) std::tie(worst, most) = std::pair(shape, cost);

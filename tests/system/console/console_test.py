@@ -471,7 +471,7 @@ def test_a_flag_makes_even_an_open_page_read_only(console):
 
 
 def test_live_changes_survive_a_flood(console):
-    page, member, client = console.start()
+    page, member, client = console.start("--max-request-bytes=4000000")
     page.open(member, "keys?prefix=live/")
     page.click("Watch")
     page.see("#changes", "Watching")
@@ -481,11 +481,9 @@ def test_live_changes_survive_a_flood(console):
     page.see("#changes", "Deleted")
     assert page.texts("#changes .badge") == ["Deleted", "Updated", "Created"]
 
-    def flood():
-        client.put_many([f"live/{number}" for number in range(500)], "x" * 4000)
-        return "skips some changes" in page.texts("#changes")[0]
-
-    await_condition("the page to skip changes", flood)
+    # One transaction exceeds the page's limit for a refresh, however slow the machine is.
+    client.put_many([f"live/{number}" for number in range(100)], "x" * 20_000)
+    page.see("#changes", "skips some changes")
     await_condition("new changes", lambda: client.put("live/after") and "live/after" in page.texts("#changes")[0])
     assert len(page.texts("#changes tbody tr")) == 50
     console.check_page()

@@ -29,7 +29,7 @@ def test_a_member_follows_and_leads_under_load(monkeypatch, new_cluster):
     cluster.flags += flags(backup, key)
     other, _, arm = start(cluster, KVD, KVD, ARM_KVD)
     for command in ("user", "add", f"root:{PASSWORD}"), ("auth", "enable"):
-        run(ARM_KVCTL, f"--endpoints={arm.endpoint}", *command)
+        run(ARM_KVCTL, f"--endpoints={arm.endpoint}", "--dial-timeout=1m", "--command-timeout=1m", *command)
     monkeypatch.setenv("KVCTL_USER", f"root:{PASSWORD}")
     load = Workload(cluster, Store(arm).token)
     for leader in other, arm:

@@ -113,7 +113,7 @@ EXPLORED_APART = {
     "permit": ["reconciler_test", "kv_test maintenance_test"],
     "rights": ["kv_test permissions_test", "sim_test users_test"],
     "reconciler": ["reconciler_test"],
-    "usage": ["sim_test quota_use_test"],
+    "usage": ["kv_test quota_test", "sim_test quota_use_test"],
 }
 # The tests for the bugs in DIRECTED.
 DIRECTED_TESTS = {

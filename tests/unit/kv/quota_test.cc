@@ -68,6 +68,21 @@ TEST_CASE_METHOD(QuotaFixture, "quota: bytes include history and kept values, al
   CHECK(machine().Latest().MeasureQuotas()->use(0) == machine().quotas()->use(0));
 }
 
+TEST_CASE_METHOD(QuotaFixture, "quota: a correction that two leaders propose counts only once") {
+  REQUIRE(Set({.prefix = "a"}).ok());
+  kvd::internal::QuotaCorrection correction;
+  auto& difference = *correction.add_differences();
+  difference.set_prefix("a");
+  difference.set_stamp((*machine().quotas())[0].stamp);
+  difference.set_live_bytes(100);
+  const std::string command =
+      EncodeCommand(kvd::internal::QUOTA_CORRECTION, correction.SerializeAsString(), kQuotaVersion);
+  for (int leader = 0; leader < 2; ++leader) {
+    REQUIRE(Run(command).ok());
+    CHECK(machine().quotas()->use(0).bytes() == 100);
+  }
+}
+
 TEST_CASE_METHOD(QuotaFixture, "quota: prefixes do not overlap, and their number is limited") {
   REQUIRE(Set({.prefix = "\xff\xff"}).ok());
   for (const char* prefix : {"\xff", "\xff\xffz", ""}) CHECK(!Set({.prefix = prefix}).ok());

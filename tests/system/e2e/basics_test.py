@@ -7,8 +7,10 @@ import signal
 import socket
 import subprocess
 import tempfile
+import threading
 import time
 import urllib.request
+from concurrent.futures import ThreadPoolExecutor
 
 import pytest
 
@@ -86,24 +88,29 @@ def test_three_members_serve_and_keep_all_data_over_restarts(cluster):
 
 def test_a_stopping_leader_transfers_leadership_and_exits_0(cluster):
     leader = cluster.leader()
-    writer = subprocess.Popen(
-        [
-            "bash",
-            "-c",
-            f"for i in $(seq 300); do {BIN}/kvctl --endpoints={cluster.endpoints} put k$i v || exit 1; done",
-        ],
-        stdout=subprocess.DEVNULL,
-        stderr=subprocess.PIPE,
-    )
-    await_condition("the first writes", lambda: leader.status()["header"]["revision"] > 20)
-    assert leader.stop() == 0, leader.log()
     rest = [m for m in cluster.members if m is not leader]
+    stopped = threading.Event()
+
+    def write():
+        """Puts keys until 20 after the stop, and returns their number. A failed put raises an error."""
+        count = after_stop = 0
+        while after_stop < 20:
+            after_stop += stopped.is_set()
+            count += 1
+            cluster.kvctl("put", f"k{count}", "v")
+        return count
+
+    with ThreadPoolExecutor() as pool:
+        writer = pool.submit(write)
+        try:
+            await_condition("the first writes", lambda: writer.done() or leader.status()["header"]["revision"] > 20)
+            assert leader.stop() == 0, leader.log()
+        finally:
+            stopped.set()
     assert re.search(f"handing the leadership over to m., because {leader.name} is stopping", leader.log())
-    _, errors = writer.communicate(timeout=TIMEOUT)
-    assert writer.returncode == 0, errors
     cluster.await_healthy(rest)
     count = cluster.kvctl("get", "k", "--prefix", "--count-only", "-w", "fields", endpoints=rest[0].endpoint)
-    assert '"Count" : 300' in count.stdout
+    assert f'"Count" : {writer.result()}\n' in count.stdout
 
 
 @pytest.mark.core

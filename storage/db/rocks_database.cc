@@ -68,6 +68,9 @@ constexpr int kNewFilesMerged = 24;
 // kBytesPerSeek, which takes less time than the seek. The idea is LevelDB's `allowed_seeks`.
 constexpr size_t kNewFilesRead = 4;
 constexpr uint64_t kBytesPerSeek = 64;
+// A compaction holds about a dozen copies of the longest keys of each file. So after a key of this
+// size, fewer files in level 0 start one, until the database is closed.
+constexpr size_t kHugeKeyBytes = size_t{256} << 10;
 // An SST file is marked for compaction if any window of this many rows is half tombstones.
 constexpr size_t kDeletionWindow = 8192;
 
@@ -738,6 +741,8 @@ class RocksDatabase : public Database {
     if (bytes > kBatchBytesKept) batch = rocksdb::WriteBatch(bytes);
     const EmptyRanges::Sequence sequence = open_->db->GetLatestSequenceNumber() + 1;
     for (const WriteSet::Change& change : writes.changes()) {
+      if (change.key.size() >= kHugeKeyBytes && !std::exchange(had_huge_key_, true))
+        open_->db->SetOptions({{"level0_file_num_compaction_trigger", "4"}}).PermitUncheckedError();
       rocksdb::Status added;
       rocksdb::ColumnFamilyHandle* const family = open_->FamilyOf(change.key);
       if (change.value) {
@@ -933,6 +938,7 @@ class RocksDatabase : public Database {
   rocksdb::Env* const env_;
   const bool write_ahead_log_;
   rocksdb::WriteBatch batch_;  // The single writer reuses this batch to keep its memory.
+  bool had_huge_key_ = false;
 };
 
 // Whether an SST file has format_version >= 6. Tests for the second magic number in such a footer,

@@ -6,6 +6,7 @@
 #include <atomic>
 #include <thread>
 
+#include "absl/time/clock.h"
 #include "base/status.h"
 #include "storage/db/database.h"
 #include "storage/disk/files.h"
@@ -70,6 +71,27 @@ TEST_CASE("the log does not wait for the flushes and compactions of the state") 
     Put(**log, "k", std::string(options.memtable_bytes, 'x'), Sync::kYes);
   released = true;
   released.notify_all();
+}
+
+TEST_CASE("few files with huge keys wait for a compaction, which copies the keys of all") {
+  FaultDisk disk(DiskImage(), FaultDisk::Trace::kNone);
+  const auto state = Open(disk, false);
+  const auto tables = [&] {
+    const auto is_table = [](const std::string& name) { return name.ends_with(".sst"); };
+    return std::ranges::count_if(ListDirectory(disk.env(), "/db").value(), is_table);
+  };
+  const auto flush = [&](const std::string& key) {
+    Put(*state, "a", "v");  // RocksDB would only move files that do not overlap.
+    Put(*state, key, "v");
+    REQUIRE(state->Flush().ok());
+  };
+  for (int file = 0; file < 10; ++file) flush(std::string(16 << 10, 'k'));
+  CHECK(tables() == 10);
+  flush(std::string(300'000, 'k'));
+  // RocksDB compacts in the background. The deadline only ends a test that has failed.
+  const absl::Time deadline = absl::Now() + absl::Minutes(2);
+  while (tables() > 4 && absl::Now() < deadline) std::this_thread::yield();
+  CHECK(tables() <= 4);
 }
 
 TEST_CASE("later changes of a write set win over earlier ones") {

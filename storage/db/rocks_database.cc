@@ -733,12 +733,11 @@ class RocksDatabase : public Database {
     KV_CHECK(sync == Sync::kNo || write_ahead_log_, "a synced write needs a write-ahead log");
     if (open_->configured.read_only) return absl::OkStatus();
     if (sync == Sync::kYes) open_->ledger->DeletePostponed();
-    rocksdb::WriteBatch& batch = batch_;
-    batch.Clear();
+    batch_.Clear();
     // Reserve the memory of a large batch, because growing would double it.
     constexpr size_t kRowFrameBytes = 12;
     const size_t bytes = writes.bytes() + kRowFrameBytes * writes.size();
-    if (bytes > kBatchBytesKept) batch = rocksdb::WriteBatch(bytes);
+    if (bytes > kBatchBytesKept) batch_ = rocksdb::WriteBatch(bytes);
     const EmptyRanges::Sequence sequence = open_->db->GetLatestSequenceNumber() + 1;
     for (const WriteSet::Change& change : writes.changes()) {
       if (change.key.size() >= kHugeKeyBytes && !std::exchange(had_huge_key_, true))
@@ -747,18 +746,18 @@ class RocksDatabase : public Database {
       rocksdb::ColumnFamilyHandle* const family = open_->FamilyOf(change.key);
       if (change.value) {
         if (open_->HasEmptyRanges(change.key)) open_->empty_ranges.OnPut(change.key, sequence);
-        added = batch.Put(family, change.key, *change.value);
+        added = batch_.Put(family, change.key, *change.value);
       } else if (change.upper.empty()) {
-        added = batch.Delete(family, change.key);
+        added = batch_.Delete(family, change.key);
       } else {
-        added = batch.DeleteRange(family, change.key, change.upper);
+        added = batch_.DeleteRange(family, change.key, change.upper);
       }
       RETURN_IF_ERROR(open_->Failed(added, "write to"));
     }
     rocksdb::WriteOptions options;
     options.disableWAL = !write_ahead_log_;
     options.sync = sync == Sync::kYes;
-    const rocksdb::Status written = open_->db->Write(options, &batch);
+    const rocksdb::Status written = open_->db->Write(options, &batch_);
     if (bytes > kBatchBytesKept) batch_ = rocksdb::WriteBatch();
     return open_->Failed(written, "write to");
   }
@@ -1043,10 +1042,8 @@ absl::StatusOr<std::vector<WrittenFile>> DescribeCopy(rocksdb::Env* env, const s
     ASSIGN_OR_RETURN(known[name], MeasureFile(env, path, name));
   }
   if (is_database) {
-    DatabaseOptions options;
-    options.write_ahead_log = false;
-    options.read_only = true;
-    OpenDatabase copy(env, path, options);
+    OpenDatabase copy(
+        env, path, {.write_ahead_log = false, .read_only = true, .on_background_error = nullptr});
     const rocksdb::Status status = Open(copy);
     if (!status.ok()) return DescribeOpenFailure(env, path, status);
     for (const WrittenFile& file : copy.LiveFiles()) {

@@ -741,7 +741,8 @@ class RocksDatabase : public Database {
     const EmptyRanges::Sequence sequence = open_->db->GetLatestSequenceNumber() + 1;
     for (const WriteSet::Change& change : writes.changes()) {
       if (change.key.size() >= kHugeKeyBytes && !std::exchange(had_huge_key_, true))
-        open_->db->SetOptions({{"level0_file_num_compaction_trigger", "4"}}).PermitUncheckedError();
+        RETURN_IF_ERROR(open_->Failed(
+            open_->db->SetOptions({{"level0_file_num_compaction_trigger", "4"}}), "write to"));
       rocksdb::Status added;
       rocksdb::ColumnFamilyHandle* const family = open_->FamilyOf(change.key);
       if (change.value) {

@@ -23,6 +23,7 @@
 #include <future>
 #include <map>
 
+#include "absl/strings/match.h"
 #include "absl/strings/str_replace.h"
 #include "base/check.h"
 #include "base/descriptors.h"
@@ -331,9 +332,7 @@ struct OpenDatabase {
   }
   void CheckOriginals(const absl::Status& error) {
     if (!absl::IsDataLoss(error)) return;
-    const auto says = [text = Message(error)](std::string_view name) {
-      return text.find(name) != text.npos;
-    };
+    const auto says = [&](const auto& name) { return absl::StrContains(error.message(), name); };
     const bool all = !says(".sst") && !says(".blob");
     CheckFiles([&](const std::string& name) { return all || says(name); }).IgnoreError();
   }

@@ -18,7 +18,7 @@ bool InRange(std::string_view key, const Request& request) {
 }
 
 template <typename T>
-bool Compare(const T& found, Condition::Relation relation, const T& wanted) {
+bool Satisfies(const T& found, Condition::Relation relation, const T& wanted) {
   switch (relation) {
     case Condition::Relation::kEqual:
       return found == wanted;
@@ -135,13 +135,13 @@ bool Model::Holds(const Condition& condition) const {
   const Row* row = Current(condition.key);
   switch (condition.field) {
     case Condition::Field::kValue:
-      return row != nullptr && Compare(row->value, condition.relation, condition.value);
+      return row != nullptr && Satisfies(row->value, condition.relation, condition.value);
     case Condition::Field::kVersion:
-      return Compare(row ? row->version : 0, condition.relation, condition.number);
+      return Satisfies(row ? row->version : 0, condition.relation, condition.number);
     case Condition::Field::kCreate:
-      return Compare(row ? row->create : 0, condition.relation, condition.number);
+      return Satisfies(row ? row->create : 0, condition.relation, condition.number);
     case Condition::Field::kMod:
-      return Compare(row ? row->mod : 0, condition.relation, condition.number);
+      return Satisfies(row ? row->mod : 0, condition.relation, condition.number);
   }
   return false;
 }
@@ -594,13 +594,13 @@ std::optional<std::string> CheckLeases(const Operations& history,
   constexpr Time kTolerance = kMillisecond;
   constexpr int64_t kFastestGoodClock = 1005;
   const Time second = kSecond * kFastestGoodClock / std::max(kFastestGoodClock, fastest_clock);
-  struct Life {
+  struct Lifetime {
     Time begun = 0;
     Time ended = INT64_MAX;
     bool revoked = false;
     int64_t ttl = 0;
   };
-  std::map<int64_t, std::vector<Life>> lives;
+  std::map<int64_t, std::vector<Lifetime>> lives;
   Model model;
   for (const CommittedCommand& command : committed) {
     for (const int64_t lease : model.ApplyOwn(command)) lives[lease].back().ended = command.at;
@@ -616,7 +616,7 @@ std::optional<std::string> CheckLeases(const Operations& history,
     }
   }
   for (const auto& [lease, all] : lives) {
-    for (const Life& life : all) {
+    for (const Lifetime& life : all) {
       if (life.revoked || life.ended >= life.begun + life.ttl * second - kTolerance) continue;
       return fmt::format("lease {} with a TTL of {} s ended {} ms after it was granted", lease,
                          life.ttl, (life.ended - life.begun) / kMillisecond);
@@ -625,11 +625,13 @@ std::optional<std::string> CheckLeases(const Operations& history,
   for (const Renewal& renewal : renewals) {
     // The lease may have been granted several times. The renewal belongs to a life that had begun
     // when it returned, and had not ended when it was sent.
-    const std::vector<Life>& all = lives[renewal.lease];
-    const bool holds = std::any_of(all.begin(), all.end(), [&renewal, second](const Life& life) {
-      if (life.begun > renewal.returned || life.ended < renewal.invoked) return false;
-      return life.revoked || life.ended >= renewal.invoked + renewal.seconds * second - kTolerance;
-    });
+    const std::vector<Lifetime>& all = lives[renewal.lease];
+    const bool holds =
+        std::any_of(all.begin(), all.end(), [&renewal, second](const Lifetime& life) {
+          if (life.begun > renewal.returned || life.ended < renewal.invoked) return false;
+          return life.revoked ||
+                 life.ended >= renewal.invoked + renewal.seconds * second - kTolerance;
+        });
     if (holds) continue;
     return fmt::format("lease {} ended too early: it was renewed for {} s between {} and {} ms",
                        renewal.lease, renewal.seconds, renewal.invoked / kMillisecond,

@@ -134,7 +134,7 @@ TEST_CASE("Status fills all fields that apply to a single leader") {
   CHECK(status.header().revision() == 2);
   CHECK(status.leader() == LoneMember::kId);
   CHECK(status.raftterm() == member.replica().term());
-  CHECK(status.raftindex() >= 3);
+  CHECK(status.raftindex() >= status.raftappliedindex());
   CHECK(status.raftappliedindex() >= 3);
   CHECK(status.dbsize() > 0);
   CHECK(status.dbsizeinuse() > 0);

@@ -739,9 +739,10 @@ class RocksDatabase : public Database {
     if (bytes > kBatchBytesKept) batch_ = rocksdb::WriteBatch(bytes);
     const EmptyRanges::Sequence sequence = open_->db->GetLatestSequenceNumber() + 1;
     for (const WriteSet::Change& change : writes.changes()) {
-      if (change.key.size() >= kHugeKeyBytes && !std::exchange(had_huge_key_, true))
+      if (change.key.size() >= kHugeKeyBytes && !std::exchange(had_huge_key_, true)) {
         RETURN_IF_ERROR(open_->Failed(
             open_->db->SetOptions({{"level0_file_num_compaction_trigger", "4"}}), "write to"));
+      }
       rocksdb::Status added;
       rocksdb::ColumnFamilyHandle* const family = open_->FamilyOf(change.key);
       if (change.value) {
@@ -1008,8 +1009,7 @@ absl::Status CheckPresence(rocksdb::Env* env, const std::string& path, bool crea
 absl::Status SyncWhatRecoveryReads(rocksdb::Env* env, const std::string& path) {
   ASSIGN_OR_RETURN(const std::vector<std::string> names, ListDirectory(env, path));
   for (const std::string& name : names) {
-    if (!name.ends_with(".log")) continue;
-    RETURN_IF_ERROR(SyncFile(env, fmt::format("{}/{}", path, name)));
+    if (name.ends_with(".log")) RETURN_IF_ERROR(SyncFile(env, fmt::format("{}/{}", path, name)));
   }
   return SyncDirectory(env, path);
 }

@@ -310,9 +310,6 @@ class RpcClient::Endpoint {
   const std::string& name() const { return name_; }
   bool tls() const { return target_.tls; }
   bool has_host_name() const { return !target_.url.IsLocal() && !tls::IsAddress(target_.url.host); }
-  // Whether any call to this endpoint has succeeded.
-  bool worked() const { return worked_; }
-  void SetWorked() { worked_ = true; }
   // Starts to connect if there is no connection.
   bool Connected() { return channel()->GetState(true) == GRPC_CHANNEL_READY; }
   grpc::GenericStub stub() { return grpc::GenericStub(channel()); }
@@ -341,10 +338,10 @@ class RpcClient::Endpoint {
     std::erase(old_channels_, nullptr);
   }
   // Returns why the server refuses our TLS handshake. Blocks unless the result is cached.
-  std::optional<std::string> WhyRefused() {
+  std::optional<std::string> WhyRefused(std::chrono::seconds timeout) {
     std::lock_guard lock(mutex_);
     if (Clock::now() >= ask_again_) {
-      refusal_ = AskWhyClientIsRefused(options(), target_.url);
+      refusal_ = AskWhyClientIsRefused(options(), target_.url, timeout);
       ask_again_ = Clock::now() + kAskAgain;
     }
     return refusal_;
@@ -362,7 +359,6 @@ class RpcClient::Endpoint {
 
   const std::string name_;
   const Target target_;
-  std::atomic<bool> worked_ = false;
 
   std::mutex channel_mutex_;  // Guards the next five fields.
   Options options_;           // Those of `channel_`.
@@ -379,7 +375,8 @@ class RpcClient::Endpoint {
 struct RpcClient::State {
   Options options;
   std::vector<std::unique_ptr<Endpoint>> endpoints;
-  std::atomic<size_t> current = 0;  // The endpoint that calls start with.
+  std::atomic<size_t> current = 0;   // The endpoint that calls start with.
+  std::atomic<bool> worked = false;  // Whether any call has succeeded.
 
   std::mutex mutex;  // Guards the fields below.
   std::string token;
@@ -539,7 +536,7 @@ class RpcClient::Attempts : public std::enable_shared_from_this<RpcClient::Attem
     Run(path_, request_, AttemptDeadline(), [this](const grpc::Status& status) {
       if (status.ok()) {
         state_->current.store(at_);
-        endpoint().SetWorked();
+        state_->worked = true;
         return Finish(absl::OkStatus(), WriteOutcome::kDone);
       }
       Verdict verdict = Judge(kind_, state_->StatusFrom(status).code(), status.error_message());
@@ -588,7 +585,7 @@ class RpcClient::Attempts : public std::enable_shared_from_this<RpcClient::Attem
         return;
       }
     }
-    if (!closed || endpoint().worked()) {
+    if (!closed || state_->worked) {
       reasons_[at_] = Reason(status);
       return;
     }
@@ -601,9 +598,11 @@ class RpcClient::Attempts : public std::enable_shared_from_this<RpcClient::Attem
 
   // Adds TLS handshake errors to `reasons_`. This is slow, so it runs only when the call fails.
   void FindRefusals() {
+    // A busy server answers late. But a client that has worked may have a lease to renew in time.
+    const std::chrono::seconds timeout(state_->worked ? 1 : 5);
     for (size_t i = 0; i < reasons_.size(); ++i) {
       if (!maybe_refused_[i]) continue;
-      reasons_[i] = state_->endpoints[i]->WhyRefused().value_or(reasons_[i]);
+      reasons_[i] = state_->endpoints[i]->WhyRefused(timeout).value_or(reasons_[i]);
     }
   }
 

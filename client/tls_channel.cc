@@ -7,7 +7,6 @@
 #include <sys/socket.h>
 
 #include <array>
-#include <chrono>
 #include <functional>
 #include <utility>
 
@@ -28,7 +27,6 @@ constexpr std::string_view kOfClient = "the certificate in --cert";
 // These markers enclose ServerVerifier's error, so that it can be cut out of gRPC's message.
 constexpr std::string_view kRefusalBegin = "<refusal>";
 constexpr std::string_view kRefusalEnd = "</refusal>";
-constexpr std::chrono::seconds kAskTimeout(1);
 
 class ServerVerifier final : public grpc_tls::ExternalCertificateVerifier {
  public:
@@ -95,7 +93,7 @@ absl::StatusOr<tls::Owned<SSL_CTX>> NewClientSide(const Options& options) {
 }
 
 // Returns an invalid descriptor after a failure.
-Descriptor ConnectAndWait(const Url& server) {
+Descriptor ConnectAndWait(const Url& server, std::chrono::seconds timeout) {
   BIO_ADDRINFO* addresses = nullptr;
   BIO_lookup(server.host.c_str(), std::to_string(server.port).c_str(), BIO_LOOKUP_CLIENT,
              server.is_unix() ? AF_UNIX : AF_UNSPEC, SOCK_STREAM, &addresses);
@@ -103,9 +101,9 @@ Descriptor ConnectAndWait(const Url& server) {
   for (const BIO_ADDRINFO* at = addresses; at != nullptr && connected.get() < 0;
        at = BIO_ADDRINFO_next(at)) {
     Descriptor attempt(socket(BIO_ADDRINFO_family(at), SOCK_STREAM | SOCK_CLOEXEC, 0));
-    constexpr timeval kTimeout{.tv_sec = kAskTimeout.count(), .tv_usec = 0};
+    const timeval limit{.tv_sec = timeout.count(), .tv_usec = 0};
     for (const int option : {SO_SNDTIMEO, SO_RCVTIMEO}) {
-      setsockopt(attempt.get(), SOL_SOCKET, option, &kTimeout, sizeof kTimeout);
+      setsockopt(attempt.get(), SOL_SOCKET, option, &limit, sizeof limit);
     }
     if (BIO_connect(attempt.get(), BIO_ADDRINFO_address(at), 0) == 1)
       connected = std::move(attempt);
@@ -115,8 +113,8 @@ Descriptor ConnectAndWait(const Url& server) {
 }
 
 // Returns the alert with which the server answers a handshake.
-std::optional<int> AwaitAlert(SSL_CTX& side, const Url& server) {
-  const Descriptor connection = ConnectAndWait(server);
+std::optional<int> AwaitAlert(SSL_CTX& side, const Url& server, std::chrono::seconds timeout) {
+  const Descriptor connection = ConnectAndWait(server, timeout);
   const tls::Owned<SSL> ssl(SSL_new(&side));
   ERR_clear_error();
   if (connection.get() < 0 || ssl == nullptr) return std::nullopt;
@@ -129,7 +127,7 @@ std::optional<int> AwaitAlert(SSL_CTX& side, const Url& server) {
     SSL_ctrl(ssl.get(), SSL_CTRL_SET_TLSEXT_HOSTNAME, TLSEXT_NAMETYPE_host_name,
              std::string(server.host).data());
   }
-  const auto deadline = std::chrono::steady_clock::now() + kAskTimeout;
+  const auto deadline = std::chrono::steady_clock::now() + timeout;
   std::array<char, 16 << 10> buffer{};
   while (SSL_read(ssl.get(), buffer.data(), 1) < 0 && SSL_want_read(ssl.get()) &&
          ERR_peek_error() == 0 && std::chrono::steady_clock::now() < deadline) {
@@ -217,11 +215,11 @@ std::optional<std::string> FindRefusalOfServer(std::string_view error) {
   return std::string(error.substr(0, error.find(kRefusalEnd)));
 }
 
-std::optional<std::string> AskWhyClientIsRefused(const Options& options, const Url& server) {
+std::optional<std::string> AskWhyClientIsRefused(const Options& options, const Url& server,
+                                                 std::chrono::seconds timeout) {
   const absl::StatusOr<tls::Owned<SSL_CTX>> side = NewClientSide(options);
-  const std::optional<int> alert = side.ok() ? AwaitAlert(**side, server) : std::nullopt;
-  if (!alert) return std::nullopt;
-  return DescribeAlert(options, *alert);
+  const std::optional<int> alert = side.ok() ? AwaitAlert(**side, server, timeout) : std::nullopt;
+  return alert ? std::optional(DescribeAlert(options, *alert)) : std::nullopt;
 }
 
 }  // namespace kv::client

@@ -3,6 +3,7 @@
 
 #include <grpcpp/security/credentials.h>
 
+#include <chrono>
 #include <memory>
 #include <optional>
 #include <string>
@@ -26,7 +27,8 @@ std::optional<std::string> FindRefusalOfServer(std::string_view error);
 
 // Returns why the server refuses the TLS handshake of this client, or nothing if it does not.
 // gRPC drops the server's alert, so this makes a handshake of its own. It sends no request. It
-// blocks for the lookup of the host, and then for about a second at most.
-std::optional<std::string> AskWhyClientIsRefused(const Options& options, const Url& server);
+// blocks for the lookup of the host, and then for up to `timeout` at each step of the connection.
+std::optional<std::string> AskWhyClientIsRefused(const Options& options, const Url& server,
+                                                 std::chrono::seconds timeout);
 
 }  // namespace kv::client

@@ -132,6 +132,15 @@ def test_only_valid_client_certificates_are_accepted(node):
         )
 
 
+def test_kvctl_asks_for_a_certificate_also_if_the_server_answers_late(node):
+    node.start(f"--trusted-ca-file={node.ca.cert}")
+    SlowLink(port := free_ports(1)[0], node.member.client_port, delay=0.6)
+    result = node.cluster.kvctl(
+        "put", "k", "v", f"--cacert={node.ca.cert}", "--dial-timeout=10s", endpoints=f"127.0.0.1:{port}", check=False
+    )
+    assert "requires a client certificate; set --cert and --key" in result.stderr
+
+
 def test_files_are_replaced_while_a_thousand_streams_are_open(node, stack):
     trusted = pathlib.Path(shutil.copy(node.ca.cert, node.cluster.folder / "trusted"))
     node.start(f"--trusted-ca-file={trusted}")

@@ -124,9 +124,10 @@ Vitals& VitalsExchange::Refresh() {
 void VitalsExchange::Measure() {
   behind_ = parts_.core.applied() < earlier_commit_;
   Vitals& own = Refresh();
-  std::optional<absl::Duration> sync = parts_.log.meter().TakeMean();
-  if (!sync && own.sync_pending >= kSlowDisk) sync = own.sync_pending;
-  if (sync) own.sync_time = AddSample(syncs_, *sync);
+  const std::optional<absl::Duration> finished = parts_.log.meter().TakeMean();
+  // The time of a running sync is only a lower bound, so it must not lower the median.
+  if (finished || own.sync_pending >= std::max(kSlowDisk, own.sync_time.value_or(kSlowDisk)))
+    own.sync_time = AddSample(syncs_, finished.value_or(own.sync_pending));
   own.processor_delay = AddSample(delays_, std::exchange(lateness_, {}) / std::exchange(ticks_, 0));
   if (parts_.replica.processor_load) own.processor = parts_.replica.processor_load();
   if (std::optional<double>& share = own.processor.throttled; share) {

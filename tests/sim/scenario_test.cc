@@ -1393,5 +1393,23 @@ TEST_CASE("the alarm of a removed member ends") {
   story.CheckHistory();
 }
 
+// Otherwise a member with an equally slow disk would be an outlier.
+TEST_CASE("a running sync does not make a slow disk look faster") {
+  const int sync_ms = GENERATE(1900, 2300, 3100);
+  Story story(1);
+  Host& host = story.Leader();
+  for (int round = 0; round < 30; ++round) {
+    host.process->runtime->Hold(LoopKind::kLog);
+    story.AskPut(host, "k", "v");
+    story.RunFor(sync_ms * kMillisecond);
+    host.process->runtime->Release(LoopKind::kLog);
+    story.RunFor(100 * kMillisecond);
+    if (round < 10) continue;  // The median still has the syncs of the fast disk.
+    CAPTURE(sync_ms, round);
+    const Vitals vitals = host.replica().Status().vitals->members.at(host.id);
+    REQUIRE(vitals.sync_time >= absl::Milliseconds(sync_ms - 100));
+  }
+}
+
 }  // namespace
 }  // namespace kv::sim

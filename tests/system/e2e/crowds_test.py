@@ -31,7 +31,7 @@ def assert_all_succeed(member, method, count):
     """`count`: all calls of the method since the member has started."""
     await_condition(f"the end of {count} calls", lambda: calls(member, "handled", method) >= count)
     assert calls(member, "handled", method, grpc_code="OK") == count
-    assert "refused" not in member.cluster.kvctl("status").stderr
+    assert "refused" not in member.cluster.status().stderr
 
 
 def deletions(count):
@@ -123,7 +123,7 @@ def test_slow_readers_are_evicted_for_others_and_the_status_names_them(new_clust
     assert app.do("KV/Range", key="large").kvs[0].value == MEGABYTE
 
     def status(user):
-        return cluster.kvctl("status", f"--user={user}:{user}-password").stderr
+        return cluster.status(f"--user={user}:{user}-password").stderr
 
     await_condition("the eviction", lambda: "because of its limit for slow readers" in status("root"))
     assert 'the last client was at 127.0.0.1, with the user "app"' in status("root")
@@ -158,8 +158,8 @@ def test_transactions_with_large_responses_wait_for_room(new_cluster, stack):
     for _ in range(8):
         send_all(stack.enter_context(Connection(member.endpoint, window=0)), KV + "Txn", [txn])
     await_condition("all responses", lambda: calls(member, "handled", "Txn") == 8)
-    assert "the memory of clients" not in member.cluster.kvctl("status").stderr
-    assert "slow readers" in member.cluster.kvctl("status").stderr
+    assert "the memory of clients" not in member.cluster.status().stderr
+    assert "slow readers" in member.cluster.status().stderr
 
 
 def test_a_client_that_connects_to_a_starting_member_waits(new_cluster):

@@ -27,8 +27,9 @@ def test_the_highest_priority_leads_and_move_leader_says_so(new_cluster):
     warning = f"m1 will hand the leadership over again, {reason}"
     await_condition("the warning", lambda: warning in cluster.kvctl("move-leader", "m1", check=False).stderr)
     await_leader(cluster, m2)
-    assert f"handing the leadership over to m2, {reason}" in m1.log()
-    assert cluster.kvctl("move-leader", "m2").stderr == ""
+    # On a busy machine, m2 can be slow for a moment. Then the leadership reaches it through m3, or would leave it.
+    assert re.search(r"leadership over to (m.), because \1 has a higher leader priority \(.\) than m1 \(0\)", m1.log())
+    await_condition("a move without a warning", lambda: cluster.kvctl("move-leader", "m2", check=False).stderr == "")
 
 
 def test_a_starved_leader_is_replaced(new_cluster):

@@ -336,6 +336,6 @@ def test_the_metrics_of_peers_are_alive(cluster):
     assert value("known_peers", lost_up) == 1
     lost.kill()
     await_condition("messages to fail", lambda: value("peer_sent_failures_total", {"To": ids[lost.name]}))
-    assert value("active_peers", lost_up) == 0
+    await_condition("the peer to be inactive", lambda: value("active_peers", lost_up) == 0)
     assert value("disconnected_peers_total", lost_up) >= 1
     assert value("active_peers", third_up) == 1

@@ -41,7 +41,8 @@ def test_equally_slow_disks_are_a_problem_until_they_recover(new_cluster, size):
         disk.begin("very-slow")
     write_new_keys(cluster)
     text = await_status(cluster, r"m1 +disk +\d{4,} ms", *(f"member {m.name} has a slow disk" for m in disks))
-    assert metric(cluster.members[0], "kvd_member_slow", cause="disk") == 1
+    # The verdict is renewed each second. While a flush waits for the disk, the cause can be the apply loop.
+    await_condition("the metric", lambda: metric(cluster.members[0], "kvd_member_slow", cause="disk") == 1)
     cluster.kvctl(*shlex.split(re.search("`kvctl (top .*)`", text)[1]), "--count=1")
     for disk in disks.values():
         disk.end("very-slow")

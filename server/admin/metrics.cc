@@ -352,7 +352,7 @@ void AddSpeed(const Gauges& g, MetricsPage& page) {
   if (vitals.sync_time) {
     page.AddGauge(
         "kvd_disk_sync_seconds",
-        "Recent median time of a log sync. A running sync counts once it has taken longer.",
+        "Recent median time of a log sync. A sync that hangs counts once it exceeds the median.",
         absl::ToDoubleSeconds(*vitals.sync_time));
   }
   if (vitals.processor_delay) {

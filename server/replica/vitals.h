@@ -39,8 +39,8 @@ struct ProcessorLoad {
 };
 
 struct Vitals {
-  // The time of a sync of the log: the median of the last five seconds that had one. A running
-  // sync counts once it has taken longer. An idle member keeps its last value.
+  // The time of a sync of the log: the median of the last five seconds that had one. A sync that
+  // hangs counts once it exceeds the median. An idle member keeps its last value.
   std::optional<absl::Duration> sync_time{};
   absl::Duration sync_age = absl::InfiniteDuration();  // The time since the last sync ended.
   absl::Duration sync_pending{};                       // The time of the running sync so far.

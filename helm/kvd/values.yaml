@@ -376,7 +376,7 @@ nameOverride: ""
 # -- The name of the objects, <name>. Default: from the names of release and chart.
 fullnameOverride: ""
 
-# -- The namespace of the objects. Default: that of the release.
+# -- The namespace of the objects. Default: that of the release. If it differs, the chart records it in a Secret in the release's namespace.
 namespaceOverride: ""
 
 # -- Labels of all objects.

@@ -42,12 +42,22 @@ true
 {{- end -}}
 {{- end -}}
 
+{{/* The name of the Secret of secret-namespace.yaml. No value changes it. */}}
+{{- define "kvd.namespaceRecord" -}}
+{{- printf "%s-%s-namespace" .Release.Name .Chart.Name | lower | replace "_" "-" -}}
+{{- end -}}
+
 {{/* Refuses an upgrade that would fail halfway or do harm, before helm changes any object. */}}
 {{- define "kvd.validateUpgrade" -}}
 {{- $name := include "kvd.fullname" . -}}
 {{- $ns := include "kvd.namespace" . -}}
 {{- with include "kvd.installed" (list . "apps/v1" "StatefulSet" $name) -}}
 {{- $set := fromJson . -}}
+{{- /* Kubernetes would refuse the new selector of the StatefulSet only after the Services have got theirs. */ -}}
+{{- $label := get $set.spec.selector.matchLabels "app.kubernetes.io/name" -}}
+{{- if ne $label (include "kvd.name" $) -}}
+{{- fail (printf "nameOverride: the pods have the label app.kubernetes.io/name=%s, and Kubernetes cannot change that. Nothing was changed. Add --set nameOverride=%s" $label $label) -}}
+{{- end -}}
 {{- $old := include "kvd.persistenceOf" $set.spec.volumeClaimTemplates -}}
 {{- $new := include "kvd.persistenceOf" (include "kvd.claimTemplates" $ | fromYamlArray) -}}
 {{- if ne (empty $old) (empty $new) -}}
@@ -79,7 +89,8 @@ true
 {{- end -}}
 {{- else -}}
 {{- if .Release.IsUpgrade -}}
-{{- range uniq (list $ns .Release.Namespace) -}}
+{{- $recorded := dig "data" "namespace" "" (lookup "v1" "Secret" .Release.Namespace (include "kvd.namespaceRecord" .)) | b64dec -}}
+{{- range list $ns .Release.Namespace $recorded | compact | uniq -}}
 {{- range (lookup "apps/v1" "StatefulSet" . "").items -}}
 {{- $ofRelease := eq (dig "metadata" "annotations" "meta.helm.sh/release-name" "" .) $.Release.Name -}}
 {{- if and $ofRelease (regexMatch (printf "^%s-[0-9]+[.]" $.Chart.Name) (dig "metadata" "labels" "helm.sh/chart" "" .)) -}}

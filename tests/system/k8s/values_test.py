@@ -9,6 +9,7 @@ import pytest
 from kvdtest.chart.helm import CHART, template
 from kvdtest.k8s.clients import kvctl
 from kvdtest.k8s.commands import await_condition, sh
+from kvdtest.k8s.release import Release
 from kvdtest.k8s.steps import await_kvctl, await_said, in_pod, judge, lose_volumes, read_secret, settle
 from kvdtest.printed import blocks
 
@@ -143,6 +144,26 @@ def test_objects_of_old_pods_stay(options, release, report):
         assert "would replace the cluster" in upgrade(release, f"--set={value}=other", check=False).stderr
     sh(release.helm, "rollback", "kvd", "1", "-n", release.namespace)
     assert release.get("serviceaccount", "a")["metadata"]["uid"] == before
+    report()
+
+
+def test_the_labels_of_the_pods_stay(release, report):
+    release.install(replicaCount=0, fullnameOverride="kvd")
+    refusal = upgrade(release, "--set=nameOverride=other", check=False).stderr
+    assert release.get("service", "kvd")["spec"]["selector"]["app.kubernetes.io/name"] == "kvd"
+    upgrade(release, "--set=nameOverride=other", *re.search("Add (--set \\S+)", refusal)[1].split())
+    report()
+
+
+def test_a_cluster_in_another_namespace_stays(options, release, report):
+    with Release(options, "kvd-elsewhere") as elsewhere:
+        release.install(replicaCount=0, namespaceOverride=elsewhere.namespace)
+        upgrade(release)
+        for namespace in "", "default":
+            refusal = upgrade(release, f"--set=namespaceOverride={namespace}", check=False).stderr
+            assert "would replace the cluster kvd-elsewhere/kvd" in refusal
+        elsewhere.k("delete", "statefulset", "kvd")  # Now there is no cluster to replace.
+        upgrade(release, "--set=namespaceOverride=")
     report()
 
 

@@ -5,7 +5,6 @@
 #include <tuple>
 
 #include "base/file.h"
-#include "base/mark.h"
 #include "base/status.h"
 #include "base/status_tag.h"
 #include "base/text.h"
@@ -220,8 +219,7 @@ absl::StatusOr<TxnResult> Client::Commit(const Txn& txn) const {
   const auto reads = [](const std::vector<Op>& ops) {
     return std::ranges::all_of(ops, [](const Op& op) { return op.kind == Op::kGet; });
   };
-  const bool repeatable =
-      reads(txn.then) && (reads(txn.otherwise) || MUTANT("library.repeats_else_branch"));
+  const bool repeatable = reads(txn.then) && reads(txn.otherwise);
   const auto& method = repeatable ? kv::client::kReadOnlyTxn : kv::client::kTxn;
   ASSIGN_OR_RETURN(const auto response, backend_->Call(method, ToProto(txn)));
   TxnResult result{.succeeded = response.succeeded(), .revision = response.header().revision()};

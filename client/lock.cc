@@ -9,7 +9,6 @@
 #include <condition_variable>
 #include <thread>
 
-#include "base/mark.h"
 #include "base/status.h"
 #include "client/backend.h"
 #include "client/lease_keeper.h"
@@ -136,7 +135,6 @@ struct Lock::State {
   // next older key, or else of the own key.
   absl::StatusOr<pb::WatchCreateRequest> ReadQueue() {
     pb::TxnRequest request = kv::client::ToProto({.when = {KeyExists()}});
-    if (MUTANT("library.lock_without_key")) request.clear_compare();
     pb::RangeRequest& older = *request.add_success()->mutable_request_range();
     older = kv::client::HolderOf(name);
     older.set_sort_order(pb::RangeRequest::DESCEND);

@@ -270,7 +270,6 @@ absl::Status Bases::BeginBase(const Repository& repository, std::vector<Base> us
   RETURN_IF_ERROR(RemoveDirectory(parts_.env, path));
   ASSIGN_OR_RETURN(const View view, parts_.machine.Checkpoint(path));
   Point at = parts_.PointOf(view.applied_state());
-  if (MUTANT("backup.base_has_time_of_upload")) at.time = parts_.Now();
   ASSIGN_OR_RETURN(const uint32_t hash,
                    view.WithCancel([this] { return IsOurTurn(); }).HashState());
   ASSIGN_OR_RETURN(const Lineage lineage, Lineage::Read(view));

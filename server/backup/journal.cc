@@ -36,7 +36,7 @@ void Journal::Append(const AppliedState& before, std::span<const AppliedEntry> e
   uint64_t digest = before.digest;
   const MutexLock lock(mutex_);
   const bool follows_snapshot = !chunks_.empty() && chunks_.back().last() != at.index;
-  if (follows_snapshot && !MUTANT("backup.snapshot_overlooked")) Close();
+  if (follows_snapshot) Close();
   for (const AppliedEntry& applied : entries) {
     const Entry& entry = *applied.entry;
     at.time = parts_.TimeOrNow(applied.time_ms);

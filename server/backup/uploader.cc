@@ -91,7 +91,6 @@ void Uploader::Round() {
   // If the next round hangs, this claim expires before a member that takes over can make its own.
   if (now - alone_since_ >= kTakeOverIntervals * parts_.options.interval) {
     published_.alone_until = began + (kTakeOverIntervals - 1) * parts_.options.interval;
-    if (MUTANT("backup.alone_for_ever")) published_.alone_until = absl::InfiniteDuration();
   }
 }
 
@@ -243,8 +242,7 @@ absl::Status Uploader::LeaveTimeline(const Repository& repository,
 
 void Uploader::LearnHead(const TimelineEnd& end) {
   const Repository::FoundHead& found = end.found;
-  const bool believes =
-      found.authentic.ok() || (found.head && MUTANT("backup.forged_head_believed"));
+  const bool believes = found.authentic.ok();
   const BackupHead read = believes ? *found.head : BackupHead();
   if (!believes && head_.last.index == 0 && end.digest != 0) {
     SetLastPoint(head_, end.last, end.digest);
@@ -319,8 +317,7 @@ absl::Status Uploader::Upload(const Repository& repository) {
     const std::optional<Journal::Entries> entries = journal_.ReadAfter(head_.last.index);
     if (!entries) break;
     RETURN_IF_ERROR(MoveHead(repository, entries->segment.from, entries->digest_before));
-    absl::Status written = repository.WriteSegment(entries->segment, entries->bytes);
-    if (!written.ok() && !MUTANT("backup.failed_upload_counts")) return written;
+    RETURN_IF_ERROR(repository.WriteSegment(entries->segment, entries->bytes));
     SetLastPoint(head_, entries->segment.to, entries->digest);
     journal_.DropThrough(head_.last.index);
     if (parts_.runtime.Uptime() >= until) return WriteHead(repository);
@@ -331,7 +328,7 @@ absl::Status Uploader::Upload(const Repository& repository) {
   // Advance the time in `head` if the cluster is idle. Confirm that with a linearizable read,
   // because this member may be partitioned.
   parts_.replica.Read(kQuorumTimeout, [this, state, now = parts_.Now()](const ReadResult& result) {
-    if (result.error != ReplicaError::kNone && !MUTANT("backup.idle_without_quorum")) return;
+    if (result.error != ReplicaError::kNone) return;
     loop_->Post([this, state, now] {
       if (head_.last.index != state.index || parts_.machine.applied().index != state.index) return;
       if (!HeartbeatIsDue()) return;  // An earlier read has already updated the time.

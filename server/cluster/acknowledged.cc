@@ -2,8 +2,6 @@
 
 #include <algorithm>
 
-#include "base/mark.h"
-
 namespace kv::cluster {
 
 std::optional<Acknowledged> NewAcknowledged(const AcknowledgedFacts& facts) {
@@ -23,9 +21,7 @@ std::optional<Acknowledged> NewAcknowledged(const AcknowledgedFacts& facts) {
   };
   reached(facts.self, facts.stable);
   for (const raft::FollowerStatus& follower : facts.followers) {
-    Index match = follower.match;
-    if (MUTANT("acknowledged.what_is_not")) match = facts.commit;
-    reached(follower.id, match);
+    reached(follower.id, follower.match);
   }
   if (!changed) return std::nullopt;
   return now;

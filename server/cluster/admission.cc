@@ -7,7 +7,6 @@
 #include <functional>
 #include <utility>
 
-#include "base/mark.h"
 #include "base/status.h"
 
 namespace kv::cluster {
@@ -36,8 +35,7 @@ absl::Status CheckOpenToJoin(const raft::Members& members, const JoinRequest& re
     const std::optional<MemberRecord> record = RecordOf(members, id);
     return record && record->managed;
   });
-  if ((discovered && facts.discovers) || MUTANT("join.listed_cluster_admits"))
-    return absl::OkStatus();
+  if (discovered && facts.discovers) return absl::OkStatus();
   return FailedPrecondition(
       "the cluster uses --initial-cluster, so it admits only members that were added; run \"kvctl "
       "member add {} --peer-urls={}\", and start this member with the settings that it prints",
@@ -46,9 +44,7 @@ absl::Status CheckOpenToJoin(const raft::Members& members, const JoinRequest& re
 
 absl::Status CheckCompatible(const JoinRequest& request, const JoinFacts& facts) {
   // As in etcd, a member that was added needs no token.
-  bool same_token = request.added || request.token_hash == facts.token_hash;
-  if (MUTANT("join.any_token")) same_token = true;
-  if (!same_token) {
+  if (!request.added && request.token_hash != facts.token_hash) {
     return FailedPrecondition(
         "its --initial-cluster-token differs from that of the cluster; use the same token");
   }
@@ -71,8 +67,7 @@ absl::Status CheckCompatible(const JoinRequest& request, const JoinFacts& facts)
 // voter or has acknowledged entries, because then the disk has lost data.
 JoinDecision GrantAgain(const raft::Members& members, MemberId id, const JoinRequest& request,
                         const JoinFacts& facts) {
-  bool relied_on = members.IsVoter(id) || ActivityOf(facts.activities, id).acknowledged;
-  if (MUTANT("join.forgetful_disk_is_granted_again")) relied_on = false;
+  const bool relied_on = members.IsVoter(id) || ActivityOf(facts.activities, id).acknowledged;
   if (!relied_on) return Granted(id, {});
   return Refused(fmt::format(
       "this disk belongs to {}, but its data is gone: an old copy of the disk was "
@@ -116,17 +111,12 @@ absl::Status CheckReplaceable(const ReconcilerOptions& options, const raft::Memb
                               MemberId holder, const JoinFacts& facts) {
   const MemberActivity& activity = ActivityOf(facts.activities, holder);
   const std::optional<MemberRecord> record = RecordOf(members, holder);
-  bool answers = record && facts.answering.contains(record->node_uuid);
-  if (MUTANT("join.hello_unheeded")) answers = false;
-  bool active = activity.active;
-  if (MUTANT("join.active_is_lost")) active = false;
-  if (active || answers) {
+  const bool answers = record && facts.answering.contains(record->node_uuid);
+  if (activity.active || answers) {
     return FailedPrecondition("SLOT_IN_USE: {} still runs with another disk; stop that process",
                               NameOf(members, holder));
   }
-  bool is_lost = activity.silent_for >= options.replace_after_inactive;
-  if (MUTANT("join.lost_at_once")) is_lost = true;
-  if (!is_lost) {
+  if (activity.silent_for < options.replace_after_inactive) {
     return FailedPrecondition("waiting until {} has been unreachable for {}",
                               NameOf(members, holder),
                               absl::FormatDuration(options.replace_after_inactive));
@@ -160,10 +150,9 @@ absl::Status CheckMemberLimits(const ReconcilerOptions& options, const raft::Mem
   const bool urgent =
       options.standby_learners &&
       std::ranges::any_of(holders, std::bind_front(&raft::Members::IsVoter, &members));
-  bool too_many = catching_up >= options.max_catching_up && !urgent;
-  if (MUTANT("join.everybody_at_once")) too_many = false;
-  if (too_many)
+  if (catching_up >= options.max_catching_up && !urgent) {
     return FailedPrecondition("waiting for {} learners that are catching up", catching_up);
+  }
   const size_t others = members.voters.size() + catching_up;
   if (holders.empty() && others >= options.max_voters && !options.standby_learners) {
     return FailedPrecondition(
@@ -197,9 +186,7 @@ JoinDecision AddManagedMember(const ReconcilerOptions& options, const raft::Memb
                                                           .managed = true})});
   // A lost learner is removed at once, a lost voter only when its replacement can vote.
   for (const MemberId holder : holders) {
-    bool stays = members.IsVoter(holder);
-    if (MUTANT("join.lost_voter_goes_first")) stays = false;
-    if (stays) continue;
+    if (members.IsVoter(holder)) continue;
     change.targets.push_back({.id = holder, .role = raft::TargetRole::kRemoved, .record = {}});
   }
   change.from = members;

@@ -8,7 +8,6 @@
 #include <utility>
 
 #include "base/check.h"
-#include "base/mark.h"
 #include "base/status.h"
 #include "server/cluster/discovery_bootstrap.h"
 #include "server/cluster/hello.h"
@@ -46,14 +45,11 @@ std::map<std::string, std::vector<std::string>> BackupsOf(const std::vector<Foun
 
 // Returns the first `count` disks, plus all other disks with a backup. At most `count` are voters.
 std::vector<Founder> ChooseFounders(std::vector<Founder> disks, size_t count) {
-  bool restores = HoldsBackup(disks);
-  if (MUTANT("founding.blank_disk_votes")) restores = false;
+  const bool restores = HoldsBackup(disks);
   std::vector<Founder> founders;
   size_t voters = 0;
   for (Founder& disk : disks) {
-    if (founders.size() >= count && (disk.backup.empty() || MUTANT("founding.backup_left_out"))) {
-      continue;
-    }
+    if (founders.size() >= count && disk.backup.empty()) continue;
     disk.learner = voters == count || (restores && disk.backup.empty());
     if (!disk.learner) ++voters;
     founders.push_back(std::move(disk));
@@ -413,9 +409,7 @@ std::optional<std::vector<Founder>> Bootstrap::AnsweringFounders() const {
   for (const uint64_t round : {round_, round_ - 1}) {
     const bool good = std::ranges::all_of(peers_, [this, round](const auto& entry) {
       const Peer& peer = entry.second;
-      bool needed = peer.required || peer.named;
-      if (MUTANT("founding.only_founders_surveyed") && !IsFounder(entry.first)) needed = false;
-      if (!needed) return true;
+      if (!peer.required && !peer.named) return true;
       const auto now = peer.answers.find(round);
       const auto before = peer.answers.find(round - 1);
       return now != peer.answers.end() && before != peer.answers.end() &&
@@ -437,7 +431,7 @@ std::optional<std::vector<Founder>> Bootstrap::AnsweringFounders() const {
       uuids.insert(founder.node_uuid);
     }
     if (uuids.size() != founders.size()) continue;
-    if (BackupsOf(founders).size() > 1 && !MUTANT("founding.backups_not_compared")) continue;
+    if (BackupsOf(founders).size() > 1) continue;
     return ChooseFounders(std::move(founders), founders_);
   }
   return std::nullopt;
@@ -458,7 +452,7 @@ bool Bootstrap::BeganWithOwnBackup(const NodeStatus& member) const {
 }
 
 bool Bootstrap::KeepsBackupFrom(const NodeStatus& member) const {
-  if (options_.backup.empty() || MUTANT("founding.backup_joins")) return false;
+  if (options_.backup.empty()) return false;
   const bool unlisted = !required_.empty() && !IsRequired(options_.name);
   return !unlisted || !BeganWithOwnBackup(member);
 }
@@ -603,9 +597,7 @@ Bootstrap::Output Bootstrap::OnPrepareResponse(const std::string& name,
 
 void Bootstrap::FoundIfAllPromised(Output& output) {
   const size_t others = proposal_->record.founders.size() - 1;
-  size_t needed = others;
-  if (MUTANT("founding.majority_promises")) needed = (others + 1) / 2;
-  if (proposal_->promised.size() >= needed) OnAllPromised(output);
+  if (proposal_->promised.size() >= others) OnAllPromised(output);
 }
 
 void Bootstrap::BecomeFounder(const FoundingRecord& record, Output& output) {
@@ -683,7 +675,6 @@ absl::Status Bootstrap::CheckRecord(const FoundingRecord& record) const {
   }
   const Founder& proposer = record.founders.front();
   RETURN_IF_ERROR(CheckNotBound(proposer.node_uuid));
-  if (MUTANT("founding.old_record_promised")) return absl::OkStatus();
   if (identity_.state == State::kPromised && *identity_.record != record &&
       identity_.record->founders.front().node_uuid == proposer.node_uuid &&
       record.attempt <= identity_.record->attempt) {
@@ -706,7 +697,6 @@ bool Bootstrap::HasExpectedFounders(const FoundingRecord& record) const {
 }
 
 absl::Status Bootstrap::CheckNotBound(std::string_view proposer_uuid) const {
-  if (MUTANT("founding.promise_binds_nobody")) return absl::OkStatus();
   if (identity_.state != State::kPromised) return absl::OkStatus();
   const Founder& promised = identity_.record->founders.front();
   // A proposer may replace or abandon its own record, because it knows that it never committed.

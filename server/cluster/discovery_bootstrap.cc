@@ -5,7 +5,6 @@
 #include <algorithm>
 #include <utility>
 
-#include "base/mark.h"
 #include "base/status.h"
 #include "server/cluster/fork.h"
 #include "server/cluster/hello.h"
@@ -121,7 +120,6 @@ bool DiscoveryBootstrap::IsNamed(std::string_view name) const {
 // Whether founding must wait for the pod names from DNS. If the marker is absent or ignored, only
 // those names reveal members of an existing cluster in slots beyond the desired count.
 bool DiscoveryBootstrap::MustKnowNames() const {
-  if (MUTANT("founding.names_unheeded")) return false;
   if (!discovery_.counts_slots() || !IsCoordinator()) return false;
   return !discovery_.has_marker || (MayReplaceMarked() && IsMarkedAsFormed());
 }
@@ -196,9 +194,7 @@ absl::Status DiscoveryBootstrap::CheckMembersAgree(
     const std::vector<const NodeStatus*>& members) const {
   const NodeStatus& first = *members.front();
   for (const NodeStatus* member : members) {
-    bool other_cluster = member->cluster_id != first.cluster_id;
-    if (MUTANT("founding.two_clusters_overlooked")) other_cluster = false;
-    if (other_cluster) {
+    if (member->cluster_id != first.cluster_id) {
       return FailedPrecondition(
           "\"{}\" is a member of cluster {:x} and \"{}\" of cluster {:x}: two clusters have these "
           "names. Next: find out which one holds the data, stop the other one's members, and start "
@@ -280,9 +276,7 @@ bool DiscoveryBootstrap::MayReplaceMarked() const {
 }
 
 bool DiscoveryBootstrap::MarkerAllowsFounding() const {
-  if (MUTANT("founding.marker_unheeded")) return true;
   if (!marker_) return false;
-  if (MUTANT("founding.formed_is_refounded")) return true;
   return !IsMarkedAsFormed() || MayReplaceMarked();
 }
 
@@ -292,7 +286,6 @@ bool DiscoveryBootstrap::IsTotalLoss() {
   const std::optional<std::vector<Founder>> founders = AnsweringFounders();
   lost_ = discovery_.has_marker && IsMarkedAsFormed() && !MayReplaceMarked() &&
           IsRequired(options_.name) && founders;
-  if (MUTANT("founding.formed_is_refounded")) lost_ = false;
   halt_error_ = absl::OkStatus();
   if (lost_ && HoldsBackup(*founders)) {
     halt_error_ = FailedPrecondition(
@@ -311,7 +304,6 @@ bool DiscoveryBootstrap::IsTotalLoss() {
 void DiscoveryBootstrap::OnAllPromised(Output& output) {
   const FoundingRecord& record = proposal_->record;
   if (!discovery_.has_marker) return BecomeFounder(record, output);
-  if (MUTANT("founding.member_before_marker")) return BecomeFounder(record, output);
   if (writing_marker_ || !marker_) return;
   const bool is_named = marker_->cluster_id == record.cluster_id;
   if (is_named && marker_->phase == Marker::Phase::kForming) return BecomeFounder(record, output);
@@ -338,9 +330,7 @@ Bootstrap::Output DiscoveryBootstrap::OnMarkerWritten(const absl::Status& status
   Output output;
   const std::optional<Marker> written = std::exchange(writing_marker_, std::nullopt);
   if (IsMember() || !written) return output;
-  bool done = status.ok();
-  if (MUTANT("founding.unknown_write_is_done")) done = true;
-  if (done) {
+  if (status.ok()) {
     marker_ = written;
     if (proposal_) FoundIfAllPromised(output);
     if (IsMember()) return output;
@@ -359,9 +349,7 @@ absl::Status DiscoveryBootstrap::Forget(uint64_t cluster_id, Output& output) {
   if (!discovery_.has_marker) return Bootstrap::Forget(cluster_id, output);
   if (writing_marker_ || !marker_)
     return FailedPrecondition("the marker is being read or written; try again");
-  bool lost = lost_;
-  if (MUTANT("founding.forgets_what_is_not_lost")) lost = true;
-  if (!lost) {
+  if (!lost_) {
     if (!IsMarkedAsFormed()) return FailedPrecondition("the marker names no cluster that was lost");
     return FailedPrecondition(
         "cluster {:x} may still have data: it can be forgotten only after every wanted slot has "

@@ -5,7 +5,6 @@
 #include <algorithm>
 #include <set>
 
-#include "base/mark.h"
 #include "base/text.h"
 #include "server/cluster/fork.h"
 
@@ -96,12 +95,9 @@ std::string NewOrder(const NodeStatus& disk, uint64_t given_up, std::string_view
 
 ForceDecision DecideForceNewCluster(const ForceFacts& facts) {
   const std::optional<Marker>& marker = facts.marker;
-  bool replaced =
+  const bool replaced =
       marker && marker->phase != Marker::Phase::kNone && marker->cluster_id != facts.given_up;
-  if (MUTANT("force.marker_unheeded")) replaced = false;
-  if (replaced) {
-    return Over(facts, "the marker names", marker->cluster_id);
-  }
+  if (replaced) return Over(facts, "the marker names", marker->cluster_id);
   const NodeStatus& self = facts.self;
   const uint64_t successor = SupersededBy(facts.given_up, facts.others.processes);
   if (successor != 0) return Over(facts, "another process knows its successor,", successor);
@@ -113,21 +109,16 @@ ForceDecision DecideForceNewCluster(const ForceFacts& facts) {
     const NodeStatus& node_status = *other.node_status;
     if (FindAncestor(self, node_status.cluster_id) != nullptr) continue;
     if (node_status.cluster_id != self.cluster_id) {
-      if (MUTANT("force.successor_overlooked")) continue;
       return Over(facts, fmt::format("\"{}\" is a member of", node_status.name),
                   node_status.cluster_id);
     }
-    bool has_leader = node_status.leader != 0 && node_status.leader != self.member_id;
-    if (MUTANT("force.beside_a_leader")) has_leader = false;
-    if (has_leader) {
+    if (node_status.leader != 0 && node_status.leader != self.member_id) {
       return Refused(facts, fmt::format("\"{}\" has a leader", node_status.name));
     }
     answering.insert(node_status.member_id);
   }
   const auto answers = [&answering](MemberId id) { return answering.contains(id); };
-  bool is_quorum = raft::IsQuorum(self.holds->members, answers);
-  if (MUTANT("force.beside_a_quorum")) is_quorum = false;
-  if (is_quorum) {
+  if (raft::IsQuorum(self.holds->members, answers)) {
     return Refused(facts, fmt::format("{} of its {} voters run, which can elect a leader",
                                       std::ranges::count_if(self.holds->members.voters, answers),
                                       self.holds->members.voters.size()));

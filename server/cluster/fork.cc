@@ -8,7 +8,6 @@
 #include <ranges>
 #include <set>
 
-#include "base/mark.h"
 #include "server/kv/command.h"
 #include "server/kv/command_table.h"
 
@@ -22,7 +21,6 @@ bool MayWriteData(const Entry& entry) {
 }
 
 bool MayHaveWritesAfter(Position kept, Position base, std::span<const EntryPtr> entries) {
-  if (MUTANT("recovery.fork_overlooked")) return false;
   // Unless this log is newer than `kept`, no committed entry is missing (Raft thesis §3.6.1).
   if (!IsNewer(entries.empty() ? base : entries.back()->position(), kept)) return false;
   // True if the other log has the entry `at`, and so all earlier entries (Log Matching, §3.5).

@@ -73,14 +73,12 @@ Others FindOthers(const Discovery& discovery, const std::string& name,
     others.unknown = "neither the number of wanted members nor their names are known" + reason;
   } else if (desired) {
     others.uncounted = "the number of wanted members is not known" + reason;
-    if (MUTANT("lone_voter.names_are_enough")) others.uncounted.clear();
   }
   return others;
 }
 
 LoneDecision DecideMayLeadAlone(const LoneVoter& self, const Others& others,
                                 const std::vector<PeerStatus>& seen, absl::Duration waited) {
-  if (MUTANT("lone_voter.asks_nobody")) return {};
   std::vector<std::string> open;
   bool lost = false;  // A known process does not answer; its machine may be lost.
   if (!others.unknown.empty()) open.push_back(others.unknown);

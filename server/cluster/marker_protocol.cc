@@ -2,7 +2,6 @@
 
 #include <fmt/format.h>
 
-#include "base/mark.h"
 #include "base/status.h"
 
 namespace kv::cluster {
@@ -16,7 +15,6 @@ constexpr uint64_t kFormedTicks = 60;
 MarkerProtocol::Output MarkerProtocol::Tick(bool leads) {
   leads_ = leads;
   const uint64_t tick = ticks_++;
-  if (MUTANT("forming.serves_before_formed") && !formed_) return Learn();
   if (asking_ || (formed_ && tick % kFormedTicks != 0)) return {};
   asking_ = true;
   return {.read = true};
@@ -42,7 +40,6 @@ MarkerProtocol::Output MarkerProtocol::OnMarkerRead(const absl::StatusOr<Marker>
       warned_of_ = marker->cluster_id;
       return {.warning = names};
     }
-    if (MUTANT("forming.foreign_marker_overlooked")) return {};
     return {.halt = FailedPrecondition("{}, which never served: two clusters were founded. Next: "
                                        "empty this data directory and start again",
                                        names)};
@@ -56,16 +53,13 @@ MarkerProtocol::Output MarkerProtocol::OnMarkerRead(const absl::StatusOr<Marker>
 
 // Whether `marker` names another cluster that replaced `cluster_id_` or its predecessor.
 bool MarkerProtocol::IsSupersededIn(const Marker& marker) const {
-  if (MUTANT("forming.superseded_goes_on")) return false;
   return marker.phase != Marker::Phase::kNone && marker.cluster_id != cluster_id_ &&
          (marker.Supersedes(cluster_id_) || (supersedes_ != 0 && marker.Supersedes(supersedes_)));
 }
 
 MarkerProtocol::Output MarkerProtocol::OnMarkerWritten(const absl::Status& status) {
   asking_ = false;
-  bool done = status.ok();
-  if (MUTANT("forming.unknown_write_is_done")) done = true;
-  if (done) return formed_ ? Output() : Learn();
+  if (status.ok()) return formed_ ? Output() : Learn();
   // The write may still have succeeded. The next read of the marker will tell.
   reason_ = fmt::format("the marker was not written: {}", Message(status));
   return {};

@@ -4,8 +4,6 @@
 
 #include <algorithm>
 
-#include "base/mark.h"
-
 namespace kv::cluster {
 namespace {
 
@@ -46,9 +44,7 @@ Permits::Decision Permits::DecidePermit(const StopPermit& wanted, const Facts& f
   const bool has_it =
       facts.held && facts.held->member == id && facts.held->boot_epoch == wanted.boot_epoch;
   if (has_it || AllStopForUnknownReason(facts)) return {.verdict = Verdict::kGranted, .reason = {}};
-  bool other_stops = facts.held && facts.held->member != id;
-  if (MUTANT("permit.many_at_a_time")) other_stops = false;
-  if (other_stops) {
+  if (facts.held && facts.held->member != id) {
     return {.verdict = Verdict::kWait,
             .reason = fmt::format("{} is restarting; waiting for it for one minute at most",
                                   NameOf(facts.members, facts.held->member))};
@@ -63,9 +59,9 @@ Permits::Decision Permits::DecidePermit(const StopPermit& wanted, const Facts& f
   const size_t active = CountActive(rest, facts.activities);
   // With one or two voters, skip the quorum check, because it could never pass.
   const bool few = facts.members.voters.size() <= 2;
-  bool may_stop = few || IsMajority(active, facts.members.voters);
-  if (MUTANT("permit.quorum_not_guarded")) may_stop = true;
-  if (may_stop) return {.verdict = Verdict::kRecord, .reason = {}};
+  if (few || IsMajority(active, facts.members.voters)) {
+    return {.verdict = Verdict::kRecord, .reason = {}};
+  }
   return {
       .verdict = Verdict::kWait,
       .reason = fmt::format("without this member only {} of {} voters would be active: no quorum",
@@ -75,7 +71,6 @@ Permits::Decision Permits::DecidePermit(const StopPermit& wanted, const Facts& f
 std::optional<StopPermit> Permits::Overdue(const Facts& facts) {
   Update(facts);
   if (!tracked_) return std::nullopt;
-  if (MUTANT("permit.lasts_for_ever")) return std::nullopt;
   const bool gone = !facts.members.IsMember(tracked_->permit.member);
   if (!gone && facts.now - tracked_->since < kPermitLifetime) return std::nullopt;
   return tracked_->permit;

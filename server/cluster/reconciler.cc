@@ -7,8 +7,6 @@
 #include <set>
 #include <utility>
 
-#include "base/mark.h"
-
 namespace kv::cluster {
 namespace {
 
@@ -23,7 +21,6 @@ constexpr absl::Duration kLeaveRequestLifetime = absl::Seconds(10);
 constexpr int kSameReadings = 3;
 
 bool KeepsUp(const raft::FollowerStatus& follower, Index commit) {
-  if (MUTANT("reconciler.anybody_is_ready")) return true;
   return follower.match + kLagMax >= commit && follower.match >= commit - commit / 100;
 }
 
@@ -50,7 +47,7 @@ Reconciler::Reconciler(ReconcilerOptions options) : options_(std::move(options))
 
 void Reconciler::CountRead(absl::Duration now, const DesiredCount& desired) {
   if (desired.kind != DesiredCount::Kind::kCount) {
-    if (!MUTANT("reconciler.last_count_holds")) reading_.reset();
+    reading_.reset();
     return;
   }
   const bool same = reading_ && reading_->desired.count == desired.count &&
@@ -155,17 +152,14 @@ std::optional<Reconciler::Candidate> Reconciler::CandidateOf(const Facts& facts,
   if (std::exchange(record->joins_as_voter, false)) {
     return Candidate{.id = id, .ready_since = *keeps_up_since, .record = Encode(*record)};
   }
-  bool managed = record->managed;
-  if (MUTANT("reconciler.added_learners_promoted")) managed = true;
   // A standby has caught up before, so a new leader need not watch it first.
   const bool caught_up = activity.caught_up || record->standby;
-  if (!managed || !MayBeDesired(record->name) || !caught_up) return std::nullopt;
+  if (!record->managed || !MayBeDesired(record->name) || !caught_up) return std::nullopt;
   Candidate candidate{.id = id, .ready_since = *keeps_up_since + kKeepsUpFor};
   for (const MemberId holder : SlotHolders(facts.members, record->name)) {
     if (!facts.members.IsVoter(holder)) continue;
     const MemberActivity& held = ActivityOf(activities_, holder);
-    bool is_lost = !held.active && held.silent_for >= options_.replace_after_inactive;
-    if (MUTANT("reconciler.living_are_replaced")) is_lost = true;
+    const bool is_lost = !held.active && held.silent_for >= options_.replace_after_inactive;
     if (candidate.lost != 0 || !is_lost) {
       output.messages.push_back(fmt::format(
           "SLOT_IN_USE: {} cannot replace {}, which still runs; stop one of the two processes",
@@ -196,7 +190,6 @@ std::vector<Reconciler::Candidate> Reconciler::Candidates(const Facts& facts,
   std::erase_if(leaving, [&](MemberId id) {
     return !facts.members.IsVoter(id) || (id == facts.self && !facts.members.IsSoleVoter(id));
   });
-  if (MUTANT("reconciler.leaving_voters_keep_their_places")) leaving.clear();
   std::vector<Candidate> chosen;
   size_t voters = facts.members.voters.size();
   for (Candidate& candidate : ready) {
@@ -206,9 +199,7 @@ std::vector<Reconciler::Candidate> Reconciler::Candidates(const Facts& facts,
       leaving.pop_back();
     }
     if (candidate.lost == 0) {
-      bool full = voters >= options_.max_voters && !candidate.record;
-      if (MUTANT("reconciler.voters_without_end")) full = false;
-      if (full) {
+      if (voters >= options_.max_voters && !candidate.record) {
         if (options_.standby_learners) continue;
         output.messages.push_back(
             fmt::format("{} stays a learner: the cluster has {} voters, the maximum",
@@ -260,7 +251,6 @@ void Reconciler::Promote(const Facts& facts, const std::vector<MemberId>& remova
     voters.push_back(candidate.id);
     promoted.push_back(candidate.id);
     if (candidate.lost == 0) continue;
-    if (MUTANT("reconciler.lost_are_kept")) continue;
     change.targets.push_back(
         {.id = candidate.lost, .role = raft::TargetRole::kRemoved, .record = {}});
     std::erase(voters, candidate.lost);
@@ -302,12 +292,10 @@ void Reconciler::AddStandby(const Facts& facts, Output& output) const {
 
 bool Reconciler::IsCountFresh(absl::Duration now) const {
   if (!reading_ || now - reading_->last > options_.stability_window) return false;
-  if (MUTANT("reconciler.zero_removes")) return true;
   return reading_->desired.count > 0;
 }
 
 bool Reconciler::IsCountStable() const {
-  if (MUTANT("reconciler.one_reading_is_enough")) return true;
   return reading_->times >= kSameReadings &&
          reading_->last - reading_->first >= options_.stability_window;
 }
@@ -336,7 +324,6 @@ bool Reconciler::MayRemove(const Facts& facts, MemberId id) {
       why_not_removed_[id] = fmt::format("the desired number of members is {}, which includes it",
                                          reading_->desired.count);
     }
-    if (MUTANT("reconciler.wanted_may_leave")) return asked;
     return false;
   }
   if (asked) return true;
@@ -350,7 +337,6 @@ std::vector<MemberId> Reconciler::FindRemovable(const Facts& facts) {
     if (!MayRemove(facts, id)) continue;
     removable.insert(id);
     if (!leave_requests_.contains(id)) continue;
-    if (MUTANT("reconciler.predecessor_stays")) continue;
     // Also remove the lost voter that this member was to replace. If it stayed, the remaining
     // voters could tolerate fewer failures.
     for (const MemberId holder : SlotHolders(facts.members, RecordOf(facts.members, id)->name)) {
@@ -380,14 +366,11 @@ void Reconciler::RemoveSurplus(const Facts& facts, const std::vector<MemberId>& 
   std::vector<MemberId> rest = facts.members.voters;
   for (const MemberId id : removable) std::erase(rest, id);
   const size_t active = CountActive(rest, activities_);
-  bool has_quorum = IsMajority(active, rest);
-  if (MUTANT("reconciler.quorum_not_guarded")) has_quorum = !rest.empty();
-  if (!has_quorum) {
+  if (!IsMajority(active, rest)) {
     return wait(
         fmt::format("only {} of the {} remaining voters would be active", active, rest.size()));
   }
-  bool removes_leader = std::ranges::count(removable, facts.self) > 0;
-  if (MUTANT("reconciler.leader_lets_itself_go")) removes_leader = false;
+  const bool removes_leader = std::ranges::count(removable, facts.self) > 0;
   if (removes_leader) {
     output.hand_over = Successor(facts.members, rest);
     return wait(output.hand_over == 0 ? "no remaining voter has caught up to become leader"

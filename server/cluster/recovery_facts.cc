@@ -3,7 +3,6 @@
 #include <algorithm>
 #include <tuple>
 
-#include "base/mark.h"
 #include "server/cluster/slots.h"
 #include "storage/mvcc/lineage.h"
 
@@ -78,15 +77,12 @@ bool IsNewerTimeline(const RecoveryFacts& facts, const BackupEnd& backup, const 
 }
 
 const BackupEnd* NewerBackup(const RecoveryFacts& facts, const NodeStatus& disk) {
-  if (MUTANT("recovery.backup_overlooked")) return nullptr;
   const BackupEnd* newest = nullptr;
   for (const BackupEnd& backup : facts.backups) {
     if (!IsSameCluster(backup.cluster_id, disk.cluster_id) || HasForked(facts, backup)) continue;
     const Position last = newest == nullptr ? disk.holds->last : newest->last;
     // Compare terms too, because a deposed leader's log may be longer but lack committed entries.
-    bool has_later_term = backup.last.term > last.term;
-    if (MUTANT("recovery.backup_compared_by_index")) has_later_term = false;
-    if (has_later_term || backup.last.index > last.index) newest = &backup;
+    if (backup.last.term > last.term || backup.last.index > last.index) newest = &backup;
   }
   return newest;
 }

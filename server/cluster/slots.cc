@@ -5,7 +5,6 @@
 
 #include <algorithm>
 
-#include "base/mark.h"
 #include "base/text.h"
 
 namespace kv::cluster {
@@ -78,9 +77,7 @@ std::string DescribeQuorum(std::string_view slot_prefix, const raft::Members& me
 size_t CountActive(const std::vector<MemberId>& voters, const MemberActivities& activities) {
   return static_cast<size_t>(std::ranges::count_if(voters, [&activities](MemberId id) {
     const MemberActivity& activity = ActivityOf(activities, id);
-    bool stopping = activity.stopping;
-    if (MUTANT("reconciler.stopping_counts")) stopping = false;
-    return activity.active && !stopping;
+    return activity.active && !activity.stopping;
   }));
 }
 

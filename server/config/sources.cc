@@ -69,9 +69,8 @@ absl::Status RefuseMisspelled(std::string_view setting, std::string_view meant) 
 bool IsForOthers(std::string_view variable) {
   static constexpr std::array kOthers = std::to_array<std::string_view>(
       {"ETCD_UNSUPPORTED_ARCH", "ETCD_VERSION", "KVD_BIN", "KVD_CRASH_STRIDE", "KVD_E2E_DIR",
-       "KVD_E2E_INSIDE", "KVD_ENDPOINT", "KVD_ENDPOINTS", "KVD_ETCD", "KVD_MARKS", "KVD_MUTANT",
-       "KVD_REWRITE", "KVD_SCRIPT", "KVD_SIM_SEEDS", "KVD_STEPS", "KVD_WATCH_ENDPOINT",
-       "KVD_WATCH_SCRIPT"});
+       "KVD_E2E_INSIDE", "KVD_ENDPOINT", "KVD_ENDPOINTS", "KVD_ETCD", "KVD_MARKS", "KVD_REWRITE",
+       "KVD_SCRIPT", "KVD_SIM_SEEDS", "KVD_STEPS", "KVD_WATCH_ENDPOINT", "KVD_WATCH_SCRIPT"});
   return variable.find("_PORT") != std::string_view::npos || variable.ends_with("_SERVICE_HOST") ||
          variable.ends_with("_SEED") || std::ranges::find(kOthers, variable) != kOthers.end();
 }

@@ -98,7 +98,6 @@ void MemoryBudget::Relieve() {
       clients[each->client()] += each->Weight();
     }
     // Rank by the total per client first, so a client cannot hide behind many small connections.
-    if (MUTANT("budget.clients_not_counted")) clients.clear();
     // The client address breaks ties, so that the choice does not depend on the hash set's order.
     const auto weight = [&clients](const ConnectionMemory* each) {
       return std::tuple(clients[each->client()], each->Weight(), each->address_);
@@ -113,7 +112,6 @@ void MemoryBudget::Relieve() {
   }
   for (auto& loser : losers) {
     const ConnectionMemory& connection = *loser;
-    if (MUTANT("memory.unread_responses_are_kept") && !connection.reads_) continue;
     connection.shed_(std::move(loser));
   }
 }

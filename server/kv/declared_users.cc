@@ -6,7 +6,6 @@
 #include <string>
 #include <vector>
 
-#include "base/mark.h"
 #include "base/principal.h"
 #include "base/text.h"
 #include "server/kv/errors.h"
@@ -94,7 +93,7 @@ UserDeclaration ChangesFor(const Users& state, const UserDeclaration& wanted) {
 }
 
 absl::Status DeclareUsers(Users& state, const UserDeclaration& changes) {
-  if (changes.revision() != state.revision && !MUTANT("declared.revision_unchecked")) {
+  if (changes.revision() != state.revision) {
     return absl::AbortedError("the users have changed since the leader compared them");
   }
   ++state.revision;

@@ -190,11 +190,10 @@ KvMachine::CheckedState CheckedStateOf(const View& latest) {
           [hash] { return hash.get(); }};
 }
 
-Reply ExecuteCompaction(Batch& batch, const CommandView& command, bool wants_reply) {
+Reply ExecuteCompaction(Batch& batch, const CommandView& command) {
   ASSIGN_OR_RETURN(const auto& request, BodyOf<etcdserverpb::CompactionRequest>(command));
   if (request.revision() <= batch.compacted()) return CompactedError();
   if (request.revision() > batch.revision()) return FutureRevisionError();
-  if (MUTANT("kv.apply_depends_on_caller") && !wants_reply) return {};
   batch.SetCompacted(request.revision());
   return RepliedAt(batch.revision(), etcdserverpb::CompactionResponse());
 }
@@ -214,7 +213,7 @@ Reply ExecuteOnStore(Batch& batch, const CommandView& command, bool wants_reply)
       return DoTxn(batch, request, LimitsOf(command), command.over_rate, wants_reply);
     }
     case kvd::internal::COMPACT:
-      return ExecuteCompaction(batch, command, wants_reply);
+      return ExecuteCompaction(batch, command);
     default:
       return UnknownKindError(command.kind);
   }
@@ -696,9 +695,6 @@ Reply KvMachine::Execute(Batch& batch, const CommandView& command, const Committ
 
 absl::Status KvMachine::Authorize(const Batch& batch, const CommandView& command) const {
   if (!command.user || !pending_.users->enabled) return absl::OkStatus();
-  if (MUTANT("rights.not_checked_in_apply")) return absl::OkStatus();
-  if (MUTANT("rights.alarm_ends_checks") && !pending_.maintenance.alarms.empty())
-    return absl::OkStatus();
   const auto find = [&batch](int64_t lease, std::string_view from) -> std::optional<std::string> {
     std::vector<std::string> keys = batch.Attached(lease, 1, from);
     if (keys.empty()) return std::nullopt;
@@ -818,9 +814,7 @@ Reply KvMachine::ExecuteMaintenance(Batch& batch, const CommandView& command) {
   Reply reply = ChangeMaintenance(state, command, batch.revision());
   if (state != pending_.maintenance) {
     pending_.maintenance = std::move(state);
-    std::string row = Encode(pending_.maintenance);
-    if (MUTANT("kv.alarm_not_kept")) row.clear();
-    batch.SetMetadata(kMaintenanceRow, std::move(row));
+    batch.SetMetadata(kMaintenanceRow, Encode(pending_.maintenance));
   }
   return reply;
 }
@@ -926,10 +920,7 @@ absl::Status KvMachine::Adopt(const Snapshot& snapshot) {
   RETURN_IF_ERROR(next->Flush());
   RETURN_IF_ERROR(directory_.Switch(metadata.cluster_version));
   compactions_->Use(next);
-  if (MUTANT("kv.adopted_members_forgotten")) metadata.members = members();
-  if (MUTANT("rights.adopted_users_forgotten")) metadata.users = pending_.users;
-  const Metadata before = std::exchange(pending_, metadata);
-  if (MUTANT("kv.adopted_alarms_forgotten")) pending_.maintenance = before.maintenance;
+  pending_ = metadata;
   const Revision revision = next->applied_state().revision;
   {
     const MutexLock lock(mutex_);

@@ -42,7 +42,6 @@ bool End(Batch& batch, Lease lease, uint32_t version, uint64_t& budget) {
       bytes = std::max(bytes, MemoryToDelete(key, ViewOf(*deleted.record)) / kMemoryPerEndedByte);
     }
     budget -= std::min(budget, bytes);
-    if (MUTANT("lease.ends_in_pieces")) batch.Finish();
   }
   batch.EraseLease(lease.id);
   batch.Finish();
@@ -92,7 +91,7 @@ Reply Revoke(Batch& batch, const CommandView& command, uint32_t version, Changes
 bool IsOf(uint64_t term, Position at) {
   if (term == at.term) return true;
   MARK("lease.told_by_an_old_leader");
-  return MUTANT("lease.expiry_of_an_old_term");
+  return false;
 }
 
 Reply Expire(Batch& batch, const CommandView& command, Position at, uint32_t version,
@@ -126,7 +125,7 @@ Reply Checkpoint(Batch& batch, const CommandView& command, Position at, Changes&
 
 LeaseOwner LeaseOwnerOf(const CommandView& command, const Users& users, uint32_t cluster_version) {
   if (!command.user || !users.enabled) return {};
-  if (cluster_version < kLeaseOwnerVersion && !MUTANT("kv.lease_owner_in_version_1")) return {};
+  if (cluster_version < kLeaseOwnerVersion) return {};
   const User* user = users.Find(*command.user);  // A certificate may name an unknown user.
   return {.name = std::string(*command.user),
           .limited = user == nullptr || !user->roles.contains(kRoot)};

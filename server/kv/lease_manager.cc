@@ -129,7 +129,7 @@ void LeaseManager::OnLeases(std::vector<LeaseChange> changes) {
 
 void LeaseManager::OnCommitted(const Entry& entry) {
   std::vector<UnappliedLeases::Change> changes = UnappliedLeases::ChangesOf(entry);
-  if (changes.empty() || MUTANT("lease.unapplied_entries_are_ignored")) return;
+  if (changes.empty()) return;
   handle_->Post([this, changes = std::move(changes)]() mutable {
     loop_->AssertCurrent();
     unapplied_.Add(std::move(changes));
@@ -267,7 +267,6 @@ void LeaseManager::OnExpired(uint64_t term, const std::vector<Lease>& leases,
     return Expire();
   }
   if (result.error == ReplicaError::kNone) {
-    if (MUTANT("lease.refused_expiry_is_done")) return Expire();
     MARK("lease.expiry_refused");
     loop_->PostAfter(kRefusedRetryInterval, [this, term, leases] {
       loop_->AssertCurrent();

@@ -27,10 +27,7 @@ absl::Duration Shrunk(absl::Duration wait) { return wait * kClockAccuracy / (kCl
 
 }  // namespace
 
-absl::Duration Stretched(absl::Duration time) {
-  if (MUTANT("lease.clocks_are_trusted")) return time;
-  return time + time / kClockAccuracy;
-}
+absl::Duration Stretched(absl::Duration time) { return time + time / kClockAccuracy; }
 
 int64_t LeaseTtlMin(absl::Duration election_timeout) {
   return std::max<int64_t>(SecondsUp(election_timeout * 3 / 2), 1);
@@ -41,8 +38,7 @@ void Lessor::Begin(const std::vector<Lease>& leases, absl::Duration now) {
   for (const Lease& lease : leases) {
     Granted(lease, now);
     Entry& entry = leases_.at(lease.id);
-    int64_t left = entry.checkpoints > 0 ? lease.remaining : lease.ttl;
-    if (MUTANT("lease.time_lost_at_promotion")) left = 0;
+    const int64_t left = entry.checkpoints > 0 ? lease.remaining : lease.ttl;
     // Add an election timeout, because the log may lag the old leader's renewals by that much.
     Set(entry, absl::Seconds(left) + election_timeout_, now);
   }
@@ -128,7 +124,6 @@ std::vector<Lease> Lessor::TakeExpired(absl::Duration now, size_t max) {
 }
 
 void Lessor::Retry(const std::vector<Lease>& expired, absl::Duration now) {
-  if (MUTANT("lease.expiry_not_repeated")) return;
   for (const Lease& lease : expired) {
     const auto at = leases_.find(lease.id);
     if (at == leases_.end() || at->second.lease.granted != lease.granted) continue;

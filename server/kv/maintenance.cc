@@ -2,7 +2,6 @@
 
 #include <algorithm>
 
-#include "base/mark.h"
 #include "base/status.h"
 #include "proto/etcd/rpc.pb.h"
 #include "proto/internal/command.pb.h"
@@ -15,9 +14,7 @@ bool HoldsPut(const etcdserverpb::TxnRequest& txn) {
   const auto holds = [](const etcdserverpb::RequestOp& op) {
     return op.has_request_put() || (op.has_request_txn() && HoldsPut(op.request_txn()));
   };
-  if (std::any_of(txn.success().begin(), txn.success().end(), holds)) return true;
-  if (MUTANT("kv.no_space_for_one_branch")) return false;
-  return std::any_of(txn.failure().begin(), txn.failure().end(), holds);
+  return std::ranges::any_of(txn.success(), holds) || std::ranges::any_of(txn.failure(), holds);
 }
 
 bool MayGrow(const CommandView& command) {
@@ -67,15 +64,12 @@ Reply DoStopPermit(Maintenance& state, const CommandView& command) {
   ASSIGN_OR_RETURN(const auto& request, BodyOf<kvd::internal::StopPermit>(command));
   const StopPermit permit = GetPermit(request);
   if (request.given_back()) {
-    bool held = state.permit && state.permit->member == permit.member &&
-                state.permit->boot_epoch == permit.boot_epoch;
-    if (MUTANT("permit.any_is_given_back")) held = true;
+    const bool held = state.permit && state.permit->member == permit.member &&
+                      state.permit->boot_epoch == permit.boot_epoch;
     if (held) state.permit.reset();
     return {};
   }
-  bool taken = state.permit && state.permit->member != permit.member;
-  if (MUTANT("permit.overwritten")) taken = false;
-  if (taken) {
+  if (state.permit && state.permit->member != permit.member) {
     return FailedPrecondition("member {:x} has the permit to stop", state.permit->member);
   }
   state.permit = permit;

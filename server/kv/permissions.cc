@@ -3,7 +3,6 @@
 #include <algorithm>
 #include <utility>
 
-#include "base/mark.h"
 #include "base/status.h"
 #include "proto/etcd/rpc.pb.h"
 #include "proto/internal/command.pb.h"
@@ -24,11 +23,10 @@ Permissions::Permissions(std::shared_ptr<const Users> state, const Principal& pr
   unlimited_ = !state_->enabled;
   if (unlimited_) return;
   const User* user = state_->Find(principal.user);
-  const uint64_t revision = MUTANT("login.outlives_its_password") ? UINT64_MAX : principal.revision;
   if (principal.anonymous()) {
     login_status_ = ToStatus(api::Error::kUserEmpty);
   } else if (user != nullptr &&
-             revision >= std::max(user->password_revision, state_->disabled_revision)) {
+             principal.revision >= std::max(user->password_revision, state_->disabled_revision)) {
     user_ = user;
     unlimited_ = HasRole(kRoot);
   } else if (principal.revision != Principal::kByCertificate) {
@@ -84,7 +82,6 @@ std::optional<std::string_view> Permissions::FirstDenied(Access access,
 absl::Status Permissions::CheckKeys(Access access, std::string_view key,
                                     std::string_view range_end) const {
   if (unlimited_ || !login_status_.ok()) return login_status_;
-  if (MUTANT("rights.open_range_is_one_key") && range_end == kLeastKey) range_end = {};
   const std::optional<std::string_view> denied = FirstDenied(access, key);
   const bool allowed =
       !denied || (*denied != key && range_end != kLeastKey && *denied >= range_end);
@@ -168,7 +165,6 @@ absl::Status Permissions::CheckOps(const etcdserverpb::TxnRequest& request,
       if (op.has_request_put()) RETURN_IF_ERROR(CheckPut(put.key(), /*lease=*/0, put.prev_kv()));
       if (put.lease() != 0) leases.insert(put.lease());
       if (op.has_request_delete_range()) RETURN_IF_ERROR(Check(op.request_delete_range()));
-      if (MUTANT("rights.nested_txn_unchecked")) continue;
       if (op.has_request_txn()) RETURN_IF_ERROR(CheckOps(op.request_txn(), leases));
     }
   }

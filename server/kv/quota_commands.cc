@@ -3,7 +3,6 @@
 #include <algorithm>
 
 #include "base/log_limit.h"
-#include "base/mark.h"
 #include "base/status.h"
 #include "proto/internal/command.pb.h"
 #include "proto/kvd/v1/quota.pb.h"
@@ -59,7 +58,7 @@ absl::Status CorrectQuotas(Batch& batch, const CommandView& command, Index stamp
     const std::optional<size_t> index = quotas.FindPrefix(difference.prefix());
     if (!index) continue;
     Quotas::Entry& entry = quotas.Change(*index);
-    if (entry.stamp != difference.stamp() && !MUTANT("usage.stale_correction_counts")) continue;
+    if (entry.stamp != difference.stamp()) continue;
     entry.stamp = std::max(stamp, entry.stamp + 1);  // After a restore, the indexes begin again.
     entry.measured = correction.compacted();
     quotas.use(*index).live_bytes += difference.live_bytes();

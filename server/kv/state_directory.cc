@@ -6,7 +6,6 @@
 #include <vector>
 
 #include "base/check.h"
-#include "base/mark.h"
 #include "base/status.h"
 #include "base/text.h"
 #include "storage/disk/files.h"
@@ -169,7 +168,6 @@ absl::StatusOr<std::shared_ptr<Database>> StateDirectory::Link(const Snapshot& s
 
 absl::Status StateDirectory::Switch(uint32_t machine_version) {
   KV_CHECK(next_ != nullptr, "there is no new state directory");
-  if (MUTANT("kv.snapshot_not_switched_to") && current_ != nullptr) return absl::OkStatus();
   RETURN_IF_ERROR(SyncDirectory(env_, data_dir_));
   RETURN_IF_ERROR(WriteStateFile(*next_, machine_version));
   if (current_ != nullptr) *current_->replaced = true;

@@ -390,7 +390,6 @@ void Execute(Batch& batch, const TxnRequest& request, PathReader& path, ReplyBud
         break;
       case RequestOp::kRequestPut:
         Put(batch, ViewOf(op.request_put()), budget, *answer.mutable_response_put());
-        if (MUTANT("kv.txn_in_pieces")) batch.Finish();
         break;
       case RequestOp::kRequestDeleteRange:
         DeleteRange(batch, op.request_delete_range(), budget,
@@ -589,7 +588,7 @@ Reply DoTxn(Batch& batch, const TxnRequest& request, const WorkLimits& limits, b
     PathReader checked = path.begin();
     status = Check(source, batch.applied_state(), request, checked, work);
   }
-  if (status.ok() && batch.quotas() != nullptr && !MUTANT("usage.only_the_service_checks")) {
+  if (status.ok() && batch.quotas() != nullptr) {
     const Writes writes = WritesOnPath(request, path);
     status = CheckQuotas(*batch.quotas(), source, writes);
     if (over_rate) status.Update(CheckNoRateApplies(*batch.quotas(), writes));

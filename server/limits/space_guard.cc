@@ -47,9 +47,7 @@ SpaceGuard::SpaceGuard(Parts parts, int64_t quota_bytes)
 
 // The size of the data plus the writes in flight.
 uint64_t SpaceGuard::Written() const {
-  const uint64_t data = parts_.machine->data_bytes();
-  if (MUTANT("quota.growth_not_counted")) return data;
-  return data + parts_.replica->inflight_bytes();
+  return parts_.machine->data_bytes() + parts_.replica->inflight_bytes();
 }
 
 bool SpaceGuard::HasRoom(int64_t bytes) const {
@@ -135,7 +133,6 @@ void SpaceGuard::RefuseWrite(int64_t bytes, absl::Duration timeout, OnRefused do
   };
   const RaisedAlarm alarm{.type = etcdserverpb::NOSPACE, .member = parts_.replica->id()};
   if (!NeedsAlarm(bytes) || parts_.machine->maintenance().Raised(alarm)) return refuse({});
-  if (MUTANT("quota.refuses_in_silence")) return refuse({});
   MARK("quota.member_without_space");
   parts_.replica->Propose(RaiseAlarmCommand(alarm), timeout, std::move(refuse));
 }
@@ -143,7 +140,6 @@ void SpaceGuard::RefuseWrite(int64_t bytes, absl::Duration timeout, OnRefused do
 void SpaceGuard::KeepAlarm() {
   KvMachine& machine = *parts_.machine;
   if (*proposing_) return;
-  if (MUTANT("quota.refuses_in_silence")) return;
   const Maintenance state = machine.maintenance();
   const RaisedAlarm mine{.type = etcdserverpb::NOSPACE, .member = parts_.replica->id()};
   const int64_t limit = this->limit();

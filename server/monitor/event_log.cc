@@ -7,7 +7,6 @@
 #include <tuple>
 #include <utility>
 
-#include "base/mark.h"
 #include "base/text.h"
 #include "proto/etcd/rpc.pb.h"
 #include "server/replica/forward.h"
@@ -177,7 +176,7 @@ bool EventLog::Insert(const Event& event) {
   };
   const auto known = std::ranges::find(events_, event.id(), &Event::id);
   if (known != events_.end()) {
-    if (rank(*known) <= rank(event) || MUTANT("events.first_record_wins")) return false;
+    if (rank(*known) <= rank(event)) return false;
     events_.erase(known);
   }
   const auto order = [](const Event& e) {

@@ -357,7 +357,7 @@ void DataDirectory::LoadHistory(const repair::History& stored) {
   }
   // An I/O error may have passed. If not, the next read of that file reports it again.
   if (IsIoError(history_.state_damage)) return OnStateDamage();
-  if (history_.state_damage.empty() || MUTANT("repair.damage_is_forgotten")) return;
+  if (history_.state_damage.empty()) return;
   had_state_damage_ = true;
   state_damage_->Report(history_.diverged ? Kind::kDiverged : Kind::kRemembered,
                         history_.state_damage);

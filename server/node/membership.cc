@@ -6,7 +6,6 @@
 #include <vector>
 
 #include "base/failpoint.h"
-#include "base/mark.h"
 #include "base/status.h"
 #include "server/replica/forward.h"
 
@@ -106,7 +105,7 @@ void Membership::Publish(const raft::CoreStatus& core) {
   // Overwrite the record's peer URLs only if the configured URLs have changed. Otherwise this would
   // undo an operator's `member update`.
   const bool moved = disk_.identity().published_urls != disk_.peer_urls();
-  if (moved || MUTANT("node.old_address_comes_back")) record.peer_urls = disk_.peer_urls();
+  if (moved) record.peer_urls = disk_.peer_urls();
   if (record == known) {
     if (!moved || !core.members_committed) return;
     cluster::Identity identity = disk_.identity();

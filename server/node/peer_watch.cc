@@ -46,10 +46,8 @@ void SurveyRest(NodeContext& context, const ListedMember& self,
 void SurveyAll(NodeContext& context, const cluster::NodeStatus& self,
                std::vector<ListedMember> more, cluster::PeersSurveyed done) {
   const NodeConfig& config = context.config;
-  if (!MUTANT("recovery.listed_addresses_unheeded")) {
-    std::ranges::copy(config.discovery ? config.discovery->slots : config.initial_cluster,
-                      std::back_inserter(more));
-  }
+  std::ranges::copy(config.discovery ? config.discovery->slots : config.initial_cluster,
+                    std::back_inserter(more));
   if (self.holds) AddMembers(self.holds->members, more);
   for (const cluster::Ancestor& ancestor : self.ancestors) AddMembers(ancestor.members, more);
   if (config.discovery && config.discovery->counts_slots()) {

@@ -41,7 +41,7 @@ void SelfRepair::Close() {
 }
 
 void SelfRepair::StartScrubber() {
-  if (!scrubber_ || MUTANT("repair.no_scrubber")) return;
+  if (!scrubber_) return;
   const auto ended = [this](const absl::Status& result) {
     if (!IsRunning() || absl::IsDataLoss(result)) return;
     if (!result.ok()) {
@@ -122,7 +122,6 @@ void SelfRepair::Recheck() {
 // Returns true if a finding has ended, so that OnChange follows.
 bool SelfRepair::WithdrawIfPassed(bool log_is_sound, bool state_is_sound) {
   using Kind = StateDamage::Kind;
-  if (MUTANT("repair.errors_never_pass")) return false;
   // A log that has lost entries is sound only after it was rewritten from memory.
   const bool has_lost = disk_.damage_confirmed() && !IsIoError(disk_.history().log_damage);
   if (log_is_sound && (rewritten_ || !has_lost)) {

@@ -5,7 +5,6 @@
 #include <algorithm>
 #include <array>
 
-#include "base/mark.h"
 #include "base/quoting.h"
 #include "base/status.h"
 #include "server/replica/forward.h"
@@ -282,7 +281,7 @@ StartPlan DecideWayOn(const DiskFacts& facts, const NodeConfig& config) {
   const bool needs_operator = !config.discovery ||
                               (history.suspect && !history.log_damage.empty()) ||
                               (forked && identity.state == State::kMember);
-  if (!needs_operator && (error.ok() || !MUTANT("repair.damaged_log_waits")))
+  if (!needs_operator)
     return {Step::kRejoin, who + " must not vote again, because this disk is damaged or outdated"};
   if (IsIoError(Message(error))) return CannotUse(error, config);
   return {Step::kHalt, "this member has a damaged disk, and must not vote"};

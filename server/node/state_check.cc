@@ -42,7 +42,6 @@ StateHash FromMessage(const kvd::internal::StateHashResponse& message) {
 }
 
 bool AreComparable(const StateHash& one, const StateHash& other) {
-  if (MUTANT("state_check.unlike_are_compared")) return true;
   const bool same_moment =
       one.index == other.index && (one.index != 0 || one.revision == other.revision);
   return same_moment && one.compacted == other.compacted;
@@ -105,7 +104,7 @@ std::vector<MemberId> DivergentMembers(MemberId leader,
   const StateHash& own = answers.at(leader);
   StateHash right = own;
   for (const auto& [member, answer] : answers) {
-    if (MUTANT("state_check.leader_is_right") || !AreComparable(answer, own)) continue;
+    if (!AreComparable(answer, own)) continue;
     if (SupportOf(answer, answers) > SupportOf(right, answers)) right = answer;
   }
   std::vector<MemberId> differing;

@@ -4,7 +4,6 @@
 
 #include <utility>
 
-#include "base/mark.h"
 #include "base/status.h"
 #include "proto/internal/parse.h"
 #include "proto/internal/peer.pb.h"
@@ -46,11 +45,8 @@ bool Outbox::Add(std::vector<raft::Envelope>& envelopes, const PeerNetworkOption
       continue;
     }
     bytes_ += bytes;
-    const auto* append = std::get_if<raft::Append>(&envelope.message);
-    if (MUTANT("peers.empty_appends_overtake") && append && append->entries.empty()) {
-      append = nullptr;
-    }
-    (append != nullptr ? appends_ : high_priority_).push_back(std::move(envelope));
+    const bool is_append = std::holds_alternative<raft::Append>(envelope.message);
+    (is_append ? appends_ : high_priority_).push_back(std::move(envelope));
   }
   return all;
 }

@@ -102,7 +102,6 @@ Core::Core(MemberId self, const Options& options, StoredState stored, uint64_t s
   forwarded_.number = random_.Next();
   ResetElectionTimer();
   if (!stored.first_start) silent_ticks_ = options_.silent_ticks;
-  if (MUTANT("raft.vote_right_after_a_restart")) silent_ticks_ = 0;
   status_.self = self_;
   if (log_.members().IsSoleVoter(self_)) {
     StartPreVote();
@@ -212,9 +211,6 @@ bool Core::TakeNewerTerm(const Envelope& received) {
 
 // Answers a request from an older term with the current term, so that its sender steps down.
 void Core::AnswerOlderTerm(const Envelope& received) {
-  if (MUTANT("raft.old_vote_replies_count")) {
-    if (const auto* reply = std::get_if<VoteReply>(&received.message)) On(received.from, *reply);
-  }
   if (std::holds_alternative<VoteRequest>(received.message)) {
     if (!AnswerRemoved(received.from)) Send(received.from, VoteReply{.vote = Vote::kDenied});
     return;
@@ -238,7 +234,6 @@ void Core::BecomeFollower(Term term, MemberId leader) {
     DropReads();
     repair_offer_ = RepairOffer::kLater;
   }
-  if (MUTANT("raft.vote_forgotten_on_step_down")) hard_state_.vote = 0;
   if (!std::holds_alternative<Follower>(role_)) {
     role_ = Follower{};
     ResetElectionTimer();
@@ -267,11 +262,7 @@ void Core::HearLeader(MemberId from) {
 }
 
 void Core::Send(MemberId to, Message message) {
-  bool waits = WaitsForSync(message);
-  if (MUTANT("raft.vote_reply_before_durable") && std::holds_alternative<VoteReply>(message)) {
-    waits = false;
-  }
-  auto& queue = waits ? after_sync_ : messages_;
+  auto& queue = WaitsForSync(message) ? after_sync_ : messages_;
   // TakeOutput leaves the queue without capacity. Reserve room for a message to each voter.
   if (queue.capacity() == 0) queue.reserve(log_.members().voters.size());
   queue.push_back(
@@ -391,7 +382,6 @@ void Core::TakeCommitted(Output& output) {
     MARK("raft.apply_ahead_of_disk");
     through = commit_;
   }
-  if (MUTANT("raft.apply_before_durable")) through = commit_;
   if (through <= given_) return;
   output.committed.reserve(through - given_);
   while (given_ < through) output.committed.push_back(log_.At(++given_));
@@ -401,9 +391,9 @@ void Core::TakeCommitted(Output& output) {
 // with their term and their configuration. Recovery takes any other gap for damage.
 bool Core::MayApplyAhead() const {
   const Index stable = log_.stable();
-  const bool same_term = log_.TermAt(stable) == term() || MUTANT("raft.apply_ahead_of_the_term");
-  const bool same_members = log_.members_index() <= stable || MUTANT("raft.apply_ahead_of_members");
-  const bool same_base = !log_.IsResetPending() || MUTANT("raft.apply_ahead_of_the_reset");
+  const bool same_term = log_.TermAt(stable) == term();
+  const bool same_members = log_.members_index() <= stable;
+  const bool same_base = !log_.IsResetPending();
   return apply_ahead_ && same_term && same_members && same_base &&
          HasQuorumWithout(members(), self_);
 }

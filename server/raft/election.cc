@@ -18,15 +18,12 @@ void Core::PeerDown(MemberId peer) {
   BecomeFollower(hard_state_.term, 0);
   // Retry for 2 * election_ticks. By then, voters that got no PeerDown have timed out too.
   if (MayCampaign() && health_ == Health::kSound) early_ticks_ = 2 * options_.election_ticks;
-  if (MUTANT("raft.early_election_ends_silence")) silent_ticks_ = 0;
-  if (MUTANT("raft.early_election_without_pre_vote") && MayCampaign()) Campaign(Cause::kTimeout);
   RefreshStatus();
 }
 
 // RULE 109. If a quorum needs a disk whose syncs outlast the election timeout, each new term would
 // make that disk's vote worthless, and no election would end.
 bool Core::IsSyncingVote() const {
-  if (MUTANT("raft.new_term_overtakes_slow_vote")) return false;
   return leader_ == 0 && hard_state_.vote != 0 && hard_state_durable_ != hard_state_;
 }
 
@@ -61,7 +58,6 @@ bool Core::MayCampaign() const {
   // would refuse the snapshot.
   if (removed_ || adopting_ || replacing_ || hard_state_.term >= kTermMax) return false;
   if (log_.members().IsVoter(self_)) return true;
-  if (MUTANT("raft.learner_campaigns") && log_.members().IsLearner(self_)) return true;
   // §4.2.2: a voter campaigns until its removal commits, because perhaps no other can win.
   const Members* previous = log_.previous_members();
   const bool may =
@@ -79,9 +75,7 @@ bool Core::HearsFromLeader() const {
 bool Core::IsSilent() const { return silent_ticks_ > 0 && !log_.members().IsSoleVoter(self_); }
 
 bool Core::IsUpToDate(Position last) const {
-  if (MUTANT("raft.vote_for_any_log")) return true;
   const Position own = log_.last();
-  if (MUTANT("raft.logs_compared_by_length")) return last.index >= own.index;
   return last.term > own.term || (last.term == own.term && last.index >= own.index);
 }
 
@@ -127,9 +121,7 @@ void Core::Campaign(Cause cause) {
 void Core::CountOwnVote() {
   auto* candidate = std::get_if<Candidate>(&role_);
   if (candidate == nullptr) return;
-  bool durable = hard_state_durable_ == hard_state_;
-  if (MUTANT("raft.own_vote_before_durable")) durable = true;
-  if (!durable) return;
+  if (hard_state_durable_ != hard_state_) return;
   candidate->votes[self_] = Vote::kGranted;
   CountVotes();
 }
@@ -173,7 +165,7 @@ void Core::On(MemberId from, const PreVoteRequest& request) {
       request.proposed > hard_state_.term && !HearsFromLeader() && IsUpToDate(request.last);
   // After PeerDown, all followers campaign at once. To avoid a split vote, grant the pre-vote only
   // to a higher-ranked member, and then stop campaigning.
-  if (grants && early_ticks_ > 0 && !MUTANT("raft.early_election_without_rank")) {
+  if (grants && early_ticks_ > 0) {
     grants = !Outranks(from, request.last);
     if (grants) {
       MARK("raft.withdraw_from_early_election");
@@ -202,8 +194,7 @@ void Core::On(MemberId from, const VoteRequest& request) {
     MARK("raft.silent_voter_in_a_newer_term");
     return;
   }
-  bool free = hard_state_.vote == from || (hard_state_.vote == 0 && leader_ == 0);
-  if (MUTANT("raft.second_vote_in_a_term") && !IsLeader()) free = true;
+  const bool free = hard_state_.vote == from || (hard_state_.vote == 0 && leader_ == 0);
   if (!free) MARK("raft.deny_second_vote");
   if (!free || !IsUpToDate(request.last)) {
     if (free) MARK("raft.deny_vote_to_old_log");

@@ -32,12 +32,7 @@ void Core::On(MemberId from, Append& append) {
     append.entries.erase(append.entries.begin(), first_unknown);
     append.prev = log_.base();
   }
-  bool matches = log_.Holds(append.prev);
-  if (MUTANT("raft.append_prev_term_unheeded") && append.prev.index > commit_ &&
-      append.prev.index <= log_.last_index()) {
-    matches = true;
-  }
-  if (!matches) {
+  if (!log_.Holds(append.prev)) {
     KV_CHECK(append.prev.index > commit_, "the leader's log differs from the committed one");
     if (append.prev.index <= log_.last_index()) MARK("raft.reject_conflicting_append");
     const Position hint = log_.LastAtMost(append.prev.index, append.prev.term);
@@ -47,22 +42,14 @@ void Core::On(MemberId from, Append& append) {
   }
   TakeEntries(append.entries);
   // §3.5: commit only the entries that this append has verified, not the whole log.
-  Index verified = end;
-  if (MUTANT("raft.commit_past_the_append")) verified = log_.last_index();
   // A heartbeat with a later commit index may have overtaken this append.
-  const Index told = MUTANT("raft.early_commit_notice_forgotten") ? 0 : leader_commit_;
-  CommitThrough(std::min(std::max(append.commit, told), verified));
-  Index match = end;
-  if (MUTANT("raft.acknowledge_the_whole_log")) match = log_.last_index();
-  Send(from, AppendReply{.verdict = Accepted{.match = match}, .flow = FlowHere()});
+  CommitThrough(std::min(std::max(append.commit, leader_commit_), end));
+  Send(from, AppendReply{.verdict = Accepted{.match = end}, .flow = FlowHere()});
 }
 
 void Core::TakeEntries(std::vector<EntryPtr>& entries) {
   auto entry = entries.begin();
-  while (entry != entries.end() && log_.Holds((*entry)->position())) {
-    if (MUTANT("raft.truncate_without_conflict") && (*entry)->index > commit_) break;
-    ++entry;
-  }
+  while (entry != entries.end() && log_.Holds((*entry)->position())) ++entry;
   if (entry == entries.end()) return;
   const Index first = (*entry)->index;
   if (first <= log_.last_index()) {
@@ -93,17 +80,13 @@ void Core::On(MemberId from, const Heartbeat& heartbeat) {
     CommitThrough(heartbeat.commit);
     // RULE 108: a log that ends in the leader's term is a prefix of the leader's log.
     leader_commit_ = std::max(leader_commit_, heartbeat.leader_commit);
-    if (log_.last().term == term() || MUTANT("raft.commit_notice_for_another_log")) {
-      CommitThrough(std::min(leader_commit_, log_.last_index()));
-    }
+    if (log_.last().term == term()) CommitThrough(std::min(leader_commit_, log_.last_index()));
     replicated_ = std::max(replicated_, std::min(heartbeat.replicated, commit_));
   }
   repair_offer_ = heartbeat.repair;
   if (heartbeat.round > 0) {
-    bool lease = heartbeat.lease;
-    if (MUTANT("raft.silent_by_own_setting")) lease = options_.lease_reads;
-    if (lease) silent_ticks_ = std::max(silent_ticks_, options_.SilentTicksAfterHeartbeat());
-    if (MUTANT("raft.answered_heartbeat_forgotten")) silent_ticks_ = 0;
+    if (heartbeat.lease)
+      silent_ticks_ = std::max(silent_ticks_, options_.SilentTicksAfterHeartbeat());
     const bool awaits_snapshot = IsPausedForRepair() && !adopting_ && !replacing_;
     Send(from, HeartbeatReply{.round = heartbeat.round,
                               .flow = FlowHere(),
@@ -130,11 +113,8 @@ void Core::On(MemberId from, SnapshotOffer& offer) {
     return;
   }
   const bool held = log_.Holds(offer.at);
-  bool older = offer.at.index <= commit_;
-  if (MUTANT("raft.adopt_older_snapshot")) older = false;
-  bool refuse = adopting_ || held || older;
-  if (MUTANT("raft.snapshot_over_longer_log")) refuse = adopting_ || older;
-  if (refuse) {
+  const bool older = offer.at.index <= commit_;
+  if (adopting_ || held || older) {
     if (older) MARK("raft.refuse_older_snapshot");
     if (adopting_) MARK("raft.refuse_second_snapshot");
     // If the log contains offer.at, just commit it. A reset could lose later, acknowledged entries.
@@ -162,11 +142,6 @@ void Core::SnapshotAdopted(Position at, Members members) {
   KV_CHECK(!IsLeader() && at.index > commit_);
   adopting_.reset();
   if (members.IsJoint()) MARK("raft.snapshot_while_joint");
-  if (MUTANT("raft.snapshot_forgets_outgoing") && members.IsJoint()) {
-    members.outgoing.clear();
-    members.learners_next.clear();
-  }
-  if (MUTANT("raft.term_of_snapshot")) hard_state_.term = at.term;
   log_.Reset(at, std::move(members));
   commit_ = given_ = applied_ = durable_ = at.index;
   const MemberId sender = leader_ != 0 ? leader_ : adopting_from_;
@@ -176,10 +151,8 @@ void Core::SnapshotAdopted(Position at, Members members) {
 
 void Core::On(MemberId from, const ReadReply& reply) {
   // Accept only numbers in [first, number]: those requests were sent after the reads began.
-  bool late = reply.number - forwarded_.first > forwarded_.number - forwarded_.first;
+  const bool late = reply.number - forwarded_.first > forwarded_.number - forwarded_.first;
   if (late) MARK("raft.late_read_reply");
-  if (MUTANT("raft.late_read_reply_counts")) late = false;
-  if (MUTANT("raft.only_the_last_read_request_counts")) late = reply.number != forwarded_.number;
   if (late || from != leader_ || forwarded_.asked.empty()) return;
   for (const ReadId id : std::exchange(forwarded_.asked, {})) {
     grants_.push_back({.id = id, .index = reply.index});

@@ -44,9 +44,7 @@ void Core::TickLeader(Leader& leader) {
       return;
     }
   }
-  bool timed_out = leader.successor != 0 && ++leader.successor_elapsed >= options_.election_ticks;
-  if (MUTANT("raft.transfer_never_ends")) timed_out = false;
-  if (timed_out) {
+  if (leader.successor != 0 && ++leader.successor_elapsed >= options_.election_ticks) {
     MARK("raft.transfer_times_out");
     leader.successor = 0;
   }
@@ -103,8 +101,7 @@ Index Core::CommitFor(const Progress& follower) const {
 
 void Core::SendHeartbeat(MemberId to, Progress& follower, ReadRound round) {
   // The commit index stops at the follower's match, because a heartbeat does not compare the logs.
-  Index commit = std::min(follower.match(), commit_);
-  if (MUTANT("raft.heartbeat_tells_too_much")) commit = commit_;
+  const Index commit = std::min(follower.match(), commit_);
   follower.commit_told = std::max(follower.commit_told, CommitFor(follower));
   Send(to, Heartbeat{.commit = commit,
                      .round = round,
@@ -159,8 +156,7 @@ ChangeResult Core::ChangeMembers(const MemberChange& change) {
 
 void Core::FollowMembers(Leader& leader) {
   // The leader lease is void until a majority of the new configuration has answered.
-  const Time old_end = std::exchange(leader.lease_end, 0);
-  if (MUTANT("raft.lease_of_old_members")) leader.lease_end = old_end;
+  leader.lease_end = 0;
   const std::vector<MemberId> all = log_.members().All();
   std::erase_if(leader.followers, [&](const auto& follower) {
     if (std::binary_search(all.begin(), all.end(), follower.first)) return false;
@@ -284,24 +280,15 @@ void Core::BacklogLost() {
 void Core::AdvanceCommit() {
   auto* leader = std::get_if<Leader>(&role_);
   if (leader == nullptr) return;
-  Index reached = QuorumIndex(log_.members(), [this, leader](MemberId id) -> Index {
-    if (MUTANT("raft.leader_counts_unwritten") && id == self_) return log_.last_index();
+  const Index reached = QuorumIndex(log_.members(), [this, leader](MemberId id) -> Index {
     return id == self_ ? log_.stable() : leader->followers.at(id).match();
   });
-  if (MUTANT("raft.learner_in_quorum") && !log_.members().IsJoint()) {
-    Members all = log_.members();
-    all.voters = all.All();
-    all.learners.clear();
-    reached = QuorumIndex(all, [this, leader](MemberId id) {
-      return id == self_ ? log_.stable() : leader->followers.at(id).match();
-    });
-  }
   if (reached <= commit_) return;
   // §3.6.2: commit only an entry of this term. An older one can be overwritten despite a majority.
-  bool of_this_term = log_.TermAt(reached) == hard_state_.term;
-  if (!of_this_term) MARK("raft.majority_holds_an_old_term");
-  if (MUTANT("raft.commit_of_an_old_term")) of_this_term = true;
-  if (!of_this_term) return;
+  if (log_.TermAt(reached) != hard_state_.term) {
+    MARK("raft.majority_holds_an_old_term");
+    return;
+  }
   if (log_.stable() < reached) MARK("raft.commit_without_own_disk");
   CommitThrough(reached);
   if (log_.members_index() <= commit_) MembersCommitted(*leader);
@@ -309,7 +296,6 @@ void Core::AdvanceCommit() {
 
 void Core::MembersCommitted(Leader& leader) {
   for (const MemberId id : std::exchange(leader.departed, {})) Send(id, Removed{});
-  if (MUTANT("raft.joint_never_left")) return;
   if (log_.members().IsJoint()) {
     MARK("raft.leave_joint");
     AppendOwn(EntryKind::kMembers, Encode(LeaveJoint(log_.members())));
@@ -389,9 +375,8 @@ void Core::HandOver(Leader& leader) {
 // in a transfer election, which may happen long after the transfer has timed out.
 void Core::AskForElection(Leader& leader, MemberId successor) {
   leader.has_asked_for_election = true;
-  if (MUTANT("raft.lease_during_a_transfer")) leader.has_asked_for_election = false;
-  if (leader.has_asked_for_election) leader.lease_end = 0;
-  if (leader.has_asked_for_election) leader.sent.clear();
+  leader.lease_end = 0;
+  leader.sent.clear();
   Send(successor, TimeoutNow{});
 }
 
@@ -408,12 +393,11 @@ void Core::Read(ReadId id) {
 // ReadIndex (§6.4): grants the confirmed reads, and starts one heartbeat round for all new reads. A
 // voter that answers that round or a later one had elected no other leader when the reads began.
 void Core::StartReadRound(Leader& leader) {
-  bool established = commit_ >= leader.term_start;
-  if (!established && !leader.gathering.empty()) MARK("raft.read_waits_for_own_commit");
-  if (MUTANT("raft.read_before_own_commit")) established = true;
-  if (!established) return;
+  if (commit_ < leader.term_start) {
+    if (!leader.gathering.empty()) MARK("raft.read_waits_for_own_commit");
+    return;
+  }
   const auto confirmed = [this, &leader] {
-    if (MUTANT("raft.read_without_asking")) return true;
     return IsQuorum(log_.members(), [this, &leader](MemberId id) {
       return id == self_ || leader.followers.at(id).round >= leader.confirming_round;
     });
@@ -461,9 +445,7 @@ void Core::StartReadRound(Leader& leader) {
 
 void Core::BeginRound(Leader& leader) {
   ++leader.round;
-  if (MUTANT("raft.read_round_used_again")) --leader.round;
-  const bool lease = options_.lease_reads || MUTANT("raft.lease_not_announced");
-  if (lease && leader_lease_length_ > 0 && !leader.has_asked_for_election) {
+  if (options_.lease_reads && leader_lease_length_ > 0 && !leader.has_asked_for_election) {
     leader.sent.emplace_back(leader.round, now_);
   }
 }
@@ -471,15 +453,12 @@ void Core::BeginRound(Leader& leader) {
 // Sets lease_end = (send time of the latest heartbeat that a quorum answered) + lease length. Those
 // voters withhold their votes for longer than that, so no other leader can be elected.
 void Core::ExtendLeaderLease(Leader& leader) {
-  bool established = commit_ >= leader.term_start;
-  if (MUTANT("raft.lease_before_own_commit")) established = true;
-  if (!established || !log_.members().IsVoter(self_)) return;
+  if (commit_ < leader.term_start || !log_.members().IsVoter(self_)) return;
   const ReadRound answered = QuorumIndex(log_.members(), [this, &leader](MemberId id) {
     return id == self_ ? leader.round : leader.followers.at(id).round;
   });
   while (!leader.sent.empty() && leader.sent.front().first <= answered) {
-    Time since = leader.sent.front().second;
-    if (MUTANT("raft.lease_since_the_answer")) since = now_;
+    const Time since = leader.sent.front().second;
     if (leader_lease_length_ > 0) leader.lease_end = since + leader_lease_length_;
     leader.sent.pop_front();
   }
@@ -570,7 +549,6 @@ void Core::SnapshotSent(MemberId to, Position at, bool delivered) {
   const auto found = leader->followers.find(to);
   if (found == leader->followers.end()) return;
   if (!delivered) MARK("raft.snapshot_failed");
-  if (MUTANT("raft.snapshot_waits_for_ever") && !delivered) return;
   // Pause repairs for an election timeout, so that stale replies do not cause a second snapshot.
   if (std::exchange(found->second.repair_requested, false)) {
     found->second.repair_rest = options_.election_ticks;

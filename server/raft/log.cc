@@ -117,18 +117,14 @@ void Log::TruncateFrom(Index index) {
   slots_.resize(index - base_.index - 1);
   if (configurations_.back().index >= index) MARK("raft.roll_back_members");
   while (configurations_.back().index >= index) {
-    if (MUTANT("raft.members_not_rolled_back")) break;
     configurations_.pop_back();
     ++members_version_;
   }
   if (stable_ >= index) MARK("raft.overwrite_durable_entries");
-  const Index durable = stable_;
   stable_ = std::min(stable_, index - 1);
-  if (MUTANT("raft.durable_index_not_rolled_back")) stable_ = durable;
   unwritten_ = std::min(unwritten_, index);
   for (InFlight& write : in_flight_) {
     if (write.last >= index) MARK("raft.overwrite_pending_write");
-    if (MUTANT("raft.old_write_ends_as_new")) continue;
     write.last = std::min(write.last, index - 1);
   }
 }

@@ -230,9 +230,7 @@ ChangeOutcome PlanChange(const Members& from, const MemberChange& change) {
   }
   if (next.voters.empty()) return {ChangeRefusal::kNoVoter, {}};
   if (next == from) return {ChangeRefusal::kNothingChanges, {}};
-  bool joint = next.voters != from.voters;
-  if (MUTANT("raft.change_without_joint")) joint = false;
-  if (joint) EnterJoint(from, next);
+  if (next.voters != from.voters) EnterJoint(from, next);
   if (next.voters.size() > kVotersMax || next.All().size() > kMembersMax) {
     return {ChangeRefusal::kTooMany, {}};
   }

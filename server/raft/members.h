@@ -21,7 +21,6 @@
 
 #include "base/check.h"
 #include "base/entry.h"
-#include "base/mark.h"
 
 namespace kv::raft {
 
@@ -66,10 +65,8 @@ bool IsQuorum(const Members& members, const Holds& holds) {
   const auto majority = [&holds](const std::vector<MemberId>& ids) {
     size_t agree = 0;
     for (const MemberId id : ids) agree += holds(id) ? size_t{1} : size_t{0};
-    if (MUTANT("raft.half_is_a_majority")) return agree * 2 >= ids.size();
     return agree > ids.size() / 2;
   };
-  if (MUTANT("raft.joint_needs_new_majority_only")) return majority(members.voters);
   return majority(members.voters) && (!members.IsJoint() || majority(members.outgoing));
 }
 
@@ -157,7 +154,6 @@ Index QuorumIndex(const Members& members, const Matched& matched) {
     return *middle;
   };
   const Index incoming = majority(members.voters);
-  if (MUTANT("raft.joint_needs_new_majority_only")) return incoming;
   if (!members.IsJoint()) return incoming;
   const Index outgoing = majority(members.outgoing);
   return incoming < outgoing ? incoming : outgoing;

@@ -12,7 +12,6 @@ bool Progress::MaySend(size_t appends_max, uint64_t bytes_max) const {
     case State::kProbe:
       return !probe_sent_;
     case State::kReplicate:
-      if (MUTANT("raft.window_overflows_the_outbox")) return window_.size() < appends_max;
       return window_.size() < appends_max && window_bytes_ < bytes_max;
     case State::kSnapshot:
       break;
@@ -36,10 +35,8 @@ bool Progress::Accepted(Index match) {
   const bool news = match > match_;
   if (!news) MARK("raft.acknowledged_again");
   match_ = std::max(match_, match);
-  if (MUTANT("raft.match_goes_back")) match_ = match;
   next_ = std::max(next_, match_ + 1);
   while (!window_.empty() && window_.front().last <= match) {
-    if (MUTANT("raft.window_leaks")) break;
     window_bytes_ -= window_.front().bytes;
     window_.pop_front();
   }
@@ -96,7 +93,6 @@ void Progress::ClearWindow() {
 }
 
 void Progress::HeardFrom() {
-  if (MUTANT("raft.probe_not_repeated")) return;
   if (probe_sent_) MARK("raft.repeat_probe");
   probe_sent_ = false;
 }

@@ -28,10 +28,7 @@ void Core::SetHealth(Health health, bool wants_repair) {
 }
 
 // Whether this follower must stop applying entries, so that it does not pass its repair snapshot.
-bool Core::IsPausedForRepair() const {
-  if (MUTANT("repair.follower_does_not_pause")) return false;
-  return wants_repair_ && repair_offer_ == RepairOffer::kNow;
-}
+bool Core::IsPausedForRepair() const { return wants_repair_ && repair_offer_ == RepairOffer::kNow; }
 
 bool Core::ReplacesOnlyState(const SnapshotOffer& offer) const {
   return wants_repair_ && !adopting_ && log_.Holds(offer.at) && offer.at.index >= given_;
@@ -41,10 +38,6 @@ void Core::StateReplaced(Position at, Members members) {
   KV_CHECK(adopting_given_ && replacing_->at == at, "the core did not request this adoption");
   replacing_.reset();
   given_ = applied_ = durable_ = at.index;
-  if (MUTANT("repair.log_is_reset")) {
-    log_.Reset(at, members);
-    commit_ = at.index;
-  }
   // If the base's configuration was lost, use the snapshot's. That is safe because it is committed.
   if (log_.MembersAt(log_.base().index).voters.empty()) log_.SetBaseMembers(std::move(members));
   RefreshStatus();
@@ -69,7 +62,6 @@ void Core::TickRepairs(Leader& leader) {
 
 void Core::StepAside(Leader& leader) {
   if (health_ == Health::kSound || leader.step_aside_rest > 0) return;
-  if (MUTANT("repair.damaged_leader_stays")) return;
   const MemberId best = BestSuccessor(leader);
   if (best == 0) return;
   const Progress& follower = leader.followers.at(best);

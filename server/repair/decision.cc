@@ -7,7 +7,6 @@
 #include <set>
 #include <utility>
 
-#include "base/mark.h"
 #include "base/quoting.h"
 #include "storage/disk/files.h"
 
@@ -39,7 +38,7 @@ Help FindHelp(const Facts& facts) {
         !other->holds->state_damaged && other->holds->last != cluster::kFoundingPosition;
     help.sound_copy |= sound;
     if (other->state != cluster::State::kMember) continue;
-    if (other->holds->log_damaged && !MUTANT("repair.two_give_up_their_ids")) continue;
+    if (other->holds->log_damaged) continue;
     if (sound && other->leader != 0 && other->holds->members.IsLearner(other->member_id)) {
       help.sound_learner = other->member_id;
     }

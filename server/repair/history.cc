@@ -3,7 +3,6 @@
 #include <algorithm>
 #include <utility>
 
-#include "base/mark.h"
 #include "storage/disk/files.h"
 
 namespace kv::repair {
@@ -11,7 +10,6 @@ namespace kv::repair {
 constexpr char kHistoryKind[] = "kvd repairs";
 
 absl::Duration TimeToConfirm(std::string_view finding) {
-  if (MUTANT("repair.one_read_is_enough")) return absl::ZeroDuration();
   return absl::Seconds(IsIoError(finding) ? 30 : 1);
 }
 

@@ -56,7 +56,6 @@ void Flusher::FlushIfDue(bool log_full) {
     core_.DropThrough(durable);
   });
   flush_loop_->Post([this, done]() mutable {
-    if (MUTANT("replica.log_dropped_before_flush")) return done(parts_.machine->applied());
     const absl::Status status = parts_.machine->Flush();
     const absl::StatusOr<Position> durable = status.ok() ? parts_.machine->Durable() : status;
     if (durable.ok()) return done(*durable);
@@ -73,9 +72,8 @@ void Flusher::DropEarly(Index index) {
 // Followers are paced too, so the write rate adapts to the disks of the fastest quorum. A slower
 // follower falls behind, which delays only its own clients.
 void Flusher::UpdateFlow() {
-  bool holds = core_.status().role != raft::Role::kLeader &&
-               !pacer_.Admits(core_.log().bytes(), loop_.Now());
-  if (MUTANT("replica.only_the_leader_is_paced")) holds = false;
+  const bool holds = core_.status().role != raft::Role::kLeader &&
+                     !pacer_.Admits(core_.log().bytes(), loop_.Now());
   core_.SetFlow(holds ? raft::Flow::kHold : raft::Flow::kOpen);
   if (holds) loop_.WakeUpAt(loop_.Now() + Pacer::kInterval);
 }

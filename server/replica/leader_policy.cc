@@ -6,7 +6,6 @@
 #include <tuple>
 #include <utility>
 
-#include "base/mark.h"
 #include "server/replica/forward.h"
 
 namespace kv {
@@ -24,7 +23,7 @@ constexpr double kLoaded = 0.1;
 constexpr absl::Duration kLoadMemory = absl::Seconds(10);
 
 absl::Duration BackOffAfter(int failures) {
-  if (failures == 0 || MUTANT("leadership.no_back_off")) return absl::Seconds(5);
+  if (failures == 0) return absl::Seconds(5);
   return absl::Seconds(15 << std::min(failures, kStrikesMax));
 }
 
@@ -58,7 +57,7 @@ void LeaderPolicy::Observe(Facts& facts) {
   if (own.slow) settled_at_ = now + BackOffAfter(strikes_);
   own.settled = now >= settled_at_;
   if (!own.settled || now >= decay_at_) {
-    if (own.settled && strikes_ > 0 && !MUTANT("leadership.back_off_never_decays")) --strikes_;
+    if (own.settled && strikes_ > 0) --strikes_;
     decay_at_ = now + kStrikeLifetime;
   }
   if (std::max(own.processor.use, own.processor.throttled) >= kLoaded)
@@ -88,15 +87,14 @@ std::optional<LeaderPolicy::Move> LeaderPolicy::MoveTo(MemberId to, const Facts&
   const size_t reached = VotersReached(to, facts.vitals, facts.members);
   if (reached <= facts.members.voters.size() / 2) return std::nullopt;
   own.slow = FindSlowness(self_, facts.vitals, facts.members);
-  if (own.slow && improves(own.slow) && !MUTANT("leadership.slow_leader_stays")) {
+  if (own.slow && improves(own.slow)) {
     return Move{to, own.slow, fmt::format("{} has {}", name(self_), DescribeSlowness(own))};
   }
   // The clients of a voter that the successor does not reach would have no leader.
-  if (reached < VotersReached(self_, facts.vitals, facts.members) &&
-      !MUTANT("leadership.reach_ignored")) {
+  if (reached < VotersReached(self_, facts.vitals, facts.members)) {
     return std::nullopt;
   }
-  if (priority > own.priority && !MUTANT("leadership.priority_ignored")) {
+  if (priority > own.priority) {
     return Move{to,
                 {},
                 fmt::format("{} has a higher leader priority ({}) than {} ({})", name(to), priority,
@@ -116,8 +114,7 @@ bool LeaderPolicy::LoadForbids(const Move& move, const Facts& facts) const {
   const Slowness& slow = move.slowness;
   // A member with priority 0 would hand back soon.
   if (facts.vitals.at(move.to).priority == 0 && slow.delay < kSevereDelay) return true;
-  if (facts.now >= cooldown_until_ || MUTANT("leadership.no_cooldown")) return false;
-  if (MUTANT("leadership.cooldown_keeps_the_sick")) return true;
+  if (facts.now >= cooldown_until_) return false;
   if (slow.cause == SlowCause::kDisk && overload_.cause != SlowCause::kDisk) return false;
   return slow.delay < std::max(kSevereDelay, kMuchWorse * overload_.delay);
 }
@@ -130,7 +127,7 @@ bool LeaderPolicy::CanTakeOver(const Move& move, const Facts& facts) const {
     return !facts.vitals.contains(id) || !SyncIsOverdue(facts.vitals.at(id));
   };
   const Vitals& next = facts.vitals.at(move.to);
-  if (next.sync_age > kFreshSync && !MUTANT("leadership.old_sync_is_trusted")) return false;
+  if (next.sync_age > kFreshSync) return false;
   // A member that backs off is better than a slow leader. But a leader that has failed before waits
   // first, or else a fault that follows the leadership would move it for ever.
   const bool waited = strikes_ == 0 || absl::Seconds(slow_rounds_) >= BackOffAfter(strikes_);
@@ -202,8 +199,7 @@ std::map<MemberId, uint32_t> LeaderPolicy::RankSuccessors(const Facts& facts) {
 ClusterVitals LeaderPolicy::Conclude(const Facts& facts) const {
   const Vitals& own = facts.vitals.at(self_);
   const bool spare =
-      raft::IsQuorum(facts.members, [&](MemberId id) { return IsHealthy(id, facts); }) ||
-      MUTANT("leadership.unready_without_a_quorum");
+      raft::IsQuorum(facts.members, [&](MemberId id) { return IsHealthy(id, facts); });
   return {
       .members = facts.vitals,
       .falls_behind = own.slow.outlier && spare ? "the member has " + DescribeSlowness(own) : "",

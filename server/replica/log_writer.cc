@@ -91,7 +91,6 @@ void LogWriter::RaiseFloorLater() {
     loop_->AssertCurrent();
     floor_due_ = false;
     RaiseFloor();
-    if (MUTANT("recovery.last_commit_not_recorded")) return;
     // Repeat until the floor records the last entry as committed, because no write may follow.
     if (!failed_ && floor_->mark().commit < store_->last().index) RaiseFloorLater();
   });
@@ -117,7 +116,6 @@ void LogWriter::BeginAdopting(Position position, Loop::Task recorded) {
   loop_->Post([this, position, recorded = std::move(recorded)]() mutable {
     loop_->AssertCurrent();
     if (failed_) return;
-    if (MUTANT("replica.adoption_not_recorded")) return std::move(recorded)();
     if (Succeeded(store_->BeginAdopting(position), "recording a snapshot in the log")) {
       std::move(recorded)();
     }
@@ -170,7 +168,6 @@ void LogWriter::Close(Index commit, Loop::Task closed) {
 }
 
 bool LogWriter::Succeeded(const absl::Status& status, std::string_view what) {
-  if (MUTANT("replica.go_on_after_failed_sync")) return true;
   if (!status.ok() && !failed_) {
     MARK("replica.log_failed");
     failed_ = true;

@@ -4,6 +4,7 @@
 #include <utility>
 #include <vector>
 
+#include "base/mark.h"
 #include "proto/internal/peer.pb.h"
 
 namespace kv {

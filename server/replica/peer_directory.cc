@@ -100,7 +100,6 @@ void PeerDirectory::VerifySnapshot(MemberId member, Completion<bool> completion)
 // Asks the sender to confirm the removal, at its configured URLs if it has any. A forged message
 // would be fatal, because a removed member never starts from its disk again.
 void PeerDirectory::VerifyRemoval(raft::Envelope envelope) {
-  if (MUTANT("replica.removal_not_verified")) return core_.Step(std::move(envelope));
   if (std::exchange(verifying_removal_, true)) return;
   const PeerAddress sender = AddressOf(envelope.from);
   Verify(envelope.from, sender.urls.empty() ? sender.named_urls : sender.urls,
@@ -165,7 +164,6 @@ void PeerDirectory::AskLeader(const char* method, std::string body, absl::Durati
 }
 
 void PeerDirectory::OnLeaderChange(MemberId leader) {
-  if (MUTANT("replica.old_leader_is_awaited")) return;
   for (LeaderCall& call : leader_calls_) {
     if (call.to != leader) loop_.Answer(call.caller, {OutcomeUnknown()});
   }

@@ -7,6 +7,7 @@
 #include <span>
 
 #include "absl/strings/str_cat.h"
+#include "base/mark.h"
 #include "proto/internal/peer.pb.h"
 
 namespace kv {
@@ -59,9 +60,7 @@ class AnswerTogether {
 std::optional<std::vector<ProposalResult>> ResultsOf(const absl::StatusOr<std::string>& answer,
                                                      size_t count) {
   if (answer.ok()) return DecodeProposalResults(*answer);
-  if (!absl::IsUnavailable(answer.status()) && !MUTANT("replica.unknown_forward_is_repeated")) {
-    return std::nullopt;
-  }
+  if (!absl::IsUnavailable(answer.status())) return std::nullopt;
   MARK("replica.forward_not_reached");
   return std::vector<ProposalResult>(count, {.error = ReplicaError::kNoLeader});
 }
@@ -71,7 +70,6 @@ std::optional<std::vector<ProposalResult>> ResultsOf(const absl::StatusOr<std::s
 std::vector<raft::FollowerStatus> FollowersThatKeepUp(const raft::Core& core) {
   if (core.members().IsJoint() || !core.status().members_committed) return {};
   std::vector<raft::FollowerStatus> followers = core.Followers();
-  if (MUTANT("replica.lagging_origin_gets_no_reply")) return followers;
   std::erase_if(followers, [&core](const raft::FollowerStatus& follower) {
     return !follower.active || follower.state != raft::Progress::State::kReplicate ||
            follower.flow != raft::Flow::kOpen || follower.match < core.log().base().index ||
@@ -117,14 +115,14 @@ void Proposals::Serve(pb::ProposeRequest& request, PeerCompletion caller, Inflig
     Proposal proposal{.command = std::move(*forwarded.mutable_command()),
                       .deadline = loop_.Now() + DecodeTimeout(forwarded.deadline_ms()),
                       .leader_only = true,
-                      .term = MUTANT("replica.forwarded_term_unchecked") ? 0 : request.term(),
+                      .term = request.term(),
                       .origin = request.term() == 0 ? 0 : request.header().from_member_id()};
     proposal.completion = Completion<ProposalResult>(
         [together, slot](ProposalResult result) { together->Answer(slot, std::move(result)); },
         {.error = ReplicaError::kStopped});
     ++slot;
     absl::Status sound = parts_.machine->CheckCommand(proposal.command);
-    if (!sound.ok() && !MUTANT("replica.forwarded_command_unchecked")) {
+    if (!sound.ok()) {
       proposal.completion.Answer({.reply = std::move(sound)});
     } else if (Admit(proposal, inflight, options_, parts_.metrics)) {
       Add(std::move(proposal));
@@ -234,7 +232,7 @@ void Proposals::AppendGathered() {
       continue;
     }
     proposal.completion.Otherwise({.error = ReplicaError::kUnknown});
-    const bool may_repeat = !proposal.leader_only || MUTANT("replica.old_leader_repeats_all");
+    const bool may_repeat = !proposal.leader_only;
     appended_.emplace_hint(
         appended_.end(), std::pair(result.first.term, index),
         Appended{may_repeat ? core_.log().At(index) : nullptr, suffix.size(), proposal.origin,
@@ -362,7 +360,7 @@ std::vector<Applier::Work> Proposals::OnCommitted(std::vector<EntryPtr> entries)
   const std::pair before(gathered_.size(), forwards_.size());
   std::optional<std::vector<raft::FollowerStatus>> keep_up;
   const auto applies_itself = [&](MemberId origin) {
-    if (origin == 0 || MUTANT("replica.origin_waits_for_leaders_apply")) return false;
+    if (origin == 0) return false;
     if (!keep_up) keep_up = FollowersThatKeepUp(core_);
     return std::ranges::count(*keep_up, origin, &raft::FollowerStatus::id) > 0;
   };
@@ -373,7 +371,7 @@ std::vector<Applier::Work> Proposals::OnCommitted(std::vector<EntryPtr> entries)
     next.committed_at = now;
     while (!appended_.empty() && appended_.begin()->first <= std::pair(at.term, at.index)) {
       auto& [key, own] = *appended_.begin();
-      if (key.second != at.index || (key.first != at.term && !MUTANT("replica.replies_crossed"))) {
+      if (key.second != at.index || key.first != at.term) {
         OnOverwritten(own);
       } else if (!own.awaits_apply) {
         loop_.Answer(own.completion, {.position = at});
@@ -410,7 +408,7 @@ void Proposals::MatchForwarded(Applier::Work& work, absl::Duration now) {
 void Proposals::SettleForwards(Term committed) {
   for (auto& [first, forward] : forwards_) {
     if (forward.term >= committed) break;
-    if (!std::exchange(forward.tracked, false) && !MUTANT("replica.repeats_without_id")) continue;
+    if (!std::exchange(forward.tracked, false)) continue;
     for (Proposal& proposal : forward.proposals) {
       if (proposal.completion && forward.hidden == 0) {
         MARK("replica.lost_forward_is_repeated");
@@ -445,12 +443,11 @@ void Proposals::OnSnapshot(Position at) {
     appended_.erase(appended_.begin());
   }
   for (auto& [first, forward] : forwards_) {
-    if (forward.term > at.term || MUTANT("replica.snapshot_hides_nothing")) break;
+    if (forward.term > at.term) break;
     forward.hidden = at.index;
     // The other proposals go on waiting, because their entries may follow the snapshot.
     for (Proposal& proposal : forward.proposals) {
-      const bool inside = proposal.committed != 0 && proposal.committed <= at.index;
-      if (inside || MUTANT("replica.snapshot_hides_all")) GiveUp(forward, proposal);
+      if (proposal.committed != 0 && proposal.committed <= at.index) GiveUp(forward, proposal);
     }
   }
   SettleForwards(at.term);
@@ -459,15 +456,9 @@ void Proposals::OnSnapshot(Position at) {
 
 void Proposals::OnStatusChange() {
   Resume();
-  if (MUTANT("replica.repeats_at_new_term")) SettleForwards(core_.term());
   if (core_.status().role == raft::Role::kLeader || appended_.empty()) return;
   // These proposals go on waiting, because the next leader may commit their entries.
   MARK("replica.lose_leadership_with_waiters");
-  if (MUTANT("replica.lost_leadership_refuses_writes")) {
-    for (auto& [key, own] : std::exchange(appended_, {})) {
-      Fail(own.completion, ReplicaError::kNotAccepted);
-    }
-  }
 }
 
 void Proposals::OnTick() {
@@ -482,7 +473,6 @@ void Proposals::OnTick() {
   for (auto& [key, own] : appended_) {
     if (own.deadline > now) continue;
     MARK("replica.proposal_outlives_its_deadline");
-    if (MUTANT("replica.late_write_is_refused")) Fail(own.completion, ReplicaError::kNotAccepted);
     Fail(own.completion, ReplicaError::kUnknown, own.PhasesUntil(now));
   }
   std::erase_if(appended_, [now](const auto& own) { return own.second.deadline <= now; });

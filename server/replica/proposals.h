@@ -50,7 +50,7 @@ class Proposals {
         core_(core),
         peers_(peers),
         flusher_(flusher),
-        ids_(MUTANT("replica.ids_repeat") ? 0 : parts.runtime->Random()) {}
+        ids_(parts.runtime->Random()) {}
 
   void Add(Proposal proposal);
   // Admits and adds the proposals that a follower has forwarded.

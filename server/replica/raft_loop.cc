@@ -1,6 +1,6 @@
 #include "server/replica/raft_loop.h"
 
-#include <climits>
+#include "base/mark.h"
 
 namespace kv {
 namespace {
@@ -62,12 +62,11 @@ void RaftLoop::OnTick() {
 void RaftLoop::RunSomeAnswers() {
   if (answers_.empty()) return;
   const absl::Duration until = Now() + kAnswerTimeMax;
-  const int answers_max = MUTANT("work.all_answers_in_one_task") ? INT_MAX : kAnswersMax;
   int answered = 0;
   do {
     std::move(answers_.front())();
     answers_.pop_front();
-  } while (!answers_.empty() && ++answered < answers_max && Now() < until);
+  } while (!answers_.empty() && ++answered < kAnswersMax && Now() < until);
   answers_delayed_.store(!answers_.empty(), std::memory_order_relaxed);
   if (!answers_.empty()) WakeUp();
 }

@@ -4,6 +4,8 @@
 #include <iterator>
 #include <utility>
 
+#include "base/mark.h"
+
 namespace kv {
 namespace {
 
@@ -12,11 +14,9 @@ constexpr absl::Duration kLeaderLeaseMax = absl::Milliseconds(300);
 // Returns how long a voter withholds its vote after it has answered a heartbeat. That depends on
 // the voter's own election timeout, so the result is 0 until its handshake has stated the time.
 absl::Duration SilenceOf(MemberId voter, const PeerDirectory& peers) {
-  if (MUTANT("replica.lease_by_own_timeout")) return peers.self().silence;
   const LocalIdentity* identity = peers.IdentityOf(voter);
   if (identity != nullptr && identity->silence > absl::ZeroDuration()) return identity->silence;
-  return MUTANT("replica.lease_without_known_silence") ? absl::InfiniteDuration()
-                                                       : absl::ZeroDuration();
+  return absl::ZeroDuration();
 }
 
 }  // namespace
@@ -37,9 +37,7 @@ void Reads::StartRound() {
 void Reads::OnGranted(const raft::ReadGrant& grant) {
   auto round = confirming_.extract(grant.id);
   if (!round || round.mapped().reads.empty()) return;
-  if (grant.index <= core_.applied() || MUTANT("replica.read_before_applied")) {
-    return Succeed(round.mapped());
-  }
+  if (grant.index <= core_.applied()) return Succeed(round.mapped());
   std::vector<Read>& reads = round.mapped().reads;
   for (Read& read : reads) {
     if (!read.awaits_apply) loop_.Answer(read.completion, {.index = core_.applied()});
@@ -57,7 +55,6 @@ void Reads::OnDropped(raft::ReadId id) {
   auto round = confirming_.extract(id);
   if (!round) return;
   MARK("replica.read_round_dropped");
-  if (MUTANT("replica.dropped_read_is_answered")) return Succeed(round.mapped());
   std::ranges::move(round.mapped().reads, std::back_inserter(gathered_.reads));
   paused_ = true;
 }
@@ -98,12 +95,11 @@ absl::Duration LeaderLease::LengthFor(const raft::Members& members, const PeerDi
   absl::Duration length = kLeaderLeaseMax;
   for (MemberId voter : members.voters) length = std::min(length, SilenceOf(voter, peers) / 2);
   for (MemberId voter : members.outgoing) length = std::min(length, SilenceOf(voter, peers) / 2);
-  return MUTANT("replica.lease_too_long") ? length * 6 : length;
+  return length;
 }
 
 void LeaderLease::Publish(const raft::Core& core) {
   commit_.store(core.commit());
-  if (MUTANT("replica.lease_not_withdrawn") && core.leader_lease_end() == 0) return;
   end_.store(core.leader_lease_end());
 }
 
@@ -112,8 +108,8 @@ bool LeaderLease::AllowsRead(Index applied, Runtime& clock) const {
   const raft::Time end = end_.load();
   if (end == 0) return false;
   const bool expired = absl::ToInt64Nanoseconds(clock.Uptime()) >= end;
-  if (expired && !MUTANT("replica.lease_counts_ticks")) return false;
-  return applied >= commit_.load() || MUTANT("replica.lease_read_before_applied");
+  if (expired) return false;
+  return applied >= commit_.load();
 }
 
 }  // namespace kv

@@ -12,7 +12,6 @@ namespace {
 
 // Whether RULE 107 has allowed this state beside a log that ends at `last`.
 bool WasAppliedAhead(MemberId self, Position last, const StateMachine& machine) {
-  if (MUTANT("replica.state_ahead_is_damage")) return false;
   const Position applied = machine.applied();
   return machine.cluster_version() >= kQuorumVersion && applied.index > last.index &&
          applied.term == last.term && raft::HasQuorumWithout(machine.members(), self);
@@ -30,12 +29,7 @@ absl::StatusOr<raft::StoredState> Recover(MemberId self, LogStore::Contents cont
         "entries or belongs to another member",
         applied.index, applied.term, contents.hard_state.term);
   }
-  bool held = contents.Holds(applied);
-  if (MUTANT("replica.recover_by_index_alone") && applied.index >= contents.base.index &&
-      applied.index <= contents.last().index) {
-    held = true;
-  }
-  if (held) {
+  if (contents.Holds(applied)) {
     if (applied.index < contents.last().index) MARK("replica.replay_after_start");
     // Use the configuration at `applied` as base_members. That is safe, because configurations
     // through `applied` are committed and never rolled back.

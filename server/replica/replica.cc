@@ -145,15 +145,15 @@ void Replica::Start() {
     loop_->AssertCurrent();
     // Report a restarted peer as down. After a quick restart, `peer_down` may never be called.
     const LocalIdentity* before = peers_->IdentityOf(peer.member_id);
-    const bool restarted = before != nullptr && before->boot_epoch < peer.boot_epoch;
-    if (restarted && !MUTANT("replica.restart_unnoticed")) core_.PeerDown(peer.member_id);
-    if (restarted) vitals_->OnPeerRestart();
+    if (before != nullptr && before->boot_epoch < peer.boot_epoch) {
+      core_.PeerDown(peer.member_id);
+      vitals_->OnPeerRestart();
+    }
     peers_->OnHandshake(std::move(peer));
     SetMembers(core_.members());
   });
   // Combine the index in the replicated log with the match index, which only the leader has.
   handlers.acknowledged_by = [this, handle = loop_->handle()](MemberId peer) -> Index {
-    if (MUTANT("acknowledged.unheeded")) return 0;
     Index acknowledged = 0;
     handle->With([&](Loop&) {
       acknowledged = std::max(parts_.acknowledged_in_log ? parts_.acknowledged_in_log(peer) : 0,
@@ -481,7 +481,6 @@ void Replica::Write(raft::Write&& write) {
     Send(std::move(write.after_sync));
     return core_.Persisted(write.id);
   }
-  if (MUTANT("replica.replies_before_sync")) Send(std::exchange(write.after_sync, {}));
   log_->Submit(std::move(write));
 }
 

@@ -3,8 +3,6 @@
 #include <algorithm>
 #include <utility>
 
-#include "base/mark.h"
-
 namespace kv {
 
 StatusBoard::StatusBoard(const raft::Core& core, absl::Duration now)
@@ -66,10 +64,9 @@ ReplicaStatus StatusBoard::Get() const {
 Index StatusBoard::AcknowledgedBy(MemberId member) const {
   MutexLock lock(mutex_);
   // Use the commit index saved with `followers`. A newer one may cover another leader's entries.
-  const Index commit =
-      MUTANT("acknowledged.by_two_leaders") ? status_.commit : status_.followers_commit;
   const auto follower = std::ranges::find(status_.followers, member, &raft::FollowerStatus::id);
-  return follower == status_.followers.end() ? 0 : std::min(follower->match, commit);
+  return follower == status_.followers.end() ? 0
+                                             : std::min(follower->match, status_.followers_commit);
 }
 
 absl::Duration StatusBoard::leaderless(absl::Duration now) const {

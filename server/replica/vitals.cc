@@ -6,8 +6,6 @@
 #include <utility>
 #include <vector>
 
-#include "base/mark.h"
-
 namespace kv {
 namespace {
 
@@ -54,8 +52,7 @@ Slowness FindSlowness(MemberId id, const VitalsByMember& all, const raft::Member
     if (!delay || *delay < limit) continue;
     // One long entry stays in the median for seconds after the member has caught up.
     if (cause == SlowCause::kApply && all.at(id).last_apply_delay < limit) continue;
-    if (cause == SlowCause::kApply && MUTANT("leadership.apply_lag_unnoticed")) continue;
-    bool outlier = MUTANT("leadership.slow_without_comparison");
+    bool outlier = false;
     for (const MemberId voter : members.voters) {
       const auto other = all.contains(voter) ? DelayOf(cause, voter, all, members) : std::nullopt;
       if (other && *other * kMuchWorse <= *delay) outlier = true;

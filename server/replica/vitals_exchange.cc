@@ -5,6 +5,7 @@
 #include <algorithm>
 #include <utility>
 
+#include "base/mark.h"
 #include "proto/internal/peer.pb.h"
 
 namespace kv {
@@ -116,8 +117,7 @@ Vitals& VitalsExchange::Refresh() {
   own.sync_age = parts_.log.meter().age();
   own.sync_pending = parts_.log.meter().pending();
   own.disk = parts_.board.disk();
-  own.available = (!stopping_ && !damaged_ && !behind_ && !parts_.board.full_standby()) ||
-                  MUTANT("leadership.always_available");
+  own.available = !stopping_ && !damaged_ && !behind_ && !parts_.board.full_standby();
   return own;
 }
 

@@ -10,7 +10,6 @@
 #include <utility>
 
 #include "absl/functional/any_invocable.h"
-#include "base/mark.h"
 
 namespace kv {
 
@@ -52,7 +51,6 @@ class Completion {
   void Answer(Result result) {
     if (done_ == nullptr) return;
     if (Inflight* inflight = std::exchange(inflight_, nullptr)) {
-      if (MUTANT("replica.admitted_bytes_leak")) bytes_ /= 2;
       inflight->requests.fetch_sub(1, std::memory_order_relaxed);
       inflight->bytes.fetch_sub(bytes_, std::memory_order_relaxed);
     }

@@ -252,7 +252,6 @@ void WatchHub::EndForbidden() {
   std::shared_ptr<const Users> newest = machine_->users();
   if (newest == users_) return;
   users_ = std::move(newest);
-  if (MUTANT("rights.watchers_keep_them")) return;
   for (const auto& [id, stream] : streams_) {
     if (!stream->principal) continue;
     const Permissions permissions(users_, *stream->principal);
@@ -313,12 +312,10 @@ void WatchHub::OnCreateWatcher(WatchStream& stream, WatchSpec spec) {
   unsynced_.PushBack(watcher);
 
   stream.sink->Created(watcher.id, stream.HeaderRevision(state.revision));
-  bool synced = watcher.next > revision_;
-  if (MUTANT("watch.past_not_read")) synced = true;
   if (watcher.next < state.compacted) {
     stream.sink->Compacted(watcher.id, state.compacted);
     Erase(watcher);
-  } else if (synced) {
+  } else if (watcher.next > revision_) {
     Move(watcher, Watcher::State::kSynced);
   } else {
     StepLater();
@@ -343,7 +340,6 @@ void WatchHub::Cancel(StreamId stream, int64_t id) {
 
 // Whether the watcher has received everything up to revision_, and its start revision is reached.
 bool WatchHub::IsCurrent(const Watcher& watcher) const {
-  if (MUTANT("watch.progress_too_early")) return true;
   return watcher.state == Watcher::State::kSynced && (watcher.begun || watcher.next <= revision_);
 }
 
@@ -479,7 +475,6 @@ void WatchHub::PollForRoom() {
 void WatchHub::OnApplied(AppliedRevisions applied) {
   applied_ = std::max(applied_, applied.after);
   if (applied.after <= revision_) return;
-  if (MUTANT("watch.untold_taken_for_nothing")) applied.complete = true;
   if (applied.complete && applied.before <= revision_) {
     Advance(std::move(applied.events), applied.after);
   } else {
@@ -515,7 +510,6 @@ void WatchHub::SkipBelow(Revision next) {
     for (const auto& [watcher_id, watcher] : stream->watchers) {
       if (watcher->state != Watcher::State::kSynced) continue;
       watcher->next = std::max(watcher->next, revision_ + 1);
-      if (MUTANT("watch.hub_skips_in_silence")) continue;
       if (watcher->next < next) Move(*watcher, Watcher::State::kUnsynced);
     }
   }
@@ -541,9 +535,7 @@ void WatchHub::Advance(std::vector<RevisionEvents> revisions, Revision through) 
     watcher.gathered = 0;
     if (const bool full = !MaySend(watcher, gathered.events); full || gathered.events.empty()) {
       MARK("watch.stalls_in_step");
-      Revision next = std::max(watcher.next, sent + 1);
-      if (MUTANT("watch.stalled_begins_again")) next = watcher.next;
-      watcher.next = next;
+      watcher.next = std::max(watcher.next, sent + 1);
       watcher.begun = true;
       Move(watcher, full ? Watcher::State::kBlocked : Watcher::State::kUnsynced);
       if (!full) StepLater();
@@ -559,9 +551,7 @@ void WatchHub::Advance(std::vector<RevisionEvents> revisions, Revision through) 
 void WatchHub::Gather(const SharedEvent& event) {
   synced_.ForEach(event.key(), [this, &event](Watcher& watcher) {
     loop_->AssertCurrent();
-    bool before = event.revision() < watcher.next;
-    if (MUTANT("watch.start_unheeded")) before = false;
-    if (before || !watcher.Wants(event.deletion())) return;
+    if (event.revision() < watcher.next || !watcher.Wants(event.deletion())) return;
     if (watcher.gathered == 0) {
       if (gathering_ == gathered_.size()) gathered_.emplace_back();
       gathered_[gathering_].watcher = &watcher;
@@ -692,10 +682,6 @@ void WatchHub::SendPage(const Page& page, std::span<const SharedEvent* const> ev
     Watcher& watcher = *each;
     if (page.compacted > watcher.next) {
       MARK("watch.compacted_while_behind");
-      if (MUTANT("watch.compacted_not_told")) {
-        watcher.next = page.compacted;
-        continue;
-      }
       watcher.stream->sink->Compacted(watcher.id, page.compacted);
       Erase(watcher);
       continue;
@@ -719,7 +705,6 @@ void WatchHub::SendPage(const Page& page, std::span<const SharedEvent* const> ev
     }
     Send(watcher, lacking, page.through);
     watcher.next = page.through + 1;
-    if (MUTANT("watch.event_lost_at_hand_over")) ++watcher.next;
     Move(watcher, watcher.next > revision_ ? Watcher::State::kSynced : Watcher::State::kUnsynced);
   }
 }
@@ -738,8 +723,7 @@ void WatchHub::Send(Watcher& watcher, std::span<const SharedEvent* const> events
       continue;
     }
     watcher.report_due = false;
-    Revision revision = i + 1 < events.size() ? events[i]->revision() : through;
-    if (MUTANT("watch.header_passes_events")) revision = revision_;
+    const Revision revision = i + 1 < events.size() ? events[i]->revision() : through;
     watcher.stream->header_revision = std::max(watcher.stream->header_revision, revision);
     watcher.stream->sink->OnEvents({.id = watcher.id,
                                     .revision = revision,

@@ -2,7 +2,6 @@
 
 #include <algorithm>
 
-#include "base/mark.h"
 #include "base/sha256.h"
 #include "base/status.h"
 #include "storage/disk/files.h"
@@ -62,7 +61,7 @@ absl::Status BaseUpload::AddFile(const WrittenFile& written) {
   for (CheckedFile input(checkpoint_.env, checkpoint_.path, written);;) {
     ASSIGN_OR_RETURN(const std::string piece, input.Next());
     if (piece.empty()) break;
-    sum.Append(MUTANT("backup.files_named_by_name") ? name : piece);
+    sum.Append(piece);
     file.bytes += piece.size();
     file.crc32c = Crc32c(piece, file.crc32c);
   }

@@ -3,8 +3,6 @@
 #include <algorithm>
 #include <utility>
 
-#include "base/mark.h"
-
 namespace kv::backup {
 namespace {
 
@@ -12,7 +10,7 @@ namespace {
 void Extend(Chain& chain, const std::vector<Segment>& segments) {
   for (const Segment& segment : segments) {
     if (segment.to.index <= chain.end.index) continue;
-    if (segment.from.index > chain.end.index && !MUTANT("backup.gap_overlooked")) continue;
+    if (segment.from.index > chain.end.index) continue;
     chain.segments.push_back(segment);
     chain.end = segment.to;
   }

@@ -3,7 +3,6 @@
 #include <algorithm>
 #include <utility>
 
-#include "base/mark.h"
 #include "base/status.h"
 #include "storage/disk/files.h"
 
@@ -44,8 +43,7 @@ struct Inspector {
     RETURN_IF_ERROR(CheckNotDamaged(base.Name()));
     ASSIGN_OR_RETURN(BaseManifest manifest, repository.ReadManifest(base));
     options.visit({base.at.index, manifest.snapshot.position.term, 0, manifest.landmark});
-    if (!MUTANT("backup.lost_file_overlooked"))
-      RETURN_IF_ERROR(repository.CheckFiles(manifest, found.files));
+    RETURN_IF_ERROR(repository.CheckFiles(manifest, found.files));
     for (size_t i = 0; i < manifest.objects.size(); ++i) {
       const std::string name = kFilesFolder + manifest.objects[i];
       if (!WasPutBack(name, manifest.snapshot.files[i])) RETURN_IF_ERROR(CheckNotDamaged(name));
@@ -82,7 +80,7 @@ struct Inspector {
       if (!looks_sound || scrubs || IsKnownDamaged(one.Name())) {
         ASSIGN_OR_RETURN(const bool usable, IsUsable(CheckSegment(one)));
         if (!usable && looks_sound) found.damaged.push_back(one.Name());
-        if (!usable && !MUTANT("backup.name_of_segment_believed")) continue;
+        if (!usable) continue;
       }
       found.segments.push_back(one);
       next = one.from.index;
@@ -105,8 +103,7 @@ struct Inspector {
     for (const Verification& one : verifications) {
       if (std::ranges::none_of(found.bases, std::bind_front(&Verification::IsOf, one))) continue;
       ASSIGN_OR_RETURN(const bool usable, IsUsable(repository.Authenticate(one.Name())));
-      if (usable || MUTANT("backup.forged_verification_believed"))
-        found.verifications.push_back(one);
+      if (usable) found.verifications.push_back(one);
     }
     if (!found.bases.empty()) RETURN_IF_ERROR(AddSegments(oldest));
     found.damaged.resize(std::min(found.damaged.size(), kDamagedNamesMax));

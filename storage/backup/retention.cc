@@ -45,11 +45,9 @@ absl::Status DeleteSegments(const Repository& repository, Index through,
 absl::Status DeleteFiles(const Repository& repository, Repository::Files files,
                          const std::vector<Base>& kept, uint64_t oldest_serial) {
   // Keep all files from `oldest_serial` on: they may belong to an upload that has no manifest yet.
-  if (!MUTANT("backup.unfinished_base_deleted")) {
-    files.erase(files.lower_bound(NumberName(oldest_serial)), files.end());
-  }
+  files.erase(files.lower_bound(NumberName(oldest_serial)), files.end());
   for (const Base& base : kept) {
-    if (files.empty() || MUTANT("backup.shared_files_deleted")) break;
+    if (files.empty()) break;
     const absl::StatusOr<BaseManifest> manifest = repository.ReadManifest(base);
     // An unreadable base may use any file. So no file is deleted until that base has expired.
     if (IsUnreadable(manifest.status())) return absl::OkStatus();
@@ -77,9 +75,7 @@ absl::Status DeleteExpired(const Repository& repository, const Inventory& invent
     if (&one != &inventory.verifications.back()) RETURN_IF_ERROR(repository.Delete(one.Name()));
     verified = one;
   }
-  if (verifies && !MUTANT("backup.entries_after_verification_deleted"))
-    verified.through = UINT64_MAX;
-  if (MUTANT("backup.verified_chain_deleted")) verified = {};
+  if (verifies) verified.through = UINT64_MAX;
   const uint64_t oldest = FindOldestNeeded(inventory.bases, retention, now, watched);
   if (oldest == 0) return absl::OkStatus();
   std::vector<Base> kept;

@@ -4,7 +4,6 @@
 #include <iterator>
 #include <utility>
 
-#include "base/mark.h"
 #include "base/text.h"
 
 namespace kv {
@@ -41,7 +40,7 @@ void EmptyRanges::Add(const Range& range, Sequence at, Sequence oldest) {
   }
   Insert(hole, range.upper, at);
 
-  for (size_t age = 1; age <= puts_.size() && !MUTANT("db.empty_range_hides_a_put"); ++age) {
+  for (size_t age = 1; age <= puts_.size(); ++age) {
     const Put& put = puts_[(put_count_ - age) % kPutsKept];
     if (put.sequence <= at) break;
     const std::string_view key(put.key.data(), put.size);

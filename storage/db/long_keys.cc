@@ -1,6 +1,5 @@
 #include "storage/db/long_keys.h"
 
-#include "base/mark.h"
 #include "base/text.h"
 #include "storage/db/database.h"
 
@@ -24,10 +23,9 @@ struct BytewiseOrder final : rocksdb::Comparator {
   // A seek reads the block if its target is between the block's last key and the separator.
   void FindShortestSeparator(std::string* last, const Slice& next) const override {
     constexpr size_t kCloseBytes = 256;
-    if (last->size() >= kLongKeyBytes && !MUTANT("db.separator_far_from_long_key")) {
+    if (last->size() >= kLongKeyBytes) {
       std::string close = EndOfPrefix(last->substr(0, kCloseBytes));
-      const bool fits = next.compare(close) > 0 || MUTANT("db.separator_passes_the_next_key");
-      if (fits && *last < close) return last->swap(close);
+      if (*last < close && next.compare(close) > 0) return last->swap(close);
     }
     rocksdb::BytewiseComparator()->FindShortestSeparator(last, next);
   }
@@ -41,10 +39,9 @@ class BlockPolicy final : public rocksdb::FlushBlockPolicy {
   // long as the prefix that the row's key shares with the previous one.
   bool Update(const rocksdb::Slice& key, const rocksdb::Slice& value) override {
     const size_t bytes = key.size() + value.size();
-    bool begins = by_size_->Update(key, value) ||
-                  (bytes >= kLongKeyBytes && !last_.empty() && !MUTANT("db.long_key_shares_block"));
+    bool begins = by_size_->Update(key, value) || (bytes >= kLongKeyBytes && !last_.empty());
     if (begins) StateComparator()->FindShortestSeparator(&last_, Untagged(key));
-    if (last_.size() > index_bytes_left_ && !MUTANT("db.index_unbounded")) begins = false;
+    if (last_.size() > index_bytes_left_) begins = false;
     if (begins) index_bytes_left_ -= last_.size();
     index_bytes_left_ += bytes / kRowBytesPerIndexByte;
     last_ = Untagged(key);

@@ -11,7 +11,6 @@
 
 #include "base/check.h"
 #include "base/entry.h"
-#include "base/mark.h"
 #include "base/status.h"
 #include "storage/disk/disk_error.h"
 
@@ -166,7 +165,6 @@ absl::Status WriteFileAtomically(rocksdb::Env* env, const std::string& path,
   const std::string temporary = path + ".tmp";
   ASSIGN_OR_RETURN(OutputFile file, OutputFile::Create(env, temporary));
   RETURN_IF_ERROR(file.Append(bytes));
-  if (MUTANT("storage.small_file_not_synced")) return Rename(env, temporary, path);
   RETURN_IF_ERROR(file.Finish());
   return Rename(env, temporary, path);
 }
@@ -174,7 +172,6 @@ absl::Status WriteFileAtomically(rocksdb::Env* env, const std::string& path,
 absl::Status Rename(rocksdb::Env* env, const std::string& from, const std::string& to) {
   RETURN_IF_ERROR(
       FromRocks(env->RenameFile(from, to), fmt::format("cannot rename {} to {}", from, to)));
-  if (MUTANT("storage.rename_not_synced")) return absl::OkStatus();
   return SyncDirectory(env, ParentDirectory(to));
 }
 

@@ -7,7 +7,6 @@
 #include <cerrno>
 
 #include "base/descriptor.h"
-#include "base/mark.h"
 #include "base/status.h"
 #include "storage/etcd/etcd_file.h"
 #include "storage/etcd/import.h"
@@ -122,9 +121,7 @@ absl::Status MoveIfExists(rocksdb::Env* env, const std::string& from, const std:
 absl::Status SwitchToKvd(rocksdb::Env* env, const std::string& dir, Conversion conversion) {
   // For a moment, member/snap is missing, and etcd would start with an empty database. But etcd
   // refuses a directory that has both "member" and "proxy".
-  if (!MUTANT("storage.conversion_leaves_etcd_a_gap")) {
-    RETURN_IF_ERROR(WriteFileAtomically(env, dir + "/proxy", kGuardText));
-  }
+  RETURN_IF_ERROR(WriteFileAtomically(env, dir + "/proxy", kGuardText));
   const std::string aside = dir + kEtcdFiles;
   RETURN_IF_ERROR(CreateDirectory(env, aside));
   if (conversion == Conversion::kNotBegun)

@@ -105,7 +105,6 @@ absl::Status Floor::Raise(Index commit, const LogStore& log) {
 }
 
 absl::Status Floor::LowerFor(std::span<const LogUpdate> updates) {
-  if (MUTANT("storage.floor_not_lowered")) return absl::OkStatus();
   Mark next = mark_;
   const auto lower_to = [&next](Index index) {
     next.commit = std::min(next.commit, index);

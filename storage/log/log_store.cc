@@ -187,14 +187,11 @@ absl::Status LogStore::Commit(std::span<const LogUpdate> updates) {
   }
   KV_CHECK(draft.hard_state.term >= draft.last.term, "an entry has a term that is not durable");
   if (draft.hard_state != hard_state_) {
-    HardState written = draft.hard_state;
-    if (MUTANT("storage.vote_not_written")) written.vote = 0;
-    draft.writes.Put(std::string(kHardStateKey), EncodePair(written.term, written.vote));
+    draft.writes.Put(std::string(kHardStateKey),
+                     EncodePair(draft.hard_state.term, draft.hard_state.vote));
   }
   if (draft.writes.empty()) return absl::OkStatus();
-  Sync sync = Sync::kYes;
-  if (MUTANT("storage.log_not_synced")) sync = Sync::kNo;
-  return Write(std::move(draft), sync);
+  return Write(std::move(draft), Sync::kYes);
 }
 
 absl::Status LogStore::DropThrough(Position position) {
@@ -204,9 +201,7 @@ absl::Status LogStore::DropThrough(Position position) {
   Draft draft{.writes = {}, .hard_state = hard_state_, .base = position, .last = last_};
   // Begin at 0, because a power loss may have undone an earlier drop and kept a later one.
   draft.writes.DeleteRange(EntryKey(0), EntryKey(position.index + 1));
-  Position base = position;
-  if (MUTANT("storage.base_not_moved")) base = base_;
-  draft.writes.Put(std::string(kBaseKey), EncodePair(base.index, base.term));
+  draft.writes.Put(std::string(kBaseKey), EncodePair(position.index, position.term));
   return Write(std::move(draft), Sync::kNo);
 }
 
@@ -249,9 +244,7 @@ void LogStore::Append(Draft& draft, std::span<const EntryPtr> entries) const {
   }
   // Delete the old entries beyond the new last index in the same batch. Otherwise these conflicting
   // entries would reappear after a crash.
-  bool leaves_suffix = previous.index < draft.last.index;
-  if (MUTANT("storage.suffix_not_deleted")) leaves_suffix = false;
-  if (leaves_suffix) {
+  if (previous.index < draft.last.index) {
     MARK("storage.shorter_suffix");
     draft.writes.DeleteRange(EntryKey(previous.index + 1), EntryKey(draft.last.index + 1));
   }

@@ -2,7 +2,6 @@
 #include <utility>
 
 #include "base/check.h"
-#include "base/mark.h"
 #include "base/status.h"
 #include "storage/db/scan_cache.h"
 #include "storage/mvcc/mvcc.h"
@@ -255,8 +254,7 @@ bool Batch::HasLease(int64_t id) const {
 
 int64_t Batch::CountLeasesOf(const std::string& owner) const {
   const auto at = lease_owners_.find(owner);
-  const bool changed = at != lease_owners_.end() && !MUTANT("kv.lease_share_ignores_the_batch");
-  return store_.CountLeasesOf(owner) + (changed ? at->second : 0);
+  return store_.CountLeasesOf(owner) + (at != lease_owners_.end() ? at->second : 0);
 }
 
 void Batch::SetLease(const Lease& lease) {
@@ -335,7 +333,6 @@ absl::StatusOr<std::vector<RevisionEvents>> Batch::Events() const {
     if (previous != nullptr && previous->mod == change.record->mod) {
       previous = VersionAt(change.key->second, change.record->mod - 1);
     }
-    if (MUTANT("mvcc.event_previous_of_another")) previous = change.key->second.base;
     ASSIGN_OR_RETURN(previous, WithPreviousValue(*base_, std::move(previous), previous_bytes));
     revisions.back().events.push_back(
         {.key = change.key->first, .record = change.record, .previous = std::move(previous)});
@@ -347,7 +344,6 @@ absl::StatusOr<std::vector<RevisionEvents>> Batch::Events() const {
 // one, because PastReader walks back from there to the version before the revision.
 bool Batch::HasMilestone(const Change& change) const {
   if (!IsMilestone(*change.record)) return false;
-  if (MUTANT("mvcc.milestone_of_the_last_change")) return true;
   // An import may split a revision across batches, so check for a milestone in the database too.
   if (change.record->mod == base_revision_) {
     const auto earlier = base_->Get(MilestoneKey(change.key->first, base_revision_));
@@ -396,10 +392,7 @@ Batch::Rows Batch::EncodeRows() const {
     const int64_t before = pending.base != nullptr ? pending.base->lease : 0;
     const int64_t after = pending.versions.back()->lease;  // A tombstone has no lease.
     if (before == after) continue;
-    bool detaches = before != 0;
-    if (MUTANT("mvcc.detachment_forgotten") && after == 0) detaches = false;
-    if (MUTANT("mvcc.attachment_not_moved") && after != 0) detaches = false;
-    if (detaches) {
+    if (before != 0) {
       const std::string detached = AttachedKey(before, key);
       writes.Delete(detached);
       rows.Replace(detached.size());
@@ -433,7 +426,6 @@ void Batch::EncodeChanges(Rows& rows) const {
   }
   for (const Change& change : changes_) {
     const KeyRecord& record = *change.record;
-    if (MUTANT("mvcc.milestone_not_written")) continue;
     if (!change.in_history || !HasMilestone(change)) continue;
     rows.Put(MilestoneKey(change.key->first, record.mod), EncodeMilestone(record.sub));
   }

@@ -3,7 +3,6 @@
 // replaced are dropped, because after a large range deletion these values are most of the store.
 #include <algorithm>
 
-#include "base/mark.h"
 #include "base/status.h"
 #include "storage/disk/files.h"
 #include "storage/mvcc/mvcc.h"
@@ -26,7 +25,6 @@ struct Deletions {
   // Deletes the large value of `replaced`, if any. Only the current history row refers to it.
   void DeleteValueOf(const RecordView& replaced) {
     if (!replaced.apart) return;
-    if (MUTANT("mvcc.compaction_leaves_values")) return;
     Delete(ValueKey(replaced.mod, replaced.sub), replaced.apart.bytes);
   }
   // Keeps the row `history` without the value of the version that the change replaced.
@@ -59,7 +57,6 @@ absl::StatusOr<bool> Mvcc::CompactStep(size_t rows_max) {
     // Start at the previous compaction's target revision, because its history rows were kept.
     compaction.next = {.revision = std::max(compaction.finished, Revision{0}), .sub = 0};
     compaction.target = compacted;
-    if (MUTANT("mvcc.compaction_goes_too_far")) compaction.target = compacted + 2;
   }
 
   Deletions step;

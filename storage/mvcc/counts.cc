@@ -4,7 +4,6 @@
 #include <utility>
 
 #include "base/check.h"
-#include "base/mark.h"
 #include "base/status.h"
 #include "storage/disk/files.h"
 
@@ -27,7 +26,7 @@ Counts::Buckets::iterator Counts::BucketOf(std::string_view key) {
 }
 
 bool Counts::Add(std::string_view key, int64_t delta) {
-  if (key.size() >= kLongKeyBytes && !MUTANT("db.count_reads_long_keys")) NoteLongKey();
+  if (key.size() >= kLongKeyBytes) NoteLongKey();
   const Buckets::iterator bucket = BucketOf(key);
   if (bucket->second + delta < 0) return false;
   bucket->second += delta;

@@ -305,9 +305,7 @@ absl::StatusOr<View> Mvcc::At(Revision revision, const KeyRange* counted) const 
   View view = Latest(counted);
   if (revision <= 0 || revision == view.state_.revision) return view;
   if (revision > view.state_.revision) return FutureRevisionError();
-  bool compacted = revision < view.state_.compacted;
-  if (MUTANT("mvcc.compacted_revision_is_read")) compacted = false;
-  if (compacted) {
+  if (revision < view.state_.compacted) {
     MARK("mvcc.read_of_compacted_revision");
     return CompactedError();
   }
@@ -329,8 +327,7 @@ std::optional<Mvcc::Current> Mvcc::FindCurrent(std::string_view key) const {
   if (std::optional<Current> known = FindCached(key)) return known;
   const View view = Latest();
   const absl::StatusOr<std::optional<std::string>> bytes =
-      MUTANT("work.raft_loop_reads_the_disk") ? view.data_->Get(CurrentKey(key))
-                                              : view.data_->GetFromMemory(CurrentKey(key));
+      view.data_->GetFromMemory(CurrentKey(key));
   if (!bytes.ok()) return std::nullopt;
   Current current{.record = nullptr, .revision = view.revision()};
   if (*bytes) {
@@ -371,16 +368,9 @@ absl::Status Mvcc::Commit(Batch batch, Position applied, uint64_t digest) {
   }
   auto [writes, grown, replaced] = batch.EncodeRows();
   RETURN_IF_ERROR(batch.status());
-  bool with_state = true;
-  if (MUTANT("mvcc.head_written_late")) with_state = applied.index % 2 == 0;
-  if (with_state) writes.Put(MetadataKey(kAppliedStateRow), EncodeAppliedState(batch.state_));
+  writes.Put(MetadataKey(kAppliedStateRow), EncodeAppliedState(batch.state_));
 
   const MutexLock lock(write_mutex_);
-  if (MUTANT("mvcc.head_written_apart")) {
-    WriteSet early;
-    early.Put(MetadataKey(kAppliedStateRow), EncodeAppliedState(batch.state_));
-    RETURN_IF_ERROR(database_->Write(early, Sync::kNo));
-  }
   const uint64_t row_bytes = row_bytes_ + static_cast<uint64_t>(grown);
   deleted_bytes_ += replaced;
   writes.Put(MetadataKey(kSizeRow), EncodeU64(row_bytes));
@@ -405,7 +395,6 @@ void Mvcc::Publish(const Batch& batch) {
   for (const auto& [key, pending] : batch.pending_) {
     if (pending.versions.empty()) continue;
     const KeyRecordPtr& last = pending.versions.back();
-    if (MUTANT("mvcc.cache_keeps_deleted") && last->tombstone) continue;
     cache_.Set(key, last->tombstone ? nullptr : last, last->mod);
   }
   // The old view is released after the unlock, because its destructor locks a database mutex.
@@ -472,7 +461,7 @@ absl::Status Mvcc::SplitOversized() {
 absl::Status Mvcc::PersistCounts() {
   changes_since_persisted_ = 0;
   WriteSet writes;
-  if (const auto table = quotas(); table && !MUTANT("usage.compaction_before_the_row")) {
+  if (const auto table = quotas()) {
     writes.Put(MetadataKey(kQuotasRow), table->Encode(revision_));
   }
   {

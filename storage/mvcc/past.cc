@@ -1,6 +1,5 @@
 #include "storage/mvcc/past.h"
 
-#include "base/mark.h"
 #include "base/status.h"
 #include "storage/mvcc/mvcc.h"
 
@@ -53,8 +52,7 @@ absl::StatusOr<std::optional<RecordView>> PastReader::Read(std::string_view key,
                      steps == 0 ? GetFirstRow(*later) : GetRow(*later));
     const std::optional<HistoryRow> row = DecodeHistoryRow(bytes);
     if (!row || row->key != key) return Malformed(later->revision);
-    if (row->was_live && (row->previous.mod <= at_ || MUTANT("mvcc.past_ends_early")))
-      return row->previous;
+    if (row->was_live && row->previous.mod <= at_) return row->previous;
     later = {.revision = row->previous.mod, .sub = row->previous.sub};
     // If the key was created after at_, only a milestone can lead to an earlier deletion.
     if (!row->was_live || row->previous.create > at_) later.reset();

@@ -3,7 +3,6 @@
 #include <algorithm>
 #include <utility>
 
-#include "base/mark.h"
 #include "base/status.h"
 #include "base/text.h"
 #include "storage/disk/files.h"
@@ -32,7 +31,7 @@ void QuotaUse::Add(const HistoryRow& change) {
     ++keys;
     ++writes;
     live_bytes += VersionBytes(change.key, change.value_bytes);
-  } else if (!MUTANT("usage.deletion_is_free")) {
+  } else {
     history_bytes += VersionBytes(change.key, 0);
   }
 }
@@ -122,7 +121,6 @@ absl::StatusOr<std::shared_ptr<Quotas>> ReadQuotas(const DatabaseView& data, Rev
     if (!is_measured) entry.measured.reset();
   }
   if (!reader.ok() || counted > revision) return DamagedStateError("has malformed quotas");
-  if (MUTANT("usage.restart_skips_the_history")) return quotas;
   if (counted < revision) RETURN_IF_ERROR(CountHistory(data, counted, revision, *quotas));
   return quotas;
 }
@@ -136,7 +134,7 @@ absl::StatusOr<Quotas> View::MeasureQuotas() const {
     QuotaUse& use = measured.use(i);
     use.history_bytes = replayed.use(i).history_bytes;
     if (measured[i].measured) continue;  // A compaction changes no live key.
-    if (!MUTANT("usage.new_keys_count_twice")) use.live_bytes = 0;
+    use.live_bytes = 0;
     KeyIterator keys = NewIterator(RangeOfPrefix(measured[i].prefix), Direction::kAscending);
     while (keys.Next()) use.live_bytes += VersionBytes(keys.key(), keys.record().value_bytes());
     RETURN_IF_ERROR(keys.status());

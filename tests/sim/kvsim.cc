@@ -3,7 +3,6 @@
 //   kvsim --seed N           one run; prints its timeline if it fails
 //   kvsim --seeds A..B       many runs (inclusive) on all cores; exits with 1 if any fails
 //   kvsim --shrink --seed N  searches for a smaller run that still fails, and prints its flags
-//   kvsim --mutant NAME ...  with a known bug put back
 //   kvsim --pods ...         runs of pods that discover each other (pods_run.h)
 //   kvsim --backups ...      runs with a continuous backup (backups.h)
 //   kvsim --repair ...       runs with damaged disks (repair_run.h)
@@ -330,7 +329,6 @@ int Main(int argc, char** argv) {
   std::optional<uint64_t> seed;
   std::string seeds;
   std::string list;
-  std::string mutant;
   bool shrink = false;
   unsigned workers = std::max(1U, std::thread::hardware_concurrency());
   uint64_t failures_max = UINT64_MAX;
@@ -340,7 +338,6 @@ int Main(int argc, char** argv) {
   app.add_option("--seed", seed, "Run one seed");
   app.add_option("--seeds", seeds, "Run the seeds A..B, inclusive");
   app.add_option("--list", list, "Run the seeds in a file, one per line");
-  app.add_option("--mutant", mutant, "Put a known bug back");
   app.add_option("--workers", workers, "Number of processes");
   app.add_option("--failures", failures_max, "Stop after this number of failures");
   app.add_option("--voters", settings.shrink.voters, "Limit the number of voters");
@@ -358,7 +355,6 @@ int Main(int argc, char** argv) {
   app.add_flag("--trace", settings.always, "Print the timeline even if the run succeeds");
   app.add_flag("--wire", settings.wire, "Include every message in the timeline");
   CLI11_PARSE(app, argc, argv);
-  if (!mutant.empty()) the_mutant = mutant;
   settings.shrink.faults_for = faults_for_seconds * kSecond;
   for (const std::string& name : without) {
     const std::optional<Fault> fault = FaultNamed(name);

@@ -11,7 +11,7 @@ import subprocess
 import pytest
 
 from kvdtest.environment import BIN, ROOT
-from kvdtest.source import names
+from kvdtest.source import marks
 
 KVSIM = BIN / "kvsim"
 FIRST = int(os.environ.get("KVD_FIRST_SEED", 1))
@@ -44,14 +44,14 @@ def reached_marks(*arguments, **options):
     return set(re.findall(r"^mark (\S+) \d+$", kvsim(*arguments, "--marks", **options), re.M))
 
 
-def marks_and_mutants_in(program):
+def marks_in(program):
     content = program.read_bytes()
-    return {name for name in (*names("MARK"), *names("MUTANT"), "the_mutant", "HitMark") if name.encode() in content}
+    return {name for name in (*marks(), "HitMark") if name.encode() in content}
 
 
 @pytest.mark.sim
 def test_random_runs_pass_and_reach_every_mark():
-    wanted = {name for name in names("MARK") if not name.startswith(tuple(MODES.values()))}
+    wanted = {name for name in marks() if not name.startswith(tuple(MODES.values()))}
     missing = wanted - reached_marks(seeds(SEEDS))
     if SEEDS >= HITS_WANTED_FROM:
         # Only one seed in a hundred reaches the rarest marks, so these seeds may miss one by chance.
@@ -66,7 +66,7 @@ def test_random_runs_pass_and_reach_every_mark():
 @pytest.mark.sim
 @pytest.mark.parametrize("mode", MODES)
 def test_random_runs_of_a_mode_pass_and_reach_its_marks(mode):
-    wanted = {name for name in names("MARK") if name.startswith(MODES[mode])}
+    wanted = {name for name in marks() if name.startswith(MODES[mode])}
     assert wanted <= reached_marks(seeds(SEEDS // 3), mode=mode)
 
 
@@ -95,11 +95,11 @@ def test_both_compilers_give_the_same_runs():
 
 
 @pytest.mark.sim
-def test_the_search_for_mutants_finds_one_in_kvsim():
-    assert "raft.commit_of_an_old_term" in marks_and_mutants_in(KVSIM)
+def test_the_search_for_marks_finds_one_in_kvsim():
+    assert "raft.majority_holds_an_old_term" in marks_in(KVSIM)
 
 
 @pytest.mark.usefixtures("release_build")
 @pytest.mark.parametrize("program", ["kvd", "kvctl"])
-def test_the_shipped_programs_have_no_marks_and_no_mutants(program):
-    assert not marks_and_mutants_in(BIN / program)
+def test_the_shipped_programs_have_no_marks(program):
+    assert not marks_in(BIN / program)

@@ -7,7 +7,6 @@
 #include <functional>
 #include <set>
 
-#include "base/mark.h"
 #include "proto/internal/report.pb.h"
 #include "server/kv/kv_machine.h"
 #include "server/replica/forward.h"
@@ -160,7 +159,7 @@ void UserKeeper::Serve(const std::string& request, absl::Duration, PeerCompletio
 Task<> UserKeeper::Reconcile(std::shared_ptr<const Users> state, std::shared_ptr<const File> file) {
   const auth::UsersFile& own = **file;
   CO_ASSIGN_OR_RETURN(const bool agreed, co_await QuorumHas(own.digest));
-  if (!agreed && !MUTANT("declared.without_quorum")) co_return absl::AbortedError("no quorum");
+  if (!agreed) co_return absl::AbortedError("no quorum");
   std::erase_if(verified_, [&own](const auto& old) { return !own.passwords.contains(old.first); });
   UserDeclaration wanted;
   for (UserDeclaration::User user : own.declared.users()) {

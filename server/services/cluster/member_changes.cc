@@ -4,7 +4,6 @@
 #include <string_view>
 #include <utility>
 
-#include "base/mark.h"
 #include "base/status.h"
 #include "base/url.h"
 #include "server/rpc/errors.h"
@@ -51,7 +50,6 @@ raft::MemberChange ChangeOf(const raft::Members& members, raft::MemberTarget tar
   raft::MemberChange change;
   change.targets.push_back(std::move(target));
   change.from = members;
-  if (MUTANT("members.decided_on_others")) change.from.reset();
   change.guard = guard;
   return change;
 }
@@ -86,9 +84,7 @@ absl::StatusOr<raft::MemberChange> PlanAdd(const raft::Members& members, const N
     const bool first = voters.started == 1 && voters.all == 2;
     if (!first && !voters.StartedQuorum()) return ToStatus(Error::kMemberNotEnoughStarted);
   }
-  bool taken = IsTaken(shown, 0, added.peer_urls);
-  if (MUTANT("members.address_given_twice")) taken = false;
-  if (taken) return ToStatus(Error::kPeerUrlExists);
+  if (IsTaken(shown, 0, added.peer_urls)) return ToStatus(Error::kPeerUrlExists);
   const auto learners = static_cast<size_t>(std::ranges::count_if(
       shown, [](const ShownMember& member) { return member.learner && !member.record.standby; }));
   if (added.learner && learners >= learners_max) return ToStatus(Error::kTooManyLearners);
@@ -96,9 +92,8 @@ absl::StatusOr<raft::MemberChange> PlanAdd(const raft::Members& members, const N
   record.peer_urls = added.peer_urls;
   record.joins_as_voter = !added.learner;
   // A voter starts as a learner too, and gets its vote when it has caught up.
-  raft::TargetRole role = raft::TargetRole::kLearner;
-  if (MUTANT("members.votes_before_it_starts") && !added.learner) role = raft::TargetRole::kVoter;
-  return ChangeOf(members, {.id = added.id, .role = role, .record = Encode(record)},
+  return ChangeOf(members,
+                  {.id = added.id, .role = raft::TargetRole::kLearner, .record = Encode(record)},
                   raft::MemberGuard::kAllActive);
 }
 
@@ -106,12 +101,10 @@ absl::StatusOr<raft::MemberChange> PlanRemove(const raft::Members& members, Memb
   const std::vector<ShownMember> shown = ShownMembers(members);
   const ShownMember* gone = Find(shown, id);
   if (gone == nullptr) return ToStatus(Error::kMemberNotFound);
-  bool rest_has_quorum = gone->learner || CountVoters(shown, id).StartedQuorum();
-  if (MUTANT("members.rest_need_not_have_started")) rest_has_quorum = true;
+  const bool rest_has_quorum = gone->learner || CountVoters(shown, id).StartedQuorum();
   if (!rest_has_quorum) return ToStatus(Error::kMemberNotEnoughStarted);
-  raft::MemberGuard guard =
+  const raft::MemberGuard guard =
       members.IsVoter(id) ? raft::MemberGuard::kQuorumActive : raft::MemberGuard::kNone;
-  if (MUTANT("members.rest_need_not_answer")) guard = raft::MemberGuard::kNone;
   return ChangeOf(members, {.id = id, .role = raft::TargetRole::kRemoved, .record = std::nullopt},
                   guard);
 }
@@ -142,10 +135,8 @@ absl::StatusOr<raft::MemberChange> PlanPromote(const raft::Members& members, Mem
   ++voters.all;
   ++voters.started;
   if (!voters.StartedQuorum()) return ToStatus(Error::kMemberNotEnoughStarted);
-  raft::MemberGuard guard = raft::MemberGuard::kCaughtUp;
-  if (MUTANT("members.laggard_gets_a_vote")) guard = raft::MemberGuard::kNone;
   return ChangeOf(members, {.id = id, .role = raft::TargetRole::kVoter, .record = std::nullopt},
-                  guard);
+                  raft::MemberGuard::kCaughtUp);
 }
 
 absl::StatusOr<std::vector<std::string>> CheckPeerUrls(std::vector<std::string> urls) {

@@ -6,7 +6,6 @@
 #include <string>
 #include <utility>
 
-#include "base/mark.h"
 #include "base/mutex.h"
 #include "server/http/client_memory.h"
 #include "server/kv/range.h"
@@ -157,7 +156,6 @@ class ElectionService::Observer final : public WaitingCall,
 
   void CountUntaken(size_t bytes) ABSL_EXCLUSIVE_LOCKS_REQUIRED(mutex_) {
     untaken_bytes_ = bytes;
-    if (MUTANT("memory.observer_queue_not_counted")) return;
     held_.Resize(bytes);
   }
 

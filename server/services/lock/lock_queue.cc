@@ -6,7 +6,6 @@
 #include <optional>
 #include <utility>
 
-#include "base/mark.h"
 #include "base/mutex.h"
 #include "server/http/client_memory.h"
 #include "server/services/lock/key_watch.h"
@@ -119,7 +118,6 @@ class LockWaiter final : public WaitingCall, public std::enable_shared_from_this
       if (!deletion) break;
       CO_RETURN_IF_ERROR(co_await Await<absl::Status>(
           [&](auto done) { Watch(*std::move(deletion), std::move(done)); }));
-      if (MUTANT("lock.next_older_key_was_the_holder")) break;
     }
     RangeRequest own;
     own.set_key(place_.key);
@@ -212,7 +210,6 @@ class LockWaiter final : public WaitingCall, public std::enable_shared_from_this
   void DeleteKey() {
     if (parts_.context.stopping()) return;
     TxnRequest txn = IfPutAt(place_.key, claimed_at_);
-    if (MUTANT("lock.clean_up_undoes_a_retry")) txn = IfCreatedAt(place_.key, place_.revision);
     txn.add_success()->mutable_request_delete_range()->set_key(place_.key);
     const auto call = std::make_shared<Call>(Detached());
     parts_.inner.Txn(*call, std::move(txn)).Start([call](const absl::StatusOr<TxnResponse>&) {});

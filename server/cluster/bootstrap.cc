@@ -407,7 +407,7 @@ absl::Status Bootstrap::CheckPeerConfig(const NodeStatus& node_status) const {
 
 std::optional<std::vector<Founder>> Bootstrap::AnsweringFounders() const {
   for (const uint64_t round : {round_, round_ - 1}) {
-    const bool good = std::ranges::all_of(peers_, [this, round](const auto& entry) {
+    const bool good = std::ranges::all_of(peers_, [round](const auto& entry) {
       const Peer& peer = entry.second;
       if (!peer.required && !peer.named) return true;
       const auto now = peer.answers.find(round);

@@ -8,6 +8,7 @@ kv_module(command_line COLD SRCS flags/flags.cc DEPS fmt::fmt)
 kv_module(http_client COLD
   SRCS http_client.cc
   DEPS PkgConfig::curl absl::status absl::statusor absl::strings absl::time fmt::fmt)
+kv_module(keyed_hash SRCS keyed_hash.cc DEPS PkgConfig::sodium)
 kv_module(password_hash SRCS password_hash.cc DEPS PkgConfig::xcrypt)
 kv_module(x509 COLD
   SRCS x509/certificates.cc x509/chain.cc x509/issue.cc x509/names.cc

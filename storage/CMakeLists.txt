@@ -11,7 +11,7 @@ kv_module(mvcc
        mvcc/key_search.cc mvcc/keys.cc mvcc/lineage.cc mvcc/live_bytes.cc mvcc/mvcc.cc mvcc/new_cluster.cc
        mvcc/past.cc mvcc/quotas.cc mvcc/reclaim.cc mvcc/record_cache.cc
        mvcc/users.cc mvcc/values.cc mvcc/view.cc
-  DEPS kv_storage absl::status absl::statusor fmt::fmt)
+  DEPS kv_keyed_hash kv_storage absl::status absl::statusor fmt::fmt)
 add_subdirectory(backup)
 add_subdirectory(etcd)
 add_subdirectory(objects)

@@ -740,10 +740,9 @@ TEST_CASE("writes fill half of the cache, and reads fill all of it") {
 }
 
 TEST_CASE("a keyed hash depends on its secret") {
-  // Python's hash() of the same bytes, with PYTHONHASHSEED=0.
-  CHECK(KeyedHash()("a") == 0x407448d2b89b1813);
-  CHECK(KeyedHash()("12345678") == 0x3489982430560a87);
-  CHECK(KeyedHash()("registry/pods/default/x") == 0xd4322243d7fb2e0a);
+  // The test vector in appendix A of the SipHash paper.
+  const std::string_view message("\0\1\2\3\4\5\6\7\10\11\12\13\14\15\16", 15);
+  CHECK(KeyedHash(0x0706050403020100, 0x0f0e0d0c0b0a0908)(message) == 0xa129ca6149be45e5);
   CHECK(KeyedHash(1, 2)("a") != KeyedHash(1, 3)("a"));
   CHECK(KeyedHash(1, 2)("a") != KeyedHash(2, 2)("a"));
 }

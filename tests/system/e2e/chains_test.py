@@ -191,6 +191,10 @@ def make_cases(mint):
         leaf(old, "authorityKeyIdentifier=keyid,issuer:always"),
         trusted=[old, renewed],
     )
+    # cfssl omits the authority key ID if a certificate has its CA's subject, so it looks self-signed.
+    case("same subject as its CA", leaf(root, "authorityKeyIdentifier=none", subject=root.subject))
+    successor = mint.make(root, CA, *NO_IDS, subject=root.subject)
+    case("new CA cross-signed by the old one with the same name", leaf(successor, *NO_IDS) + successor)
     upper = mint.make(root, CA)
     lower = mint.make(upper, CA)
     stranger = mint.make(None, CA)
@@ -282,6 +286,7 @@ def make_cases(mint):
         ("other family", "permitted;IP:10.0.0.0/255.0.0.0", "IP:::1", NAMES),
         ("permitted URI", "permitted;URI:example.com", "URI:spiffe://me@a.example.com:1/b", ""),
         ("excluded URI", "excluded;URI:example.com", "URI:spiffe://a.example.com/b", NAMES),
+        ("excluded URI with a user", "excluded;URI:example.com", "URI:spiffe://me@example.com/b", NAMES),
         ("URI without a host", "excluded;URI:example.com", "URI:urn:a", NAMES),
         ("permitted e-mail", "permitted;email:example.com", "email:me@a.example.com", ""),
         ("excluded e-mail", "excluded;email:me@example.com", "email:me@example.com", NAMES),

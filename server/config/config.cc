@@ -12,6 +12,7 @@
 #include "base/status.h"
 #include "base/version.h"
 #include "proto/internal/parse.h"
+#include "server/config/arguments.h"
 #include "server/config/backup.h"
 #include "server/config/cgroup.h"
 #include "server/config/discovery.h"

@@ -39,12 +39,6 @@ std::string_view NearestFlag(const Flags& flags, std::string_view name) {
   return nearest;
 }
 
-// Returns "did you mean …? ", or an empty string if no flag has a similar name.
-std::string Suggest(const Flags& flags, std::string_view name, std::string_view prefix) {
-  const std::string_view nearest = NearestFlag(flags, name);
-  return nearest.empty() ? "" : fmt::format("did you mean {}{}? ", prefix, nearest);
-}
-
 // Whether `name` is `meant` with at most two wrong characters.
 bool IsMisspelled(std::string_view name, std::string_view meant) {
   return EditDistance(WithoutExperimental(name), meant) <= 2;
@@ -80,39 +74,6 @@ std::string UnknownVariable(const Flags& flags, std::string_view variable, std::
   return fmt::format("{} is ignored, because kvd has no such setting; {}", variable,
                      nearest.empty() ? "see kvd --help"
                                      : fmt::format("did you mean {}?", VariableOf("KVD", nearest)));
-}
-
-// Returns "name" for --name, -name and --name=value, and nothing for an argument without a dash.
-std::string_view FlagName(std::string_view argument) {
-  if (!argument.starts_with('-')) return {};
-  argument.remove_prefix(argument.starts_with("--") ? 2 : 1);
-  return argument.substr(0, argument.find('='));
-}
-
-std::optional<std::string> FlagValue(const std::string& argument) {
-  const size_t equals = argument.find('=');
-  return equals == argument.npos ? std::nullopt : std::optional(argument.substr(equals + 1));
-}
-
-absl::Status UnknownArgument(const Flags& flags, const std::string& argument) {
-  if (!argument.starts_with('-')) {
-    return InvalidArgument("unexpected argument \"{}\": kvd only takes flags; see kvd --help",
-                           argument);
-  }
-  std::string_view name = argument;
-  name.remove_prefix(std::min(name.find_first_not_of('-'), name.size()));
-  name = name.substr(0, name.find('='));
-  return InvalidArgument("unknown flag {}: {}see kvd --help",
-                         argument.substr(0, argument.find('=')), Suggest(flags, name, "--"));
-}
-
-// Whether `next` is the value of `flag`, which stands before it without a "=". Go would take even
-// another flag as the value, and so drop a setting.
-bool IsValueOf(const Flags& flags, const Flag& flag, std::string_view next) {
-  if (flag.type == cli::Type::kBool) return false;
-  if (flag.type == cli::Type::kOptional) return next == "-" || !next.starts_with('-');
-  const std::string_view name = FlagName(next);
-  return name != "version" && name != "dry-run" && FindFlag(flags, name) == nullptr;
 }
 
 // Reads a YAML file as etcd does: keys in any case, merge keys (<<), and the maps in which etcd has
@@ -188,7 +149,7 @@ class FileReader {
     if (flag == nullptr || NamesFile(*flag)) {
       warnings_->push_back(fmt::format("{}: the unknown key \"{}\" is ignored; {}see kvd --help",
                                        Where(key), name,
-                                       flag ? "" : Suggest(*flags_, flag_name, "")));
+                                       flag ? "" : SuggestFlag(*flags_, flag_name, "")));
       return absl::OkStatus();
     }
     ASSIGN_OR_RETURN(std::string text, ReadValue(*flag, key, value));
@@ -286,35 +247,9 @@ std::string Overridden(const Setting& loser, const Setting& winner) {
   return fmt::format("{} is ignored, because {} overrides it", loser.origin, winner.origin);
 }
 
-absl::StatusOr<Arguments> ReadArguments(const Flags& flags,
-                                        const std::vector<std::string>& arguments) {
-  Arguments result;
-  for (const std::string& argument : arguments) {
-    const std::string_view name = FlagName(argument);
-    result.help |= name == "h" || name == "help";
-    result.version |= name == "version" && ParseBool(FlagValue(argument).value_or("true")) != false;
-  }
-  if (result.help || result.version) return result;
-  for (size_t i = 0; i < arguments.size(); ++i) {
-    const std::string& argument = arguments[i];
-    const bool is_last = i + 1 == arguments.size();
-    const std::string_view name = FlagName(argument);
-    std::optional<std::string> value = FlagValue(argument);
-    if (const Flag* flag = FindFlag(flags, name)) {
-      if (!value && !is_last && IsValueOf(flags, *flag, arguments[i + 1])) value = arguments[++i];
-      if (!value && flag->type != cli::Type::kBool && flag->type != cli::Type::kOptional) {
-        return InvalidArgument("flag {0} needs a value; write {0}=VALUE, or see kvd --help",
-                               argument);
-      }
-      result.settings[std::string(flag->name)] = {.value = value.value_or("true"),
-                                                  .origin = argument.substr(0, argument.find('='))};
-    } else if (name == "dry-run" && value.value_or("true") == "true") {
-      result.dry_run = true;
-    } else if (name != "version" && !(argument == "--" && is_last)) {
-      return UnknownArgument(flags, argument);
-    }
-  }
-  return result;
+std::string SuggestFlag(const Flags& flags, std::string_view name, std::string_view prefix) {
+  const std::string_view nearest = NearestFlag(flags, name);
+  return nearest.empty() ? "" : fmt::format("did you mean {}{}? ", prefix, nearest);
 }
 
 absl::StatusOr<Settings> ReadEnvironment(const Flags& flags, const Variables& environment,

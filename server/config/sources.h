@@ -1,5 +1,5 @@
-// Reads settings from command-line arguments, the environment and YAML files, all into the same
-// form. Values stay unparsed text.
+// Reads settings from the environment and from YAML files, into the same form as arguments.h reads
+// the command line. Values stay unparsed text.
 #pragma once
 
 #include <functional>
@@ -24,17 +24,8 @@ using Settings = std::map<std::string, Setting, std::less<>>;
 // The warning about a setting that is given twice, with different values.
 std::string Overridden(const Setting& loser, const Setting& winner);
 
-struct Arguments {
-  Settings settings;
-  bool help = false;
-  bool version = false;
-  bool dry_run = false;
-};
-
-// Reads --flag=value, --flag value, and both with one dash, as programs in Go do. The last one
-// counts if a flag is repeated.
-absl::StatusOr<Arguments> ReadArguments(const Flags& flags,
-                                        const std::vector<std::string>& arguments);
+// Returns "did you mean <prefix><flag>? ", or an empty string if no flag has a similar name.
+std::string SuggestFlag(const Flags& flags, std::string_view name, std::string_view prefix);
 
 // Reads the variables that begin with `prefix` and "_". An empty variable counts as not set. Adds
 // warnings about variables that look like settings but are not. Fails for a misspelled security

@@ -1005,6 +1005,39 @@ TEST_CASE("values are read as Go reads them") {
   });
 }
 
+TEST_CASE("a value on the command line arrives byte for byte") {
+  for (const std::string value :
+       {"[[x]]",       "[[xx]]", "[a,b]", "[]",    "[::1]:2379", "{}",     "%%",  "++",
+        "--",          "-",      "-5",    "-x",    "=",          "==a",    "a=",  "--unknown",
+        "--unknown=1", "true",   " a b ", "\"a\"", "'a'",        "a\\n\n", "\xff"}) {
+    CheckAccepted({{{"--wal-dir=" + value, "--name=a"}, {}, "", "etcd_wal_dir", value},
+                   {{"--wal-dir", value, "--name=a"}, {}, "", "etcd_wal_dir", value},
+                   {{"--wal-dir=first", "-wal-dir", value}, {}, "", "etcd_wal_dir", value}});
+  }
+  CheckAccepted({{{"--wal-dir=--name"}, {}, "", "etcd_wal_dir", "--name"},
+                 {{"--wal-dir=first", "--wal-dir="}, {}, "", "etcd_wal_dir", ""}});
+}
+
+TEST_CASE("a flag never swallows the next one") {
+  CheckAccepted({{{"--wal-dir=", "--name=a"}, {}, "", "name", "a"},
+                 {{"--wal-dir", "", "--name=a"}, {}, "", "name", "a"},
+                 {{"--pre-vote", "-name", "a"}, {}, "", "name", "a"},
+                 {{"-v", "-name", "a"}, {}, "", "name", "a"}});
+  const std::vector<std::pair<std::vector<std::string>, std::string>> refused = {
+      {{"--wal-dir", "--client-cert-auth"}, "--wal-dir needs a value"},
+      {{"--wal-dir", "--dry-run", "--wal-dir=w"}, "--wal-dir needs a value"},
+      {{"--wal-dir=", "w"}, "unexpected argument \"w\""},
+      {{"-v", "--client-cert-auht"}, "did you mean --client-cert-auth"},
+      {{"--auto-tls", "false"}, "unexpected argument \"false\""},
+      {{"--auto-tls=", "--name=a"}, "must be true or false"},
+      {{"--auto-tls={}"}, "must be true or false"}};
+  for (const auto& [arguments, expected] : refused) {
+    const std::string error = Error(Load(arguments));
+    CAPTURE(arguments, error);
+    CHECK(error.find(expected) != std::string::npos);
+  }
+}
+
 TEST_CASE("a value that only etcd supports becomes the nearest one, with a warning") {
   struct Row {
     std::string argument;

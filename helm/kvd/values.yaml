@@ -132,7 +132,7 @@ service:
 # -- How pods are spread over hosts. soft: two pods share a host only if there is no other. hard:
 # they never share one; a pod without a host of its own stays pending. For zones, soft always
 # applies.
-spread: {mode: soft, zoneKey: topology.kubernetes.io/zone, hostKey: kubernetes.io/hostname}
+spread: {mode: soft, zoneKey: topology.kubernetes.io/zone}
 
 metrics:
   # -- Tells the Prometheus operator to scrape the members. Enable either this or podMonitor.
@@ -164,8 +164,6 @@ storage:
   # operator has deleted keys, compacted, and ended the alarm. Default: two fifths of the volume, and
   # the alarm ends by itself. Changes apply without a restart.
   quotaBackendBytes: ""
-  # -- The part of the container's memory limit that kvd uses for its log, write buffers and caches.
-  memoryLimitFraction: 0.5
 
 # -- How much history to keep. periodic: a duration; revision: a number of revisions. 0 keeps all.
 compaction: {mode: periodic, retention: 1h}
@@ -214,8 +212,6 @@ restore:
 recovery: {forceNewCluster: {pod: "", cluster: ""}}
 
 bootstrap:
-  # -- How many members create the cluster. The others join it.
-  maxFounders: 3
   # -- What to do if all volumes are lost, but the ConfigMap <name>-cluster or the backup shows that
   # there was a cluster: `halt`, `restore` the newest state under `backup.url`, or `reinitialize` to
   # create an empty one. Default: `halt` with persistence. Without it, `restore` if there is a
@@ -239,10 +235,6 @@ networkPolicy:
   allowClientsFrom: []
   # -- The same for the admin port.
   allowMetricsFrom: []
-
-# -- The Service <name>-headless with the addresses of all ready pods, for clients that balance the
-# load themselves.
-clientHeadlessService: {enabled: true}
 
 # -- The DNS domain of the Kubernetes cluster. Only the names in the certificate use it.
 clusterDomain: cluster.local
@@ -319,8 +311,6 @@ shutdown:
   delay: 5s
   # -- How long it may take to answer the requests in flight.
   drainTimeout: 15s
-  # -- After scaling down: how long a member waits for its removal from the cluster.
-  leaveTimeout: 45s
   # -- How long a stopping member waits until the others have a quorum without it. 0s: do not wait.
   quorumGuardMaxWait: 120s
 
@@ -344,21 +334,12 @@ membership:
   # apiserver: they read `replicas` of the StatefulSet from the API server.
   # file: from a ConfigMap that only helm changes. Needs no access to the API server.
   # none: new members join, and only `kvctl member remove` removes members.
-  desiredReplicas: {source: apiserver, pollInterval: 10s}
-  # -- After scaling down, unreachable surplus members are removed once the number has been the same
-  # for this time.
-  stabilityWindow: 30s
-  # -- How long such a member must have been unreachable.
-  unreachableBeforeRemove: 30s
-  # -- How long a member must have been unreachable before a new, empty volume may replace it.
-  replaceAfterInactive: 10s
+  desiredReplicas: {source: apiserver}
   # -- Permits more members than maxVoters. The surplus members are standbys: they serve clients,
   # but do not vote.
   standbyLearners: false
   # -- How many members may have a vote.
   maxVoters: 7
-  # -- How many members may join at the same time.
-  maxCatchingUp: 2
 
 # -- In milliseconds. Increase both on slow networks. The election timeout must be at least five
 # times the heartbeat interval.

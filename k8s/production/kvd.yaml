@@ -425,14 +425,11 @@ spec:
           auto-compaction-mode: periodic
           auto-compaction-retention: 1h
           bootstrap-marker: configmap
-          bootstrap-marker-name: kvd-cluster
-          bootstrap-max-founders: 3
           bootstrap-on-total-loss: halt
           busy-poll: false
           cert-file: /run/kvd/tls/tls.crt
           data-dir: /var/lib/kvd/data
           desired-replicas-file: /etc/kvd/topology/replicas
-          desired-replicas-poll-interval: 10s
           desired-replicas-source: apiserver
           election-timeout: 1000
           heartbeat-interval: 100
@@ -444,17 +441,11 @@ spec:
           listen-client-urls: https://0.0.0.0:2379
           listen-metrics-urls: http://0.0.0.0:2381
           listen-peer-urls: http://0.0.0.0:2380
-          max-catching-up: 2
           max-voters: 7
-          membership-replace-after-inactive: 10s
-          membership-stability-window: 30s
-          membership-unreachable-before-remove: 30s
-          memory-limit-fraction: 0.5
           peer-secret-name: kvd-peer
           shutdown-delay: 5s
           shutdown-drain-timeout: 15s
           shutdown-guard-max-wait: 600s
-          shutdown-leave-timeout: 45s
           standby-learners: false
           termination-grace-period: 660s
       labels:

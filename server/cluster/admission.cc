@@ -116,10 +116,10 @@ absl::Status CheckReplaceable(const ReconcilerOptions& options, const raft::Memb
     return FailedPrecondition("SLOT_IN_USE: {} still runs with another disk; stop that process",
                               NameOf(members, holder));
   }
-  if (activity.silent_for < options.replace_after_inactive) {
+  if (activity.silent_for < options.membership_timeout) {
     return FailedPrecondition("waiting until {} has been unreachable for {}",
                               NameOf(members, holder),
-                              absl::FormatDuration(options.replace_after_inactive));
+                              absl::FormatDuration(options.membership_timeout));
   }
   if (!members.IsVoter(holder)) return absl::OkStatus();
   std::vector<MemberId> rest = members.voters;
@@ -139,7 +139,7 @@ size_t CountCatchingUp(const ReconcilerOptions& options, const raft::Members& me
     const MemberActivity& activity = ActivityOf(activities, id);
     // Do not count unreachable learners, because they would block other joins forever.
     return record && record->managed && !record->standby && !activity.caught_up &&
-           activity.silent_for < options.replace_after_inactive;
+           activity.silent_for < options.membership_timeout;
   }));
 }
 
@@ -150,7 +150,7 @@ absl::Status CheckMemberLimits(const ReconcilerOptions& options, const raft::Mem
   const bool urgent =
       options.standby_learners &&
       std::ranges::any_of(holders, std::bind_front(&raft::Members::IsVoter, &members));
-  if (catching_up >= options.max_catching_up && !urgent) {
+  if (catching_up >= kCatchingUpMax && !urgent) {
     return FailedPrecondition("waiting for {} learners that are catching up", catching_up);
   }
   const size_t others = members.voters.size() + catching_up;

@@ -394,7 +394,7 @@ absl::Status Bootstrap::CheckPeerConfig(const NodeStatus& node_status) const {
     return absl::FailedPreconditionError(
         options_.discovery
             ? "lists the same members, but in --initial-cluster, or with a different "
-              "--bootstrap-max-founders or --restore-from"
+              "--max-voters or --restore-from"
             : "lists the same members, but not in --initial-cluster");
   }
   if (!options_.discovery) return FailedPrecondition("has a different --initial-cluster");
@@ -402,7 +402,7 @@ absl::Status Bootstrap::CheckPeerConfig(const NodeStatus& node_status) const {
     return FailedPrecondition("does not know yet how many members are wanted");
   return absl::FailedPreconditionError(
       counts_slots ? "has a different number of wanted members or of founders"
-                   : "has a different --join, --bootstrap-max-founders or --restore-from");
+                   : "has a different --join, --max-voters or --restore-from");
 }
 
 std::optional<std::vector<Founder>> Bootstrap::AnsweringFounders() const {

@@ -60,7 +60,7 @@ struct Discovery {
   std::vector<ListedMember> slots;
   std::string slot_prefix;
   std::function<std::vector<std::string>(const std::string& name)> slot_urls;
-  size_t founders_max = 3;  // --bootstrap-max-founders
+  size_t founders_max = 3;  // How many slots bootstrap the cluster. The others join it.
   bool has_marker = false;
   // Lets a single slot found a cluster without a marker (--initial-cluster-state=new).
   bool may_found_alone = false;

@@ -159,7 +159,7 @@ std::optional<Reconciler::Candidate> Reconciler::CandidateOf(const Facts& facts,
   for (const MemberId holder : SlotHolders(facts.members, record->name)) {
     if (!facts.members.IsVoter(holder)) continue;
     const MemberActivity& held = ActivityOf(activities_, holder);
-    const bool is_lost = !held.active && held.silent_for >= options_.replace_after_inactive;
+    const bool is_lost = !held.active && held.silent_for >= options_.membership_timeout;
     if (candidate.lost != 0 || !is_lost) {
       output.messages.push_back(fmt::format(
           "SLOT_IN_USE: {} cannot replace {}, which still runs; stop one of the two processes",
@@ -291,13 +291,13 @@ void Reconciler::AddStandby(const Facts& facts, Output& output) const {
 }
 
 bool Reconciler::IsCountFresh(absl::Duration now) const {
-  if (!reading_ || now - reading_->last > options_.stability_window) return false;
+  if (!reading_ || now - reading_->last > options_.removal_timeout()) return false;
   return reading_->desired.count > 0;
 }
 
 bool Reconciler::IsCountStable() const {
   return reading_->times >= kSameReadings &&
-         reading_->last - reading_->first >= options_.stability_window;
+         reading_->last - reading_->first >= options_.removal_timeout();
 }
 
 // Whether the desired count excludes member `id`, and either the member asked to leave before that
@@ -327,8 +327,7 @@ bool Reconciler::MayRemove(const Facts& facts, MemberId id) {
     return false;
   }
   if (asked) return true;
-  return ActivityOf(activities_, id).silent_for >= options_.unreachable_before_remove &&
-         IsCountStable();
+  return ActivityOf(activities_, id).silent_for >= options_.removal_timeout() && IsCountStable();
 }
 
 std::vector<MemberId> Reconciler::FindRemovable(const Facts& facts) {
@@ -398,7 +397,7 @@ void Reconciler::RemoveUnusedLearner(const Facts& facts, Output& output) const {
     const std::optional<MemberRecord> record = RecordOf(facts.members, id);
     const MemberActivity& activity = ActivityOf(activities_, id);
     if (!record || !record->managed || activity.acknowledged ||
-        activity.silent_for < options_.unreachable_before_remove ||
+        activity.silent_for < options_.removal_timeout() ||
         std::ranges::none_of(SlotHolders(facts.members, record->name), votes))
       continue;
     output.change.emplace().from = facts.members;

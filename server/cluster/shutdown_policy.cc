@@ -16,6 +16,8 @@ constexpr absl::Duration kReportPeriod = absl::Seconds(10);
 constexpr absl::Duration kReadCountMax = absl::Seconds(5);
 // Part of the grace period that is reserved for transferring leadership and draining requests.
 constexpr absl::Duration kGraceMargin = absl::Seconds(15);
+// How long a member that is scaled down waits for its removal from the cluster.
+constexpr absl::Duration kLeaveTimeout = absl::Seconds(45);
 
 std::string Seconds(absl::Duration duration) {
   return fmt::format("{} s", absl::ToInt64Seconds(duration));
@@ -139,9 +141,9 @@ void ShutdownPolicy::Ask(absl::Duration now, Output& output) {
 absl::Duration ShutdownPolicy::LeaveDeadline() const {
   // If the leader refused the removal, keep voting until shortly before the grace period ends.
   if (refused_ && options_.grace_period > kGraceMargin) {
-    return std::max(options_.grace_period - kGraceMargin, step_began_ + options_.leave_timeout);
+    return std::max(options_.grace_period - kGraceMargin, step_began_ + kLeaveTimeout);
   }
-  return step_began_ + options_.leave_timeout;
+  return step_began_ + kLeaveTimeout;
 }
 
 void ShutdownPolicy::CheckTimeouts(absl::Duration now, Output& output) {

@@ -29,7 +29,6 @@ struct ShutdownOptions {
   // How long to serve clients while reporting "not ready", so that they move to other members.
   absl::Duration delay{};
   absl::Duration guard_max_wait{};  // The longest wait for the permit. Zero skips the permit.
-  absl::Duration leave_timeout{};   // Maximum wait for the removal from the cluster.
   absl::Duration grace_period{};    // The time until the platform kills the process, or zero.
   absl::Duration leaderless_max{};  // Stop at once after this long without a leader.
   // Whether the member has to wait for anything before it stops.

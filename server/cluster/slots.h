@@ -18,18 +18,22 @@
 
 namespace kv::cluster {
 
+// The limit for learners that joined automatically and still lag.
+inline constexpr size_t kCatchingUpMax = 2;
+
 // Options for members that joined through discovery (MemberRecord::managed). If `slot_prefix` is
 // set, their names must have the form `<slot_prefix>-<number>`.
 struct ReconcilerOptions {
   std::string slot_prefix;  // "kvd" for kvd-0, kvd-1 and so on. Empty if slots have no numbers.
-  // An unreachable surplus member is removed only if the desired count was the same for this long,
-  // in at least three reads.
-  absl::Duration stability_window = absl::Seconds(30);
-  absl::Duration unreachable_before_remove = absl::Seconds(30);
-  absl::Duration replace_after_inactive = absl::Seconds(10);
+  // --membership-timeout: how long a member must be unreachable before an empty disk may replace
+  // it. The leader also polls the desired count at this interval.
+  absl::Duration membership_timeout = absl::Seconds(10);
   bool standby_learners = false;  // Accept members beyond max_voters, as standbys.
   size_t max_voters = 7;
-  size_t max_catching_up = 2;  // Limit for learners that joined automatically and still lag.
+
+  // A surplus member is removed without its consent only after it has been unreachable for this
+  // long, while the desired count stayed the same in at least three reads.
+  absl::Duration removal_timeout() const { return 3 * membership_timeout; }
 };
 
 // Returns 3 for the name `kvd-3` and the prefix `kvd`. Returns nothing for other names, `kvd-03`

@@ -68,6 +68,16 @@ absl::Status Apply(const Flag& flag, const Setting& given, Config& config) {
     config.warnings.push_back(fmt::format("{} is ignored: {}", given.origin, flag.help));
     return absl::OkStatus();
   }
+  if (flag.stance == FlagStance::kRemoved) {
+    if (!flag.is_harmless(given.value)) {
+      return InvalidArgument(
+          "{}: this flag no longer exists, and its value is not safe to ignore; {}", setting,
+          flag.help);
+    }
+    config.warnings.push_back(
+        fmt::format("{} no longer exists and is ignored; {}", given.origin, flag.help));
+    return absl::OkStatus();
+  }
   const auto [status, warning] = flag.apply(given.value);
   if (warning) config.warnings.push_back(fmt::format("{}: {}", setting, *warning));
   if (status.ok()) return absl::OkStatus();
@@ -163,10 +173,9 @@ void FillLimits(const ConfigSources& sources, Config& config) {
   // By default, do not busy-poll under a CPU limit, because the kernel would throttle the process.
   config.busy_poll = config.busy_poll.value_or(!limits.millicpus && config.services.processors > 1);
   if (config.memory_bytes != 0) return;
-  config.memory_bytes =
-      limits.memory_bytes
-          ? std::max(*limits.memory_bytes / 100 * config.memory_limit_percent, kLeastMemoryBytes)
-          : std::clamp(sources.memory_bytes / 8, kLeastDefaultBytes, kMostDefaultBytes);
+  config.memory_bytes = limits.memory_bytes ? std::max(*limits.memory_bytes / 2, kLeastMemoryBytes)
+                                            : std::clamp(sources.memory_bytes / 8,
+                                                         kLeastDefaultBytes, kMostDefaultBytes);
   // Raise the memory to fit --max-request-bytes, up to RAM / 2, because etcd accepts any value.
   if (!limits.memory_bytes) {
     config.memory_bytes = std::max(
@@ -606,7 +615,6 @@ Config::Config() {
   node.initial_cluster_token = "kvd-cluster";
   node.restore_order.bump = kRevisionBump;
   services.http.concurrent_streams_max = UINT32_MAX;
-  stop.leave_timeout = absl::Seconds(45);
 }
 
 absl::StatusOr<CommandLine> LoadConfig(const ConfigSources& sources) {

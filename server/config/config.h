@@ -46,14 +46,13 @@ struct DiscoveryConfig {
 
   DesiredFrom desired_from = DesiredFrom::kApiServer;
   std::string desired_file = "/etc/kvd/topology/replicas";
-  bool marker = true;  // --bootstrap-marker=configmap
-  std::string marker_name;
+  bool marker = true;            // --bootstrap-marker=configmap
   std::string peer_secret_name;  // The Secret with the members' keys, if any.
   std::string auth_secret_name;  // The Secret with the password of root, if any.
   std::string ca_secret_name;    // The Secret with the CA for --auto-tls, if any.
-  uint64_t max_founders = 3;     // How many members bootstrap the cluster, at most.
 
   bool on() const { return !join.empty() || !statefulset.empty(); }
+  std::string MarkerName() const { return statefulset + "-cluster"; }  // The marker's ConfigMap.
 };
 
 struct BackupConfig {
@@ -120,10 +119,9 @@ struct Config {
   uint64_t force_cluster_id = 0;
 
   // The limits for CPU and memory.
-  std::optional<bool> busy_poll;       // LoadConfig fills in the default.
-  uint64_t memory_bytes = 0;           // LoadConfig fills in the default.
-  uint64_t memory_limit_percent = 50;  // --memory-limit-fraction
-  uint64_t memory_limit_bytes = 0;     // The container's memory limit, or 0 if it is unknown.
+  std::optional<bool> busy_poll;    // LoadConfig fills in the default.
+  uint64_t memory_bytes = 0;        // LoadConfig fills in the default.
+  uint64_t memory_limit_bytes = 0;  // The container's memory limit, or 0 if it is unknown.
 
   LogConfig logging;
   kv::tracing::Settings tracing;

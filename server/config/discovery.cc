@@ -279,7 +279,6 @@ absl::Status FillStatefulSet(const ConfigSources& sources, Config& config) {
     RETURN_IF_ERROR(ReadKubernetesName(Trim(*text), discovery.kubernetes_namespace));
   }
   if (discovery.peer_service.empty()) discovery.peer_service = discovery.statefulset + "-peer";
-  if (discovery.marker_name.empty()) discovery.marker_name = discovery.statefulset + "-cluster";
   ListenOn(kAllAddresses, {kAllAddresses, kPeerPort, DefaultScheme(config.peer_tls)}, config);
   const std::string host = PodHost(discovery, config.name);
   if (config.initial_advertise_peer_urls.empty()) {
@@ -299,17 +298,15 @@ Flags DiscoveryFlags(Config& config) {
       {"join", Into(config, ReadJoin).As(kList),
        "[name=]host[:port],...: the members that create the cluster; others join them", "none",
        kDiscoveryGroup},
-      {"bootstrap-max-founders", IntoNumber(config.discovery.max_founders, 1, raft::kVotersMax),
-       "maximum number of members that create the cluster; others join it", "3", kDiscoveryGroup},
-      {"membership-replace-after-inactive",
-       Into(config.node.reconciler.replace_after_inactive, ReadDuration, absl::Seconds(1)),
-       "how long a member must be unreachable before a new, empty disk may replace it", "10s",
-       kDiscoveryGroup},
+      {"membership-timeout",
+       Into(config.node.reconciler.membership_timeout, ReadDuration, absl::Seconds(1)),
+       "how long a member must be down before an empty disk replaces it; 3x before a surplus pod "
+       "is "
+       "removed",
+       "10s", kDiscoveryGroup},
       {"max-voters", IntoNumber(config.node.reconciler.max_voters, 1, raft::kVotersMax),
        "maximum number of voting members; others can only join with --standby-learners", "7",
        kDiscoveryGroup},
-      {"max-catching-up", IntoNumber(config.node.reconciler.max_catching_up, 1, raft::kMembersMax),
-       "maximum number of new members that copy the data at the same time", "2", kDiscoveryGroup},
       {"standby-learners", Into(config.node.reconciler.standby_learners),
        "accept more members than --max-voters, as standbys: they serve clients, but do not vote",
        "false", kDiscoveryGroup},
@@ -328,13 +325,9 @@ Flags DiscoveryFlags(Config& config) {
        kKubernetes},
       {"desired-replicas-file", Into(config.discovery.desired_file, ReadPath),
        "file that holds the desired number of members", "/etc/kvd/topology/replicas", kKubernetes},
-      {"desired-replicas-poll-interval",
-       Into(config.node.desired_poll_interval, ReadDuration, absl::Seconds(1)),
-       "how often to read the desired number of members", "10s", kKubernetes},
       {"bootstrap-marker", Into(config.discovery.marker, ReadEither, "configmap", "none"),
-       "where to record that the cluster exists: configmap or none", "configmap", kKubernetes},
-      {"bootstrap-marker-name", Into(config.discovery.marker_name, ReadKubernetesName),
-       "name of the ConfigMap for --bootstrap-marker", "<statefulset>-cluster", kKubernetes},
+       "where to record that the cluster exists: configmap (<statefulset>-cluster) or none",
+       "configmap", kKubernetes},
       ForSecurity(
           {"peer-secret-name", Into(config.discovery.peer_secret_name, ReadKubernetesName),
            "Secret in which the members keep their keys for TLS; they fill it if it is empty",
@@ -347,13 +340,6 @@ Flags DiscoveryFlags(Config& config) {
           {"auto-tls-secret-name", Into(config.discovery.ca_secret_name, ReadKubernetesName),
            "Secret with the CA that signs for --auto-tls; the members fill it if it is empty",
            "none", kKubernetes}),
-      {"membership-stability-window",
-       Into(config.node.reconciler.stability_window, ReadDuration, absl::Seconds(1)),
-       "how long a lower desired number of members must last before members are removed", "30s",
-       kKubernetes},
-      {"membership-unreachable-before-remove",
-       Into(config.node.reconciler.unreachable_before_remove, ReadDuration, absl::Seconds(1)),
-       "how long a surplus member must be unreachable before it is removed", "30s", kKubernetes},
 
       {"force-new-cluster", Into(config, ReadForce).As(kOptional),
        "NAME=CLUSTER[:discard-newer][:NUMBER]: member NAME replaces a cluster that lost its "
@@ -376,8 +362,6 @@ Flags DiscoveryFlags(Config& config) {
       {"shutdown-guard-max-wait",
        Into(config.stop.guard_max_wait, ReadDuration, absl::ZeroDuration()),
        "maximum wait until the other members have a quorum; 0s: do not wait", "0s", kStopping},
-      {"shutdown-leave-timeout", Into(config.stop.leave_timeout, ReadDuration, absl::Seconds(1)),
-       "maximum wait for the removal of this member after scaling down", "45s", kStopping},
       {"shutdown-drain-timeout", Into(config.drain_timeout, ReadDuration, absl::ZeroDuration()),
        "maximum wait for requests in flight", "5s", kStopping},
       {"termination-grace-period",
@@ -430,10 +414,9 @@ void DeriveDiscovery(Config& config) {
       [settings, own = config.initial_advertise_peer_urls.front()](const std::string& name) {
         return std::vector{Url{PodHost(settings, name), own.port, own.scheme}.Text()};
       };
+  discovery.founders_max = std::min(discovery.founders_max, node.reconciler.max_voters);
   // Only one member restores the backup; the others replicate its data.
-  discovery.founders_max = node.restore_from.empty()
-                               ? std::min<size_t>(settings.max_founders, node.reconciler.max_voters)
-                               : 1;
+  if (!node.restore_from.empty()) discovery.founders_max = 1;
   discovery.has_marker = !settings.statefulset.empty() && settings.marker;
   discovery.may_found_alone = config.initial_cluster_is_new;
   discovery.reinitialize = node.on_total_loss == OnTotalLoss::kReinitialize;

@@ -14,6 +14,7 @@
 #include "server/config/backup.h"
 #include "server/config/declared_quotas.h"
 #include "server/config/discovery.h"
+#include "server/config/removed_flags.h"
 #include "server/config/security.h"
 #include "server/raft/members.h"
 
@@ -286,9 +287,6 @@ Flags UsedFlags(Config& config) {
       {"leader-priority", Into(config, ReadLeaderPriority),
        "the healthy voter with the highest number leads: 0 to 1000, or a list such as m1=2,m3=0",
        "1", kConsensus},
-      {"lease-reads", Into(config.node.raft.lease_reads),
-       "answer linearizable reads without asking the other members; relies on clocks", "false",
-       kConsensus},
       {"busy-poll", Into(config.busy_poll),
        "lower the latency of frequent requests: threads poll for a moment before they sleep",
        "true, unless there is a CPU limit or only one processor", kLimits},
@@ -339,9 +337,7 @@ Flags UsedFlags(Config& config) {
       {"memory-bytes",
        IntoNumber(config.memory_bytes, uint64_t{32} << 20, uint64_t{1} << 40, "bytes"),
        "memory for the log, write buffers and caches, in bytes",
-       "an eighth of the machine, 180 MiB to 2 GiB; or see --memory-limit-fraction", kLimits},
-      {"memory-limit-fraction", Into(config.memory_limit_percent, ReadFraction),
-       "part of the memory limit of the container to use as --memory-bytes", "0.5", kLimits},
+       "half of the container's limit, or an eighth of the machine: 180 MiB to 2 GiB", kLimits},
       {"log-level", Into(config.logging.level, ReadLogLevel),
        "minimum level of log lines: debug, info, warn or error", "info", kLogging, kReloads},
       {"log-format", Into(config.logging.format, ReadLogFormat), "form of log lines: text or json",
@@ -481,6 +477,7 @@ Flags MakeFlags(Config& config) {
   flags.emplace_back("runtime-config-file", Binding(),
                      "YAML file with settings that can change while kvd runs", "none", kOther);
   std::ranges::move(ForeignFlags(), std::back_inserter(flags));
+  std::ranges::move(RemovedFlags(config), std::back_inserter(flags));
   return flags;
 }
 
@@ -499,6 +496,7 @@ bool IsOfEtcd(const Flag& flag, std::string_view value) {
       "peer-trusted-ca-file peer-client-cert-auth peer-crl-file peer-cert-allowed-cn "
       "peer-cert-allowed-hostname peer-auto-tls tls-min-version tls-max-version cipher-suites "
       "self-signed-cert-validity auth-token auth-token-ttl bcrypt-cost ";
+  if (flag.stance == FlagStance::kRemoved) return false;
   if (flag.name == "force-new-cluster") return value.find('=') == value.npos;
   return flag.stance != FlagStance::kUsed || flag.group == kTraces ||
          kNames.find(fmt::format(" {} ", flag.name)) != kNames.npos;

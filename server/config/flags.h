@@ -22,6 +22,7 @@ enum class FlagStance {
   kUsed,
   kIgnored,  // kvd accepts the flag with a warning. `help` is the reason.
   kRefused,  // kvd accepts only an empty value or a default of etcd. `help` is the alternative.
+  kRemoved,  // An earlier release of kvd had it. `help` is the advice. See removed_flags.h.
 };
 
 // Connects a flag with a field of a Config. `read` parses a value and stores it there.
@@ -77,13 +78,15 @@ struct Flag : cli::Flag {
       : cli::Flag{long_name, binding.type, description, default_text, 0, heading},
         apply(std::move(binding.read)),
         reloads(may_reload) {}
-  // Describes a flag of etcd that kvd ignores or refuses.
+  // Describes a flag that kvd does not use.
   Flag(std::string_view long_name, FlagStance treatment, cli::Type syntax, std::string_view reason,
        std::string_view etcd_default = {})
       : cli::Flag{long_name, syntax, reason, etcd_default}, stance(treatment) {}
 
   FlagStance stance = FlagStance::kUsed;
   decltype(Binding::read) apply;  // Null if the flag is unused or names a file with settings.
+  // For a removed flag: whether kvd may ignore this value and start.
+  std::function<bool(std::string_view value)> is_harmless;
   // Whether the flag is allowed in --runtime-config-file.
   bool reloads = false;
   // If true, a misspelling of this flag is an error, because kvd would run unprotected. It is false
@@ -101,8 +104,8 @@ inline bool NamesFile(const Flag& flag) { return flag.stance == FlagStance::kUse
 
 using Flags = std::vector<Flag>;
 
-// Returns the flags that kvd uses, and then the flags that only etcd has. They write into `config`,
-// which must outlive them.
+// Returns the flags that kvd uses, then those that only etcd has, and then the removed ones. They
+// write into `config`, which must outlive them.
 Flags MakeFlags(Config& config);
 // Whether etcd has this flag too, and would accept such a value.
 bool IsOfEtcd(const Flag& flag, std::string_view value);

@@ -130,17 +130,6 @@ absl::Status ReadListenUrls(std::string_view text, std::vector<Url>& target) {
   return absl::OkStatus();
 }
 
-absl::Status ReadFraction(std::string_view text, uint64_t& percent) {
-  const bool shaped = text.starts_with("0.") && text.size() >= 3 && text.size() <= 4;
-  int64_t digits = shaped ? ParseDecimal(text.substr(2)).value_or(0) : 0;
-  if (text.size() == 3) digits *= 10;
-  if (digits < 5 || digits > 90) {
-    return InvalidArgument("must be a number from 0.05 to 0.9 with at most two decimals");
-  }
-  percent = static_cast<uint64_t>(digits);
-  return absl::OkStatus();
-}
-
 absl::Status ReadLongDuration(std::string_view text, absl::Duration low, absl::Duration& target) {
   const std::optional<absl::Duration> duration = ParseDurationOrDays(text);
   if (!duration || *duration < low) {

@@ -66,8 +66,6 @@ absl::Status ReadLongDuration(std::string_view text, absl::Duration low, absl::D
 // Like ReadDuration, but clamps to [low, one year] with a warning. If duration <= 0 and duration <
 // low, it leaves `target` unchanged.
 FlagResult ReadNearestDuration(std::string_view text, absl::Duration low, absl::Duration& target);
-// Reads 0.05 to 0.9 and returns it as a percentage.
-absl::Status ReadFraction(std::string_view text, uint64_t& percent);
 
 // The items between commas, trimmed, without empty and repeated ones.
 std::vector<std::string> SplitList(std::string_view text);

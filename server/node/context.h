@@ -105,7 +105,6 @@ struct NodeConfig {
 
   cluster::ReconcilerOptions reconciler;
   bool count_decides = true;  // If false, the desired count is used only for founding.
-  absl::Duration desired_poll_interval = absl::Seconds(10);  // The leader polls `desired`.
 
   std::function<absl::Time()> now = absl::UnixEpoch;       // The wall clock.
   std::function<std::optional<DiskSpace>()> measure_disk;  // If empty, the disk has no limit.

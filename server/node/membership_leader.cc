@@ -228,7 +228,7 @@ void MembershipLeader::Tick() {
                                    .acknowledged_at = now});
   }
   Reconcile(status);
-  if (now - leadership_->count_read_at >= context_.config.desired_poll_interval ||
+  if (now - leadership_->count_read_at >= context_.config.reconciler.membership_timeout ||
       leadership_->reconciler.WantsCount()) {
     ReadCount();
   }

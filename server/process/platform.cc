@@ -59,7 +59,7 @@ Platform::Platform(Runtime* runtime, const Config& config) : worker(runtime) {
           .record = fmt::format("_peer._tcp.{}.{}.svc", discovery.peer_service, name_space)});
   if (discovery.marker) {
     marker =
-        std::make_unique<kube::ConfigMapMarker>(client.get(), name_space, discovery.marker_name);
+        std::make_unique<kube::ConfigMapMarker>(client.get(), name_space, discovery.MarkerName());
   }
   const auto secret = [&](const std::string& name) {
     return name.empty() ? nullptr : std::make_unique<kube::Secret>(client.get(), name_space, name);

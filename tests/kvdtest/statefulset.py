@@ -191,10 +191,7 @@ class Pod(Member):
             ),
             "--shutdown-guard-max-wait=60s",
             "--termination-grace-period=100s",
-            "--membership-stability-window=3s",
-            "--membership-unreachable-before-remove=3s",
-            "--membership-replace-after-inactive=3s",
-            "--desired-replicas-poll-interval=1s",
+            "--membership-timeout=1s",
             *(["--peer-secret-name=kvd-peer"] if self.cluster.secret else []),
             *(flag.replace("{endpoint}", self.endpoint) for flag in self.cluster.flags),
         ]

@@ -37,7 +37,6 @@ const std::string kDataDir = "/data";
 constexpr char kSlotPrefix[] = "kvd";
 constexpr absl::Duration kServeOn = absl::Seconds(1);
 constexpr absl::Duration kGuardMaxWait = absl::Seconds(120);
-constexpr absl::Duration kLeaveTimeout = absl::Seconds(45);
 constexpr absl::Duration kGracePeriod = absl::Seconds(180);
 constexpr absl::Duration kDrain = absl::Seconds(2);
 
@@ -414,7 +413,6 @@ void Cluster::Terminate(Host& host, std::function<void(std::string_view line)> s
   cluster::ShutdownOptions options{.slot = cluster::SlotNumber(kSlotPrefix, host.name),
                                    .delay = kServeOn,
                                    .guard_max_wait = kGuardMaxWait,
-                                   .leave_timeout = kLeaveTimeout,
                                    .grace_period = kGracePeriod,
                                    .leaderless_max = absl::Nanoseconds(10 * election_timeout())};
   cluster::ShutdownDriver::Parts parts;

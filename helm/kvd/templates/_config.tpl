@@ -18,28 +18,19 @@ kubernetes-node: ""
 kubernetes-peer-service: ""
 desired-replicas-source: membership.desiredReplicas.source
 desired-replicas-file: ""
-desired-replicas-poll-interval: membership.desiredReplicas.pollInterval
 bootstrap-marker: rbac.create
-bootstrap-marker-name: ""
-bootstrap-max-founders: bootstrap.maxFounders
 bootstrap-on-total-loss: bootstrap.onTotalLoss
-membership-stability-window: membership.stabilityWindow
-membership-unreachable-before-remove: membership.unreachableBeforeRemove
-membership-replace-after-inactive: membership.replaceAfterInactive
 standby-learners: membership.standbyLearners
 max-voters: membership.maxVoters
-max-catching-up: membership.maxCatchingUp
 heartbeat-interval: raft.heartbeatInterval
 election-timeout: raft.electionTimeout
 leader-priority: leaderPriorities
 quota-backend-bytes: storage.quotaBackendBytes
 quotas: quotas
-memory-limit-fraction: storage.memoryLimitFraction
 auto-compaction-mode: compaction.mode
 auto-compaction-retention: compaction.retention
 shutdown-delay: shutdown.delay
 shutdown-drain-timeout: shutdown.drainTimeout
-shutdown-leave-timeout: shutdown.leaveTimeout
 shutdown-guard-max-wait: shutdown.quorumGuardMaxWait
 termination-grace-period: terminationGracePeriodSeconds
 log-level: logLevel
@@ -89,10 +80,10 @@ runtime-config-file: ""
   console, console-read-only, cors, distributed-tracing-address, distributed-tracing-instance-id,
   distributed-tracing-sampling-rate, distributed-tracing-service-name, enable-distributed-tracing,
   enable-grpc-gateway, enable-log-rotation, grpc-keepalive-interval, grpc-keepalive-min-time,
-  grpc-keepalive-timeout, host-whitelist, lease-reads, log-format, log-outputs, log-rotation-config-json,
-  max-concurrent-streams, max-key-bytes, max-learners, max-request-bytes, max-txn-ops, memory-bytes,
-  public-quota-prefixes, scrub-interval, slow-member-tolerance, snapshot-format, tls-max-version,
-  tls-min-version, wal-dir, warning-unary-request-duration, watch-progress-notify-interval]
+  grpc-keepalive-timeout, host-whitelist, log-format, log-outputs, log-rotation-config-json,
+  max-concurrent-streams, max-key-bytes, max-learners, max-request-bytes, max-txn-ops, membership-timeout,
+  memory-bytes, public-quota-prefixes, scrub-interval, slow-member-tolerance, snapshot-format,
+  tls-max-version, tls-min-version, wal-dir, warning-unary-request-duration, watch-progress-notify-interval]
 {{- end -}}
 
 {{/* Numbers in a values file are floats. Printed directly, a large one would become 1e+07. */}}
@@ -132,26 +123,17 @@ force-new-cluster: {{ printf "%s=%s" .pod .cluster }}
   "kubernetes-peer-service" (printf "%s-peer" $name)
   "desired-replicas-source" $v.membership.desiredReplicas.source
   "desired-replicas-file" "/etc/kvd/topology/replicas"
-  "desired-replicas-poll-interval" $v.membership.desiredReplicas.pollInterval
   "bootstrap-marker" (ternary "configmap" "none" $v.rbac.create)
-  "bootstrap-marker-name" (printf "%s-cluster" $name)
-  "bootstrap-max-founders" $v.bootstrap.maxFounders
   "bootstrap-on-total-loss" $loss
-  "membership-stability-window" $v.membership.stabilityWindow
-  "membership-unreachable-before-remove" $v.membership.unreachableBeforeRemove
-  "membership-replace-after-inactive" $v.membership.replaceAfterInactive
   "standby-learners" $v.membership.standbyLearners
   "max-voters" $v.membership.maxVoters
-  "max-catching-up" $v.membership.maxCatchingUp
   "heartbeat-interval" $v.raft.heartbeatInterval
   "election-timeout" $v.raft.electionTimeout
-  "memory-limit-fraction" $v.storage.memoryLimitFraction
   "busy-poll" $v.busyPoll
   "auto-compaction-mode" $v.compaction.mode
   "auto-compaction-retention" (include "kvd.retention" .)
   "shutdown-delay" $v.shutdown.delay
   "shutdown-drain-timeout" $v.shutdown.drainTimeout
-  "shutdown-leave-timeout" $v.shutdown.leaveTimeout
   "shutdown-guard-max-wait" $v.shutdown.quorumGuardMaxWait
   "termination-grace-period" (printf "%ds" (int64 $v.terminationGracePeriodSeconds))
 -}}

@@ -45,7 +45,7 @@ spec:
   {{- $apart := dict }}
   {{- if not $v.topologySpreadConstraints }}
   {{- $others := dict "matchLabels" (include "kvd.selector" . | fromYaml) }}
-  {{- $term := dict "topologyKey" $v.spread.hostKey "labelSelector" $others }}
+  {{- $term := dict "topologyKey" "kubernetes.io/hostname" "labelSelector" $others }}
   {{- if eq $v.spread.mode "hard" }}
   {{- $_ := set $apart "podAntiAffinity" (dict "requiredDuringSchedulingIgnoredDuringExecution" (list $term)) }}
   {{- else }}
@@ -68,7 +68,7 @@ spec:
         matchLabels:
           {{- include "kvd.selector" . | nindent 10 }}
     - maxSkew: 1
-      topologyKey: {{ $v.spread.hostKey }}
+      topologyKey: kubernetes.io/hostname
       whenUnsatisfiable: ScheduleAnyway
       labelSelector:
         matchLabels:

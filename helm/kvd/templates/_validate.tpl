@@ -131,10 +131,11 @@
 {{- end -}}
 {{- $owned := include "kvd.ownedSettings" . | fromYaml -}}
 {{- $free := include "kvd.freeSettings" . | fromYamlArray -}}
+{{- $removed := include "kvd.removedValues" . | fromYaml -}}
 {{- range $key, $_ := $v.config -}}
 {{- if hasKey $owned $key -}}
 {{- fail (printf "config.%s: %s" $key (ternary "the chart sets this flag itself; remove it" (printf "set %s instead" (get $owned $key)) (eq (get $owned $key) ""))) -}}
-{{- else if not (has $key $free) -}}
+{{- else if not (or (has $key $free) (hasKey $removed (print "config." $key))) -}}
 {{- fail (printf "config.%s: kvd has no such flag; config can set: %s" $key (join ", " $free)) -}}
 {{- end -}}
 {{- end -}}
@@ -149,10 +150,6 @@
 {{- if hasPrefix "KVD_" .name -}}
 {{- fail (printf "extraEnv: %s would override settings that the chart has checked; use the chart's value, or config" .name) -}}
 {{- end -}}
-{{- end -}}
-{{- $leaving := add (include "kvd.seconds" $v.shutdown.leaveTimeout | int64) (include "kvd.seconds" $v.shutdown.drainTimeout | int64) 15 -}}
-{{- if lt (int64 $v.terminationGracePeriodSeconds) $leaving -}}
-{{- fail (printf "terminationGracePeriodSeconds=%d is shorter than shutdown.leaveTimeout + drainTimeout + 15 s = %d; increase it, or reduce the others" (int64 $v.terminationGracePeriodSeconds) $leaving) -}}
 {{- end -}}
 {{- range $key := list "app.kubernetes.io/name" "app.kubernetes.io/instance" "app.kubernetes.io/component" -}}
 {{- if or (hasKey $v.commonLabels $key) (hasKey $v.podLabels $key) -}}

@@ -1,4 +1,3 @@
-{{- if .Values.clientHeadlessService.enabled }}
 # The addresses of all ready members, for clients that balance the load themselves.
 apiVersion: v1
 kind: Service
@@ -19,4 +18,3 @@ spec:
       port: 2379
       targetPort: client
       appProtocol: {{ include "kvd.clientProtocol" . }}
-{{- end }}

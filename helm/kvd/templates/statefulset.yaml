@@ -1,3 +1,4 @@
+{{- include "kvd.validateRemoved" . -}}
 {{- include "kvd.validate" . -}}
 {{- include "kvd.validateUpgrade" . -}}
 {{- $template := fromYaml (include "kvd.podTemplate" .) -}}

@@ -443,6 +443,50 @@ def test_every_value_is_used():
         assert any(".".join(p) in used for p in parents), ".".join(path)
 
 
+# The removed values, each with its default in 0.3.0, another setting, and a key fact of the advice.
+REMOVED = {
+    "bootstrap.maxFounders": (3, 5, "3 members"),
+    "clientHeadlessService.enabled": (True, False, "always created"),
+    "membership.desiredReplicas.pollInterval": ("10s", "2s", "config.membership-timeout"),
+    "membership.maxCatchingUp": (2, 1, "2 new members"),
+    "membership.replaceAfterInactive": ("10s", "1m", "config.membership-timeout"),
+    "membership.stabilityWindow": ("30s", "5s", "config.membership-timeout"),
+    "membership.unreachableBeforeRemove": ("30s", "1h", "config.membership-timeout"),
+    "shutdown.leaveTimeout": ("45s", "1m", "45s"),
+    "spread.hostKey": ("kubernetes.io/hostname", "rack", "topologySpreadConstraints"),
+    "storage.memoryLimitFraction": (0.5, 0.25, "config.memory-bytes"),
+    "config.lease-reads": (False, True, "ReadIndex"),
+}
+
+
+def nested(values_by_path):
+    values = {}
+    for path, value in values_by_path.items():
+        *parents, last = path.split(".")
+        group = values
+        for parent in parents:
+            group = group.setdefault(parent, {})
+        group[last] = value
+    return values
+
+
+def test_removed_values_are_accepted_at_their_old_defaults():
+    """`helm upgrade --reuse-values` passes all defaults of the installed chart."""
+    defaults = {path: default for path, (default, _, _) in REMOVED.items()}
+    assert "lease-reads" in settings_of(render(nested(defaults)))
+    del defaults["config.lease-reads"]
+    assert render(nested(defaults)) == render()
+
+
+@pytest.mark.parametrize("path", REMOVED)
+def test_another_setting_of_a_removed_value_is_rejected_with_advice_that_works(path):
+    _, other, fact = REMOVED[path]
+    with pytest.raises(Refused) as refused:
+        template(nested({path: other}))
+    assert path in str(refused.value) and fact in str(refused.value)
+    template(nested({path: other}), extra=re.search(r"--set \S+", str(refused.value))[0].split())
+
+
 def test_every_setting_is_a_flag_of_kvd():
     known = flags_of_kvd()
     for values, files in CASES.values():

@@ -157,13 +157,7 @@ def test_scale_down_without_permission(release, report):
 
 
 def test_scale_by_a_file(release, report):
-    file = {
-        "membership": {
-            "desiredReplicas": {"source": "file", "pollInterval": "2s"},
-            "stabilityWindow": "5s",
-            "unreachableBeforeRemove": "5s",
-        }
-    }
+    file = {"membership": {"desiredReplicas": {"source": "file"}}, "config": {"membership-timeout": "2s"}}
     release.install(**file)
     cluster = release.cluster_id()
     with release.load() as load:

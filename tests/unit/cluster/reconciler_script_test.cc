@@ -1,6 +1,6 @@
 // The vocabulary of tests/unit/cluster/reconciler: what a leader does about members by itself.
 //
-//   options [prefix=kvd] [max-voters=N] [max-catching-up=N] [standby]   first, or the defaults
+//   options [prefix=kvd] [max-voters=N] [standby]   first, or the defaults
 //   voters DISK…, learners DISK…   who is a member already
 //   listed DISK…                   voters of --initial-cluster
 //   added DISK…                    learners that a person added
@@ -81,7 +81,6 @@ class Vocabulary {
     ReconcilerOptions options;
     options.slot_prefix = line.Get("prefix", "kvd");
     options.max_voters = std::stoul(line.Get("max-voters", "7"));
-    options.max_catching_up = std::stoul(line.Get("max-catching-up", "2"));
     options.standby_learners = line.Has("standby");
     world_.emplace(options);
     return "";

@@ -279,7 +279,7 @@ JoinDecision ReconcilerWorld::Join(const std::string& name, const std::string& t
     if (IsStandby(members_, id) || (replaces && options_.standby_learners)) continue;
     if (IsUp(id) && disks_.at(DiskOf(id)).lags) ++fresh;
   }
-  if (fresh > options_.max_catching_up) Break("too many catch up at a time");
+  if (fresh > kCatchingUpMax) Break("too many catch up at a time");
   return decision;
 }
 

@@ -18,7 +18,6 @@ ShutdownOptions InKubernetes(uint64_t slot) {
   return {.slot = slot,
           .delay = absl::Seconds(5),
           .guard_max_wait = absl::Seconds(120),
-          .leave_timeout = absl::Seconds(45),
           .grace_period = absl::Seconds(180),
           .leaderless_max = absl::Seconds(10)};
 }

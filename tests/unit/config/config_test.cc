@@ -155,7 +155,7 @@ std::string Show(const Config& config, std::string_view what) {
       {"learners", [&] { return fmt::format("{}", config.services.learners_max); }},
       {"hash-check", [&] { return Milliseconds(config.node.state_check_interval); }},
       {"join", [&] { return Join(config.discovery.join); }},
-      {"marker", [&] { return config.discovery.marker ? config.discovery.marker_name : "none"; }},
+      {"marker", [&] { return config.discovery.marker ? config.discovery.MarkerName() : "none"; }},
       {"desired",
        [&] { return fmt::format("{}", static_cast<int>(config.discovery.desired_from)); }},
       {"stop",
@@ -466,14 +466,9 @@ TEST_CASE("memory and threads depend on the limits of the container") {
        {{"/proc/self/cgroup", two},
         {"/sys/fs/cgroup/memory.max", "1073741824\n"},
         {"/sys/fs/cgroup/cpu.max", "250000 100000\n"}},
-       511,
+       512,
        1024,
        3},
-      {{"--memory-limit-fraction=0.25"},
-       {{"/proc/self/cgroup", two}, {"/sys/fs/cgroup/memory.max", "1073741824"}},
-       255,
-       1024,
-       16},
       {{"--memory-bytes=67108864"},
        {{"/proc/self/cgroup", two}, {"/sys/fs/cgroup/memory.max", "1073741824"}},
        64,
@@ -486,7 +481,7 @@ TEST_CASE("memory and threads depend on the limits of the container") {
         {"/sys/fs/cgroup/pods/memory.max", "536870912"},
         {"/sys/fs/cgroup/memory.max", "max"},
         {"/sys/fs/cgroup/pods/a/cpu.max", "50000 100000"}},
-       255,
+       256,
        512,
        1},
       // Version 1, shown as the root.
@@ -495,7 +490,7 @@ TEST_CASE("memory and threads depend on the limits of the container") {
         {"/sys/fs/cgroup/memory/memory.limit_in_bytes", "268435456\n"},
         {"/sys/fs/cgroup/cpu/cpu.cfs_quota_us", "200000\n"},
         {"/sys/fs/cgroup/cpu/cpu.cfs_period_us", "100000\n"}},
-       127,
+       128,
        256,
        2},
       {{},
@@ -701,16 +696,6 @@ TEST_CASE("errors name the setting, the allowed values and the next step") {
        "",
        "--desired-replicas-source=\"dns\": must be apiserver, file or none; correct it, or remove "
        "it to use the default (apiserver)"},
-      {{"--memory-limit-fraction=1"},
-       {},
-       "",
-       "--memory-limit-fraction=\"1\": must be a number from 0.05 to 0.9 with at most two "
-       "decimals; correct it, or remove it to use the default (0.5)"},
-      {{"--memory-limit-fraction=0.95"},
-       {},
-       "",
-       "--memory-limit-fraction=\"0.95\": must be a number from 0.05 to 0.9 with at most two "
-       "decimals; correct it, or remove it to use the default (0.5)"},
       // Wrong values.
       {{"--name="},
        {},
@@ -767,8 +752,8 @@ TEST_CASE("errors name the setting, the allowed values and the next step") {
        {},
        "",
        "--memory-bytes=\"1000\": must be a whole number of bytes from 33554432 to 1099511627776; "
-       "correct it, or remove it to use the default (an eighth of the machine, "
-       "180 MiB to 2 GiB; or see --memory-limit-fraction)"},
+       "correct it, or remove it to use the default (half of the container's limit, or an eighth "
+       "of the machine: 180 MiB to 2 GiB)"},
       {{"--initial-cluster-state=old"},
        {},
        "",
@@ -990,7 +975,6 @@ TEST_CASE("values are read as Go reads them") {
       {{"--force-new-cluster=F", "--enable-grpc-gateway=F"}, {}, "", "json", "false  "},
       {{"--watch-progress-notify-interval=5000µs"}, {}, "", "watch-progress", "5"},
       {{"--auto-compaction-retention=010"}, {}, "", "compaction", "10h 0"},
-      {{"--memory-limit-fraction=0.08"}, {}, "", "warnings", ""},
       {{"--log-level=DEBUG"}, {}, "", "level", "debug"},
       {{"--name=nœud 1"}, {}, "", "name", "nœud 1"},
       // An empty value is the default.
@@ -1383,6 +1367,52 @@ TEST_CASE("every flag of etcd 3.4 to 3.7 has an effect, or a warning, or stops t
     }
   }
   CHECK(Error(Load({"--discovery-password=secret"})).find("secret") == std::string::npos);
+}
+
+TEST_CASE("a removed flag stops the start only if its value is not safe to ignore") {
+  struct Row {
+    std::string name;
+    std::vector<std::string> harmless;  // The first one is what the chart of 0.3.0 sets.
+    std::string harmful;
+    std::string replacement;
+  };
+  const Environment pod = {{"KVD_KUBERNETES_STATEFULSET", "kvd"}, {"KVD_NAME", "kvd-0"}};
+  for (const Row& row : std::vector<Row>{
+           {"lease-reads", {"false", "true"}, "", "ReadIndex"},
+           {"bootstrap-max-founders", {"3", "5"}, "", "3 members"},
+           {"bootstrap-marker-name", {"kvd-cluster"}, "mine", "<statefulset>-cluster"},
+           {"max-catching-up", {"2", "1"}, "", "2 new members"},
+           {"membership-replace-after-inactive", {"10s", "3s"}, "11s", "--membership-timeout"},
+           {"membership-stability-window", {"30s", "3s"}, "31s", "--membership-timeout"},
+           {"membership-unreachable-before-remove", {"30s", "3s"}, "1h", "--membership-timeout"},
+           {"desired-replicas-poll-interval", {"10s", "1m"}, "", "--membership-timeout"},
+           {"memory-limit-fraction", {"0.5", "0.9"}, "0.25", "--memory-bytes"},
+           {"shutdown-leave-timeout", {"45s", "2m"}, "", "45s"}}) {
+    const EtcdFlag flag{.name = row.name, .type = "", .fallback = ""};
+    for (const std::string& value : row.harmless) {
+      for (const auto& [origin, line] : LoadInThreeWays(flag, value, pod)) {
+        INFO(origin << "=" << value);
+        REQUIRE(Error(line) == "");
+        const std::string warnings = Show(line->config, "warnings");
+        CHECK(warnings.starts_with(origin));
+        CHECK(warnings.find(row.replacement) != std::string::npos);
+      }
+    }
+    if (row.harmful.empty()) continue;
+    for (const auto& [origin, line] : LoadInThreeWays(flag, row.harmful, pod)) {
+      INFO(origin << "=" << row.harmful);
+      CHECK(Error(line).starts_with(origin));
+      CHECK(Error(line).find(row.replacement) != std::string::npos);
+    }
+  }
+  CHECK(Load({"--lease-reads", "--name=a"}).value().config.name == "a");
+}
+
+TEST_CASE("a removed flag is harmless once its replacement is set") {
+  CHECK(Load({"--membership-replace-after-inactive=1m", "--membership-stability-window=3m",
+              "--membership-timeout=1m"})
+            .ok());
+  CHECK(Load({"--memory-limit-fraction=0.25", "--memory-bytes=67108864"}).ok());
 }
 
 TEST_CASE("a configuration file with all keys of etcd and its default values works") {

@@ -494,15 +494,12 @@ spec:
           backup-retention: 30d
           backup-url: s3://bucket/kvd?endpoint=https://s3.example&region=r
           bootstrap-marker: configmap
-          bootstrap-marker-name: kvd-cluster
-          bootstrap-max-founders: 3
           bootstrap-on-total-loss: halt
           busy-poll: true
           cert-file: /run/kvd/tls/tls.crt
           client-cert-auth: true
           data-dir: /var/lib/kvd/data
           desired-replicas-file: /etc/kvd/topology/replicas
-          desired-replicas-poll-interval: 10s
           desired-replicas-source: apiserver
           election-timeout: 1000
           heartbeat-interval: 100
@@ -513,13 +510,8 @@ spec:
           listen-client-urls: https://0.0.0.0:2379
           listen-metrics-urls: http://0.0.0.0:2381
           listen-peer-urls: http://0.0.0.0:2380
-          max-catching-up: 2
           max-txn-ops: 256
           max-voters: 7
-          membership-replace-after-inactive: 10s
-          membership-stability-window: 30s
-          membership-unreachable-before-remove: 30s
-          memory-limit-fraction: 0.5
           peer-secret-name: kvd-peer
           restore-bump-revision: 1000000000
           restore-cluster-id: "1e5"
@@ -528,7 +520,6 @@ spec:
           shutdown-delay: 5s
           shutdown-drain-timeout: 15s
           shutdown-guard-max-wait: 120s
-          shutdown-leave-timeout: 45s
           standby-learners: false
           termination-grace-period: 180s
           trusted-ca-file: /run/kvd/tls/ca.crt

@@ -60,7 +60,7 @@ spec:
       app.kubernetes.io/instance: kvd
       app.kubernetes.io/component: server
     matchExpressions:
-      - {key: kvd/secured, operator: NotIn, values: ["false"]}
+      - {key: kvd/secured, operator: In, values: ["true"]}
   policyTypes: [Ingress]
   ingress:
     - ports:

@@ -21,19 +21,6 @@
 {{- end -}}
 {{- end -}}
 
-{{/* Pods of the chart 0.2.0 lack the label kvd/secured. Not empty if the installed policies open their client port to
-all. If there are no policies to ask, the values decide, as they did in 0.2.0. */}}
-{{- define "kvd.unlabelledPodsAreSecured" -}}
-{{- $name := include "kvd.fullname" . -}}
-{{- $main := include "kvd.installed" (list . "networking.k8s.io/v1" "NetworkPolicy" $name) -}}
-{{- $secured := include "kvd.installed" (list . "networking.k8s.io/v1" "NetworkPolicy" (print $name "-secured")) -}}
-{{- if not $main -}}
-{{- include "kvd.openToAllNamespaces" . -}}
-{{- else if or (contains `{"ports":[{"port":"client"` $main) (contains `"NotIn"` $secured) -}}
-true
-{{- end -}}
-{{- end -}}
-
 {{/* The values of `persistence` that a list of claim templates stands for, as JSON. */}}
 {{- define "kvd.persistenceOf" -}}
 {{- range . -}}

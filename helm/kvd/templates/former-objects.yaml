@@ -1,8 +1,7 @@
 {{- /* Objects that the values no longer ask for. Helm would delete them, and then a pod of an earlier revision
 could not restart. So they stay as they are, until the release is uninstalled or somebody deletes them. */}}
 {{- $name := include "kvd.fullname" . }}
-{{- /* The chart of 0.2.0 had the settings in the ConfigMap <name>. */}}
-{{- $objects := list (include "kvd.installed" (list . "v1" "ConfigMap" $name)) }}
+{{- $objects := list }}
 {{- range include "kvd.formerServiceAccounts" . | fromYamlArray }}
 {{- $objects = append $objects (include "kvd.installed" (list $ "v1" "ServiceAccount" .)) }}
 {{- end }}

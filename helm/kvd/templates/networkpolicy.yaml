@@ -49,11 +49,7 @@ spec:
     matchLabels:
       {{- include "kvd.selector" . | nindent 6 }}
     matchExpressions:
-      {{- if include "kvd.unlabelledPodsAreSecured" . }}
-      - {key: kvd/secured, operator: NotIn, values: ["false"]}
-      {{- else }}
       - {key: kvd/secured, operator: In, values: ["true"]}
-      {{- end }}
   policyTypes: [Ingress]
   ingress:
     - ports:

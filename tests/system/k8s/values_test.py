@@ -121,18 +121,6 @@ def test_old_pods_survive_a_wrong_value(baseline, release, monkeypatch, report):
     report(load.report())
 
 
-@pytest.mark.parametrize("secured", [False, True])
-def test_policy_for_old_pods(secured, baseline, release, report):
-    values = {"tls": {"client": {"secretName": "missing"}}, "auth": {"enabled": True}}
-    pending = {"nodeSelector": {"missing": "label"}}  # The policy does not depend on running pods.
-    release.install(wait=False, **baseline, **pending, **(values if secured else {}))
-    for change in values, {}, values:
-        release.install(wait=False, **pending, **change)
-        (rule,) = release.get("networkpolicy", "kvd-secured")["spec"]["podSelector"]["matchExpressions"]
-        assert (rule["operator"] == "NotIn") == secured, "NotIn also selects the pods without the label"
-    report()
-
-
 def test_objects_of_old_pods_stay(options, release, report):
     release.helm = options.other_helm or release.helm
     release.install(replicaCount=0, serviceAccount={"name": "a"}, tls={"client": {"generate": True}})

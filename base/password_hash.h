@@ -6,8 +6,8 @@
 
 namespace kv {
 
-// The file begins with this prefix. With it, the text is longer than any password. So release
-// 0.2.0 refuses the file, and does not take the hash for the password.
+// The file begins with this prefix. With it, the text is longer than any password, so the two
+// cannot be confused.
 inline constexpr std::string_view kPasswordHashPrefix = "password-hash:";
 
 // `random` needs at least 16 bytes.

@@ -50,7 +50,7 @@ struct Parts {
   std::string directory;  // An existing directory for temporary files, emptied at each start.
 
   absl::Time Now() const { return absl::FromUnixMillis(options.NowMillis()); }
-  // Converts AppliedState::time_ms, which is 0 if the leader ran 0.1.0 without --backup-url.
+  // Converts AppliedState::time_ms, which is 0 until a new cluster has applied its first command.
   absl::Time TimeOrNow(int64_t time_ms) const {
     return time_ms != 0 ? absl::FromUnixMillis(time_ms) : Now();
   }

@@ -21,8 +21,8 @@ absl::Status CheckRaise(const LoggedEntry& entry, uint32_t newest) {
   if (!command || command->kind != kvd::internal::CLUSTER_VERSION) return absl::OkStatus();
   const auto raise = BodyOf<kvd::internal::ClusterVersion>(*command);
   if (!raise.ok() || raise->version() <= newest) return absl::OkStatus();
-  return CheckMachineVersion(fmt::format("after revision {}, the backup", entry.at.revision),
-                             raise->version(), newest);
+  return CheckCanApply(fmt::format("after revision {}, the backup", entry.at.revision),
+                       raise->version(), newest);
 }
 
 }  // namespace
@@ -124,12 +124,6 @@ absl::Status Replay::OpenBase() {
   const Snapshot snapshot{.path = options_.directory + "/base",
                           .manifest = plan_.manifest.snapshot};
   RETURN_IF_ERROR(Download(snapshot.path));
-  const absl::Status sound = VerifyAsWritten(options_.env, snapshot.path, snapshot.manifest);
-  if (absl::IsDataLoss(sound)) {
-    return DamagedObject(planner_.repository().UrlOf(plan_.base.Name()),
-                         fmt::format("was made from a damaged state ({})", Message(sound)));
-  }
-  RETURN_IF_ERROR(sound);
   KvMachineOptions machine;
   machine.env = options_.env;
   machine.data_dir = options_.directory;

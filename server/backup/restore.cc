@@ -51,6 +51,8 @@ SnapshotExtractor ReadRepository(Planner& planner, ReplayOptions options) {
     }
     options.directory = target + ".replay";
     ASSIGN_OR_RETURN(const std::unique_ptr<Replay> replay, Replay::Run(planner, options));
+    RETURN_IF_ERROR(CheckMachineVersion("the backup", replay->machine().cluster_version(),
+                                        options.machine_version));
     ASSIGN_OR_RETURN(const KvMachine::Copied copied, replay->machine().Copy(target));
     info.header.machine_version = copied.cluster_version;
     info.header.revision = copied.head.revision;

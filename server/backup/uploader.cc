@@ -138,8 +138,8 @@ absl::Status Uploader::TryRound() {
   if (is_known || (end.last.index == 0 && head_.last.index != 0 && !end.locked))
     end.match = Lineage::Match::kSame;
   // If the history may have forked, join this timeline only if Lineage proves a match. Objects with
-  // an unknown key may hide a fork. Otherwise require no proof: a `head` written by kvd 0.1.0 has
-  // none, and a cluster that has just enabled encryption cannot authenticate its older objects.
+  // an unknown key may hide a fork. Otherwise require no proof: a `head` may be older than every
+  // landmark, and a cluster that has just enabled encryption cannot authenticate its older objects.
   const bool may_be_foreign =
       !other_timelines_.empty() || (end.locked && (end.last.index != 0 || !end.found.head));
   if (end.match == Lineage::Match::kUnknown && head_.last.index == 0 && may_be_foreign) {

@@ -25,7 +25,8 @@ std::string Id(uint64_t id) { return fmt::format("{:x}", id); }
 bool SameFounders(const std::vector<Founder>& left, const std::vector<Founder>& right) {
   return std::ranges::equal(left, right, [](const Founder& a, const Founder& b) {
     return a.name == b.name && a.node_uuid == b.node_uuid && a.peer_urls == b.peer_urls &&
-           a.client_urls == b.client_urls && a.backup == b.backup;
+           a.client_urls == b.client_urls && a.backup == b.backup &&
+           a.machine_version == b.machine_version;
   });
 }
 
@@ -83,7 +84,8 @@ NodeStatus StatusOf(const BootstrapOptions& options, const Identity& identity) {
           .config_hash = {},
           .version = options.version,
           .peer_urls = options.peer_urls,
-          .client_urls = options.client_urls};
+          .client_urls = options.client_urls,
+          .machine_version = options.machine_version};
 }
 
 std::unique_ptr<Bootstrap> Bootstrap::Make(BootstrapOptions options, Identity identity,
@@ -211,7 +213,7 @@ JoinRequest Bootstrap::MakeJoinRequest() const {
           .client_urls = options_.client_urls,
           .version = options_.version,
           .machine_version = options_.machine_version,
-          .oldest_machine_version = kOldestMachineVersion,
+          .oldest_machine_version = kOldestVersionToJoin,
           .token_hash = options_.token_hash,
           .added = !options_.discovery};
 }
@@ -428,6 +430,8 @@ std::optional<std::vector<Founder>> Bootstrap::AnsweringFounders() const {
       founder.node_uuid = self ? identity_.node_uuid : peer->answers.at(round).node_uuid;
       founder.client_urls = self ? options_.client_urls : peer->answers.at(round).client_urls;
       founder.backup = self ? options_.backup : peer->answers.at(round).backup;
+      founder.machine_version =
+          self ? options_.machine_version : peer->answers.at(round).machine_version;
       uuids.insert(founder.node_uuid);
     }
     if (uuids.size() != founders.size()) continue;

@@ -39,6 +39,7 @@ void SetRecord(const FoundingRecord& from, pb::FoundingRecord* to) {
     SetStrings(founder.client_urls, added->mutable_client_urls());
     added->set_backup(founder.backup);
     added->set_learner(founder.learner);
+    added->set_machine_version(founder.machine_version);
   }
 }
 
@@ -54,7 +55,8 @@ FoundingRecord GetRecord(const pb::FoundingRecord& from) {
                                .peer_urls = GetStrings(founder.peer_urls()),
                                .client_urls = GetStrings(founder.client_urls()),
                                .backup = founder.backup(),
-                               .learner = founder.learner()});
+                               .learner = founder.learner(),
+                               .machine_version = founder.machine_version()});
   }
   return record;
 }
@@ -140,6 +142,7 @@ void SetNodeStatus(const NodeStatus& from, pb::NodeStatus* to) {
   to->set_unreadable(from.unreadable);
   to->set_stuck(from.stuck);
   to->set_next_order(from.next_order);
+  to->set_machine_version(from.machine_version);
   to->set_superseded_by(from.superseded_by);
   SetAncestors(from.ancestors, to->mutable_ancestors());
 }
@@ -172,6 +175,7 @@ std::optional<NodeStatus> GetNodeStatus(const pb::NodeStatus& from) {
   node_status.unreadable = from.unreadable();
   node_status.stuck = from.stuck();
   node_status.next_order = from.next_order();
+  node_status.machine_version = from.machine_version();
   node_status.superseded_by = from.superseded_by();
   node_status.ancestors = GetAncestors(from.ancestors());
   return node_status;

@@ -11,9 +11,8 @@ namespace kv::cluster {
 namespace {
 
 constexpr char kKind[] = "identity";
-// The file format for a MEMBER with `superseded_by` set. Release 0.1.0 cannot read it, on purpose:
-// 0.1.0 would serve again, or join the successor cluster without the operator's choice.
-constexpr uint32_t kForkedFormat = 2;
+// 0.3.0 marks the identity of a MEMBER with `superseded_by` as format 2. The fields are the same.
+constexpr uint32_t kNewestFormat = 2;
 
 bool IsUuid(std::string_view text) {
   return text.size() == 32 && std::ranges::all_of(text, [](char c) {
@@ -87,9 +86,6 @@ bool HoldsBackup(const std::vector<Founder>& founders) {
 
 std::string EncodeIdentity(const Identity& identity) {
   Record record{.kind = kKind};
-  if (identity.state == State::kMember && identity.superseded_by != 0) {
-    record.format = record.minimum_reader = kForkedFormat;
-  }
   std::string& body = record.body;
   PutU8(body, static_cast<uint8_t>(identity.state));
   PutBytes(body, identity.node_uuid);
@@ -109,7 +105,7 @@ std::string EncodeIdentity(const Identity& identity) {
 }
 
 absl::StatusOr<Identity> DecodeIdentity(std::string_view bytes, std::string_view origin) {
-  ASSIGN_OR_RETURN(const Record record, DecodeRecord(bytes, kKind, origin, kForkedFormat));
+  ASSIGN_OR_RETURN(const Record record, DecodeRecord(bytes, kKind, origin, kNewestFormat));
   ByteReader reader(record.body);
   Identity identity;
   identity.state = static_cast<State>(reader.U8());

@@ -55,6 +55,7 @@ struct Founder {
   std::vector<std::string> client_urls;
   std::string backup{};  // The restored data on its disk, if any (RestoreOptions::Describe).
   bool learner = false;  // It begins without a vote, and is promoted when it has caught up.
+  uint32_t machine_version = 0;  // The newest one that it supports, or 0 if 0.3.0 left it out.
   friend bool operator==(const Founder&, const Founder&) = default;
 };
 bool HoldsBackup(const std::vector<Founder>& founders);

@@ -64,7 +64,8 @@ struct NodeStatus {
   std::string list{};                 // The ListText of the list in `config_hash`, if it is known.
   bool unreadable = false;            // The disk returns I/O errors, which may pass.
   bool stuck = false;  // An entry of the log has waited for seconds to be committed or applied.
-  uint32_t next_order = 0;  // See NextOrder in force.h.
+  uint32_t next_order = 0;       // See NextOrder in force.h.
+  uint32_t machine_version = 0;  // See Founder::machine_version.
   friend bool operator==(const NodeStatus&, const NodeStatus&) = default;
 };
 

@@ -404,7 +404,8 @@ absl::Status FillOwnEntry(const ConfigSources& sources, bool has_data, Config& c
 }
 
 // etcd reads only its --config-file, so left-over flags and variables must not act in its place.
-// Removes them from `settings`. Fails if kvd has used their data directory, as 0.2.0 did.
+// Removes them from `settings`. Fails if they name a member's data directory, because starting in
+// another, empty directory could create a second cluster.
 absl::Status IgnoreAsEtcdDoes(const Flags& flags, const ConfigSources& sources,
                               const Settings& valid, Settings& settings, Config& config) {
   const bool by_name = !settings.contains("data-dir") && !valid.contains("data-dir");
@@ -424,12 +425,7 @@ absl::Status IgnoreAsEtcdDoes(const Flags& flags, const ConfigSources& sources,
     }
   }
   std::erase_if(settings, [&](const auto& each) {
-    const Flag& flag = *FindFlag(flags, each.first);
-    if (!IsOfEtcd(flag, each.second.value)) return false;
-    const bool differs =
-        !valid.contains(each.first) || valid.at(each.first).value != each.second.value;
-    const bool protects = flag.for_security || each.first.starts_with("listen-");
-    if (protects && differs) config.node.ignored_protection = each.second.origin;
+    if (!IsOfEtcd(*FindFlag(flags, each.first), each.second.value)) return false;
     config.warnings.push_back(each.second.origin + " is ignored beside --config-file, as in etcd");
     return true;
   });

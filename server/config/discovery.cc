@@ -220,7 +220,7 @@ absl::Status FillJoin(const ConfigSources& sources, Config& config) {
   const ListedMember* slot = OwnSlot(sources, config);
   if (slot == nullptr && config.name.empty() && config.initial_advertise_peer_urls.empty()) {
     ASSIGN_OR_RETURN(slot, SlotAtOwnAddress(sources, config));
-    // The member may have had its host's name, as with 0.1.0. The new name must not lose its data.
+    // A start without --join names the data directory after the host, so keep using that one.
     const std::string earlier = sources.host_name + ".kvd";
     if ((slot != nullptr || !all_local) && config.data_dir.empty() && sources.exists(earlier))
       config.data_dir = earlier;

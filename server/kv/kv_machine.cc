@@ -16,7 +16,6 @@
 #include "proto/internal/command.pb.h"
 #include "proto/internal/parse.h"
 #include "server/kv/command_table.h"
-#include "server/kv/declared_users.h"
 #include "server/kv/errors.h"
 #include "server/kv/quota_commands.h"
 #include "server/kv/txn.h"
@@ -104,7 +103,7 @@ std::string EncodeVersion(uint32_t version) {
 absl::Status CreateStore(Database& database, Position at, const raft::Members& members) {
   return Mvcc::Create(database, at,
                       {{std::string(kMembersRow), raft::Encode(members)},
-                       {std::string(kClusterVersionRow), EncodeVersion(kOldestMachineVersion)}});
+                       {std::string(kClusterVersionRow), EncodeVersion(kInitialMachineVersion)}});
 }
 
 absl::Status CheckBlank(const KvMachineOptions& options) {
@@ -388,7 +387,7 @@ absl::StatusOr<KvMachine::Metadata> KvMachine::ReadMetadata(const View& view,
   metadata.maintenance = *std::move(maintenance);
   ASSIGN_OR_RETURN(const std::optional<std::string> version, view.GetMetadata(kClusterVersionRow));
   if (version) metadata.cluster_version = ByteReader(*version).U32();
-  RETURN_IF_ERROR(CheckMachineVersion("the state", metadata.cluster_version, machine_version));
+  RETURN_IF_ERROR(CheckCanApply("the state", metadata.cluster_version, machine_version));
   ASSIGN_OR_RETURN(metadata.lineage, Lineage::Read(view));
   ASSIGN_OR_RETURN(Users users, UsersOf(view));
   ASSIGN_OR_RETURN(const std::optional<std::string> tokens_row, view.GetMetadata(kTokensRow));
@@ -406,7 +405,7 @@ absl::Status KvMachine::Create(const KvMachineOptions& options, Position at,
   ASSIGN_OR_RETURN(std::shared_ptr<Database> database, directory.Create());
   RETURN_IF_ERROR(CreateStore(*database, at, members));
   database.reset();
-  return directory.Switch(kOldestMachineVersion);
+  return directory.Switch(kInitialMachineVersion);
 }
 
 absl::Status KvMachine::CreateFromSnapshot(const KvMachineOptions& options, Position at,
@@ -463,7 +462,7 @@ absl::StatusOr<std::unique_ptr<KvMachine>> KvMachine::OpenSnapshot(KvMachineOpti
                                                                    const Snapshot& snapshot) {
   StateDirectory directory = DirectoryOf(options);
   RETURN_IF_ERROR(directory.Link(snapshot).status());
-  RETURN_IF_ERROR(directory.Switch(/*machine_version=*/1));
+  RETURN_IF_ERROR(directory.Switch(kInitialMachineVersion));
   RETURN_IF_ERROR(RemoveDirectory(options.env, snapshot.path));
   return Open(std::move(options));
 }
@@ -663,10 +662,7 @@ Reply KvMachine::Execute(Batch& batch, const CommandView& command, const Committ
                          std::vector<LeaseChange>& lease_changes) {
   using enum CommandTraits::Part;
   const std::optional<CommandTraits> traits = TraitsOf(command.kind);
-  // Release 0.2.0 does not know this kind, and all members must give the same reply.
-  const bool too_early =
-      command.kind == kvd::internal::DECLARE_USERS && command.min_version < kDeclaredUsersVersion;
-  if (!traits || too_early) return UnknownKindError(command.kind);
+  if (!traits) return UnknownKindError(command.kind);
   RETURN_IF_ERROR(Authorize(batch, command));
   RETURN_IF_ERROR(CheckAlarms(pending_.maintenance, command));
   switch (traits->part) {
@@ -796,11 +792,8 @@ Reply KvMachine::ExecuteClusterVersion(Batch& batch, const CommandView& command)
     // release that is too old then sees the version in STATE and refuses to start.
     RequireDisk(directory_.RaiseMachineVersion(request.version()));
     const absl::Status supported =
-        CheckMachineVersion("the cluster", request.version(), options_.machine_version);
+        CheckCanApply("the cluster", request.version(), options_.machine_version);
     KV_CHECK(supported.ok(), Message(supported));
-    // 0.2.0 recorded no copies, so all states count as copies of one until they have agreed.
-    if (pending_.cluster_version == kWholeHashVersion - 1)
-      batch.SetMetadata(kSourcesRow, EncodeU64(0));
     pending_.cluster_version = request.version();
     batch.SetMetadata(kClusterVersionRow, EncodeVersion(request.version()));
   }

@@ -54,7 +54,7 @@ struct AppliedEntry {
 // Returns a no-op command whose log entry is always recorded in the Lineage (mvcc/lineage.h).
 const std::string& LandmarkCommand();
 
-// From this machine version on, members compare their whole state, and HashKV covers the history.
+// From this machine version on, STATE_CHECK exists, and HashKV covers the history.
 inline constexpr uint32_t kWholeHashVersion = 3;
 
 // The metadata row with StateHash::sources (server/node/state_check.h). It is not replicated.
@@ -135,7 +135,7 @@ class KvMachine : public StateMachine {
   struct Copied {
     Snapshot snapshot;
     AppliedState head;
-    uint32_t cluster_version = 1;
+    uint32_t cluster_version = kInitialMachineVersion;
   };
   absl::StatusOr<Copied> Copy(const std::string& path);
   // Checks new large values, and makes a RocksDB checkpoint at `path`. Fails on a damaged state.
@@ -250,7 +250,7 @@ class KvMachine : public StateMachine {
   // State besides keys and leases.
   struct Metadata {
     raft::Members members;
-    uint32_t cluster_version = 1;
+    uint32_t cluster_version = kInitialMachineVersion;
     Maintenance maintenance;
     std::shared_ptr<const Users> users;
     std::shared_ptr<const TokenEnds> token_ends;

@@ -5,34 +5,42 @@
 namespace kv {
 
 constexpr uint32_t kNewestOfRelease = 3;
-[[maybe_unused]] constexpr uint32_t kOldestOfRelease = 1;
+[[maybe_unused]] constexpr uint32_t kOldestOfRelease = 3;
 
 // server/CMakeLists.txt defines these macros to imitate later releases for the upgrade tests.
 #if defined(KVD_AFTER_NEXT)
 const uint32_t kMachineVersion = kNewestOfRelease + 2;
 const uint32_t kOldestMachineVersion = kNewestOfRelease + 1;
-#elif defined(KVD_NEXT)
+const uint32_t kOldestVersionToJoin = kOldestMachineVersion;
+#else
+#if defined(KVD_NEXT)
 const uint32_t kMachineVersion = kNewestOfRelease + 1;
-const uint32_t kOldestMachineVersion = kOldestOfRelease;
 #else
 const uint32_t kMachineVersion = kNewestOfRelease;
+#endif
 const uint32_t kOldestMachineVersion = kOldestOfRelease;
+// A 0.3.0 leader keeps its cluster at the initial version for as long as a founder is missing, and
+// that founder's replacement may already run this release.
+const uint32_t kOldestVersionToJoin = kInitialMachineVersion;
 #endif
 
+absl::Status CheckCanApply(std::string_view subject, uint32_t version, uint32_t newest) {
+  if (version <= newest) return absl::OkStatus();
+  return FailedPrecondition(
+      "{} needs machine version {}, but this release is too old: it supports at most version {}; "
+      "use a newer release",
+      subject, version, newest);
+}
+
 absl::Status CheckMachineVersion(std::string_view subject, uint32_t version, uint32_t newest) {
-  if (version > newest) {
-    return FailedPrecondition(
-        "{} needs machine version {}, but this release is too old: it supports at most version {}; "
-        "use a newer release",
-        subject, version, newest);
-  }
-  if (version < kOldestMachineVersion) {
+  if (version != kInitialMachineVersion && version < kOldestMachineVersion) {
     return FailedPrecondition(
         "{} needs machine version {}, but this release is too new: it supports no version below "
-        "{}; use an older release, and upgrade one release at a time",
+        "{}; go through kvd 0.3.0 first: start or restore the data with that release, and run it "
+        "on all members until \"kvctl status\" shows no upgrade in progress",
         subject, version, kOldestMachineVersion);
   }
-  return absl::OkStatus();
+  return CheckCanApply(subject, version, newest);
 }
 
 }  // namespace kv

@@ -8,6 +8,7 @@
 #include "base/check.h"
 #include "base/status.h"
 #include "base/text.h"
+#include "server/kv/machine_version.h"
 #include "storage/disk/files.h"
 
 namespace kv {
@@ -52,9 +53,7 @@ absl::StatusOr<StateDirectory::State> StateDirectory::ReadStateFile(rocksdb::Env
   const std::string name = text->substr(0, space);
   const std::optional<uint32_t> version =
       space == std::string::npos ? 1 : ParseNumber<uint32_t>(text->substr(space + 1));
-  // Release 0.1.0 writes a single digit before it stops at a version that it does not support.
-  const bool sound = version.value_or(0) != 0 &&
-                     (*text == name + VersionSuffix(*version) || text->size() == name.size() + 2);
+  const bool sound = version.value_or(0) != 0 && *text == name + VersionSuffix(*version);
   if (!NumberOf(name) || !sound) {
     return DataLoss(
         "{} is damaged: it does not contain the name of a state directory and its version", path);
@@ -63,6 +62,8 @@ absl::StatusOr<StateDirectory::State> StateDirectory::ReadStateFile(rocksdb::Env
 }
 
 absl::Status StateDirectory::WriteStateFile(State& state, uint32_t machine_version) {
+  // A member that replays an old log passes through versions that its next start would refuse.
+  machine_version = std::max(machine_version, kOldestMachineVersion);
   const std::string version = VersionSuffix(machine_version);
   RETURN_IF_ERROR(WriteFileAtomically(env_, PathOf(kStateFile), state.name + version + "\n"));
   state.machine_version = machine_version;

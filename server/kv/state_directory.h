@@ -5,7 +5,8 @@
 //     placeholder/    an empty database, while the current one cannot be opened
 //
 // Only the directory that STATE names is valid. Others are left over from a crash; the next start
-// removes them. STATE is replaced by rename. Not thread-safe.
+// removes them. STATE is replaced by rename. The version that this class writes is never below that
+// of the database, or below kOldestMachineVersion. Not thread-safe.
 #pragma once
 
 #include <atomic>

@@ -489,14 +489,11 @@ WorkLimits LimitsOf(const CommandView& command) {
 }
 
 std::string EncodeLimits(const WorkLimits& limits, uint32_t cluster_version) {
+  if (cluster_version < kWorkLimitsVersion) return "";
   kvd::internal::Command more;
-  if (cluster_version >= kWorkLimitsVersion) {
-    more.set_min_version(kWorkLimitsVersion);
-    more.set_keys_max(static_cast<uint64_t>(limits.keys));
-    more.set_deletion_bytes_max(limits.deletion_bytes.value_or(UINT64_MAX));
-  } else if (limits.keys > kCommandKeysMax) {
-    more.set_min_version(kLargeDeletionVersion);
-  }
+  more.set_min_version(kWorkLimitsVersion);
+  more.set_keys_max(static_cast<uint64_t>(limits.keys));
+  more.set_deletion_bytes_max(limits.deletion_bytes.value_or(UINT64_MAX));
   return more.SerializeAsString();
 }
 

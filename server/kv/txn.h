@@ -35,8 +35,9 @@ namespace kv {
 inline constexpr int64_t kCommandKeysMax = 100'000;
 // Each range counts as this many extra keys, for the cost of opening its iterator.
 inline constexpr int64_t kRangeKeys = 16;
-// A DELETE_RANGE command with this min_version has a higher limit (limits/admission.h).
+// A DELETE_RANGE with this min_version has the higher limit. Only logs of version 2 contain one.
 inline constexpr uint32_t kLargeDeletionVersion = 2;
+// The limit for a large deletion by root (limits/admission.h).
 inline constexpr int64_t kLargeDeletionKeysMax = 2'000'000;
 // The most bytes of values that one transaction may write again with `ignore_value`.
 inline constexpr uint64_t kKeptBytesMax = uint64_t{16} << 20;
@@ -56,8 +57,8 @@ struct WorkLimits {
   std::optional<uint64_t> deletion_bytes = {};
 };
 WorkLimits LimitsOf(const CommandView& command);
-// Returns the bytes to append to a command, so that it has the limits as far as this cluster
-// version can enforce them.
+// Returns the bytes to append to a command, so that it has the limits. Returns nothing while
+// a 0.3.0 leader keeps the cluster at version 1, which would refuse such a command.
 std::string EncodeLimits(const WorkLimits& limits, uint32_t cluster_version);
 
 // These functions apply a command to the batch; call Batch::Finish afterwards. They build a

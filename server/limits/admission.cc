@@ -167,7 +167,7 @@ absl::StatusOr<AdmittedWrite> WriteAdmission<Request>::ByTrial(const View& view,
   Cost assumed;
   AddCost(machine, request, assumed);
   const bool may_be_large = is_root && std::is_same_v<Request, etcdserverpb::DeleteRangeRequest> &&
-                            machine.cluster_version() >= kLargeDeletionVersion;
+                            machine.cluster_version() >= kWorkLimitsVersion;
   const WorkLimits usual{.deletion_bytes = deletion_bytes_max};
   const WorkLimits large{.keys = kLargeDeletionKeysMax, .deletion_bytes = UINT64_MAX};
   std::optional<uint64_t> checked_reply;

@@ -36,7 +36,6 @@ void QuotaKeeper::Declare(std::vector<Quota> declared) {
 
 QuotaKeeper::Plan QuotaKeeper::PlanDeclared() const {
   const std::shared_ptr<const Quotas> current = parts_.machine->quotas();
-  const bool supported = parts_.machine->cluster_version() >= kQuotaVersion;
   Quotas quotas = current != nullptr ? *current : Quotas();
   Plan plan;
   const MutexLock lock(mutex_);
@@ -50,8 +49,7 @@ QuotaKeeper::Plan QuotaKeeper::PlanDeclared() const {
   for (const Quota& wanted : declared_) {
     const std::optional<size_t> index = quotas.FindPrefix(wanted.prefix);
     if (index && quotas[*index].declared && quotas[*index] == wanted) continue;
-    const absl::Status room =
-        supported ? CheckRoomForQuota(quotas, wanted.prefix) : absl::UnimplementedError("");
+    const absl::Status room = CheckRoomForQuota(quotas, wanted.prefix);
     plan.obstacle.Update(room);
     if (room.ok()) plan.set.push_back(wanted);
   }
@@ -65,19 +63,13 @@ QuotaKeeper::Plan QuotaKeeper::PlanDeclared() const {
 }
 
 std::string QuotaKeeper::warning() const {
-  const absl::Status obstacle = PlanDeclared().obstacle;
-  if (obstacle.ok()) return "";
-  return absl::IsUnimplemented(obstacle)
-             ? "the declared quotas are not in force until all members have machine version 2"
-             : "a declared quota is not in force, because it conflicts with the quotas from "
-               "\"kvctl quota set\"; the leader's log names it";
+  if (PlanDeclared().obstacle.ok()) return "";
+  return "a declared quota is not in force, because it conflicts with the quotas from "
+         "\"kvctl quota set\"; the leader's log names it";
 }
 
 void QuotaKeeper::Tick() {
-  if (!parts_.replica->leading() || parts_.machine->health() != raft::Health::kSound ||
-      parts_.machine->cluster_version() < kQuotaVersion) {
-    return;
-  }
+  if (!parts_.replica->leading() || parts_.machine->health() != raft::Health::kSound) return;
   const Plan plan = PlanDeclared();
   for (const std::string& prefix : plan.removed) {
     spdlog::warn("removing the quota of {}, because this leader's settings do not declare it",

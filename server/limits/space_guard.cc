@@ -105,7 +105,7 @@ void SpaceGuard::Measure() {
     if (const std::optional<DiskSpace>& disk = vitals[id].disk) {
       disks.push_back(*disk);
     } else if (needed > 1 && std::ranges::any_of(vitals, reaches)) {
-      --needed;  // The voter runs release 0.2.0, or is behind a cut link. Assume that it has room.
+      --needed;  // The voter is behind a cut link. Assume that it has room.
     }
   }
   const int64_t setting = quota_bytes_;

@@ -73,8 +73,7 @@ std::string EventLog::WhyElected() const {
   if (stop != nullptr && (start == nullptr || start->time_ms() < stop->time_ms())) {
     return fmt::format("the leader {} shut down", name);
   }
-  return fmt::format("the voters lost contact with the leader {}{}", name,
-                     facts_->mixed_cluster ? ", or it handed over" : "");
+  return fmt::format("the voters lost contact with the leader {}", name);
 }
 
 // All members record these events, because a leader cannot report its own removal.

@@ -27,9 +27,8 @@ class EventLog {
     absl::Duration uptime{};
     Term term = 0;
     MemberId leader = 0;
-    LeaderTransfer transfer{};   // The last transfer that this member began.
-    bool mixed_cluster = false;  // A member may run release 0.1.0, which records no transfers.
-    raft::Members members{};     // The applied configuration.
+    LeaderTransfer transfer{};  // The last transfer that this member began.
+    raft::Members members{};    // The applied configuration.
     std::vector<RaisedAlarm> alarms{};
     kvd::v1::DiskHealth disk{};
   };

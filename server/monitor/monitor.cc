@@ -363,7 +363,6 @@ bool Monitor::FindEvents() {
        .term = replica.core.term,
        .leader = replica.core.leader,
        .transfer = replica.last_transfer ? *replica.last_transfer : LeaderTransfer(),
-       .mixed_cluster = parts_.machine->cluster_version() < kQuorumVersion,
        .members = parts_.machine->members(),
        .alarms = parts_.machine->maintenance().alarms,
        .disk = parts_.disk_health ? parts_.disk_health() : kvd::v1::DiskHealth()});

@@ -55,7 +55,6 @@ struct NodeConfig {
   std::vector<cluster::ListedMember> initial_cluster;  // Sorted by name. Includes this member.
   // An error if --initial-cluster does not list this member correctly. Only blank disks need it.
   absl::Status initial_cluster_error;
-  std::string ignored_protection;  // A security setting that is ignored beside --config-file.
   std::string initial_cluster_token;
   bool initial_cluster_exists = false;
   // Set if the members find each other instead of using `initial_cluster`. With discovery, a

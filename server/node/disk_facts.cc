@@ -86,6 +86,12 @@ absl::Status InspectSmallFiles(rocksdb::Env* env, const NodeConfig& config, Disk
     ASSIGN_OR_RETURN(facts.machine_version, version);
   }
   RETURN_IF_ERROR(InspectIdentity(env, config, facts));
+  // The volume of a removed member may be from any earlier release, because it missed the upgrades
+  // since. Its state is never opened again, so an old version must not keep it from rejoining.
+  if (facts.identity.state == cluster::State::kRemoved &&
+      facts.machine_version < kOldestMachineVersion) {
+    facts.machine_version.reset();
+  }
   const std::string aside = fmt::format("{}{:x}", kRemovedPrefix, facts.identity.member_id);
   ASSIGN_OR_RETURN(facts.moved_aside, FileExists(env, config.Path(aside)));
   ASSIGN_OR_RETURN(facts.history, repair::History::Read(env, config.Path(kHistoryFile)));

@@ -2,6 +2,7 @@
 
 #include <fmt/format.h>
 
+#include <algorithm>
 #include <functional>
 #include <map>
 #include <optional>
@@ -18,6 +19,16 @@ namespace {
 constexpr absl::Duration kDataPoll = absl::Milliseconds(20);
 constexpr absl::Duration kStuckAfter = absl::Seconds(3);
 constexpr absl::Duration kLastUploadMax = absl::Seconds(2);
+
+// Returns the version that the cluster can have whether or not all members are connected: the
+// newest one that its founders support. A member that joined later doesn't know the founders.
+uint32_t FoundingVersion(const cluster::Identity& identity, uint32_t own) {
+  if (!identity.record) return kOldestMachineVersion;
+  uint32_t version = own;
+  for (const cluster::Founder& founder : identity.record->founders)
+    version = std::min(version, founder.machine_version);
+  return std::max(version, kOldestMachineVersion);
+}
 
 }  // namespace
 
@@ -104,6 +115,7 @@ void Node::MakeReplica(MemberData data) {
                      .node_uuid = identity().node_uuid,
                      .boot_epoch = identity().boot_epoch,
                      .machine_version = config.machine_version,
+                     .oldest_machine_version = kOldestMachineVersion,
                      .peer_urls = disk_.peer_urls()};
   ReplicaOptions options;
   options.tick = config.tick;
@@ -112,6 +124,7 @@ void Node::MakeReplica(MemberData data) {
   options.inflight_bytes_max = config.inflight_bytes_max;
   options.flush_log_bytes = config.flush_log_bytes;
   options.data_dir = disk_.Path("member");
+  options.founding_version = FoundingVersion(identity(), config.machine_version);
   options.raise_cluster_version =
       [machine = machine_.get()](uint32_t version) -> std::optional<std::string> {
     if (machine->cluster_version() >= version) return std::nullopt;

@@ -145,7 +145,8 @@ absl::Status ForcedRecovery::CreateCluster() {
                                    .node_uuid = identity.node_uuid,
                                    .member_id = identity.member_id,
                                    .peer_urls = self_.peer_urls,
-                                   .client_urls = self_.client_urls}}};
+                                   .client_urls = self_.client_urls,
+                                   .machine_version = self_.machine_version}}};
   RETURN_IF_ERROR(disk_.Write(identity));
   context_.Info(
       fmt::format("creating a new cluster from a backup: cluster={:x} member={:x} backup_of={:x} "

@@ -347,12 +347,6 @@ StartPlan DecideStart(const DiskFacts& facts, const NodeConfig& config,
   if (!supported.ok())
     return RefuseForGood(fmt::format("{}; nothing was changed", Message(supported)));
   if (!facts.error.ok()) return CannotUse(facts.error, config);
-  // Only 0.2.0 leaves a member at this version. It obeyed the setting, so an upgrade opens a port.
-  if (facts.has_member && facts.machine_version == 2U && !config.ignored_protection.empty()) {
-    return RefuseForGood(
-        config.ignored_protection +
-        " no longer counts beside --config-file; move it into the file, or remove it");
-  }
   if (facts.of_etcd && config.fetches_backup()) {
     return RefuseForGood(config.etcd_dir +
                          " has data of etcd; remove --restore-from, or use an empty directory");

@@ -212,7 +212,6 @@ void StateCheck::Begin() {
     differed_.clear();
     return BeginLater();
   }
-  if (machine_.cluster_version() < kWholeHashVersion) return BeginAt(0);
   // The members of an idle cluster are at one index anyway, and its log should not grow.
   if (!busy_) return BeginAt(machine_.applied().index);
   Propose(/*mismatch=*/false, [this](const ProposalResult& result) {
@@ -221,7 +220,6 @@ void StateCheck::Begin() {
 }
 
 void StateCheck::Propose(bool mismatch, std::function<void(const ProposalResult&)> done) {
-  if (machine_.cluster_version() < kWholeHashVersion) return done({});
   kvd::internal::StateCheck body;
   body.set_mismatch(mismatch);
   replica_.Propose(

@@ -71,7 +71,8 @@ class StateCheck {
   };
 
   void Serve(const std::string& request, absl::Duration timeout, PeerCompletion caller);
-  // Hashes at `index`, or at `revision` if that is 0. Calls `done` on the node's loop.
+  // Hashes at `index`, or at `revision` if that is 0, as a 0.3.0 leader asks at machine version 1.
+  // Calls `done` on the node's loop.
   void Hash(Revision revision, Index index,
             absl::AnyInvocable<void(absl::StatusOr<StateHash>) &&> done);
   void BeginLater(absl::Duration at_least = absl::ZeroDuration());

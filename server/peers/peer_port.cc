@@ -195,6 +195,13 @@ std::string PeerPort::CheckIdentity(const pb::Handshake& theirs, Index acknowled
     return fmt::format("{} belongs to cluster {:x}, but {} to cluster {:x}", theirs.name(),
                        theirs.cluster_id(), self_.name, self_.cluster_id);
   }
+  if (theirs.machine_version() < self_.oldest_machine_version) {
+    return fmt::format(
+        "incompatible versions: {} runs kvd {}, which supports machine version {} at most, but {} "
+        "needs at least {}; upgrade all members one minor release at a time",
+        theirs.name(), theirs.version(), theirs.machine_version(), self_.name,
+        self_.oldest_machine_version);
+  }
   if (theirs.member_id() == 0 || theirs.member_id() == self_.member_id) {
     return fmt::format("{} has the invalid member id {:x}", theirs.name(), theirs.member_id());
   }

@@ -92,9 +92,7 @@ kvd::v1::RecoverPlanResponse::Backup ToWire(const cluster::BackupEnd& end) {
 cluster::RecoveryFacts FromWire(const kvd::v1::RecoverPlanRequest& request) {
   cluster::RecoveryFacts facts;
   for (const auto& process : request.processes()) {
-    const absl::Status unknown = absl::UnknownError(
-        process.has_node_status() ? "only kvd 0.1.0 has reached it; ask that endpoint alone"
-                                  : process.error());
+    const absl::Status unknown = absl::UnknownError(process.error());
     facts.processes.push_back(
         {.who = {process.name(), {process.peer_urls().begin(), process.peer_urls().end()}},
          .node_status =

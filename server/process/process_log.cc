@@ -88,21 +88,12 @@ class LineSink final : public spdlog::sinks::base_sink<std::mutex> {
   const LogFormat format_;
 };
 
-// Renames a root-owned log file, as 0.1.0 left it, to NAME.root, because kvd cannot append to it.
-int MoveLogOfRootAside(const char* name) {
-  struct stat about{};
-  if (geteuid() == 0 || lstat(name, &about) != 0 || !S_ISREG(about.st_mode) || about.st_uid != 0)
-    return 0;
-  return std::rename(name, fmt::format("{}.root", name).c_str());
-}
-
 // A LogOutput that starts a new file when the current one is full.
 struct RotatingOutput {
   size_t operator()(std::string_view text, std::string& error) {
     if (sink == nullptr || access(path.c_str(), F_OK) != 0) {
       sink = nullptr;
       owned = std::make_shared<OwnedPath>(path);
-      if (owned->user() != 0) owned->Call(MoveLogOfRootAside);
     }
     size_t written = 0;
     // Write through OwnedPath::Call, because any write may rotate, which renames and creates files.

@@ -155,7 +155,7 @@ Decision DecideForDamage(const Facts& facts, const Help& help) {
   if (!log_damaged) {
     return Automatic(
         "The member repairs itself with a snapshot. That needs free space for a second copy of "
-        "the data, and a leader that is newer than 0.1.0.");
+        "the data.");
   }
   if (facts.discovers) return Rejoin();
   return Manual("The member must not vote again. Check its disk. Then " + HowToReplace(facts));

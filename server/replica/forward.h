@@ -28,8 +28,9 @@ class VerifyResponse;
 
 namespace kv {
 
+// A ProposeRequest without a term. It is only served, never sent: 0.3.0 uses it until it has
+// applied the entry that raises its cluster from version 1.
 inline constexpr char kProposeCall[] = "propose";
-// A ProposeRequest with a term has its own call, because release 0.1.0 would ignore the term.
 inline constexpr char kProposeInTermCall[] = "propose-in-term";
 inline constexpr char kChangeMembersCall[] = "change-members";
 inline constexpr char kVerifyCall[] = "verify";

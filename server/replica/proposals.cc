@@ -101,6 +101,10 @@ void Proposals::Add(Proposal proposal) {
   gathered_.push_back(std::move(proposal));
 }
 
+void Proposals::AddFirst(Proposal proposal) {
+  gathered_.insert(gathered_.begin(), std::move(proposal));
+}
+
 void Proposals::Serve(pb::ProposeRequest& request, PeerCompletion caller, Inflight& inflight) {
   if (request.proposals().empty()) return;
   // Refuse a batch above kForwardBytesMax. No member sends one, and checking it would stall Raft.
@@ -183,11 +187,6 @@ void Proposals::RefuseMisdirected() {
   std::erase_if(gathered_, misdirected);
 }
 
-bool Proposals::RepeatsLostWrites() {
-  if (!repeats_) repeats_ = parts_.machine->cluster_version() >= kQuorumVersion;
-  return repeats_;
-}
-
 bool Proposals::WaitsForMore() {
   if (draining_ || gathered_.empty()) return false;
   size_t sent = appended_.size();
@@ -251,9 +250,9 @@ void Proposals::ForwardGathered(MemberId leader) {
   for (; next != gathered_.end() && under_way < kForwardsMax; ++under_way) {
     const uint64_t first = next_number_;
     Forward& forward = forwards_[first];
-    forward = {.term = core_.term(), .sent_at = loop_.Now(), .tracked = RepeatsLostWrites()};
+    forward = {.term = core_.term(), .sent_at = loop_.Now()};
     auto request = NewForward<pb::ProposeRequest>(peers_.self(), leader);
-    if (forward.tracked) request.set_term(forward.term);
+    request.set_term(forward.term);
     absl::Duration longest = absl::ZeroDuration();
     for (size_t bytes = 0; next != gathered_.end(); ++next, ++next_number_) {
       if (bytes > 0 && bytes + next->command.size() > kForwardBytesMax) break;
@@ -262,7 +261,7 @@ void Proposals::ForwardGathered(MemberId leader) {
       bytes += next->command.size() + kProposalOverhead;
       // Copy the command instead of moving it, because a retry may need it.
       pb::Proposal* copy = request.add_proposals();
-      copy->set_command(forward.tracked ? ids_.WithId(next_number_, next->command) : next->command);
+      copy->set_command(ids_.WithId(next_number_, next->command));
       copy->set_deadline_ms(EncodeTimeout(left));
       next->completion.Otherwise({.error = ReplicaError::kUnknown});
       forward.proposals.push_back(std::move(*next));
@@ -272,8 +271,7 @@ void Proposals::ForwardGathered(MemberId leader) {
       OnForwardAnswered(first, std::move(results));
     });
     // The network's thread decodes the answer, because it may have many megabytes.
-    peers_.CallLeader(forward.tracked ? kProposeInTermCall : kProposeCall,
-                      request.SerializeAsString(), longest,
+    peers_.CallLeader(kProposeInTermCall, request.SerializeAsString(), longest,
                       [answered, count = forward.open](const auto& answer) mutable {
                         answered(ResultsOf(answer, count));
                       });
@@ -299,14 +297,13 @@ void Proposals::OnForwardAnswered(uint64_t first,
     const Index index = result.position.index;
     if (result.error == ReplicaError::kUnknown) {
       waiting.committed = index;
-      if (!forward.tracked || (index != 0 && index <= forward.hidden)) GiveUp(forward, waiting);
+      if (forward.settled || (index != 0 && index <= forward.hidden)) GiveUp(forward, waiting);
       continue;
     }
     Proposal proposal = forward.Take(waiting);
     if (result.error == ReplicaError::kNone) {
       loop_.AnswerWhenApplied(index, proposal.deadline, proposal.completion, std::move(result));
-    } else if (ShouldRetry(result.error) ||
-               (result.error == ReplicaError::kNotAccepted && RepeatsLostWrites())) {
+    } else if (ShouldRetry(result.error) || result.error == ReplicaError::kNotAccepted) {
       MARK("replica.forward_to_one_that_does_not_lead");
       // If the leader that refused is still the leader, wait for a tick before the retry.
       if (core_.term() == forward.term) pause_ = Pause::kRefused;
@@ -408,7 +405,7 @@ void Proposals::MatchForwarded(Applier::Work& work, absl::Duration now) {
 void Proposals::SettleForwards(Term committed) {
   for (auto& [first, forward] : forwards_) {
     if (forward.term >= committed) break;
-    if (!std::exchange(forward.tracked, false)) continue;
+    if (std::exchange(forward.settled, true)) continue;
     for (Proposal& proposal : forward.proposals) {
       if (proposal.completion && forward.hidden == 0) {
         MARK("replica.lost_forward_is_repeated");
@@ -423,7 +420,7 @@ void Proposals::SettleForwards(Term committed) {
 
 void Proposals::OnOverwritten(Appended& own) {
   MARK("replica.proposal_overwritten");
-  if (own.entry == nullptr || !RepeatsLostWrites()) {
+  if (own.entry == nullptr) {
     return Fail(own.completion, ReplicaError::kNotAccepted, own.PhasesUntil(loop_.Now()));
   }
   Retry({.command = own.entry->data.substr(0, own.entry->data.size() - own.suffix_bytes),

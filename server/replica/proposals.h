@@ -53,6 +53,7 @@ class Proposals {
         ids_(parts.runtime->Random()) {}
 
   void Add(Proposal proposal);
+  void AddFirst(Proposal proposal);  // Queues the leader's own command ahead of those that wait.
   // Admits and adds the proposals that a follower has forwarded.
   void Serve(kvd::internal::ProposeRequest& request, PeerCompletion caller, Inflight& inflight);
   // Appends or forwards the proposals that have gathered, unless they must wait.
@@ -94,7 +95,7 @@ class Proposals {
   struct Forward {  // A batch that was sent to the leader of `term`, and has open proposals.
     Term term = 0;
     absl::Duration sent_at;
-    bool tracked = false;   // The commands have ids, and this member looks for them in its log.
+    bool settled = false;   // An entry of a later term is committed, so no command can follow.
     bool answered = false;  // The call has ended.
     Index hidden = 0;       // If not 0, a snapshot through this index may contain the commands.
     size_t open = 0;        // The number of proposals that still have their completion.
@@ -103,7 +104,6 @@ class Proposals {
     Proposal Take(Proposal& proposal);  // Moves an open proposal out of the batch.
   };
 
-  bool RepeatsLostWrites();
   bool WaitsForMore();
   void RefuseMisdirected();
   void AppendGathered();
@@ -128,7 +128,6 @@ class Proposals {
   // The key has the term, because a leader that is elected again may use an index twice.
   std::map<std::pair<Term, Index>, Appended> appended_;
   std::map<uint64_t, Forward> forwards_;  // The key is the number of the first proposal.
-  bool repeats_ = false;  // Caches RepeatsLostWrites, because a version never falls.
   Linger linger_;
   Pause pause_ = Pause::kNone;
   bool pace_timer_set_ = false;

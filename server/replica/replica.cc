@@ -381,6 +381,8 @@ void Replica::AfterBatch() {
   if (Index index = apply_progress_.Get(); index > core_.applied()) OnApplied(index);
   ReportHealth();
   flusher_->UpdateFlow();
+  // A new cluster must get its version before the requests that have waited for the first leader.
+  if (raise_term_ != core_.term()) RaiseClusterVersion();
   proposals_->Submit();
   reads_->StartRound();
   changes_->Advance();
@@ -522,23 +524,31 @@ void Replica::SetMembers(const raft::Members& members) {
   peers_->SetMembers(members);
 }
 
-void Replica::RaiseClusterVersion() {
-  if (!options_.raise_cluster_version || !core_.status().established || shutdown_) return;
-  if (loop_->Now() < raise_deadline_) return;
+uint32_t Replica::VersionOfAllMembers() const {
+  if (!core_.status().established) return options_.founding_version;
   uint32_t least = self_.machine_version;
   for (const raft::FollowerStatus& follower : core_.Followers()) {
     // Wait until all members are connected. A disconnected one may return with an older release.
     const bool connected = follower.active && follower.state == raft::Progress::State::kReplicate;
     const LocalIdentity* identity = peers_->IdentityOf(follower.id);
-    if (!connected || identity == nullptr) return;
+    if (!connected || identity == nullptr) return options_.founding_version;
     least = std::min(least, identity->machine_version);
   }
-  std::optional<std::string> command = options_.raise_cluster_version(least);
+  return least;
+}
+
+void Replica::RaiseClusterVersion() {
+  const bool leads = core_.status().role == raft::Role::kLeader;
+  if (!options_.raise_cluster_version || !leads || shutdown_) return;
+  const bool is_new_term = std::exchange(raise_term_, core_.term()) != core_.term();
+  if (!is_new_term && loop_->Now() < raise_deadline_) return;
+  const uint32_t version = VersionOfAllMembers();
+  std::optional<std::string> command = options_.raise_cluster_version(version);
   if (!command) return;
-  spdlog::info("all members support machine version {}: raising the cluster to it", least);
+  spdlog::info("all members support machine version {}: raising the cluster to it", version);
   raise_deadline_ = loop_->Now() + kRaiseTimeout;
   // `leader_only` keeps the command from going to another leader, which must decide for itself.
-  proposals_->Add(
+  proposals_->AddFirst(
       {.command = *std::move(command), .deadline = raise_deadline_, .leader_only = true});
 }
 

@@ -72,8 +72,7 @@ class Replica {
 
   // Replicates one command and returns the machine's reply. This member has applied the command by
   // then, unless the timeout expired first. Two commands are ordered only if the first was answered
-  // before the second was proposed. From kQuorumVersion on, a command that a change of the leader
-  // has lost is proposed again.
+  // before the second was proposed. A command that is lost in a leader change is proposed again.
   void Propose(std::string command, absl::Duration timeout, ProposalDone done,
                Route route = Route::kAnyLeader);
 
@@ -176,6 +175,7 @@ class Replica {
   void ReportCommitted() KV_RAFT_LOOP;
   void ReportHealth() KV_RAFT_LOOP;
   void RecordBaseMembers() KV_RAFT_LOOP;
+  uint32_t VersionOfAllMembers() const KV_RAFT_LOOP;
   void RaiseClusterVersion() KV_RAFT_LOOP;
   void NotifyIfActive() KV_RAFT_LOOP;
   void RequestWakeUp() KV_RAFT_LOOP;  // Asks the log and apply loops for a wake-up, if needed.
@@ -200,6 +200,8 @@ class Replica {
   ActivityListener listener_ ABSL_GUARDED_BY(*loop_);
   // The deadline of the last proposal to raise the cluster version.
   absl::Duration raise_deadline_ ABSL_GUARDED_BY(*loop_);
+  Term raise_term_ ABSL_GUARDED_BY(*loop_) =
+      0;  // The last term in which this member considered one.
   Index reported_ ABSL_GUARDED_BY(*loop_) = 0;  // The last entry that on_committed has got.
   std::optional<Shutdown> shutdown_ ABSL_GUARDED_BY(*loop_);
 

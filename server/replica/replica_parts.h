@@ -27,10 +27,12 @@ struct ReplicaOptions {
   // The state machine is flushed at the latest after this many bytes of applied log entries.
   size_t flush_log_bytes = size_t{16} << 20;
   std::string data_dir;  // Contains outgoing/ and incoming/, the directories for snapshots.
+  // A machine version that all members are known to support, even if they are not connected.
+  uint32_t founding_version = 1;
   // Returns the command that raises the cluster's machine version to `version`, or nothing if the
-  // cluster has that version already. The leader calls it at each tick while all members are
-  // connected. `version` is the lowest one that their handshakes have announced. Runs on the raft
-  // loop and must be cheap. May be empty.
+  // cluster has that version already. The leader calls it before the first command of its term, and
+  // at each tick. `version` is the lowest one in the members' handshakes while all are connected,
+  // and otherwise `founding_version`. Runs on the raft loop and must be cheap. May be empty.
   std::function<std::optional<std::string>(uint32_t version)> raise_cluster_version;
   // Returns bytes that the leader adds to each new command. Runs on the raft loop. May be empty.
   std::function<std::string()> command_suffix;

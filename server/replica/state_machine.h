@@ -47,8 +47,9 @@ inline absl::Status AppliedWithoutResponse(std::string_view why) {
 // The error for a request that a damaged member cannot serve. Clients may try another member.
 inline absl::Status DamagedMemberError() { return ToStatus(api::Error::kDamagedMember); }
 
-// From this machine version on, a member applies entries without waiting for its own disk, and
-// repeats a write that a change of the leader has lost. Release 0.1.0 supports neither.
+// From this machine version on, a member applies entries without waiting for its own disk. 0.3.0
+// started every cluster at version 1, where it takes a state that is ahead of its log for damage,
+// so applying ahead any earlier would break a rollback.
 inline constexpr uint32_t kQuorumVersion = 2;
 
 struct Committed {

@@ -50,10 +50,10 @@ struct Vitals {
   // For each member that answers, the shortest of the last five round trips.
   std::map<MemberId, absl::Duration> round_trips{};
   // The longest time for which a committed entry has waited for the state machine: the median of
-  // the last five seconds, and the value of the last second. Release 0.2.0 does not report it.
+  // the last five seconds, and the value of the last second.
   std::optional<absl::Duration> apply_delay{};
   absl::Duration last_apply_delay{};
-  std::optional<DiskSpace> disk{};  // Release 0.2.0 does not report it.
+  std::optional<DiskSpace> disk{};
   uint32_t priority = kDefaultLeaderPriority;
   // The member is not stopping, damaged, behind with applying, or a standby at its quota.
   bool available = true;
@@ -66,7 +66,7 @@ struct Vitals {
   absl::Duration cooldown{};
 };
 
-// A member is missing if it does not answer, or if it runs release 0.1.0.
+// A member is missing if it does not answer.
 using VitalsByMember = std::map<MemberId, Vitals>;
 
 // The vitals that one member knows, and its conclusions. They are renewed once a second.

@@ -132,11 +132,10 @@ std::optional<BackupHead> BackupHead::Decode(std::string_view bytes) {
                   .gap_through = reader.U64(),
                   .restorable = ReadPoint(reader),
                   .hash = {reader.U64(), reader.U32()},
-                  .verified = ReadTime(reader)};
-  if (reader.AtEnd()) return head;
-  head.landmark = reader.U64();
-  head.first = ReadPoint(reader);
-  head.promised = reader.U64();
+                  .verified = ReadTime(reader),
+                  .landmark = reader.U64(),
+                  .first = ReadPoint(reader),
+                  .promised = reader.U64()};
   if (const auto names = reader.Bytes(); !names.empty()) head.damaged = Split(names, ' ');
   return reader.ok() ? std::optional(head) : std::nullopt;
 }
@@ -163,8 +162,8 @@ std::optional<BaseManifest> BaseManifest::Decode(std::string_view bytes) {
   }
   manifest.hash = reader.U32();
   manifest.key_id = reader.Bytes();
-  if (!reader.AtEnd()) manifest.ancestors = reader.Bytes();
-  if (!reader.AtEnd()) manifest.landmark = reader.U64();
+  manifest.ancestors = reader.Bytes();
+  manifest.landmark = reader.U64();
   return reader.ok() ? std::optional(std::move(manifest)) : std::nullopt;
 }
 

@@ -90,7 +90,6 @@ struct BackupHead {
   Point restorable;  // The newest restorable state, or index 0. Lags `last` while a base is needed.
   RecordedHash hash;
   absl::Time verified = absl::UnixEpoch();
-  // Release 0.1.0 neither reads nor writes the fields below.
   uint64_t landmark = 0;  // The result of Lineage::LandmarkAt for `last`.
   Point first = {};       // All states from here through `restorable` can be restored.
   Index promised = 0;     // The retention requires all states from this log index on.
@@ -108,8 +107,8 @@ struct BaseManifest {
   std::vector<std::string> objects;  // For each file of `snapshot`, its name in kFilesFolder.
   uint32_t hash = 0;                 // The result of View::HashState.
   std::string key_id;                // The id of the key that encrypts the manifest and its files.
-  std::string ancestors = {};  // The result of KvMachine::Ancestors. Empty if 0.1.0 made the base.
-  uint64_t landmark = 0;       // The result of Lineage::LandmarkAt, or 0 if 0.1.0 made the base.
+  std::string ancestors = {};        // The result of KvMachine::Ancestors.
+  uint64_t landmark = 0;             // The result of Lineage::LandmarkAt.
 
   std::string Encode() const;
   static std::optional<BaseManifest> Decode(std::string_view bytes);

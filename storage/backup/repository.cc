@@ -166,7 +166,10 @@ absl::StatusOr<Repository::FoundHead> Repository::ReadHead() const {
   ByteReader body(record.ok() ? std::string_view(record->body) : "");
   const auto head = body.U64() == cluster_id_ ? BackupHead::Decode(body.rest()) : std::nullopt;
   if (!head)
-    return FoundHead{std::nullopt, DamagedObject(url, "is damaged, foreign, or of a newer kvd")};
+    return FoundHead{std::nullopt,
+                     DamagedObject(url,
+                                   "is damaged, foreign, or of another kvd release (for a backup "
+                                   "from before 0.3.0, go through kvd 0.3.0 first)")};
   const absl::Status authentic = keys_.Open(
       folder_ + plain, url,
       [&](const ObjectStore::Sink& sink) { return sink(bytes.substr(plain.size())); },
@@ -202,7 +205,11 @@ absl::StatusOr<BaseManifest> Repository::ReadManifest(const Base& base) const {
   std::string bytes;
   RETURN_IF_ERROR(Get(name, Into(bytes, kManifestBytesMax, name)));
   std::optional<BaseManifest> manifest = BaseManifest::Decode(bytes);
-  if (!manifest) return DamagedObject(UrlOf(name), "is not a valid manifest");
+  if (!manifest) {
+    return DamagedObject(UrlOf(name),
+                         "is not a valid manifest; if a release before 0.3.0 wrote it, restore it "
+                         "with kvd 0.3.0 first");
+  }
   return *std::move(manifest);
 }
 

@@ -12,7 +12,7 @@ namespace kv::backup {
 
 struct RestorableEnd {
   Point at;
-  Term term = 0;               // The term of entry `at`, or 0 if `at` is a base of release 0.1.0.
+  Term term = 0;               // The term of entry `at`.
   bool complete = false;       // Whether the `head` object confirms that `at` is the last upload.
   std::string ancestors = {};  // A copy of BaseManifest::ancestors.
   uint64_t digest = 0;  // The digest of the state at `at`, or 0 if only a base has the entry.

@@ -1,10 +1,9 @@
 #include "storage/disk/checked_file.h"
 
-#include <rocksdb/convenience.h>
+#include <rocksdb/env.h>
 #include <rocksdb/file_system.h>
 
 #include <algorithm>
-#include <bit>
 #include <utility>
 
 #include "base/entry.h"
@@ -15,15 +14,6 @@ namespace kv {
 namespace {
 
 constexpr size_t kCheckedPieceBytes = size_t{1} << 20;
-
-// The expected blob file header, which has no checksum: magic, version 1, family 0, LZ4, no expiry.
-// RocksDB cannot verify a blob file, so we parse it (format: RocksDB's db/blob/blob_log_format.h).
-constexpr char kBlobHeader[30] = "\x37\x8f\x24\0\1\0\0\0\0\0\0\0\0\4";
-constexpr size_t kBlobFrameBytes = 32;  // The size of a record's header, and of the footer.
-
-bool HasBlobChecksum(std::string_view bytes, std::string_view stored) {
-  return std::rotr(Crc32c(bytes), 15) + 0xa282ead8 == ByteReader(stored).U32();
-}
 
 absl::Status ReadFailed(const std::string& path, const rocksdb::Status& status) {
   if (status.IsPathNotFound() || status.IsNotFound()) return DamagedFile(path, "it is missing");
@@ -79,10 +69,7 @@ absl::StatusOr<std::string> CheckedFile::Next() {
   RETURN_IF_ERROR(piece.status());
   offset_ += bytes;
   crc32c_ = Crc32c(*piece, crc32c_);
-  if (!file_.crc32c && path_.ends_with(".blob")) RETURN_IF_ERROR(CheckBlobRecords(*piece));
-  if (offset_ < file_.bytes) return piece;
-  if (!file_.crc32c && path_.ends_with(".sst")) RETURN_IF_ERROR(CheckTableBlocks());
-  if (crc32c_ == file_.crc32c.value_or(crc32c_)) return piece;
+  if (offset_ < file_.bytes || crc32c_ == file_.crc32c.value_or(crc32c_)) return piece;
   return DamagedFile(
       path_, fmt::format("it has the checksum {:08x} instead of {:08x}", crc32c_, *file_.crc32c));
 }
@@ -116,42 +103,6 @@ absl::StatusOr<std::string> CheckedFile::ReadUnchecked(uint64_t offset, size_t b
   if (read.data() != buffer.data()) buffer.assign(read.data(), bytes);
   buffer.resize(bytes);
   return buffer;
-}
-
-absl::Status CheckedFile::CheckBlobRecords(std::string_view piece) {
-  std::string_view rest = record_.append(piece);
-  const auto damaged = [&] {
-    return DamagedFile(path_, fmt::format("its record at byte {} is wrong", offset_ - rest.size()));
-  };
-  if (offset_ == piece.size()) {
-    if (!rest.starts_with(std::string_view(kBlobHeader, sizeof(kBlobHeader)))) return damaged();
-    rest.remove_prefix(sizeof(kBlobHeader));
-  }
-  while (rest.size() > kBlobFrameBytes) {
-    if (!HasBlobChecksum(rest.substr(0, 24), rest.substr(24))) return damaged();
-    const uint64_t bytes = ByteReader(rest).U64() + ByteReader(rest.substr(8)).U64();
-    if (bytes > rest.size() - kBlobFrameBytes) break;
-    if (!HasBlobChecksum(rest.substr(kBlobFrameBytes, bytes), rest.substr(28))) return damaged();
-    rest.remove_prefix(kBlobFrameBytes + bytes);
-  }
-  const bool is_footer =
-      rest.size() == kBlobFrameBytes && HasBlobChecksum(rest.substr(0, 28), rest.substr(28));
-  if (offset_ == file_.bytes && !is_footer) return damaged();
-  record_.erase(0, record_.size() - rest.size());
-  return absl::OkStatus();
-}
-
-absl::Status CheckedFile::CheckTableBlocks() const {
-  rocksdb::Options options;
-  options.env = env_;
-  options.use_direct_reads = direct_;
-  rocksdb::ReadOptions reads;
-  reads.readahead_size = kCheckedPieceBytes;
-  const rocksdb::Status status =
-      rocksdb::VerifySstFileChecksum(options, rocksdb::EnvOptions(options), reads, path_);
-  // Treat NotSupported as damage, because a corrupt footer (it has no checksum) causes that error.
-  if (status.IsNotSupported()) return DamagedFile(path_, status.ToString());
-  return ReadFailed(path_, status);
 }
 
 }  // namespace kv

@@ -23,7 +23,8 @@ namespace kv {
 struct WrittenFile {
   std::string name;
   uint64_t bytes = 0;
-  // Unset if release 0.1.0 wrote the file. Its block or blob record checksums are verified instead.
+  // Unset if RocksDB has recorded none. Such a file is only checked for its size and for I/O
+  // errors.
   std::optional<uint32_t> crc32c = {};
   bool grows = false;  // If true, more bytes may follow. They are not checked.
 };
@@ -56,9 +57,6 @@ class CheckedFile {
   uint64_t offset() const { return offset_; }
 
  private:
-  absl::Status CheckBlobRecords(std::string_view piece);
-  absl::Status CheckTableBlocks() const;
-
   rocksdb::Env* const env_;
   const std::string directory_;
   const WrittenFile file_;
@@ -68,7 +66,6 @@ class CheckedFile {
   std::shared_ptr<rocksdb::FSRandomAccessFile> open_;
   uint64_t offset_ = 0;
   uint32_t crc32c_ = 0;
-  std::string record_;  // The beginning of a blob record that continues in the next piece.
 };
 
 }  // namespace kv

@@ -16,10 +16,11 @@ namespace {
 constexpr std::string_view kFloorKind = "kvd floor";
 constexpr size_t kSlotBytes = 4096;
 constexpr size_t kRecordBytes = 16 + 3 * 4 + 8 * 8 + 4;  // The size of a frame and eight integers.
-// DecodeSlot ignores the `commit` of format 1, which could cover entries about to be overwritten.
+// Format 1 is refused, because its `commit` could cover entries about to be overwritten.
 constexpr uint32_t kFloorFormat = 2;
 
 struct Slot {
+  uint32_t format = 0;
   uint64_t sequence = 0;
   Floor::Owner owner;
   Floor::Mark mark;
@@ -38,7 +39,7 @@ absl::StatusOr<Slot> DecodeSlot(std::string_view bytes, std::string_view origin)
   slot.mark.commit = reader.U64();
   slot.mark.last.index = reader.U64();
   slot.mark.last.term = reader.U64();
-  if (record.format < kFloorFormat) slot.mark.commit = 0;
+  slot.format = record.format;
   return slot;
 }
 
@@ -59,6 +60,12 @@ absl::StatusOr<Slot> ReadNewestSlot(rocksdb::Env* env, const std::string& path) 
     }  // Ignore other errors: they may come from a torn write, which leaves the other slot valid.
   }
   if (!newest) return DataLoss("{} is damaged: the checksums of both its slots are wrong", path);
+  if (newest->format < kFloorFormat) {
+    return FailedPrecondition(
+        "{} was written by a release that is no longer supported; go through kvd 0.3.0 first, "
+        "following its upgrade guide",
+        path);
+  }
   return *newest;
 }
 

@@ -38,7 +38,7 @@ struct EntryClaim {
 
 class Lineage {
  public:
-  // Loads the lineage. Drops all landmarks if they are stale, because release 0.1.0 records none.
+  // Loads the lineage. Drops stale landmarks, such as those that a restore copied from its source.
   static absl::StatusOr<Lineage> Read(const View& view);
   std::string Encode() const;
 

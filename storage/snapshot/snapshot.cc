@@ -149,18 +149,6 @@ absl::StatusOr<Snapshot> VerifySnapshot(rocksdb::Env* env, const std::string& pa
   return DataLoss("{}; take a new snapshot, or run the restore again", Message(compared));
 }
 
-absl::Status VerifyAsWritten(rocksdb::Env* env, const std::string& path,
-                             const SnapshotManifest& manifest) {
-  std::vector<std::string> names;
-  for (const ManifestEntry& file : manifest.files) names.push_back(file.name);
-  ASSIGN_OR_RETURN(const std::vector<WrittenFile> written, DescribeCopy(env, path, names));
-  for (size_t i = 0; i < names.size(); ++i) {
-    if (written[i].crc32c == manifest.files[i].crc32c) continue;
-    RETURN_IF_ERROR(CheckedFile(env, path, written[i]).ReadAll().status());
-  }
-  return absl::OkStatus();
-}
-
 absl::Status PlaceSnapshot(rocksdb::Env* env, const Snapshot& snapshot, const std::string& target) {
   for (const ManifestEntry& file : snapshot.manifest.files) {
     RETURN_IF_ERROR(SyncFile(env, snapshot.path + "/" + file.name));

@@ -63,10 +63,6 @@ absl::StatusOr<Snapshot> WriteManifest(rocksdb::Env* env, const std::string& pat
 // time of writing. If a file is missing, damaged or not in the manifest, the error says which one.
 absl::StatusOr<Snapshot> VerifySnapshot(rocksdb::Env* env, const std::string& path,
                                         Checksums checksums = Checksums::kAllFiles);
-// Verifies the files in `path` against RocksDB's own checksums, because release 0.1.0 could make a
-// manifest of already damaged files. The files must be known to match `manifest`.
-absl::Status VerifyAsWritten(rocksdb::Env* env, const std::string& path,
-                             const SnapshotManifest& manifest);
 // Durably moves the snapshot to the new directory `target` on the same disk. The old directory is
 // gone when it returns. After a crash, either the snapshot or the target is complete.
 absl::Status PlaceSnapshot(rocksdb::Env* env, const Snapshot& snapshot, const std::string& target);

@@ -1,14 +1,13 @@
 #include "storage/snapshot/snapshot_file.h"
 
 #include <rocksdb/env.h>
-#include <rocksdb/file_system.h>
 
 #include <algorithm>
-#include <map>
 #include <utility>
 
 #include "base/entry.h"
 #include "base/status.h"
+#include "storage/disk/checked_file.h"
 
 namespace kv {
 namespace {
@@ -126,85 +125,20 @@ absl::Status TakeFile(InputFile& input, const ManifestEntry& file, rocksdb::Env*
                                 file.name, own, file.crc32c));
 }
 
-// Presents a snapshot file as a read-only directory, so RocksDB can verify it without extraction.
-class FileAsDirectory final : public rocksdb::FileSystemWrapper {
- public:
-  using Result = rocksdb::IOStatus;
-  using Options = const rocksdb::IOOptions&;
-  using Debug = rocksdb::IODebugContext*;
-
-  FileAsDirectory(rocksdb::Env* env, const std::string& path, const SnapshotManifest& manifest,
-                  uint64_t offset)
-      : FileSystemWrapper(env->GetFileSystem()), path_(path) {
-    for (const ManifestEntry& file : manifest.files) {
-      extents_[file.name] = {std::exchange(offset, offset + file.bytes), file.bytes};
-    }
-  }
-  const char* Name() const override { return "kvd.BackupAsDirectory"; }
-
-  Result NewSequentialFile(const std::string& path, const rocksdb::FileOptions&,
-                           std::unique_ptr<rocksdb::FSSequentialFile>* file, Debug) override {
-    return OpenPart(path, file);
-  }
-  Result NewRandomAccessFile(const std::string& path, const rocksdb::FileOptions&,
-                             std::unique_ptr<rocksdb::FSRandomAccessFile>* file, Debug) override {
-    return OpenPart(path, file);
-  }
-  Result FileExists(const std::string& path, Options, Debug) override {
-    return Find(path) ? Result::OK() : Result::NotFound();
-  }
-  Result GetFileSize(const std::string& path, Options, uint64_t* bytes, Debug) override {
-    if (!Find(path)) return Result::PathNotFound(path);
-    *bytes = Find(path)->bytes;
-    return Result::OK();
-  }
-  Result GetChildren(const std::string&, Options, std::vector<std::string>* names, Debug) override {
-    names->clear();
-    for (const auto& [name, extent] : extents_) names->push_back(name);
-    return Result::OK();
-  }
-
- private:
-  struct Extent {
-    uint64_t offset = 0;
-    uint64_t bytes = 0;
-  };
-  struct Part final : rocksdb::FSSequentialFile, rocksdb::FSRandomAccessFile {
-    Result Read(uint64_t at, size_t bytes, Options options, rocksdb::Slice* read, char* scratch,
-                Debug debug) const override {
-      bytes = std::min<uint64_t>(bytes, extent.bytes - std::min(at, extent.bytes));
-      *read = {};
-      if (bytes == 0) return Result::OK();  // RocksDB reports an error for an empty read.
-      return whole->Read(extent.offset + at, bytes, options, read, scratch, debug);
-    }
-    Result Read(size_t bytes, Options options, rocksdb::Slice* read, char* scratch,
-                Debug debug) override {
-      return Read(std::exchange(next, next + bytes), bytes, options, read, scratch, debug);
-    }
-    Result Skip(uint64_t) override { return Result::NotSupported(); }
-
-    std::unique_ptr<rocksdb::FSRandomAccessFile> whole;
-    Extent extent;
-    uint64_t next = 0;
-  };
-
-  const Extent* Find(const std::string& path) const {
-    const auto found = extents_.find(path.substr(path.rfind('/') + 1));
-    return found == extents_.end() ? nullptr : &found->second;
-  }
-  template <typename File>
-  Result OpenPart(const std::string& path, std::unique_ptr<File>* file) {
-    if (!Find(path)) return Result::PathNotFound(path);
-    auto part = std::make_unique<Part>();
-    part->extent = *Find(path);
-    Result opened = target()->NewRandomAccessFile(path_, {}, &part->whole, nullptr);
-    if (opened.ok()) *file = std::move(part);
-    return opened;
-  }
-
-  const std::string path_;
-  std::map<std::string, Extent> extents_;
-};
+// Fails if a file of the extracted state has no checksum from the time of writing. At machine
+// version 1, only that tells the snapshot of an unsupported release from one of 0.3.0.
+absl::Status RefuseUncheckedFiles(rocksdb::Env* env, const std::string& path,
+                                  const std::string& target, const SnapshotManifest& manifest) {
+  std::vector<std::string> names;
+  for (const ManifestEntry& file : manifest.files) names.push_back(file.name);
+  ASSIGN_OR_RETURN(const std::vector<WrittenFile> files, DescribeCopy(env, target, names));
+  const auto is_checked = [](const WrittenFile& file) { return file.crc32c.has_value(); };
+  if (std::ranges::all_of(files, is_checked)) return absl::OkStatus();
+  return FailedPrecondition(
+      "{} was written by a release that is no longer supported; go through kvd 0.3.0 first: "
+      "restore it with that release, and save a new snapshot",
+      path);
+}
 
 }  // namespace
 
@@ -317,17 +251,9 @@ absl::StatusOr<SnapshotInfo> ReadSnapshotFile(rocksdb::Env* env, const std::stri
     RETURN_IF_ERROR(
         progress(target.empty() ? "verifying the files" : "extracting", done, content_bytes));
   }
-  const std::unique_ptr<rocksdb::Env> inside = rocksdb::NewCompositeEnv(
-      std::make_shared<FileAsDirectory>(env, path, info.header.manifest, header_bytes.size()));
-  const absl::Status sound = VerifyAsWritten(inside.get(), path, info.header.manifest);
-  if (absl::IsDataLoss(sound)) {
-    return MakeStatus(sound.code(),
-                      "{}; the member had this damage when it made the backup, so use an older "
-                      "backup, or one of another member",
-                      Message(sound));
-  }
-  RETURN_IF_ERROR(sound);
   if (target.empty()) return info;
+  if (info.header.machine_version == 1)
+    RETURN_IF_ERROR(RefuseUncheckedFiles(env, path, target, info.header.manifest));
   RETURN_IF_ERROR(WriteFileAtomically(env, fmt::format("{}/{}", target, kManifestName),
                                       EncodeManifest(info.header.manifest)));
   return info;

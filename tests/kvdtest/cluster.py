@@ -153,11 +153,6 @@ class Member:
     def log(self):
         return (self.folder / "log").read_text(errors="replace")
 
-    def has_machine_version_1(self):
-        """Reads the file STATE, which names only higher versions. A request would need a login, and change metrics."""
-        files = (self.data_dir / name for name in ("member/STATE", "member/kvd/member/STATE"))  # As kvd, and as etcd.
-        return any(file.exists() and len(file.read_bytes().split()) == 1 for file in files)
-
     def exit_status(self):
         """The status of a process that has exited, until the test takes it. Otherwise None."""
         process = self.process
@@ -282,13 +277,8 @@ class Cluster:
     def start(self):
         for member in self.members:
             member.start()
-        self.await_started()
-        return self
-
-    def await_started(self):
-        """A new cluster is healthy before it leaves machine version 1, in which a lease has no owner, for example."""
         self.await_healthy()
-        await_condition("the machine version to rise", lambda: not any(m.has_machine_version_1() for m in self.members))
+        return self
 
     def await_healthy(self, members=None):
         endpoints = ",".join(m.endpoint for m in members or self.members)

@@ -13,6 +13,7 @@ from kvdtest.workload import revision_of
 NEXT = BIN / "kvd_next"  # Supports one more machine version than kvd.
 AFTER_NEXT = BIN / "kvd_after_next"  # Supports two more, but not those of kvd.
 RELEASES = ROOT / "tests/system/upgrade/releases"
+UNSUPPORTED = ROOT / "tests/system/upgrade/unsupported"  # The same files of the releases that kvd refuses.
 
 
 def upgrade_status(cluster, **options):
@@ -29,6 +30,20 @@ def await_raised(cluster):
         return status.get("in_progress") is False and status["machine_version"]
 
     return await_condition("the machine version to rise", version)
+
+
+def start_without_last_founder(cluster, program):
+    """Creates the cluster with `program`. Its last member agrees to that, and then crashes before it has a log."""
+    *running, missing = cluster.members
+    cluster.program = BIN.parent / "failpoints" / "kvd"
+    missing.start(prefix=["env", "FAILPOINT=member.log_laid", f"FAILPOINT_ONCE={missing.folder}/died"])
+    cluster.program = program
+    for member in running:
+        member.start()
+    assert missing.await_exit() == 137
+    cluster.members.remove(missing)
+    cluster.await_healthy()
+    return missing
 
 
 def await_restorable(cluster, revision):

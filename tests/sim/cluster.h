@@ -58,7 +58,7 @@ struct ClusterOptions {
   bool recoveries = false;
   bool trace = false;
   bool trace_wire = false;  // The timeline also shows every envelope.
-  // Of the members. It is ahead of a new cluster, so that the leader must raise the version.
+  // Of the members. The default plays the next release.
   uint32_t machine_version = kMachineVersion + 1;
   std::vector<uint32_t> leader_priorities;  // Of the first hosts. Other hosts have the default.
   // If set, members run with --auth-users-file=users, and read their files with it.

@@ -98,25 +98,23 @@ TEST_CASE("declared users never return to an older file") {
   }
 }
 
-TEST_CASE("a declaration needs machine version 3 and the current auth revision") {
+TEST_CASE("a declaration needs the current auth revision") {
   Story story(1);
   Host& leader = story.Leader();
-  const auto raised = [&] { return leader.machine().cluster_version() >= kDeclaredUsersVersion; };
-  story.cluster().Await("the machine version", raised, 30 * kSecond);
   UserDeclaration changes;
   changes.set_revision(leader.machine().users()->revision);
   changes.add_users()->set_name("shop");
-  const auto declare = [&](uint32_t version) {
+  const auto declare = [&] {
     std::optional<absl::Status> reply;
     leader.replica().Propose(
-        EncodeCommand(kvd::internal::DECLARE_USERS, changes.SerializeAsString(), version),
+        EncodeCommand(kvd::internal::DECLARE_USERS, changes.SerializeAsString(),
+                      kDeclaredUsersVersion),
         absl::Seconds(5), [&reply](const ProposalResult& result) { reply = result.reply.status; });
     story.cluster().Await("a reply", [&reply] { return reply.has_value(); }, 30 * kSecond);
     return *reply;
   };
-  CHECK(Message(declare(2)) == "malformed command: its kind 44 is unknown; nothing was changed");
-  CHECK(declare(3).ok());
-  CHECK(absl::IsAborted(declare(3)));
+  CHECK(declare().ok());
+  CHECK(absl::IsAborted(declare()));
 }
 
 }  // namespace

@@ -57,7 +57,7 @@ bool HasPreferredLeader(Cluster& cluster) {
 
 RunResult Run::Execute() {
   for (Host& host : cluster_.hosts()) {
-    if (swarm_.upgrade_after) host.machine_version = 1;
+    if (swarm_.upgrade_after) host.machine_version = kMachineVersion;
   }
   // No network faults while the cluster is founded: slots_test.cc and tests/unit/cluster test that.
   const WireOptions wild = cluster_.wire().options();

@@ -42,17 +42,14 @@ TEST_CASE("a committed write survives although the leader never stored it") {
 }
 
 TEST_CASE("a leader whose disk hangs briefly stays leader, and its own log catches up") {
-  const uint32_t version = GENERATE(1U, kQuorumVersion);
-  Story story(3, 7, [version](ClusterOptions& options) { options.machine_version = version; });
+  Story story(3, 7);
   story.RunFor(5 * kSecond);
   Host& leader = story.Leader();
-  REQUIRE(leader.machine().cluster_version() == version);
   leader.process->runtime->Hold(LoopKind::kLog);
   const OperationId put = story.AskPut(leader, "k", "v");
   story.RunFor(kSecond);
   CHECK(story.cluster().Leader() == &leader);
-  // At version 1, the leader applies an entry only when its own disk has it.
-  CHECK(story.operation(put).returned.has_value() == (version == kQuorumVersion));
+  CHECK(story.operation(put).returned.has_value());
   leader.process->runtime->Release(LoopKind::kLog);
   CHECK(Story::IsDone(story.Outcome(put)));
   story.CheckHistory();
@@ -230,7 +227,12 @@ TEST_CASE("an old leader returns with a longer log of uncommitted entries") {
   Host& old = story.Leader();
   story.cluster().Isolate(old);
   std::vector<OperationId> lost;
-  for (int i = 0; i < 8; ++i) lost.push_back(story.AskPut(old, "k", "old" + std::to_string(i)));
+  for (int i = 0; i < 8; ++i) {
+    // They expire before the old leader returns, because it would otherwise propose them again.
+    lost.push_back(story.Ask(old,
+                             {.kind = Kind::kPut, .key = "k", .value = "old" + std::to_string(i)},
+                             absl::Milliseconds(200)));
+  }
   Host& next = story.AwaitOtherLeader(old);
   REQUIRE(Story::IsDone(story.Put(next, "k", "new")));
   story.wire().Heal();
@@ -638,10 +640,12 @@ TEST_CASE("a call to a peer that has become silent ends long before its deadline
   const Time begin = story.cluster().scheduler().now();
   story.wire().Clog(follower.url, leader.url, begin + 60 * kSecond);
   story.wire().Clog(leader.url, follower.url, begin + 60 * kSecond);
-  const Operation& put = story.Outcome(
-      story.Ask(follower, {.kind = Kind::kPut, .key = "k", .value = "2"}, absl::Seconds(25)));
-  CHECK(put.outcome == Outcome::kUnknown);
-  CHECK(*put.returned - begin < 7 * kSecond);
+  // A write would not do, because the follower goes on to look for it in the log.
+  std::optional<absl::Status> ended;
+  follower.replica().AskLeader("permit", "", absl::Seconds(25),
+                               [&](const auto& answer) { ended = answer.status(); });
+  story.cluster().Await("the end of the call", [&] { return ended.has_value(); }, 7 * kSecond);
+  CHECK(absl::IsUnknown(*ended));
 }
 
 TEST_CASE("if disks are slower than the load, all puts wait a little and none long") {
@@ -1335,37 +1339,39 @@ TEST_CASE("small disks fill up, are emptied and fill up again, and the cluster n
 }
 
 TEST_CASE("the cluster's machine version rises after the last member is upgraded") {
-  Story story(3, 7, [](ClusterOptions& options) { options.machine_version = 1; });
+  Story story(3, 7, [](ClusterOptions& options) { options.machine_version = kMachineVersion; });
   for (Host& host : story.cluster().hosts()) {
     story.RunFor(5 * kSecond);
-    CHECK(story.Leader().machine().cluster_version() == 1);
+    CHECK(story.Leader().machine().cluster_version() == kMachineVersion);
     story.cluster().Crash(host);
-    host.machine_version = 2;
+    host.machine_version = kMachineVersion + 1;
     story.cluster().Start(host);
     story.AwaitCaughtUp(host);
     story.PutMany(story.Leader(), 3);
   }
   story.cluster().Await(
-      "version 2", [&] { return story.Leader().machine().cluster_version() == 2; }, 30 * kSecond);
+      "the next version",
+      [&] { return story.Leader().machine().cluster_version() > kMachineVersion; }, 30 * kSecond);
   story.PutMany(story.Leader(), 3);
   story.CheckHistory();
 }
 
 TEST_CASE("a member exits if its disk is full when the machine version rises") {
-  Story story(3, 7, [](ClusterOptions& options) { options.machine_version = 1; });
+  Story story(3, 7, [](ClusterOptions& options) { options.machine_version = kMachineVersion; });
   story.PutMany(story.Leader(), 3);
   for (Host& host : story.cluster().hosts()) {
     story.cluster().Crash(host);
-    host.machine_version = 2;
+    host.machine_version = kMachineVersion + 1;
     story.cluster().Start(host);
   }
   // The follower has the new version in its log, but applies it only when its disk is full.
   Host& follower = story.Follower();
   follower.process->runtime->Hold(LoopKind::kApply);
   story.cluster().Await(
-      "version 2", [&] { return story.Leader().machine().cluster_version() == 2; }, 30 * kSecond);
+      "the next version",
+      [&] { return story.Leader().machine().cluster_version() > kMachineVersion; }, 30 * kSecond);
   story.RunFor(kSecond);
-  REQUIRE(follower.machine().cluster_version() == 1);
+  REQUIRE(follower.machine().cluster_version() == kMachineVersion);
   follower.disk->SetFull(true);
   follower.process->runtime->Release(LoopKind::kApply);
   story.cluster().Await("the follower to exit", [&] { return !follower.up(); }, kSecond);
@@ -1373,7 +1379,7 @@ TEST_CASE("a member exits if its disk is full when the machine version rises") {
   follower.disk->SetFull(false);
   story.cluster().Start(follower);
   story.AwaitCaughtUp(follower);
-  CHECK(follower.machine().cluster_version() == 2);
+  CHECK(follower.machine().cluster_version() == kMachineVersion + 1);
   story.CheckHistory();
 }
 

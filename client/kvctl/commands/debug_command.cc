@@ -88,8 +88,7 @@ void AddToBundle(const Session& session, const MemberSurvey& line, size_t number
   const auto info = line.connection->CallAndWait(client::kDebugInfo, {}, call);
   if (!info.ok()) {
     return lacks("the settings and metrics",
-                 absl::IsUnimplemented(info.status) ? "its release cannot report them"
-                 : absl::IsPermissionDenied(info.status)
+                 absl::IsPermissionDenied(info.status)
                      ? "permission denied; log in as a user with the role root"
                      : ErrorText(info));
   }

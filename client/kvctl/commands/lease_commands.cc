@@ -41,8 +41,8 @@ absl::StatusOr<pb::ResponseHeader> VisitOwners(
   while (true) {
     const auto page = session.Call(kLeaseOwners, request);
     if (absl::IsUnimplemented(page.status)) {
-      return absl::UnimplementedError(
-          page.endpoint + " records no owners of leases; that needs a kvd newer than 0.1.0");
+      return absl::UnimplementedError(page.endpoint +
+                                      " records no lease owners; this command needs a kvd server");
     }
     RETURN_IF_ERROR(StatusOf(page));
     RETURN_IF_ERROR(visit(page.response));

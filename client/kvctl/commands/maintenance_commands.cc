@@ -142,7 +142,8 @@ absl::StatusOr<kvd::v1::EraseResponse> EraseAt(const MemberSurvey& member, absl:
   const auto end = member.connection->StreamAndWait(client::kErase, {}, {.timeout = timeout}, show);
   if (end.ok()) return last;
   if (absl::IsUnimplemented(end.status))
-    return FailedPrecondition("{} cannot erase values; it needs kvd 0.3 or newer", member.name);
+    return FailedPrecondition("{} cannot erase values; this command needs a kvd server",
+                              member.name);
   const bool waited = absl::IsDeadlineExceeded(end.status) && !last.awaited().empty();
   return FailedPrecondition("the erasure is incomplete: {}: {}", member.name,
                             waited ? "it still waits for " + last.awaited() : Text(end.status));
@@ -199,7 +200,7 @@ Outcome MoveLeader(const Arguments& arguments) {
   ASSIGN_OR_RETURN(const Session session, Session::Open(arguments));
   ASSIGN_OR_RETURN(const uint64_t target, session.MemberIdFrom(arguments));
   std::string error;  // Why an endpoint did not answer. It may be the leader.
-  // Prefer the leader, because a follower of etcd or kvd 0.2.0 refuses MoveLeader. Keep the
+  // Prefer the leader, because a follower of etcd refuses MoveLeader. Keep the
   // connection, because a load balancer may pass a new one to another member.
   const client::CallOptions call{.timeout = session.call_options().timeout};
   std::unique_ptr<client::RpcClient> chosen;
@@ -282,12 +283,11 @@ std::vector<Command> MaintenanceCommands() {
       {.name = "move-leader",
        .summary = "Transfers leadership to another member",
        .arguments = "<member>",
-       .text =
-           "<member> is a name or an ID. With etcd, with kvd 0.2.0 and under the name etcdctl,\n"
-           "--endpoints must include the current leader.\n\n"
-           "Examples:\n"
-           "  kvctl move-leader m2\n"
-           "  kvctl move-leader 8e9e05c52164694d",
+       .text = "<member> is a name or an ID. With etcd, and under the name etcdctl,\n"
+               "--endpoints must include the current leader.\n\n"
+               "Examples:\n"
+               "  kvctl move-leader m2\n"
+               "  kvctl move-leader 8e9e05c52164694d",
        .run = MoveLeader}};
 }
 

@@ -62,8 +62,7 @@ void AdviseOnSettings(const kvd::v1::ClusterStatusResponse& cluster, std::vector
       if (!good) findings[{topic, text}].push_back(member.name());
       return good;
     };
-    if (!expect(member.has_settings(), "unknown",
-                "a member that is down or runs kvd 0.1.0 reports no settings"))
+    if (!expect(member.has_settings(), "unknown", "a member that is down reports no settings"))
       continue;
     const kvd::v1::MemberSettings& settings = member.settings();
     // The chart refuses these flags in `config`, because it sets them from its own values.

@@ -14,7 +14,7 @@ namespace {
 
 int FailQuotaCall(const auto& answer) {
   if (!absl::IsUnimplemented(answer.status)) return Fail(answer);
-  return Fail(kBadFeature, answer.endpoint + " has no quotas; they need a kvd newer than 0.1.0");
+  return Fail(kBadFeature, answer.endpoint + " has no quotas; this command needs a kvd server");
 }
 
 struct QuotaArguments : Arguments {

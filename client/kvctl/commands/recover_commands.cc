@@ -72,9 +72,6 @@ Planned AskForPlan(const Session& session, absl::Duration timeout) {
   };
   const std::vector<std::string>& endpoints = session.options().endpoints;
   const std::vector<Planned> plans = AskAll(endpoints, ask);
-  const auto can_merge = [](const Planned& planned) {
-    return planned.response.processes_size() > 0 && !planned.response.processes(0).report().empty();
-  };
   // Prefer an endpoint that can read the backup, because its plan restores on its own machine.
   const auto best = std::ranges::max_element(plans, {}, [&](const Planned& planned) {
     std::pair<uint64_t, uint64_t> newest;
@@ -84,16 +81,9 @@ Planned AskForPlan(const Session& session, absl::Duration timeout) {
     }
     const auto backups =
         std::ranges::count_if(planned.response.backups(), &RecoverPlanResponse::Backup::has_log);
-    return std::tuple(planned.ok(), can_merge(planned), backups, newest);
+    return std::tuple(planned.ok(), backups, newest);
   });
-  for (const Planned& planned : plans) {
-    if (!planned.ok() || can_merge(planned)) continue;
-    Warn(
-        fmt::format("{} runs kvd 0.1.0, whose plan ignores the backup and the other endpoints; "
-                    "upgrade it, or compare the plan with \"kvctl backup list\"",
-                    planned.endpoint));
-  }
-  if (plans.size() == 1 || !can_merge(*best)) return *best;
+  if (plans.size() == 1 || best->response.processes().empty()) return *best;
   kvd::v1::RecoverPlanRequest all;
   *all.add_processes() = best->response.processes(0);
   *all.mutable_backups() = best->response.backups();

@@ -301,8 +301,6 @@ Outcome ShowEvents(const Arguments& arguments) {
   ASSIGN_OR_RETURN(const Session session, Session::OpenForReport(arguments));
   ASSIGN_OR_RETURN(const ClusterSurvey cluster, SurveyCluster(session));
   ASSIGN_OR_RETURN(const auto status, cluster.diagnosis);
-  if (status.events().empty())
-    return Fail(kBadFeature, "kvd 0.1.0 records no events; upgrade the members");
   for (const kvd::v1::MemberStatus& member : status.members()) {
     if (member.role() != kvd::v1::MemberStatus::DOWN) continue;
     Warn(fmt::format("member {} is down, so its last events may be missing", member.name()));

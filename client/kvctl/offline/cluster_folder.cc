@@ -127,7 +127,8 @@ absl::StatusOr<std::string> ClusterFolder::Issue(const CertificateHolder& holder
                      UtcDay(ca_expires), kReplaceCa));
   }
   ASSIGN_OR_RETURN(const tls::PemPair pair, tls::IssueCertificate(request, &ca));
-  // The old certificate stays valid, and release 0.2.0 did not record it.
+  // The old certificate stays valid, so it must be on record to be revoked. It may be missing
+  // there, for example if the command that issued it was interrupted.
   if (!holder.is_host) RETURN_IF_ERROR(RecordIssued(holder).status());
   RETURN_IF_ERROR(Write(holder.Directory() + "/ca.crt", trusted.content));
   RETURN_IF_ERROR(Write(holder.Stem() + ".key", pair.key));

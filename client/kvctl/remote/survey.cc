@@ -64,7 +64,7 @@ void FindLeaderAndCommitIndex(ClusterSurvey& cluster) {
   }
 }
 
-// Prefers the leader, but avoids release 0.1.0, which knows no events and fewer problems.
+// Prefers the leader, and avoids processes that are not members, which report no events.
 void AskForDiagnosis(const Session& session, ClusterSurvey& cluster) {
   // The server waits up to 3 s for members that hang.
   const absl::Duration timeout = std::max(session.call_options().timeout, absl::Seconds(4));

@@ -107,9 +107,7 @@ std::vector<std::string> UserKeeper::Warnings() const {
   } else if (!(*file)->password_error.ok()) {
     warn("a password file of --auth-users-file is missing or invalid; this member's log names it");
   } else if (!IsEmpty(ChangesFor(*state, (*file)->declared))) {
-    warn(parts_.machine.cluster_version() < kDeclaredUsersVersion
-             ? "--auth-users-file is not in force until all members have machine version 3"
-             : "--auth-users-file is not in force yet; the leader and a quorum need the same file");
+    warn("--auth-users-file is not in force yet; the leader and a quorum need the same file");
   }
   const MutexLock lock(mutex_);
   if (!differing_.empty()) {
@@ -131,7 +129,6 @@ void UserKeeper::Poll() {
   const auto exists = [&state](const auto& user) { return IsDeclared(*state, user.name()); };
   const bool ready = !file->ok() || std::ranges::all_of((*file)->declared.users(), exists);
   const bool has_work = file->ok() && parts_.replica.leading() &&
-                        parts_.machine.cluster_version() >= kDeclaredUsersVersion &&
                         !(IsEmpty((*file)->declared) && IsEmpty(ChangesFor(*state, {})));
   {
     const MutexLock lock(mutex_);

@@ -20,19 +20,6 @@ Task<QuotaService::Changed> QuotaService::Remove(const Call& call,
 
 Task<QuotaService::Changed> QuotaService::Change(Call call, Quota checked, std::string command) {
   CO_RETURN_IF_ERROR(CheckQuota(checked));
-  // A new cluster begins with version 1, and its leader raises that within a few ticks.
-  for (int waits = 0; parts_.machine.cluster_version() < kQuotaVersion; ++waits) {
-    if (waits == 20) {
-      co_return FailedPrecondition(
-          "quotas need machine version {}; upgrade and start all members, and check the version "
-          "with \"kvctl status\"",
-          kQuotaVersion);
-    }
-    co_await Await<bool>([&](auto done) {
-      parts_.context.After(absl::Milliseconds(100), std::bind_front(std::move(done), true));
-    });
-    CO_RETURN_IF_ERROR(co_await parts_.context.ReadIndex(call));
-  }
   co_return co_await parts_.context.Propose<kvd::v1::QuotaChangeResponse>(call, std::move(command));
 }
 

@@ -263,7 +263,7 @@ absl::Status CheckLeaseLimits(const LeaseService::Parts& parts, const Principal&
   if (permissions.unlimited()) return absl::OkStatus();
   RETURN_IF_ERROR(permissions.CheckUser());  // Locks and elections grant leases too.
   const int64_t owned = parts.machine.CountLeasesOf(principal.user);
-  // Leases without an owner count too, because machine version 1 records no owners.
+  // Leases without an owner count too, because this user may have got them before auth was enabled.
   if (!permissions.MayWriteAnyKey() &&
       owned + parts.machine.CountLeasesOf("") >= kLeasesForReadersMax) {
     return ToStatus(Error::kTooManyRequests);

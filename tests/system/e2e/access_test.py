@@ -13,7 +13,6 @@ from kvdtest.faults import DiskFaults
 from kvdtest.grpc_client import field
 from kvdtest.json_client import JsonClient, b64
 from kvdtest.protos import etcd
-from kvdtest.releases import await_raised
 from kvdtest.users import DENIED, READ, READWRITE, Client, ask_again
 
 AS_ROOT = "--user=root:root-password"
@@ -202,7 +201,6 @@ def cluster_with_certificates(new_cluster):
     disks = {member: DiskFaults(member) for member in cluster.members}
     for member, disk in disks.items():
         member.start(f"--listen-client-urls=http://{member.endpoint},https://{member.endpoint}", prefix=disk.prefix)
-    await_raised(cluster)
     root = Client(cluster.leader()).enable()
     root.add_user("ann", (READ, "k"))
     return cluster, disks, root, Client(root.member, tls=ca.context(ca.issue("ann")))

@@ -1,23 +1,14 @@
-"""Tests that a flipped bit reaches no other member and no backup, and that no restore accepts one.
+"""Tests that a flipped bit reaches no other member and no backup."""
 
-As a program (with PYTHONPATH=tests, and 0.1.0 in KVD_BIN), this file records the damaged backups that only
-that release can make.
-"""
-
-import pathlib
 import random
 import re
 import shutil
-import subprocess
 
 import pytest
 
-from kvdtest.backups import backup, exported, flags, refusal, single, write
+from kvdtest.backups import backup, exported, flags, single, write
 from kvdtest.cluster import Cluster, await_condition
-from kvdtest.environment import clean_environment
-from kvdtest.members import joiners
 
-RECORDED = pathlib.Path(__file__).with_name("damaged_backups.tar.xz")
 LARGE = random.Random(1).randbytes(2000).hex()  # Goes to a blob file.
 SMALL = LARGE[:500]
 GOOD = LARGE[20:36].encode()
@@ -52,15 +43,6 @@ def damage_during_backup(cluster, verify="0s"):
     cluster.kvctl("put", "later", "x")
     member.await_log(f"damaged disk: .*{name}|the base is complete: revision=3")
     return name
-
-
-def record():
-    with single() as cluster:
-        (member,) = cluster.members
-        damage_during_backup(cluster)
-        save(member, "damaged.db")
-        member.stop()
-        subprocess.run(["tar", "-cJf", RECORDED, "-C", member.folder, "backup", "damaged.db"], check=True)
 
 
 def test_a_new_disk_does_not_get_the_damage_of_the_leader():
@@ -122,41 +104,3 @@ def test_a_member_that_can_make_no_base_still_verifies():
             "a verification",
             lambda: "verified by a restore" in member.log().partition("making a base, because the newest")[2],
         )
-
-
-def unpack(stack):
-    (member,) = stack.enter_context(single()).members
-    subprocess.run(["tar", "-xf", RECORDED, "--no-same-owner", "-C", member.folder], check=True)
-    return member
-
-
-def test_a_backup_file_of_a_damaged_member_is_refused(stack):
-    member = unpack(stack)
-    file = str(member.folder / "damaged.db")
-    error = re.escape(file) + r"/\d+\.blob is damaged: .*use an older backup"
-    for command in (
-        ["status", file],
-        ["restore", file, f"--data-dir={member.data_dir}"],
-        ["convert", "--to=etcd", file, file + ".etcd"],
-    ):
-        done = member.cluster.kvctl("snapshot", *command, check=False)
-        assert re.search(error, done.stderr)
-        assert done.returncode == 1
-    assert not member.data_dir.exists()
-    (member,) = stack.enter_context(joiners(1)).members
-    member.start(f"--restore-from={file}", "--initial-cluster-state=new")
-    member.await_log("HALTED: .*" + error)
-
-
-def test_a_restore_does_without_the_base_of_a_damaged_member(stack):
-    member = unpack(stack)
-    url = f"file://{member.folder}/backup"
-    backup("restore", url, f"--data-dir={member.data_dir}")
-    values = member.cluster.start().kvctl("get", "", "--prefix", "--print-value-only").stdout
-    assert values.split() == [LARGE, "x"]
-    assert re.search(r"was made from a damaged state .*\.blob", refusal("verify", url))
-
-
-if __name__ == "__main__":
-    clean_environment()
-    record()

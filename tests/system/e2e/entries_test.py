@@ -7,7 +7,6 @@ import pytest
 
 from kvdtest.cluster import await_condition, with_mounts
 from kvdtest.metrics import metric
-from kvdtest.releases import await_raised
 from kvdtest.users import Client
 
 LIMIT = 1 << 30
@@ -24,7 +23,6 @@ def limited(new_cluster):
     mounts = f"mount -t tmpfs tmpfs /sys/fs/cgroup; mkdir /sys/fs/cgroup/memory; echo {LIMIT} | tee {files}"
     member.start(prefix=[*with_mounts(mounts), "env", "KVD_MAX_KEY_BYTES=2000000"])
     cluster.await_healthy()
-    await_raised(cluster)
     return Client(member)
 
 

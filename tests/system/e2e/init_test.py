@@ -164,7 +164,7 @@ def test_the_page_revokes_all_certificates_of_a_user_and_no_other(new_cluster):
     assert "stays valid" in run(blocks("docs/secure.md", "Replace the CA")[0] + "kvctl cert revoke root", False)
 
 
-@pytest.mark.parametrize("hosts_had", ["a hash", "the password"])  # kvctl 0.2.0 gave them the password.
+@pytest.mark.parametrize("hosts_had", ["a hash", "the password"])  # The password file may hold either.
 def test_a_retired_host_keeps_no_access(new_cluster, hosts_had):
     cluster, names = new_cluster(0, ["--backup-interval=100ms"]), addresses(3)
     url = f"file://{cluster.folder}/backup"

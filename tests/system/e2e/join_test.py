@@ -242,7 +242,7 @@ def test_members_find_their_own_ip_addresses(new_cluster):
         member.start(*flags, prefix=["env", f"--chdir={member.folder}"])
 
     start(first, "--join=10.9.0.2:7000", "--listen-peer-urls=http://10.9.0.2:7000", "--initial-cluster-state=new")
-    start(second, "--join=10.9.0.2:7000", f"--name={socket.gethostname()}")  # The default of 0.1.0.
+    start(second, "--join=10.9.0.2:7000", f"--name={socket.gethostname()}")  # The default name without --join.
     await_condition("two voters", lambda: voters(cluster) == sorted(["10.9.0.2", socket.gethostname()]))
     assert "http://10.9.0.1:2380" in cluster.kvctl("member", "list").stdout
     assert "--join lists only 1 of 2 members" in cluster.kvctl("status", check=False).stderr

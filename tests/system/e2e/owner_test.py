@@ -258,11 +258,7 @@ def test_kvd_does_not_log_through_a_link(host):
             member.start(f"--log-outputs={link}")
             assert member.await_exit() == 2
             link.unlink()
-            # The second start finds a file of root, as release 0.1.0 has left it.
-            for owner in SERVICE_USER, SERVICE_USER if rotation == "true" else 0:
-                member.start(f"--log-outputs={link}")
-                cluster.await_healthy()
-                assert (member.stop(), link.stat().st_uid) == (0, owner)
-                assert "stopping" in link.read_text()
-                link.write_text("")
-                os.chown(link, 0, 0)
+            member.start(f"--log-outputs={link}")
+            cluster.await_healthy()
+            assert (member.stop(), link.stat().st_uid) == (0, SERVICE_USER)
+            assert "stopping" in link.read_text()

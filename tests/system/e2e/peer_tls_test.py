@@ -84,7 +84,7 @@ class Peers:
     def start_with_secret(self):
         for member in self.members:
             member.start(self.secret(member))
-        self.cluster.await_started()
+        self.cluster.await_healthy()
 
     def put_through_all(self):
         self.cluster.await_healthy()

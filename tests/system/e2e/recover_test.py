@@ -324,8 +324,6 @@ class Fork:
             member.await_log("HALTED: .* the history has forked")
         assert re.search("switched off.* cannot tell a dead member from one that is cut off", said)
         majority[1].kill()
-        minimum_reader = struct.unpack_from("<I", (majority[1].data_dir / "identity").read_bytes(), 20)[0]
-        assert minimum_reader > 1, "0.1.0 must refuse this disk"
         majority[1].start()
         for member in cluster.members:
             await_status(member, "the history has forked")

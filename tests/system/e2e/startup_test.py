@@ -137,25 +137,19 @@ def test_as_etcd_only_the_flags_of_kvd_count_beside_a_file(new_cluster, monkeypa
     assert dry_run(member, f"--config-file={file}", *left_over) == ("resume", 0)
 
 
-def test_as_etcd_an_upgrade_loses_neither_its_directory_nor_its_protection(new_cluster, monkeypatch):
+def test_as_etcd_a_config_file_does_not_hide_the_directory_of_an_ignored_name(new_cluster, monkeypatch):
     cluster = new_cluster(1)
     cluster.program = alias("etcd")
     (member,) = cluster.start().members
     member.stop()
     monkeypatch.chdir(member.folder)
-    (member.data_dir / "member/kvd/member/STATE").write_text("state-000001 02\n")  # As 0.2.0 leaves it.
     member.data_dir.rename("m1.etcd")
-    for text, flag, words in (
-        ("log-level: info", "--name=m1", "m1.etcd holds a member of kvd"),
-        ("name: m1", "--client-cert-auth", "--client-cert-auth no longer counts"),
-        ("name: m1", "--listen-client-urls=https://127.0.0.1:1", "--listen-client-urls no longer counts"),
-    ):
-        (member.folder / "file").write_text(text)
-        done = subprocess.run(
-            [cluster.program, "--config-file=file", flag, "--dry-run"], capture_output=True, text=True
-        )
-        assert done.returncode == 2
-        assert words in done.stdout + done.stderr
+    (member.folder / "file").write_text("log-level: info")
+    done = subprocess.run(
+        [cluster.program, "--config-file=file", "--name=m1", "--dry-run"], capture_output=True, text=True
+    )
+    assert done.returncode == 2
+    assert "m1.etcd holds a member of kvd" in done.stdout + done.stderr
 
 
 def backup_flags(folder):

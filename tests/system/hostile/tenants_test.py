@@ -12,7 +12,6 @@ from kvdtest.floods import open_streams
 from kvdtest.grpc_client import END_STREAM, PING, Connection, field, frame
 from kvdtest.metrics import metric
 from kvdtest.protos import etcd
-from kvdtest.releases import await_raised
 from kvdtest.siege import MIB, peak_memory
 from kvdtest.users import READWRITE, Client
 
@@ -82,7 +81,7 @@ def test_a_write_overtakes_the_flood_of_another_user(new_cluster):
     (member,) = cluster.members
     disk = DiskFaults(member)
     disk.start_member()
-    await_raised(cluster)
+    cluster.await_healthy()
     cluster.kvctl("quota", "set", "noisy/", "--keys=10")
     assert member.stop() == 0  # A running member notices the first quota only within a second.
     disk.start_member()

@@ -1,6 +1,7 @@
 """Tests which data a release opens, and which it refuses.
 
 releases/ has a data directory, a snapshot and a continuous backup of each release (record_release.py).
+unsupported/ has the same of the releases whose data kvd refuses.
 """
 
 import json
@@ -15,7 +16,17 @@ from kvdtest.backups import flags
 from kvdtest.cluster import await_condition
 from kvdtest.environment import BIN, KVD
 from kvdtest.members import join, joiners
-from kvdtest.releases import AFTER_NEXT, NEXT, RELEASES, await_raised, await_restorable, restoring, upgrade_status
+from kvdtest.releases import (
+    AFTER_NEXT,
+    NEXT,
+    RELEASES,
+    UNSUPPORTED,
+    await_raised,
+    await_restorable,
+    restoring,
+    start_without_last_founder,
+    upgrade_status,
+)
 from kvdtest.stores import QUICK_ELECTION, Store, answers, assert_same, files_below, run, single, snapshot
 
 TOO_OLD = r"needs machine version \d+, but this release is too old"
@@ -58,13 +69,54 @@ def test_the_continuous_backup_is_restored():
     check(lambda program, folder: restoring(program, f"file://{folder}/backup", f"--backup-key-file={folder}/key"))
 
 
-def assert_refused(member, program, message):
+def assert_refused(member, program, message, status=2):
     before, logged = files_below(member.data_dir), len(member.log())
     member.cluster.program = program
     member.start()
-    assert member.await_exit() == 2
+    assert member.await_exit() == status
     assert re.search(message, member.log()[logged:])
     assert files_below(member.data_dir) == before
+
+
+@pytest.mark.core
+@pytest.mark.parametrize("release, status", [("0.1.0", 1), ("0.2.0", 2)])
+def test_data_from_before_0_3_0_is_refused_untouched(release, status, folder):
+    run("tar", "-xf", UNSUPPORTED / f"{release}.tar.xz", "-C", folder)
+    before = files_below(folder)
+    with single() as cluster:
+        member = cluster.members[0]
+        shutil.copytree(folder / "data", member.data_dir)
+        assert_refused(member, KVD, "0.3.0 first", status)
+        for command, *source in (
+            ("snapshot", folder / "snapshot.db"),
+            ("backup", f"file://{folder}/backup", f"--key-file={folder}/key"),
+        ):
+            target = cluster.folder / f"from-{command}"
+            done = run(BIN / "kvctl", command, "restore", *source, f"--data-dir={target}", check=False)
+            assert done.returncode == 1
+            assert "0.3.0 first" in done.stderr
+            assert not (target / "restore").exists()
+    assert files_below(folder) == before
+
+
+@pytest.mark.parametrize("program", [KVD, NEXT], ids=["kvd", "with_two_newer_founders"])
+def test_a_new_cluster_has_quotas_although_a_founder_never_runs(new_cluster, program):
+    cluster = new_cluster(3)
+    missing = start_without_last_founder(cluster, program)
+    cluster.kvctl("quota", "set", "a/", "--keys=1")
+    # The version is no higher than the missing founder supports.
+    cluster.program = KVD
+    cluster.members.append(missing)
+    missing.start()
+    assert "a/" in cluster.kvctl("quota", "list", endpoints=Store(missing).endpoint).stdout
+
+
+def test_a_new_cluster_starts_at_the_newest_version_of_its_founders(new_cluster):
+    cluster = new_cluster(3)
+    cluster.program = NEXT
+    version = await_raised(cluster.start())
+    raises = re.findall(r"machine version (\d+): raising", "".join(member.log() for member in cluster.members))
+    assert set(raises) == {str(version)}
 
 
 def upgrade(cluster, program):

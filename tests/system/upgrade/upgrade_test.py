@@ -4,25 +4,30 @@ The members go from the release in last-release.txt to kvd. `./dev test upgrade`
 """
 
 import json
+import lzma
+import shutil
 
 import pytest
 
+from kvdtest.backups import backup as kvctl_backup
 from kvdtest.backups import flags
 from kvdtest.cluster import await_condition
 from kvdtest.environment import KVD, ROOT
 from kvdtest.json_client import b64
-from kvdtest.members import ids_by_name, join
+from kvdtest.members import ids_by_name, join, joiners
 from kvdtest.releases import (
     NEXT,
+    UNSUPPORTED,
     assert_restores,
     await_raised,
     await_restorable,
     make_leader,
     overflow_log,
     restoring,
+    start_without_last_founder,
     upgrade_status,
 )
-from kvdtest.stores import PASSWORD, Store, run
+from kvdtest.stores import EVERYTHING, PASSWORD, Store, answers, assert_same, run, single
 from kvdtest.workload import Workload, revision_of
 
 pytestmark = [pytest.mark.long, pytest.mark.upgrade]
@@ -30,6 +35,7 @@ pytestmark = [pytest.mark.long, pytest.mark.upgrade]
 
 VERSION, COMMIT = (ROOT / "tests/system/upgrade/last-release.txt").read_text().split()
 OLD, NEW = ROOT / f"build/releases/{VERSION}/build/release/bin/kvd", KVD
+OLD_KVCTL = OLD.with_name("kvctl")
 
 
 def test_the_old_program_is_the_last_release():
@@ -156,6 +162,143 @@ def test_snapshots_pass_between_the_releases(new_cluster, sender, receiver):
     cluster.await_healthy()
     revision = leader.status()["header"]["revision"]
     await_condition("the late member to have it all", lambda: late.status()["header"]["revision"] >= revision)
+
+
+# 0.3.0 started every cluster at machine version 1, where a lease has no owner. So the owners show
+# under which rules a member has applied an entry.
+
+
+def add_tenant(cluster, monkeypatch):
+    cluster.kvctl("user", "add", f"root:{PASSWORD}")
+    cluster.kvctl("auth", "enable")
+    monkeypatch.setenv("KVCTL_USER", f"root:{PASSWORD}")
+    cluster.kvctl("user", "add", f"tenant:{PASSWORD}", "--prefix=tenant/")
+
+
+def write_as_tenant(cluster, member):
+    """Grants one lease, and sends the commands whose encoding depends on the machine version."""
+    for command in ("lease", "grant", "3600"), ("put", "tenant/a", "1"), ("del", "tenant/", "--prefix"):
+        cluster.kvctl(f"--user=tenant:{PASSWORD}", *command, endpoints=member.endpoint)
+
+
+def leases_by_owner(cluster, member):
+    lines = cluster.kvctl("lease", "owners", "-w", "json", endpoints=Store(member).endpoint).stdout.splitlines()
+    return {row["owner"]: row["leases"] for row in map(json.loads, lines) if row}
+
+
+def assert_members_agree(cluster, leases):
+    for member in cluster.members:
+        assert leases_by_owner(cluster, member) == leases, member.name
+    cluster.await_caught_up()
+    assert len(set(cluster.hashes())) == 1
+
+
+def test_a_cluster_that_never_left_version_1_is_upgraded(monkeypatch, new_cluster):
+    cluster = new_cluster(5, ["--bcrypt-cost=4"])
+    backup = f"file://{cluster.folder}/backup"
+    cluster.flags += flags(backup)
+    missing = start_without_last_founder(cluster, OLD)
+    add_tenant(cluster, monkeypatch)
+    leader = cluster.leader()
+    write_as_tenant(cluster, leader)
+    await_restorable(cluster, Store(leader).revision())
+    snapshot = Store(leader).save(cluster.folder / "version-1.db")
+
+    # Under the old leader, the new release takes over a state that was never flushed.
+    upgraded = next(member for member in cluster.members if member is not leader)
+    upgraded.kill()
+    cluster.program = NEW
+    upgraded.start()
+    Store(upgraded)
+    write_as_tenant(cluster, upgraded)
+    assert upgrade_status(cluster)["machine_version"] == 1
+    assert_members_agree(cluster, {"": 2})
+
+    # A new leader does not wait for the missing founder, which then replays the log across the raise.
+    make_leader(cluster, upgraded)
+    write_as_tenant(cluster, upgraded)
+    cluster.members.append(missing)
+    missing.start()
+    assert_members_agree(cluster, {"": 2, "tenant": 1})
+    for member in missing, upgraded:
+        replace(cluster, member, OLD)
+    assert_members_agree(cluster, {"": 2, "tenant": 1})
+
+    cluster.kvctl("put", "last", "1")
+    await_restorable(cluster, Store(leader).revision())
+    kvctl_backup("verify", backup)
+    for source, leases in (backup, {"": 2, "tenant": 1}), (snapshot, {"": 1}):
+        with restoring(NEW, source) as restored:
+            assert leases_by_owner(restored, restored.members[0]) == leases
+            restored.kvctl("quota", "set", "tenant/", "--keys=1")
+
+
+def test_the_new_release_replaces_the_founder_that_keeps_a_cluster_at_version_1():
+    with joiners(3, flags=["--initial-cluster-state=new"]) as cluster:
+        missing = start_without_last_founder(cluster, OLD)
+        cluster.kvctl("put", "k", "v")
+        assert upgrade_status(cluster)["machine_version"] == 1
+        shutil.rmtree(missing.data_dir)
+        cluster.members.append(missing)
+        cluster.program = NEW
+        missing.start()
+        assert cluster.kvctl("get", "k", endpoints=Store(missing).endpoint).stdout == "k\nv\n"
+
+
+@pytest.mark.parametrize(
+    "founders", [(NEW, NEW, NEW), (NEW, OLD, OLD), (OLD, NEW, NEW)], ids=["new", "new_coordinator", "old_coordinator"]
+)
+def test_the_old_release_runs_in_a_cluster_that_the_new_one_has_created(monkeypatch, new_cluster, founders):
+    cluster = new_cluster(3, ["--bcrypt-cost=4"])
+    for member, cluster.program in zip(cluster.members, founders):
+        member.start()
+    await_raised(cluster)
+    add_tenant(cluster, monkeypatch)
+    for member in cluster.members:
+        write_as_tenant(cluster, member)
+    replace(cluster, cluster.members[founders.index(NEW)], OLD)
+    join(cluster, "m4")
+    assert_members_agree(cluster, {"tenant": 3})
+
+
+def test_a_directory_that_the_old_release_has_converted_from_etcd_starts(folder):
+    files = ROOT / "tests/system/move/files"
+    (folder / "etcd.db").write_bytes(lzma.decompress((files / "etcd-3.7.db.xz").read_bytes()))
+    found = []
+    for program in OLD, NEW:
+        with single(program) as cluster:
+            member = cluster.members[0]
+            run(OLD_KVCTL, "snapshot", "restore", folder / "etcd.db", f"--data-dir={member.data_dir}")
+            member.start()
+            found.append(Store(member).call("kv/range", **EVERYTHING)["kvs"])
+    assert found[0] == found[1]
+
+
+def test_data_of_0_2_0_works_after_it_went_through_0_3_0(monkeypatch, folder):
+    run("tar", "-xf", UNSUPPORTED / "0.2.0.tar.xz", "-C", folder)
+    monkeypatch.setenv("KVCTL_USER", f"root:{PASSWORD}")
+    backup, key = f"file://{folder}/backup", f"--backup-key-file={folder}/key"
+    expected = json.loads((folder / "answers.json").read_text())
+    with single(OLD) as cluster:
+        member = cluster.members[0]
+        cluster.flags += [*flags(backup), key]
+        shutil.move(folder / "data", member.data_dir)
+        await_raised(cluster.start())
+        replace(cluster, member, NEW)
+        assert_same(answers(Store(member)), expected, "the upgraded member")
+        joined, _ = join(cluster, "m2")  # It replays the log through the versions 1, 2 and 3.
+        assert_same(answers(Store(joined)), expected, "the new member")
+        cluster.kvctl("put", "last", "1")
+        last = Store(member).call("kv/range", **EVERYTHING)
+        await_restorable(cluster, revision_of(last))
+    assert_restores(NEW, backup, last, key)
+
+    with restoring(OLD, folder / "snapshot.db") as restored:
+        store = Store(restored.members[0])
+        await_raised(restored)
+        store.save(folder / "again.db")
+    with restoring(NEW, folder / "again.db") as restored:
+        assert_same(answers(Store(restored.members[0])), expected, "the restored snapshot")
 
 
 # Needs two machine versions, so it always goes from kvd to kvd_next.

@@ -322,36 +322,47 @@ TEST_CASE("a command takes effect only once the cluster has the version that it 
         std::string::npos);
 }
 
+TEST_CASE("STATE names a supported version while a member replays a log through older ones") {
+  MachineFixture fixture;
+  kvd::internal::ClusterVersion version;
+  version.set_version(kOldestMachineVersion - 1);
+  REQUIRE(fixture.Do(CLUSTER_VERSION, version).status.ok());
+  fixture.CrashAndRecover();
+  CHECK(fixture.machine().cluster_version() == version.version());
+  CHECK(StateDirectory::ReadMachineVersion(fixture.options().env, fixture.path()).value() ==
+        kOldestMachineVersion);
+}
+
 TEST_CASE("STATE names the machine version, however the state has reached it") {
+  const uint32_t next = kOldestMachineVersion + 1;
   const auto named = [](const MachineFixture& fixture) {
     return StateDirectory::ReadMachineVersion(fixture.options().env, fixture.path()).value();
   };
   MachineFixture raised;
-  CHECK(named(raised) == 1);
   kvd::internal::ClusterVersion version;
-  version.set_version(2);
+  version.set_version(next);
   REQUIRE(raised.Do(CLUSTER_VERSION, version).status.ok());
-  CHECK(named(raised) == 2);
+  CHECK(named(raised) == next);
   CHECK(raised.machine().Durable().value() == raised.machine().applied());
 
   MachineFixture other;
   SECTION("by a snapshot of the leader") {
     REQUIRE(other.machine().Adopt(Transfer(TakeFrom(raised, "taken"), other, "in")).ok());
-    CHECK(named(other) == 2);
+    CHECK(named(other) == next);
   }
   SECTION("if the member crashed before the database had it") {
     other.Close();
-    std::ofstream(other.path() + "/STATE") << "state-000001 2\n";  // As 0.1.0 writes it.
+    std::ofstream(other.path() + "/STATE") << fmt::format("state-000001 {:0{}}\n", next, next);
     other.Open();
-    CHECK(named(other) == 2);
+    CHECK(named(other) == next);
     REQUIRE(other.Do(CLUSTER_VERSION, version).status.ok());
-    CHECK(other.machine().cluster_version() == 2);
+    CHECK(other.machine().cluster_version() == next);
   }
   SECTION("if an operator has written STATE without it") {
     raised.Close();
     std::ofstream(raised.path() + "/STATE") << "state-000001\n";
     raised.Open();
-    CHECK(named(raised) == 2);
+    CHECK(named(raised) == next);
   }
 }
 

@@ -49,7 +49,7 @@ TEST_CASE("the diagnosis names each problem, the critical ones first") {
     members = {.voters = {1, 2, 3}, .outgoing = {1, 4}};
     spare = 0;
   }
-  SECTION("separate backups beside release 0.1.0 and another timeline") {
+  SECTION("separate backups beside a shared backup and another timeline") {
     member(1)->mutable_backup()->set_restorable_revision(9);
     for (const int id : {2, 3, 4}) {
       member(id)->mutable_backup()->set_uploads_alone(true);

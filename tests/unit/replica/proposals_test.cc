@@ -1,4 +1,4 @@
-// Proposals from kQuorumVersion on, while leaders change, calls break and snapshots arrive.
+// Proposals while leaders change, calls break and snapshots arrive.
 #include <catch2/catch_test_macros.hpp>
 #include <catch2/generators/catch_generators.hpp>
 #include <catch2/generators/catch_generators_range.hpp>
@@ -21,11 +21,8 @@ struct ProposingTrio : test::Cluster {
     return options;
   }
   explicit ProposingTrio(const ReplicaOptions& options = SmallLog()) : Cluster({1, 2, 3}, options) {
-    SetVersion(kQuorumVersion);
+    for (auto& [id, member] : members) member.machine->SetClusterVersion(kQuorumVersion);
     runtime.RunFor(absl::Seconds(1));
-  }
-  void SetVersion(uint32_t version) {
-    for (auto& [id, member] : members) member.machine->SetClusterVersion(version);
   }
   // Proposes the command, and lets the member send it. A call takes `delay` to reach the leader.
   std::shared_ptr<Outcome> Send(MemberId at, std::string command,
@@ -144,16 +141,6 @@ TEST_CASE_METHOD(ProposingTrio, "a leader refuses a call from its earlier term")
   MoveLeader(other);
   CHECK(put->result.reply.body == "did x");
   MoveLeader(leader);
-  CHECK(TimesApplied("x") == 1);
-}
-
-TEST_CASE_METHOD(ProposingTrio, "a write that was sent before the version rose is not repeated") {
-  SetVersion(1);
-  board.answer_delay = absl::Seconds(10);
-  const auto put = Send(follower, "x");
-  SetVersion(kQuorumVersion);
-  MoveLeader(other);
-  CHECK(Await(put)->result.reply.body == "did x");
   CHECK(TimesApplied("x") == 1);
 }
 

@@ -8,6 +8,8 @@
 #include <optional>
 #include <utility>
 
+#include "proto/internal/peer.pb.h"
+#include "server/replica/forward.h"
 #include "tests/support/seed.h"
 #include "tests/unit/replica/cluster.h"
 
@@ -53,7 +55,7 @@ TEST_CASE("requests that end together are answered in portions, each in a task o
   const bool time_out = GENERATE(true, false);
   CAPTURE(reads, at_leader, time_out);
   const MemberId at = at_leader ? leader : cluster.FollowerOf(leader);
-  if (!reads && at_leader && !time_out) return;  // The apply loop answers these.
+  if (!reads && !time_out) return;  // The apply loop answers these.
   for (const MemberId id : kAll) {
     if (time_out && id != at) cluster.Crash(id);
   }
@@ -106,17 +108,29 @@ TEST_CASE("the machine's error reaches the caller unchanged") {
   }
 }
 
+// The leader always sends the replies to a call without a term, which 0.3.0 makes at version 1.
 TEST_CASE("the leader's large replies to a follower are bounded, and the others still arrive") {
   Cluster cluster({1, 2, 3});
-  const MemberId follower = cluster.FollowerOf(cluster.AwaitLeader());
-  const auto first = cluster.Propose(follower, "large");
-  cluster.Propose(follower, "large");
-  const auto third = cluster.Propose(follower, "large");
-  const auto small = cluster.Await(cluster.Propose(follower, "a"));
-  CHECK(first->result.reply.body.size() == size_t{20} << 20);
-  CHECK(Describe(third->result.reply.status).starts_with("UNKNOWN: the request was applied"));
-  CHECK(small->result.reply.body == "did a");
-  CHECK(Count(cluster.machine(follower).commands(), "large") == 3);
+  const MemberId leader = cluster.AwaitLeader();
+  const MemberId follower = cluster.FollowerOf(leader);
+  auto request =
+      NewForward<kvd::internal::ProposeRequest>({.cluster_id = 7, .member_id = follower}, leader);
+  for (const char* command : {"large", "large", "large", "a"}) {
+    kvd::internal::Proposal& proposal = *request.add_proposals();
+    proposal.set_command(command);
+    proposal.set_deadline_ms(5000);
+  }
+  std::optional<std::vector<ProposalResult>> results;
+  cluster.members.at(follower).network->Call(test::Switchboard::AddressOf(leader), kProposeCall,
+                                             request.SerializeAsString(), absl::Seconds(5),
+                                             [&](const absl::StatusOr<std::string>& answer) {
+                                               results = DecodeProposalResults(answer.value());
+                                             });
+  REQUIRE(cluster.runtime.RunUntil([&] { return results.has_value(); }));
+  CHECK(results->at(0).reply.body.size() == size_t{20} << 20);
+  CHECK(Describe(results->at(2).reply.status).starts_with("UNKNOWN: the request was applied"));
+  CHECK(results->at(3).reply.body == "did a");
+  CHECK(Count(cluster.machine(leader).commands(), "large") == 3);
 }
 
 TEST_CASE("a follower forwards a proposal and has applied it when it answers") {
@@ -227,21 +241,6 @@ TEST_CASE("a proposal that cannot commit in time has an unknown outcome") {
   CHECK(put->answers == 1);
 }
 
-TEST_CASE("at version 1, a proposal that another leader overwrote fails with kNotAccepted") {
-  Cluster cluster({1, 2, 3});
-  MemberId old_leader = cluster.AwaitLeader();
-  cluster.board.Isolate(old_leader);
-  auto lost = cluster.Propose(old_leader, "lost", absl::Seconds(60));
-  cluster.runtime.RunFor(absl::Milliseconds(50));
-  MemberId leader = cluster.AwaitLeader(old_leader);
-  REQUIRE(leader != 0);
-  CHECK(cluster.Await(cluster.Propose(leader, "won"))->result.error == ReplicaError::kNone);
-  CHECK(lost->answers == 0);
-  cluster.board.Heal();
-  CHECK(cluster.Await(lost)->result.error == ReplicaError::kNotAccepted);
-  for (MemberId id : kAll) CHECK(Count(cluster.machine(id).commands(), "lost") == 0);
-}
-
 TEST_CASE("losing the leadership alone does not fail a proposal") {
   Cluster cluster({1, 2, 3});
   MemberId leader = cluster.AwaitLeader();
@@ -255,17 +254,6 @@ TEST_CASE("losing the leadership alone does not fail a proposal") {
   CHECK(cluster.Await(put)->result.error == ReplicaError::kNone);
   CHECK(put->result.reply.body == "did inherited");
   CHECK(Count(cluster.machine(follower).commands(), "inherited") == 1);
-}
-
-TEST_CASE("at version 1, a forwarded proposal whose answer is lost is never sent again") {
-  Cluster cluster({1, 2, 3});
-  MemberId follower = cluster.FollowerOf(cluster.AwaitLeader());
-  cluster.board.lose_answers = true;
-  auto put = cluster.Await(cluster.Propose(follower, "once"));
-  CHECK(put->result.error == ReplicaError::kUnknown);
-  cluster.board.lose_answers = false;
-  cluster.runtime.RunFor(absl::Seconds(5));
-  for (MemberId id : kAll) CHECK(Count(cluster.machine(id).commands(), "once") == 1);
 }
 
 TEST_CASE("a forwarded proposal that certainly did not arrive goes to the next leader") {
@@ -606,8 +594,10 @@ TEST_CASE("a leadership transfer can be requested on any member") {
 
 TEST_CASE("the leader raises the cluster's version when all members have announced theirs") {
   ReplicaOptions options;
+  options.founding_version = 0;
   std::vector<uint32_t> asked;
   options.raise_cluster_version = [&asked](uint32_t version) -> std::optional<std::string> {
+    if (version == 0) return std::nullopt;
     asked.push_back(version);
     return "version " + std::to_string(version);
   };
@@ -628,6 +618,21 @@ TEST_CASE("the leader raises the cluster's version when all members have announc
   // This build itself can run version 1 only.
   CHECK(asked == std::vector<uint32_t>{1});
   CHECK(Count(cluster.machine(leader).commands(), "version 1") == 1);
+}
+
+TEST_CASE("the founding version precedes the writes that have waited for the first leader") {
+  ReplicaOptions options;
+  options.founding_version = 3;
+  options.raise_cluster_version = [](uint32_t version) -> std::optional<std::string> {
+    return "version " + std::to_string(version);
+  };
+  Cluster cluster({1, 2, 3}, options);
+  cluster.board.Isolate(3);
+  const auto first = cluster.Propose(1, "write", absl::Seconds(60));
+  const auto second = cluster.Propose(2, "write", absl::Seconds(60));
+  REQUIRE(cluster.Await(first)->result.error == ReplicaError::kNone);
+  REQUIRE(cluster.Await(second)->result.error == ReplicaError::kNone);
+  CHECK(cluster.machine(1).commands().front() == "version 3");
 }
 
 TEST_CASE("peers are those of the newest configuration") {

@@ -76,7 +76,7 @@ LogStore::Contents Contents(HardState hard_state, Position base, const LogUpdate
   return contents;
 }
 
-TEST_CASE("the commit index survives a restart, unless 0.1.0 has written it") {
+TEST_CASE("the commit index survives a restart") {
   FaultDisk disk;
   {
     LogWithFloor log(disk);
@@ -86,15 +86,6 @@ TEST_CASE("the commit index survives a restart, unless 0.1.0 has written it") {
   }
   LogWithFloor log(disk);
   CHECK(log.OpenFloor()->mark().commit == 2);
-
-  std::string file = ReadFile(disk.env(), "/log/FLOOR").value().value();
-  const size_t bytes = RecordBytes(file);
-  Record newest = DecodeRecord(file.substr(4096, bytes), "kvd floor", "").value();
-  CHECK(newest.minimum_reader == 1);
-  newest.format = 1;
-  file.replace(4096, bytes, EncodeRecord(newest));
-  REQUIRE(WriteFileAtomically(disk.env(), "/log/FLOOR", file).ok());
-  CHECK(log.OpenFloor()->mark() == Floor::Mark{.term = 2, .commit = 0, .last = {3, 2}});
 }
 
 TEST_CASE("the floor rises with the durable log, never above it") {

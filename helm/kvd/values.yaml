@@ -213,9 +213,8 @@ recovery: {forceNewCluster: {pod: "", cluster: ""}}
 
 bootstrap:
   # -- What to do if all volumes are lost, but the ConfigMap <name>-cluster or the backup shows that
-  # there was a cluster: `halt`, `restore` the newest state under `backup.url`, or `reinitialize` to
-  # create an empty one. Default: `halt` with persistence. Without it, `restore` if there is a
-  # `backup.url`, and otherwise `reinitialize`.
+  # there was a cluster: `halt`, or `restore` the newest state under `backup.url`. By default, pods
+  # with persistence halt. Pods without it restore if there is a `backup.url`, and otherwise start empty.
   onTotalLoss: ""
   # -- Keeps members of different releases from creating a cluster together by mistake. Not
   # confidential. Default: namespace/name.

@@ -338,7 +338,6 @@ spec:
           auto-compaction-mode: periodic
           auto-compaction-retention: 1h
           bootstrap-marker: configmap
-          bootstrap-on-total-loss: reinitialize
           busy-poll: false
           data-dir: /var/lib/kvd/data
           desired-replicas-file: /etc/kvd/topology/replicas

@@ -64,8 +64,8 @@ struct Discovery {
   bool has_marker = false;
   // Lets a single slot found a cluster without a marker (--initial-cluster-state=new).
   bool may_found_alone = false;
-  // --bootstrap-on-total-loss=reinitialize
-  bool reinitialize = false;
+  // Lets a new cluster replace a lost one without an operator, if Marker::ephemeral is set too.
+  bool replaces_ephemeral = false;
 
   bool counts_slots() const { return slots.empty(); }
   // Return one slot of a StatefulSet, or `count` slots that begin at number `first`.
@@ -116,6 +116,7 @@ class Bootstrap {
     // The response to a Prepare, Commit or Forget request. A refusal is FAILED_PRECONDITION.
     absl::Status verdict;
     std::vector<Request> requests;
+    std::string warning;                 // A line to log, unless it is empty.
     std::optional<Marker> write_marker;  // Answered by OnMarkerWritten.
     bool read_marker = false;            // Answered by OnMarkerRead.
     bool read_desired = false;           // Answered by OnDesiredCount.

@@ -91,6 +91,7 @@ void BootstrapDriver::CarryOut(Bootstrap::Output output, PeerCompletion caller) 
   FAILPOINT("founding.promised", reached == State::kPromised);
   FAILPOINT("founding.member", reached == State::kMember);
   caller.Answer(EncodeVerdict(output.verdict));  // Only Prepare and Commit have a caller.
+  if (!output.warning.empty()) parts_.warn(output.warning);
   ReadPlatform(output);
   for (const Bootstrap::Request& request : output.requests) Send(request);
   FAILPOINT("founding.promise_told", reached == State::kPromised);
@@ -172,7 +173,7 @@ void BootstrapDriver::ReadPlatform(const Bootstrap::Output& output) {
     });
   }
   if (output.read_marker && !std::exchange(reading_marker_, true)) {
-    parts_.marker->Read(OnLoop(handle_, [this](const absl::StatusOr<Marker>& marker) {
+    parts_.marker->ReadForBootstrap(OnLoop(handle_, [this](const absl::StatusOr<Marker>& marker) {
       reading_marker_ = false;
       CarryOut(bootstrap_->OnMarkerRead(marker));
     }));

@@ -271,8 +271,9 @@ bool DiscoveryBootstrap::IsMarkedAsFormed() const {
 }
 
 bool DiscoveryBootstrap::MayReplaceMarked() const {
-  return discovery_.reinitialize ||
-         (backup_.restore != 0 && marker_ && IsSameCluster(marker_->cluster_id, backup_.restore));
+  if (!marker_) return false;
+  if (marker_->ephemeral && discovery_.replaces_ephemeral) return true;
+  return backup_.restore != 0 && IsSameCluster(marker_->cluster_id, backup_.restore);
 }
 
 bool DiscoveryBootstrap::MarkerAllowsFounding() const {
@@ -308,6 +309,12 @@ void DiscoveryBootstrap::OnAllPromised(Output& output) {
   const bool is_named = marker_->cluster_id == record.cluster_id;
   if (is_named && marker_->phase == Marker::Phase::kForming) return BecomeFounder(record, output);
   if (!MarkerAllowsFounding() || (is_named && IsMarkedAsFormed())) return proposal_.reset();
+  if (IsMarkedAsFormed() && !HoldsBackup(record.founders)) {
+    output.warning = fmt::format(
+        "all pods have lost their data, so a new cluster replaces cluster {:x}; to keep the "
+        "data next time, use persistent volumes or set --backup-url",
+        marker_->cluster_id);
+  }
   writing_marker_ = marker_->Naming(record.cluster_id, Marker::Phase::kForming);
   output.write_marker = writing_marker_;
 }

@@ -73,6 +73,9 @@ struct Marker {
   // Clusters that were formed here and then given up for another one, the newest last. A member
   // that still has their data must stop.
   std::vector<uint64_t> superseded{};
+  // The platform has confirmed that it deletes each pod's data together with the pod, so no volume
+  // of a lost cluster can turn up again. Not stored; only ReadForBootstrap sets it.
+  bool ephemeral = false;
   friend bool operator==(const Marker&, const Marker&) = default;
 
   bool Supersedes(uint64_t cluster) const {
@@ -95,6 +98,10 @@ class MarkerStore {
  public:
   virtual ~MarkerStore() = default;
   virtual void Read(absl::AnyInvocable<void(absl::StatusOr<Marker>) &&> done) = 0;
+  // Like Read, but also determines Marker::ephemeral, which may take another request.
+  virtual void ReadForBootstrap(absl::AnyInvocable<void(absl::StatusOr<Marker>) &&> done) {
+    Read(std::move(done));
+  }
   // Writes the marker, or fails with ABORTED if the stored version is no longer `marker.version`.
   // After any other error the outcome is unknown, so the caller must read again.
   virtual void Write(Marker marker, absl::AnyInvocable<void(absl::Status) &&> done) = 0;

@@ -114,11 +114,17 @@ absl::Status ReadPath(std::string_view text, std::string& target) {
   return text.empty() ? InvalidArgument("must name a file") : absl::OkStatus();
 }
 
-absl::Status ReadOnTotalLoss(std::string_view text, OnTotalLoss& target) {
-  using enum OnTotalLoss;
-  target = text == "restore" ? kRestore : text == "reinitialize" ? kReinitialize : kHalt;
-  if (target != kHalt || text == "halt") return absl::OkStatus();
-  return InvalidArgument("must be halt, restore or reinitialize");
+FlagResult ReadOnTotalLoss(std::string_view text, OnTotalLoss& target) {
+  // Pods of the 0.3.0 chart have this value. Ignoring it is safe, so it must not crash them.
+  if (text == "reinitialize") {
+    return Adjusted(
+        "this value was removed and is ignored; to start empty after losing all data, use a new "
+        "--backup-url, and on Kubernetes run \"kvctl cluster forget\". Pods with neither "
+        "persistent volumes nor a backup start empty automatically");
+  }
+  if (text != "halt" && text != "restore") return InvalidArgument("must be halt or restore");
+  target = text == "halt" ? OnTotalLoss::kHalt : OnTotalLoss::kRestore;
+  return absl::OkStatus();
 }
 
 // Reads NAME=CLUSTER[:discard-newer][:NUMBER], which "kvctl recover plan" prints.
@@ -346,8 +352,8 @@ Flags DiscoveryFlags(Config& config) {
        "quorum; see kvctl recover plan",
        "none", kRecovery, /*may_reload=*/true},
       {"bootstrap-on-total-loss", Into(config.node.on_total_loss, ReadOnTotalLoss),
-       "if all members lost their data: halt, restore from --backup-url, or reinitialize as an "
-       "empty cluster",
+       "if all members lost their data: halt, or restore from --backup-url; if unset, pods with "
+       "neither persistent volumes nor a backup start empty",
        "halt", kRecovery},
       {"restore-from", Into(config.node.restore_from, ReadPath),
        "file or URL of a backup to create the cluster from, or - to wait for one; needs --join or "
@@ -419,7 +425,8 @@ void DeriveDiscovery(Config& config) {
   if (!node.restore_from.empty()) discovery.founders_max = 1;
   discovery.has_marker = !settings.statefulset.empty() && settings.marker;
   discovery.may_found_alone = config.initial_cluster_is_new;
-  discovery.reinitialize = node.on_total_loss == OnTotalLoss::kReinitialize;
+  discovery.replaces_ephemeral =
+      node.on_total_loss == OnTotalLoss::kDefault && config.backup.url.empty();
   node.count_decides =
       !settings.statefulset.empty() && settings.desired_from != DiscoveryConfig::DesiredFrom::kNone;
   if (node.count_decides) config.stop.slot = cluster::SlotNumber(settings.statefulset, config.name);

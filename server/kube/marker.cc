@@ -4,7 +4,9 @@
 #include <fmt/ranges.h>
 
 #include <algorithm>
+#include <filesystem>
 #include <nlohmann/json.hpp>
+#include <set>
 #include <utility>
 
 #include "base/status.h"
@@ -50,32 +52,76 @@ absl::StatusOr<Marker> Parse(std::string_view name, const std::string& body) {
   return marker;
 }
 
+// Returns the normalized path with a trailing slash, so that a prefix is a parent directory.
+std::string AsDirectory(const std::string& path) {
+  return (std::filesystem::path(path) / "").lexically_normal();
+}
+
 }  // namespace
 
-ConfigMapMarker::ConfigMapMarker(ApiClient* client, std::string_view name_space,
-                                 std::string_view name)
+bool KeepsDataInEmptyDir(const std::string& statefulset, const std::string& data_dir) {
+  const std::string directory = AsDirectory(data_dir);
+  try {
+    const nlohmann::json spec = nlohmann::json::parse(statefulset).at("spec");
+    if (!spec.value("volumeClaimTemplates", nlohmann::json()).empty()) return false;
+    const nlohmann::json& pod = spec.at("template").at("spec");
+    std::set<std::string> empty_dirs;
+    for (const nlohmann::json& volume : pod.at("volumes")) {
+      if (volume.contains("emptyDir")) empty_dirs.insert(Text(volume, "/name"));
+    }
+    // kvd doesn't know which container it runs in, so every mount above or below the data counts.
+    bool mounted = false;
+    for (const nlohmann::json& container : pod.at("containers")) {
+      for (const nlohmann::json& mount : container.value("volumeMounts", nlohmann::json())) {
+        const std::string path = AsDirectory(Text(mount, "/mountPath"));
+        if (!directory.starts_with(path) && !path.starts_with(directory)) continue;
+        if (!empty_dirs.contains(Text(mount, "/name"))) return false;
+        mounted = mounted || directory.starts_with(path);
+      }
+    }
+    return mounted;
+  } catch (const nlohmann::json::exception&) {
+    return false;
+  }
+}
+
+ConfigMapMarker::ConfigMapMarker(ApiClient* client, Options options)
     : client_(client),
-      namespace_(name_space),
-      name_(name),
-      path_(fmt::format("/api/v1/namespaces/{}/configmaps/{}", name_space, name)) {}
+      options_(std::move(options)),
+      path_(
+          fmt::format("/api/v1/namespaces/{}/configmaps/{}", options_.name_space, options_.name)) {}
 
 absl::Status ConfigMapMarker::Check(const absl::StatusOr<ApiAnswer>& answer) const {
   if (!answer.ok() || answer->code == 200) return answer.status();
-  if (answer->code == 409) return Aborted("another process changed the ConfigMap {}", name_);
+  if (answer->code == 409)
+    return Aborted("another process changed the ConfigMap {}", options_.name);
   if (answer->code != 404) {
-    return Unavailable("cannot access the ConfigMap {}: {}", name_, Describe(*answer));
+    return Unavailable("cannot access the ConfigMap {}: {}", options_.name, Describe(*answer));
   }
   return NotFound(
       "the ConfigMap {0}, which records whether a cluster exists, is missing; next: \"kubectl "
       "create configmap -n {1} {0}\" if there was never a cluster; otherwise add its id with "
       "--from-literal=clusterId=ID --from-literal=phase=formed",
-      name_, namespace_);
+      options_.name, options_.name_space);
 }
 
 void ConfigMapMarker::Read(absl::AnyInvocable<void(absl::StatusOr<Marker>) &&> done) {
   client_->Get(path_, [this, done = std::move(done)](const auto& answer) mutable {
     const absl::Status status = Check(answer);
-    std::move(done)(status.ok() ? Parse(name_, answer->body) : status);
+    std::move(done)(status.ok() ? Parse(options_.name, answer->body) : status);
+  });
+}
+
+void ConfigMapMarker::ReadForBootstrap(absl::AnyInvocable<void(absl::StatusOr<Marker>) &&> done) {
+  Read([this, done = std::move(done)](absl::StatusOr<Marker> marker) mutable {
+    if (!marker.ok() || marker->phase != Marker::Phase::kFormed) return std::move(done)(marker);
+    client_->Get(fmt::format("/apis/apps/v1/namespaces/{}/statefulsets/{}", options_.name_space,
+                             options_.statefulset),
+                 [this, marker, done = std::move(done)](const auto& answer) mutable {
+                   marker->ephemeral = answer.ok() && answer->code == 200 &&
+                                       KeepsDataInEmptyDir(answer->body, options_.data_dir);
+                   std::move(done)(marker);
+                 });
   });
 }
 

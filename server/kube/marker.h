@@ -15,18 +15,29 @@ namespace kv::kube {
 
 class ConfigMapMarker final : public cluster::MarkerStore {
  public:
+  struct Options {
+    std::string name_space;
+    std::string name;  // The name of the ConfigMap.
+    std::string statefulset{};
+    std::string data_dir{};
+  };
   // `client` must outlive this object.
-  ConfigMapMarker(ApiClient* client, std::string_view name_space, std::string_view name);
+  ConfigMapMarker(ApiClient* client, Options options);
   void Read(absl::AnyInvocable<void(absl::StatusOr<cluster::Marker>) &&> done) override;
+  // A StatefulSet that cannot be read counts as persistent.
+  void ReadForBootstrap(absl::AnyInvocable<void(absl::StatusOr<cluster::Marker>) &&> done) override;
   void Write(cluster::Marker marker, absl::AnyInvocable<void(absl::Status) &&> done) override;
 
  private:
   absl::Status Check(const absl::StatusOr<ApiAnswer>& answer) const;  // OK for HTTP 200.
 
   ApiClient* const client_;
-  const std::string namespace_;
-  const std::string name_;
+  const Options options_;
   const std::string path_;
 };
+
+// Whether `statefulset`, in JSON, has no volume claim templates and mounts an emptyDir volume for
+// `data_dir`. Returns false whenever that is in doubt.
+bool KeepsDataInEmptyDir(const std::string& statefulset, const std::string& data_dir);
 
 }  // namespace kv::kube

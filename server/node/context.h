@@ -32,8 +32,9 @@ enum class LineLevel { kInfo, kWarn };
 
 inline constexpr std::string_view kRestoreFromKvctl = "-";
 
-// What blank disks do if the marker or the continuous backup shows that there was a cluster.
-enum class OnTotalLoss { kHalt, kRestore, kReinitialize };
+// What blank disks do if the marker or the continuous backup shows that there was a cluster. The
+// default is to halt, except that pods with neither persistent volumes nor a backup start empty.
+enum class OnTotalLoss { kDefault, kHalt, kRestore };
 
 // What a node knows about damage on its disk, as kvd.v1.DiskHealth describes it.
 struct DiskHealth {
@@ -76,7 +77,7 @@ struct NodeConfig {
   uint64_t force_new_cluster = 0;
   bool force_discards_newer = false;  // --force-new-cluster has the suffix kDiscardNewer.
   std::string force_order;            // Its whole text. An order that was refused never acts.
-  OnTotalLoss on_total_loss = OnTotalLoss::kHalt;
+  OnTotalLoss on_total_loss = OnTotalLoss::kDefault;
   // The snapshot file or backup URL from which a single founder restores under discovery, if any.
   // With kRestoreFromKvctl, the founder waits until kvctl has restored into its data directory.
   std::string restore_from;

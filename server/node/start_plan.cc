@@ -394,8 +394,7 @@ std::string StaleNextStep(const cluster::Identity& identity, const NodeConfig& c
 }
 
 bool MustAskBackup(const NodeConfig& config) {
-  return !config.backup.url.empty() && config.restore_from.empty() &&
-         config.on_total_loss != OnTotalLoss::kReinitialize;
+  return !config.backup.url.empty() && config.restore_from.empty();
 }
 
 cluster::BackupVerdict DecideBesideBackup(const DiskFacts& facts,
@@ -407,8 +406,7 @@ cluster::BackupVerdict DecideBesideBackup(const DiskFacts& facts,
     return cluster::BackupVerdict{
         fmt::format("an operator, because {}, and kvd founds no empty cluster then. Next: if the "
                     "members should have data, stop them, and check their mounts. Otherwise {}. To "
-                    "begin without data, use another --backup-url, or start once with "
-                    "--bootstrap-on-total-loss=reinitialize",
+                    "start empty instead, restart all members with a new --backup-url",
                     finding, step)};
   };
   for (const cluster::BackupEnd& end : ends) {

@@ -58,8 +58,11 @@ Platform::Platform(Runtime* runtime, const Config& config) : worker(runtime) {
       kube::ServiceNamesOptions{
           .record = fmt::format("_peer._tcp.{}.{}.svc", discovery.peer_service, name_space)});
   if (discovery.marker) {
-    marker =
-        std::make_unique<kube::ConfigMapMarker>(client.get(), name_space, discovery.MarkerName());
+    marker = std::make_unique<kube::ConfigMapMarker>(
+        client.get(), kube::ConfigMapMarker::Options{.name_space = name_space,
+                                                     .name = discovery.MarkerName(),
+                                                     .statefulset = discovery.statefulset,
+                                                     .data_dir = config.data_dir});
   }
   const auto secret = [&](const std::string& name) {
     return name.empty() ? nullptr : std::make_unique<kube::Secret>(client.get(), name_space, name);

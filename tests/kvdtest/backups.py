@@ -74,6 +74,15 @@ def single(more=()):
     return Cluster(1, ["--heartbeat-interval=20", "--election-timeout=200", *more])
 
 
+def start_and_add_backup(cluster, backup_flags):
+    """Bootstraps without a backup first, because empty members would wait if it has data or is unreadable."""
+    cluster.start()
+    for member in cluster.members:
+        member.stop()
+    cluster.flags += backup_flags
+    return cluster.start()
+
+
 def backup_metric(member, name):
     value = metric(member, f"kvd_backup_{name}")
     return -1 if value is None else value

@@ -137,7 +137,7 @@ class Api(http.server.BaseHTTPRequestHandler):
         if pods.api_refuses:
             self.answer(pods.api_refuses, {"message": "not now"})
         elif self.path == "/apis/apps/v1/namespaces/default/statefulsets/kvd":
-            spec = {"replicas": pods.says, "selector": {"matchLabels": {"app": "kvd"}}}
+            spec = {"replicas": pods.says, "selector": {"matchLabels": {"app": "kvd"}}, **pods.storage()}
             self.answer(
                 200, {"metadata": {"name": "kvd", "namespace": "default"}, "spec": spec, "status": pods.rollout}
             )
@@ -212,6 +212,7 @@ class Pods(Cluster):
         self.environment = environment or (lambda pod: {})
         self.lock = threading.Lock()
         self.wanted = self.says = wanted
+        self.persistent = True  # If false, the StatefulSet says that the data is in an emptyDir.
         self.rollout = {}  # The status of the StatefulSet.
         self.api_refuses = 0  # An HTTP status that the API server returns for every GET. 0: none.
         self.marker = {"metadata": {"name": "kvd-cluster", "resourceVersion": "1"}}
@@ -240,6 +241,13 @@ class Pods(Cluster):
     def __exit__(self, *fault):
         with self.servers:
             super().__exit__(*fault)
+
+    def storage(self):
+        """The part of the StatefulSet's spec that describes the data volume."""
+        pod = {"containers": [{"volumeMounts": [{"name": "data", "mountPath": str(self.folder)}]}], "volumes": []}
+        if self.persistent:
+            return {"template": {"spec": pod}, "volumeClaimTemplates": [{"metadata": {"name": "data"}}]}
+        return {"template": {"spec": pod | {"volumes": [{"name": "data", "emptyDir": {}}]}}}
 
     def pod(self, slot):
         while len(self.members) <= slot:

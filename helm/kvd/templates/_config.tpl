@@ -111,7 +111,13 @@ force-new-cluster: {{ printf "%s=%s" .pod .cluster }}
 {{- define "kvd.config" -}}
 {{- $v := .Values -}}
 {{- $name := include "kvd.fullname" . -}}
-{{- $loss := $v.bootstrap.onTotalLoss | default (ternary "halt" (ternary "reinitialize" "restore" (empty $v.backup.url)) $v.persistence.enabled) -}}
+{{- /* Without persistence or a backup the flag stays unset, and kvd starts empty when it sees the emptyDir. */ -}}
+{{- $loss := ternary "halt" (ternary "" "restore" (empty $v.backup.url)) $v.persistence.enabled -}}
+{{- if ne (toString $v.bootstrap.onTotalLoss) "reinitialize" -}}
+{{- $loss = $v.bootstrap.onTotalLoss | default $loss -}}
+{{- else if $loss -}}
+{{- fail "bootstrap.onTotalLoss=reinitialize was removed, because it could replace a cluster whose data still exists; add --set bootstrap.onTotalLoss= to clear it. To start empty after losing all volumes, run \"kvctl cluster forget\", and set a new backup.url if there is one" -}}
+{{- end -}}
 {{- if and (eq $loss "restore") (not $v.backup.url) }}{{ fail "bootstrap.onTotalLoss=restore needs backup.url; set it, or choose halt" }}{{ end -}}
 {{- $config := dict
   "data-dir" "/var/lib/kvd/data"
@@ -124,7 +130,6 @@ force-new-cluster: {{ printf "%s=%s" .pod .cluster }}
   "desired-replicas-source" $v.membership.desiredReplicas.source
   "desired-replicas-file" "/etc/kvd/topology/replicas"
   "bootstrap-marker" (ternary "configmap" "none" $v.rbac.create)
-  "bootstrap-on-total-loss" $loss
   "standby-learners" $v.membership.standbyLearners
   "max-voters" $v.membership.maxVoters
   "heartbeat-interval" $v.raft.heartbeatInterval
@@ -137,6 +142,7 @@ force-new-cluster: {{ printf "%s=%s" .pod .cluster }}
   "shutdown-guard-max-wait" $v.shutdown.quorumGuardMaxWait
   "termination-grace-period" (printf "%ds" (int64 $v.terminationGracePeriodSeconds))
 -}}
+{{- with $loss }}{{ $_ := set $config "bootstrap-on-total-loss" . }}{{ end -}}
 {{- if not (or $v.bootstrap.token $v.bootstrap.tokenSecret.name) -}}
 {{- $_ := set $config "initial-cluster-token" (printf "%s/%s" (include "kvd.namespace" .) $name) -}}
 {{- end -}}

@@ -21,6 +21,15 @@ BAD = [
     ({"image": {"digest": "sha256:1"}}, "image/digest"),
     ({"image": {"name": "kvd"}}, "image"),
     ({"bootstrap": {"onTotalLoss": "found"}}, "bootstrap/onTotalLoss"),
+    ({"bootstrap": {"onTotalLoss": "reinitialize"}}, "--set bootstrap.onTotalLoss="),
+    (
+        {
+            "bootstrap": {"onTotalLoss": "reinitialize"},
+            "persistence": {"enabled": False},
+            "backup": {"url": "s3://b/p"},
+        },
+        "--set bootstrap.onTotalLoss=",
+    ),
     (
         {"bootstrap": {"token": "a", "tokenSecret": {"name": "b"}}},
         "bootstrap.token and bootstrap.tokenSecret.name are both set",

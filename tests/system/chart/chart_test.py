@@ -220,7 +220,7 @@ def test_each_restore_command_works_after_each_earlier_restore():
     def options(text):
         return shlex.split(re.search(r"--reuse-values (.*)", text.replace("\\\n", ""))[1])
 
-    headings = "From the continuous backup", "From a file on your machine", "From a claim, or without data"
+    headings = "From the continuous backup", "From a file on your machine", "From a claim"
     commands = [options(blocks("docs/kubernetes-repair.md", heading)[0]) for heading in headings]
     plans = (ROOT / "tests/unit/cluster/recovery/backup.txt").read_text()
     commands.append(options(re.search(r"helm upgrade .* restore.enabled=true .*", plans)[0]))
@@ -536,7 +536,10 @@ def test_polling_is_off_unless_a_value_turns_it_on():
 def test_the_default_after_total_loss_depends_on_persistence():
     loss = "bootstrap-on-total-loss"
     assert settings_of(render())[loss] == "halt"
-    assert settings_of(render({"persistence": {"enabled": False}}))[loss] == "reinitialize"
+    for leftover in "", "reinitialize":  # --reuse-values can bring the removed value along.
+        assert loss not in settings_of(
+            render({"persistence": {"enabled": False}, "bootstrap": {"onTotalLoss": leftover}})
+        )
     assert settings_of(render({"persistence": {"enabled": False}, "backup": {"url": "s3://b/p"}}))[loss] == "restore"
 
 

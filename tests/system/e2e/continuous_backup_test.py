@@ -33,6 +33,7 @@ from kvdtest.backups import (
     restored_state,
     rfc3339,
     single,
+    start_and_add_backup,
     state,
     status_text,
     write,
@@ -300,10 +301,9 @@ def test_a_forged_folder_is_ignored_but_not_one_with_another_key(saved):
     assert f"ignoring file://{copy}" in warnings
     assert "forked" not in warnings
     assert restored_state(*saved.source) == saved.last
-    with single(
-        [*flags(saved.url, new_key(saved.folder / "other")), "--bootstrap-on-total-loss=reinitialize"]
-    ) as cluster:
-        write(cluster.start(), "put", "k", "v")
+    with single() as cluster:
+        start_and_add_backup(cluster, flags(saved.url, new_key(saved.folder / "other")))
+        write(cluster, "put", "k", "v")
     for head in saved.store.glob("*/head"):
         head.unlink()
     assert "several clusters" in refusal("export", *saved.source)
@@ -889,8 +889,9 @@ def test_the_backup_of_another_cluster_overwrites_only_when_it_is_named(app):
         assert "mine" in other.kvctl("get", "/app/k1").stdout
         other.kvctl(*revert, re.search(r"--cluster-id=\w+", error)[0])
         assert "old" in other.kvctl("get", "/app/k1").stdout
-    with single([*flags(app.s3.url), "--bootstrap-on-total-loss=reinitialize"]) as other:
-        write(other.start(), "put", "k", "v")
+    with single() as other:
+        start_and_add_backup(other, flags(app.s3.url))
+        write(other, "put", "k", "v")
         assert re.search("cannot be restored.*--cluster-id", other.kvctl(*revert[:4], app.s3.url, check=False).stderr)
     app.cluster.kvctl(*revert)  # It finds its own backup among several.
     assert app.values() == "/app/k1 old"

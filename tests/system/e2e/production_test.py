@@ -7,7 +7,7 @@ import re
 import pytest
 import yaml
 
-from kvdtest.backups import backup, flags, new_key, replace, write
+from kvdtest.backups import backup, flags, new_key, replace, start_and_add_backup, write
 from kvdtest.certificates import Authority, write_secret
 from kvdtest.cluster import await_condition, fetch, with_mounts
 from kvdtest.environment import ROOT
@@ -176,7 +176,7 @@ def test_pods_get_advice_on_nodes_and_on_values_that_the_chart_has(folder):
 def test_check_cluster_fails_until_the_backup_works(new_cluster, stack, code):
     s3 = stack.enter_context(FakeS3())
     s3.fault = lambda request: (404, code) if code == "NoSuchBucket" else request.command == "PUT" and (403, code)
-    cluster = new_cluster(1, [*flags(s3.url), "--bootstrap-on-total-loss=reinitialize"]).start()
+    cluster = start_and_add_backup(new_cluster(1), flags(s3.url))
 
     def fails():
         done = cluster.kvctl("check", "cluster", check=False, timeout="2s")
@@ -190,16 +190,14 @@ def test_check_cluster_fails_until_the_backup_works(new_cluster, stack, code):
 @pytest.mark.usefixtures("s3_credentials")
 def test_check_cluster_tells_a_silent_backup_store_from_a_pending_upload(new_cluster, stack):
     s3 = stack.enter_context(FakeS3())
-    cluster = new_cluster(
-        1, [f"--backup-url={s3.url}", "--backup-interval=10m", "--bootstrap-on-total-loss=reinitialize"]
-    )
+    cluster = new_cluster(1)
 
     def ends_with(code, text):
         done = cluster.kvctl("check", "cluster", check=False, timeout="1s")
         return done.returncode == code and text in done.stdout
 
     with s3.lock:
-        cluster.start()
+        start_and_add_backup(cluster, [f"--backup-url={s3.url}", "--backup-interval=10m"])
         await_condition("the failure", lambda: ends_with(1, "FAIL: the backup"))
     restart(cluster.members[0])
     await_condition("the note", lambda: ends_with(0, "NOTE: the backup reports no error"))

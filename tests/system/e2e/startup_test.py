@@ -18,6 +18,7 @@ from kvdtest.statefulset import Pods
 from kvdtest.stores import files_below
 
 RESTORE = "--bootstrap-on-total-loss=restore"
+REMOVED = "--bootstrap-on-total-loss=reinitialize"  # Pods of the 0.3.0 chart still have it.
 
 
 def dry_run(member, *flags):
@@ -211,9 +212,19 @@ def test_a_waiting_member_takes_the_other_ways_on(new_cluster, folder):
     assert cluster.kvctl("get", "k").stdout == "k\nfirst\n"
 
     lose_disks(cluster)
-    member.start("--bootstrap-on-total-loss=reinitialize")
-    cluster.await_healthy()
-    cluster.kvctl("put", "other", "x")
+    cluster.flags.append(REMOVED)
+    await_waiting(cluster, "a new --backup-url")
+    assert re.search("reinitialize.*ignored", member.log())
+    member.stop()
+    old_backup = files_below(folder / "backup")
+    (folder / "new/backup").mkdir(parents=True)
+    cluster.flags = backup_flags(folder / "new")
+    assert cluster.start().kvctl("get", "k").stdout == ""
+    assert files_below(folder / "backup") == old_backup
+
+    member.stop()
+    cluster.flags = backup_flags(folder)  # Two unrelated clusters now share this URL.
+    cluster.start().kvctl("put", "other", "x")
     put_into_backup(cluster, "unrelated")
     lose_disks(cluster)
     cluster.flags.append(RESTORE)
@@ -236,6 +247,28 @@ def test_no_backup_is_restored_beside_a_member_that_the_list_lacks(new_cluster, 
     assert cluster.kvctl("get", "k", endpoints=member.endpoint).stdout == "k\nfirst\n"
 
 
+def lose_volumes(pods):
+    pods.scale(0)
+    for pod in pods.members:
+        shutil.rmtree(pod.data_dir)
+    pods.scale(3)
+
+
+def await_forget_command(pods):
+    """Waits until the pods report the loss, and returns the arguments of the kvctl command that they advise."""
+
+    def advice():
+        pods.tend()
+        return re.search('"kvctl (cluster forget .*?)"', pods.kvctl("status", check=False).stdout)
+
+    return await_condition("the advice to forget the cluster", advice)[1].split()
+
+
+def forget(pods):
+    command, endpoint = await_forget_command(pods), pods.members[0].endpoint
+    await_condition("forget to succeed", lambda: pods.kvctl(*command, endpoints=endpoint, check=False).returncode == 0)
+
+
 @pytest.mark.namespaces
 def test_pods_restore_although_the_marker_names_their_lost_cluster(folder):
     with Pods(3, [*backup_flags(folder), RESTORE]) as pods:
@@ -243,12 +276,58 @@ def test_pods_restore_although_the_marker_names_their_lost_cluster(folder):
         for pod in pods.members:
             pod.admin_host, pod.admin_port = pod.address, 2381
         put_into_backup(pods, "first")
-        pods.scale(0)
-        for pod in pods.members:
-            shutil.rmtree(pod.data_dir)
-        pods.scale(3)
+        lose_volumes(pods)
         pods.await_members()
         assert pods.kvctl("get", "k").stdout == "k\nfirst\n"
+
+
+@pytest.mark.namespaces
+def test_pods_with_a_backup_start_empty_only_with_a_new_url(folder):
+    with Pods(3, [*backup_flags(folder), REMOVED]) as pods:
+        pods.persistent = False
+        pods.await_members()
+        for pod in pods.members:
+            pod.admin_host, pod.admin_port = pod.address, 2381
+        put_into_backup(pods, "first")
+        lose_volumes(pods)
+        forget(pods)
+
+        def waits_only_for_the_backup():
+            status = pods.kvctl("status", check=False).stdout
+            return "a new --backup-url" in status and "forget" not in status
+
+        await_condition("the advice to change the URL", waits_only_for_the_backup)
+        pods.scale(0)
+        pods.flags = backup_flags(folder / "new")
+        pods.scale(3)
+        pods.await_members()
+        assert pods.kvctl("get", "k").stdout == ""
+
+
+@pytest.mark.namespaces
+@pytest.mark.parametrize(("persistent", "flag"), [(True, REMOVED), (False, "--bootstrap-on-total-loss=halt")])
+def test_pods_wait_until_their_lost_cluster_is_forgotten(persistent, flag):
+    with Pods(3, [flag]) as pods:
+        pods.persistent = persistent
+        pods.await_members()
+        lose_volumes(pods)
+        forget(pods)
+        pods.await_members()
+        assert len(pods.cluster_ids()) == 2
+
+
+@pytest.mark.namespaces
+@pytest.mark.parametrize("flags", [[], [REMOVED]])
+def test_pods_without_persistence_or_a_backup_start_empty(flags):
+    with Pods(3, flags) as pods:
+        pods.persistent = False
+        pods.await_members()
+        pods.kvctl("put", "k", "v")
+        (lost,) = pods.cluster_ids()
+        lose_volumes(pods)
+        pods.await_members()
+        assert pods.kvctl("get", "k").stdout == ""
+        assert f"replaces cluster {lost}" in pods.members[0].log()
 
 
 def test_a_failed_read_revives_no_refused_order(cluster):

@@ -11,6 +11,7 @@ import time
 import pytest
 
 from kvdtest import environment
+from kvdtest.backups import start_and_add_backup
 from kvdtest.cluster import await_condition, fetch
 from kvdtest.faults import start_with_disk_faults, starved
 from kvdtest.json_client import b64
@@ -187,17 +188,17 @@ def test_a_bundle_has_all_members_and_no_secret(new_cluster):
         "--audit-prefix=planted",
         "--cors=https://ann:planted@example.org",
         "--feature-gates=planted",
-        "--backup-url=s3://bucket/kvd?endpoint=http://127.0.0.1:1&sse=aws:kms&sse-kms-key-id=planted",
-        "--bootstrap-on-total-loss=reinitialize",
         "--warning-unary-request-duration=1us",
     ]
-    cluster = new_cluster(3, flags).start()
+    url = "s3://bucket/kvd?endpoint=http://127.0.0.1:1&sse=aws:kms&sse-kms-key-id=planted"
+    cluster = start_and_add_backup(new_cluster(3, flags), [f"--backup-url={url}"])
     root = Client(cluster.members[0]).enable()
     root.add_user("planted", (READWRITE, "planted", "q"))
     root.login("planted").do("KV/Put", key="planted", value="planted")
     files = bundle(cluster, "--user=root:root-password")
     assert [name for name, text in files.items() if re.search(f"planted|{b64('plante')}|root-password", text)] == []
-    assert len(json.loads(files["status.json"])["members"]) == files["events.txt"].count(" started") == 3
+    assert len(json.loads(files["status.json"])["members"]) == 3
+    assert set(re.findall(r"(m\d) started", files["events.txt"])) == {"m1", "m2", "m3"}
     for number in 1, 2, 3:
         settings = json.loads(files[f"{number}-m{number}/settings.json"])
         assert (settings["name"], settings["initial-cluster-token"]) == (f"m{number}", "(hidden)")

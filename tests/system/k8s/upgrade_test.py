@@ -54,6 +54,28 @@ def test_upgrade_with_a_rollback(baseline, options, release, report):
     report(load.report())
 
 
+def test_upgrade_without_persistence(baseline, options, release):
+    old, new, ephemeral = options.baseline_image, options.image, {"enabled": False}
+
+    def lose_all_pods(*images):
+        lost = release.cluster_id()
+        release.k("delete", "pod", *release.pods(), "--force", "--grace-period=0")
+        await_images(release, *images)
+        release.await_members(3)
+        assert release.cluster_id() != lost and not release.restarts()
+
+    release.install(**baseline, persistence=ephemeral)
+    release.install(persistence=ephemeral, updateStrategy={"partition": 1})
+    await_images(release, old, new, new)
+    lose_all_pods(old, new, new)
+    sh(release.helm, "rollback", "kvd", "-n", release.namespace, "--wait")
+    await_images(release, old, old, old)
+    lose_all_pods(old, old, old)
+    release.k("set", "image", "statefulset/kvd", f"kvd={new}")  # The new release meets the old chart's settings.
+    await_images(release, new, new, new)
+    lose_all_pods(new, new, new)
+
+
 def test_upgrade_with_reused_values(baseline, options, release, report):
     create_tls_secret(release)
     release.install(**baseline, tls={"client": {"secretName": "kvd-tls"}}, auth={"enabled": True})

@@ -200,15 +200,7 @@ def test_recovery_from_a_fork(release, options, report):
 @pytest.mark.needs("weed")
 def test_recovery_from_a_newer_backup(options, report):
     with s3_server() as (url, ca), Release(options, "kvd-newer-backup") as release:
-        release.k(
-            "create",
-            "secret",
-            "generic",
-            "kvd-backup",
-            f"--from-literal=ca.crt={ca}",
-            f"--from-literal=keys={sh(KVCTL, 'backup', 'key').stdout}",
-            f"--from-literal=credentials=[default]\naws_access_key_id = {KEY_ID}\naws_secret_access_key = {SECRET}",
-        )
+        create_backup_secret(release, ca)
         nodes = install_apart(
             release, extraEnv=NO_INSTANCE_ROLE, backup={"url": url, "secretName": "kvd-backup", "privateCa": True}
         )
@@ -220,6 +212,43 @@ def test_recovery_from_a_newer_backup(options, report):
         follow(release, await_plan(release, "kvd-0", "newer than the disk of kvd-2"))
         check_keys(release, ["/late"])
         report("three members have the write that only the backup had")
+
+
+def create_backup_secret(release, ca):
+    release.k(
+        "create",
+        "secret",
+        "generic",
+        "kvd-backup",
+        f"--from-literal=ca.crt={ca}",
+        f"--from-literal=keys={sh(KVCTL, 'backup', 'key').stdout}",
+        f"--from-literal=credentials=[default]\naws_access_key_id = {KEY_ID}\naws_secret_access_key = {SECRET}",
+    )
+
+
+@pytest.mark.needs("weed")
+def test_an_empty_start_needs_a_new_backup_url(options):
+    with s3_server() as (url, ca), Release(options, "kvd-new-backup-url") as release:
+        create_backup_secret(release, ca)
+        backup = {"url": url, "secretName": "kvd-backup", "privateCa": True}
+        release.install(extraEnv=NO_INSTANCE_ROLE, backup=backup)
+        put_in(release, "kvd-0", "/old")
+        await_said(release, ["kvd-0"], "all writes")
+        lost, pods = f"{int(release.cluster_id()):x}", sorted(release.ids())
+        lose_volumes(release, pods)
+        await_said(release, pods, "a new --backup-url")
+
+        release.install(wait=False, extraEnv=NO_INSTANCE_ROLE, backup=backup | {"url": url.replace("?", "-2?", 1)})
+        release.k("delete", "pod", *pods, "--force", "--grace-period=0")
+        await_condition(
+            "forget to succeed",
+            lambda: (
+                (done := in_pod(release, "kvd-0", "cluster", "forget", lost, check=False)).returncode == 0
+                or done.stderr
+            ),
+        )
+        release.await_members(3)
+        assert in_pod(release, "kvd-0", "get", "/old").stdout == ""
 
 
 def test_all_volumes_are_lost(release, report):

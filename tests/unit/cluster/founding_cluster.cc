@@ -111,7 +111,7 @@ BootstrapOptions FoundingCluster::OptionsOf(const std::string& name, const Flags
   discovery.founders_max = flags.founders_max;
   discovery.has_marker = flags.marker;
   discovery.may_found_alone = flags.alone;
-  discovery.reinitialize = flags.reinitialize;
+  discovery.replaces_ephemeral = true;
   return options;
 }
 
@@ -394,6 +394,8 @@ void FoundingCluster::AnswerPlatform(Packet packet) {
     packet.is_failure = true;
   } else if (packet.platform_call == PlatformCall::kReadMarker) {
     packet.marker = marker_;
+    const auto reader = processes_.find(packet.to);
+    packet.marker->ephemeral = reader != processes_.end() && reader->second.flags.ephemeral;
   } else if (packet.marker->version != marker_.version) {
     packet.verdict = absl::AbortedError("it changed meanwhile");
   } else {

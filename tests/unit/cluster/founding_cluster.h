@@ -39,7 +39,7 @@ class FoundingCluster {
     size_t founders_max = 3;
     bool marker = false;
     bool alone = false;
-    bool reinitialize = false;
+    bool ephemeral = false;  // The platform reports that the disks do not outlive their pods.
   };
   enum class PlatformCall { kNone, kReadMarker, kWriteMarker, kReadDesired, kReadNames };
   struct Packet {

@@ -2,7 +2,7 @@
 //
 //   start NAME… [list=a,b,c] [token=T]   starts processes (list defaults to the last one given)
 //     join=a,b,c | slots                 under discovery: by a list in its order, or by kvd-0,
-//     kvd-1, … [marker] [alone] [reinitialize] [founders=3]
+//     kvd-1, … [marker] [alone] [ephemeral] [founders=3]
 //                                        a name with a prime (a') is a twin: another disk of that
 //                                        name
 //   desired N | unknown | denied | ending
@@ -133,7 +133,7 @@ class FoundingVocabulary {
                                    : Flags::Mode::kJoin;
       flags_.founders_max = std::stoul(line.Get("founders", "3"));
       flags_.marker = has("marker");
-      flags_.reinitialize = has("reinitialize");
+      flags_.ephemeral = has("ephemeral");
     }
     flags_.token = line.Get("token", "token");
     flags_.alone = has("alone");
@@ -272,8 +272,7 @@ class FoundingVocabulary {
 
   FoundingCluster cluster_{1};
   std::set<std::string> names_;
-  static inline const std::set<std::string> kSettings = {"slots", "marker", "alone",
-                                                         "reinitialize"};
+  static inline const std::set<std::string> kSettings = {"slots", "marker", "alone", "ephemeral"};
   Flags flags_{.list = {"a", "b", "c"}};
 };
 

@@ -99,7 +99,7 @@ struct Client {
 
   Worker worker;
   ApiClient api;
-  ConfigMapMarker marker{&api, "prod", "kvd-cluster"};
+  ConfigMapMarker marker{&api, {.name_space = "prod", .name = "kvd-cluster"}};
 };
 
 void Hang(Exchange& exchange) { exchange.Read(exchange.body); }
@@ -112,6 +112,34 @@ TEST_CASE("the API server's address comes from the pod's environment") {
   CHECK(InPod(environment)->url == "https://10.0.0.1:443");
   set["KUBERNETES_SERVICE_HOST"] = "fd00::1";
   CHECK(InPod(environment)->url == "https://[fd00::1]:443");
+}
+
+TEST_CASE("only data in an emptyDir volume counts as ephemeral") {
+  const auto is_ephemeral = [](const std::string& mounts, const std::string& claims = "[]") {
+    const std::string volumes = R"([{"name": "scratch", "emptyDir": {}},
+        {"name": "host", "hostPath": {"path": "/srv"}},
+        {"name": "claim", "persistentVolumeClaim": {"claimName": "kvd"}}])";
+    return KeepsDataInEmptyDir(R"({"spec": {"volumeClaimTemplates": )" + claims +
+                                   R"(, "template": {"spec": {"volumes": )" + volumes +
+                                   R"(, "containers": [{}, {"volumeMounts": [)" + mounts +
+                                   "]}]}}}}",
+                               "/var/lib/kvd/data");
+  };
+  const auto mount = [](const std::string& name, const std::string& path) {
+    return R"({"name": ")" + name + R"(", "mountPath": ")" + path + R"("})";
+  };
+  const std::string scratch = mount("scratch", "/var/lib/kvd");
+  CHECK(is_ephemeral(scratch));
+  CHECK(is_ephemeral(mount("scratch", "/var/lib/kvd/data/")));
+  CHECK(is_ephemeral(scratch + "," + mount("claim", "/var/lib/kvd/database")));
+  CHECK_FALSE(is_ephemeral(scratch, R"([{"metadata": {"name": "scratch"}}])"));
+  CHECK_FALSE(is_ephemeral(mount("scratch", "/tmp")));
+  CHECK_FALSE(is_ephemeral(mount("scratch", "/var/lib/kvd/data/tmp")));
+  CHECK_FALSE(is_ephemeral(mount("host", "/var/lib/kvd")));
+  CHECK_FALSE(is_ephemeral(scratch + "," + mount("claim", "/var/lib/kvd/data")));
+  CHECK_FALSE(is_ephemeral(scratch + "," + mount("claim", "/var/lib/kvd/data/member")));
+  CHECK_FALSE(KeepsDataInEmptyDir(R"({"spec": {"replicas": 3}})", "/var/lib/kvd/data"));
+  CHECK_FALSE(KeepsDataInEmptyDir("<html>", "/var/lib/kvd/data"));
 }
 
 TEST_CASE("each request carries the current token") {

@@ -161,8 +161,8 @@ metrics:
 
 storage:
   # -- Maximum size of the data, in bytes or with a unit (`4Gi`). Above it, writes are refused until an
-  # operator has deleted keys, compacted, and ended the alarm. Default: two fifths of the volume, and
-  # the alarm ends by itself. Changes apply without a restart.
+  # operator has deleted keys, compacted, and disarmed the NOSPACE alarm. By default the only limit is
+  # 40% of the volume, which raises no alarm. Changes apply without a restart.
   quotaBackendBytes: ""
 
 # -- How much history to keep. periodic: a duration; revision: a number of revisions. 0 keeps all.

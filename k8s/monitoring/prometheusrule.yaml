@@ -139,6 +139,17 @@ spec:
           for: 2m
           labels:
             severity: critical
+        - alert: KvdDiskLimitExceeded
+          annotations:
+            description: Too few voters have room for more data. Writes resume automatically
+              once there is space.
+            runbook_url: docs/alerts.md#kvddisklimitexceeded
+            summary: kvd rejects writes for lack of disk space.
+          expr: max by (job, namespace) (kvd_disk_limit_exceeded{job="kvd-peer", namespace="kvd"})
+            == 1
+          for: 1m
+          labels:
+            severity: critical
         - alert: KvdSlowMember
           annotations:
             description: '{{ $labels.instance }} has a slow {{ $labels.cause }}.'

@@ -239,6 +239,9 @@ void AddStorage(const Gauges& g, MetricsPage& page) {
   page.AddGauge("kvd_disk_used_bytes", "Size of all files in the data directory.", g.disk.used);
   page.AddGauge("kvd_disk_free_bytes", "Free space on the disk of the data directory.",
                 g.disk.free);
+  page.AddGauge("kvd_disk_limit_exceeded",
+                "1 while this member rejects writes because too few voters have disk space.",
+                g.disk_limit_exceeded);
   for (const auto& [type, raised] :
        {std::pair{"NOSPACE", g.no_space_alarm}, {"CORRUPT", g.corrupt_alarm}}) {
     page.AddGauge("kvd_alarm", "1 if any member has raised the alarm.", raised, {{"type", type}});

@@ -50,6 +50,7 @@ struct Gauges {
   size_t leases = 0;
   uint64_t compaction_debt_bytes = 0;
   DiskSpace disk = {};
+  bool disk_limit_exceeded = false;
   bool no_space_alarm = false;
   bool corrupt_alarm = false;
   uint64_t audit_lines_lost = 0;

@@ -471,6 +471,7 @@ KvMachine::KvMachine(KvMachineOptions options, StateDirectory directory,
                      std::shared_ptr<Mvcc> store, Metadata metadata)
     : options_(std::move(options)),
       compactions_(std::make_shared<Compactions>(options_)),
+      cluster_version_at_open_(metadata.cluster_version),
       directory_(std::move(directory)),
       pending_(metadata),
       store_(std::move(store)),

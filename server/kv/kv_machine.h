@@ -212,6 +212,7 @@ class KvMachine : public StateMachine {
   std::shared_ptr<const Quotas> quotas() const { return store()->quotas(); }
   AppliedState applied_state() const { return store()->applied_state(); }
   uint32_t cluster_version() const override;
+  uint32_t cluster_version_at_open() const { return cluster_version_at_open_; }
   Maintenance maintenance() const;  // Alarms and downgrade, as of applied().
   // The size of the data that counts for the quota.
   uint64_t data_bytes() const override { return store()->data_bytes(); }
@@ -287,6 +288,7 @@ class KvMachine : public StateMachine {
 
   const KvMachineOptions options_;
   const std::shared_ptr<Compactions> compactions_;
+  const uint32_t cluster_version_at_open_;
 
   // Only the apply loop uses these fields.
   StateDirectory directory_;

@@ -14,20 +14,26 @@
 #include "server/replica/forward.h"
 #include "server/replica/replica.h"
 #include "server/rpc/errors.h"
+#include "server/runtime/runtime.h"
 
 namespace kv::api {
 namespace {
 
 constexpr absl::Duration kProposalTimeout = absl::Seconds(5);
 constexpr int64_t kUnlimited = std::numeric_limits<int64_t>::max();
-// The alarm ends when the data takes less than this percentage of the limit.
-constexpr int64_t kPercentAgain = 90;
+// The cluster version of 0.3.0, the last release that raised the alarm for full disks too.
+constexpr uint32_t kDiskAlarmVersion = 3;
+// How long a 0.3.0 member may still raise that alarm after this member has seen room on the disks.
+constexpr absl::Duration kDiskAlarmDelay = absl::Seconds(5);
 // The minimum QuotaCost of a put. With less room than this, the store counts as full.
 constexpr int64_t kLeastCost = 256;
 // Reclaim space more eagerly once kvd uses 1/3 of the disk, because writes stop at 1/2.
 constexpr uint64_t kCarefulShare = 3;
 // Each value is written three times: to the log, to the log's files, and to the state's files.
 constexpr int64_t kCopies = 3;
+
+// Whether `data` takes 90% of `limit`, so that a large write may have exceeded the limit.
+bool IsNear(int64_t data, int64_t limit) { return data >= limit - limit / 10; }
 
 // Returns the highest value that `count` of the disks reach. If there are fewer disks, all count.
 int64_t ReachedBy(ptrdiff_t count, std::vector<DiskSpace> disks,
@@ -41,8 +47,19 @@ int64_t ReachedBy(ptrdiff_t count, std::vector<DiskSpace> disks,
 }  // namespace
 
 SpaceGuard::SpaceGuard(Parts parts, int64_t quota_bytes)
-    : parts_(std::move(parts)), quota_bytes_(quota_bytes) {
+    : parts_(std::move(parts)),
+      quota_bytes_(quota_bytes),
+      last_index_at_start_(parts_.replica->Status().last.index),
+      may_have_disk_alarms_(std::make_shared<std::atomic<bool>>(
+          parts_.machine->cluster_version_at_open() <= kDiskAlarmVersion)) {
   Measure();
+}
+
+int64_t SpaceGuard::DataBytes() const { return static_cast<int64_t>(parts_.machine->data_bytes()); }
+
+int64_t SpaceGuard::QuotaBytes() const {
+  const int64_t setting = quota_bytes_;
+  return setting > 0 ? setting : kUnlimited;
 }
 
 // The size of the data plus the writes in flight.
@@ -57,9 +74,12 @@ bool SpaceGuard::HasRoom(int64_t bytes) const {
   return (limit == 0 || written < limit) && written < disk_limit_.load(std::memory_order_relaxed);
 }
 
+bool SpaceGuard::IsAtDiskLimit() const {
+  return DataBytes() + std::max(kLeastCost, rejected_bytes_.load()) >= disk_limit_;
+}
+
 bool SpaceGuard::IsFullStandby() const {
-  const int64_t quota = quota_bytes_;
-  return quota > 0 && static_cast<int64_t>(parts_.machine->data_bytes()) + kLeastCost >= quota &&
+  return DataBytes() + kLeastCost >= QuotaBytes() &&
          IsStandby(parts_.machine->members(), parts_.replica->id()) &&
          !parts_.machine->maintenance().Raised(etcdserverpb::NOSPACE);
 }
@@ -98,8 +118,7 @@ void SpaceGuard::Measure() {
   vitals[self].disk = MeasureOwnDisk();
   parts_.replica->SetFullStandby(IsFullStandby());
   std::vector<DiskSpace> disks;
-  const ptrdiff_t quorum = std::ssize(members.voters) / 2 + 1;
-  ptrdiff_t needed = quorum;
+  ptrdiff_t needed = std::ssize(members.voters) / 2 + 1;
   for (const MemberId id : members.voters) {
     const auto reaches = [id](const auto& other) { return other.second.round_trips.contains(id); };
     if (const std::optional<DiskSpace>& disk = vitals[id].disk) {
@@ -108,64 +127,116 @@ void SpaceGuard::Measure() {
       --needed;  // The voter is behind a cut link. Assume that it has room.
     }
   }
-  const int64_t setting = quota_bytes_;
-  const int64_t quota = setting > 0 ? setting : kUnlimited;
-  const int64_t limit = std::min(quota, ReachedBy(needed, disks, &DiskSpace::data_limit));
+  const int64_t capacity = ReachedBy(needed, disks, &DiskSpace::data_limit);
+  const int64_t limit = std::min(QuotaBytes(), capacity);
   limit_ = limit == kUnlimited ? 0 : limit;
-  // An alarm may last until an operator ends it. So assume for it that the unknown disks have room.
-  const ptrdiff_t unknown = std::ssize(members.voters) - std::ssize(disks);
-  alarm_limit_ = std::min(quota, ReachedBy(quorum - unknown, disks, &DiskSpace::data_limit));
+  disk_capacity_ = capacity;
   // All members admit writes at the same time, so each gets a share of the spare space.
   const int64_t shares = kCopies * std::max<int64_t>(std::ssize(members.All()), 1);
-  disk_limit_ = static_cast<int64_t>(parts_.machine->data_bytes()) +
-                ReachedBy(needed, disks, &DiskSpace::spare) / shares;
+  disk_limit_ =
+      std::min(capacity, DataBytes() + ReachedBy(needed, disks, &DiskSpace::spare) / shares);
+  if (!IsAtDiskLimit() && rejected_bytes_.exchange(0) != 0 && MayLog(recovery_log_limit_))
+    spdlog::info("the disks have room again, so writes are no longer rejected for lack of space");
 }
 
 // Writes in flight do not count here, because they may fail.
 bool SpaceGuard::NeedsAlarm(int64_t bytes) const {
-  return static_cast<int64_t>(parts_.machine->data_bytes()) + bytes >= alarm_limit_ &&
+  return DataBytes() + bytes >= QuotaBytes() &&
          parts_.machine->members().IsVoter(parts_.replica->id());
+}
+
+bool SpaceGuard::MayLog(LogLimit& limit) {
+  const absl::Duration now = parts_.runtime->Uptime();
+  const MutexLock lock(mutex_);
+  return limit.Allow(now);
+}
+
+void SpaceGuard::LogAlarm() {
+  if (!MayLog(alarm_log_limit_)) return;
+  spdlog::warn(
+      "database space exceeded: raising the NOSPACE alarm, because the quota leaves too little "
+      "room (data={} bytes, --quota-backend-bytes={}). All members reject writes that add data; "
+      "delete keys and compact, or raise the quota, and then run \"kvctl alarm disarm\"",
+      DataBytes(), QuotaBytes());
+}
+
+void SpaceGuard::LogRejection(int64_t bytes) {
+  if (!MayLog(rejection_log_limit_)) return;
+  const int64_t quota = QuotaBytes();
+  if (quota <= disk_limit_) {
+    spdlog::warn(
+        "database space exceeded: rejected a write of {} bytes that doesn't fit the quota (data={} "
+        "bytes, --quota-backend-bytes={}); delete keys and compact, or raise the quota",
+        bytes, DataBytes(), quota);
+    return;
+  }
+  spdlog::warn(
+      "database space exceeded: rejected a write of {} bytes, because too few voters have the disk "
+      "space for it (data={} bytes, current limit={}). The data may take 40% of a disk, and as "
+      "much must be free as kvd uses. Writes resume automatically once there is room; \"kvctl "
+      "status\" shows how to make some",
+      bytes, DataBytes(), disk_limit_.load());
 }
 
 void SpaceGuard::RefuseWrite(int64_t bytes, absl::Duration timeout, OnRefused done) {
   auto refuse = [done = std::move(done)](const ProposalResult&) mutable {
     std::move(done)(ToStatus(Error::kNoSpace));
   };
+  if (DataBytes() + bytes >= disk_limit_) rejected_bytes_ = bytes;
   const RaisedAlarm alarm{.type = etcdserverpb::NOSPACE, .member = parts_.replica->id()};
-  if (!NeedsAlarm(bytes) || parts_.machine->maintenance().Raised(alarm)) return refuse({});
+  if (!NeedsAlarm(bytes) || parts_.machine->maintenance().Raised(alarm)) {
+    LogRejection(bytes);
+    return refuse({});
+  }
   MARK("quota.member_without_space");
+  LogAlarm();
   parts_.replica->Propose(RaiseAlarmCommand(alarm), timeout, std::move(refuse));
 }
 
 void SpaceGuard::KeepAlarm() {
   KvMachine& machine = *parts_.machine;
   if (*proposing_) return;
-  const Maintenance state = machine.maintenance();
   const RaisedAlarm mine{.type = etcdserverpb::NOSPACE, .member = parts_.replica->id()};
-  const int64_t limit = this->limit();
-  const auto data = static_cast<int64_t>(machine.data_bytes());
+  const Maintenance state = machine.maintenance();
   if (!state.Raised(mine) && NeedsAlarm(kLeastCost)) {
-    spdlog::warn(
-        "no space: the store has {} bytes of data, and its limit is {}; all members refuse writes "
-        "that add data; delete keys and compact, or give the members more space",
-        data, limit);
+    LogAlarm();
     return Propose(RaiseAlarmCommand(mine));
   }
-  const bool fits = limit != 0 && data < limit / 100 * kPercentAgain && data < disk_limit_;
-  if (state.Raised(mine) && fits && quota_bytes_ <= 0) {
-    // All voters raise the alarm for the same disks, and one that is down cannot clear its own.
-    const auto vitals = parts_.replica->Status().vitals;
-    for (const RaisedAlarm& alarm : state.alarms) {
-      const bool is_down = vitals && !vitals->members.contains(alarm.member);
-      if (is_down && alarm.type == mine.type) return Propose(EndAlarmCommand(alarm));
-    }
-    spdlog::info("there is space again: {} bytes of data, the limit is {}", data, limit);
+  if (state.Raised(mine) && QuotaBytes() == kUnlimited && parts_.replica->leader() != 0) {
+    spdlog::info("clearing this member's NOSPACE alarm, because --quota-backend-bytes is not set");
     return Propose(EndAlarmCommand(mine));
   }
+  ClearDiskAlarms();
   if (state.alarms.empty() || !parts_.replica->leading()) return;
   const raft::Members members = machine.members();
   for (const RaisedAlarm& alarm : state.alarms) {
     if (members.IsRemoved(alarm.member)) return Propose(EndAlarmCommand(alarm));
+  }
+}
+
+// An alarm doesn't record its cause, and 0.3.0 never clears one while it has a quota. So, while
+// 0.3.0 may have been involved, a voter that is well below its quota clears the members' alarms at
+// startup and after the disks were full. A voter that is over its own quota raises its alarm again.
+void SpaceGuard::ClearDiskAlarms() {
+  KvMachine& machine = *parts_.machine;
+  const absl::Duration now = parts_.runtime->Uptime();
+  if (IsNear(DataBytes(), disk_capacity_) && machine.cluster_version() <= kDiskAlarmVersion) {
+    disks_full_at_ = now;
+    return;  // A 0.3.0 member would raise its alarm again at once.
+  }
+  if (parts_.replica->leader() == 0 || machine.applied().index < last_index_at_start_) return;
+  if (!may_have_disk_alarms_->exchange(false) && now > disks_full_at_ + kDiskAlarmDelay) return;
+  const raft::Members members = machine.members();
+  if (IsNear(DataBytes(), QuotaBytes()) || !members.IsVoter(parts_.replica->id())) return;
+  const Maintenance state = machine.maintenance();
+  for (const RaisedAlarm& alarm : state.alarms) {
+    if (alarm.type != etcdserverpb::NOSPACE || !members.IsMember(alarm.member)) continue;
+    spdlog::info("clearing the NOSPACE alarm of member {:x}, because the data is within the quota",
+                 alarm.member);
+    parts_.replica->Propose(EndAlarmCommand(alarm), kProposalTimeout,
+                            [retry = may_have_disk_alarms_](const ProposalResult& result) {
+                              if (result.error != ReplicaError::kNone) *retry = true;
+                            });
   }
 }
 

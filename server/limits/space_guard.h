@@ -3,16 +3,16 @@
 // The guard checks both data size and free disk space, because deleted data stays in the files
 // until RocksDB compacts them. A minority of full disks stops no write.
 //
-//  1. When the data (Mvcc::data_bytes) reaches the quota of a voter, or no quorum of disks can take
-//     more, the voter raises its NOSPACE alarm. Then all members refuse writes that add data.
-//     Deletions and compactions always pass. A learner raises no alarm.
-//  2. A member refuses writes of its own clients unless a quorum of the voters that answer has
-//     room. A disk needs as much free space as kvd uses, to clean up: a deletion first writes the
-//     old versions once more, and a compaction needs space for its result. This raises no alarm,
-//     because it ends by itself, or is the fault of another program.
+//  1. When the data (Mvcc::data_bytes) reaches a voter's quota, that voter raises its NOSPACE
+//  alarm,
+//     and all members reject writes that add data until an operator disarms it, as in etcd.
+//  2. A member rejects its own clients' writes unless a quorum of the reachable voters has room on
+//     disk. The data may take 40% of a disk, and as much space must be free as kvd uses, because a
+//     deletion first rewrites the old versions and a compaction needs space for its output. This
+//     raises no alarm, so writes resume as soon as there is room.
 //
-// The data can exceed the limit by the writes that the member does not know of: those of other
-// members until the alarm is raised, and its own that timed out and are committed later.
+// Deletions and compactions always pass. The data can exceed a limit by the writes that the member
+// doesn't know of: those in flight on other members, and its own that timed out but commit later.
 #pragma once
 
 #include <atomic>
@@ -20,15 +20,20 @@
 #include <functional>
 #include <memory>
 #include <optional>
+#include <string>
 
 #include "absl/functional/any_invocable.h"
 #include "absl/status/status.h"
 #include "absl/time/time.h"
+#include "base/entry.h"
+#include "base/log_limit.h"
+#include "base/mutex.h"
 #include "storage/disk/disk_space.h"
 
 namespace kv {
 class KvMachine;
 class Replica;
+class Runtime;
 }  // namespace kv
 
 namespace kv::api {
@@ -37,6 +42,7 @@ namespace kv::api {
 class SpaceGuard {
  public:
   struct Parts {
+    Runtime* runtime = nullptr;
     Replica* replica = nullptr;
     KvMachine* machine = nullptr;
     std::function<std::optional<DiskSpace>()> measure_disk;  // Empty if the disk has no limit.
@@ -47,19 +53,21 @@ class SpaceGuard {
   bool HasRoom(int64_t bytes) const;
   // Whether this member is a standby whose own quota refuses all puts, while the voters have room.
   bool IsFullStandby() const;
+  // Whether rule 2 rejects all writes, or would still reject the last one that it did.
+  bool IsAtDiskLimit() const;
   // The most data that fits both the quota and the disks of a quorum. 0 if unlimited.
   int64_t limit() const { return limit_.load(std::memory_order_relaxed); }
   DiskSpace disk() const { return {disk_used_, disk_free_}; }  // The result of the last Measure.
   // The quota takes effect at the next Measure. 0 or less means no quota.
   void SetQuota(int64_t bytes) { quota_bytes_ = bytes; }
 
-  // Passes etcd's error for a write of `bytes` without room to `done`. Like etcd, it first raises
-  // this member's alarm, if rule 1 applies.
+  // Logs why a write of `bytes` has no room, and passes etcd's error to `done`. Like etcd, it first
+  // raises this member's alarm if rule 1 applies.
   using OnRefused = absl::AnyInvocable<void(absl::Status) &&>;
   void RefuseWrite(int64_t bytes, absl::Duration timeout, OnRefused done);
-  // Raises this member's NOSPACE alarm by rule 1, and clears it below 90 % of limit().
-  // With a quota, only an operator clears it, as in etcd. The leader also clears alarms of removed
-  // members. Call it often, because other members keep writing until the alarm is raised.
+  // Raises this member's NOSPACE alarm by rule 1, and clears alarms that no quota explains: its own
+  // if it has no quota, those of removed members, and those that 0.3.0 raised for full disks. Call
+  // it often and from one thread, because other members keep writing until the alarm is raised.
   void KeepAlarm();
   // Measures the disk, and begins to clean up files if that is worthwhile. Call it about once a
   // second, always from the same thread.
@@ -68,19 +76,36 @@ class SpaceGuard {
  private:
   std::optional<DiskSpace> MeasureOwnDisk();
   uint64_t Written() const;
+  int64_t DataBytes() const;
+  int64_t QuotaBytes() const;  // The largest int64_t if there is none.
   bool NeedsAlarm(int64_t bytes) const;
+  bool MayLog(LogLimit& limit);
+  void LogAlarm();
+  void LogRejection(int64_t bytes);
+  void ClearDiskAlarms();
   void Propose(std::string command);
 
   const Parts parts_;
   std::atomic<int64_t> quota_bytes_;
   std::atomic<int64_t> limit_ = 0;
-  std::atomic<int64_t> alarm_limit_ = 0;  // The size of the data at which rule 1 applies.
-  std::atomic<int64_t> disk_limit_ = 0;   // The most Written() that the free disk space allows.
+  std::atomic<int64_t> disk_limit_ = 0;      // The most Written() that rule 2 allows.
+  std::atomic<int64_t> disk_capacity_ = 0;   // The 40% limit of a quorum of the disks.
+  std::atomic<int64_t> rejected_bytes_ = 0;  // The last write that rule 2 rejected, until it fits.
   std::atomic<uint64_t> disk_used_ = 0;
   std::atomic<uint64_t> disk_free_ = 0;
   bool was_short_ = false;  // The disk was short of space at the last Measure.
   // True while KeepAlarm's proposal is pending. Shared, because its callback may outlive `this`.
   const std::shared_ptr<std::atomic<bool>> proposing_ = std::make_shared<std::atomic<bool>>(false);
+
+  // The state of ClearDiskAlarms.
+  const Index last_index_at_start_;
+  const std::shared_ptr<std::atomic<bool>> may_have_disk_alarms_;
+  absl::Duration disks_full_at_ = -absl::InfiniteDuration();
+
+  Mutex mutex_;  // MayLog holds it while it uses one of these limits.
+  LogLimit alarm_log_limit_{.burst = 3};
+  LogLimit rejection_log_limit_;
+  LogLimit recovery_log_limit_;
 };
 
 }  // namespace kv::api

@@ -28,6 +28,8 @@ using kvd::v1::Problem;
 // Warn above this lag in entries. Some lag is normal, because members report at different times.
 constexpr uint64_t kLagWarning = 10'000;
 constexpr uint64_t kFullPercent = 80;
+// Writes stop just short of the limit, because the one that would exceed it is rejected.
+constexpr uint64_t kAtLimitPercent = 99;
 constexpr int64_t kBackupLagIntervals = 6;
 constexpr int64_t kHourSeconds = 3600;
 constexpr int64_t kCertificateWarningHours = int64_t{14} * 24;  // As in the Prometheus alert.
@@ -284,8 +286,10 @@ void CheckMember(const MemberStatus& member, Cluster& cluster, const HistoryShar
   }
   const uint64_t percent = PercentOfLimit(member);
   if (percent >= kFullPercent && member.alarms().empty() && !ShortDiskReplacesVoter(cluster)) {
-    AddProblem(cluster, Problem::WARNING,
-               fmt::format("the data of member {} has reached {} % of its limit", name, percent),
+    const bool at_limit = percent >= kAtLimitPercent;
+    AddProblem(cluster, at_limit ? Problem::CRITICAL : Problem::WARNING,
+               fmt::format("the data of member {} has reached {} % of its limit{}", name, percent,
+                           at_limit ? ", so writes that add data fail or soon will" : ""),
                HowToFreeSpace(cluster, history));
   }
   if (member.standby() && PercentOfOwnLimit(member) >= kFullPercent && !IsShortOfSpace(cluster)) {

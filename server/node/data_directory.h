@@ -82,7 +82,7 @@ class DataDirectory {
   bool CheckSmallFiles();
   void DropCaches();  // Makes the next reads of the log and the small files come from the disk.
   void WithdrawLogDamage(bool repaired);
-  void RemoveDamagedFilesIfShort();  // Deletes damaged/ before it can cause the alarm NOSPACE.
+  void RemoveDamagedFilesIfShort();  // Deletes damaged/ before it can make writes fail.
 
   // Each EndAs function records that this member must never run again, and ends the process.
   void EndAsRemoved();

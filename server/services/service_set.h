@@ -66,7 +66,8 @@ class ServiceSet {
   const std::unique_ptr<Executor> point_pool_;
   const std::unique_ptr<Executor> long_pool_;
   ReadScheduler reads_;
-  SpaceGuard space_{{parts_.replica, parts_.machine, options_.measure_disk}, options_.quota_bytes};
+  SpaceGuard space_{{parts_.runtime, parts_.replica, parts_.machine, options_.measure_disk},
+                    options_.quota_bytes};
   QuotaGuard quota_guard_{parts_.machine};
   QuotaKeeper quota_keeper_{{parts_.runtime, parts_.replica, parts_.machine}, options_.quotas};
   Activity activity_{parts_.runtime->Uptime()};

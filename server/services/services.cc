@@ -188,6 +188,7 @@ class Services::Running {
             .leases = parts_.machine->lease_count(),
             .compaction_debt_bytes = parts_.machine->CompactionDebt(),
             .disk = services_.space().disk(),
+            .disk_limit_exceeded = services_.space().IsAtDiskLimit(),
             .no_space_alarm = maintenance.Raised(etcdserverpb::NOSPACE),
             .corrupt_alarm = maintenance.Raised(etcdserverpb::CORRUPT),
             .audit_lines_lost = options_.audit.lost_lines(),

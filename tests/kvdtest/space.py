@@ -1,6 +1,9 @@
 """Fills a member until it refuses writes."""
 
 import os
+import subprocess
+
+import pytest
 
 from kvdtest.grpc_client import DATA, END_STREAM, HEADERS, RST_STREAM, Connection
 from kvdtest.protos import etcd
@@ -35,3 +38,12 @@ def fill(member, prefix, value_bytes, keys=None):
                 if puts_at_once == 1:
                     return count
                 puts_at_once = 1  # Writes on their way count, too. Now fill the rest.
+
+
+def small_disk(member, megabytes):
+    member.data_dir.mkdir()
+    mounted = subprocess.run(
+        ["mount", "-t", "tmpfs", "-o", f"size={megabytes}m", "tmpfs", member.data_dir], capture_output=True, check=False
+    )
+    if mounted.returncode != 0:
+        pytest.skip("cannot mount a small file system (needs root)")

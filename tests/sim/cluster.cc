@@ -489,7 +489,6 @@ void Cluster::SetQuota(Host& host, int64_t bytes) {
 }
 
 void Cluster::SetDiskSize(Host& host, uint64_t bytes) {
-  for (const Host& each : hosts_) invariants_.MayRunOutOfSpace(each.id);
   host.disk_bytes = bytes;
   host.port().services().space().Measure();
 }

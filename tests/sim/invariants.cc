@@ -322,7 +322,7 @@ std::vector<CommittedCommand> InvariantChecker::Log() const {
       if (alarm.alarm() != etcdserverpb::NOSPACE) {
         FailRun("a member raised a CORRUPT alarm although no state is damaged");
       }
-      if (!bounded_.contains(alarm.memberid())) FailRun("a member without a limit raised NOSPACE");
+      if (!bounded_.contains(alarm.memberid())) FailRun("a member without a quota raised NOSPACE");
       committed.raised = named;
     }
     kvd::internal::LeaseExpiry expiry;

@@ -84,7 +84,7 @@ class InvariantChecker {
   }
   // All committed configurations in log order, beginning with the founders'.
   std::vector<Configuration> Configurations() const;
-  // Call when this member gets a quota or a small disk: from now on it may raise NOSPACE.
+  // Call when this member gets a quota: from now on it may raise NOSPACE.
   void MayRunOutOfSpace(MemberId id) { bounded_.insert(id); }
   // Number of envelopes, by type of message.
   using Counts = std::array<uint64_t, std::variant_size_v<raft::Message>>;
@@ -120,7 +120,7 @@ class InvariantChecker {
   std::vector<Time> committed_at_;
   std::vector<Time> applied_at_;  // Of the committed entries that some member has applied.
   std::map<Index, raft::Members> configurations_;
-  std::set<MemberId> bounded_;  // Members that have had a quota or a small disk.
+  std::set<MemberId> bounded_;  // Members that have had a quota.
   // Digest and revision of the state after each entry, by index. Revision 0: not seen.
   std::vector<std::pair<uint64_t, Revision>> digests_;
   std::set<std::pair<std::string, std::string>> adjacent_;  // Pairs of configurations checked.

@@ -6,6 +6,7 @@
 
 #include "server/limits/space_guard.h"
 #include "server/replica/forward.h"
+#include "server/services/service_set.h"
 #include "tests/sim/story.h"
 
 namespace kv::sim {
@@ -752,21 +753,55 @@ TEST_CASE("a small disk stops writes only while the quorum needs it, and raises 
   story.CheckHistory();
 }
 
-TEST_CASE("the alarm of a member that is down ends when the others have room again") {
-  Story story(3);
+TEST_CASE("disk alarms of 0.3.0 clear despite a quota, even for a member that is down") {
+  Story story(3, 7, [](ClusterOptions& options) { options.machine_version = 3; });
+  Cluster& cluster = story.cluster();
+  story.RunFor(2 * kSecond);
   Host& leader = story.Leader();
   Host& down = story.Follower();
   REQUIRE(Story::IsDone(story.Put(leader, "k", std::string(900, 'x'))));
-  for (Host& host : story.cluster().hosts()) story.cluster().SetDiskSize(host, 1000);
+  for (Host& host : cluster.hosts()) {
+    cluster.SetQuota(host, 1'000'000);
+    cluster.SetDiskSize(host, 1000);
+  }
+  story.RunFor(10 * kSecond);
+  REQUIRE(leader.machine().maintenance().alarms.empty());
+  for (Host& host : cluster.hosts()) {  // This is what 0.3.0 did.
+    Request raise{.kind = Kind::kAlarm};
+    raise.alarm = {.type = Alarm::Type::kNoSpace, .member = host.id};
+    REQUIRE(Story::IsDone(story.Outcome(story.Ask(leader, raise))));
+  }
+  cluster.Crash(down);
   story.RunFor(10 * kSecond);
   REQUIRE(leader.machine().maintenance().alarms.size() == 3);
-  story.cluster().Crash(down);
-  story.RunFor(5 * kSecond);
-  for (Host& host : story.cluster().hosts()) {
-    if (host.up()) story.cluster().SetDiskSize(host, 1'000'000);
+  for (Host& host : cluster.hosts()) {
+    if (host.up()) cluster.SetDiskSize(host, 1'000'000);
   }
   story.RunFor(10 * kSecond);
   CHECK(leader.machine().maintenance().alarms.empty());
+}
+
+TEST_CASE("a restart clears an alarm below the quota only if 0.3.0 may have raised it") {
+  for (const uint32_t version : {3U, 4U}) {
+    Story story(3, 7, [version](ClusterOptions& options) {
+      options.machine_version = version;
+      TinyLog(options);
+    });
+    Cluster& cluster = story.cluster();
+    story.RunFor(2 * kSecond);
+    story.PutMany(story.Leader(), 300);  // Flushes the state, and the cluster version with it.
+    Host& bounded = story.Leader();
+    cluster.SetQuota(bounded, 1);
+    story.RunFor(2 * kSecond);
+    cluster.SetQuota(bounded, 1'000'000);
+    story.RunFor(10 * kSecond);
+    REQUIRE(bounded.machine().maintenance().alarms.size() == 1);
+    Host& restarted = story.Follower();
+    cluster.Crash(restarted);
+    cluster.Start(restarted);
+    story.RunFor(10 * kSecond);
+    CHECK(bounded.machine().maintenance().alarms.empty() == (version == 3));
+  }
 }
 
 TEST_CASE("a majority of small disks stops all writes until there is space again") {
@@ -786,9 +821,8 @@ TEST_CASE("a majority of small disks stops all writes until there is space again
     CHECK(small.machine().data_bytes() > kDiskBytes / 4);
     story.Outcome(story.Ask(
         leader, {.kind = Kind::kCompact, .revision = leader.machine().applied_state().revision}));
-    story.cluster().Await(
-        "the alarm to end", [&] { return leader.machine().maintenance().alarms.empty(); },
-        10 * kSecond);
+    story.RunFor(5 * kSecond);
+    CHECK(story.Put(leader, "k", "v").answer.refusal == Refusal::kNone);
   }
   story.CheckHistory();
 }
@@ -799,7 +833,8 @@ TEST_CASE("the entries that a leader keeps for an absent follower do not make it
   for (int i = 0; i < 300; ++i) story.Put(leader, "k" + std::to_string(i), std::string(200, 'x'));
   story.RunFor(kSecond);
   constexpr uint64_t kHalf = uint64_t{1} << 30;
-  api::SpaceGuard space({.replica = &leader.replica(),
+  api::SpaceGuard space({.runtime = leader.process->runtime.get(),
+                         .replica = &leader.replica(),
                          .machine = &leader.machine(),
                          .measure_disk = [] { return DiskSpace{.used = kHalf, .free = kHalf}; }},
                         /*quota_bytes=*/0);
@@ -1314,7 +1349,7 @@ TEST_CASE("small disks fill up, are emptied and fill up again, and the cluster n
   Host& small = story.Follower();
   story.cluster().SetDiskSize(small, 100'000);
   story.cluster().SetDiskSize(story.Follower(1), 100'000);
-  const auto raised = [&] { return !story.Leader().machine().maintenance().alarms.empty(); };
+  const auto at_limit = [&] { return story.Leader().port().services().space().IsAtDiskLimit(); };
   for (int round = 0; round < 3; ++round) {
     // Clients talk to the leader, whose disk is large. One key is overwritten in the last round.
     int puts = 0;
@@ -1322,9 +1357,9 @@ TEST_CASE("small disks fill up, are emptied and fill up again, and the cluster n
         story.Put(story.Leader(), fmt::format("k{}", round < 2 ? puts : 0), std::string(900, 'x'))
             .answer.refusal == Refusal::kNone) {
       REQUIRE(++puts < 100);
-      story.RunFor(kSecond);  // A burst would be refused earlier, without an alarm.
+      story.RunFor(kSecond);  // A burst would be refused earlier.
     }
-    REQUIRE(raised());
+    REQUIRE(at_limit());
     CHECK(small.machine().data_bytes() < 50'000);
     REQUIRE(Story::IsDone(
         story.Outcome(story.Ask(story.Leader(), {.kind = Kind::kDelete, .key = "k", .end = "l"}))));
@@ -1332,7 +1367,7 @@ TEST_CASE("small disks fill up, are emptied and fill up again, and the cluster n
     Request compact{.kind = Kind::kCompact};
     compact.revision = story.Leader().machine().applied_state().revision;
     REQUIRE(Story::IsDone(story.Outcome(story.Ask(story.Leader(), compact))));
-    story.cluster().Await("the alarm to end", [&] { return !raised(); }, 30 * kSecond);
+    story.cluster().Await("room on the disks", [&] { return !at_limit(); }, 30 * kSecond);
   }
   CHECK(story.Put(small, "k", "v").answer.refusal == Refusal::kNone);
   story.CheckHistory();

@@ -53,7 +53,7 @@ void ExplainSpace(const Session& session, const std::string& endpoint) {
       "  {0} tree --sizes --depth 2\n"
       "Then discard the old versions. That cannot be undone. The newest revision is {3}.\n"
       "  {0} compaction REVISION --physical\n"
-      "The alarm ends by itself. With --quota-backend-bytes, it needs `alarm disarm`.\n",
+      "If --quota-backend-bytes has raised the alarm, finish with `alarm disarm`.\n",
       session.command_line(), size(status.dbsizeinuse()),
       status.dbsizequota() > 0 ? " of " + size(status.dbsizequota()) : "",
       status.header().revision()));

@@ -240,6 +240,32 @@ void PrintProblems(const Session& session, const kvd::v1::ClusterStatusResponse&
   }
 }
 
+// Returns the exit code of `status`. `healthy` means that all members answered without errors.
+Outcome JudgeHealth(const ClusterSurvey& cluster, const kvd::v1::ClusterStatusResponse& diagnosis,
+                    bool healthy) {
+  if (!cluster.any_status) {
+    return Fail(kNotHealthy, "the leader is unknown: no serving member sent its status");
+  }
+  if (cluster.leader == 0) return Fail(kNotHealthy, "the members that answered have no leader");
+  std::vector<std::string> slow;
+  for (const kvd::v1::MemberStatus& member : diagnosis.members()) {
+    const std::string& cause = member.vitals().slow_cause();
+    if (!cause.empty()) slow.push_back(fmt::format("{} ({})", member.name(), cause));
+  }
+  if (!healthy) {
+    return Fail(kNotHealthy, Interactive() ? "the cluster has errors; see below the first table"
+                                           : "the cluster has errors; see the column ERRORS");
+  }
+  if (!slow.empty())
+    return Fail(kNotHealthy, fmt::format("slow members: {}", fmt::join(slow, ", ")));
+  // Full disks stop writes without an alarm, so no member lists an error for them.
+  const auto is_critical = [](const kvd::v1::Problem& problem) {
+    return problem.severity() == kvd::v1::Problem::CRITICAL;
+  };
+  if (std::ranges::none_of(diagnosis.problems(), is_critical)) return kOk;
+  return Fail(kNotHealthy, "the cluster has a critical problem; see above");
+}
+
 Outcome ShowClusterStatus(const Arguments& arguments) {
   ASSIGN_OR_RETURN(const Session session, Session::Open(arguments));
   RETURN_IF_ERROR(session.CanShow(std::vector<EndpointStatus>()));
@@ -282,19 +308,7 @@ Outcome ShowClusterStatus(const Arguments& arguments) {
   }
   FlushOutput().IgnoreError();
   PrintProblems(session, diagnosis, cluster);
-  if (!cluster.any_status) {
-    return Fail(kNotHealthy, "the leader is unknown: no serving member sent its status");
-  }
-  if (cluster.leader == 0) return Fail(kNotHealthy, "the members that answered have no leader");
-  std::vector<std::string> slow;
-  for (const kvd::v1::MemberStatus& member : diagnosis.members()) {
-    const std::string& cause = member.vitals().slow_cause();
-    if (!cause.empty()) slow.push_back(fmt::format("{} ({})", member.name(), cause));
-  }
-  if (healthy && slow.empty()) return kOk;
-  if (healthy) return Fail(kNotHealthy, fmt::format("slow members: {}", fmt::join(slow, ", ")));
-  return Fail(kNotHealthy, Interactive() ? "the cluster has errors; see below the first table"
-                                         : "the cluster has errors; see the column ERRORS");
+  return JudgeHealth(cluster, diagnosis, healthy);
 }
 
 Outcome ShowEvents(const Arguments& arguments) {
@@ -338,8 +352,8 @@ Command StatusCommand() {
           "An endpoint that does not serve yet says what it waits for. If it waits forever, see\n"
           "`kvctl recover plan`. The line \"Upgrade\" says whether a rollback is still possible.\n"
           "Problems and their next steps follow on standard error.\n\n"
-          "Exit codes: 5 if a member is down, is slow or has errors, or if there is no leader;\n"
-          "2 if no member answers.\n\n"
+          "Exit codes: 5 if a member is down, is slow or has errors, if there is no leader,\n"
+          "or if a problem is critical; 2 if no member answers.\n\n"
           "Examples:\n"
           "  kvctl status\n"
           "  kvctl --endpoints db1:2379 status -w json",

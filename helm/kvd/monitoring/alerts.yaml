@@ -137,6 +137,17 @@ groups:
             {{ $labels.instance }} is short of space: only {{ $value | humanize1024 }}B of its disk are free.
           runbook_url: docs/alerts.md#kvddiskfull
 
+      # Writes can also pause for a few seconds while RocksDB reclaims space.
+      - alert: KvdDiskLimitExceeded
+        expr: max by (job, namespace) (kvd_disk_limit_exceeded{job="kvd"}) == 1
+        for: 1m
+        labels: {severity: critical}
+        annotations:
+          summary: kvd rejects writes for lack of disk space.
+          description: >-
+            Too few voters have room for more data. Writes resume automatically once there is space.
+          runbook_url: docs/alerts.md#kvddisklimitexceeded
+
       # The average, because a member near a limit is slow only most of the time.
       - alert: KvdSlowMember
         expr: avg_over_time(kvd_member_slow{job="kvd"}[5m]) > 0.5

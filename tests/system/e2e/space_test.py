@@ -16,7 +16,7 @@ import pytest
 
 from kvdtest.cluster import Cluster, await_condition, fetch
 from kvdtest.metrics import metric
-from kvdtest.space import NO_SPACE, fill
+from kvdtest.space import NO_SPACE, fill, small_disk
 from kvdtest.users import Client
 
 
@@ -29,8 +29,6 @@ def delete_and_compact(cluster, prefix):
 
 
 def assert_put_works_again(cluster, disarm):
-    """Without a quota, the alarm must end by itself."""
-
     def writable():
         if disarm:
             cluster.kvctl("alarm", "disarm")
@@ -58,15 +56,7 @@ def test_the_quota_counts_data_and_not_buffers(new_cluster):
     cluster = new_cluster(1, flags=["--quota-backend-bytes=53248"]).start()
     cluster.kvctl("put", "k", "x" * 64)
     assert fill(cluster.members[0], "small/", 1000) < 200
-
-
-def small_disk(member, megabytes):
-    member.data_dir.mkdir()
-    mounted = subprocess.run(
-        ["mount", "-t", "tmpfs", "-o", f"size={megabytes}m", "tmpfs", member.data_dir], capture_output=True, check=False
-    )
-    if mounted.returncode != 0:
-        pytest.skip("cannot mount a small file system (needs root)")
+    cluster.members[0].await_log("NOSPACE.*53248.*alarm disarm")
 
 
 def check_small_disks(sizes, value_bytes, keys=None, flags=()):
@@ -92,7 +82,7 @@ def check_small_disks(sizes, value_bytes, keys=None, flags=()):
         for _ in range(3):
             await_condition("data in a fifth of the smallest disk", filled)
             delete_and_compact(cluster, "bulk/")
-            assert_put_works_again(cluster, disarm=bool(flags))
+            assert_put_works_again(cluster, disarm=False)
         for member in cluster.members:
             assert member.process.poll() is None, f"{member.name} has ended"
 
@@ -111,6 +101,33 @@ def test_the_disks_of_a_quorum_count():
 
 def test_a_quota_that_is_larger_than_the_disk():
     check_small_disks([1000], 1_000_000, flags=["--quota-backend-bytes=8000000000"])
+
+
+def test_low_disk_space_rejects_writes_only_while_it_lasts():
+    with Cluster(1, ["--quota-backend-bytes=1000000000"]) as cluster, contextlib.ExitStack() as stack:
+        (member,) = cluster.members
+        small_disk(member, 300)
+        stack.callback(subprocess.run, ["umount", "-l", member.data_dir], check=False)
+        cluster.start()
+        stack.callback(member.kill)
+        for number in range(20):
+            Client(member).do("KV/Put", key=f"bulk/{number:02}", value=os.urandom(1_000_000))
+
+        with tempfile.TemporaryFile(dir=member.data_dir) as other_program:
+            os.posix_fallocate(other_program.fileno(), 0, shutil.disk_usage(member.data_dir).free - 15_000_000)
+            await_condition("the disk limit", lambda: metric(member, "kvd_disk_limit_exceeded") == 1)
+            for _ in range(50):
+                assert NO_SPACE in Client(member).ask("KV/Put", key="k")
+            member.await_log("database space exceeded.*disk")
+            assert member.log().count("database space exceeded") < 25
+            assert cluster.kvctl("alarm", "list").stdout == ""
+            status = cluster.kvctl("status", check=False)
+            assert status.returncode != 0 and "writes that add data fail" in status.stderr
+            delete_and_compact(cluster, "bulk/00")
+            await_condition("the limit to still apply", lambda: metric(member, "kvd_disk_limit_exceeded") == 1)
+
+        assert_put_works_again(cluster, disarm=False)
+        await_condition("the end of the alert", lambda: metric(member, "kvd_disk_limit_exceeded") == 0)
 
 
 def test_one_full_disk_stops_no_write_and_its_member_returns():

@@ -172,6 +172,8 @@ CASES = [
     ("the disk fills slowly", OK | disk(rising(-1, 900), rising(1, 100)), "", "DiskFullSoon"),
     ("the disk stays nearly full", OK | disk(110, 100), "DiskFullSoon", "DiskFull"),
     ("the disk is full", OK | disk(90, 100), "DiskFullSoon DiskFull", ""),
+    ("the disks reject writes", OK | series("kvd_disk_limit_exceeded", 1), "DiskLimitExceeded", "Alarm"),
+    ("the disks reject writes briefly", OK | series("kvd_disk_limit_exceeded", "0x9 1 0x69"), "", "DiskLimitExceeded"),
     ("a member is mostly slow", OK | series("kvd_member_slow", "1 1 1 0 " * 20, 'cause="disk"'), "SlowMember", ""),
     ("a member is slow for a while", OK | series("kvd_member_slow", "0x9 1x2 0x67", 'cause="disk"'), "", "SlowMember"),
     ("slow syncs", OK | durations(SYNC, 20), "SlowSync", ""),

@@ -73,6 +73,14 @@ TEST_CASE("the diagnosis names each problem, the critical ones first") {
     member(2)->mutable_alarms(0)->set_member_id(3);
     expected = {"alarm CORRUPT on m3: the data of the members differs, so writes fail"};
   }
+  SECTION("the disk limit is critical although it raises no alarm") {
+    member(1)->set_data_bytes(85);
+    member(2)->set_data_bytes(99);
+    expected = {
+        "the data of member m2 has reached 99 % of its limit, so writes that add data fail or soon "
+        "will",
+        "the data of member m1 has reached 85 % of its limit"};
+  }
   SECTION("problems of single members") {
     member(1)->set_data_bytes(85);
     member(2)->set_applied_index(1000);

@@ -172,7 +172,6 @@ void PeerPort::FillHandshake(const PeerAddress* asked, pb::Handshake* handshake)
   handshake->set_last_index(last_index);
   handshake->set_version(options_.version);
   handshake->set_process(process_);
-  handshake->set_silence_ms(static_cast<uint64_t>(absl::ToInt64Milliseconds(self_.silence)));
   if (asked != nullptr) {
     handshake->set_to_member_id(asked->id);
     handshake->set_to_node_uuid(asked->node_uuid);
@@ -324,8 +323,7 @@ void PeerPort::PeerMet(const pb::Handshake& theirs) {
                  .node_uuid = theirs.node_uuid(),
                  .boot_epoch = theirs.boot_epoch(),
                  .machine_version = theirs.machine_version(),
-                 .peer_urls = {theirs.peer_urls().begin(), theirs.peer_urls().end()},
-                 .silence = absl::Milliseconds(static_cast<int64_t>(theirs.silence_ms()))});
+                 .peer_urls = {theirs.peer_urls().begin(), theirs.peer_urls().end()}});
 }
 
 void PeerPort::LinkLost(MemberId peer) {

@@ -101,20 +101,20 @@ Core::Core(MemberId self, const Options& options, StoredState stored, uint64_t s
   CommitThrough(stored.commit);
   forwarded_.number = random_.Next();
   ResetElectionTimer();
-  if (!stored.first_start) silent_ticks_ = options_.silent_ticks;
+  if (!stored.first_start) startup_ticks_ = options_.startup_ticks;
   status_.self = self_;
   if (log_.members().IsSoleVoter(self_)) {
     StartPreVote();
-  } else if (IsSilent() && MayCampaign()) {
-    // All members may have restarted. If a leader lives, it is heard during the silence, or its
-    // followers deny the pre-votes.
-    early_ticks_ = silent_ticks_ + 2 * options_.election_ticks;
+  } else if (IsStartingUp() && MayCampaign()) {
+    // All members may have restarted. If a leader is alive instead, this member hears from it
+    // first, or its followers deny the pre-votes.
+    early_ticks_ = startup_ticks_ + 2 * options_.election_ticks;
   }
   RefreshStatus();
 }
 
 void Core::Tick() {
-  if (silent_ticks_ > 0) --silent_ticks_;
+  if (startup_ticks_ > 0) --startup_ticks_;
   if (auto* leader = std::get_if<Leader>(&role_)) {
     TickLeader(*leader);
   } else {

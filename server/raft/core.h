@@ -50,12 +50,11 @@ struct Options {
   uint64_t max_log_bytes = uint64_t{32} << 20;
   // The backlog on disk (Output::keep) may take this many bytes plus a quarter of the state's size.
   uint64_t max_backlog_bytes = uint64_t{1} << 30;
-  // A member votes for nobody for this many ticks after a restart, and after it has answered a
-  // heartbeat for a leader lease. See SetLeaderLease.
-  int silent_ticks = 0;
-  int SilentTicksAfterHeartbeat() const { return std::min(silent_ticks, election_ticks); }
-  // If true, the leader keeps a lease, and grants reads without a heartbeat round while it lasts.
-  bool lease_reads = false;
+  // After a restart, a member listens for a leader for this many ticks before it campaigns (RULE
+  // 90). With 0, it waits for an ordinary election timeout.
+  int startup_ticks = 0;
+  // Whether it also withholds its vote during that time, which only a 0.3.0 leader needs (RULE 89).
+  bool withhold_votes_at_startup = false;
   // Followers learn of a commit with the next append, or after this time. They learn of it at once
   // if a follower has forwarded the command or a read, because its client waits.
   Time commit_notice_delay = 0;
@@ -72,7 +71,7 @@ struct StoredState {
   Members base_members;  // The configuration at `base`.
   std::vector<EntryPtr> entries;
   Index applied = 0;  // The last applied index, in [base.index, last index of `entries`].
-  // True for a new disk. The member then skips Options::silent_ticks and may vote at once.
+  // True for a new disk. The member then skips Options::startup_ticks.
   bool first_start = false;
   // The entries up to this index are known to be committed. It may be below `applied`.
   Index commit = 0;
@@ -226,13 +225,8 @@ class Core {
 
   // The next functions are the inputs. Call any number of them, then TakeOutput.
 
-  // Sets the time for the leader lease and the delays in Options. Call before Tick and TakeOutput.
+  // Sets the time for the delays in Options. Call before Tick and TakeOutput.
   void SetTime(Time now) { now_ = now; }
-  // Sets the length of the leader lease. It starts when the leader sends a heartbeat that a
-  // majority then answers. While it lasts, the leader serves reads without a round of heartbeats.
-  // The length must be at most half of every voter's Options::SilentTicksAfterHeartbeat. There is
-  // no lease if the length is 0, or without Options::lease_reads.
-  void SetLeaderLease(Time length) { leader_lease_length_ = length; }
   // From now on, committed entries need not wait for this member's disk (RULES 106 to 108). The
   // caller's recovery must then accept a state that is ahead of the log.
   void AllowApplyAhead() { apply_ahead_ = true; }
@@ -288,13 +282,6 @@ class Core {
   // message back until then. Returns 0 if no message is held back.
   Time next_due() const;
 
-  // Returns the time until which no other member can be leader, or 0 without a lease. The caller
-  // must read it again before it sends the messages of an Output.
-  Time leader_lease_end() const {
-    const auto* leader = std::get_if<Leader>(&role_);
-    return leader == nullptr ? 0 : leader->lease_end;
-  }
-
   // This status is always current, unlike the copy in an Output.
   const CoreStatus& status() const;
   MemberId self() const { return self_; }
@@ -344,14 +331,10 @@ class Core {
     Index confirming_index = 0;        // The commit index at the start of `confirming_round`.
     Time ask_all_at = 0;               // When Options::round_delay expires, or 0 if not running.
     std::vector<OpenRead> gathering;   // The reads that wait for the next round.
-    // The rounds that no majority has answered yet, with their send times for the leader lease.
-    std::deque<std::pair<ReadRound, Time>> sent;
-    Time lease_end = 0;
-    Index awaited = 0;                    // Commits through this index are announced at once.
-    Time untold_since = 0;                // When commit_notice_delay began, or 0 if not running.
-    MemberId repairing = 0;               // This follower gets RepairOffer::kNow.
-    int step_aside_rest = 0;              // Ticks until a damaged leader tries another transfer.
-    bool has_asked_for_election = false;  // The leader has sent TimeoutNow, and lost its lease.
+    Index awaited = 0;                 // Commits through this index are announced at once.
+    Time untold_since = 0;             // When commit_notice_delay began, or 0 if not running.
+    MemberId repairing = 0;            // This follower gets RepairOffer::kNow.
+    int step_aside_rest = 0;           // Ticks until a damaged leader tries another transfer.
   };
   // Reads that this follower forwards to the leader.
   struct ForwardedReads {
@@ -396,7 +379,8 @@ class Core {
   bool MayCampaign() const;
   bool HearsFromLeader() const;
   bool IsSyncingVote() const;
-  bool IsSilent() const;  // Whether this member withholds its vote because of a leader lease.
+  bool IsStartingUp() const;
+  bool WithholdsVote() const;
   bool IsUpToDate(Position last) const;
   bool Outranks(MemberId rival, Position last) const;
   bool AnswerRemoved(MemberId from);
@@ -444,9 +428,6 @@ class Core {
   void HandOver(Leader& leader);
   void TickDisk(Leader& leader);
   void StartReadRound(Leader& leader);
-  void BeginRound(Leader& leader);
-  void ExtendLeaderLease(Leader& leader);
-  void AskForElection(Leader& leader, MemberId successor);
   void GrantReads(const std::vector<OpenRead>& reads, Index index);
   void On(MemberId from, const AppendReply& reply);
   void Take(MemberId from, Leader& leader, Progress& follower, const Accepted& accepted);
@@ -469,7 +450,6 @@ class Core {
   const Options options_;
   SplitMix64 random_;
   Time now_ = 0;
-  Time leader_lease_length_ = 0;
   std::map<MemberId, uint32_t> preferences_;
 
   HardState hard_state_;
@@ -477,8 +457,8 @@ class Core {
   MemberId leader_ = 0;       // The leader of this term, or 0 if none is known.
   int election_elapsed_ = 0;  // Ticks since the leader's last message or the last campaign.
   int election_timeout_ = 0;
-  int silent_ticks_ = 0;  // This member votes for nobody for this many more ticks.
-  int early_ticks_ = 0;   // Ticks left of the election after PeerDown. Each starts a pre-vote.
+  int startup_ticks_ = 0;  // What is left of Options::startup_ticks.
+  int early_ticks_ = 0;    // Ticks left of the election after PeerDown. Each starts a pre-vote.
   bool removed_ = false;
   Flow flow_ = Flow::kOpen;  // The last value passed to SetFlow.
 

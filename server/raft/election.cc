@@ -11,7 +11,7 @@ namespace kv::raft {
 constexpr int kTimeoutsOfDamaged = 2;
 
 // If `peer` is the leader, starts an election before the timeout. The leader may be alive behind a
-// firewall, so this member still waits out the leader lease and needs a majority of pre-votes.
+// firewall, so this member still needs a majority of pre-votes.
 void Core::PeerDown(MemberId peer) {
   if (leader_ == 0 || peer != leader_ || IsLeader()) return;
   MARK("raft.early_election");
@@ -31,11 +31,11 @@ void Core::TickElection() {
   if (IsSyncingVote()) return;
   if (early_ticks_ > 0) {
     --early_ticks_;
-    if (!IsSilent() && MayCampaign()) return StartPreVote();
+    if (!IsStartingUp() && MayCampaign()) return StartPreVote();
   }
   if (++election_elapsed_ < election_timeout_) return;
   ResetElectionTimer();
-  if (IsSilent()) return;
+  if (IsStartingUp()) return;
   const bool sits_out = health_ != Health::kSound && leaderless_timeouts_ < kTimeoutsOfDamaged;
   if (sits_out) ++leaderless_timeouts_;
   if (MayCampaign() && !sits_out) {
@@ -68,11 +68,13 @@ bool Core::MayCampaign() const {
 
 bool Core::HearsFromLeader() const {
   if (IsLeader()) return true;  // A leader without a quorum would have stepped down.
-  return IsSilent() || (leader_ != 0 && election_elapsed_ < options_.election_ticks);
+  return WithholdsVote() || (leader_ != 0 && election_elapsed_ < options_.election_ticks);
 }
 
-// A sole voter never withholds its vote, because no other member can hold a leader lease.
-bool Core::IsSilent() const { return silent_ticks_ > 0 && !log_.members().IsSoleVoter(self_); }
+// A sole voter does not wait, because there is no other leader to hear from.
+bool Core::IsStartingUp() const { return startup_ticks_ > 0 && !log_.members().IsSoleVoter(self_); }
+
+bool Core::WithholdsVote() const { return options_.withhold_votes_at_startup && IsStartingUp(); }
 
 bool Core::IsUpToDate(Position last) const {
   const Position own = log_.last();
@@ -164,9 +166,10 @@ void Core::On(MemberId from, const PreVoteRequest& request) {
   bool grants =
       request.proposed > hard_state_.term && !HearsFromLeader() && IsUpToDate(request.last);
   // After PeerDown, all followers campaign at once. To avoid a split vote, grant the pre-vote only
-  // to a higher-ranked member, and then stop campaigning.
+  // to a higher-ranked member, and then stop campaigning. A member that is still starting up does
+  // not compete yet, so it must not block a lower rank.
   if (grants && early_ticks_ > 0) {
-    grants = !Outranks(from, request.last);
+    grants = IsStartingUp() || !Outranks(from, request.last);
     if (grants) {
       MARK("raft.withdraw_from_early_election");
       early_ticks_ = 0;
@@ -189,11 +192,8 @@ void Core::On(MemberId from, const PreVoteReply& reply) {
 
 void Core::On(MemberId from, const VoteRequest& request) {
   if (AnswerRemoved(from)) return;
-  // Do not vote while a leader lease may be valid, even if this member has entered a newer term.
-  if (request.cause != Cause::kTransfer && IsSilent()) {
-    MARK("raft.silent_voter_in_a_newer_term");
-    return;
-  }
+  // TakeNewerTerm has checked this too, but only if the request began a newer term.
+  if (request.cause != Cause::kTransfer && WithholdsVote()) return;
   const bool free = hard_state_.vote == from || (hard_state_.vote == 0 && leader_ == 0);
   if (!free) MARK("raft.deny_second_vote");
   if (!free || !IsUpToDate(request.last)) {

@@ -85,8 +85,6 @@ void Core::On(MemberId from, const Heartbeat& heartbeat) {
   }
   repair_offer_ = heartbeat.repair;
   if (heartbeat.round > 0) {
-    if (heartbeat.lease)
-      silent_ticks_ = std::max(silent_ticks_, options_.SilentTicksAfterHeartbeat());
     const bool awaits_snapshot = IsPausedForRepair() && !adopting_ && !replacing_;
     Send(from, HeartbeatReply{.round = heartbeat.round,
                               .flow = FlowHere(),

@@ -53,14 +53,13 @@ void Core::TickLeader(Leader& leader) {
   if (++leader.heartbeat_elapsed < options_.heartbeat_ticks) return;
   if (leader.heartbeat_elapsed < options_.idle_heartbeat_ticks && IsIdle(leader)) return;
   leader.heartbeat_elapsed = 0;
-  // The leader lease and IsIdle need a new round number, to know which heartbeat was answered.
-  if (leader_lease_length_ > 0) BeginRound(leader);
+  // IsIdle needs a new round number to tell whether the latest heartbeat was answered.
+  if (options_.idle_heartbeat_ticks > 0) ++leader.round;
   for (auto& [id, follower] : leader.followers) {
     follower.nudge = true;
     follower.asked_first = false;  // Send the next read round to all voters, to find the fastest.
     SendHeartbeat(id, follower, leader.round);
   }
-  ExtendLeaderLease(leader);  // A sole voter gets no replies, so it extends its lease here.
   if (leader.successor != 0) MARK("raft.transfer_asked_again");
   HandOver(leader);
 }
@@ -106,7 +105,6 @@ void Core::SendHeartbeat(MemberId to, Progress& follower, ReadRound round) {
   Send(to, Heartbeat{.commit = commit,
                      .round = round,
                      .replicated = replicated_,
-                     .lease = options_.lease_reads,
                      .repair = OfferFor(to),
                      .leader_commit = apply_ahead_ ? commit_ : 0});
 }
@@ -155,8 +153,6 @@ ChangeResult Core::ChangeMembers(const MemberChange& change) {
 }
 
 void Core::FollowMembers(Leader& leader) {
-  // The leader lease is void until a majority of the new configuration has answered.
-  leader.lease_end = 0;
   const std::vector<MemberId> all = log_.members().All();
   std::erase_if(leader.followers, [&](const auto& follower) {
     if (std::binary_search(all.begin(), all.end(), follower.first)) return false;
@@ -312,7 +308,7 @@ bool Core::IsDismissed(const Leader& leader) const {
 // The leader asks a successor to campaign, so the cluster need not wait for an election timeout.
 void Core::StepDownDismissed(Leader& leader) {
   MARK("raft.dismissed_leader_steps_down");
-  if (const MemberId successor = BestSuccessor(leader)) AskForElection(leader, successor);
+  if (const MemberId successor = BestSuccessor(leader)) Send(successor, TimeoutNow{});
   BecomeFollower(hard_state_.term, 0);
   RefreshStatus();
 }
@@ -368,16 +364,7 @@ void Core::HandOver(Leader& leader) {
     leader.successor = 0;
     return;
   }
-  if (successor->second.match() == log_.last_index()) AskForElection(leader, successor->first);
-}
-
-// Sends TimeoutNow and gives up the leader lease for the rest of the term. Voters ignore the lease
-// in a transfer election, which may happen long after the transfer has timed out.
-void Core::AskForElection(Leader& leader, MemberId successor) {
-  leader.has_asked_for_election = true;
-  leader.lease_end = 0;
-  leader.sent.clear();
-  Send(successor, TimeoutNow{});
+  if (successor->second.match() == log_.last_index()) Send(successor->first, TimeoutNow{});
 }
 
 void Core::Read(ReadId id) {
@@ -402,14 +389,6 @@ void Core::StartReadRound(Leader& leader) {
       return id == self_ || leader.followers.at(id).round >= leader.confirming_round;
     });
   };
-  if (now_ < leader.lease_end) {
-    MARK("raft.read_by_lease");
-    for (auto* reads : {&leader.confirming, &leader.gathering}) {
-      GrantReads(std::exchange(*reads, {}), commit_);
-    }
-    leader.ask_all_at = 0;
-    return;
-  }
   const auto ask = [this, &leader](auto whom) {
     for (auto& [id, follower] : leader.followers) {
       if (log_.members().IsVoter(id) && whom(follower)) SendHeartbeat(id, follower, leader.round);
@@ -428,7 +407,7 @@ void Core::StartReadRound(Leader& leader) {
     ask([](const Progress& follower) { return !follower.asked_first; });
   }
   if (!leader.confirming.empty() || leader.gathering.empty()) return;
-  BeginRound(leader);
+  ++leader.round;
   leader.confirming = std::exchange(leader.gathering, {});
   leader.confirming_round = leader.round;
   leader.confirming_index = commit_;
@@ -441,27 +420,6 @@ void Core::StartReadRound(Leader& leader) {
                    });
   if (few) leader.ask_all_at = now_ + options_.round_delay;
   ask([few](const Progress& follower) { return follower.asked_first || !few; });
-}
-
-void Core::BeginRound(Leader& leader) {
-  ++leader.round;
-  if (options_.lease_reads && leader_lease_length_ > 0 && !leader.has_asked_for_election) {
-    leader.sent.emplace_back(leader.round, now_);
-  }
-}
-
-// Sets lease_end = (send time of the latest heartbeat that a quorum answered) + lease length. Those
-// voters withhold their votes for longer than that, so no other leader can be elected.
-void Core::ExtendLeaderLease(Leader& leader) {
-  if (commit_ < leader.term_start || !log_.members().IsVoter(self_)) return;
-  const ReadRound answered = QuorumIndex(log_.members(), [this, &leader](MemberId id) {
-    return id == self_ ? leader.round : leader.followers.at(id).round;
-  });
-  while (!leader.sent.empty() && leader.sent.front().first <= answered) {
-    const Time since = leader.sent.front().second;
-    if (leader_lease_length_ > 0) leader.lease_end = since + leader_lease_length_;
-    leader.sent.pop_front();
-  }
 }
 
 void Core::GrantReads(const std::vector<OpenRead>& reads, Index index) {
@@ -518,7 +476,6 @@ void Core::On(MemberId from, const HeartbeatReply& reply) {
   follower.active = follower.responsive = true;
   follower.flow = reply.flow;
   follower.round = std::max(follower.round, reply.round);
-  ExtendLeaderLease(*leader);
   TakeHealth(from, *leader, reply);
   // The rest runs once per heartbeat interval, so that many read rounds do not cause many probes.
   if (!std::exchange(follower.nudge, false)) return;

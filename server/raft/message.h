@@ -100,7 +100,6 @@ struct Heartbeat {
   Index commit = 0;      // min(the leader's commit index, the receiver's match index).
   ReadRound round = 0;   // The round to acknowledge, or 0 if the leader wants no reply.
   Index replicated = 0;  // Members may drop the entries through this index: no voter lacks them.
-  bool lease = false;    // The reply extends the leader lease, so the receiver must withhold votes.
   RepairOffer repair = RepairOffer::kLater;
   Index leader_commit = 0;  // The leader's commit index, or 0 before Core::AllowApplyAhead.
   friend bool operator==(const Heartbeat&, const Heartbeat&) = default;

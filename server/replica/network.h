@@ -63,8 +63,6 @@ struct LocalIdentity {
   uint32_t machine_version = 1;          // The newest machine version that this build supports.
   uint32_t oldest_machine_version = 0;   // A peer whose newest version is lower is refused.
   std::vector<std::string> peer_urls{};  // The URLs at which other members reach this process.
-  // The least time for which the member withholds its vote after a heartbeat for a leader lease.
-  absl::Duration silence = absl::ZeroDuration();
 };
 
 class Network {

@@ -102,7 +102,7 @@ struct Encoder {
     pb::Heartbeat* to = out->mutable_heartbeat();
     to->set_commit(message.commit);
     to->set_round(message.round);
-    to->set_no_lease(!message.lease);
+    to->set_no_lease(true);  // Without this, a 0.3.0 follower would withhold its vote.
     to->set_leader_commit(message.leader_commit);
     to->set_replicated(message.replicated);
     to->set_repair(static_cast<uint32_t>(message.repair));
@@ -181,7 +181,6 @@ std::optional<raft::Message> DecodeMessage(const pb::Envelope& in) {
       return raft::Heartbeat{.commit = in.heartbeat().commit(),
                              .round = in.heartbeat().round(),
                              .replicated = in.heartbeat().replicated(),
-                             .lease = !in.heartbeat().no_lease(),
                              .repair = AtMost(in.heartbeat().repair(), raft::RepairOffer::kNone),
                              .leader_commit = in.heartbeat().leader_commit()};
     case pb::Envelope::kHeartbeatReply:

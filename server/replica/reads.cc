@@ -7,19 +7,6 @@
 #include "base/mark.h"
 
 namespace kv {
-namespace {
-
-constexpr absl::Duration kLeaderLeaseMax = absl::Milliseconds(300);
-
-// Returns how long a voter withholds its vote after it has answered a heartbeat. That depends on
-// the voter's own election timeout, so the result is 0 until its handshake has stated the time.
-absl::Duration SilenceOf(MemberId voter, const PeerDirectory& peers) {
-  const LocalIdentity* identity = peers.IdentityOf(voter);
-  if (identity != nullptr && identity->silence > absl::ZeroDuration()) return identity->silence;
-  return absl::ZeroDuration();
-}
-
-}  // namespace
 
 Phases Reads::Round::PhasesUntil(absl::Duration now) const {
   const absl::Duration granted = std::min(granted_at, now);
@@ -87,29 +74,6 @@ void Reads::OnTick() {
   for (auto& [index, round] : granted_) expire(round);
   std::erase_if(granted_, [](const auto& round) { return round.second.reads.empty(); });
   Resume();
-}
-
-// Returns min(kLeaderLeaseMax, SilenceOf(voter) / 2) over all old and new voters. The lease must
-// end before any of them may vote again. The factor 2 allows for clock drift.
-absl::Duration LeaderLease::LengthFor(const raft::Members& members, const PeerDirectory& peers) {
-  absl::Duration length = kLeaderLeaseMax;
-  for (MemberId voter : members.voters) length = std::min(length, SilenceOf(voter, peers) / 2);
-  for (MemberId voter : members.outgoing) length = std::min(length, SilenceOf(voter, peers) / 2);
-  return length;
-}
-
-void LeaderLease::Publish(const raft::Core& core) {
-  commit_.store(core.commit());
-  end_.store(core.leader_lease_end());
-}
-
-// end_ is loaded before commit_, because a commit index from before the lease could be too old.
-bool LeaderLease::AllowsRead(Index applied, Runtime& clock) const {
-  const raft::Time end = end_.load();
-  if (end == 0) return false;
-  const bool expired = absl::ToInt64Nanoseconds(clock.Uptime()) >= end;
-  if (expired) return false;
-  return applied >= commit_.load();
 }
 
 }  // namespace kv

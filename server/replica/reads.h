@@ -1,11 +1,9 @@
-// Linearizable reads: by a round of heartbeats (Reads), or at once by the leader lease.
+// Linearizable reads with the ReadIndex protocol.
 #pragma once
 
-#include <atomic>
 #include <map>
 #include <vector>
 
-#include "server/replica/peer_directory.h"
 #include "server/replica/raft_loop.h"
 #include "server/replica/replica_parts.h"
 #include "server/replica/result.h"
@@ -53,23 +51,6 @@ class Reads {
   std::multimap<Index, Round> granted_;  // The key is the index that must be applied first.
   raft::ReadId next_id_ = 1;
   bool paused_ = false;
-};
-
-// The core's leader lease, for other threads: until it ends, no other member can be leader.
-class LeaderLease {
- public:
-  // The longest lease that is safe with these voters (raft::Core::SetLeaderLease).
-  static absl::Duration LengthFor(const raft::Members& members, const PeerDirectory& peers);
-
-  // Copies the core's lease and commit index. Call it before sending Output::messages. They may
-  // start an election or announce a commit, and the old values would then allow a stale read.
-  void Publish(const raft::Core& core);
-  // Whether a read of the state at index `applied` is linearizable now. Thread-safe.
-  bool AllowsRead(Index applied, Runtime& clock) const;
-
- private:
-  std::atomic<raft::Time> end_ = 0;  // The end of the lease, or 0 if there is none.
-  std::atomic<Index> commit_ = 0;    // At least the highest commit index that was sent to anyone.
 };
 
 }  // namespace kv

@@ -22,31 +22,33 @@ namespace pb = kvd::internal;
 
 constexpr size_t kReadsMax = 100'000;  // The most reads that may wait at the same time.
 constexpr absl::Duration kRaiseTimeout = absl::Seconds(10);
-// How long a member withholds its vote (silent_ticks): twice the longest lease of any release.
-constexpr absl::Duration kSilence = absl::Milliseconds(600);
+// How long a restarted member listens for a leader before it campaigns (raft::Options).
+constexpr absl::Duration kStartupWait = absl::Milliseconds(600);
+// The newest machine version of 0.3.0. With --lease-reads, a leader of that release serves reads
+// for 300 ms after a quorum has answered a heartbeat, trusting that these voters elect nobody else.
+// It takes no new lease once a voter runs a later release, whose handshake lacks that promise. But
+// the process that ran on this disk a moment ago may have made it, so until the version has risen,
+// a restarted member withholds its vote for kStartupWait: twice the lease, to allow for clock
+// drift.
+constexpr uint32_t kLastLeaseReadsVersion = 3;
 // How long the leader waits to piggyback a new commit index on the next append. A sequential client
 // sends its next command within 1 ms, so followers wake once per command, not twice.
 constexpr absl::Duration kCommitNotice = absl::Milliseconds(1);
 // How long a read waits for the fastest voters before it asks all. Less would cost more wake-ups.
 constexpr absl::Duration kRoundDelay = absl::Milliseconds(5);
 // An idle leader sends a heartbeat only every second tick, because heartbeats take most of the
-// processor time of an idle cluster. With the default tick, the leader lease outlasts the gap.
+// processor time of an idle cluster.
 constexpr int kIdleTicks = 2;
 
-// Returns the ticks in kSilence plus one, because the first tick may come at once.
-int SilentTicks(absl::Duration tick) {
-  return 1 + static_cast<int>(absl::Ceil(kSilence, tick) / tick);
-}
-LocalIdentity WithSilence(LocalIdentity self, const ReplicaOptions& options) {
-  self.silence = (options.raft.SilentTicksAfterHeartbeat() - 1) * options.tick;
-  return self;
-}
-ReplicaOptions WithTimes(ReplicaOptions options) {
+ReplicaOptions WithRaftOptions(ReplicaOptions options, const StateMachine& machine) {
   options.raft.commit_notice_delay = absl::ToInt64Nanoseconds(kCommitNotice);
   options.raft.round_delay = absl::ToInt64Nanoseconds(kRoundDelay);
   // Slow down idle heartbeats only if five of them still fit into an election timeout.
   if (options.raft.election_ticks >= 5 * kIdleTicks) options.raft.idle_heartbeat_ticks = kIdleTicks;
-  options.raft.silent_ticks = SilentTicks(options.tick);
+  // Add a tick, because the first one may come at once.
+  options.raft.startup_ticks =
+      1 + static_cast<int>(absl::Ceil(kStartupWait, options.tick) / options.tick);
+  options.raft.withhold_votes_at_startup = machine.cluster_version() <= kLastLeaseReadsVersion;
   return options;
 }
 
@@ -76,12 +78,11 @@ std::string_view Describe(ReplicaError error) {
 }
 
 Replica::Replica(LocalIdentity self, ReplicaOptions options, Parts parts, raft::StoredState stored)
-    : options_(WithTimes(std::move(options))),
-      self_(WithSilence(std::move(self), options_)),
+    : options_(WithRaftOptions(std::move(options), *parts.machine)),
+      self_(std::move(self)),
       parts_(std::move(parts)),
       core_(self_.member_id, options_.raft, std::move(stored), parts_.runtime->Random()),
       board_(std::make_shared<StatusBoard>(core_, parts_.runtime->Uptime())),
-      leader_lease_(std::make_unique<LeaderLease>()),
       loop_(std::make_unique<RaftLoop>(*parts_.runtime, core_, [this] {
         loop_->AssertCurrent();
         AfterBatch();
@@ -150,7 +151,7 @@ void Replica::Start() {
       vitals_->OnPeerRestart();
     }
     peers_->OnHandshake(std::move(peer));
-    SetMembers(core_.members());
+    peers_->SetMembers(core_.members());
   });
   // Combine the index in the replicated log with the match index, which only the leader has.
   handlers.acknowledged_by = [this, handle = loop_->handle()](MemberId peer) -> Index {
@@ -167,7 +168,7 @@ void Replica::Start() {
   parts_.network->Start(self_, std::move(handlers));
   loop_->Post([this] {
     loop_->AssertCurrent();
-    SetMembers(core_.members());
+    peers_->SetMembers(core_.members());
     RecordBaseMembers();
     TickLater();
   });
@@ -273,11 +274,6 @@ void Replica::ConfirmLeadership(absl::Duration timeout, ReadDone done) {
 }
 
 void Replica::BeginRead(absl::Duration timeout, bool awaits_apply, ReadDone done) {
-  const Index applied = apply_progress_.Get();
-  if (!stopping_.load() && leader_lease_->AllowsRead(applied, *parts_.runtime)) {
-    MARK("replica.read_at_once");
-    return std::move(done)({.index = applied});
-  }
   Reads::Read read{.deadline = loop_->Now() + timeout,
                    .completion = {std::move(done), {.error = ReplicaError::kStopped}},
                    .awaits_apply = awaits_apply};
@@ -436,7 +432,6 @@ void Replica::HandleOutput(raft::Output&& output) {
         "cluster again with an empty data directory",
         StaleEvidence(known, core_.log().last_index(), self_.boot_epoch)));
   }
-  leader_lease_->Publish(core_);
   // Hand off the write and the committed entries first, so the log and apply loops run in parallel.
   if (output.write) Write(*std::move(output.write));
   if (!output.committed.empty()) {
@@ -503,7 +498,7 @@ void Replica::OnStatusChange(const raft::CoreStatus& status) {
   changes_->Resume();
   loop_->WakeUp();
   if (status.removed) spdlog::warn("raft: this member was removed from the cluster");
-  SetMembers(status.members);
+  peers_->SetMembers(status.members);
   vitals_->OnStatusChange(status);
   const MemberId before = leader();
   board_->PublishCore(status, loop_->Now());
@@ -517,11 +512,6 @@ void Replica::OnStatusChange(const raft::CoreStatus& status) {
   peers_->OnLeaderChange(status.leader);
   if (parts_.metrics.leader_changed) parts_.metrics.leader_changed(status.leader);
   if (parts_.on_leader_change) parts_.on_leader_change(status.leader);
-}
-
-void Replica::SetMembers(const raft::Members& members) {
-  core_.SetLeaderLease(absl::ToInt64Nanoseconds(LeaderLease::LengthFor(members, *peers_)));
-  peers_->SetMembers(members);
 }
 
 uint32_t Replica::VersionOfAllMembers() const {
@@ -556,7 +546,7 @@ void Replica::AddAddress(MemberId member, std::vector<std::string> urls) {
   loop_->Post([this, member, urls = std::move(urls)]() mutable {
     loop_->AssertCurrent();
     peers_->AddAddress(member, std::move(urls));
-    SetMembers(core_.members());
+    peers_->SetMembers(core_.members());
   });
 }
 

@@ -31,7 +31,6 @@ namespace kv {
 
 class Applier;
 class Flusher;
-class LeaderLease;
 class LogWriter;
 class MembershipChanges;
 class PeerDirectory;
@@ -171,7 +170,6 @@ class Replica {
   void Write(raft::Write&& write) KV_RAFT_LOOP;
   void OnApplied(Index index) KV_RAFT_LOOP;
   void OnStatusChange(const raft::CoreStatus& status) KV_RAFT_LOOP;
-  void SetMembers(const raft::Members& members) KV_RAFT_LOOP;
   void ReportCommitted() KV_RAFT_LOOP;
   void ReportHealth() KV_RAFT_LOOP;
   void RecordBaseMembers() KV_RAFT_LOOP;
@@ -214,7 +212,6 @@ class Replica {
   LoopProgress log_progress_;                 // The id of the last durable write.
   LoopProgress apply_progress_;               // The last applied index.
   const std::shared_ptr<StatusBoard> board_;  // The network may read it after the replica is gone.
-  const std::unique_ptr<LeaderLease> leader_lease_;
   const std::unique_ptr<RaftLoop> loop_;
   std::unique_ptr<LogWriter> log_;
   std::unique_ptr<Applier> applier_;

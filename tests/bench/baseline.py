@@ -108,7 +108,7 @@ def parse_options():
     add("--kvd", "the program to measure", default=BIN / "kvd")
     add("--etcd", "also measure the etcd of KVD_ETCD or PATH", action="store_true")
     add("--production", PRODUCTION_HELP, action="store_true")
-    add("--kvd-flag", "a flag for both programs, for example --kvd-flag=--lease-reads", action="append", default=[])
+    add("--kvd-flag", "a flag for both programs, for example --kvd-flag=--busy-poll=false", action="append", default=[])
     add("--parts", "what to measure", nargs="+", choices=PARTS, default=PARTS)
     add("--rounds", "interleaved rounds", type=int, default=5)
     add("--seconds", "duration of each load; that of Kubernetes takes twice as long", type=float, default=4)

@@ -390,7 +390,7 @@ def main():
         action="append",
         default=[],
         metavar="FLAG",
-        help="a flag for kvd, for example --kvd-flag=--lease-reads",
+        help="a flag for kvd, for example --kvd-flag=--busy-poll=false",
     )
     parser.add_argument("--dir", default=None, help="parent of the data directories (default: temp folder)")
     parser.add_argument("--json", default=None, help="write all results to this file")

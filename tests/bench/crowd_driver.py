@@ -26,7 +26,7 @@ def add_options(parser):
     add = parser.add_argument
     add("--stores", nargs="+", choices=["kvd", "etcd"], default=["kvd", "etcd"], help="default: both, if etcd is found")
     add("--kvd", default=BIN / "kvd", help="the program to measure")
-    add("--kvd-flag", action="append", default=[], help="a flag for kvd, for example --kvd-flag=--lease-reads")
+    add("--kvd-flag", action="append", default=[], help="a flag for kvd, for example --kvd-flag=--busy-poll=false")
     add("--memory", type=int, default=CHART_MEMORY_MIB, help="kvd's limit in MiB; 0 for none (default: the chart's)")
     add("--patience", type=float, default=60, help="deadline of each measurement, in seconds (default: %(default)s)")
     add("--logs", type=pathlib.Path, help="folder that gets a copy of the members' logs")

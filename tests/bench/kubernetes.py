@@ -294,7 +294,7 @@ def parse_options():
     add("--production", PRODUCTION_HELP, action="store_true")
     add("--objects", "real Kubernetes objects in the format of kvctl import; may be gzipped")
     add("--kvd", "the program to measure", default=BIN / "kvd")
-    add("--kvd-flag", "a flag for kvd, for example --kvd-flag=--lease-reads", action="append", default=[])
+    add("--kvd-flag", "a flag for kvd, for example --kvd-flag=--busy-poll=false", action="append", default=[])
     add("--dir", "parent of the data directories (default: temp folder)")
     add("--json", "file for all results", type=pathlib.Path, default="build/kubernetes.json")
     add("--svg", "file for the plot", type=pathlib.Path, default="build/kubernetes.svg")

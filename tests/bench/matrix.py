@@ -212,7 +212,7 @@ def make_parser():
     add("--scale", type=float, default=1, help="a factor for the 200 000 other keys of the aged store")
     add("--kvd", default=BIN / "kvd", help="the program to measure")
     add("--baseline", metavar="OLD_KVD", help="an older kvd, as a third store")
-    add("--kvd-flag", action="append", default=[], help="a flag for each kvd, for example --kvd-flag=--lease-reads")
+    add("--kvd-flag", action="append", default=[], help="a flag for each kvd, for example --kvd-flag=--busy-poll=false")
     add("--dir", help="parent of the data directories (default: temp folder)")
     add("--json", type=pathlib.Path, metavar="FILE", help="file for the figures of all slices")
     add("--plot", type=pathlib.Path, metavar="FILE.svg", help="file for a plot of all ratios")

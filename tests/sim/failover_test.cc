@@ -1,5 +1,5 @@
-// Scenarios of the early election (server/raft/README.md): the leader refuses connections, because
-// its process has ended or because of a firewall.
+// Failover scenarios: how soon a new leader is elected after a crash, a restart or a rejecting
+// firewall, and that a deposed leader neither serves a stale read nor renews a lease.
 #include <catch2/catch_test_macros.hpp>
 #include <catch2/generators/catch_generators.hpp>
 #include <catch2/generators/catch_generators_range.hpp>
@@ -11,12 +11,8 @@ namespace {
 
 class FailoverStory : public Story {
  public:
-  FailoverStory(int voters, uint64_t seed, bool lease_reads)
-      : Story(voters, seed,
-              [lease_reads](ClusterOptions& options) {
-                options.real_links = true;
-                options.raft.lease_reads = lease_reads;
-              }),
+  FailoverStory(int voters, uint64_t seed)
+      : Story(voters, seed, [](ClusterOptions& options) { options.real_links = true; }),
         old(Leader()) {
     RunFor(kSecond);
     REQUIRE(IsDone(Put(old, "k", "old")));
@@ -36,15 +32,14 @@ class FailoverStory : public Story {
 
 TEST_CASE("one early election replaces a leader whose process has ended") {
   const int voters = GENERATE(3, 5);
-  const bool lease_reads = GENERATE(false, true);
   const bool restarts = GENERATE(false, true);
   const uint64_t seed = GENERATE(range(1U, 5U));
-  CAPTURE(voters, lease_reads, restarts, seed);
-  FailoverStory story(voters, seed, lease_reads);
+  CAPTURE(voters, restarts, seed);
+  FailoverStory story(voters, seed);
   const Term term = story.old.core().term();
   story.cluster().Crash(story.old);
   if (restarts) story.cluster().Start(story.old);
-  CHECK(story.TimeToNextWrite() < (lease_reads ? 850 : 200) * kMillisecond);
+  CHECK(story.TimeToNextWrite() < 200 * kMillisecond);
   CHECK(story.Leader().core().term() == term + 1);
   story.CheckHistory();
 }
@@ -53,7 +48,7 @@ TEST_CASE("a cluster that restarts as a whole has a leader within the election t
   const int voters = GENERATE(3, 5);
   const uint64_t seed = GENERATE(range(1U, 5U));
   CAPTURE(voters, seed);
-  FailoverStory story(voters, seed, /*lease_reads=*/false);
+  FailoverStory story(voters, seed);
   for (Host& host : story.cluster().hosts()) story.cluster().Crash(host);
   const Time begun = story.cluster().scheduler().now();
   for (Host& host : story.cluster().hosts()) story.cluster().Start(host);
@@ -62,10 +57,28 @@ TEST_CASE("a cluster that restarts as a whole has a leader within the election t
   story.CheckHistory();
 }
 
+TEST_CASE("a restarted member withholds its vote only while the cluster may have a 0.3.0 leader") {
+  const uint32_t version = GENERATE(3U, 4U);
+  CAPTURE(version);
+  Story story(3, 7, [version](ClusterOptions& options) {
+    options.real_links = true;
+    options.machine_version = version;
+  });
+  Host& old = story.Leader();
+  Host& voter = story.Follower();
+  story.RunFor(2 * kSecond);
+  REQUIRE(voter.machine().cluster_version() == version);
+  story.cluster().Crash(old);
+  story.cluster().Crash(voter);
+  const Time begun = story.cluster().scheduler().now();
+  story.cluster().Start(voter);
+  story.AwaitOtherLeader(old);
+  CHECK((story.cluster().scheduler().now() - begun >= 600 * kMillisecond) == (version == 3));
+}
+
 TEST_CASE("a minority behind a rejecting firewall does not depose the leader") {
   const int voters = GENERATE(3, 5);
-  const bool lease_reads = GENERATE(false, true);
-  FailoverStory story(voters, 7, lease_reads);
+  FailoverStory story(voters, 7);
   story.AwaitAllCaughtUp();  // The logs of the minority could win.
   const Term term = story.old.core().term();
   for (int nth = 0; nth < voters / 2; ++nth) {
@@ -83,19 +96,7 @@ TEST_CASE("a minority behind a rejecting firewall does not depose the leader") {
 }
 
 TEST_CASE("a leader behind a rejecting firewall answers no stale read") {
-  const bool lease_reads = GENERATE(false, true);
-  FailoverStory story(3, GENERATE(range(1U, 5U)), lease_reads);
-  // The followers get the opposite setting, because only that of the leader may count.
-  story.cluster().configure = [lease_reads](const Host&, NodeConfig& config) {
-    config.raft.lease_reads = !lease_reads;
-  };
-  for (Host* follower : {&story.Follower(0), &story.Follower(1)}) {
-    story.cluster().Crash(*follower);
-    story.cluster().Start(*follower);
-    story.RunFor(kSecond);
-  }
-  story.old.process->runtime->SetClockRate(510);  // Uses up nearly all of the lease's margin.
-  story.RunFor(kSecond);
+  FailoverStory story(3, GENERATE(range(1U, 5U)));
   story.RejectAll();
   story.TimeToNextWrite();
   story.RunFor(kMillisecond);
@@ -104,9 +105,20 @@ TEST_CASE("a leader behind a rejecting firewall answers no stale read") {
   story.CheckHistory();
 }
 
+TEST_CASE("a leader that was paused and replaced answers no stale read") {
+  FailoverStory story(3, GENERATE(range(1U, 5U)));
+  story.old.process->runtime->Pause();
+  story.cluster().Isolate(story.old);
+  story.TimeToNextWrite();
+  story.old.process->runtime->Continue();
+  story.RunFor(5 * kMillisecond);
+  REQUIRE(story.old.replica().leading());
+  story.Ask(story.old, {.kind = Kind::kRange, .key = "k"}, absl::Milliseconds(500));
+  story.CheckHistory();
+}
+
 TEST_CASE("a leader behind a rejecting firewall does not renew a revoked lease") {
-  const bool lease_reads = GENERATE(false, true);
-  FailoverStory story(3, GENERATE(range(1U, 5U)), lease_reads);
+  FailoverStory story(3, GENERATE(range(1U, 5U)));
   REQUIRE(Story::IsDone(
       story.Outcome(story.Ask(story.old, {.kind = Kind::kGrant, .lease = 7, .ttl = 60}))));
   story.RejectAll();

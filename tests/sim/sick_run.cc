@@ -35,7 +35,6 @@ ClusterOptions DrawSickCluster(uint64_t seed, bool trace, bool trace_wire) {
   options.seed = chance.Next();
   options.voters = chance.Below(4) == 0 ? 5 : 3;
   options.real_links = true;
-  options.raft.lease_reads = chance.Below(4) == 0;
   options.wire.ordered = true;
   if (chance.Below(4) == 0) options.wire.delay.least = 10 * kMillisecond;
   options.delays[static_cast<size_t>(LoopKind::kLog)].spread = kMillisecond;

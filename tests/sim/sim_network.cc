@@ -111,9 +111,7 @@ void SimNetwork::Close() {
 
 void SimNetwork::Start(const LocalIdentity& self, Handlers handlers) {
   started_ = true;
-  auto stated = std::make_shared<LocalIdentity>(self);
-  if (wire_->edit_handshake) wire_->edit_handshake(*stated);
-  self_ = std::move(stated);
+  self_ = std::make_shared<LocalIdentity>(self);
   ++wire_->generation_;
   handlers_ = std::move(handlers);
 }

@@ -60,9 +60,6 @@ class Wire {
 
   // Called with every envelope that is sent. True: drop it. May be empty.
   std::function<bool(const raft::Envelope&)> tap;
-  // May change what a process that starts says in its handshakes. Not with real links. May be
-  // empty.
-  std::function<void(LocalIdentity&)> edit_handshake;
 
  private:
   friend class SimNetwork;

@@ -234,7 +234,6 @@ Swarm DrawSwarm(uint64_t seed) {
   DrawWire(draw, cluster.wire);
   // Not drawn, because that would change all other settings of these seeds.
   cluster.real_links = seed % 4 == 3;
-  cluster.raft.lease_reads = seed / 4 % 2 == 1;
   WeightOf(swarm, Fault::kReject) = seed % 3 * 6;
   if (seed % 16 == 3) {
     cluster.wire.bytes_per_second = kNarrowLink;

@@ -151,10 +151,8 @@ def test_killing_all_members_at_once_loses_no_acknowledged_write(cluster):
     assert_acknowledged(cluster, writer.finish())
 
 
-@pytest.mark.parametrize("flags", [[], ["--lease-reads"]], ids=["read_index", "lease_reads"])
 @pytest.mark.core
-def test_a_paused_leader_returns_no_stale_data(new_cluster, stack, flags):
-    cluster = new_cluster(3, flags).start()
+def test_a_paused_leader_returns_no_stale_data(cluster, stack):
     cluster.kvctl("put", "x", "old")
     paused = cluster.leader()
     readers = [stack.enter_context(Connection(paused.endpoint, timeout=TIMEOUT)) for _ in range(8)]

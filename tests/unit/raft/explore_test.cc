@@ -116,10 +116,10 @@ Swarm DrawSwarm(SplitMix64& chance) {
   swarm.disks_hang = chance.Below(3) == 0;
   swarm.options.max_backlog_bytes = chance.Below(3) == 0 ? 6 * entry : uint64_t{1} << 30;
   swarm.weights[kPace] = sometimes(10);
-  // Followers withhold their votes for a leader lease. It has no length here, so it grants no
-  // reads.
-  swarm.options.lease_reads = chance.Below(2) == 0;
-  if (swarm.options.lease_reads) swarm.options.silent_ticks = swarm.options.election_ticks;
+  if (chance.Below(2) == 0) {
+    swarm.options.startup_ticks = swarm.options.election_ticks;
+    swarm.options.withhold_votes_at_startup = chance.Below(2) == 0;
+  }
   swarm.apply_ahead = chance.Below(3) != 0;
   return swarm;
 }
@@ -964,7 +964,6 @@ std::set<std::string> MarksInSources() {
     }
   }
   // These schedules have no time.
-  marks.erase("raft.read_by_lease");
   marks.erase("raft.commit_told_later");
   marks.erase("raft.round_goes_to_the_other_voters");
   // They have no damage either. `kvsim --repair` reaches these marks.

@@ -1909,46 +1909,49 @@ size_t VotesOf(BareCluster& cluster, MemberId id) {
       }));
 }
 
-TEST_CASE("89 a member that has answered a heartbeat for a lease votes for nobody for a while") {
-  BareCluster cluster = Led({.silent_ticks = 7, .lease_reads = true});
-  cluster.Tick(1);
-  cluster.Settle();
+TEST_CASE("89 a restarted member withholds its vote if a 0.3.0 leader may rely on that") {
+  BareCluster cluster = Led({.startup_ticks = 7, .withhold_votes_at_startup = true});
+  cluster.Crash(2);
+  cluster.Restart(2);
   cluster.ForgetRecords();
-  cluster.core(2).PeerDown(1);
-  // A late answer to an old pre-vote moves it to a newer term, in which it knows no leader.
+  // A late answer to an old pre-vote moves it to the candidate's term.
   Hear(cluster, 3, 2, 8, PreVoteReply{.proposed = 5, .vote = Vote::kDenied});
-  REQUIRE(cluster.core(2).status().leader == 0);
   Hear(cluster, 3, 2, 8, kAsks);
-  Hear(cluster, 3, 2, 9, kAsks);
-  CHECK(VotesOf(cluster, 2) == 0);
   cluster.Tick(2, 6);
   Hear(cluster, 3, 2, 9, kAsks);
-  CHECK(VotesOf(cluster, 2) == 0);
-  cluster.Tick(2);
-  Hear(cluster, 3, 2, 9, kAsks);
+  REQUIRE(VotesOf(cluster, 2) == 0);
+  SECTION("until the time is up") {
+    cluster.Tick(2);
+    Hear(cluster, 3, 2, 9, kAsks);
+  }
+  SECTION("except in a leadership transfer") {
+    VoteRequest transfer = kAsks;
+    transfer.cause = Cause::kTransfer;
+    Hear(cluster, 3, 2, 9, transfer);
+  }
   CHECK(VotesOf(cluster, 2) == 1);
-
-  Hear(cluster, 3, 2, 9, Heartbeat{.commit = 1, .round = 1, .lease = true});
-  VoteRequest transfer = kAsks;
-  transfer.cause = Cause::kTransfer;
-  Hear(cluster, 1, 2, 10, transfer);
-  CHECK(VotesOf(cluster, 2) == 2);
 }
 
-TEST_CASE("90 a member that has restarted neither votes nor campaigns for a while") {
+TEST_CASE("90 a restarted member votes at once, but waits before it campaigns") {
   Options options;
-  options.silent_ticks = 25;  // More than any election timeout.
+  options.startup_ticks = 25;  // More than any election timeout.
   BareCluster cluster = Led(options);
+  cluster.Crash(1);
   cluster.Crash(2);
   cluster.Restart(2);
   cluster.ForgetRecords();
   cluster.Tick(2, 24);
-  Hear(cluster, 3, 2, 9, kAsks);
-  CHECK(VotesOf(cluster, 2) == 0);
   CHECK(cluster.record(2).sent.empty());
-  cluster.Tick(2);
-  Hear(cluster, 3, 2, 9, kAsks);
-  CHECK(VotesOf(cluster, 2) == 1);
+  SECTION("it helps to elect a lower rank") {
+    cluster.core(3).PeerDown(1);
+    cluster.Tick(3);
+    cluster.Settle();
+    CHECK(RoleOf(cluster, 3) == Role::kLeader);
+  }
+  SECTION("it campaigns when the time is up") {
+    cluster.Tick(2);
+    CHECK(RoleOf(cluster, 2) == Role::kPreCandidate);
+  }
 
   BareCluster alone(options);
   alone.Found({.voters = {1}});
@@ -1957,77 +1960,6 @@ TEST_CASE("90 a member that has restarted neither votes nor campaigns for a whil
   alone.Restart(1);
   alone.Settle();
   CHECK(alone.core(1).status().role == Role::kLeader);
-}
-
-// Member 1 leads since time 1000 and has a lease of 100.
-BareCluster Leased() {
-  Options options;
-  options.lease_reads = true;
-  BareCluster cluster = Led(options);
-  cluster.core(1).SetLeaderLease(100);
-  cluster.core(1).SetTime(1000);
-  cluster.Tick(1);
-  cluster.core(1).SetTime(1050);
-  cluster.Settle();
-  return cluster;
-}
-
-TEST_CASE("91 a lease counts from the heartbeat that a majority answered") {
-  BareCluster cluster = Leased();
-  REQUIRE(cluster.core(1).leader_lease_end() == 1100);
-  cluster.core(1).SetTime(1099);
-  cluster.Read(1, 7);
-  CHECK(cluster.record(1).reads.back() == ReadGrant{.id = 7, .index = 2});
-  CHECK(cluster.network().empty());
-  cluster.core(1).SetTime(1100);
-  cluster.Read(1, 8);
-  CHECK(cluster.record(1).reads.back().id == 7);
-  CHECK(cluster.CountOnNetwork({.from = 1, .kind = "heartbeat"}) == 2);
-  // An answer to an earlier heartbeat is no news.
-  Hear(cluster, 2, 1, 2, HeartbeatReply{.round = 1, .flow = Flow::kOpen});
-  CHECK(cluster.core(1).leader_lease_end() == 1100);
-  cluster.Settle();
-  CHECK(cluster.record(1).reads.back().id == 8);
-  CHECK(cluster.core(1).leader_lease_end() == 1200);
-}
-
-TEST_CASE("92 a leader that asks for an election, or gets new members, loses its lease") {
-  BareCluster cluster = Leased();
-  CHECK(cluster.Change(1, {.targets = {{.id = 4, .role = TargetRole::kVoter, .record = {}}}})
-            .refusal == ChangeRefusal::kNone);
-  CHECK(cluster.core(1).leader_lease_end() == 0);
-
-  cluster = Leased();
-  CHECK(cluster.Transfer(1, 2) == TransferRefusal::kNone);
-  cluster.DropAll({});
-  CHECK(cluster.core(1).leader_lease_end() == 0);
-  cluster.Tick(1, 12);  // The transfer has failed.
-  cluster.DropAll({.kind = "timeout-now"});
-  REQUIRE(cluster.core(1).status().successor == 0);
-  cluster.Tick(1);
-  cluster.Settle();
-  REQUIRE(cluster.core(1).status().role == Role::kLeader);
-  CHECK(cluster.core(1).leader_lease_end() == 0);
-}
-
-TEST_CASE("92 in a joint configuration, the leader lease needs the old and the new majority") {
-  // The old voters are 1, 2 and 3; the new ones are 1, 4 and 5.
-  for (const auto& [first, second] : {std::pair<MemberId, MemberId>{2, 4}, {4, 2}}) {
-    BareCluster cluster = Leased();
-    REQUIRE(cluster
-                .Change(1, {.targets = {{.id = 2, .role = TargetRole::kRemoved, .record = {}},
-                                        {.id = 3, .role = TargetRole::kRemoved, .record = {}},
-                                        {.id = 4, .role = TargetRole::kVoter, .record = {}},
-                                        {.id = 5, .role = TargetRole::kVoter, .record = {}}}})
-                .joint);
-    cluster.Tick(1);
-    const HeartbeatReply reply{.round =
-                                   std::get<Heartbeat>(cluster.network().back().message).round};
-    Hear(cluster, first, 1, 2, reply);
-    CHECK(cluster.core(1).leader_lease_end() == 0);
-    Hear(cluster, second, 1, 2, reply);
-    CHECK(cluster.core(1).leader_lease_end() == 1150);
-  }
 }
 
 TEST_CASE(
@@ -2071,20 +2003,24 @@ TEST_CASE("94 an idle leader sends fewer heartbeats") {
   Options options;
   options.idle_heartbeat_ticks = 2;
   BareCluster cluster = Led(options);
-  const auto heartbeats_in_four_ticks = [&cluster] {
-    cluster.Tick(1, 4);
-    const auto count = cluster.CountOnNetwork({.to = 2, .kind = "heartbeat"});
-    cluster.Settle();
-    return count;
+  const auto next_tick_sends = [&cluster] {
+    cluster.Tick(1);
+    return cluster.CountOnNetwork({.to = 2, .kind = "heartbeat"}) > 0;
   };
-  CHECK(heartbeats_in_four_ticks() == 2);
-  cluster.Propose(1, {"a"});
-  cluster.DropAll({});
-  CHECK(heartbeats_in_four_ticks() == 4);
-  CHECK(heartbeats_in_four_ticks() == 2);
-  cluster.Read(1, 7);
-  cluster.DropAll({});
-  CHECK(heartbeats_in_four_ticks() == 4);
+  CHECK_FALSE(next_tick_sends());
+  CHECK(next_tick_sends());
+  SECTION("unless a heartbeat is unanswered") {
+    cluster.DropAll({});
+    CHECK(next_tick_sends());
+  }
+  SECTION("unless a follower lacks an entry") {
+    cluster.Settle();
+    cluster.Propose(1, {"a"});
+    cluster.DropAll({});
+    CHECK(next_tick_sends());
+  }
+  cluster.Settle();
+  CHECK_FALSE(next_tick_sends());
 }
 
 TEST_CASE("95 a round for reads goes to the voters that confirmed the last one, later to all") {

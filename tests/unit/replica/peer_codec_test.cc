@@ -41,7 +41,7 @@ std::vector<raft::Message> OneOfEach() {
       raft::AppendReply{.verdict = raft::Rejected{.prev = 9, .hint = {.index = 5, .term = 2}},
                         .flow = raft::Flow::kOpen},
       raft::Heartbeat{.commit = 7, .round = 3},
-      raft::Heartbeat{.commit = 7, .round = 3, .lease = true, .leader_commit = 9},
+      raft::Heartbeat{.commit = 7, .round = 3, .leader_commit = 9},
       raft::HeartbeatReply{.round = 3, .flow = raft::Flow::kHold},
       raft::SnapshotOffer{.at = {.index = 9, .term = 3}, .members = std::string("m\0m", 3)},
       raft::TimeoutNow{},
@@ -76,10 +76,10 @@ TEST_CASE("every message is equal after encoding and decoding") {
   }
 }
 
-TEST_CASE("the heartbeat of an older build is for a leader lease") {
+TEST_CASE("a heartbeat tells a 0.3.0 follower that it need not withhold its vote") {
   pb::Envelope packed;
-  packed.mutable_heartbeat()->set_round(3);
-  CHECK(std::get<raft::Heartbeat>(DecodeEnvelope(packed).value().message).lease);
+  EncodeEnvelope({.from = 1, .to = 2, .term = 5, .message = raft::Heartbeat{.round = 3}}, &packed);
+  CHECK(packed.heartbeat().no_lease());
 }
 
 TEST_CASE("every flipped bit of an entry is detected") {

@@ -90,7 +90,7 @@ Reconciler::Output Reconciler::Tick(const Facts& facts) {
   Promote(facts, removable, output);
   if (!output.change) RemoveSurplus(facts, removable, output);
   if (!output.change) RemoveUnusedLearner(facts, output);
-  if (!output.change && output.hand_over == 0) AddStandby(facts, output);
+  if (!output.change && output.successors.empty()) AddStandby(facts, output);
   return output;
 }
 
@@ -371,9 +371,14 @@ void Reconciler::RemoveSurplus(const Facts& facts, const std::vector<MemberId>& 
   }
   const bool removes_leader = std::ranges::count(removable, facts.self) > 0;
   if (removes_leader) {
-    output.hand_over = Successor(facts.members, rest);
-    return wait(output.hand_over == 0 ? "no remaining voter has caught up to become leader"
-                                      : "the leader is among them and transfers leadership first");
+    for (const MemberId id : rest) {
+      const MemberActivity& activity = ActivityOf(activities_, id);
+      if (activity.caught_up && !activity.stopping && !activity.leaving)
+        output.successors.insert(id);
+    }
+    return wait(output.successors.empty()
+                    ? "no remaining voter has caught up to become leader"
+                    : "the leader is among them and transfers leadership first");
   }
   raft::MemberChange change;
   for (const MemberId id : removable) {
@@ -408,18 +413,6 @@ void Reconciler::RemoveUnusedLearner(const Facts& facts, Output& output) const {
         NameOf(facts.members, id));
     return;
   }
-}
-
-// Picks the lowest caught-up slot as the next leader, because a rolling update restarts it last.
-MemberId Reconciler::Successor(const raft::Members& members,
-                               const std::vector<MemberId>& rest) const {
-  MemberId best = 0;
-  for (const MemberId id : rest) {
-    const MemberActivity& activity = ActivityOf(activities_, id);
-    if (!activity.caught_up || activity.stopping || activity.leaving) continue;
-    if (best == 0 || ComesFirst(options_, members, id, best)) best = id;
-  }
-  return best;
 }
 
 void Reconciler::Warn(const Facts& facts, Output& output) const {

@@ -41,8 +41,9 @@ class Reconciler {
   struct Output {
     std::optional<raft::MemberChange> change;
     std::string description;            // Log line for the change.
-    MemberId hand_over = 0;             // The member to transfer leadership to, or 0.
     std::vector<std::string> messages;  // Log lines about problems and delays.
+    // Set if the leader itself must go: the voters that may succeed it (Replica::AnnounceRemoval).
+    std::set<MemberId> successors;
   };
 
   explicit Reconciler(ReconcilerOptions options);
@@ -102,7 +103,6 @@ class Reconciler {
   bool ExpectsMoreRequests(const Facts& facts, const std::vector<MemberId>& removable) const;
   void RemoveSurplus(const Facts& facts, const std::vector<MemberId>& removable, Output& output);
   void RemoveUnusedLearner(const Facts& facts, Output& output) const;
-  MemberId Successor(const raft::Members& members, const std::vector<MemberId>& rest) const;
   void Warn(const Facts& facts, Output& output) const;
 
   const ReconcilerOptions options_;

@@ -264,12 +264,7 @@ void MembershipLeader::Reconcile(const ReplicaStatus& status) {
   }
   leadership_->logged = std::move(output.messages);
   if (output.change) Change(*std::move(output.change), output.description);
-  if (output.hand_over == 0 || std::exchange(transferring_, true)) return;
-  context_.Info(fmt::format("transferring leadership before this member is removed: to={:x}",
-                            output.hand_over));
-  replica_.TransferLeadership(
-      output.hand_over, kLeaderTimeout,
-      OnLoop(context_.handle, [this](ReplicaError) { transferring_ = false; }));
+  if (!output.successors.empty()) replica_.AnnounceRemoval(std::move(output.successors));
 }
 
 void MembershipLeader::Change(raft::MemberChange change, const std::string& description) {

@@ -79,7 +79,6 @@ class MembershipLeader {
   std::optional<Leadership> leadership_;
   // Each flag is true while its request is outstanding, even if the term has changed.
   bool changing_ = false;
-  bool transferring_ = false;
   bool revoking_ = false;
   bool reading_count_ = false;
   LogLimit refusal_log_limit_;

@@ -549,7 +549,8 @@ std::vector<FollowerStatus> Core::Followers() const {
                    .next = follower.next(),
                    .in_flight = follower.in_flight(),
                    .active = follower.active || follower.was_active,
-                   .flow = follower.flow});
+                   .flow = follower.flow,
+                   .health = follower.round > 0 ? std::optional(follower.health) : std::nullopt});
   }
   return all;
 }

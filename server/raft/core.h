@@ -202,7 +202,7 @@ enum class TransferRefusal : uint8_t {
   kNone,
   kNotLeader,
   kUnderWay,  // A transfer to another member is in progress.
-  kNotVoter,  // The target is not another voter, or its health is worse than the leader's.
+  kNotVoter,  // The target is not another voter.
 };
 
 // A leader's view of one other member.
@@ -214,6 +214,7 @@ struct FollowerStatus {
   size_t in_flight = 0;
   bool active = false;  // The member sent a message within the last one to two election_ticks.
   Flow flow = Flow::kOpen;
+  std::optional<Health> health{};  // Unknown until the member has answered a heartbeat.
 };
 
 class Core {
@@ -238,11 +239,11 @@ class Core {
   // Requests a linearizable read. `id` must differ from those of all open reads. A follower
   // forwards the request to the leader.
   void Read(ReadId id);
-  // If `to` is 0, selects the successor by RULE 110. The transfer ends when
-  // a newer term begins, or fails after election_ticks. status().successor is set meanwhile.
+  // The transfer ends when a newer term begins, or fails after election_ticks. status().successor
+  // is set meanwhile. The core never starts a transfer by itself.
   TransferRefusal TransferLeadership(MemberId to);
-  // Ranks the members as successors: a higher number is better. A missing member has 0.
-  void SetPreferences(std::map<MemberId, uint32_t> ranks) { preferences_ = std::move(ranks); }
+  // Names the voter that should campaign if this leader loses its vote (RULE 110).
+  void SetPreferredSuccessor(MemberId id) { preferred_successor_ = id; }
   void Persisted(WriteId id);           // This write and all earlier ones are durable.
   void Applied(Index index);            // The machine has applied all entries through `index`.
   void DropThrough(Position position);  // The state machine is flushed through `position`.
@@ -274,7 +275,7 @@ class Core {
   // Returns whether Persisted() would bring new output now. If not, the caller may delay that call
   // until the next input.
   bool AwaitsDisk() const;
-  bool DiskHangs() const;  // Whether this member is a leader that hands over by RULE 87.
+  bool DiskHangs() const;  // Whether this member is a leader whose disk hangs (RULE 87).
   // Counts the writes in flight, except those whose entries can already be applied.
   uint64_t AwaitedWrites() const;
 
@@ -287,6 +288,7 @@ class Core {
   MemberId self() const { return self_; }
   Term term() const { return hard_state_.term; }
   HardState hard_state() const { return hard_state_; }
+  Health health() const { return health_; }
   Index commit() const { return commit_; }
   Index applied() const { return applied_; }
   WriteId persisted() const { return persisted_; }
@@ -334,7 +336,6 @@ class Core {
     Index awaited = 0;                 // Commits through this index are announced at once.
     Time untold_since = 0;             // When commit_notice_delay began, or 0 if not running.
     MemberId repairing = 0;            // This follower gets RepairOffer::kNow.
-    int step_aside_rest = 0;           // Ticks until a damaged leader tries another transfer.
   };
   // Reads that this follower forwards to the leader.
   struct ForwardedReads {
@@ -424,9 +425,7 @@ class Core {
   void MembersCommitted(Leader& leader);
   bool IsDismissed(const Leader& leader) const;
   void StepDownDismissed(Leader& leader);
-  MemberId BestSuccessor(const Leader& leader) const;
   void HandOver(Leader& leader);
-  void TickDisk(Leader& leader);
   void StartReadRound(Leader& leader);
   void GrantReads(const std::vector<OpenRead>& reads, Index index);
   void On(MemberId from, const AppendReply& reply);
@@ -440,7 +439,6 @@ class Core {
   bool ReplacesOnlyState(const SnapshotOffer& offer) const;
   void StateReplaced(Position at, Members members);
   void TickRepairs(Leader& leader);
-  void StepAside(Leader& leader);
   RepairOffer OfferFor(MemberId follower) const;
   void TakeHealth(MemberId from, Leader& leader, const HeartbeatReply& reply);
 
@@ -450,7 +448,7 @@ class Core {
   const Options options_;
   SplitMix64 random_;
   Time now_ = 0;
-  std::map<MemberId, uint32_t> preferences_;
+  MemberId preferred_successor_ = 0;
 
   HardState hard_state_;
   std::variant<Follower, PreCandidate, Candidate, Leader> role_;

@@ -10,8 +10,8 @@
 namespace kv::raft {
 namespace {
 
-// How long the leader's disk may hang before it gives up the leadership, in election timeouts.
-// Short delays are normal, and a transfer takes time, too.
+// A disk counts as hung after this many election timeouts without progress. Shorter delays are
+// normal.
 constexpr int kHangingDiskElections = 2;
 
 }  // namespace
@@ -48,7 +48,9 @@ void Core::TickLeader(Leader& leader) {
     MARK("raft.transfer_times_out");
     leader.successor = 0;
   }
-  TickDisk(leader);
+  const Index stable = log_.stable();
+  const bool stuck = stable < commit_ && std::exchange(leader.stable_seen, stable) == stable;
+  leader.disk_elapsed = stuck ? leader.disk_elapsed + 1 : 0;
   TickRepairs(leader);
   if (++leader.heartbeat_elapsed < options_.heartbeat_ticks) return;
   if (leader.heartbeat_elapsed < options_.idle_heartbeat_ticks && IsIdle(leader)) return;
@@ -78,18 +80,6 @@ bool Core::DiskHangs() const {
   const auto* leader = std::get_if<Leader>(&role_);
   return leader != nullptr &&
          leader->disk_elapsed >= kHangingDiskElections * options_.election_ticks;
-}
-
-// Transfers the leadership if the leader's disk hangs. The followers still commit entries, but the
-// leader cannot drop them from its memory, and may be unable to apply them.
-void Core::TickDisk(Leader& leader) {
-  const Index stable = log_.stable();
-  if (stable >= commit_ || std::exchange(leader.stable_seen, stable) != stable) {
-    leader.disk_elapsed = 0;
-    return;
-  }
-  if (++leader.disk_elapsed % (kHangingDiskElections * options_.election_ticks) != 0) return;
-  if (TransferLeadership(0) == TransferRefusal::kNone) MARK("raft.hand_over_from_a_hanging_disk");
 }
 
 // Returns the index through which a heartbeat lets the follower commit.
@@ -305,46 +295,26 @@ bool Core::IsDismissed(const Leader& leader) const {
          !log_.members().IsVoter(self_);
 }
 
-// The leader asks a successor to campaign, so the cluster need not wait for an election timeout.
+// Asks a successor to campaign, so that the cluster need not wait for an election timeout. There is
+// no time to send it the rest of the log, so a longer log counts more than the shell's preference.
 void Core::StepDownDismissed(Leader& leader) {
   MARK("raft.dismissed_leader_steps_down");
-  if (const MemberId successor = BestSuccessor(leader)) Send(successor, TimeoutNow{});
-  BecomeFollower(hard_state_.term, 0);
-  RefreshStatus();
-}
-
-// Selects a successor by RULE 110. Returns 0 if no voter is active.
-MemberId Core::BestSuccessor(const Leader& leader) const {
-  // A dismissed leader steps down at once, so it cannot send the rest of its log.
-  const Index enough = IsDismissed(leader) ? log_.last_index() : commit_;
   const auto rank = [&](MemberId id) {
     const Progress& follower = leader.followers.at(id);
-    const bool ranked =
-        follower.responsive && follower.match() >= enough && preferences_.contains(id);
-    return std::tuple(-static_cast<int>(follower.health), ranked ? preferences_.at(id) : 0,
-                      follower.match());
+    return std::tuple(follower.active || follower.was_active, -static_cast<int>(follower.health),
+                      follower.match(), follower.responsive, id == preferred_successor_);
   };
-  MemberId best = 0;
-  for (const MemberId id : log_.members().voters) {
-    if (id == self_) continue;
-    const Progress& follower = leader.followers.at(id);
-    if (!follower.active && !follower.was_active) continue;
-    if (best == 0 || rank(id) > rank(best)) best = id;
-  }
-  return best;
+  Send(std::ranges::max(log_.members().voters, {}, rank), TimeoutNow{});
+  BecomeFollower(hard_state_.term, 0);
+  RefreshStatus();
 }
 
 TransferRefusal Core::TransferLeadership(MemberId to) {
   auto* leader = std::get_if<Leader>(&role_);
   if (leader == nullptr) return TransferRefusal::kNotLeader;
   if (leader->successor != 0) {
-    return to == 0 || to == leader->successor ? TransferRefusal::kNone : TransferRefusal::kUnderWay;
+    return to == leader->successor ? TransferRefusal::kNone : TransferRefusal::kUnderWay;
   }
-  const auto chosen = leader->followers.find(to);
-  if (chosen != leader->followers.end() && chosen->second.health > health_) {
-    return TransferRefusal::kNotVoter;
-  }
-  if (to == 0) to = BestSuccessor(*leader);
   const std::vector<MemberId>& voters = log_.members().voters;
   if (to == self_ || !std::binary_search(voters.begin(), voters.end(), to)) {
     return TransferRefusal::kNotVoter;

@@ -10,9 +10,6 @@
 namespace kv::raft {
 namespace {
 
-// A damaged leader retries its transfer after this many election timeouts: each try blocks writes.
-constexpr int kStepAsideElections = 5;
-
 bool Answers(const Progress& follower) {
   return follower.responsive && (follower.active || follower.was_active);
 }
@@ -23,7 +20,6 @@ void Core::SetHealth(Health health, bool wants_repair) {
   wants_repair_ = wants_repair;
   if (std::exchange(health_, health) == health) return;
   if (health != Health::kSound) early_ticks_ = 0;
-  if (auto* leader = std::get_if<Leader>(&role_)) StepAside(*leader);
   RefreshStatus();
 }
 
@@ -44,8 +40,6 @@ void Core::StateReplaced(Position at, Members members) {
 }
 
 void Core::TickRepairs(Leader& leader) {
-  if (leader.step_aside_rest > 0) --leader.step_aside_rest;
-  StepAside(leader);
   // A voter does not wait for the repair of a learner, which may be slow.
   const auto rank = [&](MemberId id) {
     return std::pair(log_.members().IsVoter(id), id == leader.repairing);
@@ -58,19 +52,6 @@ void Core::TickRepairs(Leader& leader) {
     if (next == 0 || rank(id) > rank(next)) next = id;
   }
   leader.repairing = next;
-}
-
-void Core::StepAside(Leader& leader) {
-  if (health_ == Health::kSound || leader.step_aside_rest > 0) return;
-  const MemberId best = BestSuccessor(leader);
-  if (best == 0) return;
-  const Progress& follower = leader.followers.at(best);
-  // The follower's health is unknown until it has answered a heartbeat.
-  const bool is_better = follower.round > 0 && follower.health < health_;
-  if (!is_better || !Answers(follower) || follower.state() != Progress::State::kReplicate) return;
-  MARK("repair.leader_steps_aside");
-  leader.step_aside_rest = kStepAsideElections * options_.election_ticks;
-  TransferLeadership(best);
 }
 
 RepairOffer Core::OfferFor(MemberId follower) const {

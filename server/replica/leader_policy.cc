@@ -4,7 +4,6 @@
 
 #include <algorithm>
 #include <tuple>
-#include <utility>
 
 #include "server/replica/forward.h"
 
@@ -12,19 +11,21 @@ namespace kv {
 namespace {
 
 constexpr int kSlowRounds = 3;
-constexpr int kWishRounds = 5;  // Enough probes to replace the median of an idle disk.
-constexpr int kStrikesMax = 6;
-constexpr absl::Duration kStrikeLifetime = absl::Minutes(10);
+constexpr int kPriorityRounds = 5;  // Enough probes to replace the median of an idle disk.
+constexpr int kRoutineStallRounds = 30;
+constexpr double kPeakDecay = 0.998;  // Per round. A peak falls to a quarter in about 12 minutes.
+constexpr int kForcedRetryElections = 3;
+constexpr int kFailuresMax = 6;
+constexpr absl::Duration kFailureLifetime = absl::Minutes(10);
 constexpr absl::Duration kCooldown = absl::Minutes(10);
-constexpr absl::Duration kFar = absl::Milliseconds(30);
 constexpr absl::Duration kFreshSync = absl::Milliseconds(1500);
-// Below this use and throttling, the load cannot be the reason why a member is slow.
+// Below this CPU use and throttling, load can't be the reason why a member is slow.
 constexpr double kLoaded = 0.1;
 constexpr absl::Duration kLoadMemory = absl::Seconds(10);
 
 absl::Duration BackOffAfter(int failures) {
   if (failures == 0) return absl::Seconds(5);
-  return absl::Seconds(15 << std::min(failures, kStrikesMax));
+  return absl::Seconds(15 << std::min(failures, kFailuresMax));
 }
 
 bool SyncIsOverdue(const Vitals& vitals) {
@@ -32,10 +33,45 @@ bool SyncIsOverdue(const Vitals& vitals) {
   return vitals.sync_pending > std::max(kSlowDisk, 2 * usual);
 }
 
+// Returns the delay for kDisk or kApply. Unlike DelayOf, it also shows a single long sync.
+absl::Duration StallOf(SlowCause cause, const Vitals& vitals) {
+  if (cause == SlowCause::kApply) return vitals.apply_delay.value_or(absl::ZeroDuration());
+  return std::max(vitals.sync_time.value_or(absl::ZeroDuration()), vitals.sync_pending);
+}
+
 bool IsHealthy(MemberId id, const LeaderPolicy::Facts& facts) {
   const auto at = facts.vitals.find(id);
   return at != facts.vitals.end() && at->second.available && !at->second.slow &&
          !FindSlowness(id, facts.vitals, facts.members);
+}
+
+bool ReachesQuorum(MemberId id, const LeaderPolicy::Facts& facts) {
+  return facts.vitals.contains(id) &&
+         VotersReached(id, facts.vitals, facts.members) > facts.members.voters.size() / 2;
+}
+
+// Ranks a voter as a successor, for every cause. A greater value is better.
+std::tuple<bool, size_t, uint32_t> RankOf(MemberId id, const LeaderPolicy::Facts& facts) {
+  if (!ReachesQuorum(id, facts)) return {};
+  return {IsHealthy(id, facts), VotersReached(id, facts.vitals, facts.members),
+          facts.vitals.at(id).priority};
+}
+
+bool IsConnected(const raft::FollowerStatus& follower) {
+  return follower.active && follower.state == raft::Progress::State::kReplicate;
+}
+
+bool MayBeForcedOn(const raft::FollowerStatus& follower, LeaderPolicy::Cause cause,
+                   const LeaderPolicy::Facts& facts) {
+  if (!follower.active || !std::ranges::binary_search(facts.members.voters, follower.id)) {
+    return false;
+  }
+  if (cause == LeaderPolicy::Cause::kRemoval) return facts.remaining.contains(follower.id);
+  // A damaged leader still serves, so it only makes way for a voter in a better state.
+  if (cause == LeaderPolicy::Cause::kDamage) {
+    return IsConnected(follower) && follower.health && *follower.health < facts.health;
+  }
+  return true;
 }
 
 }  // namespace
@@ -45,21 +81,60 @@ std::string NameInCluster(const raft::Members& members, MemberId id) {
   return record && !record->name.empty() ? record->name : fmt::format("{:x}", id);
 }
 
-LeaderPolicy::LeaderPolicy(MemberId self, absl::Duration now)
-    : self_(self), settled_at_(now + BackOffAfter(0)) {}
+LeaderPolicy::LeaderPolicy(MemberId self, absl::Duration election_timeout, absl::Duration now)
+    : self_(self), election_timeout_(election_timeout), settled_at_(now + BackOffAfter(0)) {}
 
 void LeaderPolicy::Observe(Facts& facts) {
   const absl::Duration now = facts.now;
+  ObserveSlowness(facts);
+  ObserveCooldown(facts);
   Vitals& own = facts.vitals.at(self_);
-  const Slowness found = FindSlowness(self_, facts.vitals, facts.members);
-  slow_rounds_ = found ? slow_rounds_ + 1 : 0;
-  own.slow = slow_rounds_ >= kSlowRounds ? found : Slowness();
-  if (own.slow) settled_at_ = now + BackOffAfter(strikes_);
+  if (own.slow) settled_at_ = now + BackOffAfter(failures_);
   own.settled = now >= settled_at_;
-  if (!own.settled || now >= decay_at_) {
-    if (own.settled && strikes_ > 0) --strikes_;
-    decay_at_ = now + kStrikeLifetime;
+  if (!own.settled || now >= forget_failure_at_) {
+    if (own.settled && failures_ > 0) --failures_;
+    forget_failure_at_ = now + kFailureLifetime;
   }
+  const bool has_candidate = facts.stable_leader && BestImprovement(facts, /*ready_only=*/false);
+  candidate_rounds_ = has_candidate ? candidate_rounds_ + 1 : 0;
+  if (!has_candidate && now >= retry_at_ + kFailureLifetime) attempts_ = 0;
+}
+
+void LeaderPolicy::ObserveSlowness(Facts& facts) {
+  std::erase_if(peaks_, [&](const auto& peak) { return !facts.members.IsVoter(peak.first.first); });
+  for (auto& [key, peak] : peaks_) peak *= kPeakDecay;
+  for (const auto& [id, vitals] : facts.vitals) {
+    if (id == self_ || !facts.members.IsVoter(id)) continue;
+    for (const SlowCause cause : {SlowCause::kDisk, SlowCause::kApply}) {
+      absl::Duration& peak = peaks_[{id, cause}];
+      peak = std::max(peak, StallOf(cause, vitals));
+    }
+  }
+  const Slowness found = FindSlowness(self_, facts.vitals, facts.members);
+  // Once this member has been reported as an outlier, another one's recovery doesn't excuse it.
+  const bool reported = slowness_.outlier && outlier_rounds_ >= kSlowRounds;
+  slow_rounds_ = found ? slow_rounds_ + 1 : 0;
+  outlier_rounds_ = found.outlier ? outlier_rounds_ + 1 : 0;
+  hung_rounds_ = facts.disk_hangs ? hung_rounds_ + 1 : 0;
+  slowness_ = !reported && IsRoutineStall(found, outlier_rounds_, facts) ? Slowness() : found;
+  facts.vitals.at(self_).slow = slow_rounds_ >= kSlowRounds ? slowness_ : Slowness();
+}
+
+// Identical disks stall at different times, for example when RocksDB flushes, so each would look
+// like an outlier in turn. A stall is therefore routine if a voter that is much faster right now
+// has recently had a similar one, unless it has already lasted for too many `rounds`.
+bool LeaderPolicy::IsRoutineStall(const Slowness& stall, int rounds, const Facts& facts) const {
+  if (rounds >= kRoutineStallRounds) return false;
+  return std::ranges::any_of(facts.vitals, [&](const auto& member) {
+    const auto peak = peaks_.find({member.first, stall.cause});
+    return peak != peaks_.end() && peak->second * kMuchWorse > stall.delay &&
+           StallOf(stall.cause, member.second) * kMuchWorse <= stall.delay;
+  });
+}
+
+void LeaderPolicy::ObserveCooldown(Facts& facts) {
+  const absl::Duration now = facts.now;
+  Vitals& own = facts.vitals.at(self_);
   if (std::max(own.processor.use, own.processor.throttled) >= kLoaded)
     loaded_until_ = now + kLoadMemory;
   for (const auto& [id, other] : facts.vitals) {
@@ -72,138 +147,177 @@ void LeaderPolicy::Observe(Facts& facts) {
   // message would prolong it.
   own.cooldown = owns_cooldown_ ? std::max(cooldown_until_, now) - now : absl::ZeroDuration();
   own.overload = overload_;
-  wish_rounds_ = facts.leading && BestMove(facts, /*proven=*/false) ? wish_rounds_ + 1 : 0;
-  if (wish_rounds_ == 0 && now >= retry_at_ + kStrikeLifetime) attempts_ = 0;
 }
 
-std::optional<LeaderPolicy::Move> LeaderPolicy::MoveTo(MemberId to, const Facts& facts) const {
-  Vitals own = facts.vitals.at(self_);
-  const uint32_t priority = facts.vitals.at(to).priority;
-  const auto name = [&](MemberId id) { return NameInCluster(facts.members, id); };
-  const auto improves = [&](const Slowness& slowness) {
-    const auto delay = DelayOf(slowness.cause, to, facts.vitals, facts.members);
-    return delay && *delay * kMuchWorse <= slowness.delay;
+std::optional<LeaderPolicy::Transfer> LeaderPolicy::Decide(const Facts& facts) const {
+  if (std::optional<Transfer> forced = ForcedTransfer(facts)) return forced;
+  return VoluntaryTransfer(facts);
+}
+
+std::optional<LeaderPolicy::Transfer> LeaderPolicy::ForcedCause(const Facts& facts) const {
+  const auto because = [&](Cause cause, std::string_view text) {
+    return Transfer{.cause = cause,
+                    .reason = fmt::format("{} {}", NameInCluster(facts.members, self_), text)};
   };
-  const size_t reached = VotersReached(to, facts.vitals, facts.members);
-  if (reached <= facts.members.voters.size() / 2) return std::nullopt;
-  own.slow = FindSlowness(self_, facts.vitals, facts.members);
-  if (own.slow && improves(own.slow)) {
-    return Move{to, own.slow, fmt::format("{} has {}", name(self_), DescribeSlowness(own))};
+  if (facts.shutting_down) return because(Cause::kShutdown, "is stopping");
+  if (!facts.remaining.empty()) return because(Cause::kRemoval, "is leaving the cluster");
+  const Slowness hang{SlowCause::kDisk, facts.vitals.at(self_).sync_pending};
+  // Raft notices the end of a hang only at its next tick, so check that the sync is still running.
+  if (facts.disk_hangs && hang.delay >= election_timeout_ &&
+      !IsRoutineStall(hang, hung_rounds_, facts)) {
+    return because(Cause::kHungDisk, "has a disk that hangs");
   }
-  // The clients of a voter that the successor does not reach would have no leader.
-  if (reached < VotersReached(self_, facts.vitals, facts.members)) {
+  if (facts.health != raft::Health::kSound) return because(Cause::kDamage, "has a damaged disk");
+  return std::nullopt;
+}
+
+std::optional<LeaderPolicy::Transfer> LeaderPolicy::ForcedTransfer(const Facts& facts) const {
+  std::optional<Transfer> transfer = ForcedCause(facts);
+  if (!transfer) return std::nullopt;
+  if (transfer->cause == forced_cause_ && facts.now < forced_retry_at_) return std::nullopt;
+  // Vitals may be a second old, so what Raft knows about a follower comes before its rank.
+  const auto key = [&](const raft::FollowerStatus& follower) {
+    const int damage = static_cast<int>(follower.health.value_or(raft::Health::kSound));
+    const bool caught_up = IsConnected(follower) && follower.match >= facts.commit;
+    return std::tuple(-damage, caught_up, RankOf(follower.id, facts), follower.match);
+  };
+  const raft::FollowerStatus* best = nullptr;
+  for (const raft::FollowerStatus& follower : facts.followers) {
+    if (!MayBeForcedOn(follower, transfer->cause, facts)) continue;
+    if (best == nullptr || key(follower) > key(*best)) best = &follower;
+  }
+  if (best == nullptr) return std::nullopt;
+  transfer->to = best->id;
+  return transfer;
+}
+
+std::optional<LeaderPolicy::Transfer> LeaderPolicy::VoluntaryTransfer(const Facts& facts) const {
+  if (!facts.stable_leader || candidate_rounds_ < kSlowRounds || facts.now < retry_at_) {
     return std::nullopt;
   }
-  if (priority > own.priority) {
-    return Move{to,
-                {},
-                fmt::format("{} has a higher leader priority ({}) than {} ({})", name(to), priority,
-                            name(self_), own.priority)};
-  }
-  const auto trip = DelayOf(SlowCause::kLink, self_, facts.vitals, facts.members);
-  const Slowness far{SlowCause::kLink, trip.value_or(absl::ZeroDuration())};
-  if (priority < own.priority || far.delay < kFar || !improves(far)) return std::nullopt;
-  return Move{to, far,
-              fmt::format("{} is much nearer to a quorum than {} ({} ms)", name(to), name(self_),
-                          absl::ToInt64Milliseconds(far.delay))};
+  const std::optional<Transfer> transfer = BestImprovement(facts, /*ready_only=*/true);
+  if (!transfer) return std::nullopt;
+  if (transfer->cause == Cause::kSlow) return slow_rounds_ >= kSlowRounds ? transfer : std::nullopt;
+  // If a higher priority may be ready soon, wait for it, because that saves a second transfer.
+  const bool second_best = std::ranges::any_of(facts.members.voters, [&](MemberId id) {
+    return IsHealthy(id, facts) &&
+           facts.vitals.at(id).priority > facts.vitals.at(transfer->to).priority;
+  });
+  return candidate_rounds_ >= (second_best ? 2 : 1) * kPriorityRounds ? transfer : std::nullopt;
 }
 
-// Load follows the leadership. So after one transfer under load, only a fault justifies another.
-bool LeaderPolicy::LoadForbids(const Move& move, const Facts& facts) const {
+std::optional<LeaderPolicy::Transfer> LeaderPolicy::BestImprovement(const Facts& facts,
+                                                                    bool ready_only) const {
+  // Avoid a member in backoff, unless the alternative has priority 0 and would hand back soon.
+  const auto key = [&](MemberId id) {
+    const Vitals& vitals = facts.vitals.at(id);
+    return std::pair(vitals.settled && vitals.priority > 0, RankOf(id, facts));
+  };
+  std::optional<Transfer> best;
+  for (const MemberId id : facts.members.voters) {
+    if (id == self_ || !IsHealthy(id, facts) || !ReachesQuorum(id, facts)) continue;
+    std::optional<Transfer> transfer = ImprovementBy(id, facts);
+    if (!transfer) continue;
+    if (ready_only && (LoadForbids(*transfer, facts) || !CanTakeOver(*transfer, facts))) continue;
+    if (!best || key(id) > key(best->to)) best = std::move(transfer);
+  }
+  return best;
+}
+
+std::optional<LeaderPolicy::Transfer> LeaderPolicy::ImprovementBy(MemberId to,
+                                                                  const Facts& facts) const {
+  const auto name = [&](MemberId id) { return NameInCluster(facts.members, id); };
+  Vitals own = facts.vitals.at(self_);
+  if (slowness_.outlier) {
+    own.slow = slowness_;
+    const auto delay = DelayOf(slowness_.cause, to, facts.vitals, facts.members);
+    if (delay && *delay * kMuchWorse <= slowness_.delay) {
+      return Transfer{to, Cause::kSlow,
+                      fmt::format("{} has {}", name(self_), DescribeSlowness(own))};
+    }
+  }
+  const uint32_t priority = facts.vitals.at(to).priority;
+  // The clients of a voter that the successor does not reach would have no leader.
+  const bool reaches_fewer = VotersReached(to, facts.vitals, facts.members) <
+                             VotersReached(self_, facts.vitals, facts.members);
+  if (priority <= own.priority || reaches_fewer) return std::nullopt;
+  return Transfer{to, Cause::kPriority,
+                  fmt::format("{} has a higher leader priority ({}) than {} ({})", name(to),
+                              priority, name(self_), own.priority)};
+}
+
+Slowness LeaderPolicy::SlownessBehind(const Transfer& transfer) const {
+  return transfer.cause == Cause::kSlow ? slowness_ : Slowness();
+}
+
+// Load follows the leadership, so after one transfer under load only a fault justifies another.
+bool LeaderPolicy::LoadForbids(const Transfer& transfer, const Facts& facts) const {
   if (facts.now >= loaded_until_ || facts.vitals.at(self_).priority == 0) return false;
-  const Slowness& slow = move.slowness;
+  const Slowness slow = SlownessBehind(transfer);
   // A member with priority 0 would hand back soon.
-  if (facts.vitals.at(move.to).priority == 0 && slow.delay < kSevereDelay) return true;
+  if (facts.vitals.at(transfer.to).priority == 0 && slow.delay < kSevereDelay) return true;
   if (facts.now >= cooldown_until_) return false;
   if (slow.cause == SlowCause::kDisk && overload_.cause != SlowCause::kDisk) return false;
   return slow.delay < std::max(kSevereDelay, kMuchWorse * overload_.delay);
 }
 
-bool LeaderPolicy::CanTakeOver(const Move& move, const Facts& facts) const {
+bool LeaderPolicy::CanTakeOver(const Transfer& transfer, const Facts& facts) const {
+  // The successor's election waits for the disks of a quorum, even if their stall is routine.
+  const bool own_disk_is_slow =
+      FindSlowness(self_, facts.vitals, facts.members).cause == SlowCause::kDisk;
   const auto votes_at_once = [&](MemberId id) {
-    if (id == self_ ? move.slowness.cause == SlowCause::kDisk : !facts.up_to_date.contains(id)) {
-      return false;
-    }
+    if (id == self_ ? own_disk_is_slow : !facts.up_to_date.contains(id)) return false;
     return !facts.vitals.contains(id) || !SyncIsOverdue(facts.vitals.at(id));
   };
-  const Vitals& next = facts.vitals.at(move.to);
+  const Vitals& next = facts.vitals.at(transfer.to);
   if (next.sync_age > kFreshSync) return false;
-  // A member that backs off is better than a slow leader. But a leader that has failed before waits
-  // first, or else a fault that follows the leadership would move it for ever.
-  const bool waited = strikes_ == 0 || absl::Seconds(slow_rounds_) >= BackOffAfter(strikes_);
-  if (!next.settled && !(move.slowness.outlier && waited)) return false;
-  return votes_at_once(move.to) && raft::IsQuorum(facts.members, votes_at_once);
+  // A member in backoff is better than a slow leader. But a leader that has failed before waits
+  // first, or else a fault that follows the leadership would move it forever.
+  const bool waited = failures_ == 0 || absl::Seconds(slow_rounds_) >= BackOffAfter(failures_);
+  if (!next.settled && !(transfer.cause == Cause::kSlow && waited)) return false;
+  return votes_at_once(transfer.to) && raft::IsQuorum(facts.members, votes_at_once);
 }
 
-std::optional<LeaderPolicy::Move> LeaderPolicy::BestMove(const Facts& facts, bool proven) const {
-  const auto rank = [&](MemberId id) {
-    const Vitals& vitals = facts.vitals.at(id);
-    const auto trip = DelayOf(SlowCause::kLink, id, facts.vitals, facts.members);
-    return std::tuple(VotersReached(id, facts.vitals, facts.members), vitals.priority > 0,
-                      vitals.settled, vitals.priority,
-                      -absl::ToInt64Milliseconds(trip.value_or(absl::InfiniteDuration())));
-  };
-  std::optional<Move> best;
-  for (const MemberId id : facts.members.voters) {
-    if (id == self_ || !IsHealthy(id, facts)) continue;
-    std::optional<Move> move = MoveTo(id, facts);
-    if (!move || (proven && (LoadForbids(*move, facts) || !CanTakeOver(*move, facts)))) continue;
-    if (!best || rank(id) > rank(best->to)) best = std::move(move);
+void LeaderPolicy::OnTransferBegun(const Transfer& transfer, absl::Duration now) {
+  if (transfer.forced()) {
+    forced_cause_ = transfer.cause;
+    forced_retry_at_ = now + kForcedRetryElections * election_timeout_;
+  } else {
+    attempted_ = SlownessBehind(transfer);
+    retry_at_ = now + BackOffAfter(attempts_++);
   }
-  return best;
-}
-
-std::optional<LeaderPolicy::Move> LeaderPolicy::Decide(const Facts& facts) const {
-  if (!facts.leading || wish_rounds_ < kSlowRounds || facts.now < retry_at_) return std::nullopt;
-  const std::optional<Move> move = BestMove(facts, /*proven=*/true);
-  if (!move) return std::nullopt;
-  if (move->slowness.outlier) return slow_rounds_ >= kSlowRounds ? move : std::nullopt;
-  // If a higher priority may be ready soon, wait for it, because that saves a second transfer.
-  const bool second_best = std::ranges::any_of(facts.members.voters, [&](MemberId id) {
-    return IsHealthy(id, facts) &&
-           facts.vitals.at(id).priority > facts.vitals.at(move->to).priority;
-  });
-  return wish_rounds_ >= (second_best ? 2 : 1) * kWishRounds ? move : std::nullopt;
-}
-
-void LeaderPolicy::OnTransferBegun(const Move& move, absl::Duration now) {
-  attempted_ = move.slowness;
-  // A transfer that fails stops all writes for a time.
-  retry_at_ = now + BackOffAfter(attempts_++);
 }
 
 void LeaderPolicy::OnDeposed(bool failed, absl::Duration now) {
   const bool was_slow = attempted_ && now < retry_at_;
-  if (failed || was_slow) strikes_ = std::min(strikes_ + 1, kStrikesMax);
-  settled_at_ = std::max(settled_at_, now + BackOffAfter(failed || was_slow ? strikes_ : 0));
+  if (failed || was_slow) failures_ = std::min(failures_ + 1, kFailuresMax);
+  settled_at_ = std::max(settled_at_, now + BackOffAfter(failed || was_slow ? failures_ : 0));
   if (was_slow && now < loaded_until_) {
     overload_ = attempted_;
     cooldown_until_ = now + kCooldown;
     owns_cooldown_ = true;
   }
-  attempts_ = wish_rounds_ = 0;
-  retry_at_ = now;
+  attempts_ = candidate_rounds_ = 0;
+  retry_at_ = forced_retry_at_ = now;
 }
 
-std::map<MemberId, uint32_t> LeaderPolicy::RankSuccessors(const Facts& facts) {
-  std::map<MemberId, uint32_t> ranks;
-  for (const auto& [id, vitals] : facts.vitals) {
-    const auto reached = static_cast<uint32_t>(VotersReached(id, facts.vitals, facts.members));
-    if (reached <= facts.members.voters.size() / 2) continue;
-    const bool healthy = vitals.available && !vitals.slow;
-    ranks[id] = healthy ? reached * (kLeaderPriorityMax + 1) + vitals.priority : reached;
+MemberId LeaderPolicy::PreferredSuccessor(const Facts& facts) const {
+  MemberId best = 0;
+  for (const MemberId id : facts.members.voters) {
+    if (id != self_ && (best == 0 || RankOf(id, facts) > RankOf(best, facts))) best = id;
   }
-  return ranks;
+  return best;
 }
 
 ClusterVitals LeaderPolicy::Conclude(const Facts& facts) const {
   const Vitals& own = facts.vitals.at(self_);
   const bool spare =
       raft::IsQuorum(facts.members, [&](MemberId id) { return IsHealthy(id, facts); });
+  const std::optional<Transfer> better = BestImprovement(facts, /*ready_only=*/false);
   return {
       .members = facts.vitals,
       .falls_behind = own.slow.outlier && spare ? "the member has " + DescribeSlowness(own) : "",
-      .yields_leadership = BestMove(facts, /*proven=*/false).value_or(Move()).reason};
+      .yields_leadership = better ? better->reason : ""};
 }
 
 }  // namespace kv

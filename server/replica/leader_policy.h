@@ -1,64 +1,116 @@
-// Decides whether the leader hands over, and to which member (docs/leadership.md).
+// LeaderPolicy decides every automatic leadership transfer: whether the leader steps aside, and
+// for which voter. docs/leadership.md describes the rules for operators.
 //
-// Each member has one, also as a follower. Its verdict, back-off and cooldown travel with its
-// vitals, so that later leaders respect them. Pure: it has no clock, thread or network.
+// A transfer is either forced or voluntary. A forced transfer starts at once and takes the best
+// voter there is, because the leader can't go on. A voluntary one only improves on a working
+// leader, so its cause must last for several seconds and the successor must prove that it is ready.
+//
+// Followers run the policy too. Each member judges its own speed and publishes the verdict, its
+// backoff and any cooldown with its vitals, so that later leaders respect them. The class has no
+// clock, thread or network, and is not thread-safe.
 #pragma once
 
+#include <map>
 #include <optional>
 #include <set>
 #include <string>
+#include <utility>
+#include <vector>
 
+#include "server/raft/core.h"
 #include "server/replica/vitals.h"
 
 namespace kv {
 
 class LeaderPolicy {
  public:
+  // If several causes apply, the first one counts.
+  enum class Cause : uint8_t { kShutdown, kRemoval, kHungDisk, kDamage, kSlow, kPriority };
+
   struct Facts {
     absl::Duration now{};
     raft::Members members{};
     VitalsByMember vitals{};  // Includes this member.
-    bool leading = false;
-    std::set<MemberId> up_to_date{};  // The followers that answer and keep up with the log.
+    raft::Health health = raft::Health::kSound;
+    bool shutting_down = false;
+
+    // The remaining fields are set only on the leader.
+    bool stable_leader = false;  // It is established, and no membership change is in progress.
+    bool disk_hangs = false;     // raft::Core::DiskHangs.
+    Index commit = 0;
+    std::vector<raft::FollowerStatus> followers{};
+    std::set<MemberId> up_to_date{};  // The followers that kept up with the log in the last second.
+    std::set<MemberId>
+        remaining{};  // If it is about to be removed, the voters that may succeed it.
   };
-  struct Move {
+  struct Transfer {
     MemberId to = 0;
-    Slowness slowness{};  // Its cause is kNone if the priority is the reason.
-    std::string reason{};
+    Cause cause = Cause::kPriority;
+    std::string reason{};  // A clause that can follow "because".
+    bool forced() const { return cause < Cause::kSlow; }
   };
 
-  LeaderPolicy(MemberId self, absl::Duration now);
+  LeaderPolicy(MemberId self, absl::Duration election_timeout, absl::Duration now);
 
-  // Call it once a second. Sets the policy's fields in this member's vitals.
+  // Updates the policy's memory and its fields in this member's vitals. Call it once a second.
   void Observe(Facts& facts);
-  // Whether the other members should sync, so that an idle disk shows its present speed.
-  bool wants_probes() const { return wish_rounds_ > 0; }
-  std::optional<Move> Decide(const Facts& facts) const;  // Returns the transfer that is due now.
-  void OnTransferBegun(const Move& move, absl::Duration now);
-  // Another member has succeeded this one. `failed`: by an election, or because the disk hung.
+  // Returns the transfer that is due now, if any. Call OnTransferBegun once it has started.
+  std::optional<Transfer> Decide(const Facts& facts) const;
+  void OnTransferBegun(const Transfer& transfer, absl::Duration now);
+  // Reports that another member has succeeded this one. `failed` means that it lost the leadership
+  // in an election or because its disk hung.
   void OnDeposed(bool failed, absl::Duration now);
-  // For Core::SetPreferences. Ranks the members that reach a quorum: by their health, then by the
-  // voters that they reach, then by their priority.
-  static std::map<MemberId, uint32_t> RankSuccessors(const Facts& facts);
+
+  // Returns the best of the other voters, or 0. It is for Core::SetPreferredSuccessor.
+  MemberId PreferredSuccessor(const Facts& facts) const;
+  // Whether the other members should sync, so that idle disks show their current speed.
+  bool wants_probes() const { return candidate_rounds_ > 0; }
   ClusterVitals Conclude(const Facts& facts) const;
 
  private:
-  // Returns the best move if this member were the leader. `proven` admits only a successor that
-  // can take over now.
-  std::optional<Move> BestMove(const Facts& facts, bool proven) const;
-  std::optional<Move> MoveTo(MemberId to, const Facts& facts) const;
-  bool CanTakeOver(const Move& move, const Facts& facts) const;
-  bool LoadForbids(const Move& move, const Facts& facts) const;
+  void ObserveSlowness(Facts& facts);
+  void ObserveCooldown(Facts& facts);
+  bool IsRoutineStall(const Slowness& stall, int rounds, const Facts& facts) const;
+
+  std::optional<Transfer> ForcedCause(const Facts& facts) const;  // Leaves `to` unset.
+  std::optional<Transfer> ForcedTransfer(const Facts& facts) const;
+
+  std::optional<Transfer> VoluntaryTransfer(const Facts& facts) const;
+  // Returns the best voluntary transfer, as if this member were the leader. With `ready_only`, the
+  // successor must be able to take over right now.
+  std::optional<Transfer> BestImprovement(const Facts& facts, bool ready_only) const;
+  std::optional<Transfer> ImprovementBy(MemberId to, const Facts& facts) const;
+  Slowness SlownessBehind(const Transfer& transfer) const;
+  bool CanTakeOver(const Transfer& transfer, const Facts& facts) const;
+  bool LoadForbids(const Transfer& transfer, const Facts& facts) const;
 
   const MemberId self_;
-  int slow_rounds_ = 0;         // The calls of Observe in a row that found this member slow.
-  int wish_rounds_ = 0;         // The calls in a row that found a better leader than this one.
-  int strikes_ = 0;             // How often this member has failed as the leader lately.
-  int attempts_ = 0;            // The transfers that this leader has begun in vain.
-  Slowness attempted_;          // The cause of the last one.
-  Slowness overload_;           // The cause of the cluster's last transfer under load.
-  bool owns_cooldown_ = false;  // This member made that transfer.
-  absl::Duration settled_at_, decay_at_, retry_at_, loaded_until_, cooldown_until_;
+  const absl::Duration election_timeout_;
+
+  // A round is one call of Observe. These counters are for consecutive rounds.
+  Slowness slowness_;         // What the last round found, unless it was a routine stall.
+  int slow_rounds_ = 0;       // This member was slow.
+  int outlier_rounds_ = 0;    // It was also much slower than another voter.
+  int hung_rounds_ = 0;       // Its disk hung.
+  int candidate_rounds_ = 0;  // Another voter would have been a better leader.
+  // The worst recent disk and apply delay of each other voter. The values decay.
+  std::map<std::pair<MemberId, SlowCause>, absl::Duration> peaks_;
+
+  // Backoff: a member that failed as the leader must stay healthy for a while to lead again.
+  int failures_ = 0;
+  absl::Duration settled_at_, forget_failure_at_;
+
+  // Retries: every attempt blocks writes until it succeeds or times out.
+  int attempts_ = 0;    // Voluntary transfers that this leader has begun.
+  Slowness attempted_;  // The slowness behind the last one.
+  absl::Duration retry_at_;
+  Cause forced_cause_ = Cause::kShutdown;  // The cause of the last forced transfer.
+  absl::Duration forced_retry_at_;
+
+  // Cooldown: load follows the leadership, so the cluster pauses after a transfer under load.
+  Slowness overload_;           // The slowness behind that transfer.
+  bool owns_cooldown_ = false;  // This member made it.
+  absl::Duration loaded_until_, cooldown_until_;
 };
 
 // Returns the name of a member, or its id if it has none.

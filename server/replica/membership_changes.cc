@@ -123,6 +123,12 @@ void MembershipChanges::BeginChange(Open& change) {
 }
 
 void MembershipChanges::BeginTransfer(Open& transfer) {
+  // A target whose disk is in a worse state than the leader's would only hand the leadership back.
+  for (const raft::FollowerStatus& follower : core_.Followers()) {
+    if (follower.id == *transfer.transfer_to && follower.health > core_.health()) {
+      return transfer.completion.Answer({.error = ReplicaError::kNotAccepted});
+    }
+  }
   // Every refusal except kNotVoter is temporary, so Advance tries again.
   const raft::TransferRefusal refusal = core_.TransferLeadership(*transfer.transfer_to);
   if (refusal == raft::TransferRefusal::kNone) transfer.stage = Stage::kBegun;
@@ -135,8 +141,7 @@ void MembershipChanges::AnswerIfFinished(Open& request) {
   if (request.transfer_to) {
     const raft::CoreStatus& status = core_.status();
     if (status.successor != 0 || status.leader == 0) return;
-    const bool as_asked = status.role != raft::Role::kLeader &&
-                          (request.transfer_to == 0U || request.transfer_to == status.leader);
+    const bool as_asked = request.transfer_to == status.leader;
     request.completion.Answer(
         {.error = as_asked ? ReplicaError::kNone : ReplicaError::kNotAccepted});
   } else if (core_.applied() >= request.last_try.position.index) {

@@ -103,8 +103,8 @@ Replica::Replica(LocalIdentity self, ReplicaOptions options, Parts parts, raft::
   reads_ = std::make_unique<Reads>(parts_.metrics, *loop_, core_);
   changes_ = std::make_unique<MembershipChanges>(*parts_.machine, *loop_, core_, *peers_);
   vitals_ = std::make_unique<VitalsExchange>(
-      options_.leader_priority, VitalsExchange::Parts{parts_, *loop_, core_, *peers_, *log_,
-                                                      *applier_, flusher_->pacer(), *board_});
+      options_, VitalsExchange::Parts{parts_, *loop_, core_, *peers_, *log_, *applier_,
+                                      flusher_->pacer(), *board_});
 }
 
 // Stops the raft loop and the log loop before any field is destroyed, because they post to the
@@ -407,7 +407,6 @@ void Replica::ReportHealth() {
   const raft::Health state = parts_.machine->health();
   const raft::Health log = log_damaged_ ? raft::Health::kDamaged : raft::Health::kSound;
   core_.SetHealth(std::max(state, log), state != raft::Health::kSound && repair_allowed_);
-  vitals_->SetDamaged(std::max(state, log) != raft::Health::kSound);
 }
 
 void Replica::RecordBaseMembers() {
@@ -596,6 +595,13 @@ void Replica::AnnounceStop() {
   });
 }
 
+void Replica::AnnounceRemoval(std::set<MemberId> remaining) {
+  loop_->Post([this, remaining = std::move(remaining)]() mutable {
+    loop_->AssertCurrent();
+    vitals_->OnRemovalDue(std::move(remaining));
+  });
+}
+
 void Replica::Stop(absl::Duration drain, absl::AnyInvocable<void() &&> stopped) {
   stopping_.store(true);
   loop_->Post([this, drain, stopped = std::move(stopped)]() mutable {
@@ -604,9 +610,9 @@ void Replica::Stop(absl::Duration drain, absl::AnyInvocable<void() &&> stopped) 
     shutdown_ = Shutdown{loop_->Now() + drain, std::move(stopped)};
     proposals_->Drain();
     changes_->Drain();
-    vitals_->SetStopping();
+    vitals_->OnShutdown();
     // If no member can take over, there is no successor, and CloseIfDrained does not wait for one.
-    if (core_.TransferLeadership(0) == raft::TransferRefusal::kNone) {
+    if (core_.status().successor != 0) {
       shutdown_->election_deadline = loop_->Now() + options_.raft.election_ticks * options_.tick;
     }
   });

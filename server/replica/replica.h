@@ -15,6 +15,7 @@
 #include <functional>
 #include <memory>
 #include <optional>
+#include <set>
 #include <string>
 #include <vector>
 
@@ -65,6 +66,9 @@ class Replica {
 
   // Tells the other members that this one will stop soon, so that it gets no leadership.
   void AnnounceStop();
+  // Tells the LeaderPolicy that this leader is about to be removed, and that one of the `remaining`
+  // voters must succeed it first. Repeat the call for as long as this member leads.
+  void AnnounceRemoval(std::set<MemberId> remaining);
 
   // The next four functions work on any member: a follower forwards the request to the leader, and
   // waits for one if there is none.
@@ -91,7 +95,7 @@ class Replica {
   // change waits for an earlier one to finish.
   void ChangeMembers(raft::MemberChange change, absl::Duration timeout, MembersDone done);
 
-  // If `to` is 0, the leader selects the successor. The result is kNone after a transfer,
+  // Moves the leadership on an operator's request. The result is kNone after a transfer,
   // kNotAccepted if `to` is not a voter or did not take over, and kNoLeader if no leader was found.
   void TransferLeadership(MemberId to, absl::Duration timeout, TransferDone done);
 

@@ -59,7 +59,7 @@ struct Vitals {
   bool available = true;
 
   // The member's own LeaderPolicy sets the remaining fields.
-  Slowness slow{};      // The verdict: FindSlowness has found a cause three times in a row.
+  Slowness slow{};  // The verdict: FindSlowness has found a cause that lasts and is not routine.
   bool settled = true;  // The member's back-off has ended.
   // Why the member last handed over under load, and the rest of the cooldown that began then.
   Slowness overload{};

@@ -68,9 +68,12 @@ Vitals DecodeVitals(const pb::VitalsResponse& in, const raft::Members& members) 
 
 }  // namespace
 
-VitalsExchange::VitalsExchange(uint32_t priority, Parts parts)
-    : parts_(parts), self_(parts.core.self()), policy_(self_, parts.loop.Now()) {
-  facts_.vitals[self_] = {.priority = priority, .settled = false};
+VitalsExchange::VitalsExchange(const ReplicaOptions& options, Parts parts)
+    : parts_(parts),
+      self_(parts.core.self()),
+      policy_(self_, options.raft.election_ticks * options.tick, parts.loop.Now()) {
+  facts_.members = parts_.core.members();
+  facts_.vitals[self_] = {.priority = options.leader_priority, .settled = false};
 }
 
 std::string VitalsExchange::Serve(bool probe_disk) {
@@ -106,18 +109,24 @@ std::string VitalsExchange::Serve(bool probe_disk) {
 void VitalsExchange::ProbeDisk() {
   const SyncMeter& meter = parts_.log.meter();
   const bool idle = meter.pending() == absl::ZeroDuration() && meter.age() > kVitalsRound / 4;
-  if (idle && !stopping_ && !damaged_) parts_.log.ProbeDisk();
+  if (idle && !stopping_ && parts_.core.health() == raft::Health::kSound) parts_.log.ProbeDisk();
 }
 
 Vitals& VitalsExchange::Refresh() {
   const raft::CoreStatus& status = parts_.core.status();
   facts_.now = parts_.loop.Now();
-  facts_.leading = status.established && status.members_committed && !status.members.IsJoint();
+  facts_.health = parts_.core.health();
+  facts_.stable_leader =
+      status.established && status.members_committed && !status.members.IsJoint();
+  facts_.disk_hangs = parts_.core.DiskHangs();
+  facts_.commit = parts_.core.commit();
+  facts_.followers = parts_.core.Followers();
   Vitals& own = facts_.vitals.at(self_);
   own.sync_age = parts_.log.meter().age();
   own.sync_pending = parts_.log.meter().pending();
   own.disk = parts_.board.disk();
-  own.available = !stopping_ && !damaged_ && !behind_ && !parts_.board.full_standby();
+  own.available = !stopping_ && facts_.health == raft::Health::kSound && !behind_ &&
+                  !parts_.board.full_standby();
   return own;
 }
 
@@ -140,7 +149,6 @@ void VitalsExchange::Measure() {
     own.last_apply_delay = std::max(own.last_apply_delay, flush);
   }
   own.apply_delay = AddSample(apply_delays_, own.last_apply_delay);
-  facts_.members = parts_.core.members();
   const auto gone = [this](const auto& each) {
     return each.first != self_ && !facts_.members.IsMember(each.first);
   };
@@ -148,7 +156,7 @@ void VitalsExchange::Measure() {
   std::erase_if(own.round_trips, gone);
   std::erase_if(peers_, gone);
   facts_.up_to_date.clear();
-  for (const raft::FollowerStatus& follower : parts_.core.Followers()) {
+  for (const raft::FollowerStatus& follower : facts_.followers) {
     const bool connected = follower.active && follower.state == raft::Progress::State::kReplicate;
     if (connected && follower.match >= earlier_commit_) facts_.up_to_date.insert(follower.id);
   }
@@ -180,9 +188,10 @@ void VitalsExchange::OnTick(absl::Duration lateness) {
     for (const MemberId id : facts_.members.All()) {
       if (id != self_) Ask(id, suspect || policy_.wants_probes());
     }
-    parts_.core.SetPreferences(LeaderPolicy::RankSuccessors(facts_));
+    parts_.core.SetPreferredSuccessor(policy_.PreferredSuccessor(facts_));
   }
   if (now <= next_round_ - kVitalsRound / 2) earlier_commit_ = parts_.core.commit();
+  TransferIfDue();
 }
 
 void VitalsExchange::Ask(MemberId id, bool probe_disk) {
@@ -214,26 +223,41 @@ void VitalsExchange::OnAnswer(MemberId id, absl::Duration trip,
   facts_.vitals[id] = DecodeVitals(*response, facts_.members);
   AddSample(peer.trips, trip);
   own.round_trips[id] = std::ranges::min(peer.trips);  // Longer ones have waited for a processor.
-  // Begin a transfer only on an answer of the successor, because its vitals are newest then.
-  const std::optional<LeaderPolicy::Move> move = policy_.Decide(facts_);
-  if (!move || move->to != id || parts_.core.status().successor != 0) return;
-  if (parts_.core.TransferLeadership(id) != raft::TransferRefusal::kNone) return;
-  MARK("leadership.hand_over");
-  policy_.OnTransferBegun(*move, facts_.now);
-  reason_ = move->reason;
+  TransferIfDue(id);
+}
+
+void VitalsExchange::OnShutdown() {
+  stopping_ = facts_.shutting_down = true;
+  TransferIfDue();
+}
+
+void VitalsExchange::OnRemovalDue(std::set<MemberId> remaining) {
+  facts_.remaining = std::move(remaining);
+  TransferIfDue();
+  facts_.remaining.clear();
+}
+
+void VitalsExchange::TransferIfDue(MemberId just_answered) {
+  const raft::CoreStatus& status = parts_.core.status();
+  if (status.role != raft::Role::kLeader || status.successor != 0) return;
+  Refresh();
+  const std::optional<LeaderPolicy::Transfer> transfer = policy_.Decide(facts_);
+  // A voluntary transfer waits for the successor's next answer, when its vitals are freshest.
+  if (!transfer || (!transfer->forced() && transfer->to != just_answered)) return;
+  if (parts_.core.TransferLeadership(transfer->to) != raft::TransferRefusal::kNone) return;
+  if (!transfer->forced()) MARK("leadership.hand_over");
+  if (transfer->cause == LeaderPolicy::Cause::kHungDisk) MARK("leadership.hung_disk");
+  if (transfer->cause == LeaderPolicy::Cause::kDamage) MARK("repair.leader_steps_aside");
+  policy_.OnTransferBegun(*transfer, facts_.now);
+  reason_ = transfer->reason;
 }
 
 void VitalsExchange::OnStatusChange(const raft::CoreStatus& status) {
+  facts_.members = status.members;
   std::string reason = std::exchange(reason_, {});
   if (std::exchange(successor_, status.successor) != status.successor && successor_ != 0) {
     orderly_ = !parts_.core.DiskHangs();
-    const std::string& name = parts_.peers.self().name;
-    if (reason.empty()) {
-      reason = stopping_   ? name + " is stopping"
-               : damaged_  ? name + " has a damaged disk"
-               : !orderly_ ? name + " has a disk that hangs"
-                           : "move-leader or a change of members asked for it";
-    }
+    if (reason.empty()) reason = "a client asked for it with move-leader";
     spdlog::info("raft: handing the leadership over to {}, because {}",
                  NameInCluster(status.members, successor_), reason);
     parts_.board.PublishTransfer({status.term, successor_, std::move(reason)});

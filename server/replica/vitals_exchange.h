@@ -1,9 +1,11 @@
-// Measures this member's vitals, asks the other members for theirs once a second, and carries out
-// the decisions of the LeaderPolicy. Publishes on the StatusBoard. Runs on the raft loop.
+// VitalsExchange measures this member's vitals, collects those of the other members once a second,
+// and publishes them on the StatusBoard. It also gives the LeaderPolicy its facts and starts the
+// transfers that the policy decides on. Runs on the raft loop.
 #pragma once
 
 #include <deque>
 #include <map>
+#include <set>
 
 #include "server/replica/applier.h"
 #include "server/replica/leader_policy.h"
@@ -28,14 +30,16 @@ class VitalsExchange {
     const Pacer& pacer;
     StatusBoard& board;
   };
-  VitalsExchange(uint32_t priority, Parts parts);
+  VitalsExchange(const ReplicaOptions& options, Parts parts);
 
   void OnTick(absl::Duration lateness);
   void OnStatusChange(const raft::CoreStatus& status);
   // A leader that has lost its quorum to a restart of other members has not failed.
   void OnPeerRestart() { led_ = led_ && parts_.core.status().leader != 0; }
-  void SetDamaged(bool damaged) { damaged_ = damaged; }
-  void SetStopping() { stopping_ = true; }
+  void SetStopping() { stopping_ = true; }  // Keeps the leadership from moving to this member.
+  // If this member leads, these two start a transfer before they return, where one is possible.
+  void OnShutdown();
+  void OnRemovalDue(std::set<MemberId> remaining);
   std::string Serve(bool probe_disk);  // Returns a serialized VitalsResponse.
 
  private:
@@ -52,6 +56,7 @@ class VitalsExchange {
   void ProbeDisk();
   void Ask(MemberId id, bool probe_disk);
   void OnAnswer(MemberId id, absl::Duration trip, const absl::StatusOr<std::string>& answer);
+  void TransferIfDue(MemberId just_answered = 0);
 
   const Parts parts_;
   const MemberId self_;
@@ -64,7 +69,7 @@ class VitalsExchange {
   int ticks_ = 0;
   Index earlier_commit_ = 0;  // The commit index half a round before the next one.
   Index applying_ = 0;        // StateMachine::applying in the last round.
-  bool behind_ = false, damaged_ = false, stopping_ = false;
+  bool behind_ = false, stopping_ = false;
   bool led_ = false;        // This member is the last leader that it knows of.
   bool orderly_ = false;    // It was handing over, and not because its disk hung.
   MemberId successor_ = 0;  // The target of the transfer in progress.

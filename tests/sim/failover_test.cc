@@ -1,5 +1,6 @@
 // Failover scenarios: how soon a new leader is elected after a crash, a restart or a rejecting
-// firewall, and that a deposed leader neither serves a stale read nor renews a lease.
+// firewall, that a deposed leader neither serves a stale read nor renews a lease, and that routine
+// disk stalls cause no failover.
 #include <catch2/catch_test_macros.hpp>
 #include <catch2/generators/catch_generators.hpp>
 #include <catch2/generators/catch_generators_range.hpp>
@@ -127,6 +128,39 @@ TEST_CASE("a leader behind a rejecting firewall does not renew a revoked lease")
   const auto renewed = story.AskRenewal(story.old, 7);
   story.RunFor(kSecond);
   CHECK_FALSE(renewed->value_or(false));
+}
+
+TEST_CASE("the leader stays while identical disks stall in turn") {
+  const LoopKind loop = GENERATE(LoopKind::kLog, LoopKind::kApply);
+  const bool hangs = GENERATE(false, true);
+  CAPTURE(loop, hangs);
+  Story story(3, 7, [](ClusterOptions& options) { options.thorough = 1024; });
+  const auto write_for = [&story](int seconds) {
+    for (int i = 0; i < 4 * seconds; ++i) {
+      story.AskPut(story.Leader(), "k", "v");
+      story.RunFor(250 * kMillisecond);
+    }
+  };
+  const auto stall_each_disk = [&] {
+    for (Host& host : story.cluster().hosts()) {
+      SimRuntime& runtime = *host.process->runtime;
+      if (hangs) {
+        runtime.Hold(loop);
+      } else {
+        runtime.delay(loop).least = 400 * kMillisecond;
+      }
+      write_for(8);
+      runtime.Release(loop);
+      story.cluster().CalmLoops();
+      write_for(6);
+    }
+  };
+  write_for(6);
+  stall_each_disk();  // The very first stall can't be told from a fault.
+  const Term term = story.Leader().core().term();
+  stall_each_disk();
+  stall_each_disk();
+  CHECK(story.Leader().core().term() == term);
 }
 
 }  // namespace

@@ -220,7 +220,7 @@ void PodsRun::Do(Trouble trouble) {
       return cluster_.wire().Heal();
     case Trouble::kTransfer:
       if (host == nullptr) return;
-      host->replica().TransferLeadership(0, absl::Seconds(3), [](ReplicaError) {});
+      host->replica().TransferLeadership(host->id, absl::Seconds(3), [](ReplicaError) {});
       return;
     case Trouble::kStorm:
       cluster_.platform().unreliable = !cluster_.platform().unreliable;

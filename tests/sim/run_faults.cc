@@ -287,10 +287,8 @@ void Run::HandOver() {
   Host* host = DrawVictim();
   Host* to = DrawServing();
   if (host == nullptr || to == nullptr) return;
-  const bool to_anybody = scheduler_.Below(3) == 0;
   if (cluster_.tracing()) cluster_.Note(host, "must transfer leadership to " + to->name);
-  host->replica().TransferLeadership(to_anybody ? 0 : to->id, absl::Seconds(3),
-                                     [](ReplicaError) {});
+  host->replica().TransferLeadership(to->id, absl::Seconds(3), [](ReplicaError) {});
 }
 
 void Run::Stop() {

@@ -151,12 +151,12 @@ void ReconcilerWorld::Tick() {
   }
   said_ = output.messages;
   if (output.change) Apply(*output.change, output.description);
-  if (output.hand_over != 0) {
-    if (!members_.IsVoter(output.hand_over) || !IsUp(output.hand_over)) {
-      Break("leadership goes to nobody");
+  if (!output.successors.empty()) {
+    for (const MemberId id : output.successors) {
+      if (!members_.IsVoter(id) || !IsUp(id)) Break("leadership goes to nobody");
     }
-    events_.push_back(fmt::format("{} s: {} leads now", seconds_, DiskOf(output.hand_over)));
-    leader_ = output.hand_over;
+    leader_ = std::ranges::min(output.successors, {}, [this](MemberId id) { return DiskOf(id); });
+    events_.push_back(fmt::format("{} s: {} leads now", seconds_, DiskOf(leader_)));
     reconciler_.emplace(options_);
     permits_.emplace();
     polled_.reset();

@@ -618,48 +618,45 @@ TEST_CASE("30 leadership is transferred only to another voter") {
   CHECK(RoleOf(cluster, 1) == Role::kFollower);
 }
 
-TEST_CASE("87 a leader whose disk hangs while the others go on hands over") {
+void LeaderTicks(BareCluster& cluster, int ticks) {
+  for (; ticks > 0; --ticks) {
+    cluster.Tick(1);
+    cluster.Settle();
+  }
+}
+
+TEST_CASE("87 a leader reports that its disk hangs while the others go on") {
   BareCluster cluster = Led();
   cluster.HoldWrites(1);
   cluster.Propose(1, {"x"});
   cluster.Settle();
   REQUIRE(cluster.core(1).commit() == 3);
-  for (int i = 0; i < 19; ++i) {
-    cluster.Tick(1);
-    cluster.Settle();
-  }
-  CHECK(RoleOf(cluster, 1) == Role::kLeader);
-  for (int i = 0; i < 2; ++i) {
-    cluster.Tick(1);
-    cluster.Settle();
-  }
-  CHECK(RoleOf(cluster, 1) == Role::kFollower);
-  CHECK((RoleOf(cluster, 2) == Role::kLeader || RoleOf(cluster, 3) == Role::kLeader));
+  LeaderTicks(cluster, 19);
+  CHECK_FALSE(cluster.core(1).DiskHangs());
+  LeaderTicks(cluster, 2);
+  CHECK(cluster.core(1).DiskHangs());
+  cluster.ReleaseWrites(1);
+  LeaderTicks(cluster, 2);
+  CHECK_FALSE(cluster.core(1).DiskHangs());
 
-  // Where nobody else's disk goes on either, there is nobody to hand over to.
+  // If all disks hang, the leader's is no worse than the others.
   BareCluster stuck = Led();
   for (const MemberId id : {MemberId{1}, MemberId{2}, MemberId{3}}) stuck.HoldWrites(id);
   stuck.Propose(1, {"x"});
-  for (int i = 0; i < 60; ++i) {
-    stuck.Tick(1);
-    stuck.Settle();
-  }
-  CHECK(RoleOf(stuck, 1) == Role::kLeader);
+  LeaderTicks(stuck, 60);
+  CHECK_FALSE(stuck.core(1).DiskHangs());
 }
 
-TEST_CASE("110 the preferred voter succeeds a leader, unless it lacks committed entries") {
-  for (const MemberId hanging : {MemberId{1}, MemberId{3}}) {
-    BareCluster cluster = Led();
-    cluster.core(1).SetPreferences({{2, 1}, {3, 2}});
-    cluster.HoldWrites(hanging);
-    cluster.Propose(1, {"x"});
+TEST_CASE("110 the preferred voter succeeds a removed leader, unless its log is shorter") {
+  for (const bool behind : {false, true}) {
+    BareCluster cluster;
+    cluster.Found({.voters = {1, 2, 3, 4}});
+    cluster.Elect(1);
+    cluster.core(1).SetPreferredSuccessor(behind ? 4 : 3);
+    if (behind) cluster.HoldWrites(4);
+    cluster.Change(1, {.targets = {{.id = 1, .role = TargetRole::kRemoved, .record = {}}}});
     cluster.Settle();
-    if (hanging == 3) cluster.Transfer(1, 0);
-    for (int i = 0; i < 21 && RoleOf(cluster, 1) == Role::kLeader; ++i) {
-      cluster.Tick(1);
-      cluster.Settle();
-    }
-    CHECK(RoleOf(cluster, hanging == 3 ? 2 : 3) == Role::kLeader);
+    CHECK(RoleOf(cluster, behind ? 2 : 3) == Role::kLeader);
   }
 }
 
@@ -1492,28 +1489,17 @@ TEST_CASE("74 a snapshot is handed out once its term is durable") {
   CHECK(cluster[1].adoption());
 }
 
-void LeaderTicks(BareCluster& cluster, int ticks) {
-  for (; ticks > 0; --ticks) {
-    cluster.Tick(1);
-    cluster.Settle();
-  }
-}
-
-TEST_CASE("100 a damaged leader hands over to a healthier voter, and only to such a one") {
-  BareCluster cluster = Led();
-  cluster.core(2).SetHealth(Health::kDamaged, false);
-  cluster.core(3).SetHealth(Health::kDamaged, false);
-  LeaderTicks(cluster, 1);
-  CHECK(cluster.Transfer(1, 2) == TransferRefusal::kNotVoter);
+TEST_CASE("100 a damaged leader repairs nobody, and reports the health of its followers") {
+  BareCluster cluster = Three();
+  cluster.Elect(1);
   cluster.core(1).SetHealth(Health::kDamaged, true);
   cluster.core(2).SetHealth(Health::kDamaged, true);
+  CHECK_FALSE(cluster.core(1).Followers().at(0).health.has_value());
   LeaderTicks(cluster, 30);
-  CHECK(RoleOf(cluster, 1) == Role::kLeader);
   CHECK(cluster.record(1).need_snapshot.empty());
   CHECK(cluster.core(2).status().repair == RepairOffer::kNone);
-  cluster.core(3).SetHealth(Health::kSound, false);
-  LeaderTicks(cluster, 2);
-  CHECK(RoleOf(cluster, 3) == Role::kLeader);
+  CHECK(cluster.core(1).Followers().at(0).health == Health::kDamaged);
+  CHECK(cluster.core(1).Followers().at(1).health == Health::kSound);
 }
 
 TEST_CASE("101 a damaged member campaigns late") {

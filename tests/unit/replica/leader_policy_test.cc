@@ -8,6 +8,7 @@ namespace kv {
 namespace {
 
 using absl::Milliseconds;
+using Cause = LeaderPolicy::Cause;
 
 // Three policies that exchange their vitals once a second. Member 1 leads at first.
 struct Policies {
@@ -15,7 +16,9 @@ struct Policies {
   Policies() {
     facts.members.voters = {1, 2, 3};
     facts.up_to_date = {1, 2, 3};
-    for (const MemberId id : facts.members.voters) policies.try_emplace(id, id, facts.now);
+    for (const MemberId id : facts.members.voters) {
+      policies.try_emplace(id, id, absl::Seconds(1), facts.now);
+    }
     Run(10);
   }
 
@@ -35,10 +38,10 @@ struct Policies {
           vitals.round_trips[to] = id == 1 || to == 1 ? distance_of_1 : Milliseconds(2);
         }
         if (fault) fault(id, vitals);
-        facts.leading = id == leader;
+        facts.stable_leader = id == leader;
         policy.Observe(facts);
       }
-      facts.leading = true;
+      facts.stable_leader = true;
       const auto move = policies.at(leader).Decide(facts);
       if (!move) continue;
       ++transfers;
@@ -124,14 +127,48 @@ TEST_CASE_METHOD(Policies, "a slow member stays ready if the quorum needs it") {
   CHECK(Ready(2));
 }
 
-TEST_CASE_METHOD(Policies, "a distant member is healthy, but leads only by its priority") {
+TEST_CASE_METHOD(Policies, "distance alone moves no leadership") {
   distance_of_1 = Milliseconds(160);
-  facts.vitals[1].priority = 2;
-  CHECK(Run(60) == 0);
-  facts.vitals[1].priority = 1;
-  CHECK(Run(600) == 1);
-  CHECK_FALSE(facts.vitals[1].slow);
+  CHECK(Run(600) == 0);
   CHECK(Ready(1));
+}
+
+TEST_CASE_METHOD(Policies, "identical disks that stall at different times are not slow in turn") {
+  const SlowCause cause = GENERATE(SlowCause::kDisk, SlowCause::kApply);
+  const int64_t period = GENERATE(45, 480);
+  const Fault stalls = [&](MemberId id, Vitals& vitals) {
+    const int64_t phase = static_cast<int64_t>(id) * period / 3;
+    if ((absl::ToInt64Seconds(facts.now) + phase) % period >= 10) return;
+    if (cause == SlowCause::kDisk) vitals.sync_time = Milliseconds(800);
+    if (cause == SlowCause::kApply) vitals.apply_delay = vitals.last_apply_delay = absl::Seconds(4);
+  };
+  // The very first stall can't be told from a fault.
+  CHECK(Run(static_cast<int>(period), stalls) <= 1);
+  for (int second = 0; second < 3600; ++second) {
+    REQUIRE(Run(1, stalls) == 0);
+    for (const auto& [id, vitals] : facts.vitals) REQUIRE_FALSE(vitals.slow);
+  }
+}
+
+TEST_CASE_METHOD(Policies, "the stalls of other members don't excuse a sick leader") {
+  REQUIRE(Run(10, Disks({2})) == 0);
+  SECTION("it is much worse") { CHECK(Run(3, Disks({1}, 1500)) == 1); }
+  SECTION("it doesn't recover") {
+    CHECK(Run(29, Disks({1})) == 0);
+    CHECK(Run(3, Disks({1})) == 1);
+  }
+  SECTION("they were long ago") {
+    Run(900);
+    CHECK(Run(3, Disks({1})) == 1);
+  }
+}
+
+TEST_CASE_METHOD(Policies, "slow reads on all members move nothing, even if they vary") {
+  const Fault reads = [&](MemberId id, Vitals& vitals) {
+    const bool lull = absl::ToInt64Seconds(facts.now) / 6 % 5 == static_cast<int64_t>(id) + 1;
+    vitals.apply_delay = vitals.last_apply_delay = Milliseconds(lull ? 50 : 900);
+  };
+  CHECK(Run(3600, reads) == 0);
 }
 
 TEST_CASE_METHOD(Policies, "only a slow leader hands over to a member that reaches fewer voters") {
@@ -156,9 +193,9 @@ TEST_CASE_METHOD(Policies, "the reach of a successor counts more than its priori
     for (MemberId to = 1; id == 2 && to <= last_lost; ++to) vitals.round_trips.erase(to);
   });
   CHECK(leader == 3);
-  auto ranks = LeaderPolicy::RankSuccessors(facts);
-  CHECK(ranks[3] > ranks[2]);
-  CHECK((ranks[2] > ranks[1]) == (last_lost == 1));  // A slow member beats one without a quorum.
+  CHECK(policies.at(1).PreferredSuccessor(facts) == 3);
+  // A slow member beats one without a quorum.
+  CHECK(policies.at(3).PreferredSuccessor(facts) == (last_lost == 1 ? 2 : 1));
 }
 
 TEST_CASE_METHOD(Policies, "ten minutes of overload cause one transfer") {
@@ -230,6 +267,83 @@ TEST_CASE_METHOD(Policies, "a successor must show that it can lead") {
   facts.up_to_date = {2};
   CHECK(Run(30, Disks({1})) == 0);  // The election would wait for the slow disk.
   CHECK(Run(30) == 1);
+}
+
+// Member 1 leads, both followers have caught up, and member 3 has the higher priority of the two.
+struct ForcedTransfers : Policies {
+  ForcedTransfers() {
+    facts.vitals[1].priority = facts.vitals[3].priority = 2;
+    facts.commit = 10;
+    for (const MemberId id : {2U, 3U}) {
+      facts.followers.push_back({.id = id,
+                                 .state = raft::Progress::State::kReplicate,
+                                 .match = 10,
+                                 .active = true,
+                                 .health = raft::Health::kSound});
+    }
+  }
+  void Force(Cause cause) {
+    if (cause == Cause::kShutdown) facts.shutting_down = true;
+    if (cause == Cause::kRemoval) facts.remaining = {2, 3};
+    if (cause == Cause::kHungDisk) {
+      facts.disk_hangs = true;
+      facts.vitals[1].sync_pending = absl::Seconds(3);
+    }
+    if (cause == Cause::kDamage) facts.health = raft::Health::kDamaged;
+  }
+  MemberId Successor() const {
+    return policies.at(1).Decide(facts).value_or(LeaderPolicy::Transfer()).to;
+  }
+  raft::FollowerStatus& follower(MemberId id) { return facts.followers.at(id - 2); }
+};
+
+TEST_CASE_METHOD(ForcedTransfers, "every forced transfer goes to the best voter at once") {
+  REQUIRE(Successor() == 0);
+  const Cause cause = GENERATE(Cause::kShutdown, Cause::kRemoval, Cause::kHungDisk, Cause::kDamage);
+  Force(cause);
+  REQUIRE(Successor() == 3);
+  CHECK(policies.at(1).Decide(facts)->cause == cause);
+  SECTION("not one that lacks committed entries") { follower(3).match = 9; }
+  SECTION("not one that has lost its connection") {
+    follower(3).state = raft::Progress::State::kProbe;
+  }
+  SECTION("not a damaged one") { follower(3).health = raft::Health::kDamaged; }
+  SECTION("not one that is stopping") { facts.vitals[3].available = false; }
+  SECTION("not a learner") { facts.members.voters = {1, 2}; }
+  CHECK(Successor() == 2);
+}
+
+TEST_CASE_METHOD(ForcedTransfers, "a leader that is removed hands over to a voter that remains") {
+  facts.remaining = {2};
+  CHECK(Successor() == 2);
+}
+
+TEST_CASE_METHOD(ForcedTransfers, "a damaged leader only makes way for a healthier voter") {
+  Force(Cause::kDamage);
+  follower(2).health = raft::Health::kDamaged;
+  follower(3).health.reset();
+  CHECK(Successor() == 0);
+  facts.health = raft::Health::kStalled;
+  CHECK(Successor() == 2);
+}
+
+TEST_CASE_METHOD(ForcedTransfers, "a failed forced transfer is retried after a pause") {
+  Force(Cause::kHungDisk);
+  policies.at(1).OnTransferBegun(policies.at(1).Decide(facts).value(), facts.now);
+  facts.now += absl::Seconds(2);
+  REQUIRE(Successor() == 0);
+  SECTION("the pause ends") { facts.now += absl::Seconds(1); }
+  SECTION("a shutdown doesn't wait for it") { Force(Cause::kShutdown); }
+  CHECK(Successor() == 3);
+}
+
+TEST_CASE_METHOD(ForcedTransfers, "a sync counts as hung once it is far longer than the others'") {
+  Run(1, [](MemberId id, Vitals& vitals) { vitals.sync_pending = absl::Seconds(id == 2 ? 3 : 0); });
+  Run(60);
+  Force(Cause::kHungDisk);
+  CHECK(Successor() == 0);
+  facts.vitals[1].sync_pending = absl::Seconds(12);
+  CHECK(Successor() == 3);
 }
 
 }  // namespace

@@ -62,5 +62,18 @@ TEST_CASE_METHOD(PreferredFollower,
   CHECK(LeaderAfter(15) == preferred);
 }
 
+TEST_CASE("a damaged leader hands over, and move-leader does not bring it back") {
+  Cluster cluster({1, 2, 3});
+  const MemberId damaged = cluster.AwaitLeader();
+  cluster.replica(damaged).SetLogDamaged(true);
+  cluster.runtime.RunFor(absl::Seconds(1));
+  REQUIRE(cluster.AwaitLeader() != damaged);
+  std::optional<ReplicaError> result;
+  cluster.replica(damaged).TransferLeadership(damaged, absl::Seconds(5),
+                                              [&](ReplicaError error) { result = error; });
+  REQUIRE(cluster.runtime.RunUntil([&] { return result.has_value(); }));
+  CHECK(*result == ReplicaError::kNotAccepted);
+}
+
 }  // namespace
 }  // namespace kv::test

@@ -18,7 +18,7 @@ target_include_directories(kv_client PUBLIC include)
 # All of kvctl except main(), so that tests can link it.
 kv_module(kvctl COLD
   SRCS kvctl/cli/arguments.cc kvctl/cli/completion.cc kvctl/cli/completion_names.cc kvctl/cli/contexts.cc
-       kvctl/cli/discovery.cc kvctl/cli/password.cc kvctl/cli/program.cc kvctl/cli/requests.cc
+       kvctl/cli/discovery.cc kvctl/cli/parser.cc kvctl/cli/password.cc kvctl/cli/program.cc kvctl/cli/requests.cc
        kvctl/cli/session.cc kvctl/cli/terminal.cc kvctl/cli/txn_syntax.cc kvctl/commands/browse_commands.cc
        kvctl/commands/check_cluster.cc kvctl/commands/check_command.cc kvctl/commands/compare_command.cc
        kvctl/commands/context_command.cc kvctl/commands/delete_command.cc kvctl/commands/edit.cc
@@ -42,7 +42,7 @@ kv_module(kvctl COLD
        kv_password_hash kv_replay kv_value_text PkgConfig::cares PkgConfig::utf8proc resolv yaml-cpp::yaml-cpp
        ZLIB::ZLIB CLI11::CLI11)
 # CLI11 is slow to compile, so a change of another file should not compile it again.
-set_source_files_properties(kvctl/cli/arguments.cc PROPERTIES SKIP_UNITY_BUILD_INCLUSION ON)
+set_source_files_properties(kvctl/cli/parser.cc PROPERTIES SKIP_UNITY_BUILD_INCLUSION ON)
 
 add_executable(kvctl kvctl/main.cc)
 kv_fast_build(kvctl ON)

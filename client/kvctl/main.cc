@@ -10,6 +10,7 @@
 #include "client/kvctl/cli/arguments.h"
 #include "client/kvctl/cli/completion.h"
 #include "client/kvctl/cli/discovery.h"
+#include "client/kvctl/cli/parser.h"
 #include "client/kvctl/cli/session.h"
 #include "client/kvctl/commands/commands.h"
 

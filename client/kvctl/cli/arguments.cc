@@ -1,12 +1,9 @@
 #include "client/kvctl/cli/arguments.h"
 
 #include <fmt/format.h>
-#include <fmt/ranges.h>
 
-#include <CLI/CLI.hpp>  // Only this file includes CLI11, because it is slow to compile.
 #include <algorithm>
 #include <set>
-#include <span>
 #include <utility>
 
 #include "client/kvctl/cli/terminal.h"
@@ -31,121 +28,16 @@ void Store(std::string_view text, std::optional<Value>& to) {
   Store(text, to.emplace());
 }
 
-const Command* FindChild(const Command& parent, std::string_view name) {
-  for (const Command& child : parent.children) {
-    if (child.name == name) return &child;
-  }
-  const Command* found = nullptr;
-  for (const Command& child : parent.children) {
-    if (!child.name.starts_with(name) || name.empty()) continue;
-    if (found != nullptr) return nullptr;
-    found = &child;
-  }
-  return found;
-}
+}  // namespace
 
 std::vector<Flag> WithHelp(std::vector<Flag> flags) {
   flags.emplace_back("help", &Globals::help, "show this help", "", 'h');
   return flags;
 }
 
-// Returns a name such as "kvctl member add".
 std::string FullName(const Arguments& arguments) {
   return std::string(ProgramName()) + (arguments.path.empty() ? "" : " " + arguments.path);
 }
-
-// Returns the names that begin with `word`. If there are none, returns the most similar names.
-template <typename Named>
-std::vector<std::string_view> SimilarNames(const std::vector<Named>& all, std::string_view word) {
-  size_t least = word.size() <= 4 ? 1 : 2;
-  std::vector<std::string_view> similar;
-  for (const Named& each : all) {
-    if (word.empty() || word.size() > each.name.size() + least) continue;
-    const size_t distance =
-        each.name.starts_with(word) ? 0 : EditDistance(each.name, word, /*swap_cost=*/1);
-    if (distance < least) similar.clear();
-    if (distance <= least) similar.push_back(each.name);
-    least = std::min(least, distance);
-  }
-  return similar;
-}
-
-absl::Status UnknownCommand(const Arguments& arguments, const std::string& word) {
-  const std::vector<Command>& commands = arguments.command->children;
-  std::vector<std::string_view> meant = SimilarNames(commands, word);
-  std::vector<std::string_view> all;
-  for (const Command& command : commands) {
-    all.push_back(command.name);
-    if (std::ranges::count(command.suggested_for, word) > 0) meant = {command.name};
-  }
-  const std::string help =
-      !meant.empty()           ? fmt::format("did you mean {}?", fmt::join(meant, " or "))
-      : arguments.path.empty() ? fmt::format("see `{} --help`", ProgramName())
-                               : fmt::format("available commands: {}", fmt::join(all, ", "));
-  return InvalidArgument("unknown command \"{}\" for \"{}\"; {}", word, FullName(arguments), help);
-}
-
-absl::Status UnknownFlag(const Arguments& arguments, const std::vector<Flag>& known,
-                         const std::string& word) {
-  if (!word.starts_with("--")) {
-    return InvalidArgument(
-        "unknown shorthand flag: '{}' in {}; put `--` before a key or value that begins "
-        "with a dash",
-        word[1], word);
-  }
-  const std::string flag = word.substr(0, word.find('='));
-  if (std::ranges::count(arguments.flags, flag.substr(2), &Flag::name) > 0) {
-    return InvalidArgument("unknown flag: {}; write it after `{}`", flag, FullName(arguments));
-  }
-  if (const auto meant = SimilarNames(known, flag.substr(2)); !meant.empty()) {
-    return InvalidArgument("unknown flag: {}; did you mean --{}?", flag,
-                           fmt::join(meant, " or --"));
-  }
-  return InvalidArgument("unknown flag: {}; see `{} --help` and `kvctl options`", flag,
-                         FullName(arguments));
-}
-
-// Removes the switches before the last flag in a group of short flags: `-yw` becomes `-w`.
-std::string LastOfGroup(const Scanner& scanner, std::string word) {
-  while (word.size() > 2) {
-    const Flag* first = scanner.Named(word.substr(0, 2));
-    if (first == nullptr || first->type != cli::Type::kBool) break;
-    word.erase(1, 1);
-  }
-  return word;
-}
-
-// Each value passes CLI11 with this mark before it. Otherwise CLI11 would unescape `[[aa]]`, and
-// take the next word as the value of `--flag=`.
-constexpr char kValueMark = '=';
-
-// Marks the value in `--flag=value` and `-f=value`.
-std::string WithMarkedValue(const Scanner& scanner, const std::string& word) {
-  const size_t equals = word.find('=');
-  const Flag* flag = scanner.Named(word.substr(0, equals));
-  if (equals == word.npos || flag == nullptr) return word;
-  return fmt::format("--{}={}{}", flag->name, kValueMark, word.substr(equals + 1));
-}
-
-// Adds options that store their values in `arguments`, and the first invalid one in `error`.
-void AddOptions(CLI::App& app, std::span<const Flag> flags, Arguments& arguments,
-                absl::Status& error) {
-  for (const Flag& flag : flags) {
-    if (!flag.fallback.empty()) arguments.Set(flag.field, flag.fallback, Source::kDefault);
-    std::string names = fmt::format("--{}", flag.name);
-    if (flag.letter != 0) names += fmt::format(",-{}", flag.letter);
-    CLI::Option* option =
-        flag.type == cli::Type::kBool ? app.add_flag(names) : app.add_option(names);
-    option->take_all()->each([flag, &arguments, &error](std::string value) {
-      if (value.starts_with(kValueMark)) value.erase(0, 1);
-      error.Update(flag.Check(value, fmt::format("\"--{}\"", flag.name), "argument"));
-      const bool appends = flag.type == cli::Type::kList && arguments.Given(flag.field);
-      arguments.Set(flag.field, appends ? arguments.TextOf(flag.field) + "," + value : value);
-    });
-  }
-}
-
-}  // namespace
 
 Handler CheckingUsage(Handler handler) {
   handler.call = [call = handler.call](const Arguments& arguments) -> Outcome {
@@ -214,109 +106,6 @@ void Arguments::FillFrom(const Arguments& given) {
     std::visit(store, targets_[i]);
   }
   *this = given;
-}
-
-Scanner::Scanner(const Command& root, const std::vector<Flag>& global) : known(WithHelp(global)) {
-  arguments.command = &root;
-}
-
-Scanner::Word Scanner::Read(const std::string& word) {
-  if (std::exchange(awaited, nullptr) != nullptr) return Word::kValue;
-  if (!arguments.separator && word == "--") {
-    arguments.separator = arguments.rest.size();
-    return Word::kData;
-  }
-  if (!arguments.separator && word.size() > 1 && word[0] == '-') {
-    const Flag* flag = Named(LastOfGroup(*this, word));
-    if (flag != nullptr && flag->type != cli::Type::kBool) awaited = flag;
-    return Word::kFlag;
-  }
-  if (arguments.command->children.empty()) {
-    arguments.rest.push_back(word);
-    return Word::kData;
-  }
-  const Command* child = FindChild(*arguments.command, word);
-  if (child == nullptr) return Word::kUnknownCommand;
-  arguments.command = child;
-  arguments.path += fmt::format("{}{}", arguments.path.empty() ? "" : " ", child->name);
-  arguments.inherited = arguments.flags;
-  for (const auto* flags : {&child->run.flags, &child->flags}) {
-    for (const Flag& flag : *flags) {
-      // A command binds the flag of its parent again, to read it.
-      if (std::ranges::count(arguments.inherited, flag.name, &Flag::name) > 0) continue;
-      arguments.flags.push_back(flag);
-      known.push_back(flag);
-    }
-  }
-  return Word::kCommand;
-}
-
-const Flag* Scanner::Named(std::string_view word) const {
-  const auto found = std::ranges::find_if(known, [word](const Flag& flag) {
-    return word.starts_with("--") ? word.substr(2) == flag.name
-                                  : word.size() == 2 && flag.letter != 0 && word[1] == flag.letter;
-  });
-  return found == known.end() ? nullptr : &*found;
-}
-
-void MoveCommandToFront(const Command& root, const std::vector<Flag>& global,
-                        std::vector<std::string>& words) {
-  Scanner scanner(root, global);
-  auto front = words.begin();
-  bool is_value = false;
-  for (auto word = front; word != words.end() && *word != "--"; ++word) {
-    if (std::exchange(is_value, false)) continue;
-    if (word->starts_with('-')) {
-      const Flag* flag = scanner.Named(*word);
-      is_value = (word->starts_with("--") ? word->find('=') == word->npos : word->size() == 2) &&
-                 (flag == nullptr || flag->type != cli::Type::kBool);
-      continue;
-    }
-    if (scanner.Read(*word) != Scanner::Word::kCommand) return;
-    std::rotate(front++, word, word + 1);
-  }
-}
-
-absl::StatusOr<Arguments> Parse(const Command& root, const std::vector<Flag>& global,
-                                const std::vector<std::string>& words) {
-  Scanner scanner(root, global);
-  Arguments& arguments = scanner.arguments;
-  absl::Status error;
-  CLI::App app;
-  app.fallthrough()->allow_extras()->set_help_flag();  // kvctl has its own errors and help pages.
-  AddOptions(app, scanner.known, arguments, error);
-  // CLI11 gets the commands and flags, but no data, because it gives `++`, `[a,b]` and `--` other
-  // meanings than etcdctl does. Only the chosen commands are added, which keeps the start fast.
-  CLI::App* command = &app;
-  std::vector<std::string> line;
-  for (auto word = words.begin(); word != words.end() && error.ok(); ++word) {
-    const Scanner::Word kind = scanner.Read(*word);
-    if (kind == Scanner::Word::kCommand) {
-      command = command->add_subcommand(line.emplace_back(arguments.command->name));
-      AddOptions(*command, std::span(arguments.flags).subspan(arguments.inherited.size()),
-                 arguments, error);
-    } else if (kind == Scanner::Word::kUnknownCommand) {
-      error = UnknownCommand(arguments, *word);
-    } else if (kind == Scanner::Word::kFlag) {
-      // CLI11 would read `-y-user` as `-y --user`.
-      if (!word->starts_with("--") && LastOfGroup(scanner, *word).starts_with("--"))
-        return InvalidArgument("unknown shorthand flag: '-' in {}", *word);
-      line.push_back(WithMarkedValue(scanner, *word));
-    } else if (kind == Scanner::Word::kValue) {
-      line.push_back(kValueMark + *word);
-    }
-  }
-  try {
-    app.parse(std::vector(line.rbegin(), line.rend()));  // CLI11 reads from the back.
-  } catch (const CLI::ParseError& failure) {
-    error = InvalidArgument(scanner.awaited != nullptr ? "flag needs an argument: " + words.back()
-                                                       : failure.what());
-  }
-  // Report an unknown flag first, because its value may have been taken for a command.
-  const std::vector<std::string> unknown = app.remaining(/*recurse=*/true);
-  if (!unknown.empty()) return UnknownFlag(arguments, scanner.known, unknown[0]);
-  RETURN_IF_ERROR(error);
-  return arguments;
 }
 
 absl::Status AddEnvironment(const Command& root, const std::vector<Flag>& global,

@@ -1,8 +1,5 @@
-// The tables that describe the commands and flags of kvctl, and a command line that was read with
-// them. The help pages and the shell completion come from the same tables.
-//
-// The syntax is that of etcdctl: `--flag value`, `--flag=value`, `-w json`, `-wjson` or `-w=json`.
-// A command may be shortened as long as it stays unambiguous.
+// The tables that define kvctl's commands and flags, and the result of parsing a command line. The
+// parser (parser.h), the help pages and shell completion are all generated from these tables.
 #pragma once
 
 #include <cstdint>
@@ -159,29 +156,11 @@ class Arguments : public Globals {
   std::vector<Target> targets_;  // The field of each of `flags`. FillFrom empties this list.
 };
 
-// Decides by etcdctl's rules what each word of a command line is. The line may be incomplete.
-struct Scanner {
-  enum class Word { kCommand, kUnknownCommand, kFlag, kValue, kData };
+// Returns the command as the user would type it in full, such as "kvctl member add".
+std::string FullName(const Arguments& arguments);
 
-  Scanner(const Command& root, const std::vector<Flag>& global);
-  Word Read(const std::string& word);
-  // Finds the flag for "--name" or "-n". Returns null for other words, such as "--name=value".
-  const Flag* Named(std::string_view word) const;
-
-  Arguments arguments;            // The command and its data, without the values of flags.
-  std::vector<Flag> known;        // The flags that are allowed at this point.
-  const Flag* awaited = nullptr;  // The flag whose value is the next word.
-};
-
-// Moves the names of the command before all flags, because etcdctl accepts a command's flags before
-// its name. As there, a flag that is not known yet takes the next word as its value.
-void MoveCommandToFront(const Command& root, const std::vector<Flag>& global,
-                        std::vector<std::string>& words);
-
-// Parses `words`, the command line without the program's name. The message of an error is for the
-// user. `root` has no flags of its own, and must outlive the result.
-absl::StatusOr<Arguments> Parse(const Command& root, const std::vector<Flag>& global,
-                                const std::vector<std::string>& words);
+// Returns `flags` plus --help, which every command accepts.
+std::vector<Flag> WithHelp(std::vector<Flag> flags);
 
 // Sets flags from environment variables, such as PREFIX_WRITE_OUT for --write-out. Only global
 // flags and flags of the command's parents can be set this way. A flag on the command line

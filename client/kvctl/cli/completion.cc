@@ -1,18 +1,20 @@
 #include "client/kvctl/cli/completion.h"
 
+#include <algorithm>
 #include <optional>
 #include <utility>
 
 #include "base/quoting.h"
+#include "client/kvctl/cli/parser.h"
 
 namespace kv::kvctl {
 namespace {
 
 // Returns the kind of name that the user is typing, and the offset of that name in `begun`.
-std::optional<std::pair<Noun, size_t>> NounOf(const Scanner& at, std::string_view begun) {
+std::optional<std::pair<Noun, size_t>> NounOf(const PartialLine& at, std::string_view begun) {
   const std::string_view usage = at.arguments.command->arguments;
   constexpr std::string_view kContextFlag = "--context=";
-  if (at.awaited != nullptr) {
+  if (at.awaited) {
     if (at.awaited->field == Field(&Globals::context)) return {{Noun::kContext, 0}};
   } else if (begun.starts_with('-') && !at.arguments.separator) {
     if (begun.starts_with(kContextFlag)) return {{Noun::kContext, kContextFlag.size()}};
@@ -25,22 +27,22 @@ std::optional<std::pair<Noun, size_t>> NounOf(const Scanner& at, std::string_vie
   return std::nullopt;
 }
 
-std::vector<Candidate> Offer(const Scanner& at, std::string_view begun) {
+std::vector<Candidate> Offer(const PartialLine& at, std::string_view begun) {
   std::vector<Candidate> offered;
   auto offer = [&](std::string word, std::string_view help) {
     if (word.starts_with(begun)) offered.push_back({std::move(word), help});
   };
-  if (at.awaited != nullptr) {
+  if (at.awaited) {
     for (const std::string& choice : SplitAtCommas(at.awaited->choices)) offer(choice, {});
   } else if (size_t equals = begun.find('='); begun.starts_with("--") && equals != begun.npos) {
-    const Flag* flag = at.Named(begun.substr(0, equals));
-    if (flag == nullptr) return {};
+    const auto flag = std::ranges::find(at.accepted, begun.substr(2, equals - 2), &Flag::name);
+    if (flag == at.accepted.end()) return {};
     for (const std::string& choice : SplitAtCommas(flag->choices)) {
       offer(std::string(begun.substr(0, equals + 1)) + choice, {});
     }
   } else if (begun.starts_with('-') && !at.arguments.separator) {
-    for (const Flag& flag : at.known) offer("--" + std::string(flag.name), flag.help);
-  } else if (!at.arguments.separator) {
+    for (const Flag& flag : at.accepted) offer("--" + std::string(flag.name), flag.help);
+  } else if (!at.arguments.separator && at.arguments.rest.empty()) {
     for (const Command& child : at.arguments.command->children)
       offer(std::string(child.name), child.summary);
   }
@@ -113,16 +115,16 @@ complete -c kvctl -n __kvctl_complete -f -a '$__kvctl_found'
 
 std::vector<Candidate> Complete(const Command& root, const std::vector<Flag>& global,
                                 const std::vector<std::string>& words, const NameLookup& lookup) {
-  Scanner scanner(root, global);
-  if (words.empty()) return Offer(scanner, "");
-  for (size_t i = 0; i + 1 < words.size(); ++i) scanner.Read(words[i]);
-  const auto noun = NounOf(scanner, words.back());
-  if (!noun || !lookup) return Offer(scanner, words.back());
+  if (words.empty()) return Offer(ParsePartial(root, global, {}), "");
+  const std::vector<std::string> before(words.begin(), words.end() - 1);
+  const PartialLine line = ParsePartial(root, global, before);
+  const auto noun = NounOf(line, words.back());
+  if (!noun || !lookup) return Offer(line, words.back());
   const std::string begun = words.back().substr(noun->second);
   std::vector<Candidate> offered;
-  for (const std::string& name : lookup(noun->first, {words.begin(), words.end() - 1}, begun)) {
+  for (const std::string& name : lookup(noun->first, before, begun)) {
     const bool typable = Visible(name) == name && name.find_first_of("\n\t") == std::string::npos;
-    const bool is_flag = name.starts_with('-') && !scanner.arguments.separator;
+    const bool is_flag = name.starts_with('-') && !line.arguments.separator;
     if (typable && !is_flag && name.starts_with(begun))
       offered.push_back({words.back().substr(0, noun->second) + name});
   }

@@ -11,6 +11,7 @@
 #include "base/descriptor.h"
 #include "client/kvctl/cli/completion.h"
 #include "client/kvctl/cli/contexts.h"
+#include "client/kvctl/cli/parser.h"
 #include "client/kvctl/cli/requests.h"
 #include "client/kvctl/cli/session.h"
 #include "client/kvctl/commands/commands.h"

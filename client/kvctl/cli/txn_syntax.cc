@@ -7,6 +7,7 @@
 
 #include "absl/strings/ascii.h"
 #include "absl/strings/escaping.h"
+#include "client/kvctl/cli/parser.h"
 #include "client/kvctl/cli/requests.h"
 #include "client/kvctl/cli/session.h"
 

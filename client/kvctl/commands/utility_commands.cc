@@ -5,6 +5,7 @@
 #include "base/version.h"
 #include "client/kvctl/cli/completion.h"
 #include "client/kvctl/cli/contexts.h"
+#include "client/kvctl/cli/parser.h"
 #include "client/kvctl/cli/session.h"
 #include "client/kvctl/commands/commands.h"
 

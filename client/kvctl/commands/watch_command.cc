@@ -8,6 +8,7 @@
 #include <mutex>
 #include <thread>
 
+#include "client/kvctl/cli/parser.h"
 #include "client/kvctl/cli/program.h"
 #include "client/kvctl/cli/requests.h"
 #include "client/kvctl/cli/session.h"

@@ -5,6 +5,7 @@
 #include <set>
 
 #include "client/kvctl/cli/completion.h"
+#include "client/kvctl/cli/parser.h"
 #include "client/kvctl/cli/requests.h"
 #include "client/kvctl/cli/session.h"
 #include "client/kvctl/commands/commands.h"
@@ -22,7 +23,11 @@ std::string Complaint(const std::vector<std::string>& words) {
 }
 
 TEST_CASE("keys and values may look like flags, commands or anything else") {
-  for (std::string word : {"{}", "[a,b]", "++", "%%", "get", "put", "", "a=b", "=", "@file"}) {
+  using namespace std::string_literals;
+  for (const std::string& word : std::vector<std::string>{
+           "{}",           "[a,b]",  "[]",   "[[aa]]", "++", "%%",    "get",  "put",   "pu",
+           "get.put",      "",       " ",    "a=b",    "=",  "@file", "/hex", "\"a\"", "'a b'",
+           "B\"(\\x41)\"", "\xff\n", "a\0"s, "=\1"}) {
     INFO(word);
     auto arguments = Read({"put", word, word});
     REQUIRE(arguments.ok());
@@ -31,12 +36,13 @@ TEST_CASE("keys and values may look like flags, commands or anything else") {
   }
   CHECK(Read({"put", "k", "--", "-x"})->rest == std::vector<std::string>{"k", "-x"});
   CHECK(Read({"put", "--", "-k", "--"})->rest == std::vector<std::string>{"-k", "--"});
+  CHECK(Read({"put", "--", "-w=x", "--hex="})->rest == std::vector<std::string>{"-w=x", "--hex="});
   CHECK(Read({"put", "k", "-"})->rest == std::vector<std::string>{"k", "-"});
 }
 
 TEST_CASE("the value of a flag may look like anything, too") {
   for (const std::string word : {"", "--", "-5", "++", "[[aa]]", "[a,b]", "{}", "get", "--hex",
-                                 "--hex=", "-w=x", "=a", "true"}) {
+                                 "--hex=", "-w=x", "=a", "=", "-y=false", "\"a\"", "true"}) {
     INFO(word);
     for (const std::vector<std::string>& words :
          {std::vector<std::string>{"--password", word, "get", "a", "--", "b"},
@@ -49,7 +55,29 @@ TEST_CASE("the value of a flag may look like anything, too") {
       CHECK(arguments->separator == size_t{1});
     }
   }
+}
+
+TEST_CASE("a short flag takes its value after an equals sign") {
   CHECK_FALSE(Read({"txn", "-y=false"})->yes);
+  CHECK(Read({"txn", "-yi=false"})->yes);
+  CHECK(Read({"txn", "-yi=false"})->TextOf("interactive") == "false");
+  CHECK(Read({"txn", "-yd=a"})->discovery_srv == "a");
+  CHECK(Read({"txn", "-d==a"})->discovery_srv == "=a");
+  CHECK(Read({"txn", "-d", "=a"})->discovery_srv == "=a");
+  CHECK(Complaint({"txn", "-y", "-=false"}).starts_with("unknown shorthand flag"));
+}
+
+TEST_CASE("an empty value does not swallow the next flag") {
+  for (const char* empty : {"--discovery-srv=", "-d="}) {
+    const auto arguments = Read({"get", "a", empty, "--hex"});
+    REQUIRE(arguments.ok());
+    CHECK(arguments->discovery_srv.empty());
+    CHECK(arguments->hex);
+  }
+  // An unset shell variable must not turn `--prefix=$ALL` into `--prefix`.
+  for (const char* flag : {"--prefix=", "--prefix={}", "-y="}) {
+    CHECK(Complaint({"del", "a", flag}).find("true or false") != std::string::npos);
+  }
 }
 
 TEST_CASE("flags may stand anywhere and in any spelling") {
@@ -96,6 +124,7 @@ TEST_CASE("a command gets its own flags, and as many arguments as its usage line
 
 TEST_CASE("a short flag has one dash") {
   CHECK(Complaint({"get", "k", "--w@=json"}).starts_with("unknown flag: --w@;"));
+  CHECK(Complaint({"del", "k", "-y-prefix"}).starts_with("unknown shorthand flag"));
   CHECK(Complaint({"put", "k", "--h"}).starts_with("unknown flag: --h;"));
   CHECK(Complaint({"get", "k", "--w=json"}).starts_with("unknown flag: --w;"));
 }
@@ -114,6 +143,8 @@ TEST_CASE("the error names the wrong part of the command line") {
   CHECK(Complaint({"member", "nope"}).find("\"kvctl member\"") != std::string::npos);
   CHECK(Complaint({"get", "a", "--nope"}).find("unknown flag: --nope") != std::string::npos);
   CHECK(Complaint({"get", "-5"}).find("unknown shorthand flag: '5'") != std::string::npos);
+  CHECK(Complaint({"get", "---x"}).starts_with("unknown flag: ---x"));
+  CHECK(Complaint({"get.put", "a"}).starts_with("unknown command \"get.put\""));
   CHECK(Complaint({"get", "a", "--limit", "x"}).find("--limit") != std::string::npos);
   CHECK(Complaint({"get", "a", "--prefix=maybe"}).find("true or false") != std::string::npos);
   CHECK(Complaint({"get", "a", "--command-timeout", "5"}).find("5s") != std::string::npos);
@@ -206,11 +237,12 @@ TEST_CASE("completion offers commands, flags and values") {
   CHECK(Offered({"--endpoints", "lease", "lease"}, "g") == Words{"grant"});
   CHECK(Offered({"lease", "--hex"}, "re") == Words{"revoke"});
   CHECK(Offered({"make-mirror"}, "--dest-p") == Words{"--dest-password", "--dest-prefix"});
-  for (const char* flag : {"-w", "--write-out"})
+  for (const char* flag : {"-w", "-yw", "--write-out"})
     CHECK(Offered({"get", flag}, "j") == Words{"json"});
   CHECK(Offered({"get"}, "--write-out=j") == Words{"--write-out=json"});
   // Data, flags without choices, and unknown flags.
   CHECK(Offered({"put"}, "").empty());
+  CHECK(Offered({"nope"}, "").empty());
   CHECK(Offered({"put", "--lease"}, "").empty());
   CHECK(Offered({"get", "--"}, "--w").empty());
   CHECK(Offered({"get"}, "--nothing=").empty());
@@ -220,6 +252,7 @@ TEST_CASE("completion offers commands, flags and values") {
 TEST_CASE("the position of -- is known, and so are the variables of watch") {
   CHECK_FALSE(Read({"watch", "a", "b"})->separator);
   CHECK(Read({"watch", "a", "--rev=1", "--", "echo", "--", "-x"})->separator == size_t{1});
+  CHECK(Read({"watch", "a", "--user", "--", "--", "a"})->separator == size_t{1});
   CHECK(Read({"watch", "--", "echo"})->separator == size_t{0});
 
   auto arguments = Read({"watch"});

@@ -1,0 +1,318 @@
+#include "client/kvctl/cli/parser.h"
+
+#include <fmt/format.h>
+#include <fmt/ranges.h>
+
+#include <CLI/CLI.hpp>  // Only this file includes CLI11, because it is slow to compile.
+#include <algorithm>
+#include <map>
+#include <set>
+#include <span>
+#include <utility>
+
+#include "absl/strings/ascii.h"
+#include "client/kvctl/cli/terminal.h"
+
+namespace kv::kvctl {
+namespace {
+
+bool LooksLikeFlag(std::string_view word) { return word.size() > 1 && word[0] == '-'; }
+
+// CLI11 gives punctuation meanings that can't be turned off: `--flag=` takes the next word as its
+// value, `[a,b]` is split, `[[aa]]` is unescaped, `{}` is no value, `++` ends a subcommand, and
+// `a.b` names a nested one. One extra byte at the end of the word prevents all of these.
+constexpr char kGuard = '\0';
+// Replaces kGuard after short flags, because CLI11 keeps the `=` of `-w=json` as part of the value.
+constexpr char kShortFlagGuard = '\1';
+
+std::string Guarded(const std::string& word) {
+  const bool is_short_flag =
+      LooksLikeFlag(word) && absl::ascii_isalpha(static_cast<unsigned char>(word[1]));
+  // A second dash counts as punctuation in short flags, or CLI11 would read `-y-hex` as `-y --hex`.
+  const auto is_plain = [is_short_flag](unsigned char c) {
+    return absl::ascii_isalnum(c) || (c == '-' && !is_short_flag);
+  };
+  if (std::all_of(word.begin() + (is_short_flag ? 1 : 0), word.end(), is_plain)) return word;
+  return word + (is_short_flag ? kShortFlagGuard : kGuard);
+}
+
+// Restores a word, or the value at the end of a word, that CLI11 hands back.
+std::string Unguarded(std::string text) {
+  if (text.ends_with(kShortFlagGuard) && text.starts_with('=')) text.erase(0, 1);
+  if (text.ends_with(kShortFlagGuard) || text.ends_with(kGuard)) text.pop_back();
+  return text;
+}
+
+// Returns the subcommand that `word` names or abbreviates, or null.
+const Command* FindChild(const Command& parent, std::string_view word) {
+  for (const Command& child : parent.children) {
+    if (child.name == word) return &child;
+  }
+  const Command* found = nullptr;
+  for (const Command& child : parent.children) {
+    if (!child.name.starts_with(word) || word.empty()) continue;
+    if (found != nullptr) return nullptr;
+    found = &child;
+  }
+  return found;
+}
+
+// Returns the flag for "--name" or "-n", and nothing for other words such as "--name=value".
+std::optional<Flag> FindFlag(const std::vector<Flag>& flags, std::string_view word) {
+  for (const Flag& flag : flags) {
+    const bool matches = word.starts_with("--") ? word.substr(2) == flag.name
+                                                : word.size() == 2 && word[1] == flag.letter;
+    if (matches) return flag;
+  }
+  return std::nullopt;
+}
+
+std::vector<Flag> AcceptedFlags(const std::vector<Flag>& global, const Arguments& arguments) {
+  std::vector<Flag> flags = WithHelp(global);
+  flags.insert(flags.end(), arguments.flags.begin(), arguments.flags.end());
+  return flags;
+}
+
+// Makes `child`, a subcommand of the current command, the command of `arguments`.
+void Descend(const Command& child, Arguments& arguments) {
+  arguments.command = &child;
+  arguments.path += fmt::format("{}{}", arguments.path.empty() ? "" : " ", child.name);
+  arguments.inherited = arguments.flags;
+  for (const auto* flags : {&child.run.flags, &child.flags}) {
+    for (const Flag& flag : *flags) {
+      // A command that reads its parent's flag binds it again.
+      if (std::ranges::count(arguments.inherited, flag.name, &Flag::name) > 0) continue;
+      arguments.flags.push_back(flag);
+    }
+  }
+}
+
+// Returns the names that begin with `word`. If there are none, returns the most similar names.
+std::vector<std::string_view> SimilarNames(const std::vector<std::string_view>& names,
+                                           std::string_view word) {
+  size_t least = word.size() <= 4 ? 1 : 2;
+  std::vector<std::string_view> similar;
+  for (const std::string_view name : names) {
+    if (word.empty() || word.size() > name.size() + least) continue;
+    const size_t distance = name.starts_with(word) ? 0 : EditDistance(name, word, /*swap_cost=*/1);
+    if (distance < least) similar.clear();
+    if (distance <= least) similar.push_back(name);
+    least = std::min(least, distance);
+  }
+  return similar;
+}
+
+absl::Status UnknownCommand(const Arguments& arguments, const std::string& word) {
+  if (arguments.separator == size_t{0}) {
+    return InvalidArgument("expected a command for \"{}\" before `--`", FullName(arguments));
+  }
+  std::vector<std::string_view> all;
+  std::vector<std::string_view> meant;
+  for (const Command& command : arguments.command->children) {
+    all.push_back(command.name);
+    if (std::ranges::count(command.suggested_for, word) > 0) meant = {command.name};
+  }
+  if (meant.empty()) meant = SimilarNames(all, word);
+  const std::string help =
+      !meant.empty()           ? fmt::format("did you mean {}?", fmt::join(meant, " or "))
+      : arguments.path.empty() ? fmt::format("see `{} --help`", ProgramName())
+                               : fmt::format("available commands: {}", fmt::join(all, ", "));
+  return InvalidArgument("unknown command \"{}\" for \"{}\"; {}", word, FullName(arguments), help);
+}
+
+absl::Status UnknownFlag(const Arguments& arguments, const std::vector<Flag>& global,
+                         const std::string& word) {
+  if (!word.starts_with("--")) {
+    return InvalidArgument(
+        "unknown shorthand flag: '{}' in {}; put `--` before a key or value that begins "
+        "with a dash",
+        word[1], word);
+  }
+  const std::string flag = word.substr(0, word.find('='));
+  if (FindFlag(arguments.flags, flag)) {
+    return InvalidArgument("unknown flag: {}; write it after `{}`", flag, FullName(arguments));
+  }
+  std::vector<std::string_view> all;
+  for (const Flag& accepted : AcceptedFlags(global, arguments)) all.push_back(accepted.name);
+  if (const auto meant = SimilarNames(all, flag.substr(2)); !meant.empty()) {
+    return InvalidArgument("unknown flag: {}; did you mean --{}?", flag,
+                           fmt::join(meant, " or --"));
+  }
+  return InvalidArgument("unknown flag: {}; see `{} --help` and `kvctl options`", flag,
+                         FullName(arguments));
+}
+
+// Runs CLI11 on one command line. It reads as much as it can, and keeps any error for Check().
+class Parser {
+ public:
+  Parser(const Command& root, const std::vector<Flag>& global,
+         const std::vector<std::string>& words)
+      : global_(global), words_(words) {
+    // Subcommands inherit these settings. kvctl prints its own help pages and errors.
+    app_.fallthrough()->allow_extras()->require_subcommand(0, 1)->set_help_flag();
+    arguments_.command = &root;
+    Define(app_, WithHelp(global));
+    // CLI11 reads `-y=false` as `-y -=false`, so this option passes the value to the previous flag.
+    app_.add_option("-=")->trigger_on_parse()->each([this](const std::string& value) {
+      if (value.ends_with(kShortFlagGuard)) return SetFlag(*last_flag_, Unguarded('=' + value));
+      error_.Update(UnknownFlag(arguments_, global_, "-=" + Unguarded(value)));
+    });
+
+    std::vector<std::string> line;  // CLI11 reads it from the back.
+    std::transform(words.rbegin(), words.rend(), std::back_inserter(line), Guarded);
+    try {
+      app_.parse(std::move(line));
+    } catch (const CLI::ArgumentMismatch&) {
+      const std::string& last = words.back();  // The flag that lacks a value, perhaps as in `-yw`.
+      awaited_ = FindFlag(AcceptedFlags(global, arguments_),
+                          last.starts_with("--") ? last : std::string{'-', last.back()});
+      error_.Update(InvalidArgument("flag needs an argument: {}", last));
+    } catch (const CLI::ParseError& failure) {
+      error_.Update(InvalidArgument("{}", failure.what()));
+    }
+    for (const std::string& word : positionals_->results()) {
+      arguments_.rest.push_back(Unguarded(word));
+    }
+    for (const std::string& word : app_.remaining(/*recurse=*/true)) {
+      if (word == "--") {
+        arguments_.separator = ArgumentsBeforeSeparator();
+      } else if (word.starts_with("--") && word.ends_with(kShortFlagGuard)) {  // From `-y-hex`.
+        error_.Update(
+            InvalidArgument("unknown shorthand flag: '-' in {}", Unguarded(word.substr(1))));
+      } else {
+        unknown_flags_.push_back(Unguarded(word));
+      }
+    }
+  }
+
+  const Arguments& arguments() const { return arguments_; }
+  const std::optional<Flag>& awaited() const { return awaited_; }
+
+  absl::Status Check() const {
+    // Report an unknown flag first, because its value may have been taken for a command.
+    if (!unknown_flags_.empty()) return UnknownFlag(arguments_, global_, unknown_flags_[0]);
+    RETURN_IF_ERROR(error_);
+    const std::vector<std::string>& rest = arguments_.rest;
+    for (size_t i = 0; i < rest.size(); ++i) {
+      // CLI11 accepts `-5` and `---x` as arguments. For etcdctl they are flags.
+      if (i < arguments_.separator.value_or(rest.size()) && LooksLikeFlag(rest[i])) {
+        return UnknownFlag(arguments_, global_, rest[i]);
+      }
+      if (!arguments_.command->children.empty()) return UnknownCommand(arguments_, rest[i]);
+    }
+    return absl::OkStatus();
+  }
+
+ private:
+  // Adds the current command's options and positionals to `app`, and the subcommands that the line
+  // mentions. Defining all commands up front would slow down every start.
+  void Define(CLI::App& app, std::span<const Flag> flags) {
+    for (const Flag& flag : flags) AddOption(app, flag);
+
+    // Each command checks the number of its arguments itself, to give etcdctl's exit codes. CLI11
+    // must always expect more, or it would leave the subcommand at `--`.
+    constexpr int kUnlimited = 100'000'000;
+    const std::string name =
+        fmt::format("arguments{}", depth_++);  // Must differ from the parent's.
+    positionals_ = app.add_option(name)->expected(kUnlimited, kUnlimited)->take_all();
+    const Command& command = *arguments_.command;
+    app.positionals_at_end(!command.children.empty());  // Stop at an unknown command.
+
+    std::map<const Command*, std::set<std::string>> mentioned;
+    for (const std::string& word : words_) {
+      if (const Command* child = FindChild(command, word)) mentioned[child].insert(word);
+    }
+    for (const auto& [child, spellings] : mentioned) AddSubcommand(app, *child, spellings);
+  }
+
+  void AddSubcommand(CLI::App& app, const Command& child, const std::set<std::string>& spellings) {
+    CLI::App* subcommand = app.add_subcommand(std::string(child.name));
+    // CLI11 2.1 doesn't match prefixes, so each abbreviation on the line becomes an alias.
+    for (const std::string& spelling : spellings) {
+      if (spelling != child.name) subcommand->alias(spelling);
+    }
+    subcommand->preparse_callback([this, subcommand, &child](size_t) {
+      Descend(child, arguments_);
+      Define(*subcommand, std::span(arguments_.flags).subspan(arguments_.inherited.size()));
+    });
+  }
+
+  void AddOption(CLI::App& app, const Flag& flag) {
+    if (!flag.fallback.empty()) arguments_.Set(flag.field, flag.fallback, Source::kDefault);
+    std::string names = fmt::format("--{}", flag.name);
+    if (flag.letter != 0) names += fmt::format(",-{}", flag.letter);
+    CLI::Option* option =
+        flag.type == cli::Type::kBool ? app.add_flag(names) : app.add_option(names);
+    option->trigger_on_parse()->each([this, flag](const std::string& value) {
+      last_flag_ = flag;
+      SetFlag(flag, Unguarded(value));
+    });
+  }
+
+  // A repeated flag replaces its earlier value, except that a list grows.
+  void SetFlag(const Flag& flag, const std::string& value) {
+    error_.Update(flag.Check(value, fmt::format("\"--{}\"", flag.name), "argument"));
+    const bool appends = flag.type == cli::Type::kList && arguments_.Given(flag.field);
+    arguments_.Set(flag.field, appends ? arguments_.TextOf(flag.field) + "," + value : value);
+  }
+
+  // CLI11 only reports that it saw `--`, not where. All words after it are arguments, so it is the
+  // last place where the line and the arguments differ.
+  size_t ArgumentsBeforeSeparator() const {
+    const std::vector<std::string>& rest = arguments_.rest;
+    const auto first_after =
+        std::mismatch(rest.rbegin(), rest.rend(), words_.rbegin(), words_.rend()).first;
+    return static_cast<size_t>(rest.rend() - first_after);
+  }
+
+  const std::vector<Flag>& global_;
+  const std::vector<std::string>& words_;
+  CLI::App app_;
+  CLI::Option* positionals_ = nullptr;  // The arguments of the innermost command so far.
+  int depth_ = 0;
+  std::optional<Flag> last_flag_;
+  Arguments arguments_;
+  std::optional<Flag> awaited_;
+  std::vector<std::string> unknown_flags_;
+  absl::Status error_;  // The first invalid or missing value.
+};
+
+}  // namespace
+
+absl::StatusOr<Arguments> Parse(const Command& root, const std::vector<Flag>& global,
+                                const std::vector<std::string>& words) {
+  const Parser parser(root, global, words);
+  RETURN_IF_ERROR(parser.Check());
+  return parser.arguments();
+}
+
+PartialLine ParsePartial(const Command& root, const std::vector<Flag>& global,
+                         const std::vector<std::string>& words) {
+  const Parser parser(root, global, words);
+  return {.arguments = parser.arguments(),
+          .accepted = AcceptedFlags(global, parser.arguments()),
+          .awaited = parser.awaited()};
+}
+
+void MoveCommandToFront(const Command& root, const std::vector<Flag>& global,
+                        std::vector<std::string>& words) {
+  Arguments found;
+  found.command = &root;
+  auto front = words.begin();
+  bool is_value = false;
+  for (auto word = front; word != words.end() && *word != "--"; ++word) {
+    if (std::exchange(is_value, false)) continue;
+    if (word->starts_with('-')) {
+      const std::optional<Flag> flag = FindFlag(AcceptedFlags(global, found), *word);
+      is_value = (word->starts_with("--") ? word->find('=') == word->npos : word->size() == 2) &&
+                 (!flag || flag->type != cli::Type::kBool);
+      continue;
+    }
+    const Command* child = FindChild(*found.command, *word);
+    if (child == nullptr) return;
+    Descend(*child, found);
+    std::rotate(front++, word, word + 1);
+  }
+}
+
+}  // namespace kv::kvctl

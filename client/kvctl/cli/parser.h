@@ -1,0 +1,37 @@
+// Parses a command line with CLI11. Every Command becomes a subcommand, and every Flag an option.
+//
+// The syntax is that of etcdctl: `--flag value`, `--flag=value`, `-w json`, `-wjson` or `-w=json`,
+// with only arguments after `--`. A command may be abbreviated as long as it stays unambiguous.
+// Arguments and flag values arrive byte for byte, whatever they look like.
+#pragma once
+
+#include <optional>
+#include <string>
+#include <vector>
+
+#include "client/kvctl/cli/arguments.h"
+
+namespace kv::kvctl {
+
+// Parses `words`, the command line without the program's name. The message of an error is for the
+// user. `root` has no flags of its own, and must outlive the result.
+absl::StatusOr<Arguments> Parse(const Command& root, const std::vector<Flag>& global,
+                                const std::vector<std::string>& words);
+
+// The beginning of a command line that the user is still typing.
+struct PartialLine {
+  Arguments arguments;
+  std::vector<Flag> accepted;   // The flags that may follow, including the global ones.
+  std::optional<Flag> awaited;  // Set if the next word is the value of this flag.
+};
+
+// Like Parse, but ignores errors. Shell completion uses it.
+PartialLine ParsePartial(const Command& root, const std::vector<Flag>& global,
+                         const std::vector<std::string>& words);
+
+// Moves the command's names in front of all flags, because etcdctl accepts a command's flags before
+// its name. As in etcdctl, a flag that is not known yet takes the next word as its value.
+void MoveCommandToFront(const Command& root, const std::vector<Flag>& global,
+                        std::vector<std::string>& words);
+
+}  // namespace kv::kvctl

@@ -20,12 +20,12 @@ kv_module(kvctl COLD
   SRCS kvctl/cli/arguments.cc kvctl/cli/completion.cc kvctl/cli/completion_names.cc kvctl/cli/contexts.cc
        kvctl/cli/discovery.cc kvctl/cli/parser.cc kvctl/cli/password.cc kvctl/cli/program.cc kvctl/cli/requests.cc
        kvctl/cli/session.cc kvctl/cli/terminal.cc kvctl/cli/txn_syntax.cc kvctl/commands/browse_commands.cc
-       kvctl/commands/check_cluster.cc kvctl/commands/check_command.cc kvctl/commands/compare_command.cc
+       kvctl/commands/check_cluster.cc kvctl/commands/compare_command.cc
        kvctl/commands/context_command.cc kvctl/commands/delete_command.cc kvctl/commands/edit.cc
        kvctl/commands/endpoint_commands.cc kvctl/commands/export_command.cc kvctl/commands/find_command.cc
        kvctl/commands/history_command.cc kvctl/commands/import_command.cc kvctl/commands/kv_commands.cc
        kvctl/commands/lease_commands.cc kvctl/commands/lock_commands.cc kvctl/commands/maintenance_commands.cc
-       kvctl/commands/member_commands.cc kvctl/commands/mirror_command.cc kvctl/commands/progress.cc
+       kvctl/commands/member_commands.cc kvctl/commands/progress.cc
        kvctl/commands/production_advice.cc
        kvctl/commands/recover_commands.cc kvctl/offline/revert.cc kvctl/commands/status_command.cc
        kvctl/commands/top_command.cc kvctl/commands/txn_command.cc kvctl/commands/user_commands.cc
@@ -34,11 +34,11 @@ kv_module(kvctl COLD
        kvctl/offline/live_import.cc kvctl/offline/owner_env.cc kvctl/offline/replay_job.cc
        kvctl/offline/restoring.cc kvctl/offline/snapshot_command.cc kvctl/output/go_text.cc
        kvctl/output/json_lines.cc kvctl/output/output.cc kvctl/output/progress_line.cc
-       kvctl/output/readable.cc kvctl/output/table.cc kvctl/output/tree.cc kvctl/remote/admin_port.cc
-       kvctl/remote/key_changes.cc kvctl/remote/load.cc kvctl/remote/pages.cc kvctl/remote/store_queries.cc
+       kvctl/output/readable.cc kvctl/output/table.cc kvctl/output/tree.cc
+       kvctl/remote/key_changes.cc kvctl/remote/pages.cc kvctl/remote/store_queries.cc
        kvctl/remote/survey.cc kvctl/commands/debug_command.cc kvctl/offline/etcd_commands.cc
        kvctl/commands/quota_command.cc kvctl/offline/cluster_folder.cc kvctl/offline/init_commands.cc
-  DEPS kv_client kv_command_line kv_etcd_files fmt::fmt nlohmann_json::nlohmann_json kv_http_client Threads::Threads
+  DEPS kv_client kv_command_line kv_etcd_files fmt::fmt nlohmann_json::nlohmann_json Threads::Threads
        kv_password_hash kv_replay kv_value_text PkgConfig::cares PkgConfig::utf8proc resolv yaml-cpp::yaml-cpp
        ZLIB::ZLIB CLI11::CLI11)
 # CLI11 is slow to compile, so a change of another file should not compile it again.

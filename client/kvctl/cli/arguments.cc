@@ -163,9 +163,12 @@ std::string Help(const Arguments& arguments) {
                       command.children.empty() ? "" : " <command>",
                       command.arguments.empty() ? "" : " ", command.arguments);
   size_t width = 0;
-  for (const Command& child : command.children) width = std::max(width, child.name.size());
+  for (const Command& child : command.children) {
+    if (!child.hidden) width = std::max(width, child.name.size());
+  }
   std::vector<std::pair<std::string_view, std::string>> lines;
   for (const Command& child : command.children) {
+    if (child.hidden) continue;
     lines.emplace_back(child.group, fmt::format("  {:{}}  {}\n", child.name, width, child.summary));
   }
   help += cli::UnderHeadings(lines) + FlagTable(WithHelp(arguments.flags));

@@ -90,6 +90,9 @@ struct Command {
   std::vector<std::string_view> variables = {};
   // Names of this command in other tools. If the user types one, the error suggests `name`.
   std::vector<std::string_view> suggested_for = {};
+  bool hidden = false;  // If true, help pages, completion and suggestions leave the command out.
+  // If set, the command no longer exists. Any use of it fails with this advice.
+  std::string_view removed = {};
 };
 
 // Where a value came from. Later enumerators take precedence. kEnvironment includes contexts.

@@ -43,8 +43,9 @@ std::vector<Candidate> Offer(const PartialLine& at, std::string_view begun) {
   } else if (begun.starts_with('-') && !at.arguments.separator) {
     for (const Flag& flag : at.accepted) offer("--" + std::string(flag.name), flag.help);
   } else if (!at.arguments.separator && at.arguments.rest.empty()) {
-    for (const Command& child : at.arguments.command->children)
-      offer(std::string(child.name), child.summary);
+    for (const Command& child : at.arguments.command->children) {
+      if (!child.hidden) offer(std::string(child.name), child.summary);
+    }
   }
   return offered;
 }

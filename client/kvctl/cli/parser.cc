@@ -109,6 +109,7 @@ absl::Status UnknownCommand(const Arguments& arguments, const std::string& word)
   std::vector<std::string_view> all;
   std::vector<std::string_view> meant;
   for (const Command& command : arguments.command->children) {
+    if (command.hidden) continue;
     all.push_back(command.name);
     if (std::ranges::count(command.suggested_for, word) > 0) meant = {command.name};
   }
@@ -189,6 +190,9 @@ class Parser {
   const std::optional<Flag>& awaited() const { return awaited_; }
 
   absl::Status Check() const {
+    if (const std::string_view advice = arguments_.command->removed; !advice.empty()) {
+      return InvalidArgument("the command \"{}\" was removed: {}", arguments_.path, advice);
+    }
     // Report an unknown flag first, because its value may have been taken for a command.
     if (!unknown_flags_.empty()) return UnknownFlag(arguments_, global_, unknown_flags_[0]);
     RETURN_IF_ERROR(error_);

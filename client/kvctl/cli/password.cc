@@ -22,22 +22,17 @@ class EchoOff {
   explicit EchoOff(int descriptor) {
     terminal = descriptor;
     tcgetattr(terminal, &normal);
-    sigset_t handled;
-    sigemptyset(&handled);
     struct sigaction action{};
     action.sa_handler = OnSignal;
     action.sa_flags = SA_NODEFER | SA_RESTART;
     for (const int number : {SIGHUP, SIGINT, SIGQUIT, SIGTERM, SIGTSTP}) {
       sigaction(number, nullptr, &actions_[number]);
       if (actions_[number].sa_handler != SIG_IGN) sigaction(number, &action, nullptr);
-      sigaddset(&handled, number);
     }
-    pthread_sigmask(SIG_UNBLOCK, &handled, &mask_);  // BlockInterrupts may have blocked them.
     Silence();
   }
   ~EchoOff() {
     tcsetattr(terminal, TCSAFLUSH, &normal);
-    pthread_sigmask(SIG_SETMASK, &mask_, nullptr);
     for (const auto& [number, action] : actions_) sigaction(number, &action, nullptr);
   }
   EchoOff(const EchoOff&) = delete;
@@ -64,7 +59,6 @@ class EchoOff {
   static inline int terminal = -1;
   static inline termios normal{};
   std::map<int, struct sigaction> actions_;
-  sigset_t mask_{};
 };
 
 }  // namespace

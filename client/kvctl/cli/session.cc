@@ -7,6 +7,7 @@
 #include <algorithm>
 #include <cerrno>
 #include <condition_variable>
+#include <csignal>
 #include <cstdio>
 #include <cstdlib>
 #include <iostream>
@@ -328,17 +329,13 @@ int Fail(const absl::Status& status) {
 
 void Warn(std::string_view text) { PrintLabelled("Warning:", Colour::kYellow, text); }
 
-sigset_t BlockInterrupts() {
+void OnInterrupt(std::function<void()> then) {
   sigset_t ends;
   sigemptyset(&ends);
   sigaddset(&ends, SIGINT);
   sigaddset(&ends, SIGTERM);
   pthread_sigmask(SIG_BLOCK, &ends, nullptr);
-  return ends;
-}
-
-void OnInterrupt(std::function<void()> then) {
-  std::thread([ends = BlockInterrupts(), then = std::move(then)] {
+  std::thread([ends, then = std::move(then)] {
     int signal = 0;
     while (sigwait(&ends, &signal) != 0) {
     }

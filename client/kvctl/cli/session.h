@@ -5,7 +5,6 @@
 #include <kvd/client.h>
 
 #include <atomic>
-#include <csignal>
 #include <functional>
 #include <future>
 #include <initializer_list>
@@ -66,8 +65,6 @@ void Warn(std::string_view text);
 // Calls `then` on a thread of its own at the first SIGINT or SIGTERM and ignores later ones. Call
 // it before any other thread starts, because threads inherit the signal mask.
 void OnInterrupt(std::function<void()> then);
-// Blocks SIGINT and SIGTERM, and returns their set. Threads may then start before OnInterrupt.
-sigset_t BlockInterrupts();
 // From now on SIGINT and SIGTERM do not end the process; they make Interrupted() return true.
 void CatchInterrupts();
 bool Interrupted();

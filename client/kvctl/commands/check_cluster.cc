@@ -259,8 +259,8 @@ Outcome CheckCluster(const ClusterCheckArguments& arguments) {
 
 }  // namespace
 
-Command CheckClusterCommand() {
-  return {
+Command CheckCommand() {
+  const Command cluster{
       .name = "cluster",
       .summary =
           "Tests that all members respond and agree, and that reads, writes and watches work",
@@ -273,6 +273,9 @@ Command CheckClusterCommand() {
           "Examples:\n"
           "  kvctl check cluster --members 3",
       .run = CheckCluster};
+  return {.name = "check",
+          .summary = "Tests that the cluster works",
+          .children = {cluster, LeftToEtcdctl("perf"), LeftToEtcdctl("datascale")}};
 }
 
 }  // namespace kv::kvctl

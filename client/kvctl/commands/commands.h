@@ -34,14 +34,15 @@ Command EventsCommand();                     // events
 Command DebugCommand();                      // debug bundle
 Command TopCommand();                        // top
 Command QuotaCommand();                      // quota set|list|remove
-Command CheckCommand();                      // check perf|datascale|cluster
-Command CheckClusterCommand();               // check cluster
-Command MirrorCommand();                     // make-mirror
+Command CheckCommand();                      // check cluster
 Command CompareCommand();                    // compare
 Command ImportCommand();                     // import
 Command ExportCommand();                     // export
 std::vector<Command> UserCommands();         // auth user role
 std::vector<Command> UtilityCommands();      // version peer-key completion options help
+
+// A hidden placeholder for a command that only etcd's own etcdctl has. It fails and says so.
+Command LeftToEtcdctl(std::string_view name);
 
 // The root of the command tree: kvctl itself.
 const Command& Root();

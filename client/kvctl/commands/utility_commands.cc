@@ -126,6 +126,15 @@ std::vector<Command> UtilityCommands() {
   return commands;
 }
 
+Command LeftToEtcdctl(std::string_view name) {
+  return {
+      .name = name,
+      .hidden = true,
+      .removed = CalledAsEtcd()
+                     ? "this etcdctl is kvd's kvctl; use etcd's own etcdctl, which works with kvd"
+                     : "use etcd's own etcdctl, which works with kvd"};
+}
+
 const Command& Root() {
   static const Command root = [] {
     Command made{.name = "kvctl",
@@ -149,7 +158,8 @@ const Command& Root() {
                     {BackupCommand(), SnapshotCommand()},
                     RecoveryCommands(),
                     MaintenanceCommands()});
-    add("Other", {{CheckCommand(), CompareCommand(), MirrorCommand()}, UtilityCommands()});
+    add("Other",
+        {{CheckCommand(), CompareCommand(), LeftToEtcdctl("make-mirror")}, UtilityCommands()});
     add("Users", {UserCommands()});
     return CalledAsEtcd() ? EtcdRoot(made) : made;
   }();

@@ -27,10 +27,11 @@ import pytest
 
 from kvdtest.cluster import Cluster, await_condition
 from kvdtest.environment import BIN, TIMEOUT
-from kvdtest.programs import find_program, require_program
+from kvdtest.programs import alias, find_program, require_program
 
 HERE = pathlib.Path(__file__).parent / "compare"
 VERSION = "3.7.3"
+LEFT_TO_ETCDCTL = ["make-mirror", "check perf", "check datascale"]
 
 # Parts of the output that may differ between two members or two runs.
 MASKS = [
@@ -182,12 +183,37 @@ def test_kvctl_has_all_commands_and_flags_of_etcdctl():
         assert record == tree_of(program)
     taken = 0
     for path, flags in record.items():
+        if path in LEFT_TO_ETCDCTL:
+            continue
         mine, _ = help_of(BIN / "kvctl", path.split())
         for name, (letter, kind) in flags.items():
             assert name in mine, (path, name)
             assert mine[name] == [letter, {"uint": "int"}.get(kind, kind)], (path, name)
             taken += 1
     assert taken >= 50
+
+
+@pytest.mark.parametrize("path", LEFT_TO_ETCDCTL)
+def test_a_removed_command_points_to_etcdctl(path):
+    flags = [f"--{name}=1" for name in json.loads((HERE / "flags.json").read_text())[path]]
+    for program in BIN / "kvctl", alias("etcdctl"):
+        assert path.split()[-1] not in help_of(program, path.split()[:-1])[1]
+        for rest in [], ["--help"], [*flags, "--prefix", "a/", "other:2379"]:
+            code, out, err = run([program, *path.split(), *rest], {})
+            assert (code, out, err.count(b"\n")) == (1, b"", 1)
+            assert path.encode() in err and b"etcd's own etcdctl" in err
+
+
+def test_make_mirror_of_etcdctl_works_with_kvd(new_cluster, stack):
+    source, copy = new_cluster(1).start(), new_cluster(1).start()
+    etcdctl = [require_program("etcdctl", VERSION), f"--endpoints={source.endpoints}"]
+    source.kvctl("put", "app/old", "1")
+    mirror = stack.enter_context(subprocess.Popen([*etcdctl, "make-mirror", "--prefix=app/", copy.endpoints]))
+    stack.callback(mirror.kill)
+    await_condition("the initial copy", lambda: copy.kvctl("get", "app/old").stdout)
+    source.kvctl("put", "app/new", "2")
+    source.kvctl("del", "app/old")
+    await_condition("the changes", lambda: copy.kvctl("get", "app/", "--prefix").stdout == "app/new\n2\n")
 
 
 @pytest.mark.core

@@ -506,7 +506,6 @@ def test_changes_that_cannot_be_undone_need_a_yes(cli, new_cluster):
     revision = cli.put({"a": "1", "b": "2"})
     added = cli.objects("member", "add", "m2", "--learner", "--peer-urls=http://127.0.0.1:1")[0]
     name = f"cluster {added['header']['cluster_id']:x} at {cluster.endpoints}? [y/N]"
-    assert name in cli.shown("check", "perf", "--duration=1s", "--auto-compact", answer="n", code=1).text
     assert "Remove member m1 (" in cli.shown("member", "remove", "m1", answer="", code=1).text
     assert "Give up cluster 1f" in cli.shown("cluster", "forget", "1f", answer="n", code=1).text
     for command in ["compaction", revision], ["member", "remove", f"{added['member']['ID']:x}"]:
@@ -554,8 +553,6 @@ def test_every_command_takes_json(cli, new_cluster):
         "cert ca --dir=other",
     ):
         assert cli.objects(*command.split()), command
-    result = cluster.kvctl("check", "perf", "--duration=1s", "--auto-compact", "-w", "json", check=False)
-    assert json.loads(result.stdout)["passed"] == (result.returncode == 0)
 
 
 def test_defrag_explains_itself_on_a_terminal(cli, new_cluster):
@@ -585,7 +582,7 @@ def test_a_token_with_a_line_break_is_an_error(cli):
 
 
 def test_a_signal_at_the_password_prompt_restores_the_echo(cli):
-    for command in "get k --user=u", "user add u", "make-mirror --dest-user=u 127.0.0.1:1":
+    for command in "get k --user=u", "user add u", "compare --dest-user=u 127.0.0.1:1 127.0.0.1:2":
         for interrupt in lambda: terminal.type("\x03"), lambda: terminal.process.kill(signal.SIGTERM):
             terminal = cli.terminal("env", "--default-signal", "kvctl", *command.split())
             terminal.expect("Password")

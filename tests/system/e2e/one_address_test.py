@@ -104,10 +104,6 @@ def test_faults_of_other_members_show_through_one_address(cluster):
     assert_if_idle("the cause", lambda: "1 of 3 members answers" in run("get k", timeout="1s").stderr)
 
 
-def test_check_datascale_measures_one_member_behind_a_load_balancer(cluster):
-    assert "PASS" in cluster.kvctl("check", "datascale", endpoints=Balancer(cluster.members).endpoint).stdout
-
-
 def test_other_members_of_etcd_are_unknown_and_not_down(new_cluster):
     cluster = new_cluster(3, [HIDDEN])
     cluster.program = require_program("etcd", "3.7")

@@ -236,13 +236,10 @@ def test_a_revert_in_a_full_store_warns_against_a_compaction(new_cluster):
     assert count_keys(cluster) == 3
 
 
-def test_import_revert_and_mirror_complete_under_a_rate_limit(new_cluster):
-    cluster, copy = new_cluster(1).start(), new_cluster(1).start()
-    for each in cluster, copy:
-        each.kvctl("quota", "set", "/a/", "--writes-per-second=100")
+def test_import_and_revert_complete_under_a_rate_limit(new_cluster):
+    cluster = new_cluster(1).start()
+    cluster.kvctl("quota", "set", "/a/", "--writes-per-second=100")
     revert = import_keys(cluster, 200, size=1)
     cluster.kvctl("del", "/a/", "--prefix")
     cluster.kvctl(*revert)
     assert count_keys(cluster) == 200
-    with Holder(cluster, "make-mirror", copy.endpoints):
-        await_condition("all keys in the mirror", lambda: count_keys(copy) == 200)

@@ -1,12 +1,9 @@
-"""Tests the commands of kvctl that are more than one request: tree, diff, edit, make-mirror, check,
-top and completion.
-"""
+"""Tests the commands of kvctl that are more than one request: tree, diff, edit, check, top and completion."""
 
 import json
 import os
 import pathlib
 import re
-import shutil
 import signal
 import socket
 import stat
@@ -15,7 +12,7 @@ import tempfile
 
 import pytest
 
-from kvdtest.cluster import Cluster, await_condition, kvctl, with_mounts
+from kvdtest.cluster import await_condition, kvctl, with_mounts
 from kvdtest.environment import BIN, TIMEOUT
 from kvdtest.json_client import b64
 from kvdtest.members import join
@@ -160,204 +157,6 @@ def test_the_hosts_file_is_enough_while_dns_is_down(cluster, stack):
             )
 
 
-def test_a_mirror_into_its_own_range_is_refused(cluster, stack):
-    cluster.kvctl("put", "loop/a", "x")
-
-    def mirror(*flags):
-        return subprocess.Popen(
-            [BIN / "kvctl", f"--endpoints={cluster.endpoints}", "make-mirror", *flags, cluster.endpoints],
-            stdout=subprocess.DEVNULL,
-            stderr=subprocess.PIPE,
-            text=True,
-        )
-
-    before = revision(cluster)
-    for flags in (
-        (),
-        ("--prefix=loop/",),
-        ("--prefix=loop/", "--dest-prefix=loop/b/"),
-        ("--dest-prefix=copy/",),
-        ("--prefix=loop/b/", "--dest-prefix=loop/"),
-        ("--prefix=loop/", "--no-dest-prefix"),
-        ("--rev=1",),
-    ):
-        _, said = mirror(*flags).communicate(timeout=120)
-        assert "is the source cluster" in said, flags
-    assert revision(cluster) == before
-
-    process = mirror("--prefix=loop/", "--dest-prefix=apart/")
-    stack.callback(process.stderr.close)
-    stack.callback(process.wait)
-    stack.callback(process.kill)
-    await_condition("the copy", lambda: pairs(cluster, "apart/") == {"apart/a": "x"})
-
-
-@pytest.mark.core
-def test_a_mirror_can_be_continued(cluster, new_cluster, stack):
-    for n in range(30):
-        cluster.kvctl("put", f"mirror/{n:03}", str(n))
-    other = new_cluster(1)
-    other.start()
-
-    def mirror(*flags):
-        process = subprocess.Popen(
-            [
-                BIN / "kvctl",
-                f"--endpoints={cluster.endpoints}",
-                "make-mirror",
-                "--prefix=mirror/",
-                "--dest-prefix=copy/",
-                "--max-txn-ops=7",
-                *flags,
-                other.endpoints,
-            ],
-            stdout=subprocess.DEVNULL,
-            stderr=subprocess.PIPE,
-            text=True,
-        )
-        stack.callback(process.stderr.close)
-        stack.callback(process.wait)
-        stack.callback(process.kill)
-        return process
-
-    def same():
-        here = {k.removeprefix("mirror/"): v for k, v in pairs(cluster, "mirror/").items()}
-        there = {k.removeprefix("copy/"): v for k, v in pairs(other).items()}
-        return here == there
-
-    process = mirror()
-    await_condition("a complete copy", same)
-    cluster.kvctl("put", "mirror/005", "changed")
-    cluster.kvctl("del", "mirror/01", "--prefix")  # More than one transaction there.
-    cluster.kvctl("put", "elsewhere", "x")
-    await_condition("the changes in the copy", same)
-    process.terminate()
-    _, said = process.communicate(timeout=120)
-    assert process.returncode == 5
-    at = int(re.search(r"interrupted; run it again with --rev (\d+) to continue", said).group(1))
-
-    cluster.kvctl("put", "mirror/new", "x")
-    cluster.kvctl("del", "mirror/002")
-    process = mirror(f"--rev={at}")
-    await_condition("the remaining changes in the copy", same)
-    process.kill()
-    process.wait()
-
-    # A compacted revision cannot be continued. The error says what to do.
-    cluster.kvctl("compaction", str(revision(cluster)))
-    process = mirror(f"--rev={at}")
-    _, said = process.communicate(timeout=120)
-    assert process.returncode == 1
-    assert "required revision has been compacted; run it again without --rev" in said
-
-
-@pytest.mark.parametrize("side", ["source", "destination"])
-def test_a_mirror_stops_if_a_cluster_is_replaced(new_cluster, side):
-    source = new_cluster(1).start()
-    other = new_cluster(1).start()
-    source.kvctl("put", "a", "1")
-    with Terminal([BIN / "kvctl", f"--endpoints={source.endpoints}", "make-mirror", other.endpoints]) as mirror:
-        await_condition("the copy", lambda: pairs(other))
-        (member,) = (source if side == "source" else other).members
-        member.stop()
-        shutil.rmtree(member.data_dir)
-        member.start("--initial-cluster-token=new")
-        member.cluster.await_healthy()
-        source.kvctl("put", "b", "2")
-        assert mirror.finish().code == 1
-        assert re.search(f"the {side} was restored or replaced.*again without --rev", mirror.finish().text)
-
-
-def test_a_mirror_warns_of_a_future_revision(cluster):
-    with Terminal(
-        [
-            BIN / "kvctl",
-            f"--endpoints={cluster.endpoints}",
-            "make-mirror",
-            "--rev=999999",
-            "--prefix=a/",
-            "--dest-prefix=b/",
-            cluster.endpoints,
-        ]
-    ) as mirror:
-        mirror.expect("nothing is copied until it reaches --rev 999999")
-
-
-def test_a_mirror_names_the_key_that_would_be_empty(cluster):
-    cluster.kvctl("put", "bare/", "x")
-    with Cluster(1).start() as other:
-        done = cluster.kvctl("make-mirror", "--prefix=bare/", "--no-dest-prefix", other.endpoints, check=False)
-    assert 'the key "bare/" would have an empty name' in done.stderr
-
-
-def test_a_late_write_of_a_mirror_undoes_nothing(cluster, new_cluster):
-    source = cluster
-    other = new_cluster(3).start()
-    for prefix, change, wanted in (
-        ("late1/", ["put", "late1/k", "2"], {"late1/k": "2"}),
-        ("late2/", ["del", "late2/k"], {}),
-    ):
-        leader = other.leader()
-        follower = next(member for member in other.members if member is not leader)
-        source.kvctl("put", prefix + "step", "copied")
-
-        def await_step(step):
-            await_condition(step, lambda: step in kvctl("get", prefix + "step", endpoints=leader.endpoint).stdout)
-
-        with Terminal(
-            [
-                BIN / "kvctl",
-                f"--endpoints={source.endpoints}",
-                "make-mirror",
-                f"--prefix={prefix}",
-                f"{follower.endpoint},{leader.endpoint}",
-            ]
-        ):
-            await_step("copied")
-            source.kvctl("put", prefix + "step", "following")
-            await_step("following")
-            follower.signal(signal.SIGSTOP)
-            source.kvctl("put", prefix + "k", "1")
-            source.kvctl(*change)
-            source.kvctl("put", prefix + "step", "done")
-            await_step("done")
-            follower.signal(signal.SIGCONT)
-            await_condition(
-                "a write behind the late one",
-                lambda: kvctl("put", "x", "y", endpoints=follower.endpoint, check=False).returncode == 0,
-            )
-            assert pairs(other, prefix + "k") == wanted, change
-
-
-def test_a_mirror_that_may_not_read_stops_at_an_unknown_outcome(cluster, new_cluster):
-    other = new_cluster(1, ["--bcrypt-cost=4"]).start()
-    for command in (
-        "user add root:r",
-        "user add u:p",
-        "role add w",
-        "user grant-role u w",
-        "role grant-permission w write blind/ --prefix",
-        "auth enable",
-    ):
-        other.kvctl(*command.split())
-    cluster.kvctl("put", "blind/k", "1")
-    with Terminal(
-        [
-            BIN / "kvctl",
-            f"--endpoints={cluster.endpoints}",
-            "make-mirror",
-            "--prefix=blind/",
-            "--dest-user=u:p",
-            other.endpoints,
-        ]
-    ) as mirror:
-        await_condition("the copy", lambda: other.kvctl("get", "blind/k", "--user=root:r").stdout)
-        other.members[0].signal(signal.SIGSTOP)
-        cluster.kvctl("put", "blind/k", "2")
-        assert mirror.finish().code == 1
-        assert "the last write may still arrive" in mirror.text
-
-
 def test_import_warns_if_a_late_put_may_undo_a_later_line(new_cluster):
     other = new_cluster(3).start()
     leader = other.leader()
@@ -374,34 +173,6 @@ def test_import_warns_if_a_late_put_may_undo_a_later_line(new_cluster):
         follower.signal(signal.SIGSTOP)
         _, said = run.communicate(2 * (json.dumps({"key": b64("k")}) + "\n"), timeout=TIMEOUT)
     assert 'line 3 has the key "k" of line 2, whose first put got no answer' in said
-
-
-def test_check_deletes_its_keys_and_reports_failure_in_its_exit_status(cluster):
-    member = cluster.members[0]
-    result = cluster.kvctl("check", "perf", "--duration=1s", "--prefix=check/", check=False)
-    lines = result.stdout.splitlines()
-    assert len(lines) == 4, result
-    assert lines[-1] in ("PASS", "FAIL")
-    assert (result.returncode == 0) == (lines[-1] == "PASS")
-    assert re.search(r"^(PASS: Throughput is|FAIL: Throughput too low:) \d+ writes/s$", lines[0])
-    assert pairs(cluster, "check/") == {}
-
-    url = f"http://127.0.0.1:{member.admin_port}/metrics"
-    result = cluster.kvctl(
-        "check", "datascale", f"--metrics-url={url}", "--auto-compact", "--auto-defrag", "--prefix=check/"
-    )
-    assert re.search(r"PASS: Approximate system memory used : -?\d+\.\d\d MB\.\n$", result.stdout)
-    assert (
-        "Start data scale check for work load [10000 key-value pairs, 1024 bytes per "
-        "key-value, 50 concurrent clients]." in result.stdout
-    )
-    assert re.search(r"Compacting with revision (\d+)\nCompacted with revision \1\n", result.stdout)
-    assert pairs(cluster, "check/") == {}
-
-    cluster.kvctl("put", "check/mine", "precious")
-    for kind in ("perf", "datascale"):
-        assert cluster.kvctl("check", kind, "--prefix=check/", check=False).returncode == 3
-    assert pairs(cluster, "check/") == {"check/mine": "precious"}
 
 
 @pytest.mark.usefixtures("tolerate_slow_members")  # A slow member would change the advice.
@@ -468,7 +239,7 @@ def test_shell_completion():
             (["end"], "endpoint"),
             (["endpoint", "h"], "health hashkv"),
             (["get", "-w", "j"], "json"),
-            (["make-mirror", "--dest-p"], "--dest-prefix --dest-password"),
+            (["compare", "--dest-c"], "--dest-cacert --dest-cert"),
         ):
             out = subprocess.run(
                 [shell, "-c", script, kvctl, *words],

@@ -197,6 +197,7 @@ TEST_CASE("every command has help and completion for its flags") {
   std::function<void(const Command&, std::vector<std::string>)> visit =
       [&](const Command& command, std::vector<std::string> path) {
         for (const Command& child : command.children) {
+          if (child.hidden) continue;
           std::vector<std::string> words = path;
           words.emplace_back(child.name);
           auto arguments = Read(words);
@@ -236,7 +237,8 @@ TEST_CASE("completion offers commands, flags and values") {
   CHECK(Offered({}, "endp") == Words{"endpoint"});
   CHECK(Offered({"--endpoints", "lease", "lease"}, "g") == Words{"grant"});
   CHECK(Offered({"lease", "--hex"}, "re") == Words{"revoke"});
-  CHECK(Offered({"make-mirror"}, "--dest-p") == Words{"--dest-password", "--dest-prefix"});
+  CHECK(Offered({"compare"}, "--dest-c") == Words{"--dest-cacert", "--dest-cert"});
+  CHECK(Offered({"check"}, "") == Words{"cluster"});  // Hidden commands are not offered.
   for (const char* flag : {"-w", "-yw", "--write-out"})
     CHECK(Offered({"get", flag}, "j") == Words{"json"});
   CHECK(Offered({"get"}, "--write-out=j") == Words{"--write-out=json"});

@@ -1,18 +1,11 @@
-// Tests of key trees, tables without borders, and load reports.
+// Tests of key trees and of tables without borders.
 #include <catch2/catch_test_macros.hpp>
-#include <cmath>
 #include <string>
 
 #include "client/kvctl/output/table.h"
 #include "client/kvctl/output/tree.h"
-#include "client/kvctl/remote/load.h"
 
 namespace kv::kvctl {
-namespace {
-
-bool Near(double a, double b) { return std::abs(a - b) < 1e-9; }
-
-}  // namespace
 
 TEST_CASE("a tree is split at each slash and counts the keys below") {
   Tree tree(0, 100);
@@ -85,18 +78,6 @@ TEST_CASE("if a single level is too large, the remaining keys are only counted")
 TEST_CASE("columns are aligned with their titles") {
   CHECK(Columns({"name", "n", "note"}, {{"a", "10", "x"}, {"long", "5", ""}}, 1) ==
         "NAME   N  NOTE\na     10  x\nlong   5\n");
-}
-
-TEST_CASE("a load report has the mean and the standard deviation of the latencies") {
-  LoadReport report;
-  CHECK(report.rate() == 0);
-  CHECK(report.stddev() == 0);
-  for (double seconds : {0.2, 0.4, 0.4, 0.4, 0.5, 0.5, 0.7, 0.9}) report.Add(seconds);
-  report.elapsed = 2;
-  CHECK(Near(report.mean, 0.5));
-  CHECK(Near(report.stddev(), 0.2));
-  CHECK(Near(report.slowest, 0.9));
-  CHECK(Near(report.rate(), 4));
 }
 
 }  // namespace kv::kvctl

@@ -7,6 +7,7 @@
 #include <optional>
 #include <string>
 #include <string_view>
+#include <utility>
 #include <variant>
 #include <vector>
 
@@ -93,6 +94,8 @@ struct Command {
   bool hidden = false;  // If true, help pages, completion and suggestions leave the command out.
   // If set, the command no longer exists. Any use of it fails with this advice.
   std::string_view removed = {};
+  // Flags that no longer exist, such as "--old", each with the advice that its error gives.
+  std::vector<std::pair<std::string_view, std::string_view>> removed_flags = {};
 };
 
 // Where a value came from. Later enumerators take precedence. kEnvironment includes contexts.

@@ -130,6 +130,9 @@ absl::Status UnknownFlag(const Arguments& arguments, const std::vector<Flag>& gl
         word[1], word);
   }
   const std::string flag = word.substr(0, word.find('='));
+  for (const auto& [name, advice] : arguments.command->removed_flags) {
+    if (name == flag) return InvalidArgument("the flag {} was removed: {}", flag, advice);
+  }
   if (FindFlag(arguments.flags, flag)) {
     return InvalidArgument("unknown flag: {}; write it after `{}`", flag, FullName(arguments));
   }

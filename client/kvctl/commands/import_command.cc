@@ -30,6 +30,7 @@ namespace {
 using Clock = std::chrono::steady_clock;
 
 // Puts in flight are bounded in bytes as well as in number.
+constexpr size_t kInflightPutsMax = 512;
 constexpr size_t kInflightBytesMax = 32 << 20;
 constexpr auto kRetryPause = std::chrono::milliseconds(100);
 constexpr auto kTick = std::chrono::milliseconds(200);  // The period of redraws and signal checks.
@@ -40,7 +41,6 @@ double Seconds(Clock::duration duration) { return std::chrono::duration<double>(
 struct ImportPlan {
   std::string file;           // The name of the input in messages.
   std::string progress_path;  // Empty for standard input, which cannot be resumed.
-  size_t inflight = 0;
   Clock::duration timeout{};  // The longest time without an acknowledged put.
   client::CallOptions call;
   uint64_t bytes_total = 0;  // The size of the input, or 0 if it is unknown.
@@ -110,7 +110,7 @@ class Import {
   bool Stopped() const { return code_ != kOk || Interrupted(); }
 
   bool HasRoom() const {
-    return retries_.empty() && puts_.size() < options_.inflight &&
+    return retries_.empty() && puts_.size() < kInflightPutsMax &&
            (puts_.empty() || bytes_ < kInflightBytesMax);
   }
 
@@ -345,7 +345,6 @@ class Import {
 };
 
 struct ImportArguments : Arguments {
-  int64_t inflight = Bind(&inflight, "inflight", "maximum number of puts in flight", "512");
   absl::Duration timeout =
       Bind(&timeout, "timeout", "give up if no put is acknowledged for this long", "1m");
 };
@@ -377,11 +376,6 @@ absl::StatusOr<Progress> ResumePoint(const ImportArguments& arguments, const Imp
 Outcome RunImport(const ImportArguments& arguments) {
   ImportPlan options;
   options.file = arguments.rest[0];
-  int64_t inflight = arguments.inflight;
-  if (inflight < 1 || inflight > 100'000) {
-    return InvalidArgument("--inflight is {}; it must be between 1 and 100000", inflight);
-  }
-  options.inflight = static_cast<size_t>(inflight);
   absl::Duration timeout = arguments.timeout;
   if (timeout < absl::Seconds(1) || timeout > absl::Hours(24 * 30)) {
     return InvalidArgument("--timeout is {}; it must be between 1s and 720h", GoDuration(timeout));
@@ -441,9 +435,12 @@ Command ImportCommand() {
               "interrupted, 6 if the\nfile cannot be read.\n\n"
               "Examples:\n"
               "  kvctl import pairs.jsonl\n"
-              "  kvctl --endpoints db1:2379,db2:2379,db3:2379 import pairs.jsonl --inflight 2000\n"
+              "  kvctl --endpoints db1:2379,db2:2379,db3:2379 import pairs.jsonl\n"
               "  kvctl --endpoints old:2379 export | kvctl --endpoints new:2379 import -",
-          .run = CheckingUsage(RunImport)};
+          .run = CheckingUsage(RunImport),
+          .removed_flags = {{"--inflight",
+                             "leave it out; to slow an import down, use `kvctl quota set PREFIX "
+                             "--writes-per-second N`"}}};
 }
 
 }  // namespace kv::kvctl

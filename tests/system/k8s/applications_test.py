@@ -43,12 +43,11 @@ def push_images(release):
 
 @pytest.mark.needs("docker", "grpcurl")
 def test_readme_and_quickstart(registry, release, stack, folder, report):
-    install, calls = blocks("README.md", "Put and get on Kubernetes")
-    *install, forward = install.splitlines()
-    release.shell("\n".join(install))
+    install, forward, calls = blocks("README.md", "Run it on Kubernetes")
+    assert release.shell(install).stdout.endswith("OK\ngreeting\nhello\n")
     with contextlib.ExitStack() as forwarding:
         assert "Forwarding" in begin(forwarding, release, forward).readline()
-        assert '"value": "aGVsbG8="' in release.shell(calls).stdout
+        assert 'value: "hello"' in release.shell(calls).stdout
     release.uninstall()
     sh("kubectl", "delete", "namespace", release.namespace)
 

@@ -14,6 +14,7 @@ from kvdtest.backups import backup, backup_metric, single, status_text
 from kvdtest.cluster import await_condition
 from kvdtest.environment import KVD, ROOT
 from kvdtest.members import members
+from kvdtest.mutants import SCRATCH_BIN
 from soak.bystanders import Sickness
 from soak.machines import PASSWORD, SoakCluster
 from soak.nemesis import Nemesis
@@ -162,8 +163,7 @@ def test_the_cluster_survives_everything(go_programs):
 @pytest.mark.namespaces
 @pytest.mark.mutants
 def test_the_soak_fails_for_stale_reads(go_programs, folder):
-    mutant = os.environ["KVD_MUTANT"] = "replica.read_before_applied"
-    assert mutant.encode() in KVD.read_bytes(), "this kvd has no mutants; set KVD_BIN=build/dev/bin"
+    assert KVD.parent == SCRATCH_BIN.resolve(), "this test needs the kvd with a bug that ./dev test soak builds"
     with SoakCluster() as cluster, pytest.raises(AssertionError, match="linearization: Failure: illegal"):
         soak(go_programs, cluster.start(), folder, 600)
     assert (folder / "report.md").read_text().startswith("# Soak: failed")

@@ -55,6 +55,25 @@ def test_disk_alarms_of_the_old_release_clear_in_a_mixed_cluster(new_cluster, st
     await_writable()
 
 
+def test_a_disk_alarm_clears_although_the_upgrade_ends_at_once(new_cluster, stack):
+    cluster = new_cluster(1, [f"--quota-backend-bytes={10**9}"])
+    (member,) = cluster.members
+    small_disk(member, 300)
+    stack.callback(subprocess.run, ["umount", "-l", member.data_dir])
+    stack.callback(lambda: member.process and member.kill())
+    cluster.program = OLD
+    cluster.start()
+    for number in range(20):
+        Client(member).do("KV/Put", key=f"bulk/{number}", value=os.urandom(1_000_000))
+    with tempfile.TemporaryFile(dir=member.data_dir) as file:
+        os.posix_fallocate(file.fileno(), 0, shutil.disk_usage(member.data_dir).free - 10_000_000)
+        await_condition("the alarm", lambda: "NOSPACE" in cluster.kvctl("alarm", "list").stdout)
+    member.stop()
+    cluster.program = KVD
+    cluster.start()
+    await_condition("a put", lambda: cluster.kvctl("put", "k", "v", check=False).returncode == 0)
+
+
 @pytest.mark.namespaces
 def test_pods_without_persistence_start_empty_during_an_upgrade_and_its_rollback():
     old = OLD, ["--bootstrap-on-total-loss=reinitialize"]

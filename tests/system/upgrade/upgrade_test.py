@@ -115,7 +115,7 @@ def test_no_client_loses_anything_in_an_upgrade_with_a_rollback(monkeypatch, new
     assert learner.stop() == 0
     cluster.program = NEW
     learner.start()
-    await_upgrade_status(cluster, in_progress=False)
+    await_upgrade_status(cluster, machine_version=version + 1, in_progress=False)
     load.await_progress()
     for change in "promote", "remove":
         await_condition(
@@ -245,14 +245,12 @@ def test_the_new_release_replaces_the_founder_that_keeps_a_cluster_at_version_1(
         assert cluster.kvctl("get", "k", endpoints=Store(missing).endpoint).stdout == "k\nv\n"
 
 
-@pytest.mark.parametrize(
-    "founders", [(NEW, NEW, NEW), (NEW, OLD, OLD), (OLD, NEW, NEW)], ids=["new", "new_coordinator", "old_coordinator"]
-)
-def test_the_old_release_runs_in_a_cluster_that_the_new_one_has_created(monkeypatch, new_cluster, founders):
+@pytest.mark.parametrize("founders", [(NEW, OLD, OLD), (OLD, NEW, NEW)], ids=["new_coordinator", "old_coordinator"])
+def test_a_cluster_that_both_releases_have_created_can_be_rolled_back(monkeypatch, new_cluster, founders):
     cluster = new_cluster(3, ["--bcrypt-cost=4"])
     for member, cluster.program in zip(cluster.members, founders):
         member.start()
-    await_raised(cluster)
+    await_upgrade_status(cluster, machine_version=3, rollback_possible=True)
     add_tenant(cluster, monkeypatch)
     for member in cluster.members:
         write_as_tenant(cluster, member)

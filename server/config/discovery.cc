@@ -306,9 +306,8 @@ Flags DiscoveryFlags(Config& config) {
        kDiscoveryGroup},
       {"membership-timeout",
        Into(config.node.reconciler.membership_timeout, ReadDuration, absl::Seconds(1)),
-       "how long a member must be down before an empty disk replaces it; 3x before a surplus pod "
-       "is "
-       "removed",
+       "how long a member must be down before one with an empty disk replaces it; surplus pods "
+       "are removed after 3x this time",
        "10s", kDiscoveryGroup},
       {"max-voters", IntoNumber(config.node.reconciler.max_voters, 1, raft::kVotersMax),
        "maximum number of voting members; others can only join with --standby-learners", "7",

@@ -20,6 +20,11 @@
 {{- if lt (int64 $v.terminationGracePeriodSeconds) $needed -}}
 {{- fail (printf "terminationGracePeriodSeconds=%d is shorter than shutdown.quorumGuardMaxWait + delay + drainTimeout + 30 s = %d; increase it, or reduce the others" (int64 $v.terminationGracePeriodSeconds) $needed) -}}
 {{- end -}}
+{{- /* A member that is scaled down waits up to 45 s for its removal. */ -}}
+{{- $leaving := add 45 (include "kvd.seconds" $v.shutdown.drainTimeout | int64) 15 -}}
+{{- if lt (int64 $v.terminationGracePeriodSeconds) $leaving -}}
+{{- fail (printf "terminationGracePeriodSeconds=%d is too short for a scale-down, which needs shutdown.drainTimeout + 60 s = %d; increase it, or reduce the timeout" (int64 $v.terminationGracePeriodSeconds) $leaving) -}}
+{{- end -}}
 {{- if and $v.persistence.enabled (ne (toString $v.storage.quotaBackendBytes) "") -}}
 {{- $size := include "kvd.bytes" $v.persistence.size | int64 -}}
 {{- $quota := include "kvd.quota" . | int64 -}}

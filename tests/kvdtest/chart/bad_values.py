@@ -56,6 +56,15 @@ BAD = [
     ({"config": {"busy-poll": True}}, "set busyPoll instead"),
     ({"config": {"max-votes": 3}}, "config.max-votes: kvd has no such flag"),
     ({"membership": {"maxVoters": 16, "standbyLearners": True}}, "membership/maxVoters"),
+    ({"config": {"membership-timeout": 60}}, "config/membership-timeout"),
+    ({"config": {"membership-timeout": "0s"}}, "config/membership-timeout"),
+    (
+        {
+            "terminationGracePeriodSeconds": 90,
+            "shutdown": {"drainTimeout": "60s", "delay": "0s", "quorumGuardMaxWait": "0s"},
+        },
+        "too short for a scale-down",
+    ),
     ({"compaction": {"retention": ""}}, "compaction/retention"),
     ({"compaction": {"retention": 8761}}, "a number means hours, and this is more than a year"),
     ({"extraEnv": [{"name": "KVD_MAX_VOTERS", "value": "3"}]}, "extraEnv: KVD_MAX_VOTERS would"),

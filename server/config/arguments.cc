@@ -67,9 +67,11 @@ const CLI::Option* Declare(CLI::App& app, const Flag& flag) {
   return app.add_option(name)->expected(0, 1)->take_last();
 }
 
-bool IsTrue(const CLI::Option& option) {
+absl::StatusOr<bool> IsTrue(const CLI::Option& option) {
   if (option.count() == 0) return false;
-  return ParseBool(ValueOf(option.results().back()).value_or("true")).value_or(true);
+  const std::string value = ValueOf(option.results().back()).value_or("true");
+  if (const std::optional<bool> parsed = ParseBool(value)) return *parsed;
+  return InvalidArgument("{}=\"{}\": must be true or false", option.get_name(), value);
 }
 
 bool LooksLikeFlag(std::string_view word) {
@@ -109,10 +111,9 @@ absl::StatusOr<Arguments> ReadArguments(const Flags& flags,
     return InvalidArgument("{}; see kvd --help", error.what());
   }
 
-  Arguments result{.settings = {},
-                   .help = help->count() > 0,
-                   .version = IsTrue(*version),
-                   .dry_run = IsTrue(*dry_run)};
+  Arguments result{.settings = {}, .help = help->count() > 0};
+  ASSIGN_OR_RETURN(result.version, IsTrue(*version));
+  ASSIGN_OR_RETURN(result.dry_run, IsTrue(*dry_run));
   if (result.help || result.version) return result;
   const std::vector<std::string> extras = app.remaining();
   if (!extras.empty()) {

@@ -68,7 +68,7 @@ absl::Status Apply(const Flag& flag, const Setting& given, Config& config) {
     config.warnings.push_back(fmt::format("{} is ignored: {}", given.origin, flag.help));
     return absl::OkStatus();
   }
-  if (flag.stance == FlagStance::kRemoved) {
+  if (flag.is_harmless) {
     if (!flag.is_harmless(given.value)) {
       return InvalidArgument(
           "{}: this flag no longer exists, and its value is not safe to ignore; {}", setting,
@@ -164,7 +164,6 @@ void ShareMemory(Config& config) {
 // Derives memory and thread settings from the limits of the container.
 void FillLimits(const ConfigSources& sources, Config& config) {
   const CgroupLimits limits = ReadCgroupLimits(sources.read_file);
-  config.memory_limit_bytes = limits.memory_bytes.value_or(0);
   config.services.processors = sources.processors;
   if (limits.millicpus) {
     config.services.processors =
@@ -630,6 +629,7 @@ absl::StatusOr<CommandLine> LoadConfig(const ConfigSources& sources) {
     return line;
   }
   line.dry_run = arguments.dry_run;
+  config.memory_limit_bytes = ReadCgroupLimits(sources.read_file).memory_bytes.value_or(0);
   RETURN_IF_ERROR(ApplySources(flags, sources, arguments.settings, config));
   RETURN_IF_ERROR(CheckBackup(sources, config));
   RETURN_IF_ERROR(FillMember(sources, config));

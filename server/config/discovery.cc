@@ -306,9 +306,8 @@ Flags DiscoveryFlags(Config& config) {
        kDiscoveryGroup},
       {"membership-timeout",
        Into(config.node.reconciler.membership_timeout, ReadDuration, absl::Seconds(1)),
-       "how long a member must be down before one with an empty disk replaces it; surplus pods "
-       "are removed after 3x this time",
-       "10s", kDiscoveryGroup},
+       "downtime before a member is replaced; surplus pods are removed after 3x as long", "10s",
+       kDiscoveryGroup},
       {"max-voters", IntoNumber(config.node.reconciler.max_voters, 1, raft::kVotersMax),
        "maximum number of voting members; others can only join with --standby-learners", "7",
        kDiscoveryGroup},
@@ -351,9 +350,8 @@ Flags DiscoveryFlags(Config& config) {
        "quorum; see kvctl recover plan",
        "none", kRecovery, /*may_reload=*/true},
       {"bootstrap-on-total-loss", Into(config.node.on_total_loss, ReadOnTotalLoss),
-       "if all members lost their data: halt, or restore from --backup-url; if unset, pods with "
-       "neither persistent volumes nor a backup start empty",
-       "halt", kRecovery},
+       "if all members lost their data: halt, or restore from --backup-url",
+       "halt; pods with neither volumes nor a backup start empty", kRecovery},
       {"restore-from", Into(config.node.restore_from, ReadPath),
        "file or URL of a backup to create the cluster from, or - to wait for one; needs --join or "
        "Kubernetes",

@@ -85,7 +85,7 @@ struct Flag : cli::Flag {
 
   FlagStance stance = FlagStance::kUsed;
   decltype(Binding::read) apply;  // Null if the flag is unused or names a file with settings.
-  // For a removed flag: whether kvd may ignore this value and start.
+  // For a removed flag without `apply`: whether kvd may ignore this value and start.
   std::function<bool(std::string_view value)> is_harmless;
   // Whether the flag is allowed in --runtime-config-file.
   bool reloads = false;

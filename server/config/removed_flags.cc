@@ -1,7 +1,9 @@
 #include "server/config/removed_flags.h"
 
+#include <fmt/format.h>
+
+#include <algorithm>
 #include <functional>
-#include <optional>
 #include <string>
 #include <string_view>
 #include <utility>
@@ -22,33 +24,36 @@ Flag Removed(std::string_view name, std::function<bool(std::string_view value)> 
 
 bool AlwaysHarmless(std::string_view /*value*/) { return true; }
 
-bool IsAtMost(std::string_view value, absl::Duration limit) {
-  const std::optional<absl::Duration> duration = ParseDuration(value);
-  return duration && *duration <= limit;
+// A membership timer that is now `multiple` times --membership-timeout. Giving up on a member
+// earlier than the user asked is unsafe, and the 0.3.0 chart has no way to set the new flag. So a
+// longer value raises the timeout instead of stopping the member.
+Flag RemovedTimer(std::string_view name, int multiple, absl::Duration& timeout) {
+  Flag flag(name, FlagStance::kRemoved, cli::Type::kString, "");
+  flag.apply = [multiple, &timeout](std::string_view value) {
+    timeout = std::max(timeout, ParseDuration(value).value_or(absl::ZeroDuration()) / multiple);
+    return Adjusted(
+        fmt::format("this flag no longer exists; replace it with --membership-timeout={}",
+                    absl::FormatDuration(timeout)));
+  };
+  return flag;
 }
 
 }  // namespace
 
-Flags RemovedFlags(const Config& config) {
-  // Waiting longer than the user asked is safe, but giving up on a member earlier is not.
-  const auto replaces_no_earlier = [&config](std::string_view value) {
-    return IsAtMost(value, config.node.reconciler.membership_timeout);
-  };
-  const auto removes_no_earlier = [&config](std::string_view value) {
-    return IsAtMost(value, config.node.reconciler.removal_timeout());
-  };
+Flags RemovedFlags(Config& config) {
   // With more memory than the user allowed, the container could be killed.
   const auto uses_no_more_memory = [&config](std::string_view value) {
-    if (config.memory_bytes != 0) return true;  // The fraction had no effect.
+    if (config.memory_bytes != 0 || config.memory_limit_bytes == 0)
+      return true;  // It had no effect.
     double fraction = 0;
     return absl::SimpleAtod(std::string(value), &fraction) && fraction >= 0.5;
   };
   // Only the old ConfigMap shows that a cluster exists, which prevents bootstrapping a second one.
   const auto is_same_config_map = [&config](std::string_view value) {
-    return !config.discovery.marker || value == config.discovery.MarkerName();
+    const DiscoveryConfig& discovery = config.discovery;
+    return discovery.statefulset.empty() || !discovery.marker || value == discovery.MarkerName();
   };
-  constexpr std::string_view kRemovalAdvice =
-      "replace it with --membership-timeout; a surplus member is removed after 3 times that long";
+  absl::Duration& timeout = config.node.reconciler.membership_timeout;
   // All of these were removed in 0.4.0.
   return {
       Removed("lease-reads", AlwaysHarmless,
@@ -60,10 +65,9 @@ Flags RemovedFlags(const Config& config) {
               "has another name, first copy it and let the members' Role get and patch the copy"),
       Removed("max-catching-up", AlwaysHarmless,
               "remove it, because up to 2 new members always copy the data at a time"),
-      Removed("membership-replace-after-inactive", replaces_no_earlier,
-              "replace it with --membership-timeout"),
-      Removed("membership-stability-window", removes_no_earlier, kRemovalAdvice),
-      Removed("membership-unreachable-before-remove", removes_no_earlier, kRemovalAdvice),
+      RemovedTimer("membership-replace-after-inactive", 1, timeout),
+      RemovedTimer("membership-stability-window", 3, timeout),
+      RemovedTimer("membership-unreachable-before-remove", 3, timeout),
       Removed("desired-replicas-poll-interval", AlwaysHarmless,
               "remove it, because the leader polls once per --membership-timeout"),
       Removed("memory-limit-fraction", uses_no_more_memory,

@@ -12,6 +12,6 @@
 namespace kv {
 
 // These flags must be applied last, because whether a value is harmless can depend on `config`.
-Flags RemovedFlags(const Config& config);
+Flags RemovedFlags(Config& config);
 
 }  // namespace kv

@@ -1010,6 +1010,7 @@ TEST_CASE("a flag never swallows the next one") {
   const std::vector<std::pair<std::vector<std::string>, std::string>> refused = {
       {{"--wal-dir", "--client-cert-auth"}, "--wal-dir needs a value"},
       {{"--wal-dir", "--dry-run", "--wal-dir=w"}, "--wal-dir needs a value"},
+      {{"--dry-run=flase"}, "must be true or false"},
       {{"--wal-dir=", "w"}, "unexpected argument \"w\""},
       {{"-v", "--client-cert-auht"}, "did you mean --client-cert-auth"},
       {{"--auto-tls", "false"}, "unexpected argument \"false\""},
@@ -1382,11 +1383,14 @@ TEST_CASE("a removed flag stops the start only if its value is not safe to ignor
            {"bootstrap-max-founders", {"3", "5"}, "", "3 members"},
            {"bootstrap-marker-name", {"kvd-cluster"}, "mine", "<statefulset>-cluster"},
            {"max-catching-up", {"2", "1"}, "", "2 new members"},
-           {"membership-replace-after-inactive", {"10s", "3s"}, "11s", "--membership-timeout"},
-           {"membership-stability-window", {"30s", "3s"}, "31s", "--membership-timeout"},
-           {"membership-unreachable-before-remove", {"30s", "3s"}, "1h", "--membership-timeout"},
+           {"membership-replace-after-inactive", {"10s", "3s", "11s"}, "", "--membership-timeout"},
+           {"membership-stability-window", {"30s", "3s", "31s"}, "", "--membership-timeout"},
+           {"membership-unreachable-before-remove",
+            {"30s", "3s", "1h"},
+            "",
+            "--membership-timeout"},
            {"desired-replicas-poll-interval", {"10s", "1m"}, "", "--membership-timeout"},
-           {"memory-limit-fraction", {"0.5", "0.9"}, "0.25", "--memory-bytes"},
+           {"memory-limit-fraction", {"0.5", "0.9", "0.25"}, "", "--memory-bytes"},
            {"shutdown-leave-timeout", {"45s", "2m"}, "", "45s"}}) {
     const EtcdFlag flag{.name = row.name, .type = "", .fallback = ""};
     for (const std::string& value : row.harmless) {
@@ -1408,11 +1412,25 @@ TEST_CASE("a removed flag stops the start only if its value is not safe to ignor
   CHECK(Load({"--lease-reads", "--name=a"}).value().config.name == "a");
 }
 
-TEST_CASE("a removed flag is harmless once its replacement is set") {
-  CHECK(Load({"--membership-replace-after-inactive=1m", "--membership-stability-window=3m",
-              "--membership-timeout=1m"})
-            .ok());
-  CHECK(Load({"--memory-limit-fraction=0.25", "--memory-bytes=67108864"}).ok());
+TEST_CASE("a member is never replaced or removed earlier than a removed flag says") {
+  const auto timers = [](const std::string& flag) {
+    return Load({flag}).value().config.node.reconciler;
+  };
+  CHECK(timers("--membership-replace-after-inactive=1m").membership_timeout == absl::Minutes(1));
+  CHECK(timers("--membership-stability-window=3m").removal_timeout() == absl::Minutes(3));
+  CHECK(timers("--membership-unreachable-before-remove=1h").removal_timeout() == absl::Hours(1));
+  CHECK(timers("--membership-stability-window=3s").removal_timeout() == absl::Seconds(30));
+}
+
+TEST_CASE("a removed flag is harmless where it had no effect") {
+  const auto load_with_a_limit = [](const std::vector<std::string>& arguments) {
+    return Load(arguments, {}, "",
+                {{"/proc/self/cgroup", "0::/\n"}, {"/sys/fs/cgroup/memory.max", "1073741824"}});
+  };
+  CHECK(Error(load_with_a_limit({"--memory-limit-fraction=0.25"})).find("--memory-bytes") !=
+        std::string::npos);
+  CHECK(load_with_a_limit({"--memory-limit-fraction=0.25", "--memory-bytes=67108864"}).ok());
+  CHECK(Load({"--bootstrap-marker-name=mine"}).ok());
 }
 
 TEST_CASE("a configuration file with all keys of etcd and its default values works") {

@@ -112,26 +112,51 @@ void ConfigMapMarker::Read(absl::AnyInvocable<void(absl::StatusOr<Marker>) &&> d
   });
 }
 
+void ConfigMapMarker::ReadStorage(absl::AnyInvocable<void(Storage) &&> done) {
+  const std::string path = fmt::format("/apis/apps/v1/namespaces/{}/statefulsets/{}",
+                                       options_.name_space, options_.statefulset);
+  client_->Get(path, [this, done = std::move(done)](const auto& answer) mutable {
+    if (!answer.ok() || answer->code != 200) return std::move(done)(Storage::kUnknown);
+    const bool ephemeral = KeepsDataInEmptyDir(answer->body, options_.data_dir);
+    std::move(done)(ephemeral ? Storage::kEphemeral : Storage::kPersistent);
+  });
+}
+
 void ConfigMapMarker::ReadForBootstrap(absl::AnyInvocable<void(absl::StatusOr<Marker>) &&> done) {
-  Read([this, done = std::move(done)](absl::StatusOr<Marker> marker) mutable {
+  client_->Get(path_, [this, done = std::move(done)](const auto& answer) mutable {
+    const absl::Status status = Check(answer);
+    absl::StatusOr<Marker> marker = status.ok() ? Parse(options_.name, answer->body) : status;
     if (!marker.ok() || marker->phase != Marker::Phase::kFormed) return std::move(done)(marker);
-    client_->Get(fmt::format("/apis/apps/v1/namespaces/{}/statefulsets/{}", options_.name_space,
-                             options_.statefulset),
-                 [this, marker, done = std::move(done)](const auto& answer) mutable {
-                   marker->ephemeral = answer.ok() && answer->code == 200 &&
-                                       KeepsDataInEmptyDir(answer->body, options_.data_dir);
-                   std::move(done)(marker);
-                 });
+    // The cluster's volumes may still exist, even if today's StatefulSet no longer mounts them.
+    const nlohmann::json object = nlohmann::json::parse(answer->body, nullptr, false);
+    if (ReadId(Text(object, "/data/persistentCluster")) == marker->cluster_id) {
+      return std::move(done)(marker);
+    }
+    ReadStorage([marker, done = std::move(done)](Storage storage) mutable {
+      marker->ephemeral = storage == Storage::kEphemeral;
+      std::move(done)(marker);
+    });
   });
 }
 
 void ConfigMapMarker::Write(Marker marker, absl::AnyInvocable<void(absl::Status) &&> done) {
+  if (marker.phase != Marker::Phase::kFormed)
+    return Patch(marker, Storage::kUnknown, std::move(done));
+  ReadStorage([this, marker = std::move(marker), done = std::move(done)](Storage storage) mutable {
+    Patch(marker, storage, std::move(done));
+  });
+}
+
+void ConfigMapMarker::Patch(const Marker& marker, Storage storage,
+                            absl::AnyInvocable<void(absl::Status) &&> done) {
   // Null deletes a key (RFC 7396).
   nlohmann::json data = {{"clusterId", nullptr}, {"phase", nullptr}, {"superseded", nullptr}};
   if (marker.phase != Marker::Phase::kNone) {
     data["clusterId"] = fmt::format("{:x}", marker.cluster_id);
     data["phase"] = marker.phase == Marker::Phase::kFormed ? "formed" : "forming";
   }
+  // An ID instead of a flag, because 0.3.0 leaves the key in place when it names another cluster.
+  if (storage == Storage::kPersistent) data["persistentCluster"] = data["clusterId"];
   if (!marker.superseded.empty()) {
     data["superseded"] = fmt::format("{:x}", fmt::join(marker.superseded, ","));
   }

@@ -24,11 +24,17 @@ class ConfigMapMarker final : public cluster::MarkerStore {
   // `client` must outlive this object.
   ConfigMapMarker(ApiClient* client, Options options);
   void Read(absl::AnyInvocable<void(absl::StatusOr<cluster::Marker>) &&> done) override;
-  // A StatefulSet that cannot be read counts as persistent.
+  // A cluster counts as persistent if it was formed on persistent volumes, whatever the StatefulSet
+  // says now, and also if the StatefulSet cannot be read.
   void ReadForBootstrap(absl::AnyInvocable<void(absl::StatusOr<cluster::Marker>) &&> done) override;
   void Write(cluster::Marker marker, absl::AnyInvocable<void(absl::Status) &&> done) override;
 
  private:
+  enum class Storage : uint8_t { kUnknown, kEphemeral, kPersistent };
+
+  void ReadStorage(absl::AnyInvocable<void(Storage) &&> done);  // Asks for the StatefulSet.
+  void Patch(const cluster::Marker& marker, Storage storage,
+             absl::AnyInvocable<void(absl::Status) &&> done);
   absl::Status Check(const absl::StatusOr<ApiAnswer>& answer) const;  // OK for HTTP 200.
 
   ApiClient* const client_;

@@ -317,6 +317,16 @@ def test_pods_wait_until_their_lost_cluster_is_forgotten(persistent, flag):
 
 
 @pytest.mark.namespaces
+def test_a_persistent_cluster_is_not_replaced_after_the_statefulset_drops_its_volumes():
+    with Pods(3) as pods:
+        pods.await_members()
+        pods.persistent = False
+        lose_volumes(pods)
+        forget(pods)  # Only possible while the pods wait for it.
+        pods.await_members()
+
+
+@pytest.mark.namespaces
 @pytest.mark.parametrize("flags", [[], [REMOVED]])
 def test_pods_without_persistence_or_a_backup_start_empty(flags):
     with Pods(3, flags) as pods:

@@ -20,26 +20,31 @@ using backup::Planner;
 Outcome VerifyBackup(const ScratchArguments& arguments, ReplayJob& job) {
   job.options.verify = true;
   const bool newest = !job.options.target.time && !job.options.target.revision;
-  Outcome outcome = WithScratchState(job, arguments.scratch_dir, [&](backup::Replay& replay) {
-    const KvMachine& state = replay.machine();
-    PrintResult(
-        arguments,
-        fmt::format("Verified: {} keys, {} leases and {} users at {}.\nThe digest matches the "
-                    "cluster's. The hash of keys, leases and users matches at revision {}.\n",
-                    state.applied_state().keys, state.lease_count(), state.users()->users.size(),
-                    PointText(replay.plan().end), replay.hashed_revision()),
-        {{"keys", state.applied_state().keys},
-         {"leases", state.lease_count()},
-         {"users", state.users()->users.size()},
-         {"revision", replay.plan().end.revision},
-         {"time", backup::TimeText(replay.plan().end.time)}});
-    if (!newest) return kOk;
-    umask(S_IRWXO);  // Allow group access, which kvd may need to read the verification record.
-    if (const absl::Status recorded = replay.RecordVerification(absl::Now()); !recorded.ok()) {
-      Warn("the cluster will not know of this verification: " + Text(recorded));
-    }
-    return kOk;
-  });
+  Outcome outcome =
+      WithScratchState(job, arguments.scratch_dir, [&](backup::Replay& replay) -> Outcome {
+        const KvMachine& state = replay.machine();
+        const absl::Status restorable =
+            CheckMachineVersion("the backup", state.cluster_version(), kMachineVersion);
+        if (!restorable.ok()) return Fail(kError, Message(restorable));
+        PrintResult(
+            arguments,
+            fmt::format("Verified: {} keys, {} leases and {} users at {}.\nThe digest matches the "
+                        "cluster's. The hash of keys, leases and users matches at revision {}.\n",
+                        state.applied_state().keys, state.lease_count(),
+                        state.users()->users.size(), PointText(replay.plan().end),
+                        replay.hashed_revision()),
+            {{"keys", state.applied_state().keys},
+             {"leases", state.lease_count()},
+             {"users", state.users()->users.size()},
+             {"revision", replay.plan().end.revision},
+             {"time", backup::TimeText(replay.plan().end.time)}});
+        if (!newest) return kOk;
+        umask(S_IRWXO);  // Allow group access, which kvd may need to read the verification record.
+        if (const absl::Status recorded = replay.RecordVerification(absl::Now()); !recorded.ok()) {
+          Warn("the cluster will not know of this verification: " + Text(recorded));
+        }
+        return kOk;
+      });
   if (newest && !job.planner.damage().empty()) {
     fmt::print(stderr,
                "Next: move a damaged object out of the backup. A running cluster then makes a new "

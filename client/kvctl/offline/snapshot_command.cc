@@ -121,6 +121,9 @@ Outcome ShowSnapshotStatus(const Arguments& arguments) {
   absl::StatusOr<SnapshotInfo> snapshot =
       ReadSnapshotFile(rocksdb::Env::Default(), path, SumCheck::kYes);
   if (!snapshot.ok()) return Fail(kError, Message(snapshot.status()));
+  const absl::Status restorable =
+      CheckMachineVersion(path, snapshot->header.machine_version, kMachineVersion);
+  if (!restorable.ok()) Warn(Text(restorable));
   const SnapshotStatus status{.hash = snapshot->crc32c,
                               .revision = snapshot->header.revision,
                               .keys = snapshot->header.keys,

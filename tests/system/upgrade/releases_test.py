@@ -96,6 +96,11 @@ def test_data_from_before_0_3_0_is_refused_untouched(release, status, folder):
             assert done.returncode == 1
             assert "0.3.0 first" in done.stderr
             assert not (target / "restore").exists()
+        verified = run(
+            BIN / "kvctl", "backup", "verify", f"file://{folder}/backup", f"--key-file={folder}/key", check=False
+        )
+        assert verified.returncode == 1
+        assert "0.3.0 first" in verified.stderr
     assert files_below(folder) == before
 
 

@@ -406,7 +406,8 @@ cluster::BackupVerdict DecideBesideBackup(const DiskFacts& facts,
     return cluster::BackupVerdict{
         fmt::format("an operator, because {}, and kvd founds no empty cluster then. Next: if the "
                     "members should have data, stop them, and check their mounts. Otherwise {}. To "
-                    "start empty instead, restart all members with a new --backup-url",
+                    "start empty instead, restart all members with a new --backup-url (create the "
+                    "folder of a file:// URL first)",
                     finding, step)};
   };
   for (const cluster::BackupEnd& end : ends) {

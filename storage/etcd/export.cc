@@ -12,7 +12,7 @@ namespace kv {
 namespace {
 
 // The newest machine version that can be exported. A newer state may have data that would be lost.
-constexpr uint32_t kExportedMachineVersion = 3;
+constexpr uint32_t kExportedMachineVersion = 4;
 constexpr size_t kStepBytes = size_t{4} << 20;
 constexpr size_t kSentBytesMax = size_t{1} << 20;  // gRPC clients accept 4 MiB by default.
 constexpr size_t kStepEvents = 4096;

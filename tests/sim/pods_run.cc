@@ -7,6 +7,8 @@
 
 #include "base/check.h"
 #include "server/cluster/identity.h"
+#include "server/cluster/slots.h"
+#include "server/replica/forward.h"
 
 namespace kv::sim {
 namespace {
@@ -53,6 +55,17 @@ WorkloadOptions Work() {
 
 // The number of voters that may fail.
 size_t Spares(const raft::Members& members) { return (members.voters.size() - 1) / 2; }
+
+// Whether only voters beyond `count` have left, and a standby is there to take their place. The
+// leader doesn't wait for a standby that is down, because a voter without a pod adds no safety.
+bool AwaitsStandby(const raft::Members& before, const raft::Members& after, uint64_t count) {
+  const auto stays_or_is_surplus = [&](MemberId id) {
+    return after.IsVoter(id) || cluster::SlotNumber("kvd", RecordOf(before, id)->name) >= count;
+  };
+  const auto is_standby = [&](MemberId id) { return RecordOf(after, id)->standby; };
+  return std::ranges::all_of(before.voters, stays_or_is_surplus) &&
+         std::ranges::any_of(after.learners, is_standby);
+}
 
 }  // namespace
 
@@ -412,8 +425,9 @@ void PodsRun::CheckSpares() {
   const raft::Members* before = nullptr;
   for (const auto& [at, members] : configurations) {
     if (members.IsJoint()) continue;
-    if (before != nullptr && Spares(members) < Spares(*before) &&
-        members.voters.size() < cluster_.platform().LeastCountSince(at - kCountLasts)) {
+    const uint64_t count = cluster_.platform().LeastCountSince(at - kCountLasts);
+    if (before != nullptr && Spares(members) < Spares(*before) && members.voters.size() < count &&
+        !AwaitsStandby(*before, members, count)) {
       FailRun(fmt::format("{} voters became {} at {} ms although more were wanted",
                           before->voters.size(), members.voters.size(), at / kMillisecond));
     }

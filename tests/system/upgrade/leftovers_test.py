@@ -19,59 +19,59 @@ pytestmark = [pytest.mark.long, pytest.mark.upgrade]
 OLD = ROOT / "build/releases/0.3.0/build/release/bin/kvd"
 
 
-@pytest.mark.parametrize("quota", [0, 10**9])
-def test_disk_alarms_of_the_old_release_clear_in_a_mixed_cluster(new_cluster, stack, quota):
-    cluster = new_cluster(3, [f"--quota-backend-bytes={quota}"])
+def start_on_small_disks(cluster, stack):
     cluster.program = OLD
     for member in cluster.members:
         small_disk(member, 300)
         stack.callback(subprocess.run, ["umount", "-l", member.data_dir])
         stack.callback(lambda member=member: member.process and member.kill())
     cluster.start()
-    upgraded = cluster.members[0]
     for number in range(20):
-        Client(upgraded).do("KV/Put", key=f"bulk/{number}", value=os.urandom(1_000_000))
+        Client(cluster.members[0]).do("KV/Put", key=f"bulk/{number}", value=os.urandom(1_000_000))
 
-    def alarms():
-        return cluster.kvctl("alarm", "list").stdout.count("NOSPACE")
 
-    def run_low_on_space(old_members):
-        with contextlib.ExitStack() as files:
-            for member in cluster.members:
-                file = files.enter_context(tempfile.TemporaryFile(dir=member.data_dir))
-                os.posix_fallocate(file.fileno(), 0, shutil.disk_usage(member.data_dir).free - 10_000_000)
-            await_condition("the alarms of the old members", lambda: alarms() == old_members)
+def run_low_on_space(cluster, alarms):
+    """Keeps the disks nearly full until there are that many alarms, and then frees the space."""
+    with contextlib.ExitStack() as files:
 
-    def await_writable():
-        await_condition("a put", lambda: cluster.kvctl("put", "k", "v", check=False).returncode == 0)
+        def fill_and_count():
+            for member in cluster.members:  # Again each time, because kvd frees space by compacting.
+                if (excess := shutil.disk_usage(member.data_dir).free - 5_000_000) > 0:
+                    file = files.enter_context(tempfile.TemporaryFile(dir=member.data_dir))
+                    os.posix_fallocate(file.fileno(), 0, excess)
+            return cluster.kvctl("alarm", "list").stdout.count("NOSPACE")
 
-    run_low_on_space(old_members=3)
-    upgraded.stop()
-    cluster.program = KVD
-    upgraded.start()
-    cluster.await_healthy([upgraded])
-    await_writable()
-    run_low_on_space(old_members=2)
-    await_writable()
+        await_condition("the alarms of the old members", lambda: fill_and_count() == alarms)
+
+
+def upgrade(member):
+    member.stop()
+    member.cluster.program = KVD
+    member.start()
+    member.cluster.await_healthy([member])
+
+
+def await_writable(cluster):
+    await_condition("a put", lambda: cluster.kvctl("put", "k", "v", check=False).returncode == 0)
+
+
+@pytest.mark.parametrize("quota", [0, 10**9])
+def test_disk_alarms_of_the_old_release_clear_in_a_mixed_cluster(new_cluster, stack, quota):
+    cluster = new_cluster(3, [f"--quota-backend-bytes={quota}"])
+    start_on_small_disks(cluster, stack)
+    run_low_on_space(cluster, alarms=3)
+    upgrade(cluster.members[0])
+    await_writable(cluster)
+    run_low_on_space(cluster, alarms=2)
+    await_writable(cluster)
 
 
 def test_a_disk_alarm_clears_although_the_upgrade_ends_at_once(new_cluster, stack):
     cluster = new_cluster(1, [f"--quota-backend-bytes={10**9}"])
-    (member,) = cluster.members
-    small_disk(member, 300)
-    stack.callback(subprocess.run, ["umount", "-l", member.data_dir])
-    stack.callback(lambda: member.process and member.kill())
-    cluster.program = OLD
-    cluster.start()
-    for number in range(20):
-        Client(member).do("KV/Put", key=f"bulk/{number}", value=os.urandom(1_000_000))
-    with tempfile.TemporaryFile(dir=member.data_dir) as file:
-        os.posix_fallocate(file.fileno(), 0, shutil.disk_usage(member.data_dir).free - 10_000_000)
-        await_condition("the alarm", lambda: "NOSPACE" in cluster.kvctl("alarm", "list").stdout)
-    member.stop()
-    cluster.program = KVD
-    cluster.start()
-    await_condition("a put", lambda: cluster.kvctl("put", "k", "v", check=False).returncode == 0)
+    start_on_small_disks(cluster, stack)
+    run_low_on_space(cluster, alarms=1)
+    upgrade(cluster.members[0])
+    await_writable(cluster)
 
 
 @pytest.mark.namespaces

@@ -191,7 +191,6 @@ class Pod(Member):
             ),
             "--shutdown-guard-max-wait=60s",
             "--termination-grace-period=100s",
-            "--membership-timeout=1s",
             *(["--peer-secret-name=kvd-peer"] if self.cluster.secret else []),
             *(flag.replace("{endpoint}", self.endpoint) for flag in self.cluster.flags),
         ]
@@ -258,7 +257,8 @@ class Pods(Cluster):
         environment = [f"{name}={value}" for name, value in self.environment(pod).items()]
         pod.exists = True
         pinned = ("taskset", "-c", ",".join(map(str, self.cores))) if self.cores else ()
-        pod.start(prefix=(*pinned, "env", *environment))
+        # Not a flag, because 0.3.0 would reject that, but only warns about an unknown variable.
+        pod.start(prefix=(*pinned, "env", "KVD_MEMBERSHIP_TIMEOUT=1s", *environment))
 
     def tend(self):
         """Starts all wanted pods that do not run, as the StatefulSet controller does."""

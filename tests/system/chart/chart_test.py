@@ -498,8 +498,8 @@ def test_every_setting_is_a_flag_of_kvd():
 def test_every_flag_of_kvd_can_be_set_in_one_place():
     for flag in sorted(flags_of_kvd()):
         try:
-            settings = settings_of(render({"config": {flag: "1"}}))
-            assert settings[flag] == "1", flag
+            settings = settings_of(render({"config": {flag: "1s"}}))
+            assert settings[flag] == "1s", flag
             assert flag not in settings_of(render()), flag
         except Refused as refused:
             assert re.search(

@@ -225,9 +225,10 @@ void SpaceGuard::ClearDiskAlarms() {
     return;  // A 0.3.0 member would raise its alarm again at once.
   }
   if (parts_.replica->leader() == 0 || machine.applied().index < last_index_at_start_) return;
-  // The disks may have been full until just before this member started.
-  if (may_have_disk_alarms_->exchange(false)) disks_full_at_ = now;
-  if (now > disks_full_at_ + kDiskAlarmDelay) return;
+  const bool just_started = may_have_disk_alarms_->exchange(false);
+  // The disks may have been full until just now, and 0.3.0 members may not have noticed the change.
+  if (just_started && machine.cluster_version() <= kDiskAlarmVersion) disks_full_at_ = now;
+  if (!just_started && now > disks_full_at_ + kDiskAlarmDelay) return;
   const raft::Members members = machine.members();
   if (IsNear(DataBytes(), QuotaBytes()) || !members.IsVoter(parts_.replica->id())) return;
   const Maintenance state = machine.maintenance();

@@ -75,6 +75,12 @@ std::string EncodeAuthorized() {
   return more.SerializeAsString();
 }
 
+std::string EncodeContinuesRevoke() {
+  kvd::internal::Command more;
+  more.set_continues_revoke(true);
+  return more.SerializeAsString();
+}
+
 std::optional<CommandView> ReadCommand(std::string_view bytes) {
   using kvd::internal::Command;
   CommandView command;
@@ -85,6 +91,7 @@ std::optional<CommandView> ReadCommand(std::string_view bytes) {
     if (number == Command::kLoginRevisionFieldNumber) command.login_revision = value;
     if (number == Command::kOverRateFieldNumber) command.over_rate = value != 0;
     if (number == Command::kAuthorizedFieldNumber) command.authorized = value != 0;
+    if (number == Command::kContinuesRevokeFieldNumber) command.continues_revoke = value != 0;
     if (number == Command::kKeysMaxFieldNumber) command.keys_max = value;
     if (number == Command::kDeletionBytesMaxFieldNumber) command.deletion_bytes_max = value;
     if (number == Command::kTimeMsFieldNumber) command.time_ms = static_cast<int64_t>(value);

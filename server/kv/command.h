@@ -27,6 +27,8 @@ std::string EncodeCommandTime(int64_t unix_millis);
 
 // Returns the bytes to append to an encoded command in order to set Command.authorized.
 std::string EncodeAuthorized();
+// Returns the bytes to append to an encoded command in order to set Command.continues_revoke.
+std::string EncodeContinuesRevoke();
 
 // A decoded command. Its body points into the log entry.
 struct CommandView {
@@ -41,6 +43,7 @@ struct CommandView {
   bool authorized = false;
   uint64_t keys_max = 0;
   uint64_t deletion_bytes_max = 0;
+  bool continues_revoke = false;
 };
 // Returns nothing if the bytes are not a Command.
 std::optional<CommandView> ReadCommand(std::string_view bytes);

@@ -20,13 +20,16 @@ namespace kv {
 
 // The most bytes that one expiry or revoke command deletes, counting key + value + 1 KiB per key.
 // A long key counts more. This bounds the memory that every member needs to apply it. Larger
-// deletions take several revisions: the leader proposes LEASE_EXPIRE again, and LEASE_REVOKE fails
-// with LeaseHasMoreError and is retried.
+// deletions take several revisions: the leader proposes LEASE_EXPIRE until all keys are gone, and
+// LEASE_REVOKE fails with LeaseHasMoreError and is retried.
 inline constexpr uint64_t kLeaseEndBytesMax = uint64_t{32} << 20;
+// From this machine version on, the first of those commands ends the lease for good (Lease::ended).
+// Earlier versions leave it one second to live, during which a new leader accepts renewals.
+inline constexpr uint32_t kEndedLeaseVersion = 4;
 
 // The effect of a command on a lease, for the leader's Lessor.
 struct LeaseChange {
-  // After kPartlyRevoked, the lease exists with the rest of its keys.
+  // After kPartlyRevoked, which an expiry reports too, the lease still has some of its keys.
   enum class Kind : uint8_t { kGranted, kPartlyRevoked, kRevoked, kExpired, kCheckpointed };
   Kind kind = Kind::kGranted;
   Lease lease;  // The new state, or the last one if the lease is gone.

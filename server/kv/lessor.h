@@ -34,7 +34,8 @@ class Lessor {
  public:
   explicit Lessor(absl::Duration election_timeout) : election_timeout_(election_timeout) {}
 
-  // Loads a new leader's leases. Each gets its checkpointed time left plus an election timeout.
+  // Loads a new leader's leases. Each gets its checkpointed time left plus an election timeout,
+  // except that those which have ended are due at once.
   void Begin(const std::vector<Lease>& leases, absl::Duration now);
   void Clear();
   bool empty() const { return leases_.empty(); }
@@ -59,7 +60,7 @@ class Lessor {
   void Cleared(const Lease& lease, uint64_t after);
   // Returns the seconds that the lease certainly has left, or nothing if it is missing or expired.
   std::optional<int64_t> SecondsLeft(int64_t id, absl::Duration now) const;
-  // All ids ordered by remaining time, including expired leases.
+  // All ids ordered by remaining time, including overdue leases but not those that have ended.
   std::vector<int64_t> InOrder() const;
 
   // Returns up to `max` expired leases, earliest deadline first. They can no longer be renewed. If

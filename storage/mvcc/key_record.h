@@ -74,6 +74,11 @@ inline constexpr size_t kLeasesMax = size_t{1} << 20;
 
 // A lease. When it expires or is revoked, the keys that are attached to it are deleted.
 struct Lease {
+  // The value of `remaining` for a lease that was revoked or has expired, but has too many keys to
+  // delete in one command. Clients see it as gone, but its ID is taken until its keys are deleted.
+  static constexpr int64_t kEnded = -1;
+  bool ended() const { return remaining == kEnded; }
+
   int64_t id = 0;
   int64_t ttl = 0;        // Granted time to live, in seconds.
   int64_t remaining = 0;  // The seconds left at the latest checkpoint, or 0 for the whole TTL.

@@ -314,7 +314,7 @@ class Batch {
   void DeleteAll(std::span<const Deleted> keys);
   // These functions manage only the leases. Put and DeleteRange attach and detach the keys.
   std::optional<Lease> FindLease(int64_t id) const;
-  bool HasLease(int64_t id) const;  // Unlike FindLease, it allocates nothing.
+  bool HasLease(int64_t id) const;  // Whether the lease exists and has not ended.
   size_t leases() const { return lease_count_; }
   int64_t CountLeasesOf(const std::string& owner) const;
   void SetLease(const Lease& lease);

@@ -10,6 +10,9 @@
 //     disk. The data may take 40% of a disk, and as much space must be free as kvd uses, because a
 //     deletion first rewrites the old versions and a compaction needs space for its output. This
 //     raises no alarm, so writes resume as soon as there is room.
+//  3. While a voter is down, for example during a rolling update, a disk that fails rule 2 can
+//     stand in for it, provided that the voter had room. Writes may then use only a quarter of that
+//     disk's free space, because the cluster loses its quorum if the disk fills up.
 //
 // Deletions and compactions always pass. The data can exceed a limit by the writes that the member
 // doesn't know of: those in flight on other members, and its own that timed out but commit later.
@@ -18,9 +21,11 @@
 #include <atomic>
 #include <cstdint>
 #include <functional>
+#include <map>
 #include <memory>
 #include <optional>
 #include <string>
+#include <vector>
 
 #include "absl/functional/any_invocable.h"
 #include "absl/status/status.h"
@@ -75,6 +80,8 @@ class SpaceGuard {
 
  private:
   std::optional<DiskSpace> MeasureOwnDisk();
+  int64_t LimitWithStandIn(ptrdiff_t needed, std::vector<DiskSpace> disks,
+                           const std::vector<DiskSpace>& absent, int64_t shares);
   uint64_t Written() const;
   int64_t DataBytes() const;
   int64_t QuotaBytes() const;  // The largest int64_t if there is none.
@@ -88,12 +95,15 @@ class SpaceGuard {
   const Parts parts_;
   std::atomic<int64_t> quota_bytes_;
   std::atomic<int64_t> limit_ = 0;
-  std::atomic<int64_t> disk_limit_ = 0;      // The most Written() that rule 2 allows.
+  std::atomic<int64_t> disk_limit_ = 0;      // The most Written() that rules 2 and 3 allow.
   std::atomic<int64_t> disk_capacity_ = 0;   // The 40% limit of a quorum of the disks.
   std::atomic<int64_t> rejected_bytes_ = 0;  // The last write that rule 2 rejected, until it fits.
   std::atomic<uint64_t> disk_used_ = 0;
   std::atomic<uint64_t> disk_free_ = 0;
   bool was_short_ = false;  // The disk was short of space at the last Measure.
+  // Each voter's disk as last reported, and the free space that rule 3 must leave untouched.
+  std::map<MemberId, DiskSpace> last_disks_;
+  int64_t reserve_ = 0;
   // True while KeepAlarm's proposal is pending. Shared, because its callback may outlive `this`.
   const std::shared_ptr<std::atomic<bool>> proposing_ = std::make_shared<std::atomic<bool>>(false);
 

@@ -85,7 +85,9 @@ class Replica {
 
   // The next two functions let a leader work while its apply loop is busy.
 
-  // Like Propose with Route::kThisLeader, but answers at the commit, and without a reply.
+  // Like Propose with Route::kThisLeader, but answers at the commit, and without a reply. The
+  // commands that one thread passes to Commit enter the log in that order, if at all. They skip the
+  // dry run on a damaged member, so they must not read keys.
   void Commit(std::string command, absl::Duration timeout, ProposalDone done);
   // Like Read, but ReplicaParts::on_committed may have reported a write that is not applied yet.
   // The caller must check afterwards that this member still leads in the same term.

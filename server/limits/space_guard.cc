@@ -220,14 +220,18 @@ void SpaceGuard::KeepAlarm() {
 void SpaceGuard::ClearDiskAlarms() {
   KvMachine& machine = *parts_.machine;
   const absl::Duration now = parts_.runtime->Uptime();
-  if (IsNear(DataBytes(), disk_capacity_) && machine.cluster_version() <= kDiskAlarmVersion) {
+  // A lower version doesn't count: a new cluster has it until its first entries are applied.
+  const bool may_have_old_members = machine.cluster_version() == kDiskAlarmVersion;
+  if (may_have_old_members && IsNear(DataBytes(), disk_capacity_)) {
     disks_full_at_ = now;
     return;  // A 0.3.0 member would raise its alarm again at once.
   }
   if (parts_.replica->leader() == 0 || machine.applied().index < last_index_at_start_) return;
-  const bool just_started = may_have_disk_alarms_->exchange(false);
+  const bool just_started =
+      may_have_disk_alarms_->exchange(false) &&
+      (may_have_old_members || machine.cluster_version_at_open() == kDiskAlarmVersion);
   // The disks may have been full until just now, and 0.3.0 members may not have noticed the change.
-  if (just_started && machine.cluster_version() <= kDiskAlarmVersion) disks_full_at_ = now;
+  if (just_started && may_have_old_members) disks_full_at_ = now;
   if (!just_started && now > disks_full_at_ + kDiskAlarmDelay) return;
   const raft::Members members = machine.members();
   if (IsNear(DataBytes(), QuotaBytes()) || !members.IsVoter(parts_.replica->id())) return;

@@ -788,7 +788,7 @@ TEST_CASE("a restart clears an alarm below the quota only if 0.3.0 may have rais
       TinyLog(options);
     });
     Cluster& cluster = story.cluster();
-    story.RunFor(2 * kSecond);
+    story.RunFor(10 * kSecond);          // At version 3, the first start clears alarms as well.
     story.PutMany(story.Leader(), 300);  // Flushes the state, and the cluster version with it.
     Host& bounded = story.Leader();
     cluster.SetQuota(bounded, 1);
@@ -802,6 +802,21 @@ TEST_CASE("a restart clears an alarm below the quota only if 0.3.0 may have rais
     story.RunFor(10 * kSecond);
     CHECK(bounded.machine().maintenance().alarms.empty() == (version == 3));
   }
+}
+
+TEST_CASE("a new cluster keeps an alarm that is raised in its first seconds") {
+  // On a slow network, the members know their leader well before they know the cluster version.
+  Story story(3, 7, [](ClusterOptions& options) {
+    options.machine_version = 4;
+    options.wire.delay.least = 80 * kMillisecond;
+  });
+  Host& leader = story.Leader();
+  story.cluster().SetQuota(leader, 1'000'000);
+  Request raise{.kind = Kind::kAlarm};
+  raise.alarm = {.type = Alarm::Type::kNoSpace, .member = leader.id};
+  REQUIRE(Story::IsDone(story.Outcome(story.Ask(leader, raise))));
+  story.RunFor(10 * kSecond);
+  CHECK(leader.machine().maintenance().alarms.size() == 1);
 }
 
 TEST_CASE("a majority of small disks stops all writes until there is space again") {

@@ -116,7 +116,6 @@ void Core::On(MemberId from, SnapshotOffer& offer) {
     if (older) MARK("raft.refuse_older_snapshot");
     if (adopting_) MARK("raft.refuse_second_snapshot");
     // If the log contains offer.at, just commit it. A reset could lose later, acknowledged entries.
-    if (!adopting_ && held && offer.at.index > commit_) MARK("raft.refuse_snapshot_of_held_log");
     if (!adopting_ && held) CommitThrough(offer.at.index);
     if (!adopting_) {
       Send(from, AppendReply{.verdict = Accepted{.match = commit_}, .flow = FlowHere()});

@@ -5,9 +5,11 @@
 
 #include <optional>
 #include <string>
+#include <utility>
 
 #include "absl/status/status.h"
 #include "absl/strings/cord.h"
+#include "base/status.h"
 
 namespace kv {
 
@@ -31,5 +33,17 @@ inline absl::Status WithTagsOf(const absl::Status& cause, absl::Status error) {
       [&](auto name, const absl::Cord& subject) { error.SetPayload(name, subject); });
   return error;
 }
+
+// Returns an error with the code and the tags of `cause`, and a new message.
+template <typename... Args>
+absl::Status Annotate(const absl::Status& cause, fmt::format_string<Args...> format,
+                      Args&&... args) {
+  return WithTagsOf(cause,
+                    absl::Status(cause.code(), fmt::format(format, std::forward<Args>(args)...)));
+}
+
+// Marks a refusal by a member that can't serve for now. The request had no effect, so the client
+// may send it to another member.
+inline constexpr StatusTag kTryAnotherMemberTag{"kvd/try-another-member"};
 
 }  // namespace kv

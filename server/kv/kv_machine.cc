@@ -66,7 +66,7 @@ bool ReportDamage(StateDamage* damage, StateDamage::Kind kind, const absl::Statu
   if (damage == nullptr || absl::IsResourceExhausted(error)) return false;
   const bool is_gone = absl::IsDataLoss(error) || absl::IsNotFound(error);
   if (!is_gone && damage->kind() == StateDamage::Kind::kNone) return false;
-  damage->Report(kind, Message(error));
+  damage->Report(kind, DiskFinding::Of(error));
   return true;
 }
 
@@ -447,8 +447,8 @@ absl::StatusOr<std::unique_ptr<KvMachine>> KvMachine::Open(KvMachineOptions opti
 absl::StatusOr<std::unique_ptr<KvMachine>> KvMachine::OpenPlaceholder(KvMachineOptions options,
                                                                       Position at,
                                                                       const raft::Members& members,
-                                                                      std::string_view why) {
-  options.damage->Report(StateDamage::Kind::kLost, why);
+                                                                      const absl::Status& why) {
+  options.damage->Report(StateDamage::Kind::kLost, DiskFinding::Of(why));
   StateDirectory directory = DirectoryOf(options);
   ASSIGN_OR_RETURN(std::shared_ptr<Database> database, directory.CreatePlaceholder());
   RETURN_IF_ERROR(CreateStore(*database, at, members));
@@ -519,7 +519,8 @@ absl::Status KvMachine::Explain(const std::shared_ptr<Mvcc>& used, absl::Status 
   if (status.ok()) return status;
   const bool explained =
       used != store() || ReportDamage(options_.damage.get(), StateDamage::Kind::kStalled, status);
-  return explained ? DiskError(absl::DataLossError(status.message())) : status;
+  if (!explained) return status;
+  return DiskError(absl::DataLossError(status.message()), TypeOfDiskError(status));
 }
 
 absl::Status KvMachine::DryRun(std::string_view bytes) {
@@ -839,7 +840,8 @@ absl::StatusOr<View> KvMachine::Checkpoint(const std::string& path) {
   if (options_.damage && health() == raft::Health::kSound)
     RETURN_IF_ERROR(Latest().CheckValues(View::Values::kNew));
   if (health() == raft::Health::kSound) return store()->Checkpoint(path);
-  return DiskError(DataLoss("a damaged state is not copied: {}", options_.damage->finding().text));
+  const StateDamage::Finding finding = options_.damage->finding();
+  return DiskError(DataLoss("a damaged state is not copied: {}", finding.text), finding.type);
 }
 
 absl::StatusOr<Snapshot> KvMachine::Take(const std::string& path) {

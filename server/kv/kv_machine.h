@@ -110,7 +110,7 @@ class KvMachine : public StateMachine {
   static absl::StatusOr<std::unique_ptr<KvMachine>> OpenPlaceholder(KvMachineOptions options,
                                                                     Position at,
                                                                     const raft::Members& members,
-                                                                    std::string_view why);
+                                                                    const absl::Status& why);
   // Moves the snapshot's database into data_dir, which must have no state yet, and opens it.
   static absl::StatusOr<std::unique_ptr<KvMachine>> OpenSnapshot(KvMachineOptions options,
                                                                  const Snapshot& snapshot);

@@ -12,6 +12,7 @@
 #include <utility>
 
 #include "base/mutex.h"
+#include "storage/disk/disk_error.h"
 #include "storage/disk/files.h"
 #include "storage/mvcc/values.h"
 
@@ -27,9 +28,8 @@ class StateDamage {
     kLost,        // The state cannot be opened. An empty placeholder stands in for it.
     kDiverged,    // The state differs from that of the majority, so reads may be wrong.
   };
-  struct Finding {
+  struct Finding : DiskFinding {
     Kind kind = Kind::kNone;
-    std::string text;      // A description for the operator, which may name files.
     uint64_t repairs = 0;  // How many damaged states this process has replaced.
   };
 
@@ -39,44 +39,42 @@ class StateDamage {
   Kind kind() const { return kind_; }
   Finding finding() const {
     const MutexLock lock(mutex_);
-    return {kind_, text_, repairs_};
+    return {cause_, kind_, repairs_};
   }
   // Whether the finding is a large value that fails its checksum, which a deletion removes.
   bool only_bad_values() const {
     const MutexLock lock(mutex_);
-    return kind_ <= Kind::kFiles && IsBadValue(text_);
+    return kind_ <= Kind::kFiles && cause_.type == DiskErrorType::kBadValue;
   }
 
-  void Report(Kind kind, std::string_view text) {
+  void Report(Kind kind, const DiskFinding& cause) {
     const MutexLock lock(mutex_);
-    const bool is_worse = IsIoError(text_) || (IsBadValue(text_) && !IsBadValue(text));
-    const bool says_more = is_worse && !IsIoError(text) && kind != Kind::kRemembered;
-    if (kind > kind_ || says_more) Set(std::max(kind, kind_.load()), text);
+    const bool says_more = cause.SaysMoreThan(cause_) && kind != Kind::kRemembered;
+    if (kind > kind_ || says_more) Set(std::max(kind, kind_.load()), cause);
   }
   void OnReplaced() {
     const MutexLock lock(mutex_);
     if (kind_ == Kind::kNone) return;
     ++repairs_;
-    Set(Kind::kNone, "");
+    Set(Kind::kNone, {});
   }
   // Clears a finding whose files are sound again, unless a worse one has come meanwhile.
   void Withdraw(std::string_view text) {
     const MutexLock lock(mutex_);
-    if (kind_ <= Kind::kFiles && text == text_) Set(Kind::kNone, "");
+    if (kind_ <= Kind::kFiles && text == cause_.text) Set(Kind::kNone, {});
   }
 
  private:
-  static bool IsBadValue(std::string_view text) { return text.find(kBadValueText) != text.npos; }
-  void Set(Kind kind, std::string_view text) ABSL_EXCLUSIVE_LOCKS_REQUIRED(mutex_) {
+  void Set(Kind kind, const DiskFinding& cause) ABSL_EXCLUSIVE_LOCKS_REQUIRED(mutex_) {
     kind_ = kind;
-    text_ = text;
+    cause_ = cause;
     changed_();
   }
 
   const std::function<void()> changed_;
   std::atomic<Kind> kind_ = Kind::kNone;
   mutable Mutex mutex_;
-  std::string text_ ABSL_GUARDED_BY(mutex_);
+  DiskFinding cause_ ABSL_GUARDED_BY(mutex_);
   uint64_t repairs_ ABSL_GUARDED_BY(mutex_) = 0;
 };
 

@@ -23,6 +23,7 @@
 #include "server/replica/replica.h"
 #include "server/runtime/loop_handle.h"
 #include "server/runtime/runtime.h"
+#include "storage/disk/disk_error.h"
 #include "storage/disk/disk_space.h"
 #include "storage/snapshot/restore.h"
 
@@ -117,6 +118,8 @@ struct NodeConfig {
   // Called on any loop when the process must exit, for example after a disk failure. The function
   // may return. The node then sends nothing that other members could rely on.
   std::function<void(std::string_view message)> fatal;
+  // Called instead of `fatal`, if it is set, when a write fails because the disk is full.
+  std::function<void(std::string_view message)> disk_full;
   // Called once the disk has recorded the member's removal. If empty, `fatal` is called.
   std::function<void(std::string_view message)> removed;
   // Restarts the process at once, as after a crash. If empty, `fatal` is called.
@@ -163,6 +166,10 @@ class NodeContext {
     if (phase_ == NodePhase::kStopping) return;
     KV_CHECK(next >= phase_ || (phase_ == NodePhase::kHalted && next == NodePhase::kStarting));
     phase_ = next;
+  }
+  // Ends the process after a disk error. Thread-safe.
+  void Fail(const absl::Status& error) const {
+    (IsOutOfDiskSpace(error) && config.disk_full ? config.disk_full : config.fatal)(Message(error));
   }
   // Ends the process, and starts it again.
   void Restart(std::string_view why) const {

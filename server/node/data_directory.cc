@@ -360,7 +360,7 @@ void DataDirectory::LoadHistory(const repair::History& stored) {
   if (history_.state_damage.empty()) return;
   had_state_damage_ = true;
   state_damage_->Report(history_.diverged ? Kind::kDiverged : Kind::kRemembered,
-                        history_.state_damage);
+                        {history_.state_damage, TypeOfUntypedFinding(history_.state_damage)});
 }
 
 void DataDirectory::UpdateHistory(repair::History next) {
@@ -424,7 +424,7 @@ bool DataDirectory::CheckSmallFiles() {
   // Report damage only if two checks agree, because a snapshot may be replacing the state.
   const auto check_state = [this] { return StateDirectory::CheckStateFile(env_, Path("member")); };
   if (const absl::Status state = check_state(); absl::IsDataLoss(state) && state == check_state()) {
-    state_damage_->Report(StateDamage::Kind::kFiles, Message(state));
+    state_damage_->Report(StateDamage::Kind::kFiles, DiskFinding::Of(state));
   }
   const auto identity = cluster::ReadIdentity(env_, Path("identity"));
   absl::Status status = identity.status();

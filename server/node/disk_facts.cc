@@ -153,7 +153,7 @@ MemberData OpenMemberData(const cluster::Identity& identity, const DatabaseOptio
   if (IsDamage(data.state_error) && data.log_error.ok() && !state.read_only) {
     MARK("repair.state_cannot_be_opened");
     const auto members = raft::DecodeMembers(contents.base_members).value_or(raft::Members());
-    machine = KvMachine::OpenPlaceholder(state, contents.base, members, Message(data.state_error));
+    machine = KvMachine::OpenPlaceholder(state, contents.base, members, data.state_error);
     if (!machine.ok()) data.state_error = machine.status();
   }
   if (!machine.ok()) return data;

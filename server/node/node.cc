@@ -141,7 +141,7 @@ void Node::MakeReplica(MemberData data) {
   parts.env = context_.env;
   parts.log_store = std::move(data.log);
   parts.floor = std::move(data.floor);
-  parts.fatal = config.fatal;
+  parts.fatal = [this](const absl::Status& error) { context_.Fail(error); };
   parts.processor_load = config.processor_load;
   parts.acknowledged_in_log = [machine = machine_.get()](MemberId member) {
     const std::map<MemberId, Index> recorded = machine->maintenance().acknowledged;

@@ -346,8 +346,9 @@ void StateCheck::OnVerdict(const StateHash& hash, Verdict verdict) {
   MARK("state_check.member_is_outvoted");
   machine_.options().damage->Report(
       StateDamage::Kind::kDiverged,
-      fmt::format("its data differs from that of a majority of the voters at revision {}",
-                  hash.revision));
+      {fmt::format("its data differs from that of a majority of the voters at revision {}",
+                   hash.revision),
+       DiskErrorType::kCorrupt});
 }
 
 void StateCheck::Raise(MemberId member) {

@@ -3,6 +3,7 @@
 #include <algorithm>
 #include <utility>
 
+#include "storage/disk/disk_error.h"
 #include "storage/disk/files.h"
 
 namespace kv::repair {
@@ -35,7 +36,7 @@ void History::UpdateSuspect(absl::Time now) {
 absl::StatusOr<History> History::Read(rocksdb::Env* env, const std::string& path) {
   const absl::StatusOr<std::optional<Record>> record = ReadRecord(env, path, kHistoryKind);
   if (IsIoError(Message(record.status()))) {
-    return DataLoss("{}; if only this file stays unreadable, move it away",
+    return Annotate(record.status(), "{}; if only this file stays unreadable, move it away",
                     Message(record.status()));
   }
   if (!record.ok() || !*record) return History();

@@ -103,9 +103,9 @@ void Applier::Adopt(Snapshot snapshot, Loop::Task adopted) {
     if (failed_) return;
     if (absl::Status status = parts_.machine->Adopt(snapshot); !status.ok()) {
       failed_ = true;
-      parts_.fatal(fmt::format("cannot install the snapshot of index {}, term {}: {}",
-                               snapshot.manifest.position.index, snapshot.manifest.position.term,
-                               Describe(status)));
+      parts_.fatal(Annotate(status, "cannot install the snapshot of index {}, term {}: {}",
+                            snapshot.manifest.position.index, snapshot.manifest.position.term,
+                            Describe(status)));
       return;
     }
     std::move(adopted)();

@@ -60,7 +60,8 @@ void Flusher::FlushIfDue(bool log_full) {
     const absl::StatusOr<Position> durable = status.ok() ? parts_.machine->Durable() : status;
     if (durable.ok()) return done(*durable);
     if (absl::IsDataLoss(durable.status())) return done(Position());  // The log keeps the entries.
-    parts_.fatal(fmt::format("disk error: cannot flush the state: {}", Describe(durable.status())));
+    parts_.fatal(Annotate(durable.status(), "disk error: cannot flush the state: {}",
+                          Describe(durable.status())));
   });
 }
 

@@ -171,9 +171,9 @@ bool LogWriter::Succeeded(const absl::Status& status, std::string_view what) {
   if (!status.ok() && !failed_) {
     MARK("replica.log_failed");
     failed_ = true;
-    parts_.fatal(
-        fmt::format("disk error: {} failed: {}; writes that were not durable are not acknowledged",
-                    what, Describe(status)));
+    parts_.fatal(Annotate(
+        status, "disk error: {} failed: {}; writes that were not durable are not acknowledged",
+        what, Describe(status)));
   }
   return !failed_;
 }

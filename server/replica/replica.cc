@@ -52,9 +52,9 @@ ReplicaOptions WithRaftOptions(ReplicaOptions options, const StateMachine& machi
   return options;
 }
 
-void EndProcess(std::string_view message) {
-  spdlog::critical("{}", message);
-  FailCheck(__FILE__, __LINE__, "the disk works", message);
+void EndProcess(const absl::Status& error) {
+  spdlog::critical("{}", Message(error));
+  FailCheck(__FILE__, __LINE__, "the disk works", Message(error));
 }
 
 }  // namespace
@@ -426,7 +426,7 @@ void Replica::HandleOutput(raft::Output&& output) {
   // Exit if this disk has lost entries. The handshake can miss that: its data is up to a tick old.
   if (output.lost) {
     const PeerKnowledge known{.by = output.lost->leader, .acknowledged = output.lost->acknowledged};
-    parts_.fatal(fmt::format(
+    parts_.fatal(DataLoss(
         "this disk is older than what its member acknowledged: {}; the member must join the "
         "cluster again with an empty data directory",
         StaleEvidence(known, core_.log().last_index(), self_.boot_epoch)));

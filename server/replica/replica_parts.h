@@ -8,6 +8,7 @@
 #include <string>
 #include <string_view>
 
+#include "absl/status/status.h"
 #include "absl/time/time.h"
 #include "server/raft/core.h"
 #include "server/replica/network.h"
@@ -62,7 +63,7 @@ struct ReplicaParts {
   std::unique_ptr<Floor> floor;
   // Called after a disk failure, and must exit the process. If it returns, the replica acknowledges
   // nothing more. By default it logs the message and aborts.
-  std::function<void(std::string_view message)> fatal;
+  std::function<void(const absl::Status& error)> fatal;
   // Returns the last index that a member is known to have acknowledged, as recorded in the
   // replicated log. A leader also uses its match index. Runs on any thread. May be empty.
   std::function<Index(MemberId)> acknowledged_in_log;

@@ -13,6 +13,7 @@
 #include "absl/status/status.h"
 #include "absl/status/statusor.h"
 #include "base/entry.h"
+#include "base/status_tag.h"
 #include "proto/etcd/errors.h"
 #include "server/raft/members.h"
 #include "server/raft/message.h"
@@ -45,7 +46,9 @@ inline absl::Status AppliedWithoutResponse(std::string_view why) {
 }
 
 // The error for a request that a damaged member cannot serve. Clients may try another member.
-inline absl::Status DamagedMemberError() { return ToStatus(api::Error::kDamagedMember); }
+inline absl::Status DamagedMemberError() {
+  return kTryAnotherMemberTag.AddTo(ToStatus(api::Error::kDamagedMember));
+}
 
 // From this machine version on, a member applies entries without waiting for its own disk. 0.3.0
 // started every cluster at version 1, where it takes a state that is ahead of its log for damage,

@@ -347,7 +347,7 @@ struct OpenDatabase {
       std::string text = status.ToString();
       if (text.find(path) == text.npos)
         text += "; the last file read was " + FileLedger::LastRead();
-      return Report(DamagedFile("the database " + path, text));
+      return Report(DamagedFile("the database " + path, text, TypeOfRocksError(status)));
     }
     return FromRocks(status, fmt::format("cannot {} the database {}", action, path));
   }
@@ -960,12 +960,15 @@ absl::Status DescribeOpenFailure(rocksdb::Env* env, const std::string& path,
   // Correct the file name: RocksDB reports a missing .sst file with LevelDB's suffix .ldb.
   const std::string text = absl::StrReplaceAll(status.ToString(), {{".ldb", ".sst"}});
   const auto says = [&text](std::string_view words) { return text.find(words) != text.npos; };
+  const DiskErrorType type = TypeOfRocksError(status);
   if (status.IsNoSpace()) {
-    return ResourceExhausted(
-        "cannot open the database {}: the disk is full; free some space and start kvd again ({})",
-        path, text);
+    return DiskError(ResourceExhausted("cannot open the database {}: the disk is full; free some "
+                                       "space and start kvd again ({})",
+                                       path, text),
+                     type);
   }
-  if (status.IsIOError() && (says("lock hold by") || says("While lock file"))) {
+  if (status.IsIOError() && type == DiskErrorType::kOther &&
+      (says("lock hold by") || says("While lock file"))) {
     return Unavailable("the database {} is open in another process; stop that process first ({})",
                        path, text);
   }
@@ -976,7 +979,7 @@ absl::Status DescribeOpenFailure(rocksdb::Env* env, const std::string& path,
         path, text);
   }
   if (ShowsDamage(status) || unknown_format || says("Column family not found")) {
-    return DamagedFile("the database " + path, text);
+    return DamagedFile("the database " + path, text, type);
   }
   return FromRocks(
       status,

@@ -17,14 +17,14 @@ constexpr size_t kCheckedPieceBytes = size_t{1} << 20;
 
 absl::Status ReadFailed(const std::string& path, const rocksdb::Status& status) {
   if (status.IsPathNotFound() || status.IsNotFound()) return DamagedFile(path, "it is missing");
-  if (ShowsDamage(status)) return DamagedFile(path, status.ToString());
+  if (ShowsDamage(status)) return DamagedFile(path, status.ToString(), TypeOfRocksError(status));
   return FromRocks(status, "cannot read " + path);
 }
 
 }  // namespace
 
-absl::Status DamagedFile(const std::string& path, std::string_view how) {
-  return DiskError(DataLoss("{} is damaged: {}", path, how));
+absl::Status DamagedFile(const std::string& path, std::string_view how, DiskErrorType type) {
+  return DiskError(DataLoss("{} is damaged: {}", path, how), type);
 }
 
 absl::Status CheckFileSize(rocksdb::Env* env, const std::string& directory,

@@ -11,6 +11,7 @@
 
 #include "absl/status/status.h"
 #include "absl/status/statusor.h"
+#include "storage/disk/disk_error.h"
 #include "storage/disk/files.h"
 
 namespace rocksdb {
@@ -29,7 +30,8 @@ struct WrittenFile {
   bool grows = false;  // If true, more bytes may follow. They are not checked.
 };
 
-absl::Status DamagedFile(const std::string& path, std::string_view how);
+absl::Status DamagedFile(const std::string& path, std::string_view how,
+                         DiskErrorType type = DiskErrorType::kCorrupt);
 absl::Status CheckFileSize(rocksdb::Env* env, const std::string& directory,
                            const WrittenFile& file);
 // Returns the current size and CRC-32C of a file, so that later changes can be detected.

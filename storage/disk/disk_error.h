@@ -1,8 +1,14 @@
-// Errors of the disk. Their texts name files of this machine: its operator needs the names, but a
-// client must not see them.
+// Disk errors and their types. An error gets its type once, where it enters kvd, and all later
+// decisions use that type instead of the message. Add context with Annotate or WithTagsOf
+// (base/status_tag.h), because a status that is built from the message alone loses the type.
+//
+// The messages name local files, so they are logged but never sent to clients.
 #pragma once
 
+#include <cstdint>
 #include <functional>
+#include <string>
+#include <string_view>
 #include <utility>
 
 #include "absl/status/status.h"
@@ -10,14 +16,57 @@
 #include "base/status.h"
 #include "base/status_tag.h"
 
+namespace rocksdb {
+class Status;
+}
+
 namespace kv {
 
-inline constexpr StatusTag kDiskErrorTag{"kvd/disk-error"};
+// The file `repairs` stores these numbers. They are printable, because they also travel in a tag.
+enum class DiskErrorType : uint8_t {
+  kOther = 'o',  // No error, or one such as a missing permission.
+  // EIO or ESTALE. The content of the file may be intact, because network disks return these errors
+  // during an outage.
+  kTransient = 't',
+  kCorrupt = 'c',     // The bytes were read, and they are wrong or incomplete.
+  kBadValue = 'v',    // A large value fails its own checksum, although its file is intact.
+  kOutOfSpace = 's',  // ENOSPC.
+};
 
-inline absl::Status DiskError(absl::Status status) {
-  return kDiskErrorTag.AddTo(std::move(status));
-}
+// These functions classify an error where it enters kvd.
+DiskErrorType TypeOfErrno(int error);
+DiskErrorType TypeOfRocksError(const rocksdb::Status& status);
+DiskErrorType TypeOfUntypedFinding(std::string_view text);  // 0.3.0 stored only the message.
+
+inline constexpr StatusTag kDiskErrorTag{"kvd/disk-error"};  // The subject is the type.
+
+// Marks `status` as a disk error of the given type.
+absl::Status DiskError(absl::Status status, DiskErrorType type = DiskErrorType::kOther);
 inline bool IsDiskError(const absl::Status& status) { return kDiskErrorTag.IsOn(status); }
+// Returns the type that DiskError set. DataLoss without a more specific type is kCorrupt.
+DiskErrorType TypeOfDiskError(const absl::Status& status);
+inline bool IsTransientDiskError(const absl::Status& status) {
+  return TypeOfDiskError(status) == DiskErrorType::kTransient;
+}
+inline bool IsOutOfDiskSpace(const absl::Status& status) {
+  return TypeOfDiskError(status) == DiskErrorType::kOutOfSpace;
+}
+
+// A disk error that a member remembers and reports to its operator. The default is "no error".
+struct DiskFinding {
+  std::string text = {};
+  DiskErrorType type = DiskErrorType::kOther;
+
+  static DiskFinding Of(const absl::Status& error) {
+    return {std::string(Message(error)), TypeOfDiskError(error)};
+  }
+  bool empty() const { return text.empty(); }
+  bool transient() const { return type == DiskErrorType::kTransient; }
+  // Whether this finding should replace `known`. A transient error says the least about the data,
+  // and a bad value less than a corrupt file.
+  bool SaysMoreThan(const DiskFinding& known) const;
+  friend bool operator==(const DiskFinding&, const DiskFinding&) = default;
+};
 
 // Called by RequireDisk with the error. The hook should end the process. If it returns, or if no
 // hook is set, RequireDisk aborts.

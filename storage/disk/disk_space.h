@@ -6,10 +6,16 @@
 #include <optional>
 #include <string>
 
+namespace rocksdb {
+class Env;
+}
+
 namespace kv {
 
 struct DiskSpace {
   static constexpr uint64_t kLogBytes = uint64_t{256} << 20;  // The most that the Raft log needs.
+  // The free space of a file system that reports no size, such as tmpfs with size=0.
+  static constexpr uint64_t kUnlimitedBytes = uint64_t{1} << 50;
 
   // The bytes that the member's files take. A file with several hard links counts once.
   uint64_t used = 0;
@@ -29,5 +35,8 @@ struct DiskSpace {
 // scan and returns `previous`.
 std::optional<DiskSpace> MeasureDiskSpace(const std::string& directory,
                                           const std::optional<DiskSpace>& previous);
+// Returns the free space on the disk of `path`, or kUnlimitedBytes if it is unknown. A disk that is
+// full after all then fails a later write.
+uint64_t FreeDiskBytes(rocksdb::Env* env, const std::string& path);
 
 }  // namespace kv

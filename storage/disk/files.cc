@@ -97,11 +97,12 @@ absl::Status FromRocks(const rocksdb::Status& status, std::string_view what) {
     code = absl::StatusCode::kDataLoss;
   } else if (status.IsNoSpace()) {
     return DiskError(
-        ResourceExhausted("{}: the disk is full; free some space and try again ({})", what, text));
+        ResourceExhausted("{}: the disk is full; free some space and try again ({})", what, text),
+        DiskErrorType::kOutOfSpace);
   } else if (status.IsInvalidArgument() || status.IsNotSupported()) {
     code = absl::StatusCode::kFailedPrecondition;
   }
-  return DiskError(MakeStatus(code, "{}: {}", what, text));
+  return DiskError(MakeStatus(code, "{}: {}", what, text), TypeOfRocksError(status));
 }
 
 InputFile::InputFile(rocksdb::Env* env, std::string path) : env_(env), path_(std::move(path)) {}

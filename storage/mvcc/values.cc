@@ -1,6 +1,7 @@
 #include "storage/mvcc/values.h"
 
 #include "base/status.h"
+#include "storage/disk/disk_error.h"
 #include "storage/disk/files.h"
 #include "storage/mvcc/mvcc.h"
 
@@ -14,8 +15,10 @@ absl::Status CheckValue(const DatabaseView& data, std::optional<std::string_view
   if (value && value->size() == record.apart.bytes && Crc32c(*value) == record.apart.checksum) {
     return absl::OkStatus();
   }
-  absl::Status error = DamagedStateError(
-      fmt::format("{} for change {} of revision {}", kBadValueText, record.sub, record.mod));
+  absl::Status error =
+      DiskError(DamagedStateError(fmt::format("has no valid value for change {} of revision {}",
+                                              record.sub, record.mod)),
+                DiskErrorType::kBadValue);
   data.ReportDamage(error);
   return error;
 }

@@ -14,8 +14,6 @@
 
 namespace kv {
 
-inline constexpr std::string_view kBadValueText = "has no valid value";  // A part of the error.
-
 // Returns the value that the record refers to. `data` must be a view in which the record exists.
 absl::StatusOr<std::string> ReadValue(const DatabaseView& data, const RecordView& record);
 // Returns the record with its value. A null or already complete record is returned unchanged.

@@ -7,6 +7,7 @@
 
 #include "absl/strings/ascii.h"
 #include "base/status.h"
+#include "base/status_tag.h"
 #include "storage/db/database.h"
 #include "storage/disk/checked_file.h"
 
@@ -146,7 +147,7 @@ absl::StatusOr<Snapshot> VerifySnapshot(rocksdb::Env* env, const std::string& pa
   absl::Status compared = CompareFiles(env, snapshot, names, checksums);
   if (compared.ok()) return snapshot;
   if (!absl::IsDataLoss(compared)) return compared;
-  return DataLoss("{}; take a new snapshot, or run the restore again", Message(compared));
+  return Annotate(compared, "{}; take a new snapshot, or run the restore again", Message(compared));
 }
 
 absl::Status PlaceSnapshot(rocksdb::Env* env, const Snapshot& snapshot, const std::string& target) {

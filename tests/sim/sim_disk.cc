@@ -96,8 +96,9 @@ class SimStore {
   absl::Status Check(bool found) const {
     const bool fails = read_fails && read_fails();
     if (!found && !fails) return absl::OkStatus();
-    absl::Status error = DiskError(absl::DataLossError(
-        fails ? "a simulated read: Input/output error" : "a simulated file is damaged"));
+    absl::Status error = fails ? DiskError(DataLoss("a simulated read: Input/output error"),
+                                           DiskErrorType::kTransient)
+                               : DiskError(DataLoss("a simulated file is damaged"));
     if (on_damage) on_damage(error);
     return error;
   }

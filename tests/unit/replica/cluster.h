@@ -97,7 +97,9 @@ class Cluster {
     parts.env = rocksdb::Env::Default();
     parts.log_store = std::move(store);
     parts.floor = *std::move(floor);
-    parts.fatal = [&member](std::string_view sentence) { member.fatal.emplace_back(sentence); };
+    parts.fatal = [&member](const absl::Status& error) {
+      member.fatal.emplace_back(kv::Message(error));
+    };
     parts.on_leader_change = [&member](MemberId leader) {
       KV_CHECK(member.replica->leader() == leader);
       KV_CHECK(member.replica->Status().core.leader == leader);

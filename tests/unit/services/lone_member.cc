@@ -104,7 +104,7 @@ LoneMember::LoneMember(Options options, Cluster cluster)
   parts.env = env;
   parts.log_store = std::move(log);
   parts.floor = std::move(floor);
-  parts.fatal = [](std::string_view sentence) { throw std::runtime_error(std::string(sentence)); };
+  parts.fatal = [](const absl::Status& error) { throw std::runtime_error(error.ToString()); };
   parts.metrics = metrics_.ForReplica();
   parts.on_leader_change = [this](MemberId) { leases_->OnLeadership(); };
   ReplicaOptions replica;

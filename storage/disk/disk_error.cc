@@ -1,0 +1,54 @@
+#include "storage/disk/disk_error.h"
+
+#include <rocksdb/status.h>
+
+#include <cerrno>
+#include <cstring>
+
+namespace kv {
+namespace {
+
+// RocksDB keeps no errno, so its text is the only trace of one.
+DiskErrorType TypeOfErrnoIn(std::string_view text) {
+  for (const int error : {EIO, ESTALE, ENOSPC}) {
+    if (text.find(std::strerror(error)) != text.npos) return TypeOfErrno(error);
+  }
+  return DiskErrorType::kOther;
+}
+
+}  // namespace
+
+DiskErrorType TypeOfErrno(int error) {
+  if (error == EIO || error == ESTALE) return DiskErrorType::kTransient;
+  return error == ENOSPC ? DiskErrorType::kOutOfSpace : DiskErrorType::kOther;
+}
+
+DiskErrorType TypeOfRocksError(const rocksdb::Status& status) {
+  return status.IsNoSpace() ? DiskErrorType::kOutOfSpace : TypeOfErrnoIn(status.ToString());
+}
+
+DiskErrorType TypeOfUntypedFinding(std::string_view text) {
+  if (TypeOfErrnoIn(text) == DiskErrorType::kTransient) return DiskErrorType::kTransient;
+  const bool is_bad_value = text.find("has no valid value") != text.npos;
+  return is_bad_value ? DiskErrorType::kBadValue : DiskErrorType::kCorrupt;
+}
+
+absl::Status DiskError(absl::Status status, DiskErrorType type) {
+  return kDiskErrorTag.AddTo(std::move(status), std::string(1, static_cast<char>(type)));
+}
+
+DiskErrorType TypeOfDiskError(const absl::Status& status) {
+  const std::string stored = kDiskErrorTag.SubjectOf(status).value_or("");
+  const auto type = stored.empty() ? DiskErrorType::kOther : static_cast<DiskErrorType>(stored[0]);
+  if (type == DiskErrorType::kOther && absl::IsDataLoss(status)) return DiskErrorType::kCorrupt;
+  return type;
+}
+
+bool DiskFinding::SaysMoreThan(const DiskFinding& known) const {
+  if (known.empty()) return true;
+  if (transient()) return false;
+  return known.transient() ||
+         (known.type == DiskErrorType::kBadValue && type != DiskErrorType::kBadValue);
+}
+
+}  // namespace kv

@@ -80,8 +80,8 @@ class SpaceGuard {
 
  private:
   std::optional<DiskSpace> MeasureOwnDisk();
-  int64_t LimitWithStandIn(ptrdiff_t needed, std::vector<DiskSpace> disks,
-                           const std::vector<DiskSpace>& absent, int64_t shares);
+  int64_t LimitWithStandIn(ptrdiff_t needed, const std::vector<MemberId>& present,
+                           const std::vector<MemberId>& absent, int64_t shares);
   uint64_t Written() const;
   int64_t DataBytes() const;
   int64_t QuotaBytes() const;  // The largest int64_t if there is none.
@@ -101,9 +101,11 @@ class SpaceGuard {
   std::atomic<uint64_t> disk_used_ = 0;
   std::atomic<uint64_t> disk_free_ = 0;
   bool was_short_ = false;  // The disk was short of space at the last Measure.
-  // Each voter's disk as last reported, and the free space that rule 3 must leave untouched.
-  std::map<MemberId, DiskSpace> last_disks_;
-  int64_t reserve_ = 0;
+  struct VoterDisk {
+    DiskSpace space;       // As last reported.
+    uint64_t reserve = 0;  // The free space that rule 3 must leave untouched.
+  };
+  std::map<MemberId, VoterDisk> voter_disks_;
   // True while KeepAlarm's proposal is pending. Shared, because its callback may outlive `this`.
   const std::shared_ptr<std::atomic<bool>> proposing_ = std::make_shared<std::atomic<bool>>(false);
 

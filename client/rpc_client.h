@@ -174,6 +174,20 @@ Verdict Judge(Kind kind, absl::StatusCode code, std::string_view text);
 // If `error` says that no endpoint can be reached, returns the reason for the first endpoint.
 std::optional<std::string> WhyUnreachable(const absl::Status& error);
 
+// Guards a sequence of requests that depend on each other's revisions. Those mean nothing in
+// another cluster, and a restore, a forced recovery or a migration gives the cluster a new ID.
+class SameCluster {
+ public:
+  explicit SameCluster(uint64_t id = 0) : id_(id) {}  // With 0, the first response sets the ID.
+  // Fails if the response came from another cluster. kvd::IsCompacted is true for that error,
+  // because the remedy is the same: read the keys again.
+  absl::Status Check(const pb::ResponseHeader& header);
+  static bool IsMismatch(const absl::Status& error);
+
+ private:
+  uint64_t id_;
+};
+
 class RpcClient {
   struct State;
 

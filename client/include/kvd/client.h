@@ -38,7 +38,8 @@ struct ClientOptions {
 
 /// Whether a failed write of Client may have happened, or still may. If not, it changed nothing.
 bool OutcomeUnknown(const absl::Status& error);
-/// Whether a call failed because a compaction has removed its revision. Read the keys again then.
+/// Whether a call failed because its revision is gone: it was compacted, or the cluster ID has
+/// changed in a restore or a migration. In both cases, read the keys again.
 bool IsCompacted(const absl::Status& error);
 
 /// A client of one cluster. It is thread-safe, and its copies share their connections.
@@ -90,7 +91,7 @@ class Client {
   ///
   /// Returns OK when `each` returns false. Returns `Cancelled` after a request to `stop`, which
   /// can take 5 s during an outage. If IsCompacted() is true for the error, scan again. That also
-  /// happens if a new cluster with a lower revision takes over. `FailedPrecondition` says that the
+  /// happens if the cluster ID changes, as it does in a restore. `FailedPrecondition` says that the
   /// server refuses the watch, for example for a missing right or after a change of the password.
   absl::Status Watch(const KeyRange& range, Revision from,
                      const std::function<bool(const std::vector<Event>&)>& each,

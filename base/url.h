@@ -14,7 +14,8 @@ namespace kv {
 struct Url {
   enum class Scheme { kNone, kHttp, kHttps, kUnix, kUnixs };
 
-  // The host in lower case, or the path of a Unix socket. An IPv6 address has no brackets here.
+  // The host in lower case, or the path of a Unix socket. An IPv6 address has no brackets here, and
+  // may end with a zone, which keeps its case: fe80::1%eth0. A URL writes that % as %25.
   std::string host;
   uint16_t port = 0;
   Scheme scheme = Scheme::kHttp;

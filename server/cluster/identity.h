@@ -96,6 +96,17 @@ struct Identity {
   // The peer URLs that this member has last published. It publishes again only if its settings
   // change, so that it does not undo a `member update`.
   std::vector<std::string> published_urls{};
+  // The peer URLs that the settings listed at the last start, and those that the settings have
+  // replaced, which this member does not dial (relocation.h).
+  std::vector<std::string> listed_urls{};
+  std::vector<std::string> replaced_urls{};
+  // The member has recently bootstrapped an empty cluster alone, so it may in fact be a member of
+  // another cluster that has lost its disk (server/node/probation.h).
+  bool on_probation = false;
+  // The cluster that has contacted it as one of its members during that time, or 0, and the member
+  // that it expected here. `claimed_as` is 0 if that member was added but has never started.
+  uint64_t claimed_by = 0;
+  MemberId claimed_as = 0;
   friend bool operator==(const Identity&, const Identity&) = default;
 };
 

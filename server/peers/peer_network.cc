@@ -100,6 +100,10 @@ void PeerNetwork::SetPeers(std::vector<PeerAddress> peers) {
   for (auto& [link, peer] : kept) link->Move(peer);
 }
 
+void PeerNetwork::SetReplacedUrls(std::vector<std::string> urls) {
+  port_->SetReplacedUrls(std::move(urls));
+}
+
 void PeerNetwork::Send(std::vector<raft::Envelope> envelopes) {
   std::map<MemberId, std::vector<raft::Envelope>> receivers;
   for (raft::Envelope& each : envelopes) receivers[each.to].push_back(std::move(each));

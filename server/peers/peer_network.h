@@ -83,6 +83,7 @@ class PeerNetwork final : public Network {
 
   void Start(const LocalIdentity& self, Handlers handlers) override;
   void SetPeers(std::vector<PeerAddress> peers) override;
+  void SetReplacedUrls(std::vector<std::string> urls) override;
   void Send(std::vector<raft::Envelope> envelopes) override;
   void SendSnapshot(raft::Envelope offer, Snapshot snapshot, SnapshotDone done) override;
   void Call(const std::string& address, const std::string& method, std::string request,

@@ -60,6 +60,16 @@ void PeerPort::SetPeers(const std::vector<PeerAddress>& peers) {
   for (const PeerAddress& peer : peers) uuids_[peer.id] = peer.node_uuid;
 }
 
+void PeerPort::SetReplacedUrls(std::vector<std::string> urls) {
+  MutexLock lock(mutex_);
+  replaced_urls_ = std::move(urls);
+}
+
+bool PeerPort::IsReplaced(const std::string& target) const {
+  MutexLock lock(mutex_);
+  return HasAddress(replaced_urls_, target);
+}
+
 void PeerPort::Stop() {
   stopping_ = true;
   for (const auto& connection : OpenConnections()) connection->Cut();
@@ -81,6 +91,13 @@ absl::StatusOr<int> PeerPort::Listen(const std::string& url, const Connection::A
 
 void PeerPort::Begin(const std::string& target, std::string_view method,
                      std::shared_ptr<Connection::Handler> handler, Begun begun) {
+  if (IsReplaced(target)) {
+    return loop_->Post([begun = std::move(begun)]() mutable {
+      std::move(begun)(absl::UnavailableError(
+          "this member has moved, and its settings have replaced that address; start the other "
+          "member at its new address, or list the old one in --initial-cluster or --join again"));
+    });
+  }
   transport_->Dial(target, kDialTimeout, *loop_,
                    [this, method, handler = std::move(handler),
                     begun = std::move(begun)](absl::StatusOr<std::unique_ptr<Pipe>> pipe) mutable {

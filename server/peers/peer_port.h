@@ -31,6 +31,7 @@ class PeerPort {
 
   void Start(const LocalIdentity& self, Network::Handlers handlers);
   void SetPeers(const std::vector<PeerAddress>& peers);
+  void SetReplacedUrls(std::vector<std::string> urls);
   // Closes all connections and stops the loops.
   void Stop();
   bool stopping() const { return stopping_; }
@@ -83,6 +84,7 @@ class PeerPort {
     bool connected = false;  // The connection to this process is still open.
   };
 
+  bool IsReplaced(const std::string& target) const;
   Index AcknowledgedBy(MemberId member) const;
   LocalIdentity self() const;
   std::string CheckIdentity(const kvd::internal::Handshake& theirs, Index acknowledged) const
@@ -104,6 +106,7 @@ class PeerPort {
   LocalIdentity self_ ABSL_GUARDED_BY(mutex_);
   std::shared_ptr<const Network::Handlers> handlers_ ABSL_GUARDED_BY(mutex_);  // Start sets them.
   std::map<MemberId, std::string> uuids_ ABSL_GUARDED_BY(mutex_);  // The configured disk ids.
+  std::vector<std::string> replaced_urls_ ABSL_GUARDED_BY(mutex_);
   // The newest incarnation of each member that has answered a handshake at a trusted URL.
   std::map<MemberId, Incarnation> newest_ ABSL_GUARDED_BY(mutex_);
   // When each recent warning was logged.

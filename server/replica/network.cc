@@ -4,6 +4,8 @@
 
 #include <algorithm>
 
+#include "base/url.h"
+
 namespace kv {
 
 std::vector<std::string> PeerAddress::AllUrls() const {
@@ -14,6 +16,14 @@ std::vector<std::string> PeerAddress::AllUrls() const {
 
 bool PeerAddress::IsBelievedAt(const std::string& url) const {
   return urls.empty() || std::ranges::find(urls, url) != urls.end();
+}
+
+bool HasAddress(const std::vector<std::string>& urls, const std::string& url) {
+  const auto without_tls = [](const std::string& text) {
+    const absl::StatusOr<Url> parsed = ParseUrlOrSocket(text, /*port_min=*/0);
+    return parsed.ok() ? parsed->WithTls(false).Text() : text;
+  };
+  return std::ranges::find(urls, without_tls(url), without_tls) != urls.end();
 }
 
 std::string StaleEvidence(const PeerKnowledge& known, Index last_index, uint64_t boot_epoch) {

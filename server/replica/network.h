@@ -41,6 +41,9 @@ struct PeerAddress {
   friend bool operator==(const PeerAddress&, const PeerAddress&) = default;
 };
 
+// Whether one of `urls` has the host and port of `url`, with or without TLS.
+bool HasAddress(const std::vector<std::string>& urls, const std::string& url);
+
 // What member `by` remembers about a peer. StaleEvidence uses it to detect that the peer's disk has
 // lost data, for example because an old copy was restored.
 struct PeerKnowledge {
@@ -97,12 +100,18 @@ class Network {
     // Called when a peer proves that this member's disk has lost data. `evidence` names the peer
     // and the proof. Only a peer that this member has dialed at its configured address is believed.
     std::function<void(std::string evidence)> found_stale;
+    // A process of another cluster has dialed this one as one of its members, and was refused.
+    // `caller` is what it says about itself, which nothing has verified. Called for each attempt.
+    std::function<void(LocalIdentity caller)> foreign_call{};
   };
   // Starts to exchange Raft messages as the member `self`. Call it at most once.
   virtual void Start(const LocalIdentity& self, Handlers handlers) = 0;
   // Sets the addresses of all members, which may include this member. Closes the connections to all
   // other peers. If only the URLs of a member change, its connection stays until it breaks.
   virtual void SetPeers(std::vector<PeerAddress> peers) = 0;
+  // Sets the addresses to which no further connection is opened, neither for Raft nor for calls,
+  // because the settings have replaced them. They count as unreachable. Works before Start.
+  virtual void SetReplacedUrls(std::vector<std::string> urls) = 0;
 
   // Envelopes to one member travel together and in order. They are dropped if its queue is full.
   // Until the member is reached at its address, they use the connection that the member has opened.

@@ -163,6 +163,7 @@ void Replica::Start() {
     return acknowledged;
   };
   handlers.found_stale = parts_.found_stale;
+  handlers.foreign_call = parts_.foreign_call;
   handlers.last_index = [board = board_] { return board->Get().last.index; };
   ServeCalls();
   parts_.network->Start(self_, std::move(handlers));

@@ -70,6 +70,7 @@ struct ReplicaParts {
   // Called on any thread when a peer proves that this disk has lost acknowledged data, for example
   // because an old copy was restored. The member must stop (Network::Handlers). May be empty.
   std::function<void(std::string evidence)> found_stale;
+  std::function<void(LocalIdentity caller)> foreign_call;  // See Network::Handlers. May be empty.
   // Called when the leader that this member knows changes, with 0 if none is known. Runs on the
   // raft loop, once per change and in their order. term(), leader() and Status() already return the
   // new values. May be empty.

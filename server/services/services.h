@@ -70,6 +70,7 @@ struct Options {
   // The same for a large deletion (deletions.h). The machine's available memory limits it too.
   uint64_t large_deletion_bytes_max = uint64_t{8} << 30;
   SnapshotFormat snapshot_format = SnapshotFormat::kKvd;  // --snapshot-format
+  bool etcd_probes = false;  // /readyz makes only etcd's checks, as tools for etcd expect.
   auth::Settings auth = {};
   bool certificates_name_users = false;                   // --client-cert-auth
   uint64_t processors = 1;                                // The processors that kvd may use.

@@ -81,6 +81,9 @@ class RealNetwork final : public Network {
     network_->Start(self, std::move(handlers));
   }
   void SetPeers(std::vector<PeerAddress> peers) override { network_->SetPeers(std::move(peers)); }
+  void SetReplacedUrls(std::vector<std::string> urls) override {
+    network_->SetReplacedUrls(std::move(urls));
+  }
   void Send(std::vector<raft::Envelope> envelopes) override {
     if (wire_->tap) std::erase_if(envelopes, wire_->tap);
     network_->Send(std::move(envelopes));

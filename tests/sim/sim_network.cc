@@ -122,6 +122,15 @@ void SimNetwork::SetPeers(std::vector<PeerAddress> peers) {
   for (PeerAddress& peer : peers) peers_[peer.id] = std::move(peer);
 }
 
+void SimNetwork::SetReplacedUrls(std::vector<std::string> urls) {
+  ++wire_->generation_;
+  replaced_urls_ = std::move(urls);
+}
+
+SimNetwork* SimNetwork::Dial(const std::string& url) const {
+  return std::ranges::count(replaced_urls_, url) > 0 ? nullptr : wire_->At(url);
+}
+
 bool SimNetwork::Accepts(const LocalIdentity& peer) const {
   if (!started_ || peer.cluster_id != self_->cluster_id || peer.member_id == self_->member_id) {
     return false;
@@ -161,15 +170,14 @@ SimNetwork* SimNetwork::Connect(MemberId to) {
 
 bool SimNetwork::Believes(const SimNetwork& peer) const {
   const auto known = peers_.find(peer.self_->member_id);
-  return known != peers_.end() && known->second.IsBelievedAt(peer.url_) &&
-         wire_->At(peer.url_) == &peer;
+  return known != peers_.end() && known->second.IsBelievedAt(peer.url_) && Dial(peer.url_) == &peer;
 }
 
 SimNetwork* SimNetwork::AnswersAt(MemberId to) const {
   const auto peer = peers_.find(to);
   if (peer == peers_.end()) return nullptr;
   for (const std::string& url : peer->second.AllUrls()) {
-    SimNetwork* const network = wire_->At(url);
+    SimNetwork* const network = Dial(url);
     if (network != nullptr && network->started_ && network->self_->member_id == to) return network;
   }
   return nullptr;
@@ -339,7 +347,7 @@ void SimNetwork::Call(const std::string& address, const std::string& method, std
   ++wire_->messages_;
   const Time limit = std::max<Time>(absl::ToInt64Nanoseconds(deadline), kMicrosecond);
   const bool answer_lost = scheduler_->Permille(wire_->options_.lost_answer_permille);
-  SimNetwork* callee = wire_->At(address);
+  SimNetwork* callee = Dial(address);
   if (callee == nullptr) {
     return Answered(std::move(done), Unavailable(), scheduler_->Draw({}));
   }

@@ -109,6 +109,7 @@ class SimNetwork final : public Network {
 
   void Start(const LocalIdentity& self, Handlers handlers) override;
   void SetPeers(std::vector<PeerAddress> peers) override;
+  void SetReplacedUrls(std::vector<std::string> urls) override;
   void Send(std::vector<raft::Envelope> envelopes) override;
   void SendSnapshot(raft::Envelope offer, Snapshot snapshot, SnapshotDone done) override;
   void Call(const std::string& address, const std::string& method, std::string request,
@@ -129,6 +130,7 @@ class SimNetwork final : public Network {
   bool TrustsDiskOf(const SimNetwork& peer) const;
   // Whether this member has an address of `peer` at which it believes it (PeerAddress).
   bool Believes(const SimNetwork& peer) const;
+  SimNetwork* Dial(const std::string& url) const;  // Null if nothing may be reached there.
   SimNetwork* AnswersAt(MemberId to) const;
   void Lost(MemberId peer);
   void Carry(const SimNetwork& to, raft::Envelope&& envelope);
@@ -149,6 +151,7 @@ class SimNetwork final : public Network {
   std::shared_ptr<const LocalIdentity> self_ = std::make_shared<LocalIdentity>();
   Handlers handlers_;
   std::map<MemberId, PeerAddress> peers_;
+  std::vector<std::string> replaced_urls_;
   std::map<MemberId, uint64_t> met_;        // Boot epoch of each peer that was reported as met.
   std::map<MemberId, uint64_t> sessions_;   // Serials of peers that connected to us.
   std::map<MemberId, Time> lost_;           // When each peer was last reported as lost.

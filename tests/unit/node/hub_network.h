@@ -50,6 +50,7 @@ class HubNetwork final : public Network {
     self_ = self;
     handlers_ = std::move(handlers);
   }
+  void SetReplacedUrls(std::vector<std::string>) override {}
   void SetPeers(std::vector<PeerAddress> peers) override {
     peers_.clear();
     for (PeerAddress& peer : peers) peers_[peer.id] = std::move(peer);

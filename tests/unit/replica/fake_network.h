@@ -60,6 +60,7 @@ class FakeNetwork final : public Network {
   }
 
   void Start(const LocalIdentity&, Handlers handlers) override { handlers_ = std::move(handlers); }
+  void SetReplacedUrls(std::vector<std::string>) override {}
   void SetPeers(std::vector<PeerAddress> peers) override { peers_ = std::move(peers); }
   void Send(std::vector<raft::Envelope> envelopes) override {
     for (raft::Envelope& envelope : envelopes) Send(std::move(envelope));

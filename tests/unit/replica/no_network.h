@@ -8,6 +8,7 @@ namespace kv::test {
 class NoNetwork final : public Network {
  public:
   void Start(const LocalIdentity&, Handlers given) override { handlers = std::move(given); }
+  void SetReplacedUrls(std::vector<std::string>) override {}
   void SetPeers(std::vector<PeerAddress>) override {}
   void Send(std::vector<raft::Envelope>) override {}
   void SendSnapshot(raft::Envelope, Snapshot, SnapshotDone done) override {

@@ -53,6 +53,10 @@ absl::Status ServiceContext::Admit(const Call& call, ServedBy served_by, bool fo
   return absl::OkStatus();
 }
 
+bool ServiceContext::HasEnded(int64_t lease) const {
+  return machine_.FindLease(lease).value_or(Lease()).ended();
+}
+
 Permissions ServiceContext::PermissionsOf(const Principal& principal) const {
   return {machine_.users(), principal};
 }

@@ -42,6 +42,7 @@ class ServiceContext {
 
   // Returns the principal's permissions in the applied state. They skip the keys of leases.
   Permissions PermissionsOf(const Principal& principal) const;
+  bool HasEnded(int64_t lease) const;  // See Lease::ended. False if the lease does not exist.
   bool users_required() const { return !options_.auth.root_password_file.empty(); }
   // Returns Unavailable if --auth-root-password-file is set but authentication is not enabled yet.
   absl::Status CheckUsersReady() const;

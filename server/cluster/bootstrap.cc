@@ -215,7 +215,8 @@ JoinRequest Bootstrap::MakeJoinRequest() const {
           .machine_version = options_.machine_version,
           .oldest_machine_version = kOldestVersionToJoin,
           .token_hash = options_.token_hash,
-          .added = !options_.discovery};
+          .added = !options_.discovery,
+          .limit = options_.discovery ? options_.discovery->limit : VoterLimit()};
 }
 
 Bootstrap::Output Bootstrap::OnJoinResponse(const std::string& name,

@@ -66,6 +66,7 @@ struct Discovery {
   bool may_found_alone = false;
   // Lets a new cluster replace a lost one without an operator, if Marker::ephemeral is set too.
   bool replaces_ephemeral = false;
+  VoterLimit limit{};  // Sent with each request to join.
 
   bool counts_slots() const { return slots.empty(); }
   // Return one slot of a StatefulSet, or `count` slots that begin at number `first`.

@@ -40,6 +40,8 @@ std::string Encode(const JoinRequest& request) {
   message.set_machine_version(request.machine_version);
   message.set_oldest_machine_version(request.oldest_machine_version);
   message.set_token_hash(request.token_hash);
+  message.set_max_voters(static_cast<uint32_t>(request.limit.max_voters));
+  message.set_standby_learners(request.limit.standbys);
   return message.SerializeAsString();
 }
 
@@ -62,7 +64,8 @@ absl::StatusOr<JoinRequest> DecodeJoinRequest(std::string_view bytes) {
                      .protocol_min = message.protocol_min(),
                      .protocol_max = message.protocol_max(),
                      .token_hash = message.token_hash(),
-                     .added = message.added()};
+                     .added = message.added(),
+                     .limit = {message.max_voters(), message.standby_learners()}};
 }
 
 std::string Encode(const JoinAnswer& answer) {

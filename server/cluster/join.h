@@ -15,6 +15,7 @@
 #include "absl/status/statusor.h"
 #include "server/cluster/node_status.h"
 #include "server/raft/members.h"
+#include "server/replica/forward.h"
 
 namespace kv::cluster {
 
@@ -37,6 +38,7 @@ struct JoinRequest {
   // True if the disk asks for the record that `member add` has created for its peer URLs. False if
   // it runs under discovery, and asks for a new record.
   bool added = false;
+  VoterLimit limit{};  // The sender's flags, for its new record.
   friend bool operator==(const JoinRequest&, const JoinRequest&) = default;
 };
 

@@ -48,6 +48,25 @@ std::vector<MemberId> SlotHolders(const raft::Members& members, std::string_view
   return holders;
 }
 
+VoterLimit LimitFor(const ReconcilerOptions& options, const raft::Members& members,
+                    const MemberRecord& learner) {
+  std::vector<VoterLimit> limits;
+  for (const MemberId id : members.voters) {
+    const std::optional<MemberRecord> voter = RecordOf(members, id);
+    if (!voter || !voter->managed) continue;
+    limits.push_back(voter->limit.max_voters == 0 ? options.limit() : voter->limit);
+  }
+  if (limits.empty()) limits.push_back(options.limit());
+  std::ranges::sort(limits, {}, &VoterLimit::max_voters);
+  size_t own = learner.limit.max_voters;
+  // A standby that runs 0.3.0 publishes no limit, but its role shows that there were enough voters.
+  // So it only fills the gap when their number has become even.
+  if (own == 0) own = learner.standby ? members.voters.size() | 1U : raft::kVotersMax;
+  const auto with_standbys = std::ranges::count_if(limits, &VoterLimit::standbys);
+  return {.max_voters = std::min(own, limits[limits.size() / 2].max_voters),
+          .standbys = learner.limit.standbys || 2 * with_standbys >= std::ssize(limits)};
+}
+
 raft::MemberChange RecordChange(const raft::Members& members, MemberId id,
                                 const MemberRecord& record) {
   const auto role = members.IsVoter(id) ? raft::TargetRole::kVoter : raft::TargetRole::kLearner;

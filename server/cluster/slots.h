@@ -29,8 +29,9 @@ struct ReconcilerOptions {
   // it. The leader also polls the desired count at this interval.
   absl::Duration membership_timeout = absl::Seconds(10);
   bool standby_learners = false;  // Accept members beyond max_voters, as standbys.
-  size_t max_voters = 7;
+  size_t max_voters = 7;          // This member's flag. LimitFor says which limit applies.
 
+  VoterLimit limit() const { return {.max_voters = max_voters, .standbys = standby_learners}; }
   // A surplus member is removed without its consent only after it has been unreachable for this
   // long, while the desired count stayed the same in at least three reads.
   absl::Duration removal_timeout() const { return 3 * membership_timeout; }
@@ -62,6 +63,15 @@ bool ShareAny(const std::vector<std::string>& left, const std::vector<std::strin
 std::string NameOf(const raft::Members& members, MemberId id);  // Like "kvd-3 (member 1f)".
 // Members of this name that joined automatically: usually one, or two while one replaces the other.
 std::vector<MemberId> SlotHolders(const raft::Members& members, std::string_view name);
+
+// Returns the limit that decides whether a learner with this record gets a vote or becomes a
+// standby. It comes from the flags that the members have published, so it doesn't depend on who
+// leads. `options` only fills in for voters that have published nothing.
+//
+// - `max_voters` is the highest limit that both the learner and at least half of the voters allow.
+// - `standbys` is set if the learner or at least half of the voters have --standby-learners.
+VoterLimit LimitFor(const ReconcilerOptions& options, const raft::Members& members,
+                    const MemberRecord& learner);
 
 // The change that gives member `id` another record. It fails if the members have changed meanwhile,
 // so it cannot revert a promotion.

@@ -147,6 +147,8 @@ std::string Encode(const MemberRecord& record) {
   message.set_joins_as_voter(record.joins_as_voter);
   message.set_managed(record.managed);
   message.set_standby(record.standby);
+  message.set_max_voters(static_cast<uint32_t>(record.limit.max_voters));
+  message.set_standby_learners(record.limit.standbys);
   return message.SerializeAsString();
 }
 
@@ -159,7 +161,8 @@ std::optional<MemberRecord> DecodeMemberRecord(std::string_view bytes) {
                       .node_uuid = message->node_uuid(),
                       .joins_as_voter = message->joins_as_voter(),
                       .managed = message->managed(),
-                      .standby = message->standby()};
+                      .standby = message->standby(),
+                      .limit = {message->max_voters(), message->standby_learners()}};
 }
 
 bool IsStandby(const raft::Members& members, MemberId id) {

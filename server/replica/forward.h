@@ -91,6 +91,13 @@ std::optional<raft::MemberChange> DecodeChange(const kvd::internal::ChangeMember
 void Encode(const MembersResult& result, kvd::internal::ChangeMembersResponse* out);
 std::optional<MembersResult> DecodeResult(const kvd::internal::ChangeMembersResponse& in);
 
+// One member's --max-voters and --standby-learners.
+struct VoterLimit {
+  size_t max_voters = 0;  // 0 if the member has not published its flags, as with 0.3.0.
+  bool standbys = false;
+  friend bool operator==(const VoterLimit&, const VoterLimit&) = default;
+};
+
 // The data of one member that the cluster's configuration stores, besides its id and role.
 struct MemberRecord {
   std::string name;  // Empty until the member has started once.
@@ -100,6 +107,7 @@ struct MemberRecord {
   bool joins_as_voter = false;  // The learner becomes a voter once it has started and caught up.
   bool managed = false;         // The leader promotes, replaces and removes this discovered member.
   bool standby = false;         // See IsStandby.
+  VoterLimit limit{};           // Only managed members publish it.
   friend bool operator==(const MemberRecord&, const MemberRecord&) = default;
 };
 std::string Encode(const MemberRecord& record);

@@ -341,6 +341,7 @@ void Replica::AnswerAsLeader(const char* method, Network::Serve serve) {
 }
 
 void Replica::OnEnvelope(raft::Envelope envelope) {
+  if (quarantined_.contains(envelope.from)) return;
   if (std::holds_alternative<raft::Removed>(envelope.message)) {
     return peers_->VerifyRemoval(std::move(envelope));
   }
@@ -440,6 +441,9 @@ void Replica::HandleOutput(raft::Output&& output) {
   }
   ReportCommitted();
   for (const raft::ReadGrant& grant : output.reads) reads_->OnGranted(grant);
+  for (const MemberId member : quarantined_) {
+    std::erase_if(output.messages, [member](const auto& each) { return each.to == member; });
+  }
   Send(std::move(output.messages));
   // Requeue dropped reads before OnStatusChange, which retries them if the leader has changed.
   for (raft::ReadId dropped : output.dropped_reads) reads_->OnDropped(dropped);
@@ -547,6 +551,13 @@ void Replica::AddAddress(MemberId member, std::vector<std::string> urls) {
     loop_->AssertCurrent();
     peers_->AddAddress(member, std::move(urls));
     peers_->SetMembers(core_.members());
+  });
+}
+
+void Replica::Quarantine(std::set<MemberId> members) {
+  loop_->Post([this, members = std::move(members)]() mutable {
+    loop_->AssertCurrent();
+    quarantined_ = std::move(members);
   });
 }
 

@@ -113,6 +113,8 @@ class Replica {
   // Adds URLs at which `member` has answered, but which the configuration lacks. `urls` must not be
   // empty. They are fully trusted, so they must not come from an incoming call.
   void AddAddress(MemberId member, std::vector<std::string> urls);
+  // Drops all Raft messages to and from `members`, until a later call no longer lists them.
+  void Quarantine(std::set<MemberId> members);
 
   // Calls `notify` at the end of each tick in which entries were applied, the leader changed, or no
   // leader was known. So the caller need not poll an idle member. Runs on the raft loop.
@@ -208,6 +210,7 @@ class Replica {
       0;  // The last term in which this member considered one.
   Index reported_ ABSL_GUARDED_BY(*loop_) = 0;  // The last entry that on_committed has got.
   std::optional<Shutdown> shutdown_ ABSL_GUARDED_BY(*loop_);
+  std::set<MemberId> quarantined_ ABSL_GUARDED_BY(*loop_) = options_.quarantined;
 
   // Any thread may use these fields.
   std::atomic<bool> stopping_ = false;

@@ -5,6 +5,7 @@
 #include <functional>
 #include <memory>
 #include <optional>
+#include <set>
 #include <string>
 #include <string_view>
 
@@ -30,6 +31,7 @@ struct ReplicaOptions {
   std::string data_dir;  // Contains outgoing/ and incoming/, the directories for snapshots.
   // A machine version that all members are known to support, even if they are not connected.
   uint32_t founding_version = 1;
+  std::set<MemberId> quarantined{};  // The initial value for Replica::Quarantine.
   // Returns the command that raises the cluster's machine version to `version`, or nothing if the
   // cluster has that version already. The leader calls it before the first command of its term, and
   // at each tick. `version` is the lowest one in the members' handshakes while all are connected,

@@ -14,10 +14,14 @@
 
 #include "absl/status/status.h"
 #include "absl/time/time.h"
+#include "base/status_tag.h"
 #include "server/http/grpc_wire.h"
 #include "server/http/http2_endpoint.h"
 
 namespace kv {
+
+// Marks the error of a stream whose other end does not speak HTTP/2.
+inline constexpr StatusTag kNotHttp2Tag{"kvd/not-http2"};
 
 class GrpcStream final : private api::Http2Endpoint::Owner {
  public:

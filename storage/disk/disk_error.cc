@@ -33,6 +33,11 @@ DiskErrorType TypeOfUntypedFinding(std::string_view text) {
   return is_bad_value ? DiskErrorType::kBadValue : DiskErrorType::kCorrupt;
 }
 
+bool IsLockedByOther(const rocksdb::Status& status) {
+  const std::string text = status.ToString();
+  return text.ends_with(std::strerror(EAGAIN)) || text.find("lock hold by") != text.npos;
+}
+
 absl::Status DiskError(absl::Status status, DiskErrorType type) {
   return kDiskErrorTag.AddTo(std::move(status), std::string(1, static_cast<char>(type)));
 }

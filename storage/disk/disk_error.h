@@ -37,6 +37,8 @@ enum class DiskErrorType : uint8_t {
 DiskErrorType TypeOfErrno(int error);
 DiskErrorType TypeOfRocksError(const rocksdb::Status& status);
 DiskErrorType TypeOfUntypedFinding(std::string_view text);  // 0.3.0 stored only the message.
+// Whether Env::LockFile failed because another process, or another node in this one, has the lock.
+bool IsLockedByOther(const rocksdb::Status& status);
 
 inline constexpr StatusTag kDiskErrorTag{"kvd/disk-error"};  // The subject is the type.
 

@@ -18,9 +18,13 @@
 
 #include "absl/status/status.h"
 #include "absl/status/statusor.h"
+#include "base/status_tag.h"
 #include "base/text.h"
 
 namespace kv {
+
+// Marks the error of a Get whose object was archived, for example by a lifecycle rule.
+inline constexpr StatusTag kColdStorageTag{"kvd/cold-storage"};
 
 class ObjectStore {
  public:

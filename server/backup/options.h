@@ -19,6 +19,10 @@ struct Options {
   // --backup-url and --backup-key-file, for the commands that a recovery plan prints.
   std::string url;
   std::string key_file;
+  // A hash of --restore-from and the flags that select its state. 0 without a file or URL there.
+  uint64_t restore_setting = 0;
+  uint64_t restore_cluster_id = 0;                     // --restore-cluster-id
+  bool restores_automatically = false;                 // --bootstrap-on-total-loss=restore
   std::function<absl::StatusOr<Keyring>()> read_keys;  // Called in each upload round.
   std::function<absl::Time()> now;                     // The wall clock, which may jump.
   // Returns how many bytes the data directory may grow before writes are refused. May block.

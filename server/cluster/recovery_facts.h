@@ -8,6 +8,7 @@
 #include <vector>
 
 #include "server/cluster/peer_survey.h"
+#include "storage/mvcc/restore_record.h"
 
 namespace kv::cluster {
 
@@ -24,6 +25,10 @@ struct BackupEnd {
   std::vector<Ancestor> ancestors{};
   bool foreign = false;  // This backup timeline diverges from the log of the member that read it.
   bool absent = false;   // The store answers, and has no backup. `error` says so.
+  // The next three fields come from the backup's `head` object, so they may be set despite `error`.
+  uint64_t continued_by = 0;          // See backup::FindSuccessor.
+  SourceCluster restored_from{};      // The revision is 0 if the cluster has recorded no restore.
+  bool used_restore_setting = false;  // It may have run with this process's --restore-from.
   friend bool operator==(const BackupEnd&, const BackupEnd&) = default;
 };
 

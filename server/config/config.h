@@ -42,6 +42,7 @@ struct DiscoveryConfig {
   std::string statefulset;         // Slots are <statefulset>-0, -1, …
   std::string kubernetes_namespace;
   std::string kubernetes_node;
+  std::string helm_chart;
   std::string peer_service;  // The DNS name of a pod is <pod>.<peer_service>.<namespace>.svc.
 
   DesiredFrom desired_from = DesiredFrom::kApiServer;

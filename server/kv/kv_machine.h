@@ -34,6 +34,7 @@
 #include "server/replica/state_machine.h"
 #include "storage/mvcc/lineage.h"
 #include "storage/mvcc/mvcc.h"
+#include "storage/mvcc/restore_record.h"
 
 namespace etcdserverpb {
 class HashKVResponse;
@@ -100,6 +101,8 @@ class KvMachine : public StateMachine {
     bool mark_compacted = false;
     // These bytes are appended to the snapshot's Ancestors(). An empty string clears the ancestors.
     std::string ancestors = {};
+    // Names the direct source. The snapshot supplies the earlier ones, and `last_write_ms`.
+    RestoreRecord record = {};
   };
   static absl::Status CreateFromSnapshot(const KvMachineOptions& options, Position at,
                                          const raft::Members& members, const Snapshot& snapshot,

@@ -12,6 +12,7 @@
 #include "base/entry.h"
 #include "storage/mvcc/keys.h"
 #include "storage/mvcc/lineage.h"
+#include "storage/mvcc/restore_record.h"
 #include "storage/snapshot/snapshot.h"
 
 namespace kv::backup {
@@ -78,6 +79,18 @@ struct RecordedHash {
   friend bool operator==(const RecordedHash&, const RecordedHash&) = default;
 };
 
+// How a cluster is related to the others that share its URL. succession.h draws the conclusions.
+struct Relations {
+  static constexpr size_t kSeenMax = 64;
+
+  std::vector<SourceCluster> sources = {};  // A copy of RestoreRecord::sources, if there is one.
+  // The other clusters whose backups existed while this cluster had a leader.
+  std::vector<uint64_t> seen = {};
+  // A hash of the last --restore-from setting that a leader ran with, or 0 if there was none.
+  uint64_t restore_setting = 0;
+  friend bool operator==(const Relations&, const Relations&) = default;
+};
+
 // The backup's `head` object, which records where the backup ends. It is written after the objects
 // that it describes, so it never claims too much. A delayed write may bring back an older version.
 struct BackupHead {
@@ -95,6 +108,7 @@ struct BackupHead {
   Index promised = 0;     // The retention requires all states from this log index on.
   // Names of objects that look fine in a listing but were found damaged. May be incomplete.
   std::vector<std::string> damaged = {};
+  std::optional<Relations> relations = {};  // 0.3.0 ignores this field, and does not write it.
 
   bool HasHole() const { return first.index > promised; }
   std::string Encode() const;

@@ -80,6 +80,7 @@ class Planner {
   std::vector<std::string> damage_;
   absl::Status first_damage_;
   std::vector<std::string> ignored_;
+  std::string why_no_base_;  // Set if Inspect has rejected every base.
 };
 
 }  // namespace kv::backup

@@ -1,0 +1,53 @@
+// Records where the data of a restored cluster came from.
+//
+// Every way to start a cluster from existing data writes this record into the new state, and it
+// never changes afterwards. The monitor reports it as an event, and the continuous backup uses it
+// to tell which cluster continues which (storage/backup/succession.h). It is not part of any hash,
+// because founders that restore the same backup do so at different times.
+#pragma once
+
+#include <cstdint>
+#include <optional>
+#include <string>
+#include <string_view>
+#include <vector>
+
+#include "storage/mvcc/keys.h"
+
+namespace kv {
+
+class ByteReader;
+class View;
+
+inline constexpr std::string_view kRestoreRecordRow = "restored";
+
+// A cluster whose data was taken over, up to `revision`. The ID is 0 for data from etcd.
+struct SourceCluster {
+  uint64_t cluster_id = 0;
+  Revision revision = 0;
+  friend bool operator==(const SourceCluster&, const SourceCluster&) = default;
+};
+void PutSourceClusters(std::string& bytes, const std::vector<SourceCluster>& sources);
+std::vector<SourceCluster> ReadSourceClusters(ByteReader& reader);
+
+struct RestoreRecord {
+  enum class Kind : uint8_t { kRequested, kAutomatic, kForced };
+  static constexpr size_t kSourcesMax = 16;
+
+  uint64_t cluster_id = 0;  // The cluster that the restore created.
+  Kind kind = Kind::kRequested;
+  int64_t time_ms = 0;        // When the restore happened, in milliseconds since 1970.
+  int64_t last_write_ms = 0;  // The time of the last command in the restored data, or 0 if unknown.
+  // The chain of restores, oldest first. It is never empty, and ends with the direct source.
+  std::vector<SourceCluster> sources = {};
+
+  // Prepends the sources of the direct source, given that cluster's own encoded record.
+  void Inherit(std::string_view source_record);
+
+  std::string Encode() const;
+  // Returns the record of `cluster_id`, or nullopt if that cluster started empty, was restored by
+  // 0.3.0, or its state cannot be read. 0.3.0 copies the row without updating it, hence the ID.
+  static std::optional<RestoreRecord> Read(const View& view, uint64_t cluster_id);
+};
+
+}  // namespace kv

@@ -2,24 +2,29 @@
 
 #include <rocksdb/status.h>
 
+#include <algorithm>
+#include <array>
 #include <cerrno>
 #include <cstring>
 
 namespace kv {
 namespace {
 
+constexpr std::array kTransientErrors = {EIO, ESTALE, ENOTCONN, ETIMEDOUT, EHOSTDOWN};
+
 // RocksDB keeps no errno, so its text is the only trace of one.
 DiskErrorType TypeOfErrnoIn(std::string_view text) {
-  for (const int error : {EIO, ESTALE, ENOSPC}) {
-    if (text.find(std::strerror(error)) != text.npos) return TypeOfErrno(error);
+  for (const int error : kTransientErrors) {
+    if (text.find(std::strerror(error)) != text.npos) return DiskErrorType::kTransient;
   }
-  return DiskErrorType::kOther;
+  const bool is_full = text.find(std::strerror(ENOSPC)) != text.npos;
+  return is_full ? DiskErrorType::kOutOfSpace : DiskErrorType::kOther;
 }
 
 }  // namespace
 
 DiskErrorType TypeOfErrno(int error) {
-  if (error == EIO || error == ESTALE) return DiskErrorType::kTransient;
+  if (std::ranges::count(kTransientErrors, error) > 0) return DiskErrorType::kTransient;
   return error == ENOSPC ? DiskErrorType::kOutOfSpace : DiskErrorType::kOther;
 }
 

@@ -25,8 +25,8 @@ namespace kv {
 // The file `repairs` stores these numbers. They are printable, because they also travel in a tag.
 enum class DiskErrorType : uint8_t {
   kOther = 'o',  // No error, or one such as a missing permission.
-  // EIO or ESTALE. The content of the file may be intact, because network disks return these errors
-  // during an outage.
+  // EIO, ESTALE, or the lost connection of a network or FUSE file system. The content of the file
+  // may be intact, because disks return these errors during an outage.
   kTransient = 't',
   kCorrupt = 'c',     // The bytes were read, and they are wrong or incomplete.
   kBadValue = 'v',    // A large value fails its own checksum, although its file is intact.

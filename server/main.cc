@@ -48,6 +48,7 @@
 #include "server/process/process_log.h"
 #include "server/runtime/signal_stack.h"
 #include "server/server.h"
+#include "storage/disk/disk_error.h"
 #include "storage/disk/disk_watch.h"
 #include "storage/etcd/directory.h"
 
@@ -62,6 +63,12 @@ namespace {
 constexpr size_t kFileBytesMax = size_t{1} << 20;
 constexpr int kPipeTimeoutMs = 10'000;
 
+// Returns errno as a disk error.
+absl::Status LastError(absl::StatusCode code) {
+  const int error = errno;
+  return kv::DiskError({code, std::strerror(error)}, kv::TypeOfErrno(error));
+}
+
 // Reads the files of the settings. Unlike ReadWholeFile, it does not hang on a named pipe without a
 // writer. It also remembers the content of a pipe (`<(command)`), because a reload needs it again.
 class SettingsFiles {
@@ -69,9 +76,7 @@ class SettingsFiles {
   absl::StatusOr<std::string> Read(const std::string& path) {
     // Without O_NONBLOCK, opening a named pipe waits for its writer.
     const int file = open(path.c_str(), O_RDONLY | O_CLOEXEC | O_NONBLOCK | O_NOCTTY);
-    if (file < 0) {
-      return kv::MakeStatus(absl::StatusCode::kNotFound, "{}", std::strerror(errno));
-    }
+    if (file < 0) return LastError(absl::StatusCode::kNotFound);
     struct stat about{};
     fstat(file, &about);
     const bool regular = S_ISREG(about.st_mode);
@@ -85,8 +90,9 @@ class SettingsFiles {
 
   bool Exists(const std::string& path) {
     if (access(path.c_str(), F_OK) == 0) return true;
-    if (errno == EIO || errno == ESTALE)
-      error_ = absl::ErrnoToStatus(errno, "cannot access " + path);
+    const absl::Status error = LastError(absl::StatusCode::kUnavailable);
+    if (kv::IsTransientDiskError(error))
+      error_ = kv::Annotate(error, "cannot access {}: {}", path, kv::Message(error));
     return false;
   }
   // Fails if an answer of Exists may be wrong. kvd could then choose an empty directory.
@@ -104,7 +110,7 @@ class SettingsFiles {
       if (!regular && poll(&readable, 1, wait_) == 0)
         return absl::InvalidArgumentError("nobody writes to this pipe");
       const ssize_t bytes = read(file, part.data(), part.size());
-      if (bytes < 0) return absl::InvalidArgumentError(std::strerror(errno));
+      if (bytes < 0) return LastError(absl::StatusCode::kInvalidArgument);
       if (bytes == 0) return text;
       text.append(part.data(), static_cast<size_t>(bytes));
     }
@@ -190,7 +196,7 @@ void Reload(const kv::ConfigSources& sources, kv::Server& server, std::string& l
 
 int ReportConfigError(const absl::Status& status) {
   std::fprintf(stderr, "kvd: %s\n", std::string(kv::Message(status)).c_str());
-  return kv::IsIoError(kv::Message(status)) ? 1 : 2;  // An init system should retry after EIO.
+  return kv::IsTransientDiskError(status) ? 1 : 2;  // An init system should retry after EIO.
 }
 
 // Prints the plan of a start. Returns the exit status of a refusal, 1 for a wait, and otherwise 0.
@@ -204,7 +210,7 @@ int DryRun(kv::Config config) {
   }
   config.node.now = absl::Now;
   const kv::DiskFacts facts = kv::Inspect(kv::WatchedDisk(), config.node);
-  const bool may_pass = kv::IsIoError(kv::Message(facts.voting_error()));
+  const bool may_pass = kv::IsTransientDiskError(facts.voting_error());
   const kv::StartPlan plan =
       DecideStart(facts, config.node, may_pass ? absl::ZeroDuration() : absl::InfiniteDuration());
   fmt::print("{}: {}\n", ToString(plan.step), plan.reason);

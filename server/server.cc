@@ -9,7 +9,6 @@
 
 #include <algorithm>
 #include <cerrno>
-#include <cstring>
 #include <filesystem>
 #include <functional>
 #include <future>
@@ -243,12 +242,16 @@ NodeConfig Server::MakeNodeConfig() {
   node.measure_disk = [this] { return MeasureDiskSpace(config_.data_dir, std::nullopt); };
   node.processor_load = [this] { return processor_.load(); };
   node.disk_was_full = RestartedForFullDisk();
-  node.fatal = [this](std::string_view error) {
-    RestartIfDiskIsFull(error);
+  node.fatal = EndProcess;
+  node.disk_full = [this](std::string_view error) {
+    RestartForFullDisk(error);
     EndProcess(error);
   };
-  TheDiskErrorHook() = [fatal = node.fatal](const absl::Status& error) {
-    fatal(fmt::format("disk error: the state cannot be read or written: {}", Message(error)));
+  TheDiskErrorHook() = [this](const absl::Status& error) {
+    const auto text =
+        fmt::format("disk error: the state cannot be read or written: {}", Message(error));
+    if (IsOutOfDiskSpace(error)) RestartForFullDisk(text);
+    EndProcess(text);
   };
   node.restart = [](std::string_view reason) { RestartProcess(reason, /*disk_full=*/false); };
   node.removed = [this](std::string_view message) {
@@ -263,9 +266,9 @@ NodeConfig Server::MakeNodeConfig() {
 }
 
 // After a failed write, only a new start knows what the disk has. That start waits for free space.
-// The text of the error decides, because RocksDB keeps no errno.
-void Server::RestartIfDiskIsFull(std::string_view error) const {
-  if (phase_ != Phase::kRunning || error.find(std::strerror(ENOSPC)) == error.npos) return;
+// Returns if the process is already shutting down.
+void Server::RestartForFullDisk(std::string_view error) const {
+  if (phase_ != Phase::kRunning) return;
   RestartProcess(fmt::format("{}; kvd restarts, and waits for free space", error),
                  /*disk_full=*/true);
 }
@@ -341,7 +344,7 @@ void Server::OpenWaitingPort() {
 }
 
 void Server::OnStarted(absl::Status status) {
-  if (!status.ok() && node_.identity().initialized) RestartIfDiskIsFull(Message(status));
+  if (IsOutOfDiskSpace(status) && node_.identity().initialized) RestartForFullDisk(Message(status));
   if (!status.ok()) return End(status);
   security_.OnMember(&network_, &node_.replica(), &node_.machine());
   // Run Serve on `loop_`, because it would deadlock on the node's loop: it closes `waiting_port_`,

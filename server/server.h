@@ -79,7 +79,7 @@ class Server {
   void StopServing();
   void AwaitLeader();
   void End(const absl::Status& status);
-  void RestartIfDiskIsFull(std::string_view error) const;
+  void RestartForFullDisk(std::string_view error) const;
   void ShutDown(std::function<void()> stopped);
   void StopAll();
   void WatchDisk();

@@ -21,6 +21,7 @@
 #include "server/config/sources.h"
 #include "server/config/values.h"
 #include "server/node/move_from_etcd.h"
+#include "storage/disk/disk_error.h"
 #include "storage/etcd/directory.h"
 #include "storage/snapshot/restore.h"
 
@@ -251,8 +252,8 @@ absl::Status FillRestoredList(const ConfigSources& sources, Config& config) {
   if (config.discovery.on() || config.initial_cluster.size() > 1) return absl::OkStatus();
   const std::string path = fmt::format("{}/{}", config.data_dir, kInitialClusterFile);
   const absl::StatusOr<std::string> text = sources.read_file(path);
-  if (IsIoError(Message(text.status())))
-    return InvalidArgument("cannot read {}: {}", path, Message(text.status()));
+  if (IsTransientDiskError(text.status()))
+    return Annotate(text.status(), "cannot read {}: {}", path, Message(text.status()));
   if (!text.ok()) return absl::OkStatus();
   std::vector<ListedMember> restored;
   if (const absl::Status read = ReadMemberList(*text, restored); !read.ok()) {
@@ -339,8 +340,9 @@ absl::StatusOr<Settings> ReadSettingsFile(const Flags& flags, const ConfigSource
   if (!named) return Settings();
   const absl::StatusOr<std::string> text = sources.read_file(named->value);
   if (text.ok()) return ReadConfigFile(flags, named->value, *text, warnings);
-  return InvalidArgument("{}=\"{}\": cannot read the file: {}", named->origin, named->value,
-                         Message(text.status()));
+  return WithTagsOf(text.status(),
+                    InvalidArgument("{}=\"{}\": cannot read the file: {}", named->origin,
+                                    named->value, Message(text.status())));
 }
 
 absl::Status CheckReloads(const Flags& flags, const Settings& runtime) {
@@ -650,7 +652,7 @@ absl::StatusOr<CommandLine> LoadConfig(const ConfigSources& sources) {
   DeriveOptions(config);
   DeriveLeaderPriority(config);
   if (pending.ok()) return line;
-  if (IsIoError(Message(pending.status()))) return pending.status();
+  if (IsTransientDiskError(pending.status())) return pending.status();
   return InvalidArgument(HowToMoveFromEtcd(node, pending.status()));
 }
 

@@ -7,9 +7,9 @@
 #include "absl/strings/match.h"
 #include "base/check.h"
 #include "base/status.h"
+#include "base/status_tag.h"
 #include "base/text.h"
 #include "base/x509/names.h"
-#include "proto/etcd/errors.h"
 #include "server/http/loop.h"
 #include "server/http/plain_http.h"
 
@@ -39,8 +39,7 @@ absl::Status Shortened(const absl::Status& status) {
 
 // etcd's Go client repeats a write at another member only after this exact text (its retry.go).
 absl::Status ForEtcdClient(const absl::Status& status) {
-  const std::string_view text = Message(status);
-  if (!text.starts_with(kNoMemberHere) && text != Error::kDamagedMember.text) return status;
+  if (!kTryAnotherMemberTag.IsOn(status)) return status;
   return absl::UnavailableError("there is no connection available");
 }
 

@@ -5,8 +5,6 @@
 #include <rocksdb/env.h>
 
 #include <algorithm>
-#include <cerrno>
-#include <cstring>
 #include <iterator>
 #include <span>
 #include <utility>
@@ -99,9 +97,7 @@ absl::StatusOr<bool> DataDirectory::TryLock() {
   const rocksdb::Status locked = env_->LockFile(path, &lock_);
   if (locked.ok()) return true;
   lock_ = nullptr;
-  // RocksDB keeps no errno. The second text means another node in this process.
-  const std::string text = locked.ToString();
-  if (text.ends_with(std::strerror(EAGAIN)) || text.find("lock hold by") != text.npos) return false;
+  if (IsLockedByOther(locked)) return false;
   return FromRocks(locked, fmt::format("cannot lock {}; check the directory's owner and "
                                        "permissions, and that its file system has locks",
                                        path));
@@ -164,7 +160,7 @@ absl::StatusOr<MemberData> DataDirectory::Open(LogAccess access) {
   log.read_only = access == LogAccess::kReadOnly;
   MemberData data = OpenMemberData(identity_, log, MachineOptions());
   OnStateDamage();
-  const bool is_known = log.read_only && log_damaged() && !IsIoError(Message(data.log_error));
+  const bool is_known = log.read_only && log_damaged() && !IsTransientDiskError(data.log_error);
   if (!is_known || !IsDamage(data.log_error)) RETURN_IF_ERROR(data.log_error);
   if (data.machine == nullptr) return data.state_error;
   holding_ = data.Summary();
@@ -316,7 +312,7 @@ DatabaseOptions DataDirectory::LogOptions() {
           .create_if_missing = false,
           .on_background_error =
               [this](const absl::Status& status) {
-                config_.fatal(fmt::format("the log cannot be written: {}", Message(status)));
+                context_.Fail(Annotate(status, "the log cannot be written: {}", Message(status)));
               },
           .on_damage = OnLoop(context_.handle, std::bind_front(&DataDirectory::OnLogDamage, this))};
 }
@@ -335,9 +331,10 @@ KvMachineOptions DataDirectory::MachineOptions() {
       .work_after = std::bind_front(&Executor::PostAfter, context_.work.get()),
       .on_background_error =
           [this](const absl::Status& status) {
-            const auto text = fmt::format("the state cannot be written: {}", Message(status));
+            const auto error = Annotate(status, "the state cannot be written: {}", Message(status));
             // The flush of a clean stop is optional, because the log has all entries.
-            context_.phase() == NodePhase::kStopping ? context_.Warn(text) : config_.fatal(text);
+            context_.phase() == NodePhase::kStopping ? context_.Warn(Message(error))
+                                                     : context_.Fail(error);
           },
       .open_database = config_.open_database,
       .on_leases = on_leases_,
@@ -353,22 +350,23 @@ void DataDirectory::LoadHistory(const repair::History& stored) {
   context_.handle->Post(history_changed_);
   if (history_.damaged()) {
     context_.Warn("damaged disk, found before this start: " +
-                  (log_damaged() ? history_.log_damage : history_.state_damage));
+                  (log_damaged() ? history_.log_damage : history_.state_damage).text);
   }
   // An I/O error may have passed. If not, the next read of that file reports it again.
-  if (IsIoError(history_.state_damage)) return OnStateDamage();
+  if (history_.state_damage.transient()) return OnStateDamage();
   if (history_.state_damage.empty()) return;
   had_state_damage_ = true;
   state_damage_->Report(history_.diverged ? Kind::kDiverged : Kind::kRemembered,
-                        {history_.state_damage, TypeOfUntypedFinding(history_.state_damage)});
+                        history_.state_damage);
 }
 
 void DataDirectory::UpdateHistory(repair::History next) {
   next.UpdateSuspect(config_.now());
   if (next == history_) return;
   for (const auto part : {&repair::History::log_damage, &repair::History::state_damage}) {
-    const std::string& finding = next.*part;
-    if (!finding.empty() && finding != history_.*part) context_.Warn("damaged disk: " + finding);
+    const DiskFinding& finding = next.*part;
+    if (!finding.empty() && finding != history_.*part)
+      context_.Warn("damaged disk: " + finding.text);
   }
   if (next.last_repair != history_.last_repair) {
     context_.Warn("repair: the damaged files are replaced; check the disk");
@@ -384,23 +382,24 @@ void DataDirectory::UpdateHistory(repair::History next) {
 }
 
 void DataDirectory::OnStateDamage() {
-  StateDamage::Finding finding = state_damage_->finding();
+  const StateDamage::Finding finding = state_damage_->finding();
   repair::History next = history_;
   for (; state_repairs_ < finding.repairs; ++state_repairs_) next.CountRepair(config_.now());
-  next.state_damage = std::move(finding.text);
+  next.state_damage = {finding.text, finding.type};
   next.diverged = finding.kind == StateDamage::Kind::kDiverged;
   UpdateHistory(std::move(next));
 }
 
 void DataDirectory::OnLogDamage(const absl::Status& damage) {
   repair::History next = history_;
-  if (repair::SaysMore(Message(damage), next.log_damage)) next.log_damage = Message(damage);
+  const DiskFinding finding = DiskFinding::Of(damage);
+  if (finding.SaysMoreThan(next.log_damage)) next.log_damage = finding;
   UpdateHistory(std::move(next));
 }
 
 void DataDirectory::WithdrawLogDamage(bool repaired) {
   repair::History next = history_;
-  next.log_damage.clear();
+  next.log_damage = {};
   if (repaired) next.CountRepair(config_.now());
   UpdateHistory(std::move(next));
 }
@@ -481,7 +480,7 @@ void DataDirectory::EndAsDamaged() {
 
 void DataDirectory::SetSupersededBy(uint64_t by) {
   if (std::exchange(identity_.superseded_by, by) == by) return;
-  if (const absl::Status written = Write(identity_); !written.ok()) config_.fatal(Message(written));
+  if (const absl::Status written = Write(identity_); !written.ok()) context_.Fail(written);
 }
 
 std::string DataDirectory::GiveUpForSuccessor() {

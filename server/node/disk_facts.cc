@@ -46,10 +46,11 @@ absl::Status InspectIdentity(rocksdb::Env* env, const NodeConfig& config, DiskFa
   if (!facts.has_member || !IsDamage(read.status())) return read.status();
   facts.identity_error = read.status();
   const absl::StatusOr<Floor::Owner> owner = Floor::ReadOwner(env, config.Path(kFloorFile));
-  if (IsIoError(Message(owner.status()))) return owner.status();
+  if (IsTransientDiskError(owner.status())) return owner.status();
   if (!owner.ok()) {
-    return FailedPrecondition("{}, and the log does not name its member either; {}",
-                              Message(read.status()), kReplaceMemberStep);
+    return WithTagsOf(read.status(),
+                      FailedPrecondition("{}, and the log does not name its member either; {}",
+                                         Message(read.status()), kReplaceMemberStep));
   }
   facts.identity.state = cluster::State::kMember;
   facts.identity.cluster_id = owner->cluster_id;
@@ -97,8 +98,9 @@ absl::Status InspectSmallFiles(rocksdb::Env* env, const NodeConfig& config, Disk
   ASSIGN_OR_RETURN(facts.history, repair::History::Read(env, config.Path(kHistoryFile)));
   const auto orders = ReadRecord(env, config.Path(kRefusedOrdersFile), kRefusedOrdersKind);
   // Wait, because the next refusal would overwrite the orders in the file.
-  if (config.force_new_cluster != 0 && IsIoError(Message(orders.status()))) {
-    return DataLoss("{}; if only this file stays unreadable, remove --force-new-cluster",
+  if (config.force_new_cluster != 0 && IsTransientDiskError(orders.status())) {
+    return Annotate(orders.status(),
+                    "{}; if only this file stays unreadable, remove --force-new-cluster",
                     Message(orders.status()));
   }
   // A damaged file may have named the present order.

@@ -208,7 +208,7 @@ void Membership::CarryOut(const cluster::MarkerProtocol::Output& output) {
     cluster::Identity identity = disk_.identity();
     identity.formed = true;
     const absl::Status written = disk_.Write(std::move(identity));
-    if (!written.ok()) return context_.config.fatal(Message(written));
+    if (!written.ok()) return context_.Fail(written);
     FAILPOINT("forming.formed", true);
     formed_(written);
   }

@@ -92,11 +92,10 @@ void SelfRepair::Recheck() {
   auto done = OnLoop(context_.handle, [this, begun, change = changes_, history = disk_.history()](
                                           bool log, bool state) {
     // If a recheck can see this damage, a later one can also see its end.
-    trusts_files_ |= !state && !history.state_damage.empty() && !IsIoError(history.state_damage);
+    trusts_files_ |= !state && !history.state_damage.empty() && !history.state_damage.transient();
     const bool is_outdated = change != changes_ || history != disk_.history();
     if (closed_ || is_outdated || !IsRunning() || WithdrawIfPassed(log, state)) return;
-    if (begun - found_at_ >= repair::TimeToConfirm(history.log_damage + history.state_damage))
-      Confirm();
+    if (begun - found_at_ >= repair::TimeToConfirm(history.least_certain())) Confirm();
     Survey(repair::PauseAfter(context_.runtime.Uptime() - begun));
   });
   disk_.DropCaches();
@@ -111,7 +110,7 @@ void SelfRepair::Recheck() {
               machine_->database()->Recheck(finding.text).ok();
     }
     // A value may have been wrong before its file got a checksum.
-    if (state && !IsIoError(finding.text)) {
+    if (state && !finding.transient()) {
       const View view = machine_->Latest().WithCancel([this] { return !closed_; });
       state = view.CheckValues(View::Values::kAll).ok();
     }
@@ -123,7 +122,7 @@ void SelfRepair::Recheck() {
 bool SelfRepair::WithdrawIfPassed(bool log_is_sound, bool state_is_sound) {
   using Kind = StateDamage::Kind;
   // A log that has lost entries is sound only after it was rewritten from memory.
-  const bool has_lost = disk_.damage_confirmed() && !IsIoError(disk_.history().log_damage);
+  const bool has_lost = disk_.damage_confirmed() && !disk_.history().log_damage.transient();
   if (log_is_sound && (rewritten_ || !has_lost)) {
     disk_.WithdrawLogDamage(/*repaired=*/has_lost);
     StartScrubber();
@@ -131,7 +130,7 @@ bool SelfRepair::WithdrawIfPassed(bool log_is_sound, bool state_is_sound) {
   }
   const StateDamage::Finding finding = disk_.state_damage().finding();
   if (finding.kind == Kind::kNone || finding.kind == Kind::kDiverged) return false;
-  const bool wrong_bytes = finding.kind != Kind::kRemembered && !IsIoError(finding.text);
+  const bool wrong_bytes = finding.kind != Kind::kRemembered && !finding.transient();
   if (!state_is_sound || (wrong_bytes && !trusts_files_)) return false;
   if (finding.kind <= Kind::kFiles) {
     MARK("repair.error_has_passed");
@@ -210,7 +209,7 @@ uint64_t SelfRepair::MissingBytes() {
 void SelfRepair::Publish() {
   const repair::History& history = disk_.history();
   const bool both = !history.log_damage.empty() && !history.state_damage.empty();
-  health_.damage = history.log_damage + (both ? "; " : "") + history.state_damage;
+  health_.damage = history.log_damage.text + (both ? "; " : "") + history.state_damage.text;
   if (IsRunning() && history.damaged() &&
       disk_.state_damage().kind() == StateDamage::Kind::kStalled) {
     health_.damage += fmt::format("; the member cannot apply any write after revision {}",

@@ -25,7 +25,7 @@ StartPlan RefuseForGood(std::string reason) {
 // discovery an exit would only cause a restart loop.
 StartPlan CannotUse(const absl::Status& error, const NodeConfig& config) {
   const std::string text(Message(error));
-  if (!IsIoError(text)) {
+  if (!IsTransientDiskError(error)) {
     return {.step = config.discovery ? Step::kHalt : Step::kRefuse,
             .reason = text,
             .unreadable = IsDiskError(error) && absl::IsUnavailable(error)};  // A call has failed.
@@ -146,7 +146,7 @@ std::optional<StartPlan> DecideForClusterOfOne(const DiskFacts& facts, const Nod
   // A crash has interrupted this step.
   if (identity.state == State::kMember && !facts.has_member && facts.moved_aside) return give_up;
   if (!IsFoundedAloneButListsOthers(config, identity)) return std::nullopt;
-  if (IsIoError(Message(facts.state_error))) return CannotUse(facts.state_error, config);
+  if (IsTransientDiskError(facts.state_error)) return CannotUse(facts.state_error, config);
   std::optional<MemberRecord> self;
   if (identity.initialized) {
     // Keep damaged data, because it may only appear to be empty.
@@ -259,7 +259,7 @@ StartPlan DecideWayOn(const DiskFacts& facts, const NodeConfig& config) {
   const bool refused = std::ranges::count(facts.refused_orders, config.force_order) > 0;
   if (ordered && !refused) {
     for (const absl::Status& part : {error, facts.log_error, facts.state_error}) {
-      if (IsIoError(Message(part))) return CannotUse(part, config);
+      if (IsTransientDiskError(part)) return CannotUse(part, config);
     }
     return {Step::kForce, who + " continues alone if the others are lost and have no newer data"};
   }
@@ -275,7 +275,7 @@ StartPlan DecideWayOn(const DiskFacts& facts, const NodeConfig& config) {
     return {Step::kResume, reason};
   }
   repair::History history = facts.history;
-  if (!error.ok()) history.log_damage = Message(error);
+  if (!error.ok()) history.log_damage = DiskFinding::Of(error);
   history.UpdateSuspect(config.now());
   // After a fork, only an operator may give up the writes of this disk.
   const bool needs_operator = !config.discovery ||
@@ -283,7 +283,7 @@ StartPlan DecideWayOn(const DiskFacts& facts, const NodeConfig& config) {
                               (forked && identity.state == State::kMember);
   if (!needs_operator)
     return {Step::kRejoin, who + " must not vote again, because this disk is damaged or outdated"};
-  if (IsIoError(Message(error))) return CannotUse(error, config);
+  if (IsTransientDiskError(error)) return CannotUse(error, config);
   return {Step::kHalt, "this member has a damaged disk, and must not vote"};
 }
 
@@ -293,24 +293,24 @@ StartPlan DecideWithData(const DiskFacts& facts, const NodeConfig& config,
     const bool runs = facts.identity.state == State::kMember;
     if (runs && !error.ok() && !IsDamage(error)) return CannotUse(error, config);
   }
-  const std::string_view damage =
-      IsDamage(facts.voting_error()) ? Message(facts.voting_error()) : "";
+  const DiskFinding damage =
+      IsDamage(facts.voting_error()) ? DiskFinding::Of(facts.voting_error()) : DiskFinding();
   if (!facts.restore_error.ok() || (facts.restore && !IsLeftOver(*facts.restore, facts))) {
     for (const absl::Status& part :
          {facts.restore_error, facts.voting_error(), facts.state_error}) {
-      if (IsIoError(Message(part))) return CannotUse(part, config);
+      if (IsTransientDiskError(part)) return CannotUse(part, config);
     }
     return RefuseForGood(BackupBesideMember(config.data_dir));
   }
   if (!damage.empty() && failing_for < repair::TimeToConfirm(damage)) {
-    if (IsIoError(damage)) return CannotUse(facts.voting_error(), config);
+    if (damage.transient()) return CannotUse(facts.voting_error(), config);
     return {.step = Step::kHalt,
             .reason = "the disk seems damaged, so kvd reads it again",
             .unreadable = true};
   }
   StartPlan plan = DecideWayOn(facts, config);
   plan.damage_confirmed = !damage.empty();
-  plan.unreadable |= IsIoError(damage);
+  plan.unreadable |= damage.transient();
   plan.removes_restore = plan.acts() && (facts.restore || facts.restore_interrupted);
   return plan;
 }

@@ -47,7 +47,7 @@ void Startup::Start() {
   facts_ = Inspect(context_.env, context_.config, /*verify=*/disk_.locked());
   facts_.detached = IsDetached();
   const absl::Duration took = context_.runtime.Uptime() - now;
-  const bool is_io = IsIoError(Message(facts_.voting_error()));
+  const bool is_io = IsTransientDiskError(facts_.voting_error());
   if (!failing_ || failing_->second != is_io) failing_ = {now, is_io};
   const StartPlan plan = DecideStart(facts_, context_.config, now - failing_->first);
   if (facts_.voting_error().ok()) failing_.reset();
@@ -132,7 +132,7 @@ void Startup::Later(absl::Duration pause, Loop::Task task) {
 
 // Waits after a failed read. Any other error ends the process.
 void Startup::Fail(const absl::Status& error) {
-  if (!absl::IsDataLoss(error) || !IsIoError(Message(error))) return done_(error);
+  if (!absl::IsDataLoss(error) || !IsTransientDiskError(error)) return done_(error);
   plan_ = {StartPlan::Step::kHalt, std::string(Message(error))};
   Halt(plan_->reason);
   // No inspection shows whether new files can be read, so try that again without a restart.
@@ -166,7 +166,7 @@ void Startup::AwaitSpace(absl::Duration earliest) {
 void Startup::Force() {
   forced_recovery_.emplace(context_, disk_, node_status(), [this](const absl::Status& outcome) {
     if (outcome.ok() && !disk_.identity().initialized) return BecomeMember();
-    if (IsIoError(Message(outcome))) return Fail(outcome);
+    if (IsTransientDiskError(outcome)) return Fail(outcome);
     if (const absl::Status recorded = disk_.RefuseOrder(); !recorded.ok()) return done_(recorded);
     if (outcome.ok()) {  // The cluster was given up before, so plan again without the order.
       plan_.reset();

@@ -23,7 +23,8 @@ absl::Status GrpcStream::Receive(std::string_view bytes, absl::Duration now) {
   const bool valid = endpoint_.Receive(bytes, now);
   // Also fail if the endpoint expects no more input. Some protocol errors show only in that way.
   if (!fault_.ok() || (valid && (closed_ || endpoint_.expects_input()))) return fault_;
-  return absl::InternalError("invalid HTTP/2 data: is this the peer port of a kvd member?");
+  return kNotHttp2Tag.AddTo(
+      absl::InternalError("invalid HTTP/2 data: is this the peer port of a kvd member?"));
 }
 
 void GrpcStream::OnFlood(std::string_view reason) {

@@ -8,7 +8,6 @@
 #include <utility>
 
 #include "base/quoting.h"
-#include "storage/disk/files.h"
 
 namespace kv::repair {
 namespace {
@@ -173,7 +172,7 @@ Decision DecideRepair(const Facts& facts) {
   if (!facts.history.unreadable()) return decision;
   // With a list, a lost id needs an operator. So an error that may still pass never costs the id.
   if (decision.action == Action::kGiveUpId && !facts.discovers &&
-      IsIoError(facts.history.log_damage))
+      facts.history.log_damage.transient())
     decision = Manual("Check its disk. Then " + HowToReplace(facts), Action::kRewrite);
   decision.next_step = fmt::format("{} If the error stays: {}", kRetries, decision.next_step);
   return decision;

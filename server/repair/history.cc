@@ -9,20 +9,16 @@
 namespace kv::repair {
 
 constexpr char kHistoryKind[] = "kvd repairs";
+// This format appends the types of the findings. 0.3.0 ignores them, so it can still read the file.
+constexpr uint32_t kTypedHistoryFormat = 2;
 
-absl::Duration TimeToConfirm(std::string_view finding) {
-  return absl::Seconds(IsIoError(finding) ? 30 : 1);
+absl::Duration TimeToConfirm(const DiskFinding& finding) {
+  return absl::Seconds(finding.transient() ? 30 : 1);
 }
 
 absl::Duration PauseAfter(absl::Duration took) {
   return std::clamp(10 * took, absl::Seconds(1), absl::Seconds(20));
 }
-
-bool SaysMore(std::string_view finding, std::string_view known) {
-  return known.empty() || (IsIoError(known) && !IsIoError(finding));
-}
-
-bool History::unreadable() const { return IsIoError(log_damage) || IsIoError(state_damage); }
 
 void History::CountRepair(absl::Time now) { repair_before = std::exchange(last_repair, now); }
 
@@ -35,28 +31,38 @@ void History::UpdateSuspect(absl::Time now) {
 
 absl::StatusOr<History> History::Read(rocksdb::Env* env, const std::string& path) {
   const absl::StatusOr<std::optional<Record>> record = ReadRecord(env, path, kHistoryKind);
-  if (IsIoError(Message(record.status()))) {
+  if (IsTransientDiskError(record.status())) {
     return Annotate(record.status(), "{}; if only this file stays unreadable, move it away",
                     Message(record.status()));
   }
   if (!record.ok() || !*record) return History();
   ByteReader reader((*record)->body);
-  return History{.state_damage = std::string(reader.Bytes()),
-                 .log_damage = std::string(reader.Bytes()),
-                 .diverged = reader.U8() != 0,
-                 .suspect = reader.U8() != 0,
-                 .last_repair = absl::FromUnixSeconds(static_cast<int64_t>(reader.U64())),
-                 .repair_before = absl::FromUnixSeconds(static_cast<int64_t>(reader.U64()))};
+  History history{.state_damage = {std::string(reader.Bytes())},
+                  .log_damage = {std::string(reader.Bytes())},
+                  .diverged = reader.U8() != 0,
+                  .suspect = reader.U8() != 0,
+                  .last_repair = absl::FromUnixSeconds(static_cast<int64_t>(reader.U64())),
+                  .repair_before = absl::FromUnixSeconds(static_cast<int64_t>(reader.U64()))};
+  for (DiskFinding* finding : {&history.state_damage, &history.log_damage}) {
+    if ((*record)->format >= kTypedHistoryFormat) {
+      finding->type = static_cast<DiskErrorType>(reader.U8());
+    } else if (!finding->empty()) {
+      finding->type = TypeOfUntypedFinding(finding->text);
+    }
+  }
+  return history;
 }
 
 absl::Status History::Write(rocksdb::Env* env, const std::string& path) const {
-  Record record{.kind = kHistoryKind};
-  PutBytes(record.body, state_damage);
-  PutBytes(record.body, log_damage);
+  Record record{.kind = kHistoryKind, .format = kTypedHistoryFormat};
+  PutBytes(record.body, state_damage.text);
+  PutBytes(record.body, log_damage.text);
   for (const bool flag : {diverged, suspect}) PutU8(record.body, flag ? 1 : 0);
   for (const absl::Time time : {last_repair, repair_before}) {
     PutU64(record.body, static_cast<uint64_t>(absl::ToUnixSeconds(time)));
   }
+  for (const DiskErrorType type : {state_damage.type, log_damage.type})
+    PutU8(record.body, static_cast<uint8_t>(type));
   return WriteRecord(env, path, record);
 }
 

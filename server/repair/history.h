@@ -7,6 +7,7 @@
 
 #include "absl/time/time.h"
 #include "base/status.h"
+#include "storage/disk/disk_error.h"
 
 namespace rocksdb {
 class Env;
@@ -15,22 +16,24 @@ class Env;
 namespace kv::repair {
 
 // For how long each new read must fail before a finding counts as damage.
-absl::Duration TimeToConfirm(std::string_view finding);
+absl::Duration TimeToConfirm(const DiskFinding& finding);
 // The pause before the next of these reads, if the last one has taken the time `took`.
 absl::Duration PauseAfter(absl::Duration took);
-// Whether `finding` should replace `known`, which may be empty. Wrong bytes say more than EIO.
-bool SaysMore(std::string_view finding, std::string_view known);
 
 struct History {
-  std::string state_damage = {};  // Describes the damage of the state, if any.
-  std::string log_damage = {};    // Describes the damage of the log or the identity, if any.
+  DiskFinding state_damage = {};
+  DiskFinding log_damage = {};  // Of the log or the identity.
   bool diverged = false;  // The keys differ from the majority's, even if the files are intact.
   bool suspect = false;   // The damage came after two repairs in a day, so it is not repaired.
   absl::Time last_repair = absl::UnixEpoch();
   absl::Time repair_before = absl::UnixEpoch();
 
   bool damaged() const { return !state_damage.empty() || !log_damage.empty(); }
-  bool unreadable() const;  // Whether a finding is an I/O error, which may pass.
+  // Returns a transient finding if there is one, because that takes the longest to confirm.
+  const DiskFinding& least_certain() const {
+    return log_damage.transient() || state_damage.empty() ? log_damage : state_damage;
+  }
+  bool unreadable() const { return least_certain().transient(); }
   void CountRepair(absl::Time now);
   void UpdateSuspect(absl::Time now);  // Call it when `state_damage` or `log_damage` changes.
 

@@ -6,6 +6,7 @@
 #include "absl/strings/escaping.h"
 #include "absl/strings/str_split.h"
 #include "base/status.h"
+#include "base/status_tag.h"
 #include "server/auth/secrets.h"
 #include "server/rpc/errors.h"
 #include "server/services/middleware/rpc_service.h"
@@ -90,7 +91,8 @@ absl::Status WaitingPort::Start(const std::vector<std::string>& listen_urls,
                   &tracer_);
   admin_.AddTo(rpcs);
   const auto refuse = [this](const auto& call, const auto&) {
-    call->Send(OnlyStatus(Unavailable("{}{}", kNoMemberHere, reason_())));
+    call->Send(
+        OnlyStatus(kTryAnotherMemberTag.AddTo(Unavailable("{}{}", kNoMemberHere, reason_()))));
   };
   methods.emplace(kAnyPath, RpcMethod{.takes_stream = true, .start = refuse});
   HttpOptions options;

@@ -7,6 +7,7 @@
 
 #include "base/status.h"
 #include "proto/otlp/trace.pb.h"
+#include "server/peers/grpc_stream.h"
 #include "server/tracing/otlp.h"
 
 namespace kv::tracing {
@@ -103,7 +104,7 @@ void SpanExporter::OnEnd(const absl::Status& why) {
     Finish(std::clamp<int64_t>(part.rejected_spans(), 0, all), part.error_message());
   } else if (parts_.runtime->Uptime() >= deadline_) {
     Finish(all, "no response within " + absl::FormatDuration(kTimeout));
-  } else if (why.ok() || Message(why).starts_with("invalid HTTP/2")) {
+  } else if (why.ok() || kNotHttp2Tag.IsOn(why)) {
     Finish(all, "the response is not OTLP over gRPC");  // GrpcStream's advice is about peer ports.
   } else {
     Finish(all, why.ToString());

@@ -123,7 +123,7 @@ absl::Status Repository::Put(const std::string& name, std::string content) const
 
 absl::Status Repository::GetStored(const std::string& name, const ObjectStore::Sink& sink) const {
   const absl::Status status = store_->Get(folder_ + name, sink);
-  if (Message(status).find("InvalidObjectState") != std::string::npos) {
+  if (kColdStorageTag.IsOn(status)) {
     return DamagedObject(UrlOf(name),
                          "is in cold storage; check the lifecycle rules of the bucket");
   }

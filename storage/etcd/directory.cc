@@ -8,6 +8,7 @@
 
 #include "base/descriptor.h"
 #include "base/status.h"
+#include "storage/disk/disk_error.h"
 #include "storage/etcd/etcd_file.h"
 #include "storage/etcd/import.h"
 #include "storage/etcd/v2_keys.h"
@@ -91,7 +92,7 @@ absl::StatusOr<std::string> CheckConvertible(rocksdb::Env* env, const std::strin
                     reader.applied(), log.last_index);
   }
   const absl::StatusOr<bool> has_v2_keys = HasV2Keys(env, dir + "/member");
-  if (IsIoError(Message(has_v2_keys.status()))) return has_v2_keys.status();
+  if (IsTransientDiskError(has_v2_keys.status())) return has_v2_keys.status();
   if (has_v2_keys.value_or(false)) {
     return FailedPrecondition("clients have written keys with the v2 API, which kvd does not have");
   }

@@ -16,6 +16,7 @@
 #include "base/sha256.h"
 #include "base/status.h"
 #include "base/url.h"
+#include "storage/objects/object_store.h"
 
 namespace kv::objects {
 namespace {
@@ -87,9 +88,11 @@ absl::Status Explain(HttpClient::Response& response, const Credentials& hidden) 
     });
   });
   if (refusal == std::end(kRefusals)) refusal = &kOtherRefusal;
-  return MakeStatus(refusal->code, "{} (HTTP {}{}{}); {}", refusal->reason, http_status,
-                    may_show(code) ? " " + code : "", may_show(region) ? ", region " + region : "",
-                    refusal->step);
+  const absl::Status error =
+      MakeStatus(refusal->code, "{} (HTTP {}{}{}); {}", refusal->reason, http_status,
+                 may_show(code) ? " " + code : "", may_show(region) ? ", region " + region : "",
+                 refusal->step);
+  return code == "InvalidObjectState" ? kColdStorageTag.AddTo(error) : error;
 }
 
 // The host and the port of an HTTP URL with any path. The host is empty if the URL is not valid.

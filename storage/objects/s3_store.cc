@@ -140,7 +140,7 @@ class S3Store final : public ObjectStore {
   }
 
   absl::Status Failed(const char* verb, const std::string& name, const absl::Status& why) const {
-    return MakeStatus(why.code(), "cannot {} {}: {}", verb, UrlOf(name), Message(why));
+    return Annotate(why, "cannot {} {}: {}", verb, UrlOf(name), Message(why));
   }
 
   absl::Status Malformed(const char* verb, const std::string& name) const {

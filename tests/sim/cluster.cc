@@ -730,7 +730,7 @@ void Cluster::After(SimLoop& loop) {
   if (loop.kind() == LoopKind::kNode && !process->host->rotten && !process->host->damaged &&
       process->host->process.get() == process) {
     const std::string damage = process->node->membership_status().disk.damage;
-    if (!damage.empty() && !IsIoError(damage))
+    if (!damage.empty() && damage.find("Input/output error") == damage.npos)
       FailRun(fmt::format("{} reports damage on an intact disk: {}", process->host->name, damage));
   }
   if (!process->serving() || process->host->process.get() != process) return;

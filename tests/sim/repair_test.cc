@@ -157,5 +157,26 @@ TEST_CASE("a member whose keys differ is repaired, unless no majority contradict
   CHECK(story.Leader().machine().maintenance().alarms.empty());
 }
 
+TEST_CASE("the file of repairs stores the types of findings, and stays compatible with 0.3.0") {
+  test::FaultDisk disk(test::DiskImage(), test::FaultDisk::Trace::kNone);
+  REQUIRE(CreateDirectory(disk.env(), "/data").ok());
+  const std::string path = "/data/repairs";
+  Record old{.kind = "kvd repairs"};
+  PutBytes(old.body, "it has no valid value for change 0");
+  PutBytes(old.body, "While pread: Input/output error");
+  old.body.append(2 + 2 * sizeof(uint64_t), '\0');
+  REQUIRE(WriteRecord(disk.env(), path, old).ok());
+  repair::History history = repair::History::Read(disk.env(), path).value();
+  CHECK(history.state_damage.type == DiskErrorType::kBadValue);
+  CHECK(history.log_damage.type == DiskErrorType::kTransient);
+
+  history.log_damage.type = DiskErrorType::kCorrupt;
+  REQUIRE(history.Write(disk.env(), path).ok());
+  CHECK(repair::History::Read(disk.env(), path).value() == history);
+  const Record written = ReadRecord(disk.env(), path, old.kind).value().value();
+  CHECK(written.minimum_reader == old.minimum_reader);
+  CHECK(written.body.starts_with(old.body));
+}
+
 }  // namespace
 }  // namespace kv::sim

@@ -438,7 +438,7 @@ class SimDatabase final : public Database {
     if (disk_->life_ != life_) return Gone();
     if (read_only_) return absl::OkStatus();
     if (disk_->errors_.writes && store_->write_ahead_log())
-      return absl::UnavailableError("Input/output error");
+      return DiskError(Unavailable("Input/output error"), DiskErrorType::kTransient);
     if (disk_->full_ && store_->write_ahead_log()) return Full();
     if (sync == Sync::kYes) {
       ++disk_->syncs_;
@@ -459,7 +459,7 @@ class SimDatabase final : public Database {
     if (disk_->life_ != life_) return Gone();
     if (disk_->full_) return Full();
     if (disk_->flushes_fail_ || disk_->errors_.writes)
-      return absl::UnavailableError("Input/output error");
+      return DiskError(Unavailable("Input/output error"), DiskErrorType::kTransient);
     store_->MakeDurable();
     return absl::OkStatus();
   }

@@ -2,6 +2,7 @@
 
 A file's module is the longest key of ALLOWED_DEPENDENCIES that its path begins with. Modules that must be
 deterministic may not use clocks, random numbers or threads.
+Only the code that classifies RocksDB's errors may search the text of an error.
 The library dependencies in CMake have the same directions, but they do not cover headers.
 """
 
@@ -69,6 +70,15 @@ POISON = re.compile(
     r"std::uniform_\w+_distribution|gettimeofday|clock_gettime)\b"
 )
 
+# An error gets a type or a tag where it enters the server (storage/disk/disk_error.h, base/status_tag.h). etcd's
+# errors are the exception, because their texts are what identifies them.
+CLASSIFIES_ERRORS = ("storage/disk/", "storage/db/")
+SEARCHES_ERROR = re.compile(
+    r"strerror\(E[A-Z]+\)|"
+    r"(\bMessage\([\w.>()-]+\)|\.message\(\))(\.(find|starts_with|ends_with)\(| [!=]= (?!.*\.text\b))|"
+    r"(StrContains|StartsWith|EndsWith)\([^,]*[mM]essage\("
+)
+
 INCLUDE = re.compile(r'^\s*#\s*include\s*"([^"]+)"')
 
 
@@ -98,6 +108,9 @@ def check(files):
                 faults.append(f"{where}: ctest runs only the cases in files named *_test.cc")
             elif module.startswith(PURE) and (match := POISON.search(line.split("//")[0])):
                 faults.append(f"{where}: {module} may not use {match.group(1)}; use Runtime instead")
+            elif path.startswith(("server/", "storage/")) and not path.startswith(CLASSIFIES_ERRORS):
+                if SEARCHES_ERROR.search(line):
+                    faults.append(f"{where}: decide by the type or the tag of the error, not by its text")
     return faults
 
 
@@ -110,11 +123,15 @@ def test_the_rules_find_each_bad_line_and_no_good_one():
         ("server/raft/x.cc", "auto t = absl::Now();"),
         ("storage/x.cc", '#include "rocksdb/db.h"'),
         ("tests/unit/kv/x.cc", 'TEST_CASE("never run") {'),
+        ("server/node/x.cc", "if (error.find(std::strerror(ENOSPC)) == error.npos) return;"),
+        ("server/http/x.cc", 'if (Message(read.status()).starts_with("no member")) return;'),
+        ("storage/backup/x.cc", 'if (absl::StrContains(status.message(), "cold")) return;'),
     ]
     good = [
         ("server/raft/x.cc", '#include "base/entry.h"'),
         ("tests/unit/kv/x.cc", '#include "server/kv/kv_machine.h"'),
         ("server/kv/x.cc", "// std::thread is not used here"),
+        ("server/services/x.cc", "if (Message(status) == Error::kTooManyRequests.text) return;"),
         ("storage/x.cc", '#include "absl/status/status.h"'),
     ]
     missed = [case for case in bad if not check([case])] + [case for case in good if check([case])]

@@ -35,9 +35,9 @@ constexpr char kSupplied[] = "of an operator";
 
 DiskFacts ChooseFacts(Choices& choose) {
   using enum cluster::State;
-  static const absl::Status sound, io = absl::DataLossError("Input/output error"),
-                                   damaged = absl::DataLossError("damaged"),
-                                   foreign = absl::FailedPreconditionError("foreign");
+  static const absl::Status sound,
+      io = DiskError(absl::DataLossError("unreadable"), DiskErrorType::kTransient),
+      damaged = absl::DataLossError("damaged"), foreign = absl::FailedPreconditionError("foreign");
   DiskFacts facts;
   facts.error = choose.Among({sound, io, foreign});
   facts.detached = choose.Either();
@@ -68,7 +68,7 @@ DiskFacts ChooseFacts(Choices& choose) {
     facts.identity_error = choose.Among({sound, io, damaged});
   facts.log_error = facts.has_member ? choose.Among({sound, io, damaged, foreign}) : damaged;
   facts.state_error = facts.has_member ? choose.Among({sound, io, damaged}) : damaged;
-  if (choose.Either()) facts.history = {.log_damage = "earlier", .suspect = choose.Either()};
+  if (choose.Either()) facts.history = {.log_damage = {"earlier"}, .suspect = choose.Either()};
   if (!facts.state_error.ok()) return facts;
   facts.was_written = choose.Either();
   facts.holds = {.last = {.index = facts.was_written ? 7U : 2U, .term = 1}, .revision = 5};
@@ -97,7 +97,7 @@ std::string_view Violation(const DiskFacts& facts, const StartPlan& plan,
   const bool stops = plan.step == Step::kRefuse || plan.step == Step::kHalt;
   const bool supplied =
       !facts.restore_error.ok() || (facts.restore && facts.restore->sha256 == kSupplied);
-  const bool is_io = IsIoError(Message(facts.voting_error()));
+  const bool is_io = IsTransientDiskError(facts.voting_error());
   if (plan.reason.empty()) return "the plan has no reason";
   if (stops && plan.removes_restore) return "a refused start changes data";
   if (supplied && plan.removes_restore) return "an operator's backup is deleted";

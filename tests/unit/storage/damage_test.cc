@@ -363,5 +363,24 @@ TEST_CASE("an unreadable sector is damage, but a lack of resources is not") {
   }
 }
 
+TEST_CASE("a disk error keeps its type when callers add context") {
+  using enum DiskErrorType;
+  using rocksdb::Status;
+  const auto [status, type] = GENERATE(table<Status, DiskErrorType>({
+      {Status::IOError("While pread", std::strerror(EIO)), kTransient},
+      {Status::IOError("While fsync", std::strerror(ESTALE)), kTransient},
+      {Status::Corruption("Can't access 000009.sst", std::strerror(EIO)), kTransient},
+      {Status::Corruption("block checksum mismatch"), kCorrupt},
+      {Status::NoSpace("While appending to file"), kOutOfSpace},
+      {Status::IOError("While mkdir", std::strerror(ENOSPC)), kOutOfSpace},
+      {Status::IOError("While open a file", std::strerror(EACCES)), kOther},
+  }));
+  CAPTURE(status.ToString());
+  // The words that a caller adds must not change the type either.
+  const absl::Status error = FromRocks(status, std::strerror(EIO));
+  CHECK(TypeOfDiskError(error) == type);
+  CHECK(TypeOfDiskError(Annotate(error, "another message")) == type);
+}
+
 }  // namespace
 }  // namespace kv::test::damage

@@ -5,6 +5,7 @@
 #include <algorithm>
 
 #include "base/status.h"
+#include "storage/disk/disk_space.h"
 
 namespace kv {
 namespace {
@@ -29,7 +30,7 @@ absl::Status Backlog::Append(const raft::Kept& kept) {
                          kept.after.index);
   }
   // Leave most of the free space to the log and the state.
-  if (uint64_t free = 0; env_->GetFreeSpace(path_, &free).ok() && bytes_ > free / 4) {
+  if (const uint64_t free = FreeDiskBytes(env_, path_); bytes_ > free / 4) {
     return ResourceExhausted("{} has {} bytes, and only {} are free on its disk", path_, bytes_,
                              free);
   }

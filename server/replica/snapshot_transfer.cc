@@ -5,6 +5,7 @@
 #include <utility>
 
 #include "base/status.h"
+#include "storage/disk/disk_space.h"
 
 namespace kv {
 
@@ -20,8 +21,8 @@ absl::Status SnapshotReceiver::Begin(std::string_view manifest) {
   ASSIGN_OR_RETURN(manifest_, DecodeManifest(manifest));
   const std::string parent = ParentDirectory(path_);
   RETURN_IF_ERROR(CreateDirectory(env_, parent));
-  uint64_t free = 0;
-  if (env_->GetFreeSpace(parent, &free).ok() && free < manifest_.TotalBytes() + kReservedBytes) {
+  const uint64_t free = FreeDiskBytes(env_, parent);
+  if (free < manifest_.TotalBytes() + kReservedBytes) {
     return ResourceExhausted(
         "disk full: the snapshot has {} bytes, the disk has {} free; a member needs free space for "
         "the snapshot and {} MiB more: use a larger volume",

@@ -1,8 +1,10 @@
 #include "storage/disk/disk_space.h"
 
+#include <rocksdb/env.h>
 #include <sys/stat.h>
 #include <sys/statvfs.h>
 
+#include <cerrno>
 #include <filesystem>
 #include <set>
 #include <system_error>
@@ -32,14 +34,33 @@ bool AddFiles(const fs::path& directory, std::set<ino_t>& linked, uint64_t& byte
          error == std::errc::permission_denied;
 }
 
+// Returns the free space on the file system of `path`, or nullopt after an error. A file system
+// without a limit reports no blocks (tmpfs with size=0), or an absurd number of them, or does not
+// implement statfs at all. None of these means that it is full.
+std::optional<uint64_t> StatFreeBytes(const std::string& path) {
+  struct statvfs disk{};
+  if (statvfs(path.c_str(), &disk) != 0 && errno != ENOSYS) return std::nullopt;
+  const bool has_size = disk.f_frsize != 0 && (disk.f_blocks != 0 || disk.f_bavail != 0);
+  if (!has_size || disk.f_bavail > DiskSpace::kUnlimitedBytes / disk.f_frsize)
+    return DiskSpace::kUnlimitedBytes;
+  return uint64_t{disk.f_bavail} * disk.f_frsize;
+}
+
 }  // namespace
+
+uint64_t FreeDiskBytes(rocksdb::Env* env, const std::string& path) {
+  uint64_t free = 0;
+  if (!env->GetFreeSpace(path, &free).ok()) return DiskSpace::kUnlimitedBytes;
+  // RocksDB reports 0 both for a full disk and for one without a size.
+  return free > 0 ? free : StatFreeBytes(path).value_or(0);
+}
 
 std::optional<DiskSpace> MeasureDiskSpace(const std::string& directory,
                                           const std::optional<DiskSpace>& previous) {
-  struct statvfs disk{};
-  if (statvfs(directory.c_str(), &disk) != 0) return std::nullopt;
-  DiskSpace space{.used = 0, .free = uint64_t{disk.f_bavail} * disk.f_frsize};
-  if (previous && previous->free == space.free) return previous;
+  const std::optional<uint64_t> free = StatFreeBytes(directory);
+  if (!free) return std::nullopt;
+  if (previous && previous->free == *free && *free != DiskSpace::kUnlimitedBytes) return previous;
+  DiskSpace space{.used = 0, .free = *free};
   std::set<ino_t> linked;
   if (!AddFiles(directory, linked, space.used)) return std::nullopt;
   return space;

@@ -6,6 +6,7 @@
 #include <vector>
 
 #include "base/status.h"
+#include "storage/disk/disk_space.h"
 #include "storage/disk/files.h"
 
 namespace kv {
@@ -63,9 +64,8 @@ absl::Status CheckFreeSpace(rocksdb::Env* env, const std::string& data_dir, uint
   while (env->FileExists(existing).IsNotFound() && ParentDirectory(existing) != existing) {
     existing = ParentDirectory(existing);
   }
-  uint64_t free = 0;
-  // Pass if the free space is unknown. A later write then reports a full disk.
-  if (!env->GetFreeSpace(existing, &free).ok() || free >= needed) return absl::OkStatus();
+  const uint64_t free = FreeDiskBytes(env, existing);
+  if (free >= needed) return absl::OkStatus();
   return ResourceExhausted(
       "cannot restore the backup: it needs about {} MiB, but the disk of {} has only {} MiB free; "
       "free some space, or use a larger disk",

@@ -103,6 +103,27 @@ def test_a_quota_that_is_larger_than_the_disk():
     check_small_disks([1000], 1_000_000, flags=["--quota-backend-bytes=8000000000"])
 
 
+def test_a_file_system_without_a_size_is_not_full(folder):
+    with Cluster(3) as cluster, contextlib.ExitStack() as stack:
+        for member in cluster.members:
+            small_disk(member, 0)
+            stack.callback(subprocess.run, ["umount", "-l", member.data_dir], check=False)
+        cluster.start()
+        for member in cluster.members:
+            stack.callback(member.kill)
+        first, _, last = cluster.members
+        used = metric(first, "kvd_disk_used_bytes")
+        cluster.kvctl("put", "k", stdin=os.urandom(500_000).hex())
+        cluster.kvctl("snapshot", "save", str(folder / "saved.db"), endpoints=first.endpoint)
+        await_condition("the used space to grow", lambda: metric(first, "kvd_disk_used_bytes") > used + 400_000)
+        assert cluster.status().returncode == 0
+        cluster.kvctl("snapshot", "restore", str(folder / "saved.db"), f"--data-dir={first.data_dir}/restored")
+        last.stop()  # Without its state, this member needs room for a snapshot.
+        next(last.data_dir.glob("member/state-*/CURRENT")).unlink()
+        last.start()
+        last.await_log("the damaged files are replaced")
+
+
 def test_low_disk_space_rejects_writes_only_while_it_lasts():
     with Cluster(1, ["--quota-backend-bytes=1000000000"]) as cluster, contextlib.ExitStack() as stack:
         (member,) = cluster.members

@@ -375,10 +375,20 @@ void DataDirectory::UpdateHistory(repair::History next) {
   }
   history_ = std::move(next);
   damage_confirmed_ = false;
-  const absl::Status written =
-      WasEmptied() ? absl::OkStatus() : history_.Write(env_, Path(kHistoryFile));
-  if (!written.ok()) context_.Warn(Message(written));
+  WriteHistory();
   context_.handle->Post(history_changed_);
+}
+
+void DataDirectory::WriteHistory() {
+  if (WasEmptied()) return;
+  const absl::Status written = history_.Write(env_, Path(kHistoryFile));
+  if (!written.ok()) context_.Warn(Message(written));
+}
+
+void DataDirectory::ConfirmDamage() {
+  damage_confirmed_ = true;
+  // kvd may now advise deleting the history, and 0.3.0 kept no other record of the divergence.
+  if (history_.diverged) WriteHistory();
 }
 
 void DataDirectory::OnStateDamage() {

@@ -74,7 +74,7 @@ class DataDirectory {
   bool log_damaged() const { return !history_.log_damage.empty(); }  // Or a damaged identity.
   // Whether the findings of history() were read again after a pause. Each change resets it.
   bool damage_confirmed() const { return damage_confirmed_; }
-  void ConfirmDamage() { damage_confirmed_ = true; }
+  void ConfirmDamage();
   bool had_state_damage() const { return had_state_damage_; }  // An earlier process found some.
   StateDamage& state_damage() { return *state_damage_; }
   // Checks the files STATE, identity and FLOOR, and records any damage. Returns true if identity
@@ -103,6 +103,7 @@ class DataDirectory {
  private:
   void LoadHistory(const repair::History& stored);
   void UpdateHistory(repair::History next);
+  void WriteHistory();
   void ForgetDamage();  // Call it when the disk gets new files.
   void OnStateDamage();
   void OnLogDamage(const absl::Status& damage);

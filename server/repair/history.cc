@@ -7,10 +7,20 @@
 #include "storage/disk/files.h"
 
 namespace kv::repair {
+namespace {
 
 constexpr char kHistoryKind[] = "kvd repairs";
 // This format appends the types of the findings. 0.3.0 ignores them, so it can still read the file.
 constexpr uint32_t kTypedHistoryFormat = 2;
+
+// This file is a second record of History::diverged, for when the first one is deleted or corrupt.
+// Only its existence counts. An intact history overrides it, because 0.3.0 does not remove it.
+std::string DivergedFileBeside(const std::string& path) {
+  return ParentDirectory(path) + "/diverged";
+}
+constexpr char kDivergedText[] = "its data differs from that of a majority of the voters";
+
+}  // namespace
 
 absl::Duration TimeToConfirm(const DiskFinding& finding) {
   return absl::Seconds(finding.transient() ? 30 : 1);
@@ -35,7 +45,11 @@ absl::StatusOr<History> History::Read(rocksdb::Env* env, const std::string& path
     return Annotate(record.status(), "{}; if only this file stays unreadable, move it away",
                     Message(record.status()));
   }
-  if (!record.ok() || !*record) return History();
+  if (!record.ok() || !*record) {
+    ASSIGN_OR_RETURN(const bool was_outvoted, FileExists(env, DivergedFileBeside(path)));
+    if (!was_outvoted) return History();
+    return History{.state_damage = {kDivergedText, DiskErrorType::kCorrupt}, .diverged = true};
+  }
   ByteReader reader((*record)->body);
   History history{.state_damage = {std::string(reader.Bytes())},
                   .log_damage = {std::string(reader.Bytes())},
@@ -63,7 +77,9 @@ absl::Status History::Write(rocksdb::Env* env, const std::string& path) const {
   }
   for (const DiskErrorType type : {state_damage.type, log_damage.type})
     PutU8(record.body, static_cast<uint8_t>(type));
-  return WriteRecord(env, path, record);
+  RETURN_IF_ERROR(WriteRecord(env, path, record));
+  const std::string marker = DivergedFileBeside(path);
+  return diverged ? WriteFileAtomically(env, marker, kDivergedText) : RemoveFile(env, marker);
 }
 
 }  // namespace kv::repair

@@ -1,6 +1,7 @@
 // History is what a disk remembers about its damage across restarts: the open findings, and the
-// times of its last repairs. Safety does not depend on it, so a damaged file counts as empty.
-// Format: storage/README.md.
+// times of its last repairs. An operator may delete the file to reset the count of repairs, and a
+// corrupt file counts as deleted. kvd then finds any damage again, except for `diverged`, which no
+// checksum shows and which therefore survives in a file of its own. Format: storage/README.md.
 #pragma once
 
 #include <string>

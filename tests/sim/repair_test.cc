@@ -157,6 +157,40 @@ TEST_CASE("a member whose keys differ is repaired, unless no majority contradict
   CHECK(story.Leader().machine().maintenance().alarms.empty());
 }
 
+TEST_CASE("a member whose keys differ serves nothing after it loses the file of repairs") {
+  Story story(3, 7, [](ClusterOptions& options) { options.state_check_interval = 2 * kSecond; });
+  story.cluster().configure = [](const Host&, NodeConfig& config) {
+    config.now = [] { return TimeOfDay(0); };
+  };
+  Host& rotten = story.Follower();
+  Reboot(story, rotten);
+  rotten.damaged = true;
+  for (int finding = 1; finding <= 3; ++finding) {
+    REQUIRE(Story::IsDone(story.Put(story.Leader(), "k", std::to_string(finding))));
+    story.AwaitAllCaughtUp();
+    REQUIRE(rotten.disk->RotKey("k"));
+    AwaitFinding(story, rotten);
+    if (finding < 3) AwaitRepair(story, rotten);
+  }
+  if (GENERATE(false, true)) {  // As after an upgrade from 0.3.0, which has no such file.
+    REQUIRE(RemoveFile(rotten.disk->env(), "/data/diverged").ok());
+    Reboot(story, rotten);
+    story.cluster().Await("its start", [&] { return rotten.serving(); }, 5 * kSecond);
+  }
+  const auto advises = [&] {
+    return DiskHealthOf(rotten).next_step.find("delete /data/repairs") != std::string::npos;
+  };
+  story.cluster().Await("the advice", advises, 60 * kSecond);
+  story.cluster().Crash(rotten);
+  REQUIRE(RemoveFile(rotten.disk->env(), "/data/repairs").ok());
+  story.cluster().Start(rotten);
+  story.cluster().Await("its start", [&] { return rotten.serving(); }, 5 * kSecond);
+  CHECK_FALSE(rotten.machine().IsTrusted());
+  AwaitRepair(story, rotten);
+  CHECK(story.Get(rotten, "k") == "3");
+  CHECK_FALSE(FileExists(rotten.disk->env(), "/data/diverged").value());
+}
+
 TEST_CASE("the file of repairs stores the types of findings, and stays compatible with 0.3.0") {
   test::FaultDisk disk(test::DiskImage(), test::FaultDisk::Trace::kNone);
   REQUIRE(CreateDirectory(disk.env(), "/data").ok());

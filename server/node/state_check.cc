@@ -23,6 +23,8 @@ constexpr absl::Duration kCatchUpMax = absl::Seconds(1);
 constexpr absl::Duration kProposalTimeout = absl::Seconds(10);
 // The pause after a check is at least kPauseFactor * hashing time, so hashing uses about 5%.
 constexpr int kPauseFactor = 20;
+// From this cluster version on, every member serves kStateVerdictCall.
+constexpr uint32_t kVerdictCallVersion = 4;
 
 kvd::internal::StateHashResponse ToMessage(const StateHash& hash) {
   kvd::internal::StateHashResponse message;
@@ -133,6 +135,9 @@ bool IsOutvoted(MemberId member, const raft::Members& members,
 void StateCheck::Start() {
   context_.network.Handle(kStateHashCall,
                           ServeOnLoop(context_.handle, std::bind_front(&StateCheck::Serve, this)));
+  context_.network.Handle(
+      kStateVerdictCall,
+      ServeOnLoop(context_.handle, std::bind_front(&StateCheck::ServeVerdict, this)));
   BeginLater();
 }
 
@@ -142,9 +147,10 @@ void StateCheck::Serve(const std::string& request, absl::Duration /*timeout*/,
   if (!ParseFromPeer(request, message) || message.to_member_id() != replica_.id()) {
     return caller.Answer(NotFound("the request is for another member"));
   }
-  if (message.has_outvoted()) OnVerdict(FromMessage(message.outvoted()), Verdict::kOutvoted);
-  if (message.has_confirmed()) OnVerdict(FromMessage(message.confirmed()), Verdict::kConfirmed);
-  if (message.has_outvoted() || message.has_confirmed()) return caller.Answer(std::string());
+  if (message.has_outvoted() || message.has_confirmed()) {
+    VerifyVerdict(request);
+    return caller.Answer(std::string());
+  }
   auto answer = [caller = std::move(caller)](const absl::StatusOr<StateHash>& hash) mutable {
     hash.ok() ? caller.Answer(ToMessage(*hash).SerializeAsString()) : caller.Answer(hash.status());
   };
@@ -333,11 +339,39 @@ void StateCheck::Tell(const Round& round, MemberId member, Verdict verdict) {
   request.set_to_member_id(member);
   *(verdict == Verdict::kOutvoted ? request.mutable_outvoted() : request.mutable_confirmed()) =
       ToMessage(round.answers.at(member));
+  verdicts_[member] = request.SerializeAsString();
   const MemberRecord record = RecordOf(round.members, member).value_or(MemberRecord());
   for (const std::string& url : record.peer_urls) {
-    context_.network.Call(url, kStateHashCall, request.SerializeAsString(), kCallTimeout,
+    context_.network.Call(url, kStateHashCall, verdicts_[member], kCallTimeout,
                           [](const absl::StatusOr<std::string>&) {});
   }
+}
+
+void StateCheck::VerifyVerdict(const std::string& claimed) {
+  const MemberId leader = replica_.leader();
+  const std::optional<MemberRecord> record = RecordOf(replica_.Status().core.members, leader);
+  if (!record || leader == replica_.id()) return;
+  const auto answered = [this, claimed](const absl::StatusOr<std::string>& answer) {
+    // A leader that runs 0.3.0 can't be asked, so its verdicts count as they did in that release.
+    if (!answer.ok() && machine_.cluster_version() >= kVerdictCallVersion) return;
+    kvd::internal::StateHashRequest verdict;
+    if (!ParseFromPeer(answer.value_or(claimed), verdict)) return;
+    if (verdict.has_outvoted()) OnVerdict(FromMessage(verdict.outvoted()), Verdict::kOutvoted);
+    if (verdict.has_confirmed()) OnVerdict(FromMessage(verdict.confirmed()), Verdict::kConfirmed);
+  };
+  kvd::internal::StateHashRequest request;
+  request.set_to_member_id(replica_.id());
+  for (const std::string& url : record->peer_urls) {
+    context_.network.Call(url, kStateVerdictCall, request.SerializeAsString(), kCallTimeout,
+                          OnLoop(context_.handle, answered));
+  }
+}
+
+void StateCheck::ServeVerdict(const std::string& request, absl::Duration /*timeout*/,
+                              PeerCompletion caller) {
+  kvd::internal::StateHashRequest message;
+  const bool exists = ParseFromPeer(request, message) && verdicts_.contains(message.to_member_id());
+  caller.Answer(exists ? verdicts_.at(message.to_member_id()) : std::string());
 }
 
 void StateCheck::OnVerdict(const StateHash& hash, Verdict verdict) {

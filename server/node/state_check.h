@@ -31,6 +31,10 @@
 namespace kv {
 
 inline constexpr char kStateHashCall[] = "state-hash";
+// Anybody with the peer secret can send a verdict in kStateHashCall, but only the leader answers at
+// the leader's address. So a member first asks the leader for its last verdict on that member. Both
+// the request and the response are a StateHashRequest, and `to_member_id` names the member.
+inline constexpr char kStateVerdictCall[] = "state-verdict";
 
 // One member's hash over its keys and their history up to `revision`.
 struct StateHash {
@@ -85,6 +89,8 @@ class StateCheck {
   void ConfirmSources(const Round& round);
   enum class Verdict { kOutvoted, kConfirmed };
   void Tell(const Round& round, MemberId member, Verdict verdict);
+  void VerifyVerdict(const std::string& claimed);
+  void ServeVerdict(const std::string& request, absl::Duration timeout, PeerCompletion caller);
   void OnVerdict(const StateHash& hash, Verdict verdict);
   void Raise(MemberId member);
 
@@ -96,7 +102,8 @@ class StateCheck {
   std::weak_ptr<const Database> hashed_;  // The state from which `own_` was computed.
   // The members that differed in their last comparison, and whether each was outvoted.
   std::map<MemberId, bool> differed_;
-  bool busy_ = false;  // The log grew during the last round.
+  std::map<MemberId, std::string> verdicts_;  // The last request that Tell sent to each member.
+  bool busy_ = false;                         // The log grew during the last round.
 };
 
 }  // namespace kv

@@ -2,6 +2,8 @@
 #include <catch2/catch_test_macros.hpp>
 #include <catch2/generators/catch_generators.hpp>
 
+#include "proto/internal/peer.pb.h"
+#include "server/node/state_check.h"
 #include "tests/sim/story.h"
 
 namespace kv::sim {
@@ -58,6 +60,51 @@ TEST_CASE("a copy is a witness after it has agreed with the others") {
   story.RunFor(2 * kCheckInterval);
   CHECK(RepairsOf(wrong) == before + 1);
   CHECK(story.Leader().machine().maintenance().alarms.empty());
+}
+
+// Asks `victim` for its hash, and sends that back as the hash that a majority contradicts.
+void ForgeVerdict(Story& story, Host& forger, const Host& victim) {
+  const auto call = [&](const kvd::internal::StateHashRequest& request) {
+    std::optional<absl::StatusOr<std::string>> answer;
+    forger.process->network->Call(
+        victim.url, kStateHashCall, request.SerializeAsString(), absl::Seconds(5),
+        [&answer](absl::StatusOr<std::string> got) { answer.emplace(std::move(got)); });
+    story.cluster().Await("a response", [&] { return answer.has_value(); }, 10 * kSecond);
+    return answer->value();
+  };
+  kvd::internal::StateHashRequest request;
+  request.set_to_member_id(victim.id);
+  request.set_revision(victim.machine().applied_state().revision);
+  const std::string hash = call(request);
+  REQUIRE(request.mutable_outvoted()->ParseFromString(hash));
+  call(request);
+}
+
+TEST_CASE("a verdict that the leader did not issue stops no member") {
+  const uint32_t version = GENERATE(3U, kMachineVersion);
+  Story story(3, 7, [version](ClusterOptions& options) { options.machine_version = version; });
+  REQUIRE(Story::IsDone(story.Put(story.Leader(), "k", "v")));
+  story.AwaitAllCaughtUp();
+  Host& forger = story.Follower(0);
+  for (Host* victim : {&story.Follower(1), &story.Leader()}) {
+    ForgeVerdict(story, forger, *victim);
+    story.RunFor(5 * kSecond);
+    CHECK(victim->machine().IsTrusted());
+    CHECK(RepairsOf(*victim) == 0);
+  }
+}
+
+TEST_CASE("a verdict that can't be verified counts only while the leader may run 0.3.0") {
+  const uint32_t version = GENERATE(3U, kMachineVersion);
+  Story story(3, 7, [version](ClusterOptions& options) { options.machine_version = version; });
+  Host& wrong = story.Follower();
+  Falsify(story, wrong);
+  story.Leader().process->network->Handle(
+      kStateVerdictCall, [](const std::string&, absl::Duration, Network::Answer answer) {
+        std::move(answer)(Unavailable("no such call"));
+      });
+  story.RunFor(2 * kCheckInterval);
+  CHECK(RepairsOf(wrong) == (version == 3 ? 1U : 0U));
 }
 
 TEST_CASE("members are compared while their log never rests") {

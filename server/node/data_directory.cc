@@ -424,11 +424,6 @@ void DataDirectory::ForgetDamage() {
   UpdateHistory(std::move(next));
 }
 
-void DataDirectory::DropCaches() {
-  for (const char* part : {"", "/member", "/member/log"})
-    DropFromPageCache(env_, config_.data_dir + part);
-}
-
 bool DataDirectory::CheckSmallFiles() {
   // Report damage only if two checks agree, because a snapshot may be replacing the state.
   const auto check_state = [this] { return StateDirectory::CheckStateFile(env_, Path("member")); };

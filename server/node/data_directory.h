@@ -22,6 +22,7 @@
 
 #include "absl/status/statusor.h"
 #include "server/node/start_plan.h"
+#include "server/repair/recheck.h"
 
 namespace rocksdb {
 class FileLock;
@@ -80,7 +81,7 @@ class DataDirectory {
   // Checks the files STATE, identity and FLOOR, and records any damage. Returns true if identity
   // and FLOOR are intact.
   bool CheckSmallFiles();
-  void DropCaches();  // Makes the next reads of the log and the small files come from the disk.
+  repair::Recheck& recheck() { return recheck_; }
   void WithdrawLogDamage(bool repaired);
   void RemoveDamagedFilesIfShort();  // Deletes damaged/ before it can make writes fail.
 
@@ -123,6 +124,7 @@ class DataDirectory {
   const std::function<void()> history_changed_;
   const std::shared_ptr<StateDamage> state_damage_;
   repair::History history_;
+  repair::Recheck recheck_{context_.runtime, *context_.loop, env_, config_.data_dir};
   uint64_t state_repairs_ = 0;  // The repairs of `state_damage_` that `history_` has counted.
   rocksdb::FileLock* lock_ = nullptr;
   cluster::Identity identity_;

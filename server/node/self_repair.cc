@@ -15,6 +15,7 @@ namespace kv {
 namespace {
 
 constexpr absl::Duration kFileCheckInterval = absl::Seconds(5);
+constexpr absl::Duration kHaltedSurveyInterval = absl::Seconds(1);
 
 }  // namespace
 
@@ -75,30 +76,30 @@ void SelfRepair::OnChange() {
   if (IsRunning()) {
     replica_->AllowRepair(false);
     replica_->SetLogDamaged(log_damaged);
+    disk_.recheck().Restart(history.least_certain());
   }
   ++changes_;
-  found_at_ = context_.runtime.Uptime();
   most_free_bytes_ = 0;
   if (!history.damaged()) health_ = {.last_scrub = health_.last_scrub};
   Publish();
-  if (history.damaged()) Survey(repair::PauseAfter({}));
+  if (history.damaged()) Survey();
 }
 
-// Reads the files of the findings again. Startup does that for a member that does not run.
-void SelfRepair::Recheck() {
-  if (!IsRunning()) return Survey(repair::PauseAfter({}));
+// Reads the files of the findings again, on another thread.
+void SelfRepair::ReadAgain() {
+  if (closed_) return;
+  if (!IsRunning()) return Survey();
   if (rechecks_ == nullptr) rechecks_ = context_.runtime.NewSequence("recheck");
-  const absl::Duration begun = context_.runtime.Uptime();
-  auto done = OnLoop(context_.handle, [this, begun, change = changes_, history = disk_.history()](
+  auto done = OnLoop(context_.handle, [this, change = changes_, history = disk_.history()](
                                           bool log, bool state) {
     // If a recheck can see this damage, a later one can also see its end.
     trusts_files_ |= !state && !history.state_damage.empty() && !history.state_damage.transient();
     const bool is_outdated = change != changes_ || history != disk_.history();
     if (closed_ || is_outdated || !IsRunning() || WithdrawIfPassed(log, state)) return;
-    if (begun - found_at_ >= repair::TimeToConfirm(history.least_certain())) Confirm();
-    Survey(repair::PauseAfter(context_.runtime.Uptime() - begun));
+    const DiskFinding& finding = history.least_certain();
+    if (disk_.recheck().Record(finding) >= repair::TimeToConfirm(finding)) Confirm();
+    Survey();
   });
-  disk_.DropCaches();
   const bool checks_log = disk_.log_damaged() && disk_.CheckSmallFiles();
   rechecks_->Post([this, done, checks_log, finding = disk_.state_damage().finding()]() mutable {
     bool state = false;
@@ -151,8 +152,7 @@ void SelfRepair::Confirm() {
   replica_->AllowRepair(!history.state_damage.empty() && !history.suspect);
   if (disk_.damage_confirmed()) return;
   disk_.ConfirmDamage();
-  // A flush writes and reads a new file. That fails if the whole disk is unreadable or absent.
-  if (disk_.WasEmptied() || (history.unreadable() && !disk_.CheckSmallFiles())) return;
+  if (disk_.WasEmptied()) return;
   // Flush the state from memory now, because the next start may be unable to replay the log.
   machine_->Flush().IgnoreError();
   // Flush the log's memtable, unless its directory is gone: a failed write ends the process.
@@ -160,13 +160,15 @@ void SelfRepair::Confirm() {
     log_->ReleaseBuffers().IgnoreError();
 }
 
-void SelfRepair::Survey(absl::Duration pause) {
+void SelfRepair::Survey() {
   SurveyAll(context_, read_self_(), {},
-            [this, pause, change = changes_](std::vector<cluster::PeerStatus> others) {
+            [this, change = changes_](std::vector<cluster::PeerStatus> others) {
               if (closed_ || change != changes_) return;
               Decide(std::move(others));
-              context_.loop->PostAfter(pause, [this, change] {
-                if (!closed_ && change == changes_) Recheck();
+              if (IsRunning()) return disk_.recheck().Schedule([this] { ReadAgain(); });
+              // Until the member runs, it is Startup that schedules the reads.
+              context_.loop->PostAfter(kHaltedSurveyInterval, [this, change] {
+                if (!closed_ && change == changes_) Survey();
               });
             });
 }
@@ -185,7 +187,8 @@ void SelfRepair::Decide(std::vector<cluster::PeerStatus> others) {
        .data_dir = config.data_dir,
        .backup_url = config.backup.url,
        .backup_key_file = config.backup.key_file,
-       .confirmed = disk_.damage_confirmed() || disk_.identity().state == cluster::State::kStale});
+       .confirmed = disk_.damage_confirmed() || disk_.identity().state == cluster::State::kStale,
+       .outage = disk_.recheck().outage()});
   if (decision.next_step != health_.next_step) context_.Warn("damaged disk: " + decision.next_step);
   health_.next_step = std::move(decision.next_step);
   health_.needs_operator = decision.needs_operator;

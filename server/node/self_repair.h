@@ -31,10 +31,10 @@ class SelfRepair {
   bool IsRunning() const { return replica_ != nullptr && context_.active(); }
   void StartScrubber();
   void CheckFiles();
-  void Recheck();
+  void ReadAgain();
   bool WithdrawIfPassed(bool log_is_sound, bool state_is_sound);
   void Confirm();
-  void Survey(absl::Duration pause);
+  void Survey();
   void Decide(std::vector<cluster::PeerStatus> others);
   uint64_t MissingBytes();
   void Publish();
@@ -47,7 +47,6 @@ class SelfRepair {
   LogStore* log_ = nullptr;
   std::optional<repair::Scrubber> scrubber_;
   std::unique_ptr<Loop> rechecks_;  // Reads the files of a finding again. Null until it is needed.
-  absl::Duration found_at_;
   // Whether sound files disprove a finding of wrong bytes in the state. False after they have done
   // so once, because some damage lies within files whose checksums are right.
   bool trusts_files_ = true;

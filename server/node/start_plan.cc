@@ -7,6 +7,7 @@
 
 #include "base/quoting.h"
 #include "base/status.h"
+#include "server/repair/recheck.h"
 #include "server/replica/forward.h"
 #include "storage/disk/disk_error.h"
 

@@ -42,15 +42,10 @@ void Startup::Start() {
   // Another process may be changing the files. Without LOCK there is none, and a refusal should
   // create nothing.
   if (FileExists(context_.env, disk_.Path("LOCK")).value_or(false) && !Lock()) return;
-  const absl::Duration now = context_.runtime.Uptime();
-  if (failing_) disk_.DropCaches();
   facts_ = Inspect(context_.env, context_.config, /*verify=*/disk_.locked());
   facts_.detached = IsDetached();
-  const absl::Duration took = context_.runtime.Uptime() - now;
-  const bool is_io = IsTransientDiskError(facts_.voting_error());
-  if (!failing_ || failing_->second != is_io) failing_ = {now, is_io};
-  const StartPlan plan = DecideStart(facts_, context_.config, now - failing_->first);
-  if (facts_.voting_error().ok()) failing_.reset();
+  const absl::Duration failing_for = disk_.recheck().Record(DiskFinding::Of(facts_.voting_error()));
+  const StartPlan plan = DecideStart(facts_, context_.config, failing_for);
   if (plan.step != kRefuse && !disk_.locked()) {
     if (plan.step == kConvert) {
       context_.Info(plan.reason);
@@ -64,7 +59,7 @@ void Startup::Start() {
     return context_.Restart("the cause of the halt has gone; kvd restarts");
   const bool waits = plan.step == kHalt || (plan.step == kRejoin && plan.damage_confirmed);
   if (std::exchange(plan_, plan) != plan) Execute();
-  if (waits) Later(repair::PauseAfter(took), [this] { Start(); });
+  if (waits) disk_.recheck().Schedule([this] { Start(); });
 }
 
 bool Startup::Lock() {
@@ -137,7 +132,7 @@ void Startup::Fail(const absl::Status& error) {
   Halt(plan_->reason);
   // No inspection shows whether new files can be read, so try that again without a restart.
   if (!disk_.identity().initialized) plan_.reset();
-  Later(repair::PauseAfter({}), [this] { Start(); });
+  disk_.recheck().Schedule([this] { Start(); });
 }
 
 void Startup::AwaitSpace(absl::Duration earliest) {
@@ -215,6 +210,7 @@ void Startup::MakeBootstrap() {
 
 void Startup::DropBootstrap() {
   ++drivers_;
+  disk_.recheck().Cancel();
   if (bootstrap_ == nullptr) return;
   bootstrap_->Close();
   // Keep the old driver alive, because its next tick is already posted.

@@ -66,8 +66,6 @@ class Startup {
   LogLimit wait_log_limit_;
   DiskFacts facts_;                // Of the last inspection.
   std::optional<StartPlan> plan_;  // The plan that is being executed.
-  // Since when the inspections have failed, and whether with I/O errors.
-  std::optional<std::pair<absl::Duration, bool>> failing_;
   uint64_t drivers_ = 0;  // Counts the calls of DropBootstrap, which cancel the tasks of Later.
   bool ports_open_ = false;
   std::vector<cluster::BackupEnd> backup_ends_;  // All reads since `backup_since_` returned these.

@@ -160,6 +160,17 @@ Decision DecideForDamage(const Facts& facts, const Help& help) {
   return Manual("The member must not vote again. Check its disk. Then " + HowToReplace(facts));
 }
 
+Decision DecideForOutage(const Facts& facts, const Help& help) {
+  return Manual(fmt::format(
+      "New files can't be written or read back either ({}), so this looks like a disk outage "
+      "rather than corruption. The member keeps its ID and its files, and resumes automatically "
+      "when the disk works again. Check the disk and its mount. {}",
+      facts.outage,
+      help.sound_leader && help.quorum
+          ? "If the disk has failed for good, " + HowToReplace(facts)
+          : "Do not replace the disk yet, because the others cannot do without it."));
+}
+
 }  // namespace
 
 Decision DecideRepair(const Facts& facts) {
@@ -167,6 +178,7 @@ Decision DecideRepair(const Facts& facts) {
       "The member reads its files again, and goes on by itself if the error passes.";
   const bool is_blank = facts.self.cluster_id == 0 && facts.self.state != cluster::State::kHalted;
   if (is_blank) return Rejoin();
+  if (!facts.confirmed && !facts.outage.empty()) return DecideForOutage(facts, FindHelp(facts));
   if (!facts.confirmed) return Automatic(kRetries);
   Decision decision = DecideForDamage(facts, FindHelp(facts));
   if (!facts.history.unreadable()) return decision;

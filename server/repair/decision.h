@@ -26,6 +26,7 @@ struct Facts {
   std::string backup_url;  // Empty if there is no continuous backup.
   std::string backup_key_file;
   bool confirmed = true;  // The damage was found again after a pause (TimeToConfirm).
+  std::string outage;     // See Recheck::outage.
 };
 
 struct Decision {

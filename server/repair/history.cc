@@ -1,6 +1,5 @@
 #include "server/repair/history.h"
 
-#include <algorithm>
 #include <utility>
 
 #include "storage/disk/disk_error.h"
@@ -21,14 +20,6 @@ std::string DivergedFileBeside(const std::string& path) {
 constexpr char kDivergedText[] = "its data differs from that of a majority of the voters";
 
 }  // namespace
-
-absl::Duration TimeToConfirm(const DiskFinding& finding) {
-  return absl::Seconds(finding.transient() ? 30 : 1);
-}
-
-absl::Duration PauseAfter(absl::Duration took) {
-  return std::clamp(10 * took, absl::Seconds(1), absl::Seconds(20));
-}
 
 void History::CountRepair(absl::Time now) { repair_before = std::exchange(last_repair, now); }
 

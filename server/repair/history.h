@@ -16,11 +16,6 @@ class Env;
 
 namespace kv::repair {
 
-// For how long each new read must fail before a finding counts as damage.
-absl::Duration TimeToConfirm(const DiskFinding& finding);
-// The pause before the next of these reads, if the last one has taken the time `took`.
-absl::Duration PauseAfter(absl::Duration took);
-
 struct History {
   DiskFinding state_damage = {};
   DiskFinding log_damage = {};  // Of the log or the identity.

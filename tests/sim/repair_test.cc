@@ -94,6 +94,62 @@ TEST_CASE("members with damaged logs do not give up the quorum") {
   CHECK(Story::IsDone(story.Put(story.Leader(), "k", "v")));
 }
 
+bool KeepsItsFiles(const Host& host, MemberId id) {
+  return host.id == id && DiskHealthOf(host).last_repair == absl::UnixEpoch() &&
+         !FileExists(host.disk->env(), "/data/damaged").value();
+}
+
+// Returns a follower that would rejoin by itself, and that notices errors in all of its files.
+Host& ScrubbingFollower(Story& story) {
+  story.cluster().configure = [](const Host&, NodeConfig& config) {
+    config.scrub_interval = absl::Seconds(2);
+    config.now = [] { return TimeOfDay(0); };
+  };
+  Host& host = story.Follower();
+  Reboot(story, host);
+  REQUIRE(Story::IsDone(story.Put(story.Leader(), "k", "v")));
+  story.AwaitCaughtUp(host);
+  return host;
+}
+
+TEST_CASE("a member keeps its ID and its files during an outage of its disk") {
+  const bool restarts = GENERATE(false, true);
+  const bool flaps = GENERATE(false, true);
+  CAPTURE(restarts, flaps);
+  Story story(3, 7, [](ClusterOptions& options) { options.join = true; });
+  Host& host = ScrubbingFollower(story);
+  const MemberId id = host.id;
+  host.disk->SetPassingErrors({.permille = 1000});
+  AwaitFinding(story, host);
+  // With `flaps`, new files work most of the time, but never for 30 seconds in a row.
+  for (int round = 0; round < 5; ++round) {
+    host.disk->SetPassingErrors({.permille = 1000, .files = !flaps});
+    if (restarts && round == 0) Reboot(story, host);
+    story.RunFor(20 * kSecond);
+    host.disk->SetPassingErrors({.permille = 1000});
+    story.RunFor(5 * kSecond);
+  }
+  if (!restarts) CHECK(DiskHealthOf(host).next_step.find("outage") != std::string::npos);
+  host.disk->SetPassingErrors({});
+  AwaitRepair(story, host);
+  CHECK(KeepsItsFiles(host, id));
+  CHECK(story.Get(host, "k") == "v");
+}
+
+TEST_CASE("a log that stays unreadable on a working disk is replaced") {
+  const bool restarts = GENERATE(false, true);
+  CAPTURE(restarts);
+  Story story(3, 7, [](ClusterOptions& options) { options.join = true; });
+  Host& host = ScrubbingFollower(story);
+  host.damaged = host.rotten = true;
+  host.disk->SetPassingErrors({.permille = 1000, .state = false, .files = false});
+  if (restarts) Reboot(story, host);
+  const auto is_replaced = [&] { return FileExists(host.disk->env(), "/data/damaged").value(); };
+  story.RunFor(25 * kSecond);
+  CHECK_FALSE(is_replaced());
+  story.cluster().Await("the repair to begin", is_replaced, 120 * kSecond);
+}
+
 TEST_CASE("a single member writes its lost identity again") {
   Story story(1);
   Host& host = story.Leader();

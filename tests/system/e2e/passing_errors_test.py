@@ -67,6 +67,46 @@ def test_all_io_fails_for_a_while(stack):
     await_unrepaired(cluster)
 
 
+@pytest.mark.long
+@pytest.mark.damage
+@pytest.mark.parametrize(
+    ("paths", "restarts"),
+    [("/data/", False), ("/member/log/", True), ("/member/state-", False)],
+    ids=["all files", "the log at startup", "the state"],
+)
+def test_a_member_waits_out_a_long_outage_of_its_disk(stack, paths, restarts):
+    cluster = stack.enter_context(joiners(flags=["--scrub-interval=1s"]))
+    disks = start_with_disk_faults(cluster)
+    fill(cluster)
+    member = follower_of(cluster)
+    before = identity(member)
+    if restarts:
+        member.stop()
+    disks[member].begin("unreadable", paths)
+    if restarts:
+        disks[member].start_member()
+    member.await_log("disk outage|never votes again|must not vote again|repairs itself with a snapshot")
+    status = cluster.kvctl("status", check=False)
+    assert "disk outage" in status.stdout + status.stderr
+    disks[member].end("unreadable")
+    await_unrepaired(cluster)
+    assert identity(member) == before
+    assert not list(member.data_dir.rglob("probe*"))
+
+
+@pytest.mark.long
+@pytest.mark.damage
+def test_a_table_that_stays_unreadable_on_a_working_disk_is_replaced(new_cluster):
+    cluster = new_cluster(flags=["--scrub-interval=1s"])
+    disks = start_with_disk_faults(cluster)
+    fill(cluster)
+    member = follower_of(cluster)
+    (state,) = member.data_dir.glob("member/state-*")
+    disks[member].begin("unreadable", f"/{state.name}/0")  # Its tables have numbers as names.
+    member.await_log("repair: the damaged files are replaced")
+    await_sound(cluster)
+
+
 @pytest.mark.parametrize(
     "faults",
     [

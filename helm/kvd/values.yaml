@@ -337,7 +337,7 @@ membership:
   # -- Permits more members than maxVoters. The surplus members are standbys: they serve clients,
   # but do not vote.
   standbyLearners: false
-  # -- How many members may have a vote.
+  # -- How many members may have a vote. With standbyLearners, lowering it turns voters into standbys.
   maxVoters: 7
 
 # -- In milliseconds. Increase both on slow networks. The election timeout must be at least five

@@ -144,20 +144,23 @@ size_t CountCatchingUp(const ReconcilerOptions& options, const raft::Members& me
 }
 
 absl::Status CheckMemberLimits(const ReconcilerOptions& options, const raft::Members& members,
-                               const std::vector<MemberId>& holders, const JoinFacts& facts) {
+                               const MemberRecord& record, const JoinFacts& facts) {
+  const std::vector<MemberId> holders = SlotHolders(members, record.name);
+  const VoterLimit limit = LimitFor(options, members, record);
   const size_t catching_up = CountCatchingUp(options, members, facts.activities);
   // Future standbys may be slow, and must not delay the replacement of a lost voter.
   const bool urgent =
-      options.standby_learners &&
+      limit.standbys &&
       std::ranges::any_of(holders, std::bind_front(&raft::Members::IsVoter, &members));
   if (catching_up >= kCatchingUpMax && !urgent) {
     return FailedPrecondition("waiting for {} learners that are catching up", catching_up);
   }
   const size_t others = members.voters.size() + catching_up;
-  if (holders.empty() && others >= options.max_voters && !options.standby_learners) {
+  if (holders.empty() && others >= limit.max_voters && !limit.standbys) {
     return FailedPrecondition(
-        "the cluster has {} voters, the maximum; set --standby-learners or scale down",
-        members.voters.size());
+        "the cluster has {} voters, and --max-voters is {} on the new member or on most voters; "
+        "raise it, set --standby-learners, or scale down",
+        members.voters.size(), limit.max_voters);
   }
   return absl::OkStatus();
 }
@@ -166,24 +169,25 @@ absl::Status CheckMemberLimits(const ReconcilerOptions& options, const raft::Mem
 JoinDecision AddManagedMember(const ReconcilerOptions& options, const raft::Members& members,
                               const JoinRequest& request, const JoinFacts& facts) {
   const std::vector<MemberId> holders = SlotHolders(members, request.name);
+  const MemberRecord record{.name = request.name,
+                            .peer_urls = request.peer_urls,
+                            .client_urls = request.client_urls,
+                            .node_uuid = request.node_uuid,
+                            .managed = true,
+                            .limit = request.limit};
   absl::Status status = CheckSlotDesired(options, request, facts);
   if (status.ok()) status = CheckNotTaken(members, request);
   for (const MemberId holder : holders) {
     if (status.ok()) status = CheckReplaceable(options, members, holder, facts);
   }
-  if (status.ok()) status = CheckMemberLimits(options, members, holders, facts);
+  if (status.ok()) status = CheckMemberLimits(options, members, record, facts);
   if (!status.ok()) return Retry(std::string(Message(status)));
   const MemberId id = facts.fresh_id;
   if (id == 0 || members.IsMember(id) || members.IsRemoved(id))
     return Retry("retrying with another id");
   raft::MemberChange change;
-  change.targets.push_back({.id = id,
-                            .role = raft::TargetRole::kLearner,
-                            .record = Encode(MemberRecord{.name = request.name,
-                                                          .peer_urls = request.peer_urls,
-                                                          .client_urls = request.client_urls,
-                                                          .node_uuid = request.node_uuid,
-                                                          .managed = true})});
+  change.targets.push_back(
+      {.id = id, .role = raft::TargetRole::kLearner, .record = Encode(record)});
   // A lost learner is removed at once, a lost voter only when its replacement can vote.
   for (const MemberId holder : holders) {
     if (members.IsVoter(holder)) continue;

@@ -5,6 +5,7 @@
 
 #include <algorithm>
 #include <set>
+#include <tuple>
 #include <utility>
 
 namespace kv::cluster {
@@ -30,15 +31,12 @@ std::string Names(const raft::Members& members, const std::vector<MemberId>& ids
   return fmt::format("{}", fmt::join(names, ", "));
 }
 
-// Orders members by slot number: kvd-2 before kvd-10.
-bool ComesFirst(const ReconcilerOptions& options, const raft::Members& members, MemberId left,
-                MemberId right) {
-  const auto key = [&](MemberId id) {
-    const std::optional<MemberRecord> record = RecordOf(members, id);
-    const std::string name = record ? record->name : "";
-    return std::pair(SlotNumber(options.slot_prefix, name).value_or(UINT64_MAX), name);
-  };
-  return key(left) < key(right);
+// A sort key that orders members by their claim to a vote: the leader first, weak members last, and
+// otherwise by slot number, so kvd-2 comes before kvd-10.
+auto VoteRank(const ReconcilerOptions& options, const Reconciler::Facts& facts, MemberId id) {
+  const std::string name = RecordOf(facts.members, id)->name;
+  return std::tuple(id != facts.self, facts.weak.contains(id),
+                    SlotNumber(options.slot_prefix, name).value_or(UINT64_MAX), name);
 }
 
 }  // namespace
@@ -91,6 +89,7 @@ Reconciler::Output Reconciler::Tick(const Facts& facts) {
   if (!output.change) RemoveSurplus(facts, removable, output);
   if (!output.change) RemoveUnusedLearner(facts, output);
   if (!output.change && output.successors.empty()) AddStandby(facts, output);
+  if (!output.change && removable.empty()) DemoteSurplus(facts, output);
   return output;
 }
 
@@ -155,7 +154,9 @@ std::optional<Reconciler::Candidate> Reconciler::CandidateOf(const Facts& facts,
   // A standby has caught up before, so a new leader need not watch it first.
   const bool caught_up = activity.caught_up || record->standby;
   if (!record->managed || !MayBeDesired(record->name) || !caught_up) return std::nullopt;
-  Candidate candidate{.id = id, .ready_since = *keeps_up_since + kKeepsUpFor};
+  Candidate candidate{.id = id,
+                      .ready_since = *keeps_up_since + kKeepsUpFor,
+                      .limit = LimitFor(options_, facts.members, *record)};
   for (const MemberId holder : SlotHolders(facts.members, record->name)) {
     if (!facts.members.IsVoter(holder)) continue;
     const MemberActivity& held = ActivityOf(activities_, holder);
@@ -179,11 +180,8 @@ std::vector<Reconciler::Candidate> Reconciler::Candidates(const Facts& facts,
   for (const MemberId id : facts.members.learners) {
     if (const auto candidate = CandidateOf(facts, id, output)) ready.push_back(*candidate);
   }
-  std::ranges::sort(ready, [&](const Candidate& left, const Candidate& right) {
-    if (facts.weak.count(left.id) != facts.weak.count(right.id))
-      return facts.weak.contains(right.id);
-    return ComesFirst(options_, facts.members, left.id, right.id);
-  });
+  std::ranges::sort(ready, {},
+                    [&](const Candidate& each) { return VoteRank(options_, facts, each.id); });
   // A standby replaces a voter that is scaled down, because all voters may be. The leader first
   // hands over, unless it is the only voter.
   std::vector<MemberId> leaving = removable;
@@ -193,21 +191,18 @@ std::vector<Reconciler::Candidate> Reconciler::Candidates(const Facts& facts,
   std::vector<Candidate> chosen;
   size_t voters = facts.members.voters.size();
   for (Candidate& candidate : ready) {
-    if (candidate.lost == 0 && !candidate.record && voters >= options_.max_voters &&
-        !leaving.empty()) {
-      candidate.lost = leaving.back();
-      leaving.pop_back();
-    }
-    if (candidate.lost == 0) {
-      if (voters >= options_.max_voters && !candidate.record) {
-        if (options_.standby_learners) continue;
+    if (candidate.lost == 0 && !candidate.record && voters >= candidate.limit.max_voters) {
+      if (leaving.empty()) {
+        if (candidate.limit.standbys) continue;
         output.messages.push_back(
             fmt::format("{} stays a learner: the cluster has {} voters, the maximum",
                         NameOf(facts.members, candidate.id), voters));
         continue;
       }
-      ++voters;
+      candidate.lost = leaving.back();
+      leaving.pop_back();
     }
+    if (candidate.lost == 0) ++voters;
     chosen.push_back(candidate);
   }
   return chosen;
@@ -223,14 +218,15 @@ bool Reconciler::ExpectsMoreLearners(const Facts& facts,
     ++voters;
     waiting_since = std::min(waiting_since.value_or(candidate.ready_since), candidate.ready_since);
   }
-  if (!waiting_since || voters % 2 == 1 || voters >= options_.max_voters) return false;
+  if (!waiting_since || voters % 2 == 1) return false;
   if (facts.now - *waiting_since >= kGatherCandidates) return false;
   return std::ranges::any_of(facts.members.learners, [&](MemberId id) {
     const std::optional<MemberRecord> record = RecordOf(facts.members, id);
     const MemberActivity& activity = ActivityOf(activities_, id);
     return record && record->managed && activity.active && !activity.caught_up &&
            !activity.leaving && MayBeDesired(record->name) &&
-           SlotHolders(facts.members, record->name).size() == 1;
+           SlotHolders(facts.members, record->name).size() == 1 &&
+           voters < LimitFor(options_, facts.members, *record).max_voters;
   });
 }
 
@@ -276,18 +272,54 @@ void Reconciler::Promote(const Facts& facts, const std::vector<MemberId>& remova
 // that a voter is missing.
 void Reconciler::AddStandby(const Facts& facts, Output& output) const {
   const raft::Members& members = facts.members;
-  if (!options_.standby_learners || members.voters.size() < options_.max_voters) return;
   if (!IsMajority(CountActive(members.voters, activities_), members.voters)) return;
   for (const MemberId id : members.learners) {
     std::optional<MemberRecord> record = RecordOf(members, id);
     if (!record || !record->managed || record->standby || !ActivityOf(activities_, id).caught_up ||
         SlotHolders(members, record->name).size() > 1)
       continue;
+    const VoterLimit limit = LimitFor(options_, members, *record);
+    if (!limit.standbys || members.voters.size() < limit.max_voters) continue;
     record->standby = true;
     output.change = RecordChange(members, id, *record);
     output.description = fmt::format("making a standby: {}", NameOf(members, id));
     return;
   }
+}
+
+// Turns voters into standbys if every managed member has --standby-learners and a --max-voters
+// below their number. Voters that an operator added neither count nor lose their vote.
+void Reconciler::DemoteSurplus(const Facts& facts, Output& output) const {
+  const raft::Members& members = facts.members;
+  size_t limit = 1;
+  std::vector<MemberId> surplus;
+  for (const MemberId id : members.All()) {
+    const std::optional<MemberRecord> record = RecordOf(members, id);
+    if (!record || !record->managed) continue;
+    if (!record->limit.standbys || SlotHolders(members, record->name).size() > 1) return;
+    limit = std::max(limit, record->limit.max_voters);
+    if (members.IsVoter(id)) surplus.push_back(id);
+  }
+  if (surplus.size() <= limit) return;
+  std::ranges::sort(surplus, {}, [&](MemberId id) { return VoteRank(options_, facts, id); });
+  surplus.erase(surplus.begin(), surplus.begin() + static_cast<ptrdiff_t>(limit));
+  for (const MemberId id : members.voters) {
+    const MemberActivity& activity = ActivityOf(activities_, id);
+    if (activity.caught_up && !activity.stopping && !activity.leaving && !facts.unfit.contains(id))
+      continue;
+    return output.messages.push_back(
+        fmt::format("cannot reduce the voters to --max-voters={} until {} is healthy", limit,
+                    NameOf(members, id)));
+  }
+  output.change = raft::MemberChange{.targets = {}, .from = members};
+  for (const MemberId id : surplus) {
+    MemberRecord record = *RecordOf(members, id);
+    record.standby = true;
+    output.change->targets.push_back(
+        {.id = id, .role = raft::TargetRole::kLearner, .record = Encode(record)});
+  }
+  output.description = fmt::format("demoting to standby: {}; no member has a --max-voters above {}",
+                                   Names(members, surplus), limit);
 }
 
 bool Reconciler::IsCountFresh(absl::Duration now) const {

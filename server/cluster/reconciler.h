@@ -1,11 +1,14 @@
 // Automatic membership changes by the leader: promotes learners that caught up or makes them
-// standbys, replaces lost members, and removes surplus members after scaling down.
+// standbys, replaces lost members, removes surplus members after scaling down, and demotes surplus
+// voters after --max-voters was lowered.
 //
 // Pure: each Tick gets the current facts and returns at most one change. Each leader creates a new
 // Reconciler when it is elected, which starts without memory. Not thread-safe.
 //
 // Guarantees:
-// - A change never lowers the number of voters that may fail, unless the desired count fell.
+// - A change never lowers the number of voters that may fail, unless the desired count fell or
+//   every managed member has published a lower voter limit.
+// - The published limits decide how many members vote (LimitFor in slots.h), not the leader's own.
 // - No slot loses its member while the desired count is unknown or 0, or the platform deletes all.
 // - A change leaves an active majority.
 // - A member that an operator added is never replaced or removed. It is promoted only if it was
@@ -35,8 +38,8 @@ class Reconciler {
     Index commit = 0;
     std::vector<raft::FollowerStatus> followers;
     MemberId permitted = 0;         // The member that has the permit to stop (permits.h), or 0.
-    std::set<MemberId> unfit = {};  // Standbys that must not vote, such as damaged ones.
-    std::set<MemberId> weak = {};   // Standbys that are slow or short of space. They vote last.
+    std::set<MemberId> unfit = {};  // Members that should not vote, such as damaged ones.
+    std::set<MemberId> weak = {};   // Members that are slow or short of space. They vote last.
   };
   struct Output {
     std::optional<raft::MemberChange> change;
@@ -84,6 +87,7 @@ class Reconciler {
     absl::Duration ready_since;
     // The record after the promotion. Set only if an operator has added the member as a voter.
     std::optional<std::string> record{};
+    VoterLimit limit{};  // The limit that applies to this learner, unless `record` is set.
   };
 
   void Track(const Facts& facts);
@@ -96,6 +100,7 @@ class Reconciler {
   bool ExpectsMoreLearners(const Facts& facts, const std::vector<Candidate>& chosen) const;
   void Promote(const Facts& facts, const std::vector<MemberId>& removable, Output& output) const;
   void AddStandby(const Facts& facts, Output& output) const;
+  void DemoteSurplus(const Facts& facts, Output& output) const;
   bool IsCountFresh(absl::Duration now) const;
   bool IsCountStable() const;
   std::vector<MemberId> FindRemovable(const Facts& facts);

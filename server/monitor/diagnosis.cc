@@ -432,6 +432,27 @@ void CheckLists(Cluster& cluster) {
              "the same `--join`, and restart the changed ones, one at a time.");
 }
 
+// Compares the published flags, so it also covers members that are down.
+void CheckVoterLimits(const raft::Members& members, Cluster& cluster) {
+  std::map<std::string, std::vector<std::string>> names_by_flags;
+  for (const MemberStatus& member : cluster.members()) {
+    const VoterLimit limit = RecordOf(members, member.id()).value_or(MemberRecord()).limit;
+    if (limit.max_voters == 0) continue;
+    const std::string flags = fmt::format("--max-voters={}{}", limit.max_voters,
+                                          limit.standbys ? " --standby-learners" : "");
+    names_by_flags[flags].push_back(member.name());
+  }
+  if (names_by_flags.size() < 2) return;
+  std::vector<std::string> parts;
+  for (const auto& [flags, names] : names_by_flags) {
+    parts.push_back(fmt::format("{} on {}", flags, fmt::join(names, ", ")));
+  }
+  AddProblem(cluster, Problem::WARNING,
+             fmt::format("the members disagree on the voter limit: {}", fmt::join(parts, "; ")),
+             "Give all members the same `--max-voters` and `--standby-learners`, and restart the "
+             "changed ones, one at a time. During a rolling update, this clears by itself.");
+}
+
 }  // namespace
 
 bool IsShortOfSpace(const Cluster& cluster) {
@@ -467,6 +488,7 @@ void Diagnose(const raft::Members& members, Cluster& cluster, const HistoryShare
   CheckBackup(cluster);
   CheckBackupIsShared(cluster);
   CheckLists(cluster);
+  CheckVoterLimits(members, cluster);
 }
 
 void DiagnoseClients(Cluster& cluster, bool names_clients) {

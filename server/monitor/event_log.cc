@@ -91,13 +91,14 @@ void EventLog::ObserveMembers(const raft::Members& before) {
     }
     if (members.IsVoter(id) && !before.IsVoter(id)) {
       Record(Event::MEMBERSHIP, id, "voter", fmt::format("member {} became a voter", name),
-             old.standby                         ? "a voter left, or a client asked for it"
+             old.standby                         ? "a vote became free, or a client asked for it"
              : old.managed || old.joins_as_voter ? "it has caught up with the leader"
                                                  : kAsked);
     }
     if (IsStandby(members, id) && !IsStandby(before, id)) {
       Record(Event::MEMBERSHIP, id, "standby", fmt::format("member {} became a standby", name),
-             "it has caught up, and the cluster has enough voters");
+             before.IsVoter(id) ? "the cluster had more voters than --max-voters allows"
+                                : "it has caught up, and the cluster has enough voters");
     }
   }
   for (const MemberId id : before.All()) {

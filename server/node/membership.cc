@@ -94,7 +94,7 @@ void Membership::LogMissingLeader(const ReplicaStatus& status) {
       cluster::DescribeQuorum(context_.config.reconciler.slot_prefix, status.core.members)));
 }
 
-// Proposes an update of this member's record if its name or URLs have changed.
+// Proposes an update of this member's record if its name, URLs or voter limit have changed.
 void Membership::Publish(const raft::CoreStatus& core) {
   if (!core.members.IsMember(replica_.id()) || core.members.IsJoint()) return;
   const std::optional<MemberRecord> known = RecordOf(core.members, replica_.id());
@@ -102,6 +102,7 @@ void Membership::Publish(const raft::CoreStatus& core) {
   record.name = context_.config.name;
   record.client_urls = context_.config.client_urls;
   record.node_uuid = disk_.identity().node_uuid;
+  if (record.managed) record.limit = context_.config.reconciler.limit();
   // Overwrite the record's peer URLs only if the configured URLs have changed. Otherwise this would
   // undo an operator's `member update`.
   const bool moved = disk_.identity().published_urls != disk_.peer_urls();
@@ -117,8 +118,8 @@ void Membership::Publish(const raft::CoreStatus& core) {
   const auto done = [this](const MembersResult& result) {
     publishing_ = false;
     if (result.error != ReplicaError::kNone) return;  // The next tick tries again.
-    context_.Info(
-        fmt::format("published this member's name and addresses: name={}", context_.config.name));
+    context_.Info(fmt::format("published this member's addresses and settings: name={}",
+                              context_.config.name));
   };
   replica_.ChangeMembers(cluster::RecordChange(core.members, replica_.id(), record),
                          kProposalTimeout, OnLoop(context_.handle, done));

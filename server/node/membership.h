@@ -1,6 +1,7 @@
 // Membership looks after the place of a running member in its cluster. It publishes the member's
-// name and addresses, reads and writes the marker, asks the leader before the process stops, and
-// ends the process when the member was removed. It owns the leader's side (membership_leader.h).
+// name, addresses and voter limit, reads and writes the marker, asks the leader before the process
+// stops, and ends the process when the member was removed. It owns the leader's side
+// (membership_leader.h).
 //
 // It runs on the node's loop. AskPermit and Leave are thread-safe; they call `done` once, on that
 // loop or when the loop stops.

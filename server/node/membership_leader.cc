@@ -250,8 +250,8 @@ void MembershipLeader::Reconcile(const ReplicaStatus& status) {
                                    .commit = status.commit,
                                    .followers = status.followers,
                                    .permitted = held ? held->member : 0};
-  for (const MemberId id : core.members.learners) {
-    if (!IsStandby(core.members, id)) continue;
+  for (const MemberId id : core.members.All()) {
+    if (!core.members.IsVoter(id) && !IsStandby(core.members, id)) continue;
     const bool known = status.vitals && status.vitals->members.contains(id);
     const Vitals vitals = known ? status.vitals->members.at(id) : Vitals{.available = false};
     if (!vitals.available) facts.unfit.insert(id);

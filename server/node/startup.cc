@@ -233,8 +233,10 @@ cluster::BootstrapOptions Startup::MakeBootstrapOptions() const {
                                     .log_damaged = disk_.log_damaged(),
                                     .asks_backup = MustAskBackup(config),
                                     .automatic_restore = facts_.automatic_restore.has_value()};
-  if (options.discovery) options.discovery->has_marker = config.marker != nullptr;
-  if (!config.discovery) {
+  if (config.discovery) {
+    options.discovery->has_marker = config.marker != nullptr;
+    options.discovery->limit = config.reconciler.limit();
+  } else {
     options.config_hash =
         cluster::HashConfiguration(config.initial_cluster_token, config.initial_cluster);
   }

@@ -153,11 +153,12 @@ void Pods::PutBack(uint64_t slot, std::unique_ptr<SimDisk> disk) {
   cluster_->PutBack(*pod.host, std::move(disk));
 }
 
-bool Pods::AreAsWanted() {
+bool Pods::AreAsWanted(std::optional<uint64_t> max_voters) {
   Host* leader = cluster_->Leader();
   if (leader == nullptr) return false;
   const raft::Members& members = leader->core().members();
-  const uint64_t voters = cluster_->options().standbys ? std::min<uint64_t>(count_, 3) : count_;
+  const uint64_t voters =
+      std::min(count_, max_voters.value_or(cluster_->options().standbys ? 3 : count_));
   if (members.IsJoint() || members.All().size() != count_ || members.voters.size() != voters) {
     return false;
   }

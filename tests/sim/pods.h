@@ -9,6 +9,7 @@
 #include <cstdint>
 #include <map>
 #include <memory>
+#include <optional>
 #include <string_view>
 #include <vector>
 
@@ -38,8 +39,9 @@ class Pods {
   void PutBack(uint64_t slot, std::unique_ptr<SimDisk> disk);
   void KeepDown(uint64_t slot, bool down) { pods_[slot].kept_down = down; }
 
-  // Whether the members are exactly the pods of the wanted slots, all voters and serving.
-  bool AreAsWanted();
+  // Whether the members are exactly the pods of the wanted slots and all serve. At most
+  // `max_voters` of them may vote; the default is what ClusterOptions::standbys implies.
+  bool AreAsWanted(std::optional<uint64_t> max_voters = {});
   uint64_t count() const { return count_; }
   bool Exists(uint64_t slot) const;
   Host* HostOf(uint64_t slot) { return pods_.at(slot).host; }

@@ -51,6 +51,29 @@ class PodStory {
     cluster().Await(
         "the members to match the wanted count", [&] { return pods_.AreAsWanted(); }, limit);
   }
+  void AwaitVoters(uint64_t voters) {
+    cluster().Await(
+        "the wanted voters and standbys", [&] { return pods_.AreAsWanted(voters); }, 120 * kSecond);
+  }
+  // Changes the pod template, which applies to each process that starts from now on.
+  void SetLimit(VoterLimit limit) {
+    cluster().configure = [limit](const Host&, NodeConfig& config) {
+      config.reconciler.max_voters = limit.max_voters;
+      config.reconciler.standby_learners = limit.standbys;
+    };
+  }
+  // Restarts the pods one at a time.
+  void RollOut(const std::vector<uint64_t>& slots) {
+    for (const uint64_t slot : slots) {
+      const Host& host = *pods_.HostOf(slot);
+      const uint64_t old = host.process->number;
+      pods_.Restart(slot);
+      cluster().Await(
+          "the new pod", [&] { return host.serving() && host.process->number != old; },
+          200 * kSecond);
+      story_.RunFor(10 * kSecond);
+    }
+  }
   std::vector<MemberId> Voters() { return story_.Leader().core().members().voters; }
   // Checks that the history is linearizable and no acknowledged write is lost.
   void Check() {
@@ -346,6 +369,45 @@ TEST_CASE("a single member serves after a delay if the other wanted pods never s
   CHECK(story.Voters() == before);
   for (const uint64_t slot : Numbers{1, 2}) story.pods().KeepDown(slot, false);
   story.AwaitAsWanted();
+  story.Check();
+}
+
+constexpr VoterLimit kDefaultLimit{.max_voters = 7, .standbys = false};
+constexpr VoterLimit kThreeAndStandbys{.max_voters = 3, .standbys = true};
+
+TEST_CASE(
+    "one upgrade that adds pods and limits the voters never adds a voter, nor does its rollback") {
+  for (const std::vector<uint64_t>& order : {std::vector<uint64_t>{2, 1, 0}, {0, 1, 2}}) {
+    INFO("the first pod to restart is " << order.front());
+    PodStory story(3);
+    story.Begin();
+    const std::vector<MemberId> before = story.Voters();
+    story.SetLimit(kThreeAndStandbys);
+    story.Scale(7);
+    story.AwaitVoters(3);
+    story.RollOut(order);
+    story.AwaitVoters(3);
+    story.SetLimit(kDefaultLimit);
+    story.Scale(3);
+    story.RollOut(order);
+    story.AwaitAsWanted();
+    for (const Configuration& each : story.cluster().invariants().Configurations())
+      CHECK(each.members.voters == before);
+    story.Check();
+  }
+}
+
+TEST_CASE("a rolling update lowers and raises the number of voters") {
+  PodStory story(5);
+  story.Begin();
+  story.SetLimit(kThreeAndStandbys);
+  story.RollOut({4, 3, 2, 1});
+  CHECK(story.Voters().size() == 5);
+  story.RollOut({0});
+  story.AwaitVoters(3);
+  story.SetLimit(kDefaultLimit);
+  story.RollOut({4, 3, 2, 1, 0});
+  story.AwaitVoters(5);
   story.Check();
 }
 

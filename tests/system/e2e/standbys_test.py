@@ -10,7 +10,7 @@ import pytest
 from kvdtest.backups import status_text
 from kvdtest.cluster import await_condition, fetch
 from kvdtest.falsify import falsify
-from kvdtest.members import await_standbys, join, joiners, voters
+from kvdtest.members import Joiner, await_standbys, join, joiners, voters
 from kvdtest.metrics import metric
 from kvdtest.protos import etcd
 from kvdtest.users import Client
@@ -72,6 +72,35 @@ def test_a_standby_takes_the_vote_only_of_a_removed_voter(start):
     await_standbys(cluster, 2)
     first.kill()
     cluster.await_healthy([second, *standbys, dead])
+
+
+def restart(cluster, member, *flags):
+    member.stop()
+    member.start(*flags)
+    cluster.await_healthy([member])
+
+
+def test_the_voter_limit_changes_with_the_flags_of_all_members_but_not_with_the_leaders(start):
+    cluster, (first, *_), _ = start(standbys=1)
+    cluster.flags = []
+    restart(cluster, first)
+    await_condition("the transfer", lambda: cluster.kvctl("move-leader", "m1", check=False).returncode == 0)
+    # The leader admits a new standby, so it has also considered the other one for a vote.
+    cluster.flags = ["--max-voters=3", "--standby-learners"]
+    cluster.listed.append("m5")
+    cluster.members.append(Joiner(cluster, "m5"))
+    cluster.members[-1].start()
+    cluster.await_healthy()
+    assert voters(cluster) == ["m1", "m2", "m3"]
+    await_condition("the warning", lambda: "--max-voters=7 on m1" in status_text(cluster))
+
+    for limit in 5, 3:
+        cluster.flags = [f"--max-voters={limit}", "--standby-learners"]
+        for member in cluster.members:
+            restart(cluster, member)
+        await_standbys(cluster, 5 - limit)
+        await_condition(f"{limit} voters", lambda: len(voters(cluster) or []) == limit)  # noqa: B023
+    assert "--max-voters" not in status_text(cluster)
 
 
 def test_without_a_quorum_no_standby_is_ready_and_the_plan_uses_its_disk(start):

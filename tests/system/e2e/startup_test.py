@@ -73,7 +73,7 @@ def test_a_member_with_a_new_address_and_an_old_list_repairs_its_state(cluster):
     member.stop()
     (member.peer_port,) = free_ports(1)
     member.start(old_list)
-    member.await_log("published this member's name and addresses")
+    member.await_log("published this member's addresses")
     member.stop()
     (member.data_dir / "member/STATE").unlink()
     member.start(old_list)

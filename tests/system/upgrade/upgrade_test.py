@@ -14,7 +14,7 @@ from kvdtest.backups import flags
 from kvdtest.cluster import await_condition
 from kvdtest.environment import KVD, ROOT
 from kvdtest.json_client import b64
-from kvdtest.members import ids_by_name, join, joiners
+from kvdtest.members import Joiner, await_standbys, ids_by_name, join, joiners, voters
 from kvdtest.releases import (
     NEXT,
     UNSUPPORTED,
@@ -324,6 +324,41 @@ def test_the_version_rises_only_while_all_members_run_the_new_release(new_cluste
     replace(cluster, m1, NEXT)
     await_upgrade_status(cluster, machine_version=version + 1, in_progress=False, rollback_possible=False)
     assert "Upgrade:" not in cluster.status().stdout
+
+
+STANDBY_FLAGS = ["--max-voters=3", "--standby-learners"]
+
+
+def test_standbys_that_join_under_the_old_release_lose_their_votes_after_the_upgrade():
+    with joiners(3) as cluster:
+        cluster.program = OLD
+        old = list(cluster.start().members)
+        cluster.program, cluster.flags = NEW, STANDBY_FLAGS
+        for name in "m4", "m5":
+            cluster.members.append(Joiner(cluster, name))
+            cluster.members[-1].start()
+        await_condition("the promotions by the old leader", lambda: len(voters(cluster) or []) == 5)
+        for member in old:
+            replace(cluster, member, NEW)
+        await_standbys(cluster, 2)
+        cluster.await_healthy()
+
+
+def test_a_new_leader_without_the_flags_does_not_promote_standbys_of_the_old_release():
+    with joiners(4, flags=STANDBY_FLAGS) as cluster:
+        cluster.program = OLD
+        await_standbys(cluster.start(), 1)
+        m1 = cluster.members[0]
+        cluster.flags = []
+        replace(cluster, m1, NEW)
+        make_leader(cluster, m1)
+        cluster.flags = STANDBY_FLAGS
+        cluster.members.append(Joiner(cluster, "m5"))
+        cluster.members[-1].start()
+        cluster.await_healthy()
+        assert voters(cluster) == ["m1", "m2", "m3"]
+        replace(cluster, m1, OLD)  # Its record now has fields that the old release doesn't know.
+        cluster.await_healthy()
 
 
 def test_a_member_without_a_quorum_promises_no_rollback(new_cluster):

@@ -32,6 +32,7 @@ JoinAnswer SomeGrant() {
 TEST_CASE("joins and their answers come back from their bytes") {
   JoinRequest request = SomeJoin();
   CHECK(*DecodeJoinRequest(Encode(request)) == request);
+  request.limit = {.max_voters = 3, .standbys = true};
   request.added = true;
   CHECK(*DecodeJoinRequest(Encode(request)) == request);
 

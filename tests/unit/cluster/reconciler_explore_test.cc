@@ -85,8 +85,21 @@ class Story {
       case 9:
         ForgetfulJoin();
         break;
+      case 10:
+        ChangeFlags();
+        break;
       default:
         break;
+    }
+  }
+
+  // Gives one member or all of them another limit.
+  void ChangeFlags() {
+    const VoterLimit flags{.max_voters = 3 + 2 * random_.Below(3), .standbys = true};
+    const uint64_t only = random_.Below(2 * kSlotsMax);
+    for (uint64_t slot = 0; slot < kSlotsMax; ++slot) {
+      if ((only >= kSlotsMax || only == slot) && IsMember(Newest(slot)))
+        world_.SetFlags(Newest(slot), flags);
     }
   }
 

@@ -1,6 +1,7 @@
 // The vocabulary of tests/unit/cluster/reconciler: what a leader does about members by itself.
 //
 //   options [prefix=kvd] [max-voters=N] [standby]   first, or the defaults
+//   flags DISK… [max-voters=N] [standby] [old]      they restart with these flags; old is 0.3.0
 //   voters DISK…, learners DISK…   who is a member already
 //   listed DISK…                   voters of --initial-cluster
 //   added DISK…                    learners that a person added
@@ -43,6 +44,7 @@ class Vocabulary {
 
   std::string Do(const ScriptLine& line) {
     if (line.command == "options") return Options(line);
+    if (line.command == "flags") return SetFlags(line);
     if (line.command == "count") return Count(line.args.at(0));
     if (line.command == "join") return Join(line);
     if (line.command == "permit") return Permit(line);
@@ -83,6 +85,15 @@ class Vocabulary {
     options.max_voters = std::stoul(line.Get("max-voters", "7"));
     options.standby_learners = line.Has("standby");
     world_.emplace(options);
+    return "";
+  }
+
+  std::string SetFlags(const ScriptLine& line) {
+    const VoterLimit flags{.max_voters = std::stoul(line.Get("max-voters", "7")),
+                           .standbys = line.Has("standby")};
+    for (const std::string& disk : line.args) {
+      if (disk != "standby" && disk != "old") world().SetFlags(disk, flags, line.Has("old"));
+    }
     return "";
   }
 

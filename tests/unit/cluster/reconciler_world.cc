@@ -30,11 +30,48 @@ void ReconcilerWorld::Add(const std::string& disk, bool voter, bool managed) {
   Disk& added = disks_[disk];
   added = {.slot = SlotOf(disk), .uuid = "uuid of " + disk, .id = next_id_++, .managed = managed};
   (voter ? members_.voters : members_.learners).push_back(added.id);
-  members_.records[added.id] = Encode(MemberRecord{.name = added.slot,
-                                                   .peer_urls = {"http://" + added.slot},
-                                                   .client_urls = {},
-                                                   .node_uuid = added.uuid,
-                                                   .managed = managed});
+  members_.records[added.id] =
+      Encode(MemberRecord{.name = added.slot,
+                          .peer_urls = {"http://" + added.slot},
+                          .client_urls = {},
+                          .node_uuid = added.uuid,
+                          .managed = managed,
+                          .limit = managed ? options_.limit() : VoterLimit()});
+}
+
+ReconcilerWorld::Disk& ReconcilerWorld::FindOrCreate(const std::string& name) {
+  return disks_.try_emplace(name, Disk{.slot = SlotOf(name), .uuid = "uuid of " + name})
+      .first->second;
+}
+
+void ReconcilerWorld::SetFlags(const std::string& name, VoterLimit flags, bool old_release) {
+  Disk& disk = FindOrCreate(name);
+  disk.flags = flags;
+  disk.old_release = old_release;
+  if (disk.id != 0 && disk.id == leader_) leader_ = 0;  // It has restarted.
+  std::optional<MemberRecord> record = RecordOf(members_, disk.id);
+  if (!record || !record->managed) return;
+  record->limit = PublishedBy(disk);
+  members_.records[disk.id] = Encode(*record);
+}
+
+VoterLimit ReconcilerWorld::PublishedBy(const Disk& disk) const {
+  return disk.old_release ? VoterLimit() : FlagsOf(disk);
+}
+
+ReconcilerOptions ReconcilerWorld::LeaderOptions() const {
+  ReconcilerOptions options = options_;
+  options.max_voters = FlagsOf(*leader()).max_voters;
+  options.standby_learners = FlagsOf(*leader()).standbys;
+  return options;
+}
+
+// Returns the number of managed members whose flags allow so many voters.
+size_t ReconcilerWorld::CountAllowing(size_t voters) const {
+  return static_cast<size_t>(std::ranges::count_if(members_.All(), [&](MemberId id) {
+    const Disk& disk = disks_.at(DiskOf(id));
+    return disk.managed && FlagsOf(disk).max_voters >= voters;
+  }));
 }
 
 void ReconcilerWorld::Crash(const std::string& disk) { disks_.at(disk).up = false; }
@@ -91,7 +128,7 @@ void ReconcilerWorld::Elect() {
     if (IsUp(id) && !disks_.at(DiskOf(id)).lags) leader_ = id;
   }
   if (leader_ == 0) return;
-  reconciler_.emplace(options_);
+  reconciler_.emplace(LeaderOptions());
   permits_.emplace();
   events_.push_back(fmt::format("{} s: {} leads", seconds_, DiskOf(leader_)));
 }
@@ -157,7 +194,7 @@ void ReconcilerWorld::Tick() {
     }
     leader_ = std::ranges::min(output.successors, {}, [this](MemberId id) { return DiskOf(id); });
     events_.push_back(fmt::format("{} s: {} leads now", seconds_, DiskOf(leader_)));
-    reconciler_.emplace(options_);
+    reconciler_.emplace(LeaderOptions());
     permits_.emplace();
     polled_.reset();
     polled_at_.reset();
@@ -193,17 +230,21 @@ void ReconcilerWorld::Apply(const raft::MemberChange& change, const std::string&
 void ReconcilerWorld::JudgeChange(const raft::MemberChange& change, const raft::Members& next) {
   const size_t before = members_.voters.size();
   const size_t after = next.voters.size();
-  bool fell = false;  // A member is removed because the desired count fell.
+  bool fell = false;  // A member loses its vote because the desired count or the limit fell.
   for (const raft::MemberTarget& target : change.targets) {
     const std::optional<MemberRecord> record = RecordOf(members_, target.id);
     if (record && !record->managed) Break("a member that a person added is touched");
     if (target.role == raft::TargetRole::kVoter) JudgePromoted(target.id);
+    if (target.role == raft::TargetRole::kLearner && members_.IsVoter(target.id)) {
+      if (CountAllowing(after + 1) > 0) Break("a voter is demoted although a member allows more");
+      fell = true;
+    }
     if (target.role == raft::TargetRole::kRemoved) {
       JudgeRemoved(change, target.id);
       if (polled_ && polled_->count > 0 && !IsWanted(options_, *polled_, record->name)) fell = true;
     }
   }
-  if (after > std::max(before, options_.max_voters)) Break("more voters than there may be");
+  if (after > before && CountAllowing(after) < 2) Break("more voters than two members allow");
   const size_t up = CountUp(next.voters);
   if (!IsMajority(up, next.voters)) Break("the change leaves no majority that answers");
   const bool lower = Spare(up, after) < Spare(CountUp(members_.voters), before) ||
@@ -238,8 +279,7 @@ void ReconcilerWorld::JudgePromoted(MemberId id) {
 
 JoinDecision ReconcilerWorld::Join(const std::string& name, const std::string& token,
                                    uint32_t machine_version) {
-  Disk& disk = disks_[name];
-  if (disk.uuid.empty()) disk = {.slot = SlotOf(name), .uuid = "uuid of " + name};
+  Disk& disk = FindOrCreate(name);
   if (leader_ == 0 || !IsUp(leader_) || !HasQuorum()) {
     return {.kind = JoinAnswer::Kind::kRetry, .reason = "no leader", .member_id = 0, .change = {}};
   }
@@ -250,7 +290,8 @@ JoinDecision ReconcilerWorld::Join(const std::string& name, const std::string& t
                             .version = "1",
                             .machine_version = machine_version,
                             .token_hash = token,
-                            .added = false};
+                            .added = false,
+                            .limit = PublishedBy(disk)};
   JoinFacts facts{.cluster_version = 3,
                   .token_hash = "token",
                   .counted = counted_,
@@ -264,7 +305,7 @@ JoinDecision ReconcilerWorld::Join(const std::string& name, const std::string& t
       if (at.uuid == rival.node_uuid && at.up && !at.deaf) facts.answering.insert(at.uuid);
     }
   }
-  JoinDecision decision = DecideAdmission(options_, members_, request, facts);
+  JoinDecision decision = DecideAdmission(LeaderOptions(), members_, request, facts);
   if (decision.kind == JoinAnswer::Kind::kRefused) disk.refused = true;
   if (decision.kind != JoinAnswer::Kind::kGranted) return decision;
   if (token != "token") Break("a stranger joins");

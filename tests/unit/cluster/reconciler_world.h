@@ -27,6 +27,8 @@ class ReconcilerWorld {
     bool deaf = false;     // Its address belongs to another process by now.
     bool refused = false;  // The leader has refused it permanently.
     bool managed = true;
+    std::optional<VoterLimit> flags{};  // Set if they differ from the world's options.
+    bool old_release = false;           // It runs 0.3.0, which doesn't publish its flags.
     uint64_t boot_epoch = 1;
     uint64_t back_at = 0;  // When it returns from a permitted stop, or 0.
   };
@@ -38,6 +40,9 @@ class ReconcilerWorld {
   void Crash(const std::string& disk);
   void Start(const std::string& disk);
   void SetLag(const std::string& disk, bool lags) { disks_.at(disk).lags = lags; }
+
+  // Changes a disk's flags, also before it joins. A member publishes them at once.
+  void SetFlags(const std::string& disk, VoterLimit flags, bool old_release = false);
 
   // Sets the desired count, and whether it can be read.
   void Want(uint64_t count) { count_ = count; }
@@ -65,6 +70,11 @@ class ReconcilerWorld {
   const std::string& broken() const { return broken_; }
 
  private:
+  Disk& FindOrCreate(const std::string& disk);
+  VoterLimit FlagsOf(const Disk& disk) const { return disk.flags.value_or(options_.limit()); }
+  VoterLimit PublishedBy(const Disk& disk) const;
+  ReconcilerOptions LeaderOptions() const;
+  size_t CountAllowing(size_t voters) const;
   void Elect();
   void Poll();
   Reconciler::Facts FactsNow() const;

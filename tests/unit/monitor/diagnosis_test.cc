@@ -4,6 +4,8 @@
 #include <string>
 #include <vector>
 
+#include "server/replica/forward.h"
+
 namespace kv::api {
 namespace {
 
@@ -57,6 +59,16 @@ TEST_CASE("the diagnosis names each problem, the critical ones first") {
       member(id)->mutable_backup()->set_timeline(id == 4 ? 8U : 7U);
     }
     expected = {"members upload separate backups: m2 to file:///b, m3 to file:///b"};
+  }
+  SECTION("different voter limits, and a member that has published none") {
+    for (const MemberId id : members.voters) {
+      MemberRecord record;
+      record.limit = id == 2 ? VoterLimit{7, false} : VoterLimit{3, true};
+      members.records[id] = Encode(record);
+    }
+    expected = {
+        "the members disagree on the voter limit: --max-voters=3 --standby-learners on m1, m3; "
+        "--max-voters=7 on m2"};
   }
   SECTION("no leader") {
     for (int id = 1; id <= 4; ++id) member(id)->set_leader_id(0);

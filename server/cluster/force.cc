@@ -103,7 +103,7 @@ ForceDecision DecideForceNewCluster(const ForceFacts& facts) {
   if (successor != 0) return Over(facts, "another process knows its successor,", successor);
   if (facts.given_up != self.cluster_id) return DecideByData(facts);
   std::set<MemberId> answering;
-  if (!self.holds->log_damaged) answering.insert(self.member_id);
+  if (!self.holds->log_damaged && !self.holds->stale) answering.insert(self.member_id);
   for (const PeerStatus& other : facts.others.processes) {
     if (!other.node_status.ok() || other.node_status->state != State::kMember) continue;
     const NodeStatus& node_status = *other.node_status;

@@ -7,6 +7,7 @@
 
 #include "base/mark.h"
 #include "base/status.h"
+#include "server/replica/forward.h"
 
 namespace kv::cluster {
 namespace {
@@ -14,6 +15,15 @@ namespace {
 using LoneKind = LoneDecision::Kind;
 
 constexpr absl::Duration kDoubtfulWaitMax = absl::Minutes(2);  // Timeout for Others::doubtful.
+constexpr VoterLimit kOneVoter{.max_voters = 1, .standbys = true};
+
+// The limit also covers pods that are not standbys yet, or were removed while they were down.
+bool RunsWithStandbys(const raft::Members& members) {
+  return std::ranges::any_of(members.All(), [&members](MemberId id) {
+    const VoterLimit limit = RecordOf(members, id).value_or(MemberRecord()).limit;
+    return IsStandby(members, id) || (members.IsVoter(id) && limit == kOneVoter);
+  });
+}
 
 // Decides from one answer whether this disk is an old copy, or whether that is not known yet.
 LoneDecision Hear(const LoneVoter& self, const NodeStatus& other) {
@@ -31,14 +41,24 @@ LoneDecision Hear(const LoneVoter& self, const NodeStatus& other) {
                                   other.member_id, other.name)};
   }
   if (!other.holds) return {.kind = LoneKind::kWaits, .reason = "has not opened its log yet"};
-  if (other.holds->commit <= self.last_index) return {};
-  return {.kind = LoneKind::kStale,
-          .reason = fmt::format("its log ends at entry {}, and \"{}\" knows that entry {} is "
-                                "committed",
-                                self.last_index, other.name, other.holds->commit)};
+  return {};
 }
 
 }  // namespace
+
+std::string Unconfirmed::Check(const std::vector<PeerStatus>& seen) {
+  for (const auto& [who, other] : seen) {
+    if (!other.ok() || other->state != State::kMember || !other->holds) continue;
+    if (!members.contains(other->member_id)) continue;
+    if (other->holds->commit > last_index) {
+      return fmt::format(
+          "its log ended at entry {} when kvd started, but \"{}\" knows that entry {} is committed",
+          last_index, other->name, other->holds->commit);
+    }
+    members.erase(other->member_id);
+  }
+  return {};
+}
 
 Others FindOthers(const Discovery& discovery, const std::string& name,
                   const std::optional<DesiredCount>& desired,
@@ -80,6 +100,7 @@ Others FindOthers(const Discovery& discovery, const std::string& name,
 LoneDecision DecideMayLeadAlone(const LoneVoter& self, const Others& others,
                                 const std::vector<PeerStatus>& seen, absl::Duration waited) {
   std::vector<std::string> open;
+  bool bounded = RunsWithStandbys(self.members);
   bool lost = false;  // A known process does not answer; its machine may be lost.
   if (!others.unknown.empty()) open.push_back(others.unknown);
   if (!others.uncounted.empty() && waited < kDoubtfulWaitMax) open.push_back(others.uncounted);
@@ -94,6 +115,8 @@ LoneDecision DecideMayLeadAlone(const LoneVoter& self, const Others& others,
         return heard;
       }
       reason = std::move(heard.reason);
+      // A halted member that this disk doesn't know suggests an old copy, unlike mere silence.
+      if (!reason.empty() && !self.members.IsMember(node_status->member_id)) bounded = false;
     } else if (waited < kDoubtfulWaitMax || !others.doubtful.contains(who.name)) {
       reason = Message(node_status.status());
       lost |= !others.doubtful.contains(who.name);
@@ -101,15 +124,21 @@ LoneDecision DecideMayLeadAlone(const LoneVoter& self, const Others& others,
     if (reason.empty()) continue;
     open.push_back(fmt::format("{} ({}): {}", who.name, fmt::join(who.peer_urls, ","), reason));
   }
-  if (open.empty()) return {};
+  Unconfirmed unconfirmed{.members = {self.members.learners.begin(), self.members.learners.end()},
+                          .last_index = self.last_index};
+  if (std::string evidence = unconfirmed.Check(seen); !evidence.empty())
+    return {.kind = LoneKind::kStale, .reason = std::move(evidence)};
+  if (open.empty() || (bounded && waited >= kDoubtfulWaitMax))
+    return {.unconfirmed = std::move(unconfirmed)};
   MARK("lone_voter.waits");
+  const char* outlook = lost ? "; if a machine is lost for good, delete its pod" : "";
+  if (bounded) outlook = "; it stops waiting two minutes after its start";
   return {
       .kind = LoneKind::kWaits,
       .reason = fmt::format(
           "to confirm that cluster {:x} has no other leader: its member is the only voter on this "
           "disk, which may be an old copy; no answer yet: {}{}",
-          self.cluster_id, fmt::join(open, "; "),
-          lost ? "; if a machine is lost for good, delete its pod" : "")};
+          self.cluster_id, fmt::join(open, "; "), outlook)};
 }
 
 }  // namespace kv::cluster

@@ -10,7 +10,11 @@
 // that name, otherwise for two minutes. The same two minutes apply if the number of wanted members
 // is not known, because a process that restarts has no name for a while. Machines that start
 // together meet within that time, and a member whose peers never existed or are gone can still
-// start. Pure.
+// start. A single voter with standbys never waits longer than two minutes for an answer, because a
+// dead standby must not stop it.
+//
+// Members that have not answered by then remain `Unconfirmed`. The leader exchanges no Raft
+// messages with them until they do, so their logs stay intact if the disk was old after all. Pure.
 #pragma once
 
 #include <cstdint>
@@ -47,6 +51,16 @@ Others FindOthers(const Discovery& discovery, const std::string& name,
                   const std::optional<DesiredCount>& desired,
                   const absl::StatusOr<std::vector<std::string>>& names);
 
+// The members that might still show that the leader's disk was an old copy.
+struct Unconfirmed {
+  std::set<MemberId> members{};
+  Index last_index = 0;  // The last index of the leader's log when it started.
+
+  // Drops the members that have answered in `seen`, unless one of them proves that the disk was an
+  // old copy. Returns that evidence, or an empty string.
+  std::string Check(const std::vector<PeerStatus>& seen);
+};
+
 struct LoneDecision {
   enum class Kind {
     kLeads,
@@ -54,7 +68,8 @@ struct LoneDecision {
     kStale,  // The disk is an old copy.
   };
   Kind kind = Kind::kLeads;
-  std::string reason{};  // The reason to wait, or the evidence for an old copy.
+  std::string reason{};       // The reason to wait, or the evidence for an old copy.
+  Unconfirmed unconfirmed{};  // Set with kLeads.
 };
 // `seen` has the responses of `others`. `waited` is the time since the first request.
 LoneDecision DecideMayLeadAlone(const LoneVoter& self, const Others& others,

@@ -7,6 +7,7 @@
 #include <string>
 #include <vector>
 
+#include "server/cluster/lone_voter.h"
 #include "server/node/context.h"
 #include "server/repair/history.h"
 
@@ -33,6 +34,7 @@ struct MemberData {
   std::unique_ptr<Floor> floor;
   raft::StoredState stored;
   std::unique_ptr<KvMachine> machine;
+  cluster::Unconfirmed unconfirmed{};  // Only a single voter has any.
 
   cluster::Holding Summary() const;  // `machine` must be set.
 };

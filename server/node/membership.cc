@@ -7,6 +7,7 @@
 
 #include "base/failpoint.h"
 #include "base/status.h"
+#include "server/node/peer_watch.h"
 #include "server/replica/forward.h"
 
 namespace kv {
@@ -71,6 +72,32 @@ void Membership::Start(std::function<void(absl::Status)> formed,
     TickMarker();
   }
   if (!marker_protocol_ || marker_protocol_->formed()) formed_(absl::OkStatus());
+}
+
+void Membership::Confirm(cluster::Unconfirmed unconfirmed) {
+  if (unconfirmed.members.empty()) return;
+  auto done = [this, unconfirmed = std::move(unconfirmed)](
+                  const std::vector<cluster::PeerStatus>& seen) mutable {
+    if (!context_.active()) return;
+    // With a second voter, a later commit may come from another leader, so it proves nothing.
+    const raft::Members members = replica_.Status().core.members;
+    std::erase_if(unconfirmed.members, [&](MemberId id) {
+      return !members.IsMember(id) || !members.IsSoleVoter(replica_.id());
+    });
+    const std::string evidence = unconfirmed.Check(seen);
+    if (!evidence.empty()) return disk_.EndAsStale(evidence);
+    replica_.Quarantine(unconfirmed.members);
+    if (unconfirmed.members.empty()) return;
+    if (quarantine_log_limit_.Allow(context_.runtime.Uptime())) {
+      context_.Warn(fmt::format(
+          "not replicating to {} until it answers at its peer URL and confirms that this disk is "
+          "not an old copy; start it, or remove it with \"kvctl member remove\"",
+          cluster::NameOf(members, *unconfirmed.members.begin())));
+    }
+    context_.After(kMembershipTick, [this, unconfirmed] { Confirm(unconfirmed); });
+  };
+  SurveyAll(context_, {}, cluster::OthersOf(replica_.Status().core.members, replica_.id()),
+            std::move(done));
 }
 
 void Membership::Tick() {

@@ -14,6 +14,7 @@
 #include "absl/functional/any_invocable.h"
 #include "absl/status/statusor.h"
 #include "base/log_limit.h"
+#include "server/cluster/lone_voter.h"
 #include "server/cluster/marker_protocol.h"
 #include "server/node/data_directory.h"
 #include "server/node/membership_leader.h"
@@ -29,6 +30,10 @@ class Membership {
   // FAILED_PRECONDITION if the marker names another cluster. Calls `superseded` with the id of a
   // cluster that has replaced this member's cluster.
   void Start(std::function<void(absl::Status)> formed, std::function<void(uint64_t)> superseded);
+
+  // Keeps asking the members that did not answer when this single voter started, and ends their
+  // quarantine as they do. Ends the process if one of them proves that the disk was an old copy.
+  void Confirm(cluster::Unconfirmed unconfirmed);
 
   // Gets FAILED_PRECONDITION if the leader refuses for now, and another error if none responds.
   using Answered = absl::AnyInvocable<void(absl::Status) &&>;
@@ -59,6 +64,7 @@ class Membership {
   size_t asked_ = 0;      // The number of periodic calls of AskWhetherRemoved.
   absl::Duration asked_at_;
   LogLimit leaderless_log_limit_;
+  LogLimit quarantine_log_limit_;
   std::optional<cluster::MarkerProtocol> marker_protocol_;  // Empty if there is no marker.
   std::function<void(absl::Status)> formed_;
   std::function<void(uint64_t)> superseded_;

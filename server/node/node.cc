@@ -83,6 +83,7 @@ void Node::Run(MemberData data) {
   machine_ = std::move(data.machine);
   commit_at_start_ = data.stored.commit;
   LogStore& log = *data.log;
+  const cluster::Unconfirmed unconfirmed = data.unconfirmed;
   MakeReplica(std::move(data));
   // The lease manager must exist before the replica starts, because replica and machine call it.
   leases_ = std::make_unique<LeaseManager>(
@@ -103,6 +104,7 @@ void Node::Run(MemberData data) {
     marker.ok() ? OnStarted(marker) : Halt(std::string(Message(marker)));
   };
   membership_->Start(formed, superseded);
+  membership_->Confirm(unconfirmed);
   peer_watch_.emplace(context_, *replica_, [this] { return startup_.node_status(); }, superseded);
   peer_watch_->Survey();
 }
@@ -125,6 +127,7 @@ void Node::MakeReplica(MemberData data) {
   options.flush_log_bytes = config.flush_log_bytes;
   options.data_dir = disk_.Path("member");
   options.founding_version = FoundingVersion(identity(), config.machine_version);
+  options.quarantined = data.unconfirmed.members;
   options.raise_cluster_version =
       [machine = machine_.get()](uint32_t version) -> std::optional<std::string> {
     if (machine->cluster_version() >= version) return std::nullopt;

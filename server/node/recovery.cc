@@ -184,7 +184,8 @@ void SoleVoterCheck::Decide(const cluster::Others& others,
       cluster::DecideMayLeadAlone(voter_, others, seen, now - begun_);
   if (decision.kind == cluster::LoneDecision::Kind::kStale)
     return disk_.EndAsStale(decision.reason);
-  if (decision.kind == cluster::LoneDecision::Kind::kLeads) return std::move(done_)();
+  if (decision.kind == cluster::LoneDecision::Kind::kLeads)
+    return std::move(done_)(decision.unconfirmed);
   if (log_limit_.Allow(now)) {
     context_.Info(
         fmt::format("this member does not become leader yet; waiting {}", decision.reason));

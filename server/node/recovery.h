@@ -49,7 +49,7 @@ class ForcedRecovery {
 // (server/cluster/lone_voter.h). If it is one, the process ends and `done` is not called.
 class SoleVoterCheck {
  public:
-  using Done = absl::AnyInvocable<void() &&>;
+  using Done = absl::AnyInvocable<void(cluster::Unconfirmed) &&>;
   SoleVoterCheck(NodeContext& context, DataDirectory& disk, cluster::NodeStatus self,
                  cluster::LoneVoter voter, Done done)
       : context_(context),

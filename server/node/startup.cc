@@ -338,8 +338,12 @@ void Startup::OpenData() {
       .members = NewestMembers(stored),
       .last_index = stored.entries.empty() ? stored.base.index : stored.entries.back()->index};
   if (!voter.members.IsSoleVoter(identity.member_id)) return done_(std::move(data));
-  sole_voter_check_.emplace(context_, disk_, node_status(), voter,
-                            [this, data = std::move(data)]() mutable { done_(std::move(data)); });
+  sole_voter_check_.emplace(
+      context_, disk_, node_status(), voter,
+      [this, data = std::move(data)](cluster::Unconfirmed unconfirmed) mutable {
+        data->unconfirmed = std::move(unconfirmed);
+        done_(std::move(data));
+      });
   sole_voter_check_->Start();
 }
 

@@ -411,6 +411,31 @@ TEST_CASE("a rolling update lowers and raises the number of voters") {
   story.Check();
 }
 
+TEST_CASE("a single voter serves again after two minutes if a standby is dead") {
+  PodStory story(1);
+  story.Begin();
+  story.SetLimit({.max_voters = 1, .standbys = true});
+  story.RollOut({0});
+  story.Scale(3);
+  story.AwaitVoters(1);
+  const std::vector<MemberId> before = story.Voters();
+  story.pods().KeepDown(2, true);
+  story.pods().Kill(2);  // Its pod keeps its name.
+  story.pods().Kill(0);
+  story.story().RunFor(100 * kSecond);
+  CHECK_FALSE(story.pods().HostOf(0)->serving());
+  story.cluster().Await(
+      "the voter to serve", [&] { return story.pods().HostOf(0)->serving(); }, 30 * kSecond);
+  story.story().RunFor(30 * kSecond);
+  // The standby returns with a sound log, so it catches up and the voter keeps its ID.
+  story.pods().KeepDown(2, false);
+  story.AwaitVoters(1);
+  CHECK(Story::IsDone(story.story().Put(*story.pods().HostOf(2), "k", "v")));
+  story.story().RunFor(30 * kSecond);
+  CHECK(story.Voters() == before);
+  story.Check();
+}
+
 // Regression in 3.0.1: a founder made its promise and was down while the others founded a cluster,
 // served, and lost their disks. With their new disks it would have founded a second cluster.
 TEST_CASE("a founder that missed the founding does not found a second cluster with new disks") {

@@ -103,6 +103,41 @@ def test_the_voter_limit_changes_with_the_flags_of_all_members_but_not_with_the_
     assert "--max-voters" not in status_text(cluster)
 
 
+def test_a_single_voter_stops_when_a_returning_standby_shows_that_its_disk_was_old(start):
+    cluster, (voter,), (standby,) = start("--initial-cluster-state=new", voters=1, standbys=1)
+    voter.stop()
+    shutil.copytree(voter.data_dir, voter.folder / "copy")
+    voter.start()
+    cluster.await_healthy()
+    for _ in range(10):
+        Client(standby).do("KV/Put", key="k", value="only on the standby")
+    voter.stop()
+    standby.stop()
+    shutil.rmtree(voter.data_dir)
+    (voter.folder / "copy").rename(voter.data_dir)
+    cluster.listed = ["m1"]  # Skips the two minutes that the voter would wait for a listed standby.
+    voter.start()
+    cluster.await_healthy([voter])
+    for _ in range(50):  # Its log is now longer than the standby's.
+        Client(voter).do("KV/Put", key="k", value="from the old copy")
+    cluster.listed = ["m1", "m2"]
+    standby.start()
+    voter.await_exit()
+    assert re.search('this disk is older .*"m2" knows that entry', voter.log())
+    assert Client(standby).do("KV/Range", key="k", serializable=True).kvs[0].value == b"only on the standby"
+
+    voter.start()
+
+    def plan():
+        return re.search(r"--force-new-cluster=m1\S+", cluster.kvctl("recover", "plan", check=False).stdout)
+
+    force = await_condition("the plan", plan)[0]
+    voter.stop()
+    voter.start(force)
+    cluster.await_healthy([voter])
+    assert Client(voter).do("KV/Range", key="k").kvs[0].value == b"from the old copy"
+
+
 def test_without_a_quorum_no_standby_is_ready_and_the_plan_uses_its_disk(start):
     cluster, voting, (standby,) = start(standbys=1)
     Client(standby).do("KV/Put", key="k", value="v")

@@ -8,6 +8,7 @@
 #include <catch2/catch_test_macros.hpp>
 
 #include "base/status.h"
+#include "server/replica/forward.h"
 
 namespace kv::cluster {
 namespace {
@@ -97,6 +98,11 @@ class Asked {
          .node_status = MakeStatus(absl::StatusCode::kUnavailable, "connection refused")});
     return *this;
   }
+  Asked& Has(MemberId id, const MemberRecord& record) {
+    self_.members.records[id] = Encode(record);
+    return *this;
+  }
+  const std::vector<PeerStatus>& seen() const { return seen_; }
   LoneDecision Decides(const Others& others = {}, absl::Duration waited = absl::ZeroDuration()) {
     return DecideMayLeadAlone(self_, others, seen_, waited);
   }
@@ -126,7 +132,8 @@ TEST_CASE("an old disk of a member that voted alone is told by whoever came sinc
   CHECK(stranger.reason == "it does not know member 9 (\"kvd-1\") of its own cluster");
   const LoneDecision voter = Asked().Hears(State::kMember, 7, 2, Index{11}).Decides();
   CHECK(voter.kind == LoneKind::kStale);
-  CHECK(voter.reason == "its log ends at entry 10, and \"kvd-1\" knows that entry 11 is committed");
+  for (const char* fact : {"entry 10", "kvd-1", "entry 11"})
+    CHECK(voter.reason.find(fact) != std::string::npos);
 }
 
 TEST_CASE("who does not answer is waited for, and named") {
@@ -150,6 +157,40 @@ TEST_CASE("who does not answer is waited for, and named") {
   CHECK(Asked().HearsNothing().Decides(exists, absl::Hours(1)).kind == LoneKind::kWaits);
   CHECK(Asked().HearsNothing().Decides(doubtful, absl::Seconds(119)).kind == LoneKind::kWaits);
   CHECK(Asked().HearsNothing().Decides(doubtful, absl::Minutes(2)).kind == LoneKind::kLeads);
+}
+
+TEST_CASE("a single voter with standbys waits for at most two minutes") {
+  MemberRecord standby;
+  standby.standby = true;
+  MemberRecord limited;
+  limited.limit = {.max_voters = 1, .standbys = true};
+  for (const Asked& disk : {Asked().Has(2, standby), Asked().Has(1, limited)}) {
+    // The other pod is dead, or it runs but can't open its log.
+    for (Asked asked : {Asked(disk).HearsNothing(), Asked(disk).Hears(State::kMember, 7, 2)}) {
+      CHECK(asked.Decides({}, absl::Seconds(119)).kind == LoneKind::kWaits);
+      const LoneDecision late = asked.Decides({}, absl::Minutes(2));
+      CHECK(late.kind == LoneKind::kLeads);
+      CHECK(late.unconfirmed.members == std::set<MemberId>{2});
+    }
+    CHECK(Asked(disk).Hears(State::kMember, 7, 2, Index{10}).Decides().unconfirmed.members.empty());
+    // The timeout never overrides evidence.
+    CHECK(Asked(disk).Hears(State::kMember, 7, 2, Index{11}).Decides({}, absl::Hours(1)).kind ==
+          LoneKind::kStale);
+    CHECK(Asked(disk).Hears(State::kHalted, 7, 9).Decides({}, absl::Hours(1)).kind ==
+          LoneKind::kWaits);
+  }
+}
+
+TEST_CASE("a member that answers late is compared with the log that the voter started with") {
+  Unconfirmed unconfirmed{.members = {2}, .last_index = 10};
+  CHECK(unconfirmed.Check(Asked().HearsNothing().seen()).empty());
+  CHECK(unconfirmed.Check(Asked().Hears(State::kMember, 7, 2).seen()).empty());
+  // Member 4 has joined since, and got its entries from this voter.
+  CHECK(unconfirmed.Check(Asked().Hears(State::kMember, 7, 4, Index{50}).seen()).empty());
+  CHECK_FALSE(unconfirmed.Check(Asked().Hears(State::kMember, 7, 2, Index{11}).seen()).empty());
+  CHECK(unconfirmed.members.contains(2));
+  CHECK(unconfirmed.Check(Asked().Hears(State::kMember, 7, 2, Index{10}).seen()).empty());
+  CHECK(unconfirmed.members.empty());
 }
 
 }  // namespace

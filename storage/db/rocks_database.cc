@@ -38,6 +38,7 @@
 #include "storage/disk/checked_file.h"
 #include "storage/disk/disk_error.h"
 #include "storage/disk/files.h"
+#include "storage/disk/pinned_directory.h"
 
 namespace kv {
 namespace {
@@ -344,7 +345,7 @@ struct OpenDatabase {
   absl::Status Failed(const rocksdb::Status& status, std::string_view action) const {
     if (status.ok()) return absl::OkStatus();  // Fast path: this is called for every row.
     if (ShowsDamage(status)) {
-      std::string text = status.ToString();
+      std::string text = ErrorText(status);
       if (text.find(path) == text.npos)
         text += "; the last file read was " + FileLedger::LastRead();
       return Report(DamagedFile("the database " + path, text, TypeOfRocksError(status)));
@@ -958,7 +959,7 @@ bool HasNewerTable(rocksdb::Env* env, const std::string& path) {
 absl::Status DescribeOpenFailure(rocksdb::Env* env, const std::string& path,
                                  const rocksdb::Status& status) {
   // Correct the file name: RocksDB reports a missing .sst file with LevelDB's suffix .ldb.
-  const std::string text = absl::StrReplaceAll(status.ToString(), {{".ldb", ".sst"}});
+  const std::string text = absl::StrReplaceAll(ErrorText(status), {{".ldb", ".sst"}});
   const auto says = [&text](std::string_view words) { return text.find(words) != text.npos; };
   const DiskErrorType type = TypeOfRocksError(status);
   if (status.IsNoSpace()) {

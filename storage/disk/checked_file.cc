@@ -9,6 +9,7 @@
 #include "base/entry.h"
 #include "base/status.h"
 #include "storage/disk/disk_error.h"
+#include "storage/disk/pinned_directory.h"
 
 namespace kv {
 namespace {
@@ -17,7 +18,7 @@ constexpr size_t kCheckedPieceBytes = size_t{1} << 20;
 
 absl::Status ReadFailed(const std::string& path, const rocksdb::Status& status) {
   if (status.IsPathNotFound() || status.IsNotFound()) return DamagedFile(path, "it is missing");
-  if (ShowsDamage(status)) return DamagedFile(path, status.ToString(), TypeOfRocksError(status));
+  if (ShowsDamage(status)) return DamagedFile(path, ErrorText(status), TypeOfRocksError(status));
   return FromRocks(status, "cannot read " + path);
 }
 

@@ -4,11 +4,8 @@
 #include <fmt/format.h>
 #include <rocksdb/env.h>
 #include <rocksdb/file_system.h>
-#include <sys/stat.h>
 #include <unistd.h>
 
-#include <algorithm>
-#include <array>
 #include <atomic>
 #include <cerrno>
 #include <cstring>
@@ -19,6 +16,7 @@
 
 #include "base/descriptors.h"
 #include "base/mutex.h"
+#include "storage/disk/pinned_directory.h"
 #include "storage/disk/prepared_logs.h"
 
 namespace kv {
@@ -242,20 +240,6 @@ class WatchedFileSystem final : public rocksdb::FileSystemWrapper {
     return Wrap<WatchedDirectory>(
         path, directory, [&] { return target()->NewDirectory(path, options, directory, debug); });
   }
-  // RocksDB's own function drops the text of an error, and aborts on some, such as ESTALE.
-  IOStatus FileExists(const std::string& path, const IOOptions&, IODebugContext*) override {
-    if (access(path.c_str(), F_OK) == 0) return IOStatus::OK();
-    const int error = errno;
-    if (std::ranges::count(std::array{ENOENT, ENOTDIR, EACCES, ELOOP, ENAMETOOLONG}, error) > 0)
-      return IOStatus::NotFound();
-    return IOStatus::IOError("while stat " + path, std::strerror(error));
-  }
-  // Calls mkdir with mode 0700 first, as RocksDB's mode is wider. RocksDB reports any error.
-  IOStatus CreateDirIfMissing(const std::string& path, const IOOptions& options,
-                              IODebugContext* debug) override {
-    mkdir(path.c_str(), S_IRWXU);
-    return target()->CreateDirIfMissing(path, options, debug);
-  }
   IOStatus RenameFile(const std::string& from, const std::string& to, const IOOptions& options,
                       IODebugContext* debug) override {
     const Watched watched("renaming", ObjectOf(from));
@@ -280,8 +264,8 @@ class WatchedFileSystem final : public rocksdb::FileSystemWrapper {
 
 rocksdb::Env* WatchedDisk() {
   static rocksdb::Env* const disk =
-      rocksdb::NewCompositeEnv(std::make_shared<PreparedLogs>(std::make_shared<WatchedFileSystem>(
-                                   rocksdb::FileSystem::Default())))
+      rocksdb::NewCompositeEnv(
+          std::make_shared<PreparedLogs>(std::make_shared<WatchedFileSystem>(ThePinnedDirectory())))
           .release();
   return disk;
 }

@@ -13,7 +13,8 @@ class Env;
 namespace kv {
 
 // The local file system, like rocksdb::Env::Default(). FindDiskHang sees the operations that go
-// through it. New directories get the mode 0700. Never destroyed.
+// through it, and ThePinnedDirectory() guards them. New directories get the mode 0700. Never
+// destroyed.
 rocksdb::Env* WatchedDisk();
 
 // Reserves DescriptorShares::kept file descriptors. WatchedDisk() releases one when an open fails

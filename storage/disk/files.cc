@@ -13,6 +13,7 @@
 #include "base/entry.h"
 #include "base/status.h"
 #include "storage/disk/disk_error.h"
+#include "storage/disk/pinned_directory.h"
 
 namespace kv {
 namespace {
@@ -89,7 +90,7 @@ void DropFromPageCache(rocksdb::Env* env, const std::string& directory) {
 
 absl::Status FromRocks(const rocksdb::Status& status, std::string_view what) {
   if (status.ok()) return absl::OkStatus();
-  const std::string text = status.ToString();
+  const std::string text = ErrorText(status);
   absl::StatusCode code = absl::StatusCode::kUnavailable;
   if (status.IsNotFound() || status.IsPathNotFound()) {
     code = absl::StatusCode::kNotFound;

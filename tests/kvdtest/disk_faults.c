@@ -64,12 +64,24 @@ static int fail(int error) {
   return -1;
 }
 
+// kvd reaches the files of its data directory as /proc/self/fd/N/NAME.
+static int is_inaccessible(const char* path) {
+  if (!has("inaccessible")) return 0;
+  char link[64], real[4096] = {0};
+  int end = 0;
+  sscanf(path, "/proc/self/fd/%*d%n", &end);
+  snprintf(link, sizeof link, "%.*s", end, path);
+  if (end > 0 && readlink(link, real, sizeof real - 1) < 0) return 0;
+  strncat(real, path + end, sizeof real - 1 - strlen(real));
+  return is_named_in("inaccessible", real, 0);
+}
+
 int access(const char* path, int mode) {
-  return is_named_in("inaccessible", path, 0) ? fail(EIO) : faccessat(AT_FDCWD, path, mode, 0);
+  return is_inaccessible(path) ? fail(EIO) : faccessat(AT_FDCWD, path, mode, 0);
 }
 
 int stat(const char* path, struct stat* about) {
-  return is_named_in("inaccessible", path, 0) ? fail(EIO) : fstatat(AT_FDCWD, path, about, 0);
+  return is_inaccessible(path) ? fail(EIO) : fstatat(AT_FDCWD, path, about, 0);
 }
 
 // RocksDB reads whole files with this function.

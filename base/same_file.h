@@ -1,0 +1,25 @@
+// Helpers for staying in one directory while its path may come to name another, for example after
+// a mount or a rename.
+#pragma once
+
+#include <sys/stat.h>
+#include <unistd.h>
+
+#include <string>
+
+namespace kv {
+
+// Inode numbers alone are not enough, because different file systems reuse them.
+inline bool IsSameFile(const struct stat& first, const struct stat& second) {
+  return first.st_dev == second.st_dev && first.st_ino == second.st_ino;
+}
+
+// Returns a path that names the file or directory of `descriptor` for as long as that is open.
+inline std::string DescriptorPath(int descriptor) {
+  return "/proc/self/fd/" + std::to_string(descriptor);
+}
+
+// Whether DescriptorPath works. A chroot may have no /proc.
+inline bool HasDescriptorPaths() { return access("/proc/self/fd", X_OK) == 0; }
+
+}  // namespace kv

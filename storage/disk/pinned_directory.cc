@@ -1,0 +1,413 @@
+#include "storage/disk/pinned_directory.h"
+
+#include <fcntl.h>
+#include <fmt/format.h>
+#include <fmt/ranges.h>
+#include <unistd.h>
+
+#include <algorithm>
+#include <array>
+#include <cerrno>
+#include <cstring>
+#include <filesystem>
+#include <utility>
+#include <vector>
+
+#include "absl/strings/str_split.h"
+#include "base/same_file.h"
+
+namespace kv {
+namespace {
+
+using rocksdb::IOStatus;
+
+// The subdirectories with live data, in both layouts (storage/README.md, etcd/directory.h). Others
+// are not pinned, because kvctl or an operator may create and move them at any time.
+bool HoldsLiveData(std::string_view name) {
+  constexpr std::array<std::string_view, 6> kNames = {"member",      "kvd",      "log",
+                                                      "placeholder", "incoming", "outgoing"};
+  return name.starts_with("state-") || std::ranges::count(kNames, name) > 0;
+}
+
+}  // namespace
+
+bool PinnedDirectory::Held::IsGone() const {
+  struct stat now{};
+  return descriptor == nullptr || (fstat(descriptor->get(), &now) == 0 && now.st_nlink == 0);
+}
+
+// Returns nullopt after any error except ENOENT, so that the next access tries again.
+std::optional<PinnedDirectory::Held> PinnedDirectory::Hold(const std::string& path, int flags) {
+  // Closing an O_PATH descriptor does not release the process's lock on the file.
+  Descriptor descriptor(open(path.c_str(), O_PATH | O_CLOEXEC | flags));
+  if (descriptor.get() < 0) return errno == ENOENT ? std::optional(Held{}) : std::nullopt;
+  struct stat about{};
+  if (fstat(descriptor.get(), &about) != 0) return std::nullopt;
+  return Held{std::make_shared<const Descriptor>(std::move(descriptor)), about};
+}
+
+bool PinnedDirectory::Pin(std::string root, std::string data_dir, OnChange on_change) {
+  root_ = std::move(root);
+  data_dir_ = std::move(data_dir);
+  on_change_ = std::move(on_change);
+  has_proc_ = HasDescriptorPaths();
+  Resolve(data_dir_ + "/member");
+  has_unlocked_data_ = HasData();
+  return has_proc_;
+}
+
+// Walks down from the root, and pins each directory with live data when it first passes it.
+PinnedPath PinnedDirectory::Resolve(const std::string& path, Part part) {
+  PinnedPath result{path};
+  if (root_.empty() || (path != root_ && !path.starts_with(root_ + "/"))) return result;
+  const std::vector<std::string> names =
+      absl::StrSplit(path.substr(root_.size()), '/', absl::SkipEmpty());
+  std::string pin = root_;
+  std::string entry = root_;  // Names `pin` through its parent.
+  const MutexLock lock(mutex_);
+  for (auto name = names.begin();; ++name) {
+    if (!pins_.contains(pin)) {
+      if (std::optional<Held> opened = Hold(entry, O_DIRECTORY)) pins_[pin] = *std::move(opened);
+    }
+    const bool is_last = name == names.end();
+    if (is_last) result.pin = pin;
+    const auto held = pins_.find(pin);
+    if (held == pins_.end() || held->second.descriptor == nullptr) return result;
+    if (is_last && part == Part::kEntry) return result;
+    if (has_proc_) result.directory = held->second.descriptor;
+    const std::string directory = has_proc_ ? DescriptorPath(result.directory->get()) : pin;
+    result.path = fmt::format("{}/{}", directory, fmt::join(name, names.end(), "/"));
+    if (is_last || !HoldsLiveData(*name)) return result;
+    pin += "/" + *name;
+    entry = directory + "/" + *name;
+  }
+}
+
+std::optional<std::string> PinnedDirectory::FindChange() {
+  const MutexLock lock(mutex_);
+  for (const auto& [path, held] : pins_) {
+    struct stat named{};
+    if (stat(path.c_str(), &named) != 0) {
+      const bool is_missing = errno == ENOENT || errno == ENOTDIR;
+      if (is_missing && !held.IsGone()) return path + " was moved or unmounted";
+    } else if (held.descriptor == nullptr) {
+      return path + " was created by another process or a mount";
+    } else if (!IsSameFile(named, held.about)) {
+      // Ask again, because overlayfs may renumber a directory when it is first written to.
+      struct stat now{};
+      if (fstat(held.descriptor->get(), &now) != 0 || !IsSameFile(named, now))
+        return path + " was replaced, mounted over or unmounted";
+    }
+  }
+  return std::nullopt;
+}
+
+bool PinnedDirectory::WasEmptied() {
+  if (has_unlocked_data_) return !HasData();
+  {
+    const MutexLock lock(mutex_);
+    const auto held = pins_.find(data_dir_ + "/LOCK");
+    if (held == pins_.end() || !held->second.IsGone()) return false;
+  }
+  return FileExists(data_dir_ + "/identity", {}, nullptr).IsNotFound();
+}
+
+bool PinnedDirectory::HasData() {
+  // A failed start leaves a lock file, a blank identity and member/kvd behind, so those don't
+  // count. A start moves the data only down this list, so a search can't miss it.
+  constexpr std::array kSigns = {"/member/snap/db",     "/member/kvd.part",   "/restore",
+                                 "/member/kvd/restore", "/member/kvd/member", "/member/log",
+                                 "/member/STATE"};
+  return std::ranges::any_of(
+      kSigns, [this](const char* sign) { return FileExists(root_ + sign, {}, nullptr).ok(); });
+}
+
+std::optional<PinnedPath> PinnedDirectory::ResolveForWrite(const std::string& path) {
+  PinnedPath resolved = Resolve(path);
+  if (const std::optional<std::string> change = FindChange()) {
+    on_change_(*change);
+    return std::nullopt;
+  }
+  if (path.starts_with(root_ + "/") && WasEmptied()) return std::nullopt;
+  return resolved;
+}
+
+IOStatus PinnedDirectory::Write(const std::string& path,
+                                const std::function<IOStatus(const PinnedPath&)>& write) {
+  if (const std::optional<PinnedPath> resolved = ResolveForWrite(path)) return write(*resolved);
+  return IOStatus::PathNotFound(path, "the data directory was emptied or replaced");
+}
+
+std::string PinnedDirectory::RestorePaths(std::string text) {
+  const MutexLock lock(mutex_);
+  for (const auto& [path, held] : pins_) {
+    if (held.descriptor == nullptr) continue;
+    const std::string translated = DescriptorPath(held.descriptor->get()) + "/";
+    for (size_t at = 0; (at = text.find(translated, at)) != text.npos; at += path.size())
+      text.replace(at, translated.size(), path + "/");
+  }
+  return text;
+}
+
+void PinnedDirectory::OnCreated(const PinnedPath& directory) {
+  if (directory.pin.empty()) return;
+  // If the old directory still exists, it was moved just now, and FindChange must report that.
+  if (const auto old = pins_.find(directory.pin); old != pins_.end() && !old->second.IsGone())
+    return;
+  OnRemoved(directory.pin);
+  std::optional<Held> created = Hold(directory.path, O_DIRECTORY);
+  // If it has files already, another directory has taken its place since the mkdir.
+  std::error_code error;
+  if (!std::filesystem::is_empty(directory.path, error) && !error) created = Held{};
+  if (created) {
+    pins_[directory.pin] = *std::move(created);
+  } else {
+    pins_.erase(directory.pin);
+  }
+}
+
+void PinnedDirectory::OnRemoved(const std::string& pin) {
+  if (pin.empty()) return;
+  std::erase_if(pins_, [&pin](const auto& each) { return each.first.starts_with(pin + "/"); });
+  // Forget an old state, because its number is not used again and the entries would pile up.
+  if (std::filesystem::path(pin).filename().string().starts_with("state-")) {
+    pins_.erase(pin);
+  } else {
+    pins_[pin] = Held{};
+  }
+}
+
+// Reads. The temporary PinnedPath keeps its descriptor open until the call has returned.
+
+IOStatus PinnedDirectory::NewSequentialFile(const std::string& path, const FileOptions& options,
+                                            std::unique_ptr<rocksdb::FSSequentialFile>* file,
+                                            Debug* debug) {
+  return target()->NewSequentialFile(Resolve(path).path, options, file, debug);
+}
+
+IOStatus PinnedDirectory::NewRandomAccessFile(const std::string& path, const FileOptions& options,
+                                              std::unique_ptr<rocksdb::FSRandomAccessFile>* file,
+                                              Debug* debug) {
+  return target()->NewRandomAccessFile(Resolve(path).path, options, file, debug);
+}
+
+IOStatus PinnedDirectory::NewDirectory(const std::string& path, const IOOptions& options,
+                                       std::unique_ptr<rocksdb::FSDirectory>* directory,
+                                       Debug* debug) {
+  return target()->NewDirectory(Resolve(path, Part::kContent).path, options, directory, debug);
+}
+
+// RocksDB's own function drops the text of an error, and aborts on some, such as ESTALE.
+IOStatus PinnedDirectory::FileExists(const std::string& path, const IOOptions&, Debug*) {
+  const PinnedPath resolved = Resolve(path);
+  if (access(resolved.path.c_str(), F_OK) == 0) return IOStatus::OK();
+  const int error = errno;
+  if (std::ranges::count(std::array{ENOENT, ENOTDIR, EACCES, ELOOP, ENAMETOOLONG}, error) > 0)
+    return IOStatus::NotFound();
+  return IOStatus::IOError("while stat " + path, std::strerror(error));
+}
+
+IOStatus PinnedDirectory::IsDirectory(const std::string& path, const IOOptions& options,
+                                      bool* is_directory, Debug* debug) {
+  return target()->IsDirectory(Resolve(path).path, options, is_directory, debug);
+}
+
+IOStatus PinnedDirectory::GetChildren(const std::string& path, const IOOptions& options,
+                                      std::vector<std::string>* names, Debug* debug) {
+  return target()->GetChildren(Resolve(path, Part::kContent).path, options, names, debug);
+}
+
+IOStatus PinnedDirectory::GetChildrenFileAttributes(const std::string& path,
+                                                    const IOOptions& options,
+                                                    std::vector<rocksdb::FileAttributes>* files,
+                                                    Debug* debug) {
+  return target()->GetChildrenFileAttributes(Resolve(path, Part::kContent).path, options, files,
+                                             debug);
+}
+
+IOStatus PinnedDirectory::GetFileSize(const std::string& path, const IOOptions& options,
+                                      uint64_t* bytes, Debug* debug) {
+  return target()->GetFileSize(Resolve(path).path, options, bytes, debug);
+}
+
+IOStatus PinnedDirectory::GetFileModificationTime(const std::string& path, const IOOptions& options,
+                                                  uint64_t* time, Debug* debug) {
+  return target()->GetFileModificationTime(Resolve(path).path, options, time, debug);
+}
+
+IOStatus PinnedDirectory::GetFreeSpace(const std::string& path, const IOOptions& options,
+                                       uint64_t* bytes, Debug* debug) {
+  return target()->GetFreeSpace(Resolve(path, Part::kContent).path, options, bytes, debug);
+}
+
+IOStatus PinnedDirectory::NumFileLinks(const std::string& path, const IOOptions& options,
+                                       uint64_t* count, Debug* debug) {
+  return target()->NumFileLinks(Resolve(path).path, options, count, debug);
+}
+
+IOStatus PinnedDirectory::AreFilesSame(const std::string& first, const std::string& second,
+                                       const IOOptions& options, bool* same, Debug* debug) {
+  return target()->AreFilesSame(Resolve(first).path, Resolve(second).path, options, same, debug);
+}
+
+// Writes.
+
+IOStatus PinnedDirectory::NewWritableFile(const std::string& path, const FileOptions& options,
+                                          std::unique_ptr<rocksdb::FSWritableFile>* file,
+                                          Debug* debug) {
+  return Write(path, [&](const PinnedPath& to) {
+    return target()->NewWritableFile(to.path, options, file, debug);
+  });
+}
+
+IOStatus PinnedDirectory::ReopenWritableFile(const std::string& path, const FileOptions& options,
+                                             std::unique_ptr<rocksdb::FSWritableFile>* file,
+                                             Debug* debug) {
+  return Write(path, [&](const PinnedPath& to) {
+    return target()->ReopenWritableFile(to.path, options, file, debug);
+  });
+}
+
+IOStatus PinnedDirectory::ReuseWritableFile(const std::string& path, const std::string& old_path,
+                                            const FileOptions& options,
+                                            std::unique_ptr<rocksdb::FSWritableFile>* file,
+                                            Debug* debug) {
+  return Write(path, [&](const PinnedPath& to) {
+    return target()->ReuseWritableFile(to.path, Resolve(old_path).path, options, file, debug);
+  });
+}
+
+IOStatus PinnedDirectory::NewRandomRWFile(const std::string& path, const FileOptions& options,
+                                          std::unique_ptr<rocksdb::FSRandomRWFile>* file,
+                                          Debug* debug) {
+  return Write(path, [&](const PinnedPath& to) {
+    return target()->NewRandomRWFile(to.path, options, file, debug);
+  });
+}
+
+IOStatus PinnedDirectory::NewMemoryMappedFileBuffer(
+    const std::string& path, std::unique_ptr<rocksdb::MemoryMappedFileBuffer>* buffer) {
+  return Write(path, [&](const PinnedPath& to) {
+    return target()->NewMemoryMappedFileBuffer(to.path, buffer);
+  });
+}
+
+IOStatus PinnedDirectory::NewLogger(const std::string& path, const IOOptions& options,
+                                    std::shared_ptr<rocksdb::Logger>* logger, Debug* debug) {
+  return Write(path, [&](const PinnedPath& to) {
+    return target()->NewLogger(to.path, options, logger, debug);
+  });
+}
+
+IOStatus PinnedDirectory::Truncate(const std::string& path, size_t bytes, const IOOptions& options,
+                                   Debug* debug) {
+  return Write(path, [&](const PinnedPath& file) {
+    return target()->Truncate(file.path, bytes, options, debug);
+  });
+}
+
+IOStatus PinnedDirectory::DeleteFile(const std::string& path, const IOOptions& options,
+                                     Debug* debug) {
+  return Write(path, [&](const PinnedPath& file) {
+    return target()->DeleteFile(file.path, options, debug);
+  });
+}
+
+IOStatus PinnedDirectory::LinkFile(const std::string& from, const std::string& to,
+                                   const IOOptions& options, Debug* debug) {
+  return Write(to, [&](const PinnedPath& link) {
+    return target()->LinkFile(Resolve(from).path, link.path, options, debug);
+  });
+}
+
+IOStatus PinnedDirectory::RenameFile(const std::string& from, const std::string& to,
+                                     const IOOptions& options, Debug* debug) {
+  const PinnedPath source = Resolve(from);
+  return Write(to, [&](const PinnedPath& destination) {
+    const auto move = [&] {
+      return target()->RenameFile(source.path, destination.path, options, debug);
+    };
+    if (source.pin.empty() && destination.pin.empty()) return move();
+    const MutexLock lock(mutex_);
+    const std::optional<Held> moved = Hold(source.path, O_DIRECTORY);
+    IOStatus status = move();
+    if (!status.ok()) return status;
+    OnRemoved(source.pin);
+    OnRemoved(destination.pin);
+    pins_.erase(destination.pin);
+    if (moved && !destination.pin.empty()) pins_[destination.pin] = *moved;
+    return status;
+  });
+}
+
+IOStatus PinnedDirectory::CreateDir(const std::string& path, const IOOptions& options,
+                                    Debug* debug) {
+  return Write(path, [&](const PinnedPath& directory) {
+    const MutexLock lock(mutex_);
+    IOStatus status = target()->CreateDir(directory.path, options, debug);
+    if (status.ok()) OnCreated(directory);
+    return status;
+  });
+}
+
+// Calls mkdir with mode 0700 first, as RocksDB's mode is wider. RocksDB reports any error.
+IOStatus PinnedDirectory::CreateDirIfMissing(const std::string& path, const IOOptions& options,
+                                             Debug* debug) {
+  return Write(path, [&](const PinnedPath& directory) {
+    const MutexLock lock(mutex_);
+    const bool was_missing = mkdir(directory.path.c_str(), S_IRWXU) == 0 || errno != EEXIST;
+    IOStatus status = target()->CreateDirIfMissing(directory.path, options, debug);
+    if (status.ok() && was_missing) OnCreated(directory);
+    return status;
+  });
+}
+
+IOStatus PinnedDirectory::DeleteDir(const std::string& path, const IOOptions& options,
+                                    Debug* debug) {
+  return Write(path, [&](const PinnedPath& directory) {
+    const MutexLock lock(mutex_);
+    IOStatus status = target()->DeleteDir(directory.path, options, debug);
+    if (status.ok()) OnRemoved(directory.pin);
+    return status;
+  });
+}
+
+// Pins the data directory's lock file too, because it changes when all files are replaced.
+IOStatus PinnedDirectory::LockFile(const std::string& path, const IOOptions& options,
+                                   rocksdb::FileLock** lock, Debug* debug) {
+  return Write(path, [&](PinnedPath file) {
+    IOStatus status = target()->LockFile(file.path, options, lock, debug);
+    if (!status.ok()) return status;
+    const MutexLock guard(mutex_);
+    if (!root_.empty() && path == data_dir_ + "/LOCK") {
+      has_unlocked_data_ = false;
+      file.pin = path;
+      if (std::optional<Held> held = Hold(file.path, 0)) pins_[path] = *std::move(held);
+    }
+    locks_[*lock] = std::move(file);
+    return status;
+  });
+}
+
+IOStatus PinnedDirectory::UnlockFile(rocksdb::FileLock* lock, const IOOptions& options,
+                                     Debug* debug) {
+  PinnedPath file;
+  {
+    const MutexLock guard(mutex_);
+    file = std::move(locks_[lock]);
+    locks_.erase(lock);
+    pins_.erase(file.pin);
+  }
+  return target()->UnlockFile(lock, options, debug);
+}
+
+const std::shared_ptr<PinnedDirectory>& ThePinnedDirectory() {
+  static const auto* const directory = new auto(std::make_shared<PinnedDirectory>());
+  return *directory;
+}
+
+std::string ErrorText(const rocksdb::Status& status) {
+  return ThePinnedDirectory()->RestorePaths(status.ToString());
+}
+
+}  // namespace kv

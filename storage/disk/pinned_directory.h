@@ -1,0 +1,162 @@
+// PinnedDirectory is a file system that ties the data directory's path to the directory that it
+// named at startup. RocksDB opens files by path, so without it a volume that is mounted under a
+// running member would get that member's writes and deletions.
+//
+// It holds a descriptor for the directory and for each subdirectory with live data, such as member/
+// and member/log/, and reaches their files through /proc/self/fd. It also remembers which of them
+// don't exist. Before it creates, renames or deletes anything, it checks that the paths still name
+// these directories. Reads and writes of open files don't pass through it.
+//
+// Without /proc only that check remains, which can miss a change during the operation itself.
+// Paths outside the directory are not translated. All functions are thread-safe and may block.
+#pragma once
+
+#include <rocksdb/file_system.h>
+#include <sys/stat.h>
+
+#include <atomic>
+#include <functional>
+#include <map>
+#include <memory>
+#include <optional>
+#include <string>
+
+#include "base/descriptor.h"
+#include "base/mutex.h"
+
+namespace kv {
+
+// A name for system calls that keeps referring to the same directory while this object lives.
+struct PinnedPath {
+  std::string path;
+  std::shared_ptr<const Descriptor> directory = nullptr;  // Null if `path` is not translated.
+  std::string pin = {};  // If the path is itself a pinned directory, its normalized form.
+};
+
+class PinnedDirectory final : public rocksdb::FileSystemWrapper {
+ public:
+  using OnChange = std::function<void(const std::string& change)>;
+
+  PinnedDirectory() : FileSystemWrapper(FileSystem::Default()) {}
+  const char* Name() const override { return "kvd.PinnedDirectory"; }
+
+  // Pins `root`, which is --data-dir and need not exist yet. `data_dir` holds the lock file; it is
+  // `root` or, in the etcd layout, below it. Returns false if /proc is missing. Call it once.
+  // `on_change` gets the result of FindChange when that stops a write. If it returns, the write
+  // fails.
+  bool Pin(std::string root, std::string data_dir, OnChange on_change);
+
+  // Describes a path that no longer names the pinned directory or lock file, if there is one. I/O
+  // errors don't count. Nor does a deletion that left nothing at the path, because the open files
+  // may then be the last copy of the data.
+  std::optional<std::string> FindChange();
+  // Whether the lock file and the identity were deleted or, before the lock is taken, the data. No
+  // file can be created from then on, because `kubeadm reset` needs the directory to stay empty.
+  bool WasEmptied();
+  // Whether the pinned directory has a member's data, etcd's data or a restored backup.
+  bool HasData();
+
+  // Translates a path for a write that bypasses this class. Returns nullopt if it is not allowed.
+  std::optional<PinnedPath> ResolveForWrite(const std::string& path);
+  // Replaces the translated paths in `text` with those that the operator knows.
+  std::string RestorePaths(std::string text);
+
+  using IOStatus = rocksdb::IOStatus;
+  using IOOptions = rocksdb::IOOptions;
+  using FileOptions = rocksdb::FileOptions;
+  using Debug = rocksdb::IODebugContext;
+
+  IOStatus NewSequentialFile(const std::string& path, const FileOptions& options,
+                             std::unique_ptr<rocksdb::FSSequentialFile>* file,
+                             Debug* debug) override;
+  IOStatus NewRandomAccessFile(const std::string& path, const FileOptions& options,
+                               std::unique_ptr<rocksdb::FSRandomAccessFile>* file,
+                               Debug* debug) override;
+  IOStatus NewDirectory(const std::string& path, const IOOptions& options,
+                        std::unique_ptr<rocksdb::FSDirectory>* directory, Debug* debug) override;
+  IOStatus FileExists(const std::string& path, const IOOptions& options, Debug* debug) override;
+  IOStatus IsDirectory(const std::string& path, const IOOptions& options, bool* is_directory,
+                       Debug* debug) override;
+  IOStatus GetChildren(const std::string& path, const IOOptions& options,
+                       std::vector<std::string>* names, Debug* debug) override;
+  IOStatus GetChildrenFileAttributes(const std::string& path, const IOOptions& options,
+                                     std::vector<rocksdb::FileAttributes>* files,
+                                     Debug* debug) override;
+  IOStatus GetFileSize(const std::string& path, const IOOptions& options, uint64_t* bytes,
+                       Debug* debug) override;
+  IOStatus GetFileModificationTime(const std::string& path, const IOOptions& options,
+                                   uint64_t* time, Debug* debug) override;
+  IOStatus GetFreeSpace(const std::string& path, const IOOptions& options, uint64_t* bytes,
+                        Debug* debug) override;
+  IOStatus NumFileLinks(const std::string& path, const IOOptions& options, uint64_t* count,
+                        Debug* debug) override;
+  IOStatus AreFilesSame(const std::string& first, const std::string& second,
+                        const IOOptions& options, bool* same, Debug* debug) override;
+
+  IOStatus NewWritableFile(const std::string& path, const FileOptions& options,
+                           std::unique_ptr<rocksdb::FSWritableFile>* file, Debug* debug) override;
+  IOStatus ReopenWritableFile(const std::string& path, const FileOptions& options,
+                              std::unique_ptr<rocksdb::FSWritableFile>* file,
+                              Debug* debug) override;
+  IOStatus ReuseWritableFile(const std::string& path, const std::string& old_path,
+                             const FileOptions& options,
+                             std::unique_ptr<rocksdb::FSWritableFile>* file, Debug* debug) override;
+  IOStatus NewRandomRWFile(const std::string& path, const FileOptions& options,
+                           std::unique_ptr<rocksdb::FSRandomRWFile>* file, Debug* debug) override;
+  IOStatus NewMemoryMappedFileBuffer(
+      const std::string& path, std::unique_ptr<rocksdb::MemoryMappedFileBuffer>* buffer) override;
+  IOStatus NewLogger(const std::string& path, const IOOptions& options,
+                     std::shared_ptr<rocksdb::Logger>* logger, Debug* debug) override;
+  IOStatus Truncate(const std::string& path, size_t bytes, const IOOptions& options,
+                    Debug* debug) override;
+  IOStatus DeleteFile(const std::string& path, const IOOptions& options, Debug* debug) override;
+  IOStatus LinkFile(const std::string& from, const std::string& to, const IOOptions& options,
+                    Debug* debug) override;
+  IOStatus RenameFile(const std::string& from, const std::string& to, const IOOptions& options,
+                      Debug* debug) override;
+  IOStatus CreateDir(const std::string& path, const IOOptions& options, Debug* debug) override;
+  IOStatus CreateDirIfMissing(const std::string& path, const IOOptions& options,
+                              Debug* debug) override;
+  IOStatus DeleteDir(const std::string& path, const IOOptions& options, Debug* debug) override;
+  IOStatus LockFile(const std::string& path, const IOOptions& options, rocksdb::FileLock** lock,
+                    Debug* debug) override;
+  IOStatus UnlockFile(rocksdb::FileLock* lock, const IOOptions& options, Debug* debug) override;
+
+ private:
+  struct Held {
+    std::shared_ptr<const Descriptor> descriptor = nullptr;  // Null if nothing was at the path.
+    struct stat about = {};
+
+    bool IsGone() const;  // Whether it never existed or was deleted.
+  };
+  // Whether an operation concerns a directory's entry in its parent, or its content.
+  enum class Part { kEntry, kContent };
+
+  static std::optional<Held> Hold(const std::string& path, int flags);
+  PinnedPath Resolve(const std::string& path, Part part = Part::kEntry);
+  IOStatus Write(const std::string& path, const std::function<IOStatus(const PinnedPath&)>& write);
+  // The caller holds the mutex across its own change of a pinned directory and these calls, so that
+  // FindChange does not report that change.
+  void OnCreated(const PinnedPath& directory) ABSL_EXCLUSIVE_LOCKS_REQUIRED(mutex_);
+  void OnRemoved(const std::string& pin) ABSL_EXCLUSIVE_LOCKS_REQUIRED(mutex_);
+
+  // Pin sets these fields before other threads use the file system.
+  std::string root_;
+  std::string data_dir_;
+  OnChange on_change_;
+  bool has_proc_ = false;
+
+  std::atomic<bool> has_unlocked_data_ = false;  // Pin found data, and no lock was taken yet.
+  Mutex mutex_;
+  std::map<std::string, Held> pins_ ABSL_GUARDED_BY(mutex_);  // By path.
+  // RocksDB tells locks apart by their paths, so a descriptor number must outlive its lock.
+  std::map<rocksdb::FileLock*, PinnedPath> locks_ ABSL_GUARDED_BY(mutex_);
+};
+
+// The instance below WatchedDisk(). Never destroyed.
+const std::shared_ptr<PinnedDirectory>& ThePinnedDirectory();
+
+// Like status.ToString(), but with the paths that the operator knows. Use it in every message.
+std::string ErrorText(const rocksdb::Status& status);
+
+}  // namespace kv

@@ -8,6 +8,7 @@
 #include <sys/auxv.h>
 #include <sys/prctl.h>
 #include <sys/resource.h>
+#include <sys/stat.h>
 #include <sys/wait.h>
 #include <unistd.h>
 
@@ -16,22 +17,27 @@
 #include <filesystem>
 #include <fstream>
 
+#include "absl/strings/str_replace.h"
 #include "absl/time/clock.h"
 #include "base/descriptor.h"
 #include "base/log_limit.h"
+#include "base/same_file.h"
 #include "server/backup/restore.h"
 #include "storage/disk/disk_error.h"
 #include "storage/disk/disk_space.h"
+#include "storage/disk/pinned_directory.h"
 
 namespace kv {
 namespace {
 
-// The verifier's argv is: kVerifierName, URL, key file, cluster id, directory.
+// The verifier's argv is: kVerifierName, URL, key file, cluster id, directory, and the result of
+// IdentifyFolder.
 constexpr char kVerifierName[] = "kvd-verify";
-constexpr int kVerifierArguments = 5;
+constexpr int kVerifierArguments = 6;
 // Nice 10 gives about a tenth of the normal CPU share. With less, the verifier could starve.
 constexpr int kVerifierNice = 10;
 constexpr int kExitDamaged = 3;
+constexpr int kVerifierDirectory = STDERR_FILENO + 1;  // Its descriptor of the pinned directory.
 
 // Returns (free - used) / 2: the bytes that can be written while SpaceGuard's free >= used holds.
 uint64_t SpareBytesOf(const std::string& data_dir) {
@@ -46,6 +52,14 @@ absl::StatusOr<backup::Planner> OpenPlanner(ObjectStore* store, const std::strin
   return backup::Planner::Open(repository);
 }
 
+// Returns a text that identifies the directory of a file:// URL. It is empty for other URLs.
+std::string IdentifyFolder(const std::string& url) {
+  struct stat about{};
+  if (!url.starts_with("file://") || stat(url.substr(std::strlen("file://")).c_str(), &about) != 0)
+    return "";
+  return fmt::format("{}:{}", about.st_dev, about.st_ino);
+}
+
 absl::Status VerifyNewest(char** argv) {
   ASSIGN_OR_RETURN(const auto store, OpenObjectStore(argv[1], ProcessVariables(), nullptr));
   ASSIGN_OR_RETURN(
@@ -53,6 +67,9 @@ absl::Status VerifyNewest(char** argv) {
       OpenPlanner(store.get(), argv[2], ParseNumber<uint64_t>(argv[3], 16).value_or(0)));
   // Ignore the problems that Inspect lists: the member reports them, and they may be forgeries.
   RETURN_IF_ERROR(planner.Inspect().status());
+  // From now on the store itself notices another directory, because it has read objects.
+  if (IdentifyFolder(argv[1]) != argv[5])
+    return Unavailable("{} now names another directory", argv[1]);
   const backup::ReplayOptions options{
       .env = rocksdb::Env::Default(), .directory = argv[4], .verify = true};
   ASSIGN_OR_RETURN(const auto replay, backup::Replay::Run(planner, options));
@@ -68,8 +85,10 @@ int ReportVerification(const absl::Status& status) {
   return status.ok() ? 0 : absl::IsDataLoss(status) ? kExitDamaged : 1;
 }
 
-// Runs kvd as a child with the argv `words`, and with stderr sent to `errors`. Returns its pid.
-absl::StatusOr<pid_t> SpawnSelf(std::vector<std::string> words, Descriptor errors) {
+// Runs kvd as a child with the argv `words`, and with stderr sent to `errors`. The child inherits
+// `directory` as kVerifierDirectory. Returns its pid.
+absl::StatusOr<pid_t> SpawnSelf(std::vector<std::string> words, Descriptor errors,
+                                const Descriptor& directory) {
   // AT_BASE is 0 if kvd was started through the tar archive's dynamic loader (packaging/run). Then
   // /proc/self/exe is that loader, so pass it the path of kvd.
   if (getauxval(AT_BASE) == 0) {
@@ -83,7 +102,8 @@ absl::StatusOr<pid_t> SpawnSelf(std::vector<std::string> words, Descriptor error
   posix_spawn_file_actions_t files;
   posix_spawn_file_actions_init(&files);
   posix_spawn_file_actions_adddup2(&files, errors.get(), STDERR_FILENO);
-  posix_spawn_file_actions_addclosefrom_np(&files, STDERR_FILENO + 1);
+  posix_spawn_file_actions_adddup2(&files, directory.get(), kVerifierDirectory);
+  posix_spawn_file_actions_addclosefrom_np(&files, kVerifierDirectory + 1);
   pid_t child = 0;
   const int error = posix_spawn(&child, "/proc/self/exe", &files, nullptr, argv.data(), environ);
   posix_spawn_file_actions_destroy(&files);
@@ -91,15 +111,26 @@ absl::StatusOr<pid_t> SpawnSelf(std::vector<std::string> words, Descriptor error
   return child;
 }
 
-absl::Status VerifyInChild(const BackupConfig& config, uint64_t cluster_id,
+absl::Status VerifyInChild(const BackupConfig& config, ObjectStore* store, uint64_t cluster_id,
                            const std::string& directory, const std::function<bool()>& wanted) {
   constexpr int kPollMilliseconds = 200;
+  // The child must only write to a directory that the member's own store accepts.
+  const std::string folder = IdentifyFolder(config.url);
+  if (!folder.empty())
+    RETURN_IF_ERROR(store->List("", "", [](std::string_view, uint64_t) { return false; }));
+  const std::optional<PinnedPath> pinned = ThePinnedDirectory()->ResolveForWrite(directory);
+  if (!pinned || pinned->directory == nullptr)
+    return Unavailable("cannot create {}: its parent or /proc is missing", directory);
+  const std::string inherited =
+      DescriptorPath(kVerifierDirectory) +
+      pinned->path.substr(DescriptorPath(pinned->directory->get()).size());
   std::array<int, 2> ends{};
   if (pipe2(ends.data(), O_CLOEXEC) != 0) return absl::ErrnoToStatus(errno, "cannot open a pipe");
   const Descriptor errors(ends[0]);
-  ASSIGN_OR_RETURN(const pid_t child, SpawnSelf({kVerifierName, config.url, config.key_file,
-                                                 fmt::format("{:x}", cluster_id), directory},
-                                                Descriptor(ends[1])));
+  ASSIGN_OR_RETURN(const pid_t child,
+                   SpawnSelf({kVerifierName, config.url, config.key_file,
+                              fmt::format("{:x}", cluster_id), inherited, folder},
+                             Descriptor(ends[1]), *pinned->directory));
   std::string text;
   bool ended = false;
   while (!ended && wanted()) {
@@ -115,6 +146,7 @@ absl::Status VerifyInChild(const BackupConfig& config, uint64_t cluster_id,
   if (waitpid(child, &how, 0) != child) return absl::ErrnoToStatus(errno, "its process is lost");
   if (!ended) return absl::CancelledError("it took too long, or too much disk space");
   if (how == 0) return absl::OkStatus();
+  absl::StrReplaceAll({{inherited, directory}}, &text);
   if (WIFSIGNALED(how)) {
     return InternalError("its process was ended by signal {}; {}", WTERMSIG(how),
                          text.empty() ? "check the memory limit" : Trim(text));
@@ -141,7 +173,7 @@ void BackupStore::AddTo(NodeConfig& node) {
   node.backup.read_keys =
       std::bind_front(backup::Keyring::Read, rocksdb::Env::Default(), config_.backup.key_file);
   node.backup.spare_bytes = std::bind_front(SpareBytesOf, config_.data_dir);
-  node.backup.verify = std::bind_front(VerifyInChild, config_.backup);
+  node.backup.verify = std::bind_front(VerifyInChild, config_.backup, store_.get());
 }
 
 absl::Status BackupStore::CheckKeys() const {

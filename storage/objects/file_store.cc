@@ -9,11 +9,15 @@
 #include <cstring>
 #include <filesystem>
 #include <functional>
+#include <optional>
 #include <random>
 #include <set>
 
+#include "absl/time/time.h"
 #include "base/descriptor.h"
+#include "base/mutex.h"
 #include "base/owned_path.h"
+#include "base/same_file.h"
 #include "base/status.h"
 #include "storage/objects/stores.h"
 
@@ -53,7 +57,8 @@ class FileStore final : public ObjectStore {
 
   absl::Status Put(const std::string& name, const Source& source) override {
     if (Cancelled()) return Failed("write", name, ECANCELED);
-    const std::string path = root_ + name;
+    ASSIGN_OR_RETURN(const Root root, OpenRoot("write", name, /*create=*/true));
+    const std::string path = root.path + name;
     std::random_device random;
     const std::string temporary = fmt::format("{}.{:08x}{:08x}.tmp", path, random(), random());
     if (!CreateParents(path)) return Failed("write", name);
@@ -62,15 +67,18 @@ class FileStore final : public ObjectStore {
       status = Failed("write", name);
     }
     if (!status.ok()) OwnedPath(temporary).Call(unlink);
+    if (struct stat about{}; status.ok() && stat(path.c_str(), &about) == 0) Remember(name, about);
     return status;
   }
 
   absl::Status Get(const std::string& name, const Sink& sink) override {
-    const Descriptor file(open((root_ + name).c_str(), O_RDONLY | O_CLOEXEC));
+    ASSIGN_OR_RETURN(const Root root, OpenRoot("read", name));
+    const Descriptor file(open((root.path + name).c_str(), O_RDONLY | O_CLOEXEC));
     if (file.get() < 0 && errno == ENOENT) {
       return NotFound("cannot read {}: the object does not exist; check the URL", UrlOf(name));
     }
     if (file.get() < 0) return Failed("read", name);
+    if (struct stat about{}; fstat(file.get(), &about) == 0) Remember(name, about);
     std::string piece(kFilePieceBytes, 0);
     while (!Cancelled()) {
       const ssize_t bytes = read(file.get(), piece.data(), piece.size());
@@ -83,7 +91,8 @@ class FileStore final : public ObjectStore {
 
   absl::Status Delete(const std::string& name) override {
     if (Cancelled()) return Failed("delete", name, ECANCELED);
-    const std::string path = root_ + name;
+    ASSIGN_OR_RETURN(const Root root, OpenRoot("delete", name));
+    const std::string path = root.path + name;
     if ((OwnedPath(path).Call(unlink) == 0 && SyncParent(path)) || errno == ENOENT)
       return absl::OkStatus();
     return Failed("delete", name);
@@ -91,7 +100,8 @@ class FileStore final : public ObjectStore {
 
   absl::Status List(const std::string& folder, const std::string& after,
                     const Visit& visit) override {
-    const fs::path path = root_ + folder;
+    ASSIGN_OR_RETURN(const Root root, OpenRoot("list", folder));
+    const fs::path path = root.path + folder;
     std::set<std::string> names;
     std::error_code error, ignored;
     for (fs::directory_iterator it(path, error), end; !error && it != end; it.increment(error)) {
@@ -119,6 +129,56 @@ class FileStore final : public ObjectStore {
   }
 
  private:
+  // The store's directory for one operation. It is not held any longer, so it can be unmounted.
+  struct Root {
+    Descriptor held;
+    std::string path;  // Ends with a slash.
+  };
+  struct Object {
+    std::string name;
+    absl::Time modified = absl::InfinitePast();
+  };
+
+  // Fails if the path now names a directory that lacks the newest known object. Such a directory is
+  // an empty mount point, somebody else's, or an old copy. One that has the object is the same
+  // store after a remount or a move.
+  absl::StatusOr<Root> OpenRoot(const char* verb, const std::string& name, bool create = false) {
+    const auto [known, newest] = [this] {
+      const MutexLock lock(mutex_);
+      return std::pair(directory_, newest_);
+    }();
+    if (create && newest.name.empty() && !CreateParents(root_)) return Failed(verb, name);
+    const OwnedPath owned(root_, OwnedPath::Use::kOpen);
+    // Keep a path with another user's symlink, so that OwnedPath still sees that link.
+    const bool pins = !owned.has_foreign_link() && owned.user() == 0 && HasDescriptorPaths();
+    const auto hold = [](const char* path) { return open(path, O_PATH | O_DIRECTORY | O_CLOEXEC); };
+    Descriptor held(pins ? owned.Call(hold) : hold(root_.c_str()));
+    struct stat directory{};
+    if (held.get() < 0 || fstat(held.get(), &directory) != 0) {
+      if (!newest.name.empty()) return Failed(verb, name);
+      return Root{Descriptor(-1), root_};  // The operation itself reports the error.
+    }
+    struct stat object{};
+    if (!newest.name.empty() && !(known && IsSameFile(*known, directory)) &&
+        (fstatat(held.get(), newest.name.c_str(), &object, 0) != 0 ||
+         absl::TimeFromTimespec(object.st_mtim) < newest.modified)) {
+      return Unavailable(
+          "cannot {} {}: {} now names another directory, which lacks the newest backup data. Mount "
+          "or move the earlier one back, or restart kvd to use the new one",
+          verb, UrlOf(name), UrlOf(""));
+    }
+    const MutexLock lock(mutex_);
+    directory_ = directory;
+    std::string path = pins ? DescriptorPath(held.get()) + "/" : root_;
+    return Root{std::move(held), std::move(path)};
+  }
+
+  void Remember(const std::string& name, const struct stat& about) {
+    const absl::Time modified = absl::TimeFromTimespec(about.st_mtim);
+    const MutexLock lock(mutex_);
+    if (modified >= newest_.modified) newest_ = {name, modified};
+  }
+
   bool Cancelled() const { return cancelled_ != nullptr && *cancelled_; }
 
   absl::Status Failed(const char* verb, const std::string& name, int error = errno) const {
@@ -159,6 +219,9 @@ class FileStore final : public ObjectStore {
 
   const std::string root_;
   const std::atomic<bool>* const cancelled_;
+  Mutex mutex_;
+  std::optional<struct stat> directory_ ABSL_GUARDED_BY(mutex_);  // Of the last operation.
+  Object newest_ ABSL_GUARDED_BY(mutex_);  // Among the objects that were read or written.
 };
 
 }  // namespace

@@ -146,7 +146,9 @@ def test_a_verification_writes_nothing_if_its_member_has_died_at_its_start(site)
     write(site.cluster, "put", "k", "v")
     cluster_id = site.member.status()["header"]["cluster_id"]
     site.member.stop()
+    store = os.stat(site.url.removeprefix("file://"))
     command = ["kvd-verify", site.url, "", f"{cluster_id:x}", site.folder / "removed/verify"]
+    command.append(f"{store.st_dev}:{store.st_ino}")
     reader, writer = os.pipe()
     os.close(reader)
     with open(writer) as without_reader:

@@ -16,6 +16,7 @@
 #include <cstdlib>
 #include <cstring>
 #include <exception>
+#include <filesystem>
 #include <future>
 #include <mutex>
 #include <new>
@@ -23,10 +24,12 @@
 #include <utility>
 #include <vector>
 
+#include "absl/strings/str_replace.h"
 #include "absl/time/clock.h"
 #include "base/check.h"
 #include "base/log_fields.h"
 #include "base/owned_path.h"
+#include "base/same_file.h"
 #include "base/status.h"
 #include "server/http/plain_http.h"
 #include "server/process/crash_report.h"
@@ -88,10 +91,20 @@ class LineSink final : public spdlog::sinks::base_sink<std::mutex> {
   const LogFormat format_;
 };
 
-// A LogOutput that starts a new file when the current one is full.
+// Whether `path` names the file with the attributes `opened`.
+bool NamesFile(const std::string& path, const struct stat& opened) {
+  struct stat named{};
+  return stat(path.c_str(), &named) == 0 && IsSameFile(named, opened);
+}
+
+// A LogOutput that starts a new file when the current one is full. A rotation stays in the
+// directory of that file. If the path comes to name another directory, the log continues there.
 struct RotatingOutput {
   size_t operator()(std::string_view text, std::string& error) {
-    if (sink == nullptr || access(path.c_str(), F_OK) != 0) {
+    struct stat opened{};
+    const bool is_current = sink != nullptr && directory != nullptr &&
+                            stat(pinned.c_str(), &opened) == 0 && NamesFile(path, opened);
+    if (!is_current) {
       sink = nullptr;
       owned = std::make_shared<OwnedPath>(path);
     }
@@ -108,8 +121,9 @@ struct RotatingOutput {
   size_t Write(const char* name, std::string_view text, std::string& error) {
     try {
       if (sink == nullptr) {
-        sink = std::make_shared<spdlog::sinks::rotating_file_sink_st>(name, rotation.file_bytes_max,
-                                                                      rotation.old_files_max);
+        PinDirectoryOf(name);
+        sink = std::make_shared<spdlog::sinks::rotating_file_sink_st>(
+            pinned, rotation.file_bytes_max, rotation.old_files_max);
         sink->set_formatter(std::make_unique<spdlog::pattern_formatter>(
             "%v", spdlog::pattern_time_type::utc, /*eol=*/""));
       }
@@ -117,14 +131,25 @@ struct RotatingOutput {
       sink->flush();
       return text.size();
     } catch (const spdlog::spdlog_ex& failure) {
-      error = failure.what();
+      error = absl::StrReplaceAll(failure.what(), {{pinned, path}});
       sink = nullptr;  // Its file may be closed. The next write opens it again.
       return 0;
     }
   }
 
+  // Keeps the plain name if the directory is missing, so that spdlog creates it.
+  void PinDirectoryOf(const std::filesystem::path& file) {
+    const std::filesystem::path parent = file.parent_path() / ".";
+    directory = std::make_shared<Descriptor>(open(parent.c_str(), O_PATH | O_CLOEXEC));
+    const bool holds = directory->get() >= 0 && HasDescriptorPaths();
+    pinned = holds ? DescriptorPath(directory->get()) / file.filename() : file;
+    if (!holds) directory = nullptr;
+  }
+
   std::string path;
   LogRotation rotation;
+  std::shared_ptr<Descriptor> directory = nullptr;
+  std::string pinned = {};  // The name of the file in `directory`.
   std::shared_ptr<OwnedPath> owned = nullptr;
   spdlog::sink_ptr sink = nullptr;
 };
@@ -133,10 +158,8 @@ struct RotatingOutput {
 // logrotate.
 struct FileOutput {
   size_t operator()(std::string_view text, std::string& error) {
-    struct stat named{};
     struct stat opened{};
-    if (stat(path.c_str(), &named) != 0 || fstat(file, &opened) != 0 ||
-        named.st_ino != opened.st_ino) {
+    if (fstat(file, &opened) != 0 || !NamesFile(path, opened)) {
       if (file >= 0) close(file);
       file = OwnedPath(path, OwnedPath::Use::kOpen).Call([](const char* name) {
         return open(name, O_WRONLY | O_APPEND | O_CREAT | O_CLOEXEC | O_NOCTTY, 0666);

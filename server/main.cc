@@ -45,7 +45,9 @@
 #include "server/config/config.h"
 #include "server/node/refusal.h"
 #include "server/process/crash_report.h"
+#include "server/process/directory_watch.h"
 #include "server/process/process_log.h"
+#include "server/process/restart.h"
 #include "server/runtime/signal_stack.h"
 #include "server/server.h"
 #include "storage/disk/disk_error.h"
@@ -89,14 +91,22 @@ class SettingsFiles {
   }
 
   bool Exists(const std::string& path) {
-    if (access(path.c_str(), F_OK) == 0) return true;
-    const absl::Status error = LastError(absl::StatusCode::kUnavailable);
+    const bool exists = access(path.c_str(), F_OK) == 0;
+    const absl::Status error =
+        exists ? absl::OkStatus() : LastError(absl::StatusCode::kUnavailable);
     if (kv::IsTransientDiskError(error))
       error_ = kv::Annotate(error, "cannot access {}: {}", path, kv::Message(error));
-    return false;
+    answers_.try_emplace(path, exists);
+    return exists;
   }
   // Fails if an answer of Exists may be wrong. kvd could then choose an empty directory.
   const absl::Status& error() const { return error_; }
+  // Whether Exists would still give the answers that it gave first.
+  bool AnswersHold() const {
+    return std::ranges::all_of(answers_, [](const auto& answer) {
+      return (access(answer.first.c_str(), F_OK) == 0) == answer.second;
+    });
+  }
 
   // From now on, Read does not wait for the writer of a pipe.
   void StopWaiting() { wait_ = 0; }
@@ -118,6 +128,7 @@ class SettingsFiles {
   }
 
   std::map<std::string, std::string> pipes_;  // What was read from each pipe, by path.
+  std::map<std::string, bool> answers_;       // Of Exists, by path.
   absl::Status error_;
   int wait_ = kPipeTimeoutMs;
 };
@@ -167,6 +178,18 @@ int OpenSignals() {
   sigaddset(&set, SIGHUP);
   pthread_sigmask(SIG_BLOCK, &set, nullptr);
   return signalfd(-1, &set, SFD_CLOEXEC);
+}
+
+// Reads a pending signal. Rules out restarts before it consumes a stop signal, because a restart
+// would forget that signal.
+uint32_t TakeSignal(int signals, int exit_status) {
+  sigset_t pending;
+  sigpending(&pending);
+  // The kernel delivers SIGHUP first, because it has the lowest number.
+  if (sigismember(&pending, SIGHUP) == 0) kv::ExitInsteadOfRestarting(exit_status);
+  signalfd_siginfo info{};
+  (void)!read(signals, &info, sizeof info);
+  return info.ssi_signo;
 }
 
 // Events from other threads for the main thread, as bits of an eventfd.
@@ -290,9 +313,8 @@ int Run(kv::Config config, const kv::ConfigSources& sources) {
       continue;
     }
     if (ready[0].revents != 0) {
-      signalfd_siginfo info{};
-      (void)!read(signals, &info, sizeof info);
-      if (info.ssi_signo == SIGHUP) {
+      const uint32_t number = TakeSignal(signals, exit_status);
+      if (number == SIGHUP) {
         if (!stopping) Reload(sources, server, reload_error);
         continue;
       }
@@ -304,12 +326,13 @@ int Run(kv::Config config, const kv::ConfigSources& sources) {
         kv::FlushProcessLog();
         std::_Exit(exit_status);
       }
-      if (!stopping) spdlog::info("stopping: signal={}", info.ssi_signo);
+      if (!stopping) spdlog::info("stopping: signal={}", number);
     }
     uint64_t told = 0;
     if (ready[1].revents != 0) (void)!read(events, &told, sizeof told);
     if ((told & kFailed) != 0) exit_status = 1;
     if ((told & kRefused) != 0) exit_status = 2;
+    kv::ExitInsteadOfRestarting(exit_status);
     if ((told & kStopped) != 0) return LimitExitTime(exit_status);
     if (!stopping) {
       stopping = true;
@@ -344,6 +367,12 @@ int main(int argc, char** argv) {
   if (line->print) {
     std::fputs(line->print->c_str(), stdout);
     return 0;
+  }
+  if (!line->dry_run) {
+    kv::PinDataDirectory(line->config);
+    // The configuration depends on the files in the directory, so it must describe the pinned one.
+    if (!files.AnswersHold())
+      kv::RestartProcess("the data directory changed during startup; kvd restarts", false);
   }
   if (const absl::Status owned = CheckRootMayUseData(line->config); !owned.ok()) {
     return ReportConfigError(owned);

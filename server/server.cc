@@ -128,6 +128,11 @@ absl::Status CheckOwnerOfData(const std::string& data_dir) {
   return absl::OkStatus();
 }
 
+[[noreturn]] void EndAfterDiskError(std::string_view error) {
+  RestartIfDirectoryIsLost();
+  EndProcess(error);
+}
+
 // Prepares the process before any part of the server exists, and logs the settings.
 Config PrepareProcess(Config config) {
   SilenceProtobuf();  // kvd rejects, counts and logs malformed messages.
@@ -242,16 +247,16 @@ NodeConfig Server::MakeNodeConfig() {
   node.measure_disk = [this] { return MeasureDiskSpace(config_.data_dir, std::nullopt); };
   node.processor_load = [this] { return processor_.load(); };
   node.disk_was_full = RestartedForFullDisk();
-  node.fatal = EndProcess;
+  node.fatal = EndAfterDiskError;
   node.disk_full = [this](std::string_view error) {
     RestartForFullDisk(error);
-    EndProcess(error);
+    EndAfterDiskError(error);
   };
   TheDiskErrorHook() = [this](const absl::Status& error) {
     const auto text =
         fmt::format("disk error: the state cannot be read or written: {}", Message(error));
     if (IsOutOfDiskSpace(error)) RestartForFullDisk(text);
-    EndProcess(text);
+    EndAfterDiskError(text);
   };
   node.restart = [](std::string_view reason) { RestartProcess(reason, /*disk_full=*/false); };
   node.removed = [this](std::string_view message) {
@@ -286,6 +291,7 @@ void Server::WatchDisk() {
                      ? "; the shutdown waits for it, and another signal ends kvd at once"
                      : "");
   }
+  directory_loop_->Post([this] { directory_.Check(serving_); });
   disk_loop_->PostAfter(kDiskCheckInterval, [this] { WatchDisk(); });
 }
 
@@ -312,7 +318,13 @@ absl::Status Server::Start() {
   const auto disk_health = [this] { return DiskHealthOf(node_); };
   api::ServeDamageReports(network_, disk_health);
   metrics_.WatchDisk(disk_health);
-  node_.Start([this](absl::Status status) { OnStarted(std::move(status)); });
+  if (MustAwaitData()) {
+    const std::string wait = directory_.DescribeWait();
+    spdlog::warn("{}", wait);
+    node_.ReportHalted(wait);
+  } else {
+    node_.Start([this](absl::Status status) { OnStarted(std::move(status)); });
+  }
   loop_->PostAfter(kWaitingPortDelay, [this] { OpenWaitingPort(); });
   return absl::OkStatus();
 }
@@ -408,6 +420,7 @@ void Server::AwaitLeader() {
 }
 
 void Server::End(const absl::Status& status) {
+  RestartIfDirectoryIsLost();
   failed_ = true;
   spdlog::critical("cannot start: {}", Message(status));
   ended_(ExitStatusOf(status));

@@ -21,6 +21,7 @@
 #include "server/node/node.h"
 #include "server/peers/peer_network.h"
 #include "server/process/backup_store.h"
+#include "server/process/directory_watch.h"
 #include "server/process/login_sources.h"
 #include "server/process/platform.h"
 #include "server/process/port_security.h"
@@ -95,6 +96,8 @@ class Server {
   ThreadRuntime runtime_{config_.busy_poll.value_or(false)};
   absl::Duration disk_reported_ = -absl::InfiniteDuration();  // Used on `disk_loop_` only.
   ProcessorMeter processor_;
+  DirectoryWatch directory_{config_};  // Check runs on `directory_loop_`, because it may block.
+  const std::unique_ptr<Loop> directory_loop_ = runtime_.NewSequence("directory-watch");
   // Runs WatchDisk, even while the disk blocks other loops or the fields below are destroyed.
   const std::unique_ptr<Loop> disk_loop_ = runtime_.NewSequence("disk-watch");
   api::Metrics metrics_;

@@ -53,6 +53,10 @@ class Node {
   // and machine() may be used, and that the marker, if there is one, has confirmed the cluster.
   // It is not called while the node is halted (see membership_status()).
   void Start(absl::AnyInvocable<void(absl::Status) &&> started);
+  // Call it instead of Start to tell operators why the node does not start.
+  void ReportHalted(std::string reason) {
+    context_.Report(cluster::State::kHalted, {std::move(reason)});
+  }
 
   // Calls `done` on the node's loop when the state has the cluster's data, with all entries that
   // the disk records as committed. Clients must wait for that, because a disk that has joined

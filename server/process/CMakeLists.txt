@@ -1,5 +1,5 @@
 kv_module(process_log COLD
-  SRCS crash_report.cc process_log.cc restart.cc
+  SRCS crash_report.cc directory_watch.cc process_log.cc restart.cc
   DEPS kv_config kv_http kv_runtime kv_storage absl::time fmt::fmt spdlog::spdlog)
 
 kv_module(process COLD

@@ -10,37 +10,81 @@
 #include <cstring>
 #include <filesystem>
 #include <fstream>
+#include <mutex>
+#include <optional>
 #include <string>
+#include <utility>
 #include <vector>
 
 #include "base/text.h"
 #include "server/process/process_log.h"
+#include "storage/disk/pinned_directory.h"
 
 namespace kv {
 namespace {
 
-// The environment carries the cause, because a full disk cannot record it.
+// The environment carries these facts, because a full or missing disk cannot record them.
 constexpr char kDiskFullVariable[] = "_KVD_DISK_WAS_FULL";
+constexpr char kDirectoryChangedVariable[] = "_KVD_DIRECTORY_CHANGED";
+constexpr char kHadDataVariable[] = "_KVD_HAD_DATA";
+
+std::mutex restart_mutex;  // RestartProcess never releases it.
+std::optional<int> status_instead_of_restart;
+
+std::vector<std::string> NextEnvironment(bool disk_full) {
+  PinnedDirectory& directory = *ThePinnedDirectory();
+  // Look for data first, so that a change in between is seen.
+  const bool had_data = directory.HasData() || MustAwaitData();
+  const bool changed = directory.FindChange() || directory.WasEmptied();
+  std::vector<std::string> variables;
+  for (char** variable = environ; *variable != nullptr; ++variable)
+    variables.emplace_back(*variable);
+  for (const auto& [name, is_set] :
+       {std::pair<std::string, bool>{kDiskFullVariable, disk_full && !changed},
+        {kDirectoryChangedVariable, changed},
+        {kHadDataVariable, had_data}}) {
+    std::erase(variables, name + "=1");
+    if (is_set) variables.push_back(name + "=1");
+  }
+  return variables;
+}
+
+std::vector<char*> PointersTo(std::vector<std::string>& texts) {
+  std::vector<char*> pointers;
+  for (std::string& text : texts) pointers.push_back(text.data());
+  pointers.push_back(nullptr);
+  return pointers;
+}
 
 }  // namespace
 
 bool RestartedForFullDisk() { return std::getenv(kDiskFullVariable) != nullptr; }
 
+bool MustAwaitData() {
+  static const bool must =
+      std::getenv(kDirectoryChangedVariable) != nullptr ||
+      (std::getenv(kHadDataVariable) != nullptr && !ThePinnedDirectory()->HasData());
+  return must;
+}
+
+void ExitInsteadOfRestarting(int exit_status) {
+  const std::scoped_lock lock(restart_mutex);
+  status_instead_of_restart = exit_status;
+}
+
 void RestartProcess(std::string_view reason, bool disk_full) {
+  // This may block on the disk, so do it before the mutex can hold up a stop signal.
+  std::vector<std::string> environment = NextEnvironment(disk_full);
+  const std::scoped_lock lock(restart_mutex);
   spdlog::warn("{}", reason);
+  if (status_instead_of_restart) spdlog::info("stopped instead of restarting, as kvd was stopping");
   FlushProcessLog();
+  if (status_instead_of_restart) std::_Exit(*status_instead_of_restart);
   std::vector<std::string> arguments;
   std::ifstream line("/proc/self/cmdline");
   for (std::string argument; std::getline(line, argument, '\0');) arguments.push_back(argument);
-  std::vector<char*> pointers;
-  for (std::string& argument : arguments) pointers.push_back(argument.data());
-  pointers.push_back(nullptr);
-  std::string cause = fmt::format("{}=1", kDiskFullVariable);
-  std::vector<char*> variables(disk_full ? 1 : 0, cause.data());
-  for (char** variable = environ; *variable != nullptr; ++variable) {
-    if (*variable != cause) variables.push_back(*variable);
-  }
-  variables.push_back(nullptr);
+  const std::vector<char*> pointers = PointersTo(arguments);
+  const std::vector<char*> variables = PointersTo(environment);
   // Set FD_CLOEXEC on all descriptors above stderr, because libraries may not have set it.
   std::error_code ignored;
   for (const auto& file : std::filesystem::directory_iterator("/proc/self/fd", ignored)) {

@@ -1,4 +1,4 @@
-// Restarts kvd without the help of an init system.
+// Restarts kvd without the help of an init system, and tells the new process what it must wait for.
 #pragma once
 
 #include <string_view>
@@ -9,7 +9,16 @@ namespace kv {
 // disk and the other members, that is a crash and a start. If it fails, kvd exits with status 1.
 [[noreturn]] void RestartProcess(std::string_view reason, bool disk_full);
 
+// Makes RestartProcess exit with `exit_status` from now on. Call it before reading a stop signal:
+// if a restart has begun, this function does not return, and the new process gets the signal.
+void ExitInsteadOfRestarting(int exit_status);
+
 // Whether RestartProcess has started this program because the disk was full.
 bool RestartedForFullDisk();
+
+// Whether this process must wait for data instead of starting its member, because the data
+// directory has changed or lost its data since the process that restarted it. A start by an
+// operator or an init system never waits. Call it only once the directory is pinned.
+bool MustAwaitData();
 
 }  // namespace kv

@@ -18,6 +18,7 @@
 #include "base/x509/names.h"
 #include "storage/disk/disk_watch.h"
 #include "storage/disk/files.h"
+#include "storage/disk/pinned_directory.h"
 
 namespace kv::tls {
 namespace {
@@ -34,8 +35,10 @@ std::string Date(absl::Time time) {
 absl::Status WriteKeyFile(const File& file) {
   // Pre-create the temporary file of WriteFileAtomically, so that the key file gets mode 0600.
   const std::string first = file.path + ".tmp";
-  unlink(first.c_str());
-  const Descriptor out(open(first.c_str(), O_WRONLY | O_CREAT | O_EXCL | O_CLOEXEC, 0600));
+  const std::optional<PinnedPath> pinned = ThePinnedDirectory()->ResolveForWrite(first);
+  if (!pinned) return Unavailable("cannot create {}: the data directory was emptied", first);
+  unlink(pinned->path.c_str());
+  const Descriptor out(open(pinned->path.c_str(), O_WRONLY | O_CREAT | O_EXCL | O_CLOEXEC, 0600));
   if (out.get() >= 0) return WriteFileAtomically(WatchedDisk(), file.path, file.content);
   return Unavailable("cannot create {}: {}", first, std::strerror(errno));
 }

@@ -48,6 +48,13 @@ def start_with_disk_faults(cluster):
     return disks
 
 
+def delete_under(member, *paths):
+    """Deletes files of a running member. Pauses it meanwhile, so that it sees the whole deletion at once."""
+    member.signal(signal.SIGSTOP)
+    subprocess.run(["rm", "-r", *paths], check=True)
+    member.signal(signal.SIGCONT)
+
+
 @contextlib.contextmanager
 def starved(member):
     """Lets the member's process run for only 20 ms of every 320."""

@@ -6,7 +6,7 @@ import pytest
 
 from kvdtest.cluster import await_condition
 from kvdtest.damage import await_sound, fill, follower_of, gauge
-from kvdtest.faults import start_with_disk_faults
+from kvdtest.faults import delete_under, start_with_disk_faults
 from kvdtest.members import identity, joiners
 
 
@@ -188,32 +188,13 @@ def test_the_plan_notices_a_leader_that_commits_nothing(new_cluster):
     await_condition("the end", lambda: "needs no recovery" in cluster.kvctl("recover", "plan", check=False).stdout)
 
 
-@pytest.mark.parametrize("writes", [False, True])
-def test_a_member_goes_on_when_its_volume_returns(new_cluster, writes):
-    cluster = new_cluster(1).start()
-    (member,) = cluster.members
-    fill(cluster)
-    cluster.kvctl("put", "unflushed", "x")
-    member.data_dir.rename(member.folder / "volume")
-    member.data_dir.mkdir()
-    member.await_log("No other member has a sound copy")
-    if writes:  # The snapshot's flush fails, which stalls the state.
-        cluster.kvctl("snapshot", "save", str(member.folder / "late.db"), check=False)
-    member.data_dir.rmdir()  # This fails if the member has written there.
-    (member.folder / "volume").rename(member.data_dir)
-    await_unrepaired(cluster)
-    cluster.kvctl("put", "later", "x")
-    assert cluster.kvctl("get", "unflushed").stdout == "unflushed\nx\n"
-
-
 def test_a_member_that_the_others_need_leaves_its_emptied_directory_empty(cluster):
     member, other = set(cluster.members) - {cluster.leader()}
     other.kill()
-    member.data_dir.rename(member.folder / "volume")
-    member.data_dir.mkdir()
+    delete_under(member, *member.data_dir.iterdir())
     member.await_log("cluster needs this member")
     other.start()
-    assert member.await_exit() == 1
+    member.await_log("To start empty instead")
     assert not list(member.data_dir.iterdir())
 
 
@@ -227,6 +208,6 @@ def test_a_halted_member_founds_no_cluster_while_its_volume_is_detached(new_clus
     member.await_log("HALTED")
     member.data_dir.rename(member.folder / "volume")
     disk.end("unreadable")
-    member.await_log("have gone; check its mount|founds an empty cluster(?s:.*)founds an empty cluster")
+    member.await_log("To start empty instead")
     (member.folder / "volume").rename(member.data_dir)
     await_unrepaired(cluster)

@@ -12,6 +12,7 @@ import pytest
 
 from kvdtest.cluster import await_condition, fetch
 from kvdtest.damage import VALUES, await_sound, fill, flip, flip_value, follower_of, gauge
+from kvdtest.faults import delete_under
 from kvdtest.load import assert_acknowledged, write_new_keys
 from kvdtest.members import identity, joiners, voters
 
@@ -207,7 +208,7 @@ def test_a_single_member_without_its_directory_still_exports(new_cluster):
     cluster = new_cluster(1, flags=["--scrub-interval=1s"]).start()
     fill(cluster)
     cluster.kvctl("put", "later", "x")
-    shutil.rmtree(cluster.members[0].data_dir)
+    delete_under(cluster.members[0], cluster.members[0].data_dir)
     await_advice(cluster, "kvctl export --skip-unreadable")
     export = cluster.kvctl("export", "--skip-unreadable", check=False)
     assert len(export.stdout.splitlines()) >= len(VALUES)

@@ -18,6 +18,7 @@ import pytest
 
 from kvdtest.cluster import SERVICE_USER, await_condition
 from kvdtest.environment import BIN, clean_environment
+from kvdtest.faults import delete_under
 from kvdtest.json_client import b64
 from kvdtest.printed import blocks
 from kvdtest.programs import alias, require_program
@@ -278,11 +279,13 @@ def test_a_removed_member_leaves_its_emptied_directory_empty(new_cluster, name):
     # The raise of the machine version writes files, so the member must have applied it. The read waits for that.
     cluster.kvctl("get", "k", endpoints=member.endpoint)
     remove = ["member", "remove", f"{member.status()['header']['member_id']:x}"]
-    run("mv", *member.data_dir.iterdir(), member.folder)
+    delete_under(member, *member.data_dir.iterdir())
     await_condition(
         "the removal", lambda: not cluster.kvctl(*remove, endpoints=leader.endpoint, check=False).returncode
     )
-    member.await_exit()
+    # If the member notices the loss of its files before its removal, it waits for them.
+    await_condition("its end", lambda: member.exit_status() is not None or "To start empty" in member.log())
+    member.stop()
     assert os.listdir(member.data_dir) == []
 
 

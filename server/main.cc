@@ -154,7 +154,6 @@ kv::ConfigSources Sources(int argc, char** argv, SettingsFiles* files) {
   sources.is_own_address = kv::IsOwnAddress;
   sources.source_address = kv::SourceAddressFor;
   sources.program = std::filesystem::path(argv[0]).filename();
-  sources.pending_members = std::bind_front(kv::ReadPendingMembers, kv::WatchedDisk());
   cpu_set_t allowed;
   const bool known = sched_getaffinity(0, sizeof allowed, &allowed) == 0;
   sources.processors = known ? static_cast<uint64_t>(CPU_COUNT(&allowed))
@@ -165,6 +164,20 @@ kv::ConfigSources Sources(int argc, char** argv, SettingsFiles* files) {
     sources.host_name = host_name.data();
   }
   return sources;
+}
+
+// Loads the settings and completes them with what the data directory holds. Changes no file.
+absl::StatusOr<kv::CommandLine> Configure(const kv::ConfigSources& sources) {
+  ASSIGN_OR_RETURN(kv::CommandLine line, kv::LoadConfig(sources));
+  if (line.print) return line;
+  const std::string& data_dir = line.config.data_dir;
+  kv::StoredMembers stored{
+      .has_member = sources.exists(data_dir + "/member"),
+      .restored = sources.read_file(fmt::format("{}/{}", data_dir, kv::kInitialClusterFile))};
+  if (const kv::NodeConfig& node = line.config.node; !node.etcd_dir.empty())
+    stored.pending = kv::ReadPendingMembers(kv::WatchedDisk(), node.etcd_dir, node.etcd_wal_dir);
+  RETURN_IF_ERROR(kv::CompleteConfig(sources, stored, line.config));
+  return line;
 }
 
 // Blocks the signals in all threads, so that the main thread can read them from the descriptor.
@@ -207,7 +220,7 @@ constexpr std::chrono::seconds kSameSignal{1};
 // Reloads the configuration of a running server. An invalid configuration changes nothing. Its
 // error is logged unless it equals `last_error`, the error of the previous reload.
 void Reload(const kv::ConfigSources& sources, kv::Server& server, std::string& last_error) {
-  const absl::StatusOr<kv::CommandLine> line = kv::LoadConfig(sources);
+  const absl::StatusOr<kv::CommandLine> line = Configure(sources);
   const std::string_view error = kv::Message(line.status());
   if (line.ok()) {
     server.Reload(line->config);
@@ -361,7 +374,7 @@ int main(int argc, char** argv) {
   if (const std::optional<int> verified = kv::RunIfVerification(argc, argv)) return *verified;
   SettingsFiles files;
   kv::ConfigSources sources = Sources(argc, argv, &files);
-  absl::StatusOr<kv::CommandLine> line = kv::LoadConfig(sources);
+  absl::StatusOr<kv::CommandLine> line = Configure(sources);
   if (!files.error().ok()) return ReportConfigError(files.error());
   if (!line.ok()) return ReportConfigError(line.status());
   if (line->print) {

@@ -241,17 +241,12 @@ absl::Status UsePendingMembers(std::string_view text, Config& config) {
   return absl::OkStatus();
 }
 
-// The same test as for DiskFacts::has_member.
-bool HasMember(const ConfigSources& sources, const std::string& data_dir) {
-  return sources.exists(data_dir + "/member");
-}
-
 // Defaults --initial-cluster to the list that `snapshot restore` has saved. etcd's documentation
 // starts restored members without that flag, and each would then create its own cluster.
-absl::Status FillRestoredList(const ConfigSources& sources, Config& config) {
+absl::Status FillRestoredList(const StoredMembers& stored, Config& config) {
   if (config.discovery.on() || config.initial_cluster.size() > 1) return absl::OkStatus();
   const std::string path = fmt::format("{}/{}", config.data_dir, kInitialClusterFile);
-  const absl::StatusOr<std::string> text = sources.read_file(path);
+  const absl::StatusOr<std::string>& text = stored.restored;
   if (IsTransientDiskError(text.status()))
     return Annotate(text.status(), "cannot read {}: {}", path, Message(text.status()));
   if (!text.ok()) return absl::OkStatus();
@@ -261,9 +256,8 @@ absl::Status FillRestoredList(const ConfigSources& sources, Config& config) {
                            Message(read));
   }
   if (restored.size() < 2) return absl::OkStatus();
-  const bool is_member = HasMember(sources, config.data_dir);
   if (!config.initial_cluster.empty()) {
-    if (is_member) return absl::OkStatus();
+    if (stored.has_member) return absl::OkStatus();
     config.warnings.push_back(fmt::format(
         "this member founds a cluster alone, because --initial-cluster lists no other; the backup "
         "was restored for the members {}",
@@ -272,7 +266,7 @@ absl::Status FillRestoredList(const ConfigSources& sources, Config& config) {
   }
   const auto self = std::ranges::find(restored, config.name, &ListedMember::name);
   if (self == restored.end()) {
-    if (is_member) return absl::OkStatus();
+    if (stored.has_member) return absl::OkStatus();
     return InvalidArgument(
         "the backup in {} was restored for the members {}, but --name={}; set "
         "--name to one of them, or set --initial-cluster",
@@ -281,7 +275,7 @@ absl::Status FillRestoredList(const ConfigSources& sources, Config& config) {
   if (config.initial_advertise_peer_urls.empty()) {
     config.initial_advertise_peer_urls = self->peer_urls;
   }
-  if (!is_member) config.initial_cluster = std::move(restored);
+  if (!stored.has_member) config.initial_cluster = std::move(restored);
   return absl::OkStatus();
 }
 
@@ -417,8 +411,9 @@ absl::Status IgnoreAsEtcdDoes(const Flags& flags, const ConfigSources& sources,
     const std::string used =
         valid.contains("data-dir") ? valid.at("data-dir").value : name + ".etcd";
     std::error_code error;
-    if (dir != used && !std::filesystem::equivalent(dir, used, error) &&
-        HasMember(sources, ResolveDataDirectory(dir, /*as_etcd=*/true, sources.exists))) {
+    const std::string files = ResolveDataDirectory(dir, /*as_etcd=*/true, sources.exists);
+    if (dir != used && sources.exists(files + "/member") &&
+        !std::filesystem::equivalent(dir, used, error)) {
       return InvalidArgument(
           "{0} is ignored beside --config-file, as in etcd, but {1} holds a member of kvd. To use "
           "that data, set data-dir: {1} in the file. To use {2}, remove {0}",
@@ -635,25 +630,26 @@ absl::StatusOr<CommandLine> LoadConfig(const ConfigSources& sources) {
   RETURN_IF_ERROR(ApplySources(flags, sources, arguments.settings, config));
   RETURN_IF_ERROR(CheckBackup(sources, config));
   RETURN_IF_ERROR(FillMember(sources, config));
-  NodeConfig& node = config.node;
-  const absl::StatusOr<std::string> pending =
-      node.etcd_dir.empty() ? std::string()
-                            : sources.pending_members(node.etcd_dir, node.etcd_wal_dir);
+  return line;
+}
+
+absl::Status CompleteConfig(const ConfigSources& sources, const StoredMembers& stored,
+                            Config& config) {
+  const absl::StatusOr<std::string>& pending = stored.pending;
   const bool overrides = pending.ok() && !pending->empty() && !config.discovery.on();
   RETURN_IF_ERROR(overrides ? UsePendingMembers(Trim(*pending), config)
-                            : FillRestoredList(sources, config));
+                            : FillRestoredList(stored, config));
   RETURN_IF_ERROR(FillDefaults(sources, config));
   WarnAboutWildcards(config);
   RETURN_IF_ERROR(Validate(config));
   RETURN_IF_ERROR(CheckSecurity(config));
   RETURN_IF_ERROR(RefuseBitnamiPassword(sources.environment, config));
-  const bool has_data = overrides || !pending.ok() || HasMember(sources, config.data_dir);
+  const bool has_data = overrides || !pending.ok() || stored.has_member;
   if (!config.discovery.on()) RETURN_IF_ERROR(FillOwnEntry(sources, has_data, config));
   DeriveOptions(config);
   DeriveLeaderPriority(config);
-  if (pending.ok()) return line;
-  if (IsTransientDiskError(pending.status())) return pending.status();
-  return InvalidArgument(HowToMoveFromEtcd(node, pending.status()));
+  if (pending.ok() || IsTransientDiskError(pending.status())) return pending.status();
+  return InvalidArgument(HowToMoveFromEtcd(config.node, pending.status()));
 }
 
 }  // namespace kv

@@ -81,8 +81,8 @@ struct LogConfig {
 struct Config {
   Config();
 
-  // The options of the server's modules. Most flags set them directly, and LoadConfig derives the
-  // rest from the fields below. The server adds only objects and callbacks.
+  // The options of the server's modules. Most flags set them directly, and CompleteConfig derives
+  // the rest from the fields below. The server adds only objects and callbacks.
   NodeConfig node;
   api::Options services;
   cluster::ShutdownOptions stop;
@@ -120,8 +120,8 @@ struct Config {
   uint64_t force_cluster_id = 0;
 
   // The limits for CPU and memory.
-  std::optional<bool> busy_poll;    // LoadConfig fills in the default.
-  uint64_t memory_bytes = 0;        // LoadConfig fills in the default.
+  std::optional<bool> busy_poll;    // CompleteConfig fills in the default.
+  uint64_t memory_bytes = 0;        // CompleteConfig fills in the default.
   uint64_t memory_limit_bytes = 0;  // The container's memory limit, or 0 if it is unknown.
 
   LogConfig logging;
@@ -169,9 +169,6 @@ struct ConfigSources {
   uint64_t processors = 1;      // The number of the machine's processors.
   uint64_t memory_bytes = 0;    // The machine's memory, or 0 if it is unknown.
   std::string program = "kvd";  // The name by which the program was called, without its path.
-  // See ReadPendingMembers in storage/etcd/directory.h.
-  std::function<absl::StatusOr<std::string>(const std::string& dir, const std::string& wal_dir)>
-      pending_members = [](const std::string&, const std::string&) { return std::string(); };
 };
 
 struct CommandLine {
@@ -180,6 +177,19 @@ struct CommandLine {
   Config config;
 };
 
+// Reads the settings, and chooses the member's name and data directory. It checks which directories
+// exist, but reads no file in them. A start must then call CompleteConfig.
 absl::StatusOr<CommandLine> LoadConfig(const ConfigSources& sources);
+
+// The member list that a restore or etcd has left in the data directory.
+struct StoredMembers {
+  bool has_member = false;                                         // See DiskFacts.
+  absl::StatusOr<std::string> pending = std::string();             // See ReadPendingMembers.
+  absl::StatusOr<std::string> restored = absl::NotFoundError("");  // See kInitialClusterFile.
+};
+
+// Fills in the defaults, which depend on `stored`, and validates the result.
+absl::Status CompleteConfig(const ConfigSources& sources, const StoredMembers& stored,
+                            Config& config);
 
 }  // namespace kv

@@ -330,8 +330,8 @@ bool IsClearlyNewest(const cluster::BackupEnd& newest,
 
 }  // namespace
 
-// The first rule that applies decides. LoadConfig has refused a directory of etcd that kvd cannot
-// convert, because it needs that directory's list of members (storage/etcd/directory.h).
+// The first rule that applies decides. CompleteConfig has refused a directory of etcd that kvd
+// cannot convert, because it needs that directory's list of members (storage/etcd/directory.h).
 StartPlan DecideStart(const DiskFacts& facts, const NodeConfig& config,
                       absl::Duration failing_for) {
   if (facts.detached) {

@@ -233,7 +233,9 @@ void Settings(std::string_view input) {
   sources.read_file = [input](const std::string&) { return std::string(input); };
   for (const auto& arguments : {Split(input, '\n'), {"--config-file=f"}}) {
     sources.arguments = arguments;
-    LoadConfig(sources).IgnoreError();
+    absl::StatusOr<CommandLine> line = LoadConfig(sources);
+    const StoredMembers stored{.restored = std::string(input)};
+    if (line.ok() && !line->print) CompleteConfig(sources, stored, line->config).IgnoreError();
   }
   auth::ReadUsersFile("f", {.read_file = sources.read_file}).IgnoreError();
 }

@@ -49,7 +49,10 @@ absl::StatusOr<CommandLine> Load(std::vector<std::string> arguments, Environment
   sources.source_address = [](const std::string& ip) {
     return ip.starts_with("10.7.") ? "10.7.0.2" : "";
   };
-  return LoadConfig(sources);
+  ASSIGN_OR_RETURN(CommandLine line, LoadConfig(sources));
+  const StoredMembers stored{.has_member = files.contains(line.config.data_dir + "/member")};
+  if (!line.print) RETURN_IF_ERROR(CompleteConfig(sources, stored, line.config));
+  return line;
 }
 
 std::string Error(const absl::StatusOr<CommandLine>& line) {

@@ -28,6 +28,7 @@
 #include <functional>
 #include <map>
 #include <optional>
+#include <set>
 #include <string>
 #include <string_view>
 #include <thread>
@@ -72,7 +73,8 @@ absl::Status LastError(absl::StatusCode code) {
 }
 
 // Reads the files of the settings. Unlike ReadWholeFile, it does not hang on a named pipe without a
-// writer. It also remembers the content of a pipe (`<(command)`), because a reload needs it again.
+// writer. It also remembers what it has read, because a reload needs the content of a pipe
+// (`<(command)`) again, and a periodic reload reads only one of the files.
 class SettingsFiles {
  public:
   absl::StatusOr<std::string> Read(const std::string& path) {
@@ -82,13 +84,16 @@ class SettingsFiles {
     struct stat about{};
     fstat(file, &about);
     const bool regular = S_ISREG(about.st_mode);
-    const auto known = pipes_.find(path);
     absl::StatusOr<std::string> text =
-        regular || known == pipes_.end() ? ReadAll(file, regular) : known->second;
+        regular || !pipes_.contains(path) ? ReadAll(file, regular) : LastRead(path);
     close(file);
-    if (text.ok() && !regular) pipes_[path] = *text;
+    if (text.ok()) contents_[path] = *text;
+    if (text.ok() && !regular) pipes_.insert(path);
     return text;
   }
+
+  // Returns what the last successful Read of `path` returned, without accessing the file.
+  absl::StatusOr<std::string> LastRead(const std::string& path) const { return contents_.at(path); }
 
   bool Exists(const std::string& path) {
     const bool exists = access(path.c_str(), F_OK) == 0;
@@ -127,8 +132,9 @@ class SettingsFiles {
     return absl::InvalidArgumentError(fmt::format("it has more than {} bytes", kFileBytesMax));
   }
 
-  std::map<std::string, std::string> pipes_;  // What was read from each pipe, by path.
-  std::map<std::string, bool> answers_;       // Of Exists, by path.
+  std::map<std::string, std::string> contents_;  // By path.
+  std::set<std::string> pipes_;
+  std::map<std::string, bool> answers_;  // Of Exists, by path.
   absl::Status error_;
   int wait_ = kPipeTimeoutMs;
 };
@@ -220,14 +226,23 @@ constexpr std::chrono::seconds kSameSignal{1};
 // Reloads the configuration of a running server. An invalid configuration changes nothing. Its
 // error is logged unless it equals `last_error`, the error of the previous reload.
 void Reload(const kv::ConfigSources& sources, kv::Server& server, std::string& last_error) {
-  const absl::StatusOr<kv::CommandLine> line = Configure(sources);
-  const std::string_view error = kv::Message(line.status());
-  if (line.ok()) {
-    server.Reload(line->config);
+  const absl::StatusOr<kv::Config> config = kv::ReloadConfig(sources);
+  const std::string_view error = kv::Message(config.status());
+  if (config.ok()) {
+    server.Reload(*config);
   } else if (error != last_error) {
     spdlog::warn("configuration not reloaded: {}", error);
   }
   last_error = error;
+}
+
+// Returns the sources of a periodic reload, which reads no file but `runtime_file`.
+kv::ConfigSources ReadingOnly(const std::string& runtime_file, kv::ConfigSources sources,
+                              SettingsFiles& files) {
+  sources.read_file = [runtime_file, &files](const std::string& path) {
+    return path == runtime_file ? files.Read(path) : files.LastRead(path);
+  };
+  return sources;
 }
 
 int ReportConfigError(const absl::Status& status) {
@@ -291,7 +306,7 @@ int LimitExitTime(int exit_status) {
   return exit_status;
 }
 
-int Run(kv::Config config, const kv::ConfigSources& sources) {
+int Run(kv::Config config, const kv::ConfigSources& sources, const kv::ConfigSources& periodic) {
   const int signals = OpenSignals();
   const int events = eventfd(0, EFD_CLOEXEC);
   if (signals < 0 || events < 0) {
@@ -322,7 +337,7 @@ int Run(kv::Config config, const kv::ConfigSources& sources) {
     const int events_seen = poll(ready.data(), ready.size(), stopping ? -1 : poll_timeout);
     if (events_seen < 0) continue;
     if (events_seen == 0) {
-      Reload(sources, server, reload_error);
+      Reload(periodic, server, reload_error);
       continue;
     }
     if (ready[0].revents != 0) {
@@ -395,7 +410,8 @@ int main(int argc, char** argv) {
   umask(umask(0) | S_IRWXO | (line->config.node.etcd_dir.empty() ? 0 : S_IRWXG));
   DisableCoreDumps();
   files.StopWaiting();
-  const int exit_status = Run(std::move(line->config), sources);
+  const kv::ConfigSources periodic = ReadingOnly(line->config.runtime_config_file, sources, files);
+  const int exit_status = Run(std::move(line->config), sources, periodic);
   kv::FlushProcessLog();
   return exit_status;
 }

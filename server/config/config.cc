@@ -633,6 +633,16 @@ absl::StatusOr<CommandLine> LoadConfig(const ConfigSources& sources) {
   return line;
 }
 
+absl::StatusOr<Config> ReloadConfig(ConfigSources sources) {
+  Config config;
+  config.as_etcd = sources.program == "etcd";
+  sources.exists = ConfigSources().exists;  // Only a start chooses a data directory.
+  const Flags flags = MakeFlags(config);
+  ASSIGN_OR_RETURN(const Arguments arguments, ReadArguments(flags, sources.arguments));
+  RETURN_IF_ERROR(ApplySources(flags, sources, arguments.settings, config));
+  return config;
+}
+
 absl::Status CompleteConfig(const ConfigSources& sources, const StoredMembers& stored,
                             Config& config) {
   const absl::StatusOr<std::string>& pending = stored.pending;

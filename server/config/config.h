@@ -192,4 +192,8 @@ struct StoredMembers {
 absl::Status CompleteConfig(const ConfigSources& sources, const StoredMembers& stored,
                             Config& config);
 
+// Reads the settings again for a running server, and accesses only the files that contain them.
+// Only the fields of flags that can be reloaded (Flag::reloads) are meaningful in the result.
+absl::StatusOr<Config> ReloadConfig(ConfigSources sources);
+
 }  // namespace kv

@@ -86,13 +86,16 @@ absl::Status DataDirectory::Write(cluster::Identity identity) {
 
 // Locking and loading the disk.
 
-absl::StatusOr<bool> DataDirectory::TryLock() {
+absl::Status DataDirectory::Create() {
   if (!config_.etcd_dir.empty()) {
     ASSIGN_OR_RETURN(const auto warnings,
                      PrepareEtcdLayout(env_, config_.etcd_dir, config_.etcd_wal_dir));
     for (const std::string& warning : warnings) context_.Warn(warning);
   }
-  RETURN_IF_ERROR(CreateDirectories(env_, config_.data_dir));
+  return CreateDirectories(env_, config_.data_dir);
+}
+
+absl::StatusOr<bool> DataDirectory::TryLock() {
   const std::string path = Path("LOCK");
   const rocksdb::Status locked = env_->LockFile(path, &lock_);
   if (locked.ok()) return true;
@@ -104,17 +107,16 @@ absl::StatusOr<bool> DataDirectory::TryLock() {
 }
 
 absl::Status DataDirectory::Load(const DiskFacts& facts, const StartPlan& plan) {
-  using Step = StartPlan::Step;
   const std::string next_uuid = identity_.next_uuid;  // A leader may have admitted it already.
   identity_ = facts.identity;
-  if (plan.step == Step::kRefuse) return absl::OkStatus();
+  if (plan.step == StartPlan::Step::kRefuse) return absl::OkStatus();
   if (identity_.node_uuid.empty()) identity_.node_uuid = NewUuid();
   if (plan.damage_confirmed && identity_.superseded_by == 0) {
     identity_.state = cluster::State::kStale;
     identity_.formed = false;
   }
-  const bool leaves = plan.step == Step::kGiveUp || identity_.state == cluster::State::kRemoved ||
-                      identity_.state == cluster::State::kStale;
+  const bool leaves =
+      identity_.state == cluster::State::kRemoved || identity_.state == cluster::State::kStale;
   if (leaves && identity_.next_uuid.empty())
     identity_.next_uuid = next_uuid.empty() ? NewUuid() : next_uuid;
   unreadable_ = plan.unreadable;
@@ -122,7 +124,7 @@ absl::Status DataDirectory::Load(const DiskFacts& facts, const StartPlan& plan) 
   ancestors_ = facts.ancestors;
   refused_orders_ = facts.refused_orders;
   backup_ = facts.restore && !identity_.initialized ? facts.restore->Describe() : "";
-  if (plan.step == Step::kGiveUp) return MakeBlank();
+  halted_ = !plan.acts();
   if (facts.error.ok()) LoadHistory(facts.history);
   if (IsDamage(facts.voting_error())) {
     OnLogDamage(facts.voting_error());
@@ -380,7 +382,8 @@ void DataDirectory::UpdateHistory(repair::History next) {
 }
 
 void DataDirectory::WriteHistory() {
-  if (WasEmptied()) return;
+  // A halted start finds the damage again. Only `suspect` must be stored, or it would expire.
+  if ((halted_ && !history_.suspect) || WasEmptied()) return;
   const absl::Status written = history_.Write(env_, Path(kHistoryFile));
   if (!written.ok()) context_.Warn(Message(written));
 }
@@ -515,8 +518,7 @@ bool DataDirectory::RecordEnd(cluster::State state, std::string& message) {
   return written.ok();
 }
 
-// Requires `identity_.next_uuid`. Crash-safe: the BLANK identity is written last, so the next start
-// repeats an interrupted call.
+// Crash-safe: the BLANK identity is written last, so the next start repeats an interrupted call.
 absl::Status DataDirectory::MakeBlank() {
   const std::string member = Path("member");
   ASSIGN_OR_RETURN(const bool exists, FileExists(env_, member));
@@ -535,7 +537,7 @@ absl::Status DataDirectory::MakeBlank() {
   RETURN_IF_ERROR(SyncDirectory(env_, config_.data_dir));
   unreadable_ = false;
   cluster::Identity blank;
-  blank.node_uuid = identity_.next_uuid;
+  blank.node_uuid = identity_.next_uuid.empty() ? NewUuid() : identity_.next_uuid;
   blank.boot_epoch = 1;
   return Write(std::move(blank));
 }

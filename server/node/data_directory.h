@@ -39,8 +39,9 @@ class DataDirectory {
   DataDirectory(const DataDirectory&) = delete;
   DataDirectory& operator=(const DataDirectory&) = delete;
 
-  // Creates and locks the directory. Returns false if another process holds the lock. Converts a
-  // directory of etcd.
+  // Creates the directory if it is missing. A directory of etcd becomes a backup in restore/.
+  absl::Status Create();
+  // Returns false if another process holds the lock. Creates nothing but the empty file LOCK.
   absl::StatusOr<bool> TryLock();
   bool locked() const { return lock_ != nullptr; }
   // Whether the identity and the member are gone. Nothing may be written then, because the volume
@@ -133,6 +134,7 @@ class DataDirectory {
   std::vector<std::string> refused_orders_;
   bool damage_confirmed_ = false;
   bool had_state_damage_ = false;
+  bool halted_ = false;      // The plan of the last Load changes no data.
   bool unreadable_ = false;  // See StartPlan.
   std::optional<cluster::Holding> holding_;
   std::vector<cluster::Ancestor> ancestors_;

@@ -60,14 +60,17 @@ absl::Status InspectIdentity(rocksdb::Env* env, const NodeConfig& config, DiskFa
   return absl::OkStatus();
 }
 
-absl::Status InspectRestore(rocksdb::Env* env, const std::string& dir, bool verify,
-                            DiskFacts& facts) {
+absl::Status InspectRestore(rocksdb::Env* env, const NodeConfig& config, DiskFacts& facts) {
+  // kvctl restores into --data-dir itself. The first start moves that into the etcd layout.
+  ASSIGN_OR_RETURN(const bool exists, FileExists(env, config.data_dir));
+  const std::string& dir = exists || config.etcd_dir.empty() ? config.data_dir : config.etcd_dir;
+  ASSIGN_OR_RETURN(facts.has_restore, FileExists(env, dir + "/restore"));
   ASSIGN_OR_RETURN(facts.restore_interrupted,
                    FileExists(env, fmt::format("{}/{}", dir, kUnfinishedRestore)));
   ASSIGN_OR_RETURN(const std::optional<PendingRestore> restore, FindRestore(env, dir));
   if (!restore) return absl::OkStatus();
   if (!facts.machine_version) facts.machine_version = restore->order.machine_version;
-  if (verify && !facts.identity.initialized) {
+  if (!facts.identity.initialized) {
     ASSIGN_OR_RETURN(const Snapshot snapshot,
                      VerifySnapshot(env, restore->snapshot, restore->order.checksums));
     ASSIGN_OR_RETURN(const bool automatic, FileExists(env, dir + "/restore" + kAutomaticFile));
@@ -80,6 +83,8 @@ absl::Status InspectRestore(rocksdb::Env* env, const std::string& dir, bool veri
 absl::Status InspectSmallFiles(rocksdb::Env* env, const NodeConfig& config, DiskFacts& facts) {
   if (!config.etcd_dir.empty()) {
     ASSIGN_OR_RETURN(facts.of_etcd, NeedsConversion(env, config.etcd_dir));
+    ASSIGN_OR_RETURN(const bool has_layout, HasEtcdLayout(env, config.etcd_dir));
+    facts.lacks_layout = !has_layout;
   }
   ASSIGN_OR_RETURN(facts.has_member, FileExists(env, config.Path("member")));
   const auto version = StateDirectory::ReadMachineVersion(env, config.Path("member"));
@@ -192,15 +197,11 @@ KvMachineOptions ReadOnlyState(rocksdb::Env* env, const NodeConfig& config) {
   return options;
 }
 
-DiskFacts Inspect(rocksdb::Env* env, const NodeConfig& config, bool verify) {
+DiskFacts Inspect(rocksdb::Env* env, const NodeConfig& config) {
   DiskFacts facts;
   facts.error = InspectSmallFiles(env, config, facts);
   if (!facts.error.ok()) return facts;
-  // kvctl restores into --data-dir itself. The first start moves that into the etcd layout.
-  const bool is_outside =
-      !config.etcd_dir.empty() && !FileExists(env, config.data_dir).value_or(true);
-  facts.restore_error =
-      InspectRestore(env, is_outside ? config.etcd_dir : config.data_dir, verify, facts);
+  facts.restore_error = InspectRestore(env, config, facts);
   if (!facts.identity.initialized || facts.identity.state == cluster::State::kRemoved) return facts;
   const DatabaseOptions log{
       .create_if_missing = false, .read_only = true, .on_background_error = {}};

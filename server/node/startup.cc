@@ -42,24 +42,19 @@ void Startup::Start() {
   // Another process may be changing the files. Without LOCK there is none, and a refusal should
   // create nothing.
   if (FileExists(context_.env, disk_.Path("LOCK")).value_or(false) && !Lock()) return;
-  facts_ = Inspect(context_.env, context_.config, /*verify=*/disk_.locked());
-  facts_.detached = IsDetached();
+  facts_ = Inspect(context_.env, context_.config);
+  // A backup that has never been started has no LOCK, but must not be replaced by nothing either.
+  const bool has_backup = facts_.of_etcd || facts_.has_restore;
+  had_backup_ |= has_backup;
+  facts_.detached = disk_.locked() ? IsDetached() : had_backup_ && !has_backup && facts_.error.ok();
   const absl::Duration failing_for = disk_.recheck().Record(DiskFinding::Of(facts_.voting_error()));
   const StartPlan plan = DecideStart(facts_, context_.config, failing_for);
-  if (plan.step != kRefuse && !disk_.locked()) {
-    if (plan.step == kConvert) {
-      context_.Info(plan.reason);
-      context_.Report(cluster::State::kBlank, {"the conversion of etcd's data"});
-    }
-    if (Lock()) Start();
-    return;
-  }
   // The settings, the lock and the keys of the ports also depend on the disk, so begin anew.
   if (plan_ && (plan.acts() || plan.step == kRefuse) && !plan.damage_confirmed)
     return context_.Restart("the cause of the halt has gone; kvd restarts");
   const bool waits = plan.step == kHalt || (plan.step == kRejoin && plan.damage_confirmed);
   if (std::exchange(plan_, plan) != plan) Execute();
-  if (waits) disk_.recheck().Schedule([this] { Start(); });
+  if (waits && plan_) disk_.recheck().Schedule([this] { Start(); });
 }
 
 bool Startup::Lock() {
@@ -86,9 +81,15 @@ void Startup::Execute() {
   const StartPlan plan = *plan_;
   DropBootstrap();
   context_.Enter(NodePhase::kStarting);
+  // A halted member needs the lock too, because it tells its peers what it holds.
+  const bool needs_lock = plan.acts() || (plan.step != kRefuse && facts_.has_member);
+  if ((needs_lock && !disk_.locked()) || (plan.acts() && facts_.lacks_layout))
+    return PrepareDirectory(plan);
   if (plan.acts()) context_.Info("start: " + plan.reason);
   absl::Status status = disk_.Load(facts_, plan);
-  const bool listens = status.ok() && plan.step != kRefuse && plan.step != kGiveUp;
+  // Opening the peer port may store its keys, so that needs the lock.
+  const bool listens =
+      status.ok() && disk_.locked() && plan.step != kRefuse && plan.step != kGiveUp;
   if (listens && !std::exchange(ports_open_, true) && context_.config.disk_taken)
     status = context_.config.disk_taken();
   if (!status.ok()) return done_(status);
@@ -100,9 +101,10 @@ void Startup::Execute() {
       return Halt(plan.reason);
     case kAwaitSpace:
       return AwaitSpace(context_.runtime.Uptime() + kFullDiskPause);
-    case kConvert:  // Lock does this step. So files of etcd have appeared after it.
-      return context_.Restart("the data directory has changed; kvd restarts");
-    case kGiveUp:  // Load has done it.
+    case kConvert:
+      return PrepareDirectory(plan);
+    case kGiveUp:
+      if (status = disk_.MakeBlank(); !status.ok()) return done_(status);
       plan_.reset();
       return Start();
     case kForce:
@@ -116,6 +118,19 @@ void Startup::Execute() {
     case kResume:
       return BecomeMember();
   }
+}
+
+// Creates or converts the directory if the plan allows it, and takes the lock. Then plans again,
+// because another process may have changed the files since the inspection.
+void Startup::PrepareDirectory(const StartPlan& plan) {
+  plan_.reset();
+  if (plan.step == StartPlan::Step::kConvert) {
+    context_.Info(plan.reason);
+    context_.Report(cluster::State::kBlank, {"the conversion of etcd's data"});
+  }
+  const absl::Status created = plan.acts() ? disk_.Create() : absl::OkStatus();
+  if (!created.ok()) return done_(created);
+  if (Lock()) Later({}, [this] { Start(); });
 }
 
 // Runs `task` after `pause`, also if the node is halted, unless it has begun something else.

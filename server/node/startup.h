@@ -44,6 +44,7 @@ class Startup {
   bool Lock();
   bool IsDetached() const;
   void Execute();
+  void PrepareDirectory(const StartPlan& plan);
   void Later(absl::Duration pause, Loop::Task task);
   void Fail(const absl::Status& error);
   void AwaitSpace(absl::Duration earliest);
@@ -68,6 +69,7 @@ class Startup {
   std::optional<StartPlan> plan_;  // The plan that is being executed.
   uint64_t drivers_ = 0;  // Counts the calls of DropBootstrap, which cancel the tasks of Later.
   bool ports_open_ = false;
+  bool had_backup_ = false;  // An inspection has found a restored backup or the data of etcd.
   std::vector<cluster::BackupEnd> backup_ends_;  // All reads since `backup_since_` returned these.
   absl::Duration backup_since_;
   std::map<std::string, cluster::PeerStatus> last_answers_;  // Of the backup's members, by name.

@@ -177,6 +177,11 @@ absl::StatusOr<bool> NeedsConversion(rocksdb::Env* env, const std::string& dir) 
   return conversion != Conversion::kNotNeeded;
 }
 
+absl::StatusOr<bool> HasEtcdLayout(rocksdb::Env* env, const std::string& dir) {
+  ASSIGN_OR_RETURN(const bool of_etcd, NeedsConversion(env, dir));
+  return of_etcd ? false : FileExists(env, dir + kEtcdSnap);
+}
+
 absl::StatusOr<std::string> ReadPendingMembers(rocksdb::Env* env, const std::string& dir,
                                                const std::string& wal_dir) {
   ASSIGN_OR_RETURN(const Conversion conversion, FindConversion(env, dir));

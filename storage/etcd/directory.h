@@ -26,6 +26,8 @@ std::string ResolveDataDirectory(const std::string& dir, bool as_etcd,
 
 // Whether `dir` has files of etcd that are not converted, or only in part.
 absl::StatusOr<bool> NeedsConversion(rocksdb::Env* env, const std::string& dir);
+// Whether PrepareEtcdLayout has completed its work in `dir`.
+absl::StatusOr<bool> HasEtcdLayout(rocksdb::Env* env, const std::string& dir);
 
 // Returns the --initial-cluster that `dir` prescribes for the first start after a conversion or a
 // restore, or "" if there is none. A list of one means only that the member is alone. `wal_dir` is

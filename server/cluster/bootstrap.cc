@@ -619,8 +619,7 @@ void Bootstrap::BecomeFounder(const FoundingRecord& record, Output& output) {
   if (!proposal_) return;
   for (const Founder& founder : record.founders) {
     if (founder.name == options_.name) continue;
-    output.requests.push_back(
-        {.kind = Request::Kind::kCommit, .to = founder.name, .record = record});
+    output.requests.push_back({.kind = Request::Kind::kHello, .to = founder.name, .record = {}});
   }
   proposal_.reset();
 }
@@ -712,24 +711,6 @@ absl::Status Bootstrap::CheckNotBound(std::string_view proposer_uuid) const {
       "the cluster never served, empty the data directory of \"{}\"{}",
       options_.name, Id(identity_.record->cluster_id), promised.node_uuid, promised.name,
       options_.name, RestoreAgain(options_.backup));
-}
-
-Bootstrap::Output Bootstrap::OnCommitRequest(const FoundingRecord& record) {
-  Output output;
-  if (IsMember()) {
-    if (identity_.cluster_id != record.cluster_id) {
-      output.verdict = FailedPrecondition("\"{}\" is a member of cluster {}", options_.name,
-                                          Id(identity_.cluster_id));
-    }
-    return output;
-  }
-  if (identity_.state != State::kPromised || *identity_.record != record ||
-      (!halt_error_.ok() && !lost_)) {
-    output.verdict = FailedPrecondition("\"{}\" has not promised this record", options_.name);
-    return output;
-  }
-  BecomeFounder(record, output);
-  return output;
 }
 
 // Requests and status for operators.

@@ -14,8 +14,8 @@
 // until every listed process has answered two rounds of Hello in a row: none is a member, all have
 // the same configuration, all disks are different. Then it draws a record F of random ids and asks
 // every founder to promise it (Prepare). A promise is durable before it is answered. After all
-// promises the coordinator becomes a member of F and tells the other founders (Commit). They also
-// learn it from any later Hello.
+// promises the coordinator becomes a member of F and sends a Hello to the other founders. A
+// founder becomes a member as soon as any Hello or response shows it a member of F.
 //
 // Invariant: at most one F ever gains a member, unless all its founders' disks are emptied. A
 // member of F exists only after F's coordinator became one on its own disk, durably. So as long as
@@ -104,17 +104,17 @@ class Bootstrap {
  public:
   // A request to another process. Its response is an input.
   struct Request {
-    enum class Kind { kHello, kPrepare, kCommit, kJoin };
+    enum class Kind { kHello, kPrepare, kJoin };
     Kind kind = Kind::kHello;
     std::string to;                        // A name among peers().
     uint64_t round = 0;                    // The round of a Hello, for OnHelloResponse.
-    std::optional<FoundingRecord> record;  // The record to prepare or commit.
+    std::optional<FoundingRecord> record;  // The record to prepare.
   };
 
   // The actions for the driver, in this order.
   struct Output {
     std::optional<Identity> persist;  // Must be durable before any action below.
-    // The response to a Prepare, Commit or Forget request. A refusal is FAILED_PRECONDITION.
+    // The response to a Prepare or Forget request. A refusal is FAILED_PRECONDITION.
     absl::Status verdict;
     std::vector<Request> requests;
     std::string warning;                 // A line to log, unless it is empty.
@@ -146,7 +146,6 @@ class Bootstrap {
   Output OnJoinResponse(const std::string& name, const absl::StatusOr<JoinAnswer>& response);
   Output OnHelloRequest(const NodeStatus& from);
   Output OnPrepareRequest(const FoundingRecord& record);
-  Output OnCommitRequest(const FoundingRecord& record);
   Output OnBackup(BackupVerdict verdict);
   // Handles `kvctl cluster forget`. If the verdict is OK, the output has a marker to write.
   Output OnForgetRequest(uint64_t cluster_id);

@@ -48,7 +48,6 @@ void BootstrapDriver::Start(Done done) {
   done_ = std::move(done);
   Serve(kHelloCall, &BootstrapDriver::ServeHello);
   Serve(kPrepareCall, &BootstrapDriver::ServePrepare);
-  Serve(kCommitCall, &BootstrapDriver::ServeCommit);
   Serve(kJoinCall, &BootstrapDriver::ServeJoin);  // A running member replaces this handler.
   if (bootstrap_->IsMember() && bootstrap_->halt_error().ok()) return Finish(absl::OkStatus());
   if (!bootstrap_->halt_error().ok()) return Tick();
@@ -90,7 +89,7 @@ void BootstrapDriver::CarryOut(Bootstrap::Output output, PeerCompletion caller) 
   const State reached = output.persist ? output.persist->state : State::kBlank;
   FAILPOINT("founding.promised", reached == State::kPromised);
   FAILPOINT("founding.member", reached == State::kMember);
-  caller.Answer(EncodeVerdict(output.verdict));  // Only Prepare and Commit have a caller.
+  caller.Answer(EncodeVerdict(output.verdict));  // Only Prepare has a caller.
   if (!output.warning.empty()) parts_.warn(output.warning);
   ReadPlatform(output);
   for (const Bootstrap::Request& request : output.requests) Send(request);
@@ -147,10 +146,6 @@ void BootstrapDriver::Send(const Bootstrap::Request& request) {
                     CarryOut(bootstrap_->OnPrepareResponse(request.to, *request.record,
                                                            DecodeAnswer(answer, DecodeVerdict)));
                   });
-    case Kind::kCommit:
-      // The response is ignored, because a founder also learns of the commit from the next Hello.
-      return call(kCommitCall, EncodeRecordRequest(*request.record), kCallTimeout,
-                  [](const absl::StatusOr<std::string>&) {});
     case Kind::kJoin:
       return call(kJoinCall, Encode(bootstrap_->MakeJoinRequest()), kJoinTimeout,
                   [this, request](const absl::StatusOr<std::string>& answer) {
@@ -233,12 +228,6 @@ void BootstrapDriver::ServePrepare(const std::string& request, PeerCompletion ca
   const absl::StatusOr<FoundingRecord> record = DecodeRecordRequest(request);
   if (!record.ok()) return caller.Answer(record.status());
   CarryOut(bootstrap_->OnPrepareRequest(*record), std::move(caller));
-}
-
-void BootstrapDriver::ServeCommit(const std::string& request, PeerCompletion caller) {
-  const absl::StatusOr<FoundingRecord> record = DecodeRecordRequest(request);
-  if (!record.ok()) return caller.Answer(record.status());
-  CarryOut(bootstrap_->OnCommitRequest(*record), std::move(caller));
 }
 
 void BootstrapDriver::ServeJoin(const std::string& /*request*/, PeerCompletion caller) {

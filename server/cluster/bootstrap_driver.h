@@ -1,5 +1,5 @@
 // BootstrapDriver carries out what Bootstrap decides: it stores the identity, sends requests to
-// other processes, reads what the platform says, and answers Hello, Prepare and Commit.
+// other processes, reads what the platform says, and answers Hello and Prepare.
 //
 // Everything runs on the node's loop; only the sync of an identity blocks. Once the disk is a
 // member, the driver only answers, for as long as the process lives: founders that missed the
@@ -78,7 +78,6 @@ class BootstrapDriver {
              void (BootstrapDriver::*serve)(const std::string&, PeerCompletion));
   void ServeHello(const std::string& request, PeerCompletion caller);
   void ServePrepare(const std::string& request, PeerCompletion caller);
-  void ServeCommit(const std::string& request, PeerCompletion caller);
   void ServeJoin(const std::string& request, PeerCompletion caller);
   void Tick();
   void CarryOut(Bootstrap::Output output, PeerCompletion caller = {});

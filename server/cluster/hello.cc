@@ -255,7 +255,7 @@ std::string EncodeVerdict(const absl::Status& verdict) {
 
 absl::Status DecodeVerdict(std::string_view bytes) {
   pb::FoundingResponse response;
-  if (!ParseFromPeer(bytes, response)) return Malformed("answer to prepare or commit");
+  if (!ParseFromPeer(bytes, response)) return Malformed("answer to prepare");
   if (response.refusal().empty()) return absl::OkStatus();
   return absl::FailedPreconditionError(response.refusal());
 }

@@ -1,5 +1,5 @@
-// Encoding of the calls with which processes find each other and found a cluster: "hello",
-// "prepare" and "commit" of proto/internal/peer.proto. Also the hashes that show whether two
+// Encoding of the calls with which processes find each other and found a cluster: "hello"
+// and "prepare" of proto/internal/peer.proto. Also the hashes that show whether two
 // processes have the same settings. Stateless.
 #pragma once
 
@@ -14,7 +14,6 @@ namespace kv::cluster {
 
 inline constexpr char kHelloCall[] = "hello";
 inline constexpr char kPrepareCall[] = "prepare";
-inline constexpr char kCommitCall[] = "commit";
 
 struct Hello {
   NodeStatus from;
@@ -30,7 +29,7 @@ absl::StatusOr<NodeStatus> DecodeHelloAnswer(std::string_view bytes);
 std::string EncodeAncestors(const std::vector<Ancestor>& ancestors);
 std::vector<Ancestor> DecodeAncestors(std::string_view bytes);
 
-// Prepare and Commit send a record, and get a verdict. A refusal decodes as FAILED_PRECONDITION.
+// Prepare sends a record, and gets a verdict. A refusal decodes as FAILED_PRECONDITION.
 std::string EncodeRecordRequest(const FoundingRecord& record);
 absl::StatusOr<FoundingRecord> DecodeRecordRequest(std::string_view bytes);
 std::string EncodeVerdict(const absl::Status& verdict);

@@ -27,8 +27,6 @@ std::string_view ToString(Bootstrap::Request::Kind kind) {
       return "hello";
     case Bootstrap::Request::Kind::kPrepare:
       return "prepare";
-    case Bootstrap::Request::Kind::kCommit:
-      return "commit";
     case Bootstrap::Request::Kind::kJoin:
       return "join";
   }
@@ -317,8 +315,6 @@ void FoundingCluster::Deliver(size_t index) {
         Carry(to, bootstrap.OnPrepareResponse(from, *packet.request.record, answer), nullptr);
         return;
       }
-      case Bootstrap::Request::Kind::kCommit:
-        return;
       case Bootstrap::Request::Kind::kJoin: {
         absl::StatusOr<JoinAnswer> answer = refused;
         if (!packet.is_failure) {
@@ -340,9 +336,6 @@ void FoundingCluster::Deliver(size_t index) {
       return;
     case Bootstrap::Request::Kind::kPrepare:
       Carry(to, bootstrap.OnPrepareRequest(*packet.request.record), &packet);
-      return;
-    case Bootstrap::Request::Kind::kCommit:
-      Carry(to, bootstrap.OnCommitRequest(*packet.request.record), &packet);
       return;
     case Bootstrap::Request::Kind::kJoin:
       AnswerJoin(packet);

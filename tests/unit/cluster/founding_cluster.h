@@ -49,7 +49,7 @@ class FoundingCluster {
     NodeStatus node_status;      // The status of the sender of a Hello.
     bool is_answer = false;
     bool is_failure = false;                           // The call has failed in the network.
-    std::optional<absl::Status> verdict;               // The response to Prepare, Commit or Join.
+    std::optional<absl::Status> verdict;               // The response to Prepare or Join.
     PlatformCall platform_call = PlatformCall::kNone;  // Set for a call to the platform.
     std::optional<Marker> marker;                      // The marker that is written or read.
     DesiredCount desired;                              // The count that was read.

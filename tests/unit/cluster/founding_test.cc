@@ -49,6 +49,15 @@ FoundingRecord RecordOf(uint64_t cluster_id, uint64_t attempt) {
                         .client_urls = {"http://b:2"}}}};
 }
 
+// The Hello that a sends once it is a member of this cluster.
+NodeStatus HelloOfMember(uint64_t cluster_id) {
+  NodeStatus member;
+  member.name = "a";
+  member.state = State::kMember;
+  member.cluster_id = cluster_id;
+  return member;
+}
+
 bool HasText(std::string_view text, std::string_view part) {
   return text.find(part) != std::string::npos;
 }
@@ -103,8 +112,8 @@ TEST_CASE("a promise binds to the disk that asked for it") {
   CHECK(HasText(Message(output.verdict), "has promised to found cluster 7"));
   CHECK_FALSE(output.persist.has_value());
   CHECK(bootstrap.identity().record == RecordOf(7, 1));
-  // The twin's Commit does not make this disk a member either.
-  CHECK_FALSE(bootstrap.OnCommitRequest(twin).verdict.ok());
+  // A member of the twin's cluster does not make this disk a member either.
+  CHECK_FALSE(bootstrap.OnHelloRequest(HelloOfMember(8)).halt.ok());
   CHECK_FALSE(bootstrap.IsMember());
 }
 
@@ -120,27 +129,27 @@ TEST_CASE("of one disk's records the newest holds, whatever comes late") {
   const Bootstrap::Output again = bootstrap.OnPrepareRequest(RecordOf(8, 2));
   CHECK(again.verdict.ok());
   CHECK_FALSE(again.persist.has_value());
-  CHECK_FALSE(bootstrap.OnCommitRequest(RecordOf(7, 1)).verdict.ok());
-  CHECK(bootstrap.OnCommitRequest(RecordOf(8, 2)).verdict.ok());
+  CHECK_FALSE(bootstrap.OnHelloRequest(HelloOfMember(7)).halt.ok());
+  CHECK(bootstrap.OnHelloRequest(HelloOfMember(8)).halt.ok());
   CHECK(bootstrap.identity().cluster_id == 8);
   CHECK(bootstrap.identity().member_id == 2);
 }
 
-TEST_CASE("a commit that was not promised is refused") {
+TEST_CASE("a disk does not become a founder of a cluster that it has not promised") {
   Bootstrap bootstrap(ListOptions("b"), BlankB(), 1);
-  CHECK_FALSE(bootstrap.OnCommitRequest(RecordOf(7, 1)).verdict.ok());
+  CHECK_FALSE(bootstrap.OnHelloRequest(HelloOfMember(7)).halt.ok());
   CHECK(bootstrap.identity().state == State::kBlank);
 }
 
 TEST_CASE("a member promises nothing and stays what it is") {
   Bootstrap bootstrap(ListOptions("b"), BlankB(), 1);
   bootstrap.OnPrepareRequest(RecordOf(7, 1));
-  bootstrap.OnCommitRequest(RecordOf(7, 1));
+  bootstrap.OnHelloRequest(HelloOfMember(7));
   REQUIRE(bootstrap.IsMember());
   CHECK(HasText(Message(bootstrap.OnPrepareRequest(RecordOf(8, 2)).verdict),
                 "is a member of cluster 7"));
-  CHECK(bootstrap.OnCommitRequest(RecordOf(7, 1)).verdict.ok());
-  CHECK_FALSE(bootstrap.OnCommitRequest(RecordOf(8, 2)).verdict.ok());
+  CHECK_FALSE(bootstrap.OnHelloRequest(HelloOfMember(7)).persist.has_value());
+  CHECK_FALSE(bootstrap.OnHelloRequest(HelloOfMember(8)).persist.has_value());
   CHECK(bootstrap.Tick().requests.empty());
   CHECK(bootstrap.node_status().state == State::kMember);
 }
@@ -148,10 +157,7 @@ TEST_CASE("a member promises nothing and stays what it is") {
 TEST_CASE("a promise and a member of another cluster contradict each other") {
   Bootstrap bootstrap(ListOptions("b"), BlankB(), 1);
   bootstrap.OnPrepareRequest(RecordOf(7, 1));
-  NodeStatus member;
-  member.name = "a";
-  member.state = State::kMember;
-  member.cluster_id = 8;
+  NodeStatus member = HelloOfMember(8);
   const Bootstrap::Output output = bootstrap.OnHelloResponse("a", 1, member);
   REQUIRE(absl::IsFailedPrecondition(output.halt));
   CHECK(HasText(Message(output.halt),

@@ -14,7 +14,7 @@ target_link_libraries(kvd PRIVATE kv_server kv_allocator)
 # The same program with the failpoints of base/failpoint.h: the files that contain failpoints are
 # compiled again. The program has its own folder, from which an image can be packed.
 add_executable(kvd_failpoints EXCLUDE_FROM_ALL $<TARGET_OBJECTS:kvd_main>
-  node/data_directory.cc node/membership.cc cluster/bootstrap_driver.cc)
+  node/data_directory.cc node/membership.cc node/bootstrap_driver.cc)
 target_compile_definitions(kvd_failpoints PRIVATE KVD_FAILPOINTS=1)
 target_compile_options(kvd_failpoints PRIVATE -O0)
 kv_fast_build(kvd_failpoints ON)

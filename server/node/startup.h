@@ -15,7 +15,7 @@
 
 #include "absl/status/statusor.h"
 #include "base/log_limit.h"
-#include "server/cluster/bootstrap_driver.h"
+#include "server/node/bootstrap_driver.h"
 #include "server/node/data_directory.h"
 #include "server/node/recovery.h"
 

@@ -1,4 +1,4 @@
-#include "server/cluster/bootstrap_driver.h"
+#include "server/node/bootstrap_driver.h"
 
 #include <fmt/format.h>
 #include <fmt/ranges.h>

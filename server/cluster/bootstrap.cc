@@ -74,7 +74,7 @@ std::vector<ListedMember> Discovery::Slots(uint64_t first, uint64_t count) const
 
 NodeStatus StatusOf(const BootstrapOptions& options, const Identity& identity) {
   return {.name = options.name,
-          .node_uuid = identity.node_uuid,
+          .node_uuid = identity.uuid(),
           .state = identity.state,
           .cluster_id = identity.cluster_id,
           .member_id = identity.member_id,
@@ -85,19 +85,20 @@ NodeStatus StatusOf(const BootstrapOptions& options, const Identity& identity) {
           .version = options.version,
           .peer_urls = options.peer_urls,
           .client_urls = options.client_urls,
+          .backup = identity.cluster_id == 0 ? options.backup : "",
           .machine_version = options.machine_version};
 }
 
-std::unique_ptr<Bootstrap> Bootstrap::Make(BootstrapOptions options, Identity identity,
+std::unique_ptr<Bootstrap> Bootstrap::Make(BootstrapOptions options, const Identity* identity,
                                            uint64_t seed) {
   if (options.discovery) {
-    return std::make_unique<DiscoveryBootstrap>(std::move(options), std::move(identity), seed);
+    return std::make_unique<DiscoveryBootstrap>(std::move(options), identity, seed);
   }
-  return std::make_unique<Bootstrap>(std::move(options), std::move(identity), seed);
+  return std::make_unique<Bootstrap>(std::move(options), identity, seed);
 }
 
-Bootstrap::Bootstrap(BootstrapOptions options, Identity identity, uint64_t seed)
-    : options_(std::move(options)), identity_(std::move(identity)), random_(seed) {
+Bootstrap::Bootstrap(BootstrapOptions options, const Identity* identity, uint64_t seed)
+    : options_(std::move(options)), identity_(*identity), random_(seed) {
   if (options_.discovery) return;
   KV_CHECK(std::ranges::is_sorted(options_.list, {}, &ListedMember::name));
   KV_CHECK(std::ranges::find(options_.list, options_.name, &ListedMember::name) !=
@@ -208,7 +209,7 @@ void Bootstrap::AskToJoin(const std::vector<std::string>& names, Output& output)
 
 JoinRequest Bootstrap::MakeJoinRequest() const {
   return {.name = options_.name,
-          .node_uuid = uuid(),
+          .node_uuid = identity_.uuid(),
           .peer_urls = options_.peer_urls,
           .client_urls = options_.client_urls,
           .version = options_.version,
@@ -248,20 +249,9 @@ Bootstrap::Output Bootstrap::OnJoinResponse(const std::string& name,
     output.begin_anew = true;
     return output;
   }
-  identity_.state = State::kMember;
-  identity_.cluster_id = response->cluster_id;
-  identity_.member_id = response->member_id;
-  identity_.name = options_.name;
-  identity_.record.reset();
   joined_ = response->members;
-  output.persist = identity_;
+  output.persist = identity_.Joined(options_.name, response->cluster_id, response->member_id);
   return output;
-}
-
-std::string Bootstrap::WhyNotAdmit() const {
-  if (IsMember() || options_.backup.empty()) return "it does not run as a member of a cluster yet";
-  return "it holds a restored backup and waits to create a new cluster; to take part in that, an "
-         "empty disk needs --initial-cluster-state=new";
 }
 
 // Founding: collecting the responses to Hello.
@@ -543,13 +533,9 @@ void Bootstrap::ProposeIfAllAnswered(Output& output) {
   const bool again = identity_.state == State::kPromised &&
                      identity_.record->token_hash == options_.token_hash &&
                      SameFounders(identity_.record->founders, *founders) && !ArePromisesVoid();
-  if (!again) {
-    identity_.record = MakeRecord(*std::move(founders));
-    identity_.state = State::kPromised;
-    identity_.name = options_.name;
-    output.persist = identity_;
-  }
-  proposal_ = Proposal{.record = *identity_.record, .promised = {}};
+  proposal_ = {.record = again ? *identity_.record : MakeRecord(*std::move(founders)),
+               .promised = {}};
+  if (!again) output.persist = identity_.Promised(options_.name, proposal_->record);
   AskPromises(output);
   FoundIfAllPromised(output);
 }
@@ -606,15 +592,7 @@ void Bootstrap::FoundIfAllPromised(Output& output) {
 }
 
 void Bootstrap::BecomeFounder(const FoundingRecord& record, Output& output) {
-  const Founder* self = record.Find(options_.name);
-  KV_CHECK(self != nullptr && self->node_uuid == identity_.node_uuid);
-  identity_.state = State::kMember;
-  identity_.cluster_id = record.cluster_id;
-  identity_.member_id = self->member_id;
-  identity_.name = options_.name;
-  identity_.initialized = false;
-  identity_.record = record;
-  output.persist = identity_;
+  output.persist = identity_.Founded(options_.name, record);
   output.requests.clear();
   if (!proposal_) return;
   for (const Founder& founder : record.founders) {
@@ -629,12 +607,8 @@ void Bootstrap::BecomeFounder(const FoundingRecord& record, Output& output) {
 Bootstrap::Output Bootstrap::OnPrepareRequest(const FoundingRecord& record) {
   Output output;
   output.verdict = CheckRecord(record);
-  if (!output.verdict.ok()) return output;
-  if (identity_.state == State::kPromised && *identity_.record == record) return output;
-  identity_.state = State::kPromised;
-  identity_.name = options_.name;
-  identity_.record = record;
-  output.persist = identity_;
+  if (output.verdict.ok() && identity_.record != record)
+    output.persist = identity_.Promised(options_.name, record);
   return output;
 }
 
@@ -731,12 +705,9 @@ absl::Status Bootstrap::Forget(uint64_t /*cluster_id*/, Output& /*output*/) {
 
 NodeStatus Bootstrap::node_status() const {
   NodeStatus node_status = StatusOf(options_, identity_);
-  node_status.node_uuid = uuid();
   // Do not report HALTED if `lost_` is set, because the process still looks for members.
   if (!halt_error_.ok() && !lost_) node_status.state = State::kHalted;
   node_status.config_hash = config_hash_;
-  if (IsMember()) return node_status;
-  node_status.backup = options_.backup;
   node_status.list = ListText(required_);
   return node_status;
 }

@@ -1,7 +1,8 @@
 // Bootstrap decides how a disk becomes a member: it founds a cluster, or it joins a running one.
 //
 // Pure: each input returns one Output, which BootstrapDriver carries out. It has no clock, disk,
-// network or source of randomness (the seed is a parameter). Owned by the node's loop.
+// network or source of randomness (the seed is a parameter). It only reads the identity, so its
+// owner must store Output::persist before the next input. Owned by the node's loop.
 //
 // The settings choose one of three ways:
 //   found      --initial-cluster: all listed members found one cluster together. A blank disk that
@@ -130,9 +131,10 @@ class Bootstrap {
   };
 
   // Returns a DiscoveryBootstrap if `options.discovery` is set, and otherwise a Bootstrap.
-  static std::unique_ptr<Bootstrap> Make(BootstrapOptions options, Identity identity,
+  // `identity` must outlive it.
+  static std::unique_ptr<Bootstrap> Make(BootstrapOptions options, const Identity* identity,
                                          uint64_t seed);
-  Bootstrap(BootstrapOptions options, Identity identity, uint64_t seed);
+  Bootstrap(BootstrapOptions options, const Identity* identity, uint64_t seed);
   virtual ~Bootstrap() = default;
   Bootstrap(const Bootstrap&) = delete;
   Bootstrap& operator=(const Bootstrap&) = delete;
@@ -154,14 +156,7 @@ class Bootstrap {
   virtual Output OnNames(const absl::StatusOr<std::vector<std::string>>& /*names*/) { return {}; }
   virtual Output OnMarkerRead(const absl::StatusOr<Marker>& /*marker*/) { return {}; }
   virtual Output OnMarkerWritten(const absl::Status& /*status*/) { return {}; }
-  // Halts this process with `error`, an inconsistency that the caller has found.
-  void Halt(absl::Status error) {
-    halt_error_ = std::move(error);
-    lost_ = false;
-  }
 
-  // Returns the reason for rejecting join requests while this process does not run as a member.
-  std::string WhyNotAdmit() const;
   // The response to Hello.
   NodeStatus node_status() const;
   const Identity& identity() const { return identity_; }
@@ -237,13 +232,9 @@ class Bootstrap {
   absl::Status ContradictionWith(const NodeStatus& member) const;
   // The source of names and addresses, for error messages.
   std::string_view Source() const;
-  // The uuid of this disk. A stale disk uses the uuid that it will have once it is blank.
-  const std::string& uuid() const {
-    return identity_.state == State::kStale ? identity_.next_uuid : identity_.node_uuid;
-  }
 
   const BootstrapOptions options_;
-  Identity identity_;
+  const Identity& identity_;
   uint64_t round_ = 0;
   // The listed members, or the wanted slots in their order. Empty while the count is unknown.
   std::vector<ListedMember> required_;

@@ -52,8 +52,9 @@ absl::Status CheckCount(const DesiredCount& desired) {
 
 }  // namespace
 
-DiscoveryBootstrap::DiscoveryBootstrap(BootstrapOptions options, Identity identity, uint64_t seed)
-    : Bootstrap(std::move(options), std::move(identity), seed), discovery_(*options_.discovery) {
+DiscoveryBootstrap::DiscoveryBootstrap(BootstrapOptions options, const Identity* identity,
+                                       uint64_t seed)
+    : Bootstrap(std::move(options), identity, seed), discovery_(*options_.discovery) {
   if (discovery_.counts_slots()) waits_.desired = "the number of wanted members was not read yet";
   if (discovery_.has_marker) waits_.marker = "the marker was not read yet";
   waits_.names = "the names of the peer Service were not read yet";
@@ -201,7 +202,7 @@ absl::Status DiscoveryBootstrap::CheckMembersAgree(
           "this member again",
           first.name, first.cluster_id, member->name, member->cluster_id);
     }
-    if (member->node_uuid == uuid()) {
+    if (member->node_uuid == identity_.uuid()) {
       return FailedPrecondition(
           "the data directory of \"{}\" is a copy of this member's; empty this one", member->name);
     }
@@ -340,7 +341,7 @@ Bootstrap::Output DiscoveryBootstrap::OnMarkerWritten(const absl::Status& status
   if (status.ok()) {
     marker_ = written;
     if (proposal_) FoundIfAllPromised(output);
-    if (IsMember()) return output;
+    if (output.persist) return output;
   } else {
     waits_.marker = fmt::format("the marker was not written: {}", Message(status));
   }

@@ -22,10 +22,10 @@
 
 namespace kv::cluster {
 
-class DiscoveryBootstrap final : public Bootstrap {
+class DiscoveryBootstrap : public Bootstrap {
  public:
   // `options.discovery` must be set.
-  DiscoveryBootstrap(BootstrapOptions options, Identity identity, uint64_t seed);
+  DiscoveryBootstrap(BootstrapOptions options, const Identity* identity, uint64_t seed);
 
   Output Tick() override;
   Output OnDesiredCount(const DesiredCount& desired) override;

@@ -3,6 +3,7 @@
 #include <algorithm>
 #include <utility>
 
+#include "base/check.h"
 #include "base/status.h"
 #include "server/cluster/hello.h"
 #include "storage/disk/files.h"
@@ -82,6 +83,39 @@ const Founder* FoundingRecord::Find(std::string_view name) const {
 
 bool HoldsBackup(const std::vector<Founder>& founders) {
   return std::ranges::any_of(founders, [](const Founder& one) { return !one.backup.empty(); });
+}
+
+Identity Identity::Promised(const std::string& as, const FoundingRecord& promise) const {
+  Identity next = *this;
+  next.state = State::kPromised;
+  next.name = as;
+  next.record = promise;
+  return next;
+}
+
+Identity Identity::Founded(const std::string& as, const FoundingRecord& founding) const {
+  const Founder* self = founding.Find(as);
+  KV_CHECK(self != nullptr && self->node_uuid == node_uuid);
+  Identity next = Joined(as, founding.cluster_id, self->member_id);
+  next.record = founding;
+  return next;
+}
+
+Identity Identity::Joined(const std::string& as, uint64_t cluster, MemberId member) const {
+  Identity next = *this;
+  next.state = State::kMember;
+  next.record.reset();
+  next.cluster_id = cluster;
+  next.member_id = member;
+  next.name = as;
+  return next;
+}
+
+Identity Identity::Retired(State end) const {
+  Identity next = *this;
+  next.state = end;
+  next.formed = false;
+  return next;
 }
 
 std::string EncodeIdentity(const Identity& identity) {

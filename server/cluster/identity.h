@@ -10,6 +10,8 @@
 // membership; they are random and never used twice. So an emptied disk is another disk, and cannot
 // come back under its old member id. Every change is written to a new file, synced and renamed
 // before anything that depends on it is sent or done. Format: storage/README.md.
+//
+// In a process, DataDirectory owns the identity, and everything else refers to that copy.
 #pragma once
 
 #include <cstdint>
@@ -108,6 +110,16 @@ struct Identity {
   uint64_t claimed_by = 0;
   MemberId claimed_as = 0;
   friend bool operator==(const Identity&, const Identity&) = default;
+
+  // The uuid that other processes see. A stale disk uses the one that it will have once it is
+  // blank.
+  const std::string& uuid() const { return state == State::kStale ? next_uuid : node_uuid; }
+
+  // The transitions of the diagram above. Each returns the next identity for the owner to store.
+  Identity Promised(const std::string& as, const FoundingRecord& promise) const;
+  Identity Founded(const std::string& as, const FoundingRecord& founding) const;
+  Identity Joined(const std::string& as, uint64_t cluster, MemberId member) const;
+  Identity Retired(State end) const;  // `end` is kRemoved or kStale.
 };
 
 std::string EncodeIdentity(const Identity& identity);

@@ -111,10 +111,8 @@ absl::Status DataDirectory::Load(const DiskFacts& facts, const StartPlan& plan) 
   identity_ = facts.identity;
   if (plan.step == StartPlan::Step::kRefuse) return absl::OkStatus();
   if (identity_.node_uuid.empty()) identity_.node_uuid = NewUuid();
-  if (plan.damage_confirmed && identity_.superseded_by == 0) {
-    identity_.state = cluster::State::kStale;
-    identity_.formed = false;
-  }
+  if (plan.damage_confirmed && identity_.superseded_by == 0)
+    identity_ = identity_.Retired(cluster::State::kStale);
   const bool leaves =
       identity_.state == cluster::State::kRemoved || identity_.state == cluster::State::kStale;
   if (leaves && identity_.next_uuid.empty())
@@ -508,9 +506,8 @@ void DataDirectory::EndAs(cluster::State state, std::string message) {
 
 // Stores `state` in the identity. If that fails, appends the error to `message` and returns false.
 bool DataDirectory::RecordEnd(cluster::State state, std::string& message) {
-  identity_.state = state;
-  identity_.formed = false;
-  if (config_.discovery) identity_.next_uuid = NewUuid();
+  identity_ = identity_.Retired(state);
+  identity_.next_uuid = NewUuid();
   if (state == cluster::State::kRemoved && env_->FileExists(Path("identity")).IsNotFound())
     return true;  // See WasEmptied.
   const absl::Status written = Write(identity_);

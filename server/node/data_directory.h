@@ -1,4 +1,4 @@
-// DataDirectory is the disk of a node. It holds the lock and the identity, creates and opens log
+// DataDirectory is the disk of a node. It holds the lock, owns the identity, creates and opens log
 // and state, and records the end of the disk's member. Its functions block on the disk, and run on
 // the node's loop. It decides nothing: start_plan.h does.
 //

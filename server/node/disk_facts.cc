@@ -52,10 +52,7 @@ absl::Status InspectIdentity(rocksdb::Env* env, const NodeConfig& config, DiskFa
                       FailedPrecondition("{}, and the log does not name its member either; {}",
                                          Message(read.status()), kReplaceMemberStep));
   }
-  facts.identity.state = cluster::State::kMember;
-  facts.identity.cluster_id = owner->cluster_id;
-  facts.identity.member_id = owner->member_id;
-  facts.identity.name = config.name;
+  facts.identity = facts.identity.Joined(config.name, owner->cluster_id, owner->member_id);
   facts.identity.initialized = true;
   return absl::OkStatus();
 }

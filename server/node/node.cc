@@ -285,8 +285,8 @@ void Node::ReadNodeStatus(absl::AnyInvocable<void(cluster::NodeStatus) &&> done)
 void Node::GatherFacts(absl::Duration backup_timeout, FactsGathered done) {
   context_.handle->Post([this, backup_timeout, done = std::move(done)]() mutable {
     const cluster::NodeStatus self = startup_.node_status();
-    const auto* bootstrap = self.holds ? nullptr : startup_.bootstrap();
-    SurveyAll(context_, self, bootstrap ? bootstrap->peers() : std::vector<cluster::ListedMember>(),
+    SurveyAll(context_, self,
+              self.holds ? std::vector<cluster::ListedMember>() : startup_.likely_peers(),
               [=, this, done = std::move(done)](std::vector<cluster::PeerStatus> seen) mutable {
                 seen.insert(seen.begin(), {.who = {.name = self.name, .peer_urls = self.peer_urls},
                                            .node_status = startup_.node_status()});
@@ -304,9 +304,7 @@ void Node::GatherFacts(absl::Duration backup_timeout, FactsGathered done) {
 void Node::ForgetCluster(uint64_t cluster_id, absl::AnyInvocable<void(absl::Status) &&> done) {
   context_.handle->Post([this, cluster_id, done = std::move(done)]() mutable {
     if (superseded_) return std::move(done)(superseded_->Forget(cluster_id));
-    if (auto* bootstrap = startup_.bootstrap())
-      return bootstrap->Forget(cluster_id, std::move(done));
-    std::move(done)(Unavailable("this process has just started"));
+    startup_.Forget(cluster_id, std::move(done));
   });
 }
 

@@ -130,23 +130,20 @@ absl::Status ForcedRecovery::CreateCluster() {
   ASSIGN_OR_RETURN(const RestoreOptions restore, SnapshotOwnData());
   RETURN_IF_ERROR(FinishRestore(context_.env, context_.config.data_dir, restore));
   const auto draw = [this] { return std::max<uint64_t>(context_.runtime.Random(), 1); };
-  cluster::Identity identity;
-  identity.state = cluster::State::kMember;
-  identity.node_uuid = disk_.identity().node_uuid;
-  identity.boot_epoch = self_.boot_epoch;
-  identity.cluster_id = draw();
-  identity.member_id = draw();
-  identity.name = self_.name;
-  identity.supersedes = facts_.given_up;
-  identity.record = {.cluster_id = identity.cluster_id,
-                     .attempt = 1,
-                     .token_hash = self_.token_hash,
-                     .founders = {{.name = identity.name,
-                                   .node_uuid = identity.node_uuid,
-                                   .member_id = identity.member_id,
-                                   .peer_urls = self_.peer_urls,
-                                   .client_urls = self_.client_urls,
-                                   .machine_version = self_.machine_version}}};
+  const cluster::FoundingRecord record{.cluster_id = draw(),
+                                       .attempt = 1,
+                                       .token_hash = self_.token_hash,
+                                       .founders = {{.name = self_.name,
+                                                     .node_uuid = disk_.identity().node_uuid,
+                                                     .member_id = draw(),
+                                                     .peer_urls = self_.peer_urls,
+                                                     .client_urls = self_.client_urls,
+                                                     .machine_version = self_.machine_version}}};
+  cluster::Identity blank;
+  blank.node_uuid = disk_.identity().node_uuid;
+  blank.boot_epoch = self_.boot_epoch;
+  blank.supersedes = facts_.given_up;
+  const cluster::Identity identity = blank.Founded(self_.name, record);
   RETURN_IF_ERROR(disk_.Write(identity));
   context_.Info(
       fmt::format("creating a new cluster from a backup: cluster={:x} member={:x} backup_of={:x} "

@@ -9,6 +9,7 @@
 #include "server/node/peer_watch.h"
 #include "server/node/refusal.h"
 #include "server/replica/recovery.h"
+#include "server/replica/serve_on_loop.h"
 #include "storage/disk/files.h"
 
 namespace kv {
@@ -21,6 +22,7 @@ constexpr absl::Duration kFullDiskPause = absl::Seconds(3);
 constexpr absl::Duration kBackupPoll = absl::Milliseconds(200);
 constexpr absl::Duration kStorePoll = absl::Seconds(5);
 constexpr absl::Duration kStoreTimeout = absl::Minutes(1);
+constexpr absl::Duration kHaltLogInterval = absl::Seconds(10);
 constexpr absl::Duration kOldDriverLasts = absl::Seconds(10);
 
 // Tries to create about as many files as a start does. Many file systems do not report their
@@ -66,7 +68,7 @@ bool Startup::Lock() {
         fmt::format("another process uses the data directory; waiting until it ends: data-dir={}",
                     context_.config.data_dir));
   }
-  context_.After(kLockRetry, [this] { Start(); });
+  Later(kLockRetry, [this] { Start(); });
   return false;
 }
 
@@ -80,6 +82,8 @@ void Startup::Execute() {
   using enum StartPlan::Step;
   const StartPlan plan = *plan_;
   DropBootstrap();
+  disk_.recheck().Cancel();
+  halt_reason_.clear();
   context_.Enter(NodePhase::kStarting);
   // A halted member needs the lock too, because it tells its peers what it holds.
   const bool needs_lock = plan.acts() || (plan.step != kRefuse && facts_.has_member);
@@ -90,8 +94,7 @@ void Startup::Execute() {
   // Opening the peer port may store its keys, so that needs the lock.
   const bool listens =
       status.ok() && disk_.locked() && plan.step != kRefuse && plan.step != kGiveUp;
-  if (listens && !std::exchange(ports_open_, true) && context_.config.disk_taken)
-    status = context_.config.disk_taken();
+  if (listens && !std::exchange(ports_open_, true)) status = Listen();
   if (!status.ok()) return done_(status);
   switch (plan.step) {
     case kRefuse:
@@ -115,8 +118,9 @@ void Startup::Execute() {
         disk_.ReplayLog().IgnoreError();
       return BecomeMember();
     case kBootstrap:
-    case kResume:
       return BecomeMember();
+    case kResume:
+      return OpenData();
   }
 }
 
@@ -175,7 +179,7 @@ void Startup::AwaitSpace(absl::Duration earliest) {
 
 void Startup::Force() {
   forced_recovery_.emplace(context_, disk_, node_status(), [this](const absl::Status& outcome) {
-    if (outcome.ok() && !disk_.identity().initialized) return BecomeMember();
+    if (outcome.ok() && !disk_.identity().initialized) return OpenData();
     if (IsTransientDiskError(outcome)) return Fail(outcome);
     if (const absl::Status recorded = disk_.RefuseOrder(); !recorded.ok()) return done_(recorded);
     if (outcome.ok()) {  // The cluster was given up before, so plan again without the order.
@@ -189,43 +193,24 @@ void Startup::Force() {
 }
 
 void Startup::BecomeMember() {
-  MakeBootstrap();
+  bootstrap_ = std::make_unique<BootstrapDriver>(
+      context_, disk_, MakeBootstrapOptions(), [this] { return RestartIfDiskHasChanged(); },
+      std::bind_front(&Startup::OnBootstrapped, this));
   if (MustAskBackup(context_.config)) AskBackup();
-  bootstrap_->Start([this](const absl::Status& status) {
-    if (context_.active()) status.ok() ? AwaitBackup() : done_(status);
-  });
+  bootstrap_->Start();
 }
 
-void Startup::MakeBootstrap() {
-  cluster::BootstrapDriver::Parts parts{
-      .runtime = &context_.runtime,
-      .network = &context_.network,
-      .loop = context_.loop.get(),
-      .persist =
-          [this](const cluster::Identity& identity) {
-            return RestartIfDiskHasChanged() ? absl::AbortedError("the disk has changed")
-                                             : disk_.Write(identity);
-          },
-      .desired = context_.config.desired,
-      .names = context_.config.names,
-      .marker = context_.config.marker,
-      .log = std::bind_front(&NodeContext::Info, &context_),
-      .warn = std::bind_front(&NodeContext::Warn, &context_),
-      .add_running_status = add_running_status_,
-      // Post these calls, because they replace the driver that runs the callback.
-      .begin_anew = [this] { Later({}, [this] { BeginAnew(); }); },
-      .restore = [this](uint64_t id) { Later({}, [this, id] { FetchBackup(id); }); },
-      .report =
-          [this](cluster::State state, const std::vector<std::string>& waits) {
-            if (!RestartIfDiskHasChanged()) context_.Report(state, waits);
-          }};
-  bootstrap_ = std::make_unique<cluster::BootstrapDriver>(std::move(parts), MakeBootstrapOptions(),
-                                                          disk_.identity());
+void Startup::OnBootstrapped(const cluster::Bootstrap::Output& last) {
+  if (!context_.active()) return;
+  if (!last.halt.ok()) return done_(last.halt);
+  // Post these two steps, because they replace the driver whose input is still being handled.
+  if (last.begin_anew) return Later({}, [this] { BeginAnew(); });
+  if (last.restore != 0) return Later({}, [this, id = last.restore] { FetchBackup(id); });
+  AwaitBackup();
 }
 
 void Startup::DropBootstrap() {
   ++drivers_;
-  disk_.recheck().Cancel();
   if (bootstrap_ == nullptr) return;
   bootstrap_->Close();
   // Keep the old driver alive, because its next tick is already posted.
@@ -269,6 +254,7 @@ bool Startup::RestartIfDiskHasChanged() {
 
 void Startup::BeginAnew() {
   DropBootstrap();
+  disk_.recheck().Cancel();
   if (const absl::Status blank = disk_.MakeBlank(); !blank.ok()) return done_(blank);
   context_.Info(fmt::format("this disk starts again as a new, blank disk: uuid={}",
                             disk_.identity().node_uuid));
@@ -319,12 +305,13 @@ void Startup::AwaitBackup() {
   const NodeConfig& config = context_.config;
   const cluster::Identity& identity = disk_.identity();
   const bool only_founder = identity.record && identity.record->founders.size() == 1;
-  if (config.restore_from.empty() || !only_founder || identity.initialized) return OpenData();
+  if (config.restore_from.empty() || !only_founder || identity.initialized)
+    return OpenData(bootstrap_->bootstrap().joined());
   const absl::StatusOr<bool> prepared = config.fetches_backup()
                                             ? FileExists(context_.env, disk_.Path("restore"))
                                             : RequestRestore(context_.env, config.data_dir);
   if (!prepared.ok()) return Fail(prepared.status());
-  if (*prepared) return OpenData();
+  if (*prepared) return OpenData(bootstrap_->bootstrap().joined());
   if (config.fetches_backup()) return FetchBackup(0);
   const std::string wanted = fmt::format(
       "a backup to create the cluster from; run \"kvctl snapshot restore - --data-dir {} < FILE\" "
@@ -335,12 +322,14 @@ void Startup::AwaitBackup() {
   context_.After(kBackupPoll, [this] { AwaitBackup(); });
 }
 
-void Startup::OpenData() {
+void Startup::OpenData(const std::optional<raft::Members>& joined) {
+  DropBootstrap();
   const cluster::Identity& identity = disk_.identity();
+  context_.Info(fmt::format("member of the cluster: cluster={:x} member={:x} name={}",
+                            identity.cluster_id, identity.member_id, identity.name));
   const bool may_be_old =
       context_.config.discovery && identity.initialized && identity.superseded_by == 0;
-  absl::Status ready =
-      identity.initialized ? absl::OkStatus() : disk_.CreateData(bootstrap_->joined());
+  absl::Status ready = identity.initialized ? absl::OkStatus() : disk_.CreateData(joined);
   // An order that was set before this disk joined its cluster must not act at a later start.
   if (context_.config.force_new_cluster == identity.cluster_id) ready.Update(disk_.RefuseOrder());
   absl::StatusOr<MemberData> data =
@@ -363,22 +352,94 @@ void Startup::OpenData() {
 }
 
 void Startup::Halt(std::string reason) {
+  if (reason == halt_reason_) return;
+  DropBootstrap();
+  halt_reason_ = std::move(reason);
   context_.Enter(NodePhase::kHalted);
-  if (bootstrap_) return bootstrap_->Halt(std::move(reason));
-  MakeBootstrap();
-  bootstrap_->Halt(std::move(reason));
-  bootstrap_->Start([](const absl::Status&) {});
+  context_.Report(cluster::State::kHalted, {halt_reason_});
+  LogHalt();
+}
+
+void Startup::LogHalt() {
+  context_.Warn("HALTED: " + halt_reason_);
+  Later(kHaltLogInterval, [this] { LogHalt(); });
 }
 
 void Startup::Close() {
+  calls_->Close();
   if (bootstrap_) bootstrap_->Close();
 }
 
+// Requests from other processes and from operators.
+
+absl::Status Startup::Listen() {
+  calls_->Open(context_.loop.get());
+  const auto serve = [this](const char* method, auto answer) {
+    context_.network.Handle(method, ServeOnLoop(calls_, answer));
+  };
+  serve(cluster::kHelloCall,
+        [this](const std::string& request, absl::Duration, PeerCompletion caller) {
+          caller.Answer(AnswerHello(request));
+        });
+  serve(cluster::kPrepareCall, [this](const std::string& request, absl::Duration,
+                                      PeerCompletion caller) {
+    const absl::StatusOr<cluster::FoundingRecord> record = cluster::DecodeRecordRequest(request);
+    if (!record.ok()) return caller.Answer(record.status());
+    if (bootstrap_) return bootstrap_->OnPrepare(*record, std::move(caller));
+    caller.Answer(
+        cluster::EncodeVerdict(FailedPrecondition("is {}", ToString(node_status().state))));
+  });
+  // A running member replaces this handler.
+  serve(cluster::kJoinCall, [this](const std::string&, absl::Duration, PeerCompletion caller) {
+    caller.Answer(Encode(cluster::JoinAnswer{
+        .reason = node_status().backup.empty()
+                      ? "it does not run as a member of a cluster yet"
+                      : "it holds a restored backup and waits to create a new cluster; to take "
+                        "part in that, an empty disk needs --initial-cluster-state=new"}));
+  });
+  return context_.config.disk_taken ? context_.config.disk_taken() : absl::OkStatus();
+}
+
+absl::StatusOr<std::string> Startup::AnswerHello(const std::string& request) {
+  ASSIGN_OR_RETURN(const cluster::Hello hello, cluster::DecodeHello(request));
+  const NodeConfig& config = context_.config;
+  if (hello.to_name == config.name) {
+    if (bootstrap_) bootstrap_->OnHello(hello.from);
+    return cluster::EncodeHelloAnswer(node_status());
+  }
+  // The process has called itself, for example through NAT or an alias of its host.
+  if (hello.from.name == config.name && config.discovery && !config.discovery->counts_slots()) {
+    return NotFound(
+        "the address belongs to \"{}\", which is the name of this process; if the entry of --join "
+        "means this machine, set --name={}",
+        config.name, hello.to_name);
+  }
+  return NotFound("the address belongs to \"{}\"; check {}", config.name,
+                  config.discovery ? "the names of the others" : "--initial-cluster");
+}
+
 cluster::NodeStatus Startup::node_status() const {
-  if (bootstrap_) return bootstrap_->node_status();
-  cluster::NodeStatus status = cluster::StatusOf(MakeBootstrapOptions(), disk_.identity());
-  disk_.Describe(status);
+  cluster::NodeStatus status = bootstrap_ ? bootstrap_->bootstrap().node_status()
+                                          : StatusOf(MakeBootstrapOptions(), disk_.identity());
+  if (!halt_reason_.empty()) status.state = cluster::State::kHalted;
+  add_running_status_(status);
   return status;
+}
+
+std::vector<cluster::ListedMember> Startup::likely_peers() const {
+  if (bootstrap_) return bootstrap_->bootstrap().peers();
+  const std::optional<cluster::Discovery>& discovery = context_.config.discovery;
+  if (!discovery || !discovery->counts_slots()) return {};
+  return discovery->Slots(0, discovery->founders_max);
+}
+
+void Startup::Forget(uint64_t cluster_id, BootstrapDriver::Forgotten done) {
+  if (bootstrap_) return bootstrap_->Forget(cluster_id, std::move(done));
+  const cluster::Identity& identity = disk_.identity();
+  std::move(done)(identity.initialized
+                      ? FailedPrecondition("\"{}\" is a member of cluster {:x} and holds its data",
+                                           context_.config.name, identity.cluster_id)
+                      : Unavailable("this process is starting or halted; see \"kvctl status\""));
 }
 
 }  // namespace kv

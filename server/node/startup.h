@@ -2,8 +2,8 @@
 // (disk_facts.h), lets DecideStart choose a step (start_plan.h), and executes that step. While the
 // step waits for the disk, it repeats the first two, and restarts the process when it can go on.
 //
-// Once the ports are open it answers the Hellos of other processes, while the node lives. It runs
-// on the node's loop. The owner calls Close, stops the loop, and then destroys it.
+// Once the peer port is open, it answers the Hellos of other processes for as long as the node
+// lives. It runs on the node's loop. The owner calls Close, stops the loop, and then destroys it.
 #pragma once
 
 #include <functional>
@@ -24,7 +24,8 @@ namespace kv {
 class Startup {
  public:
   using Done = std::function<void(absl::StatusOr<MemberData>)>;
-  using AddRunningStatus = std::function<void(cluster::NodeStatus&)>;  // See BootstrapDriver.
+  // Adds the leader and the summary of the log to the response to a Hello.
+  using AddRunningStatus = std::function<void(cluster::NodeStatus&)>;
   Startup(NodeContext& context, DataDirectory& disk, AddRunningStatus add_running_status, Done done)
       : context_(context),
         disk_(disk),
@@ -38,7 +39,9 @@ class Startup {
   void Close();
 
   cluster::NodeStatus node_status() const;
-  cluster::BootstrapDriver* bootstrap() { return bootstrap_.get(); }  // May be null.
+  // The processes to ask while the disk names no members, besides those that the settings list.
+  std::vector<cluster::ListedMember> likely_peers() const;
+  void Forget(uint64_t cluster_id, BootstrapDriver::Forgotten done);  // See BootstrapDriver.
 
  private:
   bool Lock();
@@ -50,7 +53,7 @@ class Startup {
   void AwaitSpace(absl::Duration earliest);
   void Force();
   void BecomeMember();
-  void MakeBootstrap();
+  void OnBootstrapped(const cluster::Bootstrap::Output& last);
   void DropBootstrap();
   cluster::BootstrapOptions MakeBootstrapOptions() const;
   bool RestartIfDiskHasChanged();
@@ -58,7 +61,10 @@ class Startup {
   void AskBackup();
   void FetchBackup(uint64_t cluster_id);
   void AwaitBackup();
-  void OpenData();
+  void OpenData(const std::optional<raft::Members>& joined = {});
+  void LogHalt();
+  absl::Status Listen();
+  absl::StatusOr<std::string> AnswerHello(const std::string& request);
 
   NodeContext& context_;
   DataDirectory& disk_;
@@ -69,13 +75,16 @@ class Startup {
   std::optional<StartPlan> plan_;  // The plan that is being executed.
   uint64_t drivers_ = 0;  // Counts the calls of DropBootstrap, which cancel the tasks of Later.
   bool ports_open_ = false;
+  // The loop of the peers' calls. After Close they get the error "the member is stopping".
+  const std::shared_ptr<LoopHandle> calls_ = std::make_shared<LoopHandle>();
+  std::string halt_reason_;  // Empty unless the process is halted.
   bool had_backup_ = false;  // An inspection has found a restored backup or the data of etcd.
   std::vector<cluster::BackupEnd> backup_ends_;  // All reads since `backup_since_` returned these.
   absl::Duration backup_since_;
   std::map<std::string, cluster::PeerStatus> last_answers_;  // Of the backup's members, by name.
   BackupSurvey backups_{context_};
   std::optional<ForcedRecovery> forced_recovery_;
-  std::unique_ptr<cluster::BootstrapDriver> bootstrap_;
+  std::unique_ptr<BootstrapDriver> bootstrap_;  // Null unless the disk is becoming a member.
   std::optional<SoleVoterCheck> sole_voter_check_;
 };
 

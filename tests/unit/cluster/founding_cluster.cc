@@ -84,7 +84,7 @@ void FoundingCluster::Start(const std::string& name, const Flags& flags) {
   Process process{.flags = flags, .bootstrap = {}, .forming = {}, .life = ++lives_};
   BootstrapOptions options = OptionsOf(SlotOf(name), flags);
   options.backup = disk.backup;
-  process.bootstrap = Bootstrap::Make(std::move(options), identity, random_.Next());
+  process.bootstrap = Bootstrap::Make(std::move(options), &disk.identity, random_.Next());
   processes_[name] = std::move(process);
 }
 
@@ -186,7 +186,7 @@ void FoundingCluster::Tick(const std::string& name) {
 void FoundingCluster::TickForming(const std::string& name) {
   Process& process = processes_.at(name);
   const Identity& identity = process.bootstrap->identity();
-  if (!process.bootstrap->IsMember() || !process.bootstrap->halt_error().ok()) return;
+  if (!process.bootstrap->IsMember() || !process.halt_error().ok()) return;
   const bool commits = CanCommit(identity.cluster_id);
   if (process.flags.marker) {
     if (!process.forming) {
@@ -218,12 +218,18 @@ void FoundingCluster::CarryForming(const std::string& name, MarkerProtocol::Outp
         fmt::format("{}: ends, superseded by {}", name, NameOf(output.superseded_by)));
     return Crash(name);
   }
-  if (!output.halt.ok()) processes_.at(name).bootstrap->Halt(output.halt);
+  if (!output.halt.ok()) processes_.at(name).marker_error = output.halt;
   NoteHalt(name);
 }
 
+NodeStatus FoundingCluster::NodeStatusOf(const Process& process) {
+  NodeStatus status = process.bootstrap->node_status();
+  if (!process.marker_error.ok()) status.state = State::kHalted;
+  return status;
+}
+
 void FoundingCluster::NoteHalt(const std::string& name) {
-  const std::string_view now = Message(processes_.at(name).bootstrap->halt_error());
+  const std::string_view now = Message(processes_.at(name).halt_error());
   if (now.empty() || halted_[name] == now) return;
   halted_[name] = now;
   events_.push_back(fmt::format("{}: halts: {}", name, now));
@@ -241,7 +247,7 @@ bool FoundingCluster::CanCommit(uint64_t cluster_id) const {
     for (const auto& [name, process] : processes_) {
       const Identity& identity = process.bootstrap->identity();
       if (identity.node_uuid == founder.node_uuid && identity.cluster_id == cluster_id &&
-          identity.state == State::kMember && process.bootstrap->halt_error().ok()) {
+          identity.state == State::kMember && process.halt_error().ok()) {
         ++alive;
       }
     }
@@ -253,8 +259,7 @@ bool FoundingCluster::Serves(const std::string& name) const {
   const auto at = processes_.find(name);
   if (at == processes_.end() || !at->second.bootstrap->IsMember()) return false;
   const Process& process = at->second;
-  return process.bootstrap->halt_error().ok() &&
-         CanCommit(process.bootstrap->identity().cluster_id) &&
+  return process.halt_error().ok() && CanCommit(process.bootstrap->identity().cluster_id) &&
          (!process.flags.marker || (process.forming && process.forming->formed()));
 }
 

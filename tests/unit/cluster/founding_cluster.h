@@ -117,6 +117,11 @@ class FoundingCluster {
     std::unique_ptr<Bootstrap> bootstrap;
     std::unique_ptr<MarkerProtocol> forming;  // Set for a member if there is a marker.
     uint64_t life = 0;
+    absl::Status marker_error{};  // Halts a member.
+
+    const absl::Status& halt_error() const {
+      return marker_error.ok() ? bootstrap->halt_error() : marker_error;
+    }
   };
 
   static std::string SlotOf(const std::string& key) { return key.substr(0, key.find('\'')); }
@@ -138,7 +143,7 @@ class FoundingCluster {
   void CheckBackup(const Disk& disk, const Identity& after);
   void NoteHalt(const std::string& name);
   void CheckStep(const Identity& before, const Identity& after, bool discovers, bool uses_marker);
-  NodeStatus NodeStatusOf(const Process& process) const { return process.bootstrap->node_status(); }
+  static NodeStatus NodeStatusOf(const Process& process);
 
   raft::SplitMix64 random_;
   std::map<std::string, Disk> disks_;

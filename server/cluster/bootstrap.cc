@@ -524,8 +524,9 @@ void Bootstrap::ProposeIfAllAnswered(Output& output) {
   if (!may_found || !IsCoordinator() || !CheckNotBound(identity_.node_uuid).ok()) return;
   std::optional<std::vector<Founder>> founders = AnsweringFounders();
   if (!founders || !MayPropose(*founders) || !CheckNoUnlistedBackup().ok()) return;
-  if (!backup_.wait.empty() && !HoldsBackup(*founders)) {
-    if (identity_.state == State::kBlank) output.restore = backup_.restore;
+  if ((options_.needs_backup || !backup_.wait.empty()) && !HoldsBackup(*founders)) {
+    const bool restores_own = backup_.restore != 0 && identity_.state == State::kBlank;
+    if (backup_.wait.empty() || restores_own) output.restore = backup_.restore;
     return;
   }
   if (options_.automatic_restore && !backup_.wait.empty() && backup_.restore == 0) return;

@@ -90,6 +90,7 @@ struct BootstrapOptions {
   bool log_damaged = false;     // The disk is stale, but may have writes that no other disk has.
   bool asks_backup = false;     // No empty cluster is founded before OnBackup allows it.
   bool automatic_restore = false;  // `backup` may be used only while OnBackup says to restore.
+  bool needs_backup = false;       // --restore-from: no empty cluster is founded.
 };
 
 // What blank disks may do beside the continuous backup.
@@ -125,7 +126,9 @@ class Bootstrap {
     bool read_names = false;             // Answered by OnNames.
     // The disk of a former member must become blank. If this is set, no other field is.
     bool begin_anew = false;
-    uint64_t restore = 0;  // This disk must restore the backup of that cluster, and begin again.
+    // This disk must get a backup and begin again: that of this cluster under --backup-url, or that
+    // of --restore-from if the id is 0.
+    std::optional<uint64_t> restore;
     // If this is an error, the process must exit with it. Always OK under discovery.
     absl::Status halt;
   };

@@ -93,7 +93,7 @@ void BootstrapDriver::CarryOut(Bootstrap::Output output, PeerCompletion caller) 
   for (const Bootstrap::Request& request : output.requests) Send(request);
   FAILPOINT("founding.promise_told", reached == State::kPromised);
   FAILPOINT("founding.member_told", reached == State::kMember);
-  if (!output.halt.ok() || output.begin_anew || output.restore != 0 || bootstrap_->IsMember())
+  if (!output.halt.ok() || output.begin_anew || output.restore || bootstrap_->IsMember())
     Finish(output);
 }
 

@@ -243,15 +243,15 @@ absl::Status DataDirectory::CreateData(const std::optional<raft::Members>& joine
   return RemoveRestore(env_, config_.data_dir);
 }
 
-absl::Status DataDirectory::FetchBackup(uint64_t cluster_id) {
+absl::StatusOr<bool> DataDirectory::StageBackup(uint64_t cluster_id) {
+  if (config_.restore_from == kRestoreFromKvctl) return RequestRestore(env_, config_.data_dir);
   const std::string& source = cluster_id == 0 ? config_.restore_from : config_.backup.url;
   RestoreOptions options = config_.restore_order;
   options.cluster_id = cluster_id;
   context_.Report(identity_.state, {"the restore of the backup " + source});
-  if (cluster_id != 0) {
-    RETURN_IF_ERROR(BeginRestore(env_, config_.data_dir).status());
-    RETURN_IF_ERROR(WriteFileAtomically(env_, Path(kUnfinishedRestore) + kAutomaticFile, ""));
-  }
+  RETURN_IF_ERROR(BeginRestore(env_, config_.data_dir).status());
+  RETURN_IF_ERROR(
+      WriteFileAtomically(env_, Path(kUnfinishedRestore) + kAutomaticFile, config_.restore_from));
   // Start above all revisions under --backup-url, which an earlier restore may have used.
   if (config_.backup.store != nullptr) {
     const absl::Status read = backup::BeginAboveClusters(*config_.backup.store, options);
@@ -267,6 +267,7 @@ absl::Status DataDirectory::FetchBackup(uint64_t cluster_id) {
                                          config_.machine_version),
                 config_.data_dir, options);
   if (!backup.ok()) {
+    RemoveRestore(env_, config_.data_dir).IgnoreError();  // It would block other settings.
     return FailedPrecondition(
         "the cluster cannot begin with the backup {}: {}; kvd tries again. If the error stays, "
         "name a good one, and start this member again",
@@ -275,7 +276,7 @@ absl::Status DataDirectory::FetchBackup(uint64_t cluster_id) {
   for (const std::string& warning : backup->warnings) context_.Warn(warning);
   context_.Info(fmt::format("beginning with a backup of {}: path={} revision={}",
                             OriginOf(backup->header.cluster_id), source, backup->header.revision));
-  return absl::OkStatus();
+  return true;
 }
 
 absl::Status DataDirectory::CreateState(Position at, raft::Members members,

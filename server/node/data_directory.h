@@ -50,8 +50,9 @@ class DataDirectory {
   // Takes over the facts. Unless the plan refuses or halts, it also counts this start. Confirmed
   // damage makes identity() STALE, but only in memory, so the files can still come back.
   absl::Status Load(const DiskFacts& facts, const StartPlan& plan);
-  // Puts a backup into restore/: that of --restore-from, or else that of this cluster.
-  absl::Status FetchBackup(uint64_t cluster_id = 0);
+  // Puts a backup into restore/: that of this cluster, or that of --restore-from if the id is 0.
+  // Returns false while it waits for kvctl to do so.
+  absl::StatusOr<bool> StageBackup(uint64_t cluster_id);
   // Creates the log and the state. A disk that has joined needs the members that admitted it.
   absl::Status CreateData(const std::optional<raft::Members>& joined);
   // Opens the log and the state. With kReadOnly, a damaged log yields its remaining entries.

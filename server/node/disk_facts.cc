@@ -70,8 +70,10 @@ absl::Status InspectRestore(rocksdb::Env* env, const NodeConfig& config, DiskFac
   if (!facts.identity.initialized) {
     ASSIGN_OR_RETURN(const Snapshot snapshot,
                      VerifySnapshot(env, restore->snapshot, restore->order.checksums));
-    ASSIGN_OR_RETURN(const bool automatic, FileExists(env, dir + "/restore" + kAutomaticFile));
-    if (automatic) facts.automatic_restore = raft::DecodeMembers(snapshot.manifest.members);
+    ASSIGN_OR_RETURN(const auto source, ReadFile(env, dir + "/restore" + kAutomaticFile));
+    facts.restored_from = source.value_or("");
+    if (source && source->empty())
+      facts.automatic_restore = raft::DecodeMembers(snapshot.manifest.members);
   }
   facts.restore = restore->order;
   return absl::OkStatus();

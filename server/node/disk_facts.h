@@ -18,7 +18,7 @@ inline constexpr char kHistoryFile[] = "repairs";
 inline constexpr char kRefusedOrdersFile[] = "refused-orders";
 inline constexpr char kRefusedOrdersKind[] = "kvd refused";
 inline constexpr char kSupersededPrefix[] = "superseded-";
-inline constexpr char kAutomaticFile[] = "/AUTOMATIC";  // In restore/, if kvd has chosen it.
+inline constexpr char kAutomaticFile[] = "/AUTOMATIC";  // In restore/, if kvd has fetched it.
 inline constexpr char kFloorFile[] = "member/log/FLOOR";
 
 // Whether an error of opening a file or a database means that data is gone or unreadable.
@@ -68,6 +68,7 @@ struct DiskFacts {
   std::optional<RestoreOptions> restore;  // The backup in restore/, if it is sound.
   // Set if kvd has chosen that backup by itself: the members that its cluster had at the end.
   std::optional<raft::Members> automatic_restore;
+  std::string restored_from;  // The value of --restore-from, if kvd has fetched the backup for it.
   absl::Status restore_error;
   bool restore_interrupted = false;  // restore.part/ exists.
 

@@ -167,10 +167,15 @@ std::optional<StartPlan> DecideForClusterOfOne(const DiskFacts& facts, const Nod
 // A disk that has no log and no state yet.
 
 // Fails if `backup`, the content of restore/, contradicts the settings or the founding record.
-absl::Status CheckRestoredBackup(const std::string& backup, const cluster::Identity& identity,
+absl::Status CheckRestoredBackup(const std::string& backup, const DiskFacts& facts,
                                  const NodeConfig& config) {
-  if (identity.state == State::kBlank) {
-    if (backup.empty() || !config.fetches_backup()) return absl::OkStatus();
+  const cluster::Identity& identity = facts.identity;
+  // With --restore-from, a coordinator replaces its own proposal, which it never committed.
+  const bool proposes_again = identity.state == State::kPromised && !config.restore_from.empty() &&
+                              identity.record->founders.front().name == identity.name;
+  if (identity.state == State::kBlank || proposes_again) {
+    if (backup.empty() || !config.fetches_backup() || facts.restored_from == config.restore_from)
+      return absl::OkStatus();
     return FailedPrecondition(
         "there are two backups: --restore-from={}, and one that was restored into {} ({}). To use "
         "the restored one, remove the --restore-* flags on all members. To discard it, empty the "
@@ -187,7 +192,7 @@ absl::Status CheckRestoredBackup(const std::string& backup, const cluster::Ident
         config.data_dir, promised, config.Path("restore"));
   }
   // Allow an unexpected backup in two cases. Bootstrap decides for a disk that has joined. A single
-  // founder may have received it after its promise, from --restore-from or a forced recovery.
+  // founder has received it from a forced recovery, or from --restore-from under 0.3.0.
   if (identity.state == State::kMember &&
       (!identity.record || identity.record->founders.size() == 1)) {
     return absl::OkStatus();
@@ -213,8 +218,15 @@ StartPlan DecideWithoutData(const DiskFacts& facts, const NodeConfig& config) {
         config);
   }
   const std::string backup = facts.restore ? facts.restore->Describe() : "";
-  if (const absl::Status fits = CheckRestoredBackup(backup, facts.identity, config); !fits.ok())
+  if (const absl::Status fits = CheckRestoredBackup(backup, facts, config); !fits.ok())
     return CannotUse(fits, config);
+  // 0.3.0 became a member before it fetched the backup. Such a member has sent no Raft message.
+  const std::optional<cluster::FoundingRecord>& record = facts.identity.record;
+  if (!config.restore_from.empty() && !facts.restore && facts.identity.state == State::kMember &&
+      record && record->founders.size() == 1) {
+    return {Step::kGiveUp,
+            "giving up an unfinished cluster, because it lacks the backup of --restore-from"};
+  }
   std::string reason = "this disk has no data; it ";
   if (facts.restore) {
     reason = fmt::format("this disk holds a restored backup of {} for a new cluster: {}",

@@ -205,8 +205,8 @@ void Startup::OnBootstrapped(const cluster::Bootstrap::Output& last) {
   if (!last.halt.ok()) return done_(last.halt);
   // Post these two steps, because they replace the driver whose input is still being handled.
   if (last.begin_anew) return Later({}, [this] { BeginAnew(); });
-  if (last.restore != 0) return Later({}, [this, id = last.restore] { FetchBackup(id); });
-  AwaitBackup();
+  if (last.restore) return Later({}, [this, id = *last.restore] { StageBackup(id); });
+  OpenData(bootstrap_->bootstrap().joined());
 }
 
 void Startup::DropBootstrap() {
@@ -232,7 +232,8 @@ cluster::BootstrapOptions Startup::MakeBootstrapOptions() const {
                                     .backup = disk_.backup(),
                                     .log_damaged = disk_.log_damaged(),
                                     .asks_backup = MustAskBackup(config),
-                                    .automatic_restore = facts_.automatic_restore.has_value()};
+                                    .automatic_restore = facts_.automatic_restore.has_value(),
+                                    .needs_backup = !config.restore_from.empty()};
   if (config.discovery) {
     options.discovery->has_marker = config.marker != nullptr;
     options.discovery->limit = config.reconciler.limit();
@@ -288,38 +289,26 @@ void Startup::AskBackup() {
   });
 }
 
-// Plans again afterwards, because a restore takes long, and the disk then holds a backup.
-void Startup::FetchBackup(uint64_t cluster_id) {
+// Fills restore/, and then plans again, so that the disk bootstraps like one that kvctl has
+// restored. See Bootstrap::Output::restore for `cluster_id`.
+void Startup::StageBackup(uint64_t cluster_id) {
   const absl::Duration begun = context_.runtime.Uptime();
-  const absl::Status fetched = disk_.FetchBackup(cluster_id);
+  const absl::StatusOr<bool> staged = disk_.StageBackup(cluster_id);
   if (RestartIfDiskHasChanged()) return;
+  if (staged.ok() && !*staged) {
+    const std::string wanted = fmt::format(
+        "a backup to create the cluster from; run \"kvctl snapshot restore - --data-dir {} < "
+        "FILE\" on the machine or in the pod of \"{}\"",
+        context_.config.data_dir, context_.config.name);
+    if (wait_log_limit_.Allow(begun)) context_.Info("waiting for " + wanted);
+    context_.Report(disk_.identity().state, {wanted});
+    return Later(kBackupPoll, [this, cluster_id] { StageBackup(cluster_id); });
+  }
   plan_.reset();
-  if (fetched.ok()) return Start();
-  Halt(std::string(Message(fetched)));
+  if (staged.ok()) return Start();
+  Halt(std::string(Message(staged.status())));
   // A damaged backup must not be downloaded all the time.
   Later(2 * kStorePoll + 10 * (context_.runtime.Uptime() - begun), [this] { Start(); });
-}
-
-// Only a single founder uses --restore-from. The other members replicate its data.
-void Startup::AwaitBackup() {
-  const NodeConfig& config = context_.config;
-  const cluster::Identity& identity = disk_.identity();
-  const bool only_founder = identity.record && identity.record->founders.size() == 1;
-  if (config.restore_from.empty() || !only_founder || identity.initialized)
-    return OpenData(bootstrap_->bootstrap().joined());
-  const absl::StatusOr<bool> prepared = config.fetches_backup()
-                                            ? FileExists(context_.env, disk_.Path("restore"))
-                                            : RequestRestore(context_.env, config.data_dir);
-  if (!prepared.ok()) return Fail(prepared.status());
-  if (*prepared) return OpenData(bootstrap_->bootstrap().joined());
-  if (config.fetches_backup()) return FetchBackup(0);
-  const std::string wanted = fmt::format(
-      "a backup to create the cluster from; run \"kvctl snapshot restore - --data-dir {} < FILE\" "
-      "on the machine or in the pod of \"{}\"",
-      context_.config.data_dir, context_.config.name);
-  if (wait_log_limit_.Allow(context_.runtime.Uptime())) context_.Info("waiting for " + wanted);
-  context_.Report(disk_.identity().state, {wanted});
-  context_.After(kBackupPoll, [this] { AwaitBackup(); });
 }
 
 void Startup::OpenData(const std::optional<raft::Members>& joined) {

@@ -59,8 +59,7 @@ class Startup {
   bool RestartIfDiskHasChanged();
   void BeginAnew();
   void AskBackup();
-  void FetchBackup(uint64_t cluster_id);
-  void AwaitBackup();
+  void StageBackup(uint64_t cluster_id);
   void OpenData(const std::optional<raft::Members>& joined = {});
   void LogHalt();
   absl::Status Listen();

@@ -223,6 +223,8 @@ std::string BackupBesideMember(const std::string& data_dir) {
 
 absl::Status RemoveRestore(rocksdb::Env* env, const std::string& data_dir) {
   RETURN_IF_ERROR(RemoveDirectory(env, UnfinishedIn(data_dir)));
+  ASSIGN_OR_RETURN(const bool requested, FileExists(env, WantedIn(data_dir)));
+  if (requested) RETURN_IF_ERROR(RemoveFile(env, WantedIn(data_dir)));
   ASSIGN_OR_RETURN(const bool exists, FileExists(env, DirectoryIn(data_dir)));
   if (!exists) return absl::OkStatus();
   // Rename it first, because a part of it would look like a damaged backup of an operator.

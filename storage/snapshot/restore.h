@@ -2,7 +2,7 @@
 //
 //   <data>/restore/ORDER       options of the restore (a record)
 //   <data>/restore/snapshot/   the snapshot, with its manifest
-//   <data>/restore/AUTOMATIC   an empty file: kvd has chosen this backup, not an operator
+//   <data>/restore/AUTOMATIC   kvd has fetched this backup; has the value of --restore-from, if any
 //   <data>/initial-cluster     the --initial-cluster of the restore, if it had one; plain text
 //   <data>/restore.download*   a snapshot file from a stream, while it is being restored
 //   <data>/restore.wanted      an empty file: a running kvd waits for a restore (--restore-from=-)
@@ -103,8 +103,8 @@ absl::StatusOr<std::optional<PendingRestore>> FindRestore(rocksdb::Env* env,
                                                           const std::string& data_dir);
 // The error's text if an operator has copied a prepared restore into the directory of a member.
 std::string BackupBesideMember(const std::string& data_dir);
-// Removes the prepared restore and the remains of an interrupted one. After a crash, restore/ is
-// whole or gone.
+// Removes the prepared restore, the remains of an interrupted one, and the request for one. After a
+// crash, restore/ is whole or gone.
 absl::Status RemoveRestore(rocksdb::Env* env, const std::string& data_dir);
 
 }  // namespace kv

@@ -294,7 +294,8 @@ TEST_CASE("a cluster is founded with a backup by the first slot alone") {
   fresh.StartAll();
   REQUIRE(fresh.AwaitWaits("kvd-0", "/backup.db"));
   CHECK(fresh.StateOf("kvd-0") == State::kHalted);
-  CHECK(fresh.marker.marker().phase == Marker::Phase::kForming);
+  CHECK(fresh.marker.marker().phase == Marker::Phase::kNone);
+  CHECK(fresh.IdentityOf("kvd-0").state == State::kBlank);
 
   const auto copied = slots.process("kvd-1").node->machine().Copy("/copy");
   REQUIRE(copied.ok());
@@ -311,6 +312,16 @@ TEST_CASE("a cluster is founded with a backup by the first slot alone") {
   }
   REQUIRE(WriteFileAtomically(fresh.disk("kvd-0").env(), "/backup.db", backup).ok());
   fresh.Crash("kvd-0");
+  cluster::Identity identity = fresh.IdentityOf("kvd-0");
+  cluster::FoundingRecord empty{.cluster_id = 9, .attempt = 1, .token_hash = {}, .founders = {}};
+  empty.founders.push_back({"kvd-0", identity.node_uuid, 1, UrlsOf("kvd-0"), {}});
+  SECTION("the disk is blank") {}
+  SECTION("it has proposed an empty cluster") { identity = identity.Promised("kvd-0", empty); }
+  SECTION("0.3.0 has made it a member without the backup") {
+    identity = identity.Founded("kvd-0", empty);
+    fresh.marker.Set(Marker::Phase::kForming, empty.cluster_id);
+  }
+  REQUIRE(cluster::WriteIdentity(fresh.disk("kvd-0").env(), kIdentity, identity).ok());
   fresh.Start("kvd-0");
   fresh.runtime().RunUntil([&] { return fresh.process("kvd-0").serves(); }, absl::Seconds(60));
   INFO(fresh.Waits("kvd-0") << fresh.process("kvd-0").fatal);

@@ -3,6 +3,7 @@
 import json
 import re
 import shutil
+import signal
 import subprocess
 
 import pytest
@@ -64,6 +65,37 @@ def test_a_restored_backup_beside_a_damaged_member_is_kept(new_cluster):
     member.await_log("both a member and a restored backup|HALTED")
     assert files_below(member.data_dir) == before
     assert member.await_exit() == 2
+
+
+def test_a_start_that_halts_on_a_damaged_log_changes_no_byte(new_cluster):
+    cluster = new_cluster(1).start()
+    (member,) = cluster.members
+    cluster.kvctl("put", "k", "v")
+    member.kill()
+    for path in member.data_dir.glob("member/log/*.log"):
+        path.unlink()
+    before = files_below(member.data_dir)
+    member.start()
+    member.await_log("HALTED: .*must not vote")
+    assert member.stop() == 0
+    assert files_below(member.data_dir) == before
+
+
+def test_a_reload_does_not_access_the_data_directory(new_cluster):
+    cluster = new_cluster(1)
+    (member,) = cluster.members
+    settings = member.folder / "runtime.yaml"
+    settings.write_text("")
+    # Without --initial-cluster, a start reads the member list that a restore may have left.
+    arguments = [each for each in member.arguments() if not each.startswith("--initial-cluster=")]
+    member.arguments = lambda: arguments
+    member.start(f"--runtime-config-file={settings}")
+    cluster.await_healthy()
+    (member.data_dir / "initial-cluster").write_text("not a list")
+    settings.write_text("log-level: debug")
+    member.signal(signal.SIGHUP)
+    member.await_log("log-level changed|not reloaded")
+    assert "not reloaded" not in member.log()
 
 
 def test_a_member_with_a_new_address_and_an_old_list_repairs_its_state(cluster):

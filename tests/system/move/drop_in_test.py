@@ -18,7 +18,7 @@ import pytest
 
 from kvdtest.cluster import SERVICE_USER, await_condition
 from kvdtest.environment import BIN, clean_environment
-from kvdtest.faults import delete_under
+from kvdtest.faults import DiskFaults, delete_under
 from kvdtest.json_client import b64
 from kvdtest.printed import blocks
 from kvdtest.programs import alias, require_program
@@ -210,6 +210,19 @@ def test_a_failed_start_leaves_the_directory_to_etcd(recorded, member):
     assert "is damaged after entry" in refusal(member, f"--wal-dir={wal}")
     log.write_bytes(intact)
     check_data(started(member, f"--wal-dir={wal}"), recorded / "3.7")
+
+
+def test_a_start_that_halts_leaves_the_directory_to_etcd(recorded, member):
+    shutil.copytree(recorded / "3.7/alone", member.data_dir)
+    before = files_below(member.data_dir)
+    disk = DiskFaults(member)
+    disk.begin("inaccessible", "/member/kvd/identity")
+    disk.start_member()
+    member.await_log("HALTED")
+    assert files_below(member.data_dir) == before
+    disk.end("inaccessible")
+    member.await_log("ready to serve")
+    check_data(Store(member), recorded / "3.7")
 
 
 def test_etcd_has_run_on_a_directory_of_kvd(recorded, stack):

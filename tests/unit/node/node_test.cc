@@ -3,11 +3,14 @@
 #include "server/node/node.h"
 
 #include <rocksdb/env.h>
+#include <rocksdb/file_system.h>
 
 #include <algorithm>
 #include <atomic>
 #include <catch2/catch_test_macros.hpp>
 #include <catch2/generators/catch_generators.hpp>
+#include <cerrno>
+#include <cstring>
 #include <filesystem>
 #include <fstream>
 #include <map>
@@ -22,6 +25,7 @@
 #include "server/replica/forward.h"
 #include "storage/db/database.h"
 #include "storage/mvcc/keys.h"
+#include "tests/support/etcd_directory.h"
 #include "tests/support/fault_disk.h"
 #include "tests/support/temporary_directory.h"
 #include "tests/unit/node/hub_network.h"
@@ -330,13 +334,14 @@ std::map<std::string, std::string> FilesBelow(const std::string& path) {
   std::map<std::string, std::string> files;
   if (!fs::exists(path)) return files;
   for (const auto& entry : fs::recursive_directory_iterator(path)) {
-    if (!entry.is_directory())
-      files[entry.path()] = *ReadFile(rocksdb::Env::Default(), entry.path(), SIZE_MAX).value();
+    files[entry.path()] = entry.is_directory()
+                              ? "(directory)"
+                              : *ReadFile(rocksdb::Env::Default(), entry.path(), SIZE_MAX).value();
   }
   return files;
 }
 
-TEST_CASE("with any set of files, a refusal changes no byte and a supplied backup stays") {
+TEST_CASE("with any set of files, a refusal or halt changes no byte and a supplied backup stays") {
   Nodes nodes({"a"});
   const std::string data = nodes.DataDir("a");
   const std::string all = nodes.DataDir("all");
@@ -365,9 +370,109 @@ TEST_CASE("with any set of files, a refusal changes no byte and a supplied backu
     const bool runs = ended && nodes.process("a").started->ok();
     if (runs && is_new && !supplied.empty()) CHECK(nodes.Get("a", "k") == "v");
     nodes.Crash("a");
-    if (ended && !runs) CHECK((FilesBelow(data) == before));
+    if (!ended && !before.contains(data + "/LOCK")) fs::remove(data + "/LOCK");
+    if (!runs) CHECK((FilesBelow(data) == before));
     if (!runs || !is_new) CHECK((FilesBelow(data + "/restore") == supplied));
   }
+}
+
+// The real disk, on which one lookup or one opening of a file fails with EIO.
+class FlakyFileSystem : public rocksdb::FileSystemWrapper {
+ public:
+  FlakyFileSystem() : FileSystemWrapper(rocksdb::FileSystem::Default()) {}
+  const char* Name() const override { return "flaky"; }
+
+  rocksdb::IOStatus FileExists(const std::string& path, const rocksdb::IOOptions& options,
+                               rocksdb::IODebugContext* debug) override {
+    return until_failure-- == 0 ? Error(path) : target()->FileExists(path, options, debug);
+  }
+  rocksdb::IOStatus NewSequentialFile(const std::string& path, const rocksdb::FileOptions& options,
+                                      std::unique_ptr<rocksdb::FSSequentialFile>* file,
+                                      rocksdb::IODebugContext* debug) override {
+    return until_failure-- == 0 ? Error(path)
+                                : target()->NewSequentialFile(path, options, file, debug);
+  }
+
+  std::atomic<int> until_failure = -1;  // Negative once the call has failed.
+
+ private:
+  static rocksdb::IOStatus Error(const std::string& path) {
+    return rocksdb::IOStatus::IOError(path, std::strerror(EIO));
+  }
+};
+
+TEST_CASE("a start that must not serve changes no byte, even if a read error halts it first") {
+  const auto flaky = std::make_shared<FlakyFileSystem>();
+  const std::unique_ptr<rocksdb::Env> env = rocksdb::NewCompositeEnv(flaky);
+  Nodes nodes({"a"});
+  nodes.env = env.get();
+  NodeConfig config = nodes.ConfigOf("a");
+  const std::string root = config.data_dir;
+  const auto use_etcd_layout = [&] {
+    config.etcd_dir = root;
+    config.data_dir = root + "/member/kvd";
+  };
+  const auto make_member = [&] {
+    nodes.Start("a");
+    nodes.AwaitAllServe();
+    nodes.Put("a", "k", "v");
+    nodes.Stop("a");
+  };
+  SECTION("the directory of etcd, with --restore-from") {
+    WriteEtcdDirectory(env.get(), root);
+    use_etcd_layout();
+    config.restore_from = "/backup.db";
+  }
+  SECTION("an interrupted restore") {
+    if (GENERATE(false, true)) use_etcd_layout();
+    if (GENERATE(false, true)) config.discovery.emplace().slots = config.initial_cluster;
+    fs::create_directories(root + "/restore.part/snapshot");
+  }
+  SECTION("a cluster of one with data, and a longer list") {
+    make_member();
+    config.initial_cluster.push_back({.name = "b", .peer_urls = {UrlOf("b")}});
+  }
+  SECTION("a member that has lost its log") {
+    make_member();
+    fs::remove_all(root + "/member/log");
+  }
+  const auto before = FilesBelow(root);
+  int halts = 0;
+  for (int call = 0; flaky->until_failure < 0; ++call) {
+    CAPTURE(call);
+    flaky->until_failure = call;
+    nodes.Start("a", config);
+    const Nodes::Process& process = nodes.process("a");
+    nodes.runtime().RunUntil([&] { return process.started || !process.lines.empty(); });
+    // The read that has not failed yet may belong to a later inspection, of which there are many.
+    const int remaining = flaky->until_failure.exchange(-1);
+    nodes.runtime().RunFor(absl::Seconds(5));
+    flaky->until_failure = remaining;
+    CHECK_FALSE((process.started && process.started->ok()));
+    halts += nodes.node("a").membership_status().state == cluster::State::kHalted ? 1 : 0;
+    nodes.Crash("a");
+    REQUIRE((FilesBelow(root) == before));
+  }
+  CHECK(halts > 0);
+}
+
+TEST_CASE("a start that has halted on a backup waits if that backup's volume is detached") {
+  Nodes nodes({"a"});
+  NodeConfig config = nodes.ConfigOf("a");
+  config.discovery.emplace().slots = config.initial_cluster;
+  fs::create_directories(config.data_dir + "/restore");  // It is damaged, because it has no files.
+  nodes.Start("a", config);
+  const auto waits_for = [&nodes](std::string_view text) {
+    return nodes.runtime().RunUntil([&] {
+      const std::vector<std::string> waits = nodes.node("a").membership_status().waits;
+      return !waits.empty() && Contains(waits.front(), text);
+    });
+  };
+  REQUIRE(waits_for("ORDER"));
+  fs::remove_all(config.data_dir);
+  CHECK(waits_for("mount"));
+  CHECK(nodes.process("a").fatal == "");
+  CHECK_FALSE(fs::exists(config.data_dir));
 }
 
 TEST_CASE("a member returns with all writes if any one read of its start fails") {

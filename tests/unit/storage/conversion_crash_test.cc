@@ -1,38 +1,16 @@
 // Cuts the power during the conversion of a directory of etcd. tests/system/move has real ones.
 #include <catch2/catch_test_macros.hpp>
 
-#include "base/entry.h"
 #include "base/status.h"
-#include "proto/etcd/wal.pb.h"
 #include "storage/etcd/directory.h"
-#include "storage/etcd/etcd_file.h"
 #include "storage/snapshot/restore.h"
 #include "storage/snapshot/snapshot.h"
 #include "tests/support/crash.h"
+#include "tests/support/etcd_directory.h"
 #include "tests/support/seed.h"
 
 namespace kv::test {
 namespace {
-
-// The directory of a single member. Its log has only the entry that added this member.
-void WriteEtcdDirectory(rocksdb::Env* env) {
-  REQUIRE(CreateDirectories(env, "/d/member/snap").ok());
-  REQUIRE(CreateDirectories(env, "/d/member/wal").ok());
-  EtcdWriter writer;
-  const KeyRecord put{.create = 2, .mod = 2, .version = 1, .value = "v"};
-  writer.Add("a", ViewOf(put));
-  const std::string meta_pages = writer.Finish({.revision = 2});
-  REQUIRE(WriteFileAtomically(env, "/d/member/snap/db", meta_pages + writer.TakePages()).ok());
-  etcdwal::Entry entry;
-  entry.set_type(1);
-  entry.set_index(1);
-  etcdwal::Record record;
-  record.set_type(etcdwal::Record::ENTRY);
-  record.set_data(entry.SerializeAsString());
-  record.set_crc(Crc32c(record.data()));
-  const std::string log = EncodeU64(record.ByteSizeLong()) + record.SerializeAsString();
-  REQUIRE(WriteFileAtomically(env, "/d/member/wal/0.wal", log).ok());
-}
 
 absl::Status CheckConversionResumes(FaultDisk& disk) {
   const auto has = [&disk](const std::string& path) { return disk.env()->FileExists(path).ok(); };
@@ -53,7 +31,7 @@ absl::Status CheckConversionResumes(FaultDisk& disk) {
 
 TEST_CASE("conversion: after a power loss, neither etcd nor kvd starts without the data") {
   FaultDisk disk;
-  WriteEtcdDirectory(disk.env());
+  WriteEtcdDirectory(disk.env(), "/d");
   const size_t begin = disk.operations();
   REQUIRE(PrepareEtcdLayout(disk.env(), "/d", "").status() == absl::OkStatus());
   const auto judge = [begin](FaultDisk& left, size_t operations) {

@@ -465,7 +465,6 @@ void Server::Stop(std::function<void()> stopped) {
         return {.member = true, .leaderless = node_.replica().leaderless()};
       },
       .ask_permit = std::bind_front(&Node::AskPermit, &node_),
-      .ask_leave = std::bind_front(&Node::Leave, &node_),
       .log = [](std::string_view line) { spdlog::info("{}", line); },
       .stop_being_ready =
           [this] {

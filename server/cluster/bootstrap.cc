@@ -128,11 +128,6 @@ bool Bootstrap::IsRequired(std::string_view name) const {
   return std::ranges::find(required_, name, &ListedMember::name) != required_.end();
 }
 
-bool Bootstrap::IsFounder(std::string_view name) const {
-  const auto at = std::ranges::find(required_, name, &ListedMember::name);
-  return static_cast<size_t>(at - required_.begin()) < founders_;
-}
-
 std::string_view Bootstrap::Source() const {
   if (!options_.discovery) return "--initial-cluster";
   return options_.discovery->counts_slots() ? "the names of the peer Service" : "--join";

@@ -220,7 +220,6 @@ class Bootstrap {
   void SetRequired(std::vector<ListedMember> required, size_t founders, std::string config_hash,
                    const std::vector<ListedMember>& candidates);
   bool IsRequired(std::string_view name) const;
-  bool IsFounder(std::string_view name) const;
   bool IsCoordinator() const {
     return !required_.empty() && required_.front().name == options_.name;
   }

@@ -56,9 +56,11 @@ struct JoinAnswer {
   friend bool operator==(const JoinAnswer&, const JoinAnswer&) = default;
 };
 
+// Why a member asks the leader whether its process may stop.
 enum class PermitReason {
   kRestart,
   kUnknown,  // The platform did not say why the process is to stop.
+  kLeave,    // Its slot is no longer wanted, so it must be removed from the cluster first.
 };
 
 std::string Encode(const JoinRequest& request);

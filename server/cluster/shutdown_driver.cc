@@ -47,14 +47,6 @@ void ShutdownDriver::Tick() {
   });
 }
 
-ShutdownDriver::Answered ShutdownDriver::AnswerTo(
-    ShutdownPolicy::Output (ShutdownPolicy::*input)(absl::Duration, const absl::Status&)) {
-  return OnLoop(handle_, [this, input](const absl::Status& answer) {
-    loop_->AssertCurrent();
-    Perform((policy_.*input)(Now(), answer));
-  });
-}
-
 std::string ShutdownDriver::waits_for() const {
   const MutexLock held(waits_mutex_);
   return waits_for_;
@@ -73,9 +65,12 @@ void ShutdownDriver::Perform(ShutdownPolicy::Output output) {
       Perform(policy_.DesiredRead(Now(), count));
     }));
   }
-  if (output.ask_permit)
-    parts_.ask_permit(*output.ask_permit, AnswerTo(&ShutdownPolicy::PermitAnswered));
-  if (output.ask_leave) parts_.ask_leave(AnswerTo(&ShutdownPolicy::LeaveAnswered));
+  if (const std::optional<PermitReason> reason = output.ask_permit) {
+    parts_.ask_permit(*reason, OnLoop(handle_, [this, reason](const absl::Status& answer) {
+      loop_->AssertCurrent();
+      Perform(policy_.PermitAnswered(Now(), *reason, answer));
+    }));
+  }
   if (output.shut_down) parts_.shut_down();
 }
 

@@ -30,7 +30,6 @@ class ShutdownDriver {
     DesiredSource* desired = nullptr;  // Null if ShutdownOptions::slot is empty.
     std::function<ShutdownPolicy::Facts()> facts;
     std::function<void(PermitReason reason, Answered done)> ask_permit;
-    std::function<void(Answered done)> ask_leave;
     std::function<void(std::string_view line)> log;
     std::function<void()> stop_being_ready;
     std::function<void()> shut_down;  // Called once.
@@ -49,8 +48,6 @@ class ShutdownDriver {
   void Tick() ABSL_EXCLUSIVE_LOCKS_REQUIRED(*loop_);
   void Perform(ShutdownPolicy::Output output) ABSL_EXCLUSIVE_LOCKS_REQUIRED(*loop_);
   absl::Duration Now() const;
-  Answered AnswerTo(ShutdownPolicy::Output (ShutdownPolicy::*input)(absl::Duration,
-                                                                    const absl::Status&));
 
   const Parts parts_;
   const absl::Duration began_;

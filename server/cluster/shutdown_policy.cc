@@ -132,7 +132,7 @@ void ShutdownPolicy::Ask(absl::Duration now, Output& output) {
   if (asked_ && now - *asked_ < kAskPeriod) return;
   asked_ = now;
   if (step_ == Step::kLeave) {
-    output.ask_leave = true;
+    output.ask_permit = PermitReason::kLeave;
   } else {
     output.ask_permit = plan_ == Plan::kUnknown ? PermitReason::kUnknown : PermitReason::kRestart;
   }
@@ -163,39 +163,23 @@ void ShutdownPolicy::CheckTimeouts(absl::Duration now, Output& output) {
   }
 }
 
-void ShutdownPolicy::ReportWait(absl::Duration now, const absl::Status& answer, Output& output) {
-  waits_for_ = Message(answer);
-  if (reported_ && now - *reported_ < kReportPeriod) return;
-  reported_ = now;
-  output.lines.push_back(fmt::format("{}: {}",
-                                     step_ == Step::kLeave
-                                         ? "waiting to be removed from the cluster"
-                                         : "waiting for the permit to stop",
-                                     waits_for_));
-}
-
-ShutdownPolicy::Output ShutdownPolicy::PermitAnswered(absl::Duration now,
+ShutdownPolicy::Output ShutdownPolicy::PermitAnswered(absl::Duration now, PermitReason asked,
                                                       const absl::Status& answer) {
   Output output;
-  if (step_ != Step::kPermit) return output;
+  const bool leaves = asked == PermitReason::kLeave;
+  if (step_ != (leaves ? Step::kLeave : Step::kPermit)) return output;
   if (answer.ok()) {
-    BeginDelay(now, "the leader permits it; it remains a member", output);
-  } else {
-    ReportWait(now, answer, output);
+    leaves ? Finish("it was removed from the cluster", output)
+           : BeginDelay(now, "the leader permits it; it remains a member", output);
+    return output;
   }
-  return output;
-}
-
-ShutdownPolicy::Output ShutdownPolicy::LeaveAnswered(absl::Duration now,
-                                                     const absl::Status& answer) {
-  Output output;
-  if (step_ != Step::kLeave) return output;
-  if (answer.ok()) {
-    Finish("it was removed from the cluster", output);
-  } else {
-    refused_ = absl::IsFailedPrecondition(answer);
-    ReportWait(now, answer, output);
-  }
+  if (leaves) refused_ = absl::IsFailedPrecondition(answer);
+  waits_for_ = Message(answer);
+  if (reported_ && now - *reported_ < kReportPeriod) return output;
+  reported_ = now;
+  output.lines.push_back(fmt::format(
+      "waiting {}: {}", leaves ? "to be removed from the cluster" : "for the permit to stop",
+      waits_for_));
   return output;
 }
 
@@ -215,7 +199,7 @@ void ShutdownPolicy::Finish(std::string_view why, Output& output) {
   step_ = Step::kDone;
   output.stop_being_ready = true;
   output.shut_down = true;
-  output.read_desired = output.ask_leave = false;
+  output.read_desired = false;
   output.ask_permit.reset();
 }
 

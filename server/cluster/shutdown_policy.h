@@ -48,10 +48,9 @@ class ShutdownPolicy {
   // The actions for the owner, in this order.
   struct Output {
     std::vector<std::string> lines{};  // Write these lines to the log.
-    // Requests to send. Each result goes to DesiredRead, PermitAnswered or LeaveAnswered.
+    // Requests to send. Each result goes to DesiredRead or PermitAnswered.
     bool read_desired = false;
     std::optional<PermitReason> ask_permit{};
-    bool ask_leave = false;
     bool stop_being_ready = false;  // Report "not ready" from now on.
     bool shut_down = false;         // Transfer leadership, finish requests in flight, and exit.
   };
@@ -63,8 +62,7 @@ class ShutdownPolicy {
   Output DesiredRead(absl::Duration now, const DesiredCount& count);
   // `answer` is the leader's response. OK means that the permit is granted, or that the member is
   // removed. FAILED_PRECONDITION is a refusal. Any other error means that no leader responded.
-  Output PermitAnswered(absl::Duration now, const absl::Status& answer);
-  Output LeaveAnswered(absl::Duration now, const absl::Status& answer);
+  Output PermitAnswered(absl::Duration now, PermitReason asked, const absl::Status& answer);
   // Stops without further waits, after a second signal.
   Output SkipWaits();
 
@@ -81,7 +79,6 @@ class ShutdownPolicy {
   void CheckTimeouts(absl::Duration now, Output& output);
   void BeginDelay(absl::Duration now, std::string_view why, Output& output);
   void Finish(std::string_view why, Output& output);
-  void ReportWait(absl::Duration now, const absl::Status& answer, Output& output);
   Plan PlanFor(const DesiredCount& count) const;
   absl::Duration LeaveDeadline() const;
 

@@ -184,20 +184,15 @@ void Membership::AskWhetherRemoved(MemberId other) {
                         request_.SerializeAsString(), kAskTimeout, OnLoop(context_.handle, done));
 }
 
-void Membership::Leave(Answered done) {
-  context_.handle->Post([this, caller = DecodeFor(std::move(done))]() mutable {
-    if (removed_ || replica_.Status().core.removed) {
-      return caller.Answer(absl::PermissionDeniedError("this member was removed"));
-    }
-    leader_.Ask(cluster::kLeaveCall, request_.SerializeAsString(), kAskTimeout, std::move(caller));
-  });
-}
-
 void Membership::AskPermit(cluster::PermitReason reason, Answered done) {
   context_.handle->Post([this, reason, caller = DecodeFor(std::move(done))]() mutable {
+    const bool leaves = reason == cluster::PermitReason::kLeave;
+    if (leaves && (removed_ || replica_.Status().core.removed))
+      return caller.Answer(absl::PermissionDeniedError("this member was removed"));
     kvd::internal::MemberRequest request = request_;
     request.set_unknown_reason(reason == cluster::PermitReason::kUnknown);
-    leader_.Ask(cluster::kPermitCall, request.SerializeAsString(), kAskTimeout, std::move(caller));
+    leader_.Ask(leaves ? cluster::kLeaveCall : cluster::kPermitCall, request.SerializeAsString(),
+                kAskTimeout, std::move(caller));
   });
 }
 

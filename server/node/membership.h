@@ -3,8 +3,8 @@
 // stops, and ends the process when the member was removed. It owns the leader's side
 // (membership_leader.h).
 //
-// It runs on the node's loop. AskPermit and Leave are thread-safe; they call `done` once, on that
-// loop or when the loop stops.
+// It runs on the node's loop. AskPermit is thread-safe; it calls `done` once, on that loop or
+// when the loop stops.
 #pragma once
 
 #include <functional>
@@ -37,10 +37,8 @@ class Membership {
 
   // Gets FAILED_PRECONDITION if the leader refuses for now, and another error if none responds.
   using Answered = absl::AnyInvocable<void(absl::Status) &&>;
-  // Asks for the permit to stop this process for a restart.
+  // Asks for the permit to stop this process. With kLeave, it succeeds once the member is removed.
   void AskPermit(cluster::PermitReason reason, Answered done);
-  // Asks to remove this member from the cluster. It succeeds once the member was removed.
-  void Leave(Answered done);
 
  private:
   void Tick();

@@ -69,12 +69,11 @@ class Node {
   // writes the floor, and calls `stopped` on the node's loop. Call it once, from any thread.
   void Stop(absl::Duration drain, absl::AnyInvocable<void() &&> stopped);
 
-  // Ask the leader for the permit to stop, or to remove this member. If `done` gets OK, the process
-  // may exit. Otherwise ask again. Thread-safe once Start has succeeded.
+  // Asks the leader for the permit to stop, or to remove this member. If `done` gets OK, the
+  // process may exit. Otherwise ask again. Thread-safe once Start has succeeded.
   void AskPermit(cluster::PermitReason reason, Membership::Answered done) {
     membership_->AskPermit(reason, std::move(done));
   }
-  void Leave(Membership::Answered done) { membership_->Leave(std::move(done)); }
 
   // The next five accessors are valid once Start has succeeded.
   Replica& replica() { return *replica_; }

@@ -430,7 +430,6 @@ void Cluster::Terminate(Host& host, std::function<void(std::string_view line)> s
   parts.ask_permit = [process](cluster::PermitReason reason, Membership::Answered done) {
     process->node->AskPermit(reason, std::move(done));
   };
-  parts.ask_leave = [process](Membership::Answered done) { process->node->Leave(std::move(done)); };
   parts.log = [this, number = host.number, said = std::move(said)](std::string_view line) {
     if (tracing()) Note(&this->host(number), std::string(line));
     said(line);

@@ -32,8 +32,9 @@ class Story {
     return Note(policy_.Tick(now, facts));
   }
   Output Read(DesiredCount count) { return Note(policy_.DesiredRead(now, count)); }
-  Output Permit(const absl::Status& answer) { return Note(policy_.PermitAnswered(now, answer)); }
-  Output Leave(const absl::Status& answer) { return Note(policy_.LeaveAnswered(now, answer)); }
+  Output Permit(const absl::Status& answer) {
+    return Note(policy_.PermitAnswered(now, reason, answer));
+  }
   Output SkipWaits() { return Note(policy_.SkipWaits()); }
 
   // Ticks until the member stops, for at most `limit`. The fields below answer its requests.
@@ -42,8 +43,7 @@ class Story {
     while (!gone && now < end) {
       const Output output = Tick();
       if (output.read_desired && !gone) Read(desired);
-      if (output.ask_permit && !gone) Permit(permit);
-      if (output.ask_leave && !gone) Leave(leave);
+      if (output.ask_permit && !gone) Permit(reason == PermitReason::kLeave ? leave : permit);
     }
     return now;
   }
@@ -68,9 +68,10 @@ class Story {
     for (const std::string& line : output.lines) log += line + "\n";
     gone = gone || output.shut_down;
     retreated = retreated || output.stop_being_ready;
-    permits_asked += output.ask_permit ? 1 : 0;
-    if (output.ask_permit) reason = *output.ask_permit;
-    leaves_asked += output.ask_leave ? 1 : 0;
+    if (output.ask_permit) {
+      reason = *output.ask_permit;
+      ++(reason == PermitReason::kLeave ? leaves_asked : permits_asked);
+    }
     reads += output.read_desired ? 1 : 0;
     return output;
   }
@@ -239,11 +240,11 @@ TEST_CASE("slots are counted from the first ordinal") {
   Story inside(InKubernetes(5));
   inside.Tick();
   inside.Read({.kind = Kind::kCount, .count = 1, .first = 5});
-  CHECK(inside.Tick().ask_permit.has_value());
+  CHECK(inside.Tick().ask_permit == PermitReason::kRestart);
   Story below(InKubernetes(4));
   below.Tick();
   below.Read({.kind = Kind::kCount, .count = 1, .first = 5});
-  CHECK(below.Tick().ask_leave);
+  CHECK(below.Tick().ask_permit == PermitReason::kLeave);
 }
 
 TEST_CASE("a second signal ends every wait") {

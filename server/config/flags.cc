@@ -549,7 +549,7 @@ A setting can be given in five places. The first place in this list wins:
      and force-new-cluster are allowed there
   4. the YAML file of --config-file, for example data-dir: /var/lib/kvd
   5. an environment variable of etcd, for example ETCD_DATA_DIR
-kvd reads the files again on SIGHUP, and every 10 seconds if there is a runtime file. Then
+kvd reads both files again on SIGHUP, and the runtime file also every 10 seconds. Then
 log-level, quota-backend-bytes and quotas change at once, all others at the next start.
 
 Default values are in brackets. Commas separate the values of a list.

@@ -74,11 +74,6 @@ bool ShowsDamage(const rocksdb::Status& status) {
   return std::ranges::any_of(kReads, says) && (has(EIO) || has(EBADMSG) || has(EUCLEAN));
 }
 
-bool IsIoError(std::string_view text) {
-  return text.find(std::strerror(EIO)) != text.npos ||
-         text.find(std::strerror(ESTALE)) != text.npos;
-}
-
 void DropFromPageCache(rocksdb::Env* env, const std::string& directory) {
   for (const auto& name : ListDirectory(env, directory).value_or(std::vector<std::string>())) {
     std::unique_ptr<rocksdb::SequentialFile> file;

@@ -38,9 +38,6 @@ absl::Status FromRocks(const rocksdb::Status& status, std::string_view what);
 // Whether an error of a file that must exist shows damage: the file is corrupt, missing or
 // unreadable. A lack of permissions, descriptors, memory or space is not damage.
 bool ShowsDamage(const rocksdb::Status& status);
-// Whether the text of an error names EIO or ESTALE. That says nothing about the content of a file,
-// because network disks return them for seconds.
-bool IsIoError(std::string_view text);
 // Makes the next reads of the files in `directory` come from the disk, as far as that is possible.
 void DropFromPageCache(rocksdb::Env* env, const std::string& directory);
 

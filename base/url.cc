@@ -3,16 +3,45 @@
 #include <arpa/inet.h>
 #include <fmt/format.h>
 
-#include <array>
+#include <algorithm>
 
 #include "absl/strings/ascii.h"
+#include "absl/strings/str_replace.h"
+#include "base/status.h"
 #include "base/text.h"
 
 namespace kv {
+namespace {
+
+constexpr std::string_view kEscapedPercent = "%25";
+
+// Parses the text between the brackets into Url::host. A URL must escape the % before a zone
+// (RFC 6874), which a plain host:port may also do.
+absl::StatusOr<std::string> ParseIpv6(std::string_view text, bool in_url) {
+  const size_t percent = std::min(text.find('%'), text.size());
+  const std::string address = absl::AsciiStrToLower(std::string(text.substr(0, percent)));
+  if (in6_addr parsed{}; inet_pton(AF_INET6, address.c_str(), &parsed) != 1) {
+    return absl::InvalidArgumentError("has no valid IPv6 address in its brackets");
+  }
+  std::string_view zone = text.substr(percent);
+  if (zone.empty()) return address;
+  const bool escaped = zone.starts_with(kEscapedPercent);
+  zone.remove_prefix(escaped ? kEscapedPercent.size() : 1);
+  const auto is_allowed = [](unsigned char c) {
+    return absl::ascii_isalnum(c) || c == '-' || c == '.' || c == '_' || c == '~';
+  };
+  if ((in_url && !escaped) || zone.empty() || !std::ranges::all_of(zone, is_allowed)) {
+    return absl::InvalidArgumentError(
+        "has an IPv6 zone that is not written as in [fe80::1%25eth0]");
+  }
+  return fmt::format("{}%{}", address, zone);
+}
+
+}  // namespace
 
 std::string Url::HostPort() const {
-  return host.find(':') == std::string::npos ? fmt::format("{}:{}", host, port)
-                                             : fmt::format("[{}]:{}", host, port);
+  if (host.find(':') == std::string::npos) return fmt::format("{}:{}", host, port);
+  return fmt::format("[{}]:{}", absl::StrReplaceAll(host, {{"%", "%25"}}), port);
 }
 
 std::string Url::Text() const {
@@ -26,7 +55,7 @@ Url Url::WithTls(bool tls) const {
 }
 
 std::string Url::TlsName() const {
-  if (!is_unix()) return host;
+  if (!is_unix()) return host.substr(0, host.find('%'));  // A certificate names no IPv6 zone.
   const absl::StatusOr<Url> named = ParseUrl(host, 0);
   return named.ok() ? named->host : "localhost";
 }
@@ -36,7 +65,7 @@ bool Url::IsLocal() const {
   if (inet_pton(AF_INET, host.c_str(), &address) == 1 && !is_unix()) {
     return ntohl(address.s_addr) >> 24 == IN_LOOPBACKNET;
   }
-  return is_unix() || host == "localhost" || host == "::1";
+  return is_unix() || host == "localhost" || host == "::1" || host.starts_with("::1%");
 }
 
 std::vector<std::string> Texts(const std::vector<Url>& urls) {
@@ -79,9 +108,8 @@ absl::StatusOr<Url> ParseUrl(std::string_view text, uint16_t port_min) {
   }
   url.port = *number;
   url.host = absl::AsciiStrToLower(std::string(host));
-  std::array<unsigned char, sizeof(in6_addr)> address{};
-  if (bracketed && inet_pton(AF_INET6, url.host.c_str(), address.data()) != 1) {
-    return absl::InvalidArgumentError("has no valid IPv6 address in its brackets");
+  if (bracketed) {
+    ASSIGN_OR_RETURN(url.host, ParseIpv6(host, url.scheme != Url::Scheme::kNone));
   }
   return url;
 }

@@ -37,7 +37,7 @@ bool AddExtensions(const CertificateRequest& request, X509* certificate, X509* i
   };
   std::string names;
   for (const std::string& host : request.hosts) {
-    names += (IsAddress(host) ? ",IP:" : ",DNS:") + host;
+    names += IsAddress(host) ? ",IP:" + host.substr(0, host.find('%')) : ",DNS:" + host;
   }
   if (!names.empty() && !add(NID_subject_alt_name, names.substr(1).c_str())) return false;
   if (request.kind == kAutoTls) return add(NID_ext_key_usage, "serverAuth,clientAuth");

@@ -41,8 +41,9 @@ std::vector<Name> NamesOf(const X509& certificate) {
   return names;
 }
 
-// Returns the binary form of an IP address, or "" if `host` is not one.
-std::string AddressBytes(const std::string& host) {
+// Returns the binary form of an IP address without its IPv6 zone, or "" if `host` is not one.
+std::string AddressBytes(std::string host) {
+  if (host.find(':') < host.find('%')) host = host.substr(0, host.find('%'));
   ASN1_OCTET_STRING* address = a2i_IPADDRESS(host.c_str());
   std::string bytes = address == nullptr ? "" : BytesOf(address);
   ASN1_OCTET_STRING_free(address);
@@ -135,7 +136,7 @@ std::vector<std::string> HostsOf(const X509& certificate) {
 }
 
 bool IsValidFor(const X509& certificate, const std::string& host) {
-  const std::string address = AddressBytes(host.substr(0, host.find('%')));  // Drops an IPv6 zone.
+  const std::string address = AddressBytes(host);
   const std::string whole = absl::AsciiStrToLower(host);
   const std::string_view domain(whole.data(), whole.size() - (whole.ends_with('.') ? 1 : 0));
   return std::ranges::any_of(NamesOf(certificate), [&](const Name& name) {

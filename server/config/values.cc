@@ -19,7 +19,7 @@ constexpr absl::Duration kOneYear = absl::Hours(24 * 365);
 bool IsIp(const std::string& host) {
   std::array<unsigned char, sizeof(in6_addr)> address{};
   return inet_pton(AF_INET, host.c_str(), address.data()) == 1 ||
-         inet_pton(AF_INET6, host.c_str(), address.data()) == 1;
+         inet_pton(AF_INET6, host.substr(0, host.find('%')).c_str(), address.data()) == 1;
 }
 
 }  // namespace

@@ -1,6 +1,9 @@
 """Tests how members start, found a cluster, serve, stop and restart, and how they refuse to start."""
 
+import ipaddress
 import json
+import os
+import pathlib
 import re
 import shutil
 import signal
@@ -14,6 +17,7 @@ from concurrent.futures import ThreadPoolExecutor
 
 import pytest
 
+from kvdtest.certificates import Authority
 from kvdtest.cluster import Cluster, await_condition, fetch
 from kvdtest.environment import BIN, KVD, TIMEOUT
 from kvdtest.ports import free_ports
@@ -160,18 +164,42 @@ def test_ipv4_and_ipv6_addresses_are_served(new_cluster):
 
 
 @pytest.mark.skipif(not has_ipv6(), reason="no IPv6")
-def test_three_members_on_ipv6_only(new_cluster):
+@pytest.mark.parametrize("zone", [False, True], ids=["loopback", "zone"])
+def test_three_members_on_ipv6_only(new_cluster, zone):
     cluster = new_cluster(3)
-    listed = ",".join(f"{m.name}=http://[::1]:{m.peer_port}" for m in cluster.members)
-    for member in cluster.members:
+    address, host, scheme = "::1", "[::1]", "http"
+    if zone:  # Only a link-local address needs its zone, but not every machine has one.
+        rows = [line.split() for line in pathlib.Path("/proc/net/if_inet6").read_text().splitlines()]
+        local = [(ipaddress.ip_address(int(row[0], 16)), row[5]) for row in rows if row[3:5] == ["20", "80"]]
+        address, interface = local[0] if local else (address, 1)
+        host, scheme = f"[{address}%25{interface}]", "https"
+        ca = Authority(cluster.folder / "ca")
+        own = ca.issue("member", f"IP:{address}")
+        for port in "", "peer-":
+            cluster.flags += [f"--{port}cert-file={own.cert}", f"--{port}key-file={own.key}"]
+        cluster.flags.append(f"--peer-trusted-ca-file={ca.cert}")
+        os.environ["KVCTL_CACERT"] = str(ca.cert)
+
+    def start(member, *flags):
+        listed = ",".join(f"{m.name}={scheme}://{host}:{m.peer_port}" for m in cluster.members)
         member.start(
-            f"--listen-client-urls=http://[::1]:{member.client_port}",
-            f"--advertise-client-urls=http://[::1]:{member.client_port}",
-            f"--listen-peer-urls=http://[::1]:{member.peer_port}",
-            f"--initial-advertise-peer-urls=http://[::1]:{member.peer_port}",
+            f"--listen-client-urls={scheme}://{host}:{member.client_port}",
+            f"--advertise-client-urls={scheme}://{host}:{member.client_port}",
+            f"--listen-peer-urls={scheme}://{host}:{member.peer_port}",
+            f"--initial-advertise-peer-urls={scheme}://{host}:{member.peer_port}",
             f"--initial-cluster={listed}",
+            *flags,
         )
-    endpoints = ",".join(f"[::1]:{m.client_port}" for m in cluster.members)
+
+    third = cluster.members.pop()
+    for member in cluster.members:
+        start(member)
+    endpoints = ",".join(f"{host}:{m.client_port}" for m in cluster.members)
+    add = ["member", "add", third.name, f"--peer-urls={scheme}://{host}:{third.peer_port}"]
+    await_condition("the new member", lambda: cluster.kvctl(*add, endpoints=endpoints, check=False).returncode == 0)
+    cluster.members.append(third)
+    start(third, "--initial-cluster-state=existing")
+    endpoints += f",{scheme}://{host}:{third.client_port}"
     await_condition(
         "all members to be healthy",
         lambda: cluster.kvctl("endpoint", "health", endpoints=endpoints, check=False).returncode == 0,

@@ -1580,13 +1580,18 @@ TEST_CASE("the shares of --memory-bytes add up, and write buffers have a limit")
 }
 
 TEST_CASE("URLs are parsed and formatted") {
-  for (const std::string text :
-       {"http://127.0.0.1:1", "http://[::1]:65535", "http://kvd-0.svc:80"}) {
+  for (const std::string text : {"http://127.0.0.1:1", "http://[::1]:65535", "http://kvd-0.svc:80",
+                                 "http://[fe80::1%25enP1s0.5]:1", "http://[fe80::1%2525]:1"}) {
     const absl::StatusOr<Url> url = ParseUrl(text);
     REQUIRE(url.ok());
     CHECK(url->Text() == text);
   }
   CHECK(ParseUrl("http://[fe80::1]:5").value().host == "fe80::1");
+  for (const char* text :
+       {"https://[FE80::1%25Eth0]:5", "[fe80::1%25Eth0]:5", "[fe80::1%Eth0]:5"}) {
+    CHECK(ParseUrl(text).value().host == "fe80::1%Eth0");
+    CHECK(ParseUrl(text).value().TlsName() == "fe80::1");
+  }
   CHECK(ParseUrl("http://[::1]:5").value().HostPort() == "[::1]:5");
   CHECK(ParseUrl("https://a:1/").value().scheme == Url::Scheme::kHttps);
   CHECK(ParseUrl("a:1").value().scheme == Url::Scheme::kNone);
@@ -1594,7 +1599,7 @@ TEST_CASE("URLs are parsed and formatted") {
   for (const std::string_view text :
        {"", "http://", "http://:1", "http://a", "http://a:", "http://a:0", "http://a:x",
         "http://a:1?b", "http://u@a:1", "ftp://a:1", "unix:///x", "http://[::1]", "http://[a]:1",
-        "http://a b:1"}) {
+        "http://a b:1", "http://[fe80::1%eth0]:1", "http://[fe80::1%25]:1", "http://[a%25b]:1"}) {
     INFO(text);
     CHECK_FALSE(ParseUrl(text).ok());
   }

@@ -615,6 +615,7 @@ absl::StatusOr<CommandLine> LoadConfig(const ConfigSources& sources) {
   config.as_etcd = sources.program == "etcd";
   if (config.as_etcd) config.logging.format = LogFormat::kJson;
   if (config.as_etcd) config.services.snapshot_format = api::SnapshotFormat::kEtcd;
+  config.services.etcd_probes = config.as_etcd;
   const Flags flags = MakeFlags(config);
   ASSIGN_OR_RETURN(const Arguments arguments, ReadArguments(flags, sources.arguments));
   if (arguments.help) {

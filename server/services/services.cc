@@ -43,6 +43,17 @@ HttpOptions ClientPortOptions(const Options& options) {
   return front;
 }
 
+// Reduces /livez and /readyz to the checks that etcd has. Manifests written for etcd restart a
+// member that fails them, as kubeadm's startup probe does, which doesn't make it any faster.
+void KeepEtcdChecks(Probes::Set& set) {
+  std::erase_if(set, [](const auto& entry) {
+    const auto& [kind, probe] = entry;
+    if (kind != ProbeKind::kLive && kind != ProbeKind::kReady) return false;
+    return probe.name != "serializable_read" && probe.name != "linearizable_read" &&
+           probe.name != "non_learner" && probe.name != "data_corruption";
+  });
+}
+
 }  // namespace
 
 class Services::Running {
@@ -266,6 +277,7 @@ class Services::Running {
     if (!options_.auth.users_file.empty()) {
       add_check(ProbeKind::kReady, "declared_users", [this] { return user_keeper_.CheckReady(); });
     }
+    if (options_.etcd_probes) KeepEtcdChecks(set);
     parts_.probes->Open(std::move(set));
   }
 

@@ -9,6 +9,7 @@ import pytest
 from kvdtest.cluster import await_condition, fetch, with_mounts
 from kvdtest.faults import start_with_disk_faults, starved
 from kvdtest.grpc_client import GOAWAY, Connection
+from kvdtest.programs import alias
 from kvdtest.protos import etcd
 from kvdtest.users import Client
 
@@ -82,6 +83,28 @@ def test_an_idle_member_whose_disk_hangs_gets_no_leadership(new_cluster):
     assert "over to m1" not in m2.log()[before:]
     disks[m1].end("hang")
     await_leader(cluster, m1)
+
+
+def test_as_etcd_a_slow_member_passes_the_probes_of_kubeadm(new_cluster):
+    cluster = new_cluster(3, [STRICT])
+    cluster.program = alias("etcd")
+    disks = start_with_disk_faults(cluster)
+    slow = cluster.leader()
+    disks[slow].begin("slow")
+
+    def is_slow():
+        cluster.kvctl("put", "k", "v", check=False)
+        return f"{slow.name} has a slow disk" in cluster.kvctl("status", check=False).stdout
+
+    await_condition("the member to count as slow", is_slow)
+    await_condition("readiness", lambda: fetch(slow, "/readyz")[0] == 200)
+
+    def checks(probe):
+        return set(re.findall(r"\[[+-]\](\w+)", fetch(slow, f"/{probe}?verbose")[1]))
+
+    # These are the checks of etcd 3.7.
+    assert checks("readyz") == {"data_corruption", "linearizable_read", "non_learner", "serializable_read"}
+    assert checks("livez") == {"serializable_read"}
 
 
 def test_a_member_with_a_slow_disk_sheds_its_clients_but_still_serves(new_cluster):

@@ -63,12 +63,23 @@ absl::Status CheckCompatible(const JoinRequest& request, const JoinFacts& facts)
   return absl::OkStatus();
 }
 
+// The answer to a process that collides with a connected member, which must not be removed. The
+// process asks again, because that member may have just died.
+JoinDecision RetryBesideConnected(const raft::Members& members, MemberId id) {
+  return Retry(fmt::format(
+      "{} is still connected, and has the same name, address or disk as this process; if both keep "
+      "running, give this one its own name, peer URL and empty data directory",
+      NameOf(members, id)));
+}
+
 // Grants `id` again to a blank disk that repeats its join request. Refuses if that member is a
 // voter or has acknowledged entries, because then the disk has lost data.
 JoinDecision GrantAgain(const raft::Members& members, MemberId id, const JoinRequest& request,
                         const JoinFacts& facts) {
   const bool relied_on = members.IsVoter(id) || ActivityOf(facts.activities, id).acknowledged;
   if (!relied_on) return Granted(id, {});
+  if (request.added && ActivityOf(facts.activities, id).active)
+    return RetryBesideConnected(members, id);
   return Refused(fmt::format(
       "this disk belongs to {}, but its data is gone: an old copy of the disk was "
       "restored; {}move the data directory away to join as a new member",
@@ -92,12 +103,15 @@ absl::Status CheckSlotDesired(const ReconcilerOptions& options, const JoinReques
 }
 
 // Fails if the address or the name belongs to a member that the leader must not replace.
-absl::Status CheckNotTaken(const raft::Members& members, const JoinRequest& request) {
+absl::Status CheckNotTaken(const raft::Members& members, const JoinRequest& request,
+                           const JoinFacts& facts) {
   for (const MemberId id : members.All()) {
     const std::optional<MemberRecord> record = RecordOf(members, id);
     if (!record || (record->managed && record->name == request.name)) continue;
     const bool shares = ShareAny(request.peer_urls, record->peer_urls);
     if (!shares && record->name != request.name) continue;
+    if (ActivityOf(facts.activities, id).active)
+      return absl::FailedPreconditionError(RetryBesideConnected(members, id).reason);
     return FailedPrecondition(
         "the {} belongs to {}, which was not added automatically; if that member is lost, run "
         "\"kvctl member remove {:x}\"",
@@ -176,7 +190,7 @@ JoinDecision AddManagedMember(const ReconcilerOptions& options, const raft::Memb
                             .managed = true,
                             .limit = request.limit};
   absl::Status status = CheckSlotDesired(options, request, facts);
-  if (status.ok()) status = CheckNotTaken(members, request);
+  if (status.ok()) status = CheckNotTaken(members, request, facts);
   for (const MemberId holder : holders) {
     if (status.ok()) status = CheckReplaceable(options, members, holder, facts);
   }
@@ -198,7 +212,8 @@ JoinDecision AddManagedMember(const ReconcilerOptions& options, const raft::Memb
 }
 
 // Binds the disk to the record that `member add` created for one of its peer URLs.
-JoinDecision BindAddedMember(const raft::Members& members, const JoinRequest& request) {
+JoinDecision BindAddedMember(const raft::Members& members, const JoinRequest& request,
+                             const JoinFacts& facts) {
   const std::string urls = fmt::format("{}", fmt::join(request.peer_urls, ","));
   std::string refusal = fmt::format(
       "no member with the peer URL {0} was added to the cluster; \"kvctl member add {1} "
@@ -208,6 +223,7 @@ JoinDecision BindAddedMember(const raft::Members& members, const JoinRequest& re
     std::optional<MemberRecord> record = RecordOf(members, id);
     if (!record || !ShareAny(record->peer_urls, request.peer_urls)) continue;
     if (!record->node_uuid.empty()) {
+      if (ActivityOf(facts.activities, id).active) return RetryBesideConnected(members, id);
       refusal = fmt::format(
           "the record of {} belongs to another disk, that of {}; a disk that was emptied cannot "
           "come back under its old id: \"kvctl member remove {:x}\", then \"kvctl member add {}\"",
@@ -235,7 +251,7 @@ JoinDecision DecideAdmission(const ReconcilerOptions& options, const raft::Membe
     if (record && record->node_uuid == request.node_uuid)
       return GrantAgain(members, id, request, facts);
   }
-  return request.added ? BindAddedMember(members, request)
+  return request.added ? BindAddedMember(members, request, facts)
                        : AddManagedMember(options, members, request, facts);
 }
 

@@ -319,16 +319,13 @@ absl::Status Bootstrap::ContradictionWith(const NodeStatus& member) const {
         Id(identity_.record->cluster_id), member.name, Id(member.cluster_id), options_.name);
   }
   const Founder* lost = member.record ? member.record->Find(options_.name) : nullptr;
-  const std::string remove =
-      lost != nullptr ? fmt::format("\"kvctl member remove {}\"", Id(lost->member_id))
-                      : fmt::format("\"kvctl member remove\" if \"kvctl member list\" shows \"{}\"",
-                                    options_.name);
   return FailedPrecondition(
-      "this disk is blank, but \"{}\" is a member of cluster {}: this member's data is lost, or it "
-      "never belonged there; a disk that was emptied cannot come back under its old id. Next: "
-      "check the mount of the data directory; otherwise on a live member {}, then \"kvctl member "
-      "add {}\"",
-      member.name, Id(member.cluster_id), remove, options_.name);
+      "this disk is blank, but \"{0}\" is a member of cluster {1}: this member's data is lost, or "
+      "it never belonged there; a disk that was emptied cannot come back under its old id. Next: "
+      "check the mount of the data directory; otherwise on a live member \"kvctl member remove "
+      "{2}\" if \"kvctl status\" shows \"{3}\" as down, then \"kvctl member add {3}\"",
+      member.name, Id(member.cluster_id), lost != nullptr ? Id(lost->member_id) : options_.name,
+      options_.name);
 }
 
 absl::Status Bootstrap::CheckPeer(const Peer& peer, const NodeStatus& node_status) const {
@@ -467,9 +464,9 @@ absl::Status Bootstrap::BackupBesideCluster(const NodeStatus& member) const {
       "them or empty their data directories, and start them with the same list as this member",
       options_.backup, member.name, Id(member.cluster_id),
       BeganWithOwnBackup(member) ? ", which began with the same backup" : "",
-      options_.discovery
-          ? ""
-          : "run \"kvctl member remove\" if it lists this member, run \"kvctl member add\", and ");
+      options_.discovery ? ""
+                         : "run \"kvctl member remove\" if \"kvctl status\" shows this member as "
+                           "down, run \"kvctl member add\", and ");
 }
 
 std::vector<Founder> Bootstrap::RequiredDisks() const {

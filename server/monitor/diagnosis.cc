@@ -151,6 +151,31 @@ void CheckAlarms(Cluster& cluster, const HistoryShare& history) {
   }
 }
 
+// Whether Raft has recently heard from a member, even if it doesn't answer status requests.
+bool IsConnected(const MemberStatus& member, const Cluster& cluster) {
+  return std::ranges::any_of(cluster.members(), [&member](const MemberStatus& other) {
+    return other.leader_id() == member.id() ||
+           std::ranges::count(other.active_follower_ids(), member.id()) > 0;
+  });
+}
+
+std::string HowToReplaceMember(const raft::Members& members, const MemberStatus& member,
+                               const Cluster& cluster) {
+  const std::string remove = fmt::format("run `kvctl member remove {:x}`", member.id());
+  std::string step =
+      RecordOf(members, member.id()).value_or(MemberRecord()).managed
+          ? " If its disk is lost, start it with an empty disk or volume. It then joins by itself."
+          : fmt::format(" If it will not return, {} and add a new member.", remove);
+  if (member.standby()) step += fmt::format(" If it will not return, {}.", remove);
+  const auto stands_by = [](const MemberStatus& each) {
+    return each.standby() && Answers(each) && each.disk_health().damage().empty() &&
+           PercentOfOwnLimit(each) < 100;
+  };
+  if (member.voter() && std::ranges::any_of(cluster.members(), stands_by))
+    step += fmt::format(" To give its vote to a standby, {}.", remove);
+  return step;
+}
+
 void AddDown(const raft::Members& members, const MemberStatus& member, Cluster& cluster) {
   const MemberStatus* asking = FindMember(cluster, cluster.member_id());
   std::string step = fmt::format(
@@ -158,25 +183,11 @@ void AddDown(const raft::Members& members, const MemberStatus& member, Cluster& 
       asking == nullptr ? "this member" : asking->name());
   if (cluster.spare_voters() == 0 && !member.standby())
     step.insert(0, "If one more voter fails, writes stop. ");
-  if (cluster.spare_voters() >= 0) {  // Only a quorum can replace the member.
+  if (IsConnected(member, cluster)) {
     step +=
-        RecordOf(members, member.id()).value_or(MemberRecord()).managed
-            ? " If its disk is lost, start it with an empty disk or volume. It then joins by "
-              "itself."
-            : fmt::format(
-                  " If it will not return, run `kvctl member remove {:x}` and add a new member.",
-                  member.id());
-  }
-  if (member.standby() && cluster.spare_voters() >= 0)
-    step += fmt::format(" If it will not return, run `kvctl member remove {:x}`.", member.id());
-  const auto stands_by = [](const MemberStatus& each) {
-    return each.standby() && Answers(each) && each.disk_health().damage().empty() &&
-           PercentOfOwnLimit(each) < 100;
-  };
-  if (member.voter() && cluster.spare_voters() >= 0 &&
-      std::ranges::any_of(cluster.members(), stands_by)) {
-    step +=
-        fmt::format(" To give its vote to a standby, run `kvctl member remove {:x}`.", member.id());
+        " It still takes part in replication, so it may only be starting, moving or overloaded.";
+  } else if (cluster.spare_voters() >= 0) {  // Only a quorum can replace the member.
+    step += HowToReplaceMember(members, member, cluster);
   }
   AddProblem(cluster, Problem::WARNING,
              fmt::format("{} {} is down", member.standby() ? "standby" : "member", member.name()),

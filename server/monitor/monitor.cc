@@ -332,6 +332,9 @@ MemberStatus Monitor::OwnStatus() const {
     alarm.set_type(etcdserverpb::AlarmType_Name(raised.type));
     alarm.set_member_id(raised.member);
   }
+  for (const raft::FollowerStatus& follower : replica.followers) {
+    if (follower.active && replica.core.leader == id) status.add_active_follower_ids(follower.id);
+  }
   if (replica.vitals) {
     AddVitals(replica.vitals->members.at(id), replica.core.members, parts_.slow_tolerance,
               *status.mutable_vitals());

@@ -400,9 +400,10 @@ std::string StaleNextStep(const cluster::Identity& identity, const NodeConfig& c
         config.data_dir);
   }
   return fmt::format(
-      "an old copy of it was restored, or it lost synced data. It must not vote any more: on a "
-      "live member \"kvctl member remove {:x}\" and \"kvctl member add {}\", then start with an "
-      "empty data directory instead of {}",
+      "an old copy of it was restored, or it lost synced data. It must not vote any more. If "
+      "\"kvctl status\" on a live member shows this member as up, it runs on another disk, so "
+      "leave it alone. Otherwise run \"kvctl member remove {:x}\" and \"kvctl member add {}\" "
+      "there, then start with an empty data directory instead of {}",
       identity.member_id, config.name, config.data_dir);
 }
 

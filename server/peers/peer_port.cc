@@ -25,6 +25,16 @@ constexpr size_t kAcceptedMax = 256;  // The limit for incoming connections.
 constexpr absl::Duration kWarnAgain = absl::Seconds(10);
 constexpr size_t kWarnedMax = 100;  // At most this many warnings are logged within kWarnAgain.
 
+LocalIdentity IdentityIn(const pb::Handshake& theirs) {
+  return {.cluster_id = theirs.cluster_id(),
+          .member_id = theirs.member_id(),
+          .name = theirs.name(),
+          .node_uuid = theirs.node_uuid(),
+          .boot_epoch = theirs.boot_epoch(),
+          .machine_version = theirs.machine_version(),
+          .peer_urls = {theirs.peer_urls().begin(), theirs.peer_urls().end()}};
+}
+
 }  // namespace
 
 absl::StatusOr<std::string> DialTarget(std::string_view text) {
@@ -221,6 +231,14 @@ std::string PeerPort::CheckIdentity(const pb::Handshake& theirs, Index acknowled
   if (theirs.member_id() == 0 || theirs.member_id() == self_.member_id) {
     return fmt::format("{} has the invalid member id {:x}", theirs.name(), theirs.member_id());
   }
+  const auto newest = newest_.find(theirs.member_id());
+  if (newest != newest_.end() && newest->second.IsConnectedBeside(theirs.process())) {
+    return fmt::format(
+        "the connection to another process of member {:x} ({}) is still open: if that process has "
+        "ended, this one is accepted within seconds; otherwise one of them runs on a copy of the "
+        "disk, so stop one",
+        theirs.member_id(), theirs.name());
+  }
   auto uuid = uuids_.find(theirs.member_id());
   if (uuid != uuids_.end() && !uuid->second.empty() && uuid->second != theirs.node_uuid()) {
     return fmt::format(
@@ -228,21 +246,12 @@ std::string PeerPort::CheckIdentity(const pb::Handshake& theirs, Index acknowled
         "remove the member and add it again",
         theirs.member_id(), uuid->second, theirs.name(), theirs.node_uuid());
   }
-  const auto newest = newest_.find(theirs.member_id());
   if (newest != newest_.end() && newest->second.node_uuid == theirs.node_uuid() &&
       theirs.boot_epoch() < newest->second.boot_epoch) {
     return fmt::format(
         "this is start {} of {}, but start {} was already seen: an old process or an old copy of "
         "its disk is running",
         theirs.boot_epoch(), theirs.name(), newest->second.boot_epoch);
-  }
-  if (newest != newest_.end() && newest->second.connected &&
-      newest->second.process != theirs.process()) {
-    return fmt::format(
-        "the connection to another process of member {:x} ({}) is still open: if that process has "
-        "ended, this one is accepted within seconds; otherwise one of them runs on a copy of the "
-        "disk, so stop one",
-        theirs.member_id(), theirs.name());
   }
   if (theirs.last_index() < acknowledged) {
     return fmt::format(
@@ -304,9 +313,11 @@ std::string PeerPort::CheckAnswer(const PeerAddress& asked, const std::string& u
 }
 
 void PeerPort::FillKnowledge(const pb::Handshake& theirs, pb::HandshakeAnswer* answer) const {
-  answer->set_acknowledged_index(AcknowledgedBy(theirs.member_id()));
+  const Index acknowledged = AcknowledgedBy(theirs.member_id());
   MutexLock lock(mutex_);
   const auto newest = newest_.find(theirs.member_id());
+  if (newest != newest_.end() && newest->second.IsConnectedBeside(theirs.process())) return;
+  answer->set_acknowledged_index(acknowledged);
   if (newest != newest_.end() && newest->second.node_uuid == theirs.node_uuid()) {
     answer->set_newest_boot_epoch(newest->second.boot_epoch);
   }
@@ -333,14 +344,7 @@ void PeerPort::Deliver(MemberId peer, const pb::EnvelopeBatch& batch) {
 
 void PeerPort::PeerMet(const pb::Handshake& theirs) {
   auto now = handlers();
-  if (now == nullptr || !now->peer_met) return;
-  now->peer_met({.cluster_id = theirs.cluster_id(),
-                 .member_id = theirs.member_id(),
-                 .name = theirs.name(),
-                 .node_uuid = theirs.node_uuid(),
-                 .boot_epoch = theirs.boot_epoch(),
-                 .machine_version = theirs.machine_version(),
-                 .peer_urls = {theirs.peer_urls().begin(), theirs.peer_urls().end()}});
+  if (now != nullptr && now->peer_met) now->peer_met(IdentityIn(theirs));
 }
 
 void PeerPort::LinkLost(MemberId peer) {

@@ -55,6 +55,8 @@ class PeerPort {
   // Checks a calling peer's handshake. Returns the reason to refuse it, or "" to accept it.
   std::string CheckHandshake(const kvd::internal::Handshake& theirs) const;
   // Adds the peer's acknowledged log index and newest boot epoch, so it can detect a stale disk.
+  // Adds nothing while another process of that member is connected, because the caller is then a
+  // copy, and would advise the operator to remove a healthy member.
   void FillKnowledge(const kvd::internal::Handshake& theirs,
                      kvd::internal::HandshakeAnswer* answer) const;
   // Checks a peer's handshake response. Returns the reason to refuse it, or "" to accept; then call
@@ -82,6 +84,8 @@ class PeerPort {
     uint64_t boot_epoch = 0;
     uint64_t process = 0;    // The random id from Handshake::process.
     bool connected = false;  // The connection to this process is still open.
+
+    bool IsConnectedBeside(uint64_t other) const { return connected && process != other; }
   };
 
   bool IsReplaced(const std::string& target) const;

@@ -109,8 +109,8 @@ absl::StatusOr<std::vector<MemberSurvey>> ConnectToAllMembers(const Session& ses
     }
     if (line.connection == nullptr) {
       return FailedPrecondition(
-          "nothing was erased, because member {} cannot be reached; start it, remove it, or add "
-          "its address to --endpoints",
+          "nothing was erased, because member {} cannot be reached; start it, or add its "
+          "address to --endpoints. If it is lost, \"kvctl status\" says how to replace it",
           member.name().empty() ? fmt::format("{:x}", member.id()) : member.name());
     }
     members.insert(member.id() == cluster.leader ? members.begin() : members.end(),

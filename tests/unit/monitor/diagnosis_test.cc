@@ -25,6 +25,26 @@ TEST_CASE("the advice for a slow processor names the CPU limit only if it thrott
   }
 }
 
+TEST_CASE("the diagnosis advises removing a silent member only if Raft doesn't hear it either") {
+  const auto advises_removal = [](MemberId leader, MemberId active_follower) {
+    kvd::v1::ClusterStatusResponse cluster;
+    for (const MemberId id : {1U, 2U, 3U}) {
+      MemberStatus& member = *cluster.add_members();
+      member.set_id(id);
+      member.set_voter(true);
+      if (id != 3) member.set_leader_id(leader);
+    }
+    cluster.mutable_members(0)->add_active_follower_ids(active_follower);
+    cluster.mutable_members(2)->set_role(MemberStatus::DOWN);
+    Diagnose({.voters = {1, 2, 3}}, cluster);
+    REQUIRE(cluster.problems_size() == 1);
+    return cluster.problems(0).next_step().find("member remove") != std::string::npos;
+  };
+  CHECK(advises_removal(1, 2));
+  CHECK_FALSE(advises_removal(1, 3));
+  CHECK_FALSE(advises_removal(3, 2));
+}
+
 TEST_CASE("the diagnosis names each problem, the critical ones first") {
   raft::Members members{.voters = {1, 2, 3}, .learners = {4}};
   kvd::v1::ClusterStatusResponse cluster;

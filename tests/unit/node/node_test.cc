@@ -652,6 +652,20 @@ TEST_CASE("a blank disk gets the record that was added for it, and is a learner"
   CHECK(Contains(nodes.Refusal("d"), "belongs to another disk"));
 }
 
+TEST_CASE("a second process with a connected member's address isn't told to remove that member") {
+  Nodes nodes({"a", "b", "c"});
+  nodes.StartAll();
+  nodes.AwaitAllServe();
+  NodeConfig config = JoiningConfig(nodes, "d");
+  config.peer_urls = {UrlOf("c"), UrlOf("d")};
+  nodes.runtime().RunFor(absl::Seconds(3));
+  nodes.Start("d", config);
+  CHECK_FALSE(nodes.AwaitStarted("d", absl::Seconds(10)));
+  CHECK(Contains(nodes.node("d").membership_status().waits.at(0), "still connected"));
+  nodes.Crash("c");
+  CHECK(Contains(nodes.Refusal("d"), "member remove"));
+}
+
 TEST_CASE("a disk for which nothing was added is told so") {
   Nodes nodes({"a"});
   nodes.StartAll();

@@ -368,9 +368,12 @@ TEST_CASE("an older start of a member is refused once a newer one was seen") {
   });
   for (int i = 0; i < 20; ++i) CHECK(CallAndWait(older, b.Url(), "ping", "x").ok());
   CHECK(older.network->Connected().empty());
-  CHECK(older.found_stale.Await(1)[0] == "this is its start 4, but member 2 has seen start 5");
   newer.network->Send({Numbered(1, 2, 7)});
   CHECK(NumberOf(b.received.Await(1)[0]) == 7);
+  // A stale disk advises removing its member, so the verdict waits until that is disconnected.
+  CHECK(older.found_stale.Now().empty());
+  newer.network->Stop();
+  CHECK(older.found_stale.Await(1)[0] == "this is its start 4, but member 2 has seen start 5");
 }
 
 TEST_CASE("a member whose log lacks acknowledged entries is refused and told so") {

@@ -12,8 +12,21 @@ namespace kv::cluster {
 namespace {
 
 constexpr char kKind[] = "identity";
-// 0.3.0 marks the identity of a MEMBER with `superseded_by` as format 2. The fields are the same.
-constexpr uint32_t kNewestFormat = 2;
+// Formats 1 and 2, which 0.3.0 writes, end after `published_urls`. That release ignores the fields
+// that follow in format 3, so a rollback can still read the file.
+constexpr uint32_t kNewestFormat = 3;
+
+void PutUrls(std::string& body, const std::vector<std::string>& urls) {
+  PutU32(body, static_cast<uint32_t>(urls.size()));
+  for (const std::string& url : urls) PutBytes(body, url);
+}
+
+std::vector<std::string> GetUrls(ByteReader& reader) {
+  std::vector<std::string> urls;
+  for (uint32_t left = reader.U32(); left > 0 && reader.ok(); --left)
+    urls.emplace_back(reader.Bytes());
+  return urls;
+}
 
 bool IsUuid(std::string_view text) {
   return text.size() == 32 && std::ranges::all_of(text, [](char c) {
@@ -119,7 +132,7 @@ Identity Identity::Retired(State end) const {
 }
 
 std::string EncodeIdentity(const Identity& identity) {
-  Record record{.kind = kKind};
+  Record record{.kind = kKind, .format = kNewestFormat};
   std::string& body = record.body;
   PutU8(body, static_cast<uint8_t>(identity.state));
   PutBytes(body, identity.node_uuid);
@@ -133,8 +146,12 @@ std::string EncodeIdentity(const Identity& identity) {
   PutBytes(body, identity.next_uuid);
   PutU64(body, identity.supersedes);
   PutU64(body, identity.superseded_by);
-  PutU32(body, static_cast<uint32_t>(identity.published_urls.size()));
-  for (const std::string& url : identity.published_urls) PutBytes(body, url);
+  PutUrls(body, identity.published_urls);
+  PutUrls(body, identity.listed_urls);
+  PutUrls(body, identity.replaced_urls);
+  PutU8(body, identity.on_probation ? 1 : 0);
+  PutU64(body, identity.claimed_by);
+  PutU64(body, identity.claimed_as);
   return EncodeRecord(record);
 }
 
@@ -157,8 +174,13 @@ absl::StatusOr<Identity> DecodeIdentity(std::string_view bytes, std::string_view
   identity.next_uuid = std::string(reader.Bytes());
   identity.supersedes = reader.U64();
   identity.superseded_by = reader.U64();
-  for (uint32_t left = reader.U32(); left > 0 && reader.ok(); --left) {
-    identity.published_urls.emplace_back(reader.Bytes());
+  identity.published_urls = GetUrls(reader);
+  if (record.format >= kNewestFormat) {
+    identity.listed_urls = GetUrls(reader);
+    identity.replaced_urls = GetUrls(reader);
+    identity.on_probation = reader.U8() != 0;
+    identity.claimed_by = reader.U64();
+    identity.claimed_as = reader.U64();
   }
   const absl::Status valid = record.WasReadBy(reader)
                                  ? CheckFields(identity)

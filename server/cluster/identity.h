@@ -99,7 +99,7 @@ struct Identity {
   // change, so that it does not undo a `member update`.
   std::vector<std::string> published_urls{};
   // The peer URLs that the settings listed at the last start, and those that the settings have
-  // replaced, which this member does not dial (relocation.h).
+  // replaced, which this member does not dial (server/node/relocation.h).
   std::vector<std::string> listed_urls{};
   std::vector<std::string> replaced_urls{};
   // The member has recently bootstrapped an empty cluster alone, so it may in fact be a member of

@@ -15,6 +15,7 @@
 #include "server/backup/restore.h"
 #include "server/cluster/force.h"
 #include "server/cluster/hello.h"
+#include "server/node/relocation.h"
 #include "server/replica/forward.h"
 #include "storage/disk/files.h"
 #include "storage/etcd/directory.h"
@@ -139,6 +140,15 @@ absl::Status DataDirectory::Load(const DiskFacts& facts, const StartPlan& plan) 
         fmt::format("keeping the peer URLs of the last start, because "
                     "--initial-advertise-peer-urls is not set: peer-urls={}",
                     fmt::join(peer_urls_, ",")));
+  }
+  UpdateReplacedUrls(config_, peer_urls_, facts.holds ? facts.holds->members : raft::Members(),
+                     ancestors_, identity_);
+  context_.network.SetReplacedUrls(identity_.replaced_urls);
+  if (identity_.replaced_urls.size() > facts.identity.replaced_urls.size()) {
+    context_.Warn(fmt::format(
+        "the settings give new addresses to this member and to others, so it no longer connects to "
+        "the old ones: {}",
+        fmt::join(identity_.replaced_urls, ",")));
   }
   if (plan.removes_restore) RETURN_IF_ERROR(RemoveRestore(env_, config_.data_dir));
   ++identity_.boot_epoch;
@@ -537,6 +547,7 @@ absl::Status DataDirectory::MakeBlank() {
   cluster::Identity blank;
   blank.node_uuid = identity_.next_uuid.empty() ? NewUuid() : identity_.next_uuid;
   blank.boot_epoch = 1;
+  blank.replaced_urls = identity_.replaced_urls;
   return Write(std::move(blank));
 }
 

@@ -60,6 +60,7 @@ void Membership::Start(std::function<void(absl::Status)> formed,
                        std::function<void(uint64_t)> superseded) {
   formed_ = std::move(formed);
   superseded_ = std::move(superseded);
+  last_members_ = replica_.Status().core.members;
   leader_.Start();
   for (const MemberId other : machine_.members().All()) {
     if (other != replica_.id()) AskWhetherRemoved(other);
@@ -105,6 +106,7 @@ void Membership::Tick() {
   if (status.core.removed) return disk_.EndAsRemoved();
   if (!publishing_ && status.core.leader != 0) Publish(status.core);
   if (!publishing_) leader_.Tick();
+  ReuseAddresses(status.core.members);
   ReturnOwnPermit();
   AskWhetherRemoved(status);
   LogMissingLeader(status);
@@ -150,6 +152,23 @@ void Membership::Publish(const raft::CoreStatus& core) {
   };
   replica_.ChangeMembers(cluster::RecordChange(core.members, replica_.id(), record),
                          kProposalTimeout, OnLoop(context_.handle, done));
+}
+
+// Allows a replaced address (relocation.h) again once the cluster has newly given it to a member.
+void Membership::ReuseAddresses(const raft::Members& members) {
+  if (disk_.identity().replaced_urls.empty()) return;
+  cluster::Identity identity = disk_.identity();
+  for (const MemberId id : members.All()) {
+    const MemberRecord now = RecordOf(members, id).value_or(MemberRecord());
+    const MemberRecord before = RecordOf(last_members_, id).value_or(MemberRecord());
+    std::erase_if(identity.replaced_urls, [&](const std::string& url) {
+      return HasAddress(now.peer_urls, url) && !HasAddress(before.peer_urls, url);
+    });
+  }
+  if (identity != disk_.identity() && !disk_.Write(identity).ok())
+    return;  // The next tick retries.
+  context_.network.SetReplacedUrls(identity.replaced_urls);
+  last_members_ = members;
 }
 
 // Removal and restart.

@@ -44,6 +44,7 @@ class Membership {
   void Tick();
   void LogMissingLeader(const ReplicaStatus& status);
   void Publish(const raft::CoreStatus& core);
+  void ReuseAddresses(const raft::Members& members);
   void AskWhetherRemoved(const ReplicaStatus& status);
   void AskWhetherRemoved(MemberId other);
   void ReturnOwnPermit();
@@ -56,6 +57,7 @@ class Membership {
   KvMachine& machine_;
   MembershipLeader leader_;
   kvd::internal::MemberRequest request_;  // Identifies this process in its requests.
+  raft::Members last_members_;            // What ReuseAddresses saw last.
   bool publishing_ = false;
   bool returning_permit_ = false;
   bool removed_ = false;  // Another member has reported the removal.

@@ -6,6 +6,7 @@
 
 #include "base/mark.h"
 #include "server/cluster/fork.h"
+#include "server/node/relocation.h"
 
 namespace kv {
 namespace {
@@ -45,17 +46,10 @@ void SurveyRest(NodeContext& context, const ListedMember& self,
 
 void SurveyAll(NodeContext& context, const cluster::NodeStatus& self,
                std::vector<ListedMember> more, cluster::PeersSurveyed done) {
-  const NodeConfig& config = context.config;
-  std::ranges::copy(config.discovery ? config.discovery->slots : config.initial_cluster,
-                    std::back_inserter(more));
   if (self.holds) AddMembers(self.holds->members, more);
   for (const cluster::Ancestor& ancestor : self.ancestors) AddMembers(ancestor.members, more);
-  if (config.discovery && config.discovery->counts_slots()) {
-    for (const ListedMember& pod : std::vector(more)) {
-      if (!cluster::SlotNumber(config.discovery->slot_prefix, pod.name)) continue;
-      more.push_back(config.discovery->Slot(pod.name));  // The namespace may have changed.
-    }
-  }
+  const std::vector<ListedMember> listed = ListedPeers(context.config, more);
+  more.insert(more.begin(), listed.begin(), listed.end());
   const ListedMember own{.name = self.name, .peer_urls = self.peer_urls};
   SurveyRest(context, own, more, {},
              [&context, own, done = std::move(done)](std::vector<PeerStatus> seen) mutable {

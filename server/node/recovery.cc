@@ -142,6 +142,7 @@ absl::Status ForcedRecovery::CreateCluster() {
   cluster::Identity blank;
   blank.node_uuid = disk_.identity().node_uuid;
   blank.boot_epoch = self_.boot_epoch;
+  blank.replaced_urls = disk_.identity().replaced_urls;
   blank.supersedes = facts_.given_up;
   const cluster::Identity identity = blank.Founded(self_.name, record);
   RETURN_IF_ERROR(disk_.Write(identity));

@@ -63,7 +63,14 @@ std::vector<Identity> Samples() {
   Identity stale = Member();
   stale.state = State::kStale;
   stale.next_uuid = MakeNodeUuid(5, 6);
-  return {Blank(), Promised(), Member(), joined, removed, stale};
+  Identity moved = Member();
+  moved.listed_urls = {"http://a2:2380", "http://b2:2380"};
+  moved.replaced_urls = {"http://b:2380"};
+  Identity claimed = Member();
+  claimed.on_probation = true;
+  claimed.claimed_by = 0x99;
+  claimed.claimed_as = 3;
+  return {Blank(), Promised(), Member(), joined, removed, stale, moved, claimed};
 }
 
 TEST_CASE("every identity reads back as it was written") {

@@ -247,6 +247,9 @@ absl::Status DataDirectory::CreateData(const std::optional<raft::Members>& joine
   FAILPOINT("member.state_laid", true);
   const std::optional<MemberRecord> record = RecordOf(members, identity_.member_id);
   if (record) identity_.published_urls = record->peer_urls;
+  // In a StatefulSet, the marker and the pod names already guard against a second cluster.
+  identity_.on_probation = identity_.record && identity_.record->founders.size() == 1 && !restore &&
+                           !(config_.discovery && config_.discovery->counts_slots());
   identity_.initialized = true;
   RETURN_IF_ERROR(Write(identity_));
   FAILPOINT("member.data_laid", true);

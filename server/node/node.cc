@@ -94,6 +94,8 @@ void Node::Run(MemberData data) {
         backup::Parts{context_.config.backup, context_.runtime, *replica_, *machine_, context_.env,
                       disk_.Path("member/outgoing")});
   }
+  probation_.emplace(context_, disk_, *machine_);
+  probation_->Start();
   replica_->Start();
   repair_.Watch(*replica_, *machine_, log);
   state_check_ = std::make_unique<StateCheck>(context_, *replica_, *machine_);
@@ -153,6 +155,8 @@ void Node::MakeReplica(MemberData data) {
   };
   parts.found_stale =
       OnLoop(context_.handle, [this](const std::string& evidence) { disk_.EndAsStale(evidence); });
+  parts.foreign_call = OnLoop(
+      context_.handle, [this](const LocalIdentity& caller) { probation_->OnForeignCall(caller); });
   parts.on_leader_change = [this, id = self.member_id](MemberId leader) {
     leases_->OnLeadership();
     if (uploader_ && leader == id) uploader_->Wake();
@@ -210,6 +214,10 @@ void Node::AwaitData(absl::AnyInvocable<void() &&> done) {
 
 void Node::LookForData(absl::AnyInvocable<void() &&> done) {
   if (!context_.active()) return;
+  if (probation_->DelaysClients()) {
+    return context_.After(
+        kDataPoll, [this, done = std::move(done)]() mutable { LookForData(std::move(done)); });
+  }
   const bool trusted = machine_->IsTrusted();
   const Position applied = machine_->applied();
   const bool replays =

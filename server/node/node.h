@@ -6,6 +6,7 @@
 //   Uploader       the continuous backup, if there is one
 //   Membership     the member's place in its cluster, and the leader's changes of the members
 //   PeerWatch      the other processes: their new addresses, and other clusters among them
+//   Probation      stops a new cluster of one that another cluster counts as its member
 //   SelfRepair     finds and reports damage on the disk
 //   SupersededMember  what runs instead of the replica after the cluster was given up
 //
@@ -30,6 +31,7 @@
 #include "server/node/data_directory.h"
 #include "server/node/membership.h"
 #include "server/node/peer_watch.h"
+#include "server/node/probation.h"
 #include "server/node/self_repair.h"
 #include "server/node/startup.h"
 #include "server/node/state_check.h"
@@ -123,6 +125,7 @@ class Node {
   std::unique_ptr<StateCheck> state_check_;
   std::unique_ptr<Membership> membership_;
   std::optional<PeerWatch> peer_watch_;
+  std::optional<Probation> probation_;
   std::optional<SupersededMember> superseded_;
 };
 

@@ -50,6 +50,8 @@ absl::Status CheckIdentity(const DiskFacts& facts, const NodeConfig& config) {
         "{} holds the data of \"{}\", and this is \"{}\"; start each member with its own volume",
         config.data_dir, identity.name, config.name);
   }
+  if (identity.claimed_by != 0 && identity.claimed_by != config.force_new_cluster)
+    return absl::FailedPreconditionError(DescribeClaim(identity, config));
   if (state == State::kRemoved && !config.discovery) {
     return FailedPrecondition(
         "this member was removed from its cluster and cannot come back: member={:x} "
@@ -405,6 +407,27 @@ std::string StaleNextStep(const cluster::Identity& identity, const NodeConfig& c
       "leave it alone. Otherwise run \"kvctl member remove {:x}\" and \"kvctl member add {}\" "
       "there, then start with an empty data directory instead of {}",
       identity.member_id, config.name, config.data_dir);
+}
+
+std::string DescribeClaim(const cluster::Identity& identity, const NodeConfig& config) {
+  std::string rejoin =
+      "and start with its member list in --initial-cluster and --initial-cluster-state=existing";
+  if (config.discovery) {
+    rejoin = "and start with its running members in --join";
+  } else if (identity.claimed_as != 0) {
+    rejoin = fmt::format(
+        "check that \"kvctl status\" on one of its members shows this member as down, run \"kvctl "
+        "member remove {:x}\" and \"kvctl member add {} --peer-urls={}\" there, {}",
+        identity.claimed_as, config.name, fmt::join(config.peer_urls, ","), rejoin);
+  }
+  return fmt::format(
+      "this member bootstrapped an empty cluster, but cluster {0:x} then contacted it as one of "
+      "its members, so it has probably lost its data and serves no clients. Next: check the mount "
+      "of {1}. To rejoin cluster {0:x} with an empty disk, move that directory away (it has any "
+      "writes since the bootstrap), {2}. If you do want a new cluster, stop the old one's members, "
+      "and start this one with --force-new-cluster={3}={0:x}",
+      identity.claimed_by, config.etcd_dir.empty() ? config.data_dir : config.etcd_dir, rejoin,
+      config.name);
 }
 
 bool MustAskBackup(const NodeConfig& config) {

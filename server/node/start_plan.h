@@ -41,6 +41,8 @@ std::string_view ToString(StartPlan::Step step);
 StartPlan DecideStart(const DiskFacts& facts, const NodeConfig& config, absl::Duration failing_for);
 // The advice for the operator of a STALE disk.
 std::string StaleNextStep(const cluster::Identity& identity, const NodeConfig& config);
+// The error and the advice for a disk with Identity::claimed_by (probation.h).
+std::string DescribeClaim(const cluster::Identity& identity, const NodeConfig& config);
 
 // Whether blank disks must read the continuous backup before they found a cluster.
 bool MustAskBackup(const NodeConfig& config);

@@ -343,6 +343,7 @@ class PeerSessions::Session final : public Connection::Handler {
     if (!answer->refusal().empty()) {
       port.Warn(fmt::format("refused a connection from {}: {}", connection_.origin().text,
                             answer->refusal()));
+      port.ReportIfForeign(message.handshake());
       return connection_.Close(absl::OkStatus());
     }
     peer_ = message.handshake().member_id();

@@ -347,6 +347,12 @@ void PeerPort::PeerMet(const pb::Handshake& theirs) {
   if (now != nullptr && now->peer_met) now->peer_met(IdentityIn(theirs));
 }
 
+void PeerPort::ReportIfForeign(const pb::Handshake& theirs) {
+  if (theirs.to_member_id() == 0 || theirs.cluster_id() == self().cluster_id) return;
+  auto now = handlers();
+  if (now != nullptr && now->foreign_call) now->foreign_call(IdentityIn(theirs));
+}
+
 void PeerPort::LinkLost(MemberId peer) {
   {
     MutexLock lock(mutex_);

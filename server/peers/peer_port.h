@@ -68,6 +68,8 @@ class PeerPort {
   // Passes a peer's envelopes to the replica. Drops malformed ones with a warning.
   void Deliver(MemberId peer, const kvd::internal::EnvelopeBatch& batch);
   void PeerMet(const kvd::internal::Handshake& theirs);
+  // Calls `foreign_call` if the refused caller `theirs` belongs to another cluster.
+  void ReportIfForeign(const kvd::internal::Handshake& theirs);
   void PeerLost(MemberId peer);
   void LinkLost(MemberId peer);  // The stream that CheckAnswer accepted has ended.
 

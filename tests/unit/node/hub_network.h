@@ -61,12 +61,16 @@ class HubNetwork final : public Network {
   void Send(raft::Envelope&& envelope) {
     const auto peer = peers_.find(envelope.to);
     if (peer == peers_.end()) return;
-    hub_->wire_->PostAfter(Hub::kDelay, [hub = hub_, from = url_, to = peer->second.urls.back(),
-                                         envelope = std::move(envelope)]() mutable {
-      HubNetwork* network = hub->Reach(from, to);
-      if (network == nullptr || network->self_.member_id != envelope.to) return;
-      if (network->handlers_.receive) network->handlers_.receive(std::move(envelope));
-    });
+    hub_->wire_->PostAfter(
+        Hub::kDelay, [hub = hub_, self = self_, from = url_, to = peer->second.urls.back(),
+                      envelope = std::move(envelope)]() mutable {
+          HubNetwork* network = hub->Reach(from, to);
+          if (network == nullptr) return;
+          if (network->self_.cluster_id != self.cluster_id && network->handlers_.foreign_call)
+            network->handlers_.foreign_call(self);
+          if (network->self_.member_id != envelope.to) return;
+          if (network->handlers_.receive) network->handlers_.receive(std::move(envelope));
+        });
   }
   void SendSnapshot(raft::Envelope, Snapshot, SnapshotDone done) override {
     hub_->wire_->Post([done = std::move(done)]() mutable { std::move(done)(false); });
@@ -90,6 +94,8 @@ class HubNetwork final : public Network {
               });
         });
   }
+  // Delivers a handshake that nobody has to back up.
+  void ForgeCall(const LocalIdentity& caller) const { handlers_.foreign_call(caller); }
   void Handle(const std::string& method, Serve serve) override {
     serves_[method] = std::move(serve);
   }

@@ -623,6 +623,99 @@ NodeConfig JoiningConfig(Nodes& nodes, const std::string& name) {
   return config;
 }
 
+// The settings of a member that lists only itself.
+NodeConfig LoneConfig(Nodes& nodes, const std::string& name) {
+  NodeConfig config = nodes.ConfigOf(name);
+  config.initial_cluster = {{.name = name, .peer_urls = config.peer_urls}};
+  return config;
+}
+
+TEST_CASE("an empty cluster of one stops if its former peers call soon, but not later") {
+  Nodes nodes({"a", "b", "c"});
+  nodes.StartAll();
+  nodes.AwaitAllServe();
+  const cluster::Identity lost = nodes.node("a").identity();
+  nodes.Crash("a");
+  fs::remove_all(nodes.DataDir("a"));
+  NodeConfig config = LoneConfig(nodes, "a");
+  bool serves = false;
+  const auto start = [&](absl::Duration run_for) {
+    serves = false;
+    nodes.Start("a", config);
+    REQUIRE(nodes.Refusal("a").empty());
+    nodes.node("a").AwaitData([&serves] { serves = true; });
+    nodes.runtime().RunUntil([&] { return !nodes.process("a").fatal.empty(); }, run_for);
+  };
+  const auto check_stopped = [&] {
+    CHECK(Contains(nodes.process("a").fatal, fmt::format("member remove {:x}", lost.member_id)));
+    CHECK_FALSE(serves);
+    nodes.Crash("a");
+    nodes.hub().Cut(UrlOf("a"));
+    nodes.Start("a", config);
+    CHECK(Contains(nodes.Refusal("a"), fmt::format("cluster {:x}", lost.cluster_id)));
+  };
+  const auto check_serves = [&] {
+    nodes.hub().Heal();
+    nodes.runtime().RunFor(absl::Seconds(10));
+    CHECK(nodes.process("a").fatal.empty());
+    CHECK(serves);
+  };
+  REQUIRE(nodes.runtime().RunUntil([&nodes] { return nodes.Leader() != nullptr; }));
+  SECTION("at once") {
+    start(absl::Seconds(10));
+    check_stopped();
+  }
+  SECTION("after restarts, which don't shorten the probation") {
+    nodes.hub().Cut(UrlOf("a"));
+    for (int i = 0; i < 2; ++i) {
+      start(absl::Seconds(40));
+      CHECK(serves);
+      nodes.Crash("a");
+    }
+    nodes.hub().Heal();
+    start(absl::Seconds(10));
+    check_stopped();
+  }
+  SECTION("after the probation, which a restart doesn't renew") {
+    nodes.hub().Cut(UrlOf("a"));
+    start(absl::Seconds(61));
+    nodes.Crash("a");
+    start(absl::Milliseconds(100));
+    CHECK(serves);
+    check_serves();
+  }
+  SECTION("after the new cluster has got a second member") {
+    nodes.hub().Cut(UrlOf("a"));
+    start(absl::Seconds(3));
+    raft::MemberChange change;
+    change.targets.push_back(AddedRecord(77, "d", false));
+    nodes.node("a").replica().ChangeMembers(change, absl::Seconds(1), [](const MembersResult&) {});
+    nodes.runtime().RunFor(absl::Seconds(1));
+    check_serves();
+  }
+  SECTION("if the operator has named the old cluster in advance") {
+    config.force_new_cluster = lost.cluster_id;
+    start(absl::Seconds(3));
+    check_serves();
+  }
+}
+
+TEST_CASE("a new cluster of one ignores a call that the caller's member list doesn't back up") {
+  Nodes nodes({"a", "b", "c"});
+  nodes.StartAll();
+  nodes.AwaitAllServe();
+  nodes.Start("d", LoneConfig(nodes, "d"));
+  REQUIRE(nodes.Refusal("d").empty());
+  for (const char* name : {"a", "d", "nobody"}) {
+    nodes.process("d").network->ForgeCall({.cluster_id = nodes.node("a").identity().cluster_id,
+                                           .member_id = nodes.node("a").identity().member_id,
+                                           .name = name,
+                                           .peer_urls = {UrlOf(name)}});
+  }
+  nodes.runtime().RunFor(absl::Seconds(10));
+  CHECK(nodes.process("d").fatal.empty());
+}
+
 TEST_CASE("a blank disk gets the record that was added for it, and is a learner") {
   Nodes nodes({"a", "b", "c"});
   nodes.StartAll();

@@ -124,6 +124,7 @@ absl::StatusOr<Inventory> Planner::Inspect(Index scrub_from) {
                                                .without_key = !has_key_}));
   bases_ = inventory.bases;
   segments_ = inventory.segments;
+  if (bases_.empty() && !inventory.damage.empty()) why_no_base_ = inventory.damage.front();
   return inventory;
 }
 
@@ -147,6 +148,7 @@ absl::Status Planner::OutOfRange(const std::string& why) const {
   std::vector<std::string> parts = damage_;
   parts.erase(std::unique(parts.begin(), parts.end()), parts.end());  // Bases may share an error.
   if (!ignored_.empty()) parts.push_back(ignored_.front());
+  if (!why_no_base_.empty()) parts.push_back(why_no_base_);
   if (!why.empty()) parts.push_back(why);
   if (!found_.head) {
     parts.push_back(

@@ -101,6 +101,9 @@ def test_data_from_before_0_3_0_is_refused_untouched(release, status, folder):
         )
         assert verified.returncode == 1
         assert "0.3.0 first" in verified.stderr
+        listed = run(BIN / "kvctl", "backup", "list", f"file://{folder}/backup", f"--key-file={folder}/key")
+        for line in listed.stderr.splitlines():
+            assert "no usable base" not in line or re.search("bases/.*0.3.0 first", line)
     assert files_below(folder) == before
 
 

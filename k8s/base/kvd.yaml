@@ -457,6 +457,8 @@ spec:
           valueFrom:
             fieldRef:
               fieldPath: spec.nodeName
+        - name: KVD_HELM_CHART
+          value: kvd-0.3.0.tgz
         image: kvd:0.3.0
         imagePullPolicy: IfNotPresent
         livenessProbe:

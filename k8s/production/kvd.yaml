@@ -477,6 +477,8 @@ spec:
           valueFrom:
             fieldRef:
               fieldPath: spec.nodeName
+        - name: KVD_HELM_CHART
+          value: kvd-0.3.0.tgz
         - name: KVCTL_ENDPOINTS
           value: https://localhost:2379
         - name: KVCTL_CACERT

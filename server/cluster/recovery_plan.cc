@@ -603,13 +603,24 @@ class RecoveryPlanner {
          pod, cluster_id);
   }
 
-  // A member knows its StatefulSet, but not the release or the chart that has created it.
+  // A member knows its StatefulSet and its chart, but not the name of the release.
   void AddHelmUpgrade(std::string_view values) {
     Step(
         "if kvd is a subchart, or its Helm release is not named {}, do not run the next command. "
         "Instead, set its values where you set kvd's other values",
         deployment_.statefulset);
-    Step("helm upgrade {} helm/kvd -n {} --reuse-values {}", deployment_.statefulset,
+    std::string chart = ShellQuoted(deployment_.helm_chart);
+    if (deployment_.helm_chart.starts_with("oci://")) {
+      const size_t colon = deployment_.helm_chart.rfind(':');
+      chart = fmt::format("{} --version {}", ShellQuoted(deployment_.helm_chart.substr(0, colon)),
+                          ShellQuoted(deployment_.helm_chart.substr(colon + 1)));
+    } else {
+      Step(
+          "{} is the installed chart; another version could change the image. Take the file from "
+          "that release, or run \"helm package helm/kvd\" in the checkout that you installed from",
+          chart);
+    }
+    Step("helm upgrade {} {} -n {} --reuse-values {}", deployment_.statefulset, chart,
          deployment_.kubernetes_namespace, values);
   }
 

@@ -20,6 +20,7 @@ struct Deployment {
   bool restores = false;      // The process runs with --restore-from.
   std::string statefulset{};  // Empty outside Kubernetes.
   std::string kubernetes_namespace{};
+  std::string helm_chart{};  // A file name, or oci://REPOSITORY:VERSION.
 };
 
 struct RecoveryPlan {

@@ -228,7 +228,10 @@ api::AdminHandlers MakeAdminHandlers(Node* node, const PortSecurity* security,
       .discovers = config.discovery.on(),
       .restores = !config.node.restore_from.empty(),
       .statefulset = config.discovery.statefulset,
-      .kubernetes_namespace = config.discovery.kubernetes_namespace};
+      .kubernetes_namespace = config.discovery.kubernetes_namespace,
+      .helm_chart = config.discovery.helm_chart.empty()
+                        ? fmt::format("kvd-{}.tgz", config.node.version)
+                        : config.discovery.helm_chart};
   api::AdminHandlers handlers;
   handlers.node_status = [node, security](api::Done<kvd::v1::NodeStatusResponse> done) {
     node->ReadNodeStatus([node, security, caller = Answered(std::move(done))](

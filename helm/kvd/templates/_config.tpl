@@ -15,6 +15,7 @@ join: ""
 kubernetes-statefulset: ""
 kubernetes-namespace: ""
 kubernetes-node: ""
+helm-chart: ""
 kubernetes-peer-service: ""
 desired-replicas-source: membership.desiredReplicas.source
 desired-replicas-file: ""

@@ -31,6 +31,16 @@ app.kubernetes.io/instance: {{ .Release.Name }}
 app.kubernetes.io/component: test
 {{- end -}}
 
+{{/* Where Helm finds this very chart again. Helm doesn't record that, so packaging/publish adds the annotation. */}}
+{{- define "kvd.chartReference" -}}
+{{- with index .Chart.Annotations "kvd/repository" -}}
+{{- printf "%s/kvd:%s" . $.Chart.Version -}}
+{{- else -}}
+{{- /* Flux can append the Git commit as build metadata, which must not restart the pods. */ -}}
+{{- printf "kvd-%s.tgz" (splitList "+" .Chart.Version | first) -}}
+{{- end -}}
+{{- end -}}
+
 {{- define "kvd.labels" -}}
 {{ include "kvd.selector" . }}
 app.kubernetes.io/version: {{ .Chart.AppVersion | quote }}

@@ -92,6 +92,7 @@ spec:
           valueFrom:
             fieldRef:
               fieldPath: spec.nodeName
+        - {name: KVD_HELM_CHART, value: {{ include "kvd.chartReference" . | quote }}}
         {{- if or $v.bootstrap.token $v.bootstrap.tokenSecret.name }}
         - name: KVD_INITIAL_CLUSTER_TOKEN
           valueFrom:

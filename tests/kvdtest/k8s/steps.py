@@ -466,7 +466,7 @@ def follow(release, steps):
     """Runs the commands among the steps of a plan. `forget` works only when its pod has halted."""
     for step in map(str.strip, steps):
         if step.startswith("helm "):
-            sh(release.helm, *(str(CHART) if word == "helm/kvd" else word for word in shlex.split(step)[1:]))
+            sh(release.helm, *(str(CHART) if word.endswith(".tgz") else word for word in shlex.split(step)[1:]))
         elif "cluster forget" in step:
             await_condition(
                 step, lambda: (result := sh(*shlex.split(step), check=False)).returncode == 0 or result.stderr

@@ -8,6 +8,7 @@ import os
 import pathlib
 import re
 import shlex
+import shutil
 import subprocess
 import sys
 import tempfile
@@ -89,6 +90,21 @@ def test_rendered_objects_match_the_golden_files(case):
 def test_leader_priorities_go_to_the_pods_by_their_ordinals():
     assert "leader-priority" not in settings_of(render())
     assert settings_of(render({"leaderPriorities": [2, 1, 0]}))["leader-priority"] == "kvd-0=2,kvd-1=1,kvd-2=0"
+
+
+def test_pods_know_the_installed_chart_for_the_recovery_plan(folder):
+    def named(chart):
+        text = subprocess.run(["helm", "template", "kvd", chart], capture_output=True, text=True, check=True).stdout
+        return re.search(r"KVD_HELM_CHART\s+value: (\S+)", text)[1]
+
+    chart = shutil.copytree(ROOT / "helm/kvd", folder / "kvd")
+    description = yaml.safe_load((chart / "Chart.yaml").read_text()) | {"version": "7.8.9"}
+    (chart / "Chart.yaml").write_text(yaml.safe_dump(description))
+    subprocess.run(["helm", "package", chart, "--destination", folder], capture_output=True, check=True)
+    assert named(folder / named(chart)) == "kvd-7.8.9.tgz"
+    description["annotations"]["kvd/repository"] = "oci://registry.example/kvd/charts"
+    (chart / "Chart.yaml").write_text(yaml.safe_dump(description))
+    assert named(chart) == "oci://registry.example/kvd/charts/kvd:7.8.9"
 
 
 def test_rendering_is_deterministic():

@@ -161,7 +161,7 @@ def test_recovery_from_one_volume(release, report):
     commands = [step.split() for step in plan["steps"] if step.split()[0] in ("helm", "kubectl")]
     assert len(commands) == 2, f"the plan has no two commands: {plan['steps']}"
     for program, *arguments in commands:
-        arguments = [str(CHART) if word == "helm/kvd" else word for word in arguments]
+        arguments = [str(CHART) if word.endswith(".tgz") else word for word in arguments]
         sh(release.helm if program == "helm" else program, *arguments)
     release.await_members(3)
     release.ready(3)

@@ -135,6 +135,7 @@ class RecoveryVocabulary {
     if (HasWord(line, "kubernetes")) {
       deployment.statefulset = "kvd";
       deployment.kubernetes_namespace = "prod";
+      deployment.helm_chart = line.Get("chart", "kvd-1.2.3.tgz");
     }
     const RecoveryPlan plan = PlanRecovery(FactsWithout(""), deployment);
     std::string text = plan.verdict + "\n";

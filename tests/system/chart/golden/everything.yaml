@@ -557,6 +557,8 @@ spec:
           valueFrom:
             fieldRef:
               fieldPath: spec.nodeName
+        - name: KVD_HELM_CHART
+          value: kvd-0.3.0.tgz
         - name: KVD_INITIAL_CLUSTER_TOKEN
           valueFrom:
             secretKeyRef:

@@ -357,10 +357,12 @@ spec:
             severity: warning
         - alert: KvdBackupForked
           annotations:
-            description: A copy of this cluster has uploaded another history to the same URL.
+            description: Another cluster or a copy of this one has uploaded a different history
+              to the same URL.
             runbook_url: docs/alerts.md#kvdbackupforked
             summary: The backup of kvd has forked.
           expr: max by (job, namespace) (kvd_backup_other_timelines{job="kvd-peer", namespace="kvd"})
+            > 0 or max by (job, namespace) (kvd_backup_other_clusters{job="kvd-peer", namespace="kvd"})
             > 0
           for: 15m
           labels:

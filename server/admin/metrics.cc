@@ -291,6 +291,9 @@ void AddBackup(const kvd::v1::ContinuousBackup& backup, MetricsPage& page) {
                 backup.has_hole());
   page.AddGauge("kvd_backup_other_timelines", "Other histories of this cluster in the backup.",
                 backup.other_timelines_size());
+  page.AddGauge("kvd_backup_other_clusters",
+                "Other clusters that share the backup URL and prevent an automatic restore.",
+                backup.other_clusters_size() + backup.competing_backups_size());
   page.AddGauge("kvd_backup_lag_seconds",
                 "Approximate age of the oldest write that the backup cannot restore yet.",
                 backup.lag_seconds());

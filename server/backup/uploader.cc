@@ -83,11 +83,17 @@ void Uploader::Round() {
   // Run bases_ even after a failed upload: it deletes expired objects, which frees a full store.
   bases_.Follow(uploads_ ? std::optional(head_) : std::nullopt, TimelineId());
   const bool complete = IsRestorable(parts_.machine.applied_state(), stored_);
+  const std::vector<uint64_t> competing = other_clusters_.Competing({TimelineId(), stored_});
   const MutexLock lock(mutex_);
   const std::string error(Message(status.ok() ? authentic_ : status));
   if (error.empty() && !published_.error.empty()) spdlog::info("backup: the store works again");
-  published_ = {stored_, complete ? parts_.Now() : published_.complete_at, error, TimelineId(),
-                other_timelines_};
+  published_ = {stored_,
+                complete ? parts_.Now() : published_.complete_at,
+                error,
+                TimelineId(),
+                other_timelines_,
+                other_clusters_.Concurrent(),
+                competing};
   // If the next round hangs, this claim expires before a member that takes over can make its own.
   if (now - alone_since_ >= kTakeOverIntervals * parts_.options.interval) {
     published_.alone_until = began + (kTakeOverIntervals - 1) * parts_.options.interval;
@@ -158,6 +164,7 @@ absl::Status Uploader::TryRound() {
   LearnHead(end);
   RETURN_IF_ERROR(FillGap(repository));
   journal_.DropThrough(head_.last.index);
+  other_clusters_.Refresh(repository.keys());
   // Only the leader overwrites an unauthenticated `head`. A follower may just lack a new key.
   uploads_ = IsOurTurn() && (authentic_.ok() || parts_.replica.leading());
   return uploads_ ? Upload(repository) : absl::OkStatus();
@@ -377,6 +384,9 @@ absl::Status Uploader::WriteHead(const Repository& repository) {
   head_.uploader = parts_.replica.id();
   ASSIGN_OR_RETURN(const Lineage lineage, Lineage::Read(parts_.machine.Latest()));
   head_.landmark = lineage.LandmarkAt(head_.last.index);
+  // Only a leader proves that the cluster is alive. A lone member may have outlived its cluster.
+  if (parts_.replica.leading())
+    head_.relations = other_clusters_.Update(head_.relations.value_or(Relations()));
   if (head_ == stored_ && authentic_.ok()) return absl::OkStatus();
   RETURN_IF_ERROR(repository.WriteHead(head_));
   if (stored_.uploader != head_.uploader) {
@@ -403,6 +413,8 @@ void Uploader::Describe(kvd::v1::ContinuousBackup& status) const {
   status.set_has_hole(published_.head.HasHole());
   status.set_timeline(published_.timeline);
   for (const uint64_t id : published_.other_timelines) status.add_other_timelines(id);
+  for (const uint64_t id : published_.other_clusters) status.add_other_clusters(id);
+  for (const uint64_t id : published_.competing_backups) status.add_competing_backups(id);
   if (!IsRestorable(state, published_.head)) {
     const absl::Time now = parts_.Now();
     const absl::Time since = std::max(restorable.time, published_.complete_at);

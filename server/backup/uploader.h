@@ -14,6 +14,7 @@
 #include "base/log_limit.h"
 #include "server/backup/bases.h"
 #include "server/backup/journal.h"
+#include "server/backup/other_clusters.h"
 
 namespace kvd::v1 {
 class ContinuousBackup;
@@ -69,6 +70,7 @@ class Uploader {
   uint64_t lowest_timeline_ = 0;           // The lower bound for timeline_. It never decreases.
   std::vector<uint64_t> other_timelines_;  // The ids of the cluster's other timelines.
   absl::Duration next_choice_;
+  OtherClusters other_clusters_{parts_};
   enum class Fork { kNone, kProposed, kConfirmed } fork_ = Fork::kNone;
   BackupHead head_;         // The newest known state of the backup. WriteHead stores it.
   BackupHead stored_;       // The `head` object as this member last read or wrote it.
@@ -85,6 +87,8 @@ class Uploader {
     std::string error = {};
     uint64_t timeline = 0;
     std::vector<uint64_t> other_timelines = {};
+    std::vector<uint64_t> other_clusters = {};
+    std::vector<uint64_t> competing_backups = {};
     absl::Duration alone_until = {};  // ContinuousBackup.uploads_alone is true until this uptime.
   };
   mutable Mutex mutex_;

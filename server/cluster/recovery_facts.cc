@@ -1,10 +1,14 @@
 #include "server/cluster/recovery_facts.h"
 
+#include <fmt/format.h>
+
 #include <algorithm>
 #include <tuple>
 
+#include "absl/time/time.h"
 #include "server/cluster/slots.h"
 #include "storage/mvcc/lineage.h"
+#include "storage/snapshot/snapshot_file.h"
 
 namespace kv::cluster {
 namespace {
@@ -61,6 +65,31 @@ const NodeStatus* NewestDisk(const RecoveryFacts& facts, uint64_t cluster_id) {
     if (disk->holds->last == newest->holds->last && newest->holds->state_damaged) newest = disk;
   }
   return newest;
+}
+
+std::vector<BackupEnd> RestoreCandidates(const RecoveryFacts& facts) {
+  std::vector<BackupEnd> candidates;
+  for (const BackupEnd& backup : facts.backups) {
+    const bool continued = std::ranges::any_of(facts.backups, [&backup](const BackupEnd& other) {
+      return other.error.empty() && other.cluster_id == backup.continued_by;
+    });
+    if (backup.error.empty() && !continued) candidates.push_back(backup);
+  }
+  std::ranges::sort(candidates, {}, [](const BackupEnd& backup) {
+    return std::tuple(-backup.time_ms, backup.cluster_id);
+  });
+  return candidates;
+}
+
+std::string DescribeBackup(const BackupEnd& backup) {
+  const SourceCluster& source = backup.restored_from;
+  return fmt::format("cluster {:x} (revision {} at {}{})", backup.cluster_id, backup.revision,
+                     absl::FormatTime("%Y-%m-%dT%H:%M:%SZ", absl::FromUnixMillis(backup.time_ms),
+                                      absl::UTCTimeZone()),
+                     source.revision == 0
+                         ? ""
+                         : fmt::format(", restored from {} at revision {}",
+                                       OriginOf(source.cluster_id), source.revision));
 }
 
 bool HasForked(const RecoveryFacts& facts, const BackupEnd& backup) {

@@ -40,6 +40,12 @@ struct RecoveryFacts {
 // Keeps one entry per process and per backup, in order. A response is preferred to an error.
 RecoveryFacts WithoutDuplicates(const RecoveryFacts& facts);
 
+// The readable backups that no other readable one continues, the most recently written first. kvd
+// may choose a backup by itself only if there is exactly one.
+std::vector<BackupEnd> RestoreCandidates(const RecoveryFacts& facts);
+// Example: "cluster 1f2e (revision 9 at 2026-01-31T12:00:00Z)", with its source if that is known.
+std::string DescribeBackup(const BackupEnd& backup);
+
 // Whether the cluster's backup has several timelines, and `backup` may not match the disks.
 bool HasForked(const RecoveryFacts& facts, const BackupEnd& backup);
 // Whether `backup` is a forked timeline of the disk's cluster, and reaches beyond the disk's log.

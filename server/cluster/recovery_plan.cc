@@ -178,21 +178,32 @@ class RecoveryPlanner {
         Step("do not start them with empty data directories, unless you want a new, empty cluster");
       }
     }
-    // Pick the backup with the highest revision: each recovery starts above all earlier ones.
-    const auto newest = std::ranges::max_element(facts_.backups, {}, &BackupEnd::revision);
-    if (restores || newest == facts_.backups.end() || !newest->error.empty()) return;
-    plan_.loss = fmt::format("writes after revision {}", newest->revision);
+    const std::vector<BackupEnd> candidates = RestoreCandidates(facts_);
+    if (restores || candidates.empty()) return;
     if (!unknown.empty()) AddSwitchOff();
-    if (facts_.backups.size() > 1) {
-      Step(
-          "check that cluster {:x} is the right one: the URL has backups of several clusters, and "
-          "this one has the highest revision",
-          newest->cluster_id);
-    }
-    for (const BackupEnd& backup : facts_.backups)
-      AddForkedBackups(backup.cluster_id, backup.ancestors);
+    if (candidates.size() > 1) return AddChoiceOfBackups(candidates);
+    const BackupEnd& newest = candidates.front();
+    plan_.loss = fmt::format("writes after revision {}", newest.revision);
     Step("if all disks are lost, restore the backup");
-    AddRestore(*newest, newest->cluster_id);
+    AddRestore(newest, newest.cluster_id);
+  }
+
+  void AddChoiceOfBackups(const std::vector<BackupEnd>& candidates) {
+    plan_.loss = "writes after the end of the chosen backup, and those that only the others have";
+    Step(
+        "if all disks are lost, choose one of these backups, which don't form one history. A "
+        "restore drill has a higher revision than the cluster that it copied, so don't go by that; "
+        "\"kvctl backup history\" with --cluster-id shows what each cluster wrote");
+    if (on_kubernetes())
+      Step("\"kvctl status\" names the cluster that these pods ran; \"forget\" takes only that ID");
+    for (const BackupEnd& backup : candidates) {
+      Choice(fmt::format("to keep {}:", DescribeBackup(backup)));
+      AddRestore(backup, backup.cluster_id);
+    }
+    indent_.clear();
+    Step(
+        "afterwards, move the folders of the clusters that you didn't choose out of the backup, "
+        "because they prevent automatic restores");
   }
 
   void PlanFork(uint64_t old, uint64_t successor) {

@@ -1,5 +1,6 @@
 #include "server/config/backup.h"
 
+#include "base/sha256.h"
 #include "base/status.h"
 
 namespace kv {
@@ -29,6 +30,16 @@ absl::Status CheckStoreUrl(std::string_view flag, const std::string& url,
                            const ConfigSources& sources) {
   const absl::Status status = OpenObjectStore(url, sources.environment, nullptr).status();
   return status.ok() ? status : InvalidArgument("{}: {}", flag, Message(status));
+}
+
+// Backups store this hash, so its input must stay the same in later releases.
+uint64_t HashRestoreSetting(const Config& config) {
+  if (!config.node.fetches_backup()) return 0;
+  const backup::Target& target = config.backup.restore_target;
+  const std::string hash = HexSha256(fmt::format(
+      "{} {:x} {} {}", config.node.restore_from, config.backup.restore_cluster_id,
+      absl::ToUnixMillis(target.time.value_or(absl::UnixEpoch())), target.revision.value_or(0)));
+  return ParseNumber<uint64_t>(hash.substr(0, 16), 16).value_or(0);
 }
 
 }  // namespace
@@ -72,6 +83,9 @@ absl::Status CheckBackup(const ConfigSources& sources, Config& config) {
         "--restore-to-time and --restore-to-revision both choose a state; remove one");
   }
   config.node.backup.url = backup.url;
+  config.node.backup.restore_setting = HashRestoreSetting(config);
+  config.node.backup.restore_cluster_id = backup.restore_cluster_id;
+  config.node.backup.restores_automatically = config.node.on_total_loss == OnTotalLoss::kRestore;
   if (backup.url.empty()) {
     if (config.node.on_total_loss == OnTotalLoss::kRestore)
       return InvalidArgument("--bootstrap-on-total-loss=restore needs --backup-url; add it");

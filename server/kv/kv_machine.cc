@@ -417,6 +417,11 @@ absl::Status KvMachine::CreateFromSnapshot(const KvMachineOptions& options, Posi
   ASSIGN_OR_RETURN(const auto earlier, database->View()->Get(MetadataKey(kAncestorsRow)));
   const std::string ancestors =
       origin.ancestors.empty() ? "" : earlier.value_or("") + origin.ancestors;
+  ASSIGN_OR_RETURN(const AppliedState source, ReadAppliedState(*database->View()));
+  ASSIGN_OR_RETURN(const auto source_record, database->View()->Get(MetadataKey(kRestoreRecordRow)));
+  RestoreRecord record = origin.record;
+  record.last_write_ms = source.time_ms;
+  record.Inherit(source_record.value_or(""));
   RETURN_IF_ERROR(Mvcc::ConvertForNewCluster(
       *database, {.applied = at,
                   .bump = origin.revision_bump,
@@ -424,7 +429,8 @@ absl::Status KvMachine::CreateFromSnapshot(const KvMachineOptions& options, Posi
                   .metadata = {{std::string(kMembersRow), raft::Encode(members)},
                                {std::string(kSourcesRow), ""},
                                {std::string(kMismatchRow), ""},
-                               {std::string(kAncestorsRow), ancestors}}}));
+                               {std::string(kAncestorsRow), ancestors},
+                               {std::string(kRestoreRecordRow), record.Encode()}}}));
   ASSIGN_OR_RETURN(const std::shared_ptr<Mvcc> store, OpenStore(options, database));
   ASSIGN_OR_RETURN(const Metadata metadata, ReadMetadata(store->Latest(), options.machine_version));
   // OpenStore wrote to the database. Flush before Switch makes it the current state.

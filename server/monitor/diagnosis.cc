@@ -332,6 +332,28 @@ void CheckMember(const MemberStatus& member, Cluster& cluster, const HistoryShar
   }
 }
 
+void CheckOtherClusters(Cluster& cluster, const kvd::v1::ContinuousBackup& backup) {
+  if (!backup.other_clusters().empty()) {
+    AddProblem(
+        cluster, Problem::WARNING,
+        fmt::format("another cluster has uploaded to the same backup URL, {}: {:016x}",
+                    backup.url(), fmt::join(backup.other_clusters(), ", ")),
+        fmt::format("kvd won't restore either cluster automatically. Stop the copy, such as a "
+                    "restore drill, or give it its own `--backup-url`. Then move the folder with "
+                    "its ID out of the backup. This cluster's folder is {:016x}.",
+                    backup.timeline()));
+  }
+  if (!backup.competing_backups().empty()) {
+    AddProblem(
+        cluster, Problem::WARNING,
+        fmt::format("kvd can't restore this cluster automatically, because {} also has backups "
+                    "that this cluster doesn't continue: {:016x}",
+                    backup.url(), fmt::join(backup.competing_backups(), ", ")),
+        "This is expected after restoring an older state. Compare the backups with `kvctl backup "
+        "list`, and move the folders with those IDs out of the backup.");
+  }
+}
+
 void CheckBackup(Cluster& cluster) {
   const MemberStatus& best =
       *std::ranges::max_element(cluster.members(), {}, [](const MemberStatus& member) {
@@ -369,6 +391,7 @@ void CheckBackup(Cluster& cluster) {
                     "backup. To restore this cluster, use `--cluster-id={:x}`.",
                     backup.timeline()));
   }
+  CheckOtherClusters(cluster, backup);
   std::map<std::string, std::vector<std::string>> errors;
   for (const MemberStatus& member : cluster.members()) {
     if (!member.backup().error().empty()) errors[member.backup().error()].push_back(member.name());

@@ -11,6 +11,7 @@
 #include "proto/etcd/rpc.pb.h"
 #include "server/replica/forward.h"
 #include "server/replica/leader_policy.h"
+#include "storage/snapshot/snapshot_file.h"
 
 namespace kv::api {
 namespace {
@@ -147,6 +148,31 @@ void EventLog::RecordStop(absl::Time now) {
          "an orderly shutdown", now);
 }
 
+// Every member records this event at each start, so unlike the others it survives a full restart.
+void EventLog::RecordRestore(const RestoreRecord& restore) {
+  const SourceCluster& source = restore.sources.back();
+  std::string reason = "an operator supplied the backup";
+  if (restore.kind == RestoreRecord::Kind::kAutomatic) {
+    reason = "an automatic restore after all members lost their data";
+  } else if (restore.kind == RestoreRecord::Kind::kForced) {
+    reason = "a forced recovery from one member's disk";
+  }
+  const absl::Time time = absl::FromUnixMillis(restore.time_ms);
+  if (restore.last_write_ms == 0) {
+    reason += "; the age of the data is unknown";
+  } else {
+    const absl::Time written = absl::FromUnixMillis(restore.last_write_ms);
+    const absl::Duration age = std::max(time - written, absl::ZeroDuration());
+    reason += fmt::format("; the data was {} old, counting from its last change at {}",
+                          absl::FormatDuration(absl::Trunc(age, absl::Seconds(1))),
+                          absl::FormatTime("%Y-%m-%dT%H:%M:%SZ", written, absl::UTCTimeZone()));
+  }
+  Record(Event::RESTORE, 0, "restore",
+         fmt::format("the cluster was restored from {} at revision {}", OriginOf(source.cluster_id),
+                     source.revision),
+         reason, time);
+}
+
 const EventLog::Event* EventLog::Newest(Event::Kind kind, MemberId member) const {
   const auto found = std::find_if(events_.rbegin(), events_.rend(), [&](const Event& event) {
     return event.kind() == kind && event.member_id() == member;
@@ -158,7 +184,7 @@ void EventLog::Record(Event::Kind kind, MemberId member, const std::string& occa
                       const std::string& summary, const std::string& reason,
                       std::optional<absl::Time> time) {
   Event event;
-  event.set_time_ms(absl::ToUnixMillis(time.value_or(facts_->now)));
+  event.set_time_ms(absl::ToUnixMillis(time ? *time : facts_->now));
   event.set_id(fmt::format("{:x}-{}", member,
                            occasion.empty() ? std::to_string(event.time_ms()) : occasion));
   event.set_kind(kind);

@@ -13,6 +13,7 @@
 #include "server/kv/maintenance.h"
 #include "server/raft/members.h"
 #include "server/replica/vitals.h"
+#include "storage/mvcc/restore_record.h"
 
 namespace kv::api {
 
@@ -38,7 +39,8 @@ class EventLog {
   // Records what has changed since the last call. The first call records the member's start.
   // Returns whether there is a new event.
   bool Observe(Facts facts);
-  void RecordStop(absl::Time now);  // Observe must have been called.
+  void RecordStop(absl::Time now);                   // Observe must have been called.
+  void RecordRestore(const RestoreRecord& restore);  // The restore that created the cluster.
   void Merge(const Events& events);
   Events List() const;  // The oldest event comes first.
 

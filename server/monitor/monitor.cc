@@ -90,6 +90,9 @@ struct Monitor::Survey {
 };
 
 void Monitor::Start() {
+  const uint64_t cluster_id = parts_.replica->cluster_id();
+  if (const auto restore = RestoreRecord::Read(parts_.machine->Latest(), cluster_id))
+    events_.RecordRestore(*restore);
   handle_->Open(loop_.get());
   loop_->Post([this] { RecordHistory(); });
   if (parts_.network != nullptr) {

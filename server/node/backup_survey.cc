@@ -7,6 +7,7 @@
 #include "server/backup/restore.h"
 #include "server/cluster/hello.h"
 #include "storage/backup/restorable_end.h"
+#include "storage/backup/succession.h"
 
 namespace kv {
 namespace {
@@ -53,13 +54,22 @@ bool IsForeign(const backup::Repository& repository, const backup::RestorableEnd
 
 // Tasks on `reader_` may use only `deadline` and `own`.
 struct BackupSurvey::Request {
+  const uint64_t restore_setting;
   const absl::Duration deadline;
   const Lineage own;
   Done done;
   std::vector<cluster::BackupEnd> ends{};
+  std::vector<backup::ClusterBackup> heads{};
   Revision highest = 0;
 
   void Finish() {
+    for (const backup::ClusterBackup& one : heads) {
+      cluster::BackupEnd& end = *std::ranges::find(ends, one.id, &cluster::BackupEnd::cluster_id);
+      end.continued_by = backup::FindSuccessor(one, heads);
+      end.used_restore_setting = backup::MayHaveUsedSetting(one, heads, restore_setting);
+      if (one.head.relations && !one.head.relations->sources.empty())
+        end.restored_from = one.head.relations->sources.back();
+    }
     for (const cluster::BackupEnd& end : ends) highest = std::max(highest, end.revision);
     if (done) std::exchange(done, nullptr)(ends, highest);
   }
@@ -69,8 +79,9 @@ void BackupSurvey::Read(uint64_t cluster_id, absl::Duration timeout, Done done, 
   const backup::Options& options = context_.config.backup;
   if (options.store == nullptr) return std::move(done)({}, 0);
   if (reader_ == nullptr) reader_ = context_.runtime.NewSequence("backup-survey");
-  const auto request = std::make_shared<Request>(
-      Request{context_.runtime.Uptime() + timeout, std::move(own), std::move(done)});
+  const auto request = std::make_shared<Request>(Request{options.restore_setting,
+                                                         context_.runtime.Uptime() + timeout,
+                                                         std::move(own), std::move(done)});
   reader_->Post([this, request, cluster_id] { ReadStore(request, cluster_id); });
   context_.loop->PostAfter(timeout, [&options, request, timeout] {
     request->ends.push_back(ToBackupEnd(
@@ -86,6 +97,9 @@ void BackupSurvey::ReadStore(const std::shared_ptr<Request>& request, uint64_t f
   const auto is_late = [&] { return context_.runtime.Uptime() >= request->deadline; };
   auto add = OnLoop(context_.handle,
                     [request](cluster::BackupEnd end) { request->ends.push_back(std::move(end)); });
+  auto add_head = OnLoop(context_.handle, [request](backup::ClusterBackup head) {
+    request->heads.push_back(std::move(head));
+  });
   if (is_late()) return;
   const absl::StatusOr<backup::Keyring> keys = options.read_keys();
   absl::StatusOr<std::vector<uint64_t>> ids =
@@ -108,11 +122,15 @@ void BackupSurvey::ReadStore(const std::shared_ptr<Request>& request, uint64_t f
     std::ranges::sort(*ids, {}, [&](uint64_t id) { return std::pair(!is_first(id), id); });
     for (const uint64_t id : *ids) {
       if (is_late()) return;
-      const auto end = backup::FindRestorableEnd({options.store, id, *keys});
+      const backup::Repository repository(options.store, id, *keys);
+      const auto end = backup::FindRestorableEnd(repository);
       cluster::BackupEnd backup = ToBackupEnd(options, id, end);
       backup.foreign = end.ok() && is_first(id) && std::ranges::count_if(*ids, is_first) > 1 &&
-                       IsForeign({options.store, id, *keys}, *end, request->own);
+                       IsForeign(repository, *end, request->own);
+      const auto found = repository.ReadHead();
+      backup.used_restore_setting = !found.ok() || (end.ok() && !found->head);  // It is unknown.
       add(std::move(backup));
+      if (found.ok() && found->head) add_head(backup::ClusterBackup{id, *found->head});
       // Also report an error if no key verifies the `head` object: a forgery, or a missing key.
       if (end.ok() && backup::NeedsOtherKey(end->head)) add(ToBackupEnd(options, 0, end->head));
     }

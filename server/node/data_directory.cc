@@ -122,6 +122,7 @@ absl::Status DataDirectory::Load(const DiskFacts& facts, const StartPlan& plan) 
   holding_ = unreadable_ ? std::nullopt : facts.holds;
   ancestors_ = facts.ancestors;
   refused_orders_ = facts.refused_orders;
+  restores_automatically_ = facts.automatic_restore.has_value();
   backup_ = facts.restore && !identity_.initialized ? facts.restore->Describe() : "";
   halted_ = !plan.acts();
   if (facts.error.ok()) LoadHistory(facts.history);
@@ -313,10 +314,16 @@ absl::Status DataDirectory::CreateState(Position at, raft::Members members,
     std::erase_if(members.removed, [&members](MemberId id) { return members.IsMember(id); });
     std::ranges::sort(members.removed);
   }
+  RestoreRecord record{.cluster_id = identity_.cluster_id,
+                       .time_ms = absl::ToUnixMillis(config_.now()),
+                       .sources = {{restore->order.cluster_id, restore->order.revision}}};
+  if (restores_automatically_) record.kind = RestoreRecord::Kind::kAutomatic;
+  if (identity_.supersedes != 0) record.kind = RestoreRecord::Kind::kForced;
   return KvMachine::CreateFromSnapshot(MachineOptions(), at, members, snapshot,
                                        {.revision_bump = restore->order.bump,
                                         .mark_compacted = restore->order.mark_compacted,
-                                        .ancestors = cluster::EncodeAncestors(ancestors)});
+                                        .ancestors = cluster::EncodeAncestors(ancestors),
+                                        .record = record});
 }
 
 DatabaseOptions DataDirectory::LogOptions() {

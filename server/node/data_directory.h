@@ -139,6 +139,7 @@ class DataDirectory {
   bool unreadable_ = false;  // See StartPlan.
   std::optional<cluster::Holding> holding_;
   std::vector<cluster::Ancestor> ancestors_;
+  bool restores_automatically_ = false;
   bool copies_removed_ = false;
 };
 

@@ -330,16 +330,34 @@ StartPlan DecideWithData(const DiskFacts& facts, const NodeConfig& config,
   return plan;
 }
 
-// Whether `newest` is whole, and has replaced all other clusters. Each restore and each forced
-// recovery begins far above the earlier revisions, but unrelated clusters and forks do not.
-bool IsClearlyNewest(const cluster::BackupEnd& newest,
-                     const std::vector<cluster::BackupEnd>& ends) {
-  return newest.complete && std::ranges::all_of(ends, [&newest](const cluster::BackupEnd& other) {
-           return &other == &newest ||
-                  (other.time_ms <= newest.time_ms &&
-                   !IsSameCluster(other.cluster_id, newest.cluster_id) &&
-                   newest.revision - other.revision > static_cast<Revision>(kRevisionBump / 2));
-         });
+// The continuous backup.
+
+cluster::BackupVerdict WaitBesideBackup(const std::string& finding, std::string_view step) {
+  return {
+      fmt::format("an operator, because {}. Next: if the members should have data, stop them, and "
+                  "check their mounts. Otherwise {}. To start without that backup instead, restart "
+                  "all members with a new --backup-url (create the folder of a file:// URL first)",
+                  finding, step)};
+}
+
+// --restore-from acts only once: if a cluster has already run with it, the flag is a leftover, and
+// that cluster's backup is newer than the source, unless it is the source.
+cluster::BackupVerdict DecideForRestoreFrom(const std::vector<cluster::BackupEnd>& ends,
+                                            const NodeConfig& config) {
+  for (const cluster::BackupEnd& end : ends) {
+    if (!end.used_restore_setting || end.cluster_id == config.backup.restore_cluster_id) continue;
+    return WaitBesideBackup(
+        fmt::format(
+            "--restore-from may be left over from an earlier restore: {} has a backup of {}",
+            end.url,
+            end.error.empty() ? DescribeBackup(end)
+                              : fmt::format("cluster {:x} ({})", end.cluster_id, end.error)),
+        fmt::format("remove the --restore-* flags (Helm: restore.enabled=false), and follow "
+                    "\"kvctl recover plan\". If you do want --restore-from, and not that cluster's "
+                    "data, move the folder {:016x} out of the backup",
+                    end.cluster_id));
+  }
+  return {};
 }
 
 }  // namespace
@@ -431,7 +449,7 @@ std::string DescribeClaim(const cluster::Identity& identity, const NodeConfig& c
 }
 
 bool MustAskBackup(const NodeConfig& config) {
-  return !config.backup.url.empty() && config.restore_from.empty();
+  return !config.backup.url.empty() && config.restore_from != kRestoreFromKvctl;
 }
 
 cluster::BackupVerdict DecideBesideBackup(const DiskFacts& facts,
@@ -439,32 +457,34 @@ cluster::BackupVerdict DecideBesideBackup(const DiskFacts& facts,
                                           const NodeConfig& config, absl::Duration unchanged_for) {
   const std::vector<cluster::BackupEnd>& ends = seen.backups;
   if (ends.front().absent && !facts.automatic_restore) return {};
-  const auto wait = [](const std::string& finding, std::string_view step) {
-    return cluster::BackupVerdict{
-        fmt::format("an operator, because {}, and kvd founds no empty cluster then. Next: if the "
-                    "members should have data, stop them, and check their mounts. Otherwise {}. To "
-                    "start empty instead, restart all members with a new --backup-url (create the "
-                    "folder of a file:// URL first)",
-                    finding, step)};
-  };
   for (const cluster::BackupEnd& end : ends) {
-    if (!end.error.empty()) {
-      return wait("the backup cannot be read: " + end.error,
-                  end.cluster_id == 0
-                      ? "correct that error"
-                      : "correct that error, or move the folder of that cluster out of the backup");
-    }
+    // --restore-from needs only the `head` objects, which can be read without their keys.
+    if (end.error.empty() || (config.fetches_backup() && end.cluster_id != 0)) continue;
+    return WaitBesideBackup(
+        "the backup cannot be read: " + end.error,
+        end.cluster_id == 0
+            ? "correct that error"
+            : "correct that error, or move the folder of that cluster out of the backup");
   }
-  const cluster::BackupEnd& newest =
-      *std::ranges::max_element(ends, {}, &cluster::BackupEnd::revision);
+  if (config.fetches_backup()) return DecideForRestoreFrom(ends, config);
+  const std::vector<cluster::BackupEnd> candidates = RestoreCandidates(seen);
+  if (candidates.size() != 1 || !candidates.front().complete) {
+    std::vector<std::string> described;
+    for (const cluster::BackupEnd& end : candidates)
+      described.push_back(DescribeBackup(end) + (end.complete ? "" : " with missing objects"));
+    return WaitBesideBackup(
+        fmt::format("{} has no single unbroken history, so it is unclear which state there is the "
+                    "newest: {}",
+                    ends.front().url, fmt::join(described, ", or ")),
+        "run \"kvctl recover plan\", which prints the commands that restore each");
+  }
+  const cluster::BackupEnd& newest = candidates.front();
   const std::string found =
       fmt::format("{} has a backup of cluster {:x}", newest.url, newest.cluster_id);
-  if (!IsClearlyNewest(newest, ends)) {
-    return wait(found + ", and it is unclear which state there is the newest",
-                "restore one as \"kvctl recover plan\" says");
+  if (config.on_total_loss != OnTotalLoss::kRestore) {
+    return WaitBesideBackup(found,
+                            "restore it: start all members with --bootstrap-on-total-loss=restore");
   }
-  if (config.on_total_loss != OnTotalLoss::kRestore)
-    return wait(found, "restore it: start all members with --bootstrap-on-total-loss=restore");
   for (const auto& [who, status] : seen.processes) {
     if (!status.ok() || (status->cluster_id == 0 && !status->unreadable)) continue;
     return {

@@ -81,6 +81,9 @@ kvd::v1::RecoverPlanResponse::Backup ToWire(const cluster::BackupEnd& end) {
   backup.set_complete(end.complete);
   backup.set_foreign(end.foreign);
   backup.set_ancestors(cluster::EncodeAncestors(end.ancestors));
+  backup.set_continued_by(end.continued_by);
+  backup.set_restored_from(end.restored_from.cluster_id);
+  backup.set_restored_revision(end.restored_from.revision);
   if (!end.error.empty()) return backup;
   *backup.mutable_log() = ToWire(cluster::Holding{.last = end.last,
                                                   .commit = end.last.index,
@@ -100,16 +103,19 @@ cluster::RecoveryFacts FromWire(const kvd::v1::RecoverPlanRequest& request) {
   }
   for (const auto& backup : request.backups()) {
     const kvd::v1::Log& log = backup.log();
-    facts.backups.push_back({.url = backup.url(),
-                             .key_file = backup.key_file(),
-                             .cluster_id = backup.cluster_id(),
-                             .error = backup.error(),
-                             .last = {.index = log.last_index(), .term = log.last_term()},
-                             .revision = log.revision(),
-                             .time_ms = log.time_ms(),
-                             .complete = backup.complete(),
-                             .ancestors = cluster::DecodeAncestors(backup.ancestors()),
-                             .foreign = backup.foreign()});
+    facts.backups.push_back(
+        {.url = backup.url(),
+         .key_file = backup.key_file(),
+         .cluster_id = backup.cluster_id(),
+         .error = backup.error(),
+         .last = {.index = log.last_index(), .term = log.last_term()},
+         .revision = log.revision(),
+         .time_ms = log.time_ms(),
+         .complete = backup.complete(),
+         .ancestors = cluster::DecodeAncestors(backup.ancestors()),
+         .foreign = backup.foreign(),
+         .continued_by = backup.continued_by(),
+         .restored_from = {backup.restored_from(), backup.restored_revision()}});
   }
   return cluster::WithoutDuplicates(facts);
 }

@@ -121,6 +121,11 @@ std::string BackupHead::Encode() const {
   PutPoint(bytes, first);
   PutU64(bytes, promised);
   PutBytes(bytes, fmt::format("{}", fmt::join(damaged, " ")));
+  if (!relations) return bytes;
+  PutSourceClusters(bytes, relations->sources);
+  PutU8(bytes, static_cast<uint8_t>(relations->seen.size()));
+  for (const uint64_t id : relations->seen) PutU64(bytes, id);
+  PutU64(bytes, relations->restore_setting);
   return bytes;
 }
 std::optional<BackupHead> BackupHead::Decode(std::string_view bytes) {
@@ -137,6 +142,13 @@ std::optional<BackupHead> BackupHead::Decode(std::string_view bytes) {
                   .first = ReadPoint(reader),
                   .promised = reader.U64()};
   if (const auto names = reader.Bytes(); !names.empty()) head.damaged = Split(names, ' ');
+  if (!reader.rest().empty()) {
+    Relations& relations = head.relations.emplace();
+    relations.sources = ReadSourceClusters(reader);
+    relations.seen.resize(reader.U8());
+    for (uint64_t& id : relations.seen) id = reader.U64();
+    relations.restore_setting = reader.U64();
+  }
   return reader.ok() ? std::optional(head) : std::nullopt;
 }
 

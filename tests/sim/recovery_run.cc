@@ -49,6 +49,20 @@ std::string WordAfter(const std::vector<std::string>& texts, std::string_view pr
   return "";
 }
 
+// If the plan offers several backups, keeps only the steps for the one with the highest revision.
+// The simulation runs no drills, so that is the cluster that the operator created last.
+cluster::RecoveryPlan ChooseLatestBackup(cluster::RecoveryPlan plan) {
+  const auto offered = [](const std::string& step) {
+    if (!step.starts_with("to keep cluster ")) return Revision{0};
+    return ParseNumber<Revision>(WordAfter({step}, "(revision ")).value_or(0);
+  };
+  plan.steps.erase(plan.steps.begin(), std::ranges::max_element(plan.steps, {}, offered));
+  if (plan.steps.empty() || offered(plan.steps.front()) == 0) return plan;
+  plan.steps.erase(std::find_if(plan.steps.begin() + 1, plan.steps.end(), offered),
+                   plan.steps.end());
+  return plan;
+}
+
 uint64_t ParseId(std::string_view text) { return ParseNumber<uint64_t>(text, 16).value_or(0); }
 
 cluster::Identity IdentityOf(const Host& host) {
@@ -233,7 +247,7 @@ bool RecoveryRun::Recover() {
   for (int attempt = 0; attempt < 10; ++attempt) {
     scheduler_.RunFor(5 * kSecond);
     const Keys wanted = Reachable(current_);
-    const cluster::RecoveryPlan plan = AskForPlan();
+    const cluster::RecoveryPlan plan = ChooseLatestBackup(AskForPlan());
     if (plan.verdict.ends_with("needs no recovery")) {
       CheckHas(wanted);
       return true;

@@ -11,6 +11,7 @@
 #include "client/kvctl/offline/restoring.h"
 #include "client/kvctl/output/json_lines.h"
 #include "server/backup/restore.h"
+#include "storage/backup/succession.h"
 
 namespace kv::kvctl {
 namespace {
@@ -131,6 +132,20 @@ absl::Status AddChains(const backup::Repository& repository, std::vector<Row>& r
   return absl::OkStatus();
 }
 
+void WarnIfHistoriesDiverge(ObjectStore& store, const std::vector<uint64_t>& clusters,
+                            const backup::Keyring& keys) {
+  std::vector<backup::ClusterBackup> all;
+  for (const uint64_t id : clusters) {
+    const auto found = backup::Repository(&store, id, keys).ReadHead();
+    if (found.ok() && found->head) all.push_back({id, *found->head});
+  }
+  const std::vector<uint64_t> candidates = backup::FindCandidates(all);
+  if (candidates.size() < 2) return;
+  Warn(fmt::format(
+      "the backups of {:x} don't form one history, so kvd restores none of them automatically",
+      fmt::join(candidates, " and ")));
+}
+
 Outcome ListBackups(const BackupArguments& arguments) {
   ASSIGN_OR_RETURN(const Session session, Session::OpenOffline(arguments));
   RETURN_IF_ERROR(session.RequireFormat({Format::kSimple, Format::kJson, Format::kTable}));
@@ -145,6 +160,7 @@ Outcome ListBackups(const BackupArguments& arguments) {
     if (first != id) Warn(backup::DescribeFork({first, id}));
     RETURN_IF_ERROR(AsGeneralError(AddChains({store.get(), id, keys, Warn}, rows)));
   }
+  WarnIfHistoriesDiverge(*store, *clusters, keys);
   std::ranges::sort(rows, {}, [](const Row& row) { return row[1]; });
   std::vector<std::string> objects;
   for (Row& row : rows) {

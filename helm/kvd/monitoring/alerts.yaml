@@ -365,11 +365,13 @@ groups:
           runbook_url: docs/alerts.md#kvdbackuphashole
 
       - alert: KvdBackupForked
-        expr: max by (job, namespace) (kvd_backup_other_timelines{job="kvd"}) > 0
+        expr: >-
+          max by (job, namespace) (kvd_backup_other_timelines{job="kvd"}) > 0
+          or max by (job, namespace) (kvd_backup_other_clusters{job="kvd"}) > 0
         for: 15m
         labels: {severity: warning}
         annotations:
           summary: The backup of kvd has forked.
           description: >-
-            A copy of this cluster has uploaded another history to the same URL.
+            Another cluster or a copy of this one has uploaded a different history to the same URL.
           runbook_url: docs/alerts.md#kvdbackupforked

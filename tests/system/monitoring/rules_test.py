@@ -235,6 +235,7 @@ CASES = [
     ("the backup has a hole", OK | series("kvd_backup_has_hole", 1), "BackupHasHole", ""),
     ("a member fills a gap", OK | series("kvd_backup_has_hole", "1x10 0x70"), "", "BackupHasHole"),
     ("a copy uploads too", OK | series("kvd_backup_other_timelines", 1), "BackupForked", ""),
+    ("a drill uploads too", OK | series("kvd_backup_other_clusters", 1), "BackupForked", ""),
     ("one timeline", OK | series("kvd_backup_other_timelines", 0), "", "BackupForked"),
     ("never verified", OK | backup(verified=0), "BackupNotVerified", ""),
     ("verified long ago", OK | backup(verified=-180_000, verify_every=86400), "BackupNotVerified", ""),

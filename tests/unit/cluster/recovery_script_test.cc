@@ -7,9 +7,11 @@
 //       [superseded-by=C]          has halted, because cluster C has replaced its own
 //   backup last=INDEX/TERM [cluster=C] [revision=R] [incomplete] [foreign] | backup error=TEXT
 //       [kept=INDEX/TERM]          its cluster has replaced cluster 1, with the log up to there
+//       [continued-by=C] [from=C]  the successor of its cluster, and its source (at revision 70)
 //   blank NAME… | halted NAME… | stale NAME…
 //   silent NAME…                   nobody answers there
-//   plan [kubernetes|restores]     recovery_plan.h
+//   plan [kubernetes|restores] [chart=CHART]
+//                                  recovery_plan.h
 //   force NAME [marker=C|none] [cluster=C] [discard-newer]
 //                                  force.h: whether NAME may go on alone
 #include <fmt/format.h>
@@ -113,6 +115,8 @@ class RecoveryVocabulary {
       end.revision = std::stoll(line.Get("revision", "1"));
       end.complete = !HasWord(line, "incomplete");
       end.foreign = HasWord(line, "foreign");
+      end.continued_by = IdOf(line.Get("continued-by", ""));
+      if (const uint64_t from = IdOf(line.Get("from", ""))) end.restored_from = {from, 70};
     }
     if (!line.Get("kept", "").empty())
       end.ancestors = {{.cluster_id = 1, .kept = LastOf(line, "kept")}};

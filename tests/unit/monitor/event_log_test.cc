@@ -51,6 +51,17 @@ TEST_CASE_METHOD(TwoEventLogs, "a transfer replaces the election that its target
   CHECK(Merged(Event::TRANSFER).size() == 1);
 }
 
+TEST_CASE_METHOD(TwoEventLogs, "a restore is listed once, with its source and the data's age") {
+  RestoreRecord restore{.time_ms = 7'201'000, .last_write_ms = 1000, .sources = {{0xabc, 42}}};
+  first.RecordRestore(restore);
+  restore.time_ms += 5000;  // Another founder has restored the same backup.
+  second.RecordRestore(restore);
+  const Lines lines = Merged(Event::RESTORE);
+  REQUIRE(lines.size() == 1);
+  for (const char* fact : {"abc", "revision 42", " 2h "})
+    CHECK(lines[0].find(fact) != std::string::npos);
+}
+
 TEST_CASE_METHOD(TwoEventLogs, "an election names the shutdown of the previous leader") {
   first.RecordStop(facts.now);
   second.Merge(first.List());

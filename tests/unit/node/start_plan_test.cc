@@ -142,31 +142,41 @@ TEST_CASE("no combination of facts makes a start do harm") {
   CHECK(steps.size() == 8);
 }
 
-TEST_CASE("a backup is restored only if it is quiet and clearly the newest") {
+TEST_CASE("a backup is restored only if it is quiet and continues all others") {
   NodeConfig config;
   config.on_total_loss = OnTotalLoss::kRestore;
   const uint64_t first = 0x1111111111111111, second = 0x2222222222222222;
   std::vector<cluster::BackupEnd> ends = {
-      {.url = "u", .cluster_id = first, .revision = 7, .time_ms = 1, .complete = true},
-      {.url = "u",
-       .cluster_id = second,
-       .revision = 1'000'000'007,
-       .time_ms = 2,
-       .complete = true}};
+      {.url = "u", .cluster_id = first, .revision = 7, .complete = true, .continued_by = second},
+      {.url = "u", .cluster_id = second, .revision = 1'000'000'007, .complete = true}};
   DiskFacts facts;
   facts.restore = {.revision = 1'000'000'006};
   absl::Duration quiet = absl::Seconds(30);
   CHECK(DecideBesideBackup(facts, {{}, ends}, config, quiet).restore == second);
   SECTION("it has grown lately") { quiet = absl::Seconds(29); }
   SECTION("the setting is missing") { config.on_total_loss = OnTotalLoss::kHalt; }
-  SECTION("the older cluster has written later") { ends[0].time_ms = 3; }
-  SECTION("the clusters are unrelated") { ends[1].revision = 5000; }
+  SECTION("there are two histories") { ends[0].continued_by = 0; }
   SECTION("an earlier automatic restore is outdated") { facts.automatic_restore.emplace(); }
   SECTION("objects are missing") { ends[1].complete = false; }
   SECTION("another cluster cannot be read") { ends[0].error = "denied"; }
   const cluster::BackupVerdict verdict = DecideBesideBackup(facts, {{}, ends}, config, quiet);
   CHECK(verdict.restore == 0);
   CHECK(!verdict.wait.empty());
+}
+
+TEST_CASE("--restore-from waits only if it may be a leftover") {
+  NodeConfig config;
+  config.restore_from = "s3://bucket";
+  std::vector<cluster::BackupEnd> ends = {{.url = "u", .cluster_id = 1, .error = "another key"},
+                                          {.url = "u", .cluster_id = 2, .complete = true}};
+  const auto waits = [&] { return !DecideBesideBackup({}, {{}, ends}, config, {}).wait.empty(); };
+  CHECK(!waits());
+  ends[1].used_restore_setting = true;
+  CHECK(waits());
+  config.backup.restore_cluster_id = 2;
+  CHECK(!waits());
+  ends = {{.url = "u", .error = "the store cannot be listed"}};
+  CHECK(waits());
 }
 
 }  // namespace

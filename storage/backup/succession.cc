@@ -1,0 +1,73 @@
+#include "storage/backup/succession.h"
+
+#include <algorithm>
+
+#include "storage/snapshot/restore.h"
+
+namespace kv::backup {
+namespace {
+
+constexpr auto kBump = static_cast<Revision>(kRevisionBump);
+
+// The only evidence that a 0.3.0 cluster stopped in time: its last write or heartbeat is no later
+// than the oldest state of `next`.
+bool EndsBefore(const ClusterBackup& old, const ClusterBackup& next) {
+  return old.head.last.time <= next.head.first.time;
+}
+
+// 0.3.0 recorded no source, but a restore adds a multiple of kBump to the revision. If `old` has
+// written since the restored state, the distance to `next` falls just short of such a multiple.
+bool SeemsRestoredFromEnd(const ClusterBackup& old, const ClusterBackup& next) {
+  const Revision first = next.head.first.revision;
+  const Revision last = old.head.last.revision;
+  return last > 0 && first > last && first - last >= kBump && (first - last) % kBump < kBump / 2;
+}
+
+bool Continues(const ClusterBackup& next, const ClusterBackup& old) {
+  if (IsSameCluster(next.id, old.id) || HasSeen(old, next.id)) return false;
+  if (!old.head.relations && !EndsBefore(old, next)) return false;
+  // A cluster that never had a key is often a fresh installation that a restore has replaced.
+  if (old.head.last.revision == 1 && HasSeen(next, old.id)) return true;
+  const std::vector<SourceCluster> sources = next.head.relations.value_or(Relations()).sources;
+  if (sources.empty()) return SeemsRestoredFromEnd(old, next) && EndsBefore(old, next);
+  const auto source = std::ranges::find_if(
+      sources, [&old](const SourceCluster& one) { return IsSameCluster(one.cluster_id, old.id); });
+  // Check the clusters in between too, because their own backups may have been deleted.
+  return source != sources.end() && source->revision >= old.head.last.revision &&
+         std::none_of(source + 1, sources.end(),
+                      [&old](const SourceCluster& one) { return HasSeen(old, one.cluster_id); });
+}
+
+}  // namespace
+
+bool HasSeen(const ClusterBackup& backup, uint64_t other) {
+  return backup.head.relations &&
+         std::ranges::any_of(backup.head.relations->seen,
+                             [other](uint64_t id) { return IsSameCluster(id, other); });
+}
+
+uint64_t FindSuccessor(const ClusterBackup& backup, std::span<const ClusterBackup> all) {
+  uint64_t successor = 0;
+  for (const ClusterBackup& other : all) {
+    if (other.id != backup.id && IsSameCluster(other.id, backup.id)) return 0;
+    if (Continues(other, backup)) successor = other.id;
+  }
+  return successor;
+}
+
+std::vector<uint64_t> FindCandidates(std::span<const ClusterBackup> all) {
+  std::vector<uint64_t> candidates;
+  for (const ClusterBackup& backup : all) {
+    if (FindSuccessor(backup, all) == 0) candidates.push_back(backup.id);
+  }
+  return candidates;
+}
+
+bool MayHaveUsedSetting(const ClusterBackup& backup, std::span<const ClusterBackup> all,
+                        uint64_t restore_setting) {
+  if (restore_setting == 0) return false;
+  if (backup.head.relations) return backup.head.relations->restore_setting == restore_setting;
+  return backup.head.last.revision > kBump && FindSuccessor(backup, all) == 0;
+}
+
+}  // namespace kv::backup

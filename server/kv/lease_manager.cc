@@ -283,16 +283,17 @@ void LeaseManager::ExpireAgain(const std::vector<Lease>& leases) {
 }
 
 // Proposes one checkpoint command at a time. A failure needs no retry, because more will follow.
+// It must use Commit like AnswerRenewal, or a renewal could overtake the checkpoint that it clears.
 void LeaseManager::Checkpoint() {
   if (checkpointing_) return;
   const std::vector<Lease> due = lessor_.TakeCheckpoints(Now(), kLeasesPerCheckpoint);
   if (due.empty()) return;
   checkpointing_ = true;
-  replica_.Propose(CheckpointCommand(term_, due), kProposeTimeout,
-                   OnLoop(handle_, [this](const ProposalResult&) {
-                     loop_->AssertCurrent();
-                     checkpointing_ = false;
-                   }));
+  replica_.Commit(CheckpointCommand(term_, due), kProposeTimeout,
+                  OnLoop(handle_, [this](const ProposalResult&) {
+                    loop_->AssertCurrent();
+                    checkpointing_ = false;
+                  }));
 }
 
 void LeaseManager::Renew(std::vector<int64_t> ids, absl::Duration timeout, Done done,

@@ -118,6 +118,25 @@ TEST_CASE_METHOD(LockStory, "a renewal after a checkpoint holds at a leader that
   CheckHistory();
 }
 
+TEST_CASE("a renewal clears the checkpoint before it, even on a leader with a corrupt state") {
+  Story story(1);
+  Host& leader = story.Leader();
+  REQUIRE(Story::IsDone(
+      story.Outcome(story.Ask(leader, {.kind = Kind::kGrant, .lease = 1, .ttl = 20}))));
+  story.RunFor(9 * kSecond);
+  // A corrupt member tries each proposal on its apply loop first, which is busy here.
+  leader.damaged = true;
+  leader.machine().options().damage->Report(StateDamage::Kind::kFiles, {"a corrupt table"});
+  leader.process->runtime->Hold(LoopKind::kApply);
+  story.RunFor(2 * kSecond);
+  const auto lives = story.AskRenewal(leader, 1);
+  story.RunFor(kSecond);
+  REQUIRE(*lives == true);
+  leader.process->runtime->Release(LoopKind::kApply);
+  story.RunFor(kSecond);
+  CHECK(leader.machine().FindLease(1).value().remaining == 0);
+}
+
 TEST_CASE("a renewal that cannot clear its checkpoint promises only what a new leader gives") {
   LockStory story([](ClusterOptions& options) { options.raft.max_log_bytes = 3000; });
   story.Grant(1, 20);

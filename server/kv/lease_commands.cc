@@ -25,12 +25,12 @@ constexpr uint64_t kMemoryPerEndedByte = 4;
 constexpr uint32_t kLeaseOwnerVersion = 2;
 
 // Deletes a lease and its keys in one revision, and subtracts their bytes from `budget`. If the
-// budget runs out, returns false and leaves the lease with its other keys and 1 s to live.
-bool End(Batch& batch, Lease lease, uint32_t version, uint64_t& budget) {
+// budget runs out, returns false and keeps the lease with its other keys. `lease` is its new state.
+bool End(Batch& batch, Lease& lease, uint32_t version, uint64_t& budget) {
   // Asks for one key more than `budget` can allow, to see whether keys remain.
   for (const std::string& key : batch.Attached(lease.id, budget / kEndedKeyBytes + 2, {}, budget)) {
     if (budget == 0) {
-      lease.remaining = 1;
+      lease.remaining = version < kEndedLeaseVersion ? 1 : Lease::kEnded;
       batch.SetLease(lease);
       batch.Finish();
       return false;
@@ -60,7 +60,7 @@ Reply Grant(Batch& batch, const CommandView& command, Position at, const LeaseOw
   ASSIGN_OR_RETURN(const auto& request, BodyOf<etcdserverpb::LeaseGrantRequest>(command));
   if (request.id() == 0) return ToStatus(api::Error::kLeaseNotFound);
   if (request.ttl() > kLeaseTtlMax) return ToStatus(api::Error::kLeaseTtlTooLarge);
-  if (batch.HasLease(request.id())) return ToStatus(api::Error::kLeaseExists);
+  if (batch.FindLease(request.id())) return ToStatus(api::Error::kLeaseExists);
   if (owner.limited) {
     RETURN_IF_ERROR(CheckLeaseShare(owner.name, batch.CountLeasesOf(owner.name), batch.leases()));
   }
@@ -77,12 +77,13 @@ Reply Grant(Batch& batch, const CommandView& command, Position at, const LeaseOw
 
 Reply Revoke(Batch& batch, const CommandView& command, uint32_t version, Changes& changes) {
   ASSIGN_OR_RETURN(const auto& request, BodyOf<etcdserverpb::LeaseRevokeRequest>(command));
-  const std::optional<Lease> lease = batch.FindLease(request.id());
-  if (!lease) return ToStatus(api::Error::kLeaseNotFound);
+  std::optional<Lease> lease = batch.FindLease(request.id());
+  const bool continues = command.continues_revoke && version >= kEndedLeaseVersion;
+  if (!lease || (continues && !lease->ended())) return ToStatus(api::Error::kLeaseNotFound);
   uint64_t budget = kLeaseEndBytesMax;
-  const bool ended = End(batch, *lease, version, budget);
-  changes.push_back({.kind = ended ? Kind::kRevoked : Kind::kPartlyRevoked, .lease = *lease});
-  if (!ended) return LeaseHasMoreError();
+  const bool erased = End(batch, *lease, version, budget);
+  changes.push_back({.kind = erased ? Kind::kRevoked : Kind::kPartlyRevoked, .lease = *lease});
+  if (!erased) return LeaseHasMoreError();
   return RepliedAt(batch.revision(), etcdserverpb::LeaseRevokeResponse());
 }
 
@@ -100,10 +101,12 @@ Reply Expire(Batch& batch, const CommandView& command, Position at, uint32_t ver
   if (!IsOf(expiry.term(), at)) return {};
   uint64_t budget = kLeaseEndBytesMax;
   for (const auto& expired : expiry.leases()) {
-    const std::optional<Lease> lease = FindGranted(batch, expired.id(), expired.granted());
+    std::optional<Lease> lease = FindGranted(batch, expired.id(), expired.granted());
     if (!lease) continue;
-    if (!End(batch, *lease, version, budget)) break;  // The leader proposes the rest again.
-    changes.push_back({.kind = Kind::kExpired, .lease = *lease});
+    // The leader proposes the expiry again for the leases that still have keys.
+    const bool erased = End(batch, *lease, version, budget);
+    if (!erased && version < kEndedLeaseVersion) break;
+    changes.push_back({.kind = erased ? Kind::kExpired : Kind::kPartlyRevoked, .lease = *lease});
   }
   return {};
 }
@@ -113,7 +116,7 @@ Reply Checkpoint(Batch& batch, const CommandView& command, Position at, Changes&
   if (!IsOf(checkpoints.term(), at)) return {};
   for (const auto& checkpoint : checkpoints.checkpoints()) {
     std::optional<Lease> lease = FindGranted(batch, checkpoint.id(), checkpoint.granted());
-    if (!lease) continue;
+    if (!lease || lease->ended()) continue;
     lease->remaining = checkpoint.remaining();
     batch.SetLease(*lease);
     changes.push_back({.kind = Kind::kCheckpointed, .lease = *lease});

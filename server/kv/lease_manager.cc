@@ -486,6 +486,7 @@ void LeaseManager::InOrder(absl::AnyInvocable<void(std::vector<int64_t>) &&> don
           ids = lessor_.InOrder();
         } else {
           std::vector<Lease> leases = machine_.Leases();
+          std::erase_if(leases, [](const Lease& lease) { return lease.ended(); });
           std::ranges::sort(leases, {}, [](const Lease& lease) {
             return std::pair(lease.remaining == 0 ? lease.ttl : lease.remaining, lease.id);
           });

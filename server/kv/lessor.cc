@@ -37,6 +37,7 @@ void Lessor::Begin(const std::vector<Lease>& leases, absl::Duration now) {
   Clear();
   for (const Lease& lease : leases) {
     Granted(lease, now);
+    if (lease.ended()) continue;
     Entry& entry = leases_.at(lease.id);
     const int64_t left = entry.checkpoints > 0 ? lease.remaining : lease.ttl;
     // Add an election timeout, because the log may lag the old leader's renewals by that much.
@@ -57,7 +58,7 @@ void Lessor::Granted(const Lease& lease, absl::Duration now) {
   }
   Entry& entry = leases_[lease.id] = {.lease = lease};
   if (lease.remaining > 0 && lease.remaining < lease.ttl) entry.checkpoints = 1;
-  Set(entry, absl::Seconds(lease.ttl), now);
+  Set(entry, absl::Seconds(lease.ended() ? 0 : lease.ttl), now);
 }
 
 void Lessor::Ended(int64_t id) {
@@ -70,6 +71,7 @@ void Lessor::Ended(int64_t id) {
 void Lessor::ExpireNow(const Lease& lease, absl::Duration now) {
   const auto at = leases_.find(lease.id);
   if (at == leases_.end() || at->second.lease.granted != lease.granted) return;
+  at->second.lease = lease;
   if (!at->second.taken) Set(at->second, absl::ZeroDuration(), now);
 }
 
@@ -104,10 +106,13 @@ std::optional<int64_t> Lessor::SecondsLeft(int64_t id, absl::Duration now) const
 std::vector<int64_t> Lessor::InOrder() const {
   std::vector<int64_t> ids;
   ids.reserve(leases_.size());
+  std::set<int64_t> ended;
   for (const auto& [id, entry] : leases_) {
     if (entry.taken) ids.push_back(id);
+    if (entry.lease.ended()) ended.insert(id);
   }
   for (const auto& [ends, id] : ends_) ids.push_back(id);
+  std::erase_if(ids, [&ended](int64_t id) { return ended.contains(id); });
   return ids;
 }
 

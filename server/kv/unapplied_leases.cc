@@ -24,7 +24,7 @@ std::vector<UnappliedLeases::Change> UnappliedLeases::ChangesOf(const Entry& ent
     add(kGrant, {.id = grant->id(), .ttl = grant->ttl(), .granted = entry.index});
   } else if (command.kind == kvd::internal::LEASE_REVOKE) {
     const auto revoke = BodyOf<etcdserverpb::LeaseRevokeRequest>(command);
-    if (revoke.ok()) add(kRevoke, {.id = revoke->id()});
+    if (revoke.ok() && !command.continues_revoke) add(kRevoke, {.id = revoke->id()});
   } else if (command.kind == kvd::internal::LEASE_EXPIRE) {
     const auto expiry = BodyOf<kvd::internal::LeaseExpiry>(command);
     if (!expiry.ok() || expiry->term() != entry.term) return {};
@@ -61,6 +61,7 @@ UnappliedLeases::Prediction UnappliedLeases::Predict(int64_t id,
                                                      std::optional<Lease> applied) const {
   using enum Change::Kind;
   Prediction next{.lease = std::move(applied)};
+  next.ended = next.lease && next.lease->ended();
   for (auto [at, end] = by_lease_.equal_range(id); at != end; ++at) {
     const Change& change = at->second;
     const bool exists = next.lease && !next.ended;
@@ -80,7 +81,7 @@ UnappliedLeases::Prediction UnappliedLeases::Predict(int64_t id,
         if (is_same) next.ended = true;
         break;
       case kCheckpoint:
-        if (is_same) next.lease->remaining = change.lease.remaining;
+        if (is_same && !next.lease->ended()) next.lease->remaining = change.lease.remaining;
         break;
       case kAlarm:
         break;

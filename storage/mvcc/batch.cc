@@ -247,9 +247,11 @@ std::optional<Lease> Batch::FindLease(int64_t id) const {
 }
 
 bool Batch::HasLease(int64_t id) const {
-  if (const auto at = leases_.find(id); at != leases_.end()) return at->second.has_value();
-  const MutexLock lock(store_.state_mutex_);
-  return store_.leases_.contains(id);
+  if (const auto at = leases_.find(id); at != leases_.end())
+    return at->second && !at->second->ended();
+  const MutexLock lock(store_.state_mutex_);  // FindLease would allocate, and every put calls this.
+  const auto at = store_.leases_.find(id);
+  return at != store_.leases_.end() && !at->second.ended();
 }
 
 int64_t Batch::CountLeasesOf(const std::string& owner) const {
@@ -258,7 +260,7 @@ int64_t Batch::CountLeasesOf(const std::string& owner) const {
 }
 
 void Batch::SetLease(const Lease& lease) {
-  if (HasLease(lease.id)) EraseLease(lease.id);
+  EraseLease(lease.id);
   ++lease_count_;
   ++lease_owners_[lease.owner];
   leases_.insert_or_assign(lease.id, lease);

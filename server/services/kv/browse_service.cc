@@ -150,7 +150,7 @@ class Browser {
       page.pop_back();
     }
     for (const Lease& lease : page) {
-      if (lease.owner == request.owner()) response.add_ids(lease.id);
+      if (lease.owner == request.owner() && !lease.ended()) response.add_ids(lease.id);
     }
     return response;
   }
@@ -281,6 +281,7 @@ class Browser {
   }
 
   absl::Status AddIfVisible(const Lease& lease, LeasesResponse& response) const {
+    if (lease.ended()) return absl::OkStatus();
     const bool own = permissions_.unlimited() || lease.owner == principal_.user;
     if (!own && !permissions_.CheckLease(Permissions::Access::kRead, lease.id).ok())
       return absl::OkStatus();

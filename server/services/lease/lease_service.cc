@@ -257,6 +257,13 @@ absl::Status AppendKeysOfLease(const LeaseService::Parts& parts, const Call& cal
   });
 }
 
+std::string RevokeCommand(const etcdserverpb::LeaseRevokeRequest& request, bool continues) {
+  constexpr auto kKind = kvd::internal::LEASE_REVOKE;
+  if (!continues) return EncodeCommand(kKind, request.SerializeAsString()) + EncodeAuthorized();
+  return EncodeCommand(kKind, request.SerializeAsString(), kEndedLeaseVersion) +
+         EncodeContinuesRevoke();
+}
+
 // Fails if the user may get no further lease.
 absl::Status CheckLeaseLimits(const LeaseService::Parts& parts, const Principal& principal) {
   const Permissions permissions = parts.context.PermissionsOf(principal);
@@ -287,6 +294,7 @@ absl::StatusOr<Encoded<etcdserverpb::LeaseLeasesResponse>> ListOwnLeases(
     const std::vector<Lease> page = parts.machine.Leases(from, kPageLeases);
     for (const Lease& lease : page) {
       if (!wanted()) return CanceledError();
+      if (lease.ended()) continue;
       if (lease.owner == principal.user) response.add_leases()->set_id(lease.id);
       if (!lease.owner.empty()) continue;
       const absl::Status readable = permissions.CheckLease(Permissions::Access::kRead, lease.id);
@@ -347,9 +355,10 @@ Task<Encoded<etcdserverpb::LeaseRevokeResponse>> LeaseService::Revoke(
                         co_await RunRead(parts_.reads, ReadScheduler::Long(call), find));
     if (!exists) co_return ToStatus(Error::kLeaseNotFound);
   }
-  const auto command =
-      EncodeCommand(kvd::internal::LEASE_REVOKE, request.SerializeAsString()) + EncodeAuthorized();
+  const bool is_final = parts_.machine.cluster_version() >= kEndedLeaseVersion;
   for (bool first = true;; first = false) {
+    // The leader deletes the remaining keys too, so the ID may be reused before the next iteration.
+    const std::string command = RevokeCommand(request, /*continues=*/!first && is_final);
     auto response =
         co_await parts_.context.Propose<etcdserverpb::LeaseRevokeResponse>(call, command);
     if (response.status() == LeaseHasMoreError()) continue;

@@ -69,7 +69,11 @@ class LockWaiter final : public WaitingCall, public std::enable_shared_from_this
     co_return place_;
   }
 
-  void Respond(absl::StatusOr<Place> place) { Finish(std::move(place), OwnKey::kKeep); }
+  void Respond(absl::StatusOr<Place> place) {
+    // The key can outlive its lease for a moment, if the lease has very many keys.
+    if (place.ok() && parts_.context.HasEnded(place->lease)) return End(Lost());
+    Finish(std::move(place), OwnKey::kKeep);
+  }
   void End(absl::Status status) override { Finish(std::move(status), OwnKey::kDelete); }
 
  private:

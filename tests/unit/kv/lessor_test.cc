@@ -46,6 +46,20 @@ struct Owner {
 
 }  // namespace
 
+TEST_CASE("a lease that has ended is due at once, and is neither renewed nor listed") {
+  const absl::Duration now = absl::Seconds(5);
+  Lessor lessor(kElection);
+  lessor.Begin({MakeLease(1, 60, Lease::kEnded), MakeLease(2, 60), MakeLease(3, 60)}, now);
+  lessor.ExpireNow(MakeLease(2, 60, Lease::kEnded), now);
+  for (const int64_t id : {1, 2}) {
+    CHECK_FALSE(lessor.Renew(id, now));
+    CHECK_FALSE(lessor.SecondsLeft(id, now));
+  }
+  CHECK(lessor.InOrder() == std::vector<int64_t>{3});
+  CHECK(Ids(lessor.TakeExpired(now, 10)) == std::vector<int64_t>{1, 2});
+  CHECK(lessor.InOrder() == std::vector<int64_t>{3});
+}
+
 TEST_CASE("the least TTL is three halves of an election, in whole seconds") {
   CHECK(LeaseTtlMin(absl::Seconds(1)) == 2);
   CHECK(LeaseTtlMin(absl::Milliseconds(1600)) == 3);

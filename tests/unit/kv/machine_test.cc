@@ -4,6 +4,7 @@
 #include <algorithm>
 #include <atomic>
 #include <catch2/catch_test_macros.hpp>
+#include <catch2/generators/catch_generators.hpp>
 #include <filesystem>
 #include <fstream>
 #include <string>
@@ -813,7 +814,7 @@ TEST_CASE("the keys that one command deletes with leases are limited") {
     CHECK(keys(1) == 5);
     CHECK(Value(fixture.machine(), fmt::format("k{:03}", kFit - 1)).empty());
     CHECK(Value(fixture.machine(), fmt::format("k{:03}", kFit)).size() == kMiB);
-    // The next leader does not restart its TTL.
+    // Before kEndedLeaseVersion, the lease lives on, but the next leader does not restart its TTL.
     CHECK(fixture.machine().FindLease(1)->remaining == 1);
     CHECK(fixture.Do(kvd::internal::LEASE_REVOKE, request).status.ok());
     CHECK_FALSE(fixture.machine().FindLease(1).has_value());
@@ -833,6 +834,54 @@ TEST_CASE("the keys that one command deletes with leases are limited") {
     CHECK(fixture.Do(kvd::internal::LEASE_EXPIRE, expiry).status.ok());
     CHECK(fixture.machine().Leases().empty());
     CHECK(fixture.machine().applied_state().revision == before + 3);
+  }
+  SECTION("from version 4 on, the first command is final") {
+    kvd::internal::ClusterVersion raise;
+    raise.set_version(kEndedLeaseVersion);
+    REQUIRE(fixture.Do(CLUSTER_VERSION, raise).status.ok());
+    etcdserverpb::LeaseRevokeRequest revoke;
+    revoke.set_id(1);
+    kvd::internal::LeaseExpiry expiry;
+    expiry.set_term(fixture.entries().back()->term);
+    for (const int64_t id : {1, 2}) {
+      auto* expired = expiry.add_leases();
+      expired->set_id(id);
+      expired->set_granted(fixture.machine().FindLease(id)->granted);
+    }
+    if (GENERATE(true, false)) {
+      CHECK(fixture.Do(kvd::internal::LEASE_EXPIRE, expiry).status.ok());
+      CHECK(fixture.machine().FindLease(2)->ended());
+    } else {
+      CHECK(fixture.Do(kvd::internal::LEASE_REVOKE, revoke).status == LeaseHasMoreError());
+    }
+
+    kvd::internal::LeaseCheckpoints renewal;
+    renewal.set_term(expiry.term());
+    renewal.add_checkpoints()->set_id(1);
+    renewal.mutable_checkpoints(0)->set_granted(expiry.leases(0).granted());
+    CHECK(fixture.Do(kvd::internal::LEASE_CHECKPOINT, renewal).status.ok());
+    REQUIRE(fixture.machine().Flush().ok());
+    fixture.CrashAndRecover();
+    etcdserverpb::PutRequest put = PutOf("late", "v");
+    put.set_lease(1);
+    CHECK(fixture.Do(PUT, put).status == ToStatus(api::Error::kLeaseNotFound));
+    etcdserverpb::LeaseGrantRequest again;
+    again.set_id(1);
+    CHECK(fixture.Do(kvd::internal::LEASE_GRANT, again).status ==
+          ToStatus(api::Error::kLeaseExists));
+
+    const auto continue_revoke = [&] {
+      const std::string command = EncodeCommand(kvd::internal::LEASE_REVOKE, revoke);
+      const EntryPtr entry = fixture.Append(EntryKind::kCommand, command + EncodeContinuesRevoke());
+      return fixture.Apply({entry})[0].status;
+    };
+    CHECK(continue_revoke().ok());
+    CHECK(keys(1) == 0);
+    // A late continuation leaves the next lease with this ID alone.
+    grant(1);
+    attach(1, "next", 1);
+    CHECK(continue_revoke() == ToStatus(api::Error::kLeaseNotFound));
+    CHECK(keys(1) == 1);
   }
   CHECK(Value(fixture.machine(), "k000").empty());
 }

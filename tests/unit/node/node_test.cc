@@ -1013,8 +1013,8 @@ TEST_CASE("a leader that is cut off renews nothing, and the next one does") {
   CHECK(nodes.Renew(cut, 7, absl::Seconds(20)).seconds.at(0) == 30);
 }
 
-TEST_CASE("the leader finishes a revocation that has deleted only a part of the keys") {
-  Nodes nodes({"a"});
+TEST_CASE("a partial revocation is final, and the same or the next leader finishes it") {
+  Nodes nodes({"a", "b", "c"});
   nodes.StartAll();
   nodes.AwaitAllServe();
   nodes.Do("a", GrantCommand(7, 900));
@@ -1029,8 +1029,12 @@ TEST_CASE("the leader finishes a revocation that has deleted only a part of the 
       [&](const ProposalResult& result) { first_part = result.reply.status; });
   REQUIRE(nodes.runtime().RunUntil([&] { return first_part == LeaseHasMoreError(); },
                                    absl::Seconds(5)));
-  CHECK_FALSE(nodes.Renew("a", 7, absl::Seconds(5)).seconds.at(0));
-  CHECK(nodes.runtime().RunUntil([&] { return nodes.AllEmpty(); }, absl::Seconds(5)));
+  const std::string leader = nodes.LeaderName();
+  const std::string other = leader == "a" ? "b" : "a";
+  if (GENERATE(false, true)) nodes.Crash(leader);
+  CHECK_FALSE(nodes.Renew(other, 7, absl::Seconds(20)).seconds.at(0));
+  const auto is_finished = [&] { return nodes.node(other).machine().applied_state().keys == 0; };
+  CHECK(nodes.runtime().RunUntil(is_finished, absl::Seconds(5)));
 }
 
 TEST_CASE("a long lease does not start over with every leader, unless it is renewed") {

@@ -276,7 +276,7 @@ std::string EtcdWriter::Finish(const EtcdMetadata& metadata) {
     leasepb::Lease stored;
     stored.set_id(lease.id);
     stored.set_ttl(lease.ttl);
-    stored.set_remainingttl(lease.remaining);
+    // Omit the checkpoint: by default etcd never clears it, and each renewal lasts only that long.
     bolt_.Add(BigEndian(static_cast<uint64_t>(lease.id)), stored.SerializeAsString());
   }
   bolt_.EndBucket(kLeaseBucket);

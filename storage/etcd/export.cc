@@ -1,6 +1,7 @@
 #include "storage/etcd/export.h"
 
 #include <algorithm>
+#include <deque>
 
 #include "base/status.h"
 #include "storage/disk/files.h"
@@ -43,14 +44,24 @@ absl::Status SortOldVersions(const View& compacted, Database& sorted, const OnPr
   return sorted.Write(writes, Sync::kNo);
 }
 
+absl::StatusOr<std::deque<int64_t>> EndedLeases(const View& view) {
+  ASSIGN_OR_RETURN(const auto leases, view.Leases());
+  std::deque<int64_t> ended;
+  for (const auto& [id, lease] : leases) {
+    if (lease.ended()) ended.push_back(id);
+  }
+  return ended;
+}
+
 // Produces the pages of the file that follow its meta pages.
 class EtcdPages {
  public:
-  // `sorted` is the result of SortOldVersions.
-  EtcdPages(View view, const Database& sorted)
+  // `sorted` is the result of SortOldVersions, and `ended` that of EndedLeases.
+  EtcdPages(View view, const Database& sorted, std::deque<int64_t> ended)
       : view_(std::move(view)),
         next_(std::max<Revision>(view_.applied_state().compacted, 1)),
-        old_(sorted.View()->Scan(HistoryLower(0), HistoryUpper(next_))) {}
+        old_(sorted.View()->Scan(HistoryLower(0), HistoryUpper(next_))),
+        ended_(std::move(ended)) {}
 
   // Returns the next bytes, or none at the end. meta_pages() is valid from then on.
   absl::StatusOr<std::string> Next() {
@@ -88,7 +99,7 @@ class EtcdPages {
   absl::Status AddHistory() {
     ASSIGN_OR_RETURN(const std::vector<RevisionEvents> revisions,
                      view_.History(next_, kStepEvents, kStepBytes));
-    if (revisions.empty()) return AddMetadata();
+    if (revisions.empty()) return ended_.empty() ? AddMetadata() : AddDeletions();
     for (const RevisionEvents& revision : revisions) {
       for (const KeyEvent& event : revision.events) writer_.Add(event.key, ViewOf(*event.record));
     }
@@ -97,11 +108,30 @@ class EtcdPages {
     return absl::OkStatus();
   }
 
+  // etcd would renew any lease that is in the file. So the file finishes the revocations that are
+  // under way, by deleting their remaining keys in one additional revision.
+  absl::Status AddDeletions() {
+    for (size_t bytes = 0, step = 0; !ended_.empty() && bytes < kStepBytes && step < kStepEvents;
+         ++step) {
+      ASSIGN_OR_RETURN(const auto key, view_.FindAttached(ended_.front(), next_key_));
+      next_key_ = key ? *key + '\0' : "";
+      if (!key) {
+        ended_.pop_front();
+        continue;
+      }
+      writer_.Add(*key, {.mod = view_.revision() + 1, .sub = deletions_++, .tombstone = true});
+      bytes += key->size();
+    }
+    return absl::OkStatus();
+  }
+
   absl::Status AddMetadata() {
     const AppliedState& applied = view_.applied_state();
     EtcdMetadata metadata{.revision = applied.revision, .compacted = applied.compacted};
     ASSIGN_OR_RETURN(const auto leases, view_.Leases());
-    for (const auto& [id, lease] : leases) metadata.leases.push_back(lease);
+    for (const auto& [id, lease] : leases) {
+      if (!lease.ended()) metadata.leases.push_back(lease);
+    }
     std::ranges::sort(metadata.leases, {},
                       [](const Lease& lease) { return static_cast<uint64_t>(lease.id); });
     ASSIGN_OR_RETURN(metadata.users, UsersOf(view_));
@@ -113,6 +143,10 @@ class EtcdPages {
   Revision next_;  // The next revision of the history.
   Revision revision_ = 0;
   const std::unique_ptr<Cursor> old_;
+  // The ended leases whose keys are not deleted yet, and the position in the first one's keys.
+  std::deque<int64_t> ended_;
+  std::string next_key_;
+  uint32_t deletions_ = 0;
   EtcdWriter writer_;
   std::string pages_;
   size_t taken_ = 0;  // Next has returned so many bytes of `pages_`.
@@ -179,8 +213,9 @@ absl::StatusOr<std::unique_ptr<SnapshotFileSource>> ExportToEtcd(rocksdb::Env* e
   ASSIGN_OR_RETURN(const auto sorted, OpenRocksDatabase(env, scratch, options));
   if (const Revision compacted = view.applied_state().compacted; compacted > 1)
     RETURN_IF_ERROR(SortOldVersions(view.AtRevision(compacted), *sorted, progress));
+  ASSIGN_OR_RETURN(const std::deque<int64_t> ended, EndedLeases(view));
   // The meta pages come first, but depend on all others. So make the others twice, and store none.
-  EtcdPages trial(view, *sorted);
+  EtcdPages trial(view, *sorted, ended);
   uint64_t bytes = 0;
   for (;;) {
     ASSIGN_OR_RETURN(const std::string pages, trial.Next());
@@ -191,7 +226,7 @@ absl::StatusOr<std::unique_ptr<SnapshotFileSource>> ExportToEtcd(rocksdb::Env* e
   }
   return std::make_unique<SnapshotFileSource>(
       env, scratch, trial.meta_pages(),
-      std::bind_front(&EtcdPages::Next, std::make_shared<EtcdPages>(view, *sorted)), bytes,
+      std::bind_front(&EtcdPages::Next, std::make_shared<EtcdPages>(view, *sorted, ended)), bytes,
       kWrittenStorageVersion);
 }
 

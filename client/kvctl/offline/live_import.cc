@@ -98,6 +98,8 @@ class LiveImport {
     ASSIGN_OR_RETURN(state_, StateBuilder::Open(env_, target));
     ASSIGN_OR_RETURN(const Mvcc* store, state_->Read());
     ASSIGN_OR_RETURN(users_, UsersOf(store->Latest()));
+    RETURN_IF_ERROR(RememberLastRevision(store->Latest()));
+    for (const Lease& lease : store->Leases()) used_leases_.insert(lease.id);
     for (const std::string& warning : std::exchange(snapshot.warnings, {})) Say(warning + ".");
     RETURN_IF_ERROR(feed_->status());
     Say("Following the changes. To finish, stop all clients that write, and then press Ctrl-C.");
@@ -170,9 +172,38 @@ class LiveImport {
     return fmt::format("At revision {}, {} behind.", own, *latest - own);
   }
 
+  // If kvd exports etcd's format during a large revocation, the file ends with a revision of
+  // deletions that is not the source's own (storage/etcd/README.md), which the watch can't
+  // continue.
+  absl::Status CheckLastRevision(const pb::WatchResponse& response) const {
+    if (last_deletions_.empty()) return absl::OkStatus();
+    std::vector<std::string> deleted;
+    bool is_included = false;
+    for (const mvccpb::Event& event : response.events()) {
+      if (event.kv().mod_revision() != backup_revision_) continue;
+      is_included = true;
+      if (event.type() == mvccpb::Event::DELETE) deleted.push_back(event.kv().key());
+    }
+    if (!is_included || deleted == last_deletions_) return absl::OkStatus();
+    return absl::AbortedError("the backup was taken in the middle of a large lease revocation");
+  }
+
+  absl::Status RememberLastRevision(const View& backup) {
+    backup_revision_ = backup.revision();
+    if (backup_revision_ <= backup.applied_state().compacted) return absl::OkStatus();
+    ASSIGN_OR_RETURN(const auto revisions, backup.History(backup_revision_, /*events_max=*/1));
+    for (const RevisionEvents& revision : revisions) {
+      for (const KeyEvent& event : revision.events) {
+        if (event.record->tombstone) last_deletions_.push_back(event.key);
+      }
+    }
+    return absl::OkStatus();
+  }
+
   // Waits up to kInterruptPoll for a watch response, and adds its events to `state_`.
   absl::Status AppendNext() {
     ASSIGN_OR_RETURN(pb::WatchResponse response, feed_->Next(kInterruptPoll));
+    RETURN_IF_ERROR(CheckLastRevision(response));
     const Revision known = state_->revision();  // The snapshot may have some of the changes.
     uint32_t sub = 0;
     for (mvccpb::Event& event : *response.mutable_events()) {
@@ -194,7 +225,7 @@ class LiveImport {
                   .lease = pair.lease(),
                   .value = std::move(*pair.mutable_value())};
       }
-      if (ending_ && record.lease != 0) used_leases_.insert(record.lease);
+      if (record.lease != 0) used_leases_.insert(record.lease);
       RETURN_IF_ERROR(state_->Add(pair.key(), std::move(record)));
     }
     return absl::OkStatus();
@@ -219,7 +250,8 @@ class LiveImport {
     }
     ASSIGN_OR_RETURN(StoreQueries::Ttls granted_since, source_.Leases(unknown));
     ttls.merge(granted_since);
-    // A lease that is still missing has just expired at the source. Give it a TTL of 1 s.
+    // A lease that is still missing has ended at the source, which is still deleting its keys. Give
+    // it a TTL of 1 s.
     for (const int64_t id : unknown) ttls.try_emplace(id, 1);
 
     // Each lease gets its full TTL, because its holder cannot renew it during the migration.
@@ -295,8 +327,10 @@ class LiveImport {
   SnapshotExtractor extract_;
   std::optional<StateBuilder> state_;
   Users users_;  // The users in the snapshot file.
+  Revision backup_revision_ = 0;
+  std::vector<std::string> last_deletions_;  // The keys that the file deletes at that revision.
   bool ending_ = false;
-  std::set<int64_t> used_leases_;  // The leases that puts have used since Ctrl-C.
+  std::set<int64_t> used_leases_;  // The leases that may have keys.
 };
 
 // A client for the first endpoint that serves. An attempt uses no other one, so that the snapshot,

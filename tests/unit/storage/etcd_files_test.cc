@@ -9,6 +9,7 @@
 #include "storage/disk/files.h"
 #include "storage/etcd/bolt.h"
 #include "storage/etcd/etcd_file.h"
+#include "storage/etcd/export.h"
 #include "storage/etcd/import.h"
 #include "storage/etcd/state_builder.h"
 #include "tests/support/seed.h"
@@ -163,6 +164,37 @@ TEST_CASE("import: a batch may end within a revision") {
   const KeyRecordPtr old = state.Read().value()->At(2).value().Get("a").value();
   REQUIRE(old != nullptr);
   CHECK(old->value == "old");
+}
+
+TEST_CASE("export: leases get their full TTL, and those that have ended go with their keys") {
+  const TemporaryDirectory directory;
+  rocksdb::Env* const env = rocksdb::Env::Default();
+  StateBuilder state = StateBuilder::Create(env, directory.path("s")).value();
+  for (uint32_t i = 0; i < 7500; ++i) {
+    KeyRecord record = PutAt(2, i);
+    record.lease = 1 + i % 3;
+    REQUIRE(state.Add(std::to_string(i), record).ok());
+  }
+  REQUIRE(state
+              .ReplaceLeases({{.id = 1, .ttl = 60, .remaining = Lease::kEnded},
+                              {.id = 2, .ttl = 60, .remaining = 5},
+                              {.id = 3, .ttl = 60, .remaining = Lease::kEnded}})
+              .ok());
+  const auto source =
+      ExportToEtcd(env, state.Read().value()->Latest(), directory.path("scratch"), IgnoreProgress)
+          .value();
+  std::string file;
+  for (std::string piece; !(piece = source->Next().value().bytes).empty();) file += piece;
+  REQUIRE(WriteFileAtomically(env, directory.path("db"), file).ok());
+
+  const SnapshotExtractor extract = OpenSnapshotFile(env, directory.path("db"));
+  REQUIRE(extract({}).ok());
+  REQUIRE(extract(directory.path("back")).ok());
+  StateBuilder back = StateBuilder::Open(env, directory.path("back")).value();
+  const Mvcc* store = back.Read().value();
+  CHECK(store->Leases() == std::vector<Lease>{{.id = 2, .ttl = 60}});
+  CHECK(store->applied_state().keys == 2500);
+  CHECK(store->Latest().History(3, 1).value().at(0).events.size() == 5000);
 }
 
 }  // namespace

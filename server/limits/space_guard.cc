@@ -31,17 +31,27 @@ constexpr int64_t kLeastCost = 256;
 constexpr uint64_t kCarefulShare = 3;
 // Each value is written three times: to the log, to the log's files, and to the state's files.
 constexpr int64_t kCopies = 3;
+// A disk that stands in for an absent voter keeps at least this much free, however short it is.
+constexpr uint64_t kLeastReserve = uint64_t{8} << 20;
+// The assumed disk of a voter that has not reported one since this member started.
+constexpr DiskSpace kUnknownDisk{.free = uint64_t{1} << 60};
 
 // Whether `data` takes 90% of `limit`, so that a large write may have exceeded the limit.
 bool IsNear(int64_t data, int64_t limit) { return data >= limit - limit / 10; }
 
 // Returns the highest value that `count` of the disks reach. If there are fewer disks, all count.
-int64_t ReachedBy(ptrdiff_t count, std::vector<DiskSpace> disks,
-                  uint64_t (DiskSpace::*value)() const) {
+int64_t ReachedBy(ptrdiff_t count, std::vector<DiskSpace> disks, auto value) {
   count = std::min(count, std::ssize(disks));
   if (count <= 0) return kUnlimited;
   std::ranges::sort(disks, std::greater<>(), value);
   return static_cast<int64_t>(std::invoke(value, disks.begin()[count - 1]));
+}
+
+// The most data that rule 2 allows on `count` of the disks, for a member with one of `shares`.
+int64_t LimitOf(ptrdiff_t count, const std::vector<DiskSpace>& disks, int64_t data,
+                int64_t shares) {
+  return std::min(ReachedBy(count, disks, &DiskSpace::data_limit),
+                  data + ReachedBy(count, disks, &DiskSpace::spare) / shares);
 }
 
 }  // namespace
@@ -117,26 +127,53 @@ void SpaceGuard::Measure() {
   VitalsByMember vitals = known ? known->members : VitalsByMember();
   vitals[self].disk = MeasureOwnDisk();
   parts_.replica->SetFullStandby(IsFullStandby());
+  std::erase_if(voter_disks_, [&](const auto& disk) { return !members.IsVoter(disk.first); });
   std::vector<DiskSpace> disks;
+  std::vector<MemberId> present;
+  std::vector<MemberId> absent;
   ptrdiff_t needed = std::ssize(members.voters) / 2 + 1;
   for (const MemberId id : members.voters) {
     const auto reaches = [id](const auto& other) { return other.second.round_trips.contains(id); };
     if (const std::optional<DiskSpace>& disk = vitals[id].disk) {
       disks.push_back(*disk);
+      present.push_back(id);
+      voter_disks_[id].space = *disk;
     } else if (needed > 1 && std::ranges::any_of(vitals, reaches)) {
       --needed;  // The voter is behind a cut link. Assume that it has room.
+    } else {
+      absent.push_back(id);
+      voter_disks_.try_emplace(id, VoterDisk{.space = kUnknownDisk});
     }
   }
   const int64_t capacity = ReachedBy(needed, disks, &DiskSpace::data_limit);
-  const int64_t limit = std::min(QuotaBytes(), capacity);
-  limit_ = limit == kUnlimited ? 0 : limit;
   disk_capacity_ = capacity;
   // All members admit writes at the same time, so each gets a share of the spare space.
   const int64_t shares = kCopies * std::max<int64_t>(std::ssize(members.All()), 1);
-  disk_limit_ =
-      std::min(capacity, DataBytes() + ReachedBy(needed, disks, &DiskSpace::spare) / shares);
+  disk_limit_ = std::max(LimitOf(needed, disks, DataBytes(), shares),
+                         LimitWithStandIn(needed, present, absent, shares));
+  const int64_t limit = std::min(QuotaBytes(), std::max(capacity, disk_limit_.load()));
+  limit_ = limit == kUnlimited ? 0 : limit;
   if (!IsAtDiskLimit() && rejected_bytes_.exchange(0) != 0 && MayLog(recovery_log_limit_))
     spdlog::info("the disks have room again, so writes are no longer rejected for lack of space");
+}
+
+// The most data that rule 3 allows if `needed` voters must have room, or 0 if none is absent.
+int64_t SpaceGuard::LimitWithStandIn(ptrdiff_t needed, const std::vector<MemberId>& present,
+                                     const std::vector<MemberId>& absent, int64_t shares) {
+  std::vector<DiskSpace> all;
+  std::vector<DiskSpace> usable;  // The space above the reserve on each reachable disk.
+  for (const MemberId id : absent) all.push_back(voter_disks_.at(id).space);
+  for (const MemberId id : present) {
+    VoterDisk& disk = voter_disks_.at(id);
+    all.push_back(disk.space);
+    // The reserve must not shrink along with the free space, or a long outage would fill the disk.
+    const uint64_t free = disk.space.free;
+    disk.reserve = absent.empty() ? 0 : std::max({disk.reserve, free - free / 4, kLeastReserve});
+    usable.push_back({.free = free - std::min(free, disk.reserve)});
+  }
+  const int64_t room = ReachedBy(needed, usable, &DiskSpace::free);
+  if (absent.empty() || room == 0) return 0;
+  return std::min(LimitOf(needed, all, DataBytes(), shares), DataBytes() + room / shares);
 }
 
 // Writes in flight do not count here, because they may fail.

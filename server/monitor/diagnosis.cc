@@ -219,9 +219,17 @@ void AddLackOfRoom(const raft::Members& members, const MemberStatus& member, Clu
   std::string step = "Enlarge the disk, or delete other files on it.";
   if (spare < 0 && ShortDiskReplacesVoter(cluster)) {
     step += " Or start the members that are down. Until then, a large deletion can fill the disk.";
+    step.insert(0,
+                "A short disk stands in for a voter that is down, so writes that add data fail "
+                "once they have used a quarter of its free space, or sooner. ");
+  } else if (spare < 0) {
+    step.insert(0, "No quorum of voters has room, so writes that add data fail. ");
   }
-  if (spare == 0) step.insert(0, "If one more voter fails, writes stop. ");
-  if (spare < 0) step.insert(0, "No quorum of voters has room, so writes that add data fail. ");
+  if (spare == 0 && Answers(member)) {
+    step.insert(0, "If one more voter fails, writes stop before this disk is full. ");
+  } else if (spare == 0) {
+    step.insert(0, "If one more voter fails, writes stop. ");
+  }
   std::string state = fmt::format("short of space: kvd uses {} MiB, and {} MiB are free",
                                   member.disk_used_bytes() >> 20, member.disk_free_bytes() >> 20);
   if (!Answers(member)) {

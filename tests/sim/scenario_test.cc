@@ -863,6 +863,43 @@ TEST_CASE("the entries that a leader keeps for an absent follower do not make it
   CHECK(space.disk().used == kHalf);  // The metrics tell the truth.
 }
 
+TEST_CASE("a short disk stands in for a voter that is down, but is never filled") {
+  Story story(3);
+  Host& leader = story.Leader();
+  Host& down = story.Follower();
+  const bool down_had_room = GENERATE(true, false);
+  if (!down_had_room) story.cluster().SetDiskSize(down, 1);
+  story.PutMany(leader, 3);
+  DiskSpace disk{.used = 200 << 20, .free = 100 << 20};
+  api::SpaceGuard space({.runtime = leader.process->runtime.get(),
+                         .replica = &leader.replica(),
+                         .machine = &leader.machine(),
+                         .measure_disk = [&disk] { return disk; }},
+                        /*quota_bytes=*/0);
+  const auto has_room = [&] {
+    story.RunFor(5 * kSecond);
+    space.Measure();
+    return space.HasRoom(1000);
+  };
+  REQUIRE(has_room() == down_had_room);
+  story.cluster().Crash(down);
+  REQUIRE(has_room() == down_had_room);
+  if (!down_had_room) return;
+  while (has_room()) disk.free -= 5 << 20;
+  CHECK(disk.free == 75 << 20);
+
+  // The next restart gets a quarter of what is left, unless that is next to nothing.
+  story.cluster().Start(down);
+  CHECK(has_room());
+  story.cluster().Crash(down);
+  CHECK(has_room());
+  story.cluster().Start(down);
+  disk.free = 5 << 20;
+  CHECK(has_room());
+  story.cluster().Crash(down);
+  CHECK_FALSE(has_room());
+}
+
 TEST_CASE("a deposed leader does not accuse a follower of having lost entries") {
   Story story(5, 7, [](ClusterOptions& options) { options.real_links = true; });
   Cluster& cluster = story.cluster();

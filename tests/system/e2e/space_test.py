@@ -151,6 +151,31 @@ def test_low_disk_space_rejects_writes_only_while_it_lasts():
         await_condition("the end of the alert", lambda: metric(member, "kvd_disk_limit_exceeded") == 0)
 
 
+def test_locks_work_while_one_disk_is_short_and_another_voter_is_down():
+    with Cluster(3) as cluster, contextlib.ExitStack() as stack:
+        healthy, stopped, short = cluster.members
+        small_disk(short, 600)
+        stack.callback(subprocess.run, ["umount", "-l", short.data_dir], check=False)
+        cluster.start()
+        stack.callback(short.kill)
+        for number in range(80):
+            Client(healthy).do("KV/Put", key=f"bulk/{number}", value=os.urandom(500_000))
+        other_program = stack.enter_context(tempfile.TemporaryFile(dir=short.data_dir))
+        os.posix_fallocate(other_program.fileno(), 0, shutil.disk_usage(short.data_dir).free - (40 << 20))
+        short.await_log("the disk is short of space")
+
+        stopped.stop()
+        await_condition("the warning", lambda: "stands in" in cluster.kvctl("status", check=False).stderr)
+        for member in (healthy, short):
+            cluster.kvctl("lock", "door", "true", endpoints=member.endpoint)
+        # Bulk writes are rejected before they fill the disk that the quorum depends on.
+        fill(healthy, "more/", 500_000)
+        assert Client(short).do("KV/Range", key="bulk/0").count == 1
+        stopped.start()
+        await_condition("a put", lambda: cluster.kvctl("put", "k", "v", check=False).returncode == 0)
+        assert "of free space" not in short.log()
+
+
 def test_one_full_disk_stops_no_write_and_its_member_returns():
     with Cluster(3) as cluster, contextlib.ExitStack() as stack:
         healthy, _, full = cluster.members

@@ -3,6 +3,8 @@
 
 #include <kvd/client.h>
 
+#include <atomic>
+
 #include "client/rpc_client.h"
 
 namespace kv::client {
@@ -17,8 +19,9 @@ struct Backend {
   absl::StatusOr<Response> Call(const Method<Request, Response>& method,
                                 const Request& request) const {
     Answer<Response> answer = rpc->CallAndWait(method, request, call);
-    if (answer.ok()) return std::move(answer.response);
-    return ErrorOf(answer.status, answer.outcome, answer.endpoint);
+    if (!answer.ok()) return ErrorOf(answer.status, answer.outcome, answer.endpoint);
+    *cluster_id = answer.response.header().cluster_id();
+    return std::move(answer.response);
   }
   static absl::Status ErrorOf(const absl::Status& error, WriteOutcome outcome,
                               const std::string& endpoint);
@@ -32,6 +35,9 @@ struct Backend {
   std::unique_ptr<RpcClient> rpc;
   CallOptions call;
   std::function<void(const absl::Status&)> on_outage = nullptr;  // See Watcher::OnOutage.
+  // The cluster that responded last. A watch assumes that its start revision came from there, so it
+  // notices a restore that happens before it first connects.
+  std::unique_ptr<std::atomic<uint64_t>> cluster_id = std::make_unique<std::atomic<uint64_t>>(0);
 };
 
 template <typename Request = pb::RangeRequest>

@@ -93,10 +93,12 @@ absl::Status Backend::ErrorOf(const absl::Status& error, WriteOutcome outcome,
 absl::Status Backend::Watch(pb::WatchCreateRequest request, const std::stop_token& stop,
                             const std::function<bool(const pb::WatchResponse&)>& each) const {
   request.set_progress_notify(true);  // An idle watch then rarely resumes at a compacted revision.
-  Watcher watcher(rpc.get(), std::move(request));
+  const uint64_t expected = request.start_revision() == 0 ? 0 : cluster_id->load();
+  Watcher watcher(rpc.get(), std::move(request), Watcher::Reconnect::kYes, expected);
   watcher.OnOutage(on_outage);
   const std::stop_callback cancel(stop, [&watcher] { watcher.Cancel(); });
   while (const auto response = watcher.Next()) {
+    if (const uint64_t id = response->header().cluster_id(); id != 0) *cluster_id = id;
     if (!response->events().empty() && !each(*response)) return absl::OkStatus();
   }
   return watcher.status().ok() ? absl::CancelledError("the watch was stopped") : watcher.status();
@@ -132,7 +134,8 @@ bool OutcomeUnknown(const absl::Status& error) {
 }
 
 bool IsCompacted(const absl::Status& error) {
-  return kv::Message(error).starts_with(kv::api::Error::kCompacted.text);
+  return kv::Message(error).starts_with(kv::api::Error::kCompacted.text) ||
+         kv::client::SameCluster::IsMismatch(error);
 }
 
 absl::StatusOr<Client> Client::Connect(const ClientOptions& options) {
@@ -238,7 +241,9 @@ absl::StatusOr<Revision> Client::Scan(const KeyRange& range,
   kv::client::RangeReader reader(backend_->rpc.get(), request, backend_->call);
   for (;;) {
     ASSIGN_OR_RETURN(const mvccpb::KeyValue* pair, reader.Next());
-    if (pair == nullptr || !each(FromProto(*pair))) return reader.revision();
+    if (pair != nullptr && each(FromProto(*pair))) continue;
+    *backend_->cluster_id = reader.cluster_id();
+    return reader.revision();
   }
 }
 

@@ -18,7 +18,8 @@ absl::Status Backend::WatchLeader(const std::string& name, const std::stop_token
   std::optional<mvccpb::KeyValue> leader;  // The last report. An empty key means no leader.
   bool wanted = true;
   const auto report = [&](const pb::ResponseHeader& header, const mvccpb::KeyValue& now) {
-    if (leader && leader->key() == now.key() && leader->mod_revision() == now.mod_revision())
+    if (leader && leader->key() == now.key() && leader->mod_revision() == now.mod_revision() &&
+        leader->value() == now.value())
       return;
     leader = now;
     pb::RangeResponse response;

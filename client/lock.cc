@@ -147,6 +147,7 @@ struct Lock::State {
     watch.set_start_revision(found.header().revision() + 1);
     watch.add_filters(pb::WatchCreateRequest::NOPUT);
     const std::lock_guard lock(shared.mutex);
+    if (held && !ahead.empty()) return Lost();  // A restore has brought back an earlier holder.
     held = ahead.empty();
     shared.changed.notify_all();
     return watch;

@@ -45,6 +45,7 @@ Answer<pb::RangeResponse> RangeReader::RequestPage() {
 absl::Status RangeReader::LoadPage() {
   auto answer = RequestPage();
   RETURN_IF_ERROR(answer.status);
+  RETURN_IF_ERROR(cluster_.Check(answer.response.header()));
   page_ = std::move(answer.response);
   at_ = 0;
   if (request_.revision() == 0) request_.set_revision(page_.header().revision());

@@ -20,7 +20,8 @@ class RangeReader {
   bool ends_page() const { return at_ == page_.kvs_size(); }  // If true, Next may block.
   bool on_last_page() const { return !more_; }
 
-  // The revision and the total are known after the first call of Next.
+  // These three are known after the first call of Next.
+  uint64_t cluster_id() const { return page_.header().cluster_id(); }
   int64_t revision() const { return request_.revision(); }
   int64_t total() const { return total_; }  // Keys in the whole range, regardless of the limit.
 
@@ -31,6 +32,7 @@ class RangeReader {
   RpcClient* const client_;
   pb::RangeRequest request_;
   const CallOptions call_;
+  SameCluster cluster_;
   pb::RangeResponse page_;
   int at_ = 0;    // Index of the next pair in page_.
   int64_t left_;  // Pairs until the limit is reached.

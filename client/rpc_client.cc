@@ -107,6 +107,7 @@ absl::Status CheckToken(const std::string& token) {
 // The error of a kvd process that is not a member yet (server/services/waiting_port.h). Nothing was
 // carried out.
 constexpr std::string_view kNoMemberHere = "no member serves here: ";
+constexpr StatusTag kOtherClusterTag{"kvd/other-cluster"};
 constexpr StatusTag kUnreachableTag{"kvd/unreachable"};
 constexpr std::string_view kNoConnection = "failed to connect to all addresses";
 
@@ -297,6 +298,19 @@ Verdict Judge(Kind kind, Code code, std::string_view text) {
       return {.outcome = WriteOutcome::kUnknown, .retry = false};
   }
 }
+
+absl::Status SameCluster::Check(const pb::ResponseHeader& header) {
+  if (id_ == 0) id_ = header.cluster_id();
+  // A proxy may leave the ID out.
+  if (header.cluster_id() == id_ || header.cluster_id() == 0) return absl::OkStatus();
+  return kOtherClusterTag.AddTo(
+      OutOfRange("the cluster ID has changed from {:x} to {:x}, for example in a restore, so "
+                 "earlier revisions "
+                 "are no longer valid; read the keys again",
+                 id_, header.cluster_id()));
+}
+
+bool SameCluster::IsMismatch(const absl::Status& error) { return kOtherClusterTag.IsOn(error); }
 
 class RpcClient::Endpoint {
  public:

@@ -43,10 +43,12 @@ absl::Status WhyCanceled(const pb::WatchResponse& response) {
 
 }  // namespace
 
-Watcher::Watcher(RpcClient* client, pb::WatchCreateRequest request, Reconnect reconnect)
+Watcher::Watcher(RpcClient* client, pb::WatchCreateRequest request, Reconnect reconnect,
+                 uint64_t cluster_id)
     : client_(client),
       reconnect_(reconnect),
       request_(std::move(request)),
+      cluster_(cluster_id),
       pause_(kRewatchPauseMin) {
   request_.clear_watch_id();
 }
@@ -117,6 +119,10 @@ void Watcher::Pause() {
 
 // Merges fragments and advances the resume revision. Returns the response for Next(), if any.
 std::optional<pb::WatchResponse> Watcher::Take(pb::WatchResponse response) {
+  if (absl::Status other = cluster_.Check(response.header()); !other.ok()) {
+    response.clear_events();
+    return End(std::move(other), std::move(response));
+  }
   if (response.canceled() &&
       response.cancel_reason().ends_with(api::Error::kInvalidAuthToken.text)) {
     Disconnect();  // The next stream gets a new token.
@@ -132,13 +138,6 @@ std::optional<pb::WatchResponse> Watcher::Take(pb::WatchResponse response) {
   pause_ = kRewatchPauseMin;
   const int64_t revision = response.header().revision();
   if (response.created()) {
-    // A new cluster at the same address may never reach the revision. A moved one continues at it.
-    const uint64_t before = std::exchange(cluster_id_, response.header().cluster_id());
-    if (before != 0 && before != cluster_id_ && revision + 1 < request_.start_revision()) {
-      return End(OutOfRange("{}: another cluster answers now, at revision {}",
-                            api::Error::kCompacted.text, revision),
-                 std::move(response));
-    }
     if (request_.start_revision() == 0) request_.set_start_revision(revision + 1);
     return std::nullopt;
   }

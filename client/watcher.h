@@ -4,7 +4,8 @@
 // When its stream fails, it opens another one at the next endpoint and continues after the last
 // event or progress notification. Events of one revision are always delivered together; fragments
 // are reassembled first. It ends if the server cancels it (for example because its revision has
-// been compacted), after an error that a retry cannot fix, or by Cancel().
+// been compacted), if another cluster answers (SameCluster), after an error that a retry cannot
+// fix, or by Cancel().
 #pragma once
 
 #include <condition_variable>
@@ -31,7 +32,9 @@ class Watcher {
   enum class Reconnect { kYes, kNo };
 
   // `client` must outlive the watcher. Each watcher has its own stream, so a watch id is ignored.
-  Watcher(RpcClient* client, pb::WatchCreateRequest request, Reconnect reconnect = Reconnect::kYes);
+  // `cluster_id` is the cluster that the start revision came from, or 0 if that is unknown.
+  Watcher(RpcClient* client, pb::WatchCreateRequest request, Reconnect reconnect = Reconnect::kYes,
+          uint64_t cluster_id = 0);
 
   // Blocks until the next response: events, a progress notification (no events), or the end of the
   // watch (`canceled` is set). After the end it returns nullopt.
@@ -63,9 +66,9 @@ class Watcher {
   pb::WatchCreateRequest request_;  // start_revision is the next revision, or 0 if unknown.
   pb::WatchResponse fragments_;     // The fragments of an incomplete response.
   std::function<void(const absl::Status&)> on_outage_;
-  int64_t failures_ = 0;     // Attempts that have failed since the last response.
-  absl::Status failure_;     // The error of the last failed attempt.
-  uint64_t cluster_id_ = 0;  // The cluster that created the watch last.
+  int64_t failures_ = 0;  // Attempts that have failed since the last response.
+  absl::Status failure_;  // The error of the last failed attempt.
+  SameCluster cluster_;
   absl::Duration pause_;
   absl::Status status_;
   bool attempted_ = false;  // Whether the watcher has tried to open a stream.

@@ -24,7 +24,7 @@ absl::StatusOr<const mvccpb::KeyValue*> Pages::Next() {
   if (on_last_page()) progress_.reset();
   if (pair.ok()) return pair;
   std::string text = ErrorText(pair.status(), client::WriteOutcome::kNotDone, "");
-  if (kvd::IsCompacted(pair.status())) {
+  if (kvd::IsCompacted(pair.status()) && !client::SameCluster::IsMismatch(pair.status())) {
     text +=
         fmt::format(" (revision {}); run the command again to read a newer revision", revision());
   }

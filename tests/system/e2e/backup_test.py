@@ -10,14 +10,16 @@ import os
 import pathlib
 import re
 import shutil
+import signal
 import subprocess
 
 import pytest
 
 from kvdtest.backups import BUMP, restore
-from kvdtest.cluster import await_condition
+from kvdtest.cluster import Holder, await_condition
 from kvdtest.load import Load
 from kvdtest.members import join
+from kvdtest.programs import alias
 
 KEYS = 3000
 
@@ -201,3 +203,25 @@ def test_a_damaged_or_foreign_file_is_refused(new_cluster):
     )
     assert plain.returncode == 0, plain.stderr
     assert oct(good.stat().st_mode & 0o777) == "0o600"
+
+
+def test_a_watch_ends_if_a_restore_repeats_its_revisions(new_cluster):
+    cluster = new_cluster(1).start()
+    (member,) = cluster.members
+    backup = cluster.folder / "backup.db"
+    cluster.kvctl("snapshot", "save", str(backup))
+    cluster.kvctl("put", "k", "lost")
+    with Holder(cluster, "watch", "k", "--rev=1") as watch:
+        assert [watch.line() for _ in range(3)] == ["PUT\n", "k\n", "lost\n"]
+        watch.process.send_signal(signal.SIGSTOP)
+        member.kill()
+        shutil.rmtree(member.data_dir)
+        subprocess.run([alias("etcdutl"), "snapshot", "restore", backup, f"--data-dir={member.data_dir}"], check=True)
+        member.start()
+        cluster.await_healthy()
+        for value in ("skipped", "next"):
+            cluster.kvctl("put", "k", value)
+        watch.process.send_signal(signal.SIGCONT)
+        assert watch.line() == ""
+        assert watch.process.wait() != 0
+        assert "cluster ID" in watch.process.stderr.read()

@@ -33,11 +33,13 @@ class Shelf final : public etcdserverpb::KV::Service {
 
   std::string endpoint() const { return "127.0.0.1:" + std::to_string(port_); }
   int deletions() const { return deletions_; }
+  void Restore() { ++cluster_id_; }
   size_t keys() const { return pairs_.size(); }
 
   grpc::Status Range(grpc::ServerContext*, const etcdserverpb::RangeRequest* request,
                      etcdserverpb::RangeResponse* response) override {
     response->mutable_header()->set_revision(7);
+    response->mutable_header()->set_cluster_id(cluster_id_);
     response->set_count(static_cast<int64_t>(pairs_.size()));
     size_t bytes = 0;
     for (auto at = pairs_.lower_bound(request->key()); at != EndOf(request->range_end()); ++at) {
@@ -70,6 +72,7 @@ class Shelf final : public etcdserverpb::KV::Service {
   }
 
   Pairs pairs_;
+  uint64_t cluster_id_ = 1;
   int deletions_ = 0;
   int port_ = 0;
   std::unique_ptr<grpc::Server> server_;
@@ -104,6 +107,17 @@ TEST_CASE("pages become smaller if values become larger") {
   }
   CHECK(*pages.Next() == nullptr);
   CHECK(pages.total() == 1040);
+}
+
+TEST_CASE("a read never combines the pages of two clusters") {
+  Shelf shelf(std::vector<size_t>(1000, 10));
+  client::RpcClient client(To(shelf));
+  Pages pages(&client, Everything(), {.timeout = absl::Seconds(600)});
+  do {
+    REQUIRE(pages.Next().ok());
+  } while (!pages.ends_page());
+  shelf.Restore();
+  CHECK(pages.Next().status().ToString().find("cluster ID") != std::string::npos);
 }
 
 TEST_CASE("a range of any size can be deleted in parts") {

@@ -3,6 +3,7 @@
 
 #include <grpcpp/server.h>
 #include <grpcpp/server_builder.h>
+#include <kvd/client.h>
 
 #include <algorithm>
 #include <catch2/catch_test_macros.hpp>
@@ -300,6 +301,32 @@ TEST_CASE("a watcher ends with an error if its revision is compacted") {
   CHECK(watcher.status().code() == absl::StatusCode::kOutOfRange);
   CHECK_FALSE(watcher.Next());
   CHECK(server.starts() == std::vector<int64_t>{3, 5});
+}
+
+TEST_CASE("a watcher ends if another cluster answers, whatever its revision") {
+  const auto serve = [](uint64_t cluster, int64_t revision) -> Act {
+    return [=](const pb::WatchCreateRequest& order, ServerStream* stream) {
+      pb::WatchResponse created = Created(revision);
+      created.mutable_header()->set_cluster_id(cluster);
+      stream->Write(created);
+      stream->Write(Events(order.start_revision(), order.start_revision()));
+      return grpc::Status(GrpcCode::UNAVAILABLE, "");
+    };
+  };
+  for (const int64_t revision : {1, 4, 100}) {
+    WatchServer server;
+    server.Plan({serve(0xabc, 4), serve(0xabc, 4), serve(0xdef, revision)});
+    RpcClient client(WatchOptions({server.endpoint()}));
+    Watcher resumed(&client, From(3));
+    CHECK(HearUntil(resumed, 4) == Revisions(3, 4));
+    Watcher after_a_scan(&client, From(5), Watcher::Reconnect::kYes, 0xabc);
+    for (Watcher* watcher : {&resumed, &after_a_scan}) {
+      CHECK(watcher->Next().value().canceled());
+      CHECK(kvd::IsCompacted(watcher->status()));
+      for (const char* id : {"abc", "def"})
+        CHECK(watcher->status().ToString().find(id) != std::string::npos);
+    }
+  }
 }
 
 TEST_CASE("a watcher ends if the server refuses the watch") {

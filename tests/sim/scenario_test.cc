@@ -847,7 +847,7 @@ TEST_CASE("the entries that a leader keeps for an absent follower do not make it
   Host& leader = story.Leader();
   for (int i = 0; i < 300; ++i) story.Put(leader, "k" + std::to_string(i), std::string(200, 'x'));
   story.RunFor(kSecond);
-  constexpr uint64_t kHalf = uint64_t{1} << 30;
+  constexpr uint64_t kHalf = uint64_t{4} << 20;  // Too little to stand in for the follower.
   api::SpaceGuard space({.runtime = leader.process->runtime.get(),
                          .replica = &leader.replica(),
                          .machine = &leader.machine(),

@@ -30,12 +30,10 @@ auto DecodeAnswer(const absl::StatusOr<std::string>& answer, Decode decode)
 }  // namespace
 
 BootstrapDriver::BootstrapDriver(NodeContext& context, DataDirectory& disk,
-                                 cluster::BootstrapOptions options,
-                                 std::function<bool()> disk_has_changed, Done done)
+                                 cluster::BootstrapOptions options, Done done)
     : context_(context),
       disk_(disk),
       bootstrap_(Bootstrap::Make(std::move(options), &disk.identity(), context.runtime.Random())),
-      disk_has_changed_(std::move(disk_has_changed)),
       done_(std::move(done)) {
   handle_->Open(context.loop.get());
 }
@@ -77,12 +75,8 @@ void BootstrapDriver::Tick() {
 void BootstrapDriver::CarryOut(Bootstrap::Output output, PeerCompletion caller) {
   if (closed_) return;
   if (output.persist) {
-    const absl::Status written = disk_has_changed_() ? absl::AbortedError("the disk has changed")
-                                                     : disk_.Write(*output.persist);
-    if (!written.ok()) {
-      output.halt = written;
-      return Finish(output);
-    }
+    output.halt = disk_.Write(*output.persist);
+    if (!output.halt.ok()) return Finish(output);
   }
   const State reached = output.persist ? output.persist->state : State::kBlank;
   FAILPOINT("founding.promised", reached == State::kPromised);
@@ -201,7 +195,6 @@ void BootstrapDriver::Forget(uint64_t cluster_id, Forgotten done) {
 void BootstrapDriver::Report() {
   const std::vector<std::string> missing = bootstrap_->Missing();
   const absl::Status& halt = bootstrap_->halt_error();
-  if (disk_has_changed_()) return;
   context_.Report(halt.ok() ? disk_.identity().state : State::kHalted, missing);
   // Log a new halt or restore error at once, and anything else once per kReportInterval.
   const absl::Status contradiction = halt.ok() ? bootstrap_->CheckRestore() : halt;

@@ -23,9 +23,8 @@ class BootstrapDriver {
   // Called once, with the last output. The disk is a member unless that has an error in `halt`, or
   // asks to begin anew or to restore a backup. Under discovery, only a disk failure is an error.
   using Done = std::function<void(const Bootstrap::Output& last)>;
-  // The driver writes no identity while `disk_has_changed` returns true.
   BootstrapDriver(NodeContext& context, DataDirectory& disk, cluster::BootstrapOptions options,
-                  std::function<bool()> disk_has_changed, Done done);
+                  Done done);
 
   void Start();
   void Close();  // Stops all callbacks. Call it from any thread, before the loop is destroyed.
@@ -54,7 +53,6 @@ class BootstrapDriver {
   NodeContext& context_;
   DataDirectory& disk_;
   const std::unique_ptr<Bootstrap> bootstrap_;
-  const std::function<bool()> disk_has_changed_;
   const Done done_;
   const std::shared_ptr<LoopHandle> handle_ = std::make_shared<LoopHandle>();
   std::atomic<bool> closed_ = false;

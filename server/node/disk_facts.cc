@@ -61,7 +61,6 @@ absl::Status InspectRestore(rocksdb::Env* env, const NodeConfig& config, DiskFac
   // kvctl restores into --data-dir itself. The first start moves that into the etcd layout.
   ASSIGN_OR_RETURN(const bool exists, FileExists(env, config.data_dir));
   const std::string& dir = exists || config.etcd_dir.empty() ? config.data_dir : config.etcd_dir;
-  ASSIGN_OR_RETURN(facts.has_restore, FileExists(env, dir + "/restore"));
   ASSIGN_OR_RETURN(facts.restore_interrupted,
                    FileExists(env, fmt::format("{}/{}", dir, kUnfinishedRestore)));
   ASSIGN_OR_RETURN(const std::optional<PendingRestore> restore, FindRestore(env, dir));

@@ -50,9 +50,8 @@ MemberData OpenMemberData(const cluster::Identity& identity, const DatabaseOptio
 KvMachineOptions ReadOnlyState(rocksdb::Env* env, const NodeConfig& config);
 
 struct DiskFacts {
-  absl::Status error;     // If this is set, the other facts are incomplete.
-  bool detached = false;  // The directory that this process has locked is gone. Startup sets it.
-  bool of_etcd = false;   // The directory has data of etcd that is not converted yet.
+  absl::Status error;         // If this is set, the other facts are incomplete.
+  bool of_etcd = false;       // The directory has data of etcd that is not converted yet.
   bool lacks_layout = false;  // The etcd layout is wanted, but is missing or incomplete.
   bool has_member = false;    // member/ exists. Only this says whether there is a member here.
   bool moved_aside = false;   // removed-<id>/ has the data of the identity's member.
@@ -64,7 +63,6 @@ struct DiskFacts {
   repair::History history;
   std::vector<std::string> refused_orders;  // See NodeConfig::force_order.
 
-  bool has_restore = false;               // restore/ exists.
   std::optional<RestoreOptions> restore;  // The backup in restore/, if it is sound.
   // Set if kvd has chosen that backup by itself: the members that its cluster had at the end.
   std::optional<raft::Members> automatic_restore;

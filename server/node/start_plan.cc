@@ -366,13 +366,6 @@ cluster::BackupVerdict DecideForRestoreFrom(const std::vector<cluster::BackupEnd
 // cannot convert, because it needs that directory's list of members (storage/etcd/directory.h).
 StartPlan DecideStart(const DiskFacts& facts, const NodeConfig& config,
                       absl::Duration failing_for) {
-  if (facts.detached) {
-    return {.step = Step::kHalt,
-            .reason = fmt::format("the files in {} have gone; check its mount. To begin with the "
-                                  "empty directory, restart kvd",
-                                  config.data_dir),
-            .unreadable = true};
-  }
   if (config.disk_was_full) return {Step::kAwaitSpace, "the disk was full"};
   const absl::Status supported = CheckMachineVersion(
       "the data in " + config.data_dir, facts.machine_version.value_or(config.machine_version),

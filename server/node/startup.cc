@@ -45,10 +45,6 @@ void Startup::Start() {
   // create nothing.
   if (FileExists(context_.env, disk_.Path("LOCK")).value_or(false) && !Lock()) return;
   facts_ = Inspect(context_.env, context_.config);
-  // A backup that has never been started has no LOCK, but must not be replaced by nothing either.
-  const bool has_backup = facts_.of_etcd || facts_.has_restore;
-  had_backup_ |= has_backup;
-  facts_.detached = disk_.locked() ? IsDetached() : had_backup_ && !has_backup && facts_.error.ok();
   const absl::Duration failing_for = disk_.recheck().Record(DiskFinding::Of(facts_.voting_error()));
   const StartPlan plan = DecideStart(facts_, context_.config, failing_for);
   // The settings, the lock and the keys of the ports also depend on the disk, so begin anew.
@@ -70,12 +66,6 @@ bool Startup::Lock() {
   }
   Later(kLockRetry, [this] { Start(); });
   return false;
-}
-
-// A restart would take the empty mount point for a new disk, and might found a cluster there.
-bool Startup::IsDetached() const {
-  return disk_.locked() && !FileExists(context_.env, disk_.Path("LOCK")).value_or(true) &&
-         disk_.WasEmptied();
 }
 
 void Startup::Execute() {
@@ -155,10 +145,6 @@ void Startup::Fail(const absl::Status& error) {
 }
 
 void Startup::AwaitSpace(absl::Duration earliest) {
-  if (IsDetached()) {
-    plan_.reset();
-    return Start();
-  }
   // Unfinished snapshots may be what fills the disk. Each start deletes them anyway.
   for (const char* folder : {"member/incoming", "member/outgoing"}) {
     RemoveDirectory(context_.env, disk_.Path(folder)).IgnoreError();
@@ -193,9 +179,8 @@ void Startup::Force() {
 }
 
 void Startup::BecomeMember() {
-  bootstrap_ = std::make_unique<BootstrapDriver>(
-      context_, disk_, MakeBootstrapOptions(), [this] { return RestartIfDiskHasChanged(); },
-      std::bind_front(&Startup::OnBootstrapped, this));
+  bootstrap_ = std::make_unique<BootstrapDriver>(context_, disk_, MakeBootstrapOptions(),
+                                                 std::bind_front(&Startup::OnBootstrapped, this));
   if (MustAskBackup(context_.config)) AskBackup();
   bootstrap_->Start();
 }
@@ -244,15 +229,6 @@ cluster::BootstrapOptions Startup::MakeBootstrapOptions() const {
   return options;
 }
 
-// A missing volume may be mounted while a blank disk waits. Its files must not be overwritten.
-bool Startup::RestartIfDiskHasChanged() {
-  if (!context_.active() || disk_.identity().cluster_id != 0) return false;
-  const auto stored = cluster::ReadIdentity(context_.env, disk_.Path("identity"));
-  if (stored.ok() && *stored && (*stored)->node_uuid == disk_.identity().node_uuid) return false;
-  context_.Restart("the data directory has changed, or cannot be read; kvd restarts");
-  return true;
-}
-
 void Startup::BeginAnew() {
   DropBootstrap();
   disk_.recheck().Cancel();
@@ -294,7 +270,6 @@ void Startup::AskBackup() {
 void Startup::StageBackup(uint64_t cluster_id) {
   const absl::Duration begun = context_.runtime.Uptime();
   const absl::StatusOr<bool> staged = disk_.StageBackup(cluster_id);
-  if (RestartIfDiskHasChanged()) return;
   if (staged.ok() && !*staged) {
     const std::string wanted = fmt::format(
         "a backup to create the cluster from; run \"kvctl snapshot restore - --data-dir {} < "

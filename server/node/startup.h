@@ -2,6 +2,9 @@
 // (disk_facts.h), lets DecideStart choose a step (start_plan.h), and executes that step. While the
 // step waits for the disk, it repeats the first two, and restarts the process when it can go on.
 //
+// It relies on its Env to refuse all writes once the directory has been replaced or emptied, and on
+// a restart to wait for the data then (server/process/directory_watch.h).
+//
 // Once the peer port is open, it answers the Hellos of other processes for as long as the node
 // lives. It runs on the node's loop. The owner calls Close, stops the loop, and then destroys it.
 #pragma once
@@ -45,7 +48,6 @@ class Startup {
 
  private:
   bool Lock();
-  bool IsDetached() const;
   void Execute();
   void PrepareDirectory(const StartPlan& plan);
   void Later(absl::Duration pause, Loop::Task task);
@@ -56,7 +58,6 @@ class Startup {
   void OnBootstrapped(const cluster::Bootstrap::Output& last);
   void DropBootstrap();
   cluster::BootstrapOptions MakeBootstrapOptions() const;
-  bool RestartIfDiskHasChanged();
   void BeginAnew();
   void AskBackup();
   void StageBackup(uint64_t cluster_id);
@@ -76,8 +77,7 @@ class Startup {
   bool ports_open_ = false;
   // The loop of the peers' calls. After Close they get the error "the member is stopping".
   const std::shared_ptr<LoopHandle> calls_ = std::make_shared<LoopHandle>();
-  std::string halt_reason_;  // Empty unless the process is halted.
-  bool had_backup_ = false;  // An inspection has found a restored backup or the data of etcd.
+  std::string halt_reason_;                      // Empty unless the process is halted.
   std::vector<cluster::BackupEnd> backup_ends_;  // All reads since `backup_since_` returned these.
   absl::Duration backup_since_;
   std::map<std::string, cluster::PeerStatus> last_answers_;  // Of the backup's members, by name.

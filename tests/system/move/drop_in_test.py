@@ -216,13 +216,25 @@ def test_a_start_that_halts_leaves_the_directory_to_etcd(recorded, member):
     shutil.copytree(recorded / "3.7/alone", member.data_dir)
     before = files_below(member.data_dir)
     disk = DiskFaults(member)
-    disk.begin("inaccessible", "/member/kvd/identity")
+    disk.begin("inaccessible", "identity")
     disk.start_member()
     member.await_log("HALTED")
     assert files_below(member.data_dir) == before
     disk.end("inaccessible")
     member.await_log("ready to serve")
     check_data(Store(member), recorded / "3.7")
+
+
+def test_a_start_that_halts_does_not_bootstrap_once_the_data_of_etcd_is_gone(recorded, member):
+    shutil.copytree(recorded / "3.7/alone", member.data_dir)
+    disk = DiskFaults(member)
+    disk.begin("inaccessible", "identity")
+    disk.start_member()
+    member.await_log("HALTED")
+    (member.data_dir / "member").rename(member.folder / "volume")
+    disk.end("inaccessible")
+    member.await_log("To start empty instead")
+    assert os.listdir(member.data_dir) == []
 
 
 def test_etcd_has_run_on_a_directory_of_kvd(recorded, stack):

@@ -456,25 +456,6 @@ TEST_CASE("a start that must not serve changes no byte, even if a read error hal
   CHECK(halts > 0);
 }
 
-TEST_CASE("a start that has halted on a backup waits if that backup's volume is detached") {
-  Nodes nodes({"a"});
-  NodeConfig config = nodes.ConfigOf("a");
-  config.discovery.emplace().slots = config.initial_cluster;
-  fs::create_directories(config.data_dir + "/restore");  // It is damaged, because it has no files.
-  nodes.Start("a", config);
-  const auto waits_for = [&nodes](std::string_view text) {
-    return nodes.runtime().RunUntil([&] {
-      const std::vector<std::string> waits = nodes.node("a").membership_status().waits;
-      return !waits.empty() && Contains(waits.front(), text);
-    });
-  };
-  REQUIRE(waits_for("ORDER"));
-  fs::remove_all(config.data_dir);
-  CHECK(waits_for("mount"));
-  CHECK(nodes.process("a").fatal == "");
-  CHECK_FALSE(fs::exists(config.data_dir));
-}
-
 TEST_CASE("a member returns with all writes if any one read of its start fails") {
   std::atomic<int> until_failure = -1;
   FaultDisk disk(DiskImage(), FaultDisk::Trace::kNone);

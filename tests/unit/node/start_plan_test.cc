@@ -40,8 +40,6 @@ DiskFacts ChooseFacts(Choices& choose) {
       damaged = absl::DataLossError("damaged"), foreign = absl::FailedPreconditionError("foreign");
   DiskFacts facts;
   facts.error = choose.Among({sound, io, foreign});
-  facts.detached = choose.Either();
-  if (facts.detached) return facts;
   facts.of_etcd = choose.Either();
   facts.machine_version = choose.Among({kMachineVersion, kMachineVersion + 1});
   if (!facts.error.ok() || facts.of_etcd || facts.machine_version > kMachineVersion) return facts;
@@ -103,7 +101,7 @@ std::string_view Violation(const DiskFacts& facts, const StartPlan& plan,
   if (supplied && plan.removes_restore) return "an operator's backup is deleted";
   if (supplied && !stops && plan.step != Step::kBootstrap && plan.step != Step::kGiveUp)
     return "an operator's backup is ignored";
-  if ((!facts.error.ok() || facts.detached) && !stops) return "a start acts on incomplete facts";
+  if (!facts.error.ok() && !stops) return "a start acts on incomplete facts";
   if (plan.step == Step::kBootstrap &&
       (facts.identity.initialized || (facts.has_member && facts.identity.cluster_id == 0)))
     return "new files replace a member";

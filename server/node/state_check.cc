@@ -11,7 +11,6 @@
 #include "proto/etcd/rpc.pb.h"
 #include "proto/internal/command.pb.h"
 #include "proto/internal/parse.h"
-#include "proto/internal/peer.pb.h"
 #include "server/replica/forward.h"
 #include "storage/disk/files.h"
 
@@ -26,31 +25,14 @@ constexpr int kPauseFactor = 20;
 // From this cluster version on, every member serves kStateVerdictCall.
 constexpr uint32_t kVerdictCallVersion = 4;
 
-kvd::internal::StateHashResponse ToMessage(const StateHash& hash) {
-  kvd::internal::StateHashResponse message;
-  message.set_revision(hash.revision);
-  message.set_compacted(hash.compacted);
-  message.set_hash(hash.hash);
-  message.set_version(hash.version);
-  message.set_index(hash.index);
-  message.mutable_sources()->Add(hash.sources.begin(), hash.sources.end());
-  return message;
-}
-
-StateHash FromMessage(const kvd::internal::StateHashResponse& message) {
-  return {message.revision(), message.compacted(),
-          message.hash(),     message.version(),
-          message.index(),    {message.sources().begin(), message.sources().end()}};
-}
-
 bool AreComparable(const StateHash& one, const StateHash& other) {
   const bool same_moment =
-      one.index == other.index && (one.index != 0 || one.revision == other.revision);
-  return same_moment && one.compacted == other.compacted;
+      one.index() == other.index() && (one.index() != 0 || one.revision() == other.revision());
+  return same_moment && one.compacted() == other.compacted();
 }
 
 bool Agree(const StateHash& one, const StateHash& other) {
-  return AreComparable(one, other) && one.hash == other.hash;
+  return AreComparable(one, other) && one.hash() == other.hash();
 }
 
 // The members that agree with a hash. Better support compares as greater.
@@ -65,7 +47,7 @@ Support SupportOf(const StateHash& hash, const std::map<MemberId, StateHash>& an
   std::vector<std::vector<MemberId>> seen;
   for (const auto& [member, answer] : answers) {
     if (!Agree(answer, hash)) continue;
-    std::vector<MemberId> holders = answer.sources;
+    std::vector<MemberId> holders(answer.sources().begin(), answer.sources().end());
     holders.push_back(member);
     for (const auto& other : seen)
       witnessed |= std::ranges::find_first_of(holders, other) == holders.end();
@@ -111,7 +93,7 @@ std::vector<MemberId> DivergentMembers(MemberId leader,
   }
   std::vector<MemberId> differing;
   for (const auto& [member, answer] : answers) {
-    if (AreComparable(answer, own) && answer.hash != right.hash) differing.push_back(member);
+    if (AreComparable(answer, own) && answer.hash() != right.hash()) differing.push_back(member);
   }
   return differing;
 }
@@ -122,11 +104,11 @@ bool IsOutvoted(MemberId member, const raft::Members& members,
   bool outvoted = false;
   for (const auto& other : answers) {
     const StateHash& hash = other.second;
-    if (hash.version != own.version) return false;
+    if (hash.version() != own.version()) return false;
     const auto agrees = [&](MemberId id) {
       return answers.contains(id) && Agree(answers.at(id), hash);
     };
-    outvoted |= AreComparable(hash, own) && hash.hash != own.hash &&
+    outvoted |= AreComparable(hash, own) && hash.hash() != own.hash() &&
                 raft::IsQuorum(members, agrees) && SupportOf(hash, answers).witnessed;
   }
   return outvoted;
@@ -152,7 +134,7 @@ void StateCheck::Serve(const std::string& request, absl::Duration /*timeout*/,
     return caller.Answer(std::string());
   }
   auto answer = [caller = std::move(caller)](const absl::StatusOr<StateHash>& hash) mutable {
-    hash.ok() ? caller.Answer(ToMessage(*hash).SerializeAsString()) : caller.Answer(hash.status());
+    hash.ok() ? caller.Answer(hash->SerializeAsString()) : caller.Answer(hash.status());
   };
   const Revision revision = message.revision();
   const Index index = message.index();
@@ -178,19 +160,23 @@ void StateCheck::Hash(Revision revision, Index index,
     ASSIGN_OR_RETURN(const uint32_t of_keys, view->Hash());
     ASSIGN_OR_RETURN(const uint32_t of_rest, rest->hash());
     ASSIGN_OR_RETURN(const auto row, view->GetMetadata(kSourcesRow));
-    StateHash hash{view->revision(), view->applied_state().compacted, of_keys + of_rest, version,
-                   index};
+    StateHash hash;
+    hash.set_revision(view->revision());
+    hash.set_hash(of_keys + of_rest);
+    hash.set_version(version);
+    hash.set_index(index);
     // The hash covers a wrong compacted revision, so that must not exempt a member from the check.
-    if (index != 0 && hash.compacted == rest->compacted) hash.compacted = 0;
+    const Revision compacted = view->applied_state().compacted;
+    if (index == 0 || compacted != rest->compacted) hash.set_compacted(compacted);
     ByteReader reader(row ? std::string_view(*row) : "");
-    while (reader.ok() && !reader.AtEnd()) hash.sources.push_back(reader.U64());
+    while (reader.ok() && !reader.AtEnd()) hash.add_sources(reader.U64());
     return hash;
   };
   auto hashed = [this, state,
                  done = std::move(done)](const absl::StatusOr<StateHash>& hash) mutable {
     if (!hash.ok()) return std::move(done)(hash.status());
     hashed_ = state;
-    own_ = *hash;
+    own_ = hash->SerializeAsString();
     std::move(done)(hash);
   };
   context_.work->Post(
@@ -242,8 +228,8 @@ void StateCheck::BeginAt(Index index) {
           fmt::format("cannot compute the hash of all keys: reason={}", Message(own.status())));
       return BeginLater(kPauseFactor * took);
     }
-    const auto round = std::make_shared<Round>(Round{.revision = own->revision,
-                                                     .index = own->index,
+    const auto round = std::make_shared<Round>(Round{.revision = own->revision(),
+                                                     .index = own->index(),
                                                      .timeout = kCallTimeout + 2 * took,
                                                      .pause = kPauseFactor * took,
                                                      .members = machine_.members(),
@@ -272,7 +258,7 @@ void StateCheck::AskNext(const std::shared_ptr<Round>& round) {
   const auto answered = [this, round](const absl::StatusOr<std::string>& answer) {
     kvd::internal::StateHashResponse message;
     if (answer.ok() && ParseFromPeer(*answer, message)) {
-      round->answers[round->unasked.front().first] = FromMessage(message);
+      round->answers[round->unasked.front().first] = message;
     }
     round->unasked.erase(round->unasked.begin());
     AskNext(round);
@@ -327,7 +313,7 @@ void StateCheck::ConfirmSources(const Round& round) {
   const auto deciding = WithoutStandbys(round.members, round.answers);
   for (const auto& [member, answer] : round.answers) {
     const Support support = SupportOf(answer, deciding);
-    if (!answer.sources.empty() && (support.witnessed || support.members == all))
+    if (!answer.sources().empty() && (support.witnessed || support.members == all))
       Tell(round, member, Verdict::kConfirmed);
   }
 }
@@ -338,7 +324,7 @@ void StateCheck::Tell(const Round& round, MemberId member, Verdict verdict) {
   kvd::internal::StateHashRequest request;
   request.set_to_member_id(member);
   *(verdict == Verdict::kOutvoted ? request.mutable_outvoted() : request.mutable_confirmed()) =
-      ToMessage(round.answers.at(member));
+      round.answers.at(member);
   verdicts_[member] = request.SerializeAsString();
   const MemberRecord record = RecordOf(round.members, member).value_or(MemberRecord());
   for (const std::string& url : record.peer_urls) {
@@ -356,8 +342,8 @@ void StateCheck::VerifyVerdict(const std::string& claimed) {
     if (!answer.ok() && machine_.cluster_version() >= kVerdictCallVersion) return;
     kvd::internal::StateHashRequest verdict;
     if (!ParseFromPeer(answer.value_or(claimed), verdict)) return;
-    if (verdict.has_outvoted()) OnVerdict(FromMessage(verdict.outvoted()), Verdict::kOutvoted);
-    if (verdict.has_confirmed()) OnVerdict(FromMessage(verdict.confirmed()), Verdict::kConfirmed);
+    if (verdict.has_outvoted()) OnVerdict(verdict.outvoted(), Verdict::kOutvoted);
+    if (verdict.has_confirmed()) OnVerdict(verdict.confirmed(), Verdict::kConfirmed);
   };
   kvd::internal::StateHashRequest request;
   request.set_to_member_id(replica_.id());
@@ -375,13 +361,13 @@ void StateCheck::ServeVerdict(const std::string& request, absl::Duration /*timeo
 }
 
 void StateCheck::OnVerdict(const StateHash& hash, Verdict verdict) {
-  if (hash != own_ || hashed_.lock() != machine_.database()) return;
+  if (hash.SerializeAsString() != own_ || hashed_.lock() != machine_.database()) return;
   if (verdict == Verdict::kConfirmed) return machine_.ForgetSources(hashed_.lock().get());
   MARK("state_check.member_is_outvoted");
   machine_.options().damage->Report(
       StateDamage::Kind::kDiverged,
       {fmt::format("its data differs from that of a majority of the voters at revision {}",
-                   hash.revision),
+                   hash.revision()),
        DiskErrorType::kCorrupt});
 }
 

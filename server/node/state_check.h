@@ -25,6 +25,7 @@
 
 #include "absl/time/time.h"
 #include "base/entry.h"
+#include "proto/internal/peer.pb.h"
 #include "server/node/context.h"
 #include "server/replica/serve_on_loop.h"
 
@@ -36,16 +37,10 @@ inline constexpr char kStateHashCall[] = "state-hash";
 // the request and the response are a StateHashRequest, and `to_member_id` names the member.
 inline constexpr char kStateVerdictCall[] = "state-verdict";
 
-// One member's hash over its keys and their history up to `revision`.
-struct StateHash {
-  int64_t revision = 0;
-  int64_t compacted = 0;  // With `index`, it is 0 unless a compaction has followed that entry.
-  uint32_t hash = 0;
-  std::string version = {};  // The release of the member.
-  Index index = 0;  // If not 0, the hash also covers the leases, users and quotas at this index.
-  std::vector<MemberId> sources = {};  // The senders of the snapshots from which the state stems.
-  friend bool operator==(const StateHash&, const StateHash&) = default;
-};
+// One member's hash over its keys and their history up to `revision`. If `index` is not 0, it also
+// covers the leases, users and quotas at that index, and `compacted` is 0 unless a compaction has
+// followed that entry.
+using StateHash = kvd::internal::StateHashResponse;
 
 // The members whose hash is not the best one. A witnessed hash is best, then the most frequent one,
 // then the leader's. Answers of another moment or compaction than the leader's are ignored.
@@ -98,7 +93,7 @@ class StateCheck {
   Replica& replica_;
   KvMachine& machine_;
   const std::shared_ptr<bool> alive_ = std::make_shared<bool>();  // Its end cancels CheckValues.
-  std::optional<StateHash> own_;          // The last hash that this member has computed.
+  std::optional<std::string> own_;        // The last hash that this member has computed, encoded.
   std::weak_ptr<const Database> hashed_;  // The state from which `own_` was computed.
   // The members that differed in their last comparison, and whether each was outvoted.
   std::map<MemberId, bool> differed_;

@@ -923,8 +923,12 @@ TEST_CASE("members that hold the same raise nothing") {
 }
 
 TEST_CASE("most decide who differs, the leader where there is no majority") {
-  const auto hash = [](uint32_t value) {
-    return StateHash{.revision = 5, .compacted = 1, .hash = value};
+  const auto hash = [](uint32_t value, Revision revision = 5, Revision compacted = 1) {
+    StateHash answer;
+    answer.set_hash(value);
+    answer.set_revision(revision);
+    answer.set_compacted(compacted);
+    return answer;
   };
   CHECK(DivergentMembers(1, {{1, hash(7)}, {2, hash(7)}, {3, hash(7)}}).empty());
   CHECK(DivergentMembers(1, {{1, hash(7)}, {2, hash(8)}, {3, hash(7)}}) ==
@@ -939,18 +943,17 @@ TEST_CASE("most decide who differs, the leader where there is no majority") {
   CHECK_FALSE(IsOutvoted(2, {.voters = {1, 2}, .learners = {3}}, answers));
   CHECK_FALSE(IsOutvoted(2, {.voters = {1, 2, 3, 4, 5}}, answers));
   // Two copies of one state are one witness, also if their source has left.
-  answers[1].sources = answers[3].sources = {9};
+  answers[1].add_sources(9);
+  answers[3].add_sources(9);
   CHECK_FALSE(IsOutvoted(2, {.voters = {1, 2, 3}}, answers));
   CHECK_FALSE(IsOutvoted(2, {.voters = {1}, .learners = {2, 3}}, answers));
   answers[4] = hash(7);
   CHECK(IsOutvoted(2, {.voters = {1, 2, 3}, .learners = {4}}, answers));
-  answers[2].version = "another release";
+  answers[2].set_version("another release");
   CHECK_FALSE(IsOutvoted(2, {.voters = {1, 2, 3}}, answers));
   // A hash of another revision or compaction is ignored.
-  CHECK(
-      DivergentMembers(1, {{1, hash(7)}, {2, {.revision = 5, .compacted = 2, .hash = 8}}}).empty());
-  CHECK(
-      DivergentMembers(1, {{1, hash(7)}, {2, {.revision = 4, .compacted = 1, .hash = 8}}}).empty());
+  CHECK(DivergentMembers(1, {{1, hash(7)}, {2, hash(8, 5, 2)}}).empty());
+  CHECK(DivergentMembers(1, {{1, hash(7)}, {2, hash(8, 4, 1)}}).empty());
 }
 
 TEST_CASE("a lease outlives its leader, and ends on all members at one revision") {

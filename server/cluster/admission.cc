@@ -12,25 +12,23 @@
 namespace kv::cluster {
 namespace {
 
-using JoinKind = JoinAnswer::Kind;
-
 JoinDecision Refused(std::string reason) {
-  return {.kind = JoinKind::kRefused, .reason = std::move(reason), .member_id = 0, .change = {}};
+  return {.kind = JoinAnswer::REFUSED, .reason = std::move(reason), .member_id = 0, .change = {}};
 }
 
 JoinDecision Retry(std::string reason) {
-  return {.kind = JoinKind::kRetry, .reason = std::move(reason), .member_id = 0, .change = {}};
+  return {.kind = JoinAnswer::RETRY, .reason = std::move(reason), .member_id = 0, .change = {}};
 }
 
 JoinDecision Granted(MemberId id, std::optional<raft::MemberChange> change) {
-  return {.kind = JoinKind::kGranted, .reason = {}, .member_id = id, .change = std::move(change)};
+  return {.kind = JoinAnswer::GRANTED, .reason = {}, .member_id = id, .change = std::move(change)};
 }
 
 // Requires a prior `member add`, unless the cluster was created with discovery and still uses it.
 // TLS alone is not enough: with a shared CA, a client certificate also opens the peer port.
 absl::Status CheckOpenToJoin(const raft::Members& members, const JoinRequest& request,
                              const JoinFacts& facts) {
-  if (request.added) return absl::OkStatus();
+  if (request.added()) return absl::OkStatus();
   const bool discovered = std::ranges::any_of(members.All(), [&members](MemberId id) {
     const std::optional<MemberRecord> record = RecordOf(members, id);
     return record && record->managed;
@@ -39,26 +37,26 @@ absl::Status CheckOpenToJoin(const raft::Members& members, const JoinRequest& re
   return FailedPrecondition(
       "the cluster uses --initial-cluster, so it admits only members that were added; run \"kvctl "
       "member add {} --peer-urls={}\", and start this member with the settings that it prints",
-      request.name, fmt::join(request.peer_urls, ","));
+      request.name(), fmt::join(request.peer_urls(), ","));
 }
 
 absl::Status CheckCompatible(const JoinRequest& request, const JoinFacts& facts) {
   // As in etcd, a member that was added needs no token.
-  if (!request.added && request.token_hash != facts.token_hash) {
+  if (!request.added() && request.token_hash() != facts.token_hash) {
     return FailedPrecondition(
         "its --initial-cluster-token differs from that of the cluster; use the same token");
   }
-  if (request.machine_version < facts.cluster_version) {
+  if (request.machine_version() < facts.cluster_version) {
     return FailedPrecondition(
         "its release ({}) only supports machine version {}, but the cluster uses {}; install a "
         "newer release",
-        request.version, request.machine_version, facts.cluster_version);
+        request.version(), request.machine_version(), facts.cluster_version);
   }
-  if (request.oldest_machine_version > facts.cluster_version) {
+  if (request.oldest_machine_version() > facts.cluster_version) {
     return FailedPrecondition(
         "its release ({}) supports no machine version below {}, but the cluster uses {}; install "
         "the release of the other members",
-        request.version, request.oldest_machine_version, facts.cluster_version);
+        request.version(), request.oldest_machine_version(), facts.cluster_version);
   }
   return absl::OkStatus();
 }
@@ -78,28 +76,28 @@ JoinDecision GrantAgain(const raft::Members& members, MemberId id, const JoinReq
                         const JoinFacts& facts) {
   const bool relied_on = members.IsVoter(id) || ActivityOf(facts.activities, id).acknowledged;
   if (!relied_on) return Granted(id, {});
-  if (request.added && ActivityOf(facts.activities, id).active)
+  if (request.added() && ActivityOf(facts.activities, id).active)
     return RetryBesideConnected(members, id);
   return Refused(fmt::format(
       "this disk belongs to {}, but its data is gone: an old copy of the disk was "
       "restored; {}move the data directory away to join as a new member",
       NameOf(members, id),
-      request.added ? "run \"kvctl member remove\" and \"kvctl member add\", then " : ""));
+      request.added() ? "run \"kvctl member remove\" and \"kvctl member add\", then " : ""));
 }
 
 absl::Status CheckSlotDesired(const ReconcilerOptions& options, const JoinRequest& request,
                               const JoinFacts& facts) {
   if (options.slot_prefix.empty() || !facts.counted) return absl::OkStatus();
-  if (!SlotNumber(options.slot_prefix, request.name)) {
-    return FailedPrecondition("the name \"{}\" is not {}-0, {}-1 and so on", request.name,
+  if (!SlotNumber(options.slot_prefix, request.name())) {
+    return FailedPrecondition("the name \"{}\" is not {}-0, {}-1 and so on", request.name(),
                               options.slot_prefix, options.slot_prefix);
   }
   if (!facts.desired) return FailedPrecondition("the desired number of members is not known yet");
   if (facts.desired->count == 0)
     return FailedPrecondition("the desired number of members is 0 (suspended)");
-  if (IsWanted(options, *facts.desired, request.name)) return absl::OkStatus();
+  if (IsWanted(options, *facts.desired, request.name())) return absl::OkStatus();
   return FailedPrecondition("the desired number of members is {}, which excludes {}",
-                            facts.desired->count, request.name);
+                            facts.desired->count, request.name());
 }
 
 // Fails if the address or the name belongs to a member that the leader must not replace.
@@ -107,9 +105,9 @@ absl::Status CheckNotTaken(const raft::Members& members, const JoinRequest& requ
                            const JoinFacts& facts) {
   for (const MemberId id : members.All()) {
     const std::optional<MemberRecord> record = RecordOf(members, id);
-    if (!record || (record->managed && record->name == request.name)) continue;
-    const bool shares = ShareAny(request.peer_urls, record->peer_urls);
-    if (!shares && record->name != request.name) continue;
+    if (!record || (record->managed && record->name == request.name())) continue;
+    const bool shares = ShareAny(ManagedRecord(request).peer_urls, record->peer_urls);
+    if (!shares && record->name != request.name()) continue;
     if (ActivityOf(facts.activities, id).active)
       return absl::FailedPreconditionError(RetryBesideConnected(members, id).reason);
     return FailedPrecondition(
@@ -182,13 +180,8 @@ absl::Status CheckMemberLimits(const ReconcilerOptions& options, const raft::Mem
 // Admits a disk under discovery: adds it as a learner with a new id, or tells it to retry.
 JoinDecision AddManagedMember(const ReconcilerOptions& options, const raft::Members& members,
                               const JoinRequest& request, const JoinFacts& facts) {
-  const std::vector<MemberId> holders = SlotHolders(members, request.name);
-  const MemberRecord record{.name = request.name,
-                            .peer_urls = request.peer_urls,
-                            .client_urls = request.client_urls,
-                            .node_uuid = request.node_uuid,
-                            .managed = true,
-                            .limit = request.limit};
+  const std::vector<MemberId> holders = SlotHolders(members, request.name());
+  const MemberRecord record = ManagedRecord(request);
   absl::Status status = CheckSlotDesired(options, request, facts);
   if (status.ok()) status = CheckNotTaken(members, request, facts);
   for (const MemberId holder : holders) {
@@ -214,25 +207,25 @@ JoinDecision AddManagedMember(const ReconcilerOptions& options, const raft::Memb
 // Binds the disk to the record that `member add` created for one of its peer URLs.
 JoinDecision BindAddedMember(const raft::Members& members, const JoinRequest& request,
                              const JoinFacts& facts) {
-  const std::string urls = fmt::format("{}", fmt::join(request.peer_urls, ","));
+  const std::string urls = fmt::format("{}", fmt::join(request.peer_urls(), ","));
   std::string refusal = fmt::format(
       "no member with the peer URL {0} was added to the cluster; \"kvctl member add {1} "
       "--peer-urls={0}\" first",
-      urls, request.name);
+      urls, request.name());
   for (const MemberId id : members.All()) {
     std::optional<MemberRecord> record = RecordOf(members, id);
-    if (!record || !ShareAny(record->peer_urls, request.peer_urls)) continue;
+    if (!record || !ShareAny(record->peer_urls, ManagedRecord(request).peer_urls)) continue;
     if (!record->node_uuid.empty()) {
       if (ActivityOf(facts.activities, id).active) return RetryBesideConnected(members, id);
       refusal = fmt::format(
           "the record of {} belongs to another disk, that of {}; a disk that was emptied cannot "
           "come back under its old id: \"kvctl member remove {:x}\", then \"kvctl member add {}\"",
-          urls, NameOf(members, id), id, request.name);
+          urls, NameOf(members, id), id, request.name());
       continue;
     }
-    record->node_uuid = request.node_uuid;
-    record->name = request.name;
-    record->client_urls = request.client_urls;
+    record->node_uuid = request.node_uuid();
+    record->name = request.name();
+    record->client_urls = ManagedRecord(request).client_urls;
     return Granted(id, RecordChange(members, id, *record));
   }
   return Refused(std::move(refusal));
@@ -248,20 +241,20 @@ JoinDecision DecideAdmission(const ReconcilerOptions& options, const raft::Membe
   if (!status.ok()) return Refused(std::string(Message(status)));
   for (const MemberId id : members.All()) {
     const std::optional<MemberRecord> record = RecordOf(members, id);
-    if (record && record->node_uuid == request.node_uuid)
+    if (record && record->node_uuid == request.node_uuid())
       return GrantAgain(members, id, request, facts);
   }
-  return request.added ? BindAddedMember(members, request, facts)
-                       : AddManagedMember(options, members, request, facts);
+  return request.added() ? BindAddedMember(members, request, facts)
+                         : AddManagedMember(options, members, request, facts);
 }
 
 std::vector<MemberRecord> HoldersToReplace(const raft::Members& members,
                                            const JoinRequest& request) {
   std::vector<MemberRecord> replaced;
-  if (request.added) return replaced;
-  for (const MemberId id : SlotHolders(members, request.name)) {
+  if (request.added()) return replaced;
+  for (const MemberId id : SlotHolders(members, request.name())) {
     std::optional<MemberRecord> record = RecordOf(members, id);
-    if (record->node_uuid != request.node_uuid) replaced.push_back(*std::move(record));
+    if (record->node_uuid != request.node_uuid()) replaced.push_back(*std::move(record));
   }
   return replaced;
 }

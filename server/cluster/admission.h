@@ -35,7 +35,7 @@ struct JoinFacts {
 };
 
 struct JoinDecision {
-  JoinAnswer::Kind kind = JoinAnswer::Kind::kRetry;
+  JoinAnswer::Kind kind = JoinAnswer::RETRY;
   std::string reason;                        // Why the disk is not admitted.
   MemberId member_id = 0;                    // The member id of an admitted disk.
   std::optional<raft::MemberChange> change;  // The change that must commit before the admission.

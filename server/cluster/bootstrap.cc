@@ -203,16 +203,22 @@ void Bootstrap::AskToJoin(const std::vector<std::string>& names, Output& output)
 }
 
 JoinRequest Bootstrap::MakeJoinRequest() const {
-  return {.name = options_.name,
-          .node_uuid = identity_.uuid(),
-          .peer_urls = options_.peer_urls,
-          .client_urls = options_.client_urls,
-          .version = options_.version,
-          .machine_version = options_.machine_version,
-          .oldest_machine_version = kOldestVersionToJoin,
-          .token_hash = options_.token_hash,
-          .added = !options_.discovery,
-          .limit = options_.discovery ? options_.discovery->limit : VoterLimit()};
+  JoinRequest request;
+  request.set_protocol_min(kProtocolMin);
+  request.set_protocol_max(kProtocolMax);
+  request.set_name(options_.name);
+  request.set_node_uuid(identity_.uuid());
+  request.mutable_peer_urls()->Assign(options_.peer_urls.begin(), options_.peer_urls.end());
+  request.mutable_client_urls()->Assign(options_.client_urls.begin(), options_.client_urls.end());
+  request.set_version(options_.version);
+  request.set_machine_version(options_.machine_version);
+  request.set_oldest_machine_version(kOldestVersionToJoin);
+  request.set_token_hash(options_.token_hash);
+  request.set_added(!options_.discovery);
+  if (!options_.discovery) return request;
+  request.set_max_voters(static_cast<uint32_t>(options_.discovery->limit.max_voters));
+  request.set_standby_learners(options_.discovery->limit.standbys);
+  return request;
 }
 
 Bootstrap::Output Bootstrap::OnJoinResponse(const std::string& name,
@@ -220,23 +226,23 @@ Bootstrap::Output Bootstrap::OnJoinResponse(const std::string& name,
   Output output;
   joining_ = false;
   if (IsMember() || !halt_error_.ok()) return output;
-  if (!response.ok() || response->kind != JoinAnswer::Kind::kGranted) {
-    const std::string reason(response.ok() ? response->reason : Message(response.status()));
+  if (!response.ok() || response->kind() != JoinAnswer::GRANTED) {
+    const std::string reason(response.ok() ? response->reason() : Message(response.status()));
     join_wait_ = fmt::format("\"{}\": {}", name, reason);
     if (!JoinsAsAdded()) return output;
     peers_.at(name).reason = reason;
-    if (response.ok() && response->kind == JoinAnswer::Kind::kRefused)
+    if (response.ok() && response->kind() == JoinAnswer::REFUSED)
       output.halt = absl::FailedPreconditionError(reason);
     return output;
   }
-  if (identity_.state == State::kMember && (identity_.cluster_id != response->cluster_id ||
-                                            identity_.member_id != response->member_id)) {
+  if (identity_.state == State::kMember && (identity_.cluster_id != response->cluster_id() ||
+                                            identity_.member_id != response->member_id())) {
     absl::Status& error = options_.discovery ? halt_error_ : output.halt;
     error = FailedPrecondition(
         "this disk was granted member {} of cluster {}, and now member {} of cluster {}. Next: "
         "check {}; if the first cluster is gone, empty this data directory",
-        Id(identity_.member_id), Id(identity_.cluster_id), Id(response->member_id),
-        Id(response->cluster_id), Source());
+        Id(identity_.member_id), Id(identity_.cluster_id), Id(response->member_id()),
+        Id(response->cluster_id()), Source());
     return output;
   }
   if (identity_.state == State::kStale) {
@@ -244,8 +250,8 @@ Bootstrap::Output Bootstrap::OnJoinResponse(const std::string& name,
     output.begin_anew = true;
     return output;
   }
-  joined_ = response->members;
-  output.persist = identity_.Joined(options_.name, response->cluster_id, response->member_id);
+  joined_ = raft::DecodeMembers(response->members()).value_or(raft::Members());
+  output.persist = identity_.Joined(options_.name, response->cluster_id(), response->member_id());
   return output;
 }
 

@@ -129,8 +129,8 @@ void BootstrapDriver::Send(const Bootstrap::Request& request) {
                         request.to, *request.record, DecodeAnswer(answer, cluster::DecodeVerdict)));
                   });
     case Kind::kJoin:
-      return call(cluster::kJoinCall, Encode(bootstrap_->MakeJoinRequest()), kJoinTimeout,
-                  [this, request](const absl::StatusOr<std::string>& answer) {
+      return call(cluster::kJoinCall, bootstrap_->MakeJoinRequest().SerializeAsString(),
+                  kJoinTimeout, [this, request](const absl::StatusOr<std::string>& answer) {
                     CarryOut(bootstrap_->OnJoinResponse(
                         request.to, DecodeAnswer(answer, cluster::DecodeJoinAnswer)));
                   });

@@ -20,11 +20,6 @@ constexpr absl::Duration kHelloTimeout = absl::Seconds(1);
 
 absl::Status NotLeading() { return Unavailable("this member is not the leader"); }
 
-std::string RetryJoin(std::string_view reason) {
-  return Encode(cluster::JoinAnswer{.kind = cluster::JoinAnswer::Kind::kRetry,
-                                    .reason = std::string(reason)});
-}
-
 std::string MemberAnswer(bool done, std::string_view why_not = {}, uint64_t cluster_id = 0) {
   kvd::internal::MemberResponse response;
   response.set_done(done);
@@ -116,7 +111,7 @@ void MembershipLeader::Admit(PendingJoin& join, const std::vector<cluster::PeerS
   if (!Leads()) return join.caller.Answer(NotLeading());
   // A damaged leader admits nobody: a stale disk would give up its data and get no snapshot.
   if (machine_.health() != raft::Health::kSound) {
-    return join.caller.Answer(RetryJoin("the leader's data is damaged"));
+    return join.caller.Answer(cluster::RetryJoin("the leader's data is damaged"));
   }
   const cluster::JoinRequest& request = join.request;
   cluster::JoinFacts facts{.cluster_version = machine_.cluster_version(),
@@ -133,31 +128,32 @@ void MembershipLeader::Admit(PendingJoin& join, const std::vector<cluster::PeerS
   const raft::Members members = machine_.members();
   cluster::JoinDecision decision =
       cluster::DecideAdmission(context_.config.reconciler, members, request, facts);
-  cluster::JoinAnswer answer{.kind = decision.kind, .reason = decision.reason};
+  cluster::JoinAnswer answer;
+  answer.set_kind(decision.kind);
+  answer.set_reason(decision.reason);
   const absl::Duration now = context_.runtime.Uptime();
-  if (decision.kind == cluster::JoinAnswer::Kind::kGranted) {
-    answer.cluster_id = replica_.cluster_id();
-    answer.member_id = decision.member_id;
-    answer.members = members;
-  } else if (decision.kind == cluster::JoinAnswer::Kind::kRefused &&
-             refusal_log_limit_.Allow(now)) {
+  if (decision.kind == cluster::JoinAnswer::GRANTED) {
+    answer.set_cluster_id(replica_.cluster_id());
+    answer.set_member_id(decision.member_id);
+    answer.set_members(raft::Encode(members));
+  } else if (decision.kind == cluster::JoinAnswer::REFUSED && refusal_log_limit_.Allow(now)) {
     context_.Info(fmt::format("refused a process that asked to join: name={} reason={}",
-                              QuoteForLog(request.name), QuoteForLog(decision.reason)));
+                              QuoteForLog(request.name()), QuoteForLog(decision.reason)));
   }
-  if (!decision.change) return join.caller.Answer(Encode(answer));
+  if (!decision.change) return join.caller.Answer(answer.SerializeAsString());
   context_.Info(fmt::format("admitting a new disk: member={:x} name={} uuid={} version={}",
-                            decision.member_id, QuoteForLog(request.name),
-                            QuoteForLog(request.node_uuid), QuoteForLog(request.version)));
+                            decision.member_id, QuoteForLog(request.name()),
+                            QuoteForLog(request.node_uuid()), QuoteForLog(request.version())));
   replica_.ChangeMembers(
       *std::move(decision.change), std::max(join.until - now, absl::ZeroDuration()),
       [answer = std::move(answer), caller = std::move(join.caller)](MembersResult result) mutable {
         if (result.error != ReplicaError::kNone)
-          return caller.Answer(RetryJoin(DescribeFailure(result)));
-        if (!result.members.IsMember(answer.member_id)) {
-          return caller.Answer(RetryJoin("the new member was removed again"));
+          return caller.Answer(cluster::RetryJoin(DescribeFailure(result)));
+        if (!result.members.IsMember(answer.member_id())) {
+          return caller.Answer(cluster::RetryJoin("the new member was removed again"));
         }
-        answer.members = std::move(result.members);
-        caller.Answer(Encode(answer));
+        answer.set_members(raft::Encode(result.members));
+        caller.Answer(answer.SerializeAsString());
       });
 }
 

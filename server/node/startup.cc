@@ -355,11 +355,11 @@ absl::Status Startup::Listen() {
   });
   // A running member replaces this handler.
   serve(cluster::kJoinCall, [this](const std::string&, absl::Duration, PeerCompletion caller) {
-    caller.Answer(Encode(cluster::JoinAnswer{
-        .reason = node_status().backup.empty()
-                      ? "it does not run as a member of a cluster yet"
-                      : "it holds a restored backup and waits to create a new cluster; to take "
-                        "part in that, an empty disk needs --initial-cluster-state=new"}));
+    caller.Answer(cluster::RetryJoin(
+        node_status().backup.empty()
+            ? "it does not run as a member of a cluster yet"
+            : "it holds a restored backup and waits to create a new cluster; to take "
+              "part in that, an empty disk needs --initial-cluster-state=new"));
   });
   return context_.config.disk_taken ? context_.config.disk_taken() : absl::OkStatus();
 }

@@ -10,12 +10,12 @@ namespace {
 // The disk has another token than the cluster, as after etcd's documented `member add`.
 JoinDecision JoinAsAdded(const raft::Members& members, std::string uuid, std::string url) {
   JoinRequest request;
-  request.name = "d";
-  request.node_uuid = std::move(uuid);
-  request.peer_urls = {std::move(url)};
-  request.client_urls = {"http://d:2379"};
-  request.machine_version = 1;
-  request.added = true;
+  request.set_name("d");
+  request.set_node_uuid(std::move(uuid));
+  request.add_peer_urls(std::move(url));
+  request.add_client_urls("http://d:2379");
+  request.set_machine_version(1);
+  request.set_added(true);
   JoinFacts facts;
   facts.token_hash = "token";
   return DecideAdmission({}, members, request, facts);
@@ -57,7 +57,7 @@ Reconciler::Facts FactsWith(const raft::Members& members, Index commit, Index ma
 TEST_CASE("a record is bound to the first disk that asks for it, and to no other") {
   const raft::Members members = Added(false);
   const JoinDecision first = JoinAsAdded(members, "disk-d", "http://d:2380");
-  CHECK(first.kind == JoinAnswer::Kind::kGranted);
+  CHECK(first.kind == JoinAnswer::GRANTED);
   CHECK(first.member_id == 2);
   REQUIRE(first.change);
   // Two disks at once: only one of the changes can be made.
@@ -69,25 +69,25 @@ TEST_CASE("a record is bound to the first disk that asks for it, and to no other
   CHECK(raft::PlanChange(bound, *first.change).refusal == raft::ChangeRefusal::kMoved);
 
   const JoinDecision again = JoinAsAdded(bound, "disk-d", "http://elsewhere:1");
-  CHECK(again.kind == JoinAnswer::Kind::kGranted);
+  CHECK(again.kind == JoinAnswer::GRANTED);
   CHECK(again.member_id == 2);
   CHECK_FALSE(again.change);
   const JoinDecision other = JoinAsAdded(bound, "disk-e", "http://d:2380");
-  CHECK(other.kind == JoinAnswer::Kind::kRefused);
+  CHECK(other.kind == JoinAnswer::REFUSED);
   CHECK(other.reason.find("belongs to another disk") != std::string::npos);
   CHECK_FALSE(other.change);
 }
 
 TEST_CASE("nothing was added for an unknown address") {
   const JoinDecision decision = JoinAsAdded(Added(false), "disk-d", "http://d:1");
-  CHECK(decision.kind == JoinAnswer::Kind::kRefused);
+  CHECK(decision.kind == JoinAnswer::REFUSED);
   CHECK(decision.reason.find("no member with the peer URL http://d:1 was added") !=
         std::string::npos);
 }
 
 TEST_CASE("a blank copy of a voter's disk does not get the voter's id") {
   const JoinDecision decision = JoinAsAdded(Added(false), "disk-a", "http://a:2380");
-  CHECK(decision.kind == JoinAnswer::Kind::kRefused);
+  CHECK(decision.kind == JoinAnswer::REFUSED);
   CHECK(decision.reason.find("kvctl member remove") != std::string::npos);
 }
 

@@ -63,9 +63,9 @@ FoundingRecord RecordOf(uint64_t cluster_id) {
 
 JoinAnswer GrantOf(uint64_t cluster_id, MemberId id) {
   JoinAnswer grant;
-  grant.kind = JoinAnswer::Kind::kGranted;
-  grant.cluster_id = cluster_id;
-  grant.member_id = id;
+  grant.set_kind(JoinAnswer::GRANTED);
+  grant.set_cluster_id(cluster_id);
+  grant.set_member_id(id);
   return grant;
 }
 
@@ -87,9 +87,9 @@ TEST_CASE("a blank disk joins the members it meets, once at a time") {
   CHECK(AsksToJoin(bootstrap.Tick()));
   CHECK_FALSE(AsksToJoin(bootstrap.Tick()));
   const JoinRequest request = bootstrap.MakeJoinRequest();
-  CHECK(request.name == "c");
-  CHECK(request.node_uuid == MakeNodeUuid(0, 0xc));
-  CHECK_FALSE(request.added);
+  CHECK(request.name() == "c");
+  CHECK(request.node_uuid() == MakeNodeUuid(0, 0xc));
+  CHECK_FALSE(request.added());
   bootstrap.OnJoinResponse("a", MakeStatus(absl::StatusCode::kUnavailable, "no leader"));
   CHECK(Contains(bootstrap.Missing().front(), "no leader"));
   bootstrap.OnHelloResponse("a", 3, MemberAt("a", 7, 0xa));
@@ -131,7 +131,7 @@ TEST_CASE("a stale disk asks to join as another one, and begins anew only once i
   CHECK(Contains(bootstrap.Missing().front(), "may lack what member 3 of cluster 7 acknowledged"));
   bootstrap.OnHelloResponse("a", 3, MemberAt("a", 7, 0xa));
   CHECK(AsksToJoin(bootstrap.Tick()));
-  CHECK(bootstrap.MakeJoinRequest().node_uuid == stale.next_uuid);
+  CHECK(bootstrap.MakeJoinRequest().node_uuid() == stale.next_uuid);
   const Bootstrap::Output refused =
       bootstrap.OnJoinResponse("a", MakeStatus(absl::StatusCode::kUnavailable, "no leader"));
   CHECK_FALSE(refused.begin_anew);

@@ -323,12 +323,11 @@ void FoundingCluster::Deliver(size_t index) {
       case Bootstrap::Request::Kind::kJoin: {
         absl::StatusOr<JoinAnswer> answer = refused;
         if (!packet.is_failure) {
-          answer = JoinAnswer{
-              .kind = packet.verdict->ok() ? JoinAnswer::Kind::kGranted : JoinAnswer::Kind::kRetry,
-              .reason = std::string(Message(*packet.verdict)),
-              .cluster_id = packet.cluster_id,
-              .member_id = packet.member_id,
-              .members = {}};
+          answer.emplace();
+          answer->set_kind(packet.verdict->ok() ? JoinAnswer::GRANTED : JoinAnswer::RETRY);
+          answer->set_reason(std::string(Message(*packet.verdict)));
+          answer->set_cluster_id(packet.cluster_id);
+          answer->set_member_id(packet.member_id);
         }
         Carry(to, bootstrap.OnJoinResponse(from, answer), nullptr);
         return;

@@ -180,8 +180,8 @@ class Story {
     if (IsMember(name) || random_.Below(2) == 0) return;
     const JoinDecision decision = world_.Join(name, random_.Below(10) == 0 ? "another" : "token");
     ReconcilerWorld::Disk& disk = world_.disks().at(name);
-    if (decision.kind == JoinAnswer::Kind::kRefused) disk.refused = false;  // Retry the token.
-    if (decision.kind == JoinAnswer::Kind::kGranted) disk.lags = true;
+    if (decision.kind == JoinAnswer::REFUSED) disk.refused = false;  // Retry the token.
+    if (decision.kind == JoinAnswer::GRANTED) disk.lags = true;
   }
 
   std::string Settle() {

@@ -119,13 +119,13 @@ class Vocabulary {
       const JoinDecision decision =
           world().Join(disk, line.Get("token", "token"),
                        static_cast<uint32_t>(std::stoul(line.Get("version", "3"))));
-      if (decision.kind == JoinAnswer::Kind::kGranted) {
+      if (decision.kind == JoinAnswer::GRANTED) {
         if (!decision.change) out += disk + ": granted again\n";
         continue;
       }
-      out += fmt::format("{}: {}: {}\n", disk,
-                         decision.kind == JoinAnswer::Kind::kRetry ? "not now" : "refused",
-                         decision.reason);
+      out +=
+          fmt::format("{}: {}: {}\n", disk,
+                      decision.kind == JoinAnswer::RETRY ? "not now" : "refused", decision.reason);
     }
     return out;
   }

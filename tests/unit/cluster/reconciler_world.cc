@@ -281,17 +281,18 @@ JoinDecision ReconcilerWorld::Join(const std::string& name, const std::string& t
                                    uint32_t machine_version) {
   Disk& disk = FindOrCreate(name);
   if (leader_ == 0 || !IsUp(leader_) || !HasQuorum()) {
-    return {.kind = JoinAnswer::Kind::kRetry, .reason = "no leader", .member_id = 0, .change = {}};
+    return {.kind = JoinAnswer::RETRY, .reason = "no leader", .member_id = 0, .change = {}};
   }
-  const JoinRequest request{.name = disk.slot,
-                            .node_uuid = disk.uuid,
-                            .peer_urls = {"http://" + disk.slot},
-                            .client_urls = {},
-                            .version = "1",
-                            .machine_version = machine_version,
-                            .token_hash = token,
-                            .added = false,
-                            .limit = PublishedBy(disk)};
+  JoinRequest request;
+  request.set_name(disk.slot);
+  request.set_node_uuid(disk.uuid);
+  request.add_peer_urls("http://" + disk.slot);
+  request.set_version("1");
+  request.set_machine_version(machine_version);
+  request.set_token_hash(token);
+  const VoterLimit limit = PublishedBy(disk);
+  request.set_max_voters(static_cast<uint32_t>(limit.max_voters));
+  request.set_standby_learners(limit.standbys);
   JoinFacts facts{.cluster_version = 3,
                   .token_hash = "token",
                   .counted = counted_,
@@ -306,8 +307,8 @@ JoinDecision ReconcilerWorld::Join(const std::string& name, const std::string& t
     }
   }
   JoinDecision decision = DecideAdmission(LeaderOptions(), members_, request, facts);
-  if (decision.kind == JoinAnswer::Kind::kRefused) disk.refused = true;
-  if (decision.kind != JoinAnswer::Kind::kGranted) return decision;
+  if (decision.kind == JoinAnswer::REFUSED) disk.refused = true;
+  if (decision.kind != JoinAnswer::GRANTED) return decision;
   if (token != "token") Break("a stranger joins");
   if (!decision.change && members_.IsVoter(decision.member_id))
     Break("a voter that forgot comes back");

@@ -402,7 +402,7 @@ void DataDirectory::UpdateHistory(repair::History next) {
 
 void DataDirectory::WriteHistory() {
   // A halted start finds the damage again. Only `suspect` must be stored, or it would expire.
-  if ((halted_ && !history_.suspect) || WasEmptied()) return;
+  if (halted_ && !history_.suspect) return;
   const absl::Status written = history_.Write(env_, Path(kHistoryFile));
   if (!written.ok()) context_.Warn(Message(written));
 }
@@ -468,11 +468,6 @@ void DataDirectory::RemoveDamagedFilesIfShort() {
   context_.Info(fmt::format("repair: deleted {}, because the disk is short of space", path));
 }
 
-bool DataDirectory::WasEmptied() const {
-  return env_->FileExists(Path("identity")).IsNotFound() &&
-         env_->FileExists(Path("member")).IsNotFound();
-}
-
 // Retiring this disk's member.
 
 void DataDirectory::EndAsRemoved() {
@@ -496,11 +491,6 @@ void DataDirectory::EndAsDamaged() {
   MARK("repair.running_member_gives_up_its_id");
   std::string message =
       fmt::format("damaged disk: member {:x} never votes again; kvd restarts", identity_.member_id);
-  // After a restart without any file, this process could create a new, empty cluster.
-  if (WasEmptied()) {
-    return config_.fatal(
-        fmt::format("the files in {} were deleted while kvd was running", config_.data_dir));
-  }
   RecordEnd(cluster::State::kStale, message);
   context_.Restart(message);
 }
@@ -530,7 +520,7 @@ bool DataDirectory::RecordEnd(cluster::State state, std::string& message) {
   identity_ = identity_.Retired(state);
   identity_.next_uuid = NewUuid();
   if (state == cluster::State::kRemoved && env_->FileExists(Path("identity")).IsNotFound())
-    return true;  // See WasEmptied.
+    return true;  // `kubeadm reset` has emptied the directory.
   const absl::Status written = Write(identity_);
   if (!written.ok()) message += fmt::format(" (which could not be recorded: {})", Message(written));
   return written.ok();

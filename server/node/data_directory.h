@@ -44,9 +44,6 @@ class DataDirectory {
   // Returns false if another process holds the lock. Creates nothing but the empty file LOCK.
   absl::StatusOr<bool> TryLock();
   bool locked() const { return lock_ != nullptr; }
-  // Whether the identity and the member are gone. Nothing may be written then, because the volume
-  // may only be detached, and `kubeadm reset` needs the directory to stay empty.
-  bool WasEmptied() const;
   // Takes over the facts. Unless the plan refuses or halts, it also counts this start. Confirmed
   // damage makes identity() STALE, but only in memory, so the files can still come back.
   absl::Status Load(const DiskFacts& facts, const StartPlan& plan);

@@ -152,7 +152,8 @@ void SelfRepair::Confirm() {
   replica_->AllowRepair(!history.state_damage.empty() && !history.suspect);
   if (disk_.damage_confirmed()) return;
   disk_.ConfirmDamage();
-  if (disk_.WasEmptied()) return;
+  // Without its directory the flush would stall the state, whose keys can still be exported.
+  if (!FileExists(context_.env, disk_.Path("member")).value_or(true)) return;
   // Flush the state from memory now, because the next start may be unable to replay the log.
   machine_->Flush().IgnoreError();
   // Flush the log's memtable, unless its directory is gone: a failed write ends the process.
@@ -194,7 +195,7 @@ void SelfRepair::Decide(std::vector<cluster::PeerStatus> others) {
   health_.needs_operator = decision.needs_operator;
   Publish();
   if (decision.action == Action::kGiveUpId) return disk_.EndAsDamaged();
-  if (decision.action != Action::kRewrite || rewritten_ || disk_.WasEmptied()) return;
+  if (decision.action != Action::kRewrite || rewritten_) return;
   rewritten_ = true;
   disk_.Write(disk_.identity()).IgnoreError();  // Rewrite the identity. Confirm rewrote the log.
 }

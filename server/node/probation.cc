@@ -25,14 +25,15 @@ bool IsLocalUrl(const std::string& text) {
   return url.ok() && url->IsLocal();
 }
 
-// Returns the member that has one of `urls`, or else the one that has `name`, or 0.
+// Returns the member that has one of `urls`, or else the one that has `name`, or 0. The name
+// proves nothing after a removal: the call may be for a removed member whose successor has it.
 MemberId FindClaimedMember(const raft::Members& members, const std::string& name,
                            const std::vector<std::string>& urls) {
   MemberId named = 0;
   for (const MemberId id : members.All()) {
     const MemberRecord record = RecordOf(members, id).value_or(MemberRecord());
     if (std::ranges::any_of(record.peer_urls, std::bind_front(HasAddress, urls))) return id;
-    if (record.name == name) named = id;
+    if (record.name == name && members.removed.empty()) named = id;
   }
   return named;
 }

@@ -5,6 +5,7 @@
 #include <rocksdb/env.h>
 
 #include <algorithm>
+#include <functional>
 #include <iterator>
 #include <span>
 #include <utility>
@@ -47,6 +48,15 @@ raft::Members FoundingMembers(const cluster::FoundingRecord& record, bool manage
   }
   std::ranges::sort(members.voters);
   std::ranges::sort(members.learners);
+  return members;
+}
+
+raft::Members WithoutUrls(raft::Members members, const std::vector<std::string>& urls) {
+  for (auto& [id, encoded] : members.records) {
+    MemberRecord record = DecodeMemberRecord(encoded).value_or(MemberRecord());
+    if (std::erase_if(record.peer_urls, std::bind_front(HasAddress, urls)) > 0)
+      encoded = Encode(record);
+  }
   return members;
 }
 
@@ -142,8 +152,12 @@ absl::Status DataDirectory::Load(const DiskFacts& facts, const StartPlan& plan) 
                     "--initial-advertise-peer-urls is not set: peer-urls={}",
                     fmt::join(peer_urls_, ",")));
   }
-  UpdateReplacedUrls(config_, peer_urls_, facts.holds ? facts.holds->members : raft::Members(),
-                     ancestors_, identity_);
+  // A founder's log records no members until they change or the log is compacted.
+  const bool only_founders = facts.members.records.empty() && identity_.record;
+  UpdateReplacedUrls(
+      config_, peer_urls_,
+      only_founders ? FoundingMembers(*identity_.record, /*managed=*/false) : facts.members,
+      ancestors_, identity_);
   context_.network.SetReplacedUrls(identity_.replaced_urls);
   if (identity_.replaced_urls.size() > facts.identity.replaced_urls.size()) {
     context_.Warn(fmt::format(
@@ -303,7 +317,9 @@ absl::Status DataDirectory::CreateState(Position at, raft::Members members,
   const auto before = raft::DecodeMembers(snapshot.manifest.members);
   std::vector<cluster::Ancestor> ancestors;
   if (before && identity_.supersedes != 0) {
-    ancestors.push_back({restore->order.cluster_id, snapshot.manifest.position, *before});
+    // Members that join later survey the ancestor's addresses, and don't know the replaced ones.
+    ancestors.push_back({restore->order.cluster_id, snapshot.manifest.position,
+                         WithoutUrls(*before, identity_.replaced_urls)});
     // After a fork, this disk may replace its own successor. Record that cluster as an ancestor
     // too, at kFoundingPosition, because none of its data is kept.
     if (identity_.supersedes != restore->order.cluster_id) {

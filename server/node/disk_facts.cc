@@ -155,13 +155,17 @@ MemberData OpenMemberData(const cluster::Identity& identity, const DatabaseOptio
                  state.data_dir, (*machine)->applied().index, contents.base.index);
   }
   data.state_error = machine.status();
+  const auto base_members = raft::DecodeMembers(contents.base_members).value_or(raft::Members());
   if (IsDamage(data.state_error) && data.log_error.ok() && !state.read_only) {
     MARK("repair.state_cannot_be_opened");
-    const auto members = raft::DecodeMembers(contents.base_members).value_or(raft::Members());
-    machine = KvMachine::OpenPlaceholder(state, contents.base, members, data.state_error);
+    machine = KvMachine::OpenPlaceholder(state, contents.base, base_members, data.state_error);
     if (!machine.ok()) data.state_error = machine.status();
   }
-  if (!machine.ok()) return data;
+  if (!machine.ok()) {
+    data.stored.base_members = base_members;
+    data.stored.entries = std::move(contents.entries);
+    return data;
+  }
   // Check only founders, because a member that joined may have stopped while replaying
   // configurations from before it was added.
   const MemberId id = identity.member_id;
@@ -206,6 +210,7 @@ DiskFacts Inspect(rocksdb::Env* env, const NodeConfig& config) {
   const MemberData data = OpenMemberData(facts.identity, log, ReadOnlyState(env, config));
   facts.log_error = data.log_error;
   facts.state_error = data.state_error;
+  facts.members = NewestMembers(data.stored);
   if (data.machine == nullptr) return facts;
   facts.holds = data.Summary();
   facts.ancestors = cluster::DecodeAncestors(data.machine->Ancestors());

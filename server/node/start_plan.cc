@@ -89,15 +89,19 @@ absl::Status CheckIdentity(const DiskFacts& facts, const NodeConfig& config) {
   return absl::OkStatus();
 }
 
+// The command moves the files, not `dir`, which may be a mount point or impossible for kvd to
+// create again.
+std::string MoveFilesCommand(const std::string& dir, const std::string& aside) {
+  return fmt::format("mkdir -m 700 {1} && mv {0}/* {1}", ShellQuoted(dir), ShellQuoted(aside));
+}
+
 // A cluster of one, while the settings name other members (server/cluster/README.md).
 
-// Returns the operator's instructions, with each command on its own indented line. They move the
-// files, not the data directory, which may be a mount point or impossible for kvd to create again.
+// Returns the operator's instructions, with each command on its own indented line.
 std::string HowToKeepOrDiscard(const NodeConfig& config, uint64_t cluster_id,
                                const std::vector<std::string>& client_urls) {
   const std::string aside = fmt::format("{}-{:x}", config.data_dir, cluster_id);
-  const std::string move = fmt::format("mkdir -m 700 {1} && mv {0}/* {1}",
-                                       ShellQuoted(config.data_dir), ShellQuoted(aside));
+  const std::string move = MoveFilesCommand(config.data_dir, aside);
   return fmt::format(
       "{dir} holds a cluster of one that has data, but {flag} names other members. kvd has not "
       "changed the data, and serves it again if you return to the earlier settings. The commands "
@@ -421,24 +425,36 @@ std::string StaleNextStep(const cluster::Identity& identity, const NodeConfig& c
 }
 
 std::string DescribeClaim(const cluster::Identity& identity, const NodeConfig& config) {
-  std::string rejoin =
-      "and start with its member list in --initial-cluster and --initial-cluster-state=existing";
-  if (config.discovery) {
-    rejoin = "and start with its running members in --join";
-  } else if (identity.claimed_as != 0) {
+  const std::string& dir = config.etcd_dir.empty() ? config.data_dir : config.etcd_dir;
+  const std::string start =
+      config.discovery ? "Start kvd with the old cluster's running members in --join."
+                       : "Start kvd with all members of the old cluster in --initial-cluster, and "
+                         "with --initial-cluster-state=existing.";
+  std::string rejoin = "2. " + start;
+  if (!config.discovery && identity.claimed_as != 0) {
     rejoin = fmt::format(
-        "check that \"kvctl status\" on one of its members shows this member as down, run \"kvctl "
-        "member remove {:x}\" and \"kvctl member add {} --peer-urls={}\" there, {}",
-        identity.claimed_as, config.name, fmt::join(config.peer_urls, ","), rejoin);
+        "2. On a member of the old cluster, check that \"kvctl status\" shows this member as down, "
+        "and replace it.\n"
+        "    kvctl member remove {:x}\n"
+        "    kvctl member add {} --peer-urls={}\n"
+        "3. {}",
+        identity.claimed_as, ShellQuoted(config.name), ShellQuotedList(config.peer_urls), start);
   }
   return fmt::format(
-      "this member bootstrapped an empty cluster, but cluster {0:x} then contacted it as one of "
-      "its members, so it has probably lost its data and serves no clients. Next: check the mount "
-      "of {1}. To rejoin cluster {0:x} with an empty disk, move that directory away (it has any "
-      "writes since the bootstrap), {2}. If you do want a new cluster, stop the old one's members, "
-      "and start this one with --force-new-cluster={3}={0:x}",
-      identity.claimed_by, config.etcd_dir.empty() ? config.data_dir : config.etcd_dir, rejoin,
-      config.name);
+      "this member bootstrapped an empty cluster, but cluster {old:x} then contacted it as one of "
+      "its members, so it has probably lost its data and serves no clients. First check the mount "
+      "of {dir}.\n"
+      "To rejoin that old cluster with an empty disk, follow these steps. If it has no quorum, as "
+      "with two members, first run \"kvctl recover plan\" on one of its members.\n"
+      "1. Move this member's files aside, as root if necessary. They have any writes since the "
+      "bootstrap.\n"
+      "    {move}\n"
+      "{rejoin}\n"
+      "If you do want a new cluster, stop the old cluster's members, and start this one with "
+      "--force-new-cluster={name}={old:x}",
+      fmt::arg("old", identity.claimed_by), fmt::arg("dir", dir),
+      fmt::arg("move", MoveFilesCommand(dir, fmt::format("{}-{:x}", dir, identity.cluster_id))),
+      fmt::arg("rejoin", rejoin), fmt::arg("name", config.name));
 }
 
 bool MustAskBackup(const NodeConfig& config) {

@@ -29,6 +29,18 @@ bool HoldsLiveData(std::string_view name) {
   return name.starts_with("state-") || std::ranges::count(kNames, name) > 0;
 }
 
+// A failed start leaves a lock file, a blank identity and member/kvd behind, so those don't count.
+// A start moves the data only down this list, so a search can't miss it.
+constexpr std::array kSignsOfData = {"/member/snap/db",     "/member/kvd.part",   "/restore",
+                                     "/member/kvd/restore", "/member/kvd/member", "/member/log",
+                                     "/member/STATE"};
+
+// Looks at whatever `root` names now, which need not be the pinned directory.
+bool PathHasData(const std::string& root) {
+  return std::ranges::any_of(
+      kSignsOfData, [&root](const char* sign) { return access((root + sign).c_str(), F_OK) == 0; });
+}
+
 }  // namespace
 
 bool PinnedDirectory::Held::IsGone() const {
@@ -93,6 +105,8 @@ std::optional<std::string> PinnedDirectory::FindChange() {
     } else if (held.descriptor == nullptr) {
       return path + " was created by another process or a mount";
     } else if (!IsSameFile(named, held.about)) {
+      // After `rm -rf` and `mkdir`, a restart would close the last copy and find nothing instead.
+      if (S_ISDIR(held.about.st_mode) && held.IsGone() && !PathHasData(root_)) continue;
       // Ask again, because overlayfs may renumber a directory when it is first written to.
       struct stat now{};
       if (fstat(held.descriptor->get(), &now) != 0 || !IsSameFile(named, now))
@@ -113,13 +127,9 @@ bool PinnedDirectory::WasEmptied() {
 }
 
 bool PinnedDirectory::HasData() {
-  // A failed start leaves a lock file, a blank identity and member/kvd behind, so those don't
-  // count. A start moves the data only down this list, so a search can't miss it.
-  constexpr std::array kSigns = {"/member/snap/db",     "/member/kvd.part",   "/restore",
-                                 "/member/kvd/restore", "/member/kvd/member", "/member/log",
-                                 "/member/STATE"};
-  return std::ranges::any_of(
-      kSigns, [this](const char* sign) { return FileExists(root_ + sign, {}, nullptr).ok(); });
+  return std::ranges::any_of(kSignsOfData, [this](const char* sign) {
+    return FileExists(root_ + sign, {}, nullptr).ok();
+  });
 }
 
 std::optional<PinnedPath> PinnedDirectory::ResolveForWrite(const std::string& path) {

@@ -47,8 +47,8 @@ class PinnedDirectory final : public rocksdb::FileSystemWrapper {
   bool Pin(std::string root, std::string data_dir, OnChange on_change);
 
   // Describes a path that no longer names the pinned directory or lock file, if there is one. I/O
-  // errors don't count. Nor does a deletion that left nothing at the path, because the open files
-  // may then be the last copy of the data.
+  // errors don't count. Nor does a deletion that left nothing at the path, or only a new directory
+  // without data, because the open files may then be the last copy of the data.
   std::optional<std::string> FindChange();
   // Whether the lock file and the identity were deleted or, before the lock is taken, the data. No
   // file can be created from then on, because `kubeadm reset` needs the directory to stay empty.

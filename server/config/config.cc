@@ -194,6 +194,9 @@ void FillLimits(const ConfigSources& sources, Config& config) {
 
 absl::Status FillDataDirectory(const ConfigSources& sources, Config& config) {
   std::string dir(WithoutTrailingSlashes(config.data_dir));
+  // Otherwise kvd would create "d" as the parent of "d/.", and take that for another's change.
+  while (dir.ends_with("/."))
+    dir = std::string(WithoutTrailingSlashes(dir.substr(0, dir.size() - 1)));
   if (dir.empty()) {
     dir = config.name + (config.as_etcd ? ".etcd" : ".kvd");
     // kvd must not silently start empty beside the default directory of its other name.

@@ -1,10 +1,12 @@
 #include "server/repair/recheck.h"
 
 #include <algorithm>
+#include <string_view>
 #include <vector>
 
 #include "base/entry.h"
 #include "base/status.h"
+#include "base/text.h"
 #include "storage/disk/checked_file.h"
 #include "storage/disk/files.h"
 
@@ -26,6 +28,14 @@ absl::Status WriteAndReadBack(rocksdb::Env* env, const std::string& directory) {
   return CheckedFile(env, directory, written, ReadFrom::kDisk).ReadAll().status();
 }
 
+// Excludes names like state-000001.tgz, which an operator may have left beside the real state.
+bool IsStateDirectory(std::string_view name) {
+  constexpr std::string_view kPrefix = "state-";
+  constexpr size_t kDigitsMin = 6;
+  return name.starts_with(kPrefix) && name.size() >= kPrefix.size() + kDigitsMin &&
+         ParseNumber<uint64_t>(name.substr(kPrefix.size())).has_value();
+}
+
 // Tries each directory that holds a member's data, because they may be on different devices. It
 // writes nothing if member/ is gone, as after the volume was detached.
 absl::Status ProbeDisk(rocksdb::Env* env, const std::string& data_dir) {
@@ -33,7 +43,7 @@ absl::Status ProbeDisk(rocksdb::Env* env, const std::string& data_dir) {
   ASSIGN_OR_RETURN(const std::vector<std::string> names, ListDirectory(env, member));
   std::vector<std::string> directories = {data_dir};
   for (const std::string& name : names) {
-    if (name == "log" || name.starts_with("state-"))
+    if (name == "log" || IsStateDirectory(name))
       directories.push_back(fmt::format("{}/{}", member, name));
   }
   for (const std::string& directory : directories) {

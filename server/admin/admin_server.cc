@@ -160,7 +160,10 @@ void AdminServer::AnswerHealth(const HttpRequest& request, HttpRespond respond) 
       [&request](std::string_view name) {  // Only alarms can be excluded.
         return !((name == "NOSPACE" || name == "CORRUPT") && Excludes(request, name));
       },
-      [metrics = metrics_, respond = std::move(respond)](Probes::Answers answers) mutable {
+      [metrics = metrics_, kind, respond = std::move(respond)](Probes::Answers answers) mutable {
+        // Older kubeadm uses this as its liveness probe, so like /livez it must not end a wait.
+        if (kind == ProbeKind::kHealthSerializable)
+          std::erase_if(answers, [](const auto& answer) { return answer.name == Probes::kClosed; });
         const auto bad = std::find_if(answers.begin(), answers.end(),
                                       [](const auto& answer) { return !answer.status.ok(); });
         metrics->CountHealth(bad == answers.end());

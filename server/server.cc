@@ -236,6 +236,7 @@ NodeConfig Server::MakeNodeConfig() {
   node.names = platform_.names.get();
   node.marker = platform_.marker.get();
   node.disk_taken = [this] {
+    RememberDataDirectory(config_);
     RETURN_IF_ERROR(security_.OnDiskTaken(node_.identity().node_uuid));
     return network_.Listen();
   };

@@ -18,6 +18,10 @@ void PinDataDirectory(Config& config);
 // with an error, because the init system's restart would bootstrap in an empty directory.
 void RestartIfDirectoryIsLost();
 
+// Remembers the directory across restarts, so that kvd doesn't return to it by itself once the
+// member has run on another one. Call it once the directory is locked.
+void RememberDataDirectory(const Config& config);
+
 class DirectoryWatch {
  public:
   explicit DirectoryWatch(const Config& config);
@@ -31,6 +35,7 @@ class DirectoryWatch {
 
  private:
   const std::string root_;
+  const bool was_left_;  // The member has run here before, and on another directory since.
   std::optional<uint64_t> awaited_bytes_;  // The size of the awaited data at the last Check.
 };
 

@@ -2,9 +2,11 @@
 
 #include <fcntl.h>
 #include <fmt/format.h>
+#include <fmt/ranges.h>
 #include <spdlog/spdlog.h>
 #include <unistd.h>
 
+#include <algorithm>
 #include <cerrno>
 #include <cstdlib>
 #include <cstring>
@@ -27,9 +29,27 @@ namespace {
 constexpr char kDiskFullVariable[] = "_KVD_DISK_WAS_FULL";
 constexpr char kDirectoryChangedVariable[] = "_KVD_DIRECTORY_CHANGED";
 constexpr char kHadDataVariable[] = "_KVD_HAD_DATA";
+constexpr char kUsedDirectoriesVariable[] = "_KVD_USED_DIRECTORIES";  // IDs, the latest one last.
 
 std::mutex restart_mutex;  // RestartProcess never releases it.
 std::optional<int> status_instead_of_restart;
+std::string directory_in_use;  // Guarded by `restart_mutex`.
+
+std::vector<std::string> UsedDirectories() {
+  const char* const ids = std::getenv(kUsedDirectoriesVariable);
+  return ids == nullptr ? std::vector<std::string>() : Split(ids, ',');
+}
+
+// Adds `directory_in_use` to the record. The caller holds `restart_mutex`.
+void PassOnDirectoryInUse(std::vector<std::string>& variables) {
+  if (directory_in_use.empty()) return;
+  std::vector<std::string> ids = UsedDirectories();
+  std::erase(ids, directory_in_use);
+  ids.push_back(directory_in_use);
+  const std::string prefix = fmt::format("{}=", kUsedDirectoriesVariable);
+  std::erase_if(variables, [&prefix](const std::string& each) { return each.starts_with(prefix); });
+  variables.push_back(fmt::format("{}{}", prefix, fmt::join(ids, ",")));
+}
 
 std::vector<std::string> NextEnvironment(bool disk_full) {
   PinnedDirectory& directory = *ThePinnedDirectory();
@@ -67,6 +87,16 @@ bool MustAwaitData() {
   return must;
 }
 
+void RecordDirectoryInUse(std::string_view id) {
+  const std::scoped_lock lock(restart_mutex);
+  directory_in_use = id;
+}
+
+bool WasLeftForAnotherDirectory(std::string_view id) {
+  const std::vector<std::string> ids = UsedDirectories();
+  return std::ranges::count(ids, id) > 0 && ids.back() != id;
+}
+
 void ExitInsteadOfRestarting(int exit_status) {
   const std::scoped_lock lock(restart_mutex);
   status_instead_of_restart = exit_status;
@@ -76,6 +106,7 @@ void RestartProcess(std::string_view reason, bool disk_full) {
   // This may block on the disk, so do it before the mutex can hold up a stop signal.
   std::vector<std::string> environment = NextEnvironment(disk_full);
   const std::scoped_lock lock(restart_mutex);
+  PassOnDirectoryInUse(environment);
   spdlog::warn("{}", reason);
   if (status_instead_of_restart) spdlog::info("stopped instead of restarting, as kvd was stopping");
   FlushProcessLog();

@@ -21,4 +21,9 @@ bool RestartedForFullDisk();
 // operator or an init system never waits. Call it only once the directory is pinned.
 bool MustAwaitData();
 
+// Records that the member runs on the directory with this ID. Restarts keep the record.
+void RecordDirectoryInUse(std::string_view id);
+// Whether the member ran on the directory with this ID before a restart, and on another one since.
+bool WasLeftForAnotherDirectory(std::string_view id);
+
 }  // namespace kv

@@ -3,6 +3,7 @@
 The random tests print their seed, and KVD_SEED=N repeats its choices. The timing differs from run to run.
 """
 
+import base64
 import contextlib
 import ctypes
 import json
@@ -228,7 +229,8 @@ def test_a_member_waits_while_its_directory_is_gone_and_starts_empty_only_when_r
     (member.folder / "remains").rename(member.data_dir)
     member.await_log(WAITS, times=2)
     await_status(cluster, WAITS)
-    assert (fetch(member, "/livez")[0], fetch(member, "/readyz")[0]) == (200, 503)
+    probes = {"/livez": 200, "/health?serializable=true": 200, "/health": 503, "/readyz": 503}
+    assert {path: fetch(member, path)[0] for path in probes} == probes
     assert contents(member.data_dir) == before
 
     exchange(member.data_dir, volume)
@@ -239,6 +241,52 @@ def test_a_member_waits_while_its_directory_is_gone_and_starts_empty_only_when_r
     member.await_log(WAITS, times=3)
     assert member.stop() == 0
     assert cluster.start().kvctl("get", "k").stdout == ""
+
+
+@pytest.mark.parametrize("part", ["", "member"])
+def test_a_member_keeps_the_last_copy_when_its_directory_is_deleted_and_created_again(new_cluster, part):
+    cluster = new_cluster(1, QUICK_ELECTION).start()
+    (member,) = cluster.members
+    cluster.kvctl("put", "k", "precious")
+    member.signal(signal.SIGSTOP)
+    shutil.rmtree(member.data_dir / part)
+    (member.data_dir / part).mkdir()
+    member.signal(signal.SIGCONT)
+    member.await_log(f"kvctl export|{CHANGED}")
+    assert CHANGED not in member.log()
+    exported = cluster.kvctl("export", "--skip-unreadable", check=False).stdout
+    assert base64.b64decode(json.loads(exported)["value"]) == b"precious"
+    assert not list((member.data_dir / part).iterdir())
+    member.kill()
+
+
+@pytest.mark.parametrize("way", [mount, swap])
+def test_a_member_does_not_return_by_itself_to_the_data_under_its_volume(new_cluster, way):
+    if way is mount:
+        require_mounts()
+    cluster = new_cluster(1, QUICK_ELECTION).start()
+    (member,) = cluster.members
+    cluster.kvctl("put", "k", "real")
+    member.stop()
+    volume = member.data_dir.rename(member.folder / "volume")
+    cluster.start().kvctl("put", "k", "interim")
+
+    def value():
+        return cluster.kvctl("get", "k", check=False, timeout="1s").stdout
+
+    for times in 1, 2:
+        with way(member.data_dir, volume):
+            await_condition("the real data", lambda: value() == "k\nreal\n")
+        member.await_log("To use the earlier files instead", times=times)
+        await_status(cluster, "Mount the volume again")
+    assert member.stop() == 0
+    assert cluster.start().kvctl("get", "k").stdout == "k\ninterim\n"
+
+
+def test_a_new_data_directory_may_be_named_with_a_trailing_dot(new_cluster, folder):
+    cluster = new_cluster(1, [*QUICK_ELECTION, f"--data-dir={folder}/new/././"]).start()
+    cluster.kvctl("put", "k", "v")
+    assert (folder / "new/identity").exists()
 
 
 def test_files_that_are_moved_into_the_directory_of_a_blank_member_are_used(new_cluster):

@@ -387,9 +387,12 @@ class RecoveryPlanner {
       Step("otherwise move all data directories away, and restore a backup");
       return;
     }
-    Step(
-        "if enough of the missing disks still exist, start their members and stop here: then "
-        "nothing is lost. If a member exits with I/O errors, first wait for them to pass");
+    const auto [copy, witness] = FindOldCopy(best);
+    if (copy == nullptr) {
+      Step(
+          "if enough of the missing disks still exist, start their members and stop here: then "
+          "nothing is lost. If a member exits with I/O errors, first wait for them to pass");
+    }
     AddSwitchOff();
     AddLaterBackups(best);
     for (const BackupEnd& timeline : facts_.backups) {
@@ -412,6 +415,7 @@ class RecoveryPlanner {
           holds.revision, best.name);
       return;
     }
+    if (copy != nullptr) return PlanOldCopy(*copy, *witness, best);
     plan_.survivor = best.name;
     plan_.cluster_id = best.cluster_id;
     const auto is_missing = [this](MemberId id) { return !HasSoundDisk(id); };
@@ -435,6 +439,44 @@ class RecoveryPlanner {
       Step("when {} serves, stop {}, and move its data directory away", best.name, disk->name);
     }
     AddRejoin();
+  }
+
+  // Returns the stale disk of a single voter and the newest other disk, or two nulls. That voter
+  // may have served from an old copy, so the positions of the logs don't show which has more.
+  std::pair<const NodeStatus*, const NodeStatus*> FindOldCopy(const NodeStatus& best) const {
+    const NodeStatus* copy = nullptr;
+    const NodeStatus* other = nullptr;
+    for (const NodeStatus* disk : disks_) {
+      if (disk->holds->stale && disk->holds->members.IsSoleVoter(disk->member_id)) {
+        copy = disk;
+      } else if (other == nullptr || IsNewer(disk->holds->last, other->holds->last)) {
+        other = disk;
+      }
+    }
+    if (copy == nullptr || other == nullptr || other->holds->last == kFoundingPosition) return {};
+    if (copy != &best && !other->holds->members.IsSoleVoter(copy->member_id)) return {};
+    return {copy, other};
+  }
+
+  void PlanOldCopy(const NodeStatus& copy, const NodeStatus& witness, const NodeStatus& best) {
+    plan_.verdict = fmt::format(
+        "the history of cluster {:x} may have forked: its only voter, {}, has started from an old "
+        "copy of its disk, which lacks acknowledged writes that {} has",
+        copy.cluster_id, copy.name, witness.name);
+    plan_.loss = "the writes that only the other history has";
+    Step("copy the data directories of {} and {}, because kvd cannot merge two histories",
+         copy.name, witness.name);
+    const auto keep = [&](const NodeStatus& disk) {
+      const bool discards = &disk != &best || disk.holds->log_damaged;
+      AddForce(disk, disk.cluster_id, discards ? kDiscardNewer : "");
+      AddRejoin();
+    };
+    Choice(fmt::format("either keep {}, and lose any writes that {} accepted on the old copy:",
+                       witness.name, copy.name));
+    keep(witness);
+    Choice(fmt::format("or keep {}, and lose the writes since the copy was made that only {} has:",
+                       copy.name, witness.name));
+    keep(copy);
   }
 
   // Plans a recovery from other sources, because `best` has the newest log but a damaged state.

@@ -2,11 +2,14 @@
 
 #include <fmt/format.h>
 
+#include <limits>
+#include <memory>
 #include <utility>
 #include <vector>
 
 #include "base/failpoint.h"
 #include "base/status.h"
+#include "server/cluster/hello.h"
 #include "server/node/peer_watch.h"
 #include "server/replica/forward.h"
 
@@ -24,6 +27,8 @@ constexpr absl::Duration kLeaderlessReport = absl::Seconds(10);
 constexpr absl::Duration kAskInterval = absl::Seconds(30);
 constexpr absl::Duration kAskIntervalLeaderless = absl::Seconds(1);
 constexpr absl::Duration kLeaderlessMin = absl::Seconds(5);
+constexpr char kIntroduceCall[] = "introduce";  // The request is a Hello, and the answer is empty.
+constexpr int kOpenCallersMax = 8;
 
 // Returns a completion that decodes the leader's answer and passes it to `done`. It also calls
 // `done` if the loop stops first.
@@ -41,6 +46,94 @@ PeerCompletion DecodeFor(Membership::Answered done) {
       },
       absl::UnavailableError("the member is stopping")};
 }
+
+// Tells a single voter where this learner runs. The voter may be ignoring it because it has moved
+// while it was unconfirmed, or because the voter's disk is a copy from before it joined.
+void IntroduceToVoter(NodeContext& context, const DataDirectory& disk,
+                      const raft::Members& members) {
+  const MemberRecord voter = RecordOf(members, members.voters.front()).value_or(MemberRecord());
+  cluster::Hello hello;
+  hello.from.name = context.config.name;
+  hello.from.peer_urls = disk.peer_urls();
+  for (const std::string& url : voter.peer_urls) {
+    context.network.Call(url, kIntroduceCall, cluster::EncodeHello(hello), kAskTimeout,
+                         [](const absl::StatusOr<std::string>&) {});  // The next tick repeats it.
+  }
+}
+
+// Looks for proof that the disk of a running single voter was an old copy (lone_voter.h).
+class OldCopyCheck : public std::enable_shared_from_this<OldCopyCheck> {
+ public:
+  OldCopyCheck(NodeContext& context, DataDirectory& disk, Replica& replica, LogLimit& log_limit,
+               cluster::Unconfirmed unconfirmed)
+      : context_(context),
+        disk_(disk),
+        replica_(replica),
+        log_limit_(log_limit),
+        unconfirmed_(std::move(unconfirmed)) {}
+
+  // Asks at the recorded and the listed addresses until no member is unconfirmed.
+  void AskUnconfirmed() {
+    if (unconfirmed_.members.empty()) return;
+    SurveyAll(context_, {}, cluster::OthersOf(replica_.Status().core.members, replica_.id()),
+              std::bind_front(&OldCopyCheck::OnSurvey, shared_from_this()));
+  }
+
+  // Asks the process that has introduced itself with `request`.
+  void AskCaller(const std::string& request) {
+    const absl::StatusOr<cluster::Hello> hello = cluster::DecodeHello(request);
+    if (!hello.ok() || hello->from.peer_urls.empty() || open_callers_ >= kOpenCallersMax) return;
+    ++open_callers_;
+    // One random URL limits the calls that a stranger can cause. A learner calls again.
+    const std::vector<std::string>& urls = hello->from.peer_urls;
+    const cluster::ListedMember who{.name = hello->from.name,
+                                    .peer_urls = {urls[context_.runtime.Random() % urls.size()]}};
+    cluster::SurveyPeers(&context_.network, context_.handle, {}, {who}, cluster::kSurveyTimeout,
+                         [self = shared_from_this()](const std::vector<cluster::PeerStatus>& seen) {
+                           --self->open_callers_;
+                           self->Judge(seen);
+                         });
+  }
+
+ private:
+  void OnSurvey(const std::vector<cluster::PeerStatus>& seen) {
+    Judge(seen);
+    if (!context_.active() || unconfirmed_.members.empty()) return;
+    if (log_limit_.Allow(context_.runtime.Uptime())) {
+      context_.Warn(fmt::format(
+          "not replicating to {} until it answers and confirms that this disk is not an old copy; "
+          "start it, or remove it with \"kvctl member remove\". If it runs at a new peer URL, set "
+          "that with \"kvctl member update\"",
+          cluster::NameOf(replica_.Status().core.members, *unconfirmed_.members.begin())));
+    }
+    context_.After(kMembershipTick, [self = shared_from_this()] { self->AskUnconfirmed(); });
+  }
+
+  void Judge(const std::vector<cluster::PeerStatus>& seen) {
+    if (!context_.active()) return;
+    // The log has grown since the start, so only `unconfirmed_` may compare commit indexes.
+    const cluster::LoneVoter voter{.cluster_id = replica_.cluster_id(),
+                                   .members = replica_.Status().core.members,
+                                   .last_index = std::numeric_limits<Index>::max()};
+    // With a second voter, a later commit or a new member may come from another leader.
+    const bool alone = voter.members.IsSoleVoter(replica_.id());
+    std::erase_if(unconfirmed_.members,
+                  [&](MemberId id) { return !alone || !voter.members.IsMember(id); });
+    const cluster::LoneDecision decision = cluster::DecideMayLeadAlone(voter, {}, seen, {});
+    if (alone && decision.kind == cluster::LoneDecision::Kind::kStale)
+      return disk_.EndAsStale(decision.reason);
+    const std::string evidence = unconfirmed_.Check(seen);
+    if (!evidence.empty()) return disk_.EndAsStale(evidence);
+    replica_.Quarantine(unconfirmed_.members);
+  }
+
+  NodeContext& context_;
+  DataDirectory& disk_;
+  Replica& replica_;
+  LogLimit& log_limit_;
+  cluster::Unconfirmed unconfirmed_;
+  int open_callers_ = 0;  // The callers that have not answered yet.
+};
 
 }  // namespace
 
@@ -76,29 +169,16 @@ void Membership::Start(std::function<void(absl::Status)> formed,
 }
 
 void Membership::Confirm(cluster::Unconfirmed unconfirmed) {
-  if (unconfirmed.members.empty()) return;
-  auto done = [this, unconfirmed = std::move(unconfirmed)](
-                  const std::vector<cluster::PeerStatus>& seen) mutable {
-    if (!context_.active()) return;
-    // With a second voter, a later commit may come from another leader, so it proves nothing.
-    const raft::Members members = replica_.Status().core.members;
-    std::erase_if(unconfirmed.members, [&](MemberId id) {
-      return !members.IsMember(id) || !members.IsSoleVoter(replica_.id());
-    });
-    const std::string evidence = unconfirmed.Check(seen);
-    if (!evidence.empty()) return disk_.EndAsStale(evidence);
-    replica_.Quarantine(unconfirmed.members);
-    if (unconfirmed.members.empty()) return;
-    if (quarantine_log_limit_.Allow(context_.runtime.Uptime())) {
-      context_.Warn(fmt::format(
-          "not replicating to {} until it answers at its peer URL and confirms that this disk is "
-          "not an old copy; start it, or remove it with \"kvctl member remove\"",
-          cluster::NameOf(members, *unconfirmed.members.begin())));
-    }
-    context_.After(kMembershipTick, [this, unconfirmed] { Confirm(unconfirmed); });
-  };
-  SurveyAll(context_, {}, cluster::OthersOf(replica_.Status().core.members, replica_.id()),
-            std::move(done));
+  if (!context_.config.discovery) return;
+  const auto check = std::make_shared<OldCopyCheck>(context_, disk_, replica_,
+                                                    quarantine_log_limit_, std::move(unconfirmed));
+  context_.network.Handle(
+      kIntroduceCall, [check, handle = context_.handle](std::string request, absl::Duration,
+                                                        Network::Answer answer) {
+        std::move(answer)(std::string());
+        handle->Post([check, request = std::move(request)] { check->AskCaller(request); });
+      });
+  check->AskUnconfirmed();
 }
 
 void Membership::Tick() {
@@ -111,6 +191,9 @@ void Membership::Tick() {
   AskWhetherRemoved(status);
   LogMissingLeader(status);
   const raft::Members& members = status.core.members;
+  const bool has_one_voter = members.voters.size() == 1 && !members.IsVoter(replica_.id());
+  if (has_one_voter && status.leaderless >= kMembershipTick)
+    IntroduceToVoter(context_, disk_, members);
   if (members.IsVoter(replica_.id()) || IsStandby(members, replica_.id())) disk_.RemoveOldCopies();
   context_.After(kMembershipTick, [this] { Tick(); });
 }

@@ -12,6 +12,7 @@ from kvdtest.cluster import await_condition, fetch
 from kvdtest.falsify import falsify
 from kvdtest.members import Joiner, await_standbys, join, joiners, voters
 from kvdtest.metrics import metric
+from kvdtest.ports import free_ports
 from kvdtest.protos import etcd
 from kvdtest.users import Client
 
@@ -103,7 +104,41 @@ def test_the_voter_limit_changes_with_the_flags_of_all_members_but_not_with_the_
     assert "--max-voters" not in status_text(cluster)
 
 
-def test_a_single_voter_stops_when_a_returning_standby_shows_that_its_disk_was_old(start):
+def test_a_standby_of_a_single_voter_returns_at_a_new_address(start):
+    cluster, (voter,), (standby,) = start("--initial-cluster-state=new", voters=1, standbys=1)
+    standby.stop()
+    voter.stop()
+    cluster.listed = ["m1"]  # Skips the two minutes that the voter would wait for a listed standby.
+    voter.start()
+    voter.await_log("not replicating to m2")
+    (standby.peer_port,) = free_ports(1)
+    standby.start()
+    cluster.await_healthy()
+    Client(standby).do("KV/Put", key="k", value="v")
+
+
+def test_a_single_voter_stops_when_a_standby_returns_that_joined_after_its_disk_was_copied():
+    with joiners(2, flags=["--max-voters=1", "--standby-learners", "--initial-cluster-state=new"]) as cluster:
+        cluster.listed = ["m1"]
+        voter, standby = cluster.members
+        voter.start()
+        cluster.await_healthy([voter])
+        voter.stop()
+        shutil.copytree(voter.data_dir, voter.folder / "copy")
+        await_standbys(cluster.start(), 1)
+        voter.stop()
+        standby.stop()
+        shutil.rmtree(voter.data_dir)
+        (voter.folder / "copy").rename(voter.data_dir)
+        voter.start()
+        cluster.await_healthy([voter])
+        standby.start()
+        voter.await_exit()
+        assert re.search('this disk is older .*does not know member .*"m2"', voter.log())
+
+
+@pytest.mark.parametrize(("kept", "value"), [(0, b"from the old copy"), (1, b"only on the standby")])
+def test_a_single_voter_stops_when_a_returning_standby_shows_that_its_disk_was_old(start, kept, value):
     cluster, (voter,), (standby,) = start("--initial-cluster-state=new", voters=1, standbys=1)
     voter.stop()
     shutil.copytree(voter.data_dir, voter.folder / "copy")
@@ -129,13 +164,21 @@ def test_a_single_voter_stops_when_a_returning_standby_shows_that_its_disk_was_o
     voter.start()
 
     def plan():
-        return re.search(r"--force-new-cluster=m1\S+", cluster.kvctl("recover", "plan", check=False).stdout)
+        said = cluster.kvctl("recover", "plan", check=False).stdout
+        return "old copy" in said and "--force-new-cluster" in said and said
 
-    force = await_condition("the plan", plan)[0]
-    voter.stop()
-    voter.start(force)
-    cluster.await_healthy([voter])
-    assert Client(voter).do("KV/Range", key="k").kvs[0].value == b"from the old copy"
+    said = await_condition("the plan", plan)
+    assert "the writes that only the other history has" in said
+    assert "nothing is lost" not in said
+    survivor = cluster.members[kept]
+    survivor.stop()
+    survivor.start(re.search(rf"--force-new-cluster={survivor.name}\S+", said)[0])
+    cluster.await_healthy([survivor])
+    assert Client(survivor).do("KV/Range", key="k").kvs[0].value == value
+    if survivor is voter:  # The standby exits once before it joins the new cluster.
+        standby.await_exit()
+        standby.start()
+    cluster.await_healthy()
 
 
 def test_without_a_quorum_no_standby_is_ready_and_the_plan_uses_its_disk(start):

@@ -98,7 +98,9 @@ absl::Status Backend::Watch(pb::WatchCreateRequest request, const std::stop_toke
   watcher.OnOutage(on_outage);
   const std::stop_callback cancel(stop, [&watcher] { watcher.Cancel(); });
   while (const auto response = watcher.Next()) {
-    if (const uint64_t id = response->header().cluster_id(); id != 0) *cluster_id = id;
+    // Keep the old ID if another cluster ends the watch, so that a mere retry fails too.
+    const uint64_t id = response->header().cluster_id();
+    if (id != 0 && !response->canceled()) *cluster_id = id;
     if (!response->events().empty() && !each(*response)) return absl::OkStatus();
   }
   return watcher.status().ok() ? absl::CancelledError("the watch was stopped") : watcher.status();

@@ -93,6 +93,10 @@ class Client {
   /// can take 5 s during an outage. If IsCompacted() is true for the error, scan again. That also
   /// happens if the cluster ID changes, as it does in a restore. `FailedPrecondition` says that the
   /// server refuses the watch, for example for a missing right or after a change of the password.
+  ///
+  /// A new watch assumes that `from` comes from the cluster that last responded to this client or
+  /// a copy. If another request reaches a restored cluster between Scan and Watch, the watch fails
+  /// only if the restore has bumped the revision (the default). Otherwise it can skip changes.
   absl::Status Watch(const KeyRange& range, Revision from,
                      const std::function<bool(const std::vector<Event>&)>& each,
                      const std::stop_token& stop = {}) const;

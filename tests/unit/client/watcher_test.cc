@@ -329,6 +329,25 @@ TEST_CASE("a watcher ends if another cluster answers, whatever its revision") {
   }
 }
 
+TEST_CASE("a watch that another cluster has ended fails again if it is merely repeated") {
+  const auto serve = [](uint64_t cluster) -> Act {
+    return [=](const pb::WatchCreateRequest&, ServerStream* stream) {
+      for (pb::WatchResponse response : {Created(4), Events(3, 3)}) {
+        response.mutable_header()->set_cluster_id(cluster);
+        stream->Write(response);
+      }
+      return grpc::Status(GrpcCode::UNAVAILABLE, "");
+    };
+  };
+  WatchServer server;
+  server.Plan({serve(0xabc), serve(0xdef), serve(0xdef)});
+  const kvd::Client client = kvd::Client::Connect({.endpoints = {server.endpoint()}}).value();
+  const auto watch = [&client] { return client.Watch({"k"}, 3, [](auto&) { return false; }); };
+  CHECK(watch().ok());
+  CHECK(kvd::IsCompacted(watch()));
+  CHECK(kvd::IsCompacted(watch()));
+}
+
 TEST_CASE("a watcher ends if the server refuses the watch") {
   WatchServer server;
   server.Plan({[](const pb::WatchCreateRequest&, ServerStream*) {

@@ -7,6 +7,8 @@
 #include <limits>
 #include <utility>
 
+#include "storage/snapshot/restore.h"
+
 namespace kv::backup {
 namespace {
 
@@ -57,9 +59,13 @@ void OtherClusters::ReadHead(uint64_t id, const Keyring& keys, bool is_new) {
 
 Relations OtherClusters::Update(Relations relations) const {
   const uint64_t own = parts_.replica.cluster_id();
-  if (const auto restore = RestoreRecord::Read(parts_.machine.Latest(), own))
-    relations.sources = restore->sources;
-  if (parts_.options.restore_setting != 0)
+  const auto restore = RestoreRecord::Read(parts_.machine.Latest(), own);
+  if (restore) relations.sources = restore->sources;
+  // In a cluster that was never restored, the flag can only prepare a restore. One that 0.3.0
+  // restored has no record, but shows the bump.
+  const bool was_restored =
+      restore || parts_.machine.Latest().revision() > static_cast<Revision>(kRevisionBump);
+  if (was_restored && parts_.options.restore_setting != 0)
     relations.restore_setting = parts_.options.restore_setting;
   // If there are too many, keep the highest revisions, because a restore begins above all others.
   std::vector<uint64_t> seen = listed_.value_or(std::vector<uint64_t>());

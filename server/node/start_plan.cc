@@ -1,5 +1,6 @@
 #include "server/node/start_plan.h"
 
+#include <absl/strings/strip.h>
 #include <fmt/ranges.h>
 
 #include <algorithm>
@@ -336,18 +337,27 @@ StartPlan DecideWithData(const DiskFacts& facts, const NodeConfig& config,
 
 // The continuous backup.
 
-cluster::BackupVerdict WaitBesideBackup(const std::string& finding, std::string_view step) {
+cluster::BackupVerdict WaitBesideBackup(
+    const std::string& finding, std::string_view step,
+    std::string_view alternative =
+        "To start without that backup, restart all members with a new --backup-url (create the "
+        "folder of a file:// URL first), and without any leftover --restore-from") {
   return {
       fmt::format("an operator, because {}. Next: if the members should have data, stop them, and "
-                  "check their mounts. Otherwise {}. To start without that backup instead, restart "
-                  "all members with a new --backup-url (create the folder of a file:// URL first)",
-                  finding, step)};
+                  "check their mounts. Otherwise {}. {}",
+                  finding, step, alternative)};
 }
 
 // --restore-from acts only once: if a cluster has already run with it, the flag is a leftover, and
 // that cluster's backup is newer than the source, unless it is the source.
 cluster::BackupVerdict DecideForRestoreFrom(const std::vector<cluster::BackupEnd>& ends,
                                             const NodeConfig& config) {
+  const bool has_only_source =
+      ends.size() == 1 && config.backup.restore_cluster_id == 0 &&
+      absl::StripSuffix(config.restore_from, "/") == absl::StripSuffix(config.backup.url, "/");
+  // A leftover --restore-to-* names a state before that backup, so the restore fails. Without a
+  // bump, however, the backup begins at exactly that revision.
+  if (has_only_source && config.restore_order.bump > 0) return {};
   for (const cluster::BackupEnd& end : ends) {
     if (!end.used_restore_setting || end.cluster_id == config.backup.restore_cluster_id) continue;
     return WaitBesideBackup(
@@ -356,10 +366,13 @@ cluster::BackupVerdict DecideForRestoreFrom(const std::vector<cluster::BackupEnd
             end.url,
             end.error.empty() ? DescribeBackup(end)
                               : fmt::format("cluster {:x} ({})", end.cluster_id, end.error)),
-        fmt::format("remove the --restore-* flags (Helm: restore.enabled=false), and follow "
-                    "\"kvctl recover plan\". If you do want --restore-from, and not that cluster's "
-                    "data, move the folder {:016x} out of the backup",
-                    end.cluster_id));
+        "remove the --restore-* flags (Helm: restore.enabled=false), and follow \"kvctl recover "
+        "plan\"",
+        has_only_source
+            ? fmt::format("To restore anyway, add --restore-cluster-id={:x}", end.cluster_id)
+            : fmt::format("To restore anyway and lose that cluster's writes, move the folder "
+                          "{:016x} out of the backup",
+                          end.cluster_id));
   }
   return {};
 }

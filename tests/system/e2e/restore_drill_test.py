@@ -101,3 +101,36 @@ def test_a_leftover_restore_from_does_not_hide_newer_data(folder):
         shutil.move(folder / "backup" / newer.zfill(16), folder / "aside")
         cluster.await_healthy()
         assert value(cluster) == "old"
+
+
+def test_restore_from_accepts_the_only_backup_as_its_source(folder):
+    url = f"file://{folder}/backup"
+    with joiners(1, flags=["--initial-cluster-state=new", *QUICK_ELECTION, *flags(url)]) as cluster:
+        write(cluster.start(), "put", "k", "old")
+        first = identity(cluster.members[0])[0]
+        lose_disk(cluster)
+        cluster.flags = [*cluster.flags, f"--restore-from={url}"]
+        write(cluster.start(), "put", "k", "new")
+        second = identity(cluster.members[0])[0]
+        lose_disk(cluster)
+        shutil.rmtree(folder / "backup" / first.zfill(16))
+
+        # Without a bump, kvd can't rule out a leftover, but it never advises moving the source away.
+        usual, cluster.flags = cluster.flags, [*cluster.flags, "--restore-bump-revision=0"]
+        cluster.members[0].start()
+        await_status(cluster, f"add --restore-cluster-id={second}")
+        cluster.members[0].stop()
+        cluster.flags = usual
+        assert value(cluster.start()) == "new"
+
+
+def test_restore_from_may_be_set_before_the_disks_are_emptied(folder):
+    url, file = f"file://{folder}/backup", folder / "good.db"
+    with joiners(1, flags=["--initial-cluster-state=new", *QUICK_ELECTION, *flags(url)]) as cluster:
+        write(cluster.start(), "put", "k", "good")
+        cluster.kvctl("snapshot", "save", str(file))
+        cluster.members[0].stop()
+        cluster.flags = [*cluster.flags, f"--restore-from={file}"]
+        write(cluster.start(), "put", "k", "bad")
+        lose_disk(cluster)
+        assert value(cluster.start()) == "good"

@@ -88,14 +88,15 @@ def test_an_import_survives_killed_leaders_and_a_paused_follower(new_cluster, st
     stopped[0] = follower
     follower.signal(signal.SIGSTOP)
     stopped_at = time.monotonic()
-    resume = threading.Timer(STOPPED_SECONDS, lambda: follower.signal(signal.SIGCONT))
+    paused = [follower]  # Once it has resumed, it may win an election too.
+    resume = threading.Timer(STOPPED_SECONDS, lambda: paused.pop().signal(signal.SIGCONT))
     resume.start()
     stack.callback(resume.cancel)
 
     killed = []
     for share in (0.15, 0.3, 0.45):
         await_revision(int(len(stanzas) * share))
-        victim = cluster.leader(but=[follower])
+        victim = cluster.leader(but=paused)
         killed.append(victim.name)
         victim.kill()
         victim.start()

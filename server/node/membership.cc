@@ -2,6 +2,7 @@
 
 #include <fmt/format.h>
 
+#include <algorithm>
 #include <limits>
 #include <memory>
 #include <utility>
@@ -11,6 +12,7 @@
 #include "base/status.h"
 #include "server/cluster/hello.h"
 #include "server/node/peer_watch.h"
+#include "server/node/relocation.h"
 #include "server/replica/forward.h"
 
 namespace kv {
@@ -91,13 +93,33 @@ class OldCopyCheck : public std::enable_shared_from_this<OldCopyCheck> {
     cluster::SurveyPeers(&context_.network, context_.handle, {}, {who}, cluster::kSurveyTimeout,
                          [self = shared_from_this()](const std::vector<cluster::PeerStatus>& seen) {
                            --self->open_callers_;
-                           self->Judge(seen);
+                           self->OnCallerStatus(seen);
                          });
   }
 
  private:
+  // The caller chose the address, so its answer stops this member only if the settings list it.
+  void OnCallerStatus(const std::vector<cluster::PeerStatus>& seen) {
+    const std::string evidence = FindEvidence(seen);
+    if (evidence.empty()) return;
+    const cluster::ListedMember& caller = seen.front().who;
+    const std::string& url = caller.peer_urls.front();
+    const auto has_url = [&url](const cluster::ListedMember& listed) {
+      return HasAddress(listed.peer_urls, url);
+    };
+    if (std::ranges::any_of(ListedPeers(context_.config, {caller}), has_url))
+      return disk_.EndAsStale(evidence);
+    if (!log_limit_.Allow(context_.runtime.Uptime())) return;
+    context_.Warn(fmt::format(
+        "this disk may be an old copy: {}. kvd keeps serving, because that answer came from {}, "
+        "which its settings don't list. If that is one of your members, add it to --join and "
+        "restart this member",
+        evidence, url));
+  }
+
   void OnSurvey(const std::vector<cluster::PeerStatus>& seen) {
-    Judge(seen);
+    if (const std::string evidence = FindEvidence(seen); !evidence.empty())
+      return disk_.EndAsStale(evidence);
     if (!context_.active() || unconfirmed_.members.empty()) return;
     if (log_limit_.Allow(context_.runtime.Uptime())) {
       context_.Warn(fmt::format(
@@ -109,8 +131,10 @@ class OldCopyCheck : public std::enable_shared_from_this<OldCopyCheck> {
     context_.After(kMembershipTick, [self = shared_from_this()] { self->AskUnconfirmed(); });
   }
 
-  void Judge(const std::vector<cluster::PeerStatus>& seen) {
-    if (!context_.active()) return;
+  // Returns why the answers show that this disk is an old copy. If they don't, returns nothing and
+  // resumes replication to the members that have confirmed the disk.
+  std::string FindEvidence(const std::vector<cluster::PeerStatus>& seen) {
+    if (!context_.active()) return {};
     // The log has grown since the start, so only `unconfirmed_` may compare commit indexes.
     const cluster::LoneVoter voter{.cluster_id = replica_.cluster_id(),
                                    .members = replica_.Status().core.members,
@@ -120,11 +144,10 @@ class OldCopyCheck : public std::enable_shared_from_this<OldCopyCheck> {
     std::erase_if(unconfirmed_.members,
                   [&](MemberId id) { return !alone || !voter.members.IsMember(id); });
     const cluster::LoneDecision decision = cluster::DecideMayLeadAlone(voter, {}, seen, {});
-    if (alone && decision.kind == cluster::LoneDecision::Kind::kStale)
-      return disk_.EndAsStale(decision.reason);
-    const std::string evidence = unconfirmed_.Check(seen);
-    if (!evidence.empty()) return disk_.EndAsStale(evidence);
-    replica_.Quarantine(unconfirmed_.members);
+    if (alone && decision.kind == cluster::LoneDecision::Kind::kStale) return decision.reason;
+    std::string evidence = unconfirmed_.Check(seen);
+    if (evidence.empty()) replica_.Quarantine(unconfirmed_.members);
+    return evidence;
   }
 
   NodeContext& context_;

@@ -117,7 +117,8 @@ def test_a_standby_of_a_single_voter_returns_at_a_new_address(start):
     Client(standby).do("KV/Put", key="k", value="v")
 
 
-def test_a_single_voter_stops_when_a_standby_returns_that_joined_after_its_disk_was_copied():
+def test_an_unknown_standby_stops_a_single_voter_only_from_a_listed_address():
+    """The voter can't tell this standby from a stranger that claims to be one."""
     with joiners(2, flags=["--max-voters=1", "--standby-learners", "--initial-cluster-state=new"]) as cluster:
         cluster.listed = ["m1"]
         voter, standby = cluster.members
@@ -133,6 +134,11 @@ def test_a_single_voter_stops_when_a_standby_returns_that_joined_after_its_disk_
         voter.start()
         cluster.await_healthy([voter])
         standby.start()
+        voter.await_log("add it to --join")
+        Client(voter).do("KV/Put", key="k", value="v")
+        voter.stop()
+        cluster.listed = ["m1", "m2"]
+        voter.start()
         voter.await_exit()
         assert re.search('this disk is older .*does not know member .*"m2"', voter.log())
 

@@ -43,6 +43,7 @@ class Slots {
   FakeDesired desired{3};
   FakeMarker marker;
   std::string restore_from;
+  bool single_voter = false;  // The other members are standbys.
 
   ~Slots() {
     for (auto& [name, process] : processes_) process.node.reset();
@@ -76,6 +77,11 @@ class Slots {
     config.restore_from = restore_from;
     config.restore_order = {.bump = kRevisionBump, .mark_compacted = true};
     if (!restore_from.empty()) config.discovery->founders_max = 1;
+    if (single_voter) {
+      config.reconciler.max_voters = 1;
+      config.reconciler.standby_learners = true;
+      config.discovery->limit = config.reconciler.limit();
+    }
     config.initial_cluster_token = "token";
     config.peer_urls = UrlsOf(name);
     config.client_urls = {"http://" + name + ":2379"};
@@ -420,6 +426,29 @@ TEST_CASE("a disk from when its member voted alone leads nobody, and says whom i
   REQUIRE(slots.runtime().RunUntil([&] { return !slots.process("kvd-0").fatal.empty(); },
                                    absl::Seconds(10)));
   CHECK(slots.process("kvd-0").fatal.find("it does not know member") != std::string::npos);
+  CHECK(slots.IdentityOf("kvd-0").state == State::kStale);
+}
+
+TEST_CASE("a pod that returns after a single voter's wait stops it if its disk was an old copy") {
+  Slots slots;
+  slots.single_voter = true;
+  slots.desired.Set(1);
+  slots.Start("kvd-0");
+  slots.AwaitAllServe();
+  slots.runtime().RunFor(absl::Seconds(10));
+  const DiskImage old = slots.disk("kvd-0").image();
+  slots.desired.Set(2);
+  slots.Start("kvd-1");
+  slots.AwaitAllServe();
+  slots.runtime().RunFor(absl::Seconds(10));
+  for (const char* name : {"kvd-0", "kvd-1"}) slots.Crash(name);
+  slots.PutBack("kvd-0", old);
+  slots.Start("kvd-0");
+  REQUIRE(
+      slots.runtime().RunUntil([&] { return slots.process("kvd-0").serves(); }, absl::Minutes(3)));
+  slots.Start("kvd-1");
+  REQUIRE(slots.runtime().RunUntil([&] { return !slots.process("kvd-0").fatal.empty(); },
+                                   absl::Seconds(30)));
   CHECK(slots.IdentityOf("kvd-0").state == State::kStale);
 }
 

@@ -131,7 +131,7 @@ LoneDecision DecideMayLeadAlone(const LoneVoter& self, const Others& others,
   if (open.empty() || (bounded && waited >= kDoubtfulWaitMax))
     return {.unconfirmed = std::move(unconfirmed)};
   MARK("lone_voter.waits");
-  const char* outlook = lost ? "; if a machine is lost for good, delete its pod" : "";
+  const char* outlook = lost ? "; if a machine is permanently lost, delete its pod" : "";
   if (bounded) outlook = "; it stops waiting two minutes after its start";
   return {
       .kind = LoneKind::kWaits,

@@ -162,10 +162,10 @@ bool IsConnected(const MemberStatus& member, const Cluster& cluster) {
 std::string HowToReplaceMember(const raft::Members& members, const MemberStatus& member,
                                const Cluster& cluster) {
   const std::string remove = fmt::format("run `kvctl member remove {:x}`", member.id());
-  std::string step =
-      RecordOf(members, member.id()).value_or(MemberRecord()).managed
-          ? " If its disk is lost, start it with an empty disk or volume. It then joins by itself."
-          : fmt::format(" If it will not return, {} and add a new member.", remove);
+  std::string step = RecordOf(members, member.id()).value_or(MemberRecord()).managed
+                         ? " If its disk is lost, start it with an empty disk or volume. It then "
+                           "rejoins automatically."
+                         : fmt::format(" If it will not return, {} and add a new member.", remove);
   if (member.standby()) step += fmt::format(" If it will not return, {}.", remove);
   const auto stands_by = [](const MemberStatus& each) {
     return each.standby() && Answers(each) && each.disk_health().damage().empty() &&
@@ -492,7 +492,7 @@ void CheckVoterLimits(const raft::Members& members, Cluster& cluster) {
   AddProblem(cluster, Problem::WARNING,
              fmt::format("the members disagree on the voter limit: {}", fmt::join(parts, "; ")),
              "Give all members the same `--max-voters` and `--standby-learners`, and restart the "
-             "changed ones, one at a time. During a rolling update, this clears by itself.");
+             "changed ones, one at a time. During a rolling update, this clears automatically.");
 }
 
 }  // namespace

@@ -167,7 +167,7 @@ Decision DecideForOutage(const Facts& facts, const Help& help) {
       "when the disk works again. Check the disk and its mount. {}",
       facts.outage,
       help.sound_leader && help.quorum
-          ? "If the disk has failed for good, " + HowToReplace(facts)
+          ? "If the disk has failed permanently, " + HowToReplace(facts)
           : "Do not replace the disk yet, because the others cannot do without it."));
 }
 

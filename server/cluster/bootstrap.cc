@@ -9,6 +9,7 @@
 
 #include "base/check.h"
 #include "base/status.h"
+#include "proto/internal/protocol.h"
 #include "server/cluster/discovery_bootstrap.h"
 #include "server/cluster/hello.h"
 #include "server/kv/machine_version.h"
@@ -22,11 +23,12 @@ constexpr uint64_t kRoundsKept = 4;
 std::string Id(uint64_t id) { return fmt::format("{:x}", id); }
 
 // Compares founders without their member ids, because each proposal has new random ids.
-bool SameFounders(const std::vector<Founder>& left, const std::vector<Founder>& right) {
+bool SameFounders(const Founders& left, const Founders& right) {
   return std::ranges::equal(left, right, [](const Founder& a, const Founder& b) {
-    return a.name == b.name && a.node_uuid == b.node_uuid && a.peer_urls == b.peer_urls &&
-           a.client_urls == b.client_urls && a.backup == b.backup &&
-           a.machine_version == b.machine_version;
+    return a.name() == b.name() && a.node_uuid() == b.node_uuid() &&
+           std::ranges::equal(a.peer_urls(), b.peer_urls()) &&
+           std::ranges::equal(a.client_urls(), b.client_urls()) && a.backup() == b.backup() &&
+           a.machine_version() == b.machine_version();
   });
 }
 
@@ -36,24 +38,24 @@ std::string_view RestoreAgain(std::string_view backup) {
 }
 
 // Maps each distinct backup on `disks` to the names of the disks that hold it.
-std::map<std::string, std::vector<std::string>> BackupsOf(const std::vector<Founder>& disks) {
+std::map<std::string, std::vector<std::string>> BackupsOf(const Founders& disks) {
   std::map<std::string, std::vector<std::string>> backups;
   for (const Founder& disk : disks) {
-    if (!disk.backup.empty()) backups[disk.backup].push_back(disk.name);
+    if (!disk.backup().empty()) backups[disk.backup()].push_back(disk.name());
   }
   return backups;
 }
 
 // Returns the first `count` disks, plus all other disks with a backup. At most `count` are voters.
-std::vector<Founder> ChooseFounders(std::vector<Founder> disks, size_t count) {
+Founders ChooseFounders(Founders disks, size_t count) {
   const bool restores = HoldsBackup(disks);
-  std::vector<Founder> founders;
+  Founders founders;
   size_t voters = 0;
   for (Founder& disk : disks) {
-    if (founders.size() >= count && disk.backup.empty()) continue;
-    disk.learner = voters == count || (restores && disk.backup.empty());
-    if (!disk.learner) ++voters;
-    founders.push_back(std::move(disk));
+    if (std::cmp_greater_equal(founders.size(), count) && disk.backup().empty()) continue;
+    disk.set_learner(voters == count || (restores && disk.backup().empty()));
+    if (!disk.learner()) ++voters;
+    founders.Add(std::move(disk));
   }
   return founders;
 }
@@ -73,20 +75,32 @@ std::vector<ListedMember> Discovery::Slots(uint64_t first, uint64_t count) const
 }
 
 NodeStatus StatusOf(const BootstrapOptions& options, const Identity& identity) {
-  return {.name = options.name,
-          .node_uuid = identity.uuid(),
-          .state = identity.state,
-          .cluster_id = identity.cluster_id,
-          .member_id = identity.member_id,
-          .boot_epoch = identity.boot_epoch,
-          .record = identity.record,
-          .token_hash = options.token_hash,
-          .config_hash = {},
-          .version = options.version,
-          .peer_urls = options.peer_urls,
-          .client_urls = options.client_urls,
-          .backup = identity.cluster_id == 0 ? options.backup : "",
-          .machine_version = options.machine_version};
+  NodeStatus status = BlankStatus();
+  status.set_name(options.name);
+  status.set_node_uuid(identity.uuid());
+  status.set_state(ToWire(identity.state));
+  status.set_cluster_id(identity.cluster_id);
+  status.set_member_id(identity.member_id);
+  status.set_boot_epoch(identity.boot_epoch);
+  if (identity.record) *status.mutable_promise() = *identity.record;
+  status.set_token_hash(options.token_hash);
+  status.set_version(options.version);
+  status.mutable_peer_urls()->Assign(options.peer_urls.begin(), options.peer_urls.end());
+  status.mutable_client_urls()->Assign(options.client_urls.begin(), options.client_urls.end());
+  if (identity.cluster_id == 0) status.set_backup(options.backup);
+  status.set_machine_version(options.machine_version);
+  return status;
+}
+
+Founder FounderOf(const NodeStatus& status, const std::vector<std::string>& peer_urls) {
+  Founder founder;
+  founder.set_name(status.name());
+  founder.set_node_uuid(status.node_uuid());
+  founder.mutable_peer_urls()->Assign(peer_urls.begin(), peer_urls.end());
+  *founder.mutable_client_urls() = status.client_urls();
+  founder.set_backup(status.backup());
+  founder.set_machine_version(status.machine_version());
+  return founder;
 }
 
 std::unique_ptr<Bootstrap> Bootstrap::Make(BootstrapOptions options, const Identity* identity,
@@ -186,7 +200,7 @@ void Bootstrap::SayHello(Output& output) {
 }
 
 void Bootstrap::RememberMember(const NodeStatus& member) {
-  Peer& peer = peers_.at(member.name);
+  Peer& peer = peers_.at(member.name());
   peer.answers.clear();
   peer.reason.clear();
   peer.member = member;
@@ -250,7 +264,7 @@ Bootstrap::Output Bootstrap::OnJoinResponse(const std::string& name,
     output.begin_anew = true;
     return output;
   }
-  joined_ = raft::DecodeMembers(response->members()).value_or(raft::Members());
+  joined_ = MembersIn(*response);
   output.persist = identity_.Joined(options_.name, response->cluster_id(), response->member_id());
   return output;
 }
@@ -267,7 +281,7 @@ Bootstrap::Output Bootstrap::OnHelloResponse(const std::string& name, uint64_t r
     peer.reason = std::string(Message(response.status()));
     return output;
   }
-  if (response->state == State::kMember && response->name == name) {
+  if (StateOf(*response) == State::kMember && response->name() == name) {
     OnMemberMet(*response, output);
     return output;
   }
@@ -279,8 +293,8 @@ Bootstrap::Output Bootstrap::OnHelloResponse(const std::string& name, uint64_t r
     return output;
   }
   if (round + kRoundsKept > round_) peer.answers[round] = *response;
-  const std::optional<std::vector<Founder>> founders = AnsweringFounders();
-  if (!proposal_ || (founders && !SameFounders(*founders, proposal_->record.founders))) {
+  const std::optional<Founders> founders = AnsweringFounders();
+  if (!proposal_ || (founders && !SameFounders(*founders, proposal_->record.founders()))) {
     ProposeIfAllAnswered(output);
   }
   return output;
@@ -289,12 +303,12 @@ Bootstrap::Output Bootstrap::OnHelloResponse(const std::string& name, uint64_t r
 Bootstrap::Output Bootstrap::OnHelloRequest(const NodeStatus& from) {
   Output output;
   if (!halt_error_.ok() && !lost_) return output;
-  if (!IsMember() && !JoinsAsAdded() && from.state == State::kMember &&
-      peers_.contains(from.name)) {
+  if (!IsMember() && !JoinsAsAdded() && StateOf(from) == State::kMember &&
+      peers_.contains(from.name())) {
     OnMemberMet(from, output);
   }
-  if (!from.backup.empty() && from.token_hash == options_.token_hash && !required_.empty() &&
-      !IsRequired(from.name)) {
+  if (!from.backup().empty() && from.token_hash() == options_.token_hash && !required_.empty() &&
+      !IsRequired(from.name())) {
     unlisted_ = from;
     unlisted_round_ = round_;
   }
@@ -302,8 +316,8 @@ Bootstrap::Output Bootstrap::OnHelloRequest(const NodeStatus& from) {
 }
 
 bool Bootstrap::IsMissedCommit(const NodeStatus& member) const {
-  return identity_.state == State::kPromised && identity_.record->cluster_id == member.cluster_id &&
-         (halt_error_.ok() || lost_);
+  return identity_.state == State::kPromised &&
+         identity_.record->cluster_id() == member.cluster_id() && (halt_error_.ok() || lost_);
 }
 
 void Bootstrap::OnMemberMet(const NodeStatus& member, Output& output) {
@@ -322,65 +336,66 @@ absl::Status Bootstrap::ContradictionWith(const NodeStatus& member) const {
         "this disk has promised to found cluster {}, but \"{}\" is a member of cluster {}; a disk "
         "of one of the founders was replaced. Next: empty this data directory, then \"kvctl member "
         "add {}\" on a live member of the cluster that is to stay",
-        Id(identity_.record->cluster_id), member.name, Id(member.cluster_id), options_.name);
+        Id(identity_.record->cluster_id()), member.name(), Id(member.cluster_id()), options_.name);
   }
-  const Founder* lost = member.record ? member.record->Find(options_.name) : nullptr;
+  const Founder* lost = FindFounder(member.promise(), options_.name);
   return FailedPrecondition(
       "this disk is blank, but \"{0}\" is a member of cluster {1}: this member's data is lost, or "
       "it never belonged there; a disk that was emptied cannot come back under its old id. Next: "
       "check the mount of the data directory; otherwise on a live member \"kvctl member remove "
       "{2}\" if \"kvctl status\" shows \"{3}\" as down, then \"kvctl member add {3}\"",
-      member.name, Id(member.cluster_id), lost != nullptr ? Id(lost->member_id) : options_.name,
-      options_.name);
+      member.name(), Id(member.cluster_id()),
+      lost != nullptr ? Id(lost->member_id()) : options_.name, options_.name);
 }
 
 absl::Status Bootstrap::CheckPeer(const Peer& peer, const NodeStatus& node_status) const {
-  if (node_status.name != peer.listed.name) {
-    return FailedPrecondition("the address belongs to \"{}\"; check {}", node_status.name,
+  if (node_status.name() != peer.listed.name) {
+    return FailedPrecondition("the address belongs to \"{}\"; check {}", node_status.name(),
                               Source());
   }
-  RETURN_IF_ERROR(CheckProtocol(node_status.protocol_min, node_status.protocol_max));
-  if (node_status.state == State::kHalted)
+  RETURN_IF_ERROR(CheckProtocol(node_status.protocol_min(), node_status.protocol_max()));
+  if (StateOf(node_status) == State::kHalted)
     return FailedPrecondition("is HALTED; its log has the reason");
-  if (node_status.state == State::kRemoved) {
-    return FailedPrecondition("was removed from cluster {}{}", Id(node_status.cluster_id),
+  if (StateOf(node_status) == State::kRemoved) {
+    return FailedPrecondition("was removed from cluster {}{}", Id(node_status.cluster_id()),
                               options_.discovery ? " and has not begun anew"
                                                  : "; empty its data directory to use it again");
   }
-  if (node_status.token_hash != options_.token_hash)
+  if (node_status.token_hash() != options_.token_hash)
     return FailedPrecondition("has a different --initial-cluster-token");
   if (peer.required) RETURN_IF_ERROR(CheckPeerConfig(node_status));
-  if (node_status.node_uuid == identity_.node_uuid) {
+  if (node_status.node_uuid() == identity_.node_uuid) {
     return FailedPrecondition("its data directory is a copy of this member's; empty one of them");
   }
   for (const auto& [name, other] : peers_) {
-    if (name != node_status.name && !other.answers.empty() &&
-        other.answers.rbegin()->second.node_uuid == node_status.node_uuid) {
+    if (name != node_status.name() && !other.answers.empty() &&
+        other.answers.rbegin()->second.node_uuid() == node_status.node_uuid()) {
       return FailedPrecondition("its data directory is a copy of that of \"{}\"; empty one of them",
                                 name);
     }
   }
-  if (IsCoordinator() && node_status.record && !ArePromisesVoid()) {
-    const Founder& proposer = node_status.record->founders.front();
-    if (proposer.node_uuid != identity_.node_uuid && proposer.node_uuid != node_status.node_uuid) {
+  if (IsCoordinator() && node_status.has_promise() && !ArePromisesVoid()) {
+    const Founder& proposer = node_status.promise().founders(0);
+    if (proposer.node_uuid() != identity_.node_uuid &&
+        proposer.node_uuid() != node_status.node_uuid()) {
       return FailedPrecondition(
           "has promised to found cluster {} with disk {} of \"{}\", which is not this one; if that "
           "disk is gone and the cluster never served, empty the data directory of \"{}\"{}",
-          Id(node_status.record->cluster_id), proposer.node_uuid, proposer.name, node_status.name,
-          RestoreAgain(node_status.backup));
+          Id(node_status.promise().cluster_id()), proposer.node_uuid(), proposer.name(),
+          node_status.name(), RestoreAgain(node_status.backup()));
     }
   }
   return absl::OkStatus();
 }
 
 absl::Status Bootstrap::CheckPeerConfig(const NodeStatus& node_status) const {
-  if (node_status.config_hash == config_hash_ && !config_hash_.empty()) return absl::OkStatus();
+  if (node_status.config_hash() == config_hash_ && !config_hash_.empty()) return absl::OkStatus();
   const bool counts_slots = options_.discovery && options_.discovery->counts_slots();
-  if (!counts_slots && !node_status.list.empty()) {
-    if (const std::string own = ListText(required_); node_status.list != own) {
+  if (!counts_slots && !node_status.list().empty()) {
+    if (const std::string own = ListText(required_); node_status.list() != own) {
       return FailedPrecondition(
           "has a different {}: it lists {}, but this member lists {}; make them equal", Source(),
-          node_status.list, own);
+          node_status.list(), own);
     }
     return absl::FailedPreconditionError(
         options_.discovery
@@ -389,14 +404,18 @@ absl::Status Bootstrap::CheckPeerConfig(const NodeStatus& node_status) const {
             : "lists the same members, but not in --initial-cluster");
   }
   if (!options_.discovery) return FailedPrecondition("has a different --initial-cluster");
-  if (node_status.config_hash.empty())
+  if (node_status.config_hash().empty())
     return FailedPrecondition("does not know yet how many members are wanted");
   return absl::FailedPreconditionError(
       counts_slots ? "has a different number of wanted members or of founders"
                    : "has a different --join, --max-voters or --restore-from");
 }
 
-std::optional<std::vector<Founder>> Bootstrap::AnsweringFounders() const {
+std::optional<Founders> Bootstrap::AnsweringFounders() const {
+  // A Hello leaves out the backup of an admitted disk, and the present uuid of a stale one.
+  NodeStatus self = StatusOf(options_, identity_);
+  self.set_node_uuid(identity_.node_uuid);
+  self.set_backup(options_.backup);
   for (const uint64_t round : {round_, round_ - 1}) {
     const bool good = std::ranges::all_of(peers_, [round](const auto& entry) {
       const Peer& peer = entry.second;
@@ -404,26 +423,19 @@ std::optional<std::vector<Founder>> Bootstrap::AnsweringFounders() const {
       const auto now = peer.answers.find(round);
       const auto before = peer.answers.find(round - 1);
       return now != peer.answers.end() && before != peer.answers.end() &&
-             now->second.node_uuid == before->second.node_uuid;
+             now->second.node_uuid() == before->second.node_uuid();
     });
     if (!good || required_.empty()) continue;
-    std::vector<Founder> founders;
+    Founders founders;
     std::set<std::string> uuids;
     for (const ListedMember& listed : required_) {
-      const bool self = listed.name == options_.name;
-      const Peer* peer = self ? nullptr : &peers_.at(listed.name);
+      const Peer* peer = listed.name == options_.name ? nullptr : &peers_.at(listed.name);
       if (peer != nullptr && !peer->answers.contains(round)) continue;
-      Founder& founder = founders.emplace_back();
-      founder.name = listed.name;
-      founder.peer_urls = listed.peer_urls;
-      founder.node_uuid = self ? identity_.node_uuid : peer->answers.at(round).node_uuid;
-      founder.client_urls = self ? options_.client_urls : peer->answers.at(round).client_urls;
-      founder.backup = self ? options_.backup : peer->answers.at(round).backup;
-      founder.machine_version =
-          self ? options_.machine_version : peer->answers.at(round).machine_version;
-      uuids.insert(founder.node_uuid);
+      Founder& founder = *founders.Add();
+      founder = FounderOf(peer == nullptr ? self : peer->answers.at(round), listed.peer_urls);
+      uuids.insert(founder.node_uuid());
     }
-    if (uuids.size() != founders.size()) continue;
+    if (std::ssize(uuids) != founders.size()) continue;
     if (BackupsOf(founders).size() > 1) continue;
     return ChooseFounders(std::move(founders), founders_);
   }
@@ -441,7 +453,7 @@ Bootstrap::Output Bootstrap::OnBackup(BackupVerdict verdict) {
 }
 
 bool Bootstrap::BeganWithOwnBackup(const NodeStatus& member) const {
-  return member.record && BackupsOf(member.record->founders).contains(options_.backup);
+  return BackupsOf(member.promise().founders()).contains(options_.backup);
 }
 
 bool Bootstrap::KeepsBackupFrom(const NodeStatus& member) const {
@@ -468,32 +480,31 @@ absl::Status Bootstrap::BackupBesideCluster(const NodeStatus& member) const {
       "keep that cluster and its data, {}start this member with an empty data directory. To "
       "replace that cluster by the backup, stop all its members first; then restore the backup on "
       "them or empty their data directories, and start them with the same list as this member",
-      options_.backup, member.name, Id(member.cluster_id),
+      options_.backup, member.name(), Id(member.cluster_id()),
       BeganWithOwnBackup(member) ? ", which began with the same backup" : "",
       options_.discovery ? ""
                          : "run \"kvctl member remove\" if \"kvctl status\" shows this member as "
                            "down, run \"kvctl member add\", and ");
 }
 
-std::vector<Founder> Bootstrap::RequiredDisks() const {
-  std::vector<Founder> disks(1);
-  disks.back().name = options_.name;
-  disks.back().backup = options_.backup;
+Founders Bootstrap::RequiredDisks() const {
+  Founders disks;
+  disks.Add()->set_name(options_.name);
+  disks[0].set_backup(options_.backup);
   for (const auto& [name, peer] : peers_) {
-    if (!peer.required || peer.answers.empty()) continue;
-    disks.emplace_back().name = name;
-    disks.back().backup = peer.answers.rbegin()->second.backup;
+    if (peer.required && !peer.answers.empty())
+      disks.Add(FounderOf(peer.answers.rbegin()->second, {}));
   }
   return disks;
 }
 
 absl::Status Bootstrap::CheckNoUnlistedBackup() const {
   if (!unlisted_ || unlisted_round_ + kRoundsKept <= round_) return absl::OkStatus();
-  if (BackupsOf(RequiredDisks()).contains(unlisted_->backup)) return absl::OkStatus();
+  if (BackupsOf(RequiredDisks()).contains(unlisted_->backup())) return absl::OkStatus();
   return FailedPrecondition(
       "\"{0}\" holds a restored backup ({1}), but it is not one of the members that create the "
       "cluster. Next: restore that backup on \"{2}\", or stop \"{0}\"",
-      unlisted_->name, unlisted_->backup, options_.name);
+      unlisted_->name(), unlisted_->backup(), options_.name);
 }
 
 absl::Status Bootstrap::CheckBackupsEqual() const {
@@ -520,7 +531,7 @@ void Bootstrap::ContinueFounding(Output& output) {
 void Bootstrap::ProposeIfAllAnswered(Output& output) {
   const bool may_found = identity_.state == State::kBlank || identity_.state == State::kPromised;
   if (!may_found || !IsCoordinator() || !CheckNotBound(identity_.node_uuid).ok()) return;
-  std::optional<std::vector<Founder>> founders = AnsweringFounders();
+  std::optional<Founders> founders = AnsweringFounders();
   if (!founders || !MayPropose(*founders) || !CheckNoUnlistedBackup().ok()) return;
   if ((options_.needs_backup || !backup_.wait.empty()) && !HoldsBackup(*founders)) {
     const bool restores_own = backup_.restore != 0 && identity_.state == State::kBlank;
@@ -530,8 +541,8 @@ void Bootstrap::ProposeIfAllAnswered(Output& output) {
   if (options_.automatic_restore && !backup_.wait.empty() && backup_.restore == 0) return;
   // Reuse the record that this disk has stored, for example before a crash, if it still applies.
   const bool again = identity_.state == State::kPromised &&
-                     identity_.record->token_hash == options_.token_hash &&
-                     SameFounders(identity_.record->founders, *founders) && !ArePromisesVoid();
+                     identity_.record->token_hash() == options_.token_hash &&
+                     SameFounders(identity_.record->founders(), *founders) && !ArePromisesVoid();
   proposal_ = {.record = again ? *identity_.record : MakeRecord(*std::move(founders)),
                .promised = {}};
   if (!again) output.persist = identity_.Promised(options_.name, proposal_->record);
@@ -539,30 +550,30 @@ void Bootstrap::ProposeIfAllAnswered(Output& output) {
   FoundIfAllPromised(output);
 }
 
-FoundingRecord Bootstrap::MakeRecord(std::vector<Founder> founders) {
+FoundingRecord Bootstrap::MakeRecord(Founders founders) {
   const auto draw = [this](const std::set<uint64_t>& taken) {
     uint64_t id = random_.Next();
     while (id == 0 || taken.contains(id)) id = random_.Next();
     return id;
   };
   FoundingRecord record;
-  record.cluster_id = draw({});
-  record.attempt = identity_.record ? identity_.record->attempt + 1 : 1;
-  record.token_hash = options_.token_hash;
+  record.set_cluster_id(draw({}));
+  record.set_attempt(identity_.record ? identity_.record->attempt() + 1 : 1);
+  record.set_token_hash(options_.token_hash);
   std::set<uint64_t> taken;
   for (Founder& founder : founders) {
-    founder.member_id = draw(taken);
-    taken.insert(founder.member_id);
+    founder.set_member_id(draw(taken));
+    taken.insert(founder.member_id());
   }
-  record.founders = std::move(founders);
+  *record.mutable_founders() = std::move(founders);
   return record;
 }
 
 void Bootstrap::AskPromises(Output& output) {
-  for (const Founder& founder : proposal_->record.founders) {
-    if (founder.name == options_.name || proposal_->promised.contains(founder.name)) continue;
+  for (const Founder& founder : proposal_->record.founders()) {
+    if (founder.name() == options_.name || proposal_->promised.contains(founder.name())) continue;
     output.requests.push_back(
-        {.kind = Request::Kind::kPrepare, .to = founder.name, .record = proposal_->record});
+        {.kind = Request::Kind::kPrepare, .to = founder.name(), .record = proposal_->record});
   }
 }
 
@@ -586,7 +597,7 @@ Bootstrap::Output Bootstrap::OnPrepareResponse(const std::string& name,
 }
 
 void Bootstrap::FoundIfAllPromised(Output& output) {
-  const size_t others = proposal_->record.founders.size() - 1;
+  const auto others = static_cast<size_t>(proposal_->record.founders_size() - 1);
   if (proposal_->promised.size() >= others) OnAllPromised(output);
 }
 
@@ -594,9 +605,9 @@ void Bootstrap::BecomeFounder(const FoundingRecord& record, Output& output) {
   output.persist = identity_.Founded(options_.name, record);
   output.requests.clear();
   if (!proposal_) return;
-  for (const Founder& founder : record.founders) {
-    if (founder.name == options_.name) continue;
-    output.requests.push_back({.kind = Request::Kind::kHello, .to = founder.name, .record = {}});
+  for (const Founder& founder : record.founders()) {
+    if (founder.name() == options_.name) continue;
+    output.requests.push_back({.kind = Request::Kind::kHello, .to = founder.name(), .record = {}});
   }
   proposal_.reset();
 }
@@ -628,9 +639,9 @@ absl::Status Bootstrap::CheckRecord(const FoundingRecord& record) const {
   if (!halt_error_.ok())
     return FailedPrecondition("\"{}\" has halted: {}", options_.name, Message(halt_error_));
   RETURN_IF_ERROR(CheckMayPromise());
-  if (!backup_.wait.empty() && !HoldsBackup(record.founders))
+  if (!backup_.wait.empty() && !HoldsBackup(record.founders()))
     return FailedPrecondition("\"{}\" waits: {}", options_.name, backup_.wait);
-  if (record.token_hash != options_.token_hash)
+  if (record.token_hash() != options_.token_hash)
     return FailedPrecondition("a different --initial-cluster-token");
   if (!HasExpectedFounders(record)) {
     if (!options_.discovery) return FailedPrecondition("a different --initial-cluster");
@@ -638,23 +649,23 @@ absl::Status Bootstrap::CheckRecord(const FoundingRecord& record) const {
   }
   std::set<uint64_t> ids;
   std::set<std::string> uuids;
-  for (const Founder& founder : record.founders) {
-    ids.insert(founder.member_id);
-    uuids.insert(founder.node_uuid);
+  for (const Founder& founder : record.founders()) {
+    ids.insert(founder.member_id());
+    uuids.insert(founder.node_uuid());
   }
-  if (record.cluster_id == 0 || ids.contains(0) || ids.size() != record.founders.size() ||
-      uuids.size() != record.founders.size()) {
+  if (record.cluster_id() == 0 || ids.contains(0) || std::ssize(ids) != record.founders_size() ||
+      std::ssize(uuids) != record.founders_size()) {
     return FailedPrecondition("the founding record has an id or a disk twice, or an id of 0");
   }
-  const Founder& self = *record.Find(options_.name);
-  if (self.node_uuid != identity_.node_uuid || self.backup != options_.backup) {
+  const Founder& self = *FindFounder(record, options_.name);
+  if (self.node_uuid() != identity_.node_uuid || self.backup() != options_.backup) {
     return FailedPrecondition("the disk of \"{}\" was replaced", options_.name);
   }
-  const Founder& proposer = record.founders.front();
-  RETURN_IF_ERROR(CheckNotBound(proposer.node_uuid));
+  const Founder& proposer = record.founders(0);
+  RETURN_IF_ERROR(CheckNotBound(proposer.node_uuid()));
   if (identity_.state == State::kPromised && *identity_.record != record &&
-      identity_.record->founders.front().node_uuid == proposer.node_uuid &&
-      record.attempt <= identity_.record->attempt) {
+      identity_.record->founders(0).node_uuid() == proposer.node_uuid() &&
+      record.attempt() <= identity_.record->attempt()) {
     return FailedPrecondition("a newer founding record was promised");
   }
   return absl::OkStatus();
@@ -662,27 +673,28 @@ absl::Status Bootstrap::CheckRecord(const FoundingRecord& record) const {
 
 // Whether `record` includes this process, and matches the local result of ChooseFounders.
 bool Bootstrap::HasExpectedFounders(const FoundingRecord& record) const {
-  std::vector<Founder> disks;
+  Founders disks;
   for (const ListedMember& listed : required_) {
-    const Founder* founder = record.Find(listed.name);
-    Founder& disk = disks.emplace_back(founder == nullptr ? Founder() : *founder);
-    disk.name = listed.name;
-    disk.peer_urls = listed.peer_urls;
+    const Founder* founder = FindFounder(record, listed.name);
+    Founder& disk = *disks.Add();
+    if (founder != nullptr) disk = *founder;
+    disk.set_name(listed.name);
+    disk.mutable_peer_urls()->Assign(listed.peer_urls.begin(), listed.peer_urls.end());
   }
-  return record.Find(options_.name) != nullptr &&
-         record.founders == ChooseFounders(std::move(disks), founders_);
+  return FindFounder(record, options_.name) != nullptr &&
+         std::ranges::equal(record.founders(), ChooseFounders(std::move(disks), founders_));
 }
 
 absl::Status Bootstrap::CheckNotBound(std::string_view proposer_uuid) const {
   if (identity_.state != State::kPromised) return absl::OkStatus();
-  const Founder& promised = identity_.record->founders.front();
+  const Founder& promised = identity_.record->founders(0);
   // A proposer may replace or abandon its own record, because it knows that it never committed.
-  if (promised.node_uuid == proposer_uuid || promised.node_uuid == identity_.node_uuid)
+  if (promised.node_uuid() == proposer_uuid || promised.node_uuid() == identity_.node_uuid)
     return absl::OkStatus();
   return FailedPrecondition(
       "\"{}\" has promised to found cluster {} with disk {} of \"{}\"; if that disk is gone and "
       "the cluster never served, empty the data directory of \"{}\"{}",
-      options_.name, Id(identity_.record->cluster_id), promised.node_uuid, promised.name,
+      options_.name, Id(identity_.record->cluster_id()), promised.node_uuid(), promised.name(),
       options_.name, RestoreAgain(options_.backup));
 }
 
@@ -705,9 +717,9 @@ absl::Status Bootstrap::Forget(uint64_t /*cluster_id*/, Output& /*output*/) {
 NodeStatus Bootstrap::node_status() const {
   NodeStatus node_status = StatusOf(options_, identity_);
   // Do not report HALTED if `lost_` is set, because the process still looks for members.
-  if (!halt_error_.ok() && !lost_) node_status.state = State::kHalted;
-  node_status.config_hash = config_hash_;
-  node_status.list = ListText(required_);
+  if (!halt_error_.ok() && !lost_) node_status.set_state(ToWire(State::kHalted));
+  node_status.set_config_hash(config_hash_);
+  node_status.set_list(ListText(required_));
   return node_status;
 }
 

@@ -101,6 +101,8 @@ struct BackupVerdict {
 
 // Returns the part of a process's status that follows from its settings and its identity.
 NodeStatus StatusOf(const BootstrapOptions& options, const Identity& identity);
+// Describes the process of `status` as a founder at `peer_urls`, without a member id.
+Founder FounderOf(const NodeStatus& status, const std::vector<std::string>& peer_urls);
 
 class Bootstrap {
  public:
@@ -201,7 +203,7 @@ class Bootstrap {
   // Fails if this disk must not promise any record now.
   virtual absl::Status CheckMayPromise() const;
   // Whether the coordinator may propose a record once all processes have answered.
-  virtual bool MayPropose(const std::vector<Founder>& /*founders*/) { return true; }
+  virtual bool MayPropose(const Founders& /*founders*/) { return true; }
   // Whether the coordinator may ignore existing promises and propose a new record.
   virtual bool ArePromisesVoid() const { return false; }
   // Called when all founders have promised the proposal.
@@ -225,7 +227,7 @@ class Bootstrap {
   }
   // Returns the founders if all required processes have sent usable responses in two consecutive
   // rounds, and their backups are equal.
-  std::optional<std::vector<Founder>> AnsweringFounders() const;
+  std::optional<Founders> AnsweringFounders() const;
   void ContinueFounding(Output& output);
   void FoundIfAllPromised(Output& output);
   void BecomeFounder(const FoundingRecord& record, Output& output);
@@ -257,14 +259,14 @@ class Bootstrap {
   absl::Status CheckRecord(const FoundingRecord& record) const;
   bool HasExpectedFounders(const FoundingRecord& record) const;
   absl::Status BackupBesideCluster(const NodeStatus& member) const;
-  std::vector<Founder> RequiredDisks() const;  // Sets only the name and the backup of each disk.
+  Founders RequiredDisks() const;  // Only the name and the backup of each disk are reliable.
   absl::Status CheckNoUnlistedBackup() const;
   absl::Status CheckBackupsEqual() const;
   bool BeganWithOwnBackup(const NodeStatus& member) const;
   // Fails if an earlier promise binds this disk to another proposer.
   absl::Status CheckNotBound(std::string_view proposer_uuid) const;
   void ProposeIfAllAnswered(Output& output);
-  FoundingRecord MakeRecord(std::vector<Founder> founders);
+  FoundingRecord MakeRecord(Founders founders);
   void AskPromises(Output& output);
 
   raft::SplitMix64 random_;

@@ -22,11 +22,10 @@ constexpr uint64_t kSlotsMax = raft::kMembersMax;
 // member has a leader, also drops the members that have none.
 std::vector<const NodeStatus*> WithLeader(std::vector<const NodeStatus*> members) {
   std::erase_if(members, [all = members](const NodeStatus* member) {
-    return std::ranges::any_of(all, [member](const NodeStatus* other) {
-      return FindAncestor(*other, member->cluster_id) != nullptr;
-    });
+    return std::ranges::any_of(
+        all, [member](const NodeStatus* other) { return Replaces(*other, member->cluster_id()); });
   });
-  const auto leaderless = [](const NodeStatus* member) { return member->leader == 0; };
+  const auto leaderless = [](const NodeStatus* member) { return member->leader_id() == 0; };
   if (!std::ranges::all_of(members, leaderless)) std::erase_if(members, leaderless);
   return members;
 }
@@ -149,8 +148,8 @@ Bootstrap::Output DiscoveryBootstrap::OnNames(
 // Joining.
 
 void DiscoveryBootstrap::OnMemberMet(const NodeStatus& member, Output& output) {
-  Peer& peer = peers_.at(member.name);
-  if (member.token_hash != options_.token_hash) {
+  Peer& peer = peers_.at(member.name());
+  if (member.token_hash() != options_.token_hash) {
     peer.answers.clear();
     peer.reason = "has a different --initial-cluster-token";
     return;
@@ -183,7 +182,7 @@ bool DiscoveryBootstrap::JoinMembers(Output& output) {
     return true;
   }
   std::vector<std::string> names;
-  for (const NodeStatus* member : members) names.push_back(member->name);
+  for (const NodeStatus* member : members) names.push_back(member->name());
   AskToJoin(names, output);
   if (join_wait_.empty()) {
     join_wait_ = fmt::format("\"{}\" to admit this disk", output.requests.back().to);
@@ -195,49 +194,50 @@ absl::Status DiscoveryBootstrap::CheckMembersAgree(
     const std::vector<const NodeStatus*>& members) const {
   const NodeStatus& first = *members.front();
   for (const NodeStatus* member : members) {
-    if (member->cluster_id != first.cluster_id) {
+    if (member->cluster_id() != first.cluster_id()) {
       return FailedPrecondition(
           "\"{}\" is a member of cluster {:x} and \"{}\" of cluster {:x}: two clusters have these "
           "names. Next: find out which one holds the data, stop the other one's members, and start "
           "this member again",
-          first.name, first.cluster_id, member->name, member->cluster_id);
+          first.name(), first.cluster_id(), member->name(), member->cluster_id());
     }
-    if (member->node_uuid == identity_.uuid()) {
+    if (member->node_uuid() == identity_.uuid()) {
       return FailedPrecondition(
-          "the data directory of \"{}\" is a copy of this member's; empty this one", member->name);
+          "the data directory of \"{}\" is a copy of this member's; empty this one",
+          member->name());
     }
   }
-  if (identity_.state == State::kMember && identity_.cluster_id != first.cluster_id) {
+  if (identity_.state == State::kMember && identity_.cluster_id != first.cluster_id()) {
     return FailedPrecondition(
         "this disk was admitted to cluster {:x}, but \"{}\" is a member of cluster {:x}; if the "
         "first is gone, empty this data directory",
-        identity_.cluster_id, first.name, first.cluster_id);
+        identity_.cluster_id, first.name(), first.cluster_id());
   }
   if (identity_.state != State::kPromised) return absl::OkStatus();
   // This disk has promised to found a different cluster. It may join only if the proposer of that
   // cluster is among `members`, because then the promised cluster can never form.
-  const std::string& proposer = identity_.record->founders.front().node_uuid;
+  const std::string& proposer = identity_.record->founders(0).node_uuid();
   const bool is_void = std::ranges::any_of(
-      members, [&proposer](const NodeStatus* member) { return member->node_uuid == proposer; });
+      members, [&proposer](const NodeStatus* member) { return member->node_uuid() == proposer; });
   return is_void ? absl::OkStatus() : ContradictionWith(first);
 }
 
 absl::Status DiscoveryBootstrap::CheckMayJoin(const NodeStatus& member) const {
   const bool is_damaged = identity_.state == State::kStale && options_.log_damaged;
-  if (is_damaged && identity_.superseded_by == 0 && member.cluster_id != identity_.cluster_id) {
+  if (is_damaged && identity_.superseded_by == 0 && member.cluster_id() != identity_.cluster_id) {
     return FailedPrecondition("an operator, because \"{}\" is a member of another cluster, {:x}",
-                              member.name, member.cluster_id);
+                              member.name(), member.cluster_id());
   }
   if (discovery_.counts_slots() && waits_.desired.empty() && !IsRequired(options_.name)) {
     return FailedPrecondition("\"{}\" is not wanted: the {} wanted members are \"{}\" to \"{}\"",
                               options_.name, required_.size(), required_.front().name,
                               required_.back().name);
   }
-  if (IsMarkedAsFormed() && marker_->cluster_id != member.cluster_id) {
+  if (IsMarkedAsFormed() && marker_->cluster_id != member.cluster_id()) {
     return FailedPrecondition(
         "\"{}\" is a member of cluster {:x}, but the marker names cluster {:x}; correct the "
         "marker, or stop the members of the wrong one",
-        member.name, member.cluster_id, marker_->cluster_id);
+        member.name(), member.cluster_id(), marker_->cluster_id);
   }
   return absl::OkStatus();
 }
@@ -253,7 +253,7 @@ absl::Status DiscoveryBootstrap::CheckMayPromise() const {
   return absl::OkStatus();
 }
 
-bool DiscoveryBootstrap::MayPropose(const std::vector<Founder>& founders) {
+bool DiscoveryBootstrap::MayPropose(const Founders& founders) {
   if (!halt_error_.ok() || !Members().empty() || joining_) return false;
   if (MustKnowNames() && !names_) return false;
   if (discovery_.has_marker) return MarkerAllowsFounding();
@@ -285,7 +285,7 @@ bool DiscoveryBootstrap::MarkerAllowsFounding() const {
 // Halts the process if the marker names a cluster, but all wanted slots answer as non-members.
 bool DiscoveryBootstrap::IsTotalLoss() {
   if (!halt_error_.ok() && !lost_) return true;
-  const std::optional<std::vector<Founder>> founders = AnsweringFounders();
+  const std::optional<Founders> founders = AnsweringFounders();
   lost_ = discovery_.has_marker && IsMarkedAsFormed() && !MayReplaceMarked() &&
           IsRequired(options_.name) && founders;
   halt_error_ = absl::OkStatus();
@@ -307,16 +307,16 @@ void DiscoveryBootstrap::OnAllPromised(Output& output) {
   const FoundingRecord& record = proposal_->record;
   if (!discovery_.has_marker) return BecomeFounder(record, output);
   if (writing_marker_ || !marker_) return;
-  const bool is_named = marker_->cluster_id == record.cluster_id;
+  const bool is_named = marker_->cluster_id == record.cluster_id();
   if (is_named && marker_->phase == Marker::Phase::kForming) return BecomeFounder(record, output);
   if (!MarkerAllowsFounding() || (is_named && IsMarkedAsFormed())) return proposal_.reset();
-  if (IsMarkedAsFormed() && !HoldsBackup(record.founders)) {
+  if (IsMarkedAsFormed() && !HoldsBackup(record.founders())) {
     output.warning = fmt::format(
         "all pods have lost their data, so a new cluster replaces cluster {:x}; to keep the "
         "data next time, use persistent volumes or set --backup-url",
         marker_->cluster_id);
   }
-  writing_marker_ = marker_->Naming(record.cluster_id, Marker::Phase::kForming);
+  writing_marker_ = marker_->Naming(record.cluster_id(), Marker::Phase::kForming);
   output.write_marker = writing_marker_;
 }
 

@@ -37,7 +37,7 @@ class DiscoveryBootstrap : public Bootstrap {
  protected:
   void OnMemberMet(const NodeStatus& member, Output& output) override;
   absl::Status CheckMayPromise() const override;
-  bool MayPropose(const std::vector<Founder>& founders) override;
+  bool MayPropose(const Founders& founders) override;
   bool ArePromisesVoid() const override { return IsMarkedAsFormed(); }
   void OnAllPromised(Output& output) override;
   absl::Status Forget(uint64_t cluster_id, Output& output) override;

@@ -34,7 +34,7 @@ ForceDecision WouldLoseWrites(const ForceFacts& facts, std::string_view why) {
           "--force-new-cluster would lose writes: {}. Next: start this member without the flag, "
           "and follow "
           "\"kvctl recover plan\". To lose those writes instead, use --force-new-cluster={}={}",
-          why, facts.self.name, NewOrder(facts.self, facts.given_up, kDiscardNewer))};
+          why, facts.self.name(), NewOrder(facts.self, facts.given_up, kDiscardNewer))};
 }
 
 ForceDecision DecideByData(const ForceFacts& facts) {
@@ -45,15 +45,15 @@ ForceDecision DecideByData(const ForceFacts& facts) {
         fmt::format("the backup {} has cluster {:x}, which has already replaced cluster {:x}",
                     backup->url, backup->cluster_id, facts.given_up));
   }
-  if (facts.self.holds->log_damaged) {
+  if (facts.self.holds().log_damaged()) {
     return WouldLoseWrites(facts, "the log or the identity on this disk is damaged");
   }
   for (const auto& [who, status] : facts.others.processes) {
-    if (!status.ok() || !status->unreadable || status->holds) continue;
+    if (!status.ok() || !status->unreadable() || status->has_holds()) continue;
     return WouldLoseWrites(facts,
                            "the disk of " + who.name + " cannot be read now, and may be newer");
   }
-  const Position own = facts.self.holds->last;
+  const Position own = LastOf(facts.self);
   const auto refuse = [&](const std::string& source, Position last) {
     return WouldLoseWrites(
         facts,
@@ -70,9 +70,9 @@ ForceDecision DecideByData(const ForceFacts& facts) {
       return refuse(fmt::format("timeline {:x} of the backup", backup.cluster_id), backup.last);
     }
   }
-  const NodeStatus* other = NewestDisk(facts.others, facts.self.cluster_id);
-  if (other == nullptr || !IsNewer(other->holds->last, own)) return {};
-  return refuse("the disk of " + other->name, other->holds->last);
+  const NodeStatus* other = NewestDisk(facts.others, facts.self.cluster_id());
+  if (other == nullptr || !IsNewer(LastOf(*other), own)) return {};
+  return refuse("the disk of " + other->name(), LastOf(*other));
 }
 
 }  // namespace
@@ -90,7 +90,7 @@ uint32_t NextOrder(const std::vector<std::string>& refused) {
 
 std::string NewOrder(const NodeStatus& disk, uint64_t given_up, std::string_view suffix) {
   const std::string order = fmt::format("{:x}{}", given_up, suffix);
-  return disk.next_order == 0 ? order : fmt::format("{}:{}", order, disk.next_order);
+  return disk.next_order() == 0 ? order : fmt::format("{}:{}", order, disk.next_order());
 }
 
 ForceDecision DecideForceNewCluster(const ForceFacts& facts) {
@@ -101,27 +101,27 @@ ForceDecision DecideForceNewCluster(const ForceFacts& facts) {
   const NodeStatus& self = facts.self;
   const uint64_t successor = SupersededBy(facts.given_up, facts.others.processes);
   if (successor != 0) return Over(facts, "another process knows its successor,", successor);
-  if (facts.given_up != self.cluster_id) return DecideByData(facts);
+  if (facts.given_up != self.cluster_id()) return DecideByData(facts);
   std::set<MemberId> answering;
-  if (!self.holds->log_damaged && !self.holds->stale) answering.insert(self.member_id);
+  if (!self.holds().log_damaged() && !self.holds().stale()) answering.insert(self.member_id());
   for (const PeerStatus& other : facts.others.processes) {
-    if (!other.node_status.ok() || other.node_status->state != State::kMember) continue;
+    if (!other.node_status.ok() || StateOf(*other.node_status) != State::kMember) continue;
     const NodeStatus& node_status = *other.node_status;
-    if (FindAncestor(self, node_status.cluster_id) != nullptr) continue;
-    if (node_status.cluster_id != self.cluster_id) {
-      return Over(facts, fmt::format("\"{}\" is a member of", node_status.name),
-                  node_status.cluster_id);
+    if (Replaces(self, node_status.cluster_id())) continue;
+    if (node_status.cluster_id() != self.cluster_id()) {
+      return Over(facts, fmt::format("\"{}\" is a member of", node_status.name()),
+                  node_status.cluster_id());
     }
-    if (node_status.leader != 0 && node_status.leader != self.member_id) {
-      return Refused(facts, fmt::format("\"{}\" has a leader", node_status.name));
+    if (node_status.leader_id() != 0 && node_status.leader_id() != self.member_id()) {
+      return Refused(facts, fmt::format("\"{}\" has a leader", node_status.name()));
     }
-    answering.insert(node_status.member_id);
+    answering.insert(node_status.member_id());
   }
   const auto answers = [&answering](MemberId id) { return answering.contains(id); };
-  if (raft::IsQuorum(self.holds->members, answers)) {
+  if (raft::IsQuorum(MembersOf(self), answers)) {
     return Refused(facts, fmt::format("{} of its {} voters run, which can elect a leader",
-                                      std::ranges::count_if(self.holds->members.voters, answers),
-                                      self.holds->members.voters.size()));
+                                      std::ranges::count_if(MembersOf(self).voters, answers),
+                                      MembersOf(self).voters.size()));
   }
   return DecideByData(facts);
 }

@@ -34,16 +34,20 @@ bool MayHaveWritesAfter(Position kept, Position base, std::span<const EntryPtr> 
   return !is_kept(base);
 }
 
-const Ancestor* FindAncestor(const NodeStatus& process, uint64_t cluster_id) {
-  const auto found = std::ranges::find(process.ancestors, cluster_id, &Ancestor::cluster_id);
-  return found == process.ancestors.end() ? nullptr : &*found;
+const Ancestor* FindAncestor(const Ancestors& ancestors, uint64_t cluster_id) {
+  const auto found = std::ranges::find(ancestors.clusters(), cluster_id, &Ancestor::cluster_id);
+  return found == ancestors.clusters().end() ? nullptr : &*found;
+}
+
+bool Replaces(const NodeStatus& process, uint64_t cluster_id) {
+  return FindAncestor(process.ancestors(), cluster_id) != nullptr;
 }
 
 const NodeStatus* FindSuccessor(uint64_t cluster_id, const std::vector<PeerStatus>& seen) {
   const NodeStatus* successor = nullptr;
   for (const NodeStatus* disk : DisksAmong(seen)) {
-    if (disk->state != State::kMember || FindAncestor(*disk, cluster_id) == nullptr) continue;
-    if (successor == nullptr || FindAncestor(*disk, successor->cluster_id) != nullptr) {
+    if (StateOf(*disk) != State::kMember || !Replaces(*disk, cluster_id)) continue;
+    if (successor == nullptr || Replaces(*disk, successor->cluster_id())) {
       successor = disk;
     }
   }
@@ -51,10 +55,10 @@ const NodeStatus* FindSuccessor(uint64_t cluster_id, const std::vector<PeerStatu
 }
 
 uint64_t SupersededBy(uint64_t cluster_id, const std::vector<PeerStatus>& seen) {
-  if (const NodeStatus* successor = FindSuccessor(cluster_id, seen)) return successor->cluster_id;
+  if (const NodeStatus* successor = FindSuccessor(cluster_id, seen)) return successor->cluster_id();
   for (const auto& [who, status] : seen) {
-    if (status.ok() && status->cluster_id == cluster_id && status->superseded_by != 0) {
-      return status->superseded_by;
+    if (status.ok() && status->cluster_id() == cluster_id && status->superseded_by() != 0) {
+      return status->superseded_by();
     }
   }
   return 0;
@@ -64,15 +68,17 @@ std::vector<std::string> DescribeForks(const NodeStatus& self,
                                        const std::vector<PeerStatus>& seen) {
   std::map<uint64_t, std::set<std::string>> names;
   for (const NodeStatus* disk : DisksAmong(seen)) {
-    const Ancestor* ancestor = FindAncestor(self, disk->cluster_id);
-    const bool is_behind = ancestor != nullptr && !IsNewer(disk->holds->last, ancestor->kept);
-    if (is_behind || disk->holds->stale) continue;
+    const Ancestor* ancestor = FindAncestor(self.ancestors(), disk->cluster_id());
+    const bool is_behind =
+        ancestor != nullptr && !IsNewer(LastOf(*disk), ToPosition(ancestor->kept()));
+    if (is_behind || disk->holds().stale()) continue;
     const auto is_shared = [disk](const Ancestor& own) {
-      return own.cluster_id == disk->cluster_id || FindAncestor(*disk, own.cluster_id) != nullptr;
+      return own.cluster_id() == disk->cluster_id() || Replaces(*disk, own.cluster_id());
     };
-    const bool related =
-        disk->superseded_by == self.cluster_id || std::ranges::any_of(self.ancestors, is_shared);
-    if (related && disk->cluster_id != self.cluster_id) names[disk->cluster_id].insert(disk->name);
+    const bool related = disk->superseded_by() == self.cluster_id() ||
+                         std::ranges::any_of(self.ancestors().clusters(), is_shared);
+    if (related && disk->cluster_id() != self.cluster_id())
+      names[disk->cluster_id()].insert(disk->name());
   }
   std::vector<std::string> warnings;
   for (const auto& [cluster_id, members] : names) {

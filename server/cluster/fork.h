@@ -22,8 +22,10 @@ bool MayWriteData(const Entry& entry);
 // log does not go back far enough to tell.
 bool MayHaveWritesAfter(Position kept, Position base, std::span<const EntryPtr> entries);
 
-// Returns the entry for `cluster_id` in `process.ancestors`, or null.
-const Ancestor* FindAncestor(const NodeStatus& process, uint64_t cluster_id);
+// Returns the entry for `cluster_id` in `ancestors`, or null.
+const Ancestor* FindAncestor(const Ancestors& ancestors, uint64_t cluster_id);
+// Whether the cluster of `process` is a successor of `cluster_id`.
+bool Replaces(const NodeStatus& process, uint64_t cluster_id);
 
 // A running member of the newest cluster that has replaced `cluster_id`, or null.
 const NodeStatus* FindSuccessor(uint64_t cluster_id, const std::vector<PeerStatus>& seen);

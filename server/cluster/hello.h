@@ -15,19 +15,18 @@ namespace kv::cluster {
 inline constexpr char kHelloCall[] = "hello";
 inline constexpr char kPrepareCall[] = "prepare";
 
-struct Hello {
-  NodeStatus from;
-  std::string to_name;  // The intended receiver. Any other process responds with an error.
-};
-
-std::string EncodeHello(const Hello& hello);
-absl::StatusOr<Hello> DecodeHello(std::string_view bytes);
-std::string EncodeHelloAnswer(const NodeStatus& node_status);
-absl::StatusOr<NodeStatus> DecodeHelloAnswer(std::string_view bytes);
-
+// Returns the status of a process that says nothing about itself. Every status begins as this one.
+NodeStatus BlankStatus();
+Holding MakeHolding(Term term, Position last, Index commit, const raft::Members& members);
+Ancestor MakeAncestor(uint64_t cluster_id, Position kept, const raft::Members& members);
 // Encoded lists can be concatenated to append them. Malformed input decodes as an empty list.
-std::string EncodeAncestors(const std::vector<Ancestor>& ancestors);
-std::vector<Ancestor> DecodeAncestors(std::string_view bytes);
+Ancestors DecodeAncestors(std::string_view bytes);
+
+// Any process other than `to_name` responds with an error. A response is a Hello without a name.
+using Hello = kvd::internal::HelloRequest;
+std::string EncodeHello(const NodeStatus& from, const std::string& to_name = "");
+absl::StatusOr<Hello> DecodeHello(std::string_view bytes);
+absl::StatusOr<NodeStatus> DecodeHelloAnswer(std::string_view bytes);
 
 // Prepare sends a record, and gets a verdict. A refusal decodes as FAILED_PRECONDITION.
 std::string EncodeRecordRequest(const FoundingRecord& record);

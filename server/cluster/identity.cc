@@ -40,7 +40,7 @@ absl::Status CheckFields(const Identity& identity) {
     return absl::DataLossError("the disk's uuid is not 32 hexadecimal digits");
   const bool has_ids = identity.cluster_id != 0 && identity.member_id != 0;
   const bool no_ids = identity.cluster_id == 0 && identity.member_id == 0;
-  if (identity.record && identity.record->founders.empty())
+  if (identity.record && identity.record->founders().empty())
     return absl::DataLossError("a record without founders");
   if (identity.formed && identity.state != State::kMember)
     return absl::DataLossError("only a member's cluster is formed");
@@ -71,31 +71,13 @@ absl::Status CheckFields(const Identity& identity) {
 
 }  // namespace
 
-std::string_view ToString(State state) {
-  switch (state) {
-    case State::kBlank:
-      return "BLANK";
-    case State::kPromised:
-      return "PROMISED";
-    case State::kMember:
-      return "MEMBER";
-    case State::kRemoved:
-      return "REMOVED";
-    case State::kHalted:
-      return "HALTED";
-    case State::kStale:
-      return "STALE";
-  }
-  return "?";
+const Founder* FindFounder(const FoundingRecord& record, std::string_view name) {
+  const auto at = std::ranges::find(record.founders(), name, &Founder::name);
+  return at == record.founders().end() ? nullptr : &*at;
 }
 
-const Founder* FoundingRecord::Find(std::string_view name) const {
-  const auto at = std::ranges::find(founders, name, &Founder::name);
-  return at == founders.end() ? nullptr : &*at;
-}
-
-bool HoldsBackup(const std::vector<Founder>& founders) {
-  return std::ranges::any_of(founders, [](const Founder& one) { return !one.backup.empty(); });
+bool HoldsBackup(const Founders& founders) {
+  return std::ranges::any_of(founders, [](const Founder& one) { return !one.backup().empty(); });
 }
 
 Identity Identity::Promised(const std::string& as, const FoundingRecord& promise) const {
@@ -107,9 +89,9 @@ Identity Identity::Promised(const std::string& as, const FoundingRecord& promise
 }
 
 Identity Identity::Founded(const std::string& as, const FoundingRecord& founding) const {
-  const Founder* self = founding.Find(as);
-  KV_CHECK(self != nullptr && self->node_uuid == node_uuid);
-  Identity next = Joined(as, founding.cluster_id, self->member_id);
+  const Founder* self = FindFounder(founding, as);
+  KV_CHECK(self != nullptr && self->node_uuid() == node_uuid);
+  Identity next = Joined(as, founding.cluster_id(), self->member_id());
   next.record = founding;
   return next;
 }

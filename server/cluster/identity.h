@@ -14,6 +14,7 @@
 // In a process, DataDirectory owns the identity, and everything else refers to that copy.
 #pragma once
 
+#include <concepts>
 #include <cstdint>
 #include <optional>
 #include <string>
@@ -22,10 +23,19 @@
 
 #include "absl/status/statusor.h"
 #include "base/entry.h"
+#include "proto/internal/peer.pb.h"
 
 namespace rocksdb {
 class Env;
 }
+
+namespace kvd::internal {
+// Messages without maps are equal if their encodings are.
+template <std::derived_from<google::protobuf::Message> Message>
+bool operator==(const Message& left, const Message& right) {
+  return left.SerializeAsString() == right.SerializeAsString();
+}
+}  // namespace kvd::internal
 
 namespace kv::cluster {
 
@@ -46,33 +56,17 @@ enum class State {
   // aside once a leader has admitted it.
   kStale,
 };
-std::string_view ToString(State state);
+// NodeState has the same values in the same order, after its UNSPECIFIED.
+constexpr kvd::internal::NodeState ToWire(State state) {
+  return static_cast<kvd::internal::NodeState>(static_cast<int>(state) + 1);
+}
+inline std::string_view ToString(State state) { return NodeState_Name(ToWire(state)); }
 
-// One of the first members of a new cluster.
-struct Founder {
-  std::string name;
-  std::string node_uuid;
-  MemberId member_id = 0;
-  std::vector<std::string> peer_urls;
-  std::vector<std::string> client_urls;
-  std::string backup{};  // The restored data on its disk, if any (RestoreOptions::Describe).
-  bool learner = false;  // It begins without a vote, and is promoted when it has caught up.
-  uint32_t machine_version = 0;  // The newest one that it supports, or 0 if 0.3.0 left it out.
-  friend bool operator==(const Founder&, const Founder&) = default;
-};
-bool HoldsBackup(const std::vector<Founder>& founders);
-
-// The record F that all founders promise before the cluster exists. Every id is random.
-struct FoundingRecord {
-  uint64_t cluster_id = 0;
-  // The coordinator numbers its proposals, so that founders can recognize an outdated one.
-  uint64_t attempt = 0;
-  std::string token_hash;         // The hash of --initial-cluster-token.
-  std::vector<Founder> founders;  // Sorted by name or slot. The first is the coordinator.
-
-  const Founder* Find(std::string_view name) const;
-  friend bool operator==(const FoundingRecord&, const FoundingRecord&) = default;
-};
+using Founder = kvd::internal::Founder;  // One of the first members of a new cluster.
+using Founders = google::protobuf::RepeatedPtrField<Founder>;
+using FoundingRecord = kvd::internal::FoundingRecord;  // The record F that all founders promise.
+bool HoldsBackup(const Founders& founders);
+const Founder* FindFounder(const FoundingRecord& record, std::string_view name);  // May be null.
 
 struct Identity {
   State state = State::kBlank;

@@ -2,6 +2,7 @@
 
 #include "base/status.h"
 #include "proto/internal/parse.h"
+#include "proto/internal/protocol.h"
 
 namespace kv::cluster {
 
@@ -37,8 +38,8 @@ std::string RetryJoin(std::string_view reason) {
 
 MemberRecord ManagedRecord(const JoinRequest& request) {
   return {.name = request.name(),
-          .peer_urls = {request.peer_urls().begin(), request.peer_urls().end()},
-          .client_urls = {request.client_urls().begin(), request.client_urls().end()},
+          .peer_urls = ToVector(request.peer_urls()),
+          .client_urls = ToVector(request.client_urls()),
           .node_uuid = request.node_uuid(),
           .managed = true,
           .limit = {request.max_voters(), request.standby_learners()}};

@@ -27,10 +27,10 @@ bool RunsWithStandbys(const raft::Members& members) {
 
 // Decides from one answer whether this disk is an old copy, or whether that is not known yet.
 LoneDecision Hear(const LoneVoter& self, const NodeStatus& other) {
-  const bool gone = other.state == State::kRemoved || self.members.IsRemoved(other.member_id);
-  if (other.cluster_id != self.cluster_id || gone) return {};
-  const bool known = self.members.IsMember(other.member_id);
-  if (other.state != State::kMember) {
+  const bool gone = StateOf(other) == State::kRemoved || self.members.IsRemoved(other.member_id());
+  if (other.cluster_id() != self.cluster_id || gone) return {};
+  const bool known = self.members.IsMember(other.member_id());
+  if (StateOf(other) != State::kMember) {
     // Do not wait for a halted member that this disk knows, because it may be waiting for us.
     if (known) return {};
     return {.kind = LoneKind::kWaits, .reason = "is HALTED; its log has the reason"};
@@ -38,9 +38,9 @@ LoneDecision Hear(const LoneVoter& self, const NodeStatus& other) {
   if (!known) {
     return {.kind = LoneKind::kStale,
             .reason = fmt::format("it does not know member {:x} (\"{}\") of its own cluster",
-                                  other.member_id, other.name)};
+                                  other.member_id(), other.name())};
   }
-  if (!other.holds) return {.kind = LoneKind::kWaits, .reason = "has not opened its log yet"};
+  if (!other.has_holds()) return {.kind = LoneKind::kWaits, .reason = "has not opened its log yet"};
   return {};
 }
 
@@ -48,14 +48,14 @@ LoneDecision Hear(const LoneVoter& self, const NodeStatus& other) {
 
 std::string Unconfirmed::Check(const std::vector<PeerStatus>& seen) {
   for (const auto& [who, other] : seen) {
-    if (!other.ok() || other->state != State::kMember || !other->holds) continue;
-    if (!members.contains(other->member_id)) continue;
-    if (other->holds->commit > last_index) {
+    if (!other.ok() || StateOf(*other) != State::kMember || !other->has_holds()) continue;
+    if (!members.contains(other->member_id())) continue;
+    if (other->holds().commit() > last_index) {
       return fmt::format(
           "its log ended at entry {} when kvd started, but \"{}\" knows that entry {} is committed",
-          last_index, other->name, other->holds->commit);
+          last_index, other->name(), other->holds().commit());
     }
-    members.erase(other->member_id);
+    members.erase(other->member_id());
   }
   return {};
 }
@@ -106,7 +106,7 @@ LoneDecision DecideMayLeadAlone(const LoneVoter& self, const Others& others,
   if (!others.uncounted.empty() && waited < kDoubtfulWaitMax) open.push_back(others.uncounted);
   for (const auto& [who, node_status] : seen) {
     std::string reason;
-    if (node_status.ok() && node_status->unreadable && node_status->cluster_id == 0) {
+    if (node_status.ok() && node_status->unreadable() && node_status->cluster_id() == 0) {
       reason = "its disk cannot be read";
     } else if (node_status.ok()) {
       LoneDecision heard = Hear(self, *node_status);
@@ -116,7 +116,7 @@ LoneDecision DecideMayLeadAlone(const LoneVoter& self, const Others& others,
       }
       reason = std::move(heard.reason);
       // A halted member that this disk doesn't know suggests an old copy, unlike mere silence.
-      if (!reason.empty() && !self.members.IsMember(node_status->member_id)) bounded = false;
+      if (!reason.empty() && !self.members.IsMember(node_status->member_id())) bounded = false;
     } else if (waited < kDoubtfulWaitMax || !others.doubtful.contains(who.name)) {
       reason = Message(node_status.status());
       lost |= !others.doubtful.contains(who.name);

@@ -39,7 +39,7 @@ void SurveyPeers(Network* network, const std::shared_ptr<LoopHandle>& handle,
     survey->peers.push_back({.who = other, .node_status = Unavailable("it has no address")});
   }
   for (size_t who = 0; who < others.size(); ++who) {
-    const std::string hello = EncodeHello({.from = self, .to_name = others[who].name});
+    const std::string hello = EncodeHello(self, others[who].name);
     for (const std::string& url : others[who].peer_urls) {
       network->Call(url, kHelloCall, hello, timeout,
                     OnLoop(handle, [survey, who](const absl::StatusOr<std::string>& answer) {
@@ -64,10 +64,10 @@ std::vector<ListedMember> OthersOf(const raft::Members& members, MemberId self) 
 std::vector<const NodeStatus*> DisksAmong(const std::vector<PeerStatus>& seen) {
   std::vector<const NodeStatus*> disks;
   for (const auto& [who, status] : seen) {
-    if (status.ok() && status->holds) disks.push_back(&*status);
+    if (status.ok() && status->has_holds()) disks.push_back(&*status);
   }
   const auto is_given_up = [](const NodeStatus* disk) {
-    return disk->holds->stale && disk->superseded_by != 0;
+    return disk->holds().stale() && disk->superseded_by() != 0;
   };
   if (!std::ranges::all_of(disks, is_given_up)) std::erase_if(disks, is_given_up);
   return disks;

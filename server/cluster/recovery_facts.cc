@@ -6,6 +6,7 @@
 #include <tuple>
 
 #include "absl/time/time.h"
+#include "server/cluster/fork.h"
 #include "server/cluster/slots.h"
 #include "storage/mvcc/lineage.h"
 #include "storage/snapshot/snapshot_file.h"
@@ -16,18 +17,18 @@ namespace {
 // Whether `answer` comes from the process `silent`, which may have been asked at an old address.
 bool AnswersFor(const PeerStatus& answer, const ListedMember& silent) {
   const NodeStatus& status = *answer.node_status;
-  if (!status.holds)
-    return status.name == silent.name && ShareAny(status.peer_urls, silent.peer_urls);
-  const std::optional<MemberRecord> record = RecordOf(status.holds->members, status.member_id);
-  return status.name == silent.name || (record && record->name == silent.name);
+  if (!status.has_holds())
+    return status.name() == silent.name && ShareAny(ToVector(status.peer_urls()), silent.peer_urls);
+  const std::optional<MemberRecord> record = RecordOf(MembersOf(status), status.member_id());
+  return status.name() == silent.name || (record && record->name == silent.name);
 }
 
 bool IsSameProcess(const PeerStatus& one, const PeerStatus& other) {
   if (!one.node_status.ok()) {
     return other.node_status.ok() ? AnswersFor(other, one.who) : one.who == other.who;
   }
-  return other.node_status.ok() && one.node_status->node_uuid == other.node_status->node_uuid &&
-         one.node_status->peer_urls == other.node_status->peer_urls;
+  return other.node_status.ok() && one.node_status->node_uuid() == other.node_status->node_uuid() &&
+         std::ranges::equal(one.node_status->peer_urls(), other.node_status->peer_urls());
 }
 
 }  // namespace
@@ -60,9 +61,9 @@ RecoveryFacts WithoutDuplicates(const RecoveryFacts& facts) {
 const NodeStatus* NewestDisk(const RecoveryFacts& facts, uint64_t cluster_id) {
   const NodeStatus* newest = nullptr;
   for (const NodeStatus* disk : DisksAmong(facts.processes)) {
-    if (disk->cluster_id != cluster_id) continue;
-    if (newest == nullptr || IsNewer(disk->holds->last, newest->holds->last)) newest = disk;
-    if (disk->holds->last == newest->holds->last && newest->holds->state_damaged) newest = disk;
+    if (disk->cluster_id() != cluster_id) continue;
+    if (newest == nullptr || IsNewer(LastOf(*disk), LastOf(*newest))) newest = disk;
+    if (LastOf(*disk) == LastOf(*newest) && newest->holds().state_damaged()) newest = disk;
   }
   return newest;
 }
@@ -101,15 +102,15 @@ bool HasForked(const RecoveryFacts& facts, const BackupEnd& backup) {
 }
 
 bool IsNewerTimeline(const RecoveryFacts& facts, const BackupEnd& backup, const NodeStatus& disk) {
-  return IsSameCluster(backup.cluster_id, disk.cluster_id) && HasForked(facts, backup) &&
-         (backup.last.index > disk.holds->last.index || backup.last.term > disk.holds->last.term);
+  return IsSameCluster(backup.cluster_id, disk.cluster_id()) && HasForked(facts, backup) &&
+         (backup.last.index > LastOf(disk).index || backup.last.term > LastOf(disk).term);
 }
 
 const BackupEnd* NewerBackup(const RecoveryFacts& facts, const NodeStatus& disk) {
   const BackupEnd* newest = nullptr;
   for (const BackupEnd& backup : facts.backups) {
-    if (!IsSameCluster(backup.cluster_id, disk.cluster_id) || HasForked(facts, backup)) continue;
-    const Position last = newest == nullptr ? disk.holds->last : newest->last;
+    if (!IsSameCluster(backup.cluster_id, disk.cluster_id()) || HasForked(facts, backup)) continue;
+    const Position last = newest == nullptr ? LastOf(disk) : newest->last;
     // Compare terms too, because a deposed leader's log may be longer but lack committed entries.
     if (backup.last.term > last.term || backup.last.index > last.index) newest = &backup;
   }
@@ -119,7 +120,7 @@ const BackupEnd* NewerBackup(const RecoveryFacts& facts, const NodeStatus& disk)
 const BackupEnd* BackupOfSuccessor(const RecoveryFacts& facts, uint64_t cluster_id) {
   const BackupEnd* newest = nullptr;
   for (const BackupEnd& backup : facts.backups) {
-    if (std::ranges::count(backup.ancestors, cluster_id, &Ancestor::cluster_id) == 0) continue;
+    if (FindAncestor(backup.ancestors, cluster_id) == nullptr) continue;
     if (newest == nullptr || backup.revision > newest->revision) newest = &backup;
   }
   return newest;

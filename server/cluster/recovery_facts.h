@@ -22,7 +22,7 @@ struct BackupEnd {
   int64_t revision = 0;
   int64_t time_ms = 0;
   bool complete = false;  // If objects are missing, a restore must name the revision.
-  std::vector<Ancestor> ancestors{};
+  Ancestors ancestors{};
   bool foreign = false;  // This backup timeline diverges from the log of the member that read it.
   bool absent = false;   // The store answers, and has no backup. `error` says so.
   // The next three fields come from the backup's `head` object, so they may be set despite `error`.

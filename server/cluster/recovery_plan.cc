@@ -11,6 +11,7 @@
 #include "base/quoting.h"
 #include "base/status.h"
 #include "server/cluster/force.h"
+#include "server/cluster/fork.h"
 #include "server/replica/leader_policy.h"
 #include "storage/mvcc/lineage.h"
 
@@ -22,14 +23,13 @@ std::string DescribeAbsent(const PeerStatus& peer) {
   const std::string& name = peer.who.name;
   if (!peer.node_status.ok())
     return fmt::format("{} ({})", name, Message(peer.node_status.status()));
-  const State state = peer.node_status->state;
-  if (peer.node_status->unreadable) return name + " (its disk cannot be read now)";
-  if (!peer.node_status->backup.empty()) return name + " (its disk holds a restored backup)";
-  if (peer.node_status->holds && peer.node_status->holds->log_damaged)
-    return name + " (its disk is damaged)";
+  const State state = StateOf(*peer.node_status);
+  if (peer.node_status->unreadable()) return name + " (its disk cannot be read now)";
+  if (!peer.node_status->backup().empty()) return name + " (its disk holds a restored backup)";
+  if (peer.node_status->holds().log_damaged()) return name + " (its disk is damaged)";
   if (state == State::kBlank || state == State::kPromised) return name + " (its disk is blank)";
   if (state != State::kMember) return fmt::format("{} ({}; see its log)", name, ToString(state));
-  return name + (peer.node_status->holds ? " (runs with another disk)" : " (is starting)");
+  return name + (peer.node_status->has_holds() ? " (runs with another disk)" : " (is starting)");
 }
 
 // Returns the arguments of `kvctl backup restore` or `verify` for the newest state of `backup`.
@@ -56,14 +56,14 @@ class RecoveryPlanner {
                          : "may have your newest data, or that of a copy");
     }
     std::set<uint64_t> clusters;
-    for (const NodeStatus* disk : disks_) clusters.insert(disk->cluster_id);
+    for (const NodeStatus* disk : disks_) clusters.insert(disk->cluster_id());
     const auto superseded = std::ranges::find_if(disks_, &NodeStatus::superseded_by);
     if (AwaitsUnreadableDisks()) {
       plan_.verdict = "some disks cannot be read now, so it is unknown where the newest data is";
     } else if (disks_.empty()) {
       PlanWithoutDisks();
     } else if (superseded != disks_.end()) {
-      PlanFork((*superseded)->cluster_id, (*superseded)->superseded_by);
+      PlanFork((*superseded)->cluster_id(), (*superseded)->superseded_by());
     } else if (clusters.size() > 1) {
       PlanSeveralClusters(clusters);
     } else if (const BackupEnd* backup = BackupOfSuccessor(facts_, *clusters.begin())) {
@@ -99,8 +99,8 @@ class RecoveryPlanner {
     std::vector<std::string> unknown;
     for (const PeerStatus& peer : facts_.processes) {
       if (!peer.node_status.ok() ||
-          (!peer.node_status->holds &&
-           (peer.node_status->cluster_id != 0 || peer.node_status->unreadable))) {
+          (!peer.node_status->has_holds() &&
+           (peer.node_status->cluster_id() != 0 || peer.node_status->unreadable()))) {
         unknown.push_back(DescribeAbsent(peer));
       }
     }
@@ -109,14 +109,14 @@ class RecoveryPlanner {
 
   bool HasSoundDisk(MemberId id) const {
     return std::ranges::any_of(disks_, [id](const NodeStatus* disk) {
-      return disk->member_id == id && !disk->holds->stale;
+      return disk->member_id() == id && !disk->holds().stale();
     });
   }
 
   std::set<std::string> NamesIn(uint64_t cluster_id) const {
     std::set<std::string> names;
     for (const NodeStatus* disk : disks_) {
-      if (disk->cluster_id == cluster_id) names.insert(disk->name);
+      if (disk->cluster_id() == cluster_id) names.insert(disk->name());
     }
     return names;
   }
@@ -125,7 +125,7 @@ class RecoveryPlanner {
     const NodeStatus* newest = NewestDisk(facts_, id);
     if (newest == nullptr) return fmt::format("cluster {:x} (no member answers)", id);
     return fmt::format("cluster {:x} ({}; revision {})", id, fmt::join(NamesIn(id), ", "),
-                       newest->holds->revision);
+                       newest->holds().revision());
   }
 
   // The leader that the members know, unless it reports that it cannot commit or apply. Otherwise
@@ -133,8 +133,8 @@ class RecoveryPlanner {
   MemberId WorkingLeader() const {
     MemberId leader = 0;
     for (const NodeStatus* disk : disks_) {
-      if (disk->leader == disk->member_id && disk->stuck) return 0;
-      if (leader == 0) leader = disk->leader;
+      if (disk->leader_id() == disk->member_id() && disk->stuck()) return 0;
+      if (leader == 0) leader = disk->leader_id();
     }
     return leader;
   }
@@ -145,9 +145,9 @@ class RecoveryPlanner {
     std::set<std::string> names;
     bool unknown = false;
     for (const auto& [who, status] : facts_.processes) {
-      if (!status.ok() || !status->unreadable) continue;
+      if (!status.ok() || !status->unreadable()) continue;
       names.insert(who.name);
-      unknown |= !status->holds;
+      unknown |= !status->has_holds();
     }
     if (names.empty()) return false;
     Step(
@@ -165,7 +165,7 @@ class RecoveryPlanner {
   void PlanWithoutDisks() {
     const std::vector<std::string> unknown = UnknownDisks();
     const bool restores = std::ranges::any_of(facts_.processes, [](const PeerStatus& peer) {
-      return peer.node_status.ok() && !peer.node_status->backup.empty();
+      return peer.node_status.ok() && !peer.node_status->backup().empty();
     });
     if (unknown.empty()) {
       plan_.verdict = "all processes answer, but none is a member of a cluster";
@@ -217,7 +217,7 @@ class RecoveryPlanner {
     Choice(fmt::format("either keep cluster {:x}:", successor));
     if (const NodeStatus* kept = NewestDisk(facts_, successor)) {
       AddGiveUp(old);
-      if (kept->leader == 0)
+      if (kept->leader_id() == 0)
         Step("cluster {:x} reports no leader, so ask for a new plan first", successor);
       AddRejoin();
     } else {
@@ -237,7 +237,7 @@ class RecoveryPlanner {
     if (const BackupEnd* backup = NewerBackup(facts_, best)) return AddRestore(*backup, successor);
     AddForce(best, successor);
     if (answers) {
-      Step("wait until {} serves, and cluster {:x} has stopped serving", best.name, successor);
+      Step("wait until {} serves, and cluster {:x} has stopped serving", best.name(), successor);
       AddGiveUp(successor);
     }
     AddRejoin();
@@ -247,30 +247,30 @@ class RecoveryPlanner {
   void PlanOldDisks(const NodeStatus& best, const BackupEnd& successor) {
     plan_.verdict = fmt::format(
         "{} was given up before; the backup has its successor, cluster {:x} (revision {})",
-        DescribeCluster(best.cluster_id), successor.cluster_id, successor.revision);
-    const Position kept =
-        std::ranges::find(successor.ancestors, best.cluster_id, &Ancestor::cluster_id)->kept;
+        DescribeCluster(best.cluster_id()), successor.cluster_id, successor.revision);
+    const Position kept = ToPosition(FindAncestor(successor.ancestors, best.cluster_id())->kept());
     const BackupEnd* own = NewerBackup(facts_, best);
-    const bool disk_has_more = IsNewer(best.holds->last, kept);
+    const bool disk_has_more = IsNewer(LastOf(best), kept);
     if (!disk_has_more && (own == nullptr || !IsNewer(own->last, kept))) {
       plan_.loss = fmt::format("writes after revision {}", successor.revision);
       return AddFindSuccessor(successor.cluster_id, &successor);
     }
     plan_.loss = "the writes that only the other history has";
-    Step("choose one history, because {} may have writes that the successor lacks",
-         disk_has_more ? best.name : fmt::format("the backup of cluster {:x}", best.cluster_id));
+    Step(
+        "choose one history, because {} may have writes that the successor lacks",
+        disk_has_more ? best.name() : fmt::format("the backup of cluster {:x}", best.cluster_id()));
     Choice(fmt::format("either keep cluster {:x}:", successor.cluster_id));
     AddFindSuccessor(successor.cluster_id, &successor);
-    Choice(fmt::format("or keep cluster {:x}:", best.cluster_id));
+    Choice(fmt::format("or keep cluster {:x}:", best.cluster_id()));
     Step("make sure that the members that do not answer are switched off");
-    if (raft::IsQuorum(best.holds->members, [this](MemberId id) { return HasSoundDisk(id); })) {
+    if (raft::IsQuorum(MembersOf(best), [this](MemberId id) { return HasSoundDisk(id); })) {
       return Step(
           "move the folder {:016x} out of the backup, and start the other members with empty data "
           "directories",
           successor.cluster_id);
     }
     if (own != nullptr) return AddRestore(*own, successor.cluster_id);
-    AddForce(best, best.cluster_id, kDiscardNewer);
+    AddForce(best, best.cluster_id(), kDiscardNewer);
     AddRejoin();
   }
 
@@ -298,16 +298,16 @@ class RecoveryPlanner {
   }
 
   void PlanOneCluster(const NodeStatus& best) {
-    const raft::Members& members = best.holds->members;
-    const auto is_damaged = [](const NodeStatus* disk) { return disk->holds->state_damaged; };
+    const raft::Members members = MembersOf(best);
+    const auto is_damaged = [](const NodeStatus* disk) { return disk->holds().state_damaged(); };
     const bool all_damaged = std::ranges::all_of(disks_, is_damaged);
-    if (all_damaged && best.holds->only_bad_values) {
+    if (all_damaged && best.holds().only_bad_values()) {
       Step(
           "some values are damaged. As soon as the cluster has a leader, delete the keys that "
           "\"kvctl export --skip-unreadable\" skips, and compact the history");
     } else if (all_damaged) {
-      plan_.verdict =
-          fmt::format("all members of cluster {:x} that answer have damaged data", best.cluster_id);
+      plan_.verdict = fmt::format("all members of cluster {:x} that answer have damaged data",
+                                  best.cluster_id());
       if (!UnknownDisks().empty()) {
         Step("if another disk still exists, start its member, and ask for a new plan");
         AddSwitchOff();
@@ -316,16 +316,16 @@ class RecoveryPlanner {
     }
     std::set<MemberId> running;
     for (const NodeStatus* disk : disks_) {
-      if (disk->state == State::kMember) running.insert(disk->member_id);
+      if (StateOf(*disk) == State::kMember) running.insert(disk->member_id());
     }
     if (const MemberId leader = WorkingLeader(); leader != 0) {
       plan_.verdict = fmt::format("cluster {:x} has a leader ({}) and needs no recovery",
-                                  best.cluster_id, NameInCluster(members, leader));
+                                  best.cluster_id(), NameInCluster(members, leader));
       return AddLaterBackups(best);
     }
-    if (std::ranges::any_of(disks_, &NodeStatus::leader)) {
+    if (std::ranges::any_of(disks_, &NodeStatus::leader_id)) {
       plan_.verdict =
-          fmt::format("cluster {:x} has a leader, but completes no writes", best.cluster_id);
+          fmt::format("cluster {:x} has a leader, but completes no writes", best.cluster_id());
       return Step(
           "start the members that are down, and check the disks that \"kvctl status\" names");
     }
@@ -334,7 +334,7 @@ class RecoveryPlanner {
     if (raft::IsQuorum(members, runs)) {
       plan_.verdict =
           fmt::format("{} of the {} voters of cluster {:x} are running and can elect a leader",
-                      count, members.voters.size(), best.cluster_id);
+                      count, members.voters.size(), best.cluster_id());
       AddLaterBackups(best);
       if (members.voters.size() == 1) {
         return Step(
@@ -361,7 +361,7 @@ class RecoveryPlanner {
     }
     plan_.verdict = fmt::format(
         "cluster {:x} has lost its quorum: only {} of {} voters are running; missing: {}",
-        best.cluster_id, count, members.voters.size(), fmt::join(absent, ", "));
+        best.cluster_id(), count, members.voters.size(), fmt::join(absent, ", "));
     if (!raft::IsQuorum(members, [this](MemberId id) { return HasSoundDisk(id); }))
       return PlanLostQuorum(best);
     Step(
@@ -370,17 +370,18 @@ class RecoveryPlanner {
   }
 
   void PlanLostQuorum(const NodeStatus& best) {
-    const Holding& holds = *best.holds;
+    const Holding& holds = best.holds();
+    const Position last = LastOf(best);
     const BackupEnd* backup = NewerBackup(facts_, best);
-    if (backup == nullptr && holds.last == kFoundingPosition && holds.log_damaged) {
+    if (backup == nullptr && last == kFoundingPosition && holds.log_damaged()) {
       plan_.loss = "all writes that no snapshot has";
       Step("keep the data directory of {}: its writes are in a log that kvd cannot read",
-           best.name);
+           best.name());
       return Step(
           "start the missing members if their disks still exist; otherwise restore a snapshot into "
           "a new directory");
     }
-    if (backup == nullptr && holds.last == kFoundingPosition) {
+    if (backup == nullptr && last == kFoundingPosition) {
       Step(
           "start the missing members if their disks still exist: no running member has received "
           "any data yet");
@@ -399,44 +400,44 @@ class RecoveryPlanner {
       if (timeline.foreign || !IsNewerTimeline(facts_, timeline, best)) continue;
       Choice(fmt::format("if timeline {:x} has your writes, restore it, and stop there:",
                          timeline.cluster_id));
-      AddRestore(timeline, best.cluster_id);
+      AddRestore(timeline, best.cluster_id());
     }
     if (!indent_.empty()) Choice("otherwise:");
-    if (holds.state_damaged && !holds.only_bad_values) return PlanAroundDamage(best);
+    if (holds.state_damaged() && !holds.only_bad_values()) return PlanAroundDamage(best);
     if (backup != nullptr) {
       plan_.loss = fmt::format("writes that were not uploaded, after entry {} (revision {})",
                                backup->last.index, backup->revision);
-      Step("restore the backup, which is newer than the disk of {} (revision {})", best.name,
-           holds.revision);
-      AddRestore(*backup, best.cluster_id);
+      Step("restore the backup, which is newer than the disk of {} (revision {})", best.name(),
+           holds.revision());
+      AddRestore(*backup, best.cluster_id());
       Step(
           "if the backup is damaged and offers no revision above {}, continue from the disk of {} "
           "instead; docs/repair.md says how",
-          holds.revision, best.name);
+          holds.revision(), best.name());
       return;
     }
     if (copy != nullptr) return PlanOldCopy(*copy, *witness, best);
-    plan_.survivor = best.name;
-    plan_.cluster_id = best.cluster_id;
+    plan_.survivor = best.name();
+    plan_.cluster_id = best.cluster_id();
     const auto is_missing = [this](MemberId id) { return !HasSoundDisk(id); };
-    plan_.loss = raft::IsQuorum(holds.members, is_missing)
+    plan_.loss = raft::IsQuorum(MembersOf(best), is_missing)
                      ? fmt::format(
                            "writes that the others acknowledged without {}, after entry {} "
                            "of term {} (revision {})",
-                           best.name, holds.last.index, holds.last.term, holds.revision)
+                           best.name(), last.index, last.term, holds.revision())
                      : fmt::format("nothing: every majority includes {}",
-                                   disks_.size() == 1 ? best.name : "a running member");
-    if (holds.log_damaged) {
+                                   disks_.size() == 1 ? best.name() : "a running member");
+    if (holds.log_damaged()) {
       plan_.loss = fmt::format("writes after entry {}, which the damaged disk of {} may have had",
-                               holds.last.index, best.name);
-      Step("copy the data directory of {}, because the next step replaces its files", best.name);
+                               last.index, best.name());
+      Step("copy the data directory of {}, because the next step replaces its files", best.name());
     }
     Step("create a new cluster from {}, which has the newest data that could be reached:",
-         best.name);
-    AddForce(best, best.cluster_id, holds.log_damaged ? kDiscardNewer : "");
+         best.name());
+    AddForce(best, best.cluster_id(), holds.log_damaged() ? kDiscardNewer : "");
     for (const NodeStatus* disk : disks_) {
-      if (disk == &best || !disk->holds->log_damaged) continue;
-      Step("when {} serves, stop {}, and move its data directory away", best.name, disk->name);
+      if (disk == &best || !disk->holds().log_damaged()) continue;
+      Step("when {} serves, stop {}, and move its data directory away", best.name(), disk->name());
     }
     AddRejoin();
   }
@@ -447,14 +448,14 @@ class RecoveryPlanner {
     const NodeStatus* copy = nullptr;
     const NodeStatus* other = nullptr;
     for (const NodeStatus* disk : disks_) {
-      if (disk->holds->stale && disk->holds->members.IsSoleVoter(disk->member_id)) {
+      if (disk->holds().stale() && MembersOf(*disk).IsSoleVoter(disk->member_id())) {
         copy = disk;
-      } else if (other == nullptr || IsNewer(disk->holds->last, other->holds->last)) {
+      } else if (other == nullptr || IsNewer(LastOf(*disk), LastOf(*other))) {
         other = disk;
       }
     }
-    if (copy == nullptr || other == nullptr || other->holds->last == kFoundingPosition) return {};
-    if (copy != &best && !other->holds->members.IsSoleVoter(copy->member_id)) return {};
+    if (copy == nullptr || other == nullptr || LastOf(*other) == kFoundingPosition) return {};
+    if (copy != &best && !MembersOf(*other).IsSoleVoter(copy->member_id())) return {};
     return {copy, other};
   }
 
@@ -462,52 +463,51 @@ class RecoveryPlanner {
     plan_.verdict = fmt::format(
         "the history of cluster {:x} may have forked: its only voter, {}, has started from an old "
         "copy of its disk, which lacks acknowledged writes that {} has",
-        copy.cluster_id, copy.name, witness.name);
+        copy.cluster_id(), copy.name(), witness.name());
     plan_.loss = "the writes that only the other history has";
     Step("copy the data directories of {} and {}, because kvd cannot merge two histories",
-         copy.name, witness.name);
+         copy.name(), witness.name());
     const auto keep = [&](const NodeStatus& disk) {
-      const bool discards = &disk != &best || disk.holds->log_damaged;
-      AddForce(disk, disk.cluster_id, discards ? kDiscardNewer : "");
+      const bool discards = &disk != &best || disk.holds().log_damaged();
+      AddForce(disk, disk.cluster_id(), discards ? kDiscardNewer : "");
       AddRejoin();
     };
     Choice(fmt::format("either keep {}, and lose any writes that {} accepted on the old copy:",
-                       witness.name, copy.name));
+                       witness.name(), copy.name()));
     keep(witness);
     Choice(fmt::format("or keep {}, and lose the writes since the copy was made that only {} has:",
-                       copy.name, witness.name));
+                       copy.name(), witness.name()));
     keep(copy);
   }
 
   // Plans a recovery from other sources, because `best` has the newest log but a damaged state.
   void PlanAroundDamage(const NodeStatus& best) {
     std::vector<const NodeStatus*> damaged = disks_;
-    std::erase_if(damaged, [](const NodeStatus* disk) { return !disk->holds->state_damaged; });
-    std::ranges::sort(damaged, {}, [](const NodeStatus* disk) { return disk->holds->revision; });
+    std::erase_if(damaged, [](const NodeStatus* disk) { return !disk->holds().state_damaged(); });
+    std::ranges::sort(damaged, {}, [](const NodeStatus* disk) { return disk->holds().revision(); });
     Step(
         "stop the writes of the clients, and save the readable keys of each member that still "
         "serves:");
     for (const NodeStatus* disk : damaged) {
       Step("kvctl --endpoints {} export --skip-unreadable > {}",
-           ShellQuoted(fmt::format("{}", fmt::join(disk->client_urls, ","))),
-           ShellQuoted(disk->name + ".jsonl"));
+           ShellQuoted(fmt::format("{}", fmt::join(disk->client_urls(), ","))),
+           ShellQuoted(disk->name() + ".jsonl"));
     }
     Step(
         "then restart one of them, because a start rewrites some small files; if \"kvctl status\" "
         "soon shows no damage, stop here");
     RecoveryFacts sound = facts_;
     std::erase_if(sound.processes, [](const PeerStatus& peer) {
-      return peer.node_status.ok() && peer.node_status->holds &&
-             peer.node_status->holds->state_damaged;
+      return peer.node_status.ok() && peer.node_status->holds().state_damaged();
     });
-    const NodeStatus* disk = NewestDisk(sound, best.cluster_id);
-    if (disk != nullptr && disk->holds->last == kFoundingPosition) disk = nullptr;
+    const NodeStatus* disk = NewestDisk(sound, best.cluster_id());
+    if (disk != nullptr && LastOf(*disk) == kFoundingPosition) disk = nullptr;
     NodeStatus empty = best;
-    empty.holds->last = Position();
+    empty.mutable_holds()->clear_last();
     if (const BackupEnd* backup = NewerBackup(facts_, disk == nullptr ? empty : *disk)) {
       plan_.loss =
           fmt::format("writes after revision {}, unless an export has them", backup->revision);
-      return AddRestore(*backup, best.cluster_id);
+      return AddRestore(*backup, best.cluster_id());
     }
     if (disk == nullptr) {
       plan_.loss =
@@ -523,9 +523,9 @@ class RecoveryPlanner {
       return Step("restart all clients, because the revisions begin again at 1");
     }
     plan_.loss =
-        fmt::format("writes after entry {}, unless an export has them", disk->holds->last.index);
-    Step("stop {}, and move its data directory away", best.name);
-    AddForce(*disk, best.cluster_id, kDiscardNewer);
+        fmt::format("writes after entry {}, unless an export has them", LastOf(*disk).index);
+    Step("stop {}, and move its data directory away", best.name());
+    AddForce(*disk, best.cluster_id(), kDiscardNewer);
     AddRejoin();
   }
 
@@ -537,15 +537,15 @@ class RecoveryPlanner {
   }
 
   void AddLaterBackups(const NodeStatus& disk) {
-    AddForkedBackups(disk.cluster_id, disk.ancestors);
-    AddHigherBackups(disk.cluster_id, disk.holds->revision, disk.ancestors);
+    AddForkedBackups(disk.cluster_id(), disk.ancestors());
+    AddHigherBackups(disk.cluster_id(), disk.holds().revision(), disk.ancestors());
   }
 
   // Warns of ancestors whose backups continue beyond the point at which they were replaced.
-  void AddForkedBackups(uint64_t cluster_id, const std::vector<Ancestor>& ancestors) {
+  void AddForkedBackups(uint64_t cluster_id, const Ancestors& ancestors) {
     for (const BackupEnd& backup : facts_.backups) {
-      const auto ancestor = std::ranges::find(ancestors, backup.cluster_id, &Ancestor::cluster_id);
-      if (ancestor == ancestors.end() || !IsNewer(backup.last, ancestor->kept)) continue;
+      const Ancestor* ancestor = FindAncestor(ancestors, backup.cluster_id);
+      if (ancestor == nullptr || !IsNewer(backup.last, ToPosition(ancestor->kept()))) continue;
       Step(
           "the backup of the former cluster {0:x} may have writes that cluster {1:x} lacks; if you "
           "need them, find them with \"kvctl backup history\" and --cluster-id {0:x}",
@@ -555,11 +555,10 @@ class RecoveryPlanner {
 
   // Warns of other clusters whose backups have a higher revision. This cluster may be left over
   // from before a restore, or may have formed empty after all disks were lost.
-  void AddHigherBackups(uint64_t cluster_id, int64_t revision,
-                        const std::vector<Ancestor>& ancestors) {
+  void AddHigherBackups(uint64_t cluster_id, int64_t revision, const Ancestors& ancestors) {
     for (const BackupEnd& backup : facts_.backups) {
       if (IsSameCluster(backup.cluster_id, cluster_id) || revision >= backup.revision) continue;
-      if (std::ranges::count(ancestors, backup.cluster_id, &Ancestor::cluster_id) > 0) continue;
+      if (FindAncestor(ancestors, backup.cluster_id) != nullptr) continue;
       Step(
           "check the backup of cluster {0:x}, which has the higher revision {1}. If that is your "
           "newest data, restore it with --cluster-id {0:x} as docs/backups.md says, and stop here",
@@ -572,14 +571,14 @@ class RecoveryPlanner {
       if (IsNewerTimeline(facts_, backup, disk)) suffix = kDiscardNewer;
     }
     if (!on_kubernetes()) {
-      return Step("restart {0} with its usual flags and --force-new-cluster={0}={1}", disk.name,
+      return Step("restart {0} with its usual flags and --force-new-cluster={0}={1}", disk.name(),
                   NewOrder(disk, given_up, suffix));
     }
     AddHelmUpgrade(
         fmt::format("--set recovery.forceNewCluster.pod={} --set-string "
                     "recovery.forceNewCluster.cluster={} --set restore.enabled=false",
-                    disk.name, NewOrder(disk, given_up, suffix)));
-    Step("kubectl -n {} delete pod {}", deployment_.kubernetes_namespace, disk.name);
+                    disk.name(), NewOrder(disk, given_up, suffix)));
+    Step("kubectl -n {} delete pod {}", deployment_.kubernetes_namespace, disk.name());
   }
 
   void AddRejoin() {
@@ -642,9 +641,9 @@ class RecoveryPlanner {
       Step(
           "kubectl patch pv \"$(kubectl -n {} get pvc data-{} -o jsonpath={{.spec.volumeName}})\" "
           "-p {}",
-          space, disk->name, R"('{"spec":{"persistentVolumeReclaimPolicy":"Retain"}}')");
-      Step("kubectl -n {} delete pvc data-{} --wait=false", space, disk->name);
-      emptied += " " + disk->name;
+          space, disk->name(), R"('{"spec":{"persistentVolumeReclaimPolicy":"Retain"}}')");
+      Step("kubectl -n {} delete pvc data-{} --wait=false", space, disk->name());
+      emptied += " " + disk->name();
     }
     if (!emptied.empty()) Step("kubectl -n {} delete pod{}", space, emptied);
     Step("repeat the next command until all pods run and it succeeds:");

@@ -116,8 +116,7 @@ void BootstrapDriver::Send(const Bootstrap::Request& request) {
   switch (request.kind) {
     case Kind::kHello:
       return call(
-          cluster::kHelloCall,
-          cluster::EncodeHello({.from = bootstrap_->node_status(), .to_name = request.to}),
+          cluster::kHelloCall, cluster::EncodeHello(bootstrap_->node_status(), request.to),
           kCallTimeout, [this, request](const absl::StatusOr<std::string>& answer) {
             CarryOut(bootstrap_->OnHelloResponse(request.to, request.round,
                                                  DecodeAnswer(answer, cluster::DecodeHelloAnswer)));

@@ -35,16 +35,17 @@ std::string_view WithoutScheme(std::string_view url) {
 // `managed` is true if the cluster was created under discovery.
 raft::Members FoundingMembers(const cluster::FoundingRecord& record, bool managed) {
   raft::Members members;
-  for (const cluster::Founder& founder : record.founders) {
-    (founder.learner ? members.learners : members.voters).push_back(founder.member_id);
+  for (const cluster::Founder& founder : record.founders()) {
+    (founder.learner() ? members.learners : members.voters).push_back(founder.member_id());
     // A managed learner needs no `joins_as_voter`, because the leader promotes it anyway.
-    const bool joins_as_voter = founder.learner && !managed;
-    members.records[founder.member_id] = Encode(MemberRecord{.name = founder.name,
-                                                             .peer_urls = founder.peer_urls,
-                                                             .client_urls = founder.client_urls,
-                                                             .node_uuid = founder.node_uuid,
-                                                             .joins_as_voter = joins_as_voter,
-                                                             .managed = managed});
+    const bool joins_as_voter = founder.learner() && !managed;
+    members.records[founder.member_id()] =
+        Encode(MemberRecord{.name = founder.name(),
+                            .peer_urls = cluster::ToVector(founder.peer_urls()),
+                            .client_urls = cluster::ToVector(founder.client_urls()),
+                            .node_uuid = founder.node_uuid(),
+                            .joins_as_voter = joins_as_voter,
+                            .managed = managed});
   }
   std::ranges::sort(members.voters);
   std::ranges::sort(members.learners);
@@ -192,7 +193,7 @@ absl::StatusOr<MemberData> DataDirectory::Open(LogAccess access) {
   ancestors_ = cluster::DecodeAncestors(data.machine->Ancestors());
   data.stored.first_start = identity_.boot_epoch == 1;
   context_.Info(fmt::format("log and state are open: log={} term={} state={} took={}ms",
-                            holding_->last.index, holding_->term, data.stored.applied,
+                            holding_->last().index(), holding_->term(), data.stored.applied,
                             absl::ToInt64Milliseconds(context_.runtime.Uptime() - begun)));
   return data;
 }
@@ -213,20 +214,20 @@ absl::Status DataDirectory::ReplayLog() {
 }
 
 void DataDirectory::Describe(cluster::NodeStatus& status) const {
-  status.superseded_by = identity_.superseded_by;
-  status.unreadable = unreadable_ || (identity_.initialized && history_.unreadable());
-  status.next_order = cluster::NextOrder(refused_orders_);
+  status.set_superseded_by(identity_.superseded_by);
+  status.set_unreadable(unreadable_ || (identity_.initialized && history_.unreadable()));
+  status.set_next_order(cluster::NextOrder(refused_orders_));
   // Report no data until log and state are created. Any existing files will be replaced.
   if (!identity_.initialized) return;
-  if (!status.holds) {
-    status.holds = holding_;
-    status.ancestors = ancestors_;
-    if (holding_) status.holds->stale = identity_.state == cluster::State::kStale;
+  if (!status.has_holds()) {
+    *status.mutable_ancestors() = ancestors_;
+    if (!holding_) return;
+    *status.mutable_holds() = *holding_;
+    status.mutable_holds()->set_stale(identity_.state == cluster::State::kStale);
   }
-  if (!status.holds) return;
-  status.holds->state_damaged = state_damage_->kind() != StateDamage::Kind::kNone;
-  status.holds->log_damaged = log_damaged();
-  status.holds->only_bad_values = state_damage_->only_bad_values();
+  status.mutable_holds()->set_state_damaged(state_damage_->kind() != StateDamage::Kind::kNone);
+  status.mutable_holds()->set_log_damaged(log_damaged());
+  status.mutable_holds()->set_only_bad_values(state_damage_->only_bad_values());
 }
 
 // Creates log and state, and then stores `identity_.initialized`. Leftovers of a crashed attempt
@@ -263,7 +264,7 @@ absl::Status DataDirectory::CreateData(const std::optional<raft::Members>& joine
   const std::optional<MemberRecord> record = RecordOf(members, identity_.member_id);
   if (record) identity_.published_urls = record->peer_urls;
   // In a StatefulSet, the marker and the pod names already guard against a second cluster.
-  identity_.on_probation = identity_.record && identity_.record->founders.size() == 1 && !restore &&
+  identity_.on_probation = identity_.record && identity_.record->founders_size() == 1 && !restore &&
                            !(config_.discovery && config_.discovery->counts_slots());
   identity_.initialized = true;
   RETURN_IF_ERROR(Write(identity_));
@@ -315,15 +316,17 @@ absl::Status DataDirectory::CreateState(Position at, raft::Members members,
   // After a forced recovery, the old members are recorded as removed, so that they stop when they
   // come back. An ordinary restore does not do that, because the old cluster may still be in use.
   const auto before = raft::DecodeMembers(snapshot.manifest.members);
-  std::vector<cluster::Ancestor> ancestors;
+  cluster::Ancestors ancestors;
   if (before && identity_.supersedes != 0) {
     // Members that join later survey the ancestor's addresses, and don't know the replaced ones.
-    ancestors.push_back({restore->order.cluster_id, snapshot.manifest.position,
-                         WithoutUrls(*before, identity_.replaced_urls)});
+    *ancestors.add_clusters() =
+        cluster::MakeAncestor(restore->order.cluster_id, snapshot.manifest.position,
+                              WithoutUrls(*before, identity_.replaced_urls));
     // After a fork, this disk may replace its own successor. Record that cluster as an ancestor
     // too, at kFoundingPosition, because none of its data is kept.
     if (identity_.supersedes != restore->order.cluster_id) {
-      ancestors.push_back({identity_.supersedes, cluster::kFoundingPosition});
+      *ancestors.add_clusters() =
+          cluster::MakeAncestor(identity_.supersedes, cluster::kFoundingPosition, {});
     }
     members.removed = before->removed;
     std::ranges::copy(before->All(), std::back_inserter(members.removed));
@@ -338,7 +341,7 @@ absl::Status DataDirectory::CreateState(Position at, raft::Members members,
   return KvMachine::CreateFromSnapshot(MachineOptions(), at, members, snapshot,
                                        {.revision_bump = restore->order.bump,
                                         .mark_compacted = restore->order.mark_compacted,
-                                        .ancestors = cluster::EncodeAncestors(ancestors),
+                                        .ancestors = ancestors.SerializeAsString(),
                                         .record = record});
 }
 

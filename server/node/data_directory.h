@@ -135,7 +135,7 @@ class DataDirectory {
   bool halted_ = false;      // The plan of the last Load changes no data.
   bool unreadable_ = false;  // See StartPlan.
   std::optional<cluster::Holding> holding_;
-  std::vector<cluster::Ancestor> ancestors_;
+  cluster::Ancestors ancestors_;
   bool restores_automatically_ = false;
   bool copies_removed_ = false;
 };

@@ -115,14 +115,14 @@ absl::Status InspectSmallFiles(rocksdb::Env* env, const NodeConfig& config, Disk
 }  // namespace
 
 cluster::Holding MemberData::Summary() const {
-  const AppliedState state = machine->applied_state();
-  const bool is_applied = state.applied.index >= stored.commit;
-  return {.term = stored.hard_state.term,
-          .last = stored.entries.empty() ? stored.base : stored.entries.back()->position(),
-          .commit = std::max(stored.applied, stored.commit),
-          .revision = is_applied ? state.revision : 0,
-          .members = NewestMembers(stored),
-          .time_ms = is_applied ? state.time_ms : 0};
+  const Position last = stored.entries.empty() ? stored.base : stored.entries.back()->position();
+  cluster::Holding holding = cluster::MakeHolding(
+      stored.hard_state.term, last, std::max(stored.applied, stored.commit), NewestMembers(stored));
+  if (const AppliedState state = machine->applied_state(); state.applied.index >= stored.commit) {
+    holding.set_revision(state.revision);
+    holding.set_time_ms(state.time_ms);
+  }
+  return holding;
 }
 
 absl::Status OpenLog(const cluster::Identity& identity, const DatabaseOptions& log,

@@ -75,7 +75,7 @@ struct DiskFacts {
   absl::Status state_error;
   std::optional<cluster::Holding> holds;  // Not set if the state cannot be opened.
   raft::Members members;  // As in `holds`, or else the newest that the log records, if any.
-  std::vector<cluster::Ancestor> ancestors;
+  cluster::Ancestors ancestors;
   bool was_written = false;  // A client has written data, perhaps only into the log.
 
   // The error that keeps the member from voting, or OK.

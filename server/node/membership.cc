@@ -54,11 +54,11 @@ PeerCompletion DecodeFor(Membership::Answered done) {
 void IntroduceToVoter(NodeContext& context, const DataDirectory& disk,
                       const raft::Members& members) {
   const MemberRecord voter = RecordOf(members, members.voters.front()).value_or(MemberRecord());
-  cluster::Hello hello;
-  hello.from.name = context.config.name;
-  hello.from.peer_urls = disk.peer_urls();
+  cluster::NodeStatus self = cluster::BlankStatus();
+  self.set_name(context.config.name);
+  self.mutable_peer_urls()->Assign(disk.peer_urls().begin(), disk.peer_urls().end());
   for (const std::string& url : voter.peer_urls) {
-    context.network.Call(url, kIntroduceCall, cluster::EncodeHello(hello), kAskTimeout,
+    context.network.Call(url, kIntroduceCall, cluster::EncodeHello(self), kAskTimeout,
                          [](const absl::StatusOr<std::string>&) {});  // The next tick repeats it.
   }
 }
@@ -84,13 +84,15 @@ class OldCopyCheck : public std::enable_shared_from_this<OldCopyCheck> {
   // Asks the process that has introduced itself with `request`.
   void AskCaller(const std::string& request) {
     const absl::StatusOr<cluster::Hello> hello = cluster::DecodeHello(request);
-    if (!hello.ok() || hello->from.peer_urls.empty() || open_callers_ >= kOpenCallersMax) return;
+    if (!hello.ok() || hello->self().peer_urls().empty() || open_callers_ >= kOpenCallersMax)
+      return;
     ++open_callers_;
     // One random URL limits the calls that a stranger can cause. A learner calls again.
-    const std::vector<std::string>& urls = hello->from.peer_urls;
-    const cluster::ListedMember who{.name = hello->from.name,
+    const std::vector<std::string> urls = cluster::ToVector(hello->self().peer_urls());
+    const cluster::ListedMember who{.name = hello->self().name(),
                                     .peer_urls = {urls[context_.runtime.Random() % urls.size()]}};
-    cluster::SurveyPeers(&context_.network, context_.handle, {}, {who}, cluster::kSurveyTimeout,
+    cluster::SurveyPeers(&context_.network, context_.handle, cluster::BlankStatus(), {who},
+                         cluster::kSurveyTimeout,
                          [self = shared_from_this()](const std::vector<cluster::PeerStatus>& seen) {
                            --self->open_callers_;
                            self->OnCallerStatus(seen);
@@ -167,9 +169,9 @@ Membership::Membership(NodeContext& context, DataDirectory& disk, Replica& repli
       replica_(replica),
       machine_(machine),
       leader_(context, replica, machine, self) {
-  request_.set_member_id(self.member_id);
-  request_.set_node_uuid(self.node_uuid);
-  request_.set_boot_epoch(self.boot_epoch);
+  request_.set_member_id(self.member_id());
+  request_.set_node_uuid(self.node_uuid());
+  request_.set_boot_epoch(self.boot_epoch());
 }
 
 void Membership::Start(std::function<void(absl::Status)> formed,

@@ -115,7 +115,7 @@ void MembershipLeader::Admit(PendingJoin& join, const std::vector<cluster::PeerS
   }
   const cluster::JoinRequest& request = join.request;
   cluster::JoinFacts facts{.cluster_version = machine_.cluster_version(),
-                           .token_hash = self_.token_hash,
+                           .token_hash = self_.token_hash(),
                            .counted = CountSource() != nullptr,
                            .desired = leadership_->reconciler.desired(),
                            .activities = leadership_->reconciler.activities(),
@@ -123,7 +123,7 @@ void MembershipLeader::Admit(PendingJoin& join, const std::vector<cluster::PeerS
                            .fresh_id = context_.runtime.Random(),
                            .discovers = context_.config.discovery.has_value()};
   for (const cluster::PeerStatus& holder : holders) {
-    if (holder.node_status.ok()) facts.answering.insert(holder.node_status->node_uuid);
+    if (holder.node_status.ok()) facts.answering.insert(holder.node_status->node_uuid());
   }
   const raft::Members members = machine_.members();
   cluster::JoinDecision decision =

@@ -25,8 +25,8 @@ constexpr absl::Duration kLastUploadMax = absl::Seconds(2);
 uint32_t FoundingVersion(const cluster::Identity& identity, uint32_t own) {
   if (!identity.record) return kOldestMachineVersion;
   uint32_t version = own;
-  for (const cluster::Founder& founder : identity.record->founders)
-    version = std::min(version, founder.machine_version);
+  for (const cluster::Founder& founder : identity.record->founders())
+    version = std::min(version, founder.machine_version());
   return std::max(version, kOldestMachineVersion);
 }
 
@@ -270,18 +270,17 @@ void Node::AfterLastUpload(Loop::Task then) {
 void Node::AddRunningStatus(cluster::NodeStatus& node_status) const {
   if (!replica_) return disk_.Describe(node_status);
   const ReplicaStatus status = replica_->Status();
-  node_status.leader = node_status.state == cluster::State::kHalted ? 0 : replica_->leader();
+  node_status.set_leader_id(
+      cluster::StateOf(node_status) == cluster::State::kHalted ? 0 : replica_->leader());
   const absl::Duration now = context_.runtime.Uptime();
   if (status.applied.index >= awaited_.first)
     awaited_ = {std::min(status.last.index, status.applied.index + 1), now};
-  node_status.stuck = now - awaited_.second > kStuckAfter;
-  node_status.ancestors = cluster::DecodeAncestors(machine_->Ancestors());
-  node_status.holds = cluster::Holding{.term = status.core.term,
-                                       .last = status.last,
-                                       .commit = status.commit,
-                                       .revision = machine_->applied_state().revision,
-                                       .members = status.core.members,
-                                       .time_ms = machine_->applied_state().time_ms};
+  node_status.set_stuck(now - awaited_.second > kStuckAfter);
+  *node_status.mutable_ancestors() = cluster::DecodeAncestors(machine_->Ancestors());
+  cluster::Holding& holds = *node_status.mutable_holds();
+  holds = cluster::MakeHolding(status.core.term, status.last, status.commit, status.core.members);
+  holds.set_revision(machine_->applied_state().revision);
+  holds.set_time_ms(machine_->applied_state().time_ms);
   disk_.Describe(node_status);
 }
 
@@ -294,12 +293,12 @@ void Node::GatherFacts(absl::Duration backup_timeout, FactsGathered done) {
   context_.handle->Post([this, backup_timeout, done = std::move(done)]() mutable {
     const cluster::NodeStatus self = startup_.node_status();
     SurveyAll(context_, self,
-              self.holds ? std::vector<cluster::ListedMember>() : startup_.likely_peers(),
+              self.has_holds() ? std::vector<cluster::ListedMember>() : startup_.likely_peers(),
               [=, this, done = std::move(done)](std::vector<cluster::PeerStatus> seen) mutable {
-                seen.insert(seen.begin(), {.who = {.name = self.name, .peer_urls = self.peer_urls},
+                seen.insert(seen.begin(), {.who = cluster::ListingOf(self),
                                            .node_status = startup_.node_status()});
                 backups_.Read(
-                    self.cluster_id, backup_timeout,
+                    self.cluster_id(), backup_timeout,
                     [seen = std::move(seen), done = std::move(done)](
                         std::vector<cluster::BackupEnd> ends, Revision) mutable {
                       std::move(done)(cluster::WithoutDuplicates({seen, std::move(ends)}));

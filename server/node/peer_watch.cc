@@ -6,6 +6,7 @@
 
 #include "base/mark.h"
 #include "server/cluster/fork.h"
+#include "server/cluster/hello.h"
 #include "server/node/relocation.h"
 
 namespace kv {
@@ -35,7 +36,7 @@ void SurveyRest(NodeContext& context, const ListedMember& self,
   }
   // Send an empty status. A member's Hello could halt an unrelated blank disk at an old address.
   cluster::SurveyPeers(
-      &context.network, context.handle, cluster::NodeStatus(), rest, cluster::kSurveyTimeout,
+      &context.network, context.handle, cluster::BlankStatus(), rest, cluster::kSurveyTimeout,
       [seen = std::move(seen), done = std::move(done)](std::vector<PeerStatus> more) mutable {
         std::ranges::move(more, std::back_inserter(seen));
         std::move(done)(std::move(seen));
@@ -46,15 +47,17 @@ void SurveyRest(NodeContext& context, const ListedMember& self,
 
 void SurveyAll(NodeContext& context, const cluster::NodeStatus& self,
                std::vector<ListedMember> more, cluster::PeersSurveyed done) {
-  if (self.holds) AddMembers(self.holds->members, more);
-  for (const cluster::Ancestor& ancestor : self.ancestors) AddMembers(ancestor.members, more);
+  AddMembers(cluster::MembersOf(self), more);
+  for (const cluster::Ancestor& ancestor : self.ancestors().clusters())
+    AddMembers(cluster::MembersIn(ancestor), more);
   const std::vector<ListedMember> listed = ListedPeers(context.config, more);
   more.insert(more.begin(), listed.begin(), listed.end());
-  const ListedMember own{.name = self.name, .peer_urls = self.peer_urls};
+  const ListedMember own = cluster::ListingOf(self);
   SurveyRest(context, own, more, {},
              [&context, own, done = std::move(done)](std::vector<PeerStatus> seen) mutable {
                std::vector<ListedMember> named;
-               for (const auto* disk : DisksAmong(seen)) AddMembers(disk->holds->members, named);
+               for (const auto* disk : DisksAmong(seen))
+                 AddMembers(cluster::MembersOf(*disk), named);
                SurveyRest(context, own, named, std::move(seen), std::move(done));
              });
 }
@@ -63,34 +66,35 @@ void PeerWatch::Survey() {
   const cluster::NodeStatus self = read_self_();
   const auto done = std::bind_front(&PeerWatch::OnSurvey, this);
   // Ask only the current members if that suffices, because --initial-cluster may be outdated.
-  if (misses_member_ || context_.config.discovery || !self.ancestors.empty()) {
+  if (misses_member_ || context_.config.discovery || !self.ancestors().clusters().empty()) {
     return SurveyAll(context_, self, {}, done);
   }
-  SurveyRest(context_, {}, cluster::OthersOf(self.holds->members, self.member_id), {}, done);
+  SurveyRest(context_, {}, cluster::OthersOf(cluster::MembersOf(self), self.member_id()), {}, done);
 }
 
 void PeerWatch::OnSurvey(const std::vector<PeerStatus>& seen) {
   if (!context_.active()) return;
   const cluster::NodeStatus self = read_self_();
-  if (const uint64_t by = SupersededBy(self.cluster_id, seen); by != 0) return superseded_(by);
+  if (const uint64_t by = SupersededBy(self.cluster_id(), seen); by != 0) return superseded_(by);
 
-  std::set<MemberId> answering = {self.member_id};
+  const raft::Members members = cluster::MembersOf(self);
+  std::set<MemberId> answering = {self.member_id()};
   for (const auto& [who, status] : seen) {
-    if (!status.ok() || status->cluster_id != self.cluster_id) continue;
-    const std::optional<MemberRecord> record = RecordOf(self.holds->members, status->member_id);
-    if (!record || !answering.insert(status->member_id).second) continue;
+    if (!status.ok() || status->cluster_id() != self.cluster_id()) continue;
+    const std::optional<MemberRecord> record = RecordOf(members, status->member_id());
+    if (!record || !answering.insert(status->member_id()).second) continue;
     if (cluster::ShareAny(record->peer_urls, who.peer_urls)) continue;
     MARK("recovery.member_has_moved");
-    replica_.AddAddress(status->member_id, who.peer_urls);
+    replica_.AddAddress(status->member_id(), who.peer_urls);
   }
-  misses_member_ = answering.size() < self.holds->members.All().size();
+  misses_member_ = answering.size() < members.All().size();
 
-  std::vector<std::string> forks = DescribeForks(self, seen);
+  std::vector<std::string> forks = cluster::DescribeForks(self, seen);
   if (forks != context_.status().warnings) {
     for (const std::string& fork : forks) context_.Warn(fork);
     context_.SetWarnings(std::move(forks));
   }
-  context_.After(self.leader == 0 ? kWatchIntervalLeaderless : kWatchInterval,
+  context_.After(self.leader_id() == 0 ? kWatchIntervalLeaderless : kWatchInterval,
                  [this] { Survey(); });
 }
 

@@ -7,6 +7,7 @@
 
 #include "base/status.h"
 #include "base/url.h"
+#include "server/cluster/hello.h"
 #include "server/node/start_plan.h"
 #include "server/replica/forward.h"
 
@@ -70,7 +71,7 @@ void Probation::OnForeignCall(const LocalIdentity& caller) {
   ++open_checks_;
   cluster::ListedMember who{.name = caller.name, .peer_urls = caller.peer_urls};
   who.peer_urls.resize(std::min(who.peer_urls.size(), kCallerUrlsMax));
-  cluster::SurveyPeers(&context_.network, context_.handle, cluster::NodeStatus(), {who},
+  cluster::SurveyPeers(&context_.network, context_.handle, cluster::BlankStatus(), {who},
                        cluster::kSurveyTimeout, std::bind_front(&Probation::OnCallerStatus, this));
 }
 
@@ -78,14 +79,14 @@ void Probation::OnCallerStatus(const std::vector<cluster::PeerStatus>& seen) {
   --open_checks_;
   const absl::StatusOr<cluster::NodeStatus>& caller = seen.front().node_status;
   cluster::Identity identity = disk_.identity();
-  if (!IsActive() || identity.claimed_by != 0 || !caller.ok() || !caller->holds) return;
-  const uint64_t other = caller->cluster_id;
+  if (!IsActive() || identity.claimed_by != 0 || !caller.ok() || !caller->has_holds()) return;
+  const uint64_t other = caller->cluster_id();
   if (other == 0 || other == identity.cluster_id || other == context_.config.force_new_cluster)
     return;
   // The caller may also be dialing a member that it has removed, to tell it so.
-  const raft::Members& members = caller->holds->members;
+  const raft::Members members = cluster::MembersOf(*caller);
   const MemberId claimed = FindClaimedMember(members, context_.config.name, disk_.peer_urls());
-  if (claimed == 0 || claimed == caller->member_id) return;
+  if (claimed == 0 || claimed == caller->member_id()) return;
 
   identity.claimed_by = other;
   const bool had_disk = !RecordOf(members, claimed).value_or(MemberRecord()).node_uuid.empty();

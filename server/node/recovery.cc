@@ -22,7 +22,7 @@ void ForcedRecovery::Start() {
   context_.Warn(fmt::format(
       "--force-new-cluster: checking that the other members are lost before this member "
       "continues alone: cluster={:x} member={:x}",
-      self_.cluster_id, self_.member_id));
+      self_.cluster_id(), self_.member_id()));
   Survey();
 }
 
@@ -31,28 +31,28 @@ absl::Status ForcedRecovery::ReadOwnLog() {
   facts_ = {.self = self_,
             .given_up = context_.config.force_new_cluster,
             .discards_newer = context_.config.force_discards_newer};
-  facts_.self.holds.reset();
+  facts_.self.clear_holds();
   disk_.Describe(facts_.self);
-  if (facts_.self.holds->last == cluster::kFoundingPosition) {
+  if (cluster::LastOf(facts_.self) == cluster::kFoundingPosition) {
     return FailedPrecondition(
         "--force-new-cluster: this member never received any data of cluster {:x}, so the new "
         "cluster would be empty. Next: remove the flag; use a member with data, or restore a "
         "backup",
-        self_.cluster_id);
+        self_.cluster_id());
   }
   return absl::OkStatus();
 }
 
 // Asks all peers, reads the marker if any, and calls Decide. Retries if the marker is unreadable.
 void ForcedRecovery::Survey() {
-  context_.Report(self_.state,
-                  {fmt::format("to be sure that cluster {:x} is lost", self_.cluster_id)});
+  context_.Report(cluster::StateOf(self_),
+                  {fmt::format("to be sure that cluster {:x} is lost", self_.cluster_id())});
   const auto on_marker = [this](const absl::StatusOr<cluster::Marker>& marker) {
     if (marker.ok()) {
       facts_.marker = *marker;
       return Decide();
     }
-    context_.Report(self_.state,
+    context_.Report(cluster::StateOf(self_),
                     {fmt::format("the marker cannot be read: {}", Message(marker.status()))});
     context_.After(kSurveyPause, [this] { Survey(); });
   };
@@ -82,7 +82,7 @@ void ForcedRecovery::Decide() {
 // Reads the backups just before the last survey, because partitioned members may still upload.
 void ForcedRecovery::ReadBackups() {
   backups_.Read(
-      self_.cluster_id, BackupSurvey::kTimeout,
+      self_.cluster_id(), BackupSurvey::kTimeout,
       [this](std::vector<cluster::BackupEnd> ends, Revision highest) {
         highest_in_backups_ = highest;
         for (const cluster::BackupEnd& end : ends) {
@@ -105,7 +105,7 @@ absl::StatusOr<RestoreOptions> ForcedRecovery::SnapshotOwnData() {
   ASSIGN_OR_RETURN(const std::string path, BeginRestore(context_.env, context_.config.data_dir));
   ASSIGN_OR_RETURN(const KvMachine::Copied copied, data.machine->CopyWith(rest, path));
   RETURN_IF_ERROR(VerifySnapshot(context_.env, path).status());
-  RestoreOptions restore{.cluster_id = self_.cluster_id,
+  RestoreOptions restore{.cluster_id = self_.cluster_id(),
                          .revision = copied.head.revision,
                          .machine_version = copied.cluster_version,
                          .bump = kRevisionBump,
@@ -113,12 +113,12 @@ absl::StatusOr<RestoreOptions> ForcedRecovery::SnapshotOwnData() {
                          .above = highest_in_backups_};
   // Start above every revision that clients may have seen. A successor cluster may be unreachable,
   // so assume that it began at this disk's revision + kRevisionBump.
-  if (self_.superseded_by != 0) {
+  if (self_.superseded_by() != 0) {
     restore.above =
         std::max(restore.above, restore.revision + static_cast<Revision>(kRevisionBump));
   }
   for (const cluster::NodeStatus* other : DisksAmong(facts_.others.processes)) {
-    restore.above = std::max(restore.above, other->holds->revision);
+    restore.above = std::max(restore.above, other->holds().revision());
   }
   restore.bump = restore.BumpFor(restore.revision);
   return restore;
@@ -130,21 +130,20 @@ absl::Status ForcedRecovery::CreateCluster() {
   ASSIGN_OR_RETURN(const RestoreOptions restore, SnapshotOwnData());
   RETURN_IF_ERROR(FinishRestore(context_.env, context_.config.data_dir, restore));
   const auto draw = [this] { return std::max<uint64_t>(context_.runtime.Random(), 1); };
-  const cluster::FoundingRecord record{.cluster_id = draw(),
-                                       .attempt = 1,
-                                       .token_hash = self_.token_hash,
-                                       .founders = {{.name = self_.name,
-                                                     .node_uuid = disk_.identity().node_uuid,
-                                                     .member_id = draw(),
-                                                     .peer_urls = self_.peer_urls,
-                                                     .client_urls = self_.client_urls,
-                                                     .machine_version = self_.machine_version}}};
+  cluster::FoundingRecord record;
+  record.set_cluster_id(draw());
+  record.set_attempt(1);
+  record.set_token_hash(self_.token_hash());
+  cluster::Founder& founder = *record.add_founders();
+  founder = cluster::FounderOf(self_, disk_.peer_urls());
+  founder.set_node_uuid(disk_.identity().node_uuid);  // A stale disk reports its next uuid.
+  founder.set_member_id(draw());
   cluster::Identity blank;
   blank.node_uuid = disk_.identity().node_uuid;
-  blank.boot_epoch = self_.boot_epoch;
+  blank.boot_epoch = self_.boot_epoch();
   blank.replaced_urls = disk_.identity().replaced_urls;
   blank.supersedes = facts_.given_up;
-  const cluster::Identity identity = blank.Founded(self_.name, record);
+  const cluster::Identity identity = blank.Founded(self_.name(), record);
   RETURN_IF_ERROR(disk_.Write(identity));
   context_.Info(
       fmt::format("creating a new cluster from a backup: cluster={:x} member={:x} backup_of={:x} "
@@ -161,7 +160,7 @@ void SoleVoterCheck::Start() {
         context_.config.names,
         OnLoop(context_.handle, [this,
                                  desired](const absl::StatusOr<std::vector<std::string>>& names) {
-          Survey(cluster::FindOthers(*context_.config.discovery, self_.name, desired, names));
+          Survey(cluster::FindOthers(*context_.config.discovery, self_.name(), desired, names));
         }));
   };
   if (context_.config.desired == nullptr) return read_names(std::nullopt);
@@ -188,7 +187,7 @@ void SoleVoterCheck::Decide(const cluster::Others& others,
     context_.Info(
         fmt::format("this member does not become leader yet; waiting {}", decision.reason));
   }
-  context_.Report(self_.state, {decision.reason});
+  context_.Report(cluster::StateOf(self_), {decision.reason});
   context_.After(kSurveyPause, [this] { Start(); });
 }
 

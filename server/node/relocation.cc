@@ -31,8 +31,7 @@ std::vector<cluster::ListedMember> ListedPeers(const NodeConfig& config,
 }
 
 void UpdateReplacedUrls(const NodeConfig& config, const std::vector<std::string>& own_urls,
-                        const raft::Members& members,
-                        const std::vector<cluster::Ancestor>& ancestors,
+                        const raft::Members& members, const cluster::Ancestors& ancestors,
                         cluster::Identity& identity) {
   const std::vector<cluster::ListedMember> known = cluster::OthersOf(members, 0);
   std::vector<std::string> recorded = PeerUrlsOf(known);
@@ -44,8 +43,8 @@ void UpdateReplacedUrls(const NodeConfig& config, const std::vector<std::string>
   const bool has_moved = !std::ranges::all_of(identity.published_urls, is_own);
   if (has_moved && std::ranges::any_of(listed, is_new)) {
     // After a forced recovery, the original members usually still have their ancestor's addresses.
-    for (const cluster::Ancestor& ancestor : ancestors) {
-      std::ranges::copy(PeerUrlsOf(cluster::OthersOf(ancestor.members, 0)),
+    for (const cluster::Ancestor& ancestor : ancestors.clusters()) {
+      std::ranges::copy(PeerUrlsOf(cluster::OthersOf(cluster::MembersIn(ancestor), 0)),
                         std::back_inserter(recorded));
     }
     for (const std::string& url : recorded) {

@@ -23,8 +23,7 @@ std::vector<cluster::ListedMember> ListedPeers(const NodeConfig& config,
 // `members` and `ancestors`. An address stays replaced until the settings list it again, or until
 // the cluster gives it to a member anew (Membership::ReuseAddresses).
 void UpdateReplacedUrls(const NodeConfig& config, const std::vector<std::string>& own_urls,
-                        const raft::Members& members,
-                        const std::vector<cluster::Ancestor>& ancestors,
+                        const raft::Members& members, const cluster::Ancestors& ancestors,
                         cluster::Identity& identity);
 
 }  // namespace kv

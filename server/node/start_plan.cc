@@ -75,7 +75,7 @@ absl::Status CheckIdentity(const DiskFacts& facts, const NodeConfig& config) {
         config.Path("identity"), ToString(state), config.Path("member"));
   }
   if (state == State::kPromised && config.initial_cluster_exists &&
-      !HoldsBackup(identity.record->founders)) {
+      !cluster::HoldsBackup(identity.record->founders())) {
     return FailedPrecondition(
         "{} has promised to found a cluster, and the founding has not finished; finish it with "
         "--initial-cluster-state=new, or empty the data directory to join another cluster",
@@ -126,22 +126,22 @@ std::string HowToKeepOrDiscard(const NodeConfig& config, uint64_t cluster_id,
 
 bool IsFoundedAloneButListsOthers(const NodeConfig& config, const cluster::Identity& identity) {
   const bool founded_alone =
-      identity.state == State::kMember && identity.record && identity.record->founders.size() == 1;
+      identity.state == State::kMember && identity.record && identity.record->founders_size() == 1;
   const bool forced = identity.supersedes != 0 || config.force_new_cluster == identity.cluster_id;
   if (!founded_alone || forced) return false;
-  const cluster::Founder& founder = identity.record->founders.front();
-  const bool renamed = founder.name != config.name;
+  const cluster::Founder& founder = identity.record->founders(0);
+  const bool renamed = founder.name() != config.name;
   if (config.discovery) {
     // If there is no data yet and the name is unchanged, assume that --join founded this cluster.
     return !config.discovery->counts_slots() && (identity.initialized || renamed);
   }
   if (config.initial_cluster.size() < 2) return false;
   const auto listed =
-      std::ranges::find(config.initial_cluster, founder.name, &cluster::ListedMember::name);
+      std::ranges::find(config.initial_cluster, founder.name(), &cluster::ListedMember::name);
   if (listed == config.initial_cluster.end()) return true;
   if (renamed) return false;  // CheckIdentity refuses the disk of another listed member.
   // Return false after a restore on a correctly listed member: the others may be added later.
-  return founder.backup.empty() || listed->peer_urls != founder.peer_urls;
+  return founder.backup().empty() || !std::ranges::equal(listed->peer_urls, founder.peer_urls());
 }
 
 std::optional<StartPlan> DecideForClusterOfOne(const DiskFacts& facts, const NodeConfig& config) {
@@ -160,14 +160,15 @@ std::optional<StartPlan> DecideForClusterOfOne(const DiskFacts& facts, const Nod
     // Keep damaged data, because it may only appear to be empty.
     if (!facts.holds || !facts.log_error.ok() || !facts.history.state_damage.empty())
       return std::nullopt;
-    const raft::Members& members = facts.holds->members;
+    const raft::Members members = cluster::MembersIn(*facts.holds);
     self = RecordOf(members, identity.member_id);
     if (!self || self->managed || members.All().size() > 1 || !members.removed.empty())
       return std::nullopt;
   }
   if (!config.initial_cluster_error.ok())
     return RefuseForGood(std::string(Message(config.initial_cluster_error)));
-  if (!self || (!HoldsBackup(identity.record->founders) && !facts.was_written)) return give_up;
+  if (!self || (!cluster::HoldsBackup(identity.record->founders()) && !facts.was_written))
+    return give_up;
   return RefuseForGood(HowToKeepOrDiscard(config, identity.cluster_id, self->client_urls));
 }
 
@@ -179,7 +180,7 @@ absl::Status CheckRestoredBackup(const std::string& backup, const DiskFacts& fac
   const cluster::Identity& identity = facts.identity;
   // With --restore-from, a coordinator replaces its own proposal, which it never committed.
   const bool proposes_again = identity.state == State::kPromised && !config.restore_from.empty() &&
-                              identity.record->founders.front().name == identity.name;
+                              identity.record->founders(0).name() == identity.name;
   if (identity.state == State::kBlank || proposes_again) {
     if (backup.empty() || !config.fetches_backup() || facts.restored_from == config.restore_from)
       return absl::OkStatus();
@@ -189,8 +190,9 @@ absl::Status CheckRestoredBackup(const std::string& backup, const DiskFacts& fac
         "data directory",
         config.restore_from, config.data_dir, backup);
   }
-  const cluster::Founder* self = identity.record ? identity.record->Find(identity.name) : nullptr;
-  const std::string promised = self == nullptr ? "" : self->backup;
+  const cluster::Founder* self =
+      identity.record ? cluster::FindFounder(*identity.record, identity.name) : nullptr;
+  const std::string promised = self == nullptr ? "" : self->backup();
   if (promised == backup) return absl::OkStatus();
   if (!promised.empty()) {
     return FailedPrecondition(
@@ -201,7 +203,7 @@ absl::Status CheckRestoredBackup(const std::string& backup, const DiskFacts& fac
   // Allow an unexpected backup in two cases. Bootstrap decides for a disk that has joined. A single
   // founder has received it from a forced recovery, or from --restore-from under 0.3.0.
   if (identity.state == State::kMember &&
-      (!identity.record || identity.record->founders.size() == 1)) {
+      (!identity.record || identity.record->founders_size() == 1)) {
     return absl::OkStatus();
   }
   return FailedPrecondition(
@@ -230,7 +232,7 @@ StartPlan DecideWithoutData(const DiskFacts& facts, const NodeConfig& config) {
   // 0.3.0 became a member before it fetched the backup. Such a member has sent no Raft message.
   const std::optional<cluster::FoundingRecord>& record = facts.identity.record;
   if (!config.restore_from.empty() && !facts.restore && facts.identity.state == State::kMember &&
-      record && record->founders.size() == 1) {
+      record && record->founders_size() == 1) {
     return {Step::kGiveUp,
             "giving up an unfinished cluster, because it lacks the backup of --restore-from"};
   }
@@ -256,8 +258,8 @@ StartPlan DecideWithoutData(const DiskFacts& facts, const NodeConfig& config) {
 bool IsLeftOver(const RestoreOptions& restore, const DiskFacts& facts) {
   if (restore.sha256.empty()) return true;
   return facts.voting_error().ok() && facts.holds &&
-         facts.holds->last == cluster::kRestoredPosition &&
-         facts.holds->revision == restore.revision + static_cast<Revision>(restore.bump);
+         cluster::ToPosition(facts.holds->last()) == cluster::kRestoredPosition &&
+         facts.holds->revision() == restore.revision + static_cast<Revision>(restore.bump);
 }
 
 // Chooses between the ways on, once all damage of the log and the identity is confirmed.
@@ -508,7 +510,7 @@ cluster::BackupVerdict DecideBesideBackup(const DiskFacts& facts,
                             "restore it: start all members with --bootstrap-on-total-loss=restore");
   }
   for (const auto& [who, status] : seen.processes) {
-    if (!status.ok() || (status->cluster_id == 0 && !status->unreadable)) continue;
+    if (!status.ok() || (status->cluster_id() == 0 && !status->unreadable())) continue;
     return {
         fmt::format("an operator, because {} may still have the data of cluster {:x}. Next: move "
                     "{} away, and add this member to that cluster again. If that cluster is lost, "

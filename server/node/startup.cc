@@ -350,13 +350,13 @@ absl::Status Startup::Listen() {
     const absl::StatusOr<cluster::FoundingRecord> record = cluster::DecodeRecordRequest(request);
     if (!record.ok()) return caller.Answer(record.status());
     if (bootstrap_) return bootstrap_->OnPrepare(*record, std::move(caller));
-    caller.Answer(
-        cluster::EncodeVerdict(FailedPrecondition("is {}", ToString(node_status().state))));
+    caller.Answer(cluster::EncodeVerdict(
+        FailedPrecondition("is {}", ToString(cluster::StateOf(node_status())))));
   });
   // A running member replaces this handler.
   serve(cluster::kJoinCall, [this](const std::string&, absl::Duration, PeerCompletion caller) {
     caller.Answer(cluster::RetryJoin(
-        node_status().backup.empty()
+        node_status().backup().empty()
             ? "it does not run as a member of a cluster yet"
             : "it holds a restored backup and waits to create a new cluster; to take "
               "part in that, an empty disk needs --initial-cluster-state=new"));
@@ -367,16 +367,16 @@ absl::Status Startup::Listen() {
 absl::StatusOr<std::string> Startup::AnswerHello(const std::string& request) {
   ASSIGN_OR_RETURN(const cluster::Hello hello, cluster::DecodeHello(request));
   const NodeConfig& config = context_.config;
-  if (hello.to_name == config.name) {
-    if (bootstrap_) bootstrap_->OnHello(hello.from);
-    return cluster::EncodeHelloAnswer(node_status());
+  if (hello.to_name() == config.name) {
+    if (bootstrap_) bootstrap_->OnHello(hello.self());
+    return cluster::EncodeHello(node_status());
   }
   // The process has called itself, for example through NAT or an alias of its host.
-  if (hello.from.name == config.name && config.discovery && !config.discovery->counts_slots()) {
+  if (hello.self().name() == config.name && config.discovery && !config.discovery->counts_slots()) {
     return NotFound(
         "the address belongs to \"{}\", which is the name of this process; if the entry of --join "
         "means this machine, set --name={}",
-        config.name, hello.to_name);
+        config.name, hello.to_name());
   }
   return NotFound("the address belongs to \"{}\"; check {}", config.name,
                   config.discovery ? "the names of the others" : "--initial-cluster");
@@ -385,7 +385,7 @@ absl::StatusOr<std::string> Startup::AnswerHello(const std::string& request) {
 cluster::NodeStatus Startup::node_status() const {
   cluster::NodeStatus status = bootstrap_ ? bootstrap_->bootstrap().node_status()
                                           : StatusOf(MakeBootstrapOptions(), disk_.identity());
-  if (!halt_reason_.empty()) status.state = cluster::State::kHalted;
+  if (!halt_reason_.empty()) status.set_state(kvd::internal::HALTED);
   add_running_status_(status);
   return status;
 }

@@ -27,8 +27,9 @@ void SupersededMember::OnSurvey(const std::vector<cluster::PeerStatus>& seen) {
   const uint64_t cluster_id = disk_.identity().cluster_id;
   const cluster::NodeStatus* successor = FindSuccessor(cluster_id, seen);
   if (successor != nullptr) {
-    disk_.SetSupersededBy(successor->cluster_id);
-    if (!cluster::MayHaveWritesAfter(FindAncestor(*successor, cluster_id)->kept, base_, entries_)) {
+    disk_.SetSupersededBy(successor->cluster_id());
+    const cluster::Ancestor* own = cluster::FindAncestor(successor->ancestors(), cluster_id);
+    if (!cluster::MayHaveWritesAfter(cluster::ToPosition(own->kept()), base_, entries_)) {
       MARK("recovery.successor_has_all");
       return context_.config.fatal(disk_.GiveUpForSuccessor());
     }

@@ -17,7 +17,7 @@ namespace {
 using cluster::PeerStatus;
 using cluster::State;
 
-kvd::v1::State ToWire(State state) {
+kvd::v1::State ToApi(State state) {
   switch (state) {
     case State::kBlank:
       return kvd::v1::STATE_BLANK;
@@ -37,28 +37,27 @@ kvd::v1::State ToWire(State state) {
 
 kvd::v1::Log ToWire(const cluster::Holding& holds) {
   kvd::v1::Log log;
-  log.set_term(holds.term);
-  log.set_last_index(holds.last.index);
-  log.set_last_term(holds.last.term);
-  log.set_commit_index(holds.commit);
-  log.set_revision(holds.revision);
-  log.set_time_ms(holds.time_ms);
+  log.set_term(holds.term());
+  log.set_last_index(holds.last().index());
+  log.set_last_term(holds.last().term());
+  log.set_commit_index(holds.commit());
+  log.set_revision(holds.revision());
+  log.set_time_ms(holds.time_ms());
   return log;
 }
 
 kvd::v1::NodeStatusResponse ToWire(const cluster::NodeStatus& node_status) {
   kvd::v1::NodeStatusResponse response;
-  response.set_name(node_status.name);
-  response.set_state(ToWire(node_status.state));
-  response.set_cluster_id(node_status.cluster_id);
-  response.set_member_id(node_status.member_id);
-  response.set_leader_id(node_status.leader);
-  response.set_node_uuid(node_status.node_uuid);
-  response.set_version(node_status.version);
-  response.mutable_peer_urls()->Assign(node_status.peer_urls.begin(), node_status.peer_urls.end());
-  response.mutable_client_urls()->Assign(node_status.client_urls.begin(),
-                                         node_status.client_urls.end());
-  if (node_status.holds) *response.mutable_log() = ToWire(*node_status.holds);
+  response.set_name(node_status.name());
+  response.set_state(ToApi(cluster::StateOf(node_status)));
+  response.set_cluster_id(node_status.cluster_id());
+  response.set_member_id(node_status.member_id());
+  response.set_leader_id(node_status.leader_id());
+  response.set_node_uuid(node_status.node_uuid());
+  response.set_version(node_status.version());
+  *response.mutable_peer_urls() = node_status.peer_urls();
+  *response.mutable_client_urls() = node_status.client_urls();
+  if (node_status.has_holds()) *response.mutable_log() = ToWire(node_status.holds());
   return response;
 }
 
@@ -66,7 +65,7 @@ kvd::v1::NodeStatusResponse ToWire(const cluster::NodeStatus& node_status) {
 kvd::v1::NodeStatusResponse Own(const Node& node, const cluster::NodeStatus& node_status) {
   kvd::v1::NodeStatusResponse response = ToWire(node_status);
   const MembershipStatus now = node.membership_status();
-  response.set_state(ToWire(now.state));
+  response.set_state(ToApi(now.state));
   for (const std::string& wait : WaitsOf(node)) response.add_waits(wait);
   response.mutable_warnings()->Assign(now.warnings.begin(), now.warnings.end());
   return response;
@@ -80,15 +79,14 @@ kvd::v1::RecoverPlanResponse::Backup ToWire(const cluster::BackupEnd& end) {
   backup.set_error(end.error);
   backup.set_complete(end.complete);
   backup.set_foreign(end.foreign);
-  backup.set_ancestors(cluster::EncodeAncestors(end.ancestors));
+  backup.set_ancestors(end.ancestors.SerializeAsString());
   backup.set_continued_by(end.continued_by);
   backup.set_restored_from(end.restored_from.cluster_id);
   backup.set_restored_revision(end.restored_from.revision);
   if (!end.error.empty()) return backup;
-  *backup.mutable_log() = ToWire(cluster::Holding{.last = end.last,
-                                                  .commit = end.last.index,
-                                                  .revision = end.revision,
-                                                  .time_ms = end.time_ms});
+  *backup.mutable_log() = ToWire(cluster::MakeHolding(0, end.last, end.last.index, {}));
+  backup.mutable_log()->set_revision(end.revision);
+  backup.mutable_log()->set_time_ms(end.time_ms);
   return backup;
 }
 
@@ -96,10 +94,10 @@ cluster::RecoveryFacts FromWire(const kvd::v1::RecoverPlanRequest& request) {
   cluster::RecoveryFacts facts;
   for (const auto& process : request.processes()) {
     const absl::Status unknown = absl::UnknownError(process.error());
-    facts.processes.push_back(
-        {.who = {process.name(), {process.peer_urls().begin(), process.peer_urls().end()}},
-         .node_status =
-             process.report().empty() ? unknown : cluster::DecodeHelloAnswer(process.report())});
+    facts.processes.push_back({.who = {process.name(), cluster::ToVector(process.peer_urls())},
+                               .node_status = process.report().empty()
+                                                  ? unknown
+                                                  : cluster::DecodeHelloAnswer(process.report())});
   }
   for (const auto& backup : request.backups()) {
     const kvd::v1::Log& log = backup.log();
@@ -133,7 +131,7 @@ kvd::v1::RecoverPlanResponse MakePlan(const Node& node, const cluster::RecoveryF
       const bool own = &peer == &facts.processes.front() && peer.who.name == deployment.name;
       *process->mutable_node_status() =
           own ? Own(node, *peer.node_status) : ToWire(*peer.node_status);
-      process->set_report(cluster::EncodeHelloAnswer(*peer.node_status));
+      process->set_report(cluster::EncodeHello(*peer.node_status));
     }
   }
   for (const cluster::BackupEnd& end : facts.backups) *response.add_backups() = ToWire(end);

@@ -27,26 +27,28 @@ struct Help {
 
 Help FindHelp(const Facts& facts) {
   Help help;
-  std::set<MemberId> answering = {facts.self.member_id};
+  std::set<MemberId> answering = {facts.self.member_id()};
   std::set<MemberId> voting;
   for (const cluster::NodeStatus* other : DisksAmong(facts.others)) {
-    if (other->cluster_id != facts.self.cluster_id) help.other_cluster = other->cluster_id;
-    if (other->cluster_id != facts.self.cluster_id || !answering.insert(other->member_id).second)
+    if (other->cluster_id() != facts.self.cluster_id()) help.other_cluster = other->cluster_id();
+    if (other->cluster_id() != facts.self.cluster_id() ||
+        !answering.insert(other->member_id()).second)
       continue;
     const bool sound =
-        !other->holds->state_damaged && other->holds->last != cluster::kFoundingPosition;
+        !other->holds().state_damaged() && cluster::LastOf(*other) != cluster::kFoundingPosition;
     help.sound_copy |= sound;
-    if (other->state != cluster::State::kMember) continue;
-    if (other->holds->log_damaged) continue;
-    if (sound && other->leader != 0 && other->holds->members.IsLearner(other->member_id)) {
-      help.sound_learner = other->member_id;
+    if (cluster::StateOf(*other) != cluster::State::kMember) continue;
+    if (other->holds().log_damaged()) continue;
+    if (sound && other->leader_id() != 0 &&
+        cluster::MembersOf(*other).IsLearner(other->member_id())) {
+      help.sound_learner = other->member_id();
     }
-    help.sound_voter |= sound && other->holds->members.IsVoter(other->member_id);
-    voting.insert(other->member_id);
-    help.sound_leader |= sound && other->leader == other->member_id;
+    help.sound_voter |= sound && cluster::MembersOf(*other).IsVoter(other->member_id());
+    voting.insert(other->member_id());
+    help.sound_leader |= sound && other->leader_id() == other->member_id();
   }
-  if (!facts.self.holds || facts.self.holds->members.voters.empty()) return help;
-  const raft::Members& members = facts.self.holds->members;
+  const raft::Members members = cluster::MembersOf(facts.self);
+  if (members.voters.empty()) return help;
   help.quorum = raft::IsQuorum(members, [&](MemberId id) { return voting.contains(id); });
   help.all_answer =
       std::ranges::all_of(members.All(), [&](MemberId id) { return answering.contains(id); });
@@ -59,8 +61,8 @@ std::string HowToReplace(const Facts& facts) {
       "stop this member, and move {} away. At another member, run `kvctl member remove {:x}` and "
       "`kvctl member add {} --peer-urls={}`. Start this member with the settings that the last "
       "command prints.",
-      facts.data_dir, facts.self.member_id, ShellQuoted(facts.self.name),
-      fmt::join(facts.self.peer_urls, ","));
+      facts.data_dir, facts.self.member_id(), ShellQuoted(facts.self.name()),
+      fmt::join(facts.self.peer_urls(), ","));
 }
 
 // Returns advice on rescuing data. It omits --cluster-id, so that kvctl asks if there are several.
@@ -176,7 +178,8 @@ Decision DecideForOutage(const Facts& facts, const Help& help) {
 Decision DecideRepair(const Facts& facts) {
   constexpr std::string_view kRetries =
       "The member reads its files again, and goes on by itself if the error passes.";
-  const bool is_blank = facts.self.cluster_id == 0 && facts.self.state != cluster::State::kHalted;
+  const bool is_blank =
+      facts.self.cluster_id() == 0 && cluster::StateOf(facts.self) != cluster::State::kHalted;
   if (is_blank) return Rejoin();
   if (!facts.confirmed && !facts.outage.empty()) return DecideForOutage(facts, FindHelp(facts));
   if (!facts.confirmed) return Automatic(kRetries);

@@ -180,7 +180,7 @@ void RepairRun::CheckPlan(Host& host) {
   if (!host.up() || scheduler_.Below(4) != 0) return;
   host.process->node->GatherFacts(absl::Seconds(1), [this](const cluster::RecoveryFacts& facts) {
     for (const auto& [who, status] : facts.processes) {
-      if (!status.ok() || (!status->holds && !status->unreadable)) return;
+      if (!status.ok() || (!status->has_holds() && !status->unreadable())) return;
     }
     const auto plan = PlanRecovery(
         facts, {.name = "any", .data_dir = "/data", .discovers = cluster_.options().join});

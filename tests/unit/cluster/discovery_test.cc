@@ -10,6 +10,7 @@
 #include "server/cluster/join.h"
 #include "server/cluster/marker_protocol.h"
 #include "server/cluster/slots.h"
+#include "tests/unit/cluster/messages.h"
 #include "tests/unit/cluster/on_disk.h"
 
 namespace kv::cluster {
@@ -37,26 +38,22 @@ Identity BlankDisk(uint64_t number) {
 }
 
 NodeStatus MemberAt(const std::string& name, uint64_t cluster_id, uint64_t disk) {
-  NodeStatus member;
-  member.name = name;
-  member.node_uuid = MakeNodeUuid(0, disk);
-  member.state = State::kMember;
-  member.cluster_id = cluster_id;
-  member.member_id = disk;
-  member.token_hash = HashToken("t");
+  NodeStatus member = BlankStatus();
+  member.set_name(name);
+  member.set_node_uuid(MakeNodeUuid(0, disk));
+  member.set_state(ToWire(State::kMember));
+  member.set_cluster_id(cluster_id);
+  member.set_member_id(disk);
+  member.set_token_hash(HashToken("t"));
   return member;
 }
 
 // A record that b proposes, although a is the coordinator.
 FoundingRecord RecordOf(uint64_t cluster_id) {
-  FoundingRecord record{
-      .cluster_id = cluster_id, .attempt = 1, .token_hash = HashToken("t"), .founders = {}};
+  FoundingRecord record = MakeFoundingRecord(cluster_id, 1, HashToken("t"));
   for (uint64_t i = 0; i < kSlots.size(); ++i) {
-    record.founders.push_back({.name = kSlots[i].name,
-                               .node_uuid = MakeNodeUuid(0, 0xa + i),
-                               .member_id = i + 1,
-                               .peer_urls = kSlots[i].peer_urls,
-                               .client_urls = {}});
+    *record.add_founders() =
+        MakeFounder(kSlots[i].name, MakeNodeUuid(0, 0xa + i), i + 1, kSlots[i].peer_urls);
   }
   return record;
 }
@@ -116,16 +113,16 @@ TEST_CASE("a stale disk asks to join as another one, and begins anew only once i
   // Whatever it hears, it promises and founds nothing.
   CHECK(Contains(Message(bootstrap.OnPrepareRequest(RecordOf(8)).verdict),
                  "on an old disk of a member of cluster 7"));
-  CHECK(bootstrap.node_status().state == State::kStale);
-  CHECK(bootstrap.node_status().node_uuid == stale.next_uuid);
+  CHECK(StateOf(bootstrap.node_status()) == State::kStale);
+  CHECK(bootstrap.node_status().node_uuid() == stale.next_uuid);
   for (uint64_t round = 1; round <= 3; ++round) {
     CHECK_FALSE(AsksToJoin(bootstrap.Tick()));
-    NodeStatus blank;
-    blank.token_hash = HashToken("t");
+    NodeStatus blank = BlankStatus();
+    blank.set_token_hash(HashToken("t"));
     for (uint64_t disk = 0xa; disk <= 0xb; ++disk) {
-      blank.name = disk == 0xa ? "a" : "b";
-      blank.node_uuid = MakeNodeUuid(0, disk);
-      CHECK(bootstrap.OnHelloResponse(blank.name, round, blank).requests.empty());
+      blank.set_name(disk == 0xa ? "a" : "b");
+      blank.set_node_uuid(MakeNodeUuid(0, disk));
+      CHECK(bootstrap.OnHelloResponse(blank.name(), round, blank).requests.empty());
     }
   }
   CHECK(Contains(bootstrap.Missing().front(), "may lack what member 3 of cluster 7 acknowledged"));
@@ -186,7 +183,7 @@ TEST_CASE("members of two clusters halt whoever sees both") {
   bootstrap.OnHelloResponse("b", 1, MemberAt("b", 8, 0xb));
   CHECK_FALSE(AsksToJoin(bootstrap.Tick()));
   CHECK(Contains(Message(bootstrap.halt_error()), "two clusters have these names"));
-  CHECK(bootstrap.node_status().state == State::kHalted);
+  CHECK(StateOf(bootstrap.node_status()) == State::kHalted);
   CHECK(Contains(Message(bootstrap.OnPrepareRequest(RecordOf(9)).verdict), "has halted"));
   CHECK(bootstrap.Tick().requests.empty());
   CHECK_FALSE(bootstrap.OnJoinResponse("a", GrantOf(7, 99)).persist.has_value());
@@ -196,7 +193,7 @@ TEST_CASE("the last members of a cluster that was given up halt nobody") {
   OnDisk<DiscoveryBootstrap> bootstrap(OptionsOf("c"), BlankDisk(0xc), 1);
   bootstrap.Tick();
   NodeStatus next = MemberAt("b", 8, 0xb);
-  next.leader = 0xb;
+  next.set_leader_id(0xb);
   bootstrap.OnHelloResponse("a", 1, MemberAt("a", 7, 0xa));
   bootstrap.OnHelloResponse("b", 1, next);
   const Bootstrap::Output output = bootstrap.Tick();

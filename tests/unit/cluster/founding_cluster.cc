@@ -224,7 +224,7 @@ void FoundingCluster::CarryForming(const std::string& name, MarkerProtocol::Outp
 
 NodeStatus FoundingCluster::NodeStatusOf(const Process& process) {
   NodeStatus status = process.bootstrap->node_status();
-  if (!process.marker_error.ok()) status.state = State::kHalted;
+  if (!process.marker_error.ok()) status.set_state(ToWire(State::kHalted));
   return status;
 }
 
@@ -241,12 +241,12 @@ bool FoundingCluster::CanCommit(uint64_t cluster_id) const {
   if (at == members_of_.end()) return false;
   size_t voters = 0;
   size_t alive = 0;
-  for (const Founder& founder : at->second.founders) {
-    if (founder.learner) continue;
+  for (const Founder& founder : at->second.founders()) {
+    if (founder.learner()) continue;
     ++voters;
     for (const auto& [name, process] : processes_) {
       const Identity& identity = process.bootstrap->identity();
-      if (identity.node_uuid == founder.node_uuid && identity.cluster_id == cluster_id &&
+      if (identity.node_uuid == founder.node_uuid() && identity.cluster_id == cluster_id &&
           identity.state == State::kMember && process.halt_error().ok()) {
         ++alive;
       }
@@ -310,7 +310,7 @@ void FoundingCluster::Deliver(size_t index) {
     switch (packet.request.kind) {
       case Bootstrap::Request::Kind::kHello: {
         absl::StatusOr<NodeStatus> answer = refused;
-        if (!packet.is_failure) answer = DecodeHelloAnswer(EncodeHelloAnswer(packet.node_status));
+        if (!packet.is_failure) answer = DecodeHelloAnswer(EncodeHello(packet.node_status));
         Carry(to, bootstrap.OnHelloResponse(from, packet.request.round, answer), nullptr);
         return;
       }
@@ -360,7 +360,7 @@ void FoundingCluster::AnswerJoin(const Packet& packet) {
   if (!process.bootstrap->IsMember() || !CanCommit(identity.cluster_id)) {
     answer.verdict = absl::UnavailableError("there is no leader");
   } else {
-    MemberId& id = joined_[identity.cluster_id][packet.node_status.node_uuid];
+    MemberId& id = joined_[identity.cluster_id][packet.node_status.node_uuid()];
     if (id == 0) id = random_.Next() | 1;
     answer.cluster_id = identity.cluster_id;
     answer.member_id = id;
@@ -515,10 +515,10 @@ void FoundingCluster::Persist(const std::string& name, const Identity& identity)
   CheckBackup(disk, identity);
   if (identity.state != disk.identity.state ||
       (identity.record && identity.record != disk.identity.record)) {
-    const std::string which = identity.record ? " " + NameOf(identity.record->cluster_id) : "";
-    const Founder* self = identity.record ? identity.record->Find(SlotOf(name)) : nullptr;
+    const std::string which = identity.record ? " " + NameOf(identity.record->cluster_id()) : "";
+    const Founder* self = identity.record ? FindFounder(*identity.record, SlotOf(name)) : nullptr;
     events_.push_back(fmt::format("{}: {}{}{}", name, cluster::ToString(identity.state), which,
-                                  self != nullptr && self->learner ? " as learner" : ""));
+                                  self != nullptr && self->learner() ? " as learner" : ""));
   }
   disk.identity = identity;
   disk.bytes = EncodeIdentity(identity);
@@ -527,18 +527,20 @@ void FoundingCluster::Persist(const std::string& name, const Identity& identity)
 void FoundingCluster::CheckBackup(const Disk& disk, const Identity& after) {
   if (after.state != State::kMember || !broken_.empty()) return;
   if (!after.record) {
-    const auto holds_it = [&disk](const Founder& founder) { return founder.backup == disk.backup; };
+    const auto holds_it = [&disk](const Founder& founder) {
+      return founder.backup() == disk.backup;
+    };
     if (!disk.backup.empty() &&
-        std::ranges::none_of(members_of_.at(after.cluster_id).founders, holds_it)) {
+        std::ranges::none_of(members_of_.at(after.cluster_id).founders(), holds_it)) {
       broken_ = "a disk with a backup joined a cluster that began without it";
     }
     return;
   }
-  for (const Founder& founder : after.record->founders) {
-    if (!disk.backup.empty() && !founder.learner && founder.backup != disk.backup) {
+  for (const Founder& founder : after.record->founders()) {
+    if (!disk.backup.empty() && !founder.learner() && founder.backup() != disk.backup) {
       broken_ = "a voter begins without the backup of another founder";
     }
-    if (founder.node_uuid == after.node_uuid && founder.backup != disk.backup) {
+    if (founder.node_uuid() == after.node_uuid && founder.backup() != disk.backup) {
       broken_ = "the founding record is wrong about the backup of a disk";
     }
   }
@@ -562,7 +564,7 @@ void FoundingCluster::CheckStep(const Identity& before, const Identity& after, b
         "a member stays the member it is");
   }
   if (after.state == State::kPromised) {
-    promised_by_[after.record->cluster_id].insert(after.node_uuid);
+    promised_by_[after.record->cluster_id()].insert(after.node_uuid);
   }
   if (after.state != State::kMember || before.state == State::kMember) return;
   if (!after.record) {
@@ -571,21 +573,21 @@ void FoundingCluster::CheckStep(const Identity& before, const Identity& after, b
   }
   const FoundingRecord& record = *after.record;
   // The coordinator's own promise and membership may be one write.
-  if (record.founders.size() == 1) promised_by_[record.cluster_id].insert(after.node_uuid);
-  for (const Founder& founder : record.founders) {
-    law(promised_by_[record.cluster_id].contains(founder.node_uuid),
+  if (record.founders_size() == 1) promised_by_[record.cluster_id()].insert(after.node_uuid);
+  for (const Founder& founder : record.founders()) {
+    law(promised_by_[record.cluster_id()].contains(founder.node_uuid()),
         "a member exists only after every founder promised");
   }
   for (const auto& entry : members_of_) {
     const uint64_t cluster_id = entry.first;
     const FoundingRecord& other = entry.second;
-    if (cluster_id == record.cluster_id) {
+    if (cluster_id == record.cluster_id()) {
       law(other == record, "all members know one founding record");
       continue;
     }
-    const bool all_emptied = std::ranges::all_of(other.founders,
+    const bool all_emptied = std::ranges::all_of(other.founders(),
                                                  [this](const Founder& founder) {
-                                                   return wiped_.contains(founder.node_uuid);
+                                                   return wiped_.contains(founder.node_uuid());
                                                  }) &&
                              std::ranges::none_of(disks_, [cluster_id](const auto& disk) {
                                return disk.second.identity.cluster_id == cluster_id;
@@ -593,10 +595,10 @@ void FoundingCluster::CheckStep(const Identity& before, const Identity& after, b
     // With a single founder or a changing count, the marker decides which cluster may serve.
     // Without a marker, the operator is responsible.
     law(all_emptied || marker_decides_ ||
-            (discovers && record.founders.size() == 1 && !names_decide_),
+            (discovers && record.founders_size() == 1 && !names_decide_),
         "a second cluster is founded only when every disk of the first is gone");
   }
-  members_of_[record.cluster_id] = record;
+  members_of_[record.cluster_id()] = record;
 }
 
 std::string FoundingCluster::NameOf(uint64_t cluster_id) {
@@ -626,10 +628,10 @@ std::string FoundingCluster::DescribePacket(const Packet& packet) {
     }
     return text + (packet.is_failure ? " failure" : packet.verdict ? " refused" : "");
   }
-  if (packet.request.record) text += " " + NameOf(packet.request.record->cluster_id);
+  if (packet.request.record) text += " " + NameOf(packet.request.record->cluster_id());
   if (packet.is_answer && packet.request.kind == Bootstrap::Request::Kind::kHello) {
     text += fmt::format(
-        " {}", packet.is_failure ? "failure" : cluster::ToString(packet.node_status.state));
+        " {}", packet.is_failure ? "failure" : cluster::ToString(StateOf(packet.node_status)));
   }
   if (packet.verdict) text += packet.verdict->ok() ? " granted" : " refused";
   return text;

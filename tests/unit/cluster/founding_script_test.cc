@@ -227,7 +227,7 @@ class FoundingVocabulary {
     for (const auto& [name, disk] : cluster_.disks()) {
       const Identity& identity = disk.identity;
       out += fmt::format("{}: {}", name, ToString(identity.state));
-      if (identity.record) out += " " + cluster_.NameOf(identity.record->cluster_id);
+      if (identity.record) out += " " + cluster_.NameOf(identity.record->cluster_id());
       out += "\n";
     }
     return out.empty() ? "none\n" : out;
@@ -265,8 +265,8 @@ class FoundingVocabulary {
   bool IsMember(uint64_t id) const {
     return std::ranges::any_of(cluster_.disks(), [id](const auto& entry) {
       const std::optional<FoundingRecord>& record = entry.second.identity.record;
-      return record &&
-             std::ranges::find(record->founders, id, &Founder::member_id) != record->founders.end();
+      return record && std::ranges::find(record->founders(), id, &Founder::member_id) !=
+                           record->founders().end();
     });
   }
 

@@ -9,7 +9,9 @@
 #include <vector>
 
 #include "base/status.h"
+#include "proto/internal/protocol.h"
 #include "server/cluster/hello.h"
+#include "tests/unit/cluster/messages.h"
 #include "tests/unit/cluster/on_disk.h"
 
 namespace kv::cluster {
@@ -35,27 +37,18 @@ Identity BlankB() {
 
 // Returns a record that a proposes.
 FoundingRecord RecordOf(uint64_t cluster_id, uint64_t attempt) {
-  return {.cluster_id = cluster_id,
-          .attempt = attempt,
-          .token_hash = HashToken("t"),
-          .founders = {{.name = "a",
-                        .node_uuid = MakeNodeUuid(0, 0xa),
-                        .member_id = 1,
-                        .peer_urls = {"http://a:1"},
-                        .client_urls = {"http://a:2"}},
-                       {.name = "b",
-                        .node_uuid = MakeNodeUuid(0, 0xb),
-                        .member_id = 2,
-                        .peer_urls = {"http://b:1"},
-                        .client_urls = {"http://b:2"}}}};
+  return MakeFoundingRecord(
+      cluster_id, attempt, HashToken("t"),
+      {MakeFounder("a", MakeNodeUuid(0, 0xa), 1, {"http://a:1"}, {"http://a:2"}),
+       MakeFounder("b", MakeNodeUuid(0, 0xb), 2, {"http://b:1"}, {"http://b:2"})});
 }
 
 // The Hello that a sends once it is a member of this cluster.
 NodeStatus HelloOfMember(uint64_t cluster_id) {
-  NodeStatus member;
-  member.name = "a";
-  member.state = State::kMember;
-  member.cluster_id = cluster_id;
+  NodeStatus member = BlankStatus();
+  member.set_name("a");
+  member.set_state(ToWire(State::kMember));
+  member.set_cluster_id(cluster_id);
   return member;
 }
 
@@ -70,24 +63,26 @@ TEST_CASE("a founder refuses records that do not fit, and keeps what it promised
     const char* refusal;
   };
   const std::vector<Row> rows = {
-      {"another token", [](FoundingRecord& r) { r.token_hash = HashToken("x"); },
+      {"another token", [](FoundingRecord& r) { r.set_token_hash(HashToken("x")); },
        "a different --initial-cluster-token"},
-      {"another name", [](FoundingRecord& r) { r.founders[0].name = "c"; },
+      {"another name", [](FoundingRecord& r) { r.mutable_founders(0)->set_name("c"); },
        "a different --initial-cluster"},
-      {"another address", [](FoundingRecord& r) { r.founders[0].peer_urls = {"http://c:1"}; },
+      {"another address",
+       [](FoundingRecord& r) { r.mutable_founders(0)->set_peer_urls(0, "http://c:1"); },
        "a different --initial-cluster"},
-      {"a founder more", [](FoundingRecord& r) { r.founders.emplace_back().name = "c"; },
+      {"a founder more", [](FoundingRecord& r) { r.add_founders()->set_name("c"); },
        "a different --initial-cluster"},
-      {"nobody", [](FoundingRecord& r) { r.founders.clear(); }, "a different --initial-cluster"},
-      {"no cluster id", [](FoundingRecord& r) { r.cluster_id = 0; }, "an id or a disk twice"},
-      {"no member id", [](FoundingRecord& r) { r.founders[0].member_id = 0; },
+      {"nobody", [](FoundingRecord& r) { r.clear_founders(); }, "a different --initial-cluster"},
+      {"no cluster id", [](FoundingRecord& r) { r.set_cluster_id(0); }, "an id or a disk twice"},
+      {"no member id", [](FoundingRecord& r) { r.mutable_founders(0)->set_member_id(0); },
        "an id or a disk twice"},
-      {"one member id twice", [](FoundingRecord& r) { r.founders[0].member_id = 2; },
+      {"one member id twice", [](FoundingRecord& r) { r.mutable_founders(0)->set_member_id(2); },
        "an id or a disk twice"},
-      {"one disk twice", [](FoundingRecord& r) { r.founders[0].node_uuid = MakeNodeUuid(0, 0xb); },
+      {"one disk twice",
+       [](FoundingRecord& r) { r.mutable_founders(0)->set_node_uuid(MakeNodeUuid(0, 0xb)); },
        "an id or a disk twice"},
       {"an earlier disk of this founder",
-       [](FoundingRecord& r) { r.founders[1].node_uuid = MakeNodeUuid(0, 0xbb); },
+       [](FoundingRecord& r) { r.mutable_founders(1)->set_node_uuid(MakeNodeUuid(0, 0xbb)); },
        "the disk of \"b\" was replaced"},
   };
   for (const Row& row : rows) {
@@ -108,7 +103,7 @@ TEST_CASE("a promise binds to the disk that asked for it") {
   CHECK(bootstrap.OnPrepareRequest(RecordOf(7, 1)).verdict.ok());
   // A twin of a runs on another disk at the same time.
   FoundingRecord twin = RecordOf(8, 1);
-  twin.founders[0].node_uuid = MakeNodeUuid(0, 0xaa);
+  twin.mutable_founders(0)->set_node_uuid(MakeNodeUuid(0, 0xaa));
   const Bootstrap::Output output = bootstrap.OnPrepareRequest(twin);
   CHECK(HasText(Message(output.verdict), "has promised to found cluster 7"));
   CHECK_FALSE(output.persist.has_value());
@@ -152,7 +147,7 @@ TEST_CASE("a member promises nothing and stays what it is") {
   CHECK_FALSE(bootstrap.OnHelloRequest(HelloOfMember(7)).persist.has_value());
   CHECK_FALSE(bootstrap.OnHelloRequest(HelloOfMember(8)).persist.has_value());
   CHECK(bootstrap.Tick().requests.empty());
-  CHECK(bootstrap.node_status().state == State::kMember);
+  CHECK(StateOf(bootstrap.node_status()) == State::kMember);
 }
 
 TEST_CASE("a promise and a member of another cluster contradict each other") {
@@ -165,17 +160,17 @@ TEST_CASE("a promise and a member of another cluster contradict each other") {
                 "has promised to found cluster 7, but \"a\" is a member of cluster 8"));
   CHECK_FALSE(bootstrap.IsMember());
   // A member of the promised cluster shows that this disk has missed the commit.
-  member.cluster_id = 7;
+  member.set_cluster_id(7);
   CHECK(bootstrap.OnHelloResponse("a", 2, member).halt.ok());
   CHECK(bootstrap.IsMember());
 }
 
 TEST_CASE("an answer from somebody else at the address is no answer") {
   OnDisk<Bootstrap> bootstrap(ListOptions("b"), BlankB(), 1);
-  NodeStatus other;
-  other.name = "x";
-  other.state = State::kMember;
-  other.cluster_id = 8;
+  NodeStatus other = BlankStatus();
+  other.set_name("x");
+  other.set_state(ToWire(State::kMember));
+  other.set_cluster_id(8);
   CHECK(bootstrap.OnHelloResponse("a", 1, other).halt.ok());
   REQUIRE(bootstrap.Missing().size() == 1);
   CHECK(HasText(bootstrap.Missing().front(), "the address belongs to \"x\""));
@@ -190,16 +185,17 @@ TEST_CASE("a copied data directory and another protocol are named") {
   Identity other;
   other.node_uuid = MakeNodeUuid(0, 0xa);
   NodeStatus future = OnDisk<Bootstrap>(ListOptions("a"), other, 3).node_status();
-  future.protocol_min = kProtocolMax + 1;
-  future.protocol_max = kProtocolMax + 1;
+  future.set_protocol_min(kProtocolMax + 1);
+  future.set_protocol_max(kProtocolMax + 1);
   bootstrap.OnHelloResponse("a", 1, future);
   CHECK(HasText(bootstrap.Missing().front(), "speaks protocol"));
-  future.protocol_min = future.protocol_max = 1;
+  future.set_protocol_min(1);
+  future.set_protocol_max(1);
   bootstrap.OnHelloResponse("a", 1, future);
   CHECK(HasText(bootstrap.Missing().front(), "speaks protocols 1 to 1"));
 
   NodeStatus removed = OnDisk<Bootstrap>(ListOptions("a"), other, 3).node_status();
-  removed.state = State::kRemoved;
+  removed.set_state(ToWire(State::kRemoved));
   bootstrap.OnHelloResponse("a", 1, removed);
   CHECK(HasText(bootstrap.Missing().front(), "was removed from cluster"));
 }

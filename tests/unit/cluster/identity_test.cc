@@ -9,26 +9,18 @@
 
 #include "base/status.h"
 #include "storage/disk/files.h"
+#include "tests/unit/cluster/messages.h"
 
 namespace kv::cluster {
 namespace {
 
 FoundingRecord SomeRecord() {
-  return {.cluster_id = 0x1234,
-          .attempt = 3,
-          .token_hash = "hash",
-          .founders = {{.name = "a",
-                        .node_uuid = MakeNodeUuid(1, 2),
-                        .member_id = 7,
-                        .peer_urls = {"http://a:2380", "http://10.0.0.1:2380"},
-                        .client_urls = {"http://a:2379"},
-                        .backup = "monday"},
-                       {.name = "b",
-                        .node_uuid = MakeNodeUuid(3, 4),
-                        .member_id = 9,
-                        .peer_urls = {"http://b:2380"},
-                        .client_urls = {},
-                        .learner = true}}};
+  Founder a = MakeFounder("a", MakeNodeUuid(1, 2), 7, {"http://a:2380", "http://10.0.0.1:2380"},
+                          {"http://a:2379"});
+  a.set_backup("monday");
+  Founder b = MakeFounder("b", MakeNodeUuid(3, 4), 9, {"http://b:2380"});
+  b.set_learner(true);
+  return MakeFoundingRecord(0x1234, 3, "hash", {a, b});
 }
 
 Identity Blank() {
@@ -126,7 +118,7 @@ TEST_CASE("what cannot be is refused although its checksum holds") {
   identity.record.reset();
   CHECK(refused(identity));
   identity = Promised();
-  identity.record->founders.clear();
+  identity.record->clear_founders();
   CHECK(refused(identity));
   identity = Member();
   identity.cluster_id = 0;

@@ -84,11 +84,11 @@ class Asked {
   }
   Asked& Hears(State state, uint64_t cluster_id, MemberId id, std::optional<Index> commit = {}) {
     NodeStatus node_status;
-    node_status.name = "kvd-1";
-    node_status.state = state;
-    node_status.cluster_id = cluster_id;
-    node_status.member_id = id;
-    if (commit) node_status.holds.emplace().commit = *commit;
+    node_status.set_name("kvd-1");
+    node_status.set_state(ToWire(state));
+    node_status.set_cluster_id(cluster_id);
+    node_status.set_member_id(id);
+    if (commit) node_status.mutable_holds()->set_commit(*commit);
     seen_.push_back({.who = other_, .node_status = std::move(node_status)});
     return *this;
   }

@@ -22,6 +22,7 @@
 
 #include "base/status.h"
 #include "server/cluster/force.h"
+#include "server/cluster/hello.h"
 #include "server/cluster/recovery_plan.h"
 #include "server/replica/forward.h"
 #include "storage/mvcc/lineage.h"
@@ -57,8 +58,8 @@ class RecoveryVocabulary {
         Say(name, MakeStatus(absl::StatusCode::kUnavailable, "connection refused"));
       } else if (states.contains(line.command)) {
         NodeStatus node_status;
-        node_status.name = name;
-        node_status.state = states.at(line.command);
+        node_status.set_name(name);
+        node_status.set_state(ToWire(states.at(line.command)));
         Say(name, node_status);
       } else {
         return "unknown command: " + line.command + "\n";
@@ -89,17 +90,17 @@ class RecoveryVocabulary {
     }
     const std::string& name = line.args.at(0);
     NodeStatus node_status;
-    node_status.name = name;
-    node_status.superseded_by = IdOf(line.Get("superseded-by", ""));
-    node_status.state = node_status.superseded_by == 0 ? State::kMember : State::kHalted;
-    node_status.cluster_id = std::stoull(line.Get("cluster", "1"), nullptr, 16);
-    node_status.member_id = IdOf(name);
-    node_status.leader = IdOf(line.Get("leader", ""));
-    node_status.holds = Holding{.term = LastOf(line).term,
-                                .last = LastOf(line),
-                                .commit = std::stoull(line.Get("commit", "1")),
-                                .revision = std::stoll(line.Get("revision", "1")),
-                                .members = members_};
+    node_status.set_name(name);
+    node_status.set_superseded_by(IdOf(line.Get("superseded-by", "")));
+    node_status.set_state(
+        ToWire(node_status.superseded_by() == 0 ? State::kMember : State::kHalted));
+    node_status.set_cluster_id(std::stoull(line.Get("cluster", "1"), nullptr, 16));
+    node_status.set_member_id(IdOf(name));
+    node_status.set_leader_id(IdOf(line.Get("leader", "")));
+    Holding& holds = *node_status.mutable_holds();
+    holds = MakeHolding(LastOf(line).term, LastOf(line), std::stoull(line.Get("commit", "1")),
+                        members_);
+    holds.set_revision(std::stoll(line.Get("revision", "1")));
     Say(name, node_status);
     return "ok\n";
   }
@@ -119,7 +120,7 @@ class RecoveryVocabulary {
       if (const uint64_t from = IdOf(line.Get("from", ""))) end.restored_from = {from, 70};
     }
     if (!line.Get("kept", "").empty())
-      end.ancestors = {{.cluster_id = 1, .kept = LastOf(line, "kept")}};
+      *end.ancestors.add_clusters() = MakeAncestor(1, LastOf(line, "kept"), {});
     backups_.insert_or_assign(end.cluster_id, end);
     return "ok\n";
   }

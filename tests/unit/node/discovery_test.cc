@@ -14,6 +14,7 @@
 #include "server/node/node.h"
 #include "storage/disk/files.h"
 #include "tests/support/fault_disk.h"
+#include "tests/unit/cluster/messages.h"
 #include "tests/unit/node/fake_platform.h"
 #include "tests/unit/node/hub_network.h"
 
@@ -128,12 +129,11 @@ class Slots {
   }
   // Returns the process's response to a Hello.
   absl::StatusOr<cluster::NodeStatus> Hello(const std::string& name) {
-    cluster::Hello hello;
-    hello.from.name = "asker";
-    hello.to_name = name;
+    cluster::NodeStatus self = cluster::BlankStatus();
+    self.set_name("asker");
     HubNetwork asker(&hub_, "http://asker:2380");
     std::optional<absl::StatusOr<cluster::NodeStatus>> answer;
-    asker.Call(UrlsOf(name).front(), cluster::kHelloCall, cluster::EncodeHello(hello),
+    asker.Call(UrlsOf(name).front(), cluster::kHelloCall, cluster::EncodeHello(self, name),
                absl::Seconds(2), [&answer](absl::StatusOr<std::string> bytes) {
                  answer = bytes.ok() ? cluster::DecodeHelloAnswer(*bytes) : bytes.status();
                });
@@ -222,7 +222,7 @@ TEST_CASE("a volume under another slot's name halts, and the process stays to sa
   slots.StartAll();
   REQUIRE(slots.AwaitWaits("kvd-1", "holds the data of \"kvd-2\", and this is \"kvd-1\""));
   CHECK(slots.StateOf("kvd-1") == State::kHalted);
-  CHECK(slots.Hello("kvd-1")->state == State::kHalted);
+  CHECK(slots.Hello("kvd-1")->state() == kvd::internal::HALTED);
   slots.runtime().RunFor(absl::Seconds(25));
   CHECK_FALSE(slots.process("kvd-1").started.has_value());
   CHECK(slots.process("kvd-1").fatal == "");
@@ -319,13 +319,13 @@ TEST_CASE("a cluster is founded with a backup by the first slot alone") {
   REQUIRE(WriteFileAtomically(fresh.disk("kvd-0").env(), "/backup.db", backup).ok());
   fresh.Crash("kvd-0");
   cluster::Identity identity = fresh.IdentityOf("kvd-0");
-  cluster::FoundingRecord empty{.cluster_id = 9, .attempt = 1, .token_hash = {}, .founders = {}};
-  empty.founders.push_back({"kvd-0", identity.node_uuid, 1, UrlsOf("kvd-0"), {}});
+  const cluster::FoundingRecord empty = cluster::MakeFoundingRecord(
+      9, 1, "", {cluster::MakeFounder("kvd-0", identity.node_uuid, 1, UrlsOf("kvd-0"))});
   SECTION("the disk is blank") {}
   SECTION("it has proposed an empty cluster") { identity = identity.Promised("kvd-0", empty); }
   SECTION("0.3.0 has made it a member without the backup") {
     identity = identity.Founded("kvd-0", empty);
-    fresh.marker.Set(Marker::Phase::kForming, empty.cluster_id);
+    fresh.marker.Set(Marker::Phase::kForming, empty.cluster_id());
   }
   REQUIRE(cluster::WriteIdentity(fresh.disk("kvd-0").env(), kIdentity, identity).ok());
   fresh.Start("kvd-0");
@@ -350,7 +350,7 @@ TEST_CASE("a member whose marker names another cluster before it ever served hal
   REQUIRE(slots.AwaitWaits("kvd-0", "two clusters were founded"));
   slots.runtime().RunFor(absl::Seconds(15));
   CHECK_FALSE(slots.process("kvd-0").serves());
-  CHECK(slots.Hello("kvd-0")->state == State::kHalted);
+  CHECK(slots.Hello("kvd-0")->state() == kvd::internal::HALTED);
   CHECK(slots.marker.marker().cluster_id == 7);
 }
 
@@ -465,7 +465,7 @@ TEST_CASE("a removed disk idles while its slot is not wanted, and says so") {
   slots.Start("kvd-3");
   REQUIRE(slots.AwaitWaits("kvd-3", "\"kvd-3\" is wanted again when there are more than 3"));
   CHECK(slots.StateOf("kvd-3") == State::kRemoved);
-  CHECK(slots.Hello("kvd-3")->state == State::kRemoved);
+  CHECK(slots.Hello("kvd-3")->state() == kvd::internal::REMOVED);
   const std::string next = slots.IdentityOf("kvd-3").next_uuid;
   CHECK(next.size() == 32);
   slots.desired.Set(4);

@@ -4,6 +4,7 @@
 #include <string>
 #include <vector>
 
+#include "server/cluster/hello.h"
 #include "server/replica/forward.h"
 
 namespace kv::test {
@@ -42,7 +43,7 @@ struct MovingDisk {
   }
 
   raft::Members members{.voters = {1, 2, 3}};
-  std::vector<cluster::Ancestor> ancestors;
+  cluster::Ancestors ancestors;
   cluster::Identity identity;
 };
 
@@ -56,7 +57,7 @@ TEST_CASE("new addresses for this member and another replace all that the settin
     CHECK(disk.Start({"x", "y", "z"}) == PeerUrlsAt({"a", "b", "c"}));
   }
   SECTION("the cluster was recovered") {
-    disk.ancestors = {{.cluster_id = 9, .kept = {}, .members = disk.members}};
+    *disk.ancestors.add_clusters() = cluster::MakeAncestor(9, {}, disk.members);
     disk.Record({"a", "b", "d"});
     CHECK(disk.Start({"x", "y", "z"}) == PeerUrlsAt({"a", "b", "d", "c"}));
   }

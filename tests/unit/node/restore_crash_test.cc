@@ -200,9 +200,9 @@ TEST_CASE("a first start that a backup cannot carry says why and changes nothing
     identity.state = cluster::State::kPromised;
     identity.node_uuid = cluster::MakeNodeUuid(1, 2);
     identity.name = "a";
-    cluster::Founder& self = identity.record.emplace().founders.emplace_back();
-    self.name = "a";
-    self.backup = FindRestore(disk.env(), std::string(kDataDir)).value()->order.Describe();
+    cluster::Founder& self = *identity.record.emplace().add_founders();
+    self.set_name("a");
+    self.set_backup(FindRestore(disk.env(), std::string(kDataDir)).value()->order.Describe());
     Must(cluster::WriteIdentity(disk.env(), fmt::format("{}/identity", kDataDir), identity));
     Must(RemoveDirectory(disk.env(), restore));
     Lone lone(disk, 3);

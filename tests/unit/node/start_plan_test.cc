@@ -4,6 +4,7 @@
 #include <catch2/catch_test_macros.hpp>
 #include <set>
 
+#include "server/cluster/hello.h"
 #include "server/replica/forward.h"
 
 namespace kv::test {
@@ -55,7 +56,7 @@ DiskFacts ChooseFacts(Choices& choose) {
   if (identity.state == kBlank) return facts;
   identity.name = "a";
   if (identity.state == kPromised || choose.Either())
-    identity.record.emplace().founders.emplace_back().name = "a";
+    identity.record.emplace().add_founders()->set_name("a");
   if (identity.state == kPromised) return facts;
   identity.cluster_id = identity.member_id = 1;
   identity.initialized = identity.state != kMember || choose.Either();
@@ -69,9 +70,10 @@ DiskFacts ChooseFacts(Choices& choose) {
   if (choose.Either()) facts.history = {.log_damage = {"earlier"}, .suspect = choose.Either()};
   if (!facts.state_error.ok()) return facts;
   facts.was_written = choose.Either();
-  facts.holds = {.last = {.index = facts.was_written ? 7U : 2U, .term = 1}, .revision = 5};
-  facts.holds->members.voters = {1};
-  facts.holds->members.records[1] = Encode(MemberRecord());
+  const raft::Members members{.voters = {1}, .records = {{1, Encode(MemberRecord())}}};
+  facts.holds =
+      cluster::MakeHolding(0, {.index = facts.was_written ? 7U : 2U, .term = 1}, 0, members);
+  facts.holds->set_revision(5);
   return facts;
 }
 

@@ -10,7 +10,6 @@
 #include "base/check.h"
 #include "base/status.h"
 #include "proto/internal/protocol.h"
-#include "server/cluster/discovery_bootstrap.h"
 #include "server/cluster/hello.h"
 #include "server/kv/machine_version.h"
 
@@ -103,17 +102,12 @@ Founder FounderOf(const NodeStatus& status, const std::vector<std::string>& peer
   return founder;
 }
 
-std::unique_ptr<Bootstrap> Bootstrap::Make(BootstrapOptions options, const Identity* identity,
-                                           uint64_t seed) {
-  if (options.discovery) {
-    return std::make_unique<DiscoveryBootstrap>(std::move(options), identity, seed);
-  }
-  return std::make_unique<Bootstrap>(std::move(options), identity, seed);
-}
-
 Bootstrap::Bootstrap(BootstrapOptions options, const Identity* identity, uint64_t seed)
     : options_(std::move(options)), identity_(*identity), random_(seed) {
-  if (options_.discovery) return;
+  if (discovery_) {
+    StartDiscovery();
+    return;
+  }
   KV_CHECK(std::ranges::is_sorted(options_.list, {}, &ListedMember::name));
   KV_CHECK(std::ranges::find(options_.list, options_.name, &ListedMember::name) !=
            options_.list.end());
@@ -143,8 +137,8 @@ bool Bootstrap::IsRequired(std::string_view name) const {
 }
 
 std::string_view Bootstrap::Source() const {
-  if (!options_.discovery) return "--initial-cluster";
-  return options_.discovery->counts_slots() ? "the names of the peer Service" : "--join";
+  if (!discovery_) return "--initial-cluster";
+  return discovery_->counts_slots() ? "the names of the peer Service" : "--join";
 }
 
 // Returns false for a disk that was admitted, but crashed before creating its log and state. That
@@ -155,7 +149,7 @@ bool Bootstrap::IsMember() const {
 }
 
 bool Bootstrap::JoinsAsAdded() const {
-  return !options_.discovery && !IsMember() && options_.backup.empty() &&
+  return !discovery_ && !IsMember() && options_.backup.empty() &&
          (options_.cluster_exists || identity_.state == State::kMember);
 }
 
@@ -172,9 +166,11 @@ std::vector<ListedMember> Bootstrap::peers() const {
 
 Bootstrap::Output Bootstrap::Tick() {
   Output output;
-  if (IsMember() || !halt_error_.ok()) return output;
+  if (IsMember() || (!halt_error_.ok() && !lost_)) return output;
   ++round_;
-  if (!JoinsAsAdded()) {
+  if (discovery_) {
+    TickDiscovery(output);
+  } else if (!JoinsAsAdded()) {
     SayHello(output);
     ContinueFounding(output);
   } else if (peers_.empty()) {
@@ -199,14 +195,6 @@ void Bootstrap::SayHello(Output& output) {
   }
 }
 
-void Bootstrap::RememberMember(const NodeStatus& member) {
-  Peer& peer = peers_.at(member.name());
-  peer.answers.clear();
-  peer.reason.clear();
-  peer.member = member;
-  peer.member_round = round_;
-}
-
 // Joining.
 
 // Sends a join request to one of `names`, round-robin, unless a request is outstanding.
@@ -228,10 +216,10 @@ JoinRequest Bootstrap::MakeJoinRequest() const {
   request.set_machine_version(options_.machine_version);
   request.set_oldest_machine_version(kOldestVersionToJoin);
   request.set_token_hash(options_.token_hash);
-  request.set_added(!options_.discovery);
-  if (!options_.discovery) return request;
-  request.set_max_voters(static_cast<uint32_t>(options_.discovery->limit.max_voters));
-  request.set_standby_learners(options_.discovery->limit.standbys);
+  request.set_added(!discovery_);
+  if (!discovery_) return request;
+  request.set_max_voters(static_cast<uint32_t>(discovery_->limit.max_voters));
+  request.set_standby_learners(discovery_->limit.standbys);
   return request;
 }
 
@@ -251,7 +239,7 @@ Bootstrap::Output Bootstrap::OnJoinResponse(const std::string& name,
   }
   if (identity_.state == State::kMember && (identity_.cluster_id != response->cluster_id() ||
                                             identity_.member_id != response->member_id())) {
-    absl::Status& error = options_.discovery ? halt_error_ : output.halt;
+    absl::Status& error = discovery_ ? halt_error_ : output.halt;
     error = FailedPrecondition(
         "this disk was granted member {} of cluster {}, and now member {} of cluster {}. Next: "
         "check {}; if the first cluster is gone, empty this data directory",
@@ -315,16 +303,22 @@ Bootstrap::Output Bootstrap::OnHelloRequest(const NodeStatus& from) {
   return output;
 }
 
-bool Bootstrap::IsMissedCommit(const NodeStatus& member) const {
-  return identity_.state == State::kPromised &&
-         identity_.record->cluster_id() == member.cluster_id() && (halt_error_.ok() || lost_);
-}
-
 void Bootstrap::OnMemberMet(const NodeStatus& member, Output& output) {
-  if (IsMissedCommit(member)) {
+  Peer& peer = peers_.at(member.name());
+  const bool missed_commit = identity_.state == State::kPromised &&
+                             identity_.record->cluster_id() == member.cluster_id() &&
+                             (halt_error_.ok() || lost_);
+  if (discovery_ && member.token_hash() != options_.token_hash) {
+    peer.answers.clear();
+    peer.reason = "has a different --initial-cluster-token";
+  } else if (missed_commit) {
     BecomeFounder(*identity_.record, output);
-  } else if (!options_.backup.empty()) {
-    RememberMember(member);
+  } else if (discovery_ || !options_.backup.empty()) {
+    // Under discovery, the next Tick decides whether to join (JoinMembers).
+    peer.answers.clear();
+    peer.reason.clear();
+    peer.member = member;
+    peer.member_round = round_;
   } else {
     output.halt = ContradictionWith(member);
   }
@@ -357,9 +351,9 @@ absl::Status Bootstrap::CheckPeer(const Peer& peer, const NodeStatus& node_statu
   if (StateOf(node_status) == State::kHalted)
     return FailedPrecondition("is HALTED; its log has the reason");
   if (StateOf(node_status) == State::kRemoved) {
-    return FailedPrecondition("was removed from cluster {}{}", Id(node_status.cluster_id()),
-                              options_.discovery ? " and has not begun anew"
-                                                 : "; empty its data directory to use it again");
+    return FailedPrecondition(
+        "was removed from cluster {}{}", Id(node_status.cluster_id()),
+        discovery_ ? " and has not begun anew" : "; empty its data directory to use it again");
   }
   if (node_status.token_hash() != options_.token_hash)
     return FailedPrecondition("has a different --initial-cluster-token");
@@ -374,7 +368,7 @@ absl::Status Bootstrap::CheckPeer(const Peer& peer, const NodeStatus& node_statu
                                 name);
     }
   }
-  if (IsCoordinator() && node_status.has_promise() && !ArePromisesVoid()) {
+  if (IsCoordinator() && node_status.has_promise() && !IsMarkedAsFormed()) {
     const Founder& proposer = node_status.promise().founders(0);
     if (proposer.node_uuid() != identity_.node_uuid &&
         proposer.node_uuid() != node_status.node_uuid()) {
@@ -390,7 +384,7 @@ absl::Status Bootstrap::CheckPeer(const Peer& peer, const NodeStatus& node_statu
 
 absl::Status Bootstrap::CheckPeerConfig(const NodeStatus& node_status) const {
   if (node_status.config_hash() == config_hash_ && !config_hash_.empty()) return absl::OkStatus();
-  const bool counts_slots = options_.discovery && options_.discovery->counts_slots();
+  const bool counts_slots = discovery_ && discovery_->counts_slots();
   if (!counts_slots && !node_status.list().empty()) {
     if (const std::string own = ListText(required_); node_status.list() != own) {
       return FailedPrecondition(
@@ -398,12 +392,11 @@ absl::Status Bootstrap::CheckPeerConfig(const NodeStatus& node_status) const {
           node_status.list(), own);
     }
     return absl::FailedPreconditionError(
-        options_.discovery
-            ? "lists the same members, but in --initial-cluster, or with a different "
-              "--max-voters or --restore-from"
-            : "lists the same members, but not in --initial-cluster");
+        discovery_ ? "lists the same members, but in --initial-cluster, or with a different "
+                     "--max-voters or --restore-from"
+                   : "lists the same members, but not in --initial-cluster");
   }
-  if (!options_.discovery) return FailedPrecondition("has a different --initial-cluster");
+  if (!discovery_) return FailedPrecondition("has a different --initial-cluster");
   if (node_status.config_hash().empty())
     return FailedPrecondition("does not know yet how many members are wanted");
   return absl::FailedPreconditionError(
@@ -482,9 +475,9 @@ absl::Status Bootstrap::BackupBesideCluster(const NodeStatus& member) const {
       "them or empty their data directories, and start them with the same list as this member",
       options_.backup, member.name(), Id(member.cluster_id()),
       BeganWithOwnBackup(member) ? ", which began with the same backup" : "",
-      options_.discovery ? ""
-                         : "run \"kvctl member remove\" if \"kvctl status\" shows this member as "
-                           "down, run \"kvctl member add\", and ");
+      discovery_ ? ""
+                 : "run \"kvctl member remove\" if \"kvctl status\" shows this member as "
+                   "down, run \"kvctl member add\", and ");
 }
 
 Founders Bootstrap::RequiredDisks() const {
@@ -542,7 +535,7 @@ void Bootstrap::ProposeIfAllAnswered(Output& output) {
   // Reuse the record that this disk has stored, for example before a crash, if it still applies.
   const bool again = identity_.state == State::kPromised &&
                      identity_.record->token_hash() == options_.token_hash &&
-                     SameFounders(identity_.record->founders(), *founders) && !ArePromisesVoid();
+                     SameFounders(identity_.record->founders(), *founders) && !IsMarkedAsFormed();
   proposal_ = {.record = again ? *identity_.record : MakeRecord(*std::move(founders)),
                .promised = {}};
   if (!again) output.persist = identity_.Promised(options_.name, proposal_->record);
@@ -622,12 +615,6 @@ Bootstrap::Output Bootstrap::OnPrepareRequest(const FoundingRecord& record) {
   return output;
 }
 
-absl::Status Bootstrap::CheckMayPromise() const {
-  if (!JoinsAsAdded()) return absl::OkStatus();
-  return FailedPrecondition("\"{}\" joins a running cluster (--initial-cluster-state=existing)",
-                            options_.name);
-}
-
 absl::Status Bootstrap::CheckRecord(const FoundingRecord& record) const {
   if (identity_.cluster_id != 0) {
     const std::string_view is = identity_.state == State::kMember    ? "a member"
@@ -638,13 +625,20 @@ absl::Status Bootstrap::CheckRecord(const FoundingRecord& record) const {
   }
   if (!halt_error_.ok())
     return FailedPrecondition("\"{}\" has halted: {}", options_.name, Message(halt_error_));
-  RETURN_IF_ERROR(CheckMayPromise());
+  if (JoinsAsAdded()) {
+    return FailedPrecondition("\"{}\" joins a running cluster (--initial-cluster-state=existing)",
+                              options_.name);
+  }
+  if (discovery_ && (joining_ || !Members().empty()))
+    return FailedPrecondition("\"{}\" has met a cluster and joins it", options_.name);
+  if (required_.empty())
+    return FailedPrecondition("\"{}\" waits: {}", options_.name, waits_.desired);
   if (!backup_.wait.empty() && !HoldsBackup(record.founders()))
     return FailedPrecondition("\"{}\" waits: {}", options_.name, backup_.wait);
   if (record.token_hash() != options_.token_hash)
     return FailedPrecondition("a different --initial-cluster-token");
   if (!HasExpectedFounders(record)) {
-    if (!options_.discovery) return FailedPrecondition("a different --initial-cluster");
+    if (!discovery_) return FailedPrecondition("a different --initial-cluster");
     return FailedPrecondition("the founders are not those that \"{}\" expects", options_.name);
   }
   std::set<uint64_t> ids;
@@ -709,11 +703,6 @@ Bootstrap::Output Bootstrap::OnForgetRequest(uint64_t cluster_id) {
   return output;
 }
 
-absl::Status Bootstrap::Forget(uint64_t /*cluster_id*/, Output& /*output*/) {
-  return FailedPrecondition(
-      "there is no marker here, so nothing keeps blank disks from founding a cluster");
-}
-
 NodeStatus Bootstrap::node_status() const {
   NodeStatus node_status = StatusOf(options_, identity_);
   // Do not report HALTED if `lost_` is set, because the process still looks for members.
@@ -724,10 +713,16 @@ NodeStatus Bootstrap::node_status() const {
 }
 
 std::vector<std::string> Bootstrap::Missing() const {
+  if (lost_ && !backup_.wait.empty()) return {std::string(Message(halt_error_)), backup_.wait};
   if (!halt_error_.ok()) return {std::string(Message(halt_error_))};
-  std::vector<std::string> missing;
-  if (IsMember()) return missing;
+  if (IsMember()) return {};
+  if (discovery_ && identity_.state == State::kRemoved) return {WhyRemoved()};
   if (absl::Status restore = CheckRestore(); !restore.ok()) return {std::string(Message(restore))};
+  return discovery_ ? MissingUnderDiscovery() : MissingToFound();
+}
+
+std::vector<std::string> Bootstrap::MissingToFound() const {
+  std::vector<std::string> missing;
   if (!backup_.wait.empty() && identity_.cluster_id == 0 && !JoinsAsAdded() &&
       (options_.automatic_restore || !HoldsBackup(RequiredDisks())))
     missing.push_back(backup_.wait);
@@ -737,7 +732,7 @@ std::vector<std::string> Bootstrap::Missing() const {
         fmt::format("{} ({}): {}", name, fmt::join(peer.listed.peer_urls, ","), peer.reason));
   }
   if (!IsCoordinator()) {
-    if (missing.empty() && !options_.backup.empty() && !options_.discovery) {
+    if (missing.empty() && !options_.backup.empty() && !discovery_) {
       missing.push_back(fmt::format(
           "\"{}\" to found the cluster; empty disks need --initial-cluster-state=new for that",
           required_.front().name));

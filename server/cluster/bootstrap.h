@@ -9,7 +9,7 @@
 //              meets a member of a running cluster stops with an error.
 //   added      --initial-cluster with --initial-cluster-state=existing: the disk asks the listed
 //              members to admit it as the member that `member add` created for its peer URLs.
-//   discovery  --join, or a StatefulSet: see discovery_bootstrap.h.
+//   discovery  --join, or a StatefulSet: see discovery_bootstrap.cc.
 //
 // Founding is a unanimous agreement in two phases. The first founder is the coordinator. It waits
 // until every listed process has answered two rounds of Hello in a row: none is a member, all have
@@ -37,7 +37,6 @@
 #include <cstdint>
 #include <functional>
 #include <map>
-#include <memory>
 #include <optional>
 #include <string>
 #include <string_view>
@@ -135,17 +134,13 @@ class Bootstrap {
     absl::Status halt;
   };
 
-  // Returns a DiscoveryBootstrap if `options.discovery` is set, and otherwise a Bootstrap.
   // `identity` must outlive it.
-  static std::unique_ptr<Bootstrap> Make(BootstrapOptions options, const Identity* identity,
-                                         uint64_t seed);
   Bootstrap(BootstrapOptions options, const Identity* identity, uint64_t seed);
-  virtual ~Bootstrap() = default;
   Bootstrap(const Bootstrap&) = delete;
   Bootstrap& operator=(const Bootstrap&) = delete;
 
   // Responses may arrive late, twice or never, but a response to kJoin arrives exactly once.
-  virtual Output Tick();  // Begins a round. Call it about once a second.
+  Output Tick();  // Begins a round. Call it about once a second.
   Output OnHelloResponse(const std::string& name, uint64_t round,
                          const absl::StatusOr<NodeStatus>& response);
   Output OnPrepareResponse(const std::string& name, const FoundingRecord& record,
@@ -157,10 +152,10 @@ class Bootstrap {
   // Handles `kvctl cluster forget`. If the verdict is OK, the output has a marker to write.
   Output OnForgetRequest(uint64_t cluster_id);
   // Only discovery uses these inputs. Each read or write of the marker gets exactly one result.
-  virtual Output OnDesiredCount(const DesiredCount& /*desired*/) { return {}; }
-  virtual Output OnNames(const absl::StatusOr<std::vector<std::string>>& /*names*/) { return {}; }
-  virtual Output OnMarkerRead(const absl::StatusOr<Marker>& /*marker*/) { return {}; }
-  virtual Output OnMarkerWritten(const absl::Status& /*status*/) { return {}; }
+  Output OnDesiredCount(const DesiredCount& desired);
+  Output OnNames(const absl::StatusOr<std::vector<std::string>>& names);
+  Output OnMarkerRead(const absl::StatusOr<Marker>& marker);
+  Output OnMarkerWritten(const absl::Status& status);
 
   // The response to Hello.
   NodeStatus node_status() const;
@@ -180,9 +175,9 @@ class Bootstrap {
 
   // The processes and facts that this disk waits for, each with the reason, for example
   // `m2 (http://10.0.0.2:2380): connection refused`.
-  virtual std::vector<std::string> Missing() const;
+  std::vector<std::string> Missing() const;
 
- protected:
+ private:
   struct Peer {
     ListedMember listed;
     bool required = false;  // The peer is listed or wanted, so founding needs its response.
@@ -197,24 +192,20 @@ class Bootstrap {
     FoundingRecord record;
     std::map<std::string, bool, std::less<>> promised;
   };
+  // Reasons to wait that Missing() reports under discovery. Empty if they do not apply.
+  struct Waits {
+    std::string desired;
+    std::string names;
+    std::string marker;
+    std::string alone;
+    std::string finish_update;  // See DesiredCount.
+  };
 
   // Called when this disk, which is no member yet, meets a member of a cluster.
-  virtual void OnMemberMet(const NodeStatus& member, Output& output);
-  // Fails if this disk must not promise any record now.
-  virtual absl::Status CheckMayPromise() const;
-  // Whether the coordinator may propose a record once all processes have answered.
-  virtual bool MayPropose(const Founders& /*founders*/) { return true; }
-  // Whether the coordinator may ignore existing promises and propose a new record.
-  virtual bool ArePromisesVoid() const { return false; }
-  // Called when all founders have promised the proposal.
-  virtual void OnAllPromised(Output& output) { BecomeFounder(proposal_->record, output); }
-  // Gives up a lost cluster by setting `output.write_marker`.
-  virtual absl::Status Forget(uint64_t cluster_id, Output& output);
-
+  void OnMemberMet(const NodeStatus& member, Output& output);
   bool JoinsAsAdded() const;  // Whether this disk joins as a member that an operator has added.
   void AskToJoin(const std::vector<std::string>& names, Output& output);
   void SayHello(Output& output);
-  void RememberMember(const NodeStatus& member);
   // Whether this disk must not join the cluster of `member`, because it would lose its backup.
   bool KeepsBackupFrom(const NodeStatus& member) const;
   // Makes `candidates` the peers. A cluster is founded only if all of `required` respond. The first
@@ -231,27 +222,9 @@ class Bootstrap {
   void ContinueFounding(Output& output);
   void FoundIfAllPromised(Output& output);
   void BecomeFounder(const FoundingRecord& record, Output& output);
-  // Whether this disk promised to found the cluster of `member`, and missed the commit.
-  bool IsMissedCommit(const NodeStatus& member) const;
   absl::Status ContradictionWith(const NodeStatus& member) const;
   // The source of names and addresses, for error messages.
   std::string_view Source() const;
-
-  const BootstrapOptions options_;
-  const Identity& identity_;
-  uint64_t round_ = 0;
-  // The listed members, or the wanted slots in their order. Empty while the count is unknown.
-  std::vector<ListedMember> required_;
-  size_t founders_ = 0;  // The number of founders at the front of `required_`.
-  std::map<std::string, Peer, std::less<>> peers_;
-  std::optional<Proposal> proposal_;  // Only the coordinator has a proposal.
-  bool joining_ = false;              // A response to kJoin is outstanding.
-  std::string join_wait_;             // Why no member has admitted this disk yet.
-  BackupVerdict backup_{options_.asks_backup ? "an answer from the store of --backup-url" : ""};
-  absl::Status halt_error_;
-  bool lost_ = false;  // `halt_error_` says that all disks are lost. Reset if a member appears.
-
- private:
   // Fails if this disk cannot found a cluster with the peer.
   absl::Status CheckPeer(const Peer& peer, const NodeStatus& node_status) const;
   absl::Status CheckPeerConfig(const NodeStatus& node_status) const;
@@ -268,7 +241,49 @@ class Bootstrap {
   void ProposeIfAllAnswered(Output& output);
   FoundingRecord MakeRecord(Founders founders);
   void AskPromises(Output& output);
+  std::vector<std::string> MissingToFound() const;
 
+  // Discovery (discovery_bootstrap.cc).
+  void StartDiscovery();
+  void TickDiscovery(Output& output);
+  void SetSlots(std::vector<ListedMember> required, std::vector<ListedMember> candidates);
+  void ReadPlatform(Output& output);
+  bool IsNamed(std::string_view name) const;
+  bool MustKnowNames() const;
+  std::vector<const NodeStatus*> Members() const;  // The members that have answered lately.
+  // Returns false if no member has answered. Otherwise asks one to admit this disk, or halts.
+  bool JoinMembers(Output& output);
+  absl::Status CheckMembersAgree(const std::vector<const NodeStatus*>& members) const;
+  // Fails if this disk must not ask to join the cluster of `member` now.
+  absl::Status CheckMayJoin(const NodeStatus& member) const;
+  // Whether the coordinator may propose a record once all processes have answered.
+  bool MayPropose(const Founders& founders);
+  bool HasMarker() const { return discovery_ && discovery_->has_marker; }
+  bool MayReplaceMarked() const;  // Whether a new cluster may replace the one in the marker.
+  bool MarkerAllowsFounding() const;
+  // If so, the coordinator may ignore existing promises and propose a new record.
+  bool IsMarkedAsFormed() const { return marker_ && marker_->phase == Marker::Phase::kFormed; }
+  bool IsTotalLoss();
+  void OnAllPromised(Output& output);
+  absl::Status Forget(uint64_t cluster_id, Output& output);  // Sets `output.write_marker`.
+  std::string WhyRemoved() const;
+  std::string WhyStale() const;
+  std::vector<std::string> MissingUnderDiscovery() const;
+
+  const BootstrapOptions options_;
+  const std::optional<Discovery>& discovery_ = options_.discovery;
+  const Identity& identity_;
+  uint64_t round_ = 0;
+  // The listed members, or the wanted slots in their order. Empty while the count is unknown.
+  std::vector<ListedMember> required_;
+  size_t founders_ = 0;  // The number of founders at the front of `required_`.
+  std::map<std::string, Peer, std::less<>> peers_;
+  std::optional<Proposal> proposal_;  // Only the coordinator has a proposal.
+  bool joining_ = false;              // A response to kJoin is outstanding.
+  std::string join_wait_;             // Why no member has admitted this disk yet.
+  BackupVerdict backup_{options_.asks_backup ? "an answer from the store of --backup-url" : ""};
+  absl::Status halt_error_;
+  bool lost_ = false;  // `halt_error_` says that all disks are lost. Reset if a member appears.
   raft::SplitMix64 random_;
   std::string config_hash_;
   uint64_t join_requests_ = 0;
@@ -276,6 +291,10 @@ class Bootstrap {
   // The last Hello from an unlisted process that holds a backup, and the round in which it came.
   std::optional<NodeStatus> unlisted_;
   uint64_t unlisted_round_ = 0;
+  std::optional<std::vector<std::string>> names_;  // Set if the last read was usable.
+  std::optional<Marker> marker_;                   // Set while its content is known.
+  std::optional<Marker> writing_marker_;           // Set while a write is outstanding.
+  Waits waits_;
 };
 
 }  // namespace kv::cluster

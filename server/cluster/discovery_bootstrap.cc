@@ -1,11 +1,23 @@
-#include "server/cluster/discovery_bootstrap.h"
-
+// The part of Bootstrap that decides what a blank disk does when nobody lists the members: it joins
+// the cluster that it finds, or it founds one with the other blank disks.
+//
+// It asks the process of every wanted slot. If any is a member, that member is asked to admit this
+// disk. If all are blank, the first few slots found a cluster by the protocol of bootstrap.h, and
+// the others join it. A slot that does not answer is waited for. A contradiction never ends the
+// process: it becomes HALTED, does nothing more, and says why.
+//
+// A marker (platform.h), if there is one, survives the loss of all disks. The coordinator sets
+// it to "forming F" before it becomes a member of F. If it says "formed", no other cluster is
+// founded beside the one that it names. Without a marker, or if the marker is to be ignored, the
+// number of wanted slots could be too low to find every member. Then every process that has a name
+// at the platform must answer too, wanted or not.
 #include <fmt/format.h>
 
 #include <algorithm>
 #include <utility>
 
 #include "base/status.h"
+#include "server/cluster/bootstrap.h"
 #include "server/cluster/fork.h"
 #include "server/cluster/hello.h"
 #include "storage/mvcc/lineage.h"
@@ -51,82 +63,73 @@ absl::Status CheckCount(const DesiredCount& desired) {
 
 }  // namespace
 
-DiscoveryBootstrap::DiscoveryBootstrap(BootstrapOptions options, const Identity* identity,
-                                       uint64_t seed)
-    : Bootstrap(std::move(options), identity, seed), discovery_(*options_.discovery) {
-  if (discovery_.counts_slots()) waits_.desired = "the number of wanted members was not read yet";
-  if (discovery_.has_marker) waits_.marker = "the marker was not read yet";
+void Bootstrap::StartDiscovery() {
+  if (discovery_->counts_slots()) waits_.desired = "the number of wanted members was not read yet";
+  if (discovery_->has_marker) waits_.marker = "the marker was not read yet";
   waits_.names = "the names of the peer Service were not read yet";
-  SetSlots(discovery_.slots, discovery_.counts_slots()
-                                 ? discovery_.Slots(0, discovery_.founders_max)
-                                 : discovery_.slots);
+  SetSlots(discovery_->slots, discovery_->counts_slots()
+                                  ? discovery_->Slots(0, discovery_->founders_max)
+                                  : discovery_->slots);
 }
 
-void DiscoveryBootstrap::SetSlots(std::vector<ListedMember> required,
-                                  std::vector<ListedMember> candidates) {
-  const size_t founders = std::min(required.size(), discovery_.founders_max);
+void Bootstrap::SetSlots(std::vector<ListedMember> required, std::vector<ListedMember> candidates) {
+  const size_t founders = std::min(required.size(), discovery_->founders_max);
   std::string hash = required.empty() ? "" : HashSlots(options_.token_hash, required, founders);
   for (const std::string& name : names_.value_or(std::vector<std::string>())) {
-    candidates.push_back(discovery_.Slot(name));
+    candidates.push_back(discovery_->Slot(name));
   }
   SetRequired(std::move(required), founders, std::move(hash), candidates);
   for (auto& [name, peer] : peers_) peer.named = IsNamed(name);
 }
 
-Bootstrap::Output DiscoveryBootstrap::Tick() {
-  Output output;
-  if (IsMember() || (!halt_error_.ok() && !lost_)) return output;
-  ++round_;
+void Bootstrap::TickDiscovery(Output& output) {
+  ReadPlatform(output);
   if (identity_.state == State::kRemoved) {
-    ReadPlatform(output);
     // Become blank and rejoin if the StatefulSet wants this slot again. --join needs an operator.
-    output.begin_anew = discovery_.counts_slots() && IsRequired(options_.name);
-    return output;
+    output.begin_anew = discovery_->counts_slots() && IsRequired(options_.name);
+    return;
   }
   SayHello(output);
-  ReadPlatform(output);
   if (!JoinMembers(output) && identity_.state != State::kStale && !IsTotalLoss()) {
     ContinueFounding(output);
   }
-  return output;
 }
 
 // The platform: wanted slots, names, marker.
 
-void DiscoveryBootstrap::ReadPlatform(Output& output) {
+void Bootstrap::ReadPlatform(Output& output) {
   const bool due = (round_ - 1) % kPlatformRounds == 0;
   output.read_names = MustKnowNames() && (due || !names_);
-  output.read_desired = due && discovery_.counts_slots();
-  output.read_marker = due && discovery_.has_marker;
+  output.read_desired = due && discovery_->counts_slots();
+  output.read_marker = due && discovery_->has_marker;
 }
 
-Bootstrap::Output DiscoveryBootstrap::OnDesiredCount(const DesiredCount& desired) {
-  if (IsMember() || !discovery_.counts_slots()) return {};
+Bootstrap::Output Bootstrap::OnDesiredCount(const DesiredCount& desired) {
+  if (IsMember() || !discovery_ || !discovery_->counts_slots()) return {};
   const absl::Status counted = CheckCount(desired);
   waits_.desired = Message(counted);
   waits_.finish_update = desired.finish_update;
   std::vector<ListedMember> required;
-  if (counted.ok()) required = discovery_.Slots(desired.first, desired.count);
+  if (counted.ok()) required = discovery_->Slots(desired.first, desired.count);
   if (required == required_) return {};
-  const uint64_t asked = std::max<uint64_t>(desired.count, discovery_.founders_max);
-  SetSlots(std::move(required), counted.ok() ? discovery_.Slots(desired.first, asked) : peers());
+  const uint64_t asked = std::max<uint64_t>(desired.count, discovery_->founders_max);
+  SetSlots(std::move(required), counted.ok() ? discovery_->Slots(desired.first, asked) : peers());
   return {};
 }
 
-bool DiscoveryBootstrap::IsNamed(std::string_view name) const {
+bool Bootstrap::IsNamed(std::string_view name) const {
   return names_ && std::ranges::find(*names_, name) != names_->end();
 }
 
 // Whether founding must wait for the pod names from DNS. If the marker is absent or ignored, only
 // those names reveal members of an existing cluster in slots beyond the desired count.
-bool DiscoveryBootstrap::MustKnowNames() const {
-  if (!discovery_.counts_slots() || !IsCoordinator()) return false;
-  return !discovery_.has_marker || (MayReplaceMarked() && IsMarkedAsFormed());
+bool Bootstrap::MustKnowNames() const {
+  if (!discovery_->counts_slots() || !IsCoordinator()) return false;
+  return !discovery_->has_marker || (MayReplaceMarked() && IsMarkedAsFormed());
 }
 
-Bootstrap::Output DiscoveryBootstrap::OnNames(
-    const absl::StatusOr<std::vector<std::string>>& names) {
-  if (IsMember()) return {};
+Bootstrap::Output Bootstrap::OnNames(const absl::StatusOr<std::vector<std::string>>& names) {
+  if (IsMember() || !discovery_) return {};
   names_.reset();
   if (names.ok()) names_ = *names;
   if (!names.ok()) {
@@ -139,7 +142,7 @@ Bootstrap::Output DiscoveryBootstrap::OnNames(
   }
   for (const std::string& name : names_.value_or(std::vector<std::string>())) {
     if (name == options_.name) continue;
-    peers_.try_emplace(name).first->second.listed = discovery_.Slot(name);
+    peers_.try_emplace(name).first->second.listed = discovery_->Slot(name);
   }
   for (auto& [name, peer] : peers_) peer.named = IsNamed(name);
   return {};
@@ -147,18 +150,7 @@ Bootstrap::Output DiscoveryBootstrap::OnNames(
 
 // Joining.
 
-void DiscoveryBootstrap::OnMemberMet(const NodeStatus& member, Output& output) {
-  Peer& peer = peers_.at(member.name());
-  if (member.token_hash() != options_.token_hash) {
-    peer.answers.clear();
-    peer.reason = "has a different --initial-cluster-token";
-    return;
-  }
-  if (IsMissedCommit(member)) return BecomeFounder(*identity_.record, output);
-  RememberMember(member);  // The next Tick decides whether to join (JoinMembers).
-}
-
-std::vector<const NodeStatus*> DiscoveryBootstrap::Members() const {
+std::vector<const NodeStatus*> Bootstrap::Members() const {
   std::vector<const NodeStatus*> members;
   for (const auto& [name, peer] : peers_) {
     if (peer.member) members.push_back(&*peer.member);
@@ -166,7 +158,7 @@ std::vector<const NodeStatus*> DiscoveryBootstrap::Members() const {
   return members;
 }
 
-bool DiscoveryBootstrap::JoinMembers(Output& output) {
+bool Bootstrap::JoinMembers(Output& output) {
   const std::vector<const NodeStatus*> members = WithLeader(Members());
   if (members.empty()) {
     join_wait_.clear();
@@ -190,8 +182,7 @@ bool DiscoveryBootstrap::JoinMembers(Output& output) {
   return true;
 }
 
-absl::Status DiscoveryBootstrap::CheckMembersAgree(
-    const std::vector<const NodeStatus*>& members) const {
+absl::Status Bootstrap::CheckMembersAgree(const std::vector<const NodeStatus*>& members) const {
   const NodeStatus& first = *members.front();
   for (const NodeStatus* member : members) {
     if (member->cluster_id() != first.cluster_id()) {
@@ -222,13 +213,13 @@ absl::Status DiscoveryBootstrap::CheckMembersAgree(
   return is_void ? absl::OkStatus() : ContradictionWith(first);
 }
 
-absl::Status DiscoveryBootstrap::CheckMayJoin(const NodeStatus& member) const {
+absl::Status Bootstrap::CheckMayJoin(const NodeStatus& member) const {
   const bool is_damaged = identity_.state == State::kStale && options_.log_damaged;
   if (is_damaged && identity_.superseded_by == 0 && member.cluster_id() != identity_.cluster_id) {
     return FailedPrecondition("an operator, because \"{}\" is a member of another cluster, {:x}",
                               member.name(), member.cluster_id());
   }
-  if (discovery_.counts_slots() && waits_.desired.empty() && !IsRequired(options_.name)) {
+  if (discovery_->counts_slots() && waits_.desired.empty() && !IsRequired(options_.name)) {
     return FailedPrecondition("\"{}\" is not wanted: the {} wanted members are \"{}\" to \"{}\"",
                               options_.name, required_.size(), required_.front().name,
                               required_.back().name);
@@ -244,21 +235,13 @@ absl::Status DiscoveryBootstrap::CheckMayJoin(const NodeStatus& member) const {
 
 // Founding.
 
-absl::Status DiscoveryBootstrap::CheckMayPromise() const {
-  if (joining_ || !Members().empty()) {
-    return FailedPrecondition("\"{}\" has met a cluster and joins it", options_.name);
-  }
-  if (required_.empty())
-    return FailedPrecondition("\"{}\" waits: {}", options_.name, waits_.desired);
-  return absl::OkStatus();
-}
-
-bool DiscoveryBootstrap::MayPropose(const Founders& founders) {
+bool Bootstrap::MayPropose(const Founders& founders) {
+  if (!discovery_) return true;
   if (!halt_error_.ok() || !Members().empty() || joining_) return false;
   if (MustKnowNames() && !names_) return false;
-  if (discovery_.has_marker) return MarkerAllowsFounding();
+  if (discovery_->has_marker) return MarkerAllowsFounding();
   // A single founder needs the operator's consent: --initial-cluster-state=new, or a backup.
-  if (founders_ > 1 || discovery_.may_found_alone || HoldsBackup(founders) || backup_.restore != 0)
+  if (founders_ > 1 || discovery_->may_found_alone || HoldsBackup(founders) || backup_.restore != 0)
     return true;
   waits_.alone = fmt::format(
       "\"{}\" would found alone, and no marker shows whether it had a cluster before; if it had "
@@ -267,26 +250,22 @@ bool DiscoveryBootstrap::MayPropose(const Founders& founders) {
   return false;
 }
 
-bool DiscoveryBootstrap::IsMarkedAsFormed() const {
-  return marker_ && marker_->phase == Marker::Phase::kFormed;
-}
-
-bool DiscoveryBootstrap::MayReplaceMarked() const {
+bool Bootstrap::MayReplaceMarked() const {
   if (!marker_) return false;
-  if (marker_->ephemeral && discovery_.replaces_ephemeral) return true;
+  if (marker_->ephemeral && discovery_->replaces_ephemeral) return true;
   return backup_.restore != 0 && IsSameCluster(marker_->cluster_id, backup_.restore);
 }
 
-bool DiscoveryBootstrap::MarkerAllowsFounding() const {
+bool Bootstrap::MarkerAllowsFounding() const {
   if (!marker_) return false;
   return !IsMarkedAsFormed() || MayReplaceMarked();
 }
 
 // Halts the process if the marker names a cluster, but all wanted slots answer as non-members.
-bool DiscoveryBootstrap::IsTotalLoss() {
+bool Bootstrap::IsTotalLoss() {
   if (!halt_error_.ok() && !lost_) return true;
   const std::optional<Founders> founders = AnsweringFounders();
-  lost_ = discovery_.has_marker && IsMarkedAsFormed() && !MayReplaceMarked() &&
+  lost_ = discovery_->has_marker && IsMarkedAsFormed() && !MayReplaceMarked() &&
           IsRequired(options_.name) && founders;
   halt_error_ = absl::OkStatus();
   if (lost_ && HoldsBackup(*founders)) {
@@ -303,9 +282,9 @@ bool DiscoveryBootstrap::IsTotalLoss() {
   return lost_;
 }
 
-void DiscoveryBootstrap::OnAllPromised(Output& output) {
+void Bootstrap::OnAllPromised(Output& output) {
   const FoundingRecord& record = proposal_->record;
-  if (!discovery_.has_marker) return BecomeFounder(record, output);
+  if (!HasMarker()) return BecomeFounder(record, output);
   if (writing_marker_ || !marker_) return;
   const bool is_named = marker_->cluster_id == record.cluster_id();
   if (is_named && marker_->phase == Marker::Phase::kForming) return BecomeFounder(record, output);
@@ -320,9 +299,9 @@ void DiscoveryBootstrap::OnAllPromised(Output& output) {
   output.write_marker = writing_marker_;
 }
 
-Bootstrap::Output DiscoveryBootstrap::OnMarkerRead(const absl::StatusOr<Marker>& marker) {
+Bootstrap::Output Bootstrap::OnMarkerRead(const absl::StatusOr<Marker>& marker) {
   Output output;
-  if (IsMember() || writing_marker_) return output;
+  if (IsMember() || !discovery_ || writing_marker_) return output;
   if (!marker.ok()) {
     marker_.reset();
     waits_.marker = fmt::format("the marker cannot be read: {}", Message(marker.status()));
@@ -334,7 +313,7 @@ Bootstrap::Output DiscoveryBootstrap::OnMarkerRead(const absl::StatusOr<Marker>&
   return output;
 }
 
-Bootstrap::Output DiscoveryBootstrap::OnMarkerWritten(const absl::Status& status) {
+Bootstrap::Output Bootstrap::OnMarkerWritten(const absl::Status& status) {
   Output output;
   const std::optional<Marker> written = std::exchange(writing_marker_, std::nullopt);
   if (IsMember() || !written) return output;
@@ -353,8 +332,11 @@ Bootstrap::Output DiscoveryBootstrap::OnMarkerWritten(const absl::Status& status
 
 // Requests and status for operators.
 
-absl::Status DiscoveryBootstrap::Forget(uint64_t cluster_id, Output& output) {
-  if (!discovery_.has_marker) return Bootstrap::Forget(cluster_id, output);
+absl::Status Bootstrap::Forget(uint64_t cluster_id, Output& output) {
+  if (!HasMarker()) {
+    return FailedPrecondition(
+        "there is no marker here, so nothing keeps blank disks from founding a cluster");
+  }
   if (writing_marker_ || !marker_)
     return FailedPrecondition("the marker is being read or written; try again");
   if (!lost_) {
@@ -374,10 +356,10 @@ absl::Status DiscoveryBootstrap::Forget(uint64_t cluster_id, Output& output) {
   return absl::OkStatus();
 }
 
-std::string DiscoveryBootstrap::WhyRemoved() const {
+std::string Bootstrap::WhyRemoved() const {
   const std::string was = fmt::format("member {:x} was removed from cluster {:x}",
                                       identity_.member_id, identity_.cluster_id);
-  if (!discovery_.counts_slots()) {
+  if (!discovery_->counts_slots()) {
     return fmt::format("{}; to join again, start with an empty data directory", was);
   }
   if (!waits_.desired.empty()) return fmt::format("{}; {}", was, waits_.desired);
@@ -385,7 +367,7 @@ std::string DiscoveryBootstrap::WhyRemoved() const {
                      options_.name, required_.size());
 }
 
-std::string DiscoveryBootstrap::WhyStale() const {
+std::string Bootstrap::WhyStale() const {
   if (identity_.superseded_by != 0) {
     return fmt::format(
         "a leader of cluster {:x}, which replaces cluster {:x}, to admit this disk; the data of "
@@ -398,12 +380,7 @@ std::string DiscoveryBootstrap::WhyStale() const {
       identity_.member_id, identity_.cluster_id);
 }
 
-std::vector<std::string> DiscoveryBootstrap::Missing() const {
-  if (lost_ && !backup_.wait.empty()) return {std::string(Message(halt_error_)), backup_.wait};
-  if (!halt_error_.ok()) return {std::string(Message(halt_error_))};
-  if (IsMember()) return {};
-  if (identity_.state == State::kRemoved) return {WhyRemoved()};
-  if (absl::Status restore = CheckRestore(); !restore.ok()) return {std::string(Message(restore))};
+std::vector<std::string> Bootstrap::MissingUnderDiscovery() const {
   std::vector<std::string> missing;
   const auto add = [&missing](const std::string& wait) {
     if (!wait.empty()) missing.push_back(wait);
@@ -415,7 +392,7 @@ std::vector<std::string> DiscoveryBootstrap::Missing() const {
   add(waits_.marker);
   add(waits_.alone);
   if (MustKnowNames() && !names_) add(waits_.names);
-  for (const std::string& wait : Bootstrap::Missing()) add(wait);
+  for (const std::string& wait : MissingToFound()) add(wait);
   if (!options_.backup.empty() && !required_.empty() && !IsRequired(options_.name)) {
     add(fmt::format("a cluster with this backup; \"{}\" is not one of the members that create it",
                     options_.name));

@@ -33,7 +33,7 @@ BootstrapDriver::BootstrapDriver(NodeContext& context, DataDirectory& disk,
                                  cluster::BootstrapOptions options, Done done)
     : context_(context),
       disk_(disk),
-      bootstrap_(Bootstrap::Make(std::move(options), &disk.identity(), context.runtime.Random())),
+      bootstrap_(std::move(options), &disk.identity(), context.runtime.Random()),
       done_(std::move(done)) {
   handle_->Open(context.loop.get());
 }
@@ -44,10 +44,10 @@ void BootstrapDriver::Close() {
 }
 
 void BootstrapDriver::Start() {
-  if (bootstrap_->IsMember()) return Finish({});
+  if (bootstrap_.IsMember()) return Finish({});
   const NodeConfig& config = context_.config;
   std::vector<std::string> others;
-  for (const cluster::ListedMember& peer : bootstrap_->peers()) others.push_back(peer.name);
+  for (const cluster::ListedMember& peer : bootstrap_.peers()) others.push_back(peer.name);
   if (config.discovery) {
     context_.Info("not a member yet; looking for the others");
   } else if (config.initial_cluster_exists && disk_.backup().empty()) {
@@ -64,7 +64,7 @@ void BootstrapDriver::Start() {
 }
 
 void BootstrapDriver::Tick() {
-  if (!closed_) CarryOut(bootstrap_->Tick());
+  if (!closed_) CarryOut(bootstrap_.Tick());
   if (closed_) return;
   Report();
   const absl::Duration jitter =
@@ -87,7 +87,7 @@ void BootstrapDriver::CarryOut(Bootstrap::Output output, PeerCompletion caller) 
   for (const Bootstrap::Request& request : output.requests) Send(request);
   FAILPOINT("founding.promise_told", reached == State::kPromised);
   FAILPOINT("founding.member_told", reached == State::kMember);
-  if (!output.halt.ok() || output.begin_anew || output.restore || bootstrap_->IsMember())
+  if (!output.halt.ok() || output.begin_anew || output.restore || bootstrap_.IsMember())
     Finish(output);
 }
 
@@ -101,7 +101,7 @@ void BootstrapDriver::Finish(const Bootstrap::Output& last) {
 
 void BootstrapDriver::Send(const Bootstrap::Request& request) {
   using Kind = Bootstrap::Request::Kind;
-  const std::vector<std::string>& urls = bootstrap_->FindPeer(request.to)->peer_urls;
+  const std::vector<std::string>& urls = bootstrap_.FindPeer(request.to)->peer_urls;
   // Stay with a URL while it works: founding needs answers in two rounds in a row.
   const size_t choice = url_choices_[request.to];
   const auto call = [&](const char* method, std::string body, absl::Duration timeout, auto done) {
@@ -116,21 +116,21 @@ void BootstrapDriver::Send(const Bootstrap::Request& request) {
   switch (request.kind) {
     case Kind::kHello:
       return call(
-          cluster::kHelloCall, cluster::EncodeHello(bootstrap_->node_status(), request.to),
+          cluster::kHelloCall, cluster::EncodeHello(bootstrap_.node_status(), request.to),
           kCallTimeout, [this, request](const absl::StatusOr<std::string>& answer) {
-            CarryOut(bootstrap_->OnHelloResponse(request.to, request.round,
-                                                 DecodeAnswer(answer, cluster::DecodeHelloAnswer)));
+            CarryOut(bootstrap_.OnHelloResponse(request.to, request.round,
+                                                DecodeAnswer(answer, cluster::DecodeHelloAnswer)));
           });
     case Kind::kPrepare:
       return call(cluster::kPrepareCall, cluster::EncodeRecordRequest(*request.record),
                   kCallTimeout, [this, request](const absl::StatusOr<std::string>& answer) {
-                    CarryOut(bootstrap_->OnPrepareResponse(
+                    CarryOut(bootstrap_.OnPrepareResponse(
                         request.to, *request.record, DecodeAnswer(answer, cluster::DecodeVerdict)));
                   });
     case Kind::kJoin:
-      return call(cluster::kJoinCall, bootstrap_->MakeJoinRequest().SerializeAsString(),
+      return call(cluster::kJoinCall, bootstrap_.MakeJoinRequest().SerializeAsString(),
                   kJoinTimeout, [this, request](const absl::StatusOr<std::string>& answer) {
-                    CarryOut(bootstrap_->OnJoinResponse(
+                    CarryOut(bootstrap_.OnJoinResponse(
                         request.to, DecodeAnswer(answer, cluster::DecodeJoinAnswer)));
                   });
   }
@@ -146,7 +146,7 @@ void BootstrapDriver::ReadPlatform(const Bootstrap::Output& output) {
                                     handle->Post([this, status = std::move(status)] {
                                       if (Forgotten forgotten = std::exchange(forgotten_, nullptr))
                                         std::move(forgotten)(status);
-                                      CarryOut(bootstrap_->OnMarkerWritten(status));
+                                      CarryOut(bootstrap_.OnMarkerWritten(status));
                                     });
                                   });
   }
@@ -154,7 +154,7 @@ void BootstrapDriver::ReadPlatform(const Bootstrap::Output& output) {
     context_.config.marker->ReadForBootstrap(
         OnLoop(handle_, [this](const absl::StatusOr<cluster::Marker>& marker) {
           reading_marker_ = false;
-          CarryOut(bootstrap_->OnMarkerRead(marker));
+          CarryOut(bootstrap_.OnMarkerRead(marker));
         }));
   }
   if (output.read_names && !std::exchange(reading_names_, true)) {
@@ -162,13 +162,13 @@ void BootstrapDriver::ReadPlatform(const Bootstrap::Output& output) {
         context_.config.names,
         OnLoop(handle_, [this](const absl::StatusOr<std::vector<std::string>>& names) {
           reading_names_ = false;
-          CarryOut(bootstrap_->OnNames(names));
+          CarryOut(bootstrap_.OnNames(names));
         }));
   }
   if (output.read_desired && !std::exchange(reading_desired_, true)) {
     const auto done = [this](const cluster::DesiredCount& desired) {
       reading_desired_ = false;
-      CarryOut(bootstrap_->OnDesiredCount(desired));
+      CarryOut(bootstrap_.OnDesiredCount(desired));
     };
     if (context_.config.desired != nullptr) {
       context_.config.desired->Read(OnLoop(handle_, done));
@@ -181,7 +181,7 @@ void BootstrapDriver::ReadPlatform(const Bootstrap::Output& output) {
 // Requests and status for operators.
 
 void BootstrapDriver::Forget(uint64_t cluster_id, Forgotten done) {
-  Bootstrap::Output output = bootstrap_->OnForgetRequest(cluster_id);
+  Bootstrap::Output output = bootstrap_.OnForgetRequest(cluster_id);
   if (!output.verdict.ok()) return std::move(done)(output.verdict);
   context_.Warn(
       fmt::format("an operator gives up cluster {:x}, whose disks are all lost: blank "
@@ -192,11 +192,11 @@ void BootstrapDriver::Forget(uint64_t cluster_id, Forgotten done) {
 }
 
 void BootstrapDriver::Report() {
-  const std::vector<std::string> missing = bootstrap_->Missing();
-  const absl::Status& halt = bootstrap_->halt_error();
+  const std::vector<std::string> missing = bootstrap_.Missing();
+  const absl::Status& halt = bootstrap_.halt_error();
   context_.Report(halt.ok() ? disk_.identity().state : State::kHalted, missing);
   // Log a new halt or restore error at once, and anything else once per kReportInterval.
-  const absl::Status contradiction = halt.ok() ? bootstrap_->CheckRestore() : halt;
+  const absl::Status contradiction = halt.ok() ? bootstrap_.CheckRestore() : halt;
   const bool is_new = !contradiction.ok() && contradiction != reported_contradiction_;
   if (!is_new && context_.runtime.Uptime() - reported_ < kReportInterval) return;
   reported_ = context_.runtime.Uptime();

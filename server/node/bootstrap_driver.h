@@ -29,18 +29,18 @@ class BootstrapDriver {
   void Start();
   void Close();  // Stops all callbacks. Call it from any thread, before the loop is destroyed.
 
-  void OnHello(const cluster::NodeStatus& from) { CarryOut(bootstrap_->OnHelloRequest(from)); }
+  void OnHello(const cluster::NodeStatus& from) { CarryOut(bootstrap_.OnHelloRequest(from)); }
   void OnPrepare(const cluster::FoundingRecord& record, PeerCompletion caller) {
-    CarryOut(bootstrap_->OnPrepareRequest(record), std::move(caller));
+    CarryOut(bootstrap_.OnPrepareRequest(record), std::move(caller));
   }
   void OnBackup(cluster::BackupVerdict verdict) {
-    CarryOut(bootstrap_->OnBackup(std::move(verdict)));
+    CarryOut(bootstrap_.OnBackup(std::move(verdict)));
   }
   // Gives up a lost cluster. `done` gets the refusal, or the result of writing the marker.
   using Forgotten = absl::AnyInvocable<void(absl::Status) &&>;
   void Forget(uint64_t cluster_id, Forgotten done);
 
-  const Bootstrap& bootstrap() const { return *bootstrap_; }
+  const Bootstrap& bootstrap() const { return bootstrap_; }
 
  private:
   void Tick();
@@ -52,7 +52,7 @@ class BootstrapDriver {
 
   NodeContext& context_;
   DataDirectory& disk_;
-  const std::unique_ptr<Bootstrap> bootstrap_;
+  Bootstrap bootstrap_;
   const Done done_;
   const std::shared_ptr<LoopHandle> handle_ = std::make_shared<LoopHandle>();
   std::atomic<bool> closed_ = false;

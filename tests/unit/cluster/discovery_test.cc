@@ -5,7 +5,7 @@
 #include <vector>
 
 #include "base/status.h"
-#include "server/cluster/discovery_bootstrap.h"
+#include "server/cluster/bootstrap.h"
 #include "server/cluster/hello.h"
 #include "server/cluster/join.h"
 #include "server/cluster/marker_protocol.h"
@@ -78,7 +78,7 @@ bool Contains(std::string_view text, std::string_view part) {
 }
 
 TEST_CASE("a blank disk joins the members it meets, once at a time") {
-  OnDisk<DiscoveryBootstrap> bootstrap(OptionsOf("c"), BlankDisk(0xc), 1);
+  OnDisk bootstrap(OptionsOf("c"), BlankDisk(0xc), 1);
   CHECK_FALSE(AsksToJoin(bootstrap.Tick()));
   bootstrap.OnHelloResponse("a", 1, MemberAt("a", 7, 0xa));
   CHECK(AsksToJoin(bootstrap.Tick()));
@@ -109,7 +109,7 @@ TEST_CASE("a stale disk asks to join as another one, and begins anew only once i
   stale.name = "c";
   stale.initialized = true;
   stale.next_uuid = MakeNodeUuid(0, 0xd);
-  OnDisk<DiscoveryBootstrap> bootstrap(OptionsOf("c"), stale, 1);
+  OnDisk bootstrap(OptionsOf("c"), stale, 1);
   // Whatever it hears, it promises and founds nothing.
   CHECK(Contains(Message(bootstrap.OnPrepareRequest(RecordOf(8)).verdict),
                  "on an old disk of a member of cluster 7"));
@@ -149,13 +149,12 @@ TEST_CASE("a stale disk founds nothing, even as the coordinator of blank disks")
   stale.name = "a";
   stale.initialized = true;
   stale.next_uuid = MakeNodeUuid(0, 0xd);
-  OnDisk<DiscoveryBootstrap> bootstrap(OptionsOf("a"), stale, 1);
+  OnDisk bootstrap(OptionsOf("a"), stale, 1);
   for (uint64_t round = 1; round <= 3; ++round) {
     bootstrap.Tick();
     for (const char* name : {"b", "c"}) {
       const uint64_t disk = name[0] == 'b' ? 0xb : 0xc;
-      const NodeStatus blank =
-          OnDisk<DiscoveryBootstrap>(OptionsOf(name), BlankDisk(disk), 2).node_status();
+      const NodeStatus blank = OnDisk(OptionsOf(name), BlankDisk(disk), 2).node_status();
       CHECK_FALSE(bootstrap.OnHelloResponse(name, round, blank).persist.has_value());
     }
   }
@@ -163,7 +162,7 @@ TEST_CASE("a stale disk founds nothing, even as the coordinator of blank disks")
 }
 
 TEST_CASE("who has met a cluster promises nothing any more") {
-  OnDisk<DiscoveryBootstrap> bootstrap(OptionsOf("b"), BlankDisk(0xb), 1);
+  OnDisk bootstrap(OptionsOf("b"), BlankDisk(0xb), 1);
   bootstrap.Tick();
   bootstrap.OnHelloResponse("c", 1, MemberAt("c", 7, 0xc));
   CHECK(Contains(Message(bootstrap.OnPrepareRequest(RecordOf(8)).verdict), "has met a cluster"));
@@ -177,7 +176,7 @@ TEST_CASE("who has met a cluster promises nothing any more") {
 }
 
 TEST_CASE("members of two clusters halt whoever sees both") {
-  OnDisk<DiscoveryBootstrap> bootstrap(OptionsOf("c"), BlankDisk(0xc), 1);
+  OnDisk bootstrap(OptionsOf("c"), BlankDisk(0xc), 1);
   bootstrap.Tick();
   bootstrap.OnHelloResponse("a", 1, MemberAt("a", 7, 0xa));
   bootstrap.OnHelloResponse("b", 1, MemberAt("b", 8, 0xb));
@@ -190,7 +189,7 @@ TEST_CASE("members of two clusters halt whoever sees both") {
 }
 
 TEST_CASE("the last members of a cluster that was given up halt nobody") {
-  OnDisk<DiscoveryBootstrap> bootstrap(OptionsOf("c"), BlankDisk(0xc), 1);
+  OnDisk bootstrap(OptionsOf("c"), BlankDisk(0xc), 1);
   bootstrap.Tick();
   NodeStatus next = MemberAt("b", 8, 0xb);
   next.set_leader_id(0xb);
@@ -205,10 +204,10 @@ TEST_CASE("the last members of a cluster that was given up halt nobody") {
 TEST_CASE("all wanted slots are asked, not only those that found") {
   BootstrapOptions options = OptionsOf("a");
   options.discovery->founders_max = 2;
-  OnDisk<DiscoveryBootstrap> bootstrap(options, BlankDisk(0xa), 1);
+  OnDisk bootstrap(options, BlankDisk(0xa), 1);
   BootstrapOptions other = OptionsOf("b");
   other.discovery->founders_max = 2;
-  const NodeStatus blank = OnDisk<DiscoveryBootstrap>(other, BlankDisk(0xb), 2).node_status();
+  const NodeStatus blank = OnDisk(other, BlankDisk(0xb), 2).node_status();
   for (uint64_t round = 1; round <= 5; ++round) {
     bootstrap.Tick();
     bootstrap.OnHelloResponse("b", round, blank);
@@ -220,7 +219,7 @@ TEST_CASE("all wanted slots are asked, not only those that found") {
 }
 
 TEST_CASE("a member on a copy of this disk halts") {
-  OnDisk<DiscoveryBootstrap> bootstrap(OptionsOf("c"), BlankDisk(0xa), 1);
+  OnDisk bootstrap(OptionsOf("c"), BlankDisk(0xa), 1);
   bootstrap.Tick();
   bootstrap.OnHelloResponse("a", 1, MemberAt("a", 7, 0xa));
   CHECK_FALSE(AsksToJoin(bootstrap.Tick()));
@@ -228,7 +227,7 @@ TEST_CASE("a member on a copy of this disk halts") {
 }
 
 TEST_CASE("a promise is void once the disk that asked for it is a member elsewhere") {
-  OnDisk<DiscoveryBootstrap> bootstrap(OptionsOf("c"), BlankDisk(0xc), 1);
+  OnDisk bootstrap(OptionsOf("c"), BlankDisk(0xc), 1);
   bootstrap.Tick();
   REQUIRE(bootstrap.OnPrepareRequest(RecordOf(7)).verdict.ok());
   SECTION("it is: nobody can be a member of what was promised") {
@@ -256,7 +255,7 @@ TEST_CASE("a crash between the grant and the first files asks again, and wants t
   granted.cluster_id = 7;
   granted.member_id = 99;
   granted.name = "c";
-  OnDisk<DiscoveryBootstrap> bootstrap(OptionsOf("c"), granted, 1);
+  OnDisk bootstrap(OptionsOf("c"), granted, 1);
   CHECK_FALSE(bootstrap.IsMember());
   bootstrap.Tick();
   SECTION("the same") {
@@ -327,7 +326,7 @@ TEST_CASE("a foreign marker halts who never served, and only warns who did") {
 TEST_CASE("only a cluster whose disks are all lost is forgotten") {
   BootstrapOptions options = OptionsOf("a");
   options.discovery->has_marker = true;
-  OnDisk<DiscoveryBootstrap> bootstrap(options, BlankDisk(0xa), 1);
+  OnDisk bootstrap(options, BlankDisk(0xa), 1);
   bootstrap.Tick();
   bootstrap.OnMarkerRead(MarkerOf(Marker::Phase::kFormed, 7));
   // Nobody knows what b and c hold.
@@ -339,9 +338,7 @@ TEST_CASE("only a cluster whose disks are all lost is forgotten") {
       BootstrapOptions other = OptionsOf(name);
       other.discovery->has_marker = true;
       bootstrap.OnHelloResponse(
-          name, round,
-          OnDisk<DiscoveryBootstrap>(other, BlankDisk(name[0] == 'b' ? 0xb : 0xc), 2)
-              .node_status());
+          name, round, OnDisk(other, BlankDisk(name[0] == 'b' ? 0xb : 0xc), 2).node_status());
     }
     bootstrap.Tick();
   }

@@ -84,7 +84,8 @@ void FoundingCluster::Start(const std::string& name, const Flags& flags) {
   Process process{.flags = flags, .bootstrap = {}, .forming = {}, .life = ++lives_};
   BootstrapOptions options = OptionsOf(SlotOf(name), flags);
   options.backup = disk.backup;
-  process.bootstrap = Bootstrap::Make(std::move(options), &disk.identity, random_.Next());
+  process.bootstrap =
+      std::make_unique<Bootstrap>(std::move(options), &disk.identity, random_.Next());
   processes_[name] = std::move(process);
 }
 

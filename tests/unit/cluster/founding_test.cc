@@ -87,7 +87,7 @@ TEST_CASE("a founder refuses records that do not fit, and keeps what it promised
   };
   for (const Row& row : rows) {
     INFO(row.what);
-    OnDisk<Bootstrap> bootstrap(ListOptions("b"), BlankB(), 1);
+    OnDisk bootstrap(ListOptions("b"), BlankB(), 1);
     FoundingRecord record = RecordOf(7, 1);
     row.change(record);
     const Bootstrap::Output output = bootstrap.OnPrepareRequest(record);
@@ -99,7 +99,7 @@ TEST_CASE("a founder refuses records that do not fit, and keeps what it promised
 }
 
 TEST_CASE("a promise binds to the disk that asked for it") {
-  OnDisk<Bootstrap> bootstrap(ListOptions("b"), BlankB(), 1);
+  OnDisk bootstrap(ListOptions("b"), BlankB(), 1);
   CHECK(bootstrap.OnPrepareRequest(RecordOf(7, 1)).verdict.ok());
   // A twin of a runs on another disk at the same time.
   FoundingRecord twin = RecordOf(8, 1);
@@ -114,7 +114,7 @@ TEST_CASE("a promise binds to the disk that asked for it") {
 }
 
 TEST_CASE("of one disk's records the newest holds, whatever comes late") {
-  OnDisk<Bootstrap> bootstrap(ListOptions("b"), BlankB(), 1);
+  OnDisk bootstrap(ListOptions("b"), BlankB(), 1);
   CHECK(bootstrap.OnPrepareRequest(RecordOf(7, 1)).verdict.ok());
   CHECK(bootstrap.OnPrepareRequest(RecordOf(8, 2)).verdict.ok());
   CHECK(HasText(Message(bootstrap.OnPrepareRequest(RecordOf(7, 1)).verdict),
@@ -132,13 +132,13 @@ TEST_CASE("of one disk's records the newest holds, whatever comes late") {
 }
 
 TEST_CASE("a disk does not become a founder of a cluster that it has not promised") {
-  OnDisk<Bootstrap> bootstrap(ListOptions("b"), BlankB(), 1);
+  OnDisk bootstrap(ListOptions("b"), BlankB(), 1);
   CHECK_FALSE(bootstrap.OnHelloRequest(HelloOfMember(7)).halt.ok());
   CHECK(bootstrap.identity().state == State::kBlank);
 }
 
 TEST_CASE("a member promises nothing and stays what it is") {
-  OnDisk<Bootstrap> bootstrap(ListOptions("b"), BlankB(), 1);
+  OnDisk bootstrap(ListOptions("b"), BlankB(), 1);
   bootstrap.OnPrepareRequest(RecordOf(7, 1));
   bootstrap.OnHelloRequest(HelloOfMember(7));
   REQUIRE(bootstrap.IsMember());
@@ -151,7 +151,7 @@ TEST_CASE("a member promises nothing and stays what it is") {
 }
 
 TEST_CASE("a promise and a member of another cluster contradict each other") {
-  OnDisk<Bootstrap> bootstrap(ListOptions("b"), BlankB(), 1);
+  OnDisk bootstrap(ListOptions("b"), BlankB(), 1);
   bootstrap.OnPrepareRequest(RecordOf(7, 1));
   NodeStatus member = HelloOfMember(8);
   const Bootstrap::Output output = bootstrap.OnHelloResponse("a", 1, member);
@@ -166,7 +166,7 @@ TEST_CASE("a promise and a member of another cluster contradict each other") {
 }
 
 TEST_CASE("an answer from somebody else at the address is no answer") {
-  OnDisk<Bootstrap> bootstrap(ListOptions("b"), BlankB(), 1);
+  OnDisk bootstrap(ListOptions("b"), BlankB(), 1);
   NodeStatus other = BlankStatus();
   other.set_name("x");
   other.set_state(ToWire(State::kMember));
@@ -177,14 +177,14 @@ TEST_CASE("an answer from somebody else at the address is no answer") {
 }
 
 TEST_CASE("a copied data directory and another protocol are named") {
-  OnDisk<Bootstrap> bootstrap(ListOptions("b"), BlankB(), 1);
-  OnDisk<Bootstrap> copy(ListOptions("a"), BlankB(), 2);
+  OnDisk bootstrap(ListOptions("b"), BlankB(), 1);
+  OnDisk copy(ListOptions("a"), BlankB(), 2);
   bootstrap.OnHelloResponse("a", 1, copy.node_status());
   CHECK(HasText(bootstrap.Missing().front(), "is a copy of this member's"));
 
   Identity other;
   other.node_uuid = MakeNodeUuid(0, 0xa);
-  NodeStatus future = OnDisk<Bootstrap>(ListOptions("a"), other, 3).node_status();
+  NodeStatus future = OnDisk(ListOptions("a"), other, 3).node_status();
   future.set_protocol_min(kProtocolMax + 1);
   future.set_protocol_max(kProtocolMax + 1);
   bootstrap.OnHelloResponse("a", 1, future);
@@ -194,7 +194,7 @@ TEST_CASE("a copied data directory and another protocol are named") {
   bootstrap.OnHelloResponse("a", 1, future);
   CHECK(HasText(bootstrap.Missing().front(), "speaks protocols 1 to 1"));
 
-  NodeStatus removed = OnDisk<Bootstrap>(ListOptions("a"), other, 3).node_status();
+  NodeStatus removed = OnDisk(ListOptions("a"), other, 3).node_status();
   removed.set_state(ToWire(State::kRemoved));
   bootstrap.OnHelloResponse("a", 1, removed);
   CHECK(HasText(bootstrap.Missing().front(), "was removed from cluster"));

@@ -12,25 +12,22 @@ struct StoredIdentity {
   Identity stored;
 };
 
-// `Machine` is Bootstrap or DiscoveryBootstrap.
-template <typename Machine>
-class OnDisk : private StoredIdentity, public Machine {
+class OnDisk : private StoredIdentity, public Bootstrap {
  public:
-  using Output = Bootstrap::Output;
   OnDisk(BootstrapOptions options, Identity identity, uint64_t seed)
-      : StoredIdentity{std::move(identity)}, Machine(std::move(options), &stored, seed) {}
+      : StoredIdentity{std::move(identity)}, Bootstrap(std::move(options), &stored, seed) {}
 
-  Output Tick() override { return Store(Machine::Tick()); }
-  Output OnHelloRequest(const NodeStatus& from) { return Store(Machine::OnHelloRequest(from)); }
+  Output Tick() { return Store(Bootstrap::Tick()); }
+  Output OnHelloRequest(const NodeStatus& from) { return Store(Bootstrap::OnHelloRequest(from)); }
   Output OnHelloResponse(const std::string& name, uint64_t round,
                          const absl::StatusOr<NodeStatus>& response) {
-    return Store(Machine::OnHelloResponse(name, round, response));
+    return Store(Bootstrap::OnHelloResponse(name, round, response));
   }
   Output OnPrepareRequest(const FoundingRecord& record) {
-    return Store(Machine::OnPrepareRequest(record));
+    return Store(Bootstrap::OnPrepareRequest(record));
   }
   Output OnJoinResponse(const std::string& name, const absl::StatusOr<JoinAnswer>& response) {
-    return Store(Machine::OnJoinResponse(name, response));
+    return Store(Bootstrap::OnJoinResponse(name, response));
   }
 
  private:

@@ -10,7 +10,7 @@
 #include <string>
 #include <vector>
 
-#include "server/cluster/peer_survey.h"
+#include "server/cluster/node_status.h"
 
 namespace kv::cluster {
 

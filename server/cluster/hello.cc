@@ -5,22 +5,12 @@
 #include "base/sha256.h"
 #include "base/status.h"
 #include "proto/internal/parse.h"
-#include "proto/internal/protocol.h"
 #include "storage/disk/files.h"
 
 namespace kv::cluster {
 namespace {
 
 namespace pb = ::kvd::internal;
-
-static_assert(ToWire(State::kBlank) == pb::BLANK && ToWire(State::kStale) == pb::STALE);
-
-pb::Position ToMessage(Position position) {
-  pb::Position message;
-  message.set_index(position.index);
-  message.set_term(position.term);
-  return message;
-}
 
 absl::Status Malformed(std::string_view what) { return InvalidArgument("malformed {}", what); }
 
@@ -35,37 +25,6 @@ std::string Text(const std::vector<ListedMember>& list) {
 }
 
 }  // namespace
-
-NodeStatus BlankStatus() {
-  NodeStatus status;
-  status.set_state(pb::BLANK);
-  status.set_protocol_min(kProtocolMin);
-  status.set_protocol_max(kProtocolMax);
-  *status.mutable_ancestors() = Ancestors();
-  return status;
-}
-
-Holding MakeHolding(Term term, Position last, Index commit, const raft::Members& members) {
-  Holding holding;
-  holding.set_term(term);
-  *holding.mutable_last() = ToMessage(last);
-  holding.set_commit(commit);
-  holding.set_members(raft::Encode(members));
-  return holding;
-}
-
-Ancestor MakeAncestor(uint64_t cluster_id, Position kept, const raft::Members& members) {
-  Ancestor ancestor;
-  ancestor.set_cluster_id(cluster_id);
-  *ancestor.mutable_kept() = ToMessage(kept);
-  ancestor.set_members(raft::Encode(members));
-  return ancestor;
-}
-
-Ancestors DecodeAncestors(std::string_view bytes) {
-  Ancestors ancestors;
-  return ParseFromPeer(bytes, ancestors) ? ancestors : Ancestors();
-}
 
 std::string EncodeHello(const NodeStatus& from, const std::string& to_name) {
   Hello hello;

@@ -15,13 +15,6 @@ namespace kv::cluster {
 inline constexpr char kHelloCall[] = "hello";
 inline constexpr char kPrepareCall[] = "prepare";
 
-// Returns the status of a process that says nothing about itself. Every status begins as this one.
-NodeStatus BlankStatus();
-Holding MakeHolding(Term term, Position last, Index commit, const raft::Members& members);
-Ancestor MakeAncestor(uint64_t cluster_id, Position kept, const raft::Members& members);
-// Encoded lists can be concatenated to append them. Malformed input decodes as an empty list.
-Ancestors DecodeAncestors(std::string_view bytes);
-
 // Any process other than `to_name` responds with an error. A response is a Hello without a name.
 using Hello = kvd::internal::HelloRequest;
 std::string EncodeHello(const NodeStatus& from, const std::string& to_name = "");

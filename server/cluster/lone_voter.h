@@ -26,7 +26,7 @@
 #include "absl/status/statusor.h"
 #include "absl/time/time.h"
 #include "server/cluster/bootstrap.h"
-#include "server/cluster/peer_survey.h"
+#include "server/cluster/node_status.h"
 #include "server/cluster/platform.h"
 #include "server/raft/members.h"
 

@@ -3,6 +3,7 @@
 #pragma once
 
 #include <string>
+#include <string_view>
 #include <vector>
 
 #include "server/cluster/identity.h"
@@ -19,6 +20,13 @@ using NodeStatus = kvd::internal::NodeStatus;
 using Holding = kvd::internal::Holding;      // A summary of a member's log and state.
 using Ancestors = kvd::internal::Ancestors;  // The clusters that were given up (fork.h).
 using Ancestor = Ancestors::Cluster;
+
+// Returns the status of a process that says nothing about itself. Every status begins as this one.
+NodeStatus BlankStatus();
+Holding MakeHolding(Term term, Position last, Index commit, const raft::Members& members);
+Ancestor MakeAncestor(uint64_t cluster_id, Position kept, const raft::Members& members);
+// Encoded lists can be concatenated to append them. Malformed input decodes as an empty list.
+Ancestors DecodeAncestors(std::string_view bytes);
 
 // Decodes the `members` of a Holding, an Ancestor or a JoinAnswer. Empty if they are not known.
 template <typename Message>
@@ -45,5 +53,16 @@ struct ListedMember {
 inline ListedMember ListingOf(const NodeStatus& of) {
   return {of.name(), ToVector(of.peer_urls())};
 }
+
+// The members without `self`, with the addresses in their records.
+std::vector<ListedMember> OthersOf(const raft::Members& members, MemberId self);
+
+struct PeerStatus {
+  ListedMember who;
+  absl::StatusOr<NodeStatus> node_status;  // An error if the process has not responded.
+};
+// Returns the responses that describe a log (`holds`), from running or halted processes. Stale
+// disks of a superseded cluster are left out, unless there are no other disks.
+std::vector<const NodeStatus*> DisksAmong(const std::vector<PeerStatus>& seen);
 
 }  // namespace kv::cluster

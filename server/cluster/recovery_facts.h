@@ -7,7 +7,7 @@
 #include <string>
 #include <vector>
 
-#include "server/cluster/peer_survey.h"
+#include "server/cluster/node_status.h"
 #include "storage/mvcc/restore_record.h"
 
 namespace kv::cluster {

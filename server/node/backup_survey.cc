@@ -5,7 +5,6 @@
 
 #include "base/status.h"
 #include "server/backup/restore.h"
-#include "server/cluster/hello.h"
 #include "storage/backup/restorable_end.h"
 #include "storage/backup/succession.h"
 

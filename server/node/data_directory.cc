@@ -15,7 +15,6 @@
 #include "base/status.h"
 #include "server/backup/restore.h"
 #include "server/cluster/force.h"
-#include "server/cluster/hello.h"
 #include "server/node/relocation.h"
 #include "server/replica/forward.h"
 #include "storage/disk/files.h"

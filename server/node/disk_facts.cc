@@ -7,7 +7,6 @@
 #include "base/mark.h"
 #include "base/status.h"
 #include "server/cluster/fork.h"
-#include "server/cluster/hello.h"
 #include "server/replica/recovery.h"
 #include "storage/etcd/directory.h"
 

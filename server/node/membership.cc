@@ -91,17 +91,16 @@ class OldCopyCheck : public std::enable_shared_from_this<OldCopyCheck> {
     const std::vector<std::string> urls = cluster::ToVector(hello->self().peer_urls());
     const cluster::ListedMember who{.name = hello->self().name(),
                                     .peer_urls = {urls[context_.runtime.Random() % urls.size()]}};
-    cluster::SurveyPeers(&context_.network, context_.handle, cluster::BlankStatus(), {who},
-                         cluster::kSurveyTimeout,
-                         [self = shared_from_this()](const std::vector<cluster::PeerStatus>& seen) {
-                           --self->open_callers_;
-                           self->OnCallerStatus(seen);
-                         });
+    SurveyPeers(context_, cluster::BlankStatus(), {who},
+                [self = shared_from_this()](const Seen& seen) {
+                  --self->open_callers_;
+                  self->OnCallerStatus(seen);
+                });
   }
 
  private:
   // The caller chose the address, so its answer stops this member only if the settings list it.
-  void OnCallerStatus(const std::vector<cluster::PeerStatus>& seen) {
+  void OnCallerStatus(const Seen& seen) {
     const std::string evidence = FindEvidence(seen);
     if (evidence.empty()) return;
     const cluster::ListedMember& caller = seen.front().who;
@@ -119,7 +118,7 @@ class OldCopyCheck : public std::enable_shared_from_this<OldCopyCheck> {
         evidence, url));
   }
 
-  void OnSurvey(const std::vector<cluster::PeerStatus>& seen) {
+  void OnSurvey(const Seen& seen) {
     if (const std::string evidence = FindEvidence(seen); !evidence.empty())
       return disk_.EndAsStale(evidence);
     if (!context_.active() || unconfirmed_.members.empty()) return;
@@ -135,7 +134,7 @@ class OldCopyCheck : public std::enable_shared_from_this<OldCopyCheck> {
 
   // Returns why the answers show that this disk is an old copy. If they don't, returns nothing and
   // resumes replication to the members that have confirmed the disk.
-  std::string FindEvidence(const std::vector<cluster::PeerStatus>& seen) {
+  std::string FindEvidence(const Seen& seen) {
     if (!context_.active()) return {};
     // The log has grown since the start, so only `unconfirmed_` may compare commit indexes.
     const cluster::LoneVoter voter{.cluster_id = replica_.cluster_id(),

@@ -7,6 +7,7 @@
 
 #include "base/status.h"
 #include "server/cluster/acknowledged.h"
+#include "server/node/peer_watch.h"
 #include "server/raft/describe.h"
 #include "server/replica/forward.h"
 
@@ -102,12 +103,12 @@ void MembershipLeader::ProbeSlotHolders(const std::shared_ptr<PendingJoin>& join
   for (MemberRecord& holder : cluster::HoldersToReplace(machine_.members(), join->request)) {
     holders.push_back({.name = std::move(holder.name), .peer_urls = std::move(holder.peer_urls)});
   }
-  cluster::SurveyPeers(
-      &context_.network, context_.handle, self_, holders, kHelloTimeout,
-      [this, join](const std::vector<cluster::PeerStatus>& seen) { Admit(*join, seen); });
+  SurveyPeers(
+      context_, self_, holders, [this, join](const Seen& seen) { Admit(*join, seen); },
+      kHelloTimeout);
 }
 
-void MembershipLeader::Admit(PendingJoin& join, const std::vector<cluster::PeerStatus>& holders) {
+void MembershipLeader::Admit(PendingJoin& join, const Seen& holders) {
   if (!Leads()) return join.caller.Answer(NotLeading());
   // A damaged leader admits nobody: a stale disk would give up its data and get no snapshot.
   if (machine_.health() != raft::Health::kSound) {

@@ -15,7 +15,6 @@
 #include "base/log_limit.h"
 #include "proto/internal/peer.pb.h"
 #include "server/cluster/admission.h"
-#include "server/cluster/peer_survey.h"
 #include "server/cluster/permits.h"
 #include "server/cluster/reconciler.h"
 #include "server/node/context.h"

@@ -10,7 +10,6 @@
 
 #include "base/status.h"
 #include "proto/internal/command.pb.h"
-#include "server/cluster/hello.h"
 #include "server/kv/rate_limiter.h"
 
 namespace kv {
@@ -294,7 +293,7 @@ void Node::GatherFacts(absl::Duration backup_timeout, FactsGathered done) {
     const cluster::NodeStatus self = startup_.node_status();
     SurveyAll(context_, self,
               self.has_holds() ? std::vector<cluster::ListedMember>() : startup_.likely_peers(),
-              [=, this, done = std::move(done)](std::vector<cluster::PeerStatus> seen) mutable {
+              [=, this, done = std::move(done)](Seen seen) mutable {
                 seen.insert(seen.begin(), {.who = cluster::ListingOf(self),
                                            .node_status = startup_.node_status()});
                 backups_.Read(

@@ -5,6 +5,7 @@
 #include <set>
 
 #include "base/mark.h"
+#include "base/status.h"
 #include "server/cluster/fork.h"
 #include "server/cluster/hello.h"
 #include "server/node/relocation.h"
@@ -18,14 +19,29 @@ using cluster::PeerStatus;
 constexpr absl::Duration kWatchInterval = absl::Seconds(5);
 constexpr absl::Duration kWatchIntervalLeaderless = absl::Seconds(1);
 
+struct OpenSurvey {
+  Seen peers;
+  size_t awaited = 0;
+  PeersSurveyed done;
+
+  void OnAnswer(size_t who, const absl::StatusOr<std::string>& answer) {
+    // Keep the first successful response from any of the peer's URLs.
+    absl::StatusOr<cluster::NodeStatus>& known = peers[who].node_status;
+    if (!known.ok()) known = answer.ok() ? cluster::DecodeHelloAnswer(*answer) : answer.status();
+    Count();
+  }
+  void Count() {
+    if (--awaited == 0) std::move(done)(std::move(peers));
+  }
+};
+
 void AddMembers(const raft::Members& members, std::vector<ListedMember>& list) {
   std::ranges::move(cluster::OthersOf(members, 0), std::back_inserter(list));
 }
 
 // Asks the processes in `wanted` that are not in `seen` yet, and appends their responses to `seen`.
 void SurveyRest(NodeContext& context, const ListedMember& self,
-                const std::vector<ListedMember>& wanted, std::vector<PeerStatus> seen,
-                cluster::PeersSurveyed done) {
+                const std::vector<ListedMember>& wanted, Seen seen, PeersSurveyed done) {
   std::vector<ListedMember> rest;
   for (const ListedMember& listed : wanted) {
     const auto is_same = [&listed](const ListedMember& other) {
@@ -35,31 +51,51 @@ void SurveyRest(NodeContext& context, const ListedMember& self,
     if (std::ranges::none_of(seen, is_same, &PeerStatus::who)) rest.push_back(listed);
   }
   // Send an empty status. A member's Hello could halt an unrelated blank disk at an old address.
-  cluster::SurveyPeers(
-      &context.network, context.handle, cluster::BlankStatus(), rest, cluster::kSurveyTimeout,
-      [seen = std::move(seen), done = std::move(done)](std::vector<PeerStatus> more) mutable {
-        std::ranges::move(more, std::back_inserter(seen));
-        std::move(done)(std::move(seen));
-      });
+  SurveyPeers(context, cluster::BlankStatus(), rest,
+              [seen = std::move(seen), done = std::move(done)](Seen more) mutable {
+                std::ranges::move(more, std::back_inserter(seen));
+                std::move(done)(std::move(seen));
+              });
 }
 
 }  // namespace
 
+void SurveyPeers(NodeContext& context, const cluster::NodeStatus& self,
+                 const std::vector<ListedMember>& others, PeersSurveyed done,
+                 absl::Duration timeout) {
+  const auto survey = std::make_shared<OpenSurvey>();
+  survey->done = std::move(done);
+  survey->awaited = 1;  // The Post below counts too, so that an empty survey completes.
+  for (const ListedMember& other : others) {
+    survey->awaited += other.peer_urls.size();
+    survey->peers.push_back({.who = other, .node_status = Unavailable("it has no address")});
+  }
+  for (size_t who = 0; who < others.size(); ++who) {
+    const std::string hello = cluster::EncodeHello(self, others[who].name);
+    for (const std::string& url : others[who].peer_urls) {
+      context.network.Call(
+          url, cluster::kHelloCall, hello, timeout,
+          OnLoop(context.handle, [survey, who](const absl::StatusOr<std::string>& answer) {
+            survey->OnAnswer(who, answer);
+          }));
+    }
+  }
+  context.handle->Post([survey] { survey->Count(); });
+}
+
 void SurveyAll(NodeContext& context, const cluster::NodeStatus& self,
-               std::vector<ListedMember> more, cluster::PeersSurveyed done) {
+               std::vector<ListedMember> more, PeersSurveyed done) {
   AddMembers(cluster::MembersOf(self), more);
   for (const cluster::Ancestor& ancestor : self.ancestors().clusters())
     AddMembers(cluster::MembersIn(ancestor), more);
   const std::vector<ListedMember> listed = ListedPeers(context.config, more);
   more.insert(more.begin(), listed.begin(), listed.end());
   const ListedMember own = cluster::ListingOf(self);
-  SurveyRest(context, own, more, {},
-             [&context, own, done = std::move(done)](std::vector<PeerStatus> seen) mutable {
-               std::vector<ListedMember> named;
-               for (const auto* disk : DisksAmong(seen))
-                 AddMembers(cluster::MembersOf(*disk), named);
-               SurveyRest(context, own, named, std::move(seen), std::move(done));
-             });
+  SurveyRest(context, own, more, {}, [&context, own, done = std::move(done)](Seen seen) mutable {
+    std::vector<ListedMember> named;
+    for (const auto* disk : DisksAmong(seen)) AddMembers(cluster::MembersOf(*disk), named);
+    SurveyRest(context, own, named, std::move(seen), std::move(done));
+  });
 }
 
 void PeerWatch::Survey() {
@@ -72,7 +108,7 @@ void PeerWatch::Survey() {
   SurveyRest(context_, {}, cluster::OthersOf(cluster::MembersOf(self), self.member_id()), {}, done);
 }
 
-void PeerWatch::OnSurvey(const std::vector<PeerStatus>& seen) {
+void PeerWatch::OnSurvey(const Seen& seen) {
   if (!context_.active()) return;
   const cluster::NodeStatus self = read_self_();
   if (const uint64_t by = SupersededBy(self.cluster_id(), seen); by != 0) return superseded_(by);

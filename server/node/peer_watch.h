@@ -7,16 +7,24 @@
 #include <utility>
 #include <vector>
 
-#include "server/cluster/peer_survey.h"
+#include "server/cluster/node_status.h"
 #include "server/node/context.h"
 
 namespace kv {
+
+// Sends a Hello from `self` to all URLs of each of `others`. `done` gets the results in the order
+// of `others` within `timeout`, unless the node is destroyed first.
+using Seen = std::vector<cluster::PeerStatus>;
+using PeersSurveyed = absl::AnyInvocable<void(Seen) &&>;
+void SurveyPeers(NodeContext& context, const cluster::NodeStatus& self,
+                 const std::vector<cluster::ListedMember>& others, PeersSurveyed done,
+                 absl::Duration timeout = absl::Seconds(2));
 
 // Asks for the status of `more`, of the processes that the settings list, and of the present and
 // former members that `self` knows. It then asks the members that the answers name. The result may
 // have a process twice, at two addresses. `done` is called unless the node is destroyed first.
 void SurveyAll(NodeContext& context, const cluster::NodeStatus& self,
-               std::vector<cluster::ListedMember> more, cluster::PeersSurveyed done);
+               std::vector<cluster::ListedMember> more, PeersSurveyed done);
 
 // PeerWatch surveys the other processes every few seconds, while the node is active. It tells the
 // replica of members that have moved, reports forks (server/cluster/fork.h), and notices that the
@@ -33,7 +41,7 @@ class PeerWatch {
   void Survey();  // Starts the periodic survey. Call it once.
 
  private:
-  void OnSurvey(const std::vector<cluster::PeerStatus>& seen);
+  void OnSurvey(const Seen& seen);
 
   NodeContext& context_;
   Replica& replica_;

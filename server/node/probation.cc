@@ -7,7 +7,7 @@
 
 #include "base/status.h"
 #include "base/url.h"
-#include "server/cluster/hello.h"
+#include "server/node/peer_watch.h"
 #include "server/node/start_plan.h"
 #include "server/replica/forward.h"
 
@@ -71,11 +71,11 @@ void Probation::OnForeignCall(const LocalIdentity& caller) {
   ++open_checks_;
   cluster::ListedMember who{.name = caller.name, .peer_urls = caller.peer_urls};
   who.peer_urls.resize(std::min(who.peer_urls.size(), kCallerUrlsMax));
-  cluster::SurveyPeers(&context_.network, context_.handle, cluster::BlankStatus(), {who},
-                       cluster::kSurveyTimeout, std::bind_front(&Probation::OnCallerStatus, this));
+  SurveyPeers(context_, cluster::BlankStatus(), {who},
+              std::bind_front(&Probation::OnCallerStatus, this));
 }
 
-void Probation::OnCallerStatus(const std::vector<cluster::PeerStatus>& seen) {
+void Probation::OnCallerStatus(const Seen& seen) {
   --open_checks_;
   const absl::StatusOr<cluster::NodeStatus>& caller = seen.front().node_status;
   cluster::Identity identity = disk_.identity();

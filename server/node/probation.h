@@ -13,7 +13,7 @@
 
 #include <vector>
 
-#include "server/cluster/peer_survey.h"
+#include "server/cluster/node_status.h"
 #include "server/node/data_directory.h"
 
 namespace kv {

@@ -56,7 +56,7 @@ void ForcedRecovery::Survey() {
                     {fmt::format("the marker cannot be read: {}", Message(marker.status()))});
     context_.After(kSurveyPause, [this] { Survey(); });
   };
-  SurveyAll(context_, facts_.self, {}, [this, on_marker](std::vector<cluster::PeerStatus> seen) {
+  SurveyAll(context_, facts_.self, {}, [this, on_marker](Seen seen) {
     facts_.others.processes = std::move(seen);
     if (context_.config.marker == nullptr) return Decide();
     context_.config.marker->Read(OnLoop(context_.handle, on_marker));
@@ -168,13 +168,11 @@ void SoleVoterCheck::Start() {
 }
 
 void SoleVoterCheck::Survey(const cluster::Others& others) {
-  cluster::SurveyPeers(
-      &context_.network, context_.handle, self_, others.listed, cluster::kSurveyTimeout,
-      [this, others](const std::vector<cluster::PeerStatus>& seen) { Decide(others, seen); });
+  SurveyPeers(context_, self_, others.listed,
+              [this, others](const Seen& seen) { Decide(others, seen); });
 }
 
-void SoleVoterCheck::Decide(const cluster::Others& others,
-                            const std::vector<cluster::PeerStatus>& seen) {
+void SoleVoterCheck::Decide(const cluster::Others& others, const Seen& seen) {
   if (!context_.active()) return;
   const absl::Duration now = context_.runtime.Uptime();
   const cluster::LoneDecision decision =

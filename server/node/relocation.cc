@@ -4,8 +4,6 @@
 #include <functional>
 #include <iterator>
 
-#include "server/cluster/peer_survey.h"
-
 namespace kv {
 namespace {
 

@@ -162,19 +162,18 @@ void SelfRepair::Confirm() {
 }
 
 void SelfRepair::Survey() {
-  SurveyAll(context_, read_self_(), {},
-            [this, change = changes_](std::vector<cluster::PeerStatus> others) {
-              if (closed_ || change != changes_) return;
-              Decide(std::move(others));
-              if (IsRunning()) return disk_.recheck().Schedule([this] { ReadAgain(); });
-              // Until the member runs, it is Startup that schedules the reads.
-              context_.loop->PostAfter(kHaltedSurveyInterval, [this, change] {
-                if (!closed_ && change == changes_) Survey();
-              });
-            });
+  SurveyAll(context_, read_self_(), {}, [this, change = changes_](Seen others) {
+    if (closed_ || change != changes_) return;
+    Decide(std::move(others));
+    if (IsRunning()) return disk_.recheck().Schedule([this] { ReadAgain(); });
+    // Until the member runs, it is Startup that schedules the reads.
+    context_.loop->PostAfter(kHaltedSurveyInterval, [this, change] {
+      if (!closed_ && change == changes_) Survey();
+    });
+  });
 }
 
-void SelfRepair::Decide(std::vector<cluster::PeerStatus> others) {
+void SelfRepair::Decide(Seen others) {
   using Action = repair::Decision::Action;
   const NodeConfig& config = context_.config;
   repair::Decision decision = repair::DecideRepair(

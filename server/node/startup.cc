@@ -253,7 +253,7 @@ void Startup::AskBackup() {
   backups_.Read(0, kStoreTimeout, [this, decide](const auto& ends, Revision) {
     if (!facts_.automatic_restore) return decide({{}, ends});
     SurveyAll(context_, node_status(), cluster::OthersOf(*facts_.automatic_restore, 0),
-              [=, this](const std::vector<cluster::PeerStatus>& processes) {
+              [=, this](const Seen& processes) {
                 // A silent process keeps its last answer, because it may only be restarting.
                 cluster::RecoveryFacts seen{{}, ends};
                 for (const cluster::PeerStatus& peer : processes) {

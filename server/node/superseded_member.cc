@@ -22,7 +22,7 @@ void SupersededMember::Survey() {
             std::bind_front(&SupersededMember::OnSurvey, this));
 }
 
-void SupersededMember::OnSurvey(const std::vector<cluster::PeerStatus>& seen) {
+void SupersededMember::OnSurvey(const Seen& seen) {
   if (closed_) return;
   const uint64_t cluster_id = disk_.identity().cluster_id;
   const cluster::NodeStatus* successor = FindSuccessor(cluster_id, seen);

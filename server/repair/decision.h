@@ -9,7 +9,6 @@
 #include <vector>
 
 #include "server/cluster/node_status.h"
-#include "server/cluster/peer_survey.h"
 #include "server/repair/history.h"
 
 namespace kv::repair {

@@ -22,7 +22,6 @@
 
 #include "base/status.h"
 #include "server/cluster/force.h"
-#include "server/cluster/hello.h"
 #include "server/cluster/recovery_plan.h"
 #include "server/replica/forward.h"
 #include "storage/mvcc/lineage.h"

@@ -4,7 +4,6 @@
 #include <string>
 #include <vector>
 
-#include "server/cluster/hello.h"
 #include "server/replica/forward.h"
 
 namespace kv::test {

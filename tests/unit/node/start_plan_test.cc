@@ -4,7 +4,6 @@
 #include <catch2/catch_test_macros.hpp>
 #include <set>
 
-#include "server/cluster/hello.h"
 #include "server/replica/forward.h"
 
 namespace kv::test {

@@ -102,7 +102,7 @@ struct NodeConfig {
 
   absl::Duration state_check_interval = absl::Minutes(1);
   absl::Duration scrub_interval = absl::Hours(24);           // Zero disables the scrubber.
-  absl::Duration acknowledged_interval = absl::Seconds(10);  // See cluster/acknowledged.h.
+  absl::Duration acknowledged_interval = absl::Seconds(10);  // See RecordAcknowledged.
 
   cluster::ReconcilerOptions reconciler;
   bool count_decides = true;  // If false, the desired count is used only for founding.

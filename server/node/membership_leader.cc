@@ -4,9 +4,9 @@
 
 #include <algorithm>
 #include <functional>
+#include <map>
 
 #include "base/status.h"
-#include "server/cluster/acknowledged.h"
 #include "server/node/peer_watch.h"
 #include "server/raft/describe.h"
 #include "server/replica/forward.h"
@@ -291,17 +291,26 @@ void MembershipLeader::ReadCount() {
   }));
 }
 
+// Writes to the log how many committed entries each member has acknowledged, so that every member
+// can detect another member whose disk lost entries: a restored old copy, or a disk that lost
+// synced data. Such a member must not vote, because it could elect a leader that lacks a committed
+// entry. Only the leader knows what was acknowledged after the last record.
 void MembershipLeader::RecordAcknowledged(const ReplicaStatus& status) {
-  const auto news = cluster::NewAcknowledged({.self = replica_.id(),
-                                              .members = status.core.members,
-                                              .commit = status.commit,
-                                              .stable = status.stable_index,
-                                              .followers = status.followers,
-                                              .recorded = machine_.maintenance().acknowledged});
+  std::map<MemberId, Index> recorded = machine_.maintenance().acknowledged;
+  std::map<MemberId, Index> matched = {{replica_.id(), status.stable_index}};
+  for (const raft::FollowerStatus& peer : status.followers) matched.emplace(peer.id, peer.match);
+  std::map<MemberId, Index> next;
+  bool advanced = false;
+  for (const MemberId id : status.core.members.All()) {
+    next[id] = std::max(recorded[id], std::min(matched[id], status.commit));
+    // Each record is itself a log entry, so without this margin an idle cluster would write
+    // forever.
+    advanced |= next[id] > recorded[id] + 1;
+  }
+  if (!advanced || next.size() < 2) return;
   // No retry: if the entry is lost, the next call proposes it again.
-  if (!news) return;
   replica_.Propose(
-      AcknowledgedCommand(*news), kLeaderTimeout, [](ProposalResult) {},
+      AcknowledgedCommand(next), kLeaderTimeout, [](ProposalResult) {},
       Replica::Route::kThisLeader);
 }
 

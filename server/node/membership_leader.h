@@ -1,6 +1,6 @@
 // MembershipLeader is the leader's side of membership. It admits disks, changes the members, grants
 // permits to stop, and records what the members have acknowledged. The decisions are those of
-// server/cluster: admission.h, reconciler.h, permits.h and acknowledged.h.
+// server/cluster: admission.h, reconciler.h and permits.h.
 //
 // Every member has one, on the node's loop. On a follower it only forwards requests to the leader.
 #pragma once

@@ -70,13 +70,13 @@ struct BackupSurvey::Request {
         end.restored_from = one.head.relations->sources.back();
     }
     for (const cluster::BackupEnd& end : ends) highest = std::max(highest, end.revision);
-    if (done) std::exchange(done, nullptr)(ends, highest);
+    if (done) std::exchange(done, nullptr)(Found{ends, highest});
   }
 };
 
 void BackupSurvey::Read(uint64_t cluster_id, absl::Duration timeout, Done done, Lineage own) {
   const backup::Options& options = context_.config.backup;
-  if (options.store == nullptr) return std::move(done)({}, 0);
+  if (options.store == nullptr) return std::move(done)(Found());
   if (reader_ == nullptr) reader_ = context_.runtime.NewSequence("backup-survey");
   const auto request = std::make_shared<Request>(Request{options.restore_setting,
                                                          context_.runtime.Uptime() + timeout,

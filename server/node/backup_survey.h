@@ -21,11 +21,14 @@ class BackupSurvey {
 
   explicit BackupSurvey(NodeContext& context) : context_(context) {}
 
-  // Calls `done` once, within `timeout`, unless the node is destroyed first. `done` gets an entry
-  // for each cluster under the URL, or one with an error, or none without --backup-url. `highest`
-  // is the highest revision found, even in a backup that cannot be restored. The backup of
+  struct Found {
+    // An entry for each cluster under the URL, or one with an error, or none without --backup-url.
+    std::vector<cluster::BackupEnd> ends{};
+    Revision highest = 0;  // The highest revision found, even in a backup that cannot be restored.
+  };
+  // Calls `done` once, within `timeout`, unless the node is destroyed first. The backup of
   // `cluster_id`, which may be 0, is read first. Timelines that diverge from `own` are foreign.
-  using Done = absl::AnyInvocable<void(std::vector<cluster::BackupEnd>, Revision highest) &&>;
+  using Done = absl::AnyInvocable<void(Found) &&>;
   void Read(uint64_t cluster_id, absl::Duration timeout, Done done, Lineage own = {});
 
  private:

@@ -23,6 +23,7 @@
 #include "server/replica/replica.h"
 #include "server/runtime/loop_handle.h"
 #include "server/runtime/runtime.h"
+#include "server/runtime/task.h"
 #include "storage/disk/disk_error.h"
 #include "storage/disk/disk_space.h"
 #include "storage/snapshot/restore.h"
@@ -176,11 +177,28 @@ class NodeContext {
     (config.restart ? config.restart : config.fatal)(why);
   }
 
-  // Runs `task` on the loop after `delay`, if the node is still active then.
-  void After(absl::Duration delay, Loop::Task task) {
-    loop->PostAfter(delay, [this, task = std::move(task)]() mutable {
-      if (active()) std::move(task)();
+  // Runs `task` on the loop after `delay`, unless the node is past the phase `last` by then.
+  void After(absl::Duration delay, Loop::Task task, NodePhase last = NodePhase::kRunning) {
+    loop->PostAfter(delay, [this, last, task = std::move(task)]() mutable {
+      if (phase_ <= last) std::move(task)();
     });
+  }
+
+  // A coroutine that awaits only callbacks on the loop stays there, so it may use the node's state.
+  // Its variables must be plain values, because any thread may destroy it, even after the node.
+  // Sleep is like After, and destroys the coroutine if it doesn't resume it.
+  auto Sleep(absl::Duration delay, NodePhase last = NodePhase::kRunning) {
+    return Await<bool>(
+        [=, this](auto done) { After(delay, std::bind_front(std::move(done), true), last); });
+  }
+  // Like Await, for a callback that may come from any thread.
+  template <typename T, typename Start>
+  auto AwaitOnLoop(Start start) {
+    return Await<T>([this, start](auto done) { start(OnLoop(handle, std::move(done))); });
+  }
+  auto ReadMarker() {  // Requires `config.marker`.
+    return AwaitOnLoop<absl::StatusOr<cluster::Marker>>(
+        [this](auto done) { config.marker->Read(std::move(done)); });
   }
 
   // The next four functions are thread-safe.

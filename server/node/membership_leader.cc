@@ -7,7 +7,6 @@
 #include <map>
 
 #include "base/status.h"
-#include "server/node/peer_watch.h"
 #include "server/raft/describe.h"
 #include "server/replica/forward.h"
 
@@ -27,6 +26,10 @@ std::string MemberAnswer(bool done, std::string_view why_not = {}, uint64_t clus
   response.set_reason(std::string(why_not));
   response.set_cluster_id(cluster_id);
   return response.SerializeAsString();
+}
+
+auto AnswerTo(PeerCompletion caller) {
+  return std::bind_front(&PeerCompletion::Answer, std::move(caller));
 }
 
 std::string_view DescribeFailure(const MembersResult& result) {
@@ -51,16 +54,13 @@ void MembershipLeader::Start() {
 void MembershipLeader::Ask(const char* method, std::string request, absl::Duration timeout,
                            PeerCompletion caller) {
   if (replica_.leading()) return Serve(method, request, timeout, std::move(caller));
-  replica_.AskLeader(method, std::move(request), timeout,
-                     [caller = std::move(caller)](absl::StatusOr<std::string> answer) mutable {
-                       caller.Answer(std::move(answer));
-                     });
+  replica_.AskLeader(method, std::move(request), timeout, AnswerTo(std::move(caller)));
 }
 
 void MembershipLeader::Serve(std::string_view method, const std::string& bytes,
                              absl::Duration timeout, PeerCompletion caller) {
   if (method == cluster::kJoinCall) return Ask(kAdmitCall, bytes, timeout, std::move(caller));
-  if (method == kAdmitCall) return OnJoin(bytes, timeout, std::move(caller));
+  if (method == kAdmitCall) return OnJoin(bytes, timeout).Start(AnswerTo(std::move(caller)));
   const std::optional<MemberRequest> request = ParseMessage<MemberRequest>(bytes);
   if (!request || request->member_id() == 0) {
     return caller.Answer(InvalidArgument("malformed call: {}", method));
@@ -79,42 +79,56 @@ bool MembershipLeader::Leads() const {
 
 // Joining.
 
-void MembershipLeader::OnJoin(const std::string& bytes, absl::Duration timeout,
-                              PeerCompletion caller) {
-  absl::StatusOr<cluster::JoinRequest> request = cluster::DecodeJoinRequest(bytes);
-  if (!request.ok()) return caller.Answer(request.status());
+Task<std::string> MembershipLeader::OnJoin(std::string bytes, absl::Duration timeout) {
+  CO_ASSIGN_OR_RETURN(const cluster::JoinRequest request, cluster::DecodeJoinRequest(bytes));
   if (!Leads()) Tick();  // This member may have been elected since its last tick.
-  if (!Leads()) return caller.Answer(NotLeading());
-  const auto join =
-      std::make_shared<PendingJoin>(PendingJoin{.request = *std::move(request),
-                                                .until = context_.runtime.Uptime() + timeout,
-                                                .caller = std::move(caller)});
+  if (!Leads()) co_return NotLeading();
+  const absl::Duration until = context_.runtime.Uptime() + timeout;
   // A linearizable read, because the decision must see all membership changes so far.
-  replica_.Read(timeout, OnLoop(context_.handle, [this, join](ReadResult read) {
-                  if (read.error == ReplicaError::kNone) return ProbeSlotHolders(join);
-                  join->caller.Answer(Unavailable(Describe(read.error)));
-                }));
-}
-
-// Checks whether the members that the new disk would replace still answer. They may run although
-// the leader has no Raft connection to them.
-void MembershipLeader::ProbeSlotHolders(const std::shared_ptr<PendingJoin>& join) {
+  const ReadResult read = co_await context_.AwaitOnLoop<ReadResult>(
+      [&](auto done) { replica_.Read(timeout, std::move(done)); });
+  if (read.error != ReplicaError::kNone) co_return Unavailable(Describe(read.error));
+  // Check whether the members that the new disk would replace still answer. They may run although
+  // the leader has no Raft connection to them.
   std::vector<cluster::ListedMember> holders;
-  for (MemberRecord& holder : cluster::HoldersToReplace(machine_.members(), join->request)) {
-    holders.push_back({.name = std::move(holder.name), .peer_urls = std::move(holder.peer_urls)});
+  for (const MemberRecord& holder : cluster::HoldersToReplace(machine_.members(), request))
+    holders.push_back({.name = holder.name, .peer_urls = holder.peer_urls});
+  const Seen seen = co_await Await<Seen>(
+      [&](auto done) { SurveyPeers(context_, self_, holders, std::move(done), kHelloTimeout); });
+  if (!Leads()) co_return NotLeading();
+  // A damaged leader admits nobody: a stale disk would give up its data and get no snapshot.
+  if (machine_.health() != raft::Health::kSound)
+    co_return cluster::RetryJoin("the leader's data is damaged");
+  cluster::JoinDecision decision = DecideJoin(request, seen);
+  cluster::JoinAnswer answer;
+  answer.set_kind(decision.kind);
+  answer.set_reason(decision.reason);
+  const absl::Duration now = context_.runtime.Uptime();
+  if (decision.kind == cluster::JoinAnswer::GRANTED) {
+    answer.set_cluster_id(replica_.cluster_id());
+    answer.set_member_id(decision.member_id);
+    answer.set_members(raft::Encode(machine_.members()));
+  } else if (decision.kind == cluster::JoinAnswer::REFUSED && refusal_log_limit_.Allow(now)) {
+    context_.Info(fmt::format("refused a process that asked to join: name={} reason={}",
+                              QuoteForLog(request.name()), QuoteForLog(decision.reason)));
   }
-  SurveyPeers(
-      context_, self_, holders, [this, join](const Seen& seen) { Admit(*join, seen); },
-      kHelloTimeout);
+  if (!decision.change) co_return answer.SerializeAsString();
+  context_.Info(fmt::format("admitting a new disk: member={:x} name={} uuid={} version={}",
+                            decision.member_id, QuoteForLog(request.name()),
+                            QuoteForLog(request.node_uuid()), QuoteForLog(request.version())));
+  const absl::Duration left = std::max(until - now, absl::ZeroDuration());
+  // The rest may run on the replica's loop, so it uses only local variables.
+  const MembersResult result = co_await Await<MembersResult>(
+      [&](auto done) { replica_.ChangeMembers(*decision.change, left, std::move(done)); });
+  if (result.error != ReplicaError::kNone) co_return cluster::RetryJoin(DescribeFailure(result));
+  if (!result.members.IsMember(answer.member_id()))
+    co_return cluster::RetryJoin("the new member was removed again");
+  answer.set_members(raft::Encode(result.members));
+  co_return answer.SerializeAsString();
 }
 
-void MembershipLeader::Admit(PendingJoin& join, const Seen& holders) {
-  if (!Leads()) return join.caller.Answer(NotLeading());
-  // A damaged leader admits nobody: a stale disk would give up its data and get no snapshot.
-  if (machine_.health() != raft::Health::kSound) {
-    return join.caller.Answer(cluster::RetryJoin("the leader's data is damaged"));
-  }
-  const cluster::JoinRequest& request = join.request;
+cluster::JoinDecision MembershipLeader::DecideJoin(const cluster::JoinRequest& request,
+                                                   const Seen& holders) {
   cluster::JoinFacts facts{.cluster_version = machine_.cluster_version(),
                            .token_hash = self_.token_hash(),
                            .counted = CountSource() != nullptr,
@@ -126,36 +140,7 @@ void MembershipLeader::Admit(PendingJoin& join, const Seen& holders) {
   for (const cluster::PeerStatus& holder : holders) {
     if (holder.node_status.ok()) facts.answering.insert(holder.node_status->node_uuid());
   }
-  const raft::Members members = machine_.members();
-  cluster::JoinDecision decision =
-      cluster::DecideAdmission(context_.config.reconciler, members, request, facts);
-  cluster::JoinAnswer answer;
-  answer.set_kind(decision.kind);
-  answer.set_reason(decision.reason);
-  const absl::Duration now = context_.runtime.Uptime();
-  if (decision.kind == cluster::JoinAnswer::GRANTED) {
-    answer.set_cluster_id(replica_.cluster_id());
-    answer.set_member_id(decision.member_id);
-    answer.set_members(raft::Encode(members));
-  } else if (decision.kind == cluster::JoinAnswer::REFUSED && refusal_log_limit_.Allow(now)) {
-    context_.Info(fmt::format("refused a process that asked to join: name={} reason={}",
-                              QuoteForLog(request.name()), QuoteForLog(decision.reason)));
-  }
-  if (!decision.change) return join.caller.Answer(answer.SerializeAsString());
-  context_.Info(fmt::format("admitting a new disk: member={:x} name={} uuid={} version={}",
-                            decision.member_id, QuoteForLog(request.name()),
-                            QuoteForLog(request.node_uuid()), QuoteForLog(request.version())));
-  replica_.ChangeMembers(
-      *std::move(decision.change), std::max(join.until - now, absl::ZeroDuration()),
-      [answer = std::move(answer), caller = std::move(join.caller)](MembersResult result) mutable {
-        if (result.error != ReplicaError::kNone)
-          return caller.Answer(cluster::RetryJoin(DescribeFailure(result)));
-        if (!result.members.IsMember(answer.member_id())) {
-          return caller.Answer(cluster::RetryJoin("the new member was removed again"));
-        }
-        answer.set_members(raft::Encode(result.members));
-        caller.Answer(answer.SerializeAsString());
-      });
+  return cluster::DecideAdmission(context_.config.reconciler, machine_.members(), request, facts);
 }
 
 // Leaving and restarting.
@@ -303,8 +288,7 @@ void MembershipLeader::RecordAcknowledged(const ReplicaStatus& status) {
   bool advanced = false;
   for (const MemberId id : status.core.members.All()) {
     next[id] = std::max(recorded[id], std::min(matched[id], status.commit));
-    // Each record is itself a log entry, so without this margin an idle cluster would write
-    // forever.
+    // Each record is a log entry too, so without this margin an idle cluster would write forever.
     advanced |= next[id] > recorded[id] + 1;
   }
   if (!advanced || next.size() < 2) return;

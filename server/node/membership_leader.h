@@ -5,7 +5,6 @@
 // Every member has one, on the node's loop. On a follower it only forwards requests to the leader.
 #pragma once
 
-#include <memory>
 #include <optional>
 #include <string>
 #include <string_view>
@@ -17,7 +16,7 @@
 #include "server/cluster/admission.h"
 #include "server/cluster/permits.h"
 #include "server/cluster/reconciler.h"
-#include "server/node/context.h"
+#include "server/node/peer_watch.h"
 #include "server/replica/serve_on_loop.h"
 
 namespace kv {
@@ -36,11 +35,6 @@ class MembershipLeader {
 
  private:
   using MemberRequest = kvd::internal::MemberRequest;
-  struct PendingJoin {
-    cluster::JoinRequest request;
-    absl::Duration until;
-    PeerCompletion caller;
-  };
   // What this member knows as the leader of one term.
   struct Leadership {
     Term term = 0;
@@ -55,11 +49,8 @@ class MembershipLeader {
              PeerCompletion caller);
   bool Leads() const;  // Whether this member is the leader in the term of `leadership_`.
 
-  // A request to join passes through the next three functions, in this order.
-  void OnJoin(const std::string& bytes, absl::Duration timeout, PeerCompletion caller);
-  void ProbeSlotHolders(const std::shared_ptr<PendingJoin>& join);
-  void Admit(PendingJoin& join, const std::vector<cluster::PeerStatus>& holders);
-
+  Task<std::string> OnJoin(std::string bytes, absl::Duration timeout);  // Yields a JoinAnswer.
+  cluster::JoinDecision DecideJoin(const cluster::JoinRequest& request, const Seen& holders);
   void OnLeave(const MemberRequest& request, PeerCompletion caller);
   void OnPermit(const MemberRequest& request, absl::Duration timeout, PeerCompletion caller);
   cluster::Permits::Facts PermitFacts() const;

@@ -5,12 +5,13 @@
 #include <algorithm>
 #include <functional>
 #include <map>
-#include <optional>
-#include <vector>
 
+#include "base/mark.h"
 #include "base/status.h"
 #include "proto/internal/command.pb.h"
+#include "server/cluster/fork.h"
 #include "server/kv/rate_limiter.h"
+#include "server/node/peer_watch.h"
 
 namespace kv {
 namespace {
@@ -18,6 +19,8 @@ namespace {
 constexpr absl::Duration kDataPoll = absl::Milliseconds(20);
 constexpr absl::Duration kStuckAfter = absl::Seconds(3);
 constexpr absl::Duration kLastUploadMax = absl::Seconds(2);
+constexpr absl::Duration kSuccessorPoll = absl::Seconds(2);
+constexpr absl::Duration kResponseTime = absl::Seconds(1);
 
 // Returns the version that the cluster can have whether or not all members are connected: the
 // newest one that its founders support. A member that joined later doesn't know the founders.
@@ -75,7 +78,8 @@ void Node::Start(absl::AnyInvocable<void(absl::Status) &&> started) {
 void Node::Run(MemberData data) {
   if (identity().superseded_by != 0) {
     OnSuperseded(identity().superseded_by);
-    return RunAsSuperseded(data.stored.base, std::move(data.stored.entries));
+    return AwaitSuccessor(data.stored.base, std::move(data.stored.entries))
+        .Start([](const absl::Status&) {});
   }
   context_.Enter(NodePhase::kRunning);
   const cluster::NodeStatus self = startup_.node_status();  // This copy is never updated.
@@ -100,14 +104,16 @@ void Node::Run(MemberData data) {
   state_check_ = std::make_unique<StateCheck>(context_, *replica_, *machine_);
   state_check_->Start();
   membership_ = std::make_unique<Membership>(context_, disk_, *replica_, *machine_, self);
-  const auto superseded = std::bind_front(&Node::OnSuperseded, this);
   const auto formed = [this](const absl::Status& marker) {
     marker.ok() ? OnStarted(marker) : Halt(std::string(Message(marker)));
   };
-  membership_->Start(formed, superseded);
+  membership_->Start(formed, std::bind_front(&Node::OnSuperseded, this));
   membership_->Confirm(unconfirmed);
-  peer_watch_.emplace(context_, *replica_, [this] { return startup_.node_status(); }, superseded);
-  peer_watch_->Survey();
+  const auto read_self = [this] { return startup_.node_status(); };
+  WatchPeers(context_, *replica_, read_self)
+      .Start([this](const absl::StatusOr<uint64_t>& successor) {
+        if (successor.ok()) OnSuperseded(*successor);
+      });
 }
 
 void Node::MakeReplica(MemberData data) {
@@ -197,14 +203,62 @@ void Node::OnSuperseded(uint64_t by) {
          const raft::Log& log = replica_->core().log();
          std::vector<EntryPtr> entries;
          for (Index at = log.base().index; at < log.last_index();) entries.push_back(log.At(++at));
-         RunAsSuperseded(log.base(), std::move(entries));
+         AwaitSuccessor(log.base(), std::move(entries)).Start([](const absl::Status&) {});
        });
   if (context_.config.superseded) context_.config.superseded();
 }
 
-void Node::RunAsSuperseded(Position base, std::vector<EntryPtr> entries) {
-  superseded_.emplace(context_, disk_, startup_, base, std::move(entries));
-  superseded_->Survey();
+// Runs instead of the replica after the cluster was given up. If the successor has all writes of
+// the log (`base` and `entries`), makes the disk STALE and ends the process. Otherwise the history
+// has forked (server/cluster/fork.h), and the member waits for an operator. The disk records that,
+// so a restart changes nothing.
+Task<> Node::AwaitSuccessor(Position base, std::vector<EntryPtr> entries) {
+  superseded_ = true;
+  const uint64_t cluster_id = identity().cluster_id;
+  while (true) {
+    const cluster::NodeStatus self = startup_.node_status();
+    const Seen seen = co_await AwaitSurvey(context_, self);
+    if (context_.phase() == NodePhase::kStopping || identity().state != cluster::State::kMember)
+      co_return absl::CancelledError();
+    const cluster::NodeStatus* successor = FindSuccessor(cluster_id, seen);
+    if (successor != nullptr) {
+      disk_.SetSupersededBy(successor->cluster_id());
+      const cluster::Ancestor* own = cluster::FindAncestor(successor->ancestors(), cluster_id);
+      if (!cluster::MayHaveWritesAfter(cluster::ToPosition(own->kept()), base, entries)) {
+        MARK("recovery.successor_has_all");
+        context_.config.fatal(disk_.GiveUpForSuccessor());
+        co_return absl::OkStatus();
+      }
+      MARK("recovery.fork");
+    }
+    startup_.Halt(fmt::format(
+        "cluster {:x} was given up, and cluster {:x} replaces it. But {}. This member keeps its "
+        "data and serves no clients. Next: run \"kvctl recover plan\", and choose one history",
+        cluster_id, identity().superseded_by,
+        successor != nullptr
+            ? "the history has forked: this disk may have writes that the new cluster lacks"
+            : "no member of the new cluster confirms that it has all writes of this disk"));
+    // If no successor answers, take its id from the marker, because a restore may have replaced it.
+    if (successor == nullptr && context_.config.marker != nullptr) {
+      const absl::StatusOr<cluster::Marker> marker = co_await context_.ReadMarker();
+      if (marker.ok() && marker->cluster_id != 0 && marker->Supersedes(cluster_id))
+        disk_.SetSupersededBy(marker->cluster_id);
+    }
+    co_await context_.Sleep(kSuccessorPoll, NodePhase::kStopping);
+  }
+}
+
+// Makes the disk STALE, and ends the process once the operator has the response.
+absl::Status Node::ForgetSuperseded(uint64_t cluster_id) {
+  if (cluster_id != identity().cluster_id) {
+    return FailedPrecondition("this disk belongs to cluster {:x}, not {:x}", identity().cluster_id,
+                              cluster_id);
+  }
+  if (context_.phase() == NodePhase::kStopping || identity().state != cluster::State::kMember)
+    return absl::OkStatus();
+  context_.loop->PostAfter(kResponseTime,
+                           std::bind_front(context_.config.fatal, disk_.GiveUpForSuccessor()));
+  return absl::OkStatus();
 }
 
 void Node::AwaitData(absl::AnyInvocable<void() &&> done) {
@@ -245,7 +299,6 @@ void Node::Stop(absl::Duration drain, absl::AnyInvocable<void() &&> stopped) {
     const bool runs = context_.phase() == NodePhase::kRunning;
     context_.Enter(NodePhase::kStopping);
     repair_.Close();
-    if (superseded_) superseded_->Close();
     if (!runs) return close();
     AfterLastUpload([this, drain, closed = OnLoop(context_.handle, std::move(close))]() mutable {
       replica_->Stop(drain, std::move(closed));
@@ -291,25 +344,25 @@ void Node::ReadNodeStatus(absl::AnyInvocable<void(cluster::NodeStatus) &&> done)
 void Node::GatherFacts(absl::Duration backup_timeout, FactsGathered done) {
   context_.handle->Post([this, backup_timeout, done = std::move(done)]() mutable {
     const cluster::NodeStatus self = startup_.node_status();
-    SurveyAll(context_, self,
-              self.has_holds() ? std::vector<cluster::ListedMember>() : startup_.likely_peers(),
-              [=, this, done = std::move(done)](Seen seen) mutable {
-                seen.insert(seen.begin(), {.who = cluster::ListingOf(self),
-                                           .node_status = startup_.node_status()});
-                backups_.Read(
-                    self.cluster_id(), backup_timeout,
-                    [seen = std::move(seen), done = std::move(done)](
-                        std::vector<cluster::BackupEnd> ends, Revision) mutable {
-                      std::move(done)(cluster::WithoutDuplicates({seen, std::move(ends)}));
-                    },
-                    machine_ ? Lineage::Read(machine_->Latest()).value_or(Lineage()) : Lineage());
-              });
+    SurveyAll(
+        context_, self,
+        self.has_holds() ? std::vector<cluster::ListedMember>() : startup_.likely_peers(),
+        [=, this, done = std::move(done)](Seen seen) mutable {
+          seen.insert(seen.begin(),
+                      {.who = cluster::ListingOf(self), .node_status = startup_.node_status()});
+          backups_.Read(
+              self.cluster_id(), backup_timeout,
+              [seen = std::move(seen), done = std::move(done)](BackupSurvey::Found found) mutable {
+                std::move(done)(cluster::WithoutDuplicates({seen, std::move(found.ends)}));
+              },
+              machine_ ? Lineage::Read(machine_->Latest()).value_or(Lineage()) : Lineage());
+        });
   });
 }
 
 void Node::ForgetCluster(uint64_t cluster_id, absl::AnyInvocable<void(absl::Status) &&> done) {
   context_.handle->Post([this, cluster_id, done = std::move(done)]() mutable {
-    if (superseded_) return std::move(done)(superseded_->Forget(cluster_id));
+    if (superseded_) return std::move(done)(ForgetSuperseded(cluster_id));
     startup_.Forget(cluster_id, std::move(done));
   });
 }

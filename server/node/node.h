@@ -5,10 +5,9 @@
 //   Startup        everything before the replica runs, founding, joining and recovery included
 //   Uploader       the continuous backup, if there is one
 //   Membership     the member's place in its cluster, and the leader's changes of the members
-//   PeerWatch      the other processes: their new addresses, and other clusters among them
+//   WatchPeers     the other processes: their new addresses, and other clusters among them
 //   Probation      stops a new cluster of one that another cluster counts as its member
 //   SelfRepair     finds and reports damage on the disk
-//   SupersededMember  what runs instead of the replica after the cluster was given up
 //
 // It starts no thread, opens no socket and reads no clock except through Runtime and Network. Start
 // returns at once and works on the node's own loop. An error has the reason and the next step, and
@@ -30,12 +29,10 @@
 #include "server/node/context.h"
 #include "server/node/data_directory.h"
 #include "server/node/membership.h"
-#include "server/node/peer_watch.h"
 #include "server/node/probation.h"
 #include "server/node/self_repair.h"
 #include "server/node/startup.h"
 #include "server/node/state_check.h"
-#include "server/node/superseded_member.h"
 
 namespace kv {
 
@@ -102,7 +99,8 @@ class Node {
   void OnStarted(absl::Status status);
   void Halt(std::string reason, Loop::Task stopped = [] {});
   void OnSuperseded(uint64_t by);
-  void RunAsSuperseded(Position base, std::vector<EntryPtr> entries);
+  Task<> AwaitSuccessor(Position base, std::vector<EntryPtr> entries);
+  absl::Status ForgetSuperseded(uint64_t cluster_id);
   void LookForData(absl::AnyInvocable<void() &&> done);
   void AddRunningStatus(cluster::NodeStatus& node_status) const;
 
@@ -124,9 +122,8 @@ class Node {
   std::unique_ptr<Replica> replica_;
   std::unique_ptr<StateCheck> state_check_;
   std::unique_ptr<Membership> membership_;
-  std::optional<PeerWatch> peer_watch_;
   std::optional<Probation> probation_;
-  std::optional<SupersededMember> superseded_;
+  bool superseded_ = false;  // AwaitSuccessor has begun.
 };
 
 }  // namespace kv

@@ -58,6 +58,21 @@ void SurveyRest(NodeContext& context, const ListedMember& self,
               });
 }
 
+// Tells the replica of members that answer at new addresses. Returns whether all have answered.
+bool FollowMoves(Replica& replica, const cluster::NodeStatus& self, const Seen& seen) {
+  const raft::Members members = cluster::MembersOf(self);
+  std::set<MemberId> answering = {self.member_id()};
+  for (const auto& [who, status] : seen) {
+    if (!status.ok() || status->cluster_id() != self.cluster_id()) continue;
+    const std::optional<MemberRecord> record = RecordOf(members, status->member_id());
+    if (!record || !answering.insert(status->member_id()).second) continue;
+    if (cluster::ShareAny(record->peer_urls, who.peer_urls)) continue;
+    MARK("recovery.member_has_moved");
+    replica.AddAddress(status->member_id(), who.peer_urls);
+  }
+  return answering.size() >= members.All().size();
+}
+
 }  // namespace
 
 void SurveyPeers(NodeContext& context, const cluster::NodeStatus& self,
@@ -98,40 +113,30 @@ void SurveyAll(NodeContext& context, const cluster::NodeStatus& self,
   });
 }
 
-void PeerWatch::Survey() {
-  const cluster::NodeStatus self = read_self_();
-  const auto done = std::bind_front(&PeerWatch::OnSurvey, this);
-  // Ask only the current members if that suffices, because --initial-cluster may be outdated.
-  if (misses_member_ || context_.config.discovery || !self.ancestors().clusters().empty()) {
-    return SurveyAll(context_, self, {}, done);
+Task<uint64_t> WatchPeers(NodeContext& context, Replica& replica,
+                          std::function<cluster::NodeStatus()> read_self) {
+  bool all_answered = true;
+  while (true) {
+    cluster::NodeStatus self = read_self();
+    const Seen seen = co_await Await<Seen>([&](PeersSurveyed done) {
+      // Ask only the current members if that suffices, because --initial-cluster may be outdated.
+      if (!all_answered || context.config.discovery || !self.ancestors().clusters().empty())
+        return SurveyAll(context, self, {}, std::move(done));
+      SurveyRest(context, {}, cluster::OthersOf(cluster::MembersOf(self), self.member_id()), {},
+                 std::move(done));
+    });
+    if (!context.active()) co_return absl::CancelledError();
+    self = read_self();
+    if (const uint64_t by = SupersededBy(self.cluster_id(), seen); by != 0) co_return by;
+    all_answered = FollowMoves(replica, self, seen);
+    std::vector<std::string> forks = cluster::DescribeForks(self, seen);
+    if (forks != context.status().warnings) {
+      for (const std::string& fork : forks) context.Warn(fork);
+      context.SetWarnings(std::move(forks));
+    }
+    const absl::Duration pause = self.leader_id() == 0 ? kWatchIntervalLeaderless : kWatchInterval;
+    co_await context.Sleep(pause);
   }
-  SurveyRest(context_, {}, cluster::OthersOf(cluster::MembersOf(self), self.member_id()), {}, done);
-}
-
-void PeerWatch::OnSurvey(const Seen& seen) {
-  if (!context_.active()) return;
-  const cluster::NodeStatus self = read_self_();
-  if (const uint64_t by = SupersededBy(self.cluster_id(), seen); by != 0) return superseded_(by);
-
-  const raft::Members members = cluster::MembersOf(self);
-  std::set<MemberId> answering = {self.member_id()};
-  for (const auto& [who, status] : seen) {
-    if (!status.ok() || status->cluster_id() != self.cluster_id()) continue;
-    const std::optional<MemberRecord> record = RecordOf(members, status->member_id());
-    if (!record || !answering.insert(status->member_id()).second) continue;
-    if (cluster::ShareAny(record->peer_urls, who.peer_urls)) continue;
-    MARK("recovery.member_has_moved");
-    replica_.AddAddress(status->member_id(), who.peer_urls);
-  }
-  misses_member_ = answering.size() < members.All().size();
-
-  std::vector<std::string> forks = cluster::DescribeForks(self, seen);
-  if (forks != context_.status().warnings) {
-    for (const std::string& fork : forks) context_.Warn(fork);
-    context_.SetWarnings(std::move(forks));
-  }
-  context_.After(self.leader_id() == 0 ? kWatchIntervalLeaderless : kWatchInterval,
-                 [this] { Survey(); });
 }
 
 }  // namespace kv

@@ -25,29 +25,14 @@ void SurveyPeers(NodeContext& context, const cluster::NodeStatus& self,
 // have a process twice, at two addresses. `done` is called unless the node is destroyed first.
 void SurveyAll(NodeContext& context, const cluster::NodeStatus& self,
                std::vector<cluster::ListedMember> more, PeersSurveyed done);
+inline auto AwaitSurvey(NodeContext& context, const cluster::NodeStatus& self) {
+  return Await<Seen>([&](auto done) { SurveyAll(context, self, {}, std::move(done)); });
+}
 
-// PeerWatch surveys the other processes every few seconds, while the node is active. It tells the
-// replica of members that have moved, reports forks (server/cluster/fork.h), and notices that the
-// cluster was given up.
-class PeerWatch {
- public:
-  using ReadSelf = std::function<cluster::NodeStatus()>;
-  using Superseded = std::function<void(uint64_t by_cluster)>;
-  PeerWatch(NodeContext& context, Replica& replica, ReadSelf read_self, Superseded superseded)
-      : context_(context),
-        replica_(replica),
-        read_self_(std::move(read_self)),
-        superseded_(std::move(superseded)) {}
-  void Survey();  // Starts the periodic survey. Call it once.
-
- private:
-  void OnSurvey(const Seen& seen);
-
-  NodeContext& context_;
-  Replica& replica_;
-  const ReadSelf read_self_;
-  const Superseded superseded_;
-  bool misses_member_ = false;  // A member has not answered the last survey.
-};
+// Surveys the other processes every few seconds, while the node is active. It tells the replica of
+// members that have moved, and reports forks (server/cluster/fork.h). Once the cluster was given
+// up, it returns the id of the successor.
+Task<uint64_t> WatchPeers(NodeContext& context, Replica& replica,
+                          std::function<cluster::NodeStatus()> read_self);
 
 }  // namespace kv

@@ -164,7 +164,8 @@ void Startup::AwaitSpace(absl::Duration earliest) {
 }
 
 void Startup::Force() {
-  forced_recovery_.emplace(context_, disk_, node_status(), [this](const absl::Status& outcome) {
+  ForceNewCluster(context_, disk_, backups_, node_status()).Start([this](const auto& outcome) {
+    if (!context_.active()) return;
     if (outcome.ok() && !disk_.identity().initialized) return OpenData();
     if (IsTransientDiskError(outcome)) return Fail(outcome);
     if (const absl::Status recorded = disk_.RefuseOrder(); !recorded.ok()) return done_(recorded);
@@ -175,7 +176,6 @@ void Startup::Force() {
     const bool stays_up = context_.config.discovery.has_value();
     stays_up ? Halt(std::string(Message(outcome))) : done_(outcome);
   });
-  forced_recovery_->Start();
 }
 
 void Startup::BecomeMember() {
@@ -250,12 +250,12 @@ void Startup::AskBackup() {
     bootstrap_->OnBackup(DecideBesideBackup(facts_, seen, context_.config, asked - backup_since_));
     Later(kStorePoll, [this] { AskBackup(); });
   };
-  backups_.Read(0, kStoreTimeout, [this, decide](const auto& ends, Revision) {
-    if (!facts_.automatic_restore) return decide({{}, ends});
+  backups_.Read(0, kStoreTimeout, [this, decide](const BackupSurvey::Found& found) {
+    if (!facts_.automatic_restore) return decide({{}, found.ends});
     SurveyAll(context_, node_status(), cluster::OthersOf(*facts_.automatic_restore, 0),
               [=, this](const Seen& processes) {
                 // A silent process keeps its last answer, because it may only be restarting.
-                cluster::RecoveryFacts seen{{}, ends};
+                cluster::RecoveryFacts seen{{}, found.ends};
                 for (const cluster::PeerStatus& peer : processes) {
                   if (peer.node_status.ok()) last_answers_.insert_or_assign(peer.who.name, peer);
                 }
@@ -300,19 +300,16 @@ void Startup::OpenData(const std::optional<raft::Members>& joined) {
       ready.ok() ? disk_.Open(DataDirectory::LogAccess::kWrite) : ready;
   if (!data.ok()) return Fail(data.status());
   if (!may_be_old) return done_(std::move(data));
-  const raft::StoredState& stored = data->stored;
-  const cluster::LoneVoter voter{
-      .cluster_id = identity.cluster_id,
-      .members = NewestMembers(stored),
-      .last_index = stored.entries.empty() ? stored.base.index : stored.entries.back()->index};
+  const cluster::LoneVoter voter{.cluster_id = identity.cluster_id,
+                                 .members = NewestMembers(data->stored),
+                                 .last_index = data->Summary().last().index()};
   if (!voter.members.IsSoleVoter(identity.member_id)) return done_(std::move(data));
-  sole_voter_check_.emplace(
-      context_, disk_, node_status(), voter,
-      [this, data = std::move(data)](cluster::Unconfirmed unconfirmed) mutable {
-        data->unconfirmed = std::move(unconfirmed);
-        done_(std::move(data));
-      });
-  sole_voter_check_->Start();
+  unchecked_data_ = *std::move(data);
+  CheckSoleVoter(context_, disk_, node_status(), voter).Start([this](const auto& unconfirmed) {
+    if (!unconfirmed.ok()) return;  // The process is ending.
+    unchecked_data_->unconfirmed = *unconfirmed;
+    done_(*std::exchange(unchecked_data_, std::nullopt));
+  });
 }
 
 void Startup::Halt(std::string reason) {

@@ -82,9 +82,8 @@ class Startup {
   absl::Duration backup_since_;
   std::map<std::string, cluster::PeerStatus> last_answers_;  // Of the backup's members, by name.
   BackupSurvey backups_{context_};
-  std::optional<ForcedRecovery> forced_recovery_;
   std::unique_ptr<BootstrapDriver> bootstrap_;  // Null unless the disk is becoming a member.
-  std::optional<SoleVoterCheck> sole_voter_check_;
+  std::optional<MemberData> unchecked_data_;    // Set while CheckSoleVoter runs.
 };
 
 }  // namespace kv

@@ -120,7 +120,7 @@ void StateCheck::Start() {
   context_.network.Handle(
       kStateVerdictCall,
       ServeOnLoop(context_.handle, std::bind_front(&StateCheck::ServeVerdict, this)));
-  BeginLater();
+  Run().Start([](const absl::Status&) {});
 }
 
 void StateCheck::Serve(const std::string& request, absl::Duration /*timeout*/,
@@ -183,94 +183,87 @@ void StateCheck::Hash(Revision revision, Index index,
       [compute, then = OnLoop(context_.handle, std::move(hashed))]() mutable { then(compute()); });
 }
 
-void StateCheck::BeginLater(absl::Duration at_least) {
-  context_.After(std::max(context_.config.state_check_interval, at_least),
-                 [this] { CheckValues(); });
-}
-
-// Each member checks its own large values, and then calls Begin.
-void StateCheck::CheckValues() {
-  if (machine_.health() != raft::Health::kSound) return Begin();
-  const auto wanted = [alive = std::weak_ptr(alive_)] { return !alive.expired(); };
-  context_.work->Post([view = machine_.Latest().WithCancel(wanted),
-                       then = OnLoop(context_.handle, [this] { Begin(); })]() mutable {
-    view.CheckValues(View::Values::kNew).IgnoreError();  // The view reports damage.
-    then();
-  });
-}
-
-void StateCheck::Begin() {
-  if (!replica_.leading() || machine_.health() != raft::Health::kSound) {
-    differed_.clear();
-    return BeginLater();
+Task<> StateCheck::Run() {
+  absl::Duration pause = context_.config.state_check_interval;
+  while (true) {
+    co_await context_.Sleep(pause);
+    // Each member first checks its own large values.
+    if (machine_.health() == raft::Health::kSound) {
+      const auto wanted = [alive = std::weak_ptr(alive_)] { return !alive.expired(); };
+      co_await context_.AwaitOnLoop<bool>([&](auto done) {
+        context_.work->Post(
+            [view = machine_.Latest().WithCancel(wanted), done = std::move(done)]() mutable {
+              done(view.CheckValues(View::Values::kNew).ok());  // The view reports damage.
+            });
+      });
+    }
+    const absl::StatusOr<absl::Duration> at_least = co_await Compare();
+    pause = std::max(context_.config.state_check_interval, *at_least);
   }
-  // The members of an idle cluster are at one index anyway, and its log should not grow.
-  if (!busy_) return BeginAt(machine_.applied().index);
-  Propose(/*mismatch=*/false, [this](const ProposalResult& result) {
-    result.error == ReplicaError::kNone ? BeginAt(result.position.index) : BeginLater();
-  });
 }
 
-void StateCheck::Propose(bool mismatch, std::function<void(const ProposalResult&)> done) {
-  kvd::internal::StateCheck body;
-  body.set_mismatch(mismatch);
-  replica_.Propose(
-      EncodeCommand(kvd::internal::STATE_CHECK, body.SerializeAsString(), kWholeHashVersion),
-      kProposalTimeout, OnLoop(context_.handle, std::move(done)), Replica::Route::kThisLeader);
-}
-
-void StateCheck::BeginAt(Index index) {
-  Hash(0, index, [this, begun = context_.runtime.Uptime()](const absl::StatusOr<StateHash>& own) {
+Task<absl::Duration> StateCheck::Compare() {
+  while (replica_.leading() && machine_.health() == raft::Health::kSound) {
+    // The members of an idle cluster are at one index anyway, and its log should not grow.
+    Index index = machine_.applied().index;
+    if (busy_) {
+      const ProposalResult result = co_await Await<ProposalResult>(
+          [&](auto done) { Propose(/*mismatch=*/false, std::move(done)); });
+      if (result.error != ReplicaError::kNone) co_return absl::ZeroDuration();
+      index = result.position.index;
+    }
+    const absl::Duration begun = context_.runtime.Uptime();
+    const auto own = co_await Await<absl::StatusOr<StateHash>>(
+        [&](auto done) { Hash(0, index, std::move(done)); });
     const absl::Duration took = context_.runtime.Uptime() - begun;
-    if (absl::IsAborted(own.status()) && !std::exchange(busy_, true)) return Begin();
+    if (absl::IsAborted(own.status()) && !std::exchange(busy_, true)) continue;
     if (!own.ok()) {
       context_.Warn(
           fmt::format("cannot compute the hash of all keys: reason={}", Message(own.status())));
-      return BeginLater(kPauseFactor * took);
+      co_return kPauseFactor* took;
     }
-    const auto round = std::make_shared<Round>(Round{.revision = own->revision(),
-                                                     .index = own->index(),
-                                                     .timeout = kCallTimeout + 2 * took,
-                                                     .pause = kPauseFactor * took,
-                                                     .members = machine_.members(),
-                                                     .unasked = {},
-                                                     .answers = {{replica_.id(), *own}}});
-    std::vector<MemberId> ids = round->members.All();
+    Round round{own->revision(), machine_.members(), {{replica_.id(), *own}}};
+    std::vector<MemberId> ids = round.members.All();
     std::ranges::sort(ids, {},
-                      [&](MemberId id) { return std::pair(IsStandby(round->members, id), id); });
+                      [&](MemberId id) { return std::pair(IsStandby(round.members, id), id); });
+    kvd::internal::StateHashRequest request;
+    request.set_revision(round.revision);
+    request.set_index(index);
     for (const MemberId id : ids) {
-      const MemberRecord record = RecordOf(round->members, id).value_or(MemberRecord());
-      if (record.node_uuid.empty()) continue;
-      for (const std::string& url : record.peer_urls) round->unasked.emplace_back(id, url);
+      request.set_to_member_id(id);
+      const MemberRecord record = RecordOf(round.members, id).value_or(MemberRecord());
+      for (const std::string& url : record.peer_urls) {
+        if (record.node_uuid.empty() || round.answers.contains(id)) break;
+        const auto answer =
+            co_await context_.AwaitOnLoop<absl::StatusOr<std::string>>([&](auto done) {
+              context_.network.Call(url, kStateHashCall, request.SerializeAsString(),
+                                    kCallTimeout + 2 * took, std::move(done));
+            });
+        if (const auto hash = ParseAnswer<StateHash>(answer)) round.answers[id] = *hash;
+      }
     }
-    AskNext(round);
-  });
+    // If the log grew in a round without a command, the answers that decide a vote may be missing.
+    const bool grew = replica_.Status().last.index != index;
+    if (!std::exchange(busy_, grew) && grew) continue;
+    if (!Evaluate(round)) co_return kPauseFactor* took;
+    co_await context_.Sleep(context_.config.tick);
+  }
+  differed_.clear();
+  co_return absl::ZeroDuration();
 }
 
-void StateCheck::AskNext(const std::shared_ptr<Round>& round) {
-  std::erase_if(round->unasked,
-                [&](const auto& each) { return round->answers.contains(each.first); });
-  if (round->unasked.empty()) return Evaluate(*round);
-  kvd::internal::StateHashRequest request;
-  request.set_to_member_id(round->unasked.front().first);
-  request.set_revision(round->revision);
-  request.set_index(round->index);
-  const auto answered = [this, round](const absl::StatusOr<std::string>& answer) {
-    kvd::internal::StateHashResponse message;
-    if (answer.ok() && ParseFromPeer(*answer, message)) {
-      round->answers[round->unasked.front().first] = message;
-    }
-    round->unasked.erase(round->unasked.begin());
-    AskNext(round);
+void StateCheck::Propose(bool mismatch, Replica::ProposalDone done) {
+  kvd::internal::StateCheck body;
+  body.set_mismatch(mismatch);
+  auto then = [done = std::move(done)](const ProposalResult& result) mutable {
+    std::move(done)(result);
   };
-  context_.network.Call(round->unasked.front().second, kStateHashCall, request.SerializeAsString(),
-                        round->timeout, OnLoop(context_.handle, answered));
+  replica_.Propose(
+      EncodeCommand(kvd::internal::STATE_CHECK, body.SerializeAsString(), kWholeHashVersion),
+      kProposalTimeout, OnLoop(context_.handle, std::move(then)), Replica::Route::kThisLeader);
 }
 
-void StateCheck::Evaluate(const Round& round) {
-  // If the log grew in a round without a command, the answers that decide a vote may be missing.
-  const bool grew = round.index != 0 && replica_.Status().last.index != round.index;
-  if (!std::exchange(busy_, grew) && grew) return Begin();
+bool StateCheck::Evaluate(const Round& round) {
   const std::map<MemberId, bool> before = differed_;
   for (const auto& [member, answer] : round.answers) {
     if (AreComparable(answer, round.answers.at(replica_.id()))) differed_.erase(member);
@@ -304,7 +297,7 @@ void StateCheck::Evaluate(const Round& round) {
       Raise(member);
     }
   }
-  repeat ? context_.After(context_.config.tick, [this] { Begin(); }) : BeginLater(round.pause);
+  return repeat;
 }
 
 void StateCheck::ConfirmSources(const Round& round) {

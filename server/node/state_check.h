@@ -15,12 +15,10 @@
 #pragma once
 
 #include <cstdint>
-#include <functional>
 #include <map>
 #include <memory>
 #include <optional>
 #include <string>
-#include <utility>
 #include <vector>
 
 #include "absl/time/time.h"
@@ -61,11 +59,7 @@ class StateCheck {
  private:
   struct Round {
     int64_t revision = 0;
-    Index index = 0;
-    absl::Duration timeout;  // The timeout of each call.
-    absl::Duration pause;    // The minimum time until the next round.
     raft::Members members;
-    std::vector<std::pair<MemberId, std::string>> unasked;  // Each member with each of its URLs.
     std::map<MemberId, StateHash> answers;
   };
 
@@ -74,13 +68,10 @@ class StateCheck {
   // Calls `done` on the node's loop.
   void Hash(Revision revision, Index index,
             absl::AnyInvocable<void(absl::StatusOr<StateHash>) &&> done);
-  void BeginLater(absl::Duration at_least = absl::ZeroDuration());
-  void CheckValues();
-  void Begin();
-  void Propose(bool mismatch, std::function<void(const ProposalResult&)> done);
-  void BeginAt(Index index);
-  void AskNext(const std::shared_ptr<Round>& round);
-  void Evaluate(const Round& round);
+  Task<> Run();
+  Task<absl::Duration> Compare();  // Yields the minimum time until the next check.
+  void Propose(bool mismatch, Replica::ProposalDone done);
+  bool Evaluate(const Round& round);  // Returns true if the comparison must be repeated.
   void ConfirmSources(const Round& round);
   enum class Verdict { kOutvoted, kConfirmed };
   void Tell(const Round& round, MemberId member, Verdict verdict);
@@ -92,7 +83,7 @@ class StateCheck {
   NodeContext& context_;
   Replica& replica_;
   KvMachine& machine_;
-  const std::shared_ptr<bool> alive_ = std::make_shared<bool>();  // Its end cancels CheckValues.
+  const std::shared_ptr<bool> alive_ = std::make_shared<bool>();  // Its end cancels a value check.
   std::optional<std::string> own_;        // The last hash that this member has computed, encoded.
   std::weak_ptr<const Database> hashed_;  // The state from which `own_` was computed.
   // The members that differed in their last comparison, and whether each was outvoted.

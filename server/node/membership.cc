@@ -4,12 +4,10 @@
 
 #include <algorithm>
 #include <limits>
-#include <memory>
 #include <utility>
 #include <vector>
 
 #include "base/failpoint.h"
-#include "base/status.h"
 #include "server/cluster/hello.h"
 #include "server/node/peer_watch.h"
 #include "server/node/relocation.h"
@@ -63,102 +61,6 @@ void IntroduceToVoter(NodeContext& context, const DataDirectory& disk,
   }
 }
 
-// Looks for proof that the disk of a running single voter was an old copy (lone_voter.h).
-class OldCopyCheck : public std::enable_shared_from_this<OldCopyCheck> {
- public:
-  OldCopyCheck(NodeContext& context, DataDirectory& disk, Replica& replica, LogLimit& log_limit,
-               cluster::Unconfirmed unconfirmed)
-      : context_(context),
-        disk_(disk),
-        replica_(replica),
-        log_limit_(log_limit),
-        unconfirmed_(std::move(unconfirmed)) {}
-
-  // Asks at the recorded and the listed addresses until no member is unconfirmed.
-  void AskUnconfirmed() {
-    if (unconfirmed_.members.empty()) return;
-    SurveyAll(context_, {}, cluster::OthersOf(replica_.Status().core.members, replica_.id()),
-              std::bind_front(&OldCopyCheck::OnSurvey, shared_from_this()));
-  }
-
-  // Asks the process that has introduced itself with `request`.
-  void AskCaller(const std::string& request) {
-    const absl::StatusOr<cluster::Hello> hello = cluster::DecodeHello(request);
-    if (!hello.ok() || hello->self().peer_urls().empty() || open_callers_ >= kOpenCallersMax)
-      return;
-    ++open_callers_;
-    // One random URL limits the calls that a stranger can cause. A learner calls again.
-    const std::vector<std::string> urls = cluster::ToVector(hello->self().peer_urls());
-    const cluster::ListedMember who{.name = hello->self().name(),
-                                    .peer_urls = {urls[context_.runtime.Random() % urls.size()]}};
-    SurveyPeers(context_, cluster::BlankStatus(), {who},
-                [self = shared_from_this()](const Seen& seen) {
-                  --self->open_callers_;
-                  self->OnCallerStatus(seen);
-                });
-  }
-
- private:
-  // The caller chose the address, so its answer stops this member only if the settings list it.
-  void OnCallerStatus(const Seen& seen) {
-    const std::string evidence = FindEvidence(seen);
-    if (evidence.empty()) return;
-    const cluster::ListedMember& caller = seen.front().who;
-    const std::string& url = caller.peer_urls.front();
-    const auto has_url = [&url](const cluster::ListedMember& listed) {
-      return HasAddress(listed.peer_urls, url);
-    };
-    if (std::ranges::any_of(ListedPeers(context_.config, {caller}), has_url))
-      return disk_.EndAsStale(evidence);
-    if (!log_limit_.Allow(context_.runtime.Uptime())) return;
-    context_.Warn(fmt::format(
-        "this disk may be an old copy: {}. kvd keeps serving, because that answer came from {}, "
-        "which its settings don't list. If that is one of your members, add it to --join and "
-        "restart this member",
-        evidence, url));
-  }
-
-  void OnSurvey(const Seen& seen) {
-    if (const std::string evidence = FindEvidence(seen); !evidence.empty())
-      return disk_.EndAsStale(evidence);
-    if (!context_.active() || unconfirmed_.members.empty()) return;
-    if (log_limit_.Allow(context_.runtime.Uptime())) {
-      context_.Warn(fmt::format(
-          "not replicating to {} until it answers and confirms that this disk is not an old copy; "
-          "start it, or remove it with \"kvctl member remove\". If it runs at a new peer URL, set "
-          "that with \"kvctl member update\"",
-          cluster::NameOf(replica_.Status().core.members, *unconfirmed_.members.begin())));
-    }
-    context_.After(kMembershipTick, [self = shared_from_this()] { self->AskUnconfirmed(); });
-  }
-
-  // Returns why the answers show that this disk is an old copy. If they don't, returns nothing and
-  // resumes replication to the members that have confirmed the disk.
-  std::string FindEvidence(const Seen& seen) {
-    if (!context_.active()) return {};
-    // The log has grown since the start, so only `unconfirmed_` may compare commit indexes.
-    const cluster::LoneVoter voter{.cluster_id = replica_.cluster_id(),
-                                   .members = replica_.Status().core.members,
-                                   .last_index = std::numeric_limits<Index>::max()};
-    // With a second voter, a later commit or a new member may come from another leader.
-    const bool alone = voter.members.IsSoleVoter(replica_.id());
-    std::erase_if(unconfirmed_.members,
-                  [&](MemberId id) { return !alone || !voter.members.IsMember(id); });
-    const cluster::LoneDecision decision = cluster::DecideMayLeadAlone(voter, {}, seen, {});
-    if (alone && decision.kind == cluster::LoneDecision::Kind::kStale) return decision.reason;
-    std::string evidence = unconfirmed_.Check(seen);
-    if (evidence.empty()) replica_.Quarantine(unconfirmed_.members);
-    return evidence;
-  }
-
-  NodeContext& context_;
-  DataDirectory& disk_;
-  Replica& replica_;
-  LogLimit& log_limit_;
-  cluster::Unconfirmed unconfirmed_;
-  int open_callers_ = 0;  // The callers that have not answered yet.
-};
-
 }  // namespace
 
 Membership::Membership(NodeContext& context, DataDirectory& disk, Replica& replica,
@@ -190,19 +92,6 @@ void Membership::Start(std::function<void(absl::Status)> formed,
     TickMarker();
   }
   if (!marker_protocol_ || marker_protocol_->formed()) formed_(absl::OkStatus());
-}
-
-void Membership::Confirm(cluster::Unconfirmed unconfirmed) {
-  if (!context_.config.discovery) return;
-  const auto check = std::make_shared<OldCopyCheck>(context_, disk_, replica_,
-                                                    quarantine_log_limit_, std::move(unconfirmed));
-  context_.network.Handle(
-      kIntroduceCall, [check, handle = context_.handle](std::string request, absl::Duration,
-                                                        Network::Answer answer) {
-        std::move(answer)(std::string());
-        handle->Post([check, request = std::move(request)] { check->AskCaller(request); });
-      });
-  check->AskUnconfirmed();
 }
 
 void Membership::Tick() {
@@ -278,6 +167,94 @@ void Membership::ReuseAddresses(const raft::Members& members) {
   last_members_ = members;
 }
 
+// Looking for proof that the disk of a running single voter was an old copy (lone_voter.h).
+
+void Membership::Confirm(cluster::Unconfirmed unconfirmed) {
+  if (!context_.config.discovery) return;
+  unconfirmed_ = std::move(unconfirmed);
+  context_.network.Handle(
+      kIntroduceCall, [this, handle = context_.handle](std::string request, absl::Duration,
+                                                       Network::Answer answer) {
+        std::move(answer)(std::string());
+        handle->Post([this, request = std::move(request)] { AskCaller(request); });
+      });
+  AskUnconfirmed();
+}
+
+// Asks at the recorded and the listed addresses until no member is unconfirmed.
+void Membership::AskUnconfirmed() {
+  if (unconfirmed_.members.empty()) return;
+  SurveyAll(context_, {}, cluster::OthersOf(replica_.Status().core.members, replica_.id()),
+            std::bind_front(&Membership::OnUnconfirmedStatus, this));
+}
+
+// Asks the process that has introduced itself with `request`.
+void Membership::AskCaller(const std::string& request) {
+  const absl::StatusOr<cluster::Hello> hello = cluster::DecodeHello(request);
+  if (!hello.ok() || hello->self().peer_urls().empty() || open_callers_ >= kOpenCallersMax) return;
+  ++open_callers_;
+  // One random URL limits the calls that a stranger can cause. A learner calls again.
+  const std::vector<std::string> urls = cluster::ToVector(hello->self().peer_urls());
+  const cluster::ListedMember who{.name = hello->self().name(),
+                                  .peer_urls = {urls[context_.runtime.Random() % urls.size()]}};
+  SurveyPeers(context_, cluster::BlankStatus(), {who}, [this](const Seen& seen) {
+    --open_callers_;
+    OnCallerStatus(seen);
+  });
+}
+
+// The caller chose the address, so its answer stops this member only if the settings list it.
+void Membership::OnCallerStatus(const Seen& seen) {
+  const std::string evidence = FindEvidence(seen);
+  if (evidence.empty()) return;
+  const cluster::ListedMember& caller = seen.front().who;
+  const std::string& url = caller.peer_urls.front();
+  const auto has_url = [&url](const cluster::ListedMember& listed) {
+    return HasAddress(listed.peer_urls, url);
+  };
+  if (std::ranges::any_of(ListedPeers(context_.config, {caller}), has_url))
+    return disk_.EndAsStale(evidence);
+  if (!quarantine_log_limit_.Allow(context_.runtime.Uptime())) return;
+  context_.Warn(fmt::format(
+      "this disk may be an old copy: {}. kvd keeps serving, because that answer came from {}, "
+      "which its settings don't list. If that is one of your members, add it to --join and "
+      "restart this member",
+      evidence, url));
+}
+
+void Membership::OnUnconfirmedStatus(const Seen& seen) {
+  if (const std::string evidence = FindEvidence(seen); !evidence.empty())
+    return disk_.EndAsStale(evidence);
+  if (!context_.active() || unconfirmed_.members.empty()) return;
+  if (quarantine_log_limit_.Allow(context_.runtime.Uptime())) {
+    context_.Warn(fmt::format(
+        "not replicating to {} until it answers and confirms that this disk is not an old copy; "
+        "start it, or remove it with \"kvctl member remove\". If it runs at a new peer URL, set "
+        "that with \"kvctl member update\"",
+        cluster::NameOf(replica_.Status().core.members, *unconfirmed_.members.begin())));
+  }
+  context_.After(kMembershipTick, [this] { AskUnconfirmed(); });
+}
+
+// Returns why the answers show that this disk is an old copy. If they don't, returns nothing and
+// resumes replication to the members that have confirmed the disk.
+std::string Membership::FindEvidence(const Seen& seen) {
+  if (!context_.active()) return {};
+  // The log has grown since the start, so only `unconfirmed_` may compare commit indexes.
+  const cluster::LoneVoter voter{.cluster_id = replica_.cluster_id(),
+                                 .members = replica_.Status().core.members,
+                                 .last_index = std::numeric_limits<Index>::max()};
+  // With a second voter, a later commit or a new member may come from another leader.
+  const bool alone = voter.members.IsSoleVoter(replica_.id());
+  std::erase_if(unconfirmed_.members,
+                [&](MemberId id) { return !alone || !voter.members.IsMember(id); });
+  const cluster::LoneDecision decision = cluster::DecideMayLeadAlone(voter, {}, seen, {});
+  if (alone && decision.kind == cluster::LoneDecision::Kind::kStale) return decision.reason;
+  std::string evidence = unconfirmed_.Check(seen);
+  if (evidence.empty()) replica_.Quarantine(unconfirmed_.members);
+  return evidence;
+}
+
 // Removal and restart.
 
 // Asks the other members, round-robin, whether this member was removed while it was down. A learner
@@ -297,8 +274,7 @@ void Membership::AskWhetherRemoved(MemberId other) {
   if (removed_ || !record || record->peer_urls.empty()) return;
   asked_at_ = context_.runtime.Uptime();
   const auto done = [this](const absl::StatusOr<std::string>& bytes) {
-    if (!bytes.ok()) return;
-    const auto answer = ParseMessage<MemberResponse>(*bytes);
+    const auto answer = ParseAnswer<MemberResponse>(bytes);
     if (!answer || !answer->done()) return;
     removed_ = true;
     const uint64_t by = answer->cluster_id();

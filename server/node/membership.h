@@ -12,7 +12,7 @@
 #include <string>
 
 #include "absl/functional/any_invocable.h"
-#include "absl/status/statusor.h"
+#include "absl/status/status.h"
 #include "base/log_limit.h"
 #include "server/cluster/lone_voter.h"
 #include "server/cluster/marker_protocol.h"
@@ -45,6 +45,11 @@ class Membership {
   void LogMissingLeader(const ReplicaStatus& status);
   void Publish(const raft::CoreStatus& core);
   void ReuseAddresses(const raft::Members& members);
+  void AskUnconfirmed();
+  void OnUnconfirmedStatus(const Seen& seen);
+  void AskCaller(const std::string& request);
+  void OnCallerStatus(const Seen& seen);
+  std::string FindEvidence(const Seen& seen);
   void AskWhetherRemoved(const ReplicaStatus& status);
   void AskWhetherRemoved(MemberId other);
   void ReturnOwnPermit();
@@ -64,6 +69,8 @@ class Membership {
   size_t asked_ = 0;      // The number of periodic calls of AskWhetherRemoved.
   absl::Duration asked_at_;
   LogLimit leaderless_log_limit_;
+  cluster::Unconfirmed unconfirmed_;
+  int open_callers_ = 0;  // The callers that have not answered yet.
   LogLimit quarantine_log_limit_;
   std::optional<cluster::MarkerProtocol> marker_protocol_;  // Empty if there is no marker.
   std::function<void(absl::Status)> formed_;

@@ -15,6 +15,7 @@
 #include "absl/time/time.h"
 #include "base/check.h"
 #include "base/mutex.h"
+#include "proto/kvd/v1/admin.pb.h"
 #include "server/backup/options.h"
 #include "server/cluster/bootstrap.h"
 #include "server/cluster/slots.h"
@@ -37,16 +38,6 @@ inline constexpr std::string_view kRestoreFromKvctl = "-";
 // What blank disks do if the marker or the continuous backup shows that there was a cluster. The
 // default is to halt, except that pods with neither persistent volumes nor a backup start empty.
 enum class OnTotalLoss { kDefault, kHalt, kRestore };
-
-// What a node knows about damage on its disk, as kvd.v1.DiskHealth describes it.
-struct DiskHealth {
-  std::string damage = {};
-  std::string next_step = {};
-  bool needs_operator = false;
-  absl::Time last_repair = absl::UnixEpoch();
-  absl::Time last_scrub = absl::UnixEpoch();
-  uint64_t awaited_free_bytes = 0;
-};
 
 struct NodeConfig {
   std::string name = "default";
@@ -141,7 +132,7 @@ struct MembershipStatus {
   // Why the process does not serve clients. For a halted process, the error that halted it.
   std::vector<std::string> waits;
   std::vector<std::string> warnings;  // Problems to fix, although the process serves.
-  DiskHealth disk;
+  kvd::v1::DiskHealth disk;
 };
 
 // The phase of a node:  kStarting --> kRunning --> kHalted,  kStarting <--> kHalted,  and from each
@@ -211,7 +202,7 @@ class NodeContext {
     const MutexLock lock(mutex_);
     status_.warnings = std::move(warnings);
   }
-  void SetDiskHealth(DiskHealth health) {
+  void SetDiskHealth(kvd::v1::DiskHealth health) {
     const MutexLock lock(mutex_);
     status_.disk = std::move(health);
   }

@@ -49,7 +49,7 @@ void SelfRepair::StartScrubber() {
       return context_.Warn(
           fmt::format("the scrubber could not read all files: {}", Message(result)));
     }
-    health_.last_scrub = context_.config.now();
+    health_.set_last_scrub_time(absl::ToUnixSeconds(context_.config.now()));
     Publish();
   };
   scrubber_->Start(OnLoop(context_.handle, ended));
@@ -80,7 +80,10 @@ void SelfRepair::OnChange() {
   }
   ++changes_;
   most_free_bytes_ = 0;
-  if (!history.damaged()) health_ = {.last_scrub = health_.last_scrub};
+  if (!history.damaged()) {
+    health_.clear_next_step();
+    health_.clear_needs_operator();
+  }
   Publish();
   if (history.damaged()) Survey();
 }
@@ -189,9 +192,10 @@ void SelfRepair::Decide(Seen others) {
        .backup_key_file = config.backup.key_file,
        .confirmed = disk_.damage_confirmed() || disk_.identity().state == cluster::State::kStale,
        .outage = disk_.recheck().outage()});
-  if (decision.next_step != health_.next_step) context_.Warn("damaged disk: " + decision.next_step);
-  health_.next_step = std::move(decision.next_step);
-  health_.needs_operator = decision.needs_operator;
+  if (decision.next_step != health_.next_step())
+    context_.Warn("damaged disk: " + decision.next_step);
+  health_.set_next_step(std::move(decision.next_step));
+  health_.set_needs_operator(decision.needs_operator);
   Publish();
   if (decision.action == Action::kGiveUpId) return disk_.EndAsDamaged();
   if (decision.action != Action::kRewrite || rewritten_) return;
@@ -212,13 +216,14 @@ uint64_t SelfRepair::MissingBytes() {
 void SelfRepair::Publish() {
   const repair::History& history = disk_.history();
   const bool both = !history.log_damage.empty() && !history.state_damage.empty();
-  health_.damage = history.log_damage.text + (both ? "; " : "") + history.state_damage.text;
+  health_.set_damage(history.log_damage.text + (both ? "; " : "") + history.state_damage.text);
   if (IsRunning() && history.damaged() &&
       disk_.state_damage().kind() == StateDamage::Kind::kStalled) {
-    health_.damage += fmt::format("; the member cannot apply any write after revision {}",
-                                  machine_->applied_state().revision);
+    *health_.mutable_damage() +=
+        fmt::format("; the member cannot apply any write after revision {}",
+                    machine_->applied_state().revision);
   }
-  health_.last_repair = history.last_repair;
+  health_.set_last_repair_time(absl::ToUnixSeconds(history.last_repair));
   context_.SetDiskHealth(health_);
 }
 

@@ -50,7 +50,7 @@ class SelfRepair {
   // Whether sound files disprove a finding of wrong bytes in the state. False after they have done
   // so once, because some damage lies within files whose checksums are right.
   bool trusts_files_ = true;
-  DiskHealth health_;
+  kvd::v1::DiskHealth health_;
   uint64_t changes_ = 0;  // Counts the calls of OnChange, to recognize outdated surveys.
   // The peak free disk space since OnChange. Using the peak ignores a partly received snapshot.
   uint64_t most_free_bytes_ = 0;

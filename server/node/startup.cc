@@ -156,7 +156,9 @@ void Startup::AwaitSpace(absl::Duration earliest) {
       HasFreeInodes(context_.env, disk_.Path("member/outgoing"))) {
     return context_.Restart("the disk has free space again; kvd restarts");
   }
-  context_.SetDiskHealth({.awaited_free_bytes = mib << 20});
+  kvd::v1::DiskHealth health;
+  health.set_awaited_free_bytes(mib << 20);
+  context_.SetDiskHealth(health);
   Halt(fmt::format(
       "waiting for {} MiB of free space and for free inodes in {}, because the disk was full", mib,
       context_.config.data_dir));

@@ -203,22 +203,12 @@ Completion<absl::StatusOr<Response>> Answered(api::Done<Response> done) {
 
 }  // namespace
 
-kvd::v1::DiskHealth DiskHealthOf(const Node& node) {
-  const DiskHealth disk = node.membership_status().disk;
-  kvd::v1::DiskHealth wire;
-  wire.set_damage(disk.damage);
-  wire.set_next_step(disk.next_step);
-  wire.set_needs_operator(disk.needs_operator);
-  wire.set_last_repair_time(absl::ToUnixSeconds(disk.last_repair));
-  wire.set_awaited_free_bytes(disk.awaited_free_bytes);
-  wire.set_last_scrub_time(absl::ToUnixSeconds(disk.last_scrub));
-  return wire;
-}
+kvd::v1::DiskHealth DiskHealthOf(const Node& node) { return node.membership_status().disk; }
 
 std::vector<std::string> WaitsOf(const Node& node) {
   MembershipStatus status = node.membership_status();
-  if (!status.waits.empty() && !status.disk.damage.empty()) {
-    status.waits.push_back(status.disk.damage + ". " + status.disk.next_step);
+  if (!status.waits.empty() && !status.disk.damage().empty()) {
+    status.waits.push_back(status.disk.damage() + ". " + status.disk.next_step());
   }
   return std::move(status.waits);
 }

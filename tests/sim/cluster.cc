@@ -728,7 +728,7 @@ void Cluster::After(SimLoop& loop) {
   if (options_.pods && loop.kind() == LoopKind::kNode) Recognize(*process);
   if (loop.kind() == LoopKind::kNode && !process->host->rotten && !process->host->damaged &&
       process->host->process.get() == process) {
-    const std::string damage = process->node->membership_status().disk.damage;
+    const std::string damage = process->node->membership_status().disk.damage();
     if (!damage.empty() && damage.find("Input/output error") == damage.npos)
       FailRun(fmt::format("{} reports damage on an intact disk: {}", process->host->name, damage));
   }

@@ -256,7 +256,7 @@ bool RepairRun::IsSound(Host& host) {
   const raft::Members& members = cluster_.invariants().committed_members();
   return members.IsVoter(host.id) && members.All().size() == cluster_.hosts().size() &&
          host.machine().members() == members &&
-         host.process->node->membership_status().disk.damage.empty();
+         host.process->node->membership_status().disk.damage().empty();
 }
 
 // Damage of an ordinary file shows only at the next check, so all must stay sound for that long.

@@ -9,16 +9,18 @@
 namespace kv::sim {
 namespace {
 
-DiskHealth DiskHealthOf(const Host& host) { return host.process->node->membership_status().disk; }
+kvd::v1::DiskHealth DiskHealthOf(const Host& host) {
+  return host.process->node->membership_status().disk;
+}
 
 void AwaitFinding(Story& story, const Host& host) {
   story.cluster().Await(
-      "a finding", [&] { return !DiskHealthOf(host).next_step.empty(); }, 60 * kSecond);
+      "a finding", [&] { return !DiskHealthOf(host).next_step().empty(); }, 60 * kSecond);
 }
 
 void AwaitRepair(Story& story, Host& host) {
   const auto repaired = [&] {
-    return host.serving() && !host.disk->HasRottenDatabase() && DiskHealthOf(host).damage.empty();
+    return host.serving() && !host.disk->HasRottenDatabase() && DiskHealthOf(host).damage().empty();
   };
   story.cluster().Await("a repair", repaired, 120 * kSecond);
   story.AwaitCaughtUp(host);
@@ -68,7 +70,7 @@ TEST_CASE("if all states are damaged, the members keep them and go on") {
   for (Host& host : story.cluster().hosts()) {
     CHECK(host.disk->HasRottenDatabase());
     CHECK(host.core().term() == term);
-    CHECK(DiskHealthOf(host).next_step.starts_with("No other member has a sound copy"));
+    CHECK(DiskHealthOf(host).next_step().starts_with("No other member has a sound copy"));
     CHECK(Story::IsDone(story.Put(host, "k", "v")));
   }
   story.CheckHistory();
@@ -79,8 +81,9 @@ TEST_CASE("a sound learner repairs the only voter after its promotion") {
   Host& voter = story.Leader();
   Host& learner = story.Join(raft::TargetRole::kLearner);
   Damage(voter, /*log=*/false, Rot::kMissing);
-  story.cluster().Await("advice", [&] { return DiskHealthOf(voter).needs_operator; }, 60 * kSecond);
-  CHECK(DiskHealthOf(voter).next_step.find(fmt::format("member promote {:x}", learner.id)) !=
+  story.cluster().Await(
+      "advice", [&] { return DiskHealthOf(voter).needs_operator(); }, 60 * kSecond);
+  CHECK(DiskHealthOf(voter).next_step().find(fmt::format("member promote {:x}", learner.id)) !=
         std::string::npos);
   story.Change(voter, {{.id = learner.id, .role = raft::TargetRole::kVoter, .record = {}}});
   AwaitRepair(story, voter);
@@ -95,7 +98,7 @@ TEST_CASE("members with damaged logs do not give up the quorum") {
 }
 
 bool KeepsItsFiles(const Host& host, MemberId id) {
-  return host.id == id && DiskHealthOf(host).last_repair == absl::UnixEpoch() &&
+  return host.id == id && DiskHealthOf(host).last_repair_time() == 0 &&
          !FileExists(host.disk->env(), "/data/damaged").value();
 }
 
@@ -129,7 +132,7 @@ TEST_CASE("a member keeps its ID and its files during an outage of its disk") {
     host.disk->SetPassingErrors({.permille = 1000});
     story.RunFor(5 * kSecond);
   }
-  if (!restarts) CHECK(DiskHealthOf(host).next_step.find("outage") != std::string::npos);
+  if (!restarts) CHECK(DiskHealthOf(host).next_step().find("outage") != std::string::npos);
   host.disk->SetPassingErrors({});
   AwaitRepair(story, host);
   CHECK(KeepsItsFiles(host, id));
@@ -181,8 +184,8 @@ TEST_CASE("a member stays out at the third repair in a day, also after a restart
   now += absl::Hours(48);
   Reboot(story, host);
   story.RunFor(60 * kSecond);
-  CHECK(DiskHealthOf(host).next_step.find("the hardware is suspect") != std::string::npos);
-  CHECK(DiskHealthOf(host).next_step.find("delete /data/repairs") != std::string::npos);
+  CHECK(DiskHealthOf(host).next_step().find("the hardware is suspect") != std::string::npos);
+  CHECK(DiskHealthOf(host).next_step().find("delete /data/repairs") != std::string::npos);
   REQUIRE(RemoveFile(host.disk->env(), "/data/repairs").ok());
   Reboot(story, host);
   AwaitRepair(story, host);
@@ -234,7 +237,7 @@ TEST_CASE("a member whose keys differ serves nothing after it loses the file of 
     story.cluster().Await("its start", [&] { return rotten.serving(); }, 5 * kSecond);
   }
   const auto advises = [&] {
-    return DiskHealthOf(rotten).next_step.find("delete /data/repairs") != std::string::npos;
+    return DiskHealthOf(rotten).next_step().find("delete /data/repairs") != std::string::npos;
   };
   story.cluster().Await("the advice", advises, 60 * kSecond);
   story.cluster().Crash(rotten);

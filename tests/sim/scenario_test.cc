@@ -173,8 +173,8 @@ TEST_CASE("a member with a corrupt log entry does not start and can be replaced"
   follower.rotten = true;
   story.cluster().Start(follower);
   const auto disk = [&] { return follower.process->node->membership_status().disk; };
-  story.cluster().Await("the advice", [&] { return disk().needs_operator; }, 5 * kSecond);
-  CHECK(disk().damage.find("checksum of entry") != std::string::npos);
+  story.cluster().Await("the advice", [&] { return disk().needs_operator(); }, 5 * kSecond);
+  CHECK(disk().damage().find("checksum of entry") != std::string::npos);
   CHECK_FALSE(follower.serving());
   Host& fresh = story.Join(kLearner);
   CHECK(story

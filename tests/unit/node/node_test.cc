@@ -135,7 +135,7 @@ class Nodes {
     const bool started = AwaitStarted(name, absl::Seconds(3));
     if (started && !process(name).started->ok()) return Refusal(name);
     CHECK_FALSE((started && node(name).machine().IsTrusted()));
-    return node(name).membership_status().disk.damage;
+    return node(name).membership_status().disk.damage();
   }
 
   void Stop(const std::string& name) {
@@ -486,7 +486,7 @@ TEST_CASE("a member returns with all writes if any one read of its start fails")
     copy.FailReads(nullptr);
     nodes.AwaitAllServe();
     CHECK(nodes.Get("a", "flushed") + nodes.Get("a", "logged") == "vv");
-    CHECK(nodes.node("a").membership_status().disk.damage == "");
+    CHECK(nodes.node("a").membership_status().disk.damage() == "");
   }
 }
 
@@ -904,7 +904,7 @@ TEST_CASE("the member whose keys differ from those of the others counts as damag
   nodes.Crash("b");
   RotOneValue(nodes.DataDir("b") + "/member");
   nodes.Start("b");
-  const auto damaged = [&] { return !nodes.node("b").membership_status().disk.damage.empty(); };
+  const auto damaged = [&] { return !nodes.node("b").membership_status().disk.damage().empty(); };
   REQUIRE(nodes.runtime().RunUntil(damaged, absl::Minutes(5)));
   CHECK_FALSE(nodes.node("b").machine().IsTrusted());
   nodes.Put("a", "k", "w");
